@@ -10,7 +10,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/fault"
 )
 
 // entries does the work for [Map] and [Partitioned] that does not depend on the place of the
@@ -138,14 +137,6 @@ type share[K Key] struct {
 
 func (e *entries[K, V]) setMany(ctx context.Context, values map[K]V, opts []WriteOption) error {
 	const what = "setting many"
-	if fault.Planted("set_many_split") && len(values) > 1 {
-		for key, v := range values {
-			if err := e.setMany(ctx, map[K]V{key: v}, opts); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
 	ttl, err := e.ttl(opts)
 	if err != nil {
 		return wrap(what, e.name, err)

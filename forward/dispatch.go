@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/fault"
 	"github.com/inelpandzic/imdgo/internal/link"
 )
 
@@ -66,11 +65,6 @@ func (q *Queue) nextBatch(to *leaderConn) *dispatch {
 		b.sentBy = d
 		b.mayBeLogged = true
 		b.sends++
-		if fault.Planted("acknowledged_before_commit") && len(b.ends) == 1 {
-			if op, ops := (command.Op{}), command.ReadOps(b.ops); ops.Next(&op) && op.Kind == command.Set {
-				q.resolve(b, []command.Result{{Code: command.Applied}}, q.clock.Now())
-			}
-		}
 		return d
 	}
 	return nil
@@ -98,7 +92,7 @@ func (q *Queue) refused(by *leaderConn, first uint64, why command.Rejection) {
 		if b.first != first || b.sentBy == nil || b.sentBy.to != by {
 			continue
 		}
-		if why != command.Lost || fault.Planted("lost_taken_for_refused") {
+		if why != command.Lost {
 			b.mayBeLogged = b.sentBy.mayBeLogged
 		}
 		b.forget()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/fault"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -125,9 +124,6 @@ func (q *Queue) joinMarker(d deadline) (b *batch, i int, woken <-chan struct{}) 
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	b = q.openBatch()
-	if n := len(q.queue); n > 0 && fault.Planted("read_joins_sent_marker") {
-		b = q.queue[n-1]
-	}
 	if b == nil || b.marker < 0 {
 		return nil, 0, nil
 	}
@@ -176,7 +172,7 @@ func (q *Queue) giveUp(d deadline, b *batch, i int) error {
 		// that is still on its way then counts as answered, and is not applied.
 		q.drop(b)
 	}
-	if b.mayBeLogged && !fault.Planted("unknown_taken_for_refused") {
+	if b.mayBeLogged {
 		return d.wrap(ErrUnknownOutcome)
 	}
 	return d.wrap(q.notSent())

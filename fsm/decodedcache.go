@@ -5,8 +5,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"github.com/inelpandzic/imdgo/internal/fault"
 )
 
 const (
@@ -70,7 +68,7 @@ func (c *decodedCache) add(q *decodedQueue, e *Entry, v *Value, value any) {
 // has changed the entry before. So either invalidate finds a value that a concurrent reader adds,
 // or the reader sees the change.
 func (c *decodedCache) invalidate(q *decodedQueue, e *Entry) {
-	if e.decoded.Load() == nil || fault.Planted("old_decoded_value") {
+	if e.decoded.Load() == nil {
 		return
 	}
 	c.mu.Lock()
@@ -173,7 +171,7 @@ func (c *decodedCache) removeQueue(q *decodedQueue) {
 
 // Decoded returns the cached decoded form of v, or nil.
 func (e *Entry) Decoded(v *Value) any {
-	if d := e.decoded.Load(); d != nil && (d.source == v || fault.Planted("old_decoded_value")) {
+	if d := e.decoded.Load(); d != nil && d.source == v {
 		if !d.read.Load() {
 			d.read.Store(true)
 		}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/fault"
 )
 
 // mapState holds the entries and options of a map. Clear replaces the whole mapState, so that it
@@ -272,8 +271,7 @@ func (s *mapState) remove(e *Entry) {
 // the leader's decision, or if it is in own.
 func (s *mapState) evict(key []byte, version uint64, own []*Entry) bool {
 	e := s.find(key)
-	if e == nil || s.cleared || s.policy == nil || e.value.Load().version != version || e.among(own) ||
-		fault.Planted("eviction_skipped") && len(s.retentions) > 0 {
+	if e == nil || s.cleared || s.policy == nil || e.value.Load().version != version || e.among(own) {
 		return false
 	}
 	s.policy.Evict(e)

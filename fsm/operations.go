@@ -8,7 +8,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/fault"
 )
 
 var mismatch = command.Result{Code: command.MapMismatch}
@@ -78,7 +77,7 @@ func (m *Machine) liveValue(e *Entry) *Value {
 	if e == nil {
 		return nil
 	}
-	if v := e.value.Load(); v.presentAt(m.clock.Load()) || fault.Planted("expired_entry_blocks") {
+	if v := e.value.Load(); v.presentAt(m.clock.Load()) {
 		return v
 	}
 	return nil
@@ -96,8 +95,7 @@ func (m *Machine) set(s *mapState, op *command.Op) command.Result {
 	e := s.find(op.Key)
 	if op.Kind != command.Set {
 		// SetIfAbsent has Old == 0, which version for a missing entry.
-		if version := m.liveVersion(e); version != op.OldVersion &&
-			!(fault.Planted("condition_ignored") && version*op.OldVersion != 0) {
+		if version := m.liveVersion(e); version != op.OldVersion {
 			return command.Result{Code: command.ConditionFailed, Version: version}
 		}
 	}
@@ -109,9 +107,6 @@ func (m *Machine) set(s *mapState, op *command.Op) command.Result {
 		return command.Result{Code: code}
 	}
 	result, deadline := m.countWrite(), m.deadline(s, op.TTL)
-	if fault.Planted("renewal_ignored") && m.liveValue(e) != nil {
-		deadline = e.value.Load().deadline
-	}
 	s.put(e, op.Key, op.Value, result.Version, deadline)
 	return result
 }
@@ -203,7 +198,7 @@ func (m *Machine) deleteKeys(s *mapState, op *command.Op) command.Result {
 
 func (m *Machine) deleteIfVersion(s *mapState, op *command.Op) command.Result {
 	e, v := m.find(s, op.Key)
-	if v == nil || v.version != op.OldVersion && !fault.Planted("any_version_deleted") {
+	if v == nil || v.version != op.OldVersion {
 		return command.Result{Code: command.ConditionFailed, Version: m.liveVersion(e)}
 	}
 	m.removals.add(s.name, e.Hash(), m.countWrite().Version)
@@ -309,5 +304,5 @@ func (m *Machine) hasChanged(op *command.Op) (command.Result, bool) {
 	if removed <= op.Since {
 		result.Version = m.liveVersion(e)
 	}
-	return result, max(removed, written) > op.Since && !fault.Planted("old_load_stored")
+	return result, max(removed, written) > op.Since
 }

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/fault"
 )
 
 // reserve makes sure that an operation fits into the limits. Expired entries make room first, the
@@ -60,7 +59,7 @@ func (m *Machine) isFull(s *mapState, g growth) bool {
 
 // fits reports whether the memory budget allows the growth.
 func (m *Machine) fits(g growth) bool {
-	return g.bytes <= 0 || m.used+g.bytes <= m.limit || fault.Planted("budget_ignored")
+	return g.bytes <= 0 || m.used+g.bytes <= m.limit
 }
 
 // fits reports whether the map's own limits allow the growth.
@@ -149,8 +148,7 @@ func (m *Machine) expireNext(s *mapState) (n int) {
 // shrink removes expired entries, and then victims, until a lowered limit holds: that of a map, or
 // the memory budget if s is nil. The rest follows with the next log entries.
 func (v *victims) shrink(m *Machine, s *mapState) {
-	for n := 0; n < maxShrinkEntries && !fault.Planted("budget_ignored") &&
-		(s == nil && m.used > m.target || s != nil && s.shrinks()); n++ {
+	for n := 0; n < maxShrinkEntries && (s == nil && m.used > m.target || s != nil && s.shrinks()); n++ {
 		if expired := m.expireNext(s); expired > 0 {
 			n += expired - 1
 		} else if !v.evictNext(m, s, nil) {

@@ -1,7 +1,5 @@
 package fsm
 
-import "github.com/inelpandzic/imdgo/internal/fault"
-
 // retention has the old values that an open view keeps in memory. The machine's mutex guards it.
 type retention struct {
 	changed map[*Entry]*Value // old values of changed entries; nil: the view has ended
@@ -68,7 +66,7 @@ func removedCost(e *Entry) int64 { return removedOverhead + entryBytes(len(e.Key
 // valueOf returns the value of an entry at the time of the view. It is not retained any more.
 func (r *retention) valueOf(e *Entry) *Value {
 	value, changed := r.changed[e]
-	if !changed || fault.Planted("view_has_later_values") && e.value.Load() != nil {
+	if !changed {
 		return e.value.Load()
 	}
 	delete(r.changed, e)

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/chaos/bugs"
 )
 
 const (
@@ -224,16 +226,16 @@ A *stream* is a number that one client writes, and that only grows.
 
 | with this bug, … | seconds | found as |
 |---|---|---|
-`, found, len(bugs), slowest)
-	for _, planted := range bugs {
-		i := slices.IndexFunc(e.Bugs, func(h hunted) bool { return h.Bug == planted.name })
+`, found, len(bugs.All), slowest)
+	for _, planted := range bugs.All {
+		i := slices.IndexFunc(e.Bugs, func(h hunted) bool { return h.Bug == planted.Name })
 		switch {
 		case i < 0:
-			fmt.Fprintf(b, "| %s | | not searched yet |\n", planted.text)
+			fmt.Fprintf(b, "| %s | | not searched yet |\n", planted.Text)
 		case e.Bugs[i].Found == "":
-			fmt.Fprintf(b, "| %s | %.0f | not found |\n", planted.text, e.Bugs[i].Seconds)
+			fmt.Fprintf(b, "| %s | %.0f | not found |\n", planted.Text, e.Bugs[i].Seconds)
 		default:
-			fmt.Fprintf(b, "| %s | %.0f | %s |\n", planted.text, e.Bugs[i].Seconds,
+			fmt.Fprintf(b, "| %s | %.0f | %s |\n", planted.Text, e.Bugs[i].Seconds,
 				strings.ReplaceAll(e.Bugs[i].Found, "|", "/"))
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/chaos/bugs"
 )
 
 // maxHunt is how long the harness may search for one planted bug.
@@ -26,14 +28,14 @@ func hunt(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	for i, b := range bugs {
-		old := slices.IndexFunc(e.Bugs, func(h hunted) bool { return h.Bug == b.name })
+	for i, b := range bugs.All {
+		old := slices.IndexFunc(e.Bugs, func(h hunted) bool { return h.Bug == b.Name })
 		searched := o.record && old >= 0 && e.Bugs[old].Commit == commit &&
 			(e.Bugs[old].Found != "" || e.Bugs[old].Seconds >= maxHunt.Seconds())
-		if o.bug != "" && o.bug != b.name || o.bug == "" && searched {
+		if o.bug != "" && o.bug != b.Name || o.bug == "" && searched {
 			continue
 		}
-		program, err := build(ctx, o, b.name)
+		program, err := build(ctx, o, b.Name)
 		if err != nil {
 			return err
 		}
@@ -42,7 +44,7 @@ func hunt(ctx context.Context, o options) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		fmt.Printf("%2d of %d  %-28s %6.1f s  %s\n", i+1, len(bugs), b.name, h.Seconds, h.Found)
+		fmt.Printf("%2d of %d  %-28s %6.1f s  %s\n", i+1, len(bugs.All), b.Name, h.Seconds, h.Found)
 		_ = os.Remove(program)
 		if !o.record {
 			continue
@@ -50,7 +52,7 @@ func hunt(ctx context.Context, o options) error {
 		if e, err = readEvidence(); err != nil { // another search may have written to the file
 			return err
 		}
-		e.Bugs = append(slices.DeleteFunc(e.Bugs, func(h hunted) bool { return h.Bug == b.name }), h)
+		e.Bugs = append(slices.DeleteFunc(e.Bugs, func(h hunted) bool { return h.Bug == b.Name }), h)
 		if err := e.write(); err != nil {
 			return err
 		}
@@ -59,13 +61,13 @@ func hunt(ctx context.Context, o options) error {
 }
 
 // huntOne searches until a run has a violation, and the same run without the bug has none.
-func huntOne(ctx context.Context, program, correct string, b bug, o options) hunted {
-	o.place = b.place
-	o.bug = b.name
+func huntOne(ctx context.Context, program, correct string, b bugs.Bug, o options) hunted {
+	o.place = b.Place
+	o.bug = b.Name
 	o.seed = max(o.seed, 1)
 	limit, cancel := context.WithTimeout(ctx, min(maxHunt, o.length))
 	defer cancel()
-	h := hunted{Bug: b.name, Place: b.place}
+	h := hunted{Bug: b.Name, Place: b.Place}
 	for began := time.Now(); limit.Err() == nil; {
 		t := search(limit, program, o, 1, func(*totals) {})
 		h.Seconds = time.Since(began).Seconds()

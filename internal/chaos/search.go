@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/chaos/bugs"
 	"github.com/inelpandzic/imdgo/internal/chaos/workload"
 )
 
@@ -67,8 +68,15 @@ func (f found) write() error {
 // build builds this program with the aimed faults, and with a planted bug unless it is empty.
 func build(ctx context.Context, o options, bug string) (program string, err error) {
 	program = filepath.Join(o.programs, "chaos-"+bug)
-	out, err := exec.CommandContext(ctx, "go", "build", "-tags", strings.TrimSuffix("chaos,"+bug, ","), "-o", program,
-		".").CombinedOutput()
+	args := []string{"build", "-tags", "chaos", "-ldflags", "-w", "-o", program}
+	if bug != "" {
+		overlay, err := bugs.Overlay(bug, "../..", o.programs)
+		if err != nil {
+			return "", err
+		}
+		args = append(args, "-overlay", overlay)
+	}
+	out, err := exec.CommandContext(ctx, "go", append(args, ".")...).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("building with the bug %q: %w\n%s", bug, err, out)
 	}

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/inelpandzic/imdgo/internal/fault"
 )
 
 // removeDead removes one member that has been unreachable for too long.
@@ -50,7 +48,7 @@ func (m *Member) deadMember() (dead raft.Server, silent time.Duration) {
 			dead, silent = s, k.silent
 		}
 	}
-	if reachable < majority(voters) || fault.Planted("silence_ignored") {
+	if reachable < majority(voters) {
 		return raft.Server{}, 0
 	}
 	return dead, silent

@@ -9,7 +9,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/fault"
 	"github.com/inelpandzic/imdgo/internal/group"
 )
 
@@ -89,7 +88,7 @@ func (m *Member) FirstVersion() uint64 { return m.firstVersion(m.home.State()) }
 
 func (m *Member) firstVersion(state *fsm.Machine) uint64 {
 	p := m.cfg.Process
-	if v := state.Version(); v > 0 && v >= p.recovery.version.Load() || fault.Planted("versions_begin_again") {
+	if v := state.Version(); v > 0 && v >= p.recovery.version.Load() {
 		return 0
 	}
 	now := min(max(0, m.cfg.Now().UnixMicro()), command.MaxVersion/2) // a wrong clock must not use up the versions

@@ -7,7 +7,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/fault"
 	"github.com/inelpandzic/imdgo/internal/members"
 	"github.com/inelpandzic/imdgo/internal/quorum"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -29,9 +28,6 @@ func (m *Member) hasShortList() bool {
 func (m *Member) founders(list []string, expect int) int {
 	if standsForSeveral(list) {
 		return max(expect, 1)
-	}
-	if fault.Planted("majority_founds") {
-		return quorum.Majority(len(list))
 	}
 	return max(expect, quorum.Founders(len(list), m.cfg.MaxVoters))
 }
@@ -62,8 +58,7 @@ func (m *Member) isListed(addrs []string, p pollResult) bool {
 // die for good. Then one of the three restarts. Three of five voters are missing, and nobody would
 // start the first two again.
 func (m *Member) mayVote(name string, says bool, list []string) bool {
-	return m.hasShortList() || fault.Planted("votes_beyond_list") || slices.Contains(m.cfg.Seeds.Known(), name) ||
-		says && slices.Equal(list, m.names())
+	return m.hasShortList() || slices.Contains(m.cfg.Seeds.Known(), name) || says && slices.Equal(list, m.names())
 }
 
 // electorate returns the limits for the votes.
@@ -92,8 +87,7 @@ func (m *Member) followNames(ctx context.Context) {
 func (m *Member) isOurs(other settings) bool {
 	own := m.home.Cluster()
 	isMember := own != 0 && own == other.cluster
-	return m.cfg.Named || isMember || other.listless || !m.cfg.Listed || fault.Planted("strangers_join") ||
-		quorum.SameService(other.members, m.names())
+	return m.cfg.Named || isMember || other.listless || !m.cfg.Listed || quorum.SameService(other.members, m.names())
 }
 
 // agrees reports whether another node has the same settings for the members.
@@ -119,7 +113,7 @@ func (m *Member) isEnough(agree, answered []response) bool {
 	if m.countListed(agree) < m.needed() {
 		return false
 	}
-	return fault.Planted("other_lists_ignored") || !slices.ContainsFunc(answered, func(r response) bool {
+	return !slices.ContainsFunc(answered, func(r response) bool {
 		if slices.Equal(r.Members, m.names()) {
 			return r.Expect > m.needed() && m.countListed(agree) < r.Expect
 		}

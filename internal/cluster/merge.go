@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/fault"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -38,7 +37,7 @@ func (m *merge) found(cluster, own wire.ClusterID, name string) {
 // giveWay returns an error if an older cluster of the same service takes writes.
 func (m *Member) giveWay(ctx context.Context) error {
 	member := m.merge.older.Swap(nil)
-	if member == nil || fault.Planted("younger_cluster_stays") {
+	if member == nil {
 		return nil
 	}
 	r, err := m.ask(ctx, *member, askStatus)

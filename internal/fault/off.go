@@ -5,21 +5,14 @@
 // Random faults miss moments of a microsecond. [At] names such a moment in the code. The harness
 // can stop a node there, kill it, cut it off, or have a step repeated.
 //
-// A test that finds nothing proves little, unless it finds known bugs. [Planted] switches on such a
-// bug. The harness has a list of them, with the seconds that it takes to find each.
-//
-// Both functions return false in users' programs, and the compiler removes the code that depends on
-// them. The arguments of [At] are still evaluated, so they must be cheap. Only the build tag chaos
-// switches the functions on.
+// At returns false in users' programs, and the compiler removes the code that depends on it. Its
+// arguments are still evaluated, so they must be cheap. Only the build tag chaos switches it on.
 package fault
 
 // At is a point at which the harness may break a node. node is the source of the node's clock,
 // which identifies the node among others in the same process. At reports whether the caller has to
 // repeat the step before it.
 func At(point string, node any) (again bool) { return false }
-
-// Planted reports whether this program contains a planted bug.
-func Planted(bug string) bool { return false }
 
 // Aim does nothing without the build tag chaos.
 func Aim(func(point string, node any) (again bool)) {}

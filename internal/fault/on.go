@@ -2,11 +2,7 @@
 
 package fault
 
-import (
-	"runtime/debug"
-	"strings"
-	"sync/atomic"
-)
+import "sync/atomic"
 
 var hook atomic.Pointer[func(point string, node any) bool]
 
@@ -18,18 +14,3 @@ func At(point string, node any) (again bool) {
 	at := hook.Load()
 	return at != nil && (*at)(point, node)
 }
-
-// planted is the bug in this program: the build tag after chaos.
-var planted = func() string {
-	info, _ := debug.ReadBuildInfo()
-	for _, s := range info.Settings {
-		if s.Key == "-tags" {
-			_, bug, _ := strings.Cut(s.Value, ",")
-			return bug
-		}
-	}
-	return ""
-}()
-
-// Planted reports whether this program contains a planted bug.
-func Planted(bug string) bool { return bug == planted }

@@ -27,9 +27,7 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 	if m.dropped.Load() {
 		return nil // the state that is being received has the entry, see dropIfNeeded
 	}
-	if !fault.Planted("token_too_old") {
-		m.show(log.Index)
-	}
+	m.show(log.Index)
 	m.broken = true // also after a panic
 	began := time.Now()
 	err := m.state.Apply(log.Index, log.Data)
@@ -40,9 +38,6 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 	}
 	m.broken = false
 	fault.At("entry applied", m.clock.Source)
-	if fault.Planted("token_too_old") {
-		m.show(log.Index)
-	}
 	m.at.index, m.at.term, m.tooOld = log.Index, log.Term, false
 	m.complete.Store(log.Index)
 	m.setClock(m.state.Clock(), log.Index, log.Term)

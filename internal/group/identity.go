@@ -6,7 +6,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/datadir"
-	"github.com/inelpandzic/imdgo/internal/fault"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -30,9 +29,6 @@ type Identity struct {
 // nil.
 func NewIdentity(name string, dir *datadir.Dir) (*Identity, error) {
 	id := &Identity{Name: name, Incarnation: wire.NewIncarnation()}
-	if fault.Planted("incarnation_reused") {
-		id.Incarnation = wire.Incarnation(len(name)) + wire.Incarnation(name[len(name)/3])<<32
-	}
 	if dir == nil {
 		return id, nil
 	}

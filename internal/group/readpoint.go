@@ -42,22 +42,11 @@ func (r *Replica) ReadPoint(ctx context.Context) (ReadPoint, error) {
 		return ReadPoint{}, errNotConfirmed // see the last paragraph
 	}
 	var entry raft.Log
-	if err := r.log.GetLog(committed, &entry); err != nil || entry.Term != term &&
-		!fault.Planted("read_point_of_former_term") {
+	if err := r.log.GetLog(committed, &entry); err != nil || entry.Term != term {
 		return ReadPoint{}, errors.Join(errNotConfirmed, err)
 	}
 	p.Index = lastCommand(r.log, entry, r.fsm.complete.Load)
 	fault.At("read point taken", r.group.Clock.Source)
-	if fault.Planted("verify_leader_alone") {
-		answer := make(chan error, 1)
-		r.unanswered.run(func() { answer <- r.raft.VerifyLeader().Error() })
-		select {
-		case err := <-answer:
-			return p, err
-		case <-ctx.Done():
-			return p, ctx.Err()
-		}
-	}
 	if !r.confirmTerm(ctx, term) {
 		return ReadPoint{}, errNotConfirmed
 	}
@@ -94,8 +83,5 @@ func (r *Replica) confirmTerm(ctx context.Context, term uint64) bool {
 		voters++
 	}
 	enough := voters/2 + 1 - confirmed
-	if fault.Planted("confirmed_by_one") {
-		enough = 0
-	}
 	return r.rpc.Confirm(ctx, others, term, enough)
 }

@@ -7,8 +7,6 @@ import (
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
-
-	"github.com/inelpandzic/imdgo/internal/fault"
 )
 
 // DurableSupported reports whether this architecture supports Durable. raft-boltdb imports
@@ -23,7 +21,6 @@ func openBolt(path string, openFile func(string, int, os.FileMode) (*os.File, er
 	return raftboltdb.New(raftboltdb.Options{
 		Path:                    path,
 		MsgpackUseNewTimeFormat: true,
-		NoSync:                  fault.Planted("fsync_skipped"),
 		BoltOptions: &bbolt.Options{
 			Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, OpenFile: openFile},
 	})

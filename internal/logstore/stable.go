@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
-
-	"github.com/inelpandzic/imdgo/internal/fault"
 )
 
 // The keys of the values in the file. The first three belong to raft, and TermKey has its current
@@ -37,9 +35,6 @@ var valueKeys = []string{TermKey, voteTermKey, voteKey, clusterKey, incarnationK
 // term that it has just read. Set skips this write, so that a node starts on a full disk.
 func (d *Durable) Set(key, value []byte) error {
 	isTerm := string(key) == TermKey
-	if fault.Planted("votes_forgotten") && (string(key) == voteTermKey || string(key) == voteKey) {
-		return nil
-	}
 	if isTerm {
 		if old, err := d.value(key); err == nil && bytes.Equal(old, value) {
 			return nil

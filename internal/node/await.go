@@ -10,7 +10,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/fault"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -95,10 +94,6 @@ func (n *Node) Await(ctx context.Context, g Guarantee) (at int64, err error) {
 
 // isRecent reports whether a guarantee holds, apart from its position.
 func (n *Node) isRecent(g Guarantee) bool {
-	if fault.Planted("linearizable_is_local") || fault.Planted("leader_known_is_fresh") && g.Bounded &&
-		!g.Linearizable && n.Stats().Leader != "" {
-		return true
-	}
 	return !g.Linearizable && (!g.Bounded || n.fresh.age(n) <= g.Staleness && n.home.Clock.Known())
 }
 
@@ -115,8 +110,8 @@ func (n *Node) catchUp(ctx context.Context) error {
 // the time, its reads miss all entries with a deadline.
 func (n *Node) has(p Position) bool {
 	m := n.member.Load()
-	return p == (Position{}) || (clusterOf(m) == p.Cluster || fault.Planted("token_without_cluster")) && m != nil &&
-		(m.Home().HasApplied(p.Index) || fault.Planted("token_without_index")) && n.home.Clock.Known()
+	return p == (Position{}) || clusterOf(m) == p.Cluster && m != nil &&
+		m.Home().HasApplied(p.Index) && n.home.Clock.Known()
 }
 
 // NeedsStamp reports whether a linearizable read that holds for a time cannot judge a deadline yet:
@@ -127,8 +122,7 @@ func (n *Node) NeedsStamp(deadline, at int64) bool {
 	if at == 0 || deadline == 0 {
 		return false
 	}
-	return deadline <= at && deadline > n.home.State.Clock() && !fault.Planted("stamp_not_awaited") ||
-		!n.home.Clock.Known()
+	return deadline <= at && deadline > n.home.State.Clock() || !n.home.Clock.Known()
 }
 
 // AwaitStamp waits for a newer time stamp in the log.

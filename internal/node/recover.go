@@ -8,7 +8,6 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/datadir"
-	"github.com/inelpandzic/imdgo/internal/fault"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/link"
 )
@@ -61,9 +60,6 @@ func (n *Node) goOn(m *cluster.Member) (next *cluster.Member, err error) {
 	id := begins.Identity
 	n.cfg.Logger.Warn("this node goes on without the missing voters, as another cluster", "event", "recovered",
 		"former", former, "cluster", id.Cluster())
-	if fault.Planted("recovered_empty") {
-		n.home.State.Reset()
-	}
 	if n.dir == nil {
 		n.process.Recovered(former, id.Incarnation, n.cfg.Clock.Now())
 		return n.beginAs(id, func(id *group.Identity, hub *link.Hub) (*group.Replica, error) {

@@ -2,8 +2,6 @@ package placement
 
 import (
 	"slices"
-
-	"github.com/inelpandzic/imdgo/internal/fault"
 )
 
 // The steps from one generation to the next:
@@ -74,7 +72,7 @@ func (r Row) Next(want []string, reports []Report) (Row, bool) {
 	next := Row{Generation: r.Generation + 1, Begin: begin}
 	for _, n := range slices.Concat(want, r.Voters) {
 		has := slices.ContainsFunc(reports, func(p Report) bool {
-			return p.Node == n && !p.NoState && (p.Has(begin) || fault.Planted("incomplete_copy_continues"))
+			return p.Node == n && !p.NoState && p.Has(begin)
 		})
 		if has && len(next.Voters) < len(want) && !slices.Contains(next.Voters, n) {
 			next.Voters = append(next.Voters, n)

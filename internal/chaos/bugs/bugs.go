@@ -1,0 +1,120 @@
+// Package bugs has the planted bugs. A search that finds nothing proves little, unless it finds
+// known bugs.
+//
+// Each bug is a patch in bugs.txt. The go command applies it while it builds, so the code of imdgo
+// has no trace of it.
+package bugs
+
+import (
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Bug is a planted bug.
+type Bug struct {
+	Name string
+	// Place is where to search. Some bugs need a whole process that stands still, or a disk.
+	Place string
+	// Text completes the sentence "With this bug, …".
+	Text    string
+	patches []*patch
+}
+
+// patch replaces a piece of code. It names no file, so the piece can move within its package.
+type patch struct {
+	dir                string
+	piece, replacement []string // lines
+}
+
+//go:embed bugs.txt
+var list string
+
+// All are the planted bugs.
+var All = parse(list)
+
+// parse panics if the list is malformed.
+func parse(list string) (all []Bug) {
+	var p *patch
+	for line := range strings.Lines(list) {
+		switch word, rest, _ := strings.Cut(strings.TrimRight(line, "\r\n"), " "); word {
+		case "", "#":
+		case "bug":
+			head, text, _ := strings.Cut(rest, ": ")
+			name, place, _ := strings.Cut(head, " ")
+			all, p = append(all, Bug{Name: name, Place: place, Text: text}), nil
+		case "in":
+			p = &patch{dir: rest}
+			b := &all[len(all)-1]
+			b.patches = append(b.patches, p)
+		case "-":
+			p.piece = append(p.piece, rest)
+		case "+":
+			p.replacement = append(p.replacement, rest)
+		default:
+			panic("bugs.txt has the malformed line " + line)
+		}
+	}
+	return all
+}
+
+// Overlay plants a bug in copies of the files below root, and writes the copies to dir. It returns
+// the file for go build -overlay.
+func Overlay(name, root, dir string) (file string, err error) {
+	i := slices.IndexFunc(All, func(b Bug) bool { return b.Name == name })
+	if i < 0 {
+		return "", fmt.Errorf("bugs.txt has no bug %q", name)
+	}
+	sources, err := All[i].plant(root)
+	if err != nil {
+		return "", err
+	}
+	copies := map[string]string{}
+	for path, source := range sources {
+		copies[path] = filepath.Join(dir, fmt.Sprintf("%s-%d.go", name, len(copies)))
+		if err := os.WriteFile(copies[path], []byte(source), 0o644); err != nil {
+			return "", err
+		}
+	}
+	overlay, err := json.Marshal(map[string]any{"Replace": copies})
+	if err != nil {
+		return "", err
+	}
+	file = filepath.Join(dir, name+".json")
+	return file, os.WriteFile(file, overlay, 0o644)
+}
+
+// plant returns the files that the bug changes, by their paths.
+func (b Bug) plant(root string) (map[string]string, error) {
+	changed := map[string]string{}
+	for _, p := range b.patches {
+		paths, err := filepath.Glob(filepath.Join(root, p.dir, "*.go"))
+		if err != nil {
+			return nil, err
+		}
+		piece, count := strings.Join(p.piece, "\n"), 0
+		for _, path := range paths {
+			source, ok := changed[path]
+			if !ok && !strings.HasSuffix(path, "_test.go") {
+				content, err := os.ReadFile(path)
+				if err != nil {
+					return nil, err
+				}
+				source = string(content)
+			}
+			if n := strings.Count(source, piece); n > 0 {
+				count += n
+				changed[path] = strings.Replace(source, piece, strings.Join(p.replacement, "\n"), 1)
+			}
+		}
+		if count != 1 {
+			return nil, fmt.Errorf("planting %s: %q occurs %d times in %s, and must occur once: correct bugs.txt",
+				b.Name, piece, count, p.dir)
+		}
+	}
+	return changed, nil
+}
