@@ -235,8 +235,8 @@ func (e *entries[K, V]) divide(ctx context.Context, count int, keys iter.Seq[K],
 func (e *entries[K, V]) doShares(ctx context.Context, kind command.Kind, what string, shares []*share[K],
 	operation func(*share[K]) (int, forward.Encode)) error {
 	if len(shares) != 1 { // a shard checks both by itself
-		if err := e.checkOpen(ctx, what); err != nil {
-			return err
+		if err := e.cache.usable(ctx); err != nil {
+			return wrap(what, e.name, err)
 		}
 	}
 	errs := each(shares, func(_ int, s *share[K]) error {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/value"
@@ -97,8 +98,8 @@ func (e *entries[K, V]) getOrLoad(ctx, soon context.Context, key K, load func(co
 	if err != nil {
 		return none, wrap(what, e.name, err)
 	}
-	if err := e.checkOpen(ctx, what); err != nil && e.cache.node.Failure() == nil { // else load still runs
-		return none, err
+	if err := e.cache.usable(ctx); err != nil && e.cache.node.Failure() == nil { // else load still runs
+		return none, wrap(what, e.name, err)
 	}
 	ctx, cancel := e.cache.bound(ctx)
 	defer cancel()
@@ -182,6 +183,9 @@ type unusable struct{ err error }
 func (u unusable) Do(context.Context, int, forward.Encode) (forward.Outcome, error) {
 	return forward.Outcome{}, u.err
 }
+func (u unusable) Page(context.Context, group.Lookup, group.Selection) (group.Page, error) {
+	return group.Page{}, u.err
+}
 func (unusable) MaxOperation() int { return math.MaxInt }
 func (unusable) Cluster() uint64   { return 0 }
 
@@ -224,7 +228,7 @@ func (l *loading[K, V]) run(fl *flight) {
 		flights.release(fl)
 	}()
 	l.awaitTurn(fl, &t)
-	if t.there.Found {
+	if t.there.Found() {
 		_, err := l.codec.Decode(t.there.Bytes)
 		if err == nil {
 			result = func() (V, error) { return l.codec.Decode(t.there.Bytes) }
@@ -252,7 +256,7 @@ func (l *loading[K, V]) run(fl *flight) {
 
 // turn says that this node may load a value.
 type turn struct {
-	there partition.Value   // that V may not be able to hold
+	there group.Entry       // that V may not be able to hold
 	since uint64            // the version of the state before the load
 	end   func(failed bool) // lets the next node load the value; nil: no node waits
 }
@@ -261,7 +265,7 @@ type turn struct {
 // wait.
 func (l *loading[K, V]) awaitTurn(fl *flight, t *turn) {
 	if l.shard.part == nil {
-		t.there, _ = l.present(fl.ctx) // stored by the previous flight
+		t.there = l.present(fl.ctx) // stored by the previous flight
 		return
 	}
 	q := l.question(partition.LoadClaim)
@@ -276,7 +280,7 @@ func (l *loading[K, V]) awaitTurn(fl *flight, t *turn) {
 		t.since = state.Now
 		switch {
 		case state.Found:
-			t.there, _ = l.present(fl.ctx)
+			t.there = l.present(fl.ctx)
 			return
 		case state.Claimed:
 			t.end = l.shard.part.KeepClaim(q)
@@ -287,19 +291,12 @@ func (l *loading[K, V]) awaitTurn(fl *flight, t *turn) {
 	}
 }
 
-// present returns the value under the key, if there is one by now. It does not count as a read.
-func (l *loading[K, V]) present(ctx context.Context) (there partition.Value, err error) {
-	defer forward.Catch(l.cache.fail, &err)
-	if l.shard.part != nil {
-		ctx, cancel := l.cache.soon(ctx)
-		defer cancel()
-		return l.ask(ctx, l.shard, l.k, readSettings{})
-	}
-	_, v := l.shard.table.Lookup(l.shard.target.Type, l.k)
-	if v == nil || l.cache.node.Passed(v.Deadline()) {
-		return there, nil
-	}
-	return partition.Value{Found: true, Bytes: v.Bytes(), Version: v.Version()}, nil
+// present returns the entry under the key, if there is an entry by now, and this node can read it.
+func (l *loading[K, V]) present(ctx context.Context) group.Entry {
+	ctx, cancel := l.cache.soon(ctx)
+	defer cancel()
+	there, _ := l.shard.look(ctx, l.k, readSettings{})
+	return there
 }
 
 // store stores a loaded value, and returns the result for the callers. Each caller decodes the
@@ -317,14 +314,14 @@ func (l *loading[K, V]) store(fl *flight, v V, t *turn) (result func() (V, error
 		return v, nil // it cannot be stored
 	}
 	l.cache.flights.loaded(fl, loaded)
-	var newer partition.Value
+	var newer group.Entry
 	if err == nil {
 		newer, err = l.storeEncoded(fl, data, t)
 	}
 	if err != nil {
 		l.notStored(err)
 	}
-	if newer.Found {
+	if newer.Found() {
 		return func() (V, error) { return l.codec.Decode(newer.Bytes) }, nil
 	}
 	return loaded, err
@@ -332,8 +329,8 @@ func (l *loading[K, V]) store(fl *flight, v V, t *turn) (result func() (V, error
 
 // storeEncoded stores the encoded value, unless the key has changed since the load began. If
 // another value was written in the meantime, storeEncoded returns that value.
-func (l *loading[K, V]) storeEncoded(fl *flight, data []byte, t *turn) (newer partition.Value, err error) {
-	if t.there.Found {
+func (l *loading[K, V]) storeEncoded(fl *flight, data []byte, t *turn) (newer group.Entry, err error) {
+	if t.there.Found() {
 		var ok bool
 		if data, ok = value.Replace(t.there.Bytes, data, l.cache.node.Began()); !ok {
 			return newer, nil
@@ -348,9 +345,9 @@ func (l *loading[K, V]) storeEncoded(fl *flight, data []byte, t *turn) (newer pa
 			return command.AppendSetIfUnchanged(dst, patience, l.target, l.k, t.there.Version, t.since, l.ttl, data)
 		})
 	if r.Code == command.ConditionFailed && r.Version != 0 {
-		newer, _ = l.present(ctx)
+		newer = l.present(ctx)
 		if _, unreadable := l.codec.Decode(newer.Bytes); unreadable != nil {
-			newer = partition.Value{}
+			newer = group.Entry{}
 		}
 	}
 	return newer, err

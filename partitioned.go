@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/partition"
 )
 
@@ -52,8 +53,8 @@ func OpenPartitioned[K Key, V any](c *Cache, name string, opts ...MapOption) (*P
 	}
 	_, keyed := any(*new(K)).(PartitionKeyer)
 	home := newHome(c, name, schema.target.Type, keyed, declare)
-	if known, ok := home.table.Kind(); ok && known != home.target.Type {
-		return nil, wrap("opening", name, mismatch(known, home.target.Type))
+	if err := home.checkType(); err != nil {
+		return nil, wrap("opening", name, err)
 	}
 	if _, err := divide(declare, partition.Fewest); err != nil {
 		return nil, wrap("opening", name, err)
@@ -165,10 +166,7 @@ func (p *partitions[K]) open(ctx context.Context) (all []*shard, err error) {
 }
 
 // hasName reports whether the name belongs to this map. After [Cluster.Drop], it does not.
-func (p *partitions[K]) hasName() bool {
-	known, ok := p.home.table.Kind()
-	return ok && known == p.home.target.Type
-}
+func (p *partitions[K]) hasName() bool { return p.home.table.Is(p.home.target.Type) }
 
 // claimName creates an empty replicated map with the options, so that no program can use the name
 // for another kind of map.
@@ -183,6 +181,9 @@ func (p *partitions[K]) claimName(ctx context.Context) error {
 // locate implements [places]. A key never moves to another partition. If the keys are scattered,
 // locate looks for the entry in all partitions.
 func (p *partitions[K]) locate(ctx context.Context, key K, encoded string, parts int) (int, error) {
+	if _, err := encodeKey(encoded); err != nil { // other nodes would refuse the key
+		return 0, err
+	}
 	if !p.scattered {
 		if k, ok := any(key).(PartitionKeyer); ok {
 			encoded = k.PartitionKey()
@@ -195,11 +196,11 @@ func (p *partitions[K]) locate(ctx context.Context, key K, encoded string, parts
 		questions[i] = partition.Question{Partition: i, Key: encoded}
 	}
 	how := lookup(p.target, readSettings{Linearizable: true})
-	values, err := p.home.cache.node.Partitions().Fetch(ctx, how, questions)
+	values, err := p.home.cache.node.Partitions().Read(ctx, how, questions)
 	if err != nil {
 		return 0, err
 	}
-	i := slices.IndexFunc(values, func(v partition.Value) bool { return v.Found })
+	i := slices.IndexFunc(values, func(e group.Entry) bool { return e.Found() })
 	if i < 0 {
 		return 0, fmt.Errorf("%w: the partition of a new key follows from its PartitionKey, which only the Go type has",
 			ErrNotFound)

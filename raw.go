@@ -6,33 +6,15 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/value"
 )
 
-// rawMap implements manage.Map.
+// rawMap implements manage.Map. It is a map of encoded keys and values.
 type rawMap struct {
-	untyped
-	cache *Cache
-	name  string
-	keys  value.KeyKind
-	codec value.Encoding
-	parts *Partitioned[string, []byte] // nil: the map is replicated
-	table *fsm.Table                   // of a replicated map
-}
-
-// untyped has the methods that [Map] and [Partitioned] share, for encoded keys and values.
-type untyped interface {
-	Read(ctx context.Context, key string, opts ...ReadOption) (Entry[[]byte], error)
-	Set(ctx context.Context, key string, value []byte, opts ...WriteOption) error
-	SetIfVersion(ctx context.Context, key string, old Version, value []byte, opts ...WriteOption) (Version, bool, error)
-	Delete(ctx context.Context, keys ...string) error
-	DeleteIfVersion(ctx context.Context, key string, old Version) (bool, error)
-	Expire(ctx context.Context, key string, ttl time.Duration) (bool, error)
-	Persist(ctx context.Context, key string) (bool, error)
-	Clear(ctx context.Context) error
+	entries[string, []byte]
+	keys   value.KeyKind
+	values value.Encoding
 }
 
 // Map implements manage.Cache.
@@ -43,51 +25,42 @@ func (m managed) Map(name string) (opened manage.Map, err error) {
 	if name != "" && (c.node.Find(name) == nil || name[0] == 0) {
 		return nil, wrap(what, name, fmt.Errorf("%w: there is no such map", ErrNotFound))
 	}
-	table := c.node.Table(name)
-	codec, err := value.NewCodec[[]byte]()
+	schema, _, err := newSchema[string, []byte](c, name, nil)
 	if err != nil {
 		return nil, wrap(what, name, err)
 	}
+	table := c.node.Table(name)
 	info, _ := table.Info()
 	known, options := table.Opened(), info.Options()
-	kind := known &^ (partitionedFlag | keyedFlag)
-	keys, values := kind.Split()
-	raw := &rawMap{cache: c, name: name, keys: value.KeyKind(keys), codec: value.Encoding(values), table: table}
-	schema := schema[string, []byte]{cache: c, usage: c.usages.of(name), name: name, codec: codec,
-		target: command.Target{Type: kind, Name: name, Declared: len(options) > 0}}
+	schema.target.Type, schema.target.Declared = known&^(partitionedFlag|keyedFlag), len(options) > 0
+	home := newShard(c, name, table, schema.target, c.node, options)
+	var shards places[string] = &everyNode[string]{home}
 	if isPartitioned(known) {
-		parts := newPartitions[string](schema.target, newHome(c, name, kind, known&keyedFlag != 0, options), options)
+		home = newHome(c, name, schema.target.Type, known&keyedFlag != 0, options)
+		parts := newPartitions[string](schema.target, home, options)
 		parts.inherits, parts.scattered = true, known&keyedFlag != 0
-		parts.home.inherit()
-		raw.parts = &Partitioned[string, []byte]{entries[string, []byte]{schema, parts}}
-		raw.untyped = raw.parts
-		return raw, nil
+		shards = parts
 	}
-	shard := newShard(c, name, table, schema.target, c.node, options)
-	shard.inherit()
-	raw.untyped = newMap(schema, shard)
-	return raw, nil
+	home.inherit()
+	keys, values := schema.target.Type.Split()
+	return &rawMap{entries[string, []byte]{schema, shards}, value.KeyKind(keys), value.Encoding(values)}, nil
 }
 
 // Read implements manage.Map.
 func (m *rawMap) Read(ctx context.Context, key string, linearizable bool) (manage.Entry, error) {
-	k, err := m.encodeKey(key)
+	k, err := m.parseKey(key)
 	if err != nil {
 		return manage.Entry{}, wrap("reading", m.name, err)
 	}
-	consistency := Local
-	if linearizable {
-		consistency = Linearizable
-	}
-	e, err := m.untyped.Read(ctx, k, consistency)
+	e, err := m.readAs(ctx, k, readSettings{Linearizable: linearizable})
 	if err != nil {
-		return manage.Entry{}, err
+		return manage.Entry{}, wrap("reading", m.name, err)
 	}
 	return m.entry(key, e), nil
 }
 
 func (m *rawMap) entry(key string, e Entry[[]byte]) manage.Entry {
-	text, err := value.JSON(m.codec, e.Value)
+	text, err := value.JSON(m.values, e.Value)
 	if err != nil {
 		text = nil
 	}
@@ -104,21 +77,21 @@ func (m *rawMap) options(ttl *time.Duration) []WriteOption {
 
 // Set implements manage.Map.
 func (m *rawMap) Set(ctx context.Context, key string, value []byte, ttl *time.Duration) error {
-	k, v, err := m.encode(key, value)
+	k, v, err := m.parse(key, value)
 	if err != nil {
 		return wrap("setting", m.name, err)
 	}
-	return m.untyped.Set(ctx, k, v, m.options(ttl)...)
+	return m.set(ctx, k, v, m.options(ttl))
 }
 
 // SetIfVersion implements manage.Map.
 func (m *rawMap) SetIfVersion(ctx context.Context, key string, old uint64, value []byte,
 	ttl *time.Duration) (now uint64, stored bool, err error) {
-	k, v, err := m.encode(key, value)
+	k, v, err := m.parse(key, value)
 	if err != nil {
 		return 0, false, wrap("setting if the version is the same", m.name, err)
 	}
-	version, stored, err := m.untyped.SetIfVersion(ctx, k, Version(old), v, m.options(ttl)...)
+	version, stored, err := m.setIfVersion(ctx, k, Version(old), v, m.options(ttl))
 	return uint64(version), stored, err
 }
 
@@ -127,41 +100,44 @@ func (m *rawMap) Delete(ctx context.Context, keys ...string) error {
 	encoded := make([]string, len(keys))
 	for i, key := range keys {
 		var err error
-		if encoded[i], err = m.encodeKey(key); err != nil {
+		if encoded[i], err = m.parseKey(key); err != nil {
 			return wrap("deleting", m.name, err)
 		}
 	}
-	return m.untyped.Delete(ctx, encoded...)
+	return m.delete(ctx, encoded)
 }
 
 // DeleteIfVersion implements manage.Map.
 func (m *rawMap) DeleteIfVersion(ctx context.Context, key string, old uint64) (deleted bool, err error) {
-	k, err := m.encodeKey(key)
+	k, err := m.parseKey(key)
 	if err != nil {
 		return false, wrap("deleting if the version is the same", m.name, err)
 	}
-	return m.untyped.DeleteIfVersion(ctx, k, Version(old))
+	return m.deleteIfVersion(ctx, k, Version(old))
 }
 
 // Expire implements manage.Map.
 func (m *rawMap) Expire(ctx context.Context, key string, ttl time.Duration) (found bool, err error) {
-	k, err := m.encodeKey(key)
+	k, err := m.parseKey(key)
 	if err != nil {
 		return false, wrap("changing a TTL", m.name, err)
 	}
-	return m.untyped.Expire(ctx, k, ttl)
+	return m.expire(ctx, k, ttl)
 }
 
 // Persist implements manage.Map.
 func (m *rawMap) Persist(ctx context.Context, key string) (found bool, err error) {
-	k, err := m.encodeKey(key)
+	k, err := m.parseKey(key)
 	if err != nil {
 		return false, wrap("removing a deadline", m.name, err)
 	}
-	return m.untyped.Persist(ctx, k)
+	return m.persist(ctx, k)
 }
 
-func (m *rawMap) encodeKey(key string) (string, error) {
+// Clear implements manage.Map.
+func (m *rawMap) Clear(ctx context.Context) error { return m.clear(ctx) }
+
+func (m *rawMap) parseKey(key string) (string, error) {
 	k, err := value.ParseKey(m.keys, key)
 	if err != nil {
 		return "", invalid("%w", err)
@@ -169,11 +145,11 @@ func (m *rawMap) encodeKey(key string) (string, error) {
 	return k, nil
 }
 
-func (m *rawMap) encode(key string, text []byte) (k string, v []byte, err error) {
-	if k, err = m.encodeKey(key); err != nil {
+func (m *rawMap) parse(key string, text []byte) (k string, v []byte, err error) {
+	if k, err = m.parseKey(key); err != nil {
 		return "", nil, err
 	}
-	if v, err = value.FromJSON(m.codec, text); err != nil {
+	if v, err = value.FromJSON(m.values, text); err != nil {
 		return "", nil, invalid("%w", err)
 	}
 	return k, v, nil

@@ -9,6 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/partition"
 )
 
@@ -28,9 +29,10 @@ type shard struct {
 	declared  atomic.Uint64 // the cluster in which the options have been applied; 0: none
 }
 
-// raftGroup applies operations.
+// raftGroup is the home group, or a partition.
 type raftGroup interface {
 	Do(ctx context.Context, size int, encode forward.Encode) (forward.Outcome, error)
+	Page(ctx context.Context, l group.Lookup, want group.Selection) (group.Page, error)
 	// MaxOperation returns the size in bytes of the largest operation.
 	MaxOperation() int
 	// Cluster returns a number that changes when the group has lost all entries. 0: not known.

@@ -7,7 +7,7 @@ import (
 	"iter"
 
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/group"
 )
 
 // Item is a key with its value.
@@ -22,22 +22,15 @@ type Item[K Key, V any] struct {
 //
 // If an error occurs, it comes with an empty Item, and ends the loop. While the loop runs, the node
 // keeps the old values of the entries that change. If they take more than a tenth of the memory
-// budget, the error is ErrFull. If the node receives all entries anew, or drops them, the error is
+// budget, the error is ErrFull. If the node receives all entries again, or drops them, the error is
 // ErrStale. Begin another Snapshot then.
 func (m *Map[K, V]) Snapshot(ctx context.Context, opts ...ReadOption) iter.Seq2[Item[K, V], error] {
-	return func(yield func(Item[K, V], error) bool) {
-		broken := false // the loop has ended by a break
-		err := m.snapshot(ctx, opts, func(i Item[K, V]) bool {
-			broken = !yield(i, nil)
-			return !broken
-		})
-		if err != nil && !broken {
-			yield(Item[K, V]{}, wrap("reading a snapshot", m.entries.name, err))
-		}
-	}
+	return m.entries.items("reading a snapshot", nil, func(visit func(group.Entry) bool) error {
+		return m.snapshot(ctx, opts, visit)
+	})
 }
 
-func (m *Map[K, V]) snapshot(ctx context.Context, opts []ReadOption, yield func(Item[K, V]) bool) error {
+func (m *Map[K, V]) snapshot(ctx context.Context, opts []ReadOption, visit func(group.Entry) bool) error {
 	s, err := m.entries.readSettings(opts)
 	if err != nil {
 		return err
@@ -61,30 +54,15 @@ func (m *Map[K, V]) snapshot(ctx context.Context, opts []ReadOption, yield func(
 	if m.entries.cache.node.Resets() != resets {
 		return m.snapshotErr(fsm.ErrStateReplaced)
 	}
-	if kind, ok := m.table.Kind(); ok && kind != m.entries.target.Type {
-		return mismatch(kind, m.entries.target.Type)
+	if err := m.shard.checkType(); err != nil {
+		return err
 	}
 	now, _ := m.entries.cache.node.Time()
 	if s.Linearizable {
 		now = view.Clock()
 	}
 	err = view.Walk(func(e *fsm.Entry, v *fsm.Value) bool {
-		if ctx.Err() != nil {
-			return false
-		}
-		if v.Deadline() != 0 && v.Deadline() <= now {
-			return true
-		}
-		key, err := value.DecodeKey[K](e.Key())
-		if err != nil {
-			return true // K cannot hold the key: for example an int32 and an int64
-		}
-		decoded, err := m.entries.codec.Decode(v.Bytes())
-		if err != nil {
-			m.entries.warnUnreadable(err)
-			return true
-		}
-		return yield(Item[K, V]{key, decoded})
+		return ctx.Err() == nil && (v.Deadline() != 0 && v.Deadline() <= now || visit(group.EntryOf(e, v)))
 	})
 	if ctx.Err() != nil {
 		return withContextErr(ctx, ErrTimeout)

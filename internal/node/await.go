@@ -9,7 +9,11 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/fault"
+	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -65,8 +69,32 @@ type Guarantee struct {
 	Staleness time.Duration
 }
 
+// Read returns the entry under a key of a replicated map, when a guarantee holds.
+func (n *Node) Read(ctx context.Context, t *fsm.Table, kind command.MapType, key string,
+	g Guarantee) (group.Entry, error) {
+	return n.home.Read(ctx, t, group.Lookup{Type: kind, Linearizable: g.Linearizable}, key, func() (int64, error) {
+		at, err := n.Await(ctx, g)
+		if err == nil {
+			fault.At("read confirmed", n.cfg.Clock)
+		}
+		return at, err
+	})
+}
+
+// Page returns entries of a replicated map from this node's memory.
+func (n *Node) Page(_ context.Context, l group.Lookup, want group.Selection) (group.Page, error) {
+	page, whole := n.home.Page(n.Table(l.Map), l.Type, want)
+	page.Next.Node = n.ID()
+	if from := want.From; !whole ||
+		from != (group.Cursor{}) && (from.Node != page.Next.Node || from.Resets != page.Next.Resets) {
+		return group.Page{}, fmt.Errorf("%w: the cursor belongs to another node, or this node has received all "+
+			"entries again: begin again", ErrStale)
+	}
+	return page, nil
+}
+
 // Await waits until a guarantee holds on this replica. With a data directory, it returns the time
-// for which a linearizable read holds, see [Node.NeedsStamp]. Usually the guarantee holds already.
+// for which a linearizable read holds, see [group.Group.Read]. Usually the guarantee holds already.
 // Then Await makes no context, which would take longer than the read.
 func (n *Node) Await(ctx context.Context, g Guarantee) (at int64, err error) {
 	if n.has(g.After) && n.isRecent(g) {
@@ -112,17 +140,6 @@ func (n *Node) has(p Position) bool {
 	m := n.member.Load()
 	return p == (Position{}) || clusterOf(m) == p.Cluster && m != nil &&
 		m.Home().HasApplied(p.Index) && n.home.Clock.Known()
-}
-
-// NeedsStamp reports whether a linearizable read that holds for a time cannot judge a deadline yet:
-// the deadline is between the last applied time stamp and that time. A later leader may stamp a
-// batch with a time before this deadline, and find the entry again. Or this node does not know the
-// time yet.
-func (n *Node) NeedsStamp(deadline, at int64) bool {
-	if at == 0 || deadline == 0 {
-		return false
-	}
-	return deadline <= at && deadline > n.home.State.Clock() || !n.home.Clock.Known()
 }
 
 // AwaitStamp waits for a newer time stamp in the log.

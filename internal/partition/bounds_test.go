@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/codec"
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/value"
 )
 
@@ -25,23 +26,39 @@ func TestPartsOfAValueHaveAnEnd(t *testing.T) {
 		"an announcement grows":   {partOf(1, 2, "x"), partOf(1, math.MaxUint64, "x")},
 		"half a part":             {partOf(1, 2, "xy")[:4]},
 	} {
-		var v Value
+		var v group.Entry
 		var err error
 		for _, p := range parts {
-			_, err = v.take(&codec.Reader{Rest: p})
+			_, err = readPart(&codec.Reader{Rest: p}, &v)
 		}
 		if err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
-	var v Value
+	var v group.Entry
 	for i, p := range [][]byte{partOf(1, 3, "ab"), partOf(2, 2, "c"), partOf(2, 2, "d")} { // the value changes
-		if whole, err := v.take(&codec.Reader{Rest: p}); err != nil || whole != (i == 2) {
+		if whole, err := readPart(&codec.Reader{Rest: p}, &v); err != nil || whole != (i == 2) {
 			t.Fatalf("part %d: %v, %v", i, whole, err)
 		}
 	}
-	if string(v.Bytes) != "cd" || !v.Found {
+	if string(v.Bytes) != "cd" || !v.Found() {
 		t.Errorf("got %+v", v)
+	}
+}
+
+func TestWrongPagesAreRefused(t *testing.T) {
+	want := group.Selection{From: group.Cursor{After: 7}, Limit: 1}
+	for name, page := range map[string]group.Page{
+		"it does not advance":          {More: true, Next: want.From},
+		"too many entries":             {Entries: make([]group.Entry, 2)},
+		"a negative number of entries": {Len: -1},
+	} {
+		if isAnswer(&page, want) {
+			t.Errorf("%s: accepted", name)
+		}
+	}
+	if !isAnswer(&group.Page{More: true, Next: group.Cursor{After: 8}}, want) {
+		t.Error("the next page is refused")
 	}
 }
 
@@ -61,12 +78,13 @@ func TestReadersAskLessAndLessOften(t *testing.T) {
 // FuzzMessages decodes everything that another node sends about partitions.
 func FuzzMessages(f *testing.F) {
 	f.Add(partOf(1, 3, "abc"))
-	f.Add((&Question{Partition: 3, Key: "k", Index: 7}).append(appendLookup(nil, Lookup{Map: "m"})))
-	f.Add((&page{index: 1, want: Selection{Prefix: "x"}}).append(appendLookup(nil, Lookup{Map: "m"})))
+	f.Add((&Question{Partition: 3, Key: "k", index: 7}).append(appendLookup(nil, group.Lookup{Map: "m"})))
+	page, _ := value.Marshal(response{Page: &group.Page{Entries: []group.Entry{{Key: "k", Version: 1}}}})
+	f.Add(page)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var v Value
+		var v group.Entry
 		for r := (&codec.Reader{Rest: b}); len(r.Rest) > 0; {
-			if _, err := v.take(r); err != nil {
+			if _, err := readPart(r, &v); err != nil {
 				break
 			}
 		}
@@ -79,9 +97,6 @@ func FuzzMessages(f *testing.F) {
 			if q := readQuestion(&rest); q.Partition < 0 || q.offset < 0 {
 				t.Errorf("question %+v", q)
 			}
-		}
-		if q := readPage(&r); q.want.Limit < 0 {
-			t.Errorf("page %+v", q)
 		}
 		_ = value.Unmarshal(b, maxMessage, new(request))
 		_ = value.Unmarshal(b, maxMessage, new(response))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/codec"
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/group"
 )
 
 // The encoding of questions and values. Numbers are variable-length.
@@ -16,7 +17,7 @@ import (
 
 func appendNumber(b []byte, n uint64) []byte { return binary.AppendUvarint(b, n) }
 
-func appendLookup(b []byte, l Lookup) []byte {
+func appendLookup(b []byte, l group.Lookup) []byte {
 	linearizable := byte(0)
 	if l.Linearizable {
 		linearizable = 1
@@ -24,8 +25,8 @@ func appendLookup(b []byte, l Lookup) []byte {
 	return codec.AppendBytes(append(b, linearizable, byte(l.Type)), l.Map)
 }
 
-func readLookup(r *codec.Reader) Lookup {
-	return Lookup{
+func readLookup(r *codec.Reader) group.Lookup {
+	return group.Lookup{
 		Linearizable: r.Byte("linearizable") != 0,
 		Type:         command.MapType(r.Byte("map type")),
 		Map:          string(r.Bytes("map", command.MaxName)),
@@ -34,14 +35,14 @@ func readLookup(r *codec.Reader) Lookup {
 
 func (q *Question) append(b []byte) []byte {
 	b = codec.AppendBytes(appendNumber(b, uint64(q.Partition)), q.Key)
-	return appendNumber(appendNumber(appendNumber(b, q.Index), uint64(q.offset)), q.version)
+	return appendNumber(appendNumber(appendNumber(b, q.index), uint64(q.offset)), q.version)
 }
 
 func readQuestion(r *codec.Reader) Question {
 	return Question{
 		Partition: readInt(r, "partition"),
 		Key:       string(r.Bytes("key", command.MaxKey)),
-		Index:     r.Uvarint("index"),
+		index:     r.Uvarint("index"),
 		offset:    readInt(r, "offset"),
 		version:   r.Uvarint("version"),
 	}
@@ -49,3 +50,28 @@ func readQuestion(r *codec.Reader) Question {
 
 // readInt reads a number that is never negative, also if an int has 32 bits.
 func readInt(r *codec.Reader, field string) int { return int(min(r.Uvarint(field), math.MaxInt32)) }
+
+func appendValue(b []byte, e *group.Entry, index uint64, q *Question) []byte {
+	part := e.Bytes
+	if q.version == e.Version && q.offset <= len(part) {
+		part = part[q.offset:]
+	}
+	b = appendNumber(append(b, found), index)
+	b = appendNumber(appendNumber(appendNumber(b, e.Version), uint64(e.Deadline)), uint64(len(e.Bytes)))
+	return codec.AppendBytes(b, part[:min(len(part), maxValues)])
+}
+
+// readPart appends the next part of a value, and reports whether it was the last one.
+func readPart(r *codec.Reader, v *group.Entry) (whole bool, err error) {
+	version, deadline, size := r.Uvarint("version"), int64(r.Uvarint("deadline")), r.Uvarint("size")
+	part := r.Bytes("part", command.MaxOp)
+	if v.Version != version {
+		*v = group.Entry{Version: version}
+	}
+	got := uint64(len(v.Bytes) + len(part))
+	if r.Err != nil || size > command.MaxOp || got > size || len(part) == 0 && got < size {
+		return false, errMalformed // the other node could send parts without an end
+	}
+	v.Deadline, v.Bytes = deadline, append(v.Bytes, part...)
+	return got == size, nil
+}

@@ -177,7 +177,7 @@ func (p *Partition) load(ctx context.Context, q *Load) (s LoadState, err error) 
 	t := p.Table(q.Map)
 	s.Changed, s.Now = t.LastChange(q.Key) // before the lookup, so a later value counts as a change
 	_, v := t.Lookup(q.Type, q.Key)
-	s.Found = v != nil && (v.Deadline() == 0 || !p.Clock.Passed(v.Deadline()))
+	s.Found = v != nil && !p.Passed(v.Deadline())
 	_, s.Index = p.Seen()
 	if s.Found && s.Claimed {
 		s.Claimed = false
@@ -190,26 +190,15 @@ func (p *Partition) load(ctx context.Context, q *Load) (s LoadState, err error) 
 // ends.
 func (p *Partition) AskLeader(ctx context.Context, q Load) (state LoadState, err error) {
 	defer forward.Catch(p.of.cfg.Fail, &err)
-	ctx, cancel := p.of.cfg.Home.Writes.Bound(ctx)
-	defer cancel()
-	for tried := 0; ; tried++ {
-		m, node := p.of.member.Load(), p.nodeFor(true, tried)
-		if m != nil && node != "" {
-			q.Node = m.Home().Incarnation
-			r, err := p.of.exchange(ctx, m, node, &request{
-				Ask:   askLoad,
-				Items: []item{{Partition: int(p.number - 1)}},
-				Load:  q,
-			})
-			if err == nil && len(r.Items) == 1 && r.Items[0].Error == "" {
-				p.Saw(r.Load.Index)
-				return r.Load, nil
-			}
+	err = p.of.retry(ctx, func(ctx context.Context, tried int) bool {
+		r, ok := p.askNode(ctx, p.nodeFor(tried), &request{Ask: askLoad, Load: q})
+		if ok {
+			state = r.Load
+			p.Saw(state.Index)
 		}
-		if err := p.failed(ctx, tried); err != nil {
-			return LoadState{}, err
-		}
-	}
+		return ok
+	})
+	return state, err
 }
 
 // KeepClaim renews the claim to a value until the returned function is called, which ends the

@@ -46,6 +46,7 @@ const (
 	askAbandon                // a node shall not receive a partition any more: you are that node, or you lead
 	askLeave                  // you are the home leader: this node is about to close, see Partitions.leave
 	askLoad                   // you lead: a value is missing, see Load
+	askPage                   // you have a copy: send some entries of a map
 )
 
 // request asks a node about some partitions.
@@ -54,6 +55,7 @@ type request struct {
 	Copies   int // of askOpen
 	Items    []item
 	Load     Load                // of askLoad
+	Scan     *scan               // of askPage
 	View     []monitor.Partition // of askStatus: what the home leader saw last
 	MakeRoom bool                // of askStatus: there will be partitions
 }
@@ -79,7 +81,8 @@ type response struct {
 	Waits   bool
 	Missing string // of askWhole: what is missing, "" if nothing is
 	Items   []answer
-	Load    LoadState // of askLoad
+	Load    LoadState   // of askLoad
+	Page    *group.Page // of askPage
 }
 
 // answer describes a replica.
@@ -212,9 +215,14 @@ func (p *Partitions) handle(ctx context.Context, m *cluster.Member, q *request) 
 		return r
 	}
 	r := response{Items: make([]answer, len(q.Items))}
-	if q.Ask == askLoad && len(q.Items) == 1 && q.Items[0].Partition >= 0 && q.Items[0].Partition < len(all) {
+	if (q.Ask == askLoad || q.Ask == askPage) && len(q.Items) == 1 && uint(q.Items[0].Partition) < uint(len(all)) {
 		var err error
-		if r.Load, err = all[q.Items[0].Partition].load(ctx, &q.Load); err != nil {
+		if part := all[q.Items[0].Partition]; q.Ask == askLoad {
+			r.Load, err = part.load(ctx, &q.Load)
+		} else {
+			r.Page, err = part.page(q.Scan)
+		}
+		if err != nil {
 			r.Items[0].Error = err.Error()
 		}
 		return r

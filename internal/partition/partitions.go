@@ -113,7 +113,6 @@ func (p *Partitions) Run(ctx context.Context, m *cluster.Member) {
 	}
 	m.Hub().Handle(0, Kind, p.serve)
 	m.Hub().Handle(0, ReadKind, p.serveRead)
-	m.Hub().Handle(0, ScanKind, p.serveScan)
 	leading := panics.Group{Fail: p.cfg.Fail}
 	leading.Go(func() { p.lead(ctx, m) })
 	p.follow(ctx, m)

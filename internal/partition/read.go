@@ -10,7 +10,6 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/codec"
-	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -22,26 +21,10 @@ import (
 type Question struct {
 	Partition int
 	Key       string
-	Index     uint64 // the copy must have applied the log up to here
+	index     uint64 // the copy must have applied the log up to here
 	offset    int    // of the rest of a large value
 	version   uint64 // of that value, 0: any
 	tried     int    // the number of nodes that could not answer
-}
-
-// Value is the answer to a question.
-type Value struct {
-	Found    bool
-	Bytes    []byte
-	Version  uint64
-	Deadline int64 // by the cluster's time; 0: none
-}
-
-// Lookup says in which map the keys are, and how recent the values must be.
-type Lookup struct {
-	Type command.MapType
-	Map  string
-	// Linearizable means that the values include everything that was acknowledged before the call.
-	Linearizable bool
 }
 
 // Table returns this node's part of a map.
@@ -53,37 +36,79 @@ func (p *Partition) Table(name string) *fsm.Table {
 	return t.(*fsm.Table)
 }
 
-// IsCurrent reports whether this node has a copy of the partition with everything that readers on
-// this node may have seen.
-func (p *Partition) IsCurrent() bool {
-	_, index := p.Seen()
-	return p.holds.Load() && p.HasApplied(index)
+// ErrNoCopy is returned if a node has no copy of a partition, or only an old copy.
+var ErrNoCopy = errors.New("the node has no recent copy of the partition")
+
+// has reports whether this node has a copy that has applied the log up to an index.
+func (p *Partition) has(index uint64) bool { return p.holds.Load() && p.HasApplied(index) }
+
+// Read returns the entry under a key from this node's copy. The copy must have applied the log up
+// to an index, and must have everything that readers on this node may have seen.
+func (p *Partition) Read(ctx context.Context, t *fsm.Table, l group.Lookup, key string,
+	index uint64) (group.Entry, error) {
+	_, seen := p.Seen()
+	return p.read(ctx, t, l, key, max(index, seen))
 }
 
-// Fetch asks other nodes for some values. It asks each node once, unless the node cannot answer.
-// The values belong to the caller.
-func (p *Partitions) Fetch(ctx context.Context, l Lookup, questions []Question) (values []Value, err error) {
+// read is Read for any node's readers. Only the leader can answer a linearizable read.
+func (p *Partition) read(ctx context.Context, t *fsm.Table, l group.Lookup, key string,
+	index uint64) (group.Entry, error) {
+	e, err := p.Group.Read(ctx, t, l, key, func() (at int64, err error) {
+		if l.Linearizable {
+			at, err = p.confirm(ctx)
+		}
+		if !p.has(index) {
+			err = ErrNoCopy
+		}
+		return at, err
+	})
+	if !p.holds.Load() { // this node has given up its copy during the read
+		return group.Entry{}, ErrNoCopy
+	}
+	return e, err
+}
+
+// Fetch is Read on any node that has a copy. It asks the leader first.
+func (p *Partition) Fetch(ctx context.Context, l group.Lookup, key string, index uint64) (group.Entry, error) {
+	_, seen := p.Seen()
+	found, q := make([]group.Entry, 1), Question{Partition: int(p.number - 1), Key: key, index: max(index, seen)}
+	if err := p.of.fetch(ctx, l, []Question{q}, []int{0}, found); err != nil {
+		return group.Entry{}, err
+	}
+	return found[0], nil
+}
+
+// Read returns the entries under several keys: from this node's copies where they are recent
+// enough, else from other nodes.
+func (p *Partitions) Read(ctx context.Context, l group.Lookup, questions []Question) (found []group.Entry, err error) {
 	defer forward.Catch(p.cfg.Fail, &err)
+	found = make([]group.Entry, len(questions))
+	var open []int
+	for i, q := range questions {
+		part := p.All()[q.Partition]
+		if found[i], err = part.Read(ctx, part.Table(l.Map), l, q.Key, 0); err != nil {
+			_, questions[i].index = part.Seen()
+			open = append(open, i)
+		}
+	}
+	return found, p.fetch(ctx, l, questions, open, found)
+}
+
+// fetch asks nodes with copies the open questions. It asks each node once, unless the node cannot
+// answer.
+func (p *Partitions) fetch(ctx context.Context, l group.Lookup, questions []Question, open []int,
+	values []group.Entry) error {
 	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)
 	defer cancel()
 	all := p.All()
-	values = make([]Value, len(questions))
-	open := make([]int, len(questions))
-	for i := range open {
-		open[i] = i
-	}
 	for rounds := 0; len(open) > 0; rounds++ {
-		if err := p.cfg.Home.Writes.Err(); err != nil {
-			return nil, err
+		if err := p.awaitAttempt(ctx, rounds); err != nil {
+			return err
 		}
-		if ctx.Err() != nil {
-			return nil, p.cfg.Home.Writes.Unreached(ctx)
-		}
-		retryPause(ctx, rounds)
 		nodes := make(map[string][]int) // the questions for each node
 		for _, i := range open {
 			q := &questions[i]
-			node := all[q.Partition].nodeFor(l.Linearizable, q.tried)
+			node := all[q.Partition].nodeFor(q.tried)
 			nodes[node] = append(nodes[node], i)
 		}
 		var mu sync.Mutex // guards open
@@ -103,7 +128,7 @@ func (p *Partitions) Fetch(ctx context.Context, l Lookup, questions []Question) 
 			rounds = 0 // large values arrive in several rounds
 		}
 	}
-	return values, nil
+	return nil
 }
 
 // offsets returns the size of all parts of values that have arrived.
@@ -132,8 +157,39 @@ func retryPause(ctx context.Context, tried int) {
 	}
 }
 
+// awaitAttempt returns when this node may ask again, or with the reason why it may not.
+func (p *Partitions) awaitAttempt(ctx context.Context, tried int) error {
+	if retryPause(ctx, tried); ctx.Err() != nil {
+		return p.cfg.Home.Writes.Unreached(ctx)
+	}
+	return p.cfg.Home.Writes.Err()
+}
+
+// retry calls attempt until it succeeds, or ctx ends.
+func (p *Partitions) retry(ctx context.Context, attempt func(ctx context.Context, tried int) bool) error {
+	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)
+	defer cancel()
+	for tried := 0; !attempt(ctx, tried); tried++ {
+		if err := p.awaitAttempt(ctx, tried); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// askNode sends a node a request about this partition, and reports whether the node has handled it.
+func (p *Partition) askNode(ctx context.Context, node string, q *request) (response, bool) {
+	m := p.of.member.Load()
+	if m == nil || node == "" {
+		return response{}, false
+	}
+	q.Items, q.Load.Node = []item{{Partition: int(p.number - 1)}}, m.Home().Incarnation
+	r, err := p.of.exchange(ctx, m, node, q)
+	return r, err == nil && len(r.Items) == 1 && r.Items[0].Error == ""
+}
+
 // nodeFor returns the node that gets a question next. Usually the leader has the newest entries.
-func (p *Partition) nodeFor(leads bool, tried int) string {
+func (p *Partition) nodeFor(tried int) string {
 	if l, ok := p.KnownLeader(); ok && tried == 0 {
 		return string(wire.Address(l.Addr, l.Incarnation))
 	}
@@ -145,8 +201,8 @@ func (p *Partition) nodeFor(leads bool, tried int) string {
 }
 
 // ask asks one node some of the questions. It returns those that have no answer yet.
-func (p *Partitions) ask(ctx context.Context, node string, l Lookup, questions []Question, some []int,
-	values []Value) (open []int) {
+func (p *Partitions) ask(ctx context.Context, node string, l group.Lookup, questions []Question, some []int,
+	values []group.Entry) (open []int) {
 	defer func() {
 		for _, i := range open {
 			questions[i].tried++
@@ -204,14 +260,14 @@ func (p *Partitions) ask(ctx context.Context, node string, l Lookup, questions [
 
 // take takes the answer to a question. It returns false if a part of the value has yet to come, and
 // an error if the answer cannot be right.
-func (p *Partitions) take(r *codec.Reader, code byte, q *Question, v *Value) (whole bool, err error) {
+func (p *Partitions) take(r *codec.Reader, code byte, q *Question, v *group.Entry) (whole bool, err error) {
 	index := r.Uvarint("index")
 	if code == absent {
-		*v = Value{}
-	} else if whole, err = v.take(r); err != nil {
-		*v = Value{}
+		*v = group.Entry{}
+	} else if whole, err = readPart(r, v); err != nil {
+		*v = group.Entry{}
 	}
-	q.offset, q.version = len(v.Bytes), v.Version
+	v.Key, q.offset, q.version = q.Key, len(v.Bytes), v.Version
 	if r.Err != nil {
 		return false, r.Err
 	}
@@ -222,27 +278,11 @@ func (p *Partitions) take(r *codec.Reader, code byte, q *Question, v *Value) (wh
 	return false, err
 }
 
-// take appends the next part of a value, and reports whether it was the last one.
-func (v *Value) take(r *codec.Reader) (whole bool, err error) {
-	version, deadline, size := r.Uvarint("version"), int64(r.Uvarint("deadline")), r.Uvarint("size")
-	part := r.Bytes("part", command.MaxOp)
-	if v.Version != version {
-		*v = Value{Version: version}
-	}
-	got := uint64(len(v.Bytes) + len(part))
-	if r.Err != nil || size > command.MaxOp || got > size || len(part) == 0 && got < size {
-		return false, errMalformed // the other node could send parts without an end
-	}
-	v.Found, v.Deadline, v.Bytes = true, deadline, append(v.Bytes, part...)
-	return got == size, nil
-}
-
 // ReadKind is the kind of the requests for values, see internal/link.
 const ReadKind link.Kind = 19
 
 const (
-	// maxQuestions is the size from which on a request takes no more questions, and maxValues the
-	// size from which on an answer takes no more values.
+	// A request is full when it reaches maxQuestions bytes, and an answer at maxValues bytes.
 	maxQuestions = 128 << 10
 	maxValues    = 128 << 10
 )
@@ -278,76 +318,42 @@ func (p *Partitions) look(ctx context.Context, body []byte) (answers []byte) {
 		if r.Err != nil || q.Partition >= len(all) {
 			return append(answers, refused)
 		}
-		answers = all[q.Partition].look(ctx, &l, &q, answers)
+		answers = all[q.Partition].look(ctx, l, &q, answers)
 	}
 	return answers
 }
 
 // look appends the answer to one question.
-func (p *Partition) look(ctx context.Context, l *Lookup, q *Question, answers []byte) []byte {
-	if l.Linearizable {
-		if err := p.confirm(ctx); err != nil {
-			return append(answers, refused)
-		}
-	}
-	resets := p.State.Resets()
-	if !p.holds.Load() || !p.HasApplied(q.Index) {
+func (p *Partition) look(ctx context.Context, l group.Lookup, q *Question, answers []byte) []byte {
+	t := p.Table(l.Map)
+	e, err := p.read(ctx, t, l, q.Key, q.index)
+	_, index := p.Seen() // after the read: the value may be that new
+	if err != nil {
 		return append(answers, refused)
 	}
-	t := p.Table(l.Map)
-	e, v := t.Lookup(l.Type, q.Key)
-	if l.Linearizable && v != nil && v.Deadline() > p.State.Clock() && p.Clock.Passed(v.Deadline()) {
-		// A later leader may stamp a batch with a time before the deadline, and find the entry
-		// again.
-		if _, err := p.Writes.Mark(ctx); err != nil {
-			return append(answers, refused)
-		}
-	}
-	_, index := p.Seen() // after the lookup: the value may be that new
-	if !p.holds.Load() || p.State.Resets() != resets {
-		return append(answers, refused) // the state may have gone during the lookup
-	}
-	if v == nil || p.Clock.Passed(v.Deadline()) && v.Deadline() != 0 {
+	own, _ := e.Own()
+	if own == nil {
 		return appendNumber(append(answers, absent), index)
 	}
-	t.MarkRead(e)
-	return appendValue(answers, v, index, q)
+	t.MarkRead(own)
+	return appendValue(answers, &e, index, q)
 }
 
 // confirm makes sure that this node leads, and has applied everything that was acknowledged before.
-func (p *Partition) confirm(ctx context.Context) error {
+// It returns the time for which that holds.
+func (p *Partition) confirm(ctx context.Context) (int64, error) {
 	r := p.Replica()
 	if r == nil {
-		return errNotLeader
+		return 0, errNotLeader
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	var at group.ReadPoint
-	var err error
-	if at, err = r.ReadPoint(ctx); err == nil && (!r.AwaitApplied(ctx, at.Index) || !p.of.InContact()) {
+	at, err := r.ReadPoint(ctx)
+	if err == nil && (!r.AwaitApplied(ctx, at.Index) || !p.of.InContact()) {
 		err = errNotLeader
 	}
-	return err
-}
-
-func appendValue(b []byte, v *fsm.Value, index uint64, q *Question) []byte {
-	whole := v.Bytes()
-	part := whole
-	if q.version == v.Version() && q.offset <= len(whole) {
-		part = whole[q.offset:]
-	}
-	b = appendNumber(append(b, found), index)
-	b = appendNumber(appendNumber(appendNumber(b, v.Version()), uint64(v.Deadline())), uint64(len(whole)))
-	return codec.AppendBytes(b, part[:min(len(part), maxValues)])
+	return at.Time, err
 }
 
 // errMalformed is returned for a message that another node cannot have sent.
 var errMalformed = fmt.Errorf("%w: a malformed question about a partition", forward.ErrInvalid)
-
-// malformed returns the error of a reader as an errMalformed.
-func malformed(r *codec.Reader) error {
-	if r.Err != nil {
-		return fmt.Errorf("%w: %w", errMalformed, r.Err)
-	}
-	return nil
-}

@@ -76,7 +76,7 @@ type statement struct {
 func TestBothKindsOfMaps(t *testing.T) {
 	t.Parallel()
 	for name, statements := range map[string][]statement{
-		"methods": methodStatements, "errors": errorStatements, "loads": loadStatements,
+		"methods": methodStatements, "errors": errorStatements, "reads": readStatements, "loads": loadStatements,
 	} {
 		eachKind(t, name, func(t *testing.T, s *stage) {
 			s.start(t, imdgotest.With(imdgo.WithMaxValueSize(1000)))
