@@ -18,39 +18,22 @@ type memoryAccount struct {
 	pinned      int64  // part of used: maps without eviction
 	limit       int64  // used never exceeds limit
 	target      int64  // the smallest budget; limit falls to it as entries are evicted
-	budgets     map[string]int64
+	budgetOf    string // the member with that budget
 	removals    removals
 }
 
 func newMemoryAccount() *memoryAccount {
-	return &memoryAccount{limit: math.MaxInt64, target: math.MaxInt64, budgets: make(map[string]int64)}
+	return &memoryAccount{limit: math.MaxInt64, target: math.MaxInt64}
 }
 
-// setBudget sets the budget of a member. A budget of 0 removes the member's budget.
+// setBudget sets the budget that all members keep to.
 func (a *memoryAccount) setBudget(b command.Budget) {
-	if b.Bytes == 0 {
-		delete(a.budgets, b.Member)
-	} else {
-		a.budgets[b.Member] = b.Bytes
-	}
-	_, a.target = a.minBudget()
+	a.budgetOf, a.target = b.Member, b.Bytes
 	a.adjustLimit()
 }
 
 // adjustLimit moves the limit as close to the smallest budget as the current entries allow.
 func (a *memoryAccount) adjustLimit() { a.limit = max(a.target, min(a.limit, a.used)) }
-
-// minBudget returns the smallest budget and its member. If budgets are equal, the first member by
-// name wins.
-func (a *memoryAccount) minBudget() (member string, bytes int64) {
-	bytes = math.MaxInt64
-	for name, b := range a.budgets {
-		if b < bytes || b == bytes && name < member {
-			member, bytes = name, b
-		}
-	}
-	return member, bytes
-}
 
 // Account describes the memory of the machine, in bytes, and its counters. All figures belong to
 // one moment between two log entries.

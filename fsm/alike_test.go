@@ -11,7 +11,7 @@ import (
 // and with 64 bits. Also run this test with GOARCH=386.
 func TestStateIsEqualOnEveryArchitecture(t *testing.T) {
 	r := newReplica(t)
-	decided := command.Decisions{Budgets: []command.Budget{{Member: "n1", Bytes: 10_000}}}
+	decided := command.Decisions{Limit: command.Budget{Member: "n1", Bytes: 10_000}}
 	for i := range 200 {
 		if i > 0 { // the batch may evict everything that was written before, the oldest first
 			decided.Victims.Add(sessions.Name, fmt.Sprint("key", i-1), uint64(i))
@@ -22,9 +22,9 @@ func TestStateIsEqualOnEveryArchitecture(t *testing.T) {
 		if err := r.Apply(uint64(i+1), entryOf(stamp, stamp, &decided, part)); err != nil {
 			t.Fatal(err)
 		}
-		decided.Budgets = nil
+		decided.Limit = command.Budget{}
 	}
-	const entries, hash = 27, 0x35e86c0e0f9ecc18
+	const entries, hash = 27, 0x697330492ad230bc
 	if n, h := r.Account().Entries, r.hash(); n != entries || h != hash {
 		t.Errorf("%d entries and the state hash %#x, want %d and %#x", n, h, entries, uint64(hash))
 	}

@@ -1,5 +1,5 @@
 // Package fsm is the replicated state machine of the cache. It holds maps of entries with versions
-// and deadlines, the cluster's clock, the memory budgets, and the results of recent requests.
+// and deadlines, the cluster's clock, the memory limit, and the results of recent requests.
 //
 // A [Machine] is a pure function of the log: the same log entries produce the same state on every
 // node. The package therefore reads no clock, starts no goroutine, does no I/O and uses no random

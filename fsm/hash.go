@@ -7,7 +7,7 @@ import (
 )
 
 // Hash returns a digest of the whole state and its log index. The digest covers entries with
-// versions and deadlines, declarations, request results, removals, budgets and the clock. Nodes at
+// versions and deadlines, declarations, request results, removals, limit and clock. Nodes at
 // the same index have the same digest. Hash visits every entry, about 0.2 µs each, and blocks
 // Apply.
 //
@@ -35,7 +35,8 @@ func (m *Machine) Checksum() Checksum {
 func (m *Machine) hash() uint64 {
 	d := newDigest()
 	d.numbers(m.version, uint64(m.clock.Load()), uint64(m.wall), uint64(m.limit))
-	d.numbers(m.hashTables(), m.hashOrigins(), m.hashBudgets())
+	d.numbers(m.hashTables(), m.hashOrigins(), uint64(m.target))
+	d.text(m.budgetOf)
 	_, _ = d.Write(m.removals.record())
 	return d.Sum64()
 }
@@ -65,16 +66,6 @@ func (s *mapState) hash() (sum uint64) {
 		_, _ = d.Write(v.Bytes()) // a Digest never fails
 		sum += d.Sum64()
 	})
-	return sum
-}
-
-func (m *Machine) hashBudgets() (sum uint64) {
-	for member, bytes := range m.budgets {
-		d := newDigest()
-		d.text(member)
-		d.numbers(uint64(bytes))
-		sum += d.Sum64()
-	}
 	return sum
 }
 

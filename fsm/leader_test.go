@@ -152,7 +152,7 @@ func (l *leader) randomWrite(target command.Target) (op, map[string]int) {
 func TestVictimsSufficeAfterFewRounds(t *testing.T) {
 	for seed := range uint64(8) {
 		l := newLeader(t, seed)
-		l.batch(command.Decisions{Budgets: []command.Budget{{Member: "n1", Bytes: 1 << 20 << (seed % 5)}}})
+		l.batch(command.Decisions{Limit: command.Budget{Member: "n1", Bytes: 1 << 20 << (seed % 5)}})
 		targets := l.declareMaps(1 + l.IntN(12))
 		codes := make(map[command.Code]int)
 		for range 400 {

@@ -23,7 +23,7 @@ func TestVictimListIsBoundedInBytes(t *testing.T) {
 	}
 	r.do(0, command.AppendDeclare(nil, patience, target("own"),
 		[]command.Option{{Field: command.FieldEntries, Value: 1}}))
-	full := &command.Decisions{Budgets: []command.Budget{{Member: "n1", Bytes: r.Account().Used}}}
+	full := &command.Decisions{Limit: command.Budget{Member: "n1", Bytes: r.Account().Used}}
 	if err := r.Apply(r.Index()+1, entryOf(0, 0, full)); err != nil {
 		t.Fatal(err)
 	}

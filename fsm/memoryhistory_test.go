@@ -13,15 +13,14 @@ import (
 // This file adds budgets, limits and victims to the random histories. The machine under test
 // chooses some of the victims, and the others are random.
 
-func (h *history) budgets() (budgets []command.Budget) {
+func (h *history) budget() (b command.Budget) {
 	for h.IntN(12) == 0 {
-		b := command.Budget{Member: []string{"n1", "n2", "n3"}[h.IntN(3)], Bytes: 500 + h.Int64N(5000)}
+		b = command.Budget{Member: []string{"n1", "n2", "n3"}[h.IntN(3)], Bytes: 500 + h.Int64N(5000)}
 		if h.IntN(4) == 0 {
-			b.Bytes = 0
+			b.Bytes = math.MaxInt64
 		}
-		budgets = append(budgets, b)
 	}
-	return budgets
+	return b
 }
 
 func (h *history) options() (options []command.Option) {

@@ -79,7 +79,7 @@ type modelPart struct {
 
 type modelBatch struct {
 	stamp, wall int64
-	budgets     []command.Budget
+	budget      command.Budget
 	expire      int
 	victims     []modelVictim
 	parts       []modelPart
@@ -88,8 +88,8 @@ type modelBatch struct {
 // apply returns the results of every part.
 func (m *model) apply(b modelBatch) (results [][]command.Result) {
 	m.clock, m.wall = max(m.clock, b.stamp), b.wall
-	for _, budget := range b.budgets {
-		m.setBudget(budget)
+	if b.budget.Bytes > 0 {
+		m.setBudget(b.budget)
 	}
 	for n, removed := 0, 1; n < b.expire && removed > 0; n += removed {
 		removed = m.expireNext(nil)
@@ -313,7 +313,7 @@ func (m *model) machine(r *rand.Rand) *Machine {
 	n := New(nil)
 	n.version, n.wall, n.removals = m.version, m.wall, removals{slices.Clone(m.removals.slots), m.removals.founded}
 	n.clock.Store(m.clock)
-	n.limit, n.target, n.budgets = m.limit, m.target(), maps.Clone(m.budgets)
+	n.limit, n.target, n.budgetOf = m.limit, m.budget.Bytes, m.budget.Member
 	for _, name := range shuffled(r, m.maps) {
 		mm := m.maps[name]
 		s := n.newMap(mm.kind, declaredTTL{mm.ttl, mm.declared}, mm.limits)
@@ -474,7 +474,7 @@ func (b modelBatch) entry() []byte {
 	for _, p := range b.parts {
 		parts = append(parts, p.part())
 	}
-	d := command.Decisions{Budgets: b.budgets, Expire: b.expire}
+	d := command.Decisions{Limit: b.budget, Expire: b.expire}
 	for _, v := range b.victims {
 		if v.newRun {
 			d.Victims.Done()

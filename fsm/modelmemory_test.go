@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"fmt"
-	"maps"
 	"math"
 
 	"github.com/inelpandzic/imdgo/internal/command"
@@ -11,12 +10,12 @@ import (
 // modelMemory is the part of the model that covers memory limits and evictions.
 type modelMemory struct {
 	limit      int64
-	budgets    map[string]int64
+	budget     command.Budget
 	candidates []*modelCandidate // of the current log entry
 }
 
 func newModelMemory() modelMemory {
-	return modelMemory{limit: math.MaxInt64, budgets: map[string]int64{}}
+	return modelMemory{limit: math.MaxInt64, budget: command.Budget{Bytes: math.MaxInt64}}
 }
 
 // modelVictim is a victim in a log entry. A malformed victim has a key that is too long.
@@ -58,18 +57,8 @@ func (m *model) used() (used, pinned int64) {
 	return used, pinned
 }
 
-// target returns the smallest budget.
-func (m *model) target() int64 {
-	smallest := int64(math.MaxInt64)
-	for _, b := range m.budgets {
-		smallest = min(smallest, b)
-	}
-	return smallest
-}
-
 func (m *model) setBudget(b command.Budget) {
-	m.budgets[b.Member] = b.Bytes
-	maps.DeleteFunc(m.budgets, func(_ string, bytes int64) bool { return bytes == 0 })
+	m.budget = b
 	m.adjustLimit()
 }
 
@@ -77,7 +66,7 @@ func (m *model) setBudget(b command.Budget) {
 // allow.
 func (m *model) adjustLimit() {
 	used, _ := m.used()
-	m.limit = max(m.target(), min(m.limit, used))
+	m.limit = max(m.budget.Bytes, min(m.limit, used))
 }
 
 func (mm *modelMap) declare(o command.Option) {
@@ -216,7 +205,7 @@ func (m *model) evictExcess() {
 			n += max(expired, 1)
 		}
 	}
-	shrink(nil, func() bool { used, _ := m.used(); return used > m.target() })
+	shrink(nil, func() bool { used, _ := m.used(); return used > m.budget.Bytes })
 	m.adjustLimit()
 	for _, mm := range m.maps {
 		if !mm.pinned() {
@@ -232,12 +221,12 @@ func (m *model) checkMemory(n *Machine) error {
 	for _, mm := range m.maps {
 		entries += len(mm.entries)
 	}
-	if a := n.Account(); a.Entries != entries || a.Used != used || a.Limit != m.limit || a.Target != m.target() {
+	if a := n.Account(); a.Entries != entries || a.Used != used || a.Limit != m.limit || a.Target != m.budget.Bytes {
 		return fmt.Errorf("account %+v, want %d entries of %d bytes, limit %d, target %d", a, entries, used, m.limit,
-			m.target())
+			m.budget.Bytes)
 	}
-	if n.pinned != pinned || !maps.Equal(n.Budgets(), m.budgets) {
-		return fmt.Errorf("%d pinned bytes, budgets %v, want %d, %v", n.pinned, n.Budgets(), pinned, m.budgets)
+	if n.pinned != pinned || n.budgetOf != m.budget.Member {
+		return fmt.Errorf("%d pinned bytes, budget of %v, want %d, %v", n.pinned, n.budgetOf, pinned, m.budget)
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func (h *history) batch() modelBatch {
 		b.expire = h.IntN(10)
 	}
 	if h.limited {
-		b.budgets, b.victims = h.budgets(), h.victims()
+		b.budget, b.victims = h.budget(), h.victims()
 	}
 	for range h.IntN(4) {
 		if len(h.past) > 0 && h.IntN(4) == 0 {
@@ -260,7 +260,7 @@ func TestHashDetectsEveryDifference(t *testing.T) {
 		m := h.model
 		m.clock += second // later than the deadlines of all results except those added below
 		m.dropExpired()
-		m.limit, m.budgets = 1<<30, map[string]int64{"n1": 1 << 20, "n2": 1 << 21}
+		m.limit, m.budget = 1<<30, command.Budget{Member: "n1", Bytes: 1 << 20}
 		m.maps["x"] = &modelMap{
 			kind:     3,
 			declared: true,
@@ -325,10 +325,8 @@ func TestHashDetectsEveryDifference(t *testing.T) {
 		"policy":          func(m *model) { m.maps["x"].limits.policy = command.S3FIFO },
 		"no eviction":     func(m *model) { m.maps["x"].limits.policy = command.NoEviction },
 		"limit":           func(m *model) { m.limit++ },
-		"budget":          func(m *model) { m.budgets["n2"]++ },
-		"one budget less": func(m *model) { delete(m.budgets, "n2") },
-		"budget's owner":  func(m *model) { m.budgets["n3"] = m.budgets["n2"]; delete(m.budgets, "n2") },
-		"budgets swapped": func(m *model) { b := m.budgets; b["n1"], b["n2"] = b["n2"], b["n1"] },
+		"budget":          func(m *model) { m.budget.Bytes++ },
+		"budget's owner":  func(m *model) { m.budget.Member = "n2" },
 		"name":            func(m *model) { m.maps["y"] = m.maps["x"]; delete(m.maps, "x") },
 		"another map":     func(m *model) { m.maps["y"] = &modelMap{} },
 		"map emptied":     func(m *model) { m.maps["x"].entries = nil },

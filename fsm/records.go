@@ -2,42 +2,42 @@ package fsm
 
 import (
 	"encoding/binary"
+
+	"github.com/inelpandzic/imdgo/internal/command"
 )
 
 // The records of a snapshot. The first byte is the type of the record. Numbers are big endian and
 // have a fixed size, so the machine can compute the size of a stream from its counters.
 //
-//	head    index clock wall version limit
+//	head    index clock wall version limit target member
 //	map     type flags ttl entries bytes policy name
 //	entry   version deadline key-length key value     of the preceding map
 //	origin  id firstPending maxNotAfter row*          row = sequence notAfter code version
-//	budget  bytes member
 //	removed version*                                  one for each slot of removals
 const (
 	recordHead = iota + 1
 	recordMap
 	recordEntry
 	recordOrigin
-	recordBudget
 	recordRemovals
 )
 
 const (
-	headRecord    = 1 + 5*8
+	headRecord    = 1 + 6*8             // plus the member
 	mapRecord     = 1 + 1 + 1 + 3*8 + 1 // plus the name
 	entryRecord   = 1 + 8 + 8 + 4       // plus key and value
 	originRecord  = 1 + 8 + 8 + 8       // plus the rows
 	rowSize       = 8 + 8 + 1 + 8
-	budgetRecord  = 1 + 8 // plus the member
 	removalRecord = 1 + 8*(removalSlots+1)
 )
 
-func appendHead(b []byte, index uint64, clock, wall int64, version uint64, limit int64) []byte {
+func appendHead(b []byte, index uint64, clock, wall int64, version uint64, limit int64, target command.Budget) []byte {
 	b = binary.BigEndian.AppendUint64(append(b, recordHead), index)
 	b = binary.BigEndian.AppendUint64(b, uint64(clock))
 	b = binary.BigEndian.AppendUint64(b, uint64(wall))
 	b = binary.BigEndian.AppendUint64(b, version)
-	return binary.BigEndian.AppendUint64(b, uint64(limit))
+	b = binary.BigEndian.AppendUint64(b, uint64(limit))
+	return append(binary.BigEndian.AppendUint64(b, uint64(target.Bytes)), target.Member...)
 }
 
 func appendMap(b []byte, s *mapState, name string) []byte {
@@ -46,10 +46,6 @@ func appendMap(b []byte, s *mapState, name string) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(s.limits.entries))
 	b = binary.BigEndian.AppendUint64(b, uint64(s.limits.bytes))
 	return append(append(b, byte(s.limits.policy)), name...)
-}
-
-func appendBudget(b []byte, member string, bytes int64) []byte {
-	return append(binary.BigEndian.AppendUint64(append(b, recordBudget), uint64(bytes)), member...)
 }
 
 // appendEntryHead appends the record of an entry without the value.

@@ -27,7 +27,7 @@ func TestRemovedEntriesAreGarbageCollected(t *testing.T) {
 		},
 		"evicted": func(r *replica, _ []string) {
 			d := command.Decisions{
-				Budgets: []command.Budget{{Member: "m", Bytes: 1}},
+				Limit:   command.Budget{Member: "m", Bytes: 1},
 				Victims: command.Victims{MaxBytes: 1 << 20},
 			}
 			for r.Account().Entries > 0 {
@@ -55,7 +55,7 @@ func TestRemovedEntriesAreGarbageCollected(t *testing.T) {
 				r.do(second, set(keys[i], "v", explicit(hour)))
 			}
 			d := command.Decisions{
-				Budgets: []command.Budget{{Member: "m", Bytes: r.Account().Used}},
+				Limit:   command.Budget{Member: "m", Bytes: r.Account().Used},
 				Victims: command.Victims{MaxBytes: 1 << 20},
 			}
 			r.AddVictims(&d.Victims, 1<<10)

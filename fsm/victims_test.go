@@ -16,7 +16,7 @@ func put(target command.Target, key string, size int) op {
 
 // limitTo sets the memory budget of the only member.
 func (l *leader) limitTo(bytes int64) {
-	l.batch(command.Decisions{Budgets: []command.Budget{{Member: "n1", Bytes: bytes}}})
+	l.batch(command.Decisions{Limit: command.Budget{Member: "n1", Bytes: bytes}})
 }
 
 // fillMaps writes n small entries, in turn to each of the maps.

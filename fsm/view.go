@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -33,7 +34,7 @@ type View struct {
 	clock   int64
 	size    int64
 	head    []byte   // nil: a view of a single map
-	records [][]byte // of removals, budgets and origins
+	records [][]byte // of removals and origins
 	maps    []*mapView
 
 	// The machine's mutex guards the fields below.
@@ -114,14 +115,10 @@ func (m *Machine) View() (*View, error) {
 	}
 	v := m.newView(math.MaxInt64)
 	clock := v.clock
-	v.head = appendHead(nil, m.index, clock, m.wall, m.version, m.limit)
+	v.head = appendHead(nil, m.index, clock, m.wall, m.version, m.limit,
+		command.Budget{Member: m.budgetOf, Bytes: m.target})
 	v.records = append(v.records, m.removals.record())
 	payload := snapshot.RecordSize(len(v.head)) + snapshot.RecordSize(removalRecord)
-	for member, bytes := range m.budgets {
-		r := appendBudget(nil, member, bytes)
-		v.records = append(v.records, r)
-		payload += snapshot.RecordSize(len(r))
-	}
 	for name, t := range m.existing {
 		state := t.state.Load()
 		if state == nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/internal/wire"
@@ -74,7 +75,7 @@ func (f *fixed) BeginLeadership(context.Context) {
 // have the same one.
 func (m *Member) LimitFixed(r *group.Replica) {
 	if r.IsLeader() && r.State().SmallestBudget() != r.Budget().Entries {
-		r.ProposeBudget("all", r.Budget().Entries)
+		r.ProposeLimit(command.Budget{Member: "all", Bytes: r.Budget().Entries})
 	}
 }
 

@@ -29,7 +29,7 @@ func (m *Member) BeginLeadership(ctx context.Context) {
 	case state.HasDeadlines():
 		m.compareWithVoters(ctx, m.home)
 	}
-	m.home.ProposeBudget(m.home.ServerID(), m.home.Budget().Entries)
+	m.budgets.begin(m.home)
 	m.cfg.Log.Info("this node leads the cluster", "event", "leader_elected", "term", m.home.Progress().Term)
 }
 

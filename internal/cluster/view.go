@@ -62,15 +62,11 @@ func (m *Member) ownView(p pollResult) {
 			known[row.ID] = row
 		}
 	}
-	budgets := m.home.State().Budgets()
 	var rows []Row
 	for _, s := range m.home.Servers() {
 		row := known[string(s.ID)]
 		row.Silent += since
 		row.ID, row.Voter, row.Leader, row.Problem = string(s.ID), s.Suffrage == raft.Voter, false, ""
-		if budget, ok := budgets[row.ID]; ok {
-			row.Budget = budget
-		}
 		addr, incarnation, _ := wire.SplitAddress(s.Address)
 		row.Address = m.cfg.Hub.Place(addr)
 		r, answered := p.responses[addr]
@@ -94,7 +90,7 @@ func (m *Member) ownView(p pollResult) {
 
 // rows describes all members as the leader sees them.
 func (m *Member) rows() []Row {
-	budgets, last := m.home.State().Budgets(), m.home.Progress().Last
+	last := m.home.Progress().Last
 	var rows []Row
 	m.roster.mu.Lock()
 	defer m.roster.mu.Unlock()
@@ -104,16 +100,15 @@ func (m *Member) rows() []Row {
 			ID:      string(s.ID),
 			Address: m.cfg.Hub.Place(addr),
 			Voter:   s.Suffrage == raft.Voter,
-			Budget:  budgets[string(s.ID)],
 		}
 		if s.ID == m.home.ServerID() {
 			row.Address, row.Leader, row.Release, row.Durable, row.Index = m.cfg.Address, true, m.cfg.Release,
 				m.home.IsDurable(), last
-			row.Zone = m.cfg.Zone
+			row.Zone, row.Budget = m.cfg.Zone, m.home.Budget().Entries
 		} else {
 			k := m.roster.of(s.ID)
 			row.Silent, row.Release, row.Durable, row.Problem = time.Since(k.heard), k.release, k.durable, k.problem
-			row.Zone = k.zone
+			row.Zone, row.Budget = k.zone, k.budget
 			k.index = max(k.index, m.home.Confirmed(s.ID))
 			row.Index, row.Behind = k.index, last-min(k.index, last)
 			row.Lag = m.home.Age(k.index)

@@ -130,8 +130,8 @@ func randomDecisions(r *rand.Rand) *Decisions {
 	if r.IntN(2) == 0 {
 		d.Expire = 1 + r.IntN(math.MaxInt32)
 	}
-	for range r.IntN(3) {
-		d.Budgets = append(d.Budgets, Budget{Member: randomShortText(r), Bytes: int64(randomNumber(r) & math.MaxInt64)})
+	if r.IntN(3) > 0 {
+		d.Limit = Budget{Member: randomShortText(r), Bytes: int64(randomNumber(r) & math.MaxInt64)}
 	}
 	for range r.IntN(3) {
 		name := randomShortText(r)
@@ -153,7 +153,7 @@ func describe(d *Decisions) (lines []string) {
 	if d.Expire > 0 {
 		lines = append(lines, fmt.Sprint(d.Expire))
 	}
-	for _, b := range d.Budgets {
+	if b := d.Limit; b.Bytes > 0 {
 		lines = append(lines, fmt.Sprint(b))
 	}
 	if err := d.Victims.Runs(func(name []byte, list VictimList) {

@@ -9,7 +9,7 @@ import (
 )
 
 // Decisions are the leader's own changes in a log entry. Before the first operation of the entry,
-// replicas apply the budgets and then the expiry. They evict victims one by one, when an operation
+// replicas apply the limit and then the expiry. They evict victims one by one, when an operation
 // needs memory. A nil *Decisions contains no changes.
 type Decisions struct {
 	// Expire is the number of expired entries that replicas remove, the earliest first. Replicas
@@ -19,14 +19,14 @@ type Decisions struct {
 	// FirstVersion is a lower bound for the versions of all further writes; 0: none. The first
 	// entry of a new cluster has it, so that no version of a former cluster is used again.
 	FirstVersion uint64
-	// Budgets are the new and changed memory budgets of members.
-	Budgets []Budget
+	// Limit replaces the memory limit of the group, unless it has 0 bytes.
+	Limit Budget
 	// Victims are the entries that may be evicted.
 	Victims Victims
 }
 
-// Budget is the number of bytes that a member can use for entries. A budget of 0 means that the
-// member has left the cluster. Member is the server ID.
+// Budget is the number of bytes that a member can use for entries. The smallest budget is the
+// limit of the group. Member is the server ID, which only serves to explain the limit.
 type Budget struct {
 	Member string
 	Bytes  int64
@@ -41,7 +41,7 @@ const (
 
 // Any reports whether there is at least one decision.
 func (d *Decisions) Any() bool {
-	return d != nil && (d.Expire > 0 || d.FirstVersion > 0 || len(d.Budgets) > 0 || !d.Victims.Empty())
+	return d != nil && (d.Expire > 0 || d.FirstVersion > 0 || d.Limit.Bytes > 0 || !d.Victims.Empty())
 }
 
 // Size returns the approximate size of the encoded decisions, in bytes.
@@ -49,36 +49,30 @@ func (d *Decisions) Size() int {
 	if d == nil {
 		return 0
 	}
-	return 64 + len(d.Budgets)*(MaxName+16) + len(d.Victims.runs)
+	return 64 + len(d.Limit.Member) + len(d.Victims.runs)
 }
 
 func (d *Decisions) append(dst []byte) []byte {
-	if !d.Any() {
-		return append(dst, 0)
+	count := len(dst)
+	dst = append(dst, 0)
+	if d == nil {
+		return dst
 	}
-	n := len(d.Budgets)
+	begin := func(kind byte) []byte {
+		dst[count]++
+		return append(dst, kind)
+	}
 	if d.Expire > 0 {
-		n++
-	}
-	if !d.Victims.Empty() {
-		n++
+		dst = binary.AppendUvarint(begin(decisionExpire), uint64(d.Expire))
 	}
 	if d.FirstVersion > 0 {
-		n++
+		dst = binary.AppendUvarint(begin(decisionVersion), d.FirstVersion)
 	}
-	dst = binary.AppendUvarint(dst, uint64(n))
-	if d.Expire > 0 {
-		dst = binary.AppendUvarint(append(dst, decisionExpire), uint64(d.Expire))
-	}
-	if d.FirstVersion > 0 {
-		dst = binary.AppendUvarint(append(dst, decisionVersion), d.FirstVersion)
-	}
-	for _, b := range d.Budgets {
-		dst = codec.AppendBytes(append(dst, decisionBudget), b.Member)
-		dst = binary.AppendUvarint(dst, uint64(b.Bytes))
+	if d.Limit.Bytes > 0 {
+		dst = binary.AppendUvarint(codec.AppendBytes(begin(decisionBudget), d.Limit.Member), uint64(d.Limit.Bytes))
 	}
 	if !d.Victims.Empty() {
-		dst = codec.AppendBytes(append(dst, decisionVictims), d.Victims.runs)
+		dst = codec.AppendBytes(begin(decisionVictims), d.Victims.runs)
 	}
 	return dst
 }
@@ -95,7 +89,7 @@ func (d *Decisions) read(c *codec.Reader) {
 		case kind == decisionVersion:
 			d.FirstVersion = c.Uvarint("first version")
 		case kind == decisionBudget:
-			d.Budgets = append(d.Budgets, Budget{string(c.Bytes("member", MaxName)), c.Int63("budget")})
+			d.Limit = Budget{string(c.Bytes("member", MaxName)), c.Int63("budget")}
 		case kind == decisionVictims && d.Victims.Empty():
 			d.Victims.runs = c.Bytes("victims", math.MaxInt)
 		default:

@@ -8,7 +8,7 @@
 //
 //	entry    = format timestamp wallTime count decision* count batch*
 //	decision = kind count                             (expire)
-//	           kind member bytes                      (budget)
+//	           kind member bytes                      (limit)
 //	           kind bytes                             (victims, see [Victims])
 //	batch    = origin firstPending first base count size op*
 //	op       = kind timeout body

@@ -72,7 +72,7 @@ func (m *fullMachine) apply(p command.Batch) {
 	p.First = m.next
 	m.next += uint64(p.Count)
 	p.FirstPending, p.Origin, p.Base = p.First, 1, 1
-	d := command.Decisions{Budgets: []command.Budget{{Member: "n", Bytes: m.budget().Entries}}}
+	d := command.Decisions{Limit: command.Budget{Member: "n", Bytes: m.budget().Entries}}
 	m.Apply(&raft.Log{
 		Index: index,
 		Term:  1,

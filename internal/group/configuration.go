@@ -238,10 +238,11 @@ func (r *Replica) Age(index uint64) time.Duration {
 // candidate, or has led.
 func (r *Replica) SinceContact() time.Duration { return time.Since(r.raft.LastContact()) }
 
-// ProposeBudget has a member's memory budget logged, see [proposer.Proposer.ProposeBudget].
-func (r *Replica) ProposeBudget(member raft.ServerID, bytes int64) {
-	r.proposer.ProposeBudget(string(member), bytes)
-}
+// ProposeLimit has a memory limit logged, see [proposer.Proposer.ProposeLimit].
+func (r *Replica) ProposeLimit(limit command.Budget) { r.proposer.ProposeLimit(limit) }
+
+// IsLimitSettled reports whether no proposed limit is on its way to the state.
+func (r *Replica) IsLimitSettled() bool { return r.proposer.IsLimitSettled() }
 
 // RequestTimestamp has the leader stamp a batch soon, see [proposer.Proposer.RequestTimestamp].
 func (r *Replica) RequestTimestamp() { r.proposer.RequestTimestamp() }

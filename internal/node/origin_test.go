@@ -2,7 +2,6 @@ package node
 
 import (
 	"errors"
-	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -110,23 +109,20 @@ func TestOnlyMembersSendOperations(t *testing.T) {
 	}
 }
 
-// The leader corrects the replicated memory budgets. It proposes its own budget again if that is
-// missing, and removes the budget of a node that is not a member.
-func TestLeaderCorrectsBudgets(t *testing.T) {
+// The leader replaces a limit that is the budget of a node that is not a member.
+func TestLeaderCorrectsTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, replica := alone(t, "")
-		budgets := func() string { return fmt.Sprint(n.home.State.Budgets()) }
 		time.Sleep(10*time.Second + time.Second/2) // between two checks of the leader
-		correct := budgets()
-		replica.ProposeBudget(replica.ServerID(), 0)
-		replica.ProposeBudget("stranger", 1000)
+		correct, wrong := n.home.State.Budget(), command.Budget{Member: "stranger", Bytes: 1000}
+		replica.ProposeLimit(wrong)
 		synctest.Wait()
-		if now := budgets(); now != "map[stranger:1000]" {
-			t.Fatalf("budgets %s after the changes", now)
+		if now := n.home.State.Budget(); now != wrong {
+			t.Fatalf("limit %v after the change", now)
 		}
 		time.Sleep(2 * time.Second)
-		if now := budgets(); now != correct {
-			t.Errorf("budgets %s, want %s", now, correct)
+		if now := n.home.State.Budget(); now != correct {
+			t.Errorf("limit %v, want %v", now, correct)
 		}
 	})
 }

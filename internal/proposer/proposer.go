@@ -1,5 +1,5 @@
 // Package proposer is the leader's part in a write. Everything that changes the state goes through
-// the [Proposer]: the operations of all nodes, expiry, eviction and memory budgets.
+// the [Proposer]: the operations of all nodes, expiry, eviction and the memory limit.
 //
 // One batch is in flight at a time. So the proposer knows the exact state that its next batch will
 // meet. Operations that arrive meanwhile make up that next batch. One operation per log entry
@@ -100,6 +100,7 @@ type Config struct {
 
 // State is the part of the state machine that the proposer asks. See fsm.Machine.
 type State interface {
+	Budget() command.Budget
 	Clock() int64
 	Due(now int64) bool
 	AddVictims(v *command.Victims, bytes int64)
@@ -112,13 +113,13 @@ type State interface {
 // Proposer proposes batches while this node leads. It is safe for concurrent use.
 type Proposer struct {
 	cfg             Config
-	timestampWanted atomic.Bool // a node may not know the time yet
+	timestampWanted atomic.Bool                    // a node may not know the time yet
+	limit           atomic.Pointer[command.Budget] // to be logged
 
 	mu      sync.Mutex // guards all below
 	leading bool
 	queue   []submission
-	bytes   int              // of the operations in queue
-	budgets []command.Budget // to be logged
+	bytes   int // of the operations in queue
 }
 
 // New returns a proposer. It refuses all operations until Lead is called.
@@ -137,9 +138,9 @@ func (p *Proposer) Lead(ctx context.Context) {
 // may a stamp follow the applied clock. Operations that arrive meanwhile wait in the queue:
 // their callers have waited for a leader already.
 func (p *Proposer) leadOnce(ctx context.Context) {
-	// Budgets from an earlier leadership are out of date. A node that wanted to join then would
+	// A limit from an earlier leadership is out of date. A node that wanted to join then would
 	// have the others evict entries for it now.
-	p.takeBudgets()
+	p.limit.Store(nil)
 	p.setLeading(true)
 	defer p.setLeading(false)
 	p.cfg.Opened()
@@ -221,11 +222,11 @@ func (c *Config) stamp() int64 {
 	return max(c.State.Clock(), c.Clock.Now(), 1)
 }
 
-// decide adds the leader's own decisions to a batch: new memory budgets, the entries that have
+// decide adds the leader's own decisions to a batch: a new memory limit, the entries that have
 // expired, and the entries that may be evicted for the batch.
 func (l *leadership) decide(batch []submission) {
 	d := &l.decided
-	d.Budgets = l.takeBudgets()
+	d.Limit = l.nextLimit()
 	d.FirstVersion = l.cfg.FirstVersion()
 	d.Expire = 0
 	if l.cfg.State.Due(l.cfg.Clock.Now()) {

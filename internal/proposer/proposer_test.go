@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/measure"
@@ -52,9 +53,9 @@ func TestIdleLeaderSleepsUntilNextDeadlineOrStamp(t *testing.T) {
 	}
 }
 
-// A leader drops the budgets that were proposed before its leadership began. One of them may be the
+// A leader drops a limit that was proposed before its leadership began. It may be the
 // small budget of a node that has left the cluster.
-func TestBudgetsOfAnEarlierLeadershipAreDropped(t *testing.T) {
+func TestLimitOfAnEarlierLeadershipIsDropped(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var p *Proposer
 	begun := false
@@ -66,13 +67,13 @@ func TestBudgetsOfAnEarlierLeadershipAreDropped(t *testing.T) {
 		CatchUp: func(context.Context) bool { return true },
 		Begin: func(context.Context) {
 			begun = true
-			if left := p.takeBudgets(); len(left) > 0 {
-				t.Errorf("the leader would log the old budgets %v", left)
+			if left := p.limit.Load(); left != nil {
+				t.Errorf("the leader would log the old limit %v", left)
 			}
 			cancel()
 		},
 	})
-	p.ProposeBudget("former member", 1000)
+	p.ProposeLimit(command.Budget{Member: "former member", Bytes: 1000})
 	p.leadOnce(ctx)
 	if !begun {
 		t.Error("the leadership has not begun")
@@ -168,10 +169,35 @@ func TestOperationsWaitForTheBeginningOfALeadership(t *testing.T) {
 
 // A log entry with such a budget would stop all replicas, also after a restart.
 func TestNegativeBudgetIsNotLogged(t *testing.T) {
-	p := New(Config{Wake: make(chan struct{}, 1)})
-	p.ProposeBudget("a", -1)
-	p.ProposeBudget("b", 1)
-	if budgets := p.takeBudgets(); len(budgets) != 1 || budgets[0].Member != "b" {
-		t.Errorf("the next log entry has the budgets %v", budgets)
+	d := command.Decisions{Expire: 1, Limit: command.Budget{Member: "a", Bytes: -1}}
+	if err := fsm.New(nil).Apply(1, encode(nil, 1, 1, &d)); err != nil {
+		t.Error(err)
+	}
+}
+
+// The state has a small limit, and a batch with a larger one is in flight when a small node wants
+// to join. The node must wait until the small limit is back.
+func TestLimitIsProposedUntilTheStateHasIt(t *testing.T) {
+	state := fsm.New(nil)
+	p := New(Config{Wake: make(chan struct{}, 1), State: state})
+	apply := func(limit command.Budget) {
+		if err := state.Apply(state.Index()+1, encode(nil, 1, 1, &command.Decisions{Limit: limit})); err != nil {
+			t.Fatal(err)
+		}
+	}
+	small := command.Budget{Member: "a", Bytes: 1000}
+	apply(small)
+	p.ProposeLimit(command.Budget{Member: "b", Bytes: 2000})
+	inFlight := p.nextLimit()
+	p.ProposeLimit(small)
+	apply(inFlight)
+	for range 2 { // Raft refuses the first batch
+		if p.IsLimitSettled() || p.nextLimit() != small {
+			t.Fatal("the small limit is not proposed")
+		}
+	}
+	apply(small)
+	if p.nextLimit().Bytes != 0 || !p.IsLimitSettled() {
+		t.Error("the limit is proposed although the state has it")
 	}
 }

@@ -106,24 +106,24 @@ func (p *Proposer) RequestTimestamp() {
 	wait.Notify(p.cfg.Wake)
 }
 
-// ProposeBudget has a member's memory budget logged. 0 bytes removes the budget of a former
-// member.
-func (p *Proposer) ProposeBudget(member string, bytes int64) {
-	if bytes < 0 {
-		return // the number comes from another node, and no replica could read the log entry
-	}
-	defer wait.Notify(p.cfg.Wake)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.budgets = append(p.budgets, command.Budget{Member: member, Bytes: bytes})
+// ProposeLimit has a memory limit logged. It replaces a proposal that has not been logged yet.
+func (p *Proposer) ProposeLimit(limit command.Budget) {
+	p.limit.Store(&limit)
+	wait.Notify(p.cfg.Wake)
 }
 
-func (p *Proposer) takeBudgets() []command.Budget {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	budgets := p.budgets
-	p.budgets = nil
-	return budgets
+// IsLimitSettled reports whether no proposed limit is on its way to the state.
+func (p *Proposer) IsLimitSettled() bool { return p.limit.Load() == nil }
+
+// nextLimit returns the proposed limit until the state has it, because Raft may refuse a batch.
+func (p *Proposer) nextLimit() command.Budget {
+	if limit := p.limit.Load(); limit != nil {
+		if *limit != p.cfg.State.Budget() {
+			return *limit
+		}
+		p.limit.CompareAndSwap(limit, nil)
+	}
+	return command.Budget{}
 }
 
 // size returns how many bytes of operations a batch has.

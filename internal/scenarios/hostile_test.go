@@ -165,7 +165,7 @@ func (f *faulty) operation() []byte {
 // entry returns a log entry with any numbers.
 func (f *faulty) entry() []byte {
 	decisions := command.Decisions{FirstVersion: f.number(), Expire: f.IntN(10),
-		Budgets: []command.Budget{{Member: f.text(), Bytes: int64(f.number() >> 1)}}}
+		Limit: command.Budget{Member: f.text(), Bytes: int64(f.number() >> 1)}}
 	b := command.AppendLogEntry(nil, int64(f.number()>>1), int64(f.number()), &decisions, 1)
 	return command.AppendBatch(b, &command.Batch{Origin: f.number(), First: 1 + f.number()%100,
 		Base: int64(f.number() >> 2), Count: 1, Ops: f.operation()})
@@ -223,7 +223,8 @@ func marshalled(m map[string]any) []byte {
 
 // sendState sends a state of many entries, and says that it fits.
 func (f *faulty) sendState(addr string, entries, size int) error {
-	head := append([]byte{1}, numbers(f.known.Last+1000, uint64(f.known.Time), f.number(), math.MaxInt32, 1<<60)...)
+	head := append([]byte{1}, numbers(f.known.Last+1000, uint64(f.known.Time), f.number(), math.MaxInt32,
+		1<<60, 1<<60)...)
 	table := append(append([]byte{2, 0x12, 0}, numbers(0, math.MaxInt64, math.MaxInt64)...), 0, 'm')
 	records := [][]byte{head, table}
 	for i := range entries {
