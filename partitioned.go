@@ -128,7 +128,7 @@ func (p *partitions[K]) open(ctx context.Context) (all []*shard, err error) {
 	if err := c.open(); err != nil {
 		return nil, err
 	}
-	if all := p.all.Load(); all != nil && p.hasName() {
+	if all := p.all.Load(); p.isCurrent(all) {
 		return *all, nil
 	}
 	ctx, cancel := c.bound(ctx)
@@ -139,7 +139,7 @@ func (p *partitions[K]) open(ctx context.Context) (all []*shard, err error) {
 	case <-ctx.Done():
 		return nil, withContextErr(ctx, ErrTimeout)
 	}
-	if all := p.all.Load(); all != nil && p.hasName() {
+	if all := p.all.Load(); p.isCurrent(all) {
 		return *all, nil
 	}
 	parts, err := c.node.Partitions().Open(ctx)
@@ -163,6 +163,11 @@ func (p *partitions[K]) open(ctx context.Context) (all []*shard, err error) {
 	}
 	p.all.Store(&all)
 	return all, nil
+}
+
+// isCurrent reports whether shards can be used. A new cluster may have other partitions.
+func (p *partitions[K]) isCurrent(all *[]*shard) bool {
+	return all != nil && p.hasName() && len(*all) == len(p.home.cache.node.Partitions().All())
 }
 
 // hasName reports whether the name belongs to this map. After [Cluster.Drop], it does not.
@@ -196,7 +201,7 @@ func (p *partitions[K]) locate(ctx context.Context, key K, encoded string, parts
 		questions[i] = partition.Question{Partition: i, Key: encoded}
 	}
 	how := lookup(p.target, readSettings{Linearizable: true})
-	values, err := p.home.cache.node.Partitions().Read(ctx, how, questions)
+	values, err := p.home.cache.node.Partitions().Read(ctx, how, parts, questions)
 	if err != nil {
 		return 0, err
 	}

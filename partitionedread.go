@@ -79,7 +79,8 @@ func (m *Partitioned[K, V]) getMany(ctx context.Context, keys []K) (values map[K
 			return nil, err
 		}
 	}
-	found, err := m.entries.cache.node.Partitions().Read(ctx, lookup(m.entries.target, readSettings{}), questions)
+	how := lookup(m.entries.target, readSettings{})
+	found, err := m.entries.cache.node.Partitions().Read(ctx, how, len(all), questions)
 	if err != nil {
 		return nil, err
 	}

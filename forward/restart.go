@@ -36,6 +36,13 @@ func (q *Queue) Restart(unknown error) { q.end(nil, unknown) }
 // then on every call returns err.
 func (q *Queue) Close(err, unknown error) { q.end(err, unknown) }
 
+// Reopen takes calls again after Close. Their sequence numbers follow those of the former calls.
+func (q *Queue) Reopen() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.closed = nil
+}
+
 // Err returns the error that every call returns since Close, nil before.
 func (q *Queue) Err() error {
 	q.mu.Lock()

@@ -139,7 +139,7 @@ func (l *leading) firstTable(living []placement.Member) *table {
 	if len(living) > fewNodes {
 		count = 2 * Fewest
 	}
-	if all := l.All(); all != nil { // of a cluster that has lost everything: this process cannot change the number
+	if all := l.All(); all != nil { // of a cluster that has lost everything: the other nodes are about to join
 		count = len(all)
 	}
 	t := &table{Copies: int(l.wanted.Load()), Rows: make([]row, count)}

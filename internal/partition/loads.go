@@ -190,7 +190,7 @@ func (p *Partition) load(ctx context.Context, q *Load) (s LoadState, err error) 
 // ends.
 func (p *Partition) AskLeader(ctx context.Context, q Load) (state LoadState, err error) {
 	defer forward.Catch(p.of.cfg.Fail, &err)
-	err = p.of.retry(ctx, func(ctx context.Context, tried int) bool {
+	err = p.retry(ctx, func(ctx context.Context, tried int) bool {
 		r, ok := p.askNode(ctx, p.nodeFor(tried), &request{Ask: askLoad, Load: q})
 		if ok {
 			state = r.Load

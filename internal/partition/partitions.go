@@ -23,6 +23,7 @@ package partition
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -82,8 +83,9 @@ type Partitions struct {
 	failed chan struct{} // has a token when a replica has failed
 	member atomic.Pointer[cluster.Member]
 
-	mu    sync.Mutex // held while all is set, and guards ended
-	ended *ended     // nil: calls are taken
+	mu    sync.Mutex                      // held while all is set, and guards the next two fields
+	sets  [maxPartitions + 1][]*Partition // all that this process has used, by their number
+	ended *ended                          // nil: calls are taken
 	all   atomic.Pointer[[]*Partition]
 	ready chan struct{} // closed when all is set
 
@@ -185,24 +187,42 @@ func (p *Partitions) askOpen(ctx context.Context, m *cluster.Member) {
 	}
 }
 
-// create makes this node have a number of partitions. It never changes.
+// errOtherCount ends the calls that have waited for the partitions of a former cluster.
+var errOtherCount = fmt.Errorf("%w: the cluster has begun again with another number of partitions: repeat the call",
+	forward.ErrNoLeader)
+
+// create makes this node have a number of partitions. Only another cluster can have another number.
+// Keys are then in other partitions, so no call for the former partitions may reach the new ones.
 func (p *Partitions) create(count int) []*Partition {
+	former := p.All()
+	if len(former) == count {
+		return former
+	}
+	p.takeShare()
+	for _, q := range former {
+		q.end()
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if all := p.All(); all != nil {
-		return all
+	for _, q := range former {
+		q.Writes.Close(errOtherCount, forward.ErrUnknownOutcome)
 	}
-	all := make([]*Partition, count)
-	for i := range all {
-		all[i] = newPartition(p, i)
+	all := p.sets[count] // if the node returns to a cluster, its sequence numbers must not begin again
+	for i := len(all); i < count; i++ {
+		q := newPartition(p, i)
+		p.tasks.Go(func() { q.Run(p.queues) })
+		all = append(all, q)
+	}
+	for _, q := range all {
 		if p.ended != nil {
-			all[i].Writes.Close(p.ended.err, p.ended.unknown)
+			q.Writes.Close(p.ended.err, p.ended.unknown)
+		} else {
+			q.Writes.Reopen()
 		}
-		p.tasks.Go(func() { all[i].Run(p.queues) })
 	}
-	p.all.Store(&all)
-	p.takeShare()
-	close(p.ready)
+	if p.sets[count] = all; p.all.Swap(&all) == nil {
+		close(p.ready)
+	}
 	return all
 }
 

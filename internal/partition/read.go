@@ -21,10 +21,11 @@ import (
 type Question struct {
 	Partition int
 	Key       string
-	index     uint64 // the copy must have applied the log up to here
-	offset    int    // of the rest of a large value
-	version   uint64 // of that value, 0: any
-	tried     int    // the number of nodes that could not answer
+	part      *Partition // on the node that asks
+	index     uint64     // the copy must have applied the log up to here
+	offset    int        // of the rest of a large value
+	version   uint64     // of that value, 0: any
+	tried     int        // the number of nodes that could not answer
 }
 
 // Table returns this node's part of a map.
@@ -71,7 +72,8 @@ func (p *Partition) read(ctx context.Context, t *fsm.Table, l group.Lookup, key 
 // Fetch is Read on any node that has a copy. It asks the leader first.
 func (p *Partition) Fetch(ctx context.Context, l group.Lookup, key string, index uint64) (group.Entry, error) {
 	_, seen := p.Seen()
-	found, q := make([]group.Entry, 1), Question{Partition: int(p.number - 1), Key: key, index: max(index, seen)}
+	found := make([]group.Entry, 1)
+	q := Question{Partition: int(p.number - 1), Key: key, part: p, index: max(index, seen)}
 	if err := p.of.fetch(ctx, l, []Question{q}, []int{0}, found); err != nil {
 		return group.Entry{}, err
 	}
@@ -79,13 +81,19 @@ func (p *Partition) Fetch(ctx context.Context, l group.Lookup, key string, index
 }
 
 // Read returns the entries under several keys: from this node's copies where they are recent
-// enough, else from other nodes.
-func (p *Partitions) Read(ctx context.Context, l group.Lookup, questions []Question) (found []group.Entry, err error) {
+// enough, else from other nodes. count is the number of partitions that the caller knows.
+func (p *Partitions) Read(ctx context.Context, l group.Lookup, count int,
+	questions []Question) (found []group.Entry, err error) {
 	defer forward.Catch(p.cfg.Fail, &err)
+	all := p.All()
+	if len(all) != count {
+		return nil, errOtherCount
+	}
 	found = make([]group.Entry, len(questions))
 	var open []int
 	for i, q := range questions {
-		part := p.All()[q.Partition]
+		part := all[q.Partition]
+		questions[i].part = part
 		if found[i], err = part.Read(ctx, part.Table(l.Map), l, q.Key, 0); err != nil {
 			_, questions[i].index = part.Seen()
 			open = append(open, i)
@@ -100,15 +108,14 @@ func (p *Partitions) fetch(ctx context.Context, l group.Lookup, questions []Ques
 	values []group.Entry) error {
 	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)
 	defer cancel()
-	all := p.All()
 	for rounds := 0; len(open) > 0; rounds++ {
-		if err := p.awaitAttempt(ctx, rounds); err != nil {
+		if err := questions[0].part.awaitAttempt(ctx, rounds); err != nil {
 			return err
 		}
 		nodes := make(map[string][]int) // the questions for each node
 		for _, i := range open {
 			q := &questions[i]
-			node := all[q.Partition].nodeFor(q.tried)
+			node := q.part.nodeFor(q.tried)
 			nodes[node] = append(nodes[node], i)
 		}
 		var mu sync.Mutex // guards open
@@ -158,16 +165,16 @@ func retryPause(ctx context.Context, tried int) {
 }
 
 // awaitAttempt returns when this node may ask again, or with the reason why it may not.
-func (p *Partitions) awaitAttempt(ctx context.Context, tried int) error {
+func (p *Partition) awaitAttempt(ctx context.Context, tried int) error {
 	if retryPause(ctx, tried); ctx.Err() != nil {
-		return p.cfg.Home.Writes.Unreached(ctx)
+		return p.of.cfg.Home.Writes.Unreached(ctx)
 	}
-	return p.cfg.Home.Writes.Err()
+	return p.Writes.Err()
 }
 
 // retry calls attempt until it succeeds, or ctx ends.
-func (p *Partitions) retry(ctx context.Context, attempt func(ctx context.Context, tried int) bool) error {
-	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)
+func (p *Partition) retry(ctx context.Context, attempt func(ctx context.Context, tried int) bool) error {
+	ctx, cancel := p.Writes.Bound(ctx)
 	defer cancel()
 	for tried := 0; !attempt(ctx, tried); tried++ {
 		if err := p.awaitAttempt(ctx, tried); err != nil {
@@ -272,7 +279,7 @@ func (p *Partitions) take(r *codec.Reader, code byte, q *Question, v *group.Entr
 		return false, r.Err
 	}
 	if code == absent || whole {
-		p.All()[q.Partition].Saw(index)
+		q.part.Saw(index)
 		return true, nil
 	}
 	return false, err

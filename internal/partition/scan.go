@@ -25,7 +25,7 @@ type scan struct {
 func (p *Partition) Page(ctx context.Context, l group.Lookup, want group.Selection) (page group.Page, err error) {
 	defer forward.Catch(p.of.cfg.Fail, &err)
 	_, index := p.Seen()
-	err = p.of.retry(ctx, func(ctx context.Context, tried int) bool {
+	err = p.retry(ctx, func(ctx context.Context, tried int) bool {
 		if r := p.newest.Load(); r == nil || !r.isHeldBy(want.From.Node) || tried > 0 {
 			want.From = group.Cursor{Node: p.nodeFor(tried)}
 		}

@@ -114,14 +114,14 @@ type accepted struct {
 // nodes fail. If this node cannot use the newest table, load returns an error, and the last table
 // of the same cluster that it could use.
 func (m *tableMap) load() (*table, uint64, error) {
+	cluster := wire.ClusterID(0) // first, or the table of a former cluster could count for the next one
+	if r := m.home.Replica(); r != nil {
+		cluster = r.Cluster()
+	}
 	b, version := m.Load()
 	if version == 0 {
 		m.refused.Store(nil)
 		return nil, 0, nil
-	}
-	cluster := wire.ClusterID(0)
-	if r := m.home.Replica(); r != nil {
-		cluster = r.Cluster()
 	}
 	last, t := m.last.Load(), new(table)
 	err := value.Unmarshal(b, maxMessage, t)
@@ -129,7 +129,7 @@ func (m *tableMap) load() (*table, uint64, error) {
 		err = t.check()
 	}
 	// this process would look for keys in other partitions than the others
-	if err == nil && last != nil && len(last.Rows) != len(t.Rows) {
+	if err == nil && last != nil && last.cluster == cluster && len(last.Rows) != len(t.Rows) {
 		err = fmt.Errorf("it has %d partitions, and this process knows %d: restart the process", len(t.Rows),
 			len(last.Rows))
 	}
