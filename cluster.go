@@ -81,15 +81,15 @@ func needed(row cluster.Row, rows []cluster.Row, partitions []monitor.Partition)
 // one node only. [Stats] says whether the majority is lost, and [Cluster.Members] which nodes are
 // missing. With a data directory, Recover also works after a restart.
 //
-// The other nodes that answer join the new cluster, and receive all entries from this node. The
+// The other nodes that answer join the new cluster, and receive this node's replicated maps. The
 // missing nodes do the same when they return. Their own data is lost. If they have gone on as a
 // majority, there are two clusters. Both log an error, and stay apart. Let the nodes of one cluster
 // leave then, see [Cache.Leave], and start them again.
 //
 // The cluster keeps all writes that this node has stored. It can lose a write that only missing
 // nodes have stored: at most the writes that were acknowledged while this node was behind the
-// others. Partitions of which this node has no copy begin again without entries. Tokens of the
-// former cluster are not valid any more, see [Token].
+// others. Each partition goes on from any node that answers and has a copy. The other partitions
+// begin again without entries. Tokens of the former cluster are not valid any more, see [Token].
 func (c *Cluster) Recover(ctx context.Context) (err error) {
 	defer forward.Catch(c.cache.fail, &err)
 	return wrap("recovering the cluster", "", c.cache.node.Recover(ctx))

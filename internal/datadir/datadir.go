@@ -66,6 +66,8 @@ type Dir struct {
 	incarnation wire.Incarnation
 	cluster     wire.ClusterID // 0: the next call of Identity begins a new incarnation
 	used        []usedFile     // what Check expects, the directory first
+
+	keepPartitions bool // see Invalidate
 }
 
 // Path returns the path of the directory.
@@ -183,11 +185,12 @@ func (d *Dir) Identity() (incarnation wire.Incarnation, cluster wire.ClusterID, 
 	return d.incarnation, d.cluster, d.born, nil
 }
 
-// Invalidate ends the incarnation in the directory. The next call of Identity begins another.
-func (d *Dir) Invalidate() {
+// Invalidate ends the incarnation in the directory. The next call of Identity begins another, which
+// inherits the files of the partitions if keepPartitions is set.
+func (d *Dir) Invalidate(keepPartitions bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.cluster = 0
+	d.cluster, d.keepPartitions = 0, keepPartitions
 }
 
 func (d *Dir) begin() error {
@@ -195,9 +198,12 @@ func (d *Dir) begin() error {
 	if err := d.write(0); err != nil {
 		return err
 	}
-	err := errors.Join(logstore.Remove(d.LogPath()), os.RemoveAll(d.snapshotsPath()), os.RemoveAll(d.nextPath()),
-		os.RemoveAll(d.PartitionsPath()), Sync(d.path))
-	if err != nil {
+	err := errors.Join(logstore.Remove(d.LogPath()), os.RemoveAll(d.snapshotsPath()), os.RemoveAll(d.nextPath()))
+	if !d.keepPartitions {
+		err = errors.Join(err, os.RemoveAll(d.PartitionsPath()))
+	}
+	d.keepPartitions = false
+	if err = errors.Join(err, Sync(d.path)); err != nil {
 		return fmt.Errorf("emptying the data directory: %w", err)
 	}
 	return nil

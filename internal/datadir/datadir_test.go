@@ -81,7 +81,7 @@ func TestIncarnationGoesOnOnlyWithCluster(t *testing.T) {
 	if incarnation, cluster := mustIdentify(t, d); incarnation != second || cluster != id || !exists(d.LogPath()) {
 		t.Errorf("incarnation %s in cluster %s, with a log: %v", incarnation, cluster, exists(d.LogPath()))
 	}
-	d.Invalidate()
+	d.Invalidate(false)
 	third, cluster := mustIdentify(t, d)
 	if third == second || cluster != 0 || exists(d.LogPath()) || exists(d.snapshotsPath()) {
 		t.Errorf("an invalidated incarnation goes on")

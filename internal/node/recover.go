@@ -47,7 +47,7 @@ func (n *Node) goOn(m *cluster.Member) (next *cluster.Member, err error) {
 	defer func() { n.endRecovery(errors.Join(failed, err)) }()
 	former := m.Home().Cluster()
 	n.member.Store(nil)
-	n.parts.Recover(m)
+	n.parts.Keep(m, m.Next().Survivors)
 	n.parts.end()
 	end, err := n.home.EndKeepingState()
 	m.Hub().Close()

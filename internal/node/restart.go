@@ -105,6 +105,11 @@ func (n *Node) Failure() error {
 // Operations that were not sent go on in the next one.
 func (n *Node) restart(reason error) (*cluster.Member, error) {
 	n.noticeLoss(reason)
+	// A node may give its cluster up just before it hears that another node has gone on.
+	keeps := errors.Is(reason, cluster.ErrReplaced) || cluster.LosesEntries(reason)
+	if m := n.member.Load(); m != nil && keeps {
+		n.parts.Keep(m, nil)
+	}
 	n.endIncarnation()
 	n.endRecovery(fmt.Errorf("this node has begun another incarnation meanwhile: %w", reason))
 	n.home.Writes.Restart(fmt.Errorf("%w: %w", forward.ErrUnknownOutcome, reason))
@@ -112,7 +117,7 @@ func (n *Node) restart(reason error) (*cluster.Member, error) {
 	n.home.Reset()
 	n.start.time.Store(0) // the next cluster has another time
 	if n.dir != nil {
-		n.dir.Invalidate()
+		n.dir.Invalidate(keeps)
 	}
 	return n.begin()
 }

@@ -54,11 +54,10 @@ func (p *Partitions) follow(ctx context.Context, m *cluster.Member) {
 				}
 				p.followed = home
 			}
-			if h := p.goesOn(m); h != nil && t.heldBy(h.id) > 0 {
-				wait.Pause(ctx, drainPause)
-				continue
-			}
 			for i, q := range all {
+				if t.Rows[i].isFormer(m) {
+					continue
+				}
 				if r := q.newest.Load(); r == nil || r.Generation < t.Rows[i].Generation {
 					following.Go(func() { q.follow(ctx, m, &t.Rows[i]) })
 				} else {
@@ -113,8 +112,16 @@ func (p *Partition) follow(ctx context.Context, m *cluster.Member, next *row) {
 	}
 	self := p.of.self(m)
 	isVoter, isFirst := next.isVoter(self), p.newest.Load() == nil
-	isOnDisk := isFirst && p.of.cfg.Dir != "" // a former process may have written files
-	isNew := next.isEmpty() && !(isOnDisk && (next.Begun || p.newestFiles() == next.Generation))
+	kept := uint64(0)
+	if isFirst {
+		kept = p.takeKept(m, isVoter && next.Kept)
+	}
+	if isVoter && kept >= next.Generation {
+		p.ended.Store(next.Generation)
+	}
+	isOnDisk := isFirst && kept == 0 && p.of.cfg.Dir != "" // a former process may have written files
+	isNew := next.isEmpty() && !next.Kept && kept != next.Generation &&
+		!(isOnDisk && (next.Begun || p.newestFiles() == next.Generation))
 	if !isVoter || isNew {
 		p.Forget()
 	}
@@ -255,6 +262,12 @@ func (p *Partition) end() {
 	p.Detach()
 	p.End()
 	p.Forget()
+	p.leaveCluster(0)
+}
+
+// leaveCluster forgets the row. kept is the generation of the copy that stays, 0 if none does.
+func (p *Partition) leaveCluster(kept uint64) {
+	p.kept.Store(kept)
 	p.holds.Store(false)
 	p.ended.Store(0)
 	p.newest.Store(nil)

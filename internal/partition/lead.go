@@ -91,9 +91,6 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	case err != nil:
 		return l.store(ctx, version, t)
 	}
-	if former := l.goesOn(l.member); former != nil && t != nil {
-		return l.goOn(ctx, version, t, former)
-	}
 	if t == nil && l.wanted.Load() == 0 {
 		return time.Hour
 	}
@@ -114,7 +111,8 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	l.leaving.looked(number, look)
 	l.view.Store(&view) // readers keep the pointer, so the next look must not change the same variable
 	next := &table{Copies: t.Copies, Rows: slices.Clone(t.Rows)}
-	changed := l.change(ctx, next, look)
+	inherited := l.inherit(next, look)
+	changed := l.change(ctx, next, look) || inherited
 	begun := l.cfg.Dir != "" && look.setBegun(next)
 	if l.setLimits(next, look) || changed || begun {
 		return l.store(ctx, version, next)
@@ -147,6 +145,7 @@ func (l *leading) firstTable(living []placement.Member) *table {
 	spreadLeaders(want)
 	for i := range t.Rows {
 		t.Rows[i].Row = placement.Row{Generation: 1, Voters: want[i], Begin: emptyAt(1)}
+		t.Rows[i].Cluster = l.member.Home().Cluster()
 	}
 	return t
 }
@@ -188,7 +187,7 @@ func (l *leading) decide(ctx context.Context, t *table, k *look) {
 		}
 	}
 	for i := range t.Rows {
-		if l.mustChange(ctx, k, i, &t.Rows[i]) {
+		if !t.Rows[i].isFormer(l.member) && l.mustChange(ctx, k, i, &t.Rows[i]) {
 			k.change = append(k.change, i)
 		}
 	}
@@ -320,7 +319,7 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 				!reports.has(i, v)
 		}) {
 			r.Generation++
-			r.Voters, r.Begin, r.Begun = k.want[i], emptyAt(r.Generation), false
+			r.Voters, r.Begin, r.Begun, r.Kept = k.want[i], emptyAt(r.Generation), false, false
 			r.Lost, r.LostAt, changed = r.Lost+1, time.Now(), true
 			l.cfg.Log.Warn("a partition has lost too many copies at once, and begins again without entries", "event",
 				"partition_lost", "partition", i)

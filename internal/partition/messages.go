@@ -88,9 +88,11 @@ type response struct {
 // answer describes a replica.
 type answer struct {
 	Generation uint64
-	Replica    bool // there is a replica of the generation
-	Halted     bool // it has ended, and the next generation has not begun
-	Begins     bool // the node is beginning a generation
+	Replica    bool   // there is a replica of the generation
+	Halted     bool   // it has ended, and the next generation has not begun
+	Begins     bool   // the node is beginning a generation
+	Former     string // the ID of the node in a cluster that was replaced
+	Kept       bool   // the node has its copy from that cluster
 	Leads      bool
 	Entries    int
 	Used       int64 // bytes of its entries
@@ -244,7 +246,8 @@ func (p *Partition) status() answer {
 	since, newest, r := p.begins.Load(), p.newest.Load(), p.Replica()
 	begins := since != 0 && time.Since(time.Unix(0, since)) < maxBegin
 	if newest == nil {
-		return answer{Begins: begins}
+		former, kept := p.heritage()
+		return answer{Begins: begins, Former: former, Kept: kept}
 	}
 	account := p.State.Account()
 	return answer{

@@ -31,6 +31,7 @@ type Partition struct {
 	// rows
 	begins atomic.Int64
 	ended  atomic.Uint64 // the last generation whose replica has ended for good
+	kept   atomic.Uint64 // the generation of the copy from the last incarnation; 0: none
 	turn   chan struct{} // has a token while a replica begins or ends; a mutex would stop the time of a synctest bubble
 }
 

@@ -9,7 +9,7 @@
 //	budgets.go     how a node divides its memory among its replicas
 //	files.go       the files of the replicas, with a data directory
 //	view.go        all partitions as the home leader sees them
-//	recover.go     how a node goes on with its copies as another cluster
+//	recover.go     how the copies go on in a cluster that replaces the former one
 //	drain.go       how a node hands its copies over
 //	ready.go       how a node waits until nothing is missing
 //	health.go      how it notices that nodes are gone
@@ -70,9 +70,9 @@ type Partitions struct {
 	table    *tableMap
 	leaving  leaving
 	shares   atomic.Bool            // the replicated maps leave a part of the memory to the partitions
-	former   atomic.Pointer[holder] // this process in the cluster before Recover, until the table has its new ID
+	former   atomic.Pointer[holder] // this process in the last cluster that was replaced; nil: none was
 	followed wire.ClusterID         // whose table this node has followed last; only follow uses it
-	written  *holder                // the process that has written files before a recovery; nil: there was none
+	keeps    atomic.Bool            // the copies outlast this incarnation, see Keep
 	// the copies of each partition, if this node has the partitions created; 0: no caller needs
 	// them yet
 	wanted atomic.Int32
@@ -100,8 +100,7 @@ func New(cfg Config) *Partitions {
 		woken: make(chan struct{}, 1), failed: make(chan struct{}, 1), ready: make(chan struct{})}
 	p.tasks.Fail = cfg.Fail
 	if cfg.Dir != "" {
-		p.written = p.readFormer()
-		p.former.Store(p.written)
+		p.former.Store(p.readFormer())
 	}
 	p.queues, p.stop = context.WithCancel(context.Background())
 	return p
@@ -110,9 +109,6 @@ func New(cfg Config) *Partitions {
 // Run follows the placement table during one incarnation, until ctx ends. Then no replica is left.
 func (p *Partitions) Run(ctx context.Context, m *cluster.Member) {
 	p.member.Store(m)
-	if p.former.Load().is(m) {
-		p.former.Store(nil) // the recovery has failed
-	}
 	m.Hub().Handle(0, Kind, p.serve)
 	m.Hub().Handle(0, ReadKind, p.serveRead)
 	leading := panics.Group{Fail: p.cfg.Fail}
@@ -120,14 +116,11 @@ func (p *Partitions) Run(ctx context.Context, m *cluster.Member) {
 	p.follow(ctx, m)
 	leading.Wait()
 	p.member.Store(nil)
-	recovers := p.former.Load().is(m)
-	if !recovers {
-		p.former.Store(nil)
-	}
+	keeps := p.keeps.Swap(false)
 	var ending panics.Group
 	for _, q := range p.All() {
 		ending.Go(func() {
-			if !recovers || !q.keep() {
+			if !keeps || !q.keep() {
 				q.end()
 			}
 		})

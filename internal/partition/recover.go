@@ -1,13 +1,14 @@
 package partition
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -18,23 +19,33 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
-// After a lost majority, a user can have one node go on without the missing voters, as another
-// cluster. The node keeps the copies that it has. In the placement table, they belong to a process
-// of the former cluster. So the node replaces that process by itself as soon as it leads.
+// After a lost majority, one node can go on without the missing voters, as another cluster. The
+// other survivors join it. All of them keep their copies. In the placement table, these copies
+// belong to processes of the former cluster, so the home leader replaces their IDs. Until then, no
+// node follows the row.
+
+const (
+	// maxReturn is how long a partition waits for a survivor with a copy, and shortReturn how long
+	// if the copies that have arrived are enough.
+	maxReturn   = 30 * time.Second
+	shortReturn = time.Second
+)
 
 // holder is a process in the table of one cluster.
 type holder struct {
-	id      string
-	cluster wire.ClusterID
+	id        string
+	cluster   wire.ClusterID
+	survivors []string // the members that come along to the next cluster; none: not known
 }
 
-// is reports whether the node is still in the cluster of h, which may be nil.
-func (h *holder) is(m *cluster.Member) bool { return h != nil && h.cluster == m.Home().Cluster() }
+// isFormer reports whether the node has left the cluster of h, which may be nil.
+func (h *holder) isFormer(m *cluster.Member) bool { return h != nil && h.cluster != m.Home().Cluster() }
 
-// Recover is called before Run ends, if this node then begins another cluster with its own data.
-func (p *Partitions) Recover(m *cluster.Member) {
-	h := &holder{p.self(m), m.Home().Cluster()}
+// Keep is called before Run ends, if another cluster replaces that of this node.
+func (p *Partitions) Keep(m *cluster.Member, survivors []string) {
+	h := &holder{p.self(m), m.Home().Cluster(), survivors}
 	p.former.Store(h)
+	p.keeps.Store(true)
 	if err := p.remember(h); err != nil {
 		p.cfg.Log.Error("if this node restarts within the next seconds, its partitions begin again without entries",
 			"event", "recovery_not_recorded", "error", err)
@@ -47,12 +58,12 @@ func (p *Partitions) Recover(m *cluster.Member) {
 func (p *Partitions) formerPath() string { return filepath.Join(p.cfg.Dir, "former") }
 
 func (p *Partitions) remember(h *holder) error {
-	if p.cfg.Dir == "" || p.All() == nil {
-		return nil
+	if _, err := os.Stat(p.cfg.Dir); errors.Is(err, fs.ErrNotExist) {
+		return nil // there are no files
 	}
 	next := p.formerPath() + ".next"
-	err := errors.Join(os.MkdirAll(p.cfg.Dir, 0o700), os.WriteFile(next, fmt.Appendf(nil, "%s %s\n", h.id, h.cluster),
-		0o600), datadir.Sync(next))
+	text := fmt.Appendln(nil, h.id, h.cluster, strings.Join(h.survivors, " "))
+	err := errors.Join(os.WriteFile(next, text, 0o600), datadir.Sync(next))
 	if err != nil {
 		return err
 	}
@@ -75,20 +86,7 @@ func (p *Partitions) readFormer() *holder {
 			"Recover are lost", "event", "recovery_not_recorded", "path", p.formerPath(), "error", err)
 		return nil
 	}
-	return &holder{id, wire.ClusterID(number)}
-}
-
-// goesOn returns this process in the former cluster if the table still has that ID, else nil.
-func (p *Partitions) goesOn(m *cluster.Member) *holder {
-	h := p.former.Load()
-	if h == nil || h.is(m) {
-		return nil
-	}
-	if l, ok := m.Home().Leader(); ok && l.Incarnation != m.Home().Incarnation {
-		p.former.Store(nil) // another node leads, and cannot replace the ID
-		return nil
-	}
-	return h
+	return &holder{id, wire.ClusterID(number), strings.Fields(string(b))[2:]}
 }
 
 // keep ends this node's replica with its cluster, and keeps the state and the log for the next
@@ -103,37 +101,67 @@ func (p *Partition) keep() bool {
 	if _, err := p.Stop(nil); errors.Is(err, group.ErrNoReplica) {
 		return false // any other error comes back when the home leader asks for the report
 	}
-	p.ended.Store(newest.Generation)
-	p.LeaderChanged()
+	p.leaveCluster(newest.Generation)
 	return true
 }
 
-// goOn makes this process the only holder of the partitions that it held in the former cluster.
-func (l *leading) goOn(ctx context.Context, version uint64, t *table, former *holder) time.Duration {
-	all := l.All()
-	if all == nil {
-		return fillPause // until this node has followed the table
-	}
-	changed := false
-	for i := range t.Rows {
-		if t.Rows[i].isVoter(former.id) && all[i].hasCopy() {
-			t.Rows[i].Voters, changed = []string{l.self(l.member)}, true
+// inherit hands the rows of a former cluster to the survivors with their copies. It reports whether
+// it has changed a row.
+func (l *leading) inherit(next *table, k *look) (changed bool) {
+	for i := range next.Rows {
+		r := &next.Rows[i]
+		if !r.isFormer(l.member) {
+			continue
+		}
+		heirs, awaited := make(map[string]string), slices.Clone(r.Voters)
+		if h := l.former.Load(); h != nil && len(h.survivors) > 0 {
+			awaited = slices.DeleteFunc(awaited, func(v string) bool {
+				return !slices.Contains(h.survivors, string(serverOf(v)))
+			})
+		}
+		for node, replicas := range k.nodes {
+			if i < len(replicas) {
+				awaited = slices.DeleteFunc(awaited, func(v string) bool { return v == replicas[i].Former })
+				if replicas[i].Kept {
+					heirs[replicas[i].Former] = node
+				}
+			}
+		}
+		voters, whole := r.Inherit(heirs)
+		if since, ok := l.leaderless[i]; !ok {
+			l.leaderless[i] = time.Now()
+		} else if d := time.Since(since); len(awaited) == 0 || d > maxReturn || whole && d > shortReturn {
+			r.Voters, r.Cluster, r.Kept, changed = voters, l.member.Home().Cluster(), true, true
+			delete(l.leaderless, i)
 		}
 	}
-	if changed {
-		if err := l.table.store(ctx, version, t); err != nil {
-			l.cfg.Log.Debug("going on with the partitions of this node", "error", err)
-			return fillPause
-		}
-	}
-	l.former.Store(nil)
-	l.Wake()
-	return 0
+	return changed
 }
 
-// hasCopy reports whether this node has kept its copy, or finds the copy in the data directory.
-func (p *Partition) hasCopy() bool {
-	return p.holds.Load() || p.newest.Load() == nil && p.of.cfg.Dir != "" && p.newestFiles() > 0
+// isFormer reports whether the row names the processes of a former cluster.
+func (r *row) isFormer(m *cluster.Member) bool {
+	return r.Cluster != 0 && r.Cluster != m.Home().Cluster()
+}
+
+// heritage describes the copy that this node has kept from a former cluster, in memory or on disk.
+func (p *Partition) heritage() (former string, kept bool) {
+	if h := p.of.former.Load(); h != nil {
+		return h.id, p.kept.Load() > 0 || p.newestFiles() > 0
+	}
+	return "", false
+}
+
+// takeKept returns the generation of the copy that this node has kept in memory, 0 if there is
+// none. If the next cluster does not go on with the copy, takeKept drops the copy and its files.
+func (p *Partition) takeKept(m *cluster.Member, goesOn bool) uint64 {
+	if kept := p.kept.Swap(0); goesOn || !p.of.former.Load().isFormer(m) {
+		return kept
+	}
+	p.Forget()
+	if newest := p.newestFiles(); newest > 0 && p.formerIdentity(m, newest) != nil {
+		p.removeFiles(0)
+	}
+	return 0
 }
 
 // identity returns the identity of this node's replica in one generation. Each generation is a
@@ -154,8 +182,8 @@ func (p *Partition) identityIn(m *cluster.Member, home wire.ClusterID, incarnati
 // formerIdentity returns the identity with which a former process has written files before the node
 // went on as another cluster. It returns nil if these files are not from that process.
 func (p *Partition) formerIdentity(m *cluster.Member, generation uint64) *group.Identity {
-	h := p.of.written
-	if h == nil || h.is(m) {
+	h := p.of.former.Load()
+	if !h.isFormer(m) {
 		return nil
 	}
 	_, incarnation, err := addressOf(h.id)

@@ -39,10 +39,12 @@ type table struct {
 // row is the row of one partition.
 type row struct {
 	placement.Row
-	Limits limits
-	Begun  bool      // with data directories: a voter without files has lost them, see look.setBegun
-	Lost   int       // how often the partition has lost all copies, and has begun again without entries
-	LostAt time.Time // when that last happened
+	Cluster wire.ClusterID // in which the voters have their IDs
+	Kept    bool           // the entries come from a former cluster
+	Limits  limits
+	Begun   bool      // with data directories: a voter without files has lost them, see look.setBegun
+	Lost    int       // how often the partition has lost all copies, and has begun again without entries
+	LostAt  time.Time // when that last happened
 }
 
 // heldBy returns the number of partitions that a node holds.

@@ -80,3 +80,20 @@ func (r Row) Next(want []string, reports []Report) (Row, bool) {
 	}
 	return next, len(next.Voters) > 0
 }
+
+// Inherit returns the voters of a generation in a cluster that has replaced the former one. heirs
+// has the new IDs of the voters that have come along with their copies. whole reports whether they
+// have every acknowledged write. If they may not, the first heir goes on alone.
+func (r Row) Inherit(heirs map[string]string) (voters []string, whole bool) {
+	var left []string
+	for _, v := range r.Voters {
+		if heir, ok := heirs[v]; ok && !slices.Contains(r.Voters, heir) {
+			v, left = heir, append(left, heir)
+		}
+		voters = append(voters, v)
+	}
+	if whole = Survives(voters, left); whole || len(left) == 0 {
+		return voters, whole
+	}
+	return left[:1], false
+}

@@ -3,6 +3,7 @@ package scenarios
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -80,4 +81,78 @@ func TestSurvivorsJoinAClusterWithOtherPartitions(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Most voters are gone, and two nodes with copies of different partitions are left.
+func TestRecoverKeepsPartitionsOfAllSurvivors(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		nodes, copies    int
+		durable, restart bool
+	}{
+		"in memory":       {5, 2, false, false},
+		"three copies":    {5, 3, false, false},
+		"on disk":         {5, 2, true, false},
+		"after a restart": {5, 2, true, true},
+		"by itself":       {4, 2, false, false}, // half of the voters are left
+	} {
+		t.Run(name, func(t *testing.T) {
+			opts := []imdgotest.Option{imdgotest.With(imdgo.WithCopies(test.copies))}
+			if test.durable {
+				opts = append(opts, imdgotest.Durable(t.TempDir()))
+			}
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, test.nodes, opts...)
+				carts := func() *imdgo.Partitioned[string, int] { return partitioned[int](t, c.Node("n1").Cache, "m") }
+				other, dead := "", []string(nil)
+				restart := func() {
+					c.Kill("n1")
+					c.Kill(other)
+					c.Start("n1")
+					c.Start(other)
+				}
+				setNumbers(t, carts(), 400)
+				time.Sleep(3 * time.Second)
+				for _, n := range c.Nodes()[1:] {
+					if other == "" && entriesOn(c, "n1", n.Name) > max(entriesOn(c, "n1"), entriesOn(c, n.Name)) {
+						other = n.Name
+					} else {
+						dead = append(dead, n.Name)
+					}
+				}
+				left := entriesOn(c, "n1", other)
+				c.Partition([]string{"n1", other}, dead) // or copies would move between the deaths
+				for _, n := range dead {
+					c.Kill(n)
+				}
+				if c.Heal(); test.restart {
+					restart()
+				}
+				if time.Sleep(5 * time.Second); test.nodes == 4 {
+					c.Start(dead[0])
+					c.Start(dead[1])
+				} else if c.Node("n1").Cache.Cluster().Recover(ctx) != nil {
+					ok(t, c.Node(other).Cache.Cluster().Recover(ctx))
+				}
+				time.Sleep(5 * time.Second)
+				wantLen(t, carts(), left)
+				setNumbers(t, carts(), 400)
+				if c.WaitReady(); test.durable {
+					restart()
+					c.WaitReady()
+				}
+				wantLen(t, carts(), 400)
+			})
+		})
+	}
+}
+
+// entriesOn counts the entries in the partitions of which some nodes have a copy.
+func entriesOn(c *imdgotest.Cluster, nodes ...string) (entries int) {
+	for _, p := range c.Leader().Cache.Cluster().Partitions() {
+		if slices.ContainsFunc(p.Copies, func(id string) bool { return slices.Contains(nodes, id[:2]) }) {
+			entries += p.Entries
+		}
+	}
+	return entries
 }
