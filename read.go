@@ -10,7 +10,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/node"
-	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/value"
 )
@@ -79,11 +78,8 @@ func (e *entries[K, V]) items(what string, shared *shard,
 		inBody := false // stays true after a break
 		err := func() (err error) {
 			defer func() {
-				if !inBody { // else the user's panic keeps its stack
-					if p := recover(); p != nil {
-						e.cache.fail(panics.New(p))
-						err = e.cache.open()
-					}
+				if !inBody && e.cache.stopIf(recover()) {
+					err = e.cache.open()
 				}
 			}()
 			return walk(func(found group.Entry) bool {

@@ -140,3 +140,29 @@ func TestStatsAsJSON(t *testing.T) {
 	}
 	expectError(t, new(monitor.Role).UnmarshalText([]byte("boss")), imdgo.ErrInvalid)
 }
+
+func TestGetAllocatesNothing(t *testing.T) {
+	c, err := imdgo.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	getAllocatesNothing(t, c, "key")
+	getAllocatesNothing(t, c, int64(-7))
+	getAllocatesNothing(t, c, [16]byte{15: 7})
+}
+
+func getAllocatesNothing[K imdgo.Key](t *testing.T, c *imdgo.Cache, key K) {
+	t.Helper()
+	m, err := imdgo.OpenMap[K, string](c, fmt.Sprintf("%T", key))
+	if err == nil {
+		err = m.Set(t.Context(), key, "v")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got string
+	if n := testing.AllocsPerRun(10_000, func() { got, _ = m.Get(key) }); n != 0 || got != "v" {
+		t.Errorf("Get with a key of type %T returned %q after %v allocations", key, got, n)
+	}
+}

@@ -9,11 +9,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/command"
 )
 
-// weakHash returns a hash function that keeps only the first bits of the hash. These bits also
-// select the shard.
-func weakHash(bits int) func(string) uint64 {
-	return func(key string) uint64 { return hashOf(key) &^ (1<<(64-bits) - 1) }
-}
+// weakHash returns the bits that an index ignores if it keeps only the first bits of a hash. These
+// bits also select the shard.
+func weakHash(bits int) uint64 { return 1<<(64-bits) - 1 }
 
 // testIndex is an index with a plain map of the expected entries.
 type testIndex struct {

@@ -32,7 +32,7 @@ const (
 type index struct {
 	maps       atomic.Pointer[indexMaps]
 	collisions collisions
-	hash       func(key string) uint64
+	ignored    uint64 // bits of each hash; tests make collisions with them
 	maxEntries int64  // largest number of entries in the current map
 	reached    uint64 // during a rebuild: the last moved sequence number
 }
@@ -48,10 +48,12 @@ func newHashMap() hashMap {
 	return cmap.NewWithCustomShardingFunction[uint64, *Entry](sharding)
 }
 
-func (x *index) init(hash func(key string) uint64) {
-	x.hash = hash
+func (x *index) init(ignored uint64) {
+	x.ignored = ignored
 	x.maps.Store(&indexMaps{current: newHashMap()})
 }
+
+func (x *index) hash(key string) uint64 { return hashOf(key) &^ x.ignored }
 
 // get returns the entry of key. hash is the hash of key.
 func (x *index) get(hash uint64, key string) (*Entry, bool) {

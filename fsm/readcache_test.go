@@ -15,11 +15,11 @@ func TestReadCacheMatchesMap(t *testing.T) {
 	}
 }
 
-func readCacheMatchesMap(t *testing.T, hash func(string) uint64) {
+func readCacheMatchesMap(t *testing.T, ignored uint64) {
 	const keys = 4 * readCacheSets
 	r := newReplica(t)
 	r.do(1, clearMap())
-	r.Table(sessions.Name).state.Load().index.init(hash)
+	r.Table(sessions.Name).state.Load().index.init(ignored)
 	table, sequence := r.Table(sessions.Name), uint64(0)
 	do := func(ops ...op) {
 		sequence++

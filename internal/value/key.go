@@ -61,26 +61,47 @@ func KeyKindOf[K Key]() KeyKind {
 
 // EncodeKey returns the encoding of k. If k is a string, the result shares its memory.
 func EncodeKey[K Key](k K) string {
+	if KeyKindOf[K]() == String {
+		return EncodeKeyIn(nil, k)
+	}
+	return EncodeKeyIn(new([16]byte), k)
+}
+
+// EncodeKeyIn is EncodeKey without an allocation. Unless k is a string, the result shares the
+// memory of room.
+func EncodeKeyIn[K Key](room *[16]byte, k K) string {
+	// Only a string has this size and alignment. The compiler decides the condition, which saves
+	// Get a call.
+	if unsafe.Sizeof(k) == 16 && unsafe.Alignof(k) == 8 {
+		return *(*string)(unsafe.Pointer(&k))
+	}
+	return encodeByKind(room, k)
+}
+
+func encodeByKind[K Key](room *[16]byte, k K) string {
 	// A type switch on any(k) would miss named types and allocate memory.
-	p := unsafe.Pointer(&k)
+	p, u := unsafe.Pointer(&k), uint64(0)
 	switch reflect.TypeFor[K]().Kind() {
-	case reflect.String:
+	case reflect.String: // with pointers of 32 bits
 		return *(*string)(p)
 	case reflect.Array:
-		return string((*(*[16]byte)(p))[:])
+		*room = *(*[16]byte)(p)
+		return unsafe.String(&room[0], 16)
 	case reflect.Int:
-		return encodeUint64(uint64(*(*int)(p)) ^ signBit)
+		u = uint64(*(*int)(p)) ^ signBit
 	case reflect.Int32:
-		return encodeUint64(uint64(*(*int32)(p)) ^ signBit)
+		u = uint64(*(*int32)(p)) ^ signBit
 	case reflect.Int64:
-		return encodeUint64(uint64(*(*int64)(p)) ^ signBit)
+		u = uint64(*(*int64)(p)) ^ signBit
 	case reflect.Uint:
-		return encodeUint64(uint64(*(*uint)(p)))
+		u = uint64(*(*uint)(p))
 	case reflect.Uint32:
-		return encodeUint64(uint64(*(*uint32)(p)))
+		u = uint64(*(*uint32)(p))
 	default:
-		return encodeUint64(*(*uint64)(p))
+		u = *(*uint64)(p)
 	}
+	binary.BigEndian.PutUint64(room[:], u)
+	return unsafe.String(&room[0], 8)
 }
 
 // DecodeKey returns the key whose encoding is s. The key is a copy, because s can share the memory
@@ -148,12 +169,6 @@ func ParseKey(kind KeyKind, text string) (encoded string, err error) {
 		return string(b), nil
 	}
 	return text, nil
-}
-
-func encodeUint64(u uint64) string {
-	var b [8]byte
-	binary.BigEndian.PutUint64(b[:], u)
-	return string(b[:])
 }
 
 func decodeUint64(s string) uint64 {

@@ -23,6 +23,7 @@ import (
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/fault"
+	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
 var function = flag.String("function", "", "the function that panics; none: print all functions that are reached")
@@ -127,9 +128,6 @@ func newInstance(t *testing.T, n *imdgotest.Node) *instance {
 func load(context.Context, string) (string, error) { return "loaded", nil }
 
 // use makes every kind of call. Each call returns soon.
-//
-// A panic on the goroutine of a reader reaches that reader. Package net/http catches it, and the
-// next request finds the cache as it was. A guard in Get would make each read slower.
 func (in *instance) use(t *testing.T, key string) {
 	r, p, c := in.replicated, in.partitioned, in.Cache
 	many := map[string]string{key: "a", "b": "c"}
@@ -169,7 +167,7 @@ func (in *instance) use(t *testing.T, key string) {
 		began := time.Now()
 		func() {
 			defer func() {
-				if p := recover(); p != nil && !isRead(name) {
+				if p := recover(); p != nil && !takesArguments() {
 					t.Errorf("%s passes the panic on: %v\n%s", name, p, debug.Stack())
 				}
 			}()
@@ -181,11 +179,13 @@ func (in *instance) use(t *testing.T, key string) {
 	}
 }
 
-// isRead reports whether a call reads entries on the goroutine of its caller.
-func isRead(call string) bool {
-	return slices.ContainsFunc([]string{"Get", "All", "Read", "Len", "TTL", "Snapshot"}, func(read string) bool {
-		return strings.Contains(call, read)
-	})
+// takesArguments reports whether a call has panicked while it checked and encoded its arguments.
+// That step runs the user's code, so its panics reach the caller. A deferred function must call
+// takesArguments.
+func takesArguments() bool {
+	dir, _, _ := strings.Cut(*function, ":")
+	return slices.Contains([]string{"", "internal/value", "internal/command"}, dir) &&
+		!slices.ContainsFunc([]string{".decode", ".decodeFound", ".take", ".look", ".perform", ".add"}, panics.Within)
 }
 
 // wantWithoutCache checks what a service gets from a cache that has stopped.
