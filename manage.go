@@ -41,6 +41,12 @@ func (m managed) Events(after uint64) (events []monitor.Event, newest uint64, ch
 	return events, newest, changed
 }
 
+// Now implements manage.Cache.
+func (m managed) Now() time.Time {
+	defer panics.Catch(m.cache.fail)
+	return m.cache.settings.clock.Now()
+}
+
 // History implements manage.Cache.
 func (m managed) History(from, to time.Time, step time.Duration) []history.Series {
 	defer panics.Catch(m.cache.fail)

@@ -135,16 +135,16 @@ func (l *mapLabels) choose(all []fsm.MapInfo) {
 		l.named, l.last = make(map[string]bool), make(map[string]rising)
 	}
 	for _, name := range largestMaps(all) {
-		if len(l.named) < maxLabeledMaps {
-			l.named[name] = true
-		}
+		l.of(name)
 	}
 }
 
+// of returns the label of a map, which never changes.
 func (l *mapLabels) of(name string) string {
-	if !l.named[name] {
+	if !l.named[name] && len(l.named) == maxLabeledMaps {
 		return otherMaps
 	}
+	l.named[name] = true // a map can have reads before its first entry, and its counts must not move
 	return name
 }
 

@@ -138,7 +138,7 @@ func (g *gatherer) memory() {
 		"The size of Raft's log. Without a data directory, it is a part of imdgo_accounted_bytes.",
 		float64(g.stats.LogBytes))
 	g.add(monitor.Histogram, "expiry_lag_seconds", "The time from the deadlines of entries to their removal.",
-		distribution(g.Cache.node.ExpiryLag()))
+		distribution(g.measure.ExpiryLag.Read()))
 }
 
 func (g *gatherer) writes() {
@@ -214,6 +214,8 @@ func (g *gatherer) network() {
 }
 
 func (g *gatherer) partitions() {
+	g.mapLabels.mu.Lock() // see mapMetrics
+	defer g.mapLabels.mu.Unlock()
 	all := g.Cluster().Partitions()
 	if len(all) == 0 {
 		return
@@ -228,5 +230,6 @@ func (g *gatherer) partitions() {
 	g.add(monitor.Gauge, "partitions", "The partitions of the partitioned maps, with all of their copies or without.",
 		sample(float64(len(all)-incomplete), "state", "complete"), sample(float64(incomplete), "state", "incomplete"))
 	g.counter("partitions_lost_total",
-		"How often a partition has lost all copies, and has begun again without entries.", uint64(lost))
+		"How often a partition has lost all copies, and has begun again without entries.",
+		uint64(g.mapLabels.count("partitions_lost_total", float64(lost)))) // a new cluster counts from 0
 }

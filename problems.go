@@ -250,7 +250,7 @@ func memberProblems(rows []cluster.Row) (problems []monitor.Problem) {
 				NodeID: row.ID,
 				Text: fmt.Sprintf("the member has not answered for %v: %s; see if its process runs, and if the "+
 					"network between the nodes works",
-					row.Silent.Round(time.Second), row.Problem),
+					max(row.Silent.Round(time.Second), time.Second), row.Problem),
 			})
 		case row.Lag > maxLag:
 			problems = append(problems, monitor.Problem{

@@ -46,6 +46,9 @@ func (m managed) Map(name string) (opened manage.Map, err error) {
 	return &rawMap{entries[string, []byte]{schema, shards}, value.KeyKind(keys), value.Encoding(values)}, nil
 }
 
+// IsRaw implements manage.Map.
+func (m *rawMap) IsRaw() bool { return m.values == value.Raw }
+
 // Read implements manage.Map.
 func (m *rawMap) Read(ctx context.Context, key string, linearizable bool) (manage.Entry, error) {
 	k, err := m.parseKey(key)

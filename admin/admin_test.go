@@ -60,8 +60,8 @@ func TestEntryThroughItsLife(t *testing.T) {
 		header.Get(ttlHeader) == "" {
 		t.Errorf("got %s with %v", body, header)
 	}
-	if head, body := c.do("HEAD /v1/maps/products/entries/3", "", 200); head.Get("ETag") != header.Get("ETag") ||
-		body != "" {
+	if head, body := c.do("HEAD /v1/maps/products/entries/3", "", 200); body != "" ||
+		head.Get("ETag") != strings.TrimPrefix(header.Get("ETag"), "W/") {
 		t.Errorf("HEAD returned %v, %q", head, body)
 	}
 	old := c.with("If-Match", header.Get("ETag"))
@@ -125,7 +125,7 @@ func TestEveryKeyHasAPath(t *testing.T) {
 			t.Errorf("no entry under %q", key)
 		}
 	}
-	var page struct{ Entries []entry }
+	var page struct{ Entries []openapi.Entry }
 	c.get("/v1/maps/~default/entries?prefix=_w&key_encoding=base64", &page)
 	if len(page.Entries) != 1 || page.Entries[0].KeyBase64 != "_w" {
 		t.Errorf("%+v", page)
@@ -145,7 +145,7 @@ func TestPagesHaveAllEntries(t *testing.T) {
 	var keys []string
 	for cursor, done := "", false; !done; {
 		var page struct {
-			Entries []entry
+			Entries []openapi.Entry
 			Cursor  string
 			Done    bool
 		}

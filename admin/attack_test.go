@@ -138,9 +138,10 @@ func TestTextsAreReadable(t *testing.T) {
 			"for 9s: the node cannot be reached: connection refused; see"},
 		{"the node cannot be reached: wire: dial a:1: context deadline exceeded",
 			"the node cannot be reached: context deadline exceeded"},
+		{"[cache-1.shop.local:6701/0123456789abcdef [::1]:1/0123456789abcdef]", "[cache-1 [::1]:1]"},
 		{"missing: a:1/0123456789abcdef b:1/0123456789abcdef", "missing: a:1 b:1"},
 	} {
-		if got := readable(test.text); got != test.want {
+		if got := readable(test.text, namesOf(nil)); got != test.want {
 			t.Errorf("%q became %q, want %q", test.text, got, test.want)
 		}
 	}

@@ -33,7 +33,7 @@ func (h *handler) status(w http.ResponseWriter, r *request) error {
 		AppliedIndex:   s.AppliedIndex,
 		GoVersion:      runtime.Version(),
 		StartedAt:      h.began.UTC(),
-		Time:           time.Now().UTC(),
+		Time:           h.managed.Now().UTC(),
 		ReadOnly:       h.readOnly,
 		ValuesHidden:   h.hideValues,
 	}
@@ -77,13 +77,14 @@ func (h *handler) members(w http.ResponseWriter, _ *request) error {
 			Address:     m.Address,
 			Role:        m.Role.String(),
 			LastSeen:    m.LastSeen.UTC(),
+			Silent:      max(time.Since(m.LastSeen), 0).Seconds(),
 			LagSeconds:  m.Lag.Seconds(),
 			LagEntries:  m.LagEntries,
 			BudgetBytes: m.BudgetBytes,
 			Accounted:   m.AccountedBytes,
 			ClockOffset: m.ClockOffset.Seconds(),
 			Version:     m.Version,
-			Error:       readable(m.Error),
+			Error:       readable(m.Error, name),
 			MayStop:     m.Needed == "" && m.Error == "",
 			Needed:      m.Needed,
 		})
@@ -95,13 +96,13 @@ func (h *handler) members(w http.ResponseWriter, _ *request) error {
 const anyMember = "~any"
 
 // steer handles the actions on a member: transfer and drain.
-func (h *handler) steer(w http.ResponseWriter, r *request) error {
+func (h *handler) steer(_ http.ResponseWriter, r *request) error {
 	path := r.PathValue("id")
 	at := strings.LastIndexByte(path, ':')
 	id, action := path[:max(at, 0)], path[at+1:]
 	var do func(context.Context, string) error
 	switch {
-	case action == "transfer":
+	case action == "transfer" && id != "":
 		do = h.cluster.TransferLeadership
 	case action == "drain" && id != anyMember:
 		do = h.cluster.Drain
@@ -134,11 +135,7 @@ func (h *handler) steer(w http.ResponseWriter, r *request) error {
 		err = h.changed(r, err, "node_drained", "an operator has taken a node out of service",
 			map[string]string{"member": id})
 	}
-	if err != nil {
-		return err
-	}
-	w.WriteHeader(http.StatusNoContent)
-	return nil
+	return err
 }
 
 // unfinished returns the problem of a change to the members. After a timeout, the change can still
@@ -168,20 +165,15 @@ func (h *handler) isSilent(name string) bool {
 	})
 }
 
-func (h *handler) remove(w http.ResponseWriter, r *request) error {
+func (h *handler) remove(_ http.ResponseWriter, r *request) error {
 	id := r.PathValue("id")
-	err := h.changed(r, unfinished(h.cluster.Remove(r.Context(), id)), "node_removed",
+	return h.changed(r, unfinished(h.cluster.Remove(r.Context(), id)), "node_removed",
 		"an operator has removed a node that did not answer", map[string]string{"member": id})
-	if err != nil {
-		return err
-	}
-	w.WriteHeader(http.StatusNoContent)
-	return nil
 }
 
 // recover makes this node go on without the missing voters. The request must name the node, because
 // any other one could have answered.
-func (h *handler) recover(w http.ResponseWriter, r *request) error {
+func (h *handler) recover(_ http.ResponseWriter, r *request) error {
 	id := h.cache.Stats().NodeID
 	if r.Header.Get(confirmHeader) != id {
 		return problem{
@@ -191,13 +183,8 @@ func (h *handler) recover(w http.ResponseWriter, r *request) error {
 				confirmHeader, id),
 		}
 	}
-	err := h.changed(r, unfinished(h.cluster.Recover(r.Context())), "cluster_recovered",
+	return h.changed(r, unfinished(h.cluster.Recover(r.Context())), "cluster_recovered",
 		"an operator has let a node go on without the missing voters", map[string]string{"member": id})
-	if err != nil {
-		return err
-	}
-	w.WriteHeader(http.StatusNoContent)
-	return nil
 }
 
 func (h *handler) partitions(w http.ResponseWriter, _ *request) error {
@@ -228,7 +215,7 @@ func (h *handler) problems(w http.ResponseWriter, _ *request) error {
 			Name:   p.Name,
 			Title:  titleOf(p, name),
 			Member: p.NodeID,
-			Text:   readable(p.Text),
+			Text:   readable(p.Text, name),
 			Severe: p.Severe,
 		})
 	}

@@ -12,8 +12,9 @@ import (
 var console embed.FS
 
 // policy lets the page load only its own files. It forbids texts that become scripts, and other
-// sites that show the page in a frame.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+// sites that show the page in a frame. The hash is that of the script in index.html.
+const policy = "default-src 'none'; script-src 'self' 'sha256-hIDJB8gUewkc3P6yqIz8tcaSOUM68g8AKRHXdxB2BCU='; " +
+	"style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 
 // pages returns the paths of the console.

@@ -22,9 +22,20 @@
 //	DELETE /v1/maps/{map}/entries                         needs the header X-Imdgo-Confirm with the text of {map}
 //	GET    /v1/maps/{map}/entries/{key}                   also HEAD, PUT and DELETE
 //	POST   /v1/maps/{map}/entries/{key}:expire
+//	POST   /v1/maps/{map}/entries:get                     also :list, :set, :delete and :expire
 //
 // {map} is ~default for the default map. If the name of a map begins with ~, write another ~ before
 // it. Percent-encode IDs and keys. The imdgo command uses this API: run `imdgo help`.
+//
+// # Proxies
+//
+// Proxies decode and shorten paths, and change headers. So the requests of the last row have the
+// key, the value and the conditions in their content, and confirm a change with {"applied": "yes"}:
+//
+//	curl localhost:6801/v1/maps/users/entries:get -d '{"key": "user/42"}'
+//
+// The console and the command always use these requests. For :get and :list, the role read is
+// enough. If the name of a map has a slash, write ~64- and the name as base64 for {map}.
 //
 // # Requests
 //
@@ -43,7 +54,7 @@
 //
 // # Limits
 //
-// A request has at most 16 KiB of headers and 2 MiB of content. All large responses together take
+// A request has at most 16 KiB of headers and a value of 2 MiB. All large responses together take
 // at most 24 MiB. If there is no room for another response, its request waits for a second, and
 // then gets the status 503. [Serve] keeps at most 256 connections. Beyond that, Serve closes the
 // oldest idle one.

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,13 +19,14 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/monitor"
 )
 
 const (
 	// maxBody is the maximum size of a value in a request. JSON takes about twice the room of the
 	// values, whose default maximum is 1 MiB.
 	maxBody = 2 << 20
+	// contentCopies is how often a value is in memory: as sent, decoded, and stored.
+	contentCopies = 3
 	// maxOptions is the maximum size of all other content.
 	maxOptions = 4 << 10
 	// maxResponses is the maximum size of all large responses that are under way.
@@ -76,7 +76,8 @@ func WithTokens(file string) Option { return func(o *options) { o.tokens = &toke
 // WithHosts names the hosts under which a proxy on this machine serves the management API, such as
 // "ops.example.org". Without tokens, requests to an address of this machine alone, such as
 // 127.0.0.1, need one of these names, localhost, or an IP address as their host. Otherwise a page
-// of another website could reach the API under a name of its own.
+// of another website could reach the API under a name of its own. If a proxy without TLS replaces
+// the header Host, the console also needs its name here, with the port if that is not 80.
 func WithHosts(names ...string) Option {
 	return func(o *options) { o.hosts = append(o.hosts, names...) }
 }
@@ -113,9 +114,8 @@ func newHandler(c *imdgo.Cache, opts []Option) *handler {
 		mux:       http.NewServeMux(),
 		responses: semaphore.NewWeighted(maxResponses),
 		streams:   semaphore.NewWeighted(maxStreams),
-		began:     time.Now(),
+		began:     manage.Of(c).Now(),
 	}
-	h.hosts = []string{"localhost"}
 	for _, o := range opts {
 		o(&h.options)
 	}
@@ -134,6 +134,10 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Now().Add(contentTimeout)) // not every server has deadlines
 	defer func() { _ = control.SetReadDeadline(time.Now().Add(discardTimeout)) }()
+	if r.URL.Path == "" { // http.StripPrefix has left nothing of an address without the final slash
+		r = r.Clone(r.Context())
+		r.URL.Path = "/"
+	}
 	_, pattern := h.mux.Handler(r)
 	if pattern == "" || hasEmptyPart(r.URL.EscapedPath()) {
 		h.notFound(w, r)
@@ -210,7 +214,7 @@ const (
 	administrator
 )
 
-// route is a path with a method.
+// route is a path with a method. If serve succeeds, and writes nothing, the status is 204.
 type route struct {
 	pattern string
 	role    role
@@ -228,6 +232,9 @@ type request struct {
 	query url.Values
 	who   string // the client, for the log
 	role  role   // the client may do this much
+
+	changes  bool  // the method does not tell, because reads use POST as well
+	reserved int64 // see reserve
 }
 
 // serve returns the handler of a route.
@@ -240,17 +247,20 @@ func (h *handler) serve(rt route) http.Handler {
 		timeout := cmp.Or(rt.timeout, callTimeout)
 		control := http.NewResponseController(out)
 		_ = control.SetWriteDeadline(time.Now().Add(timeout + responseTimeout)) // not every server has deadlines
-		r := &request{Request: in}
+		r := &request{Request: in, changes: rt.role > reader}
+		defer func() { h.responses.Release(r.reserved) }()
 		err := h.check(rt, r)
 		if err == nil && rt.timeout > 0 {
 			// else the server would end the request with the time for reading it
 			_ = control.SetReadDeadline(time.Time{})
 		}
-		if err == nil && rt.weight > 0 {
-			err = h.reserve(in.Context(), rt.weight)
-			if err == nil {
-				defer h.responses.Release(rt.weight)
+		if err == nil {
+			content := rt.content
+			if in.ContentLength >= 0 {
+				content = min(content, in.ContentLength)
 			}
+			// In one step, so that no write waits for more memory while it holds some.
+			err = h.reserve(r, rt.weight+contentCopies*content)
 		}
 		if err == nil {
 			in.Body = http.MaxBytesReader(out, in.Body, max(rt.content, maxOptions))
@@ -259,8 +269,12 @@ func (h *handler) serve(rt route) http.Handler {
 			r.Request = in.WithContext(ctx)
 			err = rt.serve(w, r)
 		}
-		if err != nil && !w.written {
-			writeProblem(w, problemOf(err, in.Method != http.MethodGet && in.Method != http.MethodHead))
+		switch {
+		case w.written:
+		case err != nil:
+			writeProblem(w, problemOf(err, r.changes))
+		default:
+			w.WriteHeader(http.StatusNoContent)
 		}
 	})
 }
@@ -268,14 +282,14 @@ func (h *handler) serve(rt route) http.Handler {
 // check returns an error if a request must not be served.
 func (h *handler) check(rt route, r *request) (err error) {
 	if rt.role > anybody {
-		if err := h.checkOrigin(r.Request); err != nil {
+		if err := h.checkOrigin(r); err != nil {
 			return err
 		}
 		if r.who, r.role, err = h.authorize(r.Request, rt.role); err != nil {
 			return err
 		}
 	}
-	if h.readOnly && r.Method != http.MethodGet && r.Method != http.MethodHead {
+	if h.readOnly && r.changes {
 		return problem{Status: http.StatusForbidden, Detail: "this server is read-only"}
 	}
 	if rt.timeout > 0 && r.ContentLength != 0 {
@@ -296,18 +310,17 @@ func (h *handler) check(rt route, r *request) (err error) {
 }
 
 // reserveMore waits until there is memory for a response that is larger than usual: JSON can have
-// six times the size of a text. The caller must call release.
-func (h *handler) reserveMore(ctx context.Context, size int) (release func(), err error) {
-	more := min(2*int64(size-usualResponse), maxResponses/2)
-	if more <= 0 {
-		return func() {}, nil
-	}
-	return func() { h.responses.Release(more) }, h.reserve(ctx, more)
+// six times the size of a text.
+func (h *handler) reserveMore(r *request, size int) error {
+	return h.reserve(r, min(2*int64(size-usualResponse), maxResponses/2))
 }
 
-// reserve waits until there is memory for a large response.
-func (h *handler) reserve(ctx context.Context, weight int64) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+// reserve waits until there is memory for a request. The request keeps the memory until it ends.
+func (h *handler) reserve(r *request, weight int64) error {
+	if weight <= 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 	defer cancel()
 	if h.responses.Acquire(ctx, weight) != nil {
 		return problem{
@@ -316,6 +329,7 @@ func (h *handler) reserve(ctx context.Context, weight int64) error {
 			retry:  true,
 		}
 	}
+	r.reserved += weight
 	return nil
 }
 
@@ -331,69 +345,6 @@ func (h *handler) changed(r *request, err error, name, text string, details map[
 	}
 	h.managed.AddEvent(slog.LevelWarn, name, text, details)
 	return err
-}
-
-// statusWriter remembers the status of a response.
-type statusWriter struct {
-	http.ResponseWriter
-	status  int
-	written bool
-}
-
-// WriteHeader implements http.ResponseWriter.
-func (w *statusWriter) WriteHeader(status int) {
-	w.status, w.written = status, true
-	w.ResponseWriter.WriteHeader(status)
-}
-
-// Write implements http.ResponseWriter.
-func (w *statusWriter) Write(b []byte) (int, error) {
-	w.written = true
-	return w.ResponseWriter.Write(b)
-}
-
-// Unwrap returns the original writer for http.ResponseController.
-func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
-
-// requests counts the requests of each route.
-type requests struct {
-	mu     sync.Mutex // guards counts
-	counts map[answered]uint64
-}
-
-type answered struct {
-	pattern string
-	status  int
-}
-
-func (r *requests) add(pattern string, status int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.counts == nil {
-		r.counts = make(map[answered]uint64)
-	}
-	r.counts[answered{pattern, status}]++
-}
-
-// metric returns the counts as a metric.
-func (r *requests) metric() monitor.Metric {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m := monitor.Metric{
-		Name: "imdgo_http_requests_total",
-		Help: "Requests to the management API.",
-		Type: monitor.Counter,
-	}
-	for a, n := range r.counts {
-		m.Samples = append(m.Samples, monitor.Sample{
-			Value:  float64(n),
-			Labels: []monitor.Label{{Name: "code", Value: strconv.Itoa(a.status)}, {Name: "route", Value: a.pattern}},
-		})
-	}
-	slices.SortFunc(m.Samples, func(a, b monitor.Sample) int {
-		return strings.Compare(a.Labels[1].Value+a.Labels[0].Value, b.Labels[1].Value+b.Labels[0].Value)
-	})
-	return m
 }
 
 // isClosed reports whether the cache has ended for good.

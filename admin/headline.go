@@ -43,8 +43,8 @@ var titles = map[string]string{
 	"zone_has_majority":      "The cluster depends on one zone",
 }
 
-// quiet are the problems with which the cluster works as well as ever. They do not make the
-// headline.
+// quiet are the problems with which the cluster works as well as ever. They make the headline
+// only if there is no other problem.
 var quiet = map[string]bool{"budget_misfit": true, "certificate_expires": true, "clock_differs": true,
 	"data_dirs_differ": true, "foreign_cluster": true, "port_open": true, "settings_differ": true,
 	"versions_differ": true}
@@ -76,7 +76,7 @@ func (h *handler) headline(leader string, all []monitor.Member,
 		if quiet[p.Name] && !p.Severe {
 			continue
 		}
-		level, text, advice = "warn", titleOf(p, name), sentence(readable(p.Text))
+		level, text, advice = "warn", titleOf(p, name), sentence(readable(p.Text, name))
 		if p.Severe {
 			level = "bad"
 		}
@@ -94,6 +94,10 @@ func (h *handler) headline(leader string, all []monitor.Member,
 			advice = "Reads and writes work. If one more voter stops, writes fail."
 		}
 		return level, text, advice
+	}
+	if len(problems) > 0 {
+		return "warn", titleOf(problems[0], name),
+			"Reads and writes work. " + sentence(readable(problems[0].Text, name))
 	}
 	if voters == 1 {
 		return "ok", "Healthy. There is no other member", "If this member stops, its entries are gone, unless it has " +
@@ -127,16 +131,13 @@ func (h *handler) spare(voters int) int {
 	return spare
 }
 
-// incarnation is the number at the end of a member's ID.
-var incarnation = regexp.MustCompile(`/[0-9a-f]{16}\b`)
-
 // dialing is the beginning of an error of the network, which repeats the address of the member.
 var dialing = regexp.MustCompile(
 	`(?:asking \S+: )?the node cannot be reached: wire: dial \S+: (?:dial tcp \S+: (?:connect: )?)?`)
 
-// readable leaves out the numbers in the IDs of members, and repeated addresses.
-func readable(text string) string {
-	return dialing.ReplaceAllString(incarnation.ReplaceAllString(text, ""), "the node cannot be reached: ")
+// readable replaces the IDs of members by their names, and leaves out repeated addresses.
+func readable(text string, name func(id string) string) string {
+	return dialing.ReplaceAllString(members.Rename(text, name), "the node cannot be reached: ")
 }
 
 // sentence makes a sentence of the text of a problem or of an error.

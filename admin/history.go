@@ -18,6 +18,9 @@ func (h *handler) newEvent(e monitor.Event) openapi.Event {
 	if h.hideValues && e.Name == "entries_unreadable" {
 		delete(e.Details, "error") // the error of a type can quote the value
 	}
+	if name, ok := e.Details["map"]; ok {
+		e.Details["map"] = openapi.Escape(name)
+	}
 	return openapi.Event{
 		Member:  e.NodeID,
 		Time:    e.Time,
@@ -45,10 +48,9 @@ func (h *handler) events(w http.ResponseWriter, r *request) error {
 	if r.Header.Get("Accept") == eventStream {
 		return h.follow(w, r, uint64(after))
 	}
-	if err := h.reserve(r.Context(), eventsWeight); err != nil {
+	if err := h.reserve(r, eventsWeight); err != nil {
 		return err
 	}
-	defer h.responses.Release(eventsWeight)
 	found, next, _ := h.managed.Events(uint64(after))
 	all := make([]openapi.Event, len(found))
 	for i, e := range found {
@@ -72,9 +74,10 @@ func (h *handler) follow(w http.ResponseWriter, r *request, after uint64) error 
 	}
 	defer h.streams.Release(1)
 	w.Header().Set("Content-Type", eventStream)
+	w.Header().Set("X-Accel-Buffering", "no") // else nginx holds events back until its buffer is full
 	w.WriteHeader(http.StatusOK)
 	control := http.NewResponseController(w)
-	for h.isClosed() == nil {
+	for r.Method != http.MethodHead && h.isClosed() == nil {
 		if _, _, err := h.authorize(r.Request, reader); err != nil {
 			return nil // the token is no longer valid
 		}
@@ -138,7 +141,7 @@ const (
 )
 
 func (h *handler) series(w http.ResponseWriter, r *request) error {
-	now := time.Now().Unix()
+	now := h.managed.Now().Unix()
 	to, err := numberOf(r, "to", now, 0, 1<<40)
 	if err != nil {
 		return err
@@ -155,12 +158,12 @@ func (h *handler) series(w http.ResponseWriter, r *request) error {
 		return invalid("from %d to %d in steps of %d s: from must not be later than to, and there can be %d "+
 			"steps at most", from, to, step, maxPoints)
 	}
-	all := []openapi.Series{}
+	all, of := []openapi.Series{}, openapi.Unescape(r.query.Get("of"))
 	for _, s := range h.managed.History(time.Unix(from, 0), time.Unix(to, 0), time.Duration(step)*time.Second) {
-		if r.query.Has("name") && r.query.Get("name") != s.Figure || r.query.Has("of") && r.query.Get("of") != s.Of {
+		if r.query.Has("name") && r.query.Get("name") != s.Figure || r.query.Has("of") && of != s.Of {
 			continue
 		}
-		out := openapi.Series{Name: s.Figure, Of: s.Of}
+		out := openapi.Series{Name: s.Figure, Of: openapi.Escape(s.Of)}
 		for _, p := range s.Points {
 			out.At, out.Least, out.Mean, out.Most = append(out.At, p.At.Unix()), append(out.Least, p.Least),
 				append(out.Mean, p.Mean), append(out.Most, p.Most)

@@ -19,10 +19,16 @@ import (
 const defaultMap = "~default"
 
 // mapName returns the name of the map in a path. If a name begins with ~, the path has one more.
+// After ~64-, the path has base64 of the name or of its escaped form, which no proxy changes.
 func mapName(r *request) string {
 	name := r.PathValue("map")
 	if name == defaultMap {
 		return ""
+	}
+	if encoded, ok := strings.CutPrefix(name, "~64-"); ok {
+		if shown, err := fromBase64(encoded); err == nil {
+			return openapi.Unescape(shown)
+		}
 	}
 	if strings.HasPrefix(name, "~~") {
 		return name[1:]
@@ -43,6 +49,7 @@ func (h *handler) maps(w http.ResponseWriter, _ *request) error {
 	for _, m := range h.cluster.Maps() {
 		all = append(all, openapi.Map{
 			Name:        m.Name,
+			NameEscaped: ifEscaped(m.Name),
 			Keys:        m.Keys,
 			Values:      m.Values,
 			Partitioned: m.Partitioned,
@@ -62,7 +69,7 @@ func (h *handler) maps(w http.ResponseWriter, _ *request) error {
 }
 
 // configure changes the options of a map. Options that the request does not name stay as they are.
-func (h *handler) configure(w http.ResponseWriter, r *request) error {
+func (h *handler) configure(_ http.ResponseWriter, r *request) error {
 	var o mapOptions
 	if err := readJSON(r, &o); err != nil {
 		return err
@@ -109,17 +116,13 @@ func (h *handler) configure(w http.ResponseWriter, r *request) error {
 		return invalid("no option to change: name at least one of ttl_ms, max_entries, max_bytes and policy")
 	}
 	err = h.cluster.Configure(r.Context(), mapName(r), opts...)
-	if err := h.changed(r, err, "map_configured", "an operator has changed the options of a map", details); err != nil {
-		return err
-	}
-	w.WriteHeader(http.StatusNoContent)
-	return nil
+	return h.changed(r, err, "map_configured", "an operator has changed the options of a map", details)
 }
 
 // confirmHeader must have the name of the map that a request clears.
 const confirmHeader = "X-Imdgo-Confirm"
 
-func (h *handler) clear(w http.ResponseWriter, r *request) error {
+func (h *handler) clear(_ http.ResponseWriter, r *request) error {
 	confirmed, name := r.Header.Get(confirmHeader), r.PathValue("map")
 	// a browser cannot send every name as it is
 	if unescaped, err := url.PathUnescape(confirmed); confirmed != name && (err != nil || unescaped != name) {
@@ -133,12 +136,8 @@ func (h *handler) clear(w http.ResponseWriter, r *request) error {
 	if err == nil {
 		err = m.Clear(r.Context())
 	}
-	if err := h.changed(r, err, "map_cleared", "an operator has removed all entries of a map",
-		map[string]string{"map": mapName(r)}); err != nil {
-		return err
-	}
-	w.WriteHeader(http.StatusNoContent)
-	return nil
+	return h.changed(r, err, "map_cleared", "an operator has removed all entries of a map",
+		map[string]string{"map": mapName(r)})
 }
 
 // readJSON decodes the content of a request, and refuses unknown members.

@@ -3,8 +3,10 @@ package admin
 import (
 	"math"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/inelpandzic/imdgo/monitor"
 )
@@ -69,4 +71,67 @@ func number(f float64) string {
 		return "+Inf"
 	}
 	return strconv.FormatFloat(f, 'g', -1, 64)
+}
+
+// statusWriter remembers the status of a response.
+type statusWriter struct {
+	http.ResponseWriter
+	status  int
+	written bool
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (w *statusWriter) WriteHeader(status int) {
+	w.status, w.written = status, true
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// Write implements http.ResponseWriter.
+func (w *statusWriter) Write(b []byte) (int, error) {
+	w.written = true
+	return w.ResponseWriter.Write(b)
+}
+
+// Unwrap returns the original writer for http.ResponseController.
+func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// requests counts the requests of each route.
+type requests struct {
+	mu     sync.Mutex // guards counts
+	counts map[answered]uint64
+}
+
+type answered struct {
+	pattern string
+	status  int
+}
+
+func (r *requests) add(pattern string, status int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.counts == nil {
+		r.counts = make(map[answered]uint64)
+	}
+	r.counts[answered{pattern, status}]++
+}
+
+// metric returns the counts as a metric.
+func (r *requests) metric() monitor.Metric {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m := monitor.Metric{
+		Name: "imdgo_http_requests_total",
+		Help: "Requests to the management API.",
+		Type: monitor.Counter,
+	}
+	for a, n := range r.counts {
+		m.Samples = append(m.Samples, monitor.Sample{
+			Value:  float64(n),
+			Labels: []monitor.Label{{Name: "code", Value: strconv.Itoa(a.status)}, {Name: "route", Value: a.pattern}},
+		})
+	}
+	slices.SortFunc(m.Samples, func(a, b monitor.Sample) int {
+		return strings.Compare(a.Labels[1].Value+a.Labels[0].Value, b.Labels[1].Value+b.Labels[0].Value)
+	})
+	return m
 }

@@ -115,7 +115,7 @@ func (d *document) check(s *schema, v any, at string) error {
 // checkResponse fails the test if a response is not as the document says.
 func (d *document) checkResponse(t testing.TB, pattern string, r *http.Response, body []byte) {
 	t.Helper()
-	method, path, _ := strings.Cut(pattern, " ")
+	method, path, _ := strings.Cut(strings.Replace(pattern, "...", "", 1), " ")
 	o, documented := d.Paths[path][strings.ToLower(method)]
 	if !documented {
 		t.Errorf("%s is not in the document", pattern)
@@ -151,7 +151,7 @@ func TestEveryRouteIsDocumented(t *testing.T) {
 	}
 	routes := new(handler).routes()
 	for _, r := range routes {
-		method, path, _ := strings.Cut(r.pattern, " ")
+		method, path, _ := strings.Cut(strings.Replace(r.pattern, "...", "", 1), " ")
 		o, ok := d.Paths[path][strings.ToLower(method)]
 		if !ok {
 			t.Errorf("%s is not in the document", r.pattern)
@@ -219,8 +219,7 @@ func (c *client) do(request, body string, status int) (http.Header, string) {
 	for name, values := range c.header {
 		r.Header[name] = values
 	}
-	w := httptest.NewRecorder()
-	c.ServeHTTP(w, r)
+	w := between(c.Handler, r)
 	result := w.Result()
 	if result.StatusCode != status {
 		c.Errorf("%s %s: status %d, want %d: %s", request, body, result.StatusCode, status, w.Body)

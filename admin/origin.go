@@ -13,13 +13,22 @@ import (
 var protection = http.NewCrossOriginProtection()
 
 // checkOrigin refuses requests that a page of another site has caused.
-func (h *handler) checkOrigin(r *http.Request) error {
+func (h *handler) checkOrigin(r *request) error {
 	// A page cannot read the response, but it can tell the status of an entry from that of a
 	// missing one.
-	if protection.Check(r) != nil || r.Header.Get("Sec-Fetch-Site") == "cross-site" {
-		return problem{Status: http.StatusForbidden, Detail: "a page of another site must not use the management API"}
+	site := r.Header.Get("Sec-Fetch-Site")
+	// Without TLS, a browser only names the origin, and a proxy may have replaced the host.
+	_, origin, _ := strings.Cut(r.Header.Get("Origin"), "://")
+	isProxied := site == "" && h.isListed(origin)
+	if site == "cross-site" || r.changes && !isProxied && protection.Check(r.Request) != nil {
+		return problem{
+			Status: http.StatusForbidden,
+			Detail: "a page of another site must not use the management API: if a proxy serves the console, let it " +
+				"pass on the header Host, or name the proxy in WithHosts",
+		}
 	}
-	if h.tokens == nil && !hasCertificate(r) && isLocal(r) && !h.isOwnHost(r.Host) {
+	if h.tokens == nil && !hasCertificate(r.Request) && isLocal(r.Request) && !h.isOwnHost(r.Host) &&
+		!h.isListed(r.Host) {
 		return problem{
 			Status: http.StatusForbidden,
 			Detail: fmt.Sprintf("without tokens, this server only answers for localhost, not for %.80q: if a proxy "+
@@ -48,7 +57,11 @@ func (h *handler) isOwnHost(host string) bool {
 	if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
 		return true
 	}
-	return slices.ContainsFunc(h.hosts, func(own string) bool { return strings.EqualFold(own, host) })
+	return strings.EqualFold(host, "localhost") || h.isListed(host)
+}
+
+func (h *handler) isListed(host string) bool {
+	return host != "" && slices.ContainsFunc(h.hosts, func(own string) bool { return strings.EqualFold(own, host) })
 }
 
 func isLoopback(a net.Addr) bool {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/internal/testproxy"
 )
 
 // patience is how long the page may take to show a change.
@@ -56,10 +57,12 @@ func browse(t testing.TB, base string, width, height int64) *page {
 	return p
 }
 
+func (p *page) origin() string { return strings.Join(strings.Split(p.base, "/")[:3], "/") + "/" }
+
 func (p *page) listen(event any) {
 	switch e := event.(type) {
 	case *network.EventRequestWillBeSent:
-		if url := e.Request.URL; !strings.HasPrefix(url, p.base) && !strings.HasPrefix(url, "data:") &&
+		if url := e.Request.URL; !strings.HasPrefix(url, p.origin()) && !strings.HasPrefix(url, "data:") &&
 			!strings.HasPrefix(url, "blob:"+p.base) {
 			p.Errorf("the page has sent a request to %s", url)
 		}
@@ -155,7 +158,7 @@ func (p *page) shoot(name string) {
 	for _, size := range []struct {
 		name          string
 		width, height int64
-	}{{"narrow", 360, 800}, {"wide", 1440, 900}} {
+	}{{"narrow", 360, 800}, {"middle", 1100, 800}, {"wide", 1440, 900}} {
 		for _, theme := range []string{"dark", "light"} {
 			p.run(chromedp.EmulateViewport(size.width, size.height),
 				chromedp.Evaluate[chromedp.Void](fmt.Sprintf("document.documentElement.dataset.theme = %q; "+
@@ -170,6 +173,10 @@ func (p *page) shoot(name string) {
 
 // console serves the console of a cache under a path, and returns the address.
 func console(t testing.TB, c *imdgo.Cache, options ...admin.Option) string {
+	if strings.HasPrefix(t.Name(), "TestThroughNginx/") {
+		url, _ := testproxy.Start(t, admin.Handler(c, options...))
+		return url
+	}
 	mux := http.NewServeMux()
 	mux.Handle("/cache/", http.StripPrefix("/cache", admin.Handler(c, options...)))
 	server := httptest.NewServer(mux)

@@ -113,8 +113,8 @@ func TestAddressesOfMissingThings(t *testing.T) {
 	p.sees("There is no map gone")
 	p.open("#entries?map=stock&key=gone")
 	p.sees("There is no such entry")
-	p.open("#entries?map=stock&key64=!!!&range=constructor")
-	p.sees("This address has no valid key")
+	p.open("#entries?map=stock&key=escaped:!!!&range=constructor")
+	p.sees("escaped:!!!", "There is no such entry")
 }
 
 func TestChangingAMap(t *testing.T) {

@@ -25,25 +25,73 @@ const nameless = `[...document.querySelectorAll('button, a[href], input, select,
 
 // widths has the narrowest screen of each layout in narrow.css, and a wide one. Fonts differ
 // between machines, and wide ones need the most room there.
-var widths = []int64{1440, 1001, 761, 360}
+var widths = []int64{2560, 1440, 1350, 1241, 1050, 1001, 761, 360}
+
+// misplaced finds a part of the page that is outside of the window, its section or its cell. Only
+// the table of the partitions may scroll.
+const misplaced = `[...document.querySelectorAll('html, #head, section:not(.matrix), .fold td, dialog')].find(e =>
+	e.checkVisibility() && (e.scrollWidth > e.clientWidth + 1 || e.getBoundingClientRect().right > innerWidth + 1)
+	)?.outerHTML.slice(0, 100).replaceAll('\n', '') ?? ''`
+
+// fits checks the page at all widths.
+func (p *page) fits(name string) {
+	p.Helper()
+	for _, width := range widths {
+		p.run(chromedp.EmulateViewport(width, 800))
+		p.until(fmt.Sprint("innerWidth === ", width))
+		if part, err := chromedp.Run(p.ctx, chromedp.Evaluate[string](misplaced)); err != nil || part != "" {
+			p.Errorf("%s does not fit into %d pixels: %s %v", name, width, part, err)
+		}
+	}
+	p.shoot(strings.NewReplacer("?", "-", "=", "-", "&", "-", "/", "-").Replace(fmt.Sprintf("%.40s", name)))
+}
 
 func TestPagesFitEveryScreen(t *testing.T) {
-	c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(64<<20)))
-	shop(t, c.Node("n1"))
-	p := browse(t, console(t, c.Node("n1").Cache), 1440, 900)
-	for _, name := range pages {
+	long := strings.Repeat("w", 63)
+	t.Run("short", func(t *testing.T) { pagesFit(t, "", "m", "n1", "n2", "n3") })
+	t.Run("usual", func(t *testing.T) {
+		pagesFit(t, "usual-", "recommendations_by_customer", "cache-0.cache.shop.svc.cluster.local",
+			"cache-0.cache.next.svc.cluster.local", "10.12.7.101")
+	})
+	t.Run("long", func(t *testing.T) {
+		pagesFit(t, "long-", strings.Repeat(long, 4), long+"."+long+".a", long+"."+long+".b", long[1:])
+	})
+}
+
+func pagesFit(t *testing.T, kind, mapName string, hosts ...string) {
+	c := imdgotest.NewCluster(t, 0, imdgotest.Unstarted(),
+		imdgotest.With(imdgo.WithMemoryLimit(64<<20), imdgo.WithMembers(hosts...)))
+	for _, host := range hosts {
+		c.Start(host)
+	}
+	c.WaitReady()
+	first := c.Node(hosts[0])
+	shop(t, first)
+	m, err := imdgo.OpenMap[string, string](first.Cache, mapName)
+	check(t, err)
+	check(t, m.Set(t.Context(), mapName, mapName))
+	p := browse(t, console(t, first.Cache), 1440, 900)
+	for _, name := range append(pages, "maps?map="+mapName, "entries?map="+mapName+"&key="+mapName) {
 		p.open("#" + name)
-		p.sees("Any one member may stop", "seen by n1")
+		p.sees("Any one member may stop", "seen by "+hosts[0])
 		p.until(`document.querySelector('#main').innerText.length > 100 &&
 			!document.querySelector('#main').innerText.includes('Reading…')`)
-		for _, width := range widths {
-			p.run(chromedp.EmulateViewport(width, 800))
-			p.until(fmt.Sprintf("innerWidth === %d && document.scrollingElement.scrollWidth <= innerWidth", width))
-		}
 		if control, err := chromedp.Run(p.ctx, chromedp.Evaluate[string](nameless)); err != nil || control != "" {
 			t.Errorf("on %s, a control has no name: %s %v", name, control, err)
 		}
-		p.shoot(strings.NewReplacer("?", "-", "=", "-", "&", "-").Replace(name))
+		p.fits(kind + name)
+	}
+	p.open("#members")
+	p.press("Drain")
+	p.fits(kind + "dialog")
+	p.press("Cancel")
+	c.Isolate(hosts[0])
+	defer c.Heal()
+	p.sees("Writes fail")
+	for _, name := range []string{"overview", "members", "events", "health"} {
+		p.open("#" + name)
+		p.until(fmt.Sprintf("document.querySelector('#nav [aria-current]').hash === '#%s'", name))
+		p.fits(kind + "broken-" + name)
 	}
 }
 

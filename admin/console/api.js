@@ -5,7 +5,7 @@ const STORED = 'imdgo-token'
 /** Problem is an error of the API, or of the connection to it. Its status is then 0. */
 class Problem extends Error {
   constructor(status, body) {
-    super(body.detail || body.title || 'The member answered with the status ' + status + '.')
+    super(body.detail)
     Object.assign(this, body, { status })
   }
 }
@@ -14,30 +14,44 @@ class Problem extends Error {
 export const setToken = token => sessionStorage.setItem(STORED, token)
 export const hasToken = () => !!sessionStorage.getItem(STORED)
 
-/** request sends a request, and returns the response. If that is no success, it throws a Problem. */
-export async function request(method, path, { headers = {}, body, seconds = 10 } = {}) {
-  const token = sessionStorage.getItem(STORED)
-  if (token) headers = { ...headers, Authorization: 'Bearer ' + token }
-  let response
+const parsed = text => {
   try {
-    response = await fetch(path, { method, headers, body, signal: AbortSignal.timeout(seconds * 1000), cache: 'no-store', credentials: 'same-origin' })
-  } catch (e) {
-    const detail = e.name === 'TimeoutError' ? `The member has not answered within ${seconds} s.` : 'The member does not answer.'
-    throw new Problem(0, { detail, applied: method === 'GET' || method === 'HEAD' ? undefined : 'unknown' })
-  }
-  if (response.ok) return response
-  const text = await response.text()
-  let problem
-  try {
-    problem = JSON.parse(text)
-  } catch {
-    problem = { detail: text.slice(0, 300) } // of a proxy, perhaps
-  }
-  throw new Problem(response.status, problem)
+    return JSON.parse(text)
+  } catch {}
 }
 
-export const get = async path => (await request('GET', path)).json()
-export const post = (path, body, options) => request('POST', path, { ...options, body: body && JSON.stringify(body) })
+/**
+ * request sends a request, and returns the response as JSON and as text. It throws a Problem unless a member has answered with success. The status 200 alone could be the login page of a proxy.
+ */
+export async function request(method, path, { headers = {}, body, seconds = 10, changes = method !== 'GET' } = {}) {
+  const token = sessionStorage.getItem(STORED)
+  if (token) headers = { ...headers, Authorization: 'Bearer ' + token }
+  if (body) headers = { ...headers, 'Content-Type': 'application/json' }
+  let response, text
+  try {
+    // After a redirect, the browser would turn a change into a GET.
+    response = await fetch(path, { method, headers, body, signal: AbortSignal.timeout(seconds * 1000), cache: 'no-store', credentials: 'same-origin', redirect: 'manual' })
+    text = await response.text()
+  } catch (e) {
+    const detail = e.name === 'TimeoutError' ? `The member has not answered within ${seconds} s.` : 'The member does not answer.'
+    throw new Problem(0, { detail, applied: changes && 'unknown' })
+  }
+  const { ok, status, type } = response
+  const json = parsed(text)
+  if (type === 'opaqueredirect') throw new Problem(0, { detail: 'A proxy redirects the request. Load the page again.' })
+  if (ok && (changes ? status === 204 || json?.applied === 'yes' : json)) return { json, text }
+  const applied = changes && (ok || status >= 500) && 'unknown'
+  throw new Problem(status, { applied, ...(!ok && json?.detail ? json : { detail: `A proxy has answered with the status ${status}, and not the member.` }) })
+}
+
+export const get = async path => (await request('GET', path)).json
+export const post = (path, options) => request('POST', path, options)
+
+/** call sends a request about entries. The map and the key are as the page shows them. value is a JSON text, because JavaScript would round large numbers. */
+export function call(action, { map, key }, options, value) {
+  const body = JSON.stringify({ key_escaped: key, ...options }).slice(0, -1) + (value === undefined ? '' : ',"value":' + value) + '}'
+  return post(`${mapPath(map)}/entries:${action}`, { body, changes: action !== 'get' && action !== 'list' })
+}
 
 /** explain says why a change has failed, and whether it may still happen. */
 export const explain = e =>
@@ -48,13 +62,13 @@ export function sentence(text) {
 }
 
 /** base64 encodes a text for a path, in the alphabet for URLs. */
-export function base64(text) {
+function base64(text) {
   const octets = new TextEncoder().encode(text)
   let binary = ''
   for (const octet of octets) binary += String.fromCharCode(octet)
   return btoa(binary).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '')
 }
 
-/** mapPath returns the path of a map. The default map has no name. */
-export const mapPath = name => 'v1/maps/' + (name === '' ? '~default' : encodeURIComponent(name.startsWith('~') ? '~' + name : name))
+/** mapPath returns the path of a map, in a form that no proxy changes. */
+export const mapPath = name => 'v1/maps/~64-' + base64(name)
 export const memberPath = id => 'v1/members/' + encodeURIComponent(id)

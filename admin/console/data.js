@@ -11,7 +11,7 @@ export const data = {
   partitions: [],
   events: [], // newest first
   now: 0, // the member's clock at the last answer, in milliseconds since 1970
-  lost: null, // { since, reason } if the member does not answer
+  lost: null, // { reason } if the member does not answer
   door: '', // the reason why the member wants a token
 }
 
@@ -64,7 +64,7 @@ async function update() {
       status,
       members: members.members,
       problems: problems.problems,
-      maps: maps.maps,
+      maps: maps.maps.map(m => ({ ...m, name: m.name_escaped ?? m.name })),
       partitions,
       now: Date.parse(status.time),
       lost: null,
@@ -73,7 +73,7 @@ async function update() {
     heard = performance.now()
   } catch (e) {
     if (e.status === 401) data.door = e.message
-    else data.lost = { since: data.lost?.since ?? Date.now(), reason: e.message }
+    else data.lost = { reason: e.message }
   }
 }
 
@@ -119,8 +119,14 @@ export function valueAt(s, at) {
   return i >= 0 && at / 1000 - s.at[i] < (shown ?? range()).step ? s.mean[i] : undefined
 }
 
-/** nameOf returns the short name of a member, also of one that has left. */
-export const nameOf = id => data.members.find(m => m.id === id)?.name ?? id.split('/')[0].replace(/:6701$/, '')
+/** nameOf returns the name of a member. For one that has left, it follows Names in internal/members. */
+export function nameOf(id) {
+  const addressOf = id => id.split('/')[0].replace(/:6701$/, '')
+  const labelOf = id => (/^(\[|[\d.:]+$)/.test(addressOf(id)) ? addressOf(id) : addressOf(id).split('.')[0])
+  const member = data.members.find(m => addressOf(m.id) === addressOf(id))
+  return member?.name ?? (data.members.some(m => labelOf(m.id) === labelOf(id)) ? addressOf(id) : labelOf(id))
+}
+
 export const self = () => data.members.find(m => m.id === data.status.node_id)
 export const leader = () => data.members.find(m => m.role === 'leader' && !m.error)
 export const voters = () => data.members.filter(m => m.role !== 'non-voter')

@@ -9,7 +9,7 @@ let timer
 
 /** say shows a message for some seconds. Errors do not go there: they stay until the user closes them. */
 export function say(text) {
-  $('#say').textContent = text
+  patch($('#say'), text)
   clearTimeout(timer)
   timer = setTimeout(() => {
     $('#say').textContent = ''

@@ -19,6 +19,10 @@ export function h(name, ...rest) {
   return { tag, attributes, children: flat(rest) }
 }
 
+/** visible shows the characters that could hide or turn around a text, as the command does. All texts of the page pass through it. */
+const visible = text =>
+  String(text).replace(/(?!\n)[\p{C}\p{Zl}\p{Zp}]/gu, c => c.replace(/[^]/g, unit => '\\u' + unit.charCodeAt(0).toString(16).padStart(4, '0')))
+
 /** patch makes the children of an element equal to a list of nodes. */
 export function patch(parent, ...nodes) {
   let at = parent.firstChild
@@ -31,7 +35,7 @@ export function patch(parent, ...nodes) {
     if (found === at) at = at.nextSibling
     else parent.insertBefore(found, at)
     if (found.nodeType === 1) update(found, node)
-    else if (found.data !== String(node)) found.data = node
+    else if (found.data !== visible(node)) found.data = visible(node)
   }
   while (at) {
     const next = at.nextSibling
@@ -50,7 +54,7 @@ function find(at, node) {
 }
 
 function create(node) {
-  if (typeof node !== 'object') return document.createTextNode(node)
+  if (typeof node !== 'object') return document.createTextNode(visible(node))
   const el = node.tag === 'svg' || node.tag === 'use' ? document.createElementNS(SVG, node.tag) : document.createElement(node.tag)
   update(el, node)
   return el

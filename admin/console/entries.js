@@ -1,4 +1,4 @@
-import { base64, explain, get, mapPath } from './api.js'
+import { call, explain } from './api.js'
 import { data, live, self, time } from './data.js'
 import { h } from './dom.js'
 import { detail, ofEntry } from './entry.js'
@@ -20,11 +20,9 @@ async function load(l) {
   const found = []
   try {
     while (!l.done && found.length < PAGE) {
-      const answer = await get(
-        `${mapPath(l.map)}/entries?key_encoding=base64&limit=${PAGE - found.length}&prefix=${base64(l.prefix)}&cursor=${encodeURIComponent(l.cursor)}`,
-      )
+      const { json: answer } = await call('list', { map: l.map, key: l.prefix }, { limit: PAGE - found.length, cursor: l.cursor })
       if (l !== list) return // the user wants another one
-      found.push(...answer.entries)
+      found.push(...answer.entries.map(e => ({ ...e, key: e.key_escaped ?? e.key })))
       l.cursor = answer.cursor
       l.done = answer.done
     }
@@ -67,7 +65,7 @@ export function entries() {
   if (!m) return [lead('Entries', `There is no map ${mapTitle(mapOf(state.q.map))}. It may have been dropped. `, h('a', { href: link('maps') }, 'All maps'))]
   const prefix = state.q.prefix ?? ''
   if (list.map !== m.name || list.prefix !== prefix) begin(m.name, prefix)
-  const isOpen = state.q.key !== undefined || state.q.key64 !== undefined || state.q.new !== undefined
+  const isOpen = state.q.key !== undefined || state.q.new !== undefined
   return [
     lead(
       'Entries',
@@ -133,13 +131,13 @@ function keys(m, prefix) {
     h(
       'tbody',
       list.entries.map(e => {
-        const address = e.key_base64 ? { key64: e.key_base64 } : { key: e.key }
+        const address = { key: e.key }
         const left = (e.deadline - now) / 1000
-        const isChosen = e.key_base64 ? e.key_base64 === state.q.key64 : e.key === state.q.key
+        const isChosen = e.key === state.q.key
         return h(
           'tr',
           {
-            key: e.key_base64 ?? e.key,
+            key: e.key,
             class: isChosen && 'chosen',
             onclick: event => event.target.closest('a') || go('entries', ofEntry(m, prefix, address)),
           },

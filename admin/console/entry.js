@@ -1,10 +1,10 @@
 // One entry: its value, and the editor. Somebody else may write the entry at any time, so every change names the version that the user has seen.
 
-import { base64, explain, mapPath, post, request } from './api.js'
+import { call, explain } from './api.js'
 import { data, live } from './data.js'
 import { confirm, say } from './dialog.js'
 import { $, h } from './dom.js'
-import { bytes, clock, int, parseSpan, span } from './format.js'
+import { bytes, clock, parseSpan, span } from './format.js'
 import { colored, errorIn, hex, indent, isPlain } from './json.js'
 import { choice, may, ttlOf } from './parts.js'
 import { redraw } from './redraw.js'
@@ -13,67 +13,52 @@ import { go, link, mapKey, state } from './state.js'
 const SHOWN = 4096 // the part of a long value that the page shows, in bytes
 const EDITABLE = 65536 // longer values are no work for a text field
 
-let entry = {} // the entry on the page: { path, checked, version, deadline, size, text, octets, error, isMissing }
-const edits = new Map() // the open editors by path: { path, version, text, error, clash }
+let entry = {} // the entry on the page: { id, at, checked, version, deadline, size, text, octets, error, isMissing }
+const edits = new Map() // the open editors by id: { id, at, version, text, error, clash }
 
 /** ofEntry returns the parameters in the address of an entry. */
 export const ofEntry = (m, prefix, key) => ({ map: mapKey(m.name), prefix, as: state.q.as, ...key })
 
-const pathOf = m => `${mapPath(m.name)}/entries/${(state.q.key64 ?? base64(state.q.key)) || '~'}`
-const ENCODED = '?key_encoding=base64'
+const isMissing = problem => problem.type === 'imdgo:not-found'
+
+/** read returns an entry with its value. The value is the last field, and stays a text, because JavaScript would round large numbers. */
+async function read(at, options) {
+  const { json, text: all } = await call('get', at, options)
+  const text = 'value' in json ? all.slice(all.indexOf(',"value":') + 9, all.lastIndexOf('}')) : undefined
+  const octets = text === undefined ? Uint8Array.from(atob(json.stored), c => c.charCodeAt(0)) : new TextEncoder().encode(text)
+  return { version: json.version, text, octets, size: octets.length }
+}
 
 /** check looks at the version once a second, and reads the value only if that has changed. */
-async function check(path) {
-  if (entry.path !== path) entry = { path }
-  const e = entry
+async function check(e) {
   if (performance.now() - e.checked < 900) return
   e.checked = performance.now()
   try {
-    let response = await request('HEAD', path + ENCODED)
-    const version = response.headers.get('ETag')
-    if (version !== e.version && !data.status.values_hidden) {
-      response = await request('GET', path + ENCODED)
-      e.octets = new Uint8Array(await response.arrayBuffer())
-      e.text = response.headers.get('Content-Type') === 'application/json' ? new TextDecoder().decode(e.octets) : undefined
-    }
-    const ttl = response.headers.get('X-Imdgo-Ttl-Ms')
-    Object.assign(e, {
-      version: response.headers.get('ETag'),
-      size: Number(response.headers.get('Content-Length') ?? NaN),
-      deadline: ttl === null ? 0 : live() + Number(ttl),
-      isMissing: false,
-      error: '',
-    })
+    const { version, ttl_ms } = (await call('get', e.at, { form: 'none' })).json
+    const found = version === e.version || data.status.values_hidden ? { version } : await read(e.at)
+    Object.assign(e, found, { deadline: ttl_ms === null ? 0 : live() + ttl_ms, isMissing: false, error: '' })
   } catch (problem) {
-    e.isMissing = problem.status === 404
+    e.isMissing = isMissing(problem)
     e.error = e.isMissing ? '' : explain(problem)
     if (e.isMissing) e.version = undefined
   }
   if (e === entry) redraw()
 }
 
-const versionText = tag => (tag ? int(Number(tag.slice(1, -1))) : 'unknown')
-
-/** keyText returns the key in the address. Some keys are bytes and no text. */
-function keyText() {
-  if (state.q.key64 === undefined) return state.q.key || '(the empty key)'
-  try {
-    return atob(state.q.key64.replaceAll('-', '+').replaceAll('_', '/'))
-  } catch {
-    return 'This address has no valid key'
-  }
-}
+const versionText = version => (version ? BigInt(version).toLocaleString('en-US') : 'unknown')
 
 /** detail shows the chosen entry. changed is called after a change of the keys. */
 export function detail(m, changed) {
   const back = h('a.button.quiet.back', { href: link('entries', { map: mapKey(m.name), prefix: state.q.prefix }) }, '‹ Keys')
   if (state.q.new !== undefined) return [back, h('h2', 'New entry'), create(m, changed)]
-  if (state.q.key === undefined && state.q.key64 === undefined) return h('p.dim', 'Choose a key to see its value, its version, and when it expires.')
-  const path = pathOf(m)
-  check(path)
+  if (state.q.key === undefined) return h('p.dim', 'Choose a key to see its value, its version, and when it expires.')
+  const at = { map: m.name, key: state.q.key }
+  const id = JSON.stringify(at)
+  if (entry.id !== id) entry = { id, at }
+  check(entry)
   const e = entry
-  const title = [back, h('h2.mono', keyText())]
-  if (edits.has(path)) return [title, editor(edits.get(path), m, changed)]
+  const title = [back, h('h2.mono', at.key || '(the empty key)')]
+  if (edits.has(id)) return [title, editor(edits.get(id), m, changed)]
   if (e.isMissing) return [title, h('p.dim', 'There is no such entry. It may have expired, or somebody has deleted it.')]
   if (!e.version) return [title, e.error ? h('p.bad', e.error) : h('p.dim', 'Reading…')]
   const left = (e.deadline - live()) / 1000
@@ -103,7 +88,7 @@ export function detail(m, changed) {
             { onclick: () => begin(e), disabled: e.size > EDITABLE, title: e.size > EDITABLE ? 'This value is too long for a text field.' : null },
             'Edit',
           ),
-        h('button.button', { onclick: () => expire(m, path, changed) }, 'Change expiry…'),
+        h('button.button', { onclick: () => expire(m, at, changed) }, 'Change expiry…'),
         h('button.button.quiet.right', { onclick: () => remove(e, changed) }, 'Delete…'),
       ),
   ]
@@ -158,13 +143,13 @@ function download(e) {
 }
 
 function begin(e) {
-  edits.set(e.path, { path: e.path, version: e.version, text: indent(e.text), error: '' })
+  edits.set(e.id, { id: e.id, at: e.at, version: e.version, text: indent(e.text), error: '' })
   redraw()
   setTimeout(() => $('#value')?.focus())
 }
 
 function end(edit, message) {
-  edits.delete(edit.path)
+  edits.delete(edit.id)
   entry.checked = 0
   if (message) say(message)
   redraw()
@@ -205,11 +190,11 @@ function editor(edit, m, changed) {
         : `Saves only if nobody else has written the entry since version ${versionText(edit.version)}.`
   return [
     h('p.note', { class: clash ? 'bad' : moved && 'warn', role: 'status' }, note),
-    clash?.version && [h('h3', 'Current value'), h('pre.value', { tabindex: 0 }, colored(clash.text)), h('h3', 'Your value')],
-    field(edit.path, edit.text, e => {
+    clash?.version && [h('h3', 'Current value'), h('pre.value', { tabindex: 0 }, clash.text ? colored(clash.text) : hex(clash.octets)), h('h3', 'Your value')],
+    field(edit.id, edit.text, e => {
       edit.text = e.target.value
     }),
-    ttlField(edit.path + ' ttl', m),
+    ttlField(edit.id + ' ttl', m),
     h('p.bad', { role: 'alert' }, edit.error),
     h(
       'div.actions',
@@ -229,23 +214,20 @@ function editor(edit, m, changed) {
 }
 
 /** put stores the value in the editor. version is the one that must stand, null if there must be no entry. */
-async function put(path, version) {
+async function put(at, version) {
   const text = $('#value').value
   const invalid = errorIn(text)
   if (invalid) throw new Error('Not saved, because this is not JSON: ' + invalid)
   const ttl = $('#new-ttl').value
   const ms = parseSpan(ttl)
   if (ms === undefined) throw new Error(`Not saved: “${ttl}” is not a duration. Enter a duration such as 30 min.`)
-  await request('PUT', path + ENCODED + (ttl.trim() ? '&ttl_ms=' + ms : ''), {
-    body: text,
-    headers: version ? { 'If-Match': version } : { 'If-None-Match': '*' },
-  })
+  await call('set', at, { ttl_ms: ttl.trim() ? ms : undefined, ...(version ? { if_version: version } : { if_absent: true }) }, text)
 }
 
 async function save(edit, changed, version) {
   edit.error = ''
   try {
-    await put(edit.path, version)
+    await put(edit.at, version)
     end(edit, 'Saved.')
     changed()
   } catch (e) {
@@ -258,10 +240,9 @@ async function save(edit, changed, version) {
 /** showOther reads the entry that another person has written. If there is none, the clash has no version. */
 async function showOther(edit) {
   try {
-    const response = await request('GET', edit.path + ENCODED + '&consistency=linearizable')
-    edit.clash = { version: response.headers.get('ETag'), text: await response.text() }
+    edit.clash = await read(edit.at, { linearizable: true })
   } catch (e) {
-    if (e.status === 404) edit.clash = { version: null }
+    if (isMissing(e)) edit.clash = { version: null }
     else edit.error = 'Not saved: somebody has written the entry meanwhile. ' + explain(e)
   }
 }
@@ -276,7 +257,7 @@ function create(m, changed) {
         event.preventDefault()
         const key = $('#new-key').value
         try {
-          await put(`${mapPath(m.name)}/entries/${base64(key) || '~'}`, null)
+          await put({ map: m.name, key }, null)
           createError = ''
           say('Saved.')
           go('entries', ofEntry(m, state.q.prefix, { key }))
@@ -296,7 +277,7 @@ function create(m, changed) {
   )
 }
 
-const remove = ({ path, version }, changed) =>
+const remove = ({ at, version }, changed) =>
   confirm({
     // the version that the user has seen
     title: 'Delete this entry?',
@@ -304,14 +285,14 @@ const remove = ({ path, version }, changed) =>
     button: 'Delete',
     danger: true,
     async act() {
-      await request('DELETE', path + ENCODED, { headers: { 'If-Match': version } })
+      await call('delete', at, { if_version: version })
       entry.checked = 0
       changed()
       return 'Deleted.'
     },
   })
 
-const expire = (m, path, changed) =>
+const expire = (m, at, changed) =>
   confirm({
     title: 'When should the entry expire?',
     text: ['Only the deadline changes. The value and the version stay.'],
@@ -321,7 +302,7 @@ const expire = (m, path, changed) =>
       const text = $('#expiry').value
       const ms = parseSpan(text)
       if (ms === undefined) throw new Error(`“${text}” is not a duration. Enter a duration such as 30 min, or never.`)
-      await post(path + ':expire' + ENCODED, { ttl_ms: ms || null })
+      await call('expire', at, { ttl_ms: ms })
       entry.checked = 0
       changed()
       return ms ? `The entry expires in ${span(ms / 1000)}.` : 'The entry never expires.'

@@ -208,7 +208,7 @@ async function compare() {
   Object.assign(compared, { busy: true, text: '' })
   redraw()
   try {
-    const { replicas } = await (await post('v1/verify', undefined, { seconds: 60 })).json()
+    const { replicas } = (await post('v1/verify', { seconds: 60, changes: false })).json
     Object.assign(compared, { level: 'dim', text: `All ${replicas.length} copies are equal, on ${new Set(replicas.map(r => nameOf(r.member))).size} members.` })
   } catch (e) {
     Object.assign(compared, { level: 'bad', text: explain(e) })

@@ -1,6 +1,6 @@
 // The frame of the page: the sentence at the top, the navigation, and the keyboard.
 
-import { hasToken, setToken } from './api.js'
+import { hasToken, sentence, setToken } from './api.js'
 import { momentUnder } from './bands.js'
 import { data, nameOf, poll, silence, time, voters } from './data.js'
 import { help } from './dialog.js'
@@ -34,6 +34,8 @@ function headline() {
       `${nameOf(data.status.node_id)} does not answer this page`,
       `The figures are ${span(silence())} old. The page tries again each second. If another member serves the console, open the console there.`,
     ]
+  const [late] = data.status.level === 'ok' ? data.problems : [] // it has begun between two requests
+  if (late) return [late.severe ? 'bad' : 'warn', late.title, sentence(late.text)]
   return [data.status.level, data.status.headline, data.status.advice]
 }
 
@@ -107,14 +109,13 @@ function navigation() {
 
 function head([level, text, advice]) {
   const n = data.problems.length
-  const isQuiet = level === 'ok'
   return [
     icon(SIGNS[level]),
     h('div.text', h('strong', text), h('span', advice)),
     n > 0 &&
       !data.lost &&
       state.page !== 'health' &&
-      h('a.button', { class: isQuiet && 'quiet', href: link('health') }, isQuiet ? [icon('g-warn'), `${n} ${n > 1 ? 'warnings' : 'warning'}`] : 'What to do'),
+      h('a.button', { href: link('health') }, 'What to do'),
     data.status &&
       h(
         'div.at',
@@ -132,7 +133,7 @@ function head([level, text, advice]) {
           zone.local ? 'local' : 'UTC',
         ),
         h('br'),
-        h('span.faint', data.status.read_only && 'read only, ', 'seen by ', nameOf(data.status.node_id)),
+        h('span.faint.seen', data.status.read_only && 'read only, ', 'seen by ', nameOf(data.status.node_id)),
         ' ',
         h('button.button.quiet.tiny', { class: state.paused && 'warn', onclick: pause }, state.paused ? 'Paused: go on' : 'Pause'),
       ),

@@ -67,7 +67,7 @@ const drain = m =>
     danger: true,
     word: m.name,
     async act() {
-      await post(memberPath(m.id) + ':drain', undefined, { seconds: 70 })
+      await post(memberPath(m.id) + ':drain', { seconds: 70 })
       return m.name + ' is out of service.'
     },
   })

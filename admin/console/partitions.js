@@ -36,7 +36,7 @@ export function partitions() {
             h('th.num', 'No.'),
             columns.map(m =>
               h(
-                'th.center',
+                'th.center.named',
                 { key: m.id },
                 h('b', m.name),
                 h(

@@ -34,10 +34,7 @@ function mayStop(m) {
 }
 
 /** heard says when the leader has heard from a member. Figures that mean nothing do not move. */
-function heard(m) {
-  const silent = (time() - Date.parse(m.last_seen)) / 1000
-  return silent > 5 || m.error ? span(silent) + ' ago' : 'now'
-}
+const heard = m => (m.silent_seconds >= 3 || m.error ? span(Math.max(1, Math.ceil(m.silent_seconds))) : '< 3 s') + ' ago'
 
 /** memberTable shows the members. On their own page, actions is a function that returns the buttons of a member. */
 export function memberTable(actions) {
@@ -75,15 +72,15 @@ export function memberTable(actions) {
           'tr',
           { key: m.id, class: away && 'away' },
           h(
-            'td.keep.nowrap',
+            'td.keep.named',
             h('span.dot', { class: away ? 'off' : m.role === 'leader' && 'leads' }),
             h('b', m.name),
-            m === self() && h('span.faint', ' this one'),
+            m === self() && [' ', h('span.faint.nowrap', 'this one')],
             actions && m.address !== m.name && h('small.below', m.address),
           ),
           h(
             'td.keep.stop',
-            { class: actions ? level : level + ' nowrap', title: text },
+            { class: level, title: text },
             !away && h('span.label', 'May stop? '),
             actions ? text : text.replace(/[:,] .*, because.*/, ': writes would fail'),
           ),
@@ -99,7 +96,7 @@ export function memberTable(actions) {
               ? '–'
               : [meter(m.accounted_bytes / data.status.budget_bytes), bytes(m.accounted_bytes), h('span.faint', ' of ' + bytes(data.status.budget_bytes))],
           ),
-          actions && [h('td.optional.extra', m.version), h('td.keep.wide.nowrap.num', actions(m))],
+          actions && [h('td.optional.extra', m.version), h('td.keep.wide.num', actions(m))],
         )
       }),
     ),
@@ -171,7 +168,7 @@ export function mapTable(chosen) {
           'tr',
           { key: m.name, class: m.name === chosen && 'chosen' },
           h(
-            'td.nowrap',
+            'td.named',
             h('a', { href: link('maps', { map: mapKey(m.name), sort: state.q.sort }) }, h('b', mapTitle(m.name))),
             m.partitioned && h('span.faint', ' partitioned'),
           ),

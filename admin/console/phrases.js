@@ -1,6 +1,6 @@
 // Events as short sentences: a subject and a phrase. An event without a phrase shows its text from the log.
 
-import { data, nameOf } from './data.js'
+import { nameOf } from './data.js'
 import { bytes, clock, int, span } from './format.js'
 import { mapTitle } from './state.js'
 
@@ -62,7 +62,7 @@ export function describe(e) {
   const d = e.details ?? {}
   const subject = d.map !== undefined ? mapTitle(d.map) : nameOf(d.node ?? d.now ?? e.member)
   const phrase = phraseOf(e.name)
-  const text = typeof phrase === 'function' ? phrase({ ...UNKNOWN, ...d }) : (phrase ?? ': ' + e.text)
+  const text = typeof phrase === 'function' ? phrase({ ...UNKNOWN, ...d }) : (phrase ?? ': ' + readable('', e.text))
   return [subject, text.startsWith(':') ? text : ' ' + text]
 }
 
@@ -89,5 +89,5 @@ export function detailsOf(e) {
 function readable(name, value) {
   if (/^\d+$/.test(value)) return name.endsWith('_ms') ? span(value / 1000) : Number(value) > 1 << 20 ? bytes(Number(value)) : int(Number(value))
   if (/^\d{4}-\d\d-\d\dT/.test(value)) return clock(Date.parse(value))
-  return data.members.reduce((text, m) => text.replaceAll(m.id, () => m.name), value).replaceAll(/\/[0-9a-f]{16}\b/g, '')
+  return value.replaceAll(/(?:\[[\w:.%]+\]|[\w.-]+)(?::\d+)?\/[0-9a-f]{16}\b/g, id => nameOf(id))
 }

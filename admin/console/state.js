@@ -38,10 +38,10 @@ export function replace(page, parameters) {
 /** read takes the state from the address, and reports whether it names another thing than before. */
 export function read() {
   const [page, query] = location.hash.slice(1).split('?')
-  const before = [state.page, state.q.map, state.q.key, state.q.key64].join('\n')
+  const before = [state.page, state.q.map, state.q.key].join('\n')
   state.page = PAGES.some(p => p.toLowerCase() === page) ? page : 'overview'
   state.q = Object.fromEntries(new URLSearchParams(query))
-  return before !== [state.page, state.q.map, state.q.key, state.q.key64].join('\n')
+  return before !== [state.page, state.q.map, state.q.key].join('\n')
 }
 
 /** rangeName returns the name of the range. Without a choice, that is the shortest one with the whole history of the member. */

@@ -20,6 +20,7 @@ import (
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/testproxy"
 )
 
 // command runs the command line, and returns the exit code with both outputs.
@@ -61,6 +62,11 @@ func TestUsage(t *testing.T) {
 // serve serves the management API of a cache, and makes it the default of the command line.
 func serve(t *testing.T, c *imdgo.Cache, opts ...admin.Option) {
 	t.Helper()
+	if strings.HasPrefix(t.Name(), "TestThroughNginx/") {
+		url, _ := testproxy.Start(t, admin.Handler(c, opts...))
+		t.Setenv("IMDGO_ADDR", url)
+		return
+	}
 	s := httptest.NewServer(admin.Handler(c, opts...))
 	t.Cleanup(s.Close)
 	t.Setenv("IMDGO_ADDR", s.URL)
@@ -142,7 +148,7 @@ func TestTerminalGetsNoCommands(t *testing.T) {
 	}
 	manage.Of(c).AddEvent(0, evil, evil, map[string]string{evil: evil})
 	for _, args := range [][]string{
-		{"keys"}, {"maps"}, {"events"}, {"top", "-n", "1"}, {"get", evil}, {"get", evil, "-m", evil},
+		{"keys"}, {"maps"}, {"events"}, {"top", "-n", "1"}, {"get", evil},
 		{"get", "x", "-m", evil + "x"},
 		{"set", evil, "x", "-if-version", "1"}, {evil}, {"status", "-addr", evil},
 	} {
@@ -153,6 +159,9 @@ func TestTerminalGetsNoCommands(t *testing.T) {
 		}
 	}
 	_, out, _ := command(t, "", "get", evil)
+	if raw := onTerminal(t, (*cli).get, evil, evil); raw != out { // a pipe gets this value unchanged
+		t.Errorf("imdgo get prints %q", raw)
+	}
 	if text := ""; json.Unmarshal([]byte(out), &text) != nil || text != evil {
 		t.Errorf("imdgo get prints %q, which is not the JSON of the value", out)
 	}
@@ -193,12 +202,15 @@ func TestFollowingEvents(t *testing.T) {
 	in, out := io.Pipe()
 	ended := make(chan int, 1)
 	go func() { ended <- run(ctx, []string{"events", "-f"}, nil, out, io.Discard) }()
-	manage.Of(c).AddEvent(0, "deployment", "release 7", nil)
+	defer time.AfterFunc(20*time.Second, func() { _ = out.Close() }).Stop()
 	var seen strings.Builder
 	for b := make([]byte, 1000); !strings.Contains(seen.String(), "release 7"); {
 		n, err := in.Read(b)
 		if err != nil {
 			t.Fatal(err)
+		}
+		if seen.Len() == 0 { // the command has the former events, so this one must come in the stream
+			manage.Of(c).AddEvent(0, "deployment", "release 7", nil)
 		}
 		seen.Write(b[:n])
 	}
@@ -226,7 +238,7 @@ func TestExitCodesTellFailuresApart(t *testing.T) {
 	answer, body = http.StatusGatewayTimeout, `{"detail":"no result","applied":"unknown"}`
 	wants(t, "set k v", exitUnknownOutcome, "", "may be applied or not")
 	answer, body = http.StatusBadGateway, "<html>"
-	wants(t, "get k", exitFailed, "", "is the management API of imdgo there?")
+	wants(t, "get k", exitUnreachable, "", "is the management API of imdgo there?")
 	answer = 0
 	wants(t, "set k v", exitUnknownOutcome, "", "may be applied or not")
 	wants(t, "get k", exitUnreachable, "", "no answer from")

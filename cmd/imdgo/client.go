@@ -13,10 +13,15 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/url"
+	"net/http/httptrace"
 	"os"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 // cli runs one command.
@@ -36,13 +41,11 @@ type options struct {
 	limit  int
 	all    bool
 
-	stored, linearizable, text, follow, ifAbsent bool
-	ifVersion                                    string
-	life                                         time.Duration
-	hasLife                                      bool
-	frames                                       int
-	since                                        time.Duration
-	console                                      bool
+	entry openapi.Call // the options that go to the member as they are
+
+	stored, text, zero, follow, console bool
+	frames                              int
+	since                               time.Duration
 }
 
 // flags defines the options of a command.
@@ -59,20 +62,17 @@ func (c *cli) flags(f *flag.FlagSet, verb string) {
 		f.StringVar(&c.prefix, "prefix", "", "")
 		f.IntVar(&c.limit, "limit", 100, "")
 		f.BoolVar(&c.all, "all", false, "")
+		f.BoolVar(&c.zero, "0", false, "")
 	case "get":
 		f.BoolVar(&c.stored, "stored", false, "")
-		f.BoolVar(&c.linearizable, "linearizable", false, "")
+		f.BoolVar(&c.entry.Linearizable, "linearizable", false, "")
 	case "set":
 		f.BoolVar(&c.text, "text", false, "")
-		f.BoolVar(&c.ifAbsent, "if-absent", false, "")
-		f.StringVar(&c.ifVersion, "if-version", "", "")
-		f.Func("ttl", "", func(s string) (err error) {
-			c.hasLife = true
-			c.life, err = parseLife(s)
-			return err
-		})
+		f.BoolVar(&c.entry.IfAbsent, "if-absent", false, "")
+		f.Func("if-version", "", c.parseVersion)
+		f.Func("ttl", "", c.parseTTL)
 	case "del":
-		f.StringVar(&c.ifVersion, "if-version", "", "")
+		f.Func("if-version", "", c.parseVersion)
 	case "events":
 		f.BoolVar(&c.follow, "f", false, "")
 		f.IntVar(&c.limit, "n", 1000, "")
@@ -84,24 +84,31 @@ func (c *cli) flags(f *flag.FlagSet, verb string) {
 	}
 }
 
-// parseLife reads a TTL. none is 0.
-func parseLife(s string) (time.Duration, error) {
-	if s == "none" {
-		return 0, nil
+func (c *cli) parseTTL(s string) error {
+	d, _ := time.ParseDuration(s)
+	ms := d.Milliseconds()
+	if c.entry.TTL = &ms; ms < 1 && s != "none" {
+		return fmt.Errorf("%q is no time to live: write for example 90s, 5m or none", s)
 	}
-	d, err := time.ParseDuration(s)
-	if err != nil || d < time.Millisecond {
-		return 0, fmt.Errorf("%q is no time to live: write for example 90s, 5m or none", s)
-	}
-	return d, nil
+	return nil
+}
+
+// parseVersion also refuses "", which may be an unset variable of a script.
+func (c *cli) parseVersion(s string) error {
+	version, err := strconv.ParseUint(s, 10, 64)
+	c.entry.IfVersion = &version
+	return errors.Unwrap(err)
 }
 
 // problem is an error that the management API has returned, or the reason why no node has answered.
 type problem struct {
-	Type, Title, Detail, Applied string
-	Status                       int
-	Version                      string
+	Type, Detail, Applied string
+	Status                int `json:"-"`
 }
+
+// notFound is the type of the problem of a missing entry or map. The status 404 alone could mean a
+// wrong address.
+const notFound = "imdgo:not-found"
 
 // Error implements error.
 func (p *problem) Error() string {
@@ -115,10 +122,10 @@ func (p *problem) exitCode() int {
 	switch {
 	case p.Applied == "unknown":
 		return exitUnknownOutcome
-	case p.Status == 0, p.Status == http.StatusServiceUnavailable, p.Status == http.StatusGatewayTimeout:
-		return exitUnreachable
-	case p.Status == http.StatusNotFound:
+	case p.Type == notFound:
 		return exitNotFound
+	case p.Status == 0, p.Status >= http.StatusBadGateway && p.Status <= http.StatusGatewayTimeout:
+		return exitUnreachable
 	case p.Status == http.StatusPreconditionFailed:
 		return exitVersionDiffers
 	case p.Status == http.StatusBadRequest:
@@ -130,10 +137,13 @@ func (p *problem) exitCode() int {
 // request is a request to the management API.
 type request struct {
 	method, path string
-	query        url.Values
 	header       map[string]string
 	body         []byte
 	stream       bool // the response has no end
+	changes      bool
+	// proof is a field that a member's response has, and the login page of a proxy does not. If
+	// proof is empty, the status must be 204.
+	proof string
 }
 
 const (
@@ -141,6 +151,8 @@ const (
 	readTimeout   = 12 * time.Second
 	changeTimeout = 75 * time.Second
 	dialTimeout   = 5 * time.Second
+	// maxResponse is more than the largest value takes as JSON.
+	maxResponse = 256 << 20
 )
 
 // base returns the URL of the management API. Without a host, an address is on this machine, and
@@ -169,10 +181,16 @@ func (c *cli) send(r request) (*http.Response, error) {
 		}
 		c.http = client
 	}
-	out, err := http.NewRequestWithContext(c.ctx, r.method, c.base()+r.path+"?"+r.query.Encode(),
-		bytes.NewReader(r.body))
+	var connected atomic.Bool
+	ctx := httptrace.WithClientTrace(c.ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+	})
+	out, err := http.NewRequestWithContext(ctx, r.method, c.base()+r.path, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, usageError{fmt.Errorf("address %q: %w", c.addr, err)}
+	}
+	if r.body != nil {
+		out.Header.Set("Content-Type", "application/json")
 	}
 	for name, value := range r.header {
 		out.Header.Set(name, value)
@@ -184,8 +202,8 @@ func (c *cli) send(r request) (*http.Response, error) {
 		}
 		out.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	}
-	client, changes := *c.http, r.method != http.MethodGet && r.method != http.MethodHead
-	if client.Timeout = readTimeout; changes {
+	client := *c.http
+	if client.Timeout = readTimeout; r.changes {
 		client.Timeout = changeTimeout
 	}
 	if r.stream {
@@ -193,35 +211,48 @@ func (c *cli) send(r request) (*http.Response, error) {
 	}
 	answer, err := client.Do(out)
 	if err != nil {
-		return nil, unreachable(c.addr, err, changes)
+		return nil, c.unreachable(r, cmp.Or(errors.Unwrap(err), err), connected.Load())
 	}
 	if answer.StatusCode < 300 {
 		return answer, nil
 	}
 	defer answer.Body.Close()
 	p := &problem{Status: answer.StatusCode}
-	if err := json.NewDecoder(io.LimitReader(answer.Body, 1<<20)).Decode(p); err != nil || p.Detail == "" {
-		p.Status, p.Detail = answer.StatusCode, fmt.Sprintf("%s answers %s: is the management API of imdgo there?",
-			c.addr, answer.Status)
-		if r.method == http.MethodHead && answer.StatusCode == http.StatusNotFound {
-			p.Detail = "there is no such entry"
-		}
+	err = json.NewDecoder(io.LimitReader(answer.Body, 1<<20)).Decode(p)
+	if err != nil || p.Detail == "" || r.changes && p.Applied == "" {
+		return nil, c.foreign(r, answer)
 	}
 	return nil, p
 }
 
-// unreachable returns the problem of a request without a response. If a change was sent, the member
-// may have applied the change.
-func unreachable(addr string, err error, change bool) error {
+// foreign returns the problem of a response that does not come from a member. Unless a proxy has
+// refused a change, it may have passed the change on.
+func (c *cli) foreign(r request, answer *http.Response) error {
+	p := &problem{
+		Status: answer.StatusCode,
+		Detail: fmt.Sprintf("%s answers %s, but not as a member does: is the management API of imdgo there?",
+			c.addr, answer.Status),
+	}
+	if to, err := answer.Location(); err == nil {
+		p.Detail = fmt.Sprintf("%s redirects to %s: if the management API is there, use that as -addr", c.addr,
+			strings.TrimSuffix(to.String(), r.path))
+	}
+	if r.changes && (p.Status < 300 || p.Status >= 500) {
+		p.Applied = "unknown"
+	}
+	return p
+}
+
+// unreachable returns the problem of a request without a response. If there was a connection, the
+// member may have applied a change.
+func (c *cli) unreachable(r request, err error, connected bool) error {
 	p := &problem{Detail: fmt.Sprintf("no answer from %s: %v: does a member serve the management API there? Set "+
-		"-addr or IMDGO_ADDR", addr, errors.Unwrap(err))}
-	var op *net.OpError
-	dialed := !errors.As(err, &op) || op.Op != "dial"
-	if dialed && os.IsTimeout(err) {
-		p.Detail = addr + " accepts connections, and does not answer: its process may hang. Ask another " +
+		"-addr or IMDGO_ADDR", c.addr, wire.ExplainValidity(err))}
+	if connected && os.IsTimeout(err) {
+		p.Detail = c.addr + " accepts connections, and does not answer: its process may hang. Ask another " +
 			"member with -addr"
 	}
-	if change && dialed {
+	if r.changes && connected {
 		p.Applied = "unknown"
 	}
 	return p
@@ -246,55 +277,38 @@ func newClient() (*http.Client, error) {
 		}
 		config.Certificates = []tls.Certificate{certificate}
 	}
-	return &http.Client{Transport: &http.Transport{
+	// After a redirect, Go would turn a change into a GET, or send a value to another server.
+	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &http.Client{CheckRedirect: stay, Transport: &http.Transport{
 		DialContext:     (&net.Dialer{Timeout: dialTimeout}).DialContext,
 		TLSClientConfig: config,
 		Proxy:           http.ProxyFromEnvironment,
 	}}, nil
 }
 
-// do sends a request, and returns the response's content.
-func (c *cli) do(r request) ([]byte, http.Header, error) {
+// do sends a request, and decodes the response into result, which may be nil. It succeeds only if
+// the response has the proof of the request.
+func (c *cli) do(r request, result any) error {
 	answer, err := c.send(r)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer answer.Body.Close()
-	b, err := io.ReadAll(answer.Body)
-	if err != nil {
-		return nil, nil, unreachable(c.addr, fmt.Errorf("reading the response: %w", err), r.method != http.MethodGet)
-	}
-	return b, answer.Header, nil
-}
-
-// get decodes a response. If the user wants JSON, get prints the response, and returns printed.
-func (c *cli) fetch(path string, query url.Values, v any) (printed bool, err error) {
-	b, _, err := c.do(request{method: http.MethodGet, path: path, query: query})
-	if err != nil {
-		return false, err
-	}
-	if c.json {
-		return true, c.stdout.write(append(bytes.TrimSpace(b), '\n'))
-	}
-	if err := json.Unmarshal(b, v); err != nil {
-		return false, fmt.Errorf("the response of %s is not valid: %w", c.addr, err)
-	}
-	return false, nil
-}
-
-// change sends a request that changes something.
-func (c *cli) change(r request) error {
-	_, _, err := c.do(r)
-	if err == nil && c.json {
-		err = c.printJSON(struct{}{})
-	}
-	return err
-}
-
-func (c *cli) printJSON(v any) error {
-	b, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	return c.stdout.write(append(b, '\n'))
+	defer answer.Body.Close()
+	if r.proof == "" && answer.StatusCode == http.StatusNoContent {
+		return nil
+	}
+	b, err := io.ReadAll(io.LimitReader(answer.Body, maxResponse))
+	if err != nil {
+		return c.unreachable(r, err, true)
+	}
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(b, &fields) != nil || fields[r.proof] == nil ||
+		r.changes && string(fields[r.proof]) != `"yes"` || result != nil && json.Unmarshal(b, result) != nil {
+		return c.foreign(r, answer)
+	}
+	return nil
+}
+
+func (c *cli) fetch(path, proof string, result any) error {
+	return c.do(request{method: http.MethodGet, path: path, proof: proof}, result)
 }

@@ -6,20 +6,16 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/members"
 	"github.com/inelpandzic/imdgo/internal/openapi"
 )
-
-// nameOf returns the address in the ID of a member.
-func nameOf(id string) string {
-	name, _, _ := strings.Cut(id, "/")
-	return cmp.Or(strings.TrimSuffix(name, ":6701"), "-")
-}
 
 // grouped writes a number with commas.
 func grouped[N int | uint64 | int64](n N) string {
@@ -33,7 +29,7 @@ func grouped[N int | uint64 | int64](n N) string {
 func mib(bytes int64) string { return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20)) }
 
 // table writes columns.
-func table(to printer, head string, rows func(row func(cells ...any))) error {
+func table(to printer, head string, rows func(row func(cells ...any))) {
 	w := tabwriter.NewWriter(to.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, strings.Join(strings.Split(head, "|"), "\t"))
 	rows(func(cells ...any) {
@@ -43,23 +39,29 @@ func table(to printer, head string, rows func(row func(cells ...any))) error {
 		}
 		fmt.Fprintln(w, strings.Join(text, "\t"))
 	})
-	return w.Flush()
+	_ = w.Flush() // into the buffer of show
+}
+
+// cluster returns the status and the members.
+func (c *cli) cluster() (s openapi.Status, all roster, err error) {
+	if err = c.fetch("/v1/status", "headline", &s); err == nil {
+		all, err = c.roster()
+	}
+	return s, all, err
 }
 
 func (c *cli) status([]string) error {
-	var s openapi.Status
-	printed, err := c.fetch("/v1/status", nil, &s)
-	if err != nil || printed {
-		return err
+	s, all, err := c.cluster()
+	if err == nil {
+		err = c.show(s, func(to printer) { summary(to, &s, all) })
 	}
-	c.summary(c.stdout, &s)
-	if s.Level == "bad" {
+	if err == nil && s.Level == "bad" {
 		return exit(exitUnhealthy)
 	}
-	return nil
+	return err
 }
 
-func (c *cli) summary(to printer, s *openapi.Status) {
+func summary(to printer, s *openapi.Status, all roster) {
 	to.printf("%-8s %s\n", map[string]string{"ok": "healthy", "warn": "warning", "bad": "SEVERE"}[s.Level], s.Headline)
 	if s.Advice != "" {
 		to.printf("         %s\n", s.Advice)
@@ -67,58 +69,65 @@ func (c *cli) summary(to printer, s *openapi.Status) {
 	if s.Problems > 0 {
 		to.printf("problems %d: run imdgo doctor\n", s.Problems)
 	}
-	to.printf("leader   %s, term %d\n", cmp.Or(strings.TrimSuffix(nameOf(s.Leader), "-"), "none"), s.Term)
+	to.printf("leader   %s, term %d\n", cmp.Or(all.name(s.Leader), "none"), s.Term)
 	to.printf("members  %d voters, %d others, %d do not answer\n", s.Voters, s.NonVoters, s.Unreachable)
 	to.printf("memory   entries take %s of %s, and the cache %s of %s on %s\n",
-		mib(s.EntryBytes), mib(s.EntryBudget), mib(s.AccountedBytes), mib(s.BudgetBytes), nameOf(s.NodeID))
+		mib(s.EntryBytes), mib(s.EntryBudget), mib(s.AccountedBytes), mib(s.BudgetBytes), all.name(s.NodeID))
 	to.printf("entries  %s in %d maps\n", grouped(s.Entries), s.Maps)
 }
 
 func (c *cli) members([]string) error {
-	var all struct{ Members []openapi.Member }
-	printed, err := c.fetch("/v1/members", nil, &all)
-	if err != nil || printed {
+	all, err := c.roster()
+	if err != nil {
 		return err
 	}
-	return memberTable(c.stdout, all.Members)
+	return c.show(all, func(to printer) { memberTable(to, all.Members) })
 }
 
-func memberTable(to printer, all []openapi.Member) error {
-	return table(to, "MEMBER|ROLE|MAY STOP|BEHIND|HEARD|MEMORY|VERSION|PROBLEM", func(row func(...any)) {
+func memberTable(to printer, all []openapi.Member) {
+	table(to, "MEMBER|ROLE|MAY STOP|BEHIND|HEARD|MEMORY|VERSION|PROBLEM", func(row func(...any)) {
 		for _, m := range all {
-			may, heard := "yes", "now"
+			may := "yes"
 			if m.Error != "" {
 				may = "-"
 			} else if !m.MayStop {
 				may = "no"
 			}
-			if silent := time.Since(m.LastSeen); silent > 3*time.Second {
-				heard = silent.Round(time.Second).String() + " ago"
-			}
+			// Never "now": the member may have died since its last answer.
+			heard := fmt.Sprint(time.Duration(max(math.Ceil(m.Silent), 1))*time.Second, " ago")
 			behind := grouped(m.LagEntries)
 			if m.Error != "" && m.LagEntries == 0 {
 				behind = "-" // not known
 			}
-			row(nameOf(m.ID), m.Role, may, behind, heard, mib(m.Accounted), m.Version, cmp.Or(m.Error, m.Needed))
+			row(m.Name, m.Role, may, behind, heard, mib(m.Accounted), m.Version, cmp.Or(m.Error, m.Needed))
 		}
 	})
 }
 
-func (c *cli) maps([]string) error {
-	var all struct{ Maps []openapi.Map }
-	printed, err := c.fetch("/v1/maps", nil, &all)
-	if err != nil || printed {
-		return err
-	}
-	return mapTable(c.stdout, all.Maps)
+type mapList struct {
+	Maps []openapi.Map `json:"maps"`
 }
 
-func mapTable(to printer, all []openapi.Map) error {
-	slices.SortStableFunc(all, func(a, b openapi.Map) int { return cmp.Compare(b.Bytes, a.Bytes) })
-	return table(to, "MAP|KEYS|ENTRIES|SIZE|DEFAULT TTL|LIMIT|WHEN FULL|HIT RATIO|EVICTED|EXPIRED",
+// largestMaps returns all maps, the largest first.
+func (c *cli) largestMaps() (all mapList, err error) {
+	err = c.fetch("/v1/maps", "maps", &all)
+	slices.SortStableFunc(all.Maps, func(a, b openapi.Map) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	return all, err
+}
+
+func (c *cli) maps([]string) error {
+	all, err := c.largestMaps()
+	if err != nil {
+		return err
+	}
+	return c.show(all, func(to printer) { mapTable(to, all.Maps) })
+}
+
+func mapTable(to printer, all []openapi.Map) {
+	table(to, "MAP|KEYS|ENTRIES|SIZE|DEFAULT TTL|LIMIT|WHEN FULL|HIT RATIO|EVICTED|EXPIRED",
 		func(row func(...any)) {
 			for _, m := range all {
-				name, ttl, ratio := cmp.Or(m.Name, "(default)"), "none", "-"
+				name, ttl, ratio := cmp.Or(m.NameEscaped, m.Name, "(default)"), "none", "-"
 				if m.Partitioned {
 					name += " (partitioned)"
 				}
@@ -146,92 +155,111 @@ func limitOf(m openapi.Map) string {
 }
 
 func (c *cli) events([]string) error {
-	if c.follow {
-		return c.followEvents()
+	var last struct {
+		Events []openapi.Event `json:"events"`
+		Next   string          `json:"next"`
 	}
-	var all struct{ Events []openapi.Event }
-	printed, err := c.fetch("/v1/events", nil, &all)
-	if err != nil || printed {
+	s, all, err := c.cluster()
+	if err == nil {
+		err = c.fetch("/v1/events", "events", &last)
+	}
+	if err != nil {
 		return err
 	}
-	for _, e := range all.Events[max(0, len(all.Events)-max(c.limit, 0)):] {
-		if c.since == 0 || time.Since(e.Time) <= c.since {
-			c.printEvent(e)
+	last.Events = slices.DeleteFunc(last.Events[max(0, len(last.Events)-max(c.limit, 0)):],
+		func(e openapi.Event) bool { return c.since != 0 && s.Time.Sub(e.Time) > c.since })
+	if !c.follow {
+		return c.show(last, func(to printer) { printEvents(to, all, last.Events...) })
+	}
+	show := func(e openapi.Event) error { return c.show(e, func(to printer) { printEvents(to, all, e) }) }
+	for _, e := range last.Events {
+		err = cmp.Or(err, show(e))
+	}
+	for err == nil { // the server ends a stream after an hour
+		err = c.followEvents(&last.Next, show)
+	}
+	return err
+}
+
+func printEvents(to printer, all roster, events ...openapi.Event) {
+	for _, e := range events {
+		var details []string
+		for name, value := range e.Details {
+			if name != "key" && name != "map" {
+				value = members.Rename(value, all.name)
+			}
+			details = append(details, name+"="+value)
 		}
+		slices.Sort(details)
+		to.printf("%s  %-5s  %-12s  %s  %s  %s\n", e.Time.Local().Format(time.DateTime), e.Level,
+			cmp.Or(all.name(e.Member), "-"), e.Name, members.Rename(e.Text, all.name), strings.Join(details, " "))
+	}
+}
+
+// followEvents shows events as they arrive, until the stream ends. It moves after forward.
+func (c *cli) followEvents(after *string, show func(openapi.Event) error) error {
+	r := request{method: http.MethodGet, path: "/v1/events?after=" + *after, stream: true,
+		header: map[string]string{"Accept": "text/event-stream"}}
+	answer, err := c.send(r)
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	if !strings.HasPrefix(answer.Header.Get("Content-Type"), r.header["Accept"]) {
+		return c.foreign(r, answer)
+	}
+	lines, received := bufio.NewScanner(answer.Body), false
+	lines.Buffer(nil, 1<<20)
+	for ; lines.Scan(); received = true {
+		var e openapi.Event
+		if field, data, _ := strings.Cut(lines.Text(), ": "); field == "id" {
+			*after = data
+		} else if field == "data" && json.Unmarshal([]byte(data), &e) == nil {
+			if err := show(e); err != nil {
+				return err
+			}
+		}
+	}
+	if err := lines.Err(); err != nil || !received {
+		return c.unreachable(r, cmp.Or(err, io.EOF), true)
 	}
 	return nil
 }
 
-func (c *cli) printEvent(e openapi.Event) {
-	var details []string
-	for name, value := range e.Details {
-		details = append(details, name+"="+value)
-	}
-	slices.Sort(details)
-	c.stdout.printf("%s  %-5s  %-12s  %s  %s  %s\n",
-		e.Time.Local().Format(time.DateTime), e.Level, nameOf(e.Member), e.Name, e.Text, strings.Join(details, " "))
-}
-
-// followEvents prints events as they arrive. The server ends a stream after an hour, so
-// followEvents goes on with the next one.
-func (c *cli) followEvents() error {
-	header := map[string]string{"Accept": "text/event-stream"}
-	for {
-		answer, err := c.send(request{method: http.MethodGet, path: "/v1/events", header: header, stream: true})
-		if err != nil {
-			return err
-		}
-		lines, received := bufio.NewScanner(answer.Body), false
-		lines.Buffer(nil, 1<<20)
-		for lines.Scan() {
-			received = true
-			if id, ok := strings.CutPrefix(lines.Text(), "id: "); ok {
-				header["Last-Event-ID"] = id
-			}
-			if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
-				c.printStreamed(data)
-			}
-		}
-		answer.Body.Close()
-		if err := lines.Err(); err != nil || !received {
-			return unreachable(c.addr, fmt.Errorf("following the events: %w", cmp.Or(err, io.EOF)), false)
-		}
-	}
-}
-
-func (c *cli) printStreamed(data string) {
-	var e openapi.Event
-	if c.json {
-		_ = c.stdout.write([]byte(data + "\n"))
-	} else if err := json.Unmarshal([]byte(data), &e); err == nil {
-		c.printEvent(e)
-	}
-}
-
 func (c *cli) doctor([]string) error {
-	var all struct{ Problems []openapi.Finding }
-	printed, err := c.fetch("/v1/problems", nil, &all)
-	if err != nil || printed {
+	var found struct {
+		Problems []openapi.Finding `json:"problems"`
+	}
+	all, err := c.roster()
+	if err == nil {
+		err = c.fetch("/v1/problems", "problems", &found)
+	}
+	if err == nil {
+		err = c.show(found, func(to printer) { printProblems(to, all, found.Problems) })
+	}
+	if err != nil || len(found.Problems) == 0 {
 		return err
 	}
-	if len(all.Problems) == 0 {
-		c.stdout.printf("Nothing is wrong.\n")
-		return nil
+	c.stderr.printf("docs/operating.md explains each name.\n")
+	return exit(exitUnhealthy)
+}
+
+func printProblems(to printer, all roster, problems []openapi.Finding) {
+	if len(problems) == 0 {
+		to.printf("Nothing is wrong.\n")
 	}
-	for _, p := range all.Problems {
+	for _, p := range problems {
 		mark := "warning"
 		if p.Severe {
 			mark = "SEVERE"
 		}
-		c.stdout.printf("%-7s  %s", mark, p.Name)
+		to.printf("%-7s  %s", mark, p.Name)
 		if p.Member != "" {
-			c.stdout.printf(" on %s", nameOf(p.Member))
+			to.printf(" on %s", all.name(p.Member))
 		}
-		c.stdout.printf("\n")
+		to.printf("\n")
 		for _, line := range wrapped(p.Text, 90) {
-			c.stdout.printf("         %s\n", line)
+			to.printf("         %s\n", line)
 		}
 	}
-	c.stderr.printf("docs/operating.md explains each name.\n")
-	return exit(exitUnhealthy)
 }

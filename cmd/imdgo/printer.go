@@ -1,12 +1,17 @@
 package main
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
 	"strings"
 	"unicode"
 	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/inelpandzic/imdgo/internal/openapi"
 )
 
 // printer writes to standard output or to standard error. Keys, names and events come from users
@@ -58,11 +63,53 @@ func (p printer) write(data []byte) error {
 	return err
 }
 
+// key writes a key, which is in the form of openapi.Escape, so that the commands read it as the
+// same key. A pipe gets the exact bytes, except for control characters: a line break would make two
+// keys of one, and many pipes end on a terminal. With zero, a zero byte ends each key instead.
+func (p printer) key(shown string, zero bool) {
+	key, end, isUnsafe := openapi.Unescape(shown), "\n", unicode.IsControl
+	if zero {
+		end, isUnsafe = "\x00", func(r rune) bool { return r == 0 }
+	}
+	if p.isTerminal || strings.ContainsFunc(key, isUnsafe) || openapi.Unescape(key) != key {
+		key = shown
+	}
+	p.write([]byte(key + end))
+}
+
+// show prints a result as JSON or as text. No other function knows the format, so the format cannot
+// change what a command does, or its exit code.
+func (c *cli) show(result any, text func(to printer)) error {
+	var b bytes.Buffer
+	to := printer{&b, c.stdout.isTerminal}
+	if !c.json {
+		text(to)
+	} else if line, err := json.Marshal(result); err != nil {
+		return err
+	} else {
+		to.printf("%s\n", line)
+	}
+	_, err := b.WriteTo(c.stdout.out)
+	return err
+}
+
+// done prints the result of a change.
+func (c *cli) done(err error) error {
+	if err == nil {
+		_ = c.show(struct{}{}, func(printer) {}) // an error would say that nothing was changed
+	}
+	return err
+}
+
 // escaped returns a text with a visible form of all characters that a terminal could execute or
 // hide. The form is that of JSON, so escaped does not change the meaning of a JSON value.
 func escaped(text string) string {
 	var b strings.Builder
-	for _, r := range text {
+	for i, r := range text {
+		if _, size := utf8.DecodeRuneInString(text[i:]); r == utf8.RuneError && size == 1 {
+			fmt.Fprintf(&b, `\x%02x`, text[i]) // never in JSON
+			continue
+		}
 		if unicode.IsPrint(r) {
 			b.WriteRune(r)
 			continue

@@ -1,100 +1,91 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 
 	"github.com/inelpandzic/imdgo/internal/members"
 	"github.com/inelpandzic/imdgo/internal/openapi"
 )
 
-func (c *cli) verify([]string) error {
-	b, _, err := c.do(request{method: http.MethodPost, path: "/v1/verify"})
-	if err != nil {
-		return err
-	}
-	if c.json {
-		return c.stdout.write(b)
-	}
-	var all struct{ Replicas []openapi.Replica }
-	if err := json.Unmarshal(b, &all); err != nil {
-		return fmt.Errorf("the response of %s is not valid: %w", c.addr, err)
-	}
-	return c.stdout.printf("%d copies are equal to those on the other members.\n", len(all.Replicas))
+// roster has the members of the cluster, which decide each other's names.
+type roster struct {
+	Members []openapi.Member `json:"members"`
 }
 
-// memberID returns the ID of the member that the user has named.
-func (c *cli) memberID(name string) (string, error) {
-	b, _, err := c.do(request{method: http.MethodGet, path: "/v1/members"})
-	if err != nil {
-		return "", err
+func (c *cli) roster() (all roster, err error) {
+	err = c.fetch("/v1/members", "members", &all)
+	return all, err
+}
+
+// name returns the name that all tools show for the ID of a member.
+func (r roster) name(id string) string {
+	var ids []string
+	for _, m := range r.Members {
+		ids = append(ids, m.ID)
 	}
-	var all struct{ Members []openapi.Member }
-	if err := json.Unmarshal(b, &all); err != nil {
-		return "", fmt.Errorf("the response of %s is not valid: %w", c.addr, err)
-	}
+	return members.Names(ids)(id)
+}
+
+// find returns the ID of the member that the user has named.
+func (r roster) find(name string) (string, error) {
 	var ids, addresses, names []string
-	for _, m := range all.Members {
+	for _, m := range r.Members {
 		ids, addresses, names = append(ids, m.ID), append(addresses, m.Address), append(names, m.Name)
 	}
 	found := members.Find(ids, addresses, name)
 	if len(found) != 1 {
 		return "", &problem{
-			Status: http.StatusNotFound,
+			Type: notFound,
 			Detail: fmt.Sprintf("%q names %d members, and not one: there are %s", name, len(found),
 				strings.Join(names, ", ")),
 		}
 	}
-	return url.PathEscape(found[0]), nil
+	return found[0], nil
 }
 
-func (c *cli) transfer(args []string) (err error) {
-	id := "~any"
-	if len(args) == 1 {
-		if id, err = c.memberID(args[0]); err != nil {
-			return err
-		}
+func (c *cli) verify([]string) error {
+	var all struct {
+		Replicas []openapi.Replica `json:"replicas"`
 	}
-	return c.change(request{method: http.MethodPost, path: "/v1/members/" + id + ":transfer"})
-}
-
-func (c *cli) drain(args []string) error {
-	id, err := c.memberID(args[0])
-	if err != nil {
+	if err := c.do(request{method: http.MethodPost, path: "/v1/verify", proof: "replicas"}, &all); err != nil {
 		return err
 	}
-	return c.change(request{method: http.MethodPost, path: "/v1/members/" + id + ":drain"})
+	return c.show(all, func(to printer) {
+		to.printf("%d copies are equal to those on the other members.\n", len(all.Replicas))
+	})
+}
+
+// steer returns a command that changes a member. Without an argument, the leader chooses one.
+func steer(method, action string) func(*cli, []string) error {
+	return func(c *cli, args []string) error {
+		id := "~any"
+		all, err := c.roster()
+		if err == nil && len(args) == 1 {
+			id, err = all.find(args[0])
+		}
+		if err != nil {
+			return err
+		}
+		path := "/v1/members/" + url.PathEscape(id) + action
+		return c.done(c.do(request{method: method, path: path, changes: true}, nil))
+	}
 }
 
 // recover takes the name of the member as a confirmation. The member that answers goes on.
 func (c *cli) recover(args []string) error {
-	b, _, err := c.do(request{method: http.MethodGet, path: "/v1/status"})
+	s, all, err := c.cluster()
 	if err != nil {
 		return err
 	}
-	var s openapi.Status
-	if err := json.Unmarshal(b, &s); err != nil {
-		return fmt.Errorf("the response of %s is not valid: %w", c.addr, err)
+	if _, err := all.find(s.NodeID); err != nil { // after a restart, the member may not have a list yet
+		all.Members = append(all.Members, openapi.Member{ID: s.NodeID})
 	}
-	if host, _, _ := strings.Cut(nameOf(s.NodeID), ":"); !slices.Contains([]string{s.NodeID, nameOf(s.NodeID), host},
-		args[0]) {
-		return usageError{fmt.Errorf("the member at %s is %s, not %s", c.addr, nameOf(s.NodeID), args[0])}
+	if id, _ := all.find(args[0]); id != s.NodeID {
+		return usageError{fmt.Errorf("the member at %s is %s, not %s", c.addr, all.name(s.NodeID), args[0])}
 	}
-	return c.change(request{
-		method: http.MethodPost,
-		path:   "/v1/recover",
-		header: map[string]string{"X-Imdgo-Confirm": s.NodeID},
-	})
-}
-
-func (c *cli) remove(args []string) error {
-	id, err := c.memberID(args[0])
-	if err != nil {
-		return err
-	}
-	return c.change(request{method: http.MethodDelete, path: "/v1/members/" + id})
+	header := map[string]string{"X-Imdgo-Confirm": s.NodeID}
+	return c.done(c.do(request{method: http.MethodPost, path: "/v1/recover", header: header, changes: true}, nil))
 }

@@ -1,11 +1,7 @@
 package main
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
-	"net/http"
-	"net/url"
 	"strings"
 	"time"
 
@@ -18,6 +14,8 @@ const (
 	showCursor  = "\x1b[?25h"
 	// topSpan is the time that the pictures of top show.
 	topSpan = time.Minute
+	// topMaps is the maximum number of maps in a picture.
+	topMaps = 15
 )
 
 // top draws the cluster once a second, until the user interrupts it. With -n N, it ends after N
@@ -29,17 +27,16 @@ func (c *cli) top([]string) error {
 		defer fmt.Fprint(out, showCursor)
 	}
 	for frame := 1; ; frame++ {
-		picture, err := c.picture()
-		if err != nil {
-			if frame == 1 || c.ctx.Err() != nil {
-				return err
-			}
-			picture = fmt.Appendf(nil, "%s\nTrying again.\n", escaped(err.Error()))
+		p, err := c.picture()
+		if err != nil && (frame == 1 || frame == c.frames || c.ctx.Err() != nil) {
+			return err
 		}
 		if c.stdout.isTerminal {
-			picture = append([]byte(clearScreen), picture...)
+			fmt.Fprint(out, clearScreen)
 		}
-		if _, err := out.Write(picture); err != nil || frame == c.frames {
+		if err != nil {
+			c.stderr.printf("%v\nTrying again.\n", err)
+		} else if err := c.show(p, p.draw); err != nil || frame == c.frames {
 			return err
 		}
 		select {
@@ -50,41 +47,35 @@ func (c *cli) top([]string) error {
 	}
 }
 
-// picture returns the present state as text.
-func (c *cli) picture() ([]byte, error) {
-	var s openapi.Status
-	var members struct{ Members []openapi.Member }
-	var maps struct{ Maps []openapi.Map }
-	var history struct{ Series []openapi.Series }
-	now := time.Now().Unix()
-	for _, part := range []struct {
-		path  string
-		query url.Values
-		into  any
-	}{{"/v1/status", nil, &s}, {"/v1/members", nil, &members}, {"/v1/maps", nil, &maps},
-		{"/v1/series", url.Values{
-			"from": {fmt.Sprint(now - int64(topSpan/time.Second))},
-			"to":   {fmt.Sprint(now)},
-			"step": {"1"},
-			"of":   {""},
-		}, &history}} {
-		b, _, err := c.do(request{method: http.MethodGet, path: part.path, query: part.query})
-		if err != nil {
-			return nil, err
-		}
-		if err := json.Unmarshal(b, part.into); err != nil {
-			return nil, fmt.Errorf("the response of %s is not valid: %w", c.addr, err)
-		}
+// picture is the state of the cluster at one moment.
+type picture struct {
+	Status openapi.Status `json:"status"`
+	roster
+	mapList
+	Series []openapi.Series `json:"series"`
+}
+
+func (c *cli) picture() (p picture, err error) {
+	if p.Status, p.roster, err = c.cluster(); err == nil {
+		p.mapList, err = c.largestMaps()
 	}
-	var b bytes.Buffer
-	to := printer{out: &b}
-	c.summary(to, &s)
+	if now := p.Status.Time; err == nil {
+		path := fmt.Sprintf("/v1/series?from=%d&to=%d&step=1&of=", now.Add(-topSpan).Unix(), now.Unix())
+		err = c.fetch(path, "series", &p)
+	}
+	p.Maps = p.Maps[:min(len(p.Maps), topMaps)]
+	return p, err
+}
+
+func (p picture) draw(to printer) {
+	now := p.Status.Time.Unix()
+	summary(to, &p.Status, p.roster)
 	to.printf("\nThe last %v\n", topSpan)
 	for _, line := range []struct {
 		name, label, unit string
 	}{{"hits", "reads that hit", "/s"}, {"misses", "reads that miss", "/s"}, {"writes", "writes", "/s"},
 		{"write_p99", "slowest writes", " s (p99)"}, {"evictions", "evicted", "/s"}} {
-		for _, series := range history.Series {
+		for _, series := range p.Series {
 			if series.Name == line.name && len(series.Mean) > 0 {
 				last := series.Mean[len(series.Mean)-1]
 				to.printf("  %-16s %s %.4g%s\n", line.label, sparkline(series.At, series.Mean, now), last, line.unit)
@@ -92,14 +83,9 @@ func (c *cli) picture() ([]byte, error) {
 		}
 	}
 	to.printf("\n")
-	if err := memberTable(to, members.Members); err != nil {
-		return nil, err
-	}
+	memberTable(to, p.Members)
 	to.printf("\n")
-	const most = 15
-	all := maps.Maps
-	err := mapTable(to, all[:min(len(all), most)])
-	return b.Bytes(), err
+	mapTable(to, p.Maps)
 }
 
 // sparkline draws one column for each second.

@@ -69,6 +69,7 @@ var floors = map[string]int{
 	"internal/members":   0,
 	"internal/openapi":   0,
 	"internal/placement": 0,
+	"internal/testproxy": 0,
 	"internal/testca":    0,
 	"internal/value":     0,
 	"internal/panics":    -1, // all goroutines start there
@@ -186,7 +187,7 @@ func isTestOnly(importPath string) bool {
 }
 
 // testHelpers are the packages that only tests import.
-var testHelpers = []string{"imdgotest", "internal/link/linktest"}
+var testHelpers = []string{"imdgotest", "internal/link/linktest", "internal/testproxy"}
 
 // TestProgramsContainNoTestPackages checks that only test helpers import test packages. Programs
 // that use imdgo contain the package testing nevertheless, because hashicorp/raft imports it. The

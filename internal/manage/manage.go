@@ -27,6 +27,8 @@ type Cache interface {
 	// length of a period. Minimum: 1 s. Every node keeps a history of its own, which begins with
 	// its process.
 	History(from, to time.Time, step time.Duration) []history.Series
+	// Now returns the time of the clock that events, deadlines and the history go by.
+	Now() time.Time
 	// Map opens an existing map without its Go types. If there is no such map, the error is
 	// ErrNotFound. The name "" stands for the default map.
 	Map(name string) (Map, error)
@@ -48,6 +50,8 @@ const MaxScan = 1000
 //
 // In a write, a nil ttl stands for the TTL of the map.
 type Map interface {
+	// IsRaw reports whether the values are strings or bytes, which the cache stores unchanged.
+	IsRaw() bool
 	Read(ctx context.Context, key string, linearizable bool) (Entry, error)
 	Set(ctx context.Context, key string, value []byte, ttl *time.Duration) error
 	// SetIfVersion stores a value if the entry has the version old. 0 means that there is no entry.

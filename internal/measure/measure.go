@@ -24,6 +24,8 @@ type Node struct {
 	Commits Durations
 	// Applies has the durations of the changes of the state.
 	Applies Durations
+	// ExpiryLag has the times from the deadlines of entries to their removal.
+	ExpiryLag Durations
 	// Syncs has the durations of writes to the log on disk, and Disk the last one that has failed.
 	Syncs Durations
 	Disk  Failure

@@ -3,25 +3,32 @@ package members
 import (
 	"net"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 )
 
 // Names returns a function that shortens the IDs of members to the names that people use: "cache-1"
 // for "cache-1.cache.default.svc.cluster.local:6701/83daeedf765b7ae7". If two members would have
-// one name, they keep their addresses.
+// one name, they keep their addresses. A member that has left keeps its name while that is free.
 func Names(ids []string) func(id string) string {
-	short := make(map[string]int)
-	for _, id := range ids {
-		short[firstLabel(addressOf(id))]++
-	}
 	return func(id string) string {
 		address := addressOf(id)
-		if label := firstLabel(address); short[label] == 1 {
-			return label
+		label := firstLabel(address)
+		for _, other := range ids {
+			if other = addressOf(other); other != address && firstLabel(other) == label {
+				return address
+			}
 		}
-		return address
+		return label
 	}
+}
+
+var idInText = regexp.MustCompile(`(?:\[[\w:.%]+\]|[\w.-]+)(?::\d+)?/[0-9a-f]{16}\b`)
+
+// Rename replaces the IDs of members in a text by their names.
+func Rename(text string, name func(id string) string) string {
+	return idInText.ReplaceAllStringFunc(text, name)
 }
 
 // Find returns the IDs of the members with a name: their ID, the name from [Names], or a part of an
@@ -38,7 +45,9 @@ func Find(ids, addresses []string, name string) (found []string) {
 		func(i int) []string {
 			host, _, _ := net.SplitHostPort(addresses[i])
 			address, _, _ := strings.Cut(ids[i], "/")
-			return []string{addresses[i], host, address, addressOf(ids[i]), firstLabel(addressOf(ids[i]))}
+			full, port, _ := net.SplitHostPort(address)
+			label := firstLabel(full)
+			return []string{addresses[i], host, address, addressOf(ids[i]), full, label, label + ":" + port}
 		},
 	} {
 		for i, id := range ids {

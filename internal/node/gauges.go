@@ -4,7 +4,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/measure"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -83,14 +82,6 @@ func (l *leaders) seen() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.count
-}
-
-// ExpiryLag returns the times from the deadlines of entries to their removal on this node.
-func (n *Node) ExpiryLag() (d measure.Distribution) {
-	for _, g := range n.Groups() {
-		d.Merge(g.State.ExpiryLag.Read())
-	}
-	return d
 }
 
 // DiskError returns why this node could not write to its log on disk lately, nil if it could.

@@ -49,6 +49,7 @@ type Member struct {
 	Address     string    `json:"address"`
 	Role        string    `json:"role"`
 	LastSeen    time.Time `json:"last_seen"`
+	Silent      float64   `json:"silent_seconds"` // the age of LastSeen
 	LagSeconds  float64   `json:"lag_seconds"`
 	LagEntries  uint64    `json:"lag_entries"`
 	BudgetBytes int64     `json:"budget_bytes"`
@@ -114,6 +115,7 @@ type Series struct {
 // Map is a map with its options. 0 means none.
 type Map struct {
 	Name        string `json:"name"`
+	NameEscaped string `json:"name_escaped,omitempty"` // if Escape changes the name
 	Keys        string `json:"keys"`
 	Values      string `json:"values"`
 	Partitioned bool   `json:"partitioned"`

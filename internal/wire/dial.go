@@ -67,6 +67,7 @@ func (p *Port) greet(ctx context.Context, c *conn, addr string, g *Greeting) err
 		err = errOneSided
 	}
 	if err != nil {
+		err = ExplainValidity(err)
 		p.refused.record(addr, err)
 		return err
 	}

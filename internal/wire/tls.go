@@ -132,7 +132,7 @@ func (t *TLS) accept(c *conn) error {
 	if t == nil {
 		return nil
 	}
-	return t.explain(c.encrypt(tls.Server(c.socket, t.server), preambleMagic))
+	return ExplainValidity(t.explain(c.encrypt(tls.Server(c.socket, t.server), preambleMagic)))
 }
 
 // verify checks that the certificate of the node at the other end of c is valid for an address.
@@ -165,6 +165,22 @@ func (t *TLS) explain(err error) error {
 	isRefusal := errors.As(err, &alert) && alert.Op == remoteAlert
 	if t.bySecret && (isRefusal || errors.As(err, new(*tls.CertificateVerificationError))) {
 		return untrusted{errOtherSecret}
+	}
+	return err
+}
+
+// ExplainValidity adds advice to the error of a certificate outside its dates. TLS has only the
+// alert "expired certificate", also for a certificate that is not valid yet.
+func ExplainValidity(err error) error {
+	const text = "%s certificate is not valid yet, or expired: compare the clocks, or replace the certificate (%w)"
+	var invalid x509.CertificateInvalidError
+	switch {
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+		return fmt.Errorf(text, "the other side's", err)
+	case isAlert(err) && strings.HasSuffix(err.Error(), "expired certificate"):
+		return fmt.Errorf(text, "this side's", err)
+	case isAlert(err) && strings.HasSuffix(err.Error(), "bad certificate"): // a client does not say why
+		return fmt.Errorf(text, "a name or the CA is wrong, or this side's", err)
 	}
 	return err
 }

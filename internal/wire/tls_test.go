@@ -136,6 +136,22 @@ func TestRefusedNodeKnowsReason(t *testing.T) {
 	}
 }
 
+// TLS calls a certificate expired if it is not valid yet.
+func TestCertificateThatIsNotValidYet(t *testing.T) {
+	ca := testca.New("cluster")
+	right, slow := ca.Config(loopback), ca.Config(loopback)
+	slow.Time = func() time.Time { return time.Now().Add(-2 * time.Hour) }
+	const want = "not valid yet, or expired: compare the clocks"
+	for _, pair := range [][2]*tls.Config{{right, slow}, {slow, right}} {
+		p, addr := open(t, wire.Config{TLS: newTLS(t, pair[0])})
+		err := talk(t, openDialer(t, wire.Config{TLS: newTLS(t, pair[1])}), addr)
+		eventually(t, "the node counts the connection", func() bool { n, _ := p.Refused(); return n == 1 })
+		if _, reason := p.Refused(); strings.Count(fmt.Sprint(err, reason), want) != 2 {
+			t.Errorf("the dialing node says %q, and the other one %q", err, reason)
+		}
+	}
+}
+
 // An unencrypted node dials again and again.
 func TestRefusalIsLoggedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -1,0 +1,286 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/openapi"
+)
+
+const (
+	// maxCall is the maximum size of a call without a value. JSON takes up to six bytes for one.
+	maxCall = 6*imdgo.MaxKeySize + maxOptions
+	// searchTimeout and maxHints bound the search for a key in other maps.
+	searchTimeout = time.Second
+	maxHints      = 5
+)
+
+// call is a request about entries, whether its arguments were in its content or in its path.
+type call struct {
+	openapi.Call
+	*handler
+	r   *request
+	m   manage.Map
+	key string
+}
+
+// posted returns the handler of a call whose arguments are in the content.
+func posted[R any](h *handler, do func(*call) (R, error)) func(http.ResponseWriter, *request) error {
+	return func(w http.ResponseWriter, r *request) error {
+		c := &call{handler: h, r: r}
+		if err := readJSON(r, &c.Call); err != nil {
+			return err
+		}
+		if err := c.open(); err != nil {
+			return err
+		}
+		if hasCondition(r) {
+			return invalid("this path takes no If-Match and no If-None-Match: use if_version or if_absent")
+		}
+		result, err := do(c)
+		if err != nil {
+			return err
+		}
+		return writeJSON(w, result)
+	}
+}
+
+// open checks the arguments, and finds the map and the key.
+func (c *call) open() (err error) {
+	keys := 0
+	if c.Key != nil {
+		keys, c.key = keys+1, *c.Key
+	}
+	if c.KeyEscaped != nil {
+		keys, c.key = keys+1, openapi.Unescape(*c.KeyEscaped)
+	}
+	if c.KeyBase64 != nil {
+		keys++
+		c.key, err = fromBase64(*c.KeyBase64)
+	}
+	switch {
+	case err != nil:
+		return err
+	case keys > 1, keys == 0 && !strings.HasSuffix(c.r.Pattern, ":list"):
+		return invalid("the request needs one of key, key_base64 and key_escaped")
+	case c.Form != "" && c.Form != "json" && c.Form != "stored" && c.Form != "none":
+		return invalid("form is %.40q: it must be json, stored or none", c.Form)
+	case c.TTL != nil && (*c.TTL < 0 || *c.TTL > maxTTL):
+		return invalid("ttl_ms is %d: it must be between 0, for no deadline, and %d", *c.TTL, maxTTL)
+	case c.IfVersion != nil && (*c.IfVersion == 0 || c.IfAbsent):
+		return invalid("a condition is either a version above 0, or that there is no entry")
+	}
+	c.m, err = c.managed.Map(mapName(c.r))
+	return err
+}
+
+func fromBase64(text string) (string, error) {
+	b, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(text, "="))
+	if err != nil {
+		return "", invalid("%.80q is not base64, in the alphabet for URLs", text)
+	}
+	return string(b), nil
+}
+
+// ifEscaped returns the escaped form of a key or a name, "" if it needs none.
+func ifEscaped(text string) string {
+	if shown := openapi.Escape(text); shown != text {
+		return shown
+	}
+	return ""
+}
+
+// describe returns an entry with its value in a form, and about its size as JSON.
+func (c *call) describe(e manage.Entry, form string) (out openapi.Entry, size int) {
+	out = openapi.Entry{Key: e.Key, KeyEscaped: ifEscaped(e.Key), Version: e.Version, Size: len(e.Stored),
+		Raw: c.m.IsRaw()}
+	if !utf8.ValidString(e.Key) {
+		out.KeyBase64 = base64.RawURLEncoding.EncodeToString([]byte(e.Key))
+	}
+	if !e.ExpiresAt.IsZero() {
+		ms := max(e.ExpiresAt.Sub(c.managed.Now()).Milliseconds(), 0)
+		out.TTL = &ms
+	}
+	switch {
+	case form == "none", c.hideValues:
+	case form == "stored", e.JSON == nil:
+		out.Stored = append([]byte{}, e.Stored...)
+	default:
+		out.Value = e.JSON
+	}
+	return out, 3*len(out.KeyEscaped) + len(out.Stored)*4/3 + len(out.Value)
+}
+
+func (c *call) list() (openapi.Page, error) {
+	found, next, err := c.m.Scan(c.r.Context(), c.key, c.Cursor, cmp.Or(c.Limit, defaultLimit))
+	if err != nil {
+		return openapi.Page{}, err
+	}
+	page, total := openapi.Page{Entries: []openapi.Entry{}, Cursor: next, Done: next == ""}, 0
+	for _, e := range found {
+		out, size := c.describe(e, cmp.Or(c.Form, "none"))
+		page.Entries, total = append(page.Entries, out), total+size
+	}
+	return page, c.reserveMore(c.r, total)
+}
+
+func (c *call) get() (openapi.Entry, error) {
+	e, err := c.read(c.Linearizable)
+	if err != nil {
+		return openapi.Entry{}, err
+	}
+	if c.hideValues && c.Form != "none" {
+		return openapi.Entry{}, problem{
+			Status: http.StatusForbidden,
+			Type:   "imdgo:values-hidden",
+			Detail: "this server shows no values: ask only for the version and the TTL, with HEAD or imdgo ttl",
+		}
+	}
+	out, size := c.describe(e, c.Form)
+	return out, c.reserveMore(c.r, size)
+}
+
+func (c *call) read(linearizable bool) (manage.Entry, error) {
+	e, err := c.m.Read(c.r.Context(), c.key, linearizable)
+	if errors.Is(err, imdgo.ErrNotFound) {
+		err = c.missing()
+	}
+	return e, err
+}
+
+// missing returns the problem of a key without an entry.
+func (c *call) missing() error {
+	p := problem{
+		Status: http.StatusNotFound,
+		Type:   "imdgo:not-found",
+		Detail: fmt.Sprintf("key %.80q not found: %s has no such entry", c.key, mapTitle(mapName(c.r))),
+	}
+	if !c.Search {
+		return p
+	}
+	ctx, cancel := context.WithTimeout(c.r.Context(), searchTimeout)
+	defer cancel()
+	var others []string
+	for _, other := range c.cluster.Maps() {
+		if ctx.Err() != nil || len(others) == maxHints {
+			break
+		}
+		if m, err := c.managed.Map(other.Name); err == nil && other.Name != mapName(c.r) {
+			if _, err := m.Read(ctx, c.key, false); err == nil {
+				others = append(others, mapTitle(other.Name))
+			}
+		}
+	}
+	if len(others) > 0 {
+		p.Detail += "; the key is in " + strings.Join(others, " and ")
+	}
+	return p
+}
+
+func mapTitle(name string) string {
+	if name == "" {
+		return "the default map"
+	}
+	return `the map "` + openapi.Escape(name) + `"`
+}
+
+// value returns the value of a write as JSON.
+func (c *call) value() ([]byte, error) {
+	switch {
+	case (c.Value == nil) == (c.Input == nil):
+		return nil, invalid("the request needs either value or input")
+	case c.Value != nil:
+		return c.Value, nil
+	case c.m.IsRaw() || !utf8.Valid(c.Input):
+		return json.Marshal(map[string][]byte{"base64": c.Input})
+	case json.Valid(c.Input):
+		return c.Input, nil
+	}
+	return json.Marshal(string(c.Input))
+}
+
+func (c *call) set() (out openapi.Outcome, err error) {
+	value, err := c.value()
+	if err != nil {
+		return out, err
+	}
+	var ttl *time.Duration // nil: that of the map
+	if c.TTL != nil {
+		given := time.Duration(*c.TTL) * time.Millisecond
+		ttl = &given
+	}
+	if c.IfVersion == nil && !c.IfAbsent {
+		return c.record(c.m.Set(c.r.Context(), c.key, value, ttl), 0, "entry_set", "a client has set an entry")
+	}
+	now, stored, err := c.m.SetIfVersion(c.r.Context(), c.key, *cmp.Or(c.IfVersion, new(uint64)), value, ttl)
+	if err == nil && !stored {
+		return out, conflict(now)
+	}
+	return c.record(err, now, "entry_set", "a client has set an entry")
+}
+
+// deleteExisting refuses a key without an entry, because a person may have mistyped the key.
+func (c *call) deleteExisting() (out openapi.Outcome, err error) {
+	if c.IfVersion == nil {
+		if _, err := c.read(true); err != nil {
+			return out, err
+		}
+	}
+	return c.delete()
+}
+
+func (c *call) delete() (out openapi.Outcome, err error) {
+	deleted := true
+	switch {
+	case c.IfAbsent:
+		return out, invalid("the only condition of a deletion is a version")
+	case c.IfVersion == nil:
+		err = c.m.Delete(c.r.Context(), c.key)
+	default:
+		deleted, err = c.m.DeleteIfVersion(c.r.Context(), c.key, *c.IfVersion)
+	}
+	if err != nil || deleted {
+		return c.record(err, 0, "entry_deleted", "a client has deleted an entry")
+	}
+	now, err := c.m.Read(c.r.Context(), c.key, true)
+	if err != nil && !errors.Is(err, imdgo.ErrNotFound) {
+		return out, problem{
+			Status: http.StatusPreconditionFailed,
+			Type:   "imdgo:version-differs",
+			Detail: "the entry has another version, which cannot be read now: " + err.Error(),
+		}
+	}
+	return out, conflict(now.Version) // without an entry, the version is 0
+}
+
+func (c *call) expire() (out openapi.Outcome, err error) {
+	var found bool
+	switch {
+	case c.IfAbsent || c.IfVersion != nil || c.TTL == nil:
+		return out, invalid("a change of the deadline needs ttl_ms, and has no conditions")
+	case *c.TTL == 0:
+		found, err = c.m.Persist(c.r.Context(), c.key)
+	default:
+		found, err = c.m.Expire(c.r.Context(), c.key, time.Duration(*c.TTL)*time.Millisecond)
+	}
+	if err == nil && !found {
+		return out, c.missing()
+	}
+	return c.record(err, 0, "entry_ttl_changed", "a client has changed the deadline of an entry")
+}
+
+// record adds the event of a change whose result is err.
+func (c *call) record(err error, version uint64, name, text string) (openapi.Outcome, error) {
+	details := map[string]string{"map": mapName(c.r), "key": fmt.Sprintf("%.500s", openapi.Escape(c.key))}
+	return openapi.Outcome{Applied: "yes", Version: version}, c.changed(c.r, err, name, text, details)
+}

@@ -1,0 +1,116 @@
+package admin
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+	"unicode/utf8"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+func TestEveryKeyHasACall(t *testing.T) {
+	cache := shop(t)
+	c, encode := newClient(t, Handler(cache)), base64.RawURLEncoding.EncodeToString
+	const name = "../a//\n\xff"
+	m, path := cacheMap(t, cache, name), "/v1/maps/~64-"+encode([]byte(openapi.Escape(name)))
+	for _, key := range []string{"", "user/42", "..", "//", "%2F?#", "a\nb", "\xff", "escaped:%FF",
+		strings.Repeat("\x00", imdgo.MaxKeySize)} {
+		forms := map[string]string{"key_base64": encode([]byte(key)), "key_escaped": openapi.Escape(key)}
+		if utf8.ValidString(key) {
+			forms["key"] = key
+		}
+		for field, text := range forms {
+			call := func(action, more string, status int, want string) {
+				t.Helper()
+				quoted, _ := json.Marshal(text)
+				_, body := c.do("POST "+path+"/entries:"+action, fmt.Sprintf("{%q:%s%s}", field, quoted, more), status)
+				if !strings.Contains(body, want) {
+					t.Errorf("%s of %.20q: %.200s, want %s", action, key, body, want)
+				}
+			}
+			call("set", `,"value":"v","if_absent":true`, 200, `"applied":"yes"`)
+			call("set", `,"value":"w","if_absent":true`, 412, `"applied":"no"`)
+			if v, _ := m.Get(key); v != "v" {
+				t.Errorf("%.20q is %q", key, v)
+			}
+			call("get", "", 200, `,"value":"v"}`)
+			call("list", `,"form":"stored"`, 200, `"stored":"dg=="`)
+			call("expire", `,"ttl_ms":60000`, 200, "yes")
+			call("delete", `,"if_version":"1"`, 412, "has the version")
+			call("delete", "", 200, "yes")
+			call("delete", "", 404, "imdgo:not-found")
+		}
+	}
+	c.do("PATCH "+path, `{"ttl_ms":1}`, 204)
+	c.do("GET /v1/maps", "", 200)
+}
+
+func TestInvalidCallsChangeNothing(t *testing.T) {
+	cache := shop(t)
+	c := newClient(t, Handler(cache))
+	_, before := cache.StateHash()
+	for _, text := range []string{
+		`set {"value":1}`, `set {"key":"k"}`, `set {"key":"k","key_escaped":"k","value":1}`,
+		`set {"key":"k","value":1,"input":""}`, `set {"key":"k","value":1,"ttl_ms":-1}`,
+		`set {"key":"k","value":1,"if_version":"0"}`, `set {"key":"k","value":1,"if_version":""}`,
+		`set {"key":"k","value":1,"if_version":"1","if_absent":true}`, `set {"key_base64":"!","value":1}`,
+		`delete {}`, `delete {"key":"greeting","if_absent":true}`, `delete {"key":"greeting","version":"1"}`,
+		`expire {"key":"greeting"}`, `expire {"key":"greeting","ttl_ms":1,"if_version":"1"}`,
+		`get {"key":"greeting","form":"xml"}`, `list {"limit":-1}`, `list {"limit":1001}`,
+	} {
+		action, body, _ := strings.Cut(text, " ")
+		c.do("POST /v1/maps/~default/entries:"+action, body, 400)
+	}
+	c.with("If-Match", `"1"`).do("POST /v1/maps/~default/entries:delete", `{"key":"greeting"}`, 400)
+	if _, after := cache.StateHash(); after != before {
+		t.Error("the entries have changed")
+	}
+}
+
+func TestReadersMayPost(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "tokens")
+	writeTokens(t, file, "read:looking-on-only")
+	const path = "POST /v1/maps/products/entries:"
+	for _, option := range []Option{WithTokens(file), ReadOnly()} {
+		c := newClient(t, Handler(shop(t), option)).with("Authorization", "Bearer looking-on-only")
+		for action, status := range map[string]int{"get": 200, "list": 200, "set": 403, "delete": 403, "expire": 403} {
+			c.do(path+action, `{"key":"1"}`, status)
+		}
+	}
+	c := newClient(t, Handler(shop(t), HideValues()))
+	for form, status := range map[string]int{"json": 403, "stored": 403, "none": 200} {
+		_, one := c.do(path+"get", `{"key":"1","form":"`+form+`"}`, status)
+		_, all := c.do(path+"list", `{"form":"`+form+`"}`, 200)
+		if strings.Contains(one+all, `"value"`) || strings.Contains(one+all, `"stored"`) {
+			t.Errorf("values are shown: %s %s", one, all)
+		}
+	}
+}
+
+func TestHeadOfEventsEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClient(t, Handler(shop(t))).with("Accept", eventStream)
+		began := time.Now()
+		if _, body := c.do("HEAD /v1/events", "", 200); body != "" || time.Since(began) > 0 {
+			t.Errorf("after %v: %.100s", time.Since(began), body)
+		}
+	})
+}
+
+func TestHealthyMeansNoProblem(t *testing.T) {
+	h := newHandler(shop(t), nil)
+	for name := range titles {
+		level, text, _ := h.headline("", h.cluster.Members(), []monitor.Problem{{Name: name}})
+		if level == "ok" || strings.Contains(text, "Healthy") {
+			t.Errorf("with %s, the level is %s: %s", name, level, text)
+		}
+	}
+}

@@ -1,0 +1,116 @@
+package admin
+
+import (
+	"bytes"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"reflect"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/testproxy"
+)
+
+// between stands between each client of newClient and its handler.
+var between = func(h http.Handler, r *http.Request) *httptest.ResponseRecorder {
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, r)
+	return w
+}
+
+// The tests with a client run a second time. TestEveryKeyHasAPath is missing, because nginx decodes
+// paths: TestEveryKeyHasACall has those keys.
+func TestThroughNginx(t *testing.T) {
+	useNginx(t)
+	for _, test := range []func(*testing.T){
+		TestEntryThroughItsLife, TestOnlyProgramsWriteStructuredValues, TestPagesHaveAllEntries,
+		TestInvalidRequestsAreQuoted, TestMapOptionsAndClear, TestMembersAreSteered, TestProbesDuringOutages,
+		TestPartitionsAreShown, TestSeriesEventsAndHashes, TestTokensHaveRoles, TestReadOnlyAndHiddenValues,
+		TestConditionsAreNeverIgnored, TestOnlyValuesAreLarge, TestEveryKeyHasACall, TestInvalidCallsChangeNothing,
+		TestReadersMayPost, TestWeakTagsAreAccepted, TestHeadOfEventsEnds, TestProxyMayReplaceTheHost,
+	} {
+		name := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
+		t.Run(name[strings.LastIndexByte(name, '.')+1:], test)
+	}
+	header, _ := newClient(t, Handler(shop(t))).do("GET /v1/maps/products/entries/1", "", 200)
+	if !strings.HasPrefix(header.Get("ETag"), "W/") {
+		t.Errorf("nginx has not compressed the response: %v", header)
+	}
+}
+
+// useNginx puts nginx between clients and handlers. Some tests have fake time, which cannot use a
+// real network. So other goroutines talk to nginx, and the test's goroutine calls the handler.
+func useNginx(t *testing.T) {
+	sent, arrived := make(chan *http.Request), make(chan *http.Request)
+	served, received := make(chan *httptest.ResponseRecorder), make(chan *httptest.ResponseRecorder)
+	base, _ := testproxy.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		in := httptest.NewRequest(r.Method, r.RequestURI, bytes.NewReader(body))
+		in.Header, in.Host = r.Header, r.Host
+		arrived <- in
+		relay(w, (<-served).Result())
+	}))
+	client, direct := transport(t, nil), between
+	client.Timeout = time.Minute
+	go func() {
+		for r := range sent {
+			w := httptest.NewRecorder()
+			out, _ := http.NewRequest(r.Method, base+r.RequestURI, r.Body)
+			out.Header = r.Header
+			if answer, err := client.Do(out); err != nil {
+				t.Error(err)
+			} else {
+				relay(w, answer)
+			}
+			received <- w
+		}
+	}()
+	t.Cleanup(func() { between = direct; close(sent) })
+	between = func(h http.Handler, r *http.Request) *httptest.ResponseRecorder {
+		for sent <- r; ; {
+			select {
+			case in := <-arrived:
+				served <- direct(h, in)
+			case w := <-received:
+				return w
+			}
+		}
+	}
+}
+
+func relay(w http.ResponseWriter, answer *http.Response) {
+	defer answer.Body.Close()
+	maps.Copy(w.Header(), answer.Header)
+	w.WriteHeader(answer.StatusCode)
+	_, _ = io.Copy(w, answer.Body)
+}
+
+func TestWeakTagsAreAccepted(t *testing.T) {
+	c := newClient(t, Handler(shop(t)))
+	header, _ := c.do("GET /v1/maps/products/entries/1", "", 200)
+	weak := "W/" + strings.TrimPrefix(header.Get("ETag"), "W/")
+	c.with("If-None-Match", weak).do("GET /v1/maps/products/entries/1", "", 304)
+	c.with("If-Match", weak).do("PUT /v1/maps/products/entries/1", "1", 204)
+	c.with("If-Match", weak).do("PUT /v1/maps/products/entries/1", "2", 412)
+}
+
+func TestProxyMayReplaceTheHost(t *testing.T) {
+	c := newClient(t, Handler(shop(t), WithHosts("ops.example.org")))
+	const set, body = "POST /v1/maps/products/entries:set", `{"key":"1","value":1}`
+	own := c.with("Origin", "http://ops.example.org")
+	own.do(set, body, 200)
+	own.with("Sec-Fetch-Site", "same-site").do(set, body, 403)
+	for _, origin := range []string{"http://evil.example", "http://ops.example.org:81", "http://localhost", "null"} {
+		c.with("Origin", origin).do(set, body, 403)
+	}
+	c.with("Origin", "http://unlisted").do("POST /v1/maps/products/entries:get", `{"key":"1"}`, 200)
+	c.with("Sec-Fetch-Site", "cross-site").do("POST /v1/maps/products/entries:get", `{"key":"1"}`, 403)
+}
+
+func TestConsoleWithoutTheFinalSlash(t *testing.T) {
+	newClient(t, http.StripPrefix("/imdgo", Handler(shop(t)))).do("GET /imdgo", "", 200)
+}

@@ -1,0 +1,120 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/internal/testproxy"
+)
+
+// onTerminal runs a command whose output a person sees.
+func onTerminal(t *testing.T, do func(*cli, []string) error, m string, args ...string) string {
+	var out strings.Builder
+	c := &cli{ctx: t.Context(), stdout: printer{&out, true}}
+	c.addr, c.m, c.limit = os.Getenv("IMDGO_ADDR"), m, 100
+	check(t, do(c, args))
+	return out.String()
+}
+
+func succeeds(t *testing.T, stdin string, args ...string) string {
+	t.Helper()
+	code, out, stderr := command(t, stdin, args...)
+	if code != exitOK {
+		t.Errorf("imdgo %.50q: exit code %d: %s", args, code, stderr)
+	}
+	return out
+}
+
+func TestSameBytesComeOut(t *testing.T) {
+	c := shop(t)
+	serve(t, c)
+	files, err := imdgo.OpenMap[string, []byte](c, "files")
+	check(t, err)
+	for _, value := range []string{"\x89PNG\r\n\x00\xff\n", "line\n", `"quoted"`, " 42\n", `{"base64":"/w=="}`,
+		strings.Repeat("\x00", 1<<20)} {
+		succeeds(t, value, "set", "-m", "files", "a")
+		stored, _ := files.Get("a")
+		if out := succeeds(t, "", "get", "-m", "files", "a"); out != value || string(stored) != value {
+			t.Errorf("%.20q is stored as %.20q, and printed as %.20q", value, stored, out)
+		}
+	}
+	for _, value := range []any{[]byte("\xff\n"), []byte("42"), "42", "line\n", "", "\u202e", int64(1<<53 + 1), 2.0} {
+		check(t, c.Set("a", value))
+		succeeds(t, succeeds(t, "", "get", "a"), "set", "b")
+		if got, _ := c.Get("b"); !reflect.DeepEqual(got, value) {
+			t.Errorf("the copy of %#v is %#v", value, got)
+		}
+	}
+	wants(t, "set b", exitUsage, "", "standard input is empty")
+	wants(t, "set b 1 -if-version=", exitUsage, "", "if-version")
+	succeeds(t, "", "set", "-m", "files", "a", "")
+	wants(t, "get -m files a", exitOK, "", "")
+	check(t, c.Set("a", "no text \xff"))
+	wants(t, "get a", exitFailed, "", "-stored")
+	wants(t, "get a -stored", exitOK, "no text \xff", "")
+}
+
+func TestPrintedKeysCanBePassedBack(t *testing.T) {
+	c := shop(t)
+	serve(t, c)
+	m, err := imdgo.OpenMap[string, int](c, "a/\n\xff")
+	check(t, err)
+	const name = "escaped:a/%0A%FF"
+	long := strings.Repeat("k", imdgo.MaxKeySize)
+	for key, want := range map[string][3]string{ // on a terminal, in a pipe, with -0
+		"user/42":     {"user/42", "user/42", "user/42"},
+		"":            {},
+		long:          {long, long, long},
+		"a\nb":        {"escaped:a%0Ab", "escaped:a%0Ab", "a\nb"},
+		"\xff":        {"escaped:%FF", "\xff", "\xff"},
+		"\x00":        {"escaped:%00", "escaped:%00", "escaped:%00"},
+		"escaped:%FF": {"escaped:escaped:%25FF", "escaped:escaped:%25FF", "escaped:escaped:%25FF"},
+	} {
+		check(t, m.Set(t.Context(), key, 1))
+		got := [3]string{onTerminal(t, (*cli).keys, name), succeeds(t, "", "keys", "-m", name, "-prefix", want[0]),
+			succeeds(t, "", "keys", "-m", name, "-0")}
+		for i, end := range []string{"\n", "\n", "\x00"} {
+			check(t, m.Set(t.Context(), key, 1))
+			if succeeds(t, "", "del", "-m", name, want[i]); got[i] != want[i]+end || m.Len() != 0 {
+				t.Errorf("%.20q is printed as %.20q, and %d entries are left", key, got[i], m.Len())
+			}
+		}
+	}
+	wants(t, "maps", exitOK, name, "")
+}
+
+func TestKeyInAnotherMap(t *testing.T) {
+	c := shop(t)
+	serve(t, c)
+	users, err := imdgo.OpenMap[int, int](c, "users")
+	check(t, err)
+	carts, err := imdgo.OpenPartitioned[string, int](c, "carts")
+	check(t, err)
+	check(t, errors.Join(users.Set(t.Context(), 42, 1), carts.Set(t.Context(), "42", 1)))
+	wants(t, "get -m carts greeting", exitNotFound, "", `"carts" has no such entry; the key is in the default map`)
+	for _, line := range []string{"get 42", "ttl 42", "expire 42 1s", "del 42 greeting"} {
+		wants(t, line, exitNotFound, "",
+			`the default map has no such entry; the key is in the map "carts" and the map "users"`)
+	}
+	wants(t, "get greeting", exitNotFound, "", "has no such entry\n")
+}
+
+func TestThroughNginx(t *testing.T) { // see serve
+	t.Run("data", TestDataCommands)
+	t.Run("bytes", TestSameBytesComeOut)
+	t.Run("keys", TestPrintedKeysCanBePassedBack)
+	t.Run("looking", TestLookingCommands)
+	t.Run("following", TestFollowingEvents)
+	t.Run("tokens", TestTokenFile)
+	t.Run("redirect", func(t *testing.T) {
+		url, moved := testproxy.Start(t, admin.Handler(shop(t)))
+		for _, u := range uses {
+			wants(t, u.line+" -addr "+moved, exitFailed, "", "redirects to "+url+": ")
+		}
+	})
+}

@@ -1,0 +1,269 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/manage"
+)
+
+// use is a command line that succeeds.
+type use struct {
+	line string
+	// says is in the output of a command that only looks, as text and as JSON.
+	says string
+	// prepare makes a change possible, and done reports whether it was made.
+	prepare func(*imdgotest.Cluster)
+	done    func(*imdgo.Cache) bool
+}
+
+// uses has a use of each command that talks to a member.
+var uses = []use{
+	{line: "status", says: "Any one member may stop"},
+	{line: "members", says: "follower"},
+	{line: "doctor"},
+	{line: "events", says: "leader_elected"},
+	{line: "top -n 1", says: "follower"},
+	{line: "verify", says: "member"},
+	{line: "maps", says: "S3FIFO"},
+	{line: "keys", says: "user/42"},
+	{line: "get user/42", says: "Ada"},
+	{line: "ttl user/42"},
+	{line: "set user/42 Bob", done: func(c *imdgo.Cache) bool { v, _ := c.Get("user/42"); return v == "Bob" }},
+	{line: "set new 1 -if-absent", done: func(c *imdgo.Cache) bool { _, ok := c.Get("new"); return ok }},
+	{line: "del user/42", done: func(c *imdgo.Cache) bool { _, ok := c.Get("user/42"); return !ok }},
+	{line: "expire user/42 1h", done: func(c *imdgo.Cache) bool {
+		m, _ := manage.Of(c).Map("")
+		e, _ := m.Read(context.Background(), "user/42", false)
+		return !e.ExpiresAt.IsZero()
+	}},
+	{line: "transfer n2", done: func(c *imdgo.Cache) bool { return strings.HasPrefix(c.Stats().Leader, "n2") }},
+	{line: "drain n1", done: func(c *imdgo.Cache) bool { return c.Readable() != nil }},
+	{line: "remove n3", prepare: func(c *imdgotest.Cluster) { c.Kill("n3") },
+		done: func(c *imdgo.Cache) bool { return len(c.Cluster().Members()) == 2 }},
+	{line: "recover n1", prepare: loseQuorum, done: func(c *imdgo.Cache) bool { return c.Stats().Leader != "" }},
+}
+
+func loseQuorum(c *imdgotest.Cluster) { c.Kill("n2"); c.Kill("n3") }
+
+// impostors answer instead of the member. Each has the exit codes of a look and of a change.
+var impostors = []struct {
+	status       int
+	body         string
+	look, change int
+}{
+	{301, "", exitFailed, exitFailed},
+	{302, "", exitFailed, exitFailed},
+	{308, "", exitFailed, exitFailed},
+	{200, "<h1>Sign in</h1>", exitFailed, exitUnknownOutcome},
+	{200, "{}", exitFailed, exitUnknownOutcome},
+	{200, `{"applied":"no"}`, exitFailed, exitUnknownOutcome},
+	{202, "", exitFailed, exitUnknownOutcome},
+	{404, `{"detail":"Not Found"}`, exitFailed, exitFailed},
+	{413, "<html>", exitFailed, exitFailed},
+	{502, "<html>", exitUnreachable, exitUnknownOutcome},
+	{504, `{"detail":"upstream timed out"}`, exitUnreachable, exitUnknownOutcome},
+}
+
+// inMemory passes requests to a handler without a network, so that a test can have fake time.
+type inMemory http.HandlerFunc
+
+func (h inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	h(w, r.Clone(r.Context()))
+	return w.Result(), nil
+}
+
+// against runs a command line against a handler, and returns both outputs together.
+func against(t *testing.T, h http.HandlerFunc, line string) (code int, output string) {
+	var out strings.Builder
+	client, err := newClient()
+	check(t, err)
+	client.Transport = inMemory(h)
+	c := &cli{ctx: t.Context(), stdout: printer{out: &out}, stderr: printer{out: &out}, http: client}
+	args := strings.Fields(line)
+	code = c.run(verbs()[slices.IndexFunc(verbs(), func(v verb) bool { return v.name == args[0] })], args[1:])
+	return code, out.String()
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// three returns a cluster with an entry, and the management API of its leader n1.
+func three(t *testing.T, prepare func(*imdgotest.Cluster)) (*imdgotest.Cluster, http.HandlerFunc) {
+	c := imdgotest.NewCluster(t, 3)
+	n1 := c.Node("n1").Cache
+	check(t, errors.Join(n1.Cluster().TransferLeadership(t.Context(), "n1"), n1.Set("user/42", "Ada")))
+	if prepare != nil {
+		prepare(c)
+	}
+	time.Sleep(10 * time.Second)
+	return c, admin.Handler(n1).ServeHTTP
+}
+
+// A command succeeds if, and only if, the member has done what it says. The format does not matter.
+func TestEveryVerbTellsTheTruth(t *testing.T) {
+	for _, v := range verbs() {
+		if !slices.ContainsFunc(uses, func(u use) bool { return strings.Fields(u.line)[0] == v.name }) &&
+			!slices.Contains([]string{"demo", "completion", "version"}, v.name) {
+			t.Errorf("add imdgo %s to uses", v.name)
+		}
+	}
+	for _, u := range uses {
+		for _, line := range []string{u.line, u.line + " -json"} {
+			t.Run(line, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { u.try(t, line) }) })
+		}
+	}
+}
+
+func (u use) try(t *testing.T, line string) {
+	c, api := three(t, u.prepare)
+	for _, other := range impostors {
+		code, out := against(t, func(w http.ResponseWriter, r *http.Request) {
+			if u.done != nil && r.Method == http.MethodGet { // only the change itself goes astray
+				api(w, r)
+				return
+			}
+			if other.status/100 == 3 {
+				w.Header().Set("Location", "https://new.example/imdgo"+r.URL.RequestURI())
+			}
+			w.WriteHeader(other.status)
+			_, _ = io.WriteString(w, other.body)
+		}, line)
+		if u.done == nil && code != other.look || u.done != nil && code != other.change ||
+			other.status/100 == 3 && !strings.Contains(out, "https://new.example/imdgo: ") {
+			t.Errorf("%+v: exit code %d: %s", other, code, out)
+		}
+	}
+	if u.done != nil && u.done(c.Node("n1").Cache) {
+		t.Error("the change is there before the command")
+	}
+	code, out := against(t, api, line)
+	if code != exitOK || !strings.Contains(out, u.says) || line != u.line && !json.Valid([]byte(out)) {
+		t.Errorf("exit code %d: %s", code, out)
+	}
+	time.Sleep(2 * time.Second) // the age of the list of members
+	if u.done != nil && !u.done(c.Node("n1").Cache) {
+		t.Error("nothing has changed")
+	}
+}
+
+func TestEveryVerbWithoutAQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, api := three(t, loseQuorum)
+		for _, u := range uses {
+			if u.line == "recover n1" {
+				continue
+			}
+			code, out := against(t, api, u.line)
+			if withJSON, _ := against(t, api, u.line+" -json"); withJSON != code || u.done != nil && code == exitOK ||
+				(u.line == "status" || u.line == "doctor") && code != exitUnhealthy {
+				t.Errorf("imdgo %s: exit code %d, with -json %d: %s", u.line, code, withJSON, out)
+			}
+		}
+		against(t, api, "recover n1")
+	})
+}
+
+func TestAgesComeFromTheServer(t *testing.T) {
+	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			clock := imdgotest.NewClock()
+			clock.Skew("n1", time.Now().Add(skew).Sub(clock.Node("n1").Now()))
+			c, err := imdgo.New(imdgo.WithClock(clock.Node("n1")))
+			check(t, err)
+			defer c.Close()
+			for _, name := range []string{"former", "latest"} {
+				time.Sleep(time.Minute)
+				manage.Of(c).AddEvent(0, name, "", nil)
+			}
+			lastSeen := regexp.MustCompile(`"last_seen":"\d+`) // does not go by WithClock
+			api := func(w http.ResponseWriter, r *http.Request) {
+				answer := httptest.NewRecorder()
+				admin.Handler(c).ServeHTTP(answer, r)
+				_, _ = w.Write(lastSeen.ReplaceAll(answer.Body.Bytes(), []byte(`"last_seen":"1999`)))
+			}
+			if _, out := against(t, api, "top -n 1"); !regexp.MustCompile(`(?s)▁{50}.* [12]s ago`).MatchString(out) {
+				t.Errorf("imdgo top prints %s", out)
+			}
+			for _, filter := range []string{"-n 1", "-since 30s", "-n 1 -json", "-since 30s -json"} {
+				_, out := against(t, api, "events "+filter)
+				if !strings.Contains(out, "latest") || strings.Contains(out, "former") {
+					t.Errorf("imdgo events %s prints %s", filter, out)
+				}
+			}
+		})
+	}
+}
+
+func TestMemberThatHasJustDied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, api := three(t, nil)
+		c.Kill("n3")
+		var all string
+		for range 50 {
+			time.Sleep(100 * time.Millisecond)
+			for _, line := range []string{"members", "doctor"} {
+				_, out := against(t, api, line)
+				if all += out; regexp.MustCompile(`\b(now|0s)\b`).MatchString(out) {
+					t.Fatalf("imdgo %s prints %s", line, out)
+				}
+			}
+		}
+		if !strings.Contains(all, "member_unreachable on n3") || !strings.Contains(all, "4s ago") {
+			t.Error(all)
+		}
+	})
+}
+
+func TestEveryNameOfAMemberWorks(t *testing.T) {
+	const domain = ".cache.shop.svc.cluster.local"
+	for _, suffix := range []string{"", ":6701", domain, domain + ":6701"} {
+		synctest.Test(t, func(t *testing.T) {
+			hosts := []string{"cache-0" + domain, "cache-1" + domain, "cache-2" + domain}
+			c := imdgotest.NewCluster(t, 0, imdgotest.Unstarted(), imdgotest.With(imdgo.WithMembers(hosts...)))
+			for _, host := range hosts {
+				c.Start(host)
+			}
+			c.WaitReady()
+			api := admin.Handler(c.Node(hosts[0]).Cache).ServeHTTP
+			do := func(line string) {
+				t.Helper()
+				time.Sleep(10 * time.Second)
+				for _, look := range []string{"status", "members", "doctor", "events"} {
+					_, out := against(t, api, look)
+					long := regexp.MustCompile(`/[0-9a-f]{16}|(^|\n|  | on )cache-\d\.`)
+					if long.MatchString(out) {
+						t.Errorf("imdgo %s shows another name: %s", look, out)
+					}
+				}
+				if code, out := against(t, api, line+suffix); code != exitOK {
+					t.Errorf("imdgo %s: exit code %d: %s", line+suffix, code, out)
+				}
+			}
+			do("transfer cache-1")
+			do("drain cache-2")
+			c.Kill(hosts[2])
+			do("remove cache-2")
+			c.Kill(hosts[1])
+			do("recover cache-0")
+		})
+	}
+}

@@ -1,0 +1,65 @@
+// Package testproxy puts a real nginx in front of a handler, set up as companies do it: below a
+// path, with gzip, and with a redirect. Such an nginx decodes paths, and makes ETags weak.
+package testproxy
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+)
+
+// config keeps the worker at the test's user: unless that is root, nginx ignores "user".
+const config = `daemon off; user root; pid pid; events {}
+http {
+	access_log off; client_max_body_size 8m;
+	client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
+	gzip on; gzip_types *; gzip_min_length 1; gzip_proxied any;
+	server {
+		listen %[1]s;
+		location /ops/imdgo/ { proxy_pass %[2]s/; }
+		location = /ops/imdgo { proxy_pass %[2]s/; }
+		location /moved/ { rewrite ^/moved/(.*) /ops/imdgo/$1 permanent; }
+	}
+}`
+
+// Start serves a handler through nginx until the test ends. It returns the URL of the handler, and
+// a URL that redirects there. Without nginx, Start skips the test, or fails it if $IMDGO_NGINX is
+// set.
+func Start(t testing.TB, h http.Handler) (url, moved string) {
+	t.Helper()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	program, err := exec.LookPath("nginx")
+	if err != nil {
+		program, err = exec.LookPath("/usr/sbin/nginx")
+	}
+	if err != nil && os.Getenv("IMDGO_NGINX") == "" {
+		t.Skip("there is no nginx: install Debian's package")
+	}
+	check(err)
+	behind := httptest.NewServer(h)
+	t.Cleanup(behind.Close)
+	// nginx inherits the socket, so nobody else can take the port, and clients need not wait.
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	check(err)
+	defer listener.Close()
+	socket, err := listener.(*net.TCPListener).File()
+	check(err)
+	defer socket.Close()
+	dir, addr := t.TempDir(), listener.Addr().String()
+	check(os.WriteFile(filepath.Join(dir, "conf"), fmt.Appendf(nil, config, addr, behind.URL), 0o600))
+	cmd := exec.Command(program, "-p", dir, "-c", "conf", "-g", "error_log stderr;")
+	cmd.Env, cmd.ExtraFiles, cmd.Stderr = []string{"NGINX=3;"}, []*os.File{socket}, t.Output()
+	check(cmd.Start())
+	t.Cleanup(func() { _, _ = cmd.Process.Signal(os.Interrupt), cmd.Wait() })
+	return "http://" + addr + "/ops/imdgo", "http://" + addr + "/moved"
+}
