@@ -14,8 +14,8 @@ import (
 // Cluster is all nodes together, as an operator sees them.
 type Cluster struct{ cache *Cache }
 
-// Cluster returns all nodes together: what an operator sees, and can change. Package admin serves
-// it over HTTP.
+// Cluster returns the API with which an operator inspects and manages the whole cluster. Package
+// admin serves it over HTTP.
 func (c *Cache) Cluster() *Cluster { return &Cluster{c} }
 
 // Members returns all members of the cluster, including those that do not answer. It does not talk
@@ -73,8 +73,11 @@ func needed(row cluster.Row, rows []cluster.Row, partitions []monitor.Partition)
 // when this node takes writes again.
 //
 // Usually Recover is not necessary: start the missing nodes, and the cluster heals by itself. Call
-// Recover if their machines are gone for good. Or call Recover before you start them if the entries
-// matter, more than half of the voters have crashed, and there are no data directories.
+// Recover if their machines are gone for good.
+//
+// Recover can also save the entries. If more than half of the voters have crashed without data
+// directories, their restart empties the cache. To prevent that, call Recover before you restart
+// them.
 //
 // Recover returns ErrInvalid, and changes nothing, if a majority of the voters answers, or if a
 // node that answers has newer data. The error names that node: call Recover there. Call Recover on
@@ -83,13 +86,13 @@ func needed(row cluster.Row, rows []cluster.Row, partitions []monitor.Partition)
 //
 // The other nodes that answer join the new cluster, and receive this node's replicated maps. The
 // missing nodes do the same when they return. Their own data is lost. If they have gone on as a
-// majority, there are two clusters. Both log an error, and stay apart. Let the nodes of one cluster
-// leave then, see [Cache.Leave], and start them again.
+// majority, there are two clusters. Both log an error, and stay apart. To repair that, call
+// [Cache.Leave] on every node of one cluster, and restart those nodes.
 //
 // The cluster keeps all writes that this node has stored. It can lose a write that only missing
 // nodes have stored: at most the writes that were acknowledged while this node was behind the
-// others. Each partition goes on from any node that answers and has a copy. The other partitions
-// begin again without entries. Tokens of the former cluster are not valid any more, see [Token].
+// others. A partition survives if a node that answers has a copy. The other partitions begin again
+// without entries. Tokens of the former cluster are not valid any more, see [Token].
 func (c *Cluster) Recover(ctx context.Context) (err error) {
 	defer forward.Catch(c.cache.fail, &err)
 	return wrap("recovering the cluster", "", c.cache.node.Recover(ctx))

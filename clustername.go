@@ -12,13 +12,13 @@ import (
 // join it by mistake. The error of [Cache.Ready] and a warning then name both clusters. Default:
 // "default". Maximum: 64 characters. A name has visible ASCII characters, and no spaces.
 //
-// Nodes with the default name compare their lists of members: if at most half of the shorter list
-// is in the other one, they belong to two services, and ignore each other. With any other name,
-// nodes belong together whatever their lists are. So do not give two services one name.
+// Nodes with the default name compare their lists of members. Two nodes connect only if their lists
+// share more than half of the addresses of the shorter list. With any other name, nodes belong
+// together whatever their lists are. So do not give two services one name.
 //
 // A data directory keeps the name of its cluster, and New refuses any other name. Only a cluster
 // with the default name can get a name later: restart its nodes one after the other with the new
-// name. Writes pause until a majority of the nodes has the new name. Without data directories, the
+// name. Writes pause until a majority of the voters has the new name. Without data directories, the
 // cluster loses all entries by this change.
 func WithClusterName(name string) Option {
 	return option(func(s *settings) error {

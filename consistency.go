@@ -63,9 +63,8 @@ func (m MaxStaleness) applyMap(s *mapSettings) error { return m.applyRead(&s.rea
 // an old token returns ErrInvalid. Drop the token then.
 type Token struct{ at node.Position }
 
-// Token returns a token, which lets a later read on another node see everything that this node has
-// seen, see [After]: all writes that have returned here, and all values that reads have returned
-// here. It only reads this node's memory.
+// Token marks everything that was written or read on this node so far. Pass the token to [After],
+// and a read on another node sees at least that state. It only reads this node's memory.
 func (c *Cache) Token() Token {
 	defer panics.Catch(c.fail)
 	return Token{c.node.Seen()}

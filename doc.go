@@ -30,9 +30,9 @@
 //
 // # Guarantees
 //
-// An acknowledged write is on more than half of the voters, and is applied once. There is one
-// cluster, and it heals by itself when its nodes run. [The guarantees] have the details and the
-// limits.
+// Up to five nodes are voters: a write succeeds when more than half of them have stored it. It is
+// never applied twice. Crashes and restarts do not split the cluster, and it recovers by itself
+// when the failed nodes are back. [The guarantees] have the details and the limits.
 //
 // # Contexts
 //
@@ -64,8 +64,8 @@
 //
 // # Operation
 //
-// [Cache.Cluster] returns what an operator sees of all nodes, and can change: members, problems,
-// events, metrics, and the options of maps. Package admin serves it over HTTP, with a console.
+// [Cache.Cluster] lets an operator inspect and manage the cluster: members, problems, events,
+// metrics, and the options of maps. Package admin serves it over HTTP, with a console.
 //
 // [The guarantees]: https://github.com/inelpandzic/imdgo/blob/main/docs/guarantees.md
 package imdgo

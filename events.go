@@ -15,14 +15,14 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// Events returns the events after a number, in the order in which they arrived at this node. Then
-// it waits for new events until ctx ends, or the cache closes. If ctx has ended before, Events
-// returns only the events that are there. [monitor.Event] has the number. Pass 0 for all events.
+// Events yields the events whose Number is greater than after, in the order in which they arrived
+// at this node. Then it waits for new events until ctx ends, or the cache closes. If ctx has ended
+// before, Events returns only the events that are there. Pass 0 for all events.
 //
 // A node keeps the last thousand events of the cluster, also those of nodes that have died. An
 // event of another node arrives within about two seconds. The events are only in memory: a restart
-// of all nodes deletes them. A loop that falls further behind misses the oldest ones, and their
-// numbers.
+// of all nodes deletes them. If a loop is more than a thousand events behind, it misses the oldest
+// events, and sees a gap in the numbers.
 func (c *Cluster) Events(ctx context.Context, after uint64) iter.Seq[monitor.Event] {
 	return func(yield func(monitor.Event) bool) {
 		for next := after; ; {

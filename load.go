@@ -23,7 +23,8 @@ import (
 // at the same time, load runs once for all of them. Each node may run its own load.
 //
 // If a loaded value cannot be stored, GetOrLoad returns the value without an error. It waits at
-// most 100 ms until the value is stored. FailedStores in [Stats] counts these values.
+// most 100 ms until the value is stored. FailedStores in [Stats] counts the values that could not
+// be stored.
 //
 // If the entry is written or removed while load runs, the loaded value may be out of date, and
 // GetOrLoad does not store it. After a write, all callers get the written value. After a removal,

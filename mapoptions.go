@@ -92,8 +92,8 @@ func (m MaxBytes) applyMap(s *mapSettings) error {
 // first write.
 //
 // The leader selects the entries. The other nodes tell the leader which entries were read there.
-// Expired entries go first. If the memory budget is used up, the policy of each map proposes an
-// entry, and the cache evicts the proposed entry that was written first.
+// Expired entries go first. If the memory budget is used up, the policy of each map proposes a
+// candidate, and the cache evicts the candidate with the oldest write.
 //
 // A change of the policy of a large map delays writes once, by some tenths of a second per million
 // entries.

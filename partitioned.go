@@ -22,8 +22,8 @@ import (
 // can take a round trip to another node. It is safe for concurrent use.
 //
 // Options, errors, and the types of keys and values are those of [Map]. A name belongs to a
-// replicated or to a partitioned map. If the other kind has the name, calls return ErrMapMismatch.
-// Only GetOrLoad returns the loaded value, as in a map with another type.
+// replicated or to a partitioned map. If a replicated map already uses the name, calls return
+// ErrMapMismatch. GetOrLoad is the exception: it returns the loaded value without storing it.
 //
 // A node always reads what it has written, and never falls behind what it has read. Another node
 // may miss a write for some milliseconds, see [Partitioned.Get]. If all copies of a partition are
@@ -40,8 +40,8 @@ type PartitionKeyer interface{ PartitionKey() string }
 // method waits until the partitions exist, and applies the options.
 //
 // [MaxEntries] and [MaxBytes] are divided among the partitions. There are 16, or 32 if the cluster
-// had eight nodes or more when the first partitioned map was used. Less than one entry for each
-// partition is ErrInvalid.
+// had eight nodes or more when the first partitioned map was used. If a limit is too small for one
+// entry in each partition, the error is ErrInvalid.
 func OpenPartitioned[K Key, V any](c *Cache, name string, opts ...MapOption) (*Partitioned[K, V], error) {
 	schema, declare, err := newSchema[K, V](c, name, opts)
 	if err != nil {

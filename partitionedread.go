@@ -58,10 +58,10 @@ func (m *Partitioned[K, V]) TTL(ctx context.Context, key K) (left time.Duration,
 	return left, wrap(what, m.entries.name, err)
 }
 
-// GetMany returns the values under several keys. It asks each node once. Keys without an entry are
-// missing in the result, and so are keys whose value V cannot hold. As [Partitioned.Get], it may
-// miss a write of another node for some milliseconds. The values are not a snapshot: if a SetMany
-// arrives during the call, the result may contain some of its values and miss others.
+// GetMany returns the values under several keys. It asks each node once. The result omits missing
+// keys, and values that do not fit into V. As [Partitioned.Get], it may miss a write of another
+// node for some milliseconds. The values are not a snapshot: if a SetMany arrives during the call,
+// the result may contain some of its values and miss others.
 func (m *Partitioned[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
 	values, err := m.getMany(ctx, keys)
 	return values, wrap("getting many", m.entries.name, err)

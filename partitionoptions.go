@@ -30,8 +30,8 @@ func (s partitionSettings) config(budget int64) node.PartitionsConfig {
 // partitioned map counts for the whole cluster, for as long as the cluster lives.
 //
 // With two copies, an acknowledged write survives the death of any node. With three, it survives
-// two deaths that follow each other before the copies are complete again. With one copy, the death
-// of a node loses its partitions.
+// even if a second node dies before the lost copy is rebuilt. With one copy, the death of a node
+// loses its partitions.
 func WithCopies(n int) Option {
 	return option(func(s *settings) error {
 		if n < 1 || n > MaxCopies {
@@ -60,8 +60,8 @@ func WithPartitionedPercent(percent float64) Option {
 // in one zone. Maximum: 64 bytes.
 //
 // The votes are in as many zones as possible, see [WithMaxVoters]. With nodes in three zones,
-// writes go on after the loss of one. The copies of a partition are in different zones where there
-// are enough. If there are at least as many zones as copies, the loss of a zone loses no
+// writes go on after the loss of one. If there are enough zones, each copy of a partition is in a
+// different zone. If there are at least as many zones as copies, the loss of a zone loses no
 // acknowledged write.
 func WithZone(name string) Option {
 	return option(func(s *settings) error {

@@ -50,14 +50,14 @@ func (p *protection) check(members []string) error {
 // the cache, so each cluster needs a secret of its own.
 //
 // Without members, the secret can be empty: a laptop needs none. If the node has members, an empty
-// secret is an error, because a missing environment variable would open the port.
+// secret is an error, so that a missing environment variable cannot leave the port unprotected.
 //
 // # Another secret
 //
 // Two nodes accept each other if they have a secret in common. To replace a secret, restart the
-// nodes one after the other with WithSecret(new, old), and then again with WithSecret(new). New
-// ignores empty secrets beside others, so the old secret can have an environment variable of its
-// own.
+// nodes one after the other with WithSecret(new, old), and then again with WithSecret(new). If at
+// least one secret is set, empty secrets are ignored, so your program can always pass
+// os.Getenv("CACHE_OLD_SECRET").
 //
 // # Refused nodes
 //

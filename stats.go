@@ -15,8 +15,8 @@ import (
 // moment.
 type Stats struct {
 	ClusterName string // see [WithClusterName]
-	// the node's first address, and a number that changes if the node joins anew. [monitor.Member]
-	// has the present address
+	// the node's original address, plus a number that changes when the node joins again.
+	// [monitor.Member] has the present address
 	NodeID string
 	Role   monitor.Role
 	Leader string // the NodeID of the leader, empty if none is known

@@ -25,14 +25,14 @@ func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 // Its own calls go on working until it closes. If the process still runs after 15 minutes, the node
 // returns to service by itself.
 //
-// The cluster drains one node at a time. While another node is drained, Drain waits until the
-// process of that node has ended. So a script can drain and end one process after the other. Drain
-// also waits until another node is in service.
+// The cluster drains one node at a time. If another node is draining or already drained, Drain
+// waits until its process has ended. So a script can drain and end one process after the other.
+// Drain also waits until at least one other node can serve requests.
 //
 // Drain returns when the node has handed over everything. It returns ErrInvalid if there is no such
 // member, or if no other one answers. It returns ErrTimeout if ctx ends first. The error names the
-// node for which Drain has waited, and says since when that node has been drained. After
-// ErrTimeout, the node may still hand over, and you can call Drain again.
+// node for which Drain has waited, and says when its drain began. After ErrTimeout, the node may
+// still hand over, and you can call Drain again.
 func (c *Cluster) Drain(ctx context.Context, member string) error {
 	return c.steer(ctx, "draining "+member, member, (*cluster.Member).Drain)
 }

@@ -17,8 +17,8 @@ import (
 // # Names
 //
 // The certificate of a node must be valid for the name of the node. If ServerName is set, all nodes
-// have that name. Otherwise the name is the node's host in the list of members. A node that is not
-// in the list has the host of its advertised address, see [WithAdvertiseAddr].
+// have that name. Otherwise the name is the node's host in the list of members. If a node is not in
+// the list, its name is the host of its advertised address, see [WithAdvertiseAddr].
 //
 // ClientCAs can have other CAs, for the certificates with which nodes dial. Default: RootCAs. The
 // names in the certificates of these other CAs do not matter.

@@ -6,7 +6,7 @@ import (
 )
 
 // Set stores a value under key on all nodes. It replaces the former value and its deadline. When
-// Set returns nil, a majority of the nodes has the value, and Get on this node returns it. Do not
+// Set returns nil, a majority of the voters has the value, and Get on this node returns it. Do not
 // modify the value before Set has returned.
 func (m *Map[K, V]) Set(ctx context.Context, key K, value V, opts ...WriteOption) error {
 	return m.entries.set(ctx, key, value, opts)
