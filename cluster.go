@@ -6,8 +6,8 @@ import (
 	"runtime/debug"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -23,37 +23,24 @@ func (c *Cache) Cluster() *Cluster { return &Cluster{c} }
 // they are its own. Before the node belongs to a cluster, the result is empty.
 func (c *Cluster) Members() []monitor.Member {
 	defer panics.Catch(c.cache.fail)
-	view, reports, partitions := c.cache.node.View(), c.cache.reports.View(), c.Partitions()
-	members := make([]monitor.Member, len(view.Rows))
-	for i, row := range view.Rows {
-		report := reports.Member(row.ID)
-		members[i] = monitor.Member{
-			NodeID:         row.ID,
-			Address:        row.Address,
-			Role:           roleOf(row),
-			LastSeen:       view.At.Add(-row.Silent),
-			Lag:            row.Lag,
-			LagEntries:     row.Behind,
-			BudgetBytes:    row.Budget,
-			Version:        row.Release,
-			Error:          row.Problem,
-			AccountedBytes: report.Accounted,
-			ClockOffset:    report.Offset,
-			Needed:         needed(row, view.Rows, partitions),
-		}
+	rows, partitions := c.cache.node.Members().Rows, c.Partitions()
+	members := make([]monitor.Member, len(rows))
+	for i, row := range rows {
+		members[i] = row.Member
+		members[i].Needed = needed(row, rows, partitions)
 	}
 	return members
 }
 
 // needed returns the reason why a member must not stop now, "" if it may.
-func needed(row cluster.Row, rows []cluster.Row, partitions []monitor.Partition) string {
+func needed(row roster.Row, rows []roster.Row, partitions []monitor.Partition) string {
 	voters, missing := countVoters(rows)
 	switch {
-	case row.Problem != "":
+	case row.Error != "":
 		return "" // a member that does not answer may have stopped already
 	case len(rows) == 1:
 		return "it is the only member"
-	case row.Voter && voters-missing-1 < voters/2+1 && !(voters == 2 && missing == 0 && !row.Durable):
+	case row.Votes() && voters-missing-1 < voters/2+1 && !(voters == 2 && missing == 0 && !row.Durable):
 		// Close of one of two nodes takes it out of the cluster
 		if missing == 0 {
 			return fmt.Sprintf("writes would wait until it is back, because they need all %d voters", voters)
@@ -61,7 +48,7 @@ func needed(row cluster.Row, rows []cluster.Row, partitions []monitor.Partition)
 		return fmt.Sprintf("writes would fail, because %d of %d voters are missing", missing, voters)
 	}
 	for _, p := range partitions {
-		if p.Wanted > 1 && len(p.Copies) == 1 && p.Copies[0] == row.ID {
+		if p.Wanted > 1 && len(p.Copies) == 1 && p.Copies[0] == row.NodeID {
 			return fmt.Sprintf("partition %d has no other copy at the moment", p.Number)
 		}
 	}
@@ -96,16 +83,6 @@ func needed(row cluster.Row, rows []cluster.Row, partitions []monitor.Partition)
 func (c *Cluster) Recover(ctx context.Context) (err error) {
 	defer forward.Catch(c.cache.fail, &err)
 	return wrap("recovering the cluster", "", c.cache.node.Recover(ctx))
-}
-
-func roleOf(row cluster.Row) monitor.Role {
-	switch {
-	case row.Leader:
-		return monitor.RoleLeader
-	case row.Voter:
-		return monitor.RoleFollower
-	}
-	return monitor.RoleNonVoter
 }
 
 // modulePath is the path of imdgo's module.

@@ -20,7 +20,7 @@ import (
 // other nodes are at most 2 s old. A map exists from its first write on.
 func (c *Cluster) Maps() []monitor.Map {
 	defer panics.Catch(c.cache.fail)
-	view := c.cache.reports.View()
+	view := c.cache.node.Members()
 	var all []monitor.Map
 	for _, m := range c.cache.node.Maps() {
 		if command.IsInternal(m.Name) {

@@ -101,15 +101,15 @@ func (g *gatherer) node() {
 }
 
 func (g *gatherer) cluster() {
-	rows := g.Cache.node.View().Rows
+	rows := g.Cache.node.Members().Rows
 	voters, _ := countVoters(rows)
 	unreachable, behind := 0, uint64(0)
 	for _, row := range rows {
-		if row.Problem != "" {
+		if row.Error != "" {
 			unreachable++
 		}
-		if row.ID == g.stats.NodeID {
-			behind = row.Behind
+		if row.NodeID == g.stats.NodeID {
+			behind = row.LagEntries
 		}
 	}
 	g.add(monitor.Gauge, "members",
@@ -124,7 +124,7 @@ func (g *gatherer) cluster() {
 	g.counter("entries_lost_total", "Entries that this node has dropped, because the cluster had lost newer ones.",
 		g.gauges.LostEntries)
 	g.gauge("clock_offset_seconds", "By how much the wall clock of this node is ahead of the leader's.",
-		g.reports.View().Member(g.stats.NodeID).Offset.Seconds())
+		g.Cache.node.Members().Row(g.stats.NodeID).ClockOffset.Seconds())
 	g.gauge("problems", "The number of problems in the cluster, see Cluster.Problems.",
 		float64(len(g.Cluster().Problems())))
 }

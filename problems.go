@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/quorum"
+	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -35,23 +35,22 @@ func (c *Cluster) Problems() []monitor.Problem {
 	if c.cache.closed.Load() {
 		return []monitor.Problem{{Name: "closed", Text: "the cache is closed", Severe: true}}
 	}
-	stats, view := c.cache.Stats(), c.cache.reports.View()
-	rows := c.cache.node.View().Rows
+	stats, rows := c.cache.Stats(), c.cache.node.Members().Rows
 	problems := slices.Concat(quorumProblems(stats, rows, c.cache.settings), memberProblems(rows),
 		c.cache.partitionProblems(c.Partitions()))
-	for _, m := range view.Members {
-		if m.ID == stats.NodeID {
+	for _, m := range rows {
+		if m.NodeID == stats.NodeID {
 			continue
 		}
-		problems = append(problems, problemsOf(m.ID, m.Problems)...)
+		problems = append(problems, problemsOf(m.NodeID, m.Figures.Problems)...)
 	}
 	problems = append(problems, problemsOf(stats.NodeID, c.cache.ownProblems())...)
 	problems = append(problems, c.cache.formerLosses(problems)...)
-	for _, m := range view.Members {
-		if m.Offset.Abs() > maxOffset {
-			problems = append(problems, monitor.Problem{Name: "clock_differs", NodeID: m.ID, Text: fmt.Sprintf(
+	for _, m := range rows {
+		if m.ClockOffset.Abs() > maxOffset {
+			problems = append(problems, monitor.Problem{Name: "clock_differs", NodeID: m.NodeID, Text: fmt.Sprintf(
 				"the wall clock is %v away from the leader's: check the time service of the machine; deadlines are "+
-					"right all the same, but shown times are not", m.Offset.Round(time.Millisecond))})
+					"right all the same, but shown times are not", m.ClockOffset.Round(time.Millisecond))})
 		}
 	}
 	if id := stats.WithoutDataDir; id != "" {
@@ -149,7 +148,7 @@ func (c *Cache) formerLosses(reported []monitor.Problem) (problems []monitor.Pro
 }
 
 // quorumProblems returns the problems of the voters as a whole.
-func quorumProblems(s Stats, rows []cluster.Row, settings *settings) []monitor.Problem {
+func quorumProblems(s Stats, rows []roster.Row, settings *settings) []monitor.Problem {
 	if !s.QuorumLost.IsZero() {
 		text := fmt.Sprintf("writes have failed since %s UTC, because too many voters are missing: %s; %s",
 			s.QuorumLost.UTC().Format(time.TimeOnly), s.MissingVoters,
@@ -171,10 +170,10 @@ func quorumProblems(s Stats, rows []cluster.Row, settings *settings) []monitor.P
 
 // afterLostQuorum says what to do when too many voters are missing. Only a person knows whether
 // their machines are gone for good.
-func afterLostQuorum(rows []cluster.Row, keepsOld bool) string {
+func afterLostQuorum(rows []roster.Row, keepsOld bool) string {
 	voters, missing := countVoters(rows)
 	result, reason := "nothing is lost", "their machines are gone for good"
-	inMemory := func(r cluster.Row) bool { return r.Voter && r.Problem != "" && !r.Durable }
+	inMemory := func(r roster.Row) bool { return r.Votes() && r.Error != "" && !r.Durable }
 	if 2*missing > voters && slices.ContainsFunc(rows, inMemory) {
 		if result = "the cache goes on with the newest entries that are left"; !keepsOld {
 			result, reason = "the cache begins again without entries", reason+", or if the old entries matter"
@@ -189,11 +188,11 @@ func afterLostQuorum(rows []cluster.Row, keepsOld bool) string {
 }
 
 // zoneProblems returns a problem if the cluster does not survive the loss of one zone.
-func zoneProblems(rows []cluster.Row) []monitor.Problem {
+func zoneProblems(rows []roster.Row) []monitor.Problem {
 	var members []quorum.Member
 	voters, _ := countVoters(rows)
 	for _, row := range rows {
-		members = append(members, quorum.Member{Votes: row.Voter, Zone: row.Zone})
+		members = append(members, quorum.Member{Votes: row.Votes(), Zone: row.Zone})
 	}
 	zone, votes := quorum.Dominant(members)
 	if zone == "" || voters < 3 {
@@ -206,7 +205,7 @@ func zoneProblems(rows []cluster.Row) []monitor.Problem {
 }
 
 // missingMembers returns a problem if the cluster has fewer members than the settings name.
-func missingMembers(rows []cluster.Row, voters int, settings *settings) []monitor.Problem {
+func missingMembers(rows []roster.Row, voters int, settings *settings) []monitor.Problem {
 	var addresses []string
 	for _, row := range rows {
 		addresses = append(addresses, row.Address)
@@ -227,11 +226,11 @@ func missingMembers(rows []cluster.Row, voters int, settings *settings) []monito
 	return []monitor.Problem{{Name: "members_missing", Text: text}}
 }
 
-func countVoters(rows []cluster.Row) (voters, missing int) {
+func countVoters(rows []roster.Row) (voters, missing int) {
 	for _, row := range rows {
-		if row.Voter {
+		if row.Votes() {
 			voters++
-			if row.Problem != "" {
+			if row.Error != "" {
 				missing++
 			}
 		}
@@ -240,28 +239,35 @@ func countVoters(rows []cluster.Row) (voters, missing int) {
 }
 
 // memberProblems returns the problems of single members as the leader sees them.
-func memberProblems(rows []cluster.Row) (problems []monitor.Problem) {
+func memberProblems(rows []roster.Row) (problems []monitor.Problem) {
 	releases := make(map[string]string) // a member of each release
 	for _, row := range rows {
 		switch {
-		case row.Problem != "":
+		case row.Error != "":
 			problems = append(problems, monitor.Problem{
 				Name:   "member_unreachable",
-				NodeID: row.ID,
+				NodeID: row.NodeID,
 				Text: fmt.Sprintf("the member has not answered for %v: %s; see if its process runs, and if the "+
 					"network between the nodes works",
-					max(row.Silent.Round(time.Second), time.Second), row.Problem),
+					max(row.Silent.Round(time.Second), time.Second), row.Error),
 			})
 		case row.Lag > maxLag:
 			problems = append(problems, monitor.Problem{
 				Name:   "member_behind",
-				NodeID: row.ID,
+				NodeID: row.NodeID,
 				Text: fmt.Sprintf("the member is %v and %d log entries behind: reads on the member return old "+
-					"values; check its processor time and its network", row.Lag.Round(time.Second), row.Behind),
+					"values; check its processor time and its network", row.Lag.Round(time.Second), row.LagEntries),
+			})
+		case row.Slow != "":
+			problems = append(problems, monitor.Problem{
+				Name:   "member_slow",
+				NodeID: row.NodeID,
+				Text: "the member is slow: " + row.Slow + "; other members hold its partitions until it has been " +
+					"fast for a while; check its processor time, its disk and its network",
 			})
 		}
-		if row.Release != "" {
-			releases[row.Release] = row.ID
+		if row.Version != "" {
+			releases[row.Version] = row.NodeID
 		}
 	}
 	if len(releases) > 1 {

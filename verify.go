@@ -9,8 +9,8 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/command"
-	reports "github.com/inelpandzic/imdgo/internal/monitor"
 	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/monitor"
 )
@@ -32,7 +32,7 @@ func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.Replica, err e
 	const what = "comparing the nodes"
 	ctx, cancel := c.cache.bound(ctx)
 	defer cancel()
-	before := c.cache.reports.View()
+	before := c.cache.node.Members()
 	parts := c.cache.node.Partitions().All()
 	_, err = c.cache.node.Do(ctx, 0, command.AppendChecksum)
 	errs := append(each(parts, func(_ int, p *partition.Partition) error {
@@ -56,10 +56,10 @@ func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.Replica, err e
 
 // compared returns the hashes of all copies, and a node that has yet to report one, "" if there is
 // none. before is a view from before the comparison.
-func (c *Cluster) compared(partitions int, before *reports.View) (replicas []monitor.Replica, missing string) {
-	view, placement := c.cache.reports.View(), c.Partitions()
+func (c *Cluster) compared(partitions int, before *roster.Table) (replicas []monitor.Replica, missing string) {
+	view, placement := c.cache.node.Members(), c.Partitions()
 	add := func(group uint16, node string) {
-		m, former := view.Member(node), before.Member(node)
+		m, former := view.Row(node).Figures, before.Row(node).Figures
 		sum := m.Checksum(group)
 		if sum.Index == former.Checksum(group).Index {
 			missing = node
@@ -71,9 +71,9 @@ func (c *Cluster) compared(partitions int, before *reports.View) (replicas []mon
 			Hash:      sum.Hash,
 		})
 	}
-	for _, row := range c.cache.node.View().Rows {
-		if row.Problem == "" {
-			add(0, row.ID)
+	for _, row := range view.Rows {
+		if row.Error == "" {
+			add(0, row.NodeID)
 		}
 	}
 	for i := range min(partitions, len(placement)) {

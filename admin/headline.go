@@ -25,6 +25,7 @@ var titles = map[string]string{
 	"entries_lost":           "The cluster has lost its entries",
 	"foreign_cluster":        "%s has met another service",
 	"member_behind":          "%s is behind",
+	"member_slow":            "%s is slow",
 	"member_unreachable":     "%s does not answer",
 	"members_missing":        "A member is missing",
 	"no_leader":              "Writes wait: there is no leader",

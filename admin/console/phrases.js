@@ -31,6 +31,7 @@ const PHRASES = {
   member_reachable: 'answers again',
   member_removed: 'was removed, because it did not answer',
   member_replaced: 'has taken the place of its former process',
+  member_slow: 'is slow',
   member_unreachable: 'does not answer',
   node_drained: d => `: ${d.by} has taken ${nameOf(d.member)} out of service`,
   node_removed: d => `: ${d.by} has removed ${nameOf(d.member)}`,

@@ -19,17 +19,8 @@ func (r *response) check() error {
 	return nil
 }
 
-// bound makes the request safe to use. Its texts end up in logs and on terminals.
-func (q *request) bound() { q.Release, q.Zone = wire.Printable(q.Release), wire.Printable(q.Zone) }
-
-// bound makes the response safe to use, as [request.bound].
+// bound makes the response safe to use. Its texts end up in logs and on terminals.
 func (r *response) bound() {
 	r.Release, r.Zone, r.Reason = wire.Printable(r.Release), wire.Printable(r.Zone), wire.Printable(r.Reason)
 	maps.DeleteFunc(r.Places, func(_, place string) bool { return wire.CheckAddress(place) != nil })
-	for i := range r.Rows {
-		row := &r.Rows[i]
-		row.ID, row.Address, row.Problem = wire.Printable(row.ID), wire.Printable(row.Address),
-			wire.Printable(row.Problem)
-		row.Release, row.Zone = wire.Printable(row.Release), wire.Printable(row.Zone)
-	}
 }

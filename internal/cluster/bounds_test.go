@@ -31,7 +31,7 @@ func TestImplausibleResponsesAreRefused(t *testing.T) {
 func FuzzMessages(f *testing.F) {
 	for _, m := range []any{
 		&request{Ask: askJoin, Members: []string{"a:1"}},
-		&response{Voters: []string{"a:1/1"}, Rows: []Row{{ID: "a"}}},
+		&response{Voters: []string{"a:1/1"}},
 	} {
 		b, err := msgpack.Marshal(m)
 		if err != nil {

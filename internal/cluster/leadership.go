@@ -97,7 +97,7 @@ func (m *Member) firstVersion(state *fsm.Machine) uint64 {
 }
 
 // Lead implements [group.Membership].
-func (m *Member) Lead(ctx context.Context) { m.keepMembers(ctx) }
+func (m *Member) Lead(ctx context.Context) { m.Roster.Lead(ctx, m.keepMembers) }
 
 // startTime returns the first time of a leader that does not know the time. Other nodes may know
 // it, because they went on running. If none does, the cluster comes back from disk. Then the wall

@@ -16,11 +16,11 @@ import (
 // changeTimeout bounds one change of Raft's configuration.
 const changeTimeout = 2 * time.Second
 
-// Servers returns the newest configuration that this node knows.
+// Servers returns the newest configuration that this node knows. The caller must not change it.
 func (r *Replica) Servers() []raft.Server {
 	f := r.raft.GetConfiguration()
 	if f.Error() != nil {
-		return nil // cannot happen: Raft copies the configuration
+		return nil // cannot happen: Raft answers at once
 	}
 	return f.Configuration().Servers
 }

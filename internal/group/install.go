@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/fault"
+	"github.com/inelpandzic/imdgo/internal/measure"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -281,6 +281,7 @@ func (m *stateMachine) needsState() (end Place, needs bool) {
 type frozenLog struct {
 	logStore
 	fsm      *stateMachine
+	disk     *measure.Stopwatch
 	retained func() (first uint64, lags bool) // see [Replica.retained]; nil: the log is on disk
 }
 
@@ -315,12 +316,14 @@ func (l frozenLog) StoreLogs(logs []*raft.Log) (err error) {
 	if l.fsm.dropped.Load() {
 		return errNoState
 	}
-	began := time.Now()
-	err = l.logStore.StoreLogs(logs)
 	if l.fsm.durable {
-		l.fsm.measure.Syncs.Add(time.Since(began), 1)
-		l.fsm.measure.Disk.Set(err)
+		l.disk.Start()
+		defer func() {
+			l.fsm.measure.Syncs.Add(l.disk.Stop(), 1)
+			l.fsm.measure.Disk.Set(err)
+		}()
 	}
+	err = l.logStore.StoreLogs(logs)
 	fault.At("entries stored", l.fsm.clock.Source)
 	return err
 }

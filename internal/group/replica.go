@@ -123,7 +123,7 @@ func (r *Replica) startRaft(hasState bool) (err error) {
 			panic(p)
 		}
 	}()
-	log := frozenLog{logStore: r.log, fsm: r.fsm}
+	log := frozenLog{logStore: r.log, fsm: r.fsm, disk: &r.group.Disk}
 	if r.disk == nil {
 		log.retained = r.retained
 	}

@@ -88,7 +88,7 @@ func New(cfg Config) *Hub {
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	// a process that goes on with the same incarnation has higher numbers
 	h.attempts.Store(uint64(time.Now().UnixNano()))
-	h.Handle(0, kindPing, func(q *Incoming, mayWait bool) bool { q.Answer(nil, mayWait); return true })
+	h.Handle(0, KindPing, func(q *Incoming, mayWait bool) bool { q.Answer(nil, mayWait); return true })
 	return h
 }
 
@@ -144,12 +144,12 @@ func (h *Hub) Ask(ctx context.Context, addr string, named bool, to Recipient, bo
 	return answer, by, err
 }
 
-// kindPing is the kind of Ping.
-const kindPing Kind = 0
+// KindPing is the kind of Ping.
+const KindPing Kind = 0
 
 // Ping returns nil if the node at an address answers.
 func (h *Hub) Ping(ctx context.Context, addr string) error {
-	_, err := h.Call(ctx, addr, Recipient{Kind: kindPing}, nil)
+	_, err := h.Call(ctx, addr, Recipient{Kind: KindPing}, nil)
 	return err
 }
 

@@ -33,7 +33,7 @@ func (h *Hub) Transfer(ctx context.Context, addr string, to Recipient, body Body
 	defer cancel()
 	defer context.AfterFunc(h.ctx, cancel)()
 	// after a cut, TCP may wait for a minute before it tries again
-	dialing, stop := context.WithTimeout(ctx, helloTimeout)
+	dialing, stop := context.WithTimeout(ctx, 4*helloTimeout) // a slow node must get rid of its partitions
 	nc, peer, err := h.cfg.Dial(dialing, h.Place(addr), true)
 	if stop(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)

@@ -21,25 +21,27 @@ const root = "../.."
 // floors has the floor of each package, by its directory. A name that ends in /... covers all
 // directories below it. A package imports only packages on lower floors, see ARCHITECTURE.md.
 var floors = map[string]int{
-	"cmd/imdgo":          10,
-	"examples/...":       10,
-	"internal/scenarios": 10, "internal/processes": 10,
-	"internal/lint": 10,
+	"cmd/imdgo":          11,
+	"examples/...":       11,
+	"internal/scenarios": 11, "internal/processes": 11,
+	"internal/lint": 11,
 
-	"admin":                  9,
-	"imdgotest":              9,
-	"internal/link/linktest": 9,
+	"admin":                  10,
+	"imdgotest":              10,
+	"internal/link/linktest": 10,
 
-	".": 8,
+	".": 9,
 
-	"internal/manage":  7,
-	"internal/monitor": 7,
+	"internal/manage":  8,
+	"internal/monitor": 8,
 
-	"internal/node": 6,
+	"internal/node": 7,
 
-	"internal/partition": 5,
+	"internal/partition": 6,
 
-	"internal/cluster": 4,
+	"internal/cluster": 5,
+
+	"internal/roster": 4,
 
 	"internal/group": 3,
 	"monitor":        3,

@@ -1,39 +1,24 @@
-// Package monitor tells every node how all nodes of the cluster do. Once a second, each node sends
-// a report to the leader, and receives the reports of all others. So every node can answer for the
-// whole cluster, and knows the last hour of a node that has died.
+// Package monitor counts the figures of this node for its report, see internal/roster. It also
+// keeps the figures of the whole cluster for an hour, so every node knows the past of one that has
+// died.
 package monitor
 
 import (
 	"context"
-	"errors"
-	"sync/atomic"
+	"sync"
 	"time"
-
-	"github.com/hashicorp/go-hclog"
 
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/history"
-	"github.com/inelpandzic/imdgo/internal/journal"
 	"github.com/inelpandzic/imdgo/internal/measure"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/monitor"
-)
-
-const (
-	// interval is the time between two reports of a node.
-	interval = time.Second
-	// reportTimeout bounds a report with its answer.
-	reportTimeout = 2 * time.Second
-	// maxRoundTrip is the longest time of a report that says anything about the clocks of two
-	// nodes.
-	maxRoundTrip = 200 * time.Millisecond
 )
 
 // Config connects a Monitor with the rest of the process.
 type Config struct {
-	Journal *journal.Journal
 	Measure *measure.Node
 	// Usage returns the calls on this node for each map, since the process began.
 	Usage func() []Usage
@@ -42,7 +27,6 @@ type Config struct {
 	Clock    clock.Source
 	// Fail stops the node after a panic.
 	Fail func(error)
-	Log  hclog.Logger
 }
 
 // Usage counts the calls on one node for one map.
@@ -56,13 +40,12 @@ type Monitor struct {
 	// History has the figures of the last hour.
 	History history.History
 
-	cfg    Config
-	node   *node.Node    // set when runs is closed
-	runs   chan struct{} // closed by Run
-	view   atomic.Pointer[View]
-	offset time.Duration // by which this node's clock is ahead of the leader's; only the goroutine of Run uses it
-	former counters      // as offset
-	leader leader
+	cfg Config
+
+	mu      sync.Mutex // guards the next three fields
+	node    *node.Node // nil before Run
+	former  counters
+	figures *roster.Figures
 
 	stop    context.CancelFunc
 	running panics.Group
@@ -70,28 +53,28 @@ type Monitor struct {
 
 // New returns a monitor. Run must follow.
 func New(cfg Config) *Monitor {
-	m := &Monitor{cfg: cfg, runs: make(chan struct{})}
+	m := &Monitor{cfg: cfg}
 	m.running.Fail = cfg.Fail
-	m.view.Store(&View{})
 	return m
 }
 
-// Run reports for a node until Close.
+// Run keeps the history until Close.
 func (m *Monitor) Run(n *node.Node) {
 	var ctx context.Context
 	ctx, m.stop = context.WithCancel(context.Background())
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.node = n
 	m.former = m.count()
-	close(m.runs)
 	m.running.Go(func() {
-		ticker := time.NewTicker(interval)
+		ticker := time.NewTicker(roster.Interval)
 		defer ticker.Stop()
 		for {
 			select {
 			case <-ctx.Done():
 				return
 			case <-ticker.C:
-				m.step(ctx)
+				m.History.Add(m.cfg.Clock.Now(), m.sample(n.Members()))
 			}
 		}
 	})
@@ -103,74 +86,13 @@ func (m *Monitor) Close() {
 	m.running.Wait()
 }
 
-// View returns the newest view of the cluster.
-func (m *Monitor) View() *View { return m.view.Load() }
-
-// step exchanges one report, and adds a sample to the history.
-func (m *Monitor) step(ctx context.Context) {
-	own := m.report()
-	if own.ID == "" {
-		return // this node is between two incarnations
+// Figures describes this node, nil during its first moments. If the last figures are new, Figures
+// returns them again, because rates need some time.
+func (m *Monitor) Figures() *roster.Figures {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.node != nil && time.Since(m.former.at) >= roster.Interval/2 {
+		m.figures = m.measure()
 	}
-	view, err := m.exchange(ctx, own)
-	switch {
-	case ctx.Err() != nil:
-		return
-	case errors.Is(err, node.ErrLeads):
-		m.offset = 0
-		view = m.leader.add(own, m.node, m.View())
-	case err != nil:
-		m.cfg.Log.Debug("reporting to the leader", "error", err)
-		view = m.View().alone(own)
-	}
-	view.At = time.Now()
-	m.view.Store(view)
-	m.History.Add(m.cfg.Clock.Now(), m.sample(view))
-}
-
-// exchange sends a report to the leader, and returns the leader's view.
-func (m *Monitor) exchange(ctx context.Context, own *report) (*View, error) {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	body, err := value.Marshal(own)
-	if err != nil {
-		return nil, err
-	}
-	began, wall := time.Now(), m.cfg.Clock.Now()
-	b, err := m.node.Report(ctx, body)
-	if err != nil {
-		return nil, err
-	}
-	took := time.Since(began)
-	var a answer
-	if err := arrive(b, &a); err != nil {
-		return nil, err
-	}
-	if took <= maxRoundTrip {
-		m.offset = wall.Add(took / 2).Sub(time.Unix(0, a.Wall))
-	}
-	m.leader.learn(a.Known)
-	m.cfg.Journal.Merge(a.Events)
-	return &a.View, nil
-}
-
-// Answer answers the report of another node while this node leads.
-func (m *Monitor) Answer(member string, body []byte) ([]byte, error) {
-	select {
-	case <-m.runs:
-	default:
-		return nil, errors.New("this node has only begun")
-	}
-	var r report
-	if err := arrive(body, &r); err != nil {
-		return nil, err
-	}
-	r.ID = member
-	m.cfg.Journal.Merge(r.Events)
-	return value.Marshal(&answer{
-		View:   *m.leader.add(&r, m.node, m.View()),
-		Wall:   m.cfg.Clock.Now().UnixNano(),
-		Known:  m.cfg.Journal.Known(),
-		Events: m.cfg.Journal.Missing(r.Known, maxEventBytes),
-	})
+	return m.figures
 }

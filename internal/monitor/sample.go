@@ -7,6 +7,8 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/history"
 	"github.com/inelpandzic/imdgo/internal/measure"
+	"github.com/inelpandzic/imdgo/internal/roster"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // maxSampledMaps is the number of maps with a history of their own: the largest ones.
@@ -14,21 +16,30 @@ const maxSampledMaps = 20
 
 // sample returns the figures of this moment for the history. Rates are per second, durations are in
 // seconds.
-func (m *Monitor) sample(v *View) []history.Value {
+func (m *Monitor) sample(v *roster.Table) []history.Value {
 	var values []history.Value
 	add := func(figure, of string, number float64) {
 		values = append(values, history.Value{Name: history.Name{Figure: figure, Of: of}, Number: number})
 	}
-	var all Rates
+	var all roster.Rates
 	var durations measure.Durations
 	latency, accounted, budget := durations.Read(), int64(0), int64(0)
-	for _, member := range v.Members {
-		all.add(member.Rates)
+	for _, row := range v.Rows {
+		add("behind", row.NodeID, float64(row.LagEntries))
+		if row.Error != "" {
+			continue // a gap says that the member did not answer
+		}
+		member, leads := row.Figures, 0.0
+		if row.Role == monitor.RoleLeader {
+			leads = 1
+		}
+		add("leads", row.NodeID, leads)
+		all.Add(member.Rates)
 		if len(member.Latency) == len(latency.Counts) {
 			latency.Merge(measure.Distribution{Counts: member.Latency})
 		}
 		accounted, budget = max(accounted, member.Accounted), max(budget, member.Budget)
-		add("memory", member.ID, float64(member.Accounted))
+		add("memory", row.NodeID, float64(member.Accounted))
 	}
 	add("hits", "", all.Hits)
 	add("misses", "", all.Misses)
@@ -41,17 +52,6 @@ func (m *Monitor) sample(v *View) []history.Value {
 		add("write_p50", "", latency.Quantile(0.5))
 		add("write_p99", "", latency.Quantile(0.99))
 	}
-	for _, row := range m.node.View().Rows {
-		add("behind", row.ID, float64(row.Behind))
-		if row.Problem != "" {
-			continue // a gap says that the member did not answer
-		}
-		leads := 0.0
-		if row.Leader {
-			leads = 1
-		}
-		add("leads", row.ID, leads)
-	}
 	for _, name := range m.largestMaps(v) {
 		rates := v.Maps[name].Rates
 		add("map_hits", name, rates.Hits)
@@ -62,7 +62,7 @@ func (m *Monitor) sample(v *View) []history.Value {
 }
 
 // largestMaps returns the names of the maps with the most bytes.
-func (m *Monitor) largestMaps(v *View) []string {
+func (m *Monitor) largestMaps(v *roster.Table) []string {
 	bytes := make(map[string]int64)
 	for _, info := range m.node.Maps() {
 		if _, reported := v.Maps[info.Name]; reported {

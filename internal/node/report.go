@@ -1,65 +1,34 @@
 package node
 
 import (
-	"context"
-	"errors"
-	"fmt"
+	"time"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/journal"
+	"github.com/inelpandzic/imdgo/internal/roster"
 )
 
-// reportKind is the kind of the reports of members to the leader, see internal/link.
-const reportKind link.Kind = 21
+// reporter has the parts of this node's report that outlive an incarnation. It implements
+// [roster.Process].
+type reporter struct{ *Node }
 
-// ErrLeads is returned by Report if this node itself is the leader.
-var ErrLeads = errors.New("this node leads")
+func (r reporter) Figures() *roster.Figures  { return r.cfg.Figures() }
+func (r reporter) Holdings() roster.Holdings { return r.parts.Holdings() }
+func (r reporter) Journal() *journal.Journal { return r.cfg.Journal }
 
-// Report sends a report to the leader, and returns the answer. Config.Reported handles the report
-// there.
-func (n *Node) Report(ctx context.Context, report []byte) ([]byte, error) {
-	m := n.member.Load()
-	if m == nil {
-		return nil, forward.ErrNoLeader
+func (r reporter) DiskWait() (longest time.Duration) {
+	for _, g := range r.Groups() {
+		longest = max(longest, g.Disk.Read())
 	}
-	leader, ok := m.Home().Leader()
-	switch {
-	case !ok:
-		return nil, forward.ErrNoLeader
-	case leader.Incarnation == m.Home().Incarnation:
-		return nil, ErrLeads
-	}
-	answer, err := m.Hub().Call(ctx, leader.Addr, link.Recipient{
-		Incarnation: leader.Incarnation,
-		Kind:        reportKind,
-	}, link.Bytes(report))
-	if err != nil {
-		return nil, fmt.Errorf("reporting to the leader %s: %w", leader.Addr, err)
-	}
-	return answer, nil
+	return longest
 }
 
-// takeReport answers a report of another member.
-func (n *Node) takeReport(in *link.Incoming, mayWait bool) bool {
-	m, from := n.member.Load(), in.ID()
-	switch {
-	case !mayWait:
-		return false
-	case m == nil || !m.Home().IsLeader():
-		in.Refuse(link.Failed, errors.New("this node does not lead"))
-		return true
-	case !m.IsMember(from):
-		in.Refuse(link.Failed, errors.New("only members report to the leader"))
-		return true
+// Members returns all members of the cluster, see [roster.Roster.Table].
+func (n *Node) Members() *roster.Table {
+	if m := n.member.Load(); m != nil {
+		return m.Roster.Table()
 	}
-	answer, err := n.cfg.Reported(string(from), in.Body)
-	if err != nil {
-		in.Refuse(link.Failed, err)
-		return true
-	}
-	in.Answer(answer, true)
-	return true
+	return new(roster.Table)
 }
 
 // Groups returns all groups of which this node has a replica, the home group first.

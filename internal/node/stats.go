@@ -1,6 +1,8 @@
 package node
 
 import (
+	"cmp"
+
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/cluster"
@@ -57,7 +59,7 @@ func (n *Node) Stats() Stats {
 			}
 			s.Refused, _ = n.port.Refused()
 			if m := n.member.Load(); m != nil {
-				s.WithoutDataDir, s.LostQuorum = m.WithoutDataDir(), m.LostQuorum()
+				s.WithoutDataDir, s.LostQuorum = cmp.Or(m.Roster.Table().WithoutDataDir()...), m.LostQuorum()
 			}
 			return s
 		}

@@ -29,8 +29,9 @@ type leaving struct {
 	nodes map[string]int // the number of the last look that had begun when the node told so
 	// the nodes that have answered the last look, and were not about to close; nil: this node does
 	// not lead, or has not looked yet
-	stay []string
-	next [][]string // the voters of generations that are on their way into the table
+	stay  []string
+	next  [][]string // the voters of generations that are on their way into the table
+	spare bool       // there is a slow node, which the next look takes if no other one stays
 }
 
 // begin records the voters of a generation that is about to begin. It returns false if they may all
@@ -52,6 +53,7 @@ func (l *leaving) looked(number int, k *look) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stay, l.next = []string{}, nil
+	l.spare = slices.ContainsFunc(k.slow, func(node string) bool { return !k.lives(node) })
 	for _, m := range k.living {
 		if _, answered := k.nodes[m.ID]; !answered || slices.Contains(k.draining, m.ID) {
 			continue // a node that is ending may still answer pings
@@ -87,7 +89,7 @@ func (p *Partitions) leave(node string) response {
 	}
 	l.nodes[node] = number
 	l.stay = slices.DeleteFunc(l.stay, func(n string) bool { return n == node })
-	r := response{NobodyStays: len(l.stay) == 0}
+	r := response{NobodyStays: len(l.stay) == 0 && !l.spare}
 	all := slices.Clone(l.next)
 	for i := range t.Rows {
 		all = append(all, t.Rows[i].Voters)

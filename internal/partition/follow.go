@@ -137,6 +137,7 @@ func (p *Partition) follow(ctx context.Context, m *cluster.Member, next *row) {
 	p.newest.Store(next)
 	p.limit(next.Limits)
 	p.hint.Store(0)
+	p.askAgain()
 	if isVoter && r == nil && err == nil && p.ended.Load() != next.Generation {
 		r, err = p.Next(p.identity(m, next.Generation), m.Hub(), p.beginning(next, isNew))
 	}

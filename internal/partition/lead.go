@@ -8,12 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/monitor"
 )
 
 const (
@@ -42,12 +39,10 @@ const (
 type leading struct {
 	*Partitions
 	member     *cluster.Member
-	health     health
 	leaderless map[int]time.Time // since when a partition has had no leader
 	filling    map[int]string    // the nodes that are about to receive a partition
-	lastView   []monitor.Partition
-	space      int64     // the memory that the nodes had for partitions before there were any
-	grew       time.Time // when space last grew
+	space      int64             // the memory that the nodes had for partitions before there were any
+	grew       time.Time         // when space last grew
 }
 
 // lead looks after the partitions while this node leads the home group, until ctx ends.
@@ -68,8 +63,8 @@ func (p *Partitions) lead(ctx context.Context, m *cluster.Member) {
 			}
 		case l == nil:
 			p.leaving.reset() // also if this node leads from the beginning
-			l = &leading{p, m, health{m, make(map[raft.ServerID]*pulse)}, make(map[int]time.Time), make(map[int]string),
-				nil, 0, time.Now()}
+			l = &leading{Partitions: p, member: m, leaderless: make(map[int]time.Time), filling: make(map[int]string),
+				grew: time.Now()}
 			fallthrough
 		default:
 			pause = l.step(ctx)
@@ -95,7 +90,10 @@ func (l *leading) step(ctx context.Context) time.Duration {
 		return time.Hour
 	}
 	number := l.looked.begin()
-	look := l.ask(ctx, l.health.look(ctx), t == nil)
+	look := l.look(ctx, t, nil)
+	if look == nil || len(look.living) == 0 {
+		return fillPause
+	}
 	if t == nil {
 		if !l.hasSpace(look) {
 			return fillPause
@@ -106,10 +104,8 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	}
 	l.decide(ctx, t, look)
 	l.looked.finish(number, look.missing(t))
-	view := look.rows(t)
-	l.lastView = view
 	l.leaving.looked(number, look)
-	l.view.Store(&view) // readers keep the pointer, so the next look must not change the same variable
+	l.member.Roster.SetPartitions(look.rows(t))
 	next := &table{Copies: t.Copies, Rows: slices.Clone(t.Rows)}
 	inherited := l.inherit(next, look)
 	changed := l.change(ctx, next, look) || inherited
@@ -121,6 +117,20 @@ func (l *leading) step(ctx context.Context) time.Duration {
 		return fillPause
 	}
 	return lookPause
+}
+
+// look gets new reports from the members that are well, and from the slow ones that are needed. It
+// returns nil if this node does not lead.
+func (l *leading) look(ctx context.Context, t *table, needed []string) *look {
+	members := l.member.Roster.Look(ctx, needed)
+	if members == nil {
+		return nil
+	}
+	k := newLook(members, needed)
+	if more := k.needed(t); needed == nil && more != nil {
+		return l.look(ctx, t, more)
+	}
+	return k
 }
 
 // store writes the next table. The next look follows at once, unless that has failed.
@@ -142,7 +152,7 @@ func (l *leading) firstTable(living []placement.Member) *table {
 	}
 	t := &table{Copies: int(l.wanted.Load()), Rows: make([]row, count)}
 	want := placement.Assign(make([][]string, count), living, t.Copies)
-	spreadLeaders(want)
+	spreadLeaders(want, nil)
 	for i := range t.Rows {
 		t.Rows[i].Row = placement.Row{Generation: 1, Voters: want[i], Begin: emptyAt(1)}
 		t.Rows[i].Cluster = l.member.Home().Cluster()
@@ -151,9 +161,12 @@ func (l *leading) firstTable(living []placement.Member) *table {
 }
 
 // spreadLeaders puts one node of each partition first, so that all nodes lead about the same number
-// of partitions.
-func spreadLeaders(want [][]string) {
+// of partitions. The nodes in last lead only where no other node can.
+func spreadLeaders(want [][]string, last []string) {
 	leads := make(map[string]int)
+	for _, node := range last {
+		leads[node] = len(want)
+	}
 	for _, nodes := range want {
 		slices.SortStableFunc(nodes, func(a, b string) int { return leads[a] - leads[b] })
 		leads[nodes[0]]++
@@ -173,7 +186,7 @@ func (l *leading) decide(ctx context.Context, t *table, k *look) {
 		}
 	}
 	k.want = placement.Assign(held, k.staying(), t.Copies)
-	spreadLeaders(k.want)
+	spreadLeaders(k.want, k.apart)
 	maps.DeleteFunc(l.filling, func(i int, node string) bool {
 		return !k.lives(node) || !slices.Contains(k.want[i], node) || t.Rows[i].isVoter(node)
 	})
@@ -221,7 +234,8 @@ func (l *leading) mustChange(ctx context.Context, k *look, i int, r *row) bool {
 	if !begun {
 		next := slices.IndexFunc(k.want[i], func(n string) bool { return !r.isVoter(n) })
 		if next < 0 {
-			return len(k.want[i]) < len(r.Voters)
+			return len(k.want[i]) < len(r.Voters) ||
+				slices.Contains(k.apart, leader) && !slices.Contains(k.apart, k.want[i][0])
 		}
 		node = k.want[i][next]
 		// a node makes room for one partition at a time
@@ -315,7 +329,7 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 			delete(l.leaderless, i)
 			delete(l.filling, i)
 		} else if !slices.ContainsFunc(r.Voters, func(v string) bool {
-			return !l.health.isGone(v) &&
+			return !k.isGone(v) &&
 				!reports.has(i, v)
 		}) {
 			r.Generation++

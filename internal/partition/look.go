@@ -1,39 +1,97 @@
 package partition
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"slices"
-	"strings"
-	"sync"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/roster"
 )
 
 // look is what the home leader sees at one moment.
 type look struct {
-	living   []placement.Member
-	nodes    map[string][]answer // the replicas of each living node
-	shares   map[string]int64    // the memory of each living node, in bytes
-	waits    bool                // a replicated map has not made room for the partitions yet
-	draining []string            // the living nodes that are about to close
-	want     [][]string          // the nodes that shall hold each partition
-	change   []int               // the partitions whose next generation must begin
+	members  *roster.Table
+	living   []placement.Member // the nodes that are well, and the slow ones that are needed
+	slow     []string
+	apart    []string                 // the nodes that should not lead, because another node does not reach them
+	nodes    map[string][]roster.Copy // the replicas of each living node
+	shares   map[string]int64         // the memory of each living node, in bytes
+	waits    bool                     // a replicated map has not made room for the partitions yet
+	draining []string                 // the living nodes that are about to close
+	want     [][]string               // the nodes that shall hold each partition
+	change   []int                    // the partitions whose next generation must begin
 }
 
-// staying returns the nodes that shall hold partitions.
-func (k *look) staying() []placement.Member {
-	staying := slices.DeleteFunc(slices.Clone(k.living), func(m placement.Member) bool {
-		return slices.Contains(k.draining, m.ID)
-	})
-	if len(staying) == 0 {
-		return k.living
+// newLook reads the table of the members. needed has the server IDs of the slow members that count
+// as living.
+func newLook(members *roster.Table, needed []string) *look {
+	k := &look{members: members, nodes: make(map[string][]roster.Copy), shares: make(map[string]int64)}
+	for _, row := range members.Rows {
+		if row.Health > roster.Slow || row.Report == nil || row.Report.Holdings.Process == 0 {
+			continue
+		}
+		h := &row.Report.Holdings
+		id := holderID(raft.ServerID(row.NodeID), h.Process)
+		if row.Health == roster.Slow {
+			if k.slow = append(k.slow, id); !slices.Contains(needed, row.NodeID) {
+				continue
+			}
+		}
+		if k.living = append(k.living, placement.Member{ID: id, Zone: row.Zone}); h.Drains {
+			k.draining = append(k.draining, id)
+		}
+		if row.Apart {
+			k.apart = append(k.apart, id)
+		}
+		if row.Fresh {
+			k.nodes[id], k.shares[id], k.waits = h.Copies, h.Share, k.waits || h.Waits
+		}
 	}
-	return staying
+	return k
+}
+
+// needed returns the server IDs of the slow members that the home leader has to wait for. t may be
+// nil.
+//
+// A partition goes on without a slow copy at once, as if the node had died. Only when all such
+// partitions have done that, the node hands over those that would lose writes without it.
+func (k *look) needed(t *table) (servers []string) {
+	for _, node := range k.slow {
+		copies := k.members.Row(string(serverOf(node))).Report.Holdings.Copies
+		holds, blocks := slices.ContainsFunc(copies, func(c roster.Copy) bool { return c.Kept }), false
+		for i, r := range cmp.Or(t, new(table)).Rows {
+			others := slices.DeleteFunc(slices.Clone(r.Voters), func(v string) bool {
+				return i >= len(k.nodes[v]) || k.nodes[v][i].Generation == r.Generation && !k.nodes[v][i].Replica
+			})
+			holds, blocks = holds || r.isVoter(node), blocks || r.isVoter(node) && placement.Survives(r.Voters, others)
+		}
+		if holds && !blocks || len(k.draining) == len(k.living) {
+			servers = append(servers, string(serverOf(node)))
+		}
+	}
+	return servers
+}
+
+// staying returns the nodes that shall hold partitions. A slow node is better than none.
+func (k *look) staying() []placement.Member {
+	for _, out := range [][]string{slices.Concat(k.draining, k.slow), k.draining} {
+		isOut := func(m placement.Member) bool { return slices.Contains(out, m.ID) }
+		if staying := slices.DeleteFunc(slices.Clone(k.living), isOut); len(staying) > 0 {
+			return staying
+		}
+	}
+	return k.living
+}
+
+// isGone reports whether a process has ended with its copies, or the cluster has removed its node.
+func (k *look) isGone(holder string) bool {
+	row := k.members.Row(string(serverOf(holder)))
+	process := cmp.Or(row.Report, new(roster.Report)).Holdings.Process
+	return !row.IsMember() || row.Health == roster.Gone && !keepsFiles(holder) ||
+		process != 0 && holderID(serverOf(holder), process) != holder
 }
 
 func (k *look) lives(node string) bool {
@@ -93,42 +151,4 @@ func (k *look) hasEnded(partition int, generation uint64) bool {
 		}
 	}
 	return false
-}
-
-// ask asks all living nodes for their replicas, their memory and their zones. Before there are
-// partitions, the nodes make room for them.
-func (l *leading) ask(ctx context.Context, living []placement.Member, makeRoom bool) *look {
-	k := &look{living: living, nodes: make(map[string][]answer), shares: make(map[string]int64)}
-	var mu sync.Mutex // guards k
-	var asking panics.Group
-	for i, m := range living {
-		asking.Go(func() {
-			pulse := l.health.nodes[raft.ServerID(m.ID)]
-			r, err := l.exchange(ctx, l.member, m.ID, &request{Ask: askStatus, View: l.lastView, MakeRoom: makeRoom})
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				l.cfg.Log.Debug("looking at the partitions", "error", err)
-				k.living[i].ID = holderID(raft.ServerID(m.ID), pulse.process)
-				return
-			}
-			pulse.process = r.Process
-			id := holderID(raft.ServerID(m.ID), r.Process)
-			k.living[i] = placement.Member{ID: id, Zone: wire.Printable(r.Zone)}
-			for j := range r.Items {
-				r.Items[j].Used, r.Items[j].Entries = max(r.Items[j].Used, 0), max(r.Items[j].Entries, 0)
-			}
-			k.nodes[id], k.shares[id] = r.Items, max(r.Share, 0)
-			k.waits = k.waits || r.Waits
-			if r.Drains {
-				k.draining = append(k.draining, id)
-			}
-		})
-	}
-	asking.Wait()
-	// they have never answered
-	k.living = slices.DeleteFunc(k.living, func(m placement.Member) bool {
-		return strings.HasSuffix(m.ID, "#"+wire.Incarnation(0).String())
-	})
-	return k
 }

@@ -14,9 +14,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/internal/value"
-	"github.com/inelpandzic/imdgo/internal/wire"
-	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // Kind is the kind of the requests about partitions, see internal/link.
@@ -26,7 +25,7 @@ const (
 	// maxMessage is the maximum size of a request or a response.
 	maxMessage = 256 << 10
 	// maxPartitions is the maximum number of partitions.
-	maxPartitions = 2 * Fewest
+	maxPartitions = roster.MaxPartitions
 	// maxCopies is the maximum number of copies of a partition.
 	maxCopies = 5
 	// askTimeout bounds a request with its response.
@@ -37,27 +36,25 @@ const (
 type ask uint8
 
 const (
-	askOpen    ask = iota + 1 // create the partitions
-	askStatus                 // describe your replicas
-	askHalt                   // end your replicas of these generations, and describe their logs
-	askReceive                // begin a replica without a vote
-	askAdd                    // you lead: send your state to a node, and say whether it has everything
-	askWhole                  // you are the home leader: do all partitions have all of their copies?
-	askAbandon                // a node shall not receive a partition any more: you are that node, or you lead
-	askLeave                  // you are the home leader: this node is about to close, see Partitions.leave
-	askLoad                   // you lead: a value is missing, see Load
-	askPage                   // you have a copy: send some entries of a map
+	askOpen ask = iota + 1 // create the partitions
+	_
+	askHalt    // end your replicas of these generations, and describe their logs
+	askReceive // begin a replica without a vote
+	askAdd     // you lead: send your state to a node, and say whether it has everything
+	askWhole   // you are the home leader: do all partitions have all of their copies?
+	askAbandon // a node shall not receive a partition any more: you are that node, or you lead
+	askLeave   // you are the home leader: this node is about to close, see Partitions.leave
+	askLoad    // you lead: a value is missing, see Load
+	askPage    // you have a copy: send some entries of a map
 )
 
 // request asks a node about some partitions.
 type request struct {
-	Ask      ask
-	Copies   int // of askOpen
-	Items    []item
-	Load     Load                // of askLoad
-	Scan     *scan               // of askPage
-	View     []monitor.Partition // of askStatus: what the home leader saw last
-	MakeRoom bool                // of askStatus: there will be partitions
+	Ask    ask
+	Copies int // of askOpen
+	Items  []item
+	Load   Load  // of askLoad
+	Scan   *scan // of askPage
 }
 
 // item is the part of a request about one generation of a partition.
@@ -67,39 +64,23 @@ type item struct {
 	Nodes      []string // of askHalt: the followers that a leader waits for; of askAdd: the node
 }
 
-// response has an answer to each item. To askStatus, it has one for each partition.
+// response has an answer to each item.
 type response struct {
-	Refused     string           // why the request was not handled, "" if it was
-	Process     wire.Incarnation // of askStatus: the number of the process in the table
-	NobodyStays bool             // of askLeave: all nodes are about to close
-	Only        int              // of askLeave: the number of partitions that the staying nodes could not go on with
-	Drains      bool             // of askStatus: the node is about to close
-	Zone        string           // of askStatus
-	Share       int64            // of askStatus: the memory for all replicas of the node, in bytes
-	// of askStatus: Share is less than the user allows, because the replicated maps have not made
-	// room yet
-	Waits   bool
-	Missing string // of askWhole: what is missing, "" if nothing is
-	Items   []answer
-	Load    LoadState   // of askLoad
-	Page    *group.Page // of askPage
+	Refused     string // why the request was not handled, "" if it was
+	NobodyStays bool   // of askLeave: all nodes are about to close
+	Only        int    // of askLeave: the number of partitions that the staying nodes could not go on with
+	Missing     string // of askWhole: what is missing, "" if nothing is
+	Items       []answer
+	Load        LoadState   // of askLoad
+	Page        *group.Page // of askPage
 }
 
-// answer describes a replica.
+// answer is the answer to one item.
 type answer struct {
-	Generation uint64
-	Replica    bool   // there is a replica of the generation
-	Halted     bool   // it has ended, and the next generation has not begun
-	Begins     bool   // the node is beginning a generation
-	Former     string // the ID of the node in a cluster that was replaced
-	Kept       bool   // the node has its copy from that cluster
-	Leads      bool
-	Entries    int
-	Used       int64 // bytes of its entries
-	Ready      bool  // of askAdd: the node has everything
-	Error      string
-	Missing    bool             // of askHalt: the node has no replica, although it should
-	Report     placement.Report // of askHalt
+	Ready   bool // of askAdd: the node has everything
+	Error   string
+	Missing bool             // of askHalt: the node has no replica, although it should
+	Report  placement.Report // of askHalt
 }
 
 // exchange sends a request to a member, and returns the response.
@@ -161,12 +142,9 @@ func (p *Partitions) serve(in *link.Incoming, mayWait bool) bool {
 // the request.
 func (q *request) bound(from link.Sender) bool {
 	q.Load.Node = from.From
-	if q.Ask == askLeave && !slices.ContainsFunc(q.Items,
-		func(it item) bool { return len(it.Nodes) == 1 && serverOf(it.Nodes[0]) == from.ID() }) {
-		return false // no node closes in the name of another one
-	}
-	return len(q.View) <= maxPartitions &&
-		!slices.ContainsFunc(q.View, func(p monitor.Partition) bool { return !isDate(p.LostAt) })
+	// no node closes in the name of another one
+	return q.Ask != askLeave || slices.ContainsFunc(q.Items,
+		func(it item) bool { return len(it.Nodes) == 1 && serverOf(it.Nodes[0]) == from.ID() })
 }
 
 // handle answers a request.
@@ -192,29 +170,6 @@ func (p *Partitions) handle(ctx context.Context, m *cluster.Member, q *request) 
 		p.wanted.CompareAndSwap(0, int32(min(max(q.Copies, 1), maxCopies)))
 		p.Wake()
 		return response{}
-	case askStatus:
-		if q.View != nil {
-			p.view.Store(&q.View)
-		}
-		if q.MakeRoom {
-			p.takeShare()
-		}
-		share := p.share()
-		r := response{
-			Items:   make([]answer, len(all)),
-			Share:   share,
-			Waits:   share < p.cfg.Budget,
-			Zone:    p.cfg.Zone,
-			Process: p.process(m),
-			Drains:  m.IsOut(),
-		}
-		for i, part := range all {
-			r.Items[i] = part.status()
-			if replica := part.Replica(); replica != nil {
-				m.LimitFixed(replica) // again, because a new leader may have missed it
-			}
-		}
-		return r
 	}
 	r := response{Items: make([]answer, len(q.Items))}
 	if (q.Ask == askLoad || q.Ask == askPage) && len(q.Items) == 1 && uint(q.Items[0].Partition) < uint(len(all)) {
@@ -239,26 +194,6 @@ func (p *Partitions) handle(ctx context.Context, m *cluster.Member, q *request) 
 	}
 	handling.Wait()
 	return r
-}
-
-// status describes this node's replica.
-func (p *Partition) status() answer {
-	since, newest, r := p.begins.Load(), p.newest.Load(), p.Replica()
-	begins := since != 0 && time.Since(time.Unix(0, since)) < maxBegin
-	if newest == nil {
-		former, kept := p.heritage()
-		return answer{Begins: begins, Former: former, Kept: kept}
-	}
-	account := p.State.Account()
-	return answer{
-		Generation: newest.Generation,
-		Begins:     begins,
-		Replica:    r != nil || p.holds.Load(),
-		Halted:     p.ended.Load() == newest.Generation,
-		Leads:      r != nil && r.IsLeader(),
-		Entries:    account.Entries,
-		Used:       account.Used,
-	}
 }
 
 // answer handles the part of a request about this partition.

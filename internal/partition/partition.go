@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
@@ -24,6 +26,7 @@ type Partition struct {
 	number uint16              // of the group; the home group has number 0
 	newest atomic.Pointer[row] // the newest row that this node has followed; nil: none yet
 	hint   atomic.Uint32       // the place among the voters of the next one to ask
+	asking atomic.Pointer[asking]
 	loads  loads
 	tables sync.Map    // from the names of maps to their tables
 	holds  atomic.Bool // this node has a whole copy, or begins a generation with it
@@ -35,8 +38,33 @@ type Partition struct {
 	turn   chan struct{} // has a token while a replica begins or ends; a mutex would stop the time of a synctest bubble
 }
 
+// asking is the time in which this node asks the voters of one generation.
+type asking struct {
+	context.Context
+	end context.CancelFunc
+}
+
+// askAgain ends the requests to the former voters, because one of them may be slow.
+func (p *Partition) askAgain() {
+	ctx, end := context.WithCancel(context.Background())
+	if former := p.asking.Swap(&asking{ctx, end}); former != nil {
+		former.end()
+	}
+}
+
+// attempt returns the context for a request to a node. It ends with the generation.
+func (p *Partition) attempt(ctx context.Context, node string, timeout time.Duration) (context.Context, func()) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	stop := panics.AfterEnd(p.of.cfg.Fail, p.asking.Load().Context, cancel)
+	if r := p.newest.Load(); r != nil && !r.isHeldBy(node) { // the caller has chosen the node just before
+		cancel()
+	}
+	return ctx, func() { stop(); cancel() }
+}
+
 func newPartition(of *Partitions, place int) *Partition {
 	p := &Partition{of: of, number: uint16(place + 1), turn: make(chan struct{}, 1)}
+	p.askAgain()
 	budget := group.NewBudget(of.cfg.Budget/Fewest, true, false) // until the table says more
 	budget.Largest = budget.LogLimit
 	p.Group = group.New(group.Config{
@@ -77,7 +105,7 @@ func (p *Partition) leader() (forward.Leader, bool) {
 	if l, ok := p.KnownLeader(); ok {
 		return forward.Leader{Addr: l.Addr, Incarnation: l.Incarnation, Origin: from}, true
 	}
-	addr, incarnation, err := addressOf(r.Voters[int(p.hint.Load())%len(r.Voters)])
+	addr, incarnation, err := addressOf(r.voter(m, int(p.hint.Load())))
 	return forward.Leader{Addr: addr, Incarnation: incarnation, Origin: from}, err == nil
 }
 
@@ -137,3 +165,13 @@ func (r *row) isHeldBy(node string) bool {
 
 // isVoter reports whether a node has a vote in a generation.
 func (r *row) isVoter(node string) bool { return slices.Contains(r.Voters, node) }
+
+// voter returns the voter to ask after some refusals. Behind a bad link, no refusal would ever
+// come. A voter there does not stay the leader, see [look.apart].
+func (r *row) voter(m *cluster.Member, refusals int) string {
+	first, v := r.Voters[0], r.Voters[refusals%len(r.Voters)]
+	if v != first && m != nil && m.Roster.Avoids(serverOf(v)) && !m.Roster.Avoids(serverOf(first)) {
+		return first
+	}
+	return v
+}

@@ -8,11 +8,10 @@
 //	look.go        what the home leader sees at one moment
 //	budgets.go     how a node divides its memory among its replicas
 //	files.go       the files of the replicas, with a data directory
-//	view.go        all partitions as the home leader sees them
+//	view.go        this node's copies for its report, and all partitions for operators
 //	recover.go     how the copies go on in a cluster that replaces the former one
 //	drain.go       how a node hands its copies over
 //	ready.go       how a node waits until nothing is missing
-//	health.go      how it notices that nodes are gone
 //	messages.go    the requests between nodes
 //	read.go        how values are read from other nodes
 //	loads.go       which node loads a missing value
@@ -36,9 +35,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/measure"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/internal/wire"
-	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // Config describes this node's part in the partitions.
@@ -56,8 +55,6 @@ type Config struct {
 	// Copies is the number of copies of each partition, if this node's user opens the first
 	// partitioned map.
 	Copies int
-	// Zone is the place of this node. Copies are kept in different zones where there are enough.
-	Zone string
 	// Fail is called if this node cannot go on.
 	Fail    func(error)
 	Measure *measure.Node
@@ -77,7 +74,6 @@ type Partitions struct {
 	// them yet
 	wanted atomic.Int32
 	looked looked
-	view   atomic.Pointer[[]monitor.Partition]
 	held   atomic.Int64  // the number of partitions that this node holds by the table
 	woken  chan struct{} // has a token when the home leader may have something to do
 	failed chan struct{} // has a token when a replica has failed
@@ -243,3 +239,10 @@ func (p *Partitions) Close(err, unknown error) {
 
 // Wait returns when nothing runs any more.
 func (p *Partitions) Wait() { p.tasks.Wait() }
+
+// InContact reports whether this node has heard the home leader lately. Otherwise it must not
+// answer callers for its partitions, see roster.MaxContact.
+func (p *Partitions) InContact() bool {
+	m := p.member.Load()
+	return m != nil && (m.Home().IsLeader() || m.Home().SinceContact() < roster.MaxContact)
+}

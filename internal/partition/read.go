@@ -191,6 +191,8 @@ func (p *Partition) askNode(ctx context.Context, node string, q *request) (respo
 		return response{}, false
 	}
 	q.Items, q.Load.Node = []item{{Partition: int(p.number - 1)}}, m.Home().Incarnation
+	ctx, cancel := p.attempt(ctx, node, askTimeout)
+	defer cancel()
 	r, err := p.of.exchange(ctx, m, node, q)
 	return r, err == nil && len(r.Items) == 1 && r.Items[0].Error == ""
 }
@@ -204,7 +206,7 @@ func (p *Partition) nodeFor(tried int) string {
 	if r == nil {
 		return ""
 	}
-	return r.Voters[tried%len(r.Voters)]
+	return r.voter(p.of.member.Load(), tried)
 }
 
 // ask asks one node some of the questions. It returns those that have no answer yet.
@@ -230,11 +232,13 @@ func (p *Partitions) ask(ctx context.Context, node string, l group.Lookup, quest
 		}
 		body = questions[i].append(body)
 	}
-	if !l.Linearizable { // else the node waits for a majority
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, maxSilent<<min(questions[some[0]].tried, 8))
-		defer cancel()
+	first := &questions[some[0]] // a slow node loses all of its partitions at once
+	timeout := maxSilent << min(first.tried, 8)
+	if l.Linearizable { // the node waits for a majority
+		timeout += askTimeout
 	}
+	ctx, cancel := first.part.attempt(ctx, node, timeout)
+	defer cancel()
 	var answers []byte
 	if incarnation == m.Home().Incarnation {
 		answers = p.look(ctx, body)

@@ -21,9 +21,11 @@ import (
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/journal"
 	"github.com/inelpandzic/imdgo/internal/link/linktest"
 	"github.com/inelpandzic/imdgo/internal/members"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -67,7 +69,8 @@ func (p *process) begin(dir string) {
 		p.Fatal(err)
 	}
 	p.member = cluster.New(cluster.Config{Address: p.name, Budget: budget, MaxVoters: 1, Hub: p.node.Hub, Log: p.log,
-		Seeds: members.NewSeeds(members.Host{}, nil), Process: new(cluster.Process), Now: time.Now}, replica)
+		Seeds: members.NewSeeds(members.Host{}, nil), Process: new(cluster.Process), Now: time.Now,
+		Reporter: noReport{}}, replica)
 	replica.Run(p.member)
 	if err := p.member.StartAlone(); err != nil {
 		p.Fatal(err)
@@ -189,10 +192,11 @@ func TestCopyThatWasReportedStays(t *testing.T) {
 // ended for good in this generation.
 func TestGenerationEndsWithItsFirstReplica(t *testing.T) {
 	l := &leading{leaderless: make(map[int]time.Time), filling: map[int]string{0: "c"}}
-	k := &look{living: []placement.Member{{ID: "a"}, {ID: "c"}}, want: [][]string{{"c"}}, nodes: map[string][]answer{
+	k := &look{living: []placement.Member{{ID: "a"}, {ID: "c"}}, want: [][]string{{"c"}}}
+	k.nodes = map[string][]roster.Copy{
 		"a": {{Generation: 3, Replica: true, Leads: true, Used: 1}}, // for which c has no room
 		"c": {{Generation: 3, Halted: true}},
-	}}
+	}
 	if !l.mustChange(t.Context(), k, 0, &row{Row: placement.Row{Generation: 3, Voters: []string{"a"}}}) {
 		t.Error("the next generation does not begin")
 	}
@@ -363,3 +367,11 @@ func TestNodesThatCloseTogether(t *testing.T) {
 		}
 	})
 }
+
+// noReport has nothing to say to the home leader.
+type noReport struct{}
+
+func (noReport) Figures() *roster.Figures  { return nil }
+func (noReport) Holdings() roster.Holdings { return roster.Holdings{} }
+func (noReport) DiskWait() time.Duration   { return 0 }
+func (noReport) Journal() *journal.Journal { return journal.New(0) }

@@ -1,12 +1,17 @@
 package partition
 
-import "github.com/inelpandzic/imdgo/monitor"
+import (
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/roster"
+	"github.com/inelpandzic/imdgo/monitor"
+)
 
 // View returns the partitions as the home leader saw them when it last asked this node for its
 // replicas, at most two seconds ago. Without a home leader, the view is older.
 func (p *Partitions) View() []monitor.Partition {
-	if rows := p.view.Load(); rows != nil {
-		return *rows
+	if m := p.member.Load(); m != nil {
+		return m.Roster.Partitions()
 	}
 	return nil
 }
@@ -34,4 +39,43 @@ func (k *look) rows(t *table) []monitor.Partition {
 		}
 	}
 	return rows
+}
+
+// Holdings describes this node's copies to the home leader. If there are no partitions yet, the
+// node makes room for them.
+func (p *Partitions) Holdings() roster.Holdings {
+	m := p.member.Load()
+	if m == nil {
+		return roster.Holdings{}
+	}
+	p.takeShare()
+	share := p.share()
+	h := roster.Holdings{Process: p.process(m), Share: share, Waits: share < p.cfg.Budget, Drains: m.IsOut()}
+	for _, part := range p.All() {
+		h.Copies = append(h.Copies, part.status())
+		if replica := part.Replica(); replica != nil {
+			m.LimitFixed(replica) // again, because a new leader may have missed it
+		}
+	}
+	return h
+}
+
+// status describes this node's replica.
+func (p *Partition) status() roster.Copy {
+	since, newest, r := p.begins.Load(), p.newest.Load(), p.Replica()
+	begins := since != 0 && time.Since(time.Unix(0, since)) < maxBegin
+	if newest == nil {
+		former, kept := p.heritage()
+		return roster.Copy{Begins: begins, Former: former, Kept: kept}
+	}
+	account := p.State.Account()
+	return roster.Copy{
+		Generation: newest.Generation,
+		Begins:     begins,
+		Replica:    r != nil || p.holds.Load(),
+		Halted:     p.ended.Load() == newest.Generation,
+		Leads:      r != nil && r.IsLeader(),
+		Entries:    account.Entries,
+		Used:       account.Used,
+	}
 }

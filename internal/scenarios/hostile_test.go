@@ -200,11 +200,11 @@ func (f *faulty) message(kind link.Kind) []byte {
 		m["Budget"] = f.near(uint64(f.known.Budget))
 		return marshalled(m)
 	case 18: // partitions
-		m := f.fields(2, "Copies", "Items", "Load", "View", "MakeRoom")
+		m := f.fields(2, "Copies", "Items", "Load")
 		m["Ask"] = 1 + f.IntN(9)
 		return marshalled(m)
-	case 21: // a report
-		return marshalled(f.fields(3, "ID", "Offset", "Rates", "Latency", "Problems", "Checksums", "Maps", "Events"))
+	case 21: // the leader's question
+		return marshalled(f.fields(3, "Table", "Partitioned", "Partitions", "TakeOver", "Known", "Events"))
 	}
 	b := []byte{byte(f.IntN(2)), byte(f.Uint32()), 1, 'p'} // reads of partitions
 	for range 1 + f.IntN(3) {
@@ -302,7 +302,7 @@ func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
 			m, err := imdgo.OpenPartitioned[string, string](c, "p")
 			ok(t, err)
 			ok(t, m.Set(ctx, "k", "v"))
-			kinds := []link.Kind{16, 17, 18, 19, 20, 21}
+			kinds := []link.Kind{16, 17, 18, 19, 20, 21, 22}
 			if lies {
 				kinds = append(kinds, 1, 2, 3, 4, 5)
 			}

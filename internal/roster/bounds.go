@@ -1,4 +1,4 @@
-package monitor
+package roster
 
 import (
 	"maps"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 const (
@@ -18,15 +19,21 @@ const (
 	maxNumber = 1e15
 	// maxCount bounds every count of a histogram, so that no sum overflows.
 	maxCount = 1 << 40
+	// maxMapBytes is about the maximum size of the maps in a report.
+	maxMapBytes = 100 << 10
+	// mapBytes is about the size of a map in a report without its name.
+	mapBytes = 250
+	// MaxPartitions is the maximum number of partitions.
+	MaxPartitions = 32
 )
 
 // The moments that JSON can hold, and that a person can read.
 var (
 	earliest = time.Unix(0, 0).UTC()
-	latest   = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+	latest   = time.Date(9999, 12, 30, 0, 0, 0, 0, time.UTC) // in every time zone
 )
 
-// arrive decodes the report of another node, or the leader's answer to one, and bounds everything
+// arrive decodes the report of another node, or the leader's question, and bounds everything
 // in it. Charts, metrics and JSON need finite numbers, years of four digits, and valid UTF-8. The
 // other node may have a fault, and its report reaches the consoles of all nodes.
 func arrive(b []byte, message any) error {
@@ -52,6 +59,8 @@ func bound(v reflect.Value) {
 		for i := range v.Len() {
 			bound(v.Index(i))
 		}
+	case reflect.Pointer:
+		bound(v.Elem())
 	case reflect.Map:
 		boundMap(v)
 	case reflect.Struct:
@@ -62,31 +71,44 @@ func bound(v reflect.Value) {
 func boundStruct(v reflect.Value) {
 	switch s := v.Addr().Interface().(type) {
 	case *time.Time:
-		if s.Before(earliest) {
+		if s.IsZero() {
+			*s = time.Time{}
+		} else if s.Before(earliest) {
 			*s = earliest
 		} else if s.After(latest) {
 			*s = latest
 		}
 		return
-	case *Member:
+	case *Figures:
 		for i, n := range s.Latency {
 			s.Latency[i] = min(n, maxCount)
 		}
-	case *report:
-		s.cutMaps()
+		s.CutMaps()
+	case *Standing: // these texts end up in logs and on terminals
+		s.Release, s.Zone = wire.Printable(s.Release), wire.Printable(s.Zone)
+	case *Row:
+		for _, text := range []*string{&s.NodeID, &s.Address, &s.Error, &s.Version, &s.Zone, &s.Slow} {
+			*text = wire.Printable(*text)
+		}
+	case *Holdings:
+		s.Share, s.Copies = max(s.Share, 0), s.Copies[:min(len(s.Copies), MaxPartitions)]
+	case *Copy:
+		s.Used, s.Entries = max(s.Used, 0), max(s.Entries, 0)
+	case *question:
+		s.Partitions = s.Partitions[:min(len(s.Partitions), MaxPartitions)]
 	}
 	for i := range v.NumField() {
 		bound(v.Field(i))
 	}
 }
 
-// cutMaps removes the last maps by name if there are too many, as the honest sender has done. The
-// view with the maps of all members must fit into a message.
-func (r *report) cutMaps() {
+// CutMaps removes the last maps by name if there are too many, so that all nodes report the same
+// ones. The table with the maps of all members must fit into a message.
+func (f *Figures) CutMaps() {
 	size := 0
-	for _, name := range slices.Sorted(maps.Keys(r.Maps)) {
+	for _, name := range slices.Sorted(maps.Keys(f.Maps)) {
 		if size += mapBytes + len(name); size >= maxMapBytes {
-			delete(r.Maps, name)
+			delete(f.Maps, name)
 		}
 	}
 }

@@ -1,6 +1,7 @@
-package monitor
+package roster
 
 import (
+	"cmp"
 	"encoding/json"
 	"math"
 	"strings"
@@ -14,32 +15,33 @@ import (
 )
 
 // hostile returns reports that no honest node sends.
-func hostile() []report {
+func hostile() []Report {
 	endless := Rates{math.Inf(1), math.Inf(-1), math.NaN(), math.MaxFloat64, -math.MaxFloat64}
-	return []report{
-		{Member: Member{ID: "\xff", Rates: endless, Latency: []uint64{math.MaxUint64}},
-			Maps: map[string]Map{"\xff": {Rates: endless}}},
+	return []Report{
+		{Standing: Standing{Zone: "\xff"}, Figures: &Figures{Rates: endless, Latency: []uint64{math.MaxUint64},
+			Maps: map[string]Map{"\xff": {Rates: endless}}}},
 		{Events: []journal.Event{{At: time.Unix(math.MinInt64, 0)},
 			{At: time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC), Text: "\xff"}}},
-		{Maps: map[string]Map{strings.Repeat("m", maxMapBytes): {}, "a": {}}},
+		{Figures: &Figures{Maps: map[string]Map{strings.Repeat("m", maxMapBytes): {}, "a": {}}}},
 	}
 }
 
 // checkBounded checks that two nodes with the same report can show their sums.
-func checkBounded(t *testing.T, r *report) {
+func checkBounded(t *testing.T, r *Report) {
 	t.Helper()
-	for _, m := range r.Maps {
-		r.Rates.add(m.Rates)
+	r.Figures = cmp.Or(r.Figures, new(Figures))
+	for _, m := range r.Figures.Maps {
+		r.Figures.Rates.Add(m.Rates)
 	}
-	r.Rates.add(r.Rates)
+	r.Figures.Rates.Add(r.Figures.Rates)
 	if _, err := json.Marshal(r); err != nil {
 		t.Error(err)
 	}
-	if n := float64(float32(r.Rates.Writes)); math.IsInf(n, 0) {
+	if n := float64(float32(r.Figures.Rates.Writes)); math.IsInf(n, 0) {
 		t.Error("the rate is infinite in the history")
 	}
 	var h history.History
-	h.Add(time.Now(), []history.Value{{Number: r.Rates.Hits}})
+	h.Add(time.Now(), []history.Value{{Number: r.Figures.Rates.Hits}})
 	if _, err := json.Marshal(h.Read(time.Now().Add(-time.Minute), time.Now(), time.Second)); err != nil {
 		t.Error(err)
 	}
@@ -51,18 +53,18 @@ func TestReportsAreBoundedOnArrival(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var got report
+		var got Report
 		if err := arrive(b, &got); err != nil {
 			t.Fatalf("report %d: %v", i, err)
 		}
 		checkBounded(t, &got)
-		if len(got.Maps) > 1 {
-			t.Errorf("report %d has %d maps, which take too much room in the view of all members", i, len(got.Maps))
+		if len(got.Figures.Maps) > 1 {
+			t.Errorf("report %d has %d maps, which take too much room in the table", i, len(got.Figures.Maps))
 		}
 	}
 }
 
-// FuzzReport decodes the report of another member, and the leader's answer to one.
+// FuzzReport decodes the report of another member, and the leader's question.
 func FuzzReport(f *testing.F) {
 	for _, r := range hostile() {
 		b, err := msgpack.Marshal(&r)
@@ -72,11 +74,11 @@ func FuzzReport(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var r report
+		var r Report
 		if arrive(b, &r) == nil {
 			checkBounded(t, &r)
 		}
-		var a answer
+		var a question
 		if arrive(b, &a) == nil {
 			if _, err := json.Marshal(&a); err != nil {
 				t.Error(err)
