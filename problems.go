@@ -3,6 +3,7 @@ package imdgo
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -123,7 +124,26 @@ func (c *Cache) ownProblems() (problems []monitor.Problem) {
 	for _, conflict := range c.node.Conflicts() {
 		add(conflict.Name, conflict.Name == "two_clusters", "%s", conflict.Text)
 	}
+	for _, text := range c.obstacles() {
+		add("handshake_fails", false, "%s", text)
+	}
 	return problems
+}
+
+// obstacles says why processes that run are missing. A leader speaks for all members.
+func (c *Cache) obstacles() []string {
+	texts := c.node.Obstacles()
+	if len(texts) == 0 {
+		return nil
+	}
+	for _, m := range c.Cluster().Members() {
+		if m.Error == "" && m.Role == monitor.RoleLeader && m.NodeID != c.node.ID() {
+			return nil
+		} else if m.Error == "" {
+			delete(texts, m.Address) // the member has connected to this node
+		}
+	}
+	return slices.Sorted(maps.Values(texts))
 }
 
 // entriesLost is the text of the problem with the same name.

@@ -24,6 +24,7 @@ var titles = map[string]string{
 	"drained":                "%s is out of service",
 	"entries_lost":           "The cluster has lost its entries",
 	"foreign_cluster":        "%s has met another service",
+	"handshake_fails":        "%s cannot talk to a process that runs",
 	"member_behind":          "%s is behind",
 	"member_slow":            "%s is slow",
 	"member_unreachable":     "%s does not answer",
@@ -47,8 +48,8 @@ var titles = map[string]string{
 // quiet are the problems with which the cluster works as well as ever. They make the headline
 // only if there is no other problem.
 var quiet = map[string]bool{"budget_misfit": true, "certificate_expires": true, "clock_differs": true,
-	"data_dirs_differ": true, "foreign_cluster": true, "port_open": true, "settings_differ": true,
-	"versions_differ": true}
+	"data_dirs_differ": true, "foreign_cluster": true, "handshake_fails": true, "port_open": true,
+	"settings_differ": true, "versions_differ": true}
 
 // titleOf returns a short sentence for a problem.
 func titleOf(p monitor.Problem, name func(id string) string) string {

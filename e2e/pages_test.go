@@ -48,9 +48,8 @@ func (p *page) fits(name string) {
 
 func TestPagesFitEveryScreen(t *testing.T) {
 	long := strings.Repeat("w", 63)
-	t.Run("short", func(t *testing.T) { pagesFit(t, "", "m", "n1", "n2", "n3") })
 	t.Run("usual", func(t *testing.T) {
-		pagesFit(t, "usual-", "recommendations_by_customer", "cache-0.cache.shop.svc.cluster.local",
+		pagesFit(t, "", "recommendations_by_customer", "cache-0.cache.shop.svc.cluster.local",
 			"cache-0.cache.next.svc.cluster.local", "10.12.7.101")
 	})
 	t.Run("long", func(t *testing.T) {

@@ -24,7 +24,7 @@ const CHECKS = [
   ['Clocks', ['clock_differs'], () => 'at most ' + span(Math.max(0.001, ...data.members.map(m => Math.abs(m.clock_offset_seconds)))) + ' apart'],
   ['Releases', ['versions_differ'], () => 'all ' + data.status.version],
   ['Settings', ['settings_differ', 'foreign_cluster', 'two_clusters', 'cluster_without_leader'], () => 'the same on all members'],
-  ['Network port', ['port_open', 'certificate_expires'], () => 'protected, or on this machine only'],
+  ['Network port', ['port_open', 'handshake_fails', 'certificate_expires'], () => 'protected, or on this machine only'],
 ]
 
 /** health answers: What is wrong, and what if these members stopped? */

@@ -71,7 +71,7 @@ func summary(to printer, s *openapi.Status, all roster) {
 	}
 	to.printf("leader   %s, term %d\n", cmp.Or(all.name(s.Leader), "none"), s.Term)
 	to.printf("members  %d voters, %d others, %d do not answer\n", s.Voters, s.NonVoters, s.Unreachable)
-	to.printf("memory   entries take %s of %s, and the cache %s of %s on %s\n",
+	to.printf("memory   replicated maps take %s of %s, and the cache %s of %s on %s\n",
 		mib(s.EntryBytes), mib(s.EntryBudget), mib(s.AccountedBytes), mib(s.BudgetBytes), all.name(s.NodeID))
 	to.printf("entries  %s in %d maps\n", grouped(s.Entries), s.Maps)
 }
@@ -152,6 +152,27 @@ func limitOf(m openapi.Map) string {
 		limits = append(limits, mib(m.MaxBytes))
 	}
 	return cmp.Or(strings.Join(limits, ", "), "none")
+}
+
+func (c *cli) partitions([]string) error {
+	var found struct {
+		Partitions []openapi.Partition `json:"partitions"`
+	}
+	all, err := c.roster()
+	if err == nil {
+		err = c.fetch("/v1/partitions", "partitions", &found)
+	}
+	if err != nil {
+		return err
+	}
+	return c.show(found, func(to printer) {
+		table(to, "PARTITION|ENTRIES|SIZE|LEADER|COPIES|ON", func(row func(...any)) {
+			for _, p := range found.Partitions {
+				row(p.Number, grouped(p.Entries), mib(p.Bytes), all.name(p.Leader),
+					fmt.Sprint(len(p.Copies), " of ", p.Wanted), members.Rename(strings.Join(p.Copies, " "), all.name))
+			}
+		})
+	})
 }
 
 func (c *cli) events([]string) error {

@@ -39,6 +39,10 @@ var uses = []use{
 	{line: "top -n 1", says: "follower"},
 	{line: "verify", says: "member"},
 	{line: "maps", says: "S3FIFO"},
+	{line: "partitions", says: "n3", prepare: func(c *imdgotest.Cluster) {
+		m, _ := imdgo.OpenPartitioned[int, int](c.Node("n1").Cache, "m")
+		_ = m.Set(context.Background(), 1, 1)
+	}},
 	{line: "keys", says: "user/42"},
 	{line: "get user/42", says: "Ada"},
 	{line: "ttl user/42"},

@@ -86,3 +86,6 @@ func (l *leaders) seen() uint64 {
 
 // DiskError returns why this node could not write to its log on disk lately, nil if it could.
 func (n *Node) DiskError() error { return n.cfg.Measure.Disk.Err() }
+
+// Obstacles says, by address, why this node cannot talk to processes that run.
+func (n *Node) Obstacles() map[string]string { return n.port.Obstacles() }

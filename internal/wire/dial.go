@@ -37,13 +37,15 @@ func (p *Port) Dial(parent context.Context, addr string, purpose Purpose,
 func (p *Port) connect(ctx context.Context, addr string, g Greeting) (*conn, Greeting, error) {
 	nc, err := p.cfg.Network.Dial(ctx, addr)
 	if err != nil {
+		p.noteHandshake(addr, nil)
 		return nil, g, err
 	}
 	c := p.track(nc)
 	if c == nil {
 		return nil, g, net.ErrClosed
 	}
-	if err := p.greet(ctx, c, addr, &g); err != nil {
+	err = p.greet(ctx, c, addr, &g)
+	if p.noteHandshake(addr, err); err != nil {
 		_ = c.Close()
 		return nil, g, err
 	}
@@ -73,7 +75,7 @@ func (p *Port) greet(ctx context.Context, c *conn, addr string, g *Greeting) err
 	}
 	p.foreign.answered(addr, c.RemoteAddr(), name)
 	if r.rejection != Admitted {
-		return &RejectedError{Addr: addr, Reason: r.rejection}
+		return &RejectedError{Addr: addr, Reason: r.rejection, cluster: name}
 	}
 	p.pending.admitted(c.RemoteAddr())
 	g.Version, g.Peer = r.version, r.incarnation

@@ -19,6 +19,7 @@ type Port struct {
 	pending *pending
 	foreign *foreign
 	refused *refused
+	blocked obstacles
 	counts  counts
 	running panics.Group // the accept loop and the goroutine of each inbound connection, which also runs Serve
 
@@ -37,6 +38,7 @@ func Open(cfg Config) *Port {
 	p.pending = newPending(p.cfg.MaxHandshakes)
 	p.foreign = newForeign(p.cfg.ClusterName, p.cfg.Logger)
 	p.refused = newRefused(p.cfg.TLS, p.cfg.Logger)
+	p.blocked.at = make(map[string]obstacle)
 	p.running.Fail = cfg.Fail
 	p.ctx, p.stop = context.WithCancel(context.Background())
 	if p.cfg.Listener != nil {

@@ -37,7 +37,7 @@ func newRefused(t *TLS, log hclog.Logger) *refused {
 // record counts the connection with another node if TLS has refused the connection, and reports
 // whether it has. It logs a warning, unless it has just logged one about the same address.
 func (r *refused) record(address string, err error) bool {
-	if !errors.As(err, new(untrusted)) && !errors.Is(err, errOneSided) && !isAlert(err) {
+	if !isRefusal(err) {
 		return false
 	}
 	r.mu.Lock()
@@ -52,6 +52,10 @@ func (r *refused) record(address string, err error) bool {
 	r.warned[address] = now
 	r.log.Warn(r.warning, "event", "tls_refused", "address", address, "reason", err)
 	return true
+}
+
+func isRefusal(err error) bool {
+	return errors.As(err, new(untrusted)) || errors.Is(err, errOneSided) || isAlert(err)
 }
 
 // remoteAlert and localAlert are the operations with which crypto/tls returns the alerts of TLS, as

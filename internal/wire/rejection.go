@@ -49,6 +49,8 @@ var errOneSided = errors.New(OneSidedTLS.String() + ": set WithSecret or WithTLS
 type RejectedError struct {
 	Addr   string
 	Reason Rejection
+
+	cluster string // of the other node, if the reason is WrongName
 }
 
 // Error returns the address and the reason.

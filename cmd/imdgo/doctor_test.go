@@ -1,0 +1,65 @@
+package main
+
+import (
+	"crypto/tls"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testca"
+)
+
+// A process runs at the address of a member, and the cluster cannot talk to it. Every member of the
+// cluster names the cause and the cure, until the cause is gone.
+func TestDoctorNamesTheCause(t *testing.T) {
+	for cause, want := range map[string]string{
+		"hang":        "n3:6701 accepts connections, and does not answer: its process probably hangs",
+		"service":     `n3:6701 belongs to the cluster "billing", and this node to "default": give each service`,
+		"certificate": "the other side's certificate is not valid yet, or expired: compare the clocks, or replace",
+	} {
+		t.Run(cause, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { diagnose(t, cause, want) }) })
+	}
+}
+
+func diagnose(t *testing.T, cause, want string) {
+	ca := testca.New("shop")
+	validFor := func(d time.Duration) imdgo.Option {
+		return imdgo.WithTLS(&tls.Config{RootCAs: testca.Pool(ca),
+			Certificates: []tls.Certificate{ca.IssueUntil(time.Now().Add(d), "n1", "n2", "n3")}})
+	}
+	c := imdgotest.NewCluster(t, 3, imdgotest.With(validFor(1000*time.Hour),
+		imdgo.WithDeadMemberTimeout(15*time.Second)))
+	says := func(want string) {
+		t.Helper()
+		time.Sleep(12 * time.Second)
+		for _, name := range []string{"n1", "n2"} {
+			_, out := against(t, admin.Handler(c.Node(name).Cache).ServeHTTP, "doctor")
+			if !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
+				t.Errorf("%s does not say %q: %s", name, want, out)
+			}
+		}
+	}
+	c.Kill("n3")
+	end := c.Kill
+	switch cause {
+	case "hang":
+		c.Net().Revive("n3")
+		_, err := c.Net().Node("n3").Listen("n3:6701")
+		check(t, err)
+		end = c.Net().Kill
+	case "service":
+		c.Start("n3", imdgo.WithClusterName("billing"))
+	case "certificate":
+		c.Start("n3", validFor(-time.Minute))
+	}
+	says(want)
+	says("members_missing") // the cluster has removed the member
+	says(want)
+	end("n3")
+	c.Start("n3")
+	says("Nothing is wrong")
+}
