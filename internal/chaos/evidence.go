@@ -48,16 +48,18 @@ type hunted struct {
 	Seconds float64 // until the first violation
 	Found   string  // the violation; empty: none
 	Seed    uint64
+	From    uint64 // the first seed of the search
+	Runs    int64  // 0: not counted
 }
 
 // productCommit returns the newest commit that changes the code of imdgo itself.
 func productCommit(ctx context.Context) (string, error) {
 	paths := []string{"--", ":(top,glob)*.go", ":(top,exclude,glob)**/*_test.go"}
-	for _, p := range []string{"go.mod", "fsm", "eviction", "snapshot", "forward", "internal/clock", "internal/cluster",
-		"internal/command", "internal/datadir", "internal/group",
-		"internal/link", "internal/logstore", "internal/memory", "internal/members", "internal/node",
-		"internal/proposer", "internal/raftrpc", "internal/value", "internal/wait", "internal/wire"} {
+	for _, p := range []string{"go.mod", "fsm", "eviction", "snapshot", "forward", "internal"} {
 		paths = append(paths, ":(top)"+p)
+	}
+	for _, p := range []string{"chaos", "lint", "processes", "scenarios"} {
+		paths = append(paths, ":(top,exclude)internal/"+p)
 	}
 	out, err := exec.CommandContext(ctx, "git", append([]string{"log", "-1", "--format=%h"}, paths...)...).Output()
 	if err != nil {
@@ -220,24 +222,30 @@ func (e evidence) bugTable(b *strings.Builder) {
 	fmt.Fprintf(b, `
 ## Planted bugs
 
-A search that finds nothing proves little, unless it finds known bugs. %d of %d planted bugs were found. The slowest search took %.0f s on two cores. The same run without the bug had no violation.
+A search that finds nothing proves little, unless it finds known bugs. %d of %d planted bugs were found. The slowest search took %.0f s on two cores, which other programs used as well. The same run without the bug had no violation.
+
+Each bug is a [patch](../internal/chaos/bugs/bugs.txt) that the harness applies when it builds. A search begins at seed 1, unless its row names another seed. Such a seed has found the bug before, so the seconds of that row do not say how hard the bug is to find. The seed does: a search from seed 1 needs at most about that many runs.
 
 A *stream* is a number that one client writes, and that only grows.
 
-| with this bug, … | seconds | found as |
-|---|---|---|
+| with this bug, … | commit | runs | seconds | found as |
+|---|---|---|---|---|
 `, found, len(bugs.All), slowest)
 	for _, planted := range bugs.All {
 		i := slices.IndexFunc(e.Bugs, func(h hunted) bool { return h.Bug == planted.Name })
-		switch {
-		case i < 0:
-			fmt.Fprintf(b, "| %s | | not searched yet |\n", planted.Text)
-		case e.Bugs[i].Found == "":
-			fmt.Fprintf(b, "| %s | %.0f | not found |\n", planted.Text, e.Bugs[i].Seconds)
-		default:
-			fmt.Fprintf(b, "| %s | %.0f | %s |\n", planted.Text, e.Bugs[i].Seconds,
-				strings.ReplaceAll(e.Bugs[i].Found, "|", "/"))
+		if i < 0 {
+			fmt.Fprintf(b, "| %s | | | | not searched yet |\n", planted.Text)
+			continue
 		}
+		h, runs := e.Bugs[i], ""
+		if h.Runs > 0 {
+			runs = thousands(h.Runs)
+		}
+		if h.From > 1 {
+			runs += fmt.Sprint(" from seed ", h.From)
+		}
+		fmt.Fprintf(b, "| %s | %s | %s | %.0f | %s |\n", planted.Text, h.Commit, runs, h.Seconds,
+			cmp.Or(strings.ReplaceAll(h.Found, "|", "/"), "not found"))
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/chaos/bugs"
@@ -32,19 +33,23 @@ func hunt(ctx context.Context, o options) error {
 		old := slices.IndexFunc(e.Bugs, func(h hunted) bool { return h.Bug == b.Name })
 		searched := o.record && old >= 0 && e.Bugs[old].Commit == commit &&
 			(e.Bugs[old].Found != "" || e.Bugs[old].Seconds >= maxHunt.Seconds())
-		if o.bug != "" && o.bug != b.Name || o.bug == "" && searched {
+		if o.bug != "" && !slices.Contains(strings.Split(o.bug, ","), b.Name) || o.bug == "" && searched {
 			continue
 		}
 		program, err := build(ctx, o, b.Name)
 		if err != nil {
 			return err
 		}
-		h := huntOne(ctx, program, correct, b, o)
+		search := o
+		if o.again && old >= 0 {
+			search.seed = e.Bugs[old].Seed
+		}
+		h := huntOne(ctx, program, correct, b, search)
 		h.Commit = commit
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		fmt.Printf("%2d of %d  %-28s %6.1f s  %s\n", i+1, len(bugs.All), b.Name, h.Seconds, h.Found)
+		fmt.Printf("%2d of %d  %-28s %6.1f s %4d runs  %s\n", i+1, len(bugs.All), b.Name, h.Seconds, h.Runs, h.Found)
 		_ = os.Remove(program)
 		if !o.record {
 			continue
@@ -67,10 +72,10 @@ func huntOne(ctx context.Context, program, correct string, b bugs.Bug, o options
 	o.seed = max(o.seed, 1)
 	limit, cancel := context.WithTimeout(ctx, min(maxHunt, o.length))
 	defer cancel()
-	h := hunted{Bug: b.Name, Place: b.Place}
+	h := hunted{Bug: b.Name, Place: b.Place, From: o.seed}
 	for began := time.Now(); limit.Err() == nil; {
 		t := search(limit, program, o, 1, func(*totals) {})
-		h.Seconds = time.Since(began).Seconds()
+		h.Seconds, h.Runs = time.Since(began).Seconds(), h.Runs+t.Runs
 		if len(t.Violations) == 0 {
 			break
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/datadir"
+	"github.com/inelpandzic/imdgo/internal/fault"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/link"
 )
@@ -60,6 +61,7 @@ func (n *Node) goOn(m *cluster.Member) (next *cluster.Member, err error) {
 	id := begins.Identity
 	n.cfg.Logger.Warn("this node goes on without the missing voters, as another cluster", "event", "recovered",
 		"former", former, "cluster", id.Cluster())
+	fault.At("cluster ended", n.cfg.Clock)
 	if n.dir == nil {
 		n.process.Recovered(former, id.Incarnation, n.cfg.Clock.Now())
 		return n.beginAs(id, func(id *group.Identity, hub *link.Hub) (*group.Replica, error) {

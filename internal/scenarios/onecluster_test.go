@@ -362,6 +362,26 @@ func TestDifferentListsFormOneCluster(t *testing.T) {
 	}
 }
 
+// The same in a divided network. Each half is a majority of one list, and knows of the other list.
+func TestHalvesWithBothListsFoundNoCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 0)
+		old, next := imdgo.WithMembers("n1", "n2", "n3"), imdgo.WithMembers("n2", "n3", "n4")
+		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4"})
+		c.Start("n1", old)
+		c.Start("n2", next)
+		c.Start("n3", old)
+		c.Start("n4", next)
+		time.Sleep(10 * time.Second)
+		if all := writers(t, c); len(all) > 0 {
+			t.Errorf("%d clusters take writes: %v", len(all), all)
+		}
+		c.Heal()
+		c.WaitReady()
+		wantOneWriter(t, c)
+	})
+}
+
 // The list a, b, c becomes b, c, d, one node after the other. The votes follow the list, and no
 // entry is lost.
 func TestVotesFollowTheList(t *testing.T) {

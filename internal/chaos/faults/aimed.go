@@ -21,6 +21,7 @@ var points = map[string][]Action{
 	"read confirmed":   {Halt},
 	"log trimmed":      {Die}, // a log that is not trimmed for a second exceeds the memory budget
 	"node added":       {Halt, Die},
+	"cluster ended":    {Halt},
 	"vote given":       {Halt, Die},
 	"leader watched":   {Halt, Repeat}, // repeated: a follower stands for election without a reason
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/chaos/workload"
+	"github.com/inelpandzic/imdgo/internal/fault"
 )
 
 // Config describes a history.
@@ -45,26 +46,15 @@ type Result struct {
 
 // Play plays a history. Call it in a synctest bubble.
 func Play(cfg Config) (r Result, check func(*Result)) {
-	w := &world{
-		network: imdgotest.NewNet(),
-		clock:   imdgotest.NewClock(),
-		names:   &nameServer{},
-		dir:     cfg.Dir,
-		log:     cfg.Log,
-		start:   time.Now(),
-		silent:  map[netip.Addr]bool{},
-		owners:  map[string]*service{},
-	}
+	w := newWorld(cfg)
 	p := &planner{Rand: rand.New(rand.NewPCG(cfg.Seed, 3)), world: w}
-	r.Kinds = map[string]int{}
-	tell := func(format string, args ...any) {
-		r.Story = append(r.Story, fmt.Sprintf("%7.1f s  ", time.Since(w.start).Seconds())+fmt.Sprintf(format, args...))
+	p.drawWorld()
+	if p.singly {
+		p.planSingly(w.services[0])
+	} else {
+		p.plan()
 	}
-	p.drawServices()
-	for _, s := range w.services {
-		tell("%v", s)
-	}
-	p.plan()
+	fault.Aim(w.reached)
 	ctx, cancel := context.WithCancel(context.Background())
 	var clients sync.WaitGroup
 	var all []*workload.Recorded
@@ -85,38 +75,12 @@ func Play(cfg Config) (r Result, check func(*Result)) {
 		}
 		clients.Go(func() { s.look(ctx) })
 	}
-	for i, e := range p.events {
-		if len(cfg.Only) > 0 && !slices.Contains(cfg.Only, i+1) {
-			continue
-		}
-		time.Sleep(time.Until(w.start.Add(e.at)))
-		tell("%s", e.text)
-		r.Events = append(r.Events, i+1)
-		if e.kind != "" {
-			r.Kinds[e.kind]++
-		}
-		e.do()
-	}
-	time.Sleep(time.Until(w.start.Add(p.now)))
+	r.Events, r.Kinds = p.play(cfg.Only)
 	p.repair()
-	problems := make([]string, len(w.services))
-	var recovering sync.WaitGroup
-	for i, s := range w.services {
-		tell("everything is repaired, and only the members of %s run: %s", s.title(), namesOf(s.list))
-		recovering.Go(func() {
-			if problems[i] = s.recovers(); problems[i] == "" {
-				problems[i] = s.lostWrite()
-			}
-		})
-	}
-	recovering.Wait()
-	for _, s := range w.services {
-		problems = append(problems, w.twoClusters(s))
-	}
+	text := w.verdict()
 	cancel()
 	clients.Wait()
-	if text := cmp.Or(append([]string{w.mixed}, problems...)...); text != "" {
-		tell("%s", text)
+	if r.Story = w.story; text != "" {
 		r.Violation = &workload.Violation{Text: text, Calls: r.Story}
 	} else {
 		for _, recorded := range all {
@@ -148,79 +112,71 @@ func Play(cfg Config) (r Result, check func(*Result)) {
 	}
 }
 
-// drawServices draws one or two services.
-func (p *planner) drawServices() {
-	namespaces := []string{"production", "staging"}
-	names := []string{"shop", "orders"}
-	if p.IntN(3) == 0 {
-		names[1] = "shop" // in another namespace
+func newWorld(cfg Config) *world {
+	return &world{
+		network: imdgotest.NewNet(),
+		clock:   imdgotest.NewClock(),
+		names:   &nameServer{rand: rand.New(rand.NewPCG(cfg.Seed, 4))},
+		seed:    cfg.Seed,
+		dir:     cfg.Dir,
+		log:     cfg.Log,
+		start:   time.Now(),
+		step:    make(chan string),
+		silent:  map[netip.Addr]bool{},
+		owners:  map[string]*service{},
+		seen:    map[string]time.Duration{},
 	}
-	for i := range 1 + p.IntN(3)/2 {
-		s := &service{
-			world:       p.world,
-			name:        names[i],
-			namespace:   namespaces[i],
-			first:       "ap"[i],
-			form:        []form{byName, byName, byName, byDNS, bySRV}[p.IntN(5)],
-			durable:     p.IntN(4) == 0,
-			moves:       p.IntN(2) == 0,
-			zones:       p.IntN(3) == 0,
-			deadTimeout: []time.Duration{15 * time.Second, time.Minute}[p.IntN(2)],
-			further:     settings[p.IntN(len(settings))],
+}
+
+// tell adds a line to the story.
+func (w *world) tell(format string, args ...any) {
+	w.story = append(w.story, fmt.Sprintf("%8.3f s  ", time.Since(w.start).Seconds())+fmt.Sprintf(format, args...))
+}
+
+// play lets the events happen, see [Config.Only]. It returns their numbers, and counts their kinds.
+func (p *planner) play(only []int) (numbers []int, kinds map[string]int) {
+	kinds = map[string]int{}
+	last, judge := p.start, func() {}
+	for i, e := range p.events {
+		if len(only) == 0 || slices.Contains(only, i+1) {
+			judge()
+			judge = func() {}
+			if e.kind != "" {
+				kinds[e.kind]++
+				if in := e.service.intact(); in != nil && time.Since(last) >= maxView {
+					judge = func() { in.judge(e) }
+				}
+			}
+			p.tell("%s", e.text)
+			numbers = append(numbers, i+1)
+			e.do()
+			last = time.Now()
 		}
-		s.kept = map[string]span{}
-		size := []int{1, 1, 2, 3, 3, 3, 4, 5, 7}[p.IntN(9)]
-		if s.form != byName {
-			s.expect = size/2 + 1
-			s.moves = s.form == bySRV || !s.durable // without a name of its own, a data directory needs its address
-		}
-		for range size {
-			s.list = append(s.list, s.newMember())
-		}
-		p.services = append(p.services, s)
+		p.await(e.pause, e.steps)
 	}
+	judge()
+	return numbers, kinds
 }
 
-func (s *service) String() string {
-	text := fmt.Sprintf("%s has the members %s by %s", s.title(), namesOf(s.list), s.form)
-	if s.expect > 0 {
-		text += fmt.Sprintf(", WithExpect(%d)", s.expect)
+// verdict waits until the services work again. It returns the first broken promise, "" if there is
+// none.
+func (w *world) verdict() string {
+	if text := w.failure.Load(); text != nil {
+		return *text
 	}
-	text += fmt.Sprintf(", WithDeadMemberTimeout(%v)", s.deadTimeout)
-	if s.durable {
-		text += ", data directories"
+	problems := make([]string, len(w.services))
+	var recovering sync.WaitGroup
+	for i, s := range w.services {
+		w.tell("everything is repaired, and only the members of %s run: %s", s.title(), namesOf(s.list))
+		recovering.Go(func() {
+			if problems[i] = s.recovers(); problems[i] == "" {
+				problems[i] = cmp.Or(s.twoClusters(), s.lostWrite())
+			}
+		})
 	}
-	if s.zones {
-		text += ", three zones"
-	}
-	return text + s.further.text
-}
-
-func (s *service) title() string {
-	if len(s.services) > 1 && s.services[0].name == s.services[1].name {
-		return s.name + " in " + s.namespace
-	}
-	return s.name
-}
-
-func (s *service) zone(i int) string {
-	if !s.zones {
-		return ""
-	}
-	return fmt.Sprint("zone-", 1+i%3)
-}
-
-// newMember returns a node for the list of members.
-func (s *service) newMember() *node {
-	n := &node{
-		service: s,
-		name:    string(s.first + byte(s.named)),
-		host:    fmt.Sprint("node-", s.named+1),
-		zone:    s.zone(s.named),
-	}
-	s.named++
-	s.nodes = append(s.nodes, n)
-	return n
+	recovering.Wait()
+	problem := cmp.Or(problems...)
+	return *cmp.Or(w.failure.Load(), &problem)
 }
 
 // repair ends all faults. Then exactly the members run, with the same list.
@@ -232,7 +188,7 @@ func (p *planner) repair() {
 			}
 			if !slices.Contains(s.list, n) {
 				n.crash(false)
-			} else if n.members != fmt.Sprint(s.option(s.list)) {
+			} else if !slices.Equal(n.members, s.list) || n.isDrained() {
 				n.stop()
 			}
 		}

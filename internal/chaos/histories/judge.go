@@ -97,9 +97,9 @@ func (s *service) observe(n *node, cluster string, w write, acknowledged bool) {
 		return
 	}
 	if owner := s.owners[cluster]; owner == nil {
-		s.owners[cluster] = s
-	} else if owner != s && s.mixed == "" {
-		s.mixed = fmt.Sprintf("mixed services: %s of %s has the entries of %s after %.1f s", n.name, s.title(),
+		s.owners[cluster], s.seen[cluster] = s, w.to
+	} else if owner != s {
+		s.fail("mixed services: %s of %s has the entries of %s after %.1f s", n.name, s.title(),
 			owner.title(), w.to.Seconds())
 	}
 }
@@ -118,6 +118,7 @@ func (s *service) look(ctx context.Context) {
 					Value:   1,
 					Timeout: lookEvery / 2,
 				})
+				n.countVoters()
 			})
 		}
 		all.Wait()
@@ -126,17 +127,25 @@ func (s *service) look(ctx context.Context) {
 }
 
 // twoClusters returns a text if a cluster of a service took a write while another one took writes
-// just before and just after that, although nothing had separated the nodes for a while.
-func (w *world) twoClusters(s *service) string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+// just before and just after that, or if a cluster with entries gave way to another one, although
+// the guarantees allowed only one cluster.
+func (s *service) twoClusters() string {
+	s.mu.Lock()
+	all, unions := s.writes, s.unions
+	s.mu.Unlock()
+	for _, at := range unions {
+		if !s.wereSeparated(span{at, at}) {
+			return fmt.Sprintf("two clusters of %s: one with entries gave way to an older one at %.1f s", s.title(),
+				at.Seconds())
+		}
+	}
 	clusters := map[string][]write{} // in the order of their ends
-	for _, x := range w.writes {
+	for _, x := range all {
 		if x.node.service == s {
 			clusters[x.cluster] = append(clusters[x.cluster], x)
 		}
 	}
-	for _, x := range w.writes {
+	for _, x := range all {
 		for other, writes := range clusters {
 			if x.node.service != s || other == x.cluster {
 				continue
@@ -148,7 +157,8 @@ func (w *world) twoClusters(s *service) string {
 			for after < len(writes) && writes[after].from <= x.to {
 				after++
 			}
-			if before < 0 || after == len(writes) || s.wereSeparated(span{writes[before].from, writes[after].to}) {
+			if before < 0 || after == len(writes) ||
+				s.mayBeTwo(x.cluster, other, span{writes[before].from, writes[after].to}) {
 				continue
 			}
 			return fmt.Sprintf("two clusters of %s: %s took a write on %s at %.1f s, and %s on %s at %.1f s and on "+

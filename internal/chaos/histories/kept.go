@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/chaos/call"
-	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // An acknowledged write survives if at most half of the voters lose their memory after it, of the
@@ -25,15 +24,10 @@ type losses struct {
 	kept   map[string]span // the acknowledged writes, by key
 	ends   []time.Duration // when processes have ended, and lost their memory
 	voters []voters
+	unions []time.Duration // when nodes have given way to an older cluster
 }
 
-// voters is the number of voters that a node knew at one moment.
-type voters struct {
-	at    time.Duration
-	count int
-}
-
-// keep writes an entry, and counts the voters.
+// keep writes an entry.
 func (s *service) keep(n *node, number int) {
 	s.mu.Lock()
 	caller, cache := n.caller, n.cache
@@ -43,27 +37,12 @@ func (s *service) keep(n *node, number int) {
 	if cache == nil {
 		return
 	}
-	for _, m := range cache.Cluster().Members() {
-		complete = complete && (m.Error == "" || m.Role == monitor.RoleNonVoter)
-	}
+	_, silent := votersOf(cache)
 	a := caller.Do(&call.Call{Kind: call.Set, Map: keptMap, Keys: []string{key}, Value: 1, Timeout: lookEvery / 2})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if a.Outcome == call.Done && complete {
+	if a.Outcome == call.Done && complete && silent == 0 {
 		s.kept[key] = span{from, time.Since(s.start)}
-	}
-	for _, n := range s.nodes {
-		count := 0
-		if n.cache != nil {
-			for _, m := range n.cache.Cluster().Members() {
-				if m.Role != monitor.RoleNonVoter {
-					count++
-				}
-			}
-		}
-		if count > 0 {
-			s.voters = append(s.voters, voters{time.Since(s.start), count})
-		}
 	}
 }
 

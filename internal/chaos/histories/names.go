@@ -1,8 +1,10 @@
 package histories
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
@@ -18,8 +20,10 @@ type nameServer struct {
 	records map[string][]netip.Addr // the right ones, by full name
 	answers map[string][]netip.Addr // behind the records while old is true
 	old     bool
-	most    int // addresses in an answer; 0: all
-	asked   int // look-ups so far
+	most    int    // addresses in an answer; 0: all
+	limit   int    // the same for the whole history
+	port    uint16 // in SRV records
+	rand    *rand.Rand
 }
 
 // set replaces all records.
@@ -63,10 +67,9 @@ func (v view) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, erro
 	if len(ips) == 0 {
 		return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
 	}
-	if v.most > 0 && v.most < len(ips) {
-		v.asked++
-		first := v.asked % len(ips)
-		ips = append(ips[first:], ips[:first]...)[:v.most]
+	if most := cmp.Or(v.most, v.limit); most > 0 && most < len(ips) {
+		v.rand.Shuffle(len(ips), func(i, j int) { ips[i], ips[j] = ips[j], ips[i] })
+		ips = ips[:most]
 	}
 	return ips, nil
 }
@@ -79,7 +82,7 @@ func (v view) LookupSRV(_ context.Context, _, _, name string) (string, []*net.SR
 	var all []*net.SRV
 	for host := range v.answers {
 		if strings.HasSuffix(host, "."+v.full(name)) {
-			all = append(all, &net.SRV{Target: host + ".", Port: port})
+			all = append(all, &net.SRV{Target: host + ".", Port: v.port})
 		}
 	}
 	slices.SortFunc(all, func(a, b *net.SRV) int { return strings.Compare(a.Target, b.Target) })

@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"math/rand/v2"
 	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -26,8 +28,14 @@ type world struct {
 	log      slog.Handler
 	start    time.Time
 	ending   sync.WaitGroup // the processes that were killed
+	seed     uint64
+	latency  time.Duration          // of the slowest link
+	between  time.Duration          // how long a node that goes on with its entries belongs to no cluster
+	step     chan string            // see steps
+	failure  atomic.Pointer[string] // the first promise that was broken during the events
 
 	// The goroutine that plays the events owns these fields.
+	story    []string
 	cuts     []func(from, to *node) bool
 	silent   map[netip.Addr]bool // machines that do not even refuse connections
 	divided  []span              // when there were cuts
@@ -36,7 +44,7 @@ type world struct {
 	mu     sync.Mutex // guards the fields below, and the processes of all nodes
 	owners map[string]*service
 	writes []write
-	mixed  string // the first node that had entries of the other service
+	seen   map[string]time.Duration // when each cluster was first seen
 }
 
 // span is a part of a run.
@@ -58,10 +66,15 @@ type service struct {
 	zones       bool
 	short       bool // the list has had one or two names
 	shrunk      bool // a name was taken from the list
-	further     setting
-	first       byte // of the members' names in the story
-	named       int  // members so far
-	losses           // guarded by mu
+	mixed       bool // the nodes began with two lists, and no deployment has followed yet
+	changes     bool // the list changes
+	drained     bool
+	keepsOld    bool
+	maxVoters   int
+	dismissals  []span // when a voter may have been given up on purpose, by Close or Recover
+	first       byte   // of the members' names in the story
+	named       int    // members so far
+	losses             // guarded by mu
 }
 
 // form is the form of a service's list of members.
@@ -72,15 +85,6 @@ const (
 	byDNS  form = "dns:"
 	bySRV  form = "srv:"
 )
-
-// setting is an option that some services have.
-type setting struct {
-	text string
-	opts []imdgo.Option
-}
-
-// settings are those that a history chooses from. The first one is nothing.
-var settings = []setting{{}}
 
 // node is a member of a service, or a process beyond its list. It can run several times.
 type node struct {
@@ -94,13 +98,12 @@ type node struct {
 	planned netip.Addr
 	given   []*node // the list of its last start
 
-	// The goroutine that plays the events owns these fields.
-	addr    netip.Addr
-	members string // the list of its present process
+	addr netip.Addr // owned by the goroutine that plays the events
 
-	number int // of the present process, counted from 1
-	cache  *imdgo.Cache
-	caller *call.Caller
+	members []*node // the list of the present process
+	number  int     // of the present process, counted from 1
+	cache   *imdgo.Cache
+	caller  *call.Caller
 }
 
 // option returns the list for WithMembers.
@@ -123,9 +126,11 @@ func (n *node) run(list []*node, addr netip.Addr) {
 	for _, o := range n.world.nodes() {
 		if o.addr == addr {
 			o.addr = netip.Addr{}
+		} else if o.addr.IsValid() {
+			n.network.Delay(addr.String(), o.addr.String(), n.distance(addr, o.addr))
 		}
 	}
-	n.addr, n.members = addr, fmt.Sprint(n.option(list))
+	n.addr = addr
 	delete(n.silent, addr)
 	n.network.Revive(addr.String())
 	n.connect()
@@ -134,26 +139,38 @@ func (n *node) run(list []*node, addr netip.Addr) {
 	opts := []imdgo.Option{imdgo.WithMembers(n.option(list)...), imdgo.WithResolver(names),
 		imdgo.WithNetwork(machine{n.network.Node(addr.String()), names}),
 		imdgo.WithClock(n.clock.Node(n.name)), imdgo.WithMemoryLimit(4 << 20),
-		imdgo.WithDeadMemberTimeout(n.deadTimeout), imdgo.WithZone(n.zone),
-		imdgo.WithLogger(slog.New(n.log).With("node", n.name)), imdgo.WithBindAddr(at(addr))}
+		imdgo.WithDeadMemberTimeout(n.deadTimeout), imdgo.WithZone(n.zone), imdgo.WithMaxVoters(n.maxVoters),
+		imdgo.WithLogger(slog.New(listener{n.log, n}).With("node", n.name)), imdgo.WithBindAddr(at(addr))}
 	if n.host != "" && n.form != byDNS {
 		opts = append(opts, imdgo.WithAdvertiseAddr(n.host+"."+n.service.name))
 	}
 	if n.form != byName {
 		opts = append(opts, imdgo.WithExpect(n.expect))
 	}
+	if n.keepsOld {
+		opts = append(opts, imdgo.WithOldEntries())
+	}
+	if n.form == byName && n.title() != n.service.name { // equal lists cannot tell the services apart
+		opts = append(opts, imdgo.WithClusterName(n.namespace))
+	}
 	if n.durable {
 		n.ending.Wait() // a killed process still has its data directory
 		opts = append(opts, imdgo.WithDataDir(filepath.Join(n.dir, n.name)))
 	}
-	cache, err := imdgo.New(append(opts, n.further.opts...)...)
+	cache, err := imdgo.New(opts...)
 	if err != nil {
 		panic(fmt.Sprintf("starting %s: %v", n.name, err)) // that is a violation as well
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.number++
-	n.cache, n.caller = cache, call.NewCaller(cache)
+	n.cache, n.caller, n.members = cache, call.NewCaller(cache), list
+}
+
+// distance returns the latency of a link. Most links are fast.
+func (w *world) distance(a, b netip.Addr) time.Duration {
+	x, y := uint64(a.As4()[3]), uint64(b.As4()[3])
+	return w.latency >> rand.New(rand.NewPCG(w.seed, max(x, y)<<8|min(x, y))).IntN(5)
 }
 
 // process returns the cache of a node, nil if the node does not run.
@@ -192,6 +209,8 @@ func (n *node) stop() {
 	if cache == nil {
 		return
 	}
+	begin(&n.dismissals, n.start)
+	defer end(n.dismissals, n.start)
 	if err := cache.Close(); err != nil {
 		panic(fmt.Sprintf("closing %s: %v", n.name, err))
 	}

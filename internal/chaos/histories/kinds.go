@@ -1,0 +1,290 @@
+package histories
+
+import (
+	"fmt"
+	"slices"
+)
+
+// kind is a kind of events. plan returns false if there can be none at the moment.
+type kind struct {
+	name string
+	plan func(*planner, *service) bool
+}
+
+var kinds = []kind{
+	{"process joins", (*planner).join},
+	{"member crashes", func(p *planner, s *service) bool {
+		return p.end(p.pick(s.list, isUp), "crashes", func(n *node) { n.crash(false) })
+	}},
+	{"machine fails", func(p *planner, s *service) bool {
+		return p.end(p.pick(s.list, isUp), "vanishes with its machine", func(n *node) { n.crash(true) })
+	}},
+	{"member stops", func(p *planner, s *service) bool {
+		return p.end(p.pick(s.list, isUp), "stops in good order", (*node).stop)
+	}},
+	{"further process ends", func(p *planner, s *service) bool {
+		n := p.pick(s.nodes, func(n *node) bool { return n.up && !slices.Contains(s.list, n) })
+		if p.IntN(3) == 0 {
+			return p.end(n, "stops in good order", (*node).stop)
+		}
+		return p.end(n, "vanishes with its machine", func(n *node) { n.crash(true) })
+	}},
+	{"one direction cut", func(p *planner, s *service) bool {
+		a, b := p.pick(s.nodes, isUp), p.pick(s.nodes, isUp)
+		return a != nil && a != b && p.cutLinks(fmt.Sprintf("packets from %s do not reach %s", a.name, b.name),
+			func(from, to *node) bool { return from == a && to == b })
+	}},
+	{"node hangs", func(p *planner, s *service) bool {
+		a := p.pick(s.nodes, isUp)
+		return a != nil && p.cutLinks(a.name+" hangs", func(from, to *node) bool { return from == a || to == a })
+	}},
+	{"name server confused", (*planner).confuse},
+	{"deployment", (*planner).deploy},
+	division, rack, recovery, swap,
+}
+
+var (
+	crashes  = kind{"processes crash together", (*planner).crashTogether}
+	rack     = kind{"processes restart behind a cut", (*planner).restartBehindCut}
+	division = kind{"network divided", (*planner).divide}
+	recovery = kind{"last node recovered", (*planner).recoverLast}
+	swap     = kind{"processes swap addresses", (*planner).swapAddresses}
+)
+
+// single are the kinds about which more is promised if the service is intact.
+var single = []kind{
+	crashes, crashes,
+	{"machine with all further processes fails", (*planner).failJobs},
+	{"zone fails", (*planner).failZone},
+	{"all members drained", func(p *planner, s *service) bool {
+		isFirst := !s.drained // a drain lasts for 15 minutes
+		s.drained = true
+		return isFirst && s.isSteady() && p.add("operators drain all members of "+s.title(), s.drainAll)
+	}},
+}
+
+func (p *planner) join(s *service) bool {
+	if p.extras >= 6 || s.durable && (s.form != byName || s.short) { // see durable
+		return false
+	}
+	p.extras++
+	n := &node{service: s, name: fmt.Sprint("x", p.extras), zone: s.zone(p.extras)}
+	s.nodes = append(s.nodes, n)
+	p.launch(n, "joins "+s.title(), s.list)
+	return true
+}
+
+func (p *planner) failZone(s *service) bool {
+	zone := s.zone(p.IntN(3))
+	all := slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return !n.up || n.zone != zone })
+	if zone == "" || len(all) == 0 {
+		return false
+	}
+	return p.vanish(fmt.Sprintf("%s fails, with %s", zone, namesOf(all)), all, s.votes()%2 == 1)
+}
+
+// failJobs ends one member, and all processes beyond the list.
+func (p *planner) failJobs(s *service) bool {
+	member := p.pick(s.list, isUp)
+	all := slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool {
+		return !n.up || n != member && slices.Contains(s.list, n)
+	})
+	return len(all) > 1 && p.vanish("the machine of "+namesOf(all)+" fails", all, true)
+}
+
+func (p *planner) vanish(text string, all []*node, harmless bool) bool {
+	for _, n := range all {
+		n.up = false
+	}
+	p.add(text, func() {
+		for _, n := range all {
+			n.crash(true)
+		}
+	})
+	p.last().harmless = harmless
+	return true
+}
+
+// some returns some of the nodes that run, in any order. Majorities decide, so their number is
+// often about half.
+func (p *planner) some(from []*node) []*node {
+	up := slices.DeleteFunc(slices.Clone(from), isDown)
+	p.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] })
+	return up[:min(len(up), oneOf(p, len(up)/2, len(up)/2+1, len(up), p.IntN(len(up)+1)))]
+}
+
+// restart returns a function that kills nodes, and starts them with their present lists at their
+// planned addresses.
+func restart(all []*node) func() {
+	var starts []func()
+	for _, n := range all {
+		list, addr := n.given, n.planned
+		starts = append(starts, func() { n.run(list, addr) })
+	}
+	return func() {
+		for _, n := range all {
+			n.crash(false)
+		}
+		for _, start := range starts {
+			start()
+		}
+	}
+}
+
+// crashTogether restarts processes of a service, for example because of a common fault. During a
+// deployment, their lists differ.
+func (p *planner) crashTogether(s *service) bool {
+	all := p.some(s.nodes)
+	if len(all) < 2 {
+		return false
+	}
+	p.add(namesOf(all)+" crash together and start again", restart(all))
+	p.last().restarts = true
+	return true
+}
+
+// restartBehindCut is a rack that loses its power. Its machines are back before its switch.
+func (p *planner) restartBehindCut(s *service) bool {
+	rack := p.some(s.nodes)
+	if len(rack) == 0 || p.isDivided {
+		return false
+	}
+	p.cutLinks("the network cuts off "+namesOf(rack), func(from, to *node) bool {
+		return slices.Contains(rack, from) != slices.Contains(rack, to)
+	})
+	return p.add(namesOf(rack)+" crash together and start again", restart(rack))
+}
+
+// swapAddresses restarts processes of all services, each at the address of the next one. The name
+// server may not notice that for a while.
+func (p *planner) swapAddresses(*service) bool {
+	all := p.some(slices.DeleteFunc(p.nodes(), func(n *node) bool { return !n.moves }))
+	if len(all) < 2 {
+		return false
+	}
+	if p.IntN(2) == 0 {
+		p.freeze()
+	}
+	for i, n := range all[1:] {
+		all[i].planned, n.planned = n.planned, all[i].planned
+	}
+	return p.add(namesOf(all)+" crash, and each starts at the address of the next", restart(all))
+}
+
+// recoverLast leaves one process, on which an operator calls Recover. Nodes with data directories
+// could return as a cluster that stays apart on purpose.
+func (p *planner) recoverLast(s *service) bool {
+	last := p.pick(s.list, isUp)
+	if last == nil || s.durable {
+		return false
+	}
+	for _, n := range s.nodes {
+		n.up = n == last
+	}
+	p.add("all others crash, and an operator calls Recover on "+last.name, last.recoverAlone)
+	if p.IntN(2) == 0 {
+		p.startAll(s)
+	}
+	return true
+}
+
+func (p *planner) cutLinks(text string, between func(from, to *node) bool) bool {
+	p.isDivided = true
+	return p.add(text, func() { p.cut(between) })
+}
+
+func (p *planner) divide(*service) bool {
+	side := map[*node]bool{}
+	var a, b []*node
+	some := p.some(p.nodes())
+	for _, n := range p.nodes() {
+		if side[n] = slices.Contains(some, n) || !n.up && p.IntN(2) == 0; side[n] {
+			a = append(a, n)
+		} else {
+			b = append(b, n)
+		}
+	}
+	return len(a) > 0 && len(b) > 0 &&
+		p.cutLinks(fmt.Sprintf("the network separates %s from %s", namesOf(a), namesOf(b)), func(from, to *node) bool {
+			return side[from] != side[to]
+		})
+}
+
+func (p *planner) confuse(*service) bool {
+	most := p.IntN(4)
+	if most == 0 || p.isConfused {
+		return p.freeze()
+	}
+	p.isConfused = true
+	return p.add(fmt.Sprintf("the name server returns at most %d addresses", most), func() {
+		p.world.confuse(false, most)
+	})
+}
+
+func (p *planner) freeze() bool {
+	if p.isConfused {
+		return false
+	}
+	p.isConfused = true
+	return p.add("the name server's answers stay as they are", func() { p.world.confuse(true, 0) })
+}
+
+func (s *service) hasShortList() bool { return s.form == byName && len(s.list) <= 2 }
+
+// deploy restarts all members of a service, one after the other. The new list can differ by one
+// name.
+func (p *planner) deploy(s *service) bool {
+	if len(p.rolling) > 0 {
+		return false
+	}
+	old := slices.Clone(s.list)
+	if s.mixed { // one change at a time
+		old, s.mixed = slices.Clone(s.nodes), false
+	} else if s.form == byName && p.IntN(3) > 0 {
+		p.changeList(s, oneOf(p, addName, replaceName, removeName))
+	}
+	list := s.list
+	s.short = s.short || s.hasShortList()
+	p.add(fmt.Sprintf("a deployment of %s begins, with the list %s", s.title(), namesOf(list)), func() {})
+	all := append(slices.Clone(old), slices.DeleteFunc(slices.Clone(list),
+		func(n *node) bool { return slices.Contains(old, n) })...)
+	others := slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool {
+		return !n.up || !s.short || slices.Contains(all, n)
+	})
+	all = append(all, others...) // they vote, so they must not keep a list that has changed twice
+	p.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	for _, n := range all {
+		p.rolling = append(p.rolling, func() {
+			if n.up {
+				p.end(n, "stops in good order", (*node).stop)
+			} else if slices.Contains(others, n) {
+				return
+			}
+			if slices.Contains(list, n) || slices.Contains(others, n) {
+				p.launch(n, "starts with the list "+namesOf(list), list)
+			}
+		})
+	}
+	return true
+}
+
+// The changes of a list.
+const (
+	addName = iota
+	replaceName
+	removeName
+)
+
+func (p *planner) changeList(s *service, change int) {
+	if change == replaceName && s.hasShortList() {
+		change = addName // with one or two names, first add a name, and later remove another one
+	}
+	if change != addName && len(s.list) > 1 && !s.durable {
+		i := p.IntN(len(s.list))
+		s.list = slices.Delete(slices.Clone(s.list), i, i+1)
+		s.shrunk, s.changes = true, true
+	}
+	if change != removeName && len(s.list) < 7 {
+		s.list, s.changes = append(slices.Clone(s.list), s.newMember()), true
+	}
+}

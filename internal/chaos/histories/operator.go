@@ -1,0 +1,72 @@
+package histories
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"time"
+)
+
+// maxCommand is how long an operator waits for a command.
+const maxCommand = 3 * time.Second
+
+// recoverAlone kills all other processes of the service, and calls Recover. It returns as soon as
+// the node says that it goes on.
+func (n *node) recoverAlone() {
+	for _, other := range n.nodes {
+		if other != n {
+			other.crash(false)
+		}
+	}
+	cache := n.process()
+	if cache == nil {
+		return
+	}
+	begin(&n.dismissals, n.start)
+	defer end(n.dismissals, n.start)
+	ctx, cancel := context.WithTimeout(context.Background(), maxCommand)
+	n.ending.Go(func() {
+		defer cancel()
+		_ = cache.Cluster().Recover(ctx) // the node may have no cluster, or need no help
+	})
+	for step := ""; step != "recovered" && ctx.Err() == nil; {
+		select {
+		case step = <-n.step:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// drainAll drains all members of an intact service at the same time. At most one may go out of
+// service.
+func (s *service) drainAll() {
+	in := s.intact()
+	if in == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), maxCommand)
+	defer cancel()
+	var operators sync.WaitGroup
+	for _, cache := range in.processes {
+		operators.Go(func() { _ = cache.Cluster().Drain(ctx, cache.Stats().NodeID) }) // all but one wait in vain
+	}
+	operators.Wait()
+	var out []*node
+	for _, n := range s.list {
+		if n.isDrained() {
+			out = append(out, n)
+		}
+	}
+	if len(out) > 1 {
+		s.fail("several drains in %s: %s are out of service at the same time", s.title(), namesOf(out))
+	}
+}
+
+func (n *node) isDrained() bool {
+	cache := n.process()
+	if cache == nil {
+		return false
+	}
+	err := cache.Readable()
+	return err != nil && strings.Contains(err.Error(), "out of service")
+}
