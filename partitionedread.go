@@ -90,6 +90,8 @@ func (m *Partitioned[K, V]) getMany(ctx context.Context, keys []K) (values map[K
 			values[key] = e.Value
 		} else if errors.Is(err, ErrMapMismatch) {
 			m.entries.warnUnreadable(err)
+		} else if err != ErrNotFound {
+			return nil, err
 		}
 	}
 	return values, nil

@@ -20,6 +20,10 @@ func (e *entries[K, V]) read(ctx context.Context, key K, opts []ReadOption) (ent
 	if err == nil {
 		entry, err = e.readAs(ctx, key, how)
 	}
+	if how.Bounded && !how.Linearizable && !errors.Is(err, ErrStale) &&
+		(errors.Is(err, ErrTimeout) || errors.Is(err, ErrNoLeader)) {
+		err = fmt.Errorf("%w: %w", ErrStale, err)
+	}
 	return entry, wrap("reading", e.name, err)
 }
 
@@ -120,8 +124,8 @@ func (s *shard) look(ctx context.Context, key string, how readSettings) (found g
 }
 
 func (s *shard) lookInPartition(ctx context.Context, key string, how readSettings) (found group.Entry, err error) {
-	if how.After.Cluster != 0 { // the indexes of another cluster say nothing here
-		sameCluster := readSettings{After: node.Position{Cluster: how.After.Cluster}}
+	if of := how.After.Cluster; of != 0 && of != s.cache.node.Cluster() { // its indexes say nothing here
+		sameCluster := readSettings{After: node.Position{Cluster: of}}
 		if _, err := s.cache.node.Await(ctx, sameCluster); err != nil {
 			return found, err
 		}
@@ -132,11 +136,7 @@ func (s *shard) lookInPartition(ctx context.Context, key string, how readSetting
 			return found, err
 		}
 	}
-	found, err = s.part.Fetch(ctx, l, key, index)
-	if how.Bounded && !how.Linearizable && (errors.Is(err, ErrTimeout) || errors.Is(err, ErrNoLeader)) {
-		err = fmt.Errorf("%w: %w", ErrStale, err)
-	}
-	return found, err
+	return s.part.Fetch(ctx, l, key, index)
 }
 
 // checkType returns ErrMapMismatch if the map exists with another type.

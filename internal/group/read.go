@@ -64,6 +64,10 @@ func (g *Group) Read(ctx context.Context, t *fsm.Table, l Lookup, key string,
 			continue
 		case !g.isOver(v.Deadline(), l.Linearizable):
 			found = EntryOf(e, v)
+		default: // a write may have renewed the entry between the lookup and the look at the clock
+			if _, now := t.Lookup(l.Type, key); now != v {
+				continue
+			}
 		}
 		if g.State.Resets() == resets {
 			return found, nil
@@ -130,6 +134,7 @@ func (g *Group) Page(t *fsm.Table, kind command.MapType, want Selection) (p Page
 		if size > fullPage || len(p.Entries) >= want.Limit {
 			return false
 		}
+		size++ // so a page also ends if no key has the prefix
 		if !g.Passed(v.Deadline()) && strings.HasPrefix(value.KeyText(value.KeyKind(keys), e.Key()), want.Prefix) {
 			p.Entries = append(p.Entries, EntryOf(e, v))
 			size += entryHead + len(e.Key()) + len(v.Bytes())

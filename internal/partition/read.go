@@ -63,7 +63,7 @@ func (p *Partition) read(ctx context.Context, t *fsm.Table, l group.Lookup, key 
 		}
 		return at, err
 	})
-	if !p.holds.Load() { // this node has given up its copy during the read
+	if !e.Found() && !p.has(index) { // this node has given up its copy during the read
 		return group.Entry{}, ErrNoCopy
 	}
 	return e, err
@@ -89,6 +89,8 @@ func (p *Partitions) Read(ctx context.Context, l group.Lookup, count int,
 	if len(all) != count {
 		return nil, errOtherCount
 	}
+	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)
+	defer cancel()
 	found = make([]group.Entry, len(questions))
 	var open []int
 	for i, q := range questions {

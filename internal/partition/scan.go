@@ -2,6 +2,7 @@ package partition
 
 import (
 	"context"
+	"math"
 	"slices"
 
 	"github.com/inelpandzic/imdgo/forward"
@@ -24,9 +25,12 @@ type scan struct {
 // any more, or has received its state again, the page begins at the first entry.
 func (p *Partition) Page(ctx context.Context, l group.Lookup, want group.Selection) (page group.Page, err error) {
 	defer forward.Catch(p.of.cfg.Fail, &err)
+	ctx, cancel := p.of.cfg.Home.Writes.Bound(ctx)
+	defer cancel()
 	_, index := p.Seen()
 	err = p.retry(ctx, func(ctx context.Context, tried int) bool {
-		if r := p.newest.Load(); r == nil || !r.isHeldBy(want.From.Node) || tried > 0 {
+		// If one late answer ended the cursor, a loop over a busy network might never end.
+		if r := p.newest.Load(); r == nil || !r.isHeldBy(want.From.Node) || want.From.After == 0 || tried > 2 {
 			want.From = group.Cursor{Node: p.nodeFor(tried)}
 		}
 		r, ok := p.askNode(ctx, want.From.Node, &request{Ask: askPage, Scan: &scan{l, index, want}})
@@ -54,7 +58,7 @@ func (p *Partition) Page(ctx context.Context, l group.Lookup, want group.Selecti
 // isAnswer reports whether a node without a fault can have sent a page. If pages did not advance,
 // they would never end.
 func isAnswer(p *group.Page, want group.Selection) bool {
-	return p.Len >= 0 && len(p.Entries) <= want.Limit &&
+	return uint(p.Len) <= math.MaxInt32 && len(p.Entries) <= want.Limit &&
 		(!p.More || want.Limit == 0 || p.Next.Resets != want.From.Resets || p.Next.After > want.From.After)
 }
 
@@ -65,7 +69,7 @@ func (p *Partition) page(q *scan) (*group.Page, error) {
 		return nil, ErrNoCopy
 	}
 	page, whole := p.Group.Page(p.Table(q.Lookup.Map), q.Lookup.Type, q.Want)
-	if !whole || page.Next.Resets != resets || !p.holds.Load() {
+	if !whole || page.Next.Resets != resets || !p.has(q.Index) {
 		return nil, ErrNoCopy
 	}
 	for i, e := range page.Entries {

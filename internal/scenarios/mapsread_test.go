@@ -133,7 +133,10 @@ var readStatements = []statement{
 		ok(t, m.Set(ctx, "k", "v"))
 		s.Isolate("n1")
 		time.Sleep(5 * time.Second)
-		_, err := m.Read(ctx, "k", imdgo.MaxStaleness(time.Second))
-		wants(t, err, imdgo.ErrStale)
+		s.name += ", even in a map that it has never used"
+		for _, m := range []mapOf[string]{m, on[string](t, s, "n1")} {
+			_, err := m.Read(ctx, "k", imdgo.MaxStaleness(time.Second))
+			wants(t, err, imdgo.ErrStale)
+		}
 	}},
 }
