@@ -67,7 +67,7 @@ type Token struct{ at node.Position }
 // and a read on another node sees at least that state. It only reads this node's memory.
 func (c *Cache) Token() Token {
 	defer panics.Catch(c.fail)
-	return Token{c.node.Seen()}
+	return Token{c.node.Reads.Seen()}
 }
 
 // String returns the token as text for [ParseToken]. The text has letters, digits, hyphens and

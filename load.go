@@ -153,7 +153,7 @@ func (l *loading[K, V]) join(ctx, soon context.Context) (fl *flight, err error) 
 		}
 		if !confirmed && l.shard.part == nil { // the leader of a partition has answered already
 			short, cancel := context.WithTimeout(ctx, maxStoreWait)
-			_ = l.cache.node.Mark(short)
+			_ = l.cache.node.Reads.Mark(short)
 			cancel()
 			changed, _ = l.shard.table.LastChange(l.k)
 		}

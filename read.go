@@ -114,7 +114,7 @@ func (s *shard) look(ctx context.Context, key string, how readSettings) (found g
 	if s.part != nil {
 		return s.lookInPartition(ctx, key, how)
 	}
-	if found, err = s.cache.node.Read(ctx, s.table, s.target.Type, key, how); err != nil || found.Found() {
+	if found, err = s.cache.node.Reads.Read(ctx, s.table, s.target.Type, key, how); err != nil || found.Found() {
 		return found, err
 	}
 	if err := s.cache.open(); err != nil { // a node that closes drops its entries
@@ -126,7 +126,7 @@ func (s *shard) look(ctx context.Context, key string, how readSettings) (found g
 func (s *shard) lookInPartition(ctx context.Context, key string, how readSettings) (found group.Entry, err error) {
 	if of := how.After.Cluster; of != 0 && of != s.cache.node.Cluster() { // its indexes say nothing here
 		sameCluster := readSettings{After: node.Position{Cluster: of}}
-		if _, err := s.cache.node.Await(ctx, sameCluster); err != nil {
+		if _, err := s.cache.node.Reads.Await(ctx, sameCluster); err != nil {
 			return found, err
 		}
 	}

@@ -63,7 +63,7 @@ func (s *shard) resets() uint64 {
 	if s.part != nil {
 		return s.part.Cluster()
 	}
-	return s.cache.node.Resets()
+	return s.cache.node.Reads.Resets()
 }
 
 // errNotDeclared means that the map was dropped after this Map had declared its options. The

@@ -38,20 +38,20 @@ func (m *Map[K, V]) snapshot(ctx context.Context, opts []ReadOption, visit func(
 	if err := m.entries.cache.open(); err != nil {
 		return err
 	}
-	at, err := m.entries.cache.node.Await(ctx, s)
+	at, err := m.entries.cache.node.Reads.Await(ctx, s)
 	if err == nil && at != 0 { // the view must have a time stamp of this moment
-		err = m.entries.cache.node.AwaitStamp(ctx)
+		err = m.entries.cache.node.Reads.AwaitStamp(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	resets := m.entries.cache.node.Resets()
+	resets := m.entries.cache.node.Reads.Resets()
 	if err := m.entries.cache.node.Readable(); err != nil {
 		return fmt.Errorf("%w: %w", ErrStale, err)
 	}
-	view := m.table.View(m.entries.cache.node.MaxSnapshot())
+	view := m.table.View(m.entries.cache.node.Reads.MaxSnapshot())
 	defer view.Close()
-	if m.entries.cache.node.Resets() != resets {
+	if m.entries.cache.node.Reads.Resets() != resets {
 		return m.snapshotErr(fsm.ErrStateReplaced)
 	}
 	if err := m.shard.checkType(); err != nil {

@@ -15,7 +15,7 @@ import (
 // It returns ErrInvalid if to is no member with a vote, and ErrTimeout if no such member answers in
 // time.
 func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
-	return c.steer(ctx, "transferring the leadership", to, (*cluster.Member).TransferLeadership)
+	return c.steer(ctx, "transferring the leadership", to, (*cluster.Steering).TransferLeadership)
 }
 
 // Drain takes a member out of service before its process ends. member is its NodeID, see
@@ -34,7 +34,7 @@ func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 // node for which Drain has waited, and says when its drain began. After ErrTimeout, the node may
 // still hand over, and you can call Drain again.
 func (c *Cluster) Drain(ctx context.Context, member string) error {
-	return c.steer(ctx, "draining "+member, member, (*cluster.Member).Drain)
+	return c.steer(ctx, "draining "+member, member, (*cluster.Steering).Drain)
 }
 
 // Remove removes a member whose process has ended for good. member is its NodeID, or another name
@@ -44,13 +44,13 @@ func (c *Cluster) Drain(ctx context.Context, member string) error {
 // Remove needs a majority of the voters: without one, see [Cluster.Recover]. It returns ErrInvalid
 // if there is no such member, or if the member answers.
 func (c *Cluster) Remove(ctx context.Context, member string) error {
-	return c.steer(ctx, "removing "+member, member, (*cluster.Member).Remove)
+	return c.steer(ctx, "removing "+member, member, (*cluster.Steering).Remove)
 }
 
 func (c *Cluster) steer(ctx context.Context, what, member string,
-	do func(m *cluster.Member, ctx context.Context, member string) error) (err error) {
+	do func(m *cluster.Steering, ctx context.Context, member string) error) (err error) {
 	defer forward.Catch(c.cache.fail, &err)
-	return wrap(what, "", c.cache.node.Steer(ctx, func(m *cluster.Member, ctx context.Context) error {
+	return wrap(what, "", c.cache.node.Steer(ctx, func(m *cluster.Steering, ctx context.Context) error {
 		return do(m, ctx, member)
 	}))
 }

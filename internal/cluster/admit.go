@@ -18,7 +18,7 @@ func (m *Member) Admit(cluster wire.ClusterID, sender wire.Incarnation) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if m.home.Cluster() == 0 && cluster != 0 && sender == f.promise.to && sender != m.home.Incarnation &&
-		!m.ignores(sender) {
+		!m.forming.ignores(sender) {
 		enter(m.home, cluster, m.cfg.Log)
 	}
 	return m.home.Cluster() != 0 && m.home.Cluster() == cluster
@@ -36,7 +36,7 @@ func (m *Member) Knows(ctx context.Context, server raft.ServerID, mayAsk bool) b
 	if len(servers) == 0 || m.IsMember(server) {
 		return true
 	}
-	return mayAsk && m.isVouchedFor(ctx, string(server))
+	return mayAsk && m.peers.isVouchedFor(ctx, string(server))
 }
 
 // maxQuestions is the maximum number of servers that this node asks others about at the same time.
@@ -45,15 +45,15 @@ const maxQuestions = 4
 
 // isVouchedFor reports whether a node at a known address counts a server among the voters of the
 // cluster.
-func (m *Member) isVouchedFor(ctx context.Context, server string) bool {
-	if m.questions.Add(1) > maxQuestions {
-		m.questions.Add(-1)
+func (ps *peers) isVouchedFor(ctx context.Context, server string) bool {
+	if ps.questions.Add(1) > maxQuestions {
+		ps.questions.Add(-1)
 		return false
 	}
-	defer m.questions.Add(-1)
-	addrs := append(addresses(m.home, func(raft.Server) bool { return true }), m.cfg.Seeds.Known()...)
+	defer ps.questions.Add(-1)
+	addrs := append(addresses(ps.home, func(raft.Server) bool { return true }), ps.cfg.Seeds.Known()...)
 	slices.Sort(addrs)
-	addrs = slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == m.home.Name })
+	addrs = slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == ps.home.Name })
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	var asking panics.Group
 	defer asking.End()
@@ -61,8 +61,8 @@ func (m *Member) isVouchedFor(ctx context.Context, server string) bool {
 	answers := make(chan bool, len(addrs))
 	for _, addr := range addrs {
 		asking.Go(func() {
-			r, err := m.ask(ctx, addr, askStatus)
-			answers <- err == nil && r.Cluster == m.home.Cluster() && slices.Contains(r.Voters, server)
+			r, err := ps.ask(ctx, addr, askStatus)
+			answers <- err == nil && r.Cluster == ps.home.Cluster() && slices.Contains(r.Voters, server)
 		})
 	}
 	for range addrs {

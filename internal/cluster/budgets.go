@@ -50,14 +50,6 @@ type budget struct {
 	until time.Time // until then, the budget counts although the node is not a member
 }
 
-// begin forgets the reports to an earlier leadership, and proposes the first limit.
-func (b *budgets) begin(home *group.Replica) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	maps.DeleteFunc(b.nodes, func(_ raft.ServerID, n budget) bool { return n.until.IsZero() })
-	b.set(home, home.ServerID(), budget{bytes: home.Budget().Entries})
-}
-
 // report takes in the budget of a member.
 func (b *budgets) report(home *group.Replica, id raft.ServerID, bytes int64) {
 	b.update(home, id, budget{bytes: bytes})

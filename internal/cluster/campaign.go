@@ -37,23 +37,23 @@ type missedLeader struct {
 // One voter stands at once: the nominee, which has the smallest ID. If all stood, they would split
 // the votes. Another voter stands if it has refused a candidate whose log is older, or if there is
 // no leader after some time.
-func (m *Member) replaceLeader(ctx context.Context, w *watched, missed missedLeader) {
+func (d *detector) replaceLeader(ctx context.Context, w *watched, missed missedLeader) {
 	w.calm = time.Now().Add(maxSilence)
 	if suffrage, ok := w.Suffrage(); !ok || suffrage != raft.Voter {
 		return
 	}
 	rank, leaderless := w.rank(), true
 	if !missed.refused {
-		rank, leaderless = m.isLeaderless(ctx, w.Replica, missed.address, false)
+		rank, leaderless = d.isLeaderless(ctx, w.Replica, missed.address, false)
 	}
 	if !leaderless {
 		return
 	}
 	if missed.address != "" {
-		m.cfg.Log.Warn("the leader is dead", "event", "leader_lost", "group", w.Number(), "leader", missed.address)
+		d.cfg.Log.Warn("the leader is dead", "event", "leader_lost", "group", w.Number(), "leader", missed.address)
 	}
-	if m.awaitTurn(ctx, w, rank, missed) {
-		m.stand(ctx, w)
+	if d.awaitTurn(ctx, w, rank, missed) {
+		d.stand(ctx, w)
 	}
 	if w.rest = min(2*w.rest, maxRest); missed.address == "" || time.Since(w.elected) > 2*w.rest {
 		w.rest = minRest
@@ -64,7 +64,7 @@ func (m *Member) replaceLeader(ctx context.Context, w *watched, missed missedLea
 // awaitTurn waits until this node may stand for election. It returns false if there is a leader, or
 // if this node has been cut off meanwhile. As a candidate, it would begin terms that depose the
 // next leader.
-func (m *Member) awaitTurn(ctx context.Context, w *watched, rank int, missed missedLeader) bool {
+func (d *detector) awaitTurn(ctx context.Context, w *watched, rank int, missed missedLeader) bool {
 	began, patience := time.Now(), time.Duration(0)
 	if rank > 0 {
 		patience = minPatience + rand.N(minPatience)
@@ -89,7 +89,7 @@ func (m *Member) awaitTurn(ctx context.Context, w *watched, rank int, missed mis
 		case confirmed:
 			return true
 		default:
-			if _, confirmed = m.isLeaderless(ctx, w.Replica, missed.address, true); !confirmed {
+			if _, confirmed = d.isLeaderless(ctx, w.Replica, missed.address, true); !confirmed {
 				return false
 			}
 		}
@@ -107,14 +107,14 @@ func (w *watched) rank() (rank int) {
 }
 
 // stand makes this node a candidate.
-func (m *Member) stand(ctx context.Context, w *watched) {
-	if w.IsHome() && m.isClosing() { // a partition may have no other node that can lead
+func (d *detector) stand(ctx context.Context, w *watched) {
+	if w.IsHome() && d.isClosing() { // a partition may have no other node that can lead
 		return
 	}
 	if !w.IsHome() && !w.IsFollower() { // a candidate that has lost would wait for Raft's timer
 		_ = w.StepDown(ctx) // Campaign returns the same error
 	}
 	if err := w.Campaign(ctx); err != nil {
-		m.cfg.Log.Debug("standing for election", "group", w.Number(), "error", err)
+		d.cfg.Log.Debug("standing for election", "group", w.Number(), "error", err)
 	}
 }

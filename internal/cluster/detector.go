@@ -25,21 +25,28 @@ const (
 	minLook = 50 * time.Millisecond
 )
 
-// detector notices that a group may have lost its leader. Then [Member.replaceLeader] takes over.
+// detector notices that a group may have lost its leader. Then [detector.replaceLeader] takes over.
 //
 // Raft's timers take 1 to 4 s for that, and cannot be shorter: a busy process would cause
 // elections.
 type detector struct {
+	*core
 	woken chan struct{}                // has a token when there may be something to do
-	peers map[raft.ServerAddress]*peer // only the goroutine of watchLeaders uses it
+	nodes map[raft.ServerAddress]*peer // only the goroutine of watchLeaders uses it
 	tasks panics.Group                 // pings, and the replacement of leaders
 
 	mu     sync.Mutex // guards groups
 	groups []*watched
 }
 
-func newDetector() detector {
-	return detector{woken: make(chan struct{}, 1), peers: make(map[raft.ServerAddress]*peer)}
+func newDetector(c *core) *detector {
+	return &detector{
+		core:   c,
+		woken:  make(chan struct{}, 1),
+		nodes:  make(map[raft.ServerAddress]*peer),
+		tasks:  panics.Group{Fail: c.cfg.Fail},
+		groups: []*watched{c.watched},
+	}
 }
 
 // watched is a group whose leader this node watches.
@@ -72,7 +79,7 @@ func (d *detector) forget() {
 
 // replica returns this node's replica of a group, nil if there is none.
 func (d *detector) replica(number uint16) *group.Replica {
-	for _, w := range d.watched() {
+	for _, w := range d.all() {
 		if w.Number() == number {
 			return w.Replica
 		}
@@ -80,7 +87,7 @@ func (d *detector) replica(number uint16) *group.Replica {
 	return nil
 }
 
-func (d *detector) watched() []*watched {
+func (d *detector) all() []*watched {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.forget()
@@ -96,41 +103,41 @@ func (m *Member) Disconnected() {
 }
 
 // watchLeaders watches the leaders of all groups until ctx ends.
-func (m *Member) watchLeaders(ctx context.Context) {
-	defer m.detector.tasks.End()
+func (d *detector) watchLeaders(ctx context.Context) {
+	defer d.tasks.End()
 	for ctx.Err() == nil {
 		pause := time.Hour
-		for _, w := range m.detector.watched() {
+		for _, w := range d.all() {
 			if !w.replacing.Load() {
-				pause = min(pause, m.watchLeader(ctx, w))
+				pause = min(pause, d.watchLeader(ctx, w))
 			}
 		}
 		select {
 		case <-ctx.Done():
-		case <-m.detector.woken:
+		case <-d.woken:
 		case <-time.After(max(pause, minLook)):
 		}
 	}
 }
 
 // watchLeader looks at one group, and returns the time until the next look.
-func (m *Member) watchLeader(ctx context.Context, w *watched) time.Duration {
+func (d *detector) watchLeader(ctx context.Context, w *watched) time.Duration {
 	refused := w.refused.Swap(false) // before Leader, because a new candidate makes Raft forget the leader
 	leader, known := w.Leader()
 	missed := missedLeader{refused: refused}
 	switch {
 	case known && w.Leads(leader.Incarnation):
-		return m.keepMajority(ctx, w)
+		return d.keepMajority(ctx, w)
 	case known && !refused && w.HasState() && w.isPair():
 		return time.Hour
 	case known:
 		if fault.At("leader watched", w.Clock().Source) {
-			m.stand(ctx, w) // a false alarm must do no harm
+			d.stand(ctx, w) // a false alarm must do no harm
 		}
-		m.settleGroup(ctx, w, leader)
+		d.settleGroup(ctx, w, leader)
 		missed = missedLeader{address: wire.Address(leader.Addr, leader.Incarnation)}
-		if _, connected := m.cfg.Hub.Heard(leader.Addr); connected == leader.Incarnation {
-			if left := max(maxSilence-m.silenceOf(ctx, w, missed.address),
+		if _, connected := d.cfg.Hub.Heard(leader.Addr); connected == leader.Incarnation {
+			if left := max(maxSilence-d.silenceOf(ctx, w, missed.address),
 				time.Until(w.elected.Add(w.rest))); left > 0 {
 				return left
 			}
@@ -147,10 +154,10 @@ func (m *Member) watchLeader(ctx context.Context, w *watched) time.Duration {
 		return left
 	}
 	w.replacing.Store(true)
-	m.detector.tasks.Go(func() {
-		m.replaceLeader(ctx, w, missed)
+	d.tasks.Go(func() {
+		d.replaceLeader(ctx, w, missed)
 		w.replacing.Store(false)
-		wait.Notify(m.detector.woken)
+		wait.Notify(d.woken)
 	})
 	return time.Hour
 }

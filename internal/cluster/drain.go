@@ -43,20 +43,26 @@ type drainTurn struct {
 
 // handleDrain takes this node out of service when it is the node's turn. It returns an error until
 // the node has handed over everything.
-func (m *Member) handleDrain(ctx context.Context) error {
+func (st *Steering) handleDrain(ctx context.Context, target string) error {
+	if target != string(st.home.ServerID()) {
+		return refuse("the process with the node ID %s has ended, and the one at its address is %s", target,
+			st.home.ServerID())
+	}
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+	defer cancel()
 	// The node says that it waits, and then takes its turn. In the other order, another member
 	// could ask in between, and believe that the turn is over.
-	if m.drain.CompareAndSwap(nil, new(drain)) {
-		if err := m.takeTurn(ctx); err != nil {
-			m.drain.Store(nil)
+	if st.drain.CompareAndSwap(nil, new(drain)) {
+		if err := st.takeTurn(ctx); err != nil {
+			st.drain.Store(nil)
 			return err
 		}
-		d := &drain{ends: m.cfg.Now().Add(maxDrain)}
-		m.drain.Store(d)
-		m.cfg.Log.Warn("an operator takes this node out of service", "event", "drained", "until", d.ends)
-		m.drained <- d
+		d := &drain{ends: st.cfg.Now().Add(maxDrain)}
+		st.drain.Store(d)
+		st.cfg.Log.Warn("an operator takes this node out of service", "event", "drained", "until", d.ends)
+		st.drained <- d
 	}
-	switch d := m.drain.Load(); {
+	switch d := st.drain.Load(); {
 	case d == nil || d.ends.IsZero():
 		return errors.New("the node waits for its turn")
 	case !d.empty.Load():
@@ -70,50 +76,30 @@ func (m *Member) handleDrain(ctx context.Context) error {
 //
 // It also ends if another member has taken its turn. The schedule: this node is drained, and cut
 // off. The cluster removes it, and another member is drained. Then this node joins again.
-func (m *Member) stayDrained(ctx context.Context) {
-	elapsed := m.home.Clock().Source.Elapsed // also counts the time in which the process was suspended
+func (st *Steering) stayDrained(ctx context.Context) {
+	elapsed := st.home.Clock().Source.Elapsed // also counts the time in which the process was suspended
 	for {
 		var d *drain
 		select {
-		case d = <-m.drained:
+		case d = <-st.drained:
 		case <-ctx.Done():
 			return
 		}
-		for began := elapsed(); elapsed()-began < maxDrain && m.hasTurn(); wait.Pause(ctx, drainPause) {
+		for began := elapsed(); elapsed()-began < maxDrain && st.hasTurn(); wait.Pause(ctx, drainPause) {
 			if ctx.Err() != nil {
 				return // a node that closes does not return to service
 			}
-			d.empty.Store(m.cfg.HandOver(ctx, m))
+			d.empty.Store(st.cfg.HandOver(ctx, st.member))
 		}
-		m.drain.Store(nil)
-		m.cfg.Log.Warn("this node is in service again, because its process still runs", "event", "drain_ended")
+		st.drain.Store(nil)
+		st.cfg.Log.Warn("this node is in service again, because its process still runs", "event", "drain_ended")
 	}
 }
-
-// InService returns an error if an operator has taken this node out of service.
-func (m *Member) InService() error {
-	if d := m.drain.Load(); d != nil && !d.ends.IsZero() {
-		return fmt.Errorf("an operator has taken this node out of service until %s UTC",
-			d.ends.UTC().Format(time.TimeOnly))
-	}
-	return nil
-}
-
-// isClosing reports whether this node must not become leader: it closes, or it is drained.
-func (m *Member) isClosing() bool { return m.cfg.Process.closing.Load() || m.InService() != nil }
-
-// HasEntries reports whether this node has the state and the time of its cluster. The time is only
-// known from entries that were logged after this incarnation had begun. A node that has applied one
-// of them has also applied everything before.
-func (m *Member) HasEntries() bool { return m.home.HasState() && m.home.Clock().Known() }
-
-// IsOut reports whether this node is out of service: it has begun to end, or it is drained.
-func (m *Member) IsOut() bool { return m.cfg.Process.ending.Load() || m.InService() != nil }
 
 // latestTurn returns the latest turn that this node knows, with its version. The version is 0 if
 // there is none.
-func (m *Member) latestTurn() (t drainTurn, version uint64, err error) {
-	b, version := m.home.Record(turnName).Load()
+func (st *Steering) latestTurn() (t drainTurn, version uint64, err error) {
+	b, version := st.home.Record(turnName).Load()
 	if version == 0 {
 		return t, 0, nil
 	}
@@ -124,50 +110,45 @@ func (m *Member) latestTurn() (t drainTurn, version uint64, err error) {
 }
 
 // hasTurn reports whether no other member has taken its turn after this one.
-func (m *Member) hasTurn() bool {
-	t, version, _ := m.latestTurn()
-	return version == 0 || t.Member == string(m.home.ServerID())
+func (st *Steering) hasTurn() bool {
+	t, version, _ := st.latestTurn()
+	return version == 0 || t.Member == string(st.home.ServerID())
 }
 
 // takeTurn returns nil if this node may be drained now.
-func (m *Member) takeTurn(ctx context.Context) error {
-	latest, version, err := m.latestTurn()
+func (st *Steering) takeTurn(ctx context.Context) error {
+	latest, version, err := st.latestTurn()
 	if err == nil {
-		err = m.isOver(ctx, latest)
+		err = st.isOver(ctx, latest)
 	}
 	if err != nil {
 		return err
 	}
 	// The other member needs a turn to be drained. Then this node does not get the present one.
-	if err := m.hasOtherInService(ctx); err != nil {
+	if err := st.hasOtherInService(ctx); err != nil {
 		return err
 	}
-	q := m.request(askTurn)
+	q := st.peers.request(askTurn)
 	q.Version = version
-	if m.home.IsLeader() {
-		return m.handleTurn(ctx, &q)
+	if l := st.member.leading(); l != nil {
+		return l.handleTurn(ctx, &q)
 	}
-	leader, ok := m.home.Leader()
+	leader, ok := st.home.Leader()
 	if !ok {
 		return forward.ErrNoLeader
 	}
-	r, err := m.exchange(ctx, leader.Addr, q)
-	if err == nil && !r.Granted {
-		err = errors.New(r.Reason)
-	}
+	_, err = st.peers.demand(ctx, leader.Addr, q)
 	return err
 }
 
 // handleTurn records that it is the sender's turn to be drained, if the record has not changed
 // since the sender has read it.
-func (m *Member) handleTurn(ctx context.Context, q *request) error {
-	b, err := value.Marshal(drainTurn{string(serverID(q)), m.cfg.Now()})
+func (l *leading) handleTurn(ctx context.Context, q *request) error {
+	b, err := value.Marshal(drainTurn{string(serverID(q)), l.cfg.Now()})
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
-	defer cancel()
-	switch taken, err := m.home.Record(turnName).Replace(ctx, q.Version, b); {
+	switch taken, err := l.home.Record(turnName).Replace(ctx, q.Version, b); {
 	case err != nil:
 		return fmt.Errorf("waiting for the turn to be drained: %w", err)
 	case !taken:
@@ -178,12 +159,12 @@ func (m *Member) handleTurn(ctx context.Context, q *request) error {
 
 // isOver returns nil if a turn is over, and else an error that names its member. A member that does
 // not answer may still be drained, until the cluster removes it.
-func (m *Member) isOver(ctx context.Context, t drainTurn) error {
+func (st *Steering) isOver(ctx context.Context, t drainTurn) error {
 	addr, incarnation, err := wire.SplitAddress(raft.ServerAddress(t.Member))
-	if err != nil || addr == m.home.Name || !m.IsMember(raft.ServerID(t.Member)) {
+	if err != nil || addr == st.home.Name || !st.IsMember(raft.ServerID(t.Member)) {
 		return nil
 	}
-	p := m.poll(ctx, []string{addr})
+	p := st.peers.poll(ctx, []string{addr})
 	advice := "end its process first"
 	if r, answers := p.responses[addr]; !answers && !p.refused(addr) {
 		advice = "it does not answer, so remove it if its process has ended"
@@ -195,12 +176,12 @@ func (m *Member) isOver(ctx context.Context, t drainTurn) error {
 
 // hasOtherInService returns nil if another member is in service. It refuses the drain if no other
 // process answers. A process that answers may have restarted, and will soon be in service.
-func (m *Member) hasOtherInService(ctx context.Context) error {
+func (st *Steering) hasOtherInService(ctx context.Context) error {
 	err := refuse("no other member answers: start another one before, or close the node")
-	for _, r := range m.poll(ctx, m.everyAddress(ctx)).responses {
+	for _, r := range st.peers.poll(ctx, st.list.everyAddress(ctx)).responses {
 		switch {
-		case r.Incarnation == m.home.Incarnation:
-		case r.Cluster == m.home.Cluster() && !r.Out:
+		case r.Incarnation == st.home.Incarnation:
+		case r.Cluster == st.home.Cluster() && !r.Out:
 			return nil
 		default:
 			err = errors.New("no other member is in service")

@@ -41,7 +41,7 @@ func (m *Member) RunFixed(r *group.Replica, stands bool) {
 	r.Run(f)
 	m.detector.watch(f.watched)
 	if stands {
-		m.stand(r.Context(), f.watched)
+		m.detector.stand(r.Context(), f.watched)
 	}
 }
 
@@ -87,18 +87,18 @@ func (f *fixed) Lead(context.Context) {}
 
 // ReportReads implements [group.Membership].
 func (f *fixed) ReportReads(ctx context.Context, reads []byte) {
-	f.member.reportReads(ctx, f.Replica, reads)
+	f.member.peers.reportReads(ctx, f.Replica, reads)
 }
 
 // settleGroup sees that this node has the state of a group. [Member.Run] does so for the home
 // group.
-func (m *Member) settleGroup(ctx context.Context, w *watched, leader forward.Leader) {
+func (d *detector) settleGroup(ctx context.Context, w *watched, leader forward.Leader) {
 	if w.IsHome() || w.HasState() || w.settling.Swap(true) {
 		return
 	}
-	m.detector.tasks.Go(func() {
+	d.tasks.Go(func() {
 		defer w.settling.Store(false)
-		m.awaitState(ctx, w.Replica, leader.Addr)
+		d.peers.awaitState(ctx, w.Replica, leader.Addr)
 	})
 }
 
@@ -110,33 +110,33 @@ type peer struct {
 }
 
 // silenceOf returns how long the leader of a group has been silent.
-func (m *Member) silenceOf(ctx context.Context, w *watched, leader raft.ServerAddress) time.Duration {
+func (d *detector) silenceOf(ctx context.Context, w *watched, leader raft.ServerAddress) time.Duration {
 	if w.IsHome() {
 		return w.SinceContact()
 	}
-	return m.silence(ctx, leader)
+	return d.silence(ctx, leader)
 }
 
 // silence returns how long nothing has arrived from an incarnation of a node. If nothing has
 // arrived since the last look, the node gets a ping.
-func (m *Member) silence(ctx context.Context, address raft.ServerAddress) time.Duration {
-	p := m.detector.peers[address]
+func (d *detector) silence(ctx context.Context, address raft.ServerAddress) time.Duration {
+	p := d.nodes[address]
 	if p == nil {
 		p = &peer{heard: time.Now()}
-		m.detector.peers[address] = p
+		d.nodes[address] = p
 	}
 	addr, incarnation, err := wire.SplitAddress(address)
 	if err != nil || time.Since(p.looked) < pingPause {
 		return time.Since(p.heard)
 	}
 	p.looked = time.Now()
-	if frames, from := m.cfg.Hub.Heard(addr); frames != p.frames && from == incarnation {
+	if frames, from := d.cfg.Hub.Heard(addr); frames != p.frames && from == incarnation {
 		p.frames, p.heard = frames, time.Now()
 	} else {
-		m.detector.tasks.Go(func() {
+		d.tasks.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, pingPause)
 			defer cancel()
-			_ = m.cfg.Hub.Ping(ctx, addr) // the answer is another frame
+			_ = d.cfg.Hub.Ping(ctx, addr) // the answer is another frame
 		})
 	}
 	return time.Since(p.heard)
@@ -144,7 +144,7 @@ func (m *Member) silence(ctx context.Context, address raft.ServerAddress) time.D
 
 // keepMajority makes the leader of a group give up if it does not reach a majority. It returns the
 // time until the next look. In the home group, Raft's timers are short enough for that.
-func (m *Member) keepMajority(ctx context.Context, w *watched) time.Duration {
+func (d *detector) keepMajority(ctx context.Context, w *watched) time.Duration {
 	if w.IsHome() {
 		return time.Hour
 	}
@@ -157,12 +157,12 @@ func (m *Member) keepMajority(ctx context.Context, w *watched) time.Duration {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
-		if voters++; s.ID == w.ServerID() || m.silence(ctx, s.Address) < limit {
+		if voters++; s.ID == w.ServerID() || d.silence(ctx, s.Address) < limit {
 			alive++
 		}
 	}
 	if alive < majority(voters) && w.StepDown(ctx) == nil {
-		m.cfg.Log.Warn("this node has given up the leadership of a group, because it does not reach a majority",
+		d.cfg.Log.Warn("this node has given up the leadership of a group, because it does not reach a majority",
 			"event", "leadership_given_up", "group", w.Number())
 	}
 	return pause

@@ -54,9 +54,9 @@ func TestMemberIgnoresSilentFounder(t *testing.T) {
 		"the founder answers":                           {waits(time.Hour), heard, false, false},
 		"one member answers at two addresses":           {waits(time.Hour), twice, true, false},
 	} {
-		err := c.m.checkIgnored(held, c.seen)
-		if c.m.ignores(1) != c.ignores || (err != nil) != c.fails {
-			t.Errorf("%s: ignores the founder: %v, error %v", name, c.m.ignores(1), err)
+		err := c.m.forming.checkIgnored(held, c.seen)
+		if c.m.forming.ignores(1) != c.ignores || (err != nil) != c.fails {
+			t.Errorf("%s: ignores the founder: %v, error %v", name, c.m.forming.ignores(1), err)
 		}
 	}
 }
@@ -65,22 +65,22 @@ func TestMemberIgnoresSilentFounder(t *testing.T) {
 // not ignore the founder.
 func TestNodeNeverIgnoresFounderOfItsCluster(t *testing.T) {
 	m := memberOf("b:1", 2, five...)
-	if err := m.givePromise(requestFrom("a:1", 1, 1, five...)); err != nil {
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 1, five...)); err != nil {
 		t.Fatal(err)
 	}
-	m.ignore(1)
+	m.forming.ignore(1)
 	if m.Admit(7, 1) || m.home.Cluster() != 0 {
 		t.Error("a message of an ignored founder was accepted")
 	}
-	if err := m.givePromise(requestFrom("a:1", 1, 2, five...)); err == nil {
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 2, five...)); err == nil {
 		t.Error("gave its promise to a founder that it ignores")
 	}
 	next := memberOf("b:1", 22, five...)
 	next.cfg.Process = m.cfg.Process
-	if err := next.givePromise(requestFrom("a:1", 1, 3, five...)); err == nil {
+	if err := next.forming.givePromise(requestFrom("a:1", 1, 3, five...)); err == nil {
 		t.Error("the next incarnation gave its promise to a founder that the process ignores")
 	}
-	if err := next.givePromise(requestFrom("a:1", 11, 1, five...)); err != nil {
+	if err := next.forming.givePromise(requestFrom("a:1", 11, 1, five...)); err != nil {
 		t.Errorf("another incarnation of the founder: %v", err)
 	}
 
@@ -89,7 +89,7 @@ func TestNodeNeverIgnoresFounderOfItsCluster(t *testing.T) {
 	if !m.Admit(7, 1) {
 		t.Fatal("a message of the founder was refused")
 	}
-	if m.ignore(1); m.ignores(1) {
+	if m.forming.ignore(1); m.forming.ignores(1) {
 		t.Error("the node ignores the founder of its cluster, and may have voted for it")
 	}
 }
@@ -101,7 +101,7 @@ func TestIgnoredFounderStopsWaiting(t *testing.T) {
 		"b:1": {Name: "b:1", Incarnation: 2, Members: five, Ignores: []wire.Incarnation{1}},
 		"c:1": {Name: "c:1", Incarnation: 3, Members: five, Ignores: []wire.Incarnation{1}}}}
 	a := memberOf("a:1", 1, five...)
-	if err := a.checkIgnored(promise{}, seen); err == nil {
+	if err := a.forming.checkIgnored(promise{}, seen); err == nil {
 		t.Error("the founder waits for promises that it will never get")
 	}
 	a.home.SetCluster(7)

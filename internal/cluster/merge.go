@@ -35,24 +35,24 @@ func (m *merge) found(cluster, own wire.ClusterID, name string) {
 }
 
 // giveWay returns an error if an older cluster of the same service takes writes.
-func (m *Member) giveWay(ctx context.Context) error {
-	member := m.merge.older.Swap(nil)
+func (f *following) giveWay(ctx context.Context) error {
+	member := f.peers.merge.older.Swap(nil)
 	if member == nil {
 		return nil
 	}
-	r, err := m.ask(ctx, *member, askStatus)
+	r, err := f.peers.ask(ctx, *member, askStatus)
 	leader, _, malformed := wire.SplitAddress(raft.ServerAddress(r.Leader))
-	if err != nil || malformed != nil || r.Cluster == 0 || r.Cluster >= m.home.Cluster() {
+	if err != nil || malformed != nil || r.Cluster == 0 || r.Cluster >= f.home.Cluster() {
 		return nil
 	}
 	// A read point proves that the older cluster has a majority.
-	if r, err = m.ask(ctx, leader, askReadPoint); err != nil || !r.Granted || r.Cluster >= m.home.Cluster() {
+	if r, err = f.peers.ask(ctx, leader, askReadPoint); err != nil || !r.Granted || r.Cluster >= f.home.Cluster() {
 		return nil
 	}
 	// else the next incarnation might not find the older cluster, and found another one
-	m.cfg.Process.callers.add(*member)
+	f.cfg.Process.callers.add(*member)
 	return &lossError{fmt.Sprintf("the cluster %v of the same service is older than this node's cluster %v, which ends",
-		r.Cluster, m.home.Cluster())}
+		r.Cluster, f.home.Cluster())}
 }
 
 // callers are the nodes that have called this one while it belonged to no cluster, and those of an

@@ -15,16 +15,16 @@ func TestNodeThatGivesUpItsRecoveryNamesItsNextIncarnation(t *testing.T) {
 	if err := r.begin(); err != nil {
 		t.Fatal(err)
 	}
-	b.next.Store(&Next{Identity: &group.Identity{Name: "b:1", Incarnation: 22}})
+	b.following.next.Store(&Next{Identity: &group.Identity{Name: "b:1", Incarnation: 22}})
 	q := &request{Ask: askRecover, Name: "a:1", Incarnation: 1, Next: 11}
 	if err := r.agree(q, true, false); err != nil {
 		t.Fatal(err)
 	}
-	named := b.nextFor(q)
+	named := b.following.nextFor(q)
 	if begun := b.cfg.Process.NextIncarnation(); named != begun || named == 0 {
 		t.Errorf("b names the incarnation %v, and begins %v", named, begun)
 	}
-	if got := b.nextFor(&request{Ask: askStatus}); got != 22 {
+	if got := b.following.nextFor(&request{Ask: askStatus}); got != 22 {
 		t.Errorf("until b knows that it has given up, others see its next incarnation %v, want 22", got)
 	}
 }

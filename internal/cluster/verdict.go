@@ -35,12 +35,12 @@ const (
 //
 // again: this node has asked a moment ago. The voters answer at once. They only confirm that this
 // node reaches them.
-func (m *Member) isLeaderless(ctx context.Context, r *group.Replica, missed raft.ServerAddress,
+func (d *detector) isLeaderless(ctx context.Context, r *group.Replica, missed raft.ServerAddress,
 	again bool) (rank int, leaderless bool) {
 	asking, stop := context.WithTimeout(ctx, verdictTimeout)
-	polls := panics.Group{Fail: m.cfg.Fail}
+	polls := panics.Group{Fail: d.cfg.Fail}
 	defer func() { stop(); polls.Wait() }()
-	q := m.requestTo(r, askLeaderless)
+	q := d.peers.requestTo(r, askLeaderless)
 	q.Leader, q.Again = string(missed), again
 	type answer struct {
 		from raft.ServerID
@@ -54,7 +54,7 @@ func (m *Member) isLeaderless(ctx context.Context, r *group.Replica, missed raft
 		}
 		if voters++; s.Address != missed {
 			open++
-			polls.Go(func() { answers <- answer{s.ID, m.askVoter(asking, r, s, &q)} })
+			polls.Go(func() { answers <- answer{s.ID, d.askVoter(asking, r, s, &q)} })
 		}
 	}
 	objections := (<-chan time.Time)(nil)
@@ -83,15 +83,15 @@ func (m *Member) isLeaderless(ctx context.Context, r *group.Replica, missed raft
 }
 
 // askVoter returns nil if a voter reaches no leader, and errHasLeader if the voter reaches one.
-func (m *Member) askVoter(ctx context.Context, r *group.Replica, s raft.Server, q *request) error {
+func (d *detector) askVoter(ctx context.Context, r *group.Replica, s raft.Server, q *request) error {
 	if s.ID == r.ServerID() {
-		return m.reachesNoLeader(ctx, r, q)
+		return d.reachesNoLeader(ctx, r, q)
 	}
 	addr, incarnation, err := wire.SplitAddress(s.Address)
 	if err != nil {
 		return err
 	}
-	a, err := m.exchange(ctx, addr, *q)
+	a, err := d.peers.exchange(ctx, addr, *q)
 	switch {
 	case err != nil:
 		return err
@@ -107,7 +107,7 @@ var errHasLeader = errors.New("the group has a leader")
 
 // reachesNoLeader answers whether this node reaches a leader of a group: the one that it knows, or
 // else the one that the sender misses. It returns errHasLeader if so.
-func (m *Member) reachesNoLeader(ctx context.Context, g *group.Replica, q *request) error {
+func (d *detector) reachesNoLeader(ctx context.Context, g *group.Replica, q *request) error {
 	if g.IsLeader() {
 		g.Announce() // the sender may not know it
 		return errHasLeader
@@ -129,7 +129,7 @@ func (m *Member) reachesNoLeader(ctx context.Context, g *group.Replica, q *reque
 	defer cancel()
 	for ; ctx.Err() == nil; wait.Pause(ctx, time.Millisecond) {
 		var refused *link.RefusedError
-		switch r, err := m.exchange(ctx, addr, m.requestTo(g, askStatus)); {
+		switch r, err := d.peers.exchange(ctx, addr, d.peers.requestTo(g, askStatus)); {
 		case err == nil && r.Leads, errors.As(err, &refused) && refused.Code == link.Busy:
 			return errHasLeader
 		case err == nil, refused != nil, errors.Is(err, syscall.ECONNREFUSED): // no process listens there

@@ -57,6 +57,14 @@ func (p Parts) at(number int) uint64 {
 	return binary.BigEndian.Uint64([]byte(p[8*number:]))
 }
 
+// Reads reads replicated maps, and waits until this node's state is recent enough.
+type Reads struct {
+	node   *Node
+	home   *group.Group
+	fresh  freshness
+	shared sharedReads
+}
+
 // Guarantee is the condition under which a read may use this replica's state. All parts must hold.
 type Guarantee struct {
 	// Linearizable means that the replica has everything that was acknowledged before the call.
@@ -70,81 +78,69 @@ type Guarantee struct {
 }
 
 // Read returns the entry under a key of a replicated map, when a guarantee holds.
-func (n *Node) Read(ctx context.Context, t *fsm.Table, kind command.MapType, key string,
+func (r *Reads) Read(ctx context.Context, t *fsm.Table, kind command.MapType, key string,
 	g Guarantee) (group.Entry, error) {
-	return n.home.Read(ctx, t, group.Lookup{Type: kind, Linearizable: g.Linearizable}, key, func() (int64, error) {
-		at, err := n.Await(ctx, g)
+	return r.home.Read(ctx, t, group.Lookup{Type: kind, Linearizable: g.Linearizable}, key, func() (int64, error) {
+		at, err := r.Await(ctx, g)
 		if err == nil {
-			fault.At("read confirmed", n.cfg.Clock)
+			fault.At("read confirmed", r.node.cfg.Clock)
 		}
 		return at, err
 	})
 }
 
-// Page returns entries of a replicated map from this node's memory.
-func (n *Node) Page(_ context.Context, l group.Lookup, want group.Selection) (group.Page, error) {
-	page, whole := n.home.Page(n.Table(l.Map), l.Type, want)
-	page.Next.Node = n.ID()
-	if from := want.From; !whole ||
-		from != (group.Cursor{}) && (from.Node != page.Next.Node || from.Resets != page.Next.Resets) {
-		return group.Page{}, fmt.Errorf("%w: the cursor belongs to another node, or this node has received all "+
-			"entries again: begin again", ErrStale)
-	}
-	return page, nil
-}
-
 // Await waits until a guarantee holds on this replica. With a data directory, it returns the time
 // for which a linearizable read holds, see [group.Group.Read]. Usually the guarantee holds already.
 // Then Await makes no context, which would take longer than the read.
-func (n *Node) Await(ctx context.Context, g Guarantee) (at int64, err error) {
-	if n.has(g.After) && n.isRecent(g) {
+func (r *Reads) Await(ctx context.Context, g Guarantee) (at int64, err error) {
+	if r.has(g.After) && r.isRecent(g) {
 		return 0, nil
 	}
 	if g.Linearizable && g.After == (Position{}) {
-		return n.mark(ctx) // the queue's own timeout costs less than a context with a deadline
+		return r.mark(ctx) // the queue's own timeout costs less than a context with a deadline
 	}
-	ctx, cancel := n.home.Writes.Bound(ctx)
+	ctx, cancel := r.home.Writes.Bound(ctx)
 	defer cancel()
-	if err := n.awaitPosition(ctx, g.After); err != nil {
+	if err := r.awaitPosition(ctx, g.After); err != nil {
 		return 0, err
 	}
 	if g.Linearizable {
-		return n.mark(ctx)
+		return r.mark(ctx)
 	}
-	if n.isRecent(g) {
+	if r.isRecent(g) {
 		return 0, nil
 	}
-	if err = n.catchUp(ctx); err != nil && !errors.Is(err, forward.ErrClosed) {
+	if err = r.catchUp(ctx); err != nil && !errors.Is(err, forward.ErrClosed) {
 		err = fmt.Errorf("%w: this node could not reach a majority of the nodes: %w", ErrStale, err)
 	}
 	return 0, err
 }
 
 // isRecent reports whether a guarantee holds, apart from its position.
-func (n *Node) isRecent(g Guarantee) bool {
-	return !g.Linearizable && (!g.Bounded || n.fresh.age(n) <= g.Staleness && n.home.Clock.Known())
+func (r *Reads) isRecent(g Guarantee) bool {
+	return !g.Linearizable && (!g.Bounded || r.fresh.age(r) <= g.Staleness && r.home.Clock.Known())
 }
 
 // catchUp is Mark for a read that goes by this node's clock. Until the node knows the time, it
 // takes a stamp in the log.
-func (n *Node) catchUp(ctx context.Context) error {
-	if n.home.Clock.Known() {
-		return n.Mark(ctx)
+func (r *Reads) catchUp(ctx context.Context) error {
+	if r.home.Clock.Known() {
+		return r.Mark(ctx)
 	}
-	return n.AwaitStamp(ctx)
+	return r.AwaitStamp(ctx)
 }
 
 // has reports whether this replica has reached a position, and knows the time. Until a node knows
 // the time, its reads miss all entries with a deadline.
-func (n *Node) has(p Position) bool {
-	m := n.member.Load()
+func (r *Reads) has(p Position) bool {
+	m := r.node.member.Load()
 	return p == (Position{}) || clusterOf(m) == p.Cluster && m != nil &&
-		m.Home().HasApplied(p.Index) && n.home.Clock.Known()
+		m.Home().HasApplied(p.Index) && r.home.Clock.Known()
 }
 
 // AwaitStamp waits for a newer time stamp in the log.
-func (n *Node) AwaitStamp(ctx context.Context) error {
-	_, err := n.home.Writes.Mark(ctx)
+func (r *Reads) AwaitStamp(ctx context.Context) error {
+	_, err := r.home.Writes.Mark(ctx)
 	return err
 }
 
@@ -157,23 +153,23 @@ const positionPause = 5 * time.Millisecond
 // The schedule: this node is cut off, and the others lose their memory and form the next cluster. A
 // caller has a position in that one. After an error, the caller would read here without the
 // position, and see an old value.
-func (n *Node) awaitPosition(ctx context.Context, p Position) error {
+func (r *Reads) awaitPosition(ctx context.Context, p Position) error {
 	alive := uint64(0) // a cluster in which this node has reached a majority
-	for !n.has(p) {
+	for !r.has(p) {
 		var err error
-		m := n.member.Load()
+		m := r.node.member.Load()
 		switch cluster := clusterOf(m); {
 		case ctx.Err() != nil:
-			err = n.home.Writes.Unreached(ctx)
+			err = r.home.Writes.Unreached(ctx)
 		case cluster == 0:
-			err = n.home.Writes.Err()
+			err = r.home.Writes.Err()
 			wait.Pause(ctx, positionPause)
 		case cluster != p.Cluster && cluster == alive:
 			err = fmt.Errorf("%w: %w", forward.ErrInvalid, ErrOtherCluster)
 		case cluster != p.Cluster:
-			err, alive = n.Mark(ctx), cluster
-		case m.Home().AwaitApplied(ctx, p.Index) && !n.home.Clock.Known():
-			err = n.catchUp(ctx)
+			err, alive = r.Mark(ctx), cluster
+		case m.Home().AwaitApplied(ctx, p.Index) && !r.home.Clock.Known():
+			err = r.catchUp(ctx)
 		}
 		if err != nil {
 			return err
@@ -183,11 +179,11 @@ func (n *Node) awaitPosition(ctx context.Context, p Position) error {
 }
 
 // Seen returns the position of the newest log entry that readers on this node may have seen.
-func (n *Node) Seen() Position {
-	cluster, index := n.home.Seen()
+func (r *Reads) Seen() Position {
+	cluster, index := r.home.Seen()
 	p := Position{Cluster: uint64(cluster), Index: index}
 	var parts []byte
-	for _, q := range n.parts.All() {
+	for _, q := range r.node.parts.All() {
 		_, index := q.Seen()
 		parts = binary.BigEndian.AppendUint64(parts, index)
 	}
@@ -221,10 +217,18 @@ func (f *freshness) reached(m forward.Moment, resets uint64) {
 
 // age returns how long ago the moment was. The clock of the process stands still while the machine
 // is suspended. The node's clock may be wrong in other ways. The age is the larger of the two.
-func (f *freshness) age(n *Node) time.Duration {
+func (f *freshness) age(r *Reads) time.Duration {
 	m := f.latest.Load()
-	if m == nil || m.resets != n.Resets() {
+	if m == nil || m.resets != r.Resets() {
 		return 1<<63 - 1
 	}
-	return max(time.Since(m.At), n.cfg.Clock.Elapsed()-m.Elapsed)
+	return max(time.Since(m.At), r.node.cfg.Clock.Elapsed()-m.Elapsed)
 }
+
+// Resets returns how often this replica has lost its state. If two calls return the same number, a
+// read between them saw a whole state. The state may be dropped after Mark has returned, and
+// before its caller reads.
+func (r *Reads) Resets() uint64 { return r.home.State.Resets() }
+
+// MaxSnapshot returns how many bytes of old entries a snapshot of one map may retain.
+func (r *Reads) MaxSnapshot() int64 { return r.node.cfg.Budget.Total() / 10 }

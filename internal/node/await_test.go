@@ -31,8 +31,8 @@ func removed(t *testing.T, then func(*Node)) *Node {
 // must stand for these values.
 func TestPositionOutlivesTheIncarnation(t *testing.T) {
 	var before Position
-	n := removed(t, func(n *Node) { before = n.Seen() })
-	if after := n.Seen(); before == (Position{}) || after != before {
+	n := removed(t, func(n *Node) { before = n.Reads.Seen() })
+	if after := n.Reads.Seen(); before == (Position{}) || after != before {
 		t.Errorf("position %v before the next incarnation began, %v after", before, after)
 	}
 }

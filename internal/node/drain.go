@@ -32,12 +32,12 @@ func (n *Node) InService() error {
 }
 
 // Steer has the cluster do what an operator wants.
-func (n *Node) Steer(ctx context.Context, what func(*cluster.Member, context.Context) error) error {
+func (n *Node) Steer(ctx context.Context, what func(*cluster.Steering, context.Context) error) error {
 	ctx, cancel := n.home.Writes.Bound(ctx)
 	defer cancel()
 	m := n.member.Load()
 	if m == nil {
 		return errors.Join(n.home.Writes.Err(), forward.ErrNoLeader)
 	}
-	return what(m, ctx)
+	return what(m.Steering, ctx)
 }

@@ -18,9 +18,9 @@ const (
 	readTimeout = time.Second
 	// readRetry is the pause after such a question has failed.
 	readRetry = 10 * time.Millisecond
-	// maxFew is the number of readers from which on they use a marker in the log, if there is no
-	// data directory. A question takes 60 % of the time of a marker. But many readers of a marker
-	// wait in the queue of the writers, which costs less.
+	// Up to maxFew readers ask the leader, which takes 60 % of the time of a marker in the log.
+	// More readers share a marker, unless there is a data directory, because it costs less to wait
+	// in the queue of the writers.
 	maxFew = 4
 	// fewTimeout is how long few readers wait for an answer. Then they use a marker, which also
 	// finds a new leader.
@@ -66,18 +66,18 @@ func (s *sharedReads) take() *question {
 
 // confirmReads sends the questions, one after the other. Meanwhile further reads gather for the
 // next.
-func (n *Node) confirmReads(ctx context.Context) {
+func (r *Reads) confirmReads(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-n.reads.wake:
+		case <-r.shared.wake:
 		}
-		q := n.reads.take()
+		q := r.shared.take()
 		if q == nil {
 			continue
 		}
-		if q.member = n.member.Load(); q.member != nil {
+		if q.member = r.node.member.Load(); q.member != nil {
 			asking, cancel := context.WithTimeout(ctx, readTimeout)
 			q.point, q.err = q.member.ReadPoint(asking)
 			cancel()
@@ -86,38 +86,78 @@ func (n *Node) confirmReads(ctx context.Context) {
 	}
 }
 
-// confirm is [Node.Mark] without an entry in the log. It returns the time for which the read holds.
-func (n *Node) confirm(ctx context.Context) (int64, forward.Moment, error) {
-	ctx, cancel := n.home.Writes.Bound(ctx)
+// confirm is [Reads.Mark] without an entry in the log. It returns the time for which the read
+// holds.
+func (r *Reads) confirm(ctx context.Context) (int64, forward.Moment, error) {
+	ctx, cancel := r.home.Writes.Bound(ctx)
 	defer cancel()
-	for ; ctx.Err() == nil && n.home.Writes.Err() == nil; wait.Pause(ctx, readRetry) {
-		if q := n.ask(ctx); q != nil {
+	for ; ctx.Err() == nil && r.home.Writes.Err() == nil; wait.Pause(ctx, readRetry) {
+		if q := r.ask(ctx); q != nil {
 			return q.point.Time, q.began, nil
 		}
 	}
-	return 0, forward.Moment{}, n.home.Writes.Unreached(ctx)
+	return 0, forward.Moment{}, r.home.Writes.Unreached(ctx)
 }
 
 // askSoon is ask for few readers without a data directory.
-func (n *Node) askSoon(ctx context.Context) *question {
+func (r *Reads) askSoon(ctx context.Context) *question {
 	ctx, cancel := context.WithTimeout(ctx, fewTimeout)
 	defer cancel()
-	return n.ask(ctx)
+	return r.ask(ctx)
 }
 
 // ask joins a question to the leader, and waits until this node has applied what the answer says.
 // It returns nil if there is no answer.
-func (n *Node) ask(ctx context.Context) *question {
-	q := n.reads.join(n.cfg.Clock)
+func (r *Reads) ask(ctx context.Context) *question {
+	q := r.shared.join(r.node.cfg.Clock)
 	select {
 	case <-q.done:
 	case <-ctx.Done():
 		return nil
-	case <-n.tasks.ctx.Done():
+	case <-r.node.tasks.ctx.Done():
 		return nil
 	}
 	if q.member == nil || q.err != nil || !q.member.Home().AwaitApplied(ctx, q.point.Index) {
 		return nil
 	}
 	return q
+}
+
+// Mark returns when this replica has applied everything that was acknowledged anywhere before the
+// call.
+func (r *Reads) Mark(ctx context.Context) error {
+	_, err := r.mark(ctx)
+	return err
+}
+
+// mark is Mark. If the leader was asked for a read point, mark also returns the time for which a
+// linearizable read holds, see [Reads.Await].
+func (r *Reads) mark(ctx context.Context) (at int64, err error) {
+	defer func(began time.Time) {
+		if err == nil {
+			r.node.cfg.Measure.Marks.Add(time.Since(began), 1)
+		} else {
+			r.node.cfg.Measure.FailedMarks.Add(1)
+		}
+	}(time.Now())
+	var began forward.Moment
+	resets := r.Resets()
+	few := r.shared.waiting.Add(1) <= maxFew && !r.home.Writes.Crowded()
+	defer r.shared.waiting.Add(-1)
+	switch {
+	case r.node.dir != nil:
+		at, began, err = r.confirm(ctx)
+	case few:
+		if q := r.askSoon(ctx); q != nil {
+			at, began = q.point.Time, q.began
+			break
+		}
+		fallthrough
+	default:
+		began, err = r.home.Writes.Mark(ctx)
+	}
+	if err == nil {
+		r.fresh.reached(began, resets)
+	}
+	return at, err
 }

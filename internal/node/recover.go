@@ -39,7 +39,7 @@ func (n *Node) Recover(ctx context.Context) error {
 	case <-n.tasks.ctx.Done():
 		return forward.ErrClosed
 	}
-	return n.catchUp(ctx)
+	return n.Reads.catchUp(ctx)
 }
 
 // goOn ends the incarnation of a member, and begins another cluster with the state of this node.

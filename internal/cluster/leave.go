@@ -1,17 +1,14 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -26,7 +23,7 @@ func (m *Member) Leave(ctx context.Context) error {
 		return nil
 	}
 	for {
-		if m.home.IsOnlyVoter() && (!m.home.IsLeader() || !m.hasHeir(ctx)) {
+		if l := m.leading(); m.home.IsOnlyVoter() && (l == nil || !l.hasHeir(ctx)) {
 			return nil
 		}
 		err := m.leaveNow(ctx)
@@ -51,8 +48,8 @@ func (m *Member) awaitGoodbyes(ctx context.Context) {
 }
 
 func (m *Member) leaveNow(ctx context.Context) error {
-	if m.home.IsLeader() {
-		return m.transferLeadership(ctx)
+	if l := m.leading(); l != nil {
+		return l.transferLeadership(ctx)
 	}
 	if leader, known := m.home.Leader(); known && m.askToLeave(ctx, leader.Addr) == nil {
 		return nil
@@ -65,10 +62,7 @@ func (m *Member) leaveNow(ctx context.Context) error {
 }
 
 func (m *Member) askToLeave(ctx context.Context, leader string) error {
-	r, err := m.ask(ctx, leader, askLeave)
-	if err == nil && !r.Granted {
-		err = errors.New(r.Reason)
-	}
+	_, err := m.peers.demand(ctx, leader, m.peers.request(askLeave))
 	return err
 }
 
@@ -79,7 +73,7 @@ func (m *Member) askToLeave(ctx context.Context, leader string) error {
 // not a member any more. So this node still takes the former one for the leader, which may have
 // closed.
 func (m *Member) findLeader(ctx context.Context) (addr string, ok bool) {
-	for addr, r := range m.poll(ctx, addresses(m.home, func(raft.Server) bool { return true })).responses {
+	for addr, r := range m.peers.poll(ctx, addresses(m.home, func(raft.Server) bool { return true })).responses {
 		if r.Cluster == m.home.Cluster() && r.Leads {
 			return addr, true
 		}
@@ -93,8 +87,8 @@ func (m *Member) StepDown(ctx context.Context) error {
 	if m.home.Cluster() == 0 {
 		return nil
 	}
-	if m.home.IsLeader() && (!m.home.IsOnlyVoter() || m.hasOthers()) {
-		if err := m.transferLeadership(ctx); !errors.Is(err, errTransferred) {
+	if l := m.leading(); l != nil && (!m.home.IsOnlyVoter() || m.hasOthers()) {
+		if err := l.transferLeadership(ctx); !errors.Is(err, errTransferred) {
 			return err
 		}
 	}
@@ -104,7 +98,7 @@ func (m *Member) StepDown(ctx context.Context) error {
 	for {
 		leader, ok := m.home.Leader()
 		if ok {
-			r, err := m.ask(ctx, leader.Addr, askRest)
+			r, err := m.peers.ask(ctx, leader.Addr, askRest)
 			if err == nil && r.Granted {
 				return nil
 			}
@@ -114,51 +108,4 @@ func (m *Member) StepDown(ctx context.Context) error {
 		}
 		wait.Pause(ctx, rolePause)
 	}
-}
-
-// transferLeadership hands the leadership to a voter that answers and stays. Raft itself may
-// choose a dead voter, and its future may never be answered.
-//
-// The schedule that requires a voter that stays: all nodes close at once. A hands over to B, B to
-// C, and C to A, each before the others have asked it to let them leave, until the time of all is
-// up. If A keeps the leadership, it can let B and C leave, and is the last.
-func (m *Member) transferLeadership(ctx context.Context) error {
-	successors := m.successors(ctx)
-	if len(successors) == 0 {
-		release, err := m.cfg.Process.changes.acquire(ctx)
-		if err != nil {
-			return err
-		}
-		if replaced, _ := m.replaceVoter(ctx, m.home.ServerID()); replaced { // after an error, nobody can take over yet
-			successors = m.successors(ctx)
-		}
-		release()
-	}
-	err := errors.New("no other voter that stays answers")
-	for _, to := range successors {
-		if err = m.home.TransferLeadership(ctx, to); err == nil {
-			return errTransferred
-		}
-		if ctx.Err() != nil {
-			return err
-		}
-	}
-	return fmt.Errorf("transferring the leadership: %w", err)
-}
-
-// successors returns the other voters that answer and stay. The one with the most complete log
-// comes first, because it needs the least time to take over.
-func (m *Member) successors(ctx context.Context) (successors []raft.Server) {
-	voters := addresses(m.home, func(s raft.Server) bool { return s.Suffrage == raft.Voter })
-	last := make(map[raft.ServerID]uint64)
-	for addr, r := range m.poll(ctx, voters).responses {
-		to := group.Server(addr, r.Incarnation)
-		// The node may have been restarted. Then the new incarnation has no vote yet.
-		if r.Cluster == m.home.Cluster() && !r.Closing && slices.Contains(m.home.Servers(), to) {
-			successors = append(successors, to)
-			last[to.ID] = r.Last
-		}
-	}
-	slices.SortFunc(successors, func(a, b raft.Server) int { return cmp.Compare(last[b.ID], last[a.ID]) })
-	return successors
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 const (
@@ -18,20 +19,6 @@ const (
 	// maxClockAhead is the maximum by which the clock of a new leader may be ahead of the others.
 	maxClockAhead = time.Second
 )
-
-// BeginLeadership implements [group.Membership]. A new leader has applied all entries of former
-// leaders, and has not proposed a batch yet. All nodes will go by its stamps, so it makes sure now
-// that it knows the time.
-func (m *Member) BeginLeadership(ctx context.Context) {
-	switch clock, state := m.home.Clock(), m.home.State(); {
-	case !clock.Known() && state.Clock() > 0:
-		clock.Start(m.startTime(ctx))
-	case state.HasDeadlines():
-		m.compareWithVoters(ctx, m.home)
-	}
-	m.budgets.begin(m.home)
-	m.cfg.Log.Info("this node leads the cluster", "event", "leader_elected", "term", m.home.Progress().Term)
-}
 
 // compareWithVoters sets the clock of a new leader back if the clock is ahead of the others.
 //
@@ -43,25 +30,25 @@ func (m *Member) BeginLeadership(ctx context.Context) {
 // is right. So the new leader does not ask if its clock has advanced about as far since the last
 // stamp as the cluster has been without a leader. Otherwise a voter whose clock is behind, because
 // it applies entries late, would move all deadlines by the time of the election.
-func (m *Member) compareWithVoters(ctx context.Context, r *group.Replica) {
+func (l *leading) compareWithVoters(ctx context.Context, r *group.Replica) {
 	own, applied := r.Clock().Now(), r.State().Clock()
 	if time.Duration(own-applied)-2*maxClockAhead < r.SinceContact() { // stamps are up to a second apart
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, clockPollTimeout)
 	defer cancel()
-	agreed := max(lowerMedian(append(m.timesOfVoters(ctx, r), own)), applied)
+	agreed := max(lowerMedian(append(l.timesOfVoters(ctx, r), own)), applied)
 	if ahead := time.Duration(own - agreed); ahead > maxClockAhead {
 		r.Clock().Correct(agreed)
-		m.logClockAhead(ahead)
+		l.logClockAhead(ahead)
 	}
 }
 
 // timesOfVoters returns the time of a group as its other voters see it, if they know it.
-func (m *Member) timesOfVoters(ctx context.Context, r *group.Replica) (times []int64) {
+func (l *leading) timesOfVoters(ctx context.Context, r *group.Replica) (times []int64) {
 	voters := addresses(r, func(s raft.Server) bool { return s.Suffrage == raft.Voter })
-	for _, r := range m.pollGroup(ctx, r, voters).responses {
-		if r.Cluster == m.home.Cluster() && r.Time > 0 {
+	for _, r := range l.peers.pollGroup(ctx, r, voters).responses {
+		if r.Cluster == l.home.Cluster() && r.Time > 0 {
 			times = append(times, r.Time)
 		}
 	}
@@ -86,34 +73,82 @@ func lowerMedian(times []int64) int64 {
 // node has seen or heard of still count.
 func (m *Member) FirstVersion() uint64 { return m.firstVersion(m.home.State()) }
 
-func (m *Member) firstVersion(state *fsm.Machine) uint64 {
-	p := m.cfg.Process
+func (c *core) firstVersion(state *fsm.Machine) uint64 {
+	p := c.cfg.Process
 	if v := state.Version(); v > 0 && v >= p.recovery.version.Load() {
 		return 0
 	}
-	now := min(max(0, m.cfg.Now().UnixMicro()), command.MaxVersion/2) // a wrong clock must not use up the versions
+	now := min(max(0, c.cfg.Now().UnixMicro()), command.MaxVersion/2) // a wrong clock must not use up the versions
 	known := max(p.recovery.version.Load(), uint64(now), p.version.Load(), state.HighestVersion())
 	return min(known+1, command.MaxVersion)
 }
-
-// Lead implements [group.Membership].
-func (m *Member) Lead(ctx context.Context) { m.Roster.Lead(ctx, m.keepMembers) }
 
 // startTime returns the first time of a leader that does not know the time. Other nodes may know
 // it, because they went on running. If none does, the cluster comes back from disk. Then the wall
 // clock, which each batch has recorded, says how long the cluster was away. Deadlines
 // depend on wall clocks only here. A wrong one can only make that time 0, or too long.
-func (m *Member) startTime(ctx context.Context) int64 {
-	applied := m.home.State().Clock()
-	if known := m.timesOfVoters(ctx, m.home); len(known) > 0 {
+func (l *leading) startTime(ctx context.Context) int64 {
+	applied := l.home.State().Clock()
+	if known := l.timesOfVoters(ctx, l.home); len(known) > 0 {
 		return max(applied, lowerMedian(known))
 	}
-	least, _ := m.home.Clock().LowerBound()
-	if !m.home.Resumed() {
+	least, _ := l.home.Clock().LowerBound()
+	if !l.home.Resumed() {
 		return max(applied, least)
 	}
-	away := max(0, m.cfg.Now().UnixNano()-m.home.State().Wall())
-	m.cfg.Log.Info("the cluster has come back from disk", "event", "back_from_disk", "away", time.Duration(away))
+	away := max(0, l.cfg.Now().UnixNano()-l.home.State().Wall())
+	l.cfg.Log.Info("the cluster has come back from disk", "event", "back_from_disk", "away", time.Duration(away))
 	away = min(away, (command.MaxTime-applied)/2) // a wrong clock must not use up the time of the cluster
 	return max(applied+away, least)
+}
+
+// awaitClock reports whether this node knows the time of a group. A node that has just begun a
+// group, or goes on from its data directory, does not. It asks the leader for a stamp. If the clock
+// may be ahead, awaitClock compares it with the leader's.
+//
+// An answer only counts if the leader knows the time. The schedule: a new leader answers before its
+// first stamp. This node is cut off right then. When the network has healed, the log of the
+// meantime arrives. Each of its old stamps was given after the answer, and nothing would say how
+// old they are.
+func (f *following) awaitClock(ctx context.Context, w *watched, leader string, incarnation wire.Incarnation) bool {
+	known := w.ClockKnown()
+	if w.Leads(incarnation) { // a leader knows the time from its first batch on
+		return known
+	}
+	if known {
+		if w.Clock().Doubtful() {
+			f.checkClock(ctx, w.Replica, leader)
+		}
+		return true
+	}
+	if time.Since(w.clockAsked) < clockPause {
+		return false
+	}
+	w.clockAsked = time.Now()
+	r, err := f.peers.exchange(ctx, leader, f.peers.requestTo(w.Replica, askTime))
+	switch {
+	case err != nil || !r.Leads:
+	case r.Time == 0:
+		w.clockAsked = time.Time{} // the leader is about to give its first stamp
+	default:
+		w.LeaderCommitted(r.Term, r.Commit)
+		w.Clock().RaiseFloor(r.Time)
+	}
+	return false
+}
+
+// checkClock compares the clock of a group, which may be ahead, with the clock of the group's
+// leader.
+func (f *following) checkClock(ctx context.Context, g *group.Replica, leader string) {
+	clock := g.Clock()
+	clock.SetDoubtful(false)
+	asked := clock.Now()
+	r, err := f.peers.exchange(ctx, leader, f.peers.requestTo(g, askStatus))
+	if err != nil || !r.Leads || r.Time == 0 {
+		clock.SetDoubtful(true) // until a leader answers
+		return
+	}
+	if ahead := clock.CompareWithLeader(asked, r.Time); ahead > 0 {
+		f.logClockAhead(ahead)
+	}
 }
