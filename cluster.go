@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime/debug"
+	"slices"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -48,6 +49,10 @@ func needed(row roster.Row, rows []roster.Row, partitions []monitor.Partition) s
 		return fmt.Sprintf("writes would fail, because %d of %d voters are missing", missing, voters)
 	}
 	for _, p := range partitions {
+		if p.NoRoom && slices.Equal(p.Copies, []string{row.NodeID}) {
+			return fmt.Sprintf("it has the last copy of partition %d, and entries with NoEviction leave no room for "+
+				"another copy: add a member, or delete entries", p.Number)
+		}
 		if p.Wanted > 1 && len(p.Copies) == 1 && p.Copies[0] == row.NodeID {
 			return fmt.Sprintf("partition %d has no other copy at the moment", p.Number)
 		}

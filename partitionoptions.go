@@ -60,9 +60,9 @@ func WithPartitionedPercent(percent float64) Option {
 // in one zone. Maximum: 64 bytes.
 //
 // The votes are in as many zones as possible, see [WithMaxVoters]. With nodes in three zones,
-// writes go on after the loss of one. If there are enough zones, each copy of a partition is in a
-// different zone. If there are at least as many zones as copies, the loss of a zone loses no
-// acknowledged write.
+// writes go on after the loss of one. The copies of a partition are in different zones as far as
+// equal shares of all nodes allow. If there are at least as many zones as copies, with equal
+// numbers of nodes, the loss of a zone loses no acknowledged write.
 func WithZone(name string) Option {
 	return option(func(s *settings) error {
 		if len(name) > maxZone {

@@ -38,7 +38,7 @@ func (c *Cluster) Problems() []monitor.Problem {
 	}
 	stats, rows := c.cache.Stats(), c.cache.node.Members().Rows
 	problems := slices.Concat(quorumProblems(stats, rows, c.cache.settings), memberProblems(rows),
-		c.cache.partitionProblems(c.Partitions()))
+		c.cache.partitionProblems(c.Partitions(), rows))
 	for _, m := range rows {
 		if m.NodeID == stats.NodeID {
 			continue
@@ -335,39 +335,51 @@ func (s *silence) lasts(number int) bool {
 	return silent && time.Since(since) > 3*time.Second
 }
 
-func (c *Cache) partitionProblems(partitions []monitor.Partition) (problems []monitor.Problem) {
-	var incomplete, lost, silent []string
-	for _, p := range partitions {
-		if len(p.Copies) == 0 && c.silence.lasts(p.Number) {
-			silent = append(silent, fmt.Sprint(p.Number))
-		} else if len(p.Copies) < p.Wanted {
-			incomplete = append(incomplete, fmt.Sprint(p.Number))
+func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []roster.Row) (problems []monitor.Problem) {
+	add := func(name string, has func(monitor.Partition) bool, format string) {
+		var numbers []string
+		for _, p := range partitions {
+			if has(p) {
+				numbers = append(numbers, fmt.Sprint(p.Number))
+			}
 		}
-		if p.Lost > 0 && time.Since(p.LostAt) < recentLoss {
-			lost = append(lost, fmt.Sprint(p.Number))
+		if numbers != nil {
+			problems = append(problems, monitor.Problem{Name: name, Severe: name == "partition_unavailable",
+				Text: fmt.Sprintf(format, strings.Join(numbers, " "))})
 		}
 	}
-	if len(silent) > 0 {
-		problems = append(problems, monitor.Problem{
-			Name:   "partition_unavailable",
-			Severe: true,
-			Text: "no member with a copy answers, so reads and writes fail in the partitions " +
-				strings.Join(silent, " ") + "; start the missing members",
-		})
-	}
-	if len(incomplete) > 0 {
-		problems = append(problems, monitor.Problem{
-			Name: "partition_incomplete",
-			Text: "partitions without all of their copies: " + strings.Join(incomplete, " ") + "; the cluster copies " +
-				"them at the moment, so stop no node until that is finished",
-		})
-	}
-	if len(lost) > 0 {
-		problems = append(problems, monitor.Problem{
-			Name: "partition_lost",
-			Text: "partitions that have lost all copies within the last hour, and have begun again without entries: " +
-				strings.Join(lost, " ") + "; load their entries again",
-		})
-	}
+	isSilent := func(p monitor.Partition) bool { return len(p.Copies) == 0 && c.silence.lasts(p.Number) }
+	lacks := func(p monitor.Partition) bool { return len(p.Copies) < p.Wanted && !isSilent(p) }
+	add("partition_unavailable", isSilent,
+		"no member with a copy answers, so reads and writes fail in the partitions %s; start the missing members")
+	add("partition_incomplete", func(p monitor.Partition) bool { return lacks(p) && !p.NoRoom },
+		"partitions without all of their copies: %s; the cluster copies them at the moment, so stop no node until "+
+			"that is finished")
+	add("partition_without_room", func(p monitor.Partition) bool { return lacks(p) && p.NoRoom },
+		"partitions without all of their copies, because entries with NoEviction fill the members: %s; add a "+
+			"member, raise the memory budget, or delete entries")
+	add("partition_lost", func(p monitor.Partition) bool { return p.Lost > 0 && time.Since(p.LostAt) < recentLoss },
+		"partitions that have lost all copies within the last hour, and have begun again without entries: %s; "+
+			"load their entries again")
+	add("partition_full", func(p monitor.Partition) bool { return p.Full },
+		"partitions that are full although others are not: %s; they evict entries or refuse writes; spread large "+
+			"groups of keys over several PartitionKeys, or raise the memory budget or the map's limits")
+	add("partition_in_one_zone", func(p monitor.Partition) bool { return isInOneZone(p, rows) },
+		"partitions that have all copies in one zone, and lose their entries with that zone: %s; add members in "+
+			"other zones until no zone has more than half of the members")
 	return problems
+}
+
+// isInOneZone reports whether all copies of a partition are in one zone, although there are others.
+func isInOneZone(p monitor.Partition, rows []roster.Row) bool {
+	all, used := make(map[string]bool), make(map[string]bool)
+	for _, row := range rows {
+		if row.Zone != "" {
+			all[row.Zone] = true
+		}
+		if slices.Contains(p.Copies, row.NodeID) {
+			used[row.Zone] = true
+		}
+	}
+	return len(p.Copies) > 1 && len(used) == 1 && len(all) > 1
 }

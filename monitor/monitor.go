@@ -91,6 +91,11 @@ type Partition struct {
 	// Entries and Bytes are the number and the size of the entries of all maps in the partition.
 	Entries int
 	Bytes   int64
+	// Full says that the partition evicts entries or refuses writes, although others have room.
+	Full bool
+	// NoRoom says that entries with NoEviction leave no room for a missing copy, or for the move of
+	// the only copy.
+	NoRoom bool
 	// Lost counts how often the partition has lost too many copies at once, and has begun again
 	// without entries. LostAt is the last time.
 	Lost   int

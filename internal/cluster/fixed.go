@@ -74,7 +74,7 @@ func (f *fixed) BeginLeadership(context.Context) {
 // LimitFixed has the memory budget of a group logged, if this node leads the group. All members
 // have the same one.
 func (m *Member) LimitFixed(r *group.Replica) {
-	if r.IsLeader() && r.State().SmallestBudget() != r.Budget().Entries {
+	if r.IsLeader() && (!r.IsLimitSettled() || r.State().SmallestBudget() != r.Budget().Entries) {
 		r.ProposeLimit(command.Budget{Member: "all", Bytes: r.Budget().Entries})
 	}
 }

@@ -179,6 +179,7 @@ func (r *Replica) Run(m Membership) {
 		Opened:        g.sender.LeaderChanged,
 		Leads:         r.IsLeader,
 		Begin:         func(ctx context.Context) { m.BeginLeadership(ctx); r.fsm.current.Store(true) },
+		AwaitMemory:   g.cfg.AwaitMemory,
 		Reserve:       r.reserve,
 		Gather:        g.Writes.Gather,
 		MaxEntry:      g.maxEntry,

@@ -1,15 +1,33 @@
 package partition
 
 import (
+	"context"
+	"errors"
+	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/wait"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// A node divides its memory for partitions among its replicas. The home leader puts the limits into
-// the table: a partition has the smallest part of all nodes that hold it. If a node is about to
-// receive another partition, its replicas make room first.
+// The partitions on a node share its memory. The home leader puts their limits into the table, see
+// [placement.Memory]. If a node is about to receive another partition, its replicas make room
+// first. If a partition reaches its limit while memory is free, its leader waits for a higher one.
+
+const (
+	// maxGrow is how long a batch waits for a higher limit. If none has come, no batch waits for
+	// the time of growPause.
+	maxGrow   = 500 * time.Millisecond
+	growPause = 5 * time.Second
+	// recentEviction is how long a partition counts as full after an eviction.
+	recentEviction = time.Minute
+)
 
 // maxLogOnDisk is the maximum size at which a log on disk is trimmed.
 const maxLogOnDisk = 64 << 20
@@ -22,6 +40,50 @@ const maxStill = time.Second
 type limits struct {
 	Entries int64 // in bytes
 	Largest int64 // the size of the largest log entry
+	Grows   bool  // the partition can get more for its entries
+}
+
+// demand is the need of this node's replica for memory. Times are in nanoseconds since 1970.
+type demand struct {
+	limits    atomic.Pointer[limits] // nil: the table has said nothing yet
+	needed    atomic.Int64           // the limit for which a batch waits; 0: none
+	denied    atomic.Int64           // when a batch last waited in vain
+	evictions atomic.Uint64
+	evicted   atomic.Int64 // when evictions last changed
+}
+
+// evicts takes in the number of all evictions, and reports whether some of them are recent.
+func (d *demand) evicts(evictions uint64) bool {
+	if d.evictions.Swap(evictions) < evictions {
+		d.evicted.Store(time.Now().UnixNano())
+	}
+	return time.Since(time.Unix(0, d.evicted.Load())) < recentEviction
+}
+
+// awaitMemory delays a batch that may not fit, for as long as the partition can grow.
+func (p *Partition) awaitMemory(ctx context.Context, bytes int, keys func() int) {
+	lacks := func(needed int64) bool {
+		l := p.demand.limits.Load()
+		return l != nil && l.Grows && needed > l.Entries
+	}
+	// Go rounds allocations up. Keys are only counted near the limit: each takes a byte or more.
+	needed, each, m := p.State.Account().Used+int64(bytes+bytes/4), fsm.Cost(32, 0), p.of.member.Load()
+	if !lacks(needed+each*int64(bytes)) || m == nil || time.Since(time.Unix(0, p.demand.denied.Load())) < growPause {
+		return
+	}
+	if needed += each * int64(keys()); !lacks(needed) {
+		return
+	}
+	p.demand.needed.Store(needed)
+	defer p.demand.needed.Store(0)
+	ctx, cancel := context.WithTimeout(ctx, maxGrow)
+	defer cancel()
+	for ; lacks(needed) && ctx.Err() == nil; wait.Pause(ctx, fillPause) {
+		p.of.askOpen(ctx, m) // which makes the home leader look
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		p.demand.denied.Store(time.Now().UnixNano())
+	}
 }
 
 // share returns the memory for the replicas of this node. While the replicated maps have not made
@@ -45,25 +107,35 @@ func (p *Partitions) takeShare() {
 		"event", "partitions_take_memory", "partitioned", p.cfg.Budget, "replicated", rest.Total())
 }
 
-// limit applies the limits in the newest row to this node's replica.
-func (p *Partition) limit(l limits) {
-	all, replicas := group.NewBudget(p.of.cfg.Budget, true, false), max(p.of.held.Load(), 1)
-	b := group.Budget{
-		Entries:  l.Entries,
-		Log:      all.Log,
-		LogLimit: all.LogLimit / replicas,
-		Largest:  l.Largest,
-		Decoded:  all.Decoded / replicas,
-		Explicit: true,
+// limit applies the limits in a table to this node's replicas.
+func (p *Partitions) limit(m *cluster.Member, t *table) {
+	all := group.NewBudget(p.cfg.Budget, true, false)
+	self, replicas, free := p.self(m), int64(0), all.Entries
+	for _, r := range t.Rows {
+		if r.isVoter(self) {
+			replicas, free = replicas+1, free-r.Limits.Entries
+		}
 	}
-	if p.of.cfg.Dir != "" { // a snapshot writes the whole state, so the log may grow by as much before
-		b.LogLimit = min(maxLogOnDisk, l.Entries)
-	}
-	if b != p.Budget() {
-		p.SetBudget(b)
-	}
-	if m, r := p.of.member.Load(), p.Replica(); m != nil && r != nil {
-		m.LimitFixed(r)
+	for i, q := range p.All() {
+		l := t.Rows[i].Limits
+		b := group.Budget{
+			Entries:  l.Entries,
+			Log:      all.Log,
+			LogLimit: all.LogLimit / max(replicas, 1),
+			Largest:  l.Largest,
+			Decoded:  max(all.Decoded+min(free, 0), 0) / max(replicas, 1), // see placement.Reserve
+			Explicit: true,
+		}
+		if p.cfg.Dir != "" { // a snapshot writes the whole state, so the log may grow by as much before
+			b.LogLimit = min(maxLogOnDisk, max(l.Entries, all.Entries/Fewest))
+		}
+		if b != q.Budget() {
+			q.SetBudget(b)
+		}
+		if r := q.Replica(); r != nil {
+			m.LimitFixed(r)
+		}
+		q.demand.limits.Store(&l) // last, so that a waiting batch takes the limit along
 	}
 }
 
@@ -102,49 +174,78 @@ func (l *leading) hasSpace(k *look) bool {
 	return !k.waits || time.Since(l.grew) > maxStill
 }
 
-// setLimits puts new limits into the table if they differ enough from the present ones. It reports
-// whether they do.
-func (l *leading) setLimits(next *table, k *look) (changed bool) {
-	replicas := make(map[string]int64)
-	holders := make([][]string, len(next.Rows))
-	for i, r := range next.Rows {
-		holders[i] = slices.Clone(r.Voters)
-		if f, ok := l.filling[i]; ok && !r.isVoter(f) {
-			holders[i] = append(holders[i], f)
+// measure finds out how full the nodes and the partitions are.
+func (l *leading) measure(t *table, k *look) {
+	k.capacity, k.usage = make(map[string]int64), make([]placement.Usage, len(t.Rows))
+	k.evicts, k.voters = make([]bool, len(t.Rows)), t.holders(nil)
+	for node, share := range k.shares {
+		k.capacity[node] = group.NewBudget(min(share, placement.MaxBytes), true, false).Entries
+	}
+	raise := func(to *int64, reported int64) { *to = max(*to, min(reported, placement.MaxBytes)) }
+	for i, r := range t.Rows {
+		u := &k.usage[i]
+		if u.Limit = r.Limits.Entries; i < len(l.usage) && k.leader(i, r.Generation) == "" {
+			u.Used, u.Pinned = l.usage[i].Used, l.usage[i].Pinned // the copies may be reading their files
 		}
-		for _, node := range holders[i] {
-			replicas[node]++
+		for _, copies := range k.nodes {
+			if i < len(copies) && copies[i].Replica {
+				raise(&u.Used, copies[i].Used)
+				raise(&u.Pinned, copies[i].Pinned)
+				raise(&u.Needed, copies[i].Needed)
+				raise(&u.Enforced, copies[i].Enforced)
+				k.evicts[i] = k.evicts[i] || copies[i].Evicts
+			}
 		}
 	}
-	for i := range next.Rows {
-		var now limits
+	l.usage, k.memory = k.usage, placement.NewMemory(k.capacity, k.usage)
+}
+
+// holders returns the nodes that hold each partition, or shall hold it. want may be nil.
+func (t *table) holders(want [][]string) (holders [][]string) {
+	for i, r := range t.Rows {
+		if holders = append(holders, r.Voters); want != nil {
+			holders[i] = slices.Concat(r.Voters, want[i])
+		}
+	}
+	return holders
+}
+
+// setLimits puts the next limits into the table. It reports whether they differ.
+func (k *look) setLimits(next *table) (changed bool) {
+	holders := next.holders(k.want)
+	for i, entries := range k.memory.Limits(holders) {
+		old := next.Rows[i].Limits
+		now := limits{entries, math.MaxInt64, k.memory.CanGrow(holders, i, placement.Usage{Limit: entries}.Next())}
 		for _, node := range holders[i] {
-			share, ok := k.shares[node]
-			if !ok {
-				return false // the node has not answered
+			largest := old.Largest
+			if share, ok := k.shares[node]; ok {
+				largest = group.NewBudget(share, true, false).LogLimit
 			}
-			b := group.NewBudget(share, true, false)
-			part := limits{b.Entries / replicas[node], b.LogLimit}
-			if now == (limits{}) {
-				now = part
-			}
-			now = limits{min(now.Entries, part.Entries), min(now.Largest, part.Largest)}
+			now.Largest = min(now.Largest, largest)
 		}
-		if old := next.Rows[i].Limits; now.Entries < old.Entries || now.Largest < old.Largest ||
-			now.Entries > old.Entries+old.Entries/16 || now.Largest > old.Largest+old.Largest/16 {
-			next.Rows[i].Limits, changed = now, true
+		if now.Largest <= old.Largest+old.Largest/16 {
+			now.Largest = min(now.Largest, old.Largest)
 		}
+		next.Rows[i].Limits, changed = now, changed || now != old
 	}
 	return changed
 }
 
-// hasRoom reports whether a node can receive a partition.
-func (k *look) hasRoom(node string, partition int, leader string) bool {
-	used := k.nodes[leader][partition].Used
-	for i, a := range k.nodes[node] {
-		if i != partition { // of which the node may have a part already
-			used += a.Used
+// describeMemory says which partitions are full, and which find no room.
+func (k *look) describeMemory(t *table, rows []monitor.Partition) {
+	roomy, spare := 0, int64(0)
+	for i, u := range k.usage {
+		if spare -= u.Pinned; !k.evicts[i] && k.memory.CanGrow(k.voters, i, 2*u.Used) {
+			roomy++
 		}
 	}
-	return used <= group.NewBudget(k.shares[node], true, false).Entries
+	for _, m := range k.living {
+		spare += k.capacity[m.ID]
+	}
+	for i, r := range t.Rows {
+		u := k.usage[i]
+		rows[i].Full = 2*roomy >= len(rows) && (k.evicts[i] || u.Used > 0 && u.IsFull() && !r.Limits.Grows)
+		rows[i].NoRoom = k.fitting[i] < rows[i].Wanted ||
+			t.Copies == 1 && len(k.living) > 1 && u.Pinned > 0 && spare < k.capacity[r.Voters[0]]
+	}
 }

@@ -46,8 +46,8 @@ func (p *Partitions) follow(ctx context.Context, m *cluster.Member) {
 			continue
 		}
 		if t != nil {
-			p.held.Store(t.heldBy(p.self(m)))
 			all := p.create(len(t.Rows))
+			p.limit(m, t)
 			if home := m.Home().Cluster(); home != p.followed {
 				for _, q := range all { // the indexes of a partition begin again with the cluster
 					q.ForgetSeen()
@@ -60,8 +60,6 @@ func (p *Partitions) follow(ctx context.Context, m *cluster.Member) {
 				}
 				if r := q.newest.Load(); r == nil || r.Generation < t.Rows[i].Generation {
 					following.Go(func() { q.follow(ctx, m, &t.Rows[i]) })
-				} else {
-					q.limit(t.Rows[i].Limits)
 				}
 			}
 		}
@@ -135,7 +133,6 @@ func (p *Partition) follow(ctx context.Context, m *cluster.Member, next *row) {
 	}
 	p.holds.Store(isVoter && err == nil)
 	p.newest.Store(next)
-	p.limit(next.Limits)
 	p.hint.Store(0)
 	p.askAgain()
 	if isVoter && r == nil && err == nil && p.ended.Load() != next.Generation {

@@ -43,6 +43,7 @@ type leading struct {
 	filling    map[int]string    // the nodes that are about to receive a partition
 	space      int64             // the memory that the nodes had for partitions before there were any
 	grew       time.Time         // when space last grew
+	usage      []placement.Usage // at the last look
 }
 
 // lead looks after the partitions while this node leads the home group, until ctx ends.
@@ -99,7 +100,8 @@ func (l *leading) step(ctx context.Context) time.Duration {
 			return fillPause
 		}
 		first := l.firstTable(look.living)
-		l.setLimits(first, look)
+		l.measure(first, look)
+		look.setLimits(first)
 		return l.store(ctx, 0, first)
 	}
 	l.decide(ctx, t, look)
@@ -110,7 +112,7 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	inherited := l.inherit(next, look)
 	changed := l.change(ctx, next, look) || inherited
 	begun := l.cfg.Dir != "" && look.setBegun(next)
-	if l.setLimits(next, look) || changed || begun {
+	if look.setLimits(next) || changed || begun {
 		return l.store(ctx, version, next)
 	}
 	if len(l.filling) > 0 || len(l.leaderless) > 0 {
@@ -185,7 +187,11 @@ func (l *leading) decide(ctx context.Context, t *table, k *look) {
 			}
 		}
 	}
-	k.want = placement.Assign(held, k.staying(), t.Copies)
+	l.measure(t, k)
+	k.want = k.memory.Fit(held, k.staying(), t.Copies)
+	for _, nodes := range k.want {
+		k.fitting = append(k.fitting, len(nodes))
+	}
 	spreadLeaders(k.want, k.apart)
 	maps.DeleteFunc(l.filling, func(i int, node string) bool {
 		return !k.lives(node) || !slices.Contains(k.want[i], node) || t.Rows[i].isVoter(node)
@@ -244,7 +250,7 @@ func (l *leading) mustChange(ctx context.Context, k *look, i int, r *row) bool {
 		}
 		return false
 	}
-	return k.hasRoom(node, i, leader) && l.fill(ctx, leader, node, i, r.Generation)
+	return k.memory.HasRoom(k.voters, i, node) && l.fill(ctx, leader, node, i, r.Generation)
 }
 
 // abandon makes a node drop a partition that it has begun to receive, and shall not hold any more.

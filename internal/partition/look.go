@@ -23,6 +23,13 @@ type look struct {
 	draining []string                 // the living nodes that are about to close
 	want     [][]string               // the nodes that shall hold each partition
 	change   []int                    // the partitions whose next generation must begin
+
+	memory   *placement.Memory
+	capacity map[string]int64 // the part of each share that is for entries
+	usage    []placement.Usage
+	evicts   []bool     // the partitions with recent evictions
+	voters   [][]string // of each partition
+	fitting  []int      // the number of copies of each partition that fit
 }
 
 // newLook reads the table of the members. needed has the server IDs of the slow members that count

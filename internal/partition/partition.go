@@ -28,6 +28,7 @@ type Partition struct {
 	hint   atomic.Uint32       // the place among the voters of the next one to ask
 	asking atomic.Pointer[asking]
 	loads  loads
+	demand demand
 	tables sync.Map    // from the names of maps to their tables
 	holds  atomic.Bool // this node has a whole copy, or begins a generation with it
 	// when the node began to follow the next row, in nanoseconds since 1970; 0: it has followed all
@@ -68,22 +69,23 @@ func newPartition(of *Partitions, place int) *Partition {
 	budget := group.NewBudget(of.cfg.Budget/Fewest, true, false) // until the table says more
 	budget.Largest = budget.LogLimit
 	p.Group = group.New(group.Config{
-		Number:    p.number,
-		Home:      of.cfg.Home,
-		Source:    of.cfg.Source,
-		Timeout:   of.cfg.Timeout,
-		Admit:     func(wire.ClusterID, wire.Incarnation) bool { return false },
-		Knows:     p.knows,
-		MaxState:  p.maxState,
-		MayAnswer: of.InContact,
-		Leader:    p.leader,
-		Refused:   func(forward.Leader) { p.hint.Add(1) },
-		Budget:    budget,
-		OtherLogs: p.otherLogs,
-		Fail:      func(error) { wait.Notify(of.failed) },
-		Panicked:  of.cfg.Fail,
-		Measure:   of.cfg.Measure,
-		Log:       of.cfg.Log.With("partition", place),
+		Number:      p.number,
+		Home:        of.cfg.Home,
+		Source:      of.cfg.Source,
+		Timeout:     of.cfg.Timeout,
+		Admit:       func(wire.ClusterID, wire.Incarnation) bool { return false },
+		Knows:       p.knows,
+		MaxState:    p.maxState,
+		MayAnswer:   of.InContact,
+		Leader:      p.leader,
+		Refused:     func(forward.Leader) { p.hint.Add(1) },
+		Budget:      budget,
+		AwaitMemory: p.awaitMemory,
+		OtherLogs:   p.otherLogs,
+		Fail:        func(error) { wait.Notify(of.failed) },
+		Panicked:    of.cfg.Fail,
+		Measure:     of.cfg.Measure,
+		Log:         of.cfg.Log.With("partition", place),
 	})
 	return p
 }

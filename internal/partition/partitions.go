@@ -74,7 +74,6 @@ type Partitions struct {
 	// them yet
 	wanted atomic.Int32
 	looked looked
-	held   atomic.Int64  // the number of partitions that this node holds by the table
 	woken  chan struct{} // has a token when the home leader may have something to do
 	failed chan struct{} // has a token when a replica has failed
 	member atomic.Pointer[cluster.Member]

@@ -82,8 +82,8 @@ func (p *Partitions) whatIsMissing(ctx context.Context) (string, error) {
 	}
 }
 
-// Ready waits until all partitions have all of their copies. Then any node may stop. If there are
-// no partitions, Ready returns at once.
+// Ready waits until each partition has as many copies as fit. If there are no partitions,
+// Ready returns at once.
 func (p *Partitions) Ready(ctx context.Context) error {
 	if t, _, err := p.table.load(); t == nil {
 		return err

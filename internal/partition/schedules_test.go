@@ -122,7 +122,7 @@ func (p *process) ask(a ask, generation uint64, nodes ...string) answer {
 // learn makes nodes follow a row.
 func learn(r placement.Row, nodes ...*process) {
 	for _, p := range nodes {
-		p.follow(p.Context(), p.member, &row{Row: r, Limits: limits{1 << 20, 1 << 18}})
+		p.follow(p.Context(), p.member, &row{Row: r, Limits: limits{Entries: 1 << 20, Largest: 1 << 18}})
 	}
 }
 

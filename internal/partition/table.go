@@ -47,16 +47,6 @@ type row struct {
 	LostAt  time.Time // when that last happened
 }
 
-// heldBy returns the number of partitions that a node holds.
-func (t *table) heldBy(node string) (held int64) {
-	for i := range t.Rows {
-		if t.Rows[i].isVoter(node) {
-			held++
-		}
-	}
-	return held
-}
-
 // A copy belongs to one process: its server ID, and a number. Without a data directory, each
 // process chooses another number.
 
@@ -172,7 +162,8 @@ func (t *table) check() error {
 
 func (r *row) check() error {
 	if r.Generation < 1 || r.Generation > maxGeneration || r.Begin.Term > maxTerm || r.Begin.Index > maxIndex ||
-		r.Lost < 0 || r.Limits.Entries < 0 || r.Limits.Largest < 0 || !isDate(r.LostAt) {
+		r.Lost < 0 || r.Limits.Entries < 0 || r.Limits.Entries > 4*placement.MaxBytes ||
+		r.Limits.Largest < 0 || !isDate(r.LostAt) {
 		return fmt.Errorf("generation %d begins at %v, with the limits %v", r.Generation, r.Begin, r.Limits)
 	}
 	if len(r.Voters) == 0 || len(r.Voters) > maxCopies {

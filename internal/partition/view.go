@@ -38,6 +38,7 @@ func (k *look) rows(t *table) []monitor.Partition {
 			rows[i].Entries, rows[i].Bytes = a.Entries, a.Used
 		}
 	}
+	k.describeMemory(t, rows)
 	return rows
 }
 
@@ -69,6 +70,9 @@ func (p *Partition) status() roster.Copy {
 		return roster.Copy{Begins: begins, Former: former, Kept: kept}
 	}
 	account := p.State.Account()
+	if account.BudgetOf == "" { // no limit has been logged yet
+		account.Limit = 0
+	}
 	return roster.Copy{
 		Generation: newest.Generation,
 		Begins:     begins,
@@ -77,5 +81,9 @@ func (p *Partition) status() roster.Copy {
 		Leads:      r != nil && r.IsLeader(),
 		Entries:    account.Entries,
 		Used:       account.Used,
+		Pinned:     account.Pinned,
+		Needed:     p.demand.needed.Load(),
+		Enforced:   max(account.Limit, p.Budget().Entries),
+		Evicts:     p.demand.evicts(account.Evictions),
 	}
 }

@@ -8,15 +8,15 @@ import (
 // Member is a node that can hold partitions.
 type Member struct {
 	ID   string
-	Zone string // copies of a partition are in different zones if there are enough
+	Zone string // copies of a partition are in different zones where equal shares allow it
 }
 
 // Assign returns the nodes that shall hold each partition. held has the nodes that hold each
 // partition now. members has the nodes that live and stay.
 //
-// Each partition gets as many copies as wanted, or as there are members. Different zones come
-// first, then equal numbers of copies on all nodes, then few moves. If a node joins, as few copies
-// as possible move.
+// Each partition gets as many copies as wanted, or as there are members. Equal numbers of copies
+// on all nodes come first, because the fullest node limits its partitions. Then come different
+// zones, then few moves. If a node joins, as few copies as possible move.
 func Assign(held [][]string, members []Member, copies int) [][]string {
 	a := assignment{members: members, loads: make([]int, len(members)), holders: make([][]int, len(held))}
 	for p, ids := range held {
@@ -38,14 +38,7 @@ func Assign(held [][]string, members []Member, copies int) [][]string {
 			}
 		}
 	}
-	for p := range held {
-		for _, n := range slices.Clone(a.holders[p]) {
-			if to := a.best(p, n); to >= 0 && a.neighbours(p, to, n) < a.neighbours(p, n, n) {
-				a.replace(p, n, to)
-			}
-		}
-	}
-	for a.level() {
+	for a.level(0) || a.level(copies) || a.spread() {
 	}
 	assigned := make([][]string, len(held))
 	for p, nodes := range a.holders {
@@ -110,18 +103,70 @@ func (a *assignment) worst(p int) int {
 	})
 }
 
+// spread moves one copy to a zone with fewer copies of its partition, if other moves then make the
+// shares equal again. It returns false if there is no such copy.
+func (a *assignment) spread() bool {
+	type move struct {
+		zone     string
+		to, gain int
+	}
+	tried := make(map[move]bool) // moves that are alike fail alike
+	for p, holders := range a.holders {
+		for _, from := range holders {
+			to := a.best(p, from)
+			if to < 0 {
+				continue
+			}
+			m := move{a.members[from].Zone, to, a.gain(p, from, to)}
+			if m.gain <= 0 || tried[m] {
+				continue
+			}
+			tried[m] = true
+			b := assignment{a.members, slices.Clone(a.loads), nil}
+			for _, nodes := range a.holders {
+				b.holders = append(b.holders, slices.Clone(nodes))
+			}
+			for b.replace(p, from, to); b.level(0) || b.level(m.gain-1); {
+			}
+			if slices.Max(b.loads)-slices.Min(b.loads) < 2 && b.pairs() < a.pairs() {
+				*a = b
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// pairs counts the neighbours of all copies.
+func (a *assignment) pairs() (count int) {
+	for p, holders := range a.holders {
+		for _, n := range holders {
+			count += a.neighbours(p, n, n)
+		}
+	}
+	return count
+}
+
+// gain returns how many neighbours a copy loses by a move.
+func (a *assignment) gain(p, from, to int) int {
+	return a.neighbours(p, from, from) - a.neighbours(p, to, from)
+}
+
 // level moves one copy from a node to another one that has at least two copies less. It returns
 // false if there are no such nodes.
 //
-// Zones can forbid the direct move. Then one copy goes from the first node to a second one, another
-// copy from there to a third one, and so on.
-func (a *assignment) level() bool {
+// A move may give a copy at most loss more neighbours. If that forbids the direct move, one copy
+// goes from the first node to a second one, another copy from there to a third one, and so on.
+func (a *assignment) level(loss int) bool {
 	fullest := make([]int, len(a.members))
 	for n := range fullest {
 		fullest[n] = n
 	}
 	slices.SortStableFunc(fullest, func(n, m int) int { return a.loads[m] - a.loads[n] })
 	for _, full := range fullest {
+		if a.loads[full]-slices.Min(a.loads) < 2 {
+			break
+		}
 		type move struct{ p, from int }
 		moves := map[int]move{full: {}} // the move that leads to each node
 		queue := []int{full}
@@ -139,7 +184,7 @@ func (a *assignment) level() bool {
 				if _, seen := moves[n]; seen {
 					continue
 				}
-				if p := a.movable(to, n); p >= 0 {
+				if p := a.movable(to, n); p >= 0 && a.gain(p, to, n) >= -loss {
 					moves[n] = move{p, to}
 					queue = append(queue, n)
 				}
@@ -149,14 +194,15 @@ func (a *assignment) level() bool {
 	return false
 }
 
-// movable returns a partition whose copy can move from one node to another without more copies in
-// one zone, -1 if there is none.
+// movable returns the partition that gains most if its copy moves from one node to another, -1 if
+// no copy can move.
 func (a *assignment) movable(from, to int) int {
+	best := -1
 	for p, holders := range a.holders {
 		if slices.Contains(holders, from) && !slices.Contains(holders, to) &&
-			a.neighbours(p, to, from) <= a.neighbours(p, from, from) {
-			return p
+			(best < 0 || a.gain(p, from, to) > a.gain(best, from, to)) {
+			best = p
 		}
 	}
-	return -1
+	return best
 }

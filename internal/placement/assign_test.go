@@ -2,6 +2,7 @@ package placement
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -79,7 +80,7 @@ func TestCopiesAreInDifferentZones(t *testing.T) {
 	}{
 		{membersIn(6, "a", "b", "c"), 3, 8},
 		{membersIn(6, "a", "b", "c"), 2, 6},
-		{membersIn(4, "a", "a", "a", "b"), 2, 16}, // the only node in zone b holds every partition
+		{membersIn(7, "a", "a", "a", "b", "b", "c", "c"), 2, 5},
 		{membersIn(5, "a", "a", "b", "c", "c"), 2, 7},
 	} {
 		held, zoneOf := make([][]string, 16), make(map[string]string)
@@ -100,4 +101,60 @@ func TestCopiesAreInDifferentZones(t *testing.T) {
 			t.Errorf("%v hold %v copies, want at most %d", test.members, now, test.most)
 		}
 	}
+}
+
+// Copies move one at a time, in any order, and the leader decides again after each move. In the
+// end the shares are equal, and only as many partitions are in one zone as equal shares require.
+func TestEqualSharesComeBeforeZones(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	for range 60 {
+		held, copies, zones := make([][]string, 16<<r.IntN(2)), 2+r.IntN(2), 2+r.IntN(2)
+		var members []Member
+		zoneOf, size := make(map[string]string), make(map[string]int)
+		for i := range 9 {
+			m := Member{fmt.Sprint("n", i), fmt.Sprint(r.IntN(zones))}
+			members, zoneOf[m.ID] = append(members, m), m.Zone
+			size[m.Zone]++
+			settle(t, r, held, func() [][]string { return Assign(held, members, copies) })
+			if now, _ := loads(held, held, members); slices.Max(now)-slices.Min(now) > 1 {
+				t.Fatalf("%v hold %v copies", members, now)
+			}
+			n, all := len(members), len(held)*min(copies, len(members))
+			others := n - slices.Max(slices.Collect(maps.Values(size)))
+			inOne, least := 0, max(0, len(held)-others*(all/n)-min(others, all%n))
+			for _, ids := range held {
+				if !slices.ContainsFunc(ids, func(id string) bool { return zoneOf[id] != zoneOf[ids[0]] }) {
+					inOne++
+				}
+			}
+			if inOne != least {
+				t.Fatalf("%v: %d partitions are in one zone, want %d: %v", members, inOne, least, held)
+			}
+		}
+	}
+}
+
+// settle changes one copy at a time until the partitions are where they shall be.
+func settle(t *testing.T, r *rand.Rand, held [][]string, decide func() [][]string) {
+	t.Helper()
+	for range 200 {
+		want, order := decide(), r.Perm(len(held))
+		i := slices.IndexFunc(order, func(p int) bool {
+			return !slices.Equal(slices.Sorted(slices.Values(held[p])), slices.Sorted(slices.Values(want[p])))
+		})
+		if i < 0 {
+			return
+		}
+		p := order[i]
+		var reports []Report
+		added := slices.IndexFunc(want[p], func(n string) bool { return !slices.Contains(held[p], n) })
+		for _, n := range slices.Concat(held[p], want[p][max(added, 0):added+1]) {
+			reports = append(reports, Report{Node: n})
+		}
+		if next, ok := (Row{Voters: held[p]}).Next(want[p], reports); ok {
+			want[p] = next.Voters
+		}
+		held[p] = want[p]
+	}
+	t.Fatalf("the copies move for ever: %v", held)
 }

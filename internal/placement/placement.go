@@ -5,6 +5,8 @@
 // The placement table in the home group has a [Row] for each partition.
 //
 //	assign.go      which nodes shall hold which partition
+//	fit.go         which of these copies the nodes have room for
+//	memory.go      how the partitions share the memory of the nodes
 //	generation.go  how one generation follows another without the loss of an acknowledged write
 package placement
 

@@ -78,6 +78,9 @@ type Config struct {
 	SharesClock bool
 	// Reserve waits until the log has room for so many bytes.
 	Reserve func(ctx context.Context, bytes int)
+	// AwaitMemory may wait for a higher memory limit before a batch. It gets the size of the
+	// operations, and a function that counts their keys. May be nil.
+	AwaitMemory func(ctx context.Context, bytes int, keys func() int)
 	// FirstVersion returns a lower bound for the versions of a new cluster, 0 if there are
 	// versions.
 	FirstVersion func() uint64
@@ -180,6 +183,9 @@ func (l *leadership) step(ctx context.Context) bool {
 		runtime.Gosched() // so that the sender submits their operations
 	}
 	batch := l.next()
+	if l.cfg.AwaitMemory != nil {
+		l.cfg.AwaitMemory(ctx, size(batch), func() int { return keys(batch) })
+	}
 	l.decide(batch)
 	if len(batch) == 0 && !l.decided.Any() && !l.needsTimestamp() {
 		l.idle(ctx)

@@ -126,6 +126,16 @@ func (p *Proposer) nextLimit() command.Budget {
 	return command.Budget{}
 }
 
+// keys returns how many entries a batch can add.
+func keys(batch []submission) (n int) {
+	for _, s := range batch {
+		for ops, op := command.ReadOps(s.part.Ops), (command.Op{}); ops.Next(&op); {
+			n += max(op.Count, 1)
+		}
+	}
+	return n
+}
+
 // size returns how many bytes of operations a batch has.
 func size(batch []submission) (bytes int) {
 	for _, s := range batch {

@@ -47,7 +47,9 @@ type Copy struct {
 	Kept       bool   // the node has its copy from that cluster
 	Leads      bool
 	Entries    int
-	Used       int64 // bytes of its entries
+	Evicts     bool // it has evicted entries within the last minute
+	// in bytes, see placement.Usage
+	Used, Pinned, Needed, Enforced int64
 }
 
 // Figures has the numbers of a node for operators. No decision depends on them.

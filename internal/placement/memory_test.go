@@ -1,0 +1,106 @@
+package placement
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+const nodeBytes = 1 << 20
+
+func capacities(members []Member) map[string]int64 {
+	capacity := make(map[string]int64)
+	for _, m := range members {
+		capacity[m.ID] = nodeBytes
+	}
+	return capacity
+}
+
+// Random partitions grow and are cleared, and their copies follow new limits late.
+func TestLimitsNeverExceedANode(t *testing.T) {
+	r := rand.New(rand.NewPCG(5, 6))
+	for range 20 {
+		members, usage := membersIn(1+r.IntN(6), ""), make([]Usage, 16)
+		holders := Assign(make([][]string, 16), members, 1+r.IntN(3))
+		look := func(late bool) {
+			m := NewMemory(capacities(members), usage)
+			for p, limit := range m.Limits(holders) {
+				u := &usage[p]
+				if u.Limit, u.Enforced = limit, max(limit, u.Enforced); !late || r.IntN(2) == 0 {
+					u.Enforced, u.Used = limit, min(u.Used, limit)
+				}
+			}
+			for _, n := range members {
+				if free := m.free(holders, n.ID, func(p int) int64 { return usage[p].Enforced }); free < 0 {
+					t.Fatalf("%s lacks %d bytes: %v", n.ID, -free, usage)
+				}
+			}
+		}
+		look(false)
+		for range 40 {
+			p := r.IntN(1 + r.IntN(16))
+			u := &usage[p]
+			u.Used, u.Needed = u.Limit, u.Limit+1
+			promised := NewMemory(capacities(members), usage).CanGrow(holders, p, u.Next())
+			look(true)
+			look(false)
+			if look(false); promised && u.Limit < u.Needed {
+				t.Fatalf("partition %d waits in vain: %v", p, usage)
+			}
+			u.Needed, usage[r.IntN(16)].Used = 0, 0
+		}
+	}
+}
+
+// Pinned entries of different sizes fill the nodes. Then nodes leave, for as long as one copy of
+// everything fits.
+func TestLastCopiesFindRoom(t *testing.T) {
+	r := rand.New(rand.NewPCG(7, 8))
+	for range 200 {
+		copies := 2 + r.IntN(2)
+		members, usage := membersIn(copies*(1+r.IntN(3)), ""), make([]Usage, 16)
+		held, capacity := Assign(make([][]string, 16), members, copies), capacities(members)
+		for range 1000 {
+			p := r.IntN(16)
+			if size := usage[p].Used + nodeBytes/128; NewMemory(capacity, usage).CanGrow(held, p, size) {
+				usage[p] = Usage{Used: size, Pinned: size, Limit: size}
+			}
+		}
+		m := NewMemory(capacity, usage)
+		for n := len(members) - 1; n >= len(members)/copies; n-- {
+			settle(t, r, held, func() [][]string {
+				want := m.Fit(held, members[:n], copies)
+				for p := range want {
+					i := slices.IndexFunc(want[p], func(n string) bool { return !slices.Contains(held[p], n) })
+					if i >= 0 && !m.HasRoom(held, p, want[p][i]) {
+						want[p] = held[p]
+					}
+				}
+				return want
+			})
+			for i, node := range members {
+				free := m.free(held, node.ID, func(p int) int64 { return usage[p].Used })
+				if free < -Reserve(nodeBytes) || i >= n && free != nodeBytes {
+					t.Fatalf("with %d nodes, %s has %d free bytes: %v", n, node.ID, free, held)
+				}
+			}
+		}
+	}
+}
+
+// n1 has the fewest copies, but no room for a second large partition.
+func TestMissingCopyGoesWhereItEvictsNothing(t *testing.T) {
+	members, large := membersIn(4, ""), Usage{Used: nodeBytes * 2 / 3}
+	m := NewMemory(capacities(members), []Usage{large, large, {}, {}})
+	want := m.Fit([][]string{{"n0"}, {"n1", "n2"}, {"n3", "n0"}, {"n3", "n2"}}, members, 2)
+	if !slices.Equal(want[0], []string{"n0", "n3"}) {
+		t.Errorf("the partitions go to %v", want)
+	}
+}
+
+func TestWrongReportRaisesNoLimitBeyondANode(t *testing.T) {
+	m := NewMemory(capacities(membersIn(1, "")), []Usage{{MaxBytes, MaxBytes, MaxBytes, MaxBytes, 1}})
+	if limit := m.Limits([][]string{{"n0"}})[0]; limit > nodeBytes {
+		t.Errorf("the limit is %d", limit)
+	}
+}
