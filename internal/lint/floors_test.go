@@ -55,6 +55,7 @@ var floors = map[string]int{
 	"internal/datadir": 1,
 
 	"internal/subprocess": 0,
+	"internal/transcript": 0,
 
 	"eviction":           0,
 	"snapshot":           0,
@@ -189,7 +190,7 @@ func isTestOnly(importPath string) bool {
 }
 
 // testHelpers are the packages that only tests import.
-var testHelpers = []string{"imdgotest", "internal/link/linktest", "internal/testproxy"}
+var testHelpers = []string{"imdgotest", "internal/link/linktest", "internal/testproxy", "internal/transcript"}
 
 // TestProgramsContainNoTestPackages checks that only test helpers import test packages. Programs
 // that use imdgo contain the package testing nevertheless, because hashicorp/raft imports it. The

@@ -3,6 +3,7 @@ package partition
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/roster"
 )
 
 const (
@@ -39,11 +41,23 @@ const (
 type leading struct {
 	*Partitions
 	member     *cluster.Member
+	roster     looker
 	leaderless map[int]time.Time // since when a partition has had no leader
 	filling    map[int]string    // the nodes that are about to receive a partition
 	space      int64             // the memory that the nodes had for partitions before there were any
 	grew       time.Time         // when space last grew
 	usage      []placement.Usage // at the last look
+}
+
+// looker knows how the members do, see [roster.Roster].
+type looker interface {
+	Look(ctx context.Context, slow []string) *roster.Table
+	Table() *roster.Table
+}
+
+func newLeading(p *Partitions, m *cluster.Member) *leading {
+	return &leading{Partitions: p, member: m, roster: m.Roster, leaderless: make(map[int]time.Time),
+		filling: make(map[int]string), grew: time.Now()}
 }
 
 // lead looks after the partitions while this node leads the home group, until ctx ends.
@@ -64,8 +78,7 @@ func (p *Partitions) lead(ctx context.Context, m *cluster.Member) {
 			}
 		case l == nil:
 			p.leaving.reset() // also if this node leads from the beginning
-			l = &leading{Partitions: p, member: m, leaderless: make(map[int]time.Time), filling: make(map[int]string),
-				grew: time.Now()}
+			l = newLeading(p, m)
 			fallthrough
 		default:
 			pause = l.step(ctx)
@@ -124,7 +137,7 @@ func (l *leading) step(ctx context.Context) time.Duration {
 // look gets new reports from the members that are well, and from the slow ones that are needed. It
 // returns nil if this node does not lead.
 func (l *leading) look(ctx context.Context, t *table, needed []string) *look {
-	members := l.member.Roster.Look(ctx, needed)
+	members := l.roster.Look(ctx, needed)
 	if members == nil {
 		return nil
 	}
@@ -250,7 +263,16 @@ func (l *leading) mustChange(ctx context.Context, k *look, i int, r *row) bool {
 		}
 		return false
 	}
-	return k.memory.HasRoom(k.voters, i, node) && l.fill(ctx, leader, node, i, r.Generation)
+	return k.memory.HasRoom(k.voters, i, node) && l.fill(ctx, k, leader, node, i, r.Generation)
+}
+
+// tell sends a request to a node, unless the node has become slow since the look. Otherwise all
+// partitions would wait for one timeout after the other.
+func (l *leading) tell(ctx context.Context, k *look, node string, q *request) (response, error) {
+	if id := string(serverOf(node)); l.roster.Table().Row(id).Health > k.members.Row(id).Health {
+		return response{}, fmt.Errorf("%s has stopped answering in time", id)
+	}
+	return l.exchange(ctx, l.member, node, q)
 }
 
 // abandon makes a node drop a partition that it has begun to receive, and shall not hold any more.
@@ -260,7 +282,7 @@ func (l *leading) abandon(ctx context.Context, k *look, partition int, generatio
 		if to == "" {
 			continue
 		}
-		if _, err := l.exchange(ctx, l.member, to, q); err != nil {
+		if _, err := l.tell(ctx, k, to, q); err != nil {
 			l.cfg.Log.Debug("giving up the way of a partition to a node", "partition", partition, "node", node,
 				"error", err)
 		}
@@ -269,9 +291,9 @@ func (l *leading) abandon(ctx context.Context, k *look, partition int, generatio
 
 // fill has the leader of a partition send everything to a node, and reports whether the node has
 // everything.
-func (l *leading) fill(ctx context.Context, leader, node string, partition int, generation uint64) bool {
+func (l *leading) fill(ctx context.Context, k *look, leader, node string, partition int, generation uint64) bool {
 	ask := func(to string, a ask) (answer, bool) {
-		r, err := l.exchange(ctx, l.member, to, &request{
+		r, err := l.tell(ctx, k, to, &request{
 			Ask:   a,
 			Items: []item{{partition, generation, []string{node}}},
 		})
@@ -312,8 +334,8 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 		}
 	}
 	var reports haltReports
-	l.halt(ctx, leaders, &reports) // first, so that the others get everything that it has logged
-	l.halt(ctx, others, &reports)
+	l.halt(ctx, k, leaders, &reports) // first, so that the others get everything that it has logged
+	l.halt(ctx, k, others, &reports)
 	for _, i := range k.change {
 		r := &next.Rows[i]
 		if since, ok := l.leaderless[i]; !ok {
@@ -372,11 +394,11 @@ func (h *haltReports) has(partition int, node string) bool {
 }
 
 // halt ends replicas, and collects the reports about their logs.
-func (l *leading) halt(ctx context.Context, nodes map[string][]item, reports *haltReports) {
+func (l *leading) halt(ctx context.Context, k *look, nodes map[string][]item, reports *haltReports) {
 	var asking panics.Group
 	for node, items := range nodes {
 		asking.Go(func() {
-			r, err := l.exchange(ctx, l.member, node, &request{Ask: askHalt, Items: items})
+			r, err := l.tell(ctx, k, node, &request{Ask: askHalt, Items: items})
 			if err != nil {
 				l.cfg.Log.Debug("ending generations", "node", node, "error", err)
 				return

@@ -3,6 +3,7 @@ package roster
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -56,7 +57,8 @@ type member struct {
 	connected bool
 	frames    uint64        // that have arrived from the member
 	absent    time.Duration // how long this leader has had no sign of life
-	late      time.Time     // when the member was last late
+	lagged    time.Time     // when the member last answered this leader late
+	late      time.Time     // when it was last blamed, for any reason
 	rest      time.Duration // how long it stays slow after that
 
 	asking   bool           // a question is on its way
@@ -100,14 +102,14 @@ func (m *member) health() Health {
 	return Well
 }
 
-// blame makes the member slow, or keeps it so.
+// blame makes the member slow, or keeps it so. The first reason stays.
 func (m *member) blame(reason string) {
 	if time.Since(m.late) > m.rest+maxRest {
 		m.rest = minRest
 	} else if m.Slow == "" {
 		m.rest = min(2*m.rest, maxRest)
 	}
-	m.Slow, m.late = reason, time.Now()
+	m.Slow, m.late = cmp.Or(m.Slow, reason), time.Now()
 }
 
 // limit returns the wait above which a member is slow. It depends on the waits for all members, so
@@ -136,10 +138,12 @@ func findSlow(members []*member) {
 	for _, m := range members {
 		switch m.Apart = false; {
 		case m.ping.Read() > maxAnswer:
+			m.lagged = time.Now()
 			m.blame("it answers much later than the other members")
 		case m.waits.Disk > maxDisk:
 			m.blame("its disk takes much longer than those of the other members")
-		case m.Health < Silent && m.Role != monitor.RoleLeader:
+			// the followers notice later than the leader that a member is fast again
+		case m.Health < Silent && m.Role != monitor.RoleLeader && time.Since(m.lagged) > 2*askTimeout:
 			prompt[raft.ServerID(m.NodeID)] = m
 		}
 	}
@@ -152,8 +156,9 @@ func blameLinks(members []*member, prompt map[raft.ServerID]*member, limit time.
 	var links [][2]*member
 	bad := make(map[*member]int)
 	for _, from := range members {
-		for id, wait := range from.waits.Late {
-			if to := prompt[id]; wait > limit && to != nil && prompt[raft.ServerID(from.NodeID)] != nil {
+		for _, id := range slices.Sorted(maps.Keys(from.waits.Late)) {
+			if to := prompt[id]; from.waits.Late[id] > limit && to != nil &&
+				prompt[raft.ServerID(from.NodeID)] != nil {
 				links = append(links, [2]*member{from, to})
 				bad[from], bad[to] = bad[from]+1, bad[to]+1
 			}

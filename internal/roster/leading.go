@@ -169,7 +169,7 @@ func (l *leading) step(ctx context.Context) time.Duration {
 		}
 		due := time.Until(m.due) <= 0
 		asks := !m.asking && (due || m.looked < look)
-		pings := ticks && (look > 0 || due) || asks && (due || !m.connected)
+		pings := ticks && (look > 0 || due || m.ping.Read() > minLate/slowFactor) || asks && (due || !m.connected)
 		if pings && m.Role != monitor.RoleLeader && !m.ping.open.Swap(true) {
 			l.calls.Go(func() { l.ping(ctx, m) })
 		}
@@ -247,7 +247,7 @@ func (l *leading) ping(ctx context.Context, m *member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m.waits, m.failure = answer, err
-	if m.ping.end(err); err != nil || answer.Disk > minLate || len(answer.Late) > 0 {
+	if m.ping.end(err); err != nil {
 		wait.Notify(l.woken)
 	}
 }

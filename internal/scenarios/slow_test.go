@@ -182,6 +182,19 @@ func TestBadLinkBetweenFollowers(t *testing.T) {
 	}
 }
 
+// The home leader is asking a node to send its partitions to others when the node stops answering.
+func TestSlowNodeWhilePartitionsMove(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLimping(t, 5, false, imdgotest.With(imdgo.WithCopies(3)))
+		c.delay(20 * time.Millisecond) // so the leader spends its time with this node
+		c.Kill(c.others[3])
+		time.Sleep(200*time.Millisecond + rand.N(200*time.Millisecond))
+		c.Isolate(c.slow)
+		c.use(4*time.Second, c.others[:3]...)
+	})
+}
+
 func TestLongDistancesMakeNoNodeSlow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -1,0 +1,168 @@
+package partition
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/link/linktest"
+	"github.com/inelpandzic/imdgo/internal/roster"
+	"github.com/inelpandzic/imdgo/internal/transcript"
+	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// TestTranscripts runs the work of a home leader against real replicas of one partition. The test
+// plays the roster, and carries the placement table to the nodes.
+func TestTranscripts(t *testing.T) {
+	transcript.Run(t, func(t *testing.T) func(string, []string) []string {
+		w := &world{t: t, nodes: make(map[string]*process), health: make(map[string]roster.Health)}
+		w.home = start(t, &w.net, "home:1", "")
+		go w.home.of.cfg.Home.Run(t.Context())
+		w.elect()
+		return w.do
+	})
+}
+
+// world is a cluster whose nodes are named by one letter. Its home leader holds no copies.
+type world struct {
+	t             *testing.T
+	net           linktest.Net
+	home          *process
+	leader        *leading
+	nodes         map[string]*process
+	health        map[string]roster.Health
+	drains, apart string
+	written       int
+	followed      uint64 // the last generation
+
+	mu      sync.Mutex // guards effects
+	effects []string
+}
+
+func (w *world) say(format string, args ...any) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if text := fmt.Sprintf(format, args...); !slices.Contains(w.effects, text) { // requests are repeated
+		w.effects = append(w.effects, text)
+	}
+}
+
+func (w *world) elect() {
+	w.leader = newLeading(w.home.of, w.home.member)
+	w.leader.roster = w
+}
+
+func (w *world) Look(_ context.Context, slow []string) *roster.Table {
+	for _, id := range slow {
+		w.say("the leader waits for the report of %.1s", id)
+	}
+	return w.Table()
+}
+
+func (w *world) Table() *roster.Table {
+	t := new(roster.Table)
+	for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
+		n := w.nodes[name]
+		row := roster.Row{Health: w.health[name], Apart: name == w.apart, Fresh: true,
+			Report: &roster.Report{Holdings: n.of.Holdings()}}
+		row.NodeID, row.Role = string(serverOf(n.id())), monitor.RoleFollower
+		row.Report.Holdings.Drains = name == w.drains
+		t.Rows = append(t.Rows, row)
+	}
+	return t
+}
+
+func (w *world) do(verb string, args []string) []string {
+	w.effects = nil
+	switch health := slices.Index([]string{"well", "slow", "silent", "gone"}, verb); {
+	case health >= 0:
+		for _, name := range args {
+			w.health[name] = roster.Health(health)
+		}
+	case verb == "start":
+		for _, name := range args {
+			w.start(name)
+		}
+		return nil
+	case verb == "place":
+		first := row{Row: firstRow(), Limits: limits{Entries: 1 << 18, Largest: 1 << 16}}
+		for _, name := range args {
+			first.Voters = append(first.Voters, w.nodes[name].id())
+		}
+		if err := w.home.of.table.store(w.t.Context(), 0, &table{Copies: len(args), Rows: []row{first}}); err != nil {
+			w.t.Fatal(err)
+		}
+	case verb == "write":
+		w.written++
+		t, _, _ := w.home.of.table.load()
+		w.nodes[t.Rows[0].Voters[0][:1]].set(fmt.Sprint(w.written))
+		time.Sleep(10 * time.Millisecond)
+		for _, v := range t.Rows[0].Voters {
+			w.say("entries on %.1s: %d", v, w.nodes[v[:1]].State.Account().Entries)
+		}
+		return w.effects
+	case verb == "drain":
+		w.drains = args[0]
+	case verb == "apart":
+		w.apart = args[0]
+	case verb == "halt": // by a home leader that dies right then
+		w.nodes[args[0]].ask(askHalt, w.followed)
+		w.elect()
+	default:
+		w.t.Fatalf("there is no command %q", verb)
+	}
+	for range 30 {
+		w.follow()
+		time.Sleep(20 * time.Millisecond)
+		w.leader.step(w.t.Context())
+	}
+	return w.effects
+}
+
+func (w *world) start(name string) {
+	n := start(w.t, &w.net, name+":1", "")
+	w.nodes[name] = n
+	n.node.Handle(0, Kind, func(in *link.Incoming, mayWait bool) bool {
+		var q request
+		if !mayWait || value.Unmarshal(in.Body, maxMessage, &q) != nil {
+			return false
+		}
+		time.Sleep(time.Duration(name[0]) * time.Microsecond) // requests to several nodes arrive in one order
+		it := q.Items[0]
+		w.say("-> %s: %s", name, map[ask]string{
+			askHalt:    fmt.Sprintf("end generation %d, and describe your log", it.Generation),
+			askReceive: fmt.Sprintf("receive generation %d without a vote", it.Generation),
+			askAdd:     fmt.Sprintf("send generation %d to %.1s", it.Generation, it.Nodes),
+			askAbandon: fmt.Sprintf("%.1s shall not receive generation %d", it.Nodes, it.Generation),
+		}[q.Ask])
+		r := n.of.handle(w.t.Context(), n.member, &q)
+		b, _ := value.Marshal(&r)
+		in.Answer(b, true)
+		return true
+	})
+}
+
+// follow hands the row to the nodes that answer. The first voter stands for election, so it is
+// last.
+func (w *world) follow() {
+	t, _, _ := w.home.of.table.load()
+	r := &t.Rows[0]
+	if r.Generation != w.followed {
+		w.followed = r.Generation
+		w.say("table: generation %d on %.1s%s", r.Generation, r.Voters,
+			map[bool]string{true: ", without entries"}[r.isEmpty()])
+	}
+	for _, stands := range []bool{false, true} {
+		for name, n := range w.nodes {
+			if w.health[name] < roster.Silent && stands == (n.id() == r.Voters[0]) {
+				n.follow(w.t.Context(), n.member, r)
+			}
+		}
+	}
+}
