@@ -9,6 +9,12 @@ import (
 	"github.com/inelpandzic/imdgo/internal/group"
 )
 
+const (
+	// A request is full when it reaches maxQuestions bytes, and an answer at maxValues bytes.
+	maxQuestions = 128 << 10
+	maxValues    = 128 << 10
+)
+
 // The encoding of questions and values. Numbers are variable-length.
 //
 //	request   linearizable map-type map question*
@@ -74,4 +80,22 @@ func readPart(r *codec.Reader, v *group.Entry) (whole bool, err error) {
 	}
 	v.Deadline, v.Bytes = deadline, append(v.Bytes, part...)
 	return got == size, nil
+}
+
+// The codes of answers.
+const (
+	refused byte = iota // this node has no copy, or an old one
+	absent
+	found
+)
+
+// Question asks for the value under a key, on a node that has a copy of its partition.
+type Question struct {
+	Partition int
+	Key       string
+	part      *Partition // on the node that asks
+	index     uint64     // the copy must have applied the log up to here
+	offset    int        // of the rest of a large value
+	version   uint64     // of that value, 0: any
+	tried     int        // the number of nodes that could not answer
 }

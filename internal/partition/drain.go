@@ -4,12 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
@@ -21,87 +18,6 @@ const (
 	// partition that only it has.
 	maxDeaf = 500 * time.Millisecond
 )
-
-// leaving has the nodes that are about to close, as the home leader knows them. If all nodes with a
-// partition close at the same time, each of them could rely on the others.
-type leaving struct {
-	mu    sync.Mutex     // guards the fields below
-	nodes map[string]int // the number of the last look that had begun when the node told so
-	// the nodes that have answered the last look, and were not about to close; nil: this node does
-	// not lead, or has not looked yet
-	stay  []string
-	next  [][]string // the voters of generations that are on their way into the table
-	spare bool       // there is a slow node, which the next look takes if no other one stays
-}
-
-// begin records the voters of a generation that is about to begin. It returns false if they may all
-// be closing, and have relied on another node. Then the home leader has to look again.
-func (l *leaving) begin(voters, former []string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	mayClose := func(v string) bool { return !slices.Contains(former, v) && !slices.Contains(l.stay, v) }
-	if len(l.stay) > 0 && !placement.Survives(voters, l.stay) &&
-		(slices.ContainsFunc(voters, mayClose) || placement.Survives(former, l.stay)) {
-		return false
-	}
-	l.next = append(l.next, voters)
-	return true
-}
-
-// looked records a look. If the node has taken its decision back, it is in stay again.
-func (l *leaving) looked(number int, k *look) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.stay, l.next = []string{}, nil
-	l.spare = slices.ContainsFunc(k.slow, func(node string) bool { return !k.lives(node) })
-	for _, m := range k.living {
-		if _, answered := k.nodes[m.ID]; !answered || slices.Contains(k.draining, m.ID) {
-			continue // a node that is ending may still answer pings
-		}
-		if told, ok := l.nodes[m.ID]; ok && told >= number {
-			continue
-		}
-		delete(l.nodes, m.ID)
-		l.stay = append(l.stay, m.ID)
-	}
-}
-
-// reset forgets everything when this node does not lead any more.
-func (l *leaving) reset() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.nodes, l.stay = make(map[string]int), nil
-}
-
-// errNotLooked is the answer of a home leader that does not know yet which nodes stay.
-const errNotLooked = "the leader has not looked at the partitions yet"
-
-// leave records that a node is about to close, and counts its partitions that the staying nodes
-// could not go on with.
-func (p *Partitions) leave(node string) response {
-	l := &p.leaving
-	number := p.looked.lastBegun()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	t, _, _ := p.table.load()
-	if l.stay == nil || t == nil {
-		return response{Refused: errNotLooked}
-	}
-	l.nodes[node] = number
-	l.stay = slices.DeleteFunc(l.stay, func(n string) bool { return n == node })
-	r := response{NobodyStays: len(l.stay) == 0 && !l.spare}
-	all := slices.Clone(l.next)
-	for i := range t.Rows {
-		all = append(all, t.Rows[i].Voters)
-	}
-	for _, voters := range all {
-		moves := len(voters) > t.Copies // see withFiles
-		if slices.Contains(voters, node) && (moves || !placement.Survives(voters, l.stay)) {
-			r.Only++
-		}
-	}
-	return r
-}
 
 // Drain has the home leader move the copies of this node to other nodes. It returns when that is
 // done, when no other node stays, or when ctx ends. If all is not set, only the partitions count

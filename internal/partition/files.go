@@ -1,13 +1,17 @@
 package partition
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 // With a data directory, each replica has a directory of its own, which is named after the
@@ -67,4 +71,33 @@ func (p *Partition) resume(m *cluster.Member, next *row) (*group.Replica, error)
 		id = p.identity(m, newest)
 	}
 	return nil, p.LoadStopped(id, m.Hub(), files)
+}
+
+// identity returns the identity of this node's replica in one generation. Each generation is a
+// cluster of its own, so its replicas refuse the messages of all others.
+func (p *Partition) identity(m *cluster.Member, generation uint64) *group.Identity {
+	return p.identityIn(m, m.Home().Cluster(), m.Home().Incarnation, generation)
+}
+
+func (p *Partition) identityIn(m *cluster.Member, home wire.ClusterID, incarnation wire.Incarnation,
+	generation uint64) *group.Identity {
+	b := binary.BigEndian.AppendUint64(nil, uint64(home))
+	b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(b, p.number), generation)
+	id := &group.Identity{Name: m.Home().Name, Incarnation: incarnation}
+	id.SetCluster(wire.ClusterID(xxhash.Sum64(b) | 1))
+	return id
+}
+
+// formerIdentity returns the identity with which a former process has written files before the node
+// went on as another cluster. It returns nil if these files are not from that process.
+func (p *Partition) formerIdentity(m *cluster.Member, generation uint64) *group.Identity {
+	h := p.of.former.Load()
+	if !h.isFormer(m) {
+		return nil
+	}
+	_, incarnation, err := addressOf(h.id)
+	if err != nil || !group.BelongsTo(p.files(generation), incarnation) {
+		return nil
+	}
+	return p.identityIn(m, h.cluster, incarnation, generation)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -17,6 +18,9 @@ import (
 )
 
 const (
+	// maxBegin is how long a node may write the state of a new generation to disk, before the
+	// partition goes on without the node.
+	maxBegin = 30 * time.Second
 	// maxBehind is how long a request about a generation waits until this node has followed the row
 	// of that generation.
 	maxBehind = time.Second
@@ -72,20 +76,6 @@ func (p *Partitions) follow(ctx context.Context, m *cluster.Member) {
 			}
 		}
 	}
-}
-
-// self returns the ID of this process in the table.
-func (p *Partitions) self(m *cluster.Member) string {
-	return holderID(m.Home().ServerID(), p.process(m))
-}
-
-// process returns the number of this process in the table. With a data directory, the next process
-// goes on with the copies, so the number is that of the incarnation.
-func (p *Partitions) process(m *cluster.Member) wire.Incarnation {
-	if p.cfg.Dir != "" {
-		return m.Home().Incarnation
-	}
-	return wire.Incarnation(p.cfg.Home.Origin)
 }
 
 // follow ends the replica of a former generation, and begins that of the next one if this node is
@@ -263,11 +253,64 @@ func (p *Partition) end() {
 	p.leaveCluster(0)
 }
 
-// leaveCluster forgets the row. kept is the generation of the copy that stays, 0 if none does.
-func (p *Partition) leaveCluster(kept uint64) {
-	p.kept.Store(kept)
-	p.holds.Store(false)
-	p.ended.Store(0)
-	p.newest.Store(nil)
-	p.LeaderChanged()
+// create makes this node have a number of partitions. Only another cluster can have another number.
+// Keys are then in other partitions, so no call for the former partitions may reach the new ones.
+func (p *Partitions) create(count int) []*Partition {
+	former := p.All()
+	if len(former) == count {
+		return former
+	}
+	p.takeShare()
+	for _, q := range former {
+		q.end()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, q := range former {
+		q.Writes.Close(errOtherCount, forward.ErrUnknownOutcome)
+	}
+	all := p.sets[count] // if the node returns to a cluster, its sequence numbers must not begin again
+	for i := len(all); i < count; i++ {
+		q := newPartition(p, i)
+		p.tasks.Go(func() { q.Run(p.queues) })
+		all = append(all, q)
+	}
+	for _, q := range all {
+		if p.ended != nil {
+			q.Writes.Close(p.ended.err, p.ended.unknown)
+		} else {
+			q.Writes.Reopen()
+		}
+	}
+	if p.sets[count] = all; p.all.Swap(&all) == nil {
+		close(p.ready)
+	}
+	return all
+}
+
+func newPartition(of *Partitions, place int) *Partition {
+	p := &Partition{of: of, number: uint16(place + 1), turn: make(chan struct{}, 1)}
+	p.askAgain()
+	budget := group.NewBudget(of.cfg.Budget/Fewest, true, false) // until the table says more
+	budget.Largest = budget.LogLimit
+	p.Group = group.New(group.Config{
+		Number:      p.number,
+		Home:        of.cfg.Home,
+		Source:      of.cfg.Source,
+		Timeout:     of.cfg.Timeout,
+		Admit:       func(wire.ClusterID, wire.Incarnation) bool { return false },
+		Knows:       p.knows,
+		MaxState:    p.maxState,
+		MayAnswer:   of.InContact,
+		Leader:      p.leader,
+		Refused:     func(forward.Leader) { p.hint.Add(1) },
+		Budget:      budget,
+		AwaitMemory: p.awaitMemory,
+		OtherLogs:   p.otherLogs,
+		Fail:        func(error) { wait.Notify(of.failed) },
+		Panicked:    of.cfg.Fail,
+		Measure:     of.cfg.Measure,
+		Log:         of.cfg.Log.With("partition", place),
+	})
+	return p
 }

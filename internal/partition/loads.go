@@ -1,14 +1,10 @@
 package partition
 
 import (
-	"context"
 	"sync"
 	"time"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -141,83 +137,4 @@ func (l *loads) hasFailed(q *Load) bool {
 	defer l.mu.Unlock()
 	c := l.claims[[2]string{q.Map, q.Key}]
 	return c != nil && time.Since(c.failed) < q.Waited
-}
-
-// load answers a question about a missing value, if this node leads the partition.
-func (p *Partition) load(ctx context.Context, q *Load) (s LoadState, err error) {
-	r := p.Replica()
-	if r == nil || !r.IsLeader() {
-		return s, errNotLeader
-	}
-	switch q.Step {
-	case LoadEnd:
-		p.loads.end(q)
-		return s, nil
-	case LoadRenew:
-		p.loads.take(q)
-		return s, nil
-	case LoadClaim:
-		if s.Failed = p.loads.hasFailed(q); s.Failed {
-			break
-		}
-		if ended := p.loads.take(q); ended != nil {
-			began := time.Now()
-			ctx, cancel := context.WithTimeout(ctx, maxClaim)
-			defer cancel()
-			select {
-			case <-ended:
-			case <-ctx.Done():
-			}
-			q.Waited += time.Since(began)
-			s.Failed = p.loads.hasFailed(q)
-		} else {
-			s.Claimed = true
-		}
-	}
-	t := p.Table(q.Map)
-	s.Changed, s.Now = t.LastChange(q.Key) // before the lookup, so a later value counts as a change
-	_, v := t.Lookup(q.Type, q.Key)
-	s.Found = v != nil && !p.Passed(v.Deadline())
-	_, s.Index = p.Seen()
-	if s.Found && s.Claimed {
-		s.Claimed = false
-		p.loads.end(q)
-	}
-	return s, nil
-}
-
-// AskLeader asks the leader of the partition about a missing value, until it has answered or ctx
-// ends.
-func (p *Partition) AskLeader(ctx context.Context, q Load) (state LoadState, err error) {
-	defer forward.Catch(p.of.cfg.Fail, &err)
-	err = p.retry(ctx, func(ctx context.Context, tried int) bool {
-		r, ok := p.askNode(ctx, p.nodeFor(tried), &request{Ask: askLoad, Load: q})
-		if ok {
-			state = r.Load
-			p.Saw(state.Index)
-		}
-		return ok
-	})
-	return state, err
-}
-
-// KeepClaim renews the claim to a value until the returned function is called, which ends the
-// claim, and says whether the load has failed.
-func (p *Partition) KeepClaim(q Load) (end func(failed bool)) {
-	ctx, cancel := context.WithCancel(context.Background())
-	renewing := panics.Group{Fail: p.of.cfg.Fail}
-	renewing.Go(func() {
-		for wait.Pause(ctx, renewPause); ctx.Err() == nil; wait.Pause(ctx, renewPause) {
-			q.Step = LoadRenew
-			_, _ = p.AskLeader(ctx, q) // without an answer, another node may load the value as well
-		}
-	})
-	return func(failed bool) {
-		cancel()
-		renewing.Wait()
-		q.Step, q.Failed = LoadEnd, failed
-		ctx, cancel := context.WithTimeout(context.Background(), maxClaim)
-		defer cancel()
-		_, _ = p.AskLeader(ctx, q) // else the claim ends by itself
-	}
 }

@@ -2,7 +2,6 @@ package partition
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -61,33 +59,6 @@ func (p *Partition) attempt(ctx context.Context, node string, timeout time.Durat
 		cancel()
 	}
 	return ctx, func() { stop(); cancel() }
-}
-
-func newPartition(of *Partitions, place int) *Partition {
-	p := &Partition{of: of, number: uint16(place + 1), turn: make(chan struct{}, 1)}
-	p.askAgain()
-	budget := group.NewBudget(of.cfg.Budget/Fewest, true, false) // until the table says more
-	budget.Largest = budget.LogLimit
-	p.Group = group.New(group.Config{
-		Number:      p.number,
-		Home:        of.cfg.Home,
-		Source:      of.cfg.Source,
-		Timeout:     of.cfg.Timeout,
-		Admit:       func(wire.ClusterID, wire.Incarnation) bool { return false },
-		Knows:       p.knows,
-		MaxState:    p.maxState,
-		MayAnswer:   of.InContact,
-		Leader:      p.leader,
-		Refused:     func(forward.Leader) { p.hint.Add(1) },
-		Budget:      budget,
-		AwaitMemory: p.awaitMemory,
-		OtherLogs:   p.otherLogs,
-		Fail:        func(error) { wait.Notify(of.failed) },
-		Panicked:    of.cfg.Fail,
-		Measure:     of.cfg.Measure,
-		Log:         of.cfg.Log.With("partition", place),
-	})
-	return p
 }
 
 // knows reports whether a server may send this node messages about the partition: a voter of the
@@ -160,14 +131,6 @@ func (p *Partition) Cluster() uint64 {
 // Holds reports whether this node has a copy of the partition.
 func (p *Partition) Holds() bool { return p.holds.Load() }
 
-// isHeldBy reports whether a voter has the server ID of a node.
-func (r *row) isHeldBy(node string) bool {
-	return slices.ContainsFunc(r.Voters, func(v string) bool { return serverOf(v) == serverOf(node) })
-}
-
-// isVoter reports whether a node has a vote in a generation.
-func (r *row) isVoter(node string) bool { return slices.Contains(r.Voters, node) }
-
 // voter returns the voter to ask after some refusals. Behind a bad link, no refusal would ever
 // come. A voter there does not stay the leader, see [look.apart].
 func (r *row) voter(m *cluster.Member, refusals int) string {
@@ -176,4 +139,22 @@ func (r *row) voter(m *cluster.Member, refusals int) string {
 		return first
 	}
 	return v
+}
+
+// demand is the need of this node's replica for memory. Times are in nanoseconds since 1970.
+type demand struct {
+	limits    atomic.Pointer[limits] // nil: the table has said nothing yet
+	needed    atomic.Int64           // the limit for which a batch waits; 0: none
+	denied    atomic.Int64           // when a batch last waited in vain
+	evictions atomic.Uint64
+	evicted   atomic.Int64 // when evictions last changed
+}
+
+// leaveCluster forgets the row. kept is the generation of the copy that stays, 0 if none does.
+func (p *Partition) leaveCluster(kept uint64) {
+	p.kept.Store(kept)
+	p.holds.Store(false)
+	p.ended.Store(0)
+	p.newest.Store(nil)
+	p.LeaderChanged()
 }

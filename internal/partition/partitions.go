@@ -1,23 +1,40 @@
 // Package partition is this node's part in the partitioned maps. Each partition is a Raft group of
 // its own, on some of the nodes.
+// The files in testdata show the protocol by examples.
+//
+// The data:
 //
 //	table.go       the placement table, which says who holds which partition
+//	look.go        what the home leader sees at one moment, and how it treats slow nodes
+//	leaving.go     which nodes are about to close, and which looks have finished
+//	loads.go       which node loads a missing value
+//	messages.go    the requests between nodes
+//	partitions.go  all partitions
 //	partition.go   one partition, as this node sees it
+//
+// The work of every node:
+//
+//	run.go         how it begins and ends
 //	follow.go      how this node's replicas follow the table
-//	lead.go        how the home leader changes the table
-//	look.go        what the home leader sees at one moment
 //	budgets.go     how a node divides its memory among its replicas
 //	files.go       the files of the replicas, with a data directory
-//	view.go        this node's copies for its report, and all partitions for operators
 //	recover.go     how the copies go on in a cluster that replaces the former one
-//	drain.go       how a node hands its copies over
-//	ready.go       how a node waits until nothing is missing
-//	messages.go    the requests between nodes
+//	view.go        this node's copies for its report, and all partitions for operators
+//	copy.go        how this node's copy answers readers
+//	serve.go       how this node answers all other requests
 //	read.go        how values are read from other nodes
-//	loads.go       which node loads a missing value
 //	scan.go        how all entries of a map are read
 //	codec.go       the encoding of questions and values
-//	partitions.go  all partitions
+//	drain.go       how a node hands its copies over
+//	ready.go       how a node waits until nothing is missing
+//
+// The work of the home leader:
+//
+//	lead.go        one look after the other
+//	decide.go      which nodes shall hold a partition, and how they receive it
+//	change.go      how one generation follows another
+//	limits.go      how much memory each partition gets
+//	leading.go     the leader's state
 package partition
 
 import (
@@ -89,40 +106,6 @@ type Partitions struct {
 	tasks  panics.Group
 }
 
-// New returns a node's part in the partitions. There are none until the placement table exists.
-func New(cfg Config) *Partitions {
-	p := &Partitions{cfg: cfg, table: newTableMap(cfg.Home),
-		woken: make(chan struct{}, 1), failed: make(chan struct{}, 1), ready: make(chan struct{})}
-	p.tasks.Fail = cfg.Fail
-	if cfg.Dir != "" {
-		p.former.Store(p.readFormer())
-	}
-	p.queues, p.stop = context.WithCancel(context.Background())
-	return p
-}
-
-// Run follows the placement table during one incarnation, until ctx ends. Then no replica is left.
-func (p *Partitions) Run(ctx context.Context, m *cluster.Member) {
-	p.member.Store(m)
-	m.Hub().Handle(0, Kind, p.serve)
-	m.Hub().Handle(0, ReadKind, p.serveRead)
-	leading := panics.Group{Fail: p.cfg.Fail}
-	leading.Go(func() { p.lead(ctx, m) })
-	p.follow(ctx, m)
-	leading.Wait()
-	p.member.Store(nil)
-	keeps := p.keeps.Swap(false)
-	var ending panics.Group
-	for _, q := range p.All() {
-		ending.Go(func() {
-			if !keeps || !q.keep() {
-				q.end()
-			}
-		})
-	}
-	ending.Wait()
-}
-
 // Wake is called when the leader or a connection may have changed.
 func (p *Partitions) Wake() { wait.Notify(p.woken) }
 
@@ -161,58 +144,9 @@ func (p *Partitions) Open(ctx context.Context) ([]*Partition, error) {
 	}
 }
 
-// askOpen asks the home leader to create the partitions.
-func (p *Partitions) askOpen(ctx context.Context, m *cluster.Member) {
-	leader, ok := m.Home().Leader()
-	if !ok {
-		return
-	}
-	if _, err := p.exchange(ctx, m, string(wire.Address(leader.Addr, leader.Incarnation)), &request{
-		Ask:    askOpen,
-		Copies: int(p.wanted.Load()),
-	}); err != nil {
-		p.cfg.Log.Debug("asking for partitions", "error", err)
-	}
-}
-
 // errOtherCount ends the calls that have waited for the partitions of a former cluster.
 var errOtherCount = fmt.Errorf("%w: the cluster has begun again with another number of partitions: repeat the call",
 	forward.ErrNoLeader)
-
-// create makes this node have a number of partitions. Only another cluster can have another number.
-// Keys are then in other partitions, so no call for the former partitions may reach the new ones.
-func (p *Partitions) create(count int) []*Partition {
-	former := p.All()
-	if len(former) == count {
-		return former
-	}
-	p.takeShare()
-	for _, q := range former {
-		q.end()
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, q := range former {
-		q.Writes.Close(errOtherCount, forward.ErrUnknownOutcome)
-	}
-	all := p.sets[count] // if the node returns to a cluster, its sequence numbers must not begin again
-	for i := len(all); i < count; i++ {
-		q := newPartition(p, i)
-		p.tasks.Go(func() { q.Run(p.queues) })
-		all = append(all, q)
-	}
-	for _, q := range all {
-		if p.ended != nil {
-			q.Writes.Close(p.ended.err, p.ended.unknown)
-		} else {
-			q.Writes.Reopen()
-		}
-	}
-	if p.sets[count] = all; p.all.Swap(&all) == nil {
-		close(p.ready)
-	}
-	return all
-}
 
 // Restart ends the operations that may have been applied in a cluster that has ended.
 func (p *Partitions) Restart(unknown error) {
@@ -244,4 +178,40 @@ func (p *Partitions) Wait() { p.tasks.Wait() }
 func (p *Partitions) InContact() bool {
 	m := p.member.Load()
 	return m != nil && (m.Home().IsLeader() || m.Home().SinceContact() < roster.MaxContact)
+}
+
+// holder is a process in the table of one cluster.
+type holder struct {
+	id        string
+	cluster   wire.ClusterID
+	survivors []string // the members that come along to the next cluster; none: not known
+}
+
+// isFormer reports whether the node has left the cluster of h, which may be nil.
+func (h *holder) isFormer(m *cluster.Member) bool { return h != nil && h.cluster != m.Home().Cluster() }
+
+// self returns the ID of this process in the table.
+func (p *Partitions) self(m *cluster.Member) string {
+	return holderID(m.Home().ServerID(), p.process(m))
+}
+
+// process returns the number of this process in the table. With a data directory, the next process
+// goes on with the copies, so the number is that of the incarnation.
+func (p *Partitions) process(m *cluster.Member) wire.Incarnation {
+	if p.cfg.Dir != "" {
+		return m.Home().Incarnation
+	}
+	return wire.Incarnation(p.cfg.Home.Origin)
+}
+
+// takeShare leaves the rest of the memory budget to the replicated maps.
+func (p *Partitions) takeShare() {
+	former := p.cfg.Home.Budget()
+	if !p.shares.CompareAndSwap(false, true) {
+		return
+	}
+	rest := group.NewBudget(p.cfg.Total-p.cfg.Budget, former.Explicit, p.cfg.Dir != "")
+	p.cfg.Home.SetBudget(rest)
+	p.cfg.Log.Info("the partitioned maps take their part of the memory budget; replicated maps may evict entries",
+		"event", "partitions_take_memory", "partitioned", p.cfg.Budget, "replicated", rest.Total())
 }

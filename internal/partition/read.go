@@ -2,13 +2,10 @@ package partition
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/codec"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/link"
@@ -16,58 +13,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
-
-// Question asks for the value under a key, on a node that has a copy of its partition.
-type Question struct {
-	Partition int
-	Key       string
-	part      *Partition // on the node that asks
-	index     uint64     // the copy must have applied the log up to here
-	offset    int        // of the rest of a large value
-	version   uint64     // of that value, 0: any
-	tried     int        // the number of nodes that could not answer
-}
-
-// Table returns this node's part of a map.
-func (p *Partition) Table(name string) *fsm.Table {
-	if t, ok := p.tables.Load(name); ok {
-		return t.(*fsm.Table)
-	}
-	t, _ := p.tables.LoadOrStore(name, p.State.Table(name)) // which waits for the entry that is being applied
-	return t.(*fsm.Table)
-}
-
-// ErrNoCopy is returned if a node has no copy of a partition, or only an old copy.
-var ErrNoCopy = errors.New("the node has no recent copy of the partition")
-
-// has reports whether this node has a copy that has applied the log up to an index.
-func (p *Partition) has(index uint64) bool { return p.holds.Load() && p.HasApplied(index) }
-
-// Read returns the entry under a key from this node's copy. The copy must have applied the log up
-// to an index, and must have everything that readers on this node may have seen.
-func (p *Partition) Read(ctx context.Context, t *fsm.Table, l group.Lookup, key string,
-	index uint64) (group.Entry, error) {
-	_, seen := p.Seen()
-	return p.read(ctx, t, l, key, max(index, seen))
-}
-
-// read is Read for any node's readers. Only the leader can answer a linearizable read.
-func (p *Partition) read(ctx context.Context, t *fsm.Table, l group.Lookup, key string,
-	index uint64) (group.Entry, error) {
-	e, err := p.Group.Read(ctx, t, l, key, func() (at int64, err error) {
-		if l.Linearizable {
-			at, err = p.confirm(ctx)
-		}
-		if !p.has(index) {
-			err = ErrNoCopy
-		}
-		return at, err
-	})
-	if !e.Found() && !p.has(index) { // this node has given up its copy during the read
-		return group.Entry{}, ErrNoCopy
-	}
-	return e, err
-}
 
 // Fetch is Read on any node that has a copy. It asks the leader first.
 func (p *Partition) Fetch(ctx context.Context, l group.Lookup, key string, index uint64) (group.Entry, error) {
@@ -291,82 +236,38 @@ func (p *Partitions) take(r *codec.Reader, code byte, q *Question, v *group.Entr
 	return false, err
 }
 
-// ReadKind is the kind of the requests for values, see internal/link.
-const ReadKind link.Kind = 19
-
-const (
-	// A request is full when it reaches maxQuestions bytes, and an answer at maxValues bytes.
-	maxQuestions = 128 << 10
-	maxValues    = 128 << 10
-)
-
-// The codes of answers.
-const (
-	refused byte = iota // this node has no copy, or an old one
-	absent
-	found
-)
-
-// serveRead answers a request for values.
-func (p *Partitions) serveRead(in *link.Incoming, mayWait bool) bool {
-	if len(in.Body) > 0 && in.Body[0] != 0 && !mayWait {
-		return false // a linearizable read waits for a majority
-	}
-	m := p.member.Load()
-	if m == nil || !m.IsMember(in.ID()) {
-		in.Refuse(link.Failed, errors.New("only members read partitions"))
-		return true
-	}
-	in.Answer(p.look(m.Home().Context(), in.Body), mayWait)
-	return true
-}
-
-// look looks up the values that a request asks for. If they take too much room, the last ones are
-// missing.
-func (p *Partitions) look(ctx context.Context, body []byte) (answers []byte) {
-	r := codec.Reader{Rest: body}
-	l, all := readLookup(&r), p.All()
-	for len(r.Rest) > 0 && len(answers) < maxValues {
-		q := readQuestion(&r)
-		if r.Err != nil || q.Partition >= len(all) {
-			return append(answers, refused)
+// AskLeader asks the leader of the partition about a missing value, until it has answered or ctx
+// ends.
+func (p *Partition) AskLeader(ctx context.Context, q Load) (state LoadState, err error) {
+	defer forward.Catch(p.of.cfg.Fail, &err)
+	err = p.retry(ctx, func(ctx context.Context, tried int) bool {
+		r, ok := p.askNode(ctx, p.nodeFor(tried), &request{Ask: askLoad, Load: q})
+		if ok {
+			state = r.Load
+			p.Saw(state.Index)
 		}
-		answers = all[q.Partition].look(ctx, l, &q, answers)
-	}
-	return answers
+		return ok
+	})
+	return state, err
 }
 
-// look appends the answer to one question.
-func (p *Partition) look(ctx context.Context, l group.Lookup, q *Question, answers []byte) []byte {
-	t := p.Table(l.Map)
-	e, err := p.read(ctx, t, l, q.Key, q.index)
-	_, index := p.Seen() // after the read: the value may be that new
-	if err != nil {
-		return append(answers, refused)
+// KeepClaim renews the claim to a value until the returned function is called, which ends the
+// claim, and says whether the load has failed.
+func (p *Partition) KeepClaim(q Load) (end func(failed bool)) {
+	ctx, cancel := context.WithCancel(context.Background())
+	renewing := panics.Group{Fail: p.of.cfg.Fail}
+	renewing.Go(func() {
+		for wait.Pause(ctx, renewPause); ctx.Err() == nil; wait.Pause(ctx, renewPause) {
+			q.Step = LoadRenew
+			_, _ = p.AskLeader(ctx, q) // without an answer, another node may load the value as well
+		}
+	})
+	return func(failed bool) {
+		cancel()
+		renewing.Wait()
+		q.Step, q.Failed = LoadEnd, failed
+		ctx, cancel := context.WithTimeout(context.Background(), maxClaim)
+		defer cancel()
+		_, _ = p.AskLeader(ctx, q) // else the claim ends by itself
 	}
-	own, _ := e.Own()
-	if own == nil {
-		return appendNumber(append(answers, absent), index)
-	}
-	t.MarkRead(own)
-	return appendValue(answers, &e, index, q)
 }
-
-// confirm makes sure that this node leads, and has applied everything that was acknowledged before.
-// It returns the time for which that holds.
-func (p *Partition) confirm(ctx context.Context) (int64, error) {
-	r := p.Replica()
-	if r == nil {
-		return 0, errNotLeader
-	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	at, err := r.ReadPoint(ctx)
-	if err == nil && (!r.AwaitApplied(ctx, at.Index) || !p.of.InContact()) {
-		err = errNotLeader
-	}
-	return at.Time, err
-}
-
-// errMalformed is returned for a message that another node cannot have sent.
-var errMalformed = fmt.Errorf("%w: a malformed question about a partition", forward.ErrInvalid)

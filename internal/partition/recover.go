@@ -1,17 +1,12 @@
 package partition
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/datadir"
@@ -23,23 +18,6 @@ import (
 // other survivors join it. All of them keep their copies. In the placement table, these copies
 // belong to processes of the former cluster, so the home leader replaces their IDs. Until then, no
 // node follows the row.
-
-const (
-	// maxReturn is how long a partition waits for a survivor with a copy, and shortReturn how long
-	// if the copies that have arrived are enough.
-	maxReturn   = 30 * time.Second
-	shortReturn = time.Second
-)
-
-// holder is a process in the table of one cluster.
-type holder struct {
-	id        string
-	cluster   wire.ClusterID
-	survivors []string // the members that come along to the next cluster; none: not known
-}
-
-// isFormer reports whether the node has left the cluster of h, which may be nil.
-func (h *holder) isFormer(m *cluster.Member) bool { return h != nil && h.cluster != m.Home().Cluster() }
 
 // Keep is called before Run ends, if another cluster replaces that of this node.
 func (p *Partitions) Keep(m *cluster.Member, survivors []string) {
@@ -105,44 +83,6 @@ func (p *Partition) keep() bool {
 	return true
 }
 
-// inherit hands the rows of a former cluster to the survivors with their copies. It reports whether
-// it has changed a row.
-func (l *leading) inherit(next *table, k *look) (changed bool) {
-	for i := range next.Rows {
-		r := &next.Rows[i]
-		if !r.isFormer(l.member) {
-			continue
-		}
-		heirs, awaited := make(map[string]string), slices.Clone(r.Voters)
-		if h := l.former.Load(); h != nil && len(h.survivors) > 0 {
-			awaited = slices.DeleteFunc(awaited, func(v string) bool {
-				return !slices.Contains(h.survivors, string(serverOf(v)))
-			})
-		}
-		for node, replicas := range k.nodes {
-			if i < len(replicas) {
-				awaited = slices.DeleteFunc(awaited, func(v string) bool { return v == replicas[i].Former })
-				if replicas[i].Kept {
-					heirs[replicas[i].Former] = node
-				}
-			}
-		}
-		voters, whole := r.Inherit(heirs)
-		if since, ok := l.leaderless[i]; !ok {
-			l.leaderless[i] = time.Now()
-		} else if d := time.Since(since); len(awaited) == 0 || d > maxReturn || whole && d > shortReturn {
-			r.Voters, r.Cluster, r.Kept, changed = voters, l.member.Home().Cluster(), true, true
-			delete(l.leaderless, i)
-		}
-	}
-	return changed
-}
-
-// isFormer reports whether the row names the processes of a former cluster.
-func (r *row) isFormer(m *cluster.Member) bool {
-	return r.Cluster != 0 && r.Cluster != m.Home().Cluster()
-}
-
 // heritage describes the copy that this node has kept from a former cluster, in memory or on disk.
 func (p *Partition) heritage() (former string, kept bool) {
 	if h := p.of.former.Load(); h != nil {
@@ -162,33 +102,4 @@ func (p *Partition) takeKept(m *cluster.Member, goesOn bool) uint64 {
 		p.removeFiles(0)
 	}
 	return 0
-}
-
-// identity returns the identity of this node's replica in one generation. Each generation is a
-// cluster of its own, so its replicas refuse the messages of all others.
-func (p *Partition) identity(m *cluster.Member, generation uint64) *group.Identity {
-	return p.identityIn(m, m.Home().Cluster(), m.Home().Incarnation, generation)
-}
-
-func (p *Partition) identityIn(m *cluster.Member, home wire.ClusterID, incarnation wire.Incarnation,
-	generation uint64) *group.Identity {
-	b := binary.BigEndian.AppendUint64(nil, uint64(home))
-	b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(b, p.number), generation)
-	id := &group.Identity{Name: m.Home().Name, Incarnation: incarnation}
-	id.SetCluster(wire.ClusterID(xxhash.Sum64(b) | 1))
-	return id
-}
-
-// formerIdentity returns the identity with which a former process has written files before the node
-// went on as another cluster. It returns nil if these files are not from that process.
-func (p *Partition) formerIdentity(m *cluster.Member, generation uint64) *group.Identity {
-	h := p.of.former.Load()
-	if !h.isFormer(m) {
-		return nil
-	}
-	_, incarnation, err := addressOf(h.id)
-	if err != nil || !group.BelongsTo(p.files(generation), incarnation) {
-		return nil
-	}
-	return p.identityIn(m, h.cluster, incarnation, generation)
 }

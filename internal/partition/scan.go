@@ -6,20 +6,8 @@ import (
 	"slices"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
 )
-
-// maxScanned is the maximum size of a value that comes with its key. The receiver asks for larger
-// values by their keys.
-const maxScanned = 32 << 10
-
-// scan asks a node for a page of its copy.
-type scan struct {
-	Lookup group.Lookup
-	Index  uint64 // the copy must have applied the log up to here
-	Want   group.Selection
-}
 
 // Page returns entries of a map from a node that has a copy. If the node of the cursor has no copy
 // any more, or has received its state again, the page begins at the first entry.
@@ -60,22 +48,4 @@ func (p *Partition) Page(ctx context.Context, l group.Lookup, want group.Selecti
 func isAnswer(p *group.Page, want group.Selection) bool {
 	return uint(p.Len) <= math.MaxInt32 && len(p.Entries) <= want.Limit &&
 		(!p.More || want.Limit == 0 || p.Next.Resets != want.From.Resets || p.Next.After > want.From.After)
-}
-
-// page answers a scan.
-func (p *Partition) page(q *scan) (*group.Page, error) {
-	resets := p.State.Resets()
-	if q == nil || len(q.Lookup.Map) > command.MaxName || !p.has(q.Index) {
-		return nil, ErrNoCopy
-	}
-	page, whole := p.Group.Page(p.Table(q.Lookup.Map), q.Lookup.Type, q.Want)
-	if !whole || page.Next.Resets != resets || !p.has(q.Index) {
-		return nil, ErrNoCopy
-	}
-	for i, e := range page.Entries {
-		if len(e.Bytes) > maxScanned {
-			page.Entries[i] = group.Entry{Key: e.Key}
-		}
-	}
-	return &page, nil
 }

@@ -12,11 +12,26 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/internal/value"
 	"github.com/inelpandzic/imdgo/internal/wire"
+)
+
+const (
+	// Fewest is the number of partitions. If there are more than fewNodes members at the beginning,
+	// there are twice as many.
+	Fewest   = 16
+	fewNodes = 7
+	// maxMessage is the maximum size of a request or a response.
+	maxMessage = 256 << 10
+	// maxPartitions is the maximum number of partitions.
+	maxPartitions = roster.MaxPartitions
+	// maxCopies is the maximum number of copies of a partition.
+	maxCopies = 5
 )
 
 // tableName is the name of the map with the placement table. The names of users' maps do not begin
@@ -204,4 +219,34 @@ func (m *tableMap) store(ctx context.Context, old uint64, t *table) error {
 		return errTableChanged
 	}
 	return nil
+}
+
+// limits bounds the memory of a partition on each node.
+type limits struct {
+	Entries int64 // in bytes
+	Largest int64 // the size of the largest log entry
+	Grows   bool  // the partition can get more for its entries
+}
+
+// isHeldBy reports whether a voter has the server ID of a node.
+func (r *row) isHeldBy(node string) bool {
+	return slices.ContainsFunc(r.Voters, func(v string) bool { return serverOf(v) == serverOf(node) })
+}
+
+// isVoter reports whether a node has a vote in a generation.
+func (r *row) isVoter(node string) bool { return slices.Contains(r.Voters, node) }
+
+// isFormer reports whether the row names the processes of a former cluster.
+func (r *row) isFormer(m *cluster.Member) bool {
+	return r.Cluster != 0 && r.Cluster != m.Home().Cluster()
+}
+
+// holders returns the nodes that hold each partition, or shall hold it. want may be nil.
+func (t *table) holders(want [][]string) (holders [][]string) {
+	for i, r := range t.Rows {
+		if holders = append(holders, r.Voters); want != nil {
+			holders[i] = slices.Concat(r.Voters, want[i])
+		}
+	}
+	return holders
 }

@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -81,6 +82,10 @@ func (c *limping) use(d time.Duration, nodes ...string) {
 			"a read":              func() error { return read(fmt.Sprint("old", i%100), i%100) },
 			"a linearizable read": func() error { return read(fmt.Sprint("old", i%100), i%100, imdgo.Linearizable) },
 			"a replicated write":  func() error { return all.Set(ctx, key, i) },
+			"a load": func() error {
+				_, err := m.GetOrLoad(ctx, "load"+key, func(context.Context, string) (int, error) { return i, nil })
+				return err
+			},
 		} {
 			calling.Go(func() { timed(what, call) })
 		}

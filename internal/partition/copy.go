@@ -1,0 +1,183 @@
+package partition
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/codec"
+	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/link"
+)
+
+// ReadKind is the kind of the requests for values, see internal/link.
+const ReadKind link.Kind = 19
+
+// maxScanned is the maximum size of a value that comes with its key. The receiver asks for larger
+// values by their keys.
+const maxScanned = 32 << 10
+
+// ErrNoCopy is returned if a node has no copy of a partition, or only an old copy.
+var ErrNoCopy = errors.New("the node has no recent copy of the partition")
+
+// Table returns this node's part of a map.
+func (p *Partition) Table(name string) *fsm.Table {
+	if t, ok := p.tables.Load(name); ok {
+		return t.(*fsm.Table)
+	}
+	t, _ := p.tables.LoadOrStore(name, p.State.Table(name)) // which waits for the entry that is being applied
+	return t.(*fsm.Table)
+}
+
+// has reports whether this node has a copy that has applied the log up to an index.
+func (p *Partition) has(index uint64) bool { return p.holds.Load() && p.HasApplied(index) }
+
+// Read returns the entry under a key from this node's copy. The copy must have applied the log up
+// to an index, and must have everything that readers on this node may have seen.
+func (p *Partition) Read(ctx context.Context, t *fsm.Table, l group.Lookup, key string,
+	index uint64) (group.Entry, error) {
+	_, seen := p.Seen()
+	return p.read(ctx, t, l, key, max(index, seen))
+}
+
+// read is Read for any node's readers. Only the leader can answer a linearizable read.
+func (p *Partition) read(ctx context.Context, t *fsm.Table, l group.Lookup, key string,
+	index uint64) (group.Entry, error) {
+	e, err := p.Group.Read(ctx, t, l, key, func() (at int64, err error) {
+		if l.Linearizable {
+			at, err = p.confirm(ctx)
+		}
+		if !p.has(index) {
+			err = ErrNoCopy
+		}
+		return at, err
+	})
+	if !e.Found() && !p.has(index) { // this node has given up its copy during the read
+		return group.Entry{}, ErrNoCopy
+	}
+	return e, err
+}
+
+// serveRead answers a request for values.
+func (p *Partitions) serveRead(in *link.Incoming, mayWait bool) bool {
+	if len(in.Body) > 0 && in.Body[0] != 0 && !mayWait {
+		return false // a linearizable read waits for a majority
+	}
+	m := p.member.Load()
+	if m == nil || !m.IsMember(in.ID()) {
+		in.Refuse(link.Failed, errors.New("only members read partitions"))
+		return true
+	}
+	in.Answer(p.look(m.Home().Context(), in.Body), mayWait)
+	return true
+}
+
+// look looks up the values that a request asks for. If they take too much room, the last ones are
+// missing.
+func (p *Partitions) look(ctx context.Context, body []byte) (answers []byte) {
+	r := codec.Reader{Rest: body}
+	l, all := readLookup(&r), p.All()
+	for len(r.Rest) > 0 && len(answers) < maxValues {
+		q := readQuestion(&r)
+		if r.Err != nil || q.Partition >= len(all) {
+			return append(answers, refused)
+		}
+		answers = all[q.Partition].look(ctx, l, &q, answers)
+	}
+	return answers
+}
+
+// look appends the answer to one question.
+func (p *Partition) look(ctx context.Context, l group.Lookup, q *Question, answers []byte) []byte {
+	t := p.Table(l.Map)
+	e, err := p.read(ctx, t, l, q.Key, q.index)
+	_, index := p.Seen() // after the read: the value may be that new
+	if err != nil {
+		return append(answers, refused)
+	}
+	own, _ := e.Own()
+	if own == nil {
+		return appendNumber(append(answers, absent), index)
+	}
+	t.MarkRead(own)
+	return appendValue(answers, &e, index, q)
+}
+
+// confirm makes sure that this node leads, and has applied everything that was acknowledged before.
+// It returns the time for which that holds.
+func (p *Partition) confirm(ctx context.Context) (int64, error) {
+	r := p.Replica()
+	if r == nil {
+		return 0, errNotLeader
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	at, err := r.ReadPoint(ctx)
+	if err == nil && (!r.AwaitApplied(ctx, at.Index) || !p.of.InContact()) {
+		err = errNotLeader
+	}
+	return at.Time, err
+}
+
+// page answers a scan.
+func (p *Partition) page(q *scan) (*group.Page, error) {
+	resets := p.State.Resets()
+	if q == nil || len(q.Lookup.Map) > command.MaxName || !p.has(q.Index) {
+		return nil, ErrNoCopy
+	}
+	page, whole := p.Group.Page(p.Table(q.Lookup.Map), q.Lookup.Type, q.Want)
+	if !whole || page.Next.Resets != resets || !p.has(q.Index) {
+		return nil, ErrNoCopy
+	}
+	for i, e := range page.Entries {
+		if len(e.Bytes) > maxScanned {
+			page.Entries[i] = group.Entry{Key: e.Key}
+		}
+	}
+	return &page, nil
+}
+
+// load answers a question about a missing value, if this node leads the partition.
+func (p *Partition) load(ctx context.Context, q *Load) (s LoadState, err error) {
+	r := p.Replica()
+	if r == nil || !r.IsLeader() {
+		return s, errNotLeader
+	}
+	switch q.Step {
+	case LoadEnd:
+		p.loads.end(q)
+		return s, nil
+	case LoadRenew:
+		p.loads.take(q)
+		return s, nil
+	case LoadClaim:
+		if s.Failed = p.loads.hasFailed(q); s.Failed {
+			break
+		}
+		if ended := p.loads.take(q); ended != nil {
+			began := time.Now()
+			ctx, cancel := context.WithTimeout(ctx, maxClaim)
+			defer cancel()
+			select {
+			case <-ended:
+			case <-ctx.Done():
+			}
+			q.Waited += time.Since(began)
+			s.Failed = p.loads.hasFailed(q)
+		} else {
+			s.Claimed = true
+		}
+	}
+	t := p.Table(q.Map)
+	s.Changed, s.Now = t.LastChange(q.Key) // before the lookup, so a later value counts as a change
+	_, v := t.Lookup(q.Type, q.Key)
+	s.Found = v != nil && !p.Passed(v.Deadline())
+	_, s.Index = p.Seen()
+	if s.Found && s.Claimed {
+		s.Claimed = false
+		p.loads.end(q)
+	}
+	return s, nil
+}

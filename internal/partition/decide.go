@@ -1,0 +1,137 @@
+package partition
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+)
+
+// maxFills is the maximum number of partitions that are sent at the same time.
+const maxFills = 4
+
+// decide decides which nodes shall hold the partitions, and which partitions need another
+// generation now.
+func (l *leading) decide(ctx context.Context, t *table, k *look) {
+	held, receiving := make([][]string, len(t.Rows)), make([][]string, len(t.Rows))
+	for i, r := range t.Rows {
+		held[i] = slices.DeleteFunc(slices.Clone(r.Voters), func(v string) bool { return !k.lives(v) })
+		for node := range k.nodes { // also on behalf of a former home leader
+			if !r.isVoter(node) && k.hasReplica(node, i, r.Generation) {
+				receiving[i] = append(receiving[i], node)
+			}
+		}
+	}
+	l.measure(t, k)
+	k.want = k.memory.Fit(held, k.staying(), t.Copies)
+	for _, nodes := range k.want {
+		k.fitting = append(k.fitting, len(nodes))
+	}
+	spreadLeaders(k.want, k.apart)
+	maps.DeleteFunc(l.filling, func(i int, node string) bool {
+		return !k.lives(node) || !slices.Contains(k.want[i], node) || t.Rows[i].isVoter(node)
+	})
+	for i, nodes := range receiving {
+		for _, node := range nodes {
+			if _, begun := l.filling[i]; slices.Contains(k.want[i], node) && !begun {
+				l.filling[i] = node
+			} else if l.filling[i] != node {
+				l.abandon(ctx, k, i, t.Rows[i].Generation, node)
+			}
+		}
+	}
+	for i := range t.Rows {
+		if !t.Rows[i].isFormer(l.member) && l.mustChange(ctx, k, i, &t.Rows[i]) {
+			k.change = append(k.change, i)
+		}
+	}
+}
+
+// spreadLeaders puts one node of each partition first, so that all nodes lead about the same number
+// of partitions. The nodes in last lead only where no other node can.
+func spreadLeaders(want [][]string, last []string) {
+	leads := make(map[string]int)
+	for _, node := range last {
+		leads[node] = len(want)
+	}
+	for _, nodes := range want {
+		slices.SortStableFunc(nodes, func(a, b string) int { return leads[a] - leads[b] })
+		leads[nodes[0]]++
+	}
+}
+
+// mustChange reports whether the next generation of a partition must begin now. If other nodes
+// shall hold the partition, it has them filled first.
+func (l *leading) mustChange(ctx context.Context, k *look, i int, r *row) bool {
+	if k.hasEnded(i, r.Generation) || slices.ContainsFunc(r.Voters, func(v string) bool { return !k.lives(v) }) {
+		return true
+	}
+	if slices.ContainsFunc(r.Voters, func(v string) bool { return i < len(k.nodes[v]) && k.nodes[v][i].Begins }) {
+		delete(l.leaderless, i)
+		return false
+	}
+	leader := k.leader(i, r.Generation)
+	if leader != "" {
+		delete(l.leaderless, i)
+	} else if since, ok := l.leaderless[i]; !ok {
+		l.leaderless[i] = time.Now()
+		return false
+	} else if time.Since(since) < maxLeaderless {
+		return false
+	} else {
+		if len(r.Voters) == 2 {
+			k.want[i] = k.want[i][:1] // both live, and may not reach each other
+		}
+		return true
+	}
+	node, begun := l.filling[i]
+	if !begun {
+		next := slices.IndexFunc(k.want[i], func(n string) bool { return !r.isVoter(n) })
+		if next < 0 {
+			return len(k.want[i]) < len(r.Voters) ||
+				slices.Contains(k.apart, leader) && !slices.Contains(k.apart, k.want[i][0])
+		}
+		node = k.want[i][next]
+		// a node makes room for one partition at a time
+		if len(l.filling) < maxFills && !slices.Contains(slices.Collect(maps.Values(l.filling)), node) {
+			l.filling[i] = node
+		}
+		return false
+	}
+	return k.memory.HasRoom(k.voters, i, node) && l.fill(ctx, k, leader, node, i, r.Generation)
+}
+
+// abandon makes a node drop a partition that it has begun to receive, and shall not hold any more.
+func (l *leading) abandon(ctx context.Context, k *look, partition int, generation uint64, node string) {
+	q := &request{Ask: askAbandon, Items: []item{{partition, generation, []string{node}}}}
+	for _, to := range []string{k.leader(partition, generation), node} {
+		if to == "" {
+			continue
+		}
+		if _, err := l.tell(ctx, k, to, q); err != nil {
+			l.cfg.Log.Debug("giving up the way of a partition to a node", "partition", partition, "node", node,
+				"error", err)
+		}
+	}
+}
+
+// fill has the leader of a partition send everything to a node, and reports whether the node has
+// everything.
+func (l *leading) fill(ctx context.Context, k *look, leader, node string, partition int, generation uint64) bool {
+	ask := func(to string, a ask) (answer, bool) {
+		r, err := l.tell(ctx, k, to, &request{
+			Ask:   a,
+			Items: []item{{partition, generation, []string{node}}},
+		})
+		if err != nil || len(r.Items) != 1 || r.Items[0].Error != "" {
+			l.cfg.Log.Debug("sending a partition", "partition", partition, "to", node, "error", err, "answer", r.Items)
+			return answer{}, false
+		}
+		return r.Items[0], true
+	}
+	if _, ok := ask(node, askReceive); !ok {
+		return false
+	}
+	a, ok := ask(leader, askAdd)
+	return ok && a.Ready
+}

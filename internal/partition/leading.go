@@ -1,0 +1,47 @@
+package partition
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/roster"
+)
+
+// maxLeaderless is how long a partition may be without a leader before its next generation
+// begins.
+const maxLeaderless = time.Second
+
+// leading is the work of the home leader: it changes the placement table when nodes come and go.
+type leading struct {
+	*Partitions
+	member     *cluster.Member
+	roster     looker
+	leaderless map[int]time.Time // since when a partition has had no leader
+	filling    map[int]string    // the nodes that are about to receive a partition
+	space      int64             // the memory that the nodes had for partitions before there were any
+	grew       time.Time         // when space last grew
+	usage      []placement.Usage // at the last look
+}
+
+// looker knows how the members do, see [roster.Roster].
+type looker interface {
+	Look(ctx context.Context, slow []string) *roster.Table
+	Table() *roster.Table
+}
+
+func newLeading(p *Partitions, m *cluster.Member) *leading {
+	return &leading{Partitions: p, member: m, roster: m.Roster, leaderless: make(map[int]time.Time),
+		filling: make(map[int]string), grew: time.Now()}
+}
+
+// tell sends a request to a node, unless the node has become slow since the look. Otherwise all
+// partitions would wait for one timeout after the other.
+func (l *leading) tell(ctx context.Context, k *look, node string, q *request) (response, error) {
+	if id := string(serverOf(node)); l.roster.Table().Row(id).Health > k.members.Row(id).Health {
+		return response{}, fmt.Errorf("%s has stopped answering in time", id)
+	}
+	return l.exchange(ctx, l.member, node, q)
+}

@@ -1,0 +1,93 @@
+package partition
+
+import (
+	"math"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// maxStill is how long the first partitions wait for replicated maps that make no room: the user
+// may have forbidden evictions.
+const maxStill = time.Second
+
+// hasSpace reports whether the replicated maps have made room for the first partitions, or make no
+// more.
+func (l *leading) hasSpace(k *look) bool {
+	space := int64(0)
+	for _, s := range k.shares {
+		space += s
+	}
+	if space > l.space {
+		l.space, l.grew = space, time.Now()
+	}
+	return !k.waits || time.Since(l.grew) > maxStill
+}
+
+// measure finds out how full the nodes and the partitions are.
+func (l *leading) measure(t *table, k *look) {
+	k.capacity, k.usage = make(map[string]int64), make([]placement.Usage, len(t.Rows))
+	k.evicts, k.voters = make([]bool, len(t.Rows)), t.holders(nil)
+	for node, share := range k.shares {
+		k.capacity[node] = group.NewBudget(min(share, placement.MaxBytes), true, false).Entries
+	}
+	raise := func(to *int64, reported int64) { *to = max(*to, min(reported, placement.MaxBytes)) }
+	for i, r := range t.Rows {
+		u := &k.usage[i]
+		if u.Limit = r.Limits.Entries; i < len(l.usage) && k.leader(i, r.Generation) == "" {
+			u.Used, u.Pinned = l.usage[i].Used, l.usage[i].Pinned // the copies may be reading their files
+		}
+		for _, copies := range k.nodes {
+			if i < len(copies) && copies[i].Replica {
+				raise(&u.Used, copies[i].Used)
+				raise(&u.Pinned, copies[i].Pinned)
+				raise(&u.Needed, copies[i].Needed)
+				raise(&u.Enforced, copies[i].Enforced)
+				k.evicts[i] = k.evicts[i] || copies[i].Evicts
+			}
+		}
+	}
+	l.usage, k.memory = k.usage, placement.NewMemory(k.capacity, k.usage)
+}
+
+// setLimits puts the next limits into the table. It reports whether they differ.
+func (k *look) setLimits(next *table) (changed bool) {
+	holders := next.holders(k.want)
+	for i, entries := range k.memory.Limits(holders) {
+		old := next.Rows[i].Limits
+		now := limits{entries, math.MaxInt64, k.memory.CanGrow(holders, i, placement.Usage{Limit: entries}.Next())}
+		for _, node := range holders[i] {
+			largest := old.Largest
+			if share, ok := k.shares[node]; ok {
+				largest = group.NewBudget(share, true, false).LogLimit
+			}
+			now.Largest = min(now.Largest, largest)
+		}
+		if now.Largest <= old.Largest+old.Largest/16 {
+			now.Largest = min(now.Largest, old.Largest)
+		}
+		next.Rows[i].Limits, changed = now, changed || now != old
+	}
+	return changed
+}
+
+// describeMemory says which partitions are full, and which find no room.
+func (k *look) describeMemory(t *table, rows []monitor.Partition) {
+	roomy, spare := 0, int64(0)
+	for i, u := range k.usage {
+		if spare -= u.Pinned; !k.evicts[i] && k.memory.CanGrow(k.voters, i, 2*u.Used) {
+			roomy++
+		}
+	}
+	for _, m := range k.living {
+		spare += k.capacity[m.ID]
+	}
+	for i, r := range t.Rows {
+		u := k.usage[i]
+		rows[i].Full = 2*roomy >= len(rows) && (k.evicts[i] || u.Used > 0 && u.IsFull() && !r.Limits.Grows)
+		rows[i].NoRoom = k.fitting[i] < rows[i].Wanted ||
+			t.Copies == 1 && len(k.living) > 1 && u.Pinned > 0 && spare < k.capacity[r.Voters[0]]
+	}
+}

@@ -1,0 +1,42 @@
+package partition
+
+import (
+	"context"
+
+	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/panics"
+)
+
+// New returns a node's part in the partitions. There are none until the placement table exists.
+func New(cfg Config) *Partitions {
+	p := &Partitions{cfg: cfg, table: newTableMap(cfg.Home),
+		woken: make(chan struct{}, 1), failed: make(chan struct{}, 1), ready: make(chan struct{})}
+	p.tasks.Fail = cfg.Fail
+	if cfg.Dir != "" {
+		p.former.Store(p.readFormer())
+	}
+	p.queues, p.stop = context.WithCancel(context.Background())
+	return p
+}
+
+// Run follows the placement table during one incarnation, until ctx ends. Then no replica is left.
+func (p *Partitions) Run(ctx context.Context, m *cluster.Member) {
+	p.member.Store(m)
+	m.Hub().Handle(0, Kind, p.serve)
+	m.Hub().Handle(0, ReadKind, p.serveRead)
+	leading := panics.Group{Fail: p.cfg.Fail}
+	leading.Go(func() { p.lead(ctx, m) })
+	p.follow(ctx, m)
+	leading.Wait()
+	p.member.Store(nil)
+	keeps := p.keeps.Swap(false)
+	var ending panics.Group
+	for _, q := range p.All() {
+		ending.Go(func() {
+			if !keeps || !q.keep() {
+				q.end()
+			}
+		})
+	}
+	ending.Wait()
+}
