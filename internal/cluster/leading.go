@@ -41,6 +41,9 @@ func (m *Member) leading() *leading {
 	return nil
 }
 
+// isOver reports whether the term has ended. Then the budgets may be out of date.
+func (l *leading) isOver() bool { return l.term != l.home.Progress().Term }
+
 // BeginLeadership implements [group.Membership]. A new leader has applied all entries of former
 // leaders, and has not proposed a batch yet. All nodes will go by its stamps, so it makes sure now
 // that it knows the time.
@@ -85,6 +88,9 @@ func (l *leading) answer(ctx context.Context, q *request) error {
 		return err
 	}
 	defer release()
+	if l.isOver() {
+		return errNotLeader
+	}
 	switch q.Ask {
 	case askJoin:
 		return l.handleJoin(ctx, q)
