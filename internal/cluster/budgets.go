@@ -148,7 +148,7 @@ func (b *budgets) makeRoom(ctx context.Context, home *group.Replica, q *request)
 		case !proposed:
 			proposed = true
 			b.update(home, id, budget{q.Budget, time.Now().Add(pendingFor)})
-		case settled && account.Limit <= q.Budget:
+		case settled && account.Limit <= q.Budget && home.HasMajority(ctx): // a former leader knows no limit
 			return nil
 		}
 		select {

@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -51,6 +52,14 @@ func (r *Replica) ReadPoint(ctx context.Context) (ReadPoint, error) {
 		return ReadPoint{}, errNotConfirmed
 	}
 	return p, nil
+}
+
+// HasMajority reports whether a majority confirms, within a second, that this node still leads.
+func (r *Replica) HasMajority(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_, err := r.ReadPoint(ctx)
+	return err == nil
 }
 
 // lastCommand returns the index of the last command up to an entry. The state machine does not get

@@ -43,6 +43,9 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 	var reports haltReports
 	l.halt(ctx, k, leaders, &reports) // first, so that the others get everything that it has logged
 	l.halt(ctx, k, others, &reports)
+	// A leader without a majority must not log a loss. A recovery would keep that log entry, and
+	// drop the copies that are left.
+	leads := sync.OnceValue(func() bool { return l.member.Home().HasMajority(ctx) })
 	for _, i := range k.change {
 		r := &next.Rows[i]
 		if since, ok := l.leaderless[i]; !ok {
@@ -51,8 +54,7 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 			k.nodes = nil // give up the nodes that do not answer
 		}
 		if slices.ContainsFunc(r.Voters, func(v string) bool {
-			return k.lives(v) && k.nodes != nil &&
-				!reports.has(i, v)
+			return k.lives(v) && k.nodes != nil && !reports.has(i, v)
 		}) {
 			continue // without that node, the next death could lose the partition
 		}
@@ -64,9 +66,8 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 			delete(l.leaderless, i)
 			delete(l.filling, i)
 		} else if !slices.ContainsFunc(r.Voters, func(v string) bool {
-			return !k.isGone(v) &&
-				!reports.has(i, v)
-		}) {
+			return !k.isGone(v) && !reports.has(i, v)
+		}) && leads() {
 			r.Generation++
 			r.Voters, r.Begin, r.Begun, r.Kept = k.want[i], emptyAt(r.Generation), false, false
 			r.Lost, r.LostAt, changed = r.Lost+1, time.Now(), true

@@ -97,6 +97,7 @@ func TestRecoverKeepsPartitionsOfAllSurvivors(t *testing.T) {
 		"by itself":       {4, 2, false, false}, // half of the voters are left
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			opts := []imdgotest.Option{imdgotest.With(imdgo.WithCopies(test.copies))}
 			if test.durable {
 				opts = append(opts, imdgotest.Durable(t.TempDir()))
