@@ -76,6 +76,7 @@ func Play(cfg Config) (r Result, check func(*Result)) {
 		clients.Go(func() { s.look(ctx) })
 	}
 	r.Events, r.Kinds = p.play(cfg.Only)
+	w.unite()
 	p.repair()
 	text := w.verdict()
 	cancel()
@@ -114,17 +115,18 @@ func Play(cfg Config) (r Result, check func(*Result)) {
 
 func newWorld(cfg Config) *world {
 	return &world{
-		network: imdgotest.NewNet(),
-		clock:   imdgotest.NewClock(),
-		names:   &nameServer{rand: rand.New(rand.NewPCG(cfg.Seed, 4))},
-		seed:    cfg.Seed,
-		dir:     cfg.Dir,
-		log:     cfg.Log,
-		start:   time.Now(),
-		step:    make(chan string),
-		silent:  map[netip.Addr]bool{},
-		owners:  map[string]*service{},
-		seen:    map[string]time.Duration{},
+		network:  imdgotest.NewNet(),
+		clock:    imdgotest.NewClock(),
+		names:    &nameServer{rand: rand.New(rand.NewPCG(cfg.Seed, 4))},
+		seed:     cfg.Seed,
+		dir:      cfg.Dir,
+		log:      cfg.Log,
+		start:    time.Now(),
+		step:     make(chan string),
+		silent:   map[netip.Addr]bool{},
+		owners:   map[string]*service{},
+		clusters: map[string]string{},
+		seen:     map[string]time.Duration{},
 	}
 }
 

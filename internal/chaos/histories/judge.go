@@ -74,8 +74,8 @@ func (s *service) Do(name string, q *call.Call) (a call.Answer, ok bool) {
 	a = caller.Do(q)
 	a.Process = number
 	now, nowID := incarnation(cache)
-	s.observe(n, now, write{now, n, span{from, time.Since(s.start)}}, writes && a.Outcome == call.Done &&
-		now == cluster)
+	s.observe(n, now, id, write{now, n, span{from, time.Since(s.start)}}, writes && a.Outcome == call.Done &&
+		now == cluster && nowID == id)
 	switch {
 	case now == cluster && nowID == id:
 	case writes:
@@ -87,11 +87,11 @@ func (s *service) Do(name string, q *call.Call) (a call.Answer, ok bool) {
 }
 
 // observe records the cluster of a node, and an acknowledged write.
-func (s *service) observe(n *node, cluster string, w write, acknowledged bool) {
+func (s *service) observe(n *node, cluster, id string, w write, acknowledged bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if acknowledged {
-		s.writes = append(s.writes, w)
+		s.writes, s.clusters[id] = append(s.writes, w), cluster
 	}
 	if cluster == "" {
 		return
@@ -168,6 +168,34 @@ func (s *service) twoClusters() string {
 		}
 	}
 	return ""
+}
+
+// unite gives two clusters the time to become one. The repair would end a cluster of processes
+// beyond the list before anybody could see whether it gives way.
+func (w *world) unite() {
+	if !slices.ContainsFunc(w.services, (*service).isTwo) {
+		return
+	}
+	w.tell("the network is whole, and the name server is right")
+	w.heal()
+	w.correct()
+	over := time.Now().Add(maxUnion + maxView)
+	for time.Now().Before(over) && slices.ContainsFunc(w.services, (*service).isTwo) {
+		time.Sleep(lookEvery)
+	}
+}
+
+// isTwo reports whether several clusters have taken writes in the last seconds.
+func (s *service) isTwo() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clusters, since := map[string]bool{}, time.Since(s.start)-maxView
+	for _, x := range s.writes {
+		if x.node.service == s && x.to > since {
+			clusters[x.cluster] = true
+		}
+	}
+	return len(clusters) > 1
 }
 
 // wereSeparated reports whether something separated the nodes of a service during a time, or

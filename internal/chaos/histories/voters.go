@@ -13,7 +13,7 @@ import (
 // voters is the number of voters that a node knew at one moment.
 type voters struct {
 	at      time.Duration
-	cluster string
+	cluster string // empty: not known
 	count   int
 }
 
@@ -35,11 +35,11 @@ func (n *node) countVoters() {
 	if cache == nil {
 		return
 	}
-	cluster, _ := incarnation(cache)
-	if count, _ := votersOf(cache); count > 0 {
+	id := cache.Stats().NodeID
+	if count, _ := votersOf(cache); count > 0 && id == cache.Stats().NodeID {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		n.voters = append(n.voters, voters{time.Since(n.start), cluster, count})
+		n.voters = append(n.voters, voters{time.Since(n.start), n.clusters[id], count})
 	}
 }
 
@@ -90,9 +90,13 @@ func (s *service) mayBeTwo(a, b string, t span) bool {
 	return least == 0 || s.isExposed(least)
 }
 
-// judgeFounders checks that the founders of a cluster leave no majority of any of their lists.
-// While lists differ, a divided network excuses two clusters, so mayBeTwo cannot tell.
+// judgeFounders checks that the founders of a cluster leave no room for a second one, by any of
+// their lists. Whether there is a second one depends on much luck.
 func (s *service) judgeFounders(ids []string) {
+	if s.isSteady() && len(ids) < s.founders() {
+		s.fail("too few founders in %s: %d of %d members found a cluster, although the others could be a majority "+
+			"of the %d voters of another one", s.title(), len(ids), len(s.list), s.votes())
+	}
 	founders := slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool {
 		return !slices.ContainsFunc(ids, func(id string) bool { return strings.HasPrefix(id, n.host+"."+s.name) })
 	})
