@@ -85,7 +85,7 @@ export function memberTable(actions) {
             actions ? text : text.replace(/[:,] .*, because.*/, ': writes would fail'),
           ),
           h('td.keep.role.nowrap', { class: away && 'bad' }, away ? 'no answer' : m.role),
-          h('td.num.nowrap', { 'data-label': 'Behind' }, m.role === 'leader' ? '–' : m.lag_entries < 100 ? '< 100' : int(m.lag_entries)),
+          h('td.num.nowrap', { 'data-label': 'Behind' }, m.role === 'leader' || (away && m.lag_entries < 100) ? '–' : m.lag_entries < 100 ? '< 100' : int(m.lag_entries)),
           h('td.num.nowrap.keep', { 'data-label': 'Heard', class: !away && 'optional' }, m === self() ? '–' : heard(m)),
           actions &&
             h('td.num.nowrap.optional.extra', away || m === leader() ? '–' : (m.clock_offset_seconds < 0 ? '−' : '+') + span(Math.abs(m.clock_offset_seconds))),
