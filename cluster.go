@@ -67,9 +67,9 @@ func needed(row roster.Row, rows []roster.Row, partitions []monitor.Partition) s
 // Usually Recover is not necessary: start the missing nodes, and the cluster heals by itself. Call
 // Recover if their machines are gone for good.
 //
-// Recover can also save the entries. If more than half of the voters have crashed without data
-// directories, their restart empties the cache. To prevent that, call Recover before you restart
-// them.
+// Recover can also prevent a loss of data. If more than half of the voters have crashed without
+// data directories, their restart empties the cache. To prevent that, call Recover before you
+// restart them.
 //
 // Recover returns ErrInvalid, and changes nothing, if a majority of the voters answers, or if a
 // node that answers has newer data. The error names that node: call Recover there. Call Recover on
@@ -77,14 +77,14 @@ func needed(row roster.Row, rows []roster.Row, partitions []monitor.Partition) s
 // missing. With a data directory, Recover also works after a restart.
 //
 // The other nodes that answer join the new cluster, and receive this node's replicated maps. The
-// missing nodes do the same when they return. Their own data is lost. If they have gone on as a
-// majority, there are two clusters. Both log an error, and stay apart. To repair that, call
-// [Cache.Leave] on every node of one cluster, and restart those nodes.
+// missing nodes do the same when they return. Their own data is lost. If the missing nodes were
+// only cut off, and have kept running as a majority, you now have two clusters. Both log an error,
+// and stay apart. To repair that, call [Cache.Leave] on every node of one cluster, and restart
+// those nodes.
 //
-// The cluster keeps all writes that this node has stored. It can lose a write that only missing
-// nodes have stored: at most the writes that were acknowledged while this node was behind the
-// others. A partition survives if a node that answers has a copy. The other partitions begin again
-// without entries. Tokens of the former cluster are not valid any more, see [Token].
+// The cluster keeps all writes that this node has stored. Acknowledged writes that had not reached
+// this node are lost. A partition survives if a node that answers has a copy. The other partitions
+// begin again without entries. Tokens of the former cluster are not valid any more, see [Token].
 func (c *Cluster) Recover(ctx context.Context) (err error) {
 	defer forward.Catch(c.cache.fail, &err)
 	return wrap("recovering the cluster", "", c.cache.node.Recover(ctx))

@@ -9,12 +9,13 @@ import (
 
 // WithClusterName sets the name of the cluster. Give the same name to all nodes. Nodes with
 // different names refuse each other, so that a node with the member list of another cluster cannot
-// join it by mistake. The error of [Cache.Ready] and a warning then name both clusters. Default:
-// "default". Maximum: 64 characters. A name has visible ASCII characters, and no spaces.
+// join it by mistake. Both names then appear in a logged warning, and in the error of
+// [Cache.Ready]. Default: "default". Maximum: 64 characters. A name has visible ASCII characters,
+// and no spaces.
 //
-// Nodes with the default name compare their lists of members. Two nodes connect only if their lists
-// share more than half of the addresses of the shorter list. With any other name, nodes belong
-// together whatever their lists are. So do not give two services one name.
+// Nodes with the default name compare their lists of members. Two nodes connect only if most
+// addresses in the shorter list are also in the other list, for example two of three. With any
+// other name, nodes belong together whatever their lists are. So do not give two services one name.
 //
 // A data directory keeps the name of its cluster, and New refuses any other name. Only a cluster
 // with the default name can get a name later: restart its nodes one after the other with the new

@@ -64,15 +64,15 @@ func (m MaxStaleness) applyMap(s *mapSettings) error { return m.applyRead(&s.rea
 type Token struct{ at node.Position }
 
 // Token marks everything that was written or read on this node so far. Pass the token to [After],
-// and a read on another node sees at least that state. It only reads this node's memory.
+// and a read on another node sees at least that state. Token does not contact other nodes.
 func (c *Cache) Token() Token {
 	defer panics.Catch(c.fail)
 	return Token{c.node.Reads.Seen()}
 }
 
 // String returns the token as text for [ParseToken]. The text has letters, digits, hyphens and
-// underscores, so it fits into an HTTP header or a cookie. Maximum: 40 of them, and 400 if the
-// cluster has partitioned maps.
+// underscores, so it fits into an HTTP header or a cookie. The text has at most 40 characters, or
+// 400 if the cluster has partitioned maps.
 func (t Token) String() string {
 	text := fmt.Sprintf("%016x-%d", t.at.Cluster, t.at.Index)
 	if t.at.Parts != "" {

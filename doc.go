@@ -30,9 +30,10 @@
 //
 // # Guarantees
 //
-// Up to five nodes are voters: a write succeeds when more than half of them have stored it. It is
-// never applied twice. Crashes and restarts do not split the cluster, and it recovers by itself
-// when the failed nodes are back. [The guarantees] have the details and the limits.
+// Each process with a cache is a node, or member, of the cluster. Some nodes are voters, by default
+// at most five. A write succeeds when a majority of the voters has stored it, and is never applied
+// twice. Crashes and restarts do not split the cluster, and it recovers by itself when the failed
+// nodes are back. See [docs/guarantees.md] for the details and the limits.
 //
 // # Contexts
 //
@@ -67,5 +68,5 @@
 // [Cache.Cluster] lets an operator inspect and manage the cluster: members, problems, events,
 // metrics, and the options of maps. Package admin serves it over HTTP, with a console.
 //
-// [The guarantees]: https://github.com/inelpandzic/imdgo/blob/main/docs/guarantees.md
+// [docs/guarantees.md]: https://github.com/inelpandzic/imdgo/blob/main/docs/guarantees.md
 package imdgo

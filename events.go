@@ -16,8 +16,8 @@ import (
 )
 
 // Events yields the events whose Number is greater than after, in the order in which they arrived
-// at this node. Then it waits for new events until ctx ends, or the cache closes. If ctx has ended
-// before, Events returns only the events that are there. Pass 0 for all events.
+// at this node. Then it waits for new events until ctx ends, or the cache closes. If ctx has
+// already ended, Events yields the stored events and does not wait. Pass 0 for all events.
 //
 // A node keeps the last thousand events of the cluster, also those of nodes that have died. An
 // event of another node arrives within about two seconds. The events are only in memory: a restart

@@ -38,8 +38,8 @@ import (
 // stores nothing. If load panics, every waiting caller panics with an error that wraps the original
 // one.
 //
-// If load calls GetOrLoad, it must pass on the context that it has received. GetOrLoad then returns
-// ErrInvalid if load would wait for itself.
+// If load calls GetOrLoad, it must pass on the context that it has received. That lets GetOrLoad
+// detect a cycle, and return ErrInvalid instead of a deadlock.
 func (m *Map[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts ...WriteOption) (V, error) {
 	if v, found := m.Get(key); found && load != nil {
@@ -55,7 +55,8 @@ func (m *Map[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Cont
 // their own load at the same time, and return its result.
 //
 // If no node answers for the partition, GetOrLoad calls load after a second at most, and returns
-// the loaded value. If another node was loading the value, it can take four seconds.
+// the loaded value. If another node was already loading the value, GetOrLoad can wait four seconds
+// before it calls load.
 //
 // If V cannot hold the value under key, the loaded value replaces the old one. Everything else is
 // as in [Map.GetOrLoad].

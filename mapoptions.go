@@ -34,9 +34,9 @@ type readSettings = node.Guarantee
 // an option of a map, it applies to every entry that is written without a TTL of its own. TTL(0)
 // means no deadline, and overrides all defaults. A negative TTL is an error.
 //
-// The TTL of a map takes effect with the first write through the [Map] that OpenMap returned. If
-// processes set different TTLs, the newest one wins: each process sets its TTL with its first
-// write. Entries that exist keep their deadlines.
+// The TTL of a map takes effect with the first write through the [Map] that OpenMap returned. Each
+// process applies the map's TTL once, with its first write. The TTL that is applied last wins.
+// Entries that exist keep their deadlines.
 type TTL time.Duration
 
 func (t TTL) check() error {
@@ -60,9 +60,9 @@ func (t TTL) applyMap(s *mapSettings) error {
 // evicts other entries of the map. If the map has the policy [NoEviction], the write returns
 // ErrFull instead.
 //
-// The limit takes effect with the first write through the [Map] that OpenMap returned. If processes
-// set different limits, the newest one wins: each process sets its limit with its first write. If
-// the map has more entries than the new limit, the cache evicts them in steps of a few thousand.
+// The limit takes effect with the first write through the [Map] that OpenMap returned. Each process
+// applies its limit once, with its first write. The limit that is applied last wins. If the map has
+// more entries than the new limit, the cache evicts them in steps of a few thousand.
 type MaxEntries int
 
 func (m MaxEntries) applyMap(s *mapSettings) error {
@@ -87,9 +87,8 @@ func (m MaxBytes) applyMap(s *mapSettings) error {
 }
 
 // EvictionPolicy decides which entries of a map are evicted first. Default: [S3FIFO]. Pass the
-// policy to [OpenMap]. It takes effect with the first write through the returned [Map]. If
-// processes set different policies, the newest one wins: each process sets its policy with its
-// first write.
+// policy to [OpenMap]. It takes effect with the first write through the returned [Map]. Each
+// process applies its policy once, with its first write. The policy that is applied last wins.
 //
 // The leader selects the entries. The other nodes tell the leader which entries were read there.
 // Expired entries go first. If the memory budget is used up, the policy of each map proposes a

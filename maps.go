@@ -57,9 +57,9 @@ func (c *Cluster) Maps() []monitor.Map {
 }
 
 // Configure changes the options of a map on all nodes: [TTL], [MaxEntries], [MaxBytes] or
-// [EvictionPolicy]. The other options stay. If a process later opens the map with other options,
-// its first write replaces the options of Configure. To remove a limit, pass
-// MaxEntries(math.MaxInt) or MaxBytes(math.MaxInt64).
+// [EvictionPolicy]. The other options stay. These changes are overwritten if a process later opens
+// the map with different options and writes to it. To remove a limit, pass MaxEntries(math.MaxInt)
+// or MaxBytes(math.MaxInt64).
 //
 // If there is no such map, the error is ErrNotFound. If an option is a [Consistency] or a
 // [MaxStaleness], the error is ErrInvalid: pass these options to [OpenMap].

@@ -25,8 +25,8 @@ const (
 // Raft's log, and all other writes wait while it travels.
 const maxMaxValueSize = 16 << 20
 
-// Option configures a [Cache]. A [*Config] is an Option as well. An empty string means that the
-// option is not set, so options can come from environment variables.
+// Option configures a [Cache]. A [*Config] is an Option as well. Passing "" to an option is like
+// omitting the option, so you can pass the result of os.Getenv.
 type Option interface{ apply(*settings) error }
 
 // Config is an Option for programs that were written for the first release of imdgo.
@@ -127,10 +127,10 @@ func newSettings(opts []Option) (*settings, error) {
 }
 
 // WithDataDir keeps the cache on disk as well. If all nodes stop or crash at the same time, the
-// cache then keeps every acknowledged write. TTLs go on while the nodes are down, so entries can
-// expire meanwhile. Give a data directory to all nodes or to none. Otherwise each node logs a
-// warning, and [Stats] names a node without a directory. Each node needs its own directory, on a
-// disk of its own machine. New creates the directory if it does not exist.
+// cache then keeps every acknowledged write. Entries also expire while the nodes are down. Give a
+// data directory to all nodes or to none. Otherwise each node logs a warning, and [Stats] names a
+// node without a directory. Each node needs its own directory, on a disk of its own machine. New
+// creates the directory if it does not exist.
 //
 // Reads cost the same as without a data directory. A write returns after a majority of the nodes
 // has written it to disk. Writes that arrive together share that wait. The directory needs up to
@@ -284,10 +284,11 @@ func WithClock(c Clock) Option {
 // GOMEMLIMIT to nine tenths of the container's limit. New logs a warning if the process could run
 // out of memory before the cache reaches its budget.
 //
-// If a node was disconnected for a long time, it receives all entries anew. If they do not fit next
-// to its old entries, the node drops the old entries first. Until the transfer is complete, local
-// reads on that node find nothing, and its writes and linearizable reads wait. Exception: if the
-// node is needed for a majority, it keeps its old entries. It then needs up to twice its budget.
+// If a node was disconnected for a long time, it receives a full copy from the leader. If they do
+// not fit next to its old entries, the node drops the old entries first. Until the transfer is
+// complete, local reads on that node find nothing, and its writes and linearizable reads wait.
+// Exception: if the node is needed for a majority, it keeps its old entries. It then needs up to
+// twice its budget.
 func WithMemoryPercent(percent float64) Option {
 	return option(func(s *settings) error {
 		if !(percent > 0 && percent <= 100) { // also refuses NaN
@@ -298,8 +299,8 @@ func WithMemoryPercent(percent float64) Option {
 	})
 }
 
-// WithMemoryLimit sets the memory budget in bytes. Use either WithMemoryLimit or
-// [WithMemoryPercent], which explains the budget. Minimum: 1 MiB.
+// WithMemoryLimit sets the memory budget in bytes. Do not combine it with [WithMemoryPercent]. See
+// that option for what the budget covers. Minimum: 1 MiB.
 func WithMemoryLimit(bytes int64) Option {
 	return option(func(s *settings) error {
 		if bytes < MinMemory {

@@ -25,9 +25,10 @@ import (
 // replicated or to a partitioned map. If a replicated map already uses the name, calls return
 // ErrMapMismatch. GetOrLoad is the exception: it returns the loaded value without storing it.
 //
-// A node always reads what it has written, and never falls behind what it has read. Another node
-// may miss a write for some milliseconds, see [Partitioned.Get]. If all copies of a partition are
-// lost at once, its entries are absent, as after an eviction, see [Cluster.Partitions].
+// A node always sees its own writes, and never reads an older value after it has read a newer one.
+// Another node may miss a write for some milliseconds, see [Partitioned.Get]. If all copies of a
+// partition are lost at once, its entries are absent, as after an eviction, see
+// [Cluster.Partitions].
 type Partitioned[K Key, V any] struct{ entries entries[K, V] }
 
 // PartitionKeyer is a key that belongs together with others. All keys of a map with the same

@@ -98,7 +98,7 @@ func (m *Partitioned[K, V]) getMany(ctx context.Context, keys []K) (values map[K
 }
 
 // Len returns the number of entries. An expired entry counts until it leaves memory, which takes
-// about a second. Len asks one node with a copy of each partition.
+// about a second. For each partition, Len asks one node that has a copy.
 func (m *Partitioned[K, V]) Len(ctx context.Context) (n int, err error) {
 	defer forward.Catch(m.entries.cache.fail, &err)
 	all, err := m.entries.places.open(ctx)

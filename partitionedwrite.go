@@ -14,7 +14,8 @@ import (
 // PartialError is returned by SetMany, Delete and Clear of a [Partitioned] if some partitions have
 // failed, and others have applied the call, or may have applied it.
 type PartialError[K Key] struct {
-	// Failed has the error of each key that was not written. Clear leaves it empty.
+	// Failed has the error of each key that was not written. Failed is empty if the error comes
+	// from [Partitioned.Clear].
 	Failed map[K]error
 	// Partitions has the error of each partition that has failed, by its number in
 	// [Cluster.Partitions].

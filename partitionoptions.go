@@ -26,8 +26,8 @@ func (s partitionSettings) config(budget int64) node.PartitionsConfig {
 }
 
 // WithCopies sets the number of copies of each partition of the partitioned maps. Default: 2.
-// Minimum: 1. Maximum: 5. The nodes should agree: the value of the node that first uses a
-// partitioned map counts for the whole cluster, for as long as the cluster lives.
+// Minimum: 1. Maximum: 5. Set the same value on all nodes. The first node that uses a partitioned
+// map fixes the value for the life of the cluster.
 //
 // With two copies, an acknowledged write survives the death of any node. With three, it survives
 // even if a second node dies before the lost copy is rebuilt. With one copy, the death of a node
@@ -59,10 +59,11 @@ func WithPartitionedPercent(percent float64) Option {
 // WithZone names the place of this node, for example its availability zone. Default: all nodes are
 // in one zone. Maximum: 64 bytes.
 //
-// The votes are in as many zones as possible, see [WithMaxVoters]. With nodes in three zones,
-// writes go on after the loss of one. The copies of a partition are in different zones as far as
-// equal shares of all nodes allow. If there are at least as many zones as copies, with equal
-// numbers of nodes, the loss of a zone loses no acknowledged write.
+// imdgo spreads the voters over as many zones as possible, see [WithMaxVoters]. With nodes in three
+// zones, writes go on after the loss of one. It puts the copies of a partition into different
+// zones, unless some nodes would then hold more copies than others. Acknowledged writes survive the
+// outage of a zone if all zones have the same number of nodes, and there is at least one zone per
+// copy.
 func WithZone(name string) Option {
 	return option(func(s *settings) error {
 		if len(name) > maxZone {

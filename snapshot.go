@@ -22,8 +22,8 @@ type Item[K Key, V any] struct {
 //
 // If an error occurs, it comes with an empty Item, and ends the loop. While the loop runs, the node
 // keeps the old values of the entries that change. If they take more than a tenth of the memory
-// budget, the error is ErrFull. If the node receives all entries again, or drops them, the error is
-// ErrStale. Begin another Snapshot then.
+// budget, the error is ErrFull. If the node discards its data during the loop, for example to
+// resynchronize with the leader, the error is ErrStale. Begin another Snapshot then.
 func (m *Map[K, V]) Snapshot(ctx context.Context, opts ...ReadOption) iter.Seq2[Item[K, V], error] {
 	return m.entries.items("reading a snapshot", nil, func(visit func(group.Entry) bool) error {
 		return m.snapshot(ctx, opts, visit)

@@ -23,7 +23,7 @@ type Stats struct {
 	Term   uint64 // the term of Raft
 	// AppliedIndex is the index of the last log entry that this node has applied. It includes every
 	// write that has returned on this node. It is 0 while the node has dropped its old entries and
-	// receives all entries anew, see [WithMemoryPercent].
+	// receives a full copy from the leader, see [WithMemoryPercent].
 	AppliedIndex uint64
 	// Entries is the number of entries in all maps. An expired entry counts until it leaves memory.
 	Entries int

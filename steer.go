@@ -12,18 +12,17 @@ import (
 // complete log. TransferLeadership returns when this node knows the new leader. Until then, writes
 // wait for some milliseconds.
 //
-// It returns ErrInvalid if to is no member with a vote, and ErrTimeout if no such member answers in
-// time.
+// It returns ErrInvalid if the target is not a voter, and ErrTimeout if no target answers in time.
 func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 	return c.steer(ctx, "transferring the leadership", to, (*cluster.Steering).TransferLeadership)
 }
 
-// Drain takes a member out of service before its process ends. member is its NodeID, see
-// [Cluster.Members], or any unambiguous name: the one in the console, its address, or its host. The
-// node hands over the leadership, and its copies of partitions. From the beginning, its
-// [Cache.Ready] and [Cache.Readable] return an error, so a load balancer sends no more requests.
-// Its own calls go on working until it closes. If the process still runs after 15 minutes, the node
-// returns to service by itself.
+// Drain takes a member out of service before its process ends. Identify the member by its NodeID,
+// its name in the console, its address, or its host. The value must match only one member. The node
+// hands over the leadership, and its copies of partitions. As soon as the drain begins,
+// [Cache.Ready] and [Cache.Readable] fail on that node, so a load balancer sends no more requests.
+// The application on that node can use the cache until Close. If the process still runs after 15
+// minutes, the node returns to service by itself.
 //
 // The cluster drains one node at a time. If another node is draining or already drained, Drain
 // waits until its process has ended. So a script can drain and end one process after the other.

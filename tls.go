@@ -20,7 +20,7 @@ import (
 // have that name. Otherwise the name is the node's host in the list of members. If a node is not in
 // the list, its name is the host of its advertised address, see [WithAdvertiseAddr].
 //
-// ClientCAs can have other CAs, for the certificates with which nodes dial. Default: RootCAs. The
+// Set ClientCAs if a different CA signs the client certificates of the nodes. Default: RootCAs. The
 // names in the certificates of these other CAs do not matter.
 //
 // # Other certificates without a restart

@@ -21,7 +21,7 @@ const verifyPause = 50 * time.Millisecond
 
 // Verify compares the entries of all nodes that answer. All nodes hash their entries at the same
 // position in the log, so Verify also works while clients write. Each node takes about 0.2 µs per
-// entry, and writes wait meanwhile.
+// entry, and writes wait for that time.
 //
 // If all copies are equal, Verify returns them and no error. If two copies differ, the error is
 // ErrDiverged: imdgo or the memory of a machine has a fault. Stop the node that differs from the

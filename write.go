@@ -22,8 +22,8 @@ func (m *Map[K, V]) SetIfAbsent(ctx context.Context, key K, value V,
 
 // SetIfVersion stores a value under key if the present version of the entry equals the parameter
 // old. If old is 0, it stores the value if there is no entry. Like Set, it replaces the deadline.
-// It returns the version of the entry after the call, or 0 if there is no entry, and whether it has
-// stored the value.
+// The first result is the entry's version after the call, or 0 if there is no entry. The second
+// result reports whether the value was stored.
 func (m *Map[K, V]) SetIfVersion(ctx context.Context, key K, old Version, value V,
 	opts ...WriteOption) (now Version, stored bool, err error) {
 	return m.entries.setIfVersion(ctx, key, old, value, opts)
