@@ -343,15 +343,20 @@ func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []roster.
 				numbers = append(numbers, fmt.Sprint(p.Number))
 			}
 		}
+		word := "number " // or a single one would read like a count
+		if len(numbers) > 1 {
+			word = "numbers "
+		}
 		if numbers != nil {
 			problems = append(problems, monitor.Problem{Name: name, Severe: name == "partition_unavailable",
-				Text: fmt.Sprintf(format, strings.Join(numbers, " "))})
+				Text: fmt.Sprintf(format, word+strings.Join(numbers, ", "))})
 		}
 	}
 	isSilent := func(p monitor.Partition) bool { return len(p.Copies) == 0 && c.silence.lasts(p.Number) }
 	lacks := func(p monitor.Partition) bool { return len(p.Copies) < p.Wanted && !isSilent(p) }
 	add("partition_unavailable", isSilent,
-		"no member with a copy answers, so reads and writes fail in the partitions %s; start the missing members")
+		"partitions in which reads and writes fail, because no member with a copy answers: %s; "+
+			"start the missing members")
 	add("partition_incomplete", func(p monitor.Partition) bool { return lacks(p) && !p.NoRoom },
 		"partitions without all of their copies: %s; the cluster copies them at the moment, so stop no node until "+
 			"that is finished")

@@ -29,6 +29,7 @@ func (m managed) Map(name string) (opened manage.Map, err error) {
 	if err != nil {
 		return nil, wrap(what, name, err)
 	}
+	schema.usage = new(usage) // the reads of tools must not change the hit ratio that they show
 	table := c.node.Table(name)
 	info, _ := table.Info()
 	known, options := table.Opened(), info.Options()

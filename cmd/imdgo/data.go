@@ -65,10 +65,29 @@ func (c *cli) get(args []string) error {
 	})
 }
 
+// maxInput is more than the management API takes as a value.
+const maxInput = 4 << 20
+
+// input reads standard input until it ends, or until the user interrupts the command.
+func (c *cli) input() ([]byte, error) {
+	var b bytes.Buffer
+	done := make(chan error, 1)
+	go func() { // nothing interrupts the read of a terminal, so this may end only with the process
+		_, err := b.ReadFrom(http.MaxBytesReader(nil, io.NopCloser(c.stdin), maxInput))
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return b.Bytes(), err
+	case <-c.ctx.Done():
+		return nil, c.ctx.Err()
+	}
+}
+
 func (c *cli) set(args []string) (err error) {
 	if len(args) == 2 && args[1] != "-" {
 		c.entry.Input = []byte(args[1])
-	} else if c.entry.Input, err = io.ReadAll(c.stdin); err != nil {
+	} else if c.entry.Input, err = c.input(); err != nil {
 		return fmt.Errorf("reading the value from standard input: %w", err)
 	} else if len(c.entry.Input) == 0 { // the command before the pipe may have failed
 		return usageError{errors.New(`standard input is empty; for an empty value, pass ""`)}

@@ -1,11 +1,16 @@
 package main
 
 import (
+	"context"
+	"crypto/rand"
 	"errors"
+	"io"
 	"os"
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/admin"
@@ -102,6 +107,31 @@ func TestKeyInAnotherMap(t *testing.T) {
 			`the default map has no such entry; the key is in the map "carts" and the map "users"`)
 	}
 	wants(t, "get greeting", exitNotFound, "", "has no such entry\n")
+}
+
+func TestToolsCountNoReads(t *testing.T) {
+	c := shop(t)
+	serve(t, c)
+	before := c.Stats()
+	wants(t, "get greeting", exitOK, "hello", "")
+	wants(t, "del greeting nothing", exitNotFound, "", "no such entry")
+	if s := c.Stats(); s.Hits != before.Hits || s.Misses != before.Misses {
+		t.Errorf("%d hits and %d misses", s.Hits-before.Hits, s.Misses-before.Misses)
+	}
+}
+
+func TestInputWithoutAnEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		silent, w := io.Pipe()
+		defer w.Close()
+		for stdin, want := range map[io.Reader]int{silent: exitInterrupted, rand.Reader: exitFailed} {
+			ctx, interrupt := context.WithTimeout(t.Context(), time.Second)
+			if code := run(ctx, []string{"set", "k"}, stdin, io.Discard, io.Discard); code != want {
+				t.Errorf("%T: exit code %d, want %d", stdin, code, want)
+			}
+			interrupt()
+		}
+	})
 }
 
 func TestThroughNginx(t *testing.T) { // see serve

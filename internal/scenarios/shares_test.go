@@ -19,6 +19,8 @@ func wantPartitionProblem(t *testing.T, c *imdgotest.Cluster, name string, want 
 	for _, n := range c.Nodes() {
 		if all := fmt.Sprint(n.Cache.Cluster().Problems()); strings.Contains(all, name) != want {
 			t.Fatalf("%s has the problems %s; want %s: %v", n.Name, all, name, want)
+		} else if want && !strings.Contains(all, ": number") {
+			t.Fatalf("the numbers of the partitions read like a count: %s", all)
 		}
 	}
 }
