@@ -53,3 +53,10 @@ func (s *Stopwatch) Read() (wait time.Duration) {
 	}
 	return wait
 }
+
+// Last returns the length of the last wait that has ended, however long ago.
+func (s *Stopwatch) Last() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.last
+}

@@ -16,11 +16,11 @@ func (r reporter) Figures() *roster.Figures  { return r.cfg.Figures() }
 func (r reporter) Holdings() roster.Holdings { return r.parts.Holdings() }
 func (r reporter) Journal() *journal.Journal { return r.cfg.Journal }
 
-func (r reporter) DiskWait() (longest time.Duration) {
+func (r reporter) DiskWait() (longest, last time.Duration) {
 	for _, g := range r.Groups() {
 		longest = max(longest, g.Disk.Read())
 	}
-	return longest
+	return longest, r.home.Disk.Last()
 }
 
 // Members returns all members of the cluster, see [roster.Roster.Table].

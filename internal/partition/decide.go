@@ -27,6 +27,9 @@ func (l *leading) decide(ctx context.Context, t *table, k *look) {
 	for _, nodes := range k.want {
 		k.fitting = append(k.fitting, len(nodes))
 	}
+	if len(k.apart) > 0 {
+		k.detour(t)
+	}
 	spreadLeaders(k.want, k.apart)
 	maps.DeleteFunc(l.filling, func(i int, node string) bool {
 		return !k.lives(node) || !slices.Contains(k.want[i], node) || t.Rows[i].isVoter(node)

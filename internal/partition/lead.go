@@ -102,11 +102,14 @@ func (l *leading) look(ctx context.Context, t *table, needed []string) *look {
 	if members == nil {
 		return nil
 	}
-	k := newLook(members, needed)
-	if more := k.needed(t); needed == nil && more != nil {
-		return l.look(ctx, t, more)
+	k := newLook(members, nil)
+	switch now := k.needed(t); {
+	case now == nil: // also if a node has died while the leader has waited
+		return k
+	case needed == nil:
+		return l.look(ctx, t, now)
 	}
-	return k
+	return newLook(members, needed)
 }
 
 // store writes the next table. The next look follows at once, unless that has failed.

@@ -3,6 +3,7 @@ package partition
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/cluster"
@@ -37,11 +38,12 @@ func newLeading(p *Partitions, m *cluster.Member) *leading {
 		filling: make(map[int]string), grew: time.Now()}
 }
 
-// tell sends a request to a node, unless the node has become slow since the look. Otherwise all
-// partitions would wait for one timeout after the other.
+// tell sends a request to a node. If any member has got worse since the look, tell waits only for
+// nodes that are well, because the partitions of that member need the next look soon.
 func (l *leading) tell(ctx context.Context, k *look, node string, q *request) (response, error) {
-	if id := string(serverOf(node)); l.roster.Table().Row(id).Health > k.members.Row(id).Health {
-		return response{}, fmt.Errorf("%s has stopped answering in time", id)
+	if now := l.roster.Table(); now.Row(string(serverOf(node))).Health != roster.Well &&
+		slices.ContainsFunc(now.Rows, func(r roster.Row) bool { return r.Health > k.members.Row(r.NodeID).Health }) {
+		return response{}, fmt.Errorf("%s does not answer in time", node)
 	}
 	return l.exchange(ctx, l.member, node, q)
 }

@@ -63,23 +63,39 @@ func newLook(members *roster.Table, needed []string) *look {
 // needed returns the server IDs of the slow members that the home leader has to wait for. t may be
 // nil.
 //
-// A partition goes on without a slow copy at once, as if the node had died. Only when all such
-// partitions have done that, the node hands over those that would lose writes without it.
+// A partition goes on without a slow copy at once, as if the node had died. Only when no partition
+// waits for such a change, a slow node hands over those that would lose writes without it.
 func (k *look) needed(t *table) (servers []string) {
+	t, urgent := cmp.Or(t, new(table)), false
+	for i, r := range t.Rows {
+		others := slices.DeleteFunc(slices.Clone(r.Voters), func(v string) bool {
+			return i >= len(k.nodes[v]) || k.nodes[v][i].Generation == r.Generation && !k.nodes[v][i].Replica
+		})
+		urgent = urgent || len(others) < len(r.Voters) && placement.Survives(r.Voters, others)
+	}
 	for _, node := range k.slow {
 		copies := k.members.Row(string(serverOf(node))).Report.Holdings.Copies
-		holds, blocks := slices.ContainsFunc(copies, func(c roster.Copy) bool { return c.Kept }), false
-		for i, r := range cmp.Or(t, new(table)).Rows {
-			others := slices.DeleteFunc(slices.Clone(r.Voters), func(v string) bool {
-				return i >= len(k.nodes[v]) || k.nodes[v][i].Generation == r.Generation && !k.nodes[v][i].Replica
-			})
-			holds, blocks = holds || r.isVoter(node), blocks || r.isVoter(node) && placement.Survives(r.Voters, others)
-		}
-		if holds && !blocks || len(k.draining) == len(k.living) {
+		holds := slices.ContainsFunc(t.Rows, func(r row) bool { return r.isVoter(node) }) ||
+			slices.ContainsFunc(copies, func(c roster.Copy) bool { return c.Kept })
+		if holds && !urgent || len(k.draining) == len(k.living) {
 			servers = append(servers, string(serverOf(node)))
 		}
 	}
 	return servers
+}
+
+// detour chooses other nodes for the partitions that a slow node would send over a bad link.
+func (k *look) detour(t *table) {
+	for i, r := range t.Rows {
+		isCutOff := func(n string) bool { return slices.Contains(k.apart, n) && !r.isVoter(n) }
+		for _, m := range k.staying() {
+			at := slices.IndexFunc(k.want[i], isCutOff)
+			if at >= 0 && slices.Contains(k.slow, k.leader(i, r.Generation)) &&
+				!slices.Contains(slices.Concat(k.apart, k.want[i]), m.ID) {
+				k.want[i][at] = m.ID
+			}
+		}
+	}
 }
 
 // staying returns the nodes that shall hold partitions. A slow node is better than none.

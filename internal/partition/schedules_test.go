@@ -371,7 +371,26 @@ func TestNodesThatCloseTogether(t *testing.T) {
 // noReport has nothing to say to the home leader.
 type noReport struct{}
 
-func (noReport) Figures() *roster.Figures  { return nil }
-func (noReport) Holdings() roster.Holdings { return roster.Holdings{} }
-func (noReport) DiskWait() time.Duration   { return 0 }
-func (noReport) Journal() *journal.Journal { return journal.New(0) }
+func (noReport) Figures() *roster.Figures       { return nil }
+func (noReport) Holdings() roster.Holdings      { return roster.Holdings{} }
+func (noReport) DiskWait() (_, _ time.Duration) { return 0, 0 }
+func (noReport) Journal() *journal.Journal      { return journal.New(0) }
+
+// The schedule: a slow node has the last copy of one partition, and a copy of another one dies. The
+// second partition must not wait for the slow node.
+func TestFailoverComesBeforeSlowNode(t *testing.T) {
+	members := new(roster.Table)
+	for id, health := range map[string]roster.Health{"slow": roster.Slow, "well": roster.Well} {
+		r := roster.Row{Health: health, Fresh: true, Report: new(roster.Report)}
+		r.NodeID, r.Report.Holdings = id, roster.Holdings{Process: 1, Copies: []roster.Copy{{}, {Replica: true}}}
+		members.Rows = append(members.Rows, r)
+	}
+	placed := &table{Rows: make([]row, 2)}
+	placed.Rows[0].Voters = []string{holderID("slow", 1)}
+	for want, voters := range [][]string{{holderID("well", 1), "dead"}, {holderID("well", 1)}} {
+		placed.Rows[1].Voters = voters
+		if needed := newLook(members, nil).needed(placed); len(needed) != want {
+			t.Errorf("with the voters %v, the leader waits for %v", voters, needed)
+		}
+	}
+}

@@ -38,6 +38,7 @@ type world struct {
 	nodes         map[string]*process
 	health        map[string]roster.Health
 	drains, apart string
+	turns         string // the node that becomes slow right after the next look
 	written       int
 	followed      uint64 // the last generation
 
@@ -62,7 +63,9 @@ func (w *world) Look(_ context.Context, slow []string) *roster.Table {
 	for _, id := range slow {
 		w.say("the leader waits for the report of %.1s", id)
 	}
-	return w.Table()
+	t := w.Table()
+	w.health[w.turns], w.turns = roster.Slow, ""
+	return t
 }
 
 func (w *world) Table() *roster.Table {
@@ -107,6 +110,9 @@ func (w *world) do(verb string, args []string) []string {
 			w.say("entries on %.1s: %d", v, w.nodes[v[:1]].State.Account().Entries)
 		}
 		return w.effects
+	case verb == "slow-after-look":
+		w.turns = args[0]
+		return nil
 	case verb == "drain":
 		w.drains = args[0]
 	case verb == "apart":

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"encoding/json"
 	"math"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
@@ -83,6 +85,32 @@ func FuzzReport(f *testing.F) {
 			if _, err := json.Marshal(&a); err != nil {
 				t.Error(err)
 			}
+		}
+	})
+}
+
+func TestDecisionsGetBoundedReports(t *testing.T) {
+	b, _ := msgpack.Marshal(&Report{Standing: Standing{Zone: "a\nb"},
+		Holdings: Holdings{Share: -1, Copies: slices.Repeat([]Copy{{Used: -1, Entries: -1}}, 100)}})
+	var r Report
+	if err := arrive(b, &r); err != nil || r.Zone != "a.b" || r.Holdings.Share != 0 ||
+		!slices.Equal(r.Holdings.Copies, make([]Copy, MaxPartitions)) {
+		t.Errorf("got %+v, %v", r, err)
+	}
+}
+
+func TestOnlyTheLeaderIsBelieved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.do("start", []string{"a", "b", "c"})
+		c := w.nodes["c"]
+		lie, _ := msgpack.Marshal(&question{Table: new(Table), TakeOver: true})
+		if _, err := call(t.Context(), w.net.Add(t, "x:1"), c.ServerID(), reportKind, lie); err == nil {
+			t.Error("a stranger has got a report")
+		}
+		_, err := call(t.Context(), w.nodes["b"], c.ServerID(), reportKind, lie)
+		if rows, effects := c.roster.Table().Rows, w.changes(); err != nil || len(rows) != 3 || len(effects) > 0 {
+			t.Errorf("after the question of a follower: %d rows, %q, %v", len(rows), effects, err)
 		}
 	})
 }

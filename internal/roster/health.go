@@ -55,11 +55,12 @@ type member struct {
 	waits     waits // the answer to the last ping
 	failure   error // of the last ping
 	connected bool
-	frames    uint64        // that have arrived from the member
-	absent    time.Duration // how long this leader has had no sign of life
-	lagged    time.Time     // when the member last answered this leader late
-	late      time.Time     // when it was last blamed, for any reason
-	rest      time.Duration // how long it stays slow after that
+	frames    uint64               // that have arrived from the member
+	absent    time.Duration        // how long this leader has had no sign of life
+	lagged    time.Time            // when the member last answered this leader late
+	late      time.Time            // when it was last blamed, for any reason
+	rest      time.Duration        // how long it stays slow after that
+	bad       map[string]time.Time // when its links to other members were last bad
 
 	asking   bool           // a question is on its way
 	looked   int64          // the number of the last look whose question has ended
@@ -127,14 +128,14 @@ func findSlow(members []*member) {
 	var answers, disks []time.Duration
 	for _, m := range members {
 		if m.Health < Silent {
-			disks = append(disks, m.waits.Disk)
+			disks = append(disks, max(m.waits.Disk, m.waits.LastWrite)) // an idle disk is not a fast one
 		}
 		if m.Health < Silent && m.Role != monitor.RoleLeader {
 			answers = append(answers, m.ping.Read())
 		}
 	}
 	maxAnswer, maxDisk := limit(answers), limit(disks)
-	prompt := make(map[raft.ServerID]*member)
+	var prompt []*member
 	for _, m := range members {
 		switch m.Apart = false; {
 		case m.ping.Read() > maxAnswer:
@@ -144,29 +145,29 @@ func findSlow(members []*member) {
 			m.blame("its disk takes much longer than those of the other members")
 			// the followers notice later than the leader that a member is fast again
 		case m.Health < Silent && m.Role != monitor.RoleLeader && time.Since(m.lagged) > 2*askTimeout:
-			prompt[raft.ServerID(m.NodeID)] = m
+			prompt = append(prompt, m)
 		}
 	}
-	blameLinks(members, prompt, maxAnswer)
+	blameLinks(prompt, maxAnswer)
 }
 
 // blameLinks blames one end of each bad link between followers that answer the leader promptly. It
-// takes the end with more bad links, so a member that complains about all others blames itself.
-func blameLinks(members []*member, prompt map[raft.ServerID]*member, limit time.Duration) {
+// takes the end that has had more bad links lately. So a member that complains about several others
+// blames itself, also if it names one after the other.
+func blameLinks(prompt []*member, limit time.Duration) {
 	var links [][2]*member
-	bad := make(map[*member]int)
-	for _, from := range members {
-		for _, id := range slices.Sorted(maps.Keys(from.waits.Late)) {
-			if to := prompt[id]; from.waits.Late[id] > limit && to != nil &&
-				prompt[raft.ServerID(from.NodeID)] != nil {
+	for _, from := range prompt {
+		maps.DeleteFunc(from.bad, func(_ string, at time.Time) bool { return time.Since(at) > maxRest })
+		for _, to := range prompt {
+			if from.waits.Late[raft.ServerID(to.NodeID)] > limit {
 				links = append(links, [2]*member{from, to})
-				bad[from], bad[to] = bad[from]+1, bad[to]+1
+				from.bad[to.NodeID], to.bad[from.NodeID] = time.Now(), time.Now()
 			}
 		}
 	}
 	for _, ends := range links {
 		other, slow := ends[0], ends[1]
-		if bad[other] > bad[slow] || bad[other] == bad[slow] && other.late.After(slow.late) {
+		if cmp.Or(len(other.bad)-len(slow.bad), other.late.Compare(slow.late)) > 0 {
 			other, slow = slow, other
 		}
 		slow.blame("its link to " + other.Address + " is slow, or loses packets")

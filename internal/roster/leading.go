@@ -134,7 +134,7 @@ func (l *leading) follow() {
 }
 
 func (l *leading) inherit(id raft.ServerID) *member {
-	m := &member{Row: l.former.Row(string(id)), found: time.Now()}
+	m := &member{Row: l.former.Row(string(id)), found: time.Now(), bad: make(map[string]time.Time)}
 	m.Health, m.Report = Well, nil
 	m.frames, _ = l.heard(m) // the frames so far do not mean that the member answers now
 	switch {
@@ -200,7 +200,7 @@ func (l *leading) judge() (changed bool) {
 	}
 	for _, m := range l.members {
 		if m.Role == monitor.RoleLeader {
-			m.waits.Disk = l.cfg.Process.DiskWait()
+			m.waits.Disk, m.waits.LastWrite = l.cfg.Process.DiskWait()
 		} else {
 			frames, connected := l.heard(m)
 			m.listen(frames, connected, min(watched, time.Since(m.found)))

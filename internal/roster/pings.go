@@ -31,8 +31,8 @@ var errRestarted = errors.New("the process at this address has restarted, and ha
 
 // waits is the answer to the leader's ping.
 type waits struct {
-	Disk time.Duration
-	Late map[raft.ServerID]time.Duration // the members that take longer than minLate to answer
+	Disk, LastWrite time.Duration                   // see Process.DiskWait
+	Late            map[raft.ServerID]time.Duration // the members that take longer than minLate
 }
 
 // call sends a request to a member.

@@ -66,8 +66,9 @@ type Process interface {
 	Figures() *Figures
 	// Holdings describes the copies of partitions. The first call makes room for them.
 	Holdings() Holdings
-	// DiskWait returns how long the disk takes for a write at the moment.
-	DiskWait() time.Duration
+	// DiskWait returns how long the disk takes for a write at the moment, 0 if the disk is idle,
+	// and how long the last write of the home group took.
+	DiskWait() (now, last time.Duration)
 	Journal() *journal.Journal
 }
 
@@ -224,7 +225,8 @@ func (r *Roster) servePing(in *link.Incoming, mayWait bool) bool {
 			return s.ID == in.ID() || s.ID == r.cfg.Home.ServerID()
 		})
 	}
-	reply(in, waits{Disk: r.cfg.Process.DiskWait(), Late: r.pings.late(others)})
+	now, last := r.cfg.Process.DiskWait()
+	reply(in, waits{Disk: now, LastWrite: last, Late: r.pings.late(others)})
 	r.pings.send(r.cfg.Home.Context())
 	return true
 }

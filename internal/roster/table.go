@@ -83,26 +83,28 @@ func (t *Table) mostVoters(are func(*Row) bool) bool {
 
 // Dead returns the member that has been silent for the longest time, if that is at least timeout.
 // No member is dead unless a majority of the voters answers. So if the network is divided, the
-// smaller part removes nobody.
+// smaller part removes nobody. A new leader first listens itself, because its last table may be
+// from a time in which it was cut off.
 func (t *Table) Dead(timeout time.Duration) (dead Row, found bool) {
 	for _, r := range t.Rows {
-		if r.IsMissing() && r.Silent >= max(timeout, dead.Silent) {
+		if r.IsMissing() && r.Health >= Silent && r.Silent >= max(timeout, dead.Silent) {
 			dead, found = r, true
 		}
 	}
 	return dead, found && timeout > 0 && t.mostVoters(func(r *Row) bool { return !r.IsMissing() })
 }
 
-// successor returns the voter that shall replace a slow leader. It returns "" if the next leader
-// would have to wait for a slow voter all the same.
+// successor returns the voter with the longest log that can replace a slow leader. It returns "" if
+// the next leader would have to wait for a slow voter all the same.
 func (t *Table) successor() string {
-	i := slices.IndexFunc(t.Rows, func(r Row) bool {
-		return r.Votes() && r.Health == Well && r.Report != nil && !r.Report.Stops
-	})
-	if i < 0 || !t.mostVoters(func(r *Row) bool { return r.Health == Well }) {
-		return ""
+	var best Row
+	for _, r := range t.Rows {
+		if r.Votes() && r.Health == Well && r.Report != nil && !r.Report.Stops && r.Index >= best.Index &&
+			t.mostVoters(func(r *Row) bool { return r.Health == Well }) {
+			best = r
+		}
 	}
-	return t.Rows[i].NodeID
+	return best.NodeID
 }
 
 // WithoutDataDir returns the sorted IDs of the members without a data directory, if others have

@@ -1,6 +1,7 @@
 package roster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,11 +28,12 @@ import (
 
 // TestTranscripts runs real rosters over real sessions. The test plays Raft and the network.
 func TestTranscripts(t *testing.T) {
-	transcript.Run(t, func(t *testing.T) func(string, []string) []string {
-		w := &world{t: t, nodes: make(map[string]*node), delays: make(map[[2]string]time.Duration),
-			said: make(map[string]string), depose: func() {}}
-		return w.do
-	})
+	transcript.Run(t, func(t *testing.T) func(string, []string) []string { return newWorld(t).do })
+}
+
+func newWorld(t *testing.T) *world {
+	return &world{t: t, nodes: make(map[string]*node), delays: make(map[[2]string]time.Duration),
+		said: make(map[string]string), depose: func() {}}
 }
 
 // world is a cluster whose nodes are named by one letter.
@@ -53,30 +55,30 @@ type world struct {
 // node implements Home, Hub and Process.
 type node struct {
 	*linktest.Node
-	w      *world
-	name   string
-	roster *Roster
-	events *journal.Journal
-	disk   time.Duration
-	killed bool
+	w          *world
+	name       string
+	roster     *Roster
+	events     *journal.Journal
+	disk, last time.Duration
+	killed     bool
 }
 
 // never is the delay of a link that is cut.
 const never = time.Hour
 
-func (n *node) Context() context.Context       { return n.w.t.Context() }
-func (n *node) ServerID() raft.ServerID        { return group.Server(n.name+":1", n.Incarnation).ID }
-func (n *node) Servers() []raft.Server         { return n.w.servers }
-func (n *node) Progress() group.Progress       { return group.Progress{} }
-func (n *node) Confirmed(raft.ServerID) uint64 { return 0 }
-func (n *node) Age(uint64) time.Duration       { return 0 }
-func (n *node) Figures() *Figures              { return &Figures{Maps: map[string]Map{"m": {Hits: 10}}} }
-func (n *node) Holdings() Holdings             { return Holdings{Process: 1} }
-func (n *node) Journal() *journal.Journal      { return n.events }
+func (n *node) Context() context.Context          { return n.w.t.Context() }
+func (n *node) ServerID() raft.ServerID           { return group.Server(n.name+":1", n.Incarnation).ID }
+func (n *node) Servers() []raft.Server            { return n.w.servers }
+func (n *node) Progress() group.Progress          { return group.Progress{} }
+func (n *node) Confirmed(id raft.ServerID) uint64 { return uint64('z' - id[0]) }
+func (n *node) Age(uint64) time.Duration          { return 0 }
+func (n *node) Figures() *Figures                 { return &Figures{Maps: map[string]Map{"m": {Hits: 10}}} }
+func (n *node) Holdings() Holdings                { return Holdings{Process: 1} }
+func (n *node) Journal() *journal.Journal         { return n.events }
 
-func (n *node) DiskWait() (wait time.Duration) {
-	n.w.locked(func() { wait = n.disk })
-	return wait
+func (n *node) DiskWait() (wait, last time.Duration) {
+	n.w.locked(func() { wait, last = n.disk, n.last })
+	return wait, last
 }
 
 func (n *node) Leader() (l forward.Leader, known bool) {
@@ -167,9 +169,10 @@ func (w *world) do(verb string, args []string) (effects []string) {
 				w.locked(func() { w.delays[[2]string{a, b}], w.delays[[2]string{b, a}] = d, d })
 			}
 		}
-	case "disk":
+	case "disk": // 0s: it is idle
 		for _, name := range strings.Split(args[0], "") {
-			w.locked(func() { w.nodes[name].disk = w.duration(args[1]) })
+			n, d := w.nodes[name], w.duration(args[1])
+			w.locked(func() { n.disk, n.last = d, cmp.Or(d, n.last) })
 		}
 	case "kill", "revive":
 		w.locked(func() { w.nodes[args[0]].killed = verb == "kill" })

@@ -227,6 +227,18 @@ func TestSlowNodeHandsOverItsOnlyCopies(t *testing.T) {
 	})
 }
 
+// The only copies of a node must not take the way over its bad link.
+func TestOnlyCopiesGoAroundBadLink(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLimping(t, 4, false, imdgotest.With(imdgo.WithCopies(1)))
+		c.Cut(c.slow, c.others[1])
+		c.Cut(c.slow, c.others[2])
+		c.use(4*time.Second, c.others...)
+		c.recovers()
+	})
+}
+
 // All nodes but the slow one close. A slow node is better than none.
 func TestSlowNodeTakesTheLastCopies(t *testing.T) {
 	t.Parallel()

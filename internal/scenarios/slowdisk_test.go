@@ -19,7 +19,7 @@ func TestSlowDiskBlocksNoPartition(t *testing.T) {
 			t.Run(fmt.Sprint(write, ", leads: ", leads), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := newLimping(t, 4, leads, imdgotest.Durable(t.TempDir()))
-					slow, until := c.Clock().Node(c.slow), time.Now().Add(8*time.Second)
+					slow, until := c.Clock().Node(c.slow), time.Now().Add(28*time.Second)
 					fault.Aim(func(point string, node any) bool {
 						if point == "entries stored" && node == any(slow) {
 							time.Sleep(min(write, time.Until(until)))
@@ -27,6 +27,10 @@ func TestSlowDiskBlocksNoPartition(t *testing.T) {
 						return false
 					})
 					c.use(8*time.Second, c.others...)
+					for time.Until(until) > 0 { // the time stamps of the home group keep the disk under watch
+						c.wantHolders(3)
+						time.Sleep(time.Second / 4)
+					}
 					c.recovers()
 				})
 			})
