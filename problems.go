@@ -370,21 +370,21 @@ func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []roster.
 		"partitions that are full although others are not: %s; they evict entries or refuse writes; spread large "+
 			"groups of keys over several PartitionKeys, or raise the memory budget or the map's limits")
 	add("partition_in_one_zone", func(p monitor.Partition) bool { return isInOneZone(p, rows) },
-		"partitions that have all copies in one zone, and lose their entries with that zone: %s; add members in "+
-			"other zones until no zone has more than half of the members")
+		"partitions that have all or most copies in one zone, and are lost with that zone: %s; add members in "+
+			"other zones until all zones have equal numbers of members")
 	return problems
 }
 
-// isInOneZone reports whether all copies of a partition are in one zone, although there are others.
+// isInOneZone reports whether one of several zones has all copies of a partition, or one of three
+// or more zones has most of them. The loss of that zone loses the partition.
 func isInOneZone(p monitor.Partition, rows []roster.Row) bool {
-	all, used := make(map[string]bool), make(map[string]bool)
+	copies, most := make(map[string]int), 0
 	for _, row := range rows {
-		if row.Zone != "" {
-			all[row.Zone] = true
+		if copies[row.Zone] += 0; slices.Contains(p.Copies, row.NodeID) {
+			copies[row.Zone]++
 		}
-		if slices.Contains(p.Copies, row.NodeID) {
-			used[row.Zone] = true
-		}
+		most = max(most, copies[row.Zone])
 	}
-	return len(p.Copies) > 1 && len(used) == 1 && len(all) > 1
+	delete(copies, "")
+	return most > 1 && len(copies) > 1 && (most == len(p.Copies) || len(copies) > 2 && 2*most > len(p.Copies))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/partition"
 )
 
 // maxFailedClose is how long Close waits for the goroutines of a node that has failed. One of them
@@ -97,9 +98,13 @@ func (n *Node) handOver(ctx context.Context, all bool) {
 	if n.parts.All() == nil || n.home.Writes.Err() != nil {
 		return
 	}
-	ctx, cancel := n.home.Writes.Bound(ctx)
-	defer cancel()
-	if err := n.parts.Drain(ctx, all); err != nil {
+	err := partition.ErrMoving
+	for tries := len(n.parts.All()); tries > 0 && errors.Is(err, partition.ErrMoving); tries-- {
+		bounded, cancel := n.home.Writes.Bound(ctx)
+		err = n.parts.Drain(bounded, all)
+		cancel()
+	}
+	if err != nil {
 		n.cfg.Logger.Warn("closing with partitions that no other node has", "event", "partitions_not_handed_over",
 			"error", err)
 	}

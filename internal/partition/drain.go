@@ -19,6 +19,9 @@ const (
 	maxDeaf = 500 * time.Millisecond
 )
 
+// ErrMoving is a part of the error of Drain if some copies have moved before ctx ended.
+var ErrMoving = errors.New("other partitions have moved")
+
 // Drain has the home leader move the copies of this node to other nodes. It returns when that is
 // done, when no other node stays, or when ctx ends. If all is not set, only the partitions count
 // that the staying nodes could not go on with.
@@ -27,7 +30,7 @@ func (p *Partitions) Drain(ctx context.Context, all bool) error {
 	if m == nil {
 		return nil
 	}
-	for began := time.Now(); ; wait.Pause(ctx, drainPause) {
+	for began, most := time.Now(), 0; ; wait.Pause(ctx, drainPause) {
 		t, _, err := p.table.load()
 		if t == nil {
 			return err
@@ -45,12 +48,14 @@ func (p *Partitions) Drain(ctx context.Context, all bool) error {
 			return nil
 		}
 		r, err := p.askLeave(ctx, m)
-		switch {
+		switch most = max(most, held); {
 		case err == nil && (r.NobodyStays || r.Only == 0 && (!all || held == 0)):
 			// even with held == 0, the leader may be about to give this node a partition
 			return nil
 		case err != nil && only == 0 && !all && time.Since(began) > maxDeaf:
 			return nil
+		case ctx.Err() != nil && held < most:
+			return fmt.Errorf("handing over %d partitions: %w; %w", held, ctx.Err(), ErrMoving)
 		case ctx.Err() != nil:
 			return fmt.Errorf("handing over %d partitions: %w", held, ctx.Err())
 		}

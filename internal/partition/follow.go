@@ -263,6 +263,7 @@ func (p *Partitions) create(count int) []*Partition {
 	p.takeShare()
 	for _, q := range former {
 		q.end()
+		q.removeFiles(0)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

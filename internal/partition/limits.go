@@ -2,6 +2,7 @@ package partition
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/group"
@@ -38,9 +39,11 @@ func (l *leading) measure(t *table, k *look) {
 		u := &k.usage[i]
 		if u.Limit = r.Limits.Entries; i < len(l.usage) && k.leader(i, r.Generation) == "" {
 			u.Used, u.Pinned = l.usage[i].Used, l.usage[i].Pinned // the copies may be reading their files
+		} else if k.leader(i, r.Generation) == "" {
+			raise(&u.Used, r.Used)
 		}
-		for _, copies := range k.nodes {
-			if i < len(copies) && copies[i].Replica {
+		for node, copies := range k.nodes {
+			if i < len(copies) && copies[i].Replica && r.isVoter(node) {
 				raise(&u.Used, copies[i].Used)
 				raise(&u.Pinned, copies[i].Pinned)
 				raise(&u.Needed, copies[i].Needed)
@@ -55,6 +58,11 @@ func (l *leading) measure(t *table, k *look) {
 // setLimits puts the next limits into the table. It reports whether they differ.
 func (k *look) setLimits(next *table) (changed bool) {
 	holders := next.holders(k.want)
+	for i, r := range next.Rows {
+		if !slices.ContainsFunc(r.Voters, k.lives) { // nobody can send the partition
+			holders[i] = r.Voters
+		}
+	}
 	for i, entries := range k.memory.Limits(holders) {
 		old := next.Rows[i].Limits
 		now := limits{entries, math.MaxInt64, k.memory.CanGrow(holders, i, placement.Usage{Limit: entries}.Next())}
@@ -68,6 +76,9 @@ func (k *look) setLimits(next *table) (changed bool) {
 		if now.Largest <= old.Largest+old.Largest/16 {
 			now.Largest = min(now.Largest, old.Largest)
 		}
+		if used := k.usage[i].Used; max(used-next.Rows[i].Used, next.Rows[i].Used-used) > entries/8 {
+			next.Rows[i].Used, changed = used, true
+		}
 		next.Rows[i].Limits, changed = now, changed || now != old
 	}
 	return changed
@@ -75,19 +86,22 @@ func (k *look) setLimits(next *table) (changed bool) {
 
 // describeMemory says which partitions are full, and which find no room.
 func (k *look) describeMemory(t *table, rows []monitor.Partition) {
-	roomy, spare := 0, int64(0)
+	roomy, calm := 0, 0 // a partition with free memory may evict because of the limits of a map
 	for i, u := range k.usage {
-		if spare -= u.Pinned; !k.evicts[i] && k.memory.CanGrow(k.voters, i, 2*u.Used) {
-			roomy++
+		if k.memory.CanGrow(k.voters, i, 2*u.Used) {
+			if roomy++; !k.evicts[i] {
+				calm++
+			}
 		}
-	}
-	for _, m := range k.living {
-		spare += k.capacity[m.ID]
 	}
 	for i, r := range t.Rows {
 		u := k.usage[i]
-		rows[i].Full = 2*roomy >= len(rows) && (k.evicts[i] || u.Used > 0 && u.IsFull() && !r.Limits.Grows)
-		rows[i].NoRoom = k.fitting[i] < rows[i].Wanted ||
-			t.Copies == 1 && len(k.living) > 1 && u.Pinned > 0 && spare < k.capacity[r.Voters[0]]
+		rows[i].Full = 2*calm >= len(rows) && k.evicts[i] ||
+			2*roomy >= len(rows) && u.Used > 0 && u.IsFull() && !r.Limits.Grows
+		rows[i].NoRoom = k.fitting[i] < rows[i].Wanted
+		if n := r.Voters[0]; t.Copies == 1 && u.Pinned > k.capacity[n]/64 {
+			others := slices.DeleteFunc(slices.Clone(k.staying()), func(m placement.Member) bool { return m.ID == n })
+			rows[i].NoRoom = len(others) > 0 && k.memory.Fit(k.voters, others, 1)[i][0] == n
+		}
 	}
 }

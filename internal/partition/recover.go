@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/inelpandzic/imdgo/internal/cluster"
@@ -22,6 +23,11 @@ import (
 // Keep is called before Run ends, if another cluster replaces that of this node.
 func (p *Partitions) Keep(m *cluster.Member, survivors []string) {
 	h := &holder{p.self(m), m.Home().Cluster(), survivors}
+	if old := p.former.Load(); old != nil &&
+		!slices.ContainsFunc(p.All(), func(q *Partition) bool { return q.holds.Load() }) &&
+		slices.ContainsFunc(p.All(), func(q *Partition) bool { return q.kept.Load() > 0 }) {
+		h = &holder{id: old.id, cluster: old.cluster} // this cluster has ended before it took the copies over
+	}
 	p.former.Store(h)
 	p.keeps.Store(true)
 	if err := p.remember(h); err != nil {
@@ -74,7 +80,7 @@ func (p *Partition) keep() bool {
 	defer p.unlock()
 	newest := p.newest.Load()
 	if newest == nil || !p.holds.Load() {
-		return false
+		return p.kept.Load() > 0
 	}
 	if _, err := p.Stop(nil); errors.Is(err, group.ErrNoReplica) {
 		return false // any other error comes back when the home leader asks for the report

@@ -57,6 +57,7 @@ type row struct {
 	Cluster wire.ClusterID // in which the voters have their IDs
 	Kept    bool           // the entries come from a former cluster
 	Limits  limits
+	Used    int64     // about the size of the entries, for a home leader to which no copy has reported yet
 	Begun   bool      // with data directories: a voter without files has lost them, see look.setBegun
 	Lost    int       // how often the partition has lost all copies, and has begun again without entries
 	LostAt  time.Time // when that last happened

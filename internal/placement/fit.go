@@ -29,6 +29,7 @@ func (m *Memory) Fit(held [][]string, members []Member, copies int) [][]string {
 		staying = append(staying, member.ID)
 	}
 	for p := range held {
+		f.settled[p] = len(held[p]) == 0 // no node makes room for a partition that nobody can send
 		f.extend(p, copies, slices.Concat(want[p], staying), func(n string) bool { return slices.Contains(held[p], n) })
 	}
 	for count := 1; count <= copies; count++ {
@@ -36,8 +37,8 @@ func (m *Memory) Fit(held [][]string, members []Member, copies int) [][]string {
 			nodes := slices.Concat(want[p], staying)
 			f.extend(p, count, nodes, func(n string) bool { return f.fitsBeside(p, n) })
 			f.extend(p, count, nodes, func(n string) bool { return f.spare(n) >= m.least[p] })
-			if len(f.holders[p]) == 0 && !f.rescue(p, staying) {
-				f.extend(p, 1, slices.Concat(held[p], want[p]), func(string) bool { return true })
+			if len(f.holders[p]) == 0 && !f.settled[p] && !f.rescue(p, staying) {
+				f.extend(p, 1, held[p], func(string) bool { return true })
 			}
 		}
 	}
@@ -93,7 +94,9 @@ func (f *plan) rescue(last int, staying []string) bool {
 func (f *plan) move(want [][]string) [][]string {
 	moved := make([][]string, len(want))
 	for p := range want {
-		moved[p] = slices.Clone(f.holders[p])
+		if moved[p] = slices.Clone(f.holders[p]); len(moved[p]) == 0 {
+			moved[p] = want[p]
+		}
 		for _, to := range want[p] {
 			from := slices.IndexFunc(moved[p], func(n string) bool { return !slices.Contains(want[p], n) })
 			if from >= 0 && !slices.Contains(moved[p], to) && f.fitsBeside(p, to) {

@@ -104,3 +104,11 @@ func TestWrongReportRaisesNoLimitBeyondANode(t *testing.T) {
 		t.Errorf("the limit is %d", limit)
 	}
 }
+
+func TestNoCopyMakesRoomForAPartitionThatNobodyCanSend(t *testing.T) {
+	members, large := membersIn(2, ""), Usage{Used: nodeBytes, Pinned: nodeBytes}
+	want := NewMemory(capacities(members), []Usage{large, large}).Fit([][]string{nil, {"n0", "n1"}}, members, 2)
+	if len(want[0]) == 0 || len(want[1]) != 2 {
+		t.Errorf("the partitions go to %v", want)
+	}
+}

@@ -2,6 +2,7 @@ package scenarios
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -135,4 +136,32 @@ func TestLargeTenantUsesFreeMemory(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The next leader divides the memory before a copy has told it how large the tenant is.
+func TestLargeTenantSurvivesRecover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+		tenant := func(n *imdgotest.Node) *imdgo.Partitioned[oneTenant, []byte] {
+			m, err := imdgo.OpenPartitioned[oneTenant, []byte](n.Cache, "tenant")
+			ok(t, err)
+			return m
+		}
+		for i := range oneTenant(250) {
+			ok(t, tenant(c.Node("n1")).Set(ctx, i, make([]byte, 4000)))
+		}
+		time.Sleep(3 * time.Second)
+		nodes := c.Nodes()
+		slices.SortFunc(nodes, func(a, b *imdgotest.Node) int { return entriesOn(c, b.Name) - entriesOn(c, a.Name) })
+		c.Isolate(nodes[0].Name)
+		c.Isolate(nodes[1].Name)
+		c.Kill(nodes[1].Name)
+		c.Kill(nodes[2].Name)
+		c.Heal()
+		time.Sleep(5 * time.Second)
+		ok(t, nodes[0].Cache.Cluster().Recover(ctx))
+		time.Sleep(3 * time.Second)
+		wantLen(t, tenant(nodes[0]), 250)
+	})
 }
