@@ -111,8 +111,12 @@ func (c *Cache) ownProblems() (problems []monitor.Problem) {
 			"nodes or the map's limits", r.mapName)
 	}
 	if expires := c.node.Gauges().Certificate; !expires.IsZero() && time.Until(expires) < certificateWarning {
-		add("certificate_expires", time.Until(expires) < 0, "the certificate of the member is valid until %s UTC: "+
-			"replace the certificate, or the members refuse each other", expires.UTC().Format(time.DateTime))
+		expired, state := time.Until(expires) < 0, "is valid until"
+		if expired {
+			state = "has expired at"
+		}
+		add("certificate_expires", expired, "the certificate of the member %s %s UTC: "+
+			"replace the certificate, or the members refuse each other", state, expires.UTC().Format(time.DateTime))
 	}
 	if c.settings.misfit != "" {
 		add("budget_misfit", false, "the memory budget may not hold: %s", c.settings.misfit)
