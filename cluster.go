@@ -20,8 +20,8 @@ type Cluster struct{ cache *Cache }
 func (c *Cache) Cluster() *Cluster { return &Cluster{c} }
 
 // Members returns all members of the cluster, including those that do not answer. It does not talk
-// to other nodes. The figures are the leader's, and at most 2 s old. If this node knows no leader,
-// they are its own. Before the node belongs to a cluster, the result is empty.
+// to other nodes. The figures are the leader's, and at most 2 s old. If no leader is known, Members
+// returns this node's own view. Before the node belongs to a cluster, the result is empty.
 func (c *Cluster) Members() []monitor.Member {
 	defer panics.Catch(c.cache.fail)
 	rows, partitions := c.cache.node.Members().Rows, c.Partitions()
@@ -60,9 +60,9 @@ func needed(row roster.Row, rows []roster.Row, partitions []monitor.Partition) s
 	return ""
 }
 
-// Recover makes this node go on without the voters that do not answer, after the cluster has lost
-// its majority. The node begins another cluster with its own data, and leads it. Recover returns
-// when this node takes writes again.
+// Recover is for a cluster that has lost its majority. It makes this node continue without the
+// unreachable voters. The node begins another cluster with its own data, and leads it. Recover
+// returns when this node takes writes again.
 //
 // Usually Recover is not necessary: start the missing nodes, and the cluster heals by itself. Call
 // Recover if their machines are gone for good.
@@ -73,7 +73,7 @@ func needed(row roster.Row, rows []roster.Row, partitions []monitor.Partition) s
 //
 // Recover returns ErrInvalid, and changes nothing, if a majority of the voters answers, or if a
 // node that answers has newer data. The error names that node: call Recover there. Call Recover on
-// one node only. [Stats] says whether the majority is lost, and [Cluster.Members] which nodes are
+// one node only. [Stats] says whether the majority is lost. [Cluster.Members] shows which nodes are
 // missing. With a data directory, Recover also works after a restart.
 //
 // The other nodes that answer join the new cluster, and receive this node's replicated maps. The

@@ -19,7 +19,7 @@ const (
 	// that this node has written, and everything that has arrived from other nodes.
 	Local Consistency = iota + 1
 	// Linearizable means that a read sees everything that was acknowledged on any node before the
-	// read began. It takes a round trip to a majority of the nodes. Reads that wait at the same
+	// read began. It takes a round trip to a majority of the voters. Reads that wait at the same
 	// time share the round trip.
 	Linearizable
 )
@@ -38,7 +38,7 @@ func (c Consistency) applyMap(s *mapSettings) error { return c.applyRead(&s.read
 // MaxStaleness(5*time.Second), a read misses at most the writes of the last 5 seconds. If you pass
 // MaxStaleness to [OpenMap], [Map.Read] uses it by default. Minimum: 0.
 //
-// If this node has heard from a majority of the nodes recently enough, the read costs as much as a
+// If this node has heard from a majority of the voters recently enough, the read costs as much as a
 // local one. Otherwise it takes a round trip, as with [Linearizable]. If the node cannot reach a
 // majority until the context ends, the error is ErrStale.
 type MaxStaleness time.Duration
@@ -63,8 +63,9 @@ func (m MaxStaleness) applyMap(s *mapSettings) error { return m.applyRead(&s.rea
 // an old token returns ErrInvalid. Drop the token then.
 type Token struct{ at node.Position }
 
-// Token marks everything that was written or read on this node so far. Pass the token to [After],
-// and a read on another node sees at least that state. Token does not contact other nodes.
+// Token returns a bookmark for the present state of this node, with all of its writes and reads.
+// Pass the token to [After], and a read on another node sees at least that state. Token does not
+// contact other nodes.
 func (c *Cache) Token() Token {
 	defer panics.Catch(c.fail)
 	return Token{c.node.Reads.Seen()}

@@ -24,9 +24,9 @@
 // [Map]. A typed map also offers conditional writes, writes of several keys in one step, loading of
 // missing values, and linearizable reads.
 //
-// Every node holds all entries of a [Map]. [OpenPartitioned] opens a [Partitioned] map: each node
-// holds a part of its entries, so the capacity grows with the nodes. A read can then take a round
-// trip.
+// A [Map] is replicated: every node holds all of its entries. [OpenPartitioned] opens a
+// [Partitioned] map, whose keys are divided into partitions. Each node holds only some partitions,
+// so the capacity grows with the nodes. A read can then take a round trip.
 //
 // # Guarantees
 //

@@ -43,7 +43,7 @@ var (
 	// ErrUnknownOutcome.
 	ErrRemoved = cluster.ErrRemoved
 	// ErrStale is returned when a read has the option [MaxStaleness], and this node could not reach
-	// a majority of the nodes in time. So it does not know whether its state is recent enough.
+	// a majority of the voters in time. So it does not know whether its state is recent enough.
 	ErrStale = node.ErrStale
 	// ErrDiverged is returned by [Cluster.Verify] if two nodes have different entries.
 	ErrDiverged = errors.New("imdgo: the nodes have diverged")

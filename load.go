@@ -22,8 +22,8 @@ import (
 // load, stores the loaded value and returns it. If several callers on this node miss the same key
 // at the same time, load runs once for all of them. Each node may run its own load.
 //
-// If a loaded value cannot be stored, GetOrLoad returns the value without an error. It waits at
-// most 100 ms until the value is stored. FailedStores in [Stats] counts the values that could not
+// If a loaded value cannot be stored, GetOrLoad returns the value without an error. After the load,
+// it waits at most 100 ms for the write. FailedStores in [Stats] counts the values that could not
 // be stored.
 //
 // If the entry is written or removed while load runs, the loaded value may be out of date, and

@@ -74,8 +74,8 @@ func (m MaxEntries) applyMap(s *mapSettings) error {
 }
 
 // MaxBytes is the maximum size of a map's entries in bytes. The size of an entry is the size of its
-// key and value, plus about 160 bytes. MaxBytes works like [MaxEntries], and applies in addition to
-// it and to the memory budget.
+// key and value, plus about 160 bytes. MaxBytes works like [MaxEntries]. A map must stay within
+// both limits, and within the memory budget.
 type MaxBytes int64
 
 func (m MaxBytes) applyMap(s *mapSettings) error {

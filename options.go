@@ -132,7 +132,7 @@ func newSettings(opts []Option) (*settings, error) {
 // node without a directory. Each node needs its own directory, on a disk of its own machine. New
 // creates the directory if it does not exist.
 //
-// Reads cost the same as without a data directory. A write returns after a majority of the nodes
+// Reads cost the same as without a data directory. A write returns after a majority of the voters
 // has written it to disk. Writes that arrive together share that wait. The directory needs up to
 // four times the memory budget.
 //
@@ -275,20 +275,20 @@ func WithClock(c Clock) Option {
 // also includes Raft's log. If a new entry does not fit, the cache evicts other entries in the same
 // step. All nodes evict the same entries. [EvictionPolicy] says which entries go first.
 //
-// All nodes use the smallest budget in the cluster. [Stats] names the node with that budget. A node
-// cannot join if its budget is less than half of the smallest budget in the cluster. A node that
-// sets its budget with [WithMemoryLimit] can join anyway.
+// All nodes use the smallest budget in the cluster. [Stats] names the node with that budget. To
+// join, a new node needs at least half of the cluster's present budget. A node that sets its budget
+// with [WithMemoryLimit] can join anyway.
 //
 // The Go garbage collector needs memory beside the budget. With the default GOGC, the heap grows to
 // about twice the memory in use. If the budget is more than a third of the container's memory, set
 // GOMEMLIMIT to nine tenths of the container's limit. New logs a warning if the process could run
 // out of memory before the cache reaches its budget.
 //
-// If a node was disconnected for a long time, it receives a full copy from the leader. If they do
-// not fit next to its old entries, the node drops the old entries first. Until the transfer is
-// complete, local reads on that node find nothing, and its writes and linearizable reads wait.
-// Exception: if the node is needed for a majority, it keeps its old entries. It then needs up to
-// twice its budget.
+// If a node was disconnected for a long time, it receives a full copy from the leader. If there is
+// no room for both the copy and the old entries, the node drops the old entries first. Until the
+// transfer is complete, local reads on that node find nothing, and its writes and linearizable
+// reads wait. Exception: if the node is needed for a majority, it keeps its old entries. It then
+// needs up to twice its budget.
 func WithMemoryPercent(percent float64) Option {
 	return option(func(s *settings) error {
 		if !(percent > 0 && percent <= 100) { // also refuses NaN

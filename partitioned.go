@@ -21,9 +21,9 @@ import (
 // unless [WithCopies] says otherwise. So the capacity grows with the number of nodes, and a call
 // can take a round trip to another node. It is safe for concurrent use.
 //
-// Options, errors, and the types of keys and values are those of [Map]. A name belongs to a
-// replicated or to a partitioned map. If a replicated map already uses the name, calls return
-// ErrMapMismatch. GetOrLoad is the exception: it returns the loaded value without storing it.
+// Options, errors, and the types of keys and values are those of [Map]. A Map and a Partitioned
+// cannot share a name. If a replicated map already uses the name, calls return ErrMapMismatch.
+// GetOrLoad is the exception: it returns the loaded value without storing it.
 //
 // A node always sees its own writes, and never reads an older value after it has read a newer one.
 // Another node may miss a write for some milliseconds, see [Partitioned.Get]. If all copies of a
@@ -31,18 +31,18 @@ import (
 // [Cluster.Partitions].
 type Partitioned[K Key, V any] struct{ entries entries[K, V] }
 
-// PartitionKeyer is a key that belongs together with others. All keys of a map with the same
-// PartitionKey are in one partition, so a SetMany of them is all or none. Keep such groups small: a
-// partition is on few nodes.
+// PartitionKeyer is an optional interface for key types. Implement it to keep related keys
+// together. All keys of a map with the same PartitionKey are in one partition, so a SetMany of them
+// is all or none. Keep such groups small: a partition is on few nodes.
 type PartitionKeyer interface{ PartitionKey() string }
 
 // OpenPartitioned returns the partitioned map with this name. The name has 1 to 255 bytes.
 // OpenPartitioned checks its arguments, and sends nothing to other nodes. The first call of a
 // method waits until the partitions exist, and applies the options.
 //
-// [MaxEntries] and [MaxBytes] are divided among the partitions. There are 16, or 32 if the cluster
-// had eight nodes or more when the first partitioned map was used. If a limit is too small for one
-// entry in each partition, the error is ErrInvalid.
+// [MaxEntries] and [MaxBytes] are divided among the partitions. The number of partitions is fixed
+// at the first use: 16 for up to seven nodes, otherwise 32. If a limit is too small for one entry
+// in each partition, the error is ErrInvalid.
 func OpenPartitioned[K Key, V any](c *Cache, name string, opts ...MapOption) (*Partitioned[K, V], error) {
 	schema, declare, err := newSchema[K, V](c, name, opts)
 	if err != nil {

@@ -59,7 +59,7 @@ func (m *Partitioned[K, V]) TTL(ctx context.Context, key K) (left time.Duration,
 }
 
 // GetMany returns the values under several keys. It asks each node once. The result omits missing
-// keys, and values that do not fit into V. As [Partitioned.Get], it may miss a write of another
+// keys, and values that do not fit into V. Like [Partitioned.Get], it may miss a write of another
 // node for some milliseconds. The values are not a snapshot: if a SetMany arrives during the call,
 // the result may contain some of its values and miss others.
 func (m *Partitioned[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {

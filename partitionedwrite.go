@@ -11,8 +11,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-// PartialError is returned by SetMany, Delete and Clear of a [Partitioned] if some partitions have
-// failed, and others have applied the call, or may have applied it.
+// PartialError means that a call has failed in some partitions, but may have succeeded in others.
+// SetMany, Delete and Clear of a [Partitioned] can return it.
 type PartialError[K Key] struct {
 	// Failed has the error of each key that was not written. Failed is empty if the error comes
 	// from [Partitioned.Clear].
@@ -28,7 +28,7 @@ func (e *PartialError[K]) Error() string {
 		errors.Join(e.Unwrap()...))
 }
 
-// Unwrap returns the errors of all partitions that have failed, by their numbers.
+// Unwrap returns the errors of all partitions that have failed, sorted by partition number.
 func (e *PartialError[K]) Unwrap() []error {
 	var errs []error
 	for _, number := range slices.Sorted(maps.Keys(e.Partitions)) {

@@ -43,9 +43,9 @@ func WithCopies(n int) Option {
 }
 
 // WithPartitionedPercent sets the share of this node's memory budget for partitioned maps, in
-// percent. Default: 50. It takes effect when the cluster first uses a partitioned map. Then the
-// replicated maps may evict entries. Until then, they have the whole budget. With 100, the
-// replicated maps keep 1 MiB.
+// percent. Default: 50. It takes effect when the cluster first uses a partitioned map. From then
+// on, the maps of [OpenMap] have less memory, so they may evict entries. Until then, they have the
+// whole budget. With 100, the replicated maps keep 1 MiB.
 func WithPartitionedPercent(percent float64) Option {
 	return option(func(s *settings) error {
 		if !(percent > 0 && percent <= 100) || math.IsNaN(percent) {
@@ -60,8 +60,8 @@ func WithPartitionedPercent(percent float64) Option {
 // in one zone. Maximum: 64 bytes.
 //
 // imdgo spreads the voters over as many zones as possible, see [WithMaxVoters]. With nodes in three
-// zones, writes go on after the loss of one. It puts the copies of a partition into different
-// zones, unless some nodes would then hold more copies than others. Acknowledged writes survive the
+// zones, writes go on after the loss of one. imdgo also puts the copies of a partition into
+// different zones, as long as that keeps the nodes evenly loaded. Acknowledged writes survive the
 // outage of a zone if all zones have the same number of nodes, and there is at least one zone per
 // copy.
 func WithZone(name string) Option {

@@ -17,8 +17,8 @@ type Item[K Key, V any] struct {
 }
 
 // Snapshot ranges over all entries of the map as they are at one moment, in no particular order.
-// Writes during the loop change nothing: the loop sees all values of a SetMany or none. [Map.All]
-// is cheaper, and has no such guarantee. Options set the consistency, as for [Map.Read].
+// The loop does not see writes that are made after its start, and never sees half of a SetMany.
+// [Map.All] is cheaper, and has no such guarantee. Options set the consistency, as for [Map.Read].
 //
 // If an error occurs, it comes with an empty Item, and ends the loop. While the loop runs, the node
 // keeps the old values of the entries that change. If they take more than a tenth of the memory

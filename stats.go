@@ -10,9 +10,9 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// Stats describes a cache at one moment, between two batches of writes. The counts are of this
-// node, and begin with the process. Hits and Misses are read last, and may include reads after that
-// moment.
+// Stats describes a cache at one moment, between two batches of writes. The counters cover only
+// this node, since the start of its process. Hits and Misses are read last, and may include reads
+// after that moment.
 type Stats struct {
 	ClusterName string // see [WithClusterName]
 	// the node's original address, plus a number that changes when the node joins again.
@@ -22,8 +22,8 @@ type Stats struct {
 	Leader string // the NodeID of the leader, empty if none is known
 	Term   uint64 // the term of Raft
 	// AppliedIndex is the index of the last log entry that this node has applied. It includes every
-	// write that has returned on this node. It is 0 while the node has dropped its old entries and
-	// receives a full copy from the leader, see [WithMemoryPercent].
+	// write that has returned on this node. If the node drops its entries to receive a full copy,
+	// the index is 0 until the copy is complete, see [WithMemoryPercent].
 	AppliedIndex uint64
 	// Entries is the number of entries in all maps. An expired entry counts until it leaves memory.
 	Entries int
@@ -43,8 +43,8 @@ type Stats struct {
 	// many voters are missing. It is zero if enough voters answer. Writes wait until the missing
 	// voters return, or until [Cluster.Recover].
 	QuorumLost time.Time
-	// MissingVoters has the NodeIDs of these voters, separated by spaces. [Cluster.Members] says
-	// since when each is missing.
+	// While the quorum is lost, MissingVoters has the NodeIDs of the unreachable voters, separated
+	// by spaces. [Cluster.Members] says since when each is missing.
 	MissingVoters string
 	// LogBytes is the size of Raft's log. With a data directory, the log is on disk, and is not a
 	// part of AccountedBytes.

@@ -7,10 +7,10 @@ import (
 	"github.com/inelpandzic/imdgo/internal/cluster"
 )
 
-// TransferLeadership makes another node the leader. to is the NodeID of a member, or another name
-// of it, as for [Cluster.Drain]. If to is empty, the leader chooses the voter that has the most
-// complete log. TransferLeadership returns when this node knows the new leader. Until then, writes
-// wait for some milliseconds.
+// TransferLeadership makes another node the leader. Identify the new leader by its NodeID, its name
+// in the console, its address, or its host. If to is empty, the leader chooses the voter that has
+// the most complete log. TransferLeadership returns when this node knows the new leader. Until
+// then, writes wait for some milliseconds.
 //
 // It returns ErrInvalid if the target is not a voter, and ErrTimeout if no target answers in time.
 func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
@@ -29,16 +29,16 @@ func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 // Drain also waits until at least one other node can serve requests.
 //
 // Drain returns when the node has handed over everything. It returns ErrInvalid if there is no such
-// member, or if no other one answers. It returns ErrTimeout if ctx ends first. The error names the
-// node for which Drain has waited, and says when its drain began. After ErrTimeout, the node may
-// still hand over, and you can call Drain again.
+// member, or if all other members are unreachable. It returns ErrTimeout if ctx ends first. If the
+// drain of another node has blocked the call, the error names that node. After ErrTimeout, the node
+// may still hand over, and you can call Drain again.
 func (c *Cluster) Drain(ctx context.Context, member string) error {
 	return c.steer(ctx, "draining "+member, member, (*cluster.Steering).Drain)
 }
 
-// Remove removes a member whose process has ended for good. member is its NodeID, or another name
-// of it, as for [Cluster.Drain]. Without Remove, the cluster waits for [WithDeadMemberTimeout]. If
-// the node comes back, it joins again.
+// Remove removes a member whose process has ended for good. Identify the member by its NodeID, its
+// name in the console, its address, or its host. Without Remove, the cluster waits for
+// [WithDeadMemberTimeout]. If the node comes back, it joins again.
 //
 // Remove needs a majority of the voters: without one, see [Cluster.Recover]. It returns ErrInvalid
 // if there is no such member, or if the member answers.

@@ -20,8 +20,8 @@ import (
 // have that name. Otherwise the name is the node's host in the list of members. If a node is not in
 // the list, its name is the host of its advertised address, see [WithAdvertiseAddr].
 //
-// Set ClientCAs if a different CA signs the client certificates of the nodes. Default: RootCAs. The
-// names in the certificates of these other CAs do not matter.
+// Set ClientCAs if a different CA signs the client certificates of the nodes. Default: RootCAs.
+// imdgo does not check the names in the certificates of such a client CA.
 //
 // # Other certificates without a restart
 //

@@ -31,10 +31,10 @@ func (m *Map[K, V]) SetIfVersion(ctx context.Context, key K, old Version, value 
 
 // SetMany stores all values or none.
 //
-// Every other write is applied before all of the values or after all of them. Local reads, such as
-// Get, GetMany and All, can see some new values beside old ones while their node applies the
-// operation. As soon as any reader has seen one new value, [Linearizable] reads see all of them.
-// When SetMany has returned, local reads on this node see all new values.
+// No other write runs in the middle of a SetMany. Local reads, such as Get, GetMany and All, can
+// see some new values beside old ones while their node applies the operation. As soon as any reader
+// has seen one new value, [Linearizable] reads see all of them. When SetMany has returned, local
+// reads on this node see all new values.
 //
 // Maximum: 25,000 entries, and 16 MiB of keys and values. Without a data directory, there is a
 // second limit for the size: about a 30th of the smallest memory budget in the cluster. Other
@@ -45,9 +45,8 @@ func (m *Map[K, V]) SetMany(ctx context.Context, values map[K]V, opts ...WriteOp
 }
 
 // Delete removes the entries under several keys, all or none. Deleting a missing key is not an
-// error. Maximum: 25,000 keys. Every other write is applied before or after the whole Delete. Local
-// reads can see a part of it for a moment, see [Map.SetMany]. To remove all entries of a map, call
-// [Map.Clear].
+// error. Maximum: 25,000 keys. No other write runs in the middle of a Delete. Local reads can see a
+// part of it for a moment, see [Map.SetMany]. To remove all entries of a map, call [Map.Clear].
 func (m *Map[K, V]) Delete(ctx context.Context, keys ...K) error {
 	return m.entries.delete(ctx, keys)
 }
