@@ -63,6 +63,15 @@ func (p *plan) choose(r *rand.Rand, workloads []string) {
 	p.Workloads = others[:min(len(others), 1+r.IntN(4))]
 }
 
+// abilities returns the abilities that depend on the clients. The checker of locks judges TTLs, so
+// it needs faster links than a limping node has.
+func (p plan) abilities() faults.Ability {
+	if slices.Contains(p.Workloads, "partitions") && !slices.Contains(p.Workloads, "locks") {
+		return faults.Partitions
+	}
+	return 0
+}
+
 func (p plan) String() string {
 	disk := "in memory"
 	if p.Durable {
@@ -115,7 +124,7 @@ func play(c faults.Cluster, p plan, inProcess bool) (r report, check func(*repor
 		clients.Go(func() { w.Work(ctx) })
 	}
 	disturbed, stop := context.WithTimeout(ctx, p.Length)
-	injector := faults.New(c, rand.New(rand.NewPCG(p.Seed, 1)), p.Hold)
+	injector := faults.New(c, rand.New(rand.NewPCG(p.Seed, 1)), p.Hold, p.abilities())
 	r.Faults = injector.Run(disturbed)
 	r.Log, run.Amnesia = injector.Log(), injector.Amnesia()
 	stop()

@@ -5,6 +5,7 @@ package call
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -114,6 +115,7 @@ type Answer struct {
 	Values  map[string]int64
 	Token   string
 	Members []string // their addresses
+	Whole   bool     // with Members: all are well, and each partition has all of its copies on them
 	Node    Node
 	Process int  // the number of the node's process, counted from 1
 	Paused  bool // the node's process was paused during the call or just before
@@ -217,6 +219,7 @@ func (c *Caller) do(ctx context.Context, q *Call, a *Answer) (err error) {
 		for _, m := range c.cache.Cluster().Members() {
 			a.Members = append(a.Members, m.Address)
 		}
+		a.Whole = c.isWhole()
 		return nil
 	}
 	m, err := c.open(q.Map)
@@ -294,4 +297,24 @@ func (c *Caller) look() Node {
 		Leads:    s.Role == monitor.RoleLeader,
 		Readable: c.cache.Readable() == nil,
 	}
+}
+
+func (c *Caller) isWhole() bool {
+	if slices.ContainsFunc(c.cache.Cluster().Problems(), func(p monitor.Problem) bool {
+		return p.Name == "member_slow"
+	}) {
+		return false
+	}
+	well := map[string]bool{}
+	for _, m := range c.cache.Cluster().Members() {
+		if m.Error != "" || m.Role == monitor.RoleNonVoter {
+			return false
+		}
+		well[m.NodeID] = true
+	}
+	partitions := c.cache.Cluster().Partitions()
+	return len(partitions) > 0 && !slices.ContainsFunc(partitions, func(p monitor.Partition) bool {
+		return len(p.Copies) < max(p.Wanted, 2) ||
+			slices.ContainsFunc(p.Copies, func(id string) bool { return !well[id] })
+	})
 }

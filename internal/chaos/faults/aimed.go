@@ -63,6 +63,19 @@ func (in *Injector) hang() (func(), bool) {
 	return func() {}, true
 }
 
+// overthrow has a follower stand for election while the leader's links are slow. The old leader
+// still receives answers of its own term when the new one takes writes.
+func (in *Injector) overthrow() (func(), bool) {
+	leader := in.leader()
+	others := in.others(leader)
+	end := in.delay(leader, MaxDelay)
+	time.Sleep(in.between(MaxDelay, 3*MaxDelay))
+	in.cluster.Aim(Aim{Point: "leader watched", Node: in.pick(others[in.rand.IntN(len(others))]), Action: Repeat})
+	time.Sleep(3 * MaxDelay)
+	in.cluster.Aim(Aim{})
+	return end, true
+}
+
 // aim waits until a node reaches a point in the code, and breaks the node there.
 func (in *Injector) aim() (func(), bool) {
 	names := Points()

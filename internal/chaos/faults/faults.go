@@ -15,15 +15,16 @@ type Ability uint16
 
 // The abilities.
 const (
-	Network  Ability = 1 << iota // CutOneWay, Heal, Delay and Reset
-	Packets                      // Lose
-	Clocks                       // Skew and Drift
-	Jumps                        // Jump
-	Pauses                       // Pause and Resume
-	Disks                        // Fill, Free and CutPower
-	Durable                      // the nodes have data directories
-	Amnesia                      // the clients expect that the cluster loses all entries
-	RealTime                     // time passes while a goroutine waits for a mutex
+	Network    Ability = 1 << iota // CutOneWay, Heal, Delay and Reset
+	Packets                        // Lose
+	Clocks                         // Skew and Drift
+	Jumps                          // Jump
+	Pauses                         // Pause and Resume
+	Disks                          // Fill, Free and CutPower
+	Durable                        // the nodes have data directories
+	Amnesia                        // the clients expect that the cluster loses all entries
+	RealTime                       // time passes while a goroutine waits for a mutex
+	Partitions                     // the clients use a partitioned map
 )
 
 // DeadTimeout is the time after which the clusters remove a dead member. It is short, so that many
@@ -56,8 +57,8 @@ type Cluster interface {
 	Drift(node string, rate float64)
 	// Jump moves a node's clock forward, as if the node had been suspended.
 	Jump(node string, d time.Duration)
-	// Lose loses a share of the packets between two nodes.
-	Lose(a, b string, share float64)
+	// Lose loses a share of the packets in one direction.
+	Lose(from, to string, share float64)
 	// Pause stops all goroutines of a node, as SIGSTOP does.
 	Pause(node string)
 	Resume(node string)

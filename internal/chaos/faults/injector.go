@@ -42,11 +42,13 @@ type Injector struct {
 	amnesia    []workload.Amnesia
 	dead       bool   // the newcomer has been killed for good, and the cluster may not have removed it yet
 	calm       bool   // there is no other fault at the moment
+	limped     bool   // see limping
 	failure    string // see Failure
 }
 
-// New returns an injector. hold is the mean duration of a fault.
-func New(c Cluster, r *rand.Rand, hold time.Duration) *Injector {
+// New returns an injector. hold is the mean duration of a fault. The cluster has the further
+// abilities because of its clients.
+func New(c Cluster, r *rand.Rand, hold time.Duration, further Ability) *Injector {
 	in := &Injector{
 		cluster: c,
 		rand:    r,
@@ -57,7 +59,7 @@ func New(c Cluster, r *rand.Rand, hold time.Duration) *Injector {
 	}
 	var able []fault
 	for _, f := range all {
-		if c.Can(f.needs) {
+		if c.Can(f.needs &^ further) {
 			able = append(able, f)
 		}
 	}

@@ -47,8 +47,10 @@ var all = []fault{
 	}},
 	{"packets lost", Packets, func(in *Injector) (func(), bool) {
 		a, b := in.pair()
-		in.cluster.Lose(a, b, in.rand.Float64()/3)
-		return func() { in.cluster.Lose(a, b, 0) }, true
+		share := in.rand.Float64() / 3
+		in.cluster.Lose(a, b, share)
+		in.cluster.Lose(b, a, share)
+		return func() { in.cluster.Lose(a, b, 0); in.cluster.Lose(b, a, 0) }, true
 	}},
 	{"connections reset", Network, func(in *Injector) (func(), bool) {
 		in.cluster.Reset(in.pair())
@@ -155,11 +157,7 @@ var all = []fault{
 	}},
 	{"one node applies slowly, another one late", Network | RealTime, func(in *Injector) (func(), bool) {
 		a, b := in.pair()
-		for _, other := range in.cluster.Names() {
-			if other != b {
-				in.cluster.Delay(other, b, MaxDelay/2)
-			}
-		}
+		end := in.delay(b, MaxDelay/2)
 		in.cluster.Aim(Aim{
 			Point:  "entry applied",
 			Node:   a,
@@ -168,11 +166,7 @@ var all = []fault{
 		})
 		return func() {
 			in.cluster.Aim(Aim{})
-			for _, other := range in.cluster.Names() {
-				if other != b {
-					in.cluster.Delay(other, b, 0)
-				}
-			}
+			end()
 		}, true
 	}},
 	{"leader's disk hangs until another one leads", Network, (*Injector).hang},
@@ -180,20 +174,18 @@ var all = []fault{
 	{"operations sent twice", Network, func(in *Injector) (func(), bool) {
 		// With a slow network, the second copy often arrives when the first one has been applied.
 		n, d := in.any(), time.Duration(in.rand.Int64N(int64(MaxDelay/2)))
-		for _, other := range in.cluster.Names() {
-			if other != n {
-				in.cluster.Delay(n, other, d)
-			}
-		}
+		end := in.delay(n, d)
 		in.cluster.Aim(Aim{Point: "operations sent", Node: n, Action: Repeat, Always: true})
 		return func() {
 			in.cluster.Aim(Aim{})
-			for _, other := range in.cluster.Names() {
-				if other != n {
-					in.cluster.Delay(n, other, 0)
-				}
-			}
+			end()
 		}, true
 	}},
+	{"leader learns late of an election", Network, (*Injector).overthrow},
+	{"limping: late answers", Partitions | Network, limping((*Injector).answerLate)},
+	{"limping: slow disk", Partitions | Durable, limping((*Injector).storeLate)},
+	{"limping: busy processor", Partitions | Pauses, limping((*Injector).starve)},
+	{"limping: packets lost in one direction", Partitions | Packets, limping((*Injector).loseOneWay)},
+	{"node killed while keys are watched", Partitions, limping((*Injector).stayDead)},
 	{"aimed", 0, (*Injector).aim},
 }

@@ -28,8 +28,8 @@ func (c *Cluster) Delay(a, b string, d time.Duration) {
 }
 
 // Lose implements [faults.Cluster].
-func (c *Cluster) Lose(a, b string, share float64) {
-	c.changeBoth(a, b, func(l *network.Condition) { l.Loss = share })
+func (c *Cluster) Lose(from, to string, share float64) {
+	c.network.Change(ip(from), ip(to), func(l *network.Condition) { l.Loss = share })
 }
 
 // Reset implements [faults.Cluster].
