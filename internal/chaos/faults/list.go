@@ -83,6 +83,7 @@ var all = []fault{
 	}},
 	{"node joined and died for good", 0, (*Injector).die},
 	{"recovery without need", 0, (*Injector).recoverNeedlessly},
+	{"recovery during an election", 0, (*Injector).recoverDuringElection},
 	{"all nodes but one lost", Amnesia, (*Injector).recoverOne},
 	{"node paused", Pauses, func(in *Injector) (func(), bool) {
 		n := in.any()

@@ -48,13 +48,42 @@ func (in *Injector) recoverNeedlessly() (func(), bool) {
 	if !ok {
 		return nil, false
 	}
+	in.mustNotRecover(n)
+	return func() {}, true
+}
+
+// recoverDuringElection does the same while there is no leader who could object. On a busy machine,
+// the majority could answer too late, so this needs fake time.
+func (in *Injector) recoverDuringElection() (func(), bool) {
+	if in.cluster.Can(RealTime) {
+		return nil, false
+	}
+	n, ok := in.anyReady()
+	leader := in.otherLeader(n)
+	if !ok || leader == "" || slices.ContainsFunc(in.others(n), func(o string) bool { return !in.isReady(o) }) {
+		return nil, false
+	}
+	time.Sleep(time.Second) // until the links are whole, and every node knows all votes
+	end, ok := in.end(leader, in.cluster.Kill)
+	in.cluster.Aim(Aim{Point: "vote requested", For: MaxDelay, Always: true})
+	defer in.cluster.Aim(Aim{})
+	time.Sleep(in.between(0, MaxDelay))
+	in.mustNotRecover(n)
+	return end, ok
+}
+
+func (in *Injector) isReady(node string) bool {
+	a, runs := in.cluster.Do(node, &call.Call{Kind: call.Ready, Timeout: time.Second})
+	return runs && a.Outcome == call.Done
+}
+
+func (in *Injector) mustNotRecover(n string) {
 	if a, ok := in.cluster.Do(n, &call.Call{
 		Kind:    call.Recover,
 		Timeout: 5 * time.Second,
 	}); ok && a.Outcome == call.Done {
 		in.fail("%s has recovered, although a majority of the voters runs", n)
 	}
-	return func() {}, true
 }
 
 // recoverOne kills all nodes but one, and lets that one go on. It must keep all entries.
@@ -101,7 +130,7 @@ func (in *Injector) anyReady() (node string, ok bool) {
 		return "", false
 	}
 	node = in.any()
-	if a, _ := in.cluster.Do(node, &call.Call{Kind: call.Ready, Timeout: time.Second}); a.Outcome != call.Done {
+	if !in.isReady(node) {
 		return "", false
 	}
 	a, _ := in.cluster.Do(node, &call.Call{Kind: call.Members, Timeout: time.Second})

@@ -1,6 +1,8 @@
 package processes
 
 import (
+	"errors"
+	"fmt"
 	"net/rpc"
 	"syscall"
 	"time"
@@ -121,7 +123,7 @@ func (c *Cluster) Aim(a faults.Aim) {
 	former := c.aimed
 	c.aimed = nil
 	for node, p := range c.running {
-		own := numberedAim{a, c.aims}
+		own := NumberedAim{a, c.aims}
 		if own.Hit = nil; a.Node != "" && a.Node != node {
 			own.Aim = faults.Aim{}
 		}
@@ -135,7 +137,9 @@ func (c *Cluster) Aim(a faults.Aim) {
 		done := p.client.Go("Node.Aim", own, &hit, make(chan *rpc.Call, 1)).Done
 		go func() {
 			defer close(answered)
-			if r := <-done; deadly {
+			if r := <-done; errors.As(r.Error, new(rpc.ServerError)) {
+				c.fail(fmt.Errorf("aiming at %s: %w", node, r.Error))
+			} else if deadly {
 				hit = c.hasDied(node, p, r.Error)
 			}
 			if hit {
