@@ -71,10 +71,10 @@ func needed(row roster.Row, rows []roster.Row, partitions []monitor.Partition) s
 // data directories, their restart empties the cache. To prevent that, call Recover before you
 // restart them.
 //
-// Recover returns ErrInvalid, and changes nothing, if a majority of the voters answers, or if a
-// node that answers has newer data. The error names that node: call Recover there. Call Recover on
-// one node only. [Stats] says whether the majority is lost. [Cluster.Members] shows which nodes are
-// missing. With a data directory, Recover also works after a restart.
+// Recover returns ErrInvalid, and changes nothing, in two cases: the cluster still has a majority,
+// or a reachable node has newer data. The error names that node: call Recover there. Call Recover
+// on one node only. [Stats] says whether the majority is lost. [Cluster.Members] shows which nodes
+// are missing. With a data directory, Recover also works after a restart.
 //
 // The other nodes that answer join the new cluster, and receive this node's replicated maps. The
 // missing nodes do the same when they return. Their own data is lost. If the missing nodes were

@@ -52,7 +52,7 @@ func (p *protection) check(members []string) error {
 // Without members, the secret can be empty: a laptop needs none. If the node has members, an empty
 // secret is an error, so that a missing environment variable cannot leave the port unprotected.
 //
-// # Another secret
+// # Replacing the secret
 //
 // Two nodes accept each other if they have a secret in common. To replace a secret, restart the
 // nodes one after the other with WithSecret(new, old), and then again with WithSecret(new). If at

@@ -23,7 +23,7 @@ import (
 // Set ClientCAs if a different CA signs the client certificates of the nodes. Default: RootCAs.
 // imdgo does not check the names in the certificates of such a client CA.
 //
-// # Other certificates without a restart
+// # Replacing certificates without a restart
 //
 // GetCertificate and GetClientCertificate return the certificate for each new connection. Set both:
 // nodes dial each other in both directions. GetConfigForClient works as well.

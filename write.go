@@ -45,8 +45,9 @@ func (m *Map[K, V]) SetMany(ctx context.Context, values map[K]V, opts ...WriteOp
 }
 
 // Delete removes the entries under several keys, all or none. Deleting a missing key is not an
-// error. Maximum: 25,000 keys. No other write runs in the middle of a Delete. Local reads can see a
-// part of it for a moment, see [Map.SetMany]. To remove all entries of a map, call [Map.Clear].
+// error. Maximum: 25,000 keys. No other write runs in the middle of a Delete. For a moment, local
+// reads may see some keys deleted and others still present, see [Map.SetMany]. To remove all
+// entries of a map, call [Map.Clear].
 func (m *Map[K, V]) Delete(ctx context.Context, keys ...K) error {
 	return m.entries.delete(ctx, keys)
 }
