@@ -141,7 +141,7 @@ func (l *leading) inherit(id raft.ServerID) *member {
 	case id == l.cfg.Home.ServerID():
 		m.Silent, m.Error, m.Slow, m.ClockOffset = 0, "", "", 0
 		m.take(l.cfg.Standing(), nil)
-	case m.Error == "" && m.Slow != "":
+	case m.Slow != "":
 		m.blame(m.Slow)
 	}
 	return m

@@ -116,13 +116,17 @@ func (c *limping) wantHolders(want int) {
 func (c *limping) recovers() {
 	c.t.Helper()
 	c.wantHolders(len(c.others))
+	term := c.Leader().Cache.Stats().Term
 	c.Heal()
 	c.delay(0)
 	c.use(3*time.Second, c.others...)
-	c.wantHolders(len(c.others))
-	if problems := c.Leader().Cache.Cluster().Problems(); !slices.ContainsFunc(problems,
-		func(p monitor.Problem) bool { return p.Name == "member_slow" }) {
-		c.t.Errorf("no problem names the slow node: %v", problems)
+	// The node may come back with a higher term. A second without a leader ends all blame.
+	if leader := c.Leader().Cache; leader.Stats().Term == term {
+		c.wantHolders(len(c.others))
+		if problems := leader.Cluster().Problems(); !slices.ContainsFunc(problems,
+			func(p monitor.Problem) bool { return p.Name == "member_slow" }) {
+			c.t.Errorf("no problem names the slow node: %v", problems)
+		}
 	}
 	time.Sleep(7 * time.Second)
 	c.wantHolders(len(c.others) + 1)
