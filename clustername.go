@@ -13,9 +13,9 @@ import (
 // [Cache.Ready]. Default: "default". Maximum: 64 characters. A name has visible ASCII characters,
 // and no spaces.
 //
-// Nodes with the default name compare their lists of members. Two nodes connect only if most
-// addresses in the shorter list are also in the other list, for example two of three. Nodes with
-// the same custom name connect even if their lists differ. So do not give two services one name.
+// Nodes with the default name compare their lists of members. Two nodes connect only if their lists
+// overlap. The overlap must be more than half of the shorter list. Nodes with the same custom name
+// connect even if their lists differ. So do not give two services one name.
 //
 // A data directory keeps the name of its cluster, and New refuses any other name. Only a cluster
 // with the default name can get a name later: restart its nodes one after the other with the new

@@ -39,8 +39,8 @@ func (c Consistency) applyMap(s *mapSettings) error { return c.applyRead(&s.read
 // MaxStaleness to [OpenMap], [Map.Read] uses it by default. Minimum: 0.
 //
 // If this node has heard from a majority of the voters recently enough, the read costs as much as a
-// local one. Otherwise it takes a round trip, as with [Linearizable]. If the node cannot reach a
-// majority until the context ends, the error is ErrStale.
+// local one. Otherwise it takes a round trip, as with [Linearizable]. If the context ends before
+// the node reaches a majority, the error is ErrStale.
 type MaxStaleness time.Duration
 
 func (m MaxStaleness) applyRead(s *readSettings) error {
@@ -57,15 +57,15 @@ func (m MaxStaleness) applyMap(s *mapSettings) error { return m.applyRead(&s.rea
 
 // Token stands for everything that a node has seen at one moment. A read with [After] sees all of
 // it, on every node. Send the token with the response to a user, and use it for the user's next
-// request. The zero Token stands for nothing.
+// request. A read with the zero Token does not wait.
 //
 // A token belongs to one cluster. If a cluster has lost all entries and begins again, a read with
 // an old token returns ErrInvalid. Drop the token then.
 type Token struct{ at node.Position }
 
-// Token returns a bookmark for the present state of this node, with all of its writes and reads.
-// Pass the token to [After], and a read on another node sees at least that state. Token does not
-// contact other nodes.
+// Token returns a bookmark that covers everything this node has written or read so far. Pass the
+// token to [After], and a read on another node sees at least that state. Token does not contact
+// other nodes.
 func (c *Cache) Token() Token {
 	defer panics.Catch(c.fail)
 	return Token{c.node.Reads.Seen()}

@@ -45,8 +45,8 @@
 // # Time to live
 //
 // Every entry can have a TTL. The leader measures the time for all nodes, and sends the time with
-// the writes. So all nodes agree on every deadline. A wrong wall clock or a change of the leader
-// moves no deadline.
+// the writes. So all nodes agree on every deadline. Entries expire on time even if a machine's
+// clock is wrong or the leader changes.
 //
 // Get can return an entry for up to 50 ms after its deadline. The network delay from the leader
 // comes on top. About a second after the deadline, the entry has left the memory of all nodes.

@@ -27,16 +27,16 @@ import (
 // be stored.
 //
 // If the entry is written or removed while load runs, the loaded value may be out of date, and
-// GetOrLoad does not store it. After a write, all callers get the written value. After a removal,
-// callers that were already waiting get the loaded value, and later callers begin another load. If
-// this node does not reach the leader, it may not know of the removal, and later callers may get
-// the old value.
+// GetOrLoad does not store it. If the key is set during the load, all callers get that value. After
+// a removal, callers that were already waiting get the loaded value, and later callers begin
+// another load. If this node does not reach the leader, it may not know of the removal, and later
+// callers may get the old value.
 //
-// load runs in its own goroutine. The context of load has the values of the first caller's context.
-// It ends when no caller waits any more. If load takes longer than the limit of [WithTimeout], the
-// next caller begins another load. If load returns an error, GetOrLoad returns the same error and
-// stores nothing. If load panics, every waiting caller panics with an error that wraps the original
-// one.
+// load runs in its own goroutine. In load, ctx.Value returns the same as for the first caller. The
+// context of load ends when no caller waits any more. If load takes longer than the limit of
+// [WithTimeout], the next caller begins another load. If load returns an error, GetOrLoad returns
+// the same error and stores nothing. If load panics, every waiting caller panics with an error that
+// wraps the original one.
 //
 // If load calls GetOrLoad, it must pass on the context that it has received. That lets GetOrLoad
 // detect a cycle, and return ErrInvalid instead of a deadlock.
@@ -51,8 +51,8 @@ func (m *Map[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Cont
 // GetOrLoad returns the value under key. If there is no value, it calls load, stores the loaded
 // value and returns it. If several callers miss the same key at the same time, load runs once for
 // all of them, on one node of the cluster. If that node dies, or the leader of the partition
-// changes, load may run once more. If load fails, all other nodes that wait for the value call
-// their own load at the same time, and return its result.
+// changes, load may run once more. If load fails, each waiting node runs load itself, and returns
+// its own result. These loads run concurrently.
 //
 // If no node answers for the partition, GetOrLoad calls load after a second at most, and returns
 // the loaded value. If another node was already loading the value, GetOrLoad can wait four seconds

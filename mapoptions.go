@@ -87,8 +87,9 @@ func (m MaxBytes) applyMap(s *mapSettings) error {
 }
 
 // EvictionPolicy decides which entries of a map are evicted first. Default: [S3FIFO]. Pass the
-// policy to [OpenMap]. It takes effect with the first write through the returned [Map]. The first
-// write of each process sets the policy for the whole cluster, and replaces the former policy.
+// policy to [OpenMap]. It takes effect with the first write through the returned [Map]. A map has
+// one policy for the whole cluster. Each process overwrites the policy when it first writes to the
+// map.
 //
 // The leader selects the entries. The other nodes tell the leader which entries were read there.
 // Expired entries go first. If the memory budget is used up, the policy of each map proposes a

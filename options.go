@@ -275,9 +275,9 @@ func WithClock(c Clock) Option {
 // also includes Raft's log. If a new entry does not fit, the cache evicts other entries in the same
 // step. All nodes evict the same entries. [EvictionPolicy] says which entries go first.
 //
-// All nodes use the smallest budget in the cluster. [Stats] names the node with that budget. To
-// join, a new node needs at least half of the cluster's present budget. A node that sets its budget
-// with [WithMemoryLimit] can join anyway.
+// All nodes use the smallest budget in the cluster. [Stats] names the node with that budget. The
+// cluster refuses a new node that would cut this budget by more than half. A node that sets its
+// budget with [WithMemoryLimit] can join anyway.
 //
 // The Go garbage collector needs memory beside the budget. With the default GOGC, the heap grows to
 // about twice the memory in use. If the budget is more than a third of the container's memory, set

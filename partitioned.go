@@ -33,7 +33,7 @@ type Partitioned[K Key, V any] struct{ entries entries[K, V] }
 
 // PartitionKeyer is an optional interface for key types. Implement it to keep related keys
 // together. All keys of a map with the same PartitionKey are in one partition, so a SetMany of them
-// is all or none. Keep such groups small: a partition is on few nodes.
+// is all or none. Keep each group small, because all of it must fit on one node.
 type PartitionKeyer interface{ PartitionKey() string }
 
 // OpenPartitioned returns the partitioned map with this name. The name has 1 to 255 bytes.

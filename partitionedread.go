@@ -21,9 +21,8 @@ import (
 // All callers on this node may share the value, and must not modify it. A []byte belongs to the
 // caller.
 //
-// Get ignores the consistency of the map, as [Map.Get] does: for some milliseconds, it may miss a
-// write of another node. Where that matters, call [Partitioned.Read] with [Linearizable] or
-// [After].
+// Like [Map.Get], Get ignores the map's [Consistency] option. It may miss another node's write for
+// a few milliseconds. Where that matters, call [Partitioned.Read] with [Linearizable] or [After].
 func (m *Partitioned[K, V]) Get(ctx context.Context, key K) (V, error) {
 	e, err := m.entries.readAs(ctx, key, readSettings{})
 	return e.Value, wrap("getting", m.entries.name, err)
@@ -34,8 +33,8 @@ func (m *Partitioned[K, V]) Get(ctx context.Context, key K) (V, error) {
 // has only a version and a deadline.
 //
 // Options set the consistency of this read. Without options, the consistency of the map applies.
-// Default: [Local], which may read from another node, as Get does. [MaxStaleness] costs as much as
-// [Linearizable].
+// The default is [Local]. Despite the name, the read asks another node if this node has no copy.
+// [MaxStaleness] costs as much as [Linearizable].
 func (m *Partitioned[K, V]) Read(ctx context.Context, key K, opts ...ReadOption) (Entry[V], error) {
 	return m.entries.read(ctx, key, opts)
 }

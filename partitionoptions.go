@@ -61,9 +61,9 @@ func WithPartitionedPercent(percent float64) Option {
 //
 // imdgo spreads the voters over as many zones as possible, see [WithMaxVoters]. With nodes in three
 // zones, writes go on after the loss of one. imdgo also puts the copies of a partition into
-// different zones, as long as that keeps the nodes evenly loaded. Acknowledged writes survive the
-// outage of a zone if all zones have the same number of nodes, and there is at least one zone per
-// copy.
+// different zones, as long as that keeps the nodes evenly loaded. Partitioned maps survive the
+// outage of a zone under two conditions: all zones have equally many nodes, and there are at least
+// as many zones as copies.
 func WithZone(name string) Option {
 	return option(func(s *settings) error {
 		if len(name) > maxZone {

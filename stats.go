@@ -11,8 +11,8 @@ import (
 )
 
 // Stats describes a cache at one moment, between two batches of writes. The counters cover only
-// this node, since the start of its process. Hits and Misses are read last, and may include reads
-// after that moment.
+// this node, since the start of its process. Hits and Misses may be slightly newer than the other
+// fields.
 type Stats struct {
 	ClusterName string // see [WithClusterName]
 	// the node's original address, plus a number that changes when the node joins again.

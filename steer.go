@@ -30,15 +30,15 @@ func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 //
 // Drain returns when the node has handed over everything. It returns ErrInvalid if there is no such
 // member, or if all other members are unreachable. It returns ErrTimeout if ctx ends first. If the
-// drain of another node has blocked the call, the error names that node. After ErrTimeout, the node
-// may still hand over, and you can call Drain again.
+// drain of another node has blocked the call, the error names that node. The drain may continue
+// after ErrTimeout, and you can call Drain again.
 func (c *Cluster) Drain(ctx context.Context, member string) error {
 	return c.steer(ctx, "draining "+member, member, (*cluster.Steering).Drain)
 }
 
 // Remove removes a member whose process has ended for good. Identify the member by its NodeID, its
-// name in the console, its address, or its host. Without Remove, the cluster waits for
-// [WithDeadMemberTimeout]. If the node comes back, it joins again.
+// name in the console, its address, or its host. If you do not call Remove, the cluster removes the
+// member after the time that [WithDeadMemberTimeout] sets. If the node comes back, it joins again.
 //
 // Remove needs a majority of the voters: without one, see [Cluster.Recover]. It returns ErrInvalid
 // if there is no such member, or if the member answers.

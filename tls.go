@@ -11,8 +11,8 @@ import (
 // without TLS refuse each other. [WithSecret] gives the same protection without certificates.
 //
 // The configuration needs two fields. RootCAs has the CA that signs the certificates of the nodes.
-// Certificates has the certificate of this node. New copies the configuration. It returns an error
-// if the nodes could not check each other, for example because of InsecureSkipVerify.
+// Certificates has the certificate of this node. New copies the configuration. New rejects a
+// configuration that does not verify other nodes, such as one with InsecureSkipVerify.
 //
 // # Names
 //

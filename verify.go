@@ -23,10 +23,10 @@ const verifyPause = 50 * time.Millisecond
 // position in the log, so Verify also works while clients write. Each node takes about 0.2 µs per
 // entry, and writes wait for that time.
 //
-// If all copies are equal, Verify returns them and no error. If two copies differ, the error is
-// ErrDiverged: imdgo or the memory of a machine has a fault. Stop the node that differs from the
-// others, delete its data directory, start the node again, and report the fault. If a node does not
-// report its hash in time, the error is ErrTimeout.
+// If all copies are equal, Verify returns a description of each copy and a nil error. If two copies
+// differ, the error is ErrDiverged: imdgo or the memory of a machine has a fault. Stop the node
+// that differs from the others, delete its data directory, start the node again, and report the
+// fault. If a node does not report its hash in time, the error is ErrTimeout.
 func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.Replica, err error) {
 	defer forward.Catch(c.cache.fail, &err)
 	const what = "comparing the nodes"

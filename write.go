@@ -31,10 +31,9 @@ func (m *Map[K, V]) SetIfVersion(ctx context.Context, key K, old Version, value 
 
 // SetMany stores all values or none.
 //
-// No other write runs in the middle of a SetMany. Local reads, such as Get, GetMany and All, can
-// see some new values beside old ones while their node applies the operation. As soon as any reader
-// has seen one new value, [Linearizable] reads see all of them. When SetMany has returned, local
-// reads on this node see all new values.
+// No other write runs in the middle of a SetMany. While a node applies SetMany, its local reads may
+// see a mix of old and new values. As soon as any reader has seen one new value, [Linearizable]
+// reads see all of them. When SetMany has returned, local reads on this node see all new values.
 //
 // Maximum: 25,000 entries, and 16 MiB of keys and values. Without a data directory, there is a
 // second limit for the size: about a 30th of the smallest memory budget in the cluster. Other
