@@ -204,8 +204,9 @@ func (e evidence) faultTable(b *strings.Builder) {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	b.WriteString("## Faults\n\n\"At\" names a point in the code at which the harness breaks a node.\n\n| fault | " +
-		"simulated | real |\n|---|---|---|\n")
+	b.WriteString("## Faults\n\n\"At\" names a point in the code at which the harness breaks a node. " +
+		"In real runs up to commit 309f455, the points did not work: a node was killed at any moment, and faults " +
+		"that slow it down at a point had no effect.\n\n| fault | simulated | real |\n|---|---|---|\n")
 	for _, name := range names {
 		fmt.Fprintf(b, "| %s | %s | %s |\n", name, thousands(all[name]["simulated"]), thousands(all[name]["real"]))
 	}
@@ -224,7 +225,7 @@ func (e evidence) bugTable(b *strings.Builder) {
 
 A search that finds nothing proves little, unless it finds known bugs. %d of %d planted bugs were found. The slowest search took %.0f s on two cores, which other programs used as well. The same run without the bug had no violation.
 
-Each bug is a [patch](../internal/chaos/bugs/bugs.txt) that the harness applies when it builds. A search begins at seed 1, unless its row names another seed. Such a seed has found the bug before, so the seconds of that row do not say how hard the bug is to find. The seed does: a search from seed 1 needs at most about that many runs.
+Each bug is a [patch](../internal/chaos/bugs/bugs.txt) that the harness applies when it builds. A search begins at seed 1, unless its row names another seed. Such a seed was chosen because its events suit the bug, or because it has found the bug before. So the seconds of that row do not say how hard the bug is to find.
 
 A *stream* is a number that one client writes, and that only grows.
 
