@@ -315,6 +315,14 @@ func TestMetricsCountEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		follower := c.Followers()[0]
+		marks := 0.0 // of Ready, which asks again and again if the node has joined late
+		for _, metric := range follower.Cache.Cluster().Metrics() {
+			for _, s := range metric.Samples {
+				if metric.Name == "imdgo_read_marks_total" && s.Labels[0].Value == "ok" {
+					marks = s.Value
+				}
+			}
+		}
 		m := open[string, string](t, follower.Cache, "m", imdgo.MaxEntries(3))
 		for i := range 10 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), "x", imdgo.TTL(time.Second)))
@@ -353,7 +361,7 @@ func TestMetricsCountEverything(t *testing.T) {
 		}
 		for name, want := range map[string]float64{
 			"imdgo_writes_total m set": 10, "imdgo_reads_total m hit": 1, "imdgo_reads_total m miss": 2,
-			"imdgo_read_marks_total ok":             1,
+			"imdgo_read_marks_total ok":             marks + 1,
 			"imdgo_write_duration_seconds follower": 11, "imdgo_write_duration_seconds leader": 0,
 			"imdgo_evictions_total m map_limit": 7, "imdgo_expirations_total m": 3,
 			"imdgo_expiry_lag_seconds": 3, "imdgo_loads_total m error": 1, "imdgo_load_duration_seconds m": 1,
