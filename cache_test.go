@@ -441,3 +441,17 @@ func TestStats(t *testing.T) {
 		t.Errorf("two hashes at index %d", i)
 	}
 }
+
+func TestNodeIsAMemberAfterItsFirstWrite(t *testing.T) {
+	for range 100 {
+		c, err := imdgo.New()
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = c.Set("k", "v")
+		members := c.Cluster().Members()
+		if err := errors.Join(err, c.Close()); err != nil || len(members) != 1 {
+			t.Fatalf("the members are %v: %v", members, err)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -25,6 +26,8 @@ type leading struct {
 	*core
 	term    uint64
 	budgets budgets
+	keeps   chan struct{} // closed when the roster has the table of this leader
+	once    sync.Once
 }
 
 // leading returns the present leadership, or nil if this node does not lead. Each term begins
@@ -33,7 +36,7 @@ func (m *Member) leading() *leading {
 	for m.home.IsLeader() {
 		l := m.lead.Load()
 		if term := m.home.Progress().Term; l == nil || l.term != term {
-			m.lead.CompareAndSwap(l, &leading{core: m.core, term: term})
+			m.lead.CompareAndSwap(l, &leading{core: m.core, term: term, keeps: make(chan struct{})})
 			continue
 		}
 		return l
@@ -50,6 +53,11 @@ func (l *leading) isOver() bool { return l.term != l.home.Progress().Term }
 func (m *Member) BeginLeadership(ctx context.Context) {
 	l := m.leading()
 	if l == nil {
+		return
+	}
+	select { // else a caller whose first write has returned could find a cluster without members
+	case <-l.keeps:
+	case <-ctx.Done():
 		return
 	}
 	switch clock, state := m.home.Clock(), m.home.State(); {
@@ -107,6 +115,7 @@ func (l *leading) answer(ctx context.Context, q *request) error {
 // keepMembers acts on the table while this node leads. It waits for no silent node: the calls have
 // a task of their own.
 func (l *leading) keepMembers(ctx context.Context) {
+	l.once.Do(func() { close(l.keeps) })
 	calls := panics.Group{Fail: l.cfg.Fail}
 	defer calls.End()
 	calls.Go(func() { every(ctx, rosterPause, l.callSilent) })
