@@ -1,8 +1,8 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -29,6 +29,7 @@ type following struct {
 	// Only the goroutine of Run uses these fields.
 	quorumLost time.Time // when this node found that its voters can elect no leader; zero if they may
 	compared   time.Time // when this node last compared its settings with those of the leader
+	searched   time.Time // see findSelf
 	withoutDir string    // the members that the last warning about data directories has named
 }
 
@@ -64,9 +65,7 @@ func (f *following) settle(ctx context.Context, leader string, incarnation wire.
 // requestVote asks the leader for a vote when this node has caught up. It returns true if the
 // cluster has all of its voters, so this node has its lasting role without a vote.
 func (f *following) requestVote(ctx context.Context, leader string, commit uint64) (lasting bool) {
-	if !f.listed.Load() && f.list.standsForSeveral() { // the name server did not know this node when it started
-		f.listed.Store(slices.Contains(f.cfg.Seeds.Addresses(ctx, lookUpUnlisted), f.home.Name))
-	}
+	f.findSelf(ctx)
 	caughtUp := f.catchUp(ctx, commit)
 	f.caughtUp.Store(caughtUp)
 	if !caughtUp {
@@ -78,6 +77,23 @@ func (f *following) requestVote(ctx context.Context, leader string, commit uint6
 	}
 	f.lasting.Store(err == nil && r.Full)
 	return r.Full
+}
+
+// findSelf looks for this node behind the names of the members, if the name server did not know the
+// node when it started. The name server may use another name than the node, so the node asks.
+//
+// The schedule that requires this: three pods move while the name server's answers are old. One of
+// them founds a cluster with a job that has got a former address. The job ends. If the other two
+// pods still counted as unlisted, the first one would never have the company to go on.
+func (f *following) findSelf(ctx context.Context) {
+	if f.listed.Load() || !f.list.standsForSeveral() {
+		return
+	}
+	addrs, p := f.cfg.Seeds.Addresses(ctx, lookUpUnlisted), pollResult{}
+	if f.searched = cmp.Or(f.searched, time.Now()); time.Since(f.searched) >= lookUpUnlisted {
+		f.searched, p = time.Now(), f.peers.poll(ctx, addrs)
+	}
+	f.listed.Store(f.list.isListed(addrs, p))
 }
 
 // HasRole reports whether this node has its lasting role: it has a vote, or the cluster has all of

@@ -2,11 +2,13 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/members"
 	"github.com/inelpandzic/imdgo/internal/quorum"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -49,7 +51,8 @@ func (l *list) maxFounders() int {
 // isListed reports whether this node is one of the members, perhaps under another address.
 func (l *list) isListed(addrs []string, p pollResult) bool {
 	return slices.Contains(addrs, l.home.Name) || slices.ContainsFunc(addrs, func(addr string) bool {
-		return p.responses[addr].Incarnation == l.home.Incarnation && l.cfg.Seeds.IsHere(addr)
+		isSelf := p.responses[addr].Incarnation == l.home.Incarnation || errors.Is(p.errors[addr], link.ErrSelf)
+		return isSelf && l.cfg.Seeds.IsHere(addr)
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // The list a becomes a, b while jobs go on without a, which has been dead for minutes. Nobody calls
@@ -111,5 +112,28 @@ func TestJobWithTheNameOfAPodEnds(t *testing.T) {
 		c.Start(pod(4), imdgo.WithAdvertiseAddr("node-3.shop"))
 		c.WaitReady()
 		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// A pod joins while the service's record still leads to its former address. The record has a longer
+// form of the pod's name, so the pod must ask to find out that it is listed, and may vote.
+func TestPodFindsItselfWhenTheNameServerIsRightAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := &nameServer{services: map[string][]string{"shop": {"node-1.shop.svc", "node-2.shop.svc",
+			"node-3.shop.svc"}}}
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns)))
+		for i, addr := range []string{pod(1), pod(2), pod(4)} {
+			short := fmt.Sprintf("node-%d.shop", i+1)
+			dns.set(short, addr)
+			dns.set(short+".svc", pod(i+1))
+			c.Start(addr, imdgo.WithAdvertiseAddr(short))
+		}
+		c.WaitReady()
+		role := func() string { return result(c.Node(pod(4)).Cache.Stats().Role) }
+		expectResults(t, role(), result(monitor.RoleNonVoter))
+		dns.set("node-3.shop.svc", pod(4))
+		time.Sleep(15 * time.Second)
+		expectResults(t, role(), result(monitor.RoleFollower))
 	})
 }
