@@ -442,15 +442,14 @@ func TestStats(t *testing.T) {
 	}
 }
 
-func TestNodeIsAMemberAfterItsFirstWrite(t *testing.T) {
+func TestSingleNodeIsAMemberAtOnce(t *testing.T) {
 	for range 100 {
 		c, err := imdgo.New()
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = c.Set("k", "v")
 		members := c.Cluster().Members()
-		if err := errors.Join(err, c.Close()); err != nil || len(members) != 1 {
+		if err := c.Close(); err != nil || len(members) != 1 {
 			t.Fatalf("the members are %v: %v", members, err)
 		}
 	}

@@ -133,7 +133,11 @@ func (r *Roster) Table() *Table {
 	if l := r.leading.Load(); l != nil {
 		return l.newTable()
 	}
-	return r.table.Load()
+	t, servers := r.table.Load(), r.cfg.Home.Servers()
+	if len(t.Rows) == 0 && len(servers) == 1 && servers[0].ID == r.cfg.Home.ServerID() {
+		return (&leading{Roster: r, former: t}).newTable() // a single node is ready before Lead has begun
+	}
+	return t
 }
 
 // Avoids reports whether this node counts as slow because of bad links, and a member is at the
