@@ -175,7 +175,8 @@ move, and in the end everything must work again without help. Real clusters are 
 			time.Duration(s.Seconds)*time.Second, len(s.Violations))
 	}
 	b.WriteString("\nIf a search finds a violation, imdgo is fixed, and gets a test that fails without the fix. Each " +
-		"row has the runs of one commit in one place.\n\n")
+		"row has the runs of one commit in one place. The violations at e5d1265 and fd014bf are still open, and " +
+		"[EVIDENCE.json](../internal/chaos/EVIDENCE.json) has the commands that repeat them.\n\n")
 	e.faultTable(&b)
 	e.bugTable(&b)
 	return b.String()

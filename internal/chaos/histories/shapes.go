@@ -12,7 +12,7 @@ func (p *planner) drawWorld() {
 	p.latency = oneOf(p, 0, time.Millisecond, 30*time.Millisecond)
 	p.between = oneOf(p, 0, 500*time.Millisecond)
 	p.names.port = oneOf[uint16](p, port, 0)
-	p.names.limit = oneOf(p, 0, 2, 3)
+	p.names.limit = oneOf(p, 0, 1, 2, 3)
 	p.tell("links take up to %v, a node takes %v to go on, and SRV records have port %d", p.latency, p.between,
 		p.names.port)
 	if p.names.limit > 0 {
