@@ -176,7 +176,7 @@ move, and in the end everything must work again without help. Real clusters are 
 	}
 	b.WriteString("\nIf a search finds a violation, imdgo is fixed, and gets a test that fails without the fix. Each " +
 		"row has the runs of one commit in one place. The violations at e5d1265 and fd014bf are still open, and " +
-		"[EVIDENCE.json](../internal/chaos/EVIDENCE.json) has the commands that repeat them.\n\n")
+		"[EVIDENCE.json](../internal/chaos/EVIDENCE.json) has their seeds.\n\n")
 	e.faultTable(&b)
 	e.bugTable(&b)
 	return b.String()
