@@ -59,7 +59,7 @@ func (l *leading) measure(t *table, k *look) {
 func (k *look) setLimits(next *table) (changed bool) {
 	holders := next.holders(k.want)
 	for i, r := range next.Rows {
-		if !slices.ContainsFunc(r.Voters, k.lives) { // nobody can send the partition
+		if !slices.ContainsFunc(r.Voters, k.lives) { // no living node has a copy
 			holders[i] = r.Voters
 		}
 	}

@@ -29,7 +29,7 @@ func (m *Memory) Fit(held [][]string, members []Member, copies int) [][]string {
 		staying = append(staying, member.ID)
 	}
 	for p := range held {
-		f.settled[p] = len(held[p]) == 0 // no node makes room for a partition that nobody can send
+		f.settled[p] = len(held[p]) == 0 // no node makes room for a partition without a living copy
 		f.extend(p, copies, slices.Concat(want[p], staying), func(n string) bool { return slices.Contains(held[p], n) })
 	}
 	for count := 1; count <= copies; count++ {

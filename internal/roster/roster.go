@@ -213,7 +213,7 @@ func (r *Roster) report(q *question) *Report {
 	return report
 }
 
-// servePing tells the leader for whom this node waits. If the ping has a body, this node then pings
+// servePing tells the leader which nodes answer late. If the ping has a body, this node then pings
 // the other followers, because partitions need the links between all nodes.
 func (r *Roster) servePing(in *link.Incoming, mayWait bool) bool {
 	if !mayWait {

@@ -15,7 +15,7 @@ type event struct {
 	do      func()
 	kind    string   // empty: a repair
 	service *service // of an event with a kind
-	// The next event follows after the pause, or earlier after so many steps of the nodes.
+	// The next event follows after the pause, or when the nodes have taken this many steps.
 	pause    time.Duration
 	steps    int
 	harmless bool // an intact service goes on
