@@ -117,6 +117,9 @@ func (e *entries[K, V]) persist(ctx context.Context, key K) (found bool, err err
 }
 
 func (e *entries[K, V]) setTTL(ctx context.Context, what string, key K, ttl time.Duration) (found bool, err error) {
+	if e.idle != 0 {
+		return false, wrap(what, e.name, errIdle)
+	}
 	k, err := encodeKey(key)
 	if err != nil {
 		return false, wrap(what, e.name, err)

@@ -452,32 +452,24 @@ func ExampleMap_Read() {
 	// true
 }
 
-// Several nodes increment a counter. Each reads the counter with its version, and stores the next
-// value only if the version is still the same.
+// An editor saves a page only if nobody else has saved it since the editor opened it. To change a
+// value in one step, use Update.
 func ExampleMap_SetIfVersion() {
 	cache := newCache()
 	defer cache.Close()
 
-	counters := openMap[string, int](cache, "counters")
-	increment := func(ctx context.Context, key string) error {
-		for {
-			entry, err := counters.Read(ctx, key) // a missing entry has value 0 and version 0
-			if err != nil && !errors.Is(err, imdgo.ErrNotFound) {
-				return err
-			}
-			_, swapped, err := counters.SetIfVersion(ctx, key, entry.Version, entry.Value+1)
-			if err != nil || swapped {
-				return err
-			}
-		}
+	ctx := context.Background()
+	pages := openMap[string, string](cache, "pages")
+	opened, _ := pages.Read(ctx, "home") // a missing entry has version 0
+	for _, text := range []string{"by Ada", "by Grace"} {
+		_, saved, err := pages.SetIfVersion(ctx, "home", opened.Version, text)
+		fmt.Println(saved, err)
 	}
-	for range 3 {
-		if err := increment(context.Background(), "visits"); err != nil {
-			log.Fatal(err)
-		}
-	}
-	fmt.Println(counters.Get("visits"))
-	// Output: 3 true
+	fmt.Println(pages.Get("home"))
+	// Output:
+	// true <nil>
+	// false <nil>
+	// by Ada true
 }
 
 // SetIfAbsent can take a lock. The first node that stores the entry has the lock. If that node

@@ -3,47 +3,38 @@ package imdgo
 import (
 	"context"
 	"reflect"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 const (
 	// maxStoreWait is how long callers of GetOrLoad wait for the cluster after the load.
 	maxStoreWait = 100 * time.Millisecond
-	// maxAskWait is how long GetOrLoad asks the nodes with the copies of a partition whether there
-	// is a value. After the crash of a leader, the next one answers within this time.
-	maxAskWait = time.Second
-	// maxTurnWait is how long a node waits for the leader of a partition, which answers once a
-	// second while another node loads the value. There is time to find the next leader.
-	maxTurnWait = 4 * time.Second
-	// maxLateStores is the maximum number of loaded values that are still being stored when their
+	// maxLateStores is the maximum number of loads whose values are still being stored when their
 	// callers wait no longer. Without a leader, these values would fill the memory.
 	maxLateStores = 64
-	// maxLoadWait is how long Close waits for load functions that ignore their context.
-	maxLoadWait = 5 * time.Second
+	// maxRefreshes is the maximum number of refreshes that run on a node at the same time.
+	maxRefreshes = 256
 )
 
 // flights are the loads that run on this node, for all its maps.
 type flights struct {
+	*background
 	timeout time.Duration
-	closing context.Context // ends when the cache closes
-	close   context.CancelFunc
-	all     panics.Group
 	late    atomic.Int32 // see maxLateStores
 
-	mu sync.Mutex // guards running, and the fields of every flight below done
-	// running has the flight that the next caller for a key joins.
-	running map[flightKey]*flight
+	mu sync.Mutex // guards the fields below, and those of all flights and seats that change
+	// running has the seat that the next caller for a key waits for.
+	running   map[flightKey]*seat
+	refreshes int
 }
 
-// flightKey identifies a load. Two maps with the same name and other types of values have
-// separate flights, because one type need not hold the value of the other.
+// flightKey identifies the load of a key. Two maps with the same name and other types of values
+// have separate flights, because one type need not hold the value of the other.
 type flightKey struct {
 	table  *fsm.Table
 	values reflect.Type
@@ -52,114 +43,209 @@ type flightKey struct {
 	// seen is the newest log entry of the partition that this node knew, if the leader did not say
 	// whether the key has changed. The node may have removed the entry itself. 0: the leader said
 	// it.
-	seen uint64
+	seen    uint64
+	refresh bool // no caller waits for the load
 }
 
-// flight is one load. Its context ends when no caller waits for the load any more.
+// flight is the goroutine that gets the values of some keys. Its context ends when no caller waits
+// for any of them.
 type flight struct {
-	key    flightKey
 	ctx    context.Context
 	cancel context.CancelFunc
 	begun  time.Time
-	since  uint64        // the version of the state when the load began
-	done   chan struct{} // closed when callers wait no longer
+	many   bool // the load function is that of GetOrLoadMany
+	seats  map[flightKey]*seat
 
 	waiting int
-	needs   []*flight // the flights for which the load function waits
-	result  any       // a func() (V, error) that returns the result to one caller; nil until it is known
+	open    int             // the seats without a result
+	needs   map[*flight]int // the flights for which the load function waits
 }
 
-func newFlights(timeout time.Duration, fail func(error)) *flights {
-	f := &flights{timeout: timeout, running: make(map[flightKey]*flight)}
-	f.all.Fail = fail
-	f.closing, f.close = context.WithCancel(context.Background())
-	return f
+// seat is one key of a flight.
+type seat struct {
+	key    flightKey
+	flight *flight
+	since  uint64        // the version of the state when the flight began
+	done   chan struct{} // closed when callers wait no longer
+	result any           // a func() (V, error) that returns the result to one caller; nil until it is known
 }
 
-// board makes a caller wait for the running flight of a key, or for a new one. changed is the
-// version of the key's last change, and now is that of the state. A load that began before the
-// change may return an old value. A load that takes longer than the timeout may hang for ever, so
-// the next callers do not depend on it. begin runs in the goroutine of a new flight.
-func (f *flights) board(ctx context.Context, key flightKey, changed, now uint64,
-	begin func(*flight)) (fl *flight, first bool, err error) {
+// boarding is the wish of a caller to get the value of a key.
+type boarding struct {
+	flightKey
+	changed, now uint64 // the versions of the key's last change, and of the state
+
+	seat   *seat
+	first  bool // the caller has begun the flight
+	needed bool // the caller is a load function, see flight.needs
+}
+
+func newFlights(b *background, timeout time.Duration) *flights {
+	return &flights{background: b, timeout: timeout, running: make(map[flightKey]*seat)}
+}
+
+// board gives a caller a seat for each key: in a running flight, or in one new flight. A load that
+// began before the key's last change may return an old value. A load that takes longer than the
+// timeout may hang for ever, so the next callers do not depend on it. If alone is set, all seats
+// are in the new flight. begin is called before board returns, and returns the work of that flight.
+func (f *flights) board(ctx context.Context, all []*boarding, many, alone bool, begin func(*flight) func()) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.closing.Err() != nil {
-		return nil, false, ErrClosed
-	}
-	fl = f.running[key]
 	outer := f.outer(ctx)
-	if outer != nil && (outer.key == key || fl != nil && fl.waitsFor(outer)) {
-		return nil, false, invalid("the load function waits for its own result: it has called GetOrLoad for the key " +
-			"that it loads")
+	for _, b := range all {
+		if outer != nil && (outer.seats[b.flightKey].isOpen() ||
+			f.running[b.flightKey].isOpen() && f.running[b.flightKey].flight.waitsFor(outer)) {
+			return invalid("the load function waits for its own result: it has called GetOrLoad for the key " +
+				"that it loads")
+		}
 	}
-	if fl == nil || fl.since < changed || time.Since(fl.begun) >= f.timeout {
-		fl, first = f.begin(ctx, key, now), true
-		f.all.Go(func() { begin(fl) })
+	var fl *flight
+	for _, b := range all {
+		s := f.running[b.flightKey]
+		if b.first = alone || s == nil || s.since < b.changed || time.Since(s.flight.begun) >= f.timeout; b.first {
+			if fl == nil {
+				fl = f.newFlight(ctx, many)
+			}
+			s = f.newSeat(fl, b)
+		}
+		b.seat = s
+		s.flight.waiting++
+		if b.needed = outer != nil && s.isOpen(); b.needed {
+			outer.needs[s.flight]++
+		}
 	}
-	fl.waiting++
-	if outer != nil {
-		outer.needs = append(outer.needs, fl)
+	if fl != nil && !f.start(begin(fl)) {
+		f.abandon(fl)
+		return ErrClosed
 	}
-	return fl, first, nil
+	return nil
+}
+
+// refresh begins a flight for which no caller waits, with the keys that have none yet. The flight
+// ends after limit. Its work returns for how long its keys get no other refresh.
+func (f *flights) refresh(ctx context.Context, all []*boarding, limit time.Duration, many bool,
+	begin func(*flight) func() time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var fl *flight
+	for _, b := range all {
+		if b.first = f.running[b.flightKey] == nil && f.refreshes < maxRefreshes; b.first {
+			if fl == nil {
+				fl = f.newFlight(ctx, many)
+			}
+			b.seat = f.newSeat(fl, b)
+		}
+	}
+	if fl == nil {
+		return
+	}
+	f.refreshes++
+	work, timer := begin(fl), panics.AfterFunc(f.all.Fail, limit, fl.cancel)
+	f.start(func() {
+		rest := refreshPause
+		defer func() { f.rest(fl, rest) }()
+		defer timer.Stop()
+		rest = work()
+	})
+}
+
+// rest ends a refresh, and lets the next one begin after a while.
+func (f *flights) rest(fl *flight, d time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.refreshes--
+	keys := make([]flightKey, 0, len(fl.seats))
+	for key, s := range fl.seats {
+		keys, s.result = append(keys, key), errNoValue // frees the value
+	}
+	panics.AfterFunc(f.all.Fail, d, func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		for _, key := range keys {
+			delete(f.running, key)
+		}
+	})
 }
 
 // outer returns the flight whose load function is the caller, or nil. A load function may leave
 // goroutines behind, which go on with its context. Nobody waits for them. The caller holds mu.
 func (f *flights) outer(ctx context.Context) *flight {
-	if fl, _ := ctx.Value(f).(*flight); fl != nil && fl.result == nil {
+	if fl, _ := ctx.Value(f).(*flight); fl != nil && fl.open > 0 {
 		return fl
 	}
 	return nil
 }
 
+func (s *seat) isOpen() bool { return s != nil && s.result == nil }
+
 func (fl *flight) waitsFor(other *flight) bool {
-	return fl == other || slices.ContainsFunc(fl.needs, func(n *flight) bool { return n.waitsFor(other) })
+	for needed := range fl.needs {
+		if needed.waitsFor(other) {
+			return true
+		}
+	}
+	return fl == other
 }
 
-func (f *flights) begin(ctx context.Context, key flightKey, now uint64) *flight {
-	fl := &flight{key: key, begun: time.Now(), since: now, done: make(chan struct{})}
+func (f *flights) newFlight(ctx context.Context, many bool) *flight {
+	fl := &flight{begun: time.Now(), many: many, seats: make(map[flightKey]*seat), needs: make(map[*flight]int)}
 	fl.ctx, fl.cancel = context.WithCancel(context.WithValue(context.WithoutCancel(ctx), f, fl))
-	f.running[key] = fl
 	return fl
 }
 
-// leave removes a caller of a flight. The last caller ends the context of the load, and the next
+func (f *flights) newSeat(fl *flight, b *boarding) *seat {
+	s := &seat{key: b.flightKey, flight: fl, since: b.now, done: make(chan struct{})}
+	fl.seats[s.key], f.running[s.key] = s, s
+	fl.open++
+	return s
+}
+
+// leave takes a caller off its seats. The last caller ends the context of the load, and the next
 // caller begins another one. Both hold the mutex, so that no caller joins a load that has been
 // canceled.
-func (f *flights) leave(ctx context.Context, fl *flight) {
+func (f *flights) leave(ctx context.Context, all ...*boarding) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if outer := f.outer(ctx); outer != nil {
-		i := slices.Index(outer.needs, fl)
-		outer.needs = slices.Delete(outer.needs, i, i+1)
-	}
-	if fl.waiting--; fl.waiting == 0 && fl.result == nil {
-		fl.cancel()
-		f.forget(fl)
+	outer := f.outer(ctx)
+	for _, b := range all {
+		if b.seat == nil {
+			continue
+		}
+		fl := b.seat.flight
+		if b.seat = nil; outer != nil && b.needed {
+			if outer.needs[fl]--; outer.needs[fl] <= 0 {
+				delete(outer.needs, fl)
+			}
+		}
+		if fl.waiting--; fl.waiting == 0 && fl.open > 0 {
+			f.abandon(fl)
+		}
 	}
 }
 
-func (f *flights) forget(fl *flight) {
-	if f.running[fl.key] == fl {
-		delete(f.running, fl.key)
+// abandon ends the context of a flight. The caller holds mu.
+func (f *flights) abandon(fl *flight) {
+	fl.cancel()
+	for _, s := range fl.seats {
+		f.forget(s)
 	}
 }
 
-// wait returns the result of a flight, or nil if ctx ends before the load.
-func (f *flights) wait(ctx context.Context, fl *flight) any {
+func (f *flights) forget(s *seat) {
+	if f.running[s.key] == s && !s.key.refresh {
+		delete(f.running, s.key)
+	}
+}
+
+// wait returns the result of a seat, or nil if ctx ends before the load.
+func (f *flights) wait(ctx context.Context, s *seat) any {
 	select {
-	case <-fl.done:
+	case <-s.done:
 	case <-ctx.Done():
 	}
-	return f.resultOf(fl)
-}
-
-// resultOf returns the result of a flight, nil if it is not known yet.
-func (f *flights) resultOf(fl *flight) any {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return fl.result
+	return s.result
 }
 
 // isAwaited reports whether a caller waits for a flight.
@@ -169,28 +255,52 @@ func (f *flights) isAwaited(fl *flight) bool {
 	return fl.waiting > 0
 }
 
-// loaded sets the result of a flight. Callers go on waiting until the value is stored.
-func (f *flights) loaded(fl *flight, result any) {
+// loaded sets the result of a seat. Callers go on waiting until the value is stored.
+func (f *flights) loaded(s *seat, result any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	fl.result, fl.needs = result, nil
+	s.set(result)
 }
 
-// release ends the wait of all callers of a flight.
-func (f *flights) release(fl *flight) {
+func (s *seat) set(result any) {
+	if s.result == nil {
+		if s.flight.open--; s.flight.open == 0 {
+			clear(s.flight.needs)
+		}
+	}
+	s.result = result
+}
+
+// conclude sets the result of the seats of a flight that have none.
+func (f *flights) conclude(fl *flight, result any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.forget(fl)
-	select {
-	case <-fl.done:
-	default:
-		close(fl.done)
+	for _, s := range fl.seats {
+		if s.isOpen() {
+			s.set(result)
+		}
 	}
 }
 
-// releaseLate ends the wait of all callers if storing the value takes longer than maxStoreWait. The
-// store goes on, unless there are too many such stores. Then cancel ends it. The caller must call
-// stop after the store.
+// release ends the wait for the seats of a flight that have a result.
+func (f *flights) release(fl *flight) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, s := range fl.seats {
+		select {
+		case <-s.done:
+		default:
+			if !s.isOpen() {
+				f.forget(s)
+				close(s.done)
+			}
+		}
+	}
+}
+
+// releaseLate calls release if storing the values takes longer than maxStoreWait. The store goes
+// on, unless there are too many such stores. Then cancel ends it. The caller must call stop after
+// the store.
 func (f *flights) releaseLate(fl *flight, cancel context.CancelFunc) (stop func()) {
 	timer := panics.AfterFunc(f.all.Fail, maxStoreWait, func() {
 		f.release(fl)
@@ -204,14 +314,3 @@ func (f *flights) releaseLate(fl *flight, cancel context.CancelFunc) (stop func(
 		}
 	}
 }
-
-// end ends the contexts of all loads. No load begins afterwards.
-func (f *flights) end() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.close()
-}
-
-// finished waits for the load functions, at most for maxLoadWait. It reports whether all have
-// returned.
-func (f *flights) finished() bool { return wait.AtMost(maxLoadWait, f.all.Wait) }

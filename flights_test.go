@@ -16,17 +16,19 @@ type flightsTest struct {
 
 var caller = context.Background()
 
-func (f flightsTest) join(changed, now uint64) (*flight, bool) {
+func (f flightsTest) join(changed, now uint64) (*seat, bool) {
 	f.Helper()
-	fl, first, err := f.board(caller, flightKey{key: "k"}, changed, now, func(*flight) {})
-	if err != nil {
+	b := &boarding{flightKey: flightKey{key: "k"}, changed: changed, now: now}
+	if err := f.board(caller, []*boarding{b}, false, false, noWork); err != nil {
 		f.Fatal(err)
 	}
-	return fl, first
+	return b.seat, b.first
 }
 
+func noWork(*flight) func() { return func() {} }
+
 func inBubble(t *testing.T, test func(flightsTest)) {
-	synctest.Test(t, func(t *testing.T) { test(flightsTest{t, newFlights(time.Second, nil)}) })
+	synctest.Test(t, func(t *testing.T) { test(flightsTest{t, newFlights(newBackground(nil), time.Second)}) })
 }
 
 // The last caller leaves while a new one arrives. There are two orders, and the new caller never
@@ -35,19 +37,20 @@ func TestCallerArrivesWhileTheLastOneLeaves(t *testing.T) {
 	inBubble(t, func(f flightsTest) {
 		old, _ := f.join(0, 0)
 		same, first := f.join(0, 0) // arrives before
-		f.leave(caller, old)
-		if same != old || first || same.ctx.Err() != nil {
-			t.Errorf("the new caller has another load: %v, error of its context: %v", first, same.ctx.Err())
+		f.leave(caller, &boarding{seat: old})
+		if same != old || first || same.flight.ctx.Err() != nil {
+			t.Errorf("the new caller has another load: %v, error of its context: %v", first, same.flight.ctx.Err())
 		}
-		f.leave(caller, same)
-		if old.ctx.Err() == nil {
+		f.leave(caller, &boarding{seat: same})
+		if old.flight.ctx.Err() == nil {
 			t.Error("no caller waits, and the load goes on")
 		}
 		next, first := f.join(0, 0) // arrives after
-		if next == old || !first || next.ctx.Err() != nil {
-			t.Errorf("the new caller has the canceled load, error of its context: %v", next.ctx.Err())
+		if next == old || !first || next.flight.ctx.Err() != nil {
+			t.Errorf("the new caller has the canceled load, error of its context: %v", next.flight.ctx.Err())
 		}
-		f.release(old) // the canceled load returns late
+		f.loaded(old, "late")
+		f.release(old.flight) // the canceled load returns late
 		if same, first := f.join(0, 0); same != next || first {
 			t.Error("the end of the old load has ended the new one")
 		}
@@ -61,8 +64,8 @@ func TestCallerDoesNotJoinAnOldLoad(t *testing.T) {
 			t.Error("the key has not changed since the load began, and a caller began another one")
 		}
 		changed, first := f.join(8, 8)
-		if !first || old.ctx.Err() != nil {
-			t.Errorf("after a change: new load %v, error of the old context: %v", first, old.ctx.Err())
+		if !first || old.flight.ctx.Err() != nil {
+			t.Errorf("after a change: new load %v, error of the old context: %v", first, old.flight.ctx.Err())
 		}
 		time.Sleep(f.timeout)
 		if hangs, first := f.join(8, 8); !first || hangs == changed {
@@ -82,7 +85,7 @@ func TestLoadedValueIsNotLostWhileItIsStored(t *testing.T) {
 		if v := f.wait(impatient, fl); v != "value" {
 			t.Errorf("an impatient caller got %v", v)
 		}
-		f.leave(caller, fl)
+		f.leave(caller, &boarding{seat: fl})
 		if same, first := f.join(0, 0); same != fl || first {
 			t.Error("the next caller began another load")
 		}
@@ -95,7 +98,8 @@ func TestLateStoresAreBounded(t *testing.T) {
 		var stops []func()
 		for range maxLateStores + 5 {
 			fl, _ := f.join(0, 0)
-			stops = append(stops, f.releaseLate(fl, func() { canceled++ }))
+			f.loaded(fl, "value")
+			stops = append(stops, f.releaseLate(fl.flight, func() { canceled++ }))
 			time.Sleep(maxStoreWait)
 			synctest.Wait()
 			select {
@@ -119,7 +123,7 @@ func TestLateStoresAreBounded(t *testing.T) {
 func TestClosedCacheBeginsNoLoad(t *testing.T) {
 	inBubble(t, func(f flightsTest) {
 		f.end()
-		if _, _, err := f.board(caller, flightKey{}, 0, 0, nil); !errors.Is(err, ErrClosed) {
+		if err := f.board(caller, []*boarding{{}}, false, false, noWork); !errors.Is(err, ErrClosed) {
 			t.Errorf("got error %v", err)
 		}
 	})

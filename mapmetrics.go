@@ -68,7 +68,8 @@ func (g *gatherer) mapMetrics() {
 	g.add(monitor.Counter, "writes_total", "Writes on this node that have been applied.",
 		counters.samples("writes_total")...)
 	g.add(monitor.Counter, "loads_total",
-		"Loads of GetOrLoad on this node. A shared load is one that another caller had begun.",
+		"Calls of load functions on this node; their sum is that of the cluster. A shared value comes from another "+
+			"caller's load, on any node.",
 		counters.samples("loads_total")...)
 	g.add(monitor.Histogram, "load_duration_seconds", "The time of load functions.",
 		histograms.samples("load_duration_seconds")...)
@@ -76,15 +77,17 @@ func (g *gatherer) mapMetrics() {
 
 // operationNames has the label of each kind of operation, by command.Kind.
 var operationNames = []string{
-	command.Set:             "set",
-	command.SetIfAbsent:     "cas",
-	command.SetIfVersion:    "cas",
-	command.SetIfUnchanged:  "load",
-	command.SetMany:         "many",
-	command.Delete:          "delete",
-	command.DeleteIfVersion: "cas",
-	command.SetTTL:          "expire",
-	command.Clear:           "clear",
+	command.Set:                "set",
+	command.SetIfAbsent:        "cas",
+	command.SetIfVersion:       "cas",
+	command.SetIfUnchanged:     "load",
+	command.SetMany:            "many",
+	command.Delete:             "delete",
+	command.DeleteIfVersion:    "cas",
+	command.SetTTL:             "expire",
+	command.Clear:              "clear",
+	command.Increment:          "increment",
+	command.SetManyIfUnchanged: "load",
 }
 
 // localMaps returns the content of all maps on this node, sorted by their names.

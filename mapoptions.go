@@ -10,8 +10,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 )
 
-// MapOption configures a map when it is opened: [TTL], [MaxEntries], [MaxBytes], [EvictionPolicy],
-// [Consistency] or [MaxStaleness].
+// MapOption configures a map when it is opened: [TTL], [MaxIdle], [RefreshAfter], [MaxEntries],
+// [MaxBytes], [EvictionPolicy], [Consistency] or [MaxStaleness].
 type MapOption interface{ applyMap(*mapSettings) error }
 
 // WriteOption configures one write. The only WriteOption is [TTL].
@@ -24,6 +24,30 @@ type ReadOption interface{ applyRead(*readSettings) error }
 type mapSettings struct {
 	declare []command.Option
 	read    readSettings // the default of Map.Read
+	hasTTL  bool
+	times
+}
+
+// times are the options of a map about the age of its entries. 0: the map has no such option.
+type times struct{ mapTTL, idle, refreshAfter time.Duration }
+
+// newMapSettings applies and checks options.
+func newMapSettings(opts []MapOption) (s mapSettings, err error) {
+	for _, o := range opts {
+		if o == nil {
+			return s, invalid("a nil MapOption")
+		}
+		if err := o.applyMap(&s); err != nil {
+			return s, err
+		}
+	}
+	if s.idle != 0 && s.hasTTL {
+		return s, errIdle
+	}
+	if s.refreshAfter != 0 && s.mapTTL <= s.refreshAfter {
+		return s, invalid("RefreshAfter(%v) with TTL(%v): the map needs a longer TTL", s.refreshAfter, s.mapTTL)
+	}
+	return s, nil
 }
 
 type writeSettings struct{ ttl command.TTL }
@@ -53,6 +77,7 @@ func (t TTL) applyWrite(s *writeSettings) error {
 
 func (t TTL) applyMap(s *mapSettings) error {
 	s.declare = append(s.declare, command.Option{Field: command.FieldTTL, Value: uint64(t)})
+	s.hasTTL, s.mapTTL = true, time.Duration(t)
 	return t.check()
 }
 

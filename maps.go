@@ -49,6 +49,9 @@ func (c *Cluster) Maps() []monitor.Map {
 		info.Hits, info.Misses = sum.Hits, sum.Misses
 		if own := c.cache.usages.find(m.Name); own != nil { // the view may be older
 			info.Hits, info.Misses = max(sum.Hits, own.hits.total()), max(sum.Misses, own.misses.total())
+			if t := own.times.Load(); t != nil {
+				info.MaxIdle, info.RefreshAfter = t.idle, t.refreshAfter
+			}
 		}
 		all = append(all, info)
 	}
@@ -61,22 +64,19 @@ func (c *Cluster) Maps() []monitor.Map {
 // the map with different options and writes to it. To remove a limit, pass MaxEntries(math.MaxInt)
 // or MaxBytes(math.MaxInt64).
 //
-// If there is no such map, the error is ErrNotFound. If an option is a [Consistency] or a
-// [MaxStaleness], the error is ErrInvalid: pass these options to [OpenMap].
+// If there is no such map, the error is ErrNotFound. If an option is a [Consistency], a
+// [MaxStaleness], a [MaxIdle] or a [RefreshAfter], the error is ErrInvalid: pass these options to
+// [OpenMap].
 func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) (err error) {
 	defer forward.Catch(c.cache.fail, &err)
 	const what = "changing the options"
-	var s mapSettings
-	for _, o := range opts {
-		if o == nil {
-			return wrap(what, name, invalid("a nil MapOption"))
-		}
-		if err := o.applyMap(&s); err != nil {
-			return wrap(what, name, err)
-		}
+	s, err := newMapSettings(opts)
+	if err != nil {
+		return wrap(what, name, err)
 	}
-	if s.read != (readSettings{}) {
-		return wrap(what, name, invalid("a consistency belongs to a Map of one process: pass it to OpenMap"))
+	if s.read != (readSettings{}) || s.idle != 0 || s.refreshAfter != 0 {
+		return wrap(what, name, invalid("a consistency, MaxIdle and RefreshAfter belong to a Map of one process: "+
+			"pass them to OpenMap"))
 	}
 	return wrap(what, name, c.configure(ctx, name, s.declare))
 }

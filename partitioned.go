@@ -158,6 +158,7 @@ func (p *partitions[K]) open(ctx context.Context) (all []*shard, err error) {
 	for i, part := range parts {
 		all[i] = newShard(c, p.home.name, part.Table(p.home.name), p.target, part, options)
 		all[i].number, all[i].part = i, part
+		all[i].claims = c.node.Claims.Client(part.Group, p.home.name, part.AskLeader)
 		if p.inherits {
 			all[i].inherit()
 		}

@@ -62,38 +62,43 @@ func (m *Partitioned[K, V]) TTL(ctx context.Context, key K) (left time.Duration,
 // node for some milliseconds. The values are not a snapshot: if a SetMany arrives during the call,
 // the result may contain some of its values and miss others.
 func (m *Partitioned[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
-	values, err := m.getMany(ctx, keys)
-	return values, wrap("getting many", m.entries.name, err)
+	values, _, err := m.getMany(ctx, keys)
+	if err != nil {
+		return nil, wrap("getting many", m.entries.name, err)
+	}
+	return values, nil
 }
 
-func (m *Partitioned[K, V]) getMany(ctx context.Context, keys []K) (values map[K]V, err error) {
+// getMany returns the values that it has got, also after an error. With RefreshAfter, it also
+// returns their entries.
+func (m *Partitioned[K, V]) getMany(ctx context.Context, keys []K) (values map[K]V, hits []hit[K], err error) {
+	values = make(map[K]V, len(keys))
 	all, err := m.entries.places.open(ctx)
 	if err != nil {
-		return nil, err
+		return values, nil, err
 	}
 	questions := make([]partition.Question, len(keys))
 	for i, key := range keys {
 		questions[i].Key = value.EncodeKey(key)
 		if questions[i].Partition, err = m.entries.places.locate(ctx, key, questions[i].Key, len(all)); err != nil {
-			return nil, err
+			return values, nil, err
 		}
 	}
 	how := lookup(m.entries.target, readSettings{})
-	found, err := m.entries.cache.node.Partitions().Read(ctx, how, len(all), questions)
-	if err != nil {
-		return nil, err
-	}
-	values = make(map[K]V, len(keys))
-	for i, key := range keys {
-		if e, err := m.entries.take(all[questions[i].Partition], &found[i]); err == nil {
-			values[key] = e.Value
+	found, failed := m.entries.cache.node.Partitions().Read(ctx, how, len(all), questions)
+	for i := range found {
+		s := all[questions[i].Partition]
+		if e, err := m.entries.take(s, &found[i]); err == nil {
+			if values[keys[i]] = e.Value; m.entries.refreshAfter != 0 {
+				hits = append(hits, hit[K]{keys[i], s, found[i]})
+			}
 		} else if errors.Is(err, ErrMapMismatch) {
 			m.entries.warnUnreadable(err)
 		} else if err != ErrNotFound {
-			return nil, err
+			return values, hits, err
 		}
 	}
-	return values, nil
+	return values, hits, failed
 }
 
 // Len returns the number of entries. An expired entry counts until it leaves memory, which takes

@@ -6,8 +6,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 )
 
-// MaxCopies is the maximum for [WithCopies].
-const MaxCopies = 5
+// maxCopies is the maximum for [WithCopies].
+const maxCopies = 5
 
 // partitionSettings are the options about partitioned maps.
 type partitionSettings struct {
@@ -34,8 +34,8 @@ func (s partitionSettings) config(budget int64) node.PartitionsConfig {
 // loses its partitions.
 func WithCopies(n int) Option {
 	return option(func(s *settings) error {
-		if n < 1 || n > MaxCopies {
-			return invalid("WithCopies(%d): the minimum is 1, and the maximum is %d", n, MaxCopies)
+		if n < 1 || n > maxCopies {
+			return invalid("WithCopies(%d): the minimum is 1, and the maximum is %d", n, maxCopies)
 		}
 		s.partitions.copies = n
 		return nil

@@ -27,23 +27,27 @@ func (e *entries[K, V]) read(ctx context.Context, key K, opts []ReadOption) (ent
 	return entry, wrap("reading", e.name, err)
 }
 
-func (e *entries[K, V]) readAs(ctx context.Context, key K, how readSettings) (entry Entry[V], err error) {
-	if err := e.cache.usable(ctx); err != nil {
-		return entry, err
-	}
-	k := value.EncodeKey(key)
-	s, err := e.find(ctx, key, k)
+func (e *entries[K, V]) readAs(ctx context.Context, key K, how readSettings) (Entry[V], error) {
+	s, found, err := e.look(ctx, key, how)
 	if err != nil {
-		return entry, err
-	}
-	found, err := s.look(ctx, k, how)
-	if err != nil {
-		return entry, err
+		return Entry[V]{}, err
 	}
 	return e.take(s, &found)
 }
 
-// take decodes the result of a read, and counts a hit or a miss.
+// look returns the entry under a key, and its shard.
+func (e *entries[K, V]) look(ctx context.Context, key K, how readSettings) (s *shard, found group.Entry, err error) {
+	if err := e.cache.usable(ctx); err != nil {
+		return nil, found, err
+	}
+	k := value.EncodeKey(key)
+	if s, err = e.find(ctx, key, k); err == nil {
+		found, err = s.look(ctx, k, how)
+	}
+	return s, found, err
+}
+
+// take decodes the result of a read, and counts a hit or a miss. A hit is a use.
 func (e *entries[K, V]) take(s *shard, found *group.Entry) (entry Entry[V], err error) {
 	defer forward.Catch(e.cache.fail, &err)
 	if !found.Found() {
@@ -54,10 +58,13 @@ func (e *entries[K, V]) take(s *shard, found *group.Entry) (entry Entry[V], err 
 	decoded, err := e.decodeFound(s, found)
 	if err != nil {
 		e.usage.misses.add()
-		return entry, fmt.Errorf("%w: the value is no %T: %w", ErrMapMismatch, decoded, err)
+		return entry, unreadable[V](err)
 	}
 	if own, _ := found.Own(); own != nil {
 		s.table.MarkRead(own)
+	}
+	if e.idle != 0 && e.cache.node.Passed(found.Deadline-e.lead) {
+		e.use(s, found.Key, found.Deadline)
 	}
 	e.usage.hits.add()
 	entry.Value = decoded

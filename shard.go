@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/claims"
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/partition"
@@ -23,6 +24,7 @@ type shard struct {
 	group  raftGroup
 	number int                  // of the partition
 	part   *partition.Partition // nil: every node has the entries
+	claims *claims.Client
 
 	declare   []command.Option
 	declaring chan struct{} // has a token while a write applies the options
@@ -48,6 +50,7 @@ func newShard(c *Cache, name string, table *fsm.Table, target command.Target, gr
 		table:     table,
 		target:    target,
 		group:     group,
+		claims:    c.node.Claims.Home(name),
 		declare:   declare,
 		declaring: make(chan struct{}, 1),
 	}
@@ -107,6 +110,10 @@ func (s *shard) perform(ctx context.Context, size int, encode forward.Encode) (c
 	case command.NotDeclared:
 		s.declared.Store(0)
 		return command.Result{}, errNotDeclared
+	case command.NoInteger:
+		return command.Result{}, fmt.Errorf("%w: the value is no integer", ErrMapMismatch)
+	case command.Overflow:
+		return command.Result{}, invalid("the sum does not fit into the type of the map's values")
 	case command.NoRoom:
 		return command.Result{}, fmt.Errorf("%w: the entries in it must not be evicted", ErrFull)
 	case command.TooLarge:

@@ -16,14 +16,15 @@ import (
 type usage struct {
 	name         string
 	hits, misses counter
-	writes       [16]atomic.Uint64 // by command.Kind
+	writes       [16]atomic.Uint64     // by command.Kind
+	times        atomic.Pointer[times] // with which this process has last opened the map; nil: none
 	loads
 }
 
 // loads counts the loads of GetOrLoad.
 type loads struct {
 	loaded, failed atomic.Uint64 // load functions that have returned a value, or an error
-	shared         atomic.Uint64 // callers that have got the result of another caller's load
+	shared         atomic.Uint64 // values that callers have got from another caller's load, on any node
 	took           measure.Durations
 }
 

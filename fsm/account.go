@@ -41,7 +41,8 @@ type Account struct {
 	Index       uint64 // last applied log entry
 	Entries     int
 	Used        int64  // cost of all entries, see Cost
-	Retained    int64  // in addition to Used, see View.RetainedBytes
+	Retained    int64  // in addition to Used: Changes, and View.RetainedBytes of all views
+	Changes     int64  // of all [ChangeLog]s
 	Pinned      int64  // part of Used that is never evicted
 	Limit       int64  // math.MaxInt64 if no budget is known
 	Target      int64  // the smallest budget; less than Limit while the entries exceed it

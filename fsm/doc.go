@@ -23,6 +23,11 @@
 // version goes first. So the removed entries depend on the state alone, not on the layout of a
 // node's deadline index.
 //
+// # Watchers
+//
+// While somebody on this node watches a map, the machine records its changes in a [ChangeLog]. The
+// log is no part of the state.
+//
 // # Exactly-once writes
 //
 // A request carries its origin, its sequence number, the origin's first pending sequence number,

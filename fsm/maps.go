@@ -19,8 +19,8 @@ type removed struct {
 
 // expire removes an entry whose deadline has passed.
 func (s *mapState) expire(e *Entry) {
-	s.removed.expired.Add(1)
-	s.removed.expiryLag.Add(time.Duration(s.memory.appliedTime-e.value.Load().deadline), 1)
+	s.table.removed.expired.Add(1)
+	s.table.removed.expiryLag.Add(time.Duration(s.memory.appliedTime-e.value.Load().deadline), 1)
 	s.remove(e)
 }
 

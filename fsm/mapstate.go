@@ -16,7 +16,7 @@ type mapState struct {
 	index     index
 	readCache readCache
 	entries   atomic.Int64
-	removed   *removed
+	table     *Table
 
 	// The machine's mutex guards the fields below.
 	memory *memoryAccount
@@ -205,18 +205,24 @@ func (s *mapState) growthOf(e *Entry, key, data []byte) growth {
 func (s *mapState) put(e *Entry, key, data []byte, version uint64, deadline int64) {
 	v := newValue(version, deadline, data)
 	if e == nil {
-		s.insert(alias(key), v)
+		s.record(Stored, s.insert(alias(key), v), v)
 		return
+	}
+	if old := e.value.Load(); len(s.table.logs) > 0 && e.timed && !old.presentAt(s.memory.appliedTime) {
+		s.record(Expired, e, old)
 	}
 	s.replace(e, v)
 	s.deadlines.schedule(e, deadline, s.memory.appliedTime)
+	s.record(Stored, e, v)
 }
 
 // insert adds an entry. The map must not contain the key.
-func (s *mapState) insert(key string, v *Value) {
-	if e := s.create(key, v); e != nil && s.policy != nil {
+func (s *mapState) insert(key string, v *Value) *Entry {
+	e := s.create(key, v)
+	if e != nil && s.policy != nil {
 		s.policy.Add(e)
 	}
+	return e
 }
 
 // restore adds an entry of a snapshot. It returns false and changes nothing if the key exists.
@@ -264,7 +270,7 @@ func (s *mapState) remove(e *Entry) {
 	if s.policy != nil {
 		s.policy.Remove(e)
 	}
-	s.discard(e)
+	s.discard(e, Deleted)
 }
 
 // evict removes the entry of key to free memory. It keeps the entry if the entry was written after
@@ -275,11 +281,12 @@ func (s *mapState) evict(key []byte, version uint64, own []*Entry) bool {
 		return false
 	}
 	s.policy.Evict(e)
-	s.discard(e)
+	s.discard(e, Evicted)
 	return true
 }
 
-func (s *mapState) discard(e *Entry) {
+func (s *mapState) discard(e *Entry, why ChangeKind) {
+	s.record(why, e, e.value.Load())
 	s.retentions.retainRemoved(e)
 	s.memory.removals.add(s.name, e.Hash(), e.value.Load().version)
 	e.value.Store(nil) // must happen before the index forgets the entry, see readCache
@@ -299,6 +306,7 @@ func (s *mapState) discard(e *Entry) {
 // clear removes the cost of all entries from the account. The caller then replaces the mapState.
 // An open view retains all entries and their decoded values.
 func (s *mapState) clear() {
+	s.table.loseChanges(nil)
 	s.retentions.retainAll(s.cost + s.decodedCache.clear(&s.decodedQueue))
 	s.addCost(-s.cost)
 	s.memory.entries -= s.entries.Load()

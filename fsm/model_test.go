@@ -12,6 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/value"
 )
 
 // model is a simple and slow specification of Machine. It uses plain maps and states each rule at
@@ -205,6 +206,9 @@ func (m *model) perform(r request) command.Result {
 			return command.Result{Code: command.ConditionFailed, Version: e.version}
 		}
 	}
+	if r.kind == command.SetManyIfUnchanged {
+		return m.setManyIfUnchanged(mm, r)
+	}
 	if r.kind == command.Drop {
 		m.version++
 		m.removals.add(nameHash(r.target.Name), wholeMap, m.version)
@@ -241,7 +245,12 @@ func (m *model) perform(r request) command.Result {
 			deadline = m.clock + ttl
 		}
 	}
+	if there && r.ttl.Keep && r.kind != command.SetMany && r.kind != command.SetTTL {
+		deadline = e.deadline
+	}
 	switch r.kind {
+	case command.Increment:
+		return m.increment(r, e.value, there)
 	case command.SetIfAbsent, command.SetIfVersion, command.SetIfUnchanged:
 		if version != r.old {
 			return command.Result{Code: command.ConditionFailed, Version: version}
@@ -305,6 +314,48 @@ func (m *model) perform(r request) command.Result {
 		return command.Result{Code: command.Applied}
 	}
 	panic(fmt.Sprintf("kind %d", r.kind))
+}
+
+// increment adds 100 to a uint8.
+func (m *model) increment(r request, old string, there bool) command.Result {
+	sum := uint64(100)
+	switch {
+	case !there:
+	case len(old) == 1 && old[0] <= math.MaxInt8:
+		sum += uint64(old[0])
+	case len(old) == 2 && old[0] == 0xcc:
+		sum += uint64(old[1])
+	default:
+		return command.Result{Code: command.NoInteger}
+	}
+	if sum > math.MaxUint8 {
+		return command.Result{Code: command.Overflow}
+	}
+	encoded, _ := value.Marshal(sum)
+	r.kind, r.value = command.Set, string(encoded)
+	result := m.perform(r)
+	if result.Code == command.Applied {
+		result.Version = sum
+	}
+	return result
+}
+
+func (m *model) setManyIfUnchanged(mm *modelMap, r request) command.Result {
+	all := len(r.pairs)
+	r.kind, r.pairs = command.SetMany, slices.DeleteFunc(slices.Clone(r.pairs), func(p [2]string) bool {
+		if mm != nil {
+			if e, there := mm.entries[p[0]]; there && (e.version > r.since || e.version > r.old && !m.isExpired(e)) {
+				return true
+			}
+		}
+		return m.removals.last(nameHash(r.target.Name), xxhash.Sum64String(p[0])) > r.since
+	})
+	if len(r.pairs) > 0 {
+		if result := m.perform(r); result.Code != command.Applied {
+			return result
+		}
+	}
+	return command.Result{Code: command.Applied, Version: uint64(all - len(r.pairs))}
 }
 
 // machine returns a Machine with the state of the model, like a restored node. It adds the entries
@@ -436,8 +487,13 @@ func (r request) bytes() op {
 		return command.AppendSetIfVersion(nil, r.patience, r.target, r.key, r.old, r.ttl, []byte(r.value))
 	case command.SetIfUnchanged:
 		return command.AppendSetIfUnchanged(nil, r.patience, r.target, r.key, r.old, r.since, r.ttl, []byte(r.value))
-	case command.SetMany:
+	case command.Increment:
+		return command.AppendIncrement(nil, r.patience, r.target, r.key, r.ttl, 8, 100)
+	case command.SetMany, command.SetManyIfUnchanged:
 		dst := command.AppendSetMany(nil, r.patience, r.target, r.ttl, len(r.pairs))
+		if r.kind == command.SetManyIfUnchanged {
+			dst = command.AppendSetManyIfUnchanged(nil, r.patience, r.target, r.old, r.since, r.ttl, len(r.pairs))
+		}
 		for _, p := range r.pairs {
 			dst = command.AppendPair(dst, p[0], []byte(p[1]))
 		}

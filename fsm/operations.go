@@ -24,6 +24,9 @@ func (m *Machine) perform(op *command.Op) command.Result {
 			return result
 		}
 	}
+	if op.Kind == command.SetManyIfUnchanged {
+		return m.setManyIfUnchanged(op)
+	}
 	table := m.table(op.Map)
 	s := table.state.Load()
 	if op.Declared && (s == nil || !s.declared) {
@@ -32,15 +35,17 @@ func (m *Machine) perform(op *command.Op) command.Result {
 	if s == nil {
 		s = m.newMap(op.Type, declaredTTL{}, noLimits)
 		table.setState(s)
+		table.loseChanges(s)
 	}
 	if s.kind != op.Type {
 		return mismatch
 	}
 	s.touch()
-	m.watched.touched = m.watched.touched || table == m.watched.table
 	switch op.Kind {
 	case command.Set, command.SetIfAbsent, command.SetIfVersion, command.SetIfUnchanged:
 		return m.set(s, op)
+	case command.Increment:
+		return m.increment(s, op)
 	case command.SetMany:
 		return m.setMany(s, op)
 	case command.Delete:
@@ -93,7 +98,7 @@ func (m *Machine) liveVersion(e *Entry) uint64 {
 
 func (m *Machine) set(s *mapState, op *command.Op) command.Result {
 	e := s.find(op.Key)
-	if op.Kind != command.Set {
+	if op.Kind != command.Set && op.Kind != command.Increment {
 		// SetIfAbsent has Old == 0, which version for a missing entry.
 		if version := m.liveVersion(e); version != op.OldVersion {
 			return command.Result{Code: command.ConditionFailed, Version: version}
@@ -107,6 +112,9 @@ func (m *Machine) set(s *mapState, op *command.Op) command.Result {
 		return command.Result{Code: code}
 	}
 	result, deadline := m.countWrite(), m.deadline(s, op.TTL)
+	if op.TTL.Keep && m.liveValue(e) != nil {
+		deadline = e.value.Load().deadline
+	}
 	s.put(e, op.Key, op.Value, result.Version, deadline)
 	return result
 }
@@ -128,6 +136,23 @@ func (m *Machine) setMany(s *mapState, op *command.Op) command.Result {
 		})
 	}
 	op.Pairs(func(key, value []byte) { put(s.find(key), key, value) })
+	return result
+}
+
+func (m *Machine) setManyIfUnchanged(op *command.Op) command.Result {
+	all, one := op.Count, command.Op{Map: op.Map, Since: op.Since}
+	op.KeepPairs(func(key []byte) bool {
+		one.Key = key
+		result, changed := m.hasChanged(&one)
+		return !changed && result.Version <= op.OldVersion
+	})
+	result := command.Result{Code: command.Applied}
+	if op.Kind = command.SetMany; op.Count > 0 { // else a map that was dropped must not be created again
+		result = m.perform(op)
+	}
+	if result.Code == command.Applied {
+		result.Version = uint64(all - op.Count)
+	}
 	return result
 }
 

@@ -95,7 +95,7 @@ func (h *history) request() request {
 	kinds := []command.Kind{command.NoOp, command.Set, command.Set, command.Set, command.SetIfAbsent,
 		command.SetIfVersion,
 		command.SetIfVersion, command.SetIfUnchanged, command.SetIfUnchanged, command.SetMany, command.Delete,
-		command.DeleteIfVersion, command.SetTTL, command.SetTTL,
+		command.DeleteIfVersion, command.SetTTL, command.SetTTL, command.Increment, command.SetManyIfUnchanged,
 		command.Clear, command.Drop, command.Declare, command.Barrier}
 	r := request{kind: kinds[h.IntN(len(kinds))]}
 	if r.kind == command.NoOp {
@@ -115,6 +115,7 @@ func (h *history) request() request {
 	}
 	r.target.Declared = r.kind != command.Declare && h.IntN(2) == 0
 	r.key, r.value, r.ttl = h.key(), h.value(), h.ttl()
+	r.ttl.Keep = h.IntN(4) == 0
 	switch r.kind {
 	case command.SetIfVersion, command.DeleteIfVersion, command.SetIfUnchanged:
 		r.old = h.old(r)
@@ -123,7 +124,9 @@ func (h *history) request() request {
 		r.ttl.Explicit = true
 	case command.Declare:
 		r.options = h.options()
-	case command.SetMany:
+	case command.SetMany, command.SetManyIfUnchanged:
+		r.since = h.model.version - min(h.model.version, h.Uint64N(20))
+		r.old = r.since * h.Uint64N(2)
 		for range h.IntN(6) {
 			r.pairs = append(r.pairs, [2]string{h.key(), h.value()})
 		}

@@ -123,7 +123,9 @@ func TestStaleDecodedValueIsNotReturned(t *testing.T) {
 // A SetMany that contains a key twice writes two values with the same version. A decoded value
 // belongs to only one of them.
 func TestDecodedValueIsMatchedByPointerNotVersion(t *testing.T) {
-	s := New(nil).newMap(0, declaredTTL{}, noLimits)
+	m := New(nil)
+	s := m.newMap(0, declaredTTL{}, noLimits)
+	m.Table("").setState(s)
 	s.put(nil, []byte("k"), []byte("first"), 7, 0)
 	e, _ := s.index.get(s.index.hash("k"), "k")
 	first := e.value.Load()

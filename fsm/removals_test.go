@@ -75,8 +75,8 @@ func TestLastChange(t *testing.T) {
 	r.do(1, set("k", "v", noTTL), set("l", "v", noTTL), del("missing"), set("l", "w", noTTL))
 	table := r.Table(sessions.Name)
 	for key, want := range map[string]uint64{"k": 1, "l": 4, "missing": 3, "never": 0} {
-		if changed, now := table.LastChange(key); changed != want || now != 4 {
-			t.Errorf("%q was changed at version %d of %d, want %d of 4", key, changed, now, want)
+		if s := table.Key(key); s.Changed != want || s.Now != 4 {
+			t.Errorf("%q was changed at version %d of %d, want %d of 4", key, s.Changed, s.Now, want)
 		}
 	}
 }

@@ -111,7 +111,7 @@ func (v *victims) evictNext(m *Machine, s *mapState, own []*Entry) bool {
 	for s.victimRuns.first != 0 {
 		r := &v.runs[s.victimRuns.first-1]
 		if r.evictNext(m, own) {
-			s.removed.limited.Add(1)
+			s.table.removed.limited.Add(1)
 			return true
 		}
 		s.victimRuns.first = r.next
@@ -127,7 +127,7 @@ func (r *victimRun) evictNext(m *Machine, own []*Entry) bool {
 		}
 		if r.state.evict(key, version, own) {
 			m.evictions.Add(1)
-			r.state.removed.evicted.Add(1)
+			r.state.table.removed.evicted.Add(1)
 			return true
 		}
 	}

@@ -59,9 +59,9 @@ func (m *Machine) AbortViews(err error) (whole bool) {
 	return whole
 }
 
-// Retains reports whether an open view retains entries.
+// Retains reports whether an open view or a log of changes retains entries.
 func (m *Machine) Retains() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.views.retainedBytes() > 0
+	return m.views.retainedBytes()+m.logs.bytes > 0
 }

@@ -71,6 +71,8 @@ type Map struct {
 	MaxEntries int
 	MaxBytes   int64
 	Policy     string
+	// MaxIdle and RefreshAfter are the options with which this process has opened the map. 0: none.
+	MaxIdle, RefreshAfter time.Duration
 	// Hits and Misses count the reads on all nodes, since their processes began.
 	Hits, Misses uint64
 	// Evictions and Expirations count the entries that the cache has removed.

@@ -9,13 +9,8 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-const (
-	// lifetime is how long a user stays logged in without a request.
-	lifetime = 30 * time.Minute
-	// renewal is the remaining time below which a request renews a session. Each renewal is a
-	// write, so not every request should cause one.
-	renewal = lifetime * 9 / 10
-)
+// lifetime is how long a user stays logged in without a request.
+const lifetime = 30 * time.Minute
 
 // Session is the state of a user who is logged in. The cache encodes only exported fields.
 type Session struct {
@@ -34,7 +29,7 @@ type sessions struct {
 }
 
 func newSessions(cache *imdgo.Cache) (*sessions, error) {
-	byToken, err := imdgo.OpenPartitioned[string, Session](cache, "sessions", imdgo.TTL(lifetime))
+	byToken, err := imdgo.OpenPartitioned[string, Session](cache, "sessions", imdgo.MaxIdle(lifetime))
 	return &sessions{byToken}, err
 }
 
@@ -44,35 +39,25 @@ func (s *sessions) logIn(ctx context.Context, user string) (token string, err er
 	return token, s.byToken.Set(ctx, token, Session{User: user, Since: time.Now()})
 }
 
-// find returns the session of a token. It renews the session after some time.
+// find returns the session of a token. Each use keeps the session alive.
 func (s *sessions) find(ctx context.Context, token string) (Session, error) {
-	e, err := s.byToken.Read(ctx, token)
+	session, err := s.byToken.Get(ctx, token)
 	if errors.Is(err, imdgo.ErrNotFound) {
 		return Session{}, errLoggedOut
 	}
-	if err == nil && time.Until(e.ExpiresAt) < renewal {
-		_, err = s.byToken.Expire(ctx, token, lifetime)
-	}
-	return e.Value, err
+	return session, err
 }
 
 // buy puts an item into the user's cart. If the user clicks twice, two instances can change the
-// same session at once. SetIfVersion stores a change only if the session still has the version that
-// was read, so no item is lost.
+// same session at once. Update changes it in one step, so no item is lost.
 func (s *sessions) buy(ctx context.Context, token, item string) (Session, error) {
-	for {
-		e, err := s.byToken.Read(ctx, token)
-		if errors.Is(err, imdgo.ErrNotFound) {
-			return Session{}, errLoggedOut
-		} else if err != nil {
-			return Session{}, err
+	return s.byToken.Update(ctx, token, func(session Session, found bool) (Session, error) {
+		if !found {
+			return session, errLoggedOut
 		}
-		e.Value.Cart = append(e.Value.Cart, item)
-		_, stored, err := s.byToken.SetIfVersion(ctx, token, e.Version, e.Value)
-		if stored || err != nil {
-			return e.Value, err
-		}
-	}
+		session.Cart = append(session.Cart, item)
+		return session, nil
+	})
 }
 
 // logOut ends a session on all instances.

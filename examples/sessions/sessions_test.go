@@ -89,9 +89,11 @@ func TestSessionsEnd(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(lifetime - time.Minute)
-		if _, err := s.find(t.Context(), token); err != nil {
-			t.Fatal(err)
+		for range 2 {
+			time.Sleep(lifetime - time.Minute)
+			if _, err := s.find(t.Context(), token); err != nil {
+				t.Fatal(err)
+			}
 		}
 		time.Sleep(lifetime + time.Minute)
 		if _, err := s.find(t.Context(), token); !errors.Is(err, errLoggedOut) {

@@ -59,6 +59,22 @@ func AppendSetMany(dst []byte, timeout uint64, m Target, ttl TTL, n int) []byte 
 	return binary.AppendUvarint(dst, uint64(n))
 }
 
+// AppendSetManyIfUnchanged is AppendSetMany for a SetManyIfUnchanged.
+func AppendSetManyIfUnchanged(dst []byte, timeout uint64, m Target, old, since uint64, ttl TTL, n int) []byte {
+	dst = appendHead(dst, SetManyIfUnchanged, timeout, m)
+	dst = binary.AppendUvarint(dst, old)
+	dst = binary.AppendUvarint(dst, since)
+	dst = appendTTL(dst, ttl)
+	return binary.AppendUvarint(dst, uint64(n))
+}
+
+// AppendIncrement appends an Increment.
+func AppendIncrement(dst []byte, timeout uint64, m Target, key string, ttl TTL, integer uint8, delta uint64) []byte {
+	dst = appendHead(dst, Increment, timeout, m)
+	dst = appendTTL(codec.AppendBytes(dst, key), ttl)
+	return binary.AppendVarint(append(dst, integer), int64(delta))
+}
+
 // AppendPair appends one pair of a SetMany.
 func AppendPair(dst []byte, key string, value []byte) []byte {
 	return codec.AppendBytes(codec.AppendBytes(dst, key), value)
@@ -140,9 +156,12 @@ func appendHead(dst []byte, k Kind, timeout uint64, m Target) []byte {
 }
 
 func appendTTL(dst []byte, ttl TTL) []byte {
-	var explicit byte
+	var flags byte
 	if ttl.Explicit {
-		explicit = 1
+		flags |= explicitTTL
 	}
-	return binary.AppendUvarint(append(dst, explicit), uint64(ttl.Nanoseconds))
+	if ttl.Keep {
+		flags |= keptTTL
+	}
+	return binary.AppendUvarint(append(dst, flags), uint64(ttl.Nanoseconds))
 }

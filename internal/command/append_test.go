@@ -37,7 +37,8 @@ func roundTrip(t *testing.T, want operation) {
 
 func kindName(k Kind) string {
 	return [...]string{"NoOp", "Set", "SetIfAbsent", "SetIfVersion", "SetMany", "Delete",
-		"DeleteIfVersion", "SetTTL", "Clear", "Declare", "Barrier", "Drop", "SetIfUnchanged", "Checksum"}[k]
+		"DeleteIfVersion", "SetTTL", "Clear", "Declare", "Barrier", "Drop", "SetIfUnchanged", "Checksum",
+		"Increment", "SetManyIfUnchanged"}[k]
 }
 
 func TestEveryKindHasRoundTripTest(t *testing.T) {
@@ -54,13 +55,14 @@ func TestEveryKindHasRoundTripTest(t *testing.T) {
 
 func TestLogNumbersDoNotChange(t *testing.T) {
 	kinds := []Kind{NoOp, Set, SetIfAbsent, SetIfVersion, SetMany, Delete, DeleteIfVersion, SetTTL, Clear, Declare,
-		Barrier, Drop, SetIfUnchanged, Checksum}
+		Barrier, Drop, SetIfUnchanged, Checksum, Increment, SetManyIfUnchanged}
 	for i, k := range kinds {
 		if int(k) != i {
 			t.Errorf("kind %s has the number %d, want %d", kindName(k), k, i)
 		}
 	}
-	for i, c := range []Code{Applied, ConditionFailed, TooLate, MapMismatch, Retry, NoRoom, TooLarge, NotDeclared} {
+	for i, c := range []Code{Applied, ConditionFailed, TooLate, MapMismatch, Retry, NoRoom, TooLarge, NotDeclared,
+		NoInteger, Overflow} {
 		if int(c) != i+1 {
 			t.Errorf("code has the number %d, want %d", c, i+1)
 		}

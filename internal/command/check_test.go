@@ -54,7 +54,7 @@ func TestCheckAcceptsBatchWithinLimits(t *testing.T) {
 
 func TestCheckRejectsBatchBeyondLimits(t *testing.T) {
 	head := len(set(1, 0).append(nil)) + 3
-	negative := operation{kind: SetTTL, key: "k", ttl: TTL{-1, true}}
+	negative := operation{kind: SetTTL, key: "k", ttl: TTL{-1, true, false}}
 	for name, p := range map[string]Batch{
 		"key too long": batchOf(set(MaxKey+1, 1)),
 		"key of SetMany too long": batchOf(operation{
@@ -155,7 +155,7 @@ func TestUnknownFormatIsMalformed(t *testing.T) {
 	for name, ops := range map[string][]byte{
 		"unknown kind":        {byte(numKinds), 0, 0, 0},
 		"kind 255":            {255, 0},
-		"unknown ttl":         {byte(Set), 0, 0, 0, 0, 2, 0, 0},
+		"unknown ttl":         {byte(Set), 0, 0, 0, 0, 4, 0, 0},
 		"option 0":            {byte(Declare), 0, 0, 0, 1, 0, 0},
 		"unknown option":      {byte(Declare), 0, 0, 0, 1, byte(numFields), 0},
 		"unknown policy":      {byte(Declare), 0, 0, 0, 1, byte(FieldPolicy), byte(numPolicies)},

@@ -18,6 +18,8 @@
 //	set-if-unchanged       map key old since ttl value
 //	delete-if-version      map key old
 //	set-many               map ttl count (key value)*
+//	set-many-if-unchanged  map old since ttl count (key value)*
+//	increment              map key ttl integer delta
 //	delete                 map count key*
 //	set-ttl                map key ttl
 //	clear                  map
@@ -25,12 +27,12 @@
 //	barrier, checksum, no-op
 //
 //	map = type name, key = bytes, value = bytes, name = bytes
-//	ttl = explicit nanoseconds
+//	ttl = flags nanoseconds
 //
-// format, kind, type and explicit take one byte each. origin takes eight bytes, big endian. bytes
-// are a length followed by the data. wallTime is a signed varint; all other numbers are unsigned
-// varints. The first byte is the format, so that a release can read the entries of the release
-// before it.
+// format, kind, type, flags and integer take one byte each. origin takes eight bytes, big endian.
+// bytes are a length followed by the data. wallTime and delta are signed varints; all other numbers
+// are unsigned varints. The first byte is the format, so that a release can read the entries of the
+// release before it.
 //
 // A batch holds operations of one node. Their sequence numbers are consecutive and start at first.
 // firstPending is the lowest sequence number whose caller still waits for a result. The deadline

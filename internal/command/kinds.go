@@ -32,6 +32,12 @@ const (
 	// Checksum changes nothing. Every node hashes its state, and the result has the hash in place
 	// of a version. So all nodes can be compared at one moment, also while others write.
 	Checksum
+	// Increment adds to an integer. The result has the sum in place of a version.
+	Increment
+	// SetManyIfUnchanged is a SetMany of values that were found before. It leaves out each key that
+	// was written or removed since the version [Op].Since, or has an entry with a version above
+	// [Op].OldVersion. The result has the number of these keys in place of a version.
+	SetManyIfUnchanged
 
 	numKinds
 )
@@ -59,7 +65,15 @@ type TTL struct {
 	// Explicit reports whether the caller set this TTL. Otherwise the default TTL of the map takes
 	// precedence.
 	Explicit bool
+	// Keep means that an entry which exists keeps its deadline. Operations on many keys ignore it.
+	Keep bool
 }
+
+// The flags of a TTL in the log.
+const (
+	explicitTTL = 1 << iota
+	keptTTL
+)
 
 // Field is the number of a map option in a Declare operation. Only append new ones.
 type Field uint8
@@ -122,6 +136,10 @@ const (
 	// NotDeclared means that the map does not exist, and that the operation requires its options,
 	// see [Target].
 	NotDeclared
+	// NoInteger means that an Increment has found another kind of value.
+	NoInteger
+	// Overflow means that the sum of an Increment does not fit into its type.
+	Overflow
 
 	numCodes
 )

@@ -19,7 +19,9 @@ type Op struct {
 	TTL        TTL
 	OldVersion uint64
 	Since      uint64
-	Count      int // number of pairs, keys or options in list
+	Integer    uint8  // the type of an Increment, see value.Integer
+	Delta      uint64 // in two's complement
+	Count      int    // number of pairs, keys or options in list
 
 	list []byte
 }
@@ -79,7 +81,14 @@ func readBody(c *codec.Reader, op *Op) {
 	case SetTTL:
 		op.Key = c.Bytes("key", MaxKey)
 		op.TTL = TTL{Nanoseconds: c.Int63("TTL"), Explicit: true}
-	case SetMany:
+	case Increment:
+		op.Key = c.Bytes("key", MaxKey)
+		op.TTL = readTTL(c)
+		op.Integer, op.Delta = c.Byte("integer type"), uint64(c.Varint("delta"))
+	case SetMany, SetManyIfUnchanged:
+		if op.Kind == SetManyIfUnchanged {
+			op.OldVersion, op.Since = c.Uvarint("old version"), c.Uvarint("version since when")
+		}
 		op.TTL = readTTL(c)
 		readList(c, op, 2)
 	case Delete:
@@ -99,7 +108,7 @@ func readList(c *codec.Reader, op *Op, minSize int) {
 	op.list = c.Rest
 	for n := op.Count; n > 0 && c.Err == nil; n-- {
 		switch op.Kind {
-		case SetMany:
+		case SetMany, SetManyIfUnchanged:
 			c.Bytes("key", MaxKey)
 			c.Bytes("value", MaxOp)
 		case Delete:
@@ -129,6 +138,17 @@ func (op *Op) Pairs(f func(key, value []byte)) {
 	}
 }
 
+// KeepPairs removes the pairs whose keys keep does not accept. It leaves the log entry as it is.
+func (op *Op) KeepPairs(keep func(key []byte) bool) {
+	list, count := []byte(nil), 0
+	op.Pairs(func(key, value []byte) {
+		if keep(key) {
+			list, count = codec.AppendBytes(codec.AppendBytes(list, key), value), count+1
+		}
+	})
+	op.list, op.Count = list, count
+}
+
 // Keys calls f for each key of a Delete.
 func (op *Op) Keys(f func(key []byte)) {
 	c := codec.Reader{Rest: op.list}
@@ -147,9 +167,9 @@ func (op *Op) Options(f func(Option)) {
 }
 
 func readTTL(c *codec.Reader) TTL {
-	explicit := c.Byte("TTL type")
-	if explicit > 1 {
+	flags := c.Byte("TTL type")
+	if flags > explicitTTL|keptTTL {
 		c.Fail("TTL type")
 	}
-	return TTL{Nanoseconds: c.Int63("TTL"), Explicit: explicit == 1}
+	return TTL{Nanoseconds: c.Int63("TTL"), Explicit: flags&explicitTTL != 0, Keep: flags&keptTTL != 0}
 }

@@ -18,6 +18,8 @@ type operation struct {
 	ttl        TTL
 	oldVersion uint64
 	since      uint64
+	integer    uint8
+	delta      uint64
 	pairs      [][2]string
 	keys       []string
 	options    []Option
@@ -31,8 +33,14 @@ func (o operation) append(dst []byte) []byte {
 		return AppendSetIfVersion(dst, o.timeout, o.target, o.key, o.oldVersion, o.ttl, []byte(o.value))
 	case SetIfUnchanged:
 		return AppendSetIfUnchanged(dst, o.timeout, o.target, o.key, o.oldVersion, o.since, o.ttl, []byte(o.value))
-	case SetMany:
-		dst = AppendSetMany(dst, o.timeout, o.target, o.ttl, len(o.pairs))
+	case Increment:
+		return AppendIncrement(dst, o.timeout, o.target, o.key, o.ttl, o.integer, o.delta)
+	case SetMany, SetManyIfUnchanged:
+		if o.kind == SetMany {
+			dst = AppendSetMany(dst, o.timeout, o.target, o.ttl, len(o.pairs))
+		} else {
+			dst = AppendSetManyIfUnchanged(dst, o.timeout, o.target, o.oldVersion, o.since, o.ttl, len(o.pairs))
+		}
 		for _, p := range o.pairs {
 			dst = AppendPair(dst, p[0], []byte(p[1]))
 		}
@@ -61,9 +69,10 @@ func (o operation) append(dst []byte) []byte {
 // operationOf converts a decoded operation.
 func operationOf(op *Op) operation {
 	o := operation{kind: op.Kind, timeout: op.Timeout, target: Target{op.Type, string(op.Map), op.Declared},
-		key: string(op.Key), value: string(op.Value), ttl: op.TTL, oldVersion: op.OldVersion, since: op.Since}
+		key: string(op.Key), value: string(op.Value), ttl: op.TTL, oldVersion: op.OldVersion, since: op.Since,
+		integer: op.Integer, delta: op.Delta}
 	switch op.Kind {
-	case SetMany:
+	case SetMany, SetManyIfUnchanged:
 		op.Pairs(func(k, v []byte) { o.pairs = append(o.pairs, [2]string{string(k), string(v)}) })
 	case Delete:
 		op.Keys(func(k []byte) { o.keys = append(o.keys, string(k)) })
@@ -77,7 +86,7 @@ func operationOf(op *Op) operation {
 func everyKind() []operation {
 	m := Target{Type: NewMapType(3, 2), Name: "sessions"}
 	declared := Target{Type: NewMapType(3, 2), Name: "sessions", Declared: true}
-	hour := TTL{3600e9, true}
+	hour := TTL{3600e9, true, false}
 	return []operation{
 		{kind: NoOp},
 		{kind: Set, timeout: 5000, target: m, key: "k", value: "v", ttl: hour},
@@ -86,18 +95,20 @@ func everyKind() []operation {
 			Type: 0xff,
 			Name: strings.Repeat("n", MaxName),
 		},
-			key: strings.Repeat("k", MaxKey), value: "v", ttl: TTL{math.MaxInt64, false}},
-		{kind: SetIfAbsent, timeout: 1, target: m, key: "k", value: "v", ttl: TTL{60e9, false}},
+			key: strings.Repeat("k", MaxKey), value: "v", ttl: TTL{math.MaxInt64, false, false}},
+		{kind: SetIfAbsent, timeout: 1, target: m, key: "k", value: "v", ttl: TTL{60e9, false, false}},
 		{kind: SetIfVersion, timeout: 2, target: m, key: "k", oldVersion: math.MaxUint64, value: "w", ttl: hour},
 		{kind: SetIfUnchanged, timeout: 2, target: m, key: "k", oldVersion: 5, since: math.MaxUint64, value: "w",
 			ttl: hour},
 		{kind: SetMany, timeout: 3, target: m, ttl: hour, pairs: [][2]string{{"a", "1"}, {"", ""}, {"b", "2"}}},
 		{kind: SetMany, target: m},
+		{kind: SetManyIfUnchanged, target: m, since: math.MaxUint64, ttl: hour, pairs: [][2]string{{"a", "1"}}},
+		{kind: Increment, target: m, key: "k", ttl: TTL{1, true, true}, integer: 0xc0, delta: 1 << 63},
 		{kind: Delete, timeout: 4, target: m, keys: []string{"a", "", "b"}},
 		{kind: Delete, target: m},
 		{kind: DeleteIfVersion, timeout: 5, target: m, key: "k", oldVersion: 7},
 		{kind: SetTTL, timeout: 6, target: m, key: "k", ttl: hour},
-		{kind: SetTTL, target: m, key: "k", ttl: TTL{0, true}},
+		{kind: SetTTL, target: m, key: "k", ttl: TTL{0, true, false}},
 		{kind: Clear, timeout: 7, target: m},
 		{kind: Set, timeout: 7, target: declared, key: "k", value: "v"},
 		{kind: Drop, timeout: 7, target: Target{Name: "sessions"}},
@@ -122,7 +133,7 @@ func randomOperation(r *rand.Rand) operation {
 		return o
 	}
 	o.target.Type, o.target.Declared = MapType(r.UintN(256)), kind != Declare && r.IntN(2) == 0
-	ttl := TTL{int64(randomNumber(r) & math.MaxInt64), r.IntN(2) == 0}
+	ttl := TTL{int64(randomNumber(r) & math.MaxInt64), r.IntN(2) == 0, r.IntN(2) == 0}
 	switch kind {
 	case Set, SetIfAbsent:
 		o.key, o.value, o.ttl = randomText(r, 100), randomText(r, 1000), ttl
@@ -134,9 +145,13 @@ func randomOperation(r *rand.Rand) operation {
 	case DeleteIfVersion:
 		o.key, o.oldVersion = randomText(r, 100), randomNumber(r)
 	case SetTTL:
-		o.key, o.ttl = randomText(r, 100), TTL{ttl.Nanoseconds, true}
-	case SetMany:
-		o.ttl = ttl
+		o.key, o.ttl = randomText(r, 100), TTL{ttl.Nanoseconds, true, false}
+	case Increment:
+		o.key, o.ttl, o.integer, o.delta = randomText(r, 100), ttl, uint8(r.Uint32()), randomNumber(r)
+	case SetMany, SetManyIfUnchanged:
+		if o.ttl = ttl; kind == SetManyIfUnchanged {
+			o.oldVersion, o.since = randomNumber(r), randomNumber(r)
+		}
 		for range r.IntN(5) {
 			o.pairs = append(o.pairs, [2]string{randomText(r, 20), randomText(r, 200)})
 		}

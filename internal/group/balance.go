@@ -81,7 +81,7 @@ func (m *stateMachine) awaitSnapshot(bytes int) {
 	defer func() { m.measure.SnapshotWritten.Add(int64(time.Since(began))) }()
 	for time.Since(began) < maxSnapshotWait && m.ctx.Err() == nil {
 		b := m.currentBalance()
-		if b.Retained == 0 || b.Budget-b.Accounted >= need {
+		if b.Retained == b.Changes || b.Budget-b.Accounted+b.Changes >= need {
 			return
 		}
 		wait.Pause(m.ctx, snapshotPause)
@@ -94,15 +94,15 @@ func (m *stateMachine) currentBalance() Balance {
 	return m.balance()
 }
 
-// keepWithinBudget ends views of the state if the values that they retain do not fit any more:
-// first those of users, then the snapshot or the transfer that is under way. The caller holds mu,
-// so nobody sees a balance above the budget.
+// keepWithinBudget frees retained values if they do not fit any more: first the changes for
+// watchers, then the views of users, then the snapshot or the transfer that is under way. The
+// caller holds mu, so nobody sees a balance above the budget.
 func (m *stateMachine) keepWithinBudget() {
 	for m.state.Retains() {
 		if b := m.balance(); b.Accounted <= b.Budget {
 			return
 		}
-		if m.state.AbortViews(errRetainsTooMuch) {
+		if !m.state.DropChanges() && m.state.AbortViews(errRetainsTooMuch) {
 			m.endTransfer()
 		}
 	}

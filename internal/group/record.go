@@ -28,6 +28,9 @@ func (g *Group) Record(name string, ttl command.TTL) *Record {
 // Record returns a record of the replica's group, which has no deadline.
 func (r *Replica) Record(name string) *Record { return r.group.Record(name, command.TTL{}) }
 
+// Watch returns a channel that has a token when the value may have changed.
+func (r *Record) Watch() <-chan struct{} { return r.table.Watch(r.target.Type).Changed }
+
 // Load returns the value as this node knows it, with its version. The version is 0 if there is no
 // value.
 func (r *Record) Load() (b []byte, version uint64) {

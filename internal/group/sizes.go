@@ -17,6 +17,10 @@ const (
 	// share. The share has room for the last applied entry, for the entry that is being replicated,
 	// and for the values that a transfer of the state retains.
 	limitsPerShare = 3
+	// changesPart is the part of a memory budget that the changes of watched maps may take, if the
+	// other parts leave room. minChanges is its minimum in bytes.
+	changesPart = 64
+	minChanges  = 256 << 10
 
 	// MinBudget is the minimum of a memory budget, in bytes.
 	MinBudget = 1 << 20

@@ -64,6 +64,16 @@ var _ func(*imdgo.Cache, string, ...imdgo.MapOption) (*aMap, error) = imdgo.Open
 var _ func(*aMap, string) (int, bool) = (*aMap).Get
 var _ func(*aMap, context.Context, string, ...imdgo.ReadOption) (imdgo.Entry[int], error) = (*aMap).Read
 var _ func(*aMap, context.Context, string, aLoad, ...imdgo.WriteOption) (int, error) = (*aMap).GetOrLoad
+var _ func(*aMap, context.Context, []string, func(context.Context, []string) (map[string]int, error),
+	...imdgo.WriteOption) (map[string]int, error) = (*aMap).GetOrLoadMany
+var _ func(*aMap, context.Context, string, func(int, bool) (int, error),
+	...imdgo.WriteOption) (int, error) = (*aMap).Update
+var _ func(*aMap, context.Context, string, int, ...imdgo.WriteOption) (int, error) = (*aMap).Increment
+var _ func(*aMap, context.Context, ...string) iter.Seq2[[]imdgo.Change[string, int], error] = (*aMap).Watch
+var _ = imdgo.Change[string, int]{Kind: imdgo.ChangeKind(0), Key: "", Value: 0, Version: imdgo.Version(0)}
+var _ = []fmt.Stringer{imdgo.EntrySet, imdgo.EntryDeleted, imdgo.EntryExpired, imdgo.EntryEvicted}
+var _ = []imdgo.MapOption{imdgo.MaxIdle(time.Hour), imdgo.RefreshAfter(time.Hour)}
+var _ error = imdgo.DeleteEntry
 var _ func(*aMap, context.Context, string, int, ...imdgo.WriteOption) error = (*aMap).Set
 var _ func(*aMap, context.Context, map[string]int, ...imdgo.WriteOption) error = (*aMap).SetMany
 var _ func(*aMap, context.Context, string, int, ...imdgo.WriteOption) (imdgo.Version, bool, error) = (*aMap).SetIfAbsent
@@ -141,6 +151,11 @@ var _ func(*aPartMap, context.Context, ...string) (map[string]int, error) = (*aP
 var _ func(*aPartMap, context.Context, string, ...imdgo.ReadOption) (imdgo.Entry[int], error) = (*aPartMap).Read
 var _ func(*aPartMap, context.Context, string) (time.Duration, error) = (*aPartMap).TTL
 var _ func(*aPartMap, context.Context, string, aLoad, ...imdgo.WriteOption) (int, error) = (*aPartMap).GetOrLoad
+var _ func(*aPartMap, context.Context, []string, func(context.Context, []string) (map[string]int, error),
+	...imdgo.WriteOption) (map[string]int, error) = (*aPartMap).GetOrLoadMany
+var _ func(*aPartMap, context.Context, string, func(int, bool) (int, error),
+	...imdgo.WriteOption) (int, error) = (*aPartMap).Update
+var _ func(*aPartMap, context.Context, string, int, ...imdgo.WriteOption) (int, error) = (*aPartMap).Increment
 var _ func(*aPartMap, context.Context, string, int, ...aWriteOpt) error = (*aPartMap).Set
 var _ func(*aPartMap, context.Context, map[string]int, ...aWriteOpt) error = (*aPartMap).SetMany
 var _ func(*aPartMap, context.Context, string, int, ...aWriteOpt) (aVersion, bool, error) = (*aPartMap).SetIfAbsent

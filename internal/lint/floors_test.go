@@ -41,12 +41,14 @@ var floors = map[string]int{
 
 	"internal/cluster": 5,
 
+	"internal/claims": 4,
 	"internal/roster": 4,
 
 	"internal/group": 3,
 	"monitor":        3,
 
 	"forward":           2,
+	"internal/changes":  2,
 	"internal/proposer": 2,
 	"internal/raftrpc":  2,
 

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 )
@@ -39,3 +40,14 @@ func (n *Node) partitionsPath() string {
 
 // Partitions returns the node's part in the partitioned maps.
 func (n *Node) Partitions() *partition.Partitions { return n.parts.Partitions }
+
+// group returns the group with a number, nil if there is none.
+func (n *Node) group(number uint16) *group.Group {
+	if number == 0 {
+		return n.home
+	}
+	if all := n.parts.All(); int(number) <= len(all) {
+		return all[number-1].Group
+	}
+	return nil
+}

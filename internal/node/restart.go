@@ -92,6 +92,9 @@ func (n *Node) logFailure() {
 // Fail stops the node because of a panic.
 func (n *Node) Fail(err error) { n.fail(err) }
 
+// Running returns a context that ends if the node stops because of a fault.
+func (n *Node) Running() context.Context { return n.failure }
+
 // Failure returns ErrClosed with the reason if the node has stopped because of a fault.
 func (n *Node) Failure() error {
 	if n.failure.Err() == nil {

@@ -114,19 +114,21 @@ type Series struct {
 
 // Map is a map with its options. 0 means none.
 type Map struct {
-	Name        string `json:"name"`
-	NameEscaped string `json:"name_escaped,omitempty"` // if Escape changes the name
-	Keys        string `json:"keys"`
-	Values      string `json:"values"`
-	Partitioned bool   `json:"partitioned"`
-	Entries     int    `json:"entries"`
-	Bytes       int64  `json:"bytes"`
-	TTL         int64  `json:"ttl_ms"`
-	MaxEntries  int64  `json:"max_entries"`
-	MaxBytes    int64  `json:"max_bytes"`
-	Policy      string `json:"policy"`
-	Hits        uint64 `json:"hits"`
-	Misses      uint64 `json:"misses"`
-	Evictions   uint64 `json:"evictions"`
-	Expirations uint64 `json:"expirations"`
+	Name         string `json:"name"`
+	NameEscaped  string `json:"name_escaped,omitempty"` // if Escape changes the name
+	Keys         string `json:"keys"`
+	Values       string `json:"values"`
+	Partitioned  bool   `json:"partitioned"`
+	Entries      int    `json:"entries"`
+	Bytes        int64  `json:"bytes"`
+	TTL          int64  `json:"ttl_ms"`
+	MaxIdle      int64  `json:"max_idle_ms"`
+	RefreshAfter int64  `json:"refresh_after_ms"`
+	MaxEntries   int64  `json:"max_entries"`
+	MaxBytes     int64  `json:"max_bytes"`
+	Policy       string `json:"policy"`
+	Hits         uint64 `json:"hits"`
+	Misses       uint64 `json:"misses"`
+	Evictions    uint64 `json:"evictions"`
+	Expirations  uint64 `json:"expirations"`
 }

@@ -3,7 +3,6 @@ package partition
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/codec"
@@ -137,47 +136,4 @@ func (p *Partition) page(q *scan) (*group.Page, error) {
 		}
 	}
 	return &page, nil
-}
-
-// load answers a question about a missing value, if this node leads the partition.
-func (p *Partition) load(ctx context.Context, q *Load) (s LoadState, err error) {
-	r := p.Replica()
-	if r == nil || !r.IsLeader() {
-		return s, errNotLeader
-	}
-	switch q.Step {
-	case LoadEnd:
-		p.loads.end(q)
-		return s, nil
-	case LoadRenew:
-		p.loads.take(q)
-		return s, nil
-	case LoadClaim:
-		if s.Failed = p.loads.hasFailed(q); s.Failed {
-			break
-		}
-		if ended := p.loads.take(q); ended != nil {
-			began := time.Now()
-			ctx, cancel := context.WithTimeout(ctx, maxClaim)
-			defer cancel()
-			select {
-			case <-ended:
-			case <-ctx.Done():
-			}
-			q.Waited += time.Since(began)
-			s.Failed = p.loads.hasFailed(q)
-		} else {
-			s.Claimed = true
-		}
-	}
-	t := p.Table(q.Map)
-	s.Changed, s.Now = t.LastChange(q.Key) // before the lookup, so a later value counts as a change
-	_, v := t.Lookup(q.Type, q.Key)
-	s.Found = v != nil && !p.Passed(v.Deadline())
-	_, s.Index = p.Seen()
-	if s.Found && s.Claimed {
-		s.Claimed = false
-		p.loads.end(q)
-	}
-	return s, nil
 }

@@ -30,8 +30,8 @@ const (
 	askWhole   // you are the home leader: do all partitions have all of their copies?
 	askAbandon // a node shall not receive a partition any more: you are that node, or you lead
 	askLeave   // you are the home leader: this node is about to close, see Partitions.leave
-	askLoad    // you lead: a value is missing, see Load
-	askPage    // you have a copy: send some entries of a map
+	_
+	askPage // you have a copy: send some entries of a map
 )
 
 // request asks a node about some partitions.
@@ -39,7 +39,6 @@ type request struct {
 	Ask    ask
 	Copies int // of askOpen
 	Items  []item
-	Load   Load  // of askLoad
 	Scan   *scan // of askPage
 }
 
@@ -57,7 +56,6 @@ type response struct {
 	Only        int    // of askLeave: the number of partitions that the staying nodes could not go on with
 	Missing     string // of askWhole: what is missing, "" if nothing is
 	Items       []answer
-	Load        LoadState   // of askLoad
 	Page        *group.Page // of askPage
 }
 
@@ -69,10 +67,8 @@ type answer struct {
 	Report  placement.Report // of askHalt
 }
 
-// bound makes a request of another node safe to use. It returns false if that node cannot have sent
-// the request.
+// bound returns false if another node cannot have sent a request.
 func (q *request) bound(from link.Sender) bool {
-	q.Load.Node = from.From
 	// no node closes in the name of another one
 	return q.Ask != askLeave || slices.ContainsFunc(q.Items,
 		func(it item) bool { return len(it.Nodes) == 1 && serverOf(it.Nodes[0]) == from.ID() })

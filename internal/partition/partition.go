@@ -25,7 +25,6 @@ type Partition struct {
 	newest atomic.Pointer[row] // the newest row that this node has followed; nil: none yet
 	hint   atomic.Uint32       // the place among the voters of the next one to ask
 	asking atomic.Pointer[asking]
-	loads  loads
 	demand demand
 	tables sync.Map    // from the names of maps to their tables
 	holds  atomic.Bool // this node has a whole copy, or begins a generation with it

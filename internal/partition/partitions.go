@@ -7,7 +7,6 @@
 //	table.go       the placement table, which says who holds which partition
 //	look.go        what the home leader sees at one moment, and how it treats slow nodes
 //	leaving.go     which nodes are about to close, and which looks have finished
-//	loads.go       which node loads a missing value
 //	messages.go    the requests between nodes
 //	partitions.go  all partitions
 //	partition.go   one partition, as this node sees it

@@ -26,23 +26,37 @@ func (p *Partition) Fetch(ctx context.Context, l group.Lookup, key string, index
 }
 
 // Read returns the entries under several keys: from this node's copies where they are recent
-// enough, else from other nodes. count is the number of partitions that the caller knows.
-func (p *Partitions) Read(ctx context.Context, l group.Lookup, count int,
-	questions []Question) (found []group.Entry, err error) {
-	defer forward.Catch(p.cfg.Fail, &err)
+// enough, else from other nodes. count is the number of partitions that the caller knows. After an
+// error, the result has the entries that have arrived.
+func (p *Partitions) Read(ctx context.Context, l group.Lookup, count int, questions []Question) ([]group.Entry, error) {
 	all := p.All()
 	if len(all) != count {
 		return nil, errOtherCount
 	}
+	for i, q := range questions {
+		questions[i].part = all[q.Partition]
+	}
+	return p.read(ctx, l, questions)
+}
+
+// ReadMany is [Partitions.Read] for keys of this partition. The result has an element for each key.
+func (p *Partition) ReadMany(ctx context.Context, l group.Lookup, keys []string) ([]group.Entry, error) {
+	questions := make([]Question, len(keys))
+	for i, key := range keys {
+		questions[i] = Question{Partition: int(p.number - 1), Key: key, part: p}
+	}
+	return p.of.read(ctx, l, questions)
+}
+
+func (p *Partitions) read(ctx context.Context, l group.Lookup, questions []Question) (found []group.Entry, err error) {
+	defer forward.Catch(p.cfg.Fail, &err)
 	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)
 	defer cancel()
 	found = make([]group.Entry, len(questions))
 	var open []int
 	for i, q := range questions {
-		part := all[q.Partition]
-		questions[i].part = part
-		if found[i], err = part.Read(ctx, part.Table(l.Map), l, q.Key, 0); err != nil {
-			_, questions[i].index = part.Seen()
+		if found[i], err = q.part.Read(ctx, q.part.Table(l.Map), l, q.Key, 0); err != nil {
+			_, questions[i].index = q.part.Seen()
 			open = append(open, i)
 		}
 	}
@@ -57,6 +71,9 @@ func (p *Partitions) fetch(ctx context.Context, l group.Lookup, questions []Ques
 	defer cancel()
 	for rounds := 0; len(open) > 0; rounds++ {
 		if err := questions[0].part.awaitAttempt(ctx, rounds); err != nil {
+			for _, i := range open {
+				values[i] = group.Entry{} // it may be a part of a value
+			}
 			return err
 		}
 		nodes := make(map[string][]int) // the questions for each node
@@ -137,7 +154,7 @@ func (p *Partition) askNode(ctx context.Context, node string, q *request) (respo
 	if m == nil || node == "" {
 		return response{}, false
 	}
-	q.Items, q.Load.Node = []item{{Partition: int(p.number - 1)}}, m.Home().Incarnation
+	q.Items = []item{{Partition: int(p.number - 1)}}
 	ctx, cancel := p.attempt(ctx, node, askTimeout)
 	defer cancel()
 	r, err := p.of.exchange(ctx, m, node, q)
@@ -236,38 +253,15 @@ func (p *Partitions) take(r *codec.Reader, code byte, q *Question, v *group.Entr
 	return false, err
 }
 
-// AskLeader asks the leader of the partition about a missing value, until it has answered or ctx
-// ends.
-func (p *Partition) AskLeader(ctx context.Context, q Load) (state LoadState, err error) {
-	defer forward.Catch(p.of.cfg.Fail, &err)
-	err = p.retry(ctx, func(ctx context.Context, tried int) bool {
-		r, ok := p.askNode(ctx, p.nodeFor(tried), &request{Ask: askLoad, Load: q})
-		if ok {
-			state = r.Load
-			p.Saw(state.Index)
-		}
-		return ok
-	})
-	return state, err
-}
-
-// KeepClaim renews the claim to a value until the returned function is called, which ends the
-// claim, and says whether the load has failed.
-func (p *Partition) KeepClaim(q Load) (end func(failed bool)) {
-	ctx, cancel := context.WithCancel(context.Background())
-	renewing := panics.Group{Fail: p.of.cfg.Fail}
-	renewing.Go(func() {
-		for wait.Pause(ctx, renewPause); ctx.Err() == nil; wait.Pause(ctx, renewPause) {
-			q.Step = LoadRenew
-			_, _ = p.AskLeader(ctx, q) // without an answer, another node may load the value as well
-		}
-	})
-	return func(failed bool) {
-		cancel()
-		renewing.Wait()
-		q.Step, q.Failed = LoadEnd, failed
-		ctx, cancel := context.WithTimeout(context.Background(), maxClaim)
+// AskLeader calls ask for the nodes that may lead the partition, until one has answered or ctx
+// ends. It is a route for package claims.
+func (p *Partition) AskLeader(ctx context.Context,
+	ask func(ctx context.Context, addr string, incarnation wire.Incarnation) error) error {
+	return p.retry(ctx, func(ctx context.Context, tried int) bool {
+		node := p.nodeFor(tried)
+		ctx, cancel := p.attempt(ctx, node, askTimeout)
 		defer cancel()
-		_, _ = p.AskLeader(ctx, q) // else the claim ends by itself
-	}
+		addr, incarnation, err := addressOf(node)
+		return err == nil && ask(ctx, addr, incarnation) == nil
+	})
 }

@@ -96,14 +96,9 @@ func (p *Partitions) handle(ctx context.Context, m *cluster.Member, q *request) 
 		return response{}
 	}
 	r := response{Items: make([]answer, len(q.Items))}
-	if (q.Ask == askLoad || q.Ask == askPage) && len(q.Items) == 1 && uint(q.Items[0].Partition) < uint(len(all)) {
+	if q.Ask == askPage && len(q.Items) == 1 && uint(q.Items[0].Partition) < uint(len(all)) {
 		var err error
-		if part := all[q.Items[0].Partition]; q.Ask == askLoad {
-			r.Load, err = part.load(ctx, &q.Load)
-		} else {
-			r.Page, err = part.page(q.Scan)
-		}
-		if err != nil {
+		if r.Page, err = all[q.Items[0].Partition].page(q.Scan); err != nil {
 			r.Items[0].Error = err.Error()
 		}
 		return r

@@ -105,9 +105,9 @@ type tableMap struct {
 // deadlines, its leader stamps the time every second, and the deadlines of all partitions go by
 // that time.
 func newTableMap(home *group.Group) *tableMap {
-	_, changed := home.State.Watch(tableName)
 	ttl := command.TTL{Nanoseconds: math.MaxInt64 / 2, Explicit: true}
-	return &tableMap{Record: home.Record(tableName, ttl), home: home, changed: changed}
+	record := home.Record(tableName, ttl)
+	return &tableMap{Record: record, home: home, changed: record.Watch()}
 }
 
 // accepted is the last table that this process could use.

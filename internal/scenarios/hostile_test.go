@@ -159,7 +159,9 @@ func (f *faulty) operation() []byte {
 		command.AppendClear(nil, timeout, to),
 		command.AppendSetTTL(nil, timeout, to, "k", int64(f.number()>>1)),
 		command.AppendChecksum(nil, timeout),
-	}[f.IntN(8)]
+		command.AppendIncrement(nil, timeout, to, "k", ttl, uint8(f.Uint32()), f.number()),
+		append(command.AppendSetManyIfUnchanged(nil, timeout, to, f.number(), f.number(), ttl, 1), 1, 'k', 0),
+	}[f.IntN(10)]
 }
 
 // entry returns a log entry with any numbers.
@@ -200,8 +202,13 @@ func (f *faulty) message(kind link.Kind) []byte {
 		m["Budget"] = f.near(uint64(f.known.Budget))
 		return marshalled(m)
 	case 18: // partitions
-		m := f.fields(2, "Copies", "Items", "Load")
+		m := f.fields(2, "Copies", "Items")
 		m["Ask"] = 1 + f.IntN(9)
+		return marshalled(m)
+	case 23: // claims
+		m := f.fields(2, "Ticket", "Old", "MaxAge", "Ends", "Since", "Verdicts")
+		m["Step"], m["Group"], m["Map"], m["Keys"] = f.IntN(9), f.IntN(3), f.text(), []string{f.text()}
+		m["Index"] = f.near(0)
 		return marshalled(m)
 	case 21: // the leader's question
 		return marshalled(f.fields(3, "Table", "Partitioned", "Partitions", "TakeOver", "Known", "Events"))
@@ -302,7 +309,7 @@ func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
 			m, err := imdgo.OpenPartitioned[string, string](c, "p")
 			ok(t, err)
 			ok(t, m.Set(ctx, "k", "v"))
-			kinds := []link.Kind{16, 17, 18, 19, 20, 21, 22}
+			kinds := []link.Kind{16, 17, 18, 19, 20, 21, 22, 23}
 			if lies {
 				kinds = append(kinds, 1, 2, 3, 4, 5)
 			}

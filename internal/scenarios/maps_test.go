@@ -20,6 +20,10 @@ type mapOf[V any] interface {
 	Read(ctx context.Context, key string, opts ...imdgo.ReadOption) (imdgo.Entry[V], error)
 	GetOrLoad(ctx context.Context, key string, load func(context.Context, string) (V, error),
 		opts ...imdgo.WriteOption) (V, error)
+	GetOrLoadMany(ctx context.Context, keys []string, load func(context.Context, []string) (map[string]V, error),
+		opts ...imdgo.WriteOption) (map[string]V, error)
+	Update(ctx context.Context, key string, change func(V, bool) (V, error), opts ...imdgo.WriteOption) (V, error)
+	Increment(ctx context.Context, key string, delta V, opts ...imdgo.WriteOption) (V, error)
 	Set(ctx context.Context, key string, value V, opts ...imdgo.WriteOption) error
 	SetIfAbsent(ctx context.Context, key string, value V, opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
 	SetIfVersion(ctx context.Context, key string, old imdgo.Version, value V,
@@ -77,6 +81,8 @@ func TestBothKindsOfMaps(t *testing.T) {
 	t.Parallel()
 	for name, statements := range map[string][]statement{
 		"methods": methodStatements, "errors": errorStatements, "reads": readStatements, "loads": loadStatements,
+		"shared loads": sharedLoadStatements, "refreshes": refreshStatements, "updates": updateStatements,
+		"increments": incrementStatements, "idle": idleStatements,
 	} {
 		eachKind(t, name, func(t *testing.T, s *stage) {
 			s.start(t, imdgotest.With(imdgo.WithMaxValueSize(1000)))
@@ -197,6 +203,7 @@ func everyCall(ctx context.Context, m mapOf[string], key string) map[string]erro
 	for name, call := range map[string]func() error{
 		"Read":            func() error { _, err := m.Read(ctx, key, imdgo.Linearizable); return err },
 		"GetOrLoad":       func() error { _, err := m.GetOrLoad(ctx, key, loads("v")); return err },
+		"Update":          func() error { _, err := m.Update(ctx, key, becomes("v")); return err },
 		"Set":             func() error { return m.Set(ctx, key, "v") },
 		"SetIfAbsent":     func() error { _, _, err := m.SetIfAbsent(ctx, key, "v"); return err },
 		"SetIfVersion":    func() error { _, _, err := m.SetIfVersion(ctx, key, 0, "v"); return err },

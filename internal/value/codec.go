@@ -32,6 +32,7 @@ type Codec[V any] struct {
 	raw         reflect.Kind // String or Slice if the encoding is Raw, else Invalid
 	checkValues bool         // see typeInfo
 	checkNil    bool         // see typeInfo
+	integer     Integer      // 0: V is not stored as an integer
 }
 
 // NewCodec walks V once. If V cannot be stored, the error wraps ErrUnsupported and names the field.
@@ -41,7 +42,7 @@ func NewCodec[V any]() (*Codec[V], error) {
 	if info.err != nil {
 		return nil, info.err
 	}
-	c := &Codec[V]{checkValues: info.checkValues(), checkNil: info.encodesNil}
+	c := &Codec[V]{checkValues: info.checkValues(), checkNil: info.encodesNil, integer: integerOf(t)}
 	isBytes := t.Kind() == reflect.Slice && t.Elem() == reflect.TypeFor[byte]()
 	if (t.Kind() == reflect.String || isBytes) && !encodesItself(t) {
 		c.raw = t.Kind()

@@ -1,0 +1,276 @@
+package imdgo_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+)
+
+// Two instances can add to the same cart at the same time, and no item is lost.
+func ExampleMap_Update() {
+	cache := newCache()
+	defer cache.Close()
+
+	carts := openMap[string, []string](cache, "carts")
+	for _, item := range []string{"tea", "milk"} {
+		fmt.Println(carts.Update(context.Background(), "ada", func(cart []string, found bool) ([]string, error) {
+			return append(cart, item), nil
+		}))
+	}
+	// Output:
+	// [tea] <nil>
+	// [tea milk] <nil>
+}
+
+// A token for one use: only one caller in the whole cluster gets its value.
+func ExampleDeleteEntry() {
+	cache := newCache()
+	defer cache.Close()
+
+	ctx := context.Background()
+	tokens := openMap[string, string](cache, "tokens")
+	if err := tokens.Set(ctx, "4711", "ada"); err != nil {
+		log.Fatal(err)
+	}
+	take := func(user string, found bool) (string, error) {
+		if !found {
+			return "", imdgo.ErrNotFound
+		}
+		return user, imdgo.DeleteEntry
+	}
+	fmt.Println(tokens.Update(ctx, "4711", take))
+	_, err := tokens.Update(ctx, "4711", take)
+	fmt.Println(errors.Is(err, imdgo.ErrNotFound))
+	// Output:
+	// ada <nil>
+	// true
+}
+
+// A rate limiter: at most two requests per minute and user, on all instances together. The minute
+// begins with the user's first request.
+func ExampleMap_Increment() {
+	cache := newCache()
+	defer cache.Close()
+
+	requests := openMap[string, int](cache, "requests")
+	for range 3 {
+		n, err := requests.Increment(context.Background(), "ada", 1, imdgo.TTL(time.Minute))
+		fmt.Println("allowed:", err != nil || n <= 2) // if the cluster is down, let the request pass
+	}
+	// Output:
+	// allowed: true
+	// allowed: true
+	// allowed: false
+}
+
+// Each instance derives something from all flags. The loop runs once at the beginning, and after
+// each change on any instance.
+func ExampleMap_Watch() {
+	cache := newCache()
+	defer cache.Close()
+
+	ctx := context.Background()
+	flags := openMap[string, bool](cache, "flags")
+	go flags.Set(ctx, "dark", true) // on any instance
+
+	var rules atomic.Value
+	for _, err := range flags.Watch(ctx) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		all := maps.Collect(flags.All())
+		if rules.Store(all); len(all) > 0 {
+			break // a service goes on until ctx ends
+		}
+	}
+	fmt.Println(rules.Load())
+	// Output: map[dark:true]
+}
+
+// With keys, Watch yields only their changes. After an empty list, the loop reads the entry itself.
+func ExampleMap_Watch_keys() {
+	cache := newCache()
+	defer cache.Close()
+
+	ctx := context.Background()
+	jobs := openMap[string, string](cache, "jobs")
+	for changes, err := range jobs.Watch(ctx, "report") {
+		if err != nil {
+			log.Fatal(err)
+		}
+		if len(changes) == 0 {
+			fmt.Println(jobs.Get("report"))
+			go jobs.SetMany(ctx, map[string]string{"report": "done", "backup": "running"}) // on any instance
+			continue
+		}
+		fmt.Println(changes[0].Kind, changes[0].Key, changes[0].Value)
+		break
+	}
+	// Output:
+	//  false
+	// EntrySet report done
+}
+
+// A user stays logged in until 30 minutes after the last request on any instance.
+func ExampleMaxIdle() {
+	cache := newCache()
+	defer cache.Close()
+
+	sessions := openMap[string, string](cache, "sessions", imdgo.MaxIdle(30*time.Minute))
+	if err := sessions.Set(context.Background(), "s-1", "ada"); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(sessions.Get("s-1")) // a use
+	left, _ := sessions.TTL("s-1")
+	fmt.Println(left.Round(time.Minute))
+	// Output:
+	// ada true
+	// 30m0s
+}
+
+// A price is fresh for a moment. After that, callers get it at once, while one node loads the next.
+func ExampleRefreshAfter() {
+	cache := newCache()
+	defer cache.Close()
+
+	ctx := context.Background()
+	prices := openMap[string, int64](cache, "prices", imdgo.TTL(10*time.Minute), imdgo.RefreshAfter(time.Millisecond))
+	var database atomic.Int64
+	readFromDatabase := func(ctx context.Context, item string) (int64, error) { return database.Load(), nil }
+
+	database.Store(42)
+	fmt.Println(prices.GetOrLoad(ctx, "tea", readFromDatabase))
+	database.Store(43)
+	for price := int64(42); price == 42; {
+		price, _ = prices.GetOrLoad(ctx, "tea", readFromDatabase) // never waits for the database
+	}
+	fmt.Println(prices.Get("tea"))
+	// Output:
+	// 42 <nil>
+	// 43 true
+}
+
+// A page with many products needs one query for those that are missing.
+func ExampleMap_GetOrLoadMany() {
+	cache := newCache()
+	defer cache.Close()
+
+	products := openMap[int, string](cache, "products")
+	query := func(ctx context.Context, ids []int) (map[int]string, error) {
+		fmt.Println("asking the database for", ids)
+		found := map[int]string{1: "tea", 2: "milk", 3: "sugar"}
+		maps.DeleteFunc(found, func(id int, _ string) bool { return !slices.Contains(ids, id) })
+		return found, nil
+	}
+	fmt.Println(products.GetOrLoadMany(context.Background(), []int{1, 2}, query))
+	fmt.Println(products.GetOrLoadMany(context.Background(), []int{1, 2, 3, 4}, query))
+	// Output:
+	// asking the database for [1 2]
+	// map[1:tea 2:milk] <nil>
+	// asking the database for [3 4]
+	// map[1:tea 2:milk 3:sugar] <nil>
+}
+
+// Three instances start the same nightly job, and one of them runs it. If that instance dies, no
+// other one repeats the job on that day.
+func ExampleMap_SetIfAbsent_once() {
+	cache := newCache()
+	defer cache.Close()
+
+	jobs := openMap[string, bool](cache, "jobs", imdgo.NoEviction)
+	for range 3 {
+		_, mine, err := jobs.SetIfAbsent(context.Background(), "report/2026-12-24", true, imdgo.TTL(24*time.Hour))
+		if err != nil {
+			log.Fatal(err)
+		}
+		if mine {
+			fmt.Println("sending the reports")
+		}
+	}
+	// Output: sending the reports
+}
+
+// Delete removes a group of entries, here all pages of one product. The search reads this node's
+// memory, so it misses a page that is being stored at that moment.
+func ExampleMap_Delete_group() {
+	cache := newCache()
+	defer cache.Close()
+
+	ctx := context.Background()
+	pages := openMap[string, string](cache, "pages")
+	if err := pages.SetMany(ctx, map[string]string{"tea/en": "…", "tea/de": "…", "milk/en": "…"}); err != nil {
+		log.Fatal(err)
+	}
+	var keys []string
+	for key := range pages.All() {
+		if strings.HasPrefix(key, "tea/") {
+			keys = append(keys, key)
+		}
+	}
+	fmt.Println(pages.Delete(ctx, keys...), pages.Len())
+	// Output: <nil> 1
+}
+
+// If the key of a page contains the generation of its product, one Increment puts all pages of the
+// product out of use, also those that are being loaded. Their TTL removes them later.
+func ExampleMap_Increment_generation() {
+	cache := newCache()
+	defer cache.Close()
+
+	ctx := context.Background()
+	generations := openMap[string, int](cache, "generations", imdgo.NoEviction)
+	pages := openMap[string, string](cache, "pages", imdgo.TTL(time.Hour))
+	page := func(product, language string) (string, error) {
+		generation, _ := generations.Get(product)
+		key := fmt.Sprint(product, "/", generation, "/", language)
+		return pages.GetOrLoad(ctx, key, func(context.Context, string) (string, error) { return "page " + key, nil })
+	}
+	fmt.Println(page("tea", "en"))
+	if _, err := generations.Increment(ctx, "tea", 1); err != nil { // after the product has changed
+		log.Fatal(err)
+	}
+	fmt.Println(page("tea", "en"))
+	// Output:
+	// page tea/0/en <nil>
+	// page tea/1/en <nil>
+}
+
+func ExamplePartitioned_Update() {
+	stock, done := newStock()
+	defer done()
+
+	fmt.Println(stock.Update(context.Background(), "rice", func(n int, found bool) (int, error) {
+		return max(n, 10), nil
+	}))
+	// Output: 10 <nil>
+}
+
+func ExamplePartitioned_Increment() {
+	stock, done := newStock()
+	defer done()
+
+	fmt.Println(stock.Increment(context.Background(), "rice", 5))
+	fmt.Println(stock.Increment(context.Background(), "rice", -2))
+	// Output:
+	// 5 <nil>
+	// 3 <nil>
+}
+
+func ExamplePartitioned_GetOrLoadMany() {
+	stock, done := newStock()
+	defer done()
+
+	fmt.Println(stock.GetOrLoadMany(context.Background(), []string{"rice", "unicorns"},
+		func(ctx context.Context, items []string) (map[string]int, error) {
+			return map[string]int{"rice": 7}, nil // one query
+		}))
+	// Output: map[rice:7] <nil>
+}

@@ -1,0 +1,197 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+	"sync/atomic"
+
+	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// ChangeKind says what has happened to an entry.
+type ChangeKind uint8
+
+// The kinds of changes.
+const (
+	Stored ChangeKind = iota + 1
+	Deleted
+	Expired // the deadline had passed, whatever removed the entry
+	Evicted
+)
+
+// Change is a change of an entry.
+type Change struct {
+	Entry *Entry
+	Value *Value // the new value, or the last value of a removed entry
+	Kind  ChangeKind
+	cost  uint32 // in bytes; kept here because reading it from the value would be a cache miss
+}
+
+// changeSize is the size of a Change in bytes.
+const changeSize = 24
+
+// Changes are the latest changes of a map. Nobody modifies them.
+//
+// Each change has a number. A reader keeps the number of the next change that it wants. If that
+// number is below First, the reader has missed something. So no full queue can swallow that notice.
+type Changes struct {
+	First uint64 // the number of List[0]; never 0
+	List  []Change
+}
+
+// End returns the number of the next change.
+func (c *Changes) End() uint64 { return c.First + uint64(len(c.List)) }
+
+// ChangeLog records the changes of a map for all watchers on this node. It is no part of the state.
+// Readers take no lock, and keep no memory of their own.
+type ChangeLog struct {
+	// Changed has a token when Latest may have another result.
+	Changed chan struct{}
+
+	table     *Table
+	kind      command.MapType
+	published atomic.Pointer[Changes]
+
+	// The machine's mutex guards the fields below.
+	changes Changes // appending leaves the published part as it is
+	older   int     // the number of changes from before the last log entry that had some
+	bytes   int64
+	touched bool // the log is in changeLogs.touched
+}
+
+// changeLogs has the logs of all watched maps. The machine's mutex guards it.
+type changeLogs struct {
+	all          []*ChangeLog
+	touched      []*ChangeLog // by the present log entry
+	bytes, limit int64
+}
+
+// Watch begins to record the changes of the map, while the map has this type. For a map of imdgo
+// itself, the log only tells that something has changed.
+func (t *Table) Watch(kind command.MapType) *ChangeLog {
+	t.machine.mu.Lock()
+	defer t.machine.mu.Unlock()
+	l := &ChangeLog{Changed: make(chan struct{}, 1), table: t, kind: kind, changes: Changes{First: 1}}
+	l.publish()
+	t.machine.logs.all = append(t.machine.logs.all, l)
+	t.logs = append(t.logs, l)
+	return l
+}
+
+// Close ends the recording, and frees its memory.
+func (l *ChangeLog) Close() {
+	m := l.table.machine
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	l.drop(len(l.changes.List))
+	isThis := func(other *ChangeLog) bool { return other == l }
+	m.logs.all, l.table.logs = slices.DeleteFunc(m.logs.all, isThis), slices.DeleteFunc(l.table.logs, isThis)
+}
+
+// Latest returns the changes that are still in memory. Reads see all of them.
+func (l *ChangeLog) Latest() *Changes { return l.published.Load() }
+
+// LimitChanges sets the maximum size of all logs of changes in bytes. Default: 0.
+func (m *Machine) LimitChanges(bytes int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.logs.limit = bytes
+}
+
+// DropChanges drops the older half of the largest log of changes. It returns false if all logs are
+// empty.
+func (m *Machine) DropChanges() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.logs.shrink()
+}
+
+// record records a change, if somebody watches the map.
+func (s *mapState) record(kind ChangeKind, e *Entry, v *Value) {
+	for _, l := range s.table.logs {
+		if l.kind != s.kind {
+			continue
+		}
+		c := Change{Entry: e, Value: v, Kind: kind, cost: uint32(changeSize + allocated(valueHeader+int(v.size)))}
+		if kind != Stored {
+			c.cost += uint32(entryBytes(len(e.Key())))
+		}
+		if kind != Stored && !v.presentAt(s.memory.appliedTime) {
+			c.Kind = Expired
+		}
+		l.touch()
+		l.changes.List = append(l.changes.List, c)
+		l.account(int64(c.cost))
+	}
+}
+
+// loseChanges makes the watchers of a map begin again, because its state has been replaced. Those
+// of the new type can go on if the map has just been created.
+func (t *Table) loseChanges(created *mapState) {
+	for _, l := range t.logs {
+		if created == nil || created.kind != l.kind {
+			l.touch()
+			l.drop(len(l.changes.List))
+			l.changes.First++
+		}
+	}
+}
+
+func (l *ChangeLog) touch() {
+	if logs := &l.table.machine.logs; !l.touched {
+		l.touched, l.older = true, len(l.changes.List)
+		logs.touched = append(logs.touched, l)
+	}
+}
+
+func (l *ChangeLog) account(bytes int64) {
+	l.bytes += bytes
+	l.table.machine.logs.bytes += bytes
+}
+
+// drop drops the oldest n changes. It copies the rest, because readers may still use the list.
+func (l *ChangeLog) drop(n int) {
+	for _, c := range l.changes.List[:n] {
+		l.account(-int64(c.cost))
+	}
+	rest := l.changes.List[n:]
+	l.changes = Changes{l.changes.First + uint64(n), append(make([]Change, 0, 2*len(rest)), rest...)}
+	l.older = max(l.older-n, 0)
+}
+
+func (l *ChangeLog) publish() {
+	latest := l.changes
+	l.published.Store(&latest)
+	wait.Notify(l.Changed)
+}
+
+// publish shows the changes of a log entry to the readers, after the whole entry is applied.
+func (logs *changeLogs) publish() {
+	for _, l := range logs.touched {
+		if l.touched = false; command.IsInternal(l.table.name) {
+			l.drop(len(l.changes.List))
+		}
+		l.publish()
+	}
+	clear(logs.touched)
+	logs.touched = logs.touched[:0]
+	for logs.bytes > logs.limit && logs.shrink() {
+	}
+}
+
+// shrink drops the older half of the largest log. The changes of the latest log entry go last,
+// because even a fast reader may not have seen them.
+func (logs *changeLogs) shrink() bool {
+	if logs.bytes == 0 {
+		return false
+	}
+	l := slices.MaxFunc(logs.all, func(a, b *ChangeLog) int { return cmp.Compare(a.bytes, b.bytes) })
+	n := len(l.changes.List)
+	if l.older > 0 {
+		n = min(l.older, (n+1)/2)
+	}
+	l.drop(n)
+	l.publish()
+	return true
+}

@@ -1,0 +1,29 @@
+package fsm
+
+import (
+	"errors"
+
+	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/value"
+)
+
+// increment adds to an integer. The result has the sum in place of a version, so a repeated request
+// gets the first sum.
+func (m *Machine) increment(s *mapState, op *command.Op) command.Result {
+	var old []byte
+	if _, v := m.find(s, op.Key); v != nil {
+		old = v.Bytes()
+	}
+	encoded, sum, err := value.Integer(op.Integer).Add(m.buffer[:0], old, op.Delta)
+	if m.buffer = encoded; errors.Is(err, value.ErrOverflow) {
+		return command.Result{Code: command.Overflow}
+	} else if err != nil {
+		return command.Result{Code: command.NoInteger}
+	}
+	op.Value = encoded
+	result := m.set(s, op)
+	if result.Code == command.Applied {
+		result.Version = sum
+	}
+	return result
+}

@@ -1,0 +1,113 @@
+package value
+
+import (
+	"errors"
+	"math"
+	"math/bits"
+	"reflect"
+	"slices"
+
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
+)
+
+// Integer is an integer type: its number of bits, plus Signed. It is stored in the log.
+type Integer uint8
+
+// Signed is a part of an [Integer] that can be negative.
+const Signed Integer = 0x80
+
+// The errors of Add.
+var (
+	ErrNoInteger = errors.New("the value is no integer")
+	ErrOverflow  = errors.New("the sum does not fit into the type")
+)
+
+// Integer returns the type of V, or false if V is not stored as an integer.
+func (c *Codec[V]) Integer() (Integer, bool) { return c.integer, c.integer != 0 }
+
+func integerOf(t reflect.Type) Integer {
+	switch zero := reflect.Zero(t); {
+	case encodesItself(t):
+	case zero.CanInt():
+		return Integer(t.Bits()) | Signed
+	case zero.CanUint():
+		return Integer(t.Bits())
+	}
+	return 0
+}
+
+// Bits returns an integer in two's complement.
+func Bits[V any](v V) uint64 {
+	rv := reflect.ValueOf(&v).Elem()
+	if rv.CanInt() {
+		return uint64(rv.Int())
+	}
+	return rv.Uint()
+}
+
+// FromBits is the inverse of Bits.
+func FromBits[V any](n uint64) (v V) {
+	if rv := reflect.ValueOf(&v).Elem(); rv.CanInt() {
+		rv.SetInt(int64(n))
+	} else {
+		rv.SetUint(n)
+	}
+	return v
+}
+
+// Add adds delta to the encoded integer old, and appends the encoded sum to dst. If old is nil, it
+// counts as 0. delta and sum are in two's complement. The sum keeps the head of a replacement.
+//
+// All replicas run Add, so its result must never depend on a release of msgpack.
+func (t Integer) Add(dst, old []byte, delta uint64) (encoded []byte, sum uint64, err error) {
+	var n number
+	if old != nil {
+		token := withoutHead(old)
+		if !isInteger(token) {
+			return dst, 0, ErrNoInteger
+		}
+		n, _ = newNumber(token)
+		dst = append(dst, old[:len(old)-len(token)]...)
+	}
+	sum, high := bits.Add64(n.bits, delta, 0) // with 128 bits, because old may be of another type
+	if n.negative {
+		high--
+	}
+	if t&Signed != 0 && int64(delta) < 0 {
+		high--
+	}
+	negative := high == math.MaxUint64
+	switch width := uint(t &^ Signed); {
+	case t&Signed == 0 && high == 0 && sum>>width == 0:
+	case t&Signed != 0 && high == 0 && int64(sum) >= 0 && sum>>(width-1) == 0:
+	case t&Signed != 0 && negative && int64(sum) < 0 && ^sum>>(width-1) == 0:
+	default:
+		return dst, 0, ErrOverflow
+	}
+	return appendInteger(dst, sum, negative), sum, nil
+}
+
+// isInteger reports whether b is exactly one encoded integer.
+func isInteger(b []byte) bool {
+	if len(b) > 0 && b[0] >= msgpcode.Uint8 && b[0] <= msgpcode.Int64 {
+		return len(b) == 1+1<<((b[0]-msgpcode.Uint8)%4)
+	}
+	return len(b) == 1 && msgpcode.IsFixedNum(b[0])
+}
+
+// appendInteger appends the shortest encoding, as [Codec.Encode] does.
+func appendInteger(dst []byte, n uint64, negative bool) []byte {
+	if int64(n) >= -32 && int64(n) <= math.MaxInt8 && negative == (int64(n) < 0) {
+		return append(dst, byte(n))
+	}
+	code, length := msgpcode.Uint8, bits.Len64(n)
+	if negative {
+		code, length = msgpcode.Int8, bits.Len64(^n)+1
+	}
+	size := slices.IndexFunc([]int{8, 16, 32, 64}, func(most int) bool { return length <= most })
+	dst = append(dst, code+byte(size))
+	for i := 1<<size - 1; i >= 0; i-- {
+		dst = append(dst, byte(n>>(8*i)))
+	}
+	return dst
+}
