@@ -21,8 +21,8 @@
 //
 // A [Cache] holds any number of maps. The methods Get, Set, Delete and Count of [Cache] use the
 // default map. Its keys are strings, and its values can have any type. [OpenMap] opens a typed
-// [Map]. A typed map also offers conditional writes, writes of several keys in one step, loading of
-// missing values, and linearizable reads.
+// [Map]. A typed map can also load missing values ([Map.GetOrLoad]), change a value in one step
+// ([Map.Update], [Map.Increment]), and tell a program of changes ([Map.Watch]).
 //
 // A [Map] is replicated: every node holds all of its entries. [OpenPartitioned] opens a
 // [Partitioned] map, whose keys are divided into partitions. Each node holds only some partitions,
@@ -40,7 +40,7 @@
 // A method with a context may talk to other nodes. If the context has no deadline, the limit of
 // [WithTimeout] applies. A method without a context only reads this node's memory, and never waits.
 // [Cache.Set], [Cache.Delete] and [Cache.Close] are the exceptions: they have no context, and can
-// wait and fail.
+// wait and fail. [Map.Watch] has no time limit of its own, and talks to no other node.
 //
 // # Time to live
 //

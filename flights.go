@@ -271,29 +271,34 @@ func (s *seat) set(result any) {
 	s.result = result
 }
 
-// conclude sets the result of the seats of a flight that have none.
-func (f *flights) conclude(fl *flight, result any) {
+// answer sets the result of a seat, and ends the wait for it.
+func (f *flights) answer(s *seat, result any) {
+	f.loaded(s, result)
+	f.release(s)
+}
+
+// conclude gives a result to the seats of a flight that have none, and returns all seats.
+func (f *flights) conclude(fl *flight, result any) (all []*seat) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, s := range fl.seats {
-		if s.isOpen() {
+		if all = append(all, s); s.isOpen() {
 			s.set(result)
 		}
 	}
+	return all
 }
 
-// release ends the wait for the seats of a flight that have a result.
-func (f *flights) release(fl *flight) {
+// release ends the wait for some seats that have a result.
+func (f *flights) release(seats ...*seat) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, s := range fl.seats {
+	for _, s := range seats {
+		f.forget(s)
 		select {
 		case <-s.done:
 		default:
-			if !s.isOpen() {
-				f.forget(s)
-				close(s.done)
-			}
+			close(s.done)
 		}
 	}
 }
@@ -301,9 +306,9 @@ func (f *flights) release(fl *flight) {
 // releaseLate calls release if storing the values takes longer than maxStoreWait. The store goes
 // on, unless there are too many such stores. Then cancel ends it. The caller must call stop after
 // the store.
-func (f *flights) releaseLate(fl *flight, cancel context.CancelFunc) (stop func()) {
+func (f *flights) releaseLate(seats []*seat, cancel context.CancelFunc) (stop func()) {
 	timer := panics.AfterFunc(f.all.Fail, maxStoreWait, func() {
-		f.release(fl)
+		f.release(seats...)
 		if f.late.Add(1) > maxLateStores {
 			cancel()
 		}

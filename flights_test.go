@@ -50,7 +50,7 @@ func TestCallerArrivesWhileTheLastOneLeaves(t *testing.T) {
 			t.Errorf("the new caller has the canceled load, error of its context: %v", next.flight.ctx.Err())
 		}
 		f.loaded(old, "late")
-		f.release(old.flight) // the canceled load returns late
+		f.release(old) // the canceled load returns late
 		if same, first := f.join(0, 0); same != next || first {
 			t.Error("the end of the old load has ended the new one")
 		}
@@ -99,7 +99,7 @@ func TestLateStoresAreBounded(t *testing.T) {
 		for range maxLateStores + 5 {
 			fl, _ := f.join(0, 0)
 			f.loaded(fl, "value")
-			stops = append(stops, f.releaseLate(fl.flight, func() { canceled++ }))
+			stops = append(stops, f.releaseLate([]*seat{fl}, func() { canceled++ }))
 			time.Sleep(maxStoreWait)
 			synctest.Wait()
 			select {

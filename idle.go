@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/partition"
 )
 
 // MaxIdle is a [MapOption]. An entry that nobody uses for this time is gone. An entry that is used
@@ -13,7 +14,8 @@ import (
 // Watch and the management API are not. Minimum: more than 0.
 //
 // A read never waits for the option. If less than three quarters of the time are left, the node
-// renews the deadline in the background. So an entry costs one write per quarter of the time.
+// renews the deadline in the background. So an entry costs one write per quarter of the time. The
+// renewal takes as long as any write, so a read in the last moment may come too late.
 //
 // The option excludes [TTL]: a write with a TTL, Expire and Persist return ErrInvalid, and
 // [WithDefaultTTL] does not count for the map. Open the map with the same MaxIdle on all nodes.
@@ -30,11 +32,12 @@ func (d MaxIdle) applyMap(s *mapSettings) error {
 var errIdle = invalid("a TTL in a map with MaxIdle: each use sets the deadline of its entries")
 
 const (
-	// maxRenewers is the maximum number of renewals that are under way on a node.
+	// maxRenewers is the maximum number of renewals that are under way for the replicated maps, and
+	// for all partitions together.
 	maxRenewers = 256
-	// maxRenewalBytes is the maximum memory of the renewals that wait. Each takes renewalCost and
-	// its key. If a renewal finds no room, or fails, the next read of the entry repeats it.
-	maxRenewalBytes = 8 << 20
+	// maxRenewalBytes is the maximum memory of the renewals that wait for each of them. A renewal
+	// takes renewalCost and its key. If it finds no room, or fails, the next read repeats it.
+	maxRenewalBytes = 32 << 10
 	renewalCost     = 128
 )
 
@@ -45,13 +48,28 @@ type renewal struct {
 	idle  time.Duration
 }
 
-// renewals are the renewals of a node.
+// renewals are the renewals in one group. So a partition without a leader holds up no other group.
 type renewals struct {
+	limit int // of renewers
+
 	mu       sync.Mutex           // guards the fields below
 	open     map[renewal]struct{} // those in the queue, and those that are under way
 	queue    []renewal
 	bytes    int
 	renewers int
+}
+
+// renewals returns the renewals of the shard's group.
+func (s *shard) renewals() *renewals {
+	r, ok := s.cache.renewals.Load(s.group)
+	if !ok {
+		limit := maxRenewers
+		if s.part != nil {
+			limit /= 2 * partition.Fewest
+		}
+		r, _ = s.cache.renewals.LoadOrStore(s.group, &renewals{limit: limit, open: make(map[renewal]struct{})})
+	}
+	return r.(*renewals)
 }
 
 // use counts the read of an entry whose deadline is less than lead ahead. It returns false if the
@@ -61,7 +79,7 @@ func (m *schema[K, V]) use(s *shard, key string, deadline int64) bool {
 		return false
 	}
 	if m.idle != 0 {
-		m.cache.renewals.add(renewal{s, key, m.idle})
+		s.renewals().add(renewal{s, key, m.idle})
 	}
 	return true
 }
@@ -69,14 +87,11 @@ func (m *schema[K, V]) use(s *shard, key string, deadline int64) bool {
 func (r *renewals) add(n renewal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, known := r.open[n]; known || r.bytes > maxRenewalBytes {
+	if _, known := r.open[n]; known || r.bytes > r.limit*maxRenewalBytes {
 		return
 	}
-	if r.open == nil {
-		r.open = make(map[renewal]struct{})
-	}
 	r.open[n], r.bytes = struct{}{}, r.bytes+renewalCost+len(n.key)
-	if r.renewers == maxRenewers {
+	if r.renewers == r.limit {
 		r.queue = append(r.queue, n)
 	} else if n.shard.cache.background.start(func() { r.run(n) }) {
 		r.renewers++
@@ -86,11 +101,14 @@ func (r *renewals) add(n renewal) {
 // run renews one entry after the other, until the queue is empty.
 func (r *renewals) run(n renewal) {
 	for more := true; more; n, more = r.next(n) {
-		// The operation creates no entry, and the metrics count its failure.
-		_, _ = n.shard.do(n.shard.cache.background.closing, command.SetTTL, "renewing", len(n.key),
-			func(dst []byte, patience uint64) []byte {
-				return command.AppendSetTTL(dst, patience, n.shard.target, n.key, int64(n.idle))
-			})
+		// A renewal does not declare the map's options, so it creates neither an entry nor a map.
+		s := n.shard
+		_, err := s.perform(s.cache.background.closing, len(n.key), func(dst []byte, patience uint64) []byte {
+			return command.AppendSetTTL(dst, patience, s.target, n.key, int64(n.idle))
+		})
+		if err != errNotDeclared {
+			s.count(command.SetTTL, err)
+		}
 	}
 }
 

@@ -62,8 +62,9 @@ func (m *Map[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Cont
 // are missing in the result. After an error, the result is nil. Maximum: 25,000 missing keys.
 //
 // If another caller is already loading some of the keys, on any node, GetOrLoadMany waits for these
-// values. Only if that load fails does GetOrLoadMany call load a second time. If no key is left to
-// load, it does not call load. Everything else is as in [Map.GetOrLoad].
+// values. If that load fails, or its value is not stored, GetOrLoadMany calls load again for
+// these keys. If no key is left to load, it does not call load.
+// Everything else is as in [Map.GetOrLoad].
 func (m *Map[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
 	load func(ctx context.Context, missing []K) (map[K]V, error), opts ...WriteOption) (map[K]V, error) {
 	values := m.GetMany(keys...)
@@ -184,10 +185,10 @@ type wanted[K Key] struct {
 	boarding
 	typed K
 	shard *shard
-	// reached is false if the leader of a partition has not answered, or the partitions cannot be
-	// used. Then nobody asks whether another node loads the value.
+	// reached is false if the leader of the key's partition has not answered. Then this node loads
+	// the value without a claim.
 	reached bool
-	there   group.Entry // that the loaded value replaces: it is old, or V cannot hold it
+	there   group.Entry // an entry to replace, because it is old or V cannot hold its value
 
 	data    []byte         // the loaded value; nil: there is nothing to store
 	verdict claims.Verdict // for the nodes that wait
@@ -195,7 +196,8 @@ type wanted[K Key] struct {
 
 const whatLoads = "getting or loading"
 
-// load adds the values of some keys to values. It asks other nodes until soon ends.
+// load gets the values of missing keys, and adds them to values. soon bounds the questions to other
+// nodes before the load.
 func (e *entries[K, V]) load(ctx, soon context.Context, keys []K, values map[K]V, from source[K, V],
 	opts []WriteOption) error {
 	if from.one == nil && from.many == nil {
@@ -221,9 +223,11 @@ func (e *entries[K, V]) load(ctx, soon context.Context, keys []K, values map[K]V
 	return err
 }
 
-// await waits for the loads of some keys, and adds their values to values. GetOrLoad and
-// GetOrLoadMany share values, but not errors: only one of them may lack a value without an error.
-// So await returns the keys for which the other kind of load had no value.
+// await waits for the loads of some keys, and adds their values to values.
+//
+// GetOrLoad and GetOrLoadMany share values, but not errors. If the source lacks a key, the function
+// of GetOrLoad returns an error, while that of GetOrLoadMany leaves the key out. So if a load of
+// the other kind has ended without a value, await returns the key, and the caller loads it alone.
 func (l *loading[K, V]) await(ctx, soon context.Context, keys []K, values map[K]V, alone bool) (left []K, err error) {
 	all, err := l.want(soon, keys)
 	defer l.cache.flights.leave(ctx, boardings(all)...)

@@ -1,11 +1,11 @@
 package imdgo
 
 import (
-	"cmp"
 	"context"
 	"reflect"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/value"
@@ -17,12 +17,16 @@ import (
 //
 // The option needs a longer [TTL] in the same call of [OpenMap] or [OpenPartitioned]. The age of a
 // value is that TTL minus the time that is left, so an entry that was set with a shorter TTL counts
-// as old. If GetOrLoad has a TTL of its own, that TTL counts instead.
+// as old. If GetOrLoad has a TTL of its own, that TTL counts instead. A refreshed value gets
+// that TTL, also if [Cluster.Configure] has given the map another one.
 //
 // A refresh never replaces a newer value, and never brings a deleted entry back. If it fails or
 // panics, the entry stays until its deadline, and the node logs the event refresh_failed. The node
 // tries again after a second, if somebody asks for the key. The context of the load function ends
 // at the deadline of the entry, but not before the limit of [WithTimeout].
+//
+// If the function of GetOrLoadMany leaves a key out, the entry stays as after a failure, without a
+// warning. To remove the entry at once, call Delete.
 type RefreshAfter time.Duration
 
 func (d RefreshAfter) applyMap(s *mapSettings) error {
@@ -65,7 +69,8 @@ func (e *entries[K, V]) refresh(ctx context.Context, from source[K, V], opts []W
 	var old []*wanted[K]
 	limit, left := e.cache.settings.timeout, ttl.Nanoseconds-int64(e.refreshAfter)
 	for _, h := range hits {
-		if err == nil && left > 0 && h.Deadline != 0 && e.cache.node.Passed(h.Deadline-left) {
+		isOld := left > 0 && h.Deadline != 0 && e.cache.node.Passed(h.Deadline-left)
+		if isOld && err == nil && len(old) < command.MaxElements {
 			w := &wanted[K]{typed: h.key, shard: h.shard, reached: true, there: group.Entry{Version: h.Version}}
 			w.flightKey = flightKey{table: h.shard.table, values: reflect.TypeFor[V](), key: h.Key, refresh: true}
 			old, limit = append(old, w), max(limit, e.cache.node.Remaining(h.Deadline))
@@ -84,15 +89,13 @@ func (e *entries[K, V]) refresh(ctx context.Context, from source[K, V], opts []W
 // that pause, a node would ask the leader at each read while another node loads the value.
 func (t *trip[K, V]) runRefresh() time.Duration {
 	t.run()
-	for _, l := range t.lots {
-		t.err = cmp.Or(t.err, l.err)
-	}
-	if t.err == nil || t.cache.open() != nil {
+	err := t.err.Load()
+	if err == nil || t.cache.open() != nil {
 		return min(t.refreshAfter, refreshPause)
 	}
 	if t.cache.reminders.due("refresh\n" + t.name) {
 		t.cache.log.Warn("a refresh has failed; the old value stays until its deadline", "event", "refresh_failed",
-			"map", t.name, "error", t.err)
+			"map", t.name, "error", *err)
 	}
 	return refreshPause
 }

@@ -78,12 +78,17 @@ func (s *shard) do(ctx context.Context, kind command.Kind, what string, size int
 	encode forward.Encode) (r command.Result, err error) {
 	defer forward.Catch(s.cache.fail, &err)
 	r, err = s.performDeclared(ctx, size, encode)
+	s.count(kind, err)
+	return r, wrap(what, s.name, err)
+}
+
+// count counts an operation for the metrics.
+func (s *shard) count(kind command.Kind, err error) {
 	if err != nil {
 		s.cache.usages.countFailure(s.name, err)
-		return r, wrap(what, s.name, err)
+	} else {
+		s.usage.writes[kind].Add(1)
 	}
-	s.usage.writes[kind].Add(1)
-	return r, nil
 }
 
 func (s *shard) performDeclared(ctx context.Context, size int, encode forward.Encode) (command.Result, error) {

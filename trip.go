@@ -1,16 +1,15 @@
 package imdgo
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/claims"
-	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/value"
@@ -27,7 +26,9 @@ type trip[K Key, V any] struct {
 	*flight
 	lots    []*lot[K]
 	refresh bool
-	err     error // why a refresh has failed
+	turns   []*turn[K] // whose values are not being stored yet
+	storing panics.Group
+	err     atomic.Pointer[error] // the first failure; only a refresh reports it
 }
 
 // lot has keys of one shard, as many as one request for claims takes.
@@ -35,13 +36,17 @@ type lot[K Key] struct {
 	*shard
 	waiting []*wanted[K] // have no verdict yet
 	size    int          // of their keys, in bytes
-
 	claim   *claims.Load
-	since   uint64       // the version of the state before the load
-	mine    []*wanted[K] // are to be loaded next; those with a claim come first
-	claimed int
-	err     error                  // why the leader has not answered
-	end     func([]claims.Verdict) // ends the claims; nil: there are none
+	since   uint64 // a version of the state from before the next load
+}
+
+// turn has the keys of a lot that this node loads with one call.
+type turn[K Key] struct {
+	*shard
+	since   uint64
+	keys    []*wanted[K]
+	claimed int                    // the first so many keys may have a claim
+	end     func([]claims.Verdict) // ends the claims
 }
 
 func lotsOf[K Key](all []*wanted[K]) (lots []*lot[K]) {
@@ -82,23 +87,30 @@ func (t *trip[K, V]) run() {
 	flights := t.cache.flights
 	defer context.AfterFunc(flights.closing, t.cancel)()
 	defer t.cancel()
-	rest := t.failure(wrap("loading", t.name, errExit)) // unless this function returns
+	rest := t.failure(wrap("loading", t.name, errExit)) // the result of the keys that get no other one
 	defer func() {
 		if r := recover(); r != nil {
 			rest = t.panicked(panics.New(r))
 		}
-		flights.conclude(t.flight, rest)
-		t.finish(func(context.Context) bool { return false })
+		defer flights.release(flights.conclude(t.flight, rest)...)
+		t.finish(t.turns)
+		t.storing.Wait()
 	}()
-	isOpen := func(l *lot[K]) bool { return len(l.waiting) > 0 }
-	for t.ctx.Err() == nil && slices.ContainsFunc(t.lots, isOpen) {
-		each(t.lots, func(_ int, l *lot[K]) error { t.claim(l); return nil })
-		flights.release(t.flight)
-		if t.ctx.Err() == nil {
-			t.loadMine()
+	for t.ctx.Err() == nil && t.waits() {
+		t.turns = make([]*turn[K], len(t.lots))
+		each(t.lots, func(i int, l *lot[K]) error { t.turns[i] = t.claim(l); return nil })
+		if t.ctx.Err() == nil && t.loadTurns() && t.waits() {
+			loaded := t.turns
+			t.turns = nil
+			t.storing.Go(func() { t.finish(loaded) }) // the store may take long
 		}
 	}
-	rest = t.failure(wrap("loading", t.name, ErrClosed)) // or no caller waits any more
+	rest = t.failure(wrap("loading", t.name, ErrClosed)) // callers that have given up get no result
+}
+
+// waits reports whether some keys have no verdict yet.
+func (t *trip[K, V]) waits() bool {
+	return slices.ContainsFunc(t.lots, func(l *lot[K]) bool { return len(l.waiting) > 0 })
 }
 
 // errExit is the error of a function of the user that has not returned.
@@ -108,37 +120,42 @@ func (t *trip[K, V]) failure(err error) func() (V, error) {
 	return func() (none V, _ error) { return none, err }
 }
 
-// claim finds out which keys this node loads. Without an answer of the leader, it loads all.
-func (t *trip[K, V]) claim(l *lot[K]) {
-	l.mine, l.claimed = nil, 0
+func (t *trip[K, V]) failed(err error) { t.err.CompareAndSwap(nil, &err) }
+
+// claim returns the keys that this node loads, nil if there are none. Without an answer of the
+// leader, the node loads all keys.
+func (t *trip[K, V]) claim(l *lot[K]) *turn[K] {
+	patience := maxTurnWait
+	if l.part == nil && !t.refresh {
+		patience = t.patience
+	}
 	if l.claim == nil {
-		patience := maxTurnWait
-		if l.part == nil && !t.refresh {
-			patience, l.waiting = t.patience, t.takePresent(l, l.waiting) // of the previous flight
+		if l.claim = l.claims.Load(patience, t.cache.flights.timeout); l.part == nil && !t.refresh {
+			l.waiting = t.takePresent(l, l.waiting) // an earlier flight may have just stored the values
 		}
-		l.claim = l.claims.Load(patience, t.cache.flights.timeout)
 	}
 	asked := l.waiting
 	if l.waiting = nil; len(asked) == 0 || !asked[0].reached {
-		l.mine = asked
-		return
+		return t.newTurn(l, nil, asked)
 	}
 	var old []uint64
 	for i := 0; t.refresh && i < len(asked); i++ {
 		old = append(old, asked[i].there.Version)
 	}
-	a, err := l.claim.Claim(t.ctx, encodedKeys(asked), old)
-	if err != nil {
-		if l.err = err; !t.refresh { // else the value could not be stored either
-			l.mine = asked
-		}
-		return
+	// The request goes on if the callers give up. Otherwise nobody would end the claims.
+	a, err := l.claim.Claim(t.cache.flights.closing, encodedKeys(asked), old)
+	if err != nil && t.refresh { // a new value could not be stored either
+		t.failed(err)
+		return nil
+	} else if err != nil {
+		return t.newTurn(l, asked, nil) // only the answer may have got lost
 	}
-	var found, unclaimed []*wanted[K]
+	l.since = a.Now
+	var claimed, found, unclaimed []*wanted[K]
 	for i, w := range asked {
 		switch v := a.Verdicts[i]; {
 		case v == claims.Claimed:
-			l.mine = append(l.mine, w)
+			claimed = append(claimed, w)
 		case t.refresh && v != claims.Free:
 		case v == claims.Busy:
 			l.waiting = append(l.waiting, w)
@@ -146,18 +163,26 @@ func (t *trip[K, V]) claim(l *lot[K]) {
 			found = append(found, w)
 		case v == claims.Absent && t.many:
 			t.usage.shared.Add(1)
-			t.cache.flights.loaded(w.seat, t.failure(errNoValue))
+			t.cache.flights.answer(w.seat, t.failure(errNoValue))
 		default:
 			unclaimed = append(unclaimed, w)
 		}
 	}
-	if l.since, l.claimed = a.Now, len(l.mine); l.claimed > 0 {
-		l.end = l.claim.Keep(t.ctx, encodedKeys(l.mine), &a)
-	}
-	if len(found) > 0 && l.claims.CatchUp(t.ctx, &a) {
+	if len(found) > 0 && l.claims.CatchUp(t.ctx, patience, &a) {
 		found = t.takePresent(l, found)
 	}
-	l.mine = slices.Concat(l.mine, unclaimed, found)
+	return t.newTurn(l, claimed, append(unclaimed, found...))
+}
+
+func (t *trip[K, V]) newTurn(l *lot[K], claimed, unclaimed []*wanted[K]) *turn[K] {
+	if len(claimed)+len(unclaimed) == 0 {
+		return nil
+	}
+	n := &turn[K]{l.shard, l.since, append(claimed, unclaimed...), len(claimed), func([]claims.Verdict) {}}
+	if len(claimed) > 0 {
+		n.end = l.claim.Keep(t.ctx, encodedKeys(claimed), l.since)
+	}
+	return n
 }
 
 // takePresent gives the callers the values that exist by now. It returns the other keys.
@@ -165,6 +190,7 @@ func (t *trip[K, V]) takePresent(l *lot[K], some []*wanted[K]) (left []*wanted[K
 	for i, there := range l.present(t.ctx, encodedKeys(some)) {
 		if w := some[i]; t.offer(w, there) {
 			t.usage.shared.Add(1)
+			t.cache.flights.release(w.seat)
 		} else {
 			w.there, left = there, append(left, w)
 		}
@@ -201,17 +227,15 @@ func (s *shard) present(ctx context.Context, keys []string) []group.Entry {
 	return found
 }
 
-// loadMine calls the load function for the keys that this node loads, and stores the values.
-func (t *trip[K, V]) loadMine() {
-	var mine []*wanted[K]
-	var keys []K
-	for _, l := range t.lots {
-		for _, w := range l.mine {
-			mine, keys = append(mine, w), append(keys, w.typed)
-		}
+// loadTurns calls the load function for the keys of the turns. It returns false if there are none.
+func (t *trip[K, V]) loadTurns() bool {
+	mine := keysOf(t.turns)
+	if len(mine) == 0 {
+		return false
 	}
-	if len(keys) == 0 {
-		return
+	keys := make([]K, len(mine))
+	for i, w := range mine {
+		keys[i] = w.typed
 	}
 	flights, began := t.cache.flights, time.Now()
 	values, err := users(func() (map[K]V, error) { return t.source.load(t.ctx, keys) })
@@ -220,21 +244,27 @@ func (t *trip[K, V]) loadMine() {
 		err = wrap("loading", t.name, fmt.Errorf("%w: %w", ErrClosed, err))
 	}
 	for _, w := range mine {
-		v, found := values[w.typed]
-		if w.verdict, w.data = claims.Free, nil; err != nil {
-			t.err = err
+		switch v, found := values[w.typed]; {
+		case err != nil:
+			t.failed(err)
 			flights.loaded(w.seat, func() (V, error) { return v, err })
-		} else if !found {
+		case !found:
 			w.verdict = claims.Absent
 			flights.loaded(w.seat, t.failure(errNoValue))
-		} else {
+		default:
 			t.keep(w, v)
 		}
 	}
-	t.finish(func(ctx context.Context) bool {
-		t.err = cmp.Or(t.err, errors.Join(each(t.lots, func(_ int, l *lot[K]) error { return t.store(ctx, l) })...))
-		return !slices.ContainsFunc(mine, func(w *wanted[K]) bool { return w.verdict != claims.Found })
-	})
+	return true
+}
+
+func keysOf[K Key](turns []*turn[K]) (all []*wanted[K]) {
+	for _, n := range turns {
+		if n != nil {
+			all = append(all, n.keys...)
+		}
+	}
+	return all
 }
 
 // keep makes a loaded value the result for a key. Each caller decodes the encoded value. So every
@@ -251,110 +281,11 @@ func (t *trip[K, V]) keep(w *wanted[K], v V) {
 		return v, nil // it cannot be stored
 	})
 	if err != nil {
-		t.err = err
+		t.failed(err)
 		t.notStored(err, 1)
 	} else if w.data = data; w.there.Found() && !t.refresh {
 		w.data, _ = value.Replace(w.there.Bytes, data, t.cache.node.Began())
 	}
-}
-
-// finish calls store, ends the claims, and releases the callers. store reports whether all values
-// are in the cache. If not, the claims end first, so that a caller's next call does not find them.
-// Callers wait at most maxStoreWait for all of this.
-func (t *trip[K, V]) finish(store func(context.Context) bool) {
-	flights := t.cache.flights
-	ctx, cancel := context.WithTimeout(flights.closing, flights.timeout)
-	defer cancel()
-	defer flights.release(t.flight)
-	defer flights.releaseLate(t.flight, cancel)()
-	if store(ctx) {
-		flights.release(t.flight)
-	}
-	each(t.lots, func(_ int, l *lot[K]) error { l.endClaims(t.ctx.Err() == nil); return nil })
-}
-
-// endClaims ends the claims. If the callers have given up, the verdicts do not count, because
-// another node may succeed.
-func (l *lot[K]) endClaims(count bool) {
-	var verdicts []claims.Verdict
-	for i := 0; count && i < l.claimed; i++ {
-		verdicts = append(verdicts, l.mine[i].verdict)
-	}
-	if end := l.end; end != nil {
-		l.end = nil
-		end(verdicts)
-	}
-}
-
-// store stores the loaded values of a lot with as few operations as their size allows.
-func (t *trip[K, V]) store(ctx context.Context, l *lot[K]) (err error) {
-	var some []*wanted[K]
-	var pairs []byte
-	for _, w := range l.mine {
-		switch {
-		case w.data == nil:
-		case !t.refresh && (len(l.mine) == 1 || w.there.Found()):
-			err = cmp.Or(err, t.stored(ctx, l, []*wanted[K]{w}, t.storeOne(ctx, l, w)))
-		default:
-			if len(some) > 0 && len(pairs)+len(w.key)+len(w.data)+command.OpOverhead > l.group.MaxOperation() {
-				err = cmp.Or(err, t.stored(ctx, l, some, t.storeMany(ctx, l, len(some), pairs)))
-				some, pairs = nil, nil
-			}
-			some, pairs = append(some, w), command.AppendPair(pairs, w.key, w.data)
-		}
-	}
-	if len(some) > 0 {
-		err = cmp.Or(err, t.stored(ctx, l, some, t.storeMany(ctx, l, len(some), pairs)))
-	}
-	return err
-}
-
-// errOvertaken means that a key was written during its load, so that the callers get that value.
-var errOvertaken = errors.New("another value was written during the load")
-
-const whatStores = "storing a loaded value"
-
-// storeOne stores a value, unless its key has changed since the load began.
-func (t *trip[K, V]) storeOne(ctx context.Context, l *lot[K], w *wanted[K]) error {
-	r, err := l.do(ctx, command.SetIfUnchanged, whatStores, len(w.key)+len(w.data),
-		func(dst []byte, patience uint64) []byte {
-			return command.AppendSetIfUnchanged(dst, patience, t.target, w.key, w.there.Version, l.since, t.ttl, w.data)
-		})
-	if r.Code == command.ConditionFailed && r.Version != 0 {
-		return errOvertaken
-	}
-	return err
-}
-
-// storeMany stores the values whose keys have not changed since the load began.
-func (t *trip[K, V]) storeMany(ctx context.Context, l *lot[K], count int, pairs []byte) error {
-	var old uint64
-	if t.refresh { // the leader has confirmed that the old entries were there at that version
-		old = l.since
-	}
-	r, err := l.do(ctx, command.SetManyIfUnchanged, whatStores, len(pairs), func(dst []byte, patience uint64) []byte {
-		return append(command.AppendSetManyIfUnchanged(dst, patience, t.target, old, l.since, t.ttl, count), pairs...)
-	})
-	if r.Version != 0 && !t.refresh {
-		return errOvertaken
-	}
-	return err
-}
-
-// stored takes the outcome of the operation that stores some values.
-func (t *trip[K, V]) stored(ctx context.Context, l *lot[K], some []*wanted[K], err error) error {
-	if err == errOvertaken {
-		for i, newer := range l.present(ctx, encodedKeys(some)) {
-			t.offer(some[i], newer)
-		}
-	} else if err != nil {
-		t.notStored(err, len(some))
-		return err
-	}
-	for _, w := range some {
-		w.verdict = claims.Found
-	}
-	return nil
 }
 
 // panicked returns the result for the keys that have none after a panic. A panic of imdgo stops the
@@ -366,7 +297,7 @@ func (t *trip[K, V]) panicked(err *panics.Error) func() (V, error) {
 		return t.failure(wrap("loading", t.name, t.cache.node.Failure()))
 	}
 	t.usage.failed.Add(1)
-	if t.err = p; !t.refresh && !t.cache.flights.isAwaited(t.flight) {
+	if t.failed(p); !t.refresh && !t.cache.flights.isAwaited(t.flight) {
 		t.cache.log.Error("a load function has panicked after its callers had given up", "event", "load_panicked",
 			"map", t.name, "panic", p)
 	}

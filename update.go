@@ -21,7 +21,8 @@ var DeleteEntry = errors.New("imdgo: delete the entry")
 //
 // If change returns an error, Update writes nothing and returns the same error. If the error is
 // [DeleteEntry], Update removes the entry and returns nil. In both cases, change has seen the
-// newest value, as with [Linearizable].
+// newest value, as with [Linearizable]. If there is no entry, DeleteEntry writes nothing. So unlike
+// Delete, it does not keep a running load from storing its value.
 //
 // change may run several times, and on another goroutine, but never after Update has returned. Only
 // its last run counts. It may modify the old value, which is a copy. It must not wait, and must not
@@ -29,7 +30,9 @@ var DeleteEntry = errors.New("imdgo: delete the entry")
 // with an error that wraps the original one.
 //
 // Callers of the same key on one node share a write, and the nodes take turns. So readers and
-// [Map.Watch] may see only the last value of several updates.
+// [Map.Watch] may see only the last value of several updates. Other writes do not wait for a turn.
+// If they change the key all the time, Update may not succeed before ctx ends. So to take a count
+// off a busy counter, call [Map.Increment] with a negative delta.
 func (m *Map[K, V]) Update(ctx context.Context, key K, change func(old V, found bool) (V, error),
 	opts ...WriteOption) (V, error) {
 	return m.entries.update(ctx, key, change, opts)
@@ -106,8 +109,6 @@ func (e *entries[K, V]) update(ctx context.Context, key K, change func(V, bool) 
 	if err := e.cache.usable(ctx); err != nil {
 		return none, wrap(whatUpdates, e.name, err)
 	}
-	ctx, cancel := e.cache.bound(ctx)
-	defer cancel()
 	s, err := e.find(ctx, key, k)
 	if err != nil {
 		return none, wrap(whatUpdates, e.name, err)
@@ -117,11 +118,10 @@ func (e *entries[K, V]) update(ctx context.Context, key K, change func(V, bool) 
 		result, next, err = e.change(s, key, old, change)
 		return next, err
 	}
-	if err := e.cache.updates.do(ctx, updateKey{s, k}, u); err != nil {
-		return none, err
-	}
-	if u.panic != nil {
+	if err = e.cache.updates.do(ctx, updateKey{s, k}, u); u.panic != nil {
 		panic(*u.panic)
+	} else if err != nil {
+		return none, err
 	}
 	return result, u.refusal
 }

@@ -3,6 +3,7 @@ package imdgo
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -36,15 +37,16 @@ type content struct {
 
 // update is one call of Update.
 type update struct {
-	ctx    context.Context // has a deadline
+	until  time.Time // when the caller leaves at the latest
 	ttl    command.TTL
 	change func(old content) (content, error)
 	done   chan struct{}
 
 	step    updateStep
+	alone   bool      // it shares no write, because a shared one has found no room
 	refusal error     // of the last run of change
 	panic   *panicked // of change
-	err     error     // why the last run does not count
+	err     error     // why the last run does not count; it may be set while change is running
 }
 
 type updateStep uint8
@@ -67,14 +69,20 @@ type updateQueue struct {
 // do returns when an update is finished. The error says why its change does not count.
 func (all *updates) do(ctx context.Context, key updateKey, u *update) (err error) {
 	defer forward.Catch(key.shard.cache.fail, &err)
-	u.ctx, u.done = ctx, make(chan struct{})
-	if q, first := all.add(key, u); first {
-		q.tryAlone(u)
+	until, ok := ctx.Deadline()
+	if !ok { // a context with a timer would make a lone call slower than a Set
+		until = time.Now().Add(key.shard.cache.settings.timeout)
 	}
+	u.until, u.done = until, make(chan struct{})
+	if q, first := all.add(key, u); first && q.tryAlone(ctx, u) {
+		return u.err
+	}
+	ctx, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
 	select {
 	case <-u.done:
 	case <-ctx.Done():
-		all.leave(key.shard, u)
+		all.leave(ctx, key.shard, u)
 		<-u.done // while change is running
 	}
 	return u.err
@@ -90,20 +98,26 @@ func (all *updates) add(key updateKey, u *update) (q *updateQueue, first bool) {
 		q, first = &updateQueue{updates: all, updateKey: key}, true
 		all.queues[key] = q
 	}
+	if len(q.waiting) == cap(q.waiting) { // during a long attempt, many callers may come and leave
+		left := q.unfinished()
+		q.waiting = slices.Grow(left, len(left))
+	}
 	q.waiting = append(q.waiting, u)
 	return q, first
 }
 
-// leave finishes an update whose context has ended. If its change is running, run calls it again.
-func (all *updates) leave(s *shard, u *update) {
-	unsent := s.claims.Unreached(u.ctx)
+// leave finishes an update whose context has ended. If its change is running, run does so later.
+func (all *updates) leave(ctx context.Context, s *shard, u *update) {
+	unsent := wrap(whatUpdates, s.name, s.claims.Unreached(ctx))
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	switch u.step {
 	case isWaiting:
-		u.finish(wrap(whatUpdates, s.name, unsent))
+		u.finish(unsent)
+	case isRunning:
+		u.err = unsent
 	case isSent:
-		u.finish(wrap(whatUpdates, s.name, withContextErr(u.ctx, ErrUnknownOutcome)))
+		u.finish(wrap(whatUpdates, s.name, withContextErr(ctx, ErrUnknownOutcome)))
 	}
 }
 
@@ -115,13 +129,11 @@ func (u *update) finish(err error) {
 	}
 }
 
-// tryAlone makes one attempt on the caller's goroutine. On the leader, the caller first looks at
-// the claims, or it would overtake all other nodes.
-func (q *updateQueue) tryAlone(u *update) {
+// tryAlone makes one attempt on the caller's goroutine, and reports whether the update is finished.
+// On the leader, the caller first looks at the claims, or it would overtake all other nodes.
+func (q *updateQueue) tryAlone(ctx context.Context, u *update) bool {
 	defer q.pass()
-	if !q.shard.claims.IsUpdated(q.key) {
-		q.attempt(u.ctx, []*update{u}, readSettings{})
-	}
+	return !q.shard.claims.IsUpdated(q.key) && q.attempt(ctx, []*update{u}, readSettings{})
 }
 
 // pass starts a goroutine for the callers that still wait, or removes the queue.
@@ -154,8 +166,8 @@ func (q *updateQueue) unfinished() []*update {
 	return q.waiting
 }
 
-// serve works for the callers until none is left at a turn of this node. So the callers of the last
-// turn can come back without overtaking the other nodes.
+// serve works for the callers of the queue. It ends only when it gets a turn, and no caller waits.
+// If it ended earlier, callers that come back would try alone, and overtake the other nodes.
 func (q *updateQueue) serve() {
 	defer q.pass()
 	closing := q.shard.cache.background.closing
@@ -178,12 +190,15 @@ func (q *updateQueue) serve() {
 func (q *updateQueue) take() (some []*update, until time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, u := range q.unfinished() {
-		if deadline, _ := u.ctx.Deadline(); deadline.After(until) {
-			until = deadline
+	if some = q.unfinished(); len(some) > 0 && some[0].alone {
+		some = some[:1]
+	}
+	for _, u := range some {
+		if u.until.After(until) {
+			until = u.until
 		}
 	}
-	return slices.Clone(q.waiting), until
+	return slices.Clone(some), until
 }
 
 // attempt runs some changes one after the other on the present value, and stores the result if
@@ -198,13 +213,14 @@ func (q *updateQueue) attempt(ctx context.Context, some []*update, how readSetti
 	for _, u := range some {
 		existed := next.found
 		if q.run(u, &next) {
-			if writers = append(writers, u); !existed { // the entry is new, also if one was removed before
+			writers = append(writers, u)
+			if !existed { // the change creates an entry, perhaps after an earlier one has removed it
 				ttl, ttl.Keep = u.ttl, false
 			}
 		}
 	}
 	writes := len(writers) > 0 && (next.found || base.Found())
-	if !writes && !how.Linearizable { // no condition would notice an old value
+	if !writes && !how.Linearizable { // without a write, nothing checks that the value is the newest
 		return q.attempt(ctx, some, readSettings{Linearizable: true})
 	}
 	if !q.send(writers) {
@@ -215,6 +231,10 @@ func (q *updateQueue) attempt(ctx context.Context, some []*update, how readSetti
 	}
 	applied, err := q.write(ctx, base.Version, next, ttl)
 	switch {
+	case len(writers) > 1 && (errors.Is(err, ErrTooLarge) || errors.Is(err, ErrFull)):
+		for _, u := range writers {
+			u.alone = true
+		}
 	case err != nil: // the others have seen values that may never exist, and run again
 		return q.conclude(writers, err)
 	case applied:
@@ -231,19 +251,22 @@ func (q *updateQueue) run(u *update, next *content) bool {
 		return false
 	}
 	changed, ok := u.call(*next)
-	if q.advance(u, isRunning, isWaiting); u.panic != nil {
-		q.conclude([]*update{u}, nil)
-	} else if u.ctx.Err() != nil {
-		q.leave(q.shard, u)
-	} else if ok {
-		*next = changed
-		return true
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if u.step = isWaiting; u.err != nil {
+		u.finish(u.err)
+		return false
 	}
-	return false
+	if ok {
+		*next = changed
+	}
+	return ok
 }
 
-// call calls change, and reports whether it has returned without an error.
+// call calls change, and reports whether it has returned without an error. A panic counts as an
+// error: the old value may have caused it.
 func (u *update) call(old content) (next content, ok bool) {
+	u.panic = nil
 	defer func() {
 		if p, is := recover().(panicked); is {
 			u.panic = &p
@@ -285,7 +308,7 @@ func (q *updateQueue) withdraw(writers []*update) {
 	}
 }
 
-// conclude finishes some updates, and returns true.
+// conclude finishes some updates. It returns true, which is then the result of attempt.
 func (q *updateQueue) conclude(some []*update, err error) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -61,6 +61,8 @@ func (k ChangeKind) String() string {
 //   - The loop is so slow that changes have left memory. A node keeps the changes of all watched
 //     maps in a 64th of its memory budget, and in at least 256 KiB. For a loop with keys, at most
 //     1,024 changes wait.
+//   - One write, or several at the same moment, were larger than that memory. This also concerns
+//     the loops over other keys.
 //
 // When Watch yields a change, reads on this node see it, or a later one. Watch sends nothing to
 // other nodes, and writes never wait for a loop. Every node gets every change. While this node is

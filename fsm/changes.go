@@ -55,7 +55,7 @@ type ChangeLog struct {
 
 	// The machine's mutex guards the fields below.
 	changes Changes // appending leaves the published part as it is
-	older   int     // the number of changes from before the last log entry that had some
+	older   int     // the number of changes that precede those of the latest log entry
 	bytes   int64
 	touched bool // the log is in changeLogs.touched
 }
@@ -126,8 +126,8 @@ func (s *mapState) record(kind ChangeKind, e *Entry, v *Value) {
 	}
 }
 
-// loseChanges makes the watchers of a map begin again, because its state has been replaced. Those
-// of the new type can go on if the map has just been created.
+// loseChanges tells the watchers of a map to read the map again, because its state is replaced. If
+// a write has just created the map, only the watchers of another type have to.
 func (t *Table) loseChanges(created *mapState) {
 	for _, l := range t.logs {
 		if created == nil || created.kind != l.kind {

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"cmp"
 	"math"
 	"slices"
@@ -99,7 +100,7 @@ func (m *Machine) liveVersion(e *Entry) uint64 {
 func (m *Machine) set(s *mapState, op *command.Op) command.Result {
 	e := s.find(op.Key)
 	if op.Kind != command.Set && op.Kind != command.Increment {
-		// SetIfAbsent has Old == 0, which version for a missing entry.
+		// The old version of a SetIfAbsent is 0, which is the version of a missing entry.
 		if version := m.liveVersion(e); version != op.OldVersion {
 			return command.Result{Code: command.ConditionFailed, Version: version}
 		}
@@ -135,7 +136,13 @@ func (m *Machine) setMany(s *mapState, op *command.Op) command.Result {
 			}
 		})
 	}
-	op.Pairs(func(key, value []byte) { put(s.find(key), key, value) })
+	op.Pairs(func(key, value []byte) {
+		e := s.find(key)
+		if len(own) > 0 && m.liveVersion(e) == result.Version && bytes.Equal(e.value.Load().Bytes(), value) {
+			return // watchers must not get the change twice
+		}
+		put(e, key, value)
+	})
 	return result
 }
 

@@ -35,6 +35,9 @@ const (
 type Hubs struct {
 	// Closing ends when the cache closes, and ends all hubs.
 	Closing context.Context
+	// Start starts a goroutine for which the cache waits when it closes. It returns false if the
+	// cache is closing.
+	Start func(func()) bool
 	// Readable returns nil while this node has the state and the time of its cluster.
 	Readable func() error
 	// Fail stops the node.
@@ -55,7 +58,7 @@ type hub struct {
 	watched
 	log     *fsm.ChangeLog
 	stop    context.CancelFunc
-	running panics.Group
+	stopped chan struct{}
 
 	mu       sync.Mutex // guards the fields below, and those of the watchers that change
 	watchers int
@@ -115,8 +118,9 @@ func (hubs *Hubs) start(m watched) *hub {
 	hubs.all[m] = h
 	var ctx context.Context
 	ctx, h.stop = context.WithCancel(hubs.Closing)
-	h.running.Fail = hubs.Fail
-	h.running.Go(func() { h.run(ctx) })
+	if h.stopped = make(chan struct{}); !hubs.Start(func() { h.run(ctx) }) {
+		close(h.stopped)
+	}
 	return h
 }
 
@@ -126,7 +130,7 @@ func (w *Watcher) Close() {
 	defer panics.Catch(h.Fail)
 	if h.remove(w) {
 		h.stop()
-		h.running.Wait()
+		<-h.stopped
 		h.log.Close()
 	}
 }
@@ -173,6 +177,7 @@ func (h *hub) schedule(w *Watcher) (due bool) {
 }
 
 func (h *hub) run(ctx context.Context) {
+	defer close(h.stopped)
 	for began, retry := time.Now(), false; ctx.Err() == nil; {
 		t := h.nextTurn(retry)
 		if retry = false; t.watcher == nil {
@@ -228,7 +233,7 @@ func (h *hub) nextTurn(retry bool) turn {
 		if some := w.read(latest); !w.lost {
 			return turn{w, some, len(h.due), h.waits}
 		}
-		// If this node drops its state after Latest, the new position leaves the log at once.
+		// The position is older than this look. So if the state is dropped later, it is lost again.
 		if unreadable = unreadable || h.Readable() != nil; !unreadable {
 			w.lost, w.next, w.pending = false, latest.End(), nil
 			return turn{w, nil, len(h.due), h.waits}

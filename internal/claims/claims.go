@@ -82,6 +82,7 @@ type request struct {
 	MaxAge   time.Duration // of load: an older claim does not count, because its load may hang
 	Ends     uint64        // of awaitLoad: [Answer].Ends of the first answer
 	Since    uint64        // of renewLoad: [Answer].Now of the claim
+	Age      time.Duration // of renewLoad: how long the node has had the claim
 	Verdicts []Verdict     // of endLoad: for the nodes that wait; empty: they claim the keys
 }
 

@@ -103,12 +103,12 @@ func (a *Answer) check(q *request) error {
 }
 
 // CatchUp waits until reads on this node see the state of an answer. It returns false if that takes
-// longer than Patience.
-func (c *Client) CatchUp(ctx context.Context, a *Answer) bool {
+// longer than limit.
+func (c *Client) CatchUp(ctx context.Context, limit time.Duration, a *Answer) bool {
 	if c.group != c.claims.home {
 		return true // the read asks another node if necessary
 	}
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	r := c.group.Replica()
 	return r != nil && r.AwaitApplied(ctx, a.Index)
@@ -151,17 +151,19 @@ func (l *Load) Claim(ctx context.Context, keys []string, old []uint64) (Answer, 
 	return a, err
 }
 
-// Keep renews the claims of an answer until ctx ends, or until end is called. Then the claims end.
-// The caller must call end once, with a verdict for each key or with none.
+// Keep renews claims until ctx ends, or until end is called. Then the claims end. since is the
+// version of the state before the load. The caller must call end, with a verdict for each key or
+// with none. Only the first call counts.
 //
 // If a request gets lost, another node may load the value as well, or waits for a second.
-func (l *Load) Keep(ctx context.Context, keys []string, a *Answer) (end func([]Verdict)) {
-	q := request{Step: renewLoad, Keys: keys, Ticket: l.ticket, Since: a.Now}
+func (l *Load) Keep(ctx context.Context, keys []string, since uint64) (end func([]Verdict)) {
+	q, began := request{Step: renewLoad, Keys: keys, Ticket: l.ticket, Since: since}, time.Now()
 	ended, keeping := make(chan []Verdict, 1), &panics.Group{Fail: l.claims.fail}
 	keeping.Go(func() {
 		for q.Step == renewLoad {
 			select {
 			case <-time.After(renewPause):
+				q.Age = time.Since(began)
 			case q.Verdicts = <-ended:
 				q.Step = endLoad
 			case <-ctx.Done():
@@ -172,7 +174,10 @@ func (l *Load) Keep(ctx context.Context, keys []string, a *Answer) (end func([]V
 		}
 	})
 	return func(verdicts []Verdict) {
-		ended <- verdicts
+		select {
+		case ended <- verdicts:
+		default:
+		}
 		keeping.Wait()
 	}
 }
@@ -197,11 +202,11 @@ func (c *Client) Turns(key string) *Turns {
 }
 
 // Next ends the present turn, and waits for the next one. If it returns true, reads on this node
-// see the writes of the turns before. Otherwise the node goes on without a claim.
+// see the writes of the turns before. Otherwise the node may have no claim, or old entries.
 func (t *Turns) Next(ctx context.Context) bool {
 	t.q.Step = update
 	a, err := t.ask(ctx, Patience, t.q)
-	return err == nil && a.Verdicts[0] == Claimed && t.CatchUp(ctx, &a)
+	return err == nil && a.Verdicts[0] == Claimed && t.CatchUp(ctx, Patience, &a)
 }
 
 // End ends the present turn.

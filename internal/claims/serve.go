@@ -104,7 +104,7 @@ func (c *Claims) answer(ctx context.Context, process uint64, q *request) (a Answ
 		a = c.awaitLoads(ctx, g, by, q)
 	case renewLoad:
 		for i := range q.Keys {
-			c.table.renewLoad(q.subject(i), by, q.Since)
+			c.table.renewLoad(q.subject(i), by, q.Since, q.Age)
 		}
 	case endLoad, endUpdate:
 		for i := range q.Keys {

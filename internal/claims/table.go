@@ -144,14 +144,16 @@ func (t *table) takeLoad(s subject, l loader) (Verdict, *obstacle) {
 	}
 }
 
-// renewLoad extends a claim. A new leader learns of the claim in this way.
-func (t *table) renewLoad(s subject, by owner, since uint64) {
+// renewLoad extends a claim. A new leader learns of the claim in this way. The claim keeps its
+// age, or a load that hangs would block its key again.
+func (t *table) renewLoad(s subject, by owner, since uint64, age time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if c := t.add(s); c != nil && c.holder == by {
 		c.until = time.Now().Add(loadHold)
 	} else if c != nil && !c.isHeld() {
 		c.grant(by, since, loadHold)
+		c.began = c.began.Add(-age)
 	}
 }
 

@@ -206,7 +206,7 @@ func (f *faulty) message(kind link.Kind) []byte {
 		m["Ask"] = 1 + f.IntN(9)
 		return marshalled(m)
 	case 23: // claims
-		m := f.fields(2, "Ticket", "Old", "MaxAge", "Ends", "Since", "Verdicts")
+		m := f.fields(2, "Ticket", "Old", "MaxAge", "Ends", "Since", "Age", "Verdicts")
 		m["Step"], m["Group"], m["Map"], m["Keys"] = f.IntN(9), f.IntN(3), f.text(), []string{f.text()}
 		m["Index"] = f.near(0)
 		return marshalled(m)

@@ -139,7 +139,46 @@ var sharedLoadStatements = []statement{
 		go m[0].GetOrLoad(patient, "k", hangs)
 		defer cancel()
 		time.Sleep(11 * time.Second)
+		broken := &database{err: errors.New("broken")}
+		expectResults(t, broken.getOne(m[1], "k")(), "1 broken")
+		time.Sleep(time.Second) // the first load renews its claim
 		expectResults(t, db.getOne(m[1], "k")(), "1 <nil>")
+	}},
+	{"a caller that gives up while it claims the key leaves no claim behind", func(t *testing.T, s *stage) {
+		m := everywhere(t, s)
+		for i, node := range three {
+			s.Delay(node, three[(i+1)%3], 2*time.Millisecond)
+			defer s.Delay(node, three[(i+1)%3], 0)
+		}
+		for i := range 30 {
+			gone, cancel := context.WithCancel(ctx)
+			time.AfterFunc(time.Duration(i/3+1)*time.Millisecond, cancel)
+			_, _ = m[i%3].GetOrLoad(gone, fmt.Sprint(i), func(ctx context.Context, _ string) (int, error) {
+				<-ctx.Done()
+				return 0, ctx.Err()
+			})
+			began := time.Now()
+			wantLoad(t, m[i%3], fmt.Sprint(i), loads(1), 1)
+			expectResults(t, result(time.Since(began) < 2*query), "true")
+		}
+	}},
+	{"a store that is stuck holds up no other key, and no later caller", func(t *testing.T, s *stage) {
+		everywhere(t, s)
+		db, leader, cut := new(database), s.Leader().Name, s.Followers()[0].Name
+		staggered(db.getOne(on[int](t, s, leader), "a"), func() string {
+			values, err := on[int](t, s, cut).GetOrLoadMany(ctx, []string{"a", "b"}, db.many)
+			expectResults(t, result(len(values), err), "2 <nil>")
+			return ""
+		}, func() string { s.Isolate(cut); return "" })
+		s.Heal()
+		s.WaitReady()
+		m := on[int](t, s, s.Leader().Name)
+		s.Isolate(s.Leader().Name)
+		for i := range 2 {
+			began := time.Now()
+			wantLoad(t, m, "c", loads(i), i)
+			expectResults(t, result(s.partitioned || time.Since(began) < 3*query), "true")
+		}
 	}},
 	{"another node loads if the loading node is cut off", func(t *testing.T, s *stage) {
 		everywhere(t, s)
@@ -282,7 +321,8 @@ var refreshStatements = []statement{
 		var calls atomic.Int32
 		wantLoad(t, m, "k", func(context.Context, string) (int, error) { calls.Add(1); panic("in a refresh") }, 0)
 		time.Sleep(query)
-		expectResults(t, result(calls.Load(), s.log.count("in a refresh\\n"), s.Node("n1").Cache.Readable()), "1 1 <nil>")
+		expectResults(t, result(calls.Load(), s.log.count("in a refresh\\n")), "1 1")
+		ok(t, s.Node("n1").Cache.Readable())
 	}},
 	{"the option needs a longer TTL", func(t *testing.T, s *stage) {
 		for _, opts := range [][]imdgo.MapOption{{imdgo.RefreshAfter(1)}, {imdgo.TTL(1), imdgo.RefreshAfter(1)},

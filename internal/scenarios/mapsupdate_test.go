@@ -14,6 +14,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
@@ -123,6 +124,9 @@ var updateStatements = []statement{
 			ok(t, on[int](t, s, writer).Set(ctx, key, i))
 			_, err := m.Update(ctx, key, func(int, bool) (int, error) { return 0, imdgo.DeleteEntry })
 			expectResults(t, result(err), result(nil), newest(m, key), "nothing")
+			ok(t, on[int](t, s, writer).Set(ctx, key, 1))
+			inverse := func(n int, _ bool) (int, error) { return 1 / n, nil } // panics on the old value
+			expectResults(t, result(m.Update(ctx, key, inverse)), result(1, nil))
 		}
 	}},
 	{"an entry keeps its deadline, and a new one gets the TTL", func(t *testing.T, s *stage) {
@@ -174,6 +178,20 @@ var updateStatements = []statement{
 		wants(t, errs[1], imdgo.ErrTooLarge)
 		wants(t, errs[2], imdgo.ErrInvalid)
 		expectResults(t, result(errs[0], errs[3]), result(nil, nil), newest(m, "k"), "++")
+	}},
+	{"a value without room fails no other caller of its write", func(t *testing.T, s *stage) {
+		m := on[string](t, s, "n1", imdgo.MaxBytes(map[bool]int{false: 500, true: 16 * 500}[s.partitioned]))
+		var errs [3]error
+		add := func(i, n int) func() {
+			return func() {
+				_, errs[i] = m.Update(ctx, "k", func(v string, _ bool) (string, error) {
+					return v + strings.Repeat("+", n), nil
+				})
+			}
+		}
+		behind(m, "k", add(0, 1), add(1, 900), add(2, 1))
+		wants(t, errs[1], imdgo.ErrTooLarge)
+		expectResults(t, result(errs[0], errs[2]), result(nil, nil), newest(m, "k"), "++")
 	}},
 	{"a nested call ends with its context, and its change never runs", func(t *testing.T, s *stage) {
 		m := on[int](t, s, "n1")
@@ -328,6 +346,17 @@ var idleStatements = []statement{
 		settle()
 		expectResults(t, newest(m, "k"), "nothing")
 	}},
+	{"a renewal brings no map back", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))
+		ok(t, m.Set(ctx, "k", 1))
+		time.Sleep(2 * time.Second)
+		_, err := m.Read(ctx, "k")
+		ok(t, errors.Join(err, s.Node("n2").Cache.Cluster().Drop(ctx, s.name)))
+		settle()
+		for _, m := range s.Node("n1").Cache.Cluster().Maps() {
+			expectResults(t, result(m.Name == s.name), "false")
+		}
+	}},
 	{"the option excludes TTLs", func(t *testing.T, s *stage) {
 		m, c := on[int](t, s, "n1", imdgo.MaxIdle(time.Minute)), s.Node("n1").Cache
 		ok(t, m.Set(ctx, "k", 1))
@@ -387,9 +416,9 @@ func TestCountersSurviveTheirLeaders(t *testing.T) {
 		callers.Wait()
 		for way := range 2 {
 			e, err := on[int](t, s, "n1").Read(ctx, fmt.Sprint(way), imdgo.Linearizable)
-			if least := int(acknowledged[way].Load()); e.Value < max(least, 1) || e.Value > least+int(unknown[way].Load()) {
-				t.Errorf("counter %d is %d, %v after %d calls, and %d with an unknown outcome", way, e.Value, err, least,
-					unknown[way].Load())
+			least, maybe := int(acknowledged[way].Load()), int(unknown[way].Load())
+			if e.Value < max(least, 1) || e.Value > least+maybe {
+				t.Errorf("counter %d is %d, %v after %d calls, and %d unknown ones", way, e.Value, err, least, maybe)
 			}
 		}
 	})
@@ -450,5 +479,87 @@ func TestUpdatesWithoutALeaderAreNotApplied(t *testing.T) {
 		c.Heal()
 		c.WaitReady()
 		expectResults(t, result(m.Update(ctx, "k", plusOne)), result(1, nil))
+	})
+}
+
+// One caller waits for long on a node that is cut off. The callers that come and leave in that time
+// must not stay in memory.
+func TestUpdateQueueForgetsCallersThatHaveLeft(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := table[int](t, c, "n1", "m")
+		c.Isolate("n1")
+		patient, cancel := context.WithTimeout(ctx, time.Hour)
+		defer cancel()
+		go m.Update(patient, "k", plusOne)
+		time.Sleep(time.Second)
+		var captured []weak.Pointer[[100]int]
+		for range 100 {
+			request := new([100]int)
+			captured = append(captured, weak.Make(request))
+			short, stop := context.WithTimeout(ctx, time.Millisecond)
+			_, _ = m.Update(short, "k", func(int, bool) (int, error) { return request[0], nil })
+			stop()
+		}
+		runtime.GC()
+		kept := slices.DeleteFunc(captured, func(p weak.Pointer[[100]int]) bool { return p.Value() == nil })
+		if len(kept) > 10 {
+			t.Errorf("%d callers are still in memory", len(kept))
+		}
+		c.Heal()
+	})
+}
+
+// With a loop of Read and SetIfVersion, all callers compare the same version, and one of 500 writes
+// succeeds. BenchmarkOneNodeCounts has the rates.
+func TestSharedCounterUnderLoad(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "500 callers", func(t *testing.T, s *stage) {
+		const callers, calls = 500, 4
+		s.start(t)
+		m := everywhere(t, s)[0]
+		s.Delay("n1", "n2", time.Millisecond)
+		s.Delay("n1", "n3", time.Millisecond)
+		var all sync.WaitGroup
+		for range callers {
+			all.Go(func() {
+				for range calls {
+					if _, err := m.Update(ctx, "visits", plusOne); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		all.Wait()
+		if writes := sumOf(s, "writes_total", "cas"); writes > 3*calls {
+			t.Errorf("%d rounds of all callers took %v writes", calls, writes)
+		}
+		expectResults(t, newest(m, "visits"), result(callers*calls))
+	})
+}
+
+// A counter that passed the rest of its window as its TTL would move the deadline with each write.
+func TestWindowOfACounterEnds(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "under load", func(t *testing.T, s *stage) {
+		s.start(t)
+		m, window := everywhere(t, s)[0], imdgo.TTL(time.Second)
+		s.Delay("n1", "n2", time.Millisecond)
+		s.Delay("n1", "n3", time.Millisecond)
+		for name, count := range map[string]func() (int, error){
+			"Increment": func() (int, error) { return m.Increment(ctx, "ada", 1, window) },
+			"Update":    func() (int, error) { return m.Update(ctx, "grace", plusOne, window) },
+		} {
+			began := time.Now()
+			for last, n, err := -1, 0, error(nil); n > last && time.Since(began) < 3*time.Second; {
+				last = n
+				n, err = count()
+				ok(t, err)
+			}
+			if took := time.Since(began); took < time.Second || took > time.Second+50*time.Millisecond {
+				t.Errorf("with %s, a window of a second lasted %v", name, took)
+			}
+		}
 	})
 }

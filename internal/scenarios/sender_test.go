@@ -11,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/claims"
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/wire"
@@ -60,6 +61,19 @@ func TestNobodySpeaksInTheNameOfAMember(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		if after := state(); after != before {
 			t.Errorf("before the requests:\n%safter them:\n%s", before, after)
+		}
+	})
+}
+
+func TestStrangerClaimsNoKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		body := marshalled(map[string]any{"Step": 2, "Map": "m", "Keys": []string{"k"}})
+		_, err := newFaulty(t, c.Net(), "stranger", 1).call(nodeAddr(c.Leader().Cache),
+			link.Recipient{Kind: claims.Kind}, body)
+		if err == nil || !strings.Contains(err.Error(), "only members") {
+			t.Errorf("got the error %v", err)
 		}
 	})
 }

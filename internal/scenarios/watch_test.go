@@ -26,7 +26,8 @@ type watching struct {
 }
 
 // watch starts a loop, which calls body in each turn. body may be nil.
-func watch[V any](t *testing.T, m *imdgo.Map[string, V], body func([]imdgo.Change[string, V]), keys ...string) *watching {
+func watch[V any](t *testing.T, m *imdgo.Map[string, V], body func([]imdgo.Change[string, V]),
+	keys ...string) *watching {
 	running, stop := context.WithCancel(ctx)
 	w := &watching{stop: stop, done: make(chan struct{})}
 	t.Cleanup(func() { stop(); <-w.done })
@@ -109,6 +110,18 @@ func idleFor(micros int) error {
 	return nil
 }
 
+// In a full map, SetMany writes the entries that shrink before the others.
+func TestWatchYieldsAShrinkingEntryOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := open[string, string](t, alone(t), "m", imdgo.MaxEntries(2))
+		ok(t, m.SetMany(ctx, map[string]string{"a": strings.Repeat("x", 500), "b": "x"}))
+		w := watch(t, m, nil)
+		expectResults(t, w.take(), "again")
+		ok(t, m.SetMany(ctx, map[string]string{"a": "y"}))
+		expectResults(t, w.take(), "Set a y")
+	})
+}
+
 func TestWatchEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -165,7 +178,7 @@ func newMirror(t *testing.T, m *imdgo.Map[string, int], pause time.Duration, key
 	return r
 }
 
-// await waits until the copy has a value for all of its keys, and returns the number of empty lists.
+// await waits until all keys of the copy have a value, and returns the number of empty lists.
 func (r *mirror) await(t *testing.T, want int) (resets int) {
 	t.Helper()
 	imdgotest.Eventually(t, time.Minute, func() error {

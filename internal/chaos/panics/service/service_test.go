@@ -143,6 +143,18 @@ func (in *instance) use(t *testing.T, key string) {
 		"Snapshot": func() {
 			r.Snapshot(ctx)(func(imdgo.Item[string, string], error) bool { return true })
 		},
+		"Update": func() {
+			_, _ = r.Update(ctx, key, func(v string, _ bool) (string, error) { return v + "+", nil })
+		},
+		"Watch": func() {
+			short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
+			defer cancel()
+			for changes, err := range r.Watch(short) {
+				if len(changes) == 0 && err == nil {
+					_ = r.Set(short, key, "watched")
+				}
+			}
+		},
 		"partitioned Set":       func() { _ = p.Set(ctx, key, "v") },
 		"partitioned Get":       func() { _, _ = p.Get(ctx, key) },
 		"partitioned Read":      func() { _, _ = p.Read(ctx, key, imdgo.Linearizable) },
