@@ -138,7 +138,8 @@ func findSlow(members []*member) {
 	var prompt []*member
 	for _, m := range members {
 		switch m.Apart = false; {
-		case m.ping.Read() > maxAnswer:
+		// One late answer keeps a member slow, because a busy node answers some pings at once.
+		case m.ping.Read() > maxAnswer || m.Slow != "" && m.ping.Last() > maxAnswer:
 			m.lagged = time.Now()
 			m.blame("it answers much later than the other members")
 		case m.waits.Disk > maxDisk:
