@@ -28,6 +28,7 @@ type plan struct {
 	Jumps     bool          // clocks may jump ahead, which shortens TTLs
 	Length    time.Duration // of the disturbed time
 	Amnesia   bool          // the cluster loses all entries now and then
+	Only      string        // a part of the names of the faults; empty: a random choice
 }
 
 // newPlan returns the plan of a simulated run.
@@ -125,6 +126,9 @@ func play(c faults.Cluster, p plan, inProcess bool) (r report, check func(*repor
 	}
 	disturbed, stop := context.WithTimeout(ctx, p.Length)
 	injector := faults.New(c, rand.New(rand.NewPCG(p.Seed, 1)), p.Hold, p.abilities())
+	if p.Only != "" {
+		injector.Only(p.Only)
+	}
 	r.Faults = injector.Run(disturbed)
 	r.Log, run.Amnesia = injector.Log(), injector.Amnesia()
 	stop()

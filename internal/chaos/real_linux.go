@@ -85,6 +85,7 @@ func playRealOnce(p plan, o options) (r report, err error) {
 	if err != nil {
 		return r, err
 	}
+	p.Only = o.faults
 	r, check := play(c, p, false)
 	r.Limits = c.Limits()
 	if err := c.Close(); err != nil && r.Violation == nil {

@@ -141,7 +141,7 @@ func playFrom(ctx context.Context, program string, o options, seed, step uint64,
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	args := []string{"-worker", "-place", o.place, "-seed", fmt.Sprint(seed), "-step", fmt.Sprint(step), "-workloads",
-		o.workloads}
+		o.workloads, "-faults", o.faults}
 	if len(o.events) > 0 {
 		args = append(args, "-events", o.eventList())
 	}

@@ -30,7 +30,9 @@ func simulate(o options) {
 			if o.place == history {
 				r = playHistory(t, seed, o)
 			} else {
-				r = simulateOnce(t, newPlan(seed, strings.Split(o.workloads, ",")))
+				p := newPlan(seed, strings.Split(o.workloads, ","))
+				p.Only = o.faults
+				r = simulateOnce(t, p)
 			}
 			if err := out.Encode(r); err != nil {
 				t.Fatal(err)

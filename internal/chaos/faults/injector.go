@@ -27,6 +27,7 @@ type Injector struct {
 	// faults are the kinds of faults in this run. With few kinds, rare combinations become frequent
 	// (Groce and others, Swarm Testing, 2012).
 	faults []fault
+	able   []fault  // all that the cluster and its clients permit
 	picked []string // the nodes of the present fault
 	counts map[string]int
 	log    []string
@@ -43,6 +44,7 @@ type Injector struct {
 	dead       bool   // the newcomer has been killed for good, and the cluster may not have removed it yet
 	calm       bool   // there is no other fault at the moment
 	limped     bool   // see limping
+	only       bool   // the user has chosen the faults
 	failure    string // see Failure
 }
 
@@ -64,8 +66,15 @@ func New(c Cluster, r *rand.Rand, hold time.Duration, further Ability) *Injector
 		}
 	}
 	r.Shuffle(len(able), func(i, j int) { able[i], able[j] = able[j], able[i] })
-	in.faults = able[:1+r.IntN(len(able))]
+	in.able, in.faults = able, able[:1+r.IntN(len(able))]
 	return in
+}
+
+// Only makes the injector use the faults whose names contain a text, instead of a random choice.
+// If the cluster has no such fault, nothing disturbs it.
+func (in *Injector) Only(text string) {
+	in.only = true
+	in.faults = slices.DeleteFunc(in.able, func(f fault) bool { return !strings.Contains(f.name, text) })
 }
 
 // Log returns a line for each fault, with the nodes that were picked for it.
@@ -82,7 +91,7 @@ func (in *Injector) note(name string, at time.Time) {
 // Run injects faults until ctx ends, one at a time or two together. It returns how many there were
 // of each kind. After that, all nodes run, and the network is whole.
 func (in *Injector) Run(ctx context.Context) map[string]int {
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && len(in.faults) > 0 {
 		var ends []func()
 		for range 1 + in.rand.IntN(2) {
 			f := in.faults[in.rand.IntN(len(in.faults))]

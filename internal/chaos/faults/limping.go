@@ -28,7 +28,7 @@ const (
 // limping returns a fault that hinders one node for limpFor, and watches the keys during that time.
 func limping(hinder func(in *Injector, node string) (end func())) func(*Injector) (func(), bool) {
 	return func(in *Injector) (func(), bool) {
-		if in.limped { // a run would have no time for other faults
+		if in.limped && !in.only { // a run would have no time for other faults
 			return nil, false
 		}
 		node, ok := in.anyReady()
