@@ -12,7 +12,8 @@
 //   - A new incarnation first writes an identity without a cluster. Such an identity says
 //     that nothing else in the directory counts. Then the node removes the old files and
 //     creates raft.db, and Raft starts. If the process ends before the node joins a cluster,
-//     the next process begins another incarnation.
+//     the next process begins another incarnation. Only the files of partitions can outlast
+//     that, see Invalidate.
 //   - The identity keeps the address with which the incarnation began. If the node comes back at
 //     another address, the other nodes still know it by the old one.
 //   - The cluster is added before any member of that cluster may send Raft messages to this
@@ -124,7 +125,7 @@ func (d *Dir) read() error {
 	if strings.HasPrefix(id.Name, NoPort) != strings.HasPrefix(d.name, NoPort) {
 		return fmt.Errorf("data directory %s belongs to the node %s, and this node is %s", d.path, id.Name, d.name)
 	}
-	d.born = id.Name
+	d.born, d.keepPartitions = id.Name, id.Keeps
 	if d.incarnation, d.cluster, err = id.parse(); err != nil {
 		return err
 	}
@@ -153,7 +154,7 @@ func (d *Dir) write(cluster wire.ClusterID) error { return d.writeIdentity(clust
 
 func (d *Dir) writeIdentity(cluster wire.ClusterID, moving bool) error {
 	id := newIdentity(d.born, d.incarnation, cluster)
-	id.ClusterName, id.Moving = d.clusterName, moving
+	id.ClusterName, id.Moving, id.Keeps = d.clusterName, moving, d.keepPartitions && cluster == 0
 	id.Replaced, id.Rivals = formatClusters(d.replaced), formatClusters(d.rivals)
 	if err := id.write(d.identityPath()); err != nil {
 		return fmt.Errorf("writing to the data directory: %w", err)
@@ -186,7 +187,8 @@ func (d *Dir) Identity() (incarnation wire.Incarnation, cluster wire.ClusterID, 
 }
 
 // Invalidate ends the incarnation in the directory. The next call of Identity begins another, which
-// inherits the files of the partitions if keepPartitions is set.
+// inherits the files of the partitions if keepPartitions is set. That also holds for the next
+// process, if this one ends before it has joined a cluster.
 func (d *Dir) Invalidate(keepPartitions bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -202,7 +204,6 @@ func (d *Dir) begin() error {
 	if !d.keepPartitions {
 		err = errors.Join(err, os.RemoveAll(d.PartitionsPath()))
 	}
-	d.keepPartitions = false
 	if err = errors.Join(err, Sync(d.path)); err != nil {
 		return fmt.Errorf("emptying the data directory: %w", err)
 	}
@@ -227,6 +228,7 @@ func (d *Dir) Join(incarnation wire.Incarnation, cluster wire.ClusterID) error {
 func (d *Dir) Clear() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.keepPartitions = false
 	if err := d.begin(); err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 const identityFormat = 1
 
 // identity is the content of the file "identity". If it names no cluster, nothing else in
-// the directory counts.
+// the directory counts, apart from the files that Keeps names.
 type identity struct {
 	Format      int      `json:"format"`
 	Name        string   `json:"name"`
@@ -26,6 +26,7 @@ type identity struct {
 	// the clusters that have replaced this one, although it has gone on
 	Rivals   []string `json:"rivals,omitempty"`
 	Moving   bool     `json:"moving,omitempty"` // the files in the directory "next" count
+	Keeps    bool     `json:"keeps,omitempty"`  // the files of partitions count, even without a cluster
 	Checksum string   `json:"checksum"`         // of the fields above
 }
 
@@ -46,6 +47,9 @@ func (id identity) sum() string {
 	}
 	if len(id.Replaced) > 0 || len(id.Rivals) > 0 || id.Moving {
 		text += fmt.Sprintf(" %q %q %v", id.Replaced, id.Rivals, id.Moving)
+	}
+	if id.Keeps {
+		text += " keeps"
 	}
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(text)))
 }

@@ -3,7 +3,10 @@ package scenarios
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -156,4 +159,36 @@ func entriesOn(c *imdgotest.Cluster, nodes ...string) (entries int) {
 		}
 	}
 	return entries
+}
+
+// A survivor has given up its incarnation, and crashes before it has joined the next cluster.
+func TestSurvivorRestartsDuringRecovery(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5, imdgotest.Durable(dir), imdgotest.With(imdgo.WithCopies(1)))
+		setNumbers(t, partitioned[int](t, c.Node("n1").Cache, "m"), 400)
+		time.Sleep(3 * time.Second)
+		left, dead := entriesOn(c, "n1", "n2"), []string{"n3", "n4", "n5"}
+		c.Partition([]string{"n1", "n2"}, dead)
+		for _, n := range dead {
+			c.Kill(n)
+		}
+		c.Heal()
+		time.Sleep(5 * time.Second)
+		c.Delay("n1", "n2", 20*time.Millisecond)
+		first, other := "n1", "n2"
+		if c.Node(first).Cache.Cluster().Recover(ctx) != nil {
+			first, other = other, first
+			ok(t, c.Node(first).Cache.Cluster().Recover(ctx))
+		}
+		eventually(t, "the other survivor is between two clusters", func() bool {
+			identity, err := os.ReadFile(filepath.Join(dir, other, "identity"))
+			return err == nil && !strings.Contains(string(identity), `"cluster"`)
+		})
+		c.Kill(other)
+		c.Start(other)
+		time.Sleep(5 * time.Second)
+		wantLen(t, partitioned[int](t, c.Node(first).Cache, "m"), left)
+	})
 }
