@@ -2,6 +2,7 @@ package imdgotest
 
 import (
 	"context"
+	"errors"
 	"time"
 )
 
@@ -52,11 +53,18 @@ func (c *Cluster) Kill(name string) {
 	c.killed.Go(func() { _ = n.Cache.Close() }) // without a network it cannot end in good order
 }
 
-// Stop closes a node, see imdgo.Cache.Close.
+// Stop closes a node, see imdgo.Cache.Close. The loss of last copies does not fail the test.
 func (c *Cluster) Stop(name string) {
 	c.t.Helper()
-	if err := c.markStopped(name).Cache.Close(); err != nil {
-		c.t.Errorf("closing %s: %v", name, err)
+	c.closeNode(c.markStopped(name))
+}
+
+func (c *Cluster) closeNode(n *Node) {
+	c.t.Helper()
+	if err := n.Cache.Close(); errors.Is(err, context.DeadlineExceeded) {
+		c.t.Logf("closing %s: %v", n.Name, err)
+	} else if err != nil {
+		c.t.Errorf("closing %s: %v", n.Name, err)
 	}
 }
 

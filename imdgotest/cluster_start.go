@@ -109,11 +109,7 @@ func (c *Cluster) checkReplicas() {
 func (c *Cluster) closeAll() {
 	var closing sync.WaitGroup
 	for _, n := range c.Nodes() {
-		closing.Go(func() {
-			if err := n.Cache.Close(); err != nil {
-				c.t.Errorf("closing %s: %v", n.Name, err)
-			}
-		})
+		closing.Go(func() { c.closeNode(n) })
 	}
 	closing.Wait()
 	c.killed.Wait()

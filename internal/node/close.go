@@ -39,7 +39,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	ctx, cancel := n.home.Writes.Bound(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.tasks.ctx, cancel)()
-	n.handOver(ctx, true)
+	_ = n.handOver(ctx, true) // if that fails, ctx has ended
 	err := n.withMember((*cluster.Member).Leave)(ctx)
 	if err == nil {
 		n.end.left.Store(true)
@@ -55,8 +55,9 @@ func (n *Node) Close() error {
 		closed := make(chan error, 1)
 		closing := panics.Group{Fail: n.fail}
 		closing.Go(func() {
-			n.try(n.sayGoodbye)
-			closed <- n.shutDown()
+			var lost error
+			n.try(func() { lost = n.sayGoodbye() })
+			closed <- errors.Join(lost, n.shutDown())
 		})
 		select {
 		case n.end.err = <-closed:
@@ -72,9 +73,12 @@ func (n *Node) Close() error {
 	return n.end.err
 }
 
-// sayGoodbye leaves the cluster, or hands over the leadership.
-func (n *Node) sayGoodbye() {
-	n.handOver(n.tasks.ctx, false)
+// sayGoodbye leaves the cluster, or hands over the leadership. It returns an error if the
+// entries of partitions end with this node.
+func (n *Node) sayGoodbye() (lost error) {
+	if err := n.handOver(n.tasks.ctx, false); n.dir == nil && errors.Is(err, partition.ErrLastCopies) {
+		lost = fmt.Errorf("entries are lost: %w", err)
+	}
 	ctx, cancel := context.WithTimeout(n.tasks.ctx, leaveTimeout)
 	defer cancel()
 	goodbye := (*cluster.Member).Leave
@@ -84,6 +88,7 @@ func (n *Node) sayGoodbye() {
 	if err := n.withMember(goodbye)(ctx); err != nil {
 		n.cfg.Logger.Debug("closing without having left", "error", err)
 	}
+	return lost
 }
 
 // try runs a step of the end. The next steps follow in any case.
@@ -93,10 +98,10 @@ func (n *Node) try(step func()) {
 }
 
 // handOver moves copies of partitions to other nodes: all of them, or those without another copy.
-func (n *Node) handOver(ctx context.Context, all bool) {
+func (n *Node) handOver(ctx context.Context, all bool) error {
 	n.process.End()
 	if n.parts.All() == nil || n.home.Writes.Err() != nil {
-		return
+		return nil
 	}
 	err := partition.ErrMoving
 	for tries := len(n.parts.All()); tries > 0 && errors.Is(err, partition.ErrMoving); tries-- {
@@ -108,6 +113,7 @@ func (n *Node) handOver(ctx context.Context, all bool) {
 		n.cfg.Logger.Warn("closing with partitions that no other node has", "event", "partitions_not_handed_over",
 			"error", err)
 	}
+	return err
 }
 
 // withMember returns a function that calls f with the member of the present incarnation. It stops

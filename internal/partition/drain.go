@@ -19,8 +19,13 @@ const (
 	maxDeaf = 500 * time.Millisecond
 )
 
-// ErrMoving is a part of the error of Drain if some copies have moved before ctx ended.
-var ErrMoving = errors.New("other partitions have moved")
+// Parts of the error of Drain.
+var (
+	// ErrMoving says that some copies have moved before ctx ended.
+	ErrMoving = errors.New("other partitions have moved")
+	// ErrLastCopies says that the other nodes cannot go on with some partitions.
+	ErrLastCopies = errors.New("no other node has taken the last copies of some partitions")
+)
 
 // Drain has the home leader move the copies of this node to other nodes. It returns when that is
 // done, when no other node stays, or when ctx ends. If all is not set, only the partitions count
@@ -56,6 +61,8 @@ func (p *Partitions) Drain(ctx context.Context, all bool) error {
 			return nil
 		case ctx.Err() != nil && held < most:
 			return fmt.Errorf("handing over %d partitions: %w; %w", held, ctx.Err(), ErrMoving)
+		case ctx.Err() != nil && (only > 0 || r.Only > 0):
+			return fmt.Errorf("%w: %w", ErrLastCopies, ctx.Err())
 		case ctx.Err() != nil:
 			return fmt.Errorf("handing over %d partitions: %w", held, ctx.Err())
 		}

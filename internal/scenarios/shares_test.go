@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -163,5 +164,24 @@ func TestLargeTenantSurvivesRecover(t *testing.T) {
 		ok(t, nodes[0].Cache.Cluster().Recover(ctx))
 		time.Sleep(3 * time.Second)
 		wantLen(t, tenant(nodes[0]), 250)
+	})
+}
+
+// Each of two nodes is full of the only copies of entries that are never evicted.
+func TestCloseReportsLostPartitions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 2, imdgotest.With(imdgo.WithMemoryLimit(8<<20), imdgo.WithCopies(1)))
+		locks := partitioned[[]byte](t, c.Node("n1").Cache, "locks", imdgo.NoEviction)
+		for i := range 200 {
+			if err := locks.Set(ctx, fmt.Sprint(i), make([]byte, 20_000)); err != nil {
+				wants(t, err, imdgo.ErrFull)
+			}
+		}
+		err := c.Node("n2").Cache.Close()
+		if wants(t, err, context.DeadlineExceeded); !strings.Contains(err.Error(), "last copies") {
+			t.Errorf("the error does not name the loss: %v", err)
+		}
+		c.Stop("n2")
 	})
 }

@@ -140,7 +140,7 @@ func (c *Cluster) Kill(node string) {
 // Stop implements [faults.Cluster].
 func (c *Cluster) Stop(node string) {
 	if p := c.take(node); p != nil {
-		if err := p.cache.Close(); err != nil {
+		if err := call.Close(p.cache); err != nil {
 			panic(fmt.Sprintf("closing %s: %v", node, err))
 		}
 	}
