@@ -246,6 +246,9 @@ A *stream* is a number that one client writes, and that only grows.
 		if h.From > 1 {
 			runs += fmt.Sprint(" from seed ", h.From)
 		}
+		if planted.Faults != "" {
+			runs += fmt.Sprintf(", only with the fault %q", planted.Faults)
+		}
 		fmt.Fprintf(b, "| %s | %s | %s | %.0f | %s |\n", planted.Text, h.Commit, runs, h.Seconds,
 			cmp.Or(strings.ReplaceAll(h.Found, "|", "/"), "not found"))
 	}

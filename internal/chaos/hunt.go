@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -68,7 +69,7 @@ func hunt(ctx context.Context, o options) error {
 // huntOne searches until a run has a violation, and the same run without the bug has none.
 func huntOne(ctx context.Context, program, correct string, b bugs.Bug, o options) hunted {
 	o.place = b.Place
-	o.bug = b.Name
+	o.bug, o.workloads, o.faults = b.Name, cmp.Or(b.Workloads, o.workloads), cmp.Or(b.Faults, o.faults)
 	o.seed = max(o.seed, 1)
 	limit, cancel := context.WithTimeout(ctx, min(maxHunt, o.length))
 	defer cancel()

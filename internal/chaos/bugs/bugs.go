@@ -21,7 +21,10 @@ type Bug struct {
 	// Place is where to search. Some bugs need a whole process that stands still, or a disk.
 	Place string
 	// Text completes the sentence "With this bug, …".
-	Text    string
+	Text string
+	// Workloads and Faults narrow the search, as the flags with these names do. They may be empty.
+	Workloads, Faults string
+
 	patches []*patch
 }
 
@@ -47,6 +50,9 @@ func parse(list string) (all []Bug) {
 			head, text, _ := strings.Cut(rest, ": ")
 			name, place, _ := strings.Cut(head, " ")
 			all, p = append(all, Bug{Name: name, Place: place, Text: text}), nil
+		case "with":
+			b := &all[len(all)-1]
+			b.Workloads, b.Faults, _ = strings.Cut(rest, ": ")
 		case "in":
 			p = &patch{dir: rest}
 			b := &all[len(all)-1]
