@@ -291,3 +291,12 @@ func TestModelFindsMistakes(t *testing.T) {
 		})
 	}
 }
+
+// A node that lacks the end of the log would give its copy up, and the partition would end with it.
+func TestFormerVoterStaysIfTheWantedNodeLags(t *testing.T) {
+	r := Row{Generation: 1, Voters: []string{"a"}}
+	next, ok := r.Next([]string{"b"}, []Report{{Node: "a", Committed: End{1, 5}}, {Node: "b", Committed: End{1, 4}}})
+	if !ok || !slices.Equal(next.Voters, r.Voters) {
+		t.Errorf("the next generation is %+v, %v", next, ok)
+	}
+}
