@@ -46,7 +46,7 @@ func (p *Partition) awaitMemory(ctx context.Context, bytes int, keys func() int)
 	ctx, cancel := context.WithTimeout(ctx, maxGrow)
 	defer cancel()
 	for ; lacks(needed) && ctx.Err() == nil; wait.Pause(ctx, fillPause) {
-		p.of.askOpen(ctx, m) // which makes the home leader look
+		p.of.askOpen(ctx) // which makes the home leader look
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		p.demand.denied.Store(time.Now().UnixNano())

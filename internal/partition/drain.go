@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/wait"
-	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 const (
@@ -52,7 +50,7 @@ func (p *Partitions) Drain(ctx context.Context, all bool) error {
 		if len(m.Home().Servers()) < 2 {
 			return nil
 		}
-		r, err := p.askLeave(ctx, m)
+		r, err := p.askHome(ctx, &request{Ask: askLeave, Items: []item{{Nodes: []string{p.self(m)}}}})
 		switch most = max(most, held); {
 		case err == nil && (r.NobodyStays || r.Only == 0 && (!all || held == 0)):
 			// even with held == 0, the leader may be about to give this node a partition
@@ -67,20 +65,4 @@ func (p *Partitions) Drain(ctx context.Context, all bool) error {
 			return fmt.Errorf("handing over %d partitions: %w", held, ctx.Err())
 		}
 	}
-}
-
-// askLeave tells the home leader that this node is about to close.
-func (p *Partitions) askLeave(ctx context.Context, m *cluster.Member) (response, error) {
-	leader, ok := m.Home().Leader()
-	if !ok {
-		return response{}, errors.New("no leader")
-	}
-	r, err := p.exchange(ctx, m, string(wire.Address(leader.Addr, leader.Incarnation)), &request{
-		Ask:   askLeave,
-		Items: []item{{Nodes: []string{p.self(m)}}},
-	})
-	if err == nil && r.Refused != "" { // this node leads
-		err = errors.New(r.Refused)
-	}
-	return r, err
 }

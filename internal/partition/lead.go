@@ -8,7 +8,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 const (
@@ -34,7 +33,7 @@ func (p *Partitions) lead(ctx context.Context, m *cluster.Member) {
 			l = nil
 			p.leaving.reset()
 			if t, _, err := p.table.load(); t == nil && err == nil && p.wanted.Load() > 0 {
-				p.askOpen(ctx, m)
+				p.askOpen(ctx)
 				pause = openPause
 			}
 		case l == nil:
@@ -140,15 +139,8 @@ func (l *leading) firstTable(living []placement.Member) *table {
 }
 
 // askOpen asks the home leader to create the partitions.
-func (p *Partitions) askOpen(ctx context.Context, m *cluster.Member) {
-	leader, ok := m.Home().Leader()
-	if !ok {
-		return
-	}
-	if _, err := p.exchange(ctx, m, string(wire.Address(leader.Addr, leader.Incarnation)), &request{
-		Ask:    askOpen,
-		Copies: int(p.wanted.Load()),
-	}); err != nil {
+func (p *Partitions) askOpen(ctx context.Context) {
+	if _, err := p.askHome(ctx, &request{Ask: askOpen, Copies: int(p.wanted.Load())}); err != nil {
 		p.cfg.Log.Debug("asking for partitions", "error", err)
 	}
 }

@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,32 +15,41 @@ import (
 // wholePause is the time between two questions whether all partitions have all of their copies.
 const wholePause = 10 * time.Millisecond
 
+var errNoLeader = errors.New("no leader")
+
+// askHome sends a request to the home leader.
+func (p *Partitions) askHome(ctx context.Context, q *request) (response, error) {
+	m := p.member.Load()
+	if m == nil {
+		return response{}, errNoLeader
+	}
+	leader, ok := m.Home().Leader()
+	if !ok {
+		return response{}, errNoLeader
+	}
+	r, err := p.exchange(ctx, m, string(wire.Address(leader.Addr, leader.Incarnation)), q)
+	if err == nil && r.Refused != "" { // this node leads
+		err = errors.New(r.Refused)
+	}
+	return r, err
+}
+
 // Ready waits until each partition has as many copies as fit. If there are no partitions,
 // Ready returns at once.
 func (p *Partitions) Ready(ctx context.Context) error {
 	if t, _, err := p.table.load(); t == nil {
 		return err
 	}
-	reason := errors.New("no leader")
+	reason := errNoLeader
 	for ; ; wait.Pause(ctx, wholePause) {
-		if m := p.member.Load(); m != nil {
-			if leader, ok := m.Home().Leader(); ok {
-				r, err := p.exchange(ctx, m, string(wire.Address(leader.Addr, leader.Incarnation)),
-					&request{Ask: askWhole})
-				if err == nil && r.Missing == "" {
-					return nil
-				}
-				if err == nil {
-					err = errors.New(r.Missing)
-				}
-				if ctx.Err() == nil { // else the end of the context is the reason for this error
-					reason = err
-				}
-			}
+		r, err := p.askHome(ctx, &request{Ask: askWhole})
+		if err == nil && r.Missing == "" {
+			return nil
 		}
 		if ctx.Err() != nil {
 			return fmt.Errorf("%w: waiting for the copies of all partitions: %w: %w", forward.ErrTimeout,
 				reason, ctx.Err())
 		}
+		reason = cmp.Or(err, errors.New(r.Missing))
 	}
 }
