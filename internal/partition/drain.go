@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/wait"
-	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 const (
@@ -19,8 +17,13 @@ const (
 	maxDeaf = 500 * time.Millisecond
 )
 
-// ErrMoving is a part of the error of Drain if some copies have moved before ctx ended.
-var ErrMoving = errors.New("other partitions have moved")
+// Parts of the error of Drain.
+var (
+	// ErrMoving says that some copies have moved before ctx ended.
+	ErrMoving = errors.New("other partitions have moved")
+	// ErrLastCopies says that the other nodes cannot go on with some partitions.
+	ErrLastCopies = errors.New("no other node has taken the last copies of some partitions")
+)
 
 // Drain has the home leader move the copies of this node to other nodes. It returns when that is
 // done, when no other node stays, or when ctx ends. If all is not set, only the partitions count
@@ -47,7 +50,7 @@ func (p *Partitions) Drain(ctx context.Context, all bool) error {
 		if len(m.Home().Servers()) < 2 {
 			return nil
 		}
-		r, err := p.askLeave(ctx, m)
+		r, err := p.askHome(ctx, &request{Ask: askLeave, Items: []item{{Nodes: []string{p.self(m)}}}})
 		switch most = max(most, held); {
 		case err == nil && (r.NobodyStays || r.Only == 0 && (!all || held == 0)):
 			// even with held == 0, the leader may be about to give this node a partition
@@ -56,24 +59,10 @@ func (p *Partitions) Drain(ctx context.Context, all bool) error {
 			return nil
 		case ctx.Err() != nil && held < most:
 			return fmt.Errorf("handing over %d partitions: %w; %w", held, ctx.Err(), ErrMoving)
+		case ctx.Err() != nil && (only > 0 || r.Only > 0):
+			return fmt.Errorf("%w: %w", ErrLastCopies, ctx.Err())
 		case ctx.Err() != nil:
 			return fmt.Errorf("handing over %d partitions: %w", held, ctx.Err())
 		}
 	}
-}
-
-// askLeave tells the home leader that this node is about to close.
-func (p *Partitions) askLeave(ctx context.Context, m *cluster.Member) (response, error) {
-	leader, ok := m.Home().Leader()
-	if !ok {
-		return response{}, errors.New("no leader")
-	}
-	r, err := p.exchange(ctx, m, string(wire.Address(leader.Addr, leader.Incarnation)), &request{
-		Ask:   askLeave,
-		Items: []item{{Nodes: []string{p.self(m)}}},
-	})
-	if err == nil && r.Refused != "" { // this node leads
-		err = errors.New(r.Refused)
-	}
-	return r, err
 }
