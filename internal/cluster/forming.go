@@ -21,6 +21,7 @@ import (
 type forming struct {
 	*core
 	watch     watch
+	named     chan struct{}          // closed when this node has looked where its name leads
 	search    atomic.Pointer[string] // see [Member.Search]
 	rejection atomic.Pointer[string] // why the cluster does not let this node join; nil: it does
 }
@@ -53,8 +54,12 @@ const maxCall = 5 * rosterPause / 2
 //
 // The schedules that require this: the only listed node dies, and the others go on without it. Or
 // all pods behind a name close, and a job goes on. Or all voters die, and a member beyond the list
-// still has old entries, which the user wants to keep.
+// still has old entries, which the user wants to keep. Or a namesake is about to leave a cluster
+// whose other members go on.
 func (f *forming) mayBeMissed() bool {
+	if f.cfg.Process.namesakes.metWithin(maxCall) {
+		return true
+	}
 	if time.Since(f.began) >= maxCall {
 		return false
 	}
@@ -63,6 +68,9 @@ func (f *forming) mayBeMissed() bool {
 
 // discover looks for a cluster to join, or for nodes to form one with.
 func (f *forming) discover(ctx context.Context) error {
+	if !f.hasOwnName(ctx) {
+		return nil
+	}
 	// The promise is read before the poll. The responses may be older than a promise that is given
 	// during the poll, and say nothing about it.
 	held := f.founding.held()

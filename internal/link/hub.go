@@ -178,6 +178,21 @@ func (h *Hub) Identify(ctx context.Context, addr string) (wire.Incarnation, erro
 	return peer, nc.Close()
 }
 
+// NameAt returns the name of the node at an address. It opens a connection only for that question.
+func (h *Hub) NameAt(ctx context.Context, addr string) (string, error) {
+	nc, _, err := h.cfg.Dial(ctx, addr, false)
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrUnreachable, err)
+	}
+	defer nc.Close()
+	defer panics.AfterEnd(h.cfg.Fail, ctx, func() { _ = nc.Close() })()
+	other, err := greet(nc, h.hello(0, 0))
+	if err == nil && other.addr != addr { // Dial has verified the address
+		err = h.verify(nc, other.addr)
+	}
+	return other.addr, err
+}
+
 // Close ends all sessions. It waits for all goroutines, which includes the handlers. Open requests
 // fail with ErrClosed. Answers that have yet to be written get a moment for that.
 func (h *Hub) Close() {

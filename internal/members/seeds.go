@@ -123,6 +123,16 @@ func (s *Seeds) finish(looking chan struct{}, all []found) {
 	}
 }
 
+// Resolve returns the present IP addresses of the host in an address, sorted. After an error, there
+// are none.
+func (s *Seeds) Resolve(ctx context.Context, addr string) []netip.Addr {
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	host, _, _ := net.SplitHostPort(addr)
+	ips, _ := s.host.resolve(ctx, host)
+	return slices.SortedFunc(slices.Values(ips), netip.Addr.Compare)
+}
+
 // Unresolved returns why the names of some members could not be looked up, nil if all could.
 func (s *Seeds) Unresolved() (err error) {
 	s.mu.Lock()
