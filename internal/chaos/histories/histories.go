@@ -127,6 +127,7 @@ func newWorld(cfg Config) *world {
 		owners:   map[string]*service{},
 		clusters: map[string]string{},
 		seen:     map[string]time.Duration{},
+		founded:  map[string]time.Duration{},
 	}
 }
 
@@ -146,6 +147,7 @@ func (p *planner) play(only []int) (numbers []int, kinds map[string]int) {
 			if e.kind != "" {
 				kinds[e.kind]++
 				if in := e.service.intact(); in != nil && time.Since(last) >= maxView {
+					e.harmless = e.harmless && !in.dependsOn(e.zone)
 					judge = func() { in.judge(e) }
 				}
 			}

@@ -80,7 +80,9 @@ func (p *planner) failZone(s *service) bool {
 	if zone == "" || len(all) == 0 {
 		return false
 	}
-	return p.vanish(fmt.Sprintf("%s fails, with %s", zone, namesOf(all)), all, s.votes()%2 == 1)
+	p.vanish(fmt.Sprintf("%s fails, with %s", zone, namesOf(all)), all, s.votes()%2 == 1)
+	p.last().zone = zone
+	return true
 }
 
 // failJobs ends one member, and all processes beyond the list.

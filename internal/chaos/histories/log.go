@@ -27,11 +27,13 @@ func (l listener) WithAttrs(attrs []slog.Attr) slog.Handler {
 // Handle implements [slog.Handler].
 func (l listener) Handle(ctx context.Context, r slog.Record) error {
 	err := l.Handler.Handle(ctx, r)
-	var event, reason, members string
+	var event, reason, members, cluster string
 	for a := range r.Attrs {
 		switch a.Key {
 		case "event":
 			event = a.Value.String()
+		case "cluster":
+			cluster = a.Value.String()
 		case "members":
 			members = a.Value.String()
 		case "reason":
@@ -44,13 +46,16 @@ func (l listener) Handle(ctx context.Context, r slog.Record) error {
 		default:
 		}
 	}
+	if event == "cluster_founded" || event == "recovered" {
+		l.node.began(cluster)
+	}
 	switch {
 	case event == "member_replaced":
 		go l.node.countVoters() // the caller holds locks
 	case event == "cluster_founded" && l.node.form == byName:
 		go l.node.judgeFounders(strings.Fields(members))
 	case event == "entries_lost" && strings.Contains(reason, "is older than"):
-		l.node.gaveWay()
+		l.node.gaveWay(reason)
 	}
 	return err
 }

@@ -18,8 +18,9 @@ type event struct {
 	// The next event follows after the pause, or when the nodes have taken this many steps.
 	pause    time.Duration
 	steps    int
-	harmless bool // an intact service goes on
-	restarts bool // processes crash and start again at once, and nothing else happens
+	harmless bool   // an intact service goes on
+	zone     string // that fails; empty: none
+	restarts bool   // processes crash and start again at once, and nothing else happens
 }
 
 // planner draws the events. It knows which nodes run at each moment of the plan.

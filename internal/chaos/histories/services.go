@@ -48,6 +48,7 @@ type world struct {
 	// still name the former cluster.
 	clusters map[string]string
 	seen     map[string]time.Duration // when each cluster was first seen
+	founded  map[string]time.Duration // when each cluster began
 }
 
 // span is a part of a run.

@@ -3,6 +3,8 @@ package histories
 import (
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -53,6 +55,21 @@ func (s *service) intact() *intact {
 		}
 	}
 	return in
+}
+
+// dependsOn reports whether the service may need a zone: the only member of another zone is
+// drained, so its vote has no better place, and a problem says so.
+func (in *intact) dependsOn(zone string) bool {
+	isReported := func(p monitor.Problem) bool {
+		return p.Name == "zone_has_majority" && strings.Contains(p.Text, strconv.Quote(zone))
+	}
+	for n, cache := range in.processes {
+		isAlone := !slices.ContainsFunc(in.list, func(o *node) bool { return o != n && o.zone == n.zone })
+		if n.isDrained() && isAlone && slices.ContainsFunc(cache.Cluster().Problems(), isReported) {
+			return true
+		}
+	}
+	return false
 }
 
 // judge checks what the service has done about an event. Call it before the next event.

@@ -2,6 +2,7 @@ package histories
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -118,9 +119,32 @@ func (w *world) firstSeen(cluster string) time.Duration {
 	return w.seen[cluster]
 }
 
-// gaveWay records that a node has dropped its entries, because an older cluster takes writes.
-func (n *node) gaveWay() {
+// began records the beginning of a cluster.
+func (w *world) began(cluster string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.founded[strings.TrimLeft(cluster, "0")] = time.Since(w.start)
+}
+
+var clusterID = regexp.MustCompile(`cluster 0*([0-9a-f]{15,16})\b`)
+
+// gaveWay records that a node has dropped its entries, because an older cluster takes writes. The
+// reason names that cluster, and then the node's own one.
+//
+// Within one second, the order of two IDs is random. So if all voters restart at once, their next
+// cluster can count as the older one. A job that leaves the dead cluster then proves no second one.
+func (n *node) gaveWay(reason string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.unions = append(n.unions, time.Since(n.start))
+	if ids := clusterID.FindAllStringSubmatch(reason, 2); len(ids) < 2 || !n.hadEnded(ids[1][1], ids[0][1]) {
+		n.unions = append(n.unions, time.Since(n.start))
+	}
+}
+
+// hadEnded reports whether a cluster began before another one, and has taken no write since the
+// other one began. The caller holds mu.
+func (w *world) hadEnded(cluster, next string) bool {
+	return w.founded[cluster] < w.founded[next] && !slices.ContainsFunc(w.writes, func(x write) bool {
+		return x.cluster == cluster && x.from > w.founded[next]
+	})
 }
