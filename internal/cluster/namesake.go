@@ -21,6 +21,9 @@ import (
 // answer is old. A job starts at the former IP address, and takes the name. Both processes found a
 // cluster.
 //
+// If one node is enough to found a cluster, any process to which the name leads counts as a
+// namesake. It may use another form of the name, and it finds itself in the list all the same.
+//
 // A node with a data directory does not drop its data because of a name server. It stays in its
 // cluster, and calls the namesake again and again, which then founds no cluster.
 
@@ -52,7 +55,7 @@ type nameWatch struct {
 	*Member
 	ips        []netip.Addr     // the name server's last answer for the address
 	last       wire.Incarnation // the process that has answered there last
-	isNamesake bool             // that process has this node's name
+	isNamesake bool             // that process is a namesake
 }
 
 // watchName looks where this node's address leads. If the address is a listed host name, watchName
@@ -95,24 +98,31 @@ func (w *nameWatch) mayLeadElsewhere(ctx context.Context) bool {
 }
 
 // look dials this node's address, and records the result.
+//
+// If the address leads to any other process, a leader hands over, because no node could find it to
+// join. The schedule: a job has the long name of a pod, and leads. The pod starts under a short
+// form of that name.
 func (w *nameWatch) look(ctx context.Context) {
-	isTaken := w.findNamesake(ctx) && w.isListed(ctx)
+	asking, cancel := context.WithTimeout(ctx, identifyTimeout)
+	defer cancel()
+	other, err := w.cfg.Hub.Identify(asking, w.cfg.Address)
+	isTaken := err == nil && w.findNamesake(asking, other) && w.isListed(ctx)
 	if ctx.Err() == nil && w.cfg.Process.namesakes.hasName.Swap(isTaken) != isTaken {
 		wait.Notify(w.changed)
 	}
+	if l := w.leading(); l != nil && err == nil && other != w.home.Incarnation && w.isListed(ctx) {
+		soon, cancel := context.WithTimeout(ctx, exchangeTimeout)
+		defer cancel()
+		_ = l.handleTransfer(soon, "") // else the next look tries again
+	}
 }
 
-// findNamesake reports whether this node's address leads to a namesake.
+// findNamesake reports whether the process at this node's address is a namesake.
 //
 // The namesake notices the question for its name, and waits for maxCall before it founds a cluster.
 // So this node asks each incarnation only once, unless this node stays in a cluster.
-func (w *nameWatch) findNamesake(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
-	defer cancel()
-	other, err := w.cfg.Hub.Identify(ctx, w.cfg.Address)
+func (w *nameWatch) findNamesake(ctx context.Context, other wire.Incarnation) bool {
 	switch {
-	case err != nil:
-		return false
 	case other == w.home.Incarnation:
 		w.last, w.isNamesake = other, false
 	case other != w.last || w.isNamesake && w.home.Cluster() != 0:
@@ -120,7 +130,7 @@ func (w *nameWatch) findNamesake(ctx context.Context) bool {
 		if err != nil {
 			return other == w.last
 		}
-		w.last, w.isNamesake = other, name == w.home.Name
+		w.last, w.isNamesake = other, name == w.home.Name || w.list.needed() == 1 && w.isListed(ctx)
 	}
 	if w.isNamesake {
 		w.SharesAddress()
@@ -141,8 +151,7 @@ func (c *core) yieldName() error {
 }
 
 func (c *core) takenName() string {
-	return fmt.Sprintf("the address %s of this node leads to another process, which has the same address",
-		c.cfg.Address)
+	return fmt.Sprintf("the address %s of this node leads to another process", c.cfg.Address)
 }
 
 // hasOwnName reports whether this node may look for a cluster under its name.

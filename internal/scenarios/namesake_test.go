@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -92,6 +93,85 @@ func TestNodeWithDataDirectoryOutlastsItsNamesake(t *testing.T) {
 		dns.set("a", pod(1))
 		time.Sleep(time.Minute)
 		wantWriters(t, c, a.Name)
+		wantGet(t, "k", "v", a)
+		c.Kill(job.Name)
+	})
+}
+
+// pods returns the name server of a service whose records have long names. Each name leads to the
+// pod with its number. The pods use a short form, see startPod.
+func pods(count int) *nameServer {
+	dns := &nameServer{services: map[string][]string{}}
+	for i := 1; i <= count; i++ {
+		dns.services["shop"] = append(dns.services["shop"], fmt.Sprintf("node-%d.shop.svc", i))
+		dns.set(fmt.Sprintf("node-%d.shop.svc", i), pod(i))
+	}
+	return dns
+}
+
+// startPod starts the pod with a number at an address.
+func startPod(c *imdgotest.Cluster, dns *nameServer, i int, addr string) *imdgotest.Node {
+	short := fmt.Sprintf("node-%d.shop", i)
+	dns.set(short, addr)
+	dns.set(short+".svc", addr)
+	return c.Start(addr, imdgo.WithAdvertiseAddr(short))
+}
+
+// A job has taken the long name of the only pod, and has founded a cluster. Then that name leads to
+// the pod, which is no namesake, and founds a cluster, too.
+func TestJobTakesTheLongNameOfTheOnlyPod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := pods(1)
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(1), imdgo.WithResolver(dns)))
+		job := c.Start(pod(1))
+		c.WaitReady()
+		a := startPod(c, dns, 1, pod(2))
+		ok(t, a.Cache.Ready(ctx))
+		wantWriters(t, c, a.Name)
+		c.Kill(job.Name)
+	})
+}
+
+// A job has the long name of a pod, and a vote. It ends together with a second voter. The two pods
+// start, and found a cluster. The job's name now leads to a process with another name, so the last
+// voter must not wait for the job.
+func TestLastVoterGivesUpAJobWithTheNameOfAPod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := pods(3)
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns),
+			imdgo.WithDeadMemberTimeout(15*time.Second)))
+		startPod(c, dns, 1, pod(1))
+		c.Start(pod(2))
+		startPod(c, dns, 3, pod(3))
+		c.WaitReady()
+		time.Sleep(5 * time.Second)
+		c.Kill(pod(1))
+		c.Kill(pod(2))
+		startPod(c, dns, 1, pod(1))
+		startPod(c, dns, 2, pod(4))
+		time.Sleep(time.Minute)
+		wantWriters(t, c, pod(1), pod(3), pod(4))
+	})
+}
+
+// A job has the long name of a pod, and leads. The pod starts under its short name. It can only
+// join if another member leads, because the leader's name leads to the pod itself.
+func TestJobWithTheNameOfAPodHandsOverTheLeadership(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := pods(3)
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns)))
+		job := c.Start(pod(1))
+		startPod(c, dns, 2, pod(2))
+		startPod(c, dns, 3, pod(3))
+		c.WaitReady()
+		time.Sleep(10 * time.Second)
+		ok(t, job.Cache.Cluster().TransferLeadership(ctx, job.Cache.Stats().NodeID))
+		ok(t, job.Cache.Set("k", "v"))
+		a := startPod(c, dns, 1, pod(4))
+		ok(t, ready(c, 20*time.Second, a.Name))
 		wantGet(t, "k", "v", a)
 		c.Kill(job.Name)
 	})
