@@ -269,6 +269,17 @@ func (h *Hub) Moved(addr, place string) {
 // dials reports whether this node dials the connection to another one.
 func (h *Hub) dials(addr string) bool { return h.cfg.Addr < addr }
 
+// MovedError is [ErrMoved] with the name of the node that has answered.
+type MovedError struct{ Found string }
+
+// Error names the node that has answered.
+func (e *MovedError) Error() string {
+	return fmt.Sprintf("%v, and %s answers there", ErrMoved, e.Found)
+}
+
+// Unwrap returns [ErrMoved].
+func (e *MovedError) Unwrap() error { return ErrMoved }
+
 // errAlias is returned if the node at an address has another address. The next call uses that one.
 var errAlias = errors.New("the node has another address")
 
@@ -319,7 +330,7 @@ func (h *Hub) dial(s *session) error {
 		}
 		if s.named {
 			s.leaves(place)
-			return fmt.Errorf("%w: %s %w, and %s answers there", ErrUnreachable, s.addr, ErrMoved, addr)
+			return fmt.Errorf("%w: %s %w", ErrUnreachable, s.addr, &MovedError{Found: addr})
 		}
 		return errAlias
 	case h.dials(addr) && attempt == 0:

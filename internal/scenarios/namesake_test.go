@@ -176,3 +176,21 @@ func TestJobWithTheNameOfAPodHandsOverTheLeadership(t *testing.T) {
 		c.Kill(job.Name)
 	})
 }
+
+// One of two voters is a job with the long name of a pod. The job ends, and the pod starts under
+// its short name. The other voter needs the pod's company, and knows only the job's name for it.
+func TestLastVoterFindsThePodBehindTheNameOfAJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := pods(2)
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns),
+			imdgo.WithDeadMemberTimeout(15*time.Second)))
+		job, b := c.Start(pod(1)), startPod(c, dns, 2, pod(2))
+		c.WaitReady()
+		ok(t, b.Cache.Set("k", "v"))
+		c.Kill(job.Name)
+		a := startPod(c, dns, 1, pod(3))
+		ok(t, ready(c, time.Minute, a.Name, b.Name))
+		wantGet(t, "k", "v", a, b)
+	})
+}
