@@ -56,6 +56,7 @@ func (n *node) ended() {
 // lostWrite returns a text if an entry is gone that must have survived. Call it when the service
 // works again.
 func (s *service) lostWrite() string {
+	read := time.Since(s.start) // the clients still write, and the snapshot may lack later entries
 	a, _ := s.Do(s.list[0].name, &call.Call{
 		Kind:      call.Snapshot,
 		Map:       keptMap,
@@ -68,7 +69,7 @@ func (s *service) lostWrite() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, w := range s.kept {
-		if _, ok := a.Values[key]; ok || s.wereSeparated(span{w.from, time.Since(s.start)}) {
+		if _, ok := a.Values[key]; ok || w.to >= read || s.wereSeparated(span{w.from, time.Since(s.start)}) {
 			continue
 		}
 		ends, least := 0, 0
