@@ -178,6 +178,21 @@ func (h *Hub) Identify(ctx context.Context, addr string) (wire.Incarnation, erro
 	return peer, nc.Close()
 }
 
+// NameAt returns the name of the node at an address. It opens a connection only for that question.
+func (h *Hub) NameAt(ctx context.Context, addr string) (string, error) {
+	nc, _, err := h.cfg.Dial(ctx, addr, false)
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrUnreachable, err)
+	}
+	defer nc.Close()
+	defer panics.AfterEnd(h.cfg.Fail, ctx, func() { _ = nc.Close() })()
+	other, err := greet(nc, h.hello(0, 0))
+	if err == nil && other.addr != addr { // Dial has verified the address
+		err = h.verify(nc, other.addr)
+	}
+	return other.addr, err
+}
+
 // Close ends all sessions. It waits for all goroutines, which includes the handlers. Open requests
 // fail with ErrClosed. Answers that have yet to be written get a moment for that.
 func (h *Hub) Close() {
@@ -254,6 +269,17 @@ func (h *Hub) Moved(addr, place string) {
 // dials reports whether this node dials the connection to another one.
 func (h *Hub) dials(addr string) bool { return h.cfg.Addr < addr }
 
+// MovedError is [ErrMoved] with the name of the node that has answered.
+type MovedError struct{ Found string }
+
+// Error names the node that has answered.
+func (e *MovedError) Error() string {
+	return fmt.Sprintf("%v, and %s answers there", ErrMoved, e.Found)
+}
+
+// Unwrap returns [ErrMoved].
+func (e *MovedError) Unwrap() error { return ErrMoved }
+
 // errAlias is returned if the node at an address has another address. The next call uses that one.
 var errAlias = errors.New("the node has another address")
 
@@ -304,7 +330,7 @@ func (h *Hub) dial(s *session) error {
 		}
 		if s.named {
 			s.leaves(place)
-			return fmt.Errorf("%w: %s %w, and %s answers there", ErrUnreachable, s.addr, ErrMoved, addr)
+			return fmt.Errorf("%w: %s %w", ErrUnreachable, s.addr, &MovedError{Found: addr})
 		}
 		return errAlias
 	case h.dials(addr) && attempt == 0:
