@@ -1,8 +1,9 @@
 // Package changes hands the changes of a map to its watchers on this node.
 //
 // All watchers of a map read one [fsm.ChangeLog], each from its own position. A hub, which is a
-// goroutine, serves one watcher after the other. If many are due, the hub pauses for as long as it
-// has worked. Without the pauses, a thousand watchers took nine tenths of the rate of writes.
+// goroutine, serves one watcher after the other. If many are due, the hub pauses for twice as long
+// as it has worked, because the loops and the garbage collector need time as well. Without pauses,
+// a thousand watchers took nine tenths of the rate of writes.
 package changes
 
 import (
@@ -198,7 +199,7 @@ func (h *hub) run(ctx context.Context) {
 			t.watcher.Next()
 		}
 		if worked := time.Since(began); t.due > fewDue && worked > maxWork {
-			wait.Pause(ctx, min(worked, 10*maxWork))
+			wait.Pause(ctx, min(2*worked, 10*maxWork))
 			began = time.Now()
 		}
 	}
