@@ -63,10 +63,11 @@ func (p *plan) choose(r *rand.Rand, workloads []string) {
 	p.Workloads = others[:min(len(others), 1+r.IntN(4))]
 }
 
-// abilities returns the abilities that depend on the clients. The checker of locks judges TTLs, so
-// it needs faster links than a limping node has.
+// abilities returns the abilities that depend on the clients. The checkers of locks and idle judge
+// deadlines, so they need faster links than a limping node has.
 func (p plan) abilities() faults.Ability {
-	if slices.Contains(p.Workloads, "partitions") && !slices.Contains(p.Workloads, "locks") {
+	if slices.Contains(p.Workloads, "partitions") && !slices.Contains(p.Workloads, "locks") &&
+		!slices.Contains(p.Workloads, "idle") {
 		return faults.Partitions
 	}
 	return 0

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -33,8 +32,7 @@ func ownMounts(cmd *exec.Cmd) bool {
 // newRealPlan returns the plan of a run with real processes.
 func newRealPlan(seed uint64, workloads []string) plan {
 	r := rand.New(rand.NewPCG(seed, 2))
-	// its loads are functions of this process
-	p := newPlan(seed, slices.DeleteFunc(slices.Clone(workloads), func(name string) bool { return name == "loads" }))
+	p := newPlan(seed, workloads)
 	p.Pace = 200 * time.Microsecond << r.IntN(4)
 	p.Hold = 50 * time.Millisecond << r.IntN(4)
 	p.Length = 15 * time.Second

@@ -27,11 +27,16 @@ const (
 	SetIfVersion
 	Delete
 	DeleteIfVersion
-	Load    // GetOrLoad
-	Look    // Stats and StateHash
-	Ready   // waits until the node is ready
-	Members // of the cluster, as the leader sees them
-	Recover // goes on without the missing voters
+	Load      // GetOrLoad
+	Look      // Stats and StateHash
+	Ready     // waits until the node is ready
+	Members   // of the cluster, as the leader sees them
+	Recover   // goes on without the missing voters
+	LoadMany  // GetOrLoadMany
+	Update    // adds 1, unless the call refuses
+	Increment // by 1
+	Watch     // returns the turns of a loop that goes on between the calls
+	Clear
 )
 
 var kinds = []string{
@@ -49,6 +54,11 @@ var kinds = []string{
 	Ready:           "Ready",
 	Members:         "Cluster",
 	Recover:         "Recover",
+	LoadMany:        "GetOrLoadMany",
+	Update:          "Update",
+	Increment:       "Increment",
+	Watch:           "Watch",
+	Clear:           "Clear",
 }
 
 func (k Kind) String() string { return kinds[k] }
@@ -63,10 +73,9 @@ type Call struct {
 	Old   uint64
 	TTL   time.Duration
 	Guarantee
-	Slow    time.Duration // the pause after each entry of a snapshot
+	Slow    time.Duration // the pause after each entry of a snapshot, in a load, or of a loop
 	Timeout time.Duration
-	// Loader is called by GetOrLoad. It works only on nodes in this process.
-	Loader func() int64
+	Refuse  bool // the function of Update returns an error, so the call only reads
 }
 
 // Guarantee is the consistency of a read. The zero Guarantee is a local read.
@@ -113,6 +122,9 @@ type Answer struct {
 	Version uint64
 	Stored  bool // a conditional write was applied
 	Values  map[string]int64
+	Loaded  bool    // the call has run its own load function
+	Tickets []int64 // of the latest updates in Value, the newest first
+	Turns   []Turn
 	Token   string
 	Members []string // their addresses
 	Whole   bool     // with Members: all are well, and each partition has all of its copies on them
@@ -130,29 +142,26 @@ type Node struct {
 	Lost         int // how often partitions have begun again without entries
 }
 
-// Value is the value of all entries.
+// Value is the value of all entries, except those of Update and Increment.
 type Value struct {
 	N       int64
 	Padding []byte
 }
-
-// Evictable is the only map from which entries may be evicted.
-const Evictable = "evictable"
-
-// Partitioned is the only partitioned map.
-const Partitioned = "partitioned"
 
 // entries is a map of either kind.
 type entries interface {
 	Read(ctx context.Context, key string, opts ...imdgo.ReadOption) (imdgo.Entry[Value], error)
 	GetOrLoad(ctx context.Context, key string, load func(context.Context, string) (Value, error),
 		opts ...imdgo.WriteOption) (Value, error)
+	GetOrLoadMany(ctx context.Context, keys []string, load func(context.Context, []string) (map[string]Value, error),
+		opts ...imdgo.WriteOption) (map[string]Value, error)
 	Set(ctx context.Context, key string, value Value, opts ...imdgo.WriteOption) error
 	SetMany(ctx context.Context, values map[string]Value, opts ...imdgo.WriteOption) error
 	SetIfAbsent(ctx context.Context, key string, value Value, opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
 	SetIfVersion(ctx context.Context, key string, old imdgo.Version, value Value,
 		opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
 	Delete(ctx context.Context, keys ...string) error
+	Clear(ctx context.Context) error
 	DeleteIfVersion(ctx context.Context, key string, old imdgo.Version) (bool, error)
 }
 
@@ -160,31 +169,11 @@ type entries interface {
 type Caller struct {
 	cache *imdgo.Cache
 	maps  sync.Map // by name
+	loops sync.Map // by number
 }
 
 // NewCaller returns a Caller.
 func NewCaller(cache *imdgo.Cache) *Caller { return &Caller{cache: cache} }
-
-func (c *Caller) open(name string) (entries, error) {
-	if m, ok := c.maps.Load(name); ok {
-		return m.(entries), nil
-	}
-	policy := imdgo.NoEviction
-	if name == Evictable {
-		policy = imdgo.S3FIFO
-	}
-	var m entries
-	var err error
-	if name == Partitioned {
-		m, err = imdgo.OpenPartitioned[string, Value](c.cache, name, policy)
-	} else {
-		m, err = imdgo.OpenMap[string, Value](c.cache, name, policy)
-	}
-	if err == nil {
-		c.maps.Store(name, m)
-	}
-	return m, err
-}
 
 // Do makes a call.
 func (c *Caller) Do(q *Call) (a Answer) {
@@ -221,37 +210,44 @@ func (c *Caller) do(ctx context.Context, q *Call, a *Answer) (err error) {
 		}
 		a.Whole = c.isWhole()
 		return nil
+	case Update, Increment:
+		return c.update(ctx, q, a)
 	}
-	m, err := c.open(q.Map)
+	m, err := open[Value, entries](c, q.Map)
 	if err != nil {
 		return err
 	}
 	value := Value{N: q.Value, Padding: make([]byte, q.Size)}
 	var version imdgo.Version
+	var ttl []imdgo.WriteOption
+	if !hasOwnTTL(q.Map) {
+		ttl = append(ttl, imdgo.TTL(q.TTL))
+	}
 	switch q.Kind {
 	case Read, Snapshot:
 		return read(ctx, m, q, a)
 	case Set:
-		return m.Set(ctx, q.Keys[0], value, imdgo.TTL(q.TTL))
+		return m.Set(ctx, q.Keys[0], value, ttl...)
 	case SetMany:
 		values := make(map[string]Value, len(q.Keys))
 		for _, k := range q.Keys {
 			values[k] = value
 		}
-		return m.SetMany(ctx, values, imdgo.TTL(q.TTL))
+		return m.SetMany(ctx, values, ttl...)
 	case SetIfAbsent:
-		version, a.Stored, err = m.SetIfAbsent(ctx, q.Keys[0], value, imdgo.TTL(q.TTL))
+		version, a.Stored, err = m.SetIfAbsent(ctx, q.Keys[0], value, ttl...)
 	case SetIfVersion:
-		version, a.Stored, err = m.SetIfVersion(ctx, q.Keys[0], imdgo.Version(q.Old), value, imdgo.TTL(q.TTL))
+		version, a.Stored, err = m.SetIfVersion(ctx, q.Keys[0], imdgo.Version(q.Old), value, ttl...)
 	case Delete:
 		return m.Delete(ctx, q.Keys...)
 	case DeleteIfVersion:
 		a.Stored, err = m.DeleteIfVersion(ctx, q.Keys[0], imdgo.Version(q.Old))
-	case Load:
-		value, err = m.GetOrLoad(ctx, q.Keys[0], func(context.Context, string) (Value, error) {
-			return Value{N: q.Loader()}, nil
-		})
-		a.Value = value.N
+	case Clear:
+		return m.Clear(ctx)
+	case Load, LoadMany:
+		return load(ctx, m, q, a)
+	case Watch:
+		return c.watch(m.(*imdgo.Map[string, Value]), q, a)
 	}
 	a.Version = uint64(version)
 	return err

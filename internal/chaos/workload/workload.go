@@ -43,6 +43,9 @@ var All = map[string]func() Workload{
 	"loads":      func() Workload { return &loads{} },
 	"replicas":   func() Workload { return &replicas{} },
 	"partitions": func() Workload { return &partitions{} },
+	"watches":    func() Workload { return &watches{} },
+	"updates":    func() Workload { return &updates{} },
+	"idle":       func() Workload { return &idle{} },
 	Restarts:     func() Workload { return &restarts{} },
 }
 
@@ -111,7 +114,11 @@ func (e *Event) String() string {
 		fmt.Fprintf(&b, ": %s", e.A.Error)
 	case e.Q.Kind == call.Token:
 		fmt.Fprintf(&b, " %s", e.A.Token)
-	case e.Q.Kind == call.Snapshot:
+	case e.Q.Kind == call.Watch:
+		fmt.Fprintf(&b, " %d turns, derived %v", len(e.A.Turns), e.A.Values)
+	case e.Q.Kind == call.Update || e.Q.Kind == call.Increment:
+		fmt.Fprintf(&b, " %d %v in %s, only reads: %v", e.A.Value, e.A.Tickets, e.Q.Map, e.Q.Refuse)
+	case e.Q.Kind == call.Snapshot || e.Q.Kind == call.LoadMany:
 		fmt.Fprintf(&b, " %v", e.A.Values)
 	case e.Q.Kind == call.Read || e.Q.Kind == call.Load:
 		fmt.Fprintf(&b, " %d, version %d", e.A.Value, e.A.Version)
@@ -143,7 +150,7 @@ type Run struct {
 	Cluster Cluster
 	// Pace is the mean pause between two calls of a client.
 	Pace time.Duration
-	// InProcess means that the nodes run in this process, so they can call functions of a workload.
+	// InProcess means that the nodes run in this process, in fake time.
 	InProcess bool
 	// Jumps means that clocks have jumped ahead, so that TTLs may have ended early.
 	Jumps bool
@@ -242,6 +249,18 @@ func (c *Client) Next() bool {
 	return c.ctx.Err() == nil
 }
 
+// pause waits for a time, and reports whether the client goes on.
+func (c *Client) pause(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-c.ctx.Done():
+	}
+	return c.ctx.Err() == nil
+}
+
+// upTo returns a random time below d.
+func (c *Client) upTo(d time.Duration) time.Duration { return time.Duration(c.Int64N(int64(d))) }
+
 // AnyNode returns the name of a node.
 func (c *Client) AnyNode() string {
 	names := c.recorded.run.Cluster.Names()
@@ -270,7 +289,6 @@ func (c *Client) Do(node string, q call.Call) *Event {
 		return nil
 	}
 	e.End, e.To = run.order.Add(1), time.Since(run.Start)
-	e.Q.Loader = nil
 	run.calls.Add(1)
 	run.addToTrace(e)
 	c.recorded.mu.Lock()

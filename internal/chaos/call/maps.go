@@ -1,0 +1,70 @@
+package call
+
+import (
+	"strings"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+)
+
+// The name of a map determines its kind and its options.
+const (
+	// Partitioned is a partitioned map. It also begins the names of all other partitioned maps.
+	Partitioned = "partitioned"
+	// Evictable is the only map from which entries may be evicted.
+	Evictable = "evictable"
+	// Idle has the option MaxIdle.
+	Idle = "idle"
+	// Refreshed has the option RefreshAfter.
+	Refreshed = "refreshed"
+	// Sums has integers, for Update and Increment.
+	Sums = "sums"
+	// Tallies has sums with the tickets of their latest updates, for Update.
+	Tallies = "tallies"
+)
+
+const (
+	// MaxIdle is the option of the map Idle.
+	MaxIdle = 2 * time.Second
+	// refreshAfter and refreshedTTL are the options of the map Refreshed.
+	refreshAfter = 20 * time.Millisecond
+	refreshedTTL = time.Second
+)
+
+// IsPartitioned reports whether the map with a name is partitioned.
+func IsPartitioned(name string) bool { return strings.HasPrefix(name, Partitioned) }
+
+// hasOwnTTL reports whether the options of a map set the deadlines of its entries.
+func hasOwnTTL(name string) bool {
+	return strings.HasSuffix(name, Idle) || strings.HasSuffix(name, Refreshed)
+}
+
+func mapOptions(name string) []imdgo.MapOption {
+	switch strings.TrimPrefix(name, Partitioned) {
+	case Evictable:
+		return []imdgo.MapOption{imdgo.S3FIFO}
+	case Idle:
+		return []imdgo.MapOption{imdgo.NoEviction, imdgo.MaxIdle(MaxIdle)}
+	case Refreshed:
+		return []imdgo.MapOption{imdgo.NoEviction, imdgo.TTL(refreshedTTL), imdgo.RefreshAfter(refreshAfter)}
+	}
+	return []imdgo.MapOption{imdgo.NoEviction}
+}
+
+// open returns a map with values of type V. M is an interface that both kinds of maps implement.
+func open[V, M any](c *Caller, name string) (none M, err error) {
+	m, ok := c.maps.Load(name)
+	if ok {
+		return m.(M), nil
+	}
+	if IsPartitioned(name) {
+		m, err = imdgo.OpenPartitioned[string, V](c.cache, name, mapOptions(name)...)
+	} else {
+		m, err = imdgo.OpenMap[string, V](c.cache, name, mapOptions(name)...)
+	}
+	if err != nil {
+		return none, err
+	}
+	c.maps.Store(name, m)
+	return m.(M), nil
+}
