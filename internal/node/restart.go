@@ -117,6 +117,7 @@ func (n *Node) restart(reason error) (*cluster.Member, error) {
 	n.endRecovery(fmt.Errorf("this node has begun another incarnation meanwhile: %w", reason))
 	n.home.Writes.Restart(fmt.Errorf("%w: %w", forward.ErrUnknownOutcome, reason))
 	n.parts.Restart(fmt.Errorf("%w: %w", forward.ErrUnknownOutcome, reason))
+	n.home.State.HideOlder()
 	n.home.Reset()
 	n.start.time.Store(0) // the next cluster has another time
 	if n.dir != nil {
