@@ -126,6 +126,13 @@ func (t *Transport) take(q *link.Incoming, body []byte, mayWait bool) (wait bool
 		}
 		message = &m.TimeoutNowRequest
 	case *raft.InstallSnapshotRequest:
+		// Raft would refuse an old term as well, but only after the whole state has arrived. The
+		// sender must learn the term from this answer: it ignores the terms in answers to
+		// heartbeats, and would send its state for ever.
+		if term := t.cfg.Term(); m.Term < term {
+			q.Answer(answerOf(&raft.InstallSnapshotResponse{Term: term}).encode(), mayWait)
+			return false, nil
+		}
 		if err := t.announceLeader(m); err != nil {
 			return false, err
 		}
@@ -244,10 +251,6 @@ func (t *Transport) exchange(ctx context.Context, message any, content io.Reader
 // off, and the leader dies. From then on the node refuses every vote, because there is a leader.
 // Only a follower would forget that leader. Of three nodes, none is ever elected.
 func (t *Transport) announceLeader(q *raft.InstallSnapshotRequest) error {
-	if term := t.cfg.Term(); q.Term < term {
-		// Raft would refuse it as well, but only after the whole state has arrived.
-		return fmt.Errorf("a state of term %d, in term %d", q.Term, term)
-	}
 	_, err := t.exchange(t.ctx, &raft.AppendEntriesRequest{RPCHeader: q.RPCHeader, Term: q.Term}, nil)
 	return err
 }

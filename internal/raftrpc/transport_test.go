@@ -241,13 +241,13 @@ func TestSenderOfStateIsAnnouncedAsLeader(t *testing.T) {
 			}
 			return &raft.InstallSnapshotResponse{Success: true}, nil
 		})
+		var response raft.InstallSnapshotResponse
 		send := func(term uint64) error {
 			return a.InstallSnapshot("b", b.LocalAddr(), &raft.InstallSnapshotRequest{
 				Term:          term,
 				Configuration: configuration(),
 				Size:          1,
-			},
-				new(raft.InstallSnapshotResponse), zeros{})
+			}, &response, zeros{})
 		}
 		if err := send(7); err != nil {
 			t.Fatal(err)
@@ -256,8 +256,9 @@ func TestSenderOfStateIsAnnouncedAsLeader(t *testing.T) {
 			string(q.Addr) != string(a.LocalAddr()) {
 			t.Errorf("Raft got %+v", got)
 		}
-		if err := send(6); err == nil || len(got) > 2 {
-			t.Errorf("a state of a former term was received: %v", err)
+		// Only this answer can tell the sender that its term is over.
+		if err := send(6); err != nil || response.Success || response.Term != 7 || len(got) > 2 {
+			t.Errorf("a state of a former term: %+v, %v; Raft got %d messages", response, err, len(got))
 		}
 	})
 }
