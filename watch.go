@@ -59,8 +59,8 @@ func (k ChangeKind) String() string {
 //   - The map was cleared or dropped.
 //   - This node has received all entries again.
 //   - The loop is so slow that changes have left memory. A node keeps the changes of all watched
-//     maps in a 64th of its memory budget, and in at least 256 KiB. For a loop with keys, at most
-//     1,024 changes wait.
+//     maps in a 64th of its memory budget, and in at least 256 KiB unless the budget is only a few
+//     MiB. For a loop with keys, at most 1,024 changes wait.
 //   - One write, or several at the same moment, were larger than that memory. This also concerns
 //     the loops over other keys.
 //

@@ -11,7 +11,7 @@ type shown struct{ founded, version uint64 }
 func (m *Machine) HideOlder() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.behind.Load() && m.version > 0 {
+	if !m.behind && m.version > 0 {
 		m.shown = shown{m.removals.founded, m.version}
 	}
 }
@@ -19,18 +19,19 @@ func (m *Machine) HideOlder() {
 // compareWithShown hides or shows the entries. The versions of another cluster say nothing about
 // the age of the state. The caller holds the mutex.
 func (m *Machine) compareWithShown() {
-	if m.shown.version == 0 {
+	behind := m.version < m.shown.version && (m.version == 0 || m.removals.founded == m.shown.founded)
+	if behind == m.behind {
 		return
 	}
-	if m.version < m.shown.version && (m.version == 0 || m.removals.founded == m.shown.founded) {
-		m.behind.Store(true)
-	} else if m.behind.Swap(false) {
+	if m.behind = behind; !behind {
 		m.shown = shown{}
-		for _, t := range m.tables {
-			t.loseChanges(nil) // watchers may have read a map while it was hidden
-		}
+	}
+	for _, t := range m.tables {
+		t.hide()
+		t.loseChanges(nil) // watchers may have read a map while it was hidden
 	}
 }
 
-// isHidden reports whether readers must find no entries, see [Machine.HideOlder].
-func (t *Table) isHidden() bool { return t.machine.behind.Load() && !command.IsInternal(t.name) }
+// hide tells the readers of a map whether they may find entries. Each table has its own flag, so
+// that Get loads nothing that writes change.
+func (t *Table) hide() { t.hidden.Store(t.machine.behind && !command.IsInternal(t.name)) }

@@ -76,6 +76,7 @@ func (t *Table) Watch(kind command.MapType) *ChangeLog {
 	l.publish()
 	t.machine.logs.all = append(t.machine.logs.all, l)
 	t.logs = append(t.logs, l)
+	t.machine.shareDecoded()
 	return l
 }
 
@@ -87,6 +88,7 @@ func (l *ChangeLog) Close() {
 	l.drop(len(l.changes.List))
 	isThis := func(other *ChangeLog) bool { return other == l }
 	m.logs.all, l.table.logs = slices.DeleteFunc(m.logs.all, isThis), slices.DeleteFunc(l.table.logs, isThis)
+	m.shareDecoded()
 }
 
 // Latest returns the changes that are still in memory. Reads see all of them.
@@ -97,6 +99,8 @@ func (m *Machine) LimitChanges(bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.logs.limit = bytes
+	m.logs.publish()
+	m.shareDecoded()
 }
 
 // DropChanges drops the older half of the largest log of changes. It returns false if all logs are

@@ -77,7 +77,7 @@ func (t *Table) View(maxRetained int64) *View {
 	t.machine.mu.Lock()
 	defer t.machine.mu.Unlock()
 	v := t.machine.newView(maxRetained)
-	if s := t.state.Load(); s != nil && !t.isHidden() {
+	if s := t.state.Load(); s != nil && !t.hidden.Load() {
 		v.add(s, nil)
 	}
 	return v

@@ -116,6 +116,7 @@ func (g *Group) Budget() Budget { return *g.budget.Load() }
 func (g *Group) SetBudget(b Budget) {
 	g.budget.Store(&b)
 	g.State.LimitDecoded(b.Decoded)
+	g.State.LimitChanges(min(max(g.cfg.Budget.Total()/changesPart, minChanges), b.Decoded/2))
 	if r := g.Replica(); r != nil && r.disk == nil {
 		r.log.(*logstore.Ring).SetLimit(b.LogLimit)
 		r.trim()

@@ -17,8 +17,9 @@ const (
 	// share. The share has room for the last applied entry, for the entry that is being replicated,
 	// and for the values that a transfer of the state retains.
 	limitsPerShare = 3
-	// changesPart is the part of a memory budget that the changes of watched maps may take, if the
-	// other parts leave room. minChanges is its minimum in bytes.
+	// changesPart is the part of a memory budget that the changes of watched maps may take, and
+	// minChanges is its minimum in bytes. That memory comes out of the part for decoded values, and
+	// is at most half of that part.
 	changesPart = 64
 	minChanges  = 256 << 10
 
