@@ -45,7 +45,7 @@ type turn[K Key] struct {
 	*shard
 	since   uint64
 	keys    []*wanted[K]
-	claimed int                    // the first so many keys may have a claim
+	claimed int                    // the number of keys that may have a claim; they come first
 	end     func([]claims.Verdict) // ends the claims
 }
 

@@ -107,7 +107,7 @@ const (
 	Claimed
 	// Busy means that another node has the claim.
 	Busy
-	// Found means that there is a value, or another one than the node wants to refresh.
+	// Found means that there is a value. For a refresh, it means that the entry has changed.
 	Found
 	// Absent means that the load for which the node has waited has found no value in the source.
 	Absent
