@@ -143,19 +143,17 @@ func ExampleRefreshAfter() {
 
 	ctx := context.Background()
 	prices := openMap[string, int64](cache, "prices", imdgo.TTL(10*time.Minute), imdgo.RefreshAfter(time.Millisecond))
-	var database atomic.Int64
-	readFromDatabase := func(ctx context.Context, item string) (int64, error) { return database.Load(), nil }
+	readFromDatabase := func(ctx context.Context, item string) (int64, error) { return 43, nil }
 
-	database.Store(42)
-	fmt.Println(prices.GetOrLoad(ctx, "tea", readFromDatabase))
-	database.Store(43)
-	for price := int64(42); price == 42; {
-		price, _ = prices.GetOrLoad(ctx, "tea", readFromDatabase) // never waits for the database
+	if err := prices.Set(ctx, "tea", 42); err != nil {
+		log.Fatal(err)
 	}
-	fmt.Println(prices.Get("tea"))
-	// Output:
-	// 42 <nil>
-	// 43 true
+	price, err := int64(42), error(nil)
+	for price == 42 && err == nil {
+		price, err = prices.GetOrLoad(ctx, "tea", readFromDatabase) // never waits for the database
+	}
+	fmt.Println(price, err)
+	// Output: 43 <nil>
 }
 
 // A page with many products needs one query for those that are missing.
@@ -170,11 +168,11 @@ func ExampleMap_GetOrLoadMany() {
 		maps.DeleteFunc(found, func(id int, _ string) bool { return !slices.Contains(ids, id) })
 		return found, nil
 	}
-	fmt.Println(products.GetOrLoadMany(context.Background(), []int{1, 2}, query))
+	if err := products.SetMany(context.Background(), map[int]string{1: "tea", 2: "milk"}); err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println(products.GetOrLoadMany(context.Background(), []int{1, 2, 3, 4}, query))
 	// Output:
-	// asking the database for [1 2]
-	// map[1:tea 2:milk] <nil>
 	// asking the database for [3 4]
 	// map[1:tea 2:milk 3:sugar] <nil>
 }

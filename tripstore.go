@@ -29,9 +29,10 @@ func (t *trip[K, V]) finish(turns []*turn[K]) {
 	if !slices.ContainsFunc(keys, func(w *wanted[K]) bool { return w.verdict != claims.Found }) {
 		flights.release(seats...)
 	}
+	givenUp := t.ctx.Err() != nil // then there are no verdicts, because another node may succeed
 	each(turns, func(_ int, n *turn[K]) error {
 		var verdicts []claims.Verdict
-		for i := 0; i < n.claimed && t.ctx.Err() == nil; i++ { // if the callers have given up, another node may succeed
+		for i := 0; i < n.claimed && !givenUp; i++ {
 			verdicts = append(verdicts, n.keys[i].verdict)
 		}
 		n.end(verdicts)

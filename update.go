@@ -118,10 +118,11 @@ func (e *entries[K, V]) update(ctx context.Context, key K, change func(V, bool) 
 		result, next, err = e.change(s, key, old, change)
 		return next, err
 	}
-	if err = e.cache.updates.do(ctx, updateKey{s, k}, u); u.panic != nil {
-		panic(*u.panic)
-	} else if err != nil {
+	if err := e.cache.updates.do(ctx, updateKey{s, k}, u); err != nil {
 		return none, err
+	}
+	if u.panic != nil {
+		panic(*u.panic)
 	}
 	return result, u.refusal
 }

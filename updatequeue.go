@@ -232,7 +232,7 @@ func (q *updateQueue) attempt(ctx context.Context, some []*update, how readSetti
 	applied, err := q.write(ctx, base.Version, next, ttl)
 	switch {
 	case len(writers) > 1 && (errors.Is(err, ErrTooLarge) || errors.Is(err, ErrFull)):
-		for _, u := range writers {
+		for _, u := range some {
 			u.alone = true
 		}
 	case err != nil: // the others have seen values that may never exist, and run again

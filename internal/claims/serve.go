@@ -55,9 +55,6 @@ func (c *Claims) serve(in *link.Incoming) ([]byte, error) {
 	if err := value.Unmarshal(in.Body, link.MaxBody, &q); err != nil {
 		return nil, err
 	}
-	if !q.isValid() {
-		return nil, errMalformed
-	}
 	in.Release() // requests that wait must not keep Raft's messages out
 	a, err := c.answer(home.Context(), in.Origin, &q)
 	if err != nil {
@@ -66,7 +63,7 @@ func (c *Claims) serve(in *link.Incoming) ([]byte, error) {
 	return value.Marshal(&a)
 }
 
-// isValid reports whether another node can have sent the request.
+// isValid reports whether a node can have sent the request.
 func (q *request) isValid() bool {
 	n := len(q.Keys)
 	return q.Step >= look && q.Step <= endUpdate && n > 0 && n <= MaxKeys && (q.Step < update || n == 1) &&
@@ -79,6 +76,9 @@ func (q *request) subject(i int) subject { return subject{q.Group, q.Step >= upd
 
 // answer answers the request of a process, if this node leads the group.
 func (c *Claims) answer(ctx context.Context, process uint64, q *request) (a Answer, err error) {
+	if !q.isValid() {
+		return a, errMalformed
+	}
 	g := c.group(q.Group)
 	if g == nil {
 		return a, errNotLeader

@@ -105,16 +105,26 @@ func (w *nameWatch) mayLeadElsewhere(ctx context.Context) bool {
 func (w *nameWatch) look(ctx context.Context) {
 	asking, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
-	other, err := w.cfg.Hub.Identify(asking, w.cfg.Address)
-	isTaken := err == nil && w.findNamesake(asking, other) && w.isListed(ctx)
+	other, err := w.cfg.Hub.IdentifyAt(asking, w.cfg.Address)
+	isOther := err == nil && other != w.home.Incarnation && w.isListed(ctx) && !w.leadsToSeveral(ctx)
+	isTaken := err == nil && w.findNamesake(asking, other) && isOther
 	if ctx.Err() == nil && w.cfg.Process.namesakes.hasName.Swap(isTaken) != isTaken {
 		wait.Notify(w.changed)
 	}
-	if l := w.leading(); l != nil && err == nil && other != w.home.Incarnation && w.isListed(ctx) {
+	if l := w.leading(); l != nil && isOther {
 		soon, cancel := context.WithTimeout(ctx, exchangeTimeout)
 		defer cancel()
 		_ = l.handleTransfer(soon, "") // else the next look tries again
 	}
+}
+
+// leadsToSeveral reports whether this node's name has several IP addresses of one family. This node
+// may be one of them, so it keeps the name. The schedule: the list has the name of a service with
+// one container, which takes that name. Then the service is scaled out.
+func (w *nameWatch) leadsToSeveral(ctx context.Context) bool {
+	ips := w.cfg.Seeds.Resolve(ctx, w.cfg.Address)
+	v4 := len(slices.DeleteFunc(slices.Clone(ips), netip.Addr.Is6))
+	return v4 > 1 || len(ips)-v4 > 1
 }
 
 // findNamesake reports whether the process at this node's address is a namesake.
@@ -126,7 +136,7 @@ func (w *nameWatch) findNamesake(ctx context.Context, other wire.Incarnation) bo
 	case other == w.home.Incarnation:
 		w.last, w.isNamesake = other, false
 	case other != w.last || w.isNamesake && w.home.Cluster() != 0:
-		name, err := w.cfg.Hub.NameAt(ctx, w.cfg.Address)
+		name, err := w.cfg.Hub.NameAt(ctx, w.cfg.Address, other)
 		if err != nil {
 			return other == w.last
 		}

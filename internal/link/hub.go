@@ -171,20 +171,29 @@ func (h *Hub) Stream(addr string, to Recipient) *Stream { return &Stream{h.sessi
 // Identify returns the incarnation of the node at an address. It always opens a connection, which
 // says more than an answer on the connection of a session: the address leads to that node now.
 func (h *Hub) Identify(ctx context.Context, addr string) (wire.Incarnation, error) {
-	nc, peer, err := h.cfg.Dial(ctx, h.Place(addr), true)
+	return h.IdentifyAt(ctx, h.Place(addr))
+}
+
+// IdentifyAt is Identify that dials the address, also if a node with that name has moved.
+func (h *Hub) IdentifyAt(ctx context.Context, addr string) (wire.Incarnation, error) {
+	nc, peer, err := h.cfg.Dial(ctx, addr, true)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	return peer, nc.Close()
 }
 
-// NameAt returns the name of the node at an address. It opens a connection only for that question.
-func (h *Hub) NameAt(ctx context.Context, addr string) (string, error) {
-	nc, _, err := h.cfg.Dial(ctx, addr, false)
+// NameAt returns the name of an incarnation at an address. It opens a connection only for that
+// question. If another incarnation answers, the error is ErrGone.
+func (h *Hub) NameAt(ctx context.Context, addr string, of wire.Incarnation) (string, error) {
+	nc, peer, err := h.cfg.Dial(ctx, addr, false)
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	defer nc.Close()
+	if peer != of {
+		return "", ErrGone
+	}
 	defer panics.AfterEnd(h.cfg.Fail, ctx, func() { _ = nc.Close() })()
 	other, err := greet(nc, h.hello(0, 0))
 	if err == nil && other.addr != addr { // Dial has verified the address

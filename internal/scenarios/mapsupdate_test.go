@@ -189,7 +189,10 @@ var updateStatements = []statement{
 				})
 			}
 		}
-		behind(m, "k", add(0, 1), add(1, 900), add(2, 1))
+		var refused error
+		refuse := func(string, bool) (string, error) { return "", imdgo.ErrNotFound }
+		behind(m, "k", func() { _, refused = m.Update(ctx, "k", refuse) }, add(0, 1), add(1, 900), add(2, 1))
+		wants(t, refused, imdgo.ErrNotFound)
 		wants(t, errs[1], imdgo.ErrTooLarge)
 		expectResults(t, result(errs[0], errs[2]), result(nil, nil), newest(m, "k"), "++")
 	}},

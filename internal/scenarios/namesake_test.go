@@ -98,6 +98,24 @@ func TestNodeWithDataDirectoryOutlastsItsNamesake(t *testing.T) {
 	})
 }
 
+// The list has the name of a service with one container. Then the service is scaled out.
+func TestNodeKeepsANameThatAlsoLeadsToOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("app", pod(1))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("app"), imdgo.WithResolver(dns)))
+		first := c.Start(pod(1))
+		c.WaitReady()
+		ok(t, first.Cache.Set("k", "v"))
+		id, second := first.Cache.Stats().NodeID, c.Start(pod(2))
+		c.WaitReady()
+		dns.set("app", pod(2), pod(1))
+		time.Sleep(time.Minute)
+		wantGet(t, "k", "v", first, second)
+		expectResults(t, first.Cache.Stats().NodeID, id)
+	})
+}
+
 // pods returns the name server of a service whose records have long names. Each name leads to the
 // pod with its number. The pods use a short form, see startPod.
 func pods(count int) *nameServer {
