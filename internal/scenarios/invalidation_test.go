@@ -47,6 +47,7 @@ func TestRemovalThatHasNotArrivedYet(t *testing.T) {
 				t.Error(got, err)
 			}
 		})
+		time.Sleep(40 * time.Millisecond) // the claim takes a round trip
 		settle()
 		s.row.Store("new")
 		ok(t, table[string](t, c, leader.Name, "m").Delete(ctx, "k"))
