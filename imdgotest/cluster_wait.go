@@ -54,12 +54,14 @@ func (c *Cluster) Followers() []*Node {
 
 func (c *Cluster) waitLeader() (leader *Node, followers []*Node) {
 	c.t.Helper()
+	limit := time.Second // short, because the leader may change; it grows, because the links may be slow
 	Eventually(c.t, maxWait, func() (err error) {
 		if leader, followers, err = c.findLeader(); err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), limit)
 		defer cancel()
+		limit = min(2*limit, maxWait/6)
 		return leader.Cache.Ready(ctx)
 	})
 	return leader, followers
