@@ -91,3 +91,25 @@ func TestSenselessFlagsAreQuoted(t *testing.T) {
 		}
 	}
 }
+
+// TestAnotherBuildTakesTurns has a script as the other build, which leaves a trace.
+func TestAnotherBuildTakesTurns(t *testing.T) {
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	other := filepath.Join(t.TempDir(), "other")
+	script := "#!/bin/sh\necho started >>\"$0.log\"\nexec '" + self + "' \"$@\"\n"
+	if err := os.WriteFile(other, []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	var out bytes.Buffer
+	code := run([]string{"-systems", "imdgo", "-cases", "set/leader/1", "-rounds", "1", "-duration", "20ms",
+		"-keys", "100", "-before", other}, &out, &out)
+	if code != exitFine || !strings.Contains(out.String(), "now : before") {
+		t.Errorf("exit code %d:\n%s", code, &out)
+	}
+	if log, err := os.ReadFile(other + ".log"); strings.Count(string(log), "started") != 3 {
+		t.Errorf("the other build must host three of the six nodes: %q, %v", log, err)
+	}
+}

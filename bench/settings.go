@@ -62,6 +62,8 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.BoolVar(&o.CPUProfile, "cpuprofile", false, "write a processor profile of each node's process in each load")
 	flags.BoolVar(&o.MemProfile, "memprofile", false, "write a heap profile of each node's process after each load")
 	flags.BoolVar(&o.GCTrace, "gctrace", false, "show the nodes' standard error, with GODEBUG=gctrace=1")
+	flags.StringVar(&o.Before, "before", "", "this `program`, built in another checkout, is measured too: as "+
+		"imdgo"+report.Before+" and so on")
 	flags.StringVar(&s.from, "from", "", "measure nothing: print and draw the JSON `file` of an earlier run")
 	flags.StringVar(&s.json, "json", "", "write all figures to this `file`")
 	flags.StringVar(&s.markdown, "markdown", "", "write the tables to this `file`, between its marks if it has them")
@@ -105,6 +107,11 @@ func (s *settings) check(rest []string) error {
 	return nil
 }
 
+// hasBefore reports whether a system or cache is also measured in another build.
+func (s *settings) hasBefore(name string) bool {
+	return s.options.Before != "" && strings.HasPrefix(name, "imdgo")
+}
+
 func (s *settings) takeSystems(list string) error {
 	for name := range strings.SplitSeq(list, ",") {
 		found, ok := system.Find(name)
@@ -116,6 +123,11 @@ func (s *settings) takeSystems(list string) error {
 			continue
 		}
 		s.options.Systems = append(s.options.Systems, found)
+		if s.hasBefore(name) {
+			found.Name, found.Title = name+report.Before, found.Title+", before"
+			found.Told = "the same, in the build of -before"
+			s.options.Systems = append(s.options.Systems, found)
+		}
 	}
 	return nil
 }
@@ -126,6 +138,9 @@ func (s *settings) takeCaches(list string) error {
 			return fmt.Errorf("-caches %q: there are %s", name, local.Names())
 		}
 		s.options.Caches = append(s.options.Caches, name)
+		if s.hasBefore(name) {
+			s.options.Caches = append(s.options.Caches, name+report.Before)
+		}
 	}
 	return nil
 }

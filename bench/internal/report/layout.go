@@ -34,7 +34,7 @@ func (r *Report) tables() (all []table) {
 		all = append(all, r.loadTable(l.op, l.title, l.told))
 	}
 	all = append(all, r.localTable(), r.heapTable(), r.clusterTable(), r.failoverTable(), r.steadyTable(),
-		r.largeTable())
+		r.largeTable(), r.beforeTable())
 	return slices.DeleteFunc(all, func(t table) bool { return len(t.rows) == 0 })
 }
 
@@ -74,10 +74,10 @@ func (r *Report) cases(prefix string) (names []string) {
 	return names
 }
 
-// systems are those with figures of a case, imdgo first and then by name.
-func (r *Report) systems(name string) (names []string) {
+// systems are those with figures of the cases, imdgo first and then by name.
+func (r *Report) systems(cases ...string) (names []string) {
 	for _, f := range r.Figures {
-		if f.Case == name && !slices.Contains(names, f.System) {
+		if slices.Contains(cases, f.Case) && !slices.Contains(names, f.System) {
 			names = append(names, f.System)
 		}
 	}
@@ -151,13 +151,11 @@ func (r *Report) clusterTable() table {
 			"together. Memory: an entry of 16 + 100 bytes with a TTL, on each node.",
 		head: []string{"", "lag p50", "lag max", "idle, of a core", "heap", "resident"},
 	}
-	for _, system := range []string{ours, "imdgo-secret", "imdgo-tls", "nats", "etcd", "redis"} {
+	for _, system := range r.systems("lag", "idle", "memory") {
 		row := []string{system, r.words("lag", system, P50), r.words("lag", system, Max),
 			r.spread("idle", system, OfACore),
 			r.words("memory", system, HeapBytes), r.words("memory", system, RSSBytes)}
-		if strings.Join(row[1:], "") != "" {
-			t.rows = append(t.rows, row)
-		}
+		t.rows = append(t.rows, row)
 	}
 	return t
 }
@@ -217,13 +215,34 @@ func (r *Report) steadyTable() table {
 func (r *Report) largeTable() table {
 	t := table{
 		title: "Writes with a large map",
-		told:  "512 callers on the leader, keys drawn from all entries.",
-		head:  []string{"", "entries", "per second", "max"},
+		told: "512 callers on the leader, keys drawn from all entries. The mean includes the rare rounds with a " +
+			"garbage collection.",
+		head: []string{"", "entries", "per second", "mean", "max"},
 	}
 	for _, name := range r.cases("large/") {
 		for _, system := range r.systems(name) {
 			t.rows = append(t.rows, []string{system, strings.TrimPrefix(name, "large/"),
-				r.spread(name, system, PerSecond), r.words(name, system, Max)})
+				r.spread(name, system, PerSecond), Count(r.find(name, system, PerSecond).mean()),
+				r.words(name, system, Max)})
+		}
+	}
+	return t
+}
+
+// Before ends the name of a system or cache that runs in another build of imdgo.
+const Before = "-before"
+
+func (r *Report) beforeTable() table {
+	t := table{
+		title: "Before and now",
+		told:  "Medians of the build of -before and of this build, which took turns.",
+		head:  []string{"", "", "", "before", "now", "now : before"},
+	}
+	for _, f := range r.Figures {
+		system, isBefore := strings.CutSuffix(f.System, Before)
+		if now, ok := r.Of(f.Case, system, f.Metric); ok && isBefore && f.Metric != Max && f.Metric != Allocs {
+			t.rows = append(t.rows, []string{f.Case, system, string(f.Metric), f.Metric.Words(f.Median),
+				f.Metric.Words(now), fmt.Sprintf("%.2f", now/f.Median)})
 		}
 	}
 	return t

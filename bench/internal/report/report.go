@@ -61,6 +61,13 @@ type Figure struct {
 	Most   float64   `json:"most"`
 }
 
+func (f *Figure) mean() (mean float64) {
+	for _, v := range f.Values {
+		mean += v / float64(len(f.Values))
+	}
+	return mean
+}
+
 // Add adds a round's value.
 func (r *Report) Add(caseName, system string, metric Metric, value float64) {
 	f := r.find(caseName, system, metric)

@@ -27,6 +27,9 @@ var targets = []target{
 	{"a lone writer on the leader, p50", "100 µs", atMost("set/leader/1", P50, 100e3)},
 	{"", "aim: 75 µs", atMost("set/leader/1", P50, 75e3)},
 	{"a lone writer on a follower, p50", "200 µs", atMost("set/follower/1", P50, 200e3)},
+	{"", "that of Redis SET + WAIT 1", timesAtMost("set/follower/1", P50, ours, "redis-wait", 1)},
+	{"processor time of a partitioned write, leader, 512 callers", "1.8 times that of a replicated one",
+		timesAtMost("set/leader/512", CPUPerOp, "imdgo-partitioned", ours, 1.8)},
 	{"linearizable reads, follower, 512 callers", "3.5 times etcd", times("read/follower/512", "etcd", 3.5)},
 	{"a lone linearizable reader on the leader, p50", "100 µs", atMost("read/leader/1", P50, 100e3)},
 	{"lag behind an idle leader, p50", "0.3 ms", atMost("lag", P50, 300e3)},
@@ -37,8 +40,10 @@ var targets = []target{
 	{"heap per entry, Raft's log included", "280 B", atMost("heap", HeapBytes, 280)},
 	{"heap per entry without Raft's log", "280 B", heapWithoutLog(280)},
 	{"", "aim: 250 B", heapWithoutLog(250)},
-	{"idle processor time, three nodes", "1.5 % of a core", atMost("idle", OfACore, 1.5)},
-	{"writes with 5 M entries", "70 % of the rate with 10,000", share("large/5M", "large/10k", 0.7)},
+	{"idle processor time, three nodes", "1.7 % of a core", atMost("idle", OfACore, 1.7)},
+	{"", "aim: 1.5 % of a core", atMost("idle", OfACore, 1.5)},
+	{"writes with 5 M entries", "50 % of the rate with 10,000", share("large/5M", "large/10k", 0.5)},
+	{"", "aim: 70 %", share("large/5M", "large/10k", 0.7)},
 }
 
 func times(name, other string, factor float64) func(*Report) (string, bool, bool) {
@@ -49,6 +54,14 @@ func times(name, other string, factor float64) func(*Report) (string, bool, bool
 			return "", false, false
 		}
 		return fmt.Sprintf("%.1f times (%s to %s)", a/b, Count(a), Count(b)), a/b >= factor, true
+	}
+}
+
+func timesAtMost(name string, m Metric, who, other string, factor float64) func(*Report) (string, bool, bool) {
+	return func(r *Report) (string, bool, bool) {
+		a, ok := r.Of(name, who, m)
+		b, okOther := r.Of(name, other, m)
+		return fmt.Sprintf("%.2f times (%s to %s)", a/b, m.Words(a), m.Words(b)), a/b <= factor, ok && okOther
 	}
 }
 

@@ -74,7 +74,7 @@ func (r *Run) tryCluster(ctx context.Context, s system.System, hosts bool) (c *c
 		if hosts {
 			start = func(cmd *exec.Cmd) error { return c.network.Start(host(i), cmd) }
 		}
-		p, err := r.child(fmt.Sprintf("%s-%d", s.Name, i), start)
+		p, err := r.child(s.Name, i, start)
 		if err != nil {
 			return c, err
 		}
@@ -90,7 +90,7 @@ func (r *Run) tryCluster(ctx context.Context, s system.System, hosts bool) (c *c
 		place.Index, place.Dir = i, filepath.Join(c.dir, fmt.Sprint(i))
 		opening.Go(func() error {
 			if _, err := process.Ask[process.None](ctx, c.at(i), node.OpOpen, node.OpenArgs{
-				System: s.Name,
+				System: plain(s.Name),
 				Place:  place,
 			}); err != nil {
 				return err

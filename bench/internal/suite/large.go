@@ -2,11 +2,11 @@ package suite
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/inelpandzic/imdgo/bench/internal/load"
-	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
 )
 
@@ -21,42 +21,64 @@ func caseLarge(entries uint64) string {
 	return fmt.Sprintf("%s/%d", CaseLarge, entries)
 }
 
-// largeLeast is long enough for collections of a large heap to be felt.
-const largeLeast = 4 * time.Second
+// large measures the same writes on few keys, and on all of many. Two clusters take turns, so that
+// the large one is filled only once.
+func (r *Run) large(ctx context.Context, many *cluster, _ int) error {
+	return r.withCluster(ctx, many.system, false, func(few *cluster) error {
+		keys := map[*cluster]uint64{few: 10_000, many: r.options.Large}
+		for c, n := range keys {
+			if err := r.fillInSteps(ctx, c, n); err != nil {
+				return err
+			}
+		}
+		for round := range r.options.Rounds {
+			for _, c := range rotated([]*cluster{few, many}, round) {
+				// A garbage collection of the large cluster must not slow down the small one.
+				if err := errors.Join(many.rest(ctx), r.largeRound(ctx, c, keys[c], round)); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+}
 
-// large measures the same writes on few keys, and on all of many.
-func (r *Run) large(ctx context.Context, c *cluster, round int) error {
+// fillInSteps fills a cluster, and shows the progress.
+func (r *Run) fillInSteps(ctx context.Context, c *cluster, keys uint64) error {
+	const step = 1_000_000
+	leader, err := c.leader(ctx)
+	for from := uint64(0); from < keys && err == nil; from += step {
+		r.progress("     %-13s has %d of %d entries", c.system.Name, from, keys)
+		err = c.fill(ctx, leader, from, min(from+step, keys))
+	}
+	return err
+}
+
+func (r *Run) largeRound(ctx context.Context, c *cluster, keys uint64, round int) error {
 	leader, err := c.leader(ctx)
 	if err != nil {
 		return err
 	}
-	const few = 10_000
-	filled := uint64(0)
-	for _, keys := range []uint64{few, r.options.Large} {
-		if err := c.fill(ctx, leader, filled, keys); err != nil {
+	m, err := r.measure(ctx, c, leader, caseLarge(keys), load.Spec{Op: system.OpSet, Callers: 512, Keys: keys})
+	if err == nil {
+		r.take(c, caseLarge(keys), m, round)
+	}
+	return err
+}
+
+// rest waits until the cluster takes less than half a processor, for at most ten seconds.
+func (c *cluster) rest(ctx context.Context) error {
+	const every = 50 * time.Millisecond
+	var before time.Duration
+	for range 10 * time.Second / every {
+		now, err := c.usage(ctx, false)
+		if err != nil || now.CPU-before < every/2 {
 			return err
 		}
-		filled = keys
-		spec := load.Spec{Op: system.OpSet, Callers: 512, For: r.options.Duration, Keys: keys}
-		if _, err := c.load(ctx, leader, spec); err != nil { // to warm up
+		before = now.CPU
+		if err := sleep(ctx, every); err != nil {
 			return err
 		}
-		spec.For = max(2*spec.For, largeLeast)
-		if err := r.profile(ctx, c, caseLarge(keys), leader, true); err != nil {
-			return err
-		}
-		result, err := c.load(ctx, leader, spec)
-		if err != nil {
-			return err
-		}
-		if err := r.profile(ctx, c, caseLarge(keys), leader, false); err != nil {
-			return err
-		}
-		rate := float64(result.Ops) / result.Elapsed.Seconds()
-		r.report.Add(caseLarge(keys), c.system.Name, report.PerSecond, rate)
-		r.report.Add(caseLarge(keys), c.system.Name, report.Max, float64(result.Latency.Max))
-		r.progress("  %d  %-13s %d entries: %9.0f /s, max %s", round+1, c.system.Name, keys, rate,
-			report.Duration(float64(result.Latency.Max)))
 	}
 	return nil
 }

@@ -114,7 +114,8 @@ func (r *Run) loadOne(ctx context.Context, c *cluster, lc loadCase, round int) e
 		if !lc.leader {
 			at = (before + 1 + round%(size-1)) % size
 		}
-		m, err := r.measure(ctx, c, at, lc)
+		m, err := r.measure(ctx, c, at, lc.name(),
+			load.Spec{Op: lc.op, Callers: lc.callers, Keys: r.options.Keys, Batch: batch})
 		if err != nil {
 			return err
 		}
@@ -123,7 +124,7 @@ func (r *Run) loadOne(ctx context.Context, c *cluster, lc loadCase, round int) e
 			return err
 		}
 		if after == before {
-			r.take(c, lc, m, round)
+			r.take(c, lc.name(), m, round)
 			return nil
 		}
 		r.progress("  %s %s: the leader has changed, once more", c.system.Name, lc.name())
@@ -137,12 +138,12 @@ type measured struct {
 	cpu time.Duration
 }
 
-func (r *Run) measure(ctx context.Context, c *cluster, at int, lc loadCase) (m measured, err error) {
-	spec := load.Spec{Op: lc.op, Callers: lc.callers, For: r.options.Duration / 4, Keys: r.options.Keys, Batch: batch}
+func (r *Run) measure(ctx context.Context, c *cluster, at int, name string, spec load.Spec) (m measured, err error) {
+	spec.For = r.options.Duration / 4
 	if _, err := c.load(ctx, at, spec); err != nil { // to warm up
 		return m, err
 	}
-	if err := r.profile(ctx, c, lc.name(), at, true); err != nil {
+	if err := r.profile(ctx, c, name, at, true); err != nil {
 		return m, err
 	}
 	before, err := c.usage(ctx, false)
@@ -158,12 +159,12 @@ func (r *Run) measure(ctx context.Context, c *cluster, at int, lc loadCase) (m m
 		return m, err
 	}
 	m.cpu = after.CPU - before.CPU
-	return m, r.profile(ctx, c, lc.name(), at, false)
+	return m, r.profile(ctx, c, name, at, false)
 }
 
 // take puts a measurement into the report.
-func (r *Run) take(c *cluster, lc loadCase, m measured, round int) {
-	name, who := lc.name(), c.system.Name
+func (r *Run) take(c *cluster, name string, m measured, round int) {
+	who := c.system.Name
 	if m.Failed > 0 {
 		r.note("%s, %s, round %d: %d calls failed, %d entries done; the first: %s", name, who, round+1, m.Failed, m.Ops,
 			m.FirstFail)

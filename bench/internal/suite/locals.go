@@ -48,12 +48,12 @@ func (r *Run) localReads(ctx context.Context, _ int) (err error) {
 		}
 	}()
 	for _, kind := range r.options.Caches {
-		p, err := r.child(kind, (*exec.Cmd).Start)
+		p, err := r.child(kind, 0, (*exec.Cmd).Start)
 		if err != nil {
 			return err
 		}
 		children = append(children, cacheProcess{kind, p})
-		if _, err := process.Ask[process.None](ctx, p, local.OpOpen, kind); err != nil {
+		if _, err := process.Ask[process.None](ctx, p, local.OpOpen, plain(kind)); err != nil {
 			return err
 		}
 	}
@@ -97,7 +97,7 @@ func (r *Run) localHeap(ctx context.Context, _ int) error {
 }
 
 func (r *Run) heapOf(ctx context.Context, kind string) error {
-	p, err := r.child(kind, (*exec.Cmd).Start)
+	p, err := r.child(kind, 0, (*exec.Cmd).Start)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (r *Run) heapOf(ctx context.Context, kind string) error {
 		return errors.New("there are no entries to be measured")
 	}
 	f, err := process.Ask[local.Filled](ctx, p, local.OpFill, local.FillArgs{
-		Kind:    kind,
+		Kind:    plain(kind),
 		Entries: int(r.options.Entries),
 	})
 	if err != nil {

@@ -27,15 +27,15 @@ func (r *Run) parts() []part {
 		can:  oncePerServer,
 		do:   r.lag,
 	})
-	add("processor time of three idle nodes", 3, work{name: CaseIdle, can: oncePerServer, do: r.idle})
+	add("processor time of three idle nodes", r.options.Rounds, work{name: CaseIdle, can: oncePerServer, do: r.idle})
 	add("memory of an entry of 16 + 100 bytes with a TTL, on each of three nodes", 1, work{
 		name: CaseMemory,
 		can:  oncePerServer,
 		do:   r.memory,
 	})
 	if r.options.Large > 0 {
-		large := func(s system.System, _ int) bool { return s.Name == "imdgo" || s.Name == "redis" }
-		add("writes with few and with many entries resident, 512 callers on the leader", 3, work{
+		large := func(s system.System, _ int) bool { return plain(s.Name) == "imdgo" || s.Name == "redis" }
+		add("writes with few and with many entries resident, 512 callers on the leader", 1, work{
 			name: CaseLarge,
 			can:  large,
 			do:   r.large,

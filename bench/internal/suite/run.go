@@ -42,6 +42,7 @@ type Options struct {
 	GCTrace    bool
 	Dir        string   // where the nodes' directories go, "" is in memory
 	Command    []string // what makes a child of this program
+	Before     string   // the path of another build of this program, for names with report.Before
 	Progress   io.Writer
 }
 
@@ -144,14 +145,20 @@ func (r *Run) wanted(name string) bool {
 		func(c string) bool { return name == c || strings.HasPrefix(name, c+"/") })
 }
 
-// child starts a process of this program that does what it is asked.
-func (r *Run) child(name string, start func(*exec.Cmd) error) (*process.Process, error) {
-	env := os.Environ()
+// plain is the name of a system or cache as its own build knows it.
+func plain(who string) string { return strings.TrimSuffix(who, report.Before) }
+
+// child starts a process of this program for a system or a cache. It does what it is asked.
+func (r *Run) child(who string, index int, start func(*exec.Cmd) error) (*process.Process, error) {
+	command, env := slices.Clone(r.options.Command), os.Environ()
+	if who != plain(who) {
+		command[0] = r.options.Before
+	}
 	var echo io.Writer
 	if r.options.GCTrace {
 		env, echo = append(env, "GODEBUG=gctrace=1"), os.Stderr
 	}
-	return process.Start(name, r.options.Command, env, echo, start)
+	return process.Start(fmt.Sprintf("%s-%d", who, index), command, env, echo, start)
 }
 
 func (r *Run) progress(format string, args ...any) {
