@@ -24,7 +24,7 @@ var floors = map[string]int{
 	"cmd/imdgo":          11,
 	"examples/...":       11,
 	"internal/scenarios": 11, "internal/processes": 11,
-	"internal/lint": 11,
+	"internal/lint": 11, "internal/apicheck": 11,
 
 	"admin":                  10,
 	"imdgotest":              10,
