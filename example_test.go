@@ -51,7 +51,7 @@ func ExampleNew() {
 	// Output: hello true
 }
 
-// The Config of the first release still works.
+// The Config of the original imdgo still works.
 func ExampleNew_config() {
 	c := &imdgo.Config{LogLevel: "error"}
 	store, err := imdgo.New(c)

@@ -29,7 +29,7 @@ const maxMaxValueSize = 16 << 20
 // omitting the option, so you can pass the result of os.Getenv.
 type Option interface{ apply(*settings) error }
 
-// Config is an Option for programs that were written for the first release of imdgo.
+// Config is an Option for programs that were written for imdgo before version 1.0.
 //
 // Deprecated: Use [WithMembers] and [WithLogger].
 type Config struct {

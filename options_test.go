@@ -502,7 +502,7 @@ func TestTwoNodesWithOneMemberListTakeDifferentPorts(t *testing.T) {
 	}
 }
 
-// TestConfig starts a cache as the README of the first release did.
+// TestConfig starts a cache as the README of the original imdgo did.
 func TestConfig(t *testing.T) {
 	addr := freeAddr(t, "127.0.0.1")
 	c := &imdgo.Config{Members: []string{addr}}

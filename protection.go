@@ -15,7 +15,7 @@ type protection struct {
 	tls    *wire.TLS // nil: the connections have no encryption and no authentication
 	// emptySecret is set if WithSecret was used, and all of its secrets were empty.
 	emptySecret bool
-	// optional is set if the user has a [Config]: the first release had no protection.
+	// optional is set if the user has a [Config]: the original imdgo had no protection.
 	optional bool
 }
 

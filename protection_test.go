@@ -33,7 +33,7 @@ func TestOpenPortNeedsProtection(t *testing.T) {
 		{"a secret", append(onAll, imdgo.WithSecret(secret)), "", 0},
 		{"certificates", append(onAll, imdgo.WithTLS(testca.New("cluster").Config("127.0.0.1"))), "", 0},
 		{"a safe network", append(onAll, imdgo.WithoutTLS()), "", 0},
-		{"a config of the first release", append(onAll, &imdgo.Config{}), "", 1},
+		{"a config of the original imdgo", append(onAll, &imdgo.Config{}), "", 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var log strings.Builder

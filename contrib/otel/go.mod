@@ -3,7 +3,7 @@ module github.com/inelpandzic/imdgo/contrib/otel
 go 1.26.0
 
 require (
-	github.com/inelpandzic/imdgo v0.0.0
+	github.com/inelpandzic/imdgo v1.0.0
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/sdk v1.47.0
 	go.opentelemetry.io/otel/sdk/metric v1.47.0

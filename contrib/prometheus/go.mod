@@ -3,7 +3,7 @@ module github.com/inelpandzic/imdgo/contrib/prometheus
 go 1.26.0
 
 require (
-	github.com/inelpandzic/imdgo v0.0.0
+	github.com/inelpandzic/imdgo v1.0.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.72.0
 )

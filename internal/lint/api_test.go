@@ -24,10 +24,10 @@ import (
 // not compile either.
 var _ func(...imdgo.Option) (*imdgo.Cache, error) = imdgo.New
 
-//lint:ignore SA1019 programs for the first release use this name
+//lint:ignore SA1019 programs for the original imdgo use this name
 var _ imdgo.Option = &imdgo.Config{Members: []string(nil), LogLevel: "", Logger: hclog.Logger(nil)}
 
-//lint:ignore SA1019 programs for the first release use this name
+//lint:ignore SA1019 programs for the original imdgo use this name
 var _ *imdgo.Store = (*imdgo.Cache)(nil)
 
 var _ func(...string) imdgo.Option = imdgo.WithMembers
