@@ -1,0 +1,86 @@
+package clock
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// computer has the three clocks of a machine.
+type computer struct {
+	uptime
+	wall, running, suspended time.Duration
+	calls                    int           // of the kernel
+	before, after            time.Duration // the next call of the kernel waits for the processor
+}
+
+func newComputer() *computer {
+	c := &computer{wall: 50 * 365 * 24 * time.Hour, suspended: time.Hour}
+	c.awake = func() time.Duration { return c.running }
+	c.kernel = func() time.Duration {
+		c.calls++
+		c.run(c.before)
+		defer c.run(c.after)
+		c.before, c.after = 0, 0
+		return c.running + c.suspended
+	}
+	return c
+}
+
+func (c *computer) run(d time.Duration)     { c.wall, c.running = c.wall+d, c.running+d }
+func (c *computer) suspend(d time.Duration) { c.wall, c.suspended = c.wall+d, c.suspended+d }
+func (c *computer) read() time.Duration     { return c.elapsed(int64(c.wall), c.running) }
+
+func TestUptimeAsksTheKernelOnlyAfterAJump(t *testing.T) {
+	c := newComputer()
+	for _, step := range []struct {
+		name  string
+		do    func()
+		calls int
+	}{
+		{"at first", func() {}, 1},
+		{"a day later", func() { c.run(24 * time.Hour) }, 0},
+		{"at once after a suspension", func() { c.suspend(time.Minute) }, 1},
+		{"after a suspension of a millisecond", func() { c.suspend(time.Millisecond) }, 1},
+		{"after the wall clock was set forward", func() { c.wall += time.Hour }, 1},
+		{"after the wall clock was set back", func() { c.wall -= 2 * time.Hour }, 1},
+	} {
+		step.do()
+		c.calls = 0
+		for range 3 {
+			if got, want := c.read(), c.running+c.suspended; got != want {
+				t.Errorf("%s: %v, want %v", step.name, got, want)
+			}
+		}
+		if c.calls != step.calls {
+			t.Errorf("%s: %d system calls, want %d", step.name, c.calls, step.calls)
+		}
+	}
+}
+
+func TestWaitForTheProcessorIsNoSuspension(t *testing.T) {
+	for _, waits := range [][2]time.Duration{{time.Second, 0}, {0, time.Second}} {
+		c := newComputer()
+		first := c.read()
+		c.suspend(time.Minute)
+		c.before, c.after = waits[0], waits[1]
+		if got := c.read(); got < first+time.Minute || got > c.running+c.suspended {
+			t.Errorf("waits of %v: %v later, and the machine was suspended for a minute", waits, got-first)
+		}
+		if got, want := c.read(), c.running+c.suspended; got != want {
+			t.Errorf("waits of %v: the next reading is %v, want %v", waits, got, want)
+		}
+	}
+}
+
+func TestSystemFollowsTheKernel(t *testing.T) {
+	check := func(t *testing.T) {
+		System{}.Elapsed()
+		before, got, after := sinceBoot(), System{}.Elapsed(), sinceBoot()
+		if got < before-time.Second || got > after {
+			t.Errorf("%v, and the kernel says %v before and %v after", got, before, after)
+		}
+	}
+	synctest.Test(t, check) // Go's clocks are fake here, and must not confuse later readings
+	check(t)
+}
