@@ -55,11 +55,19 @@ type conn struct {
 	frames    atomic.Uint64 // that have arrived
 	served    atomic.Int32  // requests of the other node that are being handled
 	receiving atomic.Bool   // a request has begun to arrive, and takes memory
+	reader    atomic.Int32  // readerWaits, readerWorks or readerOwes
 	ended     atomic.Bool
 	once      sync.Once
 	reason    error // why the connection has ended
 	checked   checked
 }
+
+// The states of the goroutine that reads a connection.
+const (
+	readerWaits = iota // for bytes from the other node
+	readerWorks        // on frames that have arrived
+	readerOwes         // it works, and will write the unsent frames before it waits again
+)
 
 // unsent has the frames that have not been written. The session's mutex guards it.
 type unsent struct {
@@ -104,7 +112,9 @@ func (c *conn) request(q *Request) error {
 		return fmt.Errorf("%w: %s is incarnation %s, not %s", ErrGone, c.session.addr, c.peer.From, q.to.Incarnation)
 	}
 	h := head{typ: typeCall, kind: q.to.Kind, group: q.to.Group, id: q.id}
-	if q.stream != nil {
+	if q.Done == nil {
+		h.typ = typeNotice
+	} else if q.stream != nil {
 		h.typ = typeOrdered
 	}
 	at := len(c.out)
@@ -136,12 +146,51 @@ func (c *conn) write(times int) {
 	}
 	for out, answers := c.next(nil, 0, times != 0); len(out) > 0; out, answers = c.next(out, answers, times != 0) {
 		times--
-		for left := out; len(left) > 0 && !c.ended.Load(); c.writes.Add(1) {
-			n, err := c.Write(left[:min(len(left), maxKept)])
-			if left = left[n:]; err != nil {
-				c.close(fmt.Errorf("writing: %w", err))
-			}
-		}
+		c.writeAll(out)
+	}
+}
+
+func (c *conn) writeAll(out []byte) {
+	for len(out) > 0 && !c.ended.Load() {
+		n, err := c.Write(out[:min(len(out), maxKept)])
+		out = out[n:]
+		c.wrote(err)
+	}
+}
+
+// wrote takes the result of a write.
+func (c *conn) wrote(err error) {
+	c.writes.Add(1)
+	if err != nil {
+		c.close(fmt.Errorf("writing: %w", err))
+	}
+}
+
+// hurrier is a connection of package wire.
+type hurrier interface {
+	WriteAtOnce(b []byte) (rest func() error)
+}
+
+// writeAtOnce is write for a caller that must not wait. Waking another goroutine takes as long as
+// the write itself. So another goroutine only writes the bytes that the kernel does not take at
+// once, or if it can collect the frames of many requests.
+func (c *conn) writeAtOnce() {
+	hub := c.session.hub
+	h, ok := c.Conn.(hurrier)
+	if !ok || c.isBusy() {
+		hub.start(func() { c.write(-1) })
+		return
+	}
+	out, answers := c.next(nil, 0, true)
+	if len(out) > readBuffer {
+		hub.start(func() { c.writeAll(out); c.next(out, answers, false) })
+	} else if len(out) == 0 {
+		return // the connection has ended
+	} else if rest := h.WriteAtOnce(out); rest != nil {
+		hub.start(func() { c.wrote(rest()); c.next(out, answers, false) })
+	} else {
+		c.wrote(nil)
+		c.next(out, answers, false)
 	}
 }
 
@@ -175,8 +224,7 @@ func (c *conn) next(written []byte, answered int64, mayGoOn bool) (out []byte, a
 	return out, answers
 }
 
-// reply sends a frame that answers the other node. If mayWait is false, another goroutine writes
-// it.
+// reply sends a frame that answers the other node. If mayWait is false, reply returns at once.
 func (c *conn) reply(h head, code Code, body []byte, mayWait bool) {
 	claimed, tooMuch := c.add(h, code, body)
 	if tooMuch {
@@ -222,11 +270,22 @@ func (c *conn) forgetAnswers(bytes int64) {
 // flush writes the unsent frames if the caller has claimed the connection.
 func (c *conn) flush(claimed, mayWait bool) {
 	switch {
-	case claimed && mayWait:
+	case !claimed:
+	case mayWait:
 		c.write(1)
-	case claimed:
-		c.session.hub.start(func() { c.write(-1) })
+	case !c.reader.CompareAndSwap(readerWorks, readerOwes):
+		c.writeAtOnce()
 	}
+}
+
+// Read waits for bytes from the other node. It first writes the answers to the frames that have
+// arrived, so they share one system call.
+func (c *conn) Read(b []byte) (int, error) {
+	if c.reader.Swap(readerWaits) == readerOwes {
+		c.writeAtOnce()
+	}
+	defer c.reader.Store(readerWorks)
+	return c.Conn.Read(b)
 }
 
 // read takes the frames of the other node until the connection ends, and returns the reason.
@@ -235,7 +294,7 @@ func (c *conn) read() error {
 		c.checked.timer.Stop()
 		c.session.detach(c)
 	}()
-	r := bufio.NewReaderSize(c.Conn, readBuffer)
+	r := bufio.NewReaderSize(c, readBuffer)
 	for {
 		if err := c.frame(r); err != nil {
 			c.close(err)
@@ -257,7 +316,7 @@ func (c *conn) frame(r *bufio.Reader) error {
 	}
 	_, _ = r.Discard(headSize) // which Peek has read
 	switch h.typ {
-	case typeCall, typeOrdered:
+	case typeCall, typeOrdered, typeNotice:
 		return c.serve(r, h)
 	case typePing:
 		c.reply(head{typ: typePong}, 0, nil, false)

@@ -4,7 +4,7 @@
 // A [Hub] has the sessions of this node, one for each other node. A [Session] has two verbs.
 // [Session.Call] sends a request and waits for the answer. A [Stream] sends requests that the other
 // node handles in their order, without waiting for the answers in between. Answers may overtake
-// each other.
+// each other. A stream can also send a notice, which gets no answer.
 //
 // A session outlives its connections. If a connection breaks, the session opens a new one, and
 // sends all unanswered requests again. So a handler may get a request twice, and a request may

@@ -49,6 +49,57 @@ func TestTwoNodesHaveOneConnection(t *testing.T) {
 	})
 }
 
+func TestGoroutineThatReadsWritesTheAnswers(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, _ := n.add(t, "a"), n.add(t, "b")
+		for range 10 {
+			call(t, a, "b", "ping")
+			synctest.Wait()
+		}
+		if hurried := n.conns[1].(*testConn).hurried.Load(); hurried != 10 {
+			t.Errorf("%d of 10 answers were written at once", hurried)
+		}
+	})
+}
+
+// A notice gets no answer, so the session cannot know whether it has arrived.
+func TestLastNoticeIsRepeatedOnTheNextConnection(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		arrived := make(chan int, 10)
+		b.Handle(7, 0, func(q *Incoming, _ bool) bool {
+			arrived <- numberOf(q.Body)
+			q.Answer(nil, false)
+			return true
+		})
+		want := func(when string, numbers ...int) {
+			t.Helper()
+			synctest.Wait()
+			var got []int
+			for len(arrived) > 0 {
+				got = append(got, <-arrived)
+			}
+			if !slices.Equal(got, numbers) {
+				t.Errorf("%s: %v, want %v", when, got, numbers)
+			}
+		}
+		call(t, a, "b", "hello")
+		stream := a.Stream("b", Recipient{Group: 7})
+		before, _ := a.Heard("b")
+		stream.Notify(number(1))
+		stream.Notify(number(2))
+		want("at first", 1, 2)
+		if after, _ := a.Heard("b"); after != before {
+			t.Errorf("%d answers to notices", after-before)
+		}
+		n.breakAll()
+		want("after the connection has broken", 2)
+		stream.Close()
+		n.breakAll()
+		want("after the end of the stream")
+	})
+}
+
 func TestSlowRequestStopsNoOther(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *network) {
 		a, b := n.add(t, "a"), n.add(t, "b")

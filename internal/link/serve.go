@@ -46,6 +46,8 @@ type Incoming struct {
 	Group uint16
 	Kind  Kind
 	Body  []byte // belongs to the handler
+	// Notice says that the sender wants no answer. Answer and Refuse then only call Release.
+	Notice bool
 
 	// Content is the rest of a transfer, with Size bytes. It ends with the handler. Nil: the
 	// request is none.
@@ -71,7 +73,7 @@ func (q *Incoming) Refuse(code Code, err error) {
 
 func (q *Incoming) say(h head, code Code, body []byte, mayWait bool) {
 	q.Release()
-	if q.said.Swap(true) {
+	if q.said.Swap(true) || q.Notice {
 		return
 	}
 	if q.Content != nil { // the connection ends with the handler, so the answer is written at once
@@ -118,6 +120,7 @@ var (
 func (c *conn) serve(r *bufio.Reader, h head) error {
 	hub := c.session.hub
 	q := &Incoming{Sender: c.peer, Group: h.group, Kind: h.kind, conn: c, id: h.id, cost: int64(h.size) + requestCost}
+	q.Notice = h.typ == typeNotice
 	if !q.reserve() {
 		_, err := r.Discard(h.size)
 		q.Refuse(Busy, errBusy)
@@ -135,7 +138,7 @@ func (c *conn) serve(r *bufio.Reader, h head) error {
 	switch {
 	case handle == nil:
 		q.Refuse(NoGroup, errNoGroup)
-	case h.typ == typeOrdered:
+	case h.typ != typeCall:
 		c.session.enqueue(handle, q)
 	case !handle(q, false):
 		if !hub.start(func() { handle(q, true) }) {

@@ -47,7 +47,8 @@ type Recipient struct {
 type Request struct {
 	Body Body // nil: empty
 	// Done takes the answer, or the error. It runs once, unless the request is forgotten before. It
-	// must not wait, and must not keep the answer.
+	// must not wait, and must not keep the answer. It is nil only in a notice, see
+	// [Stream.Notify].
 	Done func(answer []byte, err error)
 
 	to        Recipient
@@ -80,11 +81,12 @@ type session struct {
 	mu         sync.Mutex // guards all below, and the buffers of conn
 	conn       *conn      // nil: none
 	open       map[uint64]*Request
-	last       uint64 // the id of the newest request
-	attempt    uint64 // the number of the newest connection
-	connecting bool   // a goroutine looks for the other node
-	fruitless  int    // the latest connections that have ended before anything arrived
-	heard      uint64 // frames that have arrived on former connections
+	notices    map[topic]*Request // the last one of each stream
+	last       uint64             // the id of the newest request
+	attempt    uint64             // the number of the newest connection
+	connecting bool               // a goroutine looks for the other node
+	fruitless  int                // the latest connections that have ended before anything arrived
+	heard      uint64             // frames that have arrived on former connections
 	lanes      map[topic]*lane
 
 	attached chan struct{} // has a token when there is a new connection
@@ -95,13 +97,14 @@ func newSession(h *Hub, addr string) *session {
 		hub:      h,
 		addr:     addr,
 		open:     make(map[uint64]*Request),
+		notices:  make(map[topic]*Request),
 		lanes:    make(map[topic]*lane),
 		attached: make(chan struct{}, 1),
 	}
 }
 
 // send sends a request. Without a connection, the request is sent when there is one. If mayWait is
-// false, another goroutine writes it.
+// false, send returns at once.
 func (s *session) send(q *Request, mayWait bool) error {
 	c, claimed, err := s.add(q)
 	if c != nil {
@@ -123,15 +126,16 @@ func (s *session) add(q *Request) (c *conn, claimed bool, err error) {
 	s.last++
 	q.id = s.last
 	if s.conn == nil {
-		s.open[q.id] = q
 		s.connect()
-		return nil, false, nil
-	}
-	if err := s.conn.request(q); err != nil {
+	} else if err := s.conn.request(q); err != nil {
 		return nil, false, err
 	}
-	s.open[q.id] = q
-	return s.conn, s.conn.claim(), nil
+	if q.Done == nil {
+		s.notices[topic{q.to.Group, q.to.Kind}] = q
+	} else {
+		s.open[q.id] = q
+	}
+	return s.conn, s.conn != nil && s.conn.claim(), nil
 }
 
 // call sends a request, and waits for the answer.
@@ -161,6 +165,7 @@ func (s *session) forget(which func(*Request) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.open, func(_ uint64, q *Request) bool { return which(q) })
+	maps.DeleteFunc(s.notices, func(_ topic, q *Request) bool { return which(q) })
 }
 
 // answered completes a request.
@@ -305,6 +310,9 @@ func (s *session) replace(nc net.Conn, peer Sender,
 			delete(s.open, id)
 		}
 	}
+	for _, q := range s.notices {
+		_ = c.request(q) // nobody waits for a notice
+	}
 	return c, former, c.claim(), failed
 }
 
@@ -346,6 +354,11 @@ func (t *Stream) Send(q *Request, mayWait bool) error {
 	q.to, q.stream = t.to, t
 	return t.session.send(q, mayWait)
 }
+
+// Notify sends a request that gets no answer, and does not wait. If the connection breaks, the
+// session sends only the stream's last notice again, after the other requests. So each notice must
+// make the earlier ones unnecessary.
+func (t *Stream) Notify(body Body) { _ = t.Send(&Request{Body: body}, false) }
 
 // Forget makes the session forget a request that needs no answer any more. If the request has yet
 // to be sent, Send will do nothing. When Forget returns, the session does not use the body any

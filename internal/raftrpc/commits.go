@@ -6,7 +6,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -117,10 +116,6 @@ func (s *sentEntries) notification() *raft.AppendEntriesRequest {
 // sendCommit tells the follower of a commit, if it does not know of it yet.
 func (p *pipeline) sendCommit() {
 	if q := p.notification(); q != nil {
-		// The answer says nothing new. If sending fails, the sessions of this node have ended.
-		_ = p.stream.Send(&link.Request{
-			Body: appendRequest{p.transport.cfg.Cluster(), q},
-			Done: func([]byte, error) {},
-		}, false)
+		p.stream.Notify(appendRequest{p.transport.cfg.Cluster(), q}) // an answer would say nothing new
 	}
 }

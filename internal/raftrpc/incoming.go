@@ -203,9 +203,12 @@ func (t *Transport) pass(q *link.Incoming, message any, mayWait bool) (wait bool
 			q.Refuse(link.Failed, net.ErrClosed)
 		}
 	}
-	if q.Content != nil {
+	switch {
+	case q.Notice:
+		q.Release()
+	case q.Content != nil:
 		respond() // a transfer ends with its handler
-	} else {
+	default:
 		q.Go(respond)
 	}
 	return false
