@@ -252,15 +252,24 @@ func (l *leading) ping(ctx context.Context, m *member) {
 	}
 }
 
+// Reach finds out whether a node runs at its address at this moment. It is for decisions that
+// cannot wait for the table, and for nodes that are no members yet. Nil means that it runs.
+func (r *Roster) Reach(ctx context.Context, id raft.ServerID, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	addr, incarnation, _ := wire.SplitAddress(raft.ServerAddress(id))
+	if now, err := r.cfg.Hub.Identify(ctx, addr); err != nil || now != incarnation {
+		return cmp.Or(err, errRestarted)
+	}
+	return nil
+}
+
 func (l *leading) identify(ctx context.Context, m *member) error {
 	if _, connected := l.heard(m); connected {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
-	defer cancel()
-	addr, incarnation, _ := wire.SplitAddress(raft.ServerAddress(m.NodeID))
-	if now, err := l.cfg.Hub.Identify(ctx, addr); err != nil || now != incarnation {
-		return cmp.Or(err, errRestarted)
+	if err := l.Reach(ctx, raft.ServerID(m.NodeID), identifyTimeout); err != nil {
+		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
