@@ -183,7 +183,7 @@ func TestCallersGetCopiesOfBytes(t *testing.T) {
 func TestKeyAndValueSizeLimits(t *testing.T) {
 	c := alone(t, imdgo.WithMaxValueSize(1000))
 	m := open[string, []byte](t, c, "m")
-	longest := strings.Repeat("k", imdgo.MaxKeySize)
+	longest := strings.Repeat("k", 64<<10)
 	ok(t, m.Set(ctx, longest, make([]byte, 1000)))
 	if v, found := m.Get(longest); !found || len(v) != 1000 {
 		t.Errorf("%d bytes, %v", len(v), found)

@@ -260,7 +260,7 @@ func ExampleCluster_Partitions() {
 		}
 	}
 	fmt.Println(len(cache.Cluster().Partitions()), "partitions")
-	// Output: 16 partitions
+	// Output: 8 partitions
 }
 
 // The copies of a partition are in different availability zones. Partitioned maps get most of the
@@ -270,6 +270,7 @@ func ExampleWithZone() {
 		imdgo.WithMembers("10.0.1.1", "10.0.2.1", "10.0.3.1"),
 		imdgo.WithZone("eu-central-1a"),
 		imdgo.WithCopies(3),
+		imdgo.WithPartitions(32), // the service may grow to many instances
 		imdgo.WithPartitionedPercent(80),
 	)
 	if err != nil {

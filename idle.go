@@ -65,7 +65,7 @@ func (s *shard) renewals() *renewals {
 	if !ok {
 		limit := maxRenewers
 		if s.part != nil {
-			limit /= 2 * partition.Fewest
+			limit /= partition.Most
 		}
 		r, _ = s.cache.renewals.LoadOrStore(s.group, &renewals{limit: limit, open: make(map[renewal]struct{})})
 	}

@@ -14,12 +14,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/members"
 )
 
-const (
-	// DefaultPort is the port of addresses without a port.
-	DefaultPort = members.DefaultPort
-	// MaxKeySize is the maximum size of a key in bytes.
-	MaxKeySize = 64 << 10
-)
+// DefaultPort is the port of addresses without a port.
+const DefaultPort = members.DefaultPort
 
 // maxMaxValueSize is the largest value for [WithMaxValueSize], in bytes. A value is one entry of
 // Raft's log, and all other writes wait while it travels.

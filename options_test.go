@@ -142,6 +142,8 @@ func TestNewRefusesInvalidOptions(t *testing.T) {
 		{"more nodes expected than members", []imdgo.Option{imdgo.WithMembers("a", "b", "c"), imdgo.WithExpect(4)},
 			"WithExpect(4)"},
 		{"no expected node", []imdgo.Option{imdgo.WithExpect(0)}, "0 expected"},
+		{"too few partitions", []imdgo.Option{imdgo.WithPartitions(7)}, "WithPartitions(7)"},
+		{"too many partitions", []imdgo.Option{imdgo.WithPartitions(33)}, "WithPartitions(33)"},
 		{"no voter", []imdgo.Option{imdgo.WithMaxVoters(0)}, "0 voters"},
 		{"negative dead member timeout", []imdgo.Option{imdgo.WithDeadMemberTimeout(-time.Second)}, "-1s"},
 		{"all interfaces, without an advertised address", []imdgo.Option{imdgo.WithBindAddr(":" + portOf(t, bind))},

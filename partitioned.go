@@ -40,9 +40,8 @@ type PartitionKeyer interface{ PartitionKey() string }
 // OpenPartitioned checks its arguments, and sends nothing to other nodes. The first call of a
 // method waits until the partitions exist, and applies the options.
 //
-// [MaxEntries] and [MaxBytes] are divided among the partitions. The number of partitions is fixed
-// at the first use: 16 for up to seven nodes, otherwise 32. If a limit is too small for one entry
-// in each partition, the error is ErrInvalid.
+// [MaxEntries] and [MaxBytes] are divided among the partitions, see [WithPartitions]. If a limit is
+// too small for one entry in each partition, the error is ErrInvalid.
 func OpenPartitioned[K Key, V any](c *Cache, name string, opts ...MapOption) (*Partitioned[K, V], error) {
 	schema, declare, err := newSchema[K, V](c, name, opts)
 	if err != nil {

@@ -43,7 +43,7 @@ func TestPartitionStaysWhileItCannotEnd(t *testing.T) {
 	c.WaitReady()
 	replicas, err := filepath.Glob(filepath.Join(dir, "*", "partitions", "*"))
 	check(t, err)
-	if len(replicas) < 16 {
+	if len(replicas) < 8 {
 		t.Fatalf("%d directories of replicas, want one for each partition", len(replicas))
 	}
 	for _, r := range replicas {

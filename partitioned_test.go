@@ -159,7 +159,7 @@ func (g grouped) PartitionKey() string { return string(g[:1]) }
 func TestKeysWithOnePartitionKeyAreWrittenTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
-		m, err := imdgo.OpenPartitioned[grouped, int](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(64), imdgo.NoEviction)
+		m, err := imdgo.OpenPartitioned[grouped, int](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(32), imdgo.NoEviction)
 		check(t, err)
 		check(t, m.Set(t.Context(), "a", 0))
 		values := make(map[grouped]int)
@@ -179,7 +179,7 @@ func TestKeysWithOnePartitionKeyAreWrittenTogether(t *testing.T) {
 func TestPartialErrorNamesTheKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 1)
-		m, err := imdgo.OpenPartitioned[string, string](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(16), imdgo.NoEviction)
+		m, err := imdgo.OpenPartitioned[string, string](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(8), imdgo.NoEviction)
 		check(t, err)
 		for i := range 8 { // each partition has room for one of them
 			if err := m.Set(t.Context(), fmt.Sprint("old", i), "v"); err != nil && !errors.Is(err, imdgo.ErrFull) {
@@ -225,6 +225,24 @@ func TestOneNodeLoadsAMissingValue(t *testing.T) {
 		callers.Wait()
 		if v, err := all[1].Read(ctx, "k", imdgo.Linearizable); v.Value != "loaded 1" || err != nil {
 			t.Errorf("the stored value is %q, %v", v.Value, err)
+		}
+	})
+}
+
+// The option of the node that first uses a partitioned map counts, also if that node does not lead.
+func TestFirstUserChoosesTheNumberOfPartitions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 2)
+		c.Start("late", imdgo.WithPartitions(12))
+		c.WaitReady()
+		m, err := imdgo.OpenPartitioned[int, int](c.Node("late").Cache, "m")
+		check(t, err)
+		for i := range 100 {
+			check(t, m.Set(t.Context(), i, i))
+		}
+		c.WaitReady()
+		if n, err := m.Len(t.Context()); n != 100 || len(c.Leader().Cache.Cluster().Partitions()) != 12 {
+			t.Errorf("%d entries in %d partitions: %v", n, len(c.Leader().Cache.Cluster().Partitions()), err)
 		}
 	})
 }

@@ -4,25 +4,23 @@ import (
 	"math"
 
 	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/partition"
 )
-
-// maxCopies is the maximum for [WithCopies].
-const maxCopies = 5
 
 // partitionSettings are the options about partitioned maps.
 type partitionSettings struct {
-	copies  int
+	shape   partition.Shape
 	percent float64
 	zone    string
 }
 
-var defaultPartitions = partitionSettings{copies: 2, percent: 50}
+var defaultPartitions = partitionSettings{shape: partition.Shape{Copies: 2}, percent: 50}
 
 // config returns the settings of a node with a memory budget.
 func (s partitionSettings) config(budget int64) node.PartitionsConfig {
 	// The replicated maps keep a little: they have the table of the partitions.
 	rest := max(int64(float64(budget)*(100-s.percent)/100), min(budget/2, MinMemory))
-	return node.PartitionsConfig{Copies: s.copies, Budget: budget - rest, Zone: s.zone}
+	return node.PartitionsConfig{Shape: s.shape, Budget: budget - rest, Zone: s.zone}
 }
 
 // WithCopies sets the number of copies of each partition of the partitioned maps. Default: 2.
@@ -34,10 +32,29 @@ func (s partitionSettings) config(budget int64) node.PartitionsConfig {
 // loses its partitions.
 func WithCopies(n int) Option {
 	return option(func(s *settings) error {
-		if n < 1 || n > maxCopies {
-			return invalid("WithCopies(%d): the minimum is 1, and the maximum is %d", n, maxCopies)
+		if n < 1 || n > partition.MaxCopies {
+			return invalid("WithCopies(%d): the minimum is 1, and the maximum is %d", n, partition.MaxCopies)
 		}
-		s.partitions.copies = n
+		s.partitions.shape.Copies = n
+		return nil
+	})
+}
+
+// WithPartitions sets the number of partitions of the partitioned maps. Default: 8, or 32 if the
+// cluster has eight nodes or more when it first uses a partitioned map. Minimum: 8. Maximum: 32.
+// Set the same value on all nodes. The first node that uses a partitioned map fixes the value for
+// the life of the cluster.
+//
+// Set 32 if the cluster begins small, and may grow beyond eight nodes. A node holds only whole
+// copies, so 8 partitions with two copies can use the memory of at most 16 nodes. With more
+// partitions, a write costs more processor time.
+func WithPartitions(n int) Option {
+	return option(func(s *settings) error {
+		if n < partition.Fewest || n > partition.Most {
+			return invalid("WithPartitions(%d): the minimum is %d, and the maximum is %d", n, partition.Fewest,
+				partition.Most)
+		}
+		s.partitions.shape.Count = n
 		return nil
 	})
 }

@@ -307,7 +307,7 @@ func TestPartitionsAreShown(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		c := newClient(t, Handler(cluster.Node("n2").Cache))
 		var all struct{ Partitions []openapi.Partition }
-		if c.get("/v1/partitions", &all); len(all.Partitions) != 16 || len(all.Partitions[3].Copies) != 2 {
+		if c.get("/v1/partitions", &all); len(all.Partitions) != 8 || len(all.Partitions[3].Copies) != 2 {
 			t.Errorf("%+v", all)
 		}
 		c.do("GET /v1/maps/m/entries/k", "", 200)

@@ -13,13 +13,14 @@ import (
 	"unicode/utf8"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/openapi"
 )
 
 const (
 	// maxCall is the maximum size of a call without a value. JSON takes up to six bytes for one.
-	maxCall = 6*imdgo.MaxKeySize + maxOptions
+	maxCall = 6*command.MaxKey + maxOptions
 	// searchTimeout and maxHints bound the search for a key in other maps.
 	searchTimeout = time.Second
 	maxHints      = 5

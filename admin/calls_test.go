@@ -11,7 +11,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/openapi"
 	"github.com/inelpandzic/imdgo/monitor"
 )
@@ -22,7 +21,7 @@ func TestEveryKeyHasACall(t *testing.T) {
 	const name = "../a//\n\xff"
 	m, path := cacheMap(t, cache, name), "/v1/maps/~64-"+encode([]byte(openapi.Escape(name)))
 	for _, key := range []string{"", "user/42", "..", "//", "%2F?#", "a\nb", "\xff", "escaped:%FF",
-		strings.Repeat("\x00", imdgo.MaxKeySize)} {
+		strings.Repeat("\x00", 64<<10)} {
 		forms := map[string]string{"key_base64": encode([]byte(key)), "key_escaped": openapi.Escape(key)}
 		if utf8.ValidString(key) {
 			forms["key"] = key

@@ -70,7 +70,7 @@ func TestPrintedKeysCanBePassedBack(t *testing.T) {
 	m, err := imdgo.OpenMap[string, int](c, "a/\n\xff")
 	check(t, err)
 	const name = "escaped:a/%0A%FF"
-	long := strings.Repeat("k", imdgo.MaxKeySize)
+	long := strings.Repeat("k", 64<<10)
 	for key, want := range map[string][3]string{ // on a terminal, in a pipe, with -0
 		"user/42":     {"user/42", "user/42", "user/42"},
 		"":            {},

@@ -142,6 +142,7 @@ type (
 
 // The public names of partitioned maps.
 var _ func(int) imdgo.Option = imdgo.WithCopies
+var _ func(int) imdgo.Option = imdgo.WithPartitions
 var _ func(float64) imdgo.Option = imdgo.WithPartitionedPercent
 var _ func(string) imdgo.Option = imdgo.WithZone
 

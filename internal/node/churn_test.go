@@ -91,7 +91,7 @@ func TestNoWriteIsLostWhileNodesComeAndGo(t *testing.T) {
 		var writes atomic.Int64
 		for i := range chains {
 			writing.Go(func() {
-				c := chain{partition: i % 16, key: fmt.Sprint(i)}
+				c := chain{partition: i % 8, key: fmt.Sprint(i)}
 				for !stop.Load() {
 					if err := c.write(p, rand.IntN(nodes)); err != nil {
 						t.Error(err)

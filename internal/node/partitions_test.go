@@ -75,7 +75,7 @@ func (p *partitionsTest) start(i int) *node.Node {
 		Clock:      p.clock.Node(host(i)),
 		Timeout:    10 * time.Second,
 		Budget:     group.NewBudget(64<<20, true, false),
-		Partitions: node.PartitionsConfig{Copies: 2, Budget: 32 << 20},
+		Partitions: node.PartitionsConfig{Shape: partition.Shape{Copies: 2}, Budget: 32 << 20},
 		Logger:     p.logger(i),
 	})
 	if err != nil {
@@ -131,7 +131,7 @@ func (p *partitionsTest) setAll(at int, key string) {
 // them.
 func (p *partitionsTest) holders() [][]int {
 	p.Helper()
-	holders := make([][]int, 16)
+	holders := make([][]int, partition.Fewest)
 	for i := range p.nodes {
 		n := p.node(i)
 		if n == nil {

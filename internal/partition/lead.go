@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -26,13 +27,13 @@ func (p *Partitions) lead(ctx context.Context, m *cluster.Member) {
 	for ctx.Err() == nil {
 		pause := time.Hour
 		if p.All() != nil { // a cluster that has lost everything begins again without a table
-			p.wanted.CompareAndSwap(0, int32(p.cfg.Copies))
+			p.wanted.CompareAndSwap(nil, &p.cfg.Shape)
 		}
 		switch {
 		case !m.Home().IsLeader():
 			l = nil
 			p.leaving.reset()
-			if t, _, err := p.table.load(); t == nil && err == nil && p.wanted.Load() > 0 {
+			if t, _, err := p.table.load(); t == nil && err == nil && p.wanted.Load() != nil {
 				p.askOpen(ctx)
 				pause = openPause
 			}
@@ -60,7 +61,7 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	case err != nil:
 		return l.store(ctx, version, t)
 	}
-	if t == nil && l.wanted.Load() == 0 {
+	if t == nil && l.wanted.Load() == nil {
 		return time.Hour
 	}
 	number := l.looked.begin()
@@ -121,14 +122,16 @@ func (l *leading) store(ctx context.Context, old uint64, next *table) time.Durat
 }
 
 func (l *leading) firstTable(living []placement.Member) *table {
-	count := Fewest
-	if len(living) > fewNodes {
-		count = 2 * Fewest
-	}
-	if all := l.All(); all != nil { // of a cluster that has lost everything: the other nodes are about to join
+	wanted, count := l.wanted.Load(), Fewest
+	switch all := l.All(); {
+	case all != nil: // of a cluster that has lost everything: the other nodes are about to join
 		count = len(all)
+	case wanted.Count != 0:
+		count = min(max(wanted.Count, Fewest), Most)
+	case len(living) > fewNodes:
+		count = Most
 	}
-	t := &table{Copies: int(l.wanted.Load()), Rows: make([]row, count)}
+	t := &table{Copies: min(max(wanted.Copies, 1), MaxCopies), Rows: make([]row, count)}
 	want := placement.Assign(make([][]string, count), living, t.Copies)
 	spreadLeaders(want, nil)
 	for i := range t.Rows {
@@ -140,7 +143,7 @@ func (l *leading) firstTable(living []placement.Member) *table {
 
 // askOpen asks the home leader to create the partitions.
 func (p *Partitions) askOpen(ctx context.Context) {
-	if _, err := p.askHome(ctx, &request{Ask: askOpen, Copies: int(p.wanted.Load())}); err != nil {
+	if _, err := p.askHome(ctx, &request{Ask: askOpen, Shape: *cmp.Or(p.wanted.Load(), &p.cfg.Shape)}); err != nil {
 		p.cfg.Log.Debug("asking for partitions", "error", err)
 	}
 }

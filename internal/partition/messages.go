@@ -36,10 +36,10 @@ const (
 
 // request asks a node about some partitions.
 type request struct {
-	Ask    ask
-	Copies int // of askOpen
-	Items  []item
-	Scan   *scan // of askPage
+	Ask   ask
+	Shape Shape // of askOpen
+	Items []item
+	Scan  *scan // of askPage
 }
 
 // item is the part of a request about one generation of a partition.

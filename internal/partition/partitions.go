@@ -68,13 +68,18 @@ type Config struct {
 	Total, Budget int64
 	// Dir is the directory for the files of the replicas. "": everything is in memory.
 	Dir string
-	// Copies is the number of copies of each partition, if this node's user opens the first
-	// partitioned map.
-	Copies int
+	// Shape counts if this node's user is the first to use a partitioned map.
+	Shape Shape
 	// Fail is called if this node cannot go on.
 	Fail    func(error)
 	Measure *measure.Node
 	Log     hclog.Logger
+}
+
+// Shape is the user's choice of partitions. It stays for the life of a cluster.
+type Shape struct {
+	Copies int // of each partition
+	Count  int // 0: it depends on the number of members
 }
 
 // Partitions is this node's part in all partitions, through all incarnations of the process.
@@ -86,17 +91,15 @@ type Partitions struct {
 	former   atomic.Pointer[holder] // this process in the last cluster that was replaced; nil: none was
 	followed wire.ClusterID         // whose table this node has followed last; only follow uses it
 	keeps    atomic.Bool            // the copies outlast this incarnation, see Keep
-	// the copies of each partition, if this node has the partitions created; 0: no caller needs
-	// them yet
-	wanted atomic.Int32
-	looked looked
-	woken  chan struct{} // has a token when the home leader may have something to do
-	failed chan struct{} // has a token when a replica has failed
-	member atomic.Pointer[cluster.Member]
+	wanted   atomic.Pointer[Shape]  // of the partitions that this node creates; nil: no caller needs any yet
+	looked   looked
+	woken    chan struct{} // has a token when the home leader may have something to do
+	failed   chan struct{} // has a token when a replica has failed
+	member   atomic.Pointer[cluster.Member]
 
-	mu    sync.Mutex                      // held while all is set, and guards the next two fields
-	sets  [maxPartitions + 1][]*Partition // all that this process has used, by their number
-	ended *ended                          // nil: calls are taken
+	mu    sync.Mutex             // held while all is set, and guards the next two fields
+	sets  [Most + 1][]*Partition // all that this process has used, by their number
+	ended *ended                 // nil: calls are taken
 	all   atomic.Pointer[[]*Partition]
 	ready chan struct{} // closed when all is set
 
@@ -129,7 +132,7 @@ func (p *Partitions) Open(ctx context.Context) ([]*Partition, error) {
 	if all := p.All(); all != nil {
 		return all, nil
 	}
-	p.wanted.CompareAndSwap(0, int32(p.cfg.Copies))
+	p.wanted.CompareAndSwap(nil, &p.cfg.Shape)
 	p.Wake()
 	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)
 	defer cancel()

@@ -112,7 +112,7 @@ func offsets(questions []Question) (sum int) {
 
 const (
 	// maxVoters is the maximum number of nodes that can answer a question.
-	maxVoters = maxCopies
+	maxVoters = MaxCopies
 	// maxSilent is how long a node may take to answer a question about its memory. Then another one
 	// gets the question, and twice the time: all nodes may be slow.
 	maxSilent = 200 * time.Millisecond

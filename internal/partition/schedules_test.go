@@ -338,7 +338,7 @@ func TestReplicaEndsLate(t *testing.T) {
 func TestNodesThatCloseTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := start(t, new(linktest.Net), "a:1", "")
-		placed := &table{Copies: maxCopies, Rows: make([]row, maxCopies)}
+		placed := &table{Copies: MaxCopies, Rows: make([]row, MaxCopies)}
 		l := &a.of.leaving
 		l.reset()
 		l.stay = []string{"other"}

@@ -91,7 +91,7 @@ func (p *Partitions) handle(ctx context.Context, m *cluster.Member, q *request) 
 		}
 		return response{Missing: missing}
 	case askOpen:
-		p.wanted.CompareAndSwap(0, int32(min(max(q.Copies, 1), maxCopies)))
+		p.wanted.CompareAndSwap(nil, &q.Shape)
 		p.Wake()
 		return response{}
 	}

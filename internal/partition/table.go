@@ -22,16 +22,16 @@ import (
 )
 
 const (
-	// Fewest is the number of partitions. If there are more than fewNodes members at the beginning,
-	// there are twice as many.
-	Fewest   = 16
+	// Fewest and Most bound the number of partitions. Each partition has a log of its own. With
+	// more logs, fewer writes share a log entry, so a write takes more processor time.
+	Fewest, Most = 8, roster.MaxPartitions
+	// fewNodes is the size of the largest cluster that begins with the fewest partitions, unless
+	// the user has chosen a number. A larger one begins with the most.
 	fewNodes = 7
 	// maxMessage is the maximum size of a request or a response.
 	maxMessage = 256 << 10
-	// maxPartitions is the maximum number of partitions.
-	maxPartitions = roster.MaxPartitions
-	// maxCopies is the maximum number of copies of a partition.
-	maxCopies = 5
+	// MaxCopies is the maximum number of copies of a partition.
+	MaxCopies = 5
 )
 
 // tableName is the name of the map with the placement table. The names of users' maps do not begin
@@ -165,7 +165,7 @@ const (
 
 // check returns an error if this node cannot go by the table.
 func (t *table) check() error {
-	if t.Copies < 1 || t.Copies > maxCopies || len(t.Rows) == 0 || len(t.Rows) > maxPartitions {
+	if t.Copies < 1 || t.Copies > MaxCopies || len(t.Rows) == 0 || len(t.Rows) > Most {
 		return fmt.Errorf("%d partitions with %d copies each", len(t.Rows), t.Copies)
 	}
 	for i := range t.Rows {
@@ -182,7 +182,7 @@ func (r *row) check() error {
 		r.Limits.Largest < 0 || !isDate(r.LostAt) {
 		return fmt.Errorf("generation %d begins at %v, with the limits %v", r.Generation, r.Begin, r.Limits)
 	}
-	if len(r.Voters) == 0 || len(r.Voters) > maxCopies {
+	if len(r.Voters) == 0 || len(r.Voters) > MaxCopies {
 		return fmt.Errorf("%d voters", len(r.Voters))
 	}
 	for i, v := range r.Voters {

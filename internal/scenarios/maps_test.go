@@ -273,7 +273,7 @@ var errorStatements = []statement{
 			}
 		}
 		wants(t, m.Set(ctx, "k", strings.Repeat("v", 1001)), imdgo.ErrTooLarge)
-		expectErrors(t, everyCall(ctx, m, strings.Repeat("k", imdgo.MaxKeySize+1)), "Read Clear", imdgo.ErrTooLarge)
+		expectErrors(t, everyCall(ctx, m, strings.Repeat("k", 64<<10+1)), "Read Clear", imdgo.ErrTooLarge)
 		_, err := m.Read(ctx, "k")
 		wants(t, err, imdgo.ErrNotFound)
 	}},

@@ -99,7 +99,7 @@ var readStatements = []statement{
 		for i := range 3000 {
 			want[fmt.Sprint(i)] = strings.Repeat("v", 1000)
 			if i < 40 {
-				want[fmt.Sprintf("%0*d", imdgo.MaxKeySize, i)] = "long key"
+				want[fmt.Sprintf("%0*d", 64<<10, i)] = "long key"
 			}
 		}
 		ok(t, m.SetMany(ctx, want))

@@ -180,7 +180,7 @@ var updateStatements = []statement{
 		expectResults(t, result(errs[0], errs[3]), result(nil, nil), newest(m, "k"), "++")
 	}},
 	{"a value without room fails no other caller of its write", func(t *testing.T, s *stage) {
-		m := on[string](t, s, "n1", imdgo.MaxBytes(map[bool]int{false: 500, true: 16 * 500}[s.partitioned]))
+		m := on[string](t, s, "n1", imdgo.MaxBytes(map[bool]int{false: 500, true: 8 * 500}[s.partitioned]))
 		var errs [3]error
 		add := func(i, n int) func() {
 			return func() {

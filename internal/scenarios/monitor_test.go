@@ -399,7 +399,7 @@ func TestVerifyComparesAllCopiesDuringWrites(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		for _, n := range c.Nodes() {
 			replicas, err := n.Cache.Cluster().Verify(ctx)
-			if ok(t, err); len(replicas) != 3+2*16 || replicas[0].Partition != -1 || replicas[0].Index == 0 {
+			if ok(t, err); len(replicas) != 3+2*8 || replicas[0].Partition != -1 || replicas[0].Index == 0 {
 				t.Errorf("%s has compared %d copies: %+v", n.Name, len(replicas), replicas[0])
 			}
 		}

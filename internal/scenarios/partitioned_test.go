@@ -102,9 +102,6 @@ func TestMemoryBudgetHoldsWithPartitions(t *testing.T) {
 	})
 }
 
-// Six nodes with two copies hold 2.67 times as much as one node: 16 partitions with two copies are
-// 32, and no node has more than six. The table of the partitions needs a little memory of the
-// replicated maps.
 func TestPartitionsGoOnBesideEntriesThatMustStay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -129,6 +126,9 @@ func TestPartitionsGoOnBesideEntriesThatMustStay(t *testing.T) {
 	})
 }
 
+// Six nodes with two copies hold 2.67 times as much as one node: 8 partitions with two copies are
+// 16 copies, and no node has more than three. The table of the partitions needs a little
+// memory of the replicated maps.
 func TestCapacityGrowsWithTheNodes(t *testing.T) {
 	measuresMemory(t)
 	t.Parallel()
@@ -362,7 +362,7 @@ func TestPartitionsGoOnWithoutBothCopies(t *testing.T) {
 		for _, p := range c.Node(rest[1]).Cache.Cluster().Partitions() {
 			lost += p.Lost
 		}
-		if lost == 0 || lost == 16 {
+		if lost == 0 || lost == 8 {
 			t.Errorf("%d partitions have begun again", lost)
 		}
 	})

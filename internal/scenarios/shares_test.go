@@ -43,7 +43,7 @@ func TestAddingANodeEvictsNothing(t *testing.T) {
 		for i := range 4 {
 			c.Start(fmt.Sprint("b", i), imdgo.WithZone("b"))
 			c.WaitReady()
-			wantPartitionProblem(t, c, "partition_in_one_zone", i < 3) // four of nine hold 16 copies
+			wantPartitionProblem(t, c, "partition_in_one_zone", i < 3) // four of nine hold 8 copies
 			wantLen(t, m, before)
 		}
 		c.Start("small", imdgo.WithZone("c"), imdgo.WithMemoryLimit(2<<20))

@@ -33,7 +33,7 @@ func wantLen[K imdgo.Key, V any](t *testing.T, m *imdgo.Partitioned[K, V], want 
 	}
 }
 
-// Three of five voters crash, and begin another cluster with 16 partitions. The six other nodes had
+// Three of five voters crash, and begin another cluster with 8 partitions. The six other nodes had
 // 32. Their maps go on, and no waiting write ends up in the partition that had its key before.
 func TestSurvivorsJoinAClusterWithOtherPartitions(t *testing.T) {
 	t.Parallel()
@@ -72,7 +72,7 @@ func TestSurvivorsJoinAClusterWithOtherPartitions(t *testing.T) {
 		ok(t, patient.Err())
 		c.WaitReady()
 		time.Sleep(3 * time.Second)
-		if now := len(survivor.Cluster().Partitions()); before != 32 || now != 16 {
+		if now := len(survivor.Cluster().Partitions()); before != 32 || now != 8 {
 			t.Fatalf("%d partitions, and %d before", now, before)
 		}
 		setNumbers(t, old, 100)

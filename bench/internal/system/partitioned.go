@@ -12,7 +12,7 @@ var imdgoPartitionedSystem = System{
 	Name: "imdgo-partitioned", Title: "imdgo, partitioned map", Ports: 1, Open: openImdgoPartitioned,
 	Module: "github.com/inelpandzic/imdgo", Missing: present,
 	Partitioned: true, Takeover: 4 * time.Second,
-	Told: "as imdgo, with a partitioned map: 16 partitions of two copies; a Set returns when both copies have it; a " +
+	Told: "as imdgo, with a partitioned map: 8 partitions of two copies; a Set returns when both copies have it; a " +
 		"read asks another node for a third of the keys; the time of a fail-over is that of the longest write",
 }
 
