@@ -1,0 +1,110 @@
+package ratestore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ulule/limiter/v3"
+	"github.com/ulule/limiter/v3/drivers/store/tests"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+const maxKeys = 10
+
+// apart is a store whose writers take turns, and whose reader is none of them.
+type apart struct {
+	limiter.Store // the first writer
+	second        limiter.Store
+	reader        limiter.Store
+	turn          atomic.Int64
+}
+
+func (a *apart) Get(ctx context.Context, key string, rate limiter.Rate) (limiter.Context, error) {
+	if a.turn.Add(1)%2 == 0 {
+		return a.second.Get(ctx, key, rate)
+	}
+	return a.Store.Get(ctx, key, rate)
+}
+
+func (a *apart) Peek(ctx context.Context, key string, rate limiter.Rate) (limiter.Context, error) {
+	return a.reader.Peek(ctx, key, rate)
+}
+
+// everywhere runs a test on one node, and on three. There, the reader's link to the leader is slow,
+// so its own memory is out of date whenever a write returns.
+func everywhere(t *testing.T, test func(*testing.T, limiter.Store)) {
+	open := func(t *testing.T, node *imdgotest.Node) *Store {
+		store, err := New(node.Cache, "requests", maxKeys)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return store
+	}
+	t.Run("one node", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) { test(t, open(t, imdgotest.NewCluster(t, 1).Leader())) })
+	})
+	t.Run("three nodes", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 3)
+			leader, followers := c.Leader(), c.Followers()
+			c.Delay(leader.Name, followers[1].Name, 5*time.Millisecond)
+			test(t, &apart{Store: open(t, leader), second: open(t, followers[0]), reader: open(t, followers[1])})
+		})
+	})
+}
+
+// These two are the tests that limiter runs for its own stores.
+func TestSequentialAccess(t *testing.T) { everywhere(t, tests.TestStoreSequentialAccess) }
+func TestConcurrentAccess(t *testing.T) { everywhere(t, tests.TestStoreConcurrentAccess) }
+
+func TestExactlyTheLimitPassesInEachWindow(t *testing.T) {
+	everywhere(t, func(t *testing.T, store limiter.Store) {
+		rate := limiter.Rate{Limit: 100, Period: time.Minute}
+		for range 2 {
+			end := time.Now().Add(rate.Period).Unix()
+			var passed atomic.Int64
+			var requests sync.WaitGroup
+			for i := range 300 {
+				requests.Go(func() {
+					time.Sleep(time.Duration(i/10) * time.Second)
+					state, err := store.Get(t.Context(), "ada", rate)
+					if err != nil || state.Reset < end-1 || state.Reset > end+1 {
+						t.Errorf("got %+v, %v, want a window until %d", state, err, end)
+					}
+					if !state.Reached {
+						passed.Add(1)
+					}
+				})
+			}
+			requests.Wait()
+			if passed.Load() != rate.Limit {
+				t.Errorf("%d requests have passed", passed.Load())
+			}
+			time.Sleep(32 * time.Second) // the window began 29 s ago
+		}
+	})
+}
+
+func TestAFloodOfKeysResetsNoCounter(t *testing.T) {
+	everywhere(t, func(t *testing.T, store limiter.Store) {
+		rate := limiter.Rate{Limit: 3, Period: time.Minute}
+		_, err := store.Increment(t.Context(), "ada", 4, rate)
+		for i := 0; i < 2*maxKeys && err == nil; i++ {
+			_, err = store.Get(t.Context(), fmt.Sprint(i), rate)
+		}
+		if !errors.Is(err, imdgo.ErrFull) {
+			t.Errorf("got %v, want ErrFull", err)
+		}
+		if state, err := store.Get(t.Context(), "ada", rate); err != nil || !state.Reached {
+			t.Errorf("got %+v, %v, want a reached limit", state, err)
+		}
+	})
+}

@@ -1,0 +1,213 @@
+package sessionstore
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"reflect"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/alexedwards/scs/v2"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+const maxBytes = 100_000
+
+// stores are the stores of two instances, or twice the store of the only instance.
+type stores struct {
+	*testing.T
+	writer, reader *Store
+}
+
+func open(t *testing.T, node *imdgotest.Node) *Store {
+	store, err := New(node.Cache, maxBytes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return store
+}
+
+// everywhere runs a test on one node, and on three. There, the reader's link to the leader is slow,
+// so its own memory is out of date whenever a write returns.
+func everywhere(t *testing.T, test func(s stores)) {
+	t.Run("one node", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			store := open(t, imdgotest.NewCluster(t, 1).Leader())
+			test(stores{t, store, store})
+		})
+	})
+	t.Run("three nodes", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 3)
+			followers := c.Followers()
+			c.Delay(c.Leader().Name, followers[1].Name, 5*time.Millisecond)
+			test(stores{t, open(t, followers[0]), open(t, followers[1])})
+		})
+	})
+}
+
+func (s stores) commit(token, data string, ttl time.Duration) {
+	s.Helper()
+	if err := s.writer.Commit(token, []byte(data), time.Now().Add(ttl)); err != nil {
+		s.Fatal(err)
+	}
+}
+
+// want expects the data of a session. "" means that there is no session.
+func (s stores) want(token, want string) {
+	s.Helper()
+	data, found, err := s.reader.Find(token)
+	if err != nil || string(data) != want || found != (want != "") {
+		s.Errorf("got %q, %v, %v, want %q", data, found, err, want)
+	}
+}
+
+// scs exports no tests for stores, and the tests of its own stores look into their fields. The
+// following tests have the same cases, up to TestAll.
+
+func TestFindMissing(t *testing.T) {
+	everywhere(t, func(s stores) { s.want("missing_session_token", "") })
+}
+
+func TestCommitNewAndFind(t *testing.T) {
+	everywhere(t, func(s stores) {
+		s.commit("session_token", "encoded_data", time.Minute)
+		s.want("session_token", "encoded_data")
+	})
+}
+
+func TestCommitUpdated(t *testing.T) {
+	everywhere(t, func(s stores) {
+		s.commit("session_token", "encoded_data", time.Minute)
+		s.commit("session_token", "new_encoded_data", time.Minute)
+		s.want("session_token", "new_encoded_data")
+	})
+}
+
+func TestExpiryAndCleanup(t *testing.T) {
+	everywhere(t, func(s stores) {
+		s.commit("session_token", "encoded_data", 100*time.Millisecond)
+		s.want("session_token", "encoded_data")
+		time.Sleep(101 * time.Millisecond)
+		s.want("session_token", "")
+		time.Sleep(2 * time.Second)
+		if n := s.reader.sessions.Len(); n != 0 {
+			s.Errorf("%d sessions are still in memory", n)
+		}
+	})
+}
+
+func TestDelete(t *testing.T) {
+	everywhere(t, func(s stores) {
+		s.commit("session_token", "encoded_data", time.Minute)
+		s.want("session_token", "encoded_data")
+		for range 2 {
+			if err := s.writer.Delete("session_token"); err != nil {
+				s.Fatal(err)
+			}
+			s.want("session_token", "")
+		}
+	})
+}
+
+func TestAll(t *testing.T) {
+	everywhere(t, func(s stores) {
+		want := map[string][]byte{}
+		for _, token := range []string{"a", "b", "c"} {
+			if all, err := s.reader.AllCtx(s.Context()); err != nil || !reflect.DeepEqual(all, want) {
+				s.Errorf("got %q, %v, want %q", all, err, want)
+			}
+			s.commit(token, "data of "+token, time.Minute)
+			want[token] = []byte("data of " + token)
+		}
+	})
+}
+
+func TestAnExpiryThatHasPassedRemovesTheSession(t *testing.T) {
+	everywhere(t, func(s stores) {
+		for _, ttl := range []time.Duration{0, -time.Second} {
+			s.commit("token", "data", time.Minute)
+			s.commit("token", "data", ttl)
+			s.want("token", "")
+		}
+	})
+}
+
+func TestAMalformedTokenIsNoError(t *testing.T) {
+	everywhere(t, func(s stores) {
+		for _, token := range []string{"", "\xff\x00", strings.Repeat("x", imdgo.MaxKeySize+1)} {
+			s.want(token, "")
+		}
+	})
+}
+
+func TestAFloodOfSessionsLogsNobodyOut(t *testing.T) {
+	everywhere(t, func(s stores) {
+		s.commit("ada", "data", time.Hour)
+		var err error
+		for i := 0; i < 200 && err == nil; i++ {
+			err = s.writer.Commit(fmt.Sprint(i), make([]byte, maxBytes/100), time.Now().Add(time.Hour))
+		}
+		if !errors.Is(err, imdgo.ErrFull) {
+			s.Errorf("got %v, want ErrFull", err)
+		}
+		s.want("ada", "data")
+	})
+}
+
+func TestALoginAndALogoutCountOnEveryInstance(t *testing.T) {
+	defaults := *scs.New() // outside of the bubble, because its first store has a goroutine
+	everywhere(t, func(s stores) {
+		var cookies []*http.Cookie
+		request := func(store *Store, path string) string {
+			manager := defaults
+			manager.Store = store
+			r, w := httptest.NewRequest("GET", path, nil), httptest.NewRecorder()
+			for _, cookie := range cookies {
+				r.AddCookie(cookie)
+			}
+			manager.LoadAndSave(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				switch path {
+				case "/login":
+					manager.Put(r.Context(), "user", "Ada")
+				case "/logout":
+					if err := manager.Destroy(r.Context()); err != nil {
+						s.Error(err)
+					}
+				}
+				io.WriteString(w, manager.GetString(r.Context(), "user"))
+			})).ServeHTTP(w, r)
+			if path == "/login" { // the cookie stays after the logout, as a stolen one would
+				cookies = w.Result().Cookies()
+			}
+			return w.Body.String()
+		}
+		for _, step := range [][2]string{{"/login", "Ada"}, {"/logout", ""}} {
+			request(s.writer, step[0])
+			if user := request(s.reader, "/"); user != step[1] {
+				s.Errorf("after %s, the user is %q", step[0], user)
+			}
+		}
+	})
+}
+
+func TestAnInstanceThatIsCutOffAcceptsNoSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		follower := c.Followers()[0]
+		s := stores{t, open(t, c.Leader()), open(t, follower)}
+		s.commit("token", "data", time.Hour)
+		s.want("token", "data")
+		c.Isolate(follower.Name)
+		if _, found, err := s.reader.Find("token"); found || err == nil {
+			t.Errorf("got %v, %v, want an error", found, err)
+		}
+	})
+}
