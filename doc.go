@@ -2,16 +2,20 @@
 // reads from its own memory. Writes are replicated to all instances with Raft. The cache lives
 // inside the application: there is no server to run.
 //
-//	store, err := imdgo.New(
+//	cache, err := imdgo.New(
 //		imdgo.WithMembers("192.168.10.1", "192.168.10.2", "192.168.10.3"),
 //		imdgo.WithSecret(os.Getenv("CACHE_SECRET")))
 //	if err != nil {
 //		return err
 //	}
-//	defer store.Close()
+//	defer cache.Close()
 //
-//	err = store.Set("my-key", "my value", imdgo.TTL(time.Minute))
-//	value, ok := store.Get("my-key")
+//	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions", imdgo.TTL(30*time.Minute))
+//	if err != nil {
+//		return err
+//	}
+//	err = sessions.Set(ctx, "s-1", Session{User: "Ada"})
+//	s, ok := sessions.Get("s-1")
 //
 // Run the same code on all three machines. Each node finds its own address in the list, and the
 // nodes form one cluster over port 6701. Without members, the cache is a single node that is ready

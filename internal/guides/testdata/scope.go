@@ -1,0 +1,82 @@
+// Package snippets has the names that the pages use without declaring them.
+package snippets
+
+import (
+	"context"
+	"iter"
+	"testing"
+
+	"github.com/dgraph-io/ristretto/v2"
+	"github.com/golang/groupcache"
+	"github.com/golang/protobuf/proto"
+	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/hashicorp/golang-lru/v2/expirable"
+	"github.com/jellydator/ttlcache/v3"
+	"github.com/maypok86/otter/v2"
+	gocache "github.com/patrickmn/go-cache"
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
+
+	"github.com/inelpandzic/imdgo"
+)
+
+type (
+	// The pages call their values by different names, and all pass them to load.
+	User    = []byte
+	Product = []byte
+	Session struct {
+		User string
+		Cart []string
+	}
+)
+
+// The reader's program.
+var (
+	t   *testing.T
+	ctx context.Context
+	ok  bool
+
+	id, key, dir, self, text, user, token, item, product, language string
+	ids, peers, items                                              []string
+
+	u, p, data []byte
+	x          any
+	all        map[string]User
+
+	errLoggedOut         error
+	load, render         func(context.Context, string) (User, error)
+	loadMany             func(context.Context, []string) (map[string]User, error)
+	change               func(User, bool) (User, error)
+	readFromDatabase     func(context.Context, string) (int, error)
+	readManyFromDatabase func(context.Context, []string) (map[string]int, error)
+	compileRules         func(iter.Seq2[string, bool])
+	sendReports          func(context.Context) error
+)
+
+// The old caches.
+var (
+	c           *gocache.Cache
+	tc          *ttlcache.Cache[string, User]
+	l           *lru.Cache[string, User]
+	local       *expirable.LRU[string, Product]
+	r           *ristretto.Cache[string, User]
+	o           *otter.Cache[string, User]
+	compute     func(User, bool) (User, otter.ComputeOp)
+	pool        *groupcache.HTTPPool
+	group       *groupcache.Group
+	getter      groupcache.Getter
+	message     proto.Message
+	rdb         *redis.Client
+	transaction func(*redis.Tx) error
+	client      rueidis.Client
+)
+
+// imdgo.
+var (
+	cache                         *imdgo.Cache
+	users, products, pages        *imdgo.Map[string, User]
+	counters, prices, generations *imdgo.Map[string, int]
+	images                        *imdgo.Partitioned[string, []byte]
+	entry                         imdgo.Entry[User]
+	version                       imdgo.Version
+)
