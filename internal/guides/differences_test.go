@@ -109,7 +109,8 @@ func TestValuesAndLimitsOfImdgo(t *testing.T) {
 		files, large := open[[]byte](t, node, "files"), make([]byte, 1<<20+1)
 		claim(t, "the largest value has 1 MiB", files.Set(ctx, "fits", large[1:]) == nil &&
 			errors.Is(files.Set(ctx, "large", large), imdgo.ErrTooLarge))
-		loaded, err := files.GetOrLoad(ctx, "large", func(context.Context, string) ([]byte, error) { return large, nil })
+		load := func(context.Context, string) ([]byte, error) { return large, nil }
+		loaded, err := files.GetOrLoad(ctx, "large", load)
 		claim(t, "GetOrLoad returns a larger value", err == nil && len(loaded) == len(large) && files.Len() == 1)
 
 		slow := func(context.Context, string) ([]byte, error) { time.Sleep(11 * time.Second); return nil, nil }

@@ -175,7 +175,8 @@ func TestTheCodeCompilesAndTheServicesWork(t *testing.T) {
 		}
 	}
 	m.write("services_test.go", read(t, "testdata/services_test.go"))
-	if out, err := m.run("test", "-vet=off", "./..."); err != nil {
+	// Most of the time would go into optimising the generic code of the caches for each package.
+	if out, err := m.run("test", "-vet=off", "-gcflags=-N -l", "./..."); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
 	t.Logf("%d snippets", m.snippets)

@@ -135,6 +135,8 @@ func TestEveryMethodHasAnExample(t *testing.T) {
 
 var (
 	link = regexp.MustCompile(`\]\(([^)#:\s]+)(#[^)]*)?\)`)
+	// generic finds the beginning of a call such as New[string, int](size), which is no link.
+	generic = regexp.MustCompile(`\w\[[^]]*\]\(`)
 	// named finds a name before a link, as in "`Queue.Do` in [forward/wait.go](forward/wait.go)".
 	named = regexp.MustCompile("((?:`[A-Za-z.]+`(?: and )?)+) in\\s+\\[[^]]*\\]\\(([^)]+)\\)")
 )
@@ -148,7 +150,7 @@ func TestLinksOfDocuments(t *testing.T) {
 			return err
 		}
 		text, err := os.ReadFile(file)
-		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
+		for _, m := range link.FindAllStringSubmatch(generic.ReplaceAllString(string(text), ""), -1) {
 			checked++
 			if _, err := os.Stat(filepath.Join(filepath.Dir(file), m[1])); err != nil {
 				t.Errorf("%s links to %s: %v", file, m[1], err)
