@@ -8,16 +8,16 @@ import (
 	"github.com/inelpandzic/imdgo/internal/partition"
 )
 
-// MaxIdle is a [MapOption]. An entry that nobody uses for this time is gone. An entry that is used
-// at least once in three quarters of this time stays, while its node reaches the leader. Get,
-// GetMany, Read, GetOrLoad, GetOrLoadMany and writes are uses, on every node. TTL, All, Snapshot,
-// Watch and the management API are not. Minimum: more than 0.
+// MaxIdle is a [MapOption]. An entry that nobody uses for this time is gone. An entry stays if no
+// pause between its uses is longer than three quarters of this time, and the nodes that use it
+// reach the leader. Get, GetMany, Read, GetOrLoad, GetOrLoadMany and writes are uses, on every
+// node. TTL, All, Snapshot, Watch and the management API are not. Minimum: more than 0.
 //
-// A read never waits for the option. If less than three quarters of the time are left, the node
-// renews the deadline in the background. So an entry costs one write per quarter of the time. The
-// renewal takes as long as any write, so a read in the last moment may come too late.
+// If a read finds that less than three quarters of the time are left, the node renews the deadline
+// in the background, and the read does not wait. So an entry costs one write per quarter of the
+// time. The renewal takes as long as any write, so a read in the last moment may come too late.
 //
-// The option excludes [TTL]: a write with a TTL, Expire and Persist return ErrInvalid, and
+// Such a map has no [TTL]: a write with a TTL, Expire and Persist return ErrInvalid, and
 // [WithDefaultTTL] does not count for the map. Open the map with the same MaxIdle on all nodes.
 type MaxIdle time.Duration
 

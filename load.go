@@ -38,8 +38,8 @@ const maxAskWait = time.Second
 // another load. If this node does not reach the leader, it may not know of the removal, and later
 // callers may get the old value.
 //
-// load runs in its own goroutine. In load, ctx.Value returns the same as for the first caller. The
-// context of load ends when no caller on its node waits any more. If load takes longer than the
+// load runs in its own goroutine. The context of load has the values of the first caller's context.
+// The context of load ends when no caller on its node waits any more. If load takes longer than the
 // limit of [WithTimeout], the next caller begins another load. If load returns an error, GetOrLoad
 // returns the same error and stores nothing. If load panics, every waiting caller on its node
 // panics with an error that wraps the original one.

@@ -21,8 +21,8 @@ var DeleteEntry = errors.New("imdgo: delete the entry")
 //
 // If change returns an error, Update writes nothing and returns the same error. If the error is
 // [DeleteEntry], Update removes the entry and returns nil. In both cases, change has seen the
-// newest value, as with [Linearizable]. If there is no entry, DeleteEntry writes nothing. So unlike
-// Delete, it does not keep a running load from storing its value.
+// newest value, as with [Linearizable]. If there is no entry, DeleteEntry writes nothing. A running
+// load of the key can then still store its value, which Delete would prevent.
 //
 // change may run several times, and on another goroutine, but never after Update has returned. Only
 // its last run counts. It may modify the old value, which is a copy. It must not wait, and must not
@@ -31,8 +31,8 @@ var DeleteEntry = errors.New("imdgo: delete the entry")
 //
 // Callers of the same key on one node share a write, and the nodes take turns. So readers and
 // [Map.Watch] may see only the last value of several updates. Other writes do not wait for a turn.
-// If they change the key all the time, Update may not succeed before ctx ends. So to take a count
-// off a busy counter, call [Map.Increment] with a negative delta.
+// If they change the key all the time, Update may not succeed before ctx ends. So to decrease a
+// busy counter, call [Map.Increment] with a negative delta.
 func (m *Map[K, V]) Update(ctx context.Context, key K, change func(old V, found bool) (V, error),
 	opts ...WriteOption) (V, error) {
 	return m.entries.update(ctx, key, change, opts)

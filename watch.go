@@ -28,11 +28,12 @@ type ChangeKind uint8
 const (
 	// EntrySet means that a write has stored a value.
 	EntrySet ChangeKind = iota + 1
-	// EntryDeleted means that a call has removed the entry. It also stands for a new value that V
-	// cannot hold, because Get misses such an entry. Value is then the zero value.
+	// EntryDeleted means that a call has removed the entry. Watch also yields EntryDeleted if V
+	// cannot hold a new value, because Get misses such an entry. Value is then the zero value.
 	EntryDeleted
-	// EntryExpired means that the deadline had passed, whatever removed the entry. The change
-	// usually comes within 0.3 s after the deadline, and at most about a second after it.
+	// EntryExpired means that the entry was removed after its deadline, also if a call removed it.
+	// The change usually comes within 0.3 s after the deadline, and at most about a second after
+	// it.
 	EntryExpired
 	// EntryEvicted means that the cache has removed the entry to make room.
 	EntryEvicted
@@ -51,7 +52,7 @@ func (k ChangeKind) String() string {
 
 // Watch yields the changes since the last turn of the loop, in the order in which they were
 // applied. With keys, it yields only their changes. Maximum: 25,000 keys. No change is missing, and
-// none comes twice. A new deadline is no change. The list belongs to the loop.
+// none comes twice. Watch does not yield changes of a deadline. The loop may keep the list.
 //
 // The exception is an empty list: changes may be missing, so read the map again. The first list is
 // empty, so the loop runs once at the beginning, as soon as this node has the entries of its
@@ -61,8 +62,8 @@ func (k ChangeKind) String() string {
 //   - The loop is so slow that changes have left memory. A node keeps the changes of all watched
 //     maps in a 64th of its memory budget, and in at least 256 KiB unless the budget is only a few
 //     MiB. For a loop with keys, at most 1,024 changes wait.
-//   - One write, or several at the same moment, were larger than that memory. This also concerns
-//     the loops over other keys.
+//   - One write, or several at the same moment, were larger than that memory. Loops that watch
+//     other keys get an empty list as well.
 //
 // When Watch yields a change, reads on this node see it, or a later one. Watch sends nothing to
 // other nodes, and writes never wait for a loop. Every node gets every change. While this node is
