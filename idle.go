@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/partition"
 )
 
 // MaxIdle is a [MapOption]. An entry that nobody uses for this time is gone. An entry stays if no
@@ -65,7 +64,7 @@ func (s *shard) renewals() *renewals {
 	if !ok {
 		limit := maxRenewers
 		if s.part != nil {
-			limit /= partition.Most
+			limit /= len(s.cache.node.Partitions().All())
 		}
 		r, _ = s.cache.renewals.LoadOrStore(s.group, &renewals{limit: limit, open: make(map[renewal]struct{})})
 	}

@@ -41,7 +41,7 @@ type PartitionKeyer interface{ PartitionKey() string }
 // method waits until the partitions exist, and applies the options.
 //
 // [MaxEntries] and [MaxBytes] are divided among the partitions, see [WithPartitions]. If a limit is
-// too small for one entry in each partition, the error is ErrInvalid.
+// too small for one entry in each partition, OpenPartitioned or the first call returns ErrInvalid.
 func OpenPartitioned[K Key, V any](c *Cache, name string, opts ...MapOption) (*Partitioned[K, V], error) {
 	schema, declare, err := newSchema[K, V](c, name, opts)
 	if err != nil {

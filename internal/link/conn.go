@@ -371,8 +371,8 @@ func (c *conn) check() {
 	case k.idle >= maxIdle && s.hub.dials(s.addr), k.idle >= 2*maxIdle: // the other node should have ended it
 		c.close(errIdle)
 	case !c.ended.Load():
-		if k.silent > 0 {
-			c.reply(head{typ: typePing}, 0, nil, false)
+		if k.silent > 0 { // the checks must go on even if a write hangs
+			s.hub.start(func() { c.reply(head{typ: typePing}, 0, nil, true) })
 		}
 		k.timer.Reset(checkPause)
 	}

@@ -166,7 +166,9 @@ func (h *Hub) Heard(addr string) (frames uint64, from wire.Incarnation) {
 }
 
 // Stream returns a stream to the node at an address.
-func (h *Hub) Stream(addr string, to Recipient) *Stream { return &Stream{h.session(addr, true), to} }
+func (h *Hub) Stream(addr string, to Recipient) *Stream {
+	return &Stream{session: h.session(addr, true), to: to}
+}
 
 // Identify returns the incarnation of the node at an address. It always opens a connection, which
 // says more than an answer on the connection of a session: the address leads to that node now.

@@ -95,6 +95,7 @@ func TestLastNoticeIsRepeatedOnTheNextConnection(t *testing.T) {
 		n.breakAll()
 		want("after the connection has broken", 2)
 		stream.Close()
+		stream.Notify(number(3))
 		n.breakAll()
 		want("after the end of the stream")
 	})

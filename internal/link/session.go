@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -120,7 +121,7 @@ func (s *session) add(q *Request) (c *conn, claimed bool, err error) {
 	if s.hub.ctx.Err() != nil {
 		return nil, false, ErrClosed
 	}
-	if q.forgotten {
+	if q.forgotten || q.Done == nil && q.stream.closed.Load() {
 		return nil, false, nil
 	}
 	s.last++
@@ -346,6 +347,7 @@ func (s *session) drop(c *conn) bool {
 type Stream struct {
 	session *session
 	to      Recipient
+	closed  atomic.Bool // no answer would remove a later notice
 }
 
 // Send sends a request, and does not wait for the answer. If mayWait is false, Send does not wait
@@ -373,7 +375,10 @@ func (t *Stream) Forget(q *Request) {
 }
 
 // Close makes the session forget all requests of the stream.
-func (t *Stream) Close() { t.session.forget(func(q *Request) bool { return q.stream == t }) }
+func (t *Stream) Close() {
+	t.closed.Store(true)
+	t.session.forget(func(q *Request) bool { return q.stream == t })
+}
 
 // Abort ends a Send that hangs, because the other node reads nothing. The session opens another
 // connection.

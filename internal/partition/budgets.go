@@ -82,7 +82,7 @@ func (p *Partitions) limit(m *cluster.Member, t *table) {
 			Explicit: true,
 		}
 		if p.cfg.Dir != "" { // a snapshot writes the whole state, so the log may grow by as much before
-			b.LogLimit = min(maxLogOnDisk, max(l.Entries, all.Entries/Fewest))
+			b.LogLimit = min(maxLogOnDisk, max(l.Entries, all.Entries/int64(len(t.Rows))))
 		}
 		if b != q.Budget() {
 			q.SetBudget(b)

@@ -116,6 +116,10 @@ func (t *Transport) take(q *link.Incoming, body []byte, mayWait bool) (wait bool
 	if err != nil {
 		return false, err
 	}
+	// Nothing accounts for the memory of a notice while it waits for Raft.
+	if m, ok := message.(*raft.AppendEntriesRequest); q.Notice && (!ok || len(m.Entries) > 0) {
+		return false, fmt.Errorf("%w: a notice that is not about a commit", codec.ErrMalformed)
+	}
 	if admitted, wait := t.admits(cluster, q, mayWait); !admitted {
 		return wait, errForeign
 	}

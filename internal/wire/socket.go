@@ -48,6 +48,9 @@ func (s *socket) setHurried(hurried bool) (kept []byte) {
 // WriteAtOnce writes b as far as that is possible without waiting. It returns nil if all of b is
 // written. Otherwise the caller must call rest, which may wait. No other write may be under way
 // from the call of WriteAtOnce until rest has returned.
+//
+// A hostile node with a valid certificate can make TLS write during a read. WriteAtOnce then waits
+// for that write, until the connection is closed.
 func (c *conn) WriteAtOnce(b []byte) (rest func() error) {
 	c.socket.setHurried(true)
 	_, err := c.Write(b)
