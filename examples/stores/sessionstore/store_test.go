@@ -142,7 +142,7 @@ func TestAnExpiryThatHasPassedRemovesTheSession(t *testing.T) {
 
 func TestAMalformedTokenIsNoError(t *testing.T) {
 	everywhere(t, func(s stores) {
-		for _, token := range []string{"", "\xff\x00", strings.Repeat("x", imdgo.MaxKeySize+1)} {
+		for _, token := range []string{"", "\xff\x00", strings.Repeat("x", 1<<20)} {
 			s.want(token, "")
 		}
 	})
