@@ -177,7 +177,8 @@ move, and in the end everything must work again without help. Real clusters are 
 	b.WriteString("\nIf a search finds a violation, imdgo is fixed, and gets a test that fails without the fix. Each " +
 		"row has the runs of one commit in one place. Three of the four violations at e5d1265 were errors of " +
 		"the harness. The two at fd014bf are not explained: a node was not ready within a minute on an overloaded " +
-		"machine, and no repetition has shown that again. The one at 692b2f0, a lost write, is still open. " +
+		"machine, and no repetition has shown that again. The one at 692b2f0, a lost write, could not be repeated " +
+		"either. Its likely cause is a race in the harness, which was repaired before the search at 8d86c11. " +
 		"[EVIDENCE.json](../internal/chaos/EVIDENCE.json) has all seeds.\n\n")
 	e.faultTable(&b)
 	e.bugTable(&b)
