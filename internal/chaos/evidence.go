@@ -249,8 +249,11 @@ A *stream* is a number that one client writes, and that only grows.
 		if h.From > 1 {
 			runs += fmt.Sprint(" from seed ", h.From)
 		}
+		if planted.Workloads != "" {
+			runs += ", only with " + strings.ReplaceAll(planted.Workloads, ",", " and ")
+		}
 		if planted.Faults != "" {
-			runs += fmt.Sprintf(", only with the fault %q", planted.Faults)
+			runs += fmt.Sprintf(", and faults named %q", planted.Faults)
 		}
 		fmt.Fprintf(b, "| %s | %s | %s | %.0f | %s |\n", planted.Text, h.Commit, runs, h.Seconds,
 			cmp.Or(strings.ReplaceAll(h.Found, "|", "/"), "not found"))
