@@ -3,6 +3,7 @@ package roster
 import (
 	"cmp"
 	"context"
+	"reflect"
 	"slices"
 	"time"
 
@@ -25,10 +26,14 @@ func (l *leading) ask(ctx context.Context, m *member, look int64, due bool, tabl
 	if due {
 		q.Table, q.Known = table(), events.Known()
 		q.TakeOver = q.Table.Row(string(l.cfg.Home.ServerID())).Health == Slow && q.Table.successor() == m.NodeID
+		if m.canSkip(q.Table) {
+			q.Table = new(Table)
+		}
 		if m.Report != nil { // only this goroutine changes it
 			q.Events = events.Missing(m.Report.Known, maxEventBytes)
 		}
 	}
+	sent := q.Table
 	began, wall := time.Now(), l.cfg.Now()
 	report, err := l.exchange(ctx, id, q)
 	took := time.Since(began)
@@ -40,7 +45,13 @@ func (l *leading) ask(ctx context.Context, m *member, look int64, due bool, tabl
 	defer l.mu.Unlock()
 	wait.Notify(l.woken)
 	if m.asking, m.looked, m.answered = false, look, err == nil; err != nil {
+		m.table = nil
 		return // the pings find out why
+	}
+	if sent != nil && len(sent.Rows) > 0 {
+		m.table, m.skipped = sent, 0
+	} else if sent != nil {
+		m.skipped++
 	}
 	m.Report = report
 	m.take(report.Standing, report.Figures)
@@ -50,6 +61,19 @@ func (l *leading) ask(ctx context.Context, m *member, look int64, due bool, tabl
 	if report.Figures != nil {
 		m.maps, l.sums = report.Figures.Maps, nil
 	}
+}
+
+// rowsPerInterval is about the most rows that a member without a vote gets in an Interval. If each
+// member got each table, the leader's traffic would grow with the square of the number of members.
+const rowsPerInterval = 10
+
+// canSkip reports whether the member can do without a table, because only figures for operators
+// have changed. A new member gets all tables, because it may not have believed the first ones.
+func (m *member) canSkip(t *Table) bool {
+	row := t.Row(m.NodeID)
+	return !row.Votes() && m.table != nil && time.Since(m.found) > 2*Interval &&
+		(m.skipped+1)*rowsPerInterval < len(t.Rows) &&
+		slices.EqualFunc(t.Rows, m.table.Rows, func(a, b Row) bool { return reflect.DeepEqual(a.news(), b.news()) })
 }
 
 func (l *leading) exchange(ctx context.Context, id raft.ServerID, q *question) (*Report, error) {

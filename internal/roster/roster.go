@@ -105,8 +105,10 @@ type Roster struct {
 
 // question is the leader's request for a report.
 type question struct {
-	Table       *Table // nil between two seconds; then the report has no figures and no events
-	Partitioned bool   // there are partitions, or will be
+	// Table is nil between two seconds; then the report has no figures and no events. A table
+	// without rows confirms the last one, see [member.canSkip].
+	Table       *Table
+	Partitioned bool // there are partitions, or will be
 	Partitions  []monitor.Partition
 	TakeOver    bool          // the leader is slow, and wants the member to replace it
 	Known       journal.Known // the events that the leader has had
@@ -187,8 +189,11 @@ func reply(in *link.Incoming, message any) {
 
 // believe takes in the leader's knowledge.
 func (r *Roster) believe(q *question) {
-	if q.Table != nil {
-		r.table.Store(q.Table.dated())
+	if t := q.Table; t != nil {
+		if last := r.table.Load(); len(t.Rows) == 0 {
+			t = &Table{Rows: slices.Clone(last.Rows), Maps: last.Maps}
+		}
+		r.table.Store(t.dated())
 	}
 	if q.Partitions != nil {
 		r.SetPartitions(q.Partitions)

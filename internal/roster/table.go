@@ -52,6 +52,18 @@ func (r *Row) take(s Standing, figures *Figures) {
 	}
 }
 
+// news returns the row without the figures that change all the time.
+func (r *Row) news() Row {
+	n := *r
+	n.LastSeen, n.Lag, n.LagEntries, n.AccountedBytes, n.ClockOffset = time.Time{}, 0, 0, 0, 0
+	n.Index, n.Report, n.Fresh = 0, nil, false
+	n.Figures = Figures{Problems: r.Figures.Problems, Checksums: r.Figures.Checksums}
+	if n.Error == "" {
+		n.Silent = 0
+	}
+	return n
+}
+
 // Row returns the row of a member, with only the ID if there is none.
 func (t *Table) Row(id string) Row {
 	if i := slices.IndexFunc(t.Rows, func(r Row) bool { return r.NodeID == id }); i >= 0 {

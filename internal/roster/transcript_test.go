@@ -121,7 +121,7 @@ func (n *node) Call(ctx context.Context, addr string, to link.Recipient, body li
 	var q question
 	var r Report
 	if to.Kind == reportKind && errors.Join(arrive(body.AppendTo(nil), &q), arrive(b, &r)) == nil {
-		text = "question" + when(q.Table != nil, " with table") +
+		text = "question" + when(q.Table != nil && len(q.Table.Rows) > 0, " with table") +
 			"; back: report" + when(r.Figures != nil, ", figures") + when(r.Holdings.Process != 0, ", holdings")
 	}
 	n.w.locked(func() {
