@@ -67,9 +67,16 @@ func measure(ctx context.Context, s settings, stdout, stderr io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("finding this program, to start it as a node: %w", err)
 	}
-	s.options.Command, s.options.Progress = []string{exe, childCommand}, stderr
 	r := begin(s)
-	err = suite.Do(ctx, s.options, r)
+	for _, step := range s.allSteps() {
+		step.options.Command, step.options.Progress = []string{exe, childCommand}, stderr
+		if err = suite.Do(ctx, step.options, r); err != nil {
+			break
+		}
+	}
+	if err != nil && s.summary != "" { // the documents keep their complete results
+		s = settings{}
+	}
 	r.Took = time.Since(r.Begun)
 	if writeErr := write(s, r, stdout); writeErr != nil {
 		return writeErr
@@ -110,20 +117,22 @@ func write(s settings, r *report.Report, stdout io.Writer) error {
 			return fmt.Errorf("writing %s: %w", f.path, err)
 		}
 	}
-	if s.markdown == "" {
-		return nil
+	if s.steps != nil {
+		fmt.Fprintf(stdout, "\n%s", report.Summary(r))
 	}
-	return writeMarkdown(s.markdown, r)
-}
-
-// writeMarkdown writes the tables into a file: between its marks if it has
-// them, or as all there is.
-func writeMarkdown(path string, r *report.Report) error {
 	var tables strings.Builder
 	if err := report.Markdown(&tables, r); err != nil {
 		return err
 	}
-	text := tables.String()
+	return errors.Join(writeMarkdown(s.markdown, tables.String()), writeMarkdown(s.summary, report.Summary(r)))
+}
+
+// writeMarkdown writes the tables into a file: between its marks if it has
+// them, or as all there is. Without a path it does nothing.
+func writeMarkdown(path, text string) error {
+	if path == "" {
+		return nil
+	}
 	if old, err := os.ReadFile(path); err == nil {
 		text = report.Between(string(old), text)
 	} else if !errors.Is(err, os.ErrNotExist) {
@@ -160,7 +169,7 @@ func serveChild() int {
 	err := process.Serve(os.Stdin, out, handlers)
 	const patience = 3 * time.Second // some systems take longer to end than anybody waits
 	time.AfterFunc(patience, func() { os.Exit(exitFailed) })
-	if closeErr := nodes.Close(); err != nil || closeErr != nil {
+	if closeErr := errors.Join(nodes.Close(), cache.Close()); err != nil || closeErr != nil {
 		return exitFailed
 	}
 	return exitFine

@@ -113,3 +113,67 @@ func TestAnotherBuildTakesTurns(t *testing.T) {
 		t.Errorf("the other build must host three of the six nodes: %q, %v", log, err)
 	}
 }
+
+// TestServiceAndScale runs each kind of case once. A rolling restart must fail no request.
+func TestServiceAndScale(t *testing.T) {
+	var out bytes.Buffer
+	s, err := parse(strings.Fields("-systems imdgo,otter -cases restart,scale/near/3,service/1k/0 -rounds 1 "+
+		"-duration 100ms -idle 100ms -serve 100ms -rate 100 -keys 100 -entries 1000"), &out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.json = filepath.Join(t.TempDir(), "r.json")
+	if err := measure(t.Context(), s, &out, &out); err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(s.json)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := report.Read(bytes.NewReader(text))
+	if err != nil || len(r.Notes) > 0 {
+		t.Fatalf("%v\n%s", err, &out)
+	}
+	for _, f := range []report.Figure{
+		{Case: "restart/rolling", System: "imdgo", Metric: report.Requests},
+		{Case: "restart/kill", System: "imdgo", Metric: report.Max},
+		{Case: "scale/near/3", System: "imdgo", Metric: report.LeaderCPU},
+		{Case: "service/1k/0", System: "imdgo", Metric: report.P99},
+		{Case: "service/1k/0", System: "otter", Metric: report.P99},
+	} {
+		if v, _ := r.Of(f.Case, f.System, f.Metric); v <= 0 {
+			t.Errorf("%s, %s, %s: %v", f.Case, f.System, f.Metric, v)
+		}
+	}
+}
+
+// TestNumbersGoBetweenTheMarks works on copies of the real documents, which must have marks.
+func TestNumbersGoBetweenTheMarks(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "bench")
+	r := new(report.Report)
+	r.Add("set/follower/1", "imdgo", report.P50, 777e3)
+	err := errors.Join(os.Mkdir(dir, 0o700), writeFile(filepath.Join(dir, numbersJSON), r.JSON))
+	heads := make(map[string]string)
+	for _, path := range []string{projectReadme, benchReadme} {
+		text, readErr := os.ReadFile(path)
+		heads[path], _, _ = strings.Cut(string(text), report.MarkBegin)
+		err = errors.Join(err, readErr, os.WriteFile(filepath.Join(dir, path), text, 0o600))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(dir)
+	var out bytes.Buffer
+	if code := run([]string{"-numbers", "-from", numbersJSON}, &out, &out); code != exitFine {
+		t.Fatalf("exit code %d:\n%s", code, &out)
+	}
+	for path, want := range map[string]string{
+		projectReadme: "| one write on another instance | 777 µs | (not measured)",
+		benchReadme:   "777 µs",
+	} {
+		text, err := os.ReadFile(path)
+		if results, kept := strings.CutPrefix(string(text), heads[path]); !kept || !strings.Contains(results, want) {
+			t.Errorf("%s (%v):\n%s", path, err, text)
+		}
+	}
+}

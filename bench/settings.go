@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,6 +26,8 @@ type settings struct {
 	json     string
 	markdown string
 	svg      string
+	summary  string     // the file for the short table
+	steps    []settings // the parts of -numbers; nil: the options are the only step
 }
 
 const usage = `Usage: go run . [flags]
@@ -49,6 +52,8 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	callers := flags.String("callers", "1,64,512", "how many callers a load has")
 	quick := flags.Bool("quick", false, "one short round of what matters most, about two minutes: no figure "+
 		"to be quoted")
+	allNumbers := flags.Bool("numbers", false, "measure the figures of the READMEs in less than 15 minutes, and "+
+		"write them there; with -quick, only print them")
 	flags.IntVar(&o.Rounds, "rounds", 5, "how often each case is measured; figures are medians")
 	flags.DurationVar(&o.Duration, "duration", time.Second, "of one load, after a quarter of it to warm up")
 	flags.Uint64Var(&o.Keys, "keys", 10_000, "how many keys are written and read")
@@ -56,6 +61,8 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.Uint64Var(&o.Large, "large", 5_000_000, "entries in the large map; 0 leaves it out")
 	flags.DurationVar(&o.Idle, "idle", 10*time.Second, "for which an idle cluster is watched")
 	flags.DurationVar(&o.Steady, "steady", time.Minute, "for which elections are counted in a cluster without faults")
+	flags.DurationVar(&o.Serve, "serve", 20*time.Second, "for which one instance of the HTTP service gets requests")
+	flags.IntVar(&o.Rate, "rate", 2000, "the HTTP service gets so many requests per second")
 	flags.BoolVar(&o.OneProcess, "one-process", false, "three nodes in one process, instead of one in each of three")
 	flags.StringVar(&o.Dir, "dir", "", "where the nodes' directories go; none: a file system in memory if there is one")
 	flags.StringVar(&o.Profiles, "profiles", "profiles", "the directory for profiles")
@@ -76,6 +83,8 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	}
 	err = errors.Join(s.takeSystems(*systems), s.takeCaches(*caches), s.takeCallers(*callers), s.check(flags.Args()))
 	switch {
+	case *allNumbers:
+		err = errors.Join(err, s.planNumbers(*quick, stderr))
 	case *cases == "" && *quick:
 		o.Cases = []string{"set", "get", "read", "local", "heap", "lag", "failover"}
 	case *cases != "":
@@ -89,7 +98,8 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 
 // shorten makes a run one of about two minutes.
 func shorten(o *suite.Options) {
-	o.Rounds, o.Duration, o.Entries, o.Large, o.Idle = 1, 250*time.Millisecond, 100_000, 0, 3*time.Second
+	o.Rounds, o.Duration, o.Entries, o.Large = 1, 250*time.Millisecond, 100_000, 100_000
+	o.Idle, o.Serve, o.Rate = min(o.Idle, 3*time.Second), time.Second, 200
 }
 
 func (s *settings) check(rest []string) error {
@@ -101,6 +111,8 @@ func (s *settings) check(rest []string) error {
 		return fmt.Errorf("-rounds %d: there must be one at least", o.Rounds)
 	case o.Duration <= 0 || o.Idle <= 0:
 		return fmt.Errorf("-duration %v, -idle %v: they must be positive", o.Duration, o.Idle)
+	case o.Serve <= 0 || o.Rate < 1:
+		return fmt.Errorf("-serve %v, -rate %d: they must be positive", o.Serve, o.Rate)
 	case o.Keys < 100 || o.Entries < 1000:
 		return fmt.Errorf("-keys %d, -entries %d: there must be 100 and 1000 at least", o.Keys, o.Entries)
 	}
@@ -134,8 +146,13 @@ func (s *settings) takeSystems(list string) error {
 
 func (s *settings) takeCaches(list string) error {
 	for name := range strings.SplitSeq(list, ",") {
-		if _, ok := local.Find(name); !ok {
+		found, ok := local.Find(name)
+		if !ok {
 			return fmt.Errorf("-caches %q: there are %s", name, local.Names())
+		}
+		if why := found.Missing(); why != "" {
+			s.missing = append(s.missing, name+" is left out: "+why)
+			continue
 		}
 		s.options.Caches = append(s.options.Caches, name)
 		if s.hasBefore(name) {
@@ -157,22 +174,40 @@ func (s *settings) takeCallers(list string) error {
 	return nil
 }
 
+// allSteps returns the steps of the run.
+func (s settings) allSteps() []settings {
+	if s.steps == nil {
+		return []settings{s}
+	}
+	return s.steps
+}
+
+func (s settings) command() string { return strings.TrimSpace("go run . " + strings.Join(s.args, " ")) }
+
 // begin is the report of a run that begins now.
 func begin(s settings) *report.Report {
-	r := &report.Report{Command: strings.TrimSpace("go run . " + strings.Join(s.args, " ")), Begun: time.Now(),
-		Machine: report.ThisMachine(), Versions: versions(s.options)}
-	where := "three processes, a node and its callers in each"
+	r := &report.Report{Command: s.command(), Begun: time.Now(), Machine: report.ThisMachine(),
+		Versions: make(map[string]string)}
+	where := "a process for each node, with its callers"
 	if s.options.OneProcess {
 		where = "one process for all three nodes and the callers (each redis-server is a process of its own)"
 	}
-	r.Setup = []string{where, fmt.Sprintf("rounds: %d (figures are medians); %v a load; %d keys of 16 bytes, drawn "+
-		"uniformly; values of 100 bytes",
-		s.options.Rounds, s.options.Duration, s.options.Keys)}
-	for _, sys := range s.options.Systems {
-		r.Setup = append(r.Setup, sys.Title+": "+sys.Told)
+	r.Setup = []string{fmt.Sprintf("%s; %d keys of 16 bytes, drawn uniformly; values of 100 bytes; figures are "+
+		"medians; the HTTP service gets %d requests per second", where, s.options.Keys, s.options.Rate)}
+	var systems []string
+	for _, step := range s.allSteps() {
+		r.Setup = append(r.Setup, fmt.Sprintf("`%s` (rounds: up to %d; %v a load)", step.command(),
+			step.options.Rounds, step.options.Duration))
+		maps.Copy(r.Versions, versions(step.options))
+		for _, sys := range step.options.Systems {
+			if told := sys.Title + ": " + sys.Told; !slices.Contains(systems, told) {
+				systems = append(systems, told)
+			}
+		}
+		for _, text := range step.missing {
+			r.Note(text)
+		}
 	}
-	for _, text := range s.missing {
-		r.Note(text)
-	}
+	r.Setup = append(r.Setup, systems...)
 	return r
 }

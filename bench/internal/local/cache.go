@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/inelpandzic/imdgo/bench/internal/system"
 )
 
 // Session is what is read: a decoded struct.
@@ -38,7 +40,7 @@ type Kind struct {
 	Module string
 	TTL    bool // whether its entries have a deadline
 	Told   string
-	// The cache of decoded structs, and that of bytes, for so many entries.
+	// The cache of decoded structs, and that of bytes, for so many entries. Bytes may be nil.
 	Sessions func(capacity int) (Cache[Session], error)
 	Bytes    func(capacity int) (Cache[[]byte], error)
 }
@@ -62,6 +64,7 @@ var Kinds = []Kind{
 	{"sync.Map", "", false, "no TTL, no eviction", newSyncMap[Session], newSyncMap[[]byte]},
 	{"concurrent-map", "github.com/orcaman/concurrent-map/v2", false, "no TTL, no eviction", newConcurrentMap[Session],
 		newConcurrentMap[[]byte]},
+	{"rueidis", "github.com/redis/rueidis", true, "DoCache in front of a Redis, without decoding", newRueidis, nil},
 }
 
 // Find returns the kind of that name.
@@ -71,6 +74,14 @@ func Find(name string) (Kind, bool) {
 		return Kind{}, false
 	}
 	return Kinds[i], true
+}
+
+// Missing says why the cache cannot run here, "" if it can.
+func (k Kind) Missing() string {
+	if redis, _ := system.Find("redis"); k.Name == "rueidis" {
+		return redis.Missing()
+	}
+	return ""
 }
 
 // Names are those of all kinds.

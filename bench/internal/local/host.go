@@ -128,7 +128,7 @@ func (h *Host) reads(args ReadsArgs) (r Reads, err error) {
 // fill measures what entries of 16 + 100 bytes cost, keys and values included.
 func fill(args FillArgs) (f Filled, err error) {
 	kind, ok := Find(args.Kind)
-	if !ok {
+	if !ok || kind.Bytes == nil {
 		return f, fmt.Errorf("no such cache: %q", args.Kind)
 	}
 	before, err := collected()

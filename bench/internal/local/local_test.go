@@ -9,6 +9,9 @@ import (
 func TestEveryCacheIsReadAndFilled(t *testing.T) {
 	for _, kind := range Kinds {
 		t.Run(kind.Name, func(t *testing.T) {
+			if why := kind.Missing(); why != "" {
+				t.Skip(why)
+			}
 			h := new(Host)
 			if _, err := h.open(kind.Name); err != nil {
 				t.Fatal(err)
@@ -19,6 +22,9 @@ func TestEveryCacheIsReadAndFilled(t *testing.T) {
 			}
 			if err := h.Close(); err != nil {
 				t.Error(err)
+			}
+			if kind.Bytes == nil {
+				return
 			}
 			f, err := fill(FillArgs{Kind: kind.Name, Entries: 10_000})
 			if err != nil || f.Heap < 10_000*116 {

@@ -43,7 +43,7 @@ func (h *Host) Handlers() map[string]process.Handler {
 		OpWatch:    process.On(h.watch),
 		OpAttempts: process.On(h.attempts), OpHalt: process.On(h.haltAttempts), OpNewest: process.On(h.newestAttempt),
 		OpProfile: process.On(h.profiling),
-		OpSpin:    process.On(h.spin), OpClose: process.On(h.closeNode),
+		OpSpin:    process.On(h.spin), OpClose: process.On(h.closeNode), OpServe: process.On(h.serve),
 	}
 }
 

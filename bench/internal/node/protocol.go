@@ -25,6 +25,7 @@ const (
 	OpHalt     = "halt"     // → nothing
 	OpSpin     = "spin"     // int, of how many goroutines → nothing
 	OpClose    = "close"    // int, the node → nothing
+	OpServe    = "serve"    // ServeArgs → string, the address
 	OpProfile  = "profile"  // ProfileArgs → nothing
 )
 
@@ -49,10 +50,17 @@ type FillArgs struct {
 // SeriesArgs are writes of the numbers from 1 to Count under one key, one every
 // Every: to be made, or to be watched for.
 type SeriesArgs struct {
-	Node  int
-	Key   string
-	Count int
-	Every time.Duration
+	Node     int
+	Key      string
+	Count    int
+	Every    time.Duration
+	Notified bool // the cache tells the watcher of changes, so the watcher does not poll
+}
+
+// ServeArgs starts the HTTP service in front of a node.
+type ServeArgs struct {
+	Node        int
+	MemoryLimit int64 // as GOMEMLIMIT, in bytes; 0: none
 }
 
 // Span is one call: when it began and when it returned, in nanoseconds since 1970.

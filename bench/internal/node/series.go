@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -43,24 +44,35 @@ func (h *Host) watch(args SeriesArgs) (seen []int64, err error) {
 	if err != nil {
 		return nil, err
 	}
-	patience := time.Now().Add(time.Duration(args.Count)*args.Every*4 + 20*time.Second)
-	for len(seen) < args.Count {
-		value, err := n.Get(context.Background(), 0, args.Key)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(args.Count)*args.Every*4+20*time.Second)
+	defer cancel()
+	var readErr error
+	more := func() bool {
+		var value []byte
+		value, readErr = n.Get(context.Background(), 0, args.Key)
 		now := time.Now()
-		if err != nil {
-			return nil, err
+		for len(value) >= 8 && uint64(len(seen)) < min(binary.BigEndian.Uint64(value), uint64(args.Count)) {
+			seen = append(seen, now.UnixNano())
 		}
-		if len(value) >= 8 {
-			for uint64(len(seen)) < min(binary.BigEndian.Uint64(value), uint64(args.Count)) {
-				seen = append(seen, now.UnixNano())
-			}
+		return readErr == nil && len(seen) < args.Count
+	}
+	if w, ok := n.(watcher); ok && args.Notified {
+		err = w.Watch(ctx, args.Key, more)
+	} else {
+		for err == nil && more() {
+			doze(look)
+			err = ctx.Err()
 		}
-		if now.After(patience) {
-			return nil, fmt.Errorf("%d of %d numbers were seen by now", len(seen), args.Count)
-		}
-		doze(look)
+	}
+	if err := errors.Join(err, readErr); err != nil {
+		return nil, fmt.Errorf("%d of %d numbers were seen: %w", len(seen), args.Count, err)
 	}
 	return seen, nil
+}
+
+// watcher is a node that tells of changes.
+type watcher interface {
+	Watch(ctx context.Context, key string, look func() bool) error
 }
 
 // doze sleeps for less than the millisecond that time.Sleep takes at least in

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"runtime/metrics"
 	"strconv"
 	"strings"
 	"syscall"
@@ -16,11 +17,22 @@ type Usage struct {
 	RSS     int64         // bytes resident now
 	Heap    int64         // bytes of live and not yet collected objects
 	Mallocs uint64        // objects allocated since it began
+	Sent    int64         // bytes written to sockets, pipes and files since it began; 0 without /proc
+	// Collector is Go's estimate of the processor time of all finished Collections.
+	Collector   time.Duration
+	Collections uint32
 }
 
 // Add adds another process's.
 func (u Usage) Add(v Usage) Usage {
-	return Usage{u.CPU + v.CPU, u.RSS + v.RSS, u.Heap + v.Heap, u.Mallocs + v.Mallocs}
+	return Usage{u.CPU + v.CPU, u.RSS + v.RSS, u.Heap + v.Heap, u.Mallocs + v.Mallocs, u.Sent + v.Sent,
+		u.Collector + v.Collector, u.Collections + v.Collections}
+}
+
+// Sub returns the growth since an earlier usage.
+func (u Usage) Sub(v Usage) Usage {
+	return Usage{u.CPU - v.CPU, u.RSS - v.RSS, u.Heap - v.Heap, u.Mallocs - v.Mallocs, u.Sent - v.Sent,
+		u.Collector - v.Collector, u.Collections - v.Collections}
 }
 
 // CPU is the processor time that this process has had, by getrusage.
@@ -40,7 +52,16 @@ func Here() (Usage, error) {
 	}
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return Usage{CPU: cpu, RSS: resident(), Heap: int64(m.HeapAlloc), Mallocs: m.Mallocs}, nil
+	collector := []metrics.Sample{{Name: "/cpu/classes/gc/total:cpu-seconds"}}
+	metrics.Read(collector)
+	return Usage{CPU: cpu, RSS: resident(), Heap: int64(m.HeapAlloc), Mallocs: m.Mallocs, Sent: sent(),
+		Collector: time.Duration(collector[0].Value.Float64() * float64(time.Second)), Collections: m.NumGC}, nil
+}
+
+func sent() (written int64) {
+	text, _ := os.ReadFile("/proc/self/io") // without it, the result is 0
+	_, _ = fmt.Sscanf(string(text), "rchar: %d\nwchar: %d", new(int64), &written)
+	return written
 }
 
 // resident is this process's resident memory, 0 where there is no /proc.

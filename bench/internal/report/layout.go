@@ -34,9 +34,13 @@ func (r *Report) tables() (all []table) {
 		all = append(all, r.loadTable(l.op, l.title, l.told))
 	}
 	all = append(all, r.localTable(), r.heapTable(), r.clusterTable(), r.failoverTable(), r.steadyTable(),
-		r.largeTable(), r.beforeTable())
+		r.largeTable(), r.restartTable(), r.serviceTable())
+	all = append(append(all, r.scaleTables()...), r.beforeTable())
 	return slices.DeleteFunc(all, func(t table) bool { return len(t.rows) == 0 })
 }
+
+// places say where the callers are.
+var places = map[string]string{"leader": "on the leader", "follower": "on another instance"}
 
 // loadTable has a row for each case and system: the rate with its spread, and
 // what it cost.
@@ -44,7 +48,7 @@ func (r *Report) loadTable(op, title, told string) table {
 	t := table{
 		title: title,
 		told:  told,
-		head:  []string{"on the", "callers", "", "per second", "(least – most)", "p50", "p99", "max", "CPU an op"},
+		head:  []string{"where", "callers", "", "per second", "(least – most)", "p50", "p99", "max", "CPU an op"},
 	}
 	for _, name := range r.cases(op + "/") {
 		parts := strings.Split(name, "/")
@@ -53,7 +57,7 @@ func (r *Report) loadTable(op, title, told string) table {
 			if rate == nil {
 				continue
 			}
-			row := []string{parts[1], parts[2], system, Count(rate.Median),
+			row := []string{places[parts[1]], parts[2], system, Count(rate.Median),
 				fmt.Sprintf("(%s – %s)", Count(rate.Least), Count(rate.Most))}
 			for _, m := range []Metric{P50, P99, Max, CPUPerOp} {
 				row = append(row, r.words(name, system, m))
@@ -120,7 +124,7 @@ func (r *Report) localTable() table {
 	t := table{
 		title: "Reads in one process",
 		told: "512 hot entries with a TTL where the cache has one, decoded structs; time that passed to a read of " +
-			"all goroutines.",
+			"all goroutines. rueidis reads from the client-side cache of Redis, and does not decode.",
 		head: []string{"", "1 processor", "2 processors", "allocations"},
 	}
 	for _, cache := range r.systems("local/1") {

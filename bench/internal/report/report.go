@@ -48,6 +48,21 @@ const (
 	RSSBytes  Metric = "rss bytes per entry"
 	OfACore   Metric = "percent of a core"
 	Elections Metric = "elections"
+
+	LeaderCPU  Metric = "leader's cpu ns per write"
+	OtherCPU   Metric = "another node's cpu ns per write"
+	LeaderSent Metric = "leader's bytes per write"
+	Lag        Metric = "lag ns"
+	BusyLag    Metric = "lag under load ns"
+	IdleLeader Metric = "idle leader's percent of a core"
+	IdleOther  Metric = "another idle node's percent of a core"
+	IdleSent   Metric = "idle leader's bytes per second"
+
+	Requests       Metric = "requests"
+	Failed         Metric = "failed requests"
+	CollectorPerOp Metric = "collector's ns per op"
+	Collections    Metric = "collections"
+	Resident       Metric = "most resident bytes"
 )
 
 // Figure is one metric of one system in one case, a value a round.
@@ -61,12 +76,14 @@ type Figure struct {
 	Most   float64   `json:"most"`
 }
 
-func (f *Figure) mean() (mean float64) {
+func (f *Figure) sum() (sum float64) {
 	for _, v := range f.Values {
-		mean += v / float64(len(f.Values))
+		sum += v
 	}
-	return mean
+	return sum
 }
+
+func (f *Figure) mean() float64 { return f.sum() / float64(len(f.Values)) }
 
 // Add adds a round's value.
 func (r *Report) Add(caseName, system string, metric Metric, value float64) {

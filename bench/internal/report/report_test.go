@@ -103,7 +103,7 @@ func TestTargetsAreJudged(t *testing.T) {
 	r.Add("set/leader/512", "nats", PerSecond, 30_000)
 	r.Add("lag", "imdgo", P50, 4e5)
 	want := [][]string{
-		{"writes, leader, 512 callers", "10 times etcd", "10.0 times (200,000 to 20,000)", "reached"},
+		{"writes on the leader, 512 callers", "10 times etcd", "10.0 times (200,000 to 20,000)", "reached"},
 		{"", "8 times NATS", "6.7 times (200,000 to 30,000)", "missed"},
 		{"", "aim: 300,000 a second", "200,000", "missed"},
 		{"lag behind an idle leader, p50", "0.3 ms", "400 µs", "missed"},

@@ -21,15 +21,16 @@ type panel struct {
 
 // panels are what is drawn, where there are figures for it.
 var panels = []panel{
-	{"Writes a second, leader, 512 callers", "set/leader/512", PerSecond, false, nil},
-	{"Writes a second, follower, 512 callers", "set/follower/512", PerSecond, false, nil},
+	{"Writes a second on the leader, 512 callers", "set/leader/512", PerSecond, false, nil},
+	{"Writes a second on another instance, 512 callers", "set/follower/512", PerSecond, false, nil},
 	{"Writes a second, leader, 64 callers", "set/leader/64", PerSecond, false, nil},
 	{"One writer alone on the leader, p50", "set/leader/1", P50, true, nil},
+	{"One writer alone on another instance, p50", "set/follower/1", P50, true, nil},
 	{"Linearizable reads a second, follower", "read/follower/512", PerSecond, false, nil},
 	{"Local reads a second, follower", "get/follower/512", PerSecond, false, nil},
 	{"A read with a TTL, in one process", "local/2", Took, true,
 		[]string{"imdgo", "otter", "otter coarse", "ristretto", "theine", "golang-lru expirable", "go-cache",
-			"ttlcache"}},
+			"ttlcache", "rueidis"}},
 	{"Heap of an entry of 16 + 100 bytes", "heap", HeapBytes, true,
 		[]string{"imdgo", "otter", "ristretto", "theine", "golang-lru expirable", "go-cache", "ttlcache"}},
 }
@@ -37,7 +38,7 @@ var panels = []panel{
 // titles are how systems are called in the picture.
 var titles = map[string]string{
 	"nats": "NATS KV", "redis": "Redis", "redis-wait": "Redis WAIT 1", "golang-lru expirable": "golang-lru exp.",
-	"otter coarse": "otter, coarse",
+	"otter coarse": "otter, coarse", "redis-pipelined": "Redis, pipelined", "imdgo-partitioned": "imdgo, partit.",
 }
 
 // The picture's measures, in its own units.

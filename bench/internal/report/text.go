@@ -88,10 +88,7 @@ func Markdown(w io.Writer, r *Report) error {
 		if t.told != "" {
 			fmt.Fprintf(out, "%s\n\n", t.told)
 		}
-		fmt.Fprintf(out, "| %s |\n|%s\n", strings.Join(t.head, " | "), strings.Repeat("---|", len(t.head)))
-		for _, row := range t.rows {
-			fmt.Fprintf(out, "| %s |\n", strings.Join(bold(row), " | "))
-		}
+		t.markdown(out)
 	}
 	if len(r.Notes) > 0 {
 		fmt.Fprint(out, "\n### Left out, or gone wrong\n\n")
@@ -101,6 +98,13 @@ func Markdown(w io.Writer, r *Report) error {
 		fmt.Fprintf(out, "- %s\n", first)
 	}
 	return out.Flush()
+}
+
+func (t table) markdown(w io.Writer) {
+	fmt.Fprintf(w, "| %s |\n|%s\n", strings.Join(t.head, " | "), strings.Repeat("---|", len(t.head)))
+	for _, row := range t.rows {
+		fmt.Fprintf(w, "| %s |\n", strings.Join(bold(row), " | "))
+	}
 }
 
 // bold makes imdgo's rows stand out.

@@ -36,7 +36,12 @@ func Count(v float64) string {
 	}
 	digits := math.Floor(math.Log10(v)) - 2
 	unit := math.Pow(10, digits)
-	text := fmt.Sprintf("%.0f", math.Round(v/unit)*unit)
+	return whole(math.Round(v/unit) * unit)
+}
+
+// whole is a number with separators, and all its digits.
+func whole(v float64) string {
+	text := fmt.Sprintf("%.0f", v)
 	for i := len(text) - 3; i > 0; i -= 3 {
 		text = text[:i] + "," + text[i:]
 	}
@@ -46,11 +51,17 @@ func Count(v float64) string {
 // Words is a value of this metric as people read it.
 func (m Metric) Words(v float64) string {
 	switch m {
-	case P50, P99, Max, CPUPerOp, Took:
+	case P50, P99, Max, CPUPerOp, Took, LeaderCPU, OtherCPU, Lag, BusyLag, CollectorPerOp:
 		return Duration(v)
 	case HeapBytes, RSSBytes, LogBytes:
 		return fmt.Sprintf("%.0f B", v)
-	case OfACore:
+	case LeaderSent, IdleSent:
+		return Count(v) + " B"
+	case Resident:
+		return whole(v/(1<<20)) + " MiB"
+	case Collections:
+		return whole(v)
+	case OfACore, IdleLeader, IdleOther:
 		return fmt.Sprintf("%.2f %%", v)
 	case Allocs:
 		return strings.TrimSuffix(fmt.Sprintf("%.2f", v), ".00")

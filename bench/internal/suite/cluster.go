@@ -1,6 +1,7 @@
 package suite
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,24 +22,31 @@ import (
 	"github.com/inelpandzic/imdgo/internal/chaos/network"
 )
 
-// size is how many nodes a cluster has.
-const size = 3
+// shape describes the nodes of a cluster, and their network.
+type shape struct {
+	size  int           // the number of nodes; 0: three
+	apart bool          // the work is impossible with all nodes in one process
+	hosts bool          // each node has an address of its own, and can be cut off
+	delay time.Duration // of each packet between hosts
+}
 
 // cluster is a system that runs: a process for each node, or one for all.
 type cluster struct {
+	shape
 	system    system.System
+	addrs     [][]string // of each node
 	processes []*process.Process
 	network   *network.Network // nil: all nodes share the loopback interface
 	dir       string
 }
 
-// startCluster starts it and waits until it can be written to. With hosts, each node has an address
-// of its own.
-func (r *Run) startCluster(ctx context.Context, s system.System, hosts bool) (*cluster, error) {
+// startCluster starts it and waits until it can be written to.
+func (r *Run) startCluster(ctx context.Context, s system.System, sh shape) (*cluster, error) {
+	sh.size = cmp.Or(sh.size, 3)
 	var err error
 	for range 3 { // a port that was free may not be by the time it is listened on
 		var c *cluster
-		if c, err = r.tryCluster(ctx, s, hosts); err == nil || ctx.Err() != nil {
+		if c, err = r.tryCluster(ctx, s, sh); err == nil || ctx.Err() != nil {
 			return c, err
 		}
 		r.progress("  %s did not start, once more: %v", s.Name, err)
@@ -45,8 +54,8 @@ func (r *Run) startCluster(ctx context.Context, s system.System, hosts bool) (*c
 	return nil, err
 }
 
-func (r *Run) tryCluster(ctx context.Context, s system.System, hosts bool) (c *cluster, err error) {
-	c = &cluster{system: s}
+func (r *Run) tryCluster(ctx context.Context, s system.System, sh shape) (c *cluster, err error) {
+	c = &cluster{shape: sh, system: s}
 	defer func() {
 		if err != nil {
 			err = errors.Join(fmt.Errorf("starting %s: %w", s.Name, err), c.end())
@@ -55,51 +64,55 @@ func (r *Run) tryCluster(ctx context.Context, s system.System, hosts bool) (c *c
 	if c.dir, err = os.MkdirTemp(r.dir, s.Name+"-"); err != nil {
 		return c, err
 	}
-	addrs, err := process.FreePorts(size * s.Ports)
+	addrs, err := process.FreePorts(c.size * s.Ports)
 	if err != nil {
 		return c, err
 	}
-	if hosts {
+	if c.hosts {
 		c.network = new(network.Network)
 		for i := range addrs {
 			addrs[i] = netip.AddrPortFrom(host(i/s.Ports), uint16(7000+i)).String()
 		}
+		for pair := range c.size * c.size {
+			c.network.Change(host(pair/c.size), host(pair%c.size), func(l *network.Condition) { l.Delay = c.delay })
+		}
 	}
-	count := size
+	c.addrs = slices.Collect(slices.Chunk(addrs, s.Ports))
+	count := c.size
 	if r.options.OneProcess {
 		count = 1
 	}
 	for i := range count {
-		start := (*exec.Cmd).Start
-		if hosts {
-			start = func(cmd *exec.Cmd) error { return c.network.Start(host(i), cmd) }
-		}
-		p, err := r.child(s.Name, i, start)
+		p, err := r.startProcess(c, i)
 		if err != nil {
 			return c, err
 		}
 		c.processes = append(c.processes, p)
 	}
-	place := system.Place{}
-	for i := range size {
-		place.Addrs = append(place.Addrs, addrs[i*s.Ports:(i+1)*s.Ports])
-	}
 	var opening errgroup.Group
-	for i := range size {
-		place := place
-		place.Index, place.Dir = i, filepath.Join(c.dir, fmt.Sprint(i))
-		opening.Go(func() error {
-			if _, err := process.Ask[process.None](ctx, c.at(i), node.OpOpen, node.OpenArgs{
-				System: plain(s.Name),
-				Place:  place,
-			}); err != nil {
-				return err
-			}
-			_, err := process.Ask[process.None](ctx, c.at(i), node.OpReady, i)
-			return err
-		})
+	for i := range c.size {
+		opening.Go(func() error { return c.open(ctx, i) })
 	}
 	return c, opening.Wait()
+}
+
+func (r *Run) startProcess(c *cluster, i int) (*process.Process, error) {
+	start := (*exec.Cmd).Start
+	if c.hosts {
+		start = func(cmd *exec.Cmd) error { return c.network.Start(host(i), cmd) }
+	}
+	return r.child(c.system.Name, i, start)
+}
+
+// open opens a node in its process, and waits until it is ready.
+func (c *cluster) open(ctx context.Context, i int) error {
+	args := node.OpenArgs{System: plain(c.system.Name),
+		Place: system.Place{Index: i, Addrs: c.addrs, Dir: filepath.Join(c.dir, fmt.Sprint(i))}}
+	if _, err := process.Ask[process.None](ctx, c.at(i), node.OpOpen, args); err != nil {
+		return err
+	}
+	_, err := process.Ask[process.None](ctx, c.at(i), node.OpReady, i)
+	return err
 }
 
 // host is the address of a node that has one of its own.
@@ -138,7 +151,7 @@ func (c *cluster) leader(ctx context.Context) (int, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, 20*time.Second, fmt.Errorf("no node of %s leads", c.system.Name))
 	defer cancel()
 	for {
-		for i := range size {
+		for i := range c.size {
 			if leads, err := process.Ask[bool](ctx, c.at(i), node.OpLeads, i); err == nil && leads {
 				return i, nil
 			}
@@ -153,14 +166,24 @@ func (c *cluster) leader(ctx context.Context) (int, error) {
 
 // usage is that of all its processes.
 func (c *cluster) usage(ctx context.Context, collect bool) (u process.Usage, err error) {
-	for _, p := range c.processes {
-		one, err := process.Ask[process.Usage](ctx, p, node.OpUsage, collect)
-		if err != nil {
-			return u, err
-		}
+	each, err := c.usages(ctx, collect)
+	for _, one := range each {
 		u = u.Add(one)
 	}
-	return u, nil
+	return u, err
+}
+
+// usages returns the usage of each process.
+func (c *cluster) usages(ctx context.Context, collect bool) ([]process.Usage, error) {
+	each := make([]process.Usage, len(c.processes))
+	var asking errgroup.Group
+	for i, p := range c.processes {
+		asking.Go(func() (err error) {
+			each[i], err = process.Ask[process.Usage](ctx, p, node.OpUsage, collect)
+			return err
+		})
+	}
+	return each, asking.Wait()
 }
 
 func (c *cluster) load(ctx context.Context, i int, spec load.Spec) (load.Result, error) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"slices"
 	"sync"
 	"time"
 
@@ -41,23 +40,6 @@ var losses = []loss{
 // on.
 const peersFailovers = 5
 
-// possible leaves out the cases that cannot be run here.
-func (r *Run) possible(all []loss) []loss {
-	if r.options.OneProcess {
-		r.note("fail-over: left out, there is no leader to be lost alone in one process")
-		return nil
-	}
-	if !slices.ContainsFunc(all, func(l loss) bool { return l.hosts && r.wanted(l.name) }) {
-		return all
-	}
-	try := new(network.Network)
-	if err := errors.Join(try.Check(host(0)), try.Close()); err != nil {
-		r.note("fail-over: no node is cut off: %v", err)
-		return slices.DeleteFunc(slices.Clone(all), func(l loss) bool { return l.hosts })
-	}
-	return all
-}
-
 func (c *cluster) kill(_ context.Context, i int) error { c.at(i).Kill(); return nil }
 
 func (c *cluster) pause(_ context.Context, i int) error { return c.at(i).Pause() }
@@ -65,7 +47,7 @@ func (c *cluster) pause(_ context.Context, i int) error { return c.at(i).Pause()
 // cut loses the packets that a node sends, or those that are sent to it, or both.
 func cut(from, to bool) func(*cluster, context.Context, int) error {
 	return func(c *cluster, _ context.Context, i int) error {
-		for other := range size {
+		for other := range c.size {
 			if other == i {
 				continue
 			}
@@ -93,7 +75,7 @@ func (r *Run) failover(l loss) func(context.Context, *cluster, int) error {
 		if err != nil {
 			return err
 		}
-		for i := range size {
+		for i := range c.size {
 			if l.busy {
 				if _, err := process.Ask[process.None](ctx, c.at(i), node.OpSpin, 4); err != nil {
 					return err
@@ -104,7 +86,7 @@ func (r *Run) failover(l loss) func(context.Context, *cluster, int) error {
 		var acknowledged []node.Span
 		writing, ctx := errgroup.WithContext(ctx)
 		var survivors []int
-		for i := range size {
+		for i := range c.size {
 			if i == leader && l.callers == 1 || len(survivors) > 0 && l.callers == 1 {
 				continue
 			}

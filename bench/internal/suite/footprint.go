@@ -7,6 +7,9 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
+// settling is the time after which a new cluster has only its regular work.
+const settling = 2 * time.Second
+
 // idle lets a cluster with some entries alone.
 func (r *Run) idle(ctx context.Context, c *cluster, round int) error {
 	leader, err := c.leader(ctx)
@@ -16,7 +19,7 @@ func (r *Run) idle(ctx context.Context, c *cluster, round int) error {
 	if err := c.fill(ctx, leader, 0, r.options.Keys); err != nil {
 		return err
 	}
-	if err := sleep(ctx, 2*time.Second); err != nil {
+	if err := sleep(ctx, settling); err != nil {
 		return err
 	}
 	if err := r.profile(ctx, c, CaseIdle, leader, true); err != nil {
@@ -72,7 +75,7 @@ func (r *Run) memory(ctx context.Context, c *cluster, round int) error {
 	if err != nil {
 		return err
 	}
-	share := float64(size) * float64(r.options.Entries)
+	share := float64(c.size) * float64(r.options.Entries)
 	heap, rss := float64(after.Heap-before.Heap)/share, float64(after.RSS-before.RSS)/share
 	r.report.Add(CaseMemory, c.system.Name, report.HeapBytes, heap)
 	r.report.Add(CaseMemory, c.system.Name, report.RSSBytes, rss)

@@ -20,7 +20,7 @@ func (r *Run) lag(ctx context.Context, c *cluster, round int) error {
 	if err != nil {
 		return err
 	}
-	follower := (leader + 1 + round%(size-1)) % size
+	follower := (leader + 1 + round%(c.size-1)) % c.size
 	args := node.SeriesArgs{Node: leader, Key: "lag", Count: count, Every: every}
 	watch := args
 	watch.Node = follower
@@ -61,7 +61,7 @@ func lagsOf(spans []node.Span, seen []int64) lags {
 }
 
 // quantile is the value that a share of them is not above.
-func quantile(values []float64, share float64) float64 {
+func quantile[T ~int64 | ~float64](values []T, share float64) T {
 	if len(values) == 0 {
 		return 0
 	}

@@ -11,20 +11,22 @@ import (
 )
 
 // caseLarge is that of writes with so many entries resident: 10k, 5M.
-func caseLarge(entries uint64) string {
+func caseLarge(entries uint64) string { return CaseLarge + "/" + short(entries) }
+
+func short(n uint64) string {
 	switch {
-	case entries%1_000_000 == 0:
-		return fmt.Sprintf("%s/%dM", CaseLarge, entries/1_000_000)
-	case entries%1000 == 0:
-		return fmt.Sprintf("%s/%dk", CaseLarge, entries/1000)
+	case n%1_000_000 == 0:
+		return fmt.Sprintf("%dM", n/1_000_000)
+	case n%1000 == 0:
+		return fmt.Sprintf("%dk", n/1000)
 	}
-	return fmt.Sprintf("%s/%d", CaseLarge, entries)
+	return fmt.Sprint(n)
 }
 
 // large measures the same writes on few keys, and on all of many. Two clusters take turns, so that
 // the large one is filled only once.
 func (r *Run) large(ctx context.Context, many *cluster, _ int) error {
-	return r.withCluster(ctx, many.system, false, func(few *cluster) error {
+	return r.withCluster(ctx, many.system, shape{}, func(few *cluster) error {
 		keys := map[*cluster]uint64{few: 10_000, many: r.options.Large}
 		for c, n := range keys {
 			if err := r.fillInSteps(ctx, c, n); err != nil {

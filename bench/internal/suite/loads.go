@@ -112,7 +112,7 @@ func (r *Run) loadOne(ctx context.Context, c *cluster, lc loadCase, round int) e
 		}
 		at := before
 		if !lc.leader {
-			at = (before + 1 + round%(size-1)) % size
+			at = (before + 1 + round%(c.size-1)) % c.size
 		}
 		m, err := r.measure(ctx, c, at, lc.name(),
 			load.Spec{Op: lc.op, Callers: lc.callers, Keys: r.options.Keys, Batch: batch})

@@ -86,6 +86,9 @@ func (r *Run) localRead(ctx context.Context, c cacheProcess, n, round int) error
 // localHeap fills each kind of cache, in a process that holds nothing else.
 func (r *Run) localHeap(ctx context.Context, _ int) error {
 	for _, kind := range r.options.Caches {
+		if k, _ := local.Find(plain(kind)); k.Bytes == nil {
+			continue
+		}
 		if err := r.heapOf(ctx, kind); err != nil {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)

@@ -1,8 +1,11 @@
 package suite
 
 import (
-	"github.com/inelpandzic/imdgo/bench/internal/system"
+	"errors"
 	"strings"
+
+	"github.com/inelpandzic/imdgo/bench/internal/system"
+	"github.com/inelpandzic/imdgo/internal/chaos/network"
 )
 
 // The cases that are no loads.
@@ -17,11 +20,11 @@ const (
 func (r *Run) parts() []part {
 	parts := append(r.localParts(), r.loads()...)
 	add := func(title string, most int, w work) {
-		if r.wanted(w.name) {
+		if r.wanted(w.name) && r.possible(w) {
 			parts = append(parts, part{w.name, title, most, r.eachSystem(w)})
 		}
 	}
-	oncePerServer := func(s system.System, _ int) bool { return s.Name != "redis-wait" }
+	oncePerServer := func(s system.System, _ int) bool { return s.Name != "redis-wait" && s.Name != "redis-pipelined" }
 	add("from a write's return on the idle leader until a follower shows it", r.options.Rounds, work{
 		name: CaseLag,
 		can:  oncePerServer,
@@ -44,15 +47,44 @@ func (r *Run) parts() []part {
 	takesOver := func(s system.System, round int) bool {
 		return s.Takeover > 0 && (strings.HasPrefix(s.Name, "imdgo") || round < peersFailovers)
 	}
-	for _, l := range r.possible(losses) {
-		add(l.title+": the time until writes go on", r.options.Rounds, work{l.name, takesOver, l.hosts, r.failover(l)})
+	for _, l := range losses {
+		add(l.title+": the time until writes go on", r.options.Rounds,
+			work{l.name, takesOver, shape{hosts: l.hosts, apart: true}, r.failover(l)})
 	}
 	for _, l := range steadies {
 		add(l.title+": elections without a fault", 1, work{
 			name: l.name,
-			can:  func(s system.System, _ int) bool { return s.Name == "imdgo" },
+			can:  isImdgo,
 			do:   r.steady(l.callers, l.busy, l.name),
 		})
 	}
+	add("an HTTP service while its instances are replaced", r.options.Rounds,
+		work{caseRolling, isImdgo, shape{apart: true}, r.rolling})
+	add("an HTTP service while the leader is killed", r.options.Rounds,
+		work{caseKill, isImdgo, shape{apart: true}, r.killLeader})
+	for _, w := range r.scales() {
+		add("writes on the leader of so many instances", r.options.Rounds, w)
+	}
+	for _, w := range r.services() {
+		add("an HTTP service with so many entries, and such a memory limit in MiB", 1, w)
+	}
 	return parts
+}
+
+func isImdgo(s system.System, _ int) bool { return s.Name == "imdgo" }
+
+// possible reports whether the work can be done here. If not, it notes why.
+func (r *Run) possible(w work) bool {
+	if w.shape.apart && r.options.OneProcess {
+		r.note("%s: left out, because each node needs its own process", w.name)
+		return false
+	}
+	if w.shape.hosts {
+		try := new(network.Network)
+		if err := errors.Join(try.Check(host(0)), try.Close()); err != nil {
+			r.note("%s: left out, because it needs Linux and the rights of an administrator: %v", w.name, err)
+			return false
+		}
+	}
+	return true
 }

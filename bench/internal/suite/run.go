@@ -35,6 +35,8 @@ type Options struct {
 	Large      uint64        // entries in a large map
 	Idle       time.Duration // for which an idle cluster is watched
 	Steady     time.Duration // for which elections are counted
+	Serve      time.Duration // for which one instance of the HTTP service gets requests
+	Rate       int           // of HTTP requests per second
 	OneProcess bool
 	Profiles   string // a directory, "" is none
 	CPUProfile bool
@@ -57,7 +59,7 @@ type Run struct {
 // Do runs all that options ask for, and puts it into the report. An error ends
 // the run; what one system does not get done is a note.
 func Do(ctx context.Context, o Options, into *report.Report) (err error) {
-	r := &Run{options: o, report: into, begun: time.Now()}
+	r := &Run{options: o, report: into, begun: into.Begun}
 	if r.dir, err = workDir(o.Dir); err != nil {
 		return err
 	}
@@ -98,7 +100,7 @@ type part struct {
 type work struct {
 	name  string
 	can   func(s system.System, round int) bool
-	hosts bool // each node has an address of its own, and can be cut off
+	shape shape
 	do    func(ctx context.Context, c *cluster, round int) error
 }
 
@@ -106,10 +108,10 @@ type work struct {
 func (r *Run) eachSystem(w work) func(context.Context, int) error {
 	return func(ctx context.Context, round int) error {
 		for _, s := range rotated(r.options.Systems, round) {
-			if !w.can(s, round) {
+			if !w.can(s, round) || s.Local && w.shape.size != 1 {
 				continue
 			}
-			err := r.withCluster(ctx, s, w.hosts, func(c *cluster) error { return w.do(ctx, c, round) })
+			err := r.withCluster(ctx, s, w.shape, func(c *cluster) error { return w.do(ctx, c, round) })
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -121,8 +123,8 @@ func (r *Run) eachSystem(w work) func(context.Context, int) error {
 	}
 }
 
-func (r *Run) withCluster(ctx context.Context, s system.System, hosts bool, do func(*cluster) error) error {
-	c, err := r.startCluster(ctx, s, hosts)
+func (r *Run) withCluster(ctx context.Context, s system.System, sh shape, do func(*cluster) error) error {
+	c, err := r.startCluster(ctx, s, sh)
 	if err != nil {
 		return err
 	}

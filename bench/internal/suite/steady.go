@@ -33,7 +33,7 @@ func (r *Run) steady(callers int, busy bool, name string) func(context.Context, 
 			return err
 		}
 		all, ctx := errgroup.WithContext(ctx)
-		for i := range size {
+		for i := range c.size {
 			if busy {
 				if _, err := process.Ask[process.None](ctx, c.at(i), node.OpSpin, 4); err != nil {
 					return err
@@ -79,7 +79,7 @@ func (r *Run) steady(callers int, busy bool, name string) func(context.Context, 
 
 // term returns the newest term that a node knows.
 func (c *cluster) term(ctx context.Context) (newest uint64, err error) {
-	for i := range size {
+	for i := range c.size {
 		t, err := process.Ask[uint64](ctx, c.at(i), node.OpTerm, i)
 		if err != nil {
 			return 0, fmt.Errorf("asking for the term: %w", err)

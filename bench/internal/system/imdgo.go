@@ -27,7 +27,10 @@ func openImdgo(p Place) (Node, error) { return openImdgoWith(p, imdgo.WithoutTLS
 
 func openImdgoWith(p Place, opts ...imdgo.Option) (Node, error) {
 	var members []string
-	for _, addrs := range p.Addrs {
+	// Only the voters are listed. Listed nodes ask each other until they have formed a cluster, and
+	// thirty of them would overload one machine.
+	const voters = 5
+	for _, addrs := range p.Addrs[:min(voters, len(p.Addrs))] {
 		members = append(members, addrs[0])
 	}
 	errorsOnly := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
@@ -78,6 +81,16 @@ func (n *imdgoNode) Read(ctx context.Context, _ int, key string) ([]byte, error)
 		return nil, nil
 	}
 	return e.Value, err
+}
+
+// Watch calls look at once and after each change of a key, until look returns false.
+func (n *imdgoNode) Watch(ctx context.Context, key string, look func() bool) error {
+	for _, err := range n.entries.Watch(ctx, key) {
+		if err != nil || !look() {
+			return err
+		}
+	}
+	return nil
 }
 
 func (n *imdgoNode) Close() error { return n.cache.Close() }

@@ -34,6 +34,29 @@ var redisWaitSystem = System{
 	Told:        "as redis, with SET and WAIT 1 in one round trip: it returns when one replica has it, too",
 }
 
+var redisPipelinedSystem = System{
+	Name: "redis-pipelined", Title: "Redis, pipelined", Ports: 1, Open: openRedisPipelined,
+	Module: "github.com/redis/go-redis/v9", Missing: redisMissing, Beside: true,
+	Unsupported: map[Op]string{OpRead: "Redis has no linearizable reads", OpSetMany: "as redis"},
+	Told: "as redis, with the automatic pipelining of go-redis; it waits for no replica, because go-redis does not " +
+		"pipeline WAIT",
+}
+
+func openRedisPipelined(p Place) (Node, error) {
+	started, err := startRedis(p, false)
+	if err != nil {
+		return nil, err
+	}
+	n := started.(*redisNode)
+	if n.reads, err = n.own.AutoPipeline(); err == nil { // Close of a client also closes its pipeline
+		n.writes, err = n.primary.AutoPipeline()
+	}
+	if err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	return n, nil
+}
+
 func redisMissing() string {
 	if _, err := exec.LookPath(redisServer); err != nil {
 		return "there is no " + redisServer + " here: it is in the package of that name"
@@ -44,14 +67,15 @@ func redisMissing() string {
 // redisNode is a redis-server that this process has started, and clients of it
 // and of the primary.
 type redisNode struct {
-	cmd     *exec.Cmd
-	said    bytes.Buffer // read when it has ended
-	ended   chan struct{}
-	own     *redis.Client
-	primary *redis.Client
-	wait    bool
-	leads   bool
-	size    int
+	cmd           *exec.Cmd
+	said          bytes.Buffer // read when it has ended
+	ended         chan struct{}
+	own           *redis.Client
+	primary       *redis.Client
+	reads, writes redis.StringCmdable // own and primary, or their pipelines
+	wait          bool
+	leads         bool
+	size          int
 }
 
 func openRedis(wait bool) func(Place) (Node, error) {
@@ -85,6 +109,7 @@ func startRedis(p Place, wait bool, more ...string) (Node, error) {
 		close(n.ended)
 	}()
 	n.own, n.primary = redisClient(p.Own()[0]), redisClient(p.Addrs[0][0])
+	n.reads, n.writes = n.own, n.primary
 	return n, nil
 }
 
@@ -124,7 +149,7 @@ func (n *redisNode) Leads(context.Context) (bool, error) { return n.leads, nil }
 
 func (n *redisNode) Set(ctx context.Context, _ int, key string, value []byte, ttl time.Duration) error {
 	if !n.wait {
-		return n.primary.Set(ctx, key, value, ttl).Err()
+		return n.writes.Set(ctx, key, value, ttl).Err()
 	}
 	return n.pipeline(ctx, []string{key}, value, ttl)
 }
@@ -154,7 +179,7 @@ func (n *redisNode) SetMany(ctx context.Context, _ int, keys []string, value []b
 }
 
 func (n *redisNode) Get(ctx context.Context, _ int, key string) ([]byte, error) {
-	value, err := n.own.Get(ctx, key).Bytes()
+	value, err := n.reads.Get(ctx, key).Bytes()
 	if errors.Is(err, redis.Nil) {
 		return nil, nil
 	}

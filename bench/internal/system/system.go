@@ -70,6 +70,8 @@ type System struct {
 	Beside bool
 	// Partitioned systems divide the entries among the nodes.
 	Partitioned bool
+	// Local systems form no cluster. Only a single instance of the HTTP service uses them.
+	Local bool
 	// Extra systems run only if they are named, as partitioned ones do.
 	Extra bool
 	// Told says what one should know of how it is set up.
@@ -91,8 +93,8 @@ const (
 
 // All are the systems, imdgo first.
 var All = []System{imdgoSystem, imdgoSecretSystem, imdgoTLSSystem, imdgoScrapedSystem, natsSystem, etcdSystem,
-	redisSystem,
-	redisWaitSystem, imdgoPartitionedSystem, olricSystem, redisClusterSystem}
+	redisSystem, redisWaitSystem, redisPipelinedSystem, otterSystem, imdgoPartitionedSystem, olricSystem,
+	redisClusterSystem}
 
 // Find returns the system of that name.
 func Find(name string) (System, bool) {

@@ -6,6 +6,9 @@ import (
 	"errors"
 	"net/netip"
 	"os"
+	"time"
 )
 
 func openDevice(netip.Addr) (*os.File, error) { return nil, errors.ErrUnsupported }
+
+func doze(d time.Duration) { time.Sleep(d) }

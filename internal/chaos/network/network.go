@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 )
@@ -24,6 +25,18 @@ type Network struct {
 	mu    sync.Mutex // guards the fields below
 	ports map[netip.Addr]*port
 	links map[link]*Condition
+	short chan delayed  // the packets with a delay below timerStep
+	ended chan struct{} // is closed by Close
+}
+
+// timerStep is how late Go's timers can be in an idle process. Shorter delays use no timer.
+const timerStep = time.Millisecond
+
+// delayed is a packet that waits for its time.
+type delayed struct {
+	packet []byte
+	target *port
+	due    time.Time
 }
 
 // link is one direction between two addresses.
@@ -71,7 +84,8 @@ func (n *Network) attach(addr netip.Addr) (*port, error) {
 		return p, nil
 	}
 	if n.ports == nil {
-		n.ports = map[netip.Addr]*port{}
+		n.ports, n.short, n.ended = map[netip.Addr]*port{}, make(chan delayed, 4096), make(chan struct{})
+		go n.deliver()
 	}
 	p, opened := &port{run: make(chan func())}, make(chan error)
 	go func() {
@@ -126,12 +140,34 @@ func (n *Network) pass(from, to netip.Addr, packet []byte) {
 			return
 		}
 	}
+	if c.Delay > 0 && c.Delay < timerStep {
+		select {
+		case n.short <- delayed{slices.Clone(packet), target, time.Now().Add(c.Delay)}:
+		case <-n.ended:
+		}
+		return
+	}
 	if c.Delay > 0 { // packets that are delayed may overtake each other a little
 		packet = append([]byte(nil), packet...)
 		time.AfterFunc(c.Delay, func() { _, _ = target.device.Write(packet) })
 		return
 	}
 	_, _ = target.device.Write(packet) // if the queue is full, the packet is lost
+}
+
+// deliver passes on the packets with a short delay, in their order.
+func (n *Network) deliver() {
+	for {
+		select {
+		case d := <-n.short:
+			for time.Until(d.due) > 0 {
+				doze(time.Until(d.due))
+			}
+			_, _ = d.target.device.Write(d.packet) // if the queue is full, the packet is lost
+		case <-n.ended:
+			return
+		}
+	}
 }
 
 // Change changes the condition of one direction between two addresses.
@@ -202,6 +238,9 @@ func checksum(sum uint32, b []byte) uint16 {
 func (n *Network) Close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.ended != nil {
+		close(n.ended)
+	}
 	var errs []error
 	for _, p := range n.ports {
 		close(p.run)

@@ -1,0 +1,63 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"os"
+	"time"
+
+	"github.com/redis/rueidis"
+
+	"github.com/inelpandzic/imdgo/bench/internal/load"
+	"github.com/inelpandzic/imdgo/bench/internal/process"
+	"github.com/inelpandzic/imdgo/bench/internal/system"
+)
+
+// rueidisCache reads from the client-side cache of a Redis client. The client keeps bytes. Read
+// does not decode them, which favours this cache.
+type rueidisCache struct {
+	server system.Node
+	client rueidis.Client
+}
+
+func newRueidis(int) (Cache[Session], error) {
+	addrs, err := process.FreePorts(1)
+	if err != nil {
+		return nil, err
+	}
+	redis, _ := system.Find("redis")
+	c := new(rueidisCache)
+	if c.server, err = redis.Open(system.Place{Addrs: [][]string{addrs}, Dir: os.TempDir()}); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	if err = c.server.Ready(ctx); err == nil {
+		c.client, err = rueidis.NewClient(rueidis.ClientOption{InitAddress: addrs, ForceSingleClient: true})
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.server.Close())
+	}
+	return c, nil
+}
+
+func (c *rueidisCache) Set(key string, _ Session) error {
+	return c.server.Set(context.Background(), 0, key, load.Value, TTL)
+}
+
+func (c *rueidisCache) Settle() {}
+
+func (c *rueidisCache) Read(keys []string, from, n int) (found int) {
+	for i := from; i < from+n; i++ {
+		get := c.client.B().Get().Key(keys[i%len(keys)]).Cache()
+		if c.client.DoCache(context.Background(), get, TTL).Error() == nil {
+			found++
+		}
+	}
+	return found
+}
+
+func (c *rueidisCache) Close() error {
+	c.client.Close()
+	return c.server.Close()
+}

@@ -1,0 +1,120 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/bench/internal/load"
+)
+
+const (
+	// writeEvery makes every tenth request a write.
+	writeEvery = 10
+	// patience is the time after which a request has failed.
+	patience = 5 * time.Second
+	// connections limits the connections to an instance. Further requests wait, which counts as
+	// their time. Without a limit, one pause makes so many connections that the machine stalls.
+	connections = 128
+)
+
+// Clients send requests at a fixed rate, also while earlier requests wait. Like a load balancer,
+// they divide the requests among the instances. They never repeat a request.
+type Clients struct {
+	mu        sync.Mutex // guards the fields below
+	instances []*instance
+	result    Result
+}
+
+type instance struct {
+	addr   string
+	client http.Client
+	open   sync.WaitGroup // the requests without an answer
+}
+
+// Result describes all requests.
+type Result struct {
+	Took      []time.Duration // of each request, also if it failed
+	Failed    int
+	FirstFail error
+}
+
+// Add lets an instance get requests.
+func (c *Clients) Add(addr string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.instances = append(c.instances, &instance{addr: addr,
+		client: http.Client{Timeout: patience,
+			Transport: &http.Transport{MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections}}})
+}
+
+// Remove sends an instance no more requests, and waits for its open ones. While Run runs, one
+// instance must remain.
+func (c *Clients) Remove(addr string) {
+	c.mu.Lock()
+	i := slices.IndexFunc(c.instances, func(in *instance) bool { return in.addr == addr })
+	in := c.instances[i]
+	c.instances = slices.Delete(c.instances, i, i+1)
+	c.mu.Unlock()
+	in.open.Wait()
+	in.client.CloseIdleConnections()
+}
+
+// Run sends so many requests per second until ctx ends, and waits for their answers.
+func (c *Clients) Run(ctx context.Context, rate int, keys uint64) Result {
+	ticker := time.NewTicker(time.Millisecond)
+	defer ticker.Stop()
+	for begin, sent := time.Now(), 0; ctx.Err() == nil; <-ticker.C {
+		for due := int(time.Since(begin).Seconds() * float64(rate)); sent < due; sent++ {
+			c.send(sent%writeEvery == 0, load.Key(rand.Uint64N(keys)))
+		}
+	}
+	for len(c.instances) > 0 {
+		c.Remove(c.instances[0].addr)
+	}
+	return c.result
+}
+
+func (c *Clients) send(write bool, key string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	in, begin := c.instances[rand.IntN(len(c.instances))], time.Now()
+	in.open.Go(func() {
+		err := in.request(write, key)
+		took := time.Since(begin)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.result.Took = append(c.result.Took, took); err != nil {
+			if c.result.Failed++; c.result.FirstFail == nil {
+				c.result.FirstFail = err
+			}
+		}
+	})
+}
+
+func (in *instance) request(write bool, key string) error {
+	method := http.MethodGet
+	if write {
+		method = http.MethodPut
+	}
+	r, err := http.NewRequest(method, "http://"+in.addr+"/?key="+key, nil)
+	if err != nil {
+		return err
+	}
+	answer, err := in.client.Do(r)
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(answer.Body) // the status is the failure, the text only explains it
+		return fmt.Errorf("%s: %s: %s", method, answer.Status, text)
+	}
+	_, err = io.Copy(io.Discard, answer.Body)
+	return err
+}
