@@ -140,8 +140,14 @@ type measured struct {
 
 func (r *Run) measure(ctx context.Context, c *cluster, at int, name string, spec load.Spec) (m measured, err error) {
 	spec.For = r.options.Duration / 4
-	if _, err := c.load(ctx, at, spec); err != nil { // to warm up
-		return m, err
+	// The callers warm up with some calls each, so that a client has made all its connections.
+	const warmCalls, mostTimes = 20, 10
+	for calls, times := 0, 0; calls < warmCalls*spec.Callers && times < mostTimes; times++ {
+		warm, err := c.load(ctx, at, spec)
+		if err != nil {
+			return m, err
+		}
+		calls += int(warm.Ops)
 	}
 	if err := r.profile(ctx, c, name, at, true); err != nil {
 		return m, err
