@@ -24,6 +24,7 @@ type (
 	// The pages call their values by different names, and all pass them to load.
 	User    = []byte
 	Product = []byte
+	Profile struct{ Name string }
 	Session struct {
 		User string
 		Cart []string
@@ -49,6 +50,8 @@ var (
 	change               func(User, bool) (User, error)
 	readFromDatabase     func(context.Context, string) (int, error)
 	readManyFromDatabase func(context.Context, []string) (map[string]int, error)
+	readProfile          func(context.Context, string) (*Profile, error)
+	logIn                func(string)
 	compileRules         func(iter.Seq2[string, bool])
 	sendReports          func(context.Context) error
 )
