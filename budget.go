@@ -8,8 +8,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/memory"
 )
 
-// MinMemory is the minimum of a memory budget, in bytes.
-const MinMemory = group.MinBudget
+// minMemory is the minimum of a memory budget, in bytes.
+const minMemory = group.MinBudget
 
 // budgetSettings are the options about memory.
 type budgetSettings struct {
@@ -29,10 +29,10 @@ func (b budgetSettings) budget(durable bool) (group.Budget, memory.Limit, error)
 	}
 	percent := cmp.Or(b.percent, 20)
 	total := int64(float64(process.Bytes) * percent / 100)
-	if total < MinMemory {
+	if total < minMemory {
 		return group.Budget{}, process, invalid("memory budget of %v %% of %d bytes (%s): that is %d bytes, and the "+
 			"minimum is %d",
-			percent, process.Bytes, process.Source, total, MinMemory)
+			percent, process.Bytes, process.Source, total, minMemory)
 	}
 	return group.NewBudget(total, false, durable), process, nil
 }

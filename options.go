@@ -299,8 +299,8 @@ func WithMemoryPercent(percent float64) Option {
 // that option for what the budget covers. Minimum: 1 MiB.
 func WithMemoryLimit(bytes int64) Option {
 	return option(func(s *settings) error {
-		if bytes < MinMemory {
-			return invalid("memory budget of %d bytes: the minimum is %d", bytes, MinMemory)
+		if bytes < minMemory {
+			return invalid("memory budget of %d bytes: the minimum is %d", bytes, minMemory)
 		}
 		s.memory.bytes = bytes
 		return nil

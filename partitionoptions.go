@@ -19,7 +19,7 @@ var defaultPartitions = partitionSettings{shape: partition.Shape{Copies: 2}, per
 // config returns the settings of a node with a memory budget.
 func (s partitionSettings) config(budget int64) node.PartitionsConfig {
 	// The replicated maps keep a little: they have the table of the partitions.
-	rest := max(int64(float64(budget)*(100-s.percent)/100), min(budget/2, MinMemory))
+	rest := max(int64(float64(budget)*(100-s.percent)/100), min(budget/2, minMemory))
 	return node.PartitionsConfig{Shape: s.shape, Budget: budget - rest, Zone: s.zone}
 }
 

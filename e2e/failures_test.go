@@ -58,7 +58,7 @@ func TestFailuresWhileThePageIsOpen(t *testing.T) {
 }
 
 func TestFullMemory(t *testing.T) {
-	c, err := imdgo.New(imdgo.WithMemoryLimit(imdgo.MinMemory))
+	c, err := imdgo.New(imdgo.WithMemoryLimit(1 << 20))
 	check(t, err)
 	defer c.Close()
 	m, err := imdgo.OpenMap[int, []byte](c, "locks", imdgo.NoEviction)

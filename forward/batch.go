@@ -18,11 +18,18 @@ type batch struct {
 	waiting int    // callers that have not given up
 	marker  int    // the operation that linearizable readers share, or -1
 	sealed  bool   // the batch takes no more operations
-	own     bool   // only this node may log the batch, as the leader
+	terms
 	delivery
 	woken chan struct{} // closed when the batch is decided, or a caller's time is up; then replaced
 	dueAt time.Time     // when the first caller's time is up that has no deadline of its own; zero: none has
 	decision
+}
+
+// terms say which leader may log an operation. An operation with terms has a batch of its own, so
+// that a refusal does not affect other callers.
+type terms struct {
+	own   bool  // only this node, as the leader
+	level uint8 // only a leader whose group has this level or a higher one
 }
 
 // Moment is a moment by two clocks.

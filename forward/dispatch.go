@@ -57,6 +57,7 @@ func (q *Queue) nextBatch(to *leaderConn) *dispatch {
 				Base:         b.base,
 				Count:        len(b.ends),
 				Ops:          b.ops,
+				Level:        b.level,
 			}}
 		d.request = link.Request{Body: d, Done: d.done}
 		if to.stream != nil && batchHead+len(b.ops) > link.MaxBody {
@@ -106,11 +107,13 @@ func (q *Queue) refused(by *leaderConn, first uint64, why command.Rejection) {
 		switch {
 		case why == command.Invalid:
 			b.err = fmt.Errorf("%w: the leader could not decode the operation", ErrInvalid)
-		case why != command.Oversized:
+		case why != command.Oversized && why != command.OldMember:
 			return
 		case b.mayBeLogged:
-			b.err = fmt.Errorf("%w: a former leader may have logged the operation, which is too large for the "+
-				"present members", ErrUnknownOutcome)
+			b.err = fmt.Errorf("%w: a former leader may have logged the operation, which the present one refuses: %v",
+				ErrUnknownOutcome, why)
+		case why == command.OldMember:
+			b.err = ErrOldMember
 		default:
 			b.results = []command.Result{{Code: command.TooLarge}}
 		}

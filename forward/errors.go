@@ -21,6 +21,9 @@ var (
 	ErrUnknownOutcome = errors.New("imdgo: unknown outcome")
 	// ErrInvalid is returned when a leader could not decode an operation.
 	ErrInvalid = errors.New("imdgo: invalid")
+	// ErrOldMember is returned when an operation needs a higher level than its group has. It was
+	// not applied, and never will be.
+	ErrOldMember = errors.New("imdgo: a member has an older release")
 )
 
 // Catch stops the node if the caller panics, and returns the panic as ErrClosed. It must be

@@ -4,8 +4,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 // errFrame is returned for a request that is no valid batch.
@@ -13,18 +15,19 @@ var errFrame = errors.New("malformed batch")
 
 const (
 	// The type bytes of MessagePack.
-	array6     = 0x96
+	array7     = 0x97
 	typeUint64 = 0xcf
 	typeBin32  = 0xc6
 
-	numbers   = 5 // before the operations
+	numbers   = 6 // before the operations
 	batchHead = 1 + numbers*9 + 5
 )
 
 // appendBatch appends the request that carries a batch.
 func appendBatch(dst []byte, b *command.Batch) []byte {
-	dst = append(dst, array6)
-	for _, n := range [numbers]uint64{b.Origin, b.FirstPending, b.First, uint64(b.Base), uint64(b.Count)} {
+	dst = append(dst, array7)
+	for _, n := range [numbers]uint64{b.Origin, b.FirstPending, b.First, uint64(b.Base), uint64(b.Count),
+		uint64(b.Level)} {
 		dst = binary.BigEndian.AppendUint64(append(dst, typeUint64), n)
 	}
 	dst = binary.BigEndian.AppendUint32(append(dst, typeBin32), uint32(len(b.Ops)))
@@ -34,7 +37,7 @@ func appendBatch(dst []byte, b *command.Batch) []byte {
 // decodeBatch decodes a request, and verifies the batch: the leader can log it as it is. The
 // operations share the memory of the request.
 func decodeBatch(b []byte) (command.Batch, error) {
-	if len(b) < batchHead || b[0] != array6 || b[batchHead-5] != typeBin32 ||
+	if len(b) < batchHead || b[0] != array7 || b[batchHead-5] != typeBin32 ||
 		uint64(binary.BigEndian.Uint32(b[batchHead-4:])) != uint64(len(b)-batchHead) {
 		return command.Batch{}, fmt.Errorf("%w: %d bytes that begin with % x", errFrame, len(b),
 			b[:min(len(b), batchHead)])
@@ -47,6 +50,10 @@ func decodeBatch(b []byte) (command.Batch, error) {
 		}
 		n[i] = binary.BigEndian.Uint64(at[1:])
 	}
+	needed := uint8(min(n[5], math.MaxUint8))
+	if err := level.Check(needed); err != nil { // first, because a later level may have other limits
+		return command.Batch{}, fmt.Errorf("%w: %w", errFrame, err)
+	}
 	if n[0] == 0 || n[3] > 1<<62 || n[4] > command.MaxWindow || len(b)-batchHead > command.MaxBatch {
 		return command.Batch{}, fmt.Errorf("%w: %d operations of origin %x in %d bytes", errFrame, n[4], n[0], len(b))
 	}
@@ -57,6 +64,7 @@ func decodeBatch(b []byte) (command.Batch, error) {
 		Base:         int64(n[3]),
 		Count:        int(n[4]),
 		Ops:          b[batchHead:],
+		Level:        needed,
 	}
 	if err := batch.Check(); err != nil {
 		return command.Batch{}, fmt.Errorf("%w: %w", errFrame, err)

@@ -51,7 +51,7 @@ func TestBatchIsMessagePack(t *testing.T) {
 	if err := msgpack.Unmarshal(appendBatch(nil, &p), &got); err != nil {
 		t.Fatal(err)
 	}
-	if want := []any{uint64(0xa11ce), uint64(1), uint64(7), uint64(17e9), uint64(3),
+	if want := []any{uint64(0xa11ce), uint64(1), uint64(7), uint64(17e9), uint64(3), uint64(0),
 		p.Ops}; !reflect.DeepEqual(got, want) {
 		t.Errorf("a batch is %#v, want %#v", got, want)
 	}
@@ -72,7 +72,7 @@ func TestInvalidBatches(t *testing.T) {
 		"one byte more":                 append(bytes.Clone(valid), 0),
 		"another array":                 with(0, 0x95),
 		"a field of another type":       with(10, 0xce),
-		"operations as a string":        with(46, 0xdb),
+		"operations as a string":        with(55, 0xdb),
 		"origin 0":                      with(2, number(0)...),
 		"first pending after the first": with(11, number(3)...),
 		"first 0":                       with(20, number(0)...),

@@ -93,8 +93,8 @@ func NewQueue(clock *clock.Clock, timeout time.Duration, maxEntry func() int64) 
 //
 // A large operation has a batch of its own. So the leader can refuse the operation, and no other
 // one, if a member with a smaller memory budget has joined meanwhile. The same holds for an
-// operation that only the leader may log.
-func (q *Queue) add(d deadline, size int, encode Encode, asLeader bool) (*batch, int, <-chan struct{}, error) {
+// operation with terms.
+func (q *Queue) add(d deadline, size int, encode Encode, t terms) (*batch, int, <-chan struct{}, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed != nil {
@@ -102,7 +102,7 @@ func (q *Queue) add(d deadline, size int, encode Encode, asLeader bool) (*batch,
 	}
 	maxBytes := int(min(maxBatchBytes, q.maxEntry()/2))
 	b := q.openBatch()
-	if b != nil && (size >= maxBytes || asLeader) {
+	if b != nil && (size >= maxBytes || t != terms{}) {
 		b.sealed, b = true, nil
 	}
 	if b == nil {
@@ -123,8 +123,8 @@ func (q *Queue) add(d deadline, size int, encode Encode, asLeader bool) (*batch,
 	b.waiting++
 	q.next++
 	q.returned()
-	b.own = asLeader
-	b.sealed = len(b.ops) >= maxBytes || len(b.ends) >= maxBatchOps || asLeader
+	b.terms = t
+	b.sealed = len(b.ops) >= maxBytes || len(b.ends) >= maxBatchOps || t != terms{}
 	return b, len(b.ends) - 1, q.watch(b, d), nil
 }
 

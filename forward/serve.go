@@ -1,9 +1,11 @@
 package forward
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/level"
 	"github.com/inelpandzic/imdgo/internal/link"
 )
 
@@ -36,9 +38,10 @@ func receive(q *link.Incoming) (batch command.Batch, ok bool) {
 		err = fmt.Errorf("%w: a batch of the origin %x, from the process with the origin %x", errFrame,
 			batch.Origin, q.Origin)
 	}
-	if err != nil {
+	if errors.Is(err, level.ErrNewer) {
+		q.Answer([]byte{byte(command.OldMember)}, false) // after a refusal, the sender would try again
+	} else if err != nil {
 		q.Refuse(link.Failed, err)
-		return batch, false
 	}
-	return batch, true
+	return batch, err == nil
 }

@@ -22,17 +22,23 @@ type Outcome struct {
 // did not come in time, the error is ErrUnknownOutcome. After any other error the operation is
 // never applied.
 func (q *Queue) Do(ctx context.Context, size int, encode Encode) (Outcome, error) {
-	return q.do(ctx, size, encode, false)
+	return q.do(ctx, size, encode, terms{})
 }
 
 // DoAsLeader is Do for an operation on a map of imdgo itself. Only the leader may log it, and
 // leaders refuse such operations of other nodes. If this node does not lead any more, DoAsLeader
 // returns at once.
 func (q *Queue) DoAsLeader(ctx context.Context, size int, encode Encode) (Outcome, error) {
-	return q.do(ctx, size, encode, true)
+	return q.do(ctx, size, encode, terms{own: true})
 }
 
-func (q *Queue) do(ctx context.Context, size int, encode Encode, asLeader bool) (Outcome, error) {
+// DoSince is Do for an operation that needs a level, see [command.Since]. If the group has a lower
+// level, the error is ErrOldMember.
+func (q *Queue) DoSince(ctx context.Context, level uint8, size int, encode Encode) (Outcome, error) {
+	return q.do(ctx, size, encode, terms{level: level})
+}
+
+func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outcome, error) {
 	d := q.deadline(ctx)
 	if ctx.Err() != nil {
 		return Outcome{}, d.wrap(ErrTimeout)
@@ -46,7 +52,7 @@ func (q *Queue) do(ctx context.Context, size int, encode Encode, asLeader bool) 
 	}
 	defer q.space.Release(weight)
 	for {
-		b, i, woken, err := q.add(d, size, encode, asLeader)
+		b, i, woken, err := q.add(d, size, encode, t)
 		if err != nil {
 			return Outcome{}, err
 		}
@@ -111,7 +117,7 @@ func (q *Queue) mark(d deadline) (Moment, error) {
 	b, i, woken := q.joinMarker(d)
 	if b == nil {
 		var err error
-		if b, i, woken, err = q.add(d, 0, command.AppendBarrier, false); err != nil {
+		if b, i, woken, err = q.add(d, 0, command.AppendBarrier, terms{}); err != nil {
 			return Moment{}, err
 		}
 	}

@@ -4,12 +4,14 @@ import (
 	"math"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 // memoryAccount counts the bytes of all entries and holds their limit. It is replicated state or
 // follows from it. The machine's mutex guards it.
 type memoryAccount struct {
 	index       uint64 // of the last applied log entry
+	level       uint8  // of the same entry
 	version     uint64 // number of writes
 	appliedTime int64  // the applied clock
 	wall        int64  // the wall clock of the leader in the last log entry
@@ -23,7 +25,7 @@ type memoryAccount struct {
 }
 
 func newMemoryAccount() *memoryAccount {
-	return &memoryAccount{limit: math.MaxInt64, target: math.MaxInt64}
+	return &memoryAccount{level: level.First, limit: math.MaxInt64, target: math.MaxInt64}
 }
 
 // setBudget sets the budget that all members keep to.

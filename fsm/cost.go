@@ -18,7 +18,7 @@ import "sort"
 // bytes, which deviate most: 41 to 86 bytes in caches of 6 to 12 MiB, including the case that half
 // of the entries have been deleted and written again.
 //
-// All nodes must account alike, so entryCost belongs to the format version.
+// All nodes must account alike, so another entryCost needs a new level, see surcharge.
 const entryCost = 62
 
 // Cost returns the accounted bytes of an entry, given the lengths of its key and its value.

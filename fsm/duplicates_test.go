@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 const (
@@ -223,7 +224,7 @@ func TestDeliverReceivesOriginAndSequence(t *testing.T) {
 func TestMalformedEntryIsAnError(t *testing.T) {
 	valid := entryOf(1, 0, nil, partOf(alice, 1, 1, 0, marker()))
 	for name, entry := range map[string][]byte{
-		"format":     append([]byte{command.Format + 1}, valid[1:]...),
+		"format":     append([]byte{level.First - 1}, valid[1:]...),
 		"empty":      nil,
 		"truncated":  valid[:len(valid)-1],
 		"more bytes": append(append([]byte(nil), valid...), 0),

@@ -5,102 +5,201 @@ import (
 	"compress/gzip"
 	"encoding/binary"
 	"errors"
-	"flag"
+	"fmt"
 	"io"
-	"os"
-	"path/filepath"
+	"maps"
+	"math"
+	"slices"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/codec"
+	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/golden"
+	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/snapshot"
 )
 
-var recordGolden = flag.Bool("record-golden", false, "write the golden log of the present release")
-
-// goldenLog has the log entries of random histories, and the hash of the state after each of them.
-// A release writes it once. All later releases must reach the same states, because nodes of both
-// releases apply the same log during an upgrade.
+// The golden log has the entries of random histories, and the hash of the state after each of them.
+// All later releases must reach the same states, because nodes of two releases apply the same log
+// during an upgrade.
 //
-//	history   0xffffffff, 0             a new state machine begins
-//	entry     length, hash, log entry   4 bytes, 8 bytes and the entry, in big-endian order
-var goldenLog = filepath.Join("testdata", "level3.log.gz")
-
-// The length that begins a history in the golden log.
-const beginsHistory = 1<<32 - 1
-
+//	history = count (hash entry)* snapshot
+//
+// count is a varint, and hash has eight bytes. entry and snapshot begin with their lengths.
 func TestGoldenLog(t *testing.T) {
-	if *recordGolden {
-		writeGoldenLog(t)
-	}
-	file, err := os.Open(goldenLog)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer file.Close()
-	log, err := gzip.NewReader(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var m *replica
-	histories, entries := 0, 0
-	for {
-		var head struct {
-			Length uint32
-			Hash   uint64
+	unzipped, err := gzip.NewReader(bytes.NewReader(golden.File(t, "log.gz", func() []byte { return goldenLog(t) })))
+	must(t, err)
+	b, err := io.ReadAll(unzipped)
+	must(t, err)
+	seen := coverage{}
+	for history, r := 1, (codec.Reader{Rest: b}); len(r.Rest) > 0; history++ {
+		m := newReplica(t)
+		for index := range r.Uvarint("count") {
+			hash, entry := r.Uint64("hash"), r.Bytes("entry", math.MaxInt)
+			m.delivered = nil
+			must(t, m.Apply(index+1, entry))
+			if seen.add(entry, m.delivered); m.hash() != hash {
+				t.Fatalf("history %d, log entry %d: the state has the hash %016x, and the release that wrote the log "+
+					"had %016x: nodes of both releases would have different entries", history, index+1, m.hash(), hash)
+			}
 		}
-		if err := binary.Read(log, binary.BigEndian, &head); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			t.Fatal(err)
-		}
-		if head.Length == beginsHistory {
-			m, histories = newReplica(t), histories+1
-			continue
-		}
-		entry := make([]byte, head.Length)
-		if _, err := io.ReadFull(log, entry); err != nil {
-			t.Fatal(err)
-		}
-		entries++
-		if err := m.Apply(m.Index()+1, entry); err != nil {
-			t.Fatalf("history %d: %v", histories, err)
-		}
-		if got := m.hash(); got != head.Hash {
-			t.Fatalf("history %d, log entry %d: the state has the hash %016x, and the release that wrote "+
-				"the log had %016x: nodes of both releases would have different entries",
-				histories, m.Index(), got, head.Hash)
+		// The order of the records can differ, so only the size of the two snapshots is compared.
+		former := r.Bytes("snapshot", math.MaxInt)
+		if own := streamOf(t, m.Machine); len(own) != len(former) || restoredHash(t, former) != m.hash() ||
+			restoredHash(t, own) != m.hash() {
+			t.Errorf("history %d: the snapshot differs from that of the first release", history)
 		}
 	}
-	if histories < 12 || entries < 1000 {
-		t.Errorf("the golden log has only %d histories with %d entries", histories, entries)
+	const want = "[code 1 code 10 code 2 code 3 code 4 code 5 code 6 code 7 code 8 code 9 declared expire " +
+		"first version kind 0 kind 1 kind 10 kind 11 kind 12 kind 13 kind 14 kind 15 kind 2 kind 3 kind 4 kind 5 " +
+		"kind 6 kind 7 kind 8 kind 9 limit option 1 option 2 option 3 option 4 policy 0 policy 1 policy 2 policy 3 " +
+		"sum ttl explicit ttl kept victims]"
+	if got := fmt.Sprint(slices.Sorted(maps.Keys(seen))); got != want {
+		t.Errorf("the golden log covers\n%s, want\n%s", got, want)
 	}
 }
 
-func writeGoldenLog(t *testing.T) {
-	var b bytes.Buffer
-	log, err := gzip.NewWriterLevel(&b, gzip.BestCompression)
+func must(t *testing.T, err error) {
+	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
-	write := func(length uint32, hash uint64, entry []byte) {
-		head := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, length), hash)
-		if _, err := log.Write(append(head, entry...)); err != nil {
-			t.Fatal(err)
+}
+
+func streamOf(t *testing.T, m *Machine) []byte {
+	view, err := m.View()
+	must(t, err)
+	defer view.Close()
+	var b bytes.Buffer
+	_, err = view.WriteTo(&b)
+	must(t, err)
+	return b.Bytes()
+}
+
+// machineOf builds the state of a snapshot.
+func machineOf(stream []byte) (*Machine, error) {
+	b := NewBuilder()
+	var d *snapshot.Decoder
+	d = snapshot.NewDecoder(func(record []byte) error {
+		b.SetLevel(d.Level())
+		return b.Record(record)
+	})
+	_, _ = d.Write(stream) // Close returns the error
+	m := New(nil)
+	m.Adopt(b)
+	return m, d.Close()
+}
+
+func restoredHash(t *testing.T, stream []byte) uint64 {
+	m, err := machineOf(stream)
+	must(t, err)
+	_, hash := m.Hash()
+	return hash
+}
+
+// coverage has the features that occur in a log.
+type coverage map[string]bool
+
+func (c coverage) add(entry []byte, results []command.Result) {
+	mark := func(occurs bool, name string, number ...any) {
+		if occurs {
+			c[name+fmt.Sprint(number...)] = true
 		}
 	}
+	e, _ := command.ReadLogEntry(entry) // it has been applied
+	mark(e.Decisions.Expire > 0, "expire")
+	mark(e.Decisions.FirstVersion > 0, "first version")
+	mark(e.Decisions.Limit.Bytes > 0, "limit")
+	mark(!e.Decisions.Victims.Empty(), "victims")
+	for b := (command.Batch{}); e.Next(&b); {
+		for ops, op := command.ReadOps(b.Ops), (command.Op{}); ops.Next(&op); results = results[1:] {
+			applied := results[0].Code == command.Applied
+			mark(true, "code ", results[0].Code)
+			mark(applied, "kind ", op.Kind)
+			mark(applied && op.Kind == command.Increment && results[0].Version != op.Delta, "sum")
+			mark(applied && op.Declared, "declared")
+			mark(applied && op.TTL.Explicit, "ttl explicit")
+			mark(applied && op.TTL.Keep, "ttl kept")
+			if applied && op.Kind == command.Declare {
+				op.Options(func(o command.Option) {
+					mark(true, "option ", o.Field)
+					mark(o.Field == command.FieldPolicy, "policy ", o.Value)
+				})
+			}
+		}
+	}
+}
+
+// goldenLog makes the histories. They end with entries that the model does not know, or that
+// chance does not bring.
+func goldenLog(t *testing.T) (zipped []byte) {
+	var b []byte
+	const random = 120
 	for seed := range uint64(12) {
 		h, m := newHistory(seed), newReplica(t)
 		h.t, h.leader = t, m.Machine
-		write(beginsHistory, 0, nil)
-		for i := range uint64(120) {
+		rare := rareOperations()
+		b = binary.AppendUvarint(b, uint64(random+len(rare)))
+		apply := func(entry []byte) {
+			must(t, m.Apply(m.Index()+1, entry))
+			b = codec.AppendBytes(binary.BigEndian.AppendUint64(b, m.hash()), entry)
+		}
+		for range random {
 			batch := h.batch()
 			h.model.apply(batch)
-			entry := batch.entry()
-			if err := m.Apply(i+1, entry); err != nil {
-				t.Fatal(err)
+			apply(batch.entry())
+		}
+		for i, ops := range rare {
+			d := &command.Decisions{FirstVersion: 1 << 40}
+			if i == 1 { // after the first one has met a full memory
+				d.Limit = command.Budget{Member: "large", Bytes: 1 << 20}
 			}
-			write(uint32(len(entry)), m.hash(), entry)
+			apply(entryOf(m.Clock()+1, 0, d, partOf(uint64(100+i), 1, 1, m.Clock(), ops...)))
+		}
+		b = codec.AppendBytes(b, streamOf(t, m.Machine))
+	}
+	var out bytes.Buffer
+	w := gzip.NewWriter(&out)
+	_, err := w.Write(b)
+	must(t, errors.Join(err, w.Close()))
+	return out.Bytes()
+}
+
+func rareOperations() [][]op {
+	essential := []op{command.AppendDeclare(nil, patience, sessions,
+		[]command.Option{{Field: command.FieldPolicy, Value: uint64(command.Essential)}})}
+	for i := range 12 {
+		essential = append(essential, set(fmt.Sprint(i), string(make([]byte, 700)), command.TTL{}))
+	}
+	var sums []op
+	for _, integer := range []uint8{8, 16, 32, 64, 0x80 | 8, 0x80 | 16, 0x80 | 32, 0x80 | 64} {
+		for _, delta := range []uint64{100, 100, 1 << 31, 1 << 62, 1 << 62, 1<<64 - 300} {
+			sums = append(sums, command.AppendIncrement(nil, patience, sessions, fmt.Sprint("sum", integer),
+				command.TTL{Nanoseconds: hour, Keep: true}, integer, delta))
 		}
 	}
-	if err := errors.Join(log.Close(), os.MkdirAll(filepath.Dir(goldenLog), 0o755),
-		os.WriteFile(goldenLog, b.Bytes(), 0o644)); err != nil {
-		t.Fatal(err)
+	return [][]op{essential, sums, {command.AppendChecksum(nil, patience)}}
+}
+
+// The golden log has only small entries.
+func TestGoldenCosts(t *testing.T) {
+	d := newDigest()
+	for size := range command.MaxKey + 1 {
+		d.numbers(uint64(Cost(size, 0)), uint64(Cost(0, size)), uint64(Cost(0, size<<8)))
+	}
+	golden.Bytes(t, "costs", d.Sum(nil))
+}
+
+// Data of a later release is not damaged. The error says what to do.
+func TestLaterLevel(t *testing.T) {
+	m := newReplica(t)
+	err := m.Apply(1, entryOf(1, 0, &command.Decisions{Level: level.Newest + 1}))
+	if !errors.Is(err, level.ErrNewer) || errors.Is(err, command.ErrMalformed) {
+		t.Errorf("the error of a log entry is %v", err)
+	}
+	stream := streamOf(t, m.Machine)
+	stream[len("imdgosnp")] = level.Newest + 1
+	if _, err := machineOf(stream); !errors.Is(err, level.ErrNewer) || errors.Is(err, snapshot.ErrDamaged) {
+		t.Errorf("the error of a snapshot is %v", err)
 	}
 }

@@ -34,7 +34,7 @@ func (m *Machine) Checksum() Checksum {
 // hash returns a digest of the whole state. The caller holds mu.
 func (m *Machine) hash() uint64 {
 	d := newDigest()
-	d.numbers(m.version, uint64(m.clock.Load()), uint64(m.wall), uint64(m.limit))
+	d.numbers(m.version, uint64(m.clock.Load()), uint64(m.wall), uint64(m.limit), uint64(m.level))
 	d.numbers(m.hashTables(), m.hashOrigins(), uint64(m.target))
 	d.text(m.budgetOf)
 	_, _ = d.Write(m.removals.record())

@@ -193,11 +193,11 @@ func (s *mapState) find(key []byte) *Entry {
 // growthOf returns the growth of the map if data is written under key. e is the existing entry, or
 // nil.
 func (s *mapState) growthOf(e *Entry, key, data []byte) growth {
-	whole := Cost(len(key), len(data))
+	whole := Cost(len(key), len(data)) + surcharge(s.memory.level)
 	if e == nil {
 		return growth{bytes: whole, entries: 1, total: whole, count: 1}
 	}
-	return growth{bytes: whole - e.Cost(), total: whole, count: 1}
+	return growth{bytes: whole - s.costOf(e), total: whole, count: 1}
 }
 
 // put writes an entry. If e is nil, put creates the entry. It copies key and data. The caller has
@@ -245,7 +245,7 @@ func (s *mapState) create(key string, v *Value) *Entry {
 	s.deadlines.schedule(e, v.deadline, s.memory.appliedTime)
 	s.count(1)
 	s.bytes += int64(len(key)) + int64(v.size)
-	s.addCost(e.Cost())
+	s.addCost(s.costOf(e))
 	return e
 }
 
@@ -299,7 +299,7 @@ func (s *mapState) discard(e *Entry, why ChangeKind) {
 		s.touch() // the rebuild of the index has begun
 	}
 	s.bytes -= int64(len(e.Key())) + int64(e.size)
-	s.addCost(-e.Cost())
+	s.addCost(-s.costOf(e))
 	s.decodedCache.invalidate(&s.decodedQueue, e)
 }
 

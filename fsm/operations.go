@@ -19,6 +19,9 @@ func (m *Machine) perform(op *command.Op) command.Result {
 	if op.Kind == command.Drop {
 		return m.drop(op.Map)
 	}
+	if op.Kind == command.Trial {
+		return m.countWrite()
+	}
 	// first, because the map may have been dropped, and must not be created again
 	if op.Kind == command.SetIfUnchanged {
 		if result, changed := m.hasChanged(op); changed {
@@ -191,7 +194,7 @@ func (s *mapState) ownEntries(op *command.Op, g growth) (own []*Entry, _ growth)
 	slices.SortFunc(own, func(a, b *Entry) int { return cmp.Compare(a.number(), b.number()) })
 	own = slices.Compact(own)
 	for _, e := range own {
-		g.bytes -= e.Cost()
+		g.bytes -= s.costOf(e)
 	}
 	return own, g
 }

@@ -32,6 +32,7 @@ type View struct {
 	machine *Machine
 	index   uint64
 	clock   int64
+	level   uint8
 	size    int64
 	head    []byte   // nil: a view of a single map
 	records [][]byte // of removals and origins
@@ -53,7 +54,7 @@ type mapView struct {
 
 // newView returns a view without maps. The caller holds the machine's mutex.
 func (m *Machine) newView(maxRetained int64) *View {
-	v := &View{machine: m, index: m.index, clock: m.clock.Load()}
+	v := &View{machine: m, index: m.index, clock: m.clock.Load(), level: m.level}
 	v.retained = retention{changed: make(map[*Entry]*Value), limit: maxRetained, full: func() { v.abort(ErrRetained) }}
 	m.views = append(m.views, v)
 	return v
@@ -188,7 +189,7 @@ func (v *View) release() {
 // for one segment of entries at a time.
 func (v *View) WriteTo(to io.Writer) (int64, error) {
 	counted := &countingWriter{to: to}
-	w, err := snapshot.NewWriter(counted, v.size)
+	w, err := snapshot.NewWriter(counted, v.level, v.size)
 	if err == nil {
 		err = w.Record(v.head)
 	}

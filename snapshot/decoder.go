@@ -6,11 +6,14 @@ import (
 	"hash/crc32"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 // Decoder reads the records of a stream. Write the stream to it, in pieces of any size.
 type Decoder struct {
 	record func([]byte) error
+	level  uint8
 	begun  bool   // the head has been read
 	ended  bool   // the end has been read
 	left   int64  // bytes of the payload that have not been read
@@ -31,6 +34,9 @@ func NewDecoder(record func([]byte) error) *Decoder {
 // Payload returns the size of the payload that is still to come. It returns false before the head
 // of the stream has been read.
 func (d *Decoder) Payload() (int64, bool) { return d.left, d.begun }
+
+// Level returns the level of the state, 0 before the head of the stream has been read.
+func (d *Decoder) Level() uint8 { return d.level }
 
 // Write implements io.Writer.
 func (d *Decoder) Write(b []byte) (int, error) {
@@ -93,8 +99,10 @@ func (d *Decoder) readHead() error {
 	if string(d.in[:len(magic)]) != magic {
 		return damaged("the stream starts with %q, not with %q", d.in[:len(magic)], magic)
 	}
-	if f := d.in[len(magic)]; f != Format {
-		return damaged("the stream has format %d, this release reads format %d", f, Format)
+	if d.level = d.in[len(magic)]; d.level < level.First {
+		return damaged("the stream has level %d", d.level)
+	} else if err := level.Check(d.level); err != nil {
+		return fmt.Errorf("reading a snapshot: %w", err)
 	}
 	size := binary.BigEndian.Uint64(d.in[len(magic)+1:])
 	if size > 1<<56 {

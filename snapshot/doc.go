@@ -8,12 +8,12 @@
 //
 // # Format
 //
-//	stream  = "imdgosnp" format payload-size chunk* end
+//	stream  = "imdgosnp" level payload-size chunk* end
 //	chunk   = length bytes checksum              64 KiB, the last one may be shorter
 //	end     = 0 digest                           of the whole payload
 //	payload = (length record)*
 //
-// format has one byte; payload-size and digest (xxHash64) have eight; length and checksum
+// level has one byte; payload-size and digest (xxHash64) have eight; length and checksum
 // (CRC-32C) have four. All numbers are big endian. Raft needs the size of a stream before its
 // first byte: [Size] computes it from the size of the payload.
 //

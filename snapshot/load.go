@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 // unfinished ends the name of a snapshot that Raft has not finished.
@@ -44,7 +46,9 @@ func (f *FileStore) Load(log LogRange) (raft.SnapshotMeta, error) {
 				log.First, log.Last))
 			continue
 		}
-		if err := f.load(meta); err != nil {
+		if err := f.load(meta); errors.Is(err, level.ErrNewer) {
+			return raft.SnapshotMeta{}, err
+		} else if err != nil {
 			damage = errors.Join(damage, err)
 			continue
 		}

@@ -10,9 +10,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Format is the format that this release writes and reads.
-const Format = 1
-
 const (
 	magic     = "imdgosnp"
 	headSize  = len(magic) + 1 + 8
@@ -26,7 +23,7 @@ const (
 const MaxRecord = 33 << 20
 
 // ErrDamaged is returned for a stream that is cut off, has changed, has a record without a
-// meaning, or comes from another program or a later release.
+// meaning, or comes from another program.
 var ErrDamaged = errors.New("damaged snapshot")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -49,10 +46,11 @@ type Writer struct {
 	scratch []byte
 }
 
-// NewWriter starts a stream. payload is the sum of the [RecordSize] of all records.
-func NewWriter(to io.Writer, payload int64) (*Writer, error) {
+// NewWriter starts the stream of a state with a level. payload is the sum of the [RecordSize] of
+// all records.
+func NewWriter(to io.Writer, level uint8, payload int64) (*Writer, error) {
 	head := append(make([]byte, 0, headSize), magic...)
-	head = binary.BigEndian.AppendUint64(append(head, Format), uint64(payload))
+	head = binary.BigEndian.AppendUint64(append(head, level), uint64(payload))
 	if _, err := to.Write(head); err != nil {
 		return nil, fmt.Errorf("writing the head of a snapshot: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"github.com/inelpandzic/imdgo/internal/level"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -21,7 +22,7 @@ func stream(t testing.TB, records [][]byte) []byte {
 		payload += snapshot.RecordSize(len(r))
 	}
 	var b bytes.Buffer
-	w, err := snapshot.NewWriter(&b, payload)
+	w, err := snapshot.NewWriter(&b, level.First, payload)
 	for _, r := range records {
 		err = errors.Join(err, w.Record(r[:len(r)/2], r[len(r)/2:]))
 	}
@@ -89,7 +90,11 @@ func TestDecoderRefusesDamagedStream(t *testing.T) {
 		}
 		changed := slices.Clone(b)
 		changed[n] ^= 0x10
-		if _, err := decode(changed, whole); !errors.Is(err, snapshot.ErrDamaged) {
+		want := snapshot.ErrDamaged
+		if n == len("imdgosnp") {
+			want = level.ErrNewer // in a file, Raft's checksum finds the damage first
+		}
+		if _, err := decode(changed, whole); !errors.Is(err, want) {
 			t.Fatalf("byte %d changed: %v", n, err)
 		}
 	}
@@ -102,7 +107,7 @@ func TestDecoderRefusesDamagedStream(t *testing.T) {
 }
 
 func TestWriterRefusesUndeclaredSize(t *testing.T) {
-	w, err := snapshot.NewWriter(io.Discard, snapshot.RecordSize(10))
+	w, err := snapshot.NewWriter(io.Discard, level.First, snapshot.RecordSize(10))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +148,7 @@ func FuzzDecoder(f *testing.F) {
 func ExampleWriter() {
 	record := []byte("a record")
 	var file bytes.Buffer
-	w, _ := snapshot.NewWriter(&file, snapshot.RecordSize(len(record)))
+	w, _ := snapshot.NewWriter(&file, level.First, snapshot.RecordSize(len(record)))
 	_ = w.Record(record)
 	_ = w.Close()
 

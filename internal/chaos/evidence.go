@@ -84,6 +84,9 @@ func readEvidence() (e evidence, err error) {
 	return e, err
 }
 
+// byHand begins the end of the page, which write keeps as it is.
+const byHand = "\n<!-- The rest of this page is written by hand. -->\n"
+
 // write writes the file and the page.
 func (e evidence) write() error {
 	slices.SortFunc(e.Bugs, func(a, b hunted) int { return cmp.Compare(a.Bug, b.Bug) })
@@ -91,8 +94,16 @@ func (e evidence) write() error {
 	if err != nil {
 		return err
 	}
+	page := e.page()
+	former, err := os.ReadFile(evidencePage)
+	if err != nil {
+		return err
+	}
+	if _, rest, found := strings.Cut(string(former), byHand); found {
+		page += byHand + rest
+	}
 	return errors.Join(os.WriteFile(evidenceFile, append(b, '\n'), 0o644),
-		os.WriteFile(evidencePage, []byte(e.page()), 0o644))
+		os.WriteFile(evidencePage, []byte(page), 0o644))
 }
 
 // add adds the results of a search to those of the same commit.

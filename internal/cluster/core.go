@@ -27,6 +27,7 @@ type core struct {
 	began      time.Time // of this incarnation
 	leaderless time.Time // when the last leader was lost; zero if there is a leader; only Run uses it
 	founding   founding
+	founders   atomic.Uint32         // their lowest level, if this node has founded the cluster
 	listed     *atomic.Bool          // see Process
 	drain      atomic.Pointer[drain] // nil: no operator wants to take this node out of service
 }

@@ -40,6 +40,9 @@ func (f *following) settle(ctx context.Context, leader string, incarnation wire.
 		return spread(2 * discoverPause)
 	}
 	clockKnown := f.awaitClock(ctx, f.watched, leader, incarnation)
+	if clockKnown {
+		f.dropLater()
+	}
 	suffrage, ok := f.home.Suffrage()
 	if !ok {
 		return rolePause // the log entry that adds this node is on its way

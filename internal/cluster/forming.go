@@ -113,7 +113,8 @@ func (f *forming) discover(ctx context.Context) error {
 	if !ok {
 		f.watch.survivor = time.Now()
 	}
-	able := ok && !f.mayReturn(p) && f.list.isEnough(append([]response{f.list.self()}, candidates...), candidates)
+	able := ok && !f.mayReturn(p) && f.Barred() == nil &&
+		f.list.isEnough(append([]response{f.list.self()}, candidates...), candidates)
 	f.founding.setAble(able)
 	if !able {
 		return nil
@@ -273,6 +274,7 @@ func (f *forming) found(id wire.ClusterID, agreed []response) error {
 		return errors.New("this node could not found a cluster: another cluster took it in meanwhile, or " +
 			"its disk failed")
 	}
+	f.founders.Store(uint32(lowestLevel(agreed)))
 	servers := f.firstVoters(group.Server(f.home.Name, f.home.Incarnation), agreed)
 	if err := f.home.Bootstrap(servers); err != nil {
 		return fmt.Errorf("founding a cluster: %w", err)

@@ -26,6 +26,7 @@ type leading struct {
 	*core
 	term    uint64
 	budgets budgets
+	lowered time.Time     // when this leader last lowered the level; guarded by the lock for changes
 	keeps   chan struct{} // closed when the roster has the table of this leader
 	once    sync.Once
 }
@@ -65,6 +66,9 @@ func (m *Member) BeginLeadership(ctx context.Context) {
 		clock.Start(l.startTime(ctx))
 	case state.HasDeadlines():
 		l.compareWithVoters(ctx, m.home)
+	}
+	if m.home.State().Index() == 0 {
+		m.home.ProposeLevel(uint8(m.founders.Load()))
 	}
 	l.budgets.check(m.home, m.cfg.Log) // proposes the first limit
 	m.cfg.Log.Info("this node leads the cluster", "event", "leader_elected", "term", l.term)
@@ -123,6 +127,7 @@ func (l *leading) keepMembers(ctx context.Context) {
 	for ; ctx.Err() == nil; wait.Pause(ctx, rosterPause) {
 		l.removeDead(ctx)
 		l.improveVotes(ctx)
+		l.keepLevel(ctx)
 		l.budgets.check(l.home, l.cfg.Log)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/level"
 	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/value"
@@ -58,6 +59,7 @@ func (ps *peers) request(a ask) request {
 		Round:       round,
 		Budget:      ps.home.Budget().Entries,
 		Explicit:    ps.home.Budget().Explicit,
+		Level:       level.Newest,
 		Listless:    !ps.cfg.Listed,
 		Replaced:    ps.cfg.Process.Replaced(),
 	}

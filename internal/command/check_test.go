@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 // set returns a Set with a key and a value of these sizes, in bytes.
@@ -132,21 +134,21 @@ func TestUnknownFormatIsMalformed(t *testing.T) {
 	p := batchOf(set(1, 1))
 	valid := AppendBatch(AppendLogEntry(nil, 1e9, 0, nil, 1), &p)
 	head := func(decisions ...byte) []byte {
-		return append(append([]byte{Format, 1, 0}, decisions...), 0)
+		return append(append([]byte{level.First, 1, 0}, decisions...), 0)
 	}
 	for name, entry := range map[string][]byte{
 		"empty":                   {},
 		"format 0":                append([]byte{0}, valid[1:]...),
-		"the next format":         append([]byte{Format + 1}, valid[1:]...),
+		"a former format":         append([]byte{level.First - 1}, valid[1:]...),
 		"trailing byte":           append(bytes.Clone(valid), 0),
 		"unknown decision":        head(1, 4, 0, 0),
 		"truncated victims":       head(1, 3, 9, 0),
 		"two lists of victims":    head(2, 3, 1, 0, 3, 1, 0),
-		"budget beyond int64":     append(binary.AppendUvarint([]byte{Format, 1, 0, 1, 2, 0}, 1<<63), 0),
+		"budget beyond int64":     append(binary.AppendUvarint([]byte{level.First, 1, 0, 1, 2, 0}, 1<<63), 0),
 		"two expire decisions":    head(2, 1, 5, 5, 1, 6, 6),
-		"timestamp beyond int64":  append(binary.AppendUvarint([]byte{Format}, 1<<63), 0, 0, 0),
-		"unterminated number":     {Format, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff},
-		"more batches than bytes": {Format, 1, 0, 0, 9},
+		"timestamp beyond int64":  append(binary.AppendUvarint([]byte{level.First}, 1<<63), 0, 0, 0),
+		"unterminated number":     {level.First, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff},
+		"more batches than bytes": {level.First, 1, 0, 0, 9},
 	} {
 		if _, _, _, err := decodeLogEntry(entry); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: got error %v, want ErrMalformed", name, err)
@@ -230,7 +232,7 @@ func TestRejectingMalformedInputAllocatesLittle(t *testing.T) {
 	garbage := bytes.Repeat([]byte{99}, 1<<20)
 	ops := append(binary.AppendUvarint([]byte{byte(Declare), 0, 0, 0}, 1<<19), garbage...)
 	p := Batch{FirstPending: 1, First: 1, Count: 1, Ops: ops}
-	entry := append(binary.AppendUvarint([]byte{Format, 0, 0}, 1<<20), garbage...)
+	entry := append(binary.AppendUvarint([]byte{level.First, 0, 0}, 1<<20), garbage...)
 	if n := testing.AllocsPerRun(10, func() {
 		if p.Check() == nil {
 			t.Fatal("malformed input was accepted")

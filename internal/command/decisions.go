@@ -12,6 +12,8 @@ import (
 // replicas apply the limit and then the expiry. They evict victims one by one, when an operation
 // needs memory. A nil *Decisions contains no changes.
 type Decisions struct {
+	// Level is the level of the entry. Replicas convert their state to it first. 0: the first one.
+	Level uint8
 	// Expire is the number of expired entries that replicas remove, the earliest first. Replicas
 	// may remove a few more, because all entries of one SetMany leave together. Entries that have
 	// not expired at the time stamp of the log entry stay.

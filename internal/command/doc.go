@@ -6,7 +6,7 @@
 // write is encoded once and decoded on every node. Encoding and decoding a set take 19 and 57 ns,
 // against 155 and 186 ns with MessagePack's low-level calls.
 //
-//	entry    = format timestamp wallTime count decision* count batch*
+//	entry    = level timestamp wallTime count decision* count batch*
 //	decision = kind count                             (expire)
 //	           kind member bytes                      (limit)
 //	           kind bytes                             (victims, see [Victims])
@@ -29,10 +29,9 @@
 //	map = type name, key = bytes, value = bytes, name = bytes
 //	ttl = flags nanoseconds
 //
-// format, kind, type, flags and integer take one byte each. origin takes eight bytes, big endian.
+// level, kind, type, flags and integer take one byte each. origin takes eight bytes, big endian.
 // bytes are a length followed by the data. wallTime and delta are signed varints; all other numbers
-// are unsigned varints. The first byte is the format, so that a release can read the entries of the
-// release before it.
+// are unsigned varints. The level says how the rest is decoded and applied, see internal/level.
 //
 // A batch holds operations of one node. Their sequence numbers are consecutive and start at first.
 // firstPending is the lowest sequence number whose caller still waits for a result. The deadline

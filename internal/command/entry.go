@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/codec"
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 // Batch holds operations that one node sent together.
@@ -22,6 +23,8 @@ type Batch struct {
 	Count int
 	// Ops holds the encoded operations.
 	Ops []byte
+	// Level is the level that the operations need; 0: any. It is not logged.
+	Level uint8
 }
 
 // Check validates a batch from another node. The leader calls it before it proposes the batch,
@@ -38,6 +41,9 @@ func (b *Batch) Check() error {
 		n++
 		if op.Timeout > uint64(MaxTimeout/time.Millisecond) {
 			return fmt.Errorf("%w: timeout of %d ms, maximum %v", ErrMalformed, op.Timeout, MaxTimeout)
+		}
+		if Since(op.Kind) > max(b.Level, level.First) {
+			return fmt.Errorf("%w: kind %d in a batch of level %d", ErrMalformed, op.Kind, b.Level)
 		}
 		if IsInternal(op.Map) {
 			return fmt.Errorf("%w: an operation of another node on the map %q of imdgo itself", ErrMalformed, op.Map)
@@ -89,7 +95,9 @@ type LogEntry struct {
 
 // AppendLogEntry appends the head of an entry. Call [AppendBatch] exactly batches times after it.
 func AppendLogEntry(dst []byte, timestamp, wallTime int64, decisions *Decisions, batches int) []byte {
-	dst = append(dst, Format)
+	if dst = append(dst, level.First); decisions != nil && decisions.Level != 0 {
+		dst[len(dst)-1] = decisions.Level
+	}
 	dst = binary.AppendUvarint(dst, uint64(timestamp))
 	dst = binary.AppendVarint(dst, wallTime)
 	dst = decisions.append(dst)
@@ -106,21 +114,29 @@ func AppendBatch(dst []byte, b *Batch) []byte {
 	return codec.AppendBytes(dst, b.Ops)
 }
 
-// ErrMalformed is returned if the input is truncated, has an unknown format or kind, exceeds a
-// limit, or has trailing bytes.
+// ErrMalformed is returned if the input is truncated, has an unknown kind, exceeds a limit, or
+// has trailing bytes.
 var ErrMalformed = codec.ErrMalformed
 
 // ErrImplausible is returned for an entry that would use up the time or the versions of its
 // cluster. It wraps [ErrMalformed]. No node may store such an entry.
 var ErrImplausible = fmt.Errorf("%w: implausible", ErrMalformed)
 
-// ReadLogEntry decodes the head of an entry.
+// LevelOf returns the level of an entry, 0 if the entry is empty.
+func LevelOf(entry []byte) uint8 { return (&codec.Reader{Rest: entry}).Byte("level") }
+
+// ReadLogEntry decodes the head of an entry. If a later release has written the entry, the error is
+// [level.ErrNewer].
 func ReadLogEntry(entry []byte) (LogEntry, error) {
 	c := codec.Reader{Rest: entry}
-	if f := c.Byte("format"); c.Err == nil && f != Format {
-		return LogEntry{}, fmt.Errorf("%w: format %d, this release reads format %d", ErrMalformed, f, Format)
+	l := c.Byte("level")
+	if err := level.Check(l); err != nil {
+		return LogEntry{}, err
+	} else if l < level.First {
+		c.Fail("level")
 	}
 	e := LogEntry{Timestamp: c.Int63("timestamp"), WallTime: c.Varint("wall time")}
+	e.Decisions.Level = l
 	e.Decisions.read(&c)
 	if c.Err == nil && (e.Timestamp > MaxTime || e.Decisions.FirstVersion > MaxVersion) {
 		c.Err = fmt.Errorf("%w: %v since the cluster began, first version %d", ErrImplausible,

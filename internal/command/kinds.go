@@ -1,6 +1,10 @@
 package command
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/inelpandzic/imdgo/internal/level"
+)
 
 // Kind is the type of an operation. The numbers are stored in the log: only append new ones.
 type Kind uint8
@@ -42,8 +46,19 @@ const (
 	numKinds
 )
 
-// Format is the first byte of every entry that this release writes.
-const Format = 2
+// Trial is the operation of [level.Trial]. It uses up a version.
+const Trial Kind = 127
+
+// Since returns the first level that has a kind of operation, 0 if this release does not know it.
+func Since(k Kind) uint8 {
+	switch {
+	case k < numKinds:
+		return level.First
+	case k == Trial && level.Newest == level.Trial:
+		return level.Trial
+	}
+	return 0
+}
 
 // MapType combines the key type and the value encoding of a map in one byte. It is part of the
 // replicated state. All handles of a map must have the same MapType.
@@ -175,6 +190,8 @@ const (
 	// ClockAhead means that the clock of the batch's sender is far ahead of the leader's. The batch
 	// was not logged.
 	ClockAhead
+	// OldMember means that the batch needs a higher level than the group has. It was not logged.
+	OldMember
 )
 
 // String returns the reason as text.
@@ -192,6 +209,8 @@ func (r Rejection) String() string {
 		return "too large for the smallest member"
 	case ClockAhead:
 		return "the sender's clock is ahead"
+	case OldMember:
+		return "a member has an older release"
 	}
 	return fmt.Sprintf("rejection %d", uint8(r))
 }

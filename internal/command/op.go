@@ -52,12 +52,11 @@ func (r *Ops) Next(op *Op) bool {
 func (r *Ops) Err() error { return r.c.Err }
 
 func readBody(c *codec.Reader, op *Op) {
-	switch withoutOptions := op.Kind == NoOp || op.Kind == Barrier || op.Kind == Checksum || op.Kind == Declare ||
-		op.Kind == Drop; {
-	case op.Kind >= numKinds || op.Declared && withoutOptions:
+	switch withoutMap := op.Kind == NoOp || op.Kind == Barrier || op.Kind == Checksum || op.Kind == Trial; {
+	case Since(op.Kind) == 0 || op.Declared && (withoutMap || op.Kind == Declare || op.Kind == Drop):
 		c.Fail(fmt.Sprintf("kind %d", op.Kind))
 		return
-	case op.Kind == NoOp || op.Kind == Barrier || op.Kind == Checksum:
+	case withoutMap:
 		return
 	}
 	op.Type = MapType(c.Byte("map type"))

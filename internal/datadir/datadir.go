@@ -26,6 +26,8 @@
 //     says that these files count. Then they take the places of the old ones. If the process ends
 //     meanwhile, the next process goes on with that.
 //   - Clear ends as a new incarnation begins, and removes the identity last.
+//   - The identity has the highest level of all files. An older release puts them aside, see
+//     level.go.
 package datadir
 
 import (
@@ -39,6 +41,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/level"
 	"github.com/inelpandzic/imdgo/internal/logstore"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
@@ -61,6 +64,7 @@ type Dir struct {
 	clusterName string           // empty: the default
 	replaced    []wire.ClusterID // the clusters that the node's cluster has replaced
 	rivals      []wire.ClusterID // the clusters that have replaced the node's cluster, although it has gone on
+	release     string           // of this program
 	lock        *os.File
 
 	mu          sync.Mutex // guards all below, and is held while they are written
@@ -69,6 +73,7 @@ type Dir struct {
 	used        []usedFile     // what Check expects, the directory first
 
 	keepPartitions bool // see Invalidate
+	levels
 }
 
 // Path returns the path of the directory.
@@ -88,8 +93,8 @@ func (d *Dir) identityPath() string  { return filepath.Join(d.path, "identity") 
 func (d *Dir) snapshotsPath() string { return filepath.Join(d.path, "snapshots") }
 
 // Open opens the data directory of the node with this address in the cluster with this name, and
-// locks it. If the directory does not exist, Open creates it.
-func Open(path, name, clusterName string) (*Dir, error) {
+// locks it. If the directory does not exist, Open creates it. release is that of this program.
+func Open(path, name, clusterName, release string) (*Dir, error) {
 	path, err := filepath.Abs(path) // the process may change its working directory
 	if err != nil {
 		return nil, fmt.Errorf("finding the data directory: %w", err)
@@ -101,7 +106,8 @@ func Open(path, name, clusterName string) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Dir{path: path, name: name, lock: lock}
+	d := &Dir{path: path, name: name, release: release, lock: lock}
+	d.level.Store(level.First)
 	if clusterName != wire.DefaultClusterName {
 		d.clusterName = clusterName
 	}
@@ -115,6 +121,12 @@ func Open(path, name, clusterName string) (*Dir, error) {
 func (d *Dir) Close() error { return d.lock.Close() }
 
 func (d *Dir) read() error {
+	if err := d.sortReleases(); err != nil {
+		return fmt.Errorf("separating the files of two releases: %w", err)
+	}
+	if d.Later() != nil {
+		return nil
+	}
 	id, err := readIdentity(d.identityPath())
 	if errors.Is(err, fs.ErrNotExist) {
 		return d.expectEmpty()
@@ -125,7 +137,8 @@ func (d *Dir) read() error {
 	if strings.HasPrefix(id.Name, NoPort) != strings.HasPrefix(d.name, NoPort) {
 		return fmt.Errorf("data directory %s belongs to the node %s, and this node is %s", d.path, id.Name, d.name)
 	}
-	d.born, d.keepPartitions = id.Name, id.Keeps
+	d.born, d.keepPartitions, d.raisedBy = id.Name, id.Keeps, id.Release
+	d.level.Store(uint32(id.Level))
 	if d.incarnation, d.cluster, err = id.parse(); err != nil {
 		return err
 	}
@@ -150,12 +163,17 @@ func (d *Dir) read() error {
 }
 
 // write replaces the identity on disk.
-func (d *Dir) write(cluster wire.ClusterID) error { return d.writeIdentity(cluster, false) }
+func (d *Dir) write(cluster wire.ClusterID) error { return d.store(d.describe(cluster, false)) }
 
-func (d *Dir) writeIdentity(cluster wire.ClusterID, moving bool) error {
+func (d *Dir) describe(cluster wire.ClusterID, moving bool) identity {
 	id := newIdentity(d.born, d.incarnation, cluster)
 	id.ClusterName, id.Moving, id.Keeps = d.clusterName, moving, d.keepPartitions && cluster == 0
 	id.Replaced, id.Rivals = formatClusters(d.replaced), formatClusters(d.rivals)
+	id.Level, id.Release = uint8(d.level.Load()), d.raisedBy
+	return id
+}
+
+func (d *Dir) store(id identity) error {
 	if err := id.write(d.identityPath()); err != nil {
 		return fmt.Errorf("writing to the data directory: %w", err)
 	}
@@ -197,6 +215,10 @@ func (d *Dir) Invalidate(keepPartitions bool) {
 
 func (d *Dir) begin() error {
 	d.incarnation, d.cluster, d.born, d.used, d.replaced, d.rivals = wire.NewIncarnation(), 0, d.name, nil, nil, nil
+	if !d.keepPartitions {
+		d.raisedBy = ""
+		d.level.Store(level.First)
+	}
 	if err := d.write(0); err != nil {
 		return err
 	}
@@ -226,6 +248,9 @@ func (d *Dir) Join(incarnation wire.Incarnation, cluster wire.ClusterID) error {
 
 // Clear removes everything from the directory. The incarnation must have ended.
 func (d *Dir) Clear() error {
+	if err := d.DropLater(); err != nil {
+		return err
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.keepPartitions = false

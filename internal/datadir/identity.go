@@ -8,16 +8,18 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/inelpandzic/imdgo/internal/level"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
-// identityFormat is the format that this release writes, and the newest that it reads.
-const identityFormat = 1
-
 // identity is the content of the file "identity". If it names no cluster, nothing else in
 // the directory counts, apart from the files that Keeps names.
+//
+// Every release must be able to check the file of a later one. So a new field stays out of the
+// checksum, and no field changes its type.
 type identity struct {
-	Format      int      `json:"format"`
+	Level       uint8    `json:"level"`             // the highest level of anything in the directory
+	Release     string   `json:"release,omitempty"` // that has raised Level
 	Name        string   `json:"name"`
 	Incarnation string   `json:"incarnation"`
 	Cluster     string   `json:"cluster,omitempty"`     // empty: none yet, or none any more
@@ -31,7 +33,7 @@ type identity struct {
 }
 
 func newIdentity(name string, incarnation wire.Incarnation, cluster wire.ClusterID) identity {
-	id := identity{Format: identityFormat, Name: name, Incarnation: incarnation.String()}
+	id := identity{Level: level.First, Name: name, Incarnation: incarnation.String()}
 	if cluster != 0 {
 		id.Cluster = cluster.String()
 	}
@@ -41,12 +43,15 @@ func newIdentity(name string, incarnation wire.Incarnation, cluster wire.Cluster
 // sum returns the checksum. Without it, a damaged byte could hide the cluster, and the node
 // would take the directory for unused and empty it.
 func (id identity) sum() string {
-	text := fmt.Sprintf("%d %q %q %q", id.Format, id.Name, id.Incarnation, id.Cluster)
+	text := fmt.Sprintf("%d %q %q %q", id.Level, id.Name, id.Incarnation, id.Cluster)
 	if id.ClusterName != "" {
 		text += fmt.Sprintf(" %q", id.ClusterName)
 	}
 	if len(id.Replaced) > 0 || len(id.Rivals) > 0 || id.Moving {
 		text += fmt.Sprintf(" %q %q %v", id.Replaced, id.Rivals, id.Moving)
+	}
+	if id.Release != "" {
+		text += fmt.Sprintf(" release %q", id.Release)
 	}
 	if id.Keeps {
 		text += " keeps"
@@ -56,8 +61,8 @@ func (id identity) sum() string {
 
 // parse returns the numbers that the text stands for.
 func (id identity) parse() (incarnation wire.Incarnation, cluster wire.ClusterID, err error) {
-	if id.Format != identityFormat {
-		return 0, 0, fmt.Errorf("format %d, this release reads %d", id.Format, identityFormat)
+	if id.Level < level.First {
+		return 0, 0, fmt.Errorf("level %d, and the first release has level %d", id.Level, level.First)
 	}
 	if incarnation, err = wire.ParseIncarnation(id.Incarnation); err != nil {
 		return 0, 0, err

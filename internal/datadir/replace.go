@@ -59,7 +59,7 @@ func (d *Dir) Replace(incarnation wire.Incarnation, cluster wire.ClusterID, repl
 		return errors.Join(fmt.Errorf("writing to %s: %w", next, err), os.RemoveAll(next))
 	}
 	d.incarnation, d.cluster, d.replaced, d.rivals, d.born, d.used = incarnation, cluster, replaced, nil, d.name, nil
-	if err = d.writeIdentity(cluster, true); err == nil {
+	if err = d.store(d.describe(cluster, true)); err == nil {
 		err = d.finishReplace()
 	}
 	if err != nil { // perhaps the new identity is on disk

@@ -30,12 +30,12 @@ func TestReplaceSurvivesCrash(t *testing.T) {
 		"before any file has moved": {func(d *Dir) error {
 			err := errors.Join(os.Mkdir(d.nextPath(), 0o700), writeNext(d.nextPath()))
 			d.incarnation, d.replaced = 7, []wire.ClusterID{1}
-			return errors.Join(err, d.writeIdentity(2, true))
+			return errors.Join(err, d.store(d.describe(2, true)))
 		}, next},
 		"after the log has moved": {func(d *Dir) error {
 			err := errors.Join(os.Mkdir(d.nextPath(), 0o700), writeNext(d.nextPath()))
 			d.incarnation, d.replaced = 7, []wire.ClusterID{1}
-			return errors.Join(err, d.writeIdentity(2, true), os.Rename(LogPathIn(d.nextPath()), d.LogPath()))
+			return errors.Join(err, d.store(d.describe(2, true)), os.Rename(LogPathIn(d.nextPath()), d.LogPath()))
 		}, next},
 		"never": {func(d *Dir) error { return d.Replace(7, 2, []wire.ClusterID{1}, writeNext) }, next},
 	} {

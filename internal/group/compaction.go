@@ -70,12 +70,14 @@ func (r *Replica) trimLog() {
 		}
 		if r.files != nil {
 			r.trimDisk()
-			wait.Pause(r.ctx, trimPause)
+			if wait.Pause(r.ctx, trimPause); r.hasOldSnapshot() {
+				wait.Notify(r.compaction.full)
+			}
 			continue
 		}
 		// A batch may need room although the log keeps its limit: the transfer of the state takes
 		// the room, and has to end.
-		if r.log.Bytes() <= r.Budget().LogLimit && !r.compaction.forState.Load() &&
+		if r.log.Bytes() <= r.Budget().LogLimit && !r.compaction.forState.Load() && !r.hasOldSnapshot() &&
 			r.room() >= r.compaction.awaited.Load() {
 			continue
 		}
@@ -168,7 +170,7 @@ func (r *Replica) viewAhead() (snapshot.View, error) {
 func (r *Replica) trimDisk() {
 	newest := r.files.Newest()
 	enough := max(r.Budget().LogLimit, newest.Size)
-	if r.disk.BytesAfter(newest.Index) <= enough && !r.compaction.forState.Load() {
+	if r.disk.BytesAfter(newest.Index) <= enough && !r.compaction.forState.Load() && !r.hasOldSnapshot() {
 		return
 	}
 	keep := newest.Index

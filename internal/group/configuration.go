@@ -86,7 +86,7 @@ func (r *Replica) refuseVote(message any) (raft.RPCResponse, bool) {
 	if !r.suspended() {
 		return raft.RPCResponse{}, false
 	}
-	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
+	header := raft.RPCHeader{ProtocolVersion: raftrpc.ProtocolVersion}
 	switch message.(type) {
 	case *raft.RequestVoteRequest:
 		return raft.RPCResponse{Response: &raft.RequestVoteResponse{RPCHeader: header, Term: r.currentTerm()}}, true

@@ -29,7 +29,7 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 	}
 	m.show(log.Index)
 	m.broken = true // also after a panic
-	began := time.Now()
+	began, level := time.Now(), m.state.Level()
 	err := m.state.Apply(log.Index, log.Data)
 	m.measure.Applies.Add(time.Since(began), 1)
 	if err != nil {
@@ -37,6 +37,9 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 		return nil
 	}
 	m.broken = false
+	if m.state.Level() != level {
+		m.levelChanged(log.Index, level)
+	}
 	fault.At("entry applied", m.clock.Source)
 	m.at.index, m.at.term, m.tooOld = log.Index, log.Term, false
 	m.complete.Store(log.Index)
@@ -174,6 +177,7 @@ func (m *stateMachine) adopt(s *incoming) (last uint64) {
 	last = s.builder.Account().Index
 	m.show(last)
 	m.state.Adopt(s.builder)
+	m.levels.since.Store(m.state.Clock())
 	m.complete.Store(last)
 	m.at = s.at
 	m.incoming = nil

@@ -137,6 +137,9 @@ const maxMissing = 8
 // everything apart from the latest entries. It waits for nothing: if another voter has died, the
 // change would never be committed.
 func (r *Replica) Feed(node raft.Server) (ready bool) {
+	if r.followLevel(); !r.IsLevelSettled() {
+		return false
+	}
 	if !slices.ContainsFunc(r.Servers(), func(s raft.Server) bool { return s.ID == node.ID }) {
 		r.unanswered.run(func() { _ = r.AddNonvoter(node) }) // if that fails, the next call tries again
 		return false

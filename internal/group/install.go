@@ -8,9 +8,11 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/fault"
 	"github.com/inelpandzic/imdgo/internal/measure"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raftrpc"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -60,6 +62,10 @@ func (in *incoming) record(b []byte) error {
 	declared := int64(0)
 	if !in.begun {
 		declared, _ = in.Payload() // without the first chunk, which has arrived
+		in.builder.SetLevel(in.Level())
+		if err := in.fsm.expectLevel(in.Level()); err != nil {
+			return err
+		}
 	}
 	if err := in.builder.Record(b); err != nil {
 		return err
@@ -190,7 +196,7 @@ func (m *stateMachine) dropIfNeeded(minimum int64) {
 // the entry, this node asks it to trim its log, see [Replica.SendState]. Until then the leader is
 // told to pause before it tries again.
 func (m *stateMachine) refuse(message any) (raft.RPCResponse, bool) {
-	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
+	header := raft.RPCHeader{ProtocolVersion: raftrpc.ProtocolVersion}
 	switch q := message.(type) {
 	case *raft.RequestVoteRequest:
 		fault.At("vote requested", m.clock.Source)
@@ -280,9 +286,10 @@ func (m *stateMachine) needsState() (end Place, needs bool) {
 // append, which had passed the check of refuse before.
 type frozenLog struct {
 	logStore
-	fsm      *stateMachine
-	disk     *measure.Stopwatch
-	retained func() (first uint64, lags bool) // see [Replica.retained]; nil: the log is on disk
+	fsm       *stateMachine
+	disk      *measure.Stopwatch
+	retained  func() (first uint64, lags bool) // see [Replica.retained]; nil: the log is on disk
+	withholds func(*raft.Log) bool             // see [Replica.withholds]
 }
 
 // IsMonotonic implements raft.MonotonicLogStore.
@@ -304,7 +311,10 @@ func (l frozenLog) GetLog(index uint64, log *raft.Log) (err error) {
 		}
 	}()
 	defer panics.Return(l.fsm.fail, &err)
-	return l.logStore.GetLog(index, log)
+	if err = l.logStore.GetLog(index, log); err == nil && l.withholds(log) {
+		return raft.ErrLogNotFound
+	}
+	return err
 }
 
 // StoreLog implements raft.LogStore.
@@ -315,6 +325,14 @@ func (l frozenLog) StoreLogs(logs []*raft.Log) (err error) {
 	defer panics.Return(l.fsm.fail, &err)
 	if l.fsm.dropped.Load() {
 		return errNoState
+	}
+	for _, entry := range logs {
+		if entry.Type != raft.LogCommand {
+			continue
+		}
+		if err := l.fsm.expectLevel(command.LevelOf(entry.Data)); err != nil {
+			return err
+		}
 	}
 	if l.fsm.durable {
 		l.disk.Start()

@@ -30,6 +30,7 @@ type installation struct {
 
 func newInstallation(t *testing.T, budget int64) *installation {
 	r := &stateMachine{fsmConfig: fsmConfig{
+		expectLevel:  new(Group).expectLevel,
 		measure:      new(measure.Node),
 		state:        fsm.New(nil),
 		clock:        clock.New(clock.System{}),
@@ -44,7 +45,7 @@ func newInstallation(t *testing.T, budget int64) *installation {
 		maxState:     func() int64 { return 1 << 40 },
 		logger:       hclog.NewNullLogger(),
 	}}
-	b := &installation{t, r, frozenLog{logStore: r.log, fsm: r}}
+	b := &installation{t, r, frozenLog{logStore: r.log, fsm: r, withholds: func(*raft.Log) bool { return false }}}
 	for i := range uint64(10) {
 		if err := b.raft.StoreLog(entryAt(i + 1)); err != nil {
 			t.Fatal(err)
@@ -104,7 +105,7 @@ func (b *installation) receiveHalf() snapshot.Builder {
 
 // receivedStore is a store with a received state.
 type receivedStore struct {
-	raft.SnapshotStore
+	snapshotStore
 	in snapshot.Builder
 }
 

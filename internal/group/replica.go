@@ -75,13 +75,14 @@ func (g *Group) newReplica(id *Identity, hub *link.Hub, files string) *Replica {
 	r.fsm = &stateMachine{fsmConfig: fsmConfig{state: g.State, clock: g.Clock, show: g.showIn(id), failed: r.fail,
 		restored: g.restored, durable: files != "", sharesClock: g.cfg.Home != nil,
 		ctx: r.ctx, term: r.currentTerm, reconfigured: r.rpc.Commits.NotifyConfiguration,
-		budget: g.Budget, measure: g.cfg.Measure, logger: g.cfg.Log,
+		trim: r.trim, expectLevel: g.expectLevel, budget: g.Budget, measure: g.cfg.Measure, logger: g.cfg.Log,
 		maxState: func() int64 {
 			if !r.started.Load() {
 				return math.MaxInt64 - maxFurther // the node's own state, from its disk: the budget may be lower since
 			}
 			return g.maxState()
 		}}}
+	r.fsm.levels.since.Store(g.State.Clock())
 	return r
 }
 
@@ -123,7 +124,7 @@ func (r *Replica) startRaft(hasState bool) (err error) {
 			panic(p)
 		}
 	}()
-	log := frozenLog{logStore: r.log, fsm: r.fsm, disk: &r.group.Disk}
+	log := frozenLog{logStore: r.log, fsm: r.fsm, disk: &r.group.Disk, withholds: r.withholds}
 	if r.disk == nil {
 		log.retained = r.retained
 	}
@@ -138,6 +139,7 @@ func (r *Replica) startRaft(hasState bool) (err error) {
 // because it would count entries. See compaction.go.
 func (r *Replica) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()
+	c.ProtocolVersion = raftrpc.ProtocolVersion
 	c.LocalID = r.ServerID()
 	c.Logger = r.raftLog
 	c.MaxAppendEntries = 64
@@ -178,7 +180,8 @@ func (r *Replica) Run(m Membership) {
 		CatchUp:       r.catchUp,
 		Opened:        g.sender.LeaderChanged,
 		Leads:         r.IsLeader,
-		Begin:         func(ctx context.Context) { m.BeginLeadership(ctx); r.fsm.current.Store(true) },
+		Begin:         func(ctx context.Context) { r.beginLeadership(ctx, m) },
+		Level:         r.NextLevel,
 		AwaitMemory:   g.cfg.AwaitMemory,
 		Reserve:       r.reserve,
 		Gather:        g.Writes.Gather,
@@ -198,6 +201,12 @@ func (r *Replica) Run(m Membership) {
 	if r.disk != nil && r.IsHome() {
 		r.tasks.Go(r.watchDir)
 	}
+}
+
+func (r *Replica) beginLeadership(ctx context.Context, m Membership) {
+	r.fsm.levels.proposed.Store(0) // a level from an earlier leadership is out of date
+	m.BeginLeadership(ctx)
+	r.fsm.current.Store(true)
 }
 
 // watch follows Raft, and runs the leader's tasks while this node leads.
@@ -243,6 +252,7 @@ func (r *Replica) watch(m Membership) {
 			if b := reads.Next(r.follows()); len(b) > 0 {
 				r.unanswered.run(func() { r.reportReads(m, b) })
 			}
+			r.followLevel()
 			report.Reset(reads.Pause)
 		}
 	}

@@ -39,6 +39,7 @@ type stateMachine struct {
 	asked   atomic.Pointer[answer] // of the leader that was asked; nil: none was
 	current atomic.Bool            // a newer stamp has been applied since, or this node leads
 
+	levels   levels
 	arrival  arrival
 	complete atomic.Uint64 // the last entry of the state machine that has been applied as a whole
 }
@@ -49,14 +50,16 @@ type fsmConfig struct {
 	clock        *clock.Clock
 	log          logStore
 	store        snapshotStore
-	durable      bool            // the state is written to disk
-	sharesClock  bool            // the clock is that of the home group
-	ctx          context.Context // of the replica
-	term         func() uint64   // Raft's term
-	show         func(uint64)    // called before readers can see the effects of the entry at an index
-	failed       func(error)     // called once if an entry cannot be applied
-	restored     func()          // called when a received state has replaced the old one
-	reconfigured func()          // called when a configuration is committed
+	durable      bool              // the state is written to disk
+	sharesClock  bool              // the clock is that of the home group
+	ctx          context.Context   // of the replica
+	term         func() uint64     // Raft's term
+	show         func(uint64)      // called before readers can see the effects of the entry at an index
+	failed       func(error)       // called once if an entry cannot be applied
+	restored     func()            // called when a received state has replaced the old one
+	reconfigured func()            // called when a configuration is committed
+	trim         func()            // see [Replica.trim]
+	expectLevel  func(uint8) error // see [Group.expectLevel]
 	budget       func() Budget
 	maxState     func() int64 // the size of the largest state that may arrive
 	measure      *measure.Node

@@ -29,6 +29,7 @@ type snapshotStore interface {
 	raft.SnapshotStore
 	// Received returns the state that Raft wants to restore. It has been built already.
 	Received() (snapshot.Builder, bool)
+	Newest() raft.SnapshotMeta
 }
 
 // storage has the log, the votes and the snapshots of a replica.

@@ -282,7 +282,7 @@ var (
 func TestErrorsNameThePackage(t *testing.T) {
 	all := []error{imdgo.ErrNotFound, imdgo.ErrClosed, imdgo.ErrNoLeader, imdgo.ErrTimeout, imdgo.ErrUnknownOutcome,
 		imdgo.ErrTooLarge,
-		imdgo.ErrFull, imdgo.ErrMapMismatch, imdgo.ErrRemoved, imdgo.ErrStale, imdgo.ErrInvalid}
+		imdgo.ErrFull, imdgo.ErrMapMismatch, imdgo.ErrRemoved, imdgo.ErrStale, imdgo.ErrInvalid, imdgo.ErrOldMember}
 	texts := make(map[string]bool)
 	for _, err := range all {
 		text := err.Error()

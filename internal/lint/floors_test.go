@@ -55,6 +55,7 @@ var floors = map[string]int{
 	"fsm":              1,
 	"internal/link":    1,
 	"internal/datadir": 1,
+	"internal/golden":  1,
 
 	"internal/subprocess": 0,
 	"internal/transcript": 0,
@@ -64,6 +65,7 @@ var floors = map[string]int{
 	"internal/clock":     0,
 	"internal/codec":     -1, // the fields of all hand-written formats
 	"internal/command":   0,
+	"internal/level":     -1, // all formats have it
 	"internal/history":   0,
 	"internal/journal":   0,
 	"internal/fault":     -1, // every package may have points at which the harness breaks it
@@ -192,7 +194,8 @@ func isTestOnly(importPath string) bool {
 }
 
 // testHelpers are the packages that only tests import.
-var testHelpers = []string{"imdgotest", "internal/link/linktest", "internal/testproxy", "internal/transcript"}
+var testHelpers = []string{"imdgotest", "internal/link/linktest", "internal/testproxy", "internal/transcript",
+	"internal/golden"}
 
 // TestProgramsContainNoTestPackages checks that only test helpers import test packages. Programs
 // that use imdgo contain the package testing nevertheless, because hashicorp/raft imports it. The

@@ -59,6 +59,7 @@ func (n *Node) goOn(m *cluster.Member) (next *cluster.Member, err error) {
 	n.start.time.Store(0)
 	begins := m.Next()
 	id := begins.Identity
+	n.home.State.Lower(begins.Level)
 	n.cfg.Logger.Warn("this node goes on without the missing voters, as another cluster", "event", "recovered",
 		"former", former, "cluster", id.Cluster())
 	fault.At("cluster ended", n.cfg.Clock)

@@ -219,6 +219,9 @@ func (p *Partitions) ask(ctx context.Context, node string, l group.Lookup, quest
 		if r.Err != nil { // the answer had no room for the rest
 			return append(open, some[n:]...)
 		}
+		if code > found { // of a later release, so the rest cannot be read
+			return append(open, some[n:]...)
+		}
 		whole := false
 		if code != refused {
 			whole, err = p.take(&r, code, &questions[i], &values[i])

@@ -84,6 +84,9 @@ type Config struct {
 	// FirstVersion returns a lower bound for the versions of a new cluster, 0 if there are
 	// versions.
 	FirstVersion func() uint64
+	// Level returns the level of the next log entry, and whether the state has another one. Nil:
+	// the first level.
+	Level func() (level uint8, changes bool)
 	// Gather waits for callers on this node that are about to return. It reports whether it
 	// waited.
 	Gather func() bool
@@ -186,8 +189,13 @@ func (l *leadership) step(ctx context.Context) bool {
 	if l.cfg.AwaitMemory != nil {
 		l.cfg.AwaitMemory(ctx, size(batch), func() int { return keys(batch) })
 	}
+	changesLevel := false
+	if l.cfg.Level != nil {
+		l.decided.Level, changesLevel = l.cfg.Level()
+		batch = refuseAbove(batch, l.decided.Level)
+	}
 	l.decide(batch)
-	if len(batch) == 0 && !l.decided.Any() && !l.needsTimestamp() {
+	if len(batch) == 0 && !l.decided.Any() && !changesLevel && !l.needsTimestamp() {
 		l.idle(ctx)
 		return true
 	}

@@ -1,6 +1,8 @@
 package proposer
 
 import (
+	"slices"
+
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -97,6 +99,16 @@ func refuseAll(queue []submission, why command.Rejection) {
 	for _, s := range queue {
 		s.refuse(why)
 	}
+}
+
+// refuseAbove refuses the submissions that need a higher level, and returns the others.
+func refuseAbove(batch []submission, level uint8) []submission {
+	return slices.DeleteFunc(batch, func(s submission) bool {
+		if s.part.Level > level {
+			s.refuse(command.OldMember)
+		}
+		return s.part.Level > level
+	})
 }
 
 // RequestTimestamp has the proposer stamp a batch soon, for a node that has just got its state.

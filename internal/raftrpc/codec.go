@@ -141,7 +141,7 @@ func decode(kind link.Kind, sender raft.RPCHeader, b []byte,
 	case kindState:
 		message = &raft.InstallSnapshotRequest{
 			RPCHeader:          sender,
-			SnapshotVersion:    raft.SnapshotVersionMax,
+			SnapshotVersion:    1, // whatever the library can do, see ProtocolVersion
 			Term:               term,
 			LastLogIndex:       d.Uint64("last index"),
 			LastLogTerm:        d.Uint64("last term"),

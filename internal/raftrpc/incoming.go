@@ -31,6 +31,10 @@ const (
 	storePause = 2 * time.Millisecond
 )
 
+// ProtocolVersion is the version of Raft's protocol. It must not follow the library, because the
+// nodes of a cluster can have different releases of it.
+const ProtocolVersion raft.ProtocolVersion = 3
+
 // Serve begins to take messages from other nodes.
 func (t *Transport) Serve() {
 	for kind := kindAppend; kind <= kindState; kind++ {
@@ -106,7 +110,7 @@ func (t *Transport) admits(cluster wire.ClusterID, q *link.Incoming, mayWait boo
 func (t *Transport) take(q *link.Incoming, body []byte, mayWait bool) (wait bool, err error) {
 	sender := []byte(wire.Address(q.Addr, q.From))
 	cluster, message, err := decode(q.Kind, raft.RPCHeader{
-		ProtocolVersion: raft.ProtocolVersionMax,
+		ProtocolVersion: ProtocolVersion,
 		ID:              sender,
 		Addr:            sender,
 	}, body, q.Size)

@@ -400,7 +400,7 @@ func (t *Transport) TimeoutNow(_ raft.ServerID, target raft.ServerAddress, _ *ra
 // candidate does not exist, and has no log, so it gets no vote.
 func (t *Transport) StepDown(ctx context.Context) error {
 	response, err := t.exchange(ctx, &raft.RequestVoteRequest{
-		RPCHeader:          raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, Addr: []byte("none")},
+		RPCHeader:          raft.RPCHeader{ProtocolVersion: ProtocolVersion, Addr: []byte("none")},
 		Term:               t.cfg.Term() + 1,
 		LeadershipTransfer: true,
 	}, nil)
@@ -412,7 +412,7 @@ func (t *Transport) StepDown(ctx context.Context) error {
 func (t *Transport) Campaign(ctx context.Context) error {
 	self := []byte(t.cfg.Self)
 	response, err := t.exchange(ctx, &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
-		ProtocolVersion: raft.ProtocolVersionMax,
+		ProtocolVersion: ProtocolVersion,
 		ID:              self,
 		Addr:            self,
 	}}, nil)

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 // The maxima of a valid message. Raft stays far below all of them.
@@ -69,6 +70,10 @@ func validateEntries(q *raft.AppendEntriesRequest) error {
 			// If the entry reached the log, no later leader could write any more.
 			if _, err := command.ReadLogEntry(e.Data); errors.Is(err, command.ErrImplausible) {
 				return fmt.Errorf("%w: entry %d: %w", errImplausible, e.Index, err)
+			} else if errors.Is(err, level.ErrNewer) {
+				// With the entry in its log, this node would stop at each start. The leader lowers
+				// the level when it has this node's report, and then sends the state.
+				return fmt.Errorf("entry %d: %w", e.Index, err)
 			}
 		case raft.LogConfiguration:
 			if err := validateConfiguration(e.Data); err != nil {

@@ -19,6 +19,7 @@ type Report struct {
 // Standing describes a node as a member of the home group.
 type Standing struct {
 	Release  string   // of imdgo
+	Level    uint8    // the highest level that the node reads
 	Zone     string   // the user's WithZone
 	Durable  bool     // the node has a data directory
 	Budget   int64    // the memory for entries of replicated maps, in bytes

@@ -1,6 +1,7 @@
 package roster
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -21,6 +22,7 @@ type Row struct {
 	Apart   bool          // the member has a bad link to another one, which counts as slow for that
 	Silent  time.Duration // how long this leader and the former ones have watched the member be silent
 	Index   uint64        // the last log entry that the member has confirmed
+	Level   uint8         // the highest level that the member reads; 0: not known
 	Zone    string        // "": not known
 	Durable bool          // the member has a data directory
 	Figures Figures       // without the maps; zero if the member does not answer
@@ -46,6 +48,7 @@ func (r *Row) IsMissing() bool { return r.Error != "" && r.Silent >= maxQuiet }
 // take writes the member's own words into its row. figures may be nil.
 func (r *Row) take(s Standing, figures *Figures) {
 	r.Version, r.Zone, r.Durable, r.BudgetBytes = s.Release, s.Zone, s.Durable, max(s.Budget, 0)
+	r.Level = s.Level
 	if figures != nil {
 		r.Figures, r.AccountedBytes = *figures, figures.Accounted
 		r.Figures.Maps = nil
@@ -130,4 +133,16 @@ func (t *Table) WithoutDataDir() (without []string) {
 	}
 	slices.Sort(without)
 	return without
+}
+
+// WhoLacks says why the cluster does not have a level, for the text of an error.
+func (t *Table) WhoLacks(level uint8) string {
+	for _, r := range t.Rows {
+		if r.Level > 0 && r.Level < level {
+			return fmt.Sprintf("%s has imdgo %s, which cannot do this; the function works when %[1]s has been updated",
+				r.Address, r.Version)
+		}
+	}
+	return "the function works as soon as all members have answered the leader, and none of them has had an older " +
+		"release for a minute"
 }

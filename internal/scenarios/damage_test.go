@@ -107,8 +107,8 @@ func TestNewWithDamagedDataDirectory(t *testing.T) {
 		{"identity is garbage", change("identity", garbage), "identity"},
 		{"identity is empty", change("identity", none), "identity"},
 		{"identity is missing", remove("identity"), "identity"},
-		{"identity of another format", change("identity", func(b []byte) []byte {
-			return []byte(strings.Replace(string(b), `"format": 1`, `"format": 2`, 1))
+		{"identity of a development version", change("identity", func(b []byte) []byte {
+			return []byte(strings.Replace(string(b), `"level": 3`, `"format": 1`, 1))
 		}), "identity"},
 		{"identity of another node", change("identity", func(b []byte) []byte {
 			return fixChecksum([]byte(strings.Replace(string(b), "local:6701", "other:6701", 1)))
@@ -306,13 +306,13 @@ func TestNewClusterFormsAfterAMajorityLostItsDirectories(t *testing.T) {
 // fixChecksum gives a changed identity file a correct checksum.
 func fixChecksum(b []byte) []byte {
 	var id struct {
-		Format                               int
+		Level                                int
 		Name, Incarnation, Cluster, Checksum string
 	}
 	if err := json.Unmarshal(b, &id); err != nil {
 		panic(err)
 	}
-	text := fmt.Sprintf("%d %q %q %q", id.Format, id.Name, id.Incarnation, id.Cluster)
+	text := fmt.Sprintf("%d %q %q %q", id.Level, id.Name, id.Incarnation, id.Cluster)
 	sum := fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(text)))
 	return []byte(strings.Replace(string(b), id.Checksum, sum, 1))
 }

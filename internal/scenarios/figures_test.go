@@ -79,7 +79,7 @@ func TestFirstPartitionedMapRaisesNoAlarm(t *testing.T) {
 func TestNodeWithTheSmallestBudgetJoinsAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(imdgo.MinMemory),
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(1<<20),
 			imdgo.WithDeadMemberTimeout(5*time.Second)))
 		ok(t, partitioned[string](t, c.Node("n1").Cache, "catalog").Set(ctx, "k", "x"))
 		time.Sleep(viewAge)

@@ -24,6 +24,7 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/cluster"
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/level"
 	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/wire"
 	"github.com/inelpandzic/imdgo/snapshot"
@@ -189,9 +190,9 @@ func (f *faulty) message(kind link.Kind) []byte {
 		return append(head, numbers(f.near(f.known.Last), f.near(f.known.Term), 1)[:8*(6-int(kind))]...)
 	case 16: // operations
 		b, _ := msgpack.Marshal(f.operation())
-		frame := []byte{0x96}
+		frame := []byte{0x97}
 		origin, base := f.near(uint64(f.self)), f.near(uint64(f.known.Time))
-		for _, n := range []uint64{origin, f.number() % 5, 1 + f.number()%100, base, 1} {
+		for _, n := range []uint64{origin, f.number() % 5, 1 + f.number()%100, base, 1, f.number() % 5} {
 			frame = append(append(frame, 0xcf), numbers(n)...)
 		}
 		return append(binary.BigEndian.AppendUint32(append(frame, 0xc6), uint32(len(b))), b...)
@@ -245,7 +246,7 @@ func (f *faulty) sendState(addr string, entries, size int) error {
 	}
 	content, to := io.Pipe()
 	go func() {
-		w, err := snapshot.NewWriter(to, payload)
+		w, err := snapshot.NewWriter(to, level.First, payload)
 		for i, r := range records {
 			if err == nil && i > 1 {
 				err = w.Record(r, value)

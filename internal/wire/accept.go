@@ -101,7 +101,11 @@ func (p *Port) acceptHandshake(c *conn) (g Greeting, ok bool) {
 	if rejection != Admitted {
 		p.cfg.Logger.Debug("connection rejected", "from", c.RemoteAddr(), "purpose", pre.purpose, "reason", rejection)
 	}
-	b := reply{version: g.Version, rejection: rejection, incarnation: g.Self}.encode()
+	b := reply{g.Version, rejection, g.Self, lowestVersion, highestVersion}.encode()
+	if rejection == WrongVersion && pre.name == p.cfg.ClusterName {
+		host := hostOf(c.RemoteAddr().String())
+		p.incompatible.add(host, versionError(host, pre.lowest, pre.highest))
+	}
 	if rejection == WrongName {
 		p.foreign.rejected(c.RemoteAddr(), pre.name)
 		b = append(b, padName(p.cfg.ClusterName)...)

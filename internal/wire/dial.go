@@ -74,6 +74,9 @@ func (p *Port) greet(ctx context.Context, c *conn, addr string, g *Greeting) err
 		return err
 	}
 	p.foreign.answered(addr, c.RemoteAddr(), name)
+	if r.rejection == WrongVersion {
+		p.incompatible.add(addr, versionError(addr, r.lowest, r.highest))
+	}
 	if r.rejection != Admitted {
 		return &RejectedError{Addr: addr, Reason: r.rejection, cluster: name}
 	}

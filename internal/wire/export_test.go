@@ -25,5 +25,5 @@ func EncodePreamble(lowest, highest uint8, purpose Purpose, origin Incarnation, 
 
 // EncodeReply returns a reply.
 func EncodeReply(version uint8, r Rejection, i Incarnation) []byte {
-	return reply{version, r, i}.encode()
+	return reply{version, r, i, lowestVersion, highestVersion}.encode()
 }

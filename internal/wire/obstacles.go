@@ -43,6 +43,8 @@ func (p *Port) noteHandshake(addr string, err error) {
 		text = fmt.Sprintf("and this node refuse each other: %v; check %s on both", err, p.cfg.TLS.option())
 	case errors.Is(err, ErrProtocol):
 		text = "belongs to another program: give each program an address of its own, and check WithMembers"
+	case errors.As(err, &rejected) && rejected.Reason == WrongVersion:
+		text = "has no protocol version in common with this node: give all nodes the same major version of imdgo"
 	case errors.As(err, &rejected) && rejected.Reason == WrongName:
 		text = fmt.Sprintf("belongs to the cluster %q, and this node to %q: give each service addresses of its own, "+
 			"or correct WithMembers or WithClusterName", rejected.cluster, p.foreign.own)

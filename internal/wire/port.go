@@ -13,15 +13,16 @@ import (
 // Port is the TCP port of a node. It accepts, checks and distributes inbound connections, and it
 // dials other nodes. Close closes all of its connections.
 type Port struct {
-	cfg     Config
-	ctx     context.Context // ends when Close begins
-	stop    context.CancelFunc
-	pending *pending
-	foreign *foreign
-	refused *refused
-	blocked obstacles
-	counts  counts
-	running panics.Group // the accept loop and the goroutine of each inbound connection, which also runs Serve
+	cfg          Config
+	ctx          context.Context // ends when Close begins
+	stop         context.CancelFunc
+	pending      *pending
+	foreign      *foreign
+	refused      *refused // by TLS
+	incompatible *refused // because of the protocol version
+	blocked      obstacles
+	counts       counts
+	running      panics.Group // the accept loop and the goroutine of each inbound connection, which also runs Serve
 
 	// guards the fields below; do not close connections or call functions of Config while you hold
 	// it
@@ -38,6 +39,7 @@ func Open(cfg Config) *Port {
 	p.pending = newPending(p.cfg.MaxHandshakes)
 	p.foreign = newForeign(p.cfg.ClusterName, p.cfg.Logger)
 	p.refused = newRefused(p.cfg.TLS, p.cfg.Logger)
+	p.incompatible = newIncompatible(p.cfg.Logger)
 	p.blocked.at = make(map[string]obstacle)
 	p.running.Fail = cfg.Fail
 	p.ctx, p.stop = context.WithCancel(context.Background())

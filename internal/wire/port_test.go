@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/level"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -23,10 +24,12 @@ func TestBothNodesKnowTheGreeting(t *testing.T) {
 	dialer := openDialer(t, wire.Config{})
 	for _, purpose := range []wire.Purpose{wire.Session, wire.Transfer} {
 		c, g, err := dialer.Dial(testContext(t), addr, purpose, bob)
-		if want := (wire.Greeting{Purpose: purpose, Version: 1, Peer: alice, Self: bob}); err != nil || g != want {
+		want := wire.Greeting{Purpose: purpose, Version: level.Newest, Peer: alice, Self: bob}
+		if err != nil || g != want {
 			t.Fatalf("the dialing node got %+v, %v, want %+v", g, err, want)
 		}
-		if g, want := <-got, (wire.Greeting{Purpose: purpose, Version: 1, Peer: bob, Self: alice}); g != want {
+		want.Peer, want.Self = bob, alice
+		if g := <-got; g != want {
 			t.Errorf("the other node got %+v, want %+v", g, want)
 		}
 		wantEcho(t, c)
@@ -66,7 +69,7 @@ func TestConnectionLimitFreedByClose(t *testing.T) {
 }
 
 func TestDialReturnsErrProtocolForOtherServers(t *testing.T) {
-	damaged := wire.EncodeReply(1, wire.Admitted, alice)
+	damaged := wire.EncodeReply(level.Newest, wire.Admitted, alice)
 	damaged[10]++
 	for name, reply := range map[string][]byte{
 		"http":          []byte("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"),

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 // All numbers are big endian. The dialing node sends a preamble:
@@ -25,7 +27,8 @@ import (
 //	 0  magic        4  "imd" f5
 //	 4  version      1  the version of the connection: the highest that both nodes speak
 //	 5  rejection    1  0: admitted
-//	 6  reserved     2  written as 0, ignored by the reader
+//	 6  lowest       1  the lowest protocol version that the acceptor speaks
+//	 7  highest      1  the highest one
 //	 8  incarnation  8  current Incarnation of the acceptor
 //	16  checksum     4  CRC32C of bytes 0 to 15
 //
@@ -42,11 +45,11 @@ const (
 	replySize    = 20
 )
 
-// The protocol versions that this release speaks. To change the protocol, raise highestVersion, and
-// use the new form only on connections of that version.
+// The protocol versions that this release speaks. They are levels. A new form of a message may only
+// be used on connections of its level, whatever level the cluster has.
 const (
-	lowestVersion  = 1
-	highestVersion = 1
+	lowestVersion  = level.First
+	highestVersion = level.Newest
 )
 
 // The first message of a client that uses TLS begins with a header: one byte with the type, two
@@ -147,15 +150,16 @@ func common(lowest, highest uint8) (version uint8, ok bool) {
 
 // reply is the response to a preamble.
 type reply struct {
-	version     uint8
-	rejection   Rejection
-	incarnation Incarnation
+	version         uint8
+	rejection       Rejection
+	incarnation     Incarnation
+	lowest, highest uint8
 }
 
 func (r reply) encode() []byte {
 	b := make([]byte, replySize)
 	copy(b, replyMagic)
-	b[4], b[5] = r.version, byte(r.rejection)
+	b[4], b[5], b[6], b[7] = r.version, byte(r.rejection), r.lowest, r.highest
 	binary.BigEndian.PutUint64(b[8:], uint64(r.incarnation))
 	return addChecksum(b)
 }
@@ -172,6 +176,8 @@ func readReply(r io.Reader) (reply, error) {
 		version:     b[4],
 		rejection:   Rejection(b[5]),
 		incarnation: Incarnation(binary.BigEndian.Uint64(b[8:])),
+		lowest:      b[6],
+		highest:     b[7],
 	}, nil
 }
 

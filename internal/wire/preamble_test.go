@@ -18,8 +18,8 @@ func TestHandshakeFormatDoesNotChange(t *testing.T) {
 		len(got) != len(want) {
 		t.Errorf("preamble\ngot  %s\nwant %s", got, want)
 	}
-	want = "696d64f5" + "01" + "03" + "0000" + "1112131415161718" + "00000000"
-	if got := hex.EncodeToString(reply{1, Busy, 0x1112131415161718}.encode()); got[:32] != want[:32] ||
+	want = "696d64f5" + "01" + "03" + "0104" + "1112131415161718" + "00000000"
+	if got := hex.EncodeToString(reply{1, Busy, 0x1112131415161718, 1, 4}.encode()); got[:32] != want[:32] ||
 		len(got) != len(want) {
 		t.Errorf("reply\ngot  %s\nwant %s", got, want)
 	}
@@ -40,7 +40,7 @@ func TestChecksumDetectsFlippedBits(t *testing.T) {
 			t.Errorf("a preamble with flipped bit %d was accepted", bit)
 		}
 	}
-	r := reply{1, Admitted, 7}
+	r := reply{1, Admitted, 7, 1, 4}
 	if got, err := readReply(bytes.NewReader(r.encode())); err != nil || got != r {
 		t.Errorf("got %+v, %v, want %+v", got, err, r)
 	}

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"net"
 	"sync"
@@ -17,10 +18,9 @@ const (
 	recentRefusal = time.Minute
 )
 
-// refused has the connections that TLS has refused, on this node or on the other one.
+// refused has the connections that this node or the other one has refused for one kind of reason.
 type refused struct {
-	log     hclog.Logger
-	warning string
+	warn func(address string, reason error)
 
 	mu     sync.Mutex // guards the fields below
 	count  uint64
@@ -31,15 +31,35 @@ type refused struct {
 
 func newRefused(t *TLS, log hclog.Logger) *refused {
 	warning := "this node and another one refuse each other: check " + t.option() + " on both"
-	return &refused{log: log, warning: warning, warned: make(map[string]time.Time)}
+	return &refused{warned: make(map[string]time.Time), warn: func(address string, reason error) {
+		log.Warn(warning, "event", "tls_refused", "address", address, "reason", reason)
+	}}
+}
+
+func newIncompatible(log hclog.Logger) *refused {
+	return &refused{warned: make(map[string]time.Time), warn: func(address string, reason error) {
+		log.Warn("this node and another one have releases of imdgo that cannot run in one cluster",
+			"event", "protocol_differs", "address", address, "reason", reason)
+	}}
+}
+
+// versionError describes a node that has no protocol version in common with this one.
+func versionError(address string, lowest, highest uint8) error {
+	return fmt.Errorf("%s speaks the protocol versions %d to %d, and this node %d to %d: give all nodes of a "+
+		"cluster the same major version of imdgo", address, lowest, highest, lowestVersion, highestVersion)
 }
 
 // record counts the connection with another node if TLS has refused the connection, and reports
-// whether it has. It logs a warning, unless it has just logged one about the same address.
+// whether it has.
 func (r *refused) record(address string, err error) bool {
-	if !isRefusal(err) {
-		return false
+	if isRefusal(err) {
+		r.add(address, err)
 	}
+	return isRefusal(err)
+}
+
+// add counts a connection. It logs a warning, unless it has just logged one about the same address.
+func (r *refused) add(address string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
@@ -47,11 +67,10 @@ func (r *refused) record(address string, err error) bool {
 	r.latest, r.at = err, now
 	maps.DeleteFunc(r.warned, func(_ string, at time.Time) bool { return now.Sub(at) >= warningPause })
 	if _, ok := r.warned[address]; ok || len(r.warned) >= maxForeign {
-		return true
+		return
 	}
 	r.warned[address] = now
-	r.log.Warn(r.warning, "event", "tls_refused", "address", address, "reason", err)
-	return true
+	r.warn(address, err)
 }
 
 func isRefusal(err error) bool {
@@ -70,8 +89,16 @@ func isAlert(err error) bool {
 
 // Refused returns the number of connections that TLS has refused, on this node or on the other one.
 // latest is the newest reason, nil if it is not recent.
-func (p *Port) Refused() (count uint64, latest error) {
-	r := p.refused
+func (p *Port) Refused() (count uint64, latest error) { return p.refused.read() }
+
+// Incompatible describes a node that has lately had no protocol version in common with this one,
+// nil if there was none.
+func (p *Port) Incompatible() error {
+	_, latest := p.incompatible.read()
+	return latest
+}
+
+func (r *refused) read() (count uint64, latest error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Since(r.at) < recentRefusal {

@@ -9,12 +9,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/level"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 func TestGarbageGetsNoReply(t *testing.T) {
 	p, addr := open(t, wire.Config{HandshakeTimeout: time.Hour})
-	damaged := wire.EncodePreamble(1, 1, wire.Session, bob, wire.DefaultClusterName)
+	damaged := preambleOfBob()
 	damaged[20]++
 	for name, garbage := range map[string][]byte{
 		"http":                      []byte("GET / HTTP/1.1\r\nHost: example.org\r\n\r\n"),
@@ -37,14 +38,15 @@ func TestGarbageGetsNoReply(t *testing.T) {
 
 // Two nodes speak the highest version that both know.
 func TestVersionIsNegotiated(t *testing.T) {
+	const newest = level.Newest
 	_, addr := open(t, wire.Config{HandshakeTimeout: time.Hour})
 	for name, c := range map[string]struct {
 		lowest, highest uint8
 		want            []byte
 	}{
-		"the same versions":                   {1, 1, wire.EncodeReply(1, wire.Admitted, alice)},
-		"a newer node that speaks this one":   {1, 7, wire.EncodeReply(1, wire.Admitted, alice)},
-		"a newer node that does not speak it": {2, 7, wire.EncodeReply(1, wire.WrongVersion, alice)},
+		"the same versions":                   {level.First, newest, wire.EncodeReply(newest, wire.Admitted, alice)},
+		"a newer node that speaks this one":   {level.First, 99, wire.EncodeReply(newest, wire.Admitted, alice)},
+		"a newer node that does not speak it": {newest + 1, 99, wire.EncodeReply(newest, wire.WrongVersion, alice)},
 		"an older node":                       {0, 0, wire.EncodeReply(0, wire.WrongVersion, alice)},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -64,7 +66,7 @@ func TestVersionIsNegotiated(t *testing.T) {
 // The port closes each slow connection after the handshake timeout, even if the client keeps
 // sending single bytes.
 func TestSlowHandshakesTimeOut(t *testing.T) {
-	preamble := wire.EncodePreamble(1, 1, wire.Session, bob, wire.DefaultClusterName)
+	preamble := preambleOfBob()
 	for name, sent := range map[string][]byte{
 		"nothing":            nil,
 		"one byte":           preamble[:1],
@@ -138,11 +140,12 @@ func TestNewConnectionUsesFreedPlaceAtOnce(t *testing.T) {
 // wantAdmitted completes the handshake of a raw connection.
 func wantAdmitted(t *testing.T, c net.Conn) {
 	t.Helper()
-	if _, err := c.Write(wire.EncodePreamble(1, 1, wire.Session, bob, wire.DefaultClusterName)); err != nil {
+	if _, err := c.Write(preambleOfBob()); err != nil {
 		t.Fatal(err)
 	}
 	b := make([]byte, wire.ReplySize)
-	if _, err := io.ReadFull(c, b); err != nil || !bytes.Equal(b, wire.EncodeReply(1, wire.Admitted, alice)) {
+	want := wire.EncodeReply(level.Newest, wire.Admitted, alice)
+	if _, err := io.ReadFull(c, b); err != nil || !bytes.Equal(b, want) {
 		t.Fatalf("got % x, %v", b, err)
 	}
 }
@@ -154,7 +157,7 @@ func TestUnreadReplyTimesOut(t *testing.T) {
 		listener, _ := mem.Listen("alice")
 		_, addr := open(t, wire.Config{Network: &mem, Listener: listener})
 		c := rawDial(t, &mem, addr)
-		if _, err := c.Write(wire.EncodePreamble(1, 1, wire.Session, bob, wire.DefaultClusterName)); err != nil {
+		if _, err := c.Write(preambleOfBob()); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(wire.DefaultHandshakeTimeout + time.Millisecond)
@@ -228,4 +231,8 @@ func (l *connCounter) read() (now, peak int) {
 func (c *counted) Close() error {
 	c.once.Do(func() { c.counter.add(-1) })
 	return c.Conn.Close()
+}
+
+func preambleOfBob() []byte {
+	return wire.EncodePreamble(level.First, level.Newest, wire.Session, bob, wire.DefaultClusterName)
 }

@@ -1,0 +1,38 @@
+package forward
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/golden"
+	"github.com/inelpandzic/imdgo/internal/level"
+)
+
+func TestGoldenBatch(t *testing.T) {
+	want := markers(7, 2)
+	want.Level = level.First
+	if got, err := decodeBatch(golden.Bytes(t, "batch", appendBatch(nil, &want))); !reflect.DeepEqual(got, want) {
+		t.Errorf("the batch is read as %+v, with the error %v", got, err)
+	}
+	results := []command.Result{{Code: command.Applied, Version: 300}, {Code: command.Overflow}}
+	got, stamp, index, ok := decodeResults(golden.Bytes(t, "results", appendResults(nil, results, 4, 5)), 2)
+	if !ok || stamp != 4 || index != 5 || !reflect.DeepEqual(got, results) {
+		t.Errorf("the results are read as %+v at %d and %d", got, stamp, index)
+	}
+	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d\n", Kind, []command.Rejection{command.NotLeader, command.Lost,
+		command.Full, command.Invalid, command.Oversized, command.ClockAhead, command.OldMember}))
+	golden.Bytes(t, "limits", fmt.Appendln(nil, command.MaxKey, command.MaxName, command.MaxElements, command.MaxOp,
+		command.MaxBatch, command.MaxVictims, command.MaxEntry, command.MaxWindow, command.MaxTimeout, command.MaxTime,
+		uint64(command.MaxVersion)))
+}
+
+// The operations of a later release may be anything, so the leader looks at the level first.
+func TestBatchOfLaterRelease(t *testing.T) {
+	b := command.Batch{Level: level.Newest + 1, Ops: []byte("unknown")}
+	if _, err := decodeBatch(appendBatch(nil, &b)); !errors.Is(err, level.ErrNewer) {
+		t.Errorf("the error is %v", err)
+	}
+}

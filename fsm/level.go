@@ -1,0 +1,49 @@
+package fsm
+
+import "github.com/inelpandzic/imdgo/internal/level"
+
+// Level returns the level of the last applied log entry. It takes no lock.
+func (m *Machine) Level() uint8 { return uint8(m.publishedLevel.Load()) }
+
+// LevelAt returns the level and the applied clock of one moment.
+func (m *Machine) LevelAt() (level uint8, clock int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.level, m.clock.Load()
+}
+
+// Lower converts the state to a level, unless it has that level or a lower one. It is for a state
+// with which a cluster begins. In a running cluster, only log entries change the level.
+func (m *Machine) Lower(to uint8) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.changeLevel(min(to, m.level))
+}
+
+// changeLevel converts the state to the rules of another level. All replicas do so at the same log
+// entry, so the result must only depend on the state. The caller holds mu.
+func (m *Machine) changeLevel(to uint8) {
+	if to == m.level {
+		return
+	}
+	for _, t := range m.existing {
+		if s := t.state.Load(); s != nil {
+			s.addCost(s.entries.Load() * (surcharge(to) - surcharge(m.level)))
+			s.touch() // it may exceed its limits now
+		}
+	}
+	m.limit = max(m.limit, m.used) // until entries have gone, see adjustLimit
+	m.level = to
+	m.publishedLevel.Store(uint32(to))
+}
+
+// surcharge returns what a level accounts for an entry beyond [Cost].
+func surcharge(l uint8) int64 {
+	if level.Newest == level.Trial && l == level.Trial {
+		return 16
+	}
+	return 0
+}
+
+// costOf returns the bytes that the state's level accounts for an entry.
+func (s *mapState) costOf(e *Entry) int64 { return e.Cost() + surcharge(s.memory.level) }

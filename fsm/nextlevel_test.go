@@ -1,0 +1,52 @@
+//go:build nextlevel
+
+package fsm
+
+import (
+	"encoding/binary"
+	"errors"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/level"
+)
+
+// The level changes at random in a random history. A replica that is restored from snapshots again
+// and again has the same state and the same account as one that has applied the whole log.
+func TestNextLevelOnAllReplicas(t *testing.T) {
+	for seed := range uint64(20) {
+		h, veteran, restored := newHistory(seed), New(nil), New(nil)
+		h.t = t
+		for index := range uint64(120) {
+			batch := h.batch()
+			h.model.apply(batch)
+			entry := batch.entry()
+			entry[0] = level.First + uint8(h.IntN(2))
+			must(t, errors.Join(veteran.Apply(index+1, entry), restored.Apply(index+1, entry)))
+			var err error
+			restored, err = machineOf(streamOf(t, restored))
+			must(t, err)
+			a, b := veteran.Account(), restored.Account()
+			if veteran.hash() != restored.hash() || a.Used != b.Used || a.Pinned != b.Pinned || a.Used > a.Limit ||
+				restored.Level() != entry[0] {
+				t.Fatalf("history %d, entry %d of level %d: %+v and %+v", seed, index+1, entry[0], a, b)
+			}
+		}
+	}
+}
+
+func TestNextLevelHasItsOwnRules(t *testing.T) {
+	m, raised := New(nil), &command.Decisions{Level: level.Trial}
+	trial := partOf(2, 1, 1, 1, binary.AppendUvarint([]byte{byte(command.Trial)}, patience))
+	must(t, m.Apply(1, entryOf(1, 0, nil, partOf(1, 1, 1, 1, set("a", "b", command.TTL{})))))
+	must(t, m.Apply(2, entryOf(1, 0, raised, trial)))
+	if used := m.Account().Used; used <= Cost(1, 1) || m.Version() != 2 {
+		t.Errorf("the entry costs %d bytes, and the version is %d", used, m.Version())
+	}
+	if m.Lower(level.First); m.Account().Used != Cost(1, 1) {
+		t.Errorf("back at the first level, the entry costs %d bytes", m.Account().Used)
+	}
+	if err := m.Apply(3, entryOf(1, 0, nil, trial)); !errors.Is(err, command.ErrMalformed) {
+		t.Errorf("at the first level, the new operation has the error %v", err)
+	}
+}

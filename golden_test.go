@@ -1,0 +1,72 @@
+package imdgo_test
+
+import (
+	"archive/zip"
+	"bytes"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/golden"
+)
+
+type goldenUser struct {
+	Name string
+	Seen time.Time
+}
+
+// goldenMaps opens a node on a data directory.
+func goldenMaps(t *testing.T, dir string) (*imdgo.Cache, *imdgo.Map[string, goldenUser], *imdgo.Partitioned[int, int]) {
+	c, err := imdgo.New(imdgo.WithDataDir(dir), imdgo.WithMemoryLimit(16<<20), imdgo.WithTimeout(time.Minute))
+	ok(t, err)
+	t.Cleanup(func() { ok(t, c.Close()) })
+	squares, err := imdgo.OpenPartitioned[int, int](c, "squares")
+	ok(t, err)
+	return c, open[string, goldenUser](t, c, "users"), squares
+}
+
+// Every release goes on from a data directory of the first one: its identity, logs, snapshots and
+// placement table, and the partition of each key.
+func TestGoldenDirectory(t *testing.T) {
+	user := goldenUser{"Ada", time.Unix(1e9, 1).UTC()}
+	zipped := golden.File(t, "directory.zip", func() []byte {
+		dir := t.TempDir()
+		c, users, squares := goldenMaps(t, dir)
+		ok(t, users.Set(t.Context(), "for ever", user))
+		ok(t, users.Set(t.Context(), "for long", user, imdgo.TTL(40*365*24*time.Hour)))
+		for i := range 100 {
+			ok(t, squares.Set(t.Context(), i, i*i))
+		}
+		ok(t, c.Close())
+		var b bytes.Buffer
+		w := zip.NewWriter(&b)
+		ok(t, w.AddFS(os.DirFS(dir)))
+		ok(t, w.Close())
+		return b.Bytes()
+	})
+	files, err := zip.NewReader(bytes.NewReader(zipped), int64(len(zipped)))
+	ok(t, err)
+	dir := t.TempDir()
+	ok(t, os.CopyFS(dir, files))
+	c, users, squares := goldenMaps(t, dir)
+	ok(t, c.Ready(t.Context()))
+	for _, key := range []string{"for ever", "for long"} {
+		if got, _ := users.Get(key); got != user {
+			t.Errorf("%q is %+v", key, got)
+		}
+	}
+	for i := range 100 {
+		if got, err := squares.Read(t.Context(), i, imdgo.Linearizable); err != nil || got.Value != i*i {
+			t.Fatalf("the square of %d is %d, with the error %v", i, got.Value, err)
+		}
+	}
+}
+
+// A token of one instance is parsed by another one.
+func TestGoldenToken(t *testing.T) {
+	const text = "0123456789abcdef-42-AAAAAAAAAAEAAAAAAAAAAg"
+	if token, err := imdgo.ParseToken(text); err != nil || token.String() != text {
+		t.Errorf("the token is read as %v, with the error %v", token, err)
+	}
+}

@@ -1,0 +1,18 @@
+package cluster
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/golden"
+)
+
+func TestGoldenMessages(t *testing.T) {
+	golden.Message[request](t, "request")
+	golden.Message[response](t, "response")
+	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, askStatus, askPromise, askRelease, askJoin, askPromote, askLeave,
+		askTime, askReportReads, askState, askReadPoint, askLeaderless, askRecover, askRest, askTransfer, askRemove,
+		askDrain, askTurn, byUser, complete, withOld))
+	golden.Bytes(t, "reads", command.AppendRead(command.AppendReads(nil, "map", 1), 1<<60, 2))
+}
