@@ -18,7 +18,7 @@ var numbers = []string{
 	"-cases lag,idle -rounds 3 -idle 3s -systems imdgo,redis,etcd,nats",
 	"-cases large -rounds 10 -systems imdgo",
 	"-cases failover/idle,failover/cut -rounds 9 -systems imdgo",
-	"-cases restart -duration 500ms -systems imdgo",
+	"-cases restart -rate 1000 -duration 500ms -systems imdgo",
 	"-cases scale -rounds 3 -idle 3s -systems imdgo",
 	"-cases service -rounds 1 -systems imdgo,otter",
 }

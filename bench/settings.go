@@ -193,7 +193,8 @@ func begin(s settings) *report.Report {
 		where = "one process for all three nodes and the callers (each redis-server is a process of its own)"
 	}
 	r.Setup = []string{fmt.Sprintf("%s; %d keys of 16 bytes, drawn uniformly; values of 100 bytes; figures are "+
-		"medians; the HTTP service gets %d requests per second", where, s.options.Keys, s.options.Rate)}
+		"medians; the HTTP service gets %d requests per second, unless -rate says otherwise",
+		where, s.options.Keys, s.options.Rate)}
 	var systems []string
 	for _, step := range s.allSteps() {
 		r.Setup = append(r.Setup, fmt.Sprintf("`%s` (rounds: up to %d; %v a load)", step.command(),
