@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -10,6 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/level"
 	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/internal/wait"
+	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 // The leader writes the lowest level of all members, see docs/design/levels.md. It changes the
@@ -19,7 +21,10 @@ import (
 // restarting again and again, and each change converts the state.
 const raiseAfter = time.Minute
 
-var errLevel = errors.New("the cluster is still going back to the level of that node's release")
+var (
+	errLevel  = errors.New("the cluster is still going back to the level of that node's release")
+	errBarred = errors.New("its data directory belongs to a later release: start that release there")
+)
 
 // lowestLevel returns the highest level that this node and some others read.
 func lowestLevel(nodes []response) uint8 {
@@ -45,9 +50,9 @@ func oldest(t *roster.Table) (oldest roster.Row, certain bool) {
 
 // keepLevel makes the level follow the members.
 //
-// The schedule in which a member has a lower level than the cluster: the member reports a high
-// level, and restarts from its data directory with an older release. Only then the leader raises
-// the level. The member refuses the entries, and does not have to join.
+// The schedule in which a member has a lower level than the cluster: a node joins, and restarts
+// from its data directory with an older release before it has stored an entry. The member refuses
+// the entries, and does not have to join again.
 func (l *leading) keepLevel(ctx context.Context) {
 	if level.Newest == level.First {
 		return
@@ -61,11 +66,40 @@ func (l *leading) keepLevel(ctx context.Context) {
 	now, _ := l.home.NextLevel()
 	if member.Level < now {
 		l.lower(raft.ServerID(member.NodeID), member.Level)
-	} else if member.Level > now && certain && time.Since(l.lowered) > raiseAfter {
+	} else if member.Level > now && certain && time.Since(l.lowered) > raiseAfter &&
+		l.announce(ctx, member.Level) {
 		l.cfg.Log.Info("all members have a newer release, and the cluster begins to use its functions",
 			"event", "level_raised", "from", now, "to", member.Level)
 		l.home.ProposeLevel(member.Level)
 	}
+}
+
+// announce has all members record a level in their data directories, and reports whether they have.
+// From then on, none of them can continue its incarnation with an older release.
+//
+// The schedule that requires this: one of two voters reports a high level, and restarts with an
+// older release. The leader logs the raise, which that voter refuses. Nothing can be committed
+// after that entry, so the level could never fall again.
+func (l *leading) announce(ctx context.Context, next uint8) bool {
+	var members []response
+	for _, s := range l.home.Servers() {
+		if name, incarnation, err := wire.SplitAddress(s.Address); err == nil && s.ID != l.home.ServerID() {
+			members = append(members, response{Name: name, Incarnation: incarnation})
+		}
+	}
+	q := l.peers.request(askRaise)
+	q.Raise = next
+	return slices.EqualFunc(l.peers.askAll(ctx, members, q), members, func(r, member response) bool {
+		return r.Granted && r.Incarnation == member.Incarnation
+	})
+}
+
+// expectLevel answers [leading.announce].
+func (c *core) expectLevel(next uint8) error {
+	if err := level.Check(next); err != nil || c.cfg.Dir == nil {
+		return err
+	}
+	return c.cfg.Dir.Raise(next)
 }
 
 // lower has the cluster go back to the level of a node, if it has a higher one.

@@ -20,7 +20,7 @@ import (
 var (
 	clusters = flag.Int("clusters", 2, "the number of clusters that roll; every second one has data directories")
 	rolls    = flag.Int("rolls", 1, "how often each cluster is upgraded and rolled back")
-	former   = flag.String("release", "", "the tag or commit that TestLastRelease runs; default: the newest tag v1.*")
+	former   = flag.String("release", "", "a tag or commit for TestFormerReleases; default: the first and last v1.*")
 )
 
 // A deployment replaces one node after the other under load, and another one goes back. After each
@@ -80,24 +80,30 @@ func (c *cluster) roll(random *rand.Rand, to release, step func(done, left []*no
 	}
 }
 
-// The same holds between the last release and the checkout.
-func TestLastRelease(t *testing.T) {
-	ref := *former
-	if ref == "" {
-		tags, err := run(root, "git", "tag", "--list", "--sort=-version:refname", "v1.*")
-		if ref, _, _ = strings.Cut(tags, "\n"); err != nil || ref == "" {
+// The same holds between the checkout and the last release, and between the checkout and the first
+// one, because users may skip releases.
+func TestFormerReleases(t *testing.T) {
+	refs := strings.Fields(*former)
+	if len(refs) == 0 {
+		tags, err := run(root, "git", "tag", "--list", "--sort=version:refname", "v1.*")
+		if refs = strings.Fields(tags); err != nil || len(refs) == 0 {
 			t.Skip("the repository has no tag of a release")
 		}
+		refs = slices.Compact([]string{refs[0], refs[len(refs)-1]})
 	}
-	last := tagged(ref)
-	inBothPlaces(t, func(t *testing.T, onDisk bool) {
-		c, random := newCluster(t, 3, onDisk), rand.New(rand.NewPCG(0, 0))
-		c.run(last, c.nodes...)
-		c.fill(c.nodes[0], 50)
-		c.load()
-		c.roll(random, older, func(_, _ []*node) {})
-		c.roll(random, last, func(_, _ []*node) {})
-	})
+	for _, ref := range refs {
+		released := tagged(ref)
+		t.Run(ref, func(t *testing.T) {
+			inBothPlaces(t, func(t *testing.T, onDisk bool) {
+				c, random := newCluster(t, 3, onDisk), rand.New(rand.NewPCG(0, 0))
+				c.run(released, c.nodes...)
+				c.fill(c.nodes[0], 50)
+				c.load()
+				c.roll(random, older, func(_, _ []*node) {})
+				c.roll(random, released, func(_, _ []*node) {})
+			})
+		})
+	}
 }
 
 // Nodes of two releases found a cluster. Whoever leads, everything works on both releases, apart
@@ -132,7 +138,7 @@ func TestUnfinishedUpgradeGoesBack(t *testing.T) {
 }
 
 // If all nodes go back at once, they found no cluster, and say why. The newer release then finds
-// all entries again.
+// all entries again, also if the nodes get it one after the other.
 func TestAllGoBackAtOnce(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, true)
@@ -152,11 +158,20 @@ func TestAllGoBackAtOnce(t *testing.T) {
 			}
 		}
 	}
-	for _, n := range c.nodes {
-		n.kill()
-	}
-	c.run(newer, c.nodes...)
-	c.check(c.nodes[0])
+	c.nodes[0].kill()
+	c.start(newer, c.nodes[0]) // it must not take the other two for nodes that have lost their entries
+	c.eventually(func() error {
+		err := c.nodes[0].call("Ready", 100*time.Millisecond)
+		if err != nil && strings.Contains(err.Error(), "start that release there") {
+			return nil
+		}
+		return fmt.Errorf("the error is %v", err)
+	})
+	c.nodes[1].kill()
+	c.run(newer, c.nodes[1])
+	c.check(c.nodes[1])
+	c.replace(newer, c.nodes[2])
+	c.awaitRaise(c.nodes[0])
 
 	c.replace(older, c.nodes[0])
 	c.expectEvent("later_release_found")
@@ -180,12 +195,28 @@ func TestHalfOfTheVotersGoBack(t *testing.T) {
 	})
 }
 
-// A member restarts with the older release just before the leader raises the level. The patch makes
-// that moment as long as the member is away. The member refuses the entries, and the level falls.
+// One of two voters goes back after it has reported the higher level. The patch makes the leader
+// believe that report for good. If the leader logged the raise, the voter
+// would refuse that entry and all later ones.
+func TestLevelWaitsForEveryVoter(t *testing.T) {
+	t.Parallel()
+	const look = "member, certain := oldest(l.Roster.Table())"
+	credulous := build("credulous", checkout, "-tags", "nextlevel",
+		patch(t, "internal/cluster/level.go", look, look+"; member.Level, certain = level.Newest, true"))
+	c := newCluster(t, 2, true)
+	c.run(older, c.nodes...)
+	c.replace(credulous, c.nodes[0])
+	c.eventually(func() error { return c.nodes[0].call("Lead", true) })
+	c.fill(c.nodes[0], 20)
+	c.check(c.nodes[1])
+}
+
+// A member has an older release than the level of the cluster. It refuses the entries, and the level
+// falls.
 func TestMemberMissesTheRaise(t *testing.T) {
 	t.Parallel()
-	hasty := build("hasty", checkout, "-tags", "nextlevel",
-		patch(t, "internal/cluster/level.go", "now && certain", "now && (certain || true)"))
+	hasty := build("hasty", checkout, "-tags", "nextlevel", patch(t, "internal/cluster/level.go",
+		"certain && time.Since(l.lowered) > raiseAfter &&\n\t\tl.announce(ctx, member.Level)", "(certain || true)"))
 	c := newCluster(t, 3, true)
 	c.run(older, c.nodes...)
 	c.fill(c.nodes[0], 20)
