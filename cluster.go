@@ -21,9 +21,8 @@ func (c *Cache) Cluster() *Cluster { return &Cluster{c} }
 
 // Members returns all members of the cluster, including those that do not answer. It does not talk
 // to other nodes. The figures are the leader's, and at most 2 s old. On a node without a vote, lag
-// and memory can be one second older for each ten members beyond the first ten. If no leader is
-// known, Members returns this node's own view. Before the node belongs to a cluster, the result is
-// empty.
+// and memory can be older: by 1 s with 20 members, and by 2 s with 30. If no leader is known,
+// Members returns this node's own view. Before the node belongs to a cluster, the result is empty.
 func (c *Cluster) Members() []monitor.Member {
 	defer panics.Catch(c.cache.fail)
 	rows, partitions := c.cache.node.Members().Rows, c.Partitions()

@@ -36,8 +36,9 @@
 //
 // Each process with a cache is a node, or member, of the cluster. Some nodes are voters, by default
 // at most five. A write succeeds when a majority of the voters has stored it, and is never applied
-// twice. Crashes and restarts do not split the cluster, and it recovers by itself when the failed
-// nodes are back. See [docs/guarantees.md] for the details and the limits.
+// twice. While the network is not divided, crashes and restarts do not split the cluster. The
+// cluster recovers by itself when the failed nodes are back. If most voters crash together, it
+// begins empty, unless they use [WithDataDir]. See [docs/guarantees.md] for the details.
 //
 // # Contexts
 //

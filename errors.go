@@ -47,8 +47,8 @@ var (
 	ErrStale = node.ErrStale
 	// ErrDiverged is returned by [Cluster.Verify] if two nodes have different entries.
 	ErrDiverged = errors.New("imdgo: the nodes have diverged")
-	// ErrOldMember is returned when a function is newer than the release of imdgo on another
-	// member. The text names that member. Nothing was written, and the function works when all
+	// ErrOldMember is returned if another member runs a release of imdgo that lacks the called
+	// function. The text names that member. Nothing was written. The function works when all
 	// members have been updated. All functions of the first release work with all members.
 	ErrOldMember = forward.ErrOldMember
 	// ErrInvalid is returned when an argument or an option is not valid. The error text quotes it.

@@ -7,10 +7,10 @@ import (
 	"github.com/inelpandzic/imdgo/internal/command"
 )
 
-// MaxIdle is a [MapOption]. An entry that nobody uses for this time is gone. An entry stays if no
-// pause between its uses is longer than three quarters of this time, and the nodes that use it
-// reach the leader. Get, GetMany, Read, GetOrLoad, GetOrLoadMany and writes are uses, on every
-// node. TTL, All, Snapshot, Watch and the management API are not. Minimum: more than 0.
+// MaxIdle is a [MapOption]. An entry that nobody uses for this time is gone. To keep an entry,
+// use it again within three quarters of this time, on a node that reaches the leader. Get, GetMany,
+// Read, GetOrLoad, GetOrLoadMany and writes are uses, on every node. TTL, All, Snapshot, Watch and
+// the management API are not. Minimum: more than 0.
 //
 // If a read finds that less than three quarters of the time are left, the node renews the deadline
 // in the background, and the read does not wait. So an entry costs one write per quarter of the

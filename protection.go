@@ -65,7 +65,7 @@ func (p *protection) check(members []string) error {
 // most once a minute, and the error of [Cache.Ready] has the reason. [Stats] counts these
 // connections. A node with a secret and a node without one refuse each other as well.
 //
-// If your organisation has a CA, you can use [WithTLS] instead. Use one of the two.
+// If your organisation has a CA, you can use [WithTLS] instead. Do not combine the two options.
 func WithSecret(secrets ...string) Option {
 	var given []string
 	for _, secret := range secrets {
@@ -88,8 +88,8 @@ func WithSecret(secrets ...string) Option {
 	})
 }
 
-// WithoutTLS opens the port to everybody who can reach it. Use it if your network lets only the
-// nodes of the cluster reach the port.
+// WithoutTLS turns off encryption and authentication. Anyone who reaches the port can then read and
+// change the cache. Use it only if your network lets nobody but the nodes reach the port.
 func WithoutTLS() Option {
 	return option(func(s *settings) error { return s.protection.choose("WithoutTLS", nil) })
 }

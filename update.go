@@ -21,16 +21,16 @@ var DeleteEntry = errors.New("imdgo: delete the entry")
 //
 // If change returns an error, Update writes nothing and returns the same error. If the error is
 // [DeleteEntry], Update removes the entry and returns nil. In both cases, change has seen the
-// newest value, as with [Linearizable]. If there is no entry, DeleteEntry writes nothing. A running
-// load of the key can then still store its value, which Delete would prevent.
+// newest value, as with [Linearizable]. If there is no entry, DeleteEntry writes nothing. Unlike
+// Delete, it then does not stop a running [Map.GetOrLoad] from storing its value.
 //
 // change may run several times, and on another goroutine, but never after Update has returned. Only
 // its last run counts. It may modify the old value, which is a copy. It must not wait, and must not
 // call the cache, because the other callers of the key wait for it. If it panics, Update panics
 // with an error that wraps the original one.
 //
-// Callers of the same key on one node share a write, and the nodes take turns. So readers and
-// [Map.Watch] may see only the last value of several updates. Other writes do not wait for a turn.
+// A node combines concurrent updates of a key into one write. So readers and [Map.Watch] may see
+// only the last of their values. Nodes update a key in turn, but other writes do not wait for one.
 // If they change the key all the time, Update may not succeed before ctx ends. So to decrease a
 // busy counter, call [Map.Increment] with a negative delta.
 func (m *Map[K, V]) Update(ctx context.Context, key K, change func(old V, found bool) (V, error),

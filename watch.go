@@ -54,13 +54,13 @@ func (k ChangeKind) String() string {
 // applied. With keys, it yields only their changes. Maximum: 25,000 keys. No change is missing, and
 // none comes twice. Watch does not yield changes of a deadline. The loop may keep the list.
 //
-// The exception is an empty list: changes may be missing, so read the map again. The first list is
+// An empty list means that changes may be missing, so read the map again. The first list is
 // empty, so the loop runs once at the beginning, as soon as this node has the entries of its
 // cluster. Later, an empty list comes in these cases:
 //   - The map was cleared or dropped.
 //   - This node has received all entries again.
 //   - The loop is so slow that changes have left memory. A node keeps the changes of all watched
-//     maps in a 64th of its memory budget, and in at least 256 KiB unless the budget is only a few
+//     maps in 1/64 of its memory budget. The minimum is 256 KiB, or less with a budget of a few
 //     MiB. For a loop with keys, at most 1,024 changes wait.
 //   - One write, or several at the same moment, were larger than that memory. Loops that watch
 //     other keys get an empty list as well.

@@ -211,8 +211,8 @@ func TestLevelWaitsForEveryVoter(t *testing.T) {
 	c.check(c.nodes[1])
 }
 
-// A member has an older release than the level of the cluster. It refuses the entries, and the level
-// falls.
+// A member has an older release than the level of the cluster. It refuses the entries, and the
+// level falls.
 func TestMemberMissesTheRaise(t *testing.T) {
 	t.Parallel()
 	hasty := build("hasty", checkout, "-tags", "nextlevel", patch(t, "internal/cluster/level.go",
