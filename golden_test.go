@@ -3,12 +3,16 @@ package imdgo_test
 import (
 	"archive/zip"
 	"bytes"
+	"errors"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/datadir"
 	"github.com/inelpandzic/imdgo/internal/golden"
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 type goldenUser struct {
@@ -59,6 +63,23 @@ func TestGoldenDirectory(t *testing.T) {
 	for i := range 100 {
 		if got, err := squares.Read(t.Context(), i, imdgo.Linearizable); err != nil || got.Value != i*i {
 			t.Fatalf("the square of %d is %d, with the error %v", i, got.Value, err)
+		}
+	}
+}
+
+// A node without other members cannot get its entries from anybody. It founds no empty cluster in
+// the directory of a later release, and says what to do.
+func TestDirectoryOfLaterRelease(t *testing.T) {
+	path := t.TempDir()
+	c, err := imdgo.New(imdgo.WithDataDir(path))
+	ok(t, err)
+	ok(t, errors.Join(c.Set("a", 1), c.Close()))
+	dir, err := datadir.Open(path, datadir.NoPort+"1", "", "v1.5.0")
+	ok(t, err)
+	ok(t, errors.Join(dir.Raise(level.Newest+1), dir.Close()))
+	for range 2 {
+		if _, err := imdgo.New(imdgo.WithDataDir(path)); err == nil || !strings.Contains(err.Error(), "start v1.5.0") {
+			t.Fatalf("the error is %v", err)
 		}
 	}
 }
