@@ -266,8 +266,10 @@ A *stream* is a number that one client writes, and that only grows.
 		if planted.Faults != "" {
 			runs += fmt.Sprintf(", and faults named %q", planted.Faults)
 		}
+		found, _, _ := strings.Cut(h.Found, "\n")
+		found, _, _ = strings.Cut(strings.ReplaceAll(found, "|", "/"), " (") // the details are in the file
 		fmt.Fprintf(b, "| %s | %s | %s | %.0f | %s |\n", planted.Text, h.Commit, runs, h.Seconds,
-			cmp.Or(strings.ReplaceAll(h.Found, "|", "/"), "not found"))
+			cmp.Or(found, "not found"))
 	}
 }
 
