@@ -4,5 +4,5 @@
 // nextlevel, which has one more level. If the repository has the tag of a release, the tests also
 // roll between that release and the checkout. See docs/design/levels.md.
 //
-//	go -C internal/neighbours test -v -timeout 1h -run TestRolls -clusters 20 -rolls 5 -parallel 4
+//	go -C internal/neighbours test -v -timeout 1h -run TestRolls -clusters 20 -rolls 5 -parallel 5
 package neighbours
