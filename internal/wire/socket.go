@@ -9,32 +9,44 @@ import (
 // and without encryption.
 type socket struct {
 	net.Conn
+	direct direct
 
 	mu      sync.Mutex // guards the fields below, because TLS also writes if a read fails
-	now     atOnce
-	hurried bool   // Write must not wait
-	kept    []byte // the bytes that a hurried Write could not pass to the kernel
+	hurried bool       // Write must not wait
+	kept    []byte     // the bytes that a hurried Write could not pass to the kernel
 }
 
-// Write implements [net.Conn].
+func newSocket(c net.Conn) *socket {
+	s := &socket{Conn: c}
+	s.direct.init(c)
+	return s
+}
+
+// Read implements [net.Conn].
+func (s *socket) Read(b []byte) (int, error) { return s.direct.read(s.Conn, b) }
+
+// Write implements [net.Conn], for one goroutine at a time.
 func (s *socket) Write(b []byte) (int, error) {
-	if s.takes(b) {
-		return len(b), nil
+	taken := s.take(b)
+	if taken == len(b) {
+		return taken, nil
 	}
-	return s.Conn.Write(b)
+	n, err := s.Conn.Write(b[taken:])
+	return taken + n, err
 }
 
-// takes reports whether the socket is hurried. It then writes b, or keeps it.
-func (s *socket) takes(b []byte) bool {
+// take returns the number of bytes that it has written at once. A hurried socket keeps the others.
+func (s *socket) take(b []byte) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.hurried && len(s.kept) == 0 {
-		b = b[s.now.write(s.Conn, b):]
+	if len(s.kept) == 0 {
+		n = s.direct.write(b)
 	}
-	if s.hurried {
-		s.kept = append(s.kept, b...)
+	if !s.hurried {
+		return n
 	}
-	return s.hurried
+	s.kept = append(s.kept, b[n:]...)
+	return len(b)
 }
 
 // setHurried returns the bytes that the socket has kept so far.

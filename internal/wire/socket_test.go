@@ -2,10 +2,13 @@ package wire_test
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
+	"os"
 	"runtime"
+	"syscall"
 	"testing"
 	"time"
 
@@ -58,5 +61,31 @@ func TestWriteAtOnceNeverWaits(t *testing.T) {
 				t.Error("no error after the end of the connection")
 			}
 		})
+	}
+}
+
+// The connection makes its system calls by itself, and must fail as those of package net do.
+func TestErrorsOfRead(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	for want, cause := range map[error]func(near net.Conn, far *net.TCPConn){
+		io.EOF:                 func(_ net.Conn, far *net.TCPConn) { _ = far.Close() },
+		syscall.ECONNRESET:     func(_ net.Conn, far *net.TCPConn) { _, _ = far.SetLinger(0), far.Close() },
+		os.ErrDeadlineExceeded: func(near net.Conn, _ *net.TCPConn) { _ = near.SetDeadline(time.Now()) },
+		net.ErrClosed:          func(near net.Conn, _ *net.TCPConn) { _ = near.Close() },
+	} {
+		near := wire.NewSocket(rawDial(t, wire.TCP{}, listener.Addr().String()))
+		far, err := listener.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer far.Close()
+		cause(near, far.(*net.TCPConn))
+		if n, err := near.Read(make([]byte, 1)); n != 0 || !errors.Is(err, want) && runtime.GOOS != "windows" {
+			t.Errorf("%d bytes and %v, want %v", n, err, want)
+		}
 	}
 }
