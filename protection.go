@@ -89,7 +89,7 @@ func WithSecret(secrets ...string) Option {
 }
 
 // WithoutTLS turns off encryption and authentication. Anyone who reaches the port can then read and
-// change the cache. Use it only if your network lets nobody but the nodes reach the port.
+// change the cache. Use it only if your network keeps all other programs away from the port.
 func WithoutTLS() Option {
 	return option(func(s *settings) error { return s.protection.choose("WithoutTLS", nil) })
 }

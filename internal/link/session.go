@@ -312,7 +312,7 @@ func (s *session) replace(nc net.Conn, peer Sender,
 		}
 	}
 	for _, q := range s.notices {
-		_ = c.request(q) // nobody waits for a notice
+		_ = c.request(q) // a notice has no caller to get the error
 	}
 	return c, former, c.claim(), failed
 }

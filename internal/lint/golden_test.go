@@ -14,7 +14,7 @@ var released = map[string]string{
 	"level3": "af7773fc6ea0177fe3401cddce0ae71ad8f4216b6fe0b7ad5d302de3990365bf",
 }
 
-// TestGoldenFilesDoNotChange checks that nobody has recorded a golden file again to make its test
+// TestGoldenFilesDoNotChange checks that no golden file was recorded again to make its test
 // pass.
 func TestGoldenFilesDoNotChange(t *testing.T) {
 	for level, want := range released {

@@ -106,8 +106,8 @@ func TestFormerReleases(t *testing.T) {
 	}
 }
 
-// Nodes of two releases found a cluster. Whoever leads, everything works on both releases, apart
-// from the new function.
+// Nodes of two releases found a cluster. With either leader, all calls work on both releases,
+// apart from the new function.
 func TestEitherReleaseLeads(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, false)

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// newLargeWorld returns a settled cluster of so many members, of which five vote.
+// newLargeWorld returns a settled cluster in which five of the members vote.
 func newLargeWorld(t *testing.T, members int) *world {
 	w := newWorld(t)
 	for i, name := range strings.Split("abcdefghijklmnopqrstuvwxyz0123456789", "")[:members] {

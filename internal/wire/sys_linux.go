@@ -12,7 +12,7 @@ import (
 const maxRaw = 32 << 10
 
 // An ordinary system call wakes a thread of Go's runtime, which watches whether the call blocks.
-// These calls never block. In a process with little other work, that thread caused a quarter of the
+// These calls never block. In a process with little other work, that thread caused a fifth of the
 // processor time of a write. The thread also preempts goroutines. It wakes up for that with the
 // next timer, or with any other system call of the process.
 func sysRead(fd int, b []byte) (int, error)  { return sysCall(syscall.SYS_READ, fd, b) }

@@ -40,7 +40,7 @@ type Kind struct {
 	Module string
 	TTL    bool // whether its entries have a deadline
 	Told   string
-	// The cache of decoded structs, and that of bytes, for so many entries. Bytes may be nil.
+	// Sessions makes a cache of decoded structs, and Bytes a cache of bytes. Bytes may be nil.
 	Sessions func(capacity int) (Cache[Session], error)
 	Bytes    func(capacity int) (Cache[[]byte], error)
 }

@@ -19,7 +19,7 @@ const (
 	// patience is the time after which a request has failed.
 	patience = 5 * time.Second
 	// connections limits the connections to an instance. Further requests wait, which counts as
-	// their time. Without a limit, one pause makes so many connections that the machine stalls.
+	// their time. Without a limit, the connections of one pause would stall the machine.
 	connections = 128
 )
 
@@ -65,7 +65,7 @@ func (c *Clients) Remove(addr string) {
 	in.client.CloseIdleConnections()
 }
 
-// Run sends so many requests per second until ctx ends, and waits for their answers.
+// Run sends rate requests per second until ctx ends, and waits for their answers.
 func (c *Clients) Run(ctx context.Context, rate int, keys uint64) Result {
 	ticker := time.NewTicker(time.Millisecond)
 	defer ticker.Stop()

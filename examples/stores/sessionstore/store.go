@@ -27,7 +27,7 @@ var (
 )
 
 // New opens the map "sessions". If the sessions take maxBytes, new ones fail with [imdgo.ErrFull].
-// So a flood of visitors logs nobody out, and leaves room for the other maps of the cache.
+// So a flood of visitors ends no session, and leaves room for the other maps of the cache.
 func New(cache *imdgo.Cache, maxBytes int64) (*Store, error) {
 	// Linearizable costs a round trip per read. Without it, an instance could miss a login of a
 	// millisecond ago, and an instance that is cut off would accept a session after its logout.
