@@ -134,8 +134,8 @@ func FuzzDecoder(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		records, err := decode(b, whole)
 		if err != nil {
-			if !errors.Is(err, snapshot.ErrDamaged) {
-				t.Errorf("want ErrDamaged: %v", err)
+			if !errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, level.ErrNewer) {
+				t.Errorf("want ErrDamaged or ErrNewer: %v", err)
 			}
 			return
 		}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"runtime/metrics"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/level"
 )
 
 // allocated returns roughly how many bytes f allocates. The runtime counts small objects late.
@@ -26,6 +28,7 @@ func FuzzReadLogEntry(f *testing.F) {
 		f.Add(AppendBatch(AppendLogEntry(nil, 1e9, -1, &Decisions{Expire: 2}, 1), &p))
 	}
 	f.Add(AppendLogEntry(nil, 0, 0, nil, 0))
+	f.Add([]byte{level.Newest + 1})
 	f.Fuzz(func(t *testing.T, entry []byte) {
 		var batches []Batch
 		var err error
@@ -34,7 +37,11 @@ func FuzzReadLogEntry(f *testing.F) {
 			t.Fatalf("decoding a log entry of %d bytes allocated %d bytes", len(entry), n)
 		}
 		if err != nil {
-			if !errors.Is(err, ErrMalformed) {
+			want := ErrMalformed
+			if LevelOf(entry) > level.Newest {
+				want = level.ErrNewer
+			}
+			if !errors.Is(err, want) {
 				t.Fatal(err)
 			}
 			return
