@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -136,6 +137,28 @@ func TestMalformedMessagesAreRefused(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
+}
+
+// No budget counts a notice, so a sender must not be able to put entries into it.
+func TestNoticeWithEntriesIsDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		attacker, b := n.Add(t, "a"), n.add(t, "b")
+		entries := make(chan int, 2)
+		b.answer(t, func(command any) (any, error) {
+			entries <- len(command.(*raft.AppendEntriesRequest).Entries)
+			return accept(command)
+		})
+		stream := attacker.Stream("b", link.Recipient{Incarnation: b.Incarnation, Kind: kindAppend})
+		defer stream.Close()
+		for _, q := range []*raft.AppendEntriesRequest{appendOf(), appendOf(100)} {
+			stream.Notify(appendRequest{testCluster, q})
+			synctest.Wait()
+		}
+		if len(entries) != 1 || <-entries != 0 {
+			t.Error("Raft must get the notice without entries, and only that one")
+		}
+	})
 }
 
 // The attacker sends messages of every kind with one or two changed bytes. The node may accept
