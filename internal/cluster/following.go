@@ -48,7 +48,7 @@ func (f *following) settle(ctx context.Context, leader string, incarnation wire.
 		return rolePause // the log entry that adds this node is on its way
 	}
 	if clockKnown && suffrage == raft.Voter && time.Since(f.compared) < comparePause {
-		return settledPause
+		return wait.Beat(settledPause)
 	}
 	status, err := response{Leads: true}, error(nil)
 	if !f.home.IsLeader() {
@@ -60,7 +60,7 @@ func (f *following) settle(ctx context.Context, leader string, incarnation wire.
 	f.compared = time.Now()
 	f.compareDurability()
 	if suffrage == raft.Voter || f.requestVote(ctx, leader, status.Commit) {
-		return settledPause
+		return wait.Beat(settledPause)
 	}
 	return rolePause
 }

@@ -122,21 +122,14 @@ func (l *leading) keepMembers(ctx context.Context) {
 	l.once.Do(func() { close(l.keeps) })
 	calls := panics.Group{Fail: l.cfg.Fail}
 	defer calls.End()
-	calls.Go(func() { every(ctx, rosterPause, l.callSilent) })
-	calls.Go(func() { every(ctx, rosterPause, l.meetOthers) })
-	for ; ctx.Err() == nil; wait.Pause(ctx, rosterPause) {
+	calls.Go(func() { wait.Every(ctx, rosterPause, l.callSilent) })
+	calls.Go(func() { wait.Every(ctx, rosterPause, l.meetOthers) })
+	wait.Every(ctx, rosterPause, func(ctx context.Context) {
 		l.removeDead(ctx)
 		l.improveVotes(ctx)
 		l.keepLevel(ctx)
 		l.budgets.check(l.home, l.cfg.Log)
-	}
-}
-
-// every calls a function again and again until ctx ends.
-func every(ctx context.Context, pause time.Duration, do func(context.Context)) {
-	for ; ctx.Err() == nil; wait.Pause(ctx, pause) {
-		do(ctx)
-	}
+	})
 }
 
 // callSilent calls the addresses of silent members, so that a process that has restarted there

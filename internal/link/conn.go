@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 const (
@@ -370,7 +371,10 @@ func (c *conn) check() {
 		c.close(errSilent)
 	case k.idle >= maxIdle && s.hub.dials(s.addr), k.idle >= 2*maxIdle: // the other node should have ended it
 		c.close(errIdle)
-	case !c.ended.Load():
+	case c.ended.Load():
+	case k.silent+k.stuck+k.partial == 0:
+		k.timer.Reset(wait.Beat(checkPause))
+	default: // a suspect connection gets whole pauses
 		if k.silent > 0 { // the checks must go on even if a write hangs
 			s.hub.start(func() { c.reply(head{typ: typePing}, 0, nil, true) })
 		}

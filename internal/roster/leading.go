@@ -48,7 +48,7 @@ type leading struct {
 	stepped chan struct{}  // is closed after the next step
 	watched time.Time      // when the last step was
 	stalled time.Time      // when a step last came late
-	ticked  time.Time
+	ticks   time.Time      // when the next tick is due
 	summary []state
 }
 
@@ -158,11 +158,11 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.follow()
-	changed, look, ticks := l.judge(), l.looks.Load(), time.Since(l.ticked) >= tick
+	changed, look, ticks := l.judge(), l.looks.Load(), time.Until(l.ticks) <= 0
 	if ticks {
-		l.ticked = time.Now()
+		l.ticks = time.Now().Add(wait.Beat(tick))
 	}
-	pause, table := tick-time.Since(l.ticked), sync.OnceValue(l.newTable)
+	pause, table := time.Until(l.ticks), sync.OnceValue(l.newTable)
 	for _, m := range l.members {
 		if changed {
 			m.due = time.Time{}
@@ -174,7 +174,7 @@ func (l *leading) step(ctx context.Context) time.Duration {
 			l.calls.Go(func() { l.ping(ctx, m) })
 		}
 		if asks && due {
-			m.due = time.Now().Add(min(max(firstInterval, time.Since(m.found)), Interval))
+			m.due = time.Now().Add(min(max(firstInterval, time.Since(m.found)), wait.Beat(Interval)))
 		}
 		if asks {
 			m.asking = true

@@ -28,6 +28,20 @@ func Pause(ctx context.Context, d time.Duration) {
 	}
 }
 
+// Beat returns the time until the next multiple of period, so at most period. Chores that pause
+// for it run together. That is cheaper, because waking an idle process costs more than most chores.
+func Beat(period time.Duration) time.Duration {
+	now := time.Now()
+	return period - now.Sub(now.Truncate(period))
+}
+
+// Every calls do at once, and then at each [Beat] of period, until ctx ends.
+func Every(ctx context.Context, period time.Duration, do func(context.Context)) {
+	for ; ctx.Err() == nil; Pause(ctx, Beat(period)) {
+		do(ctx)
+	}
+}
+
 // AtMost runs f and returns when f has returned, or after d. In the second case f goes on
 // running. AtMost reports whether f has returned.
 func AtMost(d time.Duration, f func()) bool {
