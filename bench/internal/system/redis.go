@@ -134,14 +134,21 @@ func (n *redisNode) Ready(ctx context.Context) error {
 		if err := n.own.Ping(ctx).Err(); err != nil {
 			return err
 		}
-		if err := n.primary.Set(ctx, "ready", "", 0).Err(); err != nil {
-			return err
+		// A replica that has just connected may get no writes for another second. Only a WAIT for
+		// a later write of the same connection shows that it does.
+		conn := n.primary.Conn()
+		defer conn.Close()
+		for range 2 {
+			if err := conn.Set(ctx, "ready", "", 0).Err(); err != nil {
+				return err
+			}
+			if replicas, err := conn.Wait(ctx, n.size-1, time.Second).Result(); err != nil {
+				return err
+			} else if replicas < int64(n.size-1) {
+				return fmt.Errorf("%d replicas follow", replicas)
+			}
 		}
-		replicas, err := n.primary.Wait(ctx, n.size-1, time.Second).Result()
-		if err == nil && replicas < int64(n.size-1) {
-			err = fmt.Errorf("%d replicas follow", replicas)
-		}
-		return err
+		return nil
 	})
 }
 
