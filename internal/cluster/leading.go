@@ -170,7 +170,8 @@ func (l *leading) meetOthers(ctx context.Context) {
 	if !l.list.isSelfListed() { // the listed nodes do not find this one, so it must find them soon, see maxCall
 		maxAge = lookUpPause
 	}
-	for _, addr := range l.cfg.Seeds.Addresses(ctx, maxAge) {
+	// The answer has to last until the next beat.
+	for _, addr := range l.cfg.Seeds.Addresses(ctx, maxAge-rosterPause) {
 		if !slices.Contains(known, addr) {
 			strangers = append(strangers, addr)
 		}

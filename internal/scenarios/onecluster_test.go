@@ -3,6 +3,7 @@ package scenarios
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -172,6 +173,44 @@ func TestPodsFindTheJobThatHasGoneOn(t *testing.T) {
 			c.WaitReady()
 			wantOneWriter(t, c)
 			wantGet(t, "k", "v", c.Nodes()...)
+		})
+	}
+}
+
+// slowNameServer takes a moment for each answer.
+type slowNameServer struct{ nameServer }
+
+func (s *slowNameServer) LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error) {
+	defer time.Sleep(5 * time.Millisecond)
+	return s.nameServer.LookupNetIP(ctx, network, host)
+}
+
+// The name server learns of the next pods more than a second after their start. The job finds them
+// before they found a cluster, at whatever moment they start.
+func TestJobFindsPodsThatArePublishedLate(t *testing.T) {
+	for start := time.Duration(0); start < 2*time.Second; start += 400 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			dns := new(slowNameServer)
+			dns.set("shop", pod(1), pod(2))
+			c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+				imdgo.WithExpect(2)))
+			for _, name := range []string{pod(1), pod(2), "job"} {
+				c.Start(name)
+			}
+			c.WaitReady()
+			ok(t, c.Node("job").Cache.Set("k", "v"))
+			c.Stop(pod(1))
+			c.Stop(pod(2))
+			time.Sleep(start)
+			pods := []*imdgotest.Node{c.Start(pod(3)), c.Start(pod(4))}
+			time.Sleep(1200 * time.Millisecond)
+			dns.set("shop", pod(3), pod(4))
+			for _, n := range pods {
+				ok(t, n.Cache.Ready(ctx))
+				if _, found := n.Cache.Get("k"); !found {
+					t.Errorf("a pod that starts %v later is ready without the job's entries", start)
+				}
+			}
 		})
 	}
 }
