@@ -382,3 +382,84 @@ func TestVersionsAfterRecoverAreNew(t *testing.T) {
 		c.Heal()
 	})
 }
+
+// withFormerVoter returns three nodes, of which n3 is cut off. It does not know that the others
+// have restarted one after the other, have removed it, and have stored the key k. Then n2 crashes.
+func withFormerVoter(t *testing.T) *imdgotest.Cluster {
+	t.Helper()
+	c := imdgotest.NewCluster(t, 3)
+	ok(t, c.Leader().Cache.Set("k", "old"))
+	settle()
+	c.Isolate("n3")
+	time.Sleep(5 * time.Second)
+	for _, name := range []string{"n2", "n1"} {
+		c.Stop(name)
+		ok(t, c.Start(name).Cache.Ready(ctx))
+		settle()
+	}
+	ok(t, c.Node("n1").Cache.Set("k", "v"))
+	c.Kill("n2")
+	return c
+}
+
+// n1 has all acknowledged writes. n3 still takes itself for a voter, and has never heard of n1.
+func TestFormerVoterDoesNotGoOnWithOldEntries(t *testing.T) {
+	t.Run("if only it reaches the restarted node", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := withFormerVoter(t)
+			c.Heal()
+			c.Cut("n1", "n2")
+			c.Start("n2")
+			time.Sleep(10 * time.Second)
+			c.Heal()
+			time.Sleep(healed)
+			wantOneWriter(t, c)
+			wantGet(t, "k", "v", c.Nodes()...)
+		})
+	})
+	t.Run("if it is the only company", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := withFormerVoter(t)
+			c.Heal()
+			time.Sleep(healed)
+			wantOneWriter(t, c)
+			wantGet(t, "k", "v", c.Nodes()...)
+		})
+	})
+	t.Run("if a user calls Recover", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := withFormerVoter(t)
+			time.Sleep(5 * time.Second)
+			c.Heal()
+			time.Sleep(5 * time.Second)
+			err := c.Node("n3").Cache.Cluster().Recover(ctx)
+			if wants(t, err, imdgo.ErrInvalid); !strings.Contains(err.Error(), "newer data") {
+				t.Errorf("the error does not say where to go on: %v", err)
+			}
+			ok(t, c.Node("n1").Cache.Cluster().Recover(ctx))
+			c.WaitReady()
+			wantGet(t, "k", "v", c.Nodes()...)
+		})
+	})
+}
+
+// A voter misses a write, and the farewell of a second voter. Then the leader crashes. Only a job
+// knows that the first voter is now one of two, and only the job has the write.
+func TestJobGoesOnIfNoVoterKnowsTheNewestVoters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, behind, leaving := c.Leader(), c.Followers()[0], c.Followers()[1]
+		ok(t, c.Start("job").Cache.Ready(ctx))
+		ok(t, leader.Cache.Set("k", "old"))
+		settle()
+		c.Isolate(behind.Name)
+		ok(t, leader.Cache.Set("k", "v"))
+		c.Stop(leaving.Name)
+		c.Kill(leader.Name)
+		c.Heal()
+		c.Start(leader.Name)
+		time.Sleep(healed)
+		wantOneWriter(t, c)
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
