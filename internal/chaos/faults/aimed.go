@@ -35,6 +35,26 @@ func (in *Injector) slow(point string, most time.Duration) (func(), bool) {
 	return func() { in.cluster.Aim(Aim{}) }, true
 }
 
+// outrun halts a read whose guarantee holds, and cuts its node off, so that the node may need the
+// whole state. The read goes on at the moment at which the node may have dropped its own.
+func (in *Injector) outrun() (func(), bool) {
+	const away, catchingUp = 1500 * time.Millisecond, 1500 * time.Millisecond
+	a := Aim{Point: "read confirmed", Node: in.any(), For: away + catchingUp, Hit: make(chan string, 1)}
+	in.cluster.Aim(a)
+	defer in.cluster.Aim(Aim{})
+	select {
+	case <-a.Hit:
+	case <-time.After(in.hold):
+		return nil, false
+	}
+	in.cluster.Aim(Aim{Point: "state received", Node: a.Node, For: catchingUp, Always: true})
+	heal, _ := in.cut([]string{a.Node})
+	time.Sleep(away)
+	heal()
+	time.Sleep(catchingUp)
+	return func() {}, true
+}
+
 // hang halts the leader's goroutine that stores entries, until another node leads. That goroutine
 // of Raft also notices that nobody follows any more, so the old leader believes that it leads. The
 // network holds back the answers to the old leader's last heartbeats, and delivers them at the

@@ -172,6 +172,7 @@ var all = []fault{
 	}},
 	{"leader's disk hangs until another one leads", Network, (*Injector).hang},
 	{"reads slow", 0, func(in *Injector) (func(), bool) { return in.slow("read confirmed", 20*time.Millisecond) }},
+	{"read halted until its node receives the state", Network, (*Injector).outrun},
 	{"operations sent twice", Network, func(in *Injector) (func(), bool) {
 		// With a slow network, the second copy often arrives when the first one has been applied.
 		n, d := in.any(), time.Duration(in.rand.Int64N(int64(MaxDelay/2)))
