@@ -67,8 +67,9 @@ func (f *fixed) RefusedOlder() {
 }
 
 // BeginLeadership implements [group.Membership]. The group goes by the time of the home group.
-func (f *fixed) BeginLeadership(context.Context) {
+func (f *fixed) BeginLeadership(context.Context) bool {
 	f.member.LimitFixed(f.Replica)
+	return true
 }
 
 // LimitFixed has the memory budget of a group logged, if this node leads the group. All members

@@ -51,19 +51,23 @@ func (l *leading) isOver() bool { return l.term != l.home.Progress().Term }
 // BeginLeadership implements [group.Membership]. A new leader has applied all entries of former
 // leaders, and has not proposed a batch yet. All nodes will go by its stamps, so it makes sure now
 // that it knows the time.
-func (m *Member) BeginLeadership(ctx context.Context) {
+func (m *Member) BeginLeadership(ctx context.Context) bool {
 	l := m.leading()
 	if l == nil {
-		return
+		return false
 	}
 	select { // else a caller whose first write has returned could find a cluster without members
 	case <-l.keeps:
 	case <-ctx.Done():
-		return
+		return false
 	}
 	switch clock, state := m.home.Clock(), m.home.State(); {
 	case !clock.Known() && state.Clock() > 0:
-		clock.Start(l.startTime(ctx))
+		start := l.startTime(ctx)
+		if ctx.Err() != nil {
+			return false // the other voters have had no time to answer
+		}
+		clock.Start(start)
 	case state.HasDeadlines():
 		l.compareWithVoters(ctx, m.home)
 	}
@@ -72,6 +76,7 @@ func (m *Member) BeginLeadership(ctx context.Context) {
 	}
 	l.budgets.check(m.home, m.cfg.Log) // proposes the first limit
 	m.cfg.Log.Info("this node leads the cluster", "event", "leader_elected", "term", l.term)
+	return true
 }
 
 // Lead implements [group.Membership].

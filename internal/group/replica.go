@@ -180,7 +180,7 @@ func (r *Replica) Run(m Membership) {
 		CatchUp:       r.catchUp,
 		Opened:        g.sender.LeaderChanged,
 		Leads:         r.IsLeader,
-		Begin:         func(ctx context.Context) { r.beginLeadership(ctx, m) },
+		Begin:         func(ctx context.Context) bool { return r.beginLeadership(ctx, m) },
 		Level:         r.NextLevel,
 		AwaitMemory:   g.cfg.AwaitMemory,
 		Reserve:       r.reserve,
@@ -203,10 +203,13 @@ func (r *Replica) Run(m Membership) {
 	}
 }
 
-func (r *Replica) beginLeadership(ctx context.Context, m Membership) {
+func (r *Replica) beginLeadership(ctx context.Context, m Membership) bool {
 	r.fsm.levels.proposed.Store(0) // a level from an earlier leadership is out of date
-	m.BeginLeadership(ctx)
+	if !m.BeginLeadership(ctx) {
+		return false
+	}
 	r.fsm.current.Store(true)
+	return true
 }
 
 // watch follows Raft, and runs the leader's tasks while this node leads.

@@ -76,12 +76,12 @@ func TestBalanceDescribesOneEntry(t *testing.T) {
 // alone is the membership of a cluster with one node.
 type alone struct{}
 
-func (alone) LeaderChanged()                      {}
-func (alone) RefusedOlder()                       {}
-func (alone) BeginLeadership(context.Context)     {}
-func (alone) Lead(context.Context)                {}
-func (alone) FirstVersion() uint64                { return 0 }
-func (alone) ReportReads(context.Context, []byte) {}
+func (alone) LeaderChanged()                       {}
+func (alone) RefusedOlder()                        {}
+func (alone) BeginLeadership(context.Context) bool { return true }
+func (alone) Lead(context.Context)                 {}
+func (alone) FirstVersion() uint64                 { return 0 }
+func (alone) ReportReads(context.Context, []byte)  {}
 
 // Raft first changes a node's state to leader, and then records the leader's address. A caller that
 // asks in between gets a role that names the leader.

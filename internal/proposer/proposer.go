@@ -69,8 +69,9 @@ type Config struct {
 	Leads func() bool
 	// Opened is called when Submit begins to take operations.
 	Opened func()
-	// Begin is called before the first batch of a leadership.
-	Begin func(context.Context)
+	// Begin is called before the first batch of a leadership, and sets the clock. It returns false
+	// if the leadership has ended meanwhile.
+	Begin func(context.Context) bool
 	// State is the replicated state.
 	State State
 	Clock *clock.Clock
@@ -150,10 +151,9 @@ func (p *Proposer) leadOnce(ctx context.Context) {
 	p.setLeading(true)
 	defer p.setLeading(false)
 	p.cfg.Opened()
-	if !p.cfg.CatchUp(ctx) {
+	if !p.cfg.CatchUp(ctx) || !p.cfg.Begin(ctx) {
 		return
 	}
-	p.cfg.Begin(ctx)
 	fault.At("leadership begun", p.cfg.Clock.Source)
 	l := leadership{Proposer: p, timer: time.NewTimer(time.Hour)}
 	defer l.timer.Stop()

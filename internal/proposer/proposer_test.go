@@ -65,18 +65,44 @@ func TestLimitOfAnEarlierLeadershipIsDropped(t *testing.T) {
 		Clock:   clock.New(still{}),
 		Opened:  func() {},
 		CatchUp: func(context.Context) bool { return true },
-		Begin: func(context.Context) {
+		Begin: func(context.Context) bool {
 			begun = true
 			if left := p.limit.Load(); left != nil {
 				t.Errorf("the leader would log the old limit %v", left)
 			}
 			cancel()
+			return true
 		},
 	})
 	p.ProposeLimit(command.Budget{Member: "former member", Bytes: 1000})
 	p.leadOnce(ctx)
 	if !begun {
 		t.Error("the leadership has not begun")
+	}
+}
+
+// All nodes have restarted from disk, and the first leader loses its majority before it has worked
+// out the time. A stamp would set its clock to the moment of the last log entry. The next leader
+// would take that time from it, and all entries would live longer by the time without a cluster.
+func TestLeadershipThatHasNotBegunGivesNoStamp(t *testing.T) {
+	clock := clock.New(still{})
+	New(Config{
+		Measure:      new(measure.Node),
+		State:        expiring{},
+		Clock:        clock,
+		Log:          hclog.NewNullLogger(),
+		Opened:       func() {},
+		CatchUp:      func(context.Context) bool { return true },
+		Begin:        func(context.Context) bool { return false },
+		Gather:       func() bool { return false },
+		Reserve:      func(context.Context, int) {},
+		FirstVersion: func() uint64 { return 0 },
+		MaxEntry:     func() int64 { return 1 << 20 },
+		MaxVictims:   func() int { return 0 },
+		Apply:        func([]byte, time.Duration) error { return raft.ErrNotLeader },
+	}).leadOnce(t.Context())
+	if clock.Known() {
+		t.Errorf("the node takes %d for the time", clock.Now())
 	}
 }
 
@@ -102,7 +128,7 @@ func TestRefusedBatchIsFollowedByPause(t *testing.T) {
 			Log:          hclog.NewNullLogger(),
 			Opened:       func() {},
 			CatchUp:      func(context.Context) bool { return true },
-			Begin:        func(context.Context) {},
+			Begin:        func(context.Context) bool { return true },
 			Gather:       func() bool { return false },
 			MaxEntry:     func() int64 { return 1 << 20 },
 			MaxVictims:   func() int { return 0 },
@@ -146,7 +172,7 @@ func TestOperationsWaitForTheBeginningOfALeadership(t *testing.T) {
 		Log:          hclog.NewNullLogger(),
 		Opened:       submit,
 		CatchUp:      func(context.Context) bool { submit(); return true },
-		Begin:        func(context.Context) {},
+		Begin:        func(context.Context) bool { return true },
 		Gather:       func() bool { return false },
 		MaxEntry:     func() int64 { return 1 << 20 },
 		MaxVictims:   func() int { return 0 },
