@@ -190,7 +190,9 @@ move, and in the end everything must work again without help. Real clusters are 
 		"the harness. The two at fd014bf are not explained: a node was not ready within a minute on an overloaded " +
 		"machine, and no repetition has shown that again. The one at 692b2f0, a lost write, could not be repeated " +
 		"either. Its likely cause is a race in the harness, which was repaired before the search at 8d86c11. " +
-		"The one at f40a709 was a lock that outlived its TTL after a restart of all nodes; 9934fa4 repairs that. " +
+		"At f40a709, a lock outlived its TTL after a restart of all nodes, which 9934fa4 repairs. One history " +
+		"there took more than two minutes while other programs had the processors; four repetitions passed. " +
+		"The hour at 9934fa4 consists of two searches of half an hour that ran at the same time. " +
 		"[EVIDENCE.json](../internal/chaos/EVIDENCE.json) has all seeds.\n\n")
 	e.faultTable(&b)
 	e.bugTable(&b)
