@@ -17,7 +17,7 @@ func Summary(r *Report) string {
 	}
 	memory, rolling, longest := notMeasured, notMeasured, notMeasured
 	if heap, log := r.find("heap", ours, HeapBytes), r.find("heap", ours, LogBytes); heap != nil {
-		memory = HeapBytes.Words(heap.Median-log.Median) + ", and Raft's log"
+		memory = HeapBytes.Words(heap.Median-log.Median) + ", with Raft's log " + HeapBytes.Words(heap.Median)
 	}
 	if r.find("restart/rolling", ours, Requests) != nil {
 		rolling = r.failed("restart/rolling") + " requests fail"
