@@ -383,8 +383,8 @@ func TestVersionsAfterRecoverAreNew(t *testing.T) {
 	})
 }
 
-// withFormerVoter returns three nodes, of which n3 is cut off. It does not know that the others
-// have restarted one after the other, have removed it, and have stored the key k. Then n2 crashes.
+// withFormerVoter returns a cluster of three nodes after this schedule. n3 is cut off. n2 and n1
+// restart one after the other, remove n3, and store a new value under k. Then n2 crashes.
 func withFormerVoter(t *testing.T) *imdgotest.Cluster {
 	t.Helper()
 	c := imdgotest.NewCluster(t, 3)

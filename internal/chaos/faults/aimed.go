@@ -36,7 +36,7 @@ func (in *Injector) slow(point string, most time.Duration) (func(), bool) {
 }
 
 // outrun halts a read whose guarantee holds, and cuts its node off, so that the node may need the
-// whole state. The read goes on at the moment at which the node may have dropped its own.
+// whole state. The read goes on while the node receives that state.
 func (in *Injector) outrun() (func(), bool) {
 	const away, catchingUp = 1500 * time.Millisecond, 1500 * time.Millisecond
 	a := Aim{Point: "read confirmed", Node: in.any(), For: away + catchingUp, Hit: make(chan string, 1)}
