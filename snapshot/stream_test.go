@@ -134,8 +134,10 @@ func FuzzDecoder(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		records, err := decode(b, whole)
 		if err != nil {
-			if !errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, level.ErrNewer) {
-				t.Errorf("want ErrDamaged or ErrNewer: %v", err)
+			rest, isStream := bytes.CutPrefix(b, []byte("imdgosnp"))
+			isNewer := isStream && len(rest) > 0 && rest[0] > level.Newest && errors.Is(err, level.ErrNewer)
+			if !isNewer && !errors.Is(err, snapshot.ErrDamaged) {
+				t.Errorf("want ErrDamaged: %v", err)
 			}
 			return
 		}
