@@ -92,7 +92,7 @@ func TestCallsWaitUntilTheCutHeals(t *testing.T) {
 			t.Errorf("%d calls returned during the cut", n)
 		}
 		network.Heal()
-		io.ReadFull(n1, make([]byte, 2*held-1))
+		_, _ = io.ReadFull(n1, make([]byte, 2*held-1))
 		synctest.Wait()
 		if n := done.Load(); n != 3 {
 			t.Errorf("%d calls returned after Heal, want 3", n)

@@ -159,7 +159,7 @@ func (c *conn) relay() {
 	} else if c.isDropped() {
 		c.peer.end(syscall.ECONNRESET, true)
 	}
-	c.stream.Close()
+	_ = c.stream.Close()
 }
 
 // sendAll sends the data of out, until this end is closed and out is empty, the data is dropped, or

@@ -17,11 +17,11 @@ func TestStreamSurvivesFaults(t *testing.T) {
 	onBoth(t, func(t *testing.T, network *imdgotest.Net) {
 		n1, n2 := connect(t, network)
 		sent := make([]byte, 1<<20)
-		rand.NewChaCha8([32]byte{1}).Read(sent)
+		_, _ = rand.NewChaCha8([32]byte{1}).Read(sent)
 		go func() {
 			for rest := sent; len(rest) > 0; {
 				n := min(len(rest), 1+rand.IntN(20_000))
-				n1.Write(rest[:n])
+				_, _ = n1.Write(rest[:n])
 				rest = rest[n:]
 			}
 			n1.Close()

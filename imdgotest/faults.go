@@ -75,7 +75,7 @@ func (n *Net) DelayOneWay(from, to string, d time.Duration) {
 func (n *Net) Kill(node string) {
 	conns, listeners := n.endProcess(node)
 	for _, l := range listeners {
-		l.Close()
+		_ = l.Close()
 	}
 	for _, c := range conns {
 		c.end(syscall.ECONNRESET, true)
@@ -129,7 +129,7 @@ func (n *Net) Close() error {
 	for _, name := range names {
 		conns, listeners := n.endProcess(name)
 		for _, l := range listeners {
-			l.Close()
+			_ = l.Close()
 		}
 		for _, c := range conns {
 			c.end(net.ErrClosed, true)

@@ -80,8 +80,8 @@ func (n *Net) connect(from *process, address string) (*conn, error) {
 	}
 	c, err := n.register(from, l, dialing, accepting)
 	if err != nil {
-		dialing.Close()
-		accepting.Close()
+		_ = dialing.Close()
+		_ = accepting.Close()
 	}
 	return c, err
 }

@@ -16,7 +16,7 @@ func TestHTTP(t *testing.T) {
 	onBoth(t, func(t *testing.T, network *imdgotest.Net) {
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
-			w.Write(body)
+			_, _ = w.Write(body)
 		})}
 		l := listen(t, network, "n1", ":80")
 		go server.Serve(l)
@@ -56,7 +56,9 @@ func TestRPC(t *testing.T) {
 	onBoth(t, func(t *testing.T, network *imdgotest.Net) {
 		n1, n2 := connect(t, network)
 		server := rpc.NewServer()
-		server.Register(Sum{})
+		if err := server.Register(Sum{}); err != nil {
+			t.Fatal(err)
+		}
 		go server.ServeConn(n2)
 		client := rpc.NewClient(n1)
 		defer client.Close()

@@ -83,7 +83,7 @@ func (t *tcpLoopback) pair() (stream, stream, error) {
 	}
 	accepted, err := t.accept(dialed.LocalAddr().String())
 	if err != nil {
-		dialed.Close()
+		_ = dialed.Close()
 		return nil, nil, err
 	}
 	return limitBuffers(dialed), limitBuffers(accepted), nil
@@ -97,7 +97,7 @@ func (t *tcpLoopback) accept(from string) (net.Conn, error) {
 		if err != nil || c.RemoteAddr().String() == from {
 			return c, err
 		}
-		c.Close()
+		_ = c.Close()
 	}
 }
 

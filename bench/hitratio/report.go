@@ -73,7 +73,7 @@ func mean(some []result) (percent, share float64) {
 
 func (r *report) print(to io.Writer) {
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', tabwriter.AlignRight)
-	defer w.Flush()
+	defer w.Flush() //nolint:errcheck // like the Fprint calls that fill it
 	fmt.Fprint(w, "hits in %\tsize\toptimum\t")
 	for _, k := range r.kinds {
 		fmt.Fprintf(w, "%s\t", k.name)

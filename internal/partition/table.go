@@ -22,9 +22,11 @@ import (
 )
 
 const (
-	// Fewest and Most bound the number of partitions. Each partition has a log of its own. With
-	// more logs, fewer writes share a log entry, so a write takes more processor time.
-	Fewest, Most = 8, roster.MaxPartitions
+	// Fewest is the minimum number of partitions.
+	Fewest = 8
+	// Most is the maximum number of partitions. Each partition has its own log. With more logs,
+	// fewer writes share a log entry, so a write takes more CPU time.
+	Most = roster.MaxPartitions
 	// fewNodes is the size of the largest cluster that begins with the fewest partitions, unless
 	// the user has chosen a number. A larger one begins with the most.
 	fewNodes = 7

@@ -60,7 +60,7 @@ type Hub interface {
 	Place(addr string) string
 }
 
-// Process has the parts of a report that higher floors know.
+// Process has the parts of a report that higher layers know.
 type Process interface {
 	// Figures returns the figures for the console, nil if there are none yet.
 	Figures() *Figures

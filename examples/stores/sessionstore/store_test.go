@@ -182,7 +182,7 @@ func TestALoginAndALogoutCountOnEveryInstance(t *testing.T) {
 						s.Error(err)
 					}
 				}
-				io.WriteString(w, manager.GetString(r.Context(), "user"))
+				_, _ = io.WriteString(w, manager.GetString(r.Context(), "user"))
 			})).ServeHTTP(w, r)
 			if path == "/login" { // the cookie stays after the logout, as a stolen one would
 				cookies = w.Result().Cookies()
