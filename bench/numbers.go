@@ -12,6 +12,7 @@ import (
 // numbers has the flags for each step of -numbers. Together the steps must stay below 15 minutes.
 var numbers = []string{
 	"-cases local,heap -rounds 15 -duration 100ms -systems imdgo",
+	"-cases zipf -rounds 5 -duration 2s -systems imdgo",
 	"-cases set -callers 1,512 -rounds 7 -duration 400ms " +
 		"-systems imdgo,imdgo-partitioned,redis,redis-wait,redis-pipelined,etcd,nats",
 	"-cases get/follower/1,memory -duration 400ms -systems imdgo,redis",

@@ -58,6 +58,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.DurationVar(&o.Duration, "duration", time.Second, "of one load, after at least a quarter of it to warm up")
 	flags.Uint64Var(&o.Keys, "keys", 10_000, "how many keys are written and read")
 	flags.Uint64Var(&o.Entries, "entries", 1_000_000, "entries of which the memory is measured")
+	flags.IntVar(&o.Products, "products", 500_000, "entries in the full cache of the case zipf")
 	flags.Uint64Var(&o.Large, "large", 5_000_000, "entries in the large map; 0 leaves it out")
 	flags.DurationVar(&o.Idle, "idle", 10*time.Second, "for which an idle cluster is watched")
 	flags.DurationVar(&o.Steady, "steady", time.Minute, "for which elections are counted in a cluster without faults")
@@ -86,7 +87,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	case *allNumbers:
 		err = errors.Join(err, s.planNumbers(*quick, stderr))
 	case *cases == "" && *quick:
-		o.Cases = []string{"set", "get", "read", "local", "heap", "lag", "failover"}
+		o.Cases = []string{"set", "get", "read", "local", "zipf", "heap", "lag", "failover"}
 	case *cases != "":
 		o.Cases = strings.Split(*cases, ",")
 	}
@@ -99,6 +100,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 // shorten makes a run one of about two minutes.
 func shorten(o *suite.Options) {
 	o.Rounds, o.Duration, o.Entries, o.Large = 1, 250*time.Millisecond, 100_000, 100_000
+	o.Products = min(o.Products, 50_000)
 	o.Idle, o.Serve, o.Rate = min(o.Idle, 3*time.Second), time.Second, 200
 }
 
@@ -113,6 +115,8 @@ func (s *settings) check(rest []string) error {
 		return fmt.Errorf("-duration %v, -idle %v: they must be positive", o.Duration, o.Idle)
 	case o.Serve <= 0 || o.Rate < 1:
 		return fmt.Errorf("-serve %v, -rate %d: they must be positive", o.Serve, o.Rate)
+	case o.Products < 1000:
+		return fmt.Errorf("-products %d: the minimum is 1000", o.Products)
 	case o.Keys < 100 || o.Entries < 1000:
 		return fmt.Errorf("-keys %d, -entries %d: there must be 100 and 1000 at least", o.Keys, o.Entries)
 	}

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"errors"
 	"fmt"
 	"runtime"
 	"sync"
@@ -14,6 +15,7 @@ import (
 // What a child is asked.
 const (
 	OpOpen  = "local-open"  // string, the kind → nothing
+	OpZipf  = "local-zipf"  // ZipfArgs → nothing
 	OpReads = "local-reads" // ReadsArgs → Reads
 	OpFill  = "local-fill"  // FillArgs → Filled
 )
@@ -44,17 +46,24 @@ type Filled struct{ Heap, RSS, Log int64 }
 // logged is a cache with such a log.
 type logged interface{ LogBytes() int64 }
 
-// Host hosts one cache, of sessions.
+// reader is the part of a Cache that does not depend on the value type.
+type reader interface {
+	Read(keys []string, from, n int) (found int)
+	Close() error
+}
+
+// Host hosts one cache.
 type Host struct {
-	kind  Kind
-	cache Cache[Session]
-	keys  []string
+	kind  string
+	cache reader
+	keys  []string     // the keys to read, in order
+	next  atomic.Int64 // position in keys; it persists across rounds, so that none replays a warm prefix
 }
 
 // Handlers answer what a child is asked. They are not for many at once.
 func (h *Host) Handlers() map[string]process.Handler {
 	return map[string]process.Handler{OpOpen: process.On(h.open), OpReads: process.On(h.reads),
-		OpFill: process.On(fill)}
+		OpZipf: process.On(h.openZipf), OpFill: process.On(fill)}
 }
 
 // Close ends the cache.
@@ -66,36 +75,42 @@ func (h *Host) Close() error {
 }
 
 func (h *Host) open(name string) (none process.None, err error) {
-	var ok bool
-	if h.kind, ok = Find(name); !ok {
+	kind, ok := Find(name)
+	if !ok {
 		return none, fmt.Errorf("no such cache: %q", name)
 	}
-	if h.cache, err = h.kind.Sessions(hot); err != nil {
+	cache, err := kind.Sessions(hot)
+	if err != nil {
 		return none, err
 	}
-	for i := range hot {
-		h.keys = append(h.keys, load.Key(uint64(i)))
-		if err := h.cache.Set(h.keys[i], Session{
-			User:  "Ada",
-			Roles: []string{"reader", "writer"},
-			Seen:  int64(i),
-		}); err != nil {
-			return none, err
+	keys := make([]string, hot)
+	for i := range keys {
+		keys[i] = load.Key(uint64(i))
+		session := Session{User: "Ada", Roles: []string{"reader", "writer"}, Seen: int64(i)}
+		if err := cache.Set(keys[i], session); err != nil {
+			return none, errors.Join(err, cache.Close())
 		}
 	}
-	h.cache.Settle()
-	if found := h.cache.Read(h.keys, 0, hot); found != hot {
-		return none, fmt.Errorf("%s has %d of %d entries", name, found, hot)
+	cache.Settle()
+	return none, h.host(name, cache, keys)
+}
+
+// host takes ownership of a filled cache, and warms it up with one pass over the keys.
+func (h *Host) host(kind string, cache reader, keys []string) error {
+	h.kind, h.cache, h.keys = kind, cache, keys
+	if found := cache.Read(keys, 0, len(keys)); found != len(keys) {
+		return fmt.Errorf("%s: %d of %d reads missed", kind, len(keys)-found, len(keys))
 	}
-	return none, nil
+	return nil
 }
 
 // reads is what testing.B.RunParallel does, for a time that is given.
 func (h *Host) reads(args ReadsArgs) (r Reads, err error) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(args.Procs))
-	const chunk = 4096                                         // reads between two looks at the clock
+	const chunk = 4096 // reads between two clock checks
+	nextChunk := func() int { return int(h.next.Add(chunk) % int64(len(h.keys))) }
 	for begin := time.Now(); time.Since(begin) < args.For/4; { // to warm up
-		h.cache.Read(h.keys, 0, chunk)
+		h.cache.Read(h.keys, nextChunk(), chunk)
 	}
 	before, err := process.Here()
 	if err != nil {
@@ -106,8 +121,8 @@ func (h *Host) reads(args ReadsArgs) (r Reads, err error) {
 	begin := time.Now()
 	for p := range args.Procs {
 		running.Go(func() {
-			for from := p * 97; time.Since(begin) < args.For; from += chunk {
-				missed.Add(chunk - int64(h.cache.Read(h.keys, from, chunk)))
+			for time.Since(begin) < args.For {
+				missed.Add(chunk - int64(h.cache.Read(h.keys, nextChunk()+p*97, chunk)))
 				reads.Add(chunk)
 			}
 		})
@@ -119,7 +134,7 @@ func (h *Host) reads(args ReadsArgs) (r Reads, err error) {
 		return r, err
 	}
 	if missed.Load() > 0 {
-		return r, fmt.Errorf("%s: %d of %d reads have missed", h.kind.Name, missed.Load(), reads.Load())
+		return r, fmt.Errorf("%s: %d of %d reads have missed", h.kind, missed.Load(), reads.Load())
 	}
 	n := float64(reads.Load())
 	return Reads{float64(took.Nanoseconds()) / n, float64(after.Mallocs-before.Mallocs) / n}, nil

@@ -1,6 +1,8 @@
 package local
 
 import (
+	"maps"
+	"slices"
 	"testing"
 	"time"
 )
@@ -40,5 +42,52 @@ func TestUnknownCacheIsRefused(t *testing.T) {
 	}
 	if _, err := fill(FillArgs{Kind: "none"}); err == nil {
 		t.Error("no error")
+	}
+}
+
+func TestZipfWorkloadHitsInEveryCache(t *testing.T) {
+	for kind := range productCaches {
+		t.Run(kind, func(t *testing.T) {
+			h := new(Host)
+			if _, err := h.openZipf(ZipfArgs{Kind: kind, Products: 5000}); err != nil {
+				t.Fatal(err)
+			}
+			if r, err := h.reads(ReadsArgs{Procs: 2, For: 10 * time.Millisecond}); err != nil || r.Nanoseconds <= 0 {
+				t.Errorf("reads: %+v, %v", r, err)
+			}
+			if err := h.Close(); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+func TestFullImdgoHasNoMemoryForATenthMore(t *testing.T) {
+	const n = 60_000
+	c, err := newFullImdgo(n)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := setProducts(c, n+n/10); err != nil {
+		t.Fatal(err)
+	}
+	if stats := c.(*imdgoCache[Product]).cache.Stats(); stats.Evictions == 0 {
+		t.Errorf("no evictions: %+v", stats)
+	}
+	if err := c.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestZipfKeysFollowTheDistribution(t *testing.T) {
+	counts := make(map[string]int)
+	for _, key := range zipfKeys(1000, 100_000) {
+		counts[key]++
+	}
+	// The weights of 1,000 ranks sum to 7.73, so the first gets 12.9 % and the tenth 1.32 %.
+	sorted := slices.Sorted(maps.Values(counts))
+	slices.Reverse(sorted)
+	if sorted[0] < 12_500 || sorted[0] > 13_400 || sorted[9] < 1200 || sorted[9] > 1450 {
+		t.Errorf("the ten most popular keys were drawn %v times", sorted[:10])
 	}
 }

@@ -17,8 +17,10 @@ type imdgoCache[V any] struct {
 	unsent  map[string]V // up to a batch of them
 }
 
-func newImdgo[V any](int) (Cache[V], error) {
-	cache, err := imdgo.New(imdgo.WithLogger(slog.New(slog.DiscardHandler)))
+func newImdgo[V any](int) (Cache[V], error) { return openImdgo[V]() }
+
+func openImdgo[V any](opts ...imdgo.Option) (*imdgoCache[V], error) {
+	cache, err := imdgo.New(append(opts, imdgo.WithLogger(slog.New(slog.DiscardHandler)))...)
 	if err != nil {
 		return nil, err
 	}

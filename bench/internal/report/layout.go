@@ -33,8 +33,8 @@ func (r *Report) tables() (all []table) {
 	for _, l := range loadTables {
 		all = append(all, r.loadTable(l.op, l.title, l.told))
 	}
-	all = append(all, r.localTable(), r.heapTable(), r.clusterTable(), r.failoverTable(), r.steadyTable(),
-		r.largeTable(), r.restartTable(), r.serviceTable())
+	all = append(all, r.localTable(), r.zipfTable(), r.heapTable(), r.clusterTable(), r.failoverTable(),
+		r.steadyTable(), r.largeTable(), r.restartTable(), r.serviceTable())
 	all = append(append(all, r.scaleTables()...), r.beforeTable())
 	return slices.DeleteFunc(all, func(t table) bool { return len(t.rows) == 0 })
 }
@@ -121,15 +121,24 @@ func (r *Report) spread(name, system string, m Metric) string {
 }
 
 func (r *Report) localTable() table {
-	t := table{
-		title: "Reads in one process",
-		told: "512 hot entries with a TTL where the cache has one, decoded structs; time that passed to a read of " +
-			"all goroutines. rueidis reads from the client-side cache of Redis, and does not decode.",
-		head: []string{"", "1 processor", "2 processors", "allocations"},
-	}
-	for _, cache := range r.systems("local/1") {
-		t.rows = append(t.rows, []string{cache, r.spread("local/1", cache, Took), r.spread("local/2", cache, Took),
-			r.words("local/1", cache, Allocs)})
+	return r.readTable("local", "Reads in one process",
+		"512 hot entries with a TTL where the cache has one, decoded structs; time that passed to a read of "+
+			"all goroutines. rueidis reads from the client-side cache of Redis, and does not decode.")
+}
+
+func (r *Report) zipfTable() table {
+	return r.readTable("zipf", "Zipf reads in a full cache",
+		"Structs of 14 fields and 260 encoded bytes, 500,000 by default (50,000 with -quick); Zipf exponent 0.99; "+
+			"every read is a hit. imdgo's memory budget is just large enough for the entries, so it keeps only some "+
+			"of them decoded. otter stores the structs themselves.")
+}
+
+func (r *Report) readTable(workload, title, told string) table {
+	t := table{title: title, told: told, head: []string{"", "1 processor", "2 processors", "allocations"}}
+	one, two := workload+"/1", workload+"/2"
+	for _, cache := range r.systems(one) {
+		t.rows = append(t.rows,
+			[]string{cache, r.spread(one, cache, Took), r.spread(two, cache, Took), r.words(one, cache, Allocs)})
 	}
 	return t
 }

@@ -27,15 +27,17 @@ func Summary(r *Report) string {
 	}
 	const many = "set/leader/512"
 	t := table{head: []string{"", "imdgo", "Redis", "otter, a local cache"}, rows: [][]string{
-		{"read", of("local/1", ours, Took),
+		{"read, 512 hot entries", of("local/1", ours, Took),
 			of("get/follower/1", "redis", P50) + ", with client-side caching " + of("local/1", "rueidis", Took),
 			of("local/1", "otter", Took) + ", with its coarse clock " + of("local/1", "otter coarse", Took)},
+		{"read, Zipf keys in a full cache of structs", of("zipf/1", ours, Took), "",
+			of("zipf/1", "otter", Took) + ", with its coarse clock " + of("zipf/1", "otter coarse", Took)},
 		lone("on the leader", "set/leader/1"),
 		lone("on another instance", "set/follower/1"),
 		{"writes per second, 512 callers on the leader", of(many, ours, PerSecond),
 			of(many, "redis-pipelined", PerSecond) + " with automatic pipelining, " +
 				of(many, "redis-wait", PerSecond) + " with `WAIT 1`", "local only"},
-		{"rolling restart of an HTTP service", rolling, "", "begins empty"},
+		{"rolling restart of an HTTP service", rolling, "", "restarts empty"},
 		{"`kill -9` of the leader", "writes pause for " + of("failover/idle", ours, Took) +
 			", the longest request takes " + longest, "needs Sentinel", ""},
 		{"the leader's host dies", "writes pause for " + of("failover/cut", ours, Took), "needs Sentinel", ""},

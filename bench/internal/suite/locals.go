@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/bench/internal/local"
@@ -12,8 +13,12 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
-// CaseLocal is a read of a cache in one process, on so many processors.
-func CaseLocal(procs int) string { return fmt.Sprintf("local/%d", procs) }
+// The read workloads of caches in one process. A case is a workload and a processor count, such as
+// zipf/2.
+const (
+	caseLocal = "local"
+	caseZipf  = "zipf"
+)
 
 // CaseHeap is what an entry costs in a cache in one process.
 const CaseHeap = "heap"
@@ -23,10 +28,13 @@ var procs = []int{1, 2}
 
 // localParts are those of the caches that live in one process.
 func (r *Run) localParts() (parts []part) {
-	if r.wanted("local") {
+	if r.wanted(caseLocal) {
 		// A round of reads takes seconds: they have more rounds within one part,
 		// so that their processes need not start anew.
-		parts = append(parts, part{"local", "reads of 512 hot entries, decoded structs", 1, r.localReads})
+		parts = append(parts, part{caseLocal, "reads of 512 hot entries, decoded structs", 1, r.hotReads})
+	}
+	if r.wanted(caseZipf) {
+		parts = append(parts, part{caseZipf, "Zipf reads of structs in a full cache", 1, r.zipfReads})
 	}
 	if r.wanted(CaseHeap) {
 		parts = append(parts, part{CaseHeap, "memory of an entry of 16 + 100 bytes in one process", 1, r.localHeap})
@@ -40,27 +48,42 @@ type cacheProcess struct {
 	*process.Process
 }
 
-func (r *Run) localReads(ctx context.Context, _ int) (err error) {
+func (r *Run) hotReads(ctx context.Context, _ int) error {
+	return r.localReads(ctx, caseLocal, r.options.Caches, local.OpOpen, func(kind string) any { return kind })
+}
+
+func (r *Run) zipfReads(ctx context.Context, _ int) error {
+	kinds := slices.DeleteFunc(slices.Clone(r.options.Caches),
+		func(kind string) bool { return !local.RunsZipf(plain(kind)) })
+	return r.localReads(ctx, caseZipf, kinds, local.OpZipf,
+		func(kind string) any { return local.ZipfArgs{Kind: kind, Products: r.options.Products} })
+}
+
+// localReads opens each kind of cache in its own process with the request op, and then measures
+// them in alternating rounds.
+func (r *Run) localReads(ctx context.Context, workload string, kinds []string, op string,
+	args func(kind string) any) error {
 	var children []cacheProcess
 	defer func() {
 		for _, c := range children {
 			c.Kill()
 		}
 	}()
-	for _, kind := range r.options.Caches {
+	for _, kind := range kinds {
+		r.progress("  filling %s", kind)
 		p, err := r.child(kind, 0, (*exec.Cmd).Start)
 		if err != nil {
 			return err
 		}
 		children = append(children, cacheProcess{kind, p})
-		if _, err := process.Ask[process.None](ctx, p, local.OpOpen, plain(kind)); err != nil {
+		if _, err := process.Ask[process.None](ctx, p, op, args(plain(kind))); err != nil {
 			return err
 		}
 	}
 	for round := range r.options.Rounds {
 		for _, n := range procs {
 			for _, c := range rotated(children, round) {
-				if err := r.localRead(ctx, c, n, round); err != nil {
+				if err := r.localRead(ctx, workload, c, n, round); err != nil {
 					return err
 				}
 			}
@@ -69,15 +92,18 @@ func (r *Run) localReads(ctx context.Context, _ int) (err error) {
 	return nil
 }
 
-func (r *Run) localRead(ctx context.Context, c cacheProcess, n, round int) error {
-	const most = 300 * time.Millisecond
-	args := local.ReadsArgs{Procs: n, For: min(r.options.Duration, most)}
+func (r *Run) localRead(ctx context.Context, workload string, c cacheProcess, n, round int) error {
+	args := local.ReadsArgs{Procs: n, For: r.options.Duration}
+	if workload == caseLocal { // Zipf reads allocate, so their rounds must be long enough to include GC cycles
+		args.For = min(args.For, 300*time.Millisecond)
+	}
 	reads, err := process.Ask[local.Reads](ctx, c.Process, local.OpReads, args)
 	if err != nil {
 		return err
 	}
-	r.report.Add(CaseLocal(n), c.kind, report.Took, reads.Nanoseconds)
-	r.report.Add(CaseLocal(n), c.kind, report.Allocs, reads.Allocations)
+	name := fmt.Sprintf("%s/%d", workload, n)
+	r.report.Add(name, c.kind, report.Took, reads.Nanoseconds)
+	r.report.Add(name, c.kind, report.Allocs, reads.Allocations)
 	r.progress("  %d  %d procs  %-21s %6.1f ns, %.2f allocations", round+1, n, c.kind, reads.Nanoseconds,
 		reads.Allocations)
 	return nil
