@@ -11,7 +11,7 @@ import (
 
 // DeleteEntry makes [Map.Update] remove the entry. No method returns it.
 //
-//lint:ignore ST1012 It is an order, and no error, like fs.SkipDir.
+//nolint:staticcheck // ST1012: like fs.SkipDir, it is a signal rather than a failure
 var DeleteEntry = errors.New("imdgo: delete the entry")
 
 // Update changes the value under key in one step. No other write comes between the old and the new

@@ -16,7 +16,7 @@ import (
 
 // playHistory plays a history of services in fake time.
 func playHistory(t *testing.T, seed uint64, o options) (r report) {
-	//lint:ignore SA1019 Raft draws its timeouts from this source, and a seed should repeat the run
+	//nolint:staticcheck // SA1019: Raft draws its timeouts from this source, and a seed should repeat the run
 	rand.Seed(int64(seed))
 	dir, err := os.MkdirTemp("", "imdgo-chaos-")
 	if err != nil {

@@ -46,7 +46,7 @@ func simulate(o options) {
 
 // simulateOnce plays one plan in fake time.
 func simulateOnce(t *testing.T, p plan) (r report) {
-	//lint:ignore SA1019 Raft draws its timeouts from this source, and a seed should repeat the run
+	//nolint:staticcheck // SA1019: Raft draws its timeouts from this source, and a seed should repeat the run
 	rand.Seed(int64(p.Seed))
 	var log bytes.Buffer
 	cfg := simulated.Config{

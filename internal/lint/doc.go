@@ -1,3 +1,4 @@
-// Package lint checks rules of this module that the compiler does not check: which
-// package may import which, and that exported names have comments and examples.
+// Package lint tests the project rules that golangci-lint cannot express: a pure state machine,
+// contained panics, frozen golden files, accurate documents, and the cost of imdgo in a user's
+// binary.
 package lint

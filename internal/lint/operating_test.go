@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // guide returns the text of the operating guide.
@@ -36,10 +37,11 @@ func text(e ast.Expr) string {
 // TestEveryEventIsExplained checks that each line in the log from the level Info on has a name, and
 // that the operating guide explains the name.
 func TestEveryEventIsExplained(t *testing.T) {
+	testtier.Standard(t)
 	_, ours := listed(t)
 	guide, events := guide(t), 0
 	for dir, p := range ours {
-		if floor, _ := floorOf(dir); floor > floors["admin"] || dir == "imdgotest" {
+		if !isLibrary(dir) {
 			continue
 		}
 		fset, files := parsed(t, p)
@@ -116,6 +118,7 @@ func TestEveryProblemIsExplained(t *testing.T) {
 // TestEveryMetricIsExplained checks that the operating guide explains each metric, and no other
 // one.
 func TestEveryMetricIsExplained(t *testing.T) {
+	testtier.Standard(t)
 	cache, err := imdgo.New(imdgo.WithDataDir(t.TempDir()))
 	if err != nil {
 		t.Fatal(err)

@@ -8,15 +8,17 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // TestPanicsStayInside checks that a panic of imdgo cannot end the process, and leaves no lock
 // behind: package panics starts all goroutines, and each lock is released by a deferred call.
 func TestPanicsStayInside(t *testing.T) {
+	testtier.Standard(t)
 	_, ours := listed(t)
 	for dir, p := range ours {
-		if floor, _ := floorOf(dir); floor > floors["admin"] || slices.Contains(testHelpers, dir) ||
-			dir == "internal/testca" || dir == "internal/panics" {
+		if !isLibrary(dir) || dir == "internal/testca" || dir == "internal/panics" {
 			continue
 		}
 		fset, files := parsed(t, p)

@@ -1,16 +1,15 @@
 package lint
 
 import (
-	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-)
 
-var binaries = flag.Bool("binaries", false, "build programs with and without imdgo, and compare their sizes")
+	"github.com/inelpandzic/imdgo/internal/testtier"
+)
 
 // The weight of imdgo in the program of a user. The README and docs/design/libraries.md name
 // these figures.
@@ -81,9 +80,7 @@ func (p program) run(t *testing.T, args ...string) []string {
 }
 
 func TestTheModuleGraphDoesNotGrow(t *testing.T) {
-	if os.Getenv("CI") == "" {
-		t.Skip("the test downloads the go.mod of each module: set CI=true to run it")
-	}
+	testtier.Long(t) // it downloads the go.mod of every module
 	p := newProgram(t, map[string]string{"main.go": service, "cache.go": cacheOfService})
 	linked := p.run(t, "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}")
 	listed := p.run(t, "list", "-m", "-f", "{{.Path}}", "all")
@@ -99,9 +96,7 @@ func TestTheModuleGraphDoesNotGrow(t *testing.T) {
 }
 
 func TestTheBinaryDoesNotGrow(t *testing.T) {
-	if !*binaries {
-		t.Skip("the test builds two programs: pass -binaries to run it")
-	}
+	testtier.Long(t)
 	size := func(name string, files map[string]string) float64 {
 		t.Logf("building an HTTP service %s", name)
 		p := newProgram(t, files)

@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"os/exec"
-	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -17,72 +16,6 @@ const module = "github.com/inelpandzic/imdgo"
 
 // root is the module's directory. All commands run there.
 const root = "../.."
-
-// floors has the floor of each package, by its directory. A name that ends in /... covers all
-// directories below it. A package imports only packages on lower floors, see ARCHITECTURE.md.
-var floors = map[string]int{
-	"cmd/imdgo":          11,
-	"examples/...":       11,
-	"internal/scenarios": 11, "internal/processes": 11,
-	"internal/lint": 11, "internal/apicheck": 11,
-
-	"admin":                  10,
-	"imdgotest":              10,
-	"internal/link/linktest": 10,
-
-	".": 9,
-
-	"internal/manage":  8,
-	"internal/monitor": 8,
-
-	"internal/node": 7,
-
-	"internal/partition": 6,
-
-	"internal/cluster": 5,
-
-	"internal/claims": 4,
-	"internal/roster": 4,
-
-	"internal/group": 3,
-	"monitor":        3,
-
-	"forward":           2,
-	"internal/changes":  2,
-	"internal/proposer": 2,
-	"internal/raftrpc":  2,
-
-	"fsm":              1,
-	"internal/link":    1,
-	"internal/datadir": 1,
-	"internal/golden":  1,
-
-	"internal/subprocess": 0,
-	"internal/transcript": 0,
-
-	"eviction":           0,
-	"snapshot":           0,
-	"internal/clock":     0,
-	"internal/codec":     -1, // the fields of all hand-written formats
-	"internal/command":   0,
-	"internal/level":     -1, // all formats have it
-	"internal/history":   0,
-	"internal/journal":   0,
-	"internal/fault":     -1, // every package may have points at which the harness breaks it
-	"internal/quorum":    0,
-	"internal/logstore":  0,
-	"internal/measure":   0,
-	"internal/memory":    0,
-	"internal/members":   0,
-	"internal/openapi":   0,
-	"internal/placement": 0,
-	"internal/testproxy": 0,
-	"internal/testca":    0,
-	"internal/value":     0,
-	"internal/panics":    -1, // all goroutines start there
-	"internal/wait":      0,
-	"internal/wire":      0,
-}
 
 // pkg is a package in the output of `go list`.
 type pkg struct {
@@ -105,16 +38,10 @@ func directory(importPath string) (string, bool) {
 	return strings.CutPrefix(importPath, module+"/")
 }
 
-func floorOf(dir string) (int, bool) {
-	if f, ok := floors[dir]; ok {
-		return f, true
-	}
-	for d := dir; d != "."; d = path.Dir(d) {
-		if f, ok := floors[d+"/..."]; ok {
-			return f, true
-		}
-	}
-	return 0, false
+// isLibrary reports whether the package in dir may become part of a user's service, as opposed to a
+// command, an example or test support.
+func isLibrary(dir string) bool {
+	return !strings.HasPrefix(dir, "cmd/") && !strings.HasPrefix(dir, "examples/") && !slices.Contains(testHelpers, dir)
 }
 
 // dependencies lists the packages of this module and all that they import, once.
@@ -163,27 +90,6 @@ func listed(t *testing.T) (all, ours map[string]*pkg) {
 	return all, ours
 }
 
-func TestFloors(t *testing.T) {
-	_, ours := listed(t)
-	for dir, p := range ours {
-		floor, ok := floorOf(dir)
-		if !ok {
-			t.Errorf("package %s has no floor: add it to floors", dir)
-			continue
-		}
-		for _, importPath := range p.Imports {
-			imported, ok := directory(importPath)
-			if !ok {
-				continue
-			}
-			if f, ok := floorOf(imported); ok && f >= floor {
-				t.Errorf("%s (floor %d) imports %s (floor %d): a package imports only lower floors", dir, floor,
-					imported, f)
-			}
-		}
-	}
-}
-
 // testOnly lists packages that programs must not contain.
 var testOnly = []string{"testing", "testing/", "github.com/stretchr/testify", "go.uber.org/goleak"}
 
@@ -195,7 +101,7 @@ func isTestOnly(importPath string) bool {
 
 // testHelpers are the packages that only tests import.
 var testHelpers = []string{"imdgotest", "internal/link/linktest", "internal/testproxy", "internal/transcript",
-	"internal/golden"}
+	"internal/golden", "internal/testtier"}
 
 // TestProgramsContainNoTestPackages checks that only test helpers import test packages. Programs
 // that use imdgo contain the package testing nevertheless, because hashicorp/raft imports it. The

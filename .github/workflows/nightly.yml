@@ -1,0 +1,39 @@
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  make:
+    name: ${{ matrix.name }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: long tests
+            command: IMDGO_NGINX=required make test-long
+          - name: long tests under the race detector
+            command: IMDGO_LONG=1 make race RACE_PACKAGES=./...
+          - name: chaos # root may create the namespaces and disks of the real clusters
+            command: sudo env "PATH=$PATH" make chaos CHAOS_TIME=30m CHAOS_SEED="${GITHUB_RUN_NUMBER}00000"
+          - name: fuzzing and vulnerabilities
+            command: make -k vuln fuzz VULNDB= FUZZ_TIME=1m
+          - name: other platforms
+            command: make cross-vet
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the upgrade tests need the tags
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - run: ${{ matrix.command }}

@@ -1,0 +1,36 @@
+name: push
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  make:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        targets:
+          - lint apidiff cross
+          - test-short test
+          - race
+          - test/contrib/otel test/contrib/prometheus test/internal/guides
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # apidiff needs the tags
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - run: make ${{ matrix.targets }}

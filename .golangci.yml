@@ -1,0 +1,166 @@
+# One configuration for every module of the repository. Run it with "make lint".
+version: "2"
+
+run:
+  relative-path-mode: cfg
+  allow-parallel-runners: true
+
+formatters:
+  enable: [gofmt]
+
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
+
+linters:
+  default: none
+  enable: [depguard, errcheck, govet, ineffassign, lll, misspell, revive, staticcheck, unused]
+
+  exclusions:
+    rules:
+      # Programs and test suites are above all layers.
+      - linters: [depguard]
+        path: ^(bench|cmd|contrib|deploy|e2e|examples|internal/(beside|chaos|guides|link/linktest|neighbours))/
+      # A deferred Close or RemoveAll is cleanup. Code that writes a file checks Close explicitly.
+      - linters: [errcheck]
+        source: ^\s*defer .*\.(Close|RemoveAll)\(
+      # Tests and examples clean up, start calls that are meant to block, and assert on the effects.
+      - linters: [errcheck]
+        path: _test\.go$
+        source: ^\s*(go|defer) |\.(Close|Set\w*Deadline)\(
+      # These files hold Markdown and CSS in raw strings, where a line break would change the output.
+      - linters: [lll]
+        path: ^(internal/chaos/evidence|bench/internal/report/svg)\.go$
+
+  settings:
+    errcheck:
+      exclude-functions:
+        - fmt.Fprint
+        - fmt.Fprintf
+        - fmt.Fprintln
+        # Results go through the buffer of cli.show, which checks the one real write.
+        - (github.com/inelpandzic/imdgo/cmd/imdgo.printer).printf
+        - (github.com/inelpandzic/imdgo/cmd/imdgo.printer).write
+
+    lll:
+      line-length: 120
+      tab-width: 4
+
+    revive:
+      rules:
+        - name: exported
+          arguments: [disable-stuttering-check]
+        - name: package-comments
+
+    staticcheck:
+      checks: [all, -QF*] # QF checks are editor refactorings, not findings
+
+    # The layers of ARCHITECTURE.md, from the top. Each rule denies the packages of its layer to all
+    # files but those of higher layers, so a new package starts at the bottom.
+    depguard:
+      rules:
+        layer-10-admin:
+          files:
+            - "!$test"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/admin
+            - pkg: github.com/inelpandzic/imdgo/imdgotest
+            - pkg: github.com/inelpandzic/imdgo/internal/link/linktest
+        layer-9-api:
+          files:
+            - "!$test"
+            - "!${config-path}/{admin,imdgotest}/*.go"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo$
+        layer-8-management:
+          files:
+            - "!$test"
+            - "!${config-path}/*.go"
+            - "!${config-path}/{admin,imdgotest}/*.go"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/manage
+            - pkg: github.com/inelpandzic/imdgo/internal/monitor
+        layer-7-node:
+          files:
+            - "!$test"
+            - "!${config-path}/*.go"
+            - "!${config-path}/{admin,imdgotest}/*.go"
+            - "!${config-path}/internal/{manage,monitor}/*.go"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/node
+        layer-6-partitions:
+          files:
+            - "!$test"
+            - "!${config-path}/*.go"
+            - "!${config-path}/{admin,imdgotest}/*.go"
+            - "!${config-path}/internal/{manage,monitor,node}/*.go"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/partition
+        layer-5-membership:
+          files:
+            - "!$test"
+            - "!${config-path}/*.go"
+            - "!${config-path}/{admin,imdgotest}/*.go"
+            - "!${config-path}/internal/{manage,monitor,node,partition}/*.go"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/cluster
+        layer-4-health-and-leases:
+          files:
+            - "!$test"
+            - "!${config-path}/*.go"
+            - "!${config-path}/{admin,imdgotest}/*.go"
+            - "!${config-path}/internal/{cluster,manage,monitor,node,partition}/*.go"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/claims
+            - pkg: github.com/inelpandzic/imdgo/internal/roster
+        layer-3-raft-group:
+          files:
+            - "!$test"
+            - "!${config-path}/*.go"
+            - "!${config-path}/{admin,imdgotest}/*.go"
+            - "!${config-path}/internal/{claims,cluster,manage,monitor,node,partition,roster}/*.go"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/group
+            - pkg: github.com/inelpandzic/imdgo/monitor
+        layer-2-replication:
+          files:
+            - "!$test"
+            - "!${config-path}/*.go"
+            - "!${config-path}/{admin,imdgotest,monitor}/*.go"
+            - "!${config-path}/internal/{claims,cluster,group,manage,monitor,node,partition,roster}/*.go"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/forward
+            - pkg: github.com/inelpandzic/imdgo/internal/changes
+            - pkg: github.com/inelpandzic/imdgo/internal/proposer
+            - pkg: github.com/inelpandzic/imdgo/internal/raftrpc
+        layer-1-state:
+          files:
+            - "!$test"
+            - "!${config-path}/*.go"
+            - "!${config-path}/{admin,forward,imdgotest,monitor}/*.go"
+            - "!${config-path}/internal/{changes,claims,cluster,group,manage,monitor,node,partition,proposer,raftrpc,roster}/*.go"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/fsm
+            - pkg: github.com/inelpandzic/imdgo/internal/datadir
+            - pkg: github.com/inelpandzic/imdgo/internal/golden
+            - pkg: github.com/inelpandzic/imdgo/internal/link
+        layer-0-leaves:
+          files:
+            - "!$test"
+            - "!${config-path}/*.go"
+            - "!${config-path}/{admin,forward,fsm,imdgotest,monitor}/*.go"
+            - "!${config-path}/internal/{changes,claims,cluster,datadir,golden,group,link,manage,monitor,node,partition,proposer,raftrpc,roster}/*.go"
+          list-mode: lax
+          deny:
+            - pkg: github.com/inelpandzic/imdgo
+          allow:
+            - github.com/inelpandzic/imdgo/internal/codec
+            - github.com/inelpandzic/imdgo/internal/fault
+            - github.com/inelpandzic/imdgo/internal/level
+            - github.com/inelpandzic/imdgo/internal/panics
+        base:
+          files:
+            - "!$test"
+            - "${config-path}/internal/{codec,fault,level,panics}/*.go"
+          deny:
+            - pkg: github.com/inelpandzic/imdgo

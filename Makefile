@@ -1,0 +1,162 @@
+# "make help" lists the targets. They need Go and bash; the race detector also needs a C compiler.
+
+SHELL := bash
+.DEFAULT_GOAL := help
+
+# Tools are pinned here and installed into .bin, so that they stay out of users' module graphs.
+GOLANGCI_LINT_VERSION := 2.12.2
+ACTIONLINT_VERSION    := 1.7.12
+GOVULNCHECK_VERSION   := 1.11.0
+GOPACKAGES_VERSION    := 0.53.0
+APIDIFF_VERSION       := 0.0.0-20261121134650-e1094eeca1b5
+VULNDB_VERSION        := 0.0.0-20261105234957-e22db6528018
+
+GOLANGCI_LINT := .bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
+ACTIONLINT    := .bin/actionlint-$(ACTIONLINT_VERSION)
+GOVULNCHECK   := .bin/govulncheck-$(GOVULNCHECK_VERSION)
+GOPACKAGES    := .bin/gopackages-$(GOPACKAGES_VERSION)
+APIDIFF       := .bin/apidiff-$(APIDIFF_VERSION)
+INDEXDB       := .bin/indexdb-$(VULNDB_VERSION)
+
+$(GOLANGCI_LINT): PACKAGE := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$(GOLANGCI_LINT_VERSION)
+$(ACTIONLINT):    PACKAGE := github.com/rhysd/actionlint/cmd/actionlint@v$(ACTIONLINT_VERSION)
+$(GOVULNCHECK):   PACKAGE := golang.org/x/vuln/cmd/govulncheck@v$(GOVULNCHECK_VERSION)
+$(GOPACKAGES):    PACKAGE := golang.org/x/tools/go/packages/gopackages@v$(GOPACKAGES_VERSION)
+$(APIDIFF):       PACKAGE := golang.org/x/exp/cmd/apidiff@v$(APIDIFF_VERSION)
+$(INDEXDB):       PACKAGE := golang.org/x/vulndb/cmd/indexdb@v$(VULNDB_VERSION)
+
+.bin/%:
+	GOBIN="$(CURDIR)/$@.tmp" go install $(PACKAGE)
+	@mv $@.tmp/* $@ && rmdir $@.tmp
+
+# The nested modules. "make test/bench" and "make lint/bench" check one of them.
+MODULES := contrib/otel contrib/prometheus deploy examples/stores e2e bench \
+	internal/beside internal/chaos internal/guides internal/neighbours
+
+.PHONY: help
+help: ## List the targets
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+
+.PHONY: test-short
+test-short: ## Run the unit tests
+	go test -short ./...
+
+.PHONY: test
+test: ## Run the unit tests, and cluster tests of every feature
+	go test ./...
+
+.PHONY: test-long test/root test/nextlevel $(MODULES:%=test/%)
+test-long: test/root test/nextlevel $(MODULES:%=test/%) ## Run all tests, in all modules
+
+test/root:
+	IMDGO_LONG=1 go test -timeout 30m ./...
+
+test/nextlevel:
+	go vet -tags nextlevel . ./fsm
+	go test -tags nextlevel -run 'NextLevel|Golden|LaterLevel' ./fsm
+
+$(MODULES:%=test/%): test/%:
+	go -C $* test $(TEST_FLAGS) ./...
+
+# -count=1 is for tests that read files outside their module, which Go's result cache does not track.
+test/internal/guides:     TEST_FLAGS := -count=1 -vet=off
+test/internal/neighbours: TEST_FLAGS := -count=1 -parallel 4
+test/internal/chaos:      TEST_FLAGS := -count=1 -tags chaos
+
+.PHONY: test/slowdisk test/internal/beside/newest
+test/internal/chaos: test/slowdisk
+test/slowdisk:
+	go test -tags chaos -run SlowDisk ./internal/scenarios
+
+test/internal/beside: test/internal/beside/newest
+test/internal/beside/newest:
+	go -C internal/beside test -modfile=newest.mod ./...
+
+.PHONY: lint lint/root lint/workflows $(MODULES:%=lint/%)
+lint: lint/root lint/workflows $(MODULES:%=lint/%) ## Run golangci-lint on all modules, and actionlint
+
+lint/root: $(GOLANGCI_LINT)
+	@! gofmt -l . | sed 's/$$/: not formatted/' | grep . # golangci-lint skips files with other build tags
+	go mod verify
+	go mod tidy -diff
+	$(GOLANGCI_LINT) run ./...
+
+$(MODULES:%=lint/%): lint/%: $(GOLANGCI_LINT)
+	go -C $* mod tidy -diff
+	cd $* && "$(CURDIR)/$(GOLANGCI_LINT)" run $(LINT_FLAGS) ./...
+
+lint/internal/chaos: LINT_FLAGS := --build-tags chaos
+
+lint/workflows: $(ACTIONLINT)
+	$(ACTIONLINT)
+
+# All packages but sequential algorithms and programs, which have no race to find.
+SEQUENTIAL    := /cmd/|/examples/|/internal/(codec|command|lint|openapi|placement|quorum)$$
+RACE_PACKAGES  = $(shell go list ./... | grep -Ev '$(SEQUENTIAL)')
+
+.PHONY: race
+race: ## Run the tests of concurrent packages under the race detector
+	@go test -race -timeout 60m $(RACE_PACKAGES)
+
+FUZZ_TIME := 1s
+
+.PHONY: fuzz
+fuzz: ## Run every fuzz target for FUZZ_TIME
+	.ci/fuzz $(FUZZ_TIME)
+
+CHAOS_TIME := 40s
+CHAOS_SEED := 1
+
+.PHONY: chaos
+chaos: ## Inject faults into clusters for CHAOS_TIME, and check every response
+	go -C internal/chaos run . -seed $(CHAOS_SEED) -for $(CHAOS_TIME)
+ifeq ($(shell uname),Linux)
+	@# Real processes: seed 1 uses data directories, and seed 7 does not.
+	go -C internal/chaos run . -place real -seed 1 -count 1 -for 2m
+	go -C internal/chaos run . -place real -seed 7 -count 1 -for 2m
+endif
+
+BENCH_FLAGS := -quick
+
+.PHONY: bench
+bench: ## Compare imdgo with other caches; BENCH_FLAGS=-numbers rewrites the README's table
+	go -C bench run . $(BENCH_FLAGS)
+
+# By default the database is built from a pinned version of its source, so the result is
+# reproducible. VULNDB= selects the live database.
+VULNDB := .bin/vulndb-$(VULNDB_VERSION)
+
+.bin/vulndb-$(VULNDB_VERSION): | $(INDEXDB)
+	go mod download golang.org/x/vulndb@v$(VULNDB_VERSION)
+	$(INDEXDB) -vulns "$$(go env GOMODCACHE)/golang.org/x/vulndb@v$(VULNDB_VERSION)/data/osv" -out $@.tmp
+	@mv $@.tmp $@
+
+.PHONY: vuln
+vuln: $(GOVULNCHECK) $(VULNDB) ## Check for reachable vulnerabilities in dependencies and in Go
+	for module in . contrib/otel contrib/prometheus; do \
+		$(GOVULNCHECK) -C $$module $(if $(VULNDB),-db "file://$(CURDIR)/$(VULNDB)") ./... || exit; \
+	done
+
+# The other supported configurations.
+CONFIGURATIONS := GOTOOLCHAIN=go1.25.0 GOARCH=386 GOARCH=riscv64 GOOS=darwin,GOARCH=arm64 GOOS=windows
+
+.PHONY: cross cross-vet
+cross: $(GOPACKAGES) ## Type-check code and tests for Go 1.25 and for other platforms
+	@set -e -o pipefail; for env in $(CONFIGURATIONS); do \
+		echo "type-checking with $$env"; \
+		env $${env/,/ } $(GOPACKAGES) -mode allsyntax -test -deps -json ./... | \
+			awk '/^\t"Errors": / { show = failed = 1 } show { print } /^\t\]/ { show = 0 } END { exit failed }'; \
+	done
+
+cross-vet: ## The same with go vet, which compiles everything and takes ten times as long
+	for env in $(CONFIGURATIONS); do env $${env/,/ } go vet ./... || exit; done
+
+LAST_RELEASE = $(shell git tag --merged HEAD --sort=-version:refname | grep -E '^v1\.[0-9]+\.[0-9]+$$' | head -1)
+
+.PHONY: apidiff
+apidiff: $(if $(LAST_RELEASE),$(APIDIFF)) ## Check that the public API is compatible with the last v1 release
+	$(if $(LAST_RELEASE),.ci/apidiff $(APIDIFF) $(LAST_RELEASE),@echo "apidiff: no v1 release is tagged yet")
+
+.PHONY: ci
+ci: ## Run everything that must pass before a merge
+	.ci/run
