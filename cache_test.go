@@ -18,6 +18,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -205,6 +206,7 @@ func TestKeyAndValueSizeLimits(t *testing.T) {
 // One operation must not delay other writes for long. So its number of entries and its size are
 // limited, and the error says how to go on.
 func TestLargeOperationsMustBeSplit(t *testing.T) {
+	testtier.Standard(t)
 	const most = 25_000
 	m := open[int, []byte](t, alone(t, imdgo.WithMaxValueSize(16<<20)), "m")
 	values, keys := make(map[int][]byte), make([]int, most+1)
@@ -319,6 +321,7 @@ func TestTTLPrecedence(t *testing.T) {
 }
 
 func TestExpiredEntryIsAbsent(t *testing.T) {
+	testtier.Standard(t)
 	clock := imdgotest.NewClock()
 	c := alone(t, imdgo.WithClock(clock.Node("n")))
 	m := open[string, int](t, c, "m")
@@ -443,6 +446,7 @@ func TestStats(t *testing.T) {
 }
 
 func TestSingleNodeIsAMemberAtOnce(t *testing.T) {
+	testtier.Standard(t)
 	for range 100 {
 		c, err := imdgo.New()
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/datadir"
 	"github.com/inelpandzic/imdgo/internal/golden"
 	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 type goldenUser struct {
@@ -33,6 +34,7 @@ func goldenMaps(t *testing.T, dir string) (*imdgo.Cache, *imdgo.Map[string, gold
 // Every release goes on from a data directory of the first one: its identity, logs, snapshots and
 // placement table, and the partition of each key.
 func TestGoldenDirectory(t *testing.T) {
+	testtier.Standard(t)
 	user := goldenUser{"Ada", time.Unix(1e9, 1).UTC()}
 	zipped := golden.File(t, "directory.zip", func() []byte {
 		dir := t.TempDir()

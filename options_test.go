@@ -12,12 +12,14 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // freeAddr returns an address of the host with a port that was free a moment ago.
@@ -86,6 +88,14 @@ func startWith(t *testing.T, opts ...imdgo.Option) *imdgo.Cache {
 		}
 	})
 	return c
+}
+
+// concurrentSubtests returns a t.Run that does not block, and a function that waits for the
+// subtests. A node on a fixed port idles for 2.5 s before it bootstraps, and t.Parallel would
+// overlap only as many of these waits as there are CPUs.
+func concurrentSubtests(t *testing.T) (run func(name string, test func(*testing.T)), wait func()) {
+	var running sync.WaitGroup
+	return func(name string, test func(*testing.T)) { running.Go(func() { t.Run(name, test) }) }, running.Wait
 }
 
 // foreignAddr is an address that no machine has (RFC 5737).
@@ -209,18 +219,22 @@ func TestNewRefusesInvalidOptions(t *testing.T) {
 
 // Options often come from environment variables. An empty string is an option that is not set.
 func TestEmptyStringsAreOptionsThatAreNotSet(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	run, wait := concurrentSubtests(t)
+	defer wait()
 	fromEnv := func(members string) []imdgo.Option {
 		return []imdgo.Option{imdgo.WithMembers(strings.Split(members, ",")...), imdgo.WithBindAddr(""),
 			imdgo.WithAdvertiseAddr(""), imdgo.WithDataDir(""), imdgo.WithClusterName("")}
 	}
-	t.Run("alone", func(t *testing.T) {
+	run("alone", func(t *testing.T) {
 		expectReady(t, startWith(t, fromEnv("")...), "local:6701")
 	})
-	t.Run("with members", func(t *testing.T) {
+	run("with members", func(t *testing.T) {
 		addr := freeAddr(t, "127.0.0.1")
 		expectReady(t, startWith(t, fromEnv(" "+addr+" ,\n")...), addr)
 	})
-	t.Run("after other options", func(t *testing.T) {
+	run("after other options", func(t *testing.T) {
 		addr := freeAddr(t, "127.0.0.1")
 		set := []imdgo.Option{imdgo.WithMembers(addr), imdgo.WithBindAddr(" " + addr + " "),
 			imdgo.WithAdvertiseAddr(addr + "\n")}
@@ -275,6 +289,7 @@ func TestErrorForDataDirThatCannotBeCreated(t *testing.T) {
 
 // A port in use is not an invalid option, so the error is not ErrInvalid.
 func TestNewFailsIfPortIsInUse(t *testing.T) {
+	testtier.Standard(t)
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -400,41 +415,45 @@ func TestCallsRefuseInvalidOptions(t *testing.T) {
 
 // Each case starts a cluster of one node with other address options.
 func TestAddressOptions(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	run, wait := concurrentSubtests(t)
+	defer wait()
 	for _, host := range []string{"127.0.0.1", "::1"} {
-		t.Run("bind address "+host, func(t *testing.T) {
+		run("bind address "+host, func(t *testing.T) {
 			addr := freeAddr(t, host)
 			expectReady(t, startWith(t, imdgo.WithBindAddr(addr)), addr)
 		})
-		t.Run("only member "+host, func(t *testing.T) {
+		run("only member "+host, func(t *testing.T) {
 			addr := freeAddr(t, host)
 			expectReady(t, startWith(t, imdgo.WithMembers(addr)), addr)
 		})
 	}
-	t.Run("IPv6 in another form", func(t *testing.T) {
+	run("IPv6 in another form", func(t *testing.T) {
 		port := portOf(t, freeAddr(t, "::1"))
 		expectReady(t, startWith(t, imdgo.WithMembers("[0:0:0:0:0:0:0:1]:"+port)), "[::1]:"+port)
 	})
-	t.Run("localhost", func(t *testing.T) {
+	run("localhost", func(t *testing.T) {
 		port := portOf(t, freeAddr(t, "localhost"))
 		expectReady(t, startWith(t, imdgo.WithMembers("localhost:"+port)), "localhost:"+port)
 	})
-	t.Run("bind address of a member with a name", func(t *testing.T) {
+	run("bind address of a member with a name", func(t *testing.T) {
 		port := portOf(t, freeAddr(t, "127.0.0.1"))
 		c := startWith(t, imdgo.WithMembers("localhost:"+port), imdgo.WithBindAddr("127.0.0.1:"+port))
 		expectReady(t, c, "localhost:"+port)
 	})
-	t.Run("all interfaces, with a member", func(t *testing.T) {
+	run("all interfaces, with a member", func(t *testing.T) {
 		port := portOf(t, freeAddr(t, ""))
 		c := startWith(t, imdgo.WithoutTLS(), imdgo.WithMembers("127.0.0.1:"+port), imdgo.WithBindAddr(":"+port))
 		expectReady(t, c, "127.0.0.1:"+port)
 	})
-	t.Run("all interfaces, with an advertised address", func(t *testing.T) {
+	run("all interfaces, with an advertised address", func(t *testing.T) {
 		port := portOf(t, freeAddr(t, ""))
 		c := startWith(t, imdgo.WithoutTLS(), imdgo.WithBindAddr("0.0.0.0:"+port),
 			imdgo.WithAdvertiseAddr("127.0.0.1:"+port))
 		expectReady(t, c, "127.0.0.1:"+port)
 	})
-	t.Run("duplicate member", func(t *testing.T) {
+	run("duplicate member", func(t *testing.T) {
 		addr := freeAddr(t, "127.0.0.1")
 		expectReady(t, startWith(t, imdgo.WithMembers(addr, strings.ToUpper(addr), addr)), addr)
 	})
@@ -443,6 +462,8 @@ func TestAddressOptions(t *testing.T) {
 // A pod of a StatefulSet that is not in the list of members listens on all interfaces, and joins by
 // its name. docs/kubernetes.md shows this.
 func TestUnlistedNodeJoinsByItsName(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	listed, port := freeAddr(t, "127.0.0.1"), portOf(t, freeAddr(t, "127.0.0.1"))
 	expectReady(t, startWith(t, imdgo.WithMembers(listed)), listed)
 	joined := startWith(t, imdgo.WithoutTLS(), imdgo.WithMembers(listed), imdgo.WithBindAddr(":"+port),
@@ -477,6 +498,8 @@ func TestPortZeroTakesFreePort(t *testing.T) {
 // Two nodes on one machine have the same member list, and no other option. Each becomes another
 // member.
 func TestTwoNodesWithOneMemberListTakeDifferentPorts(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
 	first, second := freeAddr(t, "127.0.0.1"), freeAddr(t, "127.0.0.1")
 	if first == second {
 		t.Skip("the system offers one port twice")
@@ -506,6 +529,8 @@ func TestTwoNodesWithOneMemberListTakeDifferentPorts(t *testing.T) {
 
 // TestConfig starts a cache as the README of the original imdgo did.
 func TestConfig(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
 	addr := freeAddr(t, "127.0.0.1")
 	c := &imdgo.Config{Members: []string{addr}}
 	store, err := imdgo.New(c)

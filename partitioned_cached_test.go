@@ -13,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // slowLinks delays all packets, as between two data centres.
@@ -29,6 +30,7 @@ func slowLinks(c *imdgotest.Cluster, delay time.Duration) {
 // GetOrLoad waits for other nodes for a short time only. This must be long enough for a value that
 // is cached: a large one, and one that is far away from a caller in a hurry.
 func TestGetOrLoadFindsCachedValue(t *testing.T) {
+	testtier.Standard(t)
 	for name, test := range map[string]struct {
 		size  int
 		delay time.Duration // of each packet
@@ -62,6 +64,7 @@ func TestGetOrLoadFindsCachedValue(t *testing.T) {
 // A load fails. New callers on the same node begin another one at that moment. The end of the first
 // load must not take their turn away, or another node would load the value beside them.
 func TestLoadAfterAFailedOneKeepsItsTurn(t *testing.T) {
+	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), imdgotest.NewCluster(t, 3)
 		all := openPartitioned(t, c)

@@ -9,11 +9,13 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // Some partitions move to a node that joins. Their files are written in real time, which synctest
 // would skip. Nobody may miss an entry meanwhile.
 func TestPartitionsMoveBetweenDisks(t *testing.T) {
+	testtier.Long(t)
 	c := imdgotest.NewCluster(t, 3, imdgotest.Loopback(), imdgotest.Durable(t.TempDir()))
 	m, err := imdgo.OpenPartitioned[string, []byte](c.Node("n1").Cache, "m")
 	check(t, err)
@@ -33,6 +35,7 @@ func TestPartitionsMoveBetweenDisks(t *testing.T) {
 // While the disks refuse a file that a replica writes when it ends, the partitions stay where they
 // are, and keep their entries.
 func TestPartitionStaysWhileItCannotEnd(t *testing.T) {
+	testtier.Standard(t)
 	dir := t.TempDir()
 	c := imdgotest.NewCluster(t, 3, imdgotest.Loopback(), imdgotest.Durable(dir), imdgotest.With(imdgo.WithCopies(1)))
 	m, err := imdgo.OpenPartitioned[string, int](c.Node("n1").Cache, "m")

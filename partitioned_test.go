@@ -15,6 +15,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 type partitionedMaps []*imdgo.Partitioned[string, string]
@@ -40,6 +41,7 @@ func check(t *testing.T, err error) {
 }
 
 func TestPartitionedMapOnEveryNode(t *testing.T) {
+	testtier.Standard(t)
 	for _, nodes := range []int{1, 3, 5} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -81,6 +83,7 @@ func TestPartitionedMapOnEveryNode(t *testing.T) {
 }
 
 func TestPartitionedEntriesExpire(t *testing.T) {
+	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), imdgotest.NewCluster(t, 3)
 		all := openPartitioned(t, c, imdgo.TTL(time.Minute))
@@ -231,6 +234,7 @@ func TestOneNodeLoadsAMissingValue(t *testing.T) {
 
 // The option of the node that first uses a partitioned map counts, also if that node does not lead.
 func TestFirstUserChoosesTheNumberOfPartitions(t *testing.T) {
+	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 2)
 		c.Start("late", imdgo.WithPartitions(12))

@@ -9,12 +9,14 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testca"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 const secret = "5f0c7a1be29d4836a7c1f05be8d2936410fb7c2ea95d4e83b6a1c07f92e5d348"
 
 // The user has to decide about a port that other machines can reach.
 func TestOpenPortNeedsProtection(t *testing.T) {
+	testtier.Standard(t)
 	onAll := []imdgo.Option{imdgo.WithBindAddr(":0"), imdgo.WithAdvertiseAddr("127.0.0.1:6701")}
 	network := imdgotest.NewNet()
 	defer network.Close()
@@ -54,6 +56,7 @@ func TestOpenPortNeedsProtection(t *testing.T) {
 
 // One call of New serves on a laptop and in production. On a laptop, both variables are empty.
 func TestMembersAndSecretFromTheEnvironment(t *testing.T) {
+	testtier.Standard(t)
 	member := freeAddr(t, "127.0.0.1")
 	for _, test := range []struct {
 		name, members, secret, old string
@@ -88,6 +91,7 @@ func TestMembersAndSecretFromTheEnvironment(t *testing.T) {
 }
 
 func TestOptionsForProtectionContradictEachOther(t *testing.T) {
+	testtier.Standard(t)
 	certificates := imdgo.WithTLS(testca.New("cluster").Config("127.0.0.1"))
 	for name, opts := range map[string][]imdgo.Option{
 		"WithSecret and WithTLS":    {imdgo.WithSecret(secret), certificates},

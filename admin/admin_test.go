@@ -21,6 +21,7 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -352,6 +353,7 @@ func writeTokens(t *testing.T, file, text string) {
 }
 
 func TestTokensHaveRoles(t *testing.T) {
+	testtier.Standard(t)
 	file := filepath.Join(t.TempDir(), "tokens")
 	writeTokens(t, file, "# people\nread:looking-on-only\nwrite: changing-entries\n\nadmin:ruling-all-of-it\n")
 	cache := shop(t)

@@ -17,11 +17,13 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // Requests whose content never comes must not take all connections.
 func TestMissingContentBlocksNobody(t *testing.T) {
+	testtier.Standard(t)
 	file := filepath.Join(t.TempDir(), "tokens")
 	writeTokens(t, file, "read:looking-on-only\n")
 	addr := start(t, shop(t), nil, WithTokens(file))
@@ -149,6 +151,7 @@ func TestTextsAreReadable(t *testing.T) {
 
 // Writes must not wait for memory that other waiting writes hold.
 func TestSimultaneousWritesDoNotBlockEachOther(t *testing.T) {
+	testtier.Standard(t)
 	h := Handler(shop(t))
 	var writers sync.WaitGroup
 	for range 64 {

@@ -12,10 +12,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
 func TestEveryKeyHasACall(t *testing.T) {
+	testtier.Standard(t)
 	cache := shop(t)
 	c, encode := newClient(t, Handler(cache)), base64.RawURLEncoding.EncodeToString
 	const name = "../a//\n\xff"

@@ -21,6 +21,7 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/testca"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // start serves a cache at a free port, and returns the address. The server ends with the test.
@@ -221,6 +222,7 @@ func heap() int {
 const maxGrowth = 32
 
 func TestHostileRequests(t *testing.T) {
+	testtier.Standard(t)
 	cache := shop(t)
 	addr := start(t, cache, nil)
 	before := heap()
@@ -278,9 +280,7 @@ func (endless) Read(b []byte) (int, error) { return copy(b, bytes.Repeat([]byte(
 
 // Clients ask for the largest responses, and read nothing.
 func TestSlowReadersAreCutOff(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes ten seconds")
-	}
+	testtier.Long(t)
 	c, err := imdgo.New(imdgo.WithMemoryLimit(64 << 20))
 	check(t, err)
 	t.Cleanup(func() { check(t, c.Close()) })

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 func TestLRUEvictsUnreadEntriesInInsertionOrder(t *testing.T) {
@@ -96,6 +98,7 @@ func TestVictimStaysVictimUntilRead(t *testing.T) {
 
 // The test compares a policy with a set, over random operations.
 func TestPolicyLosesNoEntry(t *testing.T) {
+	testtier.Standard(t)
 	eachPolicy(t, func(t *testing.T, build func(Config) policy) {
 		for seed := range uint64(20) {
 			rng := rand.New(rand.NewPCG(seed, 1))

@@ -3,6 +3,8 @@ package eviction
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 func TestRemoteReadsAreTakenOnce(t *testing.T) {
@@ -86,6 +88,7 @@ func TestEntryReadOnAnotherNodeStays(t *testing.T) {
 
 // One third of the reads happen on the leader. It learns about the others in reports of 1,000.
 func TestRemoteReadsRaiseHitRatio(t *testing.T) {
+	testtier.Standard(t)
 	run := func(remote bool) (hits int) {
 		r := &RemoteReads{}
 		r.Fit(1000)

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // pair is a leader and a follower that apply one log.
@@ -50,6 +52,7 @@ func common(a, b []uint64) float64 {
 }
 
 func TestFollowerWithSameReadsHasLeadersVictims(t *testing.T) {
+	testtier.Standard(t)
 	eachPolicy(t, func(t *testing.T, build func(Config) policy) {
 		p := pair{newNode(build(Config{})), newNode(build(Config{})), 1000}
 		popular := zipf(rand.New(rand.NewPCG(1, 2)), .9, 20_000)
@@ -67,6 +70,7 @@ func TestFollowerWithSameReadsHasLeadersVictims(t *testing.T) {
 }
 
 func TestFollowerWithoutReadsCanBecomeLeader(t *testing.T) {
+	testtier.Standard(t)
 	eachPolicy(t, func(t *testing.T, build func(Config) policy) {
 		p := pair{newNode(build(Config{})), newNode(build(Config{})), 1000}
 		popular := zipf(rand.New(rand.NewPCG(1, 2)), .9, 20_000)

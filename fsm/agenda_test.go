@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // withoutChecks returns a replica that does not check itself while it applies a log entry.
@@ -38,6 +39,7 @@ func shortestStep(r *replica) time.Duration {
 // Thousands of maps are empty, or have entries that nobody writes. They do not slow down the writes
 // to another map, also if the memory is full.
 func TestIdleMapsDoNotSlowDownWrites(t *testing.T) {
+	testtier.Long(t)
 	const maps = 2000
 	want := shortestStep(withoutChecks(t))
 	for name, ops := range map[string]func(target command.Target) []op{

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // weakHash returns the bits that an index ignores if it keeps only the first bits of a hash. These
@@ -83,7 +84,8 @@ func (x *testIndex) check(keys []string) error {
 
 // Keys with equal hashes are found as in a plain map, also during a rebuild of the index.
 func TestKeysWithEqualHashes(t *testing.T) {
-	for _, bits := range []int{0, 2, 8, 64} {
+	testtier.Standard(t)
+	for _, bits := range testtier.Pick([]int{8}, []int{0, 2, 8, 64}) {
 		t.Run(fmt.Sprint(bits, " bits"), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(uint64(bits), 1))
 			keys := make([]string, 3*rebuildStep)
@@ -141,6 +143,7 @@ func TestKeysWithEqualHashes(t *testing.T) {
 // A reader always finds an entry that exists during the whole test, while other keys with the same
 // hash are added and removed. It never finds an entry of another key.
 func TestReadersFindCollidingKeys(t *testing.T) {
+	testtier.Standard(t)
 	for _, c := range []struct{ bits, rest int }{{0, 0}, {1, 0}, {12, 2 * rebuildStep}} {
 		t.Run(fmt.Sprint(c.bits, " bits"), func(t *testing.T) { readersFindCollidingKeys(t, c.bits, c.rest) })
 	}
@@ -209,6 +212,7 @@ func readersFindCollidingKeys(t *testing.T, bits, rest int) {
 
 // Machines whose indexes use different hash functions have the same state.
 func TestIndexHashDoesNotChangeState(t *testing.T) {
+	testtier.Standard(t)
 	random := rand.New(rand.NewPCG(3, 3))
 	machines := []*replica{newReplica(t), newReplica(t), newReplica(t)}
 	for i, bits := range []int{64, 5, 0} {

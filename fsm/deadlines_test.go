@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // maxExpired is the approximate number of entries that one expire command removes.
@@ -47,6 +48,7 @@ func expireDue(r *replica, now int64) (rounds []int) {
 }
 
 func TestExpiryRemovesLimitedNumber(t *testing.T) {
+	testtier.Standard(t)
 	random := rand.New(rand.NewPCG(1, 2))
 	for name, c := range map[string]struct {
 		entries int
@@ -64,6 +66,9 @@ func TestExpiryRemovesLimitedNumber(t *testing.T) {
 		"one more than the maximum":        {maxExpired + 1, func(int) int64 { return second }, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if c.entries > 20_000 {
+				testtier.Long(t)
+			}
 			r := newReplica(t)
 			fill(r, c.entries, c.ttl)
 			if n := r.Account().Entries; n != c.entries {
@@ -89,6 +94,7 @@ func TestExpiryRemovesLimitedNumber(t *testing.T) {
 }
 
 func TestEarliestDeadlinesExpireFirst(t *testing.T) {
+	testtier.Standard(t)
 	const entries = 3 * maxSlotEntries
 	for most := range 7 {
 		r, random := newReplica(t), rand.New(rand.NewPCG(7, uint64(most)))
@@ -227,6 +233,7 @@ func TestRemovedDeadlineNeverExpires(t *testing.T) {
 // that it does not block writes for long. The next call continues. Both the leader and its
 // followers do that.
 func TestIndexReschedulesBoundedNumber(t *testing.T) {
+	testtier.Standard(t)
 	const entries = 5 * maxSorted
 	r := newReplica(t)
 	fill(r, entries, func(i int) int64 { return second + int64(i) })
@@ -314,6 +321,7 @@ func TestDeadlineSlotsAreFreed(t *testing.T) {
 
 // Deadlines that are spread over a week share slots. Entries in a shared slot do not expire early.
 func TestFarDeadlinesShareSlots(t *testing.T) {
+	testtier.Long(t)
 	const entries, week = 20_000, 7 * 24 * hour
 	r := newReplica(t)
 	fill(r, entries, func(i int) int64 { return second + int64(i)*(week/entries) })
@@ -341,6 +349,7 @@ func TestFarDeadlinesShareSlots(t *testing.T) {
 // Two nodes with different layouts of the deadline index remove the same entries at the same
 // thresholds.
 func TestExpiryDoesNotDependOnSlotLayout(t *testing.T) {
+	testtier.Standard(t)
 	random := rand.New(rand.NewPCG(5, 6))
 	veteran := newReplica(t)
 	history := newModel()

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // thin deletes the keys from..to-1 of fill, except every keep-th key.
@@ -28,6 +29,7 @@ func (r *replica) thin(from, to, keep int) {
 // A map that has lost most of its entries gets a new index. Concurrent readers find all entries
 // during the rebuild.
 func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
+	testtier.Standard(t)
 	const n, keep = minShrinkEntries + 1000, 10
 	m := newReplica(t)
 	fill(m, n, func(int) int64 { return 0 })
@@ -78,6 +80,7 @@ func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
 
 // After most entries are deleted, the index frees its memory.
 func TestIndexFreesMemoryAfterShrinking(t *testing.T) {
+	testtier.Long(t)
 	const n = 4 * minShrinkEntries
 	m := newReplica(t)
 	live := func() int64 {

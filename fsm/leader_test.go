@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // leader plays a leader with one machine. It adds victims to each log entry and logs an operation
@@ -150,7 +151,8 @@ func (l *leader) randomWrite(target command.Target) (op, map[string]int) {
 // Every write gets its result within a few rounds. The machine rejects a write only if it cannot
 // fit even after all possible evictions.
 func TestVictimsSufficeAfterFewRounds(t *testing.T) {
-	for seed := range uint64(8) {
+	testtier.Standard(t)
+	for seed := range testtier.Pick[uint64](2, 8) {
 		l := newLeader(t, seed)
 		l.batch(command.Decisions{Limit: command.Budget{Member: "n1", Bytes: 1 << 20 << (seed % 5)}})
 		targets := l.declareMaps(1 + l.IntN(12))

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 var noTTL = command.TTL{}
@@ -232,6 +233,7 @@ func TestIndexIncludesDeliveredWrites(t *testing.T) {
 // The schedule: a walk has yielded a key. The key is removed, and added again at the end of the
 // sequence, which the walk has not reached yet.
 func TestWalkYieldsNoKeyTwice(t *testing.T) {
+	testtier.Standard(t)
 	const entries = manyEntries + segmentSize/2 // new entries join the last segment
 	for name, again := range map[string]func(key string) []op{
 		"deleted": func(key string) []op { return []op{del(key), set(key, "new", noTTL)} },

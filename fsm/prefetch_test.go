@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // In a large map, operations have the same effect as in a small one, although the entries are read
 // before the earlier operations of the same part have changed them.
 func TestPrefetchChangesNothing(t *testing.T) {
+	testtier.Long(t)
 	if !shardsAreReadable {
 		t.Error("concurrent-map has changed, so writes to large maps are slower")
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // history generates a random log.
@@ -173,12 +174,14 @@ func (h *history) ttl() command.TTL {
 // prefer other entries. After every step the counters match the entries, and the used memory is
 // within the limit, also in the middle of a log entry.
 func TestMachineMatchesModel(t *testing.T) {
+	testtier.Standard(t)
 	seen := make(map[command.Code]int)
-	for seed := range uint64(80) {
+	seeds := testtier.Pick(16, 80)
+	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { runHistory(t, newHistory(seed), 120, seen) })
 	}
 	for code := command.Applied; code <= command.TooLarge; code++ {
-		if seen[code] < 50 {
+		if seen[code] < 50*seeds/80 {
 			t.Errorf("only %d results with code %d: the histories do not test it", seen[code], code)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // versioned returns a value that contains its version. The length varies.
@@ -21,6 +22,7 @@ func versioned(version uint64) string {
 // Readers run concurrently with Apply. A reader never sees a torn value, a value with a wrong
 // version, an older value than before, or a decoded form of another value.
 func TestConcurrentReaders(t *testing.T) {
+	testtier.Standard(t)
 	const batches, keys = 3000, 16
 	r := newReplica(t)
 	table := r.Table(sessions.Name)

@@ -5,11 +5,14 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // More keys are read than the read cache can hold, while a writer overwrites, removes and adds
 // entries. Readers see the versions of each key in order, and see no removed entry.
 func TestReadCacheMatchesMap(t *testing.T) {
+	testtier.Standard(t)
 	for _, bits := range []int{64, 9, 0} {
 		t.Run(fmt.Sprint("hashes of ", bits, " bits"), func(t *testing.T) { readCacheMatchesMap(t, weakHash(bits)) })
 	}

@@ -8,12 +8,14 @@ import (
 	"weak"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // After entries are removed, the machine has no pointer to them, even if no reader and no log
 // entry follows. A single entry of a cleared map would keep all its entries in memory, because
 // they are linked in eviction order.
 func TestRemovedEntriesAreGarbageCollected(t *testing.T) {
+	testtier.Long(t)
 	for name, remove := range map[string]func(r *replica, keys []string){
 		"cleared": func(r *replica, _ []string) { r.do(second, clearMap()) },
 		"deleted": func(r *replica, keys []string) {

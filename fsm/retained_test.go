@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"runtime"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // liveHeap returns the size of the live heap objects of this process.
@@ -19,6 +21,7 @@ func liveHeap() int64 {
 // retained entries that were overwritten, deleted or cleared. This holds at every moment, also
 // right after the writer has read some entries.
 func TestHeapMatchesAccountDuringView(t *testing.T) {
+	testtier.Long(t)
 	const n, size = 40_000, 200
 	for name, change := range map[string]func(m *Machine, s *mapState, data []byte){
 		"overwritten": func(m *Machine, s *mapState, data []byte) {

@@ -5,11 +5,14 @@ import (
 	"testing"
 
 	cmap "github.com/orcaman/concurrent-map/v2"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // The shards have increasing sizes, so they double one after the other. The last shard is nearly
 // twice as large as the first.
 func TestShardsAreOfDifferentSizes(t *testing.T) {
+	testtier.Standard(t)
 	if cmap.SHARD_COUNT != shards {
 		t.Fatalf("a concurrent map has %d shards", cmap.SHARD_COUNT)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 func mapNamed(name string) command.Target { return command.Target{Name: name} }
@@ -46,6 +47,7 @@ func (c countingPolicy) Victims(yield func(*Entry) bool) {
 // One large value replaces tens of thousands of small ones in one step. The leader finds the
 // victims in one pass, however many maps they belong to.
 func TestLargeValueEvictsManySmallOnes(t *testing.T) {
+	testtier.Long(t)
 	const n = 70_000
 	for _, maps := range []int{1, 2, 7} {
 		l := newLeader(t, 1)
@@ -79,6 +81,7 @@ func TestLargeValueEvictsManySmallOnes(t *testing.T) {
 // The map with the oldest entries loses entries first, even if another map has a single older
 // entry.
 func TestOldestMapIsEvictedFirst(t *testing.T) {
+	testtier.Standard(t)
 	for policy := command.S3FIFO; policy < command.NoEviction; policy++ {
 		l := newLeader(t, 1)
 		for _, name := range []string{"young", "old"} {
@@ -142,6 +145,7 @@ func TestSetManyUsesMemoryThatItFrees(t *testing.T) {
 // However many entries have expired, a write only removes as many as it needs. So it does not delay
 // other writes. The leader has the rest removed in steps.
 func TestWriteRemovesOnlyAsManyExpiredEntriesAsItNeeds(t *testing.T) {
+	testtier.Standard(t)
 	const entries = 50_000
 	r := newReplica(t)
 	r.do(0, command.AppendDeclare(nil, patience, sessions,

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -42,7 +43,8 @@ func (m *hookedBuffer) Write(b []byte) (int, error) {
 
 // A view does not change while the machine applies further log entries.
 func TestViewIsUnchangedByLaterWrites(t *testing.T) {
-	for seed := range uint64(60) {
+	testtier.Standard(t)
+	for seed := range testtier.Pick[uint64](8, 60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h, m := newHistory(seed), newReplica(t)
 			apply := func(n int) {
@@ -291,6 +293,7 @@ func TestAnsweredReturnsKnownResults(t *testing.T) {
 
 // sequence behaves like a list.
 func TestSequenceMatchesList(t *testing.T) {
+	testtier.Standard(t)
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		var s sequence

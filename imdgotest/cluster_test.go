@@ -11,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // onClusters runs a test with a cluster in a synctest bubble, and with a cluster over TCP.
@@ -33,6 +34,7 @@ func names(nodes []*imdgotest.Node) string {
 }
 
 func TestLeaderAndFollowers(t *testing.T) {
+	testtier.Standard(t)
 	onClusters(t, func(t *testing.T, c *imdgotest.Cluster) {
 		if got := names(c.Nodes()); got != "n1 n2 n3" {
 			t.Errorf("nodes %s", got)
@@ -51,6 +53,7 @@ func TestLeaderAndFollowers(t *testing.T) {
 }
 
 func TestKilledNodeStartsAsNewMember(t *testing.T) {
+	testtier.Standard(t)
 	onClusters(t, func(t *testing.T, c *imdgotest.Cluster) {
 		if err := c.Node("n1").Cache.Set("a", "b"); err != nil {
 			t.Fatal(err)

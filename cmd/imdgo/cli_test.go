@@ -21,6 +21,7 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/testproxy"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // command runs the command line, and returns the exit code with both outputs.
@@ -178,6 +179,7 @@ func TestOnlyTerminalsGetEscapedData(t *testing.T) {
 }
 
 func TestLookingCommands(t *testing.T) {
+	testtier.Standard(t)
 	serve(t, shop(t))
 	wants(t, "status", exitOK, "healthy", "")
 	wants(t, "members", exitOK, "leader", "")
@@ -269,6 +271,7 @@ func TestTokenFile(t *testing.T) {
 
 // The doctor finds out what is wrong with clusters that were broken on purpose.
 func TestDoctorOnBrokenClusters(t *testing.T) {
+	testtier.Long(t)
 	c := imdgotest.NewCluster(t, 3)
 	serve(t, c.Node("n1").Cache)
 	until := func(args string, code int, words ...string) {

@@ -15,6 +15,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/internal/testproxy"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // onTerminal runs a command whose output a person sees.
@@ -36,6 +37,7 @@ func succeeds(t *testing.T, stdin string, args ...string) string {
 }
 
 func TestSameBytesComeOut(t *testing.T) {
+	testtier.Standard(t)
 	c := shop(t)
 	serve(t, c)
 	files, err := imdgo.OpenMap[string, []byte](c, "files")

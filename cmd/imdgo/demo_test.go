@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // brokenNode is an environment variable that makes every node of a demo fail.
@@ -30,9 +31,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestDemo(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes ten seconds")
-	}
+	testtier.Long(t)
 	out, err := exec.Command(os.Args[0], "demo").CombinedOutput()
 	t.Logf("%s", out)
 	if err != nil {
@@ -151,6 +150,7 @@ func TestCompareFindsDifferentStates(t *testing.T) {
 }
 
 func TestConsoleDemoLivesUntilItsEnd(t *testing.T) {
+	testtier.Standard(t)
 	cmd := exec.Command(os.Args[0], "demo", "-console")
 	var out output
 	cmd.Stdout, cmd.Stderr = &out, &out

@@ -11,17 +11,24 @@ import (
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testca"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // A process runs at the address of a member, and the cluster cannot talk to it. Every member of the
 // cluster names the cause and the cure, until the cause is gone.
 func TestDoctorNamesTheCause(t *testing.T) {
+	testtier.Standard(t)
 	for cause, want := range map[string]string{
 		"hang":        "n3:6701 accepts connections, and does not answer: its process probably hangs",
 		"service":     `n3:6701 belongs to the cluster "billing", and this node to "default": give each service`,
 		"certificate": "the other side's certificate is not valid yet, or expired: compare the clocks, or replace",
 	} {
-		t.Run(cause, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { diagnose(t, cause, want) }) })
+		t.Run(cause, func(t *testing.T) {
+			if cause != "service" {
+				testtier.Long(t)
+			}
+			synctest.Test(t, func(t *testing.T) { diagnose(t, cause, want) })
+		})
 	}
 }
 

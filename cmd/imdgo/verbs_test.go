@@ -18,6 +18,7 @@ import (
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // use is a command line that succeeds.
@@ -124,6 +125,7 @@ func three(t *testing.T, prepare func(*imdgotest.Cluster)) (*imdgotest.Cluster, 
 
 // A command succeeds if, and only if, the member has done what it says. The format does not matter.
 func TestEveryVerbTellsTheTruth(t *testing.T) {
+	testtier.Standard(t)
 	for _, v := range verbs() {
 		if !slices.ContainsFunc(uses, func(u use) bool { return strings.Fields(u.line)[0] == v.name }) &&
 			!slices.Contains([]string{"demo", "completion", "version"}, v.name) {
@@ -170,6 +172,7 @@ func (u use) try(t *testing.T, line string) {
 }
 
 func TestEveryVerbWithoutAQuorum(t *testing.T) {
+	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		_, api := three(t, loseQuorum)
 		for _, u := range uses {
@@ -218,6 +221,7 @@ func TestAgesComeFromTheServer(t *testing.T) {
 }
 
 func TestMemberThatHasJustDied(t *testing.T) {
+	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, api := three(t, nil)
 		c.Kill("n3")
@@ -238,6 +242,7 @@ func TestMemberThatHasJustDied(t *testing.T) {
 }
 
 func TestEveryNameOfAMemberWorks(t *testing.T) {
+	testtier.Standard(t)
 	const domain = ".cache.shop.svc.cluster.local"
 	for _, suffix := range []string{"", ":6701", domain, domain + ":6701"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 const (
@@ -25,6 +26,7 @@ const (
 // TestThreeInstances builds the service and runs three processes of it. Each step
 // starts with the state that the step before it left.
 func TestThreeInstances(t *testing.T) {
+	testtier.Long(t)
 	if runtime.GOOS == "windows" {
 		t.Skip("there is no SIGTERM on Windows")
 	}

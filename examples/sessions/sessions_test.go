@@ -14,12 +14,14 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 var users = flag.Int("users", 5_000, "the `number` of sessions on five instances")
 
 // Users stay logged in when any of the five instances dies.
 func TestFiveInstances(t *testing.T) {
+	testtier.Standard(t)
 	c := imdgotest.NewCluster(t, 5, imdgotest.Loopback(),
 		imdgotest.With(imdgo.WithMemoryLimit(512<<20), imdgo.WithPartitionedPercent(100)))
 	service := func(node string) *sessions {
@@ -75,6 +77,7 @@ func begin(t *testing.T, s *sessions, n int) {
 
 // A session ends half an hour after the last request, not after the login.
 func TestSessionsEnd(t *testing.T) {
+	testtier.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		cache, err := imdgo.New()
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // set returns a Set with a key and a value of these sizes, in bytes.
@@ -28,6 +29,7 @@ func modified(p Batch, change func(*Batch)) Batch {
 }
 
 func TestCheckAcceptsBatchWithinLimits(t *testing.T) {
+	testtier.Standard(t)
 	head := len(set(1, 0).append(nil)) + 3 // the length prefix of a large value takes three more bytes
 	for name, p := range map[string]Batch{
 		"every kind":         batchOf(everyKind()...),

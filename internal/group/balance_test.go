@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/logstore"
 	"github.com/inelpandzic/imdgo/internal/measure"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // fullMachine is the state machine of a node with a data directory. Its entries take their whole
@@ -91,6 +92,7 @@ func (m *fullMachine) apply(p command.Batch) {
 // slow disk the writes wait, so that the snapshot ends. The snapshot is aborted if the disk takes
 // only 32 KiB/s, or if the map was cleared and the disk is slow.
 func TestSnapshotRetainsValuesWithinBudget(t *testing.T) {
+	testtier.Long(t)
 	for name, test := range map[string]struct {
 		rate  int // of the disk, in bytes per second
 		clear bool

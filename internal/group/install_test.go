@@ -17,6 +17,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/logstore"
 	"github.com/inelpandzic/imdgo/internal/measure"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -405,6 +406,7 @@ func TestOldStateIsDroppedWhenArrivedEntriesExceedBudget(t *testing.T) {
 // The budget of the sender does not count: it may have a fault. Maps without entries take memory as
 // well.
 func TestStateAboveTheBudgetIsRefused(t *testing.T) {
+	testtier.Long(t)
 	b := newInstallation(t, 1_000_000)
 	b.maxState = func() int64 { return 500_000 }
 	if _, err := b.begin(500, 3).Write(stateOf(t, 8)); !errors.Is(err, errStateSize) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -287,6 +288,7 @@ func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
 // A node refuses a transfer before the content has arrived. The sender learns of it, also over TCP,
 // which may drop what was received when the other end closes.
 func TestSenderLearnsOfEarlyRefusal(t *testing.T) {
+	testtier.Standard(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

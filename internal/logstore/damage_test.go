@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // damagesEnv is the environment variable for the number of damages that TestOpenDamagedFile tries.
@@ -137,6 +139,7 @@ func (s sample) damage(random *rand.Rand) (what string, file []byte) {
 // OpenDurable either refuses a damaged file with an error that names it, or all data are there and
 // writes work. Many damages have no effect: some pages are out of use, and some bits mean nothing.
 func TestOpenDamagedFile(t *testing.T) {
+	testtier.Standard(t)
 	dir := t.TempDir()
 	s := newSample(t, dir)
 	damages, err := strconv.Atoi(os.Getenv(damagesEnv))
@@ -219,6 +222,7 @@ func (s sample) check(d *Durable) error {
 
 // An old copy of the file, and a file of which the disk lost one write.
 func TestOpenRefusesLostWrites(t *testing.T) {
+	testtier.Standard(t)
 	dir := t.TempDir()
 	s := newSample(t, dir)
 	if outcome := s.open(t, dir, "an old copy", s.old); outcome != "refused" {
@@ -254,6 +258,7 @@ func TestOpenRefusesOldVote(t *testing.T) {
 
 // The lastTxFile is valid with one of its two slots.
 func TestOpenChecksLastTxFile(t *testing.T) {
+	testtier.Standard(t)
 	dir := t.TempDir()
 	s := newSample(t, dir)
 	for _, test := range []struct {
@@ -283,6 +288,7 @@ func TestOpenChecksLastTxFile(t *testing.T) {
 // If an open file is damaged, the next read or write of the damaged part ends the node. No call
 // panics or hangs, although bbolt may panic in the middle of a transaction.
 func TestDamageToOpenFile(t *testing.T) {
+	testtier.Standard(t)
 	dir := t.TempDir()
 	s := newSample(t, dir)
 	page := os.Getpagesize()

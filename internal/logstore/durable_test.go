@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 var (
@@ -107,6 +109,7 @@ func (d *Durable) check(want []*raft.Log) error {
 
 // The log behaves like a slice, also after it was closed and opened.
 func TestDurableRandomOperations(t *testing.T) {
+	testtier.Standard(t)
 	for seed := range uint64(5) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		dir := t.TempDir()
@@ -165,6 +168,7 @@ func TestDurableRandomOperations(t *testing.T) {
 
 // One transaction deletes at most maxDelete entries.
 func TestDeleteRangeTakesSeveralTransactions(t *testing.T) {
+	testtier.Standard(t)
 	dir := t.TempDir()
 	d := open(t, dir, true)
 	logs := entries(3 * maxDelete)
@@ -182,6 +186,7 @@ func TestDeleteRangeTakesSeveralTransactions(t *testing.T) {
 
 // A new leader replaces the last entry again and again, while other goroutines read it.
 func TestEntryIsReadWhileItIsReplaced(t *testing.T) {
+	testtier.Standard(t)
 	d := open(t, t.TempDir(), true)
 	if err := d.StoreLogs(entries(2)); err != nil {
 		t.Fatal(err)
@@ -333,6 +338,7 @@ func TestDamagedVoteEndsNode(t *testing.T) {
 }
 
 func TestOpenRefusesFileOfAnotherNode(t *testing.T) {
+	testtier.Standard(t)
 	dir := t.TempDir()
 	d := open(t, dir, true)
 	path := filepath.Join(dir, "raft.db")

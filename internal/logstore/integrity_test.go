@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 var order = binary.NativeEndian
@@ -35,6 +37,7 @@ func dropLast(p []byte) {
 
 // bbolt does not notice these damages when it opens a file.
 func TestOpenRefusesDamagedPages(t *testing.T) {
+	testtier.Standard(t)
 	dir := t.TempDir()
 	s := newSample(t, dir).afterCrash()
 	replace := func(text, by string) func(file []byte) []byte {

@@ -13,6 +13,8 @@ import (
 	"weak"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 var (
@@ -95,6 +97,7 @@ func (r *Ring) checkSlots(n int) error {
 
 // The log behaves like a slice while the ring grows and shrinks.
 func TestRingRandomOperations(t *testing.T) {
+	testtier.Standard(t)
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		r := NewRing(math.MaxInt64, nil)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/members"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // records is a name server whose answers a test can change between two look-ups.
@@ -133,6 +134,7 @@ func TestPlainNameHasItsPresentAddresses(t *testing.T) {
 }
 
 func TestNumberOfAddressesIsLimited(t *testing.T) {
+	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		dns := &records{hosts: make(map[string]string)}
 		s := seeds(t, dns, "dns:shop")

@@ -14,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // chain writes one key again and again, each time on the condition that its last write is still
@@ -83,6 +84,7 @@ func (p *partitionsTest) restart(i int, down time.Duration) {
 
 // Nodes die, and blank ones take their places. Others are cut off for a while.
 func TestNoWriteIsLostWhileNodesComeAndGo(t *testing.T) {
+	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, chains = 4, 32
 		p := newPartitionsTest(t, nodes)
@@ -104,7 +106,7 @@ func TestNoWriteIsLostWhileNodesComeAndGo(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second) // until all voters of the home group know each other
-		for range 8 {
+		for range testtier.Pick(3, 8) {
 			if i := rand.IntN(nodes); rand.IntN(3) > 0 {
 				p.restart(i, time.Duration(rand.IntN(200))*time.Millisecond)
 			} else {

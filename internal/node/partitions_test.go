@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // partitionsTest has nodes with partitions. Nodes are numbered from 0.
@@ -161,6 +162,7 @@ func (p *partitionsTest) wantCopies(entries int) {
 }
 
 func TestPartitionsAreSpreadOverTheNodes(t *testing.T) {
+	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		p := newPartitionsTest(t, 3)
 		for at := range p.nodes {
@@ -171,6 +173,7 @@ func TestPartitionsAreSpreadOverTheNodes(t *testing.T) {
 }
 
 func TestPartitionsGoOnWithoutANode(t *testing.T) {
+	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		p := newPartitionsTest(t, 3)
 		p.setAll(0, "before")

@@ -26,6 +26,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/members"
 	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/roster"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -225,6 +226,7 @@ func TestRestartBeforeTheNextRow(t *testing.T) {
 // One file of a copy is damaged, or all are missing, while the process does not run. The node goes
 // on with the copy, or says that it has none.
 func TestDamagedCopy(t *testing.T) {
+	testtier.Standard(t)
 	damages := map[string]func(string) error{
 		"truncated": func(path string) error { return os.Truncate(path, 9000) },
 		"noise":     func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte("noise"), 9000), 0o600) },

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // loads returns the number of copies on each member, and the number of copies that are new.
@@ -32,6 +34,7 @@ func membersIn(n int, zones ...string) []Member {
 }
 
 func TestCopiesAreSpreadEvenlyWithFewMoves(t *testing.T) {
+	testtier.Standard(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		copies, members := 1+r.IntN(3), membersIn(1+r.IntN(9), "")
@@ -107,7 +110,7 @@ func TestCopiesAreInDifferentZones(t *testing.T) {
 // end the shares are equal, and only as many partitions are in one zone as equal shares require.
 func TestEqualSharesComeBeforeZones(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
-	for range 60 {
+	for range testtier.Pick(6, 60) {
 		held, copies, zones := make([][]string, 16<<r.IntN(2)), 2+r.IntN(2), 2+r.IntN(2)
 		var members []Member
 		zoneOf, size := make(map[string]string), make(map[string]int)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // The model has every state that a partition can reach in a small cluster, with every order of
@@ -234,7 +236,8 @@ func (s *state) apply(n int, generation uint8) {
 }
 
 func TestGenerationsKeepAcknowledgedWrites(t *testing.T) {
-	for _, s := range []scope{
+	testtier.Standard(t)
+	for i, s := range []scope{
 		{nodes: 3, copies: 2, writes: 1, elections: 1, generations: 3, failures: 1},
 		{nodes: 3, copies: 2, writes: 1, elections: 2, generations: 2, failures: 2},
 		{nodes: 4, copies: 3, writes: 1, elections: 1, generations: 2, failures: 1},
@@ -242,6 +245,9 @@ func TestGenerationsKeepAcknowledgedWrites(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%d copies on %d nodes, %d elections, %d generations", s.copies, s.nodes, s.elections,
 			s.generations), func(t *testing.T) {
+			if i > 0 {
+				testtier.Long(t)
+			}
 			t.Parallel()
 			m := model{scope: s, next: Row.Next}
 			if events := m.search(); events != nil {
@@ -254,6 +260,7 @@ func TestGenerationsKeepAcknowledgedWrites(t *testing.T) {
 
 // The model must find mistakes in the choice of the next voters.
 func TestModelFindsMistakes(t *testing.T) {
+	testtier.Standard(t)
 	small, three := scope{
 		nodes:       3,
 		copies:      2,

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 const nodeBytes = 1 << 20
@@ -18,6 +20,7 @@ func capacities(members []Member) map[string]int64 {
 
 // Random partitions grow and are cleared, and their copies follow new limits late.
 func TestLimitsNeverExceedANode(t *testing.T) {
+	testtier.Standard(t)
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 20 {
 		members, usage := membersIn(1+r.IntN(6), ""), make([]Usage, 16)
@@ -56,7 +59,7 @@ func TestLimitsNeverExceedANode(t *testing.T) {
 // everything fits.
 func TestLastCopiesFindRoom(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
-	for range 200 {
+	for range testtier.Pick(20, 200) {
 		copies := 2 + r.IntN(2)
 		members, usage := membersIn(copies*(1+r.IntN(3)), ""), make([]Usage, 16)
 		held, capacity := Assign(make([][]string, 16), members, copies), capacities(members)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/subprocess"
 	"github.com/inelpandzic/imdgo/internal/testca"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -65,6 +66,9 @@ func variants(t *testing.T, test func(*cluster)) {
 			name := map[bool]string{false: "plain", true: "TLS"}[secure] +
 				map[bool]string{false: ", in memory", true: ", on disk"}[disk]
 			t.Run(name, func(t *testing.T) {
+				if !secure || !disk { // the standard tier runs the variant that exercises the most code
+					testtier.Long(t)
+				}
 				c := &cluster{t: t, disk: disk, dir: t.TempDir()}
 				if secure {
 					testca.New("test").WriteFiles(c.dir, "127.0.0.1")

@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"iter"
 	"math/bits"
-	"os"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // The model has every state that a small cluster can reach, with every order of events. It begins
@@ -297,7 +298,7 @@ func TestClusterStaysOneAndHeals(t *testing.T) {
 			{listed: 7, votes: 5, crashes: 1, cuts: 1, prompt: true},
 		}...)
 	}
-	if os.Getenv("IMDGO_LONG") != "" { // takes ten minutes, and up to 6 GB of memory
+	if testtier.IsSoak() { // takes ten minutes, and up to 6 GB of memory
 		scopes = append(scopes, []scope{
 			{listed: 3, beyond: 1, votes: 5, crashes: many, leaves: many, cuts: 1},
 			{listed: 4, votes: 5, crashes: many, cuts: many, prompt: true},
@@ -320,6 +321,7 @@ func TestClusterStaysOneAndHeals(t *testing.T) {
 
 // The model must find the schedules against the rules that were rejected.
 func TestModelFindsMistakes(t *testing.T) {
+	testtier.Standard(t)
 	three := scope{listed: 3, votes: 5, crashes: 2, cuts: 1}
 	for name, test := range map[string]struct {
 		scope scope

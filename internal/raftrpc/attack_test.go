@@ -15,6 +15,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/link/linktest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // target is a Raft node that is alone in its cluster. An attacker belongs to the cluster as well.
@@ -107,6 +108,7 @@ func encoded(message any) (kind link.Kind, body []byte, content []byte) {
 
 // A malformed message ends neither Raft nor the process.
 func TestMalformedMessagesAreRefused(t *testing.T) {
+	testtier.Standard(t)
 	a := newTarget(t)
 	for name, q := range malformed() {
 		kind, body, content := encoded(q)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -157,6 +158,7 @@ func TestErrorOfRaftReachesSender(t *testing.T) {
 
 // A node that is away does not make Raft wait for seconds after the node has come back.
 func TestAppendWaitsForFollower(t *testing.T) {
+	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		n, wanted := new(network), true
 		a := n.add(t, "a", func(c *Config) { c.Replicates = func(raft.ServerID, uint64) bool { return wanted } })

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // newLargeWorld returns a settled cluster in which five of the members vote.
@@ -23,6 +25,7 @@ func newLargeWorld(t *testing.T, members int) *world {
 }
 
 func TestLargeClusterGetsFewerTables(t *testing.T) {
+	testtier.Long(t)
 	for members, want := range map[int]int{10: 6 * 9, 20: 6*4 + 3*15, 30: 6*4 + 2*25} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newLargeWorld(t, members)
@@ -38,6 +41,7 @@ func TestLargeClusterGetsFewerTables(t *testing.T) {
 }
 
 func TestMemberWithoutVoteLearnsNewsInTime(t *testing.T) {
+	testtier.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newLargeWorld(t, 30)
 		seen := func() Row { return w.nodes["z"].roster.Table().Row(string(w.nodes["b"].ServerID())) }

@@ -21,6 +21,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/journal"
 	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/link/linktest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/internal/transcript"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/internal/wire"
@@ -28,6 +29,7 @@ import (
 
 // TestTranscripts runs real rosters over real sessions. The test plays Raft and the network.
 func TestTranscripts(t *testing.T) {
+	testtier.Standard(t)
 	transcript.Run(t, func(t *testing.T) func(string, []string) []string { return newWorld(t).do })
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 var accountedBudget = flag.Int64("accounted", 12<<20, "the smallest memory budget of "+
@@ -31,6 +32,7 @@ const accountedEnv = "IMDGO_ACCOUNTED_CHILD"
 // A process of its own makes each measurement, so that other tests and closed caches take no
 // memory.
 func TestAccountedBytesMatchTheHeap(t *testing.T) {
+	testtier.Long(t)
 	measuresMemory(t)
 	t.Parallel()
 	table := "heap / accounted: filled, half of it deleted, filled again, evicting\n" +

@@ -15,6 +15,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // checkBudgets fails the test if a node exceeds its memory budget.
@@ -67,6 +68,7 @@ func TestMemoryBudgetHoldsDuringWrites(t *testing.T) {
 
 // A refused write changes nothing, also if it writes several entries.
 func TestNoEvictionReturnsErrFull(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(2<<20)))
 		for _, n := range c.Nodes() {
@@ -96,6 +98,7 @@ func TestNoEvictionReturnsErrFull(t *testing.T) {
 }
 
 func TestMapLimits(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 1)
 		cache := c.Leader().Cache
@@ -147,6 +150,7 @@ func TestMapLimits(t *testing.T) {
 
 // The smallest budget of all nodes applies from the moment when its node joins until it leaves.
 func TestSmallestBudgetAppliesToAllNodes(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(16<<20)))
@@ -176,6 +180,7 @@ func TestSmallestBudgetAppliesToAllNodes(t *testing.T) {
 
 // The budget of the new node follows from its memory. No option sets it.
 func TestNodeWithFarLessMemoryCannotJoin(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		small := c.Start("n4", imdgo.WithMemoryPercent(1))
@@ -198,6 +203,7 @@ func TestNodeWithFarLessMemoryCannotJoin(t *testing.T) {
 // writes many entries and reads each only at first. The leader decides about evictions, so it must
 // know the reads of the follower. Without them, one of five reads would miss.
 func TestReadsOnFollowersPreventEvictions(t *testing.T) {
+	testtier.Long(t)
 	measuresMemory(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -237,6 +243,7 @@ func TestReadsOnFollowersPreventEvictions(t *testing.T) {
 // The log contains the keys of evicted entries. With very long keys, a log entry must not become
 // larger than a follower or the log accepts.
 func TestEvictionsOfLongKeys(t *testing.T) {
+	testtier.Long(t)
 	measuresMemory(t)
 	t.Parallel()
 	for _, limit := range []int64{8 << 20, 256 << 20} {
@@ -285,7 +292,6 @@ func TestKeyFromAllKeepsNoEntryInMemory(t *testing.T) {
 	ok(t, m.Set(ctx, "other", nil))
 	with := heap()
 	runtime.KeepAlive(kept)
-	kept = ""
 	without := heap()
 	if with > without+1<<20 {
 		t.Errorf("one key keeps %d bytes in memory", with-without)
@@ -305,6 +311,7 @@ func heap() int64 {
 // replaced its entries by a new state. Before each of them every node reads an entry, whose decoded
 // value could keep the old entries in memory.
 func TestHeapShrinksWithAccountedBytes(t *testing.T) {
+	testtier.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(32<<20)))
 		account := func() (bytes int64) {

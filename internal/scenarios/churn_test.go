@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testca"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 const defaultDeaths = 6
@@ -77,6 +78,8 @@ func (c *counted) step(m *imdgo.Partitioned[string, int], opts ...imdgo.WriteOpt
 // Nodes die, one after the other, and others take their places: blank ones, or with the files of
 // the dead one. Each death waits until every partition has all of its copies.
 func TestNoWriteIsLostWhileNodesDie(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	names := []string{"n1", "n2", "n3", "n4"}
 	for name, test := range map[string]struct {
 		opts    func() []imdgo.Option // called at the time of the test

@@ -7,6 +7,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // makeLeader isolates one leader after the other until a node leads. before is called before each
@@ -120,6 +121,7 @@ func TestWriteWithAWrongTimeSurvivesAChangeOfTheLeader(t *testing.T) {
 // asks the others for it. One of them does not answer, and the time of the other one goes on
 // meanwhile.
 func TestNewLeaderThatAsksForTheTimeMovesNoDeadline(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for range 50 { // until the restarted node is elected
 		elected := false

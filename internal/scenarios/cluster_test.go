@@ -19,9 +19,13 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 func TestMain(m *testing.M) {
+	if flag.Parse(); testing.Short() {
+		return // the package has no unit tests
+	}
 	// The tests allocate much and keep little. A higher GOGC saves a third of the processor time.
 	// Processes that measure memory set their own GOGC.
 	if os.Getenv("GOGC") == "" {
@@ -32,17 +36,17 @@ func TestMain(m *testing.M) {
 
 var firstSeed = flag.Uint64("seed", 0, "the first `seed` of the tests with random faults")
 
-// long makes the tests with random faults run ten times as many seeds.
-var long = os.Getenv("IMDGO_LONG") != ""
-
 // onSeeds runs a test for several seeds, each in a synctest bubble. The seed decides about the
 // faults and their times, but not about the order in which goroutines run. So a seed does not
 // always reproduce a failure.
 func onSeeds(t *testing.T, seeds int, test func(t *testing.T, random *rand.Rand)) {
 	t.Parallel()
-	if long {
+	switch {
+	case testtier.IsSoak():
 		seeds *= 10
-	} else if raceDetector {
+	case !testtier.IsLong():
+		seeds = 1
+	case raceDetector:
 		seeds = (seeds + 2) / 3 // data races show with any seed, and each takes ten times as long
 	}
 	for seed := *firstSeed; seed < *firstSeed+uint64(seeds); seed++ {
@@ -193,6 +197,7 @@ func TestEachIncrementCountsOnceDuringFaults(t *testing.T) {
 }
 
 func TestLockHasOneHolderDuringFaults(t *testing.T) {
+	testtier.Long(t)
 	onSeeds(t, 3, func(t *testing.T, random *rand.Rand) {
 		c := slowCluster(t, 3, random, imdgotest.With(imdgo.WithTimeout(3*time.Second)))
 		var holders, taken, attempts atomic.Int64

@@ -10,11 +10,14 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // A monitoring system takes a counter that falls for a restart, and shows a peak.
 func TestCountersNeverFall(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		cache, last := c.Node("n1").Cache, map[string]float64{}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // filledDir returns the data directory of a closed node with two snapshots and a log. The node had
@@ -78,6 +79,7 @@ func flipped(at int) func([]byte) []byte {
 // Either New repairs the directory without a loss, or it returns an error that names the damaged
 // file.
 func TestNewWithDamagedDataDirectory(t *testing.T) {
+	testtier.Long(t)
 	whole := filledDir(t)
 	change := func(name string, how func([]byte) []byte) func(*testing.T, string) {
 		return func(t *testing.T, dir string) { overwrite(t, filepath.Join(dir, name), how) }
@@ -220,6 +222,7 @@ func TestDataDirectoryIsDamagedWhileTheNodeRuns(t *testing.T) {
 
 // The path is a file, another process uses the directory, or the directory belongs to another node.
 func TestNewWithUnusableDataDirectory(t *testing.T) {
+	testtier.Long(t)
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
@@ -276,6 +279,7 @@ func TestNodeWithoutItsVotesDoesNotStart(t *testing.T) {
 // Two of three nodes have lost their directories. The old cluster cannot elect a leader any more,
 // so all three nodes form a new one. The third node gets a new NodeID.
 func TestNewClusterFormsAfterAMajorityLostItsDirectories(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
@@ -374,6 +378,7 @@ func damage(random *rand.Rand, names []string, of map[string][]byte) (name, what
 // Either New returns an error that names the directory, or the node has all acknowledged writes and
 // accepts new ones.
 func TestRandomDamageToDataDirectory(t *testing.T) {
+	testtier.Long(t)
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	dir := filledDir(t)
 	names, of := files(t, dir)

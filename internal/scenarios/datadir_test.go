@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // durable starts three nodes with data directories below dir.
@@ -25,6 +26,7 @@ var three = []string{"n1", "n2", "n3"}
 // All nodes are closed or killed, and start again. All entries are there, and their TTLs have
 // continued.
 func TestAllNodesRestart(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	stops := map[string]func(c *imdgotest.Cluster, name string){
 		"closed": (*imdgotest.Cluster).Stop,
@@ -155,6 +157,7 @@ func TestAllNodesRestartWithSnapshots(t *testing.T) {
 // One node is killed and restarted while the other nodes write: first as much as their log holds,
 // then more, so that the node receives a snapshot.
 func TestKilledNodeWithDataDirectoryCatchesUp(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -185,6 +188,7 @@ func TestKilledNodeWithDataDirectoryCatchesUp(t *testing.T) {
 // After Close, a node starts again as the same member. After Leave, or without its directory, it
 // starts as a new member: it must not vote again in its old role.
 func TestDataDirectoryKeepsTheNodeID(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for how, test := range map[string]struct {
 		end  func(t *testing.T, c *imdgotest.Cluster, dir string)
@@ -222,6 +226,7 @@ func TestDataDirectoryKeepsTheNodeID(t *testing.T) {
 // The newest time stamp on the disks is ten hours old. Writes right after the restart are applied
 // all the same.
 func TestWriteRightAfterARestart(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := durable(t, dir)
@@ -282,6 +287,8 @@ func BenchmarkSetDurable(b *testing.B) {
 // Two of three nodes restart with wrong wall clocks. The third node has kept the time of the
 // cluster.
 func TestRunningNodeKeepsTheClusterTime(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := durable(t, dir)
@@ -305,6 +312,7 @@ func TestRunningNodeKeepsTheClusterTime(t *testing.T) {
 
 // Without a correct clock, the time of the cluster stands still while all nodes are stopped.
 func TestWallClocksSetBackDuringARestartExpireNothing(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := durable(t, dir)
@@ -324,6 +332,7 @@ func TestWallClocksSetBackDuringARestartExpireNothing(t *testing.T) {
 // A restarted node without a connection does not know the time of the cluster. It returns only
 // entries without a TTL.
 func TestIsolatedNodeAfterRestartReturnsNoEntryWithTTL(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // childEnv makes the test binary run TestChildProcess. It holds the data directory and the
@@ -43,6 +44,7 @@ func TestChildProcess(t *testing.T) {
 // Three processes are killed during their writes, all at once. New nodes start with their
 // directories.
 func TestKilledProcessesKeepAcknowledgedWrites(t *testing.T) {
+	testtier.Long(t)
 	addrs := []string{anyPort(t, "127.0.0.1"), anyPort(t, "127.0.0.1"), anyPort(t, "127.0.0.1")}
 	dir := t.TempDir()
 	var mu sync.Mutex // guards acknowledged

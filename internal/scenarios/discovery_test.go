@@ -16,6 +16,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // nameServer is a resolver whose records a test can change.
@@ -74,6 +75,7 @@ func clusters(t *testing.T, nodes []*imdgotest.Node) int {
 
 // The pods behind a headless service start together, and their name is published later.
 func TestPodsBehindOneNameFormOneCluster(t *testing.T) {
+	t.Parallel()
 	for _, member := range []string{"dns:imdgo", "srv:_imdgo._tcp.imdgo"} {
 		t.Run(member, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -118,6 +120,7 @@ func (c *consul) LookupNetIP(context.Context, string, string) (ips []netip.Addr,
 }
 
 func TestPodsBehindIncompleteAnswersFormOneCluster(t *testing.T) {
+	testtier.Long(t)
 	onSeeds(t, 5, func(t *testing.T, random *rand.Rand) {
 		dns := &consul{random: random}
 		c := imdgotest.NewCluster(t, 0,
@@ -176,6 +179,7 @@ func TestResolverIsAskedForFullNames(t *testing.T) {
 // A service replaces its list of names by one name for all nodes, in two deployments. Without the
 // first one, its nodes would take each other for two services.
 func TestListBecomesOneName(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("cache", pod(1), pod(2), pod(3))
@@ -202,6 +206,7 @@ func TestListBecomesOneName(t *testing.T) {
 
 // Two halves of four pods cannot see each other. None of them is more than half of the pods.
 func TestDividedPodsFormNoSecondCluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("imdgo", pod(0), pod(1), pod(2), pod(3))
@@ -227,6 +232,8 @@ func TestDividedPodsFormNoSecondCluster(t *testing.T) {
 
 // Any start order, and delays of up to a minute, lead to exactly one cluster.
 func TestDelayedPodsFormOneCluster(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for seed := range rounds(12) {
 		synctest.Test(t, func(t *testing.T) {
 			dns := new(nameServer)
@@ -254,6 +261,7 @@ func TestDelayedPodsFormOneCluster(t *testing.T) {
 
 // A name with three addresses once made three clusters.
 func TestPlainNameOfSeveralNodesFormsNoCluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("imdgo", pod(0), pod(1), pod(2))
@@ -282,6 +290,7 @@ func TestPlainNameOfSeveralNodesFormsNoCluster(t *testing.T) {
 }
 
 func TestPlainNameWithIPv4AndIPv6IsOneNode(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("imdgo", pod(0), "fd00::1")
@@ -291,6 +300,7 @@ func TestPlainNameWithIPv4AndIPv6IsOneNode(t *testing.T) {
 }
 
 func TestReadyNamesMemberThatDoesNotResolve(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("later"), imdgo.WithResolver(new(nameServer))))
 		n := c.Start(pod(0))
@@ -305,6 +315,7 @@ func TestReadyNamesMemberThatDoesNotResolve(t *testing.T) {
 
 // A service that is not headless has one address for all pods.
 func TestReadySaysThatServiceIsNotHeadless(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", "10.96.0.1")
@@ -320,6 +331,7 @@ func TestReadySaysThatServiceIsNotHeadless(t *testing.T) {
 
 // A new pod waits for a cluster without a leader, and says so, although no name leads to the pod.
 func TestReadyNamesClusterWithoutLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2))
@@ -351,6 +363,7 @@ func wantNotReady(t *testing.T, n *imdgotest.Node, words ...string) {
 
 // Nodes whose settings differ warn once, on both sides. They form one cluster if a majority agrees.
 func TestDifferentSettingsAreLoggedOnce(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		option imdgo.Option
 		text   string
@@ -379,6 +392,7 @@ func TestDifferentSettingsAreLoggedOnce(t *testing.T) {
 
 // A second process has the advertised address of n1.
 func TestSharedAddressIsLoggedOnBothSides(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := new(lockedBuffer)
 		c := imdgotest.NewCluster(t, 2,

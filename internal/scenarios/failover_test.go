@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // A write that is called when the leader is gone returns soon, and without an error.
@@ -69,6 +70,7 @@ func cutOneWay(from bool) func(*imdgotest.Cluster, string) {
 
 // While a node cannot reach the leader, another node can. So the leader is not dead.
 func TestBrokenLinkChangesNoLeader(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, cut := range map[string]func(c *imdgotest.Cluster, leader, follower string){
 		"both ways":       (*imdgotest.Cluster).Cut,
@@ -108,6 +110,7 @@ func leaderAndOthers(c *imdgotest.Cluster) (leader string, others []string) {
 // The first node to stand for election is 10 ms away, so its log is always a little behind. The
 // others refuse it, and one of them stands at once.
 func TestWritesGoOnSoonAfterARefusedCandidate(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for size := range 3 {
 		size += 3

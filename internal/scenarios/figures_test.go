@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // The partitions of a dead node have other leaders, so its last report must not count any more.
@@ -33,6 +34,7 @@ func TestMapsAreRightAfterANodeHasDied(t *testing.T) {
 
 // A report has room for a few hundred maps. All nodes report the same ones.
 func TestThousandsOfMapsDoNotBlindTheCluster(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
@@ -77,6 +79,7 @@ func TestFirstPartitionedMapRaisesNoAlarm(t *testing.T) {
 // The schedule: partitioned maps have taken their part of the smallest budget. Then the cluster
 // removes a silent node, and the same process joins again.
 func TestNodeWithTheSmallestBudgetJoinsAgain(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(1<<20),

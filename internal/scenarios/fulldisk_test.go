@@ -20,6 +20,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -67,6 +68,7 @@ func freeDisk(t *testing.T, dir string) {
 // Another node becomes the leader, and executes the pending writes. When the disk of the old leader
 // has room again, the old leader catches up.
 func TestDiskOfTheLeaderIsFull(t *testing.T) {
+	t.Parallel()
 	dir := smallDisks(t, three...)
 	synctest.Test(t, func(t *testing.T) {
 		c := durable(t, dir)
@@ -105,6 +107,8 @@ func TestDiskOfTheLeaderIsFull(t *testing.T) {
 // Writes fail while all disks are full. Later the nodes continue without a restart. In one round
 // they are killed and restarted.
 func TestDisksOfAllNodesAreFull(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	dir := smallDisks(t, three...)
 	synctest.Test(t, func(t *testing.T) {
 		c := durable(t, dir)
@@ -196,6 +200,7 @@ const noWritesEnv = "IMDGO_NO_WRITES_CHILD"
 //
 // The test sets a limit for all files of its process, so it runs in a process of its own.
 func TestNodeStopsIfTheDiskAcceptsNoWrites(t *testing.T) {
+	testtier.Long(t)
 	if os.Getenv(noWritesEnv) == "" {
 		child := subprocess.Command([]string{noWritesEnv + "=1"}, "-test.run=^TestNodeStopsIfTheDiskAcceptsNoWrites$",
 			"-test.timeout=1m")

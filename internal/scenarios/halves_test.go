@@ -7,12 +7,15 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // The list n1, n2, n3 is being changed to n2, n3, n4, and four nodes vote for a moment. Then the
 // network separates the nodes with the old list from those with the new one. Each half has a
 // majority of its own list.
 func TestHalvesWithDifferentListsDoNotBothGoOn(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	next := imdgo.WithMembers("n2", "n3", "n4")
 	n := rounds(15)
 	for i := range n {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // These schedules have once led to two clusters, to lost entries, or to a cluster that did not
@@ -26,6 +27,8 @@ func wantOneCluster(t *testing.T, c *imdgotest.Cluster) {
 // One of three nodes dies and is removed. Another one is killed. Both start again together, empty.
 // They are a majority of the list, but the third one has all writes.
 func TestEmptyMajorityWaitsForSurvivor(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, c.Leader().Cache.Set("k", "v"))
@@ -43,6 +46,8 @@ func TestEmptyMajorityWaitsForSurvivor(t *testing.T) {
 // The same, but the survivor is cut off. The empty nodes must not wait for it for ever, and it must
 // join them when it returns.
 func TestSurvivorJoinsMajorityThatHasGoneOn(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		dead, restarted, alive := c.Followers()[0].Name, c.Followers()[1].Name, c.Leader().Name
@@ -62,6 +67,8 @@ func TestSurvivorJoinsMajorityThatHasGoneOn(t *testing.T) {
 // A node is cut off and removed. It returns with its old list of voters while the leader restarts,
 // empty. The third node has all writes.
 func TestRemovedNodeReturnsWhileLeaderRestarts(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		cut, restarted := c.Followers()[0].Name, c.Leader().Name
@@ -81,6 +88,8 @@ func TestRemovedNodeReturnsWhileLeaderRestarts(t *testing.T) {
 // Two of four voters lose their data. The link between the other two breaks while one asks the
 // other. Neither may go on alone.
 func TestSurvivorsGoOnTogether(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for at := 2 * time.Second; at < 6*time.Second; at += 800 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			c := imdgotest.NewCluster(t, 4)
@@ -114,6 +123,7 @@ func TestSurvivorsGoOnTogether(t *testing.T) {
 // Two of five voters die, one of them the leader. The next leader has a smaller WithMaxVoters. It
 // must not take the vote from a living node.
 func TestNoVoteIsTakenWhileVoterIsDead(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5)
 		for _, n := range c.Nodes() { // a rolling deployment lowers the number, and stops before its end
@@ -139,6 +149,7 @@ func TestNoVoteIsTakenWhileVoterIsDead(t *testing.T) {
 
 // A node reaches only one other, which follows the leader of a healthy majority.
 func TestRecoverIsRefusedBesideLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5)
 		time.Sleep(2 * time.Second)
@@ -156,6 +167,8 @@ func TestRecoverIsRefusedBesideLeader(t *testing.T) {
 // n5 is dead, and n3 and n4 are cut off. n1 recovers, and n2 agrees. Then the network heals. n2
 // must not give the old cluster a majority.
 func TestNodeThatHasAgreedLeavesOldCluster(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for after := time.Duration(0); after < 120*time.Millisecond; after += 20 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			c := imdgotest.NewCluster(t, 5)
@@ -178,6 +191,7 @@ func TestNodeThatHasAgreedLeavesOldCluster(t *testing.T) {
 // One of five nodes was cut off, and a user has it recover. The others have gone on. When they have
 // no leader for some seconds, they must keep their data.
 func TestMajorityIsNotReplaced(t *testing.T) {
+	testtier.Long(t)
 	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 5, opts...)
 		c.Isolate("n1")
@@ -206,6 +220,8 @@ func silence(c *imdgotest.Cluster, name string) {
 
 // Two of three pods die together, and others with new addresses take their places.
 func TestReplacedPodsFormClusterWithSurvivor(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("imdgo", pod(1), pod(2), pod(3))
@@ -228,6 +244,8 @@ func TestReplacedPodsFormClusterWithSurvivor(t *testing.T) {
 // Five pods, and WithExpect(3). Pod 1 founds a cluster with 2 and 3, and is cut off from all but 3.
 // The name server of the others lists pod 3 a minute later. They must not take themselves for all.
 func TestUnlistedPodKeepsPromise(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for ms := 200; ms < 240; ms += 10 {
 		t.Run(fmt.Sprint(ms), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 var ctx = context.Background()
@@ -38,6 +39,15 @@ func measuresMemory(t *testing.T) {
 	t.Helper()
 	if raceDetector {
 		t.Skip("it measures memory, for which the race detector makes no difference")
+	}
+}
+
+// longUnlessRace assigns a highly concurrent test to the long tier, but always runs it under the
+// race detector, which has the most to find there.
+func longUnlessRace(t *testing.T) {
+	t.Helper()
+	if !raceDetector {
+		testtier.Long(t)
 	}
 }
 

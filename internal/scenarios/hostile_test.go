@@ -337,6 +337,7 @@ func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
 // A member sends a state of 40 MiB, and says that the limit of the cluster is higher. The node has
 // a budget of 16 MiB.
 func TestStateOfMemberStaysWithinTheBudget(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, f := withFaultyMember(t, 1)
 		f.join(target)
@@ -357,6 +358,7 @@ func TestStateOfMemberStaysWithinTheBudget(t *testing.T) {
 // One log entry of a member has a time stamp 292 years ahead. No leader could write any more, also
 // after a restart.
 func TestStampOfMemberStopsNoWrites(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, f := withFaultyMember(t, 1)
 		ok(t, c.Set("mortal", 1, imdgo.TTL(time.Hour)))

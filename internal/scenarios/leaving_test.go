@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -28,6 +29,7 @@ func closeTogether(c *imdgotest.Cluster, names ...string) time.Duration {
 // another closing node, which would transfer it again, until the time limit of Close ends that.
 // Chance can end the transfers early, so the test repeats the schedule.
 func TestClosingNodesDoNotTransferLeadershipToEachOther(t *testing.T) {
+	t.Parallel()
 	const limit = 150 * time.Millisecond
 	for range 8 {
 		synctest.Test(t, func(t *testing.T) {
@@ -39,6 +41,7 @@ func TestClosingNodesDoNotTransferLeadershipToEachOther(t *testing.T) {
 }
 
 func TestClosingLeaderTransfersLeadershipToRemainingNode(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		closing, remaining := c.Followers()[0], c.Followers()[1]
@@ -56,6 +59,7 @@ func TestClosingLeaderTransfersLeadershipToRemainingNode(t *testing.T) {
 // other node is far away, so the next leader loses its leadership before the removal is
 // committed. The old leader gets no answer. When it asks again, it is no member any more.
 func TestLeaveSucceedsIfTheNodeIsAlreadyRemoved(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, distant := c.Leader(), c.Followers()[0]
@@ -76,6 +80,7 @@ func TestLeaveSucceedsIfTheNodeIsAlreadyRemoved(t *testing.T) {
 // Each leader hands its leadership over before it ends, so no write waits for an election.
 // An election takes more than a second.
 func TestWritesDoNotWaitAfterTheLeaderLeaves(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		write := func(n *imdgotest.Node, value string) {
@@ -104,6 +109,7 @@ func TestWritesDoNotWaitAfterTheLeaderLeaves(t *testing.T) {
 
 // The leader is isolated, and a write is pending. The bubble ends only if no goroutine is left.
 func TestCloseEndsAllGoroutinesAndWrites(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		time.Sleep(time.Second) // a batch of the leader's own that is under way would keep the write out of the log
@@ -129,6 +135,7 @@ func TestCloseEndsAllGoroutinesAndWrites(t *testing.T) {
 // A batch of the leader's own may keep the write out of the log, so the write may also wait for
 // another leader.
 func TestCloseEndsAllGoroutinesOverTCP(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	c := imdgotest.NewCluster(t, 3, imdgotest.Loopback())
 	leader := c.Leader()

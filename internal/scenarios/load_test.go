@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // The load ignores its context.
 func TestCloseDoesNotWaitForStuckLoad(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := alone(t)
 		m := open[string, int](t, c, "m")
@@ -38,6 +40,7 @@ func TestCloseDoesNotWaitForStuckLoad(t *testing.T) {
 // One node loads a value, and the others wait for it. The source is down. All other nodes then ask
 // it at the same time, so every caller gets the error of the source after two loads.
 func TestNodesDoNotQueueForAFailedSource(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const query = 2500 * time.Millisecond // longer than a claim of the value without renewal
 	synctest.Test(t, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // smallNode leaves 2 MiB for the log of Raft. The log is trimmed at a third of that.
@@ -50,6 +51,8 @@ func (s *stateTransfers) Handle(_ context.Context, r slog.Record) error {
 // megabyte meanwhile, which is more than its log usually keeps. The follower still gets
 // these batches, and not the whole state.
 func TestFollowerThatIsTenMillisecondsBehindGetsTheLog(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sent := newStateTransfers()
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(30<<20), imdgo.WithLogger(slog.New(sent))))
@@ -78,6 +81,8 @@ func TestFollowerThatIsTenMillisecondsBehindGetsTheLog(t *testing.T) {
 // A follower is cut off for so long that the leader sends it the whole state. The new
 // state is only one batch ahead. The follower drops its old state first.
 func TestFollowerThatNeedsTheStateDropsItsOwnFirst(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sent := newStateTransfers()
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
@@ -124,6 +129,7 @@ func staysWithinBudget(t *testing.T, c *imdgotest.Cluster, d time.Duration) {
 // everything before it. A follower needs the whole state. The leader sends the state once,
 // also if nobody writes afterwards.
 func TestStateIsSentOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sent := newStateTransfers()
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
@@ -158,6 +164,7 @@ func TestStateIsSentOnce(t *testing.T) {
 // Two nodes have 80 MiB for the cache, and one has 20. One operation that the small node's
 // log cannot take is refused on every node, and the small node stays within its budget.
 func TestLargestOperationFollowsFromTheSmallestBudget(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var warned lockedBuffer
@@ -199,6 +206,8 @@ func TestLargestOperationFollowsFromTheSmallestBudget(t *testing.T) {
 // Writes continue. The leader keeps the log entries that follow the state, and must not keep them
 // for ever.
 func TestHungFollowerDoesNotGrowTheLog(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	const share, size, keys = 2 << 20, 64 << 10, 80
 	const limit = share / 3
 	synctest.Test(t, func(t *testing.T) {
@@ -253,6 +262,7 @@ func TestHungFollowerDoesNotGrowTheLog(t *testing.T) {
 // slow links. The leader writes meanwhile. The values are up to the largest that the log can take.
 // The log stays within its share of the memory budget, and no write takes long.
 func TestLogStaysWithinItsShareDuringStateTransfers(t *testing.T) {
+	testtier.Long(t)
 	measuresMemory(t)
 	t.Parallel()
 	const budget = 5 << 20 // 2 MiB for the log, 1 MiB for decoded values
@@ -310,6 +320,8 @@ func TestLogStaysWithinItsShareDuringStateTransfers(t *testing.T) {
 // It would stay behind for as long as the writes go on, and the cluster could not lose another
 // node.
 func TestFollowerCatchesUpDuringWrites(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	const delay = 10 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(smallNode...))

@@ -18,6 +18,7 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	figures "github.com/inelpandzic/imdgo/internal/history"
 	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -377,6 +378,7 @@ func TestMetricsCountEverything(t *testing.T) {
 }
 
 func TestVerifyComparesAllCopiesDuringWrites(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)

@@ -17,6 +17,7 @@ func move(c *imdgotest.Cluster, dir, from, to string, opts ...imdgo.Option) *imd
 }
 
 func TestNodeWithDataDirectoryComesBackAtAnotherAddress(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
@@ -48,6 +49,7 @@ func TestNodeWithDataDirectoryComesBackAtAnotherAddress(t *testing.T) {
 
 // All nodes stop, and come back at other addresses, some of them at those of others.
 func TestAllNodesComeBackAtOtherAddresses(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))

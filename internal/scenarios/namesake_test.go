@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // wantWriters fails the test unless exactly these nodes take writes, in one cluster.
@@ -23,6 +24,7 @@ func wantWriters(t *testing.T, c *imdgotest.Cluster, names ...string) {
 // The only listed node has moved, and the name server's answer is old. A job has the former
 // address, and takes the name.
 func TestJobTakesTheOnlyListedName(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("a", pod(1))
@@ -43,6 +45,8 @@ func TestJobTakesTheOnlyListedName(t *testing.T) {
 // A job has a listed name, and leads a cluster. Then the name server is right again, and the listed
 // node takes the job's place. The listed node may have waited, or start only now.
 func TestListedNodeReplacesItsNamesake(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for _, list := range [][]string{{"a"}, {"a", "b"}, {"a", "b", "c"}} {
 		for _, hasWaited := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
@@ -79,6 +83,7 @@ func TestListedNodeReplacesItsNamesake(t *testing.T) {
 // The name of the only listed node leads to a namesake for a while. The node has a data directory,
 // so it keeps its entries, and the namesake founds no cluster.
 func TestNodeWithDataDirectoryOutlastsItsNamesake(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns, dir := new(nameServer), t.TempDir()
 		dns.set("a", pod(1))
@@ -100,6 +105,7 @@ func TestNodeWithDataDirectoryOutlastsItsNamesake(t *testing.T) {
 
 // The list has the name of a service with one container. Then the service is scaled out.
 func TestNodeKeepsANameThatAlsoLeadsToOthers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("app", pod(1))
@@ -138,6 +144,7 @@ func startPod(c *imdgotest.Cluster, dns *nameServer, i int, addr string) *imdgot
 // A job has taken the long name of the only pod, and has founded a cluster. Then that name leads to
 // the pod, which is no namesake, and founds a cluster, too.
 func TestJobTakesTheLongNameOfTheOnlyPod(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := pods(1)
 		c := imdgotest.NewCluster(t, 0, imdgotest.With(
@@ -155,6 +162,7 @@ func TestJobTakesTheLongNameOfTheOnlyPod(t *testing.T) {
 // start, and found a cluster. The job's name now leads to a process with another name, so the last
 // voter must not wait for the job.
 func TestLastVoterGivesUpAJobWithTheNameOfAPod(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := pods(3)
 		c := imdgotest.NewCluster(t, 0, imdgotest.With(
@@ -177,6 +185,7 @@ func TestLastVoterGivesUpAJobWithTheNameOfAPod(t *testing.T) {
 // A job has the long name of a pod, and leads. The pod starts under its short name. It can only
 // join if another member leads, because the leader's name leads to the pod itself.
 func TestJobWithTheNameOfAPodHandsOverTheLeadership(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := pods(3)
 		c := imdgotest.NewCluster(t, 0, imdgotest.With(
@@ -198,6 +207,7 @@ func TestJobWithTheNameOfAPodHandsOverTheLeadership(t *testing.T) {
 // One of two voters is a job with the long name of a pod. The job ends, and the pod starts under
 // its short name. The other voter needs the pod's company, and knows only the job's name for it.
 func TestLastVoterFindsThePodBehindTheNameOfAJob(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := pods(2)
 		c := imdgotest.NewCluster(t, 0, imdgotest.With(

@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -52,6 +53,8 @@ const healed = 2 * time.Minute
 // All nodes have a list with one name. That node dies, and finds the others again, before and after
 // its removal.
 func TestOnlyListedNodeRestarts(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for _, away := range []time.Duration{0, 90 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			c := imdgotest.NewCluster(t, 1)
@@ -76,6 +79,7 @@ func TestOnlyListedNodeRestarts(t *testing.T) {
 
 // The same, if the node has no list at all: it is the first node, and the others list it.
 func TestNodeWithoutListRestarts(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 0)
 		c.Start("n1")
@@ -96,6 +100,7 @@ func TestNodeWithoutListRestarts(t *testing.T) {
 // Two jobs run with the settings of the service. They hold all entries, and have no vote, so their
 // death changes nothing.
 func TestJobsDieForGood(t *testing.T) {
+	t.Parallel()
 	for name, end := range map[string]func(*imdgotest.Cluster, string){"close": (*imdgotest.Cluster).Stop,
 		"crash": (*imdgotest.Cluster).Kill} {
 		t.Run(name, func(t *testing.T) {
@@ -126,6 +131,7 @@ func TestJobsDieForGood(t *testing.T) {
 
 // The same with a name server, which does not know the jobs.
 func TestJobsBesidePodsDieForGood(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2), pod(3))
@@ -152,6 +158,7 @@ func TestJobsBesidePodsDieForGood(t *testing.T) {
 // All pods close, and a job that the name server does not know goes on. The next pods join it, at
 // other addresses or at the same ones.
 func TestPodsFindTheJobThatHasGoneOn(t *testing.T) {
+	t.Parallel()
 	for _, next := range [][]string{{pod(1), pod(2)}, {pod(3), pod(4)}} {
 		synctest.Test(t, func(t *testing.T) {
 			dns := new(nameServer)
@@ -188,6 +195,8 @@ func (s *slowNameServer) LookupNetIP(ctx context.Context, network, host string) 
 // The name server learns of the next pods more than a second after their start. The job finds them
 // before they found a cluster, at whatever moment they start.
 func TestJobFindsPodsThatArePublishedLate(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for start := time.Duration(0); start < 2*time.Second; start += 400 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			dns := new(slowNameServer)
@@ -218,6 +227,7 @@ func TestJobFindsPodsThatArePublishedLate(t *testing.T) {
 // Each new pod starts before the name server knows it, and nobody looks behind the former names any
 // more.
 func TestPodsAreReplacedFasterThanNames(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2), pod(3))
@@ -246,6 +256,7 @@ func TestPodsAreReplacedFasterThanNames(t *testing.T) {
 
 // The name leads to new pods at once, and the old ones still run. The new pods find nobody.
 func TestNameMovesToNewPodsAtOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2), pod(3))
@@ -270,6 +281,8 @@ func TestNameMovesToNewPodsAtOnce(t *testing.T) {
 
 // A deployment ends all listed nodes, and starts them again. Two jobs go on meanwhile.
 func TestJobsRunWhileAllListedNodesRestart(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		c.Start("job1")
@@ -301,6 +314,8 @@ func restartBehindCut(c *imdgotest.Cluster, stay, restart []string) {
 // Seven nodes are listed, and five vote. Three voters go on in one rack. The other four nodes
 // restart, and are more than half of the list.
 func TestMostListedNodesRestartBehindACut(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 7)
 		time.Sleep(3 * time.Second)
@@ -323,6 +338,8 @@ func TestMostListedNodesRestartBehindACut(t *testing.T) {
 // One listed node and two jobs stay, and the other two listed nodes restart. They are a majority of
 // the list.
 func TestJobsStayWithAMinority(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		c.Start("job1")
@@ -337,6 +354,7 @@ func TestJobsStayWithAMinority(t *testing.T) {
 // found another cluster. No rule can prevent that. When the network heals, the younger cluster
 // gives way, and says what it has lost.
 func TestYoungerClusterGivesWay(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		time.Sleep(5 * time.Second)
@@ -370,6 +388,8 @@ func wantProblem(t *testing.T, n *imdgotest.Node, name, words string) {
 // All nodes start at once while the list is being changed. Some are a majority of the old list, the
 // others of the new one.
 func TestDifferentListsFormOneCluster(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for _, lists := range [][2][]string{
 		{{"n1", "n2", "n3"}, {"n1", "n2", "n3", "n4", "n5"}},
 		{{"n1", "n2", "n3"}, {"n2", "n3", "n4"}},
@@ -403,6 +423,7 @@ func TestDifferentListsFormOneCluster(t *testing.T) {
 
 // The same in a divided network. Each half is a majority of one list, and knows of the other list.
 func TestHalvesWithBothListsFoundNoCluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 0)
 		old, next := imdgo.WithMembers("n1", "n2", "n3"), imdgo.WithMembers("n2", "n3", "n4")
@@ -424,6 +445,7 @@ func TestHalvesWithBothListsFoundNoCluster(t *testing.T) {
 // The list a, b, c becomes b, c, d, one node after the other. The votes follow the list, and no
 // entry is lost.
 func TestVotesFollowTheList(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		next := imdgo.WithMembers("n2", "n3", "n4")
@@ -449,6 +471,7 @@ func TestVotesFollowTheList(t *testing.T) {
 // A node restarts, and its new list has only the node itself. The others have the former list, and
 // it joins them again.
 func TestNodeWithShorterListReturns(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, c.Node("n1").Cache.Set("k", "v"))
@@ -463,6 +486,7 @@ func TestNodeWithShorterListReturns(t *testing.T) {
 // Two nodes vote, and are not in the list any more, as after an upgrade or a shorter list. They
 // give up their votes, also if one of them leads.
 func TestVotersBeyondTheNewListGiveUpTheirVotes(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5)
 		time.Sleep(3 * time.Second)
@@ -487,6 +511,8 @@ func TestVotersBeyondTheNewListGiveUpTheirVotes(t *testing.T) {
 // A name has just been taken from the list, and its node still votes. It dies for good, and another
 // node restarts before the leader has removed the first one.
 func TestNodeDiesRightAfterItHasLeftTheList(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 4)
 		ok(t, c.Node("n1").Cache.Set("k", "v"))
@@ -508,6 +534,7 @@ func TestNodeDiesRightAfterItHasLeftTheList(t *testing.T) {
 
 // With a list of one name, all nodes vote. One dies for good, and another service gets its address.
 func TestAddressOfADeadVoterBelongsToAnotherService(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 1)
 		c.Start("x")
@@ -525,6 +552,8 @@ func TestAddressOfADeadVoterBelongsToAnotherService(t *testing.T) {
 // Partitions have copies on nodes beyond the list. When such nodes die for good, one after the
 // other, no entry is lost.
 func TestPartitionsOutliveNodesBeyondTheList(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		c.Start("x1")
@@ -552,6 +581,8 @@ func TestPartitionsOutliveNodesBeyondTheList(t *testing.T) {
 // n2 has left, and n3 is killed. Both start together, empty, at some moment while n1 goes on with
 // its entries. x has all entries as well, and no vote: it must neither go on nor keep n1 from it.
 func TestLastVoterGoesOnWhileOthersStart(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for after := time.Duration(0); after < 3*time.Second; after += 150 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			c := imdgotest.NewCluster(t, 3)
@@ -577,6 +608,8 @@ func TestLastVoterGoesOnWhileOthersStart(t *testing.T) {
 // two of the three listed nodes must be voters of the next cluster. So the last node with entries
 // takes no writes alone, and founds no second cluster if it is cut off in that moment.
 func TestSurvivorGoesOnInCompany(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	step := 400 * time.Millisecond / time.Duration(rounds(20))
 	for after := time.Duration(0); after < 400*time.Millisecond; after += step {
 		synctest.Test(t, func(t *testing.T) {
@@ -606,6 +639,8 @@ func TestSurvivorGoesOnInCompany(t *testing.T) {
 // More than half of the voters lose their memory. The problems say so, and the others keep their
 // entries if the user prefers old ones to none.
 func TestMostVotersLoseTheirMemory(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for _, keep := range []bool{false, true} {
 		t.Run(fmt.Sprint("keep ", keep), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -650,6 +685,8 @@ func TestMostVotersLoseTheirMemory(t *testing.T) {
 // The only node that knows of a loss restarts, as in the next deployment. The others still report
 // the loss, for an hour.
 func TestLossOutlivesTheNodeThatReportsIt(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, c.Node("n1").Cache.Set("k", "v"))
@@ -677,6 +714,7 @@ func TestLossOutlivesTheNodeThatReportsIt(t *testing.T) {
 
 // All voters lose their memory. A member without a vote still has everything.
 func TestMemberWithoutVoteKeepsOldEntries(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithOldEntries()))
 		c.Start("n4")
@@ -701,6 +739,7 @@ func TestMemberWithoutVoteKeepsOldEntries(t *testing.T) {
 
 // Ready says why there is no cluster yet.
 func TestReadyNamesTheNodesThatAnswer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
 		c.Start("n1")
@@ -721,6 +760,7 @@ func TestReadyNamesTheNodesThatAnswer(t *testing.T) {
 // A machine dies during a deployment, and the next node restarts in good order. Nobody has to bring
 // the machine back.
 func TestMachineDiesDuringADeployment(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, c.Node("n1").Cache.Set("k", "v"))
@@ -740,6 +780,7 @@ func TestMachineDiesDuringADeployment(t *testing.T) {
 
 // n1 has left, and the machine of n2 dies for good. n3 has all entries, and goes on with n1.
 func TestVoterDiesWhileAnotherOneIsAway(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, c.Node("n3").Cache.Set("k", "v"))
@@ -756,6 +797,7 @@ func TestVoterDiesWhileAnotherOneIsAway(t *testing.T) {
 
 // The only listed node goes on if the machine of a job with a vote dies.
 func TestMachineOfJobDies(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 1)
 		c.Start("job")
@@ -773,6 +815,7 @@ func TestMachineOfJobDies(t *testing.T) {
 // The same, if the leader is the next node that restarts. Its successor has heard the dead node
 // before, and must not take that for a sign of life.
 func TestLeaderRestartsAfterAMachineHasDied(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		time.Sleep(5 * time.Second)
@@ -792,6 +835,7 @@ func TestLeaderRestartsAfterAMachineHasDied(t *testing.T) {
 
 // One machine of two dies for good. Reads go on, and writes work again when the replacement runs.
 func TestOneOfTwoMachinesDies(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 2)
 		ok(t, c.Node("n1").Cache.Set("k", "v"))
@@ -812,6 +856,7 @@ func TestOneOfTwoMachinesDies(t *testing.T) {
 // The members say what to do when too many voters are missing: nothing is lost, unless more than
 // half of the voters have lost their memory.
 func TestLostQuorumSaysWhatToDo(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		nodes, missing int
 		durable, old   bool

@@ -86,6 +86,7 @@ func (l *lines) count(words ...string) (n int) {
 
 // After a panic, the service goes on without the cache, and the other nodes go on with it.
 func TestServiceGoesOnAfterAPanic(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := new(lines)
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))

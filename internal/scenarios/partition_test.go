@@ -11,6 +11,7 @@ import (
 )
 
 func TestIsolatedLeaderStepsDown(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		old := c.Leader()
@@ -38,6 +39,7 @@ func TestIsolatedLeaderStepsDown(t *testing.T) {
 // An isolated follower serves local reads, and entries expire there. Errors of its writes say
 // whether a write may have been applied.
 func TestIsolatedFollowerServesLocalReads(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, c.Node("n1").Cache.Set("k", "first"))
@@ -69,6 +71,7 @@ func TestIsolatedFollowerServesLocalReads(t *testing.T) {
 }
 
 func TestOneCutLinkOfThreeStopsNoWrites(t *testing.T) {
+	t.Parallel()
 	for name, cut := range map[string]func(c *imdgotest.Cluster, leader, follower string){
 		"both directions":    (*imdgotest.Cluster).Cut,
 		"leader to follower": (*imdgotest.Cluster).CutOneWay,
@@ -93,6 +96,7 @@ func TestOneCutLinkOfThreeStopsNoWrites(t *testing.T) {
 }
 
 func TestThreeOfFiveNodesGoOnWithoutTheLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5)
 		ok(t, c.Node("n1").Cache.Set("k", "first"))
@@ -111,6 +115,7 @@ func TestThreeOfFiveNodesGoOnWithoutTheLeader(t *testing.T) {
 // Two of three nodes lose their memory, and with it their votes. The old cluster can never elect
 // a leader again, so the three nodes form a new cluster, which is empty.
 func TestLastOfThreeNodesServesOnlyLocalReads(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, c.Node("n1").Cache.Set("k", "old"))
@@ -137,6 +142,7 @@ func TestLastOfThreeNodesServesOnlyLocalReads(t *testing.T) {
 }
 
 func TestSlowLinks(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const delay = 20 * time.Millisecond
 		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
@@ -166,6 +172,7 @@ func TestSlowLinks(t *testing.T) {
 // The connections between two nodes are reset during a write. The write continues over new
 // connections. If it waited for a timer of Raft, it would take at least half a second.
 func TestResetConnectionsDoNotDelayWrites(t *testing.T) {
+	t.Parallel()
 	for name, after := range map[string]time.Duration{"at the start": 0, "request on its way": 100 * time.Microsecond,
 		"answer on its way": 300 * time.Microsecond} {
 		t.Run(name, func(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 func partitioned[V any](t *testing.T, cache *imdgo.Cache, name string,
@@ -30,6 +31,7 @@ func partitioned[V any](t *testing.T, cache *imdgo.Cache, name string,
 // All nodes write far more than the memory budget into partitioned and replicated maps. Meanwhile a
 // node dies, and a blank one takes its place.
 func TestMemoryBudgetHoldsWithPartitions(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const limit = 8 << 20
 	writes := 8000
@@ -103,6 +105,7 @@ func TestMemoryBudgetHoldsWithPartitions(t *testing.T) {
 }
 
 func TestPartitionsGoOnBesideEntriesThatMustStay(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
@@ -130,6 +133,7 @@ func TestPartitionsGoOnBesideEntriesThatMustStay(t *testing.T) {
 // 16 copies, and no node has more than three. The table of the partitions needs a little
 // memory of the replicated maps.
 func TestCapacityGrowsWithTheNodes(t *testing.T) {
+	testtier.Long(t)
 	measuresMemory(t)
 	t.Parallel()
 	held := make(map[int]int)
@@ -184,6 +188,7 @@ func TestClosingNodeHandsItsOnlyCopiesOver(t *testing.T) {
 // The same with data directories. A node that is about to close waits until the next one has its
 // files.
 func TestOnlyCopiesMoveBetweenDisks(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()), imdgotest.With(imdgo.WithCopies(1)))
@@ -212,6 +217,7 @@ func TestOnlyCopiesMoveBetweenDisks(t *testing.T) {
 // Six nodes close at about the same time. A node without a partition may be about to get one, so it
 // must not end before the leader knows.
 func TestNodesThatCloseTogetherHandTheirOnlyCopiesOver(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithCopies(1)))
@@ -274,6 +280,7 @@ func counting(t *testing.T, c *imdgotest.Cluster, counters int) (stop func()) {
 // Three nodes become six, and three again, one at a time. Meanwhile the first three nodes write and
 // read, and no call fails.
 func TestNodesJoinAndLeaveUnderLoad(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
@@ -303,6 +310,7 @@ func TestNodesJoinAndLeaveUnderLoad(t *testing.T) {
 // Two of five nodes are cut off together, and hold both copies of some partitions. These partitions
 // begin again without entries. The nodes that are cut off must not confirm any write after that.
 func TestPartitionsGoOnWithoutBothCopies(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5)
@@ -371,6 +379,7 @@ func TestPartitionsGoOnWithoutBothCopies(t *testing.T) {
 // With data directories, all nodes stop at once, and have everything when they return. Then the
 // files of one node are lost.
 func TestPartitionsComeBackFromDisk(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -424,6 +433,7 @@ func TestPartitionsComeBackFromDisk(t *testing.T) {
 // All nodes stop, and one loses its files. It starts before the node that has the other copies. No
 // partition may go on without its entries.
 func TestMissingFilesLoseNothing(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -582,6 +592,7 @@ func TestReadersDoNotWaitForASilentCopy(t *testing.T) {
 // There are three copies. One node dies. While its copies are completed on another node, a second
 // one dies.
 func TestThreeCopiesSurviveTwoDeaths(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5, imdgotest.With(imdgo.WithCopies(3)))

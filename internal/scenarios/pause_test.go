@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // All keys of a partitioned map are written all the time while a node closes or dies, and while its
 // copies are completed on the other nodes.
 func TestWritesToPartitionsHardlyWait(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	pause := 2 * time.Second / time.Duration(rounds(200)) // between two writes of a key
 	for _, test := range []struct {

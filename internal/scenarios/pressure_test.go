@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // pressure writes far more to a cluster than its memory budget, and checks the budgets of all nodes
@@ -157,12 +157,12 @@ func (p *pressure) check() {
 		p.samples, s)
 }
 
-// The leader is restarted, isolated and stopped during evictions. With IMDGO_LONG the test lasts
+// The leader is restarted, isolated and stopped during evictions. With IMDGO_SOAK the test lasts
 // for a million evictions.
 func TestEvictionsDuringLeaderChanges(t *testing.T) {
 	t.Parallel()
-	evictions := 20_000
-	if os.Getenv("IMDGO_LONG") != "" {
+	evictions := testtier.Pick(8000, 20_000)
+	if testtier.IsSoak() {
 		evictions = 1_000_000
 	}
 	synctest.Test(t, func(t *testing.T) {
@@ -219,6 +219,7 @@ func (p *pressure) waitBudgetOf(name string, within time.Duration) {
 
 // A larger node joins during evictions, then a smaller one, whose budget applies to all nodes.
 func TestNodesJoinDuringEvictions(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPressure(t, imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(16<<20))))
@@ -256,6 +257,7 @@ func TestNodesJoinDuringEvictions(t *testing.T) {
 // Two smaller nodes join at the same time. The cluster evicts entries until it fits the smaller
 // one, which dies meanwhile. Its budget applies for a few seconds only.
 func TestSmallNodeDiesWhileItJoins(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPressure(t, slowCluster(t, 3, rand.New(rand.NewPCG(1, 0)),
@@ -284,6 +286,7 @@ func TestSmallNodeDiesWhileItJoins(t *testing.T) {
 
 // The nodes have data directories, so they stay members when they restart with another limit.
 func TestRollingRestartChangesMemoryLimit(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPressure(t, imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()),
@@ -316,6 +319,8 @@ func TestRollingRestartChangesMemoryLimit(t *testing.T) {
 
 // The latest options of a map apply. The map shrinks during writes.
 func TestRollingRestartLowersMaxEntries(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		open := func(name string, limit int) *imdgo.Map[int, string] {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -96,6 +97,7 @@ func readableWhole(t *testing.T, n *imdgotest.Node, entries int) (after time.Dur
 // of the log on. It loses its connections right then, or a few round trips later. After that it
 // applies the log of half a minute. The old stamps in that log do not say what the time is.
 func TestLateFoundingMemberReturnsNoExpiredEntries(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	delays := []time.Duration{0, 50, 55, 60, 65, 70, 75, 80, 85}
 	for i, played := 0, 0; played < 6; i++ {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // With data directories, a linearizable read on any node sees the last write, and adds nothing to
@@ -70,6 +71,7 @@ func TestLeaderThatIsCutOffAnswersNoLinearizableRead(t *testing.T) {
 // An entry has expired for a linearizable read on one node. No later read or write on another node
 // finds the entry.
 func TestExpiredEntryStaysExpiredForLinearizableReads(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -66,6 +67,7 @@ func TestRecoverGoesOnWithDataOfNode(t *testing.T) {
 // The node goes on with the partitions that it has a copy of. The others begin again without
 // entries.
 func TestRecoverKeepsPartitions(t *testing.T) {
+	testtier.Long(t)
 	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 3, opts...)
 		many := make(map[string]int)
@@ -116,6 +118,7 @@ func TestRecoverKeepsPartitions(t *testing.T) {
 // A process recovers, and ends at once: with its data directory, the next process goes on with the
 // same partitions.
 func TestProcessEndsRightAfterRecover(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
@@ -147,6 +150,7 @@ func TestProcessEndsRightAfterRecover(t *testing.T) {
 // Two of three nodes restart without their data, and the cluster begins again. The third node had
 // seen a long log, and reads and writes in the new one.
 func TestPartitionsBeginAgainForNodeThatKeptRunning(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		alive := c.Followers()[0]
@@ -170,6 +174,7 @@ func TestPartitionsBeginAgainForNodeThatKeptRunning(t *testing.T) {
 // Two of three nodes are declared dead, and return together. They are a majority of the old
 // cluster. They must not go on with it.
 func TestDeadMajorityJoinsRecoveredCluster(t *testing.T) {
+	testtier.Long(t)
 	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 3, opts...)
 		ok(t, c.Leader().Cache.Set("k", "old"))
@@ -187,6 +192,7 @@ func TestDeadMajorityJoinsRecoveredCluster(t *testing.T) {
 }
 
 func TestRecoverTakesOtherSurvivorsAlong(t *testing.T) {
+	testtier.Long(t)
 	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 5, opts...)
 		ok(t, c.Leader().Cache.Set("k", "v"))
@@ -200,6 +206,7 @@ func TestRecoverTakesOtherSurvivorsAlong(t *testing.T) {
 }
 
 func TestRecoverIsRefused(t *testing.T) {
+	t.Parallel()
 	t.Run("while a majority answers", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := imdgotest.NewCluster(t, 3)
@@ -237,6 +244,7 @@ func TestRecoverIsRefused(t *testing.T) {
 
 // All nodes stop, and only one comes back.
 func TestRecoverAfterRestartFromDataDirectory(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
@@ -263,6 +271,7 @@ func TestRecoverAfterRestartFromDataDirectory(t *testing.T) {
 // The nodes that are declared dead are only cut off, and go on as a majority. When the clusters
 // meet, they stay apart.
 func TestTwoClustersThatMeetStayApart(t *testing.T) {
+	testtier.Long(t)
 	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
 		log := new(lockedBuffer)
 		c := imdgotest.NewCluster(t, 5,
@@ -298,6 +307,8 @@ func TestTwoClustersThatMeetStayApart(t *testing.T) {
 // A write needs both of two voters. So if one of them loses its data, the other one has all
 // acknowledged writes.
 func TestLastOfTwoVotersKeepsData(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for name, prepare := range map[string]func(*imdgotest.Cluster) (alive, restarted string){
 		"two nodes": func(c *imdgotest.Cluster) (alive, restarted string) {
 			return c.Followers()[0].Name, c.Leader().Name
@@ -340,6 +351,7 @@ func TestLastOfTwoVotersKeepsData(t *testing.T) {
 // Two of four voters lose their data. The other two have all acknowledged writes together, and one
 // of them has the newest.
 func TestTwoOfFourVotersKeepData(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 4)
 		behind := c.Followers()[0]
@@ -359,6 +371,7 @@ func TestTwoOfFourVotersKeepData(t *testing.T) {
 // A writer has a version that only the missing nodes had stored. No write after the recovery may
 // have the same version.
 func TestVersionsAfterRecoverAreNew(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		alone := c.Followers()[0]
@@ -404,6 +417,8 @@ func withFormerVoter(t *testing.T) *imdgotest.Cluster {
 
 // n1 has all acknowledged writes. n3 still takes itself for a voter, and has never heard of n1.
 func TestFormerVoterDoesNotGoOnWithOldEntries(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	t.Run("if only it reaches the restarted node", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := withFormerVoter(t)
@@ -446,6 +461,8 @@ func TestFormerVoterDoesNotGoOnWithOldEntries(t *testing.T) {
 // A voter misses a write, and the farewell of a second voter. Then the leader crashes. Only a job
 // knows that the first voter is now one of two, and only the job has the write.
 func TestJobGoesOnIfNoVoterKnowsTheNewestVoters(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, behind, leaving := c.Leader(), c.Followers()[0], c.Followers()[1]

@@ -12,6 +12,7 @@ import (
 // The cluster removes a node that is cut off. The node drops its state, joins again, and applies
 // the log from its beginning. Its reads may miss an entry then, but must not find a former value.
 func TestReadsDoNotGoBackWhileANodeJoinsAgain(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const last = 300
 		c := imdgotest.NewCluster(t, 3)

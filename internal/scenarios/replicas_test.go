@@ -10,11 +10,13 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // The links have different delays, so the nodes are at different log indexes at
 // any moment. Each node passes the same indexes with the same state hashes.
 func TestStateHashesAreEqualAtEachIndexDuringWrites(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(2<<20)))
@@ -62,6 +64,8 @@ func TestStateHashesAreEqualAtEachIndexDuringWrites(t *testing.T) {
 // A killed node returns while the others write. The leader stays the same, and no
 // write takes as long as an election, which is more than a second here.
 func TestReturnOfANodeDoesNotInterruptWrites(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(16<<20)))
 		filler := table[[]byte](t, c, c.Leader().Name, "filler")
@@ -105,6 +109,7 @@ func TestReturnOfANodeDoesNotInterruptWrites(t *testing.T) {
 // No entry gets lost: every key is in memory or counted as an eviction, and
 // evictions do not delay the writes.
 func TestEvictionsCountAllMissingEntries(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const each = 1500
 	synctest.Test(t, func(t *testing.T) {

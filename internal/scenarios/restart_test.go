@@ -9,11 +9,13 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // A killed node has lost its memory. It returns as a new member and gets the state from the others.
 func TestKilledNodeReturnsAndCatchesUp(t *testing.T) {
+	t.Parallel()
 	for _, role := range []monitor.Role{monitor.RoleLeader, monitor.RoleFollower} {
 		t.Run(role.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -56,6 +58,7 @@ func TestKilledNodeReturnsAndCatchesUp(t *testing.T) {
 // Two of three nodes lose their memory, so the three nodes form a new cluster. It does not know the
 // options of any map. An open map on the third node sends its options again.
 func TestOpenMapSendsItsOptionsToANewCluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		m := open[string, int](t, c.Node("n1").Cache, "m", imdgo.TTL(5*time.Second))
@@ -79,6 +82,7 @@ func TestOpenMapSendsItsOptionsToANewCluster(t *testing.T) {
 // is cut off, and C returns. C still counts B as a voter, and a Raft node without a log votes for
 // any candidate. If B voted, C would lead and the write would be lost.
 func TestRestartedNodeDoesNotVoteInItsOldRole(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		a, followers := c.Leader(), c.Followers()
@@ -113,6 +117,8 @@ func TestRestartedNodeDoesNotVoteInItsOldRole(t *testing.T) {
 // Without a pause between the writes, a distant node never has all committed entries. It gets its
 // vote all the same.
 func TestDistantNodeGetsItsVoteDuringWrites(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for _, distance := range []time.Duration{3 * time.Millisecond, 10 * time.Millisecond, 30 * time.Millisecond} {
 		t.Run(distance.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

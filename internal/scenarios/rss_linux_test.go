@@ -17,6 +17,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 var rssFor = flag.Duration("rss", 0,
@@ -97,8 +98,9 @@ func writeMixed(t *testing.T, ctx context.Context, m *imdgo.Map[uint64, []byte],
 // as the README says. The pages of the program's file do not count, because the system can take
 // them back.
 func TestResidentMemory(t *testing.T) {
-	if testing.Short() || raceDetector {
-		t.Skip("this test writes half a gigabyte, and the race detector needs more memory")
+	testtier.Long(t)
+	if raceDetector {
+		t.Skip("the race detector needs more memory")
 	}
 	t.Run("one node", func(t *testing.T) { resident(t, 1, 128<<20, 64, *rssFor) })
 	if *rssFor > 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // The options are shared, because each secret takes 50 ms of processor time, and half a second with
@@ -65,6 +66,7 @@ func TestNodesWithoutCommonSecretSayWhy(t *testing.T) {
 
 // The steps are those of docs/security.md.
 func TestSecretIsReplacedWithoutFailedWrite(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(onlyOld))

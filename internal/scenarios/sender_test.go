@@ -21,6 +21,7 @@ import (
 // that they are about to close, and that an operator drains them. Nothing happens, because only the
 // session says who has sent a message.
 func TestNobodySpeaksInTheNameOfAMember(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMaxVoters(3)))
 		c.WaitReady()

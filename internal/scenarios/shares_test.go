@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // wantPartitionProblem checks whether all nodes have a problem, once the reports have arrived.
@@ -28,6 +29,7 @@ func wantPartitionProblem(t *testing.T, c *imdgotest.Cluster, name string, want 
 }
 
 func TestAddingANodeEvictsNothing(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5, imdgotest.With(imdgo.WithMemoryLimit(8<<20), imdgo.WithZone("a")))
@@ -56,6 +58,7 @@ func TestAddingANodeEvictsNothing(t *testing.T) {
 
 // Entries that are never evicted fill four nodes to the last byte. Two nodes can hold one copy.
 func TestScaleInWithNoEviction(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, steps := range map[string][][]string{"one by one": {{"n4"}, {"n3"}}, "together": {{"n3", "n4"}}} {
 		t.Run(name, func(t *testing.T) {
@@ -103,6 +106,7 @@ func (oneTenant) PartitionKey() string { return "tenant" }
 
 // A node has 1.6 MiB for entries, so an equal share of a partition is 48 values.
 func TestLargeTenantUsesFreeMemory(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for _, policy := range []imdgo.MapOption{imdgo.LRU, imdgo.NoEviction} {
 		synctest.Test(t, func(t *testing.T) {
@@ -169,6 +173,7 @@ func TestLargeTenantSurvivesRecover(t *testing.T) {
 
 // Each of two nodes is full of the only copies of entries that are never evicted.
 func TestCloseReportsLostPartitions(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 2, imdgotest.With(imdgo.WithMemoryLimit(8<<20), imdgo.WithCopies(1)))

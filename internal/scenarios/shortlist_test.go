@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -15,6 +16,8 @@ import (
 // b, because the jobs have the former list. b has waited for a call, and a has not, when b wants to
 // found a cluster.
 func TestNodeWaitsForACallBeforeItsPromise(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for between := 1500 * time.Millisecond; between < 3*time.Second; between += 250 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
 			c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("a"),
@@ -43,6 +46,8 @@ func TestNodeWaitsForACallBeforeItsPromise(t *testing.T) {
 
 // The only listed node moves, and another process or nobody has its former address.
 func TestOnlyListedNodeMoves(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	for _, isTaken := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			dns := new(nameServer)
@@ -83,6 +88,8 @@ func TestOnlyListedNodeMoves(t *testing.T) {
 // takes the pod's name, and its vote. Later the job ends for good, and the pod runs again under a
 // shorter form of that name.
 func TestJobWithTheNameOfAPodEnds(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := &nameServer{services: map[string][]string{"shop": {"node-1.shop.svc", "node-2.shop.svc",
 			"node-3.shop.svc"}}}
@@ -118,6 +125,7 @@ func TestJobWithTheNameOfAPodEnds(t *testing.T) {
 // A pod joins while the service's record still leads to its former address. The record has a longer
 // form of the pod's name, so the pod must ask to find out that it is listed, and may vote.
 func TestPodFindsItselfWhenTheNameServerIsRightAgain(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := &nameServer{services: map[string][]string{"shop": {"node-1.shop.svc", "node-2.shop.svc",
 			"node-3.shop.svc"}}}

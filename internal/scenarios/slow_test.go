@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -134,6 +135,7 @@ func (c *limping) recovers() {
 }
 
 func TestSlowNodeBlocksNoPartition(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	each := func(fault func(c *limping, other string)) func(*limping) {
 		return func(c *limping) {
@@ -173,6 +175,7 @@ func TestSlowNodeBlocksNoPartition(t *testing.T) {
 
 // The home leader reaches both ends of the link, and callers on both ends must reach all keys.
 func TestBadLinkBetweenFollowers(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, fault := range map[string]func(c *limping, other string){
 		"late":    func(c *limping, other string) { c.Delay(c.slow, other, 450*time.Millisecond) },
@@ -193,6 +196,7 @@ func TestBadLinkBetweenFollowers(t *testing.T) {
 
 // The home leader is asking a node to send its partitions to others when the node stops answering.
 func TestSlowNodeWhilePartitionsMove(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newLimping(t, 5, false, imdgotest.With(imdgo.WithCopies(3)))
@@ -221,6 +225,7 @@ func TestLongDistancesMakeNoNodeSlow(t *testing.T) {
 }
 
 func TestSlowNodeHandsOverItsOnlyCopies(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newLimping(t, 4, false, imdgotest.With(imdgo.WithCopies(1)))
@@ -233,6 +238,7 @@ func TestSlowNodeHandsOverItsOnlyCopies(t *testing.T) {
 
 // The only copies of a node must not take the way over its bad link.
 func TestOnlyCopiesGoAroundBadLink(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newLimping(t, 4, false, imdgotest.With(imdgo.WithCopies(1)))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -274,6 +275,7 @@ func onStores(t *testing.T, test func(t *testing.T, opts ...imdgotest.Option)) {
 }
 
 func TestReceiverDropsItsOldStateIfBothDoNotFit(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
 		r := newTransfer(t, manyValues, 3, opts...)
@@ -288,6 +290,7 @@ func TestReceiverDropsItsOldStateIfBothDoNotFit(t *testing.T) {
 
 // Reads return entries of the old state until the new one is complete.
 func TestReceiverKeepsItsOldStateIfBothFit(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
 		r := newTransfer(t, fewValues, 3, opts...)
@@ -305,6 +308,7 @@ func TestReceiverKeepsItsOldStateIfBothFit(t *testing.T) {
 // The receiver is isolated in the middle of a transfer, three times. The other nodes write
 // meanwhile.
 func TestInterruptedSnapshotTransferStartsAgain(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
 		r := newTransfer(t, manyValues, 3, opts...)
@@ -326,6 +330,7 @@ func TestInterruptedSnapshotTransferStartsAgain(t *testing.T) {
 // Two of three nodes remain, and the receiver has no state. It can vote, and the other node has all
 // acknowledged writes.
 func TestLeaderDiesDuringSnapshotTransfer(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
 		r := newTransfer(t, manyValues, 3, opts...)
@@ -352,6 +357,7 @@ func TestLeaderDiesDuringSnapshotTransfer(t *testing.T) {
 }
 
 func TestTwoLeadersDieDuringSnapshotTransfer(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
 		r := newTransfer(t, manyValues, 5, opts...)
@@ -376,6 +382,7 @@ func TestTwoLeadersDieDuringSnapshotTransfer(t *testing.T) {
 // The leader is cut off. The receiver and the other follower have no leader any more. Only the
 // other follower may win the election.
 func TestReceiverWithoutStateIsNotElected(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
 		r := newTransfer(t, manyValues, 3, opts...)
@@ -397,6 +404,7 @@ func TestReceiverWithoutStateIsNotElected(t *testing.T) {
 // The receiver has dropped its old state from memory. After a restart it has that state from its
 // disk.
 func TestReceiverIsKilledDuringSnapshotTransfer(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -464,6 +472,7 @@ func TestNewLeaderWithALongerLogSendsASnapshot(t *testing.T) {
 // Nodes are isolated until they need a snapshot, and again while they receive it. Leaders die in
 // between.
 func TestSnapshotTransfersDuringFaults(t *testing.T) {
+	testtier.Long(t)
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint("nodes=", size), func(t *testing.T) {
 			onSeeds(t, 1, func(t *testing.T, random *rand.Rand) { transferDuringFaults(t, size, random) })
@@ -562,6 +571,7 @@ func filledCluster(t *testing.T) *imdgotest.Cluster {
 }
 
 func TestNewNodesReceiveASnapshot(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := filledCluster(t)
 		ok(t, c.Leader().Cache.Set("k", "v"))
@@ -580,6 +590,7 @@ func TestNewNodesReceiveASnapshot(t *testing.T) {
 
 // The follower writes while it receives the snapshot. Each of its writes is applied once.
 func TestIsolatedFollowerReceivesASnapshot(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(30<<20)))
 		follower := c.Followers()[0]

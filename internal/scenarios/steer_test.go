@@ -13,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -20,6 +21,7 @@ import (
 func id(n *imdgotest.Node) string { return n.Cache.Stats().NodeID }
 
 func TestEveryNodeTransfersTheLeadershipToEveryNode(t *testing.T) {
+	testtier.Long(t)
 	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 3, opts...)
 		c.WaitReady()
@@ -66,6 +68,7 @@ func TestRemoveRefusesMembersThatAnswer(t *testing.T) {
 // The leader is taken out of service while all nodes count in a partitioned map. No call fails,
 // also when the node then closes.
 func TestDrainedNodeHandsOverEverything(t *testing.T) {
+	testtier.Long(t)
 	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 4, opts...)
 		stop := counting(t, c, 6)
@@ -187,6 +190,7 @@ func TestMembersDrainedTogetherTakeTurns(t *testing.T) {
 }
 
 func TestNewLeaderAllowsNoSecondDrain(t *testing.T) {
+	testtier.Long(t)
 	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 5, opts...)
 		c.WaitReady()
@@ -212,6 +216,7 @@ func TestNewLeaderAllowsNoSecondDrain(t *testing.T) {
 
 // A process that is drained, and does not end, returns to service by itself.
 func TestDrainEndsByItself(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
@@ -240,6 +245,7 @@ func TestDrainEndsByItself(t *testing.T) {
 // The process of a drained member crashes. The next member can be drained at once, whether the
 // process starts again or not.
 func TestCrashEndsTheDrain(t *testing.T) {
+	testtier.Long(t)
 	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 5, opts...)
 		c.WaitReady()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // setNumbers stores the numbers below n under their names.
@@ -36,6 +37,7 @@ func wantLen[K imdgo.Key, V any](t *testing.T, m *imdgo.Partitioned[K, V], want 
 // Three of five voters crash, and begin another cluster with 8 partitions. The six other nodes had
 // 32. Their maps go on, and no waiting write ends up in the partition that had its key before.
 func TestSurvivorsJoinAClusterWithOtherPartitions(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
@@ -88,6 +90,7 @@ func TestSurvivorsJoinAClusterWithOtherPartitions(t *testing.T) {
 
 // Most voters are gone, and two nodes with copies of different partitions are left.
 func TestRecoverKeepsPartitionsOfAllSurvivors(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		nodes, copies    int
@@ -163,6 +166,7 @@ func entriesOn(c *imdgotest.Cluster, nodes ...string) (entries int) {
 
 // A survivor has given up its incarnation, and crashes before it has joined the next cluster.
 func TestSurvivorRestartsDuringRecovery(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testca"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // wantNoneRefused checks that no connection has failed because of TLS.
@@ -34,6 +35,7 @@ func breakConnections(c *imdgotest.Cluster) {
 
 // The connections of three nodes break all the time. A value of 1 MB has a connection of its own.
 func TestTLSWithBrokenConnections(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithTLS(testca.New("cluster").Config(three...))))
@@ -71,6 +73,7 @@ func TestTLSWithBrokenConnections(t *testing.T) {
 // One of three members cannot show who it is. The others form the cluster without it. n1 dials the
 // others, and n3 is dialed.
 func TestTLSRefusesMember(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for _, member := range []string{"n1", "n3"} {
 		for name, test := range map[string]struct {
@@ -144,6 +147,7 @@ func (r *replaceable) replace(c tls.Certificate) { r.Store(&c) }
 
 // The certificates of all nodes expire. One node gets its new certificate too late.
 func TestCertificatesAreReplacedWithoutRestart(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ca, certificates := testca.New("cluster"), make(map[string]*replaceable)
@@ -188,6 +192,7 @@ func writeDuring(t *testing.T, n *imdgotest.Node, f func()) {
 
 // The steps are those of docs/security.md.
 func TestCAIsReplacedWithoutFailedWrite(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		old, next, certificates := testca.New("old"), testca.New("next"), make(map[string]*replaceable)

@@ -10,9 +10,11 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 func TestEntryExpiresOnEveryNode(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		left := countdown(c, 5*time.Second)
@@ -36,6 +38,7 @@ func TestEntryExpiresOnEveryNode(t *testing.T) {
 }
 
 func TestConditionalWritesIgnoreExpiredEntries(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		m1, m2 := table[any](t, c, "n1", ""), table[any](t, c, "n2", "")
@@ -128,6 +131,7 @@ func TestExpiredEntriesLeaveFullCacheFirst(t *testing.T) {
 }
 
 func TestTTLCanBeChangedOnAnyNode(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
@@ -167,6 +171,7 @@ func TestTTLCanBeChangedOnAnyNode(t *testing.T) {
 // The wall clocks of all nodes are wrong, each by another amount. A deadline depends on
 // none of them, whichever node leads.
 func TestLeaderChangeMovesNoDeadline(t *testing.T) {
+	t.Parallel()
 	for how, test := range map[string]struct {
 		lose, recover func(c *imdgotest.Cluster, leader string)
 	}{
@@ -204,6 +209,7 @@ func TestLeaderChangeMovesNoDeadline(t *testing.T) {
 // have applied the entry. They apply it 30 s later, under the next leader. The old time stamp
 // of the entry must not turn the time of the cluster back.
 func TestOldTimestampDoesNotTurnTimeBack(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		left := countdown(c, time.Minute)
@@ -225,6 +231,7 @@ func TestOldTimestampDoesNotTurnTimeBack(t *testing.T) {
 }
 
 func TestWrongWallClockMovesNoDeadline(t *testing.T) {
+	t.Parallel()
 	for _, role := range []string{"leader", "follower"} {
 		t.Run(role, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -255,6 +262,7 @@ func TestWrongWallClockMovesNoDeadline(t *testing.T) {
 // The leader sends a time stamp about every second. Each stamp corrects the clocks of the
 // followers. Without these corrections the clock would be wrong by 0.3 s after 20 s.
 func TestLeaderCorrectsDriftingClock(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, follower := c.Leader(), c.Followers()[0]
@@ -272,6 +280,7 @@ func TestLeaderCorrectsDriftingClock(t *testing.T) {
 
 // The clock of a suspended node counts the time for which the node was suspended.
 func TestSuspendedNodeDoesNotReturnExpiredEntries(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, c.Node("n1").Cache.Set("k", "v", imdgo.TTL(time.Minute)))
@@ -288,6 +297,7 @@ func TestSuspendedNodeDoesNotReturnExpiredEntries(t *testing.T) {
 // 100,000 entries expire at the same moment. They leave the memory of all nodes soon, and do not
 // delay other writes. The test measures work, so it does not run in a synctest bubble.
 func TestManyEntriesExpireTogether(t *testing.T) {
+	testtier.Long(t)
 	const entries, batch = 100_000, 1000
 	c := imdgotest.NewCluster(t, 3)
 	m := table[string](t, c, c.Leader().Name, "many")

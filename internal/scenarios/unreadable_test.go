@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // Two releases of a service, which store different types in the same map.
@@ -71,6 +72,7 @@ func TestEntryOfAnotherTypeIsReplaced(t *testing.T) {
 // Two releases run side by side during a deployment. The newer one wins, whichever loads first. The
 // older one loads on each call, and does not overwrite the entry again and again.
 func TestTwoReleasesDoNotOverwriteEachOther(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for _, first := range []string{"n1", "n2"} {
 		t.Run(first+" loads first", func(t *testing.T) {

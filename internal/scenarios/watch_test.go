@@ -13,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // watching is a loop over Watch that writes down what it gets.
@@ -112,6 +113,7 @@ func idleFor(micros int) error {
 
 // In a full map, SetMany writes the entries that shrink before the others.
 func TestWatchYieldsAShrinkingEntryOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := open[string, string](t, alone(t), "m", imdgo.MaxEntries(2))
 		ok(t, m.SetMany(ctx, map[string]string{"a": strings.Repeat("x", 500), "b": "x"}))
@@ -208,6 +210,7 @@ func countUp(t *testing.T, m *imdgo.Map[string, int], from, to int) {
 }
 
 func TestWatchGoesOnAfterEachKindOfAbsence(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, absence := range map[string]struct {
 		filler int // values of 10 KB that the node misses
@@ -251,6 +254,7 @@ func TestWatchGoesOnAfterEachKindOfAbsence(t *testing.T) {
 
 // Fast loops get every change. Slow ones learn that they have missed some, and catch up.
 func TestManyWatchers(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const values = 1200 // more than wait for a watcher of keys, and more than the log keeps
@@ -275,6 +279,7 @@ func TestManyWatchers(t *testing.T) {
 }
 
 func TestWatchedValuesStayWithinTheBudget(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const budget = 32 << 20

@@ -10,10 +10,12 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // TestReadYourWrites checks the same while nodes fail.
 func TestFollowerReadsItsOwnWrites(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		follower := c.Followers()[0]
@@ -67,6 +69,7 @@ func TestFollowerReadsItsOwnWrites(t *testing.T) {
 // A local read may see some values of a SetMany before the others. After that, linearizable reads
 // return the other values of that SetMany, or newer ones.
 func TestLinearizableReadsSeeWholeSetMany(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const keys, rounds = 500, 300
@@ -107,6 +110,7 @@ func TestLinearizableReadsSeeWholeSetMany(t *testing.T) {
 }
 
 func TestClearEmptiesOnlyItsMap(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		for _, name := range []string{"", "other"} {
@@ -128,6 +132,7 @@ func TestClearEmptiesOnlyItsMap(t *testing.T) {
 }
 
 func TestValuesKeepTheirTypesOnOtherNodes(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		values := map[string]any{
@@ -146,6 +151,7 @@ func TestValuesKeepTheirTypesOnOtherNodes(t *testing.T) {
 // their callers give up. A replica applies a write only if its sequence number is less than 1 << 16
 // ahead of the oldest pending write. A log entry with a higher number would stop all replicas.
 func TestCanceledWritesDoNotStopReplicas(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	const waves, callers = 70, 1000
 	synctest.Test(t, func(t *testing.T) {
@@ -183,6 +189,7 @@ func TestCanceledWritesDoNotStopReplicas(t *testing.T) {
 // timeout. The other writes wait for the first write, and must not have a timeout of their own
 // after that.
 func TestWritesThatWaitForMapOptionsTimeOut(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithTimeout(time.Second)))
 		c.Isolate("n1")
@@ -208,6 +215,7 @@ func TestWritesThatWaitForMapOptionsTimeOut(t *testing.T) {
 // An idle leader sends the commit index to its followers at once. Raft alone would wait for half a
 // second.
 func TestFollowersApplyWritesAtOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader := table[string](t, c, c.Leader().Name, "m")
@@ -231,6 +239,7 @@ func TestFollowersApplyWritesAtOnce(t *testing.T) {
 // drop. The write must create the map again with the options of its Map. Without the TTL, the entry
 // would stay for ever.
 func TestWriteAfterDropDeclaresOptionsAgain(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, writer := c.Leader(), c.Followers()[0]

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // decodeAs encodes a value and decodes it into another type.
@@ -196,6 +198,7 @@ func TestDecodeRefusesValuesThatTakeFarMoreMemory(t *testing.T) {
 
 // A value that can be written can be read.
 func TestEncodeRefusesValuesThatTakeFarMoreMemory(t *testing.T) {
+	testtier.Long(t)
 	const n = 1 << 18
 	if _, err := mustCodec[[]struct{ A *wide }](t).Encode(make([]struct{ A *wide }, n)); err != nil {
 		t.Errorf("many nil pointers: %v", err)

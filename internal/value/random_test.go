@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/testtier"
 )
 
 // random fills v with data that round-trips unchanged. In an any, it uses only types that Decode
@@ -125,6 +127,7 @@ func randomAny(r *rand.Rand, depth int) any {
 }
 
 func TestRandomValuesRoundTrip(t *testing.T) {
+	testtier.Standard(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 300 {
 		var v everything

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/testca"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -63,6 +64,7 @@ func TestStrangerReplacesOnlyItsOwnHandshakes(t *testing.T) {
 
 // The clients of one address begin a handshake, and do not go on with it.
 func TestHalfOpenHandshakesKeepNobodyOut(t *testing.T) {
+	testtier.Long(t)
 	const halfOpen = 5000
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux has a second loopback address")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/subprocess"
 	"github.com/inelpandzic/imdgo/internal/testca"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -138,6 +139,7 @@ func TestWrongClocksDoNotSeparateNodesWithASecret(t *testing.T) {
 
 // In these modes, crypto refuses keys and algorithms that FIPS 140-3 does not allow.
 func TestSecretInFIPSModes(t *testing.T) {
+	testtier.Standard(t)
 	for _, mode := range []string{"on", "only"} {
 		test := subprocess.Command([]string{"GODEBUG=fips140=" + mode},
 			"-test.run=^TestNodesNeedOneSecretInCommon$/^the_same_secret$")

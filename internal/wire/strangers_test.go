@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
@@ -166,6 +167,7 @@ func TestUnreadReplyTimesOut(t *testing.T) {
 }
 
 func TestIdleConnectionsDoNotBlockNode(t *testing.T) {
+	testtier.Standard(t)
 	const idle, limit = 2000, wire.DefaultMaxHandshakes
 	listener, err := wire.TCP{}.Listen("127.0.0.1:0")
 	if err != nil {
