@@ -253,7 +253,13 @@ func TestDamagedCopy(t *testing.T) {
 				a.restart()
 				a.follow(t.Context(), a.member, &row{Row: r, Begun: true})
 				a.wantStopped("")
-				if says := a.ask(askHalt, generation); !says.Missing && says.Report.End().Index != end.Index {
+				says := a.ask(askHalt, generation)
+				last := says.Report.End()
+				intact := last.Index == end.Index
+				if last.Term > end.Term { // the only voter has already elected itself, and appended a no-op
+					intact = last.Index > end.Index
+				}
+				if !says.Missing && !intact {
 					t.Errorf("%s: %s: the log ended at %v, and the home leader learns %+v", name,
 						files[generation-1], end, says)
 				}
