@@ -97,6 +97,11 @@ func (m *module) add(page, text string) {
 	services := []string{"before", "after"}
 	for _, at := range block.FindAllStringSubmatchIndex(text, -1) {
 		code := text[at[2]:at[3]]
+		if strings.HasPrefix(code, "package main\n") {
+			m.snippets++
+			m.write(path.Join(strings.TrimSuffix(path.Base(page), ".md"), "main.go"), from(at[2])+code)
+			continue
+		}
 		if !strings.Contains(code, "\nfunc ") {
 			m.addSnippet(from(at[2]), code)
 			continue
@@ -178,6 +183,9 @@ func TestTheCodeCompilesAndTheServicesWork(t *testing.T) {
 	// Most of the time would go into optimising the generic code of the caches for each package.
 	if out, err := m.run("test", "-vet=off", "-gcflags=-N -l", "./..."); err != nil {
 		t.Errorf("%v\n%s", err, out)
+	}
+	if out, err := m.run("run", "-gcflags=-N -l", "./README"); err != nil || !strings.HasSuffix(out, "{Ada} true\n") {
+		t.Errorf("the README's program: %v\n%s", err, out)
 	}
 	t.Logf("%d snippets", m.snippets)
 }
