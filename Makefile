@@ -90,13 +90,20 @@ lint/internal/chaos: LINT_FLAGS := --build-tags chaos
 lint/workflows: $(ACTIONLINT)
 	$(ACTIONLINT)
 
-# All packages but sequential algorithms and programs, which have no race to find.
-SEQUENTIAL    := /cmd/|/examples/|/internal/(codec|command|lint|openapi|placement|quorum)$$
-RACE_PACKAGES  = $(shell go list ./... | grep -Ev '$(SEQUENTIAL)')
+# The race detector slows tests down tenfold, so it runs only where there is a race to find. It skips
+# sequential packages. In the expensive, mostly sequential ones, it runs the tests whose names
+# indicate concurrent callers. All other packages, including new ones, run in full.
+RACE_SKIPPED := /cmd/|/examples/|/internal/(codec|command|lint|openapi|placement|quorum)$$
+RACE_SAMPLED := /(eviction|fsm|internal/(logstore|scenarios|value))$$
+RACE_TESTS   := Concurrent|During|While|UnderLoad|Reader|Watch|Delivered|Canceled|(Read|Decoded)Cache|BothKinds|AreReplaced
 
-.PHONY: race
-race: ## Run the tests of concurrent packages under the race detector
-	@go test -race -timeout 60m $(RACE_PACKAGES)
+.PHONY: race race-long
+race: ## Run the concurrent tests under the race detector
+	go test -race $$(go list ./... | grep -Ev '$(RACE_SKIPPED)|$(RACE_SAMPLED)')
+	go test -race -run '$(RACE_TESTS)' $$(go list ./... | grep -E '$(RACE_SAMPLED)')
+
+race-long: ## Run all tests of the root module under the race detector
+	IMDGO_LONG=1 go test -race -timeout 90m ./...
 
 FUZZ_TIME := 1s
 

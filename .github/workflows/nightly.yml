@@ -20,7 +20,7 @@ jobs:
           - name: long tests
             command: IMDGO_NGINX=required make test-long
           - name: long tests under the race detector
-            command: IMDGO_LONG=1 make race RACE_PACKAGES=./...
+            command: make race-long
           - name: chaos # root may create the namespaces and disks of the real clusters
             command: sudo env "PATH=$PATH" make chaos CHAOS_TIME=30m CHAOS_SEED="${GITHUB_RUN_NUMBER}00000"
           - name: fuzzing and vulnerabilities
