@@ -9,7 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
-// numbers has the flags for each step of -numbers. Together the steps must stay below 15 minutes.
+// numbers has the flags for each step of -numbers. Together the steps take about 15 minutes.
 var numbers = []string{
 	"-cases local,heap -rounds 15 -duration 100ms -systems imdgo",
 	"-cases zipf -rounds 5 -duration 2s -systems imdgo",

@@ -52,7 +52,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	callers := flags.String("callers", "1,64,512", "how many callers a load has")
 	quick := flags.Bool("quick", false, "one short round of what matters most, about two minutes: no figure "+
 		"to be quoted")
-	allNumbers := flags.Bool("numbers", false, "measure the figures of the READMEs in less than 15 minutes, and "+
+	allNumbers := flags.Bool("numbers", false, "measure the figures of the READMEs in about 15 minutes, and "+
 		"write them there; with -quick, only print them")
 	flags.IntVar(&o.Rounds, "rounds", 5, "how often each case is measured; figures are medians")
 	flags.DurationVar(&o.Duration, "duration", time.Second, "of one load, after at least a quarter of it to warm up")
