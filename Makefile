@@ -25,6 +25,10 @@ $(GOPACKAGES):    PACKAGE := golang.org/x/tools/go/packages/gopackages@v$(GOPACK
 $(APIDIFF):       PACKAGE := golang.org/x/exp/cmd/apidiff@v$(APIDIFF_VERSION)
 $(INDEXDB):       PACKAGE := golang.org/x/vulndb/cmd/indexdb@v$(VULNDB_VERSION)
 
+# The linter's cache stores findings with absolute paths. Shared with another checkout, it would replay
+# them with paths that the exclusions of .golangci.yml do not match.
+export GOLANGCI_LINT_CACHE := $(CURDIR)/.bin/lint-cache
+
 .bin/%:
 	GOBIN="$(CURDIR)/$@.tmp" go install $(PACKAGE)
 	@mv $@.tmp/* $@ && rmdir $@.tmp
