@@ -149,7 +149,7 @@ func (m *model) commit(s *state, leader int, c config, e event, emit emit) {
 		t := *s
 		t.clusters[k].config, t.clusters[k].complete = c, 0
 		e.b = some
-		t.receive(k, some)
+		m.receive(&t, k, some)
 		emit(e, &t)
 	}
 	reached := c.living() & s.answer(leader)
@@ -176,7 +176,7 @@ func (m *model) remove(s *state, leader, n int, e event, emit emit) {
 }
 
 // receive gives some nodes the whole log of a cluster.
-func (s *state) receive(k uint8, some nodes) {
+func (m *model) receive(s *state, k uint8, some nodes) {
 	c := &s.clusters[k]
 	c.complete |= some
 	know := true
@@ -189,6 +189,10 @@ func (s *state) receive(k uint8, some nodes) {
 	if know {
 		c.absent &^= c.voters
 	}
+	// A full set of voters needs no exception for absent nodes, which would hide unsafe demotions.
+	if know && c.voters.size() >= m.votes {
+		c.absent = 0
+	}
 }
 
 // lead has the events of a leader.
@@ -199,14 +203,20 @@ func (m *model) lead(s *state, leader int, emit emit) {
 	for n := range m.nodes() {
 		answers := s.answer(leader).has(n)
 		is := answers && s.at[n].cluster == k
+		if n != leader && c.voters.has(n) && m.changes(s, leader, n) {
+			m.commit(s, leader, c.without(n), event{text: "A is demoted, which B know", a: only(n)}, emit)
+		}
 		switch {
 		case is && !c.complete.has(n):
 			t := *s
-			if s.at[n].log.living().has(n) && !c.voters.has(n) {
-				t.drop(n) // it was removed, and joins again
-			}
-			t.receive(k, only(n))
+			m.receive(&t, k, only(n))
 			emit(event{text: "A receives the log", a: only(n)}, &t)
+			if s.at[n].log.living().has(n) && !c.voters.has(n) {
+				t := *s
+				t.drop(n)
+				m.receive(&t, k, only(n))
+				emit(event{text: "A learns of its removal, and joins again", a: only(n)}, &t)
+			}
 		case is && c.lost.has(n):
 			// The former incarnation keeps its vote until the next one can have it.
 			//
@@ -214,7 +224,7 @@ func (m *model) lead(s *state, leader int, emit emit) {
 			// restart, and their former incarnations are removed at once. Now two of three voters
 			// are a majority, and the other five nodes can found a cluster.
 			m.commit(s, leader, c.without(n), event{text: "the former A is removed, which B know", a: only(n)}, emit)
-		case is && !c.voters.has(n) && m.getsVote(s, leader, n):
+		case is && !c.voters.has(n) && m.changes(s, leader, n):
 			m.commit(s, leader, c.with(n), event{text: "A gets a vote, which B know", a: only(n)}, emit)
 		case !answers && c.voters.has(n):
 			m.remove(s, leader, n, event{text: "A is silent and is removed, which B know", a: only(n)}, emit)
@@ -222,22 +232,27 @@ func (m *model) lead(s *state, leader int, emit emit) {
 	}
 }
 
-// getsVote reports whether a member gets the next vote if no other one has caught up.
-func (m *model) getsVote(s *state, leader, candidate int) bool {
+// changes reports whether the leader can choose a node for its next promotion or demotion. The
+// leader may see no other candidate, and may not have noticed the deaths of other voters yet.
+func (m *model) changes(s *state, leader, chosen int) bool {
 	const ids = "0123456"
 	c := &s.clusters[s.at[leader].cluster]
 	members := make([]Member, 0, maxNodes)
 	for n := range m.nodes() {
-		if c.voters.has(n) || n == candidate {
-			members = append(members, Member{
-				ID: ids[n : n+1], Votes: c.voters.has(n), Leads: n == leader,
-				Listed:  IsShort(m.listed) || m.mayVote(n < m.listed),
-				Answers: s.answer(leader).has(n) && !c.lost.has(n),
-			})
+		if !c.voters.has(n) && n != chosen {
+			continue
 		}
+		responds := s.answer(leader).has(n) && !c.lost.has(n)
+		members = append(members, Member{
+			ID: ids[n : n+1], Votes: c.voters.has(n), Leads: n == leader,
+			Listed:  IsShort(m.listed) || m.mayVote(n < m.listed),
+			Answers: responds,
+			Dead:    !responds && (n == chosen || !c.voters.has(chosen)),
+			Last:    bit(^only(chosen), n), // ties go against the chosen voter
+		})
 	}
-	e := Electorate{Max: m.votes, Enough: Majority(m.listed)}
-	return e.Next(members).Give == ids[candidate:candidate+1]
+	change := m.change(Electorate{Max: m.votes, Enough: Majority(m.listed), Seeds: m.listed}, members)
+	return cmp.Or(change.Give, change.Take) == ids[chosen:chosen+1]
 }
 
 // join lets a node join a cluster that it finds through a listed node. If the list is short, the
@@ -249,7 +264,7 @@ func (m *model) join(s *state, n int, emit emit) {
 		}
 		if leader, ok := s.leader(o); ok && s.answer(leader).has(n) {
 			t := *s
-			t.receive(s.at[o].cluster, only(n))
+			m.receive(&t, s.at[o].cluster, only(n))
 			emit(event{text: "A joins B", a: only(n), b: only(leader)}, &t)
 		}
 	}
@@ -348,7 +363,7 @@ func (m *model) begin(s *state, founder int, voters, all nodes, after uint8) {
 	if voters.size() >= min(Founders(m.listed, m.votes), m.votes) { // else the exception would hide too few founders
 		s.clusters[k].absent = m.list() &^ voters
 	}
-	s.receive(k, only(founder))
+	m.receive(s, k, only(founder))
 }
 
 // giveWay ends the younger one of two clusters.

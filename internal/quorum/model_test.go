@@ -41,6 +41,7 @@ type rules struct {
 	company  func(listed, maxVoters int) int // how many listed nodes let one go on with its entries
 	judge    func(v Voters, waited, keepOld bool) Verdict
 	mayVote  func(listed bool) bool
+	change   func(Electorate, []Member) Change
 	// voters returns the voters of a cluster that goes on. agreed are members of the former
 	// cluster, and empty nodes had none.
 	voters func(agreed, empty nodes) nodes
@@ -51,6 +52,7 @@ var right = rules{
 	company:  Founders,
 	judge:    Voters.Judge,
 	mayVote:  func(listed bool) bool { return listed },
+	change:   Electorate.Next,
 	voters:   func(agreed, empty nodes) nodes { return agreed | empty },
 }
 
@@ -288,11 +290,13 @@ func TestClusterStaysOneAndHeals(t *testing.T) {
 		{listed: 3, votes: 5, crashes: many, leaves: many, cuts: many, keepOld: true},
 		{listed: 1, beyond: 2, votes: 5, crashes: many, leaves: many},
 		{listed: 2, beyond: 1, votes: 5, crashes: many, leaves: many},
+		{listed: 4, votes: 3, crashes: 2, cuts: 1},
 	}
 	if !testing.Short() {
 		scopes = append(scopes, []scope{
 			{listed: 3, beyond: 1, votes: 5, crashes: 2, cuts: 1},
 			{listed: 4, votes: 5, crashes: many, cuts: 1, prompt: true},
+			{listed: 1, beyond: 3, votes: 5, crashes: 2},
 			{listed: 5, votes: 3, crashes: 2, cuts: 1, prompt: true},
 			{listed: 5, votes: 5, crashes: 2, cuts: 1, prompt: true},
 			{listed: 7, votes: 5, crashes: 1, cuts: 1, prompt: true},
@@ -300,7 +304,9 @@ func TestClusterStaysOneAndHeals(t *testing.T) {
 	}
 	if testtier.IsSoak() { // takes ten minutes, and up to 6 GB of memory
 		scopes = append(scopes, []scope{
+			{listed: 1, beyond: 3, votes: 5, crashes: many},
 			{listed: 3, beyond: 1, votes: 5, crashes: many, leaves: many, cuts: 1},
+			{listed: 4, votes: 3, crashes: many, cuts: many, prompt: true},
 			{listed: 4, votes: 5, crashes: many, cuts: many, prompt: true},
 			{listed: 4, votes: 5, crashes: many, leaves: many, cuts: 1},
 			{listed: 5, votes: 5, crashes: 1, leaves: 1, cuts: 1},
@@ -341,6 +347,17 @@ func TestModelFindsMistakes(t *testing.T) {
 		"nodes beyond the list have votes": {
 			scope{listed: 3, beyond: 1, votes: 5, crashes: 2},
 			func(r *rules) { r.mayVote = func(bool) bool { return true } }, lostWrite,
+		},
+		"a dead voter is demoted before its successor is promoted": {
+			scope{listed: 5, votes: 5, crashes: 3, cuts: 1, prompt: true},
+			func(r *rules) {
+				r.change = func(e Electorate, members []Member) Change {
+					if i := slices.IndexFunc(members, Member.isDeadVoter); i >= 0 && members[i].Last == 0 {
+						return Change{Take: members[i].ID}
+					}
+					return e.Next(members)
+				}
+			}, twoClusters,
 		},
 		"nobody goes on after the loss of half of the voters": {
 			three, func(r *rules) {

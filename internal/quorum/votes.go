@@ -15,6 +15,7 @@ type Member struct {
 	// Answers is set if the member answers and stays. A member without a vote must also have caught
 	// up.
 	Answers bool
+	Dead    bool   // silent for so long that the quorum should not depend on it; implies !Answers
 	Last    uint64 // the last entry of its log
 }
 
@@ -27,6 +28,9 @@ type Electorate struct {
 	// name servers: a new pod can be there before its address, and its predecessors may all be gone
 	// by then.
 	Least int
+	// Seeds is the number of nodes that the seeds can stand for. The bootstrap quorum is sized for
+	// that many voters, so a dead voter is never demoted below it.
+	Seeds int
 }
 
 // Change is a change of the votes. At most one of its fields is set.
@@ -42,9 +46,12 @@ type Change struct {
 // its death, and it would count as a missing voter. The votes are in as many zones as possible, so
 // that the cluster survives the loss of a zone. To move a vote, the new voter gets its vote first.
 //
-// If a voter is silent, nobody gives up a vote: the silent one may be dead, and the others are
-// needed for a majority.
+// While a voter is silent, no live voter is demoted, because the quorum may need it. Once the silent
+// voter is dead, replacing it takes precedence over all other changes.
 func (e Electorate) Next(members []Member) Change {
+	if slices.ContainsFunc(members, Member.isDeadVoter) {
+		return e.replace(members)
+	}
 	voters, listed, silent := 0, 0, false
 	for _, m := range members {
 		if m.Votes {
@@ -78,6 +85,67 @@ func (e Electorate) Next(members []Member) Change {
 	return Change{Take: last.ID}
 }
 
+func (m Member) isDeadVoter() bool { return m.Votes && m.Dead }
+
+// replace returns the next step in replacing a dead voter: promote a successor, then demote it.
+//
+// Demoting first would allow a split brain. Of five seeds, d and e are partitioned away and demoted,
+// so a and b are a quorum. Then c, d and e restart out of their reach, and bootstrap a second
+// cluster.
+func (e Electorate) replace(members []Member) Change {
+	dead, demotable := e.demotable(members)
+	successor, promotable := e.Heir(members)
+	switch {
+	case promotable && countVoters(members) <= e.Max:
+		return Change{Give: successor.ID}
+	case demotable:
+		return Change{Take: dead.ID}
+	}
+	return Change{}
+}
+
+// demotable returns a dead voter whose successor is already a voter. That is the case above Max
+// voters. It is also the case with an even number above Seeds, as in a rolling update of three pods:
+// four voters with a dead one tolerate no failure, and the three live ones alone tolerate one.
+func (e Electorate) demotable(members []Member) (dead Member, ok bool) {
+	voters, seeds := countVoters(members), 0
+	for _, m := range members {
+		if m.isDeadVoter() && (!ok || dead.Listed && !m.Listed) {
+			dead, ok = m, true
+		}
+		if m.Votes && m.Listed {
+			seeds++
+		}
+	}
+	if dead.Listed {
+		seeds--
+	}
+	return dead, ok && (voters > e.Max || voters%2 == 0 && seeds >= max(e.Seeds, minElectorate))
+}
+
+// Replaces reports whether a member has a part in an unfinished replacement of a dead voter: it is a
+// non-voter that could be promoted, or a voter while a dead one has yet to be demoted.
+func (e Electorate) Replaces(members []Member, id string) bool {
+	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == id })
+	if i < 0 || !slices.ContainsFunc(members, Member.isDeadVoter) {
+		return false
+	}
+	if members[i].Votes {
+		_, ok := e.demotable(members)
+		return ok
+	}
+	return members[i].Listed && members[i].Answers
+}
+
+func countVoters(members []Member) (n int) {
+	for _, m := range members {
+		if m.Votes {
+			n++
+		}
+	}
+	return n
+}
+
 // less reports whether a gives up its vote before b.
 func less(a, b *Member, zones map[string]int) bool {
 	if a.Listed != b.Listed {
@@ -101,19 +169,18 @@ func order(a, b bool) int {
 // Heir returns the member that gets the next vote: one in the zone with the fewest votes, and there
 // the one with the most complete log. It returns false if no member can have a vote.
 func (e Electorate) Heir(members []Member) (heir Member, ok bool) {
-	zones, voters := votesByZone(members), 0
+	zones := votesByZone(members)
 	var candidates, beyond []Member
 	for _, m := range members {
 		switch {
 		case m.Votes:
-			voters++
 		case m.Answers && m.Listed:
 			candidates = append(candidates, m)
 		case m.Answers:
 			beyond = append(beyond, m)
 		}
 	}
-	if len(candidates) == 0 && voters < min(e.Least, e.Max) {
+	if len(candidates) == 0 && countVoters(members) < min(e.Least, e.Max) {
 		candidates = beyond
 	}
 	if len(candidates) == 0 {
@@ -137,10 +204,11 @@ func (e Electorate) improves(members []Member, to Member) bool {
 	return most > zones[to.Zone]+1
 }
 
+// votesByZone leaves out dead voters, so that a successor is preferably chosen from their zones.
 func votesByZone(members []Member) map[string]int {
 	zones := make(map[string]int)
 	for _, m := range members {
-		if m.Votes {
+		if m.Votes && !m.Dead {
 			zones[m.Zone]++
 		}
 	}

@@ -8,21 +8,27 @@ import (
 	"testing"
 )
 
-// settle applies changes until there are none.
-func settle(t *testing.T, e Electorate, members []Member) {
+// settle applies changes until there are none. It returns them as "+promoted" and "-demoted".
+func settle(t *testing.T, e Electorate, members []Member) (changes []string) {
 	t.Helper()
 	for range 4 * len(members) {
 		c := e.Next(members)
 		if c == (Change{}) {
-			return
+			return changes
 		}
 		i := slices.IndexFunc(members, func(m Member) bool { return m.ID == c.Give || m.ID == c.Take })
 		if members[i].Votes == (c.Give != "") {
 			t.Fatalf("%+v changes nothing in %+v", c, members)
 		}
 		members[i].Votes = c.Give != ""
+		if members[i].Votes {
+			changes = append(changes, "+"+c.Give)
+		} else {
+			changes = append(changes, "-"+c.Take)
+		}
 	}
 	t.Fatalf("the votes never settle: %+v", members)
+	return nil
 }
 
 func voters(members []Member) (ids []string) {
@@ -117,6 +123,71 @@ func TestNobodyGivesUpAVoteWhileAVoterIsSilent(t *testing.T) {
 	}
 	if c := (Electorate{Max: 1, Enough: 2}).Next(members); c != (Change{}) {
 		t.Errorf("%+v", c)
+	}
+}
+
+// parseMembers reads one word per member, whose first letter is its ID: "a" is a healthy seed, and
+// the flags are V for a voter, D for dead, S for silent or stopping, and U for not in the seeds.
+func parseMembers(words string) (members []Member) {
+	for word := range strings.FieldsSeq(words) {
+		has := func(flags string) bool { return strings.ContainsAny(word, flags) }
+		members = append(members,
+			Member{ID: word[:1], Votes: has("V"), Dead: has("D"), Answers: !has("DS"), Listed: !has("U")})
+	}
+	return members
+}
+
+func TestDeadVoterIsReplaced(t *testing.T) {
+	for _, test := range []struct {
+		name       string
+		max, seeds int
+		members    string
+		changes    string // +promoted, -demoted
+		replacing  string // the members for which Replaces is true at first
+	}{
+		{"promotion comes first", 3, 5, "aV bV cVD d e", "+d -c", "d e"},
+		{"two dead voters", 5, 7, "aV bV cV dVD eVD f g", "+f -d +g -e", "f g"},
+		{"one successor for two", 5, 7, "aV bV cV dVD eVD f", "+f -d", "f"},
+		{"a stopping voter does not block", 5, 7, "aV bV cV dVS eVD f", "+f -e", "f"},
+		{"a new leader finishes", 3, 5, "aV bV cVD dV e", "-c", "a b c d e"},
+		{"no successor", 5, 3, "aV bV cV dV eVD", "", ""},
+		{"not silent for long enough", 3, 5, "aV bV cVS d", "", ""},
+		{"no successor outside the seeds", 3, 3, "aV bV cVD xU", "", ""},
+		{"no successor that is silent", 3, 5, "aV bV cVD dS eD", "", ""},
+		{"the surge pod has been promoted", 5, 3, "aVD bV cV dV", "-a", "a b c d"},
+		{"the seeds need all four voters", 5, 4, "aVD bV cV dV", "", ""},
+		{"a voter outside the seeds is no successor", 5, 3, "aVD bV cV xVU", "", ""},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			e, members := Electorate{Max: test.max, Enough: 2, Seeds: test.seeds}, parseMembers(test.members)
+			var replacing []string
+			for _, m := range members {
+				if e.Replaces(members, m.ID) {
+					replacing = append(replacing, m.ID)
+				}
+			}
+			if got := strings.Join(replacing, " "); got != test.replacing {
+				t.Errorf("Replaces is true for %q, want %q", got, test.replacing)
+			}
+			if got := strings.Join(settle(t, e, members), " "); got != test.changes {
+				t.Errorf("the changes are %q, want %q", got, test.changes)
+			}
+			for _, m := range members {
+				if e.Replaces(members, m.ID) {
+					t.Errorf("%s still waits for a replacement after the last change", m.ID)
+				}
+			}
+		})
+	}
+}
+
+func TestSuccessorComesFromTheZoneOfTheDeadVoter(t *testing.T) {
+	members := parseMembers("aV bV cVD d e")
+	for i, zone := range "12313" {
+		members[i].Zone = string(zone)
+	}
+	if c := (Electorate{Max: 3, Enough: 3, Seeds: 5}).Next(members); c.Give != "e" {
+		t.Errorf("the change is %+v, want the promotion of e", c)
 	}
 }
 
