@@ -47,7 +47,7 @@ const PHRASES = {
   stopped: 'has stopped because of a fault',
   two_clusters: 'has found a second cluster',
   vote_given: 'has caught up, and votes',
-  vote_taken: 'has given up its vote',
+  vote_taken: 'is no longer a voter',
 }
 
 /** phraseOf returns undefined for names without a phrase. Programs choose names as well, such as constructor. */

@@ -95,6 +95,8 @@ func (l *leading) answer(ctx context.Context, q *request) error {
 		return l.handleTurn(soon, q)
 	case q.Ask == askTransfer:
 		return l.handleTransfer(soon, q.Target)
+	case q.Ask == askRole:
+		return l.handleRole(soon, id)
 	case q.Ask == askRemove:
 		ctx = soon
 	case q.Ask == askPromote && l.IsMember(id) && !l.isVoter(id) && l.voters("") >= l.cfg.MaxVoters && !l.hasFormer(q):

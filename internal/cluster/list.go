@@ -69,10 +69,11 @@ func (l *list) mayVote(name string, says bool, list []string) bool {
 
 // electorate returns the limits for the votes.
 func (l *list) electorate() quorum.Electorate {
+	e := quorum.Electorate{Max: l.cfg.MaxVoters, Enough: quorum.Majority(len(l.cfg.Members)), Seeds: l.maxFounders()}
 	if l.standsForSeveral() {
-		return quorum.Electorate{Max: l.cfg.MaxVoters, Enough: l.needed(), Least: l.needed()}
+		e.Enough, e.Least = l.needed(), l.needed()
 	}
-	return quorum.Electorate{Max: l.cfg.MaxVoters, Enough: quorum.Majority(len(l.cfg.Members))}
+	return e
 }
 
 // names returns the list of members in the form in which nodes compare their lists. It is empty

@@ -264,6 +264,16 @@ func (r *Roster) Reach(ctx context.Context, id raft.ServerID, timeout time.Durat
 	return nil
 }
 
+// Responds reports whether a member shows a sign of life after the call, and before ctx is done. Any
+// frame counts, so a member on a slow link need not respond to the ping in time.
+func (r *Roster) Responds(ctx context.Context, id raft.ServerID) bool {
+	addr, incarnation, _ := wire.SplitAddress(raft.ServerAddress(id))
+	before, _ := r.cfg.Hub.Heard(addr)
+	_, err := call(ctx, r.cfg.Hub, id, link.KindPing, nil)
+	after, from := r.cfg.Hub.Heard(addr)
+	return err == nil || from == incarnation && after != before
+}
+
 func (l *leading) identify(ctx context.Context, m *member) error {
 	if _, connected := l.heard(m); connected {
 		return nil

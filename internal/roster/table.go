@@ -45,6 +45,10 @@ const maxQuiet = 2 * time.Second
 // it.
 func (r *Row) IsMissing() bool { return r.Error != "" && r.Silent >= maxQuiet }
 
+// IsDown reports whether the member is missing, and this leader has seen its silence itself: an
+// inherited table may be from a time in which this node was partitioned away.
+func (r *Row) IsDown() bool { return r.IsMissing() && r.Health >= Silent }
+
 // take writes the member's own words into its row. figures may be nil.
 func (r *Row) take(s Standing, figures *Figures) {
 	r.Version, r.Zone, r.Durable, r.BudgetBytes = s.Release, s.Zone, s.Durable, max(s.Budget, 0)
@@ -102,7 +106,7 @@ func (t *Table) mostVoters(are func(*Row) bool) bool {
 // from a time in which it was cut off.
 func (t *Table) Dead(timeout time.Duration) (dead Row, found bool) {
 	for _, r := range t.Rows {
-		if r.IsMissing() && r.Health >= Silent && r.Silent >= max(timeout, dead.Silent) {
+		if r.IsDown() && r.Silent >= max(timeout, dead.Silent) {
 			dead, found = r, true
 		}
 	}
