@@ -1,11 +1,13 @@
 package imdgo
 
 import (
+	"context"
 	"log/slog"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/history"
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -45,6 +47,12 @@ func (m managed) Events(after uint64) (events []monitor.Event, newest uint64, ch
 func (m managed) Now() time.Time {
 	defer panics.Catch(m.cache.fail)
 	return m.cache.settings.clock.Now()
+}
+
+// Writable implements manage.Cache.
+func (m managed) Writable(ctx context.Context) (err error) {
+	defer forward.Catch(m.cache.fail, &err)
+	return wrap("checking writes", "", m.cache.node.Writable(ctx))
 }
 
 // History implements manage.Cache.

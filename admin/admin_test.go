@@ -22,6 +22,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/openapi"
 	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -264,6 +265,23 @@ func TestMembersAreSteered(t *testing.T) {
 		c.do("DELETE /v1/members/"+id, "", 204)
 		cluster.Start(other.Name)
 		cluster.WaitReady()
+	})
+}
+
+func TestWriteProbePassesWhileVoterIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMaxVoters(3)))
+		names := make(map[monitor.Role]string)
+		for _, m := range cluster.Leader().Cache.Cluster().Members() {
+			names[m.Role] = strings.TrimSuffix(m.Address, ":6701")
+		}
+		c := newClient(t, Handler(cluster.Node(names[monitor.RoleNonVoter]).Cache))
+		cluster.Kill(names[monitor.RoleFollower])
+		start := time.Now()
+		c.do("GET /readyz/writes", "", 200)
+		if took := time.Since(start); took > 100*time.Millisecond {
+			t.Errorf("the probe took %v", took)
+		}
 	})
 }
 

@@ -29,6 +29,8 @@ type Cache interface {
 	History(from, to time.Time, step time.Duration) []history.Series
 	// Now returns the time of the clock that events, deadlines and the history go by.
 	Now() time.Time
+	// Writable waits until a write would succeed. Unlike Ready, it does not wait for a promotion.
+	Writable(ctx context.Context) error
 	// Map opens an existing map without its Go types. If there is no such map, the error is
 	// ErrNotFound. The name "" stands for the default map.
 	Map(name string) (Map, error)
