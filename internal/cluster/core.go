@@ -30,6 +30,8 @@ type core struct {
 	founders   atomic.Uint32         // their lowest level, if this node has founded the cluster
 	listed     *atomic.Bool          // see Process
 	drain      atomic.Pointer[drain] // nil: no operator wants to take this node out of service
+
+	rolePending atomic.Bool // CheckRole has not succeeded since this node joined, or since it last failed
 }
 
 // Hub returns the sessions of this incarnation.

@@ -25,7 +25,6 @@ type following struct {
 	recovering atomic.Bool                // Run must end with ErrRecover
 	caughtUp   atomic.Bool                // this node has no vote, and has caught up
 	lasting    atomic.Bool                // the cluster has all of its voters, and this node is none of them
-	candidate  atomic.Bool                // it has requested a promotion, and CheckRole has not confirmed one yet
 	next       atomic.Pointer[Next]       // the cluster with which this node is about to go on; nil: none
 
 	// Only the goroutine of Run uses these fields.
@@ -73,7 +72,6 @@ func (f *following) settle(ctx context.Context, leader string, incarnation wire.
 // requestVote asks the leader for a vote when this node has caught up. It returns true if the
 // cluster has all of its voters, so this node has its lasting role without a vote.
 func (f *following) requestVote(ctx context.Context, leader string, commit uint64) (lasting bool) {
-	f.candidate.Store(true)
 	f.findSelf(ctx)
 	caughtUp := f.catchUp(ctx, commit)
 	f.caughtUp.Store(caughtUp)
@@ -108,28 +106,23 @@ func (f *following) findSelf(ctx context.Context) {
 var errNotPromoted = errors.New("this node has no vote yet")
 
 // CheckRole returns nil if this node has its lasting role, so that a rolling update may stop the next
-// node. It is either a non-voter that no silent voter needs as a successor, or a voter. The first
-// call after a promotion also requires that the replaced voter has been demoted.
+// node. It is either a non-voter that no silent voter needs as a successor, or a voter. A node that
+// has just become a voter also waits until the voter that it replaces has been demoted.
 func (m *Member) CheckRole(ctx context.Context) error {
-	f := m.following
 	suffrage, member := m.home.Suffrage()
 	voter := member && suffrage == raft.Voter
 	leader, known := m.home.Leader()
 	switch {
-	case voter && !f.candidate.Load():
+	case voter && !m.rolePending.Load():
 		return nil
-	case !member || !voter && !f.lasting.Load():
+	case !member || !voter && !m.following.lasting.Load():
 		return errNotPromoted
 	case !known:
 		return errors.New("the leader is unknown")
 	}
-	if _, err := m.peers.demand(ctx, leader.Addr, m.peers.request(askRole)); err != nil {
-		return err
-	}
-	if voter {
-		f.candidate.Store(false)
-	}
-	return nil
+	_, err := m.peers.demand(ctx, leader.Addr, m.peers.request(askRole))
+	m.rolePending.Store(err != nil)
+	return err
 }
 
 // catchUp reports whether the log reaches, within maxVoterLag, the entry that the leader had

@@ -29,6 +29,7 @@ func (f *forming) join(ctx context.Context, r response) error {
 		return nil
 	}
 	f.watch.asked = time.Now()
+	f.rolePending.Store(true)
 	for range maxRedirects {
 		leader, _, err := wire.SplitAddress(raft.ServerAddress(r.Leader))
 		if err != nil {

@@ -29,7 +29,7 @@ type Electorate struct {
 	// by then.
 	Least int
 	// Seeds is the number of nodes that the seeds can stand for. The bootstrap quorum is sized for
-	// that many voters, so a dead voter is never demoted below it.
+	// that many voters, or for Max if that is less, so no demotion leaves fewer.
 	Seeds int
 }
 

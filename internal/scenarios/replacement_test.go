@@ -84,16 +84,19 @@ func readyTime(t *testing.T, n *imdgotest.Node) time.Duration {
 func TestRollingUpdateWithoutClose(t *testing.T) {
 	t.Parallel()
 	type rollout struct {
-		pods int
-		pace time.Duration
+		pods   int
+		pace   time.Duration
+		vanish bool // the address drops packets instead of refusing connections
 	}
-	rollouts := []rollout{{2, 0}, {3, 0}}
+	rollouts := []rollout{{2, 0, true}, {3, 0, false}}
 	if testtier.IsLong() {
-		rollouts = append(rollouts, rollout{5, 0}, rollout{10, 0}, rollout{4, 1500 * time.Millisecond},
-			rollout{3, 10 * time.Second}, rollout{5, 10 * time.Second}, rollout{10, 10 * time.Second})
+		rollouts = append(rollouts, []rollout{
+			{3, 0, true}, {5, 0, true}, {10, 0, true}, {4, 1500 * time.Millisecond, true},
+			{3, 10 * time.Second, false}, {5, 10 * time.Second, false}, {10, 10 * time.Second, false},
+		}...)
 	}
 	for _, r := range rollouts {
-		t.Run(fmt.Sprintf("%d pods, pace %v", r.pods, r.pace), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%d pods, pace %v, vanish %v", r.pods, r.pace, r.vanish), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d := newDeployment(t, r.pods)
 				ok(t, d.Leader().Cache.Set("session", "ada"))
@@ -102,6 +105,9 @@ func TestRollingUpdateWithoutClose(t *testing.T) {
 					next := d.add()
 					time.Sleep(r.pace)
 					ok(t, next.Cache.Ready(ctx))
+					if r.vanish {
+						d.Isolate(d.pods[0])
+					}
 					d.killOldest()
 					start := time.Now()
 					ok(t, next.Cache.Set("probe", 1))
@@ -114,6 +120,54 @@ func TestRollingUpdateWithoutClose(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Neither the new pod nor the leader finds the pod in its first lookup.
+func TestPodThatAppearsLateInDNSReplacesDeadVoter(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDeployment(t, 3, imdgo.WithMaxVoters(3))
+		late := d.Start(pod(9))
+		d.WaitReady()
+		d.pods = append(d.pods, late.Name)
+		d.killOldest()
+		ok(t, late.Cache.Ready(ctx))
+		d.killOldest()
+		ok(t, late.Cache.Set("k", "v"))
+	})
+}
+
+// With two of five voters dead, all writes would wait for a successor that is still catching up.
+func TestLaggingNonVoterIsNotPromoted(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 6)
+		leader, lagging := c.Leader(), nameWithRole(t, c, monitor.RoleNonVoter)
+		time.Sleep(2 * time.Second) // it has reported that it is caught up
+		c.Isolate(lagging)
+		followers := slices.DeleteFunc(c.Followers(), func(n *imdgotest.Node) bool { return n.Name == lagging })
+		for _, n := range followers[:2] {
+			c.Kill(n.Name)
+		}
+		for i := range 400 {
+			ok(t, leader.Cache.Set(strconv.Itoa(i%10), make([]byte, 32<<10)))
+		}
+		time.Sleep(3 * time.Second)
+		c.Heal()
+		c.Delay(leader.Name, lagging, 150*time.Millisecond)
+		imdgotest.Eventually(t, time.Minute, func() error {
+			start := time.Now()
+			ok(t, leader.Cache.Set("k", "v"))
+			if waited := time.Since(start); waited > time.Second {
+				t.Fatalf("a write waited for %v", waited)
+			}
+			if m, _ := member(t, leader, lagging); m.Role != monitor.RoleFollower {
+				return fmt.Errorf("%s has not been promoted", lagging)
+			}
+			return nil
+		})
+	})
 }
 
 func TestRollingUpdateWithoutCloseKeepsPartitionedMaps(t *testing.T) {
