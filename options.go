@@ -84,8 +84,8 @@ type settings struct {
 	memory     budgetSettings
 	partitions partitionSettings
 
-	misfit  string // the reason why the memory budget may not hold, "" if it should
-	exposed bool   // other machines can reach the port, and nothing protects it
+	misfit  func() string // returns the reason why the memory budget may not hold, "" if it should
+	exposed bool          // other machines can reach the port, and nothing protects it
 }
 
 // newSettings applies the options to the defaults.
@@ -97,6 +97,7 @@ func newSettings(opts []Option) (*settings, error) {
 		partitions: defaultPartitions,
 		logLevel:   hclog.Warn,
 		clock:      clock.Default(),
+		misfit:     func() string { return "" },
 	}
 	for _, o := range opts {
 		if o == nil {

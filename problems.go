@@ -22,15 +22,17 @@ const (
 	maxLag = 10 * time.Second
 	// certificateWarning is how long before its end a certificate is a problem.
 	certificateWarning = 14 * 24 * time.Hour
-	// recentRefusal is how long a write that has found no room is a problem.
+	// recentRefusal is how long a rejected write is a problem if its map remains full.
 	recentRefusal = time.Minute
+	// maxFullMaps bounds a node's report: a full memory budget can reject writes to every map.
+	maxFullMaps = 8
 	// recentLoss is how long a partition that has lost its entries is a problem.
 	recentLoss = time.Hour
 )
 
-// Problems returns everything that is wrong with the cluster, the severe problems first. It does
-// not talk to other nodes. The result is empty if nothing is wrong. Problems of other nodes are at
-// most 2 s old.
+// Problems returns everything that is wrong with the cluster: first the severe problems, then the
+// warnings, and last the losses of the past hour, which are also warnings. It does not talk to other
+// nodes. The result is empty if nothing is wrong. Problems of other nodes are at most 2 s old.
 func (c *Cluster) Problems() []monitor.Problem {
 	defer panics.Catch(c.cache.fail)
 	if c.cache.closed.Load() {
@@ -38,7 +40,7 @@ func (c *Cluster) Problems() []monitor.Problem {
 	}
 	stats, rows := c.cache.Stats(), c.cache.node.Members().Rows
 	problems := slices.Concat(quorumProblems(stats, rows, c.cache.settings), memberProblems(rows),
-		c.cache.partitionProblems(c.Partitions(), rows))
+		c.cache.partitionProblems(c.Partitions(), rows, stats.Leader != ""))
 	for _, m := range rows {
 		if m.NodeID == stats.NodeID {
 			continue
@@ -47,14 +49,17 @@ func (c *Cluster) Problems() []monitor.Problem {
 	}
 	problems = append(problems, problemsOf(stats.NodeID, c.cache.ownProblems())...)
 	problems = append(problems, c.cache.formerLosses(problems)...)
-	for _, m := range rows {
-		if m.ClockOffset.Abs() > maxOffset {
+	reachable := roster.Table{Rows: slices.DeleteFunc(slices.Clone(rows), func(r roster.Row) bool {
+		return r.Error != "" // its last report may no longer be true
+	})}
+	for _, m := range reachable.Rows {
+		if stats.Leader != "" && m.ClockOffset.Abs() > maxOffset {
 			problems = append(problems, monitor.Problem{Name: "clock_differs", NodeID: m.NodeID, Text: fmt.Sprintf(
 				"the wall clock is %v away from the leader's: check the time service of the machine; deadlines are "+
 					"right all the same, but shown times are not", m.ClockOffset.Round(time.Millisecond))})
 		}
 	}
-	if id := stats.WithoutDataDir; id != "" {
+	if id := cmp.Or(reachable.WithoutDataDir()...); id != "" {
 		problems = append(problems, monitor.Problem{
 			Name:   "data_dirs_differ",
 			NodeID: id,
@@ -62,12 +67,20 @@ func (c *Cluster) Problems() []monitor.Problem {
 		})
 	}
 	slices.SortStableFunc(problems, func(a, b monitor.Problem) int { return cmp.Compare(rank(a), rank(b)) })
-	return slices.CompactFunc(problems, func(a, b monitor.Problem) bool { return a == b })
+	seen := make(map[monitor.Problem]bool)
+	return slices.DeleteFunc(problems, func(p monitor.Problem) bool {
+		isDuplicate := seen[p]
+		seen[p] = true
+		return isDuplicate
+	})
 }
 
 func rank(p monitor.Problem) int {
-	if p.Severe {
+	switch {
+	case p.Severe:
 		return 0
+	case p.Name == "entries_lost" || p.Name == "partition_lost":
+		return 2
 	}
 	return 1
 }
@@ -76,7 +89,9 @@ func rank(p monitor.Problem) int {
 func problemsOf(node string, problems []monitor.Problem) []monitor.Problem {
 	problems = slices.Clone(problems)
 	for i := range problems {
-		problems[i].NodeID = node
+		if problems[i].Name != "writes_refused" { // every replica reports this problem of the cluster
+			problems[i].NodeID = node
+		}
 	}
 	return problems
 }
@@ -96,7 +111,7 @@ func (c *Cache) ownProblems() (problems []monitor.Problem) {
 		add("not_readable", true, "local reads miss entries: %v", err)
 	}
 	if l := c.node.Loss(); !l.At.IsZero() && time.Since(l.At) < recentLoss {
-		add("entries_lost", true, entriesLost, l.Entries, "this member", l.At.UTC().Format(time.TimeOnly), l.Reason)
+		add("entries_lost", false, entriesLost, l.Entries, "this member", l.At.UTC().Format(time.TimeOnly), l.Reason)
 	}
 	if err := c.node.DiskError(); err != nil {
 		add("disk_failed", true, "writes on the member time out, because the log cannot be written: %v; free some "+
@@ -105,10 +120,9 @@ func (c *Cache) ownProblems() (problems []monitor.Problem) {
 	if err := c.node.Partitions().Refused(); err != nil {
 		add("placement_refused", true, "partitioned maps may fail on the member: %v", err)
 	}
-	if r := c.usages.full.Load(); r != nil && time.Since(r.at) < recentRefusal {
-		add("writes_refused", true, "writes to the map %q have returned ErrFull within the last minute, because "+
-			"entries with NoEviction take all of its room: delete some of them, or raise the memory budget of all "+
-			"nodes or the map's limits", r.mapName)
+	for _, name := range c.fullMaps() {
+		add("writes_refused", true, "writes to the map %q return ErrFull, because entries with NoEviction fill it: "+
+			"delete some of them, or raise the memory budget of all nodes or the map's limits", name)
 	}
 	if expires := c.node.Gauges().Certificate; !expires.IsZero() && time.Until(expires) < certificateWarning {
 		expired, state := time.Until(expires) < 0, "is valid until"
@@ -118,8 +132,8 @@ func (c *Cache) ownProblems() (problems []monitor.Problem) {
 		add("certificate_expires", expired, "the certificate of the member %s %s UTC: "+
 			"replace the certificate, or the members refuse each other", state, expires.UTC().Format(time.DateTime))
 	}
-	if c.settings.misfit != "" {
-		add("budget_misfit", false, "the memory budget may not hold: %s", c.settings.misfit)
+	if reason := c.settings.misfit(); reason != "" {
+		add("budget_misfit", false, "the memory budget may not hold: %s", reason)
 	}
 	if c.settings.exposed {
 		add("port_open", false, "everybody who reaches the port can read and change the cache: set WithSecret "+
@@ -132,6 +146,17 @@ func (c *Cache) ownProblems() (problems []monitor.Problem) {
 		add("handshake_fails", false, "%s", text)
 	}
 	return problems
+}
+
+// fullMaps returns the maps whose replicas on this node have recently rejected a write, and still
+// have no space for it.
+func (c *Cache) fullMaps() (names []string) {
+	for _, g := range c.node.Groups() {
+		names = append(names, g.State.FullMaps(g.Clock.Now()-int64(recentRefusal))...)
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	return names[:min(len(names), maxFullMaps)]
 }
 
 // obstacles says why processes that run are missing. A leader speaks for all members.
@@ -165,7 +190,7 @@ func (c *Cache) formerLosses(reported []monitor.Problem) (problems []monitor.Pro
 			!slices.ContainsFunc(reported, isSame) {
 			text := fmt.Sprintf(entriesLost, e.Details["entries"], address, e.Time.Format(time.TimeOnly),
 				e.Details["reason"])
-			problems = append(problems, monitor.Problem{Name: e.Name, Text: text, Severe: true})
+			problems = append(problems, monitor.Problem{Name: e.Name, Text: text})
 		}
 	}
 	return problems
@@ -290,7 +315,7 @@ func memberProblems(rows []roster.Row) (problems []monitor.Problem) {
 					"fast for a while; check its processor time, its disk and its network",
 			})
 		}
-		if row.Version != "" {
+		if row.Version != "" && row.Error == "" {
 			releases[row.Version] = row.NodeID
 		}
 	}
@@ -339,7 +364,8 @@ func (s *silence) lasts(number int) bool {
 	return silent && time.Since(since) > 3*time.Second
 }
 
-func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []roster.Row) (problems []monitor.Problem) {
+func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []roster.Row,
+	hasLeader bool) (problems []monitor.Problem) {
 	add := func(name string, has func(monitor.Partition) bool, format string) {
 		var numbers []string
 		for _, p := range partitions {
@@ -356,6 +382,12 @@ func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []roster.
 				Text: fmt.Sprintf(format, word+strings.Join(numbers, ", "))})
 		}
 	}
+	add("partition_lost", func(p monitor.Partition) bool { return p.Lost > 0 && time.Since(p.LostAt) < recentLoss },
+		"partitions that have lost all copies within the last hour, and have begun again without entries: %s; "+
+			"load their entries again")
+	if !hasLeader {
+		return problems // only a leader updates the view of the partitions
+	}
 	isSilent := func(p monitor.Partition) bool { return len(p.Copies) == 0 && c.silence.lasts(p.Number) }
 	lacks := func(p monitor.Partition) bool { return len(p.Copies) < p.Wanted && !isSilent(p) }
 	add("partition_unavailable", isSilent,
@@ -367,9 +399,6 @@ func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []roster.
 	add("partition_without_room", func(p monitor.Partition) bool { return lacks(p) && p.NoRoom },
 		"partitions without all of their copies, because entries with NoEviction fill the members: %s; add a "+
 			"member, raise the memory budget, or delete entries")
-	add("partition_lost", func(p monitor.Partition) bool { return p.Lost > 0 && time.Since(p.LostAt) < recentLoss },
-		"partitions that have lost all copies within the last hour, and have begun again without entries: %s; "+
-			"load their entries again")
 	add("partition_full", func(p monitor.Partition) bool { return p.Full },
 		"partitions that are full although others are not: %s; they evict entries or refuse writes; spread large "+
 			"groups of keys over several PartitionKeys, or raise the memory budget or the map's limits")

@@ -85,7 +85,7 @@ func (s *shard) do(ctx context.Context, kind command.Kind, what string, size int
 // count counts an operation for the metrics.
 func (s *shard) count(kind command.Kind, err error) {
 	if err != nil {
-		s.cache.usages.countFailure(s.name, err)
+		s.cache.usages.countFailure(err)
 	} else {
 		s.usage.writes[kind].Add(1)
 	}

@@ -43,13 +43,6 @@ type usages struct {
 	mu     sync.Mutex // guards byName
 	byName map[string]*usage
 	failed [failures]atomic.Uint64
-	full   atomic.Pointer[refusal]
-}
-
-// refusal is the last write that has found no room.
-type refusal struct {
-	at      time.Time
-	mapName string
 }
 
 // of returns the usage of a map.
@@ -121,14 +114,8 @@ const (
 	failures = iota
 )
 
-// countFailure counts a write to a map that has failed.
-func (u *usages) countFailure(mapName string, err error) {
-	reason := failureOf(err)
-	u.failed[reason].Add(1)
-	if reason == failedFull {
-		u.full.Store(&refusal{time.Now(), mapName})
-	}
-}
+// countFailure counts a failed write.
+func (u *usages) countFailure(err error) { u.failed[failureOf(err)].Add(1) }
 
 func failureOf(err error) failure {
 	for i, target := range []error{ErrNoLeader, ErrTimeout, ErrUnknownOutcome, ErrFull, ErrTooLarge, ErrMapMismatch} {

@@ -29,6 +29,7 @@ type mapState struct {
 	deadlines  deadlines
 	retentions retentions // of the open views of the map
 	victimSelection
+	rejected rejectedWrite
 }
 
 // agenda has the maps that need work, so that a log entry costs nothing for all others. The

@@ -29,6 +29,7 @@ func (m *Machine) reserve(s *mapState, g growth, own []*Entry) command.Code {
 			m.limit = m.used + g.bytes // until other entries have gone, see adjustLimit
 			return command.Applied
 		}
+		s.rejected = rejectedWrite{g, m.clock.Load()}
 		return command.NoRoom
 	}
 	for !s.fits(g) && !s.replaced(g, entries, bytes) {
@@ -55,6 +56,27 @@ func (m *Machine) isFull(s *mapState, g growth) bool {
 		return !s.fits(g) || g.bytes > 0 && m.pinned+g.bytes > m.limit
 	}
 	return g.bytes > 0 && m.pinned+g.total > m.limit
+}
+
+// rejectedWrite is the last write to a map that returned command.NoRoom. It only serves diagnostics,
+// and is not part of the replicated state.
+type rejectedWrite struct {
+	growth
+	at int64 // on the cluster's clock
+}
+
+// FullMaps returns the names of the maps that rejected a write with command.NoRoom at or after the
+// cluster time since, and that would still reject that write.
+func (m *Machine) FullMaps(since int64) (names []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, t := range m.existing {
+		s := t.state.Load()
+		if s.rejected.at >= since && m.isFull(s, s.rejected.growth) && !command.IsInternal(t.name) {
+			names = append(names, t.name)
+		}
+	}
+	return names
 }
 
 // fits reports whether the memory budget allows the growth.

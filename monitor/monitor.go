@@ -50,7 +50,8 @@ type Problem struct {
 	NodeID string
 	// Text says what is wrong, and what to do.
 	Text string
-	// Severe means that reads or writes fail, or that entries are lost.
+	// Severe means that reads or writes currently fail, or that they return wrong results. Any other
+	// problem is a warning, including a past loss of entries.
 	Severe bool
 }
 

@@ -33,8 +33,9 @@ const namePause = 5 * time.Second
 
 // namesakes is a process's knowledge of other processes with its name.
 type namesakes struct {
-	met     atomic.Pointer[time.Time] // when this process last met one; nil: never
-	hasName atomic.Bool               // this node's name is listed, and leads to one of them
+	met      atomic.Pointer[time.Time] // when this process last met one; nil: never
+	hasName  atomic.Bool               // this node's name is listed, and leads to one of them
+	released atomic.Bool               // since met, the name has stopped leading to the other process
 }
 
 func (n *namesakes) metWithin(d time.Duration) bool {
@@ -46,7 +47,16 @@ func (n *namesakes) metWithin(d time.Duration) bool {
 func (m *Member) SharesAddress() {
 	now := time.Now()
 	m.cfg.Process.namesakes.met.Store(&now)
-	m.peers.warnOf("settings_differ", "another process also has the address %s: give each process an address of "+
+	m.cfg.Process.namesakes.released.Store(false)
+	if c := m.duplicateAddress(); m.cfg.Process.conflicts.add(c) {
+		m.cfg.Log.Warn(c.Text, "event", c.Name)
+	}
+}
+
+// duplicateAddress is the only conflict that a node cannot always verify: it has no way to dial a
+// process that advertises the same address, unless the address leads there.
+func (m *Member) duplicateAddress() Conflict {
+	return newConflict("settings_differ", "another process also has the address %s: give each process an address of "+
 		"its own, see WithAdvertiseAddr", m.cfg.Address)
 }
 
@@ -109,6 +119,7 @@ func (w *nameWatch) look(ctx context.Context) {
 	isOther := err == nil && other != w.home.Incarnation && w.isListed(ctx) && !w.leadsToSeveral(ctx)
 	isTaken := err == nil && w.findNamesake(asking, other) && isOther
 	if ctx.Err() == nil && w.cfg.Process.namesakes.hasName.Swap(isTaken) != isTaken {
+		w.cfg.Process.namesakes.released.Store(!isTaken)
 		wait.Notify(w.changed)
 	}
 	if l := w.leading(); l != nil && isOther {

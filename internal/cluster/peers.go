@@ -23,6 +23,7 @@ type peers struct {
 	*core
 	handle    func(*group.Replica, *request) response // answers a request to this node itself
 	merge     merge
+	observed  observations
 	questions atomic.Int32 // see isVouchedFor
 }
 

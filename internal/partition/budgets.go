@@ -94,12 +94,15 @@ func (p *Partitions) limit(m *cluster.Member, t *table) {
 	}
 }
 
-// evicts takes in the number of all evictions, and reports whether some of them are recent.
-func (d *demand) evicts(evictions uint64) bool {
-	if d.evictions.Swap(evictions) < evictions {
+// evicts reports whether the replica has evicted entries recently, and has not shrunk since.
+func (d *demand) evicts(a fsm.Account) bool {
+	if d.evictions.Swap(a.Evictions) < a.Evictions {
 		d.evicted.Store(time.Now().UnixNano())
+		d.usedWhenFull.Store(a.Used)
 	}
-	return time.Since(time.Unix(0, d.evicted.Load())) < recentEviction
+	// The size of a full replica varies with the sizes of the evicted entries.
+	full := d.usedWhenFull.Load()
+	return time.Since(time.Unix(0, d.evicted.Load())) < recentEviction && a.Used > full-full/4
 }
 
 // otherLogs returns the size of the logs of all other partitions on this node.

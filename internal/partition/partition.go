@@ -147,6 +147,8 @@ type demand struct {
 	denied    atomic.Int64           // when a batch last waited in vain
 	evictions atomic.Uint64
 	evicted   atomic.Int64 // when evictions last changed
+
+	usedWhenFull atomic.Int64 // the size of the replica at that time, in bytes
 }
 
 // leaveCluster forgets the row. kept is the generation of the copy that stays, 0 if none does.

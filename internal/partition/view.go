@@ -84,6 +84,6 @@ func (p *Partition) status() roster.Copy {
 		Pinned:     account.Pinned,
 		Needed:     p.demand.needed.Load(),
 		Enforced:   max(account.Limit, p.Budget().Entries),
-		Evicts:     p.demand.evicts(account.Evictions),
+		Evicts:     p.demand.evicts(account),
 	}
 }
