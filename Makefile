@@ -162,6 +162,10 @@ cross: $(GOPACKAGES) ## Type-check code and tests for Go 1.25 and for other plat
 cross-vet: ## The same with go vet, which compiles everything and takes ten times as long
 	for env in $(CONFIGURATIONS); do env $${env/,/ } go vet ./... || exit; done
 
+.PHONY: test-386
+test-386: ## Run the tests that need a 32-bit int; needs Linux on x86
+	GOARCH=386 go test -vet=off -run On32Bits ./admin ./internal/command ./internal/link ./internal/raftrpc
+
 LAST_RELEASE = $(shell git tag --merged HEAD --sort=-version:refname | grep -E '^v1\.[0-9]+\.[0-9]+$$' | head -1)
 
 .PHONY: apidiff

@@ -2,6 +2,7 @@ package imdgo
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -83,7 +84,7 @@ func (t TTL) applyMap(s *mapSettings) error {
 
 // MaxEntries is the maximum number of entries in a map. Minimum: 1. If the map is full, a write
 // evicts other entries of the map. If the map has the policy [NoEviction], the write returns
-// ErrFull instead.
+// ErrFull instead. MaxEntries(math.MaxInt) means no limit.
 //
 // The limit takes effect with the first write through the [Map] that OpenMap returned. Each process
 // applies its limit once, with its first write. The limit that is applied last wins. If the map has
@@ -94,7 +95,11 @@ func (m MaxEntries) applyMap(s *mapSettings) error {
 	if m < 1 {
 		return invalid("MaxEntries(%d): the minimum is 1", int(m))
 	}
-	s.declare = append(s.declare, command.Option{Field: command.FieldEntries, Value: uint64(m)})
+	limit := uint64(m)
+	if m == math.MaxInt {
+		limit = math.MaxInt64 // no limit, even if an int has 32 bits
+	}
+	s.declare = append(s.declare, command.Option{Field: command.FieldEntries, Value: limit})
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -36,7 +37,7 @@ func (c *Cluster) Maps() []monitor.Map {
 			Entries:     m.Entries,
 			Bytes:       m.Bytes,
 			TTL:         time.Duration(m.TTL),
-			MaxEntries:  int(m.MaxEntries),
+			MaxEntries:  int(min(m.MaxEntries, math.MaxInt)), // a 64-bit node may have set it
 			MaxBytes:    m.MaxBytes,
 			Policy:      EvictionPolicy(m.Policy).String(),
 			Evictions:   m.Evicted,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -231,6 +232,21 @@ func TestMapOptionsAndClear(t *testing.T) {
 	last := events[len(events)-1]
 	if last.Name != "map_cleared" || last.Details["by"] == "" {
 		t.Errorf("the last event is %+v", last)
+	}
+}
+
+// math.MaxInt means "no limit" whatever the size of an int. make test-386 runs this test.
+func TestLimitIsRemovedOn32Bits(t *testing.T) {
+	cache := shop(t)
+	partitioned, err := imdgo.OpenPartitioned[int, int](cache, "partitioned", imdgo.MaxEntries(1000))
+	check(t, err)
+	check(t, partitioned.Set(t.Context(), 1, 1))
+	check(t, cache.Cluster().Configure(t.Context(), "partitioned", imdgo.MaxEntries(math.MaxInt)))
+	newClient(t, Handler(cache)).do("PATCH /v1/maps/products", `{"max_entries":0}`, 204)
+	for _, m := range cache.Cluster().Maps() {
+		if m.MaxEntries != 0 {
+			t.Errorf("the limit of %q is %d, want 0, which means none", m.Name, m.MaxEntries)
+		}
 	}
 }
 

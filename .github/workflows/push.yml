@@ -23,6 +23,7 @@ jobs:
           - lint apidiff cross
           - test-short test
           - race
+          - test-386
           - test/contrib/otel test/contrib/prometheus test/internal/guides
     steps:
       - uses: actions/checkout@v5

@@ -264,3 +264,18 @@ func TestEntryMustLeaveTimeAndVersions(t *testing.T) {
 		}
 	}
 }
+
+// The count is 1 as a 32-bit int. Replicas on all platforms must agree that the entry is malformed.
+// make test-386 runs this test.
+func TestHugeCountIsRejectedOn32Bits(t *testing.T) {
+	b := AppendBatch(AppendLogEntry(nil, 1, 1, nil, 1), &Batch{Origin: 1, FirstPending: 1, First: 1})
+	b = append(binary.AppendUvarint(b[:len(b)-2], 1<<32+1), 0) // replaces the count and the empty operations
+	entry, err := ReadLogEntry(b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var batch Batch
+	if entry.Next(&batch) || !errors.Is(entry.Err(), ErrMalformed) {
+		t.Errorf("got %+v and the error %v, want %v", batch, entry.Err(), ErrMalformed)
+	}
+}

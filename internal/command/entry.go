@@ -3,6 +3,7 @@ package command
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/codec"
@@ -161,7 +162,7 @@ func (e *LogEntry) Next(b *Batch) bool {
 	e.batches--
 	*b = Batch{Origin: c.Uint64("origin"), FirstPending: c.Uvarint("first pending sequence number"),
 		First: c.Uvarint("first sequence number"), Base: c.Int63("base time"),
-		Count: int(c.Uvarint("number of operations")), Ops: c.Bytes("operations", MaxBatch)}
+		Count: int(min(c.Uvarint("number of operations"), math.MaxInt32)), Ops: c.Bytes("operations", MaxBatch)}
 	if err := b.CheckWindow(); c.Err == nil && err != nil {
 		c.Err = err
 	}

@@ -66,7 +66,7 @@ func finish(b []byte, at int) ([]byte, error) {
 func parseHead(b []byte) (head, error) {
 	h := head{int(binary.BigEndian.Uint32(b)), frameType(b[4]), Kind(b[5]), binary.BigEndian.Uint16(b[6:]),
 		binary.BigEndian.Uint64(b[8:])}
-	if h.size > MaxBody || h.typ < typeCall || h.typ > typeNotice {
+	if uint(h.size) > MaxBody || h.typ < typeCall || h.typ > typeNotice { // a 32-bit size can be negative
 		return h, fmt.Errorf("%w: a frame of type %d with %d bytes", errMalformed, h.typ, h.size)
 	}
 	return h, nil

@@ -192,7 +192,7 @@ func decodeAppend(d *codec.Reader, sender raft.RPCHeader, term uint64) *raft.App
 		if extensions > 0 {
 			e.Extensions = d.Take("extensions", extensions)
 		}
-		if data > 0 {
+		if data != 0 { // Take rejects a length that is negative as a 32-bit int
 			e.Data = d.Take("data", data)
 		}
 	}

@@ -1,0 +1,17 @@
+package raftrpc
+
+import (
+	"encoding/binary"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+// The length is negative as a 32-bit int. make test-386 runs this test.
+func TestHugeEntryIsRejectedOn32Bits(t *testing.T) {
+	b := appendRequest{1, &raft.AppendEntriesRequest{Entries: []*raft.Log{{}}}}.AppendTo(nil)
+	binary.BigEndian.PutUint32(b[len(b)-4:], 1<<31)
+	if _, message, err := decode(kindAppend, raft.RPCHeader{}, b, 0); err == nil {
+		t.Errorf("decoded %+v, want an error", message)
+	}
+}
