@@ -1,10 +1,12 @@
 package imdgo
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"log/slog"
+	"reflect"
 	"sync"
 	"time"
 
@@ -13,7 +15,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-// hclogFromSlog returns the logger that Raft needs, on top of a slog.Logger.
+// hclogFromSlog returns the logger that Raft needs, on top of a slog.Logger. If l is nil, each line
+// goes to the current [slog.Default].
 func hclogFromSlog(l *slog.Logger) hclog.Logger {
 	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "imdgo", Output: io.Discard, Level: hclog.Off})
 	logger.RegisterSink(slogSink{l})
@@ -21,7 +24,13 @@ func hclogFromSlog(l *slog.Logger) hclog.Logger {
 }
 
 // slogSink passes log messages to a slog.Logger, whose handler decides about levels.
-type slogSink struct{ to *slog.Logger }
+type slogSink struct{ to *slog.Logger } // nil: the default logger
+
+// isBuiltin reports whether l has the handler that package slog uses until a program sets another.
+// Comparing l with slog.Default() at initialization would miss a SetDefault in an earlier init.
+func isBuiltin(l *slog.Logger) bool {
+	return reflect.TypeOf(l.Handler()).String() == "*slog.defaultHandler"
+}
 
 // Accept implements hclog.SinkAdapter.
 //
@@ -29,8 +38,8 @@ type slogSink struct{ to *slog.Logger }
 // and the cache is not damaged.
 func (s slogSink) Accept(name string, level hclog.Level, msg string, args ...any) {
 	defer panics.Catch(func(error) {})
-	ctx, at := context.Background(), slogLevel(level)
-	if !s.to.Enabled(ctx, at) {
+	ctx, at, to := context.Background(), slogLevel(level), cmp.Or(s.to, slog.Default())
+	if !to.Enabled(ctx, at) || s.to == nil && at < slog.LevelWarn && isBuiltin(to) {
 		return
 	}
 	for i, arg := range args {
@@ -40,7 +49,7 @@ func (s slogSink) Accept(name string, level hclog.Level, msg string, args ...any
 			}
 		}
 	}
-	s.to.Log(ctx, at, msg, append([]any{"logger", name}, args...)...)
+	to.Log(ctx, at, msg, append([]any{"logger", name}, args...)...)
 }
 
 func slogLevel(level hclog.Level) slog.Level {

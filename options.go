@@ -32,10 +32,10 @@ type Config struct {
 	// Members are the addresses of all nodes in the cluster, including this one, see [WithMembers].
 	// Empty: a single node.
 	Members []string
-	// LogLevel is the lowest level that the default logger writes: trace, debug, info, warn, error
-	// or off. Default: warn. If Logger is set, LogLevel has no effect.
+	// LogLevel selects a logger that writes to standard error, and is its lowest level: trace, debug,
+	// info, warn, error or off. If Logger is set, LogLevel has no effect.
 	LogLevel string
-	// Logger receives the log messages. Default: standard error.
+	// Logger receives the log messages. For the default, see [WithLogger].
 	Logger hclog.Logger
 }
 
@@ -75,7 +75,7 @@ type settings struct {
 	maxValue   int
 	membership membershipSettings
 	dataDir    string
-	logLevel   hclog.Level
+	logLevel   hclog.Level // NoLevel unless Config.LogLevel is set
 	logger     hclog.Logger
 	network    Network
 	resolver   Resolver
@@ -95,7 +95,6 @@ func newSettings(opts []Option) (*settings, error) {
 		maxValue:   1 << 20,
 		membership: defaultMembership,
 		partitions: defaultPartitions,
-		logLevel:   hclog.Warn,
 		clock:      clock.Default(),
 		misfit:     func() string { return "" },
 	}
@@ -117,7 +116,9 @@ func newSettings(opts []Option) (*settings, error) {
 	if err := s.protection.check(s.members); err != nil {
 		return nil, err
 	}
-	if s.logger == nil {
+	if s.logger == nil && s.logLevel == hclog.NoLevel {
+		s.logger = hclogFromSlog(nil)
+	} else if s.logger == nil {
 		s.logger = hclog.New(&hclog.LoggerOptions{Name: "imdgo", Level: s.logLevel})
 	}
 	return s, nil
@@ -215,7 +216,11 @@ func WithMaxValueSize(bytes int) Option {
 	})
 }
 
-// WithLogger sets the logger. Default: warnings and errors go to standard error.
+// WithLogger sets the logger. Default: [slog.Default], even if the program calls [slog.SetDefault]
+// after New. Until the program sets a default logger, only warnings and errors are logged, by default
+// to standard error.
+//
+// The Raft library logs at the level Debug, except for disk errors.
 func WithLogger(l *slog.Logger) Option {
 	return option(func(s *settings) error {
 		if l == nil {

@@ -8,25 +8,39 @@ import (
 
 // mutedLogger is the logger of Raft's own messages.
 //
-// It logs Raft's warnings and errors at the level info. They are about operations that Raft
+// It logs them at the level debug, except for disk errors. They are about operations that Raft
 // repeats: they appear whenever a node joins, and every second while a node is away. This module
 // logs the events that concern a user. The logger can also be muted. When a replica ends, its
 // connections are closed while Raft uses them, and Raft would report an error for each at every
 // Close.
 type mutedLogger struct {
 	hclog.Logger
-	muted atomic.Bool
+	muted *atomic.Bool // shared with the derived loggers
+}
+
+func newRaftLogger(l hclog.Logger) *mutedLogger {
+	return &mutedLogger{l.Named("raft"), new(atomic.Bool)}
 }
 
 func (m *mutedLogger) mute() { m.muted.Store(true) }
+
+// With implements hclog.Logger.
+func (m *mutedLogger) With(args ...any) hclog.Logger {
+	return &mutedLogger{m.Logger.With(args...), m.muted}
+}
+
+// Named implements hclog.Logger.
+func (m *mutedLogger) Named(name string) hclog.Logger {
+	return &mutedLogger{m.Logger.Named(name), m.muted}
+}
 
 // Log implements hclog.Logger.
 func (m *mutedLogger) Log(level hclog.Level, msg string, args ...any) {
 	if m.muted.Load() {
 		return
 	}
-	if (level == hclog.Warn || level == hclog.Error) && !isDiskError(msg) {
-		level = hclog.Info
+	if !isDiskError(msg) {
+		level = min(level, hclog.Debug)
 	}
 	m.Logger.Log(level, msg, args...)
 }
@@ -51,7 +65,13 @@ func (m *mutedLogger) Debug(msg string, args ...any) { m.Log(hclog.Debug, msg, a
 func (m *mutedLogger) Info(msg string, args ...any) { m.Log(hclog.Info, msg, args...) }
 
 // Warn implements hclog.Logger.
-func (m *mutedLogger) Warn(msg string, args ...any) { m.Log(hclog.Warn, msg, args...) }
+func (m *mutedLogger) Warn(msg string, args ...any) {
+	if len(args) > 0 && args[0] == "event" { // the snapshot store shares this logger with Raft
+		m.Logger.Warn(msg, args...)
+		return
+	}
+	m.Log(hclog.Warn, msg, args...)
+}
 
 // Error implements hclog.Logger.
 func (m *mutedLogger) Error(msg string, args ...any) { m.Log(hclog.Error, msg, args...) }

@@ -107,7 +107,7 @@ func (g *Group) writeState(dir string, id *Identity, from Place, voters raft.Con
 	files, err := snapshot.NewFileStore(snapshot.FileStoreConfig{Dir: dir, Cluster: func() uint64 {
 		return uint64(id.Cluster())
 	},
-		Finished: log.SetSnapshotIndex, Timeout: stallTimeout, Log: g.cfg.Log.Named("raft")})
+		Finished: log.SetSnapshotIndex, Timeout: stallTimeout, Log: newRaftLogger(g.cfg.Log)})
 	if err != nil {
 		return err
 	}

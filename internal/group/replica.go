@@ -67,7 +67,7 @@ func (g *Group) newReplica(id *Identity, hub *link.Hub, files string) *Replica {
 	r.tasks.Fail, r.running.Fail = g.cfg.Panicked, g.cfg.Panicked
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.compaction.full = make(chan struct{}, 1)
-	r.raftLog = &mutedLogger{Logger: g.cfg.Log.Named("raft")}
+	r.raftLog = newRaftLogger(g.cfg.Log)
 	r.rpc = raftrpc.New(raftrpc.Config{Hub: hub, Group: g.cfg.Number, Self: id.Address(), Cluster: id.Cluster,
 		Admit: g.cfg.Admit, Knows: r.knows, Term: r.currentTerm,
 		Replicates: r.replicates, MaxRequest: g.maxEntry, HasRoom: r.hasRoom, Denied: r.denied, Started: r.guard,
