@@ -47,12 +47,15 @@ func (c *Cluster) Maps() []monitor.Map {
 			info.Entries, info.Bytes, info.Evictions, info.Expirations = sum.Entries, sum.Bytes, sum.Evicted,
 				sum.Expired
 		}
-		info.Hits, info.Misses = sum.Hits, sum.Misses
+		info.Hits, info.Misses, info.MaxIdle = sum.Hits, sum.Misses, sum.MaxIdle
 		if own := c.cache.usages.find(m.Name); own != nil { // the view may be older
 			info.Hits, info.Misses = max(sum.Hits, own.hits.total()), max(sum.Misses, own.misses.total())
 			if t := own.times.Load(); t != nil {
 				info.MaxIdle, info.RefreshAfter = t.idle, t.refreshAfter
 			}
+		}
+		if info.TTL == info.MaxIdle {
+			info.TTL = 0 // MaxIdle is replicated as the default TTL
 		}
 		all = append(all, info)
 	}

@@ -85,6 +85,9 @@ func (u *usages) report() []reports.Usage {
 		for i := range m.writes {
 			r.Writes += m.writes[i].Load()
 		}
+		if t := m.times.Load(); t != nil {
+			r.MaxIdle = t.idle
+		}
 		all = append(all, r)
 	}
 	return all

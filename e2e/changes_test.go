@@ -139,6 +139,28 @@ func TestChangingAMap(t *testing.T) {
 	}
 }
 
+func TestEveryOfferedPolicyExists(t *testing.T) {
+	_, p := single(t)
+	p.open("#maps?map=stock")
+	p.until(`[...document.querySelectorAll('#policy option')].map(o => o.value).join() === 'S3FIFO,LRU,NoEviction'`)
+}
+
+func TestMapWithMaxIdleHasNoTTL(t *testing.T) {
+	c, err := imdgo.New()
+	check(t, err)
+	t.Cleanup(func() { check(t, c.Close()) })
+	m, err := imdgo.OpenMap[string, int](c, "sessions", imdgo.MaxIdle(30*time.Minute))
+	check(t, err)
+	check(t, m.Set(t.Context(), "ada", 1))
+	p := browse(t, console(t, c), 1440, 900)
+	p.open("#maps?map=sessions")
+	p.sees("30 min idle", "MaxIdle")
+	p.until("!document.body.innerText.includes('TTL')")
+	p.fill("#max-entries", "100")
+	p.press("Change options")
+	p.sees("Options changed", "100 entries", "30 min idle")
+}
+
 func TestLargeMapsAndValues(t *testing.T) {
 	c, err := imdgo.New(imdgo.WithMemoryLimit(1 << 30))
 	check(t, err)

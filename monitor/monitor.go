@@ -73,6 +73,8 @@ type Map struct {
 	MaxBytes   int64
 	Policy     string
 	// MaxIdle and RefreshAfter are the options with which this process has opened the map. 0: none.
+	// If this process has not opened it, MaxIdle is that of the other nodes. A map with MaxIdle has
+	// no TTL.
 	MaxIdle, RefreshAfter time.Duration
 	// Hits and Misses count the reads on all nodes, since their processes began.
 	Hits, Misses uint64

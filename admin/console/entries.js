@@ -3,7 +3,7 @@ import { data, live, self, time } from './data.js'
 import { h } from './dom.js'
 import { detail, ofEntry } from './entry.js'
 import { bytes, clock, int, span } from './format.js'
-import { lead, meter, may, nothingStored, sortedMaps } from './parts.js'
+import { lead, lifetimeOf, meter, may, nothingStored, sortedMaps } from './parts.js'
 import { redraw } from './redraw.js'
 import { go, link, mapKey, mapOf, mapTitle, replace, state } from './state.js'
 
@@ -145,7 +145,7 @@ function keys(m, prefix) {
           h('td.num.nowrap', bytes(e.size)),
           h(
             'td.num.nowrap',
-            !e.deadline ? 'never' : left <= 0 ? 'expired' : [span(Math.max(left, 1)), meter(m.ttl_ms ? Math.min(1, (left * 1000) / m.ttl_ms) : 1, 'quiet')],
+            !e.deadline ? 'never' : left <= 0 ? 'expired' : [span(Math.max(left, 1)), meter(lifetimeOf(m) ? Math.min(1, (left * 1000) / lifetimeOf(m)) : 1, 'quiet')],
           ),
         )
       }),

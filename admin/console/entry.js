@@ -6,7 +6,7 @@ import { confirm, say } from './dialog.js'
 import { $, h } from './dom.js'
 import { bytes, clock, parseSpan, span } from './format.js'
 import { colored, errorIn, hex, indent, isPlain } from './json.js'
-import { choice, may, ttlOf } from './parts.js'
+import { choice, expiryOf, may, ttlOf } from './parts.js'
 import { redraw } from './redraw.js'
 import { go, link, mapKey, state } from './state.js'
 
@@ -170,7 +170,7 @@ const ttlField = (key, m) =>
     'div.form',
     { key },
     h('label', { for: 'new-ttl' }, 'Expires in'),
-    h('input', { id: 'new-ttl', placeholder: m.ttl_ms ? ttlOf(m) + ', the TTL of the map' : 'never', autocomplete: 'off', value: '' }),
+    h('input', { id: 'new-ttl', placeholder: m.ttl_ms ? ttlOf(m) + ', the TTL of the map' : m.max_idle_ms ? expiryOf(m) : 'never', autocomplete: 'off', value: '' }),
   )
 
 function editor(edit, m, changed) {

@@ -2,8 +2,8 @@ import { explain, mapPath, request } from './api.js'
 import { data, nameOf, seriesOf, valueAt } from './data.js'
 import { confirm, say } from './dialog.js'
 import { $, h, patch } from './dom.js'
-import { bytes, entriesOf, int, parseCount, parseSpan, percent, rate } from './format.js'
-import { isAtLimit, lead, limitsOf, mapTable, may, nothingStored, readsOf, sortedMaps, ttlOf } from './parts.js'
+import { bytes, entriesOf, int, parseCount, parseSpan, percent, rate, span } from './format.js'
+import { expiryOf, isAtLimit, lead, limitsOf, mapTable, may, nothingStored, readsOf, sortedMaps, ttlOf } from './parts.js'
 import { mapPlots, plots } from './plots.js'
 import { link, mapKey, mapOf, mapTitle, state } from './state.js'
 
@@ -73,12 +73,12 @@ function filling() {
 const POLICIES = [
   ['S3FIFO', 'S3FIFO'],
   ['LRU', 'LRU'],
-  ['TwoQueue', 'TwoQueue'],
   ['NoEviction', 'NoEviction: refuse writes'],
 ]
 
 function detail(m) {
   const field = (id, label, value, hint) => [h('label', { for: id }, label), h('input', { id, value, placeholder: hint, autocomplete: 'off' })]
+  const isIdle = m.max_idle_ms > 0 && !m.ttl_ms // only the program can change MaxIdle
   return h(
     'section.surface.map',
     { key: 'map ' + m.name },
@@ -93,7 +93,7 @@ function detail(m) {
       ? h(
           'form.form',
           { onsubmit: e => change(e, m) },
-          field('ttl', 'TTL', m.ttl_ms ? ttlOf(m) : '', 'none'),
+          isIdle ? [h('span.dim', 'MaxIdle'), h('span', span(m.max_idle_ms / 1000))] : field('ttl', 'TTL', m.ttl_ms ? ttlOf(m) : '', 'none'),
           field('max-entries', 'Maximum entries', m.max_entries ? int(m.max_entries) : '', 'no limit'),
           field('max-bytes', 'Maximum size', m.max_bytes ? bytes(m.max_bytes) : '', 'no limit'),
           h('label', { for: 'policy' }, 'When full'),
@@ -105,7 +105,7 @@ function detail(m) {
           h('span'),
           h(
             'div',
-            h('p.faint', 'A new TTL applies to later writes.'),
+            !isIdle && h('p.faint', 'A new TTL applies to later writes.'),
             h('p.bad', { role: 'alert', id: 'map-error' }),
             h(
               'div.actions',
@@ -117,7 +117,7 @@ function detail(m) {
       : h(
           'dl.facts',
           [
-            ['TTL', ttlOf(m)],
+            ['Expiry', expiryOf(m)],
             ['Limit', limitsOf(m) || 'none'],
             ['When full', m.policy],
           ].map(([name, value]) => [h('dt', name), h('dd', value)]),
@@ -137,7 +137,7 @@ async function change(event, m) {
     ['max-bytes', 'max_bytes', t => parseCount(t, 1024), '128 MiB'],
   ]) {
     const input = $('#' + id)
-    if (input.value === input.given) continue
+    if (!input || input.value === input.given) continue
     const value = parse(input.value)
     if (value === undefined) {
       input.focus()

@@ -122,7 +122,7 @@ const COLUMNS = {
   name: { title: 'Map', by: m => m.name },
   entries: { title: 'Entries', by: m => -m.entries },
   bytes: { title: 'Size', by: m => -m.bytes },
-  ttl: { title: 'TTL', by: m => -m.ttl_ms },
+  ttl: { title: 'Expiry', by: m => -lifetimeOf(m) },
   limit: { title: 'Limit', text: true },
   policy: { title: 'When full', text: true },
   reads: { title: 'Reads', by: m => -(readsOf(m) ?? -1) },
@@ -139,6 +139,9 @@ export const sortedMaps = (by = 'bytes') => {
 export const isAtLimit = m => (m.max_entries > 0 && m.entries > 0.98 * m.max_entries) || (m.max_bytes > 0 && m.bytes > 0.98 * m.max_bytes)
 export const limitsOf = m => [m.max_entries && int(m.max_entries) + ' entries', m.max_bytes && bytes(m.max_bytes)].filter(Boolean).join(', ')
 export const ttlOf = m => (m.ttl_ms ? span(m.ttl_ms / 1000) : 'none')
+/** lifetimeOf returns the milliseconds that a new entry lives unless it is used, 0 if it never expires. */
+export const lifetimeOf = m => m.ttl_ms || m.max_idle_ms
+export const expiryOf = m => [m.ttl_ms && ttlOf(m), m.max_idle_ms && span(m.max_idle_ms / 1000) + ' idle'].filter(Boolean).join(', ') || 'none'
 
 /** mapTable shows the maps. A click on a heading sorts them. */
 export function mapTable(chosen) {
@@ -174,7 +177,7 @@ export function mapTable(chosen) {
           ),
           h('td.num', { 'data-label': 'Entries' }, int(m.entries)),
           h('td.num.nowrap', { 'data-label': 'Size' }, bytes(m.bytes)),
-          h('td.num.nowrap', { 'data-label': 'TTL' }, ttlOf(m)),
+          h('td.num.nowrap', { 'data-label': 'Expiry' }, expiryOf(m)),
           h('td.limit.nowrap', { 'data-label': 'Limit' }, limitsOf(m) || h('span.faint', 'none'), isAtLimit(m) && h('span.faint', ', reached')),
           h('td.policy.optional', m.policy === 'NoEviction' ? 'refuses writes' : m.policy),
           h('td.num.nowrap.reads.optional', reads === undefined ? '–' : rate(reads)),

@@ -124,23 +124,31 @@ func (c *cli) maps([]string) error {
 }
 
 func mapTable(to printer, all []openapi.Map) {
-	table(to, "MAP|KEYS|ENTRIES|SIZE|DEFAULT TTL|LIMIT|WHEN FULL|HIT RATIO|EVICTED|EXPIRED",
+	table(to, "MAP|KEYS|ENTRIES|SIZE|EXPIRY|LIMIT|WHEN FULL|HIT RATIO|EVICTED|EXPIRED",
 		func(row func(...any)) {
 			for _, m := range all {
-				name, ttl, ratio := cmp.Or(m.NameEscaped, m.Name, "(default)"), "none", "-"
+				name, ratio := cmp.Or(m.NameEscaped, m.Name, "(default)"), "-"
 				if m.Partitioned {
 					name += " (partitioned)"
-				}
-				if m.TTL > 0 {
-					ttl = (time.Duration(m.TTL) * time.Millisecond).String()
 				}
 				if reads := m.Hits + m.Misses; reads > 0 {
 					ratio = fmt.Sprintf("%.1f %%", 100*float64(m.Hits)/float64(reads))
 				}
-				row(name, m.Keys, grouped(m.Entries), mib(m.Bytes), ttl, limitOf(m), m.Policy, ratio,
+				row(name, m.Keys, grouped(m.Entries), mib(m.Bytes), expiryOf(m), limitOf(m), m.Policy, ratio,
 					grouped(m.Evictions), grouped(m.Expirations))
 			}
 		})
+}
+
+func expiryOf(m openapi.Map) string {
+	var rules []string
+	if m.TTL > 0 {
+		rules = append(rules, (time.Duration(m.TTL) * time.Millisecond).String())
+	}
+	if m.MaxIdle > 0 {
+		rules = append(rules, (time.Duration(m.MaxIdle)*time.Millisecond).String()+" idle")
+	}
+	return cmp.Or(strings.Join(rules, ", "), "none")
 }
 
 func limitOf(m openapi.Map) string {

@@ -92,7 +92,7 @@ func (m *Monitor) measure() *roster.Figures {
 		if !led {
 			known = part
 		}
-		part.Hits, part.Misses, part.Writes = u.Hits, u.Misses, u.Writes
+		part.Hits, part.Misses, part.Writes, part.MaxIdle = u.Hits, u.Misses, u.Writes, u.MaxIdle
 		part.Rates = roster.Rates{
 			Hits:        rate(u.Hits, before.Hits),
 			Misses:      rate(u.Misses, before.Misses),

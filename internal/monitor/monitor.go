@@ -33,6 +33,7 @@ type Config struct {
 type Usage struct {
 	Map                  string
 	Hits, Misses, Writes uint64
+	MaxIdle              time.Duration // with which this process has opened the map; 0: none
 }
 
 // Monitor has the figures of the cluster.

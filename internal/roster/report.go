@@ -1,6 +1,8 @@
 package roster
 
 import (
+	"time"
+
 	"github.com/inelpandzic/imdgo/internal/journal"
 	"github.com/inelpandzic/imdgo/internal/wire"
 	"github.com/inelpandzic/imdgo/monitor"
@@ -102,9 +104,14 @@ type Map struct {
 	Bytes                int64
 	Evicted, Expired     uint64
 	Rates                Rates
+
+	// MaxIdle is the option with which a process has opened the map. The replicas know it only as
+	// the default TTL.
+	MaxIdle time.Duration `msgpack:",omitempty"`
 }
 
 func (a *Map) add(b Map) {
+	a.MaxIdle = max(a.MaxIdle, b.MaxIdle)
 	a.Hits += b.Hits
 	a.Misses += b.Misses
 	a.Writes += b.Writes

@@ -112,6 +112,25 @@ func TestConfigureChangesMapsOnAllNodes(t *testing.T) {
 	})
 }
 
+// Every node knows that the map has MaxIdle, and no TTL, even if it has not opened the map.
+func TestMaxIdleIsNotShownAsTTL(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n1 := c.Node("n1").Cache
+		ok(t, open[string, int](t, n1, "replicated", imdgo.MaxIdle(time.Hour)).Set(ctx, "k", 1))
+		ok(t, partitioned[int](t, n1, "partitioned", imdgo.MaxIdle(time.Hour)).Set(ctx, "k", 1))
+		time.Sleep(viewAge)
+		for _, n := range c.Nodes() {
+			for _, name := range []string{"replicated", "partitioned"} {
+				if m := infoOf(t, n, name); m.TTL != 0 || m.MaxIdle != time.Hour {
+					t.Errorf("%s reports %+v", n.Name, m)
+				}
+			}
+		}
+	})
+}
+
 // An engineer asks a node that lives what has happened to one that has died.
 func TestEventsOutliveTheirNode(t *testing.T) {
 	t.Parallel()
