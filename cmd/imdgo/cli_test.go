@@ -86,6 +86,48 @@ func shop(t *testing.T) *imdgo.Cache {
 	return c
 }
 
+func TestClearNeedsTheNameOfTheMap(t *testing.T) {
+	c := shop(t)
+	serve(t, c)
+	for _, test := range []struct{ name, line string }{
+		{"prices", "clear prices"},
+		{"prices", "clear -m prices"},
+		{"~default", "clear ~default"},
+		{"a/b\n", "clear escaped:a/b%0A"},
+	} {
+		m, err := imdgo.OpenMap[int, int](c, test.name)
+		check(t, err)
+		check(t, m.Set(t.Context(), 1, 1))
+		if wants(t, test.line, exitOK, "", ""); m.Len() != 0 {
+			t.Errorf("imdgo %s has left %d entries", test.line, m.Len())
+		}
+	}
+	wants(t, "clear missing", exitNotFound, "", "no such map")
+	for _, line := range []string{"clear", "clear prices -default", "clear prices -m other"} {
+		wants(t, line, exitUsage, "", "exactly one map")
+	}
+	if code, _, _ := command(t, "", "clear", ""); code != exitUsage { // an unset shell variable
+		t.Errorf("an empty name has the exit code %d", code)
+	}
+	if _, found := c.Get("greeting"); !found {
+		t.Error("the default map was cleared without -default")
+	}
+}
+
+func TestMapsTellsMaxIdleFromTTL(t *testing.T) {
+	c := shop(t)
+	serve(t, c)
+	for name, option := range map[string]imdgo.MapOption{"a": imdgo.TTL(time.Hour), "b": imdgo.MaxIdle(time.Minute)} {
+		m, err := imdgo.OpenMap[int, int](c, name, option)
+		check(t, err)
+		check(t, m.Set(t.Context(), 1, 1))
+	}
+	_, out, _ := command(t, "", "maps")
+	if !strings.Contains(out, "  1h0m0s  ") || !strings.Contains(out, "  1m0s idle  ") || strings.Contains(out, "TTL") {
+		t.Errorf("imdgo maps prints\n%s", out)
+	}
+}
+
 func TestDataCommands(t *testing.T) {
 	c := shop(t)
 	serve(t, c)

@@ -41,6 +41,8 @@ type options struct {
 	limit  int
 	all    bool
 
+	defaultMap bool // clear names the default map
+
 	entry openapi.Call // the options that go to the member as they are
 
 	stored, text, zero, follow, console bool
@@ -73,6 +75,8 @@ func (c *cli) flags(f *flag.FlagSet, verb string) {
 		f.Func("ttl", "", c.parseTTL)
 	case "del":
 		f.Func("if-version", "", c.parseVersion)
+	case "clear":
+		f.BoolVar(&c.defaultMap, "default", false, "")
 	case "events":
 		f.BoolVar(&c.follow, "f", false, "")
 		f.IntVar(&c.limit, "n", 1000, "")

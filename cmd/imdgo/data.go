@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -16,11 +17,15 @@ import (
 	"github.com/inelpandzic/imdgo/internal/openapi"
 )
 
+// mapSegment returns the name of a map in a path, in a form that no proxy changes.
+func mapSegment(name string) string {
+	return "~64-" + base64.RawURLEncoding.EncodeToString([]byte(name))
+}
+
 // call sends a request about entries, with the options of the command. key is as the user has
 // written it. If the action is a change, result is nil.
 func (c *cli) call(action, key string, result any) error {
-	encode := func(text string) string { return base64.RawURLEncoding.EncodeToString([]byte(text)) }
-	call, encoded := c.entry, encode(openapi.Unescape(key))
+	call, encoded := c.entry, base64.RawURLEncoding.EncodeToString([]byte(openapi.Unescape(key)))
 	call.KeyBase64, call.Search = &encoded, true
 	body, err := json.Marshal(call)
 	if err != nil {
@@ -28,7 +33,7 @@ func (c *cli) call(action, key string, result any) error {
 	}
 	return c.do(request{
 		method:  http.MethodPost,
-		path:    "/v1/maps/~64-" + encode(c.m) + "/entries:" + action,
+		path:    "/v1/maps/" + mapSegment(c.m) + "/entries:" + action,
 		body:    body,
 		changes: result == nil,
 		proof:   cmp.Or(map[string]string{"get": "ttl_ms", "list": "entries"}[action], "applied"),
@@ -116,6 +121,24 @@ func (c *cli) del(keys []string) (result error) {
 		}
 	}
 	return c.done(result)
+}
+
+// clear never falls back to the default map: an empty name may be an unset variable of a script.
+func (c *cli) clear(args []string) error {
+	names := slices.Compact(slices.DeleteFunc(append(args, c.m), func(name string) bool { return name == "" }))
+	if c.defaultMap {
+		names = append(names, "")
+	}
+	if len(names) != 1 {
+		return usageError{errors.New("name exactly one map, or pass -default for the default map")}
+	}
+	segment := mapSegment(names[0])
+	return c.done(c.do(request{
+		method:  http.MethodDelete,
+		path:    "/v1/maps/" + segment + "/entries",
+		header:  map[string]string{"X-Imdgo-Confirm": segment},
+		changes: true,
+	}, nil))
 }
 
 func (c *cli) ttl(args []string) error {
