@@ -13,7 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/manage"
 )
 
-// restoreDefaultLogger undoes slog.SetDefault when the test ends. The test must not be parallel.
+// restoreDefaultLogger undoes slog.SetDefault after the test. The test must not be parallel.
 func restoreDefaultLogger(t *testing.T) {
 	logger, output, flags := slog.Default(), log.Writer(), log.Flags()
 	t.Cleanup(func() {

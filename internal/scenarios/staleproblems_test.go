@@ -226,7 +226,7 @@ func TestDeadMemberHasNoOtherProblems(t *testing.T) {
 	})
 }
 
-// Without a leader, nobody measures clocks, and no replicas are being transferred.
+// Without a leader, no node measures clocks.
 func TestLeadersViewIsNotReportedWithoutALeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
