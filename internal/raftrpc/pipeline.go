@@ -97,18 +97,24 @@ func (p *pipeline) send(args, whole *raft.AppendEntriesRequest,
 	}
 	x := &exchange{pipeline: p, at: time.Now(), request: args, whole: whole, response: resp, done: make(chan struct{})}
 	p.expect(x)
-	q := appendRequest{p.transport.cfg.Cluster(), args}
-	if q.size() > link.MaxBody {
-		return x, p.transfer(x, q)
-	}
-	x.sent = link.Request{Body: q, Done: x.take}
-	if err := p.stream.Send(&x.sent, true); err != nil {
+	if err := p.deliver(x); err != nil {
 		p.end()
 		return nil, err
 	}
 	p.record(args)
 	p.sendCommit() // in case the entry was committed after Raft had made the request
 	return x, nil
+}
+
+// deliver sends a request over the connection that suits its size. Only send may call it, because
+// every request must be followed by the commit notice that had to wait for it.
+func (p *pipeline) deliver(x *exchange) error {
+	q := appendRequest{p.transport.cfg.Cluster(), x.request}
+	if q.size() > link.MaxBody {
+		return p.transfer(x, q)
+	}
+	x.sent = link.Request{Body: q, Done: x.take}
+	return p.stream.Send(&x.sent, true)
 }
 
 // expect adds a request to those whose answers Raft has not got yet.
@@ -145,7 +151,6 @@ func (p *pipeline) reserve() bool {
 func (p *pipeline) transfer(x *exchange, q appendRequest) error {
 	for range pipelineDepth - 1 {
 		if !p.reserve() {
-			p.end()
 			return raft.ErrPipelineShutdown
 		}
 	}
@@ -165,7 +170,6 @@ func (p *pipeline) transfer(x *exchange, q appendRequest) error {
 	for range pipelineDepth - 1 {
 		<-p.open
 	}
-	p.record(x.request)
 	x.take(a, err)
 	return nil
 }

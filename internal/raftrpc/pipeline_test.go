@@ -259,6 +259,24 @@ func TestFollowersAreNotifiedOfCommits(t *testing.T) {
 	})
 }
 
+// Other followers can commit an entry while it is still on its way to this one.
+func TestCommitDuringSendIsNotified(t *testing.T) {
+	for name, size := range map[string]int{"small entry": 10, "large entry": link.MaxBody + 1} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p, f := pipelineTo(t, new(network), accept)
+				p.transport.Commits.Notify(Place{5, 6})
+				if _, err := p.AppendEntries(appendOf(size), new(raft.AppendEntriesResponse)); err != nil {
+					t.Fatal(err)
+				}
+				if got := f.requests(); len(got) != 2 || got[1].LeaderCommitIndex != 5 {
+					t.Errorf("the follower received %d requests, want the entry and then its commit", len(got))
+				}
+			})
+		})
+	}
+}
+
 // The session may bring the answers in another order. Raft must get them in the order of its
 // requests, see pass.
 func TestRaftGetsAnswersInOrder(t *testing.T) {
