@@ -236,7 +236,9 @@ func (r *Replica) Age(index uint64) time.Duration {
 
 // SinceContact returns how long ago this node has last heard from another leader, has voted for a
 // candidate, or has led.
-func (r *Replica) SinceContact() time.Duration { return time.Since(r.raft.LastContact()) }
+func (r *Replica) SinceContact() time.Duration {
+	return min(time.Since(r.raft.LastContact()), time.Since(r.rpc.LastHeartbeat()))
+}
 
 // ProposeLimit has a memory limit logged, see [proposer.Proposer.ProposeLimit].
 func (r *Replica) ProposeLimit(limit command.Budget) { r.proposer.ProposeLimit(limit) }

@@ -5,6 +5,7 @@
 //	pipeline.go   the log entries that a leader sends to a follower
 //	commits.go    how followers learn what is committed
 //	incoming.go   the messages of other nodes
+//	heartbeat.go  the heartbeats of the leader
 //	codec.go      the encoding
 //	validate.go   the messages that Raft must never get
 //	progress.go   what followers have confirmed

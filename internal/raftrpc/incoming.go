@@ -146,7 +146,12 @@ func (t *Transport) take(q *link.Incoming, body []byte, mayWait bool) (wait bool
 		}
 	case *raft.AppendEntriesRequest:
 		if q.Kind == kindHeartbeat {
-			return t.beat(q, m, mayWait)
+			response := t.respondToHeartbeat(m)
+			if response == nil {
+				return t.pass(q, m, mayWait), nil
+			}
+			t.answer(q, raft.RPCResponse{Response: response}, mayWait)
+			return false, nil
 		}
 	}
 	if response, refused := t.cfg.Refuse(message); refused {
@@ -159,22 +164,6 @@ func (t *Transport) take(q *link.Incoming, body []byte, mayWait bool) (wait bool
 		}
 	}
 	return t.pass(q, message, mayWait), nil
-}
-
-// beat has a heartbeat answered. In the current term, Raft does so without waiting for anything.
-func (t *Transport) beat(q *link.Incoming, m *raft.AppendEntriesRequest, mayWait bool) (wait bool, err error) {
-	if !mayWait && m.Term != t.cfg.Term() {
-		return true, nil
-	}
-	answered := make(chan raft.RPCResponse, 1)
-	(*t.heartbeat.Load())(raft.RPC{Command: m, RespChan: answered})
-	select {
-	case response := <-answered:
-		t.answer(q, response, mayWait)
-		return false, nil
-	default:
-		return false, net.ErrClosed // Raft has ended
-	}
 }
 
 // pass passes a message to Raft, and the response to the sender. It returns true if it would have

@@ -50,7 +50,6 @@ func (x *node) answer(t testing.TB, f func(command any) (response any, err error
 		response, err := f(rpc.Command)
 		rpc.Respond(response, err)
 	}
-	x.SetHeartbeatHandler(handle)
 	go func() {
 		for {
 			select {

@@ -57,8 +57,8 @@ type Config struct {
 	// HasRoom reports whether the log can store so many bytes. If it cannot, HasRoom has the log
 	// trimmed.
 	HasRoom func(bytes int64) bool
-	// Refuse answers a message in place of Raft, if it returns true. Heartbeats go to Raft in any
-	// case.
+	// Refuse answers a message in place of Raft, if it returns true. It is not called for
+	// heartbeats.
 	Refuse func(message any) (raft.RPCResponse, bool)
 	// Suspended reports whether this node must not ask for votes. Nil: it always may.
 	Suspended func() bool
@@ -80,12 +80,12 @@ type Transport struct {
 	// Progress records what followers have confirmed.
 	Progress *Progress
 
-	cfg       Config
-	known     atomic.Pointer[knownSender] // the last one; nil: there was none
-	rpcs      chan raft.RPC
-	heartbeat atomic.Pointer[func(raft.RPC)] // answers heartbeats, also while Raft is busy
-	ctx       context.Context                // ends when Close begins
-	stop      context.CancelFunc
+	cfg        Config
+	known      atomic.Pointer[knownSender] // the last one; nil: there was none
+	rpcs       chan raft.RPC
+	heartbeats *heartbeats
+	ctx        context.Context // ends when Close begins
+	stop       context.CancelFunc
 }
 
 var (
@@ -99,7 +99,8 @@ func New(c Config) *Transport {
 	if c.Measure == nil {
 		c.Measure = new(measure.Node)
 	}
-	t := &Transport{Commits: newCommits(), Progress: new(Progress), cfg: c, rpcs: make(chan raft.RPC, maxWaiting)}
+	t := &Transport{Commits: newCommits(), Progress: new(Progress), cfg: c, rpcs: make(chan raft.RPC, maxWaiting),
+		heartbeats: newHeartbeats()}
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	return t
 }
@@ -127,13 +128,6 @@ func (t *Transport) EncodePeer(_ raft.ServerID, a raft.ServerAddress) []byte {
 
 // DecodePeer implements raft.Transport.
 func (t *Transport) DecodePeer(b []byte) raft.ServerAddress { return raft.ServerAddress(b) }
-
-// SetHeartbeatHandler implements raft.Transport. It is the last call that raft.NewRaft makes before
-// it starts Raft's goroutines.
-func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
-	t.cfg.Started()
-	t.heartbeat.Store(&handle)
-}
 
 // AppendEntriesPipeline implements raft.Transport.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID,

@@ -126,6 +126,7 @@ func TestMessagesArrive(t *testing.T) {
 				if err != nil || !reflect.DeepEqual(response, c.told) {
 					t.Errorf("the response is %+v, %v, want %+v", response, err, c.told)
 				}
+				synctest.Wait() // the response to a heartbeat does not wait for Raft
 				sender := got.(interface{ GetRPCHeader() raft.RPCHeader }).GetRPCHeader()
 				if string(sender.Addr) != string(a.LocalAddr()) || string(sender.ID) != string(a.LocalAddr()) ||
 					sender.ProtocolVersion != 3 {
@@ -485,7 +486,7 @@ func TestConfirmEndsWithTheLastAnswer(t *testing.T) {
 		n := new(network)
 		a, b, c := n.add(t, "a"), n.add(t, "b"), n.add(t, "c")
 		for _, x := range []*node{b, c} {
-			x.answer(t, func(any) (any, error) { return &raft.AppendEntriesResponse{Term: 8}, nil })
+			x.term = 8
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
