@@ -268,3 +268,24 @@ func TestWriteAfterDropDeclaresOptionsAgain(t *testing.T) {
 		ok(t, open[int, string](t, writer.Cache, "m").Set(ctx, 1, "other types"))
 	})
 }
+
+// A write above 300 KiB travels on a connection of its own. If the other follower stores it first,
+// it is committed before the writer's node has it. That node must learn of the commit immediately,
+// not when Raft's timer fires after 500 to 1000 ms.
+func TestLargeWriteOnAFollowerOfAQuietCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(1<<30)))
+		leader, writer := c.Leader(), c.Followers()[0]
+		c.Delay(leader.Name, writer.Name, time.Millisecond)
+		m := table[[]byte](t, c, writer.Name, "pages")
+		for _, size := range []int{290_000, 320_000, 320_000, 1_000_000} {
+			time.Sleep(3 * time.Second) // the cluster is idle
+			start := time.Now()
+			ok(t, m.Set(ctx, "page", make([]byte, size)))
+			if took := time.Since(start); took > 50*time.Millisecond {
+				t.Errorf("a Set of %d bytes took %v with round trips of 2 ms, want at most 50 ms", size, took)
+			}
+		}
+	})
+}
