@@ -49,6 +49,11 @@ func TestGoldenLog(t *testing.T) {
 			restoredHash(t, own) != m.hash() {
 			t.Errorf("history %d: the snapshot differs from that of the first release", history)
 		}
+		restored, err := machineOf(former)
+		must(t, err)
+		if got, want := m.Checkpoints()[0], restored.Checkpoints()[0]; got != want {
+			t.Errorf("history %d: the checksum of the log is %x, and was %x in the first release", history, got, want)
+		}
 	}
 	const want = "[code 1 code 10 code 2 code 3 code 4 code 5 code 6 code 7 code 8 code 9 declared expire " +
 		"first version kind 0 kind 1 kind 10 kind 11 kind 12 kind 13 kind 14 kind 15 kind 2 kind 3 kind 4 kind 5 " +

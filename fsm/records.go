@@ -9,7 +9,7 @@ import (
 // The records of a snapshot. The first byte is the type of the record. Numbers are big endian and
 // have a fixed size, so the machine can compute the size of a stream from its counters.
 //
-//	head    index clock wall version limit target member
+//	head    index clock wall version limit log-checksum target member
 //	map     type flags ttl entries bytes policy name
 //	entry   version deadline key-length key value     of the preceding map
 //	origin  id firstPending maxNotAfter row*          row = sequence notAfter code version
@@ -23,7 +23,7 @@ const (
 )
 
 const (
-	headRecord    = 1 + 6*8             // plus the member
+	headRecord    = 1 + 7*8             // plus the member
 	mapRecord     = 1 + 1 + 1 + 3*8 + 1 // plus the name
 	entryRecord   = 1 + 8 + 8 + 4       // plus key and value
 	originRecord  = 1 + 8 + 8 + 8       // plus the rows
@@ -31,12 +31,14 @@ const (
 	removalRecord = 1 + 8*(removalSlots+1)
 )
 
-func appendHead(b []byte, index uint64, clock, wall int64, version uint64, limit int64, target command.Budget) []byte {
+func appendHead(b []byte, index uint64, clock, wall int64, version uint64, limit int64, logSum uint64,
+	target command.Budget) []byte {
 	b = binary.BigEndian.AppendUint64(append(b, recordHead), index)
 	b = binary.BigEndian.AppendUint64(b, uint64(clock))
 	b = binary.BigEndian.AppendUint64(b, uint64(wall))
 	b = binary.BigEndian.AppendUint64(b, version)
 	b = binary.BigEndian.AppendUint64(b, uint64(limit))
+	b = binary.BigEndian.AppendUint64(b, logSum)
 	return append(binary.BigEndian.AppendUint64(b, uint64(target.Bytes)), target.Member...)
 }
 

@@ -116,7 +116,7 @@ func (m *Machine) View() (*View, error) {
 	}
 	v := m.newView(math.MaxInt64)
 	clock := v.clock
-	v.head = appendHead(nil, m.index, clock, m.wall, m.version, m.limit,
+	v.head = appendHead(nil, m.index, clock, m.wall, m.version, m.limit, m.logChecksum.sum,
 		command.Budget{Member: m.budgetOf, Bytes: m.target})
 	v.records = append(v.records, m.removals.record())
 	payload := snapshot.RecordSize(len(v.head)) + snapshot.RecordSize(removalRecord)

@@ -207,7 +207,7 @@ func TestViewRetainedBytes(t *testing.T) {
 }
 
 func TestBuilderRejectsInvalidRecords(t *testing.T) {
-	head := appendHead(nil, 1, 2, 3, 4, 1<<20, command.Budget{Bytes: 1})
+	head := appendHead(nil, 1, 2, 3, 4, 1<<20, 0, command.Budget{Bytes: 1})
 	table := appendMap(nil, &mapState{kind: 1, mapOptions: mapOptions{limits: noLimits}}, "m")
 	entry := appendEntryHead(nil, newEntry("k"), newValue(4, 0, nil))
 	from := appendOrigin(nil, 1, &origin{
@@ -216,23 +216,24 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 		rows:         []row{{1, 9, command.Result{Code: 1}}},
 	}, 0)
 	for name, records := range map[string][][]byte{
-		"record before the head":  {table},
-		"two heads":               {head, head},
-		"empty record":            {head, {}},
-		"unknown type":            {head, {99}},
-		"truncated head":          {head[:10]},
-		"entry without a map":     {head, entry},
-		"truncated entry":         {head, table, entry[:len(entry)-1]},
-		"repeated entry":          {head, table, entry, entry},
-		"repeated map":            {head, table, table},
-		"truncated map":           {head, table[:5]},
-		"repeated origin":         {head, from, from},
-		"budget of 0 bytes":       {appendHead(nil, 1, 2, 3, 4, 5, command.Budget{})},
-		"long name of a member":   {append(slices.Clone(head), make([]byte, command.MaxName+1)...)},
-		"entries above the limit": {appendHead(nil, 1, 2, 3, 4, Cost(1, 0)-1, command.Budget{Bytes: 1}), table, entry},
-		"time after 292 years":    {appendHead(nil, 1, math.MaxInt64, 3, 4, 5, command.Budget{Bytes: 1})},
-		"maximum version":         {appendHead(nil, 1, 2, 3, math.MaxUint64, 5, command.Budget{Bytes: 1})},
-		"limit of 0 bytes":        {appendHead(nil, 1, 2, 3, 4, 0, command.Budget{Bytes: 1})},
+		"record before the head": {table},
+		"two heads":              {head, head},
+		"empty record":           {head, {}},
+		"unknown type":           {head, {99}},
+		"truncated head":         {head[:10]},
+		"entry without a map":    {head, entry},
+		"truncated entry":        {head, table, entry[:len(entry)-1]},
+		"repeated entry":         {head, table, entry, entry},
+		"repeated map":           {head, table, table},
+		"truncated map":          {head, table[:5]},
+		"repeated origin":        {head, from, from},
+		"budget of 0 bytes":      {appendHead(nil, 1, 2, 3, 4, 5, 0, command.Budget{})},
+		"long name of a member":  {append(slices.Clone(head), make([]byte, command.MaxName+1)...)},
+		"entries above the limit": {appendHead(nil, 1, 2, 3, 4, Cost(1, 0)-1, 0, command.Budget{Bytes: 1}), table,
+			entry},
+		"time after 292 years": {appendHead(nil, 1, math.MaxInt64, 3, 4, 5, 0, command.Budget{Bytes: 1})},
+		"maximum version":      {appendHead(nil, 1, 2, 3, math.MaxUint64, 5, 0, command.Budget{Bytes: 1})},
+		"limit of 0 bytes":     {appendHead(nil, 1, 2, 3, 4, 0, 0, command.Budget{Bytes: 1})},
 		"entry limit of 0": {head,
 			appendMap(nil, &mapState{mapOptions: mapOptions{limits: limits{bytes: 1}}}, "m")},
 		"unknown policy": {head,
@@ -266,7 +267,7 @@ func FuzzBuilder(f *testing.F) {
 	}, 0), []byte{recordMap})
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		build := NewBuilder()
-		head := appendHead(nil, 1, 2, 3, 4, math.MaxInt64, command.Budget{Bytes: math.MaxInt64})
+		head := appendHead(nil, 1, 2, 3, 4, math.MaxInt64, 0, command.Budget{Bytes: math.MaxInt64})
 		if err := errors.Join(build.Record(head), build.Record(a),
 			build.Record(b)); err != nil {
 			return

@@ -1,0 +1,53 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+const (
+	// checkpointInterval is the cluster time between two checkpoints, in nanoseconds.
+	checkpointInterval = int64(4 * time.Second)
+	// MaxCheckpoints is the maximum length of the result of [Machine.Checkpoints]. Two replicas
+	// share a checkpoint unless one is more than three intervals behind the other.
+	MaxCheckpoints = 5
+)
+
+// Checkpoint is the running checksum of all log entries that were applied up to Index. Replicas
+// that have applied the same log have the same Sum at the same Index.
+type Checkpoint struct{ Index, Sum uint64 }
+
+// logChecksum is the running checksum of the applied log.
+//
+// Under continuous writes, replicas are rarely at the same index at the same time. So each one
+// remembers the checksum at the entries that moved the applied clock into a new interval. Those
+// entries depend only on the log, so all replicas choose the same ones.
+type logChecksum struct {
+	sum    uint64                         // part of snapshots
+	recent [MaxCheckpoints - 1]Checkpoint // newest first; not part of snapshots
+}
+
+// add extends the checksum by a log entry that has moved the applied clock from before to after.
+func (c *logChecksum) add(index uint64, entry []byte, before, after int64) {
+	var b [24]byte
+	binary.LittleEndian.PutUint64(b[0:], c.sum)
+	binary.LittleEndian.PutUint64(b[8:], index)
+	binary.LittleEndian.PutUint64(b[16:], xxhash.Sum64(entry))
+	c.sum = xxhash.Sum64(b[:])
+	if before/checkpointInterval != after/checkpointInterval {
+		copy(c.recent[1:], c.recent[:])
+		c.recent[0] = Checkpoint{index, c.sum}
+	}
+}
+
+// Checkpoints returns the checksum of the log at the last applied entry and at a few recent ones,
+// newest first. Unlike [Machine.Hash], it takes constant time and does not cover the state itself.
+func (m *Machine) Checkpoints() []Checkpoint {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	all := append([]Checkpoint{{m.index, m.logChecksum.sum}}, m.logChecksum.recent[:]...)
+	return slices.Compact(slices.DeleteFunc(all, func(c Checkpoint) bool { return c.Index == 0 }))
+}
