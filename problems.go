@@ -59,6 +59,11 @@ func (c *Cluster) Problems() []monitor.Problem {
 					"right all the same, but shown times are not", m.ClockOffset.Round(time.Millisecond))})
 		}
 	}
+	for _, d := range roster.Divergences(rows) {
+		problems = append(problems, monitor.Problem{Name: "replicas_diverged", Severe: true, Text: fmt.Sprintf(
+			"members have applied different logs, so their entries can differ: %v; restart the members in the "+
+				"minority without their data directories, one at a time, and report the bug", d)})
+	}
 	if id := cmp.Or(reachable.WithoutDataDir()...); id != "" {
 		problems = append(problems, monitor.Problem{
 			Name:   "data_dirs_differ",

@@ -41,6 +41,7 @@ var titles = map[string]string{
 	"placement_refused":      "%s cannot use the placement of the partitions",
 	"port_open":              "The port of %s has no protection",
 	"quorum_lost":            "Writes fail: too many voters are missing",
+	"replicas_diverged":      "Members have different entries",
 	"settings_differ":        "%s has other settings",
 	"two_clusters":           "There are two clusters",
 	"versions_differ":        "The members have different releases",

@@ -17,7 +17,7 @@ const CHECKS = [
   ],
   ['Leader', ['no_leader', 'quorum_lost'], () => (leader() ? leader().name + ' leads' : 'none')],
   ['Members', ['member_unreachable', 'drained', 'closed'], () => 'all answer'],
-  ['Replicas', ['member_behind', 'member_slow', 'not_readable'], () => `at most ${int(Math.max(100, ...data.members.map(m => m.lag_entries)))} log entries behind`],
+  ['Replicas', ['member_behind', 'member_slow', 'not_readable', 'replicas_diverged'], () => `at most ${int(Math.max(100, ...data.members.map(m => m.lag_entries)))} log entries behind`],
   ['Partitions', ['partition_incomplete', 'partition_in_one_zone', 'partition_without_room', 'partition_lost', 'partition_unavailable', 'placement_refused'], () => (data.partitions.length ? 'all have their copies' : 'not used')],
   ['Memory', ['budget_misfit', 'partition_full', 'writes_refused'], () => percent((100 * data.status.accounted_bytes) / data.status.budget_bytes) + ' of the budget is used'],
   ['Disk', ['disk_failed', 'data_dirs_differ'], () => 'no error'],

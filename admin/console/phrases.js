@@ -42,6 +42,7 @@ const PHRASES = {
   quorum_regained: 'sees enough voters again: writes go on',
   recovered: 'goes on without the missing voters',
   rejoins: 'joins the cluster anew',
+  replicas_diverged: 'has found members with different entries',
   starts_alone: 'starts alone, without a list of members',
   state_received: 'has received all entries',
   stopped: 'has stopped because of a fault',

@@ -1,6 +1,11 @@
 package group
 
-import "github.com/hashicorp/raft"
+import (
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/wire"
+)
 
 // Role is a node's role in its cluster at one moment.
 type Role struct {
@@ -27,6 +32,20 @@ func (g *Group) Role() Role {
 		role.Leader = role.ID
 	}
 	return role
+}
+
+// Checkpoints returns the checkpoints of the applied log, and the cluster to which that log belongs.
+// There are none while the group has no running replica.
+func (g *Group) Checkpoints() (wire.ClusterID, []fsm.Checkpoint) {
+	r := g.Replica()
+	if r == nil {
+		return 0, nil
+	}
+	cluster, checkpoints := r.Cluster(), g.State.Checkpoints()
+	if g.Replica() != r {
+		return 0, nil // the state may already belong to the next replica
+	}
+	return cluster, checkpoints
 }
 
 // Queued returns the number of operations that wait for the next log entries of this leader.

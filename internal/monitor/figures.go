@@ -72,6 +72,9 @@ func (m *Monitor) measure() *roster.Figures {
 		if c := g.State.Checksum(); c.Index > 0 {
 			r.Checksums = append(r.Checksums, roster.Checksum{Group: g.Number(), Index: c.Index, Hash: c.Hash})
 		}
+		if cluster, checkpoints := g.Checkpoints(); len(checkpoints) > 0 {
+			r.Logs = append(r.Logs, roster.AppliedLog{Group: g.Number(), Cluster: cluster, Checkpoints: checkpoints})
+		}
 	}
 	latency := now.writes.Since(former.writes)
 	if r.Rates.Writes = float64(latency.Count()) / seconds; r.Rates.Writes > 0 {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/value"
 	"github.com/inelpandzic/imdgo/internal/wire"
@@ -84,9 +85,13 @@ func boundStruct(v reflect.Value) {
 			s.Latency[i] = min(n, maxCount)
 		}
 		s.CutMaps()
+		s.Logs = s.Logs[:min(len(s.Logs), MaxPartitions+1)]
+	case *AppliedLog:
+		s.Checkpoints = s.Checkpoints[:min(len(s.Checkpoints), fsm.MaxCheckpoints)]
 	case *Standing: // these texts end up in logs and on terminals
 		s.Release, s.Zone = wire.Printable(s.Release), wire.Printable(s.Zone)
 	case *Row:
+		s.Mismatches = s.Mismatches[:min(len(s.Mismatches), MaxPartitions+1)]
 		for _, text := range []*string{&s.NodeID, &s.Address, &s.Error, &s.Version, &s.Zone, &s.Slow} {
 			*text = wire.Printable(*text)
 		}

@@ -60,6 +60,7 @@ func (l *leading) ask(ctx context.Context, m *member, look int64, due bool, tabl
 	}
 	if report.Figures != nil {
 		m.maps, l.sums = report.Figures.Maps, nil
+		m.logs, l.newLogs = report.Figures.Logs, true
 	}
 }
 

@@ -68,6 +68,7 @@ type member struct {
 	due      time.Time      // when the member gets the next table
 	found    time.Time      // when this leader first saw the member
 	maps     map[string]Map // of the last figures, nil if there were none
+	logs     []AppliedLog   // of the same report as maps
 	table    *Table         // the last one that the member has got, nil if that is not known
 	skipped  int            // the number of tables since then, see canSkip
 }

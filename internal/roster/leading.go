@@ -45,6 +45,7 @@ type leading struct {
 	mu      sync.Mutex // guards the fields below, and the members
 	members []*member
 	sums    map[string]Map // nil: a member has sent new figures
+	newLogs bool           // a member has reported checkpoints since checkLogs
 	stepped chan struct{}  // is closed after the next step
 	watched time.Time      // when the last step was
 	stalled time.Time      // when a step last came late
@@ -161,6 +162,10 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	changed, look, ticks := l.judge(), l.looks.Load(), time.Until(l.ticks) <= 0
 	if ticks {
 		l.ticks = time.Now().Add(wait.Beat(tick))
+	}
+	if ticks && l.newLogs {
+		l.newLogs = false
+		l.checkLogs()
 	}
 	pause, table := time.Until(l.ticks), sync.OnceValue(l.newTable)
 	for _, m := range l.members {

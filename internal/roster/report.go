@@ -64,6 +64,7 @@ type Figures struct {
 	Latency           []uint64          // of the writes in the last second, see measure.Durations
 	Problems          []monitor.Problem // without the ID
 	Checksums         []Checksum        // the last ones of the node's groups
+	Logs              []AppliedLog      // one for each group, see compareLogs
 	Maps              map[string]Map
 }
 

@@ -25,7 +25,10 @@ type Row struct {
 	Level   uint8         // the highest level that the member reads; 0: not known
 	Zone    string        // "": not known
 	Durable bool          // the member has a data directory
-	Figures Figures       // without the maps; zero if the member does not answer
+	Figures Figures       // without maps and logs; zero if the member does not answer
+	// Mismatches holds the checksum of the member's log for each group whose replicas have diverged,
+	// also if the member is in the majority. See [Divergences].
+	Mismatches []Checksum
 
 	// Only the leader knows the fields below.
 	Report *Report `msgpack:"-"` // the last one, nil if there is none
@@ -55,7 +58,7 @@ func (r *Row) take(s Standing, figures *Figures) {
 	r.Level = s.Level
 	if figures != nil {
 		r.Figures, r.AccountedBytes = *figures, figures.Accounted
-		r.Figures.Maps = nil
+		r.Figures.Maps, r.Figures.Logs = nil, nil
 	}
 }
 
