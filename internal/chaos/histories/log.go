@@ -27,7 +27,7 @@ func (l listener) WithAttrs(attrs []slog.Attr) slog.Handler {
 // Handle implements [slog.Handler].
 func (l listener) Handle(ctx context.Context, r slog.Record) error {
 	err := l.Handler.Handle(ctx, r)
-	var event, reason, members, cluster string
+	var event, reason, members, cluster, replicas string
 	for a := range r.Attrs {
 		switch a.Key {
 		case "event":
@@ -36,6 +36,8 @@ func (l listener) Handle(ctx context.Context, r slog.Record) error {
 			cluster = a.Value.String()
 		case "members":
 			members = a.Value.String()
+		case "replicas":
+			replicas = a.Value.String()
 		case "reason":
 			reason = a.Value.String()
 		}
@@ -50,6 +52,8 @@ func (l listener) Handle(ctx context.Context, r slog.Record) error {
 		l.node.began(cluster)
 	}
 	switch {
+	case event == "replicas_diverged":
+		l.node.fail("replicas diverged: %s", replicas)
 	case event == "member_replaced":
 		go l.node.countVoters() // the caller holds locks
 	case event == "cluster_founded" && l.node.form == byName:
