@@ -39,7 +39,7 @@ func (r *Replica) openStorage() (err error) {
 	if err != nil {
 		return err
 	}
-	r.log, r.stable = r.disk, &stableStore{StableStore: r.disk}
+	r.log, r.stable = r.disk, &stableStore{StableStore: logstore.OrderVotes(r.disk)}
 	if err = r.openSnapshots(); err == nil {
 		err = datadir.Sync(r.path)
 	}
