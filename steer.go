@@ -12,7 +12,11 @@ import (
 // the most complete log. TransferLeadership returns when this node knows the new leader. Until
 // then, writes wait for some milliseconds.
 //
-// It returns ErrInvalid if the target is not a voter, and ErrTimeout if no target answers in time.
+// The leader first waits until the target has caught up, and writes continue meanwhile. It attempts
+// one transfer per voter and term; an attempt that fails pauses writes for at most four seconds.
+//
+// It returns ErrInvalid if the target is not a voter or an attempt has already failed in this term,
+// and ErrTimeout if no target responds and catches up in time.
 func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 	return c.steer(ctx, "transferring the leadership", to, (*cluster.Steering).TransferLeadership)
 }

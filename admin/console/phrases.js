@@ -21,6 +21,7 @@ const PHRASES = {
   joining: 'joins the cluster',
   leader_elected: 'leads the cluster',
   leader_lost: d => (d.group === undefined || d.group === '0' ? 'reports that the leader failed' : 'reports that the leader of a partition failed'),
+  leader_stalled: d => (d.group === '0' ? 'cannot commit writes, and steps down' : 'cannot commit writes in a partition, and steps down'),
   leadership_given_up: d =>
     d.group === undefined || d.group === '0' ? 'does not reach a majority, and no longer leads' : 'does not reach a majority, and no longer leads a partition',
   leadership_transferred: d => `: ${d.by} has made ${nameOf(d.to)} the leader`,

@@ -203,7 +203,11 @@ func (l *leading) handleTransfer(ctx context.Context, to string) error {
 	if len(successors) == 0 {
 		return errors.New("no other voter that stays in service answers")
 	}
-	return l.home.TransferLeadership(ctx, successors[0])
+	err := l.home.TransferLeadership(ctx, successors...)
+	if errors.Is(err, group.ErrTransferAttempted) {
+		return refuse("%v; choose another voter, or drain the leader", err)
+	}
+	return err
 }
 
 // transferLeadership hands the leadership to a voter that answers and stays. Raft itself may
@@ -224,16 +228,13 @@ func (l *leading) transferLeadership(ctx context.Context) error {
 		}
 		release()
 	}
-	err := errors.New("no other voter that stays answers")
-	for _, to := range successors {
-		if err = l.home.TransferLeadership(ctx, to); err == nil {
-			return errTransferred
-		}
-		if ctx.Err() != nil {
-			return err
-		}
+	if len(successors) == 0 {
+		return errors.New("transferring the leadership: no other voter that stays responds")
 	}
-	return fmt.Errorf("transferring the leadership: %w", err)
+	if err := l.home.Resign(ctx, successors); err != nil {
+		return fmt.Errorf("transferring the leadership: %w", err)
+	}
+	return errTransferred
 }
 
 // successors returns the other voters that answer and stay. The one with the most complete log

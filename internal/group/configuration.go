@@ -136,7 +136,7 @@ func (r *Replica) StepDown(ctx context.Context) error { return r.rpc.StepDown(ct
 // answer.
 func (r *Replica) reconfigure(change func() raft.Future) error {
 	result := make(chan error, 1)
-	r.unanswered.run(func() { result <- change().Error() })
+	r.unanswered.run(func() { result <- r.gate.submit(change) })
 	select {
 	case err := <-result:
 		return err
@@ -181,22 +181,9 @@ func (r *Replica) RemoveServer(id raft.ServerID) error {
 	return nil
 }
 
-// TransferLeadership hands the leadership to a voter. Raft may answer late. If Raft were shut down
-// meanwhile, Raft would never answer.
-func (r *Replica) TransferLeadership(ctx context.Context, to raft.Server) error {
-	result := make(chan error, 1)
-	r.unanswered.run(func() { result <- r.raft.LeadershipTransferToServer(to.ID, to.Address).Error() })
-	select {
-	case err := <-result:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // replicates reports whether this node leads in a term, and a follower is a member.
 func (r *Replica) replicates(follower raft.ServerID, term uint64) bool {
-	return r.IsLeader() && r.currentTerm() == term &&
+	return r.leadsIn(term) &&
 		slices.ContainsFunc(r.Servers(), func(s raft.Server) bool { return s.ID == follower })
 }
 

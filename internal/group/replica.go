@@ -176,7 +176,7 @@ func (r *Replica) Run(m Membership) {
 		State:         g.State,
 		Clock:         g.Clock,
 		SharesClock:   !r.IsHome(),
-		Apply:         func(entry []byte, timeout time.Duration) error { return r.raft.Apply(entry, timeout).Error() },
+		Apply:         r.apply,
 		CatchUp:       r.catchUp,
 		Opened:        g.sender.LeaderChanged,
 		Leads:         r.IsLeader,
@@ -201,6 +201,10 @@ func (r *Replica) Run(m Membership) {
 	if r.disk != nil && r.IsHome() {
 		r.tasks.Go(r.watchDir)
 	}
+}
+
+func (r *Replica) apply(entry []byte, timeout time.Duration) error {
+	return r.gate.submit(func() raft.Future { return r.raft.Apply(entry, timeout) })
 }
 
 func (r *Replica) beginLeadership(ctx context.Context, m Membership) bool {
@@ -272,6 +276,7 @@ func (r *Replica) lead(m Membership) (stop func()) {
 	tasks := panics.Group{Fail: r.group.cfg.Panicked}
 	tasks.Go(func() { r.proposer.Lead(ctx) })
 	tasks.Go(func() { m.Lead(ctx) })
+	tasks.Go(func() { r.watchStalls(ctx) })
 	return func() { cancel(); tasks.Wait() }
 }
 
@@ -302,7 +307,7 @@ func (r *Replica) reportReads(m Membership, reads []byte) {
 // what its follower has, or has ended. Raft would send the requests that were on their way again
 // with the next entry, or after its timer, and a batch may be waiting for them.
 func (r *Replica) repeat() {
-	_ = r.raft.Barrier(barrierTimeout).Error() // its outcome does not matter
+	_ = r.gate.submit(func() raft.Future { return r.raft.Barrier(barrierTimeout) }) // its outcome does not matter
 }
 
 // Announce has the followers told soon that this node leads. Raft's heartbeats do so in the home

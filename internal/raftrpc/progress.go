@@ -1,6 +1,7 @@
 package raftrpc
 
 import (
+	"io"
 	"sync"
 	"time"
 
@@ -14,8 +15,9 @@ const connectedFor = 3 * time.Second
 // Progress records, on a leader, the last log entry that each follower has confirmed. The
 // leader's log retains the entries after it.
 type Progress struct {
-	mu        sync.Mutex // guards followers
+	mu        sync.Mutex // guards the fields below
 	followers map[raft.ServerID]confirmation
+	streams   map[*countingReader]raft.ServerAddress // snapshots and large entries that are being sent
 }
 
 // confirmation is the last answer of a follower, and the last entry that it has stored.
@@ -72,4 +74,33 @@ func (p *Progress) Slowest() (index uint64, ok bool) {
 		}
 	}
 	return index, ok
+}
+
+// track counts the bytes that are read from content for a follower, until done is called.
+func (p *Progress) track(to raft.ServerAddress, content io.Reader) (counted io.Reader, done func()) {
+	r := &countingReader{Reader: content}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.streams == nil {
+		p.streams = make(map[*countingReader]raft.ServerAddress)
+	}
+	p.streams[r] = to
+	return r, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.streams, r)
+	}
+}
+
+// Streamed returns how many bytes of unfinished snapshots and large entries have been sent to a
+// follower.
+func (p *Progress) Streamed(to raft.ServerAddress) (bytes uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for r, follower := range p.streams {
+		if follower == to {
+			bytes += uint64(r.read.Load())
+		}
+	}
+	return bytes
 }

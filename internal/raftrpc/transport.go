@@ -265,6 +265,8 @@ func (t *Transport) transfer(to raft.ServerAddress, kind link.Kind, q link.Body,
 	if err != nil {
 		return nil, err
 	}
+	content, done := t.Progress.track(to, content)
+	defer done()
 	return t.cfg.Hub.Transfer(t.ctx, addr, link.Recipient{
 		Incarnation: incarnation,
 		Group:       t.cfg.Group,

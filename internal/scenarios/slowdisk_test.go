@@ -3,11 +3,13 @@
 package scenarios
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/fault"
 )
@@ -35,5 +37,48 @@ func TestSlowDiskBlocksNoPartition(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// hashicorp/raft#503: Raft's main loop waits for the disk while its heartbeats continue. A leader
+// whose disk hangs is replaced. If all disks are slow, the leader stays.
+func TestSlowDiskDeposesOnlyAStalledLeader(t *testing.T) {
+	for name, hangs := range map[string]bool{"the leader's disk hangs": true, "all disks are slow": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()))
+				leader, follower := c.Leader(), c.Followers()[0].Cache
+				m, stale := open[string, int](t, follower, "m"), open[string, int](t, leader.Cache, "m")
+				ok(t, m.Set(ctx, "k", 0))
+				term, slow := follower.Stats().Term, c.Clock().Node(leader.Name)
+				until := time.Now().Add(40 * time.Second)
+				fault.Aim(func(point string, node any) bool {
+					switch {
+					case point != "entries stored":
+					case !hangs:
+						time.Sleep(min(400*time.Millisecond, time.Until(until)))
+					case node == any(slow):
+						time.Sleep(time.Until(until))
+					}
+					return false
+				})
+				defer fault.Aim(func(string, any) bool { return false })
+				const writes = 20
+				for i := range writes {
+					limited, cancel := context.WithTimeout(ctx, 8*time.Second)
+					ok(t, m.Set(limited, "k", i+1))
+					cancel()
+				}
+				if now := follower.Stats().Term; (now != term) != hangs {
+					t.Errorf("the term went from %d to %d", term, now)
+				}
+				// A blocked node may still consider itself the leader.
+				if e, err := stale.Read(ctx, "k", imdgo.Linearizable); err == nil && e.Value != writes {
+					t.Errorf("a linearizable read returned %d, want %d or an error", e.Value, writes)
+				}
+				time.Sleep(time.Until(until))
+				ok(t, c.Converged(ctx))
+			})
+		})
 	}
 }

@@ -1,0 +1,130 @@
+package group
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+const (
+	// stallCheckInterval is how often a leader checks its own progress.
+	stallCheckInterval = time.Second
+	// minStallChecks is the number of consecutive checks without progress after which a leader steps
+	// down. Counting checks instead of time spares a process that was suspended or starved.
+	minStallChecks = 5
+	// maxStallChecks bounds the backoff in [stallDetector.stalled].
+	maxStallChecks = 8 * minStallChecks
+)
+
+// leaderSample is the state of a leader at one check.
+type leaderSample struct {
+	last, committed, applied uint64 // log indexes
+	// replicated changes whenever a voter acknowledges more entries, or receives more bytes of a
+	// snapshot or a large entry.
+	replicated uint64
+	requests   uint64 // see logGate
+	waiting    bool   // requests are queued or in flight
+}
+
+// stallDetector decides whether a leader has work to do and makes no progress.
+type stallDetector struct {
+	previous  leaderSample
+	checks    int    // consecutive ones without progress
+	limit     int    // of checks
+	stalledAt uint64 // the commit index at the last stall
+}
+
+// reset restarts the count of checks.
+func (d *stallDetector) reset(s leaderSample) {
+	d.previous, d.checks = s, 0
+	d.limit = max(d.limit, minStallChecks)
+}
+
+// stalled records a sample, and reports whether the leader must step down. Each stall doubles the
+// limit until the next commit, because a slow step without visible progress would otherwise be
+// interrupted in every term.
+func (d *stallDetector) stalled(s leaderSample) bool {
+	previous, uncommitted := d.previous, s.last > s.committed
+	d.previous = s
+	if s.committed != d.stalledAt {
+		d.limit = minStallChecks
+	}
+	idle := !uncommitted && !s.waiting && s.requests == previous.requests
+	if idle || s.committed != previous.committed || s.applied != previous.applied ||
+		uncommitted && s.replicated != previous.replicated {
+		d.checks = 0
+		return false
+	}
+	if d.checks++; d.checks < d.limit {
+		return false
+	}
+	d.stalledAt, d.limit = s.committed, min(2*d.limit, maxStallChecks)
+	return true
+}
+
+// watchStalls makes this leader step down if it cannot commit, whatever the cause. Raft only checks
+// that a quorum responds to heartbeats, which need neither a disk nor the state machine.
+func (r *Replica) watchStalls(ctx context.Context) {
+	term := r.currentTerm()
+	r.stalls.reset(r.sample())
+	for {
+		if wait.Pause(ctx, wait.Beat(stallCheckInterval)); ctx.Err() != nil {
+			return
+		}
+		if s := r.sample(); r.stalls.stalled(s) && r.leadsIn(term) && !r.IsOnlyVoter() {
+			r.group.cfg.Log.Warn("the leader cannot commit and steps down", "event", "leader_stalled",
+				"group", r.Number(), "term", term, "last-index", s.last, "commit-index", s.committed)
+			r.abdicate(ctx, term)
+			r.stalls.reset(r.sample())
+		}
+	}
+}
+
+// sample returns the current state. It takes no lock that a blocked disk or state machine could hold.
+func (r *Replica) sample() leaderSample {
+	s := leaderSample{
+		committed: r.raft.CommitIndex(),
+		last:      r.raft.LastIndex(),
+		applied:   r.fsm.complete.Load(),
+		requests:  r.gate.requests.Load(),
+		waiting:   r.gate.inFlight.Load() > 0 || r.Queued() > 0,
+	}
+	if s.last > s.committed {
+		for _, v := range r.otherVoters() {
+			s.replicated += r.Confirmed(v.ID) + r.rpc.Progress.Streamed(v.Address)
+		}
+	}
+	return s
+}
+
+// abdicate ends a term of this leader. It first has the voter with the longest log campaign. That
+// moves the leadership away from this node, and works even while Raft's main loop, which StepDown
+// needs, is blocked on the disk.
+func (r *Replica) abdicate(ctx context.Context, term uint64) {
+	voters := r.otherVoters()
+	slices.SortFunc(voters, func(a, b raft.Server) int { return cmp.Compare(r.Confirmed(b.ID), r.Confirmed(a.ID)) })
+	for _, v := range voters {
+		err := r.nominate(ctx, term, v)
+		if err != nil && ctx.Err() == nil {
+			limited, cancel := context.WithTimeout(ctx, transferStepTimeout)
+			err = errors.Join(err, r.StepDown(limited))
+			cancel()
+		}
+		if !r.leadsIn(term) || ctx.Err() != nil {
+			return
+		}
+		r.group.cfg.Log.Debug("stepping down", "group", r.Number(), "error", err)
+	}
+}
+
+func (r *Replica) otherVoters() []raft.Server {
+	return slices.DeleteFunc(slices.Clone(r.Servers()), func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter || s.ID == r.ServerID()
+	})
+}

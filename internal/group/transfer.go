@@ -1,0 +1,185 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// This file implements leadership transfer (Raft thesis, section 3.10) without Raft's
+// LeadershipTransfer. That method rejects all writes until one of its goroutines has finished, also
+// in later terms, and the goroutine can block forever if the target lags (hashicorp/raft#696).
+
+const (
+	// transferStepTimeout bounds the waits for a voter that has caught up, and for its election.
+	transferStepTimeout = time.Second
+	// transferFlushTimeout bounds the wait for the entries that are in flight when writes pause. On
+	// a slow disk, these can be several consecutive writes.
+	transferFlushTimeout = 2 * time.Second
+	// transferPollInterval is how often a leadership transfer checks whether a step is complete.
+	transferPollInterval = time.Millisecond
+)
+
+var (
+	// ErrTransferAttempted means that a leadership transfer to each of the given voters has already
+	// failed in the current term.
+	ErrTransferAttempted = errors.New("a leadership transfer to this voter has already failed in this term")
+
+	errVoterLags   = errors.New("no eligible voter has caught up with the leader")
+	errStepTimeout = errors.New("timeout")
+)
+
+// logGate is the path of every request that makes the leader append to its log. A leadership
+// transfer closes it, because the target only wins the election with the complete log.
+type logGate struct {
+	closed   atomic.Bool
+	inFlight atomic.Int32  // requests that wait for Raft
+	requests atomic.Uint64 // all requests so far, including rejected ones
+}
+
+// submit passes a request to Raft and waits for the result, unless the gate is closed.
+func (g *logGate) submit(request func() raft.Future) error {
+	g.requests.Add(1)
+	g.inFlight.Add(1) // before the check, so a transfer that sees 0 after closing the gate has missed no request
+	defer g.inFlight.Add(-1)
+	if g.closed.Load() {
+		return raft.ErrLeadershipTransferInProgress
+	}
+	return request().Error()
+}
+
+// transferAttempts records the targets of the leadership transfers of one term.
+type transferAttempts struct {
+	mu      sync.Mutex // guards the fields below
+	term    uint64
+	targets []raft.ServerID
+}
+
+// remaining returns the voters that have not been a target in a term.
+func (a *transferAttempts) remaining(term uint64, voters []raft.Server) []raft.Server {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool {
+		return a.term == term && slices.Contains(a.targets, s.ID)
+	})
+}
+
+// add records an attempt. It returns false if it is not the first one for this target and term.
+func (a *transferAttempts) add(term uint64, target raft.ServerID) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.term != term {
+		a.term, a.targets = term, nil
+	}
+	if slices.Contains(a.targets, target) {
+		return false
+	}
+	a.targets = append(a.targets, target)
+	return true
+}
+
+// TransferLeadership transfers the leadership to the first of the voters that has caught up, and
+// returns when this node no longer leads. Writes continue while it waits for such a voter. They
+// pause during the transfer itself, so each voter gets one attempt per term; after that, the error
+// is [ErrTransferAttempted]. An attempt that has started continues if ctx expires.
+func (r *Replica) TransferLeadership(ctx context.Context, voters ...raft.Server) error {
+	term, last := r.currentTerm(), r.raft.LastIndex()
+	if voters = r.attempts.remaining(term, voters); len(voters) == 0 {
+		if r.gate.closed.Load() {
+			return raft.ErrLeadershipTransferInProgress
+		}
+		return ErrTransferAttempted
+	}
+	var i int
+	if err := r.awaitStep(ctx, term, transferStepTimeout, func() bool {
+		i = slices.IndexFunc(voters, func(s raft.Server) bool { return r.Confirmed(s.ID) >= last })
+		return i >= 0
+	}); errors.Is(err, errStepTimeout) {
+		return errVoterLags
+	} else if err != nil {
+		return err
+	}
+	result := make(chan error, 1)
+	r.unanswered.run(func() { result <- r.transfer(term, voters[i]) })
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-r.ctx.Done():
+		return r.ctx.Err()
+	}
+}
+
+// Resign is [Replica.TransferLeadership] for a node that must stop leading, and whose caller retries
+// after an error. If every voter has had its attempt, it steps down without a successor.
+func (r *Replica) Resign(ctx context.Context, voters []raft.Server) error {
+	err := r.TransferLeadership(ctx, voters...)
+	switch {
+	case !r.IsLeader():
+		return nil
+	case errors.Is(err, ErrTransferAttempted):
+		return r.StepDown(ctx)
+	}
+	return err
+}
+
+// transfer pauses writes, waits until a voter holds the complete log, and has it campaign.
+func (r *Replica) transfer(term uint64, to raft.Server) error {
+	if !r.gate.closed.CompareAndSwap(false, true) {
+		return raft.ErrLeadershipTransferInProgress
+	}
+	defer r.gate.closed.Store(false)
+	if !r.attempts.add(term, to.ID) {
+		return ErrTransferAttempted
+	}
+	if err := r.awaitStep(r.ctx, term, transferFlushTimeout, func() bool {
+		return r.gate.inFlight.Load() == 0 && r.Confirmed(to.ID) >= r.raft.LastIndex()
+	}); err != nil {
+		return fmt.Errorf("replicating the last entries to %s: %w", to.ID, err)
+	}
+	if !slices.Contains(r.Servers(), to) { // Raft would let it campaign anyway
+		return fmt.Errorf("%s is no longer a voter", to.ID)
+	}
+	return r.nominate(r.ctx, term, to)
+}
+
+// nominate has a voter campaign immediately, and waits until this node no longer leads in a term.
+func (r *Replica) nominate(ctx context.Context, term uint64, voter raft.Server) error {
+	err := r.rpc.TimeoutNow(voter.ID, voter.Address, nil, nil)
+	if err == nil {
+		err = r.awaitStep(ctx, term, transferStepTimeout, func() bool { return false })
+	}
+	if !r.leadsIn(term) {
+		return nil
+	}
+	return fmt.Errorf("starting an election on %s: %w", voter.ID, err)
+}
+
+// awaitStep waits until done returns true. It fails after a timeout, and if this node no longer
+// leads in a term.
+func (r *Replica) awaitStep(ctx context.Context, term uint64, timeout time.Duration, done func() bool) error {
+	for start := time.Now(); ; wait.Pause(ctx, transferPollInterval) {
+		switch {
+		case !r.leadsIn(term):
+			return raft.ErrNotLeader
+		case done():
+			return nil
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case time.Since(start) >= timeout:
+			return errStepTimeout
+		}
+	}
+}
+
+// leadsIn reports whether this node is the leader of a term.
+func (r *Replica) leadsIn(term uint64) bool { return r.IsLeader() && r.currentTerm() == term }
