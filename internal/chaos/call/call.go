@@ -37,6 +37,7 @@ const (
 	Increment // by 1
 	Watch     // returns the turns of a loop that goes on between the calls
 	Clear
+	Transfer // of the leadership
 )
 
 var kinds = []string{
@@ -59,6 +60,7 @@ var kinds = []string{
 	Increment:       "Increment",
 	Watch:           "Watch",
 	Clear:           "Clear",
+	Transfer:        "TransferLeadership",
 }
 
 func (k Kind) String() string { return kinds[k] }
@@ -75,7 +77,8 @@ type Call struct {
 	Guarantee
 	Slow    time.Duration // the pause after each entry of a snapshot, in a load, or of a loop
 	Timeout time.Duration
-	Refuse  bool // the function of Update returns an error, so the call only reads
+	Refuse  bool   // the function of Update returns an error, so the call only reads
+	Member  string // the target of Transfer
 }
 
 // Guarantee is the consistency of a read. The zero Guarantee is a local read.
@@ -204,6 +207,8 @@ func (c *Caller) do(ctx context.Context, q *Call, a *Answer) (err error) {
 		return c.cache.Ready(ctx)
 	case Recover:
 		return c.cache.Cluster().Recover(ctx)
+	case Transfer:
+		return c.cache.Cluster().TransferLeadership(ctx, q.Member)
 	case Members:
 		for _, m := range c.cache.Cluster().Members() {
 			a.Members = append(a.Members, m.Address)

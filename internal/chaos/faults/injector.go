@@ -44,6 +44,7 @@ type Injector struct {
 	dead       bool   // the newcomer has been killed for good, and the cluster may not have removed it yet
 	calm       bool   // there is no other fault at the moment
 	limped     bool   // see limping
+	lagged     bool   // see transferToLaggingVoter
 	only       bool   // the user has chosen the faults
 	failure    string // see Failure
 }

@@ -184,6 +184,8 @@ var all = []fault{
 		}, true
 	}},
 	{"leader learns late of an election", Network, (*Injector).overthrow},
+	{"leader and one follower isolated until the others elect", Network, (*Injector).isolateLeaderWithFollower},
+	{"transfer to a lagging voter", 0, (*Injector).transferToLaggingVoter},
 	{"limping: late answers", Partitions | Network, limping((*Injector).answerLate)},
 	{"limping: slow disk", Partitions | Durable, limping((*Injector).storeLate)},
 	{"limping: busy processor", Partitions | Pauses, limping((*Injector).starve)},
