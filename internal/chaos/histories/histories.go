@@ -47,11 +47,14 @@ type Result struct {
 // Play plays a history. Call it in a synctest bubble.
 func Play(cfg Config) (r Result, check func(*Result)) {
 	w := newWorld(cfg)
-	p := &planner{Rand: rand.New(rand.NewPCG(cfg.Seed, 3)), world: w}
+	p := &planner{Rand: rand.New(rand.NewPCG(cfg.Seed, 3)), world: w, replaces: cfg.Seed%rollingEvery == 0}
 	p.drawWorld()
-	if p.singly {
+	switch {
+	case p.replaces:
+		p.planRolling(w.services[0])
+	case p.singly:
 		p.planSingly(w.services[0])
-	} else {
+	default:
 		p.plan()
 	}
 	fault.Aim(w.reached)

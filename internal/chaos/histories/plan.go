@@ -28,6 +28,7 @@ type planner struct {
 	*rand.Rand
 	*world
 	singly     bool // see planSingly
+	replaces   bool // see planRolling
 	tempos     []tempo
 	length     time.Duration // of all pauses
 	events     []event

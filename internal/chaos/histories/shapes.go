@@ -12,15 +12,17 @@ func (p *planner) drawWorld() {
 	p.latency = oneOf(p, 0, time.Millisecond, 30*time.Millisecond)
 	p.between = oneOf(p, 0, 500*time.Millisecond)
 	p.names.port = oneOf[uint16](p, port, 0)
-	p.names.limit = oneOf(p, 0, 1, 2, 3)
+	if !p.replaces {
+		p.names.limit = oneOf(p, 0, 1, 2, 3)
+	}
 	p.tell("links take up to %v, a node takes %v to go on, and SRV records have port %d", p.latency, p.between,
 		p.names.port)
 	if p.names.limit > 0 {
 		p.tell("the name server never returns more than %d addresses", p.names.limit)
 	}
-	p.singly = p.IntN(3) == 0
+	p.singly = !p.replaces && p.IntN(3) == 0
 	p.drawService("shop", "production", 'a')
-	if !p.singly && p.IntN(4) == 0 {
+	if !p.singly && !p.replaces && p.IntN(4) == 0 {
 		p.drawService(oneOf(p, "shop", "orders"), "staging", 'p')
 	}
 	for _, s := range p.services {
@@ -49,6 +51,9 @@ func (p *planner) drawService(name, namespace string, first byte) {
 	size := oneOf(p, 1, 2, 3, 3, 3, 4, 5, 7)
 	if p.singly {
 		s.form, s.zones, size = byName, p.IntN(4) > 0, oneOf(p, 3, 4, 5, 7)
+	}
+	if p.replaces {
+		s.form, s.durable, size = oneOf(p, byDNS, byDNS, bySRV), false, oneOf(p, 3, 3, 4, 5, 7)
 	}
 	if s.form != byName {
 		s.expect = size/2 + 1
