@@ -28,7 +28,9 @@ func (g *Group) Role() Role {
 	leader, _ := r.raft.LeaderWithID()
 	role.Leader = string(leader)
 	role.Suffrage, role.Member = r.Suffrage()
-	if role.State == raft.Leader {
+	if r.rpc.Superseded() {
+		role.State, role.Leader = raft.Follower, ""
+	} else if role.State == raft.Leader {
 		role.Leader = role.ID
 	}
 	return role

@@ -22,7 +22,8 @@ import (
 
 // heartbeats is the state of the heartbeats that the transport has accepted on behalf of Raft.
 type heartbeats struct {
-	last atomic.Pointer[time.Time] // nil: none yet
+	last      atomic.Pointer[time.Time] // nil: none yet
+	laterTerm atomic.Uint64             // of the last heartbeat that had to wait for the main loop
 	// relayed holds a token unless a heartbeat is queued for the main loop. Raft's response to that
 	// heartbeat is the next token.
 	relayed chan raft.RPCResponse
@@ -47,6 +48,11 @@ func (t *Transport) LastHeartbeat() time.Time {
 	return time.Time{}
 }
 
+// Superseded reports whether the leader of a later term has sent a heartbeat that the main loop has
+// yet to process. Until it does, which can take as long as a disk hangs, Raft's role and leader are
+// out of date.
+func (t *Transport) Superseded() bool { return t.heartbeats.laterTerm.Load() > t.cfg.Term() }
+
 // respondToHeartbeat returns the response to a heartbeat without waiting, or nil if the heartbeat
 // has a later term and must go through the main loop.
 //
@@ -55,6 +61,7 @@ func (t *Transport) LastHeartbeat() time.Time {
 func (t *Transport) respondToHeartbeat(q *raft.AppendEntriesRequest) *raft.AppendEntriesResponse {
 	term := t.cfg.Term()
 	if q.Term > term {
+		t.heartbeats.laterTerm.Store(q.Term)
 		return nil
 	}
 	if q.Term == term {

@@ -29,6 +29,9 @@ func TestHeartbeatOfLaterTermWaitsForMainLoop(t *testing.T) {
 		if resp, err := heartbeat(8); err == nil {
 			t.Errorf("the response is %+v while the main loop is busy, want a timeout", resp)
 		}
+		if !follower.Superseded() {
+			t.Error("the node does not know that its term is over")
+		}
 		follower.answer(t, accept)
 		if resp, err := heartbeat(8); err != nil || !resp.Success || resp.Term != 8 {
 			t.Errorf("the response is %+v, %v, want success in term 8", resp, err)

@@ -72,7 +72,12 @@ func TestSlowDiskDeposesOnlyAStalledLeader(t *testing.T) {
 				if now := follower.Stats().Term; (now != term) != hangs {
 					t.Errorf("the term went from %d to %d", term, now)
 				}
-				// A blocked node may still consider itself the leader.
+				if hangs {
+					eventually(t, "the blocked node stops claiming to lead", func() bool {
+						s := leader.Cache.Stats()
+						return s.Leader != s.NodeID
+					})
+				}
 				if e, err := stale.Read(ctx, "k", imdgo.Linearizable); err == nil && e.Value != writes {
 					t.Errorf("a linearizable read returned %d, want %d or an error", e.Value, writes)
 				}
