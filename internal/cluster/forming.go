@@ -283,7 +283,8 @@ func (f *forming) found(id wire.ClusterID, agreed []response) error {
 	for _, s := range servers {
 		names = append(names, string(s.ID))
 	}
-	f.cfg.Log.Info("founded a cluster", "event", "cluster_founded", "cluster", id, "members", strings.Join(names, " "))
+	f.cfg.Log.Info("founded a cluster", "event", "cluster_founded", "cluster", id.String(),
+		"members", strings.Join(names, " "))
 	if len(servers) == 1 && f.cfg.Listed {
 		f.cfg.Log.Warn("this node has founded a cluster alone, although it was given a list of members: "+
 			"check WithMembers", "event", "founded_alone", "members", f.cfg.Members)

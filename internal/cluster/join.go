@@ -42,7 +42,7 @@ func (f *forming) join(ctx context.Context, r response) error {
 		}
 		if reply.Granted {
 			f.rejection.Store(nil)
-			f.cfg.Log.Info("joining a cluster", "event", "joining", "cluster", r.Cluster, "leader", leader)
+			f.cfg.Log.Info("joining a cluster", "event", "joining", "cluster", r.Cluster.String(), "leader", leader)
 			return nil
 		}
 		f.logRejection(leader, reply)

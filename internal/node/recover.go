@@ -61,7 +61,7 @@ func (n *Node) goOn(m *cluster.Member) (next *cluster.Member, err error) {
 	id := begins.Identity
 	n.home.State.Lower(begins.Level)
 	n.cfg.Logger.Warn("this node goes on without the missing voters, as another cluster", "event", "recovered",
-		"former", former, "cluster", id.Cluster())
+		"former", former.String(), "cluster", id.Cluster().String())
 	fault.At("cluster ended", n.cfg.Clock)
 	if n.dir == nil {
 		n.process.Recovered(former, id.Incarnation, n.cfg.Clock.Now())

@@ -37,7 +37,7 @@ func (n *Node) supervise(ctx context.Context, m *cluster.Member) {
 			continue
 		}
 		n.cfg.Logger.Warn("this node begins another incarnation", "event", "rejoins", "incarnation",
-			m.Home().Incarnation, "reason", err)
+			m.Home().Incarnation.String(), "reason", err)
 		wait.Pause(ctx, min(maxRestartPause, minRestartPause<<min(restarts, 10)))
 		if m, err = n.restart(err); err != nil {
 			n.fail(err)
