@@ -96,9 +96,10 @@ func (p *Partitions) limit(m *cluster.Member, t *table) {
 
 // evicts reports whether the replica has evicted entries recently, and has not shrunk since.
 func (d *demand) evicts(a fsm.Account) bool {
+	previous := d.used.Swap(a.Used)
 	if d.evictions.Swap(a.Evictions) < a.Evictions {
 		d.evicted.Store(time.Now().UnixNano())
-		d.usedWhenFull.Store(a.Used)
+		d.usedWhenFull.Store(max(previous, a.Used)) // it may have been cleared since the eviction
 	}
 	// The size of a full replica varies with the sizes of the evicted entries.
 	full := d.usedWhenFull.Load()

@@ -149,6 +149,7 @@ type demand struct {
 	evicted   atomic.Int64 // when evictions last changed
 
 	usedWhenFull atomic.Int64 // the size of the replica at that time, in bytes
+	used         atomic.Int64 // its size at the last report
 }
 
 // leaveCluster forgets the row. kept is the generation of the copy that stays, 0 if none does.

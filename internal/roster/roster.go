@@ -261,7 +261,7 @@ func (r *Roster) Alone(answer func(addr string) (wire.Incarnation, Standing, err
 			row.take(standing, nil)
 		default:
 			row.Health, row.Error = Silent, cmp.Or(err, errRestarted).Error()
-			row.Silent = time.Since(cmp.Or(row.LastSeen, time.Now()))
+			row.Silent, row.Mismatches = time.Since(cmp.Or(row.LastSeen, time.Now())), nil
 		}
 		t.Rows = append(t.Rows, row)
 	}

@@ -294,7 +294,9 @@ func TestPartitionIsNotFullAfterClear(t *testing.T) {
 			ok(t, m.Set(ctx, i, 1))
 		}
 		wantProblem(t, n1, "partition_full", "")
+		ok(t, m.Set(ctx, 100, 1)) // no report falls between this eviction and Clear
 		ok(t, m.Clear(ctx))
+		ok(t, m.Set(ctx, 0, 1))
 		wantResolved(t, c, viewAge, "partition_full")
 	})
 }
