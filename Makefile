@@ -70,7 +70,7 @@ test/internal/chaos:      TEST_FLAGS := -count=1 -tags chaos
 .PHONY: test/slowdisk test/internal/beside/newest
 test/internal/chaos: test/slowdisk
 test/slowdisk:
-	go test -tags chaos -run SlowDisk ./internal/scenarios
+	go test -tags chaos -run 'SlowDisk|BlockedStateMachine' ./internal/scenarios
 
 test/internal/beside: test/internal/beside/newest
 test/internal/beside/newest:

@@ -229,7 +229,7 @@ func (l *leading) transferLeadership(ctx context.Context) error {
 		release()
 	}
 	if len(successors) == 0 {
-		return errors.New("transferring the leadership: no other voter that stays responds")
+		return errNoSuccessor
 	}
 	if err := l.home.Resign(ctx, successors); err != nil {
 		return fmt.Errorf("transferring the leadership: %w", err)

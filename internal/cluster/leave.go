@@ -15,6 +15,8 @@ import (
 // errTransferred says that this node does not lead any more, and has yet to ask the new leader.
 var errTransferred = errors.New("the leadership has been transferred")
 
+var errNoSuccessor = errors.New("transferring the leadership: no other voter that stays responds")
+
 // Leave takes this node out of the cluster. A leader hands over first.
 func (m *Member) Leave(ctx context.Context) error {
 	m.leaving.Store(true)
@@ -87,10 +89,15 @@ func (m *Member) StepDown(ctx context.Context) error {
 	if m.home.Cluster() == 0 {
 		return nil
 	}
-	if l := m.leading(); l != nil && (!m.home.IsOnlyVoter() || m.hasOthers()) {
-		if err := l.transferLeadership(ctx); !errors.Is(err, errTransferred) {
+	for l := m.leading(); l != nil && (!m.home.IsOnlyVoter() || m.hasOthers()); l = m.leading() {
+		err := l.transferLeadership(ctx)
+		if errors.Is(err, errTransferred) {
+			break
+		}
+		if errors.Is(err, errNoSuccessor) || ctx.Err() != nil {
 			return err
 		}
+		wait.Pause(ctx, rolePause) // another voter may succeed
 	}
 	if !m.hasOthers() {
 		return nil

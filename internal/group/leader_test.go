@@ -49,6 +49,19 @@ type testLeader struct {
 	*Replica
 	t    *testing.T
 	b, c *fakeVoter
+	hung atomic.Bool // the leader's tasks do not stop
+}
+
+// hangingMembership stands for any task of a leader that does not stop when the term is over.
+type hangingMembership struct {
+	alone
+	hung *atomic.Bool
+}
+
+func (m hangingMembership) Lead(ctx context.Context) {
+	for m.alone.Lead(ctx); m.hung.Load(); {
+		time.Sleep(100 * time.Millisecond)
+	}
 }
 
 // withLeader runs a test in the home group and in a partition group.
@@ -82,7 +95,7 @@ func newTestLeader(t *testing.T, number uint16) *testLeader {
 	}
 	l.b, l.c = l.addVoter(network, "b:1"), l.addVoter(network, "c:1")
 	t.Cleanup(g.End)
-	l.Run(alone{})
+	l.Run(hangingMembership{hung: &l.hung})
 	if err := l.Bootstrap([]raft.Server{Server("a:1", id.Incarnation), l.b.Server, l.c.Server}); err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +111,6 @@ func (l *testLeader) addVoter(network *linktest.Net, addr string) *fakeVoter {
 		HasRoom: func(int64) bool { return true }, Started: func() {},
 		Refuse: func(any) (raft.RPCResponse, bool) { return raft.RPCResponse{}, false }})
 	l.t.Cleanup(func() { _ = rpc.Close() })
-	rpc.SetHeartbeatHandler(func(q raft.RPC) { v.handle(ctx, q) })
 	rpc.Serve()
 	go func() {
 		for {
@@ -219,6 +231,20 @@ func TestResignStepsDownAfterAllTransfersFailed(t *testing.T) {
 	})
 }
 
+func TestResignStepsDownIfOnlyALaggingVoterIsUntried(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		l.c.appendDelay.Store(int64(time.Hour))
+		l.mustCommit()
+		voters := []raft.Server{l.b.Server, l.c.Server}
+		if err := l.Resign(t.Context(), voters); !errors.Is(err, errStepTimeout) {
+			t.Errorf("got %v, want %v", err, errStepTimeout)
+		}
+		if err := l.Resign(t.Context(), voters); err != nil || l.IsLeader() {
+			t.Errorf("error %v, leader %v; want nil and false", err, l.IsLeader())
+		}
+	})
+}
+
 func TestStalledLeaderStepsDown(t *testing.T) {
 	for name, stall := range map[string]func(l *testLeader, on bool){
 		"voters only respond to heartbeats": func(l *testLeader, on bool) {
@@ -247,6 +273,23 @@ func TestStalledLeaderStepsDown(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLeaderStepsDownWhileTasksOfItsPreviousTermHang(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		l.hung.Store(true)
+		defer l.hung.Store(false)
+		if err := l.StepDown(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		l.elect()
+		l.gate.closed.Store(true)
+		for start := time.Now(); l.IsLeader(); time.Sleep(100 * time.Millisecond) {
+			if _ = l.commit(); time.Since(start) > 8*time.Second {
+				t.Fatal("the leader has rejected every entry for 8 s")
+			}
+		}
+	})
 }
 
 // A leader whose main loop is blocked, as by a disk that hangs, cannot step down by itself.

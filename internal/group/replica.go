@@ -276,8 +276,12 @@ func (r *Replica) lead(m Membership) (stop func()) {
 	tasks := panics.Group{Fail: r.group.cfg.Panicked}
 	tasks.Go(func() { r.proposer.Lead(ctx) })
 	tasks.Go(func() { m.Lead(ctx) })
-	tasks.Go(func() { r.watchStalls(ctx) })
-	return func() { cancel(); tasks.Wait() }
+	// A blocked state machine keeps the tasks from stopping, and with them the next leadership from
+	// starting. The stall detector outlives them, in case Raft elects this node in the meantime.
+	stallCtx, cancelStalls := context.WithCancel(r.ctx)
+	stalls := panics.Group{Fail: r.group.cfg.Panicked}
+	stalls.Go(func() { r.watchStalls(stallCtx) })
+	return func() { cancel(); tasks.Wait(); cancelStalls(); stalls.Wait() }
 }
 
 // catchUp waits until this node has applied all commands in its log. The log has everything that

@@ -77,7 +77,10 @@ func (r *Replica) watchStalls(ctx context.Context) {
 		if wait.Pause(ctx, wait.Beat(stallCheckInterval)); ctx.Err() != nil {
 			return
 		}
-		if s := r.sample(); r.stalls.stalled(s) && r.leadsIn(term) && !r.IsOnlyVoter() {
+		if s := r.sample(); !r.leadsIn(term) {
+			term = r.currentTerm()
+			r.stalls.reset(s)
+		} else if r.stalls.stalled(s) && !r.IsOnlyVoter() {
 			r.group.cfg.Log.Warn("the leader cannot commit and steps down", "event", "leader_stalled",
 				"group", r.Number(), "term", term, "last-index", s.last, "commit-index", s.committed)
 			r.abdicate(ctx, term)

@@ -120,13 +120,16 @@ func (r *Replica) TransferLeadership(ctx context.Context, voters ...raft.Server)
 }
 
 // Resign is [Replica.TransferLeadership] for a node that must stop leading, and whose caller retries
-// after an error. If every voter has had its attempt, it steps down without a successor.
+// after an error. If the only voters that could succeed it have had their attempt, it steps down
+// and leaves the choice to an election.
 func (r *Replica) Resign(ctx context.Context, voters []raft.Server) error {
+	last := r.raft.LastIndex()
 	err := r.TransferLeadership(ctx, voters...)
+	caughtUp := slices.ContainsFunc(voters, func(s raft.Server) bool { return r.Confirmed(s.ID) >= last })
 	switch {
 	case !r.IsLeader():
 		return nil
-	case errors.Is(err, ErrTransferAttempted):
+	case errors.Is(err, ErrTransferAttempted), errors.Is(err, errVoterLags) && caughtUp:
 		return r.StepDown(ctx)
 	}
 	return err
@@ -154,7 +157,7 @@ func (r *Replica) transfer(term uint64, to raft.Server) error {
 
 // nominate has a voter campaign immediately, and waits until this node no longer leads in a term.
 func (r *Replica) nominate(ctx context.Context, term uint64, voter raft.Server) error {
-	err := r.rpc.TimeoutNow(voter.ID, voter.Address, nil, nil)
+	err := r.rpc.Nominate(ctx, voter.Address, term)
 	if err == nil {
 		err = r.awaitStep(ctx, term, transferStepTimeout, func() bool { return false })
 	}

@@ -132,6 +132,9 @@ func (t *Transport) take(q *link.Incoming, body []byte, mayWait bool) (wait bool
 		if m.term != t.cfg.Term() {
 			return false, fmt.Errorf("an order of term %d to become a candidate, in term %d", m.term, t.cfg.Term())
 		}
+		if t.suspended() { // it would depose the leader, and then request no votes
+			return false, errSuspended
+		}
 		message = &m.TimeoutNowRequest
 	case *raft.InstallSnapshotRequest:
 		// Raft would refuse an old term as well, but only after the whole state has arrived. The

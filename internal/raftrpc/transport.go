@@ -175,7 +175,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, q
 	resp *raft.AppendEntriesResponse) (err error) {
 	defer panics.Return(t.cfg.Fail, &err)
 	if isHeartbeat(q) {
-		a, err := t.call(target, kindHeartbeat, &request{cluster: t.cfg.Cluster(), term: q.Term})
+		a, err := t.call(t.ctx, target, kindHeartbeat, &request{cluster: t.cfg.Cluster(), term: q.Term})
 		if a.toAppend(resp); err == nil {
 			t.Progress.heard(id)
 		}
@@ -236,7 +236,7 @@ func (t *Transport) mayBegin(err error) bool {
 // callVoter is call for a replica that may be about to begin.
 func (t *Transport) callVoter(to raft.ServerAddress, kind link.Kind, q *request) (answer, error) {
 	for began := time.Now(); ; wait.Pause(t.ctx, beginPause) {
-		a, err := t.call(to, kind, q)
+		a, err := t.call(t.ctx, to, kind, q)
 		if !t.mayBegin(err) || time.Since(began) > voteTimeout {
 			return a, err
 		}
@@ -244,12 +244,12 @@ func (t *Transport) callVoter(to raft.ServerAddress, kind link.Kind, q *request)
 }
 
 // call sends a small message, and waits for the answer.
-func (t *Transport) call(to raft.ServerAddress, kind link.Kind, q *request) (answer, error) {
+func (t *Transport) call(ctx context.Context, to raft.ServerAddress, kind link.Kind, q *request) (answer, error) {
 	addr, incarnation, err := wire.SplitAddress(to)
 	if err != nil {
 		return answer{}, err
 	}
-	ctx, cancel := context.WithTimeout(t.ctx, voteTimeout)
+	ctx, cancel := context.WithTimeout(ctx, voteTimeout)
 	defer cancel()
 	b, err := t.cfg.Hub.Call(ctx, addr, link.Recipient{Incarnation: incarnation, Group: t.cfg.Group, Kind: kind}, q)
 	if err != nil {
@@ -307,7 +307,7 @@ func (t *Transport) RequestPreVote(_ raft.ServerID, target raft.ServerAddress, q
 	if t.suspended() {
 		return errSuspended
 	}
-	a, err := t.call(target, kindPreVote, &request{
+	a, err := t.call(t.ctx, target, kindPreVote, &request{
 		cluster: t.cfg.Cluster(),
 		term:    q.Term,
 		numbers: [3]uint64{q.LastLogIndex, q.LastLogTerm},
@@ -388,7 +388,12 @@ func (t *Transport) TimeoutNow(_ raft.ServerID, target raft.ServerAddress, _ *ra
 	if target == t.cfg.Self {
 		return t.Campaign(t.ctx)
 	}
-	_, err = t.call(target, kindCampaign, &request{cluster: t.cfg.Cluster(), term: t.cfg.Term()})
+	return t.Nominate(t.ctx, target, t.cfg.Term())
+}
+
+// Nominate makes another node campaign immediately, if that node is still in the given term.
+func (t *Transport) Nominate(ctx context.Context, target raft.ServerAddress, term uint64) error {
+	_, err := t.call(ctx, target, kindCampaign, &request{cluster: t.cfg.Cluster(), term: term})
 	return err
 }
 

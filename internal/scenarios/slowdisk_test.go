@@ -5,6 +5,7 @@ package scenarios
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -85,5 +86,29 @@ func TestSlowDiskDeposesOnlyAStalledLeader(t *testing.T) {
 				ok(t, c.Converged(ctx))
 			})
 		})
+	}
+}
+
+// The health table cannot see this fault: the node responds promptly, and its disk is idle. The test
+// runs in real time, because goroutines that wait for the state machine's mutex stop virtual time.
+func TestLeaderWithBlockedStateMachineStepsDown(t *testing.T) {
+	var log lockedBuffer
+	c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithTimeout(30*time.Second),
+		imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
+	blocked, follower := c.Leader(), c.Followers()[0].Cache
+	clock, unblock := c.Clock().Node(blocked.Name), make(chan struct{})
+	fault.Aim(func(point string, node any) bool {
+		if point == "entry applied" && node == any(clock) {
+			<-unblock
+		}
+		return false
+	})
+	defer fault.Aim(func(string, any) bool { return false })
+	defer close(unblock)
+	for range 2 { // the first write may only start the stall
+		ok(t, follower.Set("k", 1))
+	}
+	if got := log.count("event=leader_stalled"); got != 1 {
+		t.Errorf("%d stalls were logged, want 1", got)
 	}
 }
