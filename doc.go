@@ -63,7 +63,8 @@
 //
 // Set encodes the value before it returns, and keeps no reference to the caller's memory. The first
 // Get on a node decodes the value. Later calls on that node return the same decoded value, so
-// callers must not modify it. If the value itself is a []byte, each caller gets a copy.
+// callers must not modify it. If the value itself is a []byte, each caller gets a copy. A node
+// keeps decoded values only as far as its memory budget allows, and decodes the others again.
 //
 // The cache has a memory budget, see [WithMemoryPercent]. If the budget is used up, the cache
 // evicts entries.

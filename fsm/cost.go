@@ -59,6 +59,9 @@ func allocated(n int) int64 {
 	return (int64(n) + page - 1) / page * page
 }
 
+// AllocSize returns the heap memory that an allocation of n bytes takes.
+func AllocSize(n int) int64 { return allocated(n) }
+
 // entryBytes returns the memory of an entry whose key has n bytes.
 func entryBytes(n int) int64 {
 	switch {

@@ -2,20 +2,18 @@ package fsm
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 )
 
 const (
-	// decodedOverhead is the estimated overhead of a decoded value in bytes.
-	decodedOverhead = 96
+	// decodedOverhead is the size of a decodedValue in bytes.
+	decodedOverhead = 64
 	// maxSecondChances limits the number of values that get a second chance in one eviction.
 	maxSecondChances = 64
 )
-
-// decodedCost returns the estimated memory of the decoded form of v.
-func decodedCost(v *Value) int64 { return decodedOverhead + int64(v.size)*3/2 }
 
 // decodedCache holds decoded values beside the encoded ones. Each node has its own decoded values.
 // They are not part of the state.
@@ -41,9 +39,8 @@ type decodedQueue struct {
 
 // add caches the decoded form of v for later readers. If the cache is full, add evicts other
 // values.
-func (c *decodedCache) add(q *decodedQueue, e *Entry, v *Value, value any) {
-	cost := decodedCost(v)
-	if cost > c.maxBytes.Load() {
+func (c *decodedCache) add(q *decodedQueue, e *Entry, v *Value, value any, cost int64) {
+	if cost > min(c.maxBytes.Load(), math.MaxUint32) {
 		return
 	}
 	c.mu.Lock()
@@ -82,7 +79,7 @@ func (c *decodedCache) invalidate(q *decodedQueue, e *Entry) {
 func (c *decodedCache) transfer(q *decodedQueue, e *Entry, from, to *Value) {
 	if d := e.decoded.Load(); d != nil && d.source == from {
 		c.invalidate(q, e)
-		c.add(q, e, to, d.value)
+		c.add(q, e, to, d.value, int64(d.cost))
 	}
 }
 

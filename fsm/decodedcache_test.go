@@ -66,7 +66,7 @@ func TestDecodedCacheStaysWithinLimit(t *testing.T) {
 				}
 				e, v := table.Lookup(sessions.Type, fmt.Sprint(random.IntN(keys)))
 				if v != nil && e.Decoded(v) == nil {
-					table.KeepDecoded(e, v, v.Version())
+					table.KeepDecoded(e, v, v.Version(), int64(v.size)*3/2)
 				}
 			}
 		})
@@ -109,12 +109,12 @@ func TestDecodedCacheKeepsValuesInUse(t *testing.T) {
 	table := r.Table(sessions.Name)
 	r.do(0, set("hot", "v", noTTL))
 	hot, v := table.Lookup(sessions.Type, "hot")
-	table.KeepDecoded(hot, v, "decoded")
+	table.KeepDecoded(hot, v, "decoded", 1)
 	for i := range 1000 {
 		key := fmt.Sprint(i)
 		r.do(0, set(key, "v", noTTL))
 		if e, v := table.Lookup(sessions.Type, key); e != nil {
-			table.KeepDecoded(e, v, i)
+			table.KeepDecoded(e, v, i, 1)
 		}
 		if hot.Decoded(v) != "decoded" {
 			t.Fatalf("the value was evicted after %d others", i)
@@ -141,7 +141,7 @@ func TestStaleDecodedValueIsNotCached(t *testing.T) {
 			r.do(0, set("k", "v", noTTL), set("l", "v", noTTL))
 			e, v := table.Lookup(sessions.Type, "k")
 			r.do(0, change...)
-			table.KeepDecoded(e, v, "decoded")
+			table.KeepDecoded(e, v, "decoded", 1)
 			if e.Decoded(v) != nil || r.DecodedBytes() != 0 {
 				t.Errorf("the stale value %v is cached, %d bytes", e.Decoded(v), r.DecodedBytes())
 			}
@@ -158,7 +158,7 @@ func TestDecodedCacheEvictsOldestOfAllMaps(t *testing.T) {
 	for i := range 3 * maps * each {
 		r.do(0, put(mapNamed(fmt.Sprint("map", i%maps)), fmt.Sprint(i), 1))
 		e, v := lookup(i)
-		r.Table(fmt.Sprint("map", i%maps)).KeepDecoded(e, v, i)
+		r.Table(fmt.Sprint("map", i%maps)).KeepDecoded(e, v, i, 1)
 		for j := range i + 1 {
 			e, v := lookup(j)
 			if there := e.decoded.Load() != nil && e.decoded.Load().source == v; there != (j > i-maps*each) {
@@ -177,7 +177,7 @@ func TestDecodedCacheOfZeroBytesIsEmpty(t *testing.T) {
 	table := r.Table(sessions.Name)
 	r.do(0, set("k", "v", noTTL))
 	e, v := table.Lookup(sessions.Type, "k")
-	table.KeepDecoded(e, v, "decoded")
+	table.KeepDecoded(e, v, "decoded", 1)
 	if e.Decoded(v) != nil || r.DecodedBytes() != 0 {
 		t.Error("a value was cached")
 	}

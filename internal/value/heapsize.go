@@ -1,0 +1,297 @@
+package value
+
+import (
+	"math/bits"
+	"reflect"
+	"sync"
+	"unsafe"
+)
+
+// HeapSize returns the heap memory in bytes that a decoded value keeps alive, including its own
+// variable. decoded points to the value, which must come from [Codec.Decode] of encoded and must not
+// be shared yet. allocSize rounds a size up as Go's allocator does. HeapSize returns false if the
+// value owns memory that reflection cannot see: a function, a channel or an unsafe.Pointer.
+//
+// A type that decodes itself may point to memory that it shares with the rest of the program, such
+// as a *time.Location or a registry. That memory costs nothing, and reading it would be a data race.
+// HeapSize therefore decodes such a value a second time, and skips whatever both copies point to.
+func HeapSize(decoded any, encoded []byte, allocSize func(int) int64) (bytes int64, ok bool) {
+	v := reflect.ValueOf(decoded).Elem()
+	l := layoutOf(v.Type())
+	w := heapWalk{allocSize: allocSize}
+	w.charge(l.size, l.flat)
+	w.scan(v, l, false)
+	if len(w.pending) > 0 {
+		second, twin := reflect.New(v.Type()).Elem(), heapWalk{allocSize: allocSize}
+		if decode(withoutHead(encoded), second, maxSpare) != nil {
+			return 0, false
+		}
+		twin.scan(second, l, false)
+		w.followUnshared(&twin)
+	}
+	if w.mayAlias {
+		w.bytes = max(w.bytes, allocSize(len(encoded)))
+	}
+	return w.bytes, !w.opaque
+}
+
+// layout describes where the values of a type refer to other memory.
+type layout struct {
+	size      int
+	flat      bool // the type contains no pointers
+	custom    bool // the type decodes itself
+	key, elem *layout
+	fields    []layoutField // the fields of a struct that are not flat
+}
+
+type layoutField struct {
+	*layout
+	index    int
+	exported bool
+}
+
+var layouts sync.Map // reflect.Type → *layout
+
+func layoutOf(t reflect.Type) *layout {
+	l, ok := layouts.Load(t)
+	if !ok {
+		l, _ = layouts.LoadOrStore(t, newLayout(t, make(map[reflect.Type]*layout)))
+	}
+	return l.(*layout)
+}
+
+// newLayout returns the layout of t. known holds the layouts of the types that contain t.
+func newLayout(t reflect.Type, known map[reflect.Type]*layout) *layout {
+	if l := known[t]; l != nil {
+		return l
+	}
+	l := &layout{size: int(t.Size()), flat: isFlat(t), custom: encodesItself(t)}
+	known[t] = l
+	switch t.Kind() {
+	case reflect.Map:
+		l.key, l.elem = newLayout(t.Key(), known), newLayout(t.Elem(), known)
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		l.elem = newLayout(t.Elem(), known)
+	case reflect.Struct:
+		for i := range t.NumField() {
+			if f := t.Field(i); !isFlat(f.Type) {
+				l.fields = append(l.fields, layoutField{newLayout(f.Type, known), i, f.IsExported()})
+			}
+		}
+	}
+	return l
+}
+
+func isFlat(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Array:
+		return isFlat(t.Elem())
+	case reflect.Struct:
+		for i := range t.NumField() {
+			if !isFlat(t.Field(i).Type) {
+				return false
+			}
+		}
+		return true
+	}
+	return t.Kind() <= reflect.Complex128
+}
+
+// heapWalk adds up the allocations of one value.
+type heapWalk struct {
+	allocSize func(int) int64
+	bytes     int64
+	pending   []reference // set by a type's own decoder, and not followed yet
+	mayAlias  bool        // such a decoder may have kept a copy of its input alive through a part of it
+	opaque    bool        // the value owns memory of unknown size
+}
+
+// reference is a pointer, slice, map or channel that is not nil.
+type reference struct {
+	reflect.Value
+	layout *layout
+}
+
+// address identifies the target of a reference. A struct and its first field differ only in type,
+// and two slices of one array may differ only in capacity.
+type address struct {
+	pointer  unsafe.Pointer
+	typ      reflect.Type
+	capacity int
+}
+
+func (r reference) address() address {
+	at := address{pointer: r.UnsafePointer(), typ: r.Type()}
+	if r.Kind() == reflect.Slice {
+		at.capacity = r.Cap()
+	}
+	return at
+}
+
+// The properties of Go's allocator and maps.
+const (
+	tinyBlock       = 16  // smaller flat objects share a block, and each of them keeps it alive
+	maxWithoutTypes = 512 // larger objects with pointers have a header
+	objectHeader    = 8
+	mapHeader       = 48
+	tableHeader     = 40 // including its pointer in the directory
+	groupSlots      = 8  // a group also has one control byte per slot
+	maxTableSlots   = 1024
+	maxInlineSlot   = 128 // larger keys and elements are allocated separately
+)
+
+// charge adds an allocation.
+func (w *heapWalk) charge(size int, flat bool) {
+	switch {
+	case size == 0:
+		return
+	case flat:
+		size = max(size, tinyBlock)
+	case size > maxWithoutTypes:
+		size += objectHeader
+	}
+	w.bytes += w.allocSize(size)
+}
+
+// scan adds the memory that v refers to. msgpack builds trees of new objects, which scan follows
+// directly. If custom is set, other code has built v, so scan leaves its references in pending.
+func (w *heapWalk) scan(v reflect.Value, l *layout, custom bool) {
+	if l.flat {
+		return
+	}
+	custom = custom || l.custom
+	switch kind := v.Kind(); kind {
+	case reflect.String:
+		w.charge(v.Len(), true)
+		w.mayAlias = w.mayAlias || custom
+	case reflect.Struct:
+		for _, f := range l.fields {
+			w.scan(v.Field(f.index), f.layout, custom || !f.exported)
+		}
+	case reflect.Array:
+		for i := range v.Len() {
+			w.scan(v.Index(i), l.elem, custom)
+		}
+	case reflect.Interface:
+		if v.IsNil() {
+			return
+		}
+		v = v.Elem()
+		l = layoutOf(v.Type())
+		if kind := v.Kind(); kind != reflect.Pointer && kind != reflect.Map {
+			w.charge(l.size, l.flat)
+		}
+		w.scan(v, l, custom)
+	case reflect.Func:
+		w.opaque = w.opaque || !v.IsNil()
+	default:
+		if v.IsNil() {
+			return
+		}
+		w.mayAlias = w.mayAlias || custom
+		if custom && (kind != reflect.Slice || !l.elem.flat) {
+			w.pending = append(w.pending, reference{v, l})
+		} else {
+			w.follow(reference{v, l}, custom)
+		}
+	}
+}
+
+// follow adds the target of a reference.
+func (w *heapWalk) follow(r reference, custom bool) {
+	elem := r.layout.elem
+	switch r.Kind() {
+	case reflect.Pointer:
+		w.charge(elem.size, elem.flat)
+		w.scan(r.Elem(), elem, custom)
+	case reflect.Slice:
+		w.charge(r.Cap()*elem.size, elem.flat)
+		if elem.flat {
+			return
+		}
+		if custom {
+			r.Value = r.Slice(0, r.Cap()) // the spare capacity may hold references, too
+		}
+		for i := range r.Len() {
+			w.scan(r.Index(i), elem, custom)
+		}
+	case reflect.Map:
+		w.chargeMap(r)
+		if r.layout.key.flat && elem.flat {
+			return
+		}
+		for it := r.MapRange(); it.Next(); {
+			if key := r.layout.key; !key.flat {
+				w.scan(it.Key(), key, custom)
+			}
+			if !elem.flat {
+				w.scan(it.Value(), elem, custom)
+			}
+		}
+	default:
+		w.opaque = true
+	}
+}
+
+// chargeMap adds the tables of a map, which Go fills to seven eighths before it doubles them.
+func (w *heapWalk) chargeMap(m reference) {
+	w.charge(mapHeader, false)
+	n, slot := m.Len(), 0
+	if n == 0 {
+		return
+	}
+	align := max(m.Type().Key().Align(), m.Type().Elem().Align())
+	for _, part := range [...]*layout{m.layout.key, m.layout.elem} {
+		size := max(part.size, 1)
+		if size > maxInlineSlot {
+			w.bytes += int64(n) * w.allocSize(size+objectHeader)
+			size, align = bits.UintSize/8, max(align, bits.UintSize/8)
+		}
+		slot += (size + align - 1) / align * align
+	}
+	slots := groupSlots
+	if n > groupSlots {
+		if n > maxTableSlots {
+			n += n / 16 // keys spread unevenly, so some tables split early
+		}
+		slots = 1 << bits.Len(uint((n*8+6)/7-1))
+	}
+	for ; slots > 0; slots -= maxTableSlots {
+		w.charge(min(slots, maxTableSlots)*(slot+1), false)
+		if n > groupSlots {
+			w.charge(tableHeader, false)
+		}
+	}
+}
+
+// followUnshared follows the pending references that twin, a walk through a second copy of the
+// value, does not reach. Both advance one level at a time, so neither enters shared memory. Each
+// target counts once, which also breaks cycles.
+func (w *heapWalk) followUnshared(twin *heapWalk) {
+	own, other := make(map[address]bool), make(map[address]bool)
+	for len(w.pending) > 0 {
+		ownNext, otherNext := w.takeUnseen(own), twin.takeUnseen(other)
+		w.followExcept(ownNext, other)
+		twin.followExcept(otherNext, own)
+	}
+}
+
+// takeUnseen empties pending, and returns the references that it has added to seen.
+func (w *heapWalk) takeUnseen(seen map[address]bool) (unseen []reference) {
+	for _, r := range w.pending {
+		if at := r.address(); !seen[at] {
+			seen[at] = true
+			unseen = append(unseen, r)
+		}
+	}
+	w.pending = w.pending[:0]
+	return unseen
+}
+
+func (w *heapWalk) followExcept(references []reference, shared map[address]bool) {
+	for _, r := range references {
+		if !shared[r.address()] {
+			w.follow(r, true)
+		}
+	}
+}

@@ -1,0 +1,208 @@
+package value
+
+import (
+	"container/list"
+	"encoding/binary"
+	"fmt"
+	"math/big"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// allocSize asks the runtime for its size class.
+func allocSize(n int) int64 { return int64(cap(slices.Grow([]byte(nil), n))) }
+
+// count is the encoding of the following types.
+type count struct{ n uint16 }
+
+func (c count) MarshalBinary() ([]byte, error) { return binary.BigEndian.AppendUint16(nil, c.n), nil }
+
+// expanding decodes two bytes into n words.
+type expanding struct {
+	count
+	words []uint64
+}
+
+func (e *expanding) UnmarshalBinary(b []byte) error {
+	e.words = make([]uint64, binary.BigEndian.Uint16(b))
+	return nil
+}
+
+// cyclic decodes into a ring of n elements.
+type cyclic struct {
+	count
+	ring *list.List
+}
+
+func (c *cyclic) UnmarshalBinary(b []byte) error {
+	c.ring = list.New()
+	for i := range binary.BigEndian.Uint16(b) {
+		c.ring.PushBack(strings.Repeat("x", 20+int(i)))
+	}
+	return nil
+}
+
+// registered points to the registry, which it does not own.
+type registered struct {
+	count
+	own      map[string]*sharedRegistry
+	location *time.Location
+}
+
+type sharedRegistry struct {
+	sync.Mutex
+	names map[int]string
+}
+
+var registry = sharedRegistry{names: map[int]string{-1: strings.Repeat("x", 1<<20)}}
+
+func (r *registered) UnmarshalBinary([]byte) error {
+	r.own, r.location = map[string]*sharedRegistry{strings.Repeat("k", 20): &registry}, time.Local
+	return nil
+}
+
+// substring keeps a copy of its whole encoding alive.
+type substring struct{ text string }
+
+func (s substring) MarshalText() ([]byte, error) { return []byte(s.text), nil }
+
+func (s *substring) UnmarshalText(b []byte) error {
+	s.text = string(b)[:1]
+	return nil
+}
+
+// closure hides its memory from reflection.
+type closure struct {
+	count
+	get func() []byte
+}
+
+func (c *closure) UnmarshalBinary(b []byte) error {
+	hidden := make([]byte, binary.BigEndian.Uint16(b))
+	c.get = func() []byte { return hidden }
+	return nil
+}
+
+// decoderOf returns the encoding of v, and a function that decodes it into a new variable.
+func decoderOf(t *testing.T, v any) ([]byte, func() any) {
+	t.Helper()
+	original := reflect.New(reflect.TypeOf(v)).Elem()
+	original.Set(reflect.ValueOf(v))
+	b, err := encode(original)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b, func() any {
+		decoded := reflect.New(original.Type())
+		if err := decode(b, decoded.Elem(), maxSpare); err != nil {
+			t.Fatal(err)
+		}
+		return decoded.Interface()
+	}
+}
+
+func liveHeap() int64 {
+	runtime.GC()
+	runtime.GC()
+	var s runtime.MemStats
+	runtime.ReadMemStats(&s)
+	return int64(s.HeapAlloc)
+}
+
+func mapOf[V any](n int, v V) map[string]V {
+	m := make(map[string]V)
+	for i := range n {
+		m[fmt.Sprint("key number ", i)] = v
+	}
+	return m
+}
+
+// HeapSize is at most 5 % below the memory that the runtime reports, and at most twice as much.
+func TestHeapSizeMatchesTheHeap(t *testing.T) {
+	type node struct {
+		Name     string
+		At       time.Time
+		Children []*node
+	}
+	line := map[string]any{"sku": "A-1000", "quantity": 2000, "price": 9.5, "tags": []any{"new", 1}}
+	for name, v := range map[string]any{
+		"flat struct":         struct{ A, B, C int64 }{},
+		"small integers":      make([]int64, 433),
+		"pointers":            slices.Repeat([]*int64{new(int64)}, 100),
+		"tree":                node{"root of the tree", time.Now(), slices.Repeat([]*node{{Name: "leaf"}}, 10)},
+		"empty maps":          slices.Repeat([]map[string]int{{}}, 50),
+		"map of 8":            mapOf(8, true),
+		"map of 15":           mapOf(15, struct{}{}),
+		"map of 1,780":        mapOf(1780, 1),
+		"large map elements":  mapOf(20, [20]int64{}),
+		"document":            []any{line, line, map[any]any{1: []byte("bytes")}},
+		"big integer":         new(big.Int).Lsh(big.NewInt(1), 4000),
+		"expanding marshaler": []expanding{{count: count{10}}, {count: count{1000}}},
+		"cyclic marshaler":    cyclic{count: count{50}},
+		"shared memory":       registered{},
+		"substring":           substring{strings.Repeat("x", 5000)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b, decode := decoderOf(t, v)
+			size, ok := HeapSize(decode(), b, allocSize)
+			if !ok {
+				t.Fatal("the value cannot be measured")
+			}
+			copies := make([]any, 1+(2<<20)/size)
+			before := liveHeap()
+			for i := range copies {
+				copies[i] = decode()
+			}
+			heap := (liveHeap() - before) / int64(len(copies))
+			runtime.KeepAlive(copies)
+			t.Logf("HeapSize %d, heap %d", size, heap)
+			if size < heap*95/100 || size > heap*21/10 {
+				t.Errorf("HeapSize = %d, but a value takes %d bytes", size, heap)
+			}
+		})
+	}
+}
+
+func TestHeapSizeRejectsHiddenMemory(t *testing.T) {
+	b, decode := decoderOf(t, closure{count: count{1000}})
+	if size, ok := HeapSize(decode(), b, allocSize); ok {
+		t.Errorf("HeapSize of a closure = %d, true", size)
+	}
+}
+
+// Iterating over a map while another goroutine writes to it would crash the process.
+func TestHeapSizeDuringWritesToSharedMemory(t *testing.T) {
+	b, decode := decoderOf(t, registered{})
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	writer.Go(func() {
+		for i := range 10_000 {
+			registry.Lock()
+			registry.names[i%100] = "name"
+			registry.Unlock()
+		}
+	})
+	for range 100 {
+		if size, ok := HeapSize(decode(), b, allocSize); !ok || size > 1000 {
+			t.Fatalf("HeapSize = %d, %v, want less than 1000 bytes", size, ok)
+		}
+	}
+}
+
+// Every read that decodes a value also measures it.
+func TestHeapSizeOfAStructDoesNotAllocate(t *testing.T) {
+	b, decode := decoderOf(t, struct {
+		Name  string
+		Roles []string
+		At    time.Time
+	}{"Ada", []string{"admin"}, time.Now()})
+	decoded := decode()
+	if allocs := testing.AllocsPerRun(10, func() { HeapSize(decoded, b, func(int) int64 { return 1 }) }); allocs > 0 {
+		t.Errorf("HeapSize allocates %v times", allocs)
+	}
+}
