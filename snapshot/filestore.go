@@ -4,7 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"path/filepath"
+	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -14,8 +18,13 @@ import (
 )
 
 // maxRetained is the number of snapshots that stay on disk. If the newest one cannot be
-// read, the node starts from the one before, and from the log.
+// read, the node starts from the one before, and from the log. A snapshot that is being written
+// counts as one of them.
 const maxRetained = 2
+
+// errSuperseded is returned by Create if a second snapshot would exceed maxRetained, or would
+// replace a newer one.
+var errSuperseded = errors.New("another snapshot is being written, or is newer")
 
 // FileStore is a raft.SnapshotStore for a node that keeps its state on disk. It adds to
 // Raft's own store: a state is built while a snapshot arrives, so that a damaged stream
@@ -27,9 +36,10 @@ type FileStore struct {
 	dir       string
 	damage    error
 	transfers map[*fileReader]bool // guarded by mu
+	reusable  atomic.Int64         // see Reusable
 }
 
-// FileStoreConfig configures a [FileStore]. All fields are required.
+// FileStoreConfig configures a [FileStore]. All fields except OnWriteError are required.
 type FileStoreConfig struct {
 	// Dir is the parent of the directory "snapshots".
 	Dir string
@@ -40,6 +50,8 @@ type FileStoreConfig struct {
 	// Finished is called when a snapshot is on disk, before Raft compacts its log. After an
 	// error, Raft does not compact the log.
 	Finished func(index uint64) error
+	// OnWriteError is called with each error from writing a snapshot. Raft passes on only its text.
+	OnWriteError func(error)
 	// Timeout ends the transfer of a snapshot to a follower that reads nothing.
 	Timeout time.Duration
 	Log     hclog.Logger
@@ -88,35 +100,112 @@ func (f *FileStore) open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return meta, from, nil
 }
 
-// Create implements raft.SnapshotStore.
+// Create implements raft.SnapshotStore. It first removes all snapshots except the newest, and it
+// fails while another sink is open, so the store never takes the space of more than two.
 func (f *FileStore) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
-	configurationIndex uint64, transport raft.Transport) (raft.SnapshotSink, error) {
-	if err := f.remove(f.misnamed); err != nil {
+	configurationIndex uint64, transport raft.Transport) (_ raft.SnapshotSink, err error) {
+	newest, ok := f.startWriting(index)
+	if !ok {
+		return nil, errSuperseded
+	}
+	defer func() {
+		if f.report(err) != nil {
+			f.stopWriting()
+		}
+	}()
+	f.closeTransfersBefore(newest.Index)
+	obsolete := func(name string) bool { return f.misnamed(name) || indexOf(name) > 0 && name != newest.ID }
+	if err := f.remove(obsolete); err != nil {
 		return nil, err
 	}
-	file, err := f.FileSnapshotStore.Create(version, index, term, configuration, configurationIndex, transport)
+	f.reusable.Store(0)
+	created, err := f.FileSnapshotStore.Create(version, index, term, configuration, configurationIndex, transport)
 	if err != nil {
 		return nil, err
 	}
+	file := &fileSink{SnapshotSink: created, store: f, index: index}
+	if runtime.GOOS != "windows" { // where an open file would prevent renaming its directory
+		file.state, err = os.OpenFile(filepath.Join(file.path()+unfinished, "state.bin"), os.O_WRONLY, 0)
+	}
 	meta := raft.SnapshotMeta{Version: version, ID: file.ID(), Index: index, Term: term,
 		Configuration: configuration, ConfigurationIndex: configurationIndex}
-	if _, err := file.Write(label(&meta, f.cfg.Cluster())); err != nil {
+	if err == nil {
+		_, err = file.Write(label(&meta, f.cfg.Cluster()))
+	}
+	if err != nil {
 		return nil, errors.Join(err, file.Cancel())
 	}
-	return &sink{SnapshotSink: &fileSink{file, f, index}, store: &f.receiver, meta: meta}, nil
+	return &sink{SnapshotSink: file, store: &f.receiver, meta: meta}, nil
 }
 
-// fileSink reports its snapshot when that is on disk.
+// RemoveOlder removes the snapshots that precede the newest one, and cancels their transfers. It
+// reports whether there were any.
+func (f *FileStore) RemoveOlder() (found bool, err error) {
+	newest := f.Newest()
+	f.closeTransfersBefore(newest.Index)
+	err = f.remove(func(name string) bool {
+		older := indexOf(name) > 0 && indexOf(name) < newest.Index
+		found = found || older
+		return older
+	})
+	if found {
+		f.reusable.Store(0)
+	}
+	return found, err
+}
+
+// Reusable returns how many bytes of the next snapshot need no new disk space: the size of the older
+// snapshot, which it replaces, or the part of it that has been written. After Load, it returns 0.
+func (f *FileStore) Reusable() int64 { return f.reusable.Load() }
+
+// report passes an error to OnWriteError, and returns it.
+func (f *FileStore) report(err error) error {
+	if err != nil && f.cfg.OnWriteError != nil {
+		f.cfg.OnWriteError(err)
+	}
+	return err
+}
+
+// fileSink reports its snapshot when that is on disk, and frees its space after a failure. If Raft
+// cannot flush its buffer, it leaves the file open, and Cancel also leaves the directory behind.
 type fileSink struct {
 	raft.SnapshotSink
 	store *FileStore
 	index uint64
+	state *os.File // a second descriptor of Raft's file, or nil
+}
+
+func (s *fileSink) path() string { return filepath.Join(s.store.dir, s.ID()) }
+
+// Write implements raft.SnapshotSink.
+func (s *fileSink) Write(b []byte) (int, error) {
+	n, err := s.SnapshotSink.Write(b)
+	s.store.reusable.Add(int64(n))
+	return n, s.store.report(err)
 }
 
 // Close implements raft.SnapshotSink.
 func (s *fileSink) Close() error {
-	if err := s.SnapshotSink.Close(); err != nil {
+	if err := errors.Join(s.store.report(s.SnapshotSink.Close()), s.release()); err != nil {
 		return err
 	}
+	s.store.reusable.Store(s.store.Newest().Size) // which is about to become the older one
 	return s.store.cfg.Finished(s.index)
+}
+
+// Cancel implements raft.SnapshotSink.
+func (s *fileSink) Cancel() error { return errors.Join(s.SnapshotSink.Cancel(), s.release()) }
+
+// release closes the second descriptor. Unless Raft has moved the snapshot into place, release
+// truncates the file, because removing an open file frees no space.
+func (s *fileSink) release() (err error) {
+	s.store.reusable.Store(0)
+	if s.state != nil {
+		if _, statErr := os.Stat(s.path()); errors.Is(statErr, fs.ErrNotExist) {
+			err = s.state.Truncate(0)
+		}
+		err = errors.Join(err, s.state.Close())
+		s.state = nil
+	}
+	return errors.Join(err, os.RemoveAll(s.path()+unfinished))
 }

@@ -4,8 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -61,4 +65,34 @@ func TestFileStoreReportsTransfers(t *testing.T) {
 	if err := from.Close(); err != nil {
 		t.Error(err)
 	}
+}
+
+// The snapshot that is being written counts, and so does a removed one that a transfer keeps open.
+func TestFileStoreHoldsAtMostTwoSnapshots(t *testing.T) {
+	config := fileStoreConfig(t.TempDir())
+	f := newFileStore(t, config)
+	_, transfer, err := f.Open(persist(t, f, 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer transfer.Close()
+	newest := persist(t, f, 2)
+	third := create(t, f, 3)
+	if found, err := os.ReadDir(filepath.Join(config.Dir, "snapshots")); err != nil || len(found) != 2 ||
+		found[0].Name() != newest {
+		t.Errorf("the directory contains %v, %v, want %s and the unfinished snapshot", found, err, newest)
+	}
+	if _, err := transfer.Read(make([]byte, 1)); err == nil {
+		t.Error("the transfer of the removed snapshot continues")
+	}
+	if _, err := f.Create(1, 4, 2, raft.Configuration{}, 1, nil); err == nil {
+		t.Error("Create succeeds while another snapshot is being written")
+	}
+	if err := third.Cancel(); err != nil {
+		t.Error(err)
+	}
+	if _, err := f.Create(1, 1, 2, raft.Configuration{}, 1, nil); err == nil {
+		t.Error("Create succeeds for an index below that of the newest snapshot")
+	}
+	persist(t, f, 4)
 }

@@ -34,6 +34,25 @@ type receiver struct {
 	newest   raft.SnapshotMeta // zero if there is no snapshot
 	received *sink             // from the first byte until Raft opens the snapshot
 	opened   Builder           // from then until Received returns it
+	writing  bool              // a sink of a FileStore is open
+}
+
+// startWriting reserves the store for a snapshot at index, and describes the newest one. It returns
+// false if the store is reserved already, or if the newest snapshot has a higher index.
+func (r *receiver) startWriting(index uint64) (newest raft.SnapshotMeta, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.writing || index < r.newest.Index {
+		return newest, false
+	}
+	r.writing = true
+	return r.newest, true
+}
+
+func (r *receiver) stopWriting() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.writing = false
 }
 
 // Newest describes the newest snapshot. Its ID is empty if there is none.
@@ -140,7 +159,7 @@ func (s *sink) Close() (err error) {
 	s.closed = true
 	s.store.mu.Lock()
 	defer s.store.mu.Unlock()
-	s.store.newest = s.meta
+	s.store.newest, s.store.writing = s.meta, false // together, or the next Create could remove this snapshot
 	return nil
 }
 
@@ -161,6 +180,7 @@ func (s *sink) Cancel() (err error) {
 		return nil
 	}
 	s.closed = true
+	defer s.store.stopWriting()
 	if s.builder != nil {
 		s.builder.Cancel()
 		s.store.forget()

@@ -66,17 +66,19 @@ type fileReader struct {
 	index uint64
 	pause *time.Timer
 	ended time.Time // guarded by the store's mu; zero until Close
+
+	closeFile func() error // may be called more than once
 }
 
 func (f *FileStore) send(index uint64, from io.ReadCloser) *fileReader {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r := &fileReader{ReadCloser: from, store: f, index: index}
+	r := &fileReader{ReadCloser: from, store: f, index: index, closeFile: sync.OnceValue(from.Close)}
 	f.transfers[r] = true
 	r.pause = panics.AfterFunc(f.Fail, f.cfg.Timeout, func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		delete(f.transfers, r)
+		f.cancel(r)
 	})
 	return r
 }
@@ -94,7 +96,7 @@ func (r *fileReader) Read(b []byte) (int, error) {
 func (r *fileReader) Close() error {
 	r.pause.Stop()
 	r.store.end(r)
-	return r.ReadCloser.Close()
+	return r.closeFile()
 }
 
 func (f *FileStore) sends(r *fileReader) bool {
@@ -132,5 +134,25 @@ func (f *FileStore) Transferring(grace time.Duration) (lowest uint64, any bool) 
 func (f *FileStore) CancelTransfers() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	clear(f.transfers)
+	for r := range f.transfers {
+		f.cancel(r)
+	}
+}
+
+// closeTransfersBefore cancels the running transfers of snapshots below an index.
+func (f *FileStore) closeTransfersBefore(index uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for r := range f.transfers {
+		if r.index < index && r.ended.IsZero() {
+			f.cancel(r)
+		}
+	}
+}
+
+// cancel stops a transfer. It closes the file, which would otherwise keep its space after its
+// removal. The caller holds mu.
+func (f *FileStore) cancel(r *fileReader) {
+	delete(f.transfers, r)
+	_ = r.closeFile() // fileReader.Close returns the error
 }
