@@ -44,6 +44,10 @@ func (d *Dir) Watch(ctx context.Context) error {
 func (d *Dir) Check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	return d.check()
+}
+
+func (d *Dir) check() error {
 	for _, f := range d.used {
 		now, err := os.Stat(f.path)
 		if errors.Is(err, fs.ErrNotExist) || err == nil && d.isOpen(f.path) && !os.SameFile(f.info, now) {
@@ -51,6 +55,20 @@ func (d *Dir) Check() error {
 		}
 	}
 	return nil
+}
+
+// ReplaceLog calls replace, which puts another file at [Dir.LogPath] and opens it. [Dir.Check] then
+// expects that file.
+func (d *Dir) ReplaceLog(replace func() error) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.check(); err != nil {
+		return err
+	}
+	if err := replace(); err != nil || d.used == nil {
+		return err
+	}
+	return d.recordLocked()
 }
 
 // isOpen reports whether this process keeps a file open. Only such a file is certain to stay the
@@ -64,6 +82,12 @@ func lost(path string) error {
 }
 
 func (d *Dir) record() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.recordLocked()
+}
+
+func (d *Dir) recordLocked() error {
 	var used []usedFile
 	for _, path := range []string{d.path, d.identityPath(), d.LogPath(), d.snapshotsPath()} {
 		info, err := os.Stat(path)
@@ -73,8 +97,6 @@ func (d *Dir) record() error {
 		os.SameFile(info, info) // on Windows, the first comparison looks the file up
 		used = append(used, usedFile{path, info})
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
 	d.used = used
 	return nil
 }

@@ -21,7 +21,9 @@ func openBolt(path string, openFile func(string, int, os.FileMode) (*os.File, er
 	return raftboltdb.New(raftboltdb.Options{
 		Path:                    path,
 		MsgpackUseNewTimeFormat: true,
+		// Without NoGrowSync, bbolt extends each file by up to 16 MiB in advance. That works around
+		// ext3 and ext4 before Linux 3.6, whose fdatasync did not persist the size of a file.
 		BoltOptions: &bbolt.Options{
-			Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, OpenFile: openFile},
+			Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, OpenFile: openFile, NoGrowSync: true},
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
@@ -34,6 +35,7 @@ type Durable struct {
 	onFull           func()
 	onFailure        func(error)
 	waitDisconnected func() bool
+	onWriteError     func(error) bool
 
 	writeMu sync.Mutex // held during a transaction, guards writes
 	writes
@@ -46,13 +48,14 @@ type Durable struct {
 
 // writes is the state of the transactions.
 type writes struct {
-	rootPage    []byte // a buffer of the page size
-	lastTx      *lastTxFile
-	tx          uint64 // the last transaction
-	broken      error  // if set, every write returns it
-	locked      bool   // bbolt panicked and may hold its locks
-	lastSum     uint32 // the checksum of the last entry
-	tailRemoved bool   // the newest entries were deleted, and none was stored since
+	rootPage []byte // a buffer of the page size
+	lastTx   *lastTxFile
+	tx       uint64 // the last transaction
+	broken   error  // if set, every write returns it
+	locked   bool   // bbolt panicked and may hold its locks
+	lastSum  uint32 // the checksum of the last entry
+
+	tailRemoved atomic.Bool // the newest entries were deleted, and none was stored since
 }
 
 // extent describes the entries in the file.
@@ -61,6 +64,8 @@ type extent struct {
 	removed int64   // the size of the entries that were deleted before first
 	ends    []int64 // for each entry the size of the log up to its end, removed included
 	pin     uint64  // DeleteRange keeps the entries above pin; 0 if there is no pin
+	largest int64   // the size of the largest entry
+	pages   pageCounts
 }
 
 // DurableConfig configures a [Durable].
@@ -80,6 +85,10 @@ type DurableConfig struct {
 	// It returns true when no other node can hear this node: then the result of the call that
 	// failed does not matter. It returns false if raft has not started yet.
 	WaitDisconnected func() bool
+	// OnWriteError is called if a write has failed and left the file unchanged. It returns true if it
+	// has freed disk space, and the write is then tried once more. It must not call the log. It may
+	// be nil.
+	OnWriteError func(error) (freed bool)
 }
 
 // commit runs a transaction. The caller holds writeMu, or is the only user of the file.
@@ -88,6 +97,14 @@ type DurableConfig struct {
 // because the disk is full. Or the file is unusable, and commit has called onFailure: bbolt found
 // damage, or wrote a meta and could not sync it, so that the outcome is unknown.
 func (d *Durable) commit(transaction func() error) error {
+	err := d.commitOnce(transaction)
+	if err != nil && d.broken == nil && d.onWriteError(err) {
+		return d.commitOnce(transaction)
+	}
+	return err
+}
+
+func (d *Durable) commitOnce(transaction func() error) error {
 	if d.broken != nil {
 		return d.broken
 	}
@@ -98,6 +115,7 @@ func (d *Durable) commit(transaction func() error) error {
 	switch {
 	case metaErr == nil && err == nil && found.Tx == next:
 		d.tx = next
+		d.countPages(found)
 		if tx, err := found.transaction(d.file, d.rootPage); err == nil {
 			_ = d.lastTx.write(tx) // if it fails, the file names an older transaction, which is valid
 		}

@@ -102,7 +102,8 @@ func (d *Durable) StoreLogs(logs []*raft.Log) error {
 	if err := d.commit(func() error { return d.store.StoreLogs(entries) }); err != nil {
 		return d.notStored(fmt.Errorf("storing log entries %d to %d: %w", logs[0].Index, last, err))
 	}
-	d.lastSum, d.tailRemoved = sum, false
+	d.lastSum = sum
+	d.tailRemoved.Store(false)
 	d.appendAll(logs)
 	return nil
 }
@@ -111,7 +112,7 @@ func (d *Durable) StoreLogs(logs []*raft.Log) error {
 // node: if raft 1.7.1 to 1.8.0 cannot store the entries in their place, it looks for the deleted
 // ones with every request.
 func (d *Durable) notStored(err error) error {
-	if d.tailRemoved {
+	if d.tailRemoved.Load() {
 		d.onFailure(err)
 	}
 	if d.broken == nil {
@@ -124,6 +125,7 @@ func (d *Durable) notStored(err error) error {
 // last entry. Raft deletes the oldest entries after a snapshot, and the newest ones if a new leader
 // has others in their place. DeleteRange keeps pinned entries unless it deletes up to the last one.
 func (d *Durable) DeleteRange(lowest, highest uint64) error {
+	defer d.findLargest()
 	for {
 		more, err := d.deleteSome(&lowest, &highest)
 		if err != nil || !more {
@@ -192,7 +194,8 @@ func (d *Durable) deleteEntries(lowest, highest, first, last uint64) error {
 		return err
 	}
 	if highest == last {
-		d.lastSum, d.tailRemoved = newLast.sum, lowest > first
+		d.lastSum = newLast.sum
+		d.tailRemoved.Store(lowest > first)
 	}
 	return nil
 }

@@ -52,13 +52,18 @@ func readMeta(f io.ReaderAt, at int64) (meta, error) {
 	if _, err := f.ReadAt(b, at+headerSize); err != nil {
 		return meta{}, damaged("reading the meta at %d: %w", at, err)
 	}
-	digest := fnv.New64a()
-	_, _ = digest.Write(b[:metaSize-8]) // a hash never fails
 	m := decode[meta](b)
-	if m.Checksum != digest.Sum64() {
+	if m.Checksum != metaChecksum(b) {
 		return meta{}, damaged("wrong checksum of the meta at %d", at)
 	}
 	return m, nil
+}
+
+// metaChecksum returns the checksum of an encoded meta, which is its last field.
+func metaChecksum(b []byte) uint64 {
+	digest := fnv.New64a()
+	_, _ = digest.Write(b[:metaSize-8]) // a hash never fails
+	return digest.Sum64()
 }
 
 // transaction returns the transaction of the meta. It reads the root page into buf.
@@ -167,15 +172,18 @@ func (c *integrityCheck) page(id uint64) (pageHeader, []byte) {
 	return header, c.read(at, size*(1+int64(header.Overflow)))
 }
 
-func (c *integrityCheck) freelist() {
+// freelist returns the free pages in ascending order.
+func (c *integrityCheck) freelist() (free []uint64) {
 	header, p := c.page(c.meta.Freelist)
 	count, ids := uint64(header.Count), p[headerSize:]
 	if count == longList {
 		count, ids = decode[uint64](ids), ids[8:]
 	}
 	for i := range count {
-		c.use(decode[uint64](ids[8*i:]))
+		free = append(free, decode[uint64](ids[8*i:]))
+		c.use(free[i])
 	}
+	return free
 }
 
 // tree checks a page and all pages below it. first is the key that the parent has for the page.

@@ -22,6 +22,10 @@ func OpenDurable(c DurableConfig) (*Durable, error) {
 		onFull:           c.OnFull,
 		onFailure:        c.OnFailure,
 		waitDisconnected: c.WaitDisconnected,
+		onWriteError:     c.OnWriteError,
+	}
+	if d.onWriteError == nil {
+		d.onWriteError = func(error) bool { return false }
 	}
 	if !c.Create {
 		tx, err := checkIntegrity(c.Path)
@@ -39,12 +43,7 @@ func OpenDurable(c DurableConfig) (*Durable, error) {
 		return nil, errors.Join(err, d.lastTx.close())
 	}
 	err := guarded(func() error {
-		newest, err := newestMeta(d.file)
-		if err != nil {
-			return err
-		}
-		d.tx, d.rootPage = newest.Tx, make([]byte, newest.PageSize)
-		tx, err := newest.transaction(d.file, d.rootPage)
+		tx, err := d.loadMeta()
 		if err != nil {
 			return err
 		}
@@ -52,12 +51,24 @@ func OpenDurable(c DurableConfig) (*Durable, error) {
 			return d.create(c.Incarnation, tx)
 		}
 		_ = d.lastTx.write(tx) // if it fails, the file names an older transaction, which is valid
-		return errors.Join(d.checkValues(c.Incarnation, c.Cluster), d.loadEntries())
+		return errors.Join(d.checkValues(c.Incarnation, c.Cluster), d.loadEntries(),
+			os.RemoveAll(c.Path+rewriteSuffix))
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", c.Path, err), d.Close())
 	}
 	return d, nil
+}
+
+// loadMeta reads the last transaction of a file that has just been opened.
+func (d *Durable) loadMeta() (transaction, error) {
+	newest, err := newestMeta(d.file)
+	if err != nil {
+		return transaction{}, err
+	}
+	d.tx, d.rootPage = newest.Tx, make([]byte, newest.PageSize)
+	d.countPages(newest)
+	return newest.transaction(d.file, d.rootPage)
 }
 
 // BelongsTo reports whether an incarnation has written the file at a path.
@@ -68,7 +79,7 @@ func BelongsTo(path string, incarnation uint64) bool {
 
 // Remove removes the files of the [Durable] at a path.
 func Remove(path string) error {
-	return errors.Join(os.RemoveAll(path), os.RemoveAll(path+lastTxSuffix))
+	return errors.Join(os.RemoveAll(path), os.RemoveAll(path+lastTxSuffix), os.RemoveAll(path+rewriteSuffix))
 }
 
 // checkLastTx opens the lastTxFile and compares it with the log's last transaction.

@@ -94,6 +94,7 @@ func (d *Durable) append(log *raft.Log) {
 		d.first = log.Index
 	}
 	d.ends = append(d.ends, d.end()+sizeOnDisk(log))
+	d.largest = max(d.largest, sizeOnDisk(log))
 }
 
 // appendAll notes that entries were stored.

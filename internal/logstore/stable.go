@@ -68,6 +68,13 @@ func (d *Durable) commitValue(set func() error) error {
 	}
 	d.readers.Lock()
 	defer d.readers.Unlock()
+	if err := d.commit(set); err == nil || d.broken != nil {
+		return err
+	}
+	// After ReleaseFreePages, bbolt may pick a page that has no disk space while others have some.
+	if err := d.releaseFreePages(0); err != nil {
+		return err
+	}
 	return d.commit(set)
 }
 

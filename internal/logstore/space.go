@@ -1,0 +1,269 @@
+package logstore
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/hashicorp/raft"
+)
+
+// bbolt reuses the pages of deleted entries, but it never shrinks its file, and it extends the file
+// whenever no run of free pages is long enough. The size of the entries therefore does not bound
+// the size of the file. The owner of a Durable bounds it with MaxGrowth and Rewrite.
+
+const (
+	// MaxAppend is the number of entries in one append that MaxGrowth allows for.
+	MaxAppend = 64
+	// leafCopies is the number of stored entries that an append and the following deletion may copy.
+	// A leaf holds up to four records however large they are, and bbolt writes whole leaves.
+	leafCopies = 7
+	// extraPages covers the branches and the root that a transaction writes.
+	extraPages = 16
+	// keptPages is the number of pages that ReleaseFreePages leaves at the start of each free run,
+	// where bbolt allocates, so that a vote can still be stored on a full disk.
+	keptPages = 8
+	// rewriteBatch is the size of the entries that Rewrite copies in one transaction.
+	rewriteBatch = 4 << 20
+	// rewriteSuffix marks the file that Rewrite is writing.
+	rewriteSuffix = ".tmp"
+)
+
+// pageCounts describes the file after the last transaction.
+type pageCounts struct{ size, total, free int64 }
+
+// countPages records the page counts of a transaction.
+func (d *Durable) countPages(m meta) {
+	pages := pageCounts{size: int64(m.PageSize), total: int64(m.Pages)}
+	var list [headerSize + 8]byte
+	// After an error, all pages count as used, which only makes the next snapshot due earlier.
+	if _, err := d.file.ReadAt(list[:], int64(m.Freelist)*pages.size); err == nil {
+		if pages.free = int64(decode[pageHeader](list[:]).Count); pages.free == longList {
+			pages.free = int64(binary.NativeEndian.Uint64(list[headerSize:]))
+		}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.pages = pages
+}
+
+// findLargest updates the size of the largest entry after a deletion.
+func (d *Durable) findLargest() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.largest = 0
+	start := d.removed
+	for _, end := range d.ends {
+		d.largest, start = max(d.largest, end-start), end
+	}
+}
+
+// FileSize returns the size of the file in bytes, including its free pages.
+func (d *Durable) FileSize() int64 {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.pages.total * d.pages.size
+}
+
+// FileBytesAfter estimates the bytes of the file that the entries above index occupy. bbolt leaves
+// pages half empty, so this can be three times [Durable.BytesAfter].
+func (d *Durable) FileBytesAfter(index uint64) int64 {
+	share := min(float64(d.BytesAfter(index))/float64(max(d.Bytes(), 1)), 1)
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return int64(share * float64((d.pages.total-d.pages.free)*d.pages.size))
+}
+
+// MaxGrowth returns by how much the file can grow if entries with a total of bytes are appended. It
+// assumes that no free page can be reused.
+func (d *Durable) MaxGrowth(bytes int64) int64 {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	freelist := 8 * d.pages.total
+	// Two adjacent leaves hold at least half a page, and each leaf holds at least two entries.
+	padding := min(3*bytes, MaxAppend/2*d.pages.size)
+	return bytes + padding + leafCopies*max(d.largest, bytes) + extraPages*d.pages.size + freelist
+}
+
+// AvailableSpace returns the free space on the file's disk in bytes, or false if that is unknown.
+func (d *Durable) AvailableSpace() (int64, bool) { return availableSpace(d.path) }
+
+// AwaitsReplacement reports whether the newest entries have been deleted, and none has been stored
+// since. The next entries must not be rejected then, see notStored.
+func (d *Durable) AwaitsReplacement() bool { return d.tailRemoved.Load() }
+
+// Rewrite shrinks the file by copying its contents into a new one. It does nothing unless a quarter
+// of the file is free. Writes wait for it, so the log should be short.
+//
+// The new file is put in place by the function that replace receives. replace must call it at most
+// once, and must sync the directory before it returns nil. After a crash, either file is valid.
+func (d *Durable) Rewrite(replace func(swap func() error) error) error {
+	d.writeMu.Lock()
+	defer d.writeMu.Unlock()
+	if d.broken != nil || d.pages.free < max(d.pages.total/4, extraPages) {
+		return d.broken
+	}
+	next := d.path + rewriteSuffix
+	err := guarded(func() error { return d.copyTo(next) })
+	if err == nil {
+		err = advanceTransactions(next, d.tx)
+	}
+	swapped := false
+	if err == nil {
+		err = replace(func() error {
+			swapped = true
+			return d.swap(next)
+		})
+	}
+	switch {
+	case err == nil:
+		return nil
+	case swapped: // a restart may find either file, so nothing more may be acknowledged
+		d.broken = fmt.Errorf("%s is unusable: replacing it: %w", d.path, err)
+		d.onFailure(d.broken)
+		return d.broken
+	}
+	return errors.Join(fmt.Errorf("rewriting %s: %w", d.path, err), os.RemoveAll(next))
+}
+
+// copyTo copies the entries, the tail record and the values with their checksums into a new file.
+func (d *Durable) copyTo(path string) (err error) {
+	if err := os.RemoveAll(path); err != nil {
+		return err
+	}
+	to, err := openBolt(path, os.OpenFile)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, to.Close()) }()
+	var batch []*raft.Log
+	var bytes int64
+	first, last, _, ok := d.bounds()
+	for index := first; ; index++ {
+		if !ok || index > last {
+			index = tailIndex
+		}
+		log := new(raft.Log)
+		if err := d.store.GetLog(index, log); err != nil {
+			return fmt.Errorf("reading log entry %d: %w", index, err)
+		}
+		batch, bytes = append(batch, log), bytes+sizeOnDisk(log)
+		if bytes < rewriteBatch && index != tailIndex {
+			continue
+		}
+		if err := to.StoreLogs(batch); err != nil {
+			return err
+		}
+		if batch, bytes = nil, 0; index == tailIndex {
+			break
+		}
+	}
+	for _, key := range valueKeys {
+		value, err := d.store.Get([]byte(key))
+		if err == nil {
+			err = to.Set([]byte(key), value)
+		}
+		if err != nil {
+			return fmt.Errorf("copying %s: %w", key, err)
+		}
+	}
+	return nil
+}
+
+// advanceTransactions renumbers the transactions of a closed file so that they follow last. The
+// lastTxFile then accepts both files, and rejects the old one once the new one has been written to.
+func advanceTransactions(path string, last uint64) (err error) {
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	newest, err := newestMeta(f)
+	if err != nil {
+		return err
+	}
+	const txAt, checksumAt = metaSize - 16, metaSize - 8
+	for page := range int64(2) {
+		b, at := make([]byte, metaSize), page*int64(newest.PageSize)+headerSize
+		if _, err := f.ReadAt(b, at); err != nil {
+			return err
+		}
+		// The step is even, because the parity of a transaction selects its meta page.
+		binary.NativeEndian.PutUint64(b[txAt:], binary.NativeEndian.Uint64(b[txAt:])+last+last%2)
+		binary.NativeEndian.PutUint64(b[checksumAt:], metaChecksum(b))
+		if _, err := f.WriteAt(b, at); err != nil {
+			return err
+		}
+	}
+	return f.Sync()
+}
+
+// swap replaces the file with the one at next. Windows cannot rename open files.
+func (d *Durable) swap(next string) error {
+	d.readers.Lock()
+	defer d.readers.Unlock()
+	if err := guarded(d.store.Close); err != nil {
+		return err
+	}
+	if err := os.Rename(next, d.path); err != nil {
+		return err
+	}
+	closed := d.store
+	if err := d.open(); err != nil {
+		d.store = closed // readers get an error
+		return err
+	}
+	// The lastTxFile must not name a transaction of this file yet, because the rename is not durable.
+	_, err := d.loadMeta()
+	return err
+}
+
+// ReleaseFreePages returns the disk space of free pages to the file system. Unlike Rewrite, it needs
+// no space itself, and leaves the size of the file unchanged. It does nothing if the system cannot
+// punch holes into files.
+func (d *Durable) ReleaseFreePages() error {
+	d.writeMu.Lock()
+	defer d.writeMu.Unlock()
+	if d.broken != nil {
+		return d.broken
+	}
+	d.readers.Lock() // a reader may still use pages that the last transaction has freed
+	defer d.readers.Unlock()
+	return d.releaseFreePages(keptPages)
+}
+
+// releaseFreePages releases all but the first keep pages of each free run. The caller holds writeMu
+// and readers.
+func (d *Durable) releaseFreePages(keep int) error {
+	err := guarded(func() error {
+		newest, err := newestMeta(d.file)
+		if err != nil {
+			return err
+		}
+		info, err := d.file.Stat()
+		if err != nil {
+			return err
+		}
+		check := integrityCheck{file: d.file, meta: newest, used: make([]bool, newest.Pages)}
+		free, size := check.freelist(), int64(newest.PageSize)
+		for page := newest.Pages; int64(page)*size < info.Size(); page++ {
+			free = append(free, page) // written by a transaction that failed
+		}
+		for len(free) > 0 && err == nil {
+			run := 1
+			for run < len(free) && free[run] == free[0]+uint64(run) {
+				run++
+			}
+			if run > keep {
+				err = punchHole(d.file, (int64(free[0])+int64(keep))*size, int64(run-keep)*size)
+			}
+			free = free[run:]
+		}
+		return err
+	})
+	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		return fmt.Errorf("releasing the free pages of %s: %w", d.path, err)
+	}
+	return nil
+}

@@ -1,0 +1,134 @@
+package logstore
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func swapNow(swap func() error) error { return swap() }
+
+// compacted returns a log with a vote whose file is mostly free, and its remaining entries.
+func compacted(t *testing.T, dir string) (*Durable, []*raft.Log) {
+	t.Helper()
+	d := open(t, dir, true)
+	var logs []*raft.Log
+	for i := range 40 {
+		logs = append(logs, &raft.Log{Index: uint64(i + 1), Term: 7, Data: bytes.Repeat([]byte{byte(i + 1)}, 20_000)})
+	}
+	must(t, errors.Join(d.StoreLogs(logs), d.SetUint64([]byte(TermKey), 7), d.Set([]byte(voteKey), []byte("n2")),
+		d.DeleteRange(1, 37)))
+	return d, logs[37:]
+}
+
+func checkContents(t *testing.T, d *Durable, want []*raft.Log) {
+	t.Helper()
+	must(t, d.check(want))
+	term, err := d.GetUint64([]byte(TermKey))
+	vote, voteErr := d.Get([]byte(voteKey))
+	if err := errors.Join(err, voteErr); err != nil || term != 7 || string(vote) != "n2" {
+		t.Errorf("term %d, vote %q, error %v, want 7 and n2", term, vote, err)
+	}
+}
+
+// MaxGrowth covers an append and the deletion after it, and FileSize is the size of the real file.
+func TestFileGrowsByAtMostMaxGrowth(t *testing.T) {
+	dir, random := t.TempDir(), rand.New(rand.NewPCG(1, 2))
+	d, last := open(t, dir, true), uint64(0)
+	for range 60 {
+		var logs []*raft.Log
+		var total int64
+		size := 1 << random.IntN(18)
+		for range 1 + random.IntN(min(MaxAppend, 1<<18/size)) {
+			last++
+			logs = append(logs, &raft.Log{Index: last, Data: make([]byte, size/2+random.IntN(size))})
+			total += sizeOnDisk(logs[len(logs)-1])
+		}
+		limit := d.FileSize() + d.MaxGrowth(total)
+		must(t, d.StoreLogs(logs))
+		if random.IntN(4) == 0 {
+			must(t, d.DeleteRange(0, random.Uint64N(last)))
+		}
+		info, err := os.Stat(d.path)
+		must(t, err)
+		if info.Size() > limit || info.Size() != d.FileSize() {
+			t.Fatalf("the file has %d bytes, FileSize is %d, and the limit was %d", info.Size(), d.FileSize(), limit)
+		}
+	}
+}
+
+func TestRewriteShrinksTheFileAndKeepsItsContents(t *testing.T) {
+	dir := t.TempDir()
+	d, logs := compacted(t, dir)
+	before := d.FileSize()
+	must(t, d.Rewrite(swapNow))
+	if d.FileSize() > before/4 {
+		t.Errorf("the file has shrunk from %d to %d bytes, want at most a quarter", before, d.FileSize())
+	}
+	checkContents(t, d, logs)
+	logs = append(logs, &raft.Log{Index: 41, Term: 7})
+	must(t, d.StoreLog(logs[len(logs)-1]))
+	checkContents(t, reopen(t, d, dir), logs)
+}
+
+// A copy of the directory stands for a crash at that moment.
+func TestCrashDuringRewriteLosesNothing(t *testing.T) {
+	dir, before, after := t.TempDir(), t.TempDir(), t.TempDir()
+	d, logs := compacted(t, dir)
+	must(t, d.Rewrite(func(swap func() error) error {
+		return errors.Join(os.CopyFS(before, os.DirFS(dir)), swap(), os.CopyFS(after, os.DirFS(dir)))
+	}))
+	for _, crashed := range []string{before, after} {
+		checkContents(t, open(t, crashed, false), logs)
+		if _, err := os.Stat(filepath.Join(crashed, "raft.db"+rewriteSuffix)); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the unfinished file remains: %v", err)
+		}
+	}
+}
+
+// The old file lacks the votes since the rewrite.
+func TestOpenRejectsTheFileFromBeforeARewrite(t *testing.T) {
+	dir := t.TempDir()
+	d, _ := compacted(t, dir)
+	old, err := os.ReadFile(d.path)
+	must(t, err)
+	must(t, errors.Join(d.Rewrite(swapNow), d.SetUint64([]byte(TermKey), 8), d.Close(),
+		os.WriteFile(d.path, old, 0o600)))
+	if _, err := OpenDurable(config(t, dir, false)); !errors.Is(err, ErrDamaged) {
+		t.Errorf("OpenDurable = %v, want ErrDamaged", err)
+	}
+}
+
+// If the directory could not be synced, a restart may find either file.
+func TestFailedSyncAfterRewriteStopsTheNode(t *testing.T) {
+	d, _ := compacted(t, t.TempDir())
+	var failure error
+	d.onFailure = func(err error) { failure = err }
+	errSync := errors.New("sync failed")
+	if err := d.Rewrite(func(swap func() error) error { return errors.Join(swap(), errSync) }); err == nil {
+		t.Error("Rewrite has succeeded")
+	}
+	if err := d.StoreLog(&raft.Log{Index: 41, Term: 7}); err == nil || !errors.Is(failure, errSync) {
+		t.Errorf("StoreLog = %v, failure = %v, want errors", err, failure)
+	}
+}
+
+func TestReleaseFreePagesKeepsTheContents(t *testing.T) {
+	dir := t.TempDir()
+	d, logs := compacted(t, dir)
+	must(t, d.ReleaseFreePages())
+	checkContents(t, d, logs)
+	checkContents(t, reopen(t, d, dir), logs)
+}
