@@ -132,7 +132,9 @@ func newSettings(opts []Option) (*settings, error) {
 //
 // Reads cost the same as without a data directory. A write returns after a majority of the voters
 // has written it to disk. Writes that arrive together share that wait. The directory needs up to
-// four times the memory budget.
+// four times the memory budget: two snapshots, and a log of up to twice the budget. If writes outpace
+// the snapshots, they wait. Small budgets can need more: up to 512 KiB per partition if the budget is
+// below 32 MiB, and five times the size of a single write that exceeds a third of the budget.
 //
 // With a data directory, Close keeps the node in the cluster. [Cache.Leave] removes the node from
 // the cluster and empties the directory.
@@ -142,7 +144,8 @@ func newSettings(opts []Option) (*settings, error) {
 // New checks the whole directory. If a file is damaged or missing, or comes from another node, New
 // returns an error that names the file. Remove the directory then. The node joins the cluster
 // again, and receives all entries from the other nodes. If only the newest snapshot is damaged, New
-// uses an older one and logs a warning.
+// uses an older one and logs a warning. There is no older one while a snapshot is being written, or
+// after the node has had to free disk space.
 //
 // Never restore an old copy of the directory while other nodes run. The cluster could then lose
 // acknowledged writes, and imdgo cannot detect it.
@@ -156,7 +159,11 @@ func newSettings(opts []Option) (*settings, error) {
 //
 // # Full disk
 //
-// If the disk is full, Set and all other writes on this node time out until there is space again.
+// If the disk is full, the node first frees its older snapshot and its log, and continues. If a new
+// snapshot still does not fit, Set and other writes on this node time out until there is space
+// again. On Linux, the node stops accepting writes above 1 KiB before the disk is completely full,
+// so that Clear and Delete can still shrink the snapshot.
+//
 // If the node is the leader, another node takes over. The other nodes go on. If the disk is too
 // full to start an election, or to store a copy of a partition, the node stops. Free some space
 // then, and restart the node.

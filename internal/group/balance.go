@@ -114,12 +114,14 @@ func (g *Group) Budget() Budget { return *g.budget.Load() }
 // SetBudget replaces the memory budget. The entries follow as soon as the leader has logged the new
 // budget.
 func (g *Group) SetBudget(b Budget) {
-	g.budget.Store(&b)
+	previous := g.budget.Swap(&b)
 	g.State.LimitDecoded(b.Decoded)
 	g.State.LimitChanges(min(max(g.cfg.Budget.Total()/changesPart, minChanges), b.Decoded/2))
 	if r := g.Replica(); r != nil && r.disk == nil {
 		r.log.(*logstore.Ring).SetLimit(b.LogLimit)
 		r.trim()
+	} else if r != nil && (b.Entries < previous.Entries || b.maxLogFile() < previous.maxLogFile()) {
+		r.fitFiles()
 	}
 }
 

@@ -63,14 +63,14 @@ func (c *compaction) trimWanted(ctx context.Context) bool {
 // snapshot that Raft takes for this is only a mark, see [snapshot.MemoryStore].
 func (r *Replica) trimLog() {
 	for r.compaction.trimWanted(r.ctx) {
-		if r.fsm.dropped.Load() {
+		if r.fsm.dropped.Load() && !r.space.isFull() {
 			wait.Pause(r.ctx, trimPause)
 			wait.Notify(r.compaction.full) // until the state has arrived
 			continue
 		}
 		if r.files != nil {
 			r.trimDisk()
-			if wait.Pause(r.ctx, trimPause); r.hasOldSnapshot() {
+			if wait.Pause(r.ctx, trimPause); r.hasOldSnapshot() || r.space.isFull() {
 				wait.Notify(r.compaction.full)
 			}
 			continue
@@ -168,25 +168,29 @@ func (r *Replica) viewAhead() (snapshot.View, error) {
 // one only if the log has grown by as much since the last one. The log goes back to the previous
 // snapshot, in case the newest one is damaged, and to a snapshot that is being sent.
 func (r *Replica) trimDisk() {
-	newest := r.files.Newest()
-	enough := max(r.Budget().LogLimit, newest.Size)
-	if r.disk.BytesAfter(newest.Index) <= enough && !r.compaction.forState.Load() && !r.hasOldSnapshot() {
-		return
-	}
-	keep := newest.Index
-	if lowest, ok := r.files.Transferring(afterTransfer); ok {
-		if r.disk.Bytes() > 4*enough {
-			r.group.cfg.Log.Warn("giving up a transfer of the state", "event", "transfer_abandoned", "error",
-				errTransferTooSlow)
-			r.files.CancelTransfers()
-		} else {
-			keep = min(keep, lowest)
+	var err error
+	switch urgent := r.compaction.forState.Load() || r.hasOldSnapshot(); {
+	case r.files.Receiving(): // that snapshot replaces the whole log
+	case r.mustReclaim():
+		err = r.reclaim()
+	case urgent || r.isSnapshotDue():
+		keep := r.files.Newest().Index
+		if lowest, ok := r.files.Transferring(afterTransfer); ok && lowest < keep {
+			if !urgent {
+				return // a new snapshot would remove the one that is being sent
+			}
+			keep = lowest
+		}
+		r.log.Pin(keep)
+		if err = r.dropOlder(keep); err == nil {
+			err = r.trimNow()
 		}
 	}
-	r.log.Pin(keep)
-	if err := r.trimNow(); err != nil {
+	if err != nil && r.ctx.Err() == nil {
 		r.group.cfg.Log.Warn("writing a snapshot", "event", "snapshot_failed", "error", err)
-		wait.Pause(r.ctx, afterFailure)
+		if r.space.state.Load() != diskFull { // else reclaim has yet to try
+			wait.Pause(r.ctx, afterFailure)
+		}
 	}
 }
 
@@ -265,6 +269,9 @@ func (r *Replica) transferring() bool {
 func (r *Replica) reserve(ctx context.Context, bytes int) {
 	began := time.Now()
 	r.awaitRoom(ctx, bytes)
+	if r.disk != nil {
+		r.awaitDiskSpace(ctx, int64(bytes))
+	}
 	if took := time.Since(began); took > time.Millisecond { // else the batch was not held back
 		r.group.cfg.Measure.LogFull.Add(int64(took))
 	}
@@ -296,7 +303,10 @@ func (r *Replica) await(bytes int) int64 {
 // hasRoom reports whether the log has room for entries of this size. If it has not, hasRoom
 // has the log trimmed.
 func (r *Replica) hasRoom(bytes int64) bool {
-	if r.disk != nil || r.room() >= bytes {
+	if r.disk != nil {
+		return r.fits(bytes)
+	}
+	if r.room() >= bytes {
 		return true
 	}
 	r.trim()

@@ -46,6 +46,9 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 	m.setClock(m.state.Clock(), log.Index, log.Term)
 	m.dropIfNeeded(0) // after the rest: it may drop the state, and the state's clock
 	m.keepWithinBudget()
+	if m.budgetLowered.Load() && m.ctx.Err() == nil {
+		m.trim() // this entry may have evicted enough for a smaller snapshot
+	}
 	m.arrival.notify()
 	return nil
 }

@@ -176,11 +176,18 @@ func (g *Group) Next(id *Identity, hub *link.Hub, from Generation) (*Replica, er
 			return nil, err
 		}
 	}
+	if err := g.stopped.removeOlderSnapshot(); err != nil {
+		return nil, err
+	}
 	g.release()
 	if from.Files == "" {
 		return g.start(id, hub, &from, "")
 	}
-	if err := g.writeGeneration(id, from); err != nil {
+	err := g.writeGeneration(id, from)
+	if isDiskFull(err) && g.local.removeOlderSnapshots() {
+		err = g.writeGeneration(id, from)
+	}
+	if err != nil {
 		return nil, err
 	}
 	g.State.Reset() // the replica reads the state from its files, as after a restart

@@ -35,6 +35,7 @@ func (r *Replica) openStorage() (err error) {
 		OnFull:           r.trim,
 		OnFailure:        r.diskFailed,
 		WaitDisconnected: r.waitDisconnected,
+		OnWriteError:     r.writeFailed,
 	})
 	if err != nil {
 		return err
@@ -77,7 +78,8 @@ func (r *Replica) openSnapshots() (err error) {
 	r.files, err = snapshot.NewFileStore(snapshot.FileStoreConfig{Dir: r.path, Cluster: func() uint64 {
 		return uint64(r.Cluster())
 	},
-		Build: r.fsm.receive, Finished: r.disk.SetSnapshotIndex, Timeout: stallTimeout, Log: r.raftLog})
+		Build: r.fsm.receive, Finished: r.disk.SetSnapshotIndex, Timeout: stallTimeout, Log: r.raftLog,
+		OnWriteError: func(err error) { r.writeFailed(err) }})
 	if err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ func (g *Group) EndKeepingState() (end Place, err error) {
 	finished := make(chan result, 1)
 	r.end(func() {
 		end := r.End()
-		finished <- result{end, r.applyUpTo(end.Index)}
+		finished <- result{end, errors.Join(r.applyUpTo(end.Index), r.removeOlderSnapshot())}
 	}, false)
 	select {
 	case f := <-finished:

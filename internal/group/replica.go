@@ -11,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/logstore"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/proposer"
 	"github.com/inelpandzic/imdgo/internal/raftrpc"
@@ -70,7 +71,7 @@ func (g *Group) newReplica(id *Identity, hub *link.Hub, files string) *Replica {
 	r.raftLog = newRaftLogger(g.cfg.Log)
 	r.rpc = raftrpc.New(raftrpc.Config{Hub: hub, Group: g.cfg.Number, Self: id.Address(), Cluster: id.Cluster,
 		Admit: g.cfg.Admit, Knows: r.knows, Term: r.currentTerm,
-		Replicates: r.replicates, MaxRequest: g.maxEntry, HasRoom: r.hasRoom, Denied: r.denied, Started: r.guard,
+		Replicates: r.replicates, MaxRequest: r.maxRequest, HasRoom: r.hasRoom, Denied: r.denied, Started: r.guard,
 		Refuse: r.refuse, Suspended: r.suspended, Measure: g.cfg.Measure, Fail: g.cfg.Panicked})
 	r.fsm = &stateMachine{fsmConfig: fsmConfig{state: g.State, clock: g.Clock, show: g.showIn(id), failed: r.fail,
 		restored: g.restored, durable: files != "", sharesClock: g.cfg.Home != nil,
@@ -127,6 +128,8 @@ func (r *Replica) startRaft(hasState bool) (err error) {
 	log := frozenLog{logStore: r.log, fsm: r.fsm, disk: &r.group.Disk, withholds: r.withholds}
 	if r.disk == nil {
 		log.retained = r.retained
+	} else {
+		log.logStore = boundedLog{r.disk, r}
 	}
 	config := r.raftConfig()
 	config.NoSnapshotRestoreOnStart = hasState
@@ -142,7 +145,7 @@ func (r *Replica) raftConfig() *raft.Config {
 	c.ProtocolVersion = raftrpc.ProtocolVersion
 	c.LocalID = r.ServerID()
 	c.Logger = r.raftLog
-	c.MaxAppendEntries = 64
+	c.MaxAppendEntries = logstore.MaxAppend
 	c.BatchApplyCh = false
 	c.CommitTimeout = commitTimeout
 	if !r.IsHome() {
@@ -200,6 +203,9 @@ func (r *Replica) Run(m Membership) {
 	r.tasks.Go(func() { r.watch(m) })
 	if r.disk != nil && r.IsHome() {
 		r.tasks.Go(r.watchDir)
+	}
+	if r.resumed && r.disk != nil {
+		r.fitFiles() // the previous process may have had a larger budget
 	}
 }
 

@@ -40,6 +40,8 @@ type Budget struct {
 	Log int64
 	// LogLimit is the size at which the log is trimmed.
 	LogLimit int64
+	// LogFile is the maximum size of the log's file. Zero means [LogFileFor] the whole budget.
+	LogFile int64
 	// Largest is the largest log entry of a further group. It follows from the smallest memory
 	// budget of all members.
 	Largest int64

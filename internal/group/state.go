@@ -42,6 +42,8 @@ type stateMachine struct {
 	levels   levels
 	arrival  arrival
 	complete atomic.Uint64 // the last entry of the state machine that has been applied as a whole
+
+	budgetLowered atomic.Bool // the files may exceed the budget, see [Replica.fitFiles]
 }
 
 // fsmConfig configures a stateMachine.

@@ -83,6 +83,7 @@ func (p *Partitions) limit(m *cluster.Member, t *table) {
 		}
 		if p.cfg.Dir != "" { // a snapshot writes the whole state, so the log may grow by as much before
 			b.LogLimit = min(maxLogOnDisk, max(l.Entries, all.Entries/int64(len(t.Rows))))
+			b.LogFile = group.LogFileFor(p.cfg.Budget / max(replicas, 1))
 		}
 		if b != q.Budget() {
 			q.SetBudget(b)

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
 	"github.com/inelpandzic/imdgo/internal/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
@@ -31,16 +32,22 @@ func smallDisks(t *testing.T, names ...string) string {
 	for _, name := range names {
 		path := filepath.Join(dir, name)
 		ok(t, os.Mkdir(path, 0o700))
-		if err := unix.Mount("tmpfs", path, "tmpfs", 0, "size=4m"); err != nil {
-			t.Skipf("mounting a small disk: %v", err)
-		}
-		t.Cleanup(func() {
-			if err := unix.Unmount(path, 0); err != nil {
-				t.Errorf("unmounting %s: %v", path, err)
-			}
-		})
+		mountDisk(t, path, 4<<20)
 	}
 	return dir
+}
+
+// mountDisk mounts a disk with a size in bytes, or skips the test if that is not permitted.
+func mountDisk(t *testing.T, path string, size int) {
+	t.Helper()
+	if err := unix.Mount("tmpfs", path, "tmpfs", 0, fmt.Sprint("size=", size)); err != nil {
+		t.Skipf("mounting a small disk: %v", err)
+	}
+	t.Cleanup(func() {
+		if err := unix.Unmount(path, unix.MNT_DETACH); err != nil { // Raft leaves failed snapshots open
+			t.Errorf("unmounting %s: %v", path, err)
+		}
+	})
 }
 
 const filler = "filler"
@@ -190,6 +197,75 @@ func TestNodeStartsOnAFullDisk(t *testing.T) {
 		}
 		freeDisk(t, dir)
 	}
+}
+
+// Another program fills the disk at different points between two snapshots. The state grows
+// afterwards, so the space of the older snapshot alone is not enough for the next one.
+func TestNodeFreesSpaceOnAFullDisk(t *testing.T) {
+	testtier.Long(t)
+	const budget = 8 << 20
+	for _, before := range []int{6 << 20, 12 << 20, 14 << 20} {
+		t.Run(fmt.Sprint(before>>20, " MiB written"), func(t *testing.T) {
+			dir := t.TempDir()
+			mountDisk(t, dir, 4*budget)
+			synctest.Test(t, func(t *testing.T) {
+				c, p := durableNode(t, dir, budget), pages{keys: 20, size: 50_000}
+				set := open[string, []byte](t, c, "pages").Set
+				ok(t, p.write(set, before))
+				synctest.Wait()
+				fillDisk(t, dir)
+				p.size = 80_000
+				ok(t, p.write(set, 2*budget))
+				ok(t, c.Close())
+				p.verify(t, durableNode(t, dir, budget))
+			})
+		})
+	}
+}
+
+// The replicated maps hold the space that a partition needs.
+func TestPartitionFreesSpaceOfOtherGroupsOnAFullDisk(t *testing.T) {
+	testtier.Long(t)
+	const budget = 16 << 20
+	dir := t.TempDir()
+	mountDisk(t, dir, 4*budget)
+	synctest.Test(t, func(t *testing.T) {
+		c := durableNode(t, dir, budget)
+		m, err := imdgo.OpenPartitioned[string, []byte](c, "parts")
+		ok(t, err)
+		parts, p := pages{keys: 50, size: 20_000}, pages{keys: 40, size: 100_000}
+		ok(t, parts.write(m.Set, 1))
+		ok(t, p.write(open[string, []byte](t, c, "pages").Set, budget))
+		synctest.Wait()
+		fillDisk(t, dir)
+		ok(t, parts.write(m.Set, budget))
+	})
+}
+
+// The disk cannot hold two snapshots of a full cache. Writes fail, but Clear gets through, also after
+// a restart, and the node then accepts writes again.
+func TestClearRecoversADiskThatIsTooSmall(t *testing.T) {
+	testtier.Long(t)
+	const budget = 8 << 20
+	dir := t.TempDir()
+	mountDisk(t, dir, budget*3/4)
+	synctest.Test(t, func(t *testing.T) {
+		c, p := durableNode(t, dir, budget), pages{keys: 40, size: 100_000}
+		set := open[string, []byte](t, c, "pages").Set
+		for range 3 {
+			if p.write(set, 4*budget) == nil {
+				t.Fatal("the disk is large enough")
+			}
+		}
+		ok(t, c.Close())
+		c = durableNode(t, dir, budget)
+		p.verify(t, c)
+		m := open[string, []byte](t, c, "pages")
+		ok(t, m.Clear(ctx))
+		p = pages{keys: 5, size: 100_000}
+		imdgotest.Eventually(t, 30*time.Second, func() error { return p.write(m.Set, 1) })
+		ok(t, p.write(m.Set, budget))
+	})
 }
 
 // noWritesEnv is set in the process that TestNodeStopsIfTheDiskAcceptsNoWrites starts.

@@ -1,0 +1,76 @@
+package node
+
+import (
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/testtier"
+)
+
+// The bound of the data directory does not rely on the shares for the log and for decoded values.
+func TestDirectoryStaysWithinFourBudgetsIfEntriesTake85Percent(t *testing.T) {
+	testtier.Long(t)
+	const total = 10 << 20
+	budget := group.Budget{Entries: total * 85 / 100, Log: total / 10, Decoded: total / 20, Explicit: true}
+	budget.LogLimit = budget.Entries
+	// The sizes are just below size classes, so that the snapshots are as large as the entries.
+	for _, size := range []int{32_000, 262_000, 1_040_000, 4_400_000} {
+		t.Run(fmt.Sprint(size, " bytes"), func(t *testing.T) {
+			dir := t.TempDir()
+			var sampler sync.WaitGroup
+			var peak int64
+			sampler.Go(func() {
+				for ; t.Context().Err() == nil; time.Sleep(time.Millisecond) {
+					peak = max(peak, directorySize(dir))
+				}
+			})
+			t.Cleanup(func() {
+				sampler.Wait()
+				if t.Logf("the peak is %d %% of the budget", peak*100/total); peak > 4*total {
+					t.Error("the directory has exceeded four budgets")
+				}
+			})
+			n, err := New(Config{Name: "a:1", Clock: clock.System{}, Timeout: time.Minute, DataDir: dir,
+				Budget: budget, Logger: hclog.NewNullLogger()})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer n.Close()
+			value := make([]byte, size)
+			for i := range 5 * total / size {
+				o, err := n.Do(t.Context(), size, func(dst []byte, timeout uint64) []byte {
+					return command.AppendSet(dst, command.Set, timeout, command.Target{Name: "m"}, fmt.Sprint(i),
+						command.TTL{}, value)
+				})
+				if err != nil || o.Code != command.Applied {
+					t.Fatalf("write %d: %+v, %v", i, o, err)
+				}
+			}
+			if used := n.home.State.Account().Used; used < total*75/100 {
+				t.Errorf("the entries take only %d %% of the budget", used*100/total)
+			}
+		})
+	}
+}
+
+func directorySize(dir string) (size int64) {
+	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return nil // an error means that the file has just been removed
+		}
+		if info, err := d.Info(); err == nil {
+			size += info.Size()
+		}
+		return nil
+	})
+	return size
+}
