@@ -2,6 +2,7 @@ package logstore
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -50,6 +51,9 @@ func (d *Durable) Set(key, value []byte) error {
 	if !isTerm {
 		return err
 	}
+	d.writeMu.Lock()
+	d.broken = cmp.Or(d.broken, err) // a vote in the new term must not replace the one of the stored term
+	d.writeMu.Unlock()
 	d.onFailure(err)
 	if !d.waitDisconnected() {
 		return err
