@@ -83,7 +83,7 @@ func (p position) before(q position) bool {
 // end returns the position of the last log entry, or of the state if that is later.
 func (m *stateMachine) end() position {
 	var entry raft.Log
-	if index, err := m.log.LastIndex(); err != nil || index < m.at.index {
+	if index, err := m.log.LastIndex(); err != nil || index == 0 || index < m.at.index {
 		return m.at
 	} else if m.log.GetLog(index, &entry) != nil {
 		return position{term: math.MaxUint64} // the entry cannot be read: no state may replace the log

@@ -1,6 +1,8 @@
 package scenarios
 
 import (
+	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,4 +38,39 @@ func TestHalvesWithDifferentListsDoNotBothGoOn(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Two of four voters crash before they have voted for the bootstrapper. The third one has voted, so
+// it belongs to the cluster, but it has no log. It must not block the recovery.
+func TestClusterRecoversFromLossBeforeItsFirstElection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log lockedBuffer
+		c := imdgotest.NewCluster(t, 4, imdgotest.Unstarted(),
+			imdgotest.With(imdgo.WithExpect(4), imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
+		near, late := []string{"n1", "n2"}, []string{"n3", "n4"}
+		for i := range 4 {
+			c.Delay(near[i/2], late[i%2], 20*time.Millisecond)
+		}
+		for _, name := range slices.Concat(near, late) {
+			c.Start(name)
+		}
+		for log.count("event=cluster_founded") == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		if log.count(`members="n3`)+log.count(`members="n4`) > 0 { // the bootstrapper comes first
+			late = near
+		}
+		time.Sleep(5 * time.Millisecond) // the near node has voted, and the other requests are in flight
+		for _, name := range late {
+			c.Kill(name)
+		}
+		for _, name := range late {
+			c.Start(name)
+		}
+		c.WaitReady()
+		if log.count("event=recovered") == 0 {
+			t.Errorf("the cluster has not lost its quorum:\n%s", &log)
+		}
+	})
 }
