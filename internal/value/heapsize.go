@@ -10,19 +10,22 @@ import (
 // HeapSize returns the heap memory in bytes that a decoded value keeps alive, including its own
 // variable. decoded points to the value, which must come from [Codec.Decode] of encoded and must not
 // be shared yet. allocSize rounds a size up as Go's allocator does. HeapSize returns false if the
-// value owns memory that reflection cannot see: a function, a channel or an unsafe.Pointer.
+// size exceeds limit, or if the value owns memory that reflection cannot see: a function, a channel,
+// an unsafe.Pointer, or a map from a type's own decoder, whose capacity is unknown.
 //
 // A type that decodes itself may point to memory that it shares with the rest of the program, such
 // as a *time.Location or a registry. That memory costs nothing, and reading it would be a data race.
 // HeapSize therefore decodes such a value a second time, and skips whatever both copies point to.
-func HeapSize(decoded any, encoded []byte, allocSize func(int) int64) (bytes int64, ok bool) {
+// That misses shared memory that the copies reach by different paths, so HeapSize also gives up
+// instead of following such a decoder's pointer to anything that contains a lock or an atomic.
+func HeapSize(decoded any, encoded []byte, limit int64, allocSize func(int) int64) (bytes int64, ok bool) {
 	v := reflect.ValueOf(decoded).Elem()
 	l := layoutOf(v.Type())
-	w := heapWalk{allocSize: allocSize}
+	w := heapWalk{allocSize: allocSize, limit: limit}
 	w.charge(l.size, l.flat)
 	w.scan(v, l, false)
-	if len(w.pending) > 0 {
-		second, twin := reflect.New(v.Type()).Elem(), heapWalk{allocSize: allocSize}
+	if len(w.pending) > 0 && !w.failed() {
+		second, twin := reflect.New(v.Type()).Elem(), heapWalk{allocSize: allocSize, limit: limit}
 		if decode(withoutHead(encoded), second, maxSpare) != nil {
 			return 0, false
 		}
@@ -30,9 +33,9 @@ func HeapSize(decoded any, encoded []byte, allocSize func(int) int64) (bytes int
 		w.followUnshared(&twin)
 	}
 	if w.mayAlias {
-		w.bytes = max(w.bytes, allocSize(len(encoded)))
+		w.bytes += allocSize(len(encoded))
 	}
-	return w.bytes, !w.opaque
+	return w.bytes, !w.failed()
 }
 
 // layout describes where the values of a type refer to other memory.
@@ -40,14 +43,15 @@ type layout struct {
 	size      int
 	flat      bool // the type contains no pointers
 	custom    bool // the type decodes itself
+	guarded   bool // the type contains a lock or an atomic, so other goroutines may modify it
 	key, elem *layout
 	fields    []layoutField // the fields of a struct that are not flat
 }
 
 type layoutField struct {
 	*layout
-	index    int
-	exported bool
+	index  int
+	custom bool // msgpack does not set the field
 }
 
 var layouts sync.Map // reflect.Type → *layout
@@ -65,7 +69,7 @@ func newLayout(t reflect.Type, known map[reflect.Type]*layout) *layout {
 	if l := known[t]; l != nil {
 		return l
 	}
-	l := &layout{size: int(t.Size()), flat: isFlat(t), custom: encodesItself(t)}
+	l := &layout{size: int(t.Size()), flat: isFlat(t), custom: encodesItself(t), guarded: isGuarded(t)}
 	known[t] = l
 	switch t.Kind() {
 	case reflect.Map:
@@ -75,7 +79,8 @@ func newLayout(t reflect.Type, known map[reflect.Type]*layout) *layout {
 	case reflect.Struct:
 		for i := range t.NumField() {
 			if f := t.Field(i); !isFlat(f.Type) {
-				l.fields = append(l.fields, layoutField{newLayout(f.Type, known), i, f.IsExported()})
+				custom := !f.IsExported() || f.Tag.Get("msgpack") == "-"
+				l.fields = append(l.fields, layoutField{newLayout(f.Type, known), i, custom})
 			}
 		}
 	}
@@ -97,14 +102,42 @@ func isFlat(t reflect.Type) bool {
 	return t.Kind() <= reflect.Complex128
 }
 
+func isGuarded(t reflect.Type) bool {
+	switch {
+	case t.Size() == 0: // a marker for go vet
+	case t.PkgPath() == "sync" || t.PkgPath() == "sync/atomic":
+		return true
+	case t.Kind() == reflect.Array:
+		return isGuarded(t.Elem())
+	case t.Kind() == reflect.Struct:
+		for i := range t.NumField() {
+			if isGuarded(t.Field(i).Type) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// maxWalkDepth stops a cycle that a decoder from msgpack.Register has built in exported fields.
+const maxWalkDepth = 10_000
+
 // heapWalk adds up the allocations of one value.
 type heapWalk struct {
 	allocSize func(int) int64
+	limit     int64
 	bytes     int64
+	depth     int
 	pending   []reference // set by a type's own decoder, and not followed yet
 	mayAlias  bool        // such a decoder may have kept a copy of its input alive through a part of it
 	opaque    bool        // the value owns memory of unknown size
+
+	// arrays holds how many elements of the arrays behind such a decoder's slices have been counted,
+	// by the address of their end, which all slices of one array share.
+	arrays map[uintptr]int
 }
+
+func (w *heapWalk) failed() bool { return w.opaque || w.bytes > w.limit }
 
 // reference is a pointer, slice, map or channel that is not nil.
 type reference struct {
@@ -156,9 +189,11 @@ func (w *heapWalk) charge(size int, flat bool) {
 // scan adds the memory that v refers to. msgpack builds trees of new objects, which scan follows
 // directly. If custom is set, other code has built v, so scan leaves its references in pending.
 func (w *heapWalk) scan(v reflect.Value, l *layout, custom bool) {
-	if l.flat {
+	if w.opaque = w.opaque || w.depth > maxWalkDepth; l.flat || w.failed() {
 		return
 	}
+	w.depth++
+	defer func() { w.depth-- }()
 	custom = custom || l.custom
 	switch kind := v.Kind(); kind {
 	case reflect.String:
@@ -166,7 +201,7 @@ func (w *heapWalk) scan(v reflect.Value, l *layout, custom bool) {
 		w.mayAlias = w.mayAlias || custom
 	case reflect.Struct:
 		for _, f := range l.fields {
-			w.scan(v.Field(f.index), f.layout, custom || !f.exported)
+			w.scan(v.Field(f.index), f.layout, custom || f.custom)
 		}
 	case reflect.Array:
 		for i := range v.Len() {
@@ -188,7 +223,7 @@ func (w *heapWalk) scan(v reflect.Value, l *layout, custom bool) {
 		if v.IsNil() {
 			return
 		}
-		w.mayAlias = w.mayAlias || custom
+		w.mayAlias = w.mayAlias || custom && kind == reflect.Slice && l.elem.size == 1
 		if custom && (kind != reflect.Slice || !l.elem.flat) {
 			w.pending = append(w.pending, reference{v, l})
 		} else {
@@ -200,19 +235,22 @@ func (w *heapWalk) scan(v reflect.Value, l *layout, custom bool) {
 // follow adds the target of a reference.
 func (w *heapWalk) follow(r reference, custom bool) {
 	elem := r.layout.elem
+	if custom && (r.Kind() == reflect.Map || elem != nil && elem.guarded) {
+		w.opaque = true
+		return
+	}
 	switch r.Kind() {
 	case reflect.Pointer:
 		w.charge(elem.size, elem.flat)
 		w.scan(r.Elem(), elem, custom)
 	case reflect.Slice:
-		w.charge(r.Cap()*elem.size, elem.flat)
-		if elem.flat {
-			return
-		}
+		capacity := r.Cap()
 		if custom {
-			r.Value = r.Slice(0, r.Cap()) // the spare capacity may hold references, too
+			capacity = w.uncounted(r)
+			r.Value = r.Slice(0, capacity) // the spare capacity may hold references, too
 		}
-		for i := range r.Len() {
+		w.charge(capacity*elem.size, elem.flat)
+		for i := 0; i < r.Len() && !elem.flat; i++ {
 			w.scan(r.Index(i), elem, custom)
 		}
 	case reflect.Map:
@@ -231,6 +269,17 @@ func (w *heapWalk) follow(r reference, custom bool) {
 	default:
 		w.opaque = true
 	}
+}
+
+// uncounted returns how many of a slice's first elements no other slice of its array has covered.
+func (w *heapWalk) uncounted(r reference) int {
+	if w.arrays == nil {
+		w.arrays = make(map[uintptr]int)
+	}
+	end := r.Pointer() + uintptr(r.Cap()*r.layout.elem.size)
+	n := max(r.Cap()-w.arrays[end], 0)
+	w.arrays[end] += n
+	return n
 }
 
 // chargeMap adds the tables of a map, which Go fills to seven eighths before it doubles them.
@@ -265,14 +314,15 @@ func (w *heapWalk) chargeMap(m reference) {
 }
 
 // followUnshared follows the pending references that twin, a walk through a second copy of the
-// value, does not reach. Both advance one level at a time, so neither enters shared memory. Each
-// target counts once, which also breaks cycles.
+// value, does not reach. Both advance one level at a time, so neither enters memory that both reach
+// at the same depth. Each target counts once, which also breaks cycles.
 func (w *heapWalk) followUnshared(twin *heapWalk) {
 	own, other := make(map[address]bool), make(map[address]bool)
-	for len(w.pending) > 0 {
+	for len(w.pending) > 0 && !w.failed() {
 		ownNext, otherNext := w.takeUnseen(own), twin.takeUnseen(other)
 		w.followExcept(ownNext, other)
 		twin.followExcept(otherNext, own)
+		w.opaque = w.opaque || twin.failed() // it no longer tells which memory is shared
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/big"
+	"net/url"
 	"reflect"
 	"runtime"
 	"slices"
@@ -13,6 +14,8 @@ import (
 	"testing"
 	"time"
 )
+
+const noLimit = 1 << 30
 
 // allocSize asks the runtime for its size class.
 func allocSize(n int) int64 { return int64(cap(slices.Grow([]byte(nil), n))) }
@@ -50,7 +53,7 @@ func (c *cyclic) UnmarshalBinary(b []byte) error {
 // registered points to the registry, which it does not own.
 type registered struct {
 	count
-	own      map[string]*sharedRegistry
+	own      []*sharedRegistry
 	location *time.Location
 }
 
@@ -62,7 +65,7 @@ type sharedRegistry struct {
 var registry = sharedRegistry{names: map[int]string{-1: strings.Repeat("x", 1<<20)}}
 
 func (r *registered) UnmarshalBinary([]byte) error {
-	r.own, r.location = map[string]*sharedRegistry{strings.Repeat("k", 20): &registry}, time.Local
+	r.own, r.location = []*sharedRegistry{&registry, &registry}, time.Local
 	return nil
 }
 
@@ -85,6 +88,32 @@ type closure struct {
 func (c *closure) UnmarshalBinary(b []byte) error {
 	hidden := make([]byte, binary.BigEndian.Uint16(b))
 	c.get = func() []byte { return hidden }
+	return nil
+}
+
+// built is a value whose own decoder calls build.
+type built struct {
+	count
+	value any
+}
+
+var build func() any
+
+func (b *built) UnmarshalBinary([]byte) error {
+	b.value = build()
+	return nil
+}
+
+// table decodes into rows that share one array.
+type table struct {
+	count
+	rows [][]string
+}
+
+func (t *table) UnmarshalBinary(b []byte) error {
+	for cells := make([]string, 4*int(binary.BigEndian.Uint16(b))); len(cells) > 0; cells = cells[4:] {
+		t.rows = append(t.rows, cells[:4])
+	}
 	return nil
 }
 
@@ -144,12 +173,14 @@ func TestHeapSizeMatchesTheHeap(t *testing.T) {
 		"big integer":         new(big.Int).Lsh(big.NewInt(1), 4000),
 		"expanding marshaler": []expanding{{count: count{10}}, {count: count{1000}}},
 		"cyclic marshaler":    cyclic{count: count{50}},
+		"rows of one array":   table{count: count{1000}},
+		"URL":                 &url.URL{Scheme: "https", Host: "example.com", Path: strings.Repeat("/ü", 100)},
 		"shared memory":       registered{},
 		"substring":           substring{strings.Repeat("x", 5000)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, decode := decoderOf(t, v)
-			size, ok := HeapSize(decode(), b, allocSize)
+			size, ok := HeapSize(decode(), b, noLimit, allocSize)
 			if !ok {
 				t.Fatal("the value cannot be measured")
 			}
@@ -170,8 +201,43 @@ func TestHeapSizeMatchesTheHeap(t *testing.T) {
 
 func TestHeapSizeRejectsHiddenMemory(t *testing.T) {
 	b, decode := decoderOf(t, closure{count: count{1000}})
-	if size, ok := HeapSize(decode(), b, allocSize); ok {
+	if size, ok := HeapSize(decode(), b, noLimit, allocSize); ok {
 		t.Errorf("HeapSize of a closure = %d, true", size)
+	}
+}
+
+func TestHeapSizeGivesUp(t *testing.T) {
+	type pair struct{ a, b any }
+	var registries [2]sharedRegistry
+	calls := 0
+	for name, value := range map[string]func() any{
+		"on a map of unknown capacity": func() any { return make(map[string]string, 64) },
+		"before it enters memory with a lock": func() any {
+			calls++
+			return &registries[calls%2] // shared, although the two copies differ
+		},
+		"at the limit": func() (doubled any) {
+			for range 60 {
+				doubled = pair{doubled, doubled}
+			}
+			return doubled
+		},
+	} {
+		build = value
+		b, decode := decoderOf(t, built{})
+		if size, ok := HeapSize(decode(), b, 1<<20, allocSize); ok {
+			t.Errorf("HeapSize does not give up %s, and returns %d", name, size)
+		}
+	}
+}
+
+// A decoder from msgpack.Register is invisible in the type, and can build any graph.
+func TestHeapSizeGivesUpOnACycleOfExportedFields(t *testing.T) {
+	type node struct{ Left, Right *node }
+	root := new(node)
+	root.Left, root.Right = root, root
+	if size, ok := HeapSize(root, nil, noLimit, allocSize); ok {
+		t.Errorf("HeapSize = %d, true", size)
 	}
 }
 
@@ -188,7 +254,7 @@ func TestHeapSizeDuringWritesToSharedMemory(t *testing.T) {
 		}
 	})
 	for range 100 {
-		if size, ok := HeapSize(decode(), b, allocSize); !ok || size > 1000 {
+		if size, ok := HeapSize(decode(), b, noLimit, allocSize); !ok || size > 1000 {
 			t.Fatalf("HeapSize = %d, %v, want less than 1000 bytes", size, ok)
 		}
 	}
@@ -201,8 +267,8 @@ func TestHeapSizeOfAStructDoesNotAllocate(t *testing.T) {
 		Roles []string
 		At    time.Time
 	}{"Ada", []string{"admin"}, time.Now()})
-	decoded := decode()
-	if allocs := testing.AllocsPerRun(10, func() { HeapSize(decoded, b, func(int) int64 { return 1 }) }); allocs > 0 {
+	decoded, one := decode(), func(int) int64 { return 1 }
+	if allocs := testing.AllocsPerRun(10, func() { HeapSize(decoded, b, noLimit, one) }); allocs > 0 {
 		t.Errorf("HeapSize allocates %v times", allocs)
 	}
 }
