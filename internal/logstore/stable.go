@@ -51,14 +51,19 @@ func (d *Durable) Set(key, value []byte) error {
 	if !isTerm {
 		return err
 	}
-	d.writeMu.Lock()
-	d.broken = cmp.Or(d.broken, err) // a vote in the new term must not replace the one of the stored term
-	d.writeMu.Unlock()
+	d.rejectWrites(err) // a vote in the new term must not replace the one of the stored term
 	d.onFailure(err)
 	if !d.waitDisconnected() {
 		return err
 	}
 	return nil
+}
+
+// rejectWrites makes all later writes fail.
+func (d *Durable) rejectWrites(reason error) {
+	d.writeMu.Lock()
+	defer d.writeMu.Unlock()
+	d.broken = cmp.Or(d.broken, reason)
 }
 
 // commitValue runs a transaction. If it fails, commitValue waits for the readers, and tries again.
