@@ -161,8 +161,11 @@ func newSettings(opts []Option) (*settings, error) {
 //
 // If the disk is full, the node first frees its older snapshot and its log, and continues. If a new
 // snapshot still does not fit, Set and other writes on this node time out until there is space
-// again. On Linux, the node stops accepting writes above 1 KiB before the disk is completely full,
-// so that Clear and Delete can still shrink the snapshot.
+// again. On Linux, the node stops before the disk is completely full, so that the snapshot can still
+// be made smaller. As the leader, it then rejects writes that can enlarge a map with [ErrTimeout].
+// It accepts Delete and linearizable reads while half a snapshot would fit, and Clear until the disk
+// is full. As a follower, it stops storing writes at half a snapshot. After that, a Clear reaches it
+// only with a snapshot, once further writes have made the leader compact its log.
 //
 // If the node is the leader, another node takes over. The other nodes go on. If the disk is too
 // full to start an election, or to store a copy of a partition, the node stops. Free some space

@@ -29,6 +29,7 @@ type batch struct {
 // that a refusal does not affect other callers.
 type terms struct {
 	own   bool  // only this node, as the leader
+	alone bool  // any leader; one has rejected the operation's previous batch for lack of disk space
 	level uint8 // only a leader whose group has this level or a higher one
 }
 

@@ -107,13 +107,15 @@ func (q *Queue) refused(by *leaderConn, first uint64, why command.Rejection) {
 		switch {
 		case why == command.Invalid:
 			b.err = fmt.Errorf("%w: the leader could not decode the operation", ErrInvalid)
-		case why != command.Oversized && why != command.OldMember:
+		case why != command.Oversized && why != command.OldMember && why != command.NoSpace:
 			return
 		case b.mayBeLogged:
 			b.err = fmt.Errorf("%w: a former leader may have logged the operation, which the present one refuses: %v",
 				ErrUnknownOutcome, why)
 		case why == command.OldMember:
 			b.err = ErrOldMember
+		case why == command.NoSpace:
+			b.err = errNoSpace
 		default:
 			b.results = []command.Result{{Code: command.TooLarge}}
 		}

@@ -87,7 +87,9 @@ func (c *leaderConn) transfer(d *dispatch) {
 // refused takes a refusal of the leader.
 func (c *leaderConn) refused(first uint64, why command.Rejection) {
 	c.queue.refused(c, first, why)
-	c.refusals.Add(1)
+	if why != command.NoSpace { // those callers pause, and the next batch may free the space
+		c.refusals.Add(1)
+	}
 	wait.Notify(c.queue.wake)
 }
 

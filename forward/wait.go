@@ -57,6 +57,12 @@ func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outco
 			return Outcome{}, err
 		}
 		outcome, err := q.wait(d, b, i, woken)
+		if errors.Is(err, errNoSpace) {
+			if err := retryAlone(&d, &t); err != nil {
+				return Outcome{}, err
+			}
+			continue
+		}
 		if err != nil || outcome.Code != command.TooLate && outcome.Code != command.Retry {
 			return outcome, err
 		}
@@ -76,6 +82,22 @@ func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outco
 // latePause is the pause after an operation was too late. Until this node knows the time, the next
 // one is too late as well, and without a pause the node would send thousands of them.
 const latePause = time.Millisecond
+
+// errNoSpace is the outcome of a batch that was rejected with [command.NoSpace].
+var errNoSpace = fmt.Errorf("%w: %v", ErrTimeout, command.NoSpace)
+
+// retryAlone prepares the next attempt after errNoSpace, or fails if the deadline has passed. The
+// operation gets a batch of its own, because the leader may have objected only to another one.
+func retryAlone(d *deadline, t *terms) error {
+	if t.alone {
+		wait.Pause(d.ctx, min(maxRetry, time.Until(d.until)))
+	}
+	if d.err() != nil {
+		return d.wrap(errNoSpace)
+	}
+	d.began, t.alone = time.Now(), true
+	return nil
+}
 
 func (q *Queue) awaitSpace(d deadline, weight int64) bool {
 	ctx, cancel := context.WithDeadline(d.ctx, d.until)
@@ -102,8 +124,14 @@ func (q *Queue) Mark(ctx context.Context) (Moment, error) {
 	if ctx.Err() != nil {
 		return Moment{}, d.wrap(ErrTimeout)
 	}
-	for {
-		m, err := q.mark(d)
+	for t := (terms{}); ; {
+		m, err := q.mark(d, t)
+		if errors.Is(err, errNoSpace) {
+			if err := retryAlone(&d, &t); err != nil {
+				return m, err
+			}
+			continue
+		}
 		if !errors.Is(err, ErrUnknownOutcome) {
 			return m, err
 		}
@@ -113,11 +141,11 @@ func (q *Queue) Mark(ctx context.Context) (Moment, error) {
 	}
 }
 
-func (q *Queue) mark(d deadline) (Moment, error) {
-	b, i, woken := q.joinMarker(d)
+func (q *Queue) mark(d deadline, t terms) (Moment, error) {
+	b, i, woken := q.joinMarker(d, t)
 	if b == nil {
 		var err error
-		if b, i, woken, err = q.add(d, 0, command.AppendBarrier, terms{}); err != nil {
+		if b, i, woken, err = q.add(d, 0, command.AppendBarrier, t); err != nil {
 			return Moment{}, err
 		}
 	}
@@ -126,11 +154,11 @@ func (q *Queue) mark(d deadline) (Moment, error) {
 }
 
 // joinMarker makes a reader wait for the marker in the open batch. It returns nil if there is none.
-func (q *Queue) joinMarker(d deadline) (b *batch, i int, woken <-chan struct{}) {
+func (q *Queue) joinMarker(d deadline, t terms) (b *batch, i int, woken <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	b = q.openBatch()
-	if b == nil || b.marker < 0 {
+	if b == nil || b.marker < 0 || t.alone {
 		return nil, 0, nil
 	}
 	b.waiting++

@@ -192,6 +192,9 @@ const (
 	ClockAhead
 	// OldMember means that the batch needs a higher level than the group has. It was not logged.
 	OldMember
+	// NoSpace means that the leader's disk is too full for an operation of the batch, see [Effect].
+	// The batch was not logged.
+	NoSpace
 )
 
 // String returns the reason as text.
@@ -211,6 +214,8 @@ func (r Rejection) String() string {
 		return "the sender's clock is ahead"
 	case OldMember:
 		return "a member has an older release"
+	case NoSpace:
+		return "the leader's disk is full"
 	}
 	return fmt.Sprintf("rejection %d", uint8(r))
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/command"
 	"github.com/inelpandzic/imdgo/internal/datadir"
 	"github.com/inelpandzic/imdgo/internal/logstore"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -39,9 +40,9 @@ const (
 	requestPart = 64
 	// diskSpaceTimeout is how long a leader delays a batch for reclaim. Then it steps down.
 	diskSpaceTimeout = 10 * time.Second
-	// smallBatch is the size up to which a leader accepts batches although no snapshot fits on its
-	// disk. The Clear or Delete that makes the snapshot fit must get through.
-	smallBatch = 1 << 10
+	// handoverInterval is the minimum time between two attempts of a leader without disk space to
+	// pass on the leadership. The other voters may have none either.
+	handoverInterval = 10 * time.Second
 )
 
 var errNoDiskSpace = errors.New("no disk space for the log until a snapshot has been written")
@@ -69,6 +70,20 @@ type diskSpace struct {
 	requested atomic.Bool   // reclaim is due
 	reclaimed atomic.Uint64 // the last command that was applied before the last reclaim
 	denied    atomic.Bool   // the leader has found no space for its next batch
+	rejected  atomic.Bool   // the leader has rejected a write since the last mustHandOver
+
+	handedOver time.Time // used only by watchStalls
+}
+
+func (s *diskSpace) isExhausted() bool { return s.state.Load() == diskExhausted }
+
+// mustHandOver reports whether the leader should let a voter take over that may have disk space.
+func (s *diskSpace) mustHandOver() bool {
+	if !s.rejected.Swap(false) || !s.isExhausted() || time.Since(s.handedOver) < handoverInterval {
+		return false
+	}
+	s.handedOver = time.Now()
+	return true
 }
 
 func (s *diskSpace) isFull() bool { return s.state.Load() != diskOK }
@@ -157,10 +172,38 @@ func (r *Replica) leavesSnapshotSpace(bytes int64) bool {
 		return true
 	}
 	return !slices.ContainsFunc(r.group.local.durable(), func(other *Replica) bool {
-		newest := other.files.Newest()
-		next := min(other.State().Account().Used, newest.Size+other.disk.BytesAfter(newest.Index))
-		return max(next-other.files.Reusable(), 0) > available-bytes
+		return max(other.nextSnapshotSize()-other.files.Reusable(), 0) > available-bytes
 	})
+}
+
+// nextSnapshotSize returns an upper estimate of the size of a snapshot of the current state.
+func (r *Replica) nextSnapshotSize() int64 {
+	newest := r.files.Newest()
+	return min(r.State().Account().Used, newest.Size+r.disk.BytesAfter(newest.Index))
+}
+
+// leavesReserve reports whether half a snapshot still fits after entries with a total of bytes have
+// been stored. An exhausted replica keeps that space for a Clear and the snapshot that follows it.
+func (r *Replica) leavesReserve(bytes int64) bool {
+	available, known := r.disk.AvailableSpace()
+	return !known || available-r.disk.MaxGrowth(bytes) >= r.nextSnapshotSize()/2
+}
+
+// maxEffect returns the highest effect of the operations that this leader may log.
+func (r *Replica) maxEffect() command.Effect {
+	switch {
+	case !r.space.isExhausted():
+		return command.Growing
+	case r.leavesReserve(0):
+		return command.Neutral
+	}
+	return command.Freeing
+}
+
+// rejectedWrite records that this leader has rejected a write because of maxEffect.
+func (r *Replica) rejectedWrite() {
+	r.space.rejected.Store(true)
+	r.group.cfg.Measure.Disk.Set(errNoDiskSpace)
 }
 
 func (g *Group) home() *Group { return cmp.Or(g.cfg.Home, g) }
@@ -182,7 +225,11 @@ func (r *Replica) maxRequest() int64 {
 // fits reports whether entries with a total of bytes may be stored. If not, it requests a reclaim.
 // Entries also fit if nothing has been applied since the last reclaim: another one would free
 // nothing, and committing the stored entries may require these.
+// An exhausted replica has no reclaim to wait for, and only protects its reserve.
 func (r *Replica) fits(bytes int64) bool {
+	if r.space.isExhausted() {
+		return r.leavesReserve(bytes)
+	}
 	if r.fsm.complete.Load() <= r.space.reclaimed.Load() {
 		return true
 	}
@@ -200,15 +247,12 @@ func (r *Replica) fits(bytes int64) bool {
 }
 
 // awaitDiskSpace delays the leader's batch until it fits. If it does not, the log rejects the batch,
-// and Raft steps down.
+// and Raft steps down. If the disk is exhausted, maxEffect decides instead.
 func (r *Replica) awaitDiskSpace(ctx context.Context, bytes int64) {
 	ok := false
 	for start := time.Now(); ; wait.Pause(ctx, trimPause/10) {
-		if r.space.state.Load() == diskExhausted {
-			ok = bytes <= smallBatch
-			break
-		}
-		if ok = r.fits(bytes); ok || ctx.Err() != nil || time.Since(start) > diskSpaceTimeout {
+		ok = r.space.isExhausted() || r.fits(bytes)
+		if ok || ctx.Err() != nil || time.Since(start) > diskSpaceTimeout {
 			break
 		}
 	}
@@ -244,7 +288,9 @@ func (l boundedLog) admits(logs []*raft.Log) bool {
 	for _, log := range logs {
 		bytes += logstore.Size(log)
 	}
-	return l.AwaitsReplacement() || r.fits(bytes)
+	// A Clear may follow entries that a leader with slightly more space has admitted.
+	grows := func(log *raft.Log) bool { return log.Type == raft.LogCommand && command.Grows(log.Data) }
+	return l.AwaitsReplacement() || r.fits(bytes) || r.space.isExhausted() && !slices.ContainsFunc(logs, grows)
 }
 
 // isSnapshotDue reports whether the log has grown enough since the newest snapshot.

@@ -187,6 +187,8 @@ func (r *Replica) Run(m Membership) {
 		Level:         r.NextLevel,
 		AwaitMemory:   g.cfg.AwaitMemory,
 		Reserve:       r.reserve,
+		MaxEffect:     r.maxEffect,
+		Rejected:      r.rejectedWrite,
 		Gather:        g.Writes.Gather,
 		MaxEntry:      g.maxEntry,
 		MaxVictims:    g.maxVictims,

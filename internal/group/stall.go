@@ -85,6 +85,8 @@ func (r *Replica) watchStalls(ctx context.Context) {
 				"group", r.Number(), "term", term, "last-index", s.last, "commit-index", s.committed)
 			r.abdicate(ctx, term)
 			r.stalls.reset(r.sample())
+		} else if r.space.mustHandOver() {
+			r.abdicate(ctx, term)
 		}
 	}
 }

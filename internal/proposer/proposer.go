@@ -79,6 +79,10 @@ type Config struct {
 	SharesClock bool
 	// Reserve waits until the log has room for so many bytes.
 	Reserve func(ctx context.Context, bytes int)
+	// MaxEffect returns the highest effect that the disk has space for, and Rejected is called after
+	// operations above it were rejected. Both may be nil.
+	MaxEffect func() command.Effect
+	Rejected  func()
 	// AwaitMemory may wait for a higher memory limit before a batch. It gets the size of the
 	// operations, and a function that counts their keys. May be nil.
 	AwaitMemory func(ctx context.Context, bytes int, keys func() int)
@@ -200,6 +204,12 @@ func (l *leadership) step(ctx context.Context) bool {
 		return true
 	}
 	l.cfg.Reserve(ctx, size(batch)+l.decided.Size())
+	if effect := l.cfg.maxEffect(); effect < command.Growing && len(batch) > 0 { // only known after Reserve
+		if batch = l.rejectAbove(batch, effect); len(batch) == 0 {
+			return true
+		}
+		l.decide(batch)
+	}
 	l.stamp = l.cfg.stamp()
 	entry, began := encode(batch, l.stamp, l.cfg.Clock.Source.Now().UnixNano(), &l.decided), time.Now()
 	why, err := l.propose(entry)
@@ -228,6 +238,13 @@ func (l *leadership) step(ctx context.Context) bool {
 	return true
 }
 
+func (c *Config) maxEffect() command.Effect {
+	if c.MaxEffect == nil {
+		return command.Growing
+	}
+	return c.MaxEffect()
+}
+
 // stamp returns the time of the next batch. If the clock follows another group, it stays as it is.
 func (c *Config) stamp() int64 {
 	if !c.SharesClock {
@@ -254,11 +271,14 @@ func (l *leadership) decide(batch []submission) {
 // needsTimestamp reports whether a batch is due although nobody writes: at the beginning of a
 // leadership, and when a node has joined, so that every node learns the time; once per
 // stampInterval while an entry has a deadline; and while replicas do some work with each batch.
+// The last two recur without end, so they count as [command.Neutral].
 func (l *leadership) needsTimestamp() bool {
 	since := l.cfg.Clock.Now() - l.stamp
-	return l.stamp == 0 || l.timestampWanted.Swap(false) || since >= stampInterval && !l.cfg.SharesClock &&
-		l.cfg.State.HasDeadlines() ||
-		since >= int64(workInterval) && l.cfg.State.RebuildingIndex()
+	if l.stamp == 0 || l.timestampWanted.Swap(false) {
+		return true
+	}
+	return (since >= stampInterval && !l.cfg.SharesClock && l.cfg.State.HasDeadlines() ||
+		since >= int64(workInterval) && l.cfg.State.RebuildingIndex()) && l.cfg.maxEffect() >= command.Neutral
 }
 
 // propose has Raft log a batch, and waits until this node has applied it.

@@ -111,6 +111,18 @@ func refuseAbove(batch []submission, level uint8) []submission {
 	})
 }
 
+// rejectAbove rejects the submissions with a higher effect, and returns the others.
+func (p *Proposer) rejectAbove(batch []submission, effect command.Effect) []submission {
+	return slices.DeleteFunc(batch, func(s submission) bool {
+		if s.part.Effect() <= effect {
+			return false
+		}
+		p.cfg.Rejected()
+		s.refuse(command.NoSpace)
+		return true
+	})
+}
+
 // RequestTimestamp has the proposer stamp a batch soon, for a node that has just got its state.
 // Until that node has applied a stamp, its reads miss.
 func (p *Proposer) RequestTimestamp() {

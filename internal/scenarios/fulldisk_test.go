@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -265,6 +266,99 @@ func TestClearRecoversADiskThatIsTooSmall(t *testing.T) {
 		p = pages{keys: 5, size: 100_000}
 		imdgotest.Eventually(t, 30*time.Second, func() error { return p.write(m.Set, 1) })
 		ok(t, p.write(m.Set, budget))
+	})
+}
+
+// startWriters runs writers of distinct keys until the returned function is called. They ignore errors.
+func startWriters(t *testing.T, c *imdgo.Cache, writers, size int) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	m := open[string, []byte](t, c, "pages")
+	var running sync.WaitGroup
+	for w := range writers {
+		running.Go(func() {
+			for i := 0; ctx.Err() == nil; i++ {
+				limited, cancel := context.WithTimeout(ctx, time.Second)
+				_ = m.Set(limited, fmt.Sprint(w, " ", i), make([]byte, size))
+				cancel()
+				time.Sleep(time.Millisecond)
+			}
+		})
+	}
+	return func() { cancel(); running.Wait() }
+}
+
+// Small writes must not use up the space that Clear and the next snapshot need, whatever their kind.
+func TestClearRecoversADiskAfterSmallWrites(t *testing.T) {
+	testtier.Long(t)
+	const budget = 8 << 20
+	for name, write := range map[string]func(m *imdgo.Map[string, []byte]) error{
+		"Set":    func(m *imdgo.Map[string, []byte]) error { return m.Set(ctx, "small", make([]byte, 100)) },
+		"Delete": func(m *imdgo.Map[string, []byte]) error { return m.Delete(ctx, strings.Repeat("k", 500)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			mountDisk(t, dir, 2<<20)
+			synctest.Test(t, func(t *testing.T) {
+				c, p := durableNode(t, dir, budget), pages{keys: 100, size: 30_000}
+				m := open[string, []byte](t, c, "pages")
+				if err := p.write(m.Set, budget); !errors.Is(err, imdgo.ErrTimeout) {
+					t.Fatalf("filling the disk: %v, want ErrTimeout", err)
+				}
+				for write(m) == nil {
+				}
+				ok(t, c.Close())
+				c = durableNode(t, dir, budget)
+				p.verify(t, c)
+				m = open[string, []byte](t, c, "pages")
+				ok(t, m.Clear(ctx))
+				p = pages{keys: 5, size: 30_000}
+				ok(t, p.write(m.Set, 1<<20))
+			})
+		})
+	}
+}
+
+// All disks are too small, and the writers do not stop. Their writes share batches with the Clear.
+func TestClearGetsThroughWhileWritersContinue(t *testing.T) {
+	testtier.Long(t)
+	dir := smallDisks(t, three...)
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(16<<20)))
+		for _, name := range three {
+			defer startWriters(t, c.Node(name).Cache, 3, 10_000)()
+		}
+		for _, name := range three {
+			time.Sleep(8 * time.Second)
+			m := open[string, []byte](t, c.Node(name).Cache, "pages")
+			if m.Set(ctx, "probe", nil) == nil {
+				t.Fatal("the disks are large enough")
+			}
+			ok(t, m.Clear(ctx))
+			ok(t, m.Set(ctx, "probe", nil))
+		}
+	})
+}
+
+// The other nodes keep writing long after the follower's snapshot has ceased to fit.
+func TestClearRecoversAFollowerWhoseDiskIsTooSmall(t *testing.T) {
+	testtier.Long(t)
+	const budget = 8 << 20
+	dir := t.TempDir()
+	ok(t, os.Mkdir(filepath.Join(dir, "n3"), 0o700))
+	mountDisk(t, filepath.Join(dir, "n3"), 2<<20)
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(budget)))
+		m, p := open[string, []byte](t, c.Node("n1").Cache, "pages"), pages{keys: 1000, size: 30_000}
+		for range 80 {
+			ok(t, p.write(m.Set, 1))
+			time.Sleep(time.Second)
+		}
+		ok(t, m.Clear(ctx))
+		p = pages{keys: 2, size: 50_000}
+		ok(t, p.write(m.Set, 2*budget)) // until the leader has compacted its log
+		imdgotest.Eventually(t, time.Minute, func() error {
+			return open[string, []byte](t, c.Node("n3").Cache, "pages").Set(ctx, "probe", nil)
+		})
 	})
 }
 

@@ -1,0 +1,59 @@
+package command
+
+// Effect ranks operations by how well a replica can afford to log them while no snapshot fits on its
+// disk.
+type Effect uint8
+
+const (
+	// Freeing operations empty a map, or are a precondition for that.
+	Freeing Effect = iota
+	// Neutral operations do not enlarge the state, but a program may issue them without end.
+	Neutral
+	// Growing operations may enlarge the state.
+	Growing
+)
+
+// startupOps is the number of a process's first operations among which barriers count as Freeing.
+// A node needs a barrier to become ready, and a program may wait for that before it clears a map.
+const startupOps = 64
+
+// Effect returns the highest effect of the batch's operations.
+func (b *Batch) Effect() (effect Effect) {
+	for ops, op := ReadOps(b.Ops), (Op{}); effect < Growing && ops.Next(&op); {
+		effect = max(effect, op.effect(b.First))
+	}
+	return effect
+}
+
+func (op *Op) effect(sequence uint64) Effect {
+	switch op.Kind {
+	case Clear, Drop, Declare, NoOp:
+		return Freeing
+	case Barrier, Checksum:
+		if sequence <= startupOps {
+			return Freeing
+		}
+		return Neutral
+	}
+	switch {
+	case IsInternal(op.Map):
+		return Freeing
+	case op.Kind == Delete, op.Kind == DeleteIfVersion:
+		return Neutral
+	}
+	return Growing
+}
+
+// Grows reports whether a log entry has a Growing operation, or cannot be decoded.
+func Grows(entry []byte) bool {
+	e, err := ReadLogEntry(entry)
+	if err != nil {
+		return true
+	}
+	for b := (Batch{}); e.Next(&b); {
+		if b.Effect() == Growing {
+			return true
+		}
+	}
+	return e.Err() != nil
+}
