@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -17,5 +18,5 @@ func availableSpace(path string) (int64, bool) {
 	if unix.Statfs(path, &fs) != nil || fs.Blocks == 0 { // some file systems have no size
 		return 0, false
 	}
-	return int64(min(float64(fs.Bavail)*float64(fs.Bsize), 1<<62)), true
+	return int64(min(float64(fs.Bavail)*float64(cmp.Or(fs.Frsize, fs.Bsize)), 1<<62)), true
 }
