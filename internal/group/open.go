@@ -3,6 +3,8 @@ package group
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"path/filepath"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -26,7 +28,7 @@ func (r *Replica) openStorage() (err error) {
 		r.snapshots = r.lazy
 		return nil
 	}
-	r.disk, err = logstore.OpenDurable(logstore.DurableConfig{
+	r.disk, err = openLog(logstore.DurableConfig{
 		Path:             datadir.LogPathIn(r.path),
 		Incarnation:      uint64(r.Incarnation),
 		Cluster:          uint64(r.Cluster()),
@@ -51,6 +53,17 @@ func (r *Replica) openStorage() (err error) {
 		return errors.Join(err, r.log.Close())
 	}
 	return nil
+}
+
+// openLog opens a log on disk. It first syncs the directory, because the previous process may have
+// crashed between the rename and the sync of a rewrite. Opening records the new file's transaction,
+// and the old file would be rejected if a power loss then brought it back.
+func openLog(c logstore.DurableConfig) (*logstore.Durable, error) {
+	// OpenDurable reports a missing directory.
+	if err := datadir.Sync(filepath.Dir(c.Path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("syncing the directory of %s: %w", c.Path, err)
+	}
+	return logstore.OpenDurable(c)
 }
 
 func isDamage(err error) bool {

@@ -87,7 +87,7 @@ func (g *Group) WriteState(dir string, id *Identity, from Place, members []raft.
 }
 
 func (g *Group) writeState(dir string, id *Identity, from Place, voters raft.Configuration) (err error) {
-	log, err := logstore.OpenDurable(logstore.DurableConfig{
+	log, err := openLog(logstore.DurableConfig{
 		Path:             datadir.LogPathIn(dir),
 		Incarnation:      uint64(id.Incarnation),
 		Create:           true,
