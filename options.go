@@ -162,7 +162,7 @@ func newSettings(opts []Option) (*settings, error) {
 // If the disk is full, the node first frees its older snapshot and its log, and continues. If a new
 // snapshot still does not fit, Set and other writes on this node time out until there is space
 // again. On Linux, the node stops before the disk is completely full, so that the snapshot can still
-// be made smaller. As the leader, it then rejects writes that can enlarge a map with [ErrTimeout].
+// be made smaller. As the leader, it then rejects writes that can enlarge a map until they time out.
 // It accepts Delete and linearizable reads while half a snapshot would fit, and Clear until the disk
 // is full. As a follower, it stops storing writes at half a snapshot. After that, a Clear reaches it
 // only with a snapshot, once further writes have made the leader compact its log.

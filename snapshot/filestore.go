@@ -37,6 +37,7 @@ type FileStore struct {
 	damage    error
 	transfers map[*fileReader]bool // guarded by mu
 	reusable  atomic.Int64         // see Reusable
+	sent      atomic.Int64         // see SentBytes
 }
 
 // FileStoreConfig configures a [FileStore]. All fields except OnWriteError are required.

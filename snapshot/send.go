@@ -89,8 +89,13 @@ func (r *fileReader) Read(b []byte) (int, error) {
 		return 0, errCancelled
 	}
 	r.pause.Reset(r.store.cfg.Timeout)
-	return r.ReadCloser.Read(b)
+	n, err := r.ReadCloser.Read(b)
+	r.store.sent.Add(int64(n))
+	return n, err
 }
+
+// SentBytes returns the total number of bytes that transfers to followers have read.
+func (f *FileStore) SentBytes() int64 { return f.sent.Load() }
 
 // Close implements io.Closer.
 func (r *fileReader) Close() error {

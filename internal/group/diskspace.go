@@ -43,6 +43,15 @@ const (
 	// handoverInterval is the minimum time between two attempts of a leader without disk space to
 	// pass on the leadership. The other voters may have none either.
 	handoverInterval = 10 * time.Second
+	// maxRetryInterval is the longest time between two attempts to write a snapshot that did not fit.
+	maxRetryInterval = time.Minute
+	// maxTransferWait is how long reclaim delays writes for a snapshot transfer, and transferIdle how
+	// long for one that makes no progress. Both are below the limit of the stall detector.
+	maxTransferWait = 3 * time.Second
+	transferIdle    = 500 * time.Millisecond
+	// transferWaitInterval is the time after a wait in vain during which reclaim waits for no transfer.
+	// A follower that is too slow would otherwise delay every reclaim.
+	transferWaitInterval = 30 * time.Second
 )
 
 var errNoDiskSpace = errors.New("no disk space for the log until a snapshot has been written")
@@ -73,6 +82,16 @@ type diskSpace struct {
 	rejected  atomic.Bool   // the leader has rejected a write since the last mustHandOver
 
 	handedOver time.Time // used only by watchStalls
+
+	// Used only by reclaim.
+	abandoned time.Time // when waiting for a transfer last was in vain
+	failed    attempt   // the last one that left the replica exhausted
+}
+
+// attempt describes the circumstances of an attempt to write a snapshot.
+type attempt struct {
+	at              time.Time
+	available, used int64 // bytes of free disk space, and of the entries
 }
 
 func (s *diskSpace) isExhausted() bool { return s.state.Load() == diskExhausted }
@@ -165,14 +184,15 @@ func (r *Replica) freeSpace() (freed bool) {
 }
 
 // leavesSnapshotSpace reports whether each replica of the process can write its next snapshot after
-// the log has grown by bytes. A log that took that space could never be compacted again.
+// the log has grown by bytes. A log that took that space could never be compacted again. It
+// ignores exhausted replicas, for which that space is gone already.
 func (r *Replica) leavesSnapshotSpace(bytes int64) bool {
 	available, known := r.disk.AvailableSpace()
 	if !known || available-bytes >= r.group.home().cfg.Budget.Total() {
 		return true
 	}
 	return !slices.ContainsFunc(r.group.local.durable(), func(other *Replica) bool {
-		return max(other.nextSnapshotSize()-other.files.Reusable(), 0) > available-bytes
+		return !other.space.isExhausted() && max(other.nextSnapshotSize()-other.files.Reusable(), 0) > available-bytes
 	})
 }
 
@@ -319,9 +339,11 @@ func (r *Replica) mustReclaim() bool {
 
 // reclaim shrinks the files to a current snapshot and a short log.
 func (r *Replica) reclaim() error {
-	for start := time.Now(); r.followersLag() && time.Since(start) < maxHold && r.ctx.Err() == nil; {
-		wait.Pause(r.ctx, trimPause/10)
+	if r.space.isExhausted() && !r.snapshotMayFit() {
+		wait.Pause(r.ctx, afterFailure)
+		return nil
 	}
+	r.awaitFollowers()
 	if _, ok := r.files.Transferring(0); ok {
 		r.group.cfg.Log.Warn("giving up a transfer of the state", "event", "transfer_abandoned", "error",
 			errNoDiskSpace)
@@ -347,6 +369,8 @@ func (r *Replica) reclaim() error {
 	if err == nil {
 		r.space.state.Store(diskOK)
 	} else if r.space.isFull() {
+		available, _ := r.disk.AvailableSpace() // if it is unknown, snapshotMayFit ignores it
+		r.space.failed = attempt{time.Now(), available, r.State().Account().Used}
 		r.space.state.Store(diskExhausted)
 	} else {
 		return err
@@ -354,6 +378,34 @@ func (r *Replica) reclaim() error {
 	r.space.requested.Store(false) // by writes that waited for this call
 	r.space.reclaimed.Store(applied)
 	return err
+}
+
+// snapshotMayFit reports whether an exhausted replica should try again. An attempt that fails fills
+// the disk for a moment, and with it fail the appends of all replicas.
+func (r *Replica) snapshotMayFit() bool {
+	available, known := r.disk.AvailableSpace()
+	failed := r.space.failed
+	return !known || available >= r.nextSnapshotSize() || available > failed.available ||
+		r.State().Account().Used < failed.used || time.Since(failed.at) >= maxRetryInterval
+}
+
+// awaitFollowers gives followers time to receive what reclaim is about to remove.
+func (r *Replica) awaitFollowers() {
+	start, sent := time.Now(), r.files.SentBytes()
+	patient := time.Since(r.space.abandoned) >= transferWaitInterval
+	limit := maxHold
+	if _, transferring := r.files.Transferring(0); transferring && patient {
+		limit = transferIdle
+	}
+	for r.followersLag() && time.Since(start) < limit && r.ctx.Err() == nil {
+		wait.Pause(r.ctx, trimPause/10)
+		if now := r.files.SentBytes(); now != sent && patient {
+			sent, limit = now, min(time.Since(start)+transferIdle, maxTransferWait)
+		}
+	}
+	if limit > maxHold && r.followersLag() {
+		r.space.abandoned = time.Now()
+	}
 }
 
 // followersLag reports whether a follower would need a snapshot if the log were dropped now.

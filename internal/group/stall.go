@@ -30,6 +30,8 @@ type leaderSample struct {
 	replicated uint64
 	requests   uint64 // see logGate
 	waiting    bool   // requests are queued or in flight
+	// snapshotted changes while a snapshot is being written, for which the next batch may be waiting.
+	snapshotted int64
 }
 
 // stallDetector decides whether a leader has work to do and makes no progress.
@@ -57,7 +59,7 @@ func (d *stallDetector) stalled(s leaderSample) bool {
 	}
 	idle := !uncommitted && !s.waiting && s.requests == previous.requests
 	if idle || s.committed != previous.committed || s.applied != previous.applied ||
-		uncommitted && s.replicated != previous.replicated {
+		uncommitted && s.replicated != previous.replicated || !uncommitted && s.snapshotted != previous.snapshotted {
 		d.checks = 0
 		return false
 	}
@@ -99,6 +101,9 @@ func (r *Replica) sample() leaderSample {
 		applied:   r.fsm.complete.Load(),
 		requests:  r.gate.requests.Load(),
 		waiting:   r.gate.inFlight.Load() > 0 || r.Queued() > 0,
+	}
+	if r.files != nil {
+		s.snapshotted = r.files.Reusable()
 	}
 	if s.last > s.committed {
 		for _, v := range r.otherVoters() {

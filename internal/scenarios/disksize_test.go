@@ -3,10 +3,12 @@ package scenarios
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -156,6 +158,30 @@ func TestClusterKeepsWritesWhileLogFilesAreReplaced(t *testing.T) {
 	})
 }
 
+// Each write makes the leader reclaim space, and the follower's snapshot takes longer than a write.
+func TestDistantFollowerReceivesASnapshotDuringHugeWrites(t *testing.T) {
+	testtier.Long(t)
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(8<<20), imdgo.WithMaxValueSize(4<<20)))
+		leader, follower := c.Leader(), c.Followers()[0]
+		p, set := pages{keys: 1, size: 2_000_000}, open[string, []byte](t, leader.Cache, "pages").Set
+		received := open[string, []byte](t, follower.Cache, "pages")
+		c.Isolate(follower.Name)
+		ok(t, p.write(set, 4*p.size))
+		c.Heal()
+		c.Delay(leader.Name, follower.Name, 100*time.Millisecond)
+		for range 20 {
+			ok(t, p.write(set, 1))
+			time.Sleep(200 * time.Millisecond)
+			if _, found := received.Get("0"); found {
+				return
+			}
+		}
+		t.Error("the follower has received no snapshot")
+	})
+}
+
 // A fourth node makes partitions move, so their state is written again beside the previous files.
 func TestDirectoriesStayWithinFourBudgetsWhilePartitionsMove(t *testing.T) {
 	testtier.Long(t)
@@ -169,6 +195,14 @@ func TestDirectoriesStayWithinFourBudgetsWhilePartitionsMove(t *testing.T) {
 	ok(t, err)
 	p := pages{keys: 200, size: 250_000}
 	ok(t, p.write(m.Set, 2*budget))
-	c.Start("n4")
+	added := c.Start("n4")
 	ok(t, p.write(m.Set, 2*budget))
+	imdgotest.Eventually(t, time.Minute, func() error {
+		for _, part := range added.Cache.Cluster().Partitions() {
+			if part.Entries > 0 && slices.Contains(part.Copies, added.Cache.Stats().NodeID) {
+				return nil
+			}
+		}
+		return errors.Join(errors.New("no partition has moved to n4"), p.write(m.Set, 1))
+	})
 }

@@ -301,10 +301,13 @@ func TestClearRecoversADiskAfterSmallWrites(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, p := durableNode(t, dir, budget), pages{keys: 100, size: 30_000}
 				m := open[string, []byte](t, c, "pages")
-				if err := p.write(m.Set, budget); !errors.Is(err, imdgo.ErrTimeout) {
-					t.Fatalf("filling the disk: %v, want ErrTimeout", err)
+				if p.write(m.Set, budget) == nil {
+					t.Fatal("the disk is large enough")
 				}
-				for write(m) == nil {
+				for failures := 0; failures < 5; {
+					if write(m) != nil {
+						failures++
+					}
 				}
 				ok(t, c.Close())
 				c = durableNode(t, dir, budget)
