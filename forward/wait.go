@@ -155,10 +155,13 @@ func (q *Queue) mark(d deadline, t terms) (Moment, error) {
 
 // joinMarker makes a reader wait for the marker in the open batch. It returns nil if there is none.
 func (q *Queue) joinMarker(d deadline, t terms) (b *batch, i int, woken <-chan struct{}) {
+	if t.alone {
+		return nil, 0, nil
+	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	b = q.openBatch()
-	if b == nil || b.marker < 0 || t.alone {
+	if b == nil || b.marker < 0 {
 		return nil, 0, nil
 	}
 	b.waiting++
