@@ -321,6 +321,29 @@ func TestClearRecoversADiskAfterSmallWrites(t *testing.T) {
 	}
 }
 
+// The snapshot of the replicated maps does not fit. Partitions that need little space keep working.
+func TestPartitionsContinueBesideAnExhaustedGroup(t *testing.T) {
+	testtier.Long(t)
+	const budget = 32 << 20
+	dir := t.TempDir()
+	mountDisk(t, dir, 12<<20)
+	synctest.Test(t, func(t *testing.T) {
+		c := durableNode(t, dir, budget)
+		m, err := imdgo.OpenPartitioned[string, []byte](c, "parts")
+		ok(t, err)
+		parts, p := pages{keys: 1, size: 100}, pages{keys: 1000, size: 100_000}
+		ok(t, parts.write(m.Set, 1))
+		if p.write(open[string, []byte](t, c, "pages").Set, budget) == nil {
+			t.Fatal("the disk is large enough")
+		}
+		start := time.Now()
+		ok(t, parts.write(m.Set, 200*parts.size))
+		if took := time.Since(start); took > time.Second {
+			t.Errorf("200 writes took %v, as if each had waited for a snapshot", took)
+		}
+	})
+}
+
 // All disks are too small, and the writers do not stop. Their writes share batches with the Clear.
 func TestClearGetsThroughWhileWritersContinue(t *testing.T) {
 	testtier.Long(t)
