@@ -23,7 +23,7 @@ func TestGoldenBatch(t *testing.T) {
 		t.Errorf("the results are read as %+v at %d and %d", got, stamp, index)
 	}
 	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d\n", Kind, []command.Rejection{command.NotLeader, command.Lost,
-		command.Full, command.Invalid, command.Oversized, command.ClockAhead, command.OldMember}))
+		command.Full, command.Invalid, command.Oversized, command.ClockAhead, command.OldMember, command.NoSpace}))
 	golden.Bytes(t, "limits", fmt.Appendln(nil, command.MaxKey, command.MaxName, command.MaxElements, command.MaxOp,
 		command.MaxBatch, command.MaxVictims, command.MaxEntry, command.MaxWindow, command.MaxTimeout, command.MaxTime,
 		uint64(command.MaxVersion)))
