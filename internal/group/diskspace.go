@@ -209,12 +209,12 @@ func (r *Replica) leavesReserve(bytes int64) bool {
 	return !known || available-r.disk.MaxGrowth(bytes) >= r.nextSnapshotSize()/2
 }
 
-// maxEffect returns the highest effect of the operations that this leader may log.
-func (r *Replica) maxEffect() command.Effect {
+// maxEffect returns the highest effect of the operations that this leader may log in a batch of bytes.
+func (r *Replica) maxEffect(bytes int) command.Effect {
 	switch {
 	case !r.space.isExhausted():
 		return command.Growing
-	case r.leavesReserve(0):
+	case r.leavesReserve(int64(bytes)):
 		return command.Neutral
 	}
 	return command.Freeing
@@ -364,13 +364,13 @@ func (r *Replica) reclaim() error {
 			return nil
 		}
 	}
-	applied := r.fsm.complete.Load()
+	applied, used := r.fsm.complete.Load(), r.State().Account().Used
 	err := r.compactFully(applied)
 	if err == nil {
 		r.space.state.Store(diskOK)
 	} else if r.space.isFull() {
 		available, _ := r.disk.AvailableSpace() // if it is unknown, snapshotMayFit ignores it
-		r.space.failed = attempt{time.Now(), available, r.State().Account().Used}
+		r.space.failed = attempt{time.Now(), available, used}
 		r.space.state.Store(diskExhausted)
 	} else {
 		return err

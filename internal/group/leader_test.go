@@ -317,6 +317,19 @@ func TestBlockedLeaderNominatesASuccessor(t *testing.T) {
 	})
 }
 
+func TestSuccessorsAreTriedRoundRobin(t *testing.T) {
+	servers := []raft.Server{{ID: "a"}, {ID: "b"}, {ID: "x", Suffrage: raft.Nonvoter}, {ID: "c"}}
+	for self, want := range map[raft.ServerID]raft.ServerID{"a": "bc", "b": "ca", "c": "ab", "removed": "abc"} {
+		var got raft.ServerID
+		for _, s := range votersAfter(self, servers) {
+			got += s.ID
+		}
+		if got != want {
+			t.Errorf("%s tries %s, want %s", self, got, want)
+		}
+	}
+}
+
 func TestSlowOrIdleLeaderDoesNotStepDown(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *testLeader) {
 		term := l.currentTerm()

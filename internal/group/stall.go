@@ -118,7 +118,9 @@ func (r *Replica) sample() leaderSample {
 // needs, is blocked on the disk.
 func (r *Replica) abdicate(ctx context.Context, term uint64) {
 	voters := r.otherVoters()
-	slices.SortFunc(voters, func(a, b raft.Server) int { return cmp.Compare(r.Confirmed(b.ID), r.Confirmed(a.ID)) })
+	slices.SortStableFunc(voters, func(a, b raft.Server) int {
+		return cmp.Compare(r.Confirmed(b.ID), r.Confirmed(a.ID))
+	})
 	for _, v := range voters {
 		err := r.nominate(ctx, term, v)
 		if err != nil && ctx.Err() == nil {
@@ -133,8 +135,13 @@ func (r *Replica) abdicate(ctx context.Context, term uint64) {
 	}
 }
 
-func (r *Replica) otherVoters() []raft.Server {
-	return slices.DeleteFunc(slices.Clone(r.Servers()), func(s raft.Server) bool {
-		return s.Suffrage != raft.Voter || s.ID == r.ServerID()
+func (r *Replica) otherVoters() []raft.Server { return votersAfter(r.ServerID(), r.Servers()) }
+
+// votersAfter returns the other voters in round-robin order. If every leader preferred the same
+// voter, two that cannot commit would pass the leadership back and forth beside a healthy quorum.
+func votersAfter(self raft.ServerID, servers []raft.Server) []raft.Server {
+	next := 1 + slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == self })
+	return slices.DeleteFunc(slices.Concat(servers[next:], servers[:next]), func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter || s.ID == self
 	})
 }

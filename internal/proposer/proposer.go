@@ -79,9 +79,9 @@ type Config struct {
 	SharesClock bool
 	// Reserve waits until the log has room for so many bytes.
 	Reserve func(ctx context.Context, bytes int)
-	// MaxEffect returns the highest effect that the disk has space for, and Rejected is called after
-	// operations above it were rejected. Both may be nil.
-	MaxEffect func() command.Effect
+	// MaxEffect returns the highest effect that the disk has space for in a batch of that size, and
+	// Rejected is called after operations above it were rejected. Both may be nil.
+	MaxEffect func(bytes int) command.Effect
 	Rejected  func()
 	// AwaitMemory may wait for a higher memory limit before a batch. It gets the size of the
 	// operations, and a function that counts their keys. May be nil.
@@ -204,7 +204,8 @@ func (l *leadership) step(ctx context.Context) bool {
 		return true
 	}
 	l.cfg.Reserve(ctx, size(batch)+l.decided.Size())
-	if effect := l.cfg.maxEffect(); effect < command.Growing && len(batch) > 0 { // only known after Reserve
+	// The disk may have become exhausted during Reserve.
+	if effect := l.cfg.maxEffect(size(batch)); effect < command.Growing && len(batch) > 0 {
 		if batch = l.rejectAbove(batch, effect); len(batch) == 0 {
 			return true
 		}
@@ -238,11 +239,11 @@ func (l *leadership) step(ctx context.Context) bool {
 	return true
 }
 
-func (c *Config) maxEffect() command.Effect {
+func (c *Config) maxEffect(bytes int) command.Effect {
 	if c.MaxEffect == nil {
 		return command.Growing
 	}
-	return c.MaxEffect()
+	return c.MaxEffect(bytes)
 }
 
 // stamp returns the time of the next batch. If the clock follows another group, it stays as it is.
@@ -278,7 +279,7 @@ func (l *leadership) needsTimestamp() bool {
 		return true
 	}
 	return (since >= stampInterval && !l.cfg.SharesClock && l.cfg.State.HasDeadlines() ||
-		since >= int64(workInterval) && l.cfg.State.RebuildingIndex()) && l.cfg.maxEffect() >= command.Neutral
+		since >= int64(workInterval) && l.cfg.State.RebuildingIndex()) && l.cfg.maxEffect(0) >= command.Neutral
 }
 
 // propose has Raft log a batch, and waits until this node has applied it.
@@ -327,7 +328,7 @@ func (l *leadership) untilDue() time.Duration {
 	}
 	now := l.cfg.Clock.Now()
 	looked := now
-	if !l.cfg.SharesClock {
+	if !l.cfg.SharesClock && l.cfg.maxEffect(0) >= command.Neutral { // else no periodic stamp is due
 		looked = min(l.stamp, now) // a stamp may be ahead of this clock
 	}
 	return max(time.Duration(min(due, looked+stampInterval)-now)+time.Millisecond, minDuePause)
