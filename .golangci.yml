@@ -30,7 +30,7 @@ linters:
         source: ^\s*(go|defer) |\.(Close|Set\w*Deadline)\(
       # These files hold Markdown and CSS in raw strings, where a line break would change the output.
       - linters: [lll]
-        path: ^(internal/chaos/evidence|bench/internal/report/svg)\.go$
+        path: ^(test/system/chaos/evidence|bench/internal/report/svg)\.go$
 
   settings:
     errcheck:
@@ -65,7 +65,7 @@ linters:
           deny:
             - pkg: github.com/inelpandzic/imdgo/admin
             - pkg: github.com/inelpandzic/imdgo/imdgotest
-            - pkg: github.com/inelpandzic/imdgo/internal/link/linktest
+            - pkg: github.com/inelpandzic/imdgo/internal/testutil/rpctest
         layer-9-api:
           files:
             - "!$test"
@@ -79,7 +79,7 @@ linters:
             - "!${config-path}/{admin,imdgotest}/*.go"
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/manage
-            - pkg: github.com/inelpandzic/imdgo/internal/monitor
+            - pkg: github.com/inelpandzic/imdgo/internal/status/sampler
         layer-7-node:
           files:
             - "!$test"
@@ -103,7 +103,7 @@ linters:
             - "!${config-path}/{admin,imdgotest}/*.go"
             - "!${config-path}/internal/{manage,monitor,node,partition}/*.go"
           deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/cluster
+            - pkg: github.com/inelpandzic/imdgo/internal/membership
         layer-4-health-and-leases:
           files:
             - "!$test"
@@ -111,8 +111,8 @@ linters:
             - "!${config-path}/{admin,imdgotest}/*.go"
             - "!${config-path}/internal/{cluster,manage,monitor,node,partition}/*.go"
           deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/claims
-            - pkg: github.com/inelpandzic/imdgo/internal/roster
+            - pkg: github.com/inelpandzic/imdgo/internal/lease
+            - pkg: github.com/inelpandzic/imdgo/internal/membership/health
         layer-3-raft-group:
           files:
             - "!$test"
@@ -120,7 +120,7 @@ linters:
             - "!${config-path}/{admin,imdgotest}/*.go"
             - "!${config-path}/internal/{claims,cluster,manage,monitor,node,partition,roster}/*.go"
           deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/group
+            - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor
         layer-2-replication:
           files:
@@ -130,9 +130,9 @@ linters:
             - "!${config-path}/internal/{claims,cluster,group,manage,monitor,node,partition,roster}/*.go"
           deny:
             - pkg: github.com/inelpandzic/imdgo/forward
-            - pkg: github.com/inelpandzic/imdgo/internal/changes
-            - pkg: github.com/inelpandzic/imdgo/internal/proposer
-            - pkg: github.com/inelpandzic/imdgo/internal/raftrpc
+            - pkg: github.com/inelpandzic/imdgo/internal/kv/watch
+            - pkg: github.com/inelpandzic/imdgo/internal/raft/proposer
+            - pkg: github.com/inelpandzic/imdgo/internal/raft/raftrpc
         layer-1-state:
           files:
             - "!$test"
@@ -141,9 +141,9 @@ linters:
             - "!${config-path}/internal/{changes,claims,cluster,group,manage,monitor,node,partition,proposer,raftrpc,roster}/*.go"
           deny:
             - pkg: github.com/inelpandzic/imdgo/fsm
-            - pkg: github.com/inelpandzic/imdgo/internal/datadir
-            - pkg: github.com/inelpandzic/imdgo/internal/golden
-            - pkg: github.com/inelpandzic/imdgo/internal/link
+            - pkg: github.com/inelpandzic/imdgo/internal/raft/datadir
+            - pkg: github.com/inelpandzic/imdgo/internal/testutil/golden
+            - pkg: github.com/inelpandzic/imdgo/internal/transport/rpc
         layer-0-leaves:
           files:
             - "!$test"
@@ -154,9 +154,9 @@ linters:
           deny:
             - pkg: github.com/inelpandzic/imdgo
           allow:
-            - github.com/inelpandzic/imdgo/internal/codec
-            - github.com/inelpandzic/imdgo/internal/fault
-            - github.com/inelpandzic/imdgo/internal/level
+            - github.com/inelpandzic/imdgo/internal/encoding/codec
+            - github.com/inelpandzic/imdgo/internal/failpoint
+            - github.com/inelpandzic/imdgo/internal/encoding/protocol
             - github.com/inelpandzic/imdgo/internal/panics
         base:
           files:

@@ -35,7 +35,7 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/.bin/lint-cache
 
 # The nested modules. "make test/bench" and "make lint/bench" check one of them.
 MODULES := contrib/otel contrib/prometheus deploy examples/stores e2e bench \
-	internal/beside internal/chaos internal/guides internal/neighbours
+	test/compat test/system/chaos test/system/docs test/system/upgrade
 
 .PHONY: help
 help: ## List the targets
@@ -63,18 +63,18 @@ $(MODULES:%=test/%): test/%:
 	go -C $* test $(TEST_FLAGS) ./...
 
 # -count=1 is for tests that read files outside their module, which Go's result cache does not track.
-test/internal/guides:     TEST_FLAGS := -count=1 -vet=off
-test/internal/neighbours: TEST_FLAGS := -count=1 -parallel 4
-test/internal/chaos:      TEST_FLAGS := -count=1 -tags chaos
+test/test/system/docs:     TEST_FLAGS := -count=1 -vet=off
+test/test/system/upgrade: TEST_FLAGS := -count=1 -parallel 4
+test/test/system/chaos:      TEST_FLAGS := -count=1 -tags chaos
 
-.PHONY: test/slowdisk test/internal/beside/newest
-test/internal/chaos: test/slowdisk
+.PHONY: test/slowdisk test/test/compat/newest
+test/test/system/chaos: test/slowdisk
 test/slowdisk:
-	go test -tags chaos -run 'SlowDisk|BlockedStateMachine' ./internal/scenarios
+	go test -tags chaos -run 'SlowDisk|BlockedStateMachine' ./test/integration
 
-test/internal/beside: test/internal/beside/newest
-test/internal/beside/newest:
-	go -C internal/beside test -modfile=newest.mod ./...
+test/test/compat: test/test/compat/newest
+test/test/compat/newest:
+	go -C test/compat test -modfile=newest.mod ./...
 
 .PHONY: lint lint/root lint/workflows $(MODULES:%=lint/%)
 lint: lint/root lint/workflows $(MODULES:%=lint/%) ## Run golangci-lint on all modules, and actionlint
@@ -89,7 +89,7 @@ $(MODULES:%=lint/%): lint/%: $(GOLANGCI_LINT)
 	go -C $* mod tidy -diff
 	cd $* && "$(CURDIR)/$(GOLANGCI_LINT)" run $(LINT_FLAGS) ./...
 
-lint/internal/chaos: LINT_FLAGS := --build-tags chaos
+lint/test/system/chaos: LINT_FLAGS := --build-tags chaos
 
 lint/workflows: $(ACTIONLINT)
 	$(ACTIONLINT)
@@ -120,11 +120,11 @@ CHAOS_SEED := 1
 
 .PHONY: chaos
 chaos: ## Inject faults into clusters for CHAOS_TIME, and check every response
-	go -C internal/chaos run . -seed $(CHAOS_SEED) -for $(CHAOS_TIME)
+	go -C test/system/chaos run . -seed $(CHAOS_SEED) -for $(CHAOS_TIME)
 ifeq ($(shell uname),Linux)
 	@# Real processes: seed 1 uses data directories, and seed 7 does not.
-	go -C internal/chaos run . -place real -seed 1 -count 1 -for 2m
-	go -C internal/chaos run . -place real -seed 7 -count 1 -for 2m
+	go -C test/system/chaos run . -place real -seed 1 -count 1 -for 2m
+	go -C test/system/chaos run . -place real -seed 7 -count 1 -for 2m
 endif
 
 BENCH_FLAGS := -quick
@@ -164,7 +164,7 @@ cross-vet: ## The same with go vet, which compiles everything and takes ten time
 
 .PHONY: test-386
 test-386: ## Run the tests that need a 32-bit int; needs Linux on x86
-	GOARCH=386 go test -vet=off -run On32Bits ./admin ./internal/command ./internal/link ./internal/raftrpc
+	GOARCH=386 go test -vet=off -run On32Bits ./admin ./internal/encoding/command ./internal/transport/rpc ./internal/raft/raftrpc
 
 LAST_RELEASE = $(shell git tag --merged HEAD --sort=-version:refname | grep -E '^v1\.[0-9]+\.[0-9]+$$' | head -1)
 

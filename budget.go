@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"math"
 
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/memory"
+	"github.com/inelpandzic/imdgo/internal/config/memlimit"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // minMemory is the minimum of a memory budget, in bytes.
@@ -19,8 +19,8 @@ type budgetSettings struct {
 
 // budget returns this node's memory budget, and the application's memory. durable is whether the
 // node has a data directory.
-func (b budgetSettings) budget(durable bool) (group.Budget, memory.Limit, error) {
-	process, err := memory.System.Smallest()
+func (b budgetSettings) budget(durable bool) (group.Budget, memlimit.Limit, error) {
+	process, err := memlimit.System.Smallest()
 	if b.bytes != 0 {
 		return group.NewBudget(b.bytes, true, durable), process, nil
 	}
@@ -38,9 +38,9 @@ func (b budgetSettings) budget(durable bool) (group.Budget, memory.Limit, error)
 }
 
 // misfit returns the reason why a budget may not hold in the application's memory, or "".
-func misfit(b group.Budget, process memory.Limit) string {
+func misfit(b group.Budget, process memlimit.Limit) string {
 	if process.Bytes == 0 || process.Bytes == math.MaxInt64 {
 		return ""
 	}
-	return memory.ReadGC().Warning(b.Total(), process)
+	return memlimit.ReadGC().Warning(b.Total(), process)
 }

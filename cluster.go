@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -35,7 +35,7 @@ func (c *Cluster) Members() []monitor.Member {
 }
 
 // needed returns the reason why a member must not stop now, "" if it may.
-func needed(row roster.Row, rows []roster.Row, partitions []monitor.Partition) string {
+func needed(row health.Row, rows []health.Row, partitions []monitor.Partition) string {
 	voters, missing := countVoters(rows)
 	switch {
 	case row.Error != "":

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"strings"
 
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // WithClusterName sets the name of the cluster. Give the same name to all nodes. Nodes with
@@ -24,7 +24,7 @@ import (
 func WithClusterName(name string) Option {
 	return option(func(s *settings) error {
 		name = strings.TrimSpace(name)
-		if err := wire.CheckClusterName(name); err != nil {
+		if err := transport.CheckClusterName(name); err != nil {
 			return invalid("%w", err)
 		}
 		s.cluster = cmp.Or(name, s.cluster)

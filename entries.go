@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // entries does the work for [Map] and [Partitioned] that does not depend on the place of the

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/node"
 )
 
@@ -41,7 +41,7 @@ var (
 	// ErrRemoved means that the cluster removed this node during a write, because another process
 	// uses the same address. Give each process an address of its own. The error also matches
 	// ErrUnknownOutcome.
-	ErrRemoved = cluster.ErrRemoved
+	ErrRemoved = membership.ErrRemoved
 	// ErrStale is returned when a read has the option [MaxStaleness], and this node could not reach
 	// a majority of the voters in time. So it does not know whether its state is recent enough.
 	ErrStale = node.ErrStale

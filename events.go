@@ -10,8 +10,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/inelpandzic/imdgo/internal/journal"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -73,7 +73,7 @@ func (c *Cache) events(after uint64) (events []monitor.Event, now uint64, change
 type recorder struct {
 	hclog.Logger
 	implied []any // of With
-	events  *journal.Journal
+	events  *eventlog.Journal
 	now     func() time.Time
 	node    func() string // the present NodeID
 }
@@ -112,7 +112,7 @@ func (r recorder) record(level slog.Level, msg string, args []any) {
 	if len(args) < 2 || args[0] != "event" {
 		return // a line of another library
 	}
-	e := journal.Event{Node: r.node(), At: r.now(), Level: int8(level), Name: fmt.Sprint(args[1]), Text: msg}
+	e := eventlog.Event{Node: r.node(), At: r.now(), Level: int8(level), Name: fmt.Sprint(args[1]), Text: msg}
 	for _, arg := range slices.Concat(args[2:], r.implied) {
 		if t, ok := arg.(time.Time); ok {
 			arg = t.UTC().Format(time.RFC3339)

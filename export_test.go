@@ -1,6 +1,6 @@
 package imdgo
 
-import "github.com/inelpandzic/imdgo/internal/group"
+import "github.com/inelpandzic/imdgo/internal/raft/group"
 
 // BudgetOf returns how a memory budget in bytes is divided, with a data directory or without.
 func BudgetOf(total int64, durable bool) (group.Budget, error) {

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/internal/datadir"
-	"github.com/inelpandzic/imdgo/internal/golden"
-	"github.com/inelpandzic/imdgo/internal/level"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/raft/datadir"
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 type goldenUser struct {
@@ -78,7 +78,7 @@ func TestDirectoryOfLaterRelease(t *testing.T) {
 	ok(t, errors.Join(c.Set("a", 1), c.Close()))
 	dir, err := datadir.Open(path, datadir.NoPort+"1", "", "v1.5.0")
 	ok(t, err)
-	ok(t, errors.Join(dir.Raise(level.Newest+1), dir.Close()))
+	ok(t, errors.Join(dir.Raise(protocol.Newest+1), dir.Close()))
 	for range 2 {
 		if _, err := imdgo.New(imdgo.WithDataDir(path)); err == nil || !strings.Contains(err.Error(), "start v1.5.0") {
 			t.Fatalf("the error is %v", err)

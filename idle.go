@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // MaxIdle is a [MapOption]. An entry that nobody uses for this time is gone. To keep an entry,

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/claims"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // maxAskWait is how long GetOrLoad asks the nodes with the copies of a partition whether there is a
@@ -190,8 +190,8 @@ type wanted[K Key] struct {
 	reached bool
 	there   group.Entry // an entry to replace, because it is old or V cannot hold its value
 
-	data    []byte         // the loaded value; nil: there is nothing to store
-	verdict claims.Verdict // for the nodes that wait
+	data    []byte        // the loaded value; nil: there is nothing to store
+	verdict lease.Verdict // for the nodes that wait
 }
 
 const whatLoads = "getting or loading"
@@ -213,7 +213,7 @@ func (e *entries[K, V]) load(ctx, soon context.Context, keys []K, values map[K]V
 	ctx, cancel := e.cache.bound(ctx)
 	defer cancel()
 	until, _ := ctx.Deadline()
-	l := &loading[K, V]{e, from, ttl, min(claims.Patience, time.Until(until)/4)}
+	l := &loading[K, V]{e, from, ttl, min(lease.Patience, time.Until(until)/4)}
 	if keys, err = l.await(ctx, soon, keys, values, false); err != nil || len(keys) == 0 {
 		return err
 	}

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/measure"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -168,7 +168,7 @@ type summed struct {
 	metric string
 	labels []string
 	value  float64
-	took   measure.Distribution
+	took   metrics.Distribution
 }
 
 func (s *sums) of(metric string, labels []string) *summed {
@@ -187,7 +187,7 @@ func (s *sums) add(metric string, value float64, labels ...string) {
 	s.of(metric, labels).value += value
 }
 
-func (s *sums) merge(metric string, d measure.Distribution, labels ...string) {
+func (s *sums) merge(metric string, d metrics.Distribution, labels ...string) {
 	s.of(metric, labels).took.Merge(d)
 }
 

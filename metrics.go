@@ -5,9 +5,9 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/measure"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -59,7 +59,7 @@ func labeled(pairs []string) (labels []monitor.Label) {
 	return labels
 }
 
-func distribution(d measure.Distribution, labels ...string) monitor.Sample {
+func distribution(d metrics.Distribution, labels ...string) monitor.Sample {
 	s, count := monitor.Sample{Value: d.Sum, Labels: labeled(labels)}, uint64(0)
 	for i, n := range d.Counts {
 		count += n

@@ -8,7 +8,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // Trial stands for a new function of a future release, in the tests of upgrades. It has an

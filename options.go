@@ -10,12 +10,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/logstore"
-	"github.com/inelpandzic/imdgo/internal/members"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 )
 
 // DefaultPort is the port of addresses without a port.
-const DefaultPort = members.DefaultPort
+const DefaultPort = discovery.DefaultPort
 
 // maxMaxValueSize is the largest value for [WithMaxValueSize], in bytes. A value is one entry of
 // Raft's log, and all other writes wait while it travels.

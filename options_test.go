@@ -19,7 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // freeAddr returns an address of the host with a port that was free a moment ago.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // slowLinks delays all packets, as between two data centres.

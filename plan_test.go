@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // A fifth of a memory budget is for decoded values. An eighth of the rest is for the log, at least

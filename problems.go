@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/quorum"
-	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -49,7 +49,7 @@ func (c *Cluster) Problems() []monitor.Problem {
 	}
 	problems = append(problems, problemsOf(stats.NodeID, c.cache.ownProblems())...)
 	problems = append(problems, c.cache.formerLosses(problems)...)
-	reachable := roster.Table{Rows: slices.DeleteFunc(slices.Clone(rows), func(r roster.Row) bool {
+	reachable := health.Table{Rows: slices.DeleteFunc(slices.Clone(rows), func(r health.Row) bool {
 		return r.Error != "" // its last report may no longer be true
 	})}
 	for _, m := range reachable.Rows {
@@ -59,7 +59,7 @@ func (c *Cluster) Problems() []monitor.Problem {
 					"right all the same, but shown times are not", m.ClockOffset.Round(time.Millisecond))})
 		}
 	}
-	for _, d := range roster.Divergences(rows) {
+	for _, d := range health.Divergences(rows) {
 		problems = append(problems, monitor.Problem{Name: "replicas_diverged", Severe: true, Text: fmt.Sprintf(
 			"members have applied different logs, so their entries can differ: %v; restart the members in the "+
 				"minority without their data directories, one at a time, and report the bug", d)})
@@ -202,7 +202,7 @@ func (c *Cache) formerLosses(reported []monitor.Problem) (problems []monitor.Pro
 }
 
 // quorumProblems returns the problems of the voters as a whole.
-func quorumProblems(s Stats, rows []roster.Row, settings *settings) []monitor.Problem {
+func quorumProblems(s Stats, rows []health.Row, settings *settings) []monitor.Problem {
 	if !s.QuorumLost.IsZero() {
 		text := fmt.Sprintf("writes have failed since %s UTC, because too many voters are missing: %s; %s",
 			s.QuorumLost.UTC().Format(time.TimeOnly), s.MissingVoters,
@@ -224,10 +224,10 @@ func quorumProblems(s Stats, rows []roster.Row, settings *settings) []monitor.Pr
 
 // afterLostQuorum says what to do when too many voters are missing. Only a person knows whether
 // their machines are gone for good.
-func afterLostQuorum(rows []roster.Row, keepsOld bool) string {
+func afterLostQuorum(rows []health.Row, keepsOld bool) string {
 	voters, missing := countVoters(rows)
 	result, reason := "nothing is lost", "their machines are gone for good"
-	inMemory := func(r roster.Row) bool { return r.Votes() && r.Error != "" && !r.Durable }
+	inMemory := func(r health.Row) bool { return r.Votes() && r.Error != "" && !r.Durable }
 	if 2*missing > voters && slices.ContainsFunc(rows, inMemory) {
 		if result = "the cache goes on with the newest entries that are left"; !keepsOld {
 			result, reason = "the cache begins again without entries", reason+", or if the old entries matter"
@@ -242,7 +242,7 @@ func afterLostQuorum(rows []roster.Row, keepsOld bool) string {
 }
 
 // zoneProblems returns a problem if the cluster does not survive the loss of one zone.
-func zoneProblems(rows []roster.Row) []monitor.Problem {
+func zoneProblems(rows []health.Row) []monitor.Problem {
 	var members []quorum.Member
 	voters, _ := countVoters(rows)
 	for _, row := range rows {
@@ -259,7 +259,7 @@ func zoneProblems(rows []roster.Row) []monitor.Problem {
 }
 
 // missingMembers returns a problem if the cluster has fewer members than the settings name.
-func missingMembers(rows []roster.Row, voters int, settings *settings) []monitor.Problem {
+func missingMembers(rows []health.Row, voters int, settings *settings) []monitor.Problem {
 	var addresses []string
 	for _, row := range rows {
 		addresses = append(addresses, row.Address)
@@ -280,7 +280,7 @@ func missingMembers(rows []roster.Row, voters int, settings *settings) []monitor
 	return []monitor.Problem{{Name: "members_missing", Text: text}}
 }
 
-func countVoters(rows []roster.Row) (voters, missing int) {
+func countVoters(rows []health.Row) (voters, missing int) {
 	for _, row := range rows {
 		if row.Votes() {
 			voters++
@@ -293,7 +293,7 @@ func countVoters(rows []roster.Row) (voters, missing int) {
 }
 
 // memberProblems returns the problems of single members as the leader sees them.
-func memberProblems(rows []roster.Row) (problems []monitor.Problem) {
+func memberProblems(rows []health.Row) (problems []monitor.Problem) {
 	releases := make(map[string]string) // a member of each release
 	for _, row := range rows {
 		switch {
@@ -369,7 +369,7 @@ func (s *silence) lasts(number int) bool {
 	return silent && time.Since(since) > 3*time.Second
 }
 
-func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []roster.Row,
+func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []health.Row,
 	hasLeader bool) (problems []monitor.Problem) {
 	add := func(name string, has func(monitor.Partition) bool, format string) {
 		var numbers []string
@@ -415,7 +415,7 @@ func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []roster.
 
 // isInOneZone reports whether one of several zones has all copies of a partition, or one of three
 // or more zones has most of them. The loss of that zone loses the partition.
-func isInOneZone(p monitor.Partition, rows []roster.Row) bool {
+func isInOneZone(p monitor.Partition, rows []health.Row) bool {
 	copies, most := make(map[string]int), 0
 	for _, row := range rows {
 		if copies[row.Zone] += 0; slices.Contains(p.Copies, row.NodeID) {

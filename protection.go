@@ -6,13 +6,13 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // protection says how the connections with other nodes are protected.
 type protection struct {
-	option string    // the option that has decided: WithSecret, WithTLS or WithoutTLS; "" if none has
-	tls    *wire.TLS // nil: the connections have no encryption and no authentication
+	option string         // the option that has decided: WithSecret, WithTLS or WithoutTLS; "" if none has
+	tls    *transport.TLS // nil: the connections have no encryption and no authentication
 	// emptySecret is set if WithSecret was used, and all of its secrets were empty.
 	emptySecret bool
 	// optional is set if the user has a [Config]: the original imdgo had no protection.
@@ -21,7 +21,7 @@ type protection struct {
 
 // choose records the option that protects the connections. Two different options contradict each
 // other.
-func (p *protection) choose(option string, secure *wire.TLS) error {
+func (p *protection) choose(option string, secure *transport.TLS) error {
 	if p.option != "" && p.option != option {
 		return invalid("both %s and %s are set: use one of them", p.option, option)
 	}
@@ -75,7 +75,7 @@ func WithSecret(secrets ...string) Option {
 	}
 	// A secret takes 50 ms of processor time. Tests with several nodes in one process need it only
 	// once.
-	derived := sync.OnceValues(func() (*wire.TLS, error) { return wire.NewSecret(given...) })
+	derived := sync.OnceValues(func() (*transport.TLS, error) { return transport.NewSecret(given...) })
 	return option(func(s *settings) error {
 		if s.protection.emptySecret = len(given) == 0; s.protection.emptySecret {
 			return nil

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/manage"
-	"github.com/inelpandzic/imdgo/internal/value"
 )
 
 // rawMap implements manage.Map. It is a map of encoded keys and values.

@@ -7,9 +7,9 @@ import (
 	"fmt"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/manage"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // maxScanBytes is the size at which a page is full: that of its keys and its values, both stored

@@ -5,10 +5,10 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // RefreshAfter is a [MapOption] for GetOrLoad and GetOrLoadMany. If the value of an entry is older

@@ -8,10 +8,10 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/claims"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // shard is a map in one Raft group: a whole replicated map, or a part of a partitioned one.
@@ -24,7 +24,7 @@ type shard struct {
 	group  raftGroup
 	number int                  // of the partition
 	part   *partition.Partition // nil: every node has the entries
-	claims *claims.Client
+	claims *lease.Client
 
 	declare   []command.Option
 	declaring chan struct{} // has a token while a write applies the options

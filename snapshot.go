@@ -7,7 +7,7 @@ import (
 	"iter"
 
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // Item is a key with its value.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -69,7 +69,7 @@ func (c *Cache) Stats() Stats {
 	n := c.node.Stats()
 	hits, misses := c.usages.reads()
 	s := Stats{
-		ClusterName:    cmp.Or(c.settings.cluster, wire.DefaultClusterName),
+		ClusterName:    cmp.Or(c.settings.cluster, transport.DefaultClusterName),
 		NodeID:         n.ID,
 		Leader:         n.Leader,
 		Term:           n.Term,

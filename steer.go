@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/membership"
 )
 
 // TransferLeadership makes another node the leader. Identify the new leader by its NodeID, its name
@@ -18,7 +18,7 @@ import (
 // It returns ErrInvalid if the target is not a voter or an attempt has already failed in this term,
 // and ErrTimeout if no target responds and catches up in time.
 func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
-	return c.steer(ctx, "transferring the leadership", to, (*cluster.Steering).TransferLeadership)
+	return c.steer(ctx, "transferring the leadership", to, (*membership.Steering).TransferLeadership)
 }
 
 // Drain takes a member out of service before its process ends. Identify the member by its NodeID,
@@ -37,7 +37,7 @@ func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 // drain of another node has blocked the call, the error names that node. The drain may continue
 // after ErrTimeout, and you can call Drain again.
 func (c *Cluster) Drain(ctx context.Context, member string) error {
-	return c.steer(ctx, "draining "+member, member, (*cluster.Steering).Drain)
+	return c.steer(ctx, "draining "+member, member, (*membership.Steering).Drain)
 }
 
 // Remove removes a member whose process has ended for good. Identify the member by its NodeID, its
@@ -47,13 +47,13 @@ func (c *Cluster) Drain(ctx context.Context, member string) error {
 // Remove needs a majority of the voters: without one, see [Cluster.Recover]. It returns ErrInvalid
 // if there is no such member, or if the member answers.
 func (c *Cluster) Remove(ctx context.Context, member string) error {
-	return c.steer(ctx, "removing "+member, member, (*cluster.Steering).Remove)
+	return c.steer(ctx, "removing "+member, member, (*membership.Steering).Remove)
 }
 
 func (c *Cluster) steer(ctx context.Context, what, member string,
-	do func(m *cluster.Steering, ctx context.Context, member string) error) (err error) {
+	do func(m *membership.Steering, ctx context.Context, member string) error) (err error) {
 	defer forward.Catch(c.cache.fail, &err)
-	return wrap(what, "", c.cache.node.Steer(ctx, func(m *cluster.Steering, ctx context.Context) error {
+	return wrap(what, "", c.cache.node.Steer(ctx, func(m *membership.Steering, ctx context.Context) error {
 		return do(m, ctx, member)
 	}))
 }

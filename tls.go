@@ -3,7 +3,7 @@ package imdgo
 import (
 	"crypto/tls"
 
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // WithTLS protects all connections between the nodes with TLS 1.3. Each node shows its certificate,
@@ -35,7 +35,7 @@ import (
 // certificates.
 func WithTLS(c *tls.Config) Option {
 	return option(func(s *settings) error {
-		secure, err := wire.NewTLS(c)
+		secure, err := transport.NewTLS(c)
 		if err != nil {
 			return invalid("%w", err)
 		}

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/internal/testca"
+	"github.com/inelpandzic/imdgo/internal/testutil/testca"
 )
 
 // New refuses a configuration with which the nodes could not check each other, and says what to

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/claims"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // maxTurnWait is how long a node waits for an answer about its claims if there is time to find the
@@ -36,7 +36,7 @@ type lot[K Key] struct {
 	*shard
 	waiting []*wanted[K] // have no verdict yet
 	size    int          // of their keys, in bytes
-	claim   *claims.Load
+	claim   *lease.Load
 	since   uint64 // a version of the state from before the next load
 }
 
@@ -45,15 +45,15 @@ type turn[K Key] struct {
 	*shard
 	since   uint64
 	keys    []*wanted[K]
-	claimed int                    // the number of keys that may have a claim; they come first
-	end     func([]claims.Verdict) // ends the claims
+	claimed int                   // the number of keys that may have a claim; they come first
+	end     func([]lease.Verdict) // ends the claims
 }
 
 func lotsOf[K Key](all []*wanted[K]) (lots []*lot[K]) {
 	open := make(map[*shard]*lot[K])
 	for _, w := range all {
 		t := open[w.shard]
-		if t == nil || len(t.waiting) == claims.MaxKeys || t.size >= claims.MaxBytes {
+		if t == nil || len(t.waiting) == lease.MaxKeys || t.size >= lease.MaxBytes {
 			t = &lot[K]{shard: w.shard, since: w.now}
 			lots, open[w.shard] = append(lots, t), t
 		}
@@ -154,14 +154,14 @@ func (t *trip[K, V]) claim(l *lot[K]) *turn[K] {
 	var claimed, found, unclaimed []*wanted[K]
 	for i, w := range asked {
 		switch v := a.Verdicts[i]; {
-		case v == claims.Claimed:
+		case v == lease.Claimed:
 			claimed = append(claimed, w)
-		case t.refresh && v != claims.Free:
-		case v == claims.Busy:
+		case t.refresh && v != lease.Free:
+		case v == lease.Busy:
 			l.waiting = append(l.waiting, w)
-		case v == claims.Found:
+		case v == lease.Found:
 			found = append(found, w)
-		case v == claims.Absent && t.many:
+		case v == lease.Absent && t.many:
 			t.usage.shared.Add(1)
 			t.cache.flights.answer(w.seat, t.failure(errNoValue))
 		default:
@@ -178,7 +178,7 @@ func (t *trip[K, V]) newTurn(l *lot[K], claimed, unclaimed []*wanted[K]) *turn[K
 	if len(claimed)+len(unclaimed) == 0 {
 		return nil
 	}
-	n := &turn[K]{l.shard, l.since, append(claimed, unclaimed...), len(claimed), func([]claims.Verdict) {}}
+	n := &turn[K]{l.shard, l.since, append(claimed, unclaimed...), len(claimed), func([]lease.Verdict) {}}
 	if len(claimed) > 0 {
 		n.end = l.claim.Keep(t.ctx, encodedKeys(claimed), l.since)
 	}
@@ -249,7 +249,7 @@ func (t *trip[K, V]) loadTurns() bool {
 			t.failed(err)
 			flights.loaded(w.seat, func() (V, error) { return v, err })
 		case !found:
-			w.verdict = claims.Absent
+			w.verdict = lease.Absent
 			flights.loaded(w.seat, t.failure(errNoValue))
 		default:
 			t.keep(w, v)

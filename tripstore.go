@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/inelpandzic/imdgo/internal/claims"
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
@@ -26,12 +26,12 @@ func (t *trip[K, V]) finish(turns []*turn[K]) {
 	defer flights.release(seats...)
 	defer flights.releaseLate(seats, cancel)()
 	each(turns, func(_ int, n *turn[K]) error { t.store(ctx, n); return nil })
-	if !slices.ContainsFunc(keys, func(w *wanted[K]) bool { return w.verdict != claims.Found }) {
+	if !slices.ContainsFunc(keys, func(w *wanted[K]) bool { return w.verdict != lease.Found }) {
 		flights.release(seats...)
 	}
 	givenUp := t.ctx.Err() != nil // then there are no verdicts, because another node may succeed
 	each(turns, func(_ int, n *turn[K]) error {
-		var verdicts []claims.Verdict
+		var verdicts []lease.Verdict
 		for i := 0; i < n.claimed && !givenUp; i++ {
 			verdicts = append(verdicts, n.keys[i].verdict)
 		}
@@ -47,7 +47,7 @@ func (t *trip[K, V]) store(ctx context.Context, n *turn[K]) {
 	if n.part != nil {
 		limit = maxAskWait
 	}
-	defer panics.AfterFunc(t.cache.fail, limit, func() { n.end(make([]claims.Verdict, n.claimed)) }).Stop()
+	defer panics.AfterFunc(t.cache.fail, limit, func() { n.end(make([]lease.Verdict, n.claimed)) }).Stop()
 	var some []*wanted[K]
 	var pairs []byte
 	for _, w := range n.keys {
@@ -106,6 +106,6 @@ func (t *trip[K, V]) stored(ctx context.Context, n *turn[K], some []*wanted[K], 
 		}
 	}
 	for _, w := range some {
-		w.verdict = claims.Found
+		w.verdict = lease.Found
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 )
 
 // DeleteEntry makes [Map.Update] remove the entry. No method returns it.

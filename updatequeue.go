@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // updates has the calls of Update on this node.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/measure"
-	reports "github.com/inelpandzic/imdgo/internal/monitor"
+	"github.com/inelpandzic/imdgo/internal/status/sampler"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 )
 
 // usage counts the calls on this node for one map.
@@ -25,7 +25,7 @@ type usage struct {
 type loads struct {
 	loaded, failed atomic.Uint64 // load functions that have returned a value, or an error
 	shared         atomic.Uint64 // values that callers have got from another caller's load, on any node
-	took           measure.Durations
+	took           metrics.Durations
 }
 
 // add counts a load function that has returned.
@@ -78,10 +78,10 @@ func (u *usages) all() []*usage {
 }
 
 // report returns the counts of all maps for the leader.
-func (u *usages) report() []reports.Usage {
-	var all []reports.Usage
+func (u *usages) report() []sampler.Usage {
+	var all []sampler.Usage
 	for _, m := range u.all() {
-		r := reports.Usage{Map: m.name, Hits: m.hits.total(), Misses: m.misses.total()}
+		r := sampler.Usage{Map: m.name, Hits: m.hits.total(), Misses: m.misses.total()}
 		for i := range m.writes {
 			r.Writes += m.writes[i].Load()
 		}

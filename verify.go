@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/partition"
-	"github.com/inelpandzic/imdgo/internal/roster"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/monitor"
 )
@@ -56,7 +56,7 @@ func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.Replica, err e
 
 // compared returns the hashes of all copies, and a node that has yet to report one, "" if there is
 // none. before is a view from before the comparison.
-func (c *Cluster) compared(partitions int, before *roster.Table) (replicas []monitor.Replica, missing string) {
+func (c *Cluster) compared(partitions int, before *health.Table) (replicas []monitor.Replica, missing string) {
 	view, placement := c.cache.node.Members(), c.Partitions()
 	add := func(group uint16, node string) {
 		m, former := view.Row(node).Figures, before.Row(node).Figures

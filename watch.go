@@ -8,8 +8,8 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/changes"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/kv/watch"
 )
 
 // Change is a change that [Map.Watch] yields. Callers on this node share Value, and must not modify
@@ -100,7 +100,7 @@ func (m *Map[K, V]) Watch(ctx context.Context, keys ...K) iter.Seq2[[]Change[K, 
 }
 
 // watcher begins to watch. The hub of the map sends to lists, once after each call of Next.
-func (m *Map[K, V]) watcher(keys []K, lists chan<- []Change[K, V]) (w *changes.Watcher, err error) {
+func (m *Map[K, V]) watcher(keys []K, lists chan<- []Change[K, V]) (w *watch.Watcher, err error) {
 	defer forward.Catch(m.entries.cache.fail, &err)
 	if err := checkCount(len(keys)); err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func (m *Map[K, V]) watcher(keys []K, lists chan<- []Change[K, V]) (w *changes.W
 }
 
 // nextChanges waits for the next list.
-func (m *Map[K, V]) nextChanges(ctx context.Context, w *changes.Watcher,
+func (m *Map[K, V]) nextChanges(ctx context.Context, w *watch.Watcher,
 	lists <-chan []Change[K, V]) (list []Change[K, V], err error) {
 	defer forward.Catch(m.entries.cache.fail, &err)
 	if ctx.Err() == nil {

@@ -1,7 +1,7 @@
 version: 2
 updates:
   # One pull request for all modules: the nested ones replace the root module, so they must move with it.
-  # internal/beside is absent because it pins old and new versions on purpose.
+  # test/compat is absent because it pins old and new versions on purpose.
   - package-ecosystem: gomod
     directories:
       - /
@@ -10,9 +10,9 @@ updates:
       - /deploy
       - /e2e
       - /examples/stores
-      - /internal/chaos
-      - /internal/guides
-      - /internal/neighbours
+      - /test/system/chaos
+      - /test/system/docs
+      - /test/system/upgrade
     # Raising these minimum versions breaks programs with other HashiCorp libraries; see docs/configuration.md.
     ignore:
       - dependency-name: github.com/hashicorp/raft

@@ -13,9 +13,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/manage"
-	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 )
 
 const (

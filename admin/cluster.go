@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/internal/members"
-	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -159,7 +159,7 @@ func (h *handler) isSilent(name string) bool {
 	for _, m := range all {
 		ids, addresses = append(ids, m.NodeID), append(addresses, m.Address)
 	}
-	found := members.Find(ids, addresses, name)
+	found := discovery.Find(ids, addresses, name)
 	return slices.ContainsFunc(all, func(m monitor.Member) bool {
 		return m.Error != "" && slices.Equal(found, []string{m.NodeID})
 	})

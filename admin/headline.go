@@ -8,7 +8,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/inelpandzic/imdgo/internal/members"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -143,7 +143,7 @@ var dialing = regexp.MustCompile(
 
 // readable replaces the IDs of members by their names, and leaves out repeated addresses.
 func readable(text string, name func(id string) string) string {
-	return dialing.ReplaceAllString(members.Rename(text, name), "the node cannot be reached: ")
+	return dialing.ReplaceAllString(discovery.Rename(text, name), "the node cannot be reached: ")
 }
 
 // sentence makes a sentence of the text of a problem or of an error.
@@ -161,5 +161,5 @@ func namesOf(all []monitor.Member) func(id string) string {
 	for _, m := range all {
 		ids = append(ids, m.NodeID)
 	}
-	return members.Names(ids)
+	return discovery.Names(ids)
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 )
 
 // defaultMap stands for the default map in paths, whose name is empty.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/testproxy"
+	"github.com/inelpandzic/imdgo/internal/testutil/testproxy"
 )
 
 // between stands between each client of newClient and its handler.

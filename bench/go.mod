@@ -76,7 +76,7 @@ require (
 	github.com/hashicorp/golang-lru v1.0.2 // indirect
 	github.com/hashicorp/raft v1.7.3 // indirect
 	github.com/hashicorp/raft-boltdb/v2 v2.3.0 // indirect
-	github.com/inelpandzic/imdgo/internal/chaos v0.0.0
+	github.com/inelpandzic/imdgo/test/system/chaos v0.0.0
 	github.com/jonboulle/clockwork v0.5.0 // indirect
 	github.com/klauspost/compress v1.20.3 // indirect
 	github.com/klauspost/cpuid/v2 v2.4.0 // indirect
@@ -133,5 +133,5 @@ require (
 
 replace (
 	github.com/inelpandzic/imdgo => ../
-	github.com/inelpandzic/imdgo/internal/chaos => ../internal/chaos
+	github.com/inelpandzic/imdgo/test/system/chaos => ../test/system/chaos
 )

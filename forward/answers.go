@@ -4,27 +4,27 @@ import (
 	"encoding/binary"
 	"sync"
 
-	"github.com/inelpandzic/imdgo/internal/codec"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // Answers are what a leader owes nodes that have no replica: the results of their operations. Other
 // nodes see the results in their own replicas.
 type Answers struct {
 	mu   sync.Mutex // guards open
-	open map[question]*link.Incoming
+	open map[question]*rpc.Incoming
 }
 
 // question identifies a batch. A node that sends a batch again gets an answer to the last copy.
 type question struct{ origin, first uint64 }
 
 // NewAnswers returns a leader's answers.
-func NewAnswers() *Answers { return &Answers{open: make(map[question]*link.Incoming)} }
+func NewAnswers() *Answers { return &Answers{open: make(map[question]*rpc.Incoming)} }
 
 // Receive is the function Receive for a group with nodes that have no replica. The request is
 // answered in any case.
-func (a *Answers) Receive(q *link.Incoming, submit Submit) {
+func (a *Answers) Receive(q *rpc.Incoming, submit Submit) {
 	batch, ok := receive(q)
 	if !ok {
 		return
@@ -38,13 +38,13 @@ func (a *Answers) Receive(q *link.Incoming, submit Submit) {
 	q.Release() // the proposer has a limit of its own
 }
 
-func (a *Answers) add(k question, q *link.Incoming) {
+func (a *Answers) add(k question, q *rpc.Incoming) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.open[k] = q
 }
 
-func (a *Answers) remove(k question, q *link.Incoming) {
+func (a *Answers) remove(k question, q *rpc.Incoming) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.open[k] == q {
@@ -67,7 +67,7 @@ func (a *Answers) Lost(origin, first uint64) {
 	}
 }
 
-func (a *Answers) take(origin, first uint64) *link.Incoming {
+func (a *Answers) take(origin, first uint64) *rpc.Incoming {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	k := question{origin, first}

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // resendAfter is the time after which a batch is sent once more if its leader has neither
@@ -59,8 +59,8 @@ func (q *Queue) nextBatch(to *leaderConn) *dispatch {
 				Ops:          b.ops,
 				Level:        b.level,
 			}}
-		d.request = link.Request{Body: d, Done: d.done}
-		if to.stream != nil && batchHead+len(b.ops) > link.MaxBody {
+		d.request = rpc.Request{Body: d, Done: d.done}
+		if to.stream != nil && batchHead+len(b.ops) > rpc.MaxBody {
 			d.ctx, d.cancel = context.WithCancel(context.Background())
 		}
 		b.sentBy = d

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
 // errFrame is returned for a request that is no valid batch.
@@ -51,7 +51,7 @@ func decodeBatch(b []byte) (command.Batch, error) {
 		n[i] = binary.BigEndian.Uint64(at[1:])
 	}
 	needed := uint8(min(n[5], math.MaxUint8))
-	if err := level.Check(needed); err != nil { // first, because a later level may have other limits
+	if err := protocol.Check(needed); err != nil { // first, because a later level may have other limits
 		return command.Batch{}, fmt.Errorf("%w: %w", errFrame, err)
 	}
 	if n[0] == 0 || n[3] > 1<<62 || n[4] > command.MaxWindow || len(b)-batchHead > command.MaxBatch {

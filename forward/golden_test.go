@@ -6,14 +6,14 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/golden"
-	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 )
 
 func TestGoldenBatch(t *testing.T) {
 	want := markers(7, 2)
-	want.Level = level.First
+	want.Level = protocol.First
 	if got, err := decodeBatch(golden.Bytes(t, "batch", appendBatch(nil, &want))); !reflect.DeepEqual(got, want) {
 		t.Errorf("the batch is read as %+v, with the error %v", got, err)
 	}
@@ -31,8 +31,8 @@ func TestGoldenBatch(t *testing.T) {
 
 // The operations of a later release may be anything, so the leader looks at the level first.
 func TestBatchOfLaterRelease(t *testing.T) {
-	b := command.Batch{Level: level.Newest + 1, Ops: []byte("unknown")}
-	if _, err := decodeBatch(appendBatch(nil, &b)); !errors.Is(err, level.ErrNewer) {
+	b := command.Batch{Level: protocol.Newest + 1, Ops: []byte("unknown")}
+	if _, err := decodeBatch(appendBatch(nil, &b)); !errors.Is(err, protocol.ErrNewer) {
 		t.Errorf("the error is %v", err)
 	}
 }

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
-	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 // Origin is one incarnation of this node, which sends operations.
@@ -19,17 +19,17 @@ type Origin interface {
 	// OriginID identifies the sequences of this incarnation's operations.
 	OriginID() uint64
 	// Leads reports whether this incarnation is the leader itself.
-	Leads(leader wire.Incarnation) bool
+	Leads(leader transport.Incarnation) bool
 	// Submit proposes a batch if this incarnation leads.
 	Submit(batch command.Batch, refuse func(command.Rejection))
 	// Hub returns the sessions with other nodes, and the recipient of operations on a leader.
-	Hub(leader wire.Incarnation) (*link.Hub, link.Recipient)
+	Hub(leader transport.Incarnation) (*rpc.Hub, rpc.Recipient)
 }
 
 // Leader says which node leads, and from which incarnation of this node it was seen.
 type Leader struct {
 	Addr        string
-	Incarnation wire.Incarnation
+	Incarnation transport.Incarnation
 	Origin      Origin
 }
 
@@ -39,7 +39,7 @@ type leaderConn struct {
 	leader Leader
 	epoch  uint64 // of the queue when this way was opened
 
-	stream    *link.Stream // nil: this node leads
+	stream    *rpc.Stream // nil: this node leads
 	transfers panics.Group
 	broken    atomic.Bool // the leader has another incarnation, or this node's sessions have ended
 
@@ -116,7 +116,7 @@ type dispatch struct {
 	at          time.Time
 	mayBeLogged bool // the batch's mayBeLogged before this attempt, to which a refusal returns
 
-	request link.Request
+	request rpc.Request
 	ctx     context.Context // of a transfer
 	cancel  context.CancelFunc
 }
@@ -132,7 +132,7 @@ func (d *dispatch) AppendTo(b []byte) []byte { return appendBatch(b, &d.Batch) }
 // the second copy.
 func (d *dispatch) done(answer []byte, err error) {
 	switch {
-	case (err == nil && len(answer) == 1 || errors.As(err, new(*link.RefusedError))) && d.request.Repeated():
+	case (err == nil && len(answer) == 1 || errors.As(err, new(*rpc.RefusedError))) && d.request.Repeated():
 		d.to.refused(d.First, command.Lost)
 	case err == nil && len(answer) == 1:
 		d.to.refused(d.First, command.Rejection(answer[0]))
@@ -144,7 +144,7 @@ func (d *dispatch) done(answer []byte, err error) {
 		}
 		d.to.queue.Saw(index) // before a caller can read
 		d.to.queue.Applied(d.First, results, stamp)
-	case errors.As(err, new(*link.RefusedError)):
+	case errors.As(err, new(*rpc.RefusedError)):
 		d.to.refused(d.First, command.NotLeader) // nobody has looked at the batch
 	default:
 		d.to.broken.Store(true)

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/measure"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -42,7 +42,7 @@ type Queue struct {
 	// Nil: this node applies all of them.
 	Saw func(index uint64)
 	// Measure takes the durations of the operations. Nil: the queue measures nothing.
-	Measure *measure.Node
+	Measure *metrics.Node
 	// Fail stops the node after a panic.
 	Fail func(error)
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // queueTest is a queue. The test plays its leader.

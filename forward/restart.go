@@ -3,7 +3,7 @@ package forward
 import (
 	"slices"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // Restored tells the queue that this node has replaced its state by one that it received,

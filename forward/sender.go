@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/fault"
+	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -99,7 +99,7 @@ func (s *Sender) sendAll(c *leaderConn) bool {
 		if d == nil {
 			return !c.refusedSince()
 		}
-		if c.send(d); fault.At("operations sent", s.queue.clock.Source) {
+		if c.send(d); failpoint.At("operations sent", s.queue.clock.Source) {
 			s.disconnect()
 			return false
 		}

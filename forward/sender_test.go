@@ -8,17 +8,17 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/link"
-	"github.com/inelpandzic/imdgo/internal/link/linktest"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // follower is a node that sends its operations to a leader on another node.
 type follower struct {
 	*queueTest
-	linktest.Net
-	own, leader *linktest.Node
+	rpctest.Net
+	own, leader *rpctest.Node
 
 	mu  sync.Mutex // guards got
 	got []command.Batch
@@ -29,7 +29,7 @@ type follower struct {
 func newFollower(t *testing.T, refuse func(command.Batch) command.Rejection) *follower {
 	f := &follower{queueTest: newQueueTest(t)}
 	f.own, f.leader = f.Add(t, "a"), f.Add(t, "b")
-	f.leader.Handle(0, Kind, func(q *link.Incoming, mayWait bool) bool {
+	f.leader.Handle(0, Kind, func(q *rpc.Incoming, mayWait bool) bool {
 		if q.Content != nil && !mayWait {
 			return false
 		}
@@ -54,10 +54,10 @@ func newFollower(t *testing.T, refuse func(command.Batch) command.Rejection) *fo
 }
 
 func (f *follower) OriginID() uint64                              { return uint64(f.own.Incarnation) }
-func (f *follower) Leads(wire.Incarnation) bool                   { return false }
+func (f *follower) Leads(transport.Incarnation) bool              { return false }
 func (f *follower) Submit(command.Batch, func(command.Rejection)) {}
-func (f *follower) Hub(leader wire.Incarnation) (*link.Hub, link.Recipient) {
-	return f.own.Hub, link.Recipient{Incarnation: leader, Kind: Kind}
+func (f *follower) Hub(leader transport.Incarnation) (*rpc.Hub, rpc.Recipient) {
+	return f.own.Hub, rpc.Recipient{Incarnation: leader, Kind: Kind}
 }
 
 // take returns the batches that the leader has got since the last call.
@@ -164,8 +164,8 @@ func TestLeaderRefusesOriginOfAnotherProcess(t *testing.T) {
 			Count:        1,
 			Ops:          command.AppendNoOp(nil),
 		}
-		_, err := f.own.Call(t.Context(), "b", link.Recipient{Kind: Kind}, link.Bytes(appendBatch(nil, &batch)))
-		if !errors.As(err, new(*link.RefusedError)) || len(f.take()) > 0 {
+		_, err := f.own.Call(t.Context(), "b", rpc.Recipient{Kind: Kind}, rpc.Bytes(appendBatch(nil, &batch)))
+		if !errors.As(err, new(*rpc.RefusedError)) || len(f.take()) > 0 {
 			t.Errorf("the answer is %v", err)
 		}
 	})

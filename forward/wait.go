@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 

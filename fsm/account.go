@@ -3,8 +3,8 @@ package fsm
 import (
 	"math"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
 // memoryAccount counts the bytes of all entries and holds their limit. It is replicated state or
@@ -25,7 +25,7 @@ type memoryAccount struct {
 }
 
 func newMemoryAccount() *memoryAccount {
-	return &memoryAccount{level: level.First, limit: math.MaxInt64, target: math.MaxInt64}
+	return &memoryAccount{level: protocol.First, limit: math.MaxInt64, target: math.MaxInt64}
 }
 
 // setBudget sets the budget that all members keep to.

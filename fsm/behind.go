@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/inelpandzic/imdgo/internal/command"
+import "github.com/inelpandzic/imdgo/internal/encoding/command"
 
 // shown is the newest state that readers on this node may have seen before a Reset.
 type shown struct{ founded, version uint64 }

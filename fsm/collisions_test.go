@@ -6,8 +6,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // weakHash returns the bits that an index ignores if it keeps only the first bits of a hash. These

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // maxExpired is the approximate number of entries that one expire command removes.

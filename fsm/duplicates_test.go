@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
 const (
@@ -224,7 +224,7 @@ func TestDeliverReceivesOriginAndSequence(t *testing.T) {
 func TestMalformedEntryIsAnError(t *testing.T) {
 	valid := entryOf(1, 0, nil, partOf(alice, 1, 1, 0, marker()))
 	for name, entry := range map[string][]byte{
-		"format":     append([]byte{level.First - 1}, valid[1:]...),
+		"format":     append([]byte{protocol.First - 1}, valid[1:]...),
 		"empty":      nil,
 		"truncated":  valid[:len(valid)-1],
 		"more bytes": append(append([]byte(nil), valid...), 0),

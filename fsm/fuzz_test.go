@@ -3,7 +3,7 @@ package fsm
 import (
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // Every node can apply every log entry that a leader accepts, with the same result.

@@ -12,10 +12,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/codec"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/golden"
-	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -198,13 +198,13 @@ func TestGoldenCosts(t *testing.T) {
 // Data of a later release is not damaged. The error says what to do.
 func TestLaterLevel(t *testing.T) {
 	m := newReplica(t)
-	err := m.Apply(1, entryOf(1, 0, &command.Decisions{Level: level.Newest + 1}))
-	if !errors.Is(err, level.ErrNewer) || errors.Is(err, command.ErrMalformed) {
+	err := m.Apply(1, entryOf(1, 0, &command.Decisions{Level: protocol.Newest + 1}))
+	if !errors.Is(err, protocol.ErrNewer) || errors.Is(err, command.ErrMalformed) {
 		t.Errorf("the error of a log entry is %v", err)
 	}
 	stream := streamOf(t, m.Machine)
-	stream[len("imdgosnp")] = level.Newest + 1
-	if _, err := machineOf(stream); !errors.Is(err, level.ErrNewer) || errors.Is(err, snapshot.ErrDamaged) {
+	stream[len("imdgosnp")] = protocol.Newest + 1
+	if _, err := machineOf(stream); !errors.Is(err, protocol.ErrNewer) || errors.Is(err, snapshot.ErrDamaged) {
 		t.Errorf("the error of a snapshot is %v", err)
 	}
 }

@@ -3,8 +3,8 @@ package fsm
 import (
 	"errors"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 )
 
 // increment adds to an integer. The result has the sum in place of a version, so a repeated request

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // leader plays a leader with one machine. It adds victims to each log entry and logs an operation

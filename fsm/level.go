@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/inelpandzic/imdgo/internal/level"
+import "github.com/inelpandzic/imdgo/internal/encoding/protocol"
 
 // Level returns the level of the last applied log entry. It takes no lock.
 func (m *Machine) Level() uint8 { return uint8(m.publishedLevel.Load()) }
@@ -39,7 +39,7 @@ func (m *Machine) changeLevel(to uint8) {
 
 // surcharge returns what a level accounts for an entry beyond [Cost].
 func surcharge(l uint8) int64 {
-	if level.Newest == level.Trial && l == level.Trial {
+	if protocol.Newest == protocol.Trial && l == protocol.Trial {
 		return 16
 	}
 	return 0

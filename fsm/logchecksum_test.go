@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // applySeconds applies the log entries from first to last, which are one second apart.

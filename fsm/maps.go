@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/measure"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 )
 
 // removed counts the entries of a map that the cache itself has removed on this node. It outlives
@@ -14,7 +14,7 @@ import (
 type removed struct {
 	evicted, expired atomic.Uint64
 	limited          atomic.Uint64      // the part of evicted that a limit of the map has removed
-	expiryLag        *measure.Durations // see Machine
+	expiryLag        *metrics.Durations // see Machine
 }
 
 // expire removes an entry whose deadline has passed.

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/eviction"
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // mapState holds the entries and options of a map. Clear replaces the whole mapState, so that it

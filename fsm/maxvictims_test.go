@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // The log contains the keys of the victims, so their total size is limited. The list may exceed

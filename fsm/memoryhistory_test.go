@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/eviction"
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // This file adds budgets, limits and victims to the random histories. The machine under test

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // modelMemory is the part of the model that covers memory limits and evictions.

@@ -7,8 +7,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
 // The level changes at random in a random history. A replica that is restored from snapshots again
@@ -21,7 +21,7 @@ func TestNextLevelOnAllReplicas(t *testing.T) {
 			batch := h.batch()
 			h.model.apply(batch)
 			entry := batch.entry()
-			entry[0] = level.First + uint8(h.IntN(2))
+			entry[0] = protocol.First + uint8(h.IntN(2))
 			must(t, errors.Join(veteran.Apply(index+1, entry), restored.Apply(index+1, entry)))
 			var err error
 			restored, err = machineOf(streamOf(t, restored))
@@ -36,14 +36,14 @@ func TestNextLevelOnAllReplicas(t *testing.T) {
 }
 
 func TestNextLevelHasItsOwnRules(t *testing.T) {
-	m, raised := New(nil), &command.Decisions{Level: level.Trial}
+	m, raised := New(nil), &command.Decisions{Level: protocol.Trial}
 	trial := partOf(2, 1, 1, 1, binary.AppendUvarint([]byte{byte(command.Trial)}, patience))
 	must(t, m.Apply(1, entryOf(1, 0, nil, partOf(1, 1, 1, 1, set("a", "b", command.TTL{})))))
 	must(t, m.Apply(2, entryOf(1, 0, raised, trial)))
 	if used := m.Account().Used; used <= Cost(1, 1) || m.Version() != 2 {
 		t.Errorf("the entry costs %d bytes, and the version is %d", used, m.Version())
 	}
-	if m.Lower(level.First); m.Account().Used != Cost(1, 1) {
+	if m.Lower(protocol.First); m.Account().Used != Cost(1, 1) {
 		t.Errorf("back at the first level, the entry costs %d bytes", m.Account().Used)
 	}
 	if err := m.Apply(3, entryOf(1, 0, nil, trial)); !errors.Is(err, command.ErrMalformed) {

@@ -6,8 +6,8 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 var noTTL = command.TTL{}

@@ -6,7 +6,7 @@ import (
 
 	cmap "github.com/orcaman/concurrent-map/v2"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 const (

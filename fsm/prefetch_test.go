@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // In a large map, operations have the same effect as in a small one, although the entries are read

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // More keys are read than the read cache can hold, while a writer overwrites, removes and adds

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // MarkRead records a read of an entry of this map.

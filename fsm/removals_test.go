@@ -3,7 +3,7 @@ package fsm
 import (
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // A value was found when the state had version 2: "k" was written, and another key. Each case has

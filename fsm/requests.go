@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/inelpandzic/imdgo/internal/command"
+import "github.com/inelpandzic/imdgo/internal/encoding/command"
 
 // origin holds the results of the requests of one incarnation of a node.
 //

@@ -1,7 +1,7 @@
 package fsm
 
 import (
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // reserve makes sure that an operation fits into the limits. Expired entries make room first, the

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"weak"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // After entries are removed, the machine has no pointer to them, even if no reader and no log

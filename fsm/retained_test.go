@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // liveHeap returns the size of the live heap objects of this process.

@@ -6,7 +6,7 @@ import (
 
 	cmap "github.com/orcaman/concurrent-map/v2"
 
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // The shards have increasing sizes, so they double one after the other. The last shard is nearly

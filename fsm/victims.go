@@ -3,7 +3,7 @@ package fsm
 import (
 	"slices"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // AddVictims adds to v the entries that a log entry may evict. bytes is the size of the log

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/eviction"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 func mapNamed(name string) command.Target { return command.Target{Name: name} }

@@ -3,7 +3,7 @@ package fsm
 import (
 	"iter"
 
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 const (

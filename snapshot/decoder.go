@@ -7,7 +7,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
 // Decoder reads the records of a stream. Write the stream to it, in pieces of any size.
@@ -99,9 +99,9 @@ func (d *Decoder) readHead() error {
 	if string(d.in[:len(magic)]) != magic {
 		return damaged("the stream starts with %q, not with %q", d.in[:len(magic)], magic)
 	}
-	if d.level = d.in[len(magic)]; d.level < level.First {
+	if d.level = d.in[len(magic)]; d.level < protocol.First {
 		return damaged("the stream has level %d", d.level)
-	} else if err := level.Check(d.level); err != nil {
+	} else if err := protocol.Check(d.level); err != nil {
 		return fmt.Errorf("reading a snapshot: %w", err)
 	}
 	size := binary.BigEndian.Uint64(d.in[len(magic)+1:])

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
 // unfinished ends the name of a snapshot that Raft has not finished.
@@ -46,7 +46,7 @@ func (f *FileStore) Load(log LogRange) (raft.SnapshotMeta, error) {
 				log.First, log.Last))
 			continue
 		}
-		if err := f.load(meta); errors.Is(err, level.ErrNewer) {
+		if err := f.load(meta); errors.Is(err, protocol.ErrNewer) {
 			return raft.SnapshotMeta{}, err
 		} else if err != nil {
 			damage = errors.Join(damage, err)

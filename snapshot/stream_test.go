@@ -10,7 +10,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/inelpandzic/imdgo/internal/level"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -22,7 +22,7 @@ func stream(t testing.TB, records [][]byte) []byte {
 		payload += snapshot.RecordSize(len(r))
 	}
 	var b bytes.Buffer
-	w, err := snapshot.NewWriter(&b, level.First, payload)
+	w, err := snapshot.NewWriter(&b, protocol.First, payload)
 	for _, r := range records {
 		err = errors.Join(err, w.Record(r[:len(r)/2], r[len(r)/2:]))
 	}
@@ -92,7 +92,7 @@ func TestDecoderRefusesDamagedStream(t *testing.T) {
 		changed[n] ^= 0x10
 		want := snapshot.ErrDamaged
 		if n == len("imdgosnp") {
-			want = level.ErrNewer // in a file, Raft's checksum finds the damage first
+			want = protocol.ErrNewer // in a file, Raft's checksum finds the damage first
 		}
 		if _, err := decode(changed, whole); !errors.Is(err, want) {
 			t.Fatalf("byte %d changed: %v", n, err)
@@ -107,7 +107,7 @@ func TestDecoderRefusesDamagedStream(t *testing.T) {
 }
 
 func TestWriterRefusesUndeclaredSize(t *testing.T) {
-	w, err := snapshot.NewWriter(io.Discard, level.First, snapshot.RecordSize(10))
+	w, err := snapshot.NewWriter(io.Discard, protocol.First, snapshot.RecordSize(10))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +135,7 @@ func FuzzDecoder(f *testing.F) {
 		records, err := decode(b, whole)
 		if err != nil {
 			rest, isStream := bytes.CutPrefix(b, []byte("imdgosnp"))
-			isNewer := isStream && len(rest) > 0 && rest[0] > level.Newest && errors.Is(err, level.ErrNewer)
+			isNewer := isStream && len(rest) > 0 && rest[0] > protocol.Newest && errors.Is(err, protocol.ErrNewer)
 			if !isNewer && !errors.Is(err, snapshot.ErrDamaged) {
 				t.Errorf("want ErrDamaged: %v", err)
 			}
@@ -150,7 +150,7 @@ func FuzzDecoder(f *testing.F) {
 func ExampleWriter() {
 	record := []byte("a record")
 	var file bytes.Buffer
-	w, _ := snapshot.NewWriter(&file, level.First, snapshot.RecordSize(len(record)))
+	w, _ := snapshot.NewWriter(&file, protocol.First, snapshot.RecordSize(len(record)))
 	_ = w.Record(record)
 	_ = w.Close()
 

@@ -24,7 +24,7 @@ jobs:
           - test-short test
           - race
           - test-386
-          - test/contrib/otel test/contrib/prometheus test/internal/guides
+          - test/contrib/otel test/contrib/prometheus test/test/system/docs
     steps:
       - uses: actions/checkout@v5
         with:

@@ -20,8 +20,8 @@ import (
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage"
-	"github.com/inelpandzic/imdgo/internal/testproxy"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testproxy"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // command runs the command line, and returns the exit code with both outputs.

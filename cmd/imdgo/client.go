@@ -20,8 +20,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/openapi"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // cli runs one command.
@@ -251,7 +251,7 @@ func (c *cli) foreign(r request, answer *http.Response) error {
 // member may have applied a change.
 func (c *cli) unreachable(r request, err error, connected bool) error {
 	p := &problem{Detail: fmt.Sprintf("no answer from %s: %v: does a member serve the management API there? Set "+
-		"-addr or IMDGO_ADDR", c.addr, wire.ExplainValidity(err))}
+		"-addr or IMDGO_ADDR", c.addr, transport.ExplainValidity(err))}
 	if connected && os.IsTimeout(err) {
 		p.Detail = c.addr + " accepts connections, and does not answer: its process may hang. Ask another " +
 			"member with -addr"

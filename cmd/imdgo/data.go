@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/inelpandzic/imdgo/internal/manage"
-	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 )
 
 // mapSegment returns the name of a map in a path, in a form that no proxy changes.

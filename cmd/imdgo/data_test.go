@@ -14,8 +14,8 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/admin"
-	"github.com/inelpandzic/imdgo/internal/testproxy"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testproxy"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // onTerminal runs a command whose output a person sees.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // brokenNode is an environment variable that makes every node of a demo fail.

@@ -13,8 +13,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/members"
-	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 )
 
 // grouped writes a number with commas.
@@ -177,7 +177,7 @@ func (c *cli) partitions([]string) error {
 		table(to, "PARTITION|ENTRIES|SIZE|LEADER|COPIES|ON", func(row func(...any)) {
 			for _, p := range found.Partitions {
 				row(p.Number, grouped(p.Entries), mib(p.Bytes), all.name(p.Leader),
-					fmt.Sprint(len(p.Copies), " of ", p.Wanted), members.Rename(strings.Join(p.Copies, " "), all.name))
+					fmt.Sprint(len(p.Copies), " of ", p.Wanted), discovery.Rename(strings.Join(p.Copies, " "), all.name))
 			}
 		})
 	})
@@ -215,13 +215,13 @@ func printEvents(to printer, all roster, events ...openapi.Event) {
 		var details []string
 		for name, value := range e.Details {
 			if name != "key" && name != "map" {
-				value = members.Rename(value, all.name)
+				value = discovery.Rename(value, all.name)
 			}
 			details = append(details, name+"="+value)
 		}
 		slices.Sort(details)
 		to.printf("%s  %-5s  %-12s  %s  %s  %s\n", e.Time.Local().Format(time.DateTime), e.Level,
-			cmp.Or(all.name(e.Member), "-"), e.Name, members.Rename(e.Text, all.name), strings.Join(details, " "))
+			cmp.Or(all.name(e.Member), "-"), e.Name, discovery.Rename(e.Text, all.name), strings.Join(details, " "))
 	}
 }
 

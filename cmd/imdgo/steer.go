@@ -6,8 +6,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/inelpandzic/imdgo/internal/members"
-	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 )
 
 // roster has the members of the cluster, which decide each other's names.
@@ -26,7 +26,7 @@ func (r roster) name(id string) string {
 	for _, m := range r.Members {
 		ids = append(ids, m.ID)
 	}
-	return members.Names(ids)(id)
+	return discovery.Names(ids)(id)
 }
 
 // find returns the ID of the member that the user has named.
@@ -35,7 +35,7 @@ func (r roster) find(name string) (string, error) {
 	for _, m := range r.Members {
 		ids, addresses, names = append(ids, m.ID), append(addresses, m.Address), append(names, m.Name)
 	}
-	found := members.Find(ids, addresses, name)
+	found := discovery.Find(ids, addresses, name)
 	if len(found) != 1 {
 		return "", &problem{
 			Type: notFound,

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/openapi"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 )
 
 const (

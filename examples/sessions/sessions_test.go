@@ -14,7 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 var users = flag.Int("users", 5_000, "the `number` of sessions on five instances")

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/history"
+	"github.com/inelpandzic/imdgo/internal/status/history"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 

@@ -4,10 +4,10 @@ import (
 	"context"
 	"net"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/link"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // maxIncoming is the maximum size of all requests from other nodes that are being received or
@@ -15,7 +15,7 @@ import (
 const maxIncoming = 2 * command.MaxEntry
 
 // identity returns the present incarnation for the port, 0 if there is none.
-func (n *Node) identity() wire.Incarnation {
+func (n *Node) identity() transport.Incarnation {
 	if m := n.member.Load(); m != nil {
 		return m.Home().Incarnation
 	}
@@ -23,12 +23,12 @@ func (n *Node) identity() wire.Incarnation {
 }
 
 // serve serves a connection from another node. The connection is for one incarnation of this node.
-func (n *Node) serve(g wire.Greeting, conn net.Conn) {
+func (n *Node) serve(g transport.Greeting, conn net.Conn) {
 	m := n.member.Load()
 	switch {
 	case m == nil || m.Home().Incarnation != g.Self:
 		return // the other side sees the connection end
-	case g.Purpose == wire.Transfer:
+	case g.Purpose == transport.Transfer:
 		m.Hub().Receive(conn, g.Peer)
 	default:
 		m.Hub().Serve(conn, g.Peer)
@@ -36,8 +36,8 @@ func (n *Node) serve(g wire.Greeting, conn net.Conn) {
 }
 
 // newHub returns the sessions of an incarnation.
-func (n *Node) newHub(id *group.Identity) *link.Hub {
-	return link.New(link.Config{Addr: id.Name, Place: n.cfg.Name, Self: id.Incarnation, Origin: n.home.Origin,
+func (n *Node) newHub(id *group.Identity) *rpc.Hub {
+	return rpc.New(rpc.Config{Addr: id.Name, Place: n.cfg.Name, Self: id.Incarnation, Origin: n.home.Origin,
 		MaxMemory: maxIncoming, Fail: n.fail, Log: n.cfg.Logger.Named("link"),
 		Verify: n.port.Verify,
 		Disconnected: func() {
@@ -50,10 +50,10 @@ func (n *Node) newHub(id *group.Identity) *link.Hub {
 				m.SharesAddress()
 			}
 		},
-		Dial: func(ctx context.Context, addr string, transfer bool) (net.Conn, wire.Incarnation, error) {
-			purpose := wire.Session
+		Dial: func(ctx context.Context, addr string, transfer bool) (net.Conn, transport.Incarnation, error) {
+			purpose := transport.Session
 			if transfer {
-				purpose = wire.Transfer
+				purpose = transport.Transfer
 			}
 			conn, g, err := n.port.Dial(ctx, addr, purpose, id.Incarnation)
 			return conn, g.Peer, err

@@ -11,10 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/link"
-	"github.com/inelpandzic/imdgo/internal/raftrpc"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // A node restarts without its data. A candidate from its former cluster asks for its vote. A blank
@@ -28,7 +28,7 @@ func TestBlankNodeDoesNotVoteForUnknownCandidate(t *testing.T) {
 			if !checked {
 				n.home.Replica().SetCluster(7) // Admit accepts the candidate
 			}
-			candidate := raftrpc.New(raftrpc.Config{Hub: hub, Cluster: func() wire.ClusterID { return 7 },
+			candidate := raftrpc.New(raftrpc.Config{Hub: hub, Cluster: func() transport.ClusterID { return 7 },
 				Term: func() uint64 { return 1 }})
 			var response raft.RequestVoteResponse
 			err := candidate.RequestVote("", n.home.Replica().Address(), &raft.RequestVoteRequest{
@@ -38,7 +38,7 @@ func TestBlankNodeDoesNotVoteForUnknownCandidate(t *testing.T) {
 				LeadershipTransfer: true,
 			}, &response)
 			switch {
-			case checked && (!errors.As(err, new(*link.RefusedError)) || response.Granted):
+			case checked && (!errors.As(err, new(*rpc.RefusedError)) || response.Granted):
 				t.Errorf("the vote was granted: %v, error %v", response.Granted, err)
 			case !checked && (err != nil || !response.Granted):
 				t.Errorf("without the check, the vote was granted: %v, error %v; want a vote", response.Granted, err)
@@ -49,7 +49,7 @@ func TestBlankNodeDoesNotVoteForUnknownCandidate(t *testing.T) {
 
 // withStranger returns a node that waits for two others, and the sessions of a node that is no
 // member.
-func withStranger(t *testing.T) (*Node, *link.Hub) {
+func withStranger(t *testing.T) (*Node, *rpc.Hub) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -57,17 +57,17 @@ func withStranger(t *testing.T) (*Node, *link.Hub) {
 	}
 	name := listener.Addr().String()
 	n, err := New(Config{Name: name, Members: []string{name, "127.0.0.1:1", "127.0.0.1:2"}, Listener: listener,
-		Network: wire.TCP{}, Clock: clock.System{}, Timeout: time.Second, Budget: group.NewBudget(2<<20, true, false),
+		Network: transport.TCP{}, Clock: clock.System{}, Timeout: time.Second, Budget: group.NewBudget(2<<20, true, false),
 		Logger: hclog.NewNullLogger()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	self := wire.NewIncarnation()
-	port := wire.Open(wire.Config{Addr: "0.0.0.0:1"})
+	self := transport.NewIncarnation()
+	port := transport.Open(transport.Config{Addr: "0.0.0.0:1"})
 	// the smaller address, so this node dials
-	hub := link.New(link.Config{Addr: "0.0.0.0:1", Self: self, Log: hclog.NewNullLogger(),
-		Dial: func(ctx context.Context, addr string, _ bool) (net.Conn, wire.Incarnation, error) {
-			conn, g, err := port.Dial(ctx, addr, wire.Session, self)
+	hub := rpc.New(rpc.Config{Addr: "0.0.0.0:1", Self: self, Log: hclog.NewNullLogger(),
+		Dial: func(ctx context.Context, addr string, _ bool) (net.Conn, transport.Incarnation, error) {
+			conn, g, err := port.Dial(ctx, addr, transport.Session, self)
 			return conn, g.Peer, err
 		}})
 	t.Cleanup(func() {

@@ -11,9 +11,9 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/fault"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -83,7 +83,7 @@ func (r *Reads) Read(ctx context.Context, t *fsm.Table, kind command.MapType, ke
 	return r.home.Read(ctx, t, group.Lookup{Type: kind, Linearizable: g.Linearizable}, key, func() (int64, error) {
 		at, err := r.Await(ctx, g)
 		if err == nil {
-			fault.At("read confirmed", r.node.cfg.Clock)
+			failpoint.At("read confirmed", r.node.cfg.Clock)
 		}
 		return at, err
 	})

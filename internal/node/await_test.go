@@ -3,8 +3,8 @@ package node
 import (
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/membership"
 )
 
 // removed starts a node that writes an entry. It calls then after the write, and makes the node
@@ -21,7 +21,7 @@ func removed(t *testing.T, then func(*Node)) *Node {
 	then(n)
 	n.tasks.stopMember() // which restarts the node as well
 	<-n.tasks.memberStopped
-	if _, err := n.restart(cluster.ErrRemoved); err != nil {
+	if _, err := n.restart(membership.ErrRemoved); err != nil {
 		t.Fatal(err)
 	}
 	return n

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 )
@@ -40,7 +40,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	defer cancel()
 	defer context.AfterFunc(n.tasks.ctx, cancel)()
 	_ = n.handOver(ctx, true) // if that fails, ctx has ended
-	err := n.withMember((*cluster.Member).Leave)(ctx)
+	err := n.withMember((*membership.Member).Leave)(ctx)
 	if err == nil {
 		n.end.left.Store(true)
 	}
@@ -81,9 +81,9 @@ func (n *Node) sayGoodbye() (lost error) {
 	}
 	ctx, cancel := context.WithTimeout(n.tasks.ctx, leaveTimeout)
 	defer cancel()
-	goodbye := (*cluster.Member).Leave
+	goodbye := (*membership.Member).Leave
 	if n.dir != nil {
-		goodbye = (*cluster.Member).StepDown
+		goodbye = (*membership.Member).StepDown
 	}
 	if err := n.withMember(goodbye)(ctx); err != nil {
 		n.cfg.Logger.Debug("closing without having left", "error", err)
@@ -119,7 +119,7 @@ func (n *Node) handOver(ctx context.Context, all bool) error {
 // withMember returns a function that calls f with the member of the present incarnation. It stops
 // the task of the membership first: an incarnation that the cluster removes at the node's own
 // request must not begin another one.
-func (n *Node) withMember(f func(*cluster.Member, context.Context) error) func(context.Context) error {
+func (n *Node) withMember(f func(*membership.Member, context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		n.process.Close()
 		n.tasks.stopMember()

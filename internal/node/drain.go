@@ -5,12 +5,12 @@ import (
 	"errors"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/membership"
 )
 
 // handOverAll gives the leadership, and all copies of partitions, to other members. It returns
 // false if something is left.
-func (n *Node) handOverAll(ctx context.Context, m *cluster.Member) bool {
+func (n *Node) handOverAll(ctx context.Context, m *membership.Member) bool {
 	ctx, cancel := n.home.Writes.Bound(ctx)
 	defer cancel()
 	err := n.parts.Drain(ctx, true)
@@ -32,7 +32,7 @@ func (n *Node) InService() error {
 }
 
 // Steer has the cluster do what an operator wants.
-func (n *Node) Steer(ctx context.Context, what func(*cluster.Steering, context.Context) error) error {
+func (n *Node) Steer(ctx context.Context, what func(*membership.Steering, context.Context) error) error {
 	ctx, cancel := n.home.Writes.Bound(ctx)
 	defer cancel()
 	m := n.member.Load()

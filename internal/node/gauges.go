@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // Gauges are figures of one moment, for a monitoring system.
@@ -18,7 +18,7 @@ type Gauges struct {
 	// number of those that wait for this leader.
 	Waiting, Queued int
 	LeaderChanges   uint64 // that this node has seen
-	Connections     wire.Connections
+	Connections     transport.Connections
 	Certificate     time.Time // when it expires; zero: there is none
 	LostEntries     uint64    // see Loss
 }
@@ -53,7 +53,7 @@ func (n *Node) Gauges() Gauges {
 // leaders counts the leaders of the home group.
 type leaders struct {
 	mu    sync.Mutex // guards the fields below
-	last  wire.Incarnation
+	last  transport.Incarnation
 	count uint64
 }
 
@@ -69,7 +69,7 @@ func (n *Node) leaderMayHaveChanged() {
 	}
 }
 
-func (l *leaders) see(leader wire.Incarnation) {
+func (l *leaders) see(leader transport.Incarnation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if leader != l.last {

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/membership"
 )
 
 // Loss is the latest loss of this node's entries that the whole cluster has suffered.
@@ -26,7 +26,7 @@ type losses struct {
 // means one.
 func (n *Node) noticeLoss(reason error) {
 	entries := n.Stats().Entries
-	if entries == 0 || !cluster.LosesEntries(reason) {
+	if entries == 0 || !membership.LosesEntries(reason) {
 		return
 	}
 	n.cfg.Logger.Error(fmt.Sprintf("this node drops its %d entries, because the cluster has lost newer ones: "+

@@ -13,11 +13,11 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/link"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // alone starts a node without other members, and returns the node and its replica. The node is
@@ -47,7 +47,7 @@ func alone(t *testing.T, dir string) (*Node, *group.Replica) {
 // continues an incarnation from its data directory has an origin of its own.
 func TestEachProcessHasItsOwnOrigin(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	var inc wire.Incarnation
+	var inc transport.Incarnation
 	var origins []uint64
 	var first uint64 // the version of the first write
 	for process := range 3 {
@@ -86,7 +86,7 @@ func TestNextIncarnationKeepsTheOrigin(t *testing.T) {
 		origin := n.home.Origin
 		n.tasks.stopMember() // which restarts the node as well
 		<-n.tasks.memberStopped
-		m, err := n.restart(cluster.ErrRemoved)
+		m, err := n.restart(membership.ErrRemoved)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -100,11 +100,11 @@ func TestNextIncarnationKeepsTheOrigin(t *testing.T) {
 func TestOnlyMembersSendOperations(t *testing.T) {
 	n, hub := withStranger(t)
 	replica := n.home.Replica()
-	_, err := hub.Call(t.Context(), replica.Name, link.Recipient{
+	_, err := hub.Call(t.Context(), replica.Name, rpc.Recipient{
 		Incarnation: replica.Incarnation,
 		Kind:        forward.Kind,
 	}, nil)
-	if !errors.As(err, new(*link.RefusedError)) || !strings.Contains(err.Error(), "only members") {
+	if !errors.As(err, new(*rpc.RefusedError)) || !strings.Contains(err.Error(), "only members") {
 		t.Errorf("got %v", err)
 	}
 }

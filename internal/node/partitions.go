@@ -3,10 +3,10 @@ package node
 import (
 	"context"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // parts is the node's part in the partitioned maps. Its replicas end with the incarnation.
@@ -16,7 +16,7 @@ type parts struct {
 	stop    context.CancelFunc // nil: it does not run
 }
 
-func (p *parts) begin(m *cluster.Member) {
+func (p *parts) begin(m *membership.Member) {
 	var ctx context.Context
 	ctx, p.stop = context.WithCancel(context.Background())
 	p.running.Go(func() { p.Run(ctx, m) })

@@ -8,8 +8,8 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -40,7 +40,7 @@ type sharedReads struct {
 type question struct {
 	began  forward.Moment
 	done   chan struct{} // closed when the fields below are set
-	member *cluster.Member
+	member *membership.Member
 	point  group.ReadPoint
 	err    error
 }

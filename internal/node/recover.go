@@ -6,11 +6,11 @@ import (
 	"fmt"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/datadir"
-	"github.com/inelpandzic/imdgo/internal/fault"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/raft/datadir"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // Recover makes this node go on without the voters that do not answer, see
@@ -43,7 +43,7 @@ func (n *Node) Recover(ctx context.Context) error {
 }
 
 // goOn ends the incarnation of a member, and begins another cluster with the state of this node.
-func (n *Node) goOn(m *cluster.Member) (next *cluster.Member, err error) {
+func (n *Node) goOn(m *membership.Member) (next *membership.Member, err error) {
 	var failed error // the state could not be written, and this node goes on in its former cluster
 	defer func() { n.endRecovery(errors.Join(failed, err)) }()
 	former := m.Home().Cluster()
@@ -55,17 +55,17 @@ func (n *Node) goOn(m *cluster.Member) (next *cluster.Member, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("going on without the missing voters: %w", err)
 	}
-	n.home.Writes.Restart(fmt.Errorf("%w: %w", forward.ErrUnknownOutcome, cluster.ErrRecover))
+	n.home.Writes.Restart(fmt.Errorf("%w: %w", forward.ErrUnknownOutcome, membership.ErrRecover))
 	n.start.time.Store(0)
 	begins := m.Next()
 	id := begins.Identity
 	n.home.State.Lower(begins.Level)
 	n.cfg.Logger.Warn("this node goes on without the missing voters, as another cluster", "event", "recovered",
 		"former", former.String(), "cluster", id.Cluster().String())
-	fault.At("cluster ended", n.cfg.Clock)
+	failpoint.At("cluster ended", n.cfg.Clock)
 	if n.dir == nil {
 		n.process.Recovered(former, id.Incarnation, n.cfg.Clock.Now())
-		return n.beginAs(id, func(id *group.Identity, hub *link.Hub) (*group.Replica, error) {
+		return n.beginAs(id, func(id *group.Identity, hub *rpc.Hub) (*group.Replica, error) {
 			return n.home.GoOn(id, hub, end, begins.Voters)
 		})
 	}

@@ -3,18 +3,18 @@ package node
 import (
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/journal"
-	"github.com/inelpandzic/imdgo/internal/roster"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
 )
 
 // reporter has the parts of this node's report that outlive an incarnation. It implements
 // [roster.Process].
 type reporter struct{ *Node }
 
-func (r reporter) Figures() *roster.Figures  { return r.cfg.Figures() }
-func (r reporter) Holdings() roster.Holdings { return r.parts.Holdings() }
-func (r reporter) Journal() *journal.Journal { return r.cfg.Journal }
+func (r reporter) Figures() *health.Figures   { return r.cfg.Figures() }
+func (r reporter) Holdings() health.Holdings  { return r.parts.Holdings() }
+func (r reporter) Journal() *eventlog.Journal { return r.cfg.Journal }
 
 func (r reporter) DiskWait() (longest, last time.Duration) {
 	for _, g := range r.Groups() {
@@ -24,11 +24,11 @@ func (r reporter) DiskWait() (longest, last time.Duration) {
 }
 
 // Members returns all members of the cluster, see [roster.Roster.Table].
-func (n *Node) Members() *roster.Table {
+func (n *Node) Members() *health.Table {
 	if m := n.member.Load(); m != nil {
 		return m.Roster.Table()
 	}
-	return new(roster.Table)
+	return new(health.Table)
 }
 
 // Groups returns all groups of which this node has a replica, the home group first.

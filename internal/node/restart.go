@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -20,7 +20,7 @@ const (
 )
 
 // supervise runs the membership, and begins the next incarnation if one has no future.
-func (n *Node) supervise(ctx context.Context, m *cluster.Member) {
+func (n *Node) supervise(ctx context.Context, m *membership.Member) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	defer context.AfterFunc(n.failure, stop)()
@@ -29,7 +29,7 @@ func (n *Node) supervise(ctx context.Context, m *cluster.Member) {
 		if err == nil || n.failure.Err() != nil {
 			return
 		}
-		if errors.Is(err, cluster.ErrRecover) {
+		if errors.Is(err, membership.ErrRecover) {
 			if m, err = n.goOn(m); err != nil {
 				n.fail(err)
 				return
@@ -48,7 +48,7 @@ func (n *Node) supervise(ctx context.Context, m *cluster.Member) {
 
 // runMember runs the membership. If the node fails, runMember also ends the last incarnation: the
 // state of the node may differ from that of the others, so the node takes part in nothing.
-func (n *Node) runMember(ctx context.Context, m *cluster.Member) {
+func (n *Node) runMember(ctx context.Context, m *membership.Member) {
 	defer close(n.tasks.memberStopped)
 	defer func() {
 		defer panics.Catch(n.fail)
@@ -106,10 +106,10 @@ func (n *Node) Failure() error {
 // restart ends the present incarnation and begins the next one. The outcome of operations that
 // were sent stays unknown, because their results are stored under the incarnation that has ended.
 // Operations that were not sent go on in the next one.
-func (n *Node) restart(reason error) (*cluster.Member, error) {
+func (n *Node) restart(reason error) (*membership.Member, error) {
 	n.noticeLoss(reason)
 	// A node may give its cluster up just before it hears that another node has gone on.
-	keeps := errors.Is(reason, cluster.ErrReplaced) || cluster.LosesEntries(reason)
+	keeps := errors.Is(reason, membership.ErrReplaced) || membership.LosesEntries(reason)
 	if m := n.member.Load(); m != nil && keeps {
 		n.parts.Keep(m, nil)
 	}

@@ -5,8 +5,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // Stats describes a node at one moment.
@@ -18,7 +18,7 @@ type Stats struct {
 	WithoutDataDir string
 	// LostQuorum says which voters are missing if there can be no leader without them. Nil: there
 	// can be one.
-	LostQuorum *cluster.LostQuorum
+	LostQuorum *membership.LostQuorum
 	// Refused is the number of connections that TLS has refused, on this node or on the other one.
 	Refused uint64
 }

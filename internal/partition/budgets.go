@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -63,7 +63,7 @@ func (p *Partitions) share() int64 {
 }
 
 // limit applies the limits in a table to this node's replicas.
-func (p *Partitions) limit(m *cluster.Member, t *table) {
+func (p *Partitions) limit(m *membership.Member, t *table) {
 	all := group.NewBudget(p.cfg.Budget, true, false)
 	self, replicas, free := p.self(m), int64(0), all.Entries
 	for _, r := range t.Rows {

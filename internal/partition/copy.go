@@ -5,14 +5,14 @@ import (
 	"errors"
 
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/codec"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// ReadKind is the kind of the requests for values, see internal/link.
-const ReadKind link.Kind = 19
+// ReadKind is the kind of the requests for values, see internal/transport/rpc.
+const ReadKind rpc.Kind = 19
 
 // maxScanned is the maximum size of a value that comes with its key. The receiver asks for larger
 // values by their keys.
@@ -60,13 +60,13 @@ func (p *Partition) read(ctx context.Context, t *fsm.Table, l group.Lookup, key 
 }
 
 // serveRead answers a request for values.
-func (p *Partitions) serveRead(in *link.Incoming, mayWait bool) bool {
+func (p *Partitions) serveRead(in *rpc.Incoming, mayWait bool) bool {
 	if len(in.Body) > 0 && in.Body[0] != 0 && !mayWait {
 		return false // a linearizable read waits for a majority
 	}
 	m := p.member.Load()
 	if m == nil || !m.IsMember(in.ID()) {
-		in.Refuse(link.Failed, errors.New("only members read partitions"))
+		in.Refuse(rpc.Failed, errors.New("only members read partitions"))
 		return true
 	}
 	in.Answer(p.look(m.Home().Context(), in.Body), mayWait)

@@ -9,9 +9,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // With a data directory, each replica has a directory of its own, which is named after the
@@ -58,7 +58,7 @@ func (p *Partition) removeFiles(but uint64) {
 
 // resume goes on from the files of a former process. It returns nil without an error if the replica
 // has to begin the next generation first, or has stopped.
-func (p *Partition) resume(m *cluster.Member, next *row) (*group.Replica, error) {
+func (p *Partition) resume(m *membership.Member, next *row) (*group.Replica, error) {
 	newest := p.newestFiles()
 	if newest == 0 {
 		return nil, fmt.Errorf("%w: its files are missing", group.ErrNoReplica)
@@ -75,22 +75,22 @@ func (p *Partition) resume(m *cluster.Member, next *row) (*group.Replica, error)
 
 // identity returns the identity of this node's replica in one generation. Each generation is a
 // cluster of its own, so its replicas refuse the messages of all others.
-func (p *Partition) identity(m *cluster.Member, generation uint64) *group.Identity {
+func (p *Partition) identity(m *membership.Member, generation uint64) *group.Identity {
 	return p.identityIn(m, m.Home().Cluster(), m.Home().Incarnation, generation)
 }
 
-func (p *Partition) identityIn(m *cluster.Member, home wire.ClusterID, incarnation wire.Incarnation,
+func (p *Partition) identityIn(m *membership.Member, home transport.ClusterID, incarnation transport.Incarnation,
 	generation uint64) *group.Identity {
 	b := binary.BigEndian.AppendUint64(nil, uint64(home))
 	b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(b, p.number), generation)
 	id := &group.Identity{Name: m.Home().Name, Incarnation: incarnation}
-	id.SetCluster(wire.ClusterID(xxhash.Sum64(b) | 1))
+	id.SetCluster(transport.ClusterID(xxhash.Sum64(b) | 1))
 	return id
 }
 
 // formerIdentity returns the identity with which a former process has written files before the node
 // went on as another cluster. It returns nil if these files are not from that process.
-func (p *Partition) formerIdentity(m *cluster.Member, generation uint64) *group.Identity {
+func (p *Partition) formerIdentity(m *membership.Member, generation uint64) *group.Identity {
 	h := p.of.former.Load()
 	if !h.isFormer(m) {
 		return nil

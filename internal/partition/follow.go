@@ -9,12 +9,12 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
-	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 const (
@@ -34,7 +34,7 @@ const (
 var errGeneration = errors.New("the partition has begun another generation")
 
 // follow makes this node's replicas follow the placement table, until ctx ends.
-func (p *Partitions) follow(ctx context.Context, m *cluster.Member) {
+func (p *Partitions) follow(ctx context.Context, m *membership.Member) {
 	following := panics.Group{Fail: p.cfg.Fail} // a partition does not wait for the others
 	defer following.End()
 	refused := "" // the last error that was logged
@@ -80,7 +80,7 @@ func (p *Partitions) follow(ctx context.Context, m *cluster.Member) {
 
 // follow ends the replica of a former generation, and begins that of the next one if this node is
 // among the voters.
-func (p *Partition) follow(ctx context.Context, m *cluster.Member, next *row) {
+func (p *Partition) follow(ctx context.Context, m *membership.Member, next *row) {
 	p.lock()
 	defer p.unlock()
 	if r := p.newest.Load(); r != nil && r.Generation >= next.Generation {
@@ -139,7 +139,7 @@ func (p *Partition) follow(ctx context.Context, m *cluster.Member, next *row) {
 }
 
 // check gives this node's copy up if the replica has failed.
-func (p *Partition) check(m *cluster.Member) {
+func (p *Partition) check(m *membership.Member) {
 	p.lock()
 	defer p.unlock()
 	if r, err := p.newest.Load(), p.Failure(); r != nil && err != nil {
@@ -226,7 +226,7 @@ var errEnded = errors.New("this node has ended its replica of the generation")
 //
 // A replica that has ended stays as it is, because a home leader may have made this node a voter of
 // the next generation. Another home leader may not know that yet, and ask for a replica again.
-func (p *Partition) receive(ctx context.Context, m *cluster.Member, generation uint64) error {
+func (p *Partition) receive(ctx context.Context, m *membership.Member, generation uint64) error {
 	return p.inGeneration(ctx, generation, func() error {
 		if p.newest.Load().isVoter(p.of.self(m)) || p.Replica() != nil {
 			return nil // the question was asked before
@@ -299,7 +299,7 @@ func newPartition(of *Partitions, place int) *Partition {
 		Home:        of.cfg.Home,
 		Source:      of.cfg.Source,
 		Timeout:     of.cfg.Timeout,
-		Admit:       func(wire.ClusterID, wire.Incarnation) bool { return false },
+		Admit:       func(transport.ClusterID, transport.Incarnation) bool { return false },
 		Knows:       p.knows,
 		MaxState:    p.maxState,
 		MayAnswer:   of.InContact,

@@ -5,9 +5,9 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/codec"
-	"github.com/inelpandzic/imdgo/internal/golden"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 )
 
 func TestGoldenMessages(t *testing.T) {

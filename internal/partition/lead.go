@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/placement"
 )
 
@@ -22,7 +22,7 @@ const (
 )
 
 // lead looks after the partitions while this node leads the home group, until ctx ends.
-func (p *Partitions) lead(ctx context.Context, m *cluster.Member) {
+func (p *Partitions) lead(ctx context.Context, m *membership.Member) {
 	var l *leading
 	for ctx.Err() == nil {
 		pause := time.Hour

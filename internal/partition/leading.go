@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/internal/roster"
 )
 
 // maxLeaderless is how long a partition may be without a leader before its next generation
@@ -18,7 +18,7 @@ const maxLeaderless = time.Second
 // leading is the work of the home leader: it changes the placement table when nodes come and go.
 type leading struct {
 	*Partitions
-	member     *cluster.Member
+	member     *membership.Member
 	roster     looker
 	leaderless map[int]time.Time // since when a partition has had no leader
 	filling    map[int]string    // the nodes that are about to receive a partition
@@ -29,11 +29,11 @@ type leading struct {
 
 // looker knows how the members do, see [roster.Roster].
 type looker interface {
-	Look(ctx context.Context, slow []string) *roster.Table
-	Table() *roster.Table
+	Look(ctx context.Context, slow []string) *health.Table
+	Table() *health.Table
 }
 
-func newLeading(p *Partitions, m *cluster.Member) *leading {
+func newLeading(p *Partitions, m *membership.Member) *leading {
 	return &leading{Partitions: p, member: m, roster: m.Roster, leaderless: make(map[int]time.Time),
 		filling: make(map[int]string), grew: time.Now()}
 }
@@ -41,8 +41,8 @@ func newLeading(p *Partitions, m *cluster.Member) *leading {
 // tell sends a request to a node. If any member has got worse since the look, tell waits only for
 // nodes that are well, because the partitions of that member need the next look soon.
 func (l *leading) tell(ctx context.Context, k *look, node string, q *request) (response, error) {
-	if now := l.roster.Table(); now.Row(string(serverOf(node))).Health != roster.Well &&
-		slices.ContainsFunc(now.Rows, func(r roster.Row) bool { return r.Health > k.members.Row(r.NodeID).Health }) {
+	if now := l.roster.Table(); now.Row(string(serverOf(node))).Health != health.Well &&
+		slices.ContainsFunc(now.Rows, func(r health.Row) bool { return r.Health > k.members.Row(r.NodeID).Health }) {
 		return response{}, fmt.Errorf("%s does not answer in time", node)
 	}
 	return l.exchange(ctx, l.member, node, q)

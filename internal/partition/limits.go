@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/group"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 

@@ -7,17 +7,17 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/internal/roster"
 )
 
 // look is what the home leader sees at one moment.
 type look struct {
-	members  *roster.Table
+	members  *health.Table
 	living   []placement.Member // the nodes that are well, and the slow ones that are needed
 	slow     []string
 	apart    []string                 // the nodes that should not lead, because another node does not reach them
-	nodes    map[string][]roster.Copy // the replicas of each living node
+	nodes    map[string][]health.Copy // the replicas of each living node
 	shares   map[string]int64         // the memory of each living node, in bytes
 	waits    bool                     // a replicated map has not made room for the partitions yet
 	draining []string                 // the living nodes that are about to close
@@ -34,15 +34,15 @@ type look struct {
 
 // newLook reads the table of the members. needed has the server IDs of the slow members that count
 // as living.
-func newLook(members *roster.Table, needed []string) *look {
-	k := &look{members: members, nodes: make(map[string][]roster.Copy), shares: make(map[string]int64)}
+func newLook(members *health.Table, needed []string) *look {
+	k := &look{members: members, nodes: make(map[string][]health.Copy), shares: make(map[string]int64)}
 	for _, row := range members.Rows {
-		if row.Health > roster.Slow || row.Report == nil || row.Report.Holdings.Process == 0 {
+		if row.Health > health.Slow || row.Report == nil || row.Report.Holdings.Process == 0 {
 			continue
 		}
 		h := &row.Report.Holdings
 		id := holderID(raft.ServerID(row.NodeID), h.Process)
-		if row.Health == roster.Slow {
+		if row.Health == health.Slow {
 			if k.slow = append(k.slow, id); !slices.Contains(needed, row.NodeID) {
 				continue
 			}
@@ -76,7 +76,7 @@ func (k *look) needed(t *table) (servers []string) {
 	for _, node := range k.slow {
 		copies := k.members.Row(string(serverOf(node))).Report.Holdings.Copies
 		holds := slices.ContainsFunc(t.Rows, func(r row) bool { return r.isVoter(node) }) ||
-			slices.ContainsFunc(copies, func(c roster.Copy) bool { return c.Kept })
+			slices.ContainsFunc(copies, func(c health.Copy) bool { return c.Kept })
 		if holds && !urgent || len(k.draining) == len(k.living) {
 			servers = append(servers, string(serverOf(node)))
 		}
@@ -112,8 +112,8 @@ func (k *look) staying() []placement.Member {
 // isGone reports whether a process has ended with its copies, or the cluster has removed its node.
 func (k *look) isGone(holder string) bool {
 	row := k.members.Row(string(serverOf(holder)))
-	process := cmp.Or(row.Report, new(roster.Report)).Holdings.Process
-	return !row.IsMember() || row.Health == roster.Gone && !keepsFiles(holder) ||
+	process := cmp.Or(row.Report, new(health.Report)).Holdings.Process
+	return !row.IsMember() || row.Health == health.Gone && !keepsFiles(holder) ||
 		process != 0 && holderID(serverOf(holder), process) != holder
 }
 

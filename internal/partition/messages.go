@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/link"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// Kind is the kind of the requests about partitions, see internal/link.
-const Kind link.Kind = 18
+// Kind is the kind of the requests about partitions, see internal/transport/rpc.
+const Kind rpc.Kind = 18
 
 // askTimeout bounds a request with its response.
 const askTimeout = 2 * time.Second
@@ -68,7 +68,7 @@ type answer struct {
 }
 
 // bound returns false if another node cannot have sent a request.
-func (q *request) bound(from link.Sender) bool {
+func (q *request) bound(from rpc.Sender) bool {
 	// no node closes in the name of another one
 	return q.Ask != askLeave || slices.ContainsFunc(q.Items,
 		func(it item) bool { return len(it.Nodes) == 1 && serverOf(it.Nodes[0]) == from.ID() })

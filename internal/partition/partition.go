@@ -9,12 +9,12 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // Partition is one partition as this node sees it. The node may have a replica of it or not.
@@ -84,7 +84,7 @@ func (p *Partition) leader() (forward.Leader, bool) {
 // origin sends the operations of this node. It implements [forward.Origin].
 type origin struct {
 	*Partition
-	member     *cluster.Member
+	member     *membership.Member
 	generation uint64 // the leader of another generation counts as another leader
 }
 
@@ -92,7 +92,9 @@ type origin struct {
 func (o origin) OriginID() uint64 { return o.Partition.Origin }
 
 // Leads implements [forward.Origin].
-func (o origin) Leads(leader wire.Incarnation) bool { return leader == o.member.Home().Incarnation }
+func (o origin) Leads(leader transport.Incarnation) bool {
+	return leader == o.member.Home().Incarnation
+}
 
 // Submit implements [forward.Origin].
 func (o origin) Submit(batch command.Batch, refuse func(command.Rejection)) {
@@ -104,8 +106,8 @@ func (o origin) Submit(batch command.Batch, refuse func(command.Rejection)) {
 }
 
 // Hub implements [forward.Origin].
-func (o origin) Hub(leader wire.Incarnation) (*link.Hub, link.Recipient) {
-	return o.member.Hub(), link.Recipient{Incarnation: leader, Group: o.number, Kind: forward.Kind}
+func (o origin) Hub(leader transport.Incarnation) (*rpc.Hub, rpc.Recipient) {
+	return o.member.Hub(), rpc.Recipient{Incarnation: leader, Group: o.number, Kind: forward.Kind}
 }
 
 // lock waits until no replica begins or ends.
@@ -132,7 +134,7 @@ func (p *Partition) Holds() bool { return p.holds.Load() }
 
 // voter returns the voter to ask after some refusals. Behind a bad link, no refusal would ever
 // come. A voter there does not stay the leader, see [look.apart].
-func (r *row) voter(m *cluster.Member, refusals int) string {
+func (r *row) voter(m *membership.Member, refusals int) string {
 	first, v := r.Voters[0], r.Voters[refusals%len(r.Voters)]
 	if v != first && m != nil && m.Roster.Avoids(serverOf(v)) && !m.Roster.Avoids(serverOf(first)) {
 		return first

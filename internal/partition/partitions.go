@@ -47,13 +47,13 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/measure"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/roster"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
-	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 // Config describes this node's part in the partitions.
@@ -72,7 +72,7 @@ type Config struct {
 	Shape Shape
 	// Fail is called if this node cannot go on.
 	Fail    func(error)
-	Measure *measure.Node
+	Measure *metrics.Node
 	Log     hclog.Logger
 }
 
@@ -89,13 +89,13 @@ type Partitions struct {
 	leaving  leaving
 	shares   atomic.Bool            // the replicated maps leave a part of the memory to the partitions
 	former   atomic.Pointer[holder] // this process in the last cluster that was replaced; nil: none was
-	followed wire.ClusterID         // whose table this node has followed last; only follow uses it
+	followed transport.ClusterID    // whose table this node has followed last; only follow uses it
 	keeps    atomic.Bool            // the copies outlast this incarnation, see Keep
 	wanted   atomic.Pointer[Shape]  // of the partitions that this node creates; nil: no caller needs any yet
 	looked   looked
 	woken    chan struct{} // has a token when the home leader may have something to do
 	failed   chan struct{} // has a token when a replica has failed
-	member   atomic.Pointer[cluster.Member]
+	member   atomic.Pointer[membership.Member]
 
 	mu    sync.Mutex             // held while all is set, and guards the next two fields
 	sets  [Most + 1][]*Partition // all that this process has used, by their number
@@ -179,31 +179,33 @@ func (p *Partitions) Wait() { p.tasks.Wait() }
 // answer callers for its partitions, see roster.MaxContact.
 func (p *Partitions) InContact() bool {
 	m := p.member.Load()
-	return m != nil && (m.Home().IsLeader() || m.Home().SinceContact() < roster.MaxContact)
+	return m != nil && (m.Home().IsLeader() || m.Home().SinceContact() < health.MaxContact)
 }
 
 // holder is a process in the table of one cluster.
 type holder struct {
 	id        string
-	cluster   wire.ClusterID
+	cluster   transport.ClusterID
 	survivors []string // the members that come along to the next cluster; none: not known
 }
 
 // isFormer reports whether the node has left the cluster of h, which may be nil.
-func (h *holder) isFormer(m *cluster.Member) bool { return h != nil && h.cluster != m.Home().Cluster() }
+func (h *holder) isFormer(m *membership.Member) bool {
+	return h != nil && h.cluster != m.Home().Cluster()
+}
 
 // self returns the ID of this process in the table.
-func (p *Partitions) self(m *cluster.Member) string {
+func (p *Partitions) self(m *membership.Member) string {
 	return holderID(m.Home().ServerID(), p.process(m))
 }
 
 // process returns the number of this process in the table. With a data directory, the next process
 // goes on with the copies, so the number is that of the incarnation.
-func (p *Partitions) process(m *cluster.Member) wire.Incarnation {
+func (p *Partitions) process(m *membership.Member) transport.Incarnation {
 	if p.cfg.Dir != "" {
 		return m.Home().Incarnation
 	}
-	return wire.Incarnation(p.cfg.Home.Origin)
+	return transport.Incarnation(p.cfg.Home.Origin)
 }
 
 // takeShare leaves the rest of the memory budget to the replicated maps.

@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/codec"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
-	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 // Fetch is Read on any node that has a copy. It asks the leader first.
@@ -164,7 +164,7 @@ func (p *Partition) askNode(ctx context.Context, node string, q *request) (respo
 // nodeFor returns the node that gets a question next. Usually the leader has the newest entries.
 func (p *Partition) nodeFor(tried int) string {
 	if l, ok := p.KnownLeader(); ok && tried == 0 {
-		return string(wire.Address(l.Addr, l.Incarnation))
+		return string(transport.Address(l.Addr, l.Incarnation))
 	}
 	r := p.newest.Load()
 	if r == nil {
@@ -206,10 +206,10 @@ func (p *Partitions) ask(ctx context.Context, node string, l group.Lookup, quest
 	var answers []byte
 	if incarnation == m.Home().Incarnation {
 		answers = p.look(ctx, body)
-	} else if answers, err = m.Hub().Call(ctx, addr, link.Recipient{
+	} else if answers, err = m.Hub().Call(ctx, addr, rpc.Recipient{
 		Incarnation: incarnation,
 		Kind:        ReadKind,
-	}, link.Bytes(body)); err != nil {
+	}, rpc.Bytes(body)); err != nil {
 		p.cfg.Log.Debug("reading from another node", "node", node, "error", err)
 		return append(some, open...)
 	}
@@ -259,7 +259,7 @@ func (p *Partitions) take(r *codec.Reader, code byte, q *Question, v *group.Entr
 // AskLeader calls ask for the nodes that may lead the partition, until one has answered or ctx
 // ends. It is a route for package claims.
 func (p *Partition) AskLeader(ctx context.Context,
-	ask func(ctx context.Context, addr string, incarnation wire.Incarnation) error) error {
+	ask func(ctx context.Context, addr string, incarnation transport.Incarnation) error) error {
 	return p.retry(ctx, func(ctx context.Context, tried int) bool {
 		node := p.nodeFor(tried)
 		ctx, cancel := p.attempt(ctx, node, askTimeout)

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
-	"github.com/inelpandzic/imdgo/internal/wire"
 )
 
 // wholePause is the time between two questions whether all partitions have all of their copies.
@@ -27,7 +27,7 @@ func (p *Partitions) askHome(ctx context.Context, q *request) (response, error) 
 	if !ok {
 		return response{}, errNoLeader
 	}
-	r, err := p.exchange(ctx, m, string(wire.Address(leader.Addr, leader.Incarnation)), q)
+	r, err := p.exchange(ctx, m, string(transport.Address(leader.Addr, leader.Incarnation)), q)
 	if err == nil && r.Refused != "" { // this node leads
 		err = errors.New(r.Refused)
 	}

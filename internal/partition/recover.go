@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/datadir"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/raft/datadir"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // After a lost majority, one node can go on without the missing voters, as another cluster. The
@@ -21,7 +21,7 @@ import (
 // node follows the row.
 
 // Keep is called before Run ends, if another cluster replaces that of this node.
-func (p *Partitions) Keep(m *cluster.Member, survivors []string) {
+func (p *Partitions) Keep(m *membership.Member, survivors []string) {
 	h := &holder{p.self(m), m.Home().Cluster(), survivors}
 	if old := p.former.Load(); old != nil &&
 		!slices.ContainsFunc(p.All(), func(q *Partition) bool { return q.holds.Load() }) &&
@@ -64,13 +64,13 @@ func (p *Partitions) readFormer() *holder {
 	if err == nil {
 		_, err = fmt.Sscan(string(b), &id, &text)
 	}
-	number, numberErr := wire.ParseIncarnation(text) // both are written in the same way
+	number, numberErr := transport.ParseIncarnation(text) // both are written in the same way
 	if err = errors.Join(err, numberErr); err != nil {
 		p.cfg.Log.Error("reading which process has written the files of partitions; copies from before the last "+
 			"Recover are lost", "event", "recovery_not_recorded", "path", p.formerPath(), "error", err)
 		return nil
 	}
-	return &holder{id, wire.ClusterID(number), strings.Fields(string(b))[2:]}
+	return &holder{id, transport.ClusterID(number), strings.Fields(string(b))[2:]}
 }
 
 // keep ends this node's replica with its cluster, and keeps the state and the log for the next
@@ -99,7 +99,7 @@ func (p *Partition) heritage() (former string, kept bool) {
 
 // takeKept returns the generation of the copy that this node has kept in memory, 0 if there is
 // none. If the next cluster does not go on with the copy, takeKept drops the copy and its files.
-func (p *Partition) takeKept(m *cluster.Member, goesOn bool) uint64 {
+func (p *Partition) takeKept(m *membership.Member, goesOn bool) uint64 {
 	if kept := p.kept.Swap(0); goesOn || !p.of.former.Load().isFormer(m) {
 		return kept
 	}

@@ -3,7 +3,7 @@ package partition
 import (
 	"context"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
@@ -20,7 +20,7 @@ func New(cfg Config) *Partitions {
 }
 
 // Run follows the placement table during one incarnation, until ctx ends. Then no replica is left.
-func (p *Partitions) Run(ctx context.Context, m *cluster.Member) {
+func (p *Partitions) Run(ctx context.Context, m *membership.Member) {
 	p.member.Store(m)
 	m.Hub().Handle(0, Kind, p.serve)
 	m.Hub().Handle(0, ReadKind, p.serveRead)

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // Page returns entries of a map from a node that has a copy. If the node of the cursor has no copy

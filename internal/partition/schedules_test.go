@@ -18,16 +18,16 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/journal"
-	"github.com/inelpandzic/imdgo/internal/link/linktest"
-	"github.com/inelpandzic/imdgo/internal/members"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/internal/roster"
-	"github.com/inelpandzic/imdgo/internal/testtier"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
+	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // process is a process with one partition. The test does the work of home leaders: it asks for
@@ -35,8 +35,8 @@ import (
 type process struct {
 	*testing.T
 	*Partition
-	node   *linktest.Node
-	member *cluster.Member
+	node   *rpctest.Node
+	member *membership.Member
 	name   string
 	log    hclog.Logger
 
@@ -46,7 +46,7 @@ type process struct {
 
 // start starts the process of a node. dir is the directory for the files of the partition, "" for
 // none.
-func start(t *testing.T, net *linktest.Net, name, dir string) *process {
+func start(t *testing.T, net *rpctest.Net, name, dir string) *process {
 	t.Helper()
 	p := &process{T: t, node: net.Add(t, name), name: name, log: hclog.NewNullLogger()}
 	p.begin(dir)
@@ -69,8 +69,8 @@ func (p *process) begin(dir string) {
 	if err != nil {
 		p.Fatal(err)
 	}
-	p.member = cluster.New(cluster.Config{Address: p.name, Budget: budget, MaxVoters: 1, Hub: p.node.Hub, Log: p.log,
-		Seeds: members.NewSeeds(members.Host{}, nil), Process: new(cluster.Process), Now: time.Now,
+	p.member = membership.New(membership.Config{Address: p.name, Budget: budget, MaxVoters: 1, Hub: p.node.Hub, Log: p.log,
+		Seeds: discovery.NewSeeds(discovery.Host{}, nil), Process: new(membership.Process), Now: time.Now,
 		Reporter: noReport{}}, replica)
 	replica.Run(p.member)
 	if err := p.member.StartAlone(); err != nil {
@@ -174,7 +174,7 @@ func firstRow(voters ...*process) placement.Row {
 // Another home leader has looked before that, and asks b to receive the partition.
 func TestCopyThatWasReportedStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var net linktest.Net
+		var net rpctest.Net
 		a, b := start(t, &net, "a:1", ""), start(t, &net, "b:1", "")
 		first := firstRow(a)
 		learn(first, a, b)
@@ -194,7 +194,7 @@ func TestCopyThatWasReportedStays(t *testing.T) {
 func TestGenerationEndsWithItsFirstReplica(t *testing.T) {
 	l := &leading{leaderless: make(map[int]time.Time), filling: map[int]string{0: "c"}}
 	k := &look{living: []placement.Member{{ID: "a"}, {ID: "c"}}, want: [][]string{{"c"}}}
-	k.nodes = map[string][]roster.Copy{
+	k.nodes = map[string][]health.Copy{
 		"a": {{Generation: 3, Replica: true, Leads: true, Used: 1}}, // for which c has no room
 		"c": {{Generation: 3, Halted: true}},
 	}
@@ -207,7 +207,7 @@ func TestGenerationEndsWithItsFirstReplica(t *testing.T) {
 // The next one first learns the old row. It must not begin the next generation without entries.
 func TestRestartBeforeTheNextRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var net linktest.Net
+		var net rpctest.Net
 		a, b := start(t, &net, "a:1", t.TempDir()), start(t, &net, "b:1", t.TempDir())
 		first := firstRow(a)
 		learn(first, a, b)
@@ -235,7 +235,7 @@ func TestDamagedCopy(t *testing.T) {
 	}
 	for name, damage := range damages {
 		synctest.Test(t, func(t *testing.T) {
-			var net linktest.Net
+			var net rpctest.Net
 			a := start(t, &net, "a:1", t.TempDir())
 			for generation := uint64(1); ; generation++ {
 				r := firstRow(a)
@@ -320,7 +320,7 @@ func (l stuckLogger) Log(_ hclog.Level, message string, _ ...any) {
 // The last replica takes longer to end than anybody waits for it.
 func TestReplicaEndsLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var net linktest.Net
+		var net rpctest.Net
 		stuck, free := context.WithTimeout(t.Context(), 20*time.Second)
 		defer free()
 		a := start(t, &net, "a:1", "")
@@ -345,7 +345,7 @@ func TestReplicaEndsLate(t *testing.T) {
 // three is left, it may lack acknowledged writes. So only one of the three nodes may close at once.
 func TestNodesThatCloseTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := start(t, new(linktest.Net), "a:1", "")
+		a := start(t, new(rpctest.Net), "a:1", "")
 		placed := &table{Copies: MaxCopies, Rows: make([]row, MaxCopies)}
 		l := &a.of.leaving
 		l.reset()
@@ -353,7 +353,7 @@ func TestNodesThatCloseTogether(t *testing.T) {
 		for i := range placed.Rows {
 			placed.Rows[i].Generation = 1
 			for n := range i + 1 {
-				id := holderID(raft.ServerID(wire.Address(fmt.Sprintf("n%d%d:1", i+1, n), 1)), 1)
+				id := holderID(raft.ServerID(transport.Address(fmt.Sprintf("n%d%d:1", i+1, n), 1)), 1)
 				placed.Rows[i].Voters = append(placed.Rows[i].Voters, id)
 			}
 			l.stay = append(l.stay, placed.Rows[i].Voters...)
@@ -379,18 +379,18 @@ func TestNodesThatCloseTogether(t *testing.T) {
 // noReport has nothing to say to the home leader.
 type noReport struct{}
 
-func (noReport) Figures() *roster.Figures       { return nil }
-func (noReport) Holdings() roster.Holdings      { return roster.Holdings{} }
+func (noReport) Figures() *health.Figures       { return nil }
+func (noReport) Holdings() health.Holdings      { return health.Holdings{} }
 func (noReport) DiskWait() (_, _ time.Duration) { return 0, 0 }
-func (noReport) Journal() *journal.Journal      { return journal.New(0) }
+func (noReport) Journal() *eventlog.Journal     { return eventlog.New(0) }
 
 // The schedule: a slow node has the last copy of one partition, and a copy of another one dies. The
 // second partition must not wait for the slow node.
 func TestFailoverComesBeforeSlowNode(t *testing.T) {
-	members := new(roster.Table)
-	for id, health := range map[string]roster.Health{"slow": roster.Slow, "well": roster.Well} {
-		r := roster.Row{Health: health, Fresh: true, Report: new(roster.Report)}
-		r.NodeID, r.Report.Holdings = id, roster.Holdings{Process: 1, Copies: []roster.Copy{{}, {Replica: true}}}
+	members := new(health.Table)
+	for id, state := range map[string]health.Health{"slow": health.Slow, "well": health.Well} {
+		r := health.Row{Health: state, Fresh: true, Report: new(health.Report)}
+		r.NodeID, r.Report.Holdings = id, health.Holdings{Process: 1, Copies: []health.Copy{{}, {Replica: true}}}
 		members.Rows = append(members.Rows, r)
 	}
 	placed := &table{Rows: make([]row, 2)}

@@ -8,16 +8,16 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/group"
-	"github.com/inelpandzic/imdgo/internal/link"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // exchange sends a request to a member, and returns the response.
-func (p *Partitions) exchange(ctx context.Context, m *cluster.Member, to string, q *request) (response, error) {
+func (p *Partitions) exchange(ctx context.Context, m *membership.Member, to string, q *request) (response, error) {
 	if serverOf(to) == m.Home().ServerID() {
 		return p.handle(ctx, m, q), nil
 	}
@@ -31,7 +31,7 @@ func (p *Partitions) exchange(ctx context.Context, m *cluster.Member, to string,
 	if err != nil {
 		return response{}, err
 	}
-	b, err := m.Hub().Call(ctx, addr, link.Recipient{Incarnation: incarnation, Kind: Kind}, link.Bytes(body))
+	b, err := m.Hub().Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Kind: Kind}, rpc.Bytes(body))
 	var r response
 	if err == nil {
 		err = value.Unmarshal(b, maxMessage, &r)
@@ -46,7 +46,7 @@ func (p *Partitions) exchange(ctx context.Context, m *cluster.Member, to string,
 }
 
 // serve answers a request of another member.
-func (p *Partitions) serve(in *link.Incoming, mayWait bool) bool {
+func (p *Partitions) serve(in *rpc.Incoming, mayWait bool) bool {
 	if !mayWait {
 		return false
 	}
@@ -67,12 +67,12 @@ func (p *Partitions) serve(in *link.Incoming, mayWait bool) bool {
 			return true
 		}
 	}
-	in.Refuse(link.Failed, err)
+	in.Refuse(rpc.Failed, err)
 	return true
 }
 
 // handle answers a request.
-func (p *Partitions) handle(ctx context.Context, m *cluster.Member, q *request) response {
+func (p *Partitions) handle(ctx context.Context, m *membership.Member, q *request) response {
 	all := p.All()
 	if (q.Ask == askOpen || q.Ask == askWhole || q.Ask == askLeave) && !m.Home().IsLeader() {
 		return response{Refused: "this node is not the leader"}
@@ -116,7 +116,7 @@ func (p *Partitions) handle(ctx context.Context, m *cluster.Member, q *request) 
 }
 
 // answer handles the part of a request about this partition.
-func (p *Partition) answer(ctx context.Context, m *cluster.Member, a ask, it *item) (r answer) {
+func (p *Partition) answer(ctx context.Context, m *membership.Member, a ask, it *item) (r answer) {
 	var err error
 	switch a {
 	case askHalt:
@@ -137,7 +137,7 @@ func (p *Partition) answer(ctx context.Context, m *cluster.Member, a ask, it *it
 }
 
 // abandon ends the way of the partition to a node, which is this one or a follower.
-func (p *Partition) abandon(ctx context.Context, m *cluster.Member, it *item) error {
+func (p *Partition) abandon(ctx context.Context, m *membership.Member, it *item) error {
 	if len(it.Nodes) != 1 {
 		return errMalformed
 	}

@@ -12,13 +12,13 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/cluster"
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/group"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/internal/roster"
-	"github.com/inelpandzic/imdgo/internal/value"
-	"github.com/inelpandzic/imdgo/internal/wire"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 	Fewest = 8
 	// Most is the maximum number of partitions. Each partition has its own log. With more logs,
 	// fewer writes share a log entry, so a write takes more CPU time.
-	Most = roster.MaxPartitions
+	Most = health.MaxPartitions
 	// fewNodes is the size of the largest cluster that begins with the fewest partitions, unless
 	// the user has chosen a number. A larger one begins with the most.
 	fewNodes = 7
@@ -56,8 +56,8 @@ type table struct {
 // row is the row of one partition.
 type row struct {
 	placement.Row
-	Cluster wire.ClusterID // in which the voters have their IDs
-	Kept    bool           // the entries come from a former cluster
+	Cluster transport.ClusterID // in which the voters have their IDs
+	Kept    bool                // the entries come from a former cluster
 	Limits  limits
 	Used    int64     // about the size of the entries, for a home leader to which no copy has reported yet
 	Begun   bool      // with data directories: a voter without files has lost them, see look.setBegun
@@ -69,7 +69,7 @@ type row struct {
 // process chooses another number.
 
 // holderID returns the ID under which a process is in the table.
-func holderID(server raft.ServerID, process wire.Incarnation) string {
+func holderID(server raft.ServerID, process transport.Incarnation) string {
 	return string(server) + "#" + process.String()
 }
 
@@ -87,8 +87,8 @@ func serverOf(holder string) raft.ServerID {
 }
 
 // addressOf returns the address and the incarnation of a process.
-func addressOf(holder string) (addr string, incarnation wire.Incarnation, err error) {
-	return wire.SplitAddress(raft.ServerAddress(serverOf(holder)))
+func addressOf(holder string) (addr string, incarnation transport.Incarnation, err error) {
+	return transport.SplitAddress(raft.ServerAddress(serverOf(holder)))
 }
 
 // isEmpty reports whether the generation begins without entries.
@@ -115,7 +115,7 @@ func newTableMap(home *group.Group) *tableMap {
 // accepted is the last table that this process could use.
 type accepted struct {
 	*table
-	cluster wire.ClusterID
+	cluster transport.ClusterID
 }
 
 // load returns the table as this node knows it, with its version. It returns nil if there is none.
@@ -124,7 +124,7 @@ type accepted struct {
 // nodes fail. If this node cannot use the newest table, load returns an error, and the last table
 // of the same cluster that it could use.
 func (m *tableMap) load() (*table, uint64, error) {
-	cluster := wire.ClusterID(0) // first, or the table of a former cluster could count for the next one
+	cluster := transport.ClusterID(0) // first, or the table of a former cluster could count for the next one
 	if r := m.home.Replica(); r != nil {
 		cluster = r.Cluster()
 	}
@@ -159,7 +159,7 @@ func (m *tableMap) load() (*table, uint64, error) {
 const (
 	// maxGeneration keeps the places in the log within their range, see emptyAt.
 	maxGeneration = 1 << 22
-	// maxTerm and maxIndex are those of valid messages between Raft nodes, see internal/raftrpc.
+	// maxTerm and maxIndex are those of valid messages between Raft nodes, see internal/raft/raftrpc.
 	// Raft goes on counting from there.
 	maxTerm  = 1 << 48
 	maxIndex = 1 << 62
@@ -190,7 +190,7 @@ func (r *row) check() error {
 	for i, v := range r.Voters {
 		addr, _, err := addressOf(v)
 		if err == nil && addr != "" { // a node without a port has none
-			err = wire.CheckAddress(addr)
+			err = transport.CheckAddress(addr)
 		}
 		if err != nil || slices.Contains(r.Voters[:i], v) {
 			return fmt.Errorf("the voters %q", r.Voters)
@@ -240,7 +240,7 @@ func (r *row) isHeldBy(node string) bool {
 func (r *row) isVoter(node string) bool { return slices.Contains(r.Voters, node) }
 
 // isFormer reports whether the row names the processes of a former cluster.
-func (r *row) isFormer(m *cluster.Member) bool {
+func (r *row) isFormer(m *membership.Member) bool {
 	return r.Cluster != 0 && r.Cluster != m.Home().Cluster()
 }
 

@@ -9,17 +9,17 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/inelpandzic/imdgo/internal/command"
-	"github.com/inelpandzic/imdgo/internal/link/linktest"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
 )
 
 // A member with a fault has led the cluster, and has written a wrong placement table. The other
 // nodes keep the last good one. With the wrong one, all of their processes could end.
 func TestNodeKeepsTheLastGoodTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var net linktest.Net
+		var net rpctest.Net
 		x := start(t, &net, "a:1", "")
 		home, sequence := x.of.cfg.Home, uint64(0)
 		write := func(spoil func(*table)) {

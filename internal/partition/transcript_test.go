@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/link"
-	"github.com/inelpandzic/imdgo/internal/link/linktest"
-	"github.com/inelpandzic/imdgo/internal/roster"
-	"github.com/inelpandzic/imdgo/internal/transcript"
-	"github.com/inelpandzic/imdgo/internal/value"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
+	"github.com/inelpandzic/imdgo/internal/testutil/transcript"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -21,7 +21,7 @@ import (
 // plays the roster, and carries the placement table to the nodes.
 func TestTranscripts(t *testing.T) {
 	transcript.Run(t, func(t *testing.T) func(string, []string) []string {
-		w := &world{t: t, nodes: make(map[string]*process), health: make(map[string]roster.Health)}
+		w := &world{t: t, nodes: make(map[string]*process), health: make(map[string]health.Health)}
 		w.home = start(t, &w.net, "home:1", "")
 		go w.home.of.cfg.Home.Run(t.Context())
 		w.elect()
@@ -32,11 +32,11 @@ func TestTranscripts(t *testing.T) {
 // world is a cluster whose nodes are named by one letter. Its home leader holds no copies.
 type world struct {
 	t             *testing.T
-	net           linktest.Net
+	net           rpctest.Net
 	home          *process
 	leader        *leading
 	nodes         map[string]*process
-	health        map[string]roster.Health
+	health        map[string]health.Health
 	drains, apart string
 	turns         string // the node that becomes slow right after the next look
 	written       int
@@ -59,21 +59,21 @@ func (w *world) elect() {
 	w.leader.roster = w
 }
 
-func (w *world) Look(_ context.Context, slow []string) *roster.Table {
+func (w *world) Look(_ context.Context, slow []string) *health.Table {
 	for _, id := range slow {
 		w.say("the leader waits for the report of %.1s", id)
 	}
 	t := w.Table()
-	w.health[w.turns], w.turns = roster.Slow, ""
+	w.health[w.turns], w.turns = health.Slow, ""
 	return t
 }
 
-func (w *world) Table() *roster.Table {
-	t := new(roster.Table)
+func (w *world) Table() *health.Table {
+	t := new(health.Table)
 	for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
 		n := w.nodes[name]
-		row := roster.Row{Health: w.health[name], Apart: name == w.apart, Fresh: true,
-			Report: &roster.Report{Holdings: n.of.Holdings()}}
+		row := health.Row{Health: w.health[name], Apart: name == w.apart, Fresh: true,
+			Report: &health.Report{Holdings: n.of.Holdings()}}
 		row.NodeID, row.Role = string(serverOf(n.id())), monitor.RoleFollower
 		row.Report.Holdings.Drains = name == w.drains
 		t.Rows = append(t.Rows, row)
@@ -83,10 +83,10 @@ func (w *world) Table() *roster.Table {
 
 func (w *world) do(verb string, args []string) []string {
 	w.effects = nil
-	switch health := slices.Index([]string{"well", "slow", "silent", "gone"}, verb); {
-	case health >= 0:
+	switch state := slices.Index([]string{"well", "slow", "silent", "gone"}, verb); {
+	case state >= 0:
 		for _, name := range args {
-			w.health[name] = roster.Health(health)
+			w.health[name] = health.Health(state)
 		}
 	case verb == "start":
 		for _, name := range args {
@@ -134,7 +134,7 @@ func (w *world) do(verb string, args []string) []string {
 func (w *world) start(name string) {
 	n := start(w.t, &w.net, name+":1", "")
 	w.nodes[name] = n
-	n.node.Handle(0, Kind, func(in *link.Incoming, mayWait bool) bool {
+	n.node.Handle(0, Kind, func(in *rpc.Incoming, mayWait bool) bool {
 		var q request
 		if !mayWait || value.Unmarshal(in.Body, maxMessage, &q) != nil {
 			return false
@@ -166,7 +166,7 @@ func (w *world) follow() {
 	}
 	for _, stands := range []bool{false, true} {
 		for name, n := range w.nodes {
-			if w.health[name] < roster.Silent && stands == (n.id() == r.Voters[0]) {
+			if w.health[name] < health.Silent && stands == (n.id() == r.Voters[0]) {
 				n.follow(w.t.Context(), n.member, r)
 			}
 		}

@@ -3,7 +3,7 @@ package partition
 import (
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/roster"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -44,14 +44,14 @@ func (k *look) rows(t *table) []monitor.Partition {
 
 // Holdings describes this node's copies to the home leader. If there are no partitions yet, the
 // node makes room for them.
-func (p *Partitions) Holdings() roster.Holdings {
+func (p *Partitions) Holdings() health.Holdings {
 	m := p.member.Load()
 	if m == nil {
-		return roster.Holdings{}
+		return health.Holdings{}
 	}
 	p.takeShare()
 	share := p.share()
-	h := roster.Holdings{Process: p.process(m), Share: share, Waits: share < p.cfg.Budget, Drains: m.IsOut()}
+	h := health.Holdings{Process: p.process(m), Share: share, Waits: share < p.cfg.Budget, Drains: m.IsOut()}
 	for _, part := range p.All() {
 		h.Copies = append(h.Copies, part.status())
 		if replica := part.Replica(); replica != nil {
@@ -62,18 +62,18 @@ func (p *Partitions) Holdings() roster.Holdings {
 }
 
 // status describes this node's replica.
-func (p *Partition) status() roster.Copy {
+func (p *Partition) status() health.Copy {
 	since, newest, r := p.begins.Load(), p.newest.Load(), p.Replica()
 	begins := since != 0 && time.Since(time.Unix(0, since)) < maxBegin
 	if newest == nil {
 		former, kept := p.heritage()
-		return roster.Copy{Begins: begins, Former: former, Kept: kept}
+		return health.Copy{Begins: begins, Former: former, Kept: kept}
 	}
 	account := p.State.Account()
 	if account.BudgetOf == "" { // no limit has been logged yet
 		account.Limit = 0
 	}
-	return roster.Copy{
+	return health.Copy{
 		Generation: newest.Generation,
 		Begins:     begins,
 		Replica:    r != nil || p.holds.Load(),

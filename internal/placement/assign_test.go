@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // loads returns the number of copies on each member, and the number of copies that are new.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 const nodeBytes = 1 << 20

@@ -19,7 +19,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/node"
 	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
-	"github.com/inelpandzic/imdgo/internal/chaos/network"
+	"github.com/inelpandzic/imdgo/test/system/chaos/network"
 )
 
 // shape describes the nodes of a cluster, and their network.

@@ -12,7 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/node"
 	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
-	"github.com/inelpandzic/imdgo/internal/chaos/network"
+	"github.com/inelpandzic/imdgo/test/system/chaos/network"
 )
 
 // loss is a way in which a cluster loses its leader.

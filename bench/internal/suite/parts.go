@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/inelpandzic/imdgo/bench/internal/system"
-	"github.com/inelpandzic/imdgo/internal/chaos/network"
+	"github.com/inelpandzic/imdgo/test/system/chaos/network"
 )
 
 // The cases that are no loads.

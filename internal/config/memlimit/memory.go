@@ -1,0 +1,135 @@
+// Package memlimit determines the memory limit of this process. It also checks whether a memory
+// budget fits into the limit with the current settings of Go's garbage collector. It changes no
+// settings.
+package memlimit
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"runtime/metrics"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+)
+
+// Limit is a memory limit and its source.
+type Limit struct {
+	Bytes  int64
+	Source string // GOMEMLIMIT, cgroup or machine
+}
+
+// String returns the limit in MiB, with its source.
+func (l Limit) String() string { return fmt.Sprintf("%d MiB (%s)", l.Bytes>>20, l.Source) }
+
+// Sources are the functions that read the limits. They return 0 if there is no limit.
+type Sources struct {
+	GoMemLimit, Cgroup, Machine func() (int64, error)
+}
+
+// System reads the limits of this process and this machine.
+var System = Sources{
+	GoMemLimit: func() (int64, error) { return zeroIfUnlimited(ReadGC().MemLimit), nil },
+	Cgroup:     func() (int64, error) { return fromMemlimit(memlimit.FromCgroup()) },
+	Machine:    func() (int64, error) { return fromMemlimit(memlimit.FromSystem()) },
+}
+
+func fromMemlimit(bytes uint64, err error) (int64, error) {
+	switch {
+	case errors.Is(err, memlimit.ErrNoLimit), errors.Is(err, memlimit.ErrNoCgroup),
+		errors.Is(err, memlimit.ErrCgroupsNotSupported):
+		return 0, nil
+	case err != nil:
+		return 0, err
+	}
+	return int64(min(bytes, math.MaxInt)), nil // a 32-bit process cannot use more
+}
+
+// Smallest returns the memory limit of this process. That is the smallest of GOMEMLIMIT, the
+// limits of its cgroup and the parent cgroups, and the machine's memory. If a source fails,
+// Smallest uses the other sources. It returns an error only if no source has a limit.
+func (s Sources) Smallest() (Limit, error) {
+	smallest := Limit{Bytes: math.MaxInt64}
+	var failed error
+	for _, source := range []struct {
+		name string
+		read func() (int64, error)
+	}{{"GOMEMLIMIT", s.GoMemLimit}, {"cgroup", s.Cgroup}, {"machine", s.Machine}} {
+		bytes, err := source.read()
+		if err != nil {
+			failed = errors.Join(failed, fmt.Errorf("reading the memory limit of the %s: %w", source.name, err))
+		} else if bytes > 0 && bytes < smallest.Bytes {
+			smallest = Limit{bytes, source.name}
+		}
+	}
+	if smallest.Source == "" {
+		return Limit{}, errors.Join(errors.New("found no memory limit in GOMEMLIMIT, the cgroup or the machine"),
+			failed)
+	}
+	return smallest, nil
+}
+
+// GC holds the settings of the garbage collector.
+type GC struct {
+	Percent  int64 // GOGC; math.MaxInt64 if it is off
+	MemLimit int64 // GOMEMLIMIT in bytes; math.MaxInt64 if it is not set
+}
+
+// ReadGC reads the current settings of the garbage collector.
+func ReadGC() GC {
+	samples := []metrics.Sample{{Name: "/gc/gogc:percent"}, {Name: "/gc/gomemlimit:bytes"}}
+	metrics.Read(samples)
+	return GC{toInt64(samples[0].Value), toInt64(samples[1].Value)}
+}
+
+func toInt64(v metrics.Value) int64 {
+	if v.Kind() != metrics.KindUint64 {
+		return math.MaxInt64
+	}
+	return int64(min(v.Uint64(), math.MaxInt64))
+}
+
+// These constants estimate the memory that a process needs in addition to its live heap.
+const (
+	// Overhead is the free memory that the garbage collector needs under GOMEMLIMIT, as a share of
+	// the live heap. With less free memory, the collector runs almost all the time.
+	Overhead = 0.10
+	// Fixed is the memory that does not depend on the live heap, in bytes. It consists of about 6
+	// MiB for the Go runtime, 10 MiB for the executable, the log entries in flight and in Raft's
+	// log, and free memory for the garbage collector. With 8 MiB instead of 48 MiB, a process with
+	// a budget of 128 MiB also survives, but it accepts only half as many bytes per second
+	// (TestResidentMemory in test/integration).
+	Fixed = 48 << 20
+)
+
+// Required returns the memory that a process with this many live bytes needs in total.
+func Required(live int64) int64 { return live + int64(float64(live)*Overhead) + Fixed }
+
+// Warning returns the reason why this many live bytes may not fit into the memory limit of the
+// process. It returns "" if they fit. Without GOMEMLIMIT, Go lets the heap grow to (1 + GOGC/100)
+// times the live heap. Go does not know the limit of the cgroup. See "A Guide to the Go Garbage
+// Collector", go.dev/doc/gc-guide.
+func (gc GC) Warning(live int64, process Limit) string {
+	if required := Required(live); required > process.Bytes {
+		return fmt.Sprintf("with %d %% for the garbage collector and %d MiB for the process, it needs %d MiB, but "+
+			"only %s are available",
+			int(Overhead*100), Fixed>>20, required>>20, process)
+	}
+	if gc.MemLimit < math.MaxInt64 {
+		return ""
+	}
+	if gc.Percent == math.MaxInt64 {
+		return "GOGC is off and GOMEMLIMIT is not set, so the garbage collector never runs: set GOMEMLIMIT"
+	}
+	if peak := float64(live) * (1 + float64(gc.Percent)/100); peak > float64(process.Bytes) {
+		return fmt.Sprintf("at GOGC=%d the heap grows to %d MiB, but only %s are available: set GOMEMLIMIT",
+			gc.Percent, int64(peak)>>20, process)
+	}
+	return ""
+}
+
+func zeroIfUnlimited(limit int64) int64 {
+	if limit == math.MaxInt64 {
+		return 0
+	}
+	return limit
+}

@@ -1,0 +1,130 @@
+package memlimit_test
+
+import (
+	"errors"
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/config/memlimit"
+)
+
+const mib = 1 << 20
+
+// source returns a source with this limit.
+func source(bytes int64) func() (int64, error) {
+	return func() (int64, error) { return bytes, nil }
+}
+
+var errPermission = errors.New("no permission")
+
+func failingSource() (int64, error) { return 0, errPermission }
+
+func TestSmallestLimit(t *testing.T) {
+	tests := []struct {
+		name                string
+		goMem, cgroup, host func() (int64, error)
+		want                memlimit.Limit
+	}{
+		{"only the machine has a limit", source(0), source(0), source(8 << 30), memlimit.Limit{
+			Bytes:  8 << 30,
+			Source: "machine",
+		}},
+		{"cgroup below machine", source(0), source(512 * mib), source(8 << 30), memlimit.Limit{
+			Bytes:  512 * mib,
+			Source: "cgroup",
+		}},
+		{"cgroup above machine", source(0), source(1 << 40), source(8 << 30), memlimit.Limit{
+			Bytes:  8 << 30,
+			Source: "machine",
+		}},
+		{"GOMEMLIMIT below cgroup", source(450 * mib), source(512 * mib), source(8 << 30), memlimit.Limit{
+			Bytes:  450 * mib,
+			Source: "GOMEMLIMIT",
+		}},
+		{"GOMEMLIMIT above cgroup", source(600 * mib), source(512 * mib), source(8 << 30), memlimit.Limit{
+			Bytes:  512 * mib,
+			Source: "cgroup",
+		}},
+		{"equal limits", source(512 * mib), source(512 * mib), source(512 * mib), memlimit.Limit{
+			Bytes:  512 * mib,
+			Source: "GOMEMLIMIT",
+		}},
+		{"two sources fail", failingSource, source(512 * mib), failingSource, memlimit.Limit{
+			Bytes:  512 * mib,
+			Source: "cgroup",
+		}},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			got, err := memlimit.Sources{GoMemLimit: test.goMem, Cgroup: test.cgroup, Machine: test.host}.Smallest()
+			if err != nil || got != test.want {
+				t.Errorf("got %v, %v, want %v", got, err, test.want)
+			}
+		})
+	}
+}
+
+func TestNoMemoryLimitFound(t *testing.T) {
+	if got, err := (memlimit.Sources{
+		GoMemLimit: source(0),
+		Cgroup:     source(0),
+		Machine:    source(0),
+	}).Smallest(); err == nil {
+		t.Errorf("got limit %v without any source, want an error", got)
+	}
+	_, err := memlimit.Sources{GoMemLimit: source(0), Cgroup: failingSource, Machine: failingSource}.Smallest()
+	if !errors.Is(err, errPermission) || !strings.Contains(err.Error(), "of the cgroup") ||
+		!strings.Contains(err.Error(), "of the machine") {
+		t.Errorf("got error %v, want the errors of the cgroup and of the machine", err)
+	}
+}
+
+// The limits of this machine are readable. 64 MiB is the minimum that a test needs.
+func TestSystemReadsLimits(t *testing.T) {
+	limit, err := memlimit.System.Smallest()
+	if err != nil || limit.Bytes < 64*mib || limit.Bytes == math.MaxInt64 || int64(int(limit.Bytes)) != limit.Bytes {
+		t.Errorf("got limit %v, error %v, want at least 64 MiB", limit, err)
+	}
+	if gc := memlimit.ReadGC(); gc.Percent <= 0 || gc.MemLimit <= 0 {
+		t.Errorf("got settings %+v, want positive values", gc)
+	}
+}
+
+func TestWarningIfLiveHeapDoesNotFit(t *testing.T) {
+	const none = math.MaxInt64
+	const live = 1000 * mib
+	tests := []struct {
+		name    string
+		gc      memlimit.GC
+		process int64
+		want    string // part of the warning; "": no warning
+	}{
+		{"budget is a fifth of the memory", memlimit.GC{Percent: 100, MemLimit: none}, 5 * live, ""},
+		{"heap can double", memlimit.GC{Percent: 100, MemLimit: none}, 2 * live, ""},
+		{"heap cannot double", memlimit.GC{Percent: 100, MemLimit: none}, 2*live - 1, "GOGC=100"},
+		{"heap cannot double, smaller GOGC", memlimit.GC{Percent: 50, MemLimit: none}, 2*live - 1, ""},
+		{"GOMEMLIMIT large enough", memlimit.GC{
+			Percent:  100,
+			MemLimit: memlimit.Required(live),
+		}, memlimit.Required(live), ""},
+		{"GOMEMLIMIT too small", memlimit.GC{
+			Percent:  100,
+			MemLimit: memlimit.Required(live) - 1,
+		}, memlimit.Required(live) - 1, "it needs"},
+		{"GOGC off, with GOMEMLIMIT", memlimit.GC{
+			Percent:  none,
+			MemLimit: memlimit.Required(live),
+		}, memlimit.Required(live), ""},
+		{"GOGC off, without GOMEMLIMIT", memlimit.GC{Percent: none, MemLimit: none}, 100 * live, "GOGC is off"},
+		{"budget is all memory", memlimit.GC{Percent: 100, MemLimit: none}, live, "it needs"},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			got := test.gc.Warning(live, memlimit.Limit{Bytes: test.process, Source: "cgroup"})
+			if test.want == "" && got != "" || !strings.Contains(got, test.want) {
+				t.Errorf("got warning %q, want %q in it", got, test.want)
+			}
+		})
+	}
+}

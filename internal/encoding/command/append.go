@@ -1,0 +1,167 @@
+package command
+
+import (
+	"encoding/binary"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+)
+
+// Target is the map of an operation.
+type Target struct {
+	Type MapType
+	Name string
+	// Declared means that the caller has declared options of the map. If the map does not exist any
+	// more, the result is [NotDeclared]. Otherwise the operation creates a missing map without
+	// options.
+	Declared bool
+}
+
+// declaredFlag is set in the byte of the kind if [Target] has Declared.
+const declaredFlag = 0x80
+
+// The functions below append one operation to dst. timeout is in milliseconds after the base time
+// of the batch. The functions do not validate their arguments: package imdgo and [Batch.Check] do.
+
+// AppendSet appends a Set or a SetIfAbsent.
+func AppendSet(dst []byte, k Kind, timeout uint64, m Target, key string, ttl TTL, value []byte) []byte {
+	dst = appendHead(dst, k, timeout, m)
+	dst = codec.AppendBytes(dst, key)
+	dst = appendTTL(dst, ttl)
+	return codec.AppendBytes(dst, value)
+}
+
+// AppendSetIfVersion appends a SetIfVersion. An old version of 0 means that the entry must be
+// absent.
+func AppendSetIfVersion(dst []byte, timeout uint64, m Target, key string, old uint64, ttl TTL, value []byte) []byte {
+	dst = appendHead(dst, SetIfVersion, timeout, m)
+	dst = codec.AppendBytes(dst, key)
+	dst = binary.AppendUvarint(dst, old)
+	dst = appendTTL(dst, ttl)
+	return codec.AppendBytes(dst, value)
+}
+
+// AppendSetIfUnchanged appends a SetIfUnchanged.
+func AppendSetIfUnchanged(dst []byte, timeout uint64, m Target, key string, old, since uint64, ttl TTL,
+	value []byte) []byte {
+	dst = appendHead(dst, SetIfUnchanged, timeout, m)
+	dst = codec.AppendBytes(dst, key)
+	dst = binary.AppendUvarint(dst, old)
+	dst = binary.AppendUvarint(dst, since)
+	dst = appendTTL(dst, ttl)
+	return codec.AppendBytes(dst, value)
+}
+
+// AppendSetMany appends the head of a SetMany with n pairs. Call [AppendPair] exactly n times
+// after it.
+func AppendSetMany(dst []byte, timeout uint64, m Target, ttl TTL, n int) []byte {
+	dst = appendHead(dst, SetMany, timeout, m)
+	dst = appendTTL(dst, ttl)
+	return binary.AppendUvarint(dst, uint64(n))
+}
+
+// AppendSetManyIfUnchanged is AppendSetMany for a SetManyIfUnchanged.
+func AppendSetManyIfUnchanged(dst []byte, timeout uint64, m Target, old, since uint64, ttl TTL, n int) []byte {
+	dst = appendHead(dst, SetManyIfUnchanged, timeout, m)
+	dst = binary.AppendUvarint(dst, old)
+	dst = binary.AppendUvarint(dst, since)
+	dst = appendTTL(dst, ttl)
+	return binary.AppendUvarint(dst, uint64(n))
+}
+
+// AppendIncrement appends an Increment.
+func AppendIncrement(dst []byte, timeout uint64, m Target, key string, ttl TTL, integer uint8, delta uint64) []byte {
+	dst = appendHead(dst, Increment, timeout, m)
+	dst = appendTTL(codec.AppendBytes(dst, key), ttl)
+	return binary.AppendVarint(append(dst, integer), int64(delta))
+}
+
+// AppendPair appends one pair of a SetMany.
+func AppendPair(dst []byte, key string, value []byte) []byte {
+	return codec.AppendBytes(codec.AppendBytes(dst, key), value)
+}
+
+// AppendDelete appends a Delete of keys.
+func AppendDelete(dst []byte, timeout uint64, m Target, keys []string) []byte {
+	dst = appendHead(dst, Delete, timeout, m)
+	dst = binary.AppendUvarint(dst, uint64(len(keys)))
+	for _, key := range keys {
+		dst = codec.AppendBytes(dst, key)
+	}
+	return dst
+}
+
+// AppendDeleteIfVersion appends a DeleteIfVersion.
+func AppendDeleteIfVersion(dst []byte, timeout uint64, m Target, key string, old uint64) []byte {
+	dst = appendHead(dst, DeleteIfVersion, timeout, m)
+	dst = codec.AppendBytes(dst, key)
+	return binary.AppendUvarint(dst, old)
+}
+
+// AppendSetTTL appends a SetTTL. A ttl of 0 removes the deadline.
+func AppendSetTTL(dst []byte, timeout uint64, m Target, key string, ttl int64) []byte {
+	dst = appendHead(dst, SetTTL, timeout, m)
+	dst = codec.AppendBytes(dst, key)
+	return binary.AppendUvarint(dst, uint64(ttl))
+}
+
+// AppendClear appends a Clear.
+func AppendClear(dst []byte, timeout uint64, m Target) []byte {
+	return appendHead(dst, Clear, timeout, m)
+}
+
+// Option is one map option of a Declare.
+type Option struct {
+	Field Field
+	Value uint64
+}
+
+// AppendDeclare appends a Declare with these options.
+func AppendDeclare(dst []byte, timeout uint64, m Target, options []Option) []byte {
+	m.Declared = false
+	dst = appendHead(dst, Declare, timeout, m)
+	dst = binary.AppendUvarint(dst, uint64(len(options)))
+	for _, o := range options {
+		dst = append(dst, byte(o.Field))
+		dst = binary.AppendUvarint(dst, o.Value)
+	}
+	return dst
+}
+
+// AppendDrop appends a Drop of the map with this name. A map of any type can be dropped.
+func AppendDrop(dst []byte, timeout uint64, name string) []byte {
+	return appendHead(dst, Drop, timeout, Target{Name: name})
+}
+
+// AppendBarrier appends a Barrier.
+func AppendBarrier(dst []byte, timeout uint64) []byte {
+	return binary.AppendUvarint(append(dst, byte(Barrier)), timeout)
+}
+
+// AppendChecksum appends a Checksum.
+func AppendChecksum(dst []byte, timeout uint64) []byte {
+	return binary.AppendUvarint(append(dst, byte(Checksum)), timeout)
+}
+
+// AppendNoOp appends a NoOp.
+func AppendNoOp(dst []byte) []byte { return append(dst, byte(NoOp), 0) }
+
+func appendHead(dst []byte, k Kind, timeout uint64, m Target) []byte {
+	if m.Declared {
+		k |= declaredFlag
+	}
+	dst = append(dst, byte(k))
+	dst = binary.AppendUvarint(dst, timeout)
+	dst = append(dst, byte(m.Type))
+	return codec.AppendBytes(dst, m.Name)
+}
+
+func appendTTL(dst []byte, ttl TTL) []byte {
+	var flags byte
+	if ttl.Explicit {
+		flags |= explicitTTL
+	}
+	if ttl.Keep {
+		flags |= keptTTL
+	}
+	return binary.AppendUvarint(append(dst, flags), uint64(ttl.Nanoseconds))
+}

@@ -1,0 +1,101 @@
+package command
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+)
+
+// Decisions are the leader's own changes in a log entry. Before the first operation of the entry,
+// replicas apply the limit and then the expiry. They evict victims one by one, when an operation
+// needs memory. A nil *Decisions contains no changes.
+type Decisions struct {
+	// Level is the level of the entry. Replicas convert their state to it first. 0: the first one.
+	Level uint8
+	// Expire is the number of expired entries that replicas remove, the earliest first. Replicas
+	// may remove a few more, because all entries of one SetMany leave together. Entries that have
+	// not expired at the time stamp of the log entry stay.
+	Expire int
+	// FirstVersion is a lower bound for the versions of all further writes; 0: none. The first
+	// entry of a new cluster has it, so that no version of a former cluster is used again.
+	FirstVersion uint64
+	// Limit replaces the memory limit of the group, unless it has 0 bytes.
+	Limit Budget
+	// Victims are the entries that may be evicted.
+	Victims Victims
+}
+
+// Budget is the number of bytes that a member can use for entries. The smallest budget is the
+// limit of the group. Member is the server ID, which only serves to explain the limit.
+type Budget struct {
+	Member string
+	Bytes  int64
+}
+
+const (
+	decisionExpire = iota + 1
+	decisionBudget
+	decisionVictims
+	decisionVersion
+)
+
+// Any reports whether there is at least one decision.
+func (d *Decisions) Any() bool {
+	return d != nil && (d.Expire > 0 || d.FirstVersion > 0 || d.Limit.Bytes > 0 || !d.Victims.Empty())
+}
+
+// Size returns the approximate size of the encoded decisions, in bytes.
+func (d *Decisions) Size() int {
+	if d == nil {
+		return 0
+	}
+	return 64 + len(d.Limit.Member) + len(d.Victims.runs)
+}
+
+func (d *Decisions) append(dst []byte) []byte {
+	count := len(dst)
+	dst = append(dst, 0)
+	if d == nil {
+		return dst
+	}
+	begin := func(kind byte) []byte {
+		dst[count]++
+		return append(dst, kind)
+	}
+	if d.Expire > 0 {
+		dst = binary.AppendUvarint(begin(decisionExpire), uint64(d.Expire))
+	}
+	if d.FirstVersion > 0 {
+		dst = binary.AppendUvarint(begin(decisionVersion), d.FirstVersion)
+	}
+	if d.Limit.Bytes > 0 {
+		dst = binary.AppendUvarint(codec.AppendBytes(begin(decisionBudget), d.Limit.Member), uint64(d.Limit.Bytes))
+	}
+	if !d.Victims.Empty() {
+		dst = codec.AppendBytes(begin(decisionVictims), d.Victims.runs)
+	}
+	return dst
+}
+
+func (d *Decisions) read(c *codec.Reader) {
+	for n := c.Count("number of decisions", 1); n > 0 && c.Err == nil; n-- {
+		switch kind := c.Byte("decision kind"); {
+		case kind == decisionExpire && d.Expire == 0:
+			n := c.Uvarint("number of expired entries")
+			if n == 0 || n > math.MaxInt32 {
+				c.Fail("number of expired entries")
+			}
+			d.Expire = int(n)
+		case kind == decisionVersion:
+			d.FirstVersion = c.Uvarint("first version")
+		case kind == decisionBudget:
+			d.Limit = Budget{string(c.Bytes("member", MaxName)), c.Int63("budget")}
+		case kind == decisionVictims && d.Victims.Empty():
+			d.Victims.runs = c.Bytes("victims", math.MaxInt)
+		default:
+			c.Fail(fmt.Sprintf("decision kind %d", kind))
+		}
+	}
+}

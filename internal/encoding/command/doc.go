@@ -1,0 +1,44 @@
+// Package command defines the bytes of a log entry: the operations of the nodes, the decisions of
+// the leader, and the result of each operation. It also numbers the reasons for which a leader
+// rejects a batch.
+//
+// One Raft entry holds the batches of one or more nodes. The format is hand-written, because each
+// write is encoded once and decoded on every node. Encoding and decoding a set take 19 and 57 ns,
+// against 155 and 186 ns with MessagePack's low-level calls.
+//
+//	entry    = level timestamp wallTime count decision* count batch*
+//	decision = kind count                             (expire)
+//	           kind member bytes                      (limit)
+//	           kind bytes                             (victims, see [Victims])
+//	batch    = origin firstPending first base count size op*
+//	op       = kind timeout body
+//
+//	set, set-if-absent     map key ttl value
+//	set-if-version         map key old ttl value
+//	set-if-unchanged       map key old since ttl value
+//	delete-if-version      map key old
+//	set-many               map ttl count (key value)*
+//	set-many-if-unchanged  map old since ttl count (key value)*
+//	increment              map key ttl integer delta
+//	delete                 map count key*
+//	set-ttl                map key ttl
+//	clear                  map
+//	declare                map count (field value)*
+//	barrier, checksum, no-op
+//
+//	map = type name, key = bytes, value = bytes, name = bytes
+//	ttl = flags nanoseconds
+//
+// level, kind, type, flags and integer take one byte each. origin takes eight bytes, big endian.
+// bytes are a length followed by the data. wallTime and delta are signed varints; all other numbers
+// are unsigned varints. The level says how the rest is decoded and applied, see internal/encoding/protocol.
+//
+// A batch holds operations of one node. Their sequence numbers are consecutive and start at first.
+// firstPending is the lowest sequence number whose caller still waits for a result. The deadline
+// of an operation is base plus its timeout in milliseconds, on the cluster's clock. Replicas do
+// not apply an operation after its deadline.
+//
+// Decoding does not allocate and validates all input. It returns [ErrMalformed] for a length
+// beyond the input, an unknown kind, or trailing bytes. Decoded byte slices point into the entry.
+// Copy them before you keep them.
+package command

@@ -1,0 +1,173 @@
+package command
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+)
+
+// Batch holds operations that one node sent together.
+type Batch struct {
+	// Origin identifies the process that sent the batch.
+	Origin uint64
+	// FirstPending is the lowest sequence number whose caller still waits for a result.
+	FirstPending uint64
+	// First is the sequence number of the first operation. The numbers of the others follow it.
+	First uint64
+	// Base is the start of all timeouts in the batch, on the cluster's clock.
+	Base int64
+	// Count is the number of operations.
+	Count int
+	// Ops holds the encoded operations.
+	Ops []byte
+	// Level is the level that the operations need; 0: any. It is not logged.
+	Level uint8
+}
+
+// Check validates a batch from another node. The leader calls it before it proposes the batch,
+// because a replica must be able to apply every entry of the log.
+func (b *Batch) Check() error {
+	if err := b.CheckWindow(); err != nil {
+		return err
+	}
+	if len(b.Ops) > MaxBatch {
+		return fmt.Errorf("%w: batch of %d bytes, maximum %d", ErrMalformed, len(b.Ops), MaxBatch)
+	}
+	ops, op, n := ReadOps(b.Ops), Op{}, 0
+	for ops.Next(&op) {
+		n++
+		if op.Timeout > uint64(MaxTimeout/time.Millisecond) {
+			return fmt.Errorf("%w: timeout of %d ms, maximum %v", ErrMalformed, op.Timeout, MaxTimeout)
+		}
+		if Since(op.Kind) > max(b.Level, protocol.First) {
+			return fmt.Errorf("%w: kind %d in a batch of level %d", ErrMalformed, op.Kind, b.Level)
+		}
+		if IsInternal(op.Map) {
+			return fmt.Errorf("%w: an operation of another node on the map %q of imdgo itself", ErrMalformed, op.Map)
+		}
+	}
+	if err := ops.Err(); err != nil {
+		return err
+	}
+	if n != b.Count {
+		return fmt.Errorf("%w: batch contains %d operations, its head says %d", ErrMalformed, n, b.Count)
+	}
+	return nil
+}
+
+// CheckWindow validates the sequence numbers and the base time, but not the operations.
+func (b *Batch) CheckWindow() error {
+	if b.First == 0 || b.FirstPending > b.First || b.First-b.FirstPending > MaxWindow ||
+		b.Count < 0 || b.Count > MaxWindow || b.First-b.FirstPending+uint64(b.Count) > MaxWindow ||
+		b.First+uint64(b.Count) < b.First || b.Base < 0 || b.Base > maxBase {
+		return fmt.Errorf("%w: batch of %d operations from sequence number %d, first pending %d, base time %d",
+			ErrMalformed, b.Count, b.First, b.FirstPending, b.Base)
+	}
+	return nil
+}
+
+// maxBase is 146 years. It keeps the result of NotAfter from overflowing.
+const maxBase = 1 << 62
+
+// NotAfter returns the deadline of an operation with this timeout in milliseconds, on the
+// cluster's clock.
+func (b *Batch) NotAfter(timeout uint64) int64 {
+	const millisecond = 1_000_000
+	return b.Base + int64(min(timeout, maxBase/millisecond))*millisecond
+}
+
+// LogEntry is the decoded head of a log entry. Next decodes its batches.
+type LogEntry struct {
+	// Timestamp is the time of the entry on the cluster's clock. The leader sets it.
+	Timestamp int64
+	// WallTime is the leader's wall clock, in nanoseconds since 1970. No decision of a running
+	// cluster depends on it.
+	WallTime int64
+	// Decisions are the decisions of the leader.
+	Decisions Decisions
+
+	batches int // not decoded yet
+	c       codec.Reader
+}
+
+// AppendLogEntry appends the head of an entry. Call [AppendBatch] exactly batches times after it.
+func AppendLogEntry(dst []byte, timestamp, wallTime int64, decisions *Decisions, batches int) []byte {
+	if dst = append(dst, protocol.First); decisions != nil && decisions.Level != 0 {
+		dst[len(dst)-1] = decisions.Level
+	}
+	dst = binary.AppendUvarint(dst, uint64(timestamp))
+	dst = binary.AppendVarint(dst, wallTime)
+	dst = decisions.append(dst)
+	return binary.AppendUvarint(dst, uint64(batches))
+}
+
+// AppendBatch appends a batch to an entry.
+func AppendBatch(dst []byte, b *Batch) []byte {
+	dst = binary.BigEndian.AppendUint64(dst, b.Origin)
+	dst = binary.AppendUvarint(dst, b.FirstPending)
+	dst = binary.AppendUvarint(dst, b.First)
+	dst = binary.AppendUvarint(dst, uint64(b.Base))
+	dst = binary.AppendUvarint(dst, uint64(b.Count))
+	return codec.AppendBytes(dst, b.Ops)
+}
+
+// ErrMalformed is returned if the input is truncated, has an unknown kind, exceeds a limit, or
+// has trailing bytes.
+var ErrMalformed = codec.ErrMalformed
+
+// ErrImplausible is returned for an entry that would use up the time or the versions of its
+// cluster. It wraps [ErrMalformed]. No node may store such an entry.
+var ErrImplausible = fmt.Errorf("%w: implausible", ErrMalformed)
+
+// LevelOf returns the level of an entry, 0 if the entry is empty.
+func LevelOf(entry []byte) uint8 { return (&codec.Reader{Rest: entry}).Byte("level") }
+
+// ReadLogEntry decodes the head of an entry. If a later release has written the entry, the error is
+// [level.ErrNewer].
+func ReadLogEntry(entry []byte) (LogEntry, error) {
+	c := codec.Reader{Rest: entry}
+	l := c.Byte("level")
+	if err := protocol.Check(l); err != nil {
+		return LogEntry{}, err
+	} else if l < protocol.First {
+		c.Fail("level")
+	}
+	e := LogEntry{Timestamp: c.Int63("timestamp"), WallTime: c.Varint("wall time")}
+	e.Decisions.Level = l
+	e.Decisions.read(&c)
+	if c.Err == nil && (e.Timestamp > MaxTime || e.Decisions.FirstVersion > MaxVersion) {
+		c.Err = fmt.Errorf("%w: %v since the cluster began, first version %d", ErrImplausible,
+			time.Duration(e.Timestamp), e.Decisions.FirstVersion)
+	}
+	e.batches = c.Count("number of batches", 1)
+	e.c = c
+	return e, c.Err
+}
+
+// Next decodes the next batch into b. It returns false after the last batch and after an error.
+// Err returns the error.
+func (e *LogEntry) Next(b *Batch) bool {
+	c := &e.c
+	if c.Err != nil {
+		return false
+	}
+	if e.batches == 0 {
+		_ = c.End() // Err returns the error
+		return false
+	}
+	e.batches--
+	*b = Batch{Origin: c.Uint64("origin"), FirstPending: c.Uvarint("first pending sequence number"),
+		First: c.Uvarint("first sequence number"), Base: c.Int63("base time"),
+		Count: int(min(c.Uvarint("number of operations"), math.MaxInt32)), Ops: c.Bytes("operations", MaxBatch)}
+	if err := b.CheckWindow(); c.Err == nil && err != nil {
+		c.Err = err
+	}
+	return c.Err == nil
+}
+
+// Err returns the first decoding error, or nil.
+func (e *LogEntry) Err() error { return e.c.Err }

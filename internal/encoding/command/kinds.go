@@ -1,0 +1,221 @@
+package command
+
+import (
+	"fmt"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+)
+
+// Kind is the type of an operation. The numbers are stored in the log: only append new ones.
+type Kind uint8
+
+// The kinds of operations.
+const (
+	// NoOp replaces an operation whose caller gave up before the node sent it to a leader. The
+	// other operations of the batch keep their sequence numbers.
+	NoOp Kind = iota
+	Set
+	SetIfAbsent
+	SetIfVersion
+	SetMany
+	Delete
+	DeleteIfVersion
+	// SetTTL changes the deadline of an entry but not its version.
+	SetTTL
+	Clear
+	// Declare sets the options of a map.
+	Declare
+	// Barrier changes nothing. A node that has applied a barrier has also applied all writes that
+	// were acknowledged before the barrier was issued.
+	Barrier
+	// Drop removes a map with its options.
+	Drop
+	// SetIfUnchanged is a SetIfVersion for a value that was found before. Nobody may have written
+	// or removed the key since the version [Op].Since.
+	SetIfUnchanged
+	// Checksum changes nothing. Every node hashes its state, and the result has the hash in place
+	// of a version. So all nodes can be compared at one moment, also while others write.
+	Checksum
+	// Increment adds to an integer. The result has the sum in place of a version.
+	Increment
+	// SetManyIfUnchanged is a SetMany of values that were found before. It leaves out each key that
+	// was written or removed since the version [Op].Since, or has an entry with a version above
+	// [Op].OldVersion. The result has the number of these keys in place of a version.
+	SetManyIfUnchanged
+
+	numKinds
+)
+
+// Trial is the operation of [level.Trial]. It uses up a version.
+const Trial Kind = 127
+
+// Since returns the first level that has a kind of operation, 0 if this release does not know it.
+func Since(k Kind) uint8 {
+	switch {
+	case k < numKinds:
+		return protocol.First
+	case k == Trial && protocol.Newest == protocol.Trial:
+		return protocol.Trial
+	}
+	return 0
+}
+
+// MapType combines the key type and the value encoding of a map in one byte. It is part of the
+// replicated state. All handles of a map must have the same MapType.
+type MapType uint8
+
+// NewMapType combines the numbers of a key type and a value encoding. Both must be below 16.
+func NewMapType(keyKind, encoding uint8) MapType { return MapType(keyKind<<4 | encoding&0xf) }
+
+// Split returns the two numbers that NewMapType combined.
+func (t MapType) Split() (keyKind, encoding uint8) { return uint8(t >> 4), uint8(t & 0xf) }
+
+// String returns both numbers, for error messages.
+func (t MapType) String() string { return fmt.Sprintf("keys %d, values %d", t>>4, t&0xf) }
+
+// TTL is the time to live of an entry.
+type TTL struct {
+	// Nanoseconds until the deadline; 0 means no deadline.
+	Nanoseconds int64
+	// Explicit reports whether the caller set this TTL. Otherwise the default TTL of the map takes
+	// precedence.
+	Explicit bool
+	// Keep means that an entry which exists keeps its deadline. Operations on many keys ignore it.
+	Keep bool
+}
+
+// The flags of a TTL in the log.
+const (
+	explicitTTL = 1 << iota
+	keptTTL
+)
+
+// Field is the number of a map option in a Declare operation. Only append new ones.
+type Field uint8
+
+// The options of a map.
+const (
+	// FieldTTL is the default TTL of the map, in nanoseconds; 0 means no deadline.
+	FieldTTL Field = iota + 1
+	// FieldEntries is the maximum number of entries in the map; 0 means no limit.
+	FieldEntries
+	// FieldBytes is the maximum number of accounted bytes of the map's entries; 0 means no limit.
+	FieldBytes
+	// FieldPolicy is the eviction Policy of the map.
+	FieldPolicy
+
+	numFields
+)
+
+// Policy is the eviction policy of a map. Only append new ones.
+type Policy uint8
+
+// The eviction policies.
+const (
+	S3FIFO Policy = iota
+	LRU
+	// NoEviction protects all entries of the map from eviction.
+	NoEviction
+	// Essential is NoEviction for a small map of the cache itself: its writes succeed even if the
+	// entries of other maps leave no memory.
+	Essential
+
+	numPolicies
+)
+
+// Valid reports whether this release knows the policy.
+func (p Policy) Valid() bool { return p < numPolicies }
+
+// Code is the outcome of an operation. The numbers are stored in snapshots and included in the
+// state hash: only append new ones.
+type Code uint8
+
+// The outcomes of an operation. An operation changes its map only if the outcome is Applied.
+const (
+	// Applied means that the operation succeeded.
+	Applied Code = iota + 1
+	// ConditionFailed means that the condition of the operation did not hold.
+	ConditionFailed
+	// TooLate means that the cluster's clock had passed the deadline of the operation. The
+	// operation will never be applied.
+	TooLate
+	// MapMismatch means that the map exists with another MapType.
+	MapMismatch
+	// Retry means that the entry did not list enough victims to make room for the operation. A
+	// retry can succeed.
+	Retry
+	// NoRoom means that the memory is full and that the entries in it must not be evicted.
+	NoRoom
+	// TooLarge means that the operation exceeds the limits even if all other entries are evicted.
+	TooLarge
+	// NotDeclared means that the map does not exist, and that the operation requires its options,
+	// see [Target].
+	NotDeclared
+	// NoInteger means that an Increment has found another kind of value.
+	NoInteger
+	// Overflow means that the sum of an Increment does not fit into its type.
+	Overflow
+
+	numCodes
+)
+
+// Valid reports whether this release knows the code.
+func (c Code) Valid() bool { return c > 0 && c < numCodes }
+
+// Result is the result of an applied operation.
+type Result struct {
+	Code Code
+	// Version is the version of the entry after the operation; 0 means that the entry is absent.
+	Version uint64
+}
+
+// Rejection is the reason for which a leader rejected a batch. The numbers are sent over the
+// network: only append new ones.
+type Rejection uint8
+
+// The reasons for a rejection.
+const (
+	// NotLeader means that the node cannot propose entries. The batch was not logged.
+	NotLeader Rejection = iota + 1
+	// Lost means that the leader lost its leadership while it replicated the batch. The batch may
+	// be in the log. Sending it to the next leader is safe.
+	Lost
+	// Full means that the queue of the leader is full. The batch was not logged.
+	Full
+	// Invalid means that the batch is malformed. It was not logged and will never be.
+	Invalid
+	// Oversized means that the single operation of the batch does not fit into the log of the
+	// member with the smallest memory budget. The batch was not logged.
+	Oversized
+	// ClockAhead means that the clock of the batch's sender is far ahead of the leader's. The batch
+	// was not logged.
+	ClockAhead
+	// OldMember means that the batch needs a higher level than the group has. It was not logged.
+	OldMember
+	// NoSpace means that the leader's disk is too full for an operation of the batch, see [Effect].
+	// The batch was not logged.
+	NoSpace
+)
+
+// String returns the reason as text.
+func (r Rejection) String() string {
+	switch r {
+	case NotLeader:
+		return "not the leader"
+	case Lost:
+		return "leadership lost"
+	case Full:
+		return "queue full"
+	case Invalid:
+		return "malformed"
+	case Oversized:
+		return "too large for the smallest member"
+	case ClockAhead:
+		return "the sender's clock is ahead"
+	case OldMember:
+		return "a member has an older release"
+	case NoSpace:
+		return "the leader's disk is full"
+	}
+	return fmt.Sprintf("rejection %d", uint8(r))
+}

@@ -1,0 +1,174 @@
+package command
+
+import (
+	"fmt"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+)
+
+// Op is a decoded operation. Kind determines the fields that are set. The byte slices point into
+// the log entry.
+type Op struct {
+	Kind       Kind
+	Timeout    uint64 // milliseconds after the base time of the batch
+	Type       MapType
+	Map        []byte
+	Declared   bool // see [Target]
+	Key        []byte
+	Value      []byte
+	TTL        TTL
+	OldVersion uint64
+	Since      uint64
+	Integer    uint8  // the type of an Increment, see value.Integer
+	Delta      uint64 // in two's complement
+	Count      int    // number of pairs, keys or options in list
+
+	list []byte
+}
+
+// Ops decodes the operations of a batch one after the other.
+type Ops struct{ c codec.Reader }
+
+// ReadOps returns a decoder of [Batch.Ops].
+func ReadOps(ops []byte) Ops { return Ops{codec.Reader{Rest: ops}} }
+
+// Next decodes the next operation into op. It returns false after the last operation and after an
+// error. Err returns the error.
+func (r *Ops) Next(op *Op) bool {
+	if len(r.c.Rest) == 0 || r.c.Err != nil {
+		return false
+	}
+	before := len(r.c.Rest)
+	kind := r.c.Byte("kind")
+	*op = Op{Kind: Kind(kind &^ declaredFlag), Declared: kind&declaredFlag != 0, Timeout: r.c.Uvarint("timeout")}
+	readBody(&r.c, op)
+	if before-len(r.c.Rest) > MaxOp {
+		r.c.Fail("operation: larger than the maximum")
+	}
+	return r.c.Err == nil
+}
+
+// Err returns the first decoding error, or nil.
+func (r *Ops) Err() error { return r.c.Err }
+
+func readBody(c *codec.Reader, op *Op) {
+	switch withoutMap := op.Kind == NoOp || op.Kind == Barrier || op.Kind == Checksum || op.Kind == Trial; {
+	case Since(op.Kind) == 0 || op.Declared && (withoutMap || op.Kind == Declare || op.Kind == Drop):
+		c.Fail(fmt.Sprintf("kind %d", op.Kind))
+		return
+	case withoutMap:
+		return
+	}
+	op.Type = MapType(c.Byte("map type"))
+	op.Map = c.Bytes("map name", MaxName)
+	switch op.Kind {
+	case Set, SetIfAbsent:
+		op.Key = c.Bytes("key", MaxKey)
+		op.TTL = readTTL(c)
+		op.Value = c.Bytes("value", MaxOp)
+	case SetIfVersion, SetIfUnchanged:
+		op.Key = c.Bytes("key", MaxKey)
+		op.OldVersion = c.Uvarint("old version")
+		if op.Kind == SetIfUnchanged {
+			op.Since = c.Uvarint("version since when")
+		}
+		op.TTL = readTTL(c)
+		op.Value = c.Bytes("value", MaxOp)
+	case DeleteIfVersion:
+		op.Key = c.Bytes("key", MaxKey)
+		op.OldVersion = c.Uvarint("old version")
+	case SetTTL:
+		op.Key = c.Bytes("key", MaxKey)
+		op.TTL = TTL{Nanoseconds: c.Int63("TTL"), Explicit: true}
+	case Increment:
+		op.Key = c.Bytes("key", MaxKey)
+		op.TTL = readTTL(c)
+		op.Integer, op.Delta = c.Byte("integer type"), uint64(c.Varint("delta"))
+	case SetMany, SetManyIfUnchanged:
+		if op.Kind == SetManyIfUnchanged {
+			op.OldVersion, op.Since = c.Uvarint("old version"), c.Uvarint("version since when")
+		}
+		op.TTL = readTTL(c)
+		readList(c, op, 2)
+	case Delete:
+		readList(c, op, 1)
+	case Declare:
+		readList(c, op, 2)
+	}
+}
+
+// readList validates the whole list and stores its start in op. A replica that applies the
+// operation later cannot fail in the middle of the list. The element's decoder is chosen by a
+// switch, because the reader would escape to the heap through a function parameter.
+func readList(c *codec.Reader, op *Op, minSize int) {
+	if op.Count = c.Count("number of elements", minSize); op.Count > MaxElements {
+		c.Fail("number of elements: more than the maximum")
+	}
+	op.list = c.Rest
+	for n := op.Count; n > 0 && c.Err == nil; n-- {
+		switch op.Kind {
+		case SetMany, SetManyIfUnchanged:
+			c.Bytes("key", MaxKey)
+			c.Bytes("value", MaxOp)
+		case Delete:
+			c.Bytes("key", MaxKey)
+		default: // Declare
+			skipOption(c)
+		}
+	}
+}
+
+func skipOption(c *codec.Reader) {
+	f := Field(c.Byte("option"))
+	if f == 0 || f >= numFields {
+		c.Fail(fmt.Sprintf("option %d", f))
+	}
+	if v := c.Int63("option value"); f == FieldPolicy && v >= int64(numPolicies) {
+		c.Fail(fmt.Sprintf("policy %d", v))
+	}
+}
+
+// Pairs calls f for each pair of a SetMany.
+func (op *Op) Pairs(f func(key, value []byte)) {
+	c := codec.Reader{Rest: op.list}
+	for range op.Count {
+		key := c.Bytes("key", MaxKey)
+		f(key, c.Bytes("value", MaxOp))
+	}
+}
+
+// KeepPairs removes the pairs whose keys keep does not accept. It leaves the log entry as it is.
+func (op *Op) KeepPairs(keep func(key []byte) bool) {
+	list, count := []byte(nil), 0
+	op.Pairs(func(key, value []byte) {
+		if keep(key) {
+			list, count = codec.AppendBytes(codec.AppendBytes(list, key), value), count+1
+		}
+	})
+	op.list, op.Count = list, count
+}
+
+// Keys calls f for each key of a Delete.
+func (op *Op) Keys(f func(key []byte)) {
+	c := codec.Reader{Rest: op.list}
+	for range op.Count {
+		f(c.Bytes("key", MaxKey))
+	}
+}
+
+// Options calls f for each option of a Declare.
+func (op *Op) Options(f func(Option)) {
+	c := codec.Reader{Rest: op.list}
+	for range op.Count {
+		field := Field(c.Byte("option"))
+		f(Option{field, c.Uvarint("option value")})
+	}
+}
+
+func readTTL(c *codec.Reader) TTL {
+	flags := c.Byte("TTL type")
+	if flags > explicitTTL|keptTTL {
+		c.Fail("TTL type")
+	}
+	return TTL{Nanoseconds: c.Int63("TTL"), Explicit: flags&explicitTTL != 0, Keep: flags&keptTTL != 0}
+}

@@ -1,0 +1,42 @@
+package command
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+)
+
+// MaxReads is the maximum size of a read report, in bytes.
+const MaxReads = 32 << 10
+
+// readSize is the size of one entry in a read report: the hash and the count.
+const readSize = 8 + 1
+
+// AppendReads appends the head of the section for one map to a read report. The section has n
+// entries: call [AppendRead] exactly n times after it.
+//
+//	reads = (name n (hash count)*)*
+func AppendReads(dst []byte, name string, n int) []byte {
+	return binary.AppendUvarint(codec.AppendBytes(dst, name), uint64(n))
+}
+
+// AppendRead appends the hash of an entry's key and the number of reads of the entry.
+func AppendRead(dst []byte, hash uint64, count uint8) []byte {
+	return append(binary.BigEndian.AppendUint64(dst, hash), count)
+}
+
+// ReadReads calls f for each entry of a read report. name points into the report.
+func ReadReads(report []byte, f func(name []byte, hash uint64, count uint8)) error {
+	if len(report) > MaxReads {
+		return fmt.Errorf("%w: read report of %d bytes, maximum %d", ErrMalformed, len(report), MaxReads)
+	}
+	c := codec.Reader{Rest: report}
+	for len(c.Rest) > 0 {
+		name := c.Bytes("map name", MaxName)
+		for n := c.Count("number of reads", readSize); n > 0 && c.Err == nil; n-- {
+			f(name, c.Uint64("hash"), c.Byte("read count"))
+		}
+	}
+	return c.Err
+}

@@ -1,0 +1,216 @@
+package value_test
+
+import (
+	"math"
+	"math/big"
+	"net/netip"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// decodeAs encodes a value and decodes it into another type.
+func decodeAs[V any](t *testing.T, in any) (V, error) {
+	t.Helper()
+	b, err := mustCodec[any](t).Encode(in)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return mustCodec[V](t).Decode(b)
+}
+
+func fits[V any](t *testing.T, in any, want V) {
+	t.Helper()
+	if got, err := decodeAs[V](t, in); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("%T %v as %T: got %v, %v, want %v", in, in, want, got, err, want)
+	}
+}
+
+func refuses[V any](t *testing.T, in any, reason string) {
+	t.Helper()
+	if got, err := decodeAs[V](t, in); err == nil || !strings.Contains(err.Error(), reason) {
+		t.Errorf("%T %v as %T: got %v, %v, want an error with %q", in, in, got, got, err, reason)
+	}
+}
+
+func TestDecodeKeepsNumbersThatFit(t *testing.T) {
+	fits(t, 127, int8(127))
+	fits(t, -128, int8(-128))
+	fits(t, int64(math.MinInt32), int32(math.MinInt32))
+	fits(t, uint64(math.MaxInt64), int64(math.MaxInt64))
+	fits(t, 255, uint8(255))
+	fits(t, uint64(math.MaxUint64), uint64(math.MaxUint64))
+	fits(t, 1<<24, float32(1<<24))
+	fits(t, -3, float32(-3))
+	fits(t, int64(math.MinInt64), float64(math.MinInt64))
+	fits(t, int64(1<<53), float64(1<<53))
+	fits(t, float32(0.5), 0.5)
+	fits(t, map[string]int{"A": 1, "B": 2}, struct{ B uint16 }{2})
+	fits(t, map[string]int{"k": 1}, map[string]float64{"k": 1})
+}
+
+func TestDecodeRefusesNumbersThatDoNotFit(t *testing.T) {
+	refuses[int8](t, 128, "at byte 0: the type int8 cannot hold 128")
+	refuses[int8](t, -129, "the type int8 cannot hold -129")
+	refuses[int16](t, 1<<15, "32768")
+	refuses[int32](t, int64(1<<40+7), "1099511627783")
+	refuses[int64](t, uint64(math.MaxInt64)+1, "the type int64 cannot hold 9223372036854775808")
+	refuses[time.Duration](t, uint64(math.MaxUint64), "the type time.Duration cannot hold 18446744073709551615")
+	refuses[uint8](t, 256, "256")
+	refuses[uint16](t, -1, "-1")
+	refuses[uint32](t, int64(1<<32), "4294967296")
+	refuses[uint64](t, -200, "-200")
+	refuses[uint64](t, int64(math.MinInt64), "-9223372036854775808")
+	refuses[float32](t, 1<<24+1, "16777217")
+	refuses[float64](t, int64(-(1<<53 + 1)), "-9007199254740993")
+	refuses[float64](t, uint64(1<<63), "9223372036854775808") // msgpack would return a negative number
+	refuses[int](t, 1.0, "")
+	refuses[float32](t, 1e300, "")
+	refuses[celsius](t, 0.1, "")
+}
+
+func TestDecodeRefusesWhatDoesNotFitAtAnyDepth(t *testing.T) {
+	refuses[[]int8](t, []int{1, 300}, "at byte 2: the type int8 cannot hold 300")
+	refuses[[1]int8](t, []int{300}, "300")
+	refuses[map[string]int8](t, map[string]int{"k": 300}, "300")
+	refuses[map[int8]string](t, map[int]string{300: "v"}, "300")
+	refuses[map[string][]struct {
+		N *uint8
+	}](t, map[string]any{"k": []any{map[string]int{"N": -1}}}, "the type uint8 cannot hold -1")
+	refuses[struct{ Base }](t, map[string]uint64{"ID": math.MaxUint64}, "the type int cannot hold")
+	refuses[struct {
+		N int8 `msgpack:"a,alias:b"`
+	}](t, map[string]int{"b": 300}, "300")
+	refuses[asArray](t, []any{1, uint64(math.MaxUint64)}, "the type int cannot hold")
+	refuses[everything](t, map[string]any{"Ptr": map[string]any{"Kids": []any{nil, map[string]int{"Int8": 128}}}},
+		"128")
+}
+
+func TestDecodeRefusesNilForATypeWithoutNil(t *testing.T) {
+	refuses[int](t, nil, "the type int cannot hold nil")
+	refuses[bool](t, nil, "nil")
+	refuses[float64](t, nil, "nil")
+	refuses[[2]int](t, nil, "nil")
+	refuses[[16]byte](t, nil, "nil")
+	refuses[struct{ A int }](t, nil, "nil")
+	refuses[time.Time](t, nil, "the type time.Time cannot hold nil")
+	refuses[netip.Addr](t, nil, "the type netip.Addr cannot hold nil")
+	refuses[[]string](t, []any{"a", nil}, "the type string cannot hold nil")
+	refuses[map[string]string](t, map[string]any{"a": nil}, "the type string cannot hold nil")
+	refuses[struct{ Name string }](t, struct{ Name *string }{}, "the type string cannot hold nil")
+	refuses[map[string]any](t, map[any]any{nil: 1}, "the type string cannot hold nil")
+	fits(t, nil, (*int)(nil))
+	fits(t, nil, []int(nil))
+	fits(t, nil, map[string]int(nil))
+	fits(t, nil, (*big.Int)(nil))
+	fits(t, nil, optional{})
+	checkRoundTrip(t, []optional{{}, {5}})
+}
+
+// optional encodes its zero value as nil.
+type optional struct{ n int }
+
+func (o optional) EncodeMsgpack(e *msgpack.Encoder) error {
+	if o.n == 0 {
+		return e.EncodeNil()
+	}
+	return e.EncodeInt(int64(o.n))
+}
+
+func (o *optional) DecodeMsgpack(d *msgpack.Decoder) (err error) {
+	o.n, err = d.DecodeInt()
+	return err
+}
+
+// level encodes a value as nil that is not its zero value. msgpack would decode nil as 0.
+type level int
+
+func (l level) EncodeMsgpack(e *msgpack.Encoder) error {
+	if l < 0 {
+		return e.EncodeNil()
+	}
+	return e.EncodeInt(int64(l))
+}
+
+func (l *level) DecodeMsgpack(d *msgpack.Decoder) error {
+	n, err := d.DecodeInt()
+	*l = level(n)
+	return err
+}
+
+// Otherwise a write would succeed, and no read would find the value.
+func TestEncodeRefusesNilThatCannotBeDecoded(t *testing.T) {
+	type sensor struct{ Level level }
+	checkRoundTrip(t, sensor{5})
+	_, err := mustCodec[sensor](t).Encode(sensor{-1})
+	expectRefusal(t, err, "the encoded value_test.sensor cannot be decoded: at byte 7: the type value_test.level "+
+		"cannot hold nil")
+}
+
+// msgpack would fill up an array, and leave a struct empty.
+func TestDecodeRefusesListsOfAnotherLength(t *testing.T) {
+	refuses[[3]int](t, []int{1, 2}, "the type [3]int cannot hold 2 values")
+	refuses[[3]int](t, []int{1, 2, 3, 4}, "4 values")
+	refuses[[4]byte](t, []byte{1, 2}, "the type [4]uint8 cannot hold 2 bytes")
+	refuses[struct{ A int }](t, []int{}, "cannot hold 0 values")
+	refuses[[1]int](t, 5, "")
+}
+
+// Two keys that become one would lose an entry.
+func TestDecodeRefusesMapKeysThatCouldBecomeEqual(t *testing.T) {
+	refuses[map[float64]int](t, map[any]int{1: 1, 1.0: 2}, "the type float64 cannot hold 1")
+	refuses[map[float64]int](t, map[any]int{float32(1): 1, 1.0: 2}, "the type float64 cannot hold a float32")
+	type key struct{ A, B int }
+	b, err := mustCodec[map[key]int](t).Encode(map[key]int{{1, 1}: 1, {1, 2}: 2})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := mustCodec[map[struct {
+		A int
+	}]int](t).Decode(b); err == nil || !strings.Contains(err.Error(), `cannot hold the field "B"`) {
+		t.Errorf("a key without B: %v, %v", got, err)
+	}
+}
+
+type wide struct {
+	Name [200]string
+	At   time.Time
+}
+
+// An empty map takes one byte, and can be decoded as a struct of any size.
+func TestDecodeRefusesValuesThatTakeFarMoreMemory(t *testing.T) {
+	list := "\xdd\x00\x10\x00\x00" + strings.Repeat("\x80", 1<<20)
+	lists, field := "\x91"+list, "\x81\xa1L"+list
+	allocates(t, "a million elements", 64<<10, func() {
+		refuseBytes[[]wide](t, list)
+		refuseBytes[[]*wide](t, list)
+		refuseBytes[[][]wide](t, lists)
+		refuseBytes[any](t, list)
+		refuseBytes[[]map[string]int](t, list)
+		refuseBytes[struct{ L []wide }](t, field)
+	})
+}
+
+// A value that can be written can be read.
+func TestEncodeRefusesValuesThatTakeFarMoreMemory(t *testing.T) {
+	testtier.Long(t)
+	const n = 1 << 18
+	if _, err := mustCodec[[]struct{ A *wide }](t).Encode(make([]struct{ A *wide }, n)); err != nil {
+		t.Errorf("many nil pointers: %v", err)
+	}
+	if _, err := mustCodec[any](t).Encode(make([]string, n)); err != nil {
+		t.Errorf("many empty texts: %v", err)
+	}
+	type omitting struct {
+		A, B, C, D, E, F, G, H string `msgpack:",omitempty"`
+		I, J, K, L, M, N, O, P string `msgpack:",omitempty"`
+	}
+	if _, err := mustCodec[[]omitting](t).Encode(make([]omitting, n)); err == nil {
+		t.Error("a value was encoded that no node can read")
+	}
+}

@@ -1,0 +1,141 @@
+package watch
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+var target = command.Target{Type: command.NewMapType(1, 1), Name: "m"}
+
+// rig is a state machine with hubs.
+type rig struct {
+	testing.TB
+	*fsm.Machine
+	table      *fsm.Table
+	hubs       *Hubs
+	unreadable atomic.Bool
+	sequence   uint64
+}
+
+func newRig(t testing.TB) *rig {
+	r := &rig{TB: t, Machine: fsm.New(nil), sequence: 1}
+	r.LimitChanges(1 << 20)
+	r.table = r.Table(target.Name)
+	r.hubs = &Hubs{Closing: t.Context(), Start: func(f func()) bool { go f(); return true }, Readable: func() error {
+		if r.unreadable.Load() {
+			return errors.New("this node has no state")
+		}
+		return nil
+	}}
+	return r
+}
+
+// apply applies some operations, and returns how long that took.
+func (r *rig) apply(ops []byte, count int) time.Duration {
+	entry := command.AppendBatch(command.AppendLogEntry(nil, 1, 0, nil, 1),
+		&command.Batch{Origin: 1, FirstPending: r.sequence, First: r.sequence, Count: count, Ops: ops})
+	r.sequence += uint64(count)
+	began := time.Now()
+	if err := r.Apply(r.Index()+1, entry); err != nil {
+		r.Fatal(err)
+	}
+	return time.Since(began)
+}
+
+func (r *rig) set(key string, size int) {
+	r.apply(command.AppendSet(nil, command.Set, 1000, target, key, command.TTL{}, make([]byte, size)), 1)
+}
+
+// watch returns a function that asks for the next list, and checks its keys.
+func (r *rig) watch(keys ...string) (next func(want string)) {
+	lists, asked := make(chan string, 1), false
+	w := r.hubs.Watch(r.table, target.Type, keys, func(some []fsm.Change) bool {
+		var keys []string
+		for _, c := range some {
+			keys = append(keys, c.Entry.Key())
+		}
+		lists <- "[" + strings.Join(keys, " ") + "]"
+		return true
+	})
+	r.Cleanup(w.Close)
+	return func(want string) {
+		r.Helper()
+		if !asked {
+			w.Next()
+		}
+		synctest.Wait()
+		got := "nothing"
+		if asked = len(lists) == 0; !asked {
+			got = <-lists
+		}
+		if got != want {
+			r.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestWatcherGetsTheChangesSinceItsLastTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		all, one := r.watch(), r.watch("b")
+		r.set("before", 1)
+		all("[]")
+		one("[]")
+		for _, key := range []string{"a", "b", "c", "b"} {
+			r.set(key, 1)
+		}
+		all("[a b c b]")
+		one("[b b]")
+		r.set("a", 1)
+		all("[a]")
+		one("nothing")
+	})
+}
+
+func TestWatchersWaitForTheState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		all, one := r.watch(), r.watch("a")
+		all("[]")
+		one("[]")
+		r.unreadable.Store(true)
+		r.Reset()
+		r.set("a", 1)
+		all("nothing")
+		one("nothing")
+		r.unreadable.Store(false)
+		time.Sleep(statePause)
+		all("[]")
+		one("[]")
+		all("nothing")
+	})
+}
+
+// A loop that is up to date loses nothing when the log drops its older half. A value that is larger
+// than the whole log is the exception.
+func TestFullLogTellsOnlyThoseWhoMissSomething(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		fast, slow := r.watch(), r.watch()
+		fast("[]")
+		slow("[]")
+		for i := range 20 {
+			r.set(fmt.Sprint(i), i*50_000)
+			fast(fmt.Sprintf("[%d]", i))
+			if bytes := r.Account().Retained; bytes > 1<<20 {
+				t.Fatalf("the log takes %d bytes", bytes)
+			}
+		}
+		slow("[]")
+		r.set("large", 1<<20)
+		fast("[]")
+	})
+}

@@ -1,0 +1,52 @@
+package membership
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+func TestLimitIsTheSmallestBudgetThatCounts(t *testing.T) {
+	type nodes = map[raft.ServerID]budget
+	later, earlier := time.Now().Add(time.Hour), time.Now().Add(-time.Hour)
+	for name, c := range map[string]struct {
+		nodes nodes
+		want  string
+	}{
+		"all have reported":           {nodes{"a": {bytes: 9}, "b": {bytes: 8}}, "{b 8}"},
+		"one has not reported":        {nodes{"a": {bytes: 9}}, "{former 5}"},
+		"the limit falls without it":  {nodes{"a": {bytes: 4}}, "{a 4}"},
+		"a node has left":             {nodes{"a": {bytes: 9}, "b": {bytes: 9}, "c": {bytes: 1}}, "{a 9}"},
+		"a node wants to join":        {nodes{"a": {bytes: 9}, "b": {bytes: 9}, "c": {1, later}}, "{c 1}"},
+		"it has not asked again":      {nodes{"a": {bytes: 9}, "b": {bytes: 9}, "c": {1, earlier}}, "{a 9}"},
+		"it has joined and is silent": {nodes{"a": {bytes: 9}, "b": {1, earlier}}, "{b 1}"},
+	} {
+		b := budgets{nodes: c.nodes}
+		all := b.sorted([]raft.Server{{ID: "a"}, {ID: "b"}}, command.Budget{Member: "former", Bytes: 5})
+		if fmt.Sprint(all[0]) != c.want {
+			t.Errorf("%s: %v, want %s first", name, all, c.want)
+		}
+	}
+}
+
+// A request to join with a tiny budget would make the whole cluster evict its entries. A node whose
+// partitioned maps take half of the smallest budget has 205 KiB for entries, and may join.
+func TestJoinWithImplausibleBudgetIsRefused(t *testing.T) {
+	var a budgets
+	for _, bytes := range []int64{math.MinInt64, -1, 0, 1, 200 << 10} {
+		if err := a.makeRoom(t.Context(), nil, &request{
+			Name:        "b:1",
+			Incarnation: 7,
+			Budget:      bytes,
+			Explicit:    true,
+		}); err == nil || !strings.Contains(err.Error(), fmt.Sprint(bytes)) {
+			t.Errorf("a budget of %d: %v", bytes, err)
+		}
+	}
+}

@@ -1,0 +1,197 @@
+package membership
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+const (
+	// conflictFor is how long a node remembers that it has logged a conflict, or met a process with
+	// its own address.
+	conflictFor = time.Minute
+	// observationTTL is how long a conflict remains current unless it is observed again. A follower
+	// compares its settings with the leader's every 2 s; all other checks run more often.
+	observationTTL = 5 * time.Second
+	// maxConflicts is the maximum number of conflicts that a node remembers.
+	maxConflicts = 64
+	// lookUpEvery is the maximum time between two look-ups of the members' names.
+	lookUpEvery = 30 * time.Second
+	// lookUpLeading is the same for the leader. If new pods replace all old ones behind a name at
+	// once, the new pods find nobody, and the leader must find them.
+	lookUpLeading = 5 * time.Second
+)
+
+// Conflict is a contradiction between this node and another one. Its name is that of the event in
+// the log.
+type Conflict struct{ Name, Text string }
+
+// conflicts holds the conflicts that this process has logged, so that it logs each only once.
+type conflicts struct {
+	mu    sync.Mutex             // guards found
+	found map[Conflict]time.Time // when a conflict was last seen
+}
+
+// add records a conflict. It returns true if the conflict is new.
+func (c *conflicts) add(conflict Conflict) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, known := c.found[conflict]
+	if c.found == nil {
+		c.found = make(map[Conflict]time.Time)
+	}
+	if !known && len(c.found) >= maxConflicts {
+		maps.DeleteFunc(c.found, func(_ Conflict, seen time.Time) bool { return time.Since(seen) > conflictFor })
+	}
+	if !known && len(c.found) >= maxConflicts {
+		return false
+	}
+	c.found[conflict] = time.Now()
+	return !known
+}
+
+// observations holds the result of the latest check of each subject. A new result replaces the
+// previous one, so a conflict disappears with its cause.
+type observations struct {
+	mu     sync.Mutex             // guards latest
+	latest map[string]observation // by subject: the address of a peer, or whileLeaderless
+}
+
+// whileLeaderless is the subject of the checks that a node runs only while it knows no leader.
+const whileLeaderless = ""
+
+type observation struct {
+	conflicts []Conflict
+	at        time.Time
+}
+
+func (o *observations) set(subject string, found []Conflict) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	maps.DeleteFunc(o.latest, func(s string, previous observation) bool {
+		return s == subject || time.Since(previous.at) > observationTTL
+	})
+	if len(found) == 0 || len(o.latest) >= maxConflicts {
+		return
+	}
+	if o.latest == nil {
+		o.latest = make(map[string]observation)
+	}
+	o.latest[subject] = observation{found, time.Now()}
+}
+
+func (o *observations) current(hasLeader bool) (found []Conflict) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for subject, latest := range o.latest {
+		if time.Since(latest.at) <= observationTTL && (subject != whileLeaderless || !hasLeader) {
+			found = append(found, latest.conflicts...)
+		}
+	}
+	return found
+}
+
+// Conflicts returns the current conflicts between this node and others.
+func (m *Member) Conflicts() []Conflict {
+	_, hasLeader := m.home.Leader()
+	found := m.peers.observed.current(hasLeader)
+	if n := &m.cfg.Process.namesakes; n.metWithin(conflictFor) && !n.released.Load() {
+		found = append(found, m.duplicateAddress())
+	}
+	slices.SortFunc(found, func(a, b Conflict) int { return cmp.Compare(a.Text, b.Text) })
+	return found
+}
+
+func newConflict(name, format string, args ...any) Conflict {
+	return Conflict{name, fmt.Sprintf(format, args...)}
+}
+
+// observe records the result of checking a subject, and logs the new conflicts.
+func (ps *peers) observe(subject string, found ...Conflict) {
+	ps.observed.set(subject, found)
+	for _, c := range found {
+		switch {
+		case !ps.cfg.Process.conflicts.add(c):
+		case c.Name == "two_clusters" && subject != whileLeaderless: // both clusters accept writes
+			ps.cfg.Log.Error(c.Text, "event", c.Name)
+		default:
+			ps.cfg.Log.Warn(c.Text, "event", c.Name)
+		}
+	}
+}
+
+// warnOf records a conflict that this node has found while it knows no leader.
+func (ps *peers) warnOf(event, format string, args ...any) {
+	ps.observe(whileLeaderless, newConflict(event, format, args...))
+}
+
+// settings are the settings of a node that others compare with their own.
+type settings struct {
+	name        string // the address that other nodes dial
+	incarnation transport.Incarnation
+	members     []string // the list that the user has given, sorted
+	expect      int      // the user's WithExpect, 0 if there is none
+	cluster     transport.ClusterID
+	led         bool // the node knows a leader
+	replaced    []transport.ClusterID
+	listless    bool // the user has given no list
+}
+
+// warnOfStranger says once that a node of another service was found at an address in the list, or
+// has found this one.
+func (ps *peers) warnOfStranger(other settings) {
+	if len(other.members) > 0 && len(ps.list.names()) > 0 { // else one of the two has yet to look up its list
+		ps.observe(other.name, newConflict("foreign_cluster", "%s has the members %q, and this node has %q: they do "+
+			"not belong together, and ignore each other; if they should be one cluster, give the same WithMembers "+
+			"to both", other.name, other.members, ps.list.names()))
+	}
+}
+
+// compare records the conflicts between this node's settings and those of another one.
+func (ps *peers) compare(other settings) {
+	if other.incarnation != ps.home.Incarnation {
+		ps.observe(other.name, append(ps.compareSeeds(other), ps.compareClusters(other)...)...)
+	}
+}
+
+func (ps *peers) compareSeeds(other settings) (found []Conflict) {
+	listed := ps.cfg.Listed && !slices.Equal(other.members, []string{other.name}) // a node without a list has itself
+	if listed && !slices.Equal(other.members, ps.list.names()) {
+		found = append(found, newConflict("settings_differ", "%s has the members %q, and this node has %q: give "+
+			"the same WithMembers to all nodes", other.name, other.members, ps.list.names()))
+	}
+	if other.expect != ps.cfg.Expect {
+		found = append(found, newConflict("settings_differ", "%s has WithExpect(%d), and this node has "+
+			"WithExpect(%d): give the same number to all nodes", other.name, other.expect, ps.cfg.Expect))
+	}
+	return found
+}
+
+// compareClusters detects a split brain. It returns a conflict unless the clusters will merge.
+func (ps *peers) compareClusters(other settings) []Conflict {
+	own := ps.home.Cluster()
+	if _, led := ps.home.Leader(); !led || !other.led || own == 0 || other.cluster == 0 || own == other.cluster {
+		return nil
+	}
+	if !slices.Contains(ps.cfg.Process.Replaced(), other.cluster) && !slices.Contains(other.replaced, own) {
+		ps.merge.found(other.cluster, own, other.name)
+		return nil
+	}
+	ps.addRivals(other.cluster)
+	return []Conflict{newConflict("two_clusters", "%s belongs to another cluster, %v, and this node to %v: they "+
+		"stay apart; let the nodes of one cluster leave, and start them again", other.name, other.cluster, own)}
+}
+
+// addRivals records clusters that exist beside this node's cluster, also in the data directory.
+func (ps *peers) addRivals(clusters ...transport.ClusterID) {
+	if ps.cfg.Process.AddRival(clusters...) && ps.cfg.Dir != nil {
+		if err := ps.cfg.Dir.SetRivals(ps.cfg.Process.Rivals()); err != nil {
+			ps.cfg.Log.Warn("recording that there are two clusters", "event", "two_clusters_not_recorded", "error", err)
+		}
+	}
+}

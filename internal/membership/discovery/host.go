@@ -1,0 +1,152 @@
+package discovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/panics"
+)
+
+// resolveTimeout bounds the look-up of all names together.
+const resolveTimeout = 2 * time.Second
+
+// Resolver looks up names. [*net.Resolver] implements it.
+type Resolver interface {
+	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
+	LookupSRV(ctx context.Context, service, proto, name string) (string, []*net.SRV, error)
+}
+
+// Host is the machine that a node runs on.
+type Host struct {
+	Resolver Resolver // nil: names cannot be looked up
+	// Name is the machine's host name. Empty: not known.
+	Name string
+	// Addresses returns the IP addresses of this machine. Nil: they are not known.
+	Addresses func() ([]netip.Addr, error)
+}
+
+func (h Host) addresses() ([]netip.Addr, error) {
+	if h.Addresses == nil {
+		return nil, nil
+	}
+	return h.Addresses()
+}
+
+var errNoResolver = errors.New("names cannot be looked up on a network that WithNetwork has set: set " +
+	"WithResolver as well")
+
+// System returns the machine that the process runs on. It looks up names with r.
+func System(r Resolver) Host {
+	name, _ := os.Hostname() // without a name, only the addresses say which member is this node
+	return Host{Resolver: r, Name: name, Addresses: func() ([]netip.Addr, error) {
+		all, err := net.InterfaceAddrs()
+		if err != nil {
+			return nil, err
+		}
+		ips := outbound()
+		for _, a := range all {
+			if prefix, err := netip.ParsePrefix(a.String()); err == nil {
+				ips = append(ips, prefix.Addr().Unmap().WithZone(""))
+			}
+		}
+		return ips, nil
+	}}
+}
+
+// outbound returns the address with which this machine reaches the internet, if there is a route.
+// Container bridges have addresses that no other machine can reach.
+func outbound() (ips []netip.Addr) {
+	conn, err := net.Dial("udp4", "192.0.2.1:9") // this sends nothing
+	if err != nil {
+		return nil
+	}
+	defer conn.Close()
+	if addr, err := netip.ParseAddrPort(conn.LocalAddr().String()); err == nil {
+		ips = append(ips, addr.Addr().Unmap())
+	}
+	return ips
+}
+
+// resolve returns the IP addresses of a host name or address, without zones.
+func (h Host) resolve(ctx context.Context, host string) (ips []netip.Addr, err error) {
+	defer panics.Foreign("the resolver", &err)
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{ip.Unmap().WithZone("")}, nil
+	}
+	if h.Resolver == nil {
+		return nil, errNoResolver
+	}
+	ips, err = h.Resolver.LookupNetIP(ctx, "ip", host)
+	for i := range ips {
+		ips[i] = ips[i].Unmap().WithZone("")
+	}
+	if len(ips) == 0 && err == nil {
+		err = notFound(host)
+	}
+	return ips, err
+}
+
+// notFound is the error for an answer without records.
+func notFound(name string) error {
+	return &net.DNSError{Err: "no such host", Name: name, IsNotFound: true}
+}
+
+// services returns the full name of a service if it is known, and the targets as host:port.
+func (h Host) services(ctx context.Context, name string) (fullName string, targets []string, err error) {
+	defer panics.Foreign("the resolver", &err)
+	if h.Resolver == nil {
+		return "", nil, errNoResolver
+	}
+	cname, records, err := h.Resolver.LookupSRV(ctx, "", "", name)
+	if len(records) == 0 {
+		return "", nil, cmp.Or(err, notFound(name))
+	}
+	for _, r := range records {
+		port := strconv.Itoa(int(r.Port))
+		if r.Port == 0 { // Consul has services without a port
+			port = DefaultPort
+		}
+		targets = append(targets, net.JoinHostPort(withoutDot(r.Target), port))
+	}
+	return withoutDot(cname), targets, err
+}
+
+// fullName returns a dns: member with the full name of its host. Several services can have the same
+// short name. If the full name is not known, the result is empty.
+func (h Host) fullName(ctx context.Context, member string) string {
+	var err error
+	defer panics.Foreign("the resolver", &err) // the full name is only a help
+	addr, isDNS := strings.CutPrefix(member, dnsPrefix)
+	host, port, _ := net.SplitHostPort(addr)
+	resolver, ok := h.Resolver.(interface {
+		LookupCNAME(ctx context.Context, host string) (cname string, err error)
+	})
+	if !isDNS || !ok || isIP(host) {
+		return ""
+	}
+	cname, err := resolver.LookupCNAME(ctx, host)
+	if cname = withoutDot(cname); err != nil || !isHostName(cname) {
+		return ""
+	}
+	return dnsPrefix + net.JoinHostPort(cname, port)
+}
+
+// withoutDot returns a name from a name server in the form in which names can be compared.
+func withoutDot(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
+
+// own returns the address by which other machines most likely reach this one.
+func own(ips []netip.Addr) (own netip.Addr, ok bool) {
+	for _, ip := range ips {
+		if ip.IsGlobalUnicast() && (!ok || ip.Is4() && !own.Is4()) {
+			own, ok = ip, true
+		}
+	}
+	return own, ok
+}

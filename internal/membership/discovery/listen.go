@@ -1,0 +1,28 @@
+package discovery
+
+import (
+	"errors"
+	"fmt"
+	"net"
+)
+
+// Listen listens at the first endpoint whose port is free. It returns the listener and the
+// name of the node, in which a port of 0 has become the port of the listener.
+func Listen(listen func(addr string) (net.Listener, error), endpoints []Endpoint) (net.Listener, string, error) {
+	var failed error
+	for _, e := range endpoints {
+		l, err := listen(e.Listen)
+		if err != nil {
+			failed = errors.Join(failed, fmt.Errorf("listening at %q: %w", e.Listen, err))
+			continue
+		}
+		host, port, _ := net.SplitHostPort(e.Name)
+		if port == "0" {
+			if _, p, err := net.SplitHostPort(l.Addr().String()); err == nil {
+				port = p
+			}
+		}
+		return l, net.JoinHostPort(host, port), nil
+	}
+	return nil, "", failed
+}

@@ -1,0 +1,153 @@
+// Package discovery parses the addresses of a cluster's members, and finds this node among
+// them.
+package discovery
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// DefaultPort is the port of an address without a port.
+const DefaultPort = "6701"
+
+// Parse returns an address as host:port, so that it can be dialed and compared. The host
+// is in lower case, and an IP address in its shortest form. addr is a host name, an IPv4 or
+// an IPv6 address, with or without a port. An IPv6 address needs brackets only if a port
+// follows.
+func Parse(addr string) (string, error) {
+	host, port, err := split(addr)
+	if err != nil {
+		return "", fmt.Errorf("address %q: %w", addr, err)
+	}
+	if isIP(host) {
+		host = netip.MustParseAddr(host).Unmap().String()
+	} else if host = strings.ToLower(host); !isHostName(host) {
+		return "", fmt.Errorf("address %q: %q is neither an IP address nor a host name", addr, host)
+	}
+	return net.JoinHostPort(host, port), nil
+}
+
+// ParseDialed is Parse for an address that other nodes dial. It refuses an address that cannot be
+// the address of one node.
+func ParseDialed(addr string) (string, error) {
+	parsed, err := Parse(addr)
+	if err != nil {
+		return "", err
+	}
+	if _, port, _ := net.SplitHostPort(parsed); port == "0" {
+		return "", fmt.Errorf("address %q: other nodes cannot dial port 0", addr)
+	}
+	if err := checkHost(addr, parsed); err != nil {
+		return "", err
+	}
+	return parsed, nil
+}
+
+// checkHost returns an error if the host of an address stands for several nodes or interfaces.
+func checkHost(addr, parsed string) error {
+	host, _, _ := net.SplitHostPort(parsed)
+	ip, _ := netip.ParseAddr(host)
+	ip = ip.WithZone("")
+	if ip.IsUnspecified() || ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255}) {
+		return fmt.Errorf("address %q: other nodes cannot dial %s; use the address of one node", addr, host)
+	}
+	return nil
+}
+
+// split splits an address into host and port. The host may be empty, as in the address of a
+// listener on all interfaces; Parse refuses such an address.
+func split(addr string) (host, port string, err error) {
+	bare := addr
+	if inner, ok := strings.CutPrefix(addr, "["); ok {
+		if inner, ok = strings.CutSuffix(inner, "]"); ok {
+			bare = inner
+		}
+	}
+	if isIP(bare) {
+		return bare, DefaultPort, nil
+	}
+	if strings.Contains(addr, "/") {
+		return "", "", errors.New("it looks like a URL; write host or host:port")
+	}
+	if !strings.Contains(addr, ":") {
+		return addr, DefaultPort, nil
+	}
+	host, port, err = net.SplitHostPort(addr)
+	if err != nil {
+		return "", "", errors.New("write it as host or host:port")
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || strconv.FormatUint(n, 10) != port {
+		return "", "", fmt.Errorf("%q is not a port", port)
+	}
+	return host, port, nil
+}
+
+// isIP reports whether host is an IP address. Package netip accepts any text as a zone, also
+// the brackets of another address, so isIP checks for them.
+func isIP(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil && !strings.ContainsAny(host, "[]/ ")
+}
+
+// isHostName reports whether host is a valid host name by RFC 1123. It accepts underscores
+// as well, because container networks use them. A name such as 10.0.0.256 is no host name.
+func isHostName(host string) bool {
+	host = strings.TrimSuffix(host, ".")
+	if host == "" || len(host) > 253 {
+		return false
+	}
+	if dot := strings.LastIndexByte(host, '.'); dot >= 0 && strings.Trim(host[dot+1:], "0123456789") == "" {
+		return false
+	}
+	for label := range strings.SplitSeq(host, ".") {
+		if label == "" || len(label) > 63 || label[0] == '-' {
+			return false
+		}
+		for _, r := range label {
+			if !(r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '-' || r == '_') {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// parseMember parses an address that other nodes dial, or dns:host:port, or srv:name.
+func parseMember(member string) (string, error) {
+	if name, ok := strings.CutPrefix(member, srvPrefix); ok {
+		if name = strings.ToLower(name); !isHostName(name) {
+			return "", fmt.Errorf("member %q: %q is not the name of a service, such as _imdgo._tcp.example.com",
+				member, name)
+		}
+		return srvPrefix + name, nil
+	}
+	if addr, ok := strings.CutPrefix(member, dnsPrefix); ok {
+		parsed, err := ParseDialed(addr)
+		return dnsPrefix + parsed, err
+	}
+	return ParseDialed(member)
+}
+
+// ParseList parses addresses that other nodes dial, dns:host:port, and srv:name. It sorts them and
+// removes duplicates, so that two lists can be compared. It ignores spaces around an address, and
+// addresses that are empty.
+func ParseList(addrs []string) ([]string, error) {
+	list := make([]string, 0, len(addrs))
+	for i, addr := range addrs {
+		if addr = strings.TrimSpace(addr); addr == "" {
+			continue
+		}
+		parsed, err := parseMember(addr)
+		if err != nil {
+			return nil, fmt.Errorf("member %d of %q: %w", i+1, addrs, err)
+		}
+		list = append(list, parsed)
+	}
+	slices.Sort(list)
+	return slices.Compact(list), nil
+}

@@ -1,0 +1,255 @@
+package discovery_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+)
+
+func TestParse(t *testing.T) {
+	for in, want := range map[string]string{
+		"192.168.10.1":             "192.168.10.1:6701",
+		"192.168.10.1:80":          "192.168.10.1:80",
+		"::1":                      "[::1]:6701",
+		"[::1]":                    "[::1]:6701",
+		"[::1]:7000":               "[::1]:7000",
+		"2001:DB8:0:0:0:0:0:1":     "[2001:db8::1]:6701",
+		"::ffff:10.0.0.1":          "10.0.0.1:6701",
+		"fe80::1%eth0":             "[fe80::1%eth0]:6701",
+		"Cache-1.example.com":      "cache-1.example.com:6701",
+		"cache_1:6701":             "cache_1:6701",
+		"localhost:0":              "localhost:0",
+		"xn--bcher-kva.example.":   "xn--bcher-kva.example.:6701",
+		strings.Repeat("a", 63):    strings.Repeat("a", 63) + ":6701",
+		"10.0.0.1.example.com:443": "10.0.0.1.example.com:443",
+	} {
+		got, err := discovery.Parse(in)
+		if err != nil || got != want {
+			t.Errorf("Parse(%q) = %q, %v, want %q", in, got, err, want)
+		}
+	}
+}
+
+func TestParseRefuses(t *testing.T) {
+	for _, in := range []string{"", ":", ":6701", "host:", "host:port", "host:65536", "host:-1", "host:+80", "host:080",
+		"a:b:c", "::1:6701:x", "[::1", "http://host", "host/path", "10.0.0.256", "127.1", "0.0.0.0.", "-host", "a..b",
+		"ho st", strings.Repeat("a", 64),
+		strings.Repeat("a.", 130) + "b", "höst"} {
+		got, err := discovery.Parse(in)
+		if err == nil {
+			t.Errorf("Parse(%q) = %q", in, got)
+		} else if !strings.Contains(err.Error(), in) {
+			t.Errorf("Parse(%q): the error does not quote the address: %v", in, err)
+		}
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	for _, s := range []string{"host", "[::1]:1", "fe80::1%0", "1.2.3.4:5"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, s string) {
+		once, err := discovery.Parse(s)
+		if err != nil {
+			return
+		}
+		if _, _, err := net.SplitHostPort(once); err != nil {
+			t.Errorf("Parse(%q) = %q: %v", s, once, err)
+		}
+		if twice, err := discovery.Parse(once); err != nil || twice != once {
+			t.Errorf("Parse(%q) = %q, and Parse of the result is %q, %v", s, once, twice, err)
+		}
+	})
+}
+
+func TestParseListMakesListsComparable(t *testing.T) {
+	a, err := discovery.ParseList([]string{"B:6701", "a", "[::1]:6701", "::1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := discovery.ParseList([]string{" ::1", "", "A:6701\n", "b", " "})
+	if err != nil || !slices.Equal(a, b) {
+		t.Errorf("%q and %q, %v", a, b, err)
+	}
+	if _, err := discovery.ParseList([]string{"a", "b:0"}); err == nil || !strings.Contains(err.Error(), "b:0") {
+		t.Errorf("a member at port 0: %v", err)
+	}
+}
+
+// names is a name server. With lookups, it resolves each name only once.
+type names struct{ lookups *sync.Map }
+
+func (n names) LookupNetIP(ctx context.Context, _, host string) (ips []netip.Addr, err error) {
+	if n.lookups != nil {
+		if _, again := n.lookups.LoadOrStore(host, true); again {
+			return nil, fmt.Errorf("second look-up of %q", host)
+		}
+	}
+	if host == "silent" {
+		<-ctx.Done()
+	}
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	for _, ip := range strings.Fields(map[string]string{
+		"self":          "10.0.0.2",
+		"other":         "10.0.0.3",
+		"looped":        "127.0.1.1",
+		"localhost":     "127.0.0.1",
+		"several":       "10.0.0.3 10.0.0.2 10.0.0.4",
+		"both":          "10.0.0.2 fd00::2",
+		"pod-2.several": "10.0.0.2",
+	}[host]) {
+		ips = append(ips, netip.MustParseAddr(ip))
+	}
+	if len(ips) == 0 {
+		return nil, errors.New("no such host")
+	}
+	return ips, nil
+}
+
+func (names) LookupSRV(_ context.Context, _, _, name string) (string, []*net.SRV, error) {
+	if name != "_imdgo._tcp.several" {
+		return "", nil, errors.New("no such service")
+	}
+	return name, []*net.SRV{{Target: "other.", Port: 7001}, {Target: "Pod-2.several.", Port: 7002}}, nil
+}
+
+// machine has the addresses 10.0.0.2, fd00::2 and 127.0.0.1, and the name pod-5.
+func machine(lookups *sync.Map) discovery.Host {
+	return discovery.Host{Resolver: names{lookups}, Name: "pod-5", Addresses: func() ([]netip.Addr, error) {
+		return []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("fd00::2"),
+			netip.MustParseAddr("10.0.0.2")}, nil
+	}}
+}
+
+func TestEndpoints(t *testing.T) {
+	for name, c := range map[string]struct {
+		members         []string
+		bind, advertise string
+		want            []discovery.Endpoint
+	}{
+		"member by address": {members: []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"},
+			want: []discovery.Endpoint{{"10.0.0.2:6701", "10.0.0.2:6701"}}},
+		"member by name": {members: []string{"other", "self"},
+			want: []discovery.Endpoint{{"self:6701", "self:6701"}}},
+		"own name resolves to loopback": {members: []string{"other", "looped"},
+			want: []discovery.Endpoint{{"looped:6701", ":6701"}}},
+		"several members on one machine": {members: []string{"127.0.0.1:1", "127.0.0.1:2", "localhost:3"},
+			want: []discovery.Endpoint{{"127.0.0.1:1", "127.0.0.1:1"}, {"127.0.0.1:2", "127.0.0.1:2"},
+				{"localhost:3", "localhost:3"}}},
+		"bind address is a member": {members: []string{"127.0.0.1:1", "127.0.0.1:2"}, bind: "127.0.0.1:2",
+			want: []discovery.Endpoint{{"127.0.0.1:2", "127.0.0.1:2"}}},
+		"member has a name for the bind address": {members: []string{"other", "self"}, bind: "10.0.0.2:6701",
+			want: []discovery.Endpoint{{"self:6701", "10.0.0.2:6701"}}},
+		"bind address is no member": {members: []string{"other"}, bind: "10.0.0.2:7000",
+			want: []discovery.Endpoint{{"10.0.0.2:7000", "10.0.0.2:7000"}}},
+		"all interfaces": {members: []string{"other", "self"}, bind: ":6701",
+			want: []discovery.Endpoint{{"self:6701", ":6701"}}},
+		"all interfaces, without a port": {members: []string{"other", "self"}, bind: "0.0.0.0",
+			want: []discovery.Endpoint{{"self:6701", "0.0.0.0:6701"}}},
+		"one of several nodes behind a name": {members: []string{"dns:several:7000"},
+			want: []discovery.Endpoint{{"10.0.0.2:7000", "10.0.0.2:7000"}}},
+		"one of several nodes behind a plain name": {members: []string{"several"},
+			want: []discovery.Endpoint{{"10.0.0.2:6701", ":6701"}}},
+		"IPv4 and IPv6 address": {members: []string{"both"},
+			want: []discovery.Endpoint{{"both:6701", "both:6701"}}},
+		"target of a service": {members: []string{"srv:_imdgo._tcp.several"},
+			want: []discovery.Endpoint{{"pod-2.several:7002", "pod-2.several:7002"}}},
+		"own name is not published yet": {members: []string{"pod-4.later", "pod-5.later"},
+			want: []discovery.Endpoint{{"pod-5.later:6701", ":6701"}}},
+		"no name is published yet": {members: []string{"dns:later:7000"},
+			want: []discovery.Endpoint{{"10.0.0.2:7000", ":7000"}}},
+		"no service is published yet": {members: []string{"srv:later"}, bind: ":7000",
+			want: []discovery.Endpoint{{"10.0.0.2:7000", ":7000"}}},
+		"advertised address": {members: []string{"other", "192.0.2.1"}, bind: "0.0.0.0:7000", advertise: "192.0.2.1",
+			want: []discovery.Endpoint{{"192.0.2.1:6701", "0.0.0.0:7000"}}},
+		"advertised address only": {members: []string{"other"}, advertise: "self:7000",
+			want: []discovery.Endpoint{{"self:7000", "self:7000"}}},
+	} {
+		list, err := discovery.ParseList(c.members)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := discovery.Endpoints(machine(new(sync.Map)), list, c.bind, c.advertise)
+		if err != nil || !slices.Equal(got, c.want) {
+			t.Errorf("%s: %v, %v, want %v", name, got, err, c.want)
+		}
+	}
+}
+
+func TestEndpointsRefuses(t *testing.T) {
+	for name, c := range map[string]struct {
+		members         []string
+		bind, advertise string
+		quotes          string
+	}{
+		"no member is on this machine": {members: []string{"10.0.0.1", "other"}, quotes: "other:6701"},
+		"no member has the port":       {members: []string{"10.0.0.2"}, bind: ":7000", quotes: ":7000"},
+		"two names of one node":        {members: []string{"10.0.0.1", "10.0.0.2", "self"}, quotes: "self:6701"},
+		"two names, on all interfaces": {members: []string{"localhost", "self"}, bind: ":6701",
+			quotes: "self:6701"},
+		"bind address with a wrong port": {members: []string{"10.0.0.2"}, bind: "10.0.0.2:x", quotes: "10.0.0.2:x"},
+		"multicast bind address": {members: []string{"10.0.0.2"}, bind: "239.0.0.1:7",
+			quotes: "239.0.0.1:7"},
+		"advertised address with a space":   {members: []string{"10.0.0.2"}, advertise: "a b", quotes: "a b"},
+		"bind address is not a host's name": {members: []string{"10.0.0.2"}, bind: "a b", quotes: "a b"},
+	} {
+		list, err := discovery.ParseList(c.members)
+		if err != nil {
+			t.Fatal(err)
+		}
+		endpoints, err := discovery.Endpoints(machine(nil), list, c.bind, c.advertise)
+		if err == nil || !strings.Contains(err.Error(), c.quotes) {
+			t.Errorf("%s: %v, %v", name, endpoints, err)
+		}
+	}
+}
+
+// The name server does not answer for one of the members.
+func TestSilentNameServerDoesNotHideThisNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, bind := range []string{"", ":6701", "10.0.0.2:6701"} {
+			began := time.Now()
+			got, err := discovery.Endpoints(machine(nil), []string{"silent:6701", "self:6701"}, bind, "")
+			if err != nil || len(got) != 1 || got[0].Name != "self:6701" {
+				t.Errorf("bind address %q: %v, %v", bind, got, err)
+			}
+			if took := time.Since(began); took > 2*time.Second {
+				t.Errorf("bind address %q: Endpoints took %v", bind, took)
+			}
+		}
+	})
+}
+
+func TestListenTakesFirstFreePort(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	listen := func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+	addr := taken.Addr().String()
+	l, name, err := discovery.Listen(listen, []discovery.Endpoint{{addr, addr}, {"localhost:0", "127.0.0.1:0"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if _, port, _ := net.SplitHostPort(l.Addr().String()); name != "localhost:"+port {
+		t.Errorf("the node listens at %v, and its name is %q", l.Addr(), name)
+	}
+	if _, _, err := discovery.Listen(listen, []discovery.Endpoint{{addr, addr}}); err == nil ||
+		!strings.Contains(err.Error(), addr) {
+		t.Errorf("Listen with a port that is in use: %v", err)
+	}
+}

@@ -1,0 +1,82 @@
+package discovery
+
+import (
+	"net"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Names returns a function that shortens the IDs of members to the names that people use: "cache-1"
+// for "cache-1.cache.default.svc.cluster.local:6701/83daeedf765b7ae7". If two members would have
+// one name, they keep their addresses. A member that has left keeps its name while that is free.
+func Names(ids []string) func(id string) string {
+	return func(id string) string {
+		address := addressOf(id)
+		label := firstLabel(address)
+		for _, other := range ids {
+			if other = addressOf(other); other != address && firstLabel(other) == label {
+				return address
+			}
+		}
+		return label
+	}
+}
+
+var idInText = regexp.MustCompile(`(?:\[[\w:.%]+\]|[\w.-]+)(?::\d+)?/[0-9a-f]{16}\b`)
+
+// Rename replaces the IDs of members in a text by their names.
+func Rename(text string, name func(id string) string) string {
+	return idInText.ReplaceAllStringFunc(text, name)
+}
+
+// Find returns the IDs of the members with a name: their ID, the name from [Names], or a part of an
+// address. ids and addresses belong to the same members. A longer form counts first, so that each
+// name from Names finds its member.
+func Find(ids, addresses []string, name string) (found []string) {
+	if name == "" {
+		return nil
+	}
+	short := Names(ids)
+	for _, forms := range []func(i int) []string{
+		func(i int) []string { return []string{ids[i]} },
+		func(i int) []string { return []string{short(ids[i])} },
+		func(i int) []string {
+			host, _, _ := net.SplitHostPort(addresses[i])
+			address, _, _ := strings.Cut(ids[i], "/")
+			full, port, _ := net.SplitHostPort(address)
+			label := firstLabel(full)
+			return []string{addresses[i], host, address, addressOf(ids[i]), full, label, label + ":" + port}
+		},
+	} {
+		for i, id := range ids {
+			if slices.Contains(forms(i), name) {
+				found = append(found, id)
+			}
+		}
+		if len(found) > 0 {
+			return found
+		}
+	}
+	return nil
+}
+
+// addressOf returns the address in the ID of a member, without the default port.
+func addressOf(id string) string {
+	address, _, _ := strings.Cut(id, "/")
+	return strings.TrimSuffix(address, ":"+DefaultPort)
+}
+
+// firstLabel returns the part of a host name before the first dot. It returns other addresses as
+// they are.
+func firstLabel(address string) string {
+	if _, err := netip.ParseAddrPort(address); err == nil {
+		return address
+	}
+	if _, err := netip.ParseAddr(strings.Trim(address, "[]")); err == nil {
+		return address
+	}
+	label, _, _ := strings.Cut(address, ".")
+	return label
+}

@@ -1,0 +1,311 @@
+package discovery_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// records is a name server whose answers a test can change between two look-ups.
+type records struct {
+	hosts    map[string]string // IP addresses by host; "?" is no answer
+	services map[string][]*net.SRV
+}
+
+var errNoAnswer = errors.New("no answer")
+
+func (r *records) LookupNetIP(_ context.Context, _, host string) (ips []netip.Addr, err error) {
+	if r.hosts[host] == "?" {
+		return nil, errNoAnswer
+	}
+	for _, ip := range strings.Fields(r.hosts[host]) {
+		ips = append(ips, netip.MustParseAddr(ip))
+	}
+	return ips, nil
+}
+
+func (r *records) LookupSRV(_ context.Context, _, _, name string) (string, []*net.SRV, error) {
+	if r.services == nil {
+		return "", nil, errNoAnswer
+	}
+	return "", r.services[name], nil
+}
+
+// seeds returns the Seeds of a list whose names r looks up.
+func seeds(t *testing.T, r discovery.Resolver, list ...string) *discovery.Seeds {
+	t.Helper()
+	parsed, err := discovery.ParseList(list)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return discovery.NewSeeds(discovery.Host{Resolver: r}, parsed)
+}
+
+// wantAddresses looks up the names, and compares the hosts of the addresses.
+func wantAddresses(t *testing.T, s *discovery.Seeds, want string) {
+	t.Helper()
+	var got []string
+	for _, addr := range s.Addresses(t.Context(), 0) {
+		host, _, _ := net.SplitHostPort(addr)
+		got = append(got, host)
+	}
+	if got := strings.Join(got, " "); got != want {
+		t.Errorf("after %v, the addresses are %q, want %q", time.Since(start), got, want)
+	}
+}
+
+// start is the time at which every bubble of synctest begins.
+var start = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+
+func TestAnswersOfOneMinuteCountTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := &records{hosts: map[string]string{"shop": "10.0.0.1 10.0.0.2"}}
+		s := seeds(t, dns, "dns:shop")
+		wantAddresses(t, s, "10.0.0.1 10.0.0.2")
+		dns.hosts["shop"] = "10.0.0.2 10.0.0.3"
+		for range 60 {
+			time.Sleep(time.Second)
+			wantAddresses(t, s, "10.0.0.1 10.0.0.2 10.0.0.3")
+		}
+		time.Sleep(time.Second)
+		wantAddresses(t, s, "10.0.0.2 10.0.0.3")
+	})
+}
+
+func TestFailedLookUpsKeepAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := &records{hosts: map[string]string{"shop": "10.0.0.1 10.0.0.2"}}
+		s := seeds(t, dns, "dns:shop")
+		wantAddresses(t, s, "10.0.0.1 10.0.0.2")
+		for _, failure := range []string{"?", ""} {
+			dns.hosts["shop"] = failure
+			for range 10 {
+				time.Sleep(time.Minute)
+				wantAddresses(t, s, "10.0.0.1 10.0.0.2")
+			}
+		}
+	})
+}
+
+// A node may look up no names for hours, and the name server may be down. The next answer can lack
+// any address.
+func TestOneIncompleteAnswerHidesNoNode(t *testing.T) {
+	for _, meanwhile := range []string{"no look-up", "no answer"} {
+		synctest.Test(t, func(t *testing.T) {
+			dns := &records{hosts: map[string]string{"shop": "10.0.0.1 10.0.0.2"}}
+			s := seeds(t, dns, "dns:shop")
+			wantAddresses(t, s, "10.0.0.1 10.0.0.2")
+			for range 3 {
+				if meanwhile == "no answer" {
+					dns.hosts["shop"] = "?"
+					time.Sleep(30 * time.Minute)
+					wantAddresses(t, s, "10.0.0.1 10.0.0.2")
+				}
+				time.Sleep(30 * time.Minute)
+				dns.hosts["shop"] = "10.0.0.1"
+				wantAddresses(t, s, "10.0.0.1 10.0.0.2")
+			}
+		})
+	}
+}
+
+func TestPlainNameHasItsPresentAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := &records{hosts: map[string]string{"cache": "10.0.0.1 10.0.0.2", "shop": "10.0.0.3"}}
+		s := seeds(t, dns, "cache", "dns:shop")
+		if shared := s.Shared(t.Context(), 0); len(shared) != 1 || len(shared[0].Others) != 2 {
+			t.Errorf("a name with two addresses stands for %v", shared)
+		}
+		dns.hosts["cache"] = "10.0.0.2"
+		if shared := s.Shared(t.Context(), 0); len(shared) != 0 {
+			t.Errorf("a name with one address stands for %v", shared)
+		}
+	})
+}
+
+func TestNumberOfAddressesIsLimited(t *testing.T) {
+	testtier.Standard(t)
+	synctest.Test(t, func(t *testing.T) {
+		dns := &records{hosts: make(map[string]string)}
+		s := seeds(t, dns, "dns:shop")
+		for second := range 30 {
+			var ips []string
+			for i := range 250 {
+				ips = append(ips, fmt.Sprintf("10.0.%d.%d", second, i))
+			}
+			dns.hosts["shop"] = strings.Join(ips, " ")
+			known := s.Addresses(t.Context(), 0)
+			if want := min(250*(second+1), 4096); len(known) != want {
+				t.Fatalf("%d addresses after %d answers, want %d", len(known), second+1, want)
+			}
+			for _, ip := range ips {
+				if !slices.Contains(known, ip+":6701") {
+					t.Fatalf("%s of the last answer is not known", ip)
+				}
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestServiceWithoutPortHasDefaultPort(t *testing.T) {
+	dns := &records{hosts: map[string]string{"a": "10.0.0.1", "b": "10.0.0.2"},
+		services: map[string][]*net.SRV{"shop": {{Target: "a."}, {Target: "b.", Port: 7000}}}}
+	got := seeds(t, dns, "srv:shop").Addresses(t.Context(), 0)
+	if want := []string{"a:6701", "b:7000"}; !slices.Equal(got, want) {
+		t.Errorf("addresses %q, want %q", got, want)
+	}
+}
+
+// The targets of a service can be in different zones, and the name server of one zone can be down.
+func TestTargetOfServiceWhoseHostCannotBeLookedUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := &records{hosts: map[string]string{"a": "10.0.0.1", "b": "10.0.0.2"},
+			services: map[string][]*net.SRV{"shop": {{Target: "a."}, {Target: "b."}}}}
+		s := seeds(t, dns, "srv:shop")
+		wantAddresses(t, s, "a b")
+		dns.hosts["b"] = "?"
+		for range 200 {
+			time.Sleep(time.Second)
+			wantAddresses(t, s, "a b")
+		}
+		dns.hosts["b"] = "" // the name server answers, and there is no such host
+		for range 60 {
+			time.Sleep(time.Second)
+			wantAddresses(t, s, "a b")
+		}
+		time.Sleep(time.Second)
+		wantAddresses(t, s, "a")
+		if err := s.Unresolved(); err == nil || !strings.Contains(err.Error(), `"srv:shop": lookup b: no such host`) {
+			t.Errorf("the error does not name the member and the host: %v", err)
+		}
+	})
+}
+
+// The certificate of a node must have the node's present name.
+func TestServerNameOfAddressThatHasMoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := &records{hosts: map[string]string{"a": "10.0.0.1"},
+			services: map[string][]*net.SRV{"shop": {{Target: "a."}}}}
+		s := seeds(t, dns, "srv:shop")
+		wantAddresses(t, s, "a")
+		dns.hosts = map[string]string{"b": "10.0.0.1"}
+		dns.services["shop"] = []*net.SRV{{Target: "b."}}
+		wantAddresses(t, s, "a b")
+		if name := s.ServerName("10.0.0.1:6701"); name != "b" {
+			t.Errorf("the server name is %q, want b", name)
+		}
+	})
+}
+
+// canonical is a name server that also knows full names.
+type canonical struct {
+	records
+	full   map[string]string // by short name; "?" is no answer
+	silent bool
+	asked  []string
+}
+
+func (c *canonical) LookupCNAME(ctx context.Context, host string) (string, error) {
+	c.asked = append(c.asked, host)
+	if c.silent {
+		<-ctx.Done()
+		return "", ctx.Err()
+	}
+	if c.full[host] == "?" {
+		return "", errNoAnswer
+	}
+	return c.full[host], nil
+}
+
+func (c *canonical) LookupSRV(ctx context.Context, service, proto, name string) (string, []*net.SRV, error) {
+	_, targets, err := c.records.LookupSRV(ctx, service, proto, name)
+	return c.full[name], targets, err
+}
+
+func wantNames(t *testing.T, s *discovery.Seeds, want ...string) {
+	t.Helper()
+	if got := s.Names(); !slices.Equal(got, want) {
+		t.Errorf("the names are %q, want %q", got, want)
+	}
+}
+
+func TestNamesOfServices(t *testing.T) {
+	dns := &canonical{
+		records: records{hosts: map[string]string{"shop": "10.0.0.1", "pod": "10.0.0.2"},
+			services: map[string][]*net.SRV{"_imdgo._tcp.shop": {{Target: "pod."}}}},
+		full: map[string]string{
+			"shop":             "Shop.production.svc.cluster.local.",
+			"_imdgo._tcp.shop": "_imdgo._tcp.shop.Production.svc.cluster.local.",
+			"cache":            "cache.example.com.",
+		}}
+	s := seeds(t, dns, "srv:_imdgo._tcp.shop", "dns:shop", "dns:10.0.0.9", "cache")
+	wantNames(t, s) // not known yet
+	want := []string{"cache:6701", "dns:10.0.0.9:6701", "dns:shop.production.svc.cluster.local:6701",
+		"srv:_imdgo._tcp.shop.production.svc.cluster.local"}
+	s.Addresses(t.Context(), 0)
+	wantNames(t, s, want...)
+	if !slices.Equal(dns.asked, []string{"shop"}) {
+		t.Errorf("full names of %q were looked up, want only that of shop", dns.asked)
+	}
+
+	dns.full["shop"], dns.hosts["shop"], dns.services = "?", "?", nil
+	s.Addresses(t.Context(), 0)
+	wantNames(t, s, want...)
+
+	dns.full["shop"] = "green.example.com."
+	s.Addresses(t.Context(), 0)
+	want[2] = "dns:green.example.com:6701"
+	wantNames(t, s, want...)
+}
+
+func TestNamesStayAsWrittenWithoutFullNames(t *testing.T) {
+	hosts := records{hosts: map[string]string{"shop": "10.0.0.1", "pod": "10.0.0.2"},
+		services: map[string][]*net.SRV{"_imdgo._tcp.shop": {{Target: "pod."}}}}
+	for name, resolver := range map[string]discovery.Resolver{
+		"no LookupCNAME": &hosts,
+		"no answer":      &canonical{records: hosts, full: map[string]string{"shop": "?"}},
+		"empty names":    &canonical{records: hosts},
+		"invalid names":  &canonical{records: hosts, full: map[string]string{"shop": "a b", "_imdgo._tcp.shop": "."}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := seeds(t, resolver, "srv:_imdgo._tcp.shop", "dns:shop")
+			s.Addresses(t.Context(), 0)
+			wantNames(t, s, "dns:shop:6701", "srv:_imdgo._tcp.shop")
+		})
+	}
+}
+
+func TestPlainListNeedsNoFullNames(t *testing.T) {
+	dns := &canonical{
+		records: records{hosts: map[string]string{"a": "10.0.0.1"}},
+		full:    map[string]string{"a": "a.example.com."}}
+	s := seeds(t, dns, "a", "b")
+	s.Addresses(t.Context(), 0)
+	s.Shared(t.Context(), 0)
+	wantNames(t, s, "a:6701", "b:6701")
+	if len(dns.asked) > 0 {
+		t.Errorf("full names of %q were looked up", dns.asked)
+	}
+}
+
+// The look-up of the full names has the same limit as that of the addresses.
+func TestSilentNameServerForFullNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := &canonical{records: records{hosts: map[string]string{"shop": "10.0.0.1"}}, silent: true}
+		wantAddresses(t, seeds(t, dns, "dns:shop"), "10.0.0.1")
+		if took := time.Since(start); took != 2*time.Second {
+			t.Errorf("the look-up took %v", took)
+		}
+	})
+}

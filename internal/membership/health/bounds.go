@@ -1,0 +1,136 @@
+package health
+
+import (
+	"maps"
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+const (
+	// maxNumber bounds every number with a fraction, so that the sum of all members stays finite,
+	// also as a float32.
+	maxNumber = 1e15
+	// maxCount bounds every count of a histogram, so that no sum overflows.
+	maxCount = 1 << 40
+	// maxMapBytes is about the maximum size of the maps in a report.
+	maxMapBytes = 100 << 10
+	// mapBytes is about the size of a map in a report without its name.
+	mapBytes = 250
+	// MaxPartitions is the maximum number of partitions.
+	MaxPartitions = 32
+)
+
+// The moments that JSON can hold, and that a person can read.
+var (
+	earliest = time.Unix(0, 0).UTC()
+	latest   = time.Date(9999, 12, 30, 0, 0, 0, 0, time.UTC) // in every time zone
+)
+
+// arrive decodes the report of another node, or the leader's question, and bounds everything
+// in it. Charts, metrics and JSON need finite numbers, years of four digits, and valid UTF-8. The
+// other node may have a fault, and its report reaches the consoles of all nodes.
+func arrive(b []byte, message any) error {
+	if err := value.Unmarshal(b, rpc.MaxBody, message); err != nil {
+		return err
+	}
+	bound(reflect.ValueOf(message).Elem())
+	return nil
+}
+
+// bound changes every part of a settable value that is out of bounds.
+func bound(v reflect.Value) {
+	switch v.Kind() {
+	case reflect.Float64:
+		if n := v.Float(); math.IsNaN(n) {
+			v.SetFloat(0)
+		} else {
+			v.SetFloat(min(max(n, -maxNumber), maxNumber))
+		}
+	case reflect.String:
+		v.SetString(strings.ToValidUTF8(v.String(), "\uFFFD"))
+	case reflect.Slice:
+		for i := range v.Len() {
+			bound(v.Index(i))
+		}
+	case reflect.Pointer:
+		bound(v.Elem())
+	case reflect.Map:
+		boundMap(v)
+	case reflect.Struct:
+		boundStruct(v)
+	}
+}
+
+func boundStruct(v reflect.Value) {
+	switch s := v.Addr().Interface().(type) {
+	case *time.Time:
+		if s.IsZero() {
+			*s = time.Time{}
+		} else if s.Before(earliest) {
+			*s = earliest
+		} else if s.After(latest) {
+			*s = latest
+		}
+		return
+	case *Figures:
+		for i, n := range s.Latency {
+			s.Latency[i] = min(n, maxCount)
+		}
+		s.CutMaps()
+		s.Logs = s.Logs[:min(len(s.Logs), MaxPartitions+1)]
+	case *AppliedLog:
+		s.Checkpoints = s.Checkpoints[:min(len(s.Checkpoints), fsm.MaxCheckpoints)]
+	case *Standing: // these texts end up in logs and on terminals
+		s.Release, s.Zone = transport.Printable(s.Release), transport.Printable(s.Zone)
+	case *Row:
+		s.Mismatches = s.Mismatches[:min(len(s.Mismatches), MaxPartitions+1)]
+		for _, text := range []*string{&s.NodeID, &s.Address, &s.Error, &s.Version, &s.Zone, &s.Slow} {
+			*text = transport.Printable(*text)
+		}
+	case *Holdings:
+		s.Share, s.Copies = max(s.Share, 0), s.Copies[:min(len(s.Copies), MaxPartitions)]
+	case *Copy:
+		s.Used, s.Entries = max(s.Used, 0), max(s.Entries, 0)
+	case *question:
+		s.Partitions = s.Partitions[:min(len(s.Partitions), MaxPartitions)]
+	}
+	for i := range v.NumField() {
+		bound(v.Field(i))
+	}
+}
+
+// CutMaps removes the last maps by name if there are too many, so that all nodes report the same
+// ones. The table with the maps of all members must fit into a message.
+func (f *Figures) CutMaps() {
+	size := 0
+	for _, name := range slices.Sorted(maps.Keys(f.Maps)) {
+		if size += mapBytes + len(name); size >= maxMapBytes {
+			delete(f.Maps, name)
+		}
+	}
+}
+
+// boundMap replaces the pairs of a map, because they are not settable.
+func boundMap(v reflect.Value) {
+	if v.IsNil() {
+		return
+	}
+	bounded := reflect.MakeMapWithSize(v.Type(), v.Len())
+	key, element := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+	for pair := v.MapRange(); pair.Next(); {
+		key.Set(pair.Key())
+		element.Set(pair.Value())
+		bound(key)
+		bound(element)
+		bounded.SetMapIndex(key, element)
+	}
+	v.Set(bounded)
+}

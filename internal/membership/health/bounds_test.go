@@ -1,0 +1,116 @@
+package health
+
+import (
+	"cmp"
+	"encoding/json"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo/internal/status/history"
+	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
+)
+
+// hostile returns reports that no honest node sends.
+func hostile() []Report {
+	endless := Rates{math.Inf(1), math.Inf(-1), math.NaN(), math.MaxFloat64, -math.MaxFloat64}
+	return []Report{
+		{Standing: Standing{Zone: "\xff"}, Figures: &Figures{Rates: endless, Latency: []uint64{math.MaxUint64},
+			Maps: map[string]Map{"\xff": {Rates: endless}}}},
+		{Events: []eventlog.Event{{At: time.Unix(math.MinInt64, 0)},
+			{At: time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC), Text: "\xff"}}},
+		{Figures: &Figures{Maps: map[string]Map{strings.Repeat("m", maxMapBytes): {}, "a": {}}}},
+	}
+}
+
+// checkBounded checks that two nodes with the same report can show their sums.
+func checkBounded(t *testing.T, r *Report) {
+	t.Helper()
+	r.Figures = cmp.Or(r.Figures, new(Figures))
+	for _, m := range r.Figures.Maps {
+		r.Figures.Rates.Add(m.Rates)
+	}
+	r.Figures.Rates.Add(r.Figures.Rates)
+	if _, err := json.Marshal(r); err != nil {
+		t.Error(err)
+	}
+	if n := float64(float32(r.Figures.Rates.Writes)); math.IsInf(n, 0) {
+		t.Error("the rate is infinite in the history")
+	}
+	var h history.History
+	h.Add(time.Now(), []history.Value{{Number: r.Figures.Rates.Hits}})
+	if _, err := json.Marshal(h.Read(time.Now().Add(-time.Minute), time.Now(), time.Second)); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestReportsAreBoundedOnArrival(t *testing.T) {
+	for i, r := range hostile() {
+		b, err := msgpack.Marshal(&r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got Report
+		if err := arrive(b, &got); err != nil {
+			t.Fatalf("report %d: %v", i, err)
+		}
+		checkBounded(t, &got)
+		if len(got.Figures.Maps) > 1 {
+			t.Errorf("report %d has %d maps, which take too much room in the table", i, len(got.Figures.Maps))
+		}
+	}
+}
+
+// FuzzReport decodes the report of another member, and the leader's question.
+func FuzzReport(f *testing.F) {
+	for _, r := range hostile() {
+		b, err := msgpack.Marshal(&r)
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(b)
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var r Report
+		if arrive(b, &r) == nil {
+			checkBounded(t, &r)
+		}
+		var a question
+		if arrive(b, &a) == nil {
+			if _, err := json.Marshal(&a); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+func TestDecisionsGetBoundedReports(t *testing.T) {
+	b, _ := msgpack.Marshal(&Report{Standing: Standing{Zone: "a\nb"},
+		Holdings: Holdings{Share: -1, Copies: slices.Repeat([]Copy{{Used: -1, Entries: -1}}, 100)}})
+	var r Report
+	if err := arrive(b, &r); err != nil || r.Zone != "a.b" || r.Holdings.Share != 0 ||
+		!slices.Equal(r.Holdings.Copies, make([]Copy, MaxPartitions)) {
+		t.Errorf("got %+v, %v", r, err)
+	}
+}
+
+func TestOnlyTheLeaderIsBelieved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.do("start", []string{"a", "b", "c"})
+		c := w.nodes["c"]
+		lie, _ := msgpack.Marshal(&question{Table: new(Table), TakeOver: true})
+		if _, err := call(t.Context(), w.net.Add(t, "x:1"), c.ServerID(), reportKind, lie); err == nil {
+			t.Error("a stranger has got a report")
+		}
+		_, err := call(t.Context(), w.nodes["b"], c.ServerID(), reportKind, lie)
+		if rows, effects := c.roster.Table().Rows, w.changes(); err != nil || len(rows) != 3 || len(effects) > 0 {
+			t.Errorf("after the question of a follower: %d rows, %q, %v", len(rows), effects, err)
+		}
+	})
+}

@@ -1,0 +1,155 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+	"github.com/inelpandzic/imdgo/internal/wait"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// ask gets the report of a member. If the table is due, the member gets it, with the latest events.
+//
+// Here the leader learns how full the member is: Standing.Budget is its memory for replicated maps,
+// and Holdings has its memory for partitions with the size of each copy. A new leader inherits no
+// reports, so its first step asks all members.
+func (l *leading) ask(ctx context.Context, m *member, look int64, due bool, table func() *Table) {
+	id, events := raft.ServerID(m.NodeID), l.cfg.Process.Journal()
+	q := &question{Partitioned: look > 0, Partitions: l.Partitions()}
+	if due {
+		q.Table, q.Known = table(), events.Known()
+		q.TakeOver = q.Table.Row(string(l.cfg.Home.ServerID())).Health == Slow && q.Table.successor() == m.NodeID
+		if m.canSkip(q.Table) {
+			q.Table = new(Table)
+		}
+		if m.Report != nil { // only this goroutine changes it
+			q.Events = events.Missing(m.Report.Known, maxEventBytes)
+		}
+	}
+	sent := q.Table
+	began, wall := time.Now(), l.cfg.Now()
+	report, err := l.exchange(ctx, id, q)
+	took := time.Since(began)
+	if err == nil {
+		events.Merge(report.Events)
+		l.cfg.Reported(id, report.Standing)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	wait.Notify(l.woken)
+	if m.asking, m.looked, m.answered = false, look, err == nil; err != nil {
+		m.table = nil
+		return // the pings find out why
+	}
+	if sent != nil && len(sent.Rows) > 0 {
+		m.table, m.skipped = sent, 0
+	} else if sent != nil {
+		m.skipped++
+	}
+	m.Report = report
+	m.take(report.Standing, report.Figures)
+	if took <= maxRoundTrip && m.Role != monitor.RoleLeader {
+		m.ClockOffset = time.Unix(0, report.Wall).Sub(wall.Add(took / 2))
+	}
+	if report.Figures != nil {
+		m.maps, l.sums = report.Figures.Maps, nil
+		m.logs, l.newLogs = report.Figures.Logs, true
+	}
+}
+
+// rowsPerInterval is about the most rows that a member without a vote gets in an Interval. If each
+// member got each table, the leader's traffic would grow with the square of the number of members.
+const rowsPerInterval = 10
+
+// canSkip reports whether the member can do without a table, because only figures for operators
+// have changed. A new member gets all tables, because it may not have believed the first ones.
+func (m *member) canSkip(t *Table) bool {
+	row := t.Row(m.NodeID)
+	return !row.Votes() && m.table != nil && time.Since(m.found) > 2*Interval &&
+		(m.skipped+1)*rowsPerInterval < len(t.Rows) &&
+		slices.EqualFunc(t.Rows, m.table.Rows, func(a, b Row) bool { return reflect.DeepEqual(a.news(), b.news()) })
+}
+
+func (l *leading) exchange(ctx context.Context, id raft.ServerID, q *question) (*Report, error) {
+	if id == l.cfg.Home.ServerID() {
+		return l.report(q), nil
+	}
+	b, err := value.Marshal(q)
+	if len(b) > rpc.MaxBody && q.Table != nil { // the cluster can do without figures, but not without the table
+		q.Table = &Table{Rows: slices.Clone(q.Table.Rows)}
+		for i := range q.Table.Rows {
+			q.Table.Rows[i].Figures = Figures{}
+		}
+		b, err = value.Marshal(q)
+	}
+	if err == nil {
+		b, err = call(ctx, l.cfg.Hub, id, reportKind, b)
+	}
+	report := new(Report)
+	return report, cmp.Or(err, arrive(b, report))
+}
+
+// newTable describes all members at this moment.
+func (l *leading) newTable() *Table {
+	t := l.rows()
+	for i := range t.Rows {
+		if r := &t.Rows[i]; r.LagEntries > 0 {
+			r.Lag = l.cfg.Home.Age(r.Index) // without the mutex, because it may read from the disk
+		}
+	}
+	return t.dated()
+}
+
+func (l *leading) rows() *Table {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.follow()
+	if l.sums == nil {
+		l.sums = l.sum()
+	}
+	t, last := &Table{Maps: l.sums}, l.cfg.Home.Progress().Last
+	for _, m := range l.members {
+		if m.Index = max(m.Index, l.cfg.Home.Confirmed(raft.ServerID(m.NodeID))); m.Role == monitor.RoleLeader {
+			m.Index = last
+		}
+		if m.Error != "" {
+			m.Figures, m.AccountedBytes, m.ClockOffset = Figures{}, 0, 0
+		}
+		m.Lag, m.LagEntries, m.Fresh = 0, last-min(m.Index, last), m.answered && m.looked == l.looks.Load()
+		t.Rows = append(t.Rows, m.Row)
+	}
+	return t
+}
+
+// sum adds the maps of all members. The caller holds mu.
+func (l *leading) sum() map[string]Map {
+	sums := make(map[string]Map)
+	for _, m := range l.members {
+		for name, part := range m.maps {
+			if m.Error != "" { // other members lead its partitions now
+				part.Rates, part.Entries, part.Bytes = Rates{}, 0, 0
+			}
+			part.add(sums[name])
+			sums[name] = part
+		}
+	}
+	if !slices.ContainsFunc(l.members, func(m *member) bool { return m.maps == nil }) {
+		return sums
+	}
+	for name, m := range l.former.Maps { // the sums must not fall because a new leader lacks reports
+		sum := sums[name]
+		sum.Hits, sum.Misses, sum.Writes = max(sum.Hits, m.Hits), max(sum.Misses, m.Misses), max(sum.Writes, m.Writes)
+		if time.Since(l.began) < 3*Interval {
+			sum.Entries, sum.Bytes = max(sum.Entries, m.Entries), max(sum.Bytes, m.Bytes)
+		}
+		sums[name] = sum
+	}
+	return sums
+}

@@ -1,0 +1,132 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// Members report checkpoints of their applied logs, and the leader compares those at equal indexes.
+// Raft guarantees that they match, so a mismatch means a bug or corrupted data. The leader only
+// reports it, because it cannot know which replica is right.
+
+// AppliedLog holds the checkpoints of a member's replica of one group.
+type AppliedLog struct {
+	Group uint16
+	// Cluster identifies the log. Each epoch of a partition has its own ID, and an epoch that starts
+	// after a loss can reuse indexes.
+	Cluster     transport.ClusterID
+	Checkpoints []fsm.Checkpoint
+}
+
+// logPosition identifies a log entry among those of all groups.
+type logPosition struct {
+	group   uint16
+	cluster transport.ClusterID
+	index   uint64
+}
+
+// compareLogs sets Row.Mismatches of all members from their latest checkpoints. It keeps no history:
+// checksums that differ once differ at all later indexes, until the replica is replaced.
+func compareLogs(members []*member) {
+	type replica struct {
+		*member
+		sum uint64
+	}
+	replicas := make(map[logPosition][]replica)
+	for _, m := range members {
+		if m.Mismatches = nil; m.Error != "" {
+			continue
+		}
+		for _, log := range m.logs {
+			for _, c := range log.Checkpoints {
+				at := logPosition{log.Group, log.Cluster, c.Index}
+				replicas[at] = append(replicas[at], replica{m, c.Sum})
+			}
+		}
+	}
+	// For each group, choose the mismatch that covers the most replicas, and of those the newest.
+	chosen := make(map[uint16]logPosition)
+	for at, all := range replicas {
+		differs := slices.ContainsFunc(all, func(r replica) bool { return r.sum != all[0].sum })
+		best, found := chosen[at.group]
+		if differs && (!found || cmp.Or(len(all)-len(replicas[best]), cmp.Compare(at.index, best.index)) > 0) {
+			chosen[at.group] = at
+		}
+	}
+	for _, group := range slices.Sorted(maps.Keys(chosen)) {
+		at := chosen[group]
+		for _, r := range replicas[at] {
+			r.Mismatches = append(r.Mismatches, Checksum{Group: group, Index: at.index, Hash: r.sum})
+		}
+	}
+}
+
+// checkLogs compares the members' logs, and logs each divergence that is new. The caller holds mu.
+func (l *leading) checkLogs() {
+	divergences := func() []Divergence {
+		var rows []Row
+		for _, m := range l.members {
+			if len(m.Mismatches) > 0 {
+				rows = append(rows, m.Row)
+			}
+		}
+		return Divergences(rows)
+	}
+	known := divergences()
+	compareLogs(l.members)
+	for _, d := range divergences() {
+		if !slices.ContainsFunc(known, func(k Divergence) bool { return k.Group == d.Group }) {
+			l.calls.Go(func() { // without the mutex, because the logger is the user's
+				l.cfg.Log.Error("replicas have applied different logs", "event", "replicas_diverged",
+					"group", d.Group, "index", d.Index, "replicas", d.String())
+			})
+		}
+	}
+}
+
+// Divergence describes replicas of a group that have applied different logs.
+type Divergence struct {
+	Group uint16
+	Index uint64     // the logs differ at or before this index
+	Sides [][]string // the IDs of the members, grouped by checksum, smallest side first
+}
+
+// Divergences returns the divergences that the leader has recorded in rows, ordered by group.
+func Divergences(rows []Row) (all []Divergence) {
+	sides := make(map[Checksum][]string)
+	for _, r := range rows {
+		for _, c := range r.Mismatches {
+			sides[c] = append(sides[c], r.NodeID)
+		}
+	}
+	for _, c := range slices.SortedFunc(maps.Keys(sides), func(a, b Checksum) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), len(sides[a])-len(sides[b]), slices.Compare(sides[a], sides[b]))
+	}) {
+		if len(all) == 0 || all[len(all)-1].Group != c.Group {
+			all = append(all, Divergence{Group: c.Group, Index: c.Index})
+		}
+		d := &all[len(all)-1]
+		d.Sides = append(d.Sides, sides[c])
+	}
+	// A side can be alone if the others have left the cluster since the comparison.
+	return slices.DeleteFunc(all, func(d Divergence) bool { return len(d.Sides) < 2 })
+}
+
+// String names the data and the members, as in "partition 3 on a versus b and c".
+func (d Divergence) String() string {
+	data := "the replicated maps"
+	if d.Group > 0 {
+		data = fmt.Sprint("partition ", d.Group-1)
+	}
+	var sides []string
+	for _, ids := range d.Sides {
+		sides = append(sides, strings.Join(ids, " and "))
+	}
+	return data + " on " + strings.Join(sides, " versus ")
+}

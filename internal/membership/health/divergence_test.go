@@ -1,0 +1,74 @@
+package health
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// appliedLog returns a log with checkpoints, which are given as pairs of index and checksum.
+func appliedLog(group uint16, cluster transport.ClusterID, pairs ...uint64) []AppliedLog {
+	log := AppliedLog{Group: group, Cluster: cluster}
+	for i := 0; i < len(pairs); i += 2 {
+		log.Checkpoints = append(log.Checkpoints, fsm.Checkpoint{Index: pairs[i], Sum: pairs[i+1]})
+	}
+	return []AppliedLog{log}
+}
+
+func TestCompareLogs(t *testing.T) {
+	home := func(pairs ...uint64) []AppliedLog { return appliedLog(0, 1, pairs...) }
+	for name, c := range map[string]struct {
+		logs [][]AppliedLog // of the members a, b, and so on
+		want string
+	}{
+		"equal":           {[][]AppliedLog{home(9, 1, 5, 2), home(8, 3, 5, 2), nil}, "[]"},
+		"no common index": {[][]AppliedLog{home(9, 1), home(8, 2)}, "[]"},
+		"other group":     {[][]AppliedLog{home(9, 1), appliedLog(1, 1, 9, 2)}, "[]"},
+		"other epoch":     {[][]AppliedLog{appliedLog(1, 1, 9, 1), appliedLog(1, 2, 9, 2)}, "[]"},
+		"last entry differs": {[][]AppliedLog{home(9, 1, 5, 2), home(9, 3, 5, 2), home(9, 1, 5, 2)},
+			"[the replicated maps on b versus a and c]"},
+		"older index covers more": {[][]AppliedLog{home(9, 1, 5, 2), home(8, 3, 5, 2), home(9, 4, 5, 6)},
+			"[the replicated maps on c versus a and b]"},
+		"all differ": {[][]AppliedLog{home(9, 1, 5, 2), home(9, 3, 5, 2), home(9, 4, 5, 6)},
+			"[the replicated maps on a versus b versus c]"},
+		"two groups": {
+			[][]AppliedLog{home(9, 1), append(home(9, 2), appliedLog(4, 7, 3, 1)...), appliedLog(4, 7, 3, 2)},
+			"[the replicated maps on a versus b partition 3 on b versus c]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var members []*member
+			for i, logs := range c.logs {
+				m := &member{logs: logs}
+				m.NodeID, m.Mismatches = string(rune('a'+i)), []Checksum{{Group: 30, Hash: uint64(i)}} // outdated
+				members = append(members, m)
+			}
+			compareLogs(members)
+			var rows []Row
+			for _, m := range members {
+				rows = append(rows, m.Row)
+			}
+			if got := fmt.Sprint(Divergences(rows)); got != c.want {
+				t.Errorf("the divergences are %s, want %s", got, c.want)
+			}
+		})
+	}
+}
+
+func TestReportedCheckpointsAreBounded(t *testing.T) {
+	logs := make([]AppliedLog, 100)
+	logs[0].Checkpoints = make([]fsm.Checkpoint, 100)
+	b, err := value.Marshal(&Report{Figures: &Figures{Logs: logs}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var r Report
+	if err := arrive(b, &r); err != nil {
+		t.Fatal(err)
+	}
+	if logs = r.Figures.Logs; len(logs) != MaxPartitions+1 || len(logs[0].Checkpoints) != fsm.MaxCheckpoints {
+		t.Errorf("the report has %d logs, the first with %d checkpoints", len(logs), len(logs[0].Checkpoints))
+	}
+}

@@ -1,0 +1,15 @@
+package health
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+)
+
+func TestGoldenMessages(t *testing.T) {
+	golden.Message[question](t, "question")
+	golden.Message[Report](t, "report")
+	golden.Message[waits](t, "waits")
+	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d %d %d %d %d\n", reportKind, pingKind, Well, Slow, Silent, Gone))
+}

@@ -1,0 +1,106 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+const (
+	// askTimeout bounds a request with its answer.
+	askTimeout = 2 * time.Second
+	// identifyTimeout bounds the question which process is at the address of a member.
+	identifyTimeout = time.Second
+	// minLate is the shortest wait that can make a member slow. A write can wait for the same
+	// member four times: for two round trips, behind a batch that takes as long.
+	minLate = 500 * time.Millisecond
+)
+
+var errRestarted = errors.New("the process at this address has restarted, and has not joined yet")
+
+// waits is the answer to the leader's ping.
+type waits struct {
+	Disk, LastWrite time.Duration                   // see Process.DiskWait
+	Late            map[raft.ServerID]time.Duration // the members that take longer than minLate
+}
+
+// call sends a request to a member.
+func call(ctx context.Context, hub Hub, id raft.ServerID, kind rpc.Kind, body []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	addr, incarnation, _ := transport.SplitAddress(raft.ServerAddress(id))
+	return hub.Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Kind: kind}, rpc.Bytes(body))
+}
+
+// hasEnded reports whether an error proves that a process has ended: another one is at its address,
+// or none.
+func hasEnded(err error) bool {
+	return errors.Is(err, errRestarted) || errors.Is(err, rpc.ErrGone) || errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// pinger measures how long one member takes to answer.
+type pinger struct {
+	metrics.Stopwatch
+	open atomic.Bool // a ping is on its way
+}
+
+// end takes the outcome of a ping. If the ping got lost, the wait goes on.
+func (p *pinger) end(err error) {
+	switch {
+	case hasEnded(err):
+		p.Reset()
+	case err == nil, errors.As(err, new(*rpc.RefusedError)):
+		p.Stop()
+	}
+	p.open.Store(false)
+}
+
+// pings has the pings of a follower to the other followers.
+type pings struct {
+	hub Hub
+	mu  sync.Mutex // guards to
+	to  map[raft.ServerID]*pinger
+}
+
+// late returns the servers that take long to answer, and forgets all nodes but the servers.
+func (p *pings) late(servers []raft.Server) map[raft.ServerID]time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	late, to := make(map[raft.ServerID]time.Duration), make(map[raft.ServerID]*pinger)
+	for _, s := range servers {
+		to[s.ID] = cmp.Or(p.to[s.ID], new(pinger))
+		if wait := to[s.ID].Read(); wait > minLate {
+			late[s.ID] = wait
+		}
+	}
+	p.to = to
+	return late
+}
+
+// send pings each server that has no open ping, and waits for the answers.
+func (p *pings) send(ctx context.Context) {
+	var pinging panics.Group
+	defer pinging.End()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for id, to := range p.to {
+		if !to.open.Swap(true) {
+			to.Start()
+			pinging.Go(func() {
+				_, err := call(ctx, p.hub, id, rpc.KindPing, nil)
+				to.end(err)
+			})
+		}
+	}
+}

@@ -1,0 +1,281 @@
+// Package health is the one place that knows how the members of the cluster do. Once a second, the
+// home leader sends each member the [Table] of all members, and the member answers with its
+// [Report]. So every node can answer for the whole cluster. The files in testdata show examples.
+//
+//	report.go      the report of a member
+//	table.go       the table, and which member is dead
+//	health.go      whether a member is well, slow, silent or gone
+//	pings.go       how nodes measure the time that others take to answer
+//	roster.go      how a member answers the leader
+//	leading.go     how the leader watches the members
+//	collect.go     how it collects their reports, and makes the table
+//	divergence.go  how it compares their applied logs
+//	bounds.go      the limits for everything that arrives
+package health
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// The kinds of the leader's requests, see internal/transport/rpc.
+const (
+	reportKind rpc.Kind = 21
+	pingKind   rpc.Kind = 22
+)
+
+// maxEventBytes is about the maximum size of the events in a message.
+const maxEventBytes = 64 << 10
+
+// Home is this node's replica of the home group, see [group.Replica].
+type Home interface {
+	Context() context.Context
+	ServerID() raft.ServerID
+	Servers() []raft.Server
+	Leader() (forward.Leader, bool)
+	Progress() group.Progress
+	Confirmed(raft.ServerID) uint64
+	Age(index uint64) time.Duration
+}
+
+// Hub has the sessions with other nodes, see [link.Hub].
+type Hub interface {
+	Call(ctx context.Context, addr string, to rpc.Recipient, body rpc.Body) ([]byte, error)
+	Heard(addr string) (frames uint64, from transport.Incarnation)
+	Identify(ctx context.Context, addr string) (transport.Incarnation, error)
+	Place(addr string) string
+}
+
+// Process has the parts of a report that higher layers know.
+type Process interface {
+	// Figures returns the figures for the console, nil if there are none yet.
+	Figures() *Figures
+	// Holdings describes the copies of partitions. The first call makes room for them.
+	Holdings() Holdings
+	// DiskWait returns how long the disk takes for a write at the moment, 0 if the disk is idle,
+	// and how long the last write of the home group took.
+	DiskWait() (now, last time.Duration)
+	Journal() *eventlog.Journal
+}
+
+// Config connects a Roster with the rest of the node.
+type Config struct {
+	Home    Home
+	Hub     Hub
+	Process Process
+	// Address is the address that other nodes dial.
+	Address string
+	// Standing describes this node as a member.
+	Standing func() Standing
+	// Reported is called on the leader for each report.
+	Reported func(raft.ServerID, Standing)
+	// Changed is called on the leader when the members or their health have changed.
+	Changed func()
+	// TakeOver makes this node a candidate, because the leader is slow.
+	TakeOver func()
+	// Now returns the wall clock.
+	Now func() time.Time
+	// Fail stops the node after a panic.
+	Fail func(error)
+	Log  hclog.Logger
+}
+
+// Roster is this node's knowledge of all members, during one incarnation.
+type Roster struct {
+	cfg        Config
+	pings      pings
+	table      atomic.Pointer[Table]
+	partitions atomic.Pointer[[]monitor.Partition]
+	leading    atomic.Pointer[leading] // nil: this node does not lead
+}
+
+// question is the leader's request for a report.
+type question struct {
+	// Table is nil between two seconds; then the report has no figures and no events. A table
+	// without rows confirms the last one, see [member.canSkip].
+	Table       *Table
+	Partitioned bool // there are partitions, or will be
+	Partitions  []monitor.Partition
+	TakeOver    bool           // the leader is slow, and wants the member to replace it
+	Known       eventlog.Known // the events that the leader has had
+	Events      []eventlog.Event
+}
+
+// New returns a roster with an empty table.
+func New(cfg Config) *Roster {
+	r := &Roster{cfg: cfg, pings: pings{hub: cfg.Hub}}
+	r.table.Store(new(Table))
+	r.SetPartitions(nil)
+	return r
+}
+
+// Serve makes this node answer the leader.
+func (r *Roster) Serve(hub *rpc.Hub) {
+	hub.Handle(0, reportKind, r.serve)
+	hub.Handle(0, pingKind, r.servePing)
+}
+
+// Table returns the members as the leader sees them, or as this node does if it knows no leader.
+// The caller must not change the table.
+func (r *Roster) Table() *Table {
+	if l := r.leading.Load(); l != nil {
+		return l.newTable()
+	}
+	t, servers := r.table.Load(), r.cfg.Home.Servers()
+	if len(t.Rows) == 0 && len(servers) == 1 && servers[0].ID == r.cfg.Home.ServerID() {
+		return (&leading{Roster: r, former: t}).newTable() // a single node is ready before Lead has begun
+	}
+	return t
+}
+
+// Avoids reports whether this node counts as slow because of bad links, and a member is at the
+// other end of such a link.
+func (r *Roster) Avoids(id raft.ServerID) bool {
+	t := r.table.Load()
+	return !r.Leads() && t.Row(string(id)).Apart && t.Row(string(r.cfg.Home.ServerID())).Health == Slow
+}
+
+// Partitions returns the partitions as the leader saw them last.
+func (r *Roster) Partitions() []monitor.Partition { return *r.partitions.Load() }
+
+// SetPartitions is called on the leader. The members get the partitions with the next question.
+func (r *Roster) SetPartitions(all []monitor.Partition) { r.partitions.Store(&all) }
+
+// follows reports whether the sender of a request is this node's leader.
+func (r *Roster) follows(from rpc.Sender) bool {
+	leader, ok := r.cfg.Home.Leader()
+	return ok && leader.Addr == from.Addr && leader.Incarnation == from.From
+}
+
+// serve answers a question. A new leader may ask before this node knows of the election. So every
+// member gets a report, but only the known leader is believed.
+func (r *Roster) serve(in *rpc.Incoming, mayWait bool) bool {
+	if !mayWait {
+		return false
+	}
+	var q question
+	switch err := arrive(in.Body, &q); {
+	case err != nil:
+		in.Refuse(rpc.Failed, err)
+		return true
+	case r.follows(in.Sender):
+		r.believe(&q)
+	case !slices.ContainsFunc(r.cfg.Home.Servers(), func(s raft.Server) bool { return s.ID == in.ID() }):
+		in.Refuse(rpc.Failed, errors.New("only members get a report"))
+		return true
+	}
+	reply(in, r.report(&q))
+	return true
+}
+
+func reply(in *rpc.Incoming, message any) {
+	b, _ := value.Marshal(message) // plain data; the leader would refuse an empty answer
+	in.Answer(b, true)
+}
+
+// believe takes in the leader's knowledge.
+func (r *Roster) believe(q *question) {
+	if t := q.Table; t != nil {
+		if last := r.table.Load(); len(t.Rows) == 0 {
+			t = &Table{Rows: slices.Clone(last.Rows), Maps: last.Maps}
+		}
+		r.table.Store(t.dated())
+	}
+	if q.Partitions != nil {
+		r.SetPartitions(q.Partitions)
+	}
+	r.cfg.Process.Journal().Merge(q.Events)
+	if q.TakeOver {
+		r.cfg.TakeOver()
+	}
+}
+
+// report describes this node.
+func (r *Roster) report(q *question) *Report {
+	p := r.cfg.Process
+	report := &Report{Known: p.Journal().Known(), Wall: r.cfg.Now().UnixNano()}
+	if q.Partitioned {
+		report.Holdings = p.Holdings()
+	}
+	if q.Table != nil {
+		report.Figures, report.Events = p.Figures(), p.Journal().Missing(q.Known, maxEventBytes)
+	}
+	report.Standing = r.cfg.Standing() // after Holdings, which can lower the budget
+	return report
+}
+
+// servePing tells the leader which nodes answer late. If the ping has a body, this node then pings
+// the other followers, because partitions need the links between all nodes.
+func (r *Roster) servePing(in *rpc.Incoming, mayWait bool) bool {
+	if !mayWait {
+		return false
+	}
+	if !r.follows(in.Sender) {
+		reply(in, waits{})
+		return true
+	}
+	var others []raft.Server
+	if len(in.Body) > 0 {
+		others = slices.DeleteFunc(slices.Clone(r.cfg.Home.Servers()), func(s raft.Server) bool {
+			return s.ID == in.ID() || s.ID == r.cfg.Home.ServerID()
+		})
+	}
+	now, last := r.cfg.Process.DiskWait()
+	reply(in, waits{Disk: now, LastWrite: last, Late: r.pings.late(others)})
+	r.pings.send(r.cfg.Home.Context())
+	return true
+}
+
+// Alone makes the table of a node without a leader. answer returns who has answered this node at an
+// address.
+func (r *Roster) Alone(answer func(addr string) (transport.Incarnation, Standing, error)) {
+	former := r.table.Load()
+	t := &Table{Maps: former.Maps}
+	for _, s := range r.cfg.Home.Servers() {
+		row := former.Row(string(s.ID))
+		r.place(&row, s)
+		row.Health, row.Error, row.Slow, row.Figures = Well, "", "", Figures{}
+		addr, incarnation, _ := transport.SplitAddress(s.Address)
+		now, standing, err := answer(addr)
+		switch {
+		case s.ID == r.cfg.Home.ServerID():
+			row.Silent = 0
+			row.take(r.cfg.Standing(), r.cfg.Process.Figures())
+		case err == nil && now == incarnation:
+			row.Silent = 0
+			row.take(standing, nil)
+		default:
+			row.Health, row.Error = Silent, cmp.Or(err, errRestarted).Error()
+			row.Silent, row.Mismatches = time.Since(cmp.Or(row.LastSeen, time.Now())), nil
+		}
+		t.Rows = append(t.Rows, row)
+	}
+	r.table.Store(t.dated())
+}
+
+// place writes the address and the role of a server into its row.
+func (r *Roster) place(row *Row, s raft.Server) {
+	addr, _, _ := transport.SplitAddress(s.Address)
+	row.Address, row.Role = r.cfg.Hub.Place(addr), monitor.RoleNonVoter
+	if s.ID == r.cfg.Home.ServerID() {
+		row.Address = r.cfg.Address
+	}
+	if s.Suffrage == raft.Voter {
+		row.Role = monitor.RoleFollower
+	}
+}

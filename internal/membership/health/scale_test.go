@@ -1,0 +1,60 @@
+package health
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// newLargeWorld returns a settled cluster in which five of the members vote.
+func newLargeWorld(t *testing.T, members int) *world {
+	w := newWorld(t)
+	for i, name := range strings.Split("abcdefghijklmnopqrstuvwxyz0123456789", "")[:members] {
+		if w.start(name); i >= 5 {
+			w.servers[i].Suffrage = raft.Nonvoter
+		}
+	}
+	w.elect("a")
+	w.wait(5 * time.Second)
+	return w
+}
+
+func TestLargeClusterGetsFewerTables(t *testing.T) {
+	testtier.Long(t)
+	for members, want := range map[int]int{10: 6 * 9, 20: 6*4 + 3*15, 30: 6*4 + 2*25} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newLargeWorld(t, members)
+			trace := strings.Join(w.do("trace", []string{"6s"}), "\n")
+			if got := strings.Count(trace, "with table"); got != want {
+				t.Errorf("%d members got %d tables in six seconds, want %d", members, got, want)
+			}
+			if got := strings.Count(trace, "figures"); got != 6*(members-1) {
+				t.Errorf("%d members sent their figures %d times in six seconds", members, got)
+			}
+		})
+	}
+}
+
+func TestMemberWithoutVoteLearnsNewsInTime(t *testing.T) {
+	testtier.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		w := newLargeWorld(t, 30)
+		seen := func() Row { return w.nodes["z"].roster.Table().Row(string(w.nodes["b"].ServerID())) }
+		for range 3 * Interval / tick {
+			if w.wait(tick); time.Since(seen().LastSeen) > Interval+tick {
+				t.Errorf("a healthy member was last seen %v ago", time.Since(seen().LastSeen))
+			}
+		}
+		w.do("kill", []string{"b"})
+		for passed := Interval; passed <= 8*Interval; passed += Interval {
+			if w.wait(Interval); seen().Silent < passed-2*Interval {
+				t.Errorf("%v after its death, a member has been silent for %v", passed, seen().Silent)
+			}
+		}
+	})
+}

@@ -1,0 +1,252 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
+	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/testutil/transcript"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// TestTranscripts runs real rosters over real sessions. The test plays Raft and the network.
+func TestTranscripts(t *testing.T) {
+	testtier.Standard(t)
+	transcript.Run(t, func(t *testing.T) func(string, []string) []string { return newWorld(t).do })
+}
+
+func newWorld(t *testing.T) *world {
+	return &world{t: t, nodes: make(map[string]*node), delays: make(map[[2]string]time.Duration),
+		said: make(map[string]string), depose: func() {}}
+}
+
+// world is a cluster whose nodes are named by one letter.
+type world struct {
+	t       *testing.T
+	net     rpctest.Net
+	nodes   map[string]*node
+	servers []raft.Server
+	depose  func()
+	said    map[string]string // the last words about each member
+
+	mu      sync.Mutex // guards the fields below, and the faults of the nodes
+	leader  *node
+	delays  map[[2]string]time.Duration // of a round trip
+	traces  bool
+	effects []string
+}
+
+// node implements Home, Hub and Process.
+type node struct {
+	*rpctest.Node
+	w          *world
+	name       string
+	roster     *Roster
+	events     *eventlog.Journal
+	disk, last time.Duration
+	killed     bool
+}
+
+// never is the delay of a link that is cut.
+const never = time.Hour
+
+func (n *node) Context() context.Context          { return n.w.t.Context() }
+func (n *node) ServerID() raft.ServerID           { return group.Server(n.name+":1", n.Incarnation).ID }
+func (n *node) Servers() []raft.Server            { return n.w.servers }
+func (n *node) Progress() group.Progress          { return group.Progress{} }
+func (n *node) Confirmed(id raft.ServerID) uint64 { return uint64('z' - id[0]) }
+func (n *node) Age(uint64) time.Duration          { return 0 }
+func (n *node) Figures() *Figures                 { return &Figures{Maps: map[string]Map{"m": {Hits: 10}}} }
+func (n *node) Holdings() Holdings                { return Holdings{Process: 1} }
+func (n *node) Journal() *eventlog.Journal        { return n.events }
+
+func (n *node) DiskWait() (wait, last time.Duration) {
+	n.w.locked(func() { wait, last = n.disk, n.last })
+	return wait, last
+}
+
+func (n *node) Leader() (l forward.Leader, known bool) {
+	n.w.locked(func() { l.Addr, l.Incarnation = n.w.leader.name+":1", n.w.leader.Incarnation })
+	return l, true
+}
+
+func (n *node) way(addr string) (to *node, delay time.Duration, killed bool) {
+	to = n.w.nodes[addr[:1]]
+	n.w.locked(func() { delay, killed = n.w.delays[[2]string{n.name, to.name}], to.killed })
+	return to, delay, killed
+}
+
+// Heard counts the answers to Raft's heartbeats.
+func (n *node) Heard(addr string) (uint64, transport.Incarnation) {
+	if to, delay, killed := n.way(addr); !killed && delay < never {
+		return uint64(time.Now().UnixNano()), to.Incarnation
+	}
+	return 0, 0
+}
+
+func (n *node) Identify(ctx context.Context, addr string) (transport.Incarnation, error) {
+	to, delay, killed := n.way(addr)
+	if killed {
+		return 0, syscall.ECONNREFUSED
+	}
+	wait.Pause(ctx, delay)
+	time.Sleep(time.Microsecond) // so that no timeout coincides with a tick
+	return to.Incarnation, ctx.Err()
+}
+
+func (n *node) Call(ctx context.Context, addr string, to rpc.Recipient, body rpc.Body) ([]byte, error) {
+	// each request takes another time, so that the order of the answers is always the same
+	time.Sleep(time.Duration(int(to.Kind)*31+int(addr[0])*7+int(n.name[0])) * time.Microsecond)
+	if _, err := n.Identify(ctx, addr); err != nil {
+		return nil, err
+	}
+	b, err := n.Hub.Call(ctx, addr, to, body)
+	text := "ping"
+	var q question
+	var r Report
+	if to.Kind == reportKind && errors.Join(arrive(body.AppendTo(nil), &q), arrive(b, &r)) == nil {
+		text = "question" + when(q.Table != nil && len(q.Table.Rows) > 0, " with table") +
+			"; back: report" + when(r.Figures != nil, ", figures") + when(r.Holdings.Process != 0, ", holdings")
+	}
+	n.w.locked(func() {
+		if n.w.traces {
+			n.w.effects = append(n.w.effects, fmt.Sprintf("%s -> %.1s %s", n.name, addr, text))
+		}
+	})
+	return b, err
+}
+
+func when(is bool, text string) string { return map[bool]string{true: text}[is] }
+
+func (w *world) locked(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
+func (w *world) duration(text string) time.Duration {
+	d, err := time.ParseDuration(strings.Replace(text, "never", never.String(), 1))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return d
+}
+
+func (w *world) do(verb string, args []string) (effects []string) {
+	switch verb {
+	case "start": // the first node leads
+		for _, name := range args {
+			w.start(name)
+		}
+		w.elect(args[0])
+		return w.wait(2 * time.Second)
+	case "elect":
+		w.locked(func() { w.traces = false })
+		w.elect(args[0])
+	case "wait", "trace": // trace also shows the messages
+		w.locked(func() { w.traces = verb == "trace" })
+		return w.wait(w.duration(args[0]))
+	case "roundtrip": // between each node of one group and each node of another
+		for _, a := range strings.Split(args[0], "") {
+			for _, b := range strings.Split(args[1], "") {
+				d := w.duration(args[2])
+				w.locked(func() { w.delays[[2]string{a, b}], w.delays[[2]string{b, a}] = d, d })
+			}
+		}
+	case "disk": // 0s: it is idle
+		for _, name := range strings.Split(args[0], "") {
+			n, d := w.nodes[name], w.duration(args[1])
+			w.locked(func() { n.disk, n.last = d, cmp.Or(d, n.last) })
+		}
+	case "kill", "revive":
+		w.locked(func() { w.nodes[args[0]].killed = verb == "kill" })
+	case "event":
+		w.nodes[args[0]].events.Add(eventlog.Event{At: time.Now(), Name: "something"})
+	case "events":
+		return []string{fmt.Sprint(len(w.nodes[args[0]].events.Missing(nil, maxEventBytes)))}
+	case "look":
+		began, fresh := time.Now(), ""
+		for _, r := range w.leader.roster.Look(w.t.Context(), nil).Rows {
+			fresh += when(r.Fresh, " "+r.NodeID[:1])
+		}
+		return append(w.changes(), fmt.Sprintf("after %v, new reports of%s", time.Since(began).Round(tick), fresh))
+	case "table":
+		t := w.nodes[args[0]].roster.Table()
+		for _, r := range t.Rows {
+			effects = append(effects, fmt.Sprintf("%.1s: %v, budget %d, %s", r.NodeID, r.Role, r.BudgetBytes, words(r)))
+		}
+		return append(effects, fmt.Sprint("hits of all members: ", t.Maps["m"].Hits))
+	default:
+		w.t.Fatalf("there is no command %q", verb)
+	}
+	return nil
+}
+
+func (w *world) start(name string) {
+	n := &node{Node: w.net.Add(w.t, name+":1"), w: w, name: name, events: eventlog.New(uint64(name[0]))}
+	n.roster = New(Config{Home: n, Hub: n, Process: n, Address: name + ":1", Now: time.Now, Log: hclog.NewNullLogger(),
+		Standing: func() Standing { return Standing{Budget: 100 * int64(name[0]-'a'+1)} },
+		Reported: func(raft.ServerID, Standing) {},
+		Changed:  func() {},
+		TakeOver: func() { w.locked(func() { w.effects = append(w.effects, name+" stands for election") }) },
+	})
+	n.roster.Serve(n.Hub)
+	w.nodes[name], w.said[name], w.servers = n, "well", append(w.servers, group.Server(name+":1", n.Incarnation))
+	w.t.Cleanup(func() { time.Sleep(time.Second) }) // until all calls have ended
+}
+
+func (w *world) elect(name string) {
+	w.depose()
+	ctx, cancel := context.WithCancel(w.t.Context())
+	w.locked(func() { w.leader, w.depose = w.nodes[name], cancel })
+	go w.leader.roster.Lead(ctx, func(context.Context) {})
+	time.Sleep(10 * time.Millisecond) // commands come after a tick and its answers
+}
+
+func words(r Row) string {
+	return []string{"well", "slow: " + r.Slow, "silent", "gone"}[r.Health] + when(r.Apart, ", and should not lead")
+}
+
+// wait lets time pass, and returns the effects of each tick.
+func (w *world) wait(d time.Duration) (effects []string) {
+	for passed := tick; passed <= d; passed += tick {
+		time.Sleep(tick)
+		for _, change := range w.changes() {
+			effects = append(effects, fmt.Sprintf("%5.2fs %s", passed.Seconds(), change))
+		}
+	}
+	return effects
+}
+
+// changes returns the new messages, and the new decisions of the leader.
+func (w *world) changes() (changes []string) {
+	synctest.Wait()
+	t := w.leader.roster.Table()
+	dead, isDead := t.Dead(10 * time.Second)
+	for _, r := range t.Rows {
+		name, now := r.NodeID[:1], words(r)+when(isDead && dead.NodeID == r.NodeID, ", and dead")
+		if now != w.said[name] {
+			w.said[name], changes = now, append(changes, name+" is "+now)
+		}
+	}
+	w.locked(func() { changes, w.effects = append(changes, slices.Sorted(slices.Values(w.effects))...), nil })
+	return changes
+}

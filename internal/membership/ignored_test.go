@@ -1,0 +1,123 @@
+package membership
+
+import (
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// responsesOfThree returns the responses of c, d and e to b. Founder a does not answer. An argument
+// says whether the node ignores the founder.
+func responsesOfThree(ignores ...bool) pollResult {
+	seen := pollResult{responses: map[string]response{}}
+	for i, addr := range five[2:] {
+		a := response{Name: addr, Incarnation: transport.Incarnation(i + 3), Members: five}
+		if ignores[i] {
+			a.Ignores = []transport.Incarnation{1}
+		}
+		seen.responses[addr] = a
+	}
+	return seen
+}
+
+func TestMemberIgnoresSilentFounder(t *testing.T) {
+	held := promise{to: 1, name: "a:1", round: 1}
+	waits := func(d time.Duration) *Member {
+		m := memberOf("b:1", 2, five...)
+		m.founding.promise = held
+		return withWatch(m, watch{founder: 1, silentSince: time.Now().Add(-d)})
+	}
+	missing := responsesOfThree(true, true, true)
+	delete(missing.responses, "e:1")
+	attached := responsesOfThree(true, true, false)
+	attached.responses["e:1"] = response{Name: "e:1", Incarnation: 5, Members: five, Cluster: 7}
+	heard := responsesOfThree(false, false, false)
+	heard.responses["a:1"] = response{Name: "a:1", Incarnation: 1, Members: five, Cluster: 7}
+	twice := responsesOfThree(true, true, true)
+	twice.responses["e:1"] = twice.responses["d:1"]
+	for name, c := range map[string]struct {
+		m              *Member
+		seen           pollResult
+		ignores, fails bool
+	}{
+		"silent for a second": {waits(time.Second), responsesOfThree(false, false, false),
+			false, false},
+		"silent for an hour": {waits(time.Hour), responsesOfThree(false, false, false),
+			true, false},
+		"silent for a second, and two members ignore it": {waits(time.Second), responsesOfThree(true, false, true),
+			true, false},
+		"all other members ignore it": {waits(time.Hour), responsesOfThree(true, true, true),
+			true, true},
+		"all others ignore it, but one does not answer": {waits(time.Hour), missing, true, false},
+		"two ignore it, and one belongs to a cluster":   {waits(time.Hour), attached, true, false},
+		"the founder answers":                           {waits(time.Hour), heard, false, false},
+		"one member answers at two addresses":           {waits(time.Hour), twice, true, false},
+	} {
+		err := c.m.forming.checkIgnored(held, c.seen)
+		if c.m.forming.ignores(1) != c.ignores || (err != nil) != c.fails {
+			t.Errorf("%s: ignores the founder: %v, error %v", name, c.m.forming.ignores(1), err)
+		}
+	}
+}
+
+// A node that ignores a founder does not join the founder's cluster. A node of that cluster does
+// not ignore the founder.
+func TestNodeNeverIgnoresFounderOfItsCluster(t *testing.T) {
+	m := memberOf("b:1", 2, five...)
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 1, five...)); err != nil {
+		t.Fatal(err)
+	}
+	m.forming.ignore(1)
+	if m.Admit(7, 1) || m.home.Cluster() != 0 {
+		t.Error("a message of an ignored founder was accepted")
+	}
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 2, five...)); err == nil {
+		t.Error("gave its promise to a founder that it ignores")
+	}
+	next := memberOf("b:1", 22, five...)
+	next.cfg.Process = m.cfg.Process
+	if err := next.forming.givePromise(requestFrom("a:1", 1, 3, five...)); err == nil {
+		t.Error("the next incarnation gave its promise to a founder that the process ignores")
+	}
+	if err := next.forming.givePromise(requestFrom("a:1", 11, 1, five...)); err != nil {
+		t.Errorf("another incarnation of the founder: %v", err)
+	}
+
+	m = memberOf("b:1", 2, five...)
+	m.founding.promise = promise{to: 1, name: "a:1"}
+	if !m.Admit(7, 1) {
+		t.Fatal("a message of the founder was refused")
+	}
+	if m.forming.ignore(1); m.forming.ignores(1) {
+		t.Error("the node ignores the founder of its cluster, and may have voted for it")
+	}
+}
+
+// A founder that answers again learns that other members ignore it. It must begin another
+// incarnation: before it has a cluster because of checkIgnored, afterwards because of quorumLost.
+func TestIgnoredFounderStopsWaiting(t *testing.T) {
+	seen := pollResult{responses: map[string]response{
+		"b:1": {Name: "b:1", Incarnation: 2, Members: five, Ignores: []transport.Incarnation{1}},
+		"c:1": {Name: "c:1", Incarnation: 3, Members: five, Ignores: []transport.Incarnation{1}}}}
+	a := memberOf("a:1", 1, five...)
+	if err := a.forming.checkIgnored(promise{}, seen); err == nil {
+		t.Error("the founder waits for promises that it will never get")
+	}
+	a.home.SetCluster(7)
+	voters := []string{id("a:1", 1), id("b:1", 2), id("c:1", 3)}
+	if !seen.quorumLost(voters, a.home.Identity) {
+		t.Error("the founder waits for votes that it will never get")
+	}
+	for _, test := range []struct {
+		cluster transport.ClusterID
+		lost    bool
+	}{{7, false}, {8, true}} { // an incarnation never changes its cluster
+		c := seen.responses["c:1"]
+		c.Cluster = test.cluster
+		seen.responses["c:1"] = c
+		if lost := seen.quorumLost(voters, a.home.Identity); lost != test.lost {
+			t.Errorf("C belongs to cluster %v: the quorum counts as lost: %v, want %v", test.cluster, lost, test.lost)
+		}
+	}
+}

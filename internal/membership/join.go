@@ -1,0 +1,127 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+const (
+	// maxRedirects is how many leaders are asked in one attempt to join.
+	maxRedirects = 3
+	// joinRetry is how long a cluster that was asked to let this node join may be silent before
+	// the node asks again. joinTimeout is how long until the node gives up on that cluster.
+	joinRetry   = 300 * time.Millisecond
+	joinTimeout = 5 * time.Second
+)
+
+// join asks a cluster to let this node join. r is the response of one of its members. Before the
+// node asks, it records the cluster: the leader's first connection may be faster than its
+// response.
+func (f *forming) join(ctx context.Context, r response) error {
+	if !f.founding.attach(f.home, r.Cluster, f.cfg.Log) {
+		return nil
+	}
+	f.watch.asked = time.Now()
+	f.rolePending.Store(true)
+	for range maxRedirects {
+		leader, _, err := transport.SplitAddress(raft.ServerAddress(r.Leader))
+		if err != nil {
+			return nil
+		}
+		reply, err := f.peers.ask(ctx, leader, askJoin)
+		if err != nil {
+			f.cfg.Log.Debug("asking to join", "error", err)
+			return nil
+		}
+		if reply.Granted {
+			f.rejection.Store(nil)
+			f.cfg.Log.Info("joining a cluster", "event", "joining", "cluster", r.Cluster.String(), "leader", leader)
+			return nil
+		}
+		f.logRejection(leader, reply)
+		if reply.Leads || reply.Leader == "" || reply.Cluster != r.Cluster {
+			return nil
+		}
+		r = reply
+	}
+	return nil
+}
+
+// logRejection records why the cluster does not let this node join. It logs a warning, once, if
+// that will not change by itself.
+func (f *forming) logRejection(leader string, r response) {
+	if !r.Rejected {
+		f.cfg.Log.Debug("this node cannot join yet", "leader", leader, "reason", r.Reason)
+		return
+	}
+	if former := f.rejection.Swap(&r.Reason); former == nil || *former != r.Reason {
+		f.cfg.Log.Warn("the cluster does not let this node join", "event", "join_refused", "leader", leader,
+			"reason", r.Reason)
+	}
+}
+
+// Rejection returns why the cluster does not let this node join, "" if it does.
+func (m *Member) Rejection() string {
+	if reason := m.forming.rejection.Load(); reason != nil {
+		return *reason
+	}
+	return ""
+}
+
+// awaitJoin waits for the leader of a cluster that this node has asked to join, or whose founder
+// holds its promise. If the leader does not call, the node asks again.
+func (f *forming) awaitJoin(ctx context.Context) error {
+	if time.Since(f.leaderless) < joinRetry || time.Since(f.watch.asked) < joinRetry {
+		return nil
+	}
+	p := f.peers.poll(ctx, f.list.seeds(ctx))
+	for _, r := range p.responses {
+		if r.Cluster == f.home.Cluster() && r.Leader != "" {
+			return f.join(ctx, r)
+		}
+	}
+	if held := f.founding.held(); held.to != 0 && held.to != f.home.Incarnation && f.watch.asked.IsZero() {
+		if f.promiseOver(held, p) {
+			return fmt.Errorf("%s, which was founding a cluster with this node, is gone", held.name)
+		}
+		return nil
+	}
+	if time.Since(f.leaderless) > joinTimeout {
+		return errors.New("the cluster that this node was joining does not answer")
+	}
+	return nil
+}
+
+// checkNames returns an error if a member that should be one node stands for several. Each of them
+// would find itself in the list, and found a cluster of its own.
+func (f *forming) checkNames(ctx context.Context) error {
+	for _, shared := range f.cfg.Seeds.Shared(ctx, lookUpPause) {
+		nodes, silent := make(map[transport.Incarnation]bool), 0
+		if shared.Own {
+			nodes[f.home.Incarnation] = true
+		}
+		for _, addr := range shared.Others {
+			if node, err := f.peers.identify(ctx, addr); err == nil {
+				nodes[node] = true
+			} else {
+				silent++
+			}
+		}
+		// The other nodes behind this node's own name may not have started yet.
+		if len(nodes) > 1 || nodes[f.home.Incarnation] && silent > 0 {
+			err := fmt.Errorf("the member %q stands for several nodes, also at %s: write %q, and set WithExpect to "+
+				"more than half of the nodes",
+				shared.Member, strings.Join(shared.Others, ", "), "dns:"+shared.Member)
+			f.peers.warnOf("settings_differ", "%v", err)
+			return err
+		}
+	}
+	return nil
+}

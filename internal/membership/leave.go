@@ -1,0 +1,118 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// errTransferred says that this node does not lead any more, and has yet to ask the new leader.
+var errTransferred = errors.New("the leadership has been transferred")
+
+var errNoSuccessor = errors.New("transferring the leadership: no other voter that stays responds")
+
+// Leave takes this node out of the cluster. A leader hands over first.
+func (m *Member) Leave(ctx context.Context) error {
+	m.leaving.Store(true)
+	defer m.awaitGoodbyes(ctx)
+	if m.home.Cluster() == 0 {
+		return nil
+	}
+	for {
+		if l := m.leading(); m.home.IsOnlyVoter() && (l == nil || !l.hasHeir(ctx)) {
+			return nil
+		}
+		err := m.leaveNow(ctx)
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("leaving the cluster: %w: %w", err, ctx.Err())
+		case <-time.After(rolePause):
+		}
+	}
+}
+
+// awaitGoodbyes waits until the nodes that have asked this one to let them leave have a response.
+// The schedule: all nodes close at once. The leader removes the last other node, and is then alone
+// and may close. Without a response, the other node would go on asking until its time is up.
+func (m *Member) awaitGoodbyes(ctx context.Context) {
+	for m.cfg.Process.goodbyes.Load() > 0 && ctx.Err() == nil {
+		wait.Pause(ctx, time.Millisecond)
+	}
+}
+
+func (m *Member) leaveNow(ctx context.Context) error {
+	if l := m.leading(); l != nil {
+		return l.transferLeadership(ctx)
+	}
+	if leader, known := m.home.Leader(); known && m.askToLeave(ctx, leader.Addr) == nil {
+		return nil
+	}
+	addr, ok := m.findLeader(ctx)
+	if !ok {
+		return forward.ErrNoLeader
+	}
+	return m.askToLeave(ctx, addr)
+}
+
+func (m *Member) askToLeave(ctx context.Context, leader string) error {
+	_, err := m.peers.demand(ctx, leader, m.peers.request(askLeave))
+	return err
+}
+
+// findLeader asks the other members for the leader's address.
+//
+// The schedule that requires this: a leader logs that this node is removed, and steps down before
+// the entry is committed. The next leader commits the entry, and sends nothing to a node that is
+// not a member any more. So this node still takes the former one for the leader, which may have
+// closed.
+func (m *Member) findLeader(ctx context.Context) (addr string, ok bool) {
+	for addr, r := range m.peers.poll(ctx, addresses(m.home, func(raft.Server) bool { return true })).responses {
+		if r.Cluster == m.home.Cluster() && r.Leads {
+			return addr, true
+		}
+	}
+	return "", false
+}
+
+// StepDown hands over the leadership and the vote, as far as other members can have them. The node
+// may return.
+func (m *Member) StepDown(ctx context.Context) error {
+	if m.home.Cluster() == 0 {
+		return nil
+	}
+	for l := m.leading(); l != nil && (!m.home.IsOnlyVoter() || m.hasOthers()); l = m.leading() {
+		err := l.transferLeadership(ctx)
+		if errors.Is(err, errTransferred) {
+			break
+		}
+		if errors.Is(err, errNoSuccessor) || ctx.Err() != nil {
+			return err
+		}
+		wait.Pause(ctx, rolePause) // another voter may succeed
+	}
+	if !m.hasOthers() {
+		return nil
+	}
+	for {
+		leader, ok := m.home.Leader()
+		if ok {
+			r, err := m.peers.ask(ctx, leader.Addr, askRest)
+			if err == nil && r.Granted {
+				return nil
+			}
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("handing over the vote: %w", ctx.Err())
+		}
+		wait.Pause(ctx, rolePause)
+	}
+}

@@ -1,0 +1,20 @@
+package membership
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A node that closes first lets the others know that it has removed them.
+func TestLeaveWaitsForTheResponsesToLeavingNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := memberOf("a:1", 1)
+		m.cfg.Process.goodbyes.Add(1)
+		time.AfterFunc(50*time.Millisecond, func() { m.cfg.Process.goodbyes.Add(-1) })
+		began := time.Now()
+		if err := m.Leave(t.Context()); err != nil || time.Since(began) < 50*time.Millisecond {
+			t.Errorf("Leave returned %v after %v, want nil after the response", err, time.Since(began))
+		}
+	})
+}

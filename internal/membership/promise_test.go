@@ -1,0 +1,284 @@
+package membership
+
+import (
+	"errors"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+var five = []string{"a:1", "b:1", "c:1", "d:1", "e:1"}
+
+// memberOf returns a node without a cluster.
+func memberOf(name string, incarnation transport.Incarnation, members ...string) *Member {
+	home := &group.Replica{Identity: &group.Identity{Name: name, Incarnation: incarnation}}
+	return New(Config{
+		Members: members,
+		Seeds:   discovery.NewSeeds(discovery.Host{}, members),
+		Log:     hclog.NewNullLogger(),
+		Process: new(Process),
+	}, home)
+}
+
+// withWatch returns m with these observations of its founder.
+func withWatch(m *Member, w watch) *Member {
+	m.forming.watch = w
+	return m
+}
+
+func requestFrom(name string, inc transport.Incarnation, round uint64, members ...string) *request {
+	return &request{Name: name, Incarnation: inc, Round: round, Members: members}
+}
+
+func TestNodeGivesOnePromise(t *testing.T) {
+	m := memberOf("b:1", 2, five...)
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 1, five...)); err != nil {
+		t.Fatal(err)
+	}
+	err := m.forming.givePromise(requestFrom("c:1", 3, 1, five...))
+	if err == nil || !strings.Contains(err.Error(), "a:1") {
+		t.Errorf("gave a second promise: %v", err)
+	}
+	if err := m.forming.givePromise(requestFrom("a:1", 11, 1, five...)); err == nil {
+		t.Error("gave a second promise, to another incarnation of the founder")
+	}
+	if m.founding.begin(m.home.Identity) {
+		t.Error("asks for promises although it has given its own")
+	}
+	m.forming.releasePromise(requestFrom("a:1", 1, 1))
+	if err := m.forming.givePromise(requestFrom("c:1", 3, 1, five...)); err != nil {
+		t.Errorf("after the release: %v", err)
+	}
+}
+
+func TestNoPromiseToNodeWithOtherMemberList(t *testing.T) {
+	m := memberOf("b:1", 2, five...)
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 1, "a:1", "b:1", "x:1", "y:1", "z:1")); err == nil {
+		t.Error("gave its promise to a node with another member list")
+	}
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 1, five[:3]...)); err != nil {
+		t.Errorf("gave no promise while the list is being changed: %v", err)
+	}
+}
+
+func TestNodeThatCollectsPromisesGivesNone(t *testing.T) {
+	m := memberOf("b:1", 2, five...)
+	if !m.founding.begin(m.home.Identity) {
+		t.Fatal("the node cannot begin an attempt")
+	}
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 1, five...)); err == nil {
+		t.Error("gave its promise while it collected promises")
+	}
+	m.founding.abandon()
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 1, five...)); err != nil {
+		t.Error(err)
+	}
+}
+
+// The schedule: A asks for promises in round 1, and fails. Its release is delayed. A asks again in
+// round 2, and B gives its promise. Then the release of round 1 arrives.
+func TestLateReleaseKeepsLaterPromise(t *testing.T) {
+	m := memberOf("b:1", 2, five...)
+	for round := range uint64(2) {
+		if err := m.forming.givePromise(requestFrom("a:1", 1, round+1, five...)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.forming.releasePromise(requestFrom("a:1", 1, 1))
+	if m.founding.held().to != 1 {
+		t.Error("the release of round 1 has ended the promise of round 2")
+	}
+}
+
+// The same schedule with a response to a poll, which may be just as late.
+func TestLateResponseKeepsLaterPromise(t *testing.T) {
+	m := memberOf("b:1", 2, five...)
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 1, five...)); err != nil {
+		t.Fatal(err)
+	}
+	seen := m.founding.held()
+	idle := pollResult{responses: map[string]response{"a:1": {Incarnation: 1, Round: 1}}}
+	if !m.forming.promiseOver(seen, idle) {
+		t.Fatal("the promise goes on after the founder has given up round 1")
+	}
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 2, five...)); err != nil {
+		t.Fatal(err)
+	}
+	m.founding.end(seen, m.home.Identity)
+	if m.founding.held().to != 1 {
+		t.Error("the response of round 1 has ended the promise of round 2")
+	}
+}
+
+func TestPromiseOver(t *testing.T) {
+	held := promise{to: 1, name: "a:1", round: 3}
+	for name, c := range map[string]struct {
+		response response
+		over     bool
+	}{
+		"the founder collects promises":                 {response{Incarnation: 1, Round: 3, Forming: true}, false},
+		"the founder has a cluster":                     {response{Incarnation: 1, Round: 3, Cluster: 7}, false},
+		"the founder gave up, and the release was lost": {response{Incarnation: 1, Round: 3}, true},
+		"the founder makes a later attempt":             {response{Incarnation: 1, Round: 4, Forming: true}, true},
+		"the response is older than the promise":        {response{Incarnation: 1, Round: 2}, false},
+		"the founder has another incarnation":           {response{Incarnation: 9}, true},
+	} {
+		m := memberOf("b:1", 2, five...)
+		seen := pollResult{responses: map[string]response{"a:1": c.response}}
+		if over := m.forming.promiseOver(held, seen); over != c.over {
+			t.Errorf("%s: the promise is over: %v", name, over)
+		}
+	}
+}
+
+func TestPromiseToSilentFounder(t *testing.T) {
+	held := promise{to: 1, name: "a:1", round: 3}
+	m := withWatch(memberOf("b:1", 2, five...), watch{founder: 1, silentSince: time.Now().Add(-time.Hour)})
+	if m.forming.promiseOver(held, pollResult{}) {
+		t.Error("of five members, the silent founder may lead a cluster of three without this node")
+	}
+	m = withWatch(memberOf("b:1", 2, five[:3]...), watch{founder: 1, silentSince: time.Now().Add(-time.Hour)})
+	if !m.forming.promiseOver(held, pollResult{}) {
+		t.Error("of three members, the silent founder cannot have a quorum without this node, and the promise goes on")
+	}
+	m = withWatch(memberOf("b:1", 2, five...), watch{founder: 1, refusedSince: time.Now().Add(-time.Hour)})
+	if !m.forming.promiseOver(held, pollResult{errors: map[string]error{"a:1": syscall.ECONNREFUSED}}) {
+		t.Error("no process has listened at the founder's address for an hour, and the promise goes on")
+	}
+}
+
+func TestBlankNodeAdmitsRaftOnlyFromItsFounder(t *testing.T) {
+	m := memberOf("b:1", 2, five...)
+	if m.Admit(7, 1) {
+		t.Error("a founder without a promise")
+	}
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 1, five...)); err != nil {
+		t.Fatal(err)
+	}
+	if m.Admit(7, 3) {
+		t.Error("another founder than the one with the promise")
+	}
+	if !m.Admit(7, 1) || m.home.Cluster() != 7 {
+		t.Errorf("the founder with the promise was refused, cluster %v", m.home.Cluster())
+	}
+	if !m.Admit(7, 3) {
+		t.Error("another member of the cluster was refused")
+	}
+	if m.Admit(8, 1) {
+		t.Error("another cluster")
+	}
+}
+
+func id(name string, inc transport.Incarnation) string { return string(transport.Address(name, inc)) }
+
+// The schedule: A and B commit an entry while C is disconnected. B restarts blank, and A dies. C
+// has a vote, so the cluster may have a leader again when A returns. Until then B must not found
+// another cluster.
+func TestBlankNodeWaitsForClusterWithPossibleQuorum(t *testing.T) {
+	m := memberOf("b:1", 22, five[:3]...)
+	voters := []string{id("a:1", 1), id("b:1", 2), id("c:1", 3)}
+	seen := pollResult{responses: map[string]response{"c:1": {Name: "c:1", Incarnation: 3, Cluster: 7,
+		Members: five[:3], Voters: voters}}}
+	if _, ok := m.forming.candidates(seen); ok {
+		t.Error("the node would found a second cluster beside C's")
+	}
+	// If A is blank as well, the cluster has lost two of three voters for ever.
+	seen.responses["a:1"] = response{Name: "a:1", Incarnation: 11, Members: five[:3]}
+	if blank, ok := m.forming.candidates(seen); !ok || len(blank) != 1 {
+		t.Errorf("the node waits for a cluster that has lost its quorum: %v, %v", blank, ok)
+	}
+}
+
+func TestQuorumIsLostWhenAMajorityHasRestarted(t *testing.T) {
+	self := memberOf("a:1", 1, five...)
+	voters := []string{id("a:1", 1), id("b:1", 2), id("c:1", 3)}
+	for name, c := range map[string]struct {
+		seen   pollResult
+		voters []string
+		lost   bool
+	}{
+		"no voter answers": {pollResult{}, voters, false},
+		"one voter has another incarnation": {pollResult{responses: map[string]response{"b:1": {Incarnation: 9}}},
+			voters, false},
+		"two voters have": {pollResult{responses: map[string]response{"b:1": {Incarnation: 9},
+			"c:1": {Incarnation: 9}}}, voters, true},
+		"this node and another voter have": {pollResult{responses: map[string]response{"b:1": {Incarnation: 9}}},
+			[]string{id("a:1", 5), id("b:1", 2), id("c:1", 3)}, true},
+		"the voters are unknown": {pollResult{}, nil, false},
+	} {
+		if got := c.seen.quorumLost(c.voters, self.home.Identity); got != c.lost {
+			t.Errorf("%s: the quorum is lost: %v", name, got)
+		}
+	}
+}
+
+func TestMajority(t *testing.T) {
+	for n, want := range map[int]int{1: 1, 2: 2, 3: 2, 4: 3, 5: 3} {
+		if got := majority(n); got != want {
+			t.Errorf("majority of %d is %d", n, got)
+		}
+	}
+}
+
+// The schedule: A founds a cluster with B's promise, and connects to C but not to B. Then A dies.
+// B's promise is over, but the cluster needs B's vote.
+func TestNodeFindsClusterThatListsItAsVoter(t *testing.T) {
+	m := memberOf("b:1", 2, five[:3]...)
+	seen := pollResult{responses: map[string]response{"c:1": {Name: "c:1", Incarnation: 3, Cluster: 7,
+		Members: five[:3],
+		Voters:  []string{id("a:1", 1), id("b:1", 2), id("c:1", 3)}}}}
+	if _, ok := m.forming.countedOn(seen); !ok {
+		t.Error("the node and its cluster would wait for each other for ever")
+	}
+	m.founding.promise = promise{to: 3, name: "c:1"}
+	if _, ok := m.forming.countedOn(seen); ok {
+		t.Error("the node does not wait for the founder that has its promise")
+	}
+}
+
+func TestCandidatesAreDistinctNodes(t *testing.T) {
+	m := memberOf("b:1", 2, five...)
+	twice := response{Name: "a:1", Incarnation: 1, Members: five}
+	seen := pollResult{responses: map[string]response{"a:1": twice, "c:1": twice,
+		"d:1": {Name: "b:1", Incarnation: 2, Members: five}}}
+	if blank, ok := m.forming.candidates(seen); !ok || len(blank) != 1 {
+		t.Errorf("%d candidates, %v", len(blank), ok)
+	}
+}
+
+func TestNodeThatGaveItsPromiseMayNotFound(t *testing.T) {
+	m := memberOf("b:1", 2, five...)
+	m.founding.setAble(true)
+	if err := m.forming.givePromise(requestFrom("a:1", 1, 1, five...)); err != nil {
+		t.Fatal(err)
+	}
+	if m.founding.mayFound(m.home.Incarnation) {
+		t.Error("other nodes would wait for a request from this node")
+	}
+}
+
+// Only the session says who has sent a message. So no member can lower the memory budget of another
+// one, take it out of service, or give its vote away.
+func TestMessageCannotNameItsSender(t *testing.T) {
+	body, err := msgpack.Marshal(map[string]any{"Ask": askRest, "Name": "victim:1", "Incarnation": 7})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var q request
+	var r response
+	if err := errors.Join(value.Unmarshal(body, maxMessage, &q), value.Unmarshal(body, maxMessage, &r)); err != nil {
+		t.Fatal(err)
+	}
+	if q.Ask != askRest || q.Name != "" || q.Incarnation != 0 || r.Name != "" || r.Incarnation != 0 {
+		t.Errorf("decoded as %+v and %+v", q, r)
+	}
+}

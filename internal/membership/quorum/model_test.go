@@ -1,0 +1,383 @@
+package quorum
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"math/bits"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// The model has every state that a small cluster can reach, with every order of events. It begins
+// before the first node starts. A state does not say how often a node has restarted, and states
+// that differ only in the names of their nodes count once. So the model is finite even if nothing
+// bounds the number of faults.
+//
+// Raft is simplified: a node receives the whole log in one step, and a founder all promises. Nodes
+// have no data directories, and all have the same list.
+
+const (
+	maxNodes    = 7
+	maxClusters = 5
+	many        = -1 // any number of faults
+)
+
+// scope bounds the model.
+type scope struct {
+	listed, beyond, votes int // nodes in the list, others, and the most voters
+	crashes, leaves, cuts int
+	oneWay                bool // a cut can also stop the questions in one direction only
+	prompt                bool // all members that answer the leader receive an entry at the same time
+	keepOld               bool
+}
+
+// rules has the decisions of the nodes. TestModelFindsMistakes replaces them by wrong ones.
+type rules struct {
+	founders func(listed, maxVoters int) int
+	company  func(listed, maxVoters int) int // how many listed nodes let one go on with its entries
+	judge    func(v Voters, waited, keepOld bool) Verdict
+	mayVote  func(listed bool) bool
+	change   func(Electorate, []Member) Change
+	// voters returns the voters of a cluster that goes on. agreed are members of the former
+	// cluster, and empty nodes had none.
+	voters func(agreed, empty nodes) nodes
+}
+
+var right = rules{
+	founders: Founders,
+	company:  Founders,
+	judge:    Voters.Judge,
+	mayVote:  func(listed bool) bool { return listed },
+	change:   Electorate.Next,
+	voters:   func(agreed, empty nodes) nodes { return agreed | empty },
+}
+
+// nodes is a set of nodes.
+type nodes uint8
+
+func only(n int) nodes         { return 1 << n }
+func (s nodes) has(n int) bool { return s&only(n) != 0 }
+func (s nodes) size() int      { return bits.OnesCount8(uint8(s)) }
+
+// subsets returns all subsets, the empty one last.
+func (s nodes) subsets() iter.Seq[nodes] {
+	return func(yield func(nodes) bool) {
+		for some := s; yield(some) && some != 0; {
+			some = (some - 1) & s
+		}
+	}
+}
+
+// config is a configuration of a cluster. lost has the voters whose incarnations have ended.
+type config struct{ voters, lost nodes }
+
+func (c config) living() nodes        { return c.voters &^ c.lost }
+func (c config) with(n int) config    { return config{c.voters | only(n), c.lost &^ only(n)} }
+func (c config) without(n int) config { return config{c.voters &^ only(n), c.lost &^ only(n)} }
+func (c config) isMajority(some nodes) bool {
+	return (some & c.living()).size() >= Majority(c.voters.size())
+}
+
+// node is the present incarnation of a node.
+type node struct {
+	cluster uint8  // 0: none
+	log     config // the last configuration in its log; without voters: it has no log
+	deaf    nodes  // these nodes do not hear its questions
+}
+
+type cluster struct {
+	config
+	complete nodes // the members with all acknowledged writes
+	// absent has the listed nodes that have not joined yet, have left, or were removed because they
+	// were silent, until they have votes and all voters know that.
+	absent nodes
+}
+
+// state is one state of the model.
+type state struct {
+	up                    nodes
+	at                    [maxNodes]node
+	clusters              [maxClusters + 1]cluster // by age, from 1
+	split                 bool                     // two clusters have taken writes, and both still exist
+	crashes, leaves, cuts uint8
+}
+
+// answer returns the nodes that answer a node, with itself.
+func (s *state) answer(n int) nodes { return s.up &^ s.at[n].deaf }
+
+func (s *state) members(k uint8) (members nodes) {
+	for n := range s.at {
+		if s.at[n].cluster == k {
+			members |= only(n)
+		}
+	}
+	return members
+}
+
+func (s *state) leads(n int) bool {
+	c := &s.clusters[s.at[n].cluster]
+	return (c.complete & c.living()).has(n) && c.isMajority(s.answer(n))
+}
+
+// leader returns a node that leads the cluster of a member, and reaches the member.
+func (s *state) leader(member int) (leader int, ok bool) {
+	for n := range s.at {
+		if s.at[n].cluster == s.at[member].cluster && s.answer(n).has(member) && s.leads(n) {
+			return n, true
+		}
+	}
+	return 0, false
+}
+
+// model searches all states.
+type model struct {
+	scope
+	rules
+	states []state
+	before []int32         // the state before each state
+	known  map[state]int32 // by canonical states
+	next   [][]int32       // the states that can follow without a fault
+}
+
+func (m *model) nodes() int  { return m.listed + m.beyond }
+func (m *model) list() nodes { return 1<<m.listed - 1 }
+
+const (
+	twoClusters = "two clusters take writes"
+	lostWrite   = "an acknowledged write is lost"
+	neverHeals  = "the cluster never heals"
+)
+
+// search returns the events that lead to a broken promise, nil if there are none.
+func (m *model) search() []string {
+	m.states, m.before, m.known = []state{{}}, []int32{0}, map[state]int32{{}: 0}
+	for i := 0; i < len(m.states); i++ {
+		var next []int32
+		var broken *state
+		problem := ""
+		s := m.states[i]
+		m.events(&s, func(e event, t *state) {
+			e.problem = cmp.Or(e.problem, m.settle(t))
+			key := m.canonical(t)
+			at, known := m.known[key]
+			if !known {
+				at = int32(len(m.states))
+				m.known[key] = at
+				m.states, m.before = append(m.states, *t), append(m.before, int32(i))
+			}
+			if !e.fault && !slices.Contains(next, at) {
+				next = append(next, at)
+			}
+			if e.problem != "" && broken == nil {
+				broken, problem = t, e.problem
+			}
+		})
+		if broken != nil {
+			return append(m.way(i, *broken), problem)
+		}
+		m.next = append(m.next, next)
+	}
+	if i := m.stuck(); i >= 0 {
+		return append(m.way(int(m.before[i]), m.states[i]), neverHeals)
+	}
+	return nil
+}
+
+// way returns the events that lead through a known state to the last one.
+func (m *model) way(through int, last state) (events []string) {
+	for ; ; through = int(m.before[through]) {
+		from, found := m.states[through], ""
+		m.events(&from, func(e event, next *state) {
+			if m.settle(next); *next == last && found == "" {
+				found = m.say(e)
+			}
+		})
+		events = append(events, found)
+		if last = from; through == 0 {
+			slices.Reverse(events)
+			return events
+		}
+	}
+}
+
+// settle forgets the clusters without members. It returns the promise that a state breaks: two
+// clusters never take writes. The only exception needs a divided network, and a cluster from which
+// listed nodes are absent. That cluster would have no majority if they had votes.
+func (m *model) settle(s *state) (problem string) {
+	m.forget(s)
+	if s.split = s.split && s.clusters[2].voters != 0; s.split || s.clusters[2].voters == 0 {
+		return ""
+	}
+	var leading, rightful nodes // clusters
+	for n := range m.nodes() {
+		if !s.leads(n) {
+			continue
+		}
+		k := s.at[n].cluster
+		c := &s.clusters[k]
+		leading |= only(int(k))
+		votes := max(c.voters.size(), min((c.voters|c.absent).size(), m.votes))
+		if (s.answer(n) & c.living()).size() >= Majority(votes) {
+			rightful |= only(int(k))
+		}
+	}
+	s.split = leading.size() > 1
+	if s.split && m.cuts == 0 || rightful.size() > 1 {
+		return twoClusters
+	}
+	return ""
+}
+
+// stuck returns the first state from which the cluster cannot heal, although nothing fails any
+// more, and all listed nodes run. It returns -1 if there is none.
+func (m *model) stuck() int {
+	heals := make([]bool, len(m.states))
+	for i := range m.states {
+		heals[i] = m.isHealthy(&m.states[i])
+	}
+	for changed := true; changed; {
+		changed = false
+		for i, next := range slices.Backward(m.next) {
+			if !heals[i] && slices.ContainsFunc(next, func(to int32) bool { return heals[to] }) {
+				heals[i], changed = true, true
+			}
+		}
+	}
+	return slices.Index(heals, false)
+}
+
+// isHealthy reports whether there is one cluster, and as many listed nodes as possible have votes.
+func (m *model) isHealthy(s *state) bool {
+	for n := range m.nodes() {
+		if s.at[n].deaf != 0 || s.up.has(n) && s.at[n].cluster != 1 {
+			return false
+		}
+	}
+	c := &s.clusters[1]
+	return s.up&m.list() == m.list() && c.lost == 0 && (c.voters&m.list()).size() == min(m.listed, m.votes)
+}
+
+// run returns the story of a broken promise, "" if there is none.
+func run(t *testing.T, s scope, r rules) string {
+	m := model{scope: s, rules: r}
+	events := m.search()
+	t.Logf("%d states", len(m.states))
+	return strings.Join(events, "\n")
+}
+
+func (s scope) String() string {
+	number := func(n int) string {
+		if n == many {
+			return "any"
+		}
+		return fmt.Sprint(n)
+	}
+	text := fmt.Sprintf("%d listed, %d others, %d votes, crashes %s, leaves %s, cuts %s", s.listed, s.beyond, s.votes,
+		number(s.crashes), number(s.leaves), number(s.cuts))
+	if s.keepOld {
+		text += ", old entries"
+	}
+	return text
+}
+
+func TestClusterStaysOneAndHeals(t *testing.T) {
+	scopes := []scope{
+		{listed: 3, votes: 5, crashes: many, leaves: many, cuts: many, oneWay: true},
+		{listed: 3, votes: 5, crashes: many, leaves: many, cuts: many, keepOld: true},
+		{listed: 1, beyond: 2, votes: 5, crashes: many, leaves: many},
+		{listed: 2, beyond: 1, votes: 5, crashes: many, leaves: many},
+		{listed: 4, votes: 3, crashes: 2, cuts: 1},
+	}
+	if !testing.Short() {
+		scopes = append(scopes, []scope{
+			{listed: 3, beyond: 1, votes: 5, crashes: 2, cuts: 1},
+			{listed: 4, votes: 5, crashes: many, cuts: 1, prompt: true},
+			{listed: 1, beyond: 3, votes: 5, crashes: 2},
+			{listed: 5, votes: 3, crashes: 2, cuts: 1, prompt: true},
+			{listed: 5, votes: 5, crashes: 2, cuts: 1, prompt: true},
+			{listed: 7, votes: 5, crashes: 1, cuts: 1, prompt: true},
+		}...)
+	}
+	if testtier.IsSoak() { // takes ten minutes, and up to 6 GB of memory
+		scopes = append(scopes, []scope{
+			{listed: 1, beyond: 3, votes: 5, crashes: many},
+			{listed: 3, beyond: 1, votes: 5, crashes: many, leaves: many, cuts: 1},
+			{listed: 4, votes: 3, crashes: many, cuts: many, prompt: true},
+			{listed: 4, votes: 5, crashes: many, cuts: many, prompt: true},
+			{listed: 4, votes: 5, crashes: many, leaves: many, cuts: 1},
+			{listed: 5, votes: 5, crashes: 1, leaves: 1, cuts: 1},
+			{listed: 5, votes: 5, crashes: 3, leaves: 1, cuts: 1, prompt: true},
+			{listed: 5, votes: 5, crashes: many, leaves: many, prompt: true},
+			{listed: 7, votes: 5, crashes: 3, cuts: 1, prompt: true},
+		}...)
+	}
+	for _, s := range scopes {
+		t.Run(s.String(), func(t *testing.T) {
+			t.Parallel()
+			if story := run(t, s, right); story != "" {
+				t.Error(story)
+			}
+		})
+	}
+}
+
+// The model must find the schedules against the rules that were rejected.
+func TestModelFindsMistakes(t *testing.T) {
+	testtier.Standard(t)
+	three := scope{listed: 3, votes: 5, crashes: 2, cuts: 1}
+	for name, test := range map[string]struct {
+		scope scope
+		wrong func(r *rules)
+		want  string
+	}{
+		"more than half of seven nodes found a cluster": {
+			scope{listed: 7, votes: 5, crashes: 1, cuts: 1, prompt: true},
+			func(r *rules) { r.founders = func(listed, _ int) int { return Majority(listed) } }, twoClusters,
+		},
+		"a node goes on without company": {
+			three, func(r *rules) { r.company = func(int, int) int { return 1 } }, twoClusters,
+		},
+		"the company has no votes": {
+			three, func(r *rules) { r.voters = func(_, empty nodes) nodes { return empty } }, twoClusters,
+		},
+		"nodes beyond the list have votes": {
+			scope{listed: 3, beyond: 1, votes: 5, crashes: 2},
+			func(r *rules) { r.mayVote = func(bool) bool { return true } }, lostWrite,
+		},
+		"a dead voter is demoted before its successor is promoted": {
+			scope{listed: 5, votes: 5, crashes: 3, cuts: 1, prompt: true},
+			func(r *rules) {
+				r.change = func(e Electorate, members []Member) Change {
+					if i := slices.IndexFunc(members, Member.isDeadVoter); i >= 0 && members[i].Last == 0 {
+						return Change{Take: members[i].ID}
+					}
+					return e.Next(members)
+				}
+			}, twoClusters,
+		},
+		"nobody goes on after the loss of half of the voters": {
+			three, func(r *rules) {
+				r.judge = func(v Voters, waited, keepOld bool) Verdict {
+					if v := v.Judge(waited, keepOld); v != GoOn {
+						return v
+					}
+					return GiveUp
+				}
+			}, lostWrite,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := right
+			test.wrong(&r)
+			story := run(t, test.scope, r)
+			if !strings.HasSuffix(story, test.want) {
+				t.Errorf("want that %s", test.want)
+			}
+			t.Log(story)
+		})
+	}
+}

@@ -1,0 +1,137 @@
+package membership
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// Steering lets an operator steer the cluster on every node, for every member. A request goes to
+// the leader, or to the member that it is about.
+type Steering struct {
+	*core
+	member  *Member
+	drained chan *drain // has the drain that has just begun
+}
+
+// steerPause is the time between two attempts while there is no leader, or the member has not
+// finished.
+const steerPause = 20 * time.Millisecond
+
+// refusal is the reason why the cluster will not do what an operator wants, however often the
+// operator asks.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+
+func refuse(format string, args ...any) error { return refusal(fmt.Sprintf(format, args...)) }
+
+// steer sends an operator's request until it is granted or refused, or ctx ends. address returns
+// where to send it.
+func (st *Steering) steer(ctx context.Context, a ask, target string, address func() (string, bool)) error {
+	q := st.peers.request(a)
+	q.Target = target
+	last := forward.ErrNoLeader
+	for {
+		if addr, ok := address(); ok {
+			var r response
+			var err error
+			if addr == st.home.Name {
+				r = st.peers.handle(st.home, &q)
+			} else {
+				r, err = st.peers.exchange(ctx, addr, q)
+			}
+			switch {
+			case err != nil:
+				last = fmt.Errorf("%w: %w", forward.ErrTimeout, err)
+			case r.Granted:
+				return nil
+			case r.Rejected:
+				return fmt.Errorf("%w: %s", forward.ErrInvalid, r.Reason)
+			default:
+				last = fmt.Errorf("%w: %s", forward.ErrTimeout, r.Reason)
+			}
+		}
+		if wait.Pause(ctx, steerPause); ctx.Err() != nil {
+			return fmt.Errorf("%w: %w", last, ctx.Err())
+		}
+	}
+}
+
+// named returns the ID of the member that an operator has named.
+func (st *Steering) named(name string) (string, error) {
+	var ids, addresses []string
+	for _, s := range st.home.Servers() {
+		addr, _, _ := transport.SplitAddress(s.Address)
+		if addr = st.cfg.Hub.Place(addr); s.ID == st.home.ServerID() {
+			addr = st.cfg.Address
+		}
+		ids, addresses = append(ids, string(s.ID)), append(addresses, addr)
+	}
+	switch found := discovery.Find(ids, addresses, name); len(found) {
+	case 0:
+		return name, nil // the leader refuses it, or knows more
+	case 1:
+		return found[0], nil
+	default:
+		return "", fmt.Errorf("%w: %q can stand for %s", forward.ErrInvalid, name, strings.Join(found, " and "))
+	}
+}
+
+func (st *Steering) leaderAddress() (string, bool) {
+	l, ok := st.home.Leader()
+	return l.Addr, ok
+}
+
+// TransferLeadership makes a voter the leader: the one with the most complete log if name is empty.
+// It returns when this node knows the new leader.
+func (st *Steering) TransferLeadership(ctx context.Context, name string) error {
+	to, err := st.named(name)
+	if err != nil {
+		return err
+	}
+	before, _ := st.home.Leader()
+	if err := st.steer(ctx, askTransfer, to, st.leaderAddress); err != nil {
+		return err
+	}
+	for {
+		now, ok := st.home.Leader()
+		if id := group.Server(now.Addr, now.Incarnation).ID; ok && (string(id) == to || to == "" && now != before) {
+			return nil
+		}
+		if wait.Pause(ctx, steerPause); ctx.Err() != nil {
+			return fmt.Errorf("%w: this node does not know the new leader yet: %w", forward.ErrTimeout, ctx.Err())
+		}
+	}
+}
+
+// Remove removes a member that does not answer.
+func (st *Steering) Remove(ctx context.Context, name string) error {
+	id, err := st.named(name)
+	if err != nil {
+		return err
+	}
+	return st.steer(ctx, askRemove, id, st.leaderAddress)
+}
+
+// Drain takes a member out of service when it is the member's turn. It returns when the member has
+// handed everything over.
+func (st *Steering) Drain(ctx context.Context, name string) error {
+	id, err := st.named(name)
+	if err != nil {
+		return err
+	}
+	s := st.server(id)
+	addr, _, err := transport.SplitAddress(s.Address)
+	if err != nil {
+		return fmt.Errorf("%w: there is no member %q", forward.ErrInvalid, id)
+	}
+	return st.steer(ctx, askDrain, id, func() (string, bool) { return addr, true })
+}

@@ -1,0 +1,175 @@
+package datadir
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+func mustOpen(t *testing.T, path string) *Dir {
+	t.Helper()
+	d, err := Open(path, "a:1", "", "v1.0.0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+func mustClose(t *testing.T, d *Dir) {
+	t.Helper()
+	if err := d.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func mustIdentify(t *testing.T, d *Dir) (transport.Incarnation, transport.ClusterID) {
+	t.Helper()
+	incarnation, cluster, _, err := d.Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return incarnation, cluster
+}
+
+// fill creates the files that an incarnation leaves in its directory.
+func fill(t *testing.T, d *Dir) {
+	t.Helper()
+	if err := os.WriteFile(d.LogPath(), []byte("votes"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.MkdirAll(d.snapshotsPath(), 0o700); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// An incarnation that has joined a cluster goes on after a restart. An incarnation without a
+// cluster does not: every process begins a new one, with an empty directory.
+func TestIncarnationGoesOnOnlyWithCluster(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "created", "on demand")
+	d := mustOpen(t, path)
+	first, cluster := mustIdentify(t, d)
+	if cluster != 0 {
+		t.Errorf("a new directory belongs to cluster %s", cluster)
+	}
+	fill(t, d)
+	mustClose(t, d) // before it has joined a cluster
+
+	d = mustOpen(t, path)
+	second, _ := mustIdentify(t, d)
+	if second == first || exists(d.LogPath()) || exists(d.snapshotsPath()) {
+		t.Errorf("an incarnation without a cluster goes on")
+	}
+	fill(t, d)
+	const id = transport.ClusterID(77)
+	if d.Join(first, id) == nil {
+		t.Error("an incarnation that has ended joined a cluster")
+	}
+	if err := d.Join(second, id); err != nil {
+		t.Fatal(err)
+	}
+	mustClose(t, d)
+
+	d = mustOpen(t, path)
+	if incarnation, cluster := mustIdentify(t, d); incarnation != second || cluster != id || !exists(d.LogPath()) {
+		t.Errorf("incarnation %s in cluster %s, with a log: %v", incarnation, cluster, exists(d.LogPath()))
+	}
+	d.Invalidate(false)
+	third, cluster := mustIdentify(t, d)
+	if third == second || cluster != 0 || exists(d.LogPath()) || exists(d.snapshotsPath()) {
+		t.Errorf("an invalidated incarnation goes on")
+	}
+	if d.Join(second, id) == nil {
+		t.Error("an invalidated incarnation joined a cluster")
+	}
+	fill(t, d)
+	if err := d.Clear(); err != nil {
+		t.Fatal(err)
+	}
+	if left, err := os.ReadDir(path); err != nil || len(left) != 0 {
+		t.Errorf("after Clear the directory holds %v, %v", left, err)
+	}
+	mustClose(t, d)
+}
+
+// The file holds the old or the new identity, also if the process ends while it writes. A
+// damaged file is an error that names the file.
+func TestIdentityIsWrittenWhole(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "identity")
+	want := newIdentity("a:1", 5, 7)
+	if err := want.write(path); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path+".next", []byte(`{"level": 3, "na`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := readIdentity(path); err != nil || got.sum() != want.sum() {
+		t.Errorf("%+v, %v", got, err)
+	}
+	want = newIdentity("a:1", 6, 0)
+	if err := want.write(path); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := readIdentity(path); err != nil || got.sum() != want.sum() {
+		t.Errorf("%+v, %v", got, err)
+	}
+	for _, damaged := range []string{"", "{}", `{"level":3,"name":"a:1","incarnation":"5"}`,
+		`{"level":3,"incarnation":"0000000000000000"}`,
+		`{"level":3,"incarnation":"0000000000000005","cluster":"x"}`,
+		`{"level":2,"incarnation":"0000000000000005"}`} {
+		if err := os.WriteFile(path, []byte(damaged), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := readIdentity(path); err == nil || !strings.Contains(err.Error(), path) {
+			t.Errorf("%s: %v", damaged, err)
+		}
+	}
+}
+
+// watched returns an open directory whose files have been recorded.
+func watched(t *testing.T, path string) *Dir {
+	t.Helper()
+	d := mustOpen(t, path)
+	t.Cleanup(func() { mustClose(t, d) })
+	mustIdentify(t, d)
+	fill(t, d)
+	if err := d.record(); err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+// The path is relative, and the process changes its working directory.
+func TestDirectoryStaysWhereItWasOpened(t *testing.T) {
+	t.Chdir(t.TempDir())
+	d := watched(t, "data")
+	t.Chdir(t.TempDir())
+	if err := d.Check(); err != nil {
+		t.Error(err)
+	}
+	if err := d.Join(d.incarnation, 77); err != nil {
+		t.Error(err)
+	}
+}
+
+// Some file systems give the directory with the snapshots another number while a node uses it. In
+// this test, it is another directory.
+func TestCheckIgnoresTheNumberOfAFileThatIsNotOpen(t *testing.T) {
+	d := watched(t, t.TempDir())
+	if err := os.Rename(d.snapshotsPath(), d.snapshotsPath()+".old"); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(d.snapshotsPath(), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := d.Check(); err != nil {
+		t.Error(err)
+	}
+}

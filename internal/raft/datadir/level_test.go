@@ -1,0 +1,123 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// directoryWith returns a directory with some files. Each identity has a level, and the other files
+// have their first path as their content.
+func directoryWith(t *testing.T, l uint8, files ...string) string {
+	dir := t.TempDir()
+	for _, name := range files {
+		path := filepath.Join(dir, name)
+		must(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		if filepath.Base(name) != "identity" {
+			must(t, os.WriteFile(path, []byte(name), 0o600))
+			continue
+		}
+		id := newIdentity("a:1", 5, 6)
+		id.Level, id.Release = l, "v1.5.0"
+		must(t, id.write(path))
+	}
+	return dir
+}
+
+func expectFiles(t *testing.T, dir string, want ...string) {
+	t.Helper()
+	var got []string
+	must(t, fs.WalkDir(os.DirFS(dir), ".", func(path string, e fs.DirEntry, err error) error {
+		if err == nil && !e.IsDir() {
+			got = append(got, path)
+		}
+		return err
+	}))
+	if !slices.Equal(got, want) {
+		t.Errorf("the directory has %q, want %q", got, want)
+	}
+}
+
+// interrupted has the places of the files at each moment of a move, in both directions. The file
+// "mine" belongs to the user.
+var interrupted = [][]string{
+	{"identity", "mine", "partitions/a", "raft.db"},
+	{"identity", "mine", "later-release/partitions/a", "raft.db"},
+	{"identity", "mine", "later-release/partitions/a", "later-release/raft.db"},
+	{"later-release/identity", "mine", "later-release/partitions/a", "later-release/raft.db"},
+	{"later-release/identity", "mine", "later-release/partitions/a", "later-release/raft.db", "raft.db", "snapshots/b"},
+}
+
+func TestFilesOfLaterReleaseAreKeptUntilTheyAreDropped(t *testing.T) {
+	for _, files := range interrupted {
+		dir := directoryWith(t, protocol.Newest+1, files...)
+		d := mustOpen(t, dir)
+		if incarnation, cluster := mustIdentify(t, d); incarnation == 5 || cluster != 0 {
+			t.Errorf("%q: the node goes on as %v in the cluster %v", files, incarnation, cluster)
+		}
+		if err := d.Later(); err == nil || !strings.Contains(err.Error(), "start v1.5.0") {
+			t.Errorf("%q: the advice is %v", files, err)
+		}
+		expectFiles(t, dir, "identity", "later-release/identity", "later-release/partitions/a", "later-release/raft.db",
+			"mine")
+		must(t, errors.Join(d.DropLater(), d.Later(), d.Close()))
+		expectFiles(t, dir, "identity", "mine")
+	}
+}
+
+func TestLaterReleaseTakesItsFilesBack(t *testing.T) {
+	for _, files := range interrupted {
+		dir := directoryWith(t, protocol.Newest, files...)
+		d := mustOpen(t, dir)
+		if incarnation, cluster := mustIdentify(t, d); incarnation != 5 || cluster != 6 || d.Later() != nil {
+			t.Errorf("%q: the node goes on as %v in the cluster %v: %v", files, incarnation, cluster, d.Later())
+		}
+		expectFiles(t, dir, "identity", "mine", "partitions/a", "raft.db")
+		b, err := os.ReadFile(d.LogPath())
+		if slices.Contains(files, "later-release/raft.db") && string(b) != "later-release/raft.db" {
+			t.Errorf("%q: the log is %q: %v", files, b, err)
+		}
+		mustClose(t, d)
+	}
+}
+
+func TestRaisedLevelIsOnDisk(t *testing.T) {
+	dir := directoryWith(t, protocol.First, "identity")
+	d := mustOpen(t, dir)
+	must(t, errors.Join(d.Raise(protocol.Newest+1), d.Raise(protocol.First), d.SetRivals(nil), d.Close()))
+	d = mustOpen(t, dir)
+	defer mustClose(t, d)
+	if err := d.Later(); err == nil || !strings.Contains(err.Error(), "imdgo v1.0.0") {
+		t.Errorf("the advice is %v", err)
+	}
+}
+
+// A damaged byte must not make a node put its files aside. A field of a later release is no damage.
+func TestLaterIdentityIsChecked(t *testing.T) {
+	for replacement, damaged := range map[string]bool{`"level": 98`: true, `"more": [1], "level": 99`: false} {
+		path := filepath.Join(directoryWith(t, 99, "identity"), "identity")
+		b, err := os.ReadFile(path)
+		must(t, err)
+		must(t, os.WriteFile(path, []byte(strings.Replace(string(b), `"level": 99`, replacement, 1)), 0o600))
+		d, err := Open(filepath.Dir(path), "a:1", "", "v1.0.0")
+		if errors.Is(err, ErrDamaged) != damaged {
+			t.Errorf("with %s, the error is %v", replacement, err)
+		}
+		if err == nil {
+			mustClose(t, d)
+		}
+	}
+}

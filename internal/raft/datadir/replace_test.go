@@ -1,0 +1,85 @@
+package datadir
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// writeNext writes the files of the next incarnation.
+func writeNext(dir string) error {
+	return errors.Join(os.WriteFile(LogPathIn(dir), []byte("next votes"), 0o600),
+		os.Mkdir(filepath.Join(dir, "snapshots"), 0o700))
+}
+
+// A process that ends while it replaces its files goes on from the old ones or from the new ones,
+// and never from a mixture.
+func TestReplaceSurvivesCrash(t *testing.T) {
+	const old, next = "votes", "next votes"
+	for name, test := range map[string]struct {
+		crash func(*Dir) error
+		want  string
+	}{
+		"before the new files are complete": {func(d *Dir) error {
+			return errors.Join(os.Mkdir(d.nextPath(), 0o700), os.WriteFile(LogPathIn(d.nextPath()), nil, 0o600))
+		}, old},
+		"before any file has moved": {func(d *Dir) error {
+			err := errors.Join(os.Mkdir(d.nextPath(), 0o700), writeNext(d.nextPath()))
+			d.incarnation, d.replaced = 7, []transport.ClusterID{1}
+			return errors.Join(err, d.store(d.describe(2, true)))
+		}, next},
+		"after the log has moved": {func(d *Dir) error {
+			err := errors.Join(os.Mkdir(d.nextPath(), 0o700), writeNext(d.nextPath()))
+			d.incarnation, d.replaced = 7, []transport.ClusterID{1}
+			return errors.Join(err, d.store(d.describe(2, true)), os.Rename(LogPathIn(d.nextPath()), d.LogPath()))
+		}, next},
+		"never": {func(d *Dir) error { return d.Replace(7, 2, []transport.ClusterID{1}, writeNext) }, next},
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := t.TempDir()
+			d := mustOpen(t, path)
+			incarnation, _ := mustIdentify(t, d)
+			fill(t, d)
+			if err := errors.Join(d.Join(incarnation, 1), test.crash(d)); err != nil {
+				t.Fatal(err)
+			}
+			mustClose(t, d)
+			d = mustOpen(t, path)
+			defer mustClose(t, d)
+			now, cluster := mustIdentify(t, d)
+			if log, err := os.ReadFile(d.LogPath()); err != nil || string(log) != test.want {
+				t.Errorf("the log has %q, %v, want %q", log, err, test.want)
+			}
+			if test.want == old && (now != incarnation || cluster != 1 || d.Replaced() != nil) {
+				t.Errorf("incarnation %v of cluster %v, which has replaced %v", now, cluster, d.Replaced())
+			}
+			if test.want == next && (now != 7 || cluster != 2 || !slices.Equal(d.Replaced(), []transport.ClusterID{1}) ||
+				exists(d.nextPath())) {
+				t.Errorf("incarnation %v of cluster %v, which has replaced %v", now, cluster, d.Replaced())
+			}
+		})
+	}
+}
+
+// The old files still count if the new ones cannot be written.
+func TestReplaceFails(t *testing.T) {
+	d := mustOpen(t, t.TempDir())
+	defer mustClose(t, d)
+	incarnation, _ := mustIdentify(t, d)
+	fill(t, d)
+	full := errors.New("no space left")
+	if err := errors.Join(d.Join(incarnation, 1)); err != nil {
+		t.Fatal(err)
+	}
+	if err := d.Replace(7, 2, nil, func(string) error { return full }); !errors.Is(err, full) {
+		t.Errorf("got error %v, want %v", err, full)
+	}
+	if now, cluster := mustIdentify(t, d); now != incarnation || cluster != 1 || !exists(d.LogPath()) ||
+		exists(d.nextPath()) {
+		t.Errorf("incarnation %v of cluster %v", now, cluster)
+	}
+}

@@ -1,0 +1,144 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/raft/logstore"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// fullMachine is the state machine of a node with a data directory. Its entries take their whole
+// share of the memory budget.
+type fullMachine struct {
+	*testing.T
+	*stateMachine
+	keys int
+	next uint64 // the sequence of the next operation
+	over int    // how often the accounted memory exceeded the budget
+}
+
+func newFullMachine(t *testing.T) *fullMachine {
+	const entries, logShare = 2 << 20, 256 << 10
+	m := &fullMachine{
+		T:    t,
+		next: 1,
+		stateMachine: &stateMachine{fsmConfig: fsmConfig{
+			expectLevel: new(Group).expectLevel,
+			measure:     new(metrics.Node),
+			state:       fsm.New(nil),
+			clock:       clock.New(clock.Default()),
+			log:         logstore.NewRing(1<<30, func() {}),
+			durable:     true,
+			show:        func(uint64) {},
+			ctx:         t.Context(),
+			term:        func() uint64 { return 1 },
+			failed:      func(err error) { t.Error(err) },
+			budget:      func() Budget { return Budget{Entries: entries, Log: logShare} },
+			maxState:    func() int64 { return 1 << 40 },
+			logger:      hclog.NewNullLogger(),
+		}},
+	}
+	for m.state.Account().Used < entries-2*fsm.Cost(4, 1000) {
+		m.apply(m.set(m.keys))
+		m.keys++
+	}
+	return m
+}
+
+var target = command.Target{Name: "m"}
+
+// set returns a batch that writes 1,000 bytes under each key.
+func (m *fullMachine) set(keys ...int) command.Batch {
+	p := command.Batch{Count: len(keys)}
+	for _, key := range keys {
+		p.Ops = command.AppendSet(p.Ops, command.Set, 1, target, fmt.Sprint(key), command.TTL{}, make([]byte, 1000))
+	}
+	return p
+}
+
+// apply applies an entry with one batch, and compares the balance with the budget.
+func (m *fullMachine) apply(p command.Batch) {
+	index := m.state.Index() + 1
+	p.First = m.next
+	m.next += uint64(p.Count)
+	p.FirstPending, p.Origin, p.Base = p.First, 1, 1
+	d := command.Decisions{Limit: command.Budget{Member: "n", Bytes: m.budget().Entries}}
+	m.Apply(&raft.Log{
+		Index: index,
+		Term:  1,
+		Data:  command.AppendBatch(command.AppendLogEntry(nil, int64(index), 0, &d, 1), &p),
+	})
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if b := m.balance(); b.Accounted > b.Budget {
+		m.over++
+	}
+}
+
+// Entries are overwritten again and again while a snapshot is written to disk. In two cases the map
+// is cleared first. The old values that the snapshot retains never exceed the memory budget. On a
+// slow disk the writes wait, so that the snapshot ends. The snapshot is aborted if the disk takes
+// only 32 KiB/s, or if the map was cleared and the disk is slow.
+func TestSnapshotRetainsValuesWithinBudget(t *testing.T) {
+	testtier.Long(t)
+	for name, test := range map[string]struct {
+		rate  int // of the disk, in bytes per second
+		clear bool
+		ends  bool // or the snapshot is aborted
+	}{
+		"fast":               {1 << 30, false, true},
+		"as fast as writes":  {32 << 20, false, true},
+		"slow":               {256 << 10, false, true},
+		"almost stuck":       {32 << 10, false, false},
+		"cleared, fast":      {1 << 30, true, true},
+		"cleared, very slow": {256 << 10, true, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := newFullMachine(t)
+				s, err := m.Snapshot()
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer s.Release()
+				done, began, before := make(chan error, 1), time.Now(), m.state.Index()
+				go func() {
+					_, err := s.(*diskSnapshot).cut.WriteTo(writerFunc(func(p []byte) (int, error) {
+						time.Sleep(time.Duration(len(p)) * time.Second / time.Duration(test.rate))
+						return len(p), nil
+					}))
+					done <- err
+				}()
+				if test.clear {
+					m.apply(command.Batch{Count: 1, Ops: command.AppendClear(nil, 1, target)})
+				}
+				random := rand.New(rand.NewPCG(1, 0))
+				for len(done) == 0 {
+					m.apply(m.set(random.Perm(m.keys)[:30]...))
+					time.Sleep(time.Millisecond)
+				}
+				if err := <-done; test.ends != (err == nil) || err != nil && !errors.Is(err, errRetainsTooMuch) {
+					t.Errorf("the snapshot ended after %v: %v", time.Since(began), err)
+				}
+				if m.over > 0 {
+					t.Errorf("the accounted memory exceeded the budget after %d of %d entries", m.over,
+						m.state.Index()-before)
+				}
+				t.Logf("the snapshot took %v, and %d entries were applied meanwhile", time.Since(began),
+					m.state.Index()-before)
+			})
+		})
+	}
+}

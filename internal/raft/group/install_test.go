@@ -1,0 +1,458 @@
+package group
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/raft/logstore"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/snapshot"
+)
+
+// installation is a state machine that receives a state. Its log has the entries 1 to 10 of term 2.
+// It has applied the entries 1 to 5. Each entry sets its own key to 100 kB.
+type installation struct {
+	*testing.T
+	*stateMachine
+	raft logStore // the log as Raft uses it
+}
+
+func newInstallation(t *testing.T, budget int64) *installation {
+	r := &stateMachine{fsmConfig: fsmConfig{
+		expectLevel:  new(Group).expectLevel,
+		measure:      new(metrics.Node),
+		state:        fsm.New(nil),
+		clock:        clock.New(clock.System{}),
+		log:          logstore.NewRing(1<<30, func() {}),
+		ctx:          t.Context(),
+		term:         func() uint64 { return 5 },
+		restored:     func() {},
+		reconfigured: func() {},
+		show:         func(uint64) {},
+		failed:       func(err error) { t.Error(err) },
+		budget:       func() Budget { return Budget{Entries: budget} },
+		maxState:     func() int64 { return 1 << 40 },
+		logger:       hclog.NewNullLogger(),
+	}}
+	b := &installation{t, r, frozenLog{logStore: r.log, fsm: r, withholds: func(*raft.Log) bool { return false }}}
+	for i := range uint64(10) {
+		if err := b.raft.StoreLog(entryAt(i + 1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i := range uint64(5) {
+		b.Apply(entryAt(i + 1))
+	}
+	return b
+}
+
+func entryAt(index uint64) *raft.Log {
+	p := command.Batch{FirstPending: 1, First: 1, Count: 1, Origin: index, Base: 1}
+	p.Ops = command.AppendSet(p.Ops, command.Set, 1, command.Target{Name: "m"}, fmt.Sprint(index), command.TTL{},
+		make([]byte, 100_000))
+	return &raft.Log{Index: index, Term: 2, Type: raft.LogCommand, Data: batchOf(&p, int64(index))}
+}
+
+// stateOf returns the snapshot stream of a state with the first n entries.
+func stateOf(t *testing.T, n uint64) []byte {
+	t.Helper()
+	m := fsm.New(nil)
+	for i := range n {
+		if err := m.Apply(i+1, entryAt(i+1).Data); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cut, err := m.View()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cut.Close()
+	var stream bytes.Buffer
+	if _, err := cut.WriteTo(&stream); err != nil {
+		t.Fatal(err)
+	}
+	return stream.Bytes()
+}
+
+// begin begins to receive a state.
+func (b *installation) begin(index, term uint64) snapshot.Builder {
+	return b.receive(&raft.SnapshotMeta{Index: index, Term: term})
+}
+
+// receiveHalf receives half of a state that replaces the old one.
+func (b *installation) receiveHalf() snapshot.Builder {
+	b.Helper()
+	in, stream := b.begin(500, 3), stateOf(b.T, 8)
+	if _, err := in.Write(stream[:len(stream)/2]); err != nil {
+		b.Fatal(err)
+	}
+	if !b.dropped.Load() || b.state.Index() != 0 || b.state.Account().Entries != 0 {
+		b.Fatalf("the old state was not dropped: %+v", b.state.Account())
+	}
+	return in
+}
+
+// receivedStore is a store with a received state.
+type receivedStore struct {
+	snapshotStore
+	in snapshot.Builder
+}
+
+func (o receivedStore) Received() (snapshot.Builder, bool) { return o.in, true }
+
+// The schedule: Raft has queued entries when a state begins to arrive, and the transfer breaks off.
+// Raft applies the queued entries. Then another transfer succeeds.
+func TestEntriesAreIgnoredWhileThereIsNoState(t *testing.T) {
+	b := newInstallation(t, 1_000_000)
+	broken := b.receiveHalf()
+	if _, waiting := b.needsState(); waiting {
+		t.Error("it needs a state while one arrives")
+	}
+	broken.Cancel()
+	if last, waiting := b.needsState(); !waiting || last.Index != 10 || last.Term != 2 {
+		t.Errorf("after the transfer broke off it needs a state: %v, the log ends at %+v", waiting, last)
+	}
+	b.Apply(entryAt(6))
+	b.StoreConfiguration(7, raft.Configuration{})
+	if b.state.Index() != 0 || b.state.Account().Used != 0 || b.at.index != 5 {
+		t.Errorf("the queued entries were applied without a state: %+v", b.at)
+	}
+	if _, err := b.view(); !errors.Is(err, errNoState) {
+		t.Errorf("a view without a state: %v", err)
+	}
+	if _, err := b.Snapshot(); !errors.Is(err, errNoState) {
+		t.Errorf("a snapshot without a state: %v", err)
+	}
+
+	in, stream := b.begin(500, 3), stateOf(t, 8)
+	if _, err := in.Write(stream); err != nil {
+		t.Fatal(err)
+	}
+	if err := in.Close(); err != nil {
+		t.Fatal(err)
+	}
+	b.store = receivedStore{in: in}
+	var shown uint64
+	b.show = func(index uint64) { shown = index }
+	if err := b.Restore(io.NopCloser(nil)); err != nil {
+		t.Fatal(err)
+	}
+	// On disk, the state can end with a barrier, which no replica applies. If readers passed on its
+	// index, other nodes would wait for it until somebody writes.
+	if shown != 8 {
+		t.Errorf("readers have seen entry %d, want 8, the last one that was applied", shown)
+	}
+	if b.dropped.Load() || b.state.Account().Entries != 8 || b.at.index != 500 {
+		t.Errorf("after the second transfer: %+v at %+v", b.state.Account(), b.at)
+	}
+	b.Apply(entryAt(501))
+	if b.state.Index() != 501 {
+		t.Error("the entry after the received state was not applied")
+	}
+}
+
+// The schedule: the old and the new state fit next to each other. An entry makes the old state
+// larger, so the node drops the old state. The node must read the stamp of that entry first.
+func TestEntryThatDropsTheStateSetsTheClock(t *testing.T) {
+	b := newInstallation(t, 1_000_000)
+	if _, err := b.begin(500, 3).Write(stateOf(t, 4)); err != nil {
+		t.Fatal(err)
+	}
+	b.current.Store(true)
+	if b.dropped.Load() {
+		t.Fatal("the old state was dropped before the entry")
+	}
+	b.Apply(entryAt(6))
+	if !b.dropped.Load() || b.at.index != 6 {
+		t.Fatalf("the old state was dropped: %v, at %+v", b.dropped.Load(), b.at)
+	}
+	if now := b.clock.Now(); now < 6 || now > int64(time.Minute) {
+		t.Errorf("the clock is at %d, want the stamp 6 plus the elapsed time", now)
+	}
+}
+
+// The node has confirmed its log entries to a leader, so they must not change. A received state may
+// replace them only if its position is not before the end of the log.
+func TestLogIsFrozenWhileThereIsNoState(t *testing.T) {
+	b := newInstallation(t, 1_000_000)
+	b.receiveHalf().Cancel()
+	for change, err := range map[string]error{"adding": b.raft.StoreLog(entryAt(11)),
+		"removing": b.raft.DeleteRange(8, 10)} {
+		if !errors.Is(err, errNoState) {
+			t.Errorf("%s entries without a state: %v", change, err)
+		}
+	}
+	stream := stateOf(t, 8)
+	for _, older := range []position{{index: 9, term: 2}, {index: 600, term: 1}} {
+		in := b.begin(older.index, older.term)
+		if _, err := in.Write(stream); !errors.Is(err, errOldState) {
+			t.Errorf("a state at %+v, before the end of the log: %v", older, err)
+		}
+		in.Cancel()
+	}
+	for _, newer := range []position{{index: 10, term: 2}, {index: 600, term: 2}, {index: 9, term: 3}} {
+		in := b.begin(newer.index, newer.term)
+		if _, err := in.Write(stream); err != nil {
+			t.Errorf("a state at %+v, not before the end of the log: %v", newer, err)
+		}
+		in.Cancel()
+	}
+}
+
+func TestAppendsAreRefusedWhileThereIsNoState(t *testing.T) {
+	b := newInstallation(t, 1_000_000)
+	header := raft.RPCHeader{Addr: []byte("a:1/01")}
+	entries := []*raft.Log{{Index: 5}}
+	probe := &raft.AppendEntriesRequest{RPCHeader: header, Term: 7, PrevLogEntry: 4, PrevLogTerm: 6, Entries: entries}
+	whole := &raft.AppendEntriesRequest{RPCHeader: header, Term: 7, Entries: entries}
+	if _, refused := b.refuse(probe); refused {
+		t.Error("an append is refused although there is a state")
+	}
+	b.receiveHalf().Cancel()
+	for q, noBackoff := range map[*raft.AppendEntriesRequest]bool{probe: true, whole: false} {
+		answer, refused := b.refuse(q)
+		if !refused {
+			t.Fatal("an append goes to Raft without a state")
+		}
+		a := answer.Response.(*raft.AppendEntriesResponse)
+		if a.Success || a.LastLog != 0 || a.Term != 5 || a.NoRetryBackoff != noBackoff {
+			t.Errorf("the answer to an append after entry %d: %+v", q.PrevLogEntry, a)
+		}
+	}
+	for _, q := range []any{new(raft.RequestVoteRequest), new(raft.RequestPreVoteRequest),
+		&raft.InstallSnapshotRequest{LastLogIndex: 500}} {
+		if _, refused := b.refuse(q); refused {
+			t.Errorf("%T does not go to Raft", q)
+		}
+	}
+}
+
+// Raft would go back to such a state, and forget confirmed entries.
+func TestStateThatEndsBeforeTheLogIsNotInstalled(t *testing.T) {
+	for name, test := range map[string]struct {
+		index, term             uint64
+		refused, included, asks bool
+	}{
+		"every entry is applied":                            {5, 2, true, true, false},
+		"the log has the last entry":                        {8, 2, true, true, false},
+		"the log has another entry there":                   {8, 3, true, false, true},
+		"the log ends earlier":                              {11, 3, false, false, false},
+		"the log ends with another entry":                   {10, 3, true, false, true},
+		"the log ends there, and that entry is not applied": {10, 2, true, true, false},
+	} {
+		b := newInstallation(t, 1_000_000)
+		answer, refused := b.refuse(&raft.InstallSnapshotRequest{
+			Term:         5,
+			LastLogIndex: test.index,
+			LastLogTerm:  test.term,
+		})
+		if refused != test.refused || refused &&
+			answer.Response.(*raft.InstallSnapshotResponse).Success != test.included {
+			t.Errorf("%s: refused %v, answer %+v", name, refused, answer.Response)
+		}
+		if _, asks := b.needsState(); asks != test.asks {
+			t.Errorf("%s: the node asks for a later state: %v", name, asks)
+		}
+		b.Apply(entryAt(6))
+		if _, asks := b.needsState(); asks {
+			t.Errorf("%s: the node asks for a state although the leader sends entries", name)
+		}
+	}
+}
+
+// A leader may go back further than it has to, and send old entries again, a part at a time.
+func TestAppendSaysNothingAboutLaterEntries(t *testing.T) {
+	b := newInstallation(t, 1_000_000)
+	q := &raft.AppendEntriesRequest{
+		Term:              7,
+		PrevLogEntry:      6,
+		PrevLogTerm:       2,
+		Entries:           []*raft.Log{entryAt(7)},
+		LeaderCommitIndex: 9,
+	}
+	if b.refuse(q); q.LeaderCommitIndex != 7 || q.PrevLogEntry != 6 {
+		t.Errorf("after an append of entry 7, entry %d counts as committed", q.LeaderCommitIndex)
+	}
+}
+
+// Raft would refuse these appends, and the leader would send its state again and again.
+func TestAppendOfEntriesThatTheLogDoesNotHaveAnyMore(t *testing.T) {
+	for name, c := range map[string]struct {
+		removed, after, to uint64 // the log lacks entries up to removed; the append has those after one, up to another
+		previous           uint64 // the entry before the append that Raft gets; 0: Raft does not look for it
+		rest               int    // entries in that append
+	}{
+		"all entries are applied":                     {removed: 4, after: 2, to: 4},
+		"the log has some of them":                    {removed: 4, after: 2, to: 7, rest: 3},
+		"the log begins right after the state":        {removed: 5, after: 5, to: 6, rest: 1},
+		"the log is empty, as after a received state": {removed: 10, after: 2, to: 7, previous: 5, rest: 2},
+		"the log goes back to the append":             {removed: 4, after: 6, to: 7, previous: 6, rest: 1},
+	} {
+		b := newInstallation(t, 1_000_000)
+		if err := b.raft.DeleteRange(1, c.removed); err != nil {
+			t.Fatal(err)
+		}
+		q := &raft.AppendEntriesRequest{Term: 7, PrevLogEntry: c.after, PrevLogTerm: 2}
+		for i := c.after + 1; i <= c.to; i++ {
+			q.Entries = append(q.Entries, entryAt(i))
+		}
+		if b.refuse(q); q.PrevLogEntry != c.previous || len(q.Entries) != c.rest ||
+			c.rest > 0 && q.Entries[c.rest-1].Index != c.to {
+			t.Errorf("%s: Raft gets %d entries after entry %d", name, len(q.Entries), q.PrevLogEntry)
+		}
+	}
+}
+
+func TestOldStateIsDroppedOnlyIfNeeded(t *testing.T) {
+	for name, test := range map[string]struct {
+		budget      int64
+		index, term uint64
+		drops       bool
+	}{
+		"both states fit":        {2_000_000, 500, 3, false},
+		"both states do not fit": {1_000_000, 500, 3, true},
+		"the new state is one entry less than minLead ahead": {1_000_000, 10 + minLead - 1, 3, false},
+		"the new state is minLead ahead":                     {1_000_000, 10 + minLead, 3, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newInstallation(t, test.budget)
+			in := b.begin(test.index, test.term)
+			if _, err := in.Write(stateOf(t, 8)); err != nil {
+				t.Fatal(err)
+			}
+			if b.dropped.Load() != test.drops {
+				t.Errorf("the old state was dropped: %v", b.dropped.Load())
+			}
+			if arrived := b.incoming.account.Used; arrived < 800_000 || b.balance().Accounted < arrived {
+				t.Errorf("the arrived state takes %d bytes, and %d are accounted", arrived, b.balance().Accounted)
+			}
+		})
+	}
+}
+
+// The schedule: Raft agrees to receive a state, and takes an append of another connection first.
+func TestStateIsRefusedIfEntriesArriveFirst(t *testing.T) {
+	for _, older := range []position{{index: 11, term: 2}, {index: 500, term: 1}} {
+		b := newInstallation(t, 1_000_000)
+		in := b.begin(older.index, older.term)
+		for i := range uint64(2) {
+			if err := b.raft.StoreLog(entryAt(11 + i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := in.Write(stateOf(t, 8)); !errors.Is(err, errOldState) {
+			t.Errorf("a state at %+v, when the log has entry 12 of term 2: %v", older, err)
+		}
+		if b.dropped.Load() || b.state.Account().Entries != 5 {
+			t.Error("the node has lost its state")
+		}
+	}
+}
+
+// The stream's head says how many bytes the state takes at least. Small entries take several times
+// as much. The node counts them as they arrive, and drops the old state when both do not fit any
+// more.
+func TestOldStateIsDroppedWhenArrivedEntriesExceedBudget(t *testing.T) {
+	b := newInstallation(t, 1_000_000)
+	m := fsm.New(nil)
+	for i := range uint64(50) {
+		p := command.Batch{FirstPending: 1, First: 1, Count: 100, Origin: i + 1, Base: 1}
+		for j := range 100 {
+			p.Ops = command.AppendSet(p.Ops, command.Set, 1, command.Target{Name: "m"}, fmt.Sprint(i, j),
+				command.TTL{}, nil)
+		}
+		if err := m.Apply(i+1, batchOf(&p, 1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cut, err := m.View()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cut.Close()
+	if old, needs := b.state.Account().Used, m.Account().Used; old+cut.Size() > b.budget().Entries ||
+		old+needs <= b.budget().Entries {
+		t.Fatalf("a state of %d bytes next to %d, with a stream of %d bytes, does not test this", needs, old,
+			cut.Size())
+	}
+	in := b.begin(500, 3)
+	keptFirst := false
+	_, err = cut.WriteTo(writerFunc(func(p []byte) (int, error) {
+		n, err := in.Write(p)
+		keptFirst = keptFirst || !b.dropped.Load()
+		if now := b.balance(); now.Accounted-now.Log > b.budget().Entries {
+			t.Errorf("both states take %d bytes of %d", now.Accounted-now.Log, b.budget().Entries)
+		}
+		return n, err
+	}))
+	if err != nil || !keptFirst || !b.dropped.Load() {
+		t.Errorf("error %v; the old state was kept at first: %v; it was dropped later: %v", err, keptFirst,
+			b.dropped.Load())
+	}
+}
+
+// The budget of the sender does not count: it may have a fault. Maps without entries take memory as
+// well.
+func TestStateAboveTheBudgetIsRefused(t *testing.T) {
+	testtier.Long(t)
+	b := newInstallation(t, 1_000_000)
+	b.maxState = func() int64 { return 500_000 }
+	if _, err := b.begin(500, 3).Write(stateOf(t, 8)); !errors.Is(err, errStateSize) {
+		t.Errorf("a state of 800 kB: %v", err)
+	}
+	if _, err := b.begin(500, 3).Write(stateOf(t, 4)); err != nil {
+		t.Errorf("a state of 400 kB: %v", err)
+	}
+	m := fsm.New(nil)
+	for i := range uint64(10_000) {
+		p := command.Batch{FirstPending: 1, First: 1, Count: 1, Origin: i + 1, Base: 1}
+		p.Ops = command.AppendDeclare(nil, 1, command.Target{Name: fmt.Sprint(i), Declared: true}, nil)
+		if err := m.Apply(i+1, batchOf(&p, 1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cut, err := m.View()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cut.Close()
+	if _, err := cut.WriteTo(b.begin(20_000, 3)); !errors.Is(err, errStateSize) {
+		t.Errorf("a state of 10,000 maps: %v", err)
+	}
+}
+
+// All nodes go by the leader's time. If the leader's clock has a fault, the others say so.
+func TestFollowerReportsLeaderWhoseTimeIsAhead(t *testing.T) {
+	var log bytes.Buffer
+	b := newInstallation(t, 1_000_000)
+	b.logger = hclog.New(&hclog.LoggerOptions{Output: &log})
+	b.current.Store(true)
+	for i, stamp := range []time.Duration{time.Second, 30 * time.Second, time.Hour} {
+		p := command.Batch{FirstPending: 1, First: 1, Origin: 1}
+		b.Apply(&raft.Log{Index: uint64(11 + i), Term: b.term(), Data: batchOf(&p, int64(stamp))})
+		if warned := strings.Contains(log.String(), "leader_clock_ahead"); warned != (stamp == time.Hour) {
+			t.Errorf("warned at a stamp after %v: %v", stamp, warned)
+		}
+	}
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (w writerFunc) Write(p []byte) (int, error) { return w(p) }
+
+// batchOf returns a log entry with one batch.
+func batchOf(p *command.Batch, stamp int64) []byte {
+	return command.AppendBatch(command.AppendLogEntry(nil, stamp, 0, nil, 1), p)
+}

@@ -1,0 +1,395 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"math"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
+	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// fakeVoter grants every vote and acknowledges every entry. It never campaigns.
+type fakeVoter struct {
+	raft.Server
+	appendDelay atomic.Int64 // in nanoseconds; heartbeats are not delayed
+	nominations atomic.Int32 // TimeoutNow requests
+}
+
+func (v *fakeVoter) handle(ctx context.Context, rpc raft.RPC) {
+	switch q := rpc.Command.(type) {
+	case *raft.RequestPreVoteRequest:
+		rpc.Respond(&raft.RequestPreVoteResponse{Term: q.Term, Granted: true}, nil)
+	case *raft.RequestVoteRequest:
+		rpc.Respond(&raft.RequestVoteResponse{Term: q.Term, Granted: true}, nil)
+	case *raft.TimeoutNowRequest:
+		v.nominations.Add(1)
+		rpc.Respond(&raft.TimeoutNowResponse{}, nil)
+	case *raft.AppendEntriesRequest:
+		for start := time.Now(); len(q.Entries) > 0 && ctx.Err() == nil &&
+			time.Since(start) < time.Duration(v.appendDelay.Load()); {
+			wait.Pause(ctx, 10*time.Millisecond)
+		}
+		rpc.Respond(&raft.AppendEntriesResponse{Term: q.Term, Success: true}, nil)
+	}
+}
+
+// testLeader is a replica that leads two fake voters.
+type testLeader struct {
+	*Replica
+	t    *testing.T
+	b, c *fakeVoter
+	hung atomic.Bool // the leader's tasks do not stop
+}
+
+// hangingMembership stands for any task of a leader that does not stop when the term is over.
+type hangingMembership struct {
+	alone
+	hung *atomic.Bool
+}
+
+func (m hangingMembership) Lead(ctx context.Context) {
+	for m.alone.Lead(ctx); m.hung.Load(); {
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// withLeader runs a test in the home group and in a partition group.
+func withLeader(t *testing.T, test func(*testing.T, *testLeader)) {
+	for number, name := range []string{"home group", "partition group"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, newTestLeader(t, uint16(number))) })
+		})
+	}
+}
+
+func newTestLeader(t *testing.T, number uint16) *testLeader {
+	cfg := Config{Source: clock.System{}, Timeout: time.Minute, Budget: NewBudget(1<<30, true, false),
+		Log: hclog.NewNullLogger(), Fail: func(err error) { t.Error(err) }}
+	if number != 0 {
+		cfg.Home, cfg.Number = New(cfg), number
+		cfg.Leader = func() (forward.Leader, bool) { return forward.Leader{}, false }
+		cfg.MayAnswer = func() bool { return true }
+	}
+	g, network := New(cfg), new(rpctest.Net)
+	node := network.Add(t, "a:1")
+	id, err := NewIdentity("a:1", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	id.Incarnation = node.Incarnation
+	id.SetCluster(7)
+	l := &testLeader{t: t}
+	if l.Replica, err = g.Start(id, node.Hub); err != nil {
+		t.Fatal(err)
+	}
+	l.b, l.c = l.addVoter(network, "b:1"), l.addVoter(network, "c:1")
+	t.Cleanup(g.End)
+	l.Run(hangingMembership{hung: &l.hung})
+	if err := l.Bootstrap([]raft.Server{Server("a:1", id.Incarnation), l.b.Server, l.c.Server}); err != nil {
+		t.Fatal(err)
+	}
+	l.elect()
+	return l
+}
+
+func (l *testLeader) addVoter(network *rpctest.Net, addr string) *fakeVoter {
+	node := network.Add(l.t, addr)
+	v, ctx := &fakeVoter{Server: Server(addr, node.Incarnation)}, l.t.Context()
+	rpc := raftrpc.New(raftrpc.Config{Hub: node.Hub, Group: l.Number(), Self: v.Address, Cluster: l.Cluster,
+		Term: l.currentTerm, MaxRequest: func() int64 { return math.MaxInt64 },
+		HasRoom: func(int64) bool { return true }, Started: func() {},
+		Refuse: func(any) (raft.RPCResponse, bool) { return raft.RPCResponse{}, false }})
+	l.t.Cleanup(func() { _ = rpc.Close() })
+	rpc.Serve()
+	go func() {
+		for {
+			select {
+			case q := <-rpc.Consumer():
+				v.handle(ctx, q)
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return v
+}
+
+// elect makes the replica the leader of a new term, and commits an entry.
+func (l *testLeader) elect() {
+	l.t.Helper()
+	if err := l.Campaign(l.t.Context()); err != nil {
+		l.t.Fatal(err)
+	}
+	time.Sleep(time.Second)
+	l.mustCommit()
+}
+
+func (l *testLeader) commit() error {
+	return l.gate.submit(func() raft.Future { return l.raft.Barrier(time.Second) })
+}
+
+func (l *testLeader) mustCommit() {
+	l.t.Helper()
+	if err := l.commit(); err != nil {
+		l.t.Fatalf("committing an entry: %v", err)
+	}
+	synctest.Wait()
+}
+
+func TestWritesContinueWhileTransferTargetLags(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		l.b.appendDelay.Store(int64(time.Hour))
+		l.mustCommit()
+		for range 3 {
+			result := make(chan error)
+			go func() { result <- l.TransferLeadership(t.Context(), l.b.Server) }()
+			time.Sleep(transferStepTimeout / 2)
+			l.mustCommit()
+			if err := <-result; !errors.Is(err, errVoterLags) {
+				t.Errorf("got %v, want %v", err, errVoterLags)
+			}
+		}
+		_ = l.TransferLeadership(t.Context(), l.b.Server, l.c.Server) // fails, because c does not campaign
+		if b, c := l.b.nominations.Load(), l.c.nominations.Load(); b != 0 || c != 1 {
+			t.Errorf("nominated the lagging voter %d times and the other one %d times, want 0 and 1", b, c)
+		}
+	})
+}
+
+func TestTransferIsAttemptedOncePerVoterAndTerm(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		for term := range int32(2) {
+			for _, want := range []error{errStepTimeout, ErrTransferAttempted} {
+				if err := l.TransferLeadership(t.Context(), l.b.Server); !errors.Is(err, want) {
+					t.Errorf("got %v, want %v", err, want)
+				}
+				l.mustCommit()
+			}
+			if got := l.b.nominations.Load(); got != term+1 {
+				t.Errorf("%d nominations in %d terms", got, term+1)
+			}
+			if err := l.StepDown(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			l.elect()
+		}
+	})
+}
+
+// The target would lose the election if the leader's log grew.
+func TestLogDoesNotGrowDuringTransfer(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		result := make(chan error)
+		go func() { result <- l.TransferLeadership(t.Context(), l.b.Server) }()
+		synctest.Wait()
+		for _, err := range []error{l.apply(nil, time.Second), l.DemoteVoter(l.c.ID)} {
+			if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+				t.Errorf("got %v, want %v", err, raft.ErrLeadershipTransferInProgress)
+			}
+		}
+		if err := errors.Join(l.StepDown(t.Context()), <-result); err != nil {
+			t.Errorf("after the leadership has ended: %v", err)
+		}
+		l.elect()
+	})
+}
+
+func TestDemotedVoterIsNotNominated(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		if err := l.DemoteVoter(l.b.ID); err != nil {
+			t.Fatal(err)
+		}
+		if err := l.TransferLeadership(t.Context(), l.b.Server); err == nil || l.b.nominations.Load() != 0 {
+			t.Errorf("error %v, %d nominations; want an error and none", err, l.b.nominations.Load())
+		}
+	})
+}
+
+func TestResignStepsDownAfterAllTransfersFailed(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		voters := []raft.Server{l.b.Server, l.c.Server}
+		for range voters {
+			if err := l.Resign(t.Context(), voters); !errors.Is(err, errStepTimeout) {
+				t.Errorf("got %v, want %v", err, errStepTimeout)
+			}
+		}
+		err := l.Resign(t.Context(), voters)
+		if b, c := l.b.nominations.Load(), l.c.nominations.Load(); err != nil || l.IsLeader() || b != 1 || c != 1 {
+			t.Errorf("error %v, leader %v, nominations %d and %d; want nil, false, 1 and 1", err, l.IsLeader(), b, c)
+		}
+	})
+}
+
+func TestResignStepsDownIfOnlyALaggingVoterIsUntried(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		l.c.appendDelay.Store(int64(time.Hour))
+		l.mustCommit()
+		voters := []raft.Server{l.b.Server, l.c.Server}
+		if err := l.Resign(t.Context(), voters); !errors.Is(err, errStepTimeout) {
+			t.Errorf("got %v, want %v", err, errStepTimeout)
+		}
+		if err := l.Resign(t.Context(), voters); err != nil || l.IsLeader() {
+			t.Errorf("error %v, leader %v; want nil and false", err, l.IsLeader())
+		}
+	})
+}
+
+func TestStalledLeaderStepsDown(t *testing.T) {
+	for name, stall := range map[string]func(l *testLeader, on bool){
+		"voters only respond to heartbeats": func(l *testLeader, on bool) {
+			delay := int64(0)
+			if on {
+				delay = int64(time.Hour)
+			}
+			l.b.appendDelay.Store(delay)
+			l.c.appendDelay.Store(delay)
+		},
+		"every entry is rejected": func(l *testLeader, on bool) { l.gate.closed.Store(on) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLeader(t, func(t *testing.T, l *testLeader) {
+				stall(l, true)
+				start := time.Now()
+				for term := l.currentTerm(); l.leadsIn(term) && time.Since(start) < time.Minute; {
+					l.RequestTimestamp()
+					time.Sleep(100 * time.Millisecond)
+				}
+				if took := time.Since(start); took < 4*time.Second || took > 8*time.Second {
+					t.Fatalf("the leader stepped down after %v, want 4 to 8 s", took)
+				}
+				stall(l, false)
+				l.elect()
+			})
+		})
+	}
+}
+
+func TestLeaderStepsDownWhileTasksOfItsPreviousTermHang(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		l.hung.Store(true)
+		defer l.hung.Store(false)
+		if err := l.StepDown(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		l.elect()
+		l.gate.closed.Store(true)
+		for start := time.Now(); l.IsLeader(); time.Sleep(100 * time.Millisecond) {
+			if _ = l.commit(); time.Since(start) > 8*time.Second {
+				t.Fatal("the leader has rejected every entry for 8 s")
+			}
+		}
+	})
+}
+
+// A leader whose main loop is blocked, as by a disk that hangs, cannot step down by itself.
+func TestBlockedLeaderNominatesASuccessor(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		l.b.appendDelay.Store(int64(time.Hour))
+		l.mustCommit()
+		unblock := make(chan struct{})
+		defer close(unblock)
+		l.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+			if _, ok := o.Data.(raft.PeerObservation); ok {
+				<-unblock
+			}
+			return false
+		}))
+		go func() { _ = l.AddNonvoter(Server("d:1", 1)) }() // blocks the main loop in the observer
+		for start := time.Now(); l.c.nominations.Load() == 0; time.Sleep(100 * time.Millisecond) {
+			if time.Since(start) > 8*time.Second {
+				t.Fatal("no voter was nominated within 8 s")
+			}
+		}
+		if l.b.nominations.Load() != 0 {
+			t.Error("the lagging voter was nominated first")
+		}
+	})
+}
+
+func TestSuccessorsAreTriedRoundRobin(t *testing.T) {
+	servers := []raft.Server{{ID: "a"}, {ID: "b"}, {ID: "x", Suffrage: raft.Nonvoter}, {ID: "c"}}
+	for self, want := range map[raft.ServerID]raft.ServerID{"a": "bc", "b": "ca", "c": "ab", "removed": "abc"} {
+		var got raft.ServerID
+		for _, s := range votersAfter(self, servers) {
+			got += s.ID
+		}
+		if got != want {
+			t.Errorf("%s tries %s, want %s", self, got, want)
+		}
+	}
+}
+
+func TestSlowOrIdleLeaderDoesNotStepDown(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		term := l.currentTerm()
+		time.Sleep(20 * time.Second)
+		l.b.appendDelay.Store(int64(4 * time.Second))
+		l.c.appendDelay.Store(int64(4 * time.Second))
+		for range 5 {
+			l.mustCommit()
+		}
+		if !l.leadsIn(term) {
+			t.Error("the leader has stepped down")
+		}
+	})
+}
+
+func TestStallLimitDoublesUntilTheNextCommit(t *testing.T) {
+	var d stallDetector
+	for i, term := range []struct {
+		committed uint64
+		checks    int
+	}{{7, 5}, {7, 10}, {7, 20}, {7, 40}, {7, 40}, {8, 5}} {
+		s := leaderSample{last: 9, committed: term.committed}
+		d.reset(s)
+		checks := 1
+		for !d.stalled(s) {
+			checks++
+		}
+		if checks != term.checks {
+			t.Errorf("stall %d took %d checks, want %d", i+1, checks, term.checks)
+		}
+	}
+}
+
+func TestOnlyUsefulProgressPreventsAStall(t *testing.T) {
+	for name, test := range map[string]struct {
+		sample  func(i uint64) leaderSample
+		stalled bool
+	}{
+		"applies a backlog": {func(i uint64) leaderSample {
+			return leaderSample{last: 99, committed: 99, applied: i, waiting: true}
+		}, false},
+		"a voter that the quorum needs catches up": {func(i uint64) leaderSample {
+			return leaderSample{last: 99, committed: 98, replicated: i}
+		}, false},
+		"the state machine is blocked while a voter catches up": {func(i uint64) leaderSample {
+			return leaderSample{last: 99, committed: 99, replicated: i, waiting: true}
+		}, true},
+		"writes wait for a snapshot": {func(i uint64) leaderSample {
+			return leaderSample{last: 99, committed: 99, waiting: true, snapshotted: int64(i)}
+		}, false},
+		"the log only grows": {func(i uint64) leaderSample { return leaderSample{last: 99 + i, committed: 98} }, true},
+	} {
+		var d stallDetector
+		d.reset(test.sample(0))
+		stalled := false
+		for i := range uint64(minStallChecks) {
+			stalled = d.stalled(test.sample(i + 1))
+		}
+		if stalled != test.stalled {
+			t.Errorf("%s: stalled is %v, want %v", name, stalled, test.stalled)
+		}
+	}
+}

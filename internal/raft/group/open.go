@@ -1,0 +1,148 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/raft/datadir"
+	"github.com/inelpandzic/imdgo/internal/raft/logstore"
+	"github.com/inelpandzic/imdgo/snapshot"
+)
+
+// stallTimeout is the time after which the transfer of a state ends if no more of the state
+// arrives.
+const stallTimeout = 10 * time.Second
+
+// openStorage opens the storage.
+func (r *Replica) openStorage() (err error) {
+	limit := r.Budget().LogLimit
+	if r.path == "" {
+		r.log = logstore.NewRing(limit, r.trim)
+		r.stable = &stableStore{StableStore: raft.NewInmemStore()}
+		r.lazy = snapshot.NewMemoryStore(r.viewAhead, r.fsm.receive, stallTimeout)
+		r.snapshots = r.lazy
+		return nil
+	}
+	r.disk, err = openLog(logstore.DurableConfig{
+		Path:             datadir.LogPathIn(r.path),
+		Incarnation:      uint64(r.Incarnation),
+		Cluster:          uint64(r.Cluster()),
+		Create:           r.IsHome() && r.Cluster() == 0,
+		Limit:            limit,
+		OnFull:           r.trim,
+		OnFailure:        r.diskFailed,
+		WaitDisconnected: r.waitDisconnected,
+		OnWriteError:     r.writeFailed,
+	})
+	if err != nil {
+		return err
+	}
+	r.log, r.stable = r.disk, &stableStore{StableStore: logstore.OrderVotes(r.disk)}
+	if err = r.openSnapshots(); err == nil {
+		err = datadir.Sync(r.path)
+	}
+	if err != nil {
+		return errors.Join(err, r.log.Close())
+	}
+	if r.resumed, err = raft.HasExistingState(r.log, r.stable, r.snapshots); err != nil {
+		return errors.Join(err, r.log.Close())
+	}
+	return nil
+}
+
+// openLog opens a log on disk. It first syncs the directory, because the previous process may have
+// crashed between the rename and the sync of a rewrite. Opening records the new file's transaction,
+// and the old file would be rejected if a power loss then brought it back.
+func openLog(c logstore.DurableConfig) (*logstore.Durable, error) {
+	// OpenDurable reports a missing directory.
+	if err := datadir.Sync(filepath.Dir(c.Path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("syncing the directory of %s: %w", c.Path, err)
+	}
+	return logstore.OpenDurable(c)
+}
+
+func isDamage(err error) bool {
+	return errors.Is(err, datadir.ErrDamaged) || errors.Is(err, logstore.ErrDamaged) ||
+		errors.Is(err, snapshot.ErrDamaged)
+}
+
+// WithAdvice adds the remedy to an error about a damaged data directory.
+func WithAdvice(err error, dir string) error {
+	if !isDamage(err) {
+		return err
+	}
+	return fmt.Errorf("%w; remove the directory %s, and the node joins the others anew", err, dir)
+}
+
+// IsIncomplete reports whether an error means that a replica is damaged, or lacks a part of its log
+// or its state.
+func IsIncomplete(err error) bool {
+	return isDamage(err) || errors.Is(err, ErrNoReplica) || errors.Is(err, errNoState) ||
+		errors.Is(err, raft.ErrLogNotFound)
+}
+
+// openSnapshots builds the state from the newest snapshot. The log must go on from there.
+func (r *Replica) openSnapshots() (err error) {
+	r.files, err = snapshot.NewFileStore(snapshot.FileStoreConfig{Dir: r.path, Cluster: func() uint64 {
+		return uint64(r.Cluster())
+	},
+		Build: r.fsm.receive, Finished: r.disk.SetSnapshotIndex, Timeout: stallTimeout, Log: r.raftLog,
+		OnWriteError: func(err error) { r.writeFailed(err) }})
+	if err != nil {
+		return err
+	}
+	r.snapshots = r.files
+	first, _ := r.log.FirstIndex() // cannot fail: Durable keeps both numbers in memory
+	last, _ := r.log.LastIndex()
+	reached, err := r.disk.SnapshotIndex()
+	if err != nil {
+		return err
+	}
+	from, err := r.files.Load(snapshot.LogRange{First: first, Last: last, Snapshot: reached})
+	if damage := r.files.Damage(); damage != nil {
+		r.group.cfg.Log.Warn("going on from an older snapshot and the log", "event", "older_snapshot_used", "index",
+			from.Index, "damage", damage)
+	}
+	if err != nil || from.Index == 0 || last == 0 || r.goesOn(from, first, last) {
+		return err
+	}
+	// This node had received a snapshot, and its process ended before it removed the old log.
+	return r.log.DeleteRange(first, last)
+}
+
+// goesOn reports whether the log goes on from a snapshot.
+func (r *Replica) goesOn(from raft.SnapshotMeta, first, last uint64) bool {
+	if last < from.Index || first > from.Index {
+		return first == from.Index+1
+	}
+	var entry raft.Log
+	return r.log.GetLog(from.Index, &entry) == nil && entry.Term == from.Term
+}
+
+// diskFailed stops the node. Its disk does not store data that the node must not forget, or does
+// not return it.
+func (r *Replica) diskFailed(err error) {
+	r.fail(fmt.Errorf("%w, so this node must not take part any more", err))
+}
+
+// watchDir stops the node if its data directory is lost.
+func (r *Replica) watchDir() {
+	if err := r.group.cfg.Dir.Watch(r.ctx); err != nil {
+		r.group.cfg.Fail(err)
+	}
+}
+
+// waitDisconnected waits until no other node can reach this replica. It returns false while Raft
+// is being started: then nothing would end the replica.
+func (r *Replica) waitDisconnected() bool {
+	if !r.started.Load() {
+		return false
+	}
+	<-r.disconnected
+	return true
+}

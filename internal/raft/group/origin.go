@@ -1,0 +1,53 @@
+package group
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+// OriginID implements [forward.Origin].
+func (r *Replica) OriginID() uint64 { return r.group.Origin }
+
+// Leads implements [forward.Origin].
+func (r *Replica) Leads(leader transport.Incarnation) bool { return leader == r.Incarnation }
+
+// Submit implements [forward.Origin].
+func (r *Replica) Submit(batch command.Batch, refuse func(command.Rejection)) {
+	r.proposer.Submit(batch, refuse)
+}
+
+// Hub implements [forward.Origin].
+func (r *Replica) Hub(leader transport.Incarnation) (*rpc.Hub, rpc.Recipient) {
+	return r.hub, rpc.Recipient{Incarnation: leader, Group: r.group.cfg.Number, Kind: forward.Kind}
+}
+
+var errNoMember = errors.New("only members send operations")
+
+// takeOperations takes the operations of another node. A node that the cluster has removed must
+// send them again as another incarnation.
+func (r *Replica) takeOperations(q *rpc.Incoming, mayWait bool) bool {
+	if q.Content != nil && !mayWait {
+		return false
+	}
+	home := r
+	if !r.IsHome() {
+		home = r.group.cfg.Home.Replica()
+	}
+	if home == nil || !slices.ContainsFunc(home.Servers(), func(s raft.Server) bool { return s.ID == q.ID() }) {
+		q.Refuse(rpc.Failed, errNoMember)
+		return true
+	}
+	if r.IsHome() {
+		forward.Receive(q, r.Submit)
+	} else {
+		r.group.answers.Receive(q, r.Submit)
+	}
+	return true
+}

@@ -1,0 +1,49 @@
+package group
+
+import (
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+// interrupting is a source of time that lets something happen when a reader looks at it.
+type interrupting struct {
+	handSource
+	happens func()
+}
+
+func (s *interrupting) Elapsed() time.Duration {
+	if happens := s.happens; happens != nil {
+		s.happens = nil
+		happens()
+	}
+	return s.elapsed
+}
+
+// The schedule: a reader finds a lease. Before it looks at the clock, the lease is renewed, and its
+// former deadline passes. The lease was held all the time.
+func TestReadFindsAnEntryThatIsRenewedDuringTheRead(t *testing.T) {
+	source := new(interrupting)
+	g := New(Config{Source: source, Budget: NewBudget(1<<30, true, false), Log: hclog.NewNullLogger()})
+	renew := func(index uint64, stamp time.Duration) {
+		ttl := command.TTL{Nanoseconds: int64(time.Minute), Explicit: true}
+		set := command.AppendSet(nil, command.Set, 1000, command.Target{Name: "m"}, "lease", ttl, []byte("v"))
+		batch := command.Batch{Origin: 7, FirstPending: index, First: index, Base: int64(stamp), Count: 1, Ops: set}
+		if err := g.State.Apply(index, batchOf(&batch, int64(stamp))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	g.Clock.Start(int64(time.Hour))
+	renew(1, time.Hour)
+	source.happens = func() {
+		renew(2, time.Hour+59*time.Second)
+		source.elapsed = 61 * time.Second
+	}
+	e, err := g.Read(t.Context(), g.State.Table("m"), Lookup{}, "lease", func() (int64, error) { return 0, nil })
+	if want := time.Hour + 119*time.Second; err != nil || time.Duration(e.Deadline) != want {
+		t.Errorf("the read returned %+v, %v; want the deadline %v", e, err, want)
+	}
+}

@@ -1,0 +1,346 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raft/logstore"
+	"github.com/inelpandzic/imdgo/internal/raft/proposer"
+	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+const (
+	// commitTimeout is the time after which Raft sends an idle follower the commit index, and up
+	// to twice that. raftrpc.Commits tells followers much sooner. With 50 ms, this timer took one
+	// percent of a core.
+	commitTimeout = 500 * time.Millisecond
+	// idleTimeout is the value of Raft's timers in all groups but the home group. The membership
+	// notices at once that a leader or a majority is gone. With the home group's timers, 64 groups
+	// on three nodes took 18 % of a core while idle.
+	idleTimeout = time.Minute
+	// reportTimeout bounds a report of reads.
+	reportTimeout = time.Second
+	// barrierTimeout is how long Raft may take to accept a barrier.
+	barrierTimeout = time.Second
+)
+
+// Start begins the replica of an incarnation, which has the sessions of hub. [Replica.Run] must
+// follow.
+func (g *Group) Start(id *Identity, hub *rpc.Hub) (*Replica, error) {
+	files := ""
+	if g.cfg.Dir != nil {
+		files = g.cfg.Dir.Path()
+	}
+	r, err := g.start(id, hub, nil, files)
+	return r, WithAdvice(err, files)
+}
+
+// GoOn is Start for the first node of a cluster that goes on from the group's present state, in
+// memory. from is the end of the former log, members are the nodes of the first configuration.
+func (g *Group) GoOn(id *Identity, hub *rpc.Hub, from Place, members []raft.Server) (*Replica, error) {
+	return g.start(id, hub, &Generation{Place: from, Voters: members}, "")
+}
+
+// start begins a replica. from is nil if the replica has nothing, or goes on from its files. files
+// is the directory with the log and the snapshots, "" if everything is in memory.
+func (g *Group) start(id *Identity, hub *rpc.Hub, from *Generation, files string) (*Replica, error) {
+	if !g.HasEnded() {
+		return nil, errRuns
+	}
+	r := g.newReplica(id, hub, files)
+	if err := r.open(from); err != nil {
+		r.cancel()
+		return nil, errors.Join(err, r.rpc.Close())
+	}
+	return r, nil
+}
+
+func (g *Group) newReplica(id *Identity, hub *rpc.Hub, files string) *Replica {
+	r := &Replica{Identity: id, group: g, hub: hub, path: files, disconnected: make(chan struct{})}
+	r.tasks.Fail, r.running.Fail = g.cfg.Panicked, g.cfg.Panicked
+	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r.compaction.full = make(chan struct{}, 1)
+	r.raftLog = newRaftLogger(g.cfg.Log)
+	r.rpc = raftrpc.New(raftrpc.Config{Hub: hub, Group: g.cfg.Number, Self: id.Address(), Cluster: id.Cluster,
+		Admit: g.cfg.Admit, Knows: r.knows, Term: r.currentTerm,
+		Replicates: r.replicates, MaxRequest: r.maxRequest, HasRoom: r.hasRoom, Denied: r.denied, Started: r.guard,
+		Refuse: r.refuse, Suspended: r.suspended, Measure: g.cfg.Measure, Fail: g.cfg.Panicked})
+	r.fsm = &stateMachine{fsmConfig: fsmConfig{state: g.State, clock: g.Clock, show: g.showIn(id), failed: r.fail,
+		restored: g.restored, durable: files != "", sharesClock: g.cfg.Home != nil,
+		ctx: r.ctx, term: r.currentTerm, reconfigured: r.rpc.Commits.NotifyConfiguration,
+		trim: r.trim, expectLevel: g.expectLevel, budget: g.Budget, measure: g.cfg.Measure, logger: g.cfg.Log,
+		maxState: func() int64 {
+			if !r.started.Load() {
+				return math.MaxInt64 - maxFurther // the node's own state, from its disk: the budget may be lower since
+			}
+			return g.maxState()
+		}}}
+	r.fsm.levels.since.Store(g.State.Clock())
+	return r
+}
+
+// refuse answers a message in place of Raft, if it returns true.
+func (r *Replica) refuse(message any) (raft.RPCResponse, bool) {
+	if response, refused := r.refuseVote(message); refused {
+		return response, true
+	}
+	r.judgeByLog(message)
+	return r.fsm.refuse(message)
+}
+
+// open opens the storage, and starts Raft with its content.
+func (r *Replica) open(from *Generation) (err error) {
+	if err = r.openStorage(); err != nil {
+		return err
+	}
+	r.fsm.log, r.fsm.store = r.log, r.snapshots
+	if from != nil {
+		err = r.beginAt(from)
+	}
+	if err == nil {
+		err = r.startRaft(from != nil)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("starting Raft: %w", err), r.log.Close())
+	}
+	r.rpc.Serve()
+	return nil
+}
+
+// startRaft starts Raft. If hasState is set, the state need not be restored from a snapshot.
+// startRaft turns a panic into an error. Raft panics if it cannot read its log, or write its term.
+func (r *Replica) startRaft(hasState bool) (err error) {
+	defer func() {
+		if p := recover(); p != nil && !r.started.Load() {
+			err = fmt.Errorf("%v", p)
+		} else if p != nil {
+			panic(p)
+		}
+	}()
+	log := frozenLog{logStore: r.log, fsm: r.fsm, disk: &r.group.Disk, withholds: r.withholds}
+	if r.disk == nil {
+		log.retained = r.retained
+	} else {
+		log.logStore = boundedLog{r.disk, r}
+	}
+	config := r.raftConfig()
+	config.NoSnapshotRestoreOnStart = hasState
+	r.raft, err = raft.NewRaft(config, r.fsm, log, r.stable, r.snapshots, r.rpc)
+	return err
+}
+
+// raftConfig returns Raft's configuration. Its timers survive a busy process: with a lease of 150
+// ms, four spinning goroutines caused 18 elections in 10 s. Raft takes no snapshots by itself,
+// because it would count entries. See compaction.go.
+func (r *Replica) raftConfig() *raft.Config {
+	c := raft.DefaultConfig()
+	c.ProtocolVersion = raftrpc.ProtocolVersion
+	c.LocalID = r.ServerID()
+	c.Logger = r.raftLog
+	c.MaxAppendEntries = logstore.MaxAppend
+	c.BatchApplyCh = false
+	c.CommitTimeout = commitTimeout
+	if !r.IsHome() {
+		c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout, c.CommitTimeout = idleTimeout, idleTimeout,
+			idleTimeout, idleTimeout
+	}
+	c.ShutdownOnRemove = false // the membership notices, and begins another incarnation
+	c.SnapshotThreshold = math.MaxUint64
+	c.SnapshotInterval = 24 * time.Hour
+	return c
+}
+
+// guard is called when Raft is about to start its goroutines. From then on, a panic of a function
+// that Raft calls stops the node. Before, startRaft returns the panic as an error.
+func (r *Replica) guard() {
+	fail := r.group.cfg.Panicked
+	r.fsm.fail, r.stable.fail = fail, fail
+	if r.lazy != nil {
+		r.lazy.Fail = fail
+	} else {
+		r.files.Fail = fail
+	}
+	r.started.Store(true)
+}
+
+// Run makes this the group's replica, and starts its tasks.
+func (r *Replica) Run(m Membership) {
+	g := r.group
+	r.proposer = proposer.New(proposer.Config{
+		Origin:        r.OriginID(),
+		State:         g.State,
+		Clock:         g.Clock,
+		SharesClock:   !r.IsHome(),
+		Apply:         r.apply,
+		CatchUp:       r.catchUp,
+		Opened:        g.sender.LeaderChanged,
+		Leads:         r.IsLeader,
+		Begin:         func(ctx context.Context) bool { return r.beginLeadership(ctx, m) },
+		Level:         r.NextLevel,
+		AwaitMemory:   g.cfg.AwaitMemory,
+		Reserve:       r.reserve,
+		MaxEffect:     r.maxEffect,
+		Rejected:      r.rejectedWrite,
+		Gather:        g.Writes.Gather,
+		MaxEntry:      g.maxEntry,
+		MaxVictims:    g.maxVictims,
+		FirstVersion:  m.FirstVersion,
+		Wake:          r.rpc.Commits.Wake,
+		CommitPending: func() bool { return r.rpc.Commits.Pending.Swap(false) },
+		NotifyCommit:  func() { r.rpc.Commits.Notify(r.fsm.applied()) },
+		Measure:       g.cfg.Measure,
+		Log:           g.cfg.Log,
+	})
+	g.replica.Store(r)
+	r.hub.Handle(g.cfg.Number, forward.Kind, r.takeOperations)
+	r.membership.Store(&m)
+	r.tasks.Go(func() { r.watch(m) })
+	if r.disk != nil && r.IsHome() {
+		r.tasks.Go(r.watchDir)
+	}
+	if r.resumed && r.disk != nil {
+		r.fitFiles() // the previous process may have had a larger budget
+	}
+}
+
+func (r *Replica) apply(entry []byte, timeout time.Duration) error {
+	return r.gate.submit(func() raft.Future { return r.raft.Apply(entry, timeout) })
+}
+
+func (r *Replica) beginLeadership(ctx context.Context, m Membership) bool {
+	r.fsm.levels.proposed.Store(0) // a level from an earlier leadership is out of date
+	if !m.BeginLeadership(ctx) {
+		return false
+	}
+	r.fsm.current.Store(true)
+	return true
+}
+
+// watch follows Raft, and runs the leader's tasks while this node leads.
+//
+// Raft drops observations if nobody takes them. So an observation only means that the leader may
+// have changed. Raft's channel for the leadership keeps only the latest value. If leadership is
+// lost and regained, it may deliver true twice.
+func (r *Replica) watch(m Membership) {
+	observations := make(chan raft.Observation, 16)
+	observer := raft.NewObserver(observations, false, func(o *raft.Observation) bool {
+		switch o.Data.(type) {
+		case raft.LeaderObservation, raft.FailedHeartbeatObservation, raft.ResumedHeartbeatObservation:
+			return true
+		}
+		return false
+	})
+	unreachable := make(map[raft.ServerID]bool)
+	r.raft.RegisterObserver(observer)
+	defer r.raft.DeregisterObserver(observer)
+	stop := func() {}
+	defer func() { stop() }()
+	reads := forward.NewReads(r.State())
+	report := time.NewTimer(reads.Pause)
+	defer report.Stop()
+	r.leaderChanged(m)
+	for {
+		select {
+		case <-r.ctx.Done():
+			return
+		case o := <-observations:
+			r.leaderChanged(m)
+			r.logReachability(o, unreachable)
+		case leading := <-r.raft.LeaderCh():
+			stop()
+			if stop = func() {}; leading {
+				stop = r.lead(m)
+			}
+		case <-r.rpc.Commits.Changed:
+			if r.IsLeader() {
+				r.unanswered.run(r.repeat)
+			}
+		case <-report.C:
+			if b := reads.Next(r.follows()); len(b) > 0 {
+				r.unanswered.run(func() { r.reportReads(m, b) })
+			}
+			r.followLevel()
+			report.Reset(reads.Pause)
+		}
+	}
+}
+
+func (r *Replica) leaderChanged(m Membership) {
+	r.group.sender.LeaderChanged()
+	m.LeaderChanged()
+}
+
+// lead starts the leader's tasks. The returned function ends them.
+func (r *Replica) lead(m Membership) (stop func()) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	tasks := panics.Group{Fail: r.group.cfg.Panicked}
+	tasks.Go(func() { r.proposer.Lead(ctx) })
+	tasks.Go(func() { m.Lead(ctx) })
+	// A blocked state machine keeps the tasks from stopping, and with them the next leadership from
+	// starting. The stall detector outlives them, in case Raft elects this node in the meantime.
+	stallCtx, cancelStalls := context.WithCancel(r.ctx)
+	stalls := panics.Group{Fail: r.group.cfg.Panicked}
+	stalls.Go(func() { r.watchStalls(stallCtx) })
+	return func() { cancel(); tasks.Wait(); cancelStalls(); stalls.Wait() }
+}
+
+// catchUp waits until this node has applied all commands in its log. The log has everything that
+// former leaders have committed. Raft's Barrier does the same, but needs an entry of its own, and
+// so another round trip after each election.
+func (r *Replica) catchUp(ctx context.Context) bool {
+	var last raft.Log
+	index := r.fsm.complete.Load()
+	// else the log is empty, and removed entries have been applied
+	if err := r.log.GetLog(r.raft.LastIndex(), &last); err == nil {
+		index = lastCommand(r.log, last, r.fsm.complete.Load)
+	}
+	if !r.AwaitApplied(ctx, index) {
+		return false
+	}
+	r.fsm.applied() // waits until the entry has set the clock, too
+	return true
+}
+
+func (r *Replica) reportReads(m Membership, reads []byte) {
+	ctx, cancel := context.WithTimeout(r.ctx, reportTimeout)
+	defer cancel()
+	m.ReportReads(ctx, reads)
+}
+
+// repeat logs a barrier. It is called when a pipeline has begun, because nothing is known yet of
+// what its follower has, or has ended. Raft would send the requests that were on their way again
+// with the next entry, or after its timer, and a batch may be waiting for them.
+func (r *Replica) repeat() {
+	_ = r.gate.submit(func() raft.Future { return r.raft.Barrier(barrierTimeout) }) // its outcome does not matter
+}
+
+// Announce has the followers told soon that this node leads. Raft's heartbeats do so in the home
+// group.
+func (r *Replica) Announce() {
+	if !r.IsHome() {
+		r.unanswered.run(r.repeat)
+	}
+}
+
+// logReachability logs once that a node cannot be reached, and once that it can be reached again.
+func (r *Replica) logReachability(o raft.Observation, unreachable map[raft.ServerID]bool) {
+	switch data := o.Data.(type) {
+	case raft.FailedHeartbeatObservation:
+		if !unreachable[data.PeerID] {
+			unreachable[data.PeerID] = true
+			r.group.cfg.Log.Warn("a node cannot be reached", "event", "member_unreachable", "node", data.PeerID,
+				"last-contact", data.LastContact)
+		}
+	case raft.ResumedHeartbeatObservation:
+		delete(unreachable, data.PeerID)
+		r.group.cfg.Log.Info("a node can be reached again", "event", "member_reachable", "node", data.PeerID)
+	}
+}

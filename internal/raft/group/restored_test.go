@@ -1,0 +1,96 @@
+package group
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/snapshot"
+)
+
+// state returns the state of a machine that has only applied p, in an entry with this stamp.
+func state(t *testing.T, p command.Batch, stamp int64) *fsm.Builder {
+	t.Helper()
+	m, b := fsm.New(nil), fsm.NewBuilder()
+	if err := m.Apply(1, batchOf(&p, stamp)); err != nil {
+		t.Fatal(err)
+	}
+	cut, err := m.View()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cut.Close()
+	if _, err := cut.WriteTo(snapshot.NewDecoder(b.Record)); err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// still is a source of time that does not advance.
+type still struct{}
+
+func (still) Now() time.Time         { return time.Time{} }
+func (still) Elapsed() time.Duration { return time.Minute }
+
+// recorder is the leader's incarnation. It keeps the submitted batches.
+type recorder struct {
+	forward.Origin
+	batches chan command.Batch
+}
+
+func (recorder) OriginID() uint64                                            { return 7 }
+func (recorder) Leads(transport.Incarnation) bool                            { return true }
+func (r recorder) Submit(batch command.Batch, _ func(why command.Rejection)) { r.batches <- batch }
+
+// The schedule: a node that is joining writes an entry with a TTL. The batch is logged. Before
+// the node has applied the batch, it receives the whole state, which contains the entry. No
+// stamp has been applied on this node yet, and an entry with a deadline cannot be found while
+// the time is unknown.
+func TestOwnWriteInReceivedStateIsReadable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const stamp = int64(time.Hour)
+		g := New(Config{
+			Source:  still{},
+			Timeout: time.Minute,
+			Budget:  NewBudget(1<<30, true, false),
+			Log:     hclog.NewNullLogger(),
+		})
+		g.Origin = 7
+		g.Clock.RaiseFloor(stamp - 1) // the node has received an earlier state
+		g.replica.Store(&Replica{Identity: new(Identity), group: g, fsm: new(stateMachine)})
+		leads := recorder{batches: make(chan command.Batch, 1)}
+		sender := forward.NewSender(g.Writes, func() (forward.Leader, bool) {
+			return forward.Leader{Origin: leads}, true
+		})
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		running.Go(func() { sender.Run(ctx) })
+		running.Go(func() {
+			defer cancel()
+			_, err := g.Writes.Do(ctx, 10, func(dst []byte, timeout uint64) []byte {
+				ttl := command.TTL{Nanoseconds: int64(time.Minute), Explicit: true}
+				return command.AppendSet(dst, command.Set, timeout, command.Target{Name: "m"}, "k", ttl, []byte("v"))
+			})
+			if err != nil {
+				t.Error(err)
+			}
+			if _, v := g.State.Table("m").Lookup(0, "k"); v == nil || v.Deadline() == 0 ||
+				g.Clock.Passed(v.Deadline()) {
+				t.Error("the caller cannot read its own write")
+			}
+		})
+		batch := <-leads.batches
+		batch.Origin = 7
+		g.State.Adopt(state(t, batch, stamp))
+		g.restored()
+		running.Wait()
+	})
+}

@@ -1,0 +1,154 @@
+package group
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"runtime"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+// awaitMutex returns when a goroutine waits for a mutex in a function.
+func awaitMutex(t *testing.T, function string) {
+	stacks := make([]byte, 1<<20)
+	for began := time.Now(); time.Since(began) < 10*time.Second; runtime.Gosched() {
+		for stack := range bytes.SplitSeq(stacks[:runtime.Stack(stacks, true)], []byte("\n\n")) {
+			if head, calls, _ := bytes.Cut(stack, []byte("\n")); bytes.Contains(head, []byte("sync.Mutex.Lock")) &&
+				bytes.Contains(calls, []byte(function)) {
+				return
+			}
+		}
+	}
+	t.Errorf("%s does not wait for a mutex", function)
+}
+
+// The schedule: a log entry removes one expired item and adds two. A caller asks for the balance in
+// the middle. The balance must describe the state before the log entry, or after it.
+func TestBalanceDescribesOneEntry(t *testing.T) {
+	g := New(Config{
+		Source:  clock.System{},
+		Timeout: time.Minute,
+		Budget:  NewBudget(1<<30, true, false),
+		Log:     hclog.NewNullLogger(),
+	})
+	asked := make(chan Balance, 1)
+	g.State = fsm.New(func(origin, _ uint64, _ []command.Result, _ int64) {
+		if origin == 2 {
+			go func() { asked <- g.Balance() }()
+			awaitMutex(t, "(*Group).Balance")
+		}
+	})
+	set := func(origin uint64, key string) *command.Batch {
+		p := &command.Batch{FirstPending: 1, First: 1, Count: 1, Origin: origin, Base: 1}
+		p.Ops = command.AppendSet(p.Ops, command.Set, 1, command.Target{Name: "m"}, key,
+			command.TTL{Nanoseconds: 1}, nil)
+		return p
+	}
+	apply := func(index uint64, d *command.Decisions, parts ...*command.Batch) {
+		entry := command.AppendLogEntry(nil, int64(index), 0, d, len(parts))
+		for _, p := range parts {
+			entry = command.AppendBatch(entry, p)
+		}
+		if err := g.State.Apply(index, entry); err != nil {
+			t.Fatal(err)
+		}
+	}
+	apply(1, nil, set(1, "first"))
+	apply(2, &command.Decisions{Expire: 1}, set(2, "second"), set(3, "third"))
+	if b := <-asked; b.Index != 2 || b.Entries != 2 || b.Expirations != 1 {
+		t.Errorf("after entry 2, with two entries and one that has expired: %+v", b)
+	}
+}
+
+// alone is the membership of a cluster with one node.
+type alone struct{}
+
+func (alone) LeaderChanged()                       {}
+func (alone) RefusedOlder()                        {}
+func (alone) BeginLeadership(context.Context) bool { return true }
+func (alone) Lead(context.Context)                 {}
+func (alone) FirstVersion() uint64                 { return 0 }
+func (alone) ReportReads(context.Context, []byte)  {}
+
+// Raft first changes a node's state to leader, and then records the leader's address. A caller that
+// asks in between gets a role that names the leader.
+func TestRoleOfLeaderNamesItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := New(Config{
+			Source:  clock.System{},
+			Timeout: time.Minute,
+			Budget:  NewBudget(1<<30, true, false),
+			Log:     hclog.NewNullLogger(),
+			Fail:    func(err error) { t.Error(err) },
+		})
+		id, err := NewIdentity("a:1", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		id.SetCluster(7)
+		hub := rpc.New(rpc.Config{Addr: "a:1", Self: id.Incarnation, Log: hclog.NewNullLogger(), MaxMemory: 1 << 20})
+		r, err := g.Start(id, hub)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { g.End(); hub.Close() }()
+		r.Run(alone{})
+		leads, calls := 0, 0
+		observer := raft.NewObserver(nil, false, func(*raft.Observation) bool { // Raft waits until this returns
+			role := g.Role()
+			calls++
+			if role.State == raft.Leader {
+				leads++
+			}
+			if (role.State == raft.Leader) != (role.Leader == role.ID) {
+				t.Errorf("the state is %v, and the leader is %q: %+v", role.State, role.Leader, role)
+			}
+			return false
+		})
+		r.raft.RegisterObserver(observer)
+		defer r.raft.DeregisterObserver(observer)
+		if err := r.Bootstrap([]raft.Server{Server("a:1", id.Incarnation)}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		// A vote request of a later term makes the leader step down. No other message follows.
+		other := rpc.New(rpc.Config{
+			Addr: "0",
+			Self: 1,
+			Log:  hclog.NewNullLogger(),
+			Dial: func(context.Context, string, bool) (net.Conn, transport.Incarnation, error) {
+				here, there := net.Pipe()
+				go hub.Serve(there, 1)
+				return here, id.Incarnation, nil
+			},
+		})
+		defer other.Close()
+		candidate := raftrpc.New(raftrpc.Config{Hub: other, Cluster: id.Cluster, Term: r.currentTerm})
+		if err := candidate.RequestVote("", r.Address(), &raft.RequestVoteRequest{
+			Term:               r.currentTerm() + 1,
+			LeadershipTransfer: true,
+		}, new(raft.RequestVoteResponse)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if term := strconv.FormatUint(r.currentTerm(), 10); term != r.raft.Stats()["term"] || term < "3" {
+			t.Errorf("the current term is %s, want Raft's term %s", term, r.raft.Stats()["term"])
+		}
+		if role := g.Role(); role.State != raft.Leader || leads == 0 || calls == leads {
+			t.Errorf("the node led in %d of %d calls: %+v", leads, calls, role)
+		}
+	})
+}

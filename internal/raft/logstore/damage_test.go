@@ -1,0 +1,355 @@
+package logstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// damagesEnv is the environment variable for the number of damages that TestOpenDamagedFile tries.
+const damagesEnv = "IMDGO_DAMAGES"
+
+// sample is a valid file with its contents.
+type sample struct {
+	old, file, lastTx []byte // old is an earlier copy of the file, lastTx is its lastTxFile
+	logs              []*raft.Log
+}
+
+// values are raft's values in a sample.
+var values = map[string]string{
+	voteTermKey: "\x00\x00\x00\x00\x00\x00\x00\x09",
+	voteKey:     "somebody",
+	TermKey:     "\x00\x00\x00\x00\x00\x00\x00\x09",
+}
+
+// newSample writes a file with branch pages, entries larger than a page, and free pages.
+func newSample(t *testing.T, dir string) sample {
+	t.Helper()
+	d := open(t, dir, true)
+	path := filepath.Join(dir, "raft.db")
+	random := rand.New(rand.NewPCG(7, 7))
+	var s sample
+	store := func(n int) {
+		var logs []*raft.Log
+		for range n {
+			bytes := 1 + random.IntN(200)
+			if random.IntN(20) == 0 {
+				bytes = 10_000
+			}
+			logs = append(logs, entry(uint64(len(s.logs)+len(logs)+1), bytes))
+		}
+		if err := d.StoreLogs(logs); err != nil {
+			t.Fatal(err)
+		}
+		s.logs = append(s.logs, logs...)
+	}
+	read := func(path string) []byte {
+		b, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return b
+	}
+	for range 20 {
+		store(30)
+	}
+	if err := d.DeleteRange(1, 200); err != nil {
+		t.Fatal(err)
+	}
+	s.old = read(path)
+	for key, value := range values {
+		if err := d.Set([]byte(key), []byte(value)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	store(3)
+	if err := errors.Join(d.DeleteRange(201, 400), d.SetSnapshotIndex(300), d.Close()); err != nil {
+		t.Fatal(err)
+	}
+	s.logs = s.logs[400:]
+	s.file, s.lastTx = read(path), read(path+lastTxSuffix)
+	return s
+}
+
+// afterCrash returns the sample as it may be after a crash of the machine: the lastTxFile names an
+// older transaction.
+func (s sample) afterCrash() sample {
+	s.lastTx = bytes.Clone(s.lastTx)
+	newest := 0
+	if binary.BigEndian.Uint64(s.lastTx[8:]) < binary.BigEndian.Uint64(s.lastTx[slotDistance+8:]) {
+		newest = slotDistance
+	}
+	clear(s.lastTx[newest:][:slotSize])
+	return s
+}
+
+// damage returns a copy of the file with a random damage.
+func (s sample) damage(random *rand.Rand) (what string, file []byte) {
+	file = bytes.Clone(s.file)
+	page := os.Getpagesize()
+	pages := len(file) / page
+	n := random.IntN(pages)
+	at := file[n*page : (n+1)*page]
+	where := random.IntN(page)
+	switch random.IntN(4) {
+	case 0:
+		where = random.IntN(headerSize)
+	case 1:
+		where = random.IntN(256) // the first elements
+	}
+	switch random.IntN(10) {
+	case 0:
+		clear(at)
+		return fmt.Sprintf("page %d is zero", n), file
+	case 1:
+		for i := range at {
+			at[i] = byte(random.Uint32())
+		}
+		return fmt.Sprintf("page %d is garbage", n), file
+	case 2:
+		other := random.IntN(pages)
+		copy(at, s.file[other*page:])
+		return fmt.Sprintf("page %d is page %d", n, other), file
+	case 3:
+		end := random.IntN(len(file))
+		return fmt.Sprintf("cut off at %d", end), file[:end]
+	case 4:
+		for i := where; i < min(page, where+1+random.IntN(16)); i++ {
+			at[i] = byte(random.Uint32())
+		}
+		return fmt.Sprintf("garbage at page %d + %d", n, where), file
+	default:
+		bit := random.IntN(8)
+		at[where] ^= 1 << bit
+		return fmt.Sprintf("bit %d at page %d + %d", bit, n, where), file
+	}
+}
+
+// OpenDurable either refuses a damaged file with an error that names it, or all data are there and
+// writes work. Many damages have no effect: some pages are out of use, and some bits mean nothing.
+func TestOpenDamagedFile(t *testing.T) {
+	testtier.Standard(t)
+	dir := t.TempDir()
+	s := newSample(t, dir)
+	damages, err := strconv.Atoi(os.Getenv(damagesEnv))
+	if err != nil {
+		damages = 60
+	}
+	random := rand.New(rand.NewPCG(1, 2))
+	outcomes := map[string]int{}
+	for i := range damages {
+		what, file := s.damage(random)
+		sample := s
+		if i%2 == 0 {
+			sample = s.afterCrash()
+		}
+		outcome := sample.open(t, dir, what, file)
+		if bytes.Equal(file, s.file) {
+			outcome = "unchanged" // a page was replaced with an equal one
+		}
+		outcomes[outcome]++
+		if t.Failed() && i > 1000 {
+			break
+		}
+	}
+	t.Logf("of %d: %v", damages, outcomes)
+	if outcomes["refused"] == 0 || outcomes["valid"] == 0 {
+		t.Errorf("an outcome is missing: %v", outcomes)
+	}
+}
+
+// open opens a changed file. If OpenDurable accepts it, open verifies its data and writes to it.
+func (s sample) open(t *testing.T, dir, what string, file []byte) (outcome string) {
+	t.Helper()
+	path := filepath.Join(dir, "raft.db")
+	if err := errors.Join(os.WriteFile(path, file, 0o600),
+		os.WriteFile(path+lastTxSuffix, s.lastTx, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	d, err := OpenDurable(config(t, dir, false))
+	if err != nil {
+		if !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), "another process") {
+			t.Errorf("%s: the error does not name the file: %v", what, err)
+		}
+		return "refused"
+	}
+	defer d.Close()
+	if err := s.check(d); err != nil {
+		t.Errorf("%s is accepted, but %v", what, err)
+		return "wrong"
+	}
+	want := s.logs
+	for range 3 { // writes use the free pages
+		next := []*raft.Log{entry(want[len(want)-1].Index+1, 3000), entry(want[len(want)-1].Index+2, 20_000)}
+		if err := errors.Join(d.StoreLogs(next), d.DeleteRange(want[0].Index, want[30].Index)); err != nil {
+			t.Errorf("%s is accepted, but %v", what, err)
+			return "wrong"
+		}
+		want = append(want[31:len(want):len(want)], next...)
+	}
+	d = reopen(t, d, dir)
+	defer d.Close()
+	if err := d.check(want); err != nil {
+		t.Errorf("%s is accepted, but later %v", what, err)
+		return "wrong"
+	}
+	return "valid"
+}
+
+// check returns an error if a log does not have the sample's data.
+func (s sample) check(d *Durable) error {
+	for key, want := range values {
+		if got, err := d.Get([]byte(key)); err != nil || string(got) != want {
+			return fmt.Errorf("%s is %q, error %v", key, got, err)
+		}
+	}
+	if index, err := d.SnapshotIndex(); err != nil || index != 300 {
+		return fmt.Errorf("the snapshot index is %d, error %v", index, err)
+	}
+	return d.check(s.logs)
+}
+
+// An old copy of the file, and a file of which the disk lost one write.
+func TestOpenRefusesLostWrites(t *testing.T) {
+	testtier.Standard(t)
+	dir := t.TempDir()
+	s := newSample(t, dir)
+	if outcome := s.open(t, dir, "an old copy", s.old); outcome != "refused" {
+		t.Errorf("an old copy: %s", outcome)
+	}
+	page := os.Getpagesize()
+	outcomes := map[string]int{}
+	for n := range len(s.old) / page {
+		file := bytes.Clone(s.file)
+		copy(file[n*page:(n+1)*page], s.old[n*page:])
+		if !bytes.Equal(file, s.file) {
+			outcomes[s.open(t, dir, fmt.Sprintf("an old page %d", n), file)]++
+		}
+	}
+	if outcomes["refused"] == 0 {
+		t.Errorf("%v", outcomes)
+	}
+	t.Log(outcomes)
+}
+
+// If the disk lost the write of the root page, the page may have valid contents with an old vote.
+func TestOpenRefusesOldVote(t *testing.T) {
+	dir := t.TempDir()
+	s := newSample(t, dir)
+	stored := func(vote string) []byte {
+		return binary.BigEndian.AppendUint32([]byte(vote), valueChecksum([]byte(voteKey), []byte(vote)))
+	}
+	file := bytes.ReplaceAll(s.file, stored(values[voteKey]), stored("elsebody"))
+	if outcome := s.open(t, dir, "an old vote", file); outcome != "refused" {
+		t.Errorf("a file with an old vote is %s", outcome)
+	}
+}
+
+// The lastTxFile is valid with one of its two slots.
+func TestOpenChecksLastTxFile(t *testing.T) {
+	testtier.Standard(t)
+	dir := t.TempDir()
+	s := newSample(t, dir)
+	for _, test := range []struct {
+		what    string
+		lastTx  []byte
+		refused bool
+	}{
+		{"unchanged", s.lastTx, false},
+		{"a slot is zero", append(make([]byte, slotSize), s.lastTx[slotSize:]...), false},
+		{"a slot is missing", s.lastTx[:slotDistance], false},
+		{"both are zero", make([]byte, len(s.lastTx)), true},
+		{"empty", nil, true},
+	} {
+		s.lastTx = test.lastTx
+		if outcome := s.open(t, dir, test.what, s.file); (outcome == "refused") != test.refused {
+			t.Errorf("%s: %s", test.what, outcome)
+		}
+	}
+	if err := os.Remove(filepath.Join(dir, "raft.db"+lastTxSuffix)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := OpenDurable(config(t, dir, false)); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("without the file: %v", err)
+	}
+}
+
+// If an open file is damaged, the next read or write of the damaged part ends the node. No call
+// panics or hangs, although bbolt may panic in the middle of a transaction.
+func TestDamageToOpenFile(t *testing.T) {
+	testtier.Standard(t)
+	dir := t.TempDir()
+	s := newSample(t, dir)
+	page := os.Getpagesize()
+	for name, damage := range map[string]func(f *os.File) error{
+		"garbage": func(f *os.File) error {
+			_, err := f.WriteAt(bytes.Repeat([]byte("nothing of ours\n"), (len(s.file)-2*page)/16), int64(2*page))
+			return err
+		},
+		"cut off":     func(f *os.File) error { return f.Truncate(int64(2 * page)) },
+		"an old copy": func(f *os.File) error { _, err := f.WriteAt(s.old, 0); return err },
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join(dir, "raft.db")
+			if err := errors.Join(os.WriteFile(path, s.file, 0o600),
+				os.WriteFile(path+lastTxSuffix, s.lastTx, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+			var failed []error
+			c := config(t, dir, false)
+			c.OnFailure = func(err error) { failed = append(failed, err) }
+			d, err := OpenDurable(c)
+			if err != nil {
+				t.Fatal(err)
+			}
+			f, err := os.OpenFile(path, os.O_RDWR, 0)
+			if err == nil {
+				err = errors.Join(damage(f), f.Close())
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			next := s.logs[len(s.logs)-1].Index + 1
+			if err := d.StoreLogs([]*raft.Log{entry(next, 9000)}); err == nil {
+				err = d.StoreLogs([]*raft.Log{entry(next+1, 9000)})
+				if err == nil {
+					t.Error("entries are stored")
+				}
+			}
+			for _, want := range s.logs {
+				var log raft.Log
+				if err := d.GetLog(want.Index, &log); err != nil || log.Index != want.Index {
+					t.Fatalf("entry %d: %v, %v", want.Index, log.Index, err)
+				}
+				if log.Type == raft.LogNoop && len(failed) == 0 {
+					t.Fatalf("entry %d has been replaced, and the node goes on", want.Index)
+				}
+			}
+			if len(failed) == 0 || !strings.Contains(failed[0].Error(), path) {
+				t.Errorf("the node hears %v", failed)
+			}
+			if err := d.Set([]byte(voteKey), []byte("x")); err == nil {
+				t.Error("a vote is given")
+			}
+			if err := d.SetUint64([]byte(TermKey), 10); err != nil {
+				t.Errorf("raft would panic: %v", err)
+			}
+			_ = d.Close() // it may say that it is damaged
+			if _, err := OpenDurable(config(t, dir, false)); err == nil ||
+				strings.Contains(err.Error(), "another process") {
+				t.Errorf("opening it again: %v", err)
+			}
+		})
+	}
+}

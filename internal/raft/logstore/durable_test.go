@@ -1,0 +1,378 @@
+package logstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+var (
+	_ raft.LogStore          = (*Durable)(nil)
+	_ raft.MonotonicLogStore = (*Durable)(nil)
+	_ raft.StableStore       = (*Durable)(nil)
+)
+
+const incarnation, cluster = 0xabc, 0xdef
+
+// config returns the configuration of the log in a directory. OnFailure fails the test.
+func config(t testing.TB, dir string, create bool) DurableConfig {
+	return DurableConfig{
+		Path:             filepath.Join(dir, "raft.db"),
+		Incarnation:      incarnation,
+		Cluster:          cluster,
+		Create:           create,
+		Limit:            math.MaxInt64,
+		OnFull:           func() {},
+		OnFailure:        func(err error) { t.Errorf("OnFailure: %v", err) },
+		WaitDisconnected: func() bool { return true },
+	}
+}
+
+// open opens the log in a directory, and closes it at the end of the test.
+func open(t testing.TB, dir string, create bool) *Durable {
+	t.Helper()
+	d, err := OpenDurable(config(t, dir, create))
+	if err == nil && create {
+		err = d.SetCluster(cluster)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = d.Close() })
+	return d
+}
+
+func reopen(t testing.TB, d *Durable, dir string) *Durable {
+	t.Helper()
+	if err := d.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return open(t, dir, false)
+}
+
+// check returns an error if the log does not consist of the wanted entries.
+func (d *Durable) check(want []*raft.Log) error {
+	var first, last uint64
+	var bytes int64
+	if len(want) > 0 {
+		first, last = want[0].Index, want[len(want)-1].Index
+	}
+	if got, err := d.FirstIndex(); err != nil || got != first {
+		return fmt.Errorf("first %d, %v, want %d", got, err, first)
+	}
+	if got, err := d.LastIndex(); err != nil || got != last {
+		return fmt.Errorf("last %d, %v, want %d", got, err, last)
+	}
+	for i, w := range want {
+		if got := d.BytesAfter(w.Index - 1); got != d.Bytes()-bytes {
+			return fmt.Errorf("%d of %d bytes after entry %d, want %d", got, d.Bytes(), w.Index-1, d.Bytes()-bytes)
+		}
+		bytes += sizeOnDisk(w)
+		var log raft.Log
+		if err := d.GetLog(w.Index, &log); err != nil {
+			return fmt.Errorf("entry %d: %w", w.Index, err)
+		}
+		if log.Index != w.Index || log.Term != w.Term || string(log.Data) != string(w.Data) ||
+			string(log.Extensions) != string(w.Extensions) {
+			return fmt.Errorf("entry %d is %+v", w.Index, log)
+		}
+		after := d.BytesAfter(w.Index)
+		if tail := d.Tail(after); tail != uint64(max(len(want)-1-i, 1)) {
+			return fmt.Errorf("a tail of %d entries for the %d bytes after entry %d of %d to %d", tail, after, w.Index,
+				first, last)
+		}
+	}
+	if d.Bytes() != bytes || d.BytesAfter(last) != 0 || d.BytesAfter(0) != bytes {
+		return fmt.Errorf("%d bytes, want %d", d.Bytes(), bytes)
+	}
+	for _, index := range []uint64{0, first - 1, last + 1, math.MaxUint64} {
+		if index >= first && index <= last && len(want) > 0 {
+			continue
+		}
+		if err := d.GetLog(index, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
+			return fmt.Errorf("entry %d: error %v", index, err)
+		}
+	}
+	return nil
+}
+
+// The log behaves like a slice, also after it was closed and opened.
+func TestDurableRandomOperations(t *testing.T) {
+	testtier.Standard(t)
+	for seed := range uint64(5) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		dir := t.TempDir()
+		d := open(t, dir, true)
+		var want []*raft.Log
+		next := 1 + random.Uint64N(1000)
+		for step := range 60 {
+			what := ""
+			switch n := uint64(len(want)); {
+			case random.IntN(10) == 0:
+				what = "opening"
+				d = reopen(t, d, dir)
+			case n == 0 || random.IntN(3) > 0:
+				if n == 0 && random.IntN(2) == 0 {
+					next += random.Uint64N(1000) // as after a restored snapshot
+				}
+				var logs []*raft.Log
+				for range random.IntN(50) {
+					logs = append(logs, entry(next, random.IntN(50)))
+					next++
+				}
+				what = fmt.Sprintf("storing %d", len(logs))
+				if err := d.StoreLogs(logs); err != nil {
+					t.Fatal(err)
+				}
+				want = append(want, logs...)
+			case random.IntN(2) == 0:
+				k := 1 + random.Uint64N(n)
+				first := want[0].Index
+				pin := first + random.Uint64N(n)
+				what = fmt.Sprintf("deleting %d to %d of %d, %d pinned", first, first+k-1, n, pin)
+				d.Pin(pin)
+				if err := d.DeleteRange(first-random.Uint64N(min(3, first+1)), first+k-1); err != nil {
+					t.Fatal(err)
+				}
+				d.Unpin()
+				if k < n {
+					k = min(k, pin-first+1)
+				}
+				want = want[k:]
+			default:
+				k := random.Uint64N(n)
+				lowest, highest := want[k].Index, next-1+random.Uint64N(3)
+				what = fmt.Sprintf("deleting %d to %d", lowest, highest)
+				if err := d.DeleteRange(lowest, highest); err != nil {
+					t.Fatal(err)
+				}
+				want, next = want[:k], lowest
+			}
+			if err := d.check(want); err != nil {
+				t.Fatalf("seed %d, step %d, after %s: %v", seed, step, what, err)
+			}
+		}
+	}
+}
+
+// One transaction deletes at most maxDelete entries.
+func TestDeleteRangeTakesSeveralTransactions(t *testing.T) {
+	testtier.Standard(t)
+	dir := t.TempDir()
+	d := open(t, dir, true)
+	logs := entries(3 * maxDelete)
+	if err := d.StoreLogs(logs); err != nil {
+		t.Fatal(err)
+	}
+	const keep = 77
+	if err := d.DeleteRange(1, uint64(len(logs)-keep)); err != nil {
+		t.Fatal(err)
+	}
+	if err := reopen(t, d, dir).check(logs[len(logs)-keep:]); err != nil {
+		t.Error(err)
+	}
+}
+
+// A new leader replaces the last entry again and again, while other goroutines read it.
+func TestEntryIsReadWhileItIsReplaced(t *testing.T) {
+	testtier.Standard(t)
+	d := open(t, t.TempDir(), true)
+	if err := d.StoreLogs(entries(2)); err != nil {
+		t.Fatal(err)
+	}
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	for range 4 {
+		readers.Go(func() {
+			for ctx.Err() == nil {
+				if err := d.GetLog(2, new(raft.Log)); err != nil && !errors.Is(err, raft.ErrLogNotFound) {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	for range 50 {
+		if err := errors.Join(d.DeleteRange(2, 2), d.StoreLog(entry(2, 100))); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// stuckStore panics during a write, as bbolt does if it finds damage. It keeps its locks, so a
+// reader waits for ever.
+type stuckStore struct {
+	boltStore
+	reading, released chan struct{}
+}
+
+func (s stuckStore) GetLog(uint64, *raft.Log) error {
+	close(s.reading)
+	<-s.released
+	return errors.New("released by the test")
+}
+
+func (stuckStore) Set(_, _ []byte) error { panic("the file is damaged") }
+
+func TestVoteDoesNotWaitForReadersOfADamagedFile(t *testing.T) {
+	c := config(t, t.TempDir(), true)
+	c.OnFailure = func(error) {}
+	d, err := OpenDurable(c)
+	if err == nil {
+		err = d.StoreLog(entry(1, 1))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	s := stuckStore{d.store, make(chan struct{}), make(chan struct{})}
+	d.store = s
+	var reader sync.WaitGroup
+	reader.Go(func() { _ = d.GetLog(1, new(raft.Log)) })
+	<-s.reading
+	failed := make(chan error, 1)
+	go func() { failed <- d.Set([]byte(voteKey), nil) }()
+	select {
+	case err = <-failed:
+	case <-time.After(10 * time.Second):
+	}
+	if !errors.Is(err, ErrDamaged) {
+		t.Errorf("voting with a damaged file: %v", err)
+	}
+	close(s.released)
+	reader.Wait()
+}
+
+func TestOnFullIsCalledAboveLimit(t *testing.T) {
+	calls := 0
+	c := config(t, t.TempDir(), true)
+	c.Limit, c.OnFull = 1000, func() { calls++ }
+	d, err := OpenDurable(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	for i := range uint64(10) {
+		if err := d.StoreLog(entry(i+1, 100)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if over := d.Bytes() / (d.Bytes() / 10); calls == 0 || int64(calls) >= over {
+		t.Errorf("called %d times", calls)
+	}
+	if d.StoreLog(entry(20, 1)) == nil || d.DeleteRange(3, 4) == nil {
+		t.Error("a gap is accepted")
+	}
+}
+
+// Raft expects the error "not found" for an unknown key.
+func TestValues(t *testing.T) {
+	dir := t.TempDir()
+	d := open(t, dir, true)
+	if err := errors.Join(d.SetUint64([]byte(TermKey), 7), d.Set([]byte(voteKey), []byte("somebody"))); err != nil {
+		t.Fatal(err)
+	}
+	d = reopen(t, d, dir)
+	if term, err := d.GetUint64([]byte(TermKey)); err != nil || term != 7 {
+		t.Errorf("term %d, %v", term, err)
+	}
+	if vote, err := d.Get([]byte(voteKey)); err != nil || string(vote) != "somebody" {
+		t.Errorf("vote %q, %v", vote, err)
+	}
+	if term, err := d.GetUint64([]byte(voteTermKey)); err != nil || term != 0 {
+		t.Errorf("the term of the last vote before any vote: %d, %v", term, err)
+	}
+	if _, err := d.GetUint64([]byte("other")); err == nil || err.Error() != "not found" {
+		t.Errorf("an unknown key: %v", err)
+	}
+}
+
+// Raft would end the process if Set returned an error for the term.
+func TestFailedWriteOfTermEndsNode(t *testing.T) {
+	var failed error
+	c := config(t, t.TempDir(), true)
+	c.OnFailure = func(err error) { failed = err }
+	d, err := OpenDurable(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := d.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := d.SetUint64([]byte(TermKey), 1); err != nil || failed == nil {
+		t.Errorf("error %v, reported %v", err, failed)
+	}
+	if err := d.Set([]byte(voteKey), nil); err == nil {
+		t.Error("no error for a vote that was not written")
+	}
+}
+
+// A node that cannot read its vote must not vote, so it is of no use to its cluster.
+func TestDamagedVoteEndsNode(t *testing.T) {
+	var failed error
+	c := config(t, t.TempDir(), true)
+	c.OnFailure = func(err error) { failed = err }
+	d, err := OpenDurable(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	if err := d.store.Set([]byte(voteKey), []byte("a vote without a checksum")); err != nil {
+		t.Fatal(err)
+	}
+	if vote, err := d.Get([]byte(voteKey)); !errors.Is(err, ErrDamaged) || failed == nil {
+		t.Errorf("vote %q, error %v, OnFailure got %v", vote, err, failed)
+	}
+}
+
+func TestOpenRefusesFileOfAnotherNode(t *testing.T) {
+	testtier.Standard(t)
+	dir := t.TempDir()
+	d := open(t, dir, true)
+	path := filepath.Join(dir, "raft.db")
+	if _, err := OpenDurable(config(t, dir, false)); err == nil || !strings.Contains(err.Error(), path) {
+		t.Errorf("a file in use: %v", err)
+	}
+	if err := d.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for name, change := range map[string]func(*DurableConfig){
+		"of another incarnation": func(c *DurableConfig) { c.Incarnation++ },
+		"of another cluster":     func(c *DurableConfig) { c.Cluster++ },
+		"that is missing":        func(c *DurableConfig) { c.Path += "2" },
+	} {
+		c := config(t, dir, false)
+		change(&c)
+		if _, err := OpenDurable(c); err == nil || !strings.Contains(err.Error(), path) {
+			t.Errorf("a file %s: %v", name, err)
+		}
+	}
+}
+
+// BenchmarkDurable stores one entry after another. Each one is synced.
+func BenchmarkDurable(b *testing.B) {
+	for _, bytes := range []int{128, 16 << 10, 256 << 10} {
+		b.Run(fmt.Sprint(bytes), func(b *testing.B) {
+			d := open(b, b.TempDir(), true)
+			index := uint64(0)
+			for b.Loop() {
+				index++
+				if err := d.StoreLog(entry(index, bytes)); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,88 @@
+package logstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+var order = binary.NativeEndian
+
+const branchPage, freelistPage = 1, 16
+
+// changePages changes all pages of a kind in a file, pages that are out of use too.
+func changePages(file []byte, kind uint16, change func(p []byte)) []byte {
+	size := os.Getpagesize()
+	for id := 2; id < len(file)/size; id++ {
+		p := file[id*size : (id+1)*size]
+		if header := decode[pageHeader](p); header.ID == uint64(id) && header.Kind == kind {
+			change(p)
+		}
+	}
+	return file
+}
+
+// dropLast lowers the number of a page's elements.
+func dropLast(p []byte) {
+	if count := order.Uint16(p[10:]); count > 1 {
+		order.PutUint16(p[10:], count-1)
+	}
+}
+
+// bbolt does not notice these damages when it opens a file.
+func TestOpenRefusesDamagedPages(t *testing.T) {
+	testtier.Standard(t)
+	dir := t.TempDir()
+	s := newSample(t, dir).afterCrash()
+	replace := func(text, by string) func(file []byte) []byte {
+		return func(file []byte) []byte { return bytes.ReplaceAll(file, []byte(text), []byte(by)) }
+	}
+	pages := func(kind uint16, change func(p []byte)) func(file []byte) []byte {
+		return func(file []byte) []byte { return changePages(file, kind, change) }
+	}
+	for _, test := range []struct {
+		name   string
+		change func(file []byte) []byte
+		quote  string
+	}{
+		{"leaves lack their last entry", pages(leafPage, dropLast), "misplaced"},
+		{"branches lack their last child", pages(branchPage, dropLast), "misplaced"},
+		{"a branch is its own first child", pages(branchPage, func(p []byte) { copy(p[headerSize+8:], p[:8]) }),
+			"two uses"},
+		{"a branch has another first key", pages(branchPage, func(p []byte) {
+			element := p[headerSize:]
+			element[decode[branchElement](element).Pos+7]--
+		}), "misplaced"},
+		{"pages claim 2^27 overflow pages", pages(leafPage, func(p []byte) { order.PutUint32(p[12:], 1<<27) }),
+			"two uses"},
+		{"the list of free pages lacks its last page", pages(freelistPage, dropLast), "no use"},
+		{"a page in use is in the list of free pages",
+			pages(freelistPage, func(p []byte) { copy(p[headerSize:], p[:8]) }), "two uses"},
+		{"a free page does not exist", pages(freelistPage, func(p []byte) { order.PutUint64(p[headerSize:], 1<<40) }),
+			"does not exist"},
+		{"a key is misplaced", pages(leafPage, func(p []byte) { p[headerSize+4]++ }), "misplaced"},
+		{"the term has another name", replace(TermKey, "CurrentTesm"), TermKey},
+		{"the term of the last vote has another name", replace(voteTermKey, "LastVoteTesm"), voteTermKey},
+		{"the last vote has another name", replace(voteKey, "LastVoteCane"), voteKey},
+		{"the log has another name", replace("logs", "logt"), "tail record"},
+		{"the first meta is an old one", func(file []byte) []byte {
+			return append(bytes.Clone(s.old[:os.Getpagesize()]), file[os.Getpagesize():]...)
+		}, "do not follow"},
+	} {
+		path := filepath.Join(dir, "raft.db")
+		if err := errors.Join(os.WriteFile(path, test.change(bytes.Clone(s.file)), 0o600),
+			os.WriteFile(path+lastTxSuffix, s.lastTx, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := OpenDurable(config(t, dir, false)); !errors.Is(err, ErrDamaged) ||
+			!strings.Contains(err.Error(), test.quote) {
+			t.Errorf("%s: error %v", test.name, err)
+		}
+	}
+}

@@ -1,0 +1,229 @@
+package proposer
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+)
+
+// dueAt is a state whose next entry expires at a time. 0: no entry has a deadline.
+type dueAt struct {
+	State
+	at int64
+}
+
+func (d dueAt) NextDue() (int64, bool) { return d.at, d.at != 0 }
+
+// still is a source of time that does not advance.
+type still struct{}
+
+func (still) Now() time.Time         { return time.Time{} }
+func (still) Elapsed() time.Duration { return time.Minute }
+
+func TestIdleLeaderSleepsUntilNextDeadlineOrStamp(t *testing.T) {
+	now := int64(time.Hour)
+	clock := clock.New(still{})
+	clock.Start(now)
+	const late = time.Millisecond // a timer that fires early would find no expired entry
+	for name, c := range map[string]struct {
+		due, stamp int64
+		want       time.Duration
+	}{
+		"no entry has a deadline":                 {0, now, time.Hour},
+		"an entry expires soon":                   {now + 1e8, now, 100*time.Millisecond + late},
+		"an expired entry is still there":         {now - 1, now, minDuePause},
+		"a stamp is due before the next deadline": {now + 1e12, now - 6e8, 400*time.Millisecond + late},
+		"a stamp is due now":                      {now + 1e12, now - stampInterval, minDuePause},
+		"the last stamp is ahead of the clock":    {now + 1e12, now + 1e11, time.Second + late},
+		"the deadline is the maximum":             {1<<63 - 1, now, time.Second + late},
+	} {
+		l := leadership{Proposer: New(Config{State: dueAt{at: c.due}, Clock: clock}), stamp: c.stamp}
+		if got := l.untilDue(); got != c.want {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// A leader drops a limit that was proposed before its leadership began. It may be the
+// small budget of a node that has left the cluster.
+func TestLimitOfAnEarlierLeadershipIsDropped(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var p *Proposer
+	begun := false
+	p = New(Config{
+		Measure: new(metrics.Node),
+		Wake:    make(chan struct{}, 1),
+		Clock:   clock.New(still{}),
+		Opened:  func() {},
+		CatchUp: func(context.Context) bool { return true },
+		Begin: func(context.Context) bool {
+			begun = true
+			if left := p.limit.Load(); left != nil {
+				t.Errorf("the leader would log the old limit %v", left)
+			}
+			cancel()
+			return true
+		},
+	})
+	p.ProposeLimit(command.Budget{Member: "former member", Bytes: 1000})
+	p.leadOnce(ctx)
+	if !begun {
+		t.Error("the leadership has not begun")
+	}
+}
+
+// All nodes have restarted from disk, and the first leader loses its majority before it has worked
+// out the time. A stamp would set its clock to the moment of the last log entry. The next leader
+// would take that time from it, and all entries would live longer by the time without a cluster.
+func TestLeadershipThatHasNotBegunGivesNoStamp(t *testing.T) {
+	clock := clock.New(still{})
+	New(Config{
+		Measure:      new(metrics.Node),
+		State:        expiring{},
+		Clock:        clock,
+		Log:          hclog.NewNullLogger(),
+		Opened:       func() {},
+		CatchUp:      func(context.Context) bool { return true },
+		Begin:        func(context.Context) bool { return false },
+		Gather:       func() bool { return false },
+		Reserve:      func(context.Context, int) {},
+		FirstVersion: func() uint64 { return 0 },
+		MaxEntry:     func() int64 { return 1 << 20 },
+		MaxVictims:   func() int { return 0 },
+		Apply:        func([]byte, time.Duration) error { return raft.ErrNotLeader },
+	}).leadOnce(t.Context())
+	if clock.Known() {
+		t.Errorf("the node takes %d for the time", clock.Now())
+	}
+}
+
+// expiring is a state with an entry that has expired, and that is never removed.
+type expiring struct{ State }
+
+func (expiring) Clock() int64                       { return 1 }
+func (expiring) Due(int64) bool                     { return true }
+func (expiring) AddVictims(*command.Victims, int64) {}
+
+// An entry has expired, and Raft refuses to log its removal, because the leadership is being
+// transferred. The leader does not try again without a pause.
+func TestRefusedBatchIsFollowedByPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		attempts := 0
+		p := New(Config{
+			Measure:      new(metrics.Node),
+			State:        expiring{},
+			Clock:        clock.New(still{}),
+			Wake:         make(chan struct{}, 1),
+			Log:          hclog.NewNullLogger(),
+			Opened:       func() {},
+			CatchUp:      func(context.Context) bool { return true },
+			Begin:        func(context.Context) bool { return true },
+			Gather:       func() bool { return false },
+			MaxEntry:     func() int64 { return 1 << 20 },
+			MaxVictims:   func() int { return 0 },
+			FirstVersion: func() uint64 { return 0 },
+			Reserve:      func(context.Context, int) {},
+			Apply: func([]byte, time.Duration) error {
+				if attempts++; attempts == 1000 {
+					cancel() // without a pause, no time passes
+				}
+				return raft.ErrLeadershipTransferInProgress
+			},
+		})
+		p.leadOnce(ctx)
+		if attempts > 200 {
+			t.Errorf("%d attempts within a second", attempts)
+		}
+	})
+}
+
+// quiet is a state in which nothing is due.
+type quiet struct{ expiring }
+
+func (quiet) Due(int64) bool { return false }
+
+// The callers of a new leader have waited for it. Their operations arrive while it waits for the
+// entries of former leaders, and are in its first batch.
+func TestOperationsWaitForTheBeginningOfALeadership(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var p *Proposer
+	logged := false
+	submit := func() {
+		p.Submit(command.Batch{First: 1, Count: 1, Ops: command.AppendNoOp(nil)}, func(why command.Rejection) {
+			t.Errorf("refused: %v", why)
+		})
+	}
+	p = New(Config{
+		Measure:      new(metrics.Node),
+		State:        quiet{},
+		Clock:        clock.New(still{}),
+		Wake:         make(chan struct{}, 1),
+		Log:          hclog.NewNullLogger(),
+		Opened:       submit,
+		CatchUp:      func(context.Context) bool { submit(); return true },
+		Begin:        func(context.Context) bool { return true },
+		Gather:       func() bool { return false },
+		MaxEntry:     func() int64 { return 1 << 20 },
+		MaxVictims:   func() int { return 0 },
+		FirstVersion: func() uint64 { return 0 },
+		Reserve:      func(context.Context, int) {},
+		Apply: func([]byte, time.Duration) error {
+			if left := p.next(); len(left) > 0 {
+				t.Errorf("the first log entry lacks %d of two batches", len(left))
+			}
+			logged = true
+			cancel()
+			return nil
+		},
+	})
+	p.leadOnce(ctx)
+	if !logged {
+		t.Error("no entry was logged")
+	}
+}
+
+// A log entry with such a budget would stop all replicas, also after a restart.
+func TestNegativeBudgetIsNotLogged(t *testing.T) {
+	d := command.Decisions{Expire: 1, Limit: command.Budget{Member: "a", Bytes: -1}}
+	if err := fsm.New(nil).Apply(1, encode(nil, 1, 1, &d)); err != nil {
+		t.Error(err)
+	}
+}
+
+// The state has a small limit, and a batch with a larger one is in flight when a small node wants
+// to join. The node must wait until the small limit is back.
+func TestLimitIsProposedUntilTheStateHasIt(t *testing.T) {
+	state := fsm.New(nil)
+	p := New(Config{Wake: make(chan struct{}, 1), State: state})
+	apply := func(limit command.Budget) {
+		if err := state.Apply(state.Index()+1, encode(nil, 1, 1, &command.Decisions{Limit: limit})); err != nil {
+			t.Fatal(err)
+		}
+	}
+	small := command.Budget{Member: "a", Bytes: 1000}
+	apply(small)
+	p.ProposeLimit(command.Budget{Member: "b", Bytes: 2000})
+	inFlight := p.nextLimit()
+	p.ProposeLimit(small)
+	apply(inFlight)
+	for range 2 { // Raft refuses the first batch
+		if p.IsLimitSettled() || p.nextLimit() != small {
+			t.Fatal("the small limit is not proposed")
+		}
+	}
+	apply(small)
+	if p.nextLimit().Bytes != 0 || !p.IsLimitSettled() {
+		t.Error("the limit is proposed although the state has it")
+	}
+}

@@ -1,0 +1,202 @@
+package raftrpc
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+// target is a Raft node that is alone in its cluster. An attacker belongs to the cluster as well.
+type target struct {
+	*testing.T
+	*node
+	raft     *raft.Raft
+	attacker *rpctest.Node
+}
+
+func newTarget(t *testing.T) *target {
+	t.Helper()
+	n := new(network)
+	a := &target{T: t, attacker: n.Add(t, "a")}
+	a.node = n.add(t, "b", func(c *Config) {
+		c.Term = func() uint64 {
+			term, _ := strconv.ParseUint(a.raft.Stats()["term"], 10, 64) // Raft has the term as text only
+			return term
+		}
+	})
+	c := raft.DefaultConfig()
+	c.LocalID, c.Logger, c.ShutdownOnRemove = raft.ServerID(a.LocalAddr()), hclog.NewNullLogger(), false
+	store := raft.NewInmemStore()
+	var err error
+	if a.raft, err = raft.NewRaft(c, emptyFSM{}, store, store, raft.NewInmemSnapshotStore(), a.Transport); err != nil {
+		t.Fatal(err)
+	}
+	if err := a.raft.BootstrapCluster(
+		raft.Configuration{Servers: []raft.Server{{ID: c.LocalID, Address: a.LocalAddr()}}}).Error(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { a.end() })
+	return a
+}
+
+func (a *target) end() {
+	if err := errors.Join(a.Transport.Close(), a.raft.Shutdown().Error()); err != nil {
+		a.Error(err)
+	}
+}
+
+// send sends a message as the attacker. It returns an error if the target refuses the message.
+func (a *target) send(kind rpc.Kind, body []byte, content []byte) error {
+	to := rpc.Recipient{Incarnation: a.Incarnation, Kind: kind}
+	if kind == kindState || len(body) > rpc.MaxBody {
+		_, err := a.attacker.Transfer(a.Context(), "b", to, rpc.Bytes(body), bytes.NewReader(content),
+			int64(len(content)))
+		return err
+	}
+	_, err := a.attacker.Call(a.Context(), "b", to, rpc.Bytes(body))
+	return err
+}
+
+// checkAnswers checks that Raft still answers, if it runs: it must refuse a candidate of term 0.
+func (a *target) checkAnswers() {
+	a.Helper()
+	b, err := a.attacker.Call(a.Context(), "b", rpc.Recipient{Kind: kindVote}, &request{
+		cluster: testCluster,
+		count:   3,
+	})
+	if got, _ := decodeAnswer(b, 0); (err != nil || got.yes) && a.raft.State() != raft.Shutdown {
+		a.Fatalf("Raft does not refuse the candidate: %+v, %v", got, err)
+	}
+}
+
+// emptyFSM is a state machine without a state.
+type emptyFSM struct{ raft.FSM }
+
+func (emptyFSM) Apply(*raft.Log) any           { return nil }
+func (emptyFSM) Restore(r io.ReadCloser) error { return r.Close() }
+
+// encoded returns a message as a leader or a candidate sends it.
+func encoded(message any) (kind rpc.Kind, body []byte, content []byte) {
+	switch q := message.(type) {
+	case *raft.AppendEntriesRequest:
+		return kindAppend, appendRequest{testCluster, q}.AppendTo(nil), nil
+	case *raft.RequestVoteRequest:
+		return kindVote, (&request{testCluster, q.Term, [3]uint64{q.LastLogIndex, q.LastLogTerm, 1}, 3,
+			nil}).AppendTo(nil), nil
+	case *raft.RequestPreVoteRequest:
+		return kindPreVote, (&request{testCluster, q.Term, [3]uint64{q.LastLogIndex, q.LastLogTerm}, 2,
+			nil}).AppendTo(nil), nil
+	case *raft.InstallSnapshotRequest:
+		return kindState, (&request{testCluster, q.Term, [3]uint64{q.LastLogIndex, q.LastLogTerm, q.ConfigurationIndex},
+				3, q.Configuration}).AppendTo(nil),
+			make([]byte, max(q.Size, 0))
+	}
+	return kindCampaign, (&request{cluster: testCluster, term: 1}).AppendTo(nil), nil
+}
+
+// A malformed message ends neither Raft nor the process.
+func TestMalformedMessagesAreRefused(t *testing.T) {
+	testtier.Standard(t)
+	a := newTarget(t)
+	for name, q := range malformed() {
+		kind, body, content := encoded(q)
+		if len(body) > rpc.MaxBody || name == "state with a negative size" {
+			continue // a node cannot send it
+		}
+		if err := a.send(kind, body, content); err == nil {
+			t.Errorf("%s: the message was accepted", name)
+		}
+		a.checkAnswers()
+	}
+	_, body, _ := encoded(&raft.InstallSnapshotRequest{
+		Term:               10,
+		LastLogIndex:       9,
+		LastLogTerm:        6,
+		Configuration:      configuration(),
+		ConfigurationIndex: 7,
+	})
+	if _, err := a.attacker.Call(a.Context(), "b", rpc.Recipient{Kind: kindState}, rpc.Bytes(body)); err == nil {
+		t.Error("a state without its content was accepted")
+	}
+	a.checkAnswers()
+	err := raft.ErrNotLeader
+	for end := time.Now().Add(10 * time.Second); errors.Is(err, raft.ErrNotLeader) &&
+		time.Now().Before(end); time.Sleep(time.Millisecond) {
+		err = a.raft.Apply([]byte("v"), time.Second).Error() // the node may not be the leader yet
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// No budget counts a notice, so a sender must not be able to put entries into it.
+func TestNoticeWithEntriesIsDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		attacker, b := n.Add(t, "a"), n.add(t, "b")
+		entries := make(chan int, 2)
+		b.answer(t, func(command any) (any, error) {
+			entries <- len(command.(*raft.AppendEntriesRequest).Entries)
+			return accept(command)
+		})
+		stream := attacker.Stream("b", rpc.Recipient{Incarnation: b.Incarnation, Kind: kindAppend})
+		defer stream.Close()
+		for _, q := range []*raft.AppendEntriesRequest{appendOf(), appendOf(100)} {
+			stream.Notify(appendRequest{testCluster, q})
+			synctest.Wait()
+		}
+		if len(entries) != 1 || <-entries != 0 {
+			t.Error("Raft must get the notice without entries, and only that one")
+		}
+	})
+}
+
+// The attacker sends messages of every kind with one or two changed bytes. The node may accept
+// wrong leaders, voters and entries. The process must not end, and Raft must answer as long as it
+// runs.
+func TestCorruptMessagesDoNotEndTheProcess(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	a := newTarget(t)
+	for i := range uint64(400) {
+		if a.raft.State() == raft.Shutdown { // a changed log entry can end Raft
+			a = newTarget(t)
+		}
+		term := 10 + i
+		// replaces the node's whole log
+		leads := &raft.AppendEntriesRequest{Term: term, LeaderCommitIndex: 3, Entries: []*raft.Log{
+			{Term: term, Type: raft.LogNoop}, {Term: term, Type: raft.LogConfiguration, Data: configuration()},
+			{Term: term, Data: []byte("x")}}}
+		messages := []any{leads, leads, leads, &raft.RequestVoteRequest{Term: term},
+			&raft.RequestPreVoteRequest{Term: term}, &raft.TimeoutNowRequest{},
+			&raft.InstallSnapshotRequest{
+				Term:               term,
+				LastLogIndex:       9,
+				LastLogTerm:        6,
+				Configuration:      configuration(),
+				ConfigurationIndex: 7,
+				Size:               100,
+			}}
+		kind, body, content := encoded(messages[i%uint64(len(messages))])
+		if changeable := body[requestHead:]; len(changeable) > 0 { // the cluster must be the target's
+			for range 1 + r.IntN(2) {
+				changeable[r.IntN(len(changeable))] = byte(r.Uint32N(256))
+			}
+		}
+		_ = a.send(kind, body, content)
+		if i%10 == 0 {
+			a.checkAnswers()
+		}
+	}
+}

@@ -1,0 +1,248 @@
+package raftrpc
+
+import (
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+// The encoding of Raft's messages. Numbers have a fixed size, big endian. The sender is the other
+// end of the session, so no message names its sender.
+//
+//	request     cluster term, and depending on the kind:
+//	  append    previous-index previous-term commit entries entry*
+//	  heartbeat nothing
+//	  vote      last-index last-term transfer
+//	  pre-vote  last-index last-term
+//	  campaign  nothing
+//	  state     last-index last-term configuration-index configuration
+//	entry       type term appended extensions-length data-length extensions data
+//	answer      flags term last-log
+//
+// Entries have no index: they follow the previous entry.
+
+// The kinds of requests. The numbers are part of the protocol: append new ones, and never reorder
+// or reuse them. Other packages use numbers from 16 on.
+const (
+	kindAppend rpc.Kind = iota + 1
+	kindHeartbeat
+	kindVote
+	kindPreVote
+	kindCampaign // become a candidate now: Raft's TimeoutNow
+	kindState
+)
+
+const (
+	requestHead = 2 * 8
+	appendHead  = requestHead + 3*8 + 2
+	entryHead   = 1 + 2*8 + 2 + 4
+	answerSize  = 1 + 2*8
+)
+
+// The flags of an answer.
+const (
+	flagYes = 1 << iota // success, or a vote
+	flagNoRetryBackoff
+)
+
+// request is the body of a message without entries. Its numbers follow cluster and term.
+type request struct {
+	cluster transport.ClusterID
+	term    uint64
+	numbers [3]uint64
+	count   int // of numbers
+	rest    []byte
+}
+
+// AppendTo implements link.Body.
+func (q *request) AppendTo(b []byte) []byte {
+	b = appendNumbers(b, uint64(q.cluster), q.term)
+	return append(appendNumbers(b, q.numbers[:q.count]...), q.rest...)
+}
+
+func appendNumbers(b []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		b = binary.BigEndian.AppendUint64(b, n)
+	}
+	return b
+}
+
+// appendRequest is the body of an append.
+type appendRequest struct {
+	cluster transport.ClusterID
+	*raft.AppendEntriesRequest
+}
+
+// size returns the size of the encoded request.
+func (q appendRequest) size() int {
+	size := appendHead
+	for _, e := range q.Entries {
+		size += entryHead + len(e.Extensions) + len(e.Data)
+	}
+	return size
+}
+
+// AppendTo implements link.Body.
+func (q appendRequest) AppendTo(b []byte) []byte {
+	b = appendNumbers(b, uint64(q.cluster), q.Term, q.PrevLogEntry, q.PrevLogTerm, q.LeaderCommitIndex)
+	b = binary.BigEndian.AppendUint16(b, uint16(len(q.Entries)))
+	for _, e := range q.Entries {
+		b = append(b, byte(e.Type))
+		b = appendNumbers(b, e.Term, uint64(nanoseconds(e.AppendedAt)))
+		b = binary.BigEndian.AppendUint16(b, uint16(len(e.Extensions)))
+		b = binary.BigEndian.AppendUint32(b, uint32(len(e.Data)))
+		b = append(append(b, e.Extensions...), e.Data...)
+	}
+	return b
+}
+
+// nanoseconds returns a time as it is encoded. The zero time is 0.
+func nanoseconds(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixNano()
+}
+
+// decode returns the cluster of a message, and the message as Raft knows it. The entries of an
+// append share the memory of b.
+func decode(kind rpc.Kind, sender raft.RPCHeader, b []byte,
+	size int64) (cluster transport.ClusterID, message any, err error) {
+	d := &codec.Reader{Rest: b}
+	cluster, term := transport.ClusterID(d.Uint64("cluster")), d.Uint64("term")
+	switch kind {
+	case kindAppend:
+		message = decodeAppend(d, sender, term)
+	case kindHeartbeat:
+		message = &raft.AppendEntriesRequest{RPCHeader: sender, Term: term}
+	case kindVote:
+		message = &raft.RequestVoteRequest{
+			RPCHeader:          sender,
+			Term:               term,
+			LastLogIndex:       d.Uint64("last index"),
+			LastLogTerm:        d.Uint64("last term"),
+			LeadershipTransfer: d.Uint64("transfer") != 0,
+		}
+	case kindPreVote:
+		message = &raft.RequestPreVoteRequest{
+			RPCHeader:    sender,
+			Term:         term,
+			LastLogIndex: d.Uint64("last index"),
+			LastLogTerm:  d.Uint64("last term"),
+		}
+	case kindCampaign:
+		message = &campaign{raft.TimeoutNowRequest{RPCHeader: sender}, term}
+	case kindState:
+		message = &raft.InstallSnapshotRequest{
+			RPCHeader:          sender,
+			SnapshotVersion:    1, // whatever the library can do, see ProtocolVersion
+			Term:               term,
+			LastLogIndex:       d.Uint64("last index"),
+			LastLogTerm:        d.Uint64("last term"),
+			ConfigurationIndex: d.Uint64("configuration index"),
+			Configuration:      d.Take("configuration", len(d.Rest)),
+			Size:               size,
+		}
+	default:
+		d.Fail("kind")
+	}
+	if err := d.End(); err != nil {
+		return 0, nil, fmt.Errorf("a message of kind %d with %d bytes: %w", kind, len(b), err)
+	}
+	return cluster, message, nil
+}
+
+// campaign is Raft's TimeoutNow, which counts in one term only.
+type campaign struct {
+	raft.TimeoutNowRequest
+	term uint64
+}
+
+func decodeAppend(d *codec.Reader, sender raft.RPCHeader, term uint64) *raft.AppendEntriesRequest {
+	q := &raft.AppendEntriesRequest{
+		RPCHeader:         sender,
+		Term:              term,
+		PrevLogEntry:      d.Uint64("previous index"),
+		PrevLogTerm:       d.Uint64("previous term"),
+		LeaderCommitIndex: d.Uint64("commit index"),
+	}
+	n := int(d.Uint16("number of entries"))
+	if n > maxEntries || n*entryHead > len(d.Rest) {
+		d.Fail("number of entries")
+	}
+	if n == 0 || d.Err != nil {
+		return q
+	}
+	logs := make([]raft.Log, n)
+	q.Entries = make([]*raft.Log, n)
+	for i := range logs {
+		e := &logs[i]
+		q.Entries[i] = e
+		e.Index, e.Type, e.Term = q.PrevLogEntry+1+uint64(i), raft.LogType(d.Byte("type")), d.Uint64("term")
+		if at := int64(d.Uint64("time")); at != 0 {
+			e.AppendedAt = time.Unix(0, at)
+		}
+		extensions, data := int(d.Uint16("extensions")), int(d.Uint32("data"))
+		if extensions > 0 {
+			e.Extensions = d.Take("extensions", extensions)
+		}
+		if data != 0 { // Take rejects a length that is negative as a 32-bit int
+			e.Data = d.Take("data", data)
+		}
+	}
+	return q
+}
+
+// answer is Raft's response to any request.
+type answer struct {
+	yes, noRetryBackoff bool
+	term, lastLog       uint64
+}
+
+func answerOf(response any) (a answer) {
+	switch r := response.(type) {
+	case *raft.AppendEntriesResponse:
+		a = answer{r.Success, r.NoRetryBackoff, r.Term, r.LastLog}
+	case *raft.RequestVoteResponse:
+		a = answer{yes: r.Granted, term: r.Term}
+	case *raft.RequestPreVoteResponse:
+		a = answer{yes: r.Granted, term: r.Term}
+	case *raft.InstallSnapshotResponse:
+		a = answer{yes: r.Success, term: r.Term}
+	}
+	return a
+}
+
+func (a answer) encode() []byte {
+	var set byte
+	if a.yes {
+		set |= flagYes
+	}
+	if a.noRetryBackoff {
+		set |= flagNoRetryBackoff
+	}
+	return appendNumbers(append(make([]byte, 0, answerSize), set), a.term, a.lastLog)
+}
+
+// decodeAnswer decodes the answer to a message. term is this node's present term.
+func decodeAnswer(b []byte, term uint64) (answer, error) {
+	if len(b) != answerSize || b[0] > flagYes|flagNoRetryBackoff {
+		return answer{}, fmt.Errorf("%w: an answer of %d bytes", codec.ErrMalformed, len(b))
+	}
+	a := answer{b[0]&flagYes != 0, b[0]&flagNoRetryBackoff != 0,
+		binary.BigEndian.Uint64(b[1:]), binary.BigEndian.Uint64(b[9:])}
+	if err := validateTerm(a.term, term); err != nil {
+		return answer{}, err
+	}
+	return a, nil
+}
+
+func (a answer) toAppend(r *raft.AppendEntriesResponse) {
+	*r = raft.AppendEntriesResponse{Term: a.term, LastLog: a.lastLog, Success: a.yes, NoRetryBackoff: a.noRetryBackoff}
+}

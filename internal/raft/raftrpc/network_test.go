@@ -1,0 +1,76 @@
+package raftrpc
+
+import (
+	"io"
+	"math"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+const testCluster = transport.ClusterID(7)
+
+// network connects transports in memory.
+type network struct{ rpctest.Net }
+
+// node is a transport with its sessions.
+type node struct {
+	*Transport
+	*rpctest.Node
+	term uint64 // of Raft
+}
+
+// add starts a transport, which takes messages.
+func (n *network) add(t testing.TB, addr string, changes ...func(*Config)) *node {
+	x := &node{Node: n.Add(t, addr), term: 7}
+	cfg := Config{Hub: x.Hub, Self: transport.Address(addr, x.Incarnation), Cluster: func() transport.ClusterID {
+		return testCluster
+	},
+		Admit: func(transport.ClusterID, transport.Incarnation) bool { return false }, Term: func() uint64 { return x.term },
+		Replicates: func(raft.ServerID, uint64) bool { return true }, MaxRequest: func() int64 { return math.MaxInt64 },
+		HasRoom: func(int64) bool { return true }, Refuse: func(any) (raft.RPCResponse, bool) {
+			return raft.RPCResponse{}, false
+		},
+		Started: func() {}, Denied: func(*raft.RequestVoteRequest) {}}
+	for _, change := range changes {
+		change(&cfg)
+	}
+	x.Transport = New(cfg)
+	t.Cleanup(func() { _ = x.Transport.Close() })
+	x.Transport.Serve()
+	return x
+}
+
+// answer plays Raft: it answers each message with what f returns. Heartbeats are answered as well.
+func (x *node) answer(t testing.TB, f func(command any) (response any, err error)) {
+	handle := func(rpc raft.RPC) {
+		response, err := f(rpc.Command)
+		rpc.Respond(response, err)
+	}
+	go func() {
+		for {
+			select {
+			case rpc := <-x.Consumer():
+				if rpc.Reader != nil {
+					_, _ = io.Copy(io.Discard, rpc.Reader)
+				}
+				handle(rpc)
+			case <-x.ctx.Done():
+				return
+			}
+		}
+	}()
+}
+
+// accept is Raft's response to an append that it accepts.
+func accept(command any) (any, error) {
+	q := command.(*raft.AppendEntriesRequest)
+	return &raft.AppendEntriesResponse{
+		Term:    q.Term,
+		Success: true,
+		LastLog: q.PrevLogEntry + uint64(len(q.Entries)),
+	}, nil
+}

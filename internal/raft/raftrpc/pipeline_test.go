@@ -1,0 +1,357 @@
+package raftrpc
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+// follower is the node at the other end of a pipeline.
+type follower struct {
+	*node
+	mu  sync.Mutex // guards got
+	got []raft.AppendEntriesRequest
+}
+
+// pipelineTo returns a pipeline from a to b. b answers with answer. The test takes the answers in
+// place of Raft.
+func pipelineTo(t *testing.T, n *network, answer func(any) (any, error)) (*pipeline, *follower) {
+	t.Helper()
+	a, f := n.add(t, "a"), &follower{node: n.add(t, "b")}
+	f.answer(t, func(q any) (any, error) {
+		f.mu.Lock()
+		f.got = append(f.got, *q.(*raft.AppendEntriesRequest))
+		f.mu.Unlock()
+		return answer(q)
+	})
+	p, err := a.AppendEntriesPipeline("b", f.LocalAddr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p.(*pipeline), f
+}
+
+// requests returns the requests that have arrived since the last call.
+func (f *follower) requests() []raft.AppendEntriesRequest {
+	synctest.Wait()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer func() { f.got = nil }()
+	return slices.Clone(f.got)
+}
+
+func (p *pipeline) hasEnded() bool {
+	synctest.Wait()
+	return p.over.Load()
+}
+
+// nth returns the nth request. Each request has one entry.
+func nth(n int) *raft.AppendEntriesRequest {
+	q := appendOf(10)
+	q.PrevLogEntry += uint64(n)
+	q.Entries[0].Index += uint64(n)
+	return q
+}
+
+// The pipeline goes on although all connections break again and again.
+func TestPipelineSurvivesItsConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		p, f := pipelineTo(t, n, accept)
+		for i := range 100 {
+			if _, err := p.AppendEntries(nth(i), new(raft.AppendEntriesResponse)); err != nil {
+				t.Fatal(err)
+			}
+			if i%7 == 0 {
+				n.Break()
+			}
+			if x := <-p.Consumer(); x.Error() != nil || !x.Response().Success {
+				t.Fatalf("the answer to request %d is %+v, %v", i, x.Response(), x.Error())
+			}
+		}
+		last := uint64(0)
+		for _, q := range f.requests() {
+			if q.PrevLogEntry > last+1 && last > 0 {
+				t.Errorf("the request after entry %d came after the one after %d", q.PrevLogEntry, last)
+			}
+			last = max(last, q.PrevLogEntry)
+		}
+	})
+}
+
+func TestPipelineDepthIsLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		forever := make(chan struct{})
+		defer close(forever)
+		p, _ := pipelineTo(t, new(network), func(any) (any, error) { <-forever; return nil, nil })
+		sent := make(chan int, 10)
+		began := time.Now()
+		go func() {
+			defer close(sent)
+			for i := 0; ; i++ {
+				if _, err := p.AppendEntries(nth(i), new(raft.AppendEntriesResponse)); err != nil {
+					return
+				}
+				sent <- i
+			}
+		}()
+		if synctest.Wait(); len(sent) != pipelineDepth {
+			t.Errorf("%d requests are without an answer, want %d", len(sent), pipelineDepth)
+		}
+		for range sent {
+		}
+		if took := time.Since(began); took != answerTimeout || !p.hasEnded() {
+			t.Errorf("the pipeline ended after %v", took)
+		}
+	})
+}
+
+// A pipeline ends after a refusal, a later term or an error. Raft gets a refusal, but no error, see
+// take.
+func TestPipelineEndsAfterFailure(t *testing.T) {
+	for name, c := range map[string]struct {
+		answer  func(any) (any, error)
+		running bool
+		taken   int
+	}{
+		"success":   {accept, true, 1},
+		"a refusal": {func(any) (any, error) { return &raft.AppendEntriesResponse{Term: 7}, nil }, false, 1},
+		"a later term": {func(any) (any, error) {
+			return &raft.AppendEntriesResponse{
+				Term:    8,
+				Success: true,
+			}, nil
+		}, false, 1},
+		"an error": {func(any) (any, error) { return nil, errors.New("no") }, false, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p, _ := pipelineTo(t, new(network), c.answer)
+				if _, err := p.AppendEntries(nth(0), new(raft.AppendEntriesResponse)); err != nil {
+					t.Fatal(err)
+				}
+				if p.hasEnded() == c.running || len(p.answered) != c.taken {
+					t.Errorf("the pipeline goes on: %v, and Raft gets %d answers", !c.running, len(p.answered))
+				}
+				if _, err := p.AppendEntries(nth(1), new(raft.AppendEntriesResponse)); (err == nil) != c.running {
+					t.Errorf("the next request: %v", err)
+				}
+			})
+		})
+	}
+}
+
+func TestPipelineEndsWithItsTransport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, _ := pipelineTo(t, new(network), accept)
+		if _ = p.transport.Close(); !p.hasEnded() || len(p.transport.Commits.pipelines) > 0 {
+			t.Error("the pipeline goes on")
+		}
+	})
+}
+
+// A large entry travels on a connection of its own. It must not overtake the requests before it,
+// nor the other way round.
+func TestLargeEntryKeepsItsPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, f := pipelineTo(t, new(network), func(q any) (any, error) { time.Sleep(time.Second); return accept(q) })
+		for i := range 9 {
+			q := nth(i)
+			if i%3 == 1 {
+				q.Entries[0].Data = make([]byte, 3<<20)
+			}
+			if _, err := p.AppendEntries(q, new(raft.AppendEntriesResponse)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Minute)
+		var order []uint64
+		for _, q := range f.requests() {
+			order = append(order, q.Entries[0].Index)
+		}
+		if len(order) != 9 || !slices.IsSorted(order) {
+			t.Errorf("the entries arrived in the order %v", order)
+		}
+	})
+}
+
+// When a pipeline ends, Raft must send the requests without an answer again. It can do so after it
+// has closed the pipeline. So Close reports the end once more, unless the follower has never
+// answered.
+func TestCloseReportsEndOfPipelineThatWasAnswered(t *testing.T) {
+	for name, answers := range map[string]int{"after an answer": 1, "without an answer": 0} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p, _ := pipelineTo(t, new(network), accept)
+				<-p.transport.Commits.Changed // the pipeline has begun
+				for i := range answers {
+					if _, err := p.AppendEntries(nth(i), new(raft.AppendEntriesResponse)); err != nil {
+						t.Fatal(err)
+					}
+				}
+				synctest.Wait()
+				p.end()
+				<-p.transport.Commits.Changed // the pipeline has ended
+				if err := p.Close(); err != nil {
+					t.Error(err)
+				}
+				if reported := len(p.transport.Commits.Changed) > 0; reported != (answers > 0) {
+					t.Errorf("Close reported the end: %v", reported)
+				}
+			})
+		})
+	}
+}
+
+func TestFollowersAreNotifiedOfCommits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, f := pipelineTo(t, new(network), accept)
+		notify := func(index uint64) { p.transport.Commits.Notify(Place{index, 6}) }
+		send := func(index, commit uint64) {
+			t.Helper()
+			q := &raft.AppendEntriesRequest{
+				Term:              7,
+				PrevLogEntry:      index - 1,
+				PrevLogTerm:       6,
+				LeaderCommitIndex: commit,
+				Entries:           []*raft.Log{{Index: index, Term: 6}},
+			}
+			if _, err := p.AppendEntries(q, new(raft.AppendEntriesResponse)); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		expect := func(name string, want ...[3]uint64) {
+			t.Helper()
+			var got [][3]uint64 // index and term of the previous entry, and the commit index
+			for _, q := range f.requests() {
+				got = append(got, [3]uint64{q.PrevLogEntry, q.PrevLogTerm, q.LeaderCommitIndex})
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("%s: got the requests %v, want %v", name, got, want)
+			}
+		}
+		notify(4)
+		expect("no entry has been sent")
+		send(4, 3)
+		expect("committed after Raft had made the request", [3]uint64{3, 6, 3}, [3]uint64{4, 6, 4})
+		notify(4)
+		expect("notified before")
+		send(5, 4)
+		notify(5)
+		expect("sent, then committed", [3]uint64{4, 6, 4}, [3]uint64{5, 6, 5})
+		notify(6)
+		expect("committed before it is sent")
+		send(6, 6)
+		expect("the entry has the commit index", [3]uint64{5, 6, 6})
+		if err := p.Close(); err != nil {
+			t.Error(err)
+		}
+		notify(7)
+		expect("the pipeline is closed")
+	})
+}
+
+// Other followers can commit an entry while it is still on its way to this one.
+func TestCommitDuringSendIsNotified(t *testing.T) {
+	for name, size := range map[string]int{"small entry": 10, "large entry": rpc.MaxBody + 1} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p, f := pipelineTo(t, new(network), accept)
+				p.transport.Commits.Notify(Place{5, 6})
+				if _, err := p.AppendEntries(appendOf(size), new(raft.AppendEntriesResponse)); err != nil {
+					t.Fatal(err)
+				}
+				if got := f.requests(); len(got) != 2 || got[1].LeaderCommitIndex != 5 {
+					t.Errorf("the follower received %d requests, want the entry and then its commit", len(got))
+				}
+			})
+		})
+	}
+}
+
+// The session may bring the answers in another order. Raft must get them in the order of its
+// requests, see pass.
+func TestRaftGetsAnswersInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		a, b := n.add(t, "a"), n.add(t, "b")
+		p, err := a.AppendEntriesPipeline("b", b.LocalAddr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		var rpcs [pipelineDepth]raft.RPC
+		for i := range rpcs {
+			if _, err := p.AppendEntries(nth(i), new(raft.AppendEntriesResponse)); err != nil {
+				t.Fatal(err)
+			}
+			rpcs[i] = <-b.Consumer()
+		}
+		for i := range rpcs {
+			rpc := rpcs[len(rpcs)-1-i]
+			rpc.Respond(accept(rpc.Command))
+			synctest.Wait()
+		}
+		for i := range rpcs {
+			if x := <-p.Consumer(); x.Request().PrevLogEntry != nth(i).PrevLogEntry {
+				t.Errorf("answer %d is that to the request after entry %d", i, x.Request().PrevLogEntry)
+			}
+		}
+	})
+}
+
+// Raft hands over more entries than a message can have. The pipeline sends several messages, and
+// Raft gets one answer.
+func TestPipelineDividesLargeRequests(t *testing.T) {
+	for name, c := range map[string]struct {
+		refused uint64 // the entry before the message that the follower refuses; 0: none
+		want    bool
+	}{
+		"accepted":                      {0, true},
+		"the second message is refused": {5, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p, f := pipelineTo(t, new(network), func(command any) (any, error) {
+					if q := command.(*raft.AppendEntriesRequest); c.refused != 0 && q.PrevLogEntry >= c.refused {
+						return &raft.AppendEntriesResponse{Term: q.Term, LastLog: c.refused}, nil
+					}
+					return accept(command)
+				})
+				q := &raft.AppendEntriesRequest{Term: 7, PrevLogEntry: 2, PrevLogTerm: 6}
+				for i := range uint64(20) {
+					q.Entries = append(q.Entries, &raft.Log{Index: 3 + i, Term: 7, Data: make([]byte, 90_000)})
+				}
+				go func() { _, _ = p.AppendEntries(q, new(raft.AppendEntriesResponse)) }()
+				x := <-p.Consumer()
+				if x.Error() != nil || x.Response().Success != c.want {
+					t.Errorf("the answer is %+v, %v", x.Response(), x.Error())
+				}
+				if c.want && x.Request() != q {
+					t.Error("the answer belongs to another request")
+				}
+				next := uint64(3)
+				for _, got := range f.requests() {
+					if appendRequest.size(appendRequest{0, &got}) > rpc.MaxBody || got.PrevLogEntry != next-1 {
+						t.Errorf("a message with %d entries after entry %d, want the one after entry %d",
+							len(got.Entries), got.PrevLogEntry, next-1)
+					}
+					next += uint64(len(got.Entries))
+				}
+				if c.want && next != 23 {
+					t.Errorf("the follower has the entries up to %d, want 22", next-1)
+				}
+				if len(p.Consumer()) > 0 {
+					t.Error("Raft gets two answers to one request")
+				}
+			})
+		})
+	}
+}

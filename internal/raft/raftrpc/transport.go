@@ -1,0 +1,424 @@
+package raftrpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+const (
+	// answerTimeout is the time in which Raft must answer an append.
+	answerTimeout = 5 * time.Second
+	// voteTimeout is the same for votes and heartbeats. Then there is another election, or another
+	// heartbeat.
+	voteTimeout = time.Second
+	// wantedPause is the time between two looks whether Raft still wants an answer.
+	wantedPause = time.Second
+	// beginPause is the time between two messages to a replica that has not begun yet.
+	beginPause = 500 * time.Microsecond
+	// headRoom is the part of a message that is no data of entries.
+	headRoom = 16 << 10
+)
+
+// Config connects a Transport with the rest of the node. The functions may be called from many
+// goroutines.
+type Config struct {
+	// Hub has the sessions with other nodes.
+	Hub *rpc.Hub
+	// Group is the number of the Raft group.
+	Group uint16
+	// Self is this incarnation's address.
+	Self raft.ServerAddress
+	// Cluster returns the cluster of this incarnation, 0 if it has none.
+	Cluster func() transport.ClusterID
+	// Admit decides about a message of another cluster, or for a node without a cluster.
+	Admit func(cluster transport.ClusterID, sender transport.Incarnation) bool
+	// Knows reports whether a sender belongs to the servers of the cluster. If mayAsk is false, it
+	// must not wait for other nodes. Nil: this node takes messages from everybody.
+	Knows func(sender raft.ServerID, mayAsk bool) bool
+	// Term returns Raft's current term.
+	Term func() uint64
+	// Replicates reports whether this node leads in a term, and sends entries to a follower.
+	Replicates func(follower raft.ServerID, term uint64) bool
+	// MaxRequest returns the size at which the smallest member trims its log. A request with
+	// several entries takes no more.
+	MaxRequest func() int64
+	// HasRoom reports whether the log can store so many bytes. If it cannot, HasRoom has the log
+	// trimmed.
+	HasRoom func(bytes int64) bool
+	// Refuse answers a message in place of Raft, if it returns true. It is not called for
+	// heartbeats.
+	Refuse func(message any) (raft.RPCResponse, bool)
+	// Suspended reports whether this node must not ask for votes. Nil: it always may.
+	Suspended func() bool
+	// Denied is called when Raft has refused its vote to a candidate.
+	Denied func(*raft.RequestVoteRequest)
+	// Measure counts the transfers of the state.
+	Measure *metrics.Node
+	// Fail stops the node after a panic.
+	Fail func(error)
+	// Started is called when Raft's goroutines are about to start.
+	Started func()
+}
+
+// Transport implements raft.Transport, and raft.WithPreVote. Without the latter, Raft would switch
+// pre-votes off, and only log a warning.
+type Transport struct {
+	// Commits tells followers what is committed.
+	Commits *Commits
+	// Progress records what followers have confirmed.
+	Progress *Progress
+
+	cfg        Config
+	known      atomic.Pointer[knownSender] // the last one; nil: there was none
+	rpcs       chan raft.RPC
+	heartbeats *heartbeats
+	ctx        context.Context // ends when Close begins
+	stop       context.CancelFunc
+}
+
+var (
+	_ raft.Transport   = (*Transport)(nil)
+	_ raft.WithPreVote = (*Transport)(nil)
+	_ raft.WithClose   = (*Transport)(nil)
+)
+
+// New returns a transport. Serve must follow when Raft has started.
+func New(c Config) *Transport {
+	if c.Measure == nil {
+		c.Measure = new(metrics.Node)
+	}
+	t := &Transport{Commits: newCommits(), Progress: new(Progress), cfg: c, rpcs: make(chan raft.RPC, maxWaiting),
+		heartbeats: newHeartbeats()}
+	t.ctx, t.stop = context.WithCancel(context.Background())
+	return t
+}
+
+// Close ends all messages, and refuses new ones.
+func (t *Transport) Close() error {
+	t.stop()
+	for kind := kindAppend; kind <= kindState; kind++ {
+		t.cfg.Hub.Handle(t.cfg.Group, kind, nil)
+	}
+	return nil
+}
+
+// Consumer implements raft.Transport.
+func (t *Transport) Consumer() <-chan raft.RPC { return t.rpcs }
+
+// LocalAddr implements raft.Transport.
+func (t *Transport) LocalAddr() raft.ServerAddress { return t.cfg.Self }
+
+// EncodePeer implements raft.Transport.
+func (t *Transport) EncodePeer(_ raft.ServerID, a raft.ServerAddress) []byte {
+	defer panics.Exit(t.cfg.Fail)
+	return []byte(a)
+}
+
+// DecodePeer implements raft.Transport.
+func (t *Transport) DecodePeer(b []byte) raft.ServerAddress { return raft.ServerAddress(b) }
+
+// AppendEntriesPipeline implements raft.Transport.
+func (t *Transport) AppendEntriesPipeline(id raft.ServerID,
+	target raft.ServerAddress) (p raft.AppendPipeline, err error) {
+	defer panics.Return(t.cfg.Fail, &err)
+	stream, err := t.stream(target, kindAppend)
+	if err != nil {
+		return nil, err
+	}
+	return newPipeline(t, id, target, stream), nil
+}
+
+func (t *Transport) stream(to raft.ServerAddress, kind rpc.Kind) (*rpc.Stream, error) {
+	addr, incarnation, err := transport.SplitAddress(to)
+	if err != nil {
+		return nil, err
+	}
+	return t.cfg.Hub.Stream(addr, rpc.Recipient{Incarnation: incarnation, Group: t.cfg.Group, Kind: kind}), nil
+}
+
+// fitting returns how many of the first entries take no more than limit, and fit into a message of
+// the session. It is at least one, if there is any.
+func fitting(entries []*raft.Log, limit int64) int {
+	limit = min(limit, rpc.MaxBody-headRoom)
+	size := int64(0)
+	for i, e := range entries {
+		if size += int64(len(e.Data)); i > 0 && size > limit {
+			return i
+		}
+	}
+	return len(entries)
+}
+
+// isHeartbeat reports whether a message only says that there is a leader.
+func isHeartbeat(q *raft.AppendEntriesRequest) bool {
+	return q.PrevLogEntry == 0 && q.PrevLogTerm == 0 && len(q.Entries) == 0 && q.LeaderCommitIndex == 0
+}
+
+// AppendEntries implements raft.Transport.
+//
+// If the follower cannot be reached, AppendEntries waits for it, as long as this node leads and the
+// follower is a member. Raft would wait for up to 10 s between two attempts, and the follower might
+// be back meanwhile.
+func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, q *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) (err error) {
+	defer panics.Return(t.cfg.Fail, &err)
+	if isHeartbeat(q) {
+		a, err := t.call(t.ctx, target, kindHeartbeat, &request{cluster: t.cfg.Cluster(), term: q.Term})
+		if a.toAppend(resp); err == nil {
+			t.Progress.heard(id)
+		}
+		return err
+	}
+	// Raft looks up in the request which entries have been sent
+	q.Entries = q.Entries[:fitting(q.Entries, t.cfg.MaxRequest())]
+	for {
+		err := t.appendOnce(id, target, q, resp)
+		if !t.mayBegin(err) || !t.cfg.Replicates(id, q.Term) {
+			return err
+		}
+		wait.Pause(t.ctx, beginPause)
+	}
+}
+
+func (t *Transport) appendOnce(id raft.ServerID, target raft.ServerAddress, q *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) error {
+	stream, err := t.stream(target, kindAppend)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	p := &pipeline{transport: t, follower: id, target: target, stream: stream, open: make(chan struct{}, pipelineDepth),
+		answered: make(chan raft.AppendFuture, 1), ended: make(chan struct{})}
+	p.once.Do(func() {}) // this pipeline of one request ends with this call
+	x, err := p.send(q, q, resp)
+	if err != nil {
+		return err
+	}
+	timer := time.NewTicker(wantedPause)
+	defer timer.Stop()
+	for {
+		select {
+		case <-x.(*exchange).done:
+			if err = x.Error(); err == nil && !resp.Success {
+				t.Progress.forget(id)
+			}
+			return err
+		case <-t.ctx.Done():
+			return t.ctx.Err()
+		case <-timer.C:
+			if !t.cfg.Replicates(id, q.Term) {
+				return errUnwanted
+			}
+		}
+	}
+}
+
+var errUnwanted = errors.New("this node does not send entries to that follower any more")
+
+// mayBegin reports whether a message was refused by a node that may be about to begin its replica.
+// The replicas of a generation begin at about the same time. The home group has no generations.
+func (t *Transport) mayBegin(err error) bool {
+	return t.cfg.Group != 0 && t.ctx.Err() == nil && errors.As(err, new(*rpc.RefusedError))
+}
+
+// callVoter is call for a replica that may be about to begin.
+func (t *Transport) callVoter(to raft.ServerAddress, kind rpc.Kind, q *request) (answer, error) {
+	for began := time.Now(); ; wait.Pause(t.ctx, beginPause) {
+		a, err := t.call(t.ctx, to, kind, q)
+		if !t.mayBegin(err) || time.Since(began) > voteTimeout {
+			return a, err
+		}
+	}
+}
+
+// call sends a small message, and waits for the answer.
+func (t *Transport) call(ctx context.Context, to raft.ServerAddress, kind rpc.Kind, q *request) (answer, error) {
+	addr, incarnation, err := transport.SplitAddress(to)
+	if err != nil {
+		return answer{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, voteTimeout)
+	defer cancel()
+	b, err := t.cfg.Hub.Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Group: t.cfg.Group, Kind: kind}, q)
+	if err != nil {
+		return answer{}, err
+	}
+	return decodeAnswer(b, t.cfg.Term())
+}
+
+// transfer sends a large message on a connection of its own.
+func (t *Transport) transfer(to raft.ServerAddress, kind rpc.Kind, q rpc.Body, content io.Reader,
+	size int64) ([]byte, error) {
+	addr, incarnation, err := transport.SplitAddress(to)
+	if err != nil {
+		return nil, err
+	}
+	content, done := t.Progress.track(to, content)
+	defer done()
+	return t.cfg.Hub.Transfer(t.ctx, addr, rpc.Recipient{
+		Incarnation: incarnation,
+		Group:       t.cfg.Group,
+		Kind:        kind,
+	}, q, content, size)
+}
+
+// RequestVote implements raft.Transport.
+func (t *Transport) RequestVote(_ raft.ServerID, target raft.ServerAddress, q *raft.RequestVoteRequest,
+	resp *raft.RequestVoteResponse) (err error) {
+	defer panics.Return(t.cfg.Fail, &err)
+	if t.suspended() {
+		return errSuspended
+	}
+	transfer := uint64(0)
+	if q.LeadershipTransfer {
+		transfer = 1
+	}
+	a, err := t.callVoter(target, kindVote, &request{
+		cluster: t.cfg.Cluster(),
+		term:    q.Term,
+		numbers: [3]uint64{q.LastLogIndex, q.LastLogTerm, transfer},
+		count:   3,
+	})
+	resp.Term, resp.Granted = a.term, a.yes
+	return err
+}
+
+func (t *Transport) suspended() bool { return t.cfg.Suspended != nil && t.cfg.Suspended() }
+
+// errSuspended is returned to Raft while this node must not ask for votes.
+var errSuspended = errors.New("this node has no part in elections at the moment")
+
+// RequestPreVote implements raft.WithPreVote.
+func (t *Transport) RequestPreVote(_ raft.ServerID, target raft.ServerAddress, q *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse) (err error) {
+	defer panics.Return(t.cfg.Fail, &err)
+	if t.suspended() {
+		return errSuspended
+	}
+	a, err := t.call(t.ctx, target, kindPreVote, &request{
+		cluster: t.cfg.Cluster(),
+		term:    q.Term,
+		numbers: [3]uint64{q.LastLogIndex, q.LastLogTerm},
+		count:   2,
+	})
+	resp.Term, resp.Granted = a.term, a.yes
+	return err
+}
+
+// InstallSnapshot implements raft.Transport.
+//
+// If the follower cannot be reached, InstallSnapshot waits for it, as [Transport.AppendEntries]
+// does. It closes the state first, which takes memory. When the follower is back, InstallSnapshot
+// returns an error, and Raft opens a new state at once.
+func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, q *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse,
+	state io.Reader) (err error) {
+	defer panics.Return(t.cfg.Fail, &err)
+	if err := t.awaitFollower(id, target, q.Term, state); err != nil {
+		return err
+	}
+	began, counted := time.Now(), &countingReader{Reader: state}
+	defer func() { t.cfg.Measure.Sent.Add(counted.read.Load(), time.Since(began), err) }()
+	b, err := t.transfer(target, kindState, &request{cluster: t.cfg.Cluster(), term: q.Term,
+		numbers: [3]uint64{q.LastLogIndex, q.LastLogTerm, q.ConfigurationIndex}, count: 3, rest: q.Configuration},
+		counted, q.Size)
+	if err != nil {
+		return err
+	}
+	a, err := decodeAnswer(b, t.cfg.Term())
+	if resp.Term, resp.Success = a.term, a.yes; a.yes {
+		t.Progress.confirm(id, q.LastLogIndex)
+	}
+	return err
+}
+
+// countingReader counts the bytes that it has read.
+type countingReader struct {
+	io.Reader
+	read atomic.Int64
+}
+
+// Read implements io.Reader.
+func (r *countingReader) Read(b []byte) (int, error) {
+	n, err := r.Reader.Read(b)
+	r.read.Add(int64(n))
+	return n, err
+}
+
+// awaitFollower returns nil if a follower can be reached. If it has to wait for the follower, it
+// closes the state, and returns an error.
+func (t *Transport) awaitFollower(id raft.ServerID, target raft.ServerAddress, term uint64, state io.Reader) error {
+	addr, _, err := transport.SplitAddress(target)
+	if err != nil {
+		return err
+	}
+	ping := func() error {
+		ctx, cancel := context.WithTimeout(t.ctx, voteTimeout)
+		defer cancel()
+		return t.cfg.Hub.Ping(ctx, addr)
+	}
+	if err = ping(); err == nil {
+		return nil
+	}
+	if c, ok := state.(io.Closer); ok {
+		err = errors.Join(err, c.Close())
+	}
+	for ping() != nil && t.ctx.Err() == nil && t.cfg.Replicates(id, term) {
+		wait.Pause(t.ctx, transferRetry)
+	}
+	return fmt.Errorf("%s was absent: %w", addr, err)
+}
+
+// TimeoutNow implements raft.Transport. It makes a node become a candidate at once.
+func (t *Transport) TimeoutNow(_ raft.ServerID, target raft.ServerAddress, _ *raft.TimeoutNowRequest,
+	_ *raft.TimeoutNowResponse) (err error) {
+	defer panics.Return(t.cfg.Fail, &err)
+	if target == t.cfg.Self {
+		return t.Campaign(t.ctx)
+	}
+	return t.Nominate(t.ctx, target, t.cfg.Term())
+}
+
+// Nominate makes another node campaign immediately, if that node is still in the given term.
+func (t *Transport) Nominate(ctx context.Context, target raft.ServerAddress, term uint64) error {
+	_, err := t.call(ctx, target, kindCampaign, &request{cluster: t.cfg.Cluster(), term: term})
+	return err
+}
+
+// StepDown makes this node a follower in a new term. Raft does so if it hears of a candidate. This
+// candidate does not exist, and has no log, so it gets no vote.
+func (t *Transport) StepDown(ctx context.Context) error {
+	response, err := t.exchange(ctx, &raft.RequestVoteRequest{
+		RPCHeader:          raft.RPCHeader{ProtocolVersion: ProtocolVersion, Addr: []byte("none")},
+		Term:               t.cfg.Term() + 1,
+		LeadershipTransfer: true,
+	}, nil)
+	return errors.Join(err, response.Error)
+}
+
+// Campaign makes this node become a candidate at once. Raft would first wait for the heartbeats of
+// a leader.
+func (t *Transport) Campaign(ctx context.Context) error {
+	self := []byte(t.cfg.Self)
+	response, err := t.exchange(ctx, &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
+		ProtocolVersion: ProtocolVersion,
+		ID:              self,
+		Addr:            self,
+	}}, nil)
+	if err = errors.Join(err, response.Error); err != nil {
+		return fmt.Errorf("becoming a candidate: %w", err)
+	}
+	return nil
+}

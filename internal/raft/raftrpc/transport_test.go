@@ -1,0 +1,578 @@
+package raftrpc
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"reflect"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+func configuration() []byte {
+	return raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "a:1/01", Address: "a:1/01"}}})
+}
+
+// appendOf returns an append with entries of some sizes.
+func appendOf(sizes ...int) *raft.AppendEntriesRequest {
+	q := &raft.AppendEntriesRequest{Term: 7, PrevLogEntry: 4, PrevLogTerm: 6, LeaderCommitIndex: 3}
+	for i, n := range sizes {
+		e := &raft.Log{Index: 5 + uint64(i), Term: 6, Data: bytes.Repeat([]byte{byte(i + 1)}, n)}
+		if i%2 == 0 {
+			e.AppendedAt, e.Extensions = time.Unix(1e9, int64(i)), []byte("more")
+		}
+		if n == 0 {
+			e.Data = nil
+		}
+		q.Entries = append(q.Entries, e)
+	}
+	return q
+}
+
+// Raft on the other node gets each message as Raft here has sent it, and the sender's address. Raft
+// here gets the response.
+func TestMessagesArrive(t *testing.T) {
+	for name, c := range map[string]struct {
+		send func(a *node, to raft.ServerAddress) (response any, err error)
+		want any
+		told any
+	}{
+		"append": {func(a *node, to raft.ServerAddress) (any, error) {
+			r := new(raft.AppendEntriesResponse)
+			return r, a.AppendEntries("b", to, appendOf(100, 0, 7), r)
+		}, appendOf(100, 0, 7), &raft.AppendEntriesResponse{Term: 7, LastLog: 7, Success: true}},
+		"large append": {func(a *node, to raft.ServerAddress) (any, error) {
+			r := new(raft.AppendEntriesResponse)
+			return r, a.AppendEntries("b", to, appendOf(command.MaxOp), r)
+		}, appendOf(command.MaxOp), &raft.AppendEntriesResponse{Term: 7, LastLog: 5, Success: true}},
+		"refused append": {func(a *node, to raft.ServerAddress) (any, error) {
+			r := new(raft.AppendEntriesResponse)
+			return r, a.AppendEntries("b", to, appendOf(1), r)
+		}, appendOf(1), &raft.AppendEntriesResponse{Term: 9, LastLog: 3, NoRetryBackoff: true}},
+		"heartbeat": {func(a *node, to raft.ServerAddress) (any, error) {
+			r := new(raft.AppendEntriesResponse)
+			return r, a.AppendEntries("b", to, &raft.AppendEntriesRequest{Term: 7}, r)
+		}, &raft.AppendEntriesRequest{Term: 7}, &raft.AppendEntriesResponse{Term: 7, Success: true}},
+		"vote": {func(a *node, to raft.ServerAddress) (any, error) {
+			r := new(raft.RequestVoteResponse)
+			return r, a.RequestVote("b", to, &raft.RequestVoteRequest{
+				Term:               7,
+				LastLogIndex:       3,
+				LastLogTerm:        2,
+				LeadershipTransfer: true,
+			}, r)
+		}, &raft.RequestVoteRequest{
+			Term:               7,
+			LastLogIndex:       3,
+			LastLogTerm:        2,
+			LeadershipTransfer: true,
+		}, &raft.RequestVoteResponse{Term: 7, Granted: true}},
+		"pre-vote": {func(a *node, to raft.ServerAddress) (any, error) {
+			r := new(raft.RequestPreVoteResponse)
+			return r, a.RequestPreVote("b", to, &raft.RequestPreVoteRequest{
+				Term:         8,
+				LastLogIndex: 3,
+				LastLogTerm:  2,
+			}, r)
+		}, &raft.RequestPreVoteRequest{
+			Term:         8,
+			LastLogIndex: 3,
+			LastLogTerm:  2,
+		}, &raft.RequestPreVoteResponse{Term: 7}},
+		"order to become a candidate": {func(a *node, to raft.ServerAddress) (any, error) {
+			return &raft.TimeoutNowResponse{}, a.TimeoutNow("b", to, new(raft.TimeoutNowRequest), nil)
+		}, &raft.TimeoutNowRequest{}, &raft.TimeoutNowResponse{}},
+		"state": {func(a *node, to raft.ServerAddress) (any, error) {
+			r := new(raft.InstallSnapshotResponse)
+			return r, a.InstallSnapshot("b", to, &raft.InstallSnapshotRequest{
+				Term:               7,
+				LastLogIndex:       3,
+				LastLogTerm:        2,
+				ConfigurationIndex: 1,
+				Configuration:      configuration(),
+				Size:               5 << 20,
+			}, r, io.LimitReader(zeros{}, 5<<20))
+		}, &raft.InstallSnapshotRequest{
+			SnapshotVersion:    1,
+			Term:               7,
+			LastLogIndex:       3,
+			LastLogTerm:        2,
+			ConfigurationIndex: 1,
+			Configuration:      configuration(),
+			Size:               5 << 20,
+		}, &raft.InstallSnapshotResponse{Term: 7, Success: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := new(network)
+				a, b := n.add(t, "a"), n.add(t, "b")
+				var got any
+				b.answer(t, func(m any) (any, error) { got = m; return c.told, nil })
+				response, err := c.send(a, b.LocalAddr())
+				if err != nil || !reflect.DeepEqual(response, c.told) {
+					t.Errorf("the response is %+v, %v, want %+v", response, err, c.told)
+				}
+				synctest.Wait() // the response to a heartbeat does not wait for Raft
+				sender := got.(interface{ GetRPCHeader() raft.RPCHeader }).GetRPCHeader()
+				if string(sender.Addr) != string(a.LocalAddr()) || string(sender.ID) != string(a.LocalAddr()) ||
+					sender.ProtocolVersion != 3 {
+					t.Errorf("the sender is %s at %s", sender.ID, sender.Addr)
+				}
+				reflect.ValueOf(got).Elem().FieldByName("RPCHeader").SetZero()
+				if !reflect.DeepEqual(got, c.want) {
+					t.Errorf("Raft got %+v, want %+v", got, c.want)
+				}
+			})
+		})
+	}
+}
+
+type zeros struct{}
+
+func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
+
+func TestErrorOfRaftReachesSender(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		a, b := n.add(t, "a"), n.add(t, "b")
+		b.answer(t, func(any) (any, error) { return nil, errors.New("the disk is full") })
+		if err := a.AppendEntries("b", b.LocalAddr(), appendOf(1), new(raft.AppendEntriesResponse)); err == nil ||
+			!strings.Contains(err.Error(), "disk is full") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+// A node that is away does not make Raft wait for seconds after the node has come back.
+func TestAppendWaitsForFollower(t *testing.T) {
+	testtier.Standard(t)
+	synctest.Test(t, func(t *testing.T) {
+		n, wanted := new(network), true
+		a := n.add(t, "a", func(c *Config) { c.Replicates = func(raft.ServerID, uint64) bool { return wanted } })
+		b := n.add(t, "b")
+		b.answer(t, accept)
+		n.SetAway("b", true)
+		back := make(chan time.Time, 1)
+		go func() {
+			time.Sleep(time.Hour)
+			n.SetAway("b", false)
+			back <- time.Now()
+		}()
+		err := a.AppendEntries("b", b.LocalAddr(), appendOf(1), new(raft.AppendEntriesResponse))
+		if waited := time.Since(<-back); err != nil || waited > 300*time.Millisecond {
+			t.Errorf("the append arrived %v after the follower had come back: %v", waited, err)
+		}
+		n.Break()
+		n.SetAway("b", true)
+		wanted = false
+		if err := a.AppendEntries("b", b.LocalAddr(), appendOf(1), new(raft.AppendEntriesResponse)); !errors.Is(err,
+			errUnwanted) {
+			t.Errorf("the follower is no member any more: %v", err)
+		}
+	})
+}
+
+// An order to become a candidate counts only in its term. The session may send it again.
+func TestLateOrderToCampaignIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		a, b := n.add(t, "a"), n.add(t, "b")
+		b.answer(t, func(any) (any, error) { t.Error("Raft got the order"); return nil, nil })
+		b.term = 8
+		if a.TimeoutNow("b", b.LocalAddr(), new(raft.TimeoutNowRequest), nil) == nil {
+			t.Error("no error")
+		}
+	})
+}
+
+// Without a cluster, a node takes messages of the cluster that it is about to enter. Of another
+// cluster, it takes none.
+func TestMessagesOfOtherClustersAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, entered := new(network), transport.ClusterID(0)
+		a := n.add(t, "a")
+		b := n.add(t, "b", func(c *Config) {
+			c.Cluster = func() transport.ClusterID { return entered }
+			c.Admit = func(cluster transport.ClusterID, sender transport.Incarnation) bool {
+				if entered == 0 && sender == a.Incarnation {
+					entered = cluster
+				}
+				return entered == cluster
+			}
+		})
+		b.answer(t, accept)
+		c := n.add(t, "c", func(c *Config) { c.Cluster = func() transport.ClusterID { return 8 } })
+		send := func(from *node) error {
+			return from.AppendEntries("b", b.LocalAddr(), appendOf(1), new(raft.AppendEntriesResponse))
+		}
+		if err := send(c); err == nil {
+			t.Error("a message of a strange cluster was accepted")
+		}
+		if err := send(a); err != nil || entered != testCluster {
+			t.Errorf("entering the cluster: %v", err)
+		}
+		if err := send(c); err == nil {
+			t.Error("a message of another cluster was accepted")
+		}
+	})
+}
+
+// Before a state arrives, Raft gets a heartbeat from its sender, see announceLeader.
+func TestSenderOfStateIsAnnouncedAsLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		a, b := n.add(t, "a"), n.add(t, "b")
+		var got []any
+		b.answer(t, func(m any) (any, error) {
+			got = append(got, m)
+			if q, ok := m.(*raft.AppendEntriesRequest); ok {
+				return accept(q)
+			}
+			return &raft.InstallSnapshotResponse{Success: true}, nil
+		})
+		var response raft.InstallSnapshotResponse
+		send := func(term uint64) error {
+			return a.InstallSnapshot("b", b.LocalAddr(), &raft.InstallSnapshotRequest{
+				Term:          term,
+				Configuration: configuration(),
+				Size:          1,
+			}, &response, zeros{})
+		}
+		if err := send(7); err != nil {
+			t.Fatal(err)
+		}
+		if q, ok := got[0].(*raft.AppendEntriesRequest); len(got) != 2 || !ok || !isHeartbeat(q) || q.Term != 7 ||
+			string(q.Addr) != string(a.LocalAddr()) {
+			t.Errorf("Raft got %+v", got)
+		}
+		// Only this answer can tell the sender that its term is over.
+		if err := send(6); err != nil || response.Success || response.Term != 7 || len(got) > 2 {
+			t.Errorf("a state of a former term: %+v, %v; Raft got %d messages", response, err, len(got))
+		}
+	})
+}
+
+// An append must fit into a message of the session, unless its first entry is too large.
+func TestFitting(t *testing.T) {
+	const most = rpc.MaxBody - headRoom
+	for name, c := range map[string]struct {
+		q     *raft.AppendEntriesRequest
+		limit int64
+		want  int
+	}{
+		"no entries":            {appendOf(), math.MaxInt64, 0},
+		"64 empty entries":      {appendOf(make([]int, 64)...), math.MaxInt64, 64},
+		"exactly the maximum":   {appendOf(most/2, most/2), math.MaxInt64, 2},
+		"one byte more":         {appendOf(most/2, most/2, 1), math.MaxInt64, 2},
+		"a large first entry":   {appendOf(most+1, 1), math.MaxInt64, 1},
+		"a large last entry":    {appendOf(1, command.MaxEntry), math.MaxInt64, 1},
+		"a member has a limit":  {appendOf(1000, 1000, 1000, 1000), 3500, 3},
+		"64 entries that fit":   {appendOf(slicesOf(64, most/64)...), math.MaxInt64, 64},
+		"one entry on its own ": {appendOf(0), 0, 1},
+	} {
+		if c.q.Entries = c.q.Entries[:fitting(c.q.Entries, c.limit)]; len(c.q.Entries) != c.want {
+			t.Errorf("%s: %d entries fit", name, len(c.q.Entries))
+		}
+		if q := (appendRequest{testCluster, c.q}); len(q.AppendTo(nil)) != q.size() ||
+			len(c.q.Entries) > 1 && q.size() > rpc.MaxBody {
+			t.Errorf("%s: the request has %d bytes, and size returned %d", name, len(q.AppendTo(nil)), q.size())
+		}
+	}
+}
+
+func slicesOf(n, value int) []int {
+	s := make([]int, n)
+	for i := range s {
+		s[i] = value
+	}
+	return s
+}
+
+// malformed returns messages that Raft must never get.
+func malformed() map[string]any {
+	appends := func(change func(*raft.AppendEntriesRequest)) any {
+		q := appendOf(1, 1)
+		change(q)
+		return q
+	}
+	state := func(change func(*raft.InstallSnapshotRequest)) any {
+		q := &raft.InstallSnapshotRequest{
+			Term:               7,
+			LastLogIndex:       9,
+			LastLogTerm:        6,
+			Configuration:      configuration(),
+			ConfigurationIndex: 7,
+			Size:               100,
+		}
+		change(q)
+		return q
+	}
+	return map[string]any{
+		"entry of a later term": appends(func(q *raft.AppendEntriesRequest) { q.Term = 5 }),
+		"entry too large": appends(func(q *raft.AppendEntriesRequest) {
+			q.Entries[0].Data = make([]byte, command.MaxEntry+1)
+		}),
+		"extensions too large": appends(func(q *raft.AppendEntriesRequest) {
+			q.Entries[0].Extensions = make([]byte, maxExtensions+1)
+		}),
+		"unknown entry type": appends(func(q *raft.AppendEntriesRequest) { q.Entries[0].Type = 77 }),
+		"deprecated entry type": appends(func(q *raft.AppendEntriesRequest) {
+			q.Entries[0].Type = raft.LogAddPeerDeprecated
+		}),
+		"entry after 292 years": appends(func(q *raft.AppendEntriesRequest) {
+			q.Entries[0].Data = command.AppendLogEntry(nil, math.MaxInt64, 0, nil, 0)
+		}),
+		"entry with the maximum version": appends(func(q *raft.AppendEntriesRequest) {
+			q.Entries[0].Data = command.AppendLogEntry(nil, 1, 0, &command.Decisions{FirstVersion: math.MaxUint64}, 0)
+		}),
+		"invalid configuration": appends(func(q *raft.AppendEntriesRequest) {
+			q.Entries[0].Type = raft.LogConfiguration
+		}),
+		"configuration without servers": appends(func(q *raft.AppendEntriesRequest) {
+			q.Entries[0] = &raft.Log{Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{})}
+		}),
+		"maximum term": appends(func(q *raft.AppendEntriesRequest) { q.Term = math.MaxUint64 }),
+		"maximum index": appends(func(q *raft.AppendEntriesRequest) {
+			q.PrevLogEntry, q.Entries = math.MaxUint64, nil
+		}),
+
+		"state without a configuration": state(func(q *raft.InstallSnapshotRequest) {
+			q.Configuration = nil
+		}),
+		"state with an invalid configuration": state(func(q *raft.InstallSnapshotRequest) {
+			q.Configuration = []byte("no")
+		}),
+		"state with a configuration that is too large": state(func(q *raft.InstallSnapshotRequest) {
+			q.Configuration = make([]byte, maxConfiguration+1)
+		}),
+		"state with a negative size": state(func(q *raft.InstallSnapshotRequest) { q.Size = -1 }),
+		"state with the maximum term": state(func(q *raft.InstallSnapshotRequest) {
+			q.Term = math.MaxUint64
+		}),
+		"state with the maximum index": state(func(q *raft.InstallSnapshotRequest) {
+			q.LastLogIndex = math.MaxUint64
+		}),
+		"state with a last entry of a later term": state(func(q *raft.InstallSnapshotRequest) { q.LastLogTerm = 8 }),
+		"state older than its configuration": state(func(q *raft.InstallSnapshotRequest) {
+			q.ConfigurationIndex = 10
+		}),
+		"vote request with the maximum term":      &raft.RequestVoteRequest{Term: math.MaxUint64},
+		"pre-vote request with the maximum term":  &raft.RequestPreVoteRequest{Term: math.MaxUint64},
+		"pre-vote request with the maximum index": &raft.RequestPreVoteRequest{Term: 7, LastLogIndex: math.MaxUint64},
+	}
+}
+
+// A node takes over the higher terms of others. After the highest one, there could be no more
+// elections.
+func TestImplausibleTermsAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		a, b := n.add(t, "a"), n.add(t, "b")
+		b.answer(t, func(any) (any, error) { return &raft.RequestVoteResponse{Term: maxTerm}, nil })
+		r := new(raft.RequestVoteResponse)
+		err := a.RequestVote("b", b.LocalAddr(), &raft.RequestVoteRequest{Term: 8}, r)
+		if !errors.Is(err, errImplausible) || r.Term > 0 {
+			t.Errorf("an answer of term %d: %v", r.Term, err)
+		}
+		err = a.RequestVote("b", b.LocalAddr(), &raft.RequestVoteRequest{Term: maxTerm}, r)
+		if err == nil || errors.Is(err, errImplausible) {
+			t.Errorf("a candidate of the last term: %v", err) // b has refused it
+		}
+	})
+}
+
+func TestValidate(t *testing.T) {
+	for _, q := range []any{appendOf(1, 2, 3), &raft.AppendEntriesRequest{Term: 7}, &raft.RequestVoteRequest{Term: 7},
+		&raft.RequestPreVoteRequest{Term: 7},
+		&raft.InstallSnapshotRequest{Term: 7, Configuration: configuration()}} {
+		if err := validate(q); err != nil {
+			t.Errorf("%T: %v", q, err)
+		}
+	}
+	for name, q := range malformed() {
+		if err := validate(q); !errors.Is(err, errImplausible) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// A node takes Raft's messages only from the servers of its cluster. It may have to ask others
+// whether a sender is one.
+func TestStrangersAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		a, x := n.add(t, "a"), n.add(t, "x")
+		b := n.add(t, "b", func(c *Config) {
+			c.Knows = func(sender raft.ServerID, mayAsk bool) bool {
+				return mayAsk && sender == raft.ServerID(a.LocalAddr())
+			}
+		})
+		b.answer(t, accept)
+		for _, entries := range []*raft.AppendEntriesRequest{appendOf(1), appendOf(command.MaxOp), {Term: 7}} {
+			if err := a.AppendEntries("b", b.LocalAddr(), entries, new(raft.AppendEntriesResponse)); err != nil {
+				t.Errorf("a message of a server: %v", err)
+			}
+			if err := x.AppendEntries("b", b.LocalAddr(), entries, new(raft.AppendEntriesResponse)); err == nil {
+				t.Error("a message of a stranger was accepted")
+			}
+		}
+		vote := &raft.RequestVoteRequest{Term: 9}
+		state := &raft.InstallSnapshotRequest{Term: 7, Configuration: configuration(), Size: 1}
+		installed := new(raft.InstallSnapshotResponse)
+		for name, err := range map[string]error{
+			"order to become a candidate": x.TimeoutNow("b", b.LocalAddr(), nil, nil),
+			"vote":                        x.RequestVote("b", b.LocalAddr(), vote, new(raft.RequestVoteResponse)),
+			"state":                       x.InstallSnapshot("b", b.LocalAddr(), state, installed, zeros{}),
+		} {
+			if err == nil {
+				t.Errorf("%s of a stranger: accepted", name)
+			}
+		}
+	})
+}
+
+// FuzzDecode reads messages of all kinds. A message that is read and valid has entries without
+// gaps, and is written as it was.
+func FuzzDecode(f *testing.F) {
+	f.Add(byte(kindAppend), appendRequest{testCluster, appendOf(1, 0, 20)}.AppendTo(nil))
+	f.Add(byte(kindVote), (&request{testCluster, 7, [3]uint64{1, 2, 3}, 3, nil}).AppendTo(nil))
+	f.Add(byte(kindState), (&request{testCluster, 7, [3]uint64{3, 2, 1}, 3, configuration()}).AppendTo(nil))
+	f.Fuzz(func(t *testing.T, kind byte, b []byte) {
+		cluster, message, err := decode(rpc.Kind(kind), raft.RPCHeader{}, b, 0)
+		if err != nil || validate(message) != nil {
+			return
+		}
+		q, ok := message.(*raft.AppendEntriesRequest)
+		if !ok || rpc.Kind(kind) != kindAppend {
+			return
+		}
+		for i, e := range q.Entries {
+			if e.Index != q.PrevLogEntry+1+uint64(i) {
+				t.Fatalf("entry %d at position %d after entry %d", e.Index, i, q.PrevLogEntry)
+			}
+		}
+		if again := (appendRequest{cluster, q}).AppendTo(nil); !bytes.Equal(again, b) {
+			t.Fatalf("% x was read, and written as % x", b, again)
+		}
+	})
+}
+
+func FuzzAnswer(f *testing.F) {
+	f.Add(answer{true, false, 7, 8}.encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if a, err := decodeAnswer(b, 0); err == nil && !bytes.Equal(a.encode(), b) {
+			t.Fatalf("% x was read, and written as % x", b, a.encode())
+		}
+	})
+}
+
+// All voters are in a later term, so no confirmation can come.
+func TestConfirmEndsWithTheLastAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		a, b, c := n.add(t, "a"), n.add(t, "b"), n.add(t, "c")
+		for _, x := range []*node{b, c} {
+			x.term = 8
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if a.Confirm(ctx, []raft.ServerAddress{b.LocalAddr(), c.LocalAddr()}, 7, 1) || ctx.Err() != nil {
+			t.Errorf("the term is confirmed, or Confirm has waited: %v", ctx.Err())
+		}
+	})
+}
+
+// closable is a state that takes memory until it is closed.
+type closable struct {
+	io.Reader
+	closed atomic.Bool
+}
+
+func (c *closable) Close() error { c.closed.Store(true); return nil }
+
+// A follower that is to get the state is absent for a minute. Meanwhile the state must take no
+// memory.
+func TestStateWaitsForFollower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		a, b := n.add(t, "a"), n.add(t, "b")
+		b.answer(t, func(any) (any, error) { return &raft.InstallSnapshotResponse{Term: 7, Success: true}, nil })
+		n.SetAway("b", true)
+		state, returned := &closable{Reader: strings.NewReader("x")}, make(chan error, 1)
+		install := func(state io.Reader) error {
+			return a.InstallSnapshot("b", b.LocalAddr(), &raft.InstallSnapshotRequest{
+				Term:          7,
+				Configuration: configuration(),
+				Size:          1,
+			}, new(raft.InstallSnapshotResponse), state)
+		}
+		go func() { returned <- install(state) }()
+		time.Sleep(time.Minute)
+		if len(returned) > 0 || !state.closed.Load() {
+			t.Errorf("the call has returned: %v; the state is closed: %v", len(returned) > 0, state.closed.Load())
+		}
+		n.SetAway("b", false)
+		time.Sleep(time.Second)
+		select {
+		case err := <-returned: // now Raft opens a new state
+			if err == nil {
+				t.Error("a closed state has been sent")
+			}
+		default:
+			t.Fatal("the call still waits for the follower, which is back")
+		}
+		if err := install(strings.NewReader("x")); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// dribble returns 64 KiB every nine seconds.
+type dribble struct{}
+
+func (dribble) Read(b []byte) (int, error) {
+	time.Sleep(9 * time.Second)
+	return min(len(b), 64<<10), nil
+}
+
+// Clients that are no members announce large entries, and send them slowly. Heartbeats must find
+// room.
+func TestSlowTransfersKeepNobodyOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		a, b := n.add(t, "a"), n.add(t, "b")
+		b.answer(t, accept)
+		ctx, cancel := context.WithCancel(t.Context())
+		var clients sync.WaitGroup
+		defer func() { cancel(); clients.Wait() }()
+		for _, body := range []rpc.Body{nil, &request{cluster: testCluster}} { // the second one knows the cluster
+			for i := range 3 {
+				x := n.Add(t, fmt.Sprint("x", i, body == nil))
+				clients.Go(func() {
+					_, _ = x.Transfer(ctx, "b", rpc.Recipient{Kind: kindAppend}, body, dribble{}, maxAppend)
+				})
+			}
+		}
+		for range 60 {
+			time.Sleep(time.Second)
+			if err := a.AppendEntries("b", b.LocalAddr(), &raft.AppendEntriesRequest{Term: 7},
+				new(raft.AppendEntriesResponse)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}

@@ -1,0 +1,118 @@
+package sampler
+
+import (
+	"maps"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+)
+
+// counters are the counts of a node at one moment.
+type counters struct {
+	at     time.Time
+	usage  map[string]Usage
+	maps   map[string]health.Map // the parts of maps in the groups that this node leads
+	writes metrics.Distribution
+}
+
+// count returns the counts of this moment.
+func (m *Monitor) count() counters {
+	c := counters{
+		at:     time.Now(),
+		usage:  make(map[string]Usage),
+		maps:   make(map[string]health.Map),
+		writes: m.cfg.Measure.Leading.Read(),
+	}
+	c.writes.Merge(m.cfg.Measure.Following.Read())
+	for _, u := range m.cfg.Usage() {
+		c.usage[u.Map] = u
+	}
+	for i, g := range m.node.Groups() {
+		r := g.Replica()
+		if r == nil || !r.IsLeader() {
+			continue
+		}
+		for _, info := range g.State.Maps() {
+			if !command.IsInternal(info.Name) {
+				c.maps[info.Name] = addGroup(c.maps[info.Name], info, i == 0)
+			}
+		}
+	}
+	return c
+}
+
+// addGroup adds the part of a map in one group. In the home group, all nodes know the rest.
+func addGroup(m health.Map, info fsm.MapInfo, home bool) health.Map {
+	m.Evicted += info.Evicted
+	m.Expired += info.Expired
+	if !home {
+		m.Entries += info.Entries
+		m.Bytes += info.Bytes
+	}
+	return m
+}
+
+// measure describes this node since the last call. The caller holds mu.
+func (m *Monitor) measure() *health.Figures {
+	former, now, stats := m.former, m.count(), m.node.Stats()
+	m.former = now
+	seconds := max(now.at.Sub(former.at).Seconds(), 1e-3)
+	// a group may have another leader since
+	rate := func(now, former uint64) float64 { return float64(now-min(now, former)) / seconds }
+	r := &health.Figures{
+		Maps:      make(map[string]health.Map),
+		Accounted: stats.Accounted,
+		Budget:    stats.Budget,
+		Problems:  m.cfg.Problems(),
+	}
+	for _, g := range m.node.Groups() {
+		if c := g.State.Checksum(); c.Index > 0 {
+			r.Checksums = append(r.Checksums, health.Checksum{Group: g.Number(), Index: c.Index, Hash: c.Hash})
+		}
+		if cluster, checkpoints := g.Checkpoints(); len(checkpoints) > 0 {
+			r.Logs = append(r.Logs, health.AppliedLog{Group: g.Number(), Cluster: cluster, Checkpoints: checkpoints})
+		}
+	}
+	latency := now.writes.Since(former.writes)
+	if r.Rates.Writes = float64(latency.Count()) / seconds; r.Rates.Writes > 0 {
+		r.Latency = latency.Counts
+	}
+	exist := make(map[string]bool)
+	for _, info := range m.node.Maps() {
+		exist[info.Name] = true
+	}
+	names := maps.Clone(exist)
+	for name := range now.usage {
+		names[name] = true
+	}
+	for name := range names {
+		u, before := now.usage[name], former.usage[name]
+		part := now.maps[name]
+		known, led := former.maps[name]
+		if !led {
+			known = part
+		}
+		part.Hits, part.Misses, part.Writes, part.MaxIdle = u.Hits, u.Misses, u.Writes, u.MaxIdle
+		part.Rates = health.Rates{
+			Hits:        rate(u.Hits, before.Hits),
+			Misses:      rate(u.Misses, before.Misses),
+			Writes:      rate(u.Writes, before.Writes),
+			Evictions:   rate(part.Evicted, known.Evicted),
+			Expirations: rate(part.Expired, known.Expired),
+		}
+		r.Rates.Add(health.Rates{
+			Hits:        part.Rates.Hits,
+			Misses:      part.Rates.Misses,
+			Evictions:   part.Rates.Evictions,
+			Expirations: part.Rates.Expirations,
+		})
+		if exist[name] { // else the map was dropped, or has no entry yet
+			r.Maps[name] = part
+		}
+	}
+	r.CutMaps()
+	return r
+}

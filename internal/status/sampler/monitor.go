@@ -1,0 +1,99 @@
+// Package sampler counts the figures of this node for its report, see internal/membership/health. It also
+// keeps the figures of the whole cluster for an hour, so every node knows the past of one that has
+// died.
+package sampler
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/status/history"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// Config connects a Monitor with the rest of the process.
+type Config struct {
+	Measure *metrics.Node
+	// Usage returns the calls on this node for each map, since the process began.
+	Usage func() []Usage
+	// Problems returns what is wrong with this node, without its ID.
+	Problems func() []monitor.Problem
+	Clock    clock.Source
+	// Fail stops the node after a panic.
+	Fail func(error)
+}
+
+// Usage counts the calls on one node for one map.
+type Usage struct {
+	Map                  string
+	Hits, Misses, Writes uint64
+	MaxIdle              time.Duration // with which this process has opened the map; 0: none
+}
+
+// Monitor has the figures of the cluster.
+type Monitor struct {
+	// History has the figures of the last hour.
+	History history.History
+
+	cfg Config
+
+	mu      sync.Mutex // guards the next three fields
+	node    *node.Node // nil before Run
+	former  counters
+	figures *health.Figures
+
+	stop    context.CancelFunc
+	running panics.Group
+}
+
+// New returns a monitor. Run must follow.
+func New(cfg Config) *Monitor {
+	m := &Monitor{cfg: cfg}
+	m.running.Fail = cfg.Fail
+	return m
+}
+
+// Run keeps the history until Close.
+func (m *Monitor) Run(n *node.Node) {
+	var ctx context.Context
+	ctx, m.stop = context.WithCancel(context.Background())
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.node = n
+	m.former = m.count()
+	m.running.Go(func() {
+		ticker := time.NewTicker(health.Interval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-ticker.C:
+				m.History.Add(m.cfg.Clock.Now(), m.sample(n.Members()))
+			}
+		}
+	})
+}
+
+// Close ends Run, and waits for that.
+func (m *Monitor) Close() {
+	m.stop()
+	m.running.Wait()
+}
+
+// Figures describes this node, nil during its first moments. If the last figures are new, Figures
+// returns them again, because rates need some time.
+func (m *Monitor) Figures() *health.Figures {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.node != nil && time.Since(m.former.at) >= health.Interval/2 {
+		m.figures = m.measure()
+	}
+	return m.figures
+}

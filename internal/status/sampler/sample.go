@@ -1,0 +1,76 @@
+package sampler
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/status/history"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// maxSampledMaps is the number of maps with a history of their own: the largest ones.
+const maxSampledMaps = 20
+
+// sample returns the figures of this moment for the history. Rates are per second, durations are in
+// seconds.
+func (m *Monitor) sample(v *health.Table) []history.Value {
+	var values []history.Value
+	add := func(figure, of string, number float64) {
+		values = append(values, history.Value{Name: history.Name{Figure: figure, Of: of}, Number: number})
+	}
+	var all health.Rates
+	var durations metrics.Durations
+	latency, accounted, budget := durations.Read(), int64(0), int64(0)
+	for _, row := range v.Rows {
+		add("behind", row.NodeID, float64(row.LagEntries))
+		if row.Error != "" {
+			continue // a gap says that the member did not answer
+		}
+		member, leads := row.Figures, 0.0
+		if row.Role == monitor.RoleLeader {
+			leads = 1
+		}
+		add("leads", row.NodeID, leads)
+		all.Add(member.Rates)
+		if len(member.Latency) == len(latency.Counts) {
+			latency.Merge(metrics.Distribution{Counts: member.Latency})
+		}
+		accounted, budget = max(accounted, member.Accounted), max(budget, member.Budget)
+		add("memory", row.NodeID, float64(member.Accounted))
+	}
+	add("hits", "", all.Hits)
+	add("misses", "", all.Misses)
+	add("writes", "", all.Writes)
+	add("evictions", "", all.Evictions)
+	add("expirations", "", all.Expirations)
+	add("memory", "", float64(accounted))
+	add("budget", "", float64(budget))
+	if latency.Count() > 0 {
+		add("write_p50", "", latency.Quantile(0.5))
+		add("write_p99", "", latency.Quantile(0.99))
+	}
+	for _, name := range m.largestMaps(v) {
+		rates := v.Maps[name].Rates
+		add("map_hits", name, rates.Hits)
+		add("map_misses", name, rates.Misses)
+		add("map_evictions", name, rates.Evictions)
+	}
+	return values
+}
+
+// largestMaps returns the names of the maps with the most bytes.
+func (m *Monitor) largestMaps(v *health.Table) []string {
+	bytes := make(map[string]int64)
+	for _, info := range m.node.Maps() {
+		if _, reported := v.Maps[info.Name]; reported {
+			bytes[info.Name] = info.Bytes + v.Maps[info.Name].Bytes
+		}
+	}
+	largest := slices.SortedFunc(maps.Keys(bytes), func(a, b string) int {
+		return cmp.Or(cmp.Compare(bytes[b], bytes[a]), cmp.Compare(a, b))
+	})
+	return largest[:min(len(largest), maxSampledMaps)]
+}

@@ -1,0 +1,128 @@
+package eventlog
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+)
+
+func add(j *Journal, name string, second int64) {
+	j.Add(Event{Node: fmt.Sprint("n", j.origin), At: time.Unix(second, 0), Name: name})
+}
+
+// exchange lets a member and the leader tell each other what they have had.
+func exchange(member, leader *Journal) {
+	leader.Merge(member.Missing(leader.Known(), 1<<20))
+	member.Merge(leader.Missing(member.Known(), 1<<20))
+}
+
+func names(j *Journal) string {
+	events, _, _ := j.Since(0)
+	slices.SortStableFunc(events, func(a, b Event) int { return a.At.Compare(b.At) })
+	var all []string
+	for _, e := range events {
+		all = append(all, e.Name)
+	}
+	return strings.Join(all, " ")
+}
+
+func TestEventsOutliveTheirNode(t *testing.T) {
+	a, b, c := New(1), New(2), New(3)
+	add(a, "started", 1)
+	add(b, "started", 2)
+	add(a, "disk_full", 4)
+	add(c, "elected", 3)
+	exchange(a, c)
+	exchange(b, c) // a dies, and b leads
+	restarted := New(4)
+	add(restarted, "started", 5)
+	exchange(restarted, b)
+	exchange(c, b)
+	for _, j := range []*Journal{b, c, restarted} {
+		if got := names(j); got != "started started elected disk_full started" {
+			t.Errorf("journal %d has %q", j.origin, got)
+		}
+		exchange(j, b) // nothing is told twice
+	}
+}
+
+func TestJournalKeepsTheLatestEvents(t *testing.T) {
+	a, b := New(1), New(2)
+	for i := range 2*Size + 10 {
+		add(a, fmt.Sprint(i), int64(i))
+		if i%7 == 0 {
+			exchange(a, b)
+		}
+	}
+	exchange(a, b)
+	for _, j := range []*Journal{a, b} {
+		events, arrived, _ := j.Since(0)
+		if len(events) != Size || events[0].Name != fmt.Sprint(Size+10) || arrived != 2*Size+10 {
+			t.Errorf("%d events from %q on, %d have arrived", len(events), events[0].Name, arrived)
+		}
+		if newest, _, _ := j.Since(arrived - 2); len(newest) != 2 {
+			t.Errorf("%d events after the second-last one", len(newest))
+		}
+	}
+}
+
+func TestFloodOfOneEventLeavesTheOthers(t *testing.T) {
+	j := New(1)
+	add(j, "leader_lost", 1)
+	for i := range int64(100_000) {
+		add(j, "entry_set", 1+i/10_000)
+	}
+	if events, _, _ := j.Since(0); len(events) != 1+MaxPerMinute || events[0].Name != "leader_lost" {
+		t.Errorf("%d events, the first is %q", len(events), events[0].Name)
+	}
+	add(j, "entry_set", 100)
+	if events, _, _ := j.Since(0); len(events) != 2+MaxPerMinute {
+		t.Errorf("%d events a minute later", len(events))
+	}
+}
+
+func TestWaitingForEvents(t *testing.T) {
+	j := New(1)
+	_, _, changed := j.Since(0)
+	select {
+	case <-changed:
+		t.Error("an empty journal has changed")
+	default:
+	}
+	add(j, "x", 1)
+	<-changed
+}
+
+func TestJournalBoundsForeignEvents(t *testing.T) {
+	j := New(1)
+	j.Merge([]Event{{Origin: 2, Number: 1, Text: strings.Repeat("ü", 1<<20), Details: make([]string, 1001)},
+		{Origin: 1, Number: 9, Name: "forged"}})
+	events, _, _ := j.Since(0)
+	if len(events) != 1 || len(events[0].Text) > maxText+4 || !utf8.ValidString(events[0].Text) ||
+		len(events[0].Details) != 2*maxDetails {
+		t.Errorf("got %d events, the first with %d bytes and %d details", len(events), len(events[0].Text),
+			len(events[0].Details))
+	}
+	for i := range uint64(2 * maxOrigins) {
+		j.Merge([]Event{{Origin: 10 + i, Number: 1}})
+	}
+	if len(j.known) > Size+1 {
+		t.Errorf("the journal knows %d processes", len(j.known))
+	}
+}
+
+// A member cannot hide the events of another node by claiming the largest number for that node.
+func TestClaimedNumberHidesNoEvents(t *testing.T) {
+	j, other := New(1), New(3)
+	j.Merge([]Event{{Origin: 2, Number: math.MaxUint64, At: time.Unix(1, 0), Name: "claimed"}})
+	exchange(other, j)
+	j.Merge([]Event{{Origin: 2, Number: 5, At: time.Unix(2, 0), Name: "disk_failed"}})
+	exchange(other, j)
+	if own, told := names(j), names(other); own != "claimed disk_failed" || told != "disk_failed" {
+		t.Errorf("the journal has %q, and another one %q", own, told)
+	}
+}

@@ -1,0 +1,66 @@
+package metrics
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+func TestQuantiles(t *testing.T) {
+	var d Durations
+	if got := d.Read(); got.Count() != 0 || got.Quantile(0.5) != 0 {
+		t.Errorf("an empty histogram has %+v", got)
+	}
+	d.Add(80*time.Microsecond, 98)
+	d.Add(3*time.Second, 1)
+	d.Add(time.Minute, 1)
+	got := d.Read()
+	if p50 := got.Quantile(0.5); p50 < 50e-6 || p50 > 100e-6 {
+		t.Errorf("the median is %v s", p50)
+	}
+	if p99 := got.Quantile(0.99); p99 < 2.5 || p99 > 5 {
+		t.Errorf("p99 is %v s", p99)
+	}
+	if most := got.Quantile(1); most != 10 {
+		t.Errorf("a number above all bounds counts as %v", most)
+	}
+	if got.Sum < 63 || got.Sum > 63.01 {
+		t.Errorf("sum %v s", got.Sum)
+	}
+}
+
+func TestDistributionsOfSeveralNodes(t *testing.T) {
+	var a, b Sizes
+	a.Add(3)
+	before := a.Read()
+	a.Add(4)
+	b.Add(100)
+	now := a.Read()
+	sum := now.Since(before)
+	sum.Merge(b.Read())
+	if sum.Count() != 2 || sum.Sum != 104 || before.Count() != 1 {
+		t.Errorf("got %+v", sum)
+	}
+	var empty Distribution
+	empty.Merge(sum)
+	if empty.Count() != 2 || empty.Quantile(1) != 128 {
+		t.Errorf("got %+v", empty)
+	}
+}
+
+func TestTransfers(t *testing.T) {
+	var s Transfers
+	s.Add(10, time.Second, nil)
+	s.Add(5, time.Second, errors.New("broken"))
+	took := s.Took.Read()
+	if s.Finished.Load() != 1 || s.Failed.Load() != 1 || s.Bytes.Load() != 15 || took.Count() != 1 {
+		t.Errorf("%d finished, %d failed, %d bytes, %+v", s.Finished.Load(), s.Failed.Load(), s.Bytes.Load(), took)
+	}
+}
+
+func BenchmarkDurations(b *testing.B) {
+	var d Durations
+	for b.Loop() {
+		d.Add(300*time.Microsecond, 5)
+	}
+}

@@ -1,0 +1,159 @@
+// Package golden compares formats with the bytes that the first release has written. The files are
+// in the directory testdata/level3 of each package, and never change. To write a file that does not
+// exist yet:
+//
+//	go test ./internal/transport/rpc -run Golden -record-golden
+package golden
+
+import (
+	"bytes"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+)
+
+var record = flag.Bool("record-golden", false, "write the golden files that are missing")
+
+const advice = "nodes of two releases would not understand each other, see docs/design/levels.md"
+
+// File returns the content of a golden file. write makes the content if the file is recorded.
+func File(t *testing.T, name string, write func() []byte) []byte {
+	t.Helper()
+	path := filepath.Join("testdata", "level3", name)
+	b, err := os.ReadFile(path)
+	if *record && errors.Is(err, fs.ErrNotExist) {
+		b = write()
+		err = errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, b, 0o644))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// Bytes checks that an encoder still writes the bytes of a golden file. It returns them for the
+// decoder.
+func Bytes(t *testing.T, name string, got []byte) []byte {
+	t.Helper()
+	want := File(t, name+".bin", func() []byte { return got })
+	if !bytes.Equal(got, want) {
+		t.Errorf("%s is\n%x, and was\n%x: %s", name, got, want, advice)
+	}
+	return want
+}
+
+// Message checks a message with named fields. It may have more fields than the golden one, but the
+// former fields must keep their names and their encodings. The decoder must ignore unknown fields.
+func Message[T any](t *testing.T, name string) {
+	t.Helper()
+	var sample, decoded T
+	var former, present any
+	fill(reflect.ValueOf(&sample).Elem())
+	b := File(t, name+".bin", func() []byte { return marshal(t, &sample) })
+	unmarshal(t, b, &former)
+	unmarshal(t, marshal(t, extend(former)), &decoded)
+	unmarshal(t, marshal(t, &decoded), &present)
+	if err := contains(present, former); err != nil {
+		t.Errorf("%s%v: %s", name, err, advice)
+	}
+}
+
+func marshal(t *testing.T, v any) []byte {
+	t.Helper()
+	b, err := value.Marshal(v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func unmarshal(t *testing.T, b []byte, v any) {
+	t.Helper()
+	if err := value.Unmarshal(b, len(b), v); err != nil {
+		t.Fatalf("%v: %s", err, advice)
+	}
+}
+
+// word is every text in a sample, and so the only key of its maps.
+const word = "word"
+
+// fill gives every exported field a value other than zero.
+func fill(v reflect.Value) {
+	switch {
+	case v.Type() == reflect.TypeFor[time.Time]():
+		v.Set(reflect.ValueOf(time.Unix(1e9, 1).UTC()))
+	case v.Kind() == reflect.Struct:
+		for i := range v.NumField() {
+			if v.Field(i).CanSet() {
+				fill(v.Field(i))
+			}
+		}
+	case v.Kind() == reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(v.Elem())
+	case v.Kind() == reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		fill(v.Index(0))
+	case v.Kind() == reflect.Map:
+		key, element := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+		fill(key)
+		fill(element)
+		v.Set(reflect.MakeMap(v.Type()))
+		v.SetMapIndex(key, element)
+	case v.Kind() == reflect.String:
+		v.SetString(word)
+	case v.Kind() == reflect.Bool:
+		v.SetBool(true)
+	default:
+		v.Set(reflect.ValueOf(3).Convert(v.Type()))
+	}
+}
+
+// extend returns a copy of a decoded message, in which each struct has one more field.
+func extend(v any) any {
+	switch v := v.(type) {
+	case []any:
+		list := make([]any, len(v))
+		for i := range v {
+			list[i] = extend(v[i])
+		}
+		return list
+	case map[string]any:
+		fields := map[string]any{}
+		for name, field := range v {
+			if fields[name] = extend(field); name[0] >= 'A' && name[0] <= 'Z' {
+				fields["OfLaterRelease"] = map[string]any{"List": []any{1, word}}
+			}
+		}
+		return fields
+	}
+	return v
+}
+
+// contains returns an error with the path of a field that present lacks, or that has another value.
+func contains(present, former any) error {
+	if list, ok := former.([]any); ok && len(list) == 1 {
+		if now, ok := present.([]any); ok && len(now) == 1 {
+			return contains(now[0], list[0])
+		}
+	}
+	fields, isStruct := former.(map[string]any)
+	now, _ := present.(map[string]any)
+	if !isStruct && !reflect.DeepEqual(present, former) {
+		return fmt.Errorf(" is %#v, and was %#v", present, former)
+	}
+	for name, field := range fields {
+		if err := contains(now[name], field); err != nil {
+			return fmt.Errorf(".%s%w", name, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,106 @@
+// Package rpctest connects sessions in memory, for the tests of packages that use internal/transport/rpc.
+package rpctest
+
+import (
+	"context"
+	"net"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+// Net is a network of nodes. Its connections have no buffer: a write waits until it is read. The
+// zero value is ready for use.
+type Net struct {
+	mu    sync.Mutex // guards the fields below
+	nodes map[string]*Node
+	away  map[string]bool
+	conns []net.Conn
+
+	// Rate is the maximum rate in bytes per second at which the node that dials writes to a
+	// connection. 0: no limit.
+	Rate int
+}
+
+// slowConn writes at a limited rate.
+type slowConn struct {
+	net.Conn
+	rate int
+}
+
+// Write implements io.Writer.
+func (c slowConn) Write(b []byte) (n int, err error) {
+	for n < len(b) && err == nil {
+		part := b[n:min(n+16<<10, len(b))]
+		time.Sleep(time.Duration(len(part)) * time.Second / time.Duration(c.rate))
+		_, err = c.Conn.Write(part)
+		n += len(part)
+	}
+	return n, err
+}
+
+// Node is one node.
+type Node struct {
+	*rpc.Hub
+	Incarnation transport.Incarnation
+}
+
+// Add starts a node at an address. The node is closed at the end of the test.
+func (n *Net) Add(t testing.TB, addr string) *Node {
+	x := &Node{Incarnation: transport.NewIncarnation()}
+	x.Hub = rpc.New(rpc.Config{Addr: addr, Self: x.Incarnation, Log: hclog.NewNullLogger(), MaxMemory: 64 << 20,
+		Dial: func(_ context.Context, to string, transfer bool) (net.Conn, transport.Incarnation, error) {
+			return n.dial(x.Incarnation, to, transfer)
+		}})
+	t.Cleanup(x.Close)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.nodes == nil {
+		n.nodes, n.away = make(map[string]*Node), make(map[string]bool)
+	}
+	n.nodes[addr] = x
+	return x
+}
+
+func (n *Net) dial(from transport.Incarnation, to string, transfer bool) (net.Conn, transport.Incarnation, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	x := n.nodes[to]
+	if x == nil || n.away[to] {
+		return nil, 0, syscall.ECONNREFUSED
+	}
+	near, far := net.Pipe()
+	n.conns = append(n.conns, near, far)
+	if transfer {
+		go x.Receive(far, from)
+	} else {
+		go x.Serve(far, from)
+	}
+	if n.Rate > 0 {
+		return slowConn{near, n.Rate}, x.Incarnation, nil
+	}
+	return near, x.Incarnation, nil
+}
+
+// Break breaks all connections.
+func (n *Net) Break() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, c := range n.conns {
+		_ = c.Close()
+	}
+	n.conns = nil
+}
+
+// SetAway makes a node refuse new connections, or take them again.
+func (n *Net) SetAway(addr string, away bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.away[addr] = away
+}

@@ -1,0 +1,145 @@
+package transport
+
+import (
+	"errors"
+	"net"
+	"time"
+)
+
+const (
+	minAcceptBackoff = 5 * time.Millisecond
+	maxAcceptBackoff = time.Second
+)
+
+// accept is the accept loop. It ends only when the Port closes. It continues after every error,
+// because errors such as a lack of file descriptors or a reset connection are temporary.
+func (p *Port) accept() {
+	var backoff time.Duration
+	for {
+		nc, err := p.cfg.Listener.Accept()
+		if p.ctx.Err() != nil {
+			if err == nil {
+				_ = nc.Close()
+			}
+			return
+		}
+		if err != nil {
+			backoff = min(max(2*backoff, minAcceptBackoff), maxAcceptBackoff)
+			p.cfg.Logger.Debug("accepting a connection failed", "error", err, "retry-in", backoff)
+			p.sleep(backoff)
+			continue
+		}
+		backoff = 0
+		p.startHandshake(nc)
+	}
+}
+
+func (p *Port) sleep(d time.Duration) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-p.ctx.Done():
+	}
+}
+
+// startHandshake adds an accepted connection to the pending handshakes and starts its goroutine.
+func (p *Port) startHandshake(nc net.Conn) {
+	c := p.track(nc)
+	if c == nil {
+		return
+	}
+	h := p.pending.add(c, p.ctx.Done())
+	if h == nil {
+		_ = c.Close()
+		return
+	}
+	p.running.Go(func() { p.handle(c, h) })
+}
+
+// handle runs the handshake of an inbound connection. Then it passes the connection to
+// Config.Serve.
+func (p *Port) handle(c *conn, h *handshake) {
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(p.cfg.HandshakeTimeout))
+	greeting, ok := p.acceptHandshake(c)
+	if !p.pending.finish(h) || !ok { // call finish in any case: it frees the place
+		return
+	}
+	p.pending.admitted(c.RemoteAddr())
+	_ = c.SetDeadline(time.Time{})
+	p.cfg.Serve(greeting, c)
+}
+
+// acceptHandshake runs the handshake of TLS, reads the preamble and sends the reply. The handshake
+// stays pending until the reply is written, because a client can also block the handshake by not
+// reading the reply. If ok is false, the connection was rejected or failed.
+func (p *Port) acceptHandshake(c *conn) (g Greeting, ok bool) {
+	var pre preamble
+	err := p.cfg.TLS.accept(c)
+	if err == nil {
+		pre, err = readPreamble(c)
+	}
+	if err != nil {
+		p.cfg.Logger.Debug("a handshake failed", "from", c.RemoteAddr(), "error", err)
+		if !p.refused.record(hostOf(c.RemoteAddr().String()), err) {
+			p.counts.malformed.Add(1)
+		}
+		if errors.Is(err, errOneSided) {
+			// the client may be gone
+			_, _ = c.socket.Write(reply{version: highestVersion, rejection: OneSidedTLS}.encode())
+		}
+		return g, false
+	}
+	g = Greeting{Purpose: pre.purpose, Peer: pre.origin, Self: p.cfg.Identity()}
+	rejection := p.admit(c, pre, &g)
+	if rejection == Busy {
+		p.counts.excess.Add(1)
+	} else if rejection != Admitted {
+		p.counts.rejected.Add(1)
+	}
+	if rejection != Admitted {
+		p.cfg.Logger.Debug("connection rejected", "from", c.RemoteAddr(), "purpose", pre.purpose, "reason", rejection)
+	}
+	b := reply{g.Version, rejection, g.Self, lowestVersion, highestVersion}.encode()
+	if rejection == WrongVersion && pre.name == p.cfg.ClusterName {
+		host := hostOf(c.RemoteAddr().String())
+		p.incompatible.add(host, versionError(host, pre.lowest, pre.highest))
+	}
+	if rejection == WrongName {
+		p.foreign.rejected(c.RemoteAddr(), pre.name)
+		b = append(b, padName(p.cfg.ClusterName)...)
+	}
+	_, err = c.Write(b)
+	return g, err == nil && rejection == Admitted
+}
+
+// admit decides about a connection, and sets the version of the greeting.
+func (p *Port) admit(c *conn, pre preamble, g *Greeting) Rejection {
+	version, ok := common(pre.lowest, pre.highest)
+	g.Version = version
+	switch {
+	case !ok:
+		return WrongVersion
+	case pre.name != p.cfg.ClusterName:
+		return WrongName
+	case !pre.purpose.known():
+		return UnknownPurpose
+	case g.Self == 0:
+		return NotReady
+	case !p.reserve(c):
+		return Busy
+	}
+	return Admitted
+}
+
+// Verify checks the certificate of the node at the other end of a connection. It must be valid for
+// an address that the node has sent, or the node could pretend to be any other one. If the user has
+// set other CAs for dialing nodes, these CAs alone decide.
+func (p *Port) Verify(nc net.Conn, addr string) error {
+	err := p.cfg.TLS.verify(nc.(*conn), addr)
+	if err != nil {
+		p.refused.record(hostOf(nc.RemoteAddr().String()), err) // addr is only what the other node says
+	}
+	return err
+}

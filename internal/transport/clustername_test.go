@@ -1,0 +1,58 @@
+package transport_test
+
+import (
+	"bytes"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// No purpose is an exception: a node must not even answer questions of another cluster.
+func TestOtherClusterNameIsRejected(t *testing.T) {
+	var log bytes.Buffer // closing both ports comes before reading it
+	logger := hclog.New(&hclog.LoggerOptions{Output: &log, Level: hclog.Warn})
+	serve := func(transport.Greeting, net.Conn) { t.Error("the connection was served") }
+	p, addr := open(t, transport.Config{ClusterName: "blue", Serve: serve, Logger: logger})
+	dialer := openDialer(t, transport.Config{ClusterName: "green"})
+	for range 3 {
+		for _, purpose := range []transport.Purpose{transport.Session, transport.Transfer} {
+			wantRejected(t, dialer, addr, purpose, transport.WrongName)
+		}
+	}
+	want := addr + ` belongs to the cluster "blue", and this node to "green"`
+	if got := dialer.Foreign(); !strings.HasPrefix(got, want) {
+		t.Errorf("Foreign returned %q, want %q", got, want)
+	}
+	if got := p.Foreign(); got != "" {
+		t.Errorf("Foreign of the port that rejects returned %q", got)
+	}
+	if err := p.Close(); err != nil {
+		t.Error(err)
+	}
+	if n := strings.Count(log.String(), "its-cluster=green this-cluster=blue"); n != 1 {
+		t.Errorf("%d warnings, want one:\n%s", n, &log)
+	}
+}
+
+// The node at an address can be replaced by one of the right cluster.
+func TestForeignEndsWithAnotherAnswer(t *testing.T) {
+	p, addr := open(t, transport.Config{ClusterName: "blue"})
+	dialer := openDialer(t, transport.Config{})
+	wantRejected(t, dialer, addr, transport.Session, transport.WrongName)
+	if err := p.Close(); err != nil {
+		t.Fatal(err)
+	}
+	listener, err := transport.TCP{}.Listen(addr)
+	if err != nil {
+		t.Skipf("the port has been taken: %v", err)
+	}
+	open(t, transport.Config{Listener: listener})
+	mustDial(t, dialer, addr, transport.Session)
+	if got := dialer.Foreign(); got != "" {
+		t.Errorf("Foreign returned %q after an answer of the right cluster", got)
+	}
+}

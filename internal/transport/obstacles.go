@@ -1,0 +1,76 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"sync"
+	"time"
+)
+
+const (
+	// obstacleAfter is how long handshakes must fail, because a process that starts is slow.
+	obstacleAfter = 3 * time.Second
+	// obstacleFor is how long a failed handshake counts.
+	obstacleFor = 15 * time.Second
+)
+
+// obstacles has the addresses at which a process accepts connections, and the handshake fails. Only
+// this node's own attempts count, so a stranger cannot raise an alarm.
+type obstacles struct {
+	mu sync.Mutex // guards at
+	at map[string]obstacle
+}
+
+type obstacle struct {
+	text        string
+	first, last time.Time
+}
+
+// noteHandshake records the result of a handshake. err is also nil if there was no connection.
+func (p *Port) noteHandshake(addr string, err error) {
+	var rejected *RejectedError
+	var text string
+	switch {
+	case errors.Is(err, context.Canceled):
+		return // says nothing about the other side
+	case os.IsTimeout(err):
+		text = "accepts connections, and does not answer: its process probably hangs, or is paused; let the process " +
+			"go on, or restart it if the cluster has a leader"
+	case isRefusal(err):
+		text = fmt.Sprintf("and this node refuse each other: %v; check %s on both", err, p.cfg.TLS.option())
+	case errors.Is(err, ErrProtocol):
+		text = "belongs to another program: give each program an address of its own, and check WithMembers"
+	case errors.As(err, &rejected) && rejected.Reason == WrongVersion:
+		text = "has no protocol version in common with this node: give all nodes the same major version of imdgo"
+	case errors.As(err, &rejected) && rejected.Reason == WrongName:
+		text = fmt.Sprintf("belongs to the cluster %q, and this node to %q: give each service addresses of its own, "+
+			"or correct WithMembers or WithClusterName", rejected.cluster, p.foreign.own)
+	}
+	o, now := &p.blocked, time.Now()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	maps.DeleteFunc(o.at, func(a string, old obstacle) bool {
+		return a == addr && text == "" || now.Sub(old.last) > obstacleFor
+	})
+	if old, known := o.at[addr]; known {
+		o.at[addr] = obstacle{text, old.first, now}
+	} else if text != "" && len(o.at) < maxForeign {
+		o.at[addr] = obstacle{text, now, now}
+	}
+}
+
+// Obstacles says, by address, why this node cannot talk to processes that run, and what to do.
+func (p *Port) Obstacles() map[string]string {
+	p.blocked.mu.Lock()
+	defer p.blocked.mu.Unlock()
+	texts := make(map[string]string)
+	for addr, o := range p.blocked.at {
+		if o.last.Sub(o.first) >= obstacleAfter && time.Since(o.last) < obstacleFor {
+			texts[addr] = addr + " " + o.text
+		}
+	}
+	return texts
+}

@@ -1,0 +1,108 @@
+package transport
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"strings"
+	"testing"
+)
+
+var somePreamble = preamble{lowest: 1, highest: 4, purpose: Transfer, origin: 0x2122232425262728, name: "blue"}
+
+// Nodes of all versions depend on these bytes. They never change.
+func TestHandshakeFormatDoesNotChange(t *testing.T) {
+	want := "696d64676ff500ff" + "01" + "04" + "02" + "00" + "2122232425262728" + "626c7565" +
+		strings.Repeat("00", 60) + "00000000"
+	if got := hex.EncodeToString(somePreamble.encode()); got[:2*nameAt+128] != want[:2*nameAt+128] ||
+		len(got) != len(want) {
+		t.Errorf("preamble\ngot  %s\nwant %s", got, want)
+	}
+	want = "696d64f5" + "01" + "03" + "0104" + "1112131415161718" + "00000000"
+	if got := hex.EncodeToString(reply{1, Busy, 0x1112131415161718, 1, 4}.encode()); got[:32] != want[:32] ||
+		len(got) != len(want) {
+		t.Errorf("reply\ngot  %s\nwant %s", got, want)
+	}
+}
+
+func TestChecksumDetectsFlippedBits(t *testing.T) {
+	flipped := func(b []byte, bit int) *bytes.Reader {
+		b = bytes.Clone(b)
+		b[bit/8] ^= 1 << (bit % 8)
+		return bytes.NewReader(b)
+	}
+	b := somePreamble.encode()
+	if got, err := readPreamble(bytes.NewReader(b)); err != nil || got != somePreamble {
+		t.Errorf("got %+v, %v, want %+v", got, err, somePreamble)
+	}
+	for bit := range 8 * len(b) {
+		if _, err := readPreamble(flipped(b, bit)); err == nil {
+			t.Errorf("a preamble with flipped bit %d was accepted", bit)
+		}
+	}
+	r := reply{1, Admitted, 7, 1, 4}
+	if got, err := readReply(bytes.NewReader(r.encode())); err != nil || got != r {
+		t.Errorf("got %+v, %v, want %+v", got, err, r)
+	}
+	for bit := range 8 * replySize {
+		if _, err := readReply(flipped(r.encode(), bit)); !errors.Is(err, ErrProtocol) {
+			t.Errorf("a reply with flipped bit %d: %v", bit, err)
+		}
+	}
+}
+
+func TestHandshakeNumbersDoNotChange(t *testing.T) {
+	for i, want := range []string{"purpose 0", "session", "transfer", "purpose 3"} {
+		if got := Purpose(i).String(); got != want {
+			t.Errorf("purpose %d is %q, want %q", i, got, want)
+		}
+	}
+	for i, want := range []string{"admitted", "no common protocol version", "wrong cluster name", "busy", "not ready",
+		"unknown purpose",
+		"only one of the two nodes uses TLS", "rejection 7"} {
+		if got := Rejection(i).String(); got != want {
+			t.Errorf("rejection %d is %q, want %q", i, got, want)
+		}
+	}
+}
+
+func FuzzPreamble(f *testing.F) {
+	f.Add(somePreamble.encode())
+	f.Add(somePreamble.encode()[:20])
+	f.Add([]byte("GET / HTTP/1.1\r\nHost: example.org\r\n\r\n"))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if len(b) == preambleSize { // the fuzzer cannot guess checksums
+			addChecksum(b)
+		}
+		pre, err := readPreamble(bytes.NewReader(b))
+		if err != nil {
+			return
+		}
+		if again, err := readPreamble(bytes.NewReader(pre.encode())); err != nil || again != pre {
+			t.Fatalf("the preamble %+v was read as %+v after encoding, %v", pre, again, err)
+		}
+	})
+}
+
+// The name of a cluster becomes part of logs and events, and the names of nodes part of IDs.
+// Whoever reaches the port can send them.
+func TestNamesOfOtherNodesAreVisible(t *testing.T) {
+	for _, name := range []string{"\x1b]0;title\a", "a\nb", "a b", "ü"} {
+		p := somePreamble
+		p.name = name
+		if got, err := readPreamble(bytes.NewReader(p.encode())); !errors.Is(err, ErrProtocol) || got.name != "" {
+			t.Errorf("the cluster name %q was read as %q, with the error %v", name, got.name, err)
+		}
+		if CheckAddress(name+":1") == nil {
+			t.Errorf("the address %q was accepted", name+":1")
+		}
+	}
+	for _, addr := range []string{"", "a:1/0000000000000001", "a:1#x", strings.Repeat("a", MaxAddress+1)} {
+		if CheckAddress(addr) == nil {
+			t.Errorf("the address %q was accepted", addr)
+		}
+	}
+	if got := Printable("a\x1b[2J\nb\xffü"); got != "a.[2J.b\ufffdü" {
+		t.Errorf("the text is shown as %q", got)
+	}
+}

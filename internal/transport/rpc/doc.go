@@ -1,0 +1,34 @@
+// Package rpc is the session between two nodes. Everything that two nodes say to each other
+// travels on one connection, for all groups. Only large data has a connection of its own.
+//
+// A [Hub] has the sessions of this node, one for each other node. A [Session] has two verbs.
+// [Session.Call] sends a request and waits for the answer. A [Stream] sends requests that the other
+// node handles in their order, without waiting for the answers in between. Answers may overtake
+// each other. A stream can also send a notice, which gets no answer.
+//
+// A session outlives its connections. If a connection breaks, the session opens a new one, and
+// sends all unanswered requests again. So a handler may get a request twice, and a request may
+// arrive after a later one. Raft's messages allow both, and operations are recognised by their
+// sequences.
+//
+// # Who dials
+//
+// Only the node with the smaller address dials the connection of a session. If the other node needs
+// a connection, it knocks: it dials, says who it is, and the smaller node dials back. Otherwise two
+// nodes that dial each other at the same time would have two connections, and each could close the
+// one that the other keeps.
+//
+// # No request stops the others
+//
+// The goroutine that reads a connection never waits for a group, nor for a write. A handler that
+// has to wait gets a goroutine. All requests that this node handles at the same time share a limit
+// of memory. A request beyond that limit is refused before any memory is allocated for it.
+//
+//	hub.go       the sessions, and how nodes find each other
+//	session.go   the requests of this node, until they are answered
+//	conn.go      one connection: how frames are written and read
+//	serve.go     the requests of the other node
+//	transfer.go  requests with more content than a frame takes
+//	workers.go   the goroutines of all sessions
+//	frame.go     the encoding
+package rpc

@@ -1,0 +1,323 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// slowConn writes at a limited rate.
+type slowConn struct {
+	net.Conn
+	rate int // bytes per second
+}
+
+func (c slowConn) Write(b []byte) (n int, err error) {
+	for n < len(b) && err == nil {
+		part := b[n:min(n+16<<10, len(b))]
+		time.Sleep(time.Duration(len(part)) * time.Second / time.Duration(c.rate))
+		_, err = c.Conn.Write(part)
+		n += len(part)
+	}
+	return n, err
+}
+
+// A link of 2 Mbit/s is slow, but nothing is lost.
+func TestSlowLinkIsNotBroken(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a := n.add(t, "a", func(c *Config) {
+			dial := c.Dial
+			c.Dial = func(ctx context.Context, addr string, transfer bool) (net.Conn, transport.Incarnation, error) {
+				nc, peer, err := dial(ctx, addr, transfer)
+				return slowConn{nc, 2e6 / 8}, peer, err
+			}
+		})
+		n.add(t, "b")
+		var calls sync.WaitGroup
+		for range 4 {
+			calls.Go(func() {
+				if _, err := a.Call(t.Context(), "b", Recipient{}, Bytes(make([]byte, MaxBody))); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		calls.Wait()
+		if dials := n.dials.Load(); dials != 1 {
+			t.Errorf("%d connections, want 1", dials)
+		}
+	})
+}
+
+// losePower ends the present connections. No packet says so to the other ends.
+func (n *network) losePower() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, c := range n.conns {
+		c.(*testConn).dropped.Store(true)
+	}
+}
+
+// A node loses its power, and starts again. The other node has nothing to say, and does not notice
+// that its connection is dead. With a data directory, the incarnation is the same.
+func TestNodeReturnsAfterAPowerFailure(t *testing.T) {
+	for name, same := range map[string]bool{"another incarnation": false, "the same incarnation": true} {
+		for _, lost := range []string{"a", "c"} { // a dials, and c has b dial
+			t.Run(lost+" has "+name, func(t *testing.T) {
+				inBubble(t, func(t *testing.T, n *network) {
+					n.add(t, "b")
+					old := n.add(t, lost)
+					for range 10 { // later connections have higher numbers
+						call(t, old, "b", "before")
+						n.breakAll()
+						synctest.Wait()
+					}
+					call(t, old, "b", "before")
+					n.losePower()
+					time.Sleep(time.Millisecond)
+					again := n.add(t, lost, func(c *Config) {
+						if same {
+							c.Self, c.Origin = old.incarnation, 1
+						}
+					})
+					again.incarnation = again.cfg.Self
+					ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+					defer cancel()
+					for {
+						if _, err := again.Call(ctx, "b", Recipient{}, nil); err == nil {
+							break
+						}
+						if ctx.Err() != nil {
+							t.Fatal("the other node does not answer")
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// Nodes find each other's addresses in a name server, and ask again and again who is there. They
+// keep the connection that they have.
+func TestCallToFurtherAddressKeepsConnection(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, c := n.add(t, "a"), n.add(t, "c") // a dials
+		n.nodes["10.0.0.1"], n.nodes["10.0.0.3"] = a, c
+		ask := func(from *Hub, addr string) {
+			if _, by, err := from.Ask(t.Context(), addr, false, Recipient{}, nil); err != nil {
+				t.Errorf("asking %s: %v, %v", addr, by, err)
+			}
+			synctest.Wait()
+		}
+		ask(a.Hub, "10.0.0.3")
+		ask(c.Hub, "10.0.0.1")
+		present, _ := a.session("c", true).connection()
+		for range 5 {
+			time.Sleep(2 * aliasFor)
+			ask(a.Hub, "10.0.0.3")
+			ask(c.Hub, "10.0.0.1")
+		}
+		if now, _ := a.session("c", true).connection(); now == nil || now != present {
+			t.Error("the nodes have opened another connection")
+		}
+	})
+}
+
+// A name leads to a node that calls itself otherwise. Later the name leads to another node.
+func TestNameLeadsToAnotherNode(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "10.0.0.5")
+		n.nodes["node-b"] = b
+		call(t, a, "node-b", "hello")
+		b.Close()
+		synctest.Wait()
+		n.mu.Lock()
+		delete(n.nodes, "10.0.0.5")
+		n.mu.Unlock()
+		n.nodes["node-b"] = n.add(t, "10.0.0.9")
+		_, _, _ = a.Ask(t.Context(), "node-b", false, Recipient{}, nil) // notices that the old address leads nowhere
+		call(t, a, "node-b", "hello again")
+	})
+}
+
+// A thief has the certificate of one node, and says that it is another one.
+func TestCertificateOfOneNodeSpeaksForNoOther(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		const thief, victim = "10.0.0.7", "10.0.0.2"
+		honest := n.add(t, "10.0.0.1", func(c *Config) {
+			c.Verify = func(_ net.Conn, addr string) error {
+				if addr != thief {
+					return errors.New("the certificate is valid for " + thief)
+				}
+				return nil
+			}
+		})
+		stolen := n.add(t, victim, func(c *Config) { c.Place = thief })
+		n.nodes[thief] = stolen
+		delete(n.nodes, victim)
+		if _, err := stolen.Call(t.Context(), "10.0.0.1", Recipient{}, nil); err == nil {
+			t.Error("a node answers the thief")
+		}
+		if _, err := honest.Call(t.Context(), thief, Recipient{}, nil); err == nil {
+			t.Error("a node talks to the thief")
+		}
+		if place := honest.Place(victim); place != victim {
+			t.Errorf("a node looks for %s at %s", victim, place)
+		}
+	})
+}
+
+// Clients say hello from addresses of their own choice.
+func TestClientsLeaveNothingBehind(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		b := n.add(t, "b")
+		for i := range 100 {
+			nc, _, err := n.dial(transport.NewIncarnation(), "b", false)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := nc.Write(helloOf(1, fmt.Sprint([]string{"a", "c"}[i%2], i))); err != nil {
+				t.Fatal(err)
+			}
+			_, _ = readHello(nc)
+			_ = nc.Close()
+		}
+		time.Sleep(time.Minute)
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if len(b.sessions) > 0 {
+			t.Errorf("%d sessions are left", len(b.sessions))
+		}
+	})
+}
+
+// A client says hello from a smaller address, which would end an unused connection, and is silent.
+func TestSilentConnectionEnds(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		n.add(t, "b")
+		nc, _, err := n.dial(transport.NewIncarnation(), "b", false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := nc.Write(helloOf(1, "a")); err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		_, _ = io.Copy(io.Discard, nc)
+		if took := time.Since(began); took > 3*time.Minute {
+			t.Errorf("the connection has ended after %v", took)
+		}
+	})
+}
+
+// Clients send requests, and read no answer.
+func TestUnreadAnswersTakeBoundedMemory(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		const clients, memory = 20, 1 << 20
+		b := n.add(t, "b", func(c *Config) { c.MaxMemory = memory })
+		frame, _ := finish(append(appendHead(nil, head{typ: typeCall}), make([]byte, 1000)...), 0)
+		var all sync.WaitGroup
+		for i := range clients {
+			nc, _, err := n.dial(transport.NewIncarnation(), "b", false)
+			if err != nil {
+				t.Fatal(err)
+			}
+			all.Go(func() {
+				_, _ = nc.Write(helloOf(1, fmt.Sprint("a", i)))
+				_, err := readHello(nc)
+				for err == nil {
+					_, err = nc.Write(frame)
+					if used := b.memory.Load(); used > memory+smallRequests+clients*2*maxUnread {
+						t.Errorf("answers take %d bytes", used)
+						return
+					}
+				}
+			})
+		}
+		all.Wait()
+		time.Sleep(time.Minute)
+		if left := b.memory.Load(); left != 0 {
+			t.Errorf("%d bytes are accounted for after the end of all connections", left)
+		}
+	})
+}
+
+// The network is cut for 35 s. TCP tries to open a connection after 1, 3, 7, 15, 31 and 63 s.
+func TestTransferAfterACut(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		began, cut := time.Now(), 35*time.Second
+		a := n.add(t, "a", func(c *Config) {
+			dial := c.Dial
+			c.Dial = func(ctx context.Context, addr string, transfer bool) (net.Conn, transport.Incarnation, error) {
+				for pause := time.Second; time.Since(began) < cut; pause *= 2 {
+					select {
+					case <-ctx.Done():
+						return nil, 0, ctx.Err()
+					case <-time.After(pause):
+					}
+				}
+				return dial(ctx, addr, transfer)
+			}
+		})
+		b := n.add(t, "b")
+		b.Handle(1, 0, func(q *Incoming, _ bool) bool { q.Answer(nil, true); return true })
+		for err := errors.New("not tried yet"); err != nil; {
+			_, err = a.Transfer(t.Context(), "b", Recipient{Group: 1}, nil, nil, 0)
+		}
+		if took := time.Since(began) - cut; took > 2*time.Second {
+			t.Errorf("the transfer has arrived %v after the end of the cut", took)
+		}
+	})
+}
+
+// zeros has no end.
+type zeros struct{}
+
+func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
+
+// A node refuses a transfer before the content has arrived. The sender learns of it, also over TCP,
+// which may drop what was received when the other end closes.
+func TestSenderLearnsOfEarlyRefusal(t *testing.T) {
+	testtier.Standard(t)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := New(Config{Addr: "b", Self: 2, Log: hclog.NewNullLogger(), MaxMemory: 1 << 20})
+	a := New(Config{
+		Addr: "a",
+		Self: 1,
+		Log:  hclog.NewNullLogger(),
+		Dial: func(ctx context.Context, _ string, _ bool) (net.Conn, transport.Incarnation, error) {
+			nc, err := new(net.Dialer).DialContext(ctx, "tcp", listener.Addr().String())
+			return nc, 2, err
+		},
+	})
+	var serving sync.WaitGroup
+	serving.Go(func() {
+		for {
+			nc, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			serving.Go(func() { b.Receive(nc, 1) })
+		}
+	})
+	defer func() { _ = listener.Close(); a.Close(); b.Close(); serving.Wait() }()
+	for range 100 {
+		if _, err := a.Transfer(t.Context(), "b", Recipient{Group: 1}, nil, zeros{}, 16<<20); !errors.As(err,
+			new(*RefusedError)) {
+			t.Fatal(err)
+		}
+	}
+}

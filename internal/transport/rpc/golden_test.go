@@ -1,0 +1,23 @@
+package rpc
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+)
+
+func TestGoldenFrames(t *testing.T) {
+	h := hello{attempt: 1, lost: 2, origin: 3, addr: "a:1", place: "b:2"}
+	if got, err := readHello(bytes.NewReader(golden.Bytes(t, "hello", h.appendTo(nil)))); got != h {
+		t.Errorf("the hello is read as %+v, with the error %v", got, err)
+	}
+	want := head{size: 4, typ: typeOrdered, kind: 5, group: 6, id: 7}
+	frame, _ := finish(append(appendHead(nil, want), "body"...), 0) // it is small enough
+	if got, err := parseHead(golden.Bytes(t, "frame", frame)); got != want {
+		t.Errorf("the frame is read as %+v, with the error %v", got, err)
+	}
+	golden.Bytes(t, "numbers", fmt.Appendln(nil, typeCall, typeOrdered, typeAnswer, typeRefusal, typePing, typePong,
+		typeTransfer, typeNotice, Failed, Busy, NoGroup, MaxBody))
+}

@@ -1,0 +1,462 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// inBubble runs a test with fake time.
+func inBubble(t *testing.T, f func(t *testing.T, n *network)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { f(t, new(network)) })
+}
+
+func call(t *testing.T, from *testNode, to string, body string) {
+	t.Helper()
+	if answer, _, err := from.Ask(t.Context(), to, false, Recipient{}, Bytes(body)); err != nil ||
+		string(answer) != body {
+		t.Fatalf("%s asked %s, and got %q, %v", from.cfg.Addr, to, answer, err)
+	}
+}
+
+func TestTwoNodesHaveOneConnection(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		var calls sync.WaitGroup
+		for range 20 { // both sides begin at the same time
+			calls.Go(func() { call(t, a, "b", "from a") })
+			calls.Go(func() { call(t, b, "a", "from b") })
+		}
+		calls.Wait()
+		// a node may have replaced the first connection, because the other one did not know of it
+		// yet
+		synctest.Wait()
+		call(t, a, "b", "on the last") // opens it again if nothing was left to send
+		if open := n.open(); open != 1 {
+			t.Errorf("%d connections", open)
+		}
+	})
+}
+
+func TestGoroutineThatReadsWritesTheAnswers(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, _ := n.add(t, "a"), n.add(t, "b")
+		for range 10 {
+			call(t, a, "b", "ping")
+			synctest.Wait()
+		}
+		if hurried := n.conns[1].(*testConn).hurried.Load(); hurried != 10 {
+			t.Errorf("%d of 10 answers were written at once", hurried)
+		}
+	})
+}
+
+// A notice gets no answer, so the session cannot know whether it has arrived.
+func TestLastNoticeIsRepeatedOnTheNextConnection(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		arrived := make(chan int, 10)
+		b.Handle(7, 0, func(q *Incoming, _ bool) bool {
+			arrived <- numberOf(q.Body)
+			q.Answer(nil, false)
+			return true
+		})
+		want := func(when string, numbers ...int) {
+			t.Helper()
+			synctest.Wait()
+			var got []int
+			for len(arrived) > 0 {
+				got = append(got, <-arrived)
+			}
+			if !slices.Equal(got, numbers) {
+				t.Errorf("%s: %v, want %v", when, got, numbers)
+			}
+		}
+		call(t, a, "b", "hello")
+		stream := a.Stream("b", Recipient{Group: 7})
+		before, _ := a.Heard("b")
+		stream.Notify(number(1))
+		stream.Notify(number(2))
+		want("at first", 1, 2)
+		if after, _ := a.Heard("b"); after != before {
+			t.Errorf("%d answers to notices", after-before)
+		}
+		n.breakAll()
+		want("after the connection has broken", 2)
+		stream.Close()
+		stream.Notify(number(3))
+		n.breakAll()
+		want("after the end of the stream")
+	})
+}
+
+func TestSlowRequestStopsNoOther(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		b.Handle(7, 0, func(q *Incoming, mayWait bool) bool {
+			if mayWait {
+				time.Sleep(time.Minute)
+				q.Answer(nil, true)
+			}
+			return mayWait
+		})
+		began := time.Now()
+		slow := make(chan error, 1)
+		go func() {
+			_, err := a.Call(t.Context(), "b", Recipient{Group: 7}, nil)
+			slow <- err
+		}()
+		synctest.Wait()
+		call(t, a, "b", "fast")
+		if took := time.Since(began); took > 0 {
+			t.Errorf("the second request took %v", took)
+		}
+		if err := <-slow; err != nil || time.Since(began) != time.Minute {
+			t.Errorf("the first request took %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestCallEndsWithItsContext(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		var late *Incoming
+		b.Handle(7, 0, func(q *Incoming, _ bool) bool { late = q; return true })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := a.Call(ctx, "b", Recipient{Group: 7}, nil); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v", err)
+		}
+		late.Answer(nil, true) // nobody waits for it
+		call(t, a, "b", "afterwards")
+	})
+}
+
+// The handler has to wait now and then. The requests of a stream are handled in their order all the
+// same.
+func TestStreamKeepsOrder(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		const count = 1000
+		var got []int
+		var over sync.WaitGroup
+		over.Add(count)
+		b.Handle(1, 2, func(q *Incoming, mayWait bool) bool {
+			if i := numberOf(q.Body); i%10 == 3 {
+				if !mayWait {
+					return false
+				}
+				time.Sleep(time.Millisecond)
+			}
+			got = append(got, numberOf(q.Body)) // the race detector would notice two at a time
+			q.Answer(nil, mayWait)
+			return true
+		})
+		s := a.Stream("b", Recipient{Group: 1, Kind: 2})
+		for i := range count {
+			if err := s.Send(&Request{Body: number(i), Done: func([]byte, error) { over.Done() }}, true); err != nil {
+				t.Fatal(err)
+			}
+			if i%17 == 0 {
+				time.Sleep(time.Millisecond)
+			}
+		}
+		over.Wait()
+		if !slices.IsSorted(got) || len(got) != count {
+			t.Errorf("%d requests of %d, in order: %v", len(got), count, slices.IsSorted(got))
+		}
+	})
+}
+
+// Whatever breaks, every request is answered, and the first arrivals are in order.
+func TestBrokenConnectionsLoseNothing(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		for _, side := range []struct {
+			from *testNode
+			to   string
+		}{{a, "b"}, {b, "a"}} {
+			const count = 2000
+			first, next := make(chan int, count), 0
+			other := n.nodes[side.to]
+			other.Handle(1, 0, func(q *Incoming, mayWait bool) bool {
+				if i := numberOf(q.Body); i == next {
+					next++
+				} else if i > next {
+					first <- i
+				}
+				q.Answer(q.Body, mayWait)
+				return true
+			})
+			var over sync.WaitGroup
+			over.Add(count)
+			s := side.from.Stream(side.to, Recipient{Group: 1})
+			for i := range count {
+				if err := s.Send(&Request{Body: number(i), Done: func(answer []byte, err error) {
+					if err != nil || numberOf(answer) != i {
+						t.Errorf("request %d: %v, %v", i, answer, err)
+					}
+					over.Done()
+				}}, true); err != nil {
+					t.Fatal(err)
+				}
+				if rand.N(20) == 0 {
+					n.breakAll()
+				}
+				if rand.N(10) == 0 {
+					time.Sleep(time.Millisecond)
+				}
+			}
+			over.Wait()
+			if len(first) > 0 {
+				t.Errorf("request %d came before an earlier one", <-first)
+			}
+		}
+	})
+}
+
+// A network that drops everything breaks no connection. The session notices, and opens another one.
+func TestSilentConnectionIsReplaced(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		for _, side := range []struct {
+			from *testNode
+			to   string
+		}{{a, "b"}, {b, "a"}} {
+			call(t, side.from, side.to, "before")
+			n.mute.Store(true)
+			answered := make(chan struct{})
+			go func() { call(t, side.from, side.to, "meanwhile"); close(answered) }()
+			time.Sleep(100 * time.Millisecond)
+			n.mute.Store(false)
+			healed := time.Now()
+			<-answered
+			if took := time.Since(healed); took > 3*time.Second {
+				t.Errorf("from %s: the answer came %v after the network had healed", side.from.cfg.Addr, took)
+			}
+		}
+	})
+}
+
+func TestUnusedConnectionIsClosed(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, _ := n.add(t, "a"), n.add(t, "b")
+		call(t, a, "b", "hello")
+		time.Sleep(2 * maxIdle * checkPause)
+		if open := n.open(); open != 0 {
+			t.Errorf("%d connections", open)
+		}
+		call(t, a, "b", "hello again")
+	})
+}
+
+func TestErrors(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b, other := n.add(t, "a"), n.add(t, "b"), errors.New("no")
+		b.Handle(1, 0, func(q *Incoming, _ bool) bool { q.Refuse(Failed, other); return true })
+		call(t, a, "b", "hello")
+		var refused *RefusedError
+		for name, c := range map[string]struct {
+			addr   string
+			to     Recipient
+			body   Body
+			wanted func(error) bool
+		}{
+			"refused": {"b", Recipient{Group: 1}, nil, func(err error) bool {
+				return errors.As(err, &refused) && refused.Code == Failed && refused.Text == "no"
+			}},
+			"unknown group": {"b", Recipient{Group: 9}, nil, func(err error) bool {
+				return errors.As(err, &refused) && refused.Code == NoGroup
+			}},
+			"too large": {"b", Recipient{}, Bytes(make([]byte, MaxBody+1)), func(err error) bool {
+				return errors.Is(err, ErrTooLarge)
+			}},
+			"another incarnation": {"b", Recipient{Incarnation: b.incarnation + 1}, nil, func(err error) bool {
+				return errors.Is(err, ErrGone)
+			}},
+			"nobody listens": {"c", Recipient{}, nil, func(err error) bool {
+				return errors.Is(err, syscall.ECONNREFUSED) && errors.Is(err, ErrUnreachable)
+			}},
+			"this node itself": {"a", Recipient{}, nil, func(err error) bool {
+				return errors.Is(err, ErrSelf)
+			}},
+		} {
+			if _, err := a.Call(t.Context(), c.addr, c.to, c.body); !c.wanted(err) {
+				t.Errorf("%s: got %v", name, err)
+			}
+		}
+		call(t, a, "b", string(make([]byte, MaxBody)))
+	})
+}
+
+// A node that starts again has another incarnation. Requests for the former one fail.
+func TestRestartedNodeGetsNoOldRequests(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		b.Handle(1, 0, func(*Incoming, bool) bool { return true }) // never answers
+		failed := make(chan error, 1)
+		if err := a.Stream("b", Recipient{
+			Group:       1,
+			Incarnation: b.incarnation,
+		}).Send(&Request{Done: func(_ []byte, err error) { failed <- err }}, true); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		b.Close()
+		b = n.add(t, "b")
+		if err := <-failed; !errors.Is(err, ErrGone) || b.handled.Load() > 0 {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+// The user has listed a node under two addresses.
+func TestNodeWithTwoAddresses(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b, c := n.add(t, "a"), n.add(t, "b"), n.add(t, "c")
+		n.nodes["z"] = b
+		call(t, a, "z", "hello")
+		call(t, a, "b", "hello")
+		call(t, c, "z", "hello")
+		synctest.Wait()
+		call(t, a, "b", "again") // opens the connection again if a node has just replaced it
+		call(t, c, "b", "again")
+		if open := n.open(); open != 2 {
+			t.Errorf("%d connections", open)
+		}
+	})
+}
+
+func TestNodeThatCannotBeDialed(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		n.add(t, "a")
+		b := n.add(t, "b")
+		delete(n.nodes, "b")
+		if _, err := b.Call(t.Context(), "a", Recipient{}, nil); !errors.Is(err, ErrUnreachable) ||
+			!strings.Contains(err.Error(), "cannot dial this node at b") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestMemoryOfRequestsIsBounded(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b", func(c *Config) { c.MaxMemory = 3 * MaxBody })
+		var handling []*Incoming
+		b.Handle(1, 0, func(q *Incoming, _ bool) bool { handling = append(handling, q); return true })
+		results := make(chan error, 5)
+		s := a.Stream("b", Recipient{Group: 1})
+		for range cap(results) {
+			if err := s.Send(&Request{
+				Body: Bytes(make([]byte, MaxBody-requestCost)),
+				Done: func(_ []byte, err error) { results <- err },
+			}, true); err != nil {
+				t.Fatal(err)
+			}
+		}
+		synctest.Wait()
+		if len(handling) != 3 || len(results) != 2 {
+			t.Errorf("%d requests are being handled, and %d are refused", len(handling), len(results))
+		}
+		var refused *RefusedError
+		if err := <-results; !errors.As(err, &refused) || refused.Code != Busy {
+			t.Errorf("got %v", err)
+		}
+		for _, q := range handling {
+			q.Answer(nil, true)
+			q.Answer(nil, true) // the second call does nothing
+		}
+		call(t, a, "b", "afterwards")
+		synctest.Wait()
+		if left := b.memory.Load(); left != 0 {
+			t.Errorf("%d bytes are still accounted for", left)
+		}
+	})
+}
+
+// A node announces a request, and does not send all of it. The request takes memory, so the
+// connection ends.
+func TestPartialRequestEndsConnection(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		b := n.add(t, "b")
+		nc, _, err := n.dial(transport.NewIncarnation(), "b", false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		frame, err := finish(append(appendHead(nil, head{typ: typeCall}), make([]byte, MaxBody)...), 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() { _, _ = nc.Write(append(helloOf(1, "a"), frame[:MaxBody/2]...)) }()
+		_, err = io.Copy(io.Discard, nc)
+		took := time.Since(began)
+		if synctest.Wait(); err != nil || b.memory.Load() > 0 {
+			t.Errorf("%d bytes are still accounted for: %v", b.memory.Load(), err)
+		}
+		if took > (maxPartial+1)*checkPause {
+			t.Errorf("the connection ended after %v", took)
+		}
+	})
+}
+
+func TestCloseEndsEverything(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		b.Handle(1, 0, func(*Incoming, bool) bool { return true }) // never answers
+		failed := make(chan error, 2)
+		for _, addr := range []string{"b", "c"} {
+			if err := a.Stream(addr, Recipient{Group: 1}).Send(
+				&Request{Done: func(_ []byte, err error) { failed <- err }}, true); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Second)
+		a.Close()
+		for range cap(failed) {
+			if err := <-failed; !errors.Is(err, ErrClosed) {
+				t.Errorf("got %v", err)
+			}
+		}
+		if _, err := a.Call(t.Context(), "b", Recipient{}, nil); !errors.Is(err, ErrClosed) {
+			t.Errorf("after Close: %v", err)
+		}
+	})
+}
+
+// Three nodes have moved, each to the former address of the next one. Their names must not lead to
+// the nodes that are there now.
+func TestNodesThatHaveMovedAreReachedByName(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		names, places := []string{"a", "b", "c"}, []string{"b", "c", "d"}
+		var nodes []*testNode
+		for i, name := range names {
+			nodes = append(nodes, n.add(t, name, func(c *Config) { c.Place = places[i] }))
+		}
+		n.nodes = map[string]*testNode{"b": nodes[0], "c": nodes[1], "d": nodes[2]}
+		for i, from := range nodes {
+			for j, to := range nodes {
+				if i == j {
+					continue
+				}
+				_, _, _ = from.Ask(t.Context(), places[j], false, Recipient{}, nil) // finds out which node is there
+				if _, err := from.Call(t.Context(), names[j], Recipient{Incarnation: to.incarnation},
+					nil); err != nil || from.Place(names[j]) != places[j] {
+					t.Errorf("%s asked %s, which it takes to be at %s: %v", names[i], names[j],
+						from.Place(names[j]), err)
+				}
+			}
+		}
+	})
+}

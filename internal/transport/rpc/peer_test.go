@@ -1,0 +1,129 @@
+package rpc
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// peer is a node that speaks the protocol, and goes wrong at some step.
+type peer struct {
+	net.Conn
+	id uint64 // of its last request
+}
+
+// step does what two bytes say. It returns false after the last step.
+func (p *peer) step(what, detail byte) bool {
+	frame := func(h head, size int) []byte {
+		b, _ := finish(append(appendHead(nil, h), make([]byte, size)...), 0) // short enough
+		return b
+	}
+	p.id++
+	size := int(detail) * 4100 // up to MaxBody
+	request := head{typ: typeCall, group: uint16(detail % 3), id: p.id}
+	var b []byte
+	switch what % 12 {
+	case 0:
+		b = frame(request, size)
+	case 1:
+		request.typ = typeOrdered
+		b = frame(request, size)
+	case 2: // the same request again
+		request.id--
+		b = frame(request, 10)
+	case 3: // an answer to a request that may be open, or not
+		b = frame(head{typ: typeAnswer, id: uint64(detail)}, size)
+	case 4:
+		b = frame(head{typ: typeRefusal, id: uint64(detail)}, int(detail%2))
+	case 5:
+		b = frame(head{typ: typePing}, 0)
+	case 6:
+		b = frame(head{typ: frameType(detail)}, 5)
+	case 7: // a frame that is larger than allowed
+		b = frame(request, 10)
+		binary.BigEndian.PutUint32(b, MaxBody+1+uint32(detail)<<20)
+	case 8: // half a frame, and silence
+		b = frame(request, size)
+		b = b[:len(b)/2]
+	case 9:
+		time.Sleep(time.Duration(detail) * 100 * time.Millisecond)
+		return true
+	case 10:
+		return false
+	case 11: // bytes of no meaning
+		b = []byte{detail, what, detail, what, detail, what, detail}
+	}
+	_, err := p.Write(b)
+	return err == nil
+}
+
+// FuzzPeer connects a node with a peer that goes wrong. The node must not crash, must not take more
+// memory than allowed, and must go on answering another node.
+func FuzzPeer(f *testing.F) {
+	f.Add([]byte{0, 1, 1, 2, 3, 1, 5, 0, 10, 0})
+	f.Add([]byte{0, 255, 0, 255, 0, 255, 0, 255, 8, 255, 9, 100})
+	f.Add([]byte{1, 3, 1, 4, 2, 0, 7, 9})
+	f.Add([]byte{3, 1, 4, 1, 6, 7, 11, 3})
+	f.Fuzz(func(t *testing.T, steps []byte) {
+		synctest.Test(t, func(t *testing.T) {
+			const most = 2 * MaxBody
+			n := new(network)
+			good, b := n.add(t, "c"), n.add(t, "b", func(c *Config) { c.MaxMemory = most })
+			b.Handle(1, 0, func(q *Incoming, mayWait bool) bool { // has to wait, and never answers
+				if mayWait {
+					time.Sleep(time.Minute)
+					q.Release()
+				}
+				return mayWait
+			})
+			b.Handle(2, 0, func(q *Incoming, _ bool) bool {
+				if b.memory.Load() > most {
+					t.Errorf("requests take %d bytes", b.memory.Load())
+				}
+				return b.echo(q, true)
+			})
+			nc, _, err := n.dial(transport.NewIncarnation(), "b", false)
+			if err != nil {
+				t.Fatal(err)
+			}
+			go func() { _, _ = io.Copy(io.Discard, nc) }()
+			if _, err := nc.Write(helloOf(1, "a")); err != nil {
+				t.Fatal(err)
+			}
+			for range 3 { // requests that the peer may answer, or not
+				_ = b.Stream("a", Recipient{}).Send(&Request{Done: func([]byte, error) {}}, false)
+			}
+			p := &peer{Conn: nc}
+			for ; len(steps) >= 2 && len(steps) < 200 && p.step(steps[0], steps[1]); steps = steps[2:] {
+				call(t, good, "b", "still there?")
+			}
+			_ = nc.Close()
+			time.Sleep(10 * time.Minute)
+			if left := b.memory.Load(); left != 0 {
+				t.Errorf("%d bytes are accounted for after the end of the connection", left)
+			}
+		})
+	})
+}
+
+// helloOf returns the hello of a node without a connection.
+func helloOf(attempt uint64, addr string) []byte {
+	return hello{attempt, 0, 0, addr, addr}.appendTo(nil)
+}
+
+// The addresses in a hello become names of nodes, in IDs, logs and events.
+func TestHelloHasAddresses(t *testing.T) {
+	for _, h := range []hello{{addr: "a\nb", place: "a"}, {addr: "a", place: "\x1b"}, {addr: "", place: "a"},
+		{addr: "a/b", place: "a"}} {
+		if got, err := readHello(bytes.NewReader(h.appendTo(nil))); !errors.Is(err, errMalformed) || got != (hello{}) {
+			t.Errorf("%+v was read as %+v, with the error %v", h, got, err)
+		}
+	}
+}

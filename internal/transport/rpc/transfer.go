@@ -1,0 +1,221 @@
+package rpc
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+const (
+	// maxStall is the maximum time for one write of a transfer, and for the arrival of minPace
+	// bytes.
+	maxStall = 10 * time.Second
+	minPace  = 64 << 10
+	// maxConclusion is the maximum time between the end of a transfer and its answer.
+	maxConclusion = time.Minute
+	// transferBuffer is the size of one write.
+	transferBuffer = 64 << 10
+)
+
+// Transfer sends a request with more content than a frame takes, on a connection of its own. It
+// returns the answer. A transfer that fails is not sent again.
+func (h *Hub) Transfer(ctx context.Context, addr string, to Recipient, body Body, content io.Reader,
+	size int64) ([]byte, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(h.ctx, cancel)()
+	// after a cut, TCP may wait for a minute before it tries again
+	dialing, stop := context.WithTimeout(ctx, 4*helloTimeout) // a slow node must get rid of its partitions
+	nc, peer, err := h.cfg.Dial(dialing, h.Place(addr), true)
+	if stop(); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
+	}
+	defer nc.Close() // the other node has answered, or the transfer has failed
+	defer panics.AfterEnd(h.cfg.Fail, ctx, func() { _ = nc.Close() })()
+	if to.Incarnation != 0 && to.Incarnation != peer {
+		return nil, fmt.Errorf("%w: %s is incarnation %s, not %s", ErrGone, addr, peer, to.Incarnation)
+	}
+	hello := h.hello(0, 0).appendTo(nil)
+	request := appendHead(hello, head{typ: typeTransfer, kind: to.Kind, group: to.Group, id: uint64(size)})
+	if body != nil {
+		request = body.AppendTo(request)
+	}
+	if request, err = finish(request, len(hello)); err != nil {
+		return nil, err
+	}
+	w := bufio.NewWriterSize(stallWriter{nc}, transferBuffer)
+	if _, err = w.Write(request); err == nil {
+		_, err = io.CopyN(w, content, size)
+	}
+	var answer []byte
+	if broken := w.Flush(); err == nil || broken != nil {
+		// If the other node does not need the content, it has ended the connection, but the answer
+		// is there.
+		_ = nc.SetReadDeadline(time.Now().Add(maxConclusion))
+		var refused error
+		if answer, refused = readAnswer(nc); broken == nil || refused == nil || errors.As(refused, new(*RefusedError)) {
+			err = refused
+		}
+	}
+	if err != nil {
+		err = fmt.Errorf("sending %d bytes to %s: %w", size, addr, errors.Join(ctx.Err(), err))
+	}
+	return answer, err
+}
+
+// stallWriter fails if the other node reads nothing for maxStall.
+type stallWriter struct{ net.Conn }
+
+// Write implements io.Writer.
+func (w stallWriter) Write(b []byte) (int, error) {
+	if err := w.SetWriteDeadline(time.Now().Add(maxStall)); err != nil {
+		return 0, err
+	}
+	return w.Conn.Write(b)
+}
+
+func readAnswer(r io.Reader) ([]byte, error) {
+	h, body, err := readFrame(r)
+	switch {
+	case err != nil:
+		return nil, err
+	case h.typ == typeRefusal:
+		return nil, parseRefusal(body)
+	case h.typ != typeAnswer:
+		return nil, fmt.Errorf("%w: a frame of type %d in place of an answer", errMalformed, h.typ)
+	}
+	return body, nil
+}
+
+func readFrame(r io.Reader) (head, []byte, error) {
+	var b [headSize]byte
+	if _, err := io.ReadFull(r, b[:]); err != nil {
+		return head{}, nil, err
+	}
+	h, err := parseHead(b[:])
+	if err != nil {
+		return h, nil, err
+	}
+	body := make([]byte, h.size)
+	_, err = io.ReadFull(r, body)
+	return h, body, err
+}
+
+// Receive handles the transfer on a connection that another node has opened. The handler runs on
+// this goroutine, with mayWait true. It may answer later.
+func (h *Hub) Receive(nc net.Conn, peer transport.Incarnation) {
+	defer nc.Close()
+	defer panics.AfterEnd(h.cfg.Fail, h.ctx, func() { _ = nc.Close() })()
+	r := bufio.NewReaderSize(&paceReader{Conn: nc, left: maxStall}, transferBuffer)
+	other, err := h.hear(nc, r)
+	var f head
+	var body []byte
+	if err == nil {
+		f, body, err = readFrame(r)
+	}
+	size := int64(f.id)
+	if err != nil || f.typ != typeTransfer || size < 0 {
+		h.cfg.Log.Debug("a transfer of another node ended at its head", "from", nc.RemoteAddr(), "type", f.typ, "size",
+			size, "error", err)
+		return
+	}
+	c := &conn{Conn: nc, session: newSession(h, other.addr), peer: Sender{other.addr, peer, other.origin}}
+	content := &contentReader{r: r}
+	content.left.Store(size)
+	q := &Incoming{Sender: c.peer, Group: f.group, Kind: f.kind, Body: body, Content: content, Size: size,
+		conn: c, cost: int64(f.size) + transferBuffer}
+	handle := h.handler(topic{f.group, f.kind})
+	switch {
+	case !q.reserve():
+		q.Refuse(Busy, errBusy)
+	case handle == nil:
+		q.Refuse(NoGroup, errNoGroup)
+	default:
+		handle(q, true)
+	}
+	// The other node ends the connection when it has the answer, or does not wait for it any more.
+	limit := maxConclusion
+	if content.left.Load() > 0 {
+		limit = helloTimeout // the handler has given up
+	}
+	_ = nc.SetReadDeadline(time.Now().Add(limit))
+	_, _ = io.CopyN(io.Discard, nc, transferBuffer)
+	q.Release()
+	c.session.mu.Lock()
+	defer c.session.mu.Unlock()
+	c.ended.Store(true)
+	c.forgetAnswers(c.answers)
+}
+
+// contentReader reads the content of a transfer. A handler may still read when its transfer has
+// ended.
+type contentReader struct {
+	r    io.Reader
+	left atomic.Int64
+}
+
+// Read implements io.Reader.
+func (c *contentReader) Read(b []byte) (int, error) {
+	left := c.left.Load()
+	if left == 0 {
+		return 0, io.EOF
+	}
+	n, err := c.r.Read(b[:min(int64(len(b)), left)])
+	c.left.Add(-int64(n))
+	return n, err
+}
+
+// paceReader fails if minPace bytes take longer than maxStall. Only the time that is spent in Read
+// counts.
+type paceReader struct {
+	net.Conn
+	arrived int           // bytes of the present portion
+	left    time.Duration // for the rest of the portion
+}
+
+// Read implements io.Reader.
+func (r *paceReader) Read(b []byte) (int, error) {
+	began := time.Now()
+	if err := r.SetReadDeadline(began.Add(r.left)); err != nil {
+		return 0, err
+	}
+	n, err := r.Conn.Read(b)
+	r.left -= time.Since(began)
+	if r.arrived += n; r.arrived >= minPace {
+		r.arrived, r.left = 0, maxStall
+	}
+	return n, err
+}
+
+// ReadContent returns the whole content of a transfer, if it has no more than maximum bytes. Its
+// memory is accounted for until the request has been answered, and allocated as the content
+// arrives.
+func (q *Incoming) ReadContent(maximum int64) ([]byte, error) {
+	if q.Size > maximum {
+		return nil, fmt.Errorf("%w: %d bytes, the maximum is %d", ErrTooLarge, q.Size, maximum)
+	}
+	q.cost += q.Size
+	if q.conn.session.hub.memory.Add(q.Size) > q.conn.session.hub.cfg.MaxMemory {
+		return nil, errBusy
+	}
+	b := make([]byte, min(q.Size, MaxBody))
+	for have := 0; ; {
+		if _, err := io.ReadFull(q.Content, b[have:]); err != nil {
+			return nil, err
+		}
+		if have = len(b); int64(have) == q.Size {
+			return b, nil
+		}
+		more := make([]byte, min(q.Size, 4*int64(have))) // append would allocate a quarter more
+		copy(more, b)
+		b = more
+	}
+}

@@ -1,0 +1,124 @@
+package rpc
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"testing"
+	"testing/iotest"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+func TestTransfer(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		content := make([]byte, 5*MaxBody+123)
+		for i := range content {
+			content[i] = byte(rand.Uint32())
+		}
+		b.Handle(1, 0, func(q *Incoming, _ bool) bool {
+			got, err := q.ReadContent(q.Size)
+			if err != nil || string(q.Body) != "head" || !bytes.Equal(got, content) || q.From != a.incarnation {
+				t.Errorf("%d bytes after %q, %v", len(got), q.Body, err)
+			}
+			q.Answer([]byte("thanks"), true)
+			return true
+		})
+		answer, err := a.Transfer(t.Context(), "b", Recipient{
+			Group:       1,
+			Incarnation: b.incarnation,
+		}, Bytes("head"), bytes.NewReader(content), int64(len(content)))
+		if string(answer) != "thanks" || err != nil {
+			t.Errorf("got %q, %v", answer, err)
+		}
+		synctest.Wait()
+		if left := b.memory.Load(); left != 0 {
+			t.Errorf("%d bytes are still accounted for", left)
+		}
+	})
+}
+
+func TestTransferFails(t *testing.T) {
+	refused, broken := new(*RefusedError), errors.New("the disk has failed")
+	for name, c := range map[string]struct {
+		to      Recipient
+		content io.Reader
+		size    int64
+		maximum int64 // of the receiver
+		wanted  func(error) bool
+	}{
+		"refused": {Recipient{Group: 1}, bytes.NewReader(make([]byte, 10)), 10, 9, func(err error) bool {
+			return errors.As(err, refused) && (*refused).Code == Failed
+		}},
+		"more than the memory": {Recipient{Group: 1}, bytes.NewReader(make([]byte, 10)), 10 << 30, 20 << 30,
+			func(err error) bool {
+				return err != nil
+			}},
+		"unknown group": {Recipient{Group: 2}, bytes.NewReader(nil), 0, 0, func(err error) bool {
+			return errors.As(err, refused) && (*refused).Code == NoGroup
+		}},
+		"another incarnation": {Recipient{Group: 1, Incarnation: 1}, bytes.NewReader(nil), 0, 0, func(err error) bool {
+			return errors.Is(err, ErrGone)
+		}},
+		"the source fails": {Recipient{Group: 1}, iotest.ErrReader(broken), 10, 10, func(err error) bool {
+			return errors.Is(err, broken)
+		}},
+		"the content is too short": {Recipient{Group: 1}, bytes.NewReader(make([]byte, 9)), 10, 10,
+			func(err error) bool {
+				return errors.Is(err, io.EOF)
+			}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, n *network) {
+				a, b := n.add(t, "a"), n.add(t, "b")
+				b.Handle(1, 0, func(q *Incoming, _ bool) bool {
+					if _, err := q.ReadContent(c.maximum); err != nil {
+						q.Refuse(Failed, err)
+					} else {
+						q.Answer(nil, true)
+					}
+					return true
+				})
+				if _, err := a.Transfer(t.Context(), "b", c.to, nil, c.content, c.size); !c.wanted(err) {
+					t.Errorf("got %v", err)
+				}
+				synctest.Wait()
+				time.Sleep(2 * maxStall)
+				if left := b.memory.Load(); left != 0 {
+					t.Errorf("%d bytes are still accounted for", left)
+				}
+			})
+		})
+	}
+}
+
+// A node that sends less than minPace bytes within maxStall loses its connection.
+func TestSlowTransferEnds(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		b := n.add(t, "b")
+		failed := make(chan error, 1)
+		b.Handle(0, 0, func(q *Incoming, _ bool) bool {
+			_, err := io.Copy(io.Discard, q.Content)
+			failed <- err
+			return true
+		})
+		nc, _, err := n.dial(transport.NewIncarnation(), "b", true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		frame := appendHead(helloOf(0, "a"), head{typ: typeTransfer, id: 1 << 20})
+		for err == nil {
+			_, err = nc.Write(frame)
+			frame = []byte{1}
+			time.Sleep(time.Second)
+		}
+		if took := time.Since(began); <-failed == nil || took > maxStall+3*time.Second {
+			t.Errorf("the connection ended after %v", took)
+		}
+	})
+}

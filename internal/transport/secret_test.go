@@ -1,0 +1,150 @@
+package transport_test
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/internal/testutil/testca"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+const (
+	secretA = "5f0c7a1be29d4836a7c1f05be8d2936410fb7c2ea95d4e83b6a1c07f92e5d348"
+	secretB = "c91e8d3f7a204b5695e2f1a3d8b7c60472fd19eb83a54c6097bde1f2305a8c46"
+	secretC = "07be5d9c1f3a48e2b6d4a90f5c7e13826fa8d0b1e94c375a2d86f1b0c3e7954a"
+)
+
+func newSecret(t *testing.T, secrets ...string) *transport.TLS {
+	t.Helper()
+	secure, err := transport.NewQuickSecret(secrets...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return secure
+}
+
+// Two rolling restarts replace a secret, because the nodes have a secret in common all the time.
+func TestNodesNeedOneSecretInCommon(t *testing.T) {
+	a, b, ab, bc := []string{secretA}, []string{secretB}, []string{secretA, secretB}, []string{secretB, secretC}
+	for _, test := range []struct {
+		name         string
+		dialer, port []string
+		accepted     bool
+	}{
+		{"the same secret", a, []string{" " + secretA + "\n"}, true},
+		{"a further secret on the port", a, ab, true},
+		{"a further secret on the dialing node", ab, b, true},
+		{"one of two secrets in common", ab, bc, true},
+		{"different secrets", a, b, false},
+		{"one secret and two others", a, bc, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			p, addr := openVerifying(t, transport.Config{TLS: newSecret(t, test.port...)})
+			dialer := openDialer(t, transport.Config{TLS: newSecret(t, test.dialer...)})
+			if err := talk(t, dialer, addr); (err == nil) != test.accepted {
+				t.Errorf("the dialing node gets %v", err)
+			}
+			if test.accepted {
+				wantNoneRefused(t, p, dialer)
+			}
+			if expiry := p.CertificateExpiry(); !expiry.IsZero() {
+				t.Errorf("an operator is told that the certificate expires at %v", expiry)
+			}
+		})
+	}
+}
+
+// The log of each node says what to do. The user of WithSecret has never seen a certificate.
+func TestRefusalNamesTheSecret(t *testing.T) {
+	const noCommon, oneSided = "the two nodes have no secret in common", "only one of the two nodes uses TLS"
+	secret := newSecret(t, secretA)
+	for name, test := range map[string]struct {
+		other       *transport.TLS
+		reason      string
+		otherReason string
+	}{
+		"another secret": {newSecret(t, secretB), noCommon, noCommon},
+		"a certificate":  {newTLS(t, testca.New("cluster").Config(loopback)), noCommon, ""},
+		"no protection":  {nil, oneSided, oneSided},
+	} {
+		check := func(t *testing.T, dialing, port *transport.TLS, dialerReason, portReason string) {
+			var dialerLog, portLog bytes.Buffer
+			log := func(b *bytes.Buffer) hclog.Logger {
+				return hclog.New(&hclog.LoggerOptions{Output: b, Level: hclog.Warn})
+			}
+			p, addr := openVerifying(t, transport.Config{TLS: port, Logger: log(&portLog)})
+			dialer := openDialer(t, transport.Config{TLS: dialing, Logger: log(&dialerLog)})
+			if err := talk(t, dialer, addr); err == nil || !strings.Contains(err.Error(), dialerReason) {
+				t.Errorf("the dialing node gets %v, want %q", err, dialerReason)
+			}
+			eventually(t, "the other node counts the connection", func() bool { n, _ := p.Refused(); return n == 1 })
+			_ = p.Close()
+			for log, reason := range map[*bytes.Buffer]string{&dialerLog: dialerReason, &portLog: portReason} {
+				if text := log.String(); !strings.Contains(text, "check With") || !strings.Contains(text, reason) {
+					t.Errorf("the log has %q, want the reason %q", text, reason)
+				}
+			}
+		}
+		t.Run(name+" on the port", func(t *testing.T) { check(t, secret, test.other, test.reason, test.otherReason) })
+		t.Run(name+" on the dialing node", func(t *testing.T) {
+			check(t, test.other, secret, test.otherReason, test.reason)
+		})
+	}
+}
+
+// Nodes of different releases must derive the same key. Otherwise a rolling update would stop the
+// cluster.
+func TestKeyOfSecretNeverChanges(t *testing.T) {
+	const want = "b56e10c7069a423f19e2f4686ab15fd1689152f856f3b212671616a0c3f251f8"
+	if key, err := transport.SecretKey(secretA); err != nil || fmt.Sprintf("%x", key) != want {
+		t.Errorf("the key of the secret is %x, %v, want %s", key, err, want)
+	}
+}
+
+func TestWeakSecretsAreRefused(t *testing.T) {
+	for _, weak := range []string{"", " \n", "changeme", strings.Repeat("changeme", 10), strings.Repeat("ü", 100)} {
+		_, err := transport.NewSecret(weak, secretA)
+		if err == nil {
+			t.Errorf("%q is accepted", weak)
+		} else if len(weak) > 2 && strings.Contains(err.Error(), weak) {
+			t.Errorf("the error %q has the secret, and may end up in a log", err)
+		}
+	}
+}
+
+// The certificate was made in 2026 or later. The clocks of the nodes show the year 2000, and then
+// 2250.
+func TestWrongClocksDoNotSeparateNodesWithASecret(t *testing.T) {
+	secure := newSecret(t, secretA)
+	synctest.Test(t, func(t *testing.T) {
+		var mem memory
+		listener, _ := mem.Listen("alice")
+		_, addr := open(t, transport.Config{Network: &mem, Listener: listener, TLS: secure})
+		for range 2 {
+			if err := talk(t, openDialer(t, transport.Config{Network: &mem, TLS: secure}), addr); err != nil {
+				t.Errorf("in %d: %v", time.Now().Year(), err)
+			}
+			time.Sleep(250 * 365 * 24 * time.Hour)
+		}
+	})
+}
+
+// In these modes, crypto refuses keys and algorithms that FIPS 140-3 does not allow.
+func TestSecretInFIPSModes(t *testing.T) {
+	testtier.Standard(t)
+	for _, mode := range []string{"on", "only"} {
+		test := subprocess.Command([]string{"GODEBUG=fips140=" + mode},
+			"-test.run=^TestNodesNeedOneSecretInCommon$/^the_same_secret$")
+		if out, err := test.CombinedOutput(); err != nil {
+			t.Errorf("with fips140=%s: %v\n%s", mode, err, out)
+		}
+	}
+}

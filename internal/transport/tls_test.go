@@ -1,0 +1,276 @@
+package transport_test
+
+import (
+	"bytes"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testca"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+const loopback = "127.0.0.1"
+
+func newTLS(t *testing.T, c *tls.Config) *transport.TLS {
+	t.Helper()
+	secure, err := transport.NewTLS(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return secure
+}
+
+// openVerifying opens a port that checks the addresses of the nodes which dial it.
+func openVerifying(t *testing.T, cfg transport.Config) (p *transport.Port, addr string) {
+	t.Helper()
+	cfg.Serve = func(g transport.Greeting, c net.Conn) {
+		if p.Verify(c, loopback+":6701") == nil {
+			echo(g, c)
+		}
+	}
+	p, addr = open(t, cfg)
+	return p, addr
+}
+
+// talk dials a node. It returns nil if the node answers.
+func talk(t *testing.T, dialer *transport.Port, addr string) error {
+	t.Helper()
+	c, _, err := dialer.Dial(testContext(t), addr, transport.Session, bob)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(testTimeout))
+	if _, err := c.Write([]byte("hello")); err != nil {
+		return err
+	}
+	_, err = io.ReadFull(c, make([]byte, 5))
+	return err
+}
+
+func wantNoneRefused(t *testing.T, ports ...*transport.Port) {
+	t.Helper()
+	for _, p := range ports {
+		if n, reason := p.Refused(); n != 0 || reason != nil {
+			t.Errorf("%d connections were refused, the last because of %v", n, reason)
+		}
+	}
+}
+
+func TestTLSConnectsNodes(t *testing.T) {
+	ca := testca.New("cluster")
+	roots := ca.Config(loopback)
+	clients := ca.Config(loopback)
+	clients.RootCAs, clients.ClientCAs = nil, roots.RootCAs
+	for name, config := range map[string]*tls.Config{"RootCAs": roots, "ClientCAs": clients} {
+		p, addr := openVerifying(t, transport.Config{TLS: newTLS(t, config)})
+		dialer := openDialer(t, transport.Config{TLS: newTLS(t, config)})
+		if err := talk(t, dialer, addr); err != nil {
+			t.Errorf("with %s: %v", name, err)
+		}
+		wantNoneRefused(t, p, dialer)
+	}
+}
+
+// A member of the cluster refuses other nodes, whether they dial or are dialed.
+func TestTLSRefusesNodes(t *testing.T) {
+	ca := testca.New("cluster")
+	for name, test := range map[string]struct {
+		certificate tls.Certificate
+		reason      string
+	}{
+		"no TLS":                      {reason: "only one of the two nodes uses TLS"},
+		"an expired certificate":      {ca.IssueUntil(time.Now().Add(-time.Minute), loopback), "expired"},
+		"a certificate of another CA": {testca.New("cluster").Issue(loopback), "unknown authority"},
+		"another name":                {ca.Issue("elsewhere", "127.0.0.2"), "not " + loopback},
+		"no name":                     {ca.Issue(), "IP SANs"},
+	} {
+		var other transport.Config
+		if test.certificate.Leaf != nil {
+			other.TLS = newTLS(t, &tls.Config{
+				RootCAs:      testca.Pool(ca),
+				Certificates: []tls.Certificate{test.certificate},
+			})
+		}
+		member := transport.Config{TLS: newTLS(t, ca.Config(loopback))}
+		check := func(t *testing.T, err error, member *transport.Port) {
+			if err == nil {
+				t.Fatal("the nodes can talk")
+			}
+			eventually(t, "the member counts the connection", func() bool { n, _ := member.Refused(); return n == 1 })
+			if _, reason := member.Refused(); !strings.Contains(fmt.Sprint(reason), test.reason) {
+				t.Errorf("the member refuses the node because of %v, want %q", reason, test.reason)
+			}
+		}
+		t.Run(name+" dials", func(t *testing.T) {
+			p, addr := openVerifying(t, member)
+			check(t, talk(t, openDialer(t, other), addr), p)
+		})
+		t.Run(name+" is dialed", func(t *testing.T) {
+			_, addr := openVerifying(t, other)
+			p := openDialer(t, member)
+			check(t, talk(t, p, addr), p)
+		})
+	}
+}
+
+// The operator of a node looks into the log of that node first.
+func TestRefusedNodeKnowsReason(t *testing.T) {
+	ca := testca.New("cluster")
+	_, addr := open(t, transport.Config{TLS: newTLS(t, ca.Config(loopback))})
+	dialer := openDialer(t, transport.Config{TLS: newTLS(t, &tls.Config{RootCAs: testca.Pool(ca),
+		Certificates: []tls.Certificate{ca.IssueUntil(time.Now().Add(-time.Minute), loopback)}})})
+	if err := talk(t, dialer, addr); err == nil || !strings.Contains(err.Error(), "expired certificate") {
+		t.Errorf("Dial returned %v", err)
+	}
+	if n, reason := dialer.Refused(); n != 1 || reason == nil {
+		t.Errorf("%d connections were refused, the last because of %v", n, reason)
+	}
+}
+
+// TLS calls a certificate expired if it is not valid yet.
+func TestCertificateThatIsNotValidYet(t *testing.T) {
+	ca := testca.New("cluster")
+	right, slow := ca.Config(loopback), ca.Config(loopback)
+	slow.Time = func() time.Time { return time.Now().Add(-2 * time.Hour) }
+	const want = "not valid yet, or expired: compare the clocks"
+	for _, pair := range [][2]*tls.Config{{right, slow}, {slow, right}} {
+		p, addr := open(t, transport.Config{TLS: newTLS(t, pair[0])})
+		err := talk(t, openDialer(t, transport.Config{TLS: newTLS(t, pair[1])}), addr)
+		eventually(t, "the node counts the connection", func() bool { n, _ := p.Refused(); return n == 1 })
+		if _, reason := p.Refused(); strings.Count(fmt.Sprint(err, reason), want) != 2 {
+			t.Errorf("the dialing node says %q, and the other one %q", err, reason)
+		}
+	}
+}
+
+// An unencrypted node dials again and again.
+func TestRefusalIsLoggedOnceAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mem memory
+		listener, _ := mem.Listen("alice")
+		var log bytes.Buffer // closing the port comes before reading it
+		p, addr := open(t, transport.Config{
+			Network:  &mem,
+			Listener: listener,
+			TLS:      newTLS(t, testca.New("cluster").Config("alice")),
+			Logger:   hclog.New(&hclog.LoggerOptions{Output: &log, Level: hclog.Warn}),
+		})
+		dialer := openDialer(t, transport.Config{Network: &mem})
+		for range 30 {
+			if talk(t, dialer, addr) == nil {
+				t.Error("a node without TLS is admitted")
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		if n, _ := p.Refused(); n != 30 {
+			t.Errorf("%d refused connections are counted, want 30", n)
+		}
+		time.Sleep(2 * time.Minute)
+		if talk(t, dialer, addr) == nil {
+			t.Error("a node without TLS is admitted")
+		}
+		time.Sleep(2 * time.Minute)
+		if _, reason := p.Refused(); reason != nil {
+			t.Errorf("an old refusal still explains why the node is not ready: %v", reason)
+		}
+		_ = p.Close()
+		if n := strings.Count(log.String(), "WARN"); n != 2 {
+			t.Errorf("%d warnings, want 2: at the beginning, and after two minutes:\n%s", n, &log)
+		}
+	})
+}
+
+// Probes of load balancers open connections, and close them again.
+func TestClosedConnectionIsNotRefused(t *testing.T) {
+	p, addr := open(t, transport.Config{TLS: newTLS(t, testca.New("cluster").Config(loopback))})
+	for _, sent := range []string{"", "\x16\x03\x01"} {
+		c := rawDial(t, transport.TCP{}, addr)
+		_, _ = c.Write([]byte(sent))
+		_ = c.(*net.TCPConn).CloseWrite()
+		wantEnd(t, c)
+	}
+	wantNoneRefused(t, p)
+}
+
+// The other node reads nothing. The last message of TLS would wait for it.
+func TestCloseDoesNotWaitForTLS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mem memory
+		listener, _ := mem.Listen("alice")
+		ca := testca.New("cluster")
+		_, addr := open(t, transport.Config{
+			Network:  &mem,
+			Listener: listener,
+			TLS:      newTLS(t, ca.Config("alice")),
+			Serve: func(transport.Greeting, net.Conn) {
+				time.Sleep(time.Hour)
+			},
+		})
+		c := mustDial(t, openDialer(t, transport.Config{
+			Network: &mem,
+			TLS:     newTLS(t, ca.Config("bob")),
+		}), addr, transport.Session)
+		began := time.Now()
+		_ = c.Close()
+		if took := time.Since(began); took != 0 {
+			t.Errorf("Close took %v", took)
+		}
+	})
+}
+
+func TestTLSHandshakeTimesOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mem memory
+		listener, _ := mem.Listen("alice")
+		_, addr := open(t, transport.Config{
+			Network:  &mem,
+			Listener: listener,
+			TLS:      newTLS(t, testca.New("cluster").Config("alice")),
+		})
+		start := time.Now()
+		c := rawDial(t, &mem, addr)
+		if _, err := c.Write([]byte{22, 3, 1, 1, 0}); err != nil { // the beginning of a client's first message
+			t.Fatal(err)
+		}
+		wantEnd(t, c)
+		if took := time.Since(start); took != transport.DefaultHandshakeTimeout {
+			t.Errorf("closed after %v", took)
+		}
+	})
+}
+
+// A node has a valid certificate, and claims the address of another one. The log names the host
+// from which the node calls. Otherwise, a node could fill the log with a warning for each address
+// that it invents.
+func TestWarningNamesTheHostAndNotTheClaim(t *testing.T) {
+	ca := testca.New("cluster")
+	var log bytes.Buffer // closing the port comes before reading it
+	var p *transport.Port
+	p, addr := open(t, transport.Config{
+		TLS:    newTLS(t, ca.Config(loopback)),
+		Logger: hclog.New(&hclog.LoggerOptions{Output: &log, Level: hclog.Warn}),
+		Serve: func(_ transport.Greeting, c net.Conn) {
+			defer c.Close()
+			for i := range 5 {
+				if p.Verify(c, fmt.Sprintf("other-%d:6701", i)) == nil {
+					t.Error("the node may have an address that is not in its certificate")
+				}
+			}
+		},
+	})
+	_ = talk(t, openDialer(t, transport.Config{TLS: newTLS(t, ca.Config(loopback))}), addr)
+	eventually(t, "the claims are refused", func() bool { n, _ := p.Refused(); return n == 5 })
+	_ = p.Close()
+	if text := log.String(); strings.Count(text, "WARN") != 1 || !strings.Contains(text, "address="+loopback+" ") {
+		t.Errorf("want one warning about %s:\n%s", loopback, text)
+	}
+}

@@ -1,0 +1,102 @@
+package transport_test
+
+import (
+	"crypto/tls"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testca"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// A server for browsers has such a configuration.
+func lax(c *tls.Config) *tls.Config {
+	c.ClientAuth, c.MinVersion = tls.NoClientCert, tls.VersionTLS10
+	return c
+}
+
+// The port demands a certificate and TLS 1.3, whatever the user's configuration says. This also
+// holds for a configuration that GetConfigForClient returns.
+func TestLaxConfigIsHardened(t *testing.T) {
+	ca := testca.New("cluster")
+	chosen := lax(ca.Config(loopback))
+	chosen.RootCAs, chosen.MaxVersion = nil, tls.VersionTLS12
+	withCallback := lax(ca.Config(loopback))
+	withCallback.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return chosen, nil }
+	for name, config := range map[string]*tls.Config{"one configuration": lax(ca.Config(loopback)),
+		"GetConfigForClient": withCallback} {
+		t.Run(name, func(t *testing.T) {
+			p, addr := open(t, transport.Config{TLS: newTLS(t, config)})
+			for client, changed := range map[string]func(*tls.Config){
+				"without a certificate": func(c *tls.Config) { c.Certificates = nil },
+				"with TLS 1.2":          func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 },
+			} {
+				c := ca.Config(loopback)
+				c.ServerName = loopback
+				changed(c)
+				if _, err := tls.Client(rawDial(t, transport.TCP{}, addr), c).Read(make([]byte, 1)); err == nil {
+					t.Errorf("a client %s is admitted", client)
+				}
+			}
+			eventually(t, "both clients are counted", func() bool { n, _ := p.Refused(); return n == 2 })
+			if err := talk(t, openDialer(t, transport.Config{TLS: newTLS(t, ca.Config(loopback))}), addr); err != nil {
+				t.Error(err)
+			}
+			if config.ClientAuth != tls.NoClientCert || chosen.MaxVersion != tls.VersionTLS12 {
+				t.Error("the user's configuration has changed")
+			}
+		})
+	}
+}
+
+// A node that dials needs no name if there are CAs for such nodes alone.
+func TestSeparateCAForDialingNodes(t *testing.T) {
+	servers, clients := testca.New("servers"), testca.New("clients")
+	config := func(client tls.Certificate) *transport.TLS {
+		c := servers.Config(loopback)
+		c.ClientCAs = testca.Pool(clients)
+		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &client, nil }
+		return newTLS(t, c)
+	}
+	_, addr := openVerifying(t, transport.Config{TLS: config(clients.Issue())})
+	if err := talk(t, openDialer(t, transport.Config{TLS: config(clients.Issue())}), addr); err != nil {
+		t.Error(err)
+	}
+	if err := talk(t, openDialer(t, transport.Config{TLS: config(servers.Issue(loopback))}), addr); err == nil {
+		t.Error("a node is admitted that has a certificate of the other CA")
+	}
+}
+
+// All nodes can share one name. Otherwise the name depends on the address.
+func TestNameInCertificate(t *testing.T) {
+	ca := testca.New("cluster")
+	shared := ca.Config("cache.internal")
+	shared.ServerName = "cache.internal"
+	discovered := newTLS(t, ca.Config("found.internal"))
+	discovered.ServerName = func(string) string { return "found.internal" }
+	for name, secure := range map[string]*transport.TLS{"ServerName": newTLS(t, shared),
+		"a name for each address": discovered} {
+		p, addr := openVerifying(t, transport.Config{TLS: secure})
+		dialer := openDialer(t, transport.Config{TLS: secure})
+		if err := talk(t, dialer, addr); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		wantNoneRefused(t, p, dialer)
+	}
+}
+
+// The certificates that a node has at its start have expired. The functions return new ones.
+func TestCertificateFunctionsReplaceCertificates(t *testing.T) {
+	ca := testca.New("cluster")
+	config := func() *transport.TLS {
+		c, current := ca.Config(loopback), ca.Issue(loopback)
+		c.Certificates[0] = ca.IssueUntil(time.Now().Add(-time.Minute), loopback)
+		c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &current, nil }
+		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &current, nil }
+		return newTLS(t, c)
+	}
+	_, addr := openVerifying(t, transport.Config{TLS: config()})
+	if err := talk(t, openDialer(t, transport.Config{TLS: config()}), addr); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,323 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// tcpNodes starts nodes in this process that are connected over TCP.
+func tcpNodes(b *testing.B, n int, opts ...imdgo.Option) []*imdgo.Cache {
+	b.Helper()
+	var addrs []string
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		ok(b, err)
+		addrs = append(addrs, l.Addr().String())
+		ok(b, l.Close())
+	}
+	var caches []*imdgo.Cache
+	for _, addr := range addrs {
+		caches = append(caches, alone(b, append(opts, imdgo.WithMembers(addrs...), imdgo.WithBindAddr(addr))...))
+	}
+	for _, c := range caches {
+		ok(b, c.Ready(ctx))
+	}
+	return caches
+}
+
+// slowestWrite writes to a map again and again while a function runs. It returns the time of the
+// slowest write.
+func slowestWrite(b *testing.B, m interface {
+	Set(context.Context, string, []byte, ...imdgo.WriteOption) error
+}, during func()) time.Duration {
+	b.Helper()
+	var slowest time.Duration
+	var stopped atomic.Bool
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for i := 0; !stopped.Load(); i++ {
+			begin := time.Now()
+			if err := m.Set(ctx, fmt.Sprint("meanwhile ", i%100), nil); err != nil {
+				b.Error(err)
+			}
+			slowest = max(slowest, time.Since(begin))
+		}
+	})
+	during()
+	stopped.Store(true)
+	writer.Wait()
+	return slowest
+}
+
+// BenchmarkLargestOperation applies operations of the maximum size on three nodes in this process.
+// It reports the median and the maximum time that another write takes meanwhile.
+func BenchmarkLargestOperation(b *testing.B) {
+	caches := tcpNodes(b, 3, imdgo.WithMaxValueSize(16<<20))
+	other, n := open[string, []byte](b, caches[0], "other"), 0
+	entries := func(size int) map[string][]byte {
+		many := make(map[string][]byte)
+		for range command.MaxElements {
+			n++
+			many[fmt.Sprintf("%016d", n)] = make([]byte, size)
+		}
+		return many
+	}
+	for _, c := range []struct {
+		name   string
+		values func() map[string][]byte
+		opts   []imdgo.MapOption
+	}{
+		{"new entries", func() map[string][]byte { return entries(100) }, nil},
+		{"entries that replace others", func() map[string][]byte { return entries(100) },
+			[]imdgo.MapOption{imdgo.MaxEntries(command.MaxElements)}},
+		{"a large value", func() map[string][]byte { return map[string][]byte{"k": make([]byte, 16<<20)} }, nil},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			m := open[string, []byte](b, caches[1], c.name, c.opts...)
+			ok(b, m.SetMany(ctx, c.values()))
+			var slowest []time.Duration
+			for b.Loop() {
+				values := c.values()
+				slowest = append(slowest, slowestWrite(b, other, func() { ok(b, m.SetMany(ctx, values)) }))
+			}
+			slices.Sort(slowest)
+			b.ReportMetric(slowest[len(slowest)/2].Seconds()*1000, "ms-median")
+			b.ReportMetric(slowest[len(slowest)-1].Seconds()*1000, "ms-max")
+			ok(b, m.Clear(ctx))
+		})
+	}
+}
+
+// BenchmarkJoin adds an empty node to a cluster with a million entries of 16 + 100 bytes. It
+// reports the time until the node is ready, and the slowest write during that time. All four nodes
+// share this process.
+func BenchmarkJoin(b *testing.B) {
+	const entries = 1_000_000
+	caches := tcpNodes(b, 3)
+	m := open[string, []byte](b, caches[0], "m")
+	var fill sync.WaitGroup
+	for w := range 8 {
+		fill.Go(func() {
+			for from := w * 1000; from < entries; from += 8 * 1000 {
+				many := make(map[string][]byte, 1000)
+				for i := from; i < from+1000; i++ {
+					many[fmt.Sprintf("%016d", i)] = make([]byte, 100)
+				}
+				if err := m.SetMany(ctx, many); err != nil {
+					b.Error(err)
+				}
+			}
+		})
+	}
+	fill.Wait()
+	for b.Loop() {
+		var joiner *imdgo.Cache
+		var took time.Duration
+		slowest := slowestWrite(b, m, func() {
+			begin := time.Now()
+			var err error
+			joiner, err = imdgo.New(imdgo.WithMembers(nodeAddr(caches[0])), imdgo.WithBindAddr("127.0.0.1:0"))
+			ok(b, err)
+			ok(b, joiner.Ready(ctx))
+			took = time.Since(begin)
+		})
+		if n := joiner.Stats().Entries; n < entries {
+			b.Errorf("the new node has %d entries, want at least %d", n, entries)
+		}
+		ok(b, joiner.Leave(ctx))
+		b.ReportMetric(took.Seconds(), "s-until-ready")
+		b.ReportMetric(slowest.Seconds()*1000, "ms-slowest-write")
+	}
+}
+
+// together is a key whose entries are all in one partition.
+type together int
+
+func (together) PartitionKey() string { return "" }
+
+// BenchmarkMovePartition moves a copy of a partition with 200,000 entries of 100 bytes, because its
+// node leaves. It reports the time until the node has left, the slowest write during that time, and
+// the slowest write in the second before. All three nodes share this process. Run it with
+// -benchtime 10x.
+func BenchmarkMovePartition(b *testing.B) {
+	const entries = 200_000
+	caches := tcpNodes(b, 3)
+	large, err := imdgo.OpenPartitioned[together, []byte](caches[0], "large")
+	ok(b, err)
+	for from := 0; from < entries; from += 10_000 {
+		many := make(map[together][]byte)
+		for i := from; i < from+10_000; i++ {
+			many[together(i)] = make([]byte, 100)
+		}
+		ok(b, large.SetMany(ctx, many))
+	}
+	m, err := imdgo.OpenPartitioned[string, []byte](caches[0], "m")
+	ok(b, err)
+	var leaving, slowest, before []time.Duration
+	for b.Loop() {
+		for _, c := range caches {
+			ok(b, c.Ready(ctx))
+		}
+		parts := caches[0].Cluster().Partitions()
+		full := parts[slices.IndexFunc(parts, func(p monitor.Partition) bool { return p.Entries >= entries })]
+		at := slices.IndexFunc(caches[1:],
+			func(c *imdgo.Cache) bool { return slices.Contains(full.Copies, c.Stats().NodeID) }) + 1
+		before = append(before, slowestWrite(b, m, func() { time.Sleep(time.Second) }))
+		slowest = append(slowest, slowestWrite(b, m, func() {
+			began := time.Now()
+			ok(b, caches[at].Leave(ctx))
+			leaving = append(leaving, time.Since(began))
+		}))
+		caches[at], err = imdgo.New(imdgo.WithMembers(nodeAddr(caches[0])), imdgo.WithBindAddr("127.0.0.1:0"))
+		ok(b, err)
+	}
+	for name, took := range map[string][]time.Duration{"ms-until-left": leaving, "ms-slowest-write": slowest,
+		"ms-slowest-before": before} {
+		slices.Sort(took)
+		b.ReportMetric(took[len(took)/2].Seconds()*1000, name)
+	}
+	for _, c := range caches {
+		ok(b, c.Close())
+	}
+}
+
+// BenchmarkBrokenConnections breaks all connections ten times a second while 64 callers write. Each
+// write names the version of the caller's last one, so no write may be lost or applied twice. All
+// three nodes share this process. It reports the time of the slowest write in five seconds. Run it
+// with -benchtime 1x -count 10.
+func BenchmarkBrokenConnections(b *testing.B) {
+	c := imdgotest.NewCluster(b, 3, imdgotest.Loopback())
+	for b.Loop() {
+		var slowest atomic.Int64
+		var callers sync.WaitGroup
+		end := time.Now().Add(5 * time.Second)
+		for i := range 64 {
+			m, key := open[string, int](b, c.Nodes()[i%3].Cache, "m"), fmt.Sprint(i)
+			ok(b, m.Delete(ctx, key))
+			callers.Go(func() {
+				last := imdgo.Version(0)
+				for n := 1; time.Now().Before(end); n++ {
+					began := time.Now()
+					now, stored, err := m.SetIfVersion(ctx, key, last, n)
+					if !stored || err != nil {
+						b.Errorf("write %d of caller %s is stored: %v, %v", n, key, stored, err)
+						return
+					}
+					last = now
+					for took := int64(time.Since(began)); took > slowest.Load(); {
+						slowest.Store(took)
+					}
+				}
+			})
+		}
+		for time.Now().Before(end) {
+			time.Sleep(100 * time.Millisecond)
+			c.Reset("n1", "n2")
+			c.Reset("n1", "n3")
+			c.Reset("n2", "n3")
+		}
+		callers.Wait()
+		b.ReportMetric(time.Duration(slowest.Load()).Seconds()*1000, "ms-slowest-write")
+	}
+}
+
+// BenchmarkNew starts a single cache until the cache accepts writes. It reports the memory and the
+// goroutines of the idle cache.
+func BenchmarkNew(b *testing.B) {
+	start := func() *imdgo.Cache {
+		c, err := imdgo.New(imdgo.WithBindAddr("127.0.0.1:0"))
+		ok(b, err)
+		ok(b, c.Ready(ctx))
+		return c
+	}
+	ok(b, start().Close()) // the first one fills pools that all share
+	runtime.GC()
+	runtime.GC()
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	goroutines := runtime.NumGoroutine()
+	idle := start()
+	time.Sleep(2 * time.Second)
+	runtime.GC()
+	runtime.GC()
+	runtime.ReadMemStats(&after)
+	goroutines = runtime.NumGoroutine() - goroutines
+	ok(b, idle.Close())
+	for b.Loop() {
+		c := start()
+		b.StopTimer()
+		ok(b, c.Close())
+		b.StartTimer()
+	}
+	b.ReportMetric(float64(after.HeapAlloc+after.StackInuse-before.HeapAlloc-before.StackInuse)/1024, "KiB")
+	b.ReportMetric(float64(goroutines), "goroutines")
+}
+
+// nodeAddr returns the address of a node.
+func nodeAddr(c *imdgo.Cache) string {
+	addr, _, _ := strings.Cut(c.Stats().NodeID, "/")
+	return addr
+}
+
+// BenchmarkSet writes on the leader and on a follower of three nodes in this process.
+func BenchmarkSet(b *testing.B) {
+	caches := tcpNodes(b, 3)
+	for _, c := range caches[:2] {
+		for _, callers := range []int{1, 64, 512} {
+			b.Run(fmt.Sprintf("%v/callers=%d", c.Stats().Role, callers), func(b *testing.B) {
+				m := open[string, []byte](b, c, "m")
+				value := make([]byte, 100)
+				var next atomic.Int64
+				var all sync.WaitGroup
+				b.ResetTimer()
+				for range callers {
+					all.Go(func() {
+						for i := next.Add(1); i <= int64(b.N); i = next.Add(1) {
+							if err := m.Set(ctx, fmt.Sprintf("%016d", i%10_000), value); err != nil {
+								b.Error(err)
+								return
+							}
+						}
+					})
+				}
+				all.Wait()
+				b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "sets/s")
+			})
+		}
+	}
+}
+
+// BenchmarkGet reads 512 entries of a cache again and again.
+func BenchmarkGet(b *testing.B) {
+	for name, opts := range map[string][]imdgo.WriteOption{"plain": nil, "ttl": {imdgo.TTL(time.Hour)}} {
+		b.Run(name, func(b *testing.B) {
+			m := open[string, record](b, alone(b), "m")
+			var keys []string
+			for i := range 512 {
+				keys = append(keys, fmt.Sprintf("%016d", i))
+				ok(b, m.Set(ctx, keys[i], record{Owner: "Ada"}, opts...))
+			}
+			b.ReportAllocs()
+			b.RunParallel(func(pb *testing.PB) {
+				for i := 0; pb.Next(); i++ {
+					if _, found := m.Get(keys[i%len(keys)]); !found {
+						b.Error("not there")
+					}
+				}
+			})
+		})
+	}
+}

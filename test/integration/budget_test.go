@@ -1,0 +1,363 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// checkBudgets fails the test if a node exceeds its memory budget.
+func checkBudgets(t *testing.T, c *imdgotest.Cluster) {
+	t.Helper()
+	for _, n := range c.Nodes() {
+		if s := n.Cache.Stats(); s.AccountedBytes > s.BudgetBytes {
+			t.Errorf("%s takes %d bytes, its budget is %d: %+v", n.Name, s.AccountedBytes, s.BudgetBytes, s)
+		}
+	}
+}
+
+// All nodes write far more than the memory budget, with values of many sizes. In the end the
+// entries and the log take at least half of the budget.
+func TestMemoryBudgetHoldsDuringWrites(t *testing.T) {
+	t.Parallel()
+	const limit = 8 << 20
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(limit)))
+		var writing sync.WaitGroup
+		var done atomic.Int32
+		for i, n := range c.Nodes() {
+			m := table[[]byte](t, c, n.Name, "filled")
+			writing.Go(func() {
+				defer done.Add(1)
+				random := rand.New(rand.NewPCG(uint64(i), 0))
+				for j := range 300 {
+					values := make(map[string][]byte)
+					for k := range 1 + random.IntN(40) {
+						values[fmt.Sprintf("%d/%d/%d", i, j, k)] = make([]byte, random.IntN(1<<random.IntN(14)))
+					}
+					ok(t, m.SetMany(ctx, values))
+				}
+			})
+		}
+		for done.Load() < 3 {
+			checkBudgets(t, c)
+			time.Sleep(5 * time.Millisecond)
+		}
+		writing.Wait()
+		checkBudgets(t, c)
+		ok(t, c.Converged(ctx))
+		s := c.Leader().Cache.Stats()
+		if s.Evictions == 0 || s.AccountedBytes < limit/2 {
+			t.Errorf("the cache evicted nothing, or uses less than half of its budget: %+v", s)
+		}
+		t.Logf("%d entries, %d evictions, %d of %d bytes", s.Entries, s.Evictions, s.AccountedBytes, s.BudgetBytes)
+	})
+}
+
+// A refused write changes nothing, also if it writes several entries.
+func TestNoEvictionReturnsErrFull(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(2<<20)))
+		for _, n := range c.Nodes() {
+			cache := n.Cache
+			kept, err := imdgo.OpenMap[string, []byte](cache, "kept", imdgo.NoEviction)
+			ok(t, err)
+			value := make([]byte, 10_000)
+			var full error
+			stored := 0
+			for ; full == nil; stored++ {
+				full = kept.Set(ctx, fmt.Sprint(n.Name, stored), value)
+			}
+			wants(t, full, imdgo.ErrFull)
+			before := kept.Len()
+			wants(t, kept.SetMany(ctx, map[string][]byte{"a": value, "b": value}), imdgo.ErrFull)
+			_, _, err = kept.SetIfAbsent(ctx, "c", value)
+			wants(t, err, imdgo.ErrFull)
+			ok(t, kept.Set(ctx, fmt.Sprint(n.Name, 0), make([]byte, 9_000))) // smaller than the old value
+			if after := kept.Len(); after != before {
+				t.Errorf("%d entries, and %d after the refused writes", before, after)
+			}
+			checkBudgets(t, c)
+			ok(t, kept.Clear(ctx))
+		}
+		ok(t, c.Converged(ctx))
+	})
+}
+
+func TestMapLimits(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 1)
+		cache := c.Leader().Cache
+		few, err := imdgo.OpenMap[int, string](cache, "few", imdgo.MaxEntries(10), imdgo.LRU)
+		ok(t, err)
+		other, err := imdgo.OpenMap[int, string](cache, "other")
+		ok(t, err)
+		for i := range 100 {
+			ok(t, few.Set(ctx, i, "v"))
+			ok(t, other.Set(ctx, i, "v"))
+			few.Get(0)
+			if n := few.Len(); n > 10 {
+				t.Fatalf("%d entries, want at most 10", n)
+			}
+		}
+		if _, there := few.Get(0); !there || few.Len() != 10 || other.Len() != 100 {
+			t.Errorf("%d entries, want 10; the entry that was read is there: %v; %d entries in the map without a "+
+				"limit, want 100", few.Len(), there, other.Len())
+		}
+		many := map[int]string{}
+		for i := range 11 {
+			many[1000+i] = "v"
+		}
+		wants(t, few.SetMany(ctx, many), imdgo.ErrTooLarge)
+		delete(many, 1000)
+		ok(t, few.SetMany(ctx, many))
+		if _, there := few.Get(1001); !there || few.Len() != 10 {
+			t.Errorf("%d entries after SetMany with 10, want 10", few.Len())
+		}
+		// A lower limit shrinks the map without further writes.
+		if _, err := imdgo.OpenMap[int, string](cache, "other", imdgo.MaxEntries(7)); err != nil {
+			t.Fatal(err)
+		}
+		lower, err := imdgo.OpenMap[int, string](cache, "other", imdgo.MaxEntries(7))
+		ok(t, err)
+		ok(t, lower.Delete(ctx, -1)) // the first write sends the options of the map
+		eventually(t, "the map has 7 entries", func() bool { return other.Len() == 7 })
+		size, err := imdgo.OpenMap[int, []byte](cache, "size", imdgo.MaxBytes(10_000))
+		ok(t, err)
+		for i := range 100 {
+			ok(t, size.Set(ctx, i, make([]byte, 1000)))
+		}
+		if n := size.Len(); n < 7 || n > 9 {
+			t.Errorf("%d entries of 1000 bytes, want 7 to 9 in 10,000 bytes", n)
+		}
+		wants(t, size.Set(ctx, 1, make([]byte, 10_000)), imdgo.ErrTooLarge)
+	})
+}
+
+// The smallest budget of all nodes applies from the moment when its node joins until it leaves.
+func TestSmallestBudgetAppliesToAllNodes(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(16<<20)))
+		m := table[[]byte](t, c, "n1", "filled")
+		for i := range 3000 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), make([]byte, 10_000)))
+		}
+		full := c.Leader().Cache.Stats()
+		small := c.Start("n4", imdgo.WithMemoryLimit(5<<20))
+		ok(t, small.Cache.Ready(ctx))
+		checkBudgets(t, c)
+		for _, n := range c.Nodes() {
+			if s := n.Cache.Stats(); s.BudgetOf != small.Cache.Stats().NodeID || s.Entries >= full.Entries/2 {
+				t.Errorf("%s has %d entries, after %d before, and the budget of %s", n.Name, s.Entries, full.Entries,
+					s.BudgetOf)
+			}
+		}
+		if s := small.Cache.Stats(); s.BudgetBytes != 5<<20 {
+			t.Errorf("the smallest node has a budget of %d bytes, want %d", s.BudgetBytes, 5<<20)
+		}
+		c.Leave("n4")
+		eventually(t, "the budget is 16 MiB again", func() bool {
+			return c.Leader().Cache.Stats().BudgetBytes == 16<<20
+		})
+	})
+}
+
+// The budget of the new node follows from its memory. No option sets it.
+func TestNodeWithFarLessMemoryCannotJoin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		small := c.Start("n4", imdgo.WithMemoryPercent(1))
+		short, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
+		err := small.Cache.Ready(short)
+		if err == nil || !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("ready: %v", err)
+		}
+		c.Kill("n4")
+		for _, text := range []string{"does not let this node join", "less than half", "WithMemoryLimit"} {
+			if !strings.Contains(err.Error(), text) {
+				t.Errorf("the error %q does not contain %q", err, text)
+			}
+		}
+	})
+}
+
+// A follower reads 200 keys again and again, and sets missing ones again. Meanwhile the leader
+// writes many entries and reads each only at first. The leader decides about evictions, so it must
+// know the reads of the follower. Without them, one of five reads would miss.
+func TestReadsOnFollowersPreventEvictions(t *testing.T) {
+	testtier.Long(t)
+	measuresMemory(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(4<<20)))
+		leader, follower := c.Leader(), c.Followers()[0]
+		m := table[[]byte](t, c, leader.Name, "filled")
+		read := table[[]byte](t, c, follower.Name, "filled")
+		value := make([]byte, 1000)
+		const hot, writes = 200, 20_000
+		loads := 0
+		for i := range writes {
+			passing := fmt.Sprint("passing/", i)
+			ok(t, m.Set(ctx, passing, value))
+			m.Get(passing)
+			m.Get(passing)
+			key := fmt.Sprint("read/", i%hot)
+			if _, there := read.Get(key); !there {
+				ok(t, read.Set(ctx, key, value))
+				if i > writes/2 {
+					loads++
+				}
+			}
+			if i%10 == 0 {
+				time.Sleep(10 * time.Millisecond) // the follower reports its reads
+			}
+		}
+		if s := leader.Cache.Stats(); s.Evictions < 10_000 {
+			t.Fatalf("%d evictions", s.Evictions)
+		}
+		t.Logf("%d of the last %d reads missed", loads, writes/2)
+		if loads > writes/2/20 {
+			t.Errorf("%d of the last %d reads missed", loads, writes/2)
+		}
+	})
+}
+
+// The log contains the keys of evicted entries. With very long keys, a log entry must not become
+// larger than a follower or the log accepts.
+func TestEvictionsOfLongKeys(t *testing.T) {
+	testtier.Long(t)
+	measuresMemory(t)
+	t.Parallel()
+	for _, limit := range []int64{8 << 20, 256 << 20} {
+		t.Run(fmt.Sprint(limit), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(limit)))
+				p := newPressure(t, c)
+				m, err := imdgo.OpenMap[string, []byte](c.Leader().Cache, "long")
+				ok(t, err)
+				for i := range min(1000, int(limit/4*3/(65<<10))) {
+					ok(t, m.Set(ctx, strings.Repeat("k", 60_000)+fmt.Sprint(i), nil))
+				}
+				m, err = imdgo.OpenMap[string, []byte](c.Leader().Cache, "long", imdgo.MaxEntries(1))
+				ok(t, err)
+				short, cancel := context.WithTimeout(ctx, 20*time.Second)
+				defer cancel()
+				ok(t, m.Set(short, "k", nil))
+				for m.Len() > 1 {
+					if short.Err() != nil {
+						t.Fatalf("%d entries are left", m.Len())
+					}
+					time.Sleep(10 * time.Millisecond)
+				}
+				p.end()
+			})
+		})
+	}
+}
+
+// A key from All must not keep its entry in memory, nor other entries.
+func TestKeyFromAllKeepsNoEntryInMemory(t *testing.T) {
+	c, err := imdgo.New(imdgo.WithMemoryLimit(64 << 20))
+	ok(t, err)
+	defer c.Close()
+	ok(t, c.Ready(ctx))
+	m, err := imdgo.OpenMap[string, []byte](c, "m")
+	ok(t, err)
+	for i := range 200 {
+		ok(t, m.Set(ctx, fmt.Sprint("key", i), make([]byte, 64<<10)))
+	}
+	var kept string
+	for k := range m.All() {
+		kept = k
+	}
+	ok(t, m.Clear(ctx))
+	ok(t, m.Set(ctx, "other", nil))
+	with := heap()
+	runtime.KeepAlive(kept)
+	without := heap()
+	if with > without+1<<20 {
+		t.Errorf("one key keeps %d bytes in memory", with-without)
+	}
+}
+
+// heap returns the size of the live heap of this process.
+func heap() int64 {
+	var s runtime.MemStats
+	runtime.GC()
+	runtime.GC() // the second cycle empties each sync.Pool
+	runtime.ReadMemStats(&s)
+	return int64(s.HeapAlloc)
+}
+
+// The heap shrinks when the accounted bytes shrink: after a map is cleared, and after a node has
+// replaced its entries by a new state. Before each of them every node reads an entry, whose decoded
+// value could keep the old entries in memory.
+func TestHeapShrinksWithAccountedBytes(t *testing.T) {
+	testtier.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(32<<20)))
+		account := func() (bytes int64) {
+			for _, n := range c.Nodes() {
+				s := n.Cache.Stats()
+				bytes += s.AccountedBytes
+			}
+			return bytes
+		}
+		before := heap() - account()
+		fill := func() {
+			m := table[record](t, c, c.Leader().Name, "m")
+			for i := range 100 {
+				values := map[string]record{}
+				for j := range 10 {
+					values[fmt.Sprint(i, "/", j)] = record{Body: make([]byte, 10_000)}
+				}
+				ok(t, m.SetMany(ctx, values))
+			}
+		}
+		check := func(when string) {
+			t.Helper()
+			ok(t, c.Converged(ctx))
+			if now, accounted := heap()-before, account(); now > accounted+accounted/5 {
+				t.Errorf("%s: the heap has %d bytes, and %d are accounted", when, now, accounted)
+			}
+		}
+		read := func() {
+			for _, n := range c.Nodes() {
+				if _, found := table[record](t, c, n.Name, "m").Get("7/7"); !found {
+					t.Errorf("%s does not have the entry", n.Name)
+				}
+			}
+		}
+		fill()
+		check("after the first writes")
+		read()
+		ok(t, table[record](t, c, "n1", "m").Clear(ctx))
+		fill()
+		check("after Clear and new writes")
+		read()
+		away := c.Followers()[0].Name
+		c.Isolate(away)
+		fill()
+		time.Sleep(5 * time.Second)
+		c.Heal()
+		check("after a node has received the state")
+	})
+}

@@ -1,0 +1,172 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testca"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+const defaultDeaths = 6
+
+// deaths is the number of nodes that die in each case of TestNoWriteIsLostWhileNodesDie. The
+// environment variable IMDGO_DEATHS sets another one.
+func deaths(t *testing.T) int {
+	n, err := strconv.Atoi(os.Getenv("IMDGO_DEATHS"))
+	if os.Getenv("IMDGO_DEATHS") == "" {
+		if raceDetector {
+			return 2 // the race detector makes everything ten times as slow
+		}
+		return defaultDeaths
+	}
+	ok(t, err)
+	return n
+}
+
+// counted is a key that one goroutine counts up, on any node. Each write has the condition that the
+// last one is still there.
+type counted struct {
+	key     string
+	count   int
+	version imdgo.Version
+	open    bool // the outcome of a later write is unknown
+	mayMiss bool // the entry may have been evicted
+}
+
+// step counts up once, and reads the result.
+func (c *counted) step(m *imdgo.Partitioned[string, int], opts ...imdgo.WriteOption) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	defer cancel()
+	now, stored, err := m.SetIfVersion(ctx, c.key, c.version, c.count+1, opts...)
+	switch {
+	case errors.Is(err, imdgo.ErrUnknownOutcome):
+		c.open = true
+		return nil
+	case err != nil:
+		return nil // nothing was written
+	case stored:
+		c.count, c.version, c.open = c.count+1, now, false
+	case now == 0 && c.mayMiss:
+		c.version, c.open = 0, false
+		return nil
+	case c.open && now > c.version: // the write with the unknown outcome was applied
+		c.count, c.version, c.open = c.count+1, now, false
+	default:
+		return fmt.Errorf("%s has counted to %d with version %d, and now the entry has version %d", c.key, c.count,
+			c.version, now)
+	}
+	switch n, err := m.Get(ctx, c.key); {
+	case errors.Is(err, imdgo.ErrNotFound) && c.mayMiss:
+	case errors.Is(err, imdgo.ErrNotFound), err == nil && n != c.count:
+		return fmt.Errorf("%s has counted to %d, and the same node reads %d, %v", c.key, c.count, n, err)
+	}
+	return nil
+}
+
+// Nodes die, one after the other, and others take their places: blank ones, or with the files of
+// the dead one. Each death waits until every partition has all of its copies.
+func TestNoWriteIsLostWhileNodesDie(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	names := []string{"n1", "n2", "n3", "n4"}
+	for name, test := range map[string]struct {
+		opts    func() []imdgo.Option // called at the time of the test
+		ttl     time.Duration
+		mayMiss bool
+		disk    bool
+	}{
+		"disk":  {opts: func() []imdgo.Option { return nil }, disk: true},
+		"plain": {opts: func() []imdgo.Option { return nil }},
+		"TLS": {opts: func() []imdgo.Option {
+			return []imdgo.Option{imdgo.WithTLS(testca.New("cluster").Config(names...))}
+		}},
+		"full": {opts: func() []imdgo.Option { return []imdgo.Option{imdgo.WithMemoryLimit(4 << 20)} }, ttl: time.Hour,
+			mayMiss: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				settings := []imdgotest.Option{imdgotest.With(test.opts()...)}
+				if test.disk {
+					settings = append(settings, imdgotest.Durable(t.TempDir()))
+				}
+				c := imdgotest.NewCluster(t, len(names), settings...)
+				var mu sync.Mutex // guards maps
+				maps := make(map[string]*imdgo.Partitioned[string, int])
+				open := func(n *imdgotest.Node) {
+					m := partitioned[int](t, n.Cache, "m")
+					mu.Lock()
+					defer mu.Unlock()
+					maps[n.Name] = m
+				}
+				for _, n := range c.Nodes() {
+					open(n)
+				}
+				var counting sync.WaitGroup
+				var stop atomic.Bool
+				var total atomic.Int64
+				for i := range 24 {
+					counting.Go(func() {
+						k := counted{key: fmt.Sprint("counter ", i), mayMiss: test.mayMiss}
+						for !stop.Load() {
+							mu.Lock()
+							m := maps[names[rand.IntN(len(names))]]
+							mu.Unlock()
+							if m == nil {
+								time.Sleep(time.Millisecond)
+								continue
+							}
+							if err := k.step(m, imdgo.TTL(test.ttl)); err != nil {
+								t.Error(err)
+								return
+							}
+							time.Sleep(time.Duration(rand.IntN(60)) * time.Millisecond)
+						}
+						total.Add(int64(k.count))
+					})
+				}
+				if test.mayMiss { // the rest of the memory is full
+					filler := partitioned[[]byte](t, c.Nodes()[0].Cache, "filler")
+					for i := range 3000 {
+						ok(t, filler.Set(ctx, fmt.Sprint(i), make([]byte, 2000)))
+					}
+				}
+				time.Sleep(time.Second)
+				left := deaths(t)
+				if test.disk && os.Getenv("IMDGO_DEATHS") == "" {
+					left = min(left, 2) // a disk takes its time
+				}
+				for range left {
+					victim := names[rand.IntN(len(names))]
+					mu.Lock()
+					maps[victim] = nil
+					mu.Unlock()
+					c.Kill(victim)
+					time.Sleep(time.Duration(rand.IntN(200)) * time.Millisecond)
+					open(c.Start(victim))
+					c.WaitReady()
+				}
+				stop.Store(true)
+				counting.Wait()
+				for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
+					if p.Lost != 0 {
+						t.Errorf("partition %d was lost", p.Number)
+					}
+				}
+				t.Logf("%d counts", total.Load())
+			})
+		})
+	}
+}

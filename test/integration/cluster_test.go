@@ -1,0 +1,389 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+func TestMain(m *testing.M) {
+	if flag.Parse(); testing.Short() {
+		return // the package has no unit tests
+	}
+	// The tests allocate much and keep little. A higher GOGC saves a third of the processor time.
+	// Processes that measure memory set their own GOGC.
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400)
+	}
+	goleak.VerifyTestMain(m)
+}
+
+var firstSeed = flag.Uint64("seed", 0, "the first `seed` of the tests with random faults")
+
+// onSeeds runs a test for several seeds, each in a synctest bubble. The seed decides about the
+// faults and their times, but not about the order in which goroutines run. So a seed does not
+// always reproduce a failure.
+func onSeeds(t *testing.T, seeds int, test func(t *testing.T, random *rand.Rand)) {
+	t.Parallel()
+	switch {
+	case testtier.IsSoak():
+		seeds *= 10
+	case !testtier.IsLong():
+		seeds = 1
+	case raceDetector:
+		seeds = (seeds + 2) / 3 // data races show with any seed, and each takes ten times as long
+	}
+	for seed := *firstSeed; seed < *firstSeed+uint64(seeds); seed++ {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, rand.New(rand.NewPCG(seed, 0))) })
+		})
+	}
+}
+
+// slowCluster starts a cluster whose links have delays up to 10 ms. Without delays all steps of a
+// write would happen at the same moment in a bubble, and no fault could come between them.
+func slowCluster(t *testing.T, size int, random *rand.Rand, opts ...imdgotest.Option) *imdgotest.Cluster {
+	c := imdgotest.NewCluster(t, size, opts...)
+	slowDown(c, 10*time.Millisecond, random)
+	return c
+}
+
+// slowDown gives each link a random delay up to maxDelay.
+func slowDown(c *imdgotest.Cluster, maxDelay time.Duration, random *rand.Rand) {
+	nodes := c.Nodes()
+	for i, a := range nodes {
+		for _, b := range nodes[:i] {
+			c.Delay(a.Name, b.Name, time.Duration(random.Int64N(int64(maxDelay))))
+		}
+	}
+}
+
+// doze sleeps for a random time up to d.
+func doze(random *rand.Rand, d time.Duration) { time.Sleep(1 + time.Duration(random.Int64N(int64(d)))) }
+
+// workers calls work again and again until stop is called, on several goroutines for each node.
+func workers(t *testing.T, c *imdgotest.Cluster, each int, random *rand.Rand,
+	work func(node string, id int, random *rand.Rand)) (stop func()) {
+	var running sync.WaitGroup
+	var stopped atomic.Bool
+	for i, n := range c.Nodes() {
+		for j := range each {
+			id, seed := i*each+j, random.Uint64()
+			running.Go(func() {
+				own := rand.New(rand.NewPCG(seed, 0))
+				for !stopped.Load() {
+					work(n.Name, id, own)
+					doze(own, 100*time.Millisecond)
+				}
+			})
+		}
+	}
+	return func() {
+		t.Helper()
+		stopped.Store(true)
+		running.Wait()
+	}
+}
+
+// injectFaults kills, isolates or disturbs the leader or another node, several times. The cluster
+// recovers in between.
+func injectFaults(c *imdgotest.Cluster, rounds int, random *rand.Rand) {
+	for range rounds {
+		victim := c.Leader().Name
+		if random.IntN(3) == 0 {
+			victim = c.Followers()[0].Name
+		}
+		switch random.IntN(4) {
+		case 0:
+			c.Kill(victim)
+			doze(random, 4*time.Second)
+			c.Restart(victim)
+		case 1:
+			c.Isolate(victim)
+			doze(random, 6*time.Second)
+			c.Heal()
+		case 2:
+			for range 30 {
+				for _, other := range c.Nodes() {
+					c.Reset(victim, other.Name)
+				}
+				doze(random, 200*time.Millisecond)
+			}
+		default:
+			cutSome(c, victim, random)
+			doze(random, 6*time.Second)
+			c.Heal()
+		}
+		c.WaitReady()
+		doze(random, time.Second)
+	}
+}
+
+// cutSome cuts one or both directions of some links of a node.
+func cutSome(c *imdgotest.Cluster, victim string, random *rand.Rand) {
+	for _, other := range c.Nodes() {
+		if other.Name == victim || random.IntN(2) == 0 {
+			continue
+		}
+		switch random.IntN(3) {
+		case 0:
+			c.CutOneWay(victim, other.Name)
+		case 1:
+			c.CutOneWay(other.Name, victim)
+		default:
+			c.Cut(victim, other.Name)
+		}
+	}
+}
+
+// isUnknown reports whether the outcome of a write is unknown. It fails the test if the error is
+// not one of those that faults can cause.
+func isUnknown(t *testing.T, err error) bool {
+	switch {
+	case errors.Is(err, imdgo.ErrUnknownOutcome):
+		return true
+	case errors.Is(err, imdgo.ErrNoLeader), errors.Is(err, imdgo.ErrTimeout), errors.Is(err, imdgo.ErrClosed):
+	default:
+		t.Errorf("an error that no fault explains: %v", err)
+	}
+	return false
+}
+
+// Each acknowledged increment counts once, each increment of unknown outcome at most once, and each
+// failed increment never.
+func TestEachIncrementCountsOnceDuringFaults(t *testing.T) {
+	onSeeds(t, 3, func(t *testing.T, random *rand.Rand) {
+		c := slowCluster(t, 3, random, imdgotest.With(imdgo.WithTimeout(3*time.Second)))
+		var acknowledged, unknown atomic.Int64
+		stop := workers(t, c, 2, random, func(node string, _ int, _ *rand.Rand) {
+			m, ctx := table[int64](t, c, node, "counters"), context.Background()
+			e, err := m.Read(ctx, "hits", imdgo.Local)
+			if err != nil && !errors.Is(err, imdgo.ErrNotFound) {
+				isUnknown(t, err)
+				return
+			}
+			switch _, swapped, err := m.SetIfVersion(ctx, "hits", e.Version, e.Value+1); {
+			case err == nil && swapped:
+				acknowledged.Add(1)
+			case err != nil && isUnknown(t, err):
+				unknown.Add(1)
+			}
+		})
+		injectFaults(c, 8, random)
+		stop()
+		e, err := table[int64](t, c, "n1", "counters").Read(t.Context(), "hits", imdgo.Linearizable)
+		least, most := acknowledged.Load(), acknowledged.Load()+unknown.Load()
+		if err != nil || e.Value < least || e.Value > most {
+			t.Errorf("the counter is %d, error %v, want %d to %d", e.Value, err, least, most)
+		}
+		t.Logf("%d acknowledged increments, %d of unknown outcome, the counter is %d", least, most-least, e.Value)
+	})
+}
+
+func TestLockHasOneHolderDuringFaults(t *testing.T) {
+	testtier.Long(t)
+	onSeeds(t, 3, func(t *testing.T, random *rand.Rand) {
+		c := slowCluster(t, 3, random, imdgotest.With(imdgo.WithTimeout(3*time.Second)))
+		var holders, taken, attempts atomic.Int64
+		stop := workers(t, c, 2, random, func(node string, _ int, random *rand.Rand) {
+			locks := func() *imdgo.Map[string, int64] { return table[int64](t, c, node, "locks") }
+			me, ctx := attempts.Add(1), context.Background()
+			version, held, err := locks().SetIfAbsent(ctx, "lock", me)
+			if err != nil && !isUnknown(t, err) || err == nil && !held {
+				return
+			}
+			for err != nil { // the outcome is unknown
+				var e imdgo.Entry[int64]
+				e, err = locks().Read(ctx, "lock", imdgo.Linearizable)
+				version = e.Version
+				if errors.Is(err, imdgo.ErrNotFound) || err == nil && e.Value != me {
+					return // the timeout of the write has passed, so it will not be applied later
+				}
+				doze(random, 100*time.Millisecond)
+			}
+			if n := holders.Add(1); n != 1 {
+				t.Errorf("%d callers hold the lock", n)
+			}
+			taken.Add(1)
+			doze(random, 10*time.Millisecond)
+			holders.Add(-1)
+			for {
+				if _, err := locks().DeleteIfVersion(ctx, "lock", version); err == nil {
+					return // this call or an earlier one has deleted the lock
+				}
+				doze(random, 100*time.Millisecond)
+			}
+		})
+		injectFaults(c, 8, random)
+		stop()
+		if e, err := table[int64](t, c, "n1", "locks").Read(t.Context(), "lock", imdgo.Linearizable); !errors.Is(err,
+			imdgo.ErrNotFound) {
+			t.Errorf("the lock still exists: %v, error %v", e, err)
+		}
+		t.Logf("%d of %d attempts took the lock", taken.Load(), attempts.Load())
+		if taken.Load() == 0 {
+			t.Error("no attempt took the lock")
+		}
+	})
+}
+
+// At any time at most a minority of the nodes is dead. A write that was applied twice would have a
+// new version.
+func TestAcknowledgedWritesSurviveKills(t *testing.T) {
+	for _, size := range []int{3, 5} {
+		t.Run(fmt.Sprint("nodes=", size), func(t *testing.T) {
+			onSeeds(t, 3, func(t *testing.T, random *rand.Rand) { survive(t, size, random) })
+		})
+	}
+}
+
+func survive(t *testing.T, size int, random *rand.Rand) {
+	c := slowCluster(t, size, random)
+	var mu sync.Mutex
+	acknowledged := make(map[string]imdgo.Version) // 0: unknown
+	var count atomic.Int64
+	stop := workers(t, c, 2, random, func(node string, _ int, _ *rand.Rand) {
+		key, m := fmt.Sprint("key", count.Add(1)), table[int64](t, c, node, "all")
+		if err := m.Set(t.Context(), key, 1); err != nil {
+			isUnknown(t, err)
+			return
+		}
+		e, err := m.Read(t.Context(), key, imdgo.Local)
+		if err != nil {
+			isUnknown(t, err) // the node has been killed since
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		acknowledged[key] = e.Version
+	})
+	for range 6 {
+		killSome(c, size, random)
+		c.WaitReady()
+	}
+	stop()
+	c.WaitReady()
+	for _, n := range c.Nodes() {
+		m := table[int64](t, c, n.Name, "all")
+		for key, version := range acknowledged {
+			e, err := m.Read(t.Context(), key, imdgo.Local)
+			if err != nil || version != 0 && e.Version != version {
+				t.Errorf("%s has %s in version %d, error %v, want version %d", n.Name, key, e.Version, err, version)
+			}
+		}
+	}
+	t.Logf("%d acknowledged writes", len(acknowledged))
+}
+
+// killSome kills a minority of the nodes, often with the leader, and restarts it later.
+func killSome(c *imdgotest.Cluster, size int, random *rand.Rand) {
+	dead := []string{c.Leader().Name}
+	for _, i := range random.Perm(size) {
+		if name := fmt.Sprint("n", i+1); name != dead[0] && len(dead) < (size-1)/2 {
+			dead = append(dead, name)
+		}
+	}
+	if random.IntN(4) == 0 {
+		dead[0] = c.Followers()[0].Name
+	}
+	slices.Sort(dead)
+	dead = slices.Compact(dead)
+	for _, name := range dead {
+		c.Kill(name)
+	}
+	doze(random, 5*time.Second)
+	for _, name := range dead {
+		c.Restart(name)
+	}
+}
+
+// Each kind of write is visible at once on the node that issued it.
+func TestReadYourWrites(t *testing.T) {
+	onSeeds(t, 3, func(t *testing.T, random *rand.Rand) {
+		c := slowCluster(t, 3, random)
+		stop := workers(t, c, 2, random, func(node string, id int, random *rand.Rand) {
+			m, value := table[int64](t, c, node, "own"), random.Int64()
+			key := fmt.Sprint("of ", id, ": ", value) // no earlier write of unknown outcome has the same key
+			ctx := context.Background()
+			check := func(method string, err error, want int64, found bool) (succeeded bool) {
+				// the node still runs
+				if got, ok := m.Get(key); err == nil && (ok != found || got != want) && m.Set(ctx, key, 0) == nil {
+					t.Errorf("after %s on %s: got %d, %v, want %d, %v", method, node, got, ok, want, found)
+				}
+				return err == nil
+			}
+			succeeded := check("Set", m.Set(ctx, key, value), value, true)
+			succeeded = succeeded && check("SetMany", m.SetMany(ctx, map[string]int64{key: value + 1, key + "'": 1}),
+				value+1, true)
+			succeeded = succeeded && check("Delete", m.Delete(ctx, key, key+"'"), 0, false)
+			if !succeeded {
+				return
+			}
+			version, stored, err := m.SetIfAbsent(ctx, key, value)
+			if !check("SetIfAbsent", err, value, true) || !stored {
+				return
+			}
+			version, _, err = m.SetIfVersion(ctx, key, version, value+2)
+			if !check("SetIfVersion", err, value+2, true) {
+				return
+			}
+			_, err = m.Expire(ctx, key, time.Hour)
+			if left, _ := m.TTL(key); err == nil && left == 0 {
+				t.Errorf("after Expire on %s: no deadline", node)
+			}
+			_, err = m.DeleteIfVersion(ctx, key, version)
+			check("DeleteIfVersion", err, 0, false)
+		})
+		injectFaults(c, 5, random)
+		stop()
+	})
+}
+
+// Nodes replay the log, receive snapshots, restart and join, while entries expire. The cluster
+// compares the replicas at the end of the test.
+func TestReplicasAreEqualAfterFaults(t *testing.T) {
+	onSeeds(t, 4, func(t *testing.T, random *rand.Rand) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(30<<20)))
+		stop := workers(t, c, 2, random, func(node string, id int, random *rand.Rand) {
+			m := table[[]byte](t, c, node, "m")
+			key := fmt.Sprint(random.IntN(300))
+			short, cancel := context.WithTimeout(ctx, 5*time.Second)
+			defer cancel()
+			// Other tests check the results.
+			switch random.IntN(8) {
+			case 0:
+				_ = m.Delete(short, key)
+			case 1:
+				_, _ = m.Expire(short, key, time.Duration(random.IntN(5))*time.Second)
+			case 2:
+				_, _, _ = m.SetIfAbsent(short, key, make([]byte, random.IntN(20_000)), imdgo.TTL(time.Second))
+			case 3:
+				if random.IntN(20) == 0 {
+					_ = m.Clear(short)
+				}
+			default:
+				_ = m.Set(short, key, make([]byte, random.IntN(20_000)),
+					imdgo.TTL(time.Duration(random.IntN(10))*time.Second))
+			}
+		})
+		injectFaults(c, 4, random)
+		c.Start("n4")
+		c.WaitReady()
+		stop()
+	})
+}

@@ -1,0 +1,135 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// wantForeign checks that a node is not ready, and that the error names both clusters.
+func wantForeign(t *testing.T, n *imdgotest.Node, clusters ...string) {
+	t.Helper()
+	short, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	err := n.Cache.Ready(short)
+	if !errors.Is(err, imdgo.ErrNoLeader) {
+		t.Errorf("Ready on %s returns %v, want ErrNoLeader", n.Name, err)
+		return
+	}
+	for _, name := range clusters {
+		if !strings.Contains(err.Error(), fmt.Sprintf("%q", name)) {
+			t.Errorf("the error of Ready on %s does not name the cluster %q: %v", n.Name, name, err)
+		}
+	}
+}
+
+// A node of staging is started with the members of production.
+func TestNodeOfAnotherClusterCannotJoin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var production, staging lockedBuffer
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithClusterName("production"),
+			imdgo.WithLogger(slog.New(slog.NewTextHandler(&production, &slog.HandlerOptions{Level: slog.LevelWarn})))))
+		ok(t, c.Node("n1").Cache.Set("k", "secret"))
+		n4 := c.Start("n4", imdgo.WithClusterName("staging"),
+			imdgo.WithLogger(slog.New(slog.NewTextHandler(&staging, &slog.HandlerOptions{Level: slog.LevelWarn}))))
+		wantForeign(t, n4, "production", "staging")
+		wantGet(t, "k", nil, n4)
+		wants(t, n4.Cache.Set("k", "overwritten"), imdgo.ErrNoLeader)
+		if role := n4.Cache.Stats().Role; role != monitor.RoleJoining {
+			t.Errorf("n4 is %v, want %v", role, monitor.RoleJoining)
+		}
+		c.Kill("n4")
+		wantGet(t, "k", "secret", c.Nodes()...)
+		// The warnings name the other side. n4 has tried again and again for 15 s.
+		for _, log := range []*lockedBuffer{&production, &staging} {
+			if n := log.count("another cluster"); n != 3 {
+				t.Errorf("%d warnings about another cluster, want one on each side of three pairs:\n%s", n, log)
+			}
+		}
+	})
+}
+
+// Nodes with two names have one list of members.
+func TestNodesFormNoClusterWithAnotherName(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
+		for _, name := range []string{"n1", "n2"} {
+			c.Start(name, imdgo.WithClusterName("blue"))
+		}
+		for _, name := range []string{"n3", "n4"} {
+			c.Start(name) // as "default"
+		}
+		for _, n := range c.Nodes() {
+			wantForeign(t, n, "blue", "default")
+		}
+		c.Start("n5")
+		ok(t, ready(c, 20*time.Second, "n3", "n4", "n5"))
+		wantForeign(t, c.Node("n1"), "blue", "default")
+		c.Restart("n1")
+		c.Restart("n2")
+		c.WaitReady()
+	})
+}
+
+// A member is restarted with another name. Its vote does not count any more.
+func TestMemberWithAnotherNameHasNoVote(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		c.Kill("n3")
+		c.Start("n3", imdgo.WithClusterName("blue"))
+		wantForeign(t, c.Node("n3"), "blue", "default")
+		ok(t, c.Node("n1").Cache.Set("k", 1))
+		c.Kill("n2")
+		if c.Node("n1").Cache.Set("k", 2) == nil {
+			t.Error("a write succeeds with one of three votes")
+		}
+		wantForeign(t, c.Node("n1"), "blue", "default")
+		c.Restart("n3")
+		c.Restart("n2")
+		c.WaitReady()
+	})
+}
+
+// A cluster without a name gets one, and keeps its entries. The nodes restart one after the other.
+// After that, another name is an error: the directory may have been mounted in the wrong place.
+func TestDataDirectoryKeepsTheClusterName(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir)
+		ok(t, c.Node("n1").Cache.Set("k", 1))
+		for _, name := range three {
+			c.Stop(name)
+			c.Start(name, imdgo.WithClusterName("production"))
+		}
+		c.WaitReady()
+		wantGet(t, "k", int64(1), c.Nodes()...)
+		c.Stop("n3")
+		for _, name := range []string{"staging", "", "default"} {
+			wrong, err := imdgo.New(imdgo.WithDataDir(filepath.Join(dir, "n3")), imdgo.WithBindAddr("n3:6701"),
+				imdgo.WithNetwork(c.Net().Node("n3")), imdgo.WithClusterName(name))
+			if err == nil {
+				t.Errorf("New with the cluster name %q accepts a directory of production", name)
+				ok(t, wrong.Close())
+			} else if !strings.Contains(err.Error(), filepath.Join(dir, "n3")) ||
+				!strings.Contains(err.Error(), `"production"`) {
+				t.Errorf("the error does not name the directory and its cluster: %v", err)
+			}
+		}
+		c.Start("n3", imdgo.WithClusterName("production"))
+		c.WaitReady()
+	})
+}

@@ -1,0 +1,258 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// farFollower delays everything that a follower receives from the others. Its local reads are old.
+func farFollower(c *imdgotest.Cluster) *imdgotest.Node {
+	far := c.Followers()[0]
+	for _, n := range c.Nodes() {
+		if n != far {
+			c.Delay(n.Name, far.Name, 50*time.Millisecond)
+		}
+	}
+	return far
+}
+
+func reads(t *testing.T, m *imdgo.Map[string, int], key string, want int, opts ...imdgo.ReadOption) {
+	t.Helper()
+	if e, err := m.Read(ctx, key, opts...); err != nil || e.Value != want {
+		t.Errorf("read %d, %v, want %d", e.Value, err, want)
+	}
+}
+
+// The token of a node stands for its writes, and for the writes of others that its reads have
+// returned. A far node reads them with the token. Without the token it reads an old value.
+func TestReadAfterTokenSeesWritesAndReadsOfAnotherNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		far := farFollower(c)
+		there := table[int](t, c, far.Name, "m")
+		writer, reader := c.Leader(), c.Followers()[0]
+		if reader == far {
+			reader = c.Followers()[1]
+		}
+		old := 0
+		for i, how := range []string{"its own write", "a value that it has read"} {
+			ok(t, table[int](t, c, writer.Name, "m").Set(ctx, "k", i+1))
+			token := writer.Cache.Token()
+			if i == 1 {
+				settle()
+				if v, _ := table[int](t, c, reader.Name, "m").Get("k"); v != i+1 {
+					t.Fatalf("%s has not received the value", reader.Name)
+				}
+				token = reader.Cache.Token()
+			}
+			if v, _ := there.Get("k"); v != old {
+				t.Fatalf("%s: the far node has %d already", how, v)
+			}
+			parsed, err := imdgo.ParseToken(token.String())
+			ok(t, err)
+			reads(t, there, "k", i+1, imdgo.After(parsed))
+			old = i + 1
+		}
+	})
+}
+
+func TestTokenHoldsAfterANewLeaderAndARestart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader := c.Leader()
+		ok(t, table[int](t, c, leader.Name, "m").Set(ctx, "k", 1))
+		token := leader.Cache.Token()
+		c.Kill(leader.Name)
+		for _, n := range c.Nodes() {
+			reads(t, table[int](t, c, n.Name, "m"), "k", 1, imdgo.After(token))
+		}
+		c.Start(leader.Name)
+		reads(t, table[int](t, c, leader.Name, "m"), "k", 1, imdgo.After(token))
+	})
+}
+
+// A node that has just received its state does not know the time yet, and its local reads miss
+// entries with a TTL. A read with a token finds them.
+func TestReadAfterTokenFindsEntriesWithATTLOnANodeThatJoins(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, joins := c.Leader(), c.Followers()[0].Name
+		ok(t, table[int](t, c, leader.Name, "m").Set(ctx, "k", 1, imdgo.TTL(time.Hour)))
+		token := leader.Cache.Token()
+		c.Restart(joins)
+		reads(t, table[int](t, c, joins, "m"), "k", 1, imdgo.After(token))
+	})
+}
+
+func TestCloseEndsAReadThatWaitsForAToken(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, cut := c.Leader(), c.Followers()[0].Name
+		c.Isolate(cut)
+		ok(t, leader.Cache.Set("k", 1))
+		m, token := table[int](t, c, cut, "m"), leader.Cache.Token()
+		done := make(chan error)
+		go func() {
+			patient, cancel := context.WithTimeout(ctx, time.Hour)
+			defer cancel()
+			_, err := m.Read(patient, "k", imdgo.After(token))
+			done <- err
+		}()
+		time.Sleep(time.Second)
+		began := time.Now()
+		c.Stop(cut)
+		wants(t, <-done, imdgo.ErrClosed)
+		if waited := time.Since(began); waited > time.Minute {
+			t.Errorf("the read returned %v after Close", waited)
+		}
+	})
+}
+
+// A node is cut off, and the others lose their memory and form the next cluster. The node must not
+// refuse a token of that cluster: its user would drop the token, and read the old value.
+func TestNodeOfAFormerClusterWaitsForTheNextOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := table[int](t, c, "n1", "m")
+		ok(t, m.Set(ctx, "k", 1))
+		c.Isolate("n1")
+		c.Restart("n2")
+		c.Restart("n3")
+		ok(t, table[int](t, c, "n2", "m").Set(ctx, "k", 2))
+		token := c.Node("n2").Cache.Token()
+		_, err := m.Read(ctx, "k", imdgo.After(token))
+		wants(t, err, imdgo.ErrNoLeader)
+		c.Heal()
+		reads(t, m, "k", 2, imdgo.After(token))
+	})
+}
+
+func TestTokenOfAFormerClusterIsInvalid(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, c.Leader().Cache.Set("k", 1))
+		token := c.Leader().Cache.Token()
+		names := []string{"n1", "n2", "n3"}
+		for _, name := range names {
+			c.Kill(name)
+		}
+		for _, name := range names {
+			c.Start(name)
+		}
+		c.WaitReady()
+		_, err := table[int](t, c, "n1", "m").Read(ctx, "k", imdgo.After(token))
+		wants(t, err, imdgo.ErrInvalid)
+	})
+}
+
+// A node that is cut off returns an old value only as long as MaxStaleness allows.
+func TestMaxStalenessOfANodeThatIsCutOff(t *testing.T) {
+	t.Parallel()
+	for how, drift := range map[string]float64{"right": 1, "standing": 0, "fast": 1.5} {
+		t.Run("clock "+how, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				cut := c.Followers()[0]
+				m := table[int](t, c, cut.Name, "m")
+				ok(t, m.Set(ctx, "k", 1))
+				reads(t, m, "k", 1, imdgo.MaxStaleness(10*time.Second))
+				c.Drift(cut.Name, drift)
+				c.Isolate(cut.Name)
+				ok(t, table[int](t, c, c.Leader().Name, "m").Set(ctx, "k", 2))
+
+				time.Sleep(6 * time.Second)
+				reads(t, m, "k", 1, imdgo.MaxStaleness(10*time.Second))
+				time.Sleep(5 * time.Second)
+				short, cancel := context.WithTimeout(ctx, time.Second)
+				defer cancel()
+				_, err := m.Read(short, "k", imdgo.MaxStaleness(10*time.Second))
+				wants(t, err, imdgo.ErrStale, context.DeadlineExceeded)
+				reads(t, m, "k", 1) // a local read
+
+				c.Heal()
+				reads(t, m, "k", 2, imdgo.MaxStaleness(10*time.Second))
+			})
+		})
+	}
+}
+
+// A follower is far away. The values that its reads return are no older than MaxStaleness allows.
+func TestMaxStalenessBoundsTheAgeOfEachRead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		far := farFollower(c)
+		writer, reader := table[int](t, c, c.Leader().Name, "m"), table[int](t, c, far.Name, "m")
+		written := map[int]time.Time{}
+		ok(t, writer.Set(ctx, "k", 0))
+		for i := 1; i <= 100; i++ {
+			ok(t, writer.Set(ctx, "k", i))
+			written[i] = time.Now()
+			time.Sleep(7 * time.Millisecond)
+			maxAge := time.Duration(i) * time.Millisecond
+			began := time.Now()
+			e, err := reader.Read(ctx, "k", imdgo.MaxStaleness(maxAge))
+			ok(t, err)
+			if next, ok := written[e.Value+1]; ok && began.Sub(next) > maxAge {
+				t.Errorf("read %d, although %d was written %v before, want at most %v", e.Value, e.Value+1,
+					began.Sub(next), maxAge)
+			}
+		}
+	})
+}
+
+func TestReadOptionsReplaceTheDefaultOfTheMap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		far := farFollower(c)
+		for i, level := range []imdgo.MapOption{imdgo.Linearizable, imdgo.MaxStaleness(0)} {
+			m := open[string, int](t, far.Cache, "m", level)
+			ok(t, table[int](t, c, c.Leader().Name, "m").Set(ctx, "k", i+1))
+			if e, _ := m.Read(ctx, "k", imdgo.Local); e.Value != i {
+				t.Errorf("a local read returned %d, want the old value %d", e.Value, i)
+			}
+			reads(t, m, "k", i+1)
+		}
+	})
+}
+
+// Users of a web site send one request after the other, each to another server. With a token in a
+// cookie, each user sees the result of the former request.
+func TestSessionsWithTokensAreNeverStale(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		farFollower(c)
+		stale := 0
+		for user := range 100 {
+			key, token := fmt.Sprint("user", user), imdgo.Token{}
+			for request := range 5 {
+				server := table[int](t, c, fmt.Sprintf("n%d", 1+(user+request)%3), "sessions")
+				if v, _ := server.Get(key); v != request {
+					stale++
+				}
+				if request > 0 {
+					reads(t, server, key, request, imdgo.After(token))
+				}
+				ok(t, server.Set(ctx, key, request+1))
+				token = c.Node(fmt.Sprintf("n%d", 1+(user+request)%3)).Cache.Token()
+			}
+		}
+		if stale == 0 {
+			t.Error("no local read was stale, so the test proves nothing")
+		}
+	})
+}

@@ -1,0 +1,440 @@
+package integration
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// filledDir returns the data directory of a closed node with two snapshots and a log. The node had
+// 11 entries.
+func filledDir(t *testing.T) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "filled")
+	c, err := imdgo.New(imdgo.WithDataDir(dir), imdgo.WithMemoryLimit(5<<20))
+	ok(t, err)
+	defer c.Close()
+	for i := 0; len(snapshotsIn(t, dir)) < 2; i++ {
+		for j := range 50 {
+			ok(t, c.Set(fmt.Sprint(j%10), make([]byte, 10_000)))
+		}
+		if i == 100 {
+			t.Fatal("the node has written no second snapshot")
+		}
+	}
+	ok(t, c.Set("last", 1))
+	ok(t, c.Close())
+	return dir
+}
+
+// snapshotsIn returns the directories of the snapshots in a data directory, the newest last.
+func snapshotsIn(t *testing.T, dir string) []string {
+	t.Helper()
+	found, err := filepath.Glob(filepath.Join(dir, "snapshots", "*-*-*[0-9]"))
+	ok(t, err)
+	return found
+}
+
+func overwrite(t *testing.T, path string, change func([]byte) []byte) {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err == nil {
+		err = os.WriteFile(path, change(b), 0o600)
+	}
+	ok(t, err)
+}
+
+func garbage([]byte) []byte { return []byte(strings.Repeat("nothing of ours\n", 1000)) }
+
+func half(b []byte) []byte { return b[:len(b)/2] }
+
+func flipped(at int) func([]byte) []byte {
+	return func(b []byte) []byte {
+		b[at%len(b)] ^= 0x40
+		return b
+	}
+}
+
+// Either New repairs the directory without a loss, or it returns an error that names the damaged
+// file.
+func TestNewWithDamagedDataDirectory(t *testing.T) {
+	testtier.Long(t)
+	whole := filledDir(t)
+	change := func(name string, how func([]byte) []byte) func(*testing.T, string) {
+		return func(t *testing.T, dir string) { overwrite(t, filepath.Join(dir, name), how) }
+	}
+	remove := func(names ...string) func(*testing.T, string) {
+		return func(t *testing.T, dir string) {
+			for _, name := range names {
+				ok(t, os.RemoveAll(filepath.Join(dir, name)))
+			}
+		}
+	}
+	snapshots := func(n int, name string, how func([]byte) []byte) func(*testing.T, string) {
+		return func(t *testing.T, dir string) {
+			all := snapshotsIn(t, dir)
+			for _, s := range all[len(all)-n:] {
+				overwrite(t, filepath.Join(s, name), how)
+			}
+		}
+	}
+	none := func([]byte) []byte { return nil }
+	for _, test := range []struct {
+		name   string
+		damage func(*testing.T, string)
+		quote  string // the error contains it; "": no error and no loss; "new": the node starts as a new one
+	}{
+		{"none", func(*testing.T, string) {}, ""},
+		{"identity is garbage", change("identity", garbage), "identity"},
+		{"identity is empty", change("identity", none), "identity"},
+		{"identity is missing", remove("identity"), "identity"},
+		{"identity of a development version", change("identity", func(b []byte) []byte {
+			return []byte(strings.Replace(string(b), `"level": 3`, `"format": 1`, 1))
+		}), "identity"},
+		{"identity of another node", change("identity", func(b []byte) []byte {
+			return fixChecksum([]byte(strings.Replace(string(b), "local:6701", "other:6701", 1)))
+		}), "other:6701"},
+		{"identity without its cluster", change("identity", func(b []byte) []byte {
+			return []byte(strings.Replace(string(b), `"cluster"`, `"clustes"`, 1))
+		}), "identity"},
+		{"identity of another incarnation", change("identity", func(b []byte) []byte {
+			from := strings.Index(string(b), `"incarnation": "`) + 16
+			copy(b[from:], "0123456789abcdef")
+			return fixChecksum(b)
+		}), "raft.db"},
+		{"raft.db is garbage", change("raft.db", garbage), "raft.db"},
+		{"raft.db begins with garbage",
+			change("raft.db", func(b []byte) []byte { return append(garbage(nil)[:4096], b[4096:]...) }), "raft.db"},
+		{"raft.db is empty", change("raft.db", none), "raft.db"},
+		{"raft.db is cut off", change("raft.db", half), "raft.db"},
+		{"raft.db is missing", remove("raft.db"), "raft.db"},
+		{"raft.db.lasttx is missing", remove("raft.db.lasttx"), "raft.db.lasttx"},
+		{"raft.db.lasttx is garbage", change("raft.db.lasttx", garbage), "raft.db.lasttx"},
+		{"the log has another name",
+			change("raft.db", func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("logs"), []byte("logt")) }),
+			"raft.db"},
+		{"raft.db is of another cluster", change("identity", func(b []byte) []byte {
+			from := strings.Index(string(b), `"cluster": "`) + 12
+			copy(b[from:], "0123456789abcdef")
+			return fixChecksum(b)
+		}), "raft.db"},
+		{"raft.db is a directory", func(t *testing.T, dir string) {
+			remove("raft.db")(t, dir)
+			ok(t, os.Mkdir(filepath.Join(dir, "raft.db"), 0o700))
+		}, "raft.db"},
+		{"the newest snapshot's state is garbage", snapshots(1, "state.bin", garbage), ""},
+		{"the newest snapshot's state is cut off", snapshots(1, "state.bin", half), ""},
+		{"a bit of the newest snapshot has changed", snapshots(1, "state.bin", flipped(5000)), ""},
+		{"the newest snapshot's description is garbage", snapshots(1, "meta.json", garbage), ""},
+		{"both snapshots are damaged", snapshots(2, "state.bin", flipped(100)), "state"},
+		{"a bit of the newest snapshot's description has changed", snapshots(1, "meta.json", flipped(200)), ""},
+		{"both snapshots have another voter", snapshots(2, "meta.json", func(b []byte) []byte {
+			return bytes.ReplaceAll(b, []byte("local:6701"), []byte("other:6701"))
+		}), "snapshots"},
+		{"both snapshots' descriptions are garbage", snapshots(2, "meta.json", none), "snapshots"},
+		{"the snapshots are missing", remove("snapshots"), "snapshots"},
+		{"an unfinished snapshot and identity", func(t *testing.T, dir string) {
+			ok(t, os.Mkdir(filepath.Join(dir, "snapshots", "1-2-3.tmp"), 0o700))
+			ok(t, os.WriteFile(filepath.Join(dir, "identity.next"), []byte("half"), 0o600))
+		}, ""},
+		{"everything is missing", remove("identity", "raft.db", "snapshots"), "new"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
+			dir := filepath.Join(t.TempDir(), "data")
+			ok(t, os.CopyFS(dir, os.DirFS(whole)))
+			test.damage(t, dir)
+			c, err := imdgo.New(imdgo.WithDataDir(dir))
+			if err == nil {
+				defer c.Close()
+			}
+			switch {
+			case err != nil && (test.quote == "" || test.quote == "new"):
+				t.Errorf("New: %v", err)
+			case err != nil:
+				if !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), test.quote) {
+					t.Errorf("the error does not contain %s and %q: %v", dir, test.quote, err)
+				}
+			case test.quote == "new":
+			case test.quote != "":
+				t.Error("New accepts the directory")
+			default:
+				if err := c.Ready(t.Context()); err != nil {
+					t.Error(err)
+				}
+				if v, ok := c.Get("last"); !ok || v != int64(1) || c.Count() != 11 {
+					t.Errorf("the last entry is %v, %v, and there are %d entries, want 1 and 11", v, ok, c.Count())
+				}
+			}
+		})
+	}
+}
+
+// The node stops when it reads the damaged part. The error names the file.
+func TestDataDirectoryIsDamagedWhileTheNodeRuns(t *testing.T) {
+	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
+	dir := filepath.Join(t.TempDir(), "data")
+	c, err := imdgo.New(imdgo.WithDataDir(dir), imdgo.WithLogger(slog.New(slog.DiscardHandler)))
+	ok(t, err)
+	defer c.Close()
+	for i := range 100 {
+		ok(t, c.Set(fmt.Sprint(i), make([]byte, 1000)))
+	}
+	f, err := os.OpenFile(filepath.Join(dir, "raft.db"), os.O_RDWR, 0)
+	if err == nil {
+		_, err = f.WriteAt(bytes.Repeat([]byte("nothing of ours\n"), 20_000), 2*4096)
+		err = errors.Join(err, f.Close())
+	}
+	ok(t, err)
+	// The write can succeed if it needs none of the damaged pages. Then New finds the damage.
+	if err := c.Set("after", 1); err != nil && (!errors.Is(err, imdgo.ErrClosed) ||
+		!strings.Contains(err.Error(), "raft.db")) {
+		t.Errorf("a write after the damage: %v", err)
+	}
+	if err := c.Close(); err != nil {
+		t.Errorf("Close: %v", err)
+	}
+	if _, err := imdgo.New(imdgo.WithDataDir(dir)); err == nil || !strings.Contains(err.Error(), "raft.db") {
+		t.Errorf("New with the damaged directory: %v", err)
+	}
+}
+
+// The path is a file, another process uses the directory, or the directory belongs to another node.
+func TestNewWithUnusableDataDirectory(t *testing.T) {
+	testtier.Long(t)
+	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
+	dir := t.TempDir()
+	file := filepath.Join(dir, "file")
+	ok(t, os.WriteFile(file, nil, 0o600))
+	bind := anyPort(t, "127.0.0.1")
+	for _, path := range []string{file, filepath.Join(file, "below")} {
+		if _, err := imdgo.New(imdgo.WithDataDir(path), imdgo.WithBindAddr(bind)); err == nil ||
+			!strings.Contains(err.Error(), file) {
+			t.Errorf("%s: %v", path, err)
+		}
+		expectFree(t, bind)
+	}
+	used := filepath.Join(dir, "used")
+	c, err := imdgo.New(imdgo.WithDataDir(used), imdgo.WithBindAddr(bind))
+	ok(t, err)
+	if _, err := imdgo.New(imdgo.WithDataDir(used)); err == nil || !strings.Contains(err.Error(), used) ||
+		!strings.Contains(err.Error(), "another process") {
+		t.Errorf("a directory in use: %v", err)
+	}
+	if err := c.Close(); err != nil {
+		t.Error(err)
+	}
+	if _, err := imdgo.New(imdgo.WithDataDir(used)); err == nil || !strings.Contains(err.Error(), bind) ||
+		!strings.Contains(err.Error(), "local:") {
+		t.Errorf("a directory of another node: %v", err)
+	}
+}
+
+// expectFree fails the test if a port is taken.
+func expectFree(t *testing.T, addr string) {
+	t.Helper()
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Errorf("New has failed, and its port is not free: %v", err)
+		return
+	}
+	ok(t, l.Close())
+}
+
+// A node without raft.db has lost its votes. It must not vote again in its old role.
+func TestNodeWithoutItsVotesDoesNotStart(t *testing.T) {
+	dir := t.TempDir()
+	c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+	ok(t, c.Node("n1").Cache.Set("a", 1))
+	c.Stop("n3")
+	ok(t, os.Remove(filepath.Join(dir, "n3", "raft.db")))
+	_, err := imdgo.New(imdgo.WithDataDir(filepath.Join(dir, "n3")), imdgo.WithNetwork(c.Net().Node("n3")),
+		imdgo.WithBindAddr("n3:6701"), imdgo.WithMembers("n1:6701", "n2:6701", "n3:6701"))
+	if err == nil || !strings.Contains(err.Error(), "raft.db") {
+		t.Errorf("New without raft.db: %v", err)
+	}
+}
+
+// Two of three nodes have lost their directories. The old cluster cannot elect a leader any more,
+// so all three nodes form a new one. The third node gets a new NodeID.
+func TestNewClusterFormsAfterAMajorityLostItsDirectories(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		ok(t, c.Node("n1").Cache.Set("a", 1))
+		old := c.Node("n3").Cache.Stats().NodeID
+		for _, name := range three {
+			c.Stop(name)
+			if name != "n3" {
+				ok(t, os.RemoveAll(filepath.Join(dir, name)))
+			}
+		}
+		for range 2 {
+			for _, name := range three {
+				c.Start(name)
+			}
+			c.WaitReady()
+			ok(t, c.Node("n3").Cache.Set("b", 1))
+			if now := c.Node("n3").Cache.Stats().NodeID; now == old {
+				t.Errorf("n3 has its old NodeID %s", now)
+			}
+			for _, name := range three {
+				c.Stop(name)
+			}
+		}
+	})
+}
+
+// fixChecksum gives a changed identity file a correct checksum.
+func fixChecksum(b []byte) []byte {
+	var id struct {
+		Level                                int
+		Name, Incarnation, Cluster, Checksum string
+	}
+	if err := json.Unmarshal(b, &id); err != nil {
+		panic(err)
+	}
+	text := fmt.Sprintf("%d %q %q %q", id.Level, id.Name, id.Incarnation, id.Cluster)
+	sum := fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(text)))
+	return []byte(strings.Replace(string(b), id.Checksum, sum, 1))
+}
+
+// damagesEnv sets the number of damages that TestRandomDamageToDataDirectory tries. Default: 40.
+const damagesEnv = "IMDGO_DAMAGES"
+
+// files reads all files of a data directory. The paths are relative to the directory.
+func files(t *testing.T, dir string) (names []string, of map[string][]byte) {
+	t.Helper()
+	of = map[string][]byte{}
+	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		of[path], err = os.ReadFile(filepath.Join(dir, path))
+		names = append(names, path)
+		return err
+	})
+	ok(t, err)
+	slices.Sort(names)
+	return names, of
+}
+
+// damage changes one file in a random way. Half of the damages are in raft.db, which has the most
+// structure.
+func damage(random *rand.Rand, names []string, of map[string][]byte) (name, what string, changed []byte) {
+	name = names[random.IntN(len(names))]
+	if random.IntN(2) == 0 {
+		name = "raft.db"
+	}
+	changed = bytes.Clone(of[name])
+	const page = 4096
+	n := random.IntN((len(changed) + page - 1) / page)
+	at := changed[n*page : min(len(changed), (n+1)*page)]
+	where := random.IntN(len(at))
+	if random.IntN(2) == 0 {
+		where = random.IntN(min(len(at), 256))
+	}
+	switch random.IntN(6) {
+	case 0:
+		clear(at)
+		return name, fmt.Sprintf("page %d is zero", n), changed
+	case 1:
+		for i := range at {
+			at[i] = byte(random.Uint32())
+		}
+		return name, fmt.Sprintf("page %d is garbage", n), changed
+	case 2:
+		end := random.IntN(len(changed))
+		return name, fmt.Sprintf("cut off at %d of %d", end, len(changed)), changed[:end]
+	default:
+		bit := random.IntN(8)
+		at[where] ^= 1 << bit
+		return name, fmt.Sprintf("bit %d at page %d + %d", bit, n, where), changed
+	}
+}
+
+// Either New returns an error that names the directory, or the node has all acknowledged writes and
+// accepts new ones.
+func TestRandomDamageToDataDirectory(t *testing.T) {
+	testtier.Long(t)
+	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
+	dir := filledDir(t)
+	names, of := files(t, dir)
+	damages, err := strconv.Atoi(os.Getenv(damagesEnv))
+	if err != nil {
+		damages = 40
+	}
+	random := rand.New(rand.NewPCG(3, 4))
+	outcomes := map[string]int{}
+	for range damages {
+		name, what, changed := damage(random, names, of)
+		ok(t, os.RemoveAll(dir))
+		for path, b := range of {
+			if path == name {
+				b = changed
+			}
+			path = filepath.Join(dir, path)
+			ok(t, os.MkdirAll(filepath.Dir(path), 0o700))
+			ok(t, os.WriteFile(path, b, 0o600))
+		}
+		outcome, err := openDamaged(t.Context(), dir)
+		if err != nil {
+			t.Errorf("%s, %s: %v", name, what, err)
+		}
+		outcomes[filepath.Base(name)+" "+outcome]++
+	}
+	t.Logf("%d damages: %v", damages, outcomes)
+}
+
+// openDamaged starts a node with a damaged directory. It returns an error if New neither refuses
+// the directory nor restores all entries.
+func openDamaged(ctx context.Context, dir string) (outcome string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	c, err := imdgo.New(imdgo.WithDataDir(dir), imdgo.WithLogger(slog.New(slog.DiscardHandler)))
+	if err != nil {
+		if !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "remove") {
+			return "unclear", fmt.Errorf("an error that does not name the directory and a remedy: %w", err)
+		}
+		return "refused", nil
+	}
+	defer c.Close()
+	if err := c.Ready(ctx); err != nil {
+		return "stuck", err
+	}
+	if v, ok := c.Get("last"); !ok || v != int64(1) || c.Count() != 11 {
+		return "wrong", fmt.Errorf("the last entry is %v, %v, and there are %d entries, want 1 and 11", v,
+			ok, c.Count())
+	}
+	for i := range 10 {
+		if v, _ := c.Get(fmt.Sprint(i)); len(v.([]byte)) != 10_000 {
+			return "wrong", fmt.Errorf("%d is %v", i, v)
+		}
+		if err := c.Set(fmt.Sprint(i), i); err != nil {
+			return "wrong", err
+		}
+	}
+	return "whole", nil
+}

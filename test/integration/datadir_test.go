@@ -1,0 +1,371 @@
+package integration
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// durable starts three nodes with data directories below dir.
+func durable(t *testing.T, dir string, opts ...imdgotest.Option) *imdgotest.Cluster {
+	t.Helper()
+	return imdgotest.NewCluster(t, 3, append([]imdgotest.Option{imdgotest.Durable(dir)}, opts...)...)
+}
+
+var three = []string{"n1", "n2", "n3"}
+
+// All nodes are closed or killed, and start again. All entries are there, and their TTLs have
+// continued.
+func TestAllNodesRestart(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	stops := map[string]func(c *imdgotest.Cluster, name string){
+		"closed": (*imdgotest.Cluster).Stop,
+		"killed": (*imdgotest.Cluster).Kill,
+	}
+	for how, stop := range stops {
+		t.Run(how, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				c := durable(t, dir)
+				m := table[int](t, c, "n1", "m")
+				for i := range 20 {
+					ttl := imdgo.TTL([]time.Duration{0, 10 * time.Minute, time.Hour}[i%3])
+					ok(t, m.Set(t.Context(), fmt.Sprint(i), i, ttl))
+				}
+				ids := idsOf(c)
+				for range 2 {
+					for _, name := range three {
+						stop(c, name)
+					}
+					c.Advance(20 * time.Minute)
+					for _, name := range three {
+						c.Start(name)
+					}
+					c.WaitReady()
+				}
+				if now := idsOf(c); now != ids {
+					t.Errorf("the NodeIDs were %s, and are %s after the restart", ids, now)
+				}
+				for _, name := range three {
+					checkAfter40Minutes(t, table[int](t, c, name, "m"))
+				}
+				for i, name := range three {
+					m := table[int](t, c, name, "m")
+					for j := range 5 {
+						ok(t, m.Set(t.Context(), fmt.Sprint("new", i, j), j))
+						if v, ok := m.Get(fmt.Sprint("new", i, j)); !ok || v != j {
+							t.Errorf("a new write on %s is %d, %v, want %d", name, v, ok, j)
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
+func idsOf(c *imdgotest.Cluster) (ids string) {
+	for _, name := range three {
+		ids += " " + c.Node(name).Cache.Stats().NodeID
+	}
+	return ids
+}
+
+// checkAfter40Minutes checks the entries of TestAllNodesRestart after 40 minutes.
+func checkAfter40Minutes(t *testing.T, m *imdgo.Map[string, int]) {
+	t.Helper()
+	for i := range 20 {
+		key := fmt.Sprint(i)
+		imdgotest.Eventually(t, 5*time.Second, func() error {
+			v, ok := m.Get(key)
+			left, _ := m.TTL(key)
+			switch i % 3 {
+			case 0:
+				if !ok || v != i || left != 0 {
+					return fmt.Errorf("%s is %d, %v, with a TTL of %v", key, v, ok, left)
+				}
+			case 1:
+				if ok {
+					return fmt.Errorf("%s is there, 30 minutes after its deadline", key)
+				}
+			case 2:
+				if !ok || left < 18*time.Minute || left > 20*time.Minute {
+					return fmt.Errorf("%s is %d, %v, with a TTL of %v", key, v, ok, left)
+				}
+			}
+			return nil
+		})
+	}
+}
+
+func TestAllNodesRestartWithSnapshots(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+		value := strings.Repeat("x", 10_000)
+		for round := range 2 {
+			m := table[string](t, c, "n2", "m")
+			for i := range 100 {
+				values := map[string]string{}
+				for j := range 10 {
+					values[fmt.Sprint(i%30, "-", j)] = fmt.Sprint(round, i, value)
+				}
+				ok(t, m.SetMany(t.Context(), values))
+			}
+			for _, name := range three {
+				imdgotest.Eventually(t, 10*time.Second, func() error {
+					if found, _ := filepath.Glob(filepath.Join(dir, name, "snapshots", "*-*-*",
+						"state.bin")); len(found) == 0 {
+						return fmt.Errorf("%s has written no snapshot", name)
+					}
+					return nil
+				})
+			}
+			ok(t, c.Converged(t.Context()))
+			for _, name := range three {
+				c.Kill(name)
+			}
+			for _, name := range three {
+				c.Start(name)
+			}
+			c.WaitReady()
+			for _, name := range three {
+				m := table[string](t, c, name, "m")
+				if n := m.Len(); n != 300 {
+					t.Errorf("%s has %d entries, want 300", name, n)
+				}
+				for i := 70; i < 100; i++ {
+					if v, _ := m.Get(fmt.Sprint(i%30, "-", 3)); v != fmt.Sprint(round, i, value) {
+						t.Errorf("%s has an entry of an earlier write, %.4s", name, v)
+					}
+				}
+			}
+		}
+	})
+}
+
+// One node is killed and restarted while the other nodes write: first as much as their log holds,
+// then more, so that the node receives a snapshot.
+func TestKilledNodeWithDataDirectoryCatchesUp(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(5<<20)))
+		for round, amount := range []int{10, 600} {
+			id := c.Node("n3").Cache.Stats().NodeID
+			c.Kill("n3")
+			m := table[[]byte](t, c, c.Leader().Name, "m")
+			for i := range amount {
+				ok(t, m.Set(t.Context(), fmt.Sprint(round, i%50), make([]byte, 10_000), imdgo.TTL(time.Hour)))
+			}
+			c.Start("n3")
+			c.WaitReady()
+			if now := c.Node("n3").Cache.Stats().NodeID; now != id {
+				t.Errorf("the NodeID was %s, and is %s after the restart", id, now)
+			}
+			ok(t, c.Converged(t.Context()))
+			imdgotest.Eventually(t, 5*time.Second, func() error {
+				if _, ok := table[[]byte](t, c, "n3", "m").Get(fmt.Sprint(round, 3)); !ok {
+					return fmt.Errorf("n3 does not return an entry with a TTL of an hour")
+				}
+				return nil
+			})
+		}
+	})
+}
+
+// After Close, a node starts again as the same member. After Leave, or without its directory, it
+// starts as a new member: it must not vote again in its old role.
+func TestDataDirectoryKeepsTheNodeID(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for how, test := range map[string]struct {
+		end  func(t *testing.T, c *imdgotest.Cluster, dir string)
+		same bool
+	}{
+		"closed": {func(_ *testing.T, c *imdgotest.Cluster, _ string) { c.Stop("n2") }, true},
+		"left": {func(t *testing.T, c *imdgotest.Cluster, dir string) {
+			c.Leave("n2")
+			if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
+				t.Errorf("Leave has left files in the directory: %v, error %v", left, err)
+			}
+		}, false},
+		"lost": {func(t *testing.T, c *imdgotest.Cluster, dir string) {
+			c.Stop("n2")
+			ok(t, os.RemoveAll(dir))
+		}, false},
+	} {
+		t.Run(how, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				c := durable(t, dir)
+				ok(t, c.Node("n1").Cache.Set("a", 1))
+				old := c.Node("n2").Cache.Stats().NodeID
+				test.end(t, c, filepath.Join(dir, "n2"))
+				c.Start("n2")
+				c.WaitReady()
+				if now := c.Node("n2").Cache.Stats().NodeID; (now == old) != test.same {
+					t.Errorf("the NodeID was %s, and is %s after the restart", old, now)
+				}
+			})
+		})
+	}
+}
+
+// The newest time stamp on the disks is ten hours old. Writes right after the restart are applied
+// all the same.
+func TestWriteRightAfterARestart(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir)
+		for i := range 3 {
+			ok(t, c.Node("n1").Cache.Set(fmt.Sprint("a", i), 1, imdgo.TTL(time.Hour)))
+		}
+		for _, name := range three {
+			c.Kill(name)
+		}
+		c.Advance(10 * time.Hour)
+		for _, name := range three {
+			c.Start(name)
+		}
+		for _, name := range three {
+			if err := c.Node(name).Cache.Set(name, 2); err != nil {
+				t.Error(err)
+			}
+			if _, ok := c.Node(name).Cache.Get("a0"); ok {
+				t.Errorf("%s returns an entry that expired nine hours ago", name)
+			}
+		}
+	})
+}
+
+// BenchmarkSetDurable writes on the leader of three nodes in this process, in memory and with data
+// directories.
+func BenchmarkSetDurable(b *testing.B) {
+	for _, where := range []string{"memory", "disk"} {
+		for _, callers := range []int{1, 64} {
+			b.Run(fmt.Sprint(where, "/", callers), func(b *testing.B) {
+				opts := []imdgotest.Option{imdgotest.Loopback()}
+				if where == "disk" {
+					opts = append(opts, imdgotest.Durable(b.TempDir()))
+				}
+				c := imdgotest.NewCluster(b, 3, opts...)
+				leader := c.Leader().Cache
+				b.SetParallelism(max(1, callers/runtime.GOMAXPROCS(0)))
+				if callers == 1 {
+					for b.Loop() {
+						if err := leader.Set("a", "a value of a hundred bytes or thereabouts"); err != nil {
+							b.Fatal(err)
+						}
+					}
+					return
+				}
+				b.RunParallel(func(pb *testing.PB) {
+					for pb.Next() {
+						if err := leader.Set("a", "a value of a hundred bytes or thereabouts"); err != nil {
+							b.Error(err)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// Two of three nodes restart with wrong wall clocks. The third node has kept the time of the
+// cluster.
+func TestRunningNodeKeepsTheClusterTime(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir)
+		for round := range 4 {
+			key := fmt.Sprint(round)
+			left := countdown(c, time.Hour)
+			ok(t, c.Node("n1").Cache.Set(key, 1, imdgo.TTL(time.Hour)))
+			ok(t, c.Converged(t.Context()))
+			c.Kill("n1")
+			c.Kill("n2")
+			c.Skew("n1", time.Duration(round+1)*10*time.Hour)
+			c.Skew("n2", time.Duration(round+1)*10*time.Hour)
+			c.Advance(10 * time.Minute)
+			c.Start("n1")
+			c.Start("n2")
+			c.WaitReady()
+			wantTTL(t, key, left(), c.Nodes()...)
+		}
+	})
+}
+
+// Without a correct clock, the time of the cluster stands still while all nodes are stopped.
+func TestWallClocksSetBackDuringARestartExpireNothing(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir)
+		ok(t, c.Node("n1").Cache.Set("a", 1, imdgo.TTL(time.Hour)))
+		for _, name := range three {
+			c.Stop(name)
+			c.Skew(name, -10*time.Hour)
+		}
+		for _, name := range three {
+			c.Start(name)
+		}
+		c.WaitReady()
+		wantTTL(t, "a", time.Hour, c.Nodes()...)
+	})
+}
+
+// A restarted node without a connection does not know the time of the cluster. It returns only
+// entries without a TTL.
+func TestIsolatedNodeAfterRestartReturnsNoEntryWithTTL(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(5<<20)))
+		m := table[[]byte](t, c, "n1", "m")
+		for i := range 400 {
+			ttl := imdgo.TTL([]time.Duration{0, time.Hour}[i%2])
+			ok(t, m.Set(t.Context(), fmt.Sprint(i%10), make([]byte, 10_000), ttl))
+		}
+		imdgotest.Eventually(t, 5*time.Second, func() error {
+			if len(snapshotsIn(t, filepath.Join(dir, "n3"))) == 0 {
+				return fmt.Errorf("n3 has written no snapshot")
+			}
+			return nil
+		})
+		c.Kill("n3")
+		c.Isolate("n3")
+		c.Start("n3")
+		m = table[[]byte](t, c, "n3", "m")
+		time.Sleep(5 * time.Second) // the node could have become a candidate
+		if _, ok := m.Get("2"); !ok {
+			t.Error("an entry without a TTL is not there")
+		}
+		if _, ok := m.Get("3"); ok {
+			t.Error("the node returns an entry that may have expired")
+		}
+		c.Heal()
+		c.WaitReady()
+		imdgotest.Eventually(t, 5*time.Second, func() error {
+			if _, ok := m.Get("3"); !ok {
+				return fmt.Errorf("the node does not return an entry with a TTL of an hour")
+			}
+			return nil
+		})
+	})
+}

@@ -1,0 +1,97 @@
+package integration
+
+import (
+	"encoding/binary"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// bitmap is encoded as its length, so it is far larger when it is decoded.
+type bitmap struct {
+	words    []uint64
+	self     *bitmap
+	location *time.Location
+}
+
+func (b bitmap) MarshalBinary() ([]byte, error) {
+	return binary.BigEndian.AppendUint32(nil, uint32(len(b.words))), nil
+}
+
+func (b *bitmap) UnmarshalBinary(data []byte) error {
+	*b = bitmap{make([]uint64, binary.BigEndian.Uint32(data)), b, time.Local}
+	return nil
+}
+
+// checkHeapAfterReads fills a cache, reads every entry, and compares the heap with the budget.
+func checkHeapAfterReads(t *testing.T, value func(key int) any, read func(*imdgo.Cache) func(key int)) {
+	const budget = 8 << 20
+	cache := alone(t, imdgo.WithMemoryLimit(budget))
+	m, get := open[int, any](t, cache, "values"), read(cache)
+	before, keys := heap(), 0
+	for cache.Stats().Evictions == 0 {
+		batch := make(map[int]any)
+		for ; len(batch) < 200; keys++ {
+			batch[keys] = value(keys)
+		}
+		ok(t, m.SetMany(ctx, batch))
+	}
+	for key := range keys {
+		get(key)
+	}
+	growth := heap() - before
+	t.Logf("heap %d %%, decoded %d %%", growth*100/budget, cache.Stats().DecodedBytes*100/budget)
+	if growth > budget*11/10 {
+		t.Errorf("the heap has grown by %d %% of the budget, want at most 110 %%", growth*100/budget)
+	}
+	if allocs := testing.AllocsPerRun(10, func() { get(keys - 1) }); allocs > 1 { // one encodes the integer key
+		t.Errorf("a repeated read allocates %v times, want it to return the cached value", allocs)
+	}
+}
+
+func TestDecodedValuesStayWithinTheBudget(t *testing.T) {
+	testtier.Long(t)
+	measuresMemory(t)
+	permissions, lines := map[string]bool{}, []any{}
+	for i := range 20 {
+		permissions[fmt.Sprint("permission", i)] = true
+		lines = append(lines, map[string]any{"sku": fmt.Sprint("A-100", i), "quantity": 2, "price": 9.5})
+	}
+	order, text := map[string]any{"id": "o-4711", "lines": lines}, strings.Repeat("x", 2000)
+	ids, bits := make([]int8, 200), bitmap{words: make([]uint64, 500)}
+	untyped := func(c *imdgo.Cache) func(int) {
+		m := open[int, any](t, c, "values")
+		return func(key int) { m.Get(key) }
+	}
+	t.Run("document", func(t *testing.T) { checkHeapAfterReads(t, func(int) any { return order }, untyped) })
+	t.Run("varying shapes", func(t *testing.T) {
+		checkHeapAfterReads(t, func(key int) any {
+			if key%4 != 0 {
+				return order
+			}
+			return text
+		}, untyped)
+	})
+	t.Run("map of flags", func(t *testing.T) {
+		checkHeapAfterReads(t, func(int) any { return permissions }, func(c *imdgo.Cache) func(int) {
+			m := open[int, map[string]bool](t, c, "values")
+			return func(key int) { m.Get(key) }
+		})
+	})
+	t.Run("small integers", func(t *testing.T) {
+		checkHeapAfterReads(t, func(int) any { return ids }, func(c *imdgo.Cache) func(int) {
+			m := open[int, []int64](t, c, "values")
+			return func(key int) { m.Get(key) }
+		})
+	})
+	t.Run("marshaler", func(t *testing.T) {
+		checkHeapAfterReads(t, func(int) any { return bits }, func(c *imdgo.Cache) func(int) {
+			m := open[int, bitmap](t, c, "values")
+			return func(key int) { m.Get(key) }
+		})
+	})
+}

@@ -1,0 +1,409 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// nameServer is a resolver whose records a test can change.
+type nameServer struct {
+	mu       sync.Mutex // guards the fields below
+	hosts    map[string][]string
+	services map[string][]string
+}
+
+func (s *nameServer) set(host string, ips ...string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.hosts == nil {
+		s.hosts = make(map[string][]string)
+	}
+	s.hosts[host] = ips
+}
+
+func (s *nameServer) LookupNetIP(_ context.Context, _, host string) (ips []netip.Addr, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, ip := range s.hosts[host] {
+		ips = append(ips, netip.MustParseAddr(ip))
+	}
+	if len(ips) == 0 {
+		err = errors.New("no such host")
+	}
+	return ips, err
+}
+
+func (s *nameServer) LookupSRV(_ context.Context, _, _, name string) (string, []*net.SRV, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var records []*net.SRV
+	for _, target := range s.services[name] {
+		records = append(records, &net.SRV{Target: target + ".", Port: 6701})
+	}
+	if len(records) == 0 {
+		return "", nil, errors.New("no such service")
+	}
+	return name, records, nil
+}
+
+func pod(i int) string { return fmt.Sprintf("10.0.0.%d", i) }
+
+// clusters returns the number of clusters that some nodes belong to. It waits until all are ready.
+func clusters(t *testing.T, nodes []*imdgotest.Node) int {
+	t.Helper()
+	found := make(map[string]bool)
+	for _, n := range nodes {
+		ok(t, n.Cache.Ready(ctx))
+		found[n.Cache.Stats().Leader] = true
+	}
+	return len(found)
+}
+
+// The pods behind a headless service start together, and their name is published later.
+func TestPodsBehindOneNameFormOneCluster(t *testing.T) {
+	t.Parallel()
+	for _, member := range []string{"dns:imdgo", "srv:_imdgo._tcp.imdgo"} {
+		t.Run(member, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				dns := new(nameServer)
+				c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers(member), imdgo.WithResolver(dns),
+					imdgo.WithExpect(2)))
+				for i := range 3 {
+					c.Start(pod(i))
+				}
+				time.Sleep(10 * time.Second)
+				for _, n := range c.Nodes() {
+					if leader := n.Cache.Stats().Leader; leader != "" {
+						t.Errorf("%s has the leader %s before any name is published", n.Name, leader)
+					}
+				}
+				dns.set("imdgo", pod(0), pod(1), pod(2))
+				dns.mu.Lock()
+				dns.services = map[string][]string{"_imdgo._tcp.imdgo": {pod(0), pod(1), pod(2)}}
+				dns.mu.Unlock()
+				c.WaitReady()
+				if n := clusters(t, c.Nodes()); n != 1 {
+					t.Errorf("%d clusters", n)
+				}
+			})
+		})
+	}
+}
+
+// consul answers with three of seven addresses, chosen by chance.
+type consul struct {
+	nameServer
+	random *rand.Rand // guarded by mu
+}
+
+func (c *consul) LookupNetIP(context.Context, string, string) (ips []netip.Addr, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, i := range c.random.Perm(7)[:3] {
+		ips = append(ips, netip.MustParseAddr(pod(i)))
+	}
+	return ips, nil
+}
+
+func TestPodsBehindIncompleteAnswersFormOneCluster(t *testing.T) {
+	testtier.Long(t)
+	onSeeds(t, 5, func(t *testing.T, random *rand.Rand) {
+		dns := &consul{random: random}
+		c := imdgotest.NewCluster(t, 0,
+			imdgotest.With(imdgo.WithMembers("dns:shop.service.consul"), imdgo.WithResolver(dns), imdgo.WithExpect(4)))
+		for i := range 7 {
+			c.Start(pod(i))
+		}
+		began := time.Now()
+		c.WaitReady()
+		if took := time.Since(began); took > 10*time.Second {
+			t.Errorf("the cluster formed after %v", took)
+		}
+		if n := clusters(t, c.Nodes()); n != 1 {
+			t.Errorf("%d clusters", n)
+		}
+	})
+}
+
+// canonical is a name server that also knows full names.
+type canonical struct {
+	nameServer
+	asked chan string
+}
+
+func (c *canonical) LookupCNAME(_ context.Context, host string) (string, error) {
+	select {
+	case c.asked <- host:
+	default:
+	}
+	return host + ".example.com.", nil
+}
+
+func TestResolverIsAskedForFullNames(t *testing.T) {
+	network := imdgotest.NewNet()
+	defer func() { ok(t, network.Close()) }()
+	for name, opts := range map[string][]imdgo.Option{
+		"TCP":             nil,
+		"another network": {imdgo.WithNetwork(network.Node("127.0.0.1"))},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dns := &canonical{asked: make(chan string, 1)}
+			alone(t, append(opts, imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns), imdgo.WithExpect(2),
+				imdgo.WithBindAddr("127.0.0.1:0"))...)
+			select {
+			case host := <-dns.asked:
+				if host != "shop" {
+					t.Errorf("the full name of %q was looked up", host)
+				}
+			case <-time.After(10 * time.Second):
+				t.Error("no full name was looked up")
+			}
+		})
+	}
+}
+
+// A service replaces its list of names by one name for all nodes, in two deployments. Without the
+// first one, its nodes would take each other for two services.
+func TestListBecomesOneName(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("cache", pod(1), pod(2), pod(3))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithResolver(dns)))
+		names := []string{"cache-1", "cache-2", "cache-3"}
+		for i, name := range names {
+			dns.set(name, pod(i+1))
+		}
+		for i := range names {
+			c.Start(pod(i+1), imdgo.WithMembers(names...))
+		}
+		c.WaitReady()
+		ok(t, c.Node(pod(1)).Cache.Set("k", "v"))
+		for _, next := range [][]string{append(names, "dns:cache"), {"dns:cache"}} {
+			for i := range names {
+				c.Stop(pod(i + 1))
+				c.Start(pod(i+1), imdgo.WithMembers(next...), imdgo.WithExpect(2))
+				c.WaitReady()
+			}
+		}
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// Two halves of four pods cannot see each other. None of them is more than half of the pods.
+func TestDividedPodsFormNoSecondCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("imdgo", pod(0), pod(1), pod(2), pod(3))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
+			imdgo.WithExpect(3)))
+		c.Partition([]string{pod(0), pod(1)}, []string{pod(2), pod(3)})
+		for i := range 4 {
+			c.Start(pod(i))
+		}
+		time.Sleep(time.Minute)
+		for _, n := range c.Nodes() {
+			if n.Cache.Stats().Leader != "" {
+				t.Errorf("%s has a leader, although only two pods see each other", n.Name)
+			}
+		}
+		c.Heal()
+		c.WaitReady()
+		if n := clusters(t, c.Nodes()); n != 1 {
+			t.Errorf("%d clusters", n)
+		}
+	})
+}
+
+// Any start order, and delays of up to a minute, lead to exactly one cluster.
+func TestDelayedPodsFormOneCluster(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for seed := range rounds(12) {
+		synctest.Test(t, func(t *testing.T) {
+			dns := new(nameServer)
+			expect, pods := 2+seed%2, 3+seed%3
+			if 2*expect <= pods {
+				expect++
+			}
+			c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
+				imdgo.WithExpect(expect)))
+			var published []string
+			for i := range pods {
+				p := pod((i*seed + i) % 250)
+				c.Start(p)
+				time.Sleep(time.Duration(seed*i*7%61) * time.Second)
+				published = append(published, p)
+				dns.set("imdgo", published...)
+			}
+			c.WaitReady()
+			if n := clusters(t, c.Nodes()); n != 1 {
+				t.Errorf("seed %d: %d clusters of %d pods", seed, n, pods)
+			}
+		})
+	}
+}
+
+// A name with three addresses once made three clusters.
+func TestPlainNameOfSeveralNodesFormsNoCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("imdgo", pod(0), pod(1), pod(2))
+		log := new(lockedBuffer)
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("imdgo"), imdgo.WithResolver(dns),
+			imdgo.WithLogger(slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn})))))
+		for i := range 3 {
+			c.Start(pod(i))
+		}
+		for _, n := range c.Nodes() {
+			short, cancel := context.WithTimeout(ctx, 5*time.Second)
+			err := n.Cache.Ready(short)
+			cancel()
+			wants(t, err, imdgo.ErrNoLeader)
+			if text := err.Error(); !strings.Contains(text, "dns:imdgo:6701") || !strings.Contains(text, "WithExpect") {
+				t.Errorf("the error does not help: %v", err)
+			}
+		}
+		if n := log.count("stands for several nodes"); n != 3 {
+			t.Errorf("%d warnings, want one on each node:\n%s", n, log)
+		}
+		for _, n := range c.Nodes() {
+			c.Kill(n.Name)
+		}
+	})
+}
+
+func TestPlainNameWithIPv4AndIPv6IsOneNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("imdgo", pod(0), "fd00::1")
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("imdgo"), imdgo.WithResolver(dns)))
+		ok(t, c.Start(pod(0)).Cache.Ready(ctx))
+	})
+}
+
+func TestReadyNamesMemberThatDoesNotResolve(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("later"), imdgo.WithResolver(new(nameServer))))
+		n := c.Start(pod(0))
+		short, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+		if err := n.Cache.Ready(short); err == nil || !strings.Contains(err.Error(), `"later:6701"`) {
+			t.Errorf("the error does not name the member: %v", err)
+		}
+		c.Kill(n.Name)
+	})
+}
+
+// A service that is not headless has one address for all pods.
+func TestReadySaysThatServiceIsNotHeadless(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("shop", "10.96.0.1")
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+			imdgo.WithExpect(2)))
+		c.Start(pod(1))
+		c.Start(pod(2))
+		wantNotReady(t, c.Node(pod(1)), "10.96.0.1:6701", "must be headless")
+		c.Kill(pod(1))
+		c.Kill(pod(2))
+	})
+}
+
+// A new pod waits for a cluster without a leader, and says so, although no name leads to the pod.
+func TestReadyNamesClusterWithoutLeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("shop", pod(1), pod(2))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+			imdgo.WithExpect(2)))
+		c.Start(pod(1))
+		c.Start(pod(2))
+		c.WaitReady()
+		c.Kill(pod(2))
+		c.Start(pod(3))
+		wantNotReady(t, c.Node(pod(3)), pod(1)+":6701 belongs to a cluster without a leader")
+		c.Start(pod(2))
+		c.WaitReady()
+	})
+}
+
+// wantNotReady fails the test unless a node is not ready after 10 s, and the error has some words.
+func wantNotReady(t *testing.T, n *imdgotest.Node, words ...string) {
+	t.Helper()
+	short, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	err := n.Cache.Ready(short)
+	for _, w := range words {
+		if err == nil || !strings.Contains(err.Error(), w) {
+			t.Errorf("the error of %s has no %q: %v", n.Name, w, err)
+		}
+	}
+}
+
+// Nodes whose settings differ warn once, on both sides. They form one cluster if a majority agrees.
+func TestDifferentSettingsAreLoggedOnce(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		option imdgo.Option
+		text   string
+	}{
+		"members": {imdgo.WithMembers("n1", "n2", "n3", "n4"), "give the same WithMembers"},
+		"expect":  {imdgo.WithExpect(3), "give the same number"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				log := new(lockedBuffer)
+				c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted(),
+					imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
+						&slog.HandlerOptions{Level: slog.LevelWarn})))))
+				c.Start("n1")
+				c.Start("n2")
+				c.Start("n3", test.option)
+				c.WaitReady() // different settings alone do not make Ready fail
+				time.Sleep(3 * time.Second)
+				if n := log.count(test.text); n < 2 || n > 4 { // on each side of one or two pairs
+					t.Errorf("%d warnings:\n%s", n, log)
+				}
+			})
+		})
+	}
+}
+
+// A second process has the advertised address of n1.
+func TestSharedAddressIsLoggedOnBothSides(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		log := new(lockedBuffer)
+		c := imdgotest.NewCluster(t, 2,
+			imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
+				&slog.HandlerOptions{Level: slog.LevelWarn})))))
+		thief := c.Start("n9", imdgo.WithAdvertiseAddr("n1"))
+		time.Sleep(3 * time.Second)
+		c.Kill(thief.Name)
+		if n := log.count("another process also has the address n1:6701"); n != 2 {
+			t.Errorf("%d warnings, want 2:\n%s", n, log)
+		}
+		c.WaitReady()
+	})
+}

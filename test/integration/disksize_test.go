@@ -1,0 +1,208 @@
+package integration
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// directorySize returns the size of all files below a directory.
+func directorySize(dir string) (size int64) {
+	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return nil // an error means that the file has just been removed
+		}
+		if info, err := d.Info(); err == nil {
+			size += info.Size()
+		}
+		return nil
+	})
+	return size
+}
+
+// limitDirectory fails the test if a directory exceeds four budgets before the test ends. It must
+// be called outside of a synctest bubble, so that it also samples while a snapshot is being written.
+func limitDirectory(t *testing.T, dir string, budget int64) {
+	var sampler sync.WaitGroup
+	var peak int64
+	sampler.Go(func() {
+		for ; t.Context().Err() == nil; time.Sleep(5 * time.Millisecond) {
+			peak = max(peak, directorySize(dir))
+		}
+	})
+	t.Cleanup(func() {
+		sampler.Wait()
+		if t.Logf("the peak is %d %% of the budget", peak*100/budget); peak > 4*budget {
+			t.Errorf("%s has exceeded four budgets", dir)
+		}
+	})
+}
+
+// pages writes numbered values to a fixed set of keys, and remembers the acknowledged ones.
+type pages struct {
+	keys, size int
+	written    int
+}
+
+// write writes values with a total of bytes. It stops at the first error.
+func (p *pages) write(set func(context.Context, string, []byte, ...imdgo.WriteOption) error, bytes int) error {
+	for ; bytes > 0; bytes -= p.size {
+		value := make([]byte, p.size)
+		binary.BigEndian.PutUint64(value, uint64(p.written))
+		if err := set(ctx, fmt.Sprint(p.written%p.keys), value); err != nil {
+			return fmt.Errorf("write %d: %w", p.written, err)
+		}
+		p.written++
+		time.Sleep(time.Millisecond) // lets the timers of the compaction fire in a synctest bubble
+	}
+	return nil
+}
+
+// verify checks that each key has its last acknowledged value. All keys must fit into the cache.
+func (p *pages) verify(t *testing.T, c *imdgo.Cache) {
+	t.Helper()
+	ok(t, c.Ready(ctx))
+	m := open[string, []byte](t, c, "pages")
+	for i := max(p.written-p.keys, 0); i < p.written; i++ {
+		if v, found := m.Get(fmt.Sprint(i % p.keys)); !found || binary.BigEndian.Uint64(v) < uint64(i) {
+			t.Errorf("the acknowledged write %d is lost", i)
+		}
+	}
+}
+
+func durableNode(t *testing.T, dir string, budget int64) *imdgo.Cache {
+	t.Helper()
+	return alone(t, imdgo.WithDataDir(dir), imdgo.WithMemoryLimit(budget),
+		imdgo.WithMaxValueSize(4<<20),
+		imdgo.WithLogger(slog.New(slog.DiscardHandler)))
+}
+
+func TestDirectoryStaysWithinFourBudgets(t *testing.T) {
+	testtier.Long(t)
+	const budget = 8 << 20
+	for name, test := range map[string]struct {
+		replicated, partitioned int // the size of the values; 0 if the map is not used
+	}{
+		"small values":         {replicated: 15_000},
+		"large values":         {replicated: 230_000},
+		"huge values":          {replicated: 2_000_000},
+		"partitioned":          {partitioned: 20_000},
+		"large, partitioned":   {partitioned: 80_000},
+		"partitioned, at last": {replicated: 100_000, partitioned: 50_000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			limitDirectory(t, dir, budget)
+			c := durableNode(t, dir, budget)
+			if size := test.replicated; size > 0 {
+				p := pages{keys: budget / size, size: size}
+				ok(t, p.write(open[string, []byte](t, c, "pages").Set, 4*budget))
+			}
+			if size := test.partitioned; size > 0 {
+				m, err := imdgo.OpenPartitioned[string, []byte](c, "parts")
+				ok(t, err)
+				p := pages{keys: budget / size, size: size}
+				ok(t, p.write(m.Set, 4*budget))
+			}
+		})
+	}
+}
+
+// Huge values make every node replace its log file again and again. A follower that was down catches
+// up during the writes, and all nodes restart from the replaced files.
+func TestClusterKeepsWritesWhileLogFilesAreReplaced(t *testing.T) {
+	testtier.Long(t)
+	const budget = 8 << 20
+	dir := t.TempDir()
+	for _, name := range three {
+		limitDirectory(t, filepath.Join(dir, name), budget)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(budget), imdgo.WithMaxValueSize(2<<20)))
+		leader, follower := c.Leader(), three[0]
+		if follower == leader.Name {
+			follower = three[1]
+		}
+		p, set := pages{keys: 3, size: 1_200_000}, open[string, []byte](t, leader.Cache, "pages").Set
+		c.Kill(follower)
+		ok(t, p.write(set, 2*budget))
+		c.Start(follower)
+		ok(t, p.write(set, 2*budget))
+		ok(t, c.Converged(ctx))
+		if now := c.Leader().Name; now != leader.Name {
+			t.Errorf("the leader has changed from %s to %s", leader.Name, now)
+		}
+		for _, name := range three {
+			c.Kill(name)
+		}
+		for _, name := range three {
+			c.Start(name)
+		}
+		c.WaitReady()
+		for _, name := range three {
+			p.verify(t, c.Node(name).Cache)
+		}
+	})
+}
+
+// Each write makes the leader reclaim space, and the follower's snapshot takes longer than a write.
+func TestDistantFollowerReceivesASnapshotDuringHugeWrites(t *testing.T) {
+	testtier.Long(t)
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(8<<20), imdgo.WithMaxValueSize(4<<20)))
+		leader, follower := c.Leader(), c.Followers()[0]
+		p, set := pages{keys: 1, size: 2_000_000}, open[string, []byte](t, leader.Cache, "pages").Set
+		received := open[string, []byte](t, follower.Cache, "pages")
+		c.Isolate(follower.Name)
+		ok(t, p.write(set, 4*p.size))
+		c.Heal()
+		c.Delay(leader.Name, follower.Name, 100*time.Millisecond)
+		for range 20 {
+			ok(t, p.write(set, 1))
+			time.Sleep(200 * time.Millisecond)
+			if _, found := received.Get("0"); found {
+				return
+			}
+		}
+		t.Error("the follower has received no snapshot")
+	})
+}
+
+// A fourth node makes partitions move, so their state is written again beside the previous files.
+func TestDirectoriesStayWithinFourBudgetsWhilePartitionsMove(t *testing.T) {
+	testtier.Long(t)
+	const budget = 32 << 20
+	dir := t.TempDir()
+	for _, name := range []string{"n1", "n2", "n3", "n4"} {
+		limitDirectory(t, filepath.Join(dir, name), budget)
+	}
+	c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(budget)))
+	m, err := imdgo.OpenPartitioned[string, []byte](c.Node("n1").Cache, "parts")
+	ok(t, err)
+	p := pages{keys: 200, size: 250_000}
+	ok(t, p.write(m.Set, 2*budget))
+	added := c.Start("n4")
+	ok(t, p.write(m.Set, 2*budget))
+	imdgotest.Eventually(t, time.Minute, func() error {
+		for _, part := range added.Cache.Cluster().Partitions() {
+			if part.Entries > 0 && slices.Contains(part.Copies, added.Cache.Stats().NodeID) {
+				return nil
+			}
+		}
+		return errors.Join(errors.New("no partition has moved to n4"), p.write(m.Set, 1))
+	})
+}

@@ -1,0 +1,196 @@
+package integration
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// A write that is called when the leader is gone returns soon, and without an error.
+func TestWritesGoOnSoonWithoutTheLeader(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		lose  func(c *imdgotest.Cluster, leader string)
+		limit time.Duration
+		ends  bool // the leader must be started again
+	}{
+		"killed":    {(*imdgotest.Cluster).Kill, 20 * time.Millisecond, true},
+		"closed":    {(*imdgotest.Cluster).Stop, 20 * time.Millisecond, true},
+		"cut off":   {(*imdgotest.Cluster).Isolate, 1200 * time.Millisecond, false},
+		"is silent": {cutOneWay(true), 1200 * time.Millisecond, false},
+		"is deaf":   {cutOneWay(false), 1500 * time.Millisecond, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				for range 5 {
+					// after many elections in a short time, the next one waits for up to 8 s
+					time.Sleep(10 * time.Second)
+					leader, writer := c.Leader().Name, c.Followers()[0]
+					began := time.Now()
+					go test.lose(c, leader)
+					synctest.Wait()
+					ok(t, writer.Cache.Set("k", "v"))
+					if took := time.Since(began); took > test.limit {
+						t.Errorf("a write has taken %v, want at most %v", took, test.limit)
+					}
+					time.Sleep(3 * time.Second)
+					c.Heal()
+					if test.ends {
+						c.Start(leader)
+					}
+					c.WaitReady()
+				}
+			})
+		})
+	}
+}
+
+func cutOneWay(from bool) func(*imdgotest.Cluster, string) {
+	return func(c *imdgotest.Cluster, leader string) {
+		for _, n := range c.Followers() {
+			if from {
+				c.CutOneWay(leader, n.Name)
+			} else {
+				c.CutOneWay(n.Name, leader)
+			}
+		}
+	}
+}
+
+// While a node cannot reach the leader, another node can. So the leader is not dead.
+func TestBrokenLinkChangesNoLeader(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for name, cut := range map[string]func(c *imdgotest.Cluster, leader, follower string){
+		"both ways":       (*imdgotest.Cluster).Cut,
+		"to the follower": (*imdgotest.Cluster).CutOneWay,
+		"to the leader":   func(c *imdgotest.Cluster, leader, follower string) { c.CutOneWay(follower, leader) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				leader := c.Leader()
+				term := leader.Cache.Stats().Term
+				cut(c, leader.Name, c.Followers()[0].Name)
+				for range 10 * 60 {
+					time.Sleep(time.Second)
+					ok(t, leader.Cache.Set("k", "v"))
+				}
+				if now := leader.Cache.Stats().Term; now != term {
+					t.Errorf("there were %d elections in ten minutes", now-term)
+				}
+			})
+		})
+	}
+}
+
+// leaderAndOthers returns the leader, and the other nodes by their names.
+func leaderAndOthers(c *imdgotest.Cluster) (leader string, others []string) {
+	leader = c.Leader().Name
+	for _, n := range c.Nodes() {
+		if n.Name != leader {
+			others = append(others, n.Name)
+		}
+	}
+	return leader, others
+}
+
+// The first node to stand for election is 10 ms away, so its log is always a little behind. The
+// others refuse it, and one of them stands at once.
+func TestWritesGoOnSoonAfterARefusedCandidate(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for size := range 3 {
+		size += 3
+		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, size)
+				time.Sleep(time.Second)
+				leader, others := leaderAndOthers(c)
+				for i, a := range c.Nodes() {
+					for _, b := range c.Nodes()[:i] {
+						away := time.Millisecond / 2
+						if a.Name == others[0] || b.Name == others[0] {
+							away = 10 * time.Millisecond
+						}
+						c.Delay(a.Name, b.Name, away)
+					}
+				}
+				writer := c.Node(others[1]).Cache
+				ctx, stop := context.WithCancel(t.Context())
+				defer stop()
+				for i := range 4 {
+					go func() {
+						for ctx.Err() == nil {
+							_ = writer.Set(fmt.Sprint(i), "v") // fails at the end of the test
+						}
+					}()
+				}
+				time.Sleep(time.Second)
+				began := time.Now()
+				c.Kill(leader)
+				ok(t, writer.Set("k", "v"))
+				if took := time.Since(began); took > 500*time.Millisecond {
+					t.Errorf("a write has taken %v", took)
+				}
+			})
+		})
+	}
+}
+
+// A follower does not reach another one, and waits for its opinion on the dead leader. Meanwhile
+// there is another leader.
+func TestSlowOpinionDeposesNobody(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5)
+		time.Sleep(time.Second)
+		leader, others := leaderAndOthers(c)
+		c.Cut(others[0], others[3])
+		time.Sleep(2 * time.Second)
+		term := c.Leader().Cache.Stats().Term
+		c.Kill(leader)
+		time.Sleep(5 * time.Second)
+		if now := c.Leader().Cache.Stats().Term; now != term+1 {
+			t.Errorf("the death of the leader has caused %d elections, want 1", now-term)
+		}
+	})
+}
+
+// The disk of the node that is about to stand for election fails.
+func TestFailedDiskDuringAnElection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		c := imdgotest.NewCluster(t, 5, imdgotest.Durable(dir))
+		time.Sleep(time.Second)
+		leader, others := leaderAndOthers(c)
+		c.Cut(others[0], others[3]) // so that there is time
+		time.Sleep(2 * time.Second)
+		f, err := os.OpenFile(filepath.Join(dir, others[0], "raft.db"), os.O_RDWR, 0)
+		ok(t, err)
+		_, err = f.WriteAt(bytes.Repeat([]byte("nothing of ours\n"), 20_000), 2*4096)
+		ok(t, errors.Join(err, f.Close()))
+		c.Kill(leader)
+		time.Sleep(5 * time.Second)
+		ok(t, c.Node(others[1]).Cache.Set("k", "v"))
+		began := time.Now()
+		c.Stop(others[0])
+		if took := time.Since(began); took > 5*time.Second {
+			t.Errorf("Close took %v", took)
+		}
+	})
+}

@@ -1,0 +1,97 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// The partitions of a dead node have other leaders, so its last report must not count any more.
+func TestMapsAreRightAfterANodeHasDied(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		catalog := partitioned[string](t, c.Node("n1").Cache, "catalog")
+		for i := range 300 {
+			ok(t, catalog.Set(ctx, fmt.Sprint(i), "x"))
+		}
+		time.Sleep(viewAge)
+		c.Kill(c.Leader().Name)
+		time.Sleep(10 * time.Second) // the dead node is still a member
+		for _, n := range c.Nodes() {
+			if m := infoOf(t, n, "catalog"); m.Entries != 300 {
+				t.Errorf("%s: %d entries", n.Name, m.Entries)
+			}
+		}
+	})
+}
+
+// A report has room for a few hundred maps. All nodes report the same ones.
+func TestThousandsOfMapsDoNotBlindTheCluster(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, partitioned[string](t, c.Node("n1").Cache, "a").Set(ctx, "k", "x"))
+		for i := range 2500 {
+			ok(t, open[string, string](t, c.Node("n2").Cache, fmt.Sprint("map-", i)).Set(ctx, "k", "x"))
+		}
+		time.Sleep(viewAge)
+		for _, n := range c.Nodes() {
+			if m := infoOf(t, n, "a"); m.Entries != 1 {
+				t.Errorf("%s: %d entries", n.Name, m.Entries)
+			}
+			for _, m := range n.Cache.Cluster().Members() {
+				if m.AccountedBytes == 0 {
+					t.Errorf("%s knows nothing of %s", n.Name, m.NodeID)
+				}
+			}
+		}
+	})
+}
+
+// The first partitioned map has no copies for a moment. That is no reason to wake anybody up.
+func TestFirstPartitionedMapRaisesNoAlarm(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		time.Sleep(viewAge)
+		ok(t, partitioned[string](t, c.Node("n1").Cache, "catalog").Set(ctx, "k", "x"))
+		for range 50 {
+			for _, n := range c.Nodes() {
+				for _, p := range n.Cache.Cluster().Problems() {
+					if p.Severe {
+						t.Fatalf("%s reports %+v", n.Name, p)
+					}
+				}
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+	})
+}
+
+// The schedule: partitioned maps have taken their part of the smallest budget. Then the cluster
+// removes a silent node, and the same process joins again.
+func TestNodeWithTheSmallestBudgetJoinsAgain(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(1<<20),
+			imdgo.WithDeadMemberTimeout(5*time.Second)))
+		ok(t, partitioned[string](t, c.Node("n1").Cache, "catalog").Set(ctx, "k", "x"))
+		time.Sleep(viewAge)
+		late := c.Followers()[0]
+		c.Isolate(late.Name)
+		time.Sleep(10 * time.Second)
+		c.Heal()
+		ready, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		ok(t, late.Cache.Ready(ready))
+	})
+}

@@ -1,0 +1,230 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+func TestClusterFormsOnceAMajorityHasStarted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
+		first := c.Start("n4")
+		time.Sleep(3 * time.Second)
+		c.Start("n2")
+		time.Sleep(7 * time.Second)
+		if role := first.Cache.Stats().Role; role != monitor.RoleJoining {
+			t.Errorf("with two of five nodes n4 is %v, want %v", role, monitor.RoleJoining)
+		}
+		c.Start("n5")
+		c.WaitReady()
+		ok(t, c.Node("n5").Cache.Set("k", "three of five"))
+		for _, name := range []string{"n1", "n3"} {
+			time.Sleep(2 * time.Second)
+			c.Start(name)
+		}
+		c.WaitReady()
+		wantGet(t, "k", "three of five", c.Nodes()...)
+		ok(t, c.Node("n3").Cache.Set("k", "all five"))
+		ok(t, c.Converged(ctx))
+		wantGet(t, "k", "all five", c.Nodes()...)
+	})
+}
+
+func TestMinorityOfAPartitionFormsNoCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
+		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4", "n5"})
+		for _, name := range []string{"n1", "n2", "n3", "n4", "n5"} {
+			c.Start(name)
+		}
+		ok(t, c.Leader().Cache.Set("k", "of the majority"))
+		wants(t, c.Node("n1").Cache.Set("never", "v"), imdgo.ErrNoLeader)
+		for _, name := range []string{"n1", "n2"} {
+			if role := c.Node(name).Cache.Stats().Role; role != monitor.RoleJoining {
+				t.Errorf("%s is %v, want %v", name, role, monitor.RoleJoining)
+			}
+		}
+		c.Heal()
+		c.WaitReady()
+		wantGet(t, "k", "of the majority", c.Nodes()...)
+		wantGet(t, "never", nil, c.Nodes()...)
+	})
+}
+
+// n1 is cut off at some moment while it forms a cluster with the four other nodes. They have
+// promised n1 to form no other cluster, and cannot know whether n1 has formed one, which may
+// need n5. So n2, n3 and n4 wait for n5. All four together give n1 up.
+//
+// The answers to n1 are slow, so each step of n1 takes a while. The test tries a moment in
+// each step, until n1 has formed a cluster, and again until the others have waited.
+func TestClusterFormsWithoutASilentFounder(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	const delay = 100 * time.Millisecond
+	const most = 500 // n1 is cut off at the right moment in about one of 20 runs
+	waited, moment, complete := 0, delay, false
+	for runs := 0; (waited == 0 || !complete) && runs < most; runs++ {
+		formed := false
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
+			c.Partition([]string{"n1", "n2"}, []string{"n1", "n3"}, []string{"n1", "n4"}, []string{"n1", "n5"})
+			others := []string{"n2", "n3", "n4", "n5"}
+			for _, name := range others {
+				c.Net().DelayOneWay(name, "n1", delay)
+				c.Start(name)
+			}
+			var log lockedBuffer
+			c.Start("n1", imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+			time.Sleep(moment)
+			if formed = log.count("founded a cluster") > 0; !formed {
+				c.Partition([]string{"n1"}, []string{"n5"})
+				if ready(c, 20*time.Second, "n2", "n3", "n4") != nil {
+					waited++
+				}
+				c.Partition([]string{"n1"})
+				ok(t, ready(c, 20*time.Second, others...))
+			}
+			c.Heal()
+			c.WaitReady()
+		})
+		if moment += delay / 2; formed {
+			moment, complete = delay, true
+		}
+	}
+	if waited == 0 {
+		t.Error("n2, n3 and n4 have never waited for n5")
+	}
+}
+
+// ready waits until nodes are ready.
+func ready(c *imdgotest.Cluster, within time.Duration, names ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	for _, name := range names {
+		if err := c.Node(name).Cache.Ready(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Nodes form a cluster over slow links. At a moment that depends on the seed, one of them is killed
+// and started again. Often the other nodes have promised to form a cluster with it, and do not know
+// whether it has formed one. An answer on its way can be older than a new promise, and must not end
+// it. A node must not wait for a cluster that needs votes of lost nodes.
+//
+// With these seeds, nodes without these two rules were never ready.
+func TestClusterFormsWhileANodeRestarts(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for size, seeds := range map[int][]uint64{
+		3: {393, 501, 514, 617, 950, 1091, 1210, 1632, 2482},
+		5: {491, 749, 1417, 1455, 1943},
+	} {
+		for _, seed := range seeds {
+			t.Run(fmt.Sprint("nodes=", size, ",seed=", *firstSeed+seed), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					formWithRestart(t, size, rand.New(rand.NewPCG(*firstSeed+seed, 0)))
+				})
+			})
+		}
+	}
+}
+
+func formWithRestart(t *testing.T, size int, random *rand.Rand) {
+	c := imdgotest.NewCluster(t, size, imdgotest.Unstarted())
+	name := func(i int) string { return fmt.Sprint("n", i%size+1) }
+	for i := range size {
+		for j := range i {
+			if random.IntN(2) == 0 {
+				c.Delay(name(i), name(j), time.Duration(random.IntN(80))*time.Millisecond)
+			}
+		}
+	}
+	for i := range size {
+		c.Start(name(i))
+	}
+	doze(random, 900*time.Millisecond)
+	victim := 0 // the first of the members asks the other nodes for their promises
+	if random.IntN(3) == 0 {
+		victim = random.IntN(size)
+	}
+	if random.IntN(2) == 0 {
+		c.Cut(name(victim), name(victim+1))
+		doze(random, 100*time.Millisecond)
+	}
+	c.Kill(name(victim))
+	doze(random, 100*time.Millisecond)
+	c.Heal()
+	c.Start(name(victim))
+	short, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	for _, n := range c.Nodes() {
+		if err := n.Cache.Ready(short); err != nil {
+			t.Fatalf("%s was restarted, and %s does not become ready: %v", name(victim), n.Name, err)
+		}
+	}
+}
+
+// The nodes start at random moments, while links fail and heal.
+func TestExactlyOneClusterForms(t *testing.T) {
+	for _, size := range []int{3, 5} {
+		t.Run(fmt.Sprint("nodes=", size), func(t *testing.T) {
+			onSeeds(t, 30, func(t *testing.T, random *rand.Rand) { form(t, size, random) })
+		})
+	}
+}
+
+func form(t *testing.T, size int, random *rand.Rand) {
+	var log lockedBuffer
+	c := imdgotest.NewCluster(t, size, imdgotest.Unstarted(),
+		imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
+	for _, i := range random.Perm(size) {
+		name := fmt.Sprint("n", i+1)
+		for range random.IntN(size) {
+			if other := fmt.Sprint("n", 1+random.IntN(size)); random.IntN(2) == 0 {
+				c.Cut(name, other)
+			} else {
+				c.CutOneWay(name, other)
+			}
+		}
+		c.Start(name)
+		doze(random, 3*time.Second)
+		if random.IntN(3) == 0 {
+			c.Heal()
+		}
+	}
+	doze(random, 10*time.Second)
+	c.Heal()
+	c.WaitReady()
+	leader := c.Leader().Cache.Stats().NodeID
+	if err := c.Node("n1").Cache.Set("a", "b"); err != nil {
+		t.Error(err)
+	}
+	if err := c.Converged(t.Context()); err != nil {
+		t.Error(err)
+	}
+	for _, n := range c.Nodes() {
+		if s := n.Cache.Stats(); s.Leader != leader {
+			t.Errorf("%s follows %q, want %q", n.Name, s.Leader, leader)
+		}
+		if v, _ := n.Cache.Get("a"); v != "b" {
+			t.Errorf("%s does not have the entry that n1 has set", n.Name)
+		}
+	}
+	if n := log.count("founded a cluster"); n != 1 {
+		t.Errorf("%d clusters have formed, want 1:\n%s", n, &log)
+	}
+}

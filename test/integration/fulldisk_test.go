@@ -1,0 +1,444 @@
+//go:build linux
+
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// smallDisks mounts a disk of 4 MiB for each node, and returns the parent directory.
+func smallDisks(t *testing.T, names ...string) string {
+	t.Helper()
+	dir := t.TempDir()
+	for _, name := range names {
+		path := filepath.Join(dir, name)
+		ok(t, os.Mkdir(path, 0o700))
+		mountDisk(t, path, 4<<20)
+	}
+	return dir
+}
+
+// mountDisk mounts a disk with a size in bytes, or skips the test if that is not permitted.
+func mountDisk(t *testing.T, path string, size int) {
+	t.Helper()
+	if err := unix.Mount("tmpfs", path, "tmpfs", 0, fmt.Sprint("size=", size)); err != nil {
+		t.Skipf("mounting a small disk: %v", err)
+	}
+	t.Cleanup(func() {
+		if err := unix.Unmount(path, unix.MNT_DETACH); err != nil { // Raft leaves failed snapshots open
+			t.Errorf("unmounting %s: %v", path, err)
+		}
+	})
+}
+
+const filler = "filler"
+
+// fillDisk writes a file until the disk is full.
+func fillDisk(t *testing.T, dir string) {
+	t.Helper()
+	f, err := os.Create(filepath.Join(dir, filler))
+	ok(t, err)
+	for err == nil {
+		_, err = f.Write(make([]byte, 4096))
+	}
+	if !errors.Is(err, unix.ENOSPC) {
+		t.Fatal(err)
+	}
+	ok(t, f.Close())
+}
+
+// freeDisk removes the file of fillDisk.
+func freeDisk(t *testing.T, dir string) {
+	t.Helper()
+	ok(t, os.Remove(filepath.Join(dir, filler)))
+}
+
+// Another node becomes the leader, and executes the pending writes. When the disk of the old leader
+// has room again, the old leader catches up.
+func TestDiskOfTheLeaderIsFull(t *testing.T) {
+	t.Parallel()
+	dir := smallDisks(t, three...)
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir)
+		ok(t, c.Node("n1").Cache.Set("before", 1))
+		full := c.Leader().Name
+		other := three[0]
+		if other == full {
+			other = three[1]
+		}
+		fillDisk(t, filepath.Join(dir, full))
+		value := strings.Repeat("x", 20_000)
+		for i := range 20 {
+			if err := c.Node(other).Cache.Set(fmt.Sprint(i), value); err != nil {
+				t.Errorf("a write while the leader's disk is full: %v", err)
+			}
+		}
+		if role := c.Node(full).Cache.Stats().Role; role == monitor.RoleLeader {
+			t.Errorf("the node with the full disk is still %v", role)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		if err := table[any](t, c, full, "").Set(ctx, "mine", value); !errors.Is(err, imdgo.ErrUnknownOutcome) {
+			t.Errorf("a write on the node with the full disk: %v", err)
+		}
+		freeDisk(t, filepath.Join(dir, full))
+		ok(t, c.Converged(t.Context()))
+		if err := c.Node(full).Cache.Set("after", 1); err != nil {
+			t.Errorf("a write after the disk has room again: %v", err)
+		}
+		if _, ok := c.Node(full).Cache.Get("19"); !ok {
+			t.Error("the old leader does not have the writes of the other nodes")
+		}
+	})
+}
+
+// Writes fail while all disks are full. Later the nodes continue without a restart. In one round
+// they are killed and restarted.
+func TestDisksOfAllNodesAreFull(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	dir := smallDisks(t, three...)
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir)
+		value := strings.Repeat("x", 20_000)
+		var acknowledged []string
+		for round := range 3 {
+			for i := range 10 {
+				key := fmt.Sprint(round, " ", i)
+				if err := c.Node(three[i%3]).Cache.Set(key, value); err != nil {
+					t.Fatalf("a write while the disks have room: %v", err)
+				}
+				acknowledged = append(acknowledged, key)
+			}
+			for _, name := range three {
+				fillDisk(t, filepath.Join(dir, name))
+			}
+			for i := range 6 {
+				key := fmt.Sprint(round, " full ", i)
+				switch err := c.Node(three[i%3]).Cache.Set(key, value); {
+				case err == nil:
+					acknowledged = append(acknowledged, key) // it fitted into freed pages of raft.db
+				case errors.Is(err, imdgo.ErrClosed), !errors.Is(err, imdgo.ErrUnknownOutcome) &&
+					!errors.Is(err, imdgo.ErrTimeout) && !errors.Is(err, imdgo.ErrNoLeader):
+					t.Fatalf("a write while the disks are full: %v", err)
+				default:
+					t.Log(key, err)
+				}
+			}
+			for _, name := range three {
+				freeDisk(t, filepath.Join(dir, name))
+			}
+			if round == 1 {
+				for _, name := range three {
+					c.Kill(name)
+				}
+				for _, name := range three {
+					c.Start(name)
+				}
+			}
+			c.WaitReady()
+			ok(t, c.Converged(t.Context()))
+			for _, key := range acknowledged {
+				for _, name := range three {
+					if _, ok := c.Node(name).Cache.Get(key); !ok {
+						t.Errorf("%s has lost %s", name, key)
+					}
+				}
+			}
+		}
+	})
+}
+
+// Either the node starts, or New returns an error that names the full disk. All entries are there
+// when the disk has room again.
+func TestNodeStartsOnAFullDisk(t *testing.T) {
+	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
+	dir := filepath.Join(smallDisks(t, "disk"), "disk")
+	quiet := imdgo.WithLogger(slog.New(slog.DiscardHandler))
+	for round := range 3 {
+		c, err := imdgo.New(imdgo.WithDataDir(dir), quiet)
+		if err == nil {
+			err = c.Ready(t.Context())
+		}
+		ok(t, err)
+		for i := range round {
+			if _, ok := c.Get(fmt.Sprint(i)); !ok {
+				t.Errorf("entry %d is lost", i)
+			}
+		}
+		ok(t, errors.Join(c.Set(fmt.Sprint(round), 1), c.Close()))
+		fillDisk(t, dir)
+		if c, err = imdgo.New(imdgo.WithDataDir(dir), quiet); err == nil {
+			err = c.Close()
+		} else if errors.Is(err, unix.ENOSPC) && strings.Contains(err.Error(), dir) {
+			err = nil
+		}
+		if err != nil {
+			t.Errorf("New on a full disk: %v", err)
+		}
+		freeDisk(t, dir)
+	}
+}
+
+// Another program fills the disk at different points between two snapshots. The state grows
+// afterwards, so the space of the older snapshot alone is not enough for the next one.
+func TestNodeFreesSpaceOnAFullDisk(t *testing.T) {
+	testtier.Long(t)
+	const budget = 8 << 20
+	for _, before := range []int{6 << 20, 12 << 20, 14 << 20} {
+		t.Run(fmt.Sprint(before>>20, " MiB written"), func(t *testing.T) {
+			dir := t.TempDir()
+			mountDisk(t, dir, 4*budget)
+			synctest.Test(t, func(t *testing.T) {
+				c, p := durableNode(t, dir, budget), pages{keys: 20, size: 50_000}
+				set := open[string, []byte](t, c, "pages").Set
+				ok(t, p.write(set, before))
+				synctest.Wait()
+				fillDisk(t, dir)
+				p.size = 80_000
+				ok(t, p.write(set, 2*budget))
+				ok(t, c.Close())
+				p.verify(t, durableNode(t, dir, budget))
+			})
+		})
+	}
+}
+
+// The replicated maps hold the space that a partition needs.
+func TestPartitionFreesSpaceOfOtherGroupsOnAFullDisk(t *testing.T) {
+	testtier.Long(t)
+	const budget = 16 << 20
+	dir := t.TempDir()
+	mountDisk(t, dir, 4*budget)
+	synctest.Test(t, func(t *testing.T) {
+		c := durableNode(t, dir, budget)
+		m, err := imdgo.OpenPartitioned[string, []byte](c, "parts")
+		ok(t, err)
+		parts, p := pages{keys: 50, size: 20_000}, pages{keys: 40, size: 100_000}
+		ok(t, parts.write(m.Set, 1))
+		ok(t, p.write(open[string, []byte](t, c, "pages").Set, budget))
+		synctest.Wait()
+		fillDisk(t, dir)
+		ok(t, parts.write(m.Set, budget))
+	})
+}
+
+// The disk cannot hold two snapshots of a full cache. Writes fail, but Clear gets through, also after
+// a restart, and the node then accepts writes again.
+func TestClearRecoversADiskThatIsTooSmall(t *testing.T) {
+	testtier.Long(t)
+	const budget = 8 << 20
+	dir := t.TempDir()
+	mountDisk(t, dir, budget*3/4)
+	synctest.Test(t, func(t *testing.T) {
+		c, p := durableNode(t, dir, budget), pages{keys: 40, size: 100_000}
+		set := open[string, []byte](t, c, "pages").Set
+		for range 3 {
+			if p.write(set, 4*budget) == nil {
+				t.Fatal("the disk is large enough")
+			}
+		}
+		ok(t, c.Close())
+		c = durableNode(t, dir, budget)
+		p.verify(t, c)
+		m := open[string, []byte](t, c, "pages")
+		ok(t, m.Clear(ctx))
+		p = pages{keys: 5, size: 100_000}
+		imdgotest.Eventually(t, 30*time.Second, func() error { return p.write(m.Set, 1) })
+		ok(t, p.write(m.Set, budget))
+	})
+}
+
+// startWriters runs writers of distinct keys until the returned function is called. They ignore errors.
+func startWriters(t *testing.T, c *imdgo.Cache, writers, size int) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	m := open[string, []byte](t, c, "pages")
+	var running sync.WaitGroup
+	for w := range writers {
+		running.Go(func() {
+			for i := 0; ctx.Err() == nil; i++ {
+				limited, cancel := context.WithTimeout(ctx, time.Second)
+				_ = m.Set(limited, fmt.Sprint(w, " ", i), make([]byte, size))
+				cancel()
+				time.Sleep(time.Millisecond)
+			}
+		})
+	}
+	return func() { cancel(); running.Wait() }
+}
+
+// Small writes must not use up the space that Clear and the next snapshot need, whatever their kind.
+func TestClearRecoversADiskAfterSmallWrites(t *testing.T) {
+	testtier.Long(t)
+	const budget = 8 << 20
+	for name, write := range map[string]func(m *imdgo.Map[string, []byte]) error{
+		"Set":    func(m *imdgo.Map[string, []byte]) error { return m.Set(ctx, "small", make([]byte, 100)) },
+		"Delete": func(m *imdgo.Map[string, []byte]) error { return m.Delete(ctx, strings.Repeat("k", 500)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			mountDisk(t, dir, 2<<20)
+			synctest.Test(t, func(t *testing.T) {
+				c, p := durableNode(t, dir, budget), pages{keys: 100, size: 30_000}
+				m := open[string, []byte](t, c, "pages")
+				if p.write(m.Set, budget) == nil {
+					t.Fatal("the disk is large enough")
+				}
+				for failures := 0; failures < 5; {
+					if write(m) != nil {
+						failures++
+					}
+				}
+				ok(t, c.Close())
+				c = durableNode(t, dir, budget)
+				p.verify(t, c)
+				m = open[string, []byte](t, c, "pages")
+				ok(t, m.Clear(ctx))
+				p = pages{keys: 5, size: 30_000}
+				ok(t, p.write(m.Set, 1<<20))
+			})
+		})
+	}
+}
+
+// The snapshot of the replicated maps does not fit. Partitions that need little space keep working.
+func TestPartitionsContinueBesideAnExhaustedGroup(t *testing.T) {
+	testtier.Long(t)
+	const budget = 32 << 20
+	dir := t.TempDir()
+	mountDisk(t, dir, 12<<20)
+	synctest.Test(t, func(t *testing.T) {
+		c := durableNode(t, dir, budget)
+		m, err := imdgo.OpenPartitioned[string, []byte](c, "parts")
+		ok(t, err)
+		parts, p := pages{keys: 1, size: 100}, pages{keys: 1000, size: 100_000}
+		ok(t, parts.write(m.Set, 1))
+		if p.write(open[string, []byte](t, c, "pages").Set, budget) == nil {
+			t.Fatal("the disk is large enough")
+		}
+		start := time.Now()
+		ok(t, parts.write(m.Set, 200*parts.size))
+		if took := time.Since(start); took > time.Second {
+			t.Errorf("200 writes took %v, as if each had waited for a snapshot", took)
+		}
+	})
+}
+
+// All disks are too small, and the writers do not stop. Their writes share batches with the Clear.
+func TestClearGetsThroughWhileWritersContinue(t *testing.T) {
+	testtier.Long(t)
+	dir := smallDisks(t, three...)
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(16<<20)))
+		for _, name := range three {
+			defer startWriters(t, c.Node(name).Cache, 3, 10_000)()
+		}
+		for _, name := range three {
+			time.Sleep(8 * time.Second)
+			m := open[string, []byte](t, c.Node(name).Cache, "pages")
+			if m.Set(ctx, "probe", nil) == nil {
+				t.Fatal("the disks are large enough")
+			}
+			ok(t, m.Clear(ctx))
+			ok(t, m.Set(ctx, "probe", nil))
+		}
+	})
+}
+
+// The other nodes keep writing long after the follower's snapshot has ceased to fit.
+func TestClearRecoversAFollowerWhoseDiskIsTooSmall(t *testing.T) {
+	testtier.Long(t)
+	const budget = 8 << 20
+	dir := t.TempDir()
+	ok(t, os.Mkdir(filepath.Join(dir, "n3"), 0o700))
+	mountDisk(t, filepath.Join(dir, "n3"), 2<<20)
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(budget)))
+		m, p := open[string, []byte](t, c.Node("n1").Cache, "pages"), pages{keys: 1000, size: 30_000}
+		for range 80 {
+			ok(t, p.write(m.Set, 1))
+			time.Sleep(time.Second)
+		}
+		ok(t, m.Clear(ctx))
+		p = pages{keys: 2, size: 50_000}
+		ok(t, p.write(m.Set, 2*budget)) // until the leader has compacted its log
+		imdgotest.Eventually(t, time.Minute, func() error {
+			return open[string, []byte](t, c.Node("n3").Cache, "pages").Set(ctx, "probe", nil)
+		})
+	})
+}
+
+// noWritesEnv is set in the process that TestNodeStopsIfTheDiskAcceptsNoWrites starts.
+const noWritesEnv = "IMDGO_NO_WRITES_CHILD"
+
+// Raft cannot even write its term. The node stops, and its errors name the cause. After a restart
+// it has all acknowledged writes.
+//
+// The test sets a limit for all files of its process, so it runs in a process of its own.
+func TestNodeStopsIfTheDiskAcceptsNoWrites(t *testing.T) {
+	testtier.Long(t)
+	if os.Getenv(noWritesEnv) == "" {
+		child := subprocess.Command([]string{noWritesEnv + "=1"}, "-test.run=^TestNodeStopsIfTheDiskAcceptsNoWrites$",
+			"-test.timeout=1m")
+		if out, err := child.CombinedOutput(); err != nil {
+			t.Errorf("%v\n%s", err, out)
+		}
+		return
+	}
+	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
+	dir := filepath.Join(t.TempDir(), "data")
+	quiet := imdgo.WithLogger(slog.New(slog.DiscardHandler))
+	c, err := imdgo.New(imdgo.WithDataDir(dir), quiet)
+	ok(t, err)
+	defer c.Close()
+	ok(t, c.Set("before", 1))
+	// A write beyond the limit sends a signal, which would end the process.
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, unix.SIGXFSZ)
+	defer signal.Stop(signals)
+	var limit unix.Rlimit
+	ok(t, unix.Getrlimit(unix.RLIMIT_FSIZE, &limit))
+	ok(t, unix.Setrlimit(unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: 0, Max: limit.Max}))
+	err = c.Set("meanwhile", 1)
+	if limitErr := unix.Setrlimit(unix.RLIMIT_FSIZE, &limit); limitErr != nil {
+		t.Fatal(limitErr)
+	}
+	if !errors.Is(err, imdgo.ErrClosed) || !strings.Contains(err.Error(), "CurrentTerm") ||
+		!strings.Contains(err.Error(), dir) {
+		t.Errorf("a write on a disk that accepts none: %v", err)
+	}
+	if err := c.Close(); err != nil {
+		t.Error(err)
+	}
+	if c, err = imdgo.New(imdgo.WithDataDir(dir), quiet); err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	ok(t, c.Ready(t.Context()))
+	if _, ok := c.Get("before"); !ok {
+		t.Error("an acknowledged write is lost")
+	}
+	if _, ok := c.Get("meanwhile"); ok {
+		t.Error("a write that has failed is there")
+	}
+}

@@ -1,0 +1,280 @@
+package integration
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// These schedules have once led to two clusters, to lost entries, or to a cluster that did not
+// heal.
+
+// wantOneCluster waits until all nodes are ready, and fails the test if they have different
+// leaders.
+func wantOneCluster(t *testing.T, c *imdgotest.Cluster) {
+	t.Helper()
+	c.WaitReady()
+	if n := clusters(t, c.Nodes()); n != 1 {
+		t.Errorf("%d clusters", n)
+	}
+}
+
+// One of three nodes dies and is removed. Another one is killed. Both start again together, empty.
+// They are a majority of the list, but the third one has all writes.
+func TestEmptyMajorityWaitsForSurvivor(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		dead, restarted := c.Followers()[0].Name, c.Followers()[1].Name
+		c.Kill(dead)
+		time.Sleep(deadMemberTimeout + 5*time.Second)
+		c.Kill(restarted)
+		c.Start(dead)
+		c.Start(restarted)
+		wantOneCluster(t, c)
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// The same, but the survivor is cut off. The empty nodes must not wait for it for ever, and it must
+// join them when it returns.
+func TestSurvivorJoinsMajorityThatHasGoneOn(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		dead, restarted, alive := c.Followers()[0].Name, c.Followers()[1].Name, c.Leader().Name
+		c.Kill(dead)
+		time.Sleep(deadMemberTimeout + 5*time.Second)
+		c.Isolate(alive)
+		c.Kill(restarted)
+		c.Start(dead)
+		c.Start(restarted)
+		time.Sleep(10 * time.Second)
+		c.Heal()
+		time.Sleep(time.Minute)
+		wantOneCluster(t, c)
+	})
+}
+
+// A node is cut off and removed. It returns with its old list of voters while the leader restarts,
+// empty. The third node has all writes.
+func TestRemovedNodeReturnsWhileLeaderRestarts(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		cut, restarted := c.Followers()[0].Name, c.Leader().Name
+		c.Isolate(cut)
+		time.Sleep(deadMemberTimeout + 5*time.Second)
+		ok(t, c.Node(restarted).Cache.Set("k", "v"))
+		settle()
+		c.Kill(restarted)
+		c.Heal()
+		c.Start(restarted)
+		time.Sleep(time.Minute)
+		wantOneCluster(t, c)
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// Two of four voters lose their data. The link between the other two breaks while one asks the
+// other. Neither may go on alone.
+func TestSurvivorsGoOnTogether(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for at := 2 * time.Second; at < 6*time.Second; at += 800 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 4)
+			behind, newer := c.Followers()[0].Name, c.Followers()[1].Name
+			c.Isolate(behind)
+			ok(t, c.Leader().Cache.Set("k", "v"))
+			settle()
+			var lost []string
+			for _, n := range c.Nodes() {
+				if n.Name != behind && n.Name != newer {
+					lost = append(lost, n.Name)
+					c.Kill(n.Name)
+				}
+			}
+			c.Heal()
+			c.Delay(behind, newer, 100*time.Millisecond)
+			for _, n := range lost {
+				c.Start(n)
+			}
+			time.Sleep(at)
+			c.Cut(behind, newer)
+			time.Sleep(6 * time.Second)
+			c.Heal()
+			time.Sleep(15 * time.Second)
+			wantOneCluster(t, c)
+			wantGet(t, "k", "v", c.Nodes()...)
+		})
+	}
+}
+
+// Two of five voters die, one of them the leader. The next leader has a smaller WithMaxVoters. It
+// must not take the vote from a living node.
+func TestNoVoteIsTakenWhileVoterIsDead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5)
+		for _, n := range c.Nodes() { // a rolling deployment lowers the number, and stops before its end
+			if n != c.Leader() && n.Name != "n5" {
+				c.Stop(n.Name)
+				c.Start(n.Name, imdgo.WithMaxVoters(3))
+				c.WaitReady()
+			}
+		}
+		dead := []string{"n5", c.Leader().Name}
+		if dead[1] == "n5" {
+			dead[0] = c.Followers()[0].Name
+		}
+		c.Kill(dead[0])
+		c.Kill(dead[1])
+		time.Sleep(20 * time.Second)
+		ok(t, c.Nodes()[0].Cache.Set("k", "v"))
+		c.Start(dead[0])
+		c.Start(dead[1])
+		c.WaitReady()
+	})
+}
+
+// A node reaches only one other, which follows the leader of a healthy majority.
+func TestRecoverIsRefusedBesideLeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5)
+		time.Sleep(2 * time.Second)
+		cut, friend := c.Followers()[0], c.Followers()[1]
+		for _, n := range c.Nodes() {
+			if n != cut && n != friend {
+				c.Cut(cut.Name, n.Name)
+			}
+		}
+		wants(t, cut.Cache.Cluster().Recover(ctx), imdgo.ErrInvalid)
+		c.Heal()
+	})
+}
+
+// n5 is dead, and n3 and n4 are cut off. n1 recovers, and n2 agrees. Then the network heals. n2
+// must not give the old cluster a majority.
+func TestNodeThatHasAgreedLeavesOldCluster(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for after := time.Duration(0); after < 120*time.Millisecond; after += 20 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 5)
+			ok(t, c.Leader().Cache.Set("k", "v"))
+			settle()
+			c.Kill("n5")
+			c.Partition([]string{"n1", "n2"}, []string{"n3", "n4"})
+			time.Sleep(10 * time.Second)
+			ok(t, c.Node("n1").Cache.Cluster().Recover(ctx))
+			time.Sleep(after)
+			c.Heal()
+			time.Sleep(15 * time.Second)
+			wantOneCluster(t, c)
+			c.Start("n5")
+			c.WaitReady()
+		})
+	}
+}
+
+// One of five nodes was cut off, and a user has it recover. The others have gone on. When they have
+// no leader for some seconds, they must keep their data.
+func TestMajorityIsNotReplaced(t *testing.T) {
+	testtier.Long(t)
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 5, opts...)
+		c.Isolate("n1")
+		time.Sleep(10 * time.Second)
+		ok(t, c.Node("n1").Cache.Cluster().Recover(ctx))
+		c.Heal()
+		time.Sleep(30 * time.Second)
+		majority := []*imdgotest.Node{c.Node("n2"), c.Node("n3"), c.Node("n4"), c.Node("n5")}
+		ok(t, majority[0].Cache.Set("k", "v"))
+		c.Partition([]string{"n1", "n2", "n3"}, []string{"n4", "n5"})
+		time.Sleep(8 * time.Second)
+		c.Heal()
+		time.Sleep(20 * time.Second)
+		wantGet(t, "k", "v", majority...)
+		c.Leave("n1")
+		c.Start("n1")
+		c.WaitReady()
+	})
+}
+
+// silence kills a pod whose address does not even refuse connections any more.
+func silence(c *imdgotest.Cluster, name string) {
+	c.Kill(name)
+	c.Isolate(name)
+}
+
+// Two of three pods die together, and others with new addresses take their places.
+func TestReplacedPodsFormClusterWithSurvivor(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("imdgo", pod(1), pod(2), pod(3))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
+			imdgo.WithExpect(2)))
+		for i := range 3 {
+			c.Start(pod(i + 1))
+		}
+		c.WaitReady()
+		silence(c, pod(1))
+		silence(c, pod(2))
+		dns.set("imdgo", pod(3), pod(4), pod(5))
+		c.Start(pod(4))
+		c.Start(pod(5))
+		time.Sleep(deadMemberTimeout + time.Minute)
+		wantOneCluster(t, c)
+	})
+}
+
+// Five pods, and WithExpect(3). Pod 1 founds a cluster with 2 and 3, and is cut off from all but 3.
+// The name server of the others lists pod 3 a minute later. They must not take themselves for all.
+func TestUnlistedPodKeepsPromise(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for ms := 200; ms < 240; ms += 10 {
+		t.Run(fmt.Sprint(ms), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				first, others := new(nameServer), new(nameServer)
+				first.set("imdgo", pod(1), pod(2), pod(3))
+				others.set("imdgo", pod(1), pod(2))
+				c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:imdgo"),
+					imdgo.WithResolver(others), imdgo.WithExpect(3)))
+				for _, link := range [][2]int{{1, 2}, {1, 3}, {2, 3}} {
+					c.Delay(pod(link[0]), pod(link[1]), 20*time.Millisecond)
+				}
+				c.Start(pod(1), imdgo.WithResolver(first))
+				c.Start(pod(2))
+				c.Start(pod(3))
+				time.Sleep(time.Duration(ms) * time.Millisecond)
+				for _, i := range []int{2, 4, 5} {
+					c.Cut(pod(1), pod(i))
+				}
+				others.set("imdgo", pod(1), pod(2), pod(4), pod(5))
+				c.Start(pod(4))
+				c.Start(pod(5))
+				time.Sleep(time.Minute)
+				for _, dns := range []*nameServer{first, others} {
+					dns.set("imdgo", pod(1), pod(2), pod(3), pod(4), pod(5))
+				}
+				c.Heal()
+				time.Sleep(time.Minute)
+				wantOneCluster(t, c)
+			})
+		})
+	}
+}

@@ -1,0 +1,380 @@
+package integration
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+	"github.com/inelpandzic/imdgo/snapshot"
+)
+
+// faulty is a member of a cluster with a fault, or of another release. It speaks the protocol of
+// the nodes, and sends well-formed messages with any numbers.
+type faulty struct {
+	*rpc.Hub
+	*rand.Rand
+	name  string
+	self  transport.Incarnation
+	known clusterState
+}
+
+// clusterState has fields of the response of a node.
+type clusterState struct {
+	Cluster, Last, Term uint64
+	Time, Budget        int64
+	Granted             bool
+	Reason              string
+}
+
+// newFaulty starts a node that belongs to no cluster yet.
+func newFaulty(t *testing.T, network *imdgotest.Net, name string, seed uint64) *faulty {
+	t.Helper()
+	f := &faulty{Rand: rand.New(rand.NewPCG(seed, 0)), name: name + ":6701", self: transport.NewIncarnation()}
+	l, err := network.Node(name).Listen(f.name)
+	ok(t, err)
+	port := transport.Open(transport.Config{Network: network.Node(name), Listener: l, Addr: f.name, Logger: hclog.NewNullLogger(),
+		Identity: func() transport.Incarnation { return f.self },
+		Serve: func(g transport.Greeting, nc net.Conn) {
+			if g.Purpose == transport.Transfer {
+				f.Receive(nc, g.Peer)
+			} else {
+				f.Serve(nc, g.Peer)
+			}
+		}})
+	f.Hub = rpc.New(rpc.Config{Addr: f.name, Self: f.self, MaxMemory: 64 << 20, Log: hclog.NewNullLogger(),
+		Dial: func(ctx context.Context, addr string, transfer bool) (net.Conn, transport.Incarnation, error) {
+			purpose := transport.Session
+			if transfer {
+				purpose = transport.Transfer
+			}
+			nc, g, err := port.Dial(ctx, addr, purpose, f.self)
+			return nc, g.Peer, err
+		}})
+	t.Cleanup(func() { f.Close(); _ = port.Close() })
+	return f
+}
+
+// The requests of internal/membership that a test needs.
+const (
+	askStatus = 1
+	askJoin   = 4
+)
+
+// join makes the node a member without a vote, and learns the state of the cluster.
+func (f *faulty) join(addr string) {
+	for _, ask := range []int{askStatus, askJoin} {
+		body, _ := msgpack.Marshal(map[string]any{"Ask": ask, "Name": f.name, "Incarnation": uint64(f.self),
+			"Cluster": f.known.Cluster, "Budget": f.known.Budget, "Explicit": true, "Listless": true})
+		if b, err := f.call(addr, rpc.Recipient{Kind: membership.Kind}, body); err == nil {
+			_ = msgpack.Unmarshal(b, &f.known)
+		}
+	}
+}
+
+func (f *faulty) call(addr string, to rpc.Recipient, body []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+	defer cancel()
+	return f.Call(ctx, addr, to, rpc.Bytes(body))
+}
+
+func (f *faulty) number() uint64 {
+	return []uint64{0, 1, math.MaxUint64, math.MaxInt64, 1 << f.IntN(64), uint64(f.IntN(2000))}[f.IntN(6)]
+}
+
+func (f *faulty) text() string {
+	return []string{"", "x", "p", "\x00partitions", f.name + "/0000000000000001", "\xff\xfe", "n1:6701"}[f.IntN(7)]
+}
+
+// near returns a number that is often right.
+func (f *faulty) near(n uint64) uint64 {
+	if f.IntN(8) == 0 {
+		return f.number()
+	}
+	return n + uint64(f.IntN(4)) - 1
+}
+
+// value returns a value for any field of a message.
+func (f *faulty) value(depth int) any {
+	scalars := []any{f.number(), int64(f.number()), f.text(), []byte(f.text()), nil, math.Inf(1), math.NaN(),
+		f.IntN(2) == 0, time.Unix(int64(f.number()), 0)}
+	switch i := f.IntN(len(scalars) + 3); {
+	case i < len(scalars) || depth == 0:
+		return scalars[i%len(scalars)]
+	case i == len(scalars):
+		return []any{f.value(depth - 1), f.value(depth - 1)}
+	}
+	return f.fields(depth-1, "Partition", "Generation", "Nodes", "Map", "Key", "Name", "Text", "At", "Number", "Writes")
+}
+
+// fields returns a message with some fields.
+func (f *faulty) fields(depth int, names ...string) map[string]any {
+	m := make(map[string]any)
+	for _, name := range names {
+		if f.IntN(3) > 0 {
+			m[name] = f.value(depth)
+		}
+	}
+	return m
+}
+
+func numbers(all ...uint64) (b []byte) {
+	for _, n := range all {
+		b = binary.BigEndian.AppendUint64(b, n)
+	}
+	return b
+}
+
+// operation returns an operation with any numbers.
+func (f *faulty) operation() []byte {
+	to := command.Target{Type: command.MapType(f.Uint32()), Name: f.text(), Declared: f.IntN(4) == 0}
+	timeout, ttl := f.number()%(1<<21), command.TTL{Nanoseconds: int64(f.number() >> 1), Explicit: f.IntN(2) == 0}
+	option := command.Option{Field: command.Field(1 + f.IntN(5)), Value: f.number() >> 1}
+	return [][]byte{
+		command.AppendSet(nil, command.Set, timeout, to, f.text(), ttl, []byte(f.text())),
+		command.AppendSetIfVersion(nil, timeout, to, "k", f.number(), ttl, nil),
+		command.AppendDelete(nil, timeout, to, []string{"k", f.text()}),
+		command.AppendDeclare(nil, timeout, to, []command.Option{option}),
+		command.AppendDrop(nil, timeout, to.Name),
+		command.AppendClear(nil, timeout, to),
+		command.AppendSetTTL(nil, timeout, to, "k", int64(f.number()>>1)),
+		command.AppendChecksum(nil, timeout),
+		command.AppendIncrement(nil, timeout, to, "k", ttl, uint8(f.Uint32()), f.number()),
+		append(command.AppendSetManyIfUnchanged(nil, timeout, to, f.number(), f.number(), ttl, 1), 1, 'k', 0),
+	}[f.IntN(10)]
+}
+
+// entry returns a log entry with any numbers.
+func (f *faulty) entry() []byte {
+	decisions := command.Decisions{FirstVersion: f.number(), Expire: f.IntN(10),
+		Limit: command.Budget{Member: f.text(), Bytes: int64(f.number() >> 1)}}
+	b := command.AppendLogEntry(nil, int64(f.number()>>1), int64(f.number()), &decisions, 1)
+	return command.AppendBatch(b, &command.Batch{Origin: f.number(), First: 1 + f.number()%100,
+		Base: int64(f.number() >> 2), Count: 1, Ops: f.operation()})
+}
+
+// message returns a request of one of the kinds of the protocol. The first ones are those of Raft.
+func (f *faulty) message(kind rpc.Kind) []byte {
+	head := numbers(f.known.Cluster, f.near(f.known.Term))
+	switch kind {
+	case 1: // an append with an entry
+		b := append(head, numbers(f.near(f.known.Last), f.near(f.known.Term), f.near(f.known.Last))...)
+		b = append(binary.BigEndian.AppendUint16(b, 1), byte(f.IntN(6)))
+		data := f.entry()
+		b = append(append(b, numbers(f.near(f.known.Term), f.number())...), 0, 0)
+		return append(binary.BigEndian.AppendUint32(b, uint32(len(data))), data...)
+	case 2, 5: // a heartbeat, and an order to become a candidate
+		return head
+	case 3, 4: // votes
+		return append(head, numbers(f.near(f.known.Last), f.near(f.known.Term), 1)[:8*(6-int(kind))]...)
+	case 16: // operations
+		b, _ := msgpack.Marshal(f.operation())
+		frame := []byte{0x97}
+		origin, base := f.near(uint64(f.self)), f.near(uint64(f.known.Time))
+		for _, n := range []uint64{origin, f.number() % 5, 1 + f.number()%100, base, 1, f.number() % 5} {
+			frame = append(append(frame, 0xcf), numbers(n)...)
+		}
+		return append(binary.BigEndian.AppendUint32(append(frame, 0xc6), uint32(len(b))), b...)
+	case 17: // the cluster
+		m := f.fields(2, "Members", "Expect", "Round", "Asked", "Reads", "Index", "Term", "Leader", "Replaced")
+		m["Ask"], m["Name"], m["Incarnation"] = 1+f.IntN(17), f.name, uint64(f.self)
+		m["Cluster"], m["Group"], m["Listless"] = f.known.Cluster, f.IntN(20), true
+		m["Budget"] = f.near(uint64(f.known.Budget))
+		return marshalled(m)
+	case 18: // partitions
+		m := f.fields(2, "Copies", "Items")
+		m["Ask"] = 1 + f.IntN(9)
+		return marshalled(m)
+	case 23: // claims
+		m := f.fields(2, "Ticket", "Old", "MaxAge", "Ends", "Since", "Age", "Verdicts")
+		m["Step"], m["Group"], m["Map"], m["Keys"] = f.IntN(9), f.IntN(3), f.text(), []string{f.text()}
+		m["Index"] = f.near(0)
+		return marshalled(m)
+	case 21: // the leader's question
+		return marshalled(f.fields(3, "Table", "Partitioned", "Partitions", "TakeOver", "Known", "Events"))
+	}
+	b := []byte{byte(f.IntN(2)), byte(f.Uint32()), 1, 'p'} // reads of partitions
+	for range 1 + f.IntN(3) {
+		b = append(binary.AppendUvarint(b, f.number()%20), 1, 'k')
+		for range 5 {
+			b = binary.AppendUvarint(b, f.number())
+		}
+	}
+	return b
+}
+
+func marshalled(m map[string]any) []byte {
+	b, _ := msgpack.Marshal(m)
+	return b
+}
+
+// sendState sends a state of many entries, and says that it fits.
+func (f *faulty) sendState(addr string, entries, size int) error {
+	head := append([]byte{1}, numbers(f.known.Last+1000, uint64(f.known.Time), f.number(), math.MaxInt32,
+		1<<60, 0, 1<<60)...)
+	table := append(append([]byte{2, 0x12, 0}, numbers(0, math.MaxInt64, math.MaxInt64)...), 0, 'm')
+	records := [][]byte{head, table}
+	for i := range entries {
+		records = append(records, slices.Concat([]byte{3}, numbers(1, 0), []byte{0, 0, 0, 8}, numbers(uint64(i))))
+	}
+	value, payload := make([]byte, size), int64(0)
+	for i, r := range records {
+		if payload += snapshot.RecordSize(len(r)); i > 1 {
+			payload += int64(size)
+		}
+	}
+	content, to := io.Pipe()
+	go func() {
+		w, err := snapshot.NewWriter(to, protocol.First, payload)
+		for i, r := range records {
+			if err == nil && i > 1 {
+				err = w.Record(r, value)
+			} else if err == nil {
+				err = w.Record(r)
+			}
+		}
+		if err == nil {
+			err = w.Close()
+		}
+		to.CloseWithError(err)
+	}()
+	defer content.Close()
+	servers := []raft.Server{{ID: "x", Address: "x:1/0000000000000001"}}
+	configuration := raft.EncodeConfiguration(raft.Configuration{Servers: servers})
+	body := append(numbers(f.known.Cluster, f.known.Term+1, f.known.Last+1000, f.known.Term+1, 1), configuration...)
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	_, err := f.Transfer(ctx, addr, rpc.Recipient{Kind: 6}, rpc.Bytes(body), content, snapshot.Size(payload))
+	return err
+}
+
+// target is the address of the node that gets the messages.
+const target = "n1:6701"
+
+// withFaultyMember returns a cluster of one node, and a node that may become its member.
+func withFaultyMember(t *testing.T, seed uint64) (*imdgo.Cache, *faulty) {
+	t.Helper()
+	network := imdgotest.NewNet()
+	t.Cleanup(func() { _ = network.Close() })
+	c, err := imdgo.New(imdgo.WithBindAddr(target), imdgo.WithNetwork(network.Node("n1")),
+		imdgo.WithMemoryLimit(16<<20), imdgo.WithTimeout(3*time.Second),
+		imdgo.WithLogger(slog.New(slog.DiscardHandler)))
+	ok(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	ok(t, c.Ready(ctx))
+	return c, newFaulty(t, network, "x", seed)
+}
+
+// inBubble runs f in a bubble. After lies in messages of Raft, hashicorp/raft sometimes never
+// answers a call. The cache closes without the answer, and the goroutine that waits for it stays.
+// TestMain lists these goroutines.
+func inBubble(t *testing.T, lies bool, f func(*testing.T)) {
+	defer func() {
+		if p := recover(); p != nil && !(lies && strings.Contains(fmt.Sprint(p), "blocked goroutines remain")) {
+			panic(p)
+		}
+	}()
+	synctest.Test(t, f)
+}
+
+// The member sends requests of all kinds. The process must go on, and its memory must stay within
+// bounds. With HOSTILE=10m, the test looks for so long, and the member also lies in messages of
+// Raft. Then the cache may stop, because Raft trusts its members.
+func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
+	span, _ := time.ParseDuration(os.Getenv("HOSTILE"))
+	for seed, began := uint64(1), time.Now(); seed <= 4 || time.Since(began) < span; seed++ {
+		lies := span > 0 && seed%2 == 0
+		inBubble(t, lies, func(t *testing.T) {
+			c, f := withFaultyMember(t, seed)
+			m, err := imdgo.OpenPartitioned[string, string](c, "p")
+			ok(t, err)
+			ok(t, m.Set(ctx, "k", "v"))
+			kinds := []rpc.Kind{16, 17, 18, 19, 20, 21, 22, 23}
+			if lies {
+				kinds = append(kinds, 1, 2, 3, 4, 5)
+			}
+			for i := range 300 {
+				if i%50 == 0 {
+					f.join(target)
+				}
+				kind, group := kinds[f.IntN(len(kinds))], uint16(0)
+				if kind <= 16 && f.IntN(3) == 0 {
+					group = uint16(f.IntN(20))
+				}
+				_, _ = f.call(target, rpc.Recipient{Group: group, Kind: kind}, f.message(kind))
+				c.Get("k")
+				c.Cluster().Problems()
+				c.Cluster().Metrics()
+			}
+			if s := c.Stats(); s.AccountedBytes > s.BudgetBytes || s.BudgetBytes > 16<<20 {
+				t.Errorf("seed %d: the cache takes %d of %d bytes", seed, s.AccountedBytes, s.BudgetBytes)
+			}
+		})
+	}
+}
+
+// A member sends a state of 40 MiB, and says that the limit of the cluster is higher. The node has
+// a budget of 16 MiB.
+func TestStateOfMemberStaysWithinTheBudget(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := withFaultyMember(t, 1)
+		f.join(target)
+		if !f.known.Granted {
+			t.Fatal(f.known.Reason)
+		}
+		err := f.sendState(target, 40, 1<<20)
+		if err == nil || !strings.Contains(err.Error(), "larger than the memory budget") {
+			t.Errorf("a state of 40 MiB: %v", err)
+		}
+		if s := c.Stats(); s.AccountedBytes > s.BudgetBytes {
+			t.Errorf("the cache takes %d of %d bytes", s.AccountedBytes, s.BudgetBytes)
+		}
+		ok(t, f.sendState(target, 4, 1<<20))
+	})
+}
+
+// One log entry of a member has a time stamp 292 years ahead. No leader could write any more, also
+// after a restart.
+func TestStampOfMemberStopsNoWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := withFaultyMember(t, 1)
+		ok(t, c.Set("mortal", 1, imdgo.TTL(time.Hour)))
+		f.join(target)
+		f.join(target) // the configuration with this member is in the log
+		entry := command.AppendLogEntry(nil, math.MaxInt64-1, 0, nil, 0)
+		b := numbers(f.known.Cluster, f.known.Term+1, f.known.Last, f.known.Term, f.known.Last+1)
+		b = append(append(b, 0, 1, 0), numbers(f.known.Term+1, 0)...)
+		b = append(append(b, 0, 0, 0, 0, 0, byte(len(entry))), entry...)
+		_, err := f.call(target, rpc.Recipient{Kind: 1}, b)
+		if err == nil || !strings.Contains(err.Error(), "implausible") {
+			t.Errorf("the entry was not refused: %v", err)
+		}
+		ok(t, c.Set("after", 1))
+		if _, there := c.Get("mortal"); !there {
+			t.Error("the entry with a TTL of an hour is gone")
+		}
+	})
+}

@@ -1,0 +1,104 @@
+package integration
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// source is a database with one row. Its reads wait for the gate, and return the row as it was when
+// the read began.
+type source struct {
+	row   atomic.Value
+	gate  chan struct{}
+	reads atomic.Int32
+}
+
+func newSource(row string) *source {
+	s := &source{gate: make(chan struct{})}
+	s.row.Store(row)
+	return s
+}
+
+func (s *source) read(context.Context, string) (string, error) {
+	s.reads.Add(1)
+	row := s.row.Load().(string)
+	<-s.gate
+	return row, nil
+}
+
+// The removal arrives at the leader before the loaded value, and at the loading node after it.
+func TestRemovalThatHasNotArrivedYet(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, loading := c.Leader(), c.Followers()[0]
+		c.Delay(leader.Name, loading.Name, 20*time.Millisecond)
+		m, s := table[string](t, c, loading.Name, "m"), newSource("old")
+		time.Sleep(time.Second)
+		var callers sync.WaitGroup
+		callers.Go(func() {
+			if got, err := m.GetOrLoad(ctx, "k", s.read); got != "old" || err != nil {
+				t.Error(got, err)
+			}
+		})
+		time.Sleep(40 * time.Millisecond) // the claim takes a round trip
+		settle()
+		s.row.Store("new")
+		ok(t, table[string](t, c, leader.Name, "m").Delete(ctx, "k"))
+		callers.Go(func() { // the node does not know of the removal yet
+			if got, err := m.GetOrLoad(ctx, "k", s.read); got != "new" || err != nil {
+				t.Errorf("a caller from after the removal got %q, %v", got, err)
+			}
+		})
+		close(s.gate)
+		callers.Wait()
+		if got, found := m.Get("k"); found && got != "new" {
+			t.Errorf("%q is stored", got)
+		}
+	})
+}
+
+// A load has read the old row, and the entry is removed. Then two of three nodes lose their memory,
+// and with them the cluster forgets the removal.
+func TestRemovalBeforeTheClusterBeganAnew(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m, s := table[string](t, c, "n1", "m"), newSource("old")
+		var callers sync.WaitGroup
+		call := func(want string) {
+			callers.Go(func() {
+				if got, err := m.GetOrLoad(ctx, "k", s.read); got != want || err != nil {
+					t.Errorf("GetOrLoad returned %q, %v, want %q", got, err, want)
+				}
+			})
+		}
+		call("old")
+		settle()
+		s.row.Store("new")
+		ok(t, m.Delete(ctx, "k"))
+		for _, n := range []string{"n2", "n3"} {
+			c.Kill(n)
+		}
+		for _, n := range []string{"n2", "n3"} {
+			c.Start(n)
+		}
+		c.WaitReady()
+		call("new")
+		settle()
+		close(s.gate)
+		callers.Wait()
+		ok(t, c.Converged(ctx))
+		for _, n := range c.Nodes() {
+			if got, _ := table[string](t, c, n.Name, "m").Get("k"); got != "new" {
+				t.Errorf("%s has %q", n.Name, got)
+			}
+		}
+	})
+}

@@ -1,0 +1,195 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// closeTogether closes nodes at the same time, and returns how long that took.
+func closeTogether(c *imdgotest.Cluster, names ...string) time.Duration {
+	began := time.Now()
+	var closing sync.WaitGroup
+	for _, name := range names {
+		closing.Go(func() { c.Stop(name) })
+	}
+	closing.Wait()
+	return time.Since(began)
+}
+
+// The schedule: all nodes close at the same time. The leader must not transfer its leadership to
+// another closing node, which would transfer it again, until the time limit of Close ends that.
+// Chance can end the transfers early, so the test repeats the schedule.
+func TestClosingNodesDoNotTransferLeadershipToEachOther(t *testing.T) {
+	t.Parallel()
+	const limit = 150 * time.Millisecond
+	for range 8 {
+		synctest.Test(t, func(t *testing.T) {
+			if took := closeTogether(imdgotest.NewCluster(t, 3), "n1", "n2", "n3"); took > limit {
+				t.Errorf("closing three nodes took %v, want at most %v", took, limit)
+			}
+		})
+	}
+}
+
+func TestClosingLeaderTransfersLeadershipToRemainingNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		closing, remaining := c.Followers()[0], c.Followers()[1]
+		if took := closeTogether(c, c.Leader().Name, closing.Name); took > time.Second/2 {
+			t.Errorf("closing two nodes took %v, want at most 500ms", took)
+		}
+		if leader := c.Leader(); leader.Name != remaining.Name {
+			t.Errorf("%s leads, want %s", leader.Name, remaining.Name)
+		}
+		ok(t, remaining.Cache.Set("k", 1))
+	})
+}
+
+// The schedule: the leader leaves, and the next leader removes it from the members. The only
+// other node is far away, so the next leader loses its leadership before the removal is
+// committed. The old leader gets no answer. When it asks again, it is no member any more.
+func TestLeaveSucceedsIfTheNodeIsAlreadyRemoved(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, distant := c.Leader(), c.Followers()[0]
+		for _, n := range c.Nodes() {
+			if n != distant {
+				c.Delay(n.Name, distant.Name, 100*time.Millisecond)
+			}
+		}
+		began := time.Now()
+		c.Leave(leader.Name)
+		if took := time.Since(began); took > 15*time.Second {
+			t.Errorf("Leave took %v", took)
+		}
+		c.WaitReady()
+	})
+}
+
+// Each leader hands its leadership over before it ends, so no write waits for an election.
+// An election takes more than a second.
+func TestWritesDoNotWaitAfterTheLeaderLeaves(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		write := func(n *imdgotest.Node, value string) {
+			t.Helper()
+			began := time.Now()
+			ok(t, n.Cache.Set("k", value))
+			if took := time.Since(began); took > 100*time.Millisecond {
+				t.Errorf("a write took %v", took)
+			}
+		}
+		old := c.Leader().Name
+		write(c.Node(old), "first")
+		c.Stop(old)
+		write(c.Nodes()[0], "second")
+		wantGet(t, "k", "second", c.Leader())
+		restarted := c.Start(old)
+		c.WaitReady()
+		wantGet(t, "k", "second", restarted)
+		c.Leave(c.Leader().Name)
+		write(c.Nodes()[0], "third")
+		c.Stop(c.Leader().Name)
+		write(c.Nodes()[0], "by the last node")
+		wantGet(t, "k", "by the last node", c.Nodes()...)
+	})
+}
+
+// The leader is isolated, and a write is pending. The bubble ends only if no goroutine is left.
+func TestCloseEndsAllGoroutinesAndWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		time.Sleep(time.Second) // a batch of the leader's own that is under way would keep the write out of the log
+		leader := c.Leader()
+		c.Isolate(leader.Name)
+		const size = 10_000 // larger than all other log entries together
+		before := leader.Cache.Stats().LogBytes
+		var waiting sync.WaitGroup
+		waiting.Go(func() {
+			if err := leader.Cache.Set("a", make([]byte, size)); !errors.Is(err, imdgo.ErrUnknownOutcome) {
+				t.Errorf("a pending write after Close: %v", err)
+			}
+		})
+		eventually(t, "the write is in the log", func() bool { return leader.Cache.Stats().LogBytes >= before+size })
+		for _, n := range c.Nodes() {
+			c.Stop(n.Name)
+		}
+		waiting.Wait()
+	})
+}
+
+// The same over TCP, where goroutines wait for real connections. TestMain checks that none is left.
+// A batch of the leader's own may keep the write out of the log, so the write may also wait for
+// another leader.
+func TestCloseEndsAllGoroutinesOverTCP(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	c := imdgotest.NewCluster(t, 3, imdgotest.Loopback())
+	leader := c.Leader()
+	c.Isolate(leader.Name)
+	const size = 10_000
+	before := leader.Cache.Stats().LogBytes
+	var waiting sync.WaitGroup
+	waiting.Go(func() {
+		if err := leader.Cache.Set("a", make([]byte, size)); err == nil {
+			t.Error("an isolated leader has acknowledged a write")
+		}
+	})
+	eventually(t, "the write is pending", func() bool {
+		s := leader.Cache.Stats()
+		return s.LogBytes >= before+size || s.Role != monitor.RoleLeader
+	})
+	for _, n := range c.Nodes() {
+		c.Stop(n.Name)
+	}
+	waiting.Wait()
+}
+
+// The other nodes are gone, and nobody can let the node leave. The context has no deadline, so the
+// limit of WithTimeout applies. A concurrent Close ends the wait sooner.
+func TestLeaveEndsWithoutAMajority(t *testing.T) {
+	t.Parallel()
+	for name, limit := range map[string]time.Duration{"alone": 12 * time.Second,
+		"with Close": 4 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				c.Kill("n2")
+				c.Kill("n3")
+				hour, cancel := context.WithCancel(ctx)
+				defer cancel()
+				defer time.AfterFunc(time.Hour, cancel).Stop()
+				began := time.Now()
+				var closing sync.WaitGroup
+				defer closing.Wait()
+				closing.Go(func() {
+					if name == "alone" {
+						time.Sleep(limit)
+					}
+					time.Sleep(time.Second)
+					c.Stop("n1")
+				})
+				if err := c.Node("n1").Cache.Leave(hour); err == nil {
+					t.Error("Leave returned nil")
+				}
+				if took := time.Since(began); took > limit {
+					t.Errorf("Leave returned after %v, want at most %v", took, limit)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,66 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// The load ignores its context.
+func TestCloseDoesNotWaitForStuckLoad(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := alone(t)
+		m := open[string, int](t, c, "m")
+		gate := make(chan struct{})
+		var calling sync.WaitGroup
+		calling.Go(func() {
+			_, _ = m.GetOrLoad(ctx, "k", func(context.Context, string) (int, error) {
+				<-gate
+				return 1, nil
+			})
+		})
+		synctest.Wait()
+		begun := time.Now()
+		ok(t, c.Close())
+		if took := time.Since(begun); took > 10*time.Second {
+			t.Errorf("Close took %v", took)
+		}
+		close(gate)
+		calling.Wait()
+	})
+}
+
+// One node loads a value, and the others wait for it. The source is down. All other nodes then ask
+// it at the same time, so every caller gets the error of the source after two loads.
+func TestNodesDoNotQueueForAFailedSource(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	const query = 2500 * time.Millisecond // longer than a claim of the value without renewal
+	synctest.Test(t, func(t *testing.T) {
+		c, down := imdgotest.NewCluster(t, 6), errors.New("the database is down")
+		ok(t, partitioned[int](t, c.Node("n1").Cache, "m").Set(ctx, "other", 1))
+		var callers sync.WaitGroup
+		for i, n := range c.Nodes() {
+			callers.Go(func() {
+				time.Sleep(time.Duration(i) * 100 * time.Millisecond)
+				began := time.Now()
+				m := partitioned[int](t, n.Cache, "m")
+				_, err := m.GetOrLoad(ctx, "k", func(context.Context, string) (int, error) {
+					time.Sleep(query)
+					return 0, down
+				})
+				if took := time.Since(began); !errors.Is(err, down) || took > 2*query+200*time.Millisecond {
+					t.Errorf("after %v, a caller on %s got %v", took, n.Name, err)
+				}
+			})
+		}
+		callers.Wait()
+	})
+}

@@ -1,0 +1,353 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// smallNode leaves 2 MiB for the log of Raft. The log is trimmed at a third of that.
+var smallNode = []imdgo.Option{imdgo.WithMemoryLimit(20 << 20)}
+
+// setPages writes count pages of this size in one operation.
+func setPages(t *testing.T, m *imdgo.Map[string, []byte], prefix string, count, size int) {
+	t.Helper()
+	pages := make(map[string][]byte)
+	for i := range count {
+		pages[fmt.Sprint(prefix, "/", i)] = make([]byte, size)
+	}
+	ok(t, m.SetMany(ctx, pages))
+}
+
+// stateTransfers counts how often a node has received the whole state. Raft logs each transfer.
+type stateTransfers struct {
+	slog.Handler
+	count atomic.Int64
+}
+
+func newStateTransfers() *stateTransfers { return &stateTransfers{Handler: slog.DiscardHandler} }
+
+func (s *stateTransfers) Enabled(context.Context, slog.Level) bool { return true }
+func (s *stateTransfers) WithAttrs([]slog.Attr) slog.Handler       { return s }
+func (s *stateTransfers) WithGroup(string) slog.Handler            { return s }
+func (s *stateTransfers) Handle(_ context.Context, r slog.Record) error {
+	if strings.HasPrefix(r.Message, "Installed remote snapshot") {
+		s.count.Add(1)
+	}
+	return nil
+}
+
+// A follower does not run for ten milliseconds. The leader writes three batches of half a
+// megabyte meanwhile, which is more than its log usually keeps. The follower still gets
+// these batches, and not the whole state.
+func TestFollowerThatIsTenMillisecondsBehindGetsTheLog(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		sent := newStateTransfers()
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(30<<20), imdgo.WithLogger(slog.New(sent))))
+		leader, late := c.Leader(), c.Followers()[0]
+		m := table[[]byte](t, c, leader.Name, "pages")
+		for i := range 200 {
+			setPages(t, m, fmt.Sprint("small ", i), 100, 1000)
+		}
+		ok(t, c.Converged(ctx))
+		time.Sleep(5 * time.Second)
+		before := sent.count.Load()
+		c.Cut(leader.Name, late.Name)
+		for i := range 3 {
+			setPages(t, m, fmt.Sprint("large ", i), 8, 64<<10)
+		}
+		time.Sleep(10 * time.Millisecond)
+		c.Delay(leader.Name, late.Name, time.Millisecond)
+		c.Heal()
+		staysWithinBudget(t, c, 3*time.Second)
+		if n := sent.count.Load() - before; n > 0 {
+			t.Errorf("the state was sent %d times to a follower that was 10 ms behind", n)
+		}
+	})
+}
+
+// A follower is cut off for so long that the leader sends it the whole state. The new
+// state is only one batch ahead. The follower drops its old state first.
+func TestFollowerThatNeedsTheStateDropsItsOwnFirst(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		sent := newStateTransfers()
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
+		leader, late := c.Leader(), c.Followers()[0]
+		m := table[[]byte](t, c, leader.Name, "pages")
+		for i := range 130 {
+			setPages(t, m, fmt.Sprint("small ", i), 100, 1000)
+		}
+		ok(t, c.Converged(ctx))
+		c.Cut(leader.Name, late.Name)
+		time.Sleep(5 * time.Second) // the leader does not count it as connected any more
+		before := sent.count.Load()
+		for i := range 2 {
+			setPages(t, m, fmt.Sprint("large ", i), 8, 64<<10)
+		}
+		c.Delay(leader.Name, late.Name, time.Millisecond)
+		c.Heal()
+		staysWithinBudget(t, c, 3*time.Second)
+		if n := sent.count.Load() - before; n != 1 {
+			t.Errorf("the state was sent %d times, want once", n)
+		}
+	})
+}
+
+// staysWithinBudget looks every millisecond whether each node is within its memory budget.
+func staysWithinBudget(t *testing.T, c *imdgotest.Cluster, d time.Duration) {
+	t.Helper()
+	over, worst := 0, ""
+	for began := time.Now(); time.Since(began) < d; time.Sleep(time.Millisecond) {
+		for _, n := range c.Nodes() {
+			if s := n.Cache.Stats(); s.AccountedBytes > s.BudgetBytes {
+				over++
+				worst = fmt.Sprintf("%s takes %.1f of %.1f MiB", n.Name, float64(s.AccountedBytes)/(1<<20),
+					float64(s.BudgetBytes)/(1<<20))
+			}
+		}
+	}
+	if over > 0 {
+		t.Errorf("%d samples were over the budget, the last: %s", over, worst)
+	}
+}
+
+// The newest entry of the leader's log is a barrier of Raft's own, and a trim has removed
+// everything before it. A follower needs the whole state. The leader sends the state once,
+// also if nobody writes afterwards.
+func TestStateIsSentOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		sent := newStateTransfers()
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
+		leader, late, other := c.Leader(), c.Followers()[0], c.Followers()[1]
+		c.Delay(leader.Name, late.Name, time.Millisecond) // or no time passes in the bubble
+		m := table[[]byte](t, c, leader.Name, "pages")
+		write := func(batches int) {
+			for i := range batches {
+				setPages(t, m, fmt.Sprint(i), 8, 64<<10)
+			}
+		}
+		write(3)
+		time.Sleep(5 * time.Second)
+		c.Cut(leader.Name, late.Name)
+		write(3)
+		c.Heal()
+		time.Sleep(500 * time.Millisecond)
+		c.Cut(leader.Name, late.Name)
+		write(2)
+		c.Reset(leader.Name, other.Name) // the leader logs a barrier
+		time.Sleep(4 * time.Second)      // the leader does not count the follower as connected any more
+		before := sent.count.Load()
+		c.Heal()
+		time.Sleep(time.Minute)
+		if n := sent.count.Load() - before; n > 1 { // none if a transfer had begun before
+			t.Errorf("the state was sent %d times within a minute without writes, want once", n)
+		}
+		ok(t, c.Converged(ctx))
+	})
+}
+
+// Two nodes have 80 MiB for the cache, and one has 20. One operation that the small node's
+// log cannot take is refused on every node, and the small node stays within its budget.
+func TestLargestOperationFollowsFromTheSmallestBudget(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var warned lockedBuffer
+		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted(),
+			imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(&warned,
+				&slog.HandlerOptions{Level: slog.LevelWarn})))))
+		c.Start("n1", imdgo.WithMemoryLimit(80<<20))
+		c.Start("n2", imdgo.WithMemoryLimit(80<<20))
+		c.WaitReady()
+		m := table[[]byte](t, c, "n1", "pages")
+		setPages(t, m, "large", 40, 64<<10)
+		small := c.Start("n3", imdgo.WithMemoryLimit(20<<20))
+		c.WaitReady()
+		for i := range 160 {
+			setPages(t, m, fmt.Sprint("small ", i), 100, 1000)
+		}
+		for _, n := range c.Nodes() {
+			large := make(map[string][]byte)
+			for i := range 40 {
+				large[fmt.Sprint(i)] = make([]byte, 64<<10)
+			}
+			err := table[[]byte](t, c, n.Name, "pages").SetMany(ctx, large)
+			wants(t, err, imdgo.ErrTooLarge)
+			if id := small.Cache.Stats().NodeID; !strings.Contains(err.Error(), id) {
+				t.Errorf("the error %q does not name the node with the smallest budget, %s", err, id)
+			}
+		}
+		setPages(t, m, "as large as possible", 1, 690_000)
+		staysWithinBudget(t, c, time.Minute)
+		const warning = "one node's memory budget lowers the size of the largest write in the cluster"
+		if got := warned.String(); strings.Count(got, warning) != 1 ||
+			!strings.Contains(got, small.Cache.Stats().NodeID) {
+			t.Errorf("the log has %q, want one warning that names the node", got)
+		}
+	})
+}
+
+// The schedule: a follower receives the whole state over a slow link, and is isolated meanwhile.
+// Writes continue. The leader keeps the log entries that follow the state, and must not keep them
+// for ever.
+func TestHungFollowerDoesNotGrowTheLog(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	const share, size, keys = 2 << 20, 64 << 10, 80
+	const limit = share / 3
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(smallNode...))
+		leader, late := c.Leader(), c.Followers()[0].Name
+		m := table[[]byte](t, c, leader.Name, "filler")
+		logBytes := func() int64 { return leader.Cache.Stats().LogBytes }
+		written := 0
+		write := func() {
+			ok(t, m.Set(ctx, fmt.Sprint(written%keys), make([]byte, size)))
+			written++
+			time.Sleep(50 * time.Millisecond)
+		}
+		for range keys {
+			write()
+		}
+		state := leader.Cache.Stats().AccountedBytes
+		eventually(t, "the log has been trimmed", func() bool { return logBytes() <= limit })
+		for _, n := range c.Nodes() {
+			if n.Name != late {
+				c.Delay(n.Name, late, 50*time.Millisecond)
+			}
+		}
+		restarted := c.Restart(late)
+		for logBytes() < limit*5/4 { // the leader does not trim it while it sends the state
+			write()
+		}
+		if n := restarted.Cache.Stats().Entries; n != 0 {
+			t.Fatalf("%s has %d entries: it has received the state already", late, n)
+		}
+		c.Isolate(late)
+		most, begun := int64(0), time.Now()
+		for time.Since(begun) < 30*time.Second {
+			write()
+			most = max(most, logBytes())
+		}
+		if most > share {
+			t.Errorf("the log took up to %d bytes, want at most %d", most, share)
+		}
+		t.Logf("%d MB of state, up to %d MB of log, %d MB written meanwhile", state>>20, most>>20,
+			int64(written-keys)*size>>20)
+		c.Heal()
+		c.WaitReady()
+		ok(t, c.Converged(ctx))
+		if n := restarted.Cache.Stats().Entries; n != keys {
+			t.Errorf("%s has %d entries, want %d", late, n, keys)
+		}
+	})
+}
+
+// One follower is isolated for a while. Then a follower and a new node receive the whole state over
+// slow links. The leader writes meanwhile. The values are up to the largest that the log can take.
+// The log stays within its share of the memory budget, and no write takes long.
+func TestLogStaysWithinItsShareDuringStateTransfers(t *testing.T) {
+	testtier.Long(t)
+	measuresMemory(t)
+	t.Parallel()
+	const budget = 5 << 20 // 2 MiB for the log, 1 MiB for decoded values
+	for _, size := range []int{1 << 10, 64 << 10, 256 << 10, 690_000} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(budget)))
+				p := newPressure(t, c)
+				p.unused.Store(budget / 5) // the test decodes nothing
+				leader, late := c.Leader(), c.Followers()[0].Name
+				m := table[[]byte](t, c, leader.Name, "large")
+				pause := 5 * time.Millisecond * time.Duration(max(1, size/(64<<10))) // 13 MB/s of large values
+				longest := time.Duration(0)
+				write := func(d time.Duration) {
+					for begun := time.Now(); time.Since(begun) < d; {
+						many := make(map[string][]byte)
+						for len(many) <= (32<<10)/size {
+							many[fmt.Sprint(rand.IntN(4<<20/size))] = make([]byte, size)
+						}
+						at := time.Now()
+						ok(t, m.SetMany(ctx, many))
+						longest = max(longest, time.Since(at))
+						time.Sleep(pause)
+					}
+				}
+				write(2 * time.Second)
+				c.Isolate(late)
+				write(5 * time.Second)
+				c.Heal()
+				for _, n := range c.Nodes() {
+					if n.Name != late {
+						c.Delay(n.Name, late, 50*time.Millisecond)
+					}
+				}
+				c.Restart(late)
+				write(5 * time.Second)
+				c.Start("n4")
+				c.Delay(leader.Name, "n4", 20*time.Millisecond)
+				write(5 * time.Second)
+				wants(t, m.Set(ctx, "k", make([]byte, 700_000)), imdgo.ErrTooLarge)
+				p.end()
+				if longest > time.Second {
+					t.Errorf("a write took %v", longest)
+				}
+				t.Logf("%d samples, the longest write took %v", p.samples, longest)
+				c.Heal()
+				c.WaitReady()
+			})
+		})
+	}
+}
+
+// The schedule: the leader sends the whole state to a follower while it writes. If it trims the
+// entries after that state before the follower asks for them, the follower needs the state again.
+// It would stay behind for as long as the writes go on, and the cluster could not lose another
+// node.
+func TestFollowerCatchesUpDuringWrites(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	const delay = 10 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(smallNode...))
+		leader, late := c.Leader(), c.Followers()[0]
+		m := table[[]byte](t, c, leader.Name, "pages")
+		write := func(d time.Duration, each func()) {
+			for i, begun := 0, time.Now(); time.Since(begun) < d; i++ {
+				ok(t, m.Set(ctx, fmt.Sprint(i%200), make([]byte, 16_000)))
+				time.Sleep(2 * time.Millisecond)
+				each()
+			}
+		}
+		c.Isolate(late.Name)
+		write(4*time.Second, func() {})
+		c.Heal()
+		c.Delay(leader.Name, late.Name, delay)
+		write(3*time.Second, func() {})
+		writes, behind := 0, 0
+		write(5*time.Second, func() {
+			writes++
+			if late.Cache.Stats().AppliedIndex+100 < leader.Cache.Stats().AppliedIndex {
+				behind++
+			}
+		})
+		if behind > writes/10 {
+			t.Errorf("the follower was behind after %d of %d writes", behind, writes)
+		}
+	})
+}

@@ -1,0 +1,105 @@
+package integration
+
+import (
+	"log"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/manage"
+)
+
+// restoreDefaultLogger undoes slog.SetDefault after the test. The test must not be parallel.
+func restoreDefaultLogger(t *testing.T) {
+	logger, output, flags := slog.Default(), log.Writer(), log.Flags()
+	t.Cleanup(func() {
+		slog.SetDefault(logger)
+		log.SetOutput(output)
+		log.SetFlags(flags)
+	})
+}
+
+func TestLogsGoToTheDefaultLogger(t *testing.T) {
+	restoreDefaultLogger(t)
+	synctest.Test(t, func(t *testing.T) {
+		var before, after lockedBuffer
+		slog.SetDefault(slog.New(slog.NewTextHandler(&before, nil)))
+		c := alone(t, imdgo.WithMembers())
+		ok(t, c.Set("k", 1))
+		if before.count("event=starts_alone") != 1 || before.count("event=leader_elected") != 1 {
+			t.Errorf("the logger that was set before New got:\n%s", &before)
+		}
+		slog.SetDefault(slog.New(slog.NewTextHandler(&after, nil)))
+		manage.Of(c).AddEvent(slog.LevelWarn, "map_cleared", "cleared", nil)
+		if after.count("event=map_cleared") != 1 {
+			t.Errorf("the logger that was set after New got:\n%s", &after)
+		}
+	})
+}
+
+// A program that has not configured slog gets no informational lines from a library.
+func TestBuiltinLoggerGetsOnlyWarnings(t *testing.T) {
+	restoreDefaultLogger(t)
+	synctest.Test(t, func(t *testing.T) {
+		var output lockedBuffer
+		log.SetOutput(&output)
+		ok(t, alone(t, imdgo.WithMembers()).Set("k", 1))
+		if output.count("event=starts_alone") != 1 || output.count("INFO") != 0 {
+			t.Errorf("want only the warning:\n%s", &output)
+		}
+	})
+}
+
+// The scenario includes elections, failed replication, a snapshot on disk and a recovery.
+func TestRaftLogsAtDebugLevel(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var output lockedBuffer
+		logger := slog.New(slog.NewTextHandler(&output, &slog.HandlerOptions{Level: slog.LevelDebug}))
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()), imdgotest.With(imdgo.WithLogger(logger)))
+		n1 := c.Node("n1")
+		ok(t, n1.Cache.Set("k", 1))
+		c.Kill("n2")
+		time.Sleep(3 * time.Second)
+		c.Kill("n3")
+		wantProblem(t, n1, "quorum_lost", "")
+		ok(t, n1.Cache.Cluster().Recover(ctx))
+		c.Start("n2")
+		c.WaitReady()
+		for line := range strings.Lines(output.String()) {
+			if strings.Contains(line, "logger=imdgo.raft") && !strings.Contains(line, "level=DEBUG") {
+				t.Fatalf("Raft logs %s", line)
+			}
+		}
+		if output.count("logger=imdgo.raft") == 0 {
+			t.Error("Raft's lines are missing at the debug level")
+		}
+	})
+}
+
+func TestLogsAndEventsShowTheSameIDs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var output lockedBuffer
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithLogger(slog.New(slog.NewJSONHandler(&output, nil)))))
+		crashAndRestart(c, "n2", "n3") // n1 logs its previous incarnation
+		events, _, _ := manage.Of(c.Node("n1").Cache).Events(0)
+		for _, key := range []string{"cluster", "incarnation"} {
+			found := false
+			for _, e := range events {
+				if id, has := e.Details[key]; has {
+					if found = true; output.count(`"`+key+`":"`+id+`"`) == 0 {
+						t.Errorf("the event %s has the %s %s, and the log has not:\n%s", e.Name, key, id, &output)
+					}
+				}
+			}
+			if !found {
+				t.Errorf("no event names the %s", key)
+			}
+		}
+	})
+}

@@ -1,0 +1,363 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// mapOf has the methods that [imdgo.Map] and [imdgo.Partitioned] share.
+type mapOf[V any] interface {
+	Read(ctx context.Context, key string, opts ...imdgo.ReadOption) (imdgo.Entry[V], error)
+	GetOrLoad(ctx context.Context, key string, load func(context.Context, string) (V, error),
+		opts ...imdgo.WriteOption) (V, error)
+	GetOrLoadMany(ctx context.Context, keys []string, load func(context.Context, []string) (map[string]V, error),
+		opts ...imdgo.WriteOption) (map[string]V, error)
+	Update(ctx context.Context, key string, change func(V, bool) (V, error), opts ...imdgo.WriteOption) (V, error)
+	Increment(ctx context.Context, key string, delta V, opts ...imdgo.WriteOption) (V, error)
+	Set(ctx context.Context, key string, value V, opts ...imdgo.WriteOption) error
+	SetIfAbsent(ctx context.Context, key string, value V, opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
+	SetIfVersion(ctx context.Context, key string, old imdgo.Version, value V,
+		opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
+	SetMany(ctx context.Context, values map[string]V, opts ...imdgo.WriteOption) error
+	Delete(ctx context.Context, keys ...string) error
+	DeleteIfVersion(ctx context.Context, key string, old imdgo.Version) (bool, error)
+	Expire(ctx context.Context, key string, ttl time.Duration) (bool, error)
+	Persist(ctx context.Context, key string) (bool, error)
+	Clear(ctx context.Context) error
+}
+
+// stage is a cluster of three nodes with one kind of maps.
+type stage struct {
+	*imdgotest.Cluster
+	partitioned bool
+	name        string // of the map that the present statement is about
+	log         *lockedBuffer
+}
+
+// eachKind runs a test for both kinds of maps.
+func eachKind(t *testing.T, name string, test func(t *testing.T, s *stage)) {
+	for _, kind := range []string{"replicated", "partitioned"} {
+		t.Run(name+"/"+kind, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				test(t, &stage{partitioned: kind == "partitioned", name: "m", log: new(lockedBuffer)})
+			})
+		})
+	}
+}
+
+func (s *stage) start(t *testing.T, opts ...imdgotest.Option) {
+	log := imdgo.WithLogger(slog.New(slog.NewTextHandler(s.log, nil)))
+	s.Cluster = imdgotest.NewCluster(t, 3, append(opts, imdgotest.With(log))...)
+}
+
+// on opens the map on a node.
+func on[V any](t *testing.T, s *stage, node string, opts ...imdgo.MapOption) mapOf[V] {
+	t.Helper()
+	if s.partitioned {
+		return partitioned[V](t, s.Node(node).Cache, s.name, opts...)
+	}
+	return open[string, V](t, s.Node(node).Cache, s.name, opts...)
+}
+
+// statement is true for both kinds of maps.
+type statement struct {
+	text  string
+	check func(t *testing.T, s *stage)
+}
+
+// Every method that both kinds of maps have does the same in both.
+func TestBothKindsOfMaps(t *testing.T) {
+	t.Parallel()
+	for name, statements := range map[string][]statement{
+		"methods": methodStatements, "errors": errorStatements, "reads": readStatements, "loads": loadStatements,
+		"shared loads": sharedLoadStatements, "refreshes": refreshStatements, "updates": updateStatements,
+		"increments": incrementStatements, "idle": idleStatements,
+	} {
+		eachKind(t, name, func(t *testing.T, s *stage) {
+			s.start(t, imdgotest.With(imdgo.WithMaxValueSize(1000)))
+			for _, statement := range statements {
+				s.name = statement.text
+				if statement.check(t, s); t.Failed() {
+					t.Fatalf("it is not true that %s", statement.text)
+				}
+				s.Heal()
+				s.WaitReady()
+			}
+		})
+	}
+}
+
+// result returns the results of a call as text.
+func result(results ...any) string { return fmt.Sprint(results...) }
+
+// expectResults compares pairs of results.
+func expectResults(t *testing.T, pairs ...string) {
+	t.Helper()
+	for i := 0; i < len(pairs); i += 2 {
+		if pairs[i] != pairs[i+1] {
+			t.Errorf("call %d returned %s, want %s", i/2+1, pairs[i], pairs[i+1])
+		}
+	}
+}
+
+var methodStatements = []statement{
+	{"conditional writes go by the version", func(t *testing.T, s *stage) {
+		m, other := on[string](t, s, "n1"), on[string](t, s, "n2")
+		first, stored, err := m.SetIfAbsent(ctx, "k", "1")
+		wantDone(t, "SetIfAbsent", stored, err, true)
+		expectResults(t,
+			result(other.SetIfAbsent(ctx, "k", "2")), result(first, false, nil),
+			result(other.SetIfVersion(ctx, "k", first+1, "2")), result(first, false, nil),
+			result(other.SetIfVersion(ctx, "k", 0, "2")), result(first, false, nil))
+		second, stored, err := other.SetIfVersion(ctx, "k", first, "3")
+		wantDone(t, "SetIfVersion", stored && second > first, err, true)
+		expectResults(t,
+			result(m.Read(ctx, "k", imdgo.Linearizable)), result(imdgo.Entry[string]{Value: "3", Version: second}, nil),
+			result(m.DeleteIfVersion(ctx, "k", first)), result(false, nil),
+			result(m.DeleteIfVersion(ctx, "k", second)), result(true, nil),
+			result(m.DeleteIfVersion(ctx, "k", second)), result(false, nil),
+			result(other.SetIfVersion(ctx, "k", second, "4")), result(0, false, nil))
+		third, stored, err := other.SetIfVersion(ctx, "k", 0, "5")
+		wantDone(t, "SetIfVersion of a missing key", stored && third > second, err, true)
+	}},
+	{"SetMany stores, Delete removes, and Clear empties", func(t *testing.T, s *stage) {
+		m, other := on[string](t, s, "n1"), on[string](t, s, "n2")
+		values := make(map[string]string)
+		for i := range 100 {
+			values[fmt.Sprint(i)] = fmt.Sprint("value ", i)
+		}
+		left := func() (n int) {
+			for key, want := range values {
+				e, err := other.Read(ctx, key, imdgo.Linearizable)
+				if err == nil && e.Value == want {
+					n++
+				} else if !errors.Is(err, imdgo.ErrNotFound) {
+					t.Errorf("%s has %q, %v", key, e.Value, err)
+				}
+			}
+			return n
+		}
+		for i, step := range []struct {
+			call func() error
+			left int
+		}{
+			{func() error { return m.SetMany(ctx, values) }, 100},
+			{func() error { return m.SetMany(ctx, nil) }, 100},
+			{func() error { return m.Delete(ctx, "1", "2", "3", "missing") }, 97},
+			{func() error { return m.Delete(ctx) }, 97},
+			{func() error { return m.Delete(ctx, "4") }, 96},
+			{func() error { return m.Clear(ctx) }, 0},
+			{func() error { return m.Clear(ctx) }, 0},
+			{func() error { return m.Set(ctx, "7", "value 7") }, 1},
+		} {
+			ok(t, step.call())
+			if n := left(); n != step.left {
+				t.Errorf("%d entries are left after step %d, want %d", n, i, step.left)
+			}
+		}
+	}},
+	{"a write sets the deadline, and Expire and Persist change it", func(t *testing.T, s *stage) {
+		m, other := on[string](t, s, "n1", imdgo.TTL(time.Minute)), on[string](t, s, "n2")
+		left := func() time.Duration {
+			e, err := other.Read(ctx, "k", imdgo.Linearizable)
+			if ok(t, err); e.ExpiresAt.IsZero() {
+				return 0
+			}
+			return e.ExpiresAt.Sub(s.Clock().Node("n2").Now()).Round(time.Second)
+		}
+		ok(t, m.Set(ctx, "k", "v"))
+		expectResults(t, result(left()), "1m0s")
+		ok(t, m.Set(ctx, "k", "v", imdgo.TTL(time.Hour)))
+		before, _ := m.Read(ctx, "k")
+		expectResults(t, result(left()), "1h0m0s",
+			result(m.Expire(ctx, "k", time.Second)), result(true, nil), result(left()), "1s",
+			result(m.Persist(ctx, "k")), result(true, nil), result(left()), "0s",
+			result(m.Read(ctx, "k")), result(imdgo.Entry[string]{Value: "v", Version: before.Version}, nil),
+			result(m.Expire(ctx, "k", time.Second)), result(true, nil))
+		time.Sleep(2 * time.Second)
+		_, err := other.Read(ctx, "k")
+		wants(t, err, imdgo.ErrNotFound)
+		expectResults(t,
+			result(m.Expire(ctx, "k", time.Hour)), result(false, nil),
+			result(m.Persist(ctx, "k")), result(false, nil),
+			result(m.SetIfVersion(ctx, "k", 1, "v")), result(0, false, nil))
+	}},
+}
+
+// everyCall calls all methods at the same time, and returns their errors.
+func everyCall(ctx context.Context, m mapOf[string], key string) map[string]error {
+	var mu sync.Mutex // guards errs
+	errs := make(map[string]error)
+	var calling sync.WaitGroup
+	for name, call := range map[string]func() error{
+		"Read":            func() error { _, err := m.Read(ctx, key, imdgo.Linearizable); return err },
+		"GetOrLoad":       func() error { _, err := m.GetOrLoad(ctx, key, loads("v")); return err },
+		"Update":          func() error { _, err := m.Update(ctx, key, becomes("v")); return err },
+		"Set":             func() error { return m.Set(ctx, key, "v") },
+		"SetIfAbsent":     func() error { _, _, err := m.SetIfAbsent(ctx, key, "v"); return err },
+		"SetIfVersion":    func() error { _, _, err := m.SetIfVersion(ctx, key, 0, "v"); return err },
+		"SetMany":         func() error { return m.SetMany(ctx, map[string]string{key: "v"}) },
+		"Delete":          func() error { return m.Delete(ctx, key) },
+		"DeleteIfVersion": func() error { _, err := m.DeleteIfVersion(ctx, key, 1); return err },
+		"Expire":          func() error { _, err := m.Expire(ctx, key, time.Hour); return err },
+		"Persist":         func() error { _, err := m.Persist(ctx, key); return err },
+		"Clear":           func() error { return m.Clear(ctx) },
+	} {
+		calling.Go(func() {
+			err := call()
+			mu.Lock()
+			defer mu.Unlock()
+			errs[name] = err
+		})
+	}
+	calling.Wait()
+	return errs
+}
+
+// expectErrors checks that all calls have returned an error, apart from some.
+func expectErrors(t *testing.T, errs map[string]error, without string, wanted ...error) {
+	t.Helper()
+	for method, err := range errs {
+		for _, want := range wanted {
+			if !strings.Contains(without, method) && !errors.Is(err, want) {
+				t.Errorf("%s returned %v, want %v", method, err, want)
+			}
+		}
+	}
+}
+
+// query is the time that the source of loaded values takes.
+const query = 100 * time.Millisecond
+
+// loads returns a load function.
+func loads[V any](v V) func(context.Context, string) (V, error) {
+	return func(context.Context, string) (V, error) { time.Sleep(query); return v, nil }
+}
+
+var errorStatements = []statement{
+	{"invalid arguments are refused", func(t *testing.T, s *stage) {
+		m := on[string](t, s, "n1")
+		_, read := m.Read(ctx, "k", nil)
+		_, load := m.GetOrLoad(ctx, "k", nil)
+		_, loadTTL := m.GetOrLoad(ctx, "k", loads("v"), imdgo.TTL(-1))
+		_, expire := m.Expire(ctx, "k", 0)
+		_, _, absent := m.SetIfAbsent(ctx, "k", "v", nil)
+		for i, err := range []error{read, load, loadTTL, expire, absent, m.Set(ctx, "k", "v", imdgo.TTL(-1)),
+			m.SetMany(ctx, map[string]string{"k": "v"}, nil)} {
+			if !errors.Is(err, imdgo.ErrInvalid) {
+				t.Errorf("call %d returned %v", i, err)
+			}
+		}
+	}},
+	{"keys, values and operations have limits", func(t *testing.T, s *stage) {
+		const most = 25_000
+		m, keys, values := on[string](t, s, "n1"), make([]string, most+1), make(map[string]string)
+		for i := range keys {
+			keys[i] = fmt.Sprint(i)
+			values[keys[i]] = ""
+		}
+		for i, err := range []error{m.SetMany(ctx, values), m.Delete(ctx, keys...)} {
+			if !errors.Is(err, imdgo.ErrTooLarge) || !strings.Contains(err.Error(), "split") {
+				t.Errorf("call %d returned %v", i, err)
+			}
+		}
+		wants(t, m.Set(ctx, "k", strings.Repeat("v", 1001)), imdgo.ErrTooLarge)
+		expectErrors(t, everyCall(ctx, m, strings.Repeat("k", 64<<10+1)), "Read Clear", imdgo.ErrTooLarge)
+		_, err := m.Read(ctx, "k")
+		wants(t, err, imdgo.ErrNotFound)
+	}},
+	{"a full map without eviction takes no entry", func(t *testing.T, s *stage) {
+		m, err := on[string](t, s, "n1", imdgo.MaxEntries(16), imdgo.NoEviction), error(nil)
+		for i := 0; i < 17 && err == nil; i++ {
+			err = m.Set(ctx, fmt.Sprint(i), "v")
+		}
+		wants(t, err, imdgo.ErrFull)
+	}},
+	{"a map has one type", func(t *testing.T, s *stage) {
+		texts, numbers := on[string](t, s, "n1"), on[int](t, s, "n2")
+		ok(t, numbers.Set(ctx, "k", 7))
+		expectErrors(t, everyCall(ctx, texts, "k"), "GetOrLoad", imdgo.ErrMapMismatch)
+		if v, err := texts.GetOrLoad(ctx, "k", loads("v")); v != "v" || err != nil {
+			t.Errorf("GetOrLoad returned %q, %v", v, err)
+		}
+		s.name += ", also if the encoding is the same"
+		ok(t, on[oldRelease](t, s, "n1").Set(ctx, "k", oldRelease{7}))
+		e, err := on[newRelease](t, s, "n1").Read(ctx, "k")
+		if wants(t, err, imdgo.ErrMapMismatch); e.Version == 0 {
+			t.Error("the entry has no version")
+		}
+	}},
+	{"an ended context sends nothing", func(t *testing.T, s *stage) {
+		m := on[string](t, s, "n1")
+		ok(t, m.Set(ctx, "there", "v"))
+		ended, cancel := context.WithCancel(ctx)
+		cancel()
+		expectErrors(t, everyCall(ended, m, "k"), "", imdgo.ErrTimeout, context.Canceled)
+		if _, err := m.Read(ctx, "there"); err != nil {
+			t.Errorf("Clear with an ended context was applied: %v", err)
+		}
+	}},
+	{"a closed cache refuses all calls", func(t *testing.T, s *stage) {
+		m := on[string](t, s, "n3")
+		ok(t, m.Set(ctx, "k", "v"))
+		s.Stop("n3")
+		expectErrors(t, everyCall(ctx, m, "k"), "", imdgo.ErrClosed)
+		s.Start("n3")
+	}},
+	// A partition has a leader on each side of the cut for a moment, so its error can also be
+	// another one.
+	{"a node that is cut off confirms nothing", func(t *testing.T, s *stage) {
+		m := on[string](t, s, "n1")
+		ok(t, m.Set(ctx, "k", "v"))
+		s.Isolate("n1")
+		time.Sleep(5 * time.Second)
+		var calling sync.WaitGroup
+		for i := range 8 { // n1 has copies of some partitions
+			calling.Go(func() {
+				short, cancel := context.WithTimeout(ctx, 2*time.Second)
+				defer cancel()
+				errs := everyCall(short, m, fmt.Sprint(i))
+				ok(t, errs["GetOrLoad"])
+				for method, err := range errs {
+					other := errors.Is(err, imdgo.ErrTimeout) || errors.Is(err, imdgo.ErrUnknownOutcome)
+					if method != "GetOrLoad" && !errors.Is(err, imdgo.ErrNoLeader) && !(s.partitioned && other) {
+						t.Errorf("%s returned %v", method, err)
+					}
+				}
+			})
+		}
+		calling.Wait()
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err := m.Read(short, "k", imdgo.MaxStaleness(time.Second))
+		wants(t, err, imdgo.ErrStale)
+	}},
+	{"the outcome of a write can be unknown", func(t *testing.T, s *stage) {
+		m := on[string](t, s, "n1")
+		ok(t, m.Set(ctx, "k", "v"))
+		s.Delay("n1", "n2", 100*time.Millisecond)
+		s.Delay("n1", "n3", 100*time.Millisecond)
+		var writing sync.WaitGroup
+		writing.Go(func() {
+			short, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			wants(t, m.Set(short, "k", "v"), imdgo.ErrUnknownOutcome)
+		})
+		time.Sleep(50 * time.Millisecond)
+		s.Isolate("n1")
+		writing.Wait()
+		s.Delay("n1", "n2", 0)
+		s.Delay("n1", "n3", 0)
+	}},
+}

@@ -1,0 +1,362 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"reflect"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+)
+
+// wantLoad checks a call of GetOrLoad.
+func wantLoad[V any](t *testing.T, m mapOf[V], key string, load func(context.Context, string) (V, error), want V) {
+	t.Helper()
+	if v, err := m.GetOrLoad(ctx, key, load); !reflect.DeepEqual(v, want) || err != nil {
+		t.Errorf("GetOrLoad returned %v, %v, want %v", v, err, want)
+	}
+}
+
+// maxStoreWait is how long GetOrLoad waits for a cluster that does not answer, before and after the
+// load.
+const maxStoreWait = 100 * time.Millisecond
+
+// loadStatements are about GetOrLoad.
+var loadStatements = []statement{
+	{"callers on one node share a load", func(t *testing.T, s *stage) {
+		var calls atomic.Int32
+		var callers sync.WaitGroup
+		load := func(context.Context, string) (int, error) {
+			time.Sleep(query)
+			return int(calls.Add(1)), nil
+		}
+		for range 20 {
+			callers.Go(func() { wantLoad(t, on[int](t, s, "n1"), "k", load, 1) }) // each opens the map for itself
+		}
+		callers.Wait()
+		wantLoad(t, on[int](t, s, "n1"), "k", load, 1)
+		if e, err := on[int](t, s, "n2").Read(ctx, "k", imdgo.Linearizable); e.Value != 1 || err != nil {
+			t.Errorf("%d is stored, %v", e.Value, err)
+		}
+	}},
+	{"a failed load stores nothing", func(t *testing.T, s *stage) {
+		m, missing := on[int](t, s, "n1"), errors.New("no such row")
+		_, err := m.GetOrLoad(ctx, "k", func(context.Context, string) (int, error) { return 0, missing })
+		wants(t, err, missing)
+		_, err = m.Read(ctx, "k")
+		wants(t, err, imdgo.ErrNotFound)
+		_, err = m.GetOrLoad(ctx, "k", loads(1), imdgo.TTL(time.Hour))
+		ok(t, err)
+		e, err := m.Read(ctx, "k")
+		if left := e.ExpiresAt.Sub(s.Clock().Node("n1").Now()); e.Value != 1 || left < 59*time.Minute || err != nil {
+			t.Errorf("%d is stored for %v, %v", e.Value, left, err)
+		}
+	}},
+	{"a loaded value does not replace a newer one", func(t *testing.T, s *stage) {
+		m := on[string](t, s, "n1")
+		load := func(context.Context, string) (string, error) { return "old", m.Set(ctx, "k", "new") }
+		wantLoad(t, m, "k", load, "new")
+	}},
+	{"a load goes on without its first caller, and ends without any", func(t *testing.T, s *stage) {
+		m, ended := on[int](t, s, "n1"), make(chan struct{})
+		load := func(ctx context.Context, _ string) (int, error) {
+			select {
+			case <-time.After(3 * query):
+				return 7, nil
+			case <-ctx.Done():
+				close(ended)
+				return 0, ctx.Err()
+			}
+		}
+		var callers sync.WaitGroup
+		giveUp := func(key string) {
+			short, cancel := context.WithTimeout(ctx, 2*query)
+			defer cancel()
+			_, err := m.GetOrLoad(short, key, load)
+			wants(t, err, imdgo.ErrTimeout, context.DeadlineExceeded)
+		}
+		callers.Go(func() { giveUp("k") })
+		time.Sleep(query)
+		wantLoad(t, m, "k", load, 7)
+		callers.Wait()
+		giveUp("of one caller")
+		<-ended
+	}},
+	{"every caller gets a panic of the load, with its stack", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n1")
+		var callers sync.WaitGroup
+		for range 3 {
+			callers.Go(func() {
+				defer func() {
+					err, isError := recover().(error)
+					if !isError || !errors.Is(err, http.ErrAbortHandler) || !strings.Contains(err.Error(), "abort(") {
+						t.Errorf("recovered %v", err)
+					}
+				}()
+				_, _ = m.GetOrLoad(ctx, "k", abort)
+			})
+		}
+		callers.Wait()
+		wantLoad(t, m, "k", loads(1), 1)
+	}},
+	{"a panic that no caller gets is logged", func(t *testing.T, s *stage) {
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err := on[int](t, s, "n1").GetOrLoad(short, "k", func(ctx context.Context, _ string) (int, error) {
+			<-ctx.Done()
+			panic("no connection")
+		})
+		wants(t, err, imdgo.ErrTimeout)
+		synctest.Wait()
+		if s.log.count("no connection") != 1 {
+			t.Errorf("the log is\n%s", s.log.String())
+		}
+	}},
+	{"a load can end its goroutine", func(t *testing.T, s *stage) {
+		began := time.Now()
+		_, err := on[int](t, s, "n1").GetOrLoad(ctx, "k", func(context.Context, string) (int, error) {
+			runtime.Goexit()
+			return 0, nil
+		})
+		if wants(t, err, imdgo.ErrInvalid); time.Since(began) > 100*time.Millisecond {
+			t.Errorf("GetOrLoad returned after %v", time.Since(began))
+		}
+	}},
+	// It asks for its own key at once, through another key, or through another load that began at
+	// the same time.
+	{"no load waits for itself", func(t *testing.T, s *stage) {
+		m, next := on[int](t, s, "n1"), map[string]string{"itself": "itself", "a": "b", "b": "c", "c": "a"}
+		var load func(ctx context.Context, key string) (int, error)
+		load = func(ctx context.Context, key string) (int, error) {
+			time.Sleep(query)
+			return m.GetOrLoad(ctx, next[key], load)
+		}
+		began := time.Now()
+		for _, keys := range [][]string{{"itself", "a"}, {"a", "b", "c"}} {
+			var callers sync.WaitGroup
+			for _, key := range keys {
+				callers.Go(func() {
+					_, err := m.GetOrLoad(ctx, key, load)
+					wants(t, err, imdgo.ErrInvalid)
+				})
+			}
+			callers.Wait()
+		}
+		if took := time.Since(began); took > 10*query {
+			t.Errorf("the callers waited for %v", took)
+		}
+	}},
+	// A load function returns, and leaves a goroutine behind that uses its context.
+	{"a goroutine of a former load may load the key again", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n1")
+		var refresh sync.WaitGroup
+		_, err := m.GetOrLoad(ctx, "k", func(ctx context.Context, _ string) (int, error) {
+			refresh.Go(func() {
+				time.Sleep(2 * time.Second)
+				if v, err := m.GetOrLoad(context.WithoutCancel(ctx), "k", loads(2)); v != 2 || err != nil {
+					t.Errorf("GetOrLoad returned %d, %v, want 2", v, err)
+				}
+			})
+			return 1, nil
+		}, imdgo.TTL(time.Second))
+		ok(t, err)
+		refresh.Wait()
+	}},
+	{"every caller owns its bytes", func(t *testing.T, s *stage) {
+		buffer := []byte("value")
+		for name, call := range map[string]func() ([]byte, error){
+			"[]byte": func() ([]byte, error) { return on[[]byte](t, s, "n1").GetOrLoad(ctx, "k", loads(buffer)) },
+			"any": func() ([]byte, error) {
+				v, err := on[any](t, s, "n1").GetOrLoad(ctx, "k", loads[any](buffer))
+				return v.([]byte), err
+			},
+		} {
+			s.name = "bytes in a map of " + name
+			copy(buffer, "value")
+			var callers sync.WaitGroup
+			var mu sync.Mutex // guards buffer
+			var got [20][]byte
+			for i := range got {
+				callers.Go(func() {
+					var err error
+					if got[i], err = call(); err != nil {
+						t.Error(err)
+					}
+					mu.Lock()
+					defer mu.Unlock()
+					copy(buffer, "xxxxx") // its owner uses it again
+				})
+			}
+			callers.Wait()
+			for i, v := range got {
+				if string(v) != "value" {
+					t.Errorf("%s: caller %d has %q after another one has changed its bytes", name, i, v)
+				}
+				copy(v, "yyyyy")
+			}
+			if v, err := call(); string(v) != "value" || err != nil {
+				t.Errorf("%s: %q is stored, %v", name, v, err)
+			}
+		}
+	}},
+	// In a map of any, a number becomes an int64.
+	{"the first caller gets the type that later ones get", func(t *testing.T, s *stage) {
+		m := on[any](t, s, "n1")
+		for name, v := range map[string]any{"int": 7, "uint8": uint8(7), "slice": []int{7},
+			"struct": oldRelease{7}, "time": time.Unix(7, 0).UTC(), "nil": nil} {
+			first, err := m.GetOrLoad(ctx, name, loads(v))
+			ok(t, err)
+			wantLoad(t, m, name, loads[any]("loaded twice"), first)
+		}
+	}},
+	{"a value that cannot be stored is returned as it was loaded", func(t *testing.T, s *stage) {
+		m, before := on[any](t, s, "n1"), s.Node("n1").Cache.Stats().FailedStores
+		for range 2 {
+			wantLoad(t, m, "k", loads[any](struct{ f func() }{}), any(struct{ f func() }{}))
+		}
+		if n := s.Node("n1").Cache.Stats().FailedStores - before; n != 2 {
+			t.Errorf("%d failed stores, want 2", n)
+		}
+	}},
+	{"loads of two types are separate", func(t *testing.T, s *stage) {
+		var callers sync.WaitGroup
+		callers.Go(func() { wantLoad(t, on[oldRelease](t, s, "n1"), "k", loads(oldRelease{7}), oldRelease{7}) })
+		synctest.Wait()
+		callers.Go(func() {
+			wantLoad(t, on[any](t, s, "n1"), "k", func(context.Context, string) (any, error) {
+				time.Sleep(2 * query)
+				return "seven", nil
+			}, any(map[string]any{"N": int64(7)})) // stored by the other load
+		})
+		callers.Wait()
+	}},
+	{"two releases do not replace each other's value for ever", func(t *testing.T, s *stage) {
+		versions := make(map[imdgo.Version]bool)
+		for range 5 {
+			wantLoad(t, on[oldRelease](t, s, "n1"), "k", loads(oldRelease{7}), oldRelease{7})
+			wantLoad(t, on[newRelease](t, s, "n1"), "k", loads(newRelease{"seven"}), newRelease{"seven"})
+			e, _ := on[oldRelease](t, s, "n1").Read(ctx, "k")
+			versions[e.Version] = true
+		}
+		if len(versions) > 2 {
+			t.Errorf("the entry was written %d times", len(versions))
+		}
+	}},
+	// A load has read the old row. The row changes, and the cache is told on this node or on
+	// another one. Callers from before get the old row, later callers a new load. Only the new row
+	// is stored.
+	{"a value that was loaded before a removal is not stored after it", func(t *testing.T, s *stage) {
+		for name, remove := range map[string]func(m mapOf[string], c *imdgo.Cache) error{
+			"Delete": func(m mapOf[string], _ *imdgo.Cache) error { return m.Delete(ctx, "k") },
+			"Clear":  func(m mapOf[string], _ *imdgo.Cache) error { return m.Clear(ctx) },
+			"Drop":   func(_ mapOf[string], c *imdgo.Cache) error { return c.Cluster().Drop(ctx, s.name) },
+			"Set and Delete": func(m mapOf[string], _ *imdgo.Cache) error {
+				defer settle() // until the removal arrives, other nodes return this value
+				return errors.Join(m.Set(ctx, "k", "of another writer"), m.Delete(ctx, "k"))
+			},
+			"Set of an entry that expires": func(m mapOf[string], _ *imdgo.Cache) error {
+				defer time.Sleep(2 * time.Second)
+				return m.Set(ctx, "k", "of another writer", imdgo.TTL(time.Millisecond))
+			},
+		} {
+			for _, node := range three {
+				s.name = name + " on " + node
+				m, row := on[string](t, s, "n1"), newSource("old")
+				ok(t, m.Set(ctx, "other", "v")) // so that the partitions exist
+				var callers sync.WaitGroup
+				call := func(want string) { callers.Go(func() { wantLoad(t, m, "k", row.read, want) }) }
+				call("old")
+				call("old")
+				settle()
+				row.row.Store("new")
+				ok(t, remove(on[string](t, s, node), s.Node(node).Cache))
+				call("new")
+				call("new")
+				settle()
+				close(row.gate)
+				callers.Wait()
+				if n := row.reads.Load(); n != 2 {
+					t.Errorf("%s: %d loads, want 2", s.name, n)
+				}
+				e, err := on[string](t, s, node).Read(ctx, "k", imdgo.Linearizable)
+				if e.Value != "new" || err != nil {
+					t.Errorf("%s: %q is stored, %v", s.name, e.Value, err)
+				}
+			}
+		}
+	}},
+	{"a node that is cut off knows its own removals", func(t *testing.T, s *stage) {
+		m, row := on[string](t, s, "n1"), newSource("old")
+		var callers sync.WaitGroup
+		call := func(want string) {
+			for i := range 8 { // n1 has copies of some partitions
+				callers.Go(func() { wantLoad(t, m, fmt.Sprint(i), row.read, want) })
+			}
+			time.Sleep(2 * time.Second) // until the loads run
+		}
+		call("old")
+		row.row.Store("new")
+		for i := range 8 {
+			ok(t, m.Delete(ctx, fmt.Sprint(i)))
+		}
+		s.Isolate("n1")
+		call("new")
+		close(row.gate)
+		callers.Wait()
+	}},
+	{"a node that is cut off returns loaded values soon", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n1")
+		ok(t, m.Set(ctx, "k", 1))
+		s.Isolate("n1")
+		wantLoad(t, m, "at once", loads(7), 7)
+		time.Sleep(3 * time.Second) // until the node knows that it is cut off
+		for i := range 8 {          // it has copies of some partitions
+			began := time.Now()
+			wantLoad(t, m, fmt.Sprint(i), loads(7), 7)
+			if took := time.Since(began); took > query+2*maxStoreWait {
+				t.Errorf("load %d took %v", i, took)
+			}
+		}
+		s.name = "not used before the cut"
+		wantLoad(t, on[int](t, s, "n1"), "k", loads(7), 7)
+	}},
+	{"Close and Leave end the loads, and wait for them", func(t *testing.T, s *stage) {
+		const cleanup = 200 * time.Millisecond
+		for i, end := range []func(string){s.Stop, s.Leave} {
+			m, loading, ended := on[int](t, s, "n3"), make(chan struct{}), false
+			var calling sync.WaitGroup
+			calling.Go(func() {
+				_, err := m.GetOrLoad(ctx, "k", func(ctx context.Context, _ string) (int, error) {
+					close(loading)
+					<-ctx.Done()
+					time.Sleep(cleanup)
+					ended = true
+					return 0, ctx.Err()
+				})
+				wants(t, err, context.Canceled, imdgo.ErrClosed) // the caller has not canceled anything
+			})
+			<-loading
+			began := time.Now()
+			end("n3")
+			if !ended { // without synchronization, so the race detector checks the order too
+				t.Errorf("%d: the cache closed before the load returned", i)
+			}
+			if took := time.Since(began); took > 2*time.Second {
+				t.Errorf("%d: closing took %v: the context of the load was not canceled", i, took)
+			}
+			calling.Wait()
+			s.Start("n3")
+			s.WaitReady()
+		}
+	}},
+}
+
+func abort(context.Context, string) (int, error) { panic(http.ErrAbortHandler) }

@@ -1,0 +1,334 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// database is a source whose value is the number of the query. It has no keys that begin with "no".
+type database struct {
+	mu      sync.Mutex // guards the fields below
+	queries [][]string
+	err     error
+	takes   time.Duration // beyond query
+}
+
+func (d *database) many(_ context.Context, keys []string) (map[string]int, error) {
+	d.mu.Lock()
+	d.queries = append(d.queries, slices.Sorted(slices.Values(keys)))
+	number, err, takes := len(d.queries), d.err, d.takes
+	d.mu.Unlock()
+	time.Sleep(query + takes)
+	values := map[string]int{"not asked for": number}
+	for _, key := range keys {
+		if !strings.HasPrefix(key, "no") {
+			values[key] = number
+		}
+	}
+	return values, err
+}
+
+func (d *database) one(ctx context.Context, key string) (int, error) {
+	values, err := d.many(ctx, []string{key})
+	if _, found := values[key]; !found {
+		return 0, imdgo.ErrNotFound
+	}
+	return values[key], err
+}
+
+func (d *database) fails(err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.err = err
+}
+
+func (d *database) asked() string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return fmt.Sprint(d.queries)
+}
+
+// sumOf returns the sum of a counter of the map over all nodes, for one value of its last label.
+func sumOf(s *stage, metric, label string) (sum float64) {
+	for _, n := range s.Nodes() {
+		for _, m := range n.Cache.Cluster().Metrics() {
+			for _, sample := range m.Samples {
+				if strings.HasSuffix(m.Name, metric) && sample.Labels[0].Value == s.name &&
+					sample.Labels[1].Value == label {
+					sum += sample.Value
+				}
+			}
+		}
+	}
+	return sum
+}
+
+// described returns the map as n1 describes it.
+func described(s *stage) monitor.Map {
+	all := s.Node("n1").Cache.Cluster().Maps()
+	return all[slices.IndexFunc(all, func(m monitor.Map) bool { return m.Name == s.name })]
+}
+
+// staggered begins each call 10 ms after the one before, and returns their results.
+func staggered(calls ...func() string) string {
+	results := make([]string, len(calls))
+	var all sync.WaitGroup
+	for i, call := range calls {
+		all.Go(func() { results[i] = call() })
+		time.Sleep(10 * time.Millisecond)
+	}
+	all.Wait()
+	return strings.Join(results, "; ")
+}
+
+// everywhere opens the map on all nodes, and waits until it can be used.
+func everywhere(t *testing.T, s *stage, opts ...imdgo.MapOption) (all [3]mapOf[int]) {
+	for i, node := range three {
+		all[i] = on[int](t, s, node, opts...)
+		ok(t, all[i].Delete(ctx, "other"))
+	}
+	s.WaitReady()
+	return all
+}
+
+func (d *database) getOne(m mapOf[int], key string) func() string {
+	return func() string { return result(m.GetOrLoad(ctx, key, d.one)) }
+}
+
+func (d *database) getMany(m mapOf[int], keys ...string) func() string {
+	return func() string { return result(m.GetOrLoadMany(ctx, keys, d.many)) }
+}
+
+var sharedLoadStatements = []statement{
+	{"all callers in the cluster share one load, however long it takes", func(t *testing.T, s *stage) {
+		db := database{takes: 3 * time.Second}
+		var callers sync.WaitGroup
+		each := rounds(1000)
+		for _, m := range everywhere(t, s) {
+			for range each {
+				callers.Go(func() { wantLoad(t, m, "k", db.one, 1) })
+			}
+		}
+		callers.Wait()
+		expectResults(t, db.asked(), "[[k]]",
+			result(sumOf(s, "loads_total", "ok"), sumOf(s, "loads_total", "shared")), result(1, 3*each-1))
+	}},
+	{"after a removal, no node waits for the old load", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s), new(database)
+		slow := func(context.Context, string) (int, error) { time.Sleep(3 * time.Second); return 0, nil }
+		expectResults(t, staggered(func() string { return result(m[0].GetOrLoad(ctx, "k", slow)) }, func() string {
+			began, err := time.Now(), m[1].Delete(ctx, "k")
+			return result(err, db.getOne(m[1], "k")(), time.Since(began) < 2*query)
+		}), "0 <nil>; <nil>1 <nil>true", newest(m[2], "k"), "1")
+	}},
+	{"a load that hangs keeps no later caller on another node waiting", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s), new(database)
+		patient, cancel := context.WithTimeout(ctx, time.Hour)
+		hangs := func(ctx context.Context, _ string) (int, error) { <-ctx.Done(); return 0, ctx.Err() }
+		go m[0].GetOrLoad(patient, "k", hangs)
+		defer cancel()
+		time.Sleep(11 * time.Second)
+		broken := &database{err: errors.New("broken")}
+		expectResults(t, broken.getOne(m[1], "k")(), "1 broken")
+		time.Sleep(time.Second) // the first load renews its claim
+		expectResults(t, db.getOne(m[1], "k")(), "1 <nil>")
+	}},
+	{"a caller that gives up while it claims the key leaves no claim behind", func(t *testing.T, s *stage) {
+		m := everywhere(t, s)
+		for i, node := range three {
+			s.Delay(node, three[(i+1)%3], 2*time.Millisecond)
+			defer s.Delay(node, three[(i+1)%3], 0)
+		}
+		for i := range 30 {
+			gone, cancel := context.WithCancel(ctx)
+			time.AfterFunc(time.Duration(i/3+1)*time.Millisecond, cancel)
+			_, _ = m[i%3].GetOrLoad(gone, fmt.Sprint(i), func(ctx context.Context, _ string) (int, error) {
+				<-ctx.Done()
+				return 0, ctx.Err()
+			})
+			began := time.Now()
+			wantLoad(t, m[i%3], fmt.Sprint(i), loads(1), 1)
+			expectResults(t, result(time.Since(began) < 2*query), "true")
+		}
+	}},
+	{"a store that is stuck holds up no other key, and no later caller", func(t *testing.T, s *stage) {
+		everywhere(t, s)
+		db, leader, cut := new(database), s.Leader().Name, s.Followers()[0].Name
+		staggered(db.getOne(on[int](t, s, leader), "a"), func() string {
+			values, err := on[int](t, s, cut).GetOrLoadMany(ctx, []string{"a", "b"}, db.many)
+			expectResults(t, result(len(values), err), "2 <nil>")
+			return ""
+		}, func() string { s.Isolate(cut); return "" })
+		s.Heal()
+		s.WaitReady()
+		m := on[int](t, s, s.Leader().Name)
+		s.Isolate(s.Leader().Name)
+		for i := range 2 {
+			began := time.Now()
+			wantLoad(t, m, "c", loads(i), i)
+			expectResults(t, result(s.partitioned || time.Since(began) < 3*query), "true")
+		}
+	}},
+	{"another node loads if the loading node is cut off", func(t *testing.T, s *stage) {
+		everywhere(t, s)
+		loader, other := s.Followers()[0].Name, s.Followers()[1].Name
+		slow := func(context.Context, string) (int, error) { time.Sleep(4 * time.Second); return 0, nil }
+		expectResults(t, staggered(
+			func() string { return result(on[int](t, s, loader).GetOrLoad(ctx, "k", slow)) },
+			new(database).getOne(on[int](t, s, other), "k"),
+			func() string { s.Isolate(loader); return "cut" }), "0 <nil>; 1 <nil>; cut")
+	}},
+	{"GetOrLoadMany loads the missing keys with one call", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s), new(database)
+		ok(t, m[0].Set(ctx, "a", 0))
+		expectResults(t, db.getMany(m[0], "a", "b", "c", "b", "none")(), "map[a:0 b:1 c:1] <nil>",
+			db.getMany(m[1], "a", "b", "c")(), "map[a:0 b:1 c:1] <nil>",
+			db.getMany(m[1], "c", "none")(), "map[c:1] <nil>",
+			db.getMany(m[2], "none")(), "map[] <nil>",
+			db.getMany(m[2])(), "map[] <nil>",
+			db.asked(), "[[b c none] [none] [none]]", newest(m[0], "not asked for"), "nothing")
+		_, err := m[0].GetOrLoadMany(ctx, []string{"a"}, nil)
+		wants(t, err, imdgo.ErrInvalid)
+	}},
+	{"callers of many keys share each of them", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s), new(database)
+		expectResults(t, staggered(db.getMany(m[0], "a", "b", "none"), db.getMany(m[1], "b", "c", "none"),
+			db.getMany(m[0], "a", "c", "d", "none"), db.getOne(m[2], "d"), db.getMany(m[2], "a", "b")),
+			"map[a:1 b:1] <nil>; map[b:1 c:2] <nil>; map[a:1 c:2 d:3] <nil>; 3 <nil>; map[a:1 b:1] <nil>",
+			db.asked(), "[[a b none] [c] [d]]")
+	}},
+	{"GetOrLoad and GetOrLoadMany each say in their way that the source has no value", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s), new(database)
+		for _, second := range m[:2] {
+			expectResults(t,
+				staggered(db.getMany(m[0], "none"), db.getOne(second, "none")), "map[] <nil>; 0 imdgo: not found",
+				staggered(db.getOne(m[0], "none"), db.getMany(second, "none")), "0 imdgo: not found; map[] <nil>")
+		}
+	}},
+	{"after a failed load, each waiting node asks its source", func(t *testing.T, s *stage) {
+		m, db, broken := everywhere(t, s), new(database), &database{err: errors.New("broken")}
+		expectResults(t, staggered(broken.getMany(m[0], "a", "b"), db.getMany(m[1], "b", "c")),
+			"map[] broken; map[b:2 c:1] <nil>", newest(m[0], "a"), "nothing")
+	}},
+	{"keys that have changed during a load of many are left out", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s), new(database)
+		expectResults(t, staggered(db.getMany(m[0], "deleted", "set", "unchanged"),
+			func() string { return result(m[1].Delete(ctx, "deleted"), m[1].Set(ctx, "set", 7)) }),
+			"map[deleted:1 set:7 unchanged:1] <nil>; <nil> <nil>",
+			newest(m[2], "deleted"), "nothing", newest(m[2], "set"), "7", newest(m[2], "unchanged"), "1")
+	}},
+	{"a load of many keys may need several requests and operations", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s), new(database)
+		var keys []string
+		for i := range rounds(25_000) {
+			keys = append(keys, fmt.Sprintf("%40d", i))
+		}
+		for _, m := range m[:2] {
+			values, err := m.GetOrLoadMany(ctx, keys, db.many)
+			expectResults(t, result(len(values), slices.Max(slices.Collect(maps.Values(values))), err),
+				result(len(keys), 1, nil))
+		}
+	}},
+	{"a node that is cut off returns many loaded values", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s), new(database)
+		s.Isolate("n2")
+		expectResults(t, db.getMany(m[1], "a", "b", "none")(), "map[a:1 b:1] <nil>")
+	}},
+}
+
+var refreshed = []imdgo.MapOption{imdgo.TTL(10 * time.Second), imdgo.RefreshAfter(2 * time.Second)}
+
+// atOnce checks that a call returns a result without waiting for the source.
+func atOnce(t *testing.T, call func() string, want string) {
+	t.Helper()
+	began := time.Now()
+	expectResults(t, call(), want, result(time.Since(began) < query), "true")
+}
+
+var refreshStatements = []statement{
+	{"one node replaces an old value in the background", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s, refreshed...), new(database)
+		expectResults(t, db.getMany(m[0], "k", "unused")(), "map[k:1 unused:1] <nil>")
+		for _, pause := range []time.Duration{time.Second, 3 * time.Second / 2} { // fresh, and old
+			time.Sleep(pause)
+			for i := range 30 {
+				atOnce(t, db.getOne(m[i%3], "k"), "1 <nil>")
+			}
+		}
+		time.Sleep(2 * query)
+		for _, m := range m {
+			atOnce(t, db.getOne(m, "k"), "2 <nil>")
+		}
+		expectResults(t, timeLeft[int](t, s, "k"), "10s", result(described(s).RefreshAfter), "2s")
+		time.Sleep(11 * time.Second)
+		expectResults(t, db.asked(), "[[k unused] [k]]", newest(m[0], "k"), "nothing")
+	}},
+	{"GetOrLoadMany refreshes its old values with one call", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s, refreshed...), new(database)
+		db.getMany(m[0], "a", "b")()
+		time.Sleep(3 * time.Second)
+		ok(t, m[1].Set(ctx, "c", 0))
+		atOnce(t, db.getMany(m[1], "a", "b", "c"), "map[a:1 b:1 c:0] <nil>")
+		time.Sleep(2 * query)
+		expectResults(t, db.getMany(m[2], "a", "b", "c")(), "map[a:2 b:2 c:0] <nil>", db.asked(), "[[a b] [a b]]")
+	}},
+	{"a refresh replaces no newer value, and brings no entry back", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s, refreshed...), new(database)
+		db.getMany(m[0], "deleted", "set")()
+		time.Sleep(3 * time.Second)
+		staggered(db.getOne(m[0], "deleted"), db.getOne(m[0], "set"))
+		ok(t, errors.Join(m[1].Delete(ctx, "deleted"), m[1].Set(ctx, "set", 7)))
+		time.Sleep(2 * query)
+		expectResults(t, db.asked(), "[[deleted set] [deleted] [set]]",
+			newest(m[2], "deleted"), "nothing", newest(m[2], "set"), "7")
+	}},
+	{"a refresh that outlasts the entry serves the callers that miss it", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s, refreshed...), &database{takes: time.Second}
+		ok(t, m[0].Set(ctx, "k", 0))
+		time.Sleep(9500 * time.Millisecond)
+		atOnce(t, db.getOne(m[0], "k"), "0 <nil>")
+		time.Sleep(700 * time.Millisecond)
+		expectResults(t, db.getOne(m[1], "k")(), "1 <nil>", db.asked(), "[[k]]")
+	}},
+	{"after a failed refresh the entry stays, and the node tries once a second", func(t *testing.T, s *stage) {
+		m, db := everywhere(t, s, refreshed...)[1], new(database)
+		db.getOne(m, "k")()
+		db.fails(errors.New("broken"))
+		time.Sleep(3 * time.Second)
+		for range 60 {
+			atOnce(t, db.getOne(m, "k"), "1 <nil>")
+			time.Sleep(50 * time.Millisecond)
+		}
+		expectResults(t, result(sumOf(s, "loads_total", "error"), s.log.count("event=refresh_failed")), "3 1")
+		time.Sleep(5 * time.Second)
+		expectResults(t, newest(m, "k"), "nothing")
+	}},
+	{"a panic in a refresh reaches no caller", func(t *testing.T, s *stage) {
+		m := everywhere(t, s, refreshed...)[0]
+		ok(t, m.Set(ctx, "k", 0))
+		time.Sleep(3 * time.Second)
+		var calls atomic.Int32
+		wantLoad(t, m, "k", func(context.Context, string) (int, error) { calls.Add(1); panic("in a refresh") }, 0)
+		time.Sleep(query)
+		expectResults(t, result(calls.Load(), s.log.count("in a refresh\\n")), "1 1")
+		ok(t, s.Node("n1").Cache.Readable())
+	}},
+	{"the option needs a longer TTL", func(t *testing.T, s *stage) {
+		for _, opts := range [][]imdgo.MapOption{{imdgo.RefreshAfter(1)}, {imdgo.TTL(1), imdgo.RefreshAfter(1)},
+			{imdgo.TTL(1), imdgo.RefreshAfter(0)}, {imdgo.MaxIdle(2), imdgo.RefreshAfter(1)}} {
+			_, err := imdgo.OpenMap[string, int](s.Node("n1").Cache, "m", opts...)
+			wants(t, err, imdgo.ErrInvalid)
+		}
+	}},
+}

@@ -1,0 +1,568 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+	"weak"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// becomes returns a change that ignores the old value.
+func becomes[V any](v V) func(V, bool) (V, error) { return func(V, bool) (V, error) { return v, nil } }
+
+func plusOne(n int, _ bool) (int, error) { return n + 1, nil }
+
+// newest returns the newest value under a key, or the error.
+func newest[V any](m mapOf[V], key string) string {
+	e, err := m.Read(ctx, key, imdgo.Linearizable)
+	if errors.Is(err, imdgo.ErrNotFound) {
+		return "nothing"
+	} else if err != nil {
+		return err.Error()
+	}
+	return fmt.Sprint(e.Value)
+}
+
+// timeLeft returns the TTL of an entry on n1, in whole seconds.
+func timeLeft[V any](t *testing.T, s *stage, key string) string {
+	t.Helper()
+	e, err := on[V](t, s, "n1").Read(ctx, key, imdgo.Linearizable)
+	if ok(t, err); e.ExpiresAt.IsZero() {
+		return "none"
+	}
+	return e.ExpiresAt.Sub(s.Clock().Node("n1").Now()).Round(time.Second).String()
+}
+
+// behind lets some calls queue up behind a first caller of a key, whose change is a no-op. So they
+// share a write, in their order.
+func behind[V any](m mapOf[V], key string, calls ...func()) {
+	var all sync.WaitGroup
+	queued := make(chan struct{})
+	all.Go(func() {
+		_, _ = m.Update(ctx, key, func(v V, _ bool) (V, error) { <-queued; return v, imdgo.ErrNotFound })
+	})
+	time.Sleep(time.Second) // for the partitions
+	for _, call := range calls {
+		all.Go(call)
+		synctest.Wait()
+	}
+	close(queued)
+	all.Wait()
+}
+
+// countEverywhere adds 1 many times on all nodes. Each sum must occur once.
+func countEverywhere(t *testing.T, s *stage, add func(mapOf[int]) (int, error)) {
+	const callers, calls = 10, 10
+	var mu sync.Mutex // guards sums
+	var sums []int
+	var all sync.WaitGroup
+	for _, node := range three {
+		m := on[int](t, s, node)
+		for range callers {
+			all.Go(func() {
+				for range calls {
+					sum, err := add(m)
+					if err != nil {
+						t.Error(err)
+					}
+					mu.Lock()
+					sums = append(sums, sum)
+					mu.Unlock()
+				}
+			})
+		}
+	}
+	all.Wait()
+	slices.Sort(sums)
+	expectResults(t, result(len(slices.Compact(sums)), sums[0]), result(3*callers*calls, 1),
+		newest(on[int](t, s, "n2"), "k"), result(3*callers*calls))
+}
+
+var updateStatements = []statement{
+	{"no update is lost", func(t *testing.T, s *stage) {
+		countEverywhere(t, s, func(m mapOf[int]) (int, error) { return m.Update(ctx, "k", plusOne) })
+	}},
+	{"an error changes nothing, and DeleteEntry removes the entry", func(t *testing.T, s *stage) {
+		m, refused := on[int](t, s, "n1"), errors.New("refused")
+		take := func(n int, _ bool) (int, error) { return n, fmt.Errorf("taken: %w", imdgo.DeleteEntry) }
+		expectResults(t, result(m.Update(ctx, "k", plusOne)), result(1, nil),
+			result(m.Update(ctx, "k", func(int, bool) (int, error) { return 7, refused })), result(7, refused),
+			newest(m, "k"), "1",
+			result(m.Update(ctx, "k", take)), result(1, nil), newest(m, "k"), "nothing",
+			result(m.Update(ctx, "k", take)), result(0, nil))
+		_, err := m.Update(ctx, "k", nil)
+		wants(t, err, imdgo.ErrInvalid)
+	}},
+	{"a change that writes nothing has seen the newest value", func(t *testing.T, s *stage) {
+		writer, late := s.Leader().Name, s.Followers()[0].Name
+		m, there := on[int](t, s, late), func(n int, found bool) (int, error) {
+			if !found {
+				return 0, imdgo.ErrNotFound
+			}
+			return n, imdgo.DeleteEntry
+		}
+		ok(t, m.Set(ctx, "other", 0))
+		s.Delay(writer, late, 20*time.Millisecond)
+		defer s.Delay(writer, late, 0)
+		for i := range 20 {
+			key := fmt.Sprint(i)
+			ok(t, on[int](t, s, writer).Set(ctx, key, i))
+			expectResults(t, result(m.Update(ctx, key, there)), result(i, nil))
+			ok(t, on[int](t, s, writer).Set(ctx, key, i))
+			_, err := m.Update(ctx, key, func(int, bool) (int, error) { return 0, imdgo.DeleteEntry })
+			expectResults(t, result(err), result(nil), newest(m, key), "nothing")
+			ok(t, on[int](t, s, writer).Set(ctx, key, 1))
+			inverse := func(n int, _ bool) (int, error) { return 1 / n, nil } // panics on the old value
+			expectResults(t, result(m.Update(ctx, key, inverse)), result(1, nil))
+		}
+	}},
+	{"an entry keeps its deadline, and a new one gets the TTL", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n2")
+		update := func(change func(int, bool) (int, error), ttl time.Duration) func() {
+			return func() {
+				if _, err := m.Update(ctx, "k", change, imdgo.TTL(ttl)); err != nil {
+					t.Error(err)
+				}
+			}
+		}
+		update(plusOne, time.Minute)()
+		time.Sleep(10 * time.Second)
+		update(plusOne, time.Hour)()
+		expectResults(t, timeLeft[int](t, s, "k"), "50s")
+		remove := func(int, bool) (int, error) { return 0, imdgo.DeleteEntry }
+		behind(m, "k", update(remove, 0), update(plusOne, 5*time.Second), update(plusOne, time.Hour))
+		expectResults(t, newest(m, "k"), "2", timeLeft[int](t, s, "k"), "5s")
+		time.Sleep(6 * time.Second)
+		update(plusOne, 0)()
+		expectResults(t, newest(m, "k"), "1", timeLeft[int](t, s, "k"), "none")
+	}},
+	{"change gets a copy of the old value", func(t *testing.T, s *stage) {
+		m := on[map[string]int](t, s, "n1")
+		ok(t, m.Set(ctx, "k", map[string]int{"tea": 1}))
+		shared, _ := m.Read(ctx, "k")
+		var sums [2]map[string]int
+		add := func(cart map[string]int, _ bool) (map[string]int, error) { cart["tea"]++; return cart, nil }
+		behind(m, "k", func() { sums[0], _ = m.Update(ctx, "k", add) }, func() { sums[1], _ = m.Update(ctx, "k", add) })
+		expectResults(t, result(shared.Value, sums), "map[tea:1] [map[tea:2] map[tea:3]]")
+	}},
+	{"a bad change harms only its caller", func(t *testing.T, s *stage) {
+		m := on[string](t, s, "n1")
+		var recovered any
+		var errs [4]error
+		add := func(v string, _ bool) (string, error) { return v + "+", nil }
+		behind(m, "k", func() { _, errs[0] = m.Update(ctx, "k", add) },
+			func() {
+				defer func() { recovered = recover() }()
+				_, _ = m.Update(ctx, "k", func(string, bool) (string, error) { panic(http.ErrAbortHandler) })
+			},
+			func() { _, errs[1] = m.Update(ctx, "k", becomes(strings.Repeat("v", 2000))) },
+			func() {
+				_, errs[2] = m.Update(ctx, "k", func(string, bool) (string, error) { runtime.Goexit(); return "", nil })
+			},
+			func() { _, errs[3] = m.Update(ctx, "k", add) })
+		panicked, _ := recovered.(error)
+		wants(t, panicked, http.ErrAbortHandler)
+		wants(t, errs[1], imdgo.ErrTooLarge)
+		wants(t, errs[2], imdgo.ErrInvalid)
+		expectResults(t, result(errs[0], errs[3]), result(nil, nil), newest(m, "k"), "++")
+	}},
+	{"a value without room fails no other caller of its write", func(t *testing.T, s *stage) {
+		m := on[string](t, s, "n1", imdgo.MaxBytes(map[bool]int{false: 500, true: 8 * 500}[s.partitioned]))
+		var errs [3]error
+		add := func(i, n int) func() {
+			return func() {
+				_, errs[i] = m.Update(ctx, "k", func(v string, _ bool) (string, error) {
+					return v + strings.Repeat("+", n), nil
+				})
+			}
+		}
+		var refused error
+		refuse := func(string, bool) (string, error) { return "", imdgo.ErrNotFound }
+		behind(m, "k", func() { _, refused = m.Update(ctx, "k", refuse) }, add(0, 1), add(1, 900), add(2, 1))
+		wants(t, refused, imdgo.ErrNotFound)
+		wants(t, errs[1], imdgo.ErrTooLarge)
+		expectResults(t, result(errs[0], errs[2]), result(nil, nil), newest(m, "k"), "++")
+	}},
+	{"a nested call ends with its context, and its change never runs", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n1")
+		var nested error
+		expectResults(t, result(m.Update(ctx, "k", func(int, bool) (int, error) {
+			short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
+			defer cancel()
+			_, nested = m.Update(short, "k", func(int, bool) (int, error) { t.Error("it runs"); return 2, nil })
+			return 1, nil
+		})), result(1, nil))
+		wants(t, nested, imdgo.ErrTimeout, context.DeadlineExceeded)
+		time.Sleep(time.Second)
+		expectResults(t, newest(m, "k"), "1")
+	}},
+	{"the change of a caller that has left is not written", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n1")
+		leaves, cancel := context.WithCancel(ctx)
+		var errs [2]error
+		behind(m, "k", func() { _, errs[0] = m.Update(leaves, "k", becomes(100)) }, func() {
+			_, errs[1] = m.Update(ctx, "k", func(n int, _ bool) (int, error) {
+				cancel() // after the first change has run
+				time.Sleep(time.Millisecond)
+				return n + 1, nil
+			})
+		})
+		wants(t, errs[0], imdgo.ErrTimeout, context.Canceled)
+		expectResults(t, result(errs[1]), result(nil), newest(m, "k"), "1")
+	}},
+	{"Update waits for its running change", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n1")
+		var runs atomic.Bool
+		behind(m, "k", func() {
+			short, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			_, err := m.Update(short, "k", func(int, bool) (int, error) {
+				runs.Store(true)
+				defer runs.Store(false)
+				time.Sleep(2 * time.Second)
+				return 1, nil
+			})
+			if runs.Load() || !errors.Is(err, imdgo.ErrTimeout) {
+				t.Errorf("got %v while the change runs: %v", err, runs.Load())
+			}
+		})
+		expectResults(t, newest(m, "k"), "nothing")
+	}},
+	{"a value of another type stays", func(t *testing.T, s *stage) {
+		ok(t, on[float64](t, s, "n1").Set(ctx, "k", 0.5))
+		_, update := on[int](t, s, "n2").Update(ctx, "k", plusOne)
+		_, increment := on[int](t, s, "n2").Increment(ctx, "k", 1)
+		wants(t, update, imdgo.ErrMapMismatch)
+		wants(t, increment, imdgo.ErrMapMismatch)
+		expectResults(t, newest(on[float64](t, s, "n1"), "k"), "0.5")
+	}},
+}
+
+// countsTo checks the largest and the smallest sum of a type.
+func countsTo[V interface {
+	~int8 | ~int16 | ~int32 | ~int64 | ~int | ~uint8 | ~uint16 | ~uint32 | ~uint64 | ~uint
+}](t *testing.T, s *stage, least, most V) {
+	t.Helper()
+	m, one := on[V](t, s, "n2"), V(1)
+	for limit, step := range map[V]V{most: 1, least: -one} {
+		key := fmt.Sprintf("%T %[1]d", limit)
+		if limit == 0 {
+			continue
+		}
+		expectResults(t, result(m.Increment(ctx, key, limit-step)), result(limit-step, nil),
+			result(m.Increment(ctx, key, step)), result(limit, nil))
+		_, err := m.Increment(ctx, key, step)
+		wants(t, err, imdgo.ErrInvalid)
+		expectResults(t, newest(m, key), result(limit))
+	}
+}
+
+var incrementStatements = []statement{
+	{"no increment is lost", func(t *testing.T, s *stage) {
+		countEverywhere(t, s, func(m mapOf[int]) (int, error) { return m.Increment(ctx, "k", 1) })
+	}},
+	{"every integer type counts up to its limits", func(t *testing.T, s *stage) {
+		countsTo[int8](t, s, math.MinInt8, math.MaxInt8)
+		countsTo[int16](t, s, math.MinInt16, math.MaxInt16)
+		countsTo[int32](t, s, math.MinInt32, math.MaxInt32)
+		countsTo[int](t, s, math.MinInt, math.MaxInt)
+		countsTo[time.Duration](t, s, math.MinInt64, math.MaxInt64)
+		countsTo[uint8](t, s, 0, math.MaxUint8)
+		countsTo[uint16](t, s, 0, math.MaxUint16)
+		countsTo[uint32](t, s, 0, math.MaxUint32)
+		countsTo[uint64](t, s, 0, math.MaxUint64)
+	}},
+	{"other types do not count", func(t *testing.T, s *stage) {
+		_, float := on[float64](t, s, "n1").Increment(ctx, "k", 1)
+		_, anything := on[any](t, s, "n1").Increment(ctx, "k", 1)
+		wants(t, float, imdgo.ErrInvalid)
+		wants(t, anything, imdgo.ErrInvalid)
+	}},
+	{"a counter with a TTL counts one window", func(t *testing.T, s *stage) {
+		var sums []int
+		for i := range 7 {
+			sum, err := on[int](t, s, three[i%3]).Increment(ctx, "k", 1, imdgo.TTL(time.Second))
+			ok(t, err)
+			sums = append(sums, sum)
+			time.Sleep(300 * time.Millisecond)
+		}
+		expectResults(t, result(sums), "[1 2 3 4 1 2 3]")
+	}},
+}
+
+var idleStatements = []statement{
+	{"entries that are used stay, and others go", func(t *testing.T, s *stage) {
+		const idle = 2 * time.Second
+		values := map[string]int{"unused": 1, "updated": 1, "counted": 1, "loaded": 1, "many": 1}
+		for i := range 600 { // more than are renewed at once
+			values[fmt.Sprint(i)] = 1
+		}
+		ok(t, on[int](t, s, "n1", imdgo.MaxIdle(idle)).SetMany(ctx, values))
+		for round := range 6 {
+			time.Sleep(idle * 7 / 10)
+			m := on[int](t, s, three[round%3], imdgo.MaxIdle(idle))
+			for i := range 600 {
+				_, err := m.Read(ctx, fmt.Sprint(i))
+				ok(t, err)
+			}
+			expectResults(t, result(m.Update(ctx, "updated", plusOne)), result(round+2, nil),
+				result(m.Increment(ctx, "counted", 1)), result(round+2, nil),
+				result(m.GetOrLoad(ctx, "loaded", loads(2))), result(1, nil),
+				result(m.GetOrLoadMany(ctx, []string{"many"}, new(database).many)), "map[many:1] <nil>")
+		}
+		m := on[int](t, s, "n1") // without the option, a read is no use
+		expectResults(t, newest(m, "unused"), "nothing")
+		time.Sleep(idle + time.Millisecond)
+		for key := range values {
+			expectResults(t, newest(m, key), "nothing")
+		}
+	}},
+	{"an entry costs one write per quarter of the time", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))
+		ok(t, m.Set(ctx, "k", 1))
+		for range 45 {
+			time.Sleep(100 * time.Millisecond)
+			_, err := m.Read(ctx, "k")
+			ok(t, err)
+		}
+		expectResults(t, result(sumOf(s, "writes_total", "expire")), "4")
+	}},
+	{"a renewal brings no entry back", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))
+		ok(t, m.Set(ctx, "k", 1))
+		time.Sleep(2 * time.Second)
+		_, err := m.Read(ctx, "k")
+		ok(t, errors.Join(err, m.Delete(ctx, "k")))
+		settle()
+		expectResults(t, newest(m, "k"), "nothing")
+	}},
+	{"a renewal brings no map back", func(t *testing.T, s *stage) {
+		m := on[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))
+		ok(t, m.Set(ctx, "k", 1))
+		time.Sleep(2 * time.Second)
+		_, err := m.Read(ctx, "k")
+		ok(t, errors.Join(err, s.Node("n2").Cache.Cluster().Drop(ctx, s.name)))
+		settle()
+		for _, m := range s.Node("n1").Cache.Cluster().Maps() {
+			expectResults(t, result(m.Name == s.name), "false")
+		}
+	}},
+	{"the option excludes TTLs", func(t *testing.T, s *stage) {
+		m, c := on[int](t, s, "n1", imdgo.MaxIdle(time.Minute)), s.Node("n1").Cache
+		ok(t, m.Set(ctx, "k", 1))
+		_, expire := m.Expire(ctx, "k", time.Hour)
+		_, persist := m.Persist(ctx, "k")
+		_, increment := m.Increment(ctx, "k", 1, imdgo.TTL(0))
+		_, both := imdgo.OpenMap[string, int](c, "other", imdgo.TTL(0), imdgo.MaxIdle(time.Minute))
+		_, zero := imdgo.OpenMap[string, int](c, "other", imdgo.MaxIdle(0))
+		for _, err := range []error{expire, persist, increment, both, zero, m.Set(ctx, "k", 1, imdgo.TTL(time.Hour)),
+			c.Cluster().Configure(ctx, s.name, imdgo.MaxIdle(time.Hour))} {
+			wants(t, err, imdgo.ErrInvalid)
+		}
+		expectResults(t, result(described(s).MaxIdle), "1m0s")
+	}},
+}
+
+// Ten leaders are cut off while all nodes count. An operation that a new leader gets again must not
+// count twice, and an update with an unknown outcome must not be repeated.
+func TestCountersSurviveTheirLeaders(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "cuts", func(t *testing.T, s *stage) {
+		s.start(t)
+		var acknowledged, unknown [2]atomic.Int64
+		var sums sync.Map
+		running, stop := context.WithCancel(ctx)
+		var callers sync.WaitGroup
+		for i := range 18 {
+			m, way := on[int](t, s, three[i%3]), i%2
+			callers.Go(func() {
+				for running.Err() == nil {
+					short, cancel := context.WithTimeout(ctx, time.Duration(i+1)*100*time.Millisecond)
+					sum, err := 0, error(nil)
+					if way == 0 {
+						sum, err = m.Update(short, "0", plusOne)
+					} else {
+						sum, err = m.Increment(short, "1", 1)
+					}
+					if cancel(); errors.Is(err, imdgo.ErrUnknownOutcome) {
+						unknown[way].Add(1)
+					} else if _, twice := sums.LoadOrStore([2]int{way, sum}, true); err == nil && twice {
+						t.Errorf("two callers have got the sum %d", sum)
+					} else if err == nil {
+						acknowledged[way].Add(1)
+					}
+					time.Sleep(100 * time.Millisecond)
+				}
+			})
+		}
+		for range rounds(10) {
+			time.Sleep(time.Second / 2)
+			s.Isolate(s.Leader().Name)
+			time.Sleep(2 * time.Second)
+			s.Heal()
+			s.WaitReady()
+		}
+		stop()
+		callers.Wait()
+		for way := range 2 {
+			e, err := on[int](t, s, "n1").Read(ctx, fmt.Sprint(way), imdgo.Linearizable)
+			least, maybe := int(acknowledged[way].Load()), int(unknown[way].Load())
+			if e.Value < max(least, 1) || e.Value > least+maybe {
+				t.Errorf("counter %d is %d, %v after %d calls, and %d unknown ones", way, e.Value, err, least, maybe)
+			}
+		}
+	})
+}
+
+// Callers on the leader see each version first. They must not starve the callers on other nodes.
+func TestNodesTakeTurnsWithUpdates(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "a millisecond apart", func(t *testing.T, s *stage) {
+		s.start(t)
+		ok(t, on[int](t, s, "n1").Set(ctx, "k", 0))
+		s.WaitReady()
+		for i, node := range three {
+			s.Delay(node, three[(i+1)%3], time.Millisecond)
+		}
+		var counts [3]atomic.Int64
+		var callers sync.WaitGroup
+		for i, began := 0, time.Now(); i < 12; i++ {
+			m := on[int](t, s, three[i%3])
+			callers.Go(func() {
+				for ; time.Since(began) < time.Second; counts[i%3].Add(1) {
+					if _, err := m.Update(ctx, "k", plusOne); err != nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		callers.Wait()
+		all := []int64{counts[0].Load(), counts[1].Load(), counts[2].Load()}
+		if slices.Min(all) < slices.Max(all)/2 {
+			t.Errorf("the nodes have made %v updates", all)
+		}
+	})
+}
+
+// Without a leader, callers that wait in the queue of a key know that nothing was written.
+func TestUpdatesWithoutALeaderAreNotApplied(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		node := c.Followers()[0].Name
+		m := table[int](t, c, node, "m")
+		c.Isolate(node)
+		time.Sleep(5 * time.Second)
+		var callers sync.WaitGroup
+		for i := range 5 {
+			callers.Go(func() {
+				short, cancel := context.WithTimeout(ctx, time.Duration(i+1)*time.Second)
+				defer cancel()
+				if _, err := m.Update(short, "k", plusOne); !errors.Is(err, imdgo.ErrNoLeader) {
+					t.Errorf("caller %d got %v", i, err)
+				}
+			})
+			synctest.Wait()
+		}
+		callers.Wait()
+		c.Heal()
+		c.WaitReady()
+		expectResults(t, result(m.Update(ctx, "k", plusOne)), result(1, nil))
+	})
+}
+
+// One caller waits for long on a node that is cut off. The callers that come and leave in that time
+// must not stay in memory.
+func TestUpdateQueueForgetsCallersThatHaveLeft(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := table[int](t, c, "n1", "m")
+		c.Isolate("n1")
+		patient, cancel := context.WithTimeout(ctx, time.Hour)
+		defer cancel()
+		go m.Update(patient, "k", plusOne)
+		time.Sleep(time.Second)
+		var captured []weak.Pointer[[100]int]
+		for range 100 {
+			request := new([100]int)
+			captured = append(captured, weak.Make(request))
+			short, stop := context.WithTimeout(ctx, time.Millisecond)
+			_, _ = m.Update(short, "k", func(int, bool) (int, error) { return request[0], nil })
+			stop()
+		}
+		runtime.GC()
+		kept := slices.DeleteFunc(captured, func(p weak.Pointer[[100]int]) bool { return p.Value() == nil })
+		if len(kept) > 10 {
+			t.Errorf("%d callers are still in memory", len(kept))
+		}
+		c.Heal()
+	})
+}
+
+// With a loop of Read and SetIfVersion, all callers compare the same version, and one of 500 writes
+// succeeds. BenchmarkOneNodeCounts has the rates.
+func TestSharedCounterUnderLoad(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "500 callers", func(t *testing.T, s *stage) {
+		const callers, calls = 500, 4
+		s.start(t)
+		m := everywhere(t, s)[0]
+		s.Delay("n1", "n2", time.Millisecond)
+		s.Delay("n1", "n3", time.Millisecond)
+		var all sync.WaitGroup
+		for range callers {
+			all.Go(func() {
+				for range calls {
+					if _, err := m.Update(ctx, "visits", plusOne); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		all.Wait()
+		if writes := sumOf(s, "writes_total", "cas"); writes > 3*calls {
+			t.Errorf("%d rounds of all callers took %v writes", calls, writes)
+		}
+		expectResults(t, newest(m, "visits"), result(callers*calls))
+	})
+}
+
+// A counter that passed the rest of its window as its TTL would move the deadline with each write.
+func TestWindowOfACounterEnds(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "under load", func(t *testing.T, s *stage) {
+		s.start(t)
+		m, window := everywhere(t, s)[0], imdgo.TTL(time.Second)
+		s.Delay("n1", "n2", time.Millisecond)
+		s.Delay("n1", "n3", time.Millisecond)
+		for name, count := range map[string]func() (int, error){
+			"Increment": func() (int, error) { return m.Increment(ctx, "ada", 1, window) },
+			"Update":    func() (int, error) { return m.Update(ctx, "grace", plusOne, window) },
+		} {
+			began := time.Now()
+			for last, n, err := -1, 0, error(nil); n > last && time.Since(began) < 3*time.Second; {
+				last = n
+				n, err = count()
+				ok(t, err)
+			}
+			if took := time.Since(began); took < time.Second || took > time.Second+50*time.Millisecond {
+				t.Errorf("with %s, a window of a second lasted %v", name, took)
+			}
+		}
+	})
+}

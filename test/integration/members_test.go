@@ -1,0 +1,344 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// member returns a node's row in the view of another node. Its address is the name of the node and
+// the port.
+func member(t *testing.T, viewer *imdgotest.Node, name string) (m monitor.Member, found bool) {
+	t.Helper()
+	for _, m := range viewer.Cache.Cluster().Members() {
+		if strings.HasPrefix(m.Address, name+":") {
+			return m, true
+		}
+	}
+	return m, false
+}
+
+// count returns the number of members with a role, as a node sees them.
+func count(n *imdgotest.Node, role monitor.Role) (members int) {
+	for _, m := range n.Cache.Cluster().Members() {
+		if m.Role == role {
+			members++
+		}
+	}
+	return members
+}
+
+func voters(n *imdgotest.Node) int {
+	return count(n, monitor.RoleLeader) + count(n, monitor.RoleFollower)
+}
+
+// A new leader has never heard from the dead one, but it knows how far the dead leader was.
+func TestDeadLeaderIsNotBehindByTheWholeLog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		for i := range 1000 {
+			ok(t, c.Leader().Cache.Set(fmt.Sprint(i), i))
+		}
+		time.Sleep(3 * time.Second)
+		dead := c.Leader()
+		id := dead.Cache.Stats().NodeID
+		c.Kill(dead.Name)
+		time.Sleep(10 * time.Second)
+		for _, m := range c.Leader().Cache.Cluster().Members() {
+			if m.NodeID == id && (m.Error == "" || m.LagEntries > 100) {
+				t.Errorf("the leader sees %+v", m)
+			}
+		}
+	})
+}
+
+func TestClusterShowsAllMembersOnEveryNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		time.Sleep(2 * time.Second)
+		for _, n := range c.Nodes() {
+			members := n.Cache.Cluster().Members()
+			if len(members) != 3 {
+				t.Fatalf("%s sees %d members, want 3: %+v", n.Name, len(members), members)
+			}
+			for _, m := range members {
+				if m.Error != "" || m.Version == "" || m.BudgetBytes == 0 || time.Since(m.LastSeen) > 4*time.Second ||
+					m.LagEntries > 0 || m.Lag > 0 {
+					t.Errorf("%s sees %+v", n.Name, m)
+				}
+				if leads := m.NodeID == c.Leader().Cache.Stats().NodeID; leads != (m.Role == monitor.RoleLeader) {
+					t.Errorf("%s sees %s as %v", n.Name, m.NodeID, m.Role)
+				}
+			}
+		}
+	})
+}
+
+func TestClusterShowsWhyMemberDoesNotAnswer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		dead, other := c.Followers()[0], c.Followers()[1]
+		c.Kill(dead.Name)
+		died := time.Now()
+		ok(t, other.Cache.Set("k", "v"))
+		time.Sleep(10 * time.Second)
+		for _, n := range c.Nodes() {
+			m, found := member(t, n, dead.Name)
+			if !found || m.Error == "" || m.LastSeen.Sub(died).Abs() > 2*time.Second || m.LagEntries == 0 ||
+				(m.Lag-10*time.Second).Abs() > 2*time.Second {
+				t.Errorf("%s sees %+v, which died %v ago", n.Name, m, time.Since(died))
+			}
+		}
+		c.Start(dead.Name)
+	})
+}
+
+// The schedule of a cluster that could not heal: a fourth node joins and dies for good. One more
+// node dies. Two of four voters are no majority.
+func TestDeadMemberIsRemovedBeforeTheNextFailure(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		c.Start("n4")
+		c.WaitReady()
+		c.Kill("n4")
+		time.Sleep(deadMemberTimeout - 5*time.Second)
+		if _, found := member(t, c.Leader(), "n4"); !found {
+			t.Error("n4 was removed too early")
+		}
+		time.Sleep(10 * time.Second)
+		if m, found := member(t, c.Leader(), "n4"); found {
+			t.Errorf("n4 is still a member: %+v", m)
+		}
+		c.Kill(c.Followers()[0].Name)
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		c.Start("n4")
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Node("n4"))
+	})
+}
+
+func TestDeadMemberStaysIfTimeoutIsZero(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithDeadMemberTimeout(0)))
+		dead := c.Followers()[0].Name
+		c.Kill(dead)
+		time.Sleep(2 * deadMemberTimeout)
+		if _, found := member(t, c.Leader(), dead); !found {
+			t.Errorf("%s was removed", dead)
+		}
+		c.Start(dead)
+	})
+}
+
+// Five nodes are divided. The larger part removes the smaller one, member by member, and never the
+// other way round.
+func TestPartitionNeverRemovesMajority(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5)
+		leader := c.Leader()
+		small, large := []*imdgotest.Node{leader, c.Followers()[0]}, c.Followers()[1:]
+		c.Partition([]string{small[0].Name, small[1].Name}, []string{large[0].Name, large[1].Name, large[2].Name})
+		time.Sleep(4 * time.Minute)
+		if got := voters(large[0]); got != 3 {
+			t.Errorf("the larger part has %d voters, want 3: %+v", got, large[0].Cache.Cluster().Members())
+		}
+		if got := voters(small[0]); got != 5 {
+			t.Errorf("the smaller part has %d voters, want 5: %+v", got, small[0].Cache.Cluster().Members())
+		}
+		ok(t, large[0].Cache.Set("k", "v"))
+		c.Heal()
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+		time.Sleep(2 * time.Second)
+		if got := voters(c.Leader()); got != 5 {
+			t.Errorf("the healed cluster has %d voters, want 5", got)
+		}
+	})
+}
+
+// A suspended leader has not watched the others. When it goes on, it must not take them for dead.
+func TestSuspendedLeaderRemovesNobody(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		time.Sleep(2 * time.Second)
+		for range 3 {
+			leader := c.Leader()
+			c.Isolate(leader.Name)
+			time.Sleep(55 * time.Second)
+			c.Heal()
+			c.WaitReady()
+			time.Sleep(2 * time.Second)
+		}
+		if got := voters(c.Leader()); got != 3 {
+			t.Errorf("the cluster has %d voters, want 3", got)
+		}
+	})
+}
+
+func TestFurtherNodesHaveNoVote(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5, imdgotest.With(imdgo.WithMaxVoters(3)))
+		time.Sleep(5 * time.Second)
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		settle()
+		for _, n := range c.Nodes() {
+			if got := voters(n); got != 3 {
+				t.Errorf("%s sees %d voters, want 3: %+v", n.Name, got, n.Cache.Cluster().Members())
+			}
+			ok(t, n.Cache.Ready(ctx))
+			wantGet(t, "k", "v", n)
+			wantRead(t, "k", "v", n)
+			ok(t, n.Cache.Set(n.Name, "written there"))
+			wantGet(t, n.Name, "written there", n)
+		}
+	})
+}
+
+func TestAnotherNodeGetsVoteWhenVoterLeaves(t *testing.T) {
+	t.Parallel()
+	for name, leave := range map[string]func(*imdgotest.Cluster, string){
+		"closed": (*imdgotest.Cluster).Stop,
+		"killed": func(c *imdgotest.Cluster, node string) {
+			c.Kill(node)
+			time.Sleep(deadMemberTimeout + 5*time.Second)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 5, imdgotest.With(imdgo.WithMaxVoters(3)))
+				time.Sleep(5 * time.Second)
+				for _, m := range c.Leader().Cache.Cluster().Members() {
+					if m.Role == monitor.RoleFollower {
+						leave(c, strings.TrimSuffix(m.Address, ":6701"))
+						break
+					}
+				}
+				time.Sleep(4 * time.Second)
+				if got := voters(c.Leader()); got != 3 || len(c.Leader().Cache.Cluster().Members()) != 4 {
+					t.Errorf("%d voters, want 3: %+v", got, c.Leader().Cache.Cluster().Members())
+				}
+			})
+		})
+	}
+}
+
+// All voters leave at once. The others have all entries, and must go on with them.
+func TestNodesWithoutVoteGoOnWhenAllVotersClose(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 6, imdgotest.With(imdgo.WithMaxVoters(3)))
+		time.Sleep(5 * time.Second)
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		var leaving []string
+		for _, m := range c.Leader().Cache.Cluster().Members() {
+			if m.Role != monitor.RoleNonVoter {
+				leaving = append(leaving, strings.TrimSuffix(m.Address, ":6701"))
+			}
+		}
+		closeTogether(c, leaving...)
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+		time.Sleep(4 * time.Second)
+		if got := voters(c.Leader()); got != 3 {
+			t.Errorf("%d voters, want 3: %+v", got, c.Leader().Cache.Cluster().Members())
+		}
+	})
+}
+
+func TestReadySaysWhichVotersAreMissing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		time.Sleep(2 * time.Second)
+		alive := c.Leader()
+		dead := []string{c.Followers()[0].Name, c.Followers()[1].Name}
+		c.Kill(dead[0])
+		c.Kill(dead[1])
+		time.Sleep(5 * time.Second)
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		err := alive.Cache.Ready(short)
+		wants(t, err, imdgo.ErrNoLeader)
+		s := alive.Cache.Stats()
+		for _, name := range dead {
+			if !strings.Contains(err.Error(), name+":") || !strings.Contains(s.MissingVoters, name+":") {
+				t.Errorf("%s is missing, error %v, Stats %q", name, err, s.MissingVoters)
+			}
+		}
+		if s.QuorumLost.IsZero() {
+			t.Error("Stats does not say that the quorum is lost")
+		}
+		c.Start(dead[0])
+		c.Start(dead[1])
+		c.WaitReady()
+		if s := c.Leader().Cache.Stats(); !s.QuorumLost.IsZero() || s.MissingVoters != "" {
+			t.Errorf("the quorum is back, and Stats still has %v, %q", s.QuorumLost, s.MissingVoters)
+		}
+	})
+}
+
+// Nine nodes with data directories become three. All voters are among the six that stop, and they
+// stay members.
+func TestScalingDownWithDataDirectories(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 9, imdgotest.Durable(dir))
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		var stopping []string
+		for _, role := range []monitor.Role{monitor.RoleLeader, monitor.RoleFollower, monitor.RoleNonVoter} {
+			for _, m := range c.Leader().Cache.Cluster().Members() {
+				if m.Role == role && len(stopping) < 6 {
+					stopping = append(stopping, strings.TrimSuffix(m.Address, ":6701"))
+				}
+			}
+		}
+		closeTogether(c, stopping...)
+		c.WaitReady()
+		ok(t, c.Nodes()[0].Cache.Set("k", "v2"))
+		for _, name := range stopping {
+			c.Start(name)
+		}
+		c.WaitReady()
+		wantGet(t, "k", "v2", c.Nodes()...)
+	})
+}
+
+func TestBudgetOfRemovedMemberDoesNotCount(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(64<<20)))
+		time.Sleep(2 * time.Second)
+		before := c.Leader().Cache.Stats().BudgetBytes
+		c.Start("n4", imdgo.WithMemoryLimit(16<<20))
+		c.WaitReady()
+		if s := c.Leader().Cache.Stats(); s.BudgetBytes >= before || !strings.HasPrefix(s.BudgetOf, "n4:") {
+			t.Errorf("the budget is %d of %s, and n4 has the smallest one", s.BudgetBytes, s.BudgetOf)
+		}
+		c.Kill("n4")
+		time.Sleep(deadMemberTimeout + 10*time.Second)
+		if s := c.Leader().Cache.Stats(); s.BudgetBytes != before {
+			t.Errorf("the budget is %d of %s, want %d", s.BudgetBytes, s.BudgetOf, before)
+		}
+	})
+}

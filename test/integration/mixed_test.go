@@ -1,0 +1,59 @@
+package integration
+
+import (
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// A node that had a data directory is restarted without it by mistake. It joins, and every node
+// says so: once in the log, and in its statistics.
+func TestMemberWithoutDataDirectoryIsReported(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+		var logs [3]lockedBuffer
+		start := func(i int, opts ...imdgo.Option) {
+			handler := slog.NewTextHandler(&logs[i], &slog.HandlerOptions{Level: slog.LevelWarn})
+			c.Start(three[i], append(opts, imdgo.WithLogger(slog.New(handler)))...)
+		}
+		durable := func(i int) imdgo.Option { return imdgo.WithDataDir(filepath.Join(dir, three[i])) }
+		wantReported := func(id string) {
+			t.Helper()
+			imdgotest.Eventually(t, 10*time.Second, func() error {
+				for _, n := range c.Nodes() {
+					if got := n.Cache.Stats().WithoutDataDir; got != id {
+						return fmt.Errorf("Stats on %s names %q as a node without a data directory, want %q",
+							n.Name, got, id)
+					}
+				}
+				return nil
+			})
+		}
+		for i := range three {
+			start(i, durable(i))
+		}
+		c.WaitReady()
+		c.Stop("n3")
+		start(2)
+		c.WaitReady()
+		wantReported(c.Node("n3").Cache.Stats().NodeID)
+		time.Sleep(time.Minute)
+		for i := range logs {
+			if n := logs[i].count("have no data directory"); n != 1 {
+				t.Errorf("%s has logged %d warnings, want one:\n%s", three[i], n, &logs[i])
+			}
+		}
+		c.Stop("n3")
+		start(2, durable(2))
+		c.WaitReady()
+		wantReported("")
+	})
+}

@@ -1,0 +1,430 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/status/history"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// viewAge is the age that figures of other nodes can have.
+const viewAge = 2100 * time.Millisecond
+
+func infoOf(t *testing.T, n *imdgotest.Node, name string) monitor.Map {
+	t.Helper()
+	all := n.Cache.Cluster().Maps()
+	i := slices.IndexFunc(all, func(m monitor.Map) bool { return m.Name == name })
+	if i < 0 {
+		t.Fatalf("%s knows no map %q: %+v", n.Name, name, all)
+	}
+	return all[i]
+}
+
+func TestEveryNodeKnowsTheMapsOfAllNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		for i, n := range c.Nodes() {
+			sessions := open[string, string](t, n.Cache, "sessions", imdgo.TTL(time.Hour),
+				imdgo.MaxEntries(500), imdgo.LRU)
+			catalog, err := imdgo.OpenPartitioned[int, float64](n.Cache, "catalog", imdgo.MaxBytes(1<<20))
+			ok(t, err)
+			for j := range 10 {
+				ok(t, sessions.Set(ctx, fmt.Sprint(i, j), "x"))
+				ok(t, catalog.Set(ctx, 100*i+j, 1))
+				sessions.Get(fmt.Sprint(i, j))
+				sessions.Get("none")
+			}
+		}
+		check := func() {
+			t.Helper()
+			for _, n := range c.Nodes() {
+				m := infoOf(t, n, "sessions")
+				if m.Keys != "string" || m.Values != "raw" || m.Partitioned || m.Entries != 30 || m.Bytes < 30*100 ||
+					m.TTL != time.Hour || m.MaxEntries != 500 || m.Policy != "LRU" || m.Hits != 30 ||
+					m.Misses != 30 {
+					t.Errorf("%s: %+v", n.Name, m)
+				}
+				if m := infoOf(t, n, "catalog"); m.Keys != "int" || m.Values != "msgpack" || !m.Partitioned ||
+					m.Entries != 30 || m.Bytes < 30*100 || m.MaxBytes != 1<<20 {
+					t.Errorf("%s: %+v", n.Name, m)
+				}
+			}
+		}
+		time.Sleep(viewAge)
+		check()
+		ok(t, c.Node("n1").Cache.Cluster().TransferLeadership(ctx, ""))
+		for range 10 { // the figures do not fall while another node begins to lead
+			time.Sleep(300 * time.Millisecond)
+			check()
+		}
+	})
+}
+
+func TestConfigureChangesMapsOnAllNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n1, n2 := c.Node("n1"), c.Node("n2")
+		sessions := open[string, string](t, n1.Cache, "sessions", imdgo.TTL(time.Hour), imdgo.MaxEntries(5))
+		catalog := partitioned[string](t, n1.Cache, "catalog", imdgo.TTL(time.Hour))
+		for i := range 100 {
+			ok(t, sessions.Set(ctx, fmt.Sprint(i), "x"))
+			ok(t, catalog.Set(ctx, fmt.Sprint(i), "x"))
+		}
+		settle()
+		ok(t, n2.Cache.Cluster().Configure(ctx, "sessions", imdgo.MaxEntries(math.MaxInt), imdgo.TTL(0)))
+		ok(t, n2.Cache.Cluster().Configure(ctx, "catalog", imdgo.TTL(time.Minute), imdgo.MaxEntries(32)))
+		for i := range 100 {
+			ok(t, sessions.Set(ctx, fmt.Sprint(i), "x"))
+			ok(t, catalog.Set(ctx, fmt.Sprint(i), "x"))
+		}
+		time.Sleep(viewAge)
+		if m := infoOf(t, c.Node("n3"), "sessions"); m.Entries != 100 || m.MaxEntries != 0 || m.TTL != 0 ||
+			m.Evictions == 0 {
+			t.Errorf("%+v", m)
+		}
+		if m := infoOf(t, c.Node("n3"), "catalog"); m.Entries > 32 || m.MaxEntries != 32 || m.TTL != time.Minute {
+			t.Errorf("%+v", m)
+		}
+		if ttl, found := sessions.TTL("99"); ttl != 0 || !found {
+			t.Errorf("an entry that was written later has a TTL of %v", ttl)
+		}
+		wants(t, n2.Cache.Cluster().Configure(ctx, "none", imdgo.TTL(0)), imdgo.ErrNotFound)
+		wants(t, n2.Cache.Cluster().Configure(ctx, "sessions", imdgo.Linearizable), imdgo.ErrInvalid)
+		wants(t, n2.Cache.Cluster().Configure(ctx, "sessions", imdgo.TTL(-1)), imdgo.ErrInvalid)
+		wants(t, n2.Cache.Cluster().Configure(ctx, "catalog", imdgo.MaxEntries(3)), imdgo.ErrInvalid)
+	})
+}
+
+// Every node knows that the map has MaxIdle, and no TTL, even if it has not opened the map.
+func TestMaxIdleIsNotShownAsTTL(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n1 := c.Node("n1").Cache
+		ok(t, open[string, int](t, n1, "replicated", imdgo.MaxIdle(time.Hour)).Set(ctx, "k", 1))
+		ok(t, partitioned[int](t, n1, "partitioned", imdgo.MaxIdle(time.Hour)).Set(ctx, "k", 1))
+		time.Sleep(viewAge)
+		for _, n := range c.Nodes() {
+			for _, name := range []string{"replicated", "partitioned"} {
+				if m := infoOf(t, n, name); m.TTL != 0 || m.MaxIdle != time.Hour {
+					t.Errorf("%s reports %+v", n.Name, m)
+				}
+			}
+		}
+	})
+}
+
+// An engineer asks a node that lives what has happened to one that has died.
+func TestEventsOutliveTheirNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader := c.Leader()
+		id := leader.Cache.Stats().NodeID
+		time.Sleep(viewAge)
+		c.Kill(leader.Name)
+		c.Leader()
+		time.Sleep(2 * viewAge)
+		for _, n := range c.Nodes() {
+			events := eventsOf(n.Cache, 0)
+			i := slices.IndexFunc(events, func(e monitor.Event) bool {
+				return e.Name == "leader_elected" && e.NodeID == id
+			})
+			if i < 0 || events[i].Details["term"] == "" || events[i].Level != slog.LevelInfo || events[i].Text == "" {
+				t.Errorf("%s knows only %+v", n.Name, events)
+			}
+			for _, name := range []string{"leader_elected", "leader_lost"} {
+				if !slices.ContainsFunc(events,
+					func(e monitor.Event) bool { return e.Name == name && e.NodeID != id }) {
+					t.Errorf("%s does not know of the death of the leader: %+v", n.Name, events)
+				}
+			}
+		}
+	})
+}
+
+// eventsOf returns the events after a number that are there.
+func eventsOf(c *imdgo.Cache, after uint64) []monitor.Event {
+	ended, end := context.WithCancel(ctx)
+	end()
+	return slices.Collect(c.Cluster().Events(ended, after))
+}
+
+// A program that notes the number of each event can stop at any moment, and go on later.
+func TestEventsAreNumbered(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := alone(t)
+		add := func(name string) { manage.Of(c).AddEvent(slog.LevelInfo, name, "text", nil) }
+		add("first")
+		add("second")
+		all := eventsOf(c, 0)
+		for i, e := range all {
+			if rest := eventsOf(c, e.Number); e.Number != uint64(i+1) || len(rest) != len(all)-i-1 {
+				t.Errorf("event %d has the number %d, and %d events follow", i+1, e.Number, len(rest))
+			}
+		}
+		last := all[len(all)-1].Number
+		for number, want := range map[uint64]int{last: 0, last + 100: 0, math.MaxUint64: 0} {
+			if got := eventsOf(c, number); len(got) != want {
+				t.Errorf("after number %d of %d: %+v", number, last, got)
+			}
+		}
+	})
+}
+
+func TestEventsAreFollowedUntilTheContextEndsOrTheCacheCloses(t *testing.T) {
+	t.Parallel()
+	for name, end := range map[string]func(c *imdgo.Cache, cancel func()) error{
+		"context": func(_ *imdgo.Cache, cancel func()) error { cancel(); return nil },
+		"close":   func(c *imdgo.Cache, _ func()) error { return c.Close() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := alone(t)
+				following, cancel := context.WithCancel(ctx)
+				defer cancel()
+				names, ended := make(chan string, 100), make(chan struct{})
+				go func() {
+					defer close(ended)
+					for e := range c.Cluster().Events(following, 0) {
+						names <- e.Name
+					}
+				}()
+				for _, want := range []string{"first", "second"} {
+					synctest.Wait() // now the loop waits
+					manage.Of(c).AddEvent(slog.LevelInfo, want, "text", nil)
+					for got := range names {
+						if got == want {
+							break
+						}
+					}
+				}
+				ok(t, end(c, cancel))
+				<-ended
+			})
+		})
+	}
+}
+
+func TestHistoryShowsADeadLeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		began, dead := c.Clock().Node("n1").Now(), c.Leader()
+		id := dead.Cache.Stats().NodeID
+		write := func(n *imdgotest.Node, seconds int) {
+			for i := range 10 * seconds {
+				ok(t, n.Cache.Set(fmt.Sprint(i), i))
+				n.Cache.Get(fmt.Sprint(i))
+				time.Sleep(100 * time.Millisecond)
+			}
+		}
+		write(c.Followers()[0], 10)
+		c.Kill(dead.Name)
+		write(c.Leader(), 10)
+		for _, n := range c.Nodes() {
+			series := make(map[string][]history.Point)
+			for _, s := range manage.Of(n.Cache).History(began, began.Add(time.Hour), time.Second) {
+				series[s.Figure+" "+s.Of] = s.Points
+			}
+			for _, name := range []string{"hits ", "writes "} {
+				if p := series[name]; len(p) < 18 || p[5].Mean < 8 || p[5].Mean > 12 || p[len(p)-3].Mean < 8 {
+					t.Errorf("%s has for %s %+v", n.Name, name, p)
+				}
+			}
+			if p := series["leads "+id]; len(p) < 8 || len(p) > 13 || p[5].Mean != 1 {
+				t.Errorf("%s: the dead node has led at %+v", n.Name, p)
+			}
+		}
+	})
+}
+
+func problemNames(c *imdgo.Cache) string {
+	var names []string
+	for _, p := range c.Cluster().Problems() {
+		names = append(names, p.Name)
+	}
+	slices.Sort(names)
+	return strings.Join(slices.Compact(names), " ")
+}
+
+// wantProblems waits until a node reports these problems, and no others.
+func wantProblems(t *testing.T, n *imdgotest.Node, want string) {
+	t.Helper()
+	imdgotest.Eventually(t, 30*time.Second, func() error {
+		if got := problemNames(n.Cache); got != want {
+			return fmt.Errorf("%s reports %+v, want %q", n.Name, n.Cache.Cluster().Problems(), want)
+		}
+		return nil
+	})
+}
+
+func TestProblemsNameWhatIsWrong(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		time.Sleep(viewAge)
+		for _, n := range c.Nodes() {
+			wantProblems(t, n, "")
+		}
+		n1, n2 := c.Node("n1"), c.Node("n2")
+		c.Skew("n3", time.Minute)
+		wantProblems(t, n1, "clock_differs")
+		c.Skew("n3", 0)
+		wantProblems(t, n1, "")
+		ok(t, n1.Cache.Cluster().Drain(ctx, n2.Cache.Stats().NodeID))
+		wantProblems(t, n1, "drained")
+		c.Restart("n2")
+		c.WaitReady()
+		c.Isolate("n3")
+		wantProblems(t, n1, "member_unreachable no_spare_voter")
+		c.Isolate("n2")
+		wantProblems(t, n1, "member_unreachable quorum_lost")
+		if p := n1.Cache.Cluster().Problems()[0]; p.Name != "quorum_lost" || !p.Severe {
+			t.Errorf("the first problem is %+v", p)
+		}
+		c.Heal()
+		wantProblems(t, n1, "")
+	})
+}
+
+func TestClusterSaysWhichNodesAreNeeded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		needed := func() (all string) {
+			for _, m := range c.Node("n1").Cache.Cluster().Members() {
+				all += m.Needed
+			}
+			return all
+		}
+		eventually(t, "every node may stop", func() bool { return needed() == "" })
+		c.Isolate("n3")
+		eventually(t, "no other node may stop", func() bool {
+			return strings.Count(needed(), "writes would fail, because 1 of 3 voters") == 2
+		})
+	})
+	only := alone(t)
+	if m := only.Cluster().Members(); len(m) != 1 || m[0].Needed != "it is the only member" {
+		t.Errorf("%+v", m)
+	}
+}
+
+var metricName = regexp.MustCompile(`^imdgo_[a-z_]+$`)
+
+func TestMetricsCountEverything(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		follower := c.Followers()[0]
+		marks := 0.0 // of Ready, which asks again and again if the node has joined late
+		for _, metric := range follower.Cache.Cluster().Metrics() {
+			for _, s := range metric.Samples {
+				if metric.Name == "imdgo_read_marks_total" && s.Labels[0].Value == "ok" {
+					marks = s.Value
+				}
+			}
+		}
+		m := open[string, string](t, follower.Cache, "m", imdgo.MaxEntries(3))
+		for i := range 10 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), "x", imdgo.TTL(time.Second)))
+		}
+		m.Get("none")
+		_, err := m.Read(ctx, "9", imdgo.Linearizable)
+		ok(t, err)
+		_, err = m.GetOrLoad(ctx, "loaded", func(_ context.Context, key string) (string, error) {
+			return "", errors.New("no source")
+		})
+		if err == nil {
+			t.Error("a load without a source has succeeded")
+		}
+		time.Sleep(3 * time.Second)
+		values := make(map[string]float64)
+		for _, metric := range follower.Cache.Cluster().Metrics() {
+			if !metricName.MatchString(metric.Name) || metric.Help == "" || values["type "+metric.Name] != 0 {
+				t.Errorf("metric %q: %q", metric.Name, metric.Help)
+			}
+			values["type "+metric.Name] = 1
+			if (metric.Type == monitor.Counter) != strings.HasSuffix(metric.Name, "_total") {
+				t.Errorf("%s is a %v", metric.Name, metric.Type)
+			}
+			for _, s := range metric.Samples {
+				name := metric.Name
+				for _, l := range s.Labels {
+					name += " " + l.Value
+				}
+				if _, twice := values[name]; twice {
+					t.Errorf("%s has two samples", name)
+				}
+				if values[name] = s.Value; metric.Type == monitor.Histogram {
+					values[name] = float64(s.Buckets[len(s.Buckets)-1].Count)
+				}
+			}
+		}
+		for name, want := range map[string]float64{
+			"imdgo_writes_total m set": 10, "imdgo_reads_total m hit": 1, "imdgo_reads_total m miss": 2,
+			"imdgo_read_marks_total ok":             marks + 1,
+			"imdgo_write_duration_seconds follower": 11, "imdgo_write_duration_seconds leader": 0,
+			"imdgo_evictions_total m map_limit": 7, "imdgo_expirations_total m": 3,
+			"imdgo_expiry_lag_seconds": 3, "imdgo_loads_total m error": 1, "imdgo_load_duration_seconds m": 1,
+			"imdgo_members voter": 3, "imdgo_members unreachable": 0,
+			"imdgo_has_leader": 1, "imdgo_up_to_date": 1, "imdgo_role follower": 1, "imdgo_role leader": 0,
+			"imdgo_problems": 0, "imdgo_leader_changes_total": 1, "imdgo_entries m": 0,
+		} {
+			if got, there := values[name]; got != want || !there {
+				t.Errorf("%s is %v (there: %v), want %v", name, got, there, want)
+			}
+		}
+	})
+}
+
+func TestVerifyComparesAllCopiesDuringWrites(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := partitioned[string](t, c.Node("n1").Cache, "m")
+		stop := make(chan struct{})
+		var writing sync.WaitGroup
+		writing.Go(func() {
+			for i := 0; ; i++ {
+				select {
+				case <-stop:
+					return
+				case <-time.After(time.Millisecond):
+				}
+				if err := errors.Join(m.Set(ctx, fmt.Sprint(i), "x"),
+					c.Node("n2").Cache.Set(fmt.Sprint(i), i, imdgo.TTL(time.Second))); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+		time.Sleep(2 * time.Second)
+		for _, n := range c.Nodes() {
+			replicas, err := n.Cache.Cluster().Verify(ctx)
+			if ok(t, err); len(replicas) != 3+2*8 || replicas[0].Partition != -1 || replicas[0].Index == 0 {
+				t.Errorf("%s has compared %d copies: %+v", n.Name, len(replicas), replicas[0])
+			}
+		}
+		close(stop)
+		writing.Wait()
+	})
+}

@@ -1,0 +1,71 @@
+package integration
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// move starts a node that was killed at another address, with its data directory.
+func move(c *imdgotest.Cluster, dir, from, to string, opts ...imdgo.Option) *imdgotest.Node {
+	return c.Start(to, append(opts, imdgo.WithDataDir(filepath.Join(dir, from)))...)
+}
+
+func TestNodeWithDataDirectoryComesBackAtAnotherAddress(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		for i, name := range []string{c.Followers()[0].Name, c.Leader().Name} {
+			key := name + " is away"
+			id := c.Node(name).Cache.Stats().NodeID
+			c.Kill(name)
+			time.Sleep(time.Second)
+			ok(t, c.Leader().Cache.Set(key, "v"))
+			moved := move(c, dir, name, "moved-"+name)
+			ok(t, moved.Cache.Ready(ctx))
+			wantGet(t, key, "v", moved)
+			if now := moved.Cache.Stats().NodeID; now != id {
+				t.Errorf("%s has become %s", id, now)
+			}
+			time.Sleep(3 * time.Second)
+			members := c.Leader().Cache.Cluster().Members()
+			if len(members) != 3 {
+				t.Fatalf("move %d: %d members, want 3: %+v", i, len(members), members)
+			}
+			for _, m := range members {
+				if m.NodeID == id && (m.Address != "moved-"+name+":6701" || m.Error != "") {
+					t.Errorf("the leader sees %+v", m)
+				}
+			}
+		}
+	})
+}
+
+// All nodes stop, and come back at other addresses, some of them at those of others.
+func TestAllNodesComeBackAtOtherAddresses(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		settle()
+		for _, n := range c.Nodes() {
+			c.Kill(n.Name)
+		}
+		members := imdgo.WithMembers("n2", "n3", "n4")
+		move(c, dir, "n1", "n2", members)
+		move(c, dir, "n2", "n3", members)
+		move(c, dir, "n3", "n4", members)
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+		if id := c.Node("n2").Cache.Stats().NodeID; !strings.HasPrefix(id, "n1:") {
+			t.Errorf("the node that has moved from n1 is %s", id)
+		}
+	})
+}

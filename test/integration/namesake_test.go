@@ -1,0 +1,224 @@
+package integration
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// wantWriters fails the test unless exactly these nodes take writes, in one cluster.
+func wantWriters(t *testing.T, c *imdgotest.Cluster, names ...string) {
+	t.Helper()
+	all := writers(t, c)
+	if len(all) != 1 || !slices.Equal(slices.Sorted(slices.Values(all[0])), names) {
+		t.Fatalf("these clusters take writes: %v, want only %v", all, names)
+	}
+}
+
+// The only listed node has moved, and the name server's answer is old. A job has the former
+// address, and takes the name.
+func TestJobTakesTheOnlyListedName(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("a", pod(1))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("a"), imdgo.WithResolver(dns)))
+		job, a := c.Start(pod(1)), c.Start(pod(2), imdgo.WithAdvertiseAddr("a"))
+		time.Sleep(10 * time.Second)
+		wantWriters(t, c, job.Name)
+		wantNotReady(t, a, "leads to another process")
+		dns.set("a", pod(2))
+		ok(t, a.Cache.Ready(ctx))
+		wantWriters(t, c, a.Name)
+		wantProblem(t, job, "entries_lost", "leads to another process")
+		wantProblem(t, job, "settings_differ", "another process also has the address a:6701")
+		c.Kill(job.Name)
+	})
+}
+
+// A job has a listed name, and leads a cluster. Then the name server is right again, and the listed
+// node takes the job's place. The listed node may have waited, or start only now.
+func TestListedNodeReplacesItsNamesake(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, list := range [][]string{{"a"}, {"a", "b"}, {"a", "b", "c"}} {
+		for _, hasWaited := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				dns := new(nameServer)
+				dns.set("a", pod(1))
+				dns.set("b", pod(2))
+				dns.set("c", pod(3))
+				c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers(list...), imdgo.WithResolver(dns)))
+				job := c.Start(pod(1))
+				c.Start(pod(2))
+				c.Start(pod(3))
+				c.WaitReady()
+				time.Sleep(5 * time.Second)
+				ok(t, job.Cache.Cluster().TransferLeadership(ctx, job.Cache.Stats().NodeID))
+				ok(t, job.Cache.Set("k", "v"))
+				if !hasWaited {
+					dns.set("a", pod(4))
+				}
+				a := c.Start(pod(4), imdgo.WithAdvertiseAddr("a"))
+				if hasWaited {
+					time.Sleep(time.Minute)
+					wantWriters(t, c, pod(1), pod(2), pod(3))
+					dns.set("a", pod(4))
+				}
+				time.Sleep(10 * time.Second)
+				wantWriters(t, c, pod(2), pod(3), pod(4))
+				wantGet(t, "k", "v", a)
+				c.Kill(job.Name)
+			})
+		}
+	}
+}
+
+// The name of the only listed node leads to a namesake for a while. The node has a data directory,
+// so it keeps its entries, and the namesake founds no cluster.
+func TestNodeWithDataDirectoryOutlastsItsNamesake(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns, dir := new(nameServer), t.TempDir()
+		dns.set("a", pod(1))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("a"), imdgo.WithResolver(dns)))
+		a := c.Start(pod(1), imdgo.WithDataDir(dir))
+		c.WaitReady()
+		ok(t, a.Cache.Set("k", "v"))
+		dns.set("a", pod(2))
+		job := c.Start(pod(2))
+		time.Sleep(time.Minute)
+		wantWriters(t, c, a.Name)
+		dns.set("a", pod(1))
+		time.Sleep(time.Minute)
+		wantWriters(t, c, a.Name)
+		wantGet(t, "k", "v", a)
+		c.Kill(job.Name)
+	})
+}
+
+// The list has the name of a service with one container. Then the service is scaled out.
+func TestNodeKeepsANameThatAlsoLeadsToOthers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("app", pod(1))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("app"), imdgo.WithResolver(dns)))
+		first := c.Start(pod(1))
+		c.WaitReady()
+		ok(t, first.Cache.Set("k", "v"))
+		id, second := first.Cache.Stats().NodeID, c.Start(pod(2))
+		c.WaitReady()
+		dns.set("app", pod(2), pod(1))
+		time.Sleep(time.Minute)
+		wantGet(t, "k", "v", first, second)
+		expectResults(t, first.Cache.Stats().NodeID, id)
+	})
+}
+
+// pods returns the name server of a service whose records have long names. Each name leads to the
+// pod with its number. The pods use a short form, see startPod.
+func pods(count int) *nameServer {
+	dns := &nameServer{services: map[string][]string{}}
+	for i := 1; i <= count; i++ {
+		dns.services["shop"] = append(dns.services["shop"], fmt.Sprintf("node-%d.shop.svc", i))
+		dns.set(fmt.Sprintf("node-%d.shop.svc", i), pod(i))
+	}
+	return dns
+}
+
+// startPod starts the pod with a number at an address.
+func startPod(c *imdgotest.Cluster, dns *nameServer, i int, addr string) *imdgotest.Node {
+	short := fmt.Sprintf("node-%d.shop", i)
+	dns.set(short, addr)
+	dns.set(short+".svc", addr)
+	return c.Start(addr, imdgo.WithAdvertiseAddr(short))
+}
+
+// A job has taken the long name of the only pod, and has founded a cluster. Then that name leads to
+// the pod, which is no namesake, and founds a cluster, too.
+func TestJobTakesTheLongNameOfTheOnlyPod(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := pods(1)
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(1), imdgo.WithResolver(dns)))
+		job := c.Start(pod(1))
+		c.WaitReady()
+		a := startPod(c, dns, 1, pod(2))
+		ok(t, a.Cache.Ready(ctx))
+		wantWriters(t, c, a.Name)
+		c.Kill(job.Name)
+	})
+}
+
+// A job has the long name of a pod, and a vote. It ends together with a second voter. The two pods
+// start, and found a cluster. The job's name now leads to a process with another name, so the last
+// voter must not wait for the job.
+func TestLastVoterGivesUpAJobWithTheNameOfAPod(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := pods(3)
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns),
+			imdgo.WithDeadMemberTimeout(15*time.Second)))
+		startPod(c, dns, 1, pod(1))
+		c.Start(pod(2))
+		startPod(c, dns, 3, pod(3))
+		c.WaitReady()
+		time.Sleep(5 * time.Second)
+		c.Kill(pod(1))
+		c.Kill(pod(2))
+		startPod(c, dns, 1, pod(1))
+		startPod(c, dns, 2, pod(4))
+		time.Sleep(time.Minute)
+		wantWriters(t, c, pod(1), pod(3), pod(4))
+	})
+}
+
+// A job has the long name of a pod, and leads. The pod starts under its short name. It can only
+// join if another member leads, because the leader's name leads to the pod itself.
+func TestJobWithTheNameOfAPodHandsOverTheLeadership(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := pods(3)
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns)))
+		job := c.Start(pod(1))
+		startPod(c, dns, 2, pod(2))
+		startPod(c, dns, 3, pod(3))
+		c.WaitReady()
+		time.Sleep(10 * time.Second)
+		ok(t, job.Cache.Cluster().TransferLeadership(ctx, job.Cache.Stats().NodeID))
+		ok(t, job.Cache.Set("k", "v"))
+		a := startPod(c, dns, 1, pod(4))
+		ok(t, ready(c, 20*time.Second, a.Name))
+		wantGet(t, "k", "v", a)
+		c.Kill(job.Name)
+	})
+}
+
+// One of two voters is a job with the long name of a pod. The job ends, and the pod starts under
+// its short name. The other voter needs the pod's company, and knows only the job's name for it.
+func TestLastVoterFindsThePodBehindTheNameOfAJob(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := pods(2)
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns),
+			imdgo.WithDeadMemberTimeout(15*time.Second)))
+		job, b := c.Start(pod(1)), startPod(c, dns, 2, pod(2))
+		c.WaitReady()
+		ok(t, b.Cache.Set("k", "v"))
+		c.Kill(job.Name)
+		a := startPod(c, dns, 1, pod(3))
+		ok(t, ready(c, time.Minute, a.Name, b.Name))
+		wantGet(t, "k", "v", a, b)
+	})
+}

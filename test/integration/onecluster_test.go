@@ -1,0 +1,890 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// writers returns the nodes that take writes, by their cluster. Two nodes belong together if one
+// sees the write of the other.
+func writers(t *testing.T, c *imdgotest.Cluster) (all [][]string) {
+	t.Helper()
+	began := time.Now().UnixNano()
+	for _, n := range c.Nodes() {
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		m := open[string, string](t, n.Cache, "writers")
+		err := m.Set(ctx, fmt.Sprint(n.Name, began), "")
+		cancel()
+		if err != nil {
+			continue
+		}
+		sees := func(names []string) bool { _, found := m.Get(fmt.Sprint(names[0], began)); return found }
+		if i := slices.IndexFunc(all, sees); i >= 0 {
+			all[i] = append(all[i], n.Name)
+		} else {
+			all = append(all, []string{n.Name})
+		}
+	}
+	return all
+}
+
+// wantOneWriter fails the test unless exactly one cluster takes writes.
+func wantOneWriter(t *testing.T, c *imdgotest.Cluster) {
+	t.Helper()
+	if all := writers(t, c); len(all) != 1 {
+		t.Errorf("%d clusters take writes: %v", len(all), all)
+	}
+}
+
+// healed is the time after which a cluster must work again in these tests.
+const healed = 2 * time.Minute
+
+// All nodes have a list with one name. That node dies, and finds the others again, before and after
+// its removal.
+func TestOnlyListedNodeRestarts(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, away := range []time.Duration{0, 90 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 1)
+			for _, name := range []string{"n2", "n3", "n4", "n5"} {
+				c.Start(name)
+			}
+			c.WaitReady()
+			time.Sleep(5 * time.Second)
+			c.Kill("n1")
+			time.Sleep(away)
+			ok(t, c.Node("n2").Cache.Set("k", "v"))
+			c.Start("n1")
+			for range 10 {
+				time.Sleep(time.Second)
+				wantOneWriter(t, c)
+			}
+			c.WaitReady()
+			wantGet(t, "k", "v", c.Nodes()...)
+		})
+	}
+}
+
+// The same, if the node has no list at all: it is the first node, and the others list it.
+func TestNodeWithoutListRestarts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 0)
+		c.Start("n1")
+		c.Start("n2", imdgo.WithMembers("n1"))
+		c.Start("n3", imdgo.WithMembers("n1"))
+		c.WaitReady()
+		time.Sleep(5 * time.Second)
+		ok(t, c.Node("n2").Cache.Set("k", "v"))
+		c.Kill("n1")
+		c.Start("n1")
+		time.Sleep(10 * time.Second)
+		wantOneWriter(t, c)
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// Two jobs run with the settings of the service. They hold all entries, and have no vote, so their
+// death changes nothing.
+func TestJobsDieForGood(t *testing.T) {
+	t.Parallel()
+	for name, end := range map[string]func(*imdgotest.Cluster, string){"close": (*imdgotest.Cluster).Stop,
+		"crash": (*imdgotest.Cluster).Kill} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				ok(t, c.Node("n1").Cache.Set("k", "v"))
+				for _, job := range []string{"job1", "job2"} {
+					n := c.Start(job)
+					c.WaitReady()
+					wantGet(t, "k", "v", n)
+					ok(t, n.Cache.Set(job, "v"))
+					if role := n.Cache.Stats().Role; role != monitor.RoleNonVoter {
+						t.Errorf("%s is %v, want %v", job, role, monitor.RoleNonVoter)
+					}
+				}
+				c.Kill("job1")
+				c.Kill("job2")
+				time.Sleep(2 * time.Second)
+				end(c, "n3")
+				ok(t, c.Node("n1").Cache.Set("k", "of two"))
+				c.Restart("n3")
+				c.WaitReady()
+				wantGet(t, "k", "of two", c.Nodes()...)
+			})
+		})
+	}
+}
+
+// The same with a name server, which does not know the jobs.
+func TestJobsBesidePodsDieForGood(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("shop", pod(1), pod(2), pod(3))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+			imdgo.WithExpect(2)))
+		for i := 1; i <= 3; i++ {
+			c.Start(pod(i))
+		}
+		c.WaitReady()
+		c.Start(pod(8))
+		c.Start(pod(9))
+		c.WaitReady()
+		ok(t, c.Node(pod(1)).Cache.Set("k", "v"))
+		c.Kill(pod(8))
+		c.Kill(pod(9))
+		c.Kill(pod(3))
+		c.Start(pod(3))
+		c.WaitReady()
+		ok(t, c.Node(pod(3)).Cache.Set("k2", "v"))
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// All pods close, and a job that the name server does not know goes on. The next pods join it, at
+// other addresses or at the same ones.
+func TestPodsFindTheJobThatHasGoneOn(t *testing.T) {
+	t.Parallel()
+	for _, next := range [][]string{{pod(1), pod(2)}, {pod(3), pod(4)}} {
+		synctest.Test(t, func(t *testing.T) {
+			dns := new(nameServer)
+			dns.set("shop", pod(1), pod(2))
+			c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+				imdgo.WithExpect(2)))
+			c.Start(pod(1))
+			c.Start(pod(2))
+			c.WaitReady()
+			c.Start("job")
+			c.WaitReady()
+			ok(t, c.Node("job").Cache.Set("k", "v"))
+			c.Stop(pod(1))
+			c.Stop(pod(2))
+			dns.set("shop", next...)
+			for _, p := range next {
+				c.Start(p)
+			}
+			c.WaitReady()
+			wantOneWriter(t, c)
+			wantGet(t, "k", "v", c.Nodes()...)
+		})
+	}
+}
+
+// slowNameServer takes a moment for each answer.
+type slowNameServer struct{ nameServer }
+
+func (s *slowNameServer) LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error) {
+	defer time.Sleep(5 * time.Millisecond)
+	return s.nameServer.LookupNetIP(ctx, network, host)
+}
+
+// The name server learns of the next pods more than a second after their start. The job finds them
+// before they found a cluster, at whatever moment they start.
+func TestJobFindsPodsThatArePublishedLate(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for start := time.Duration(0); start < 2*time.Second; start += 400 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			dns := new(slowNameServer)
+			dns.set("shop", pod(1), pod(2))
+			c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+				imdgo.WithExpect(2)))
+			for _, name := range []string{pod(1), pod(2), "job"} {
+				c.Start(name)
+			}
+			c.WaitReady()
+			ok(t, c.Node("job").Cache.Set("k", "v"))
+			c.Stop(pod(1))
+			c.Stop(pod(2))
+			time.Sleep(start)
+			pods := []*imdgotest.Node{c.Start(pod(3)), c.Start(pod(4))}
+			time.Sleep(1200 * time.Millisecond)
+			dns.set("shop", pod(3), pod(4))
+			for _, n := range pods {
+				ok(t, n.Cache.Ready(ctx))
+				if _, found := n.Cache.Get("k"); !found {
+					t.Errorf("a pod that starts %v later is ready without the job's entries", start)
+				}
+			}
+		})
+	}
+}
+
+// Each new pod starts before the name server knows it, and nobody looks behind the former names any
+// more.
+func TestPodsAreReplacedFasterThanNames(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("shop", pod(1), pod(2), pod(3))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+			imdgo.WithExpect(2)))
+		for i := 1; i <= 3; i++ {
+			c.Start(pod(i))
+		}
+		c.WaitReady()
+		ok(t, c.Node(pod(1)).Cache.Set("k", "v"))
+		for i := 1; i <= 3; i++ {
+			c.Start(pod(i + 3))
+			c.WaitReady()
+			c.Stop(pod(i))
+		}
+		ok(t, c.Node(pod(4)).Cache.Set("k2", "v"))
+		wantGet(t, "k", "v", c.Nodes()...)
+		dns.set("shop", pod(4), pod(5), pod(6))
+		time.Sleep(healed)
+		if got := voters(c.Leader()); got != 3 {
+			t.Errorf("%d of 3 pods vote", got)
+		}
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// The name leads to new pods at once, and the old ones still run. The new pods find nobody.
+func TestNameMovesToNewPodsAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(nameServer)
+		dns.set("shop", pod(1), pod(2), pod(3))
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+			imdgo.WithExpect(2)))
+		for i := range 3 {
+			c.Start(pod(i + 1))
+		}
+		c.WaitReady()
+		ok(t, c.Node(pod(1)).Cache.Set("k", "v"))
+		time.Sleep(time.Minute)
+		dns.set("shop", pod(4), pod(5), pod(6))
+		for i := range 3 {
+			c.Start(pod(i + 4))
+		}
+		time.Sleep(10 * time.Second)
+		c.WaitReady()
+		wantOneWriter(t, c)
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// A deployment ends all listed nodes, and starts them again. Two jobs go on meanwhile.
+func TestJobsRunWhileAllListedNodesRestart(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		c.Start("job1")
+		c.Start("job2")
+		c.WaitReady()
+		for _, n := range []string{"n1", "n2", "n3"} {
+			c.Stop(n)
+		}
+		for _, n := range []string{"n1", "n2", "n3"} {
+			c.Start(n)
+		}
+		time.Sleep(healed)
+		wantOneWriter(t, c)
+	})
+}
+
+// restartBehindCut kills some nodes, cuts them off from the others, and starts them again.
+func restartBehindCut(c *imdgotest.Cluster, stay, restart []string) {
+	for _, n := range restart {
+		c.Kill(n)
+	}
+	for _, n := range restart {
+		c.Start(n)
+	}
+	c.Partition(stay, restart)
+	time.Sleep(healed)
+}
+
+// Seven nodes are listed, and five vote. Three voters go on in one rack. The other four nodes
+// restart, and are more than half of the list.
+func TestMostListedNodesRestartBehindACut(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 7)
+		time.Sleep(3 * time.Second)
+		var voters, others []string
+		for _, m := range c.Node("n1").Cache.Cluster().Members() {
+			name, _, _ := strings.Cut(m.Address, ":")
+			if m.Role == monitor.RoleNonVoter {
+				others = append(others, name)
+			} else {
+				voters = append(voters, name)
+			}
+		}
+		restartBehindCut(c, voters[:3], append(voters[3:], others...))
+		wantOneWriter(t, c)
+		c.Heal()
+		c.WaitReady()
+	})
+}
+
+// One listed node and two jobs stay, and the other two listed nodes restart. They are a majority of
+// the list.
+func TestJobsStayWithAMinority(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		c.Start("job1")
+		c.Start("job2")
+		c.WaitReady()
+		restartBehindCut(c, []string{"n1", "job1", "job2"}, []string{"n2", "n3"})
+		wantOneWriter(t, c)
+	})
+}
+
+// Two of three nodes close. The third one goes on, and is cut off. The first two start again, and
+// found another cluster. No rule can prevent that. When the network heals, the younger cluster
+// gives way, and says what it has lost.
+func TestYoungerClusterGivesWay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		time.Sleep(5 * time.Second)
+		c.Stop("n2")
+		c.Stop("n3")
+		ok(t, c.Node("n1").Cache.Set("k", "older"))
+		c.Isolate("n1")
+		c.Start("n2")
+		c.Start("n3")
+		ok(t, c.Node("n2").Cache.Ready(ctx))
+		ok(t, c.Node("n2").Cache.Set("k", "younger"))
+		c.Heal()
+		time.Sleep(20 * time.Second)
+		c.WaitReady()
+		wantOneWriter(t, c)
+		wantGet(t, "k", "older", c.Nodes()...)
+		wantProblem(t, c.Node("n1"), "entries_lost", "1 entries")
+	})
+}
+
+// wantProblem waits until a node knows a problem whose text has some words.
+func wantProblem(t *testing.T, n *imdgotest.Node, name, words string) {
+	t.Helper()
+	eventually(t, n.Name+" has the problem "+name+" with the words "+words, func() bool {
+		return slices.ContainsFunc(n.Cache.Cluster().Problems(), func(p monitor.Problem) bool {
+			return p.Name == name && strings.Contains(p.Text, words)
+		})
+	})
+}
+
+// All nodes start at once while the list is being changed. Some are a majority of the old list, the
+// others of the new one.
+func TestDifferentListsFormOneCluster(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, lists := range [][2][]string{
+		{{"n1", "n2", "n3"}, {"n1", "n2", "n3", "n4", "n5"}},
+		{{"n1", "n2", "n3"}, {"n2", "n3", "n4"}},
+		{{"n1", "n2", "n3", "n4", "n5"}, {"n3", "n4", "n5"}},
+	} {
+		t.Run(fmt.Sprint(lists), func(t *testing.T) {
+			for range rounds(20) {
+				synctest.Test(t, func(t *testing.T) {
+					c := imdgotest.NewCluster(t, 0)
+					for _, a := range []string{"n1", "n2"} {
+						for _, b := range []string{"n3", "n4", "n5"} {
+							c.Delay(a, b, 20*time.Millisecond)
+						}
+					}
+					for _, n := range []string{"n1", "n2", "n3", "n4", "n5"} {
+						list := lists[0]
+						if n > "n2" && slices.Contains(lists[1], n) || !slices.Contains(lists[0], n) {
+							list = lists[1]
+						}
+						if slices.Contains(list, n) {
+							c.Start(n, imdgo.WithMembers(list...))
+						}
+					}
+					time.Sleep(time.Minute)
+					wantOneWriter(t, c)
+				})
+			}
+		})
+	}
+}
+
+// The same in a divided network. Each half is a majority of one list, and knows of the other list.
+func TestHalvesWithBothListsFoundNoCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 0)
+		old, next := imdgo.WithMembers("n1", "n2", "n3"), imdgo.WithMembers("n2", "n3", "n4")
+		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4"})
+		c.Start("n1", old)
+		c.Start("n2", next)
+		c.Start("n3", old)
+		c.Start("n4", next)
+		time.Sleep(10 * time.Second)
+		if all := writers(t, c); len(all) > 0 {
+			t.Errorf("%d clusters take writes: %v", len(all), all)
+		}
+		c.Heal()
+		c.WaitReady()
+		wantOneWriter(t, c)
+	})
+}
+
+// The list a, b, c becomes b, c, d, one node after the other. The votes follow the list, and no
+// entry is lost.
+func TestVotesFollowTheList(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		next := imdgo.WithMembers("n2", "n3", "n4")
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		c.Start("n4", next)
+		c.WaitReady()
+		for _, name := range []string{"n2", "n3"} {
+			c.Stop(name)
+			c.Start(name, next)
+			c.WaitReady()
+			ok(t, c.Node(name).Cache.Set(name, "v"))
+		}
+		time.Sleep(10 * time.Second)
+		c.Stop("n1")
+		time.Sleep(10 * time.Second)
+		wantGet(t, "k", "v", c.Nodes()...)
+		if got := voters(c.Leader()); got != 3 {
+			t.Errorf("%d of 3 listed nodes vote", got)
+		}
+	})
+}
+
+// A node restarts, and its new list has only the node itself. The others have the former list, and
+// it joins them again.
+func TestNodeWithShorterListReturns(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		c.Stop("n1")
+		c.Start("n1", imdgo.WithMembers("n1"))
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+		wantOneWriter(t, c)
+	})
+}
+
+// Two nodes vote, and are not in the list any more, as after an upgrade or a shorter list. They
+// give up their votes, also if one of them leads.
+func TestVotersBeyondTheNewListGiveUpTheirVotes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5)
+		time.Sleep(3 * time.Second)
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		next := imdgo.WithMembers("n1", "n2", "n3")
+		for _, name := range []string{"n1", "n2", "n3"} {
+			c.Stop(name)
+			c.Start(name, next)
+			c.WaitReady()
+		}
+		ok(t, c.Leader().Cache.Cluster().TransferLeadership(ctx, c.Node("n1").Cache.Stats().NodeID))
+		time.Sleep(10 * time.Second)
+		for _, m := range c.Node("n1").Cache.Cluster().Members() {
+			if votes := m.Role != monitor.RoleNonVoter; votes != (m.Address < "n4") {
+				t.Errorf("%s is %v", m.Address, m.Role)
+			}
+		}
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// A name has just been taken from the list, and its node still votes. It dies for good, and another
+// node restarts before the leader has removed the first one.
+func TestNodeDiesRightAfterItHasLeftTheList(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 4)
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		next := imdgo.WithMembers("n1", "n2", "n3")
+		for _, name := range []string{"n1", "n2", "n3"} {
+			c.Stop(name)
+			c.Start(name, next)
+			c.WaitReady()
+		}
+		c.Kill("n4")
+		c.Isolate("n4")
+		c.Kill("n3")
+		c.Start("n3", next)
+		time.Sleep(healed)
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// With a list of one name, all nodes vote. One dies for good, and another service gets its address.
+func TestAddressOfADeadVoterBelongsToAnotherService(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 1)
+		c.Start("x")
+		c.WaitReady()
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		settle()
+		c.Kill("x")
+		c.Start("x", imdgo.WithMembers("x", "y", "z"))
+		time.Sleep(healed)
+		ok(t, c.Node("n1").Cache.Set("k", "alone"))
+		c.Kill("x")
+	})
+}
+
+// Partitions have copies on nodes beyond the list. When such nodes die for good, one after the
+// other, no entry is lost.
+func TestPartitionsOutliveNodesBeyondTheList(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		c.Start("x1")
+		c.Start("x2")
+		c.WaitReady()
+		carts, err := imdgo.OpenPartitioned[string, int](c.Node("x1").Cache, "carts")
+		ok(t, err)
+		for i := range 200 {
+			ok(t, carts.Set(ctx, fmt.Sprint(i), i))
+		}
+		c.WaitReady()
+		carts, err = imdgo.OpenPartitioned[string, int](c.Node("n1").Cache, "carts")
+		ok(t, err)
+		for _, name := range []string{"x1", "x2"} {
+			c.Kill(name)
+			time.Sleep(5 * time.Second)
+			c.WaitReady()
+		}
+		if n, err := carts.Len(ctx); n != 200 || err != nil {
+			t.Errorf("%d of 200 entries are left, error %v", n, err)
+		}
+	})
+}
+
+// n2 has left, and n3 is killed. Both start together, empty, at some moment while n1 goes on with
+// its entries. x has all entries as well, and no vote: it must neither go on nor keep n1 from it.
+func TestLastVoterGoesOnWhileOthersStart(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for after := time.Duration(0); after < 3*time.Second; after += 150 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 3)
+			c.Start("x")
+			c.WaitReady()
+			ok(t, c.Node("n1").Cache.Set("k", "v"))
+			settle()
+			c.Stop("n2")
+			c.Kill("n3")
+			c.Start("n3")
+			time.Sleep(after)
+			c.Start("n2")
+			wantOneCluster(t, c)
+			wantGet(t, "k", "v", c.Nodes()...)
+			if leader := c.Leader(); leader.Name == "x" {
+				t.Errorf("%s leads, and is not in the list", leader.Name)
+			}
+		})
+	}
+}
+
+// Half of the voters restart, empty. The other half has all writes, and goes on only in company:
+// two of the three listed nodes must be voters of the next cluster. So the last node with entries
+// takes no writes alone, and founds no second cluster if it is cut off in that moment.
+func TestSurvivorGoesOnInCompany(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	step := 400 * time.Millisecond / time.Duration(rounds(20))
+	for after := time.Duration(0); after < 400*time.Millisecond; after += step {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 3)
+			ok(t, c.Leader().Cache.Set("k", "v"))
+			settle()
+			dead, restarted, alive := c.Followers()[0].Name, c.Followers()[1].Name, c.Leader().Name
+			c.Kill(dead)
+			time.Sleep(deadMemberTimeout + 5*time.Second)
+			c.Kill(restarted)
+			c.Start(restarted)
+			time.Sleep(2*time.Second + after)
+			c.Isolate(alive)
+			c.Start(dead)
+			c.Isolate(alive)
+			time.Sleep(healed)
+			if all := writers(t, c); len(all) > 1 {
+				t.Errorf("cut off after %v, %d clusters take writes: %v", after, len(all), all)
+			}
+			c.Heal()
+			time.Sleep(healed)
+			wantOneWriter(t, c)
+		})
+	}
+}
+
+// More than half of the voters lose their memory. The problems say so, and the others keep their
+// entries if the user prefers old ones to none.
+func TestMostVotersLoseTheirMemory(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, keep := range []bool{false, true} {
+		t.Run(fmt.Sprint("keep ", keep), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var opts []imdgotest.Option
+				want := any(nil)
+				if keep {
+					opts, want = append(opts, imdgotest.With(imdgo.WithOldEntries())), "v"
+				}
+				c := imdgotest.NewCluster(t, 3, opts...)
+				m := table[int](t, c, "n1", "numbers")
+				before, _, err := m.SetIfAbsent(ctx, "n", 1)
+				ok(t, err)
+				ok(t, c.Node("n1").Cache.Set("k", "v"))
+				settle()
+				c.Kill("n2")
+				c.Kill("n3")
+				c.Start("n2")
+				c.Start("n3")
+				c.WaitReady()
+				wantGet(t, "k", want, c.Nodes()...)
+				after, _, err := m.SetIfAbsent(ctx, "another", 1)
+				ok(t, err)
+				if after <= before {
+					t.Errorf("version %d follows %d", after, before)
+				}
+				if !keep {
+					wantProblem(t, c.Node("n2"), "entries_lost", "the 2 entries")
+					wantProblem(t, c.Node("n3"), "entries_lost", "WithOldEntries")
+				}
+				c.Stop("n2")
+				c.Stop("n3")
+				idle(t, time.Hour+time.Minute)
+				if i := slices.IndexFunc(c.Node("n1").Cache.Cluster().Problems(),
+					func(p monitor.Problem) bool { return p.Name == "entries_lost" }); i >= 0 {
+					t.Error("the loss is still a problem after an hour")
+				}
+			})
+		})
+	}
+}
+
+// The only node that knows of a loss restarts, as in the next deployment. The others still report
+// the loss, for an hour.
+func TestLossOutlivesTheNodeThatReportsIt(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		settle()
+		c.Kill("n2")
+		c.Kill("n3")
+		c.Start("n2")
+		c.Start("n3")
+		c.WaitReady()
+		wantProblem(t, c.Node("n2"), "entries_lost", "the 1 entries of this member")
+		c.Stop("n1")
+		c.Start("n1")
+		c.WaitReady()
+		for _, n := range c.Nodes() {
+			wantProblem(t, n, "entries_lost", "the 1 entries of n1:6701")
+		}
+		idle(t, time.Hour)
+		for _, p := range c.Node("n2").Cache.Cluster().Problems() {
+			if p.Name == "entries_lost" {
+				t.Errorf("the loss is still a problem after an hour: %s", p.Text)
+			}
+		}
+	})
+}
+
+// All voters lose their memory. A member without a vote still has everything.
+func TestMemberWithoutVoteKeepsOldEntries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithOldEntries()))
+		c.Start("n4")
+		c.WaitReady()
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		settle()
+		names := []string{"n1", "n2", "n3"}
+		for _, n := range names {
+			c.Kill(n)
+		}
+		for _, n := range names {
+			c.Start(n)
+		}
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+		time.Sleep(10 * time.Second)
+		if role := c.Node("n4").Cache.Stats().Role; role != monitor.RoleNonVoter {
+			t.Errorf("n4 is %v, and not in the list", role)
+		}
+	})
+}
+
+// Ready says why there is no cluster yet.
+func TestReadyNamesTheNodesThatAnswer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
+		c.Start("n1")
+		c.Start("n2")
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		err := c.Node("n1").Cache.Ready(ctx)
+		for _, words := range []string{`"n5:6701"`, `answered: ["n1:6701" "n2:6701"]`, "3 of them must agree"} {
+			if err == nil || !strings.Contains(err.Error(), words) {
+				t.Errorf("the error has no %s: %v", words, err)
+			}
+		}
+		c.Start("n3")
+		c.WaitReady()
+	})
+}
+
+// A machine dies during a deployment, and the next node restarts in good order. Nobody has to bring
+// the machine back.
+func TestMachineDiesDuringADeployment(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		settle()
+		c.Kill("n1")
+		c.Isolate("n1")
+		time.Sleep(5 * time.Second)
+		for _, name := range []string{"n2", "n3"} {
+			c.Stop(name)
+			c.Start(name)
+			c.WaitReady()
+			ok(t, c.Node(name).Cache.Set(name, "v"))
+		}
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// n1 has left, and the machine of n2 dies for good. n3 has all entries, and goes on with n1.
+func TestVoterDiesWhileAnotherOneIsAway(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, c.Node("n3").Cache.Set("k", "v"))
+		settle()
+		c.Stop("n1")
+		c.Kill("n2")
+		c.Isolate("n2")
+		c.Start("n1")
+		time.Sleep(healed)
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// The only listed node goes on if the machine of a job with a vote dies.
+func TestMachineOfJobDies(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 1)
+		c.Start("job")
+		c.WaitReady()
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		settle()
+		silence(c, "job")
+		time.Sleep(healed)
+		c.WaitReady()
+		ok(t, c.Node("n1").Cache.Set("k2", "v"))
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// The same, if the leader is the next node that restarts. Its successor has heard the dead node
+// before, and must not take that for a sign of life.
+func TestLeaderRestartsAfterAMachineHasDied(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		time.Sleep(5 * time.Second)
+		leader, dead := c.Leader().Name, c.Followers()[0].Name
+		ok(t, c.Node(leader).Cache.Set("k", "v"))
+		c.Isolate(dead)
+		time.Sleep(5 * time.Second)
+		c.Stop(leader)
+		c.Start(leader)
+		c.Isolate(dead)
+		ok(t, c.Node(leader).Cache.Ready(ctx))
+		wantGet(t, "k", "v", c.Node(leader))
+		c.Heal()
+		c.WaitReady()
+	})
+}
+
+// One machine of two dies for good. Reads go on, and writes work again when the replacement runs.
+func TestOneOfTwoMachinesDies(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 2)
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		settle()
+		c.Kill("n2")
+		c.Isolate("n2")
+		time.Sleep(3 * time.Minute)
+		wantGet(t, "k", "v", c.Node("n1"))
+		ok(t, c.Node("n1").Cache.Readable())
+		c.Heal()
+		c.Start("n2")
+		c.WaitReady()
+		ok(t, c.Node("n1").Cache.Set("k2", "v"))
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// The members say what to do when too many voters are missing: nothing is lost, unless more than
+// half of the voters have lost their memory.
+func TestLostQuorumSaysWhatToDo(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		nodes, missing int
+		durable, old   bool
+		words          string
+	}{
+		{nodes: 2, missing: 1, words: "nothing is lost; only if their machines are gone for good, call Recover"},
+		{nodes: 2, missing: 1, words: "with a third instance, writes go on"},
+		{nodes: 3, missing: 2, words: "the cache begins again without entries"},
+		{nodes: 3, missing: 2, old: true, words: "the cache goes on with the newest entries that are left"},
+		{nodes: 3, missing: 2, durable: true, words: "nothing is lost"},
+		{nodes: 4, missing: 2, words: "nothing is lost"},
+	} {
+		t.Run(fmt.Sprintf("%+v", test), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var opts []imdgotest.Option
+				if test.durable {
+					opts = append(opts, imdgotest.Durable(t.TempDir()))
+				}
+				if test.old {
+					opts = append(opts, imdgotest.With(imdgo.WithOldEntries()))
+				}
+				c := imdgotest.NewCluster(t, test.nodes, opts...)
+				time.Sleep(5 * time.Second)
+				for i := range test.missing {
+					c.Kill(fmt.Sprint("n", test.nodes-i))
+				}
+				wantProblem(t, c.Node("n1"), "quorum_lost", test.words)
+			})
+		})
+	}
+}

@@ -1,0 +1,185 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// Losing the cluster must not take the service down: a value that was loaded is returned soon, and
+// without an error.
+func TestLoadedValueIsReturnedWithoutALeader(t *testing.T) {
+	t.Parallel()
+	const duration = 200 * time.Millisecond
+	load := func(context.Context, string) (int, error) {
+		time.Sleep(duration)
+		return 7, nil
+	}
+	for name, lose := range map[string]func(*imdgotest.Cluster){
+		"not yet": func(c *imdgotest.Cluster) { c.Start("n1") },
+		"lost": func(c *imdgotest.Cluster) {
+			for _, n := range three {
+				c.Start(n)
+			}
+			c.WaitReady()
+			c.Kill("n2")
+			c.Kill("n3")
+		},
+		"lost long ago": func(c *imdgotest.Cluster) {
+			for _, n := range three {
+				c.Start(n)
+			}
+			c.WaitReady()
+			c.Kill("n2")
+			c.Kill("n3")
+			time.Sleep(10 * time.Second)
+		},
+	} {
+		eachKind(t, name, func(t *testing.T, s *stage) {
+			s.start(t, imdgotest.Unstarted())
+			lose(s.Cluster)
+			m, limit, loaded := on[int](t, s, "n1"), duration+100*time.Millisecond, uint64(100)
+			if s.partitioned {
+				limit += time.Second // in which the node asks for the value
+			}
+			call := func(ctx context.Context, key string, limit time.Duration) {
+				began := time.Now()
+				v, err := m.GetOrLoad(ctx, key, load)
+				if took := time.Since(began); v != 7 || err != nil || took > limit {
+					t.Errorf("GetOrLoad returned %d, %v after %v, want 7 after at most %v", v, err, took, limit)
+				}
+			}
+			var callers sync.WaitGroup
+			for i := range 100 {
+				callers.Go(func() { call(ctx, fmt.Sprint(i), limit) })
+				callers.Go(func() { call(ctx, fmt.Sprint(i), limit) })
+			}
+			callers.Wait()
+			if !s.partitioned {
+				short, cancel := context.WithTimeout(ctx, duration+10*time.Millisecond)
+				defer cancel()
+				call(short, "of an impatient caller", duration+10*time.Millisecond)
+				loaded++
+			}
+			time.Sleep(11 * time.Second)
+			if n := s.Node("n1").Cache.Stats().FailedStores; n != loaded {
+				t.Errorf("%d failed stores, want %d", n, loaded)
+			}
+			if n := s.log.count("could not store a loaded value"); n != 1 {
+				t.Errorf("%d warnings within a minute", n)
+			}
+			for _, n := range three[1:] { // the cluster must be whole again at the end of the test
+				s.Start(n)
+			}
+			s.WaitReady()
+		})
+	}
+}
+
+// Eight callers ask for one key again and again, so that one of them always waits. While the source
+// fails, its reads fail or hang.
+func TestLoadsGoOnAfterTheSourceHasFailed(t *testing.T) {
+	t.Parallel()
+	const outage, timeout = 1500 * time.Millisecond, 500 * time.Millisecond
+	failed := errors.New("the source has failed")
+	for name, fail := range map[string]func(context.Context) error{
+		"errors": func(context.Context) error { time.Sleep(timeout / 10); return failed },
+		"hangs":  func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
+		"ignores its context": func(context.Context) error {
+			time.Sleep(4 * time.Second) // Close waits for 5 s
+			return failed
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				m := open[string, int](t, alone(t, imdgo.WithTimeout(timeout)), "m")
+				began := time.Now()
+				var ended atomic.Int32
+				load := func(ctx context.Context, _ string) (int, error) {
+					if ctx.Err() != nil {
+						ended.Add(1)
+						time.Sleep(time.Millisecond)
+						return 0, ctx.Err()
+					}
+					if time.Since(began) < outage {
+						return 0, fail(ctx)
+					}
+					return 7, nil
+				}
+				var callers sync.WaitGroup
+				for i := range 8 {
+					callers.Go(func() {
+						time.Sleep(time.Duration(i) * timeout / 8)
+						for {
+							v, err := m.GetOrLoad(ctx, "k", load)
+							if v == 7 && err == nil {
+								return
+							}
+							if late := time.Since(began) - outage; late > timeout {
+								t.Errorf("%v after the source is back, GetOrLoad returns %v", late, err)
+								return
+							}
+						}
+					})
+				}
+				callers.Wait()
+				if n := ended.Load(); n > 0 {
+					t.Errorf("%d loads got a context that had ended", n)
+				}
+			})
+		})
+	}
+}
+
+// Without an answer from a leader, a linearizable read says that it has timed out. An unknown
+// outcome would mean that something may have been written.
+func TestReadsNeverReturnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	for name, read := range map[string]func(context.Context, *imdgo.Cache) error{
+		"Ready": func(ctx context.Context, c *imdgo.Cache) error { return c.Ready(ctx) },
+		"Read": func(ctx context.Context, c *imdgo.Cache) error {
+			m, err := imdgo.OpenMap[string, int](c, "m")
+			if err == nil {
+				_, err = m.Read(ctx, "k", imdgo.Linearizable)
+			}
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				n := c.Followers()[0]
+				c.Isolate(n.Name)
+				for _, patience := range []time.Duration{10 * time.Millisecond, 10 * time.Second} {
+					short, cancel := context.WithTimeout(ctx, patience)
+					err := read(short, n.Cache)
+					cancel()
+					if errors.Is(err, imdgo.ErrUnknownOutcome) || !errors.Is(err, imdgo.ErrTimeout) &&
+						!errors.Is(err, imdgo.ErrNoLeader) {
+						t.Errorf("after %v: %v", patience, err)
+					}
+				}
+				var reading sync.WaitGroup
+				reading.Go(func() {
+					err := read(ctx, n.Cache)
+					if errors.Is(err, imdgo.ErrUnknownOutcome) || !errors.Is(err, imdgo.ErrClosed) {
+						t.Errorf("during Close: %v", err)
+					}
+				})
+				synctest.Wait()
+				c.Stop(n.Name)
+				reading.Wait()
+			})
+		})
+	}
+}

@@ -1,0 +1,169 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http/httptest"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// plantedClock panics once when a package reads the time. Many packages do so while they hold a
+// lock.
+type plantedClock struct {
+	imdgo.Clock
+	within atomic.Pointer[string] // the beginning of a function's name; nil: the clock does not panic
+}
+
+// Elapsed implements [imdgo.Clock].
+func (c *plantedClock) Elapsed() time.Duration {
+	c.look()
+	return c.Clock.Elapsed()
+}
+
+// Now implements [imdgo.Clock].
+func (c *plantedClock) Now() time.Time {
+	c.look()
+	return c.Clock.Now()
+}
+
+func (c *plantedClock) look() {
+	if within := c.within.Load(); within != nil && isRunning(*within) && c.within.CompareAndSwap(within, nil) {
+		panic("planted in " + *within)
+	}
+}
+
+// isRunning reports whether this goroutine is in a function whose name has a certain beginning.
+func isRunning(function string) bool {
+	var pcs [64]uintptr
+	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs[:])])
+	for {
+		f, more := frames.Next()
+		if strings.HasPrefix(f.Function, "github.com/inelpandzic/imdgo/"+function) {
+			return true
+		}
+		if !more {
+			return false
+		}
+	}
+}
+
+// lines is a log.
+type lines struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+// Write implements io.Writer.
+func (l *lines) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
+}
+
+// count returns the number of lines with certain words.
+func (l *lines) count(words ...string) (n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for line := range strings.Lines(l.text.String()) {
+		if !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(line, word) }) {
+			n++
+		}
+	}
+	return n
+}
+
+// After a panic, the service goes on without the cache, and the other nodes go on with it.
+func TestServiceGoesOnAfterAPanic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		log := new(lines)
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))
+		ok(t, partitioned[string](t, c.Node("n1").Cache, "p").Set(ctx, "k", "v"))
+		for _, within := range []string{"forward.", "internal/clock.", "internal/raft/group.", "internal/status/sampler.",
+			"internal/node.",
+			"internal/membership.", "internal/raft/proposer."} {
+			clock := &plantedClock{Clock: c.Clock().Node("n3")}
+			c.Stop("n3")
+			n := c.Start("n3", imdgo.WithClock(clock))
+			c.WaitReady()
+			if within == "internal/membership." || within == "internal/raft/proposer." { // only a leader's code reads the time
+				ok(t, n.Cache.Cluster().TransferLeadership(ctx, n.Cache.Stats().NodeID))
+			}
+			m, p := open[string, string](t, n.Cache, "m"), partitioned[string](t, n.Cache, "p")
+			clock.within.Store(&within)
+			var callers sync.WaitGroup
+			began := time.Now()
+			for range 4 { // none of them hangs
+				callers.Go(func() {
+					for n.Cache.Readable() == nil && time.Since(began) < 5*time.Second {
+						_ = m.Set(ctx, "k", "v", imdgo.TTL(time.Second))
+						_, _ = m.Read(ctx, "k", imdgo.Linearizable)
+						_, _ = p.Read(ctx, "k", imdgo.Linearizable)
+						time.Sleep(50 * time.Millisecond)
+					}
+				})
+			}
+			callers.Wait()
+			if clock.within.Load() != nil {
+				t.Errorf("%s does not read the time", within)
+				continue
+			}
+			if log.count("event=panicked", "planted in "+within, "stack=") != 1 {
+				t.Errorf("%s: the log does not have the panic once", within)
+			}
+			wantService(t, n.Cache, m, p, within)
+		}
+		c.Stop("n3")
+		wantRead(t, "none", nil, c.Node("n1"))
+	})
+}
+
+// wantService checks what a service gets from a cache that has panicked.
+func wantService(t *testing.T, c *imdgo.Cache, m *imdgo.Map[string, string], p *imdgo.Partitioned[string, string],
+	within string) {
+	t.Helper()
+	began := time.Now()
+	load := func(context.Context, string) (string, error) { return "loaded", nil }
+	synctest.Wait()
+	if v, found := m.Get("k"); found {
+		t.Errorf("%s: Get returned %q", within, v)
+	}
+	for i, get := range []func(context.Context, string, func(context.Context, string) (string, error),
+		...imdgo.WriteOption) (string, error){m.GetOrLoad, p.GetOrLoad} {
+		if v, err := get(ctx, "k", load); v != "loaded" || err != nil {
+			t.Errorf("%s: GetOrLoad %d returned %q, %v", within, i, v, err)
+		}
+	}
+	_, read := m.Read(ctx, "k")
+	for i, err := range []error{m.Set(ctx, "k", "v"), p.Set(ctx, "k", "v"), m.Delete(ctx, "k"), c.Readable(),
+		c.Ready(ctx), read} {
+		if !errors.Is(err, imdgo.ErrClosed) || !strings.Contains(err.Error(), "planted in "+within) {
+			t.Errorf("%s: call %d returned %v, want ErrClosed with the panic", within, i, err)
+		}
+	}
+	for range m.All() {
+		t.Errorf("%s: All has an entry", within)
+	}
+	for _, err := range m.Snapshot(ctx) {
+		wants(t, err, imdgo.ErrClosed)
+	}
+	for _, path := range []string{"/metrics", "/api/v1/members", "/"} {
+		r := httptest.NewRequest("GET", "http://localhost"+path, nil)
+		admin.Handler(c).ServeHTTP(httptest.NewRecorder(), r)
+	}
+	if took := time.Since(began); took > time.Second {
+		t.Errorf("%s: the calls took %v", within, took)
+	}
+}

@@ -1,0 +1,617 @@
+package integration
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+func partitioned[V any](t *testing.T, cache *imdgo.Cache, name string,
+	opts ...imdgo.MapOption) *imdgo.Partitioned[string, V] {
+	t.Helper()
+	m, err := imdgo.OpenPartitioned[string, V](cache, name, opts...)
+	ok(t, err)
+	return m
+}
+
+// All nodes write far more than the memory budget into partitioned and replicated maps. Meanwhile a
+// node dies, and a blank one takes its place.
+func TestMemoryBudgetHoldsWithPartitions(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	const limit = 8 << 20
+	writes := 8000
+	if raceDetector {
+		writes = 2500
+	}
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMemoryLimit(limit)))
+		time.Sleep(time.Second)
+		replicated := table[[]byte](t, c, c.Nodes()[0].Name, "replicated")
+		for i := range 1000 { // the replicated maps have the whole budget at first
+			ok(t, replicated.Set(ctx, fmt.Sprint(i), make([]byte, 8000)))
+		}
+		var writing sync.WaitGroup
+		var done atomic.Int32
+		for i, n := range c.Nodes()[:3] {
+			m := partitioned[[]byte](t, n.Cache, "partitioned")
+			writing.Go(func() {
+				defer done.Add(1)
+				random := rand.New(rand.NewPCG(uint64(i), 0))
+				for j := range writes {
+					if err := m.Set(ctx, fmt.Sprintf("%d/%d", i, j),
+						make([]byte, random.IntN(1<<random.IntN(15)))); err != nil {
+						t.Error(err)
+						return
+					}
+					if j%100 == 0 {
+						time.Sleep(10 * time.Millisecond)
+					}
+				}
+			})
+		}
+		for round := 0; done.Load() < 3; round++ {
+			checkBudgets(t, c)
+			for _, n := range c.Nodes() {
+				if s := n.Cache.Stats(); s.AccountedBytes > limit {
+					t.Fatalf("%s takes %d bytes, and may take %d", n.Name, s.AccountedBytes, limit)
+				}
+			}
+			time.Sleep(5 * time.Millisecond)
+			if round == 40 {
+				last := c.Nodes()[3].Name
+				c.Kill(last)
+				c.Start(last)
+			}
+		}
+		writing.Wait()
+		c.WaitReady()
+		checkBudgets(t, c)
+		used := int64(0)
+		for _, n := range c.Nodes() {
+			used += n.Cache.Stats().AccountedBytes
+		}
+		if used < limit {
+			t.Errorf("four nodes use %d bytes together, and each of them may use %d", used, limit)
+		}
+		entries, evictions := 0, uint64(0)
+		for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
+			entries += p.Entries
+			if len(p.Copies) != 2 || p.Leader == "" || p.Lost != 0 {
+				t.Errorf("%+v", p)
+			}
+		}
+		for _, n := range c.Nodes() {
+			evictions += n.Cache.Stats().Evictions
+		}
+		if entries == 0 || evictions == 0 {
+			t.Errorf("%d entries, %d evictions", entries, evictions)
+		}
+	})
+}
+
+func TestPartitionsGoOnBesideEntriesThatMustStay(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+		first := c.Nodes()[0].Cache
+		replicated := open[int, []byte](t, first, "replicated", imdgo.NoEviction)
+		for _, size := range []int{10000, 100, 0} {
+			var err error
+			for i := 0; err == nil; i++ {
+				err = replicated.Set(ctx, i<<8+size%256, make([]byte, size))
+			}
+			wants(t, err, imdgo.ErrFull)
+		}
+		m := partitioned[int](t, first, "partitioned")
+		for i := range 100 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		c.Kill(c.Nodes()[2].Name)
+		for i := range 100 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), -i))
+		}
+	})
+}
+
+// Six nodes with two copies hold 2.67 times as much as one node: 8 partitions with two copies are
+// 16 copies, and no node has more than three. The table of the partitions needs a little
+// memory of the replicated maps.
+func TestCapacityGrowsWithTheNodes(t *testing.T) {
+	testtier.Long(t)
+	measuresMemory(t)
+	t.Parallel()
+	held := make(map[int]int)
+	for _, nodes := range []int{1, 6} {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, nodes, imdgotest.With(imdgo.WithMemoryLimit(8<<20),
+				imdgo.WithPartitionedPercent(100)))
+			m := partitioned[[]byte](t, c.Nodes()[0].Cache, "m")
+			for i := range 120_000 / 1000 {
+				values := make(map[string][]byte)
+				for j := range 1000 {
+					values[fmt.Sprint(i, "/", j)] = make([]byte, 100)
+				}
+				ok(t, m.SetMany(ctx, values))
+				time.Sleep(20 * time.Millisecond)
+				checkBudgets(t, c)
+			}
+			var err error
+			held[nodes], err = m.Len(ctx)
+			ok(t, err)
+		})
+	}
+	if ratio := float64(held[6]) / float64(held[1]); ratio < 2.6 {
+		t.Errorf("six nodes hold %d entries, one node holds %d: %.2f times as many, want 2.6", held[6], held[1], ratio)
+	}
+	t.Logf("%v", held)
+}
+
+// There is one copy of each partition. Nodes join, and leave one after the other.
+func TestClosingNodeHandsItsOnlyCopiesOver(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithCopies(1)))
+		ok(t, partitioned[int](t, c.Nodes()[0].Cache, "m").Set(ctx, "k", 1))
+		for i := range 100 {
+			ok(t, partitioned[int](t, c.Nodes()[i%3].Cache, "m").Set(ctx, fmt.Sprint(i), i))
+		}
+		c.WaitReady()
+		for _, name := range []string{"n2", "n1"} {
+			c.Stop(name)
+			for i := range 100 {
+				if n, err := partitioned[int](t, c.Node("n3").Cache, "m").Get(ctx, fmt.Sprint(i)); n != i ||
+					err != nil {
+					t.Errorf("after the end of %s, %d reads %d, %v", name, i, n, err)
+				}
+			}
+			c.WaitReady()
+		}
+	})
+}
+
+// The same with data directories. A node that is about to close waits until the next one has its
+// files.
+func TestOnlyCopiesMoveBetweenDisks(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()), imdgotest.With(imdgo.WithCopies(1)))
+		m := partitioned[int](t, c.Node("n1").Cache, "m")
+		for i := range 100 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		for _, step := range []func(){func() { c.Start("n4") }, func() { c.Stop("n4") }} {
+			step()
+			for i := range 100 {
+				if n, err := m.Get(ctx, fmt.Sprint(i)); n != i || err != nil {
+					t.Fatalf("%d reads %d, %v", i, n, err)
+				}
+			}
+			c.WaitReady()
+			time.Sleep(3 * time.Second) // until the view of all nodes is new
+			for _, p := range c.Node("n1").Cache.Cluster().Partitions() {
+				if len(p.Copies) != 1 || p.Lost != 0 {
+					t.Errorf("%+v", p)
+				}
+			}
+		}
+	})
+}
+
+// Six nodes close at about the same time. A node without a partition may be about to get one, so it
+// must not end before the leader knows.
+func TestNodesThatCloseTogetherHandTheirOnlyCopiesOver(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithCopies(1)))
+		m := partitioned[int](t, c.Node("n1").Cache, "m")
+		for i := range 100 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		names := []string{"n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9"}
+		for i, a := range names {
+			for _, b := range names[:i] {
+				c.Delay(a, b, time.Duration(rand.IntN(20))*time.Millisecond)
+			}
+		}
+		for range 2 {
+			for _, name := range names[3:] {
+				c.Start(name)
+			}
+			c.WaitReady()
+			var closing sync.WaitGroup
+			for _, name := range names[3:] {
+				closing.Go(func() {
+					time.Sleep(time.Duration(rand.IntN(200)) * time.Millisecond)
+					c.Stop(name)
+				})
+			}
+			closing.Wait()
+			c.WaitReady()
+			for i := range 100 {
+				if v, err := m.Get(ctx, fmt.Sprint(i)); v != i {
+					t.Fatalf("%d reads %d, %v", i, v, err)
+				}
+			}
+		}
+	})
+}
+
+// counting has goroutines on all nodes count in a partitioned map, until stop is called. No call
+// may fail.
+func counting(t *testing.T, c *imdgotest.Cluster, counters int) (stop func()) {
+	var running sync.WaitGroup
+	var stopped atomic.Bool
+	nodes := c.Nodes()
+	for i := range counters {
+		m := partitioned[int](t, nodes[i%len(nodes)].Cache, "m")
+		running.Go(func() {
+			k := counted{key: fmt.Sprint("counter ", i)}
+			for !stopped.Load() {
+				before := k.count
+				if err := k.step(m); err != nil || k.count != before+1 {
+					t.Errorf("a call has failed after %d counts: %v", k.count, err)
+					return
+				}
+				time.Sleep(time.Duration(rand.IntN(30)) * time.Millisecond)
+			}
+		})
+	}
+	return func() { stopped.Store(true); running.Wait() }
+}
+
+// Three nodes become six, and three again, one at a time. Meanwhile the first three nodes write and
+// read, and no call fails.
+func TestNodesJoinAndLeaveUnderLoad(t *testing.T) {
+	longUnlessRace(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		stop := counting(t, c, 24)
+		for _, name := range []string{"n4", "n5", "n6"} {
+			c.Start(name)
+			c.WaitReady()
+		}
+		held := make(map[string]int)
+		time.Sleep(2 * time.Second) // until the view of all nodes is new
+		for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
+			for _, id := range p.Copies {
+				held[id]++
+			}
+		}
+		if len(held) != 6 {
+			t.Errorf("the copies are on %d nodes: %v", len(held), held)
+		}
+		for _, name := range []string{"n5", "n6", "n4"} {
+			c.Leave(name)
+			c.WaitReady()
+		}
+		stop()
+	})
+}
+
+// Two of five nodes are cut off together, and hold both copies of some partitions. These partitions
+// begin again without entries. The nodes that are cut off must not confirm any write after that.
+func TestPartitionsGoOnWithoutBothCopies(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5)
+		maps := make(map[string]*imdgo.Partitioned[string, int])
+		for _, n := range c.Nodes() {
+			maps[n.Name] = partitioned[int](t, n.Cache, "m")
+		}
+		for i := range 200 {
+			ok(t, maps["n1"].Set(ctx, fmt.Sprint(i), i))
+		}
+		c.WaitReady()
+		time.Sleep(2 * time.Second) // until the view is new
+		var away, rest []string
+		for _, id := range c.Node("n1").Cache.Cluster().Partitions()[0].Copies {
+			name, _, _ := strings.Cut(id, ":")
+			away = append(away, name)
+		}
+		for _, n := range c.Nodes() {
+			if !slices.Contains(away, n.Name) {
+				rest = append(rest, n.Name)
+			}
+		}
+		c.Partition(away, rest)
+		cut := time.Now()
+		confirmed := make(map[string]time.Duration) // by the nodes that are cut off
+		for time.Since(cut) < 4*time.Second {
+			for i := range 50 {
+				short, cancel := context.WithTimeout(ctx, time.Millisecond)
+				key := fmt.Sprint(i)
+				if maps[away[0]].Set(short, key, -1) == nil {
+					confirmed[key] = time.Since(cut)
+				}
+				cancel()
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
+		for key, at := range confirmed {
+			if at > 2*time.Second {
+				t.Errorf("%v after the cut, a node without a majority confirms the write of %s", at, key)
+			}
+		}
+		for i := range 200 {
+			ok(t, maps[rest[0]].Set(ctx, fmt.Sprint(i), 2*i))
+		}
+		if took := time.Since(cut); took > 6*time.Second {
+			t.Errorf("all partitions take writes after %v", took)
+		}
+		c.Heal()
+		c.WaitReady()
+		for i := range 200 {
+			if e, err := maps[away[1]].Read(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != 2*i || err != nil {
+				t.Errorf("%d reads %d, %v", i, e.Value, err)
+			}
+		}
+		time.Sleep(2 * time.Second)
+		lost := 0
+		for _, p := range c.Node(rest[1]).Cache.Cluster().Partitions() {
+			lost += p.Lost
+		}
+		if lost == 0 || lost == 8 {
+			t.Errorf("%d partitions have begun again", lost)
+		}
+	})
+}
+
+// With data directories, all nodes stop at once, and have everything when they return. Then the
+// files of one node are lost.
+func TestPartitionsComeBackFromDisk(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		names := []string{"n1", "n2", "n3"}
+		for i := range 200 {
+			ok(t, partitioned[int](t, c.Nodes()[i%3].Cache, "m").Set(ctx, fmt.Sprint(i), i,
+				imdgo.TTL(time.Duration(i%2)*time.Hour)))
+		}
+		c.WaitReady()
+		check := func(after string) {
+			t.Helper()
+			c.WaitReady()
+			for i := range 200 {
+				if e, err := partitioned[int](t, c.Nodes()[i%3].Cache, "m").Read(ctx, fmt.Sprint(i),
+					imdgo.Linearizable); e.Value != i || err != nil {
+					t.Fatalf("after %s, %d reads %d, %v", after, i, e.Value, err)
+				}
+			}
+			for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
+				if p.Lost != 0 {
+					t.Errorf("after %s, partition %d was lost", after, p.Number)
+				}
+			}
+		}
+		rounds := 3
+		if raceDetector {
+			rounds = 1
+		}
+		for round := range rounds {
+			for _, n := range names {
+				c.Kill(n)
+			}
+			time.Sleep(time.Second)
+			for _, n := range names {
+				c.Start(n)
+			}
+			check(fmt.Sprint("restart ", round))
+		}
+		for _, n := range names {
+			c.Restart(n)
+			check("the restart of " + n)
+		}
+		c.Kill("n2")
+		ok(t, os.RemoveAll(filepath.Join(dir, "n2", "partitions")))
+		c.Start("n2")
+		check("the loss of the files of n2")
+	})
+}
+
+// All nodes stop, and one loses its files. It starts before the node that has the other copies. No
+// partition may go on without its entries.
+func TestMissingFilesLoseNothing(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		m := partitioned[int](t, c.Node("n1").Cache, "m")
+		for i := range 40 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		c.WaitReady()
+		for _, n := range three {
+			c.Kill(n)
+		}
+		ok(t, os.RemoveAll(filepath.Join(dir, "n2", "partitions")))
+		c.Start("n2")
+		c.Start("n3")
+		time.Sleep(3 * time.Second)
+		c.Start("n1")
+		c.WaitReady()
+		m = partitioned[int](t, c.Node("n1").Cache, "m")
+		for i := range 40 {
+			if e, err := m.Read(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != i || err != nil {
+				t.Errorf("%d reads %d, %v", i, e.Value, err)
+			}
+		}
+	})
+}
+
+// One node finds damage in its copies while it runs. It goes on, and receives them from the other
+// nodes.
+func TestDamagedCopiesAreReplaced(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		m := partitioned[int](t, c.Node("n1").Cache, "m")
+		for i := range 40 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		c.WaitReady()
+		logs, err := filepath.Glob(filepath.Join(dir, "n2", "partitions", "*", "raft.db"))
+		ok(t, err)
+		for _, path := range logs {
+			overwrite(t, path, func(b []byte) []byte {
+				copy(b[2*4096:], bytes.Repeat([]byte("nothing of ours\n"), 256*(len(b)/4096-2)))
+				return b
+			})
+		}
+		for i := range 40 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), 2*i))
+		}
+		c.WaitReady()
+		for i := range 40 {
+			m := partitioned[int](t, c.Nodes()[i%3].Cache, "m")
+			if e, err := m.Read(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != 2*i || err != nil {
+				t.Errorf("%d reads %d, %v", i, e.Value, err)
+			}
+		}
+		for _, p := range c.Node("n2").Cache.Cluster().Partitions() {
+			if p.Lost != 0 {
+				t.Errorf("partition %d was lost", p.Number)
+			}
+		}
+	})
+}
+
+// The two nodes with the copies of a partition do not reach each other, and all others reach both.
+func TestBrokenLinkBetweenTwoCopies(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 4)
+		m := partitioned[int](t, c.Node("n1").Cache, "m")
+		for i := range 100 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		c.WaitReady()
+		c.Cut("n3", "n4")
+		time.Sleep(5 * time.Second)
+		for i := range 100 {
+			began := time.Now()
+			ok(t, m.Set(ctx, fmt.Sprint(i), 2*i))
+			if took := time.Since(began); took > 100*time.Millisecond {
+				t.Errorf("five seconds after the cut, a write takes %v", took)
+			}
+		}
+		c.Heal()
+		c.WaitReady()
+		for i := range 100 {
+			if e, err := m.Read(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != 2*i || err != nil {
+				t.Errorf("%d reads %d, %v", i, e.Value, err)
+			}
+		}
+	})
+}
+
+// GetMany returns every entry, also while nodes with copies die and come back.
+func TestGetManyOmitsNothingWhileNodesDie(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 4)
+		m, keys := partitioned[int](t, c.Node("n1").Cache, "m"), make([]string, 200)
+		for i := range keys {
+			keys[i] = fmt.Sprint(i)
+			ok(t, m.Set(ctx, keys[i], i))
+		}
+		var reading sync.WaitGroup
+		var stop atomic.Bool
+		reading.Go(func() {
+			for ; !stop.Load(); time.Sleep(time.Millisecond) {
+				if found, err := m.GetMany(ctx, keys...); err != nil || len(found) != len(keys) {
+					t.Errorf("GetMany returned %d of %d entries, %v", len(found), len(keys), err)
+					return
+				}
+			}
+		})
+		for _, name := range []string{"n2", "n3", "n4"} {
+			c.WaitReady()
+			c.Kill(name)
+			time.Sleep(time.Duration(rand.IntN(100)) * time.Millisecond)
+			c.Start(name)
+		}
+		c.WaitReady()
+		stop.Store(true)
+		reading.Wait()
+	})
+}
+
+// A node loses its network. Until the cluster notices that, readers ask the node with the other
+// copy.
+func TestReadersDoNotWaitForASilentCopy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 4)
+		m := partitioned[int](t, c.Node("n1").Cache, "m")
+		for i := range 64 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		c.WaitReady()
+		time.Sleep(time.Second) // until both copies know the last commit
+		c.Isolate("n2")
+		var reading sync.WaitGroup
+		for i := range 64 {
+			reading.Go(func() {
+				began := time.Now()
+				v, err := m.Get(ctx, fmt.Sprint(i))
+				if took := time.Since(began); v != i || err != nil || took > 700*time.Millisecond {
+					t.Errorf("after %v, %d reads %d, %v", took, i, v, err)
+				}
+			})
+		}
+		reading.Wait()
+		c.Heal()
+		c.WaitReady()
+	})
+}
+
+// There are three copies. One node dies. While its copies are completed on another node, a second
+// one dies.
+func TestThreeCopiesSurviveTwoDeaths(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5, imdgotest.With(imdgo.WithCopies(3)))
+		m := partitioned[int](t, c.Node("n1").Cache, "m")
+		for i := range 200 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		for round := range 3 {
+			c.WaitReady()
+			c.Kill("n2")
+			time.Sleep(time.Duration(50+rand.IntN(60)) * time.Millisecond) // until the other two go on without it
+			c.Kill("n3")
+			for i := range 200 {
+				if n, err := m.Get(ctx, fmt.Sprint(i)); n != i || err != nil {
+					t.Fatalf("after round %d, %d reads %d, %v", round, i, n, err)
+				}
+			}
+			c.Start("n2")
+			c.Start("n3")
+		}
+	})
+}

@@ -1,0 +1,66 @@
+package integration
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// All keys of a partitioned map are written all the time while a node closes or dies, and while its
+// copies are completed on the other nodes.
+func TestWritesToPartitionsHardlyWait(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	pause := 2 * time.Second / time.Duration(rounds(200)) // between two writes of a key
+	for _, test := range []struct {
+		name string
+		end  func(*imdgotest.Cluster, string)
+		who  func(*imdgotest.Cluster) *imdgotest.Node
+	}{
+		{"the leader dies", (*imdgotest.Cluster).Kill, (*imdgotest.Cluster).Leader},
+		{"a follower dies", (*imdgotest.Cluster).Kill, func(c *imdgotest.Cluster) *imdgotest.Node {
+			return c.Followers()[0]
+		}},
+		{"the leader closes", (*imdgotest.Cluster).Stop, (*imdgotest.Cluster).Leader},
+		{"a follower closes", (*imdgotest.Cluster).Stop, func(c *imdgotest.Cluster) *imdgotest.Node {
+			return c.Followers()[0]
+		}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				c.WaitReady()
+				victim := test.who(c).Name
+				var writer *imdgotest.Node
+				for _, n := range c.Nodes() {
+					if n.Name != victim {
+						writer = n
+					}
+				}
+				m := partitioned[int](t, writer.Cache, "m")
+				ok(t, m.Set(ctx, "0", 0))
+				c.WaitReady()
+				var writing sync.WaitGroup
+				for i := range 40 {
+					writing.Go(func() {
+						for from := time.Now(); time.Since(from) < 2*time.Second; time.Sleep(pause) {
+							began := time.Now()
+							ok(t, m.Set(ctx, fmt.Sprint(i), i))
+							if took := time.Since(began); took > 300*time.Millisecond {
+								t.Errorf("a write takes %v", took)
+							}
+						}
+					})
+				}
+				time.Sleep(500 * time.Millisecond)
+				test.end(c, victim)
+				writing.Wait()
+			})
+		})
+	}
+}

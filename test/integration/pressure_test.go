@@ -1,0 +1,356 @@
+package integration
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// pressure writes far more to a cluster than its memory budget, and checks the budgets of all nodes
+// every 2 ms. Each writer has its own keys. Each value contains the number of its write.
+type pressure struct {
+	*testing.T
+	*imdgotest.Cluster
+	largest int
+	pause   time.Duration // between two writes of a writer
+	unused  atomic.Int64  // the part of the budgets that this test must not use
+
+	watching sync.WaitGroup
+	writing  sync.WaitGroup
+	stop     context.CancelFunc
+	running  context.Context
+	samples  int
+
+	mu      sync.Mutex        // guards the fields below
+	acked   map[string]uint64 // by key, the newest acknowledged write
+	unknown map[string]uint64 // by key, the newest write of unknown outcome
+	writes  int
+	over    string // the first node that exceeded its budget
+}
+
+func newPressure(t *testing.T, c *imdgotest.Cluster) *pressure {
+	p := &pressure{
+		T:       t,
+		Cluster: c,
+		largest: 2000,
+		pause:   time.Millisecond,
+		acked:   map[string]uint64{},
+		unknown: map[string]uint64{},
+	}
+	p.running, p.stop = context.WithCancel(ctx)
+	p.watching.Go(func() {
+		for p.running.Err() == nil {
+			p.sample()
+			time.Sleep(2 * time.Millisecond)
+		}
+	})
+	t.Cleanup(p.end)
+	return p
+}
+
+// sample checks the budget of every node.
+func (p *pressure) sample() {
+	p.samples++
+	for _, n := range p.Nodes() {
+		s := n.Cache.Stats()
+		if s.AccountedBytes > s.BudgetBytes-p.unused.Load() {
+			p.mu.Lock()
+			if p.over == "" {
+				p.over = fmt.Sprintf("%s takes %d bytes, %d of them for the log, and its budget is %d: %+v", n.Name,
+					s.AccountedBytes, s.LogBytes, s.BudgetBytes, s)
+			}
+			p.mu.Unlock()
+		}
+	}
+}
+
+// write starts a writer for the name of each running node. The writers survive restarts of the
+// nodes.
+func (p *pressure) write(keys int) {
+	for i, n := range p.Nodes() {
+		name := n.Name
+		p.writing.Go(func() {
+			random := rand.New(rand.NewPCG(uint64(i), 0))
+			for number := uint64(1); p.running.Err() == nil; number++ {
+				p.writeOnce(name, random, number, keys)
+				time.Sleep(p.pause)
+			}
+		})
+	}
+}
+
+func (p *pressure) writeOnce(name string, random *rand.Rand, number uint64, keys int) {
+	m, err := imdgo.OpenMap[string, []byte](p.Node(name).Cache, "pressed")
+	if err != nil {
+		return // the node is closed
+	}
+	values := make(map[string][]byte)
+	for range 1 + random.IntN(30) {
+		value := binary.BigEndian.AppendUint64(nil, number)
+		values[fmt.Sprint(name, "/", random.IntN(keys))] = append(value, make([]byte, random.IntN(p.largest))...)
+	}
+	short, cancel := context.WithTimeout(p.running, 2*time.Second)
+	defer cancel()
+	err = m.SetMany(short, values, imdgo.TTL(time.Hour))
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for key := range values {
+		switch {
+		case err == nil:
+			p.acked[key] = number
+			p.writes++
+		case errors.Is(err, imdgo.ErrUnknownOutcome), errors.Is(err, imdgo.ErrClosed):
+			p.unknown[key] = number
+		}
+	}
+}
+
+// end stops the writers and the samples.
+func (p *pressure) end() {
+	p.stop()
+	p.writing.Wait()
+	p.watching.Wait()
+	if p.over != "" {
+		p.Error(p.over)
+		p.over = ""
+	}
+}
+
+// check ends the writes, and compares the replicas. Every acknowledged write must be there, unless
+// it was evicted or replaced.
+func (p *pressure) check() {
+	p.Helper()
+	p.end()
+	p.Heal()
+	p.WaitReady()
+	ok(p.T, p.Converged(ctx))
+	checkBudgets(p.T, p.Cluster)
+	m := table[[]byte](p.T, p.Cluster, p.Nodes()[0].Name, "pressed")
+	present := 0
+	for key, acked := range p.acked {
+		value, found := m.Get(key)
+		if !found {
+			continue
+		}
+		present++
+		if got := binary.BigEndian.Uint64(value); got < acked || got > max(acked, p.unknown[key]) {
+			p.Errorf("%s has the value of write %d, want write %d, or up to write %d of unknown outcome", key, got,
+				acked, p.unknown[key])
+		}
+	}
+	s := p.Leader().Cache.Stats()
+	if present == 0 || s.Evictions == 0 {
+		p.Errorf("%d of %d keys are there, after %d evictions", present, len(p.acked), s.Evictions)
+	}
+	p.Logf("%d entries acknowledged, %d of %d keys are there, %d samples, %+v", p.writes, present, len(p.acked),
+		p.samples, s)
+}
+
+// The leader is restarted, isolated and stopped during evictions. With IMDGO_SOAK the test lasts
+// for a million evictions.
+func TestEvictionsDuringLeaderChanges(t *testing.T) {
+	t.Parallel()
+	evictions := testtier.Pick(8000, 20_000)
+	if testtier.IsSoak() {
+		evictions = 1_000_000
+	}
+	synctest.Test(t, func(t *testing.T) {
+		random := rand.New(rand.NewPCG(1, 0))
+		p := newPressure(t, slowCluster(t, 3, random, imdgotest.With(imdgo.WithMemoryLimit(4<<20))))
+		p.write(1000)
+		var total atomic.Uint64
+		count := func(n *imdgotest.Node) { total.Add(n.Cache.Stats().Evictions) }
+		for round := 0; total.Load() < uint64(evictions); round++ {
+			time.Sleep(2 * time.Second)
+			leader := p.Leader()
+			count(leader)
+			switch name := leader.Name; round % 3 {
+			case 0:
+				p.Restart(name)
+			case 1:
+				p.Isolate(name)
+				time.Sleep(5 * time.Second)
+				p.Heal()
+			case 2:
+				p.Stop(name)
+				p.Start(name)
+			}
+			p.WaitReady()
+		}
+		p.check()
+	})
+}
+
+// fill waits for 1000 evictions.
+func (p *pressure) fill() {
+	p.Helper()
+	imdgotest.Eventually(p.T, time.Minute, func() error {
+		if n := p.Leader().Cache.Stats().Evictions; n < 1000 {
+			return fmt.Errorf("%d evictions", n)
+		}
+		return nil
+	})
+}
+
+// waitBudgetOf waits until the budget of one node applies to all nodes.
+func (p *pressure) waitBudgetOf(name string, within time.Duration) {
+	p.Helper()
+	id := p.Node(name).Cache.Stats().NodeID
+	imdgotest.Eventually(p.T, within, func() error {
+		for _, n := range p.Nodes() {
+			if s := n.Cache.Stats(); s.BudgetOf != id {
+				return fmt.Errorf("%s has the budget of %s, want that of %s (%s)", n.Name, s.BudgetOf, name, id)
+			}
+		}
+		return nil
+	})
+}
+
+// A larger node joins during evictions, then a smaller one, whose budget applies to all nodes.
+func TestNodesJoinDuringEvictions(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPressure(t, imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(16<<20))))
+		p.pause = 5 * time.Millisecond
+		p.write(8000)
+		p.fill()
+		p.Start("n4", imdgo.WithMemoryLimit(32<<20))
+		p.WaitReady()
+		p.Restart("n2")
+		p.WaitReady()
+		small := p.Start("n5", imdgo.WithMemoryLimit(6<<20))
+		ok(t, small.Cache.Ready(ctx))
+		p.waitBudgetOf("n5", time.Second)
+		time.Sleep(3 * time.Second)
+		// the leader may be n4, whose own shares for the log and decoded values are larger
+		if s := p.Leader().Cache.Stats(); s.BudgetBytes > 13<<20 {
+			t.Errorf("with a node of 6 MiB the leader has a budget of %d bytes", s.BudgetBytes)
+		}
+		p.Restart(p.Leader().Name)
+		p.WaitReady()
+		p.waitBudgetOf("n5", time.Second)
+		// The small node restarts with a larger budget. Its old budget applies until then.
+		before := p.Leader().Cache.Stats().Entries
+		p.Kill("n5")
+		larger := p.Start("n5", imdgo.WithMemoryLimit(16<<20))
+		ok(t, larger.Cache.Ready(ctx))
+		eventually(t, "the budget is 16 MiB again", func() bool {
+			return p.Node("n1").Cache.Stats().BudgetBytes == 16<<20
+		})
+		eventually(t, "the cache uses the budget", func() bool { return p.Leader().Cache.Stats().Entries > before*3/2 })
+		p.check()
+	})
+}
+
+// Two smaller nodes join at the same time. The cluster evicts entries until it fits the smaller
+// one, which dies meanwhile. Its budget applies for a few seconds only.
+func TestSmallNodeDiesWhileItJoins(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPressure(t, slowCluster(t, 3, rand.New(rand.NewPCG(1, 0)),
+			imdgotest.With(imdgo.WithMemoryLimit(16<<20))))
+		p.pause = 5 * time.Millisecond
+		p.write(8000)
+		p.fill()
+		p.Start("n4", imdgo.WithMemoryLimit(9<<20))
+		p.Start("n5", imdgo.WithMemoryLimit(4<<20))
+		leader := p.Leader()
+		for leader.Cache.Stats().BudgetBytes > 8<<20 { // it falls from 16 to 4 MiB
+			time.Sleep(time.Millisecond)
+		}
+		p.Kill("n5")
+		ok(t, p.Node("n4").Cache.Ready(ctx))
+		p.waitBudgetOf("n4", 15*time.Second)
+		time.Sleep(2 * time.Second)
+		p.Start("n5", imdgo.WithMemoryLimit(7<<20))
+		time.Sleep(20 * time.Millisecond) // the cluster evicts entries for the new node when the leader restarts
+		p.Restart(p.Leader().Name)
+		p.WaitReady()
+		p.waitBudgetOf("n5", time.Second)
+		p.check()
+	})
+}
+
+// The nodes have data directories, so they stay members when they restart with another limit.
+func TestRollingRestartChangesMemoryLimit(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPressure(t, imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()),
+			imdgotest.With(imdgo.WithMemoryLimit(8<<20))))
+		p.pause = 50 * time.Millisecond
+		p.write(6000)
+		p.fill()
+		for i, limit := range []int64{4 << 20, 16 << 20} {
+			for _, name := range []string{"n1", "n2", "n3"} {
+				time.Sleep(time.Second)
+				p.Stop(name)
+				p.Start(name, imdgo.WithMemoryLimit(limit))
+				p.WaitReady()
+				if i == 0 {
+					p.waitBudgetOf("n1", 6*time.Second)
+				}
+			}
+			eventually(t, "all nodes have the new limit", func() bool {
+				for _, n := range p.Nodes() {
+					if n.Cache.Stats().BudgetBytes != limit {
+						return false
+					}
+				}
+				return true
+			})
+		}
+		p.check()
+	})
+}
+
+// The latest options of a map apply. The map shrinks during writes.
+func TestRollingRestartLowersMaxEntries(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		open := func(name string, limit int) *imdgo.Map[int, string] {
+			m, err := imdgo.OpenMap[int, string](c.Node(name).Cache, "limited", imdgo.MaxEntries(limit))
+			ok(t, err)
+			return m
+		}
+		m := open("n1", 20_000)
+		for i := range 20 {
+			many := make(map[int]string)
+			for j := range 1000 {
+				many[i*1000+j] = "v"
+			}
+			ok(t, m.SetMany(ctx, many))
+		}
+		for _, name := range []string{"n1", "n2", "n3"} {
+			c.Restart(name)
+			c.WaitReady()
+			lower := open(name, 500)
+			before := lower.Len()
+			for i := range 5 { // the writes do not wait until the map has shrunk
+				ok(t, lower.Set(ctx, -i, "new"))
+			}
+			if name == "n1" && (before != 20_000 || lower.Len() > before) {
+				t.Errorf("%d entries before the new limit, and %d right after it", before, lower.Len())
+			}
+			eventually(t, "the map has 500 entries", func() bool { return lower.Len() == 500 })
+			if _, there := lower.Get(0); !there {
+				t.Error("the newest entry was evicted")
+			}
+		}
+	})
+}

@@ -1,0 +1,186 @@
+package integration
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// A load balancer probes all nodes, and sends reads to those that answer. The loss of the leader
+// must not take the other nodes out of service. They are not ready then: nobody can write.
+func TestReadinessProbeSurvivesTheLossOfTheLeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, c.Leader().Cache.Set("k", "v", imdgo.TTL(time.Hour)))
+		ok(t, c.Converged(ctx))
+		others := c.Followers()
+		c.Isolate(c.Leader().Name)
+		probes, unready := 0, 0
+		for range 50 {
+			for _, n := range others {
+				probes++
+				if err := n.Cache.Readable(); err != nil {
+					t.Errorf("%s is out of service: %v", n.Name, err)
+				}
+				if ready(c, 150*time.Millisecond, n.Name) != nil {
+					unready++
+				}
+			}
+			wantGet(t, "k", "v", others...)
+		}
+		if unready == 0 {
+			t.Error("the nodes were always ready: the test shows nothing")
+		}
+		t.Logf("%d of %d calls of Ready failed", unready, probes)
+	})
+}
+
+// A node must not be in service before it has the entries: each read would go to the database.
+func TestNodeIsReadableOnceItHasStateAndTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+		c.Start("n1")
+		for range 30 {
+			time.Sleep(100 * time.Millisecond)
+			if c.Node("n1").Cache.Readable() == nil {
+				t.Fatal("n1 is readable without a cluster")
+			}
+		}
+		c.Start("n2")
+		c.Start("n3")
+		c.WaitReady()
+		for _, n := range c.Nodes() {
+			ok(t, n.Cache.Readable()) // a node that is ready is readable as well
+		}
+		m := table[int](t, c, "n1", "m")
+		for i := range 500 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i, imdgo.TTL(time.Hour)))
+		}
+		for _, how := range []func(string){c.Kill, c.Stop} {
+			how("n3")
+			c.Delay("n1", "n3", 5*time.Millisecond)
+			c.Delay("n2", "n3", 5*time.Millisecond)
+			readable := readableWhole(t, c.Start("n3"), 500)
+			if readable == 0 {
+				t.Error("n3 was readable at once, without the entries")
+			}
+		}
+	})
+}
+
+// readableWhole waits until a node is readable, and checks that it has all entries of the map m
+// then.
+func readableWhole(t *testing.T, n *imdgotest.Node, entries int) (after time.Duration) {
+	t.Helper()
+	began := time.Now()
+	imdgotest.Eventually(t, 10*time.Second, n.Cache.Readable)
+	after = time.Since(began)
+	m, found := open[string, int](t, n.Cache, "m"), 0
+	for range m.All() {
+		found++
+	}
+	if found != entries {
+		t.Errorf("%s is readable with %d entries, want %d", n.Name, found, entries)
+	}
+	return after
+}
+
+// The schedule: a node belongs to those that form the cluster, and has a vote from the first entry
+// of the log on. It loses its connections right then, or a few round trips later. After that it
+// applies the log of half a minute. The old stamps in that log do not say what the time is.
+func TestLateFoundingMemberReturnsNoExpiredEntries(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	delays := []time.Duration{0, 50, 55, 60, 65, 70, 75, 80, 85}
+	for i, played := 0, 0; played < 6; i++ {
+		if i == 200 {
+			t.Fatal("the schedule does not come about")
+		}
+		synctest.Test(t, func(t *testing.T) {
+			if cutOffFoundingMember(t, delays[i%len(delays)]*time.Millisecond) {
+				played++
+			}
+		})
+	}
+}
+
+// cutOffFoundingMember reports whether the schedule has come about.
+func cutOffFoundingMember(t *testing.T, after time.Duration) bool {
+	c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+	for _, link := range [][2]string{{"n1", "n2"}, {"n1", "n3"}, {"n2", "n3"}} {
+		c.Delay(link[0], link[1], 10*time.Millisecond)
+	}
+	for _, name := range three {
+		c.Start(name)
+	}
+	n1, member := c.Node("n1"), c.Node("n3")
+	for member.Cache.Stats().Role != monitor.RoleFollower {
+		if member.Cache.Stats().Role == monitor.RoleLeader {
+			member = c.Node("n2")
+		}
+		time.Sleep(time.Millisecond)
+	}
+	time.Sleep(after)
+	c.Isolate(member.Name)
+	if member.Cache.Readable() == nil || n1.Cache.Ready(ctx) != nil {
+		return false // the node was quick enough, or the cluster had begun with two nodes
+	}
+	m := table[[]byte](t, c, "n1", "m")
+	for i := range 600 {
+		ok(t, m.Set(ctx, fmt.Sprint(i), make([]byte, 10_000), imdgo.TTL(time.Second)))
+	}
+	ok(t, n1.Cache.Set("last", 1))
+	time.Sleep(30 * time.Second)
+	c.Heal()
+	late := table[[]byte](t, c, member.Name, "m")
+	for has := false; !has; time.Sleep(time.Millisecond) {
+		for key := range late.All() {
+			t.Fatalf("%s returns %s, 30 s after its deadline", member.Name, key)
+		}
+		readable := member.Cache.Readable() == nil
+		if _, has = member.Cache.Get("last"); readable && !has {
+			t.Fatalf("%s is readable before it has applied the log", member.Name)
+		}
+	}
+	return true
+}
+
+// Two of three nodes lose their memory, and form a new cluster. The third node then drops its
+// entries, and joins. Meanwhile it must not be in service.
+func TestNodeThatJoinsAnewIsNotReadable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n3 := c.Node("n3")
+		id := n3.Cache.Stats().NodeID
+		c.Kill("n1")
+		c.Kill("n2")
+		time.Sleep(time.Minute)
+		ok(t, n3.Cache.Readable()) // in a minority as well
+		c.Start("n1")
+		c.Start("n2")
+		for n3.Cache.Readable() == nil {
+			time.Sleep(time.Millisecond)
+		}
+		imdgotest.Eventually(t, 10*time.Second, n3.Cache.Readable)
+		if now := n3.Cache.Stats().NodeID; now == id {
+			t.Errorf("n3 is readable as %s, and has not joined anew", now)
+		}
+	})
+}
+
+func TestReadableAfterClose(t *testing.T) {
+	c := alone(t)
+	ok(t, c.Ready(ctx))
+	ok(t, c.Readable())
+	ok(t, c.Close())
+	wants(t, c.Readable(), imdgo.ErrClosed)
+}

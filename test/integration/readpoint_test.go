@@ -1,0 +1,161 @@
+package integration
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// With data directories, a linearizable read on any node sees the last write, and adds nothing to
+// the log, which every disk would have to confirm.
+func TestLinearizableReadsWriteNothingToTheDisk(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		far := farFollower(c)
+		for i := range 20 {
+			ok(t, table[int](t, c, c.Leader().Name, "m").Set(ctx, "k", i))
+			reads(t, table[int](t, c, far.Name, "m"), "k", i, imdgo.Linearizable)
+		}
+		settle()
+		before := c.Leader().Cache.Stats().AppliedIndex
+		for _, n := range c.Nodes() {
+			m := table[int](t, c, n.Name, "m")
+			var reading sync.WaitGroup
+			for range 50 {
+				reading.Go(func() { reads(t, m, "k", 19, imdgo.Linearizable) })
+			}
+			reading.Wait()
+		}
+		if after := c.Leader().Cache.Stats().AppliedIndex; after != before {
+			t.Errorf("150 linearizable reads added %d entries to the log", after-before)
+		}
+	})
+}
+
+// The leader is cut off. It still believes that it leads, and the others have elected another
+// leader, which has acknowledged a write. No read on the old leader returns the old value.
+func TestLeaderThatIsCutOffAnswersNoLinearizableRead(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		old := c.Leader()
+		m := table[int](t, c, old.Name, "m")
+		ok(t, m.Set(ctx, "k", 1))
+		c.Isolate(old.Name)
+		ok(t, table[int](t, c, c.Leader().Name, "m").Set(ctx, "k", 2))
+		result := make(chan int, 1)
+		go func() {
+			e, err := m.Read(ctx, "k", imdgo.Linearizable)
+			ok(t, err)
+			result <- e.Value
+		}()
+		time.Sleep(3 * time.Second)
+		c.Heal()
+		if v := <-result; v != 2 {
+			t.Errorf("read %d after 2 was acknowledged", v)
+		}
+	})
+}
+
+// An entry has expired for a linearizable read on one node. No later read or write on another node
+// finds the entry.
+func TestExpiredEntryStaysExpiredForLinearizableReads(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		leader, follower := c.Leader(), c.Followers()[0]
+		for range 30 {
+			ok(t, table[int](t, c, leader.Name, "m").Set(ctx, "k", 1, imdgo.TTL(100*time.Millisecond)))
+			for there := true; there; time.Sleep(time.Millisecond) {
+				_, err := table[int](t, c, leader.Name, "m").Read(ctx, "k", imdgo.Linearizable)
+				there = err == nil
+			}
+			_, stored, err := table[int](t, c, follower.Name, "m").SetIfAbsent(ctx, "k", 2)
+			wantDone(t, "SetIfAbsent after a read that found nothing", stored, err, true)
+		}
+	})
+}
+
+// All nodes restart, and one of them is cut off. The new leader waits for its answer before it
+// knows the time. Meanwhile, no read finds an entry that has expired while the nodes were down.
+func TestExpiredEntryStaysExpiredWhenAllNodesRestart(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		ok(t, table[int](t, c, "n1", "m").Set(ctx, "k", 1, imdgo.TTL(time.Second)))
+		ok(t, c.Converged(ctx))
+		for _, name := range three {
+			c.Kill(name)
+		}
+		time.Sleep(10 * time.Second)
+		c.Isolate("n3")
+		for _, name := range three {
+			c.Start(name)
+		}
+		_, err := table[int](t, c, c.Leader().Name, "m").Read(ctx, "k", imdgo.Linearizable)
+		wants(t, err, imdgo.ErrNotFound)
+	})
+}
+
+// A node that goes on from its data directory does not know the time at first, and its local reads
+// miss entries with a TTL. Reads of the other levels find them.
+func TestReadsOnARestartedNodeFindEntriesWithATTL(t *testing.T) {
+	t.Parallel()
+	for name, level := range map[string]func(imdgo.Token) imdgo.ReadOption{
+		"After":        imdgo.After,
+		"MaxStaleness": func(imdgo.Token) imdgo.ReadOption { return imdgo.MaxStaleness(time.Second) },
+		"Linearizable": func(imdgo.Token) imdgo.ReadOption { return imdgo.Linearizable },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+				leader, restarts := c.Leader(), c.Followers()[0].Name
+				ok(t, table[int](t, c, leader.Name, "m").Set(ctx, "k", 1, imdgo.TTL(time.Hour)))
+				ok(t, c.Converged(ctx))
+				c.Delay(leader.Name, restarts, 20*time.Millisecond)
+				c.Restart(restarts)
+				reads(t, table[int](t, c, restarts, "m"), "k", 1, level(leader.Cache.Token()))
+			})
+		})
+	}
+}
+
+// A node stops because its data directory is gone. A read that asks the other nodes returns at
+// once.
+func TestStoppedNodeAnswersReadsAtOnce(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "data")
+	synctest.Test(t, func(t *testing.T) {
+		c, err := imdgo.New(imdgo.WithDataDir(dir))
+		ok(t, err)
+		defer c.Close() // it returns that the directory is gone
+		m := open[string, int](t, c, "m")
+		ok(t, m.Set(ctx, "k", 1))
+		ok(t, os.RemoveAll(dir))
+		time.Sleep(2 * time.Second)
+		began := time.Now()
+		patient, cancel := context.WithTimeout(ctx, time.Hour)
+		defer cancel()
+		_, err = m.Read(patient, "k", imdgo.Linearizable)
+		wants(t, err, imdgo.ErrClosed)
+		if waited := time.Since(began); waited > time.Minute {
+			t.Errorf("the read took %v", waited)
+		}
+	})
+}

@@ -1,0 +1,482 @@
+package integration
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// storages runs a test with everything in memory, and with data directories.
+func storages(t *testing.T, test func(t *testing.T, opts ...imdgotest.Option)) {
+	t.Run("in memory", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t) }) })
+	t.Run("on disk", func(t *testing.T) {
+		dir := t.TempDir()
+		synctest.Test(t, func(t *testing.T) { test(t, imdgotest.Durable(dir)) })
+	})
+}
+
+// keep kills all nodes but n followers, and waits until these have noticed it.
+func keep(c *imdgotest.Cluster, n int) (dead []string) {
+	for _, node := range append(c.Followers()[n:], c.Leader()) {
+		dead = append(dead, node.Name)
+	}
+	for _, name := range dead {
+		c.Kill(name)
+	}
+	time.Sleep(5 * time.Second)
+	return dead
+}
+
+func TestRecoverGoesOnWithDataOfNode(t *testing.T) {
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 3, opts...)
+		left := countdown(c, time.Hour)
+		ok(t, c.Leader().Cache.Set("k", "v", imdgo.TTL(time.Hour)))
+		settle()
+		dead := keep(c, 1)
+		alive := c.Nodes()[0]
+		ok(t, alive.Cache.Cluster().Recover(ctx))
+		wantGet(t, "k", "v", alive)
+		ok(t, alive.Cache.Set("k2", "written after it"))
+		if s := alive.Cache.Stats(); s.Role != monitor.RoleLeader || !s.QuorumLost.IsZero() {
+			t.Errorf("after Recover: %+v", s)
+		}
+		for _, name := range dead { // they return one after the other
+			c.Start(name)
+			c.WaitReady()
+		}
+		wantGet(t, "k", "v", c.Nodes()...)
+		wantGet(t, "k2", "written after it", c.Nodes()...)
+		wantTTL(t, "k", left(), c.Nodes()...)
+		if got := voters(c.Leader()); got != 3 {
+			t.Errorf("%d voters, want 3", got)
+		}
+	})
+}
+
+// The node goes on with the partitions that it has a copy of. The others begin again without
+// entries.
+func TestRecoverKeepsPartitions(t *testing.T) {
+	testtier.Long(t)
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 3, opts...)
+		many := make(map[string]int)
+		for i := range 200 {
+			many[fmt.Sprint(i)] = i
+		}
+		ok(t, partitioned[int](t, c.Nodes()[0].Cache, "m").SetMany(ctx, many, imdgo.TTL(time.Hour)))
+		c.WaitReady()
+		time.Sleep(3 * time.Second) // until the view of all nodes is new
+		alive, kept, lost := c.Followers()[0], 0, 0
+		for _, p := range alive.Cache.Cluster().Partitions() {
+			if slices.Contains(p.Copies, alive.Cache.Stats().NodeID) {
+				kept += p.Entries
+			} else {
+				lost += p.Entries
+			}
+		}
+		if kept == 0 || kept+lost != 200 {
+			t.Fatalf("%d entries in the partitions of the node, %d in the others", kept, lost)
+		}
+		dead := keep(c, 1)
+		ok(t, alive.Cache.Cluster().Recover(ctx))
+		check := func() {
+			t.Helper()
+			found := 0
+			for i := range 200 {
+				switch n, err := partitioned[int](t, alive.Cache, "m").Get(ctx, fmt.Sprint(i)); {
+				case err == nil && n == i:
+					found++
+				case !errors.Is(err, imdgo.ErrNotFound):
+					t.Fatalf("%d reads %d, %v", i, n, err)
+				}
+			}
+			if found != kept {
+				t.Errorf("%d entries are there, want %d", found, kept)
+			}
+		}
+		check()
+		for _, name := range dead {
+			c.Start(name)
+		}
+		c.WaitReady()
+		check()
+		ok(t, partitioned[int](t, c.Nodes()[1].Cache, "m").SetMany(ctx, many))
+	})
+}
+
+// A process recovers, and ends at once: with its data directory, the next process goes on with the
+// same partitions.
+func TestProcessEndsRightAfterRecover(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		many := make(map[string]int)
+		for i := range 200 {
+			many[fmt.Sprint(i)] = i
+		}
+		ok(t, partitioned[int](t, c.Nodes()[0].Cache, "m").SetMany(ctx, many))
+		c.WaitReady()
+		time.Sleep(3 * time.Second) // until the view of all nodes is new
+		alive, kept := c.Followers()[0], 0
+		for _, p := range alive.Cache.Cluster().Partitions() {
+			if slices.Contains(p.Copies, id(alive)) {
+				kept += p.Entries
+			}
+		}
+		keep(c, 1)
+		ok(t, alive.Cache.Cluster().Recover(ctx))
+		for range 2 {
+			c.Kill(alive.Name)
+			ok(t, c.Start(alive.Name).Cache.Ready(ctx))
+			if n, err := partitioned[int](t, c.Node(alive.Name).Cache, "m").Len(ctx); n != kept || err != nil {
+				t.Fatalf("%d entries are there, %v, want %d", n, err, kept)
+			}
+		}
+	})
+}
+
+// Two of three nodes restart without their data, and the cluster begins again. The third node had
+// seen a long log, and reads and writes in the new one.
+func TestPartitionsBeginAgainForNodeThatKeptRunning(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		alive := c.Followers()[0]
+		m := partitioned[int](t, alive.Cache, "m")
+		for i := range 300 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		for _, name := range keep(c, 1) {
+			c.Start(name)
+		}
+		c.WaitReady()
+		for i := range 50 {
+			if _, err := m.Get(ctx, fmt.Sprint(i)); !errors.Is(err, imdgo.ErrNotFound) {
+				t.Fatalf("%d reads %v", i, err)
+			}
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+	})
+}
+
+// Two of three nodes are declared dead, and return together. They are a majority of the old
+// cluster. They must not go on with it.
+func TestDeadMajorityJoinsRecoveredCluster(t *testing.T) {
+	testtier.Long(t)
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 3, opts...)
+		ok(t, c.Leader().Cache.Set("k", "old"))
+		settle()
+		dead := keep(c, 1)
+		alive := c.Nodes()[0]
+		ok(t, alive.Cache.Cluster().Recover(ctx))
+		ok(t, alive.Cache.Set("k", "new"))
+		for _, name := range dead {
+			c.Start(name)
+		}
+		c.WaitReady()
+		wantGet(t, "k", "new", c.Nodes()...)
+	})
+}
+
+func TestRecoverTakesOtherSurvivorsAlong(t *testing.T) {
+	testtier.Long(t)
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 5, opts...)
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		settle()
+		keep(c, 2)
+		ok(t, c.Nodes()[0].Cache.Cluster().Recover(ctx))
+		c.WaitReady()
+		ok(t, c.Nodes()[1].Cache.Set("k2", "v2"))
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+func TestRecoverIsRefused(t *testing.T) {
+	t.Parallel()
+	t.Run("while a majority answers", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 3)
+			for _, n := range c.Nodes() {
+				wants(t, n.Cache.Cluster().Recover(ctx), imdgo.ErrInvalid)
+			}
+			ok(t, c.Leader().Cache.Set("k", "v"))
+		})
+	})
+	t.Run("if another node has newer data", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 5)
+			behind, newer := c.Followers()[0], c.Followers()[1]
+			c.Isolate(behind.Name)
+			ok(t, c.Leader().Cache.Set("k", "v"))
+			settle()
+			for _, n := range c.Nodes() {
+				if n != behind && n != newer {
+					c.Kill(n.Name)
+				}
+			}
+			c.Heal()
+			time.Sleep(5 * time.Second)
+			err := behind.Cache.Cluster().Recover(ctx)
+			wants(t, err, imdgo.ErrInvalid)
+			if !strings.Contains(err.Error(), newer.Name+":") {
+				t.Errorf("the error does not name %s: %v", newer.Name, err)
+			}
+			ok(t, newer.Cache.Cluster().Recover(ctx))
+			c.WaitReady()
+			wantGet(t, "k", "v", behind, newer)
+		})
+	})
+}
+
+// All nodes stop, and only one comes back.
+func TestRecoverAfterRestartFromDataDirectory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		settle()
+		names := []string{c.Leader().Name, c.Followers()[0].Name, c.Followers()[1].Name}
+		for _, name := range names {
+			c.Kill(name)
+		}
+		alone := c.Start(names[0])
+		time.Sleep(5 * time.Second)
+		ok(t, alone.Cache.Cluster().Recover(ctx))
+		wantGet(t, "k", "v", alone)
+		alone = c.Restart(names[0]) // the new cluster is on disk, too
+		ok(t, alone.Cache.Ready(ctx))
+		wantGet(t, "k", "v", alone)
+		c.Start(names[1])
+		c.Start(names[2])
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// The nodes that are declared dead are only cut off, and go on as a majority. When the clusters
+// meet, they stay apart.
+func TestTwoClustersThatMeetStayApart(t *testing.T) {
+	testtier.Long(t)
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		log := new(lockedBuffer)
+		c := imdgotest.NewCluster(t, 5,
+			append(opts,
+				imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
+					&slog.HandlerOptions{Level: slog.LevelError})))))...)
+		few, many := []string{"n1", "n2"}, []string{"n3", "n4", "n5"}
+		c.Partition(few, many)
+		time.Sleep(10 * time.Second)
+		ok(t, c.Node("n1").Cache.Cluster().Recover(ctx))
+		ok(t, c.Node("n1").Cache.Set("k", "few"))
+		ok(t, c.Node("n3").Cache.Set("k", "many"))
+		ok(t, c.Node("n2").Cache.Ready(ctx))
+		if n := log.count("belongs to another cluster"); n > 0 {
+			t.Errorf("%d errors before the clusters meet", n)
+		}
+		c.Heal()
+		time.Sleep(time.Minute)
+		wantGet(t, "k", "few", c.Node("n1"), c.Node("n2"))
+		wantGet(t, "k", "many", c.Node("n3"), c.Node("n4"), c.Node("n5"))
+		if n := log.count("belongs to another cluster"); n < 2 || n > 12 { // on each side of up to six pairs
+			t.Errorf("%d errors about another cluster:\n%s", n, log)
+		}
+		for _, name := range few { // as the error advises
+			c.Leave(name)
+			c.Start(name)
+		}
+		c.WaitReady()
+		wantGet(t, "k", "many", c.Nodes()...)
+	})
+}
+
+// A write needs both of two voters. So if one of them loses its data, the other one has all
+// acknowledged writes.
+func TestLastOfTwoVotersKeepsData(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for name, prepare := range map[string]func(*imdgotest.Cluster) (alive, restarted string){
+		"two nodes": func(c *imdgotest.Cluster) (alive, restarted string) {
+			return c.Followers()[0].Name, c.Leader().Name
+		},
+		"the third node was removed": func(c *imdgotest.Cluster) (alive, restarted string) {
+			c.Start("n3")
+			c.WaitReady()
+			c.Kill("n3")
+			time.Sleep(deadMemberTimeout + 5*time.Second)
+			return c.Leader().Name, c.Followers()[0].Name
+		},
+		"the third node was removed, and its host is silent": func(c *imdgotest.Cluster) (alive, restarted string) {
+			c.Start("n3")
+			c.WaitReady()
+			c.Isolate("n3")
+			time.Sleep(deadMemberTimeout + 5*time.Second)
+			leader := c.Leader().Name
+			return leader, map[string]string{"n1": "n2", "n2": "n1"}[leader]
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 2)
+				alive, restarted := prepare(c)
+				ok(t, c.Node(restarted).Cache.Set("k", "v"))
+				ready := func(name string) {
+					imdgotest.Eventually(t, time.Minute, func() error { return c.Node(name).Cache.Ready(ctx) })
+				}
+				c.Restart(restarted)
+				ready(restarted)
+				wantGet(t, "k", "v", c.Node(alive), c.Node(restarted))
+				c.Restart(alive)
+				ready(alive)
+				wantGet(t, "k", "v", c.Node(alive), c.Node(restarted))
+			})
+		})
+	}
+}
+
+// Two of four voters lose their data. The other two have all acknowledged writes together, and one
+// of them has the newest.
+func TestTwoOfFourVotersKeepData(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 4)
+		behind := c.Followers()[0]
+		c.Isolate(behind.Name)
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		lost := []string{c.Leader().Name, c.Followers()[1].Name}
+		c.Kill(lost[0])
+		c.Kill(lost[1])
+		c.Heal()
+		c.Start(lost[0])
+		c.Start(lost[1])
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// A writer has a version that only the missing nodes had stored. No write after the recovery may
+// have the same version.
+func TestVersionsAfterRecoverAreNew(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		alone := c.Followers()[0]
+		ok(t, c.Leader().Cache.Set("k", "old"))
+		settle()
+		c.Isolate(alone.Name)
+		lost, _, err := table[any](t, c, c.Leader().Name, "").SetIfAbsent(ctx, "lost", 1)
+		ok(t, err)
+		for _, n := range c.Nodes() {
+			if n != alone {
+				c.Kill(n.Name)
+			}
+		}
+		time.Sleep(5 * time.Second)
+		ok(t, alone.Cache.Cluster().Recover(ctx))
+		now, _, err := table[any](t, c, alone.Name, "").SetIfAbsent(ctx, "new", 2)
+		ok(t, err)
+		if now <= lost {
+			t.Errorf("a write after the recovery has version %d, and a lost one had %d", now, lost)
+		}
+		c.Heal()
+	})
+}
+
+// withFormerVoter returns a cluster of three nodes after this schedule. n3 is cut off. n2 and n1
+// restart one after the other, remove n3, and store a new value under k. Then n2 crashes.
+func withFormerVoter(t *testing.T) *imdgotest.Cluster {
+	t.Helper()
+	c := imdgotest.NewCluster(t, 3)
+	ok(t, c.Leader().Cache.Set("k", "old"))
+	settle()
+	c.Isolate("n3")
+	time.Sleep(5 * time.Second)
+	for _, name := range []string{"n2", "n1"} {
+		c.Stop(name)
+		ok(t, c.Start(name).Cache.Ready(ctx))
+		settle()
+	}
+	ok(t, c.Node("n1").Cache.Set("k", "v"))
+	c.Kill("n2")
+	return c
+}
+
+// n1 has all acknowledged writes. n3 still takes itself for a voter, and has never heard of n1.
+func TestFormerVoterDoesNotGoOnWithOldEntries(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	t.Run("if only it reaches the restarted node", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := withFormerVoter(t)
+			c.Heal()
+			c.Cut("n1", "n2")
+			c.Start("n2")
+			time.Sleep(10 * time.Second)
+			c.Heal()
+			time.Sleep(healed)
+			wantOneWriter(t, c)
+			wantGet(t, "k", "v", c.Nodes()...)
+		})
+	})
+	t.Run("if it is the only company", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := withFormerVoter(t)
+			c.Heal()
+			time.Sleep(healed)
+			wantOneWriter(t, c)
+			wantGet(t, "k", "v", c.Nodes()...)
+		})
+	})
+	t.Run("if a user calls Recover", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c := withFormerVoter(t)
+			time.Sleep(5 * time.Second)
+			c.Heal()
+			time.Sleep(5 * time.Second)
+			err := c.Node("n3").Cache.Cluster().Recover(ctx)
+			if wants(t, err, imdgo.ErrInvalid); !strings.Contains(err.Error(), "newer data") {
+				t.Errorf("the error does not say where to go on: %v", err)
+			}
+			ok(t, c.Node("n1").Cache.Cluster().Recover(ctx))
+			c.WaitReady()
+			wantGet(t, "k", "v", c.Nodes()...)
+		})
+	})
+}
+
+// A voter misses a write, and the farewell of a second voter. Then the leader crashes. Only a job
+// knows that the first voter is now one of two, and only the job has the write.
+func TestJobGoesOnIfNoVoterKnowsTheNewestVoters(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, behind, leaving := c.Leader(), c.Followers()[0], c.Followers()[1]
+		ok(t, c.Start("job").Cache.Ready(ctx))
+		ok(t, leader.Cache.Set("k", "old"))
+		settle()
+		c.Isolate(behind.Name)
+		ok(t, leader.Cache.Set("k", "v"))
+		c.Stop(leaving.Name)
+		c.Kill(leader.Name)
+		c.Heal()
+		c.Start(leader.Name)
+		time.Sleep(healed)
+		wantOneWriter(t, c)
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}

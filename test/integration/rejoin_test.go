@@ -1,0 +1,49 @@
+package integration
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// The cluster removes a node that is cut off. The node drops its state, joins again, and applies
+// the log from its beginning. Its reads may miss an entry then, but must not find a former value.
+func TestReadsDoNotGoBackWhileANodeJoinsAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const last = 300
+		c := imdgotest.NewCluster(t, 3)
+		cut := c.Followers()[0]
+		m, err := imdgo.OpenMap[string, int](cut.Cache, "numbers")
+		ok(t, err)
+		for i := range last + 1 {
+			ok(t, m.Set(t.Context(), "k", i))
+		}
+		c.Isolate(cut.Name)
+		time.Sleep(deadMemberTimeout + 5*time.Second)
+		c.Heal()
+		for _, n := range c.Nodes() {
+			if n != cut {
+				c.Delay(n.Name, cut.Name, 10*time.Millisecond)
+			}
+		}
+		for began, dropped := time.Now(), false; time.Since(began) < time.Minute; time.Sleep(time.Millisecond) {
+			for _, v := range m.All() {
+				if v != last {
+					t.Fatalf("All has found %d after the node had written %d", v, last)
+				}
+			}
+			v, found := m.Get("k")
+			if found && v != last {
+				t.Fatalf("Get has returned %d after the node had written %d", v, last)
+			}
+			if dropped = dropped || !found; dropped && found {
+				return
+			}
+		}
+		t.Fatal("the node has not dropped the entry and received it again")
+	})
+}

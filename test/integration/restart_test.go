@@ -1,0 +1,277 @@
+package integration
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// A killed node has lost its memory. It returns as a new member and gets the state from the others.
+func TestKilledNodeReturnsAndCatchesUp(t *testing.T) {
+	t.Parallel()
+	for _, role := range []monitor.Role{monitor.RoleLeader, monitor.RoleFollower} {
+		t.Run(role.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				victim, other := c.Leader(), c.Followers()[0]
+				if role == monitor.RoleFollower {
+					victim, other = other, victim
+				}
+				left := countdown(c, time.Hour)
+				ok(t, victim.Cache.Set("a", "old", imdgo.TTL(time.Hour)))
+				ok(t, other.Cache.Set("b", "old"))
+				ok(t, other.Cache.Set("c", "old"))
+				c.Kill(victim.Name)
+				wantRead(t, "a", "old", c.Leader())
+				ok(t, other.Cache.Set("b", "new"))
+				ok(t, other.Cache.Delete("c"))
+				victim = c.Start(victim.Name)
+				c.WaitReady()
+				wantGet(t, "a", "old", victim)
+				wantGet(t, "b", "new", victim)
+				wantGet(t, "c", nil, victim)
+				wantTTL(t, "a", left(), victim)
+				eventually(t, "the node has a vote", func() bool {
+					return victim.Cache.Stats().Role == monitor.RoleFollower
+				})
+				for range 2 {
+					c.Restart(c.Leader().Name)
+					c.WaitReady()
+					ok(t, c.Restart(victim.Name).Cache.Set("d", "new"))
+					c.WaitReady()
+				}
+				for key, want := range map[string]any{"a": "old", "b": "new", "c": nil, "d": "new"} {
+					wantRead(t, key, want, c.Node(victim.Name))
+				}
+			})
+		})
+	}
+}
+
+// Two of three nodes lose their memory, so the three nodes form a new cluster. It does not know the
+// options of any map. An open map on the third node sends its options again.
+func TestOpenMapSendsItsOptionsToANewCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := open[string, int](t, c.Node("n1").Cache, "m", imdgo.TTL(5*time.Second))
+		ok(t, m.Set(ctx, "before", 1))
+		c.Kill("n2")
+		c.Kill("n3")
+		c.Start("n2")
+		c.Start("n3")
+		c.WaitReady()
+		if _, found := m.Get("before"); found {
+			t.Error("the old entry is there: the nodes have formed no new cluster")
+		}
+		ok(t, m.Set(ctx, "after", 1))
+		if ttl, found := m.TTL("after"); !found || ttl <= 0 || ttl > 5*time.Second {
+			t.Errorf("TTL %v, %v", ttl, found)
+		}
+	})
+}
+
+// The schedule: A and B acknowledge a write while C is isolated. B restarts and loses its memory. A
+// is cut off, and C returns. C still counts B as a voter, and a Raft node without a log votes for
+// any candidate. If B voted, C would lead and the write would be lost.
+func TestRestartedNodeDoesNotVoteInItsOldRole(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		a, followers := c.Leader(), c.Followers()
+		b, late := followers[0], followers[1]
+		c.Isolate(late.Name)
+		ok(t, a.Cache.Set("k", "acknowledged"))
+		c.Kill(b.Name)
+		c.Partition([]string{a.Name}, []string{b.Name, late.Name})
+		b = c.Start(b.Name)
+		// This takes longer than an election, and longer than the formation of a cluster.
+		for range 20 {
+			short, cancel := context.WithTimeout(ctx, 3*time.Second)
+			err := open[string, string](t, late.Cache, "other").Set(short, "k", "of a cluster without the write")
+			cancel()
+			if err == nil {
+				t.Fatal("a node that has lost its memory has voted for a leader")
+			}
+		}
+		if _, found := b.Cache.Get("k"); found {
+			t.Error("a restarted node has an old entry")
+		}
+		c.Heal()
+		c.WaitReady()
+		for _, n := range c.Nodes() {
+			if v, _ := n.Cache.Get("k"); v != "acknowledged" {
+				t.Errorf("%s has %v", n.Name, v)
+			}
+		}
+	})
+}
+
+// Without a pause between the writes, a distant node never has all committed entries. It gets its
+// vote all the same.
+func TestDistantNodeGetsItsVoteDuringWrites(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, distance := range []time.Duration{3 * time.Millisecond, 10 * time.Millisecond, 30 * time.Millisecond} {
+		t.Run(distance.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				leader, near, distant := c.Leader(), c.Followers()[0].Name, c.Followers()[1].Name
+				c.Delay(leader.Name, near, 500*time.Microsecond)
+				c.Delay(leader.Name, distant, distance)
+				busy := table[int](t, c, leader.Name, "busy")
+				stop := make(chan struct{})
+				var writing sync.WaitGroup
+				defer writing.Wait()
+				defer close(stop)
+				for i := range 4 {
+					writing.Go(func() {
+						for ; ; i++ {
+							select {
+							case <-stop:
+								return
+							default:
+								_ = busy.Set(ctx, "k", i) // the result does not matter
+							}
+						}
+					})
+				}
+				c.Restart(distant)
+				short, cancel := context.WithTimeout(ctx, 5*time.Second)
+				defer cancel()
+				ok(t, c.Node(distant).Cache.Ready(short))
+			})
+		})
+	}
+}
+
+// Two of three nodes lose their memory, and form another cluster. The third node has seen a version
+// of the former cluster. No entry of the new cluster has that version, so a conditional write of
+// the third node cannot overwrite a value that the node has never seen.
+func TestVersionsContinueAfterAMajorityHasLostItsMemory(t *testing.T) {
+	t.Parallel()
+	for clocks, skew := range map[string]time.Duration{"right": 0, "two days behind": -48 * time.Hour} {
+		t.Run(clocks, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				survivor := table[string](t, c, "n1", "m")
+				ok(t, survivor.Set(ctx, "k", "old"))
+				old, err := survivor.Read(ctx, "k")
+				ok(t, err)
+				for _, name := range []string{"n2", "n3"} {
+					c.Kill(name)
+					c.Skew(name, skew)
+				}
+				c.Start("n2")
+				c.Start("n3")
+				c.WaitReady()
+
+				ok(t, table[string](t, c, "n2", "m").Set(ctx, "k", "new"))
+				now, stored, err := survivor.SetIfVersion(ctx, "k", old.Version, "overwritten")
+				wantDone(t, "SetIfVersion with a version of the former cluster", stored, err, false)
+				if now <= old.Version {
+					t.Errorf("the new cluster has version %d after version %d", now, old.Version)
+				}
+			})
+		})
+	}
+}
+
+// A node restarts while the other nodes still name a leader that does not answer. It joins when
+// there is another leader. On a real network, an address that does not answer takes a dial two
+// minutes.
+func TestNodeThatJoinsGivesUpASilentLeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5)
+		joins := c.Followers()[0].Name
+		c.Isolate(c.Leader().Name)
+		n := c.Restart(joins)
+		short, cancel := context.WithTimeout(ctx, 20*time.Second)
+		defer cancel()
+		ok(t, n.Cache.Ready(short))
+	})
+}
+
+// A node is restarted, and the leader adds it as a new member. Before the leader has removed the
+// former incarnation, it loses the leadership. Later, another node dies. The dead incarnation must
+// not count as a third voter that is away: the other two nodes go on.
+func TestInterruptedReplacementLeavesNoDeadVoter(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, others := c.Leader(), c.Followers()
+		restarts, stays := others[0].Name, others[1].Name
+		c.Delay(leader.Name, stays, 20*time.Millisecond)
+		c.Restart(restarts)
+		eventually(t, "the restarted node is a member without a vote", func() bool {
+			return c.Node(restarts).Cache.Stats().Role == monitor.RoleNonVoter
+		})
+		c.Cut(leader.Name, stays)
+		time.Sleep(5 * time.Second)
+		c.Heal()
+		c.WaitReady()
+		c.Kill(stays)
+		ok(t, c.Node(restarts).Cache.Set("k", 1))
+	})
+}
+
+// startUnknownTo starts a node. When the node has got its vote, startUnknownTo cuts off another
+// node, which does not know of the vote yet.
+func startUnknownTo(t *testing.T, c *imdgotest.Cluster, leader, starts, late string) {
+	t.Helper()
+	c.Delay(leader, late, 200*time.Millisecond)
+	c.Start(starts)
+	eventually(t, "the started node has a vote", func() bool {
+		return c.Node(starts).Cache.Stats().Role == monitor.RoleFollower
+	})
+	c.Isolate(late)
+	c.Reset(leader, late) // the entry is lost on its way
+	c.Delay(leader, late, 0)
+}
+
+// A restarted node gets its vote, and the leader dies. The third node does not know of the vote
+// yet, and votes for the restarted node all the same.
+func TestNewVoterIsElectedByNodeThatDoesNotKnowItsVote(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, restarts, late := c.Leader().Name, c.Followers()[0].Name, c.Followers()[1].Name
+		ok(t, c.Leader().Cache.Set("k", 1))
+		c.Kill(restarts)
+		startUnknownTo(t, c, leader, restarts, late)
+		c.Kill(leader)
+		c.Heal()
+		wantRead(t, "k", int64(1), c.Leader())
+	})
+}
+
+// A node leaves and joins again, and the leader loses its data. The third node does not know that
+// the other one has joined again, and does not reach it. It must not conclude that a majority has
+// lost its data.
+func TestNodeThatKnowsAnOldConfigurationKeepsItsData(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, returns, late := c.Leader().Name, c.Followers()[0].Name, c.Followers()[1].Name
+		ok(t, c.Leader().Cache.Set("k", 1))
+		c.Stop(returns)
+		settle()
+		startUnknownTo(t, c, leader, returns, late)
+		time.Sleep(40 * time.Second)
+		c.Restart(leader)
+		c.Heal()
+		c.Cut(returns, late)
+		time.Sleep(10 * time.Second)
+		c.Heal()
+		c.WaitReady()
+		wantRead(t, "k", int64(1), c.Leader())
+	})
+}

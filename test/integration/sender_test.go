@@ -1,0 +1,80 @@
+package integration
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+// A node that is no member sends requests in the names of all members: that their budgets are tiny,
+// that they are about to close, and that an operator drains them. Nothing happens, because only the
+// session says who has sent a message.
+func TestNobodySpeaksInTheNameOfAMember(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMaxVoters(3)))
+		c.WaitReady()
+		for i := range 100 {
+			ok(t, c.Leader().Cache.Set(fmt.Sprint(i), make([]byte, 10_000)))
+		}
+		time.Sleep(3 * time.Second) // until all votes are given
+		state := func() (text string) {
+			for _, n := range c.Nodes() {
+				s := n.Cache.Stats()
+				text += fmt.Sprintln(s.NodeID, s.Role, n.Cache.Count(), n.Cache.Readable())
+			}
+			return text
+		}
+		before, stranger := state(), newFaulty(t, c.Net(), "stranger", 1)
+		for _, victim := range c.Nodes() {
+			id := victim.Cache.Stats().NodeID
+			name, text, _ := strings.Cut(id, "/")
+			incarnation, err := transport.ParseIncarnation(text)
+			ok(t, err)
+			for _, to := range c.Nodes() {
+				addr, _, _ := strings.Cut(to.Cache.Stats().NodeID, "/")
+				for _, ask := range []int{askStatus, 13, 17} { // askRest and askDrain
+					body, err := msgpack.Marshal(map[string]any{
+						"Ask":         ask,
+						"Name":        name,
+						"Incarnation": uint64(incarnation),
+						"Budget":      256 << 10,
+						"Target":      to.Cache.Stats().NodeID,
+						"Listless":    true,
+					})
+					ok(t, err)
+					_, err = stranger.call(addr, rpc.Recipient{Kind: membership.Kind}, body)
+					ok(t, err)
+				}
+			}
+		}
+		time.Sleep(3 * time.Second)
+		if after := state(); after != before {
+			t.Errorf("before the requests:\n%safter them:\n%s", before, after)
+		}
+	})
+}
+
+func TestStrangerClaimsNoKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		body := marshalled(map[string]any{"Step": 2, "Map": "m", "Keys": []string{"k"}})
+		_, err := newFaulty(t, c.Net(), "stranger", 1).call(nodeAddr(c.Leader().Cache),
+			rpc.Recipient{Kind: lease.Kind}, body)
+		if err == nil || !strings.Contains(err.Error(), "only members") {
+			t.Errorf("got the error %v", err)
+		}
+	})
+}

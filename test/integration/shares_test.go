@@ -1,0 +1,192 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// wantPartitionProblem checks whether all nodes have a problem, once the reports have arrived.
+func wantPartitionProblem(t *testing.T, c *imdgotest.Cluster, name string, want bool) {
+	t.Helper()
+	time.Sleep(3 * time.Second)
+	for _, n := range c.Nodes() {
+		if all := fmt.Sprint(n.Cache.Cluster().Problems()); strings.Contains(all, name) != want {
+			t.Fatalf("%s has the problems %s; want %s: %v", n.Name, all, name, want)
+		} else if want && !strings.Contains(all, ": number") {
+			t.Fatalf("the numbers of the partitions read like a count: %s", all)
+		}
+	}
+}
+
+func TestAddingANodeEvictsNothing(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5, imdgotest.With(imdgo.WithMemoryLimit(8<<20), imdgo.WithZone("a")))
+		m := partitioned[[]byte](t, c.Node("n1").Cache, "m")
+		for i := range 2000 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), make([]byte, 4000)))
+		}
+		wantPartitionProblem(t, c, "partition_", false)
+		before, err := m.Len(ctx)
+		if err != nil || before > 1500 {
+			t.Fatalf("%d entries, so the nodes are not full: %v", before, err)
+		}
+		for i := range 4 {
+			c.Start(fmt.Sprint("b", i), imdgo.WithZone("b"))
+			c.WaitReady()
+			wantPartitionProblem(t, c, "partition_in_one_zone", i < 3) // four of nine hold 8 copies
+			wantLen(t, m, before)
+		}
+		c.Start("small", imdgo.WithZone("c"), imdgo.WithMemoryLimit(2<<20))
+		c.WaitReady()
+		time.Sleep(3 * time.Second)
+		wantLen(t, m, before)
+		checkBudgets(t, c)
+	})
+}
+
+// Entries that are never evicted fill four nodes to the last byte. Two nodes can hold one copy.
+func TestScaleInWithNoEviction(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for name, steps := range map[string][][]string{"one by one": {{"n4"}, {"n3"}}, "together": {{"n3", "n4"}}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+				locks, stored := partitioned[[]byte](t, c.Node("n1").Cache, "locks", imdgo.NoEviction), 0
+				for i := range 1200 {
+					if err := locks.Set(ctx, fmt.Sprint(i), make([]byte, 4000)); err != nil {
+						wants(t, err, imdgo.ErrFull)
+					} else {
+						stored++
+					}
+				}
+				for _, nodes := range steps {
+					var stopping sync.WaitGroup
+					for _, n := range nodes {
+						stopping.Go(func() { c.Stop(n) })
+					}
+					stopping.Wait()
+					c.WaitReady()
+					wantLen(t, locks, stored)
+					checkBudgets(t, c)
+					wantPartitionProblem(t, c, "partition_without_room", true)
+				}
+				for _, m := range c.Node("n1").Cache.Cluster().Members() {
+					if !strings.Contains(m.Needed, "NoEviction") {
+						t.Errorf("%s is needed because: %q", m.Address, m.Needed)
+					}
+				}
+				for _, n := range []string{"n3", "n4", "n5"} {
+					c.Start(n)
+				}
+				c.WaitReady()
+				wantPartitionProblem(t, c, "partition_", false)
+				wantLen(t, locks, stored)
+			})
+		})
+	}
+}
+
+// oneTenant is a key of the only tenant.
+type oneTenant int
+
+func (oneTenant) PartitionKey() string { return "tenant" }
+
+// A node has 1.6 MiB for entries, so an equal share of a partition is 48 values.
+func TestLargeTenantUsesFreeMemory(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, policy := range []imdgo.MapOption{imdgo.LRU, imdgo.NoEviction} {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+			m, err := imdgo.OpenPartitioned[oneTenant, []byte](c.Node("n1").Cache, "tenant", policy)
+			ok(t, err)
+			for i := range oneTenant(300) {
+				ok(t, m.Set(ctx, i, make([]byte, 4000)))
+			}
+			wantPartitionProblem(t, c, "partition_full", false)
+			for _, n := range []string{"n2", "n3", "n4"} { // the large partition must move as a whole
+				c.Kill(n)
+				c.Start(n)
+				c.WaitReady()
+			}
+			wantLen(t, m, 300)
+			for i := range oneTenant(500) {
+				if err := m.Set(ctx, i, make([]byte, 4000)); err != nil {
+					wants(t, err, imdgo.ErrFull)
+				}
+				checkBudgets(t, c)
+			}
+			wantPartitionProblem(t, c, "partition_full", true)
+			if policy == imdgo.NoEviction {
+				ok(t, m.Clear(ctx))
+				wantPartitionProblem(t, c, "partition_full", false)
+			}
+			others := partitioned[[]byte](t, c.Node("n1").Cache, "others", imdgo.NoEviction)
+			for i := range 400 { // they get their memory back
+				ok(t, others.Set(ctx, fmt.Sprint(i), make([]byte, 4000)))
+				checkBudgets(t, c)
+			}
+		})
+	}
+}
+
+// The next leader divides the memory before a copy has told it how large the tenant is.
+func TestLargeTenantSurvivesRecover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+		tenant := func(n *imdgotest.Node) *imdgo.Partitioned[oneTenant, []byte] {
+			m, err := imdgo.OpenPartitioned[oneTenant, []byte](n.Cache, "tenant")
+			ok(t, err)
+			return m
+		}
+		for i := range oneTenant(250) {
+			ok(t, tenant(c.Node("n1")).Set(ctx, i, make([]byte, 4000)))
+		}
+		time.Sleep(3 * time.Second)
+		nodes := c.Nodes()
+		slices.SortFunc(nodes, func(a, b *imdgotest.Node) int { return entriesOn(c, b.Name) - entriesOn(c, a.Name) })
+		c.Isolate(nodes[0].Name)
+		c.Isolate(nodes[1].Name)
+		c.Kill(nodes[1].Name)
+		c.Kill(nodes[2].Name)
+		c.Heal()
+		time.Sleep(5 * time.Second)
+		ok(t, nodes[0].Cache.Cluster().Recover(ctx))
+		time.Sleep(3 * time.Second)
+		wantLen(t, tenant(nodes[0]), 250)
+	})
+}
+
+// Each of two nodes is full of the only copies of entries that are never evicted.
+func TestCloseReportsLostPartitions(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 2, imdgotest.With(imdgo.WithMemoryLimit(8<<20), imdgo.WithCopies(1)))
+		locks := partitioned[[]byte](t, c.Node("n1").Cache, "locks", imdgo.NoEviction)
+		for i := range 200 {
+			if err := locks.Set(ctx, fmt.Sprint(i), make([]byte, 20_000)); err != nil {
+				wants(t, err, imdgo.ErrFull)
+			}
+		}
+		err := c.Node("n2").Cache.Close()
+		if wants(t, err, context.DeadlineExceeded); !strings.Contains(err.Error(), "last copies") {
+			t.Errorf("the error does not name the loss: %v", err)
+		}
+		c.Stop("n2")
+	})
+}

@@ -1,0 +1,147 @@
+package integration
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// The list a becomes a, b while jobs go on without a, which has been dead for minutes. Nobody calls
+// b, because the jobs have the former list. b has waited for a call, and a has not, when b wants to
+// found a cluster.
+func TestNodeWaitsForACallBeforeItsPromise(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for between := 1500 * time.Millisecond; between < 3*time.Second; between += 250 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("a"),
+				imdgo.WithDeadMemberTimeout(15*time.Second)))
+			c.Start("a")
+			c.Start("x1")
+			c.Start("x2")
+			c.WaitReady()
+			ok(t, c.Node("a").Cache.Set("k", "v"))
+			time.Sleep(5 * time.Second)
+			c.Kill("a")
+			time.Sleep(time.Minute)
+			next := imdgo.WithMembers("a", "b")
+			b := c.Start("b", next)
+			time.Sleep(between)
+			a := c.Start("a", next)
+			for _, n := range []*imdgotest.Node{a, b} {
+				ok(t, n.Cache.Ready(ctx))
+				if _, found := n.Cache.Get("k"); !found {
+					t.Errorf("a starts %v after b: %s is in a second cluster", between, n.Name)
+				}
+			}
+		})
+	}
+}
+
+// The only listed node moves, and another process or nobody has its former address.
+func TestOnlyListedNodeMoves(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, isTaken := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			dns := new(nameServer)
+			dns.set("a", pod(1))
+			c := imdgotest.NewCluster(t, 0,
+				imdgotest.With(imdgo.WithMembers("a"), imdgo.WithResolver(dns),
+					imdgo.WithDeadMemberTimeout(15*time.Second)))
+			listed := imdgo.WithAdvertiseAddr("a")
+			c.Start(pod(1), listed)
+			c.Start(pod(2))
+			c.Start(pod(3))
+			c.WaitReady()
+			for move := range 3 {
+				ok(t, c.Node(pod(2)).Cache.Set("k", fmt.Sprint(move)))
+				former, next := pod(1+10*move), pod(11+10*move)
+				c.Kill(former)
+				c.Isolate(former)
+				time.Sleep(time.Minute)
+				if isTaken {
+					dns.set("a")
+					c.Heal()
+					c.Start(former)
+					time.Sleep(10 * time.Second)
+				}
+				dns.set("a", next)
+				a := c.Start(next, listed)
+				ok(t, a.Cache.Ready(ctx))
+				if got, _ := a.Cache.Get("k"); got != fmt.Sprint(move) {
+					t.Errorf("move %d, former address taken: %v: k is %v", move, isTaken, got)
+				}
+				time.Sleep(10 * time.Second)
+			}
+		})
+	}
+}
+
+// A job starts at the address of a dead pod. The name server still has the pod's record, so the job
+// takes the pod's name, and its vote. Later the job ends for good, and the pod runs again under a
+// shorter form of that name.
+func TestJobWithTheNameOfAPodEnds(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := &nameServer{services: map[string][]string{"shop": {"node-1.shop.svc", "node-2.shop.svc",
+			"node-3.shop.svc"}}}
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns),
+			imdgo.WithDeadMemberTimeout(15*time.Second)))
+		start := func(i int, addr string) {
+			short := fmt.Sprintf("node-%d.shop", i)
+			dns.set(short, addr)
+			dns.set(short+".svc", addr)
+			c.Start(addr, imdgo.WithAdvertiseAddr(short))
+		}
+		for i := range 3 {
+			start(i+1, pod(i+1))
+		}
+		c.WaitReady()
+		ok(t, c.Node(pod(1)).Cache.Set("k", "v"))
+		c.Kill(pod(3))
+		job := c.Start(pod(3))
+		ok(t, job.Cache.Ready(ctx))
+		time.Sleep(10 * time.Second)
+		start(3, pod(4))
+		c.WaitReady()
+		time.Sleep(10 * time.Second)
+		c.Kill(pod(3))
+		c.Kill(pod(4))
+		c.Start(pod(4), imdgo.WithAdvertiseAddr("node-3.shop"))
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// A pod joins while the service's record still leads to its former address. The record has a longer
+// form of the pod's name, so the pod must ask to find out that it is listed, and may vote.
+func TestPodFindsItselfWhenTheNameServerIsRightAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := &nameServer{services: map[string][]string{"shop": {"node-1.shop.svc", "node-2.shop.svc",
+			"node-3.shop.svc"}}}
+		c := imdgotest.NewCluster(t, 0, imdgotest.With(
+			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns)))
+		for i, addr := range []string{pod(1), pod(2), pod(4)} {
+			short := fmt.Sprintf("node-%d.shop", i+1)
+			dns.set(short, addr)
+			dns.set(short+".svc", pod(i+1))
+			c.Start(addr, imdgo.WithAdvertiseAddr(short))
+		}
+		c.WaitReady()
+		role := func() string { return result(c.Node(pod(4)).Cache.Stats().Role) }
+		expectResults(t, role(), result(monitor.RoleNonVoter))
+		dns.set("node-3.shop.svc", pod(4))
+		time.Sleep(15 * time.Second)
+		expectResults(t, role(), result(monitor.RoleFollower))
+	})
+}

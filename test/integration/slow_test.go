@@ -1,0 +1,266 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// maxSlowWait is how long a call may wait because of a slow node.
+const maxSlowWait = 3 * time.Second
+
+// limping is a cluster with a partitioned map in which one node is about to be slow.
+type limping struct {
+	*imdgotest.Cluster
+	t      *testing.T
+	slow   string
+	others []string // the last one is a follower
+}
+
+func newLimping(t *testing.T, nodes int, leads bool, opts ...imdgotest.Option) *limping {
+	c := &limping{Cluster: imdgotest.NewCluster(t, nodes, opts...), t: t}
+	m := partitioned[int](t, c.Leader().Cache, "m")
+	for i := range 100 {
+		ok(t, m.Set(ctx, fmt.Sprint("old", i), i))
+	}
+	c.WaitReady()
+	time.Sleep(2*time.Second + rand.N(time.Second)) // the fault begins at any moment between two reports
+	names := []string{c.Leader().Name}
+	for _, n := range c.Followers() {
+		names = append(names, n.Name)
+	}
+	if len(names) != nodes {
+		t.Fatalf("the voters are %v", names)
+	}
+	if !leads {
+		names[0], names[1] = names[1], names[0]
+	}
+	c.slow, c.others = names[0], names[1:]
+	return c
+}
+
+// delay delays all links of the slow node.
+func (c *limping) delay(d time.Duration) {
+	for _, other := range c.others {
+		c.Delay(other, c.slow, d)
+	}
+}
+
+// use begins calls of all kinds on some nodes for a while. No call may fail, or take too long.
+func (c *limping) use(d time.Duration, nodes ...string) {
+	var calling sync.WaitGroup
+	for i, began := 0, time.Now(); time.Since(began) < d && !c.t.Failed(); i++ {
+		node, key := nodes[i%len(nodes)], fmt.Sprint(rand.Int())
+		m, all := partitioned[int](c.t, c.Node(node).Cache, "m"), table[int](c.t, c.Cluster, node, "all")
+		read := func(key string, want int, opts ...imdgo.ReadOption) error {
+			if e, err := m.Read(ctx, key, opts...); err != nil || e.Value != want {
+				return fmt.Errorf("got %v, %v", e.Value, err)
+			}
+			return nil
+		}
+		timed := func(what string, call func() error) {
+			at := time.Now()
+			if err := call(); err != nil || time.Since(at) > maxSlowWait {
+				c.t.Errorf("%s is slow: %s on %s began after %v, and took %v: %v", c.slow, what, node,
+					at.Sub(began), time.Since(at), err)
+			}
+		}
+		calling.Go(func() {
+			timed("a write", func() error { return m.Set(ctx, key, i) })
+			timed("a read of the write", func() error { return read(key, i) })
+		})
+		for what, call := range map[string]func() error{
+			"a read":              func() error { return read(fmt.Sprint("old", i%100), i%100) },
+			"a linearizable read": func() error { return read(fmt.Sprint("old", i%100), i%100, imdgo.Linearizable) },
+			"a replicated write":  func() error { return all.Set(ctx, key, i) },
+			"a load": func() error {
+				_, err := m.GetOrLoad(ctx, "load"+key, func(context.Context, string) (int, error) { return i, nil })
+				return err
+			},
+		} {
+			calling.Go(func() { timed(what, call) })
+		}
+		time.Sleep(10*time.Millisecond + time.Since(began)/20) // most calls meet the beginning of the fault
+	}
+	calling.Wait()
+}
+
+// holders returns the number of nodes with copies.
+func (c *limping) holders() int {
+	nodes := make(map[string]bool)
+	for _, p := range c.Leader().Cache.Cluster().Partitions() {
+		for _, node := range p.Copies {
+			nodes[node] = true
+		}
+	}
+	return len(nodes)
+}
+
+func (c *limping) wantHolders(want int) {
+	c.t.Helper()
+	if got := c.holders(); got != want {
+		c.t.Errorf("%d nodes have copies, want %d: %v", got, want, c.Leader().Cache.Cluster().Problems())
+	}
+}
+
+// recovers ends all faults of the network. The slow node must get its copies back, but not at once.
+func (c *limping) recovers() {
+	c.t.Helper()
+	c.wantHolders(len(c.others))
+	term := c.Leader().Cache.Stats().Term
+	c.Heal()
+	c.delay(0)
+	c.use(3*time.Second, c.others...)
+	// The node may come back with a higher term. A second without a leader ends all blame.
+	if leader := c.Leader().Cache; leader.Stats().Term == term {
+		c.wantHolders(len(c.others))
+		if problems := leader.Cluster().Problems(); !slices.ContainsFunc(problems,
+			func(p monitor.Problem) bool { return p.Name == "member_slow" }) {
+			c.t.Errorf("no problem names the slow node: %v", problems)
+		}
+	}
+	time.Sleep(7 * time.Second)
+	c.wantHolders(len(c.others) + 1)
+	c.use(time.Second/4, c.slow)
+}
+
+func TestSlowNodeBlocksNoPartition(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	each := func(fault func(c *limping, other string)) func(*limping) {
+		return func(c *limping) {
+			for _, other := range c.others {
+				fault(c, other)
+			}
+		}
+	}
+	for name, fault := range map[string]func(*limping){
+		"a little late":    func(c *limping) { c.delay(400 * time.Millisecond) },
+		"late":             func(c *limping) { c.delay(800 * time.Millisecond) },
+		"sends nothing":    each(func(c *limping, other string) { c.CutOneWay(c.slow, other) }),
+		"receives nothing": each(func(c *limping, other string) { c.CutOneWay(other, c.slow) }),
+		"busy": func(c *limping) { // it gets the processor for a moment every 1.2 s
+			go func() {
+				for range 7 {
+					c.Isolate(c.slow)
+					time.Sleep(1150 * time.Millisecond)
+					c.Heal()
+					time.Sleep(50 * time.Millisecond)
+				}
+			}()
+		},
+	} {
+		for _, leads := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", leads: ", leads), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := newLimping(t, 4, leads)
+					fault(c)
+					c.use(8*time.Second, c.others...)
+					c.recovers()
+				})
+			})
+		}
+	}
+}
+
+// The home leader reaches both ends of the link, and callers on both ends must reach all keys.
+func TestBadLinkBetweenFollowers(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for name, fault := range map[string]func(c *limping, other string){
+		"late":    func(c *limping, other string) { c.Delay(c.slow, other, 450*time.Millisecond) },
+		"one way": func(c *limping, other string) { c.CutOneWay(c.slow, other) },
+	} {
+		for _, copies := range []int{2, 3} {
+			t.Run(fmt.Sprint(name, ", copies: ", copies), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := newLimping(t, 4, false, imdgotest.With(imdgo.WithCopies(copies)))
+					fault(c, c.others[2])
+					c.use(8*time.Second, c.slow, c.others[1], c.others[2])
+					c.recovers()
+				})
+			})
+		}
+	}
+}
+
+// The home leader is asking a node to send its partitions to others when the node stops answering.
+func TestSlowNodeWhilePartitionsMove(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLimping(t, 5, false, imdgotest.With(imdgo.WithCopies(3)))
+		c.delay(20 * time.Millisecond) // so the leader spends its time with this node
+		c.Kill(c.others[3])
+		time.Sleep(200*time.Millisecond + rand.N(200*time.Millisecond))
+		c.Isolate(c.slow)
+		c.use(4*time.Second, c.others[:3]...)
+	})
+}
+
+func TestLongDistancesMakeNoNodeSlow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLimping(t, 4, false)
+		for i, a := range c.others {
+			c.Delay(a, c.others[(i+1)%3], 100*time.Millisecond)
+		}
+		time.Sleep(time.Second)
+		c.delay(300 * time.Millisecond) // which would be slow among near nodes
+		for range 20 {
+			time.Sleep(time.Second / 2)
+			c.wantHolders(4)
+		}
+	})
+}
+
+func TestSlowNodeHandsOverItsOnlyCopies(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLimping(t, 4, false, imdgotest.With(imdgo.WithCopies(1)))
+		c.delay(300 * time.Millisecond)
+		time.Sleep(40 * time.Second)
+		c.use(time.Second, c.others...)
+		c.recovers()
+	})
+}
+
+// The only copies of a node must not take the way over its bad link.
+func TestOnlyCopiesGoAroundBadLink(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLimping(t, 4, false, imdgotest.With(imdgo.WithCopies(1)))
+		c.Cut(c.slow, c.others[1])
+		c.Cut(c.slow, c.others[2])
+		c.use(4*time.Second, c.others...)
+		c.recovers()
+	})
+}
+
+// All nodes but the slow one close. A slow node is better than none.
+func TestSlowNodeTakesTheLastCopies(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLimping(t, 3, false)
+		c.delay(400 * time.Millisecond)
+		time.Sleep(4 * time.Second)
+		c.delay(0)
+		time.Sleep(time.Second)
+		c.wantHolders(2)
+		c.Stop(c.others[1])
+		c.Stop(c.others[0])
+		c.use(time.Second, c.slow)
+	})
+}

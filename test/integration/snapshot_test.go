@@ -1,0 +1,619 @@
+package integration
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// transfer tests how a follower, the receiver, receives a snapshot. The receiver was isolated until
+// the logs of the other nodes no longer held the entries that it needs. Its links are slow, so that
+// the snapshot takes a while.
+type transfer struct {
+	*testing.T
+	*imdgotest.Cluster
+	receiver *imdgotest.Node
+	values   int
+	onDisk   bool
+
+	running context.Context
+	stop    context.CancelFunc
+	tasks   sync.WaitGroup
+
+	mu           sync.Mutex // guards the fields below
+	failures     map[string]bool
+	pause        time.Duration              // between two samples
+	hashes       map[uint64]uint64          // by index
+	lastHashed   map[*imdgotest.Node]uint64 // the index of the last hash of each node
+	peak         int64                      // the most bytes that entries have taken on the receiver
+	withoutState int                        // the number of samples of a follower without a state
+	reads        int                        // the number of successful linearizable reads on the receiver
+}
+
+// small is the memory limit of most nodes. It leaves 1 MiB for entries, which is about 600 values
+// of valueSize.
+const small, valueSize = 5 << 19, 1600
+
+// An old and a new state with manyValues do not fit into the memory limit together. With fewValues
+// they do.
+const manyValues, fewValues = 500, 200
+
+// newTransfer starts a cluster and prepares a transfer, which begins when the test calls Heal.
+func newTransfer(t *testing.T, values, size int, opts ...imdgotest.Option) *transfer {
+	r := prepareTransfer(t, values, 2000/values, imdgotest.NewCluster(t, size,
+		append(opts, imdgotest.With(imdgo.WithMemoryLimit(small)))...))
+	r.onDisk = len(opts) > 0
+	return r
+}
+
+// prepareTransfer isolates a follower, and writes all values again and again.
+func prepareTransfer(t *testing.T, values, times int, c *imdgotest.Cluster) *transfer {
+	r := &transfer{
+		T:          t,
+		Cluster:    c,
+		values:     values,
+		hashes:     map[uint64]uint64{},
+		lastHashed: map[*imdgotest.Node]uint64{},
+		failures:   map[string]bool{},
+	}
+	r.running, r.stop = context.WithCancel(ctx)
+	r.receiver = r.Followers()[0]
+	pinned, err := imdgo.OpenMap[string, string](r.Leader().Cache, "pinned", imdgo.NoEviction)
+	ok(t, err)
+	ok(t, pinned.Set(ctx, "k", "there"))
+	ok(t, r.receiver.Cache.Set("read here", "and decoded"))
+	for range 2 { // then every node with a data directory has a snapshot
+		r.fill()
+	}
+	ok(t, r.Converged(ctx))
+	if v, _ := r.receiver.Cache.Get("read here"); v != "and decoded" {
+		t.Error("the receiver does not have its own write")
+	}
+	r.Isolate(r.receiver.Name)
+	for range times {
+		r.fill()
+		time.Sleep(time.Second) // until the nodes have written snapshots to their disks
+	}
+	for _, n := range r.Nodes() {
+		if n != r.receiver {
+			r.Delay(n.Name, r.receiver.Name, 30*time.Millisecond)
+		}
+	}
+	r.tasks.Go(r.watch)
+	r.tasks.Go(r.read)
+	t.Cleanup(r.end)
+	return r
+}
+
+func (r *transfer) fill() {
+	filler := table[[]byte](r.T, r.Cluster, r.Leader().Name, "filler")
+	for i := 0; i < r.values; i += 10 {
+		batch := map[string][]byte{}
+		for j := range 10 {
+			batch[fmt.Sprint(i+j)] = make([]byte, valueSize)
+		}
+		ok(r.T, filler.SetMany(ctx, batch, imdgo.TTL(time.Hour)))
+	}
+}
+
+// hasState reports whether the receiver has a complete state.
+func (r *transfer) hasState() bool { return r.receiver.Cache.Stats().AppliedIndex > 0 }
+
+func (r *transfer) watch() {
+	for i := 0; r.running.Err() == nil; i++ {
+		r.sample(i%16 == 0)
+		time.Sleep(cmp.Or(r.pause, 10*time.Millisecond/time.Duration(rounds(5))))
+	}
+}
+
+// sample checks the memory budget of every node, and that no node leads without a state. If hashes
+// is true, sample also compares the states of the nodes.
+func (r *transfer) sample(hashes bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	nodesAt := map[uint64][]*imdgotest.Node{} // by index
+	for _, n := range r.Nodes() {
+		s := n.Cache.Stats()
+		if s.AccountedBytes > s.BudgetBytes {
+			r.failures[n.Name+" exceeds its memory budget"] = true
+		}
+		if s.AppliedIndex == 0 && s.Role == monitor.RoleLeader {
+			r.failures[n.Name+" leads without a state"] = true
+		}
+		if s.AppliedIndex == 0 && s.Role == monitor.RoleFollower {
+			r.withoutState++
+		}
+		nodesAt[s.AppliedIndex] = append(nodesAt[s.AppliedIndex], n)
+	}
+	if hashes {
+		r.compare(nodesAt)
+	}
+	if r.receiver != nil {
+		r.peak = max(r.peak, r.entryBytes())
+	}
+}
+
+// compare checks that all nodes have the same state at the same index. A hash takes long, so
+// compare skips a node that has the index of its last hash, and a node whose index no other node
+// has or had. The caller holds mu.
+func (r *transfer) compare(nodesAt map[uint64][]*imdgotest.Node) {
+	for at, nodes := range nodesAt {
+		_, known := r.hashes[at]
+		for _, n := range nodes {
+			if r.lastHashed[n] == at || !known && len(nodes) == 1 {
+				continue
+			}
+			index, hash := n.Cache.StateHash()
+			if old, ok := r.hashes[index]; ok && old != hash {
+				r.failures[fmt.Sprintf("%s has the state hash %x at index %d, another node had %x", n.Name, hash, index,
+					old)] = true
+			}
+			r.hashes[index], r.lastHashed[n] = hash, index
+		}
+	}
+}
+
+// entryBytes returns the bytes that entries take on the receiver.
+func (r *transfer) entryBytes() int64 {
+	s := r.receiver.Cache.Stats()
+	if r.onDisk { // AccountedBytes does not contain the log
+		return s.AccountedBytes
+	}
+	return s.AccountedBytes - s.LogBytes
+}
+
+// read reads an entry that always exists, on the receiver.
+func (r *transfer) read() {
+	m, err := imdgo.OpenMap[string, string](r.receiver.Cache, "pinned")
+	for r.running.Err() == nil && err == nil {
+		short, cancel := context.WithTimeout(r.running, time.Second)
+		e, err := m.Read(short, "k", imdgo.Linearizable)
+		cancel()
+		r.mu.Lock()
+		if err == nil && e.Value == "there" {
+			r.reads++
+		} else if err == nil || errors.Is(err, imdgo.ErrNotFound) {
+			r.failures["a linearizable read did not find the entry"] = true
+		}
+		r.mu.Unlock()
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+func (r *transfer) end() {
+	r.stop()
+	r.tasks.Wait()
+}
+
+// check waits until all nodes are equal, and reports all failures.
+func (r *transfer) check() {
+	r.Helper()
+	r.WaitReady()
+	ok(r.T, r.Converged(ctx))
+	imdgotest.Eventually(r.T, time.Minute, func() error {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.reads == 0 {
+			return errors.New("no linearizable read on the receiver has succeeded")
+		}
+		return nil
+	})
+	r.end()
+	for f := range r.failures {
+		r.Error(f)
+	}
+	for _, n := range r.Nodes() {
+		m, err := imdgo.OpenMap[string, string](n.Cache, "pinned")
+		ok(r.T, err)
+		if v, _ := m.Get("k"); v != "there" {
+			r.Errorf("%s has %q, want %q", n.Name, v, "there")
+		}
+	}
+}
+
+// checkNodeID checks that the receiver is still the same member. A new member would have no vote at
+// first.
+func (r *transfer) checkNodeID(id string) {
+	r.Helper()
+	if now := r.receiver.Cache.Stats().NodeID; now != id {
+		r.Errorf("the NodeID of the receiver was %s, and is %s", id, now)
+	}
+}
+
+// waitPartialState waits until the receiver has dropped its old state and received a part of the
+// new one.
+func (r *transfer) waitPartialState() {
+	r.Helper()
+	imdgotest.Eventually(r.T, time.Minute, func() error {
+		if r.hasState() || r.entryBytes() < 1<<16 {
+			return fmt.Errorf("the receiver has a complete state, or no part of one: %+v", r.receiver.Cache.Stats())
+		}
+		return nil
+	})
+}
+
+// checkNoState checks the answers of a receiver without a complete state.
+func (r *transfer) checkNoState() {
+	r.Helper()
+	if _, there := r.receiver.Cache.Get("read here"); there || r.receiver.Cache.Count() != 0 {
+		r.Error("a read returns an entry of an incomplete state")
+	}
+	if s := r.receiver.Cache.Stats(); s.AppliedIndex != 0 || s.DecodedBytes != 0 {
+		r.Errorf("the receiver has a state, or decoded values: %+v", s)
+	}
+	short, cancel := context.WithTimeout(ctx, time.Millisecond)
+	defer cancel()
+	if r.receiver.Cache.Ready(short) == nil {
+		r.Error("the receiver is ready without a state")
+	}
+	if r.receiver.Cache.Readable() == nil {
+		r.Error("the receiver is readable without a state")
+	}
+}
+
+// onStores runs a test without and with data directories.
+func onStores(t *testing.T, test func(t *testing.T, opts ...imdgotest.Option)) {
+	t.Run("in memory", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) { test(t) })
+	})
+	t.Run("on disk", func(t *testing.T) {
+		dir := t.TempDir()
+		synctest.Test(t, func(t *testing.T) { test(t, imdgotest.Durable(dir)) })
+	})
+}
+
+func TestReceiverDropsItsOldStateIfBothDoNotFit(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
+		r := newTransfer(t, manyValues, 3, opts...)
+		id := r.receiver.Cache.Stats().NodeID
+		r.Heal()
+		r.waitPartialState()
+		r.checkNoState()
+		r.check()
+		r.checkNodeID(id)
+	})
+}
+
+// Reads return entries of the old state until the new one is complete.
+func TestReceiverKeepsItsOldStateIfBothFit(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
+		r := newTransfer(t, fewValues, 3, opts...)
+		r.Heal()
+		r.check()
+		if now := r.entryBytes(); r.peak < now*3/2 {
+			t.Errorf("both states together took up to %d bytes, and the new one takes %d", r.peak, now)
+		}
+		if r.withoutState > 0 {
+			t.Error("the receiver has dropped its old state")
+		}
+	})
+}
+
+// The receiver is isolated in the middle of a transfer, three times. The other nodes write
+// meanwhile.
+func TestInterruptedSnapshotTransferStartsAgain(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
+		r := newTransfer(t, manyValues, 3, opts...)
+		id := r.receiver.Cache.Stats().NodeID
+		for range rounds(3) {
+			r.Heal()
+			r.waitPartialState()
+			r.Isolate(r.receiver.Name)
+			time.Sleep(20 * time.Second) // longer than an election, and than a transfer may stand still
+			r.checkNoState()
+			r.fill()
+		}
+		r.Heal()
+		r.check()
+		r.checkNodeID(id)
+	})
+}
+
+// Two of three nodes remain, and the receiver has no state. It can vote, and the other node has all
+// acknowledged writes.
+func TestLeaderDiesDuringSnapshotTransfer(t *testing.T) {
+	longUnlessRace(t)
+	t.Parallel()
+	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
+		r := newTransfer(t, manyValues, 3, opts...)
+		id := r.receiver.Cache.Stats().NodeID
+		r.Heal()
+		r.waitPartialState()
+		old := r.Leader()
+		ok(t, old.Cache.Set("last", "acknowledged"))
+		r.waitPartialState()
+		r.Kill(old.Name)
+		if r.Leader() == r.receiver {
+			t.Error("the receiver leads without a state")
+		}
+		ok(t, r.receiver.Cache.Set("next", "too"))
+		for _, key := range []string{"last", "next"} {
+			if _, there := r.receiver.Cache.Get(key); !there {
+				t.Errorf("%q is lost", key)
+			}
+		}
+		r.checkNodeID(id)
+		r.Start(old.Name)
+		r.check()
+	})
+}
+
+func TestTwoLeadersDieDuringSnapshotTransfer(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
+		r := newTransfer(t, manyValues, 5, opts...)
+		id := r.receiver.Cache.Stats().NodeID
+		r.Heal()
+		for i := range 2 {
+			r.waitPartialState()
+			leader := r.Leader()
+			ok(t, leader.Cache.Set(fmt.Sprint("of leader ", i), "acknowledged"))
+			r.Kill(leader.Name)
+		}
+		r.check()
+		r.checkNodeID(id)
+		for i := range 2 {
+			if _, there := r.receiver.Cache.Get(fmt.Sprint("of leader ", i)); !there {
+				t.Errorf("an acknowledged write of leader %d is lost", i)
+			}
+		}
+	})
+}
+
+// The leader is cut off. The receiver and the other follower have no leader any more. Only the
+// other follower may win the election.
+func TestReceiverWithoutStateIsNotElected(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	onStores(t, func(t *testing.T, opts ...imdgotest.Option) {
+		r := newTransfer(t, manyValues, 3, opts...)
+		r.Heal()
+		r.waitPartialState()
+		leader := r.Leader()
+		r.Partition([]string{leader.Name})
+		imdgotest.Eventually(t, time.Minute, func() error {
+			if now := r.Leader(); now == leader || now == r.receiver {
+				return fmt.Errorf("%s leads", now.Name)
+			}
+			return nil
+		})
+		r.Heal()
+		r.check()
+	})
+}
+
+// The receiver has dropped its old state from memory. After a restart it has that state from its
+// disk.
+func TestReceiverIsKilledDuringSnapshotTransfer(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		r := newTransfer(t, manyValues, 3, imdgotest.Durable(dir))
+		before, id := r.receiver.Cache.Stats(), r.receiver.Cache.Stats().NodeID
+		r.Heal()
+		r.waitPartialState()
+		r.Kill(r.receiver.Name)
+		r.end()
+		r.Isolate(r.receiver.Name)
+		again := r.Start(r.receiver.Name)
+		if now := again.Cache.Stats(); now.NodeID != id || now.Entries != before.Entries {
+			t.Errorf("%s had %d entries, and is %s with %d entries after the restart", id, before.Entries, now.NodeID,
+				now.Entries)
+		}
+		r.Heal()
+		r.WaitReady()
+		ok(t, r.Converged(ctx))
+	})
+}
+
+// The leader dies during a transfer. The new leader has a larger budget and a longer log, which
+// holds all entries since the old state of the receiver. Raft would send these entries, but the
+// receiver has dropped its old state.
+func TestNewLeaderWithALongerLogSendsASnapshot(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		before int // how often all values are written before the receiver is isolated
+		option imdgo.Option
+	}{
+		"whole":          {1, imdgo.WithMemoryLimit(960 << 20)},
+		"whole, on disk": {1, imdgo.WithDataDir(t.TempDir())},
+		"trimmed":        {4, imdgo.WithMemoryLimit(150 << 20)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted(), imdgotest.With(imdgo.WithMemoryLimit(small)))
+				c.Start("n1")
+				c.Start("n2")
+				c.WaitReady()
+				c.Start("n3", imdgo.WithMemoryLimit(256<<20), test.option)
+				c.WaitReady()
+				r := &transfer{T: t, Cluster: c, values: manyValues}
+				for range test.before - 1 {
+					r.fill()
+				}
+				r = prepareTransfer(t, manyValues, 2, c)
+				if c.Leader().Name == "n3" || r.receiver.Name == "n3" {
+					t.Fatal("n3 leads, or is the receiver")
+				}
+				id := r.receiver.Cache.Stats().NodeID
+				r.Heal()
+				r.waitPartialState()
+				old := c.Leader().Name
+				c.Kill(old)
+				ok(t, c.Node("n3").Cache.Set("with", "two of three"))
+				r.checkNodeID(id)
+				c.Start(old)
+				r.check()
+			})
+		})
+	}
+}
+
+// Nodes are isolated until they need a snapshot, and again while they receive it. Leaders die in
+// between.
+func TestSnapshotTransfersDuringFaults(t *testing.T) {
+	testtier.Long(t)
+	for _, size := range []int{3, 5} {
+		t.Run(fmt.Sprint("nodes=", size), func(t *testing.T) {
+			onSeeds(t, 1, func(t *testing.T, random *rand.Rand) { transferDuringFaults(t, size, random) })
+		})
+	}
+}
+
+func transferDuringFaults(t *testing.T, size int, random *rand.Rand) {
+	c := imdgotest.NewCluster(t, size, imdgotest.With(imdgo.WithMemoryLimit(small)))
+	slowDown(c, 50*time.Millisecond, random) // a fault can come in the middle of a transfer
+	r := &transfer{
+		T:          t,
+		Cluster:    c,
+		pause:      10 * time.Millisecond,
+		hashes:     map[uint64]uint64{},
+		lastHashed: map[*imdgotest.Node]uint64{},
+		failures:   map[string]bool{},
+	}
+	r.running, r.stop = context.WithCancel(ctx)
+	r.tasks.Go(r.watch)
+	defer r.end()
+	var mu sync.Mutex
+	acknowledged := map[string]bool{}
+	var count atomic.Int64
+	stop := workers(t, c, 1, random, func(node string, _ int, random *rand.Rand) {
+		batch := map[string][]byte{}
+		for range 1 + random.IntN(10) {
+			batch[fmt.Sprint(random.IntN(2000))] = make([]byte, random.IntN(2*valueSize))
+		}
+		if err := table[[]byte](t, c, node, "filler").SetMany(ctx, batch); err != nil {
+			isUnknown(t, err)
+		}
+		m, err := imdgo.OpenMap[string, int](c.Node(node).Cache, "kept", imdgo.NoEviction)
+		ok(t, err)
+		key := fmt.Sprint(count.Add(1))
+		if err := m.Set(ctx, key, 1); err != nil {
+			isUnknown(t, err)
+			return
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		acknowledged[key] = true
+	})
+	for range 4 {
+		victim := c.Followers()[random.IntN(len(c.Followers()))].Name
+		for range 1 + random.IntN(3) {
+			c.Isolate(victim)
+			doze(random, 15*time.Second)
+			c.Heal()
+			doze(random, 300*time.Millisecond)
+		}
+		if leader := c.Leader().Name; leader != victim && random.IntN(2) == 0 {
+			c.Kill(leader)
+			doze(random, 5*time.Second)
+			c.Restart(leader)
+		}
+		c.WaitReady()
+	}
+	stop()
+	c.WaitReady()
+	ok(t, c.Converged(ctx))
+	r.end()
+	for f := range r.failures {
+		t.Error(f)
+	}
+	for _, n := range c.Nodes() {
+		m := table[int](t, c, n.Name, "kept")
+		for key := range acknowledged {
+			if _, there := m.Get(key); !there {
+				t.Errorf("%s has lost %s", n.Name, key)
+			}
+		}
+	}
+	t.Logf("%d acknowledged writes, %d samples of nodes without a state", len(acknowledged), r.withoutState)
+}
+
+// filledCluster returns a cluster of three nodes with 4000 entries. Its log holds only a part of
+// them, so new nodes receive a snapshot.
+func filledCluster(t *testing.T) *imdgotest.Cluster {
+	t.Helper()
+	c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(30<<20)))
+	m := table[[]byte](t, c, c.Leader().Name, "filler")
+	for i := range 40 {
+		many := make(map[string][]byte)
+		for j := range 100 {
+			many[fmt.Sprint(i, " ", j)] = make([]byte, 1000)
+		}
+		ok(t, m.SetMany(ctx, many, imdgo.TTL(time.Duration(i%3)*time.Hour)))
+	}
+	for _, node := range c.Nodes() {
+		if bytes := node.Cache.Stats().LogBytes; bytes > 3<<20 {
+			t.Errorf("the log of %s takes %d bytes", node.Name, bytes)
+		}
+	}
+	return c
+}
+
+func TestNewNodesReceiveASnapshot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := filledCluster(t)
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		c.Restart(c.Followers()[0].Name)
+		c.Start("n4")
+		c.Start("n5") // one of the two waits until the other has received its snapshot
+		c.WaitReady()
+		ok(t, c.Converged(ctx))
+		for _, n := range c.Nodes() {
+			if v, _ := n.Cache.Get("k"); v != "v" || n.Cache.Stats().Entries != 4001 {
+				t.Errorf("%s has %v and %d entries, want v and 4001", n.Name, v, n.Cache.Stats().Entries)
+			}
+		}
+	})
+}
+
+// The follower writes while it receives the snapshot. Each of its writes is applied once.
+func TestIsolatedFollowerReceivesASnapshot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(30<<20)))
+		follower := c.Followers()[0]
+		ok(t, follower.Cache.Set("before", 1))
+		c.Isolate(follower.Name)
+		m := table[[]byte](t, c, c.Leader().Name, "filler")
+		for i := range 300 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), make([]byte, 10_000)))
+		}
+		c.Heal()
+		if v, _ := follower.Cache.Get("before"); v != int64(1) {
+			t.Error("the follower has lost its old entry")
+		}
+		counter := table[int](t, c, follower.Name, "counter")
+		for i := range 10 {
+			e, _ := counter.Read(ctx, "n")
+			if _, swapped, err := counter.SetIfVersion(ctx, "n", e.Version, e.Value+1); err != nil || !swapped {
+				t.Fatal(i, swapped, err)
+			}
+		}
+		if e, err := counter.Read(ctx, "n", imdgo.Linearizable); err != nil || e.Value != 10 {
+			t.Error(e, err)
+		}
+		ok(t, c.Converged(ctx))
+	})
+}

@@ -1,0 +1,284 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// id returns the NodeID of a node.
+func id(n *imdgotest.Node) string { return n.Cache.Stats().NodeID }
+
+func TestEveryNodeTransfersTheLeadershipToEveryNode(t *testing.T) {
+	testtier.Long(t)
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 3, opts...)
+		c.WaitReady()
+		for _, caller := range c.Nodes() {
+			for _, next := range c.Nodes() {
+				ok(t, caller.Cache.Cluster().TransferLeadership(ctx, next.Name))
+				if s := caller.Cache.Stats(); s.Leader != id(next) {
+					t.Errorf("%s knows the leader %s, want %s", caller.Name, s.Leader, id(next))
+				}
+				ok(t, next.Cache.Set("k", next.Name))
+			}
+			before := caller.Cache.Stats().Leader
+			ok(t, caller.Cache.Cluster().TransferLeadership(ctx, ""))
+			if now := caller.Cache.Stats().Leader; now == before || now == "" {
+				t.Errorf("the leader was %s, and is %q", before, now)
+			}
+			wants(t, caller.Cache.Cluster().TransferLeadership(ctx, "n9"), imdgo.ErrInvalid)
+		}
+	})
+}
+
+func TestRemoveRefusesMembersThatAnswer(t *testing.T) {
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 3, opts...)
+		c.WaitReady()
+		dead, alive := c.Followers()[0], c.Followers()[1]
+		for _, caller := range c.Nodes() {
+			wants(t, caller.Cache.Cluster().Remove(ctx, alive.Name), imdgo.ErrInvalid)
+			wants(t, caller.Cache.Cluster().Remove(ctx, id(c.Leader())), imdgo.ErrInvalid)
+			wants(t, caller.Cache.Cluster().Remove(ctx, "n9"), imdgo.ErrInvalid)
+		}
+		gone := id(dead)
+		c.Kill(dead.Name)
+		ok(t, alive.Cache.Cluster().Remove(ctx, gone))
+		eventually(t, "there are two members", func() bool { return len(alive.Cache.Cluster().Members()) == 2 })
+		c.Start(dead.Name)
+		c.WaitReady()
+		if got := voters(c.Leader()); got != 3 {
+			t.Errorf("after the node has come back, there are %d voters, want 3", got)
+		}
+	})
+}
+
+// The leader is taken out of service while all nodes count in a partitioned map. No call fails,
+// also when the node then closes.
+func TestDrainedNodeHandsOverEverything(t *testing.T) {
+	testtier.Long(t)
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 4, opts...)
+		stop := counting(t, c, 6)
+		c.WaitReady()
+		out, caller := c.Leader(), c.Followers()[0]
+		ok(t, out.Cache.Set("k", "v"))
+		ok(t, caller.Cache.Cluster().Drain(ctx, out.Name))
+		if out.Cache.Readable() == nil || out.Cache.Ready(ctx) == nil {
+			t.Error("the node is still in service")
+		}
+		wantGet(t, "k", "v", out)
+		ok(t, out.Cache.Set("k", "written on the node that is out of service"))
+		if s := out.Cache.Stats(); s.Role == monitor.RoleLeader {
+			t.Error("the node still leads")
+		}
+		time.Sleep(3 * time.Second) // until the view of all nodes is new
+		for _, p := range caller.Cache.Cluster().Partitions() {
+			if slices.Contains(p.Copies, id(out)) || len(p.Copies) != 2 {
+				t.Errorf("partition %d is on %v", p.Number, p.Copies)
+			}
+		}
+		stop()
+		c.Stop(out.Name)
+		c.WaitReady()
+	})
+}
+
+// The leader dies. If the node that is out of service is elected, it gives the leadership to the
+// last other voter.
+func TestDrainedNodeDoesNotKeepTheLeadership(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		c.WaitReady()
+		out := c.Leader()
+		ok(t, out.Cache.Cluster().Drain(ctx, id(out)))
+		for range 3 {
+			dead := c.Leader().Name
+			c.Kill(dead)
+			eventually(t, "the node in service leads", func() bool { return c.Leader() != out })
+			ok(t, c.Start(dead).Cache.Ready(ctx))
+		}
+	})
+}
+
+// The node that is out of service has the only copies when the other holder dies. It still takes
+// writes for them, and hands them over then.
+func TestPartitionsOfDrainedNodeGoOn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := partitioned[int](t, c.Leader().Cache, "m")
+		for i := range 60 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		c.WaitReady()
+		out, dead := c.Followers()[0], c.Followers()[1].Name
+		var draining sync.WaitGroup
+		draining.Go(func() { ok(t, out.Cache.Cluster().Drain(ctx, id(out))) })
+		time.Sleep(3 * time.Millisecond)
+		c.Kill(dead)
+		draining.Wait()
+		for i := range 60 {
+			if n, err := m.Get(ctx, fmt.Sprint(i)); n != i || err != nil {
+				t.Errorf("%d reads %d, %v", i, n, err)
+			}
+			ok(t, m.Set(ctx, fmt.Sprint(i), -i))
+		}
+	})
+}
+
+// drainNow takes a node out of service. It returns an error if the node has to wait for its turn.
+func drainNow(caller, out *imdgotest.Node) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	return caller.Cache.Cluster().Drain(ctx, id(out))
+}
+
+// wantTurn checks that no other node can be drained while out is drained, and that the error names
+// out.
+func wantTurn(t *testing.T, c *imdgotest.Cluster, out *imdgotest.Node) {
+	t.Helper()
+	for _, n := range c.Nodes() {
+		if n == out {
+			continue
+		}
+		err := drainNow(n, n)
+		if wants(t, err, imdgo.ErrTimeout); !strings.Contains(err.Error(), id(out)+" has been drained since") {
+			t.Errorf("the error does not name %s: %v", id(out), err)
+		}
+		ok(t, n.Cache.Readable())
+	}
+}
+
+func TestMembersDrainedTogetherTakeTurns(t *testing.T) {
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 3, opts...)
+		c.WaitReady()
+		var draining sync.WaitGroup
+		var together, most atomic.Int32
+		for _, n := range c.Nodes() {
+			draining.Go(func() {
+				ctx, cancel := context.WithTimeout(ctx, time.Minute)
+				defer cancel()
+				ok(t, n.Cache.Cluster().Drain(ctx, id(n)))
+				most.Store(max(most.Load(), together.Add(1)))
+				time.Sleep(time.Second)
+				together.Add(-1)
+				c.Stop(n.Name)
+				c.Start(n.Name)
+			})
+		}
+		draining.Wait()
+		if most.Load() != 1 {
+			t.Errorf("%d members were out of service together", most.Load())
+		}
+		c.WaitReady()
+	})
+}
+
+func TestNewLeaderAllowsNoSecondDrain(t *testing.T) {
+	testtier.Long(t)
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 5, opts...)
+		c.WaitReady()
+		out := c.Leader()
+		ok(t, drainNow(out, out))
+		wantTurn(t, c, out)
+		c.Kill(c.Leader().Name)
+		wantTurn(t, c, out)
+		c.Isolate(out.Name) // it may still be drained
+		wantTurn(t, c, out)
+		next := c.Followers()[0]
+		if next == out {
+			next = c.Followers()[1]
+		}
+		ok(t, next.Cache.Cluster().Remove(ctx, id(out)))
+		ok(t, drainNow(next, next))
+		c.Heal()
+		eventually(t, "the removed node is in service", func() bool { return out.Cache.Readable() == nil })
+		ok(t, out.Cache.Ready(ctx))
+		wantTurn(t, c, next)
+	})
+}
+
+// A process that is drained, and does not end, returns to service by itself.
+func TestDrainEndsByItself(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := partitioned[int](t, c.Leader().Cache, "m")
+		ok(t, m.Set(ctx, "k", 1))
+		c.WaitReady()
+		out, other := c.Leader(), c.Followers()[0]
+		ok(t, out.Cache.Cluster().Drain(ctx, id(out)))
+		c.Advance(15*time.Minute - 10*time.Second)
+		wantTurn(t, c, out)
+		if out.Cache.Readable() == nil {
+			t.Error("the node is in service too early")
+		}
+		eventually(t, "the node is in service", func() bool { return out.Cache.Readable() == nil })
+		ok(t, out.Cache.Ready(ctx))
+		ok(t, other.Cache.Cluster().TransferLeadership(ctx, id(out)))
+		holds := func(p monitor.Partition) bool { return slices.Contains(p.Copies, id(out)) }
+		eventually(t, "the node has copies", func() bool {
+			return slices.ContainsFunc(out.Cache.Cluster().Partitions(), holds)
+		})
+		ok(t, other.Cache.Cluster().Drain(ctx, id(other)))
+		wantTurn(t, c, other)
+	})
+}
+
+// The process of a drained member crashes. The next member can be drained at once, whether the
+// process starts again or not.
+func TestCrashEndsTheDrain(t *testing.T) {
+	testtier.Long(t)
+	storages(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 5, opts...)
+		c.WaitReady()
+		first, second, third := c.Node("n1"), c.Node("n2"), c.Node("n3")
+		ok(t, drainNow(third, first))
+		c.Kill("n1")
+		first = c.Start("n1")
+		ok(t, drainNow(third, second))
+		ok(t, first.Cache.Ready(ctx))
+		c.Kill("n2")
+		ok(t, drainNow(third, third))
+	})
+}
+
+func TestLastNodeInServiceCannotBeDrained(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		c.WaitReady()
+		last := c.Node("n3")
+		for _, name := range []string{"n1", "n2"} {
+			ok(t, last.Cache.Cluster().Drain(ctx, id(c.Node(name))))
+			c.Stop(name)
+		}
+		wants(t, last.Cache.Cluster().Drain(ctx, id(last)), imdgo.ErrInvalid)
+		ok(t, last.Cache.Readable())
+	})
+}
+
+func TestOnlyMemberCannotBeDrained(t *testing.T) {
+	t.Parallel()
+	c := alone(t)
+	ok(t, c.Ready(ctx))
+	wants(t, c.Cluster().Drain(ctx, c.Stats().NodeID), imdgo.ErrInvalid)
+	ok(t, c.Readable())
+}

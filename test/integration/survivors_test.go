@@ -1,0 +1,198 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// setNumbers stores the numbers below n under their names.
+func setNumbers(t *testing.T, m *imdgo.Partitioned[string, int], n int) {
+	t.Helper()
+	values := make(map[string]int)
+	for i := range n {
+		values[fmt.Sprint(i)] = i
+	}
+	ok(t, m.SetMany(ctx, values))
+}
+
+func wantLen[K imdgo.Key, V any](t *testing.T, m *imdgo.Partitioned[K, V], want int) {
+	t.Helper()
+	if n, err := m.Len(ctx); n != want || err != nil {
+		t.Fatalf("%d entries, want %d: %v", n, want, err)
+	}
+}
+
+// Three of five voters crash, and begin another cluster with 8 partitions. The six other nodes had
+// 32. Their maps go on, and no waiting write ends up in the partition that had its key before.
+func TestSurvivorsJoinAClusterWithOtherPartitions(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		for i := range 6 {
+			c.Start(fmt.Sprint("m", i))
+		}
+		c.WaitReady()
+		survivor := c.Node("m5").Cache
+		old := partitioned[int](t, survivor, "carts")
+		setNumbers(t, old, 100)
+		c.WaitReady()
+		time.Sleep(3 * time.Second)
+		before := len(survivor.Cluster().Partitions())
+		for _, n := range []string{"n1", "n2", "n3"} {
+			c.Kill(n)
+		}
+		c.Isolate("m5")
+		for _, n := range []string{"n1", "n2", "n3"} {
+			c.Start(n)
+		}
+		time.Sleep(time.Second)
+		fresh := partitioned[int](t, c.Node("n1").Cache, "carts")
+		eventually(t, "the next cluster takes writes", func() bool { return fresh.Set(ctx, "0", 0) == nil })
+		patient, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		var calls sync.WaitGroup
+		for i := range 20 {
+			calls.Go(func() { _ = old.Set(patient, fmt.Sprint(i), -1) })
+			calls.Go(func() { _, _ = old.Read(patient, fmt.Sprint(i), imdgo.Linearizable) })
+		}
+		time.Sleep(time.Second)
+		c.Heal()
+		calls.Wait()
+		ok(t, patient.Err())
+		c.WaitReady()
+		time.Sleep(3 * time.Second)
+		if now := len(survivor.Cluster().Partitions()); before != 32 || now != 8 {
+			t.Fatalf("%d partitions, and %d before", now, before)
+		}
+		setNumbers(t, old, 100)
+		setNumbers(t, fresh, 100)
+		wantLen(t, old, 100)
+		for _, n := range c.Nodes() {
+			if got, err := partitioned[int](t, n.Cache, "carts").GetMany(ctx, "7", "70"); len(got) != 2 {
+				t.Errorf("%s reads %v: %v", n.Name, got, err)
+			}
+		}
+	})
+}
+
+// Most voters are gone, and two nodes with copies of different partitions are left.
+func TestRecoverKeepsPartitionsOfAllSurvivors(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for name, test := range map[string]struct {
+		nodes, copies    int
+		durable, restart bool
+	}{
+		"in memory":       {5, 2, false, false},
+		"three copies":    {5, 3, false, false},
+		"on disk":         {5, 2, true, false},
+		"after a restart": {5, 2, true, true},
+		"by itself":       {4, 2, false, false}, // half of the voters are left
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			opts := []imdgotest.Option{imdgotest.With(imdgo.WithCopies(test.copies))}
+			if test.durable {
+				opts = append(opts, imdgotest.Durable(t.TempDir()))
+			}
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, test.nodes, opts...)
+				carts := func() *imdgo.Partitioned[string, int] { return partitioned[int](t, c.Node("n1").Cache, "m") }
+				other, dead := "", []string(nil)
+				restart := func() {
+					c.Kill("n1")
+					c.Kill(other)
+					c.Start("n1")
+					c.Start(other)
+				}
+				setNumbers(t, carts(), 400)
+				time.Sleep(3 * time.Second)
+				for _, n := range c.Nodes()[1:] {
+					if other == "" && entriesOn(c, "n1", n.Name) > max(entriesOn(c, "n1"), entriesOn(c, n.Name)) {
+						other = n.Name
+					} else {
+						dead = append(dead, n.Name)
+					}
+				}
+				left := entriesOn(c, "n1", other)
+				c.Partition([]string{"n1", other}, dead) // or copies would move between the deaths
+				for _, n := range dead {
+					c.Kill(n)
+				}
+				if c.Heal(); test.restart {
+					restart()
+				}
+				if time.Sleep(5 * time.Second); test.nodes == 4 {
+					c.Start(dead[0])
+					c.Start(dead[1])
+				} else if c.Node("n1").Cache.Cluster().Recover(ctx) != nil {
+					ok(t, c.Node(other).Cache.Cluster().Recover(ctx))
+				}
+				time.Sleep(5 * time.Second)
+				wantLen(t, carts(), left)
+				setNumbers(t, carts(), 400)
+				if c.WaitReady(); test.durable {
+					restart()
+					c.WaitReady()
+				}
+				wantLen(t, carts(), 400)
+			})
+		})
+	}
+}
+
+// entriesOn counts the entries in the partitions of which some nodes have a copy.
+func entriesOn(c *imdgotest.Cluster, nodes ...string) (entries int) {
+	for _, p := range c.Leader().Cache.Cluster().Partitions() {
+		if slices.ContainsFunc(p.Copies, func(id string) bool { return slices.Contains(nodes, id[:2]) }) {
+			entries += p.Entries
+		}
+	}
+	return entries
+}
+
+// A survivor has given up its incarnation, and crashes before it has joined the next cluster.
+func TestSurvivorRestartsDuringRecovery(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5, imdgotest.Durable(dir), imdgotest.With(imdgo.WithCopies(1)))
+		setNumbers(t, partitioned[int](t, c.Node("n1").Cache, "m"), 400)
+		time.Sleep(3 * time.Second)
+		left, dead := entriesOn(c, "n1", "n2"), []string{"n3", "n4", "n5"}
+		c.Partition([]string{"n1", "n2"}, dead)
+		for _, n := range dead {
+			c.Kill(n)
+		}
+		c.Heal()
+		time.Sleep(5 * time.Second)
+		c.Delay("n1", "n2", 20*time.Millisecond)
+		first, other := "n1", "n2"
+		if c.Node(first).Cache.Cluster().Recover(ctx) != nil {
+			first, other = other, first
+			ok(t, c.Node(first).Cache.Cluster().Recover(ctx))
+		}
+		eventually(t, "the other survivor is between two clusters", func() bool {
+			identity, err := os.ReadFile(filepath.Join(dir, other, "identity"))
+			return err == nil && !strings.Contains(string(identity), `"cluster"`)
+		})
+		c.Kill(other)
+		c.Start(other)
+		time.Sleep(5 * time.Second)
+		wantLen(t, partitioned[int](t, c.Node(first).Cache, "m"), left)
+	})
+}

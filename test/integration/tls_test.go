@@ -1,0 +1,259 @@
+package integration
+
+import (
+	"crypto/tls"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testca"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// wantNoneRefused checks that no connection has failed because of TLS.
+func wantNoneRefused(t *testing.T, nodes ...*imdgotest.Node) {
+	t.Helper()
+	for _, n := range nodes {
+		if refused := n.Cache.Stats().RefusedConnections; refused != 0 {
+			t.Errorf("%s counts %d refused connections, want none", n.Name, refused)
+		}
+	}
+}
+
+// breakConnections breaks the connections between all nodes.
+func breakConnections(c *imdgotest.Cluster) {
+	for _, pair := range [][2]string{{"n1", "n2"}, {"n1", "n3"}, {"n2", "n3"}} {
+		c.Reset(pair[0], pair[1])
+	}
+}
+
+// The connections of three nodes break all the time. A value of 1 MB has a connection of its own.
+func TestTLSWithBrokenConnections(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithTLS(testca.New("cluster").Config(three...))))
+		var writers sync.WaitGroup
+		for _, n := range c.Nodes() {
+			counts := open[string, int](t, n.Cache, "counts")
+			writers.Go(func() {
+				last := imdgo.Version(0)
+				for i := range 200 {
+					now, stored, err := counts.SetIfVersion(ctx, n.Name, last, i)
+					if !stored || err != nil {
+						t.Errorf("write %d on %s: %v, %v", i, n.Name, stored, err)
+						return
+					}
+					last = now
+					time.Sleep(time.Millisecond)
+				}
+			})
+		}
+		for range 20 {
+			breakConnections(c)
+			time.Sleep(10 * time.Millisecond)
+		}
+		writers.Wait()
+		ok(t, c.Node("n2").Cache.Set("large", make([]byte, 1_000_000)))
+		c.Restart("n3")
+		c.WaitReady()
+		if large, _ := c.Node("n3").Cache.Get("large"); len(large.([]byte)) != 1_000_000 {
+			t.Errorf("the restarted node has %d bytes of the large value", len(large.([]byte)))
+		}
+		wantNoneRefused(t, c.Nodes()...)
+	})
+}
+
+// One of three members cannot show who it is. The others form the cluster without it. n1 dials the
+// others, and n3 is dialed.
+func TestTLSRefusesMember(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, member := range []string{"n1", "n3"} {
+		for name, test := range map[string]struct {
+			options func(ca *testca.CA) []imdgo.Option
+			reason  string
+		}{
+			"no TLS": {func(*testca.CA) []imdgo.Option { return nil },
+				"only one of the two nodes uses TLS"},
+			"expired certificate": {with(
+				func(ca *testca.CA) tls.Certificate { return ca.IssueUntil(time.Now().Add(-time.Minute), member) }),
+				"expired certificate"},
+			"another CA": {with(func(ca *testca.CA) tls.Certificate { return testca.New("other").Issue(member) }),
+				"unknown certificate authority"},
+			"another name": {with(func(ca *testca.CA) tls.Certificate { return ca.Issue("n2") }), "bad certificate"},
+		} {
+			t.Run(name+" on "+member, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					ca := testca.New("cluster")
+					c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+					refused := c.Start(member, test.options(ca)...)
+					var others []*imdgotest.Node
+					for _, n := range three {
+						if n != member {
+							others = append(others, c.Start(n, imdgo.WithTLS(ca.Config(n))))
+						}
+					}
+					ok(t, ready(c, 20*time.Second, others[0].Name, others[1].Name))
+					ok(t, others[0].Cache.Set("k", "secret"))
+					if err := ready(c, 5*time.Second, member); err == nil ||
+						!strings.Contains(err.Error(), test.reason) {
+						t.Errorf("Ready on the refused node returns %v, want the reason %q", err, test.reason)
+					}
+					wantGet(t, "k", nil, refused)
+					for _, n := range others {
+						if n.Cache.Stats().RefusedConnections == 0 {
+							t.Errorf("%s counts no refused connection", n.Name)
+						}
+					}
+					c.Kill(member)
+					c.Start(member, imdgo.WithTLS(ca.Config(member)))
+					c.WaitReady()
+				})
+			})
+		}
+	}
+}
+
+// with returns the option of a node that trusts the CA of the cluster, and has a certificate of its
+// own.
+func with(certificate func(*testca.CA) tls.Certificate) func(*testca.CA) []imdgo.Option {
+	return func(ca *testca.CA) []imdgo.Option {
+		return []imdgo.Option{imdgo.WithTLS(&tls.Config{
+			RootCAs:      testca.Pool(ca),
+			Certificates: []tls.Certificate{certificate(ca)},
+		})}
+	}
+}
+
+// replaceable is a certificate that can be replaced while its node runs.
+type replaceable struct {
+	atomic.Pointer[tls.Certificate]
+}
+
+func (r *replaceable) config(ca ...*testca.CA) *tls.Config {
+	return &tls.Config{RootCAs: testca.Pool(ca...),
+		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return r.Load(), nil },
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return r.Load(), nil }}
+}
+
+func (r *replaceable) replace(c tls.Certificate) { r.Store(&c) }
+
+// The certificates of all nodes expire. One node gets its new certificate too late.
+func TestCertificatesAreReplacedWithoutRestart(t *testing.T) {
+	longUnlessRace(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ca, certificates := testca.New("cluster"), make(map[string]*replaceable)
+		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+		for _, n := range three {
+			certificates[n] = new(replaceable)
+			certificates[n].replace(ca.IssueUntil(time.Now().Add(time.Minute), n))
+			c.Start(n, imdgo.WithTLS(certificates[n].config(ca)))
+		}
+		c.WaitReady()
+		certificates["n1"].replace(ca.Issue("n1"))
+		certificates["n2"].replace(ca.Issue("n2"))
+		time.Sleep(2 * time.Minute)
+		wantNoneRefused(t, c.Nodes()...) // the old connections go on
+		breakConnections(c)
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		eventually(t, "n3 is refused", func() bool { return c.Node("n3").Cache.Stats().RefusedConnections > 0 })
+		wantGet(t, "k", nil, c.Node("n3"))
+		certificates["n3"].replace(ca.Issue("n3"))
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// writeDuring writes on a node while a function runs. No write may fail.
+func writeDuring(t *testing.T, n *imdgotest.Node, f func()) {
+	t.Helper()
+	var done atomic.Bool
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for i := 0; !done.Load(); i++ {
+			if err := n.Cache.Set(fmt.Sprint(i%100), i); err != nil {
+				t.Errorf("a write on %s failed: %v", n.Name, err)
+			}
+			time.Sleep(time.Millisecond)
+		}
+	})
+	f()
+	done.Store(true)
+	writer.Wait()
+}
+
+// The steps are those of docs/security.md.
+func TestCAIsReplacedWithoutFailedWrite(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		old, next, certificates := testca.New("old"), testca.New("next"), make(map[string]*replaceable)
+		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+		for _, n := range three {
+			certificates[n] = new(replaceable)
+			certificates[n].replace(old.Issue(n))
+			c.Start(n, imdgo.WithTLS(certificates[n].config(old)))
+		}
+		c.WaitReady()
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		restartAll := func(trusted ...*testca.CA) {
+			for i, n := range three {
+				writeDuring(t, c.Node(three[(i+1)%3]), func() {
+					c.Stop(n)
+					c.Start(n, imdgo.WithTLS(certificates[n].config(trusted...)))
+					c.WaitReady()
+				})
+			}
+		}
+		restartAll(old, next)
+		for _, n := range three {
+			certificates[n].replace(next.Issue(n))
+		}
+		restartAll(next)
+		wantGet(t, "k", "v", c.Nodes()...)
+		wantNoneRefused(t, c.Nodes()...)
+	})
+}
+
+// A cluster with data directories begins to use TLS. Its nodes restart one after the other.
+func TestTLSInARunningCluster(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c, ca := durable(t, dir), testca.New("cluster")
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		for _, n := range three {
+			c.Stop(n)
+			c.Start(n, imdgo.WithTLS(ca.Config(n)))
+		}
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// Three nodes on this machine, without a network for tests.
+func TestTLSOverTCP(t *testing.T) {
+	t.Parallel()
+	ca := testca.New("cluster")
+	members := []string{anyPort(t, "127.0.0.1"), anyPort(t, "127.0.0.1"), anyPort(t, "127.0.0.1")}
+	var caches []*imdgo.Cache
+	for _, addr := range members {
+		caches = append(caches, alone(t, imdgo.WithMembers(members...), imdgo.WithBindAddr(addr),
+			imdgo.WithTLS(ca.Config("127.0.0.1"))))
+	}
+	for i, c := range caches {
+		ok(t, c.Ready(ctx))
+		ok(t, c.Set(fmt.Sprint(i), i))
+	}
+	for _, c := range caches {
+		eventually(t, "each node has all entries", func() bool { return c.Count() == len(caches) })
+	}
+}

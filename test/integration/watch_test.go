@@ -1,0 +1,308 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// watching is a loop over Watch that writes down what it gets.
+type watching struct {
+	stop context.CancelFunc
+	done chan struct{}
+
+	mu   sync.Mutex // guards the fields below
+	seen []string
+	err  error
+}
+
+// watch starts a loop, which calls body in each turn. body may be nil.
+func watch[V any](t *testing.T, m *imdgo.Map[string, V], body func([]imdgo.Change[string, V]),
+	keys ...string) *watching {
+	running, stop := context.WithCancel(ctx)
+	w := &watching{stop: stop, done: make(chan struct{})}
+	t.Cleanup(func() { stop(); <-w.done })
+	go func() {
+		defer close(w.done)
+		for changes, err := range m.Watch(running, keys...) {
+			w.mu.Lock()
+			if w.err = err; err == nil && len(changes) == 0 {
+				w.seen = append(w.seen, "again")
+			}
+			for _, c := range changes {
+				w.seen = append(w.seen, fmt.Sprintf("%s %s %.9v", strings.TrimPrefix(c.Kind.String(), "Entry"), c.Key,
+					fmt.Sprint(c.Value)))
+			}
+			w.mu.Unlock()
+			if body != nil && err == nil {
+				body(changes)
+			}
+		}
+	}()
+	synctest.Wait()
+	return w
+}
+
+// take returns what the loop has got since the last call.
+func (w *watching) take() string {
+	settle()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	defer func() { w.seen = nil }()
+	return strings.Join(w.seen, ", ")
+}
+
+// ended waits for the end of the loop, and returns its error.
+func (w *watching) ended() error {
+	<-w.done
+	return w.err
+}
+
+func TestWatchYieldsEachKindOfChange(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		writer, node := c.Leader().Cache, c.Followers()[0].Cache
+		m, watched := open[string, int](t, writer, "m", imdgo.MaxEntries(2)), open[string, int8](t, node, "m")
+		all, one := watch(t, watched, nil), watch(t, watched, nil, "b", "b")
+		expectResults(t, all.take(), "again", one.take(), "again")
+		done := func(_ any, err error) error { return err }
+		for _, step := range []struct {
+			call     func() error
+			all, one string
+		}{
+			{func() error { return m.Set(ctx, "a", 1) }, "Set a 1", ""},
+			{func() error { return done(m.Increment(ctx, "b", 2)) }, "Set b 2", "Set b 2"},
+			{func() error { return done(m.Expire(ctx, "b", time.Hour)) }, "", ""},
+			{func() error { return done(m.Persist(ctx, "b")) }, "", ""},
+			{func() error { return m.Delete(ctx, "a", "missing", "b") }, "Deleted a 1, Deleted b 2", "Deleted b 2"},
+			{func() error { return m.Set(ctx, "b", 3, imdgo.TTL(time.Second)) }, "Set b 3", "Set b 3"},
+			{func() error { time.Sleep(2 * time.Second); return nil }, "Expired b 3", "Expired b 3"},
+			{func() error { return errors.Join(m.Set(ctx, "b", 4, imdgo.TTL(1)), idleFor(1), m.Set(ctx, "b", 5)) },
+				"Set b 4, Expired b 4, Set b 5", "Set b 4, Expired b 4, Set b 5"},
+			{func() error { return errors.Join(m.Set(ctx, "c", 6, imdgo.TTL(1)), idleFor(1), m.Delete(ctx, "c")) },
+				"Set c 6, Expired c 6", ""},
+			{func() error { return m.SetMany(ctx, map[string]int{"b": 300}) }, "Deleted b 0", "Deleted b 0"},
+			{func() error { return m.Clear(ctx) }, "again", "again"},
+			{func() error { return errors.Join(m.Set(ctx, "b", 7), m.Set(ctx, "c", 8), m.Set(ctx, "d", 9)) },
+				"Set b 7, Set c 8, Evicted b 7, Set d 9", "Set b 7, Evicted b 7"},
+			{func() error { return writer.Cluster().Drop(ctx, "m") }, "again", "again"},
+			{func() error { return m.Set(ctx, "b", 1) }, "Set b 1", "Set b 1"},
+		} {
+			ok(t, step.call())
+			expectResults(t, all.take(), step.all, one.take(), step.one)
+		}
+	})
+}
+
+// idleFor lets some microseconds pass: less than the leader needs to remove an expired entry.
+func idleFor(micros int) error {
+	time.Sleep(time.Duration(micros) * time.Microsecond)
+	return nil
+}
+
+// In a full map, SetMany writes the entries that shrink before the others.
+func TestWatchYieldsAShrinkingEntryOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := open[string, string](t, alone(t), "m", imdgo.MaxEntries(2))
+		ok(t, m.SetMany(ctx, map[string]string{"a": strings.Repeat("x", 500), "b": "x"}))
+		w := watch(t, m, nil)
+		expectResults(t, w.take(), "again")
+		ok(t, m.SetMany(ctx, map[string]string{"a": "y"}))
+		expectResults(t, w.take(), "Set a y")
+	})
+}
+
+func TestWatchEnds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := table[int](t, c, "n1", "m")
+		canceled, retyped, closed := watch(t, m, nil), watch(t, m, nil, "k"), watch(t, table[int](t, c, "n2", "n"), nil)
+		time.Sleep(time.Minute) // the limit of WithTimeout does not count
+		canceled.stop()
+		wants(t, canceled.ended(), context.Canceled)
+
+		ok(t, m.Set(ctx, "k", 1))
+		ok(t, c.Node("n3").Cache.Cluster().Drop(ctx, "m"))
+		ok(t, open[int, int](t, c.Node("n3").Cache, "m").Set(ctx, 1, 1))
+		wants(t, retyped.ended(), imdgo.ErrMapMismatch)
+
+		stopped := table[int](t, c, "n2", "n")
+		c.Stop("n2")
+		wants(t, closed.ended(), imdgo.ErrClosed)
+		wants(t, watch(t, stopped, nil).ended(), imdgo.ErrClosed)
+		wants(t, watch(t, m, nil, make([]string, 25_001)...).ended(), imdgo.ErrTooLarge)
+	})
+}
+
+// mirror is a copy of a map that a loop keeps. It checks that counters skip no value between two
+// empty lists.
+type mirror struct {
+	mu     sync.Mutex // guards the fields below
+	values map[string]int
+	resets int
+}
+
+func newMirror(t *testing.T, m *imdgo.Map[string, int], pause time.Duration, keys ...string) *mirror {
+	r, last := new(mirror), make(map[string]int)
+	watch(t, m, func(changes []imdgo.Change[string, int]) {
+		defer time.Sleep(pause)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if len(changes) == 0 {
+			clear(last)
+			if r.values, r.resets = m.GetMany(keys...), r.resets+1; len(keys) == 0 {
+				r.values = maps.Collect(m.All())
+			}
+			if len(r.values) == 0 {
+				t.Error("the loop has read a map without entries")
+			}
+		}
+		for _, c := range changes {
+			if now, _ := m.Get(c.Key); last[c.Key] != 0 && c.Value != last[c.Key]+1 || now != 0 && now < c.Value {
+				t.Errorf("%s has become %d after %d, and Get returns %d", c.Key, c.Value, last[c.Key], now)
+			}
+			last[c.Key], r.values[c.Key] = c.Value, c.Value
+		}
+	}, keys...)
+	return r
+}
+
+// await waits until all keys of the copy have a value, and returns the number of empty lists.
+func (r *mirror) await(t *testing.T, want int) (resets int) {
+	t.Helper()
+	imdgotest.Eventually(t, time.Minute, func() error {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		for key, value := range r.values {
+			if value != want {
+				return fmt.Errorf("the copy has %d under %s, want %d", value, key, want)
+			}
+		}
+		resets = r.resets
+		return nil
+	})
+	return resets
+}
+
+// countUp sets ten counters to each value from one number to another.
+func countUp(t *testing.T, m *imdgo.Map[string, int], from, to int) {
+	t.Helper()
+	for value := from; value <= to; value++ {
+		values := make(map[string]int)
+		for i := range 10 {
+			values[fmt.Sprint(i)] = value
+		}
+		ok(t, m.SetMany(ctx, values))
+	}
+}
+
+func TestWatchGoesOnAfterEachKindOfAbsence(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for name, absence := range map[string]struct {
+		filler int // values of 10 KB that the node misses
+		time   time.Duration
+		resets int
+	}{
+		"the log has the changes":   {0, 3 * time.Second, 1},
+		"the node gets all entries": {400, time.Second, 2},
+		"the node is removed":       {0, 2 * deadMemberTimeout, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+				leader, node := c.Leader(), c.Followers()[0].Name
+				m := open[string, int](t, leader.Cache, "m", imdgo.NoEviction)
+				fill := func() {
+					for i := range absence.filler { // the old state does not fit beside the new one
+						ok(t, table[[]byte](t, c, leader.Name, "filler").Set(ctx, fmt.Sprint(i), make([]byte, 10_000)))
+					}
+				}
+				fill()
+				countUp(t, m, 1, 1)
+				settle()
+				watched := table[int](t, c, node, "m")
+				mirrors := []*mirror{newMirror(t, watched, 0), newMirror(t, watched, 0, "3")}
+				countUp(t, m, 2, 10)
+				c.Isolate(node)
+				countUp(t, m, 11, 20)
+				fill()
+				time.Sleep(absence.time)
+				c.Heal()
+				c.WaitReady()
+				countUp(t, m, 21, 30)
+				for _, r := range mirrors {
+					expectResults(t, result(r.await(t, 30)), result(absence.resets))
+				}
+			})
+		})
+	}
+}
+
+// Fast loops get every change. Slow ones learn that they have missed some, and catch up.
+func TestManyWatchers(t *testing.T) {
+	longUnlessRace(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const values = 1200 // more than wait for a watcher of keys, and more than the log keeps
+		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(16<<20)))
+		m := table[int](t, c, "n1", "m")
+		countUp(t, m, 1, 1)
+		settle()
+		var fast, slow []*mirror
+		for i := range rounds(30) {
+			watched := table[int](t, c, three[i%3], "m")
+			fast = append(fast, newMirror(t, watched, 0), newMirror(t, watched, 0, fmt.Sprint(i%10), "0"))
+			slow = append(slow, newMirror(t, watched, 5*time.Second), newMirror(t, watched, 5*time.Second, "7"))
+		}
+		for value := 1; value < values; value += 100 {
+			countUp(t, m, value+1, min(value+100, values))
+			settle()
+		}
+		for i := range fast {
+			expectResults(t, result(fast[i].await(t, values), slow[i].await(t, values)), "1 2")
+		}
+	})
+}
+
+func TestWatchedValuesStayWithinTheBudget(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const budget = 32 << 20
+		c := alone(t, imdgo.WithMemoryLimit(budget))
+		m := open[string, string](t, c, "m")
+		stuck := make(chan struct{})
+		w := watch(t, m, func([]imdgo.Change[string, string]) { <-stuck })
+		for i := range 1000 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), strings.Repeat("v", 50_000)))
+			if s := c.Stats(); s.AccountedBytes > s.BudgetBytes {
+				t.Fatalf("%d of %d bytes", s.AccountedBytes, s.BudgetBytes)
+			}
+		}
+		close(stuck)
+		expectResults(t, w.take(), "again, again")
+		ok(t, m.Delete(ctx, "999"))
+		expectResults(t, w.take(), "Deleted 999 vvvvvvvvv")
+
+		watched := c.Stats()
+		w.stop()
+		wants(t, w.ended(), context.Canceled)
+		if changes := watched.AccountedBytes - c.Stats().AccountedBytes; changes < 50_000 || changes > budget/64 {
+			t.Errorf("the changes have taken %d bytes", changes)
+		}
+	})
+}

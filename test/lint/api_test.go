@@ -1,0 +1,90 @@
+package lint
+
+import (
+	"go/ast"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// TestErrorsNameThePackage checks that all errors begin with the name of the package, and differ.
+func TestErrorsNameThePackage(t *testing.T) {
+	all := []error{imdgo.ErrNotFound, imdgo.ErrClosed, imdgo.ErrNoLeader, imdgo.ErrTimeout, imdgo.ErrUnknownOutcome,
+		imdgo.ErrTooLarge,
+		imdgo.ErrFull, imdgo.ErrMapMismatch, imdgo.ErrRemoved, imdgo.ErrStale, imdgo.ErrInvalid, imdgo.ErrOldMember}
+	texts := make(map[string]bool)
+	for _, err := range all {
+		text := err.Error()
+		if !strings.HasPrefix(text, "imdgo: ") || texts[text] {
+			t.Errorf("error %q", text)
+		}
+		texts[text] = true
+	}
+}
+
+// TestPublicSignaturesHaveNoInternalTypes checks that users can name every type in the API.
+func TestPublicSignaturesHaveNoInternalTypes(t *testing.T) {
+	testtier.Standard(t)
+	for dir, known := range map[string]string{".": "\nfunc New(", "./monitor": "\ntype Member struct"} {
+		cmd := exec.Command("go", "doc", "-all", dir)
+		cmd.Dir = root
+		out, err := cmd.Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(string(out), known) {
+			t.Fatalf("go doc does not show the public API:\n%s", out)
+		}
+		for line := range strings.Lines(string(out)) {
+			signature := strings.HasPrefix(line, "func ") || strings.HasPrefix(line, "type ")
+			for _, internal := range []string{"command.", "node.", "wire.", "fsm.", "forward.", "value.", "manage."} {
+				if signature && strings.Contains(line, internal) {
+					t.Errorf("an internal type in the public API: %s", line)
+				}
+			}
+		}
+	}
+}
+
+// maxNames is the maximum number of exported constants, functions, types and variables in package
+// imdgo. A reader must find New, OpenMap, Get and Set among them.
+const maxNames = 85
+
+func TestPublicAPIStaysSmall(t *testing.T) {
+	testtier.Standard(t)
+	_, ours := listed(t)
+	_, files := parsed(t, ours["."])
+	var names []string
+	add := func(id *ast.Ident) {
+		if id.IsExported() {
+			names = append(names, id.Name)
+		}
+	}
+	for _, f := range files {
+		for _, d := range f.Decls {
+			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil {
+				add(fn.Name)
+			}
+			g, _ := d.(*ast.GenDecl)
+			if g == nil {
+				continue
+			}
+			for _, s := range g.Specs {
+				switch s := s.(type) {
+				case *ast.TypeSpec:
+					add(s.Name)
+				case *ast.ValueSpec:
+					for _, id := range s.Names {
+						add(id)
+					}
+				}
+			}
+		}
+	}
+	if len(names) > maxNames || len(names) < maxNames/2 {
+		t.Errorf("package imdgo exports %d names, and the maximum is %d: %q", len(names), maxNames, names)
+	}
+}

@@ -1,0 +1,158 @@
+package lint
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+const module = "github.com/inelpandzic/imdgo"
+
+// root is the module's directory. All commands run there.
+const root = "../.."
+
+// pkg is a package in the output of `go list`.
+type pkg struct {
+	Dir          string
+	ImportPath   string
+	Name         string
+	Standard     bool
+	GoFiles      []string
+	TestGoFiles  []string
+	XTestGoFiles []string
+	Imports      []string
+	Deps         []string
+}
+
+// directory returns the directory of a package of this module.
+func directory(importPath string) (string, bool) {
+	if importPath == module {
+		return ".", true
+	}
+	return strings.CutPrefix(importPath, module+"/")
+}
+
+// isLibrary reports whether the package in dir may become part of a user's service, as opposed to a
+// command, an example or test support.
+func isLibrary(dir string) bool {
+	return !strings.HasPrefix(dir, "cmd/") && !strings.HasPrefix(dir, "examples/") && !slices.Contains(testHelpers, dir)
+}
+
+// dependencies lists the packages of this module and all that they import, once.
+var dependencies = sync.OnceValues(func() (map[string]*pkg, error) {
+	return list("list", "-deps", "-json=Dir,ImportPath,Name,Standard,GoFiles,TestGoFiles,XTestGoFiles,Imports,Deps",
+		"./...")
+})
+
+func list(args ...string) (map[string]*pkg, error) {
+	cmd := exec.Command("go", args...)
+	cmd.Dir = root
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, &stderr)
+	}
+	found := make(map[string]*pkg)
+	for in := json.NewDecoder(strings.NewReader(string(out))); ; {
+		p := new(pkg)
+		if err := in.Decode(p); err == io.EOF {
+			return found, nil
+		} else if err != nil {
+			return nil, err
+		}
+		found[p.ImportPath] = p
+	}
+}
+
+// listed returns all packages by import path, and the packages of this module by directory.
+func listed(t *testing.T) (all, ours map[string]*pkg) {
+	t.Helper()
+	all, err := dependencies()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ours = make(map[string]*pkg)
+	for importPath, p := range all {
+		if dir, ok := directory(importPath); ok {
+			ours[dir] = p
+		}
+	}
+	if len(ours) < 5 {
+		t.Fatalf("this module has only %d packages: %v", len(ours), slices.Collect(maps.Keys(ours)))
+	}
+	return all, ours
+}
+
+// testOnly lists packages that programs must not contain.
+var testOnly = []string{"testing", "testing/", "github.com/stretchr/testify", "go.uber.org/goleak"}
+
+func isTestOnly(importPath string) bool {
+	return slices.ContainsFunc(testOnly, func(p string) bool {
+		return importPath == p || strings.HasPrefix(importPath, strings.TrimSuffix(p, "/")+"/")
+	})
+}
+
+// testHelpers are the packages that only tests import.
+var testHelpers = []string{"imdgotest", "internal/testutil/rpctest", "internal/testutil/testproxy", "internal/testutil/transcript",
+	"internal/testutil/golden", "internal/testutil/testtier"}
+
+// TestProgramsContainNoTestPackages checks that only test helpers import test packages. Programs
+// that use imdgo contain the package testing nevertheless, because hashicorp/raft imports it. The
+// test checks that no other dependency does.
+func TestProgramsContainNoTestPackages(t *testing.T) {
+	const raft = "github.com/hashicorp/raft"
+	all, ours := listed(t)
+	for dir, p := range ours {
+		for _, importPath := range p.Imports {
+			if isTestOnly(importPath) && !slices.Contains(testHelpers, dir) {
+				t.Errorf("%s imports %s", dir, importPath)
+			}
+		}
+	}
+	for _, dir := range []string{".", "cmd/imdgo"} {
+		p, ok := ours[dir]
+		if !ok {
+			t.Errorf("there is no package %s", dir)
+			continue
+		}
+		for _, dep := range p.Deps {
+			if isTestOnly(dep) && dep != "testing" {
+				t.Errorf("%s links %s", dir, dep)
+			}
+			if d := all[dep]; d != nil && !d.Standard && dep != raft && slices.Contains(d.Imports, "testing") {
+				t.Errorf("%s links testing, through %s", dir, dep)
+			}
+		}
+	}
+	if !slices.Contains(all[raft].Imports, "testing") {
+		t.Errorf("%s no longer imports testing: remove its exception from this test", raft)
+	}
+}
+
+// TestOnlyValueKnowsMessagePack checks that no other package decodes MessagePack. package value
+// checks all bytes first, because the library trusts the lengths in them.
+func TestOnlyValueKnowsMessagePack(t *testing.T) {
+	_, ours := listed(t)
+	for dir, p := range ours {
+		if dir != "internal/encoding/value" && slices.Contains(p.Imports, "github.com/vmihailenco/msgpack/v5") {
+			t.Errorf("%s imports msgpack: use package value", dir)
+		}
+	}
+}
+
+// TestProgramsContainNoTestClusters checks that no other package imports imdgotest.
+func TestProgramsContainNoTestClusters(t *testing.T) {
+	_, ours := listed(t)
+	for dir, p := range ours {
+		if dir != "imdgotest" && slices.Contains(p.Deps, module+"/imdgotest") {
+			t.Errorf("%s links imdgotest", dir)
+		}
+	}
+}

@@ -1,0 +1,153 @@
+package lint
+
+import (
+	"context"
+	"go/ast"
+	"go/token"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// guide returns the text of the operating guide.
+func guide(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, "docs/operating.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// text returns the value of a string literal.
+func text(e ast.Expr) string {
+	if l, ok := e.(*ast.BasicLit); ok && l.Kind == token.STRING {
+		s, _ := strconv.Unquote(l.Value)
+		return s
+	}
+	return ""
+}
+
+// TestEveryEventIsExplained checks that each line in the log from the level Info on has a name, and
+// that the operating guide explains the name.
+func TestEveryEventIsExplained(t *testing.T) {
+	testtier.Standard(t)
+	_, ours := listed(t)
+	guide, events := guide(t), 0
+	for dir, p := range ours {
+		if !isLibrary(dir) {
+			continue
+		}
+		fset, files := parsed(t, p)
+		for _, f := range files {
+			ast.Inspect(f, func(n ast.Node) bool {
+				name, ok := eventOf(n)
+				if !ok {
+					return true
+				}
+				if events++; name == "" {
+					t.Errorf("%s: the line has no name: begin its attributes with \"event\"", fset.Position(n.Pos()))
+				} else if !strings.Contains(guide, "`"+name+"`") {
+					t.Errorf("%s: docs/operating.md does not explain the event %s", fset.Position(n.Pos()), name)
+				}
+				return true
+			})
+		}
+	}
+	if events < 50 {
+		t.Errorf("the test has found only %d events", events)
+	}
+}
+
+// eventOf returns the name of the event that a call logs.
+func eventOf(n ast.Node) (name string, ok bool) {
+	call, ok := n.(*ast.CallExpr)
+	if !ok {
+		return "", false
+	}
+	method, ok := call.Fun.(*ast.SelectorExpr)
+	if !ok {
+		return "", false
+	}
+	switch method.Sel.Name {
+	case "Info", "Warn", "Error":
+		if len(call.Args) == 0 || text(call.Args[0]) == "" {
+			return "", false // a logger that passes on lines, or another type
+		}
+		if len(call.Args) < 3 || text(call.Args[1]) != "event" {
+			return "", true
+		}
+		if name = text(call.Args[2]); name == "" {
+			return "", false // a variable
+		}
+		return name, true
+	case "warnOf":
+		return text(call.Args[0]), true
+	case "changed", "changedEntry":
+		return text(call.Args[1]), text(call.Args[1]) != ""
+	case "AddEvent":
+		return text(call.Args[1]), text(call.Args[1]) != ""
+	}
+	return "", false
+}
+
+// problem finds the names of problems. Package cluster reports contradictions with warnOf.
+var problem = regexp.MustCompile(`(?:Name: |add\(|warnOf\()"([a-z_]+)"`)
+
+// TestEveryProblemIsExplained checks that the operating guide has a paragraph for each problem.
+func TestEveryProblemIsExplained(t *testing.T) {
+	guide := guide(t)
+	code := source(t, filepath.Join(root, "problems.go")) + source(t, filepath.Join(root, "internal/membership"))
+	found := problem.FindAllStringSubmatch(code, -1)
+	for _, m := range found {
+		if !strings.Contains(guide, "\n### "+m[1]+"\n") {
+			t.Errorf("docs/operating.md has no paragraph for %s", m[1])
+		}
+	}
+	if len(found) < 15 {
+		t.Errorf("the test has found only %d problems", len(found))
+	}
+}
+
+// TestEveryMetricIsExplained checks that the operating guide explains each metric, and no other
+// one.
+func TestEveryMetricIsExplained(t *testing.T) {
+	testtier.Standard(t)
+	cache, err := imdgo.New(imdgo.WithDataDir(t.TempDir()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cache.Close()
+	m, err := imdgo.OpenPartitioned[string, int](cache, "m")
+	if err == nil {
+		err = m.Set(t.Context(), "written", 1)
+	}
+	if err == nil {
+		_, err = m.GetOrLoad(t.Context(), "k", func(context.Context, string) (int, error) { return 1, nil })
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	// only with TLS, and in package admin
+	exist := map[string]bool{"tls_certificate_expiry_timestamp_seconds": true, "http_requests_total": true}
+	for _, m := range cache.Cluster().Metrics() {
+		exist[strings.TrimPrefix(m.Name, "imdgo_")] = true
+	}
+	explained := regexp.MustCompile("(?m)^\\| `([a-z0-9_]+)` \\((?:gauge|counter|histogram)\\)").FindAllStringSubmatch(
+		guide(t), -1)
+	for _, m := range explained {
+		if !exist[m[1]] {
+			t.Errorf("docs/operating.md explains %s, which does not exist", m[1])
+		}
+		delete(exist, m[1])
+	}
+	for name := range exist {
+		t.Errorf("docs/operating.md does not explain the metric %s", name)
+	}
+}

@@ -1,0 +1,118 @@
+package lint
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// TestPanicsStayInside checks that a panic of imdgo cannot end the process, and leaves no lock
+// behind: package panics starts all goroutines, and each lock is released by a deferred call.
+func TestPanicsStayInside(t *testing.T) {
+	testtier.Standard(t)
+	_, ours := listed(t)
+	for dir, p := range ours {
+		if !isLibrary(dir) || dir == "internal/testutil/testca" || dir == "internal/panics" {
+			continue
+		}
+		fset, files := parsed(t, p)
+		for _, f := range files {
+			for _, f := range unguarded(f) {
+				t.Errorf("%s: %s", fset.Position(f.pos), f.text)
+			}
+		}
+	}
+}
+
+// unguarded finds the places of a file where a panic would do harm.
+func unguarded(f *ast.File) (found []finding) {
+	ast.Inspect(f, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.GoStmt:
+			found = append(found, finding{n.Pos(), "starts a goroutine: use panics.Group"})
+		case *ast.DeferStmt:
+			if strings.HasSuffix(types.ExprString(n.Call), ".Wait()") {
+				found = append(found, finding{n.Pos(), "defers Wait, which keeps a panic waiting: use End"})
+			}
+		case *ast.SelectorExpr:
+			if name := types.ExprString(n); name == "sync.WaitGroup" || name == "time.AfterFunc" {
+				found = append(found, finding{n.Pos(), "uses " + name + ": use package panics"})
+			}
+		case *ast.CallExpr:
+			if types.ExprString(n.Fun) == "context.AfterFunc" && !endsContext(n.Args[1]) {
+				found = append(found, finding{n.Pos(), "uses context.AfterFunc: use panics.AfterEnd"})
+			}
+		case *ast.BlockStmt:
+			found = append(found, undeferred(n.List)...)
+		case *ast.CaseClause:
+			found = append(found, undeferred(n.Body)...)
+		case *ast.CommClause:
+			found = append(found, undeferred(n.Body)...)
+		}
+		return true
+	})
+	return found
+}
+
+// endsContext reports whether a function is a context.CancelFunc, which cannot panic.
+func endsContext(f ast.Expr) bool {
+	name := types.ExprString(f)
+	return name == "stop" || strings.HasSuffix(name, "cancel")
+}
+
+// undeferred finds the locks that no deferred call releases.
+func undeferred(list []ast.Stmt) (found []finding) {
+	for i, s := range list {
+		e, ok := s.(*ast.ExprStmt)
+		if !ok {
+			continue
+		}
+		mutex, isLock := strings.CutSuffix(types.ExprString(e.X), "Lock()")
+		if !isLock || !strings.HasSuffix(strings.TrimSuffix(mutex, "R"), ".") {
+			continue
+		}
+		if i+1 < len(list) {
+			if d, ok := list[i+1].(*ast.DeferStmt); ok && types.ExprString(d.Call) == mutex+"Unlock()" {
+				continue
+			}
+		}
+		found = append(found, finding{s.Pos(), "locks without a deferred unlock"})
+	}
+	return found
+}
+
+// TestUnguarded checks that unguarded finds each kind of place.
+func TestUnguarded(t *testing.T) {
+	const source = `package p
+func f() {
+	go f()
+	var w sync.WaitGroup
+	time.AfterFunc(1, f)
+	defer w.Wait()
+	context.AfterFunc(ctx, f)
+	context.AfterFunc(ctx, cancel)
+	mu.RLock()
+	f()
+	mu.Lock()
+	defer mu.Unlock()
+}`
+	f, err := parser.ParseFile(token.NewFileSet(), "p.go", source, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, f := range unguarded(f) {
+		got = append(got, strings.Fields(f.text)[0]+" "+strings.Fields(f.text)[1])
+	}
+	want := []string{"locks without", "starts a", "uses sync.WaitGroup:", "uses time.AfterFunc:", "defers Wait,",
+		"uses context.AfterFunc:"}
+	if !slices.Equal(got, want) {
+		t.Errorf("found %q, want %q", got, want)
+	}
+}

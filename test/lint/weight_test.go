@@ -1,0 +1,117 @@
+package lint
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// The weight of imdgo in the program of a user. The README and docs/design/libraries.md name
+// these figures.
+const (
+	mostListed = 92 // lines of "go list -m all", with the program and imdgo
+	mostLinked = 22 // modules whose code the program contains, with imdgo
+	mostGrowth = 9.5e6
+)
+
+const (
+	service = `package main
+
+import "net/http"
+
+func main() { panic(http.ListenAndServe(":8080", nil)) }
+`
+	cacheOfService = `package main
+
+import "github.com/inelpandzic/imdgo"
+
+func init() {
+	cache, _ := imdgo.New()
+	names, _ := imdgo.OpenMap[string, string](cache, "names")
+	names.Get("key")
+	cache.Set("key", "value")
+	cache.Close()
+}
+`
+)
+
+// program is the directory of a module outside of this repository.
+type program string
+
+func newProgram(t *testing.T, files map[string]string) program {
+	t.Helper()
+	checkout, err := filepath.Abs(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sums, err := os.ReadFile(filepath.Join(root, "go.sum"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	files["go.sum"] = string(sums)
+	files["go.mod"] = "module program\ngo 1.25.0\nrequire " + module + " v0.0.0\n"
+	p := program(t.TempDir())
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(string(p), name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p.run(t, "mod", "edit", "-replace", module+"="+checkout)
+	return p
+}
+
+// run runs the command go, and returns the different words of its output.
+func (p program) run(t *testing.T, args ...string) []string {
+	t.Helper()
+	cmd := exec.Command("go", args...)
+	cmd.Dir, cmd.Env = string(p), append(os.Environ(), "GOFLAGS=-mod=mod", "GOWORK=off")
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, &stderr)
+	}
+	return slices.Compact(slices.Sorted(strings.FieldsSeq(string(out))))
+}
+
+func TestTheModuleGraphDoesNotGrow(t *testing.T) {
+	testtier.Long(t) // it downloads the go.mod of every module
+	p := newProgram(t, map[string]string{"main.go": service, "cache.go": cacheOfService})
+	linked := p.run(t, "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}")
+	listed := p.run(t, "list", "-m", "-f", "{{.Path}}", "all")
+	t.Logf("go list -m all has %d modules, and the program has code of %d", len(listed), len(linked))
+	if len(linked) > mostLinked || !slices.Contains(linked, module) {
+		t.Errorf("a program has code of %d modules, and the maximum is %d: %q", len(linked), mostLinked, linked)
+	}
+	if len(listed) > mostListed {
+		t.Errorf("a program lists %d modules, and the maximum is %d. "+
+			"If only a test or a tool needs the new one, give that a module of its own: %q",
+			len(listed), mostListed, listed)
+	}
+}
+
+func TestTheBinaryDoesNotGrow(t *testing.T) {
+	testtier.Long(t)
+	size := func(name string, files map[string]string) float64 {
+		t.Logf("building an HTTP service %s", name)
+		p := newProgram(t, files)
+		p.run(t, "build", "-o", "binary")
+		info, err := os.Stat(filepath.Join(string(p), "binary"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Logf("%.1f MB", float64(info.Size())/1e6)
+		return float64(info.Size())
+	}
+	without := size("without imdgo", map[string]string{"main.go": service})
+	growth := size("with imdgo", map[string]string{"main.go": service, "cache.go": cacheOfService}) - without
+	t.Logf("imdgo adds %.1f MB", growth/1e6)
+	if growth > mostGrowth {
+		t.Errorf("the maximum is %.1f MB", mostGrowth/1e6)
+	}
+}

@@ -1,0 +1,301 @@
+package process
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/rpc"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/internal/testutil/testca"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// limit bounds each wait for a cluster. These tests share two processors with others.
+const limit = 60 * time.Second
+
+// callers is the number of goroutines that write on each node.
+const callers = 4
+
+func TestMain(m *testing.M) {
+	if os.Getenv(nodeVariable) == "" {
+		os.Exit(m.Run())
+	}
+	if err := runNode(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+// cluster is a cluster of child processes.
+type cluster struct {
+	t        *testing.T
+	settings Settings // of all nodes
+	disk     bool
+	dir      string
+	members  []*process
+	counts   bool         // load also counts in a partitioned map
+	counted  atomic.Int64 // by load
+}
+
+// process is one node. It keeps its address and its data directory after a restart.
+type process struct {
+	cluster *cluster
+	addr    string
+	name    string // another name for addr; empty: none
+	cmd     *exec.Cmd
+	node    *rpc.Client
+	log     subprocess.Output
+	running bool
+}
+
+// variants runs a test with and without TLS, and with and without data directories.
+func variants(t *testing.T, test func(*cluster)) {
+	for _, secure := range []bool{false, true} {
+		for _, disk := range []bool{false, true} {
+			name := map[bool]string{false: "plain", true: "TLS"}[secure] +
+				map[bool]string{false: ", in memory", true: ", on disk"}[disk]
+			t.Run(name, func(t *testing.T) {
+				if !secure || !disk { // the standard tier runs the variant that exercises the most code
+					testtier.Long(t)
+				}
+				c := &cluster{t: t, disk: disk, dir: t.TempDir()}
+				if secure {
+					testca.New("test").WriteFiles(c.dir, "127.0.0.1")
+					c.settings.TLS = c.dir
+				}
+				t.Cleanup(c.stop)
+				test(c)
+			})
+		}
+	}
+}
+
+// stop kills all processes. If the test has failed, it shows their logs.
+func (c *cluster) stop() {
+	for _, p := range c.members {
+		if p.running {
+			p.kill()
+		}
+		if c.t.Failed() {
+			c.t.Logf("the log of %s:\n%s", p.addr, p.log.String())
+		}
+	}
+}
+
+// add adds n nodes without starting them. The nodes of the first call are the listed members.
+func (c *cluster) add(n int) (added []*process) {
+	c.t.Helper()
+	for range n {
+		added = append(added, &process{cluster: c, addr: freeAddr(c.t)})
+	}
+	c.members = append(c.members, added...)
+	if len(c.settings.Members) == 0 {
+		for _, p := range added {
+			c.settings.Members = append(c.settings.Members, p.addr)
+		}
+	}
+	return added
+}
+
+// start starts nodes, and waits until all are ready.
+func (c *cluster) start(nodes ...*process) {
+	c.t.Helper()
+	for _, p := range nodes {
+		p.start()
+	}
+	c.ready(nodes...)
+}
+
+func (c *cluster) ready(nodes ...*process) {
+	c.t.Helper()
+	var waiting sync.WaitGroup
+	for _, p := range nodes {
+		waiting.Go(func() { p.call("Ready", limit, nil) })
+	}
+	waiting.Wait()
+	if c.t.Failed() {
+		c.t.FailNow()
+	}
+}
+
+// start starts the process with its node.
+func (p *process) start() {
+	p.cluster.t.Helper()
+	if err := p.launch(); err != nil {
+		p.cluster.t.Fatalf("starting %s: %v", p.addr, err)
+	}
+}
+
+// launch starts the process, and returns the error of New.
+func (p *process) launch() error {
+	t := p.cluster.t
+	t.Helper()
+	p.cmd = subprocess.Command([]string{nodeVariable + "=1", "GORACE=atexit_sleep_ms=0"})
+	p.cmd.Stderr = &p.log
+	var err error
+	if p.node, err = subprocess.Connect(p.cmd, p.cmd.Start); err != nil {
+		t.Fatal(err)
+	}
+	p.running = true
+	s := p.cluster.settings
+	s.Bind, s.Advertise = p.addr, p.name
+	if p.cluster.disk {
+		s.DataDir = filepath.Join(p.cluster.dir, strings.ReplaceAll(p.addr, ":", "-"))
+	}
+	return p.try("Start", s, nil)
+}
+
+// kill ends the process as kill -9 does.
+func (p *process) kill() {
+	p.running = false
+	subprocess.Kill(p.cmd)
+}
+
+// close closes the node, and ends its process.
+func (p *process) close() {
+	p.cluster.t.Helper()
+	p.call("Close", 0, nil)
+	p.kill()
+}
+
+// call calls a method of the node, which must succeed.
+func (p *process) call(method string, arg, result any) {
+	p.cluster.t.Helper()
+	if err := p.try(method, arg, result); err != nil {
+		p.cluster.t.Errorf("%s of %s: %v", method, p.addr, err)
+	}
+}
+
+func (p *process) try(method string, arg, result any) error {
+	if result == nil {
+		result = new(int)
+	}
+	call := p.node.Go("Node."+method, arg, result, make(chan *rpc.Call, 1))
+	select {
+	case <-call.Done:
+		return call.Error
+	case <-time.After(limit + 10*time.Second):
+		return errors.New("no answer")
+	}
+}
+
+func (p *process) get(key string) (value string) {
+	p.cluster.t.Helper()
+	p.call("Get", key, &value)
+	return value
+}
+
+func (p *process) view() (members []monitor.Member) {
+	p.cluster.t.Helper()
+	p.call("Cluster", 0, &members)
+	return members
+}
+
+func (p *process) figures() (f Figures) {
+	p.cluster.t.Helper()
+	p.call("Figures", 0, &f)
+	return f
+}
+
+// eventually waits until a condition holds.
+func (c *cluster) eventually(condition string, holds func() bool) {
+	c.t.Helper()
+	for began := time.Now(); !holds(); time.Sleep(50 * time.Millisecond) {
+		if time.Since(began) > limit {
+			c.t.Fatalf("it is not so that %s", condition)
+		}
+	}
+}
+
+// load writes on some nodes until stop is called. No write may fail.
+func (c *cluster) load(nodes ...*process) (stop func()) {
+	done, writing := make(chan struct{}), new(sync.WaitGroup)
+	for i, p := range nodes {
+		for caller := range callers {
+			writing.Go(func() {
+				for n := 0; ; n++ {
+					select {
+					case <-done:
+						return
+					default:
+					}
+					if err := p.try("Set", Entry{
+						Key:   fmt.Sprintf("%d-%d", i, caller),
+						Value: fmt.Sprint(n),
+					}, nil); err != nil {
+						c.t.Errorf("write %d on %s: %v", n, p.addr, err)
+						return
+					}
+					if !c.counts {
+						continue
+					}
+					if err := p.try("Count", fmt.Sprint(caller), nil); err != nil {
+						c.t.Errorf("count %d on %s: %v", n, p.addr, err)
+						return
+					}
+					c.counted.Add(1)
+				}
+			})
+		}
+	}
+	return func() { close(done); writing.Wait() }
+}
+
+// checkCounters checks that the partitioned map has each acknowledged write of load once.
+func (c *cluster) checkCounters(p *process) {
+	c.t.Helper()
+	if !c.counts {
+		return
+	}
+	total := 0
+	for caller := range callers {
+		now := 0
+		p.call("Total", fmt.Sprint(caller), &now)
+		total += now
+	}
+	if total != int(c.counted.Load()) {
+		c.t.Errorf("the counters have a total of %d after %d calls", total, c.counted.Load())
+	}
+}
+
+// givenAddrs has the addresses that freeAddr has returned.
+var givenAddrs sync.Map
+
+// freeAddr returns an address on this machine with a free port. Operating systems take the ports of
+// outgoing connections from 32768 upwards. So no connection takes the port of a killed process
+// before its restart. No two nodes of this package get the same port.
+func freeAddr(t *testing.T) string {
+	t.Helper()
+	for range 100 {
+		addr := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(5_000)) // other packages use higher ports
+		if _, given := givenAddrs.LoadOrStore(addr, true); given {
+			continue
+		}
+		if l, err := net.Listen("tcp", addr); err == nil {
+			_ = l.Close()
+			return addr
+		}
+	}
+	t.Fatal("found no free port")
+	return ""
+}
+
+func listen(t *testing.T, addr string) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}

@@ -1,0 +1,24 @@
+//go:build unix
+
+package process
+
+import (
+	"syscall"
+	"testing"
+	"time"
+)
+
+// suspend stops processes for some time, as a machine does that is suspended.
+func suspend(t *testing.T, nodes []*process, d time.Duration) {
+	t.Helper()
+	for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
+		for _, p := range nodes {
+			if err := p.cmd.Process.Signal(signal); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if signal == syscall.SIGSTOP {
+			time.Sleep(d)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package faults
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+const (
+	// lagFor is how long a voter stores no entries while it is the target of a leadership transfer.
+	lagFor = 5 * time.Second
+	// maxTransferPause is how long a write may take meanwhile.
+	maxTransferPause = 2500 * time.Millisecond
+)
+
+// isolateLeaderWithFollower separates the leader and one follower from a quorum, until that quorum
+// has elected a leader. The old leader still receives acknowledgments, but too few to commit.
+func (in *Injector) isolateLeaderWithFollower() (func(), bool) {
+	leader := in.otherLeader("")
+	followers := in.others(leader)
+	if leader == "" || len(followers) < 4 {
+		return nil, false
+	}
+	minority := []string{in.pick(leader), in.pick(followers[in.rand.IntN(len(followers))])}
+	heal, _ := in.cut(minority)
+	in.awaitLeaderOutside(minority...)
+	return heal, true
+}
+
+// awaitLeaderOutside waits for a leader that is not one of some nodes, at most for maxElection.
+func (in *Injector) awaitLeaderOutside(nodes ...string) {
+	for start := time.Now(); time.Since(start) < maxElection; time.Sleep(20 * time.Millisecond) {
+		if leader := in.otherLeader(nodes[0]); leader != "" && !slices.Contains(nodes, leader) {
+			return
+		}
+	}
+}
+
+// transferToLaggingVoter requests a leadership transfer to a voter that responds to heartbeats but
+// stores no entries. Writes must continue. Sometimes the leader is then deposed while the voter
+// still lags, and made the leader again later.
+func (in *Injector) transferToLaggingVoter() (func(), bool) {
+	if in.lagged && !in.only { // a run would have no time for other faults
+		return nil, false
+	}
+	voter, ok := in.anyReady()
+	leader := in.otherLeader(voter)
+	if !ok || leader == "" || !in.lose(voter) { // the cluster may remove the voter
+		return nil, false
+	}
+	aim := Aim{Point: "entries stored", Node: voter, For: lagFor, Hit: make(chan string, 1)}
+	in.cluster.Aim(aim)
+	defer in.cluster.Aim(Aim{})
+	in.timeWrite(in.pick(leader))
+	select {
+	case <-aim.Hit:
+	case <-time.After(maxPrompt):
+		return nil, false
+	}
+	in.lagged = true
+	caughtUp := time.After(lagFor)
+	// In real time, a busy machine can delay a write as much.
+	check := in.timeWrite(leader) < maxPrompt && !in.cluster.Can(RealTime)
+	var request sync.WaitGroup
+	request.Go(func() { in.transfer(leader, voter) })
+	for start := time.Now(); time.Since(start) < 2*time.Second; time.Sleep(probePause) {
+		if took := in.timeWrite(leader); check && took >= maxTransferPause {
+			in.fail("a write on %s took %.1f s during a leadership transfer to %s, which lags", leader,
+				took.Seconds(), voter)
+		}
+	}
+	request.Wait()
+	deposed := in.cluster.Can(Network) && in.rand.IntN(2) == 0
+	if deposed {
+		heal, _ := in.cut([]string{leader})
+		defer func() {
+			in.awaitLeaderOutside(leader)
+			heal()
+			in.transfer(voter, leader)
+		}()
+	}
+	<-caughtUp
+	return func() {}, true
+}
+
+// transfer requests on a node that another one becomes the leader. The request may fail.
+func (in *Injector) transfer(on, to string) {
+	in.cluster.Do(on, &call.Call{Kind: call.Transfer, Member: in.cluster.Address(to), Timeout: maxTransferPause})
+}
+
+// timeWrite returns how long a write on a node takes, whatever its outcome.
+func (in *Injector) timeWrite(node string) time.Duration {
+	start := time.Now()
+	in.cluster.Do(node, &call.Call{Kind: call.Set, Map: "probes", Keys: []string{"transfer"},
+		Timeout: maxTransferPause})
+	return time.Since(start)
+}

@@ -1,0 +1,195 @@
+package faults
+
+import (
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
+)
+
+// newcomer is the name of the node that joins and leaves.
+const newcomer = "n9"
+
+// growing is the map of the workload that expects that entries are lost. The values of each of its
+// keys only grow.
+const growing = "restarts"
+
+// fault breaks something. It returns false if that is not possible at the moment.
+type fault struct {
+	name  string
+	needs Ability
+	begin func(*Injector) (end func(), ok bool)
+}
+
+var all = []fault{
+	{"node cut off", Network, func(in *Injector) (func(), bool) { return in.cut([]string{in.any()}) }},
+	{"leader cut off", Network, func(in *Injector) (func(), bool) { return in.cut([]string{in.leader()}) }},
+	{"link cut", Network, func(in *Injector) (func(), bool) {
+		a, b := in.pair()
+		in.cluster.CutOneWay(a, b)
+		in.cluster.CutOneWay(b, a)
+		return in.cluster.Heal, true
+	}},
+	{"one direction cut", Network, func(in *Injector) (func(), bool) {
+		a, b := in.pair()
+		in.cluster.CutOneWay(a, b)
+		return in.cluster.Heal, true
+	}},
+	{"split into halves", Network, func(in *Injector) (func(), bool) {
+		names := slices.Clone(in.cluster.Names())
+		in.rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+		return in.cut(names[:len(names)/2])
+	}},
+	{"link delayed", Network, func(in *Injector) (func(), bool) {
+		a, b := in.pair()
+		in.cluster.Delay(a, b, time.Duration(in.rand.Int64N(int64(MaxDelay))))
+		return func() { in.cluster.Delay(a, b, 0) }, true
+	}},
+	{"packets lost", Packets, func(in *Injector) (func(), bool) {
+		a, b := in.pair()
+		share := in.rand.Float64() / 3
+		in.cluster.Lose(a, b, share)
+		in.cluster.Lose(b, a, share)
+		return func() { in.cluster.Lose(a, b, 0); in.cluster.Lose(b, a, 0) }, true
+	}},
+	{"connections reset", Network, func(in *Injector) (func(), bool) {
+		in.cluster.Reset(in.pair())
+		return func() {}, true
+	}},
+	{"node killed", 0, func(in *Injector) (func(), bool) { return in.end(in.any(), in.cluster.Kill) }},
+	{"leader killed", 0, func(in *Injector) (func(), bool) { return in.end(in.leader(), in.cluster.Kill) }},
+	{"all nodes killed", Durable, func(in *Injector) (func(), bool) { return in.endAll(in.killAll) }},
+	{"all memory lost", Amnesia, func(in *Injector) (func(), bool) {
+		began := time.Now()
+		end, ok := in.endAll(in.killAll)
+		if ok {
+			in.amnesia = append(in.amnesia, workload.Amnesia{From: began, To: time.Now()})
+		}
+		return end, ok
+	}},
+	{"power cut", Disks | Durable, func(in *Injector) (func(), bool) { return in.endAll(in.cluster.CutPower) }},
+	{"node stopped", 0, func(in *Injector) (func(), bool) { return in.end(in.any(), in.cluster.Stop) }},
+	{"leadership transferred", 0, func(in *Injector) (func(), bool) { return in.end(in.leader(), in.cluster.Stop) }},
+	{"node left", 0, func(in *Injector) (func(), bool) {
+		return in.end(in.any(), func(n string) { in.cluster.Leave(n) })
+	}},
+	{"node joined", 0, func(in *Injector) (func(), bool) {
+		if !in.lose(newcomer) {
+			return nil, false
+		}
+		in.cluster.Start(newcomer)
+		in.dead = false
+		return func() {}, true
+	}},
+	{"node joined and died for good", 0, (*Injector).die},
+	{"recovery without need", 0, (*Injector).recoverNeedlessly},
+	{"recovery during an election", 0, (*Injector).recoverDuringElection},
+	{"all nodes but one lost", Amnesia, (*Injector).recoverOne},
+	{"node paused", Pauses, func(in *Injector) (func(), bool) {
+		n := in.any()
+		if in.down[n] {
+			return nil, false
+		}
+		in.down[n] = true
+		in.cluster.Pause(n)
+		return func() {
+			in.cluster.Resume(n)
+			in.down[n] = false
+		}, true
+	}},
+	{"leader paused until another one leads", Pauses, func(in *Injector) (func(), bool) {
+		n := in.leader()
+		if in.down[n] {
+			return nil, false
+		}
+		in.down[n] = true
+		in.cluster.Pause(n)
+		for began := time.Now(); in.otherLeader(n) == "" && time.Since(began) < maxElection; {
+			time.Sleep(time.Millisecond)
+		}
+		in.cluster.Resume(n)
+		in.down[n] = false
+		return func() {}, true
+	}},
+	{"wall clock set", Clocks, func(in *Injector) (func(), bool) {
+		if in.restarted {
+			return nil, false
+		}
+		in.skewed = true
+		n := in.any()
+		in.cluster.Skew(n, time.Duration(in.rand.IntN(49)-24)*time.Hour)
+		return func() {}, true
+	}},
+	{"clock drifts", Clocks, func(in *Injector) (func(), bool) {
+		if in.restarted {
+			return nil, false
+		}
+		in.skewed = true
+		n := in.any()
+		in.cluster.Drift(n, 1+(in.rand.Float64()-0.5)/1000)
+		return func() {}, true
+	}},
+	{"disk full", Disks | Durable, func(in *Injector) (func(), bool) {
+		n := in.any()
+		if in.down[n] || !in.lose(n) {
+			return nil, false
+		}
+		in.down[n] = true // by the fault itself, or after it
+		in.cluster.Fill(n)
+		return func() {
+			in.cluster.Free(n)
+			in.cluster.Kill(n) // a node that could not write its term has stopped
+			in.cluster.Start(n)
+			in.down[n] = false
+		}, true
+	}},
+	{"clock jumps", Jumps, func(in *Injector) (func(), bool) {
+		if in.restarted {
+			return nil, false
+		}
+		in.skewed = true
+		in.cluster.Jump(in.any(), time.Duration(in.rand.Int64N(int64(time.Second))))
+		return func() {}, true
+	}},
+	{"disk slow", 0, func(in *Injector) (func(), bool) { return in.slow("entries stored", 100*time.Millisecond) }},
+	{"state machine slow", RealTime, func(in *Injector) (func(), bool) {
+		defer time.Sleep(time.Duration(in.rand.Int64N(int64(2 * time.Second)))) // until the node is far behind
+		return in.slow("entry applied", 20*time.Millisecond)
+	}},
+	{"one node applies slowly, another one late", Network | RealTime, func(in *Injector) (func(), bool) {
+		a, b := in.pair()
+		end := in.delay(b, MaxDelay/2)
+		in.cluster.Aim(Aim{
+			Point:  "entry applied",
+			Node:   a,
+			For:    time.Duration(in.rand.Int64N(int64(time.Millisecond))),
+			Always: true,
+		})
+		return func() {
+			in.cluster.Aim(Aim{})
+			end()
+		}, true
+	}},
+	{"leader's disk hangs until another one leads", Network, (*Injector).hang},
+	{"reads slow", 0, func(in *Injector) (func(), bool) { return in.slow("read confirmed", 20*time.Millisecond) }},
+	{"read halted until its node receives the state", Network, (*Injector).outrun},
+	{"operations sent twice", Network, func(in *Injector) (func(), bool) {
+		// With a slow network, the second copy often arrives when the first one has been applied.
+		n, d := in.any(), time.Duration(in.rand.Int64N(int64(MaxDelay/2)))
+		end := in.delay(n, d)
+		in.cluster.Aim(Aim{Point: "operations sent", Node: n, Action: Repeat, Always: true})
+		return func() {
+			in.cluster.Aim(Aim{})
+			end()
+		}, true
+	}},
+	{"leader learns late of an election", Network, (*Injector).overthrow},
+	{"leader and one follower isolated until the others elect", Network, (*Injector).isolateLeaderWithFollower},
+	{"transfer to a lagging voter", 0, (*Injector).transferToLaggingVoter},
+	{"limping: late answers", Partitions | Network, limping((*Injector).answerLate)},
+	{"limping: slow disk", Partitions | Durable, limping((*Injector).storeLate)},
+	{"limping: busy processor", Partitions | Pauses, limping((*Injector).starve)},
+	{"limping: packets lost in one direction", Partitions | Packets, limping((*Injector).loseOneWay)},
+	{"node killed while keys are watched", Partitions, limping((*Injector).stayDead)},
+	{"aimed", 0, (*Injector).aim},
+}

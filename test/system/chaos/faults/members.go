@@ -1,0 +1,157 @@
+package faults
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// maxRemoval is how long the cluster may take to remove a dead member when there is no other fault.
+const maxRemoval = 10 * DeadTimeout
+
+// die lets a node beyond the list join, and kills it for good. Such a node has no vote, so the
+// other faults need not wait until the cluster has removed it.
+func (in *Injector) die() (func(), bool) {
+	if in.recovering == newcomer {
+		return nil, false
+	}
+	in.cluster.Start(newcomer)
+	time.Sleep(time.Duration(in.rand.ExpFloat64() * float64(in.hold)))
+	in.cluster.Kill(newcomer)
+	in.dead = true
+	return func() {}, true
+}
+
+// bury waits until the cluster has removed the dead newcomer.
+func (in *Injector) bury() {
+	address := in.cluster.Address(newcomer)
+	for began := time.Now(); time.Since(began) < maxRemoval; time.Sleep(50 * time.Millisecond) {
+		leader := in.otherLeader("")
+		if a, ok := in.cluster.Do(leader, &call.Call{
+			Kind:    call.Members,
+			Timeout: time.Second,
+		}); ok && len(a.Members) > 0 && !slices.Contains(a.Members, address) {
+			in.dead = false
+			return
+		}
+	}
+	in.fail("a dead member was not removed within %v", maxRemoval)
+	in.dead = false
+}
+
+// recoverNeedlessly asks a node to go on without the missing voters, although a majority answers.
+func (in *Injector) recoverNeedlessly() (func(), bool) {
+	n, ok := in.anyReady()
+	if !ok {
+		return nil, false
+	}
+	in.mustNotRecover(n)
+	return func() {}, true
+}
+
+// recoverDuringElection does the same while there is no leader who could object. On a busy machine,
+// the majority could answer too late, so this needs fake time.
+func (in *Injector) recoverDuringElection() (func(), bool) {
+	if in.cluster.Can(RealTime) {
+		return nil, false
+	}
+	n, ok := in.anyReady()
+	leader := in.otherLeader(n)
+	if !ok || leader == "" || slices.ContainsFunc(in.others(n), func(o string) bool { return !in.isReady(o) }) {
+		return nil, false
+	}
+	time.Sleep(time.Second) // until the links are whole, and every node knows all votes
+	end, ok := in.end(leader, in.cluster.Kill)
+	in.cluster.Aim(Aim{Point: "vote requested", For: MaxDelay, Always: true})
+	defer in.cluster.Aim(Aim{})
+	time.Sleep(in.between(0, MaxDelay))
+	in.mustNotRecover(n)
+	return end, ok
+}
+
+func (in *Injector) isReady(node string) bool {
+	a, runs := in.cluster.Do(node, &call.Call{Kind: call.Ready, Timeout: time.Second})
+	return runs && a.Outcome == call.Done
+}
+
+func (in *Injector) mustNotRecover(n string) {
+	if a, ok := in.cluster.Do(n, &call.Call{
+		Kind:    call.Recover,
+		Timeout: 5 * time.Second,
+	}); ok && a.Outcome == call.Done {
+		in.fail("%s has recovered, although a majority of the voters runs", n)
+	}
+}
+
+// recoverOne kills all nodes but one, and lets that one go on. It must keep all entries.
+func (in *Injector) recoverOne() (func(), bool) {
+	n, ok := in.anyReady()
+	if !ok {
+		return nil, false
+	}
+	for _, other := range in.cluster.Names() {
+		if other != n {
+			in.cluster.Kill(other)
+			in.down[other] = true
+		}
+	}
+	before := in.entries(n)
+	a, _ := in.cluster.Do(n, &call.Call{Kind: call.Recover, Timeout: 10 * time.Second})
+	if a.Outcome != call.Done && !strings.Contains(a.Error, "which is a majority") { // it may have been the only voter
+		in.fail("%s could not recover: %s", n, a.Error)
+	}
+	after := in.entries(n)
+	for key, value := range before {
+		if after[key] < value {
+			in.fail("%s had %d under %s, and has %d after its recovery", n, value, key, after[key])
+		}
+	}
+	return func() {
+		for _, other := range in.cluster.Names() {
+			if other != n {
+				in.cluster.Start(other)
+				in.down[other] = false
+			}
+		}
+	}, true
+}
+
+// anyReady returns a node that belongs to a cluster with a leader and all nodes. It returns false
+// if there is another fault.
+//
+// After a recovery, the others can have founded a cluster of their own, which ends when it meets
+// the recovered one. A node that loses the others at that moment has no entries to go on with.
+func (in *Injector) anyReady() (node string, ok bool) {
+	in.checkRecovery()
+	if !in.calm || in.recovering != "" {
+		return "", false
+	}
+	node = in.any()
+	if !in.isReady(node) {
+		return "", false
+	}
+	a, _ := in.cluster.Do(node, &call.Call{Kind: call.Members, Timeout: time.Second})
+	return node, !slices.ContainsFunc(in.cluster.Names(), func(other string) bool {
+		return !slices.Contains(a.Members, in.cluster.Address(other))
+	})
+}
+
+// entries returns the entries in the memory of a node. The values of a key only grow.
+func (in *Injector) entries(node string) map[string]int64 {
+	a, _ := in.cluster.Do(node, &call.Call{Kind: call.Snapshot, Map: growing, Timeout: 10 * time.Second})
+	return a.Values
+}
+
+// fail records a broken promise.
+func (in *Injector) fail(format string, args ...any) {
+	if in.failure == "" {
+		in.failure = fmt.Sprintf(format, args...)
+	}
+}
+
+// Failure returns the first promise that the cluster has broken during a fault, empty if there is
+// none.
+func (in *Injector) Failure() string { return in.failure }

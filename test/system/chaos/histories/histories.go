@@ -1,0 +1,215 @@
+// Package histories plays random histories of services whose members come, go and move, in fake
+// time. In the end everything is repaired, and each service must be one cluster again, without
+// help.
+package histories
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
+)
+
+// Config describes a history.
+type Config struct {
+	Seed uint64
+	// Only has the numbers of the events that happen, counted from 1. Empty: all of them.
+	Only      []int
+	Workloads []string // see [Workloads]
+	Dir       string   // for data directories
+	Log       slog.Handler
+}
+
+// Workloads are the workloads that judge each key by itself. The others do not know that a service
+// can begin again without entries.
+var Workloads = []string{"registers", "counters"}
+
+// Result is what has happened.
+type Result struct {
+	Story     []string
+	Kinds     map[string]int // how many events there were of each kind
+	Events    []int          // the numbers of the events that have happened
+	Calls     int64
+	Unchecked int
+	Trace     []uint64
+	Violation *workload.Violation
+}
+
+// Play plays a history. Call it in a synctest bubble.
+func Play(cfg Config) (r Result, check func(*Result)) {
+	w := newWorld(cfg)
+	p := &planner{Rand: rand.New(rand.NewPCG(cfg.Seed, 3)), world: w, replaces: cfg.Seed%rollingEvery == 0}
+	p.drawWorld()
+	switch {
+	case p.replaces:
+		p.planRolling(w.services[0])
+	case p.singly:
+		p.planSingly(w.services[0])
+	default:
+		p.plan()
+	}
+	failpoint.Aim(w.reached)
+	ctx, cancel := context.WithCancel(context.Background())
+	var clients sync.WaitGroup
+	var all []*workload.Recorded
+	var runs []*workload.Run
+	for i, s := range w.services {
+		run := &workload.Run{
+			Cluster:   s,
+			Pace:      3 * time.Second,
+			Seed:      cfg.Seed + uint64(i),
+			Start:     w.start,
+			InProcess: true,
+		}
+		runs = append(runs, run)
+		for _, name := range cfg.Workloads {
+			recorded := run.Add(workload.All[name]())
+			all = append(all, recorded)
+			clients.Go(func() { recorded.Work(ctx) })
+		}
+		clients.Go(func() { s.look(ctx) })
+	}
+	r.Events, r.Kinds = p.play(cfg.Only)
+	w.unite()
+	p.repair()
+	text := w.verdict()
+	cancel()
+	clients.Wait()
+	if r.Story = w.story; text != "" {
+		r.Violation = &workload.Violation{Text: text, Calls: r.Story}
+	} else {
+		for _, recorded := range all {
+			recorded.End(context.Background())
+		}
+	}
+	for _, n := range w.nodes() {
+		n.stop()
+	}
+	w.ending.Wait()
+	if err := w.network.Close(); err != nil {
+		panic(err)
+	}
+	for _, run := range runs {
+		r.Calls += run.Calls()
+		r.Trace = append(r.Trace, run.Trace()...)
+	}
+	return r, func(r *Result) {
+		for i, recorded := range all {
+			if r.Violation = recorded.Verify(); r.Violation != nil {
+				r.Violation.Text = cfg.Workloads[i%len(cfg.Workloads)] + ": " + r.Violation.Text
+				r.Violation.Calls = append(slices.Clone(r.Story), r.Violation.Calls...)
+				break
+			}
+		}
+		for _, run := range runs {
+			r.Unchecked += run.Unchecked
+		}
+	}
+}
+
+func newWorld(cfg Config) *world {
+	return &world{
+		network:  imdgotest.NewNet(),
+		clock:    imdgotest.NewClock(),
+		names:    &nameServer{rand: rand.New(rand.NewPCG(cfg.Seed, 4))},
+		seed:     cfg.Seed,
+		dir:      cfg.Dir,
+		log:      cfg.Log,
+		start:    time.Now(),
+		step:     make(chan string),
+		silent:   map[netip.Addr]bool{},
+		owners:   map[string]*service{},
+		clusters: map[string]string{},
+		seen:     map[string]time.Duration{},
+		founded:  map[string]time.Duration{},
+	}
+}
+
+// tell adds a line to the story.
+func (w *world) tell(format string, args ...any) {
+	w.story = append(w.story, fmt.Sprintf("%8.3f s  ", time.Since(w.start).Seconds())+fmt.Sprintf(format, args...))
+}
+
+// play lets the events happen, see [Config.Only]. It returns their numbers, and counts their kinds.
+func (p *planner) play(only []int) (numbers []int, kinds map[string]int) {
+	kinds = map[string]int{}
+	last, judge := p.start, func() {}
+	for i, e := range p.events {
+		if len(only) == 0 || slices.Contains(only, i+1) {
+			judge()
+			judge = func() {}
+			if e.kind != "" {
+				kinds[e.kind]++
+				if in := e.service.intact(); in != nil && time.Since(last) >= maxView {
+					e.harmless = e.harmless && !in.dependsOn(e.zone)
+					judge = func() { in.judge(e) }
+				}
+			}
+			p.tell("%s", e.text)
+			numbers = append(numbers, i+1)
+			e.do()
+			last = time.Now()
+		}
+		p.await(e.pause, e.steps)
+	}
+	judge()
+	return numbers, kinds
+}
+
+// verdict waits until the services work again. It returns the first broken promise, "" if there is
+// none.
+func (w *world) verdict() string {
+	if text := w.failure.Load(); text != nil {
+		return *text
+	}
+	problems := make([]string, len(w.services))
+	var recovering sync.WaitGroup
+	for i, s := range w.services {
+		w.tell("everything is repaired, and only the members of %s run: %s", s.title(), namesOf(s.list))
+		recovering.Go(func() {
+			if problems[i] = s.recovers(); problems[i] == "" {
+				problems[i] = cmp.Or(s.twoClusters(), s.lostWrite())
+			}
+		})
+	}
+	recovering.Wait()
+	problem := cmp.Or(problems...)
+	return *cmp.Or(w.failure.Load(), &problem)
+}
+
+// repair ends all faults. Then exactly the members run, with the same list.
+func (p *planner) repair() {
+	for _, s := range p.services {
+		for _, n := range s.nodes {
+			if s.short { // silent machines need a person
+				delete(p.silent, n.addr)
+			}
+			if !slices.Contains(s.list, n) {
+				n.crash(false)
+			} else if !slices.Equal(n.members, s.list) || n.isDrained() {
+				n.stop()
+			}
+		}
+	}
+	p.heal()
+	p.correct()
+	for _, s := range p.services {
+		for _, n := range s.list {
+			if n.addr.IsValid() {
+				n.run(s.list, n.addr)
+			} else {
+				p.addrs++
+				n.run(s.list, netip.AddrFrom4([4]byte{10, 0, 0, p.addrs}))
+			}
+		}
+	}
+}

@@ -1,0 +1,273 @@
+package histories
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+const (
+	// lookEvery is the pause between two writes on each node, which show whether its cluster takes
+	// writes.
+	lookEvery = time.Second
+	// maxUnion is how long two clusters may go on after a division of the network.
+	maxUnion = time.Minute
+	// maxRecovery is how long the members may need when nothing is broken any more. If the list
+	// does not name all voters, the cluster first waits for those that may be gone for good. It
+	// does so for WithDeadMemberTimeout, or for the minute in which the answers of a name server
+	// count.
+	maxRecovery = time.Minute
+)
+
+// write is an acknowledged write. It says that a cluster took writes at some moment between from
+// and to.
+type write struct {
+	cluster string
+	node    *node
+	span
+}
+
+// Names implements [workload.Cluster].
+func (s *service) Names() (all []string) {
+	for _, n := range s.nodes {
+		all = append(all, n.name)
+	}
+	return all
+}
+
+// incarnation returns the cluster of a node, and the node's place in it. The cluster is empty if
+// there is none.
+func incarnation(c *imdgo.Cache) (cluster, id string) {
+	cluster, _, _ = strings.Cut(c.Token().String(), "-")
+	return strings.TrimLeft(cluster, "0"), c.Stats().NodeID
+}
+
+// Do implements [workload.Cluster]. A service can lose all entries, and begin again. So each
+// cluster has keys of its own, and Do only reports what has happened within the life of one
+// cluster.
+func (s *service) Do(name string, q *call.Call) (a call.Answer, ok bool) {
+	i := slices.IndexFunc(s.nodes, func(n *node) bool { return n.name == name })
+	n := s.nodes[i]
+	s.mu.Lock()
+	cache, caller, number := n.cache, n.caller, n.number
+	s.mu.Unlock()
+	if cache == nil {
+		time.Sleep(10 * time.Millisecond)
+		return a, false
+	}
+	cluster, id := incarnation(cache)
+	if cluster == "" {
+		time.Sleep(10 * time.Millisecond)
+		return a, false
+	}
+	if len(q.Keys) > 0 {
+		q.Keys = []string{cluster + "/" + q.Keys[0]}
+	}
+	from, writes := time.Since(s.start), q.Kind >= call.Set && q.Kind <= call.DeleteIfVersion
+	a = caller.Do(q)
+	a.Process = number
+	now, nowID := incarnation(cache)
+	s.observe(n, now, id, write{now, n, span{from, time.Since(s.start)}}, writes && a.Outcome == call.Done &&
+		now == cluster && nowID == id)
+	switch {
+	case now == cluster && nowID == id:
+	case writes:
+		a = call.Answer{Outcome: call.Unknown, Error: "the node has changed its cluster", Process: number}
+	default:
+		return a, false
+	}
+	return a, true
+}
+
+// observe records the cluster of a node, and an acknowledged write.
+func (s *service) observe(n *node, cluster, id string, w write, acknowledged bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if acknowledged {
+		s.writes, s.clusters[id] = append(s.writes, w), cluster
+	}
+	if cluster == "" {
+		return
+	}
+	if owner := s.owners[cluster]; owner == nil {
+		s.owners[cluster], s.seen[cluster] = s, w.to
+	} else if owner != s {
+		s.fail("mixed services: %s of %s has the entries of %s after %.1f s", n.name, s.title(),
+			owner.title(), w.to.Seconds())
+	}
+}
+
+// look writes on all nodes again and again. It also writes entries that may outlive their cluster.
+func (s *service) look(ctx context.Context) {
+	for i := 0; ctx.Err() == nil; i++ {
+		var all sync.WaitGroup
+		all.Go(func() { s.keep(s.nodes[i%len(s.nodes)], i) })
+		for _, n := range s.nodes {
+			all.Go(func() {
+				s.Do(n.name, &call.Call{
+					Kind:    call.Set,
+					Map:     "looks",
+					Keys:    []string{n.name},
+					Value:   1,
+					Timeout: lookEvery / 2,
+				})
+				n.countVoters()
+			})
+		}
+		all.Wait()
+		time.Sleep(lookEvery)
+	}
+}
+
+// twoClusters returns a text if a cluster of a service took a write while another one took writes
+// just before and just after that, or if a cluster with entries gave way to another one, although
+// the guarantees allowed only one cluster.
+func (s *service) twoClusters() string {
+	s.mu.Lock()
+	all, unions := s.writes, s.unions
+	s.mu.Unlock()
+	for _, at := range unions {
+		if !s.wereSeparated(span{at, at}) {
+			return fmt.Sprintf("two clusters of %s: one with entries gave way to an older one at %.1f s", s.title(),
+				at.Seconds())
+		}
+	}
+	clusters := map[string][]write{} // in the order of their ends
+	for _, x := range all {
+		if x.node.service == s {
+			clusters[x.cluster] = append(clusters[x.cluster], x)
+		}
+	}
+	for _, x := range all {
+		for other, writes := range clusters {
+			if x.node.service != s || other == x.cluster {
+				continue
+			}
+			after, _ := slices.BinarySearchFunc(writes, x.from, func(y write, t time.Duration) int {
+				return cmp.Compare(y.to, t)
+			})
+			before := after - 1
+			for after < len(writes) && writes[after].from <= x.to {
+				after++
+			}
+			if before < 0 || after == len(writes) ||
+				s.mayBeTwo(x.cluster, other, span{writes[before].from, writes[after].to}) {
+				continue
+			}
+			return fmt.Sprintf("two clusters of %s: %s took a write on %s at %.1f s, and %s on %s at %.1f s and on "+
+				"%s at %.1f s", s.title(), x.cluster,
+				x.node.name, x.to.Seconds(), other, writes[before].node.name, writes[before].to.Seconds(),
+				writes[after].node.name, writes[after].to.Seconds())
+		}
+	}
+	return ""
+}
+
+// unite gives two clusters the time to become one. The repair would end a cluster of processes
+// beyond the list before anybody could see whether it gives way.
+func (w *world) unite() {
+	if !slices.ContainsFunc(w.services, (*service).isTwo) {
+		return
+	}
+	w.tell("the network is whole, and the name server is right")
+	w.heal()
+	w.correct()
+	over := time.Now().Add(maxUnion + maxView)
+	for time.Now().Before(over) && slices.ContainsFunc(w.services, (*service).isTwo) {
+		time.Sleep(lookEvery)
+	}
+}
+
+// isTwo reports whether several clusters have taken writes in the last seconds.
+func (s *service) isTwo() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clusters, since := map[string]bool{}, time.Since(s.start)-maxView
+	for _, x := range s.writes {
+		if x.node.service == s && x.to > since {
+			clusters[x.cluster] = true
+		}
+	}
+	return len(clusters) > 1
+}
+
+// wereSeparated reports whether something separated the nodes of a service during a time, or
+// shortly before. If few names lead to the cluster, a wrong name server does that, too.
+func (s *service) wereSeparated(t span) bool {
+	spans := s.divided
+	if s.short || s.expect == 1 {
+		spans = slices.Concat(s.divided, s.confused)
+	}
+	return slices.ContainsFunc(spans, func(d span) bool { return d.from <= t.to && t.from <= d.to+maxUnion })
+}
+
+// recovers waits until all members of a service are ready, and belong to one cluster that takes
+// writes. It returns what is still wrong when the time is over.
+func (s *service) recovers() (problem string) {
+	limit := maxRecovery
+	if s.short || s.shrunk || s.form != byName {
+		limit += max(s.deadTimeout, time.Minute)
+	}
+	for began := time.Now(); time.Since(began) < limit; time.Sleep(time.Second) {
+		if problem = s.works(); problem == "" {
+			return ""
+		}
+	}
+	return fmt.Sprintf("no recovery of %s: %v after everything was repaired, %s", s.title(), limit, problem)
+}
+
+// works returns the first reason why a service does not work, empty if it does.
+func (s *service) works() string {
+	problems := make([]string, len(s.list))
+	var all sync.WaitGroup
+	for i, n := range s.list {
+		all.Go(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+			defer cancel()
+			if err := n.cache.Ready(ctx); err != nil {
+				problems[i] = fmt.Sprintf("%s is not ready: %v", n.name, err)
+			} else if a, ok := s.Do(n.name, &call.Call{
+				Kind:    call.Set,
+				Map:     "looks",
+				Keys:    []string{n.name},
+				Value:   2,
+				Timeout: 5 * time.Second,
+			}); !ok || a.Outcome != call.Done {
+				problems[i] = fmt.Sprintf("a write on %s fails: %s", n.name, a.Error)
+			}
+		})
+	}
+	all.Wait()
+	for _, p := range problems {
+		if p != "" {
+			return p
+		}
+	}
+	first, _ := incarnation(s.list[0].cache)
+	for _, n := range s.list[1:] {
+		if other, _ := incarnation(n.cache); other != first {
+			return fmt.Sprintf("%s belongs to the cluster %s, and %s to %s", s.list[0].name, first, n.name, other)
+		}
+	}
+	for _, n := range s.list {
+		for _, key := range s.list {
+			if a, ok := s.Do(n.name, &call.Call{
+				Kind:      call.Read,
+				Map:       "looks",
+				Keys:      []string{key.name},
+				Guarantee: call.Guarantee{Linearizable: true},
+				Timeout:   5 * time.Second,
+			}); !ok || a.Outcome != call.Done {
+				return fmt.Sprintf("%s does not find the write of %s: %s", n.name, key.name, a.Error)
+			}
+		}
+	}
+	return ""
+}

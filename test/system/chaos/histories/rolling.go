@@ -1,0 +1,112 @@
+package histories
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// A rolling replacement is a Kubernetes Deployment whose old pods exit without Close. Each pod is
+// killed after its replacement is ready, so no entry may be lost, and writes may pause only briefly.
+
+const (
+	// rollingEvery selects the seeds of these histories: its multiples. It is not drawn from the
+	// seed, so that the seeds that find the planted bugs keep their histories.
+	rollingEvery = 10
+	// maxRollingPause is how long a write may take after a pod is killed.
+	maxRollingPause = 5 * time.Second
+	rollingMap      = "rolling"
+)
+
+// replacement is one step of a rolling replacement.
+type replacement struct {
+	old, next *node
+	startup   time.Duration // from the start of next until it calls Ready
+	grace     time.Duration // from then until old is killed
+	delay     time.Duration // from then until the next step
+	silent    bool          // the address of old does not even reject connections afterwards
+}
+
+// planRolling draws a history in which all members of a service are replaced.
+func (p *planner) planRolling(s *service) {
+	p.begin(s)
+	p.pause(settled)
+	pace := oneOf(p, 20*time.Millisecond, 300*time.Millisecond, 2*time.Second, 10*time.Second)
+	pause := func() time.Duration { return time.Duration(p.Float64() * 2 * float64(pace)).Round(time.Millisecond) }
+	old := slices.Clone(s.list)
+	p.Shuffle(len(old), func(i, j int) { old[i], old[j] = old[j], old[i] })
+	s.list = nil
+	var steps []replacement
+	for _, n := range old {
+		next := s.newMember()
+		p.addrs++
+		n.up, next.up, next.planned = false, true, netip.AddrFrom4([4]byte{10, 0, 0, p.addrs})
+		s.list = append(s.list, next)
+		steps = append(steps, replacement{n, next, pause(), pause(), oneOf(p, 0, pause()), p.IntN(2) == 0})
+	}
+	p.add(fmt.Sprintf("a rolling replacement of %s without Close starts, with pauses of about %v", s.title(), pace),
+		func() { s.roll(steps) })
+	p.last().kind, p.last().service = "rolling replacement without Close", s
+}
+
+// roll replaces the members and checks the result. It does nothing unless all of them are ready.
+func (s *service) roll(steps []replacement) {
+	if slices.ContainsFunc(steps, func(r replacement) bool { return r.old.awaitReady() != "" }) ||
+		steps[0].old.do(call.Set, "before").Outcome != call.Done {
+		return
+	}
+	keys := []string{"before"}
+	var writes sync.WaitGroup
+	defer writes.Wait()
+	for _, r := range steps {
+		s.tell("%s starts at %v", r.next.name, r.next.planned)
+		r.next.run(s.list, r.next.planned)
+		time.Sleep(r.startup)
+		if reason := r.next.awaitReady(); reason != "" {
+			s.fail("stuck rolling replacement of %s: %s is not ready after %v: %s", s.title(), r.next.name,
+				maxRecovery, reason)
+			return
+		}
+		time.Sleep(r.grace)
+		s.tell("%s is ready, and %s is killed", r.next.name, r.old.name)
+		r.old.crash(r.silent)
+		r.old.addr = netip.Addr{}
+		s.publish()
+		keys = append(keys, r.next.name)
+		writes.Go(func() { // waiting for the write would slow the replacement down
+			if a := r.next.do(call.Set, r.next.name); a.Outcome != call.Done {
+				s.fail("no writes in %s: a write on %s fails within %v after %s was killed: %s", s.title(),
+					r.next.name, maxRollingPause, r.old.name, a.Error)
+			}
+		})
+		time.Sleep(r.delay)
+	}
+	writes.Wait()
+	last := steps[len(steps)-1].next
+	for _, key := range keys {
+		if a := last.do(call.Read, key); a.Outcome != call.Done {
+			s.fail("lost write in %s: after a rolling replacement, %s does not find %q: %s", s.title(), last.name, key,
+				a.Error)
+		}
+	}
+}
+
+// awaitReady returns why a node is not ready within maxRecovery, or "".
+func (n *node) awaitReady() string {
+	cache := n.process()
+	if cache == nil {
+		return "it does not run"
+	}
+	return call.NewCaller(cache).Do(&call.Call{Kind: call.Ready, Timeout: maxRecovery}).Error
+}
+
+// do writes or reads a key of the rollingMap. Unlike [service.Do], it uses the same key in every
+// cluster, so it notices if a new cluster has replaced the old one.
+func (n *node) do(kind call.Kind, key string) call.Answer {
+	return call.NewCaller(n.process()).Do(&call.Call{Kind: kind, Map: rollingMap, Keys: []string{key}, Value: 1,
+		Guarantee: call.Guarantee{Linearizable: true}, Timeout: maxRollingPause})
+}

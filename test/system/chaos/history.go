@@ -1,0 +1,74 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"math/rand"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/histories"
+)
+
+// playHistory plays a history of services in fake time.
+func playHistory(t *testing.T, seed uint64, o options) (r report) {
+	//nolint:staticcheck // SA1019: Raft draws its timeouts from this source, and a seed should repeat the run
+	rand.Seed(int64(seed))
+	dir, err := os.MkdirTemp("", "imdgo-chaos-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	var log bytes.Buffer
+	cfg := histories.Config{
+		Seed:      seed,
+		Only:      o.events,
+		Workloads: histories.Workloads,
+		Dir:       dir,
+		Log:       slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}),
+	}
+	var h histories.Result
+	var check func(*histories.Result)
+	synctest.Test(t, func(*testing.T) { h, check = histories.Play(cfg) })
+	if h.Violation == nil {
+		check(&h)
+	}
+	r = report{
+		Seed:      seed,
+		Calls:     h.Calls,
+		Faults:    h.Kinds,
+		Events:    h.Events,
+		Unchecked: h.Unchecked,
+		Violation: h.Violation,
+		Trace:     h.Trace,
+	}
+	if r.Violation != nil {
+		r.NodeLog = log.Bytes()
+	}
+	return r
+}
+
+// shorten leaves out all events of a history that its violation does not need.
+func shorten(ctx context.Context, program string, o options, v found) found {
+	kind, _, _ := strings.Cut(v.Violation.Text, ":")
+	for size := (len(v.Events) + 1) / 2; size > 0; size /= 2 {
+		for first := 0; first < len(v.Events) && len(v.Events) > size && ctx.Err() == nil; {
+			o := one(o, v.Seed)
+			o.events = slices.Delete(slices.Clone(v.Events), first, min(first+size, len(v.Events)))
+			shorter := false
+			playFrom(ctx, program, o, v.Seed, 1, func(r report) {
+				if r.Violation != nil && strings.HasPrefix(r.Violation.Text, kind) {
+					v, shorter = found{o.repeat(v.Seed), r}, true
+				}
+			})
+			if !shorter {
+				first += size
+			}
+		}
+	}
+	return v
+}

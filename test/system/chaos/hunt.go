@@ -1,0 +1,99 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/bugs"
+)
+
+// maxHunt is how long the harness may search for one planted bug.
+const maxHunt = 10 * time.Minute
+
+// hunt searches for each planted bug, and records the seconds until the first violation. It goes on
+// where an earlier hunt at the same commit was stopped.
+func hunt(ctx context.Context, o options) error {
+	commit, err := productCommit(ctx)
+	if err != nil && o.record {
+		return err
+	}
+	e, err := readEvidence()
+	if err != nil {
+		return err
+	}
+	correct, err := build(ctx, o, "")
+	if err != nil {
+		return err
+	}
+	for i, b := range bugs.All {
+		old := slices.IndexFunc(e.Bugs, func(h hunted) bool { return h.Bug == b.Name })
+		searched := o.record && old >= 0 && e.Bugs[old].Commit == commit &&
+			(e.Bugs[old].Found != "" || e.Bugs[old].Seconds >= maxHunt.Seconds())
+		if o.bug != "" && !slices.Contains(strings.Split(o.bug, ","), b.Name) || o.bug == "" && searched {
+			continue
+		}
+		program, err := build(ctx, o, b.Name)
+		if err != nil {
+			return err
+		}
+		search := o
+		if o.again && old >= 0 {
+			search.seed = e.Bugs[old].Seed
+		}
+		h := huntOne(ctx, program, correct, b, search)
+		h.Commit = commit
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		fmt.Printf("%2d of %d  %-28s %6.1f s %4d runs  %s\n", i+1, len(bugs.All), b.Name, h.Seconds, h.Runs, h.Found)
+		_ = os.Remove(program)
+		if !o.record {
+			continue
+		}
+		if e, err = readEvidence(); err != nil { // another search may have written to the file
+			return err
+		}
+		e.Bugs = append(slices.DeleteFunc(e.Bugs, func(h hunted) bool { return h.Bug == b.Name }), h)
+		if err := e.write(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// huntOne searches until a run has a violation, and the same run without the bug has none.
+func huntOne(ctx context.Context, program, correct string, b bugs.Bug, o options) hunted {
+	o.place = b.Place
+	o.bug, o.workloads, o.faults = b.Name, cmp.Or(b.Workloads, o.workloads), cmp.Or(b.Faults, o.faults)
+	o.seed = max(o.seed, 1)
+	limit, cancel := context.WithTimeout(ctx, min(maxHunt, o.length))
+	defer cancel()
+	h := hunted{Bug: b.Name, Place: b.Place, From: o.seed}
+	for began := time.Now(); limit.Err() == nil; {
+		t := search(limit, program, o, 1, func(*totals) {})
+		h.Seconds, h.Runs = time.Since(began).Seconds(), h.Runs+t.Runs
+		if len(t.Violations) == 0 {
+			break
+		}
+		v, falseAlarm := t.Violations[0], false
+		playFrom(ctx, correct, one(o, v.Seed), v.Seed, 1, func(r report) { falseAlarm = r.Violation != nil })
+		if !falseAlarm {
+			h.Found, h.Seed = v.Violation.Text, v.Seed
+			break
+		}
+		fmt.Printf("seed %d has a violation without the bug, too: %s\n", v.Seed, v.Violation.Text)
+		o.seed = t.last + 1
+	}
+	return h
+}
+
+// one returns the options of a single run.
+func one(o options, seed uint64) options {
+	o.seed, o.count = seed, 1
+	return o
+}

@@ -1,0 +1,266 @@
+//go:debug randseednop=0
+
+// Command chaos disturbs clusters of imdgo while clients use them, and checks every answer.
+//
+//	go -C test/system/chaos run .                        search for a minute, in simulated clusters
+//	go -C test/system/chaos run . -place real -for 1h    search in clusters of processes
+//	go -C test/system/chaos run . -place histories       search in services whose members come, go and move
+//	go -C test/system/chaos run . -mutants -record       search for each planted bug
+//
+// This command kills about 1,000 nodes with partitions. It checks each time that no key is out of
+// reach for longer than three seconds. The last line counts the deaths as faults. With -faults
+// limping, the nodes are slow instead.
+//
+//	go -C test/system/chaos run . -workloads partitions -faults watched -count 500
+//
+// A simulated cluster runs in one process, with a network in memory and fake time. A real one
+// consists of processes. If the command runs as root on Linux, each process has a network stack and
+// a disk of its own, and the command can lose packets or cut the power of the disks.
+//
+// If a run breaks a promise, the command prints the shortest list of calls that shows it, and the
+// command that repeats the run. The directory violations has the faults, the logs of all nodes, and
+// for registers a picture.
+//
+// A history is a simulated run with one or two services. Their nodes crash, move, and get other
+// lists of members, and the name server is wrong at times. In the end, everything is repaired, and
+// each service must work as one cluster again, without help. The command prints the story of a
+// violation, and then the story with only the events that matter.
+//
+// # How to add to it
+//
+//   - A new promise: a workload with its checker, see package workload.
+//   - A new way to break a cluster: an element of the list in package faults.
+//   - A new event in histories: an element of the list kinds or single in package histories.
+//   - A moment that random faults miss: call fault.At in the code of imdgo, and name the point in
+//     package faults.
+//   - A planted bug: a patch in bugs/bugs.txt. Each checker needs at least one bug that it finds.
+//
+// With -record, the results go to EVIDENCE.json and docs/evidence.md. Results of the same commit
+// add up, and a search for planted bugs goes on where it was stopped.
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/processes"
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
+)
+
+// options are the flags.
+type options struct {
+	seed, step uint64
+	count      int
+	clusters   int
+	length     time.Duration
+	place      string
+	workloads  string
+	faults     string
+	bug        string
+	mutants    bool
+	again      bool
+	record     bool
+	worker     bool
+	node       string // the configuration of the node that this process is; empty: none
+	disks      bool
+	programs   string // the directory of the programs with planted bugs
+	events     []int  // of the history; empty: all
+	scratch    string // the directory of the runs, in memory if possible
+}
+
+// repeat returns the command that repeats a run.
+func (o options) repeat(seed uint64) string {
+	command := fmt.Sprintf("go -C test/system/chaos run . -seed %d -count 1", seed)
+	if o.workloads != allWorkloads {
+		command += " -workloads " + o.workloads
+	}
+	if o.faults != "" {
+		command += fmt.Sprintf(" -faults %q", o.faults)
+	}
+	if o.place != simulation {
+		command += " -place " + o.place
+	}
+	if len(o.events) > 0 {
+		command += " -events " + o.eventList()
+	}
+	if o.bug != "" {
+		command += " -bug " + o.bug
+	}
+	return command
+}
+
+func (o options) eventList() string {
+	return strings.Trim(strings.ReplaceAll(fmt.Sprint(o.events), " ", ","), "[]")
+}
+
+// The places.
+const (
+	simulation = "simulated"
+	history    = "histories"
+	reality    = "real"
+)
+
+var allWorkloads = strings.Join(slices.Sorted(maps.Keys(workload.All)), ",")
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx, os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+// parse returns the options that the arguments say.
+func parse(args []string) (o options, err error) {
+	f := flag.NewFlagSet("chaos", flag.ContinueOnError)
+	f.Uint64Var(&o.seed, "seed", 0, "the `number` of the first run; 0: 1, or the first one that is not in "+
+		evidenceFile+" if there is -record")
+	f.IntVar(&o.count, "count", 0, "the number of runs; 0: until the time is up")
+	f.IntVar(&o.clusters, "clusters", 0, "the number of clusters that run at the same time; 0: as many as "+
+		"fit the machine")
+	f.DurationVar(&o.length, "for", time.Minute, "how long to search")
+	f.StringVar(&o.place, "place", simulation, "where the cluster runs: simulated in one process, or real processes")
+	f.StringVar(&o.workloads, "workloads", allWorkloads, "the kinds of clients, separated by commas")
+	f.StringVar(&o.faults, "faults", "", "use only the faults whose names contain this `text`; not for histories")
+	f.StringVar(&o.bug, "bug", "", "the `name` of a planted bug; with -mutants, several are separated by commas")
+	f.BoolVar(&o.mutants, "mutants", false, "search for each planted bug")
+	f.BoolVar(&o.again, "again", false, "with -mutants: begin at the seed that has found the bug before")
+	f.BoolVar(&o.record, "record", false, "add the results to "+evidenceFile)
+	f.BoolVar(&o.worker, "worker", false, "internal: play simulated runs in this process")
+	f.BoolVar(&o.disks, "disks", false, "internal: each node of a real cluster has a disk of its own")
+	f.Func("events", "the numbers of the events of a history that happen, separated by commas; none: all",
+		func(list string) error {
+			return json.Unmarshal([]byte("["+list+"]"), &o.events)
+		})
+	f.StringVar(&o.node, "node", "", "internal: be a node of a real cluster")
+	f.Uint64Var(&o.step, "step", 1, "internal: the difference between two seeds")
+	if err := f.Parse(args); err != nil {
+		return o, err
+	}
+	switch {
+	case o.place != simulation && o.place != reality && o.place != history:
+		return o, fmt.Errorf("-place %s: it must be %s, %s or %s", o.place, simulation, reality, history)
+	case o.faults != "" && o.record:
+		return o, errors.New("-record does not work with -faults: the evidence counts runs with all kinds of faults")
+	case o.bug != "" && o.record && !o.mutants:
+		return o, errors.New("-record with -bug needs -mutants: a planted bug's violations are no evidence")
+	}
+	for _, name := range strings.Split(o.workloads, ",") {
+		if workload.All[name] == nil {
+			return o, fmt.Errorf("-workloads %s: the workloads are %s", name, allWorkloads)
+		}
+	}
+	return o, nil
+}
+
+func run(ctx context.Context, args []string) error {
+	o, err := parse(args)
+	if err != nil {
+		return err
+	}
+	switch {
+	case o.node != "":
+		return processes.RunNode(o.node)
+	case o.worker && o.place == reality:
+		return playReal(o)
+	case o.worker:
+		simulate(o)
+	}
+	if o.programs, err = os.MkdirTemp("", "imdgo-chaos-"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(o.programs)
+	if o.scratch, err = os.MkdirTemp(fastDir(), "imdgo-chaos-"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(o.scratch)
+	if o.mutants {
+		return hunt(ctx, o)
+	}
+	return seek(ctx, o)
+}
+
+// seek searches for violations. If there are any, it prints them, and returns an error.
+func seek(ctx context.Context, o options) error {
+	var commit string
+	var err error
+	if o.record {
+		var next uint64
+		if commit, err = productCommit(ctx); err == nil {
+			next, err = newSeed(o.place)
+		}
+		if err != nil {
+			return err
+		}
+		o.seed = cmp.Or(o.seed, next)
+	}
+	o.seed = max(o.seed, 1)
+	program, err := build(ctx, o, o.bug)
+	if err != nil {
+		return err
+	}
+	limit, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if o.count == 0 {
+		time.AfterFunc(o.length, cancel)
+	}
+	began, shown, violations := time.Now(), time.Now(), 0
+	t := search(limit, program, o, 5, func(t *totals) {
+		for ; violations < len(t.Violations); violations++ {
+			v := t.Violations[violations]
+			fmt.Printf("\nseed %d: %s\n%s\nall files: test/system/chaos/%s\nto repeat: %s\n\n", v.Seed, v.Violation.Text,
+				strings.Join(v.Violation.Calls, "\n"), v.path("*"), v.Command)
+		}
+		if time.Since(shown) > 5*time.Second {
+			shown = time.Now()
+			fmt.Printf("%4.0f s: %d runs, %d calls, %d faults\n", time.Since(began).Seconds(), t.Runs, t.Calls,
+				t.faults())
+		}
+	})
+	fmt.Printf("%d runs, %d calls, %d faults, %d violations in %.0f s\n", t.Runs, t.Calls, t.faults(),
+		len(t.Violations), time.Since(began).Seconds())
+	if t.Unchecked > 0 {
+		fmt.Printf("%d registers took too long to check\n", t.Unchecked)
+	}
+	for _, l := range t.limits {
+		fmt.Println("not all faults are possible here:", l)
+	}
+	if t.Runs == 0 {
+		return fmt.Errorf("no run has ended within %v: choose a longer -for", o.length)
+	}
+	if o.record {
+		if err := record(o, t, time.Since(began), commit); err != nil {
+			return err
+		}
+	}
+	for _, v := range t.Violations {
+		if o.place == history && len(o.events) == 0 {
+			if v = shorten(ctx, program, o, v); len(v.Events) > 0 {
+				fmt.Printf("\nseed %d with only the events that matter: %s\n%s\nto repeat: %s\n\n", v.Seed,
+					v.Violation.Text, strings.Join(v.Violation.Calls, "\n"), v.Command)
+			}
+		}
+		again, same := repeated(ctx, program, o, v)
+		fmt.Printf("seed %d: %d of %d repetitions have found a violation", v.Seed, again, repetitions)
+		if o.place == simulation {
+			fmt.Printf("; their calls were the same for the first %d s, until Go's scheduler chose another order", same)
+		}
+		fmt.Println()
+	}
+	if len(t.Violations) > 0 {
+		return fmt.Errorf("%d runs have broken a promise", len(t.Violations))
+	}
+	return nil
+}

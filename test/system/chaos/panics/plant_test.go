@@ -1,0 +1,219 @@
+package panics
+
+import (
+	"bytes"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var functions = flag.Int("functions", 0, "how many functions of each package panic; 0: none")
+
+// onlyInNew are the packages that a service reaches only in New, or whose functions only serve the
+// command.
+var onlyInNew = []string{"internal/manage", "internal/config/memlimit", "internal/manage/openapi"}
+
+// root is the folder of the module that gets the panics.
+const root = "../../.."
+
+// passage is the function that each function of imdgo calls first. The service decides which call
+// panics.
+const passage = `
+// Enter is called by all functions.
+var Enter = func(function string) {}
+`
+
+// TestServiceSurvivesAnyPanic builds package service together with an imdgo in which each function
+// can panic, and runs the service once for each of these functions.
+func TestServiceSurvivesAnyPanic(t *testing.T) {
+	if *functions == 0 {
+		t.Skip("see the comment of the package")
+	}
+	service := build(t)
+	reached := slices.Sorted(slices.Values(strings.Fields(run(t, service, ""))))
+	byPackage := make(map[string][]string)
+	for _, name := range reached {
+		dir, _, _ := strings.Cut(name, ":")
+		byPackage[dir] = append(byPackage[dir], name)
+	}
+	for _, dir := range packages(t) {
+		if len(byPackage[dir]) == 0 && !slices.Contains(onlyInNew, dir) {
+			t.Errorf("the service reaches no function of package %s", dir)
+		}
+		choose := rand.New(rand.NewPCG(1, 1))
+		choose.Shuffle(len(byPackage[dir]), func(i, j int) {
+			all := byPackage[dir]
+			all[i], all[j] = all[j], all[i]
+		})
+		for _, name := range byPackage[dir][:min(*functions, len(byPackage[dir]))] {
+			t.Run(name, func(t *testing.T) { run(t, service, name) })
+		}
+	}
+}
+
+// run runs the service while a function panics, and returns its output. Without a function, the
+// output has the functions that the service reaches.
+func run(t *testing.T, service, function string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), service, "-test.timeout", "2m", "-function", function)
+	var out, report bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &report, &out
+	if err := cmd.Run(); err != nil {
+		t.Errorf("%v\n%s%s", err, out.Bytes(), report.Bytes())
+	}
+	return out.String()
+}
+
+// packages returns the folders of the packages that are a part of users' programs.
+func packages(t *testing.T) (dirs []string) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f",
+		"{{if .Module}}{{.Module.Path}} {{.ImportPath}}{{end}}",
+		"./admin")
+	cmd.Dir = root
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(out)) {
+		module, path, _ := strings.Cut(strings.TrimSpace(line), " ")
+		dir := strings.TrimPrefix(strings.TrimPrefix(path, module), "/")
+		// these two catch the panics, and plant them
+		if module == "github.com/inelpandzic/imdgo" && dir != "internal/panics" && dir != "internal/failpoint" {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// build returns the program of package service.
+func build(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	top, err := filepath.Abs(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	replaced := make(map[string]string)
+	replace := func(file string, text []byte) {
+		to := filepath.Join(dir, fmt.Sprint(len(replaced), ".go"))
+		if err := os.WriteFile(to, text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		replaced[file] = to
+	}
+	for _, p := range packages(t) {
+		files, err := filepath.Glob(filepath.Join(top, p, "*.go"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, file := range files {
+			if text := plant(t, file, p); text != nil {
+				replace(file, text)
+			}
+		}
+	}
+	hook := filepath.Join(top, "internal/failpoint/off.go")
+	text, err := os.ReadFile(hook)
+	if err != nil {
+		t.Fatal(err)
+	}
+	replace(hook, append(text, passage...))
+	overlay, err := json.Marshal(map[string]any{"Replace": replaced})
+	if err != nil {
+		t.Fatal(err)
+	}
+	file, program := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "service")
+	if err := os.WriteFile(file, overlay, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-tags", "planted", "-overlay", file,
+		"-o", program,
+		"./service")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	return program
+}
+
+// plant returns a file whose functions call passage first. It returns nil for a file that stays as
+// it is.
+func plant(t *testing.T, file, dir string) []byte {
+	t.Helper()
+	src, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fset := token.NewFileSet()
+	f, err := parser.ParseFile(fset, file, src, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	offset := func(p token.Pos) int { return fset.Position(p).Offset }
+	planted, last := []byte(nil), offset(f.Name.End())
+	planted = append(planted, src[:last]...)
+	planted = append(planted, `; import passage "github.com/inelpandzic/imdgo/internal/failpoint"`...)
+	count := 0
+	for _, d := range f.Decls {
+		d, isFunc := d.(*ast.FuncDecl)
+		if !isFunc || d.Body == nil || d.Name.Name == "init" {
+			continue
+		}
+		at := offset(d.Body.Lbrace) + 1
+		for _, s := range d.Body.List { // a function that catches panics does so from its first line on
+			if s, isDefer := s.(*ast.DeferStmt); !isDefer || !catches(s) {
+				break
+			}
+			at = offset(s.End())
+		}
+		planted = append(planted, src[last:at]...)
+		planted = fmt.Appendf(planted, "; passage.Enter(%q);", dir+":"+nameOf(d))
+		last = at
+		count++
+	}
+	if strings.HasSuffix(file, "_test.go") || count == 0 {
+		return nil
+	}
+	return append(planted, src[last:]...)
+}
+
+// catches reports whether a deferred call catches panics.
+func catches(s *ast.DeferStmt) bool {
+	name := types.ExprString(s.Call.Fun)
+	return strings.HasPrefix(name, "panics.") || name == "forward.Catch"
+}
+
+// nameOf returns the name of a function, with its receiver.
+func nameOf(d *ast.FuncDecl) string {
+	if d.Recv == nil {
+		return d.Name.Name
+	}
+	receiver, _, _ := strings.Cut(strings.TrimPrefix(types.ExprString(d.Recv.List[0].Type), "*"), "[")
+	return receiver + "." + d.Name.Name
+}
+
+func TestNameOf(t *testing.T) {
+	f, err := parser.ParseFile(token.NewFileSet(), "", "package p; func f(){}; func (*T[K, V]) m(){}; func (T) n(){}",
+		0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for _, d := range f.Decls {
+		names = append(names, nameOf(d.(*ast.FuncDecl)))
+	}
+	if !slices.Equal(names, []string{"f", "T.m", "T.n"}) {
+		t.Errorf("names %q", names)
+	}
+}

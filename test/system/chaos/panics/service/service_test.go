@@ -1,0 +1,255 @@
+//go:build planted
+
+package service
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"os"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/internal/panics"
+)
+
+var function = flag.String("function", "", "the function that panics; none: print all functions that are reached")
+
+var (
+	armed    atomic.Bool // the function may panic
+	panicked atomic.Bool
+	reached  sync.Map
+)
+
+func init() {
+	failpoint.Enter = func(name string) {
+		if !armed.Load() {
+			return
+		}
+		if *function == "" {
+			reached.Store(name, true)
+		} else if name == *function && panicked.CompareAndSwap(false, true) {
+			panic("planted in " + name)
+		}
+	}
+}
+
+var ctx = context.Background()
+
+// instance is one of several instances of a service.
+type instance struct {
+	*imdgotest.Node
+	replicated  *imdgo.Map[string, string]
+	partitioned *imdgo.Partitioned[string, string]
+}
+
+func TestService(t *testing.T) { synctest.Test(t, testService) }
+
+func testService(t *testing.T) {
+	log := new(lines)
+	c := imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()),
+		imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))
+	var service []*instance
+	for _, n := range c.Nodes() {
+		service = append(service, newInstance(t, n))
+	}
+	c.Start("n4") // it receives the state meanwhile
+	armed.Store(true)
+	var users sync.WaitGroup
+	for _, in := range service {
+		users.Go(func() {
+			for round := range 4 {
+				in.use(t, fmt.Sprint(in.Name, round))
+				time.Sleep(700 * time.Millisecond)
+			}
+		})
+	}
+	users.Wait()
+	armed.Store(false)
+	if *function == "" {
+		reached.Range(func(name, _ any) bool { fmt.Fprintln(os.Stderr, name); return true })
+		return
+	}
+	if !panicked.Load() {
+		return // the schedule differs from the one that has reached the function
+	}
+	nodes := slices.DeleteFunc(c.Nodes(), func(n *imdgotest.Node) bool {
+		return !errors.Is(n.Cache.Readable(), imdgo.ErrClosed)
+	})
+	if n := log.count("event=panicked", "planted in "+*function, "stack="); n != len(nodes) || n > 1 {
+		t.Errorf("%d nodes have stopped, and the log has %d panics:\n%s", len(nodes), n, log)
+	}
+	stopped := slices.DeleteFunc(slices.Clone(service), func(in *instance) bool {
+		return !slices.Contains(nodes, in.Node)
+	})
+	for _, in := range stopped {
+		in.wantWithoutCache(t)
+		in.use(t, "k")
+	}
+	for _, n := range nodes {
+		c.Stop(n.Name)
+	}
+	for _, in := range service {
+		if !slices.Contains(stopped, in) {
+			imdgotest.Eventually(t, 30*time.Second, func() error { return in.replicated.Set(ctx, "k", "v") })
+		}
+	}
+}
+
+func newInstance(t *testing.T, n *imdgotest.Node) *instance {
+	t.Helper()
+	r, err := imdgo.OpenMap[string, string](n.Cache, "replicated")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := imdgo.OpenPartitioned[string, string](n.Cache, "partitioned")
+	if err == nil {
+		err = p.Set(ctx, "first", "v")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &instance{n, r, p}
+}
+
+func load(context.Context, string) (string, error) { return "loaded", nil }
+
+// use makes every kind of call. Each call returns soon.
+func (in *instance) use(t *testing.T, key string) {
+	r, p, c := in.replicated, in.partitioned, in.Cache
+	many := map[string]string{key: "a", "b": "c"}
+	for name, call := range map[string]func(){
+		"Set":       func() { _ = r.Set(ctx, key, "v", imdgo.TTL(time.Second)) },
+		"Read":      func() { _, _ = r.Read(ctx, key, imdgo.Linearizable) },
+		"GetOrLoad": func() { _, _ = r.GetOrLoad(ctx, key+" loaded", load) },
+		"SetMany":   func() { _ = r.SetMany(ctx, many) },
+		"Delete":    func() { _ = r.Delete(ctx, key) },
+		"TTL":       func() { r.TTL(key) },
+		"Len":       func() { r.Len() },
+		"All":       func() { r.All()(func(string, string) bool { return true }) },
+		"Snapshot": func() {
+			r.Snapshot(ctx)(func(imdgo.Item[string, string], error) bool { return true })
+		},
+		"Update": func() {
+			_, _ = r.Update(ctx, key, func(v string, _ bool) (string, error) { return v + "+", nil })
+		},
+		"Watch": func() {
+			short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
+			defer cancel()
+			for changes, err := range r.Watch(short) {
+				if len(changes) == 0 && err == nil {
+					_ = r.Set(short, key, "watched")
+				}
+			}
+		},
+		"partitioned Set":       func() { _ = p.Set(ctx, key, "v") },
+		"partitioned Get":       func() { _, _ = p.Get(ctx, key) },
+		"partitioned Read":      func() { _, _ = p.Read(ctx, key, imdgo.Linearizable) },
+		"partitioned GetOrLoad": func() { _, _ = p.GetOrLoad(ctx, key+" loaded", load) },
+		"partitioned GetMany":   func() { _, _ = p.GetMany(ctx, key, "first") },
+		"partitioned SetMany":   func() { _ = p.SetMany(ctx, many) },
+		"partitioned Len":       func() { _, _ = p.Len(ctx) },
+		"partitioned All": func() {
+			p.All(ctx)(func(imdgo.Item[string, string], error) bool { return true })
+		},
+		"Stats": func() { c.Stats(); c.StateHash(); _ = c.Readable(); _ = c.Token().String() },
+		"management API": func() {
+			for _, path := range []string{"/", "/metrics", "/readyz", "/v1/members", "/v1/maps", "/v1/partitions",
+				"/v1/problems", "/v1/series", "/v1/maps/replicated/entries", "/v1/maps/partitioned/entries"} {
+				request := httptest.NewRequest("GET", "http://localhost"+path, nil)
+				admin.Handler(c).ServeHTTP(httptest.NewRecorder(), request)
+			}
+		},
+		"Get":     func() { r.Get(key) },
+		"GetMany": func() { r.GetMany(key, "b") },
+	} {
+		began := time.Now()
+		func() {
+			defer func() {
+				if p := recover(); p != nil && !takesArguments() {
+					t.Errorf("%s passes the panic on: %v\n%s", name, p, debug.Stack())
+				}
+			}()
+			call()
+		}()
+		if took := time.Since(began); took > 20*time.Second {
+			t.Errorf("%s took %v", name, took)
+		}
+	}
+}
+
+// takesArguments reports whether a call has panicked while it checked and encoded its arguments.
+// That step runs the user's code, so its panics reach the caller. A deferred function must call
+// takesArguments.
+func takesArguments() bool {
+	dir, _, _ := strings.Cut(*function, ":")
+	return slices.Contains([]string{"", "internal/encoding/value", "internal/encoding/command"}, dir) &&
+		!slices.ContainsFunc([]string{".decode", ".decodeFound", ".take", ".look", ".perform", ".add"}, panics.Within)
+}
+
+// wantWithoutCache checks what a service gets from a cache that has stopped.
+func (in *instance) wantWithoutCache(t *testing.T) {
+	t.Helper()
+	began := time.Now()
+	if v, found := in.replicated.Get("b"); found {
+		t.Errorf("Get returned %q", v)
+	}
+	for _, get := range []func(context.Context, string, func(context.Context, string) (string, error),
+		...imdgo.WriteOption) (string, error){in.replicated.GetOrLoad, in.partitioned.GetOrLoad} {
+		if v, err := get(ctx, "x", load); v != "loaded" || err != nil {
+			t.Errorf("GetOrLoad returned %q, %v", v, err)
+		}
+	}
+	for i, err := range []error{in.replicated.Set(ctx, "x", "y"), in.partitioned.Set(ctx, "x", "y"),
+		in.Cache.Ready(ctx), in.Cache.Readable()} {
+		if !errors.Is(err, imdgo.ErrClosed) || !strings.Contains(err.Error(), *function) {
+			t.Errorf("call %d returned %v, want ErrClosed with the panic", i, err)
+		}
+	}
+	if took := time.Since(began); took > time.Second {
+		t.Errorf("the calls took %v", took)
+	}
+}
+
+// lines is a log.
+type lines struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+// Write implements io.Writer.
+func (l *lines) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
+}
+
+// String implements fmt.Stringer.
+func (l *lines) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+// count returns the number of lines with certain words.
+func (l *lines) count(words ...string) (n int) {
+	for line := range strings.Lines(l.String()) {
+		if !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(line, word) }) {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,171 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+	"github.com/inelpandzic/imdgo/test/system/chaos/faults"
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
+)
+
+// plan describes a run. It follows from the seed.
+type plan struct {
+	Seed      uint64
+	Nodes     int
+	Durable   bool
+	Budget    int64 // of each node, in bytes
+	Workloads []string
+	Pace      time.Duration // the mean pause between two calls of a client
+	Hold      time.Duration // the mean duration of a fault
+	Latency   time.Duration // of the network, in each direction
+	Sync      time.Duration // how long a disk takes to store entries
+	Jumps     bool          // clocks may jump ahead, which shortens TTLs
+	Length    time.Duration // of the disturbed time
+	Amnesia   bool          // the cluster loses all entries now and then
+	Only      string        // a part of the names of the faults; empty: a random choice
+}
+
+// newPlan returns the plan of a simulated run.
+func newPlan(seed uint64, workloads []string) plan {
+	r := rand.New(rand.NewPCG(seed, 0))
+	p := plan{Seed: seed, Nodes: 3, Durable: r.IntN(4) == 0, Budget: 1 << 20 << r.IntN(3)}
+	if r.IntN(4) == 0 {
+		p.Nodes = 5
+	}
+	p.Pace = 16 * time.Millisecond << r.IntN(4)
+	if p.Durable {
+		p.Pace *= 2
+	}
+	p.Hold = 5 * time.Millisecond << r.IntN(6)
+	p.Length = 10*time.Second + 40*p.Hold
+	p.Latency = []time.Duration{0, 100 * time.Microsecond, time.Millisecond, 5 * time.Millisecond}[r.IntN(4)]
+	p.Sync = time.Duration(r.Int64N(int64(4 * time.Millisecond)))
+	p.Jumps = r.IntN(8) == 0
+	p.choose(r, workloads)
+	return p
+}
+
+// choose chooses up to four workloads. One of them is always alone, because it loses the entries of
+// all.
+func (p *plan) choose(r *rand.Rand, workloads []string) {
+	others := slices.DeleteFunc(slices.Clone(workloads), func(name string) bool { return name == workload.Restarts })
+	if p.Amnesia = len(others) == 0 || len(others) < len(workloads) && !p.Durable && r.IntN(10) == 0; p.Amnesia {
+		p.Durable, p.Workloads = false, []string{workload.Restarts}
+		return
+	}
+	slices.Sort(others)
+	r.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	p.Workloads = others[:min(len(others), 1+r.IntN(4))]
+}
+
+// abilities returns the abilities that depend on the clients. The checkers of locks and idle judge
+// deadlines, so they need faster links than a limping node has.
+func (p plan) abilities() faults.Ability {
+	if slices.Contains(p.Workloads, "partitions") && !slices.Contains(p.Workloads, "locks") &&
+		!slices.Contains(p.Workloads, "idle") {
+		return faults.Partitions
+	}
+	return 0
+}
+
+func (p plan) String() string {
+	disk := "in memory"
+	if p.Durable {
+		disk = "with data directories"
+	}
+	return fmt.Sprintf("%d nodes %s, budget %d MiB, latency %v, faults of %v, clients: %s", p.Nodes, disk, p.Budget>>20,
+		p.Latency, p.Hold, strings.Join(p.Workloads, ", "))
+}
+
+// report is the result of a run.
+type report struct {
+	Seed      uint64
+	Calls     int64
+	Faults    map[string]int
+	Unchecked int      // registers, see workload.Run
+	Limits    []string // faults that the system does not permit
+	Violation *workload.Violation
+	Trace     []uint64 // see workload.Run.Trace
+	Events    []int    // the numbers of a history's events
+	Log       []string // the faults, if there is a violation
+	NodeLog   []byte   // the logs of all nodes, if there is a violation
+}
+
+// maxRecovery is how long the nodes may take to be ready after the last fault.
+const maxRecovery = time.Minute
+
+// play lets clients use a cluster while it is disturbed. The returned function checks their calls,
+// and completes the report. It takes a while, and needs no cluster any more.
+func play(c faults.Cluster, p plan, inProcess bool) (r report, check func(*report)) {
+	run := &workload.Run{
+		Cluster:   c,
+		Pace:      p.Pace,
+		Seed:      p.Seed,
+		Start:     time.Now(),
+		InProcess: inProcess,
+		Jumps:     p.Jumps,
+	}
+	var all []*workload.Recorded
+	for _, name := range p.Workloads {
+		all = append(all, run.Add(workload.All[name]()))
+	}
+	all = append(all, run.Add(workload.Last()))
+	r.Seed = p.Seed
+	if r.Violation = awaitReady(c); r.Violation != nil {
+		return r, nil
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var clients sync.WaitGroup
+	for _, w := range all {
+		clients.Go(func() { w.Work(ctx) })
+	}
+	disturbed, stop := context.WithTimeout(ctx, p.Length)
+	injector := faults.New(c, rand.New(rand.NewPCG(p.Seed, 1)), p.Hold, p.abilities())
+	if p.Only != "" {
+		injector.Only(p.Only)
+	}
+	r.Faults = injector.Run(disturbed)
+	r.Log, run.Amnesia = injector.Log(), injector.Amnesia()
+	stop()
+	if r.Violation = awaitReady(c); r.Violation == nil && injector.Failure() != "" {
+		r.Violation = &workload.Violation{Text: injector.Failure()}
+	}
+	cancel()
+	clients.Wait()
+	if r.Violation == nil {
+		for _, w := range all {
+			w.End(context.Background())
+		}
+	}
+	r.Calls, r.Trace = run.Calls(), run.Trace()
+	return r, func(r *report) {
+		for i, w := range all {
+			if r.Violation = w.Verify(); r.Violation != nil {
+				if i < len(p.Workloads) {
+					r.Violation.Text = p.Workloads[i] + ": " + r.Violation.Text
+				}
+				break
+			}
+		}
+		r.Unchecked = run.Unchecked
+	}
+}
+
+// awaitReady waits until all nodes are ready.
+func awaitReady(c faults.Cluster) *workload.Violation {
+	for _, n := range c.Names() {
+		switch a, ok := c.Do(n, &call.Call{Kind: call.Ready, Timeout: maxRecovery}); {
+		case !ok:
+			return &workload.Violation{Text: n + " does not run, and no fault has ended it"}
+		case a.Outcome != call.Done:
+			return &workload.Violation{Text: fmt.Sprintf("%s was not ready within %v: %s", n, maxRecovery, a.Error)}
+		}
+	}
+	return nil
+}

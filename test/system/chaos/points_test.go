@@ -1,0 +1,43 @@
+package main
+
+import (
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/faults"
+)
+
+// TestPointsAreInTheCode checks that the code of imdgo has all points of the list, and no others.
+func TestPointsAreInTheCode(t *testing.T) {
+	uses := regexp.MustCompile(`fault\.At\("([^"]+)"`)
+	found := map[string]bool{}
+	root := filepath.Join("..", "..")
+	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() && (d.Name() == "chaos" || strings.HasPrefix(d.Name(), ".") && path != root) {
+			if d != nil && d.IsDir() {
+				return filepath.SkipDir
+			}
+			return err
+		}
+		if filepath.Ext(path) != ".go" {
+			return nil
+		}
+		source, err := os.ReadFile(path)
+		for _, m := range uses.FindAllStringSubmatch(string(source), -1) {
+			found[m[1]] = true
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if inCode := slices.Sorted(maps.Keys(found)); !slices.Equal(faults.Points(), inCode) {
+		t.Errorf("points in the list:\n%q\nand in the code:\n%q", faults.Points(), inCode)
+	}
+}

@@ -1,0 +1,316 @@
+// Package processes runs a cluster of processes on this machine, as users run it. If the system
+// permits it, each process has a network stack and a disk of its own.
+package processes
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"net/rpc"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+	"github.com/inelpandzic/imdgo/test/system/chaos/faults"
+	"github.com/inelpandzic/imdgo/test/system/chaos/network"
+)
+
+// Config describes a cluster.
+type Config struct {
+	Nodes   int
+	Budget  int64 // of each node, in bytes
+	Dir     string
+	Durable bool
+	Disks   bool      // each node has a disk of its own; this process must have a mount namespace of its own
+	Port    int       // the first port of the nodes, if all share the loopback interface
+	Amnesia bool      // the clients expect that the cluster loses all entries
+	Clocks  bool      // the clocks can be wrong; otherwise the nodes use the clock of the machine
+	Log     io.Writer // gets the logs of all nodes
+}
+
+// Cluster is a cluster of processes.
+type Cluster struct {
+	faults.Unable
+	cfg     Config
+	names   []string
+	network *network.Network // nil: all nodes share the loopback interface
+	disks   map[string]*disk
+	able    faults.Ability
+	limits  []string
+
+	mu      sync.Mutex // guards the fields below
+	running map[string]*process
+	started map[string]int // processes of each node so far
+	clocks  map[string]ClockError
+	failed  []error
+	aims    uint64          // the number of the last aim
+	aimed   []chan struct{} // each is closed when a process has answered the last aim
+}
+
+// process is one run of a node.
+type process struct {
+	number int
+	cmd    *exec.Cmd
+	client *rpc.Client
+	ended  chan struct{} // closed when the process has ended
+	wanted bool          // the harness has ended the process
+	aims   int           // how many aims may kill the process
+	// While a process is paused, and shortly after, its local reads may use an old time.
+	paused  bool
+	resumed time.Time
+}
+
+// Start starts a cluster.
+func Start(cfg Config) (*Cluster, error) {
+	c := &Cluster{
+		cfg:     cfg,
+		disks:   map[string]*disk{},
+		able:    faults.Pauses | faults.RealTime,
+		running: map[string]*process{},
+		started: map[string]int{},
+		clocks:  map[string]ClockError{},
+	}
+	if cfg.Clocks {
+		c.able |= faults.Clocks
+	}
+	if cfg.Durable {
+		c.able |= faults.Durable
+	}
+	if cfg.Amnesia {
+		c.able |= faults.Amnesia
+	}
+	for i := range cfg.Nodes {
+		c.names = append(c.names, fmt.Sprintf("n%d", i+1))
+	}
+	stacks := new(network.Network)
+	if err := stacks.Check(ip(c.names[0])); err == nil {
+		c.network = stacks
+		c.able |= faults.Network | faults.Packets
+	} else {
+		c.limits = append(c.limits, fmt.Sprintf("all nodes share the loopback interface: %v", err))
+	}
+	for _, n := range c.names {
+		if err := c.start(n); err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+	}
+	return c, nil
+}
+
+// ip returns the address of a node in the network.
+func ip(node string) netip.Addr {
+	return netip.AddrFrom4([4]byte{10, 77, 0, node[1] - '0'})
+}
+
+// Address implements [faults.Cluster].
+func (c *Cluster) Address(node string) string {
+	if c.network == nil {
+		return fmt.Sprintf("127.0.0.1:%d", c.cfg.Port+int(node[1]-'0'))
+	}
+	return netip.AddrPortFrom(ip(node), 6701).String()
+}
+
+// dataDir returns the data directory of a node, and creates its disk if necessary.
+func (c *Cluster) dataDir(node string) (string, error) {
+	switch {
+	case !c.cfg.Durable:
+		return "", nil
+	case !c.cfg.Disks:
+		return filepath.Join(c.cfg.Dir, node), nil
+	}
+	d := c.disks[node]
+	if d == nil {
+		var err error
+		if d, err = newDisk(c.cfg.Dir, node); err != nil && len(c.disks) == 0 {
+			c.limits = append(c.limits, fmt.Sprintf("all nodes share one disk: %v", err))
+			c.cfg.Disks = false
+			return c.dataDir(node)
+		} else if err != nil {
+			return "", err
+		}
+		c.disks[node] = d
+		c.able |= faults.Disks
+	}
+	return filepath.Join(d.mount, "data"), nil
+}
+
+// Start implements [faults.Cluster].
+func (c *Cluster) Start(node string) {
+	if err := c.start(node); err != nil {
+		c.fail(fmt.Errorf("starting %s: %w", node, err))
+	}
+}
+
+func (c *Cluster) fail(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.failed = append(c.failed, err)
+}
+
+func (c *Cluster) start(node string) error {
+	dir, err := c.dataDir(node)
+	if err != nil {
+		return err
+	}
+	cfg := nodeConfig{Address: c.Address(node), Budget: c.cfg.Budget, Dir: dir}
+	for _, n := range c.names {
+		cfg.Members = append(cfg.Members, c.Address(n))
+	}
+	c.mu.Lock()
+	if c.cfg.Clocks {
+		e, ok := c.clocks[node]
+		if !ok {
+			e.Rate = 1
+		}
+		cfg.Clock = &e
+	}
+	c.mu.Unlock()
+	encoded, err := json.Marshal(cfg)
+	if err != nil {
+		return err
+	}
+	cmd := subprocess.Command([]string{"GOMAXPROCS=2", "GOMEMLIMIT=1GiB"}, "-node", string(encoded))
+	cmd.Stderr = c.cfg.Log
+	begin := cmd.Start
+	if c.network != nil {
+		begin = func() error { return c.network.Start(ip(node), cmd) }
+	}
+	client, err := subprocess.Connect(cmd, begin)
+	if err != nil {
+		return err
+	}
+	p := &process{cmd: cmd, ended: make(chan struct{}), client: client}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.started[node]++
+	p.number = c.started[node]
+	c.running[node] = p
+	go c.watch(node, p)
+	return nil
+}
+
+// watch waits until a process has ended. Only the harness may end it.
+func (c *Cluster) watch(node string, p *process) {
+	err := p.cmd.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	killed := p.cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL
+	if !p.wanted && (p.aims == 0 || !killed) {
+		c.failed = append(c.failed, fmt.Errorf("process %d of %s has ended by itself: %w", p.number, node, err))
+	}
+	close(p.ended)
+}
+
+// take removes a node from those that run.
+func (c *Cluster) take(node string) *process {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p := c.running[node]
+	if p != nil {
+		p.wanted = true
+		delete(c.running, node)
+	}
+	return p
+}
+
+// Kill implements [faults.Cluster].
+func (c *Cluster) Kill(node string) {
+	if p := c.take(node); p != nil {
+		p.end()
+	}
+}
+
+func (p *process) end() {
+	_ = p.cmd.Process.Kill() // it may have ended
+	<-p.ended
+	_ = p.client.Close()
+}
+
+// maxClose is how long a node may take to close.
+const maxClose = 20 * time.Second
+
+// Stop implements [faults.Cluster].
+func (c *Cluster) Stop(node string) {
+	if p := c.take(node); p != nil {
+		defer p.end()
+		select {
+		case r := <-p.client.Go("Node.Close", true, new(bool), make(chan *rpc.Call, 1)).Done:
+			if r.Error != nil {
+				c.fail(fmt.Errorf("closing %s: %w", node, r.Error))
+			}
+		case <-time.After(maxClose):
+			c.fail(fmt.Errorf("closing %s takes more than %v", node, maxClose))
+		}
+	}
+}
+
+// Leave implements [faults.Cluster].
+func (c *Cluster) Leave(node string) (left bool) {
+	if p := c.take(node); p != nil {
+		defer p.end()
+		_ = p.client.Call("Node.Leave", 20*time.Second, &left) // a process that has ended has not left
+	}
+	return left
+}
+
+// Close ends all processes. It returns the failures that the harness has not caused.
+func (c *Cluster) Close() error {
+	for _, n := range c.names {
+		c.Kill(n)
+	}
+	var errs []error
+	for _, d := range c.disks {
+		errs = append(errs, tool("umount", d.mount))
+	}
+	if c.network != nil {
+		errs = append(errs, c.network.Close())
+	}
+	return errors.Join(append(c.failed, errs...)...)
+}
+
+// Limits returns which faults the system does not permit, and why.
+func (c *Cluster) Limits() []string { return c.limits }
+
+// Names implements [workload.Cluster].
+func (c *Cluster) Names() []string { return slices.Clone(c.names) }
+
+// Can implements [faults.Cluster].
+func (c *Cluster) Can(a faults.Ability) bool { return a&^c.able == 0 }
+
+const (
+	// maxLate is how long after its timeout a call may return.
+	maxLate = 200 * time.Millisecond
+	// maxAwakening is how long a process may use an old time after a pause.
+	maxAwakening = 100 * time.Millisecond
+)
+
+// Do implements [workload.Cluster].
+func (c *Cluster) Do(node string, q *call.Call) (a call.Answer, runs bool) {
+	c.mu.Lock()
+	p := c.running[node]
+	c.mu.Unlock()
+	if p == nil {
+		return a, false
+	}
+	began := time.Now()
+	answer := new(call.Answer) // it may arrive after this method has returned
+	select {
+	case r := <-p.client.Go("Node.Do", q, answer, make(chan *rpc.Call, 1)).Done:
+		if a = *answer; r.Error != nil {
+			a = call.Answer{Outcome: call.Unknown, Error: r.Error.Error()}
+		}
+	case <-time.After(q.Timeout + maxLate): // the node is paused
+		a = call.Answer{Outcome: call.Unknown, Error: "no answer"}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	a.Process, a.Paused = p.number, p.paused || p.resumed.Add(maxAwakening).After(began)
+	return a, true
+}

@@ -1,0 +1,181 @@
+package processes
+
+import (
+	"errors"
+	"fmt"
+	"net/rpc"
+	"syscall"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/faults"
+	"github.com/inelpandzic/imdgo/test/system/chaos/network"
+)
+
+// CutOneWay implements [faults.Cluster].
+func (c *Cluster) CutOneWay(from, to string) {
+	c.network.Change(ip(from), ip(to), func(l *network.Condition) { l.Cut = true })
+}
+
+// Heal implements [faults.Cluster].
+func (c *Cluster) Heal() { c.network.Heal() }
+
+func (c *Cluster) changeBoth(a, b string, f func(*network.Condition)) {
+	c.network.Change(ip(a), ip(b), f)
+	c.network.Change(ip(b), ip(a), f)
+}
+
+// Delay implements [faults.Cluster].
+func (c *Cluster) Delay(a, b string, d time.Duration) {
+	c.changeBoth(a, b, func(l *network.Condition) { l.Delay = d })
+}
+
+// Lose implements [faults.Cluster].
+func (c *Cluster) Lose(from, to string, share float64) {
+	c.network.Change(ip(from), ip(to), func(l *network.Condition) { l.Loss = share })
+}
+
+// Reset implements [faults.Cluster].
+func (c *Cluster) Reset(a, b string) {
+	until := time.Now().Add(100 * time.Millisecond)
+	c.changeBoth(a, b, func(l *network.Condition) { l.Reset = until })
+}
+
+// Pause implements [faults.Cluster].
+func (c *Cluster) Pause(node string) { c.pause(node, true, syscall.SIGSTOP) }
+
+// Resume implements [faults.Cluster].
+func (c *Cluster) Resume(node string) { c.pause(node, false, syscall.SIGCONT) }
+
+func (c *Cluster) pause(node string, paused bool, s syscall.Signal) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if p := c.running[node]; p != nil {
+		p.paused, p.resumed = paused, time.Now()
+		_ = p.cmd.Process.Signal(s) // the process may have ended
+	}
+}
+
+func (c *Cluster) setClock(node string, change func(*ClockError)) {
+	c.mu.Lock()
+	e, ok := c.clocks[node]
+	if !ok {
+		e.Rate = 1
+	}
+	change(&e)
+	c.clocks[node] = e
+	p := c.running[node]
+	c.mu.Unlock()
+	if p != nil {
+		p.client.Go("Node.SetClock", e, new(bool), make(chan *rpc.Call, 1)) // a process that has ended needs no clock
+	}
+}
+
+// Skew implements [faults.Cluster].
+func (c *Cluster) Skew(node string, d time.Duration) {
+	if c.cfg.Clocks {
+		c.setClock(node, func(e *ClockError) { e.Skew = d })
+	}
+}
+
+// Drift implements [faults.Cluster].
+func (c *Cluster) Drift(node string, rate float64) {
+	if c.cfg.Clocks {
+		c.setClock(node, func(e *ClockError) { e.Rate = rate })
+	}
+}
+
+// Fill implements [faults.Cluster].
+func (c *Cluster) Fill(node string) { c.check(c.disks[node].fill()) }
+
+// Free implements [faults.Cluster].
+func (c *Cluster) Free(node string) { c.check(c.disks[node].free()) }
+
+func (c *Cluster) check(err error) {
+	if err != nil {
+		c.fail(err)
+	}
+}
+
+// CutPower implements [faults.Cluster].
+func (c *Cluster) CutPower() {
+	var all []*process
+	for _, n := range c.names {
+		if p := c.take(n); p != nil {
+			all = append(all, p)
+			_ = p.cmd.Process.Kill()
+		}
+	}
+	for _, p := range all {
+		p.end()
+	}
+	for _, n := range c.names { // the newcomer is not among them
+		if d := c.disks[n]; d != nil {
+			c.check(d.cutPower())
+		}
+	}
+}
+
+// Aim implements [faults.Cluster]. When it returns, the former aim cannot break a node any more,
+// unless the node has not answered for a second.
+func (c *Cluster) Aim(a faults.Aim) {
+	c.mu.Lock()
+	c.aims++
+	former := c.aimed
+	c.aimed = nil
+	for node, p := range c.running {
+		own := NumberedAim{a, c.aims}
+		if own.Hit = nil; a.Node != "" && a.Node != node {
+			own.Aim = faults.Aim{}
+		}
+		deadly := own.Action == faults.Die && own.Point != ""
+		if deadly {
+			p.aims++
+		}
+		answered := make(chan struct{})
+		c.aimed = append(c.aimed, answered)
+		var hit bool
+		done := p.client.Go("Node.Aim", own, &hit, make(chan *rpc.Call, 1)).Done
+		go func() {
+			defer close(answered)
+			if r := <-done; errors.As(r.Error, new(rpc.ServerError)) {
+				c.fail(fmt.Errorf("aiming at %s: %w", node, r.Error))
+			} else if deadly {
+				hit = c.hasDied(node, p, r.Error)
+			}
+			if hit {
+				select {
+				case a.Hit <- node:
+				default:
+				}
+			}
+		}()
+	}
+	c.mu.Unlock()
+	limit := time.After(time.Second)
+	for _, answered := range former {
+		select {
+		case <-answered:
+		case <-limit:
+			return
+		}
+	}
+}
+
+// hasDied reports whether a process has ended because of an aim, and not by another fault. err is
+// the answer of the process to the aim.
+func (c *Cluster) hasDied(node string, p *process, err error) bool {
+	c.mu.Lock()
+	if err == nil {
+		p.aims--
+	}
+	died := err != nil && c.running[node] == p
+	if died {
+		p.wanted = true
+		delete(c.running, node)
+	}
+	c.mu.Unlock()
+	if died {
+		p.end()
+	}
+	return died
+}

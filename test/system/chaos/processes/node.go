@@ -1,0 +1,168 @@
+package processes
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"net/rpc"
+	"os"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+	"github.com/inelpandzic/imdgo/test/system/chaos/faults"
+)
+
+// nodeConfig tells a process which node it is.
+type nodeConfig struct {
+	Members []string
+	Address string
+	Budget  int64
+	Dir     string // empty: everything is in memory
+	Clock   *ClockError
+}
+
+// ClockError is the error of a node's clock.
+type ClockError struct {
+	Skew time.Duration
+	Rate float64
+}
+
+// secret protects nothing. But without protection, a node refuses to listen on addresses of the
+// network.
+const secret = "the secret of all clusters of the fault harness"
+
+// RunNode runs one node, and makes the calls that arrive on standard input. It returns when the
+// input ends. config comes from the [Cluster] that has started the process.
+func RunNode(config string) error {
+	var cfg nodeConfig
+	if err := json.Unmarshal([]byte(config), &cfg); err != nil {
+		return err
+	}
+	opts := []imdgo.Option{imdgo.WithMembers(cfg.Members...), imdgo.WithBindAddr(cfg.Address), imdgo.WithSecret(secret),
+		imdgo.WithDataDir(cfg.Dir), imdgo.WithMemoryLimit(cfg.Budget), imdgo.WithDeadMemberTimeout(faults.DeadTimeout),
+		imdgo.WithLogger(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With(
+			"node", cfg.Address))}
+	n := &Node{clock: imdgotest.NewClock()}
+	if cfg.Clock != nil {
+		_ = n.SetClock(*cfg.Clock, nil)
+		opts = append(opts, imdgo.WithClock(n.clock.Node(self)))
+	}
+	failpoint.Aim(n.reached)
+	var err error
+	if n.cache, err = imdgo.New(opts...); err != nil {
+		return err
+	}
+	n.caller = call.NewCaller(n.cache)
+	server := rpc.NewServer()
+	if err := server.Register(n); err != nil {
+		return err
+	}
+	server.ServeConn(struct {
+		io.Reader
+		io.WriteCloser
+	}{os.Stdin, os.Stdout})
+	return call.Close(n.cache)
+}
+
+// self is the name of this node's clock.
+const self = "self"
+
+// Node makes calls on the node in this process, for package net/rpc.
+type Node struct {
+	cache  *imdgo.Cache
+	caller *call.Caller
+	clock  *imdgotest.Clock
+	aim    atomic.Pointer[aim]
+}
+
+// aim is a fault that waits for the node to reach a point.
+type aim struct {
+	NumberedAim
+	hit  chan struct{} // closed when the node has reached the point
+	gone chan struct{} // closed when another aim takes its place
+}
+
+// NumberedAim is an aim with its number. Aims may overtake each other on their way to the node.
+// Package rpc silently leaves out a method whose argument has an unexported type.
+type NumberedAim struct {
+	faults.Aim
+	Number uint64
+}
+
+// Do makes a call.
+func (n *Node) Do(q *call.Call, a *call.Answer) error {
+	*a = n.caller.Do(q)
+	return nil
+}
+
+// SetClock sets the error of the clock.
+func (n *Node) SetClock(e ClockError, _ *bool) error {
+	n.clock.Skew(self, e.Skew)
+	n.clock.Drift(self, e.Rate)
+	return nil
+}
+
+// Leave makes the node leave the cluster.
+func (n *Node) Leave(timeout time.Duration, left *bool) error {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	*left = n.cache.Leave(ctx) == nil
+	return nil
+}
+
+// Close closes the node in good order.
+func (n *Node) Close(bool, *bool) error { return call.Close(n.cache) }
+
+// Aim waits until the node reaches a point. It reports whether that has happened.
+func (n *Node) Aim(f NumberedAim, hit *bool) error {
+	a := &aim{f, make(chan struct{}), make(chan struct{})}
+	for {
+		old := n.aim.Load()
+		if old != nil && old.Number > f.Number {
+			return nil
+		}
+		if n.aim.CompareAndSwap(old, a) {
+			if old != nil {
+				close(old.gone)
+			}
+			break
+		}
+	}
+	if f.Point == "" {
+		return nil
+	}
+	select {
+	case <-a.hit:
+		*hit = true
+	case <-a.gone:
+	}
+	return nil
+}
+
+// reached is called when the node reaches a point in the code.
+func (n *Node) reached(point string, _ any) (again bool) {
+	a := n.aim.Load()
+	if a == nil || a.Point != point {
+		return false
+	}
+	if a.Always {
+		time.Sleep(a.For)
+		return a.Action == faults.Repeat
+	}
+	if !n.aim.CompareAndSwap(a, &aim{NumberedAim{Number: a.Number}, nil, make(chan struct{})}) {
+		return false
+	}
+	if a.Action == faults.Die {
+		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+		select {}
+	}
+	close(a.hit)
+	time.Sleep(a.For)
+	return a.Action == faults.Repeat
+}

@@ -1,0 +1,246 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/bugs"
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
+)
+
+// maxSilence is how long a run may take. After that, the run counts as stuck.
+var maxSilence = map[string]time.Duration{simulation: time.Minute, history: 2 * time.Minute, reality: 5 * time.Minute}
+
+// totals are the results of many runs.
+type totals struct {
+	Runs, Calls int64
+	Unchecked   int64
+	Faults      map[string]int64
+	Violations  []found
+	last        uint64 // the largest seed
+	limits      []string
+}
+
+func (t *totals) faults() (n int64) {
+	for _, c := range t.Faults {
+		n += c
+	}
+	return n
+}
+
+// found is a violation with the command that repeats it.
+type found struct {
+	Command string
+	report
+}
+
+// violationDir has the files of violations.
+const violationDir = "violations"
+
+func (f found) path(kind string) string {
+	return filepath.Join(violationDir, fmt.Sprintf("%d.%s", f.Seed, kind))
+}
+
+// write writes the calls, the faults, the logs of the nodes and porcupine's picture.
+func (f found) write() error {
+	text := fmt.Sprintf("%s\n\n%s\n\nfaults:\n%s\n\nto repeat: %s\n", f.Violation.Text,
+		strings.Join(f.Violation.Calls, "\n"), strings.Join(f.Log, "\n"), f.Command)
+	err := errors.Join(os.MkdirAll(violationDir, 0o755), os.WriteFile(f.path("txt"), []byte(text), 0o644),
+		os.WriteFile(f.path("log"), f.NodeLog, 0o644))
+	if f.Violation.Picture != nil {
+		err = errors.Join(err, os.WriteFile(f.path("html"), f.Violation.Picture, 0o644))
+	}
+	return err
+}
+
+// build builds this program with the aimed faults, and with a planted bug unless it is empty.
+func build(ctx context.Context, o options, bug string) (program string, err error) {
+	program = filepath.Join(o.programs, "chaos-"+bug)
+	args := []string{"build", "-tags", "chaos", "-ldflags", "-w", "-o", program}
+	if bug != "" {
+		overlay, err := bugs.Overlay(bug, "../..", o.programs)
+		if err != nil {
+			return "", err
+		}
+		args = append(args, "-overlay", overlay)
+	}
+	out, err := exec.CommandContext(ctx, "go", append(args, ".")...).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("building with the bug %q: %w\n%s", bug, err, out)
+	}
+	return program, nil
+}
+
+// search plays runs, several at the same time, until ctx ends, or until there are enough
+// violations. progress is called after each run.
+func search(ctx context.Context, program string, o options, enough int, progress func(*totals)) *totals {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	t := &totals{Faults: map[string]int64{}}
+	var mu sync.Mutex // guards t
+	add := func(r report) {
+		mu.Lock()
+		defer mu.Unlock()
+		if len(t.Violations) >= enough {
+			return
+		}
+		t.Runs++
+		t.last = max(t.last, r.Seed)
+		t.Calls += r.Calls
+		t.Unchecked += int64(r.Unchecked)
+		t.limits = r.Limits
+		for name, n := range r.Faults {
+			t.Faults[name] += int64(n)
+		}
+		if r.Violation != nil {
+			v := found{o.repeat(r.Seed), r}
+			t.Violations = append(t.Violations, v)
+			if err := v.write(); err != nil {
+				fmt.Fprintln(os.Stderr, err)
+			}
+		}
+		progress(t)
+		if len(t.Violations) >= enough {
+			cancel()
+		}
+	}
+	var workers sync.WaitGroup
+	clusters := uint64(o.clusters)
+	if clusters == 0 {
+		clusters = uint64(runtime.NumCPU())
+		if o.place == reality {
+			clusters *= 2 // a real cluster waits most of the time
+		}
+	}
+	for i := range clusters {
+		workers.Go(func() {
+			// a run that crashes ends its process
+			for seed := o.seed + i; ctx.Err() == nil && (o.count == 0 || seed < o.seed+uint64(o.count)); {
+				seed = playFrom(ctx, program, o, seed, clusters, add) + clusters
+			}
+		})
+	}
+	workers.Wait()
+	return t
+}
+
+// playFrom has a process play every step-th seed. It returns the last seed.
+func playFrom(ctx context.Context, program string, o options, seed, step uint64, add func(report)) uint64 {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	args := []string{"-worker", "-place", o.place, "-seed", fmt.Sprint(seed), "-step", fmt.Sprint(step), "-workloads",
+		o.workloads, "-faults", o.faults}
+	if len(o.events) > 0 {
+		args = append(args, "-events", o.eventList())
+	}
+	if o.count > 0 {
+		args = append(args, "-count", fmt.Sprint((uint64(o.count)-(seed-o.seed)+step-1)/step))
+	}
+	cmd := exec.CommandContext(ctx, program, args...)
+	var stderr tail
+	cmd.Stderr = &stderr
+	cmd.Env = append(os.Environ(), "TMPDIR="+o.scratch, "GOTRACEBACK=all")
+	if o.place == reality {
+		if ownMounts(cmd) {
+			cmd.Args = append(cmd.Args, "-disks")
+		}
+	} else {
+		cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "GOGC=400")
+	}
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		if ctx.Err() == nil {
+			add(report{
+				Seed:      seed,
+				Violation: &workload.Violation{Text: fmt.Sprintf("the process did not start: %v", err)},
+			})
+		}
+		return seed
+	}
+	how := "the process has crashed"
+	stuck := time.AfterFunc(maxSilence[o.place], func() {
+		how = fmt.Sprintf("the run took more than %v", maxSilence[o.place])
+		_ = cmd.Process.Signal(syscall.SIGQUIT) // it prints all goroutines
+	})
+	defer stuck.Stop()
+	running := true
+	lines := bufio.NewScanner(out)
+	lines.Buffer(nil, 64<<20)
+	for lines.Scan() {
+		var r report
+		if json.Unmarshal(lines.Bytes(), &r) != nil {
+			continue // a line of the package testing
+		}
+		stuck.Reset(maxSilence[o.place])
+		seed = r.Seed
+		if running = r.Faults == nil && r.Violation == nil; !running {
+			add(r)
+		}
+	}
+	if err := cmd.Wait(); ctx.Err() == nil && running {
+		add(report{
+			Seed: seed,
+			Violation: &workload.Violation{
+				Text:  fmt.Sprintf("%s: %v", how, err),
+				Calls: strings.Split(stderr.String(), "\n"),
+			},
+		})
+	}
+	return seed
+}
+
+// tail keeps the beginning and the end of a text. A panic has its reason at its beginning.
+type tail struct{ head, rest bytes.Buffer }
+
+const maxTail = 16 << 10
+
+func (t *tail) Write(p []byte) (int, error) {
+	n := min(len(p), max(maxTail-t.head.Len(), 0))
+	t.head.Write(p[:n])
+	t.rest.Write(p[n:])
+	if t.rest.Len() > 2*maxTail {
+		t.rest.Next(t.rest.Len() - maxTail)
+	}
+	return len(p), nil
+}
+
+func (t *tail) String() string { return t.head.String() + t.rest.String() }
+
+// repetitions is how often the run of a violation is repeated.
+const repetitions = 4
+
+// repeated repeats the run of a violation. It returns how often there was a violation again, and
+// for how many seconds all calls were the same.
+func repeated(ctx context.Context, program string, o options, v found) (again, same int) {
+	o = one(o, v.Seed)
+	same = len(v.Trace)
+	for range repetitions {
+		playFrom(ctx, program, o, v.Seed, 1, func(r report) {
+			if r.Violation != nil {
+				again++
+			}
+			for i := range same {
+				if i >= len(r.Trace) || r.Trace[i] != v.Trace[i] {
+					same = i
+					break
+				}
+			}
+		})
+	}
+	return again, same
+}

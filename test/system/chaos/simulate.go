@@ -1,0 +1,85 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"math/rand"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/simulated"
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
+)
+
+// simulate plays one seed after the other, and writes a report of each to standard output. Before
+// each run, it writes the seed alone, in case the run ends the process. In the end, simulate exits.
+//
+// Fake time needs a *testing.T, which only a test has. So all runs are one test.
+func simulate(o options) {
+	out := json.NewEncoder(os.Stdout)
+	runs := func(t *testing.T) {
+		for seed, n := o.seed, 0; o.count == 0 || n < o.count; seed, n = seed+o.step, n+1 {
+			if err := out.Encode(report{Seed: seed}); err != nil {
+				t.Fatal(err)
+			}
+			var r report
+			if o.place == history {
+				r = playHistory(t, seed, o)
+			} else {
+				p := newPlan(seed, strings.Split(o.workloads, ","))
+				p.Only = o.faults
+				r = simulateOnce(t, p)
+			}
+			if err := out.Encode(r); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	os.Args = os.Args[:1] // the package testing reads them
+	testing.Main(func(string, string) (bool, error) { return true, nil },
+		[]testing.InternalTest{{Name: "simulation", F: runs}}, nil, nil)
+}
+
+// simulateOnce plays one plan in fake time.
+func simulateOnce(t *testing.T, p plan) (r report) {
+	//nolint:staticcheck // SA1019: Raft draws its timeouts from this source, and a seed should repeat the run
+	rand.Seed(int64(p.Seed))
+	var log bytes.Buffer
+	cfg := simulated.Config{
+		Nodes:   p.Nodes,
+		Budget:  p.Budget,
+		Latency: p.Latency,
+		Sync:    p.Sync,
+		Jumps:   p.Jumps,
+		Amnesia: p.Amnesia,
+		Log:     slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}),
+	}
+	if p.Durable {
+		var err error
+		if cfg.Dir, err = os.MkdirTemp("", "imdgo-chaos-"); err != nil {
+			t.Fatal(err)
+		}
+		defer os.RemoveAll(cfg.Dir)
+	}
+	var check func(*report)
+	synctest.Test(t, func(*testing.T) {
+		c := simulated.Start(cfg)
+		r, check = play(c, p, true)
+		if err := c.Close(); err != nil && r.Violation == nil {
+			r.Violation = &workload.Violation{Text: fmt.Sprintf("closing the cluster: %v", err)}
+		}
+	})
+	if r.Violation == nil {
+		check(&r)
+	}
+	if r.Violation == nil {
+		r.Log = nil
+		return r
+	}
+	r.NodeLog = log.Bytes()
+	return r
+}

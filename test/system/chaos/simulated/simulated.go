@@ -1,0 +1,248 @@
+// Package simulated runs a cluster in this process, with a network in memory and fake time. A
+// minute takes some milliseconds.
+package simulated
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+	"github.com/inelpandzic/imdgo/test/system/chaos/faults"
+)
+
+// Config describes a cluster.
+type Config struct {
+	Nodes   int
+	Budget  int64         // of each node, in bytes
+	Latency time.Duration // of the network, in each direction
+	Sync    time.Duration // how long a disk takes to store entries
+	Jumps   bool          // clocks may jump
+	Dir     string        // for the data directories; empty: everything is in memory
+	Amnesia bool          // the clients expect that the cluster loses all entries
+	Log     slog.Handler
+}
+
+// Cluster is a cluster in this process. Create and use it in a synctest bubble.
+type Cluster struct {
+	faults.Unable
+	cfg     Config
+	names   []string
+	network *imdgotest.Net
+	clock   *imdgotest.Clock
+	aim     atomic.Pointer[faults.Aim]
+	ending  sync.WaitGroup // the processes that were killed
+
+	mu      sync.Mutex // guards the fields below
+	running map[string]*process
+	started map[string]int // processes of each node so far
+	clocks  map[any]string // the name of each node by its clock
+}
+
+// process is one run of a node.
+type process struct {
+	number int
+	cache  *imdgo.Cache
+	caller *call.Caller
+}
+
+// Start starts a cluster.
+func Start(cfg Config) *Cluster {
+	c := &Cluster{
+		cfg:     cfg,
+		network: imdgotest.NewNet(),
+		clock:   imdgotest.NewClock(),
+		running: map[string]*process{},
+		started: map[string]int{},
+		clocks:  map[any]string{},
+	}
+	failpoint.Aim(c.reached)
+	for i := range cfg.Nodes {
+		c.names = append(c.names, fmt.Sprintf("n%d", i+1))
+	}
+	for i, a := range c.names {
+		for _, b := range c.names[:i] {
+			c.Delay(a, b, 0)
+		}
+	}
+	for _, n := range c.names {
+		c.Start(n)
+	}
+	return c
+}
+
+// Close ends everything.
+func (c *Cluster) Close() error {
+	for _, n := range c.names {
+		c.Stop(n)
+	}
+	c.ending.Wait()
+	return c.network.Close()
+}
+
+func address(name string) string { return net.JoinHostPort(name, "6701") }
+
+// Start implements [faults.Cluster].
+func (c *Cluster) Start(node string) {
+	var members []string
+	for _, n := range c.names {
+		members = append(members, address(n))
+	}
+	clock := c.clock.Node(node)
+	opts := []imdgo.Option{imdgo.WithMembers(members...), imdgo.WithBindAddr(address(node)), imdgo.WithClock(clock),
+		imdgo.WithMemoryLimit(c.cfg.Budget), imdgo.WithDeadMemberTimeout(faults.DeadTimeout),
+		imdgo.WithLogger(slog.New(c.cfg.Log).With("node", node))}
+	if c.cfg.Dir != "" {
+		c.ending.Wait() // a killed process still has its data directory
+		opts = append(opts, imdgo.WithDataDir(filepath.Join(c.cfg.Dir, node)))
+	}
+	c.network.Revive(node)
+	cache, err := imdgo.New(append(opts, imdgo.WithNetwork(c.network.Node(node)))...)
+	if err != nil {
+		panic(fmt.Sprintf("starting %s: %v", node, err)) // that is a violation as well
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.started[node]++
+	c.clocks[clock] = node
+	c.running[node] = &process{number: c.started[node], cache: cache, caller: call.NewCaller(cache)}
+}
+
+// Address implements [faults.Cluster].
+func (c *Cluster) Address(node string) string { return address(node) }
+
+// take removes a node from those that run.
+func (c *Cluster) take(node string) *process {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p := c.running[node]
+	delete(c.running, node)
+	return p
+}
+
+// Kill implements [faults.Cluster].
+func (c *Cluster) Kill(node string) {
+	if p := c.take(node); p != nil {
+		c.network.Kill(node)
+		c.ending.Go(func() { _ = p.cache.Close() }) // without a network, it cannot end in good order
+	}
+}
+
+// Stop implements [faults.Cluster].
+func (c *Cluster) Stop(node string) {
+	if p := c.take(node); p != nil {
+		if err := call.Close(p.cache); err != nil {
+			panic(fmt.Sprintf("closing %s: %v", node, err))
+		}
+	}
+}
+
+// Leave implements [faults.Cluster].
+func (c *Cluster) Leave(node string) (left bool) {
+	p := c.take(node)
+	if p == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	return p.cache.Leave(ctx) == nil
+}
+
+// Names implements [workload.Cluster].
+func (c *Cluster) Names() []string { return slices.Clone(c.names) }
+
+// Can implements [faults.Cluster].
+func (c *Cluster) Can(a faults.Ability) bool {
+	able := faults.Network | faults.Clocks
+	if c.cfg.Dir != "" {
+		able |= faults.Durable
+	}
+	if c.cfg.Jumps {
+		able |= faults.Jumps
+	}
+	if c.cfg.Amnesia {
+		able |= faults.Amnesia
+	}
+	return a&^able == 0
+}
+
+// Do implements [workload.Cluster].
+func (c *Cluster) Do(node string, q *call.Call) (call.Answer, bool) {
+	c.mu.Lock()
+	p := c.running[node]
+	c.mu.Unlock()
+	if p == nil {
+		return call.Answer{}, false
+	}
+	a := p.caller.Do(q)
+	a.Process = p.number
+	return a, true
+}
+
+// CutOneWay implements [faults.Cluster].
+func (c *Cluster) CutOneWay(from, to string) { c.network.CutOneWay(from, to) }
+
+// Heal implements [faults.Cluster].
+func (c *Cluster) Heal() { c.network.Heal() }
+
+// Delay implements [faults.Cluster].
+func (c *Cluster) Delay(a, b string, d time.Duration) { c.network.Delay(a, b, c.cfg.Latency+d) }
+
+// Reset implements [faults.Cluster].
+func (c *Cluster) Reset(a, b string) { c.network.Reset(a, b) }
+
+// Skew implements [faults.Cluster].
+func (c *Cluster) Skew(node string, d time.Duration) { c.clock.Skew(node, d) }
+
+// Drift implements [faults.Cluster].
+func (c *Cluster) Drift(node string, rate float64) { c.clock.Drift(node, rate) }
+
+// Jump implements [faults.Cluster].
+func (c *Cluster) Jump(node string, d time.Duration) { c.clock.Jump(node, d) }
+
+// Aim implements [faults.Cluster].
+func (c *Cluster) Aim(a faults.Aim) { c.aim.Store(&a) }
+
+// locked are the points at which a goroutine holds a mutex. Fake time stands still while another
+// goroutine waits for a mutex, so nothing can halt there.
+var locked = []string{"entry applied", "state begun"}
+
+// reached is called when a node reaches a point in the code.
+func (c *Cluster) reached(point string, clock any) (again bool) {
+	if point == "entries stored" && c.cfg.Dir != "" {
+		time.Sleep(c.cfg.Sync)
+	}
+	a := c.aim.Load()
+	if a == nil || a.Point != point || a.Action == faults.Halt && slices.Contains(locked, point) {
+		return false
+	}
+	c.mu.Lock()
+	node := c.clocks[clock]
+	c.mu.Unlock()
+	if node == "" || a.Node != "" && a.Node != node || !a.Always && !c.aim.CompareAndSwap(a, nil) {
+		return false
+	}
+	select {
+	case a.Hit <- node:
+	default:
+	}
+	switch a.Action {
+	case faults.Halt:
+		time.Sleep(a.For)
+	case faults.Die:
+		c.Kill(node)
+	case faults.Repeat:
+		time.Sleep(a.For)
+		return true
+	}
+	return false
+}

@@ -1,0 +1,80 @@
+package workload
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// counters checks that every acknowledged increment counts once.
+type counters struct {
+	name string // of the map; empty: counterMap
+}
+
+const (
+	counterMap   = "counters"
+	counterCount = 3
+)
+
+func (w *counters) mapName() string { return cmp.Or(w.name, counterMap) }
+
+func (w *counters) Clients() []func(*Client) { return []func(*Client){w.count, w.count, w.count} }
+
+func (w *counters) count(c *Client) {
+	for c.Next() {
+		q := call.Call{Kind: call.Read, Map: w.mapName(), Keys: []string{fmt.Sprint(c.IntN(counterCount))}}
+		q.Linearizable = c.IntN(2) == 0
+		e := c.DoOnAny(q)
+		if e == nil || e.A.Outcome > call.Absent {
+			continue
+		}
+		// Without an entry, the version is 0, and SetIfVersion stores only if there is none.
+		q.Kind, q.Guarantee, q.Old, q.Value = call.SetIfVersion, call.Guarantee{}, e.A.Version, e.A.Value+1
+		c.DoOnAny(q)
+	}
+}
+
+// Finish implements [Workload].
+func (w *counters) Finish(c *Client) {
+	for i := range counterCount {
+		for _, node := range c.recorded.run.Cluster.Names() {
+			c.Do(node, call.Call{
+				Kind:      call.Read,
+				Map:       w.mapName(),
+				Keys:      []string{fmt.Sprint(i)},
+				Guarantee: call.Guarantee{Linearizable: true},
+				Timeout:   lastRead,
+			})
+		}
+	}
+}
+
+// Check implements [Workload].
+func (w *counters) Check(_ *Run, calls []*Event) *Violation {
+	stored, unknown, last := map[string]map[int64]*Event{}, map[string]int64{}, map[string]*Event{}
+	for _, e := range calls {
+		key := e.Q.Keys[0]
+		if stored[key] == nil {
+			stored[key] = map[int64]*Event{}
+		}
+		switch {
+		case e.Q.Timeout == lastRead && e.A.Outcome <= call.Absent:
+			last[key] = e
+		case e.Q.Kind == call.SetIfVersion && e.A.Outcome == call.Unknown:
+			unknown[key]++
+		case e.Q.Kind == call.SetIfVersion && e.A.Stored:
+			if other := stored[key][e.Q.Value]; other != nil {
+				return violation(fmt.Sprintf("two increments have made %d of the same counter", e.Q.Value), other, e)
+			}
+			stored[key][e.Q.Value] = e
+		}
+	}
+	for key, e := range last { // all calls had ended, except those of unknown outcome, when the last reads began
+		if n := int64(len(stored[key])); e.A.Value < n || e.A.Value > n+unknown[key] {
+			return violation(fmt.Sprintf("counter %s is %d after %d increments and %d of unknown outcome", key,
+				e.A.Value, n, unknown[key]), e)
+		}
+	}
+	return nil
+}

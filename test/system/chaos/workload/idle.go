@@ -1,0 +1,169 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// idle checks MaxIdle. An entry stays while it is used on a node that reaches the leader. It is
+// gone when nobody has used it for that time, and it never returns.
+//
+// A client sets a new key, visits it several times, and then deletes or abandons it. A visit is a
+// few reads on one node, with probes before, between and after them. A probe is a write whose
+// condition fails. It changes nothing, and shows that the node reaches the leader.
+type idle struct{ keys atomic.Int64 }
+
+const (
+	// visitReads is the number of reads in a visit. If a renewal fails, the next read repeats it.
+	visitReads = 3
+	// renewalPause gives a renewal a lead over the next probe.
+	renewalPause = 30 * time.Millisecond
+	// noVersion is the condition of a probe.
+	noVersion = 1 << 62
+	// keptFor is how long an entry stays after a write or a visit has begun. The clock of the node
+	// may be behind, and the leader may change.
+	keptFor = call.MaxIdle*3/4 - maxArrival - maxEarly
+	// goneAfter is how long an entry may stay after a write or a renewal was applied.
+	goneAfter = call.MaxIdle + maxLate
+)
+
+// Clients implements [Workload].
+func (w *idle) Clients() []func(*Client) { return slices.Repeat([]func(*Client){w.use}, 5) }
+
+func (w *idle) use(c *Client) {
+	for c.Next() {
+		n := w.keys.Add(1)
+		q := call.Call{Kind: call.Set, Map: c.eitherKind(call.Idle), Keys: []string{fmt.Sprint(n)}, Value: n}
+		if e := c.DoOnAny(q); e == nil || e.A.Outcome != call.Done {
+			continue
+		}
+		q.Kind, q.Value = call.Read, 0
+		node, moves := c.AnyNode(), c.IntN(2) == 0
+		for left := c.IntN(8); left > 0 && c.pause(c.upTo(keptFor)) && w.visit(c, node, q); left-- {
+			if moves {
+				node = c.AnyNode()
+			}
+		}
+		if c.IntN(2) == 0 {
+			w.remove(c, q)
+		} else {
+			c.pause(time.Duration(1+c.IntN(2))*goneAfter + renewalPause)
+		}
+		q.Linearizable = true
+		c.DoOnAny(q)
+	}
+}
+
+// visit returns false if the entry is gone.
+func (w *idle) visit(c *Client, node string, read call.Call) bool {
+	probe := call.Call{Kind: call.DeleteIfVersion, Map: read.Map, Keys: read.Keys, Old: noVersion, Timeout: keptFor}
+	read.Timeout = keptFor
+	c.Do(node, probe)
+	for i := range visitReads {
+		read.Linearizable = i == visitReads-1
+		if e := c.Do(node, read); e == nil || e.A.Outcome == call.Absent && read.Linearizable {
+			return e == nil
+		}
+		time.Sleep(renewalPause)
+		if e := c.Do(node, probe); e == nil || e.A.Outcome != call.Done {
+			break
+		}
+	}
+	return true
+}
+
+// remove deletes an entry that is due for a renewal. Nodes that still have the entry read it.
+func (w *idle) remove(c *Client, read call.Call) {
+	c.pause(call.MaxIdle / 3)
+	c.DoOnAny(call.Call{Kind: call.Delete, Map: read.Map, Keys: read.Keys})
+	for _, node := range c.recorded.run.Cluster.Names() {
+		c.Do(node, read)
+	}
+	c.pause(maxArrival)
+}
+
+// Finish implements [Workload].
+func (w *idle) Finish(c *Client) { c.askForLosses() }
+
+// Check implements [Workload].
+func (w *idle) Check(run *Run, calls []*Event) *Violation {
+	var keys []string
+	byKey := map[string][]*Event{} // one client makes all calls of a key, and Set is the first
+	for _, e := range unlessLost(calls) {
+		if byKey[e.Q.Keys[0]] = append(byKey[e.Q.Keys[0]], e); e.Q.Kind == call.Set && e.A.Outcome == call.Done {
+			keys = append(keys, e.Q.Keys[0])
+		}
+	}
+	for _, key := range keys {
+		if v := checkIdleEnds(run, byKey[key]); v != nil {
+			return v
+		}
+		if v := checkIdleStays(byKey[key]); v != nil && !run.Jumps { // else the deadline may come early
+			return v
+		}
+	}
+	return nil
+}
+
+// checkIdleStays checks that an entry is there after its write, and after each undisturbed visit.
+func checkIdleStays(calls []*Event) *Violation {
+	use := calls[:1]
+	for i, e := range calls {
+		if e.Q.Kind == call.Delete {
+			break
+		}
+		if e.Q.Linearizable && e.A.Outcome == call.Absent && e.To < use[0].From+keptFor {
+			return violation("an entry is gone, although it was in use", slices.Concat(use, calls[i:i+1])...)
+		}
+		if visit := calls[max(i-2*visitReads, 0) : i+1]; isUndisturbed(visit) {
+			use = visit
+		}
+	}
+	return nil
+}
+
+// isUndisturbed reports whether some calls are a whole visit in which the node has reached the
+// leader. Its last read shows that the entry was still there when the renewals arrived.
+func isUndisturbed(visit []*Event) bool {
+	for i, e := range visit {
+		if e.Q.Kind != []call.Kind{call.DeleteIfVersion, call.Read}[i%2] || e.A.Outcome != call.Done || e.A.Paused ||
+			e.process() != visit[0].process() || e.To-visit[0].From > call.MaxIdle/4 {
+			return false
+		}
+	}
+	return len(visit) == 2*visitReads+1 && visit[len(visit)-2].Q.Linearizable
+}
+
+// checkIdleEnds checks that an entry is gone after its last use, and stays so.
+//
+// A fault may delay a renewal until the last moment of the entry. Each process has one renewal of a
+// key under way, so each may add the whole time once. In fake time, a probe shows that the renewal
+// before it has arrived.
+func checkIdleEnds(run *Run, calls []*Event) *Violation {
+	var gone *Event
+	renews, known := map[process]bool{}, true
+	for i, e := range calls {
+		found := e.Q.Kind == call.Read && e.A.Outcome == call.Done
+		switch {
+		case found && e.A.Value != calls[0].Q.Value:
+			return violation("an entry has a value that nobody has written", calls[0], gone, e)
+		case found && e.Q.Linearizable && gone != nil:
+			return violation("an entry was there again after it was gone", gone, e)
+		case found && e.Q.Linearizable && known && e.From > calls[i-1].To+time.Duration(1+len(renews))*goneAfter:
+			return violation(fmt.Sprintf("an entry was there %v after its last use", e.From-calls[i-1].To),
+				calls[:i+1]...)
+		case e.A.Outcome == call.Absent && e.Q.Linearizable, e.A.Outcome == call.Done && e.Q.Kind == call.Delete:
+			gone = e
+		case e.Q.Kind == call.Read:
+			renews[e.process()] = true
+			known = known && e.A.Outcome != call.Unknown // a paused process may read at any later time
+		case e.A.Outcome == call.Done && run.InProcess:
+			delete(renews, e.process())
+		}
+	}
+	return nil
+}

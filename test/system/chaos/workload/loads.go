@@ -1,0 +1,194 @@
+package workload
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// loads checks that a value which was loaded before a removal or a write is not stored after it.
+// A client removes or sets entries. Others load them, slowly, one or all at a time. One of the maps
+// refreshes its values. Each value is the time at which it was read, see [call.Source].
+//
+// After the last fault of a simulated run, loads also checks that a missing key causes one load in
+// the cluster. During faults, or on a busy machine, each node may run its own load.
+type loads struct{}
+
+const (
+	loadMap = "loads"
+	// onceMap has the key that all nodes miss at the same time.
+	onceMap = "once"
+	// maxHealthy is how long a write may take in a cluster that answers all claims in time.
+	maxHealthy = 50 * time.Millisecond
+)
+
+var loadKeys = []string{"0", "1"}
+
+// Clients implements [Workload].
+func (w *loads) Clients() []func(*Client) {
+	return []func(*Client){w.change, w.load, w.load, w.load, w.read}
+}
+
+// anyKey returns a call with any key of any map.
+func (w *loads) anyKey(c *Client, kind call.Kind) call.Call {
+	name := []string{loadMap, call.Refreshed}[c.IntN(2)]
+	return call.Call{Kind: kind, Map: c.eitherKind(name), Keys: []string{loadKeys[c.IntN(len(loadKeys))]}}
+}
+
+func (w *loads) change(c *Client) {
+	for c.Next() {
+		q := w.anyKey(c, []call.Kind{call.Delete, call.Delete, call.Set}[c.IntN(3)])
+		q.Value = call.Source()
+		c.DoOnAny(q)
+	}
+}
+
+func (w *loads) load(c *Client) {
+	for c.Next() {
+		q := w.anyKey(c, call.Load)
+		if q.Slow = c.upTo(30 * time.Millisecond); c.IntN(4) == 0 {
+			q.Kind, q.Keys = call.LoadMany, loadKeys
+		}
+		c.DoOnAny(q)
+	}
+}
+
+func (w *loads) read(c *Client) {
+	for c.Next() {
+		q := w.anyKey(c, call.Read)
+		q.Linearizable = true
+		c.DoOnAny(q)
+	}
+}
+
+// Finish implements [Workload].
+func (w *loads) Finish(c *Client) {
+	for _, name := range []string{loadMap, call.Refreshed} {
+		for _, key := range loadKeys {
+			c.DoOnAny(call.Call{Kind: call.Read, Map: c.eitherKind(name), Keys: []string{key}, Guarantee: linearizable})
+		}
+	}
+	if c.recorded.run.InProcess {
+		w.missEverywhere(c)
+	}
+	c.askForLosses()
+}
+
+// missEverywhere lets all nodes miss the same key. Some loads take so long that their node must
+// renew its claim. Looks and writes before and after the loads show whether the cluster is healthy.
+func (w *loads) missEverywhere(c *Client) {
+	names := c.recorded.run.Cluster.Names()
+	probe := func() {
+		for _, node := range names {
+			c.Do(node, call.Call{Kind: call.Look, Map: onceMap})
+			c.Do(node, call.Call{Kind: call.Set, Map: onceMap, Keys: []string{"probe"}})
+		}
+	}
+	time.Sleep(maxArrival)
+	probe()
+	slow := []time.Duration{0, 30 * time.Millisecond, 200 * time.Millisecond, 1200 * time.Millisecond}[c.IntN(4)]
+	var all sync.WaitGroup
+	for _, node := range slices.Concat(names, names) {
+		q := call.Call{Kind: call.Load, Map: onceMap, Keys: []string{"0"}, Slow: slow, Timeout: lastRead}
+		if c.IntN(2) == 0 {
+			q.Kind = call.LoadMany
+		}
+		all.Go(func() { c.Do(node, q) })
+		time.Sleep(c.upTo(2 * time.Millisecond))
+	}
+	all.Wait()
+	probe()
+}
+
+// Check implements [Workload].
+func (w *loads) Check(_ *Run, calls []*Event) *Violation {
+	isOnce := func(e *Event) bool { return e.Q.Map == onceMap }
+	return cmp.Or(checkOldLoads(slices.DeleteFunc(unlessLost(calls), isOnce)),
+		checkOneLoad(slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool { return !isOnce(e) })))
+}
+
+// checkOneLoad checks the calls of missEverywhere, if they show a healthy cluster with one leader.
+func checkOneLoad(calls []*Event) *Violation {
+	var leaders []process
+	var loaded []*Event
+	for _, e := range calls {
+		switch {
+		case e.Q.Kind == call.Set && (e.A.Outcome != call.Done || e.To-e.From > maxHealthy):
+			return nil
+		case e.A.Node.Leads:
+			leaders = append(leaders, e.process())
+		case e.A.Loaded:
+			loaded = append(loaded, e)
+		}
+	}
+	if len(leaders) == 2 && leaders[0] == leaders[1] && len(loaded) > 1 {
+		return violation(fmt.Sprintf("a missing key has caused %d loads in a healthy cluster", len(loaded)), loaded...)
+	}
+	return nil
+}
+
+// checkOldLoads checks that no call returns a value from before a change of its entry.
+func checkOldLoads(calls []*Event) *Violation {
+	type viewpoint struct {
+		process // zero: the cluster
+		mapKey
+	}
+	changed, required, late := map[viewpoint]floor{}, map[*Event][]floor{}, map[int64]bool{}
+	var found *Violation
+	chronological(calls, func(e *Event) {
+		var on process
+		if e.Q.Kind != call.Read { // it reads the node's own memory
+			on = e.process()
+		}
+		for _, key := range e.Q.Keys {
+			required[e] = append(required[e], changed[viewpoint{on, mapKey{e.Q.Map, key}}])
+		}
+		if e.Q.Kind == call.Set && e.A.Outcome == call.Unknown { // it may be applied after later changes
+			late[e.Q.Value] = true
+		}
+	}, func(e *Event) {
+		defer delete(required, e)
+		switch {
+		case e.A.Outcome != call.Done || found != nil:
+		case e.Q.Kind != call.Delete && e.Q.Kind != call.Set:
+			found = checkAges(e, required[e], late)
+		default:
+			key := mapKey{e.Q.Map, e.Q.Keys[0]}
+			changed[viewpoint{mapKey: key}] = floor{e.Q.Value, e}
+			if !call.IsPartitioned(key.name) { // else a node that is cut off may not know of the change
+				changed[viewpoint{e.process(), key}] = floor{e.Q.Value, e}
+			}
+		}
+	})
+	return found
+}
+
+// checkAges checks the values of a read or a load against the last change of each key.
+func checkAges(e *Event, required []floor, late map[int64]bool) *Violation {
+	for i, key := range e.Q.Keys {
+		value, ok := e.A.Value, true
+		if e.Q.Kind == call.LoadMany {
+			value, ok = e.A.Values[key]
+		}
+		if !ok {
+			return violation("GetOrLoadMany has left out a key that the source has", e)
+		}
+		if value >= required[i].n || late[value] {
+			continue
+		}
+		how := "removed"
+		if required[i].by != nil && required[i].by.Q.Kind == call.Set {
+			how = "set"
+		}
+		if e.Q.Kind != call.Read {
+			how += " on the same node"
+		}
+		return violation(fmt.Sprintf("%v returned a value of the map %s that was loaded before the entry was %s",
+			e.Q.Kind, e.Q.Map, how), required[i].by, e)
+	}
+	return nil
+}

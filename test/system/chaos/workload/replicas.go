@@ -1,0 +1,125 @@
+package workload
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// replicas checks that all nodes have the same state at the same index, and that no node takes more
+// memory than its budget. It writes more than fits, so that entries are evicted.
+type replicas struct{}
+
+const (
+	replicaKeys = 400
+	// maxPadding is the maximum size of a value. All keys together exceed a budget of 4 MiB.
+	maxPadding = 24 << 10
+	lookPause  = 200 * time.Millisecond
+	// maxUnequal is how long idle nodes may differ.
+	maxUnequal = 30 * time.Second
+	// maxExcess is how long a real node may exceed its budget. A slow machine stores entries before
+	// others have left.
+	maxExcess = 2 * time.Second
+)
+
+func (w *replicas) Clients() []func(*Client) {
+	return []func(*Client){w.fill, w.read, w.look}
+}
+
+func (w *replicas) fill(c *Client) {
+	for c.Next() {
+		q := call.Call{
+			Kind:  call.Set,
+			Map:   call.Evictable,
+			Keys:  []string{fmt.Sprint(c.IntN(replicaKeys))},
+			Value: 1,
+			Size:  c.IntN(maxPadding),
+		}
+		if c.IntN(4) == 0 {
+			q.TTL = time.Duration(c.Int64N(int64(3 * time.Second)))
+		}
+		c.DoOnAny(q)
+	}
+}
+
+func (w *replicas) read(c *Client) {
+	for c.Next() {
+		if c.IntN(20) == 0 {
+			c.DoOnAny(call.Call{Kind: call.Snapshot, Map: call.Evictable, Slow: time.Millisecond})
+		}
+		c.DoOnAny(call.Call{Kind: call.Read, Map: call.Evictable, Keys: []string{fmt.Sprint(c.IntN(replicaKeys))}})
+	}
+}
+
+func (w *replicas) look(c *Client) {
+	for c.Next() {
+		for _, node := range c.recorded.run.Cluster.Names() {
+			c.Do(node, call.Call{Kind: call.Look})
+		}
+		time.Sleep(lookPause) // a hash of the whole state takes long
+	}
+}
+
+// Finish waits until all nodes have the same index.
+func (w *replicas) Finish(c *Client) {
+	for began := time.Now(); time.Since(began) < maxUnequal; time.Sleep(20 * time.Millisecond) {
+		var looks []*Event
+		for _, node := range c.recorded.run.Cluster.Names() {
+			looks = append(looks, c.Do(node, call.Call{Kind: call.Look}))
+		}
+		if sameIndex(looks) {
+			return
+		}
+	}
+}
+
+// last compares the replicas at the end of a run with other workloads.
+type last struct{ replicas }
+
+// Last returns a workload without clients that compares the replicas at the end.
+func Last() Workload { return &last{} }
+
+// Clients implements [Workload].
+func (*last) Clients() []func(*Client) { return nil }
+
+func sameIndex(looks []*Event) bool {
+	for _, e := range looks {
+		if e == nil || e.A.Node.Index == 0 || e.A.Node.Index != looks[0].A.Node.Index {
+			return false
+		}
+	}
+	return true
+}
+
+// Check implements [Workload].
+func (w *replicas) Check(run *Run, calls []*Event) *Violation {
+	byIndex, last, exceeds := map[uint64]*Event{}, map[string]*Event{}, map[process]*Event{}
+	for _, e := range calls {
+		n := e.A.Node
+		if e.Q.Kind != call.Look || n.Index == 0 {
+			continue
+		}
+		if other := byIndex[n.Index]; other != nil && other.A.Node.Hash != n.Hash {
+			return violation(fmt.Sprintf("the states differ at index %d", n.Index), other, e)
+		}
+		if n.Used <= n.Budget || n.Budget == 0 {
+			delete(exceeds, e.process())
+		} else if exceeds[e.process()] == nil {
+			exceeds[e.process()] = e
+		}
+		if began := exceeds[e.process()]; began != nil && (run.InProcess || e.To-began.From > maxExcess) {
+			return violation(fmt.Sprintf("a node takes %d bytes, and its budget is %d", n.Used, n.Budget), e)
+		}
+		byIndex[n.Index], last[e.Node] = e, e
+	}
+	var looks []*Event
+	for _, e := range last {
+		looks = append(looks, e)
+	}
+	if !sameIndex(looks) {
+		return violation(fmt.Sprintf("the nodes differ %v after all faults and all writes have ended", maxUnequal),
+			looks...)
+	}
+	return nil
+}

@@ -1,0 +1,192 @@
+// Package console tests the console in a browser. It is a module of its own, so that imdgo does not
+// depend on its packages.
+package console
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/log"
+	"github.com/chromedp/cdproto/network"
+	"github.com/chromedp/cdproto/runtime"
+	"github.com/chromedp/chromedp"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/internal/testutil/testproxy"
+)
+
+// patience is how long the page may take to show a change.
+const patience = time.Minute
+
+// page is a page in a browser. The test fails if the page logs an error, or sends a request to
+// another host.
+type page struct {
+	testing.TB
+	ctx  context.Context
+	base string
+}
+
+// browse starts a browser with an empty page of a size.
+func browse(t testing.TB, base string, width, height int64) *page {
+	t.Helper()
+	path, err := exec.LookPath("chromium")
+	if err != nil && os.Getenv("CI") != "" {
+		t.Fatal(err)
+	}
+	if err != nil {
+		t.Skip("there is no chromium: install Debian's package")
+	}
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox)
+	allocator, stop := chromedp.NewExecAllocator(t.Context(), options...)
+	t.Cleanup(stop)
+	ctx, cancel := chromedp.NewContext(allocator)
+	t.Cleanup(cancel)
+	p := &page{TB: t, ctx: ctx, base: base}
+	// starts the browser, which lives as long as ctx
+	check(t, chromedp.Do(ctx, chromedp.EmulateViewport(width, height)))
+	check(t, chromedp.Listen(ctx, p.listen))
+	return p
+}
+
+func (p *page) origin() string { return strings.Join(strings.Split(p.base, "/")[:3], "/") + "/" }
+
+func (p *page) listen(event any) {
+	switch e := event.(type) {
+	case *network.EventRequestWillBeSent:
+		if url := e.Request.URL; !strings.HasPrefix(url, p.origin()) && !strings.HasPrefix(url, "data:") &&
+			!strings.HasPrefix(url, "blob:"+p.base) {
+			p.Errorf("the page has sent a request to %s", url)
+		}
+	case *runtime.EventExceptionThrown:
+		text := fmt.Sprintf("%s:%d: %s", e.ExceptionDetails.URL, e.ExceptionDetails.LineNumber+1,
+			e.ExceptionDetails.Text)
+		if e.ExceptionDetails.Exception != nil {
+			text += ": " + e.ExceptionDetails.Exception.Description
+		}
+		p.Errorf("the page has thrown an error: %s", text)
+	case *runtime.EventConsoleAPICalled:
+		p.Errorf("the page has called console.%s", e.Type)
+	case *log.EventEntryAdded:
+		if e.Entry.Source != "network" { // the browser logs each status above 399
+			p.Errorf("the browser has logged: %s", e.Entry.Text)
+		}
+	}
+}
+
+func (p *page) run(actions ...chromedp.Action[chromedp.Void]) {
+	p.Helper()
+	ctx, cancel := context.WithTimeout(p.ctx, patience)
+	defer cancel()
+	if err := chromedp.Do(ctx, actions...); err != nil {
+		p.Fatalf("%v; the page shows: %.2000s", err, p.text())
+	}
+}
+
+// open goes to an address of the console, such as "#members".
+func (p *page) open(address string) {
+	p.Helper()
+	p.run(chromedp.Navigate(p.base+"/"+address), chromedp.WaitVisible("#nav"))
+}
+
+func (p *page) text() string {
+	ctx, cancel := context.WithTimeout(p.ctx, 5*time.Second)
+	defer cancel()
+	text, _ := chromedp.Run(ctx, chromedp.Evaluate[string]("document.body.innerText")) // only for messages
+	return text
+}
+
+// until waits until an expression in JavaScript is true.
+func (p *page) until(expression string) {
+	p.Helper()
+	ctx, cancel := context.WithTimeout(p.ctx, patience)
+	defer cancel()
+	for {
+		ok, err := chromedp.Run(ctx, chromedp.Evaluate[bool]("!!("+expression+")"))
+		if ok {
+			return
+		}
+		if ctx.Err() != nil {
+			p.Fatalf("still not true: %s (%v); the page shows:\n%.3000s", expression, err, p.text())
+		}
+		time.Sleep(50 * time.Millisecond) // between two looks
+	}
+}
+
+// sees waits until the page has all texts.
+func (p *page) sees(texts ...string) {
+	p.Helper()
+	for _, text := range texts {
+		p.until(fmt.Sprintf("document.body.innerText.replace(/\\s+/g, ' ').includes(%q)", text))
+	}
+}
+
+// press clicks the first button or link with a text.
+func (p *page) press(text string) {
+	p.Helper()
+	find := fmt.Sprintf(`[...document.querySelectorAll('dialog[open] button, button, a, summary')].find(e =>
+		e.innerText.trim().startsWith(%q) && !e.disabled && e.checkVisibility() &&
+		(!document.querySelector('dialog[open]') || e.closest('dialog')))`, text)
+	p.until(find)
+	p.run(chromedp.Evaluate[chromedp.Void](find + ".click()"))
+}
+
+// fill writes a text into a field, as a user does.
+func (p *page) fill(selector, text string) {
+	p.Helper()
+	p.run(chromedp.WaitVisible(selector),
+		chromedp.Evaluate[chromedp.Void](fmt.Sprintf("document.querySelector(%q).select()", selector)),
+		chromedp.SendKeys(selector, "\b"+text))
+}
+
+// shoot writes pictures of the page, wide and narrow, light and dark, into the folder $IMDGO_SHOTS,
+// if that is set.
+func (p *page) shoot(name string) {
+	p.Helper()
+	folder := os.Getenv("IMDGO_SHOTS")
+	if folder == "" {
+		return
+	}
+	for _, size := range []struct {
+		name          string
+		width, height int64
+	}{{"narrow", 360, 800}, {"middle", 1100, 800}, {"wide", 1440, 900}} {
+		for _, theme := range []string{"dark", "light"} {
+			p.run(chromedp.EmulateViewport(size.width, size.height),
+				chromedp.Evaluate[chromedp.Void](fmt.Sprintf("document.documentElement.dataset.theme = %q; "+
+					"dispatchEvent(new Event('resize'))", theme)),
+				chromedp.Sleep(200*time.Millisecond)) // until transitions have ended
+			picture, err := chromedp.Run(p.ctx, chromedp.CaptureScreenshot())
+			check(p, err)
+			check(p, os.WriteFile(filepath.Join(folder, name+"-"+size.name+"-"+theme+".png"), picture, 0o600))
+		}
+	}
+}
+
+// console serves the console of a cache under a path, and returns the address.
+func console(t testing.TB, c *imdgo.Cache, options ...admin.Option) string {
+	if strings.HasPrefix(t.Name(), "TestThroughNginx/") {
+		url, _ := testproxy.Start(t, admin.Handler(c, options...))
+		return url
+	}
+	mux := http.NewServeMux()
+	mux.Handle("/cache/", http.StripPrefix("/cache", admin.Handler(c, options...)))
+	server := httptest.NewServer(mux)
+	t.Cleanup(server.Close)
+	return server.URL + "/cache"
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,260 @@
+package console
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// single returns a cache of one node with a map, and a page that shows the entries of the map.
+func single(t *testing.T) (*imdgo.Map[string, int64], *page) {
+	t.Helper()
+	c, err := imdgo.New()
+	check(t, err)
+	t.Cleanup(func() { check(t, c.Close()) })
+	products, err := imdgo.OpenMap[string, product](c, "products")
+	check(t, err)
+	check(t, products.Set(t.Context(), "kettle", product{"Kettle", 19.5, 9007199254740993}))
+	m, err := imdgo.OpenMap[string, int64](c, "stock", imdgo.TTL(time.Hour))
+	check(t, err)
+	check(t, m.Set(t.Context(), "kettle", 9007199254740993))
+	p := browse(t, console(t, c), 1440, 900)
+	p.open("#entries?map=stock&key=kettle")
+	p.sees("9007199254740993", "59 min") // JavaScript alone would change this number
+	return m, p
+}
+
+func TestEditingAnEntry(t *testing.T) {
+	m, p := single(t)
+	p.press("Edit")
+	p.fill("#value", "{nonsense")
+	p.press("Save")
+	p.sees("Not saved, because this is not JSON")
+	p.fill("#value", `{"Stock": 5}`)
+	p.press("Save")
+	p.sees("delete the entry, and let your program load it again")
+	p.fill("#value", "9007199254740995")
+	p.press("Save")
+	p.sees("Saved.", "9007199254740995")
+	if got, _ := m.Get("kettle"); got != 9007199254740995 {
+		t.Errorf("the value is %d", got)
+	}
+
+	p.press("Change expiry")
+	p.fill("#expiry", "soon")
+	p.press("Change")
+	p.sees("“soon” is not a duration")
+	p.fill("#expiry", "5 min")
+	p.press("Change")
+	p.sees("The entry expires in 5 min", "4 min 5")
+
+	p.press("New")
+	p.fill("#new-key", "a/b ü?#")
+	p.fill("#value", "1234")
+	p.press("Save")
+	p.sees("1234")
+	if got, ok := m.Get("a/b ü?#"); !ok || got != 1234 {
+		t.Errorf("the new value is %d, %v", got, ok)
+	}
+	p.press("Delete")
+	p.press("Delete")
+	p.sees("There is no such entry")
+
+	p.open("#entries?map=products&key=kettle")
+	p.sees(`"Stock": 9007199254740993`, "Only your program can write this value")
+	p.until("![...document.querySelectorAll('button')].some(b => b.innerText === 'Edit')")
+}
+
+// Two people edit one entry. The second one learns of the other before and after saving, and loses
+// no text.
+func TestTwoPeopleEditOneEntry(t *testing.T) {
+	m, p := single(t)
+	p.press("Edit")
+	p.fill("#value", "1111")
+	check(t, m.Set(t.Context(), "kettle", 2222))
+	p.sees("Somebody has written this entry meanwhile")
+	p.press("Save")
+	p.sees("Not saved.", "Current value", "2222")
+	p.until(`document.querySelector('#value').value === '1111'`)
+	p.shoot("state-conflict")
+	p.press("Overwrite the current value")
+	p.sees("Saved.")
+	if got, _ := m.Get("kettle"); got != 1111 {
+		t.Errorf("the value is %d", got)
+	}
+}
+
+// A confirmed deletion must not remove a value that the user has not seen.
+func TestDeletingAnEntryThatHasChanged(t *testing.T) {
+	m, p := single(t)
+	p.press("Delete")
+	p.sees("Delete this entry?")
+	check(t, m.Set(t.Context(), "kettle", 2222))
+	p.sees("2222")
+	p.press("Delete")
+	p.sees("The entry has the version")
+	if got, _ := m.Get("kettle"); got != 2222 {
+		t.Errorf("the value is %d", got)
+	}
+}
+
+func TestAddressesOfMissingThings(t *testing.T) {
+	_, p := single(t)
+	p.open("#entries?map=gone&key=kettle")
+	p.sees("There is no map gone")
+	p.open("#entries?map=stock&key=gone")
+	p.sees("There is no such entry")
+	p.open("#entries?map=stock&key=escaped:!!!&range=constructor")
+	p.sees("escaped:!!!", "There is no such entry")
+}
+
+func TestChangingAMap(t *testing.T) {
+	m, p := single(t)
+	p.open("#maps?map=stock")
+	p.fill("#max-bytes", "a lot")
+	p.press("Change options")
+	p.sees("“a lot” is not valid")
+	p.fill("#max-bytes", "128 MiB")
+	p.fill("#ttl", "10 min")
+	p.press("Change options")
+	p.sees("Options changed", "128 MiB", "10 min")
+	p.press("Clear the map")
+	p.sees("This deletes 1 entry")
+	p.shoot("dialog-clear")
+	p.until("document.querySelector('#act').disabled")
+	p.fill("#word", "stock")
+	p.press("Clear")
+	p.sees("stock is empty")
+	if m.Len() != 0 {
+		t.Errorf("the map has %d entries", m.Len())
+	}
+}
+
+func TestEveryOfferedPolicyExists(t *testing.T) {
+	_, p := single(t)
+	p.open("#maps?map=stock")
+	p.until(`[...document.querySelectorAll('#policy option')].map(o => o.value).join() === 'S3FIFO,LRU,NoEviction'`)
+}
+
+func TestMapWithMaxIdleHasNoTTL(t *testing.T) {
+	c, err := imdgo.New()
+	check(t, err)
+	t.Cleanup(func() { check(t, c.Close()) })
+	m, err := imdgo.OpenMap[string, int](c, "sessions", imdgo.MaxIdle(30*time.Minute))
+	check(t, err)
+	check(t, m.Set(t.Context(), "ada", 1))
+	p := browse(t, console(t, c), 1440, 900)
+	p.open("#maps?map=sessions")
+	p.sees("30 min idle", "MaxIdle")
+	p.until("!document.body.innerText.includes('TTL')")
+	p.fill("#max-entries", "100")
+	p.press("Change options")
+	p.sees("Options changed", "100 entries", "30 min idle")
+}
+
+func TestLargeMapsAndValues(t *testing.T) {
+	c, err := imdgo.New(imdgo.WithMemoryLimit(1 << 30))
+	check(t, err)
+	defer c.Close()
+	m, err := imdgo.OpenMap[int, string](c, "large")
+	check(t, err)
+	const entries, batch = 1_000_000, 20_000
+	for from := 0; from < entries; from += batch {
+		many := make(map[int]string, batch)
+		for i := range batch {
+			many[from+i] = "x"
+		}
+		check(t, m.SetMany(t.Context(), many))
+	}
+	check(t, m.Set(t.Context(), -1, strings.Repeat("0123456789abcdef", 1<<16)[:1<<20-100]))
+	p := browse(t, console(t, c), 1440, 900)
+	p.open("#entries?map=large")
+	p.sees("100 of 1,000,001 entries")
+	p.press("Next hundred")
+	p.sees("200 of 1,000,001 entries")
+	p.fill("#prefix", "99999")
+	p.sees("11 begin with 99999")
+	p.open("#entries?map=large&key=-1")
+	p.sees("The first 4 KiB of 102", "0123456789abcdef")
+	p.until("[...document.querySelectorAll('button')].find(b => b.innerText === 'Edit').disabled")
+	p.shoot("state-large")
+}
+
+func TestSigningIn(t *testing.T) {
+	c, err := imdgo.New()
+	check(t, err)
+	defer c.Close()
+	check(t, c.Set("greeting", "hello"))
+	file := filepath.Join(t.TempDir(), "tokens")
+	check(t, os.WriteFile(file, []byte("write:the-right-token\n"), 0o600))
+	p := browse(t, console(t, c, admin.WithTokens(file)), 1440, 900)
+	p.open("#entries?map=~default&key=greeting")
+	p.sees("Sign in to see the cluster")
+	p.until("!document.body.innerText.includes('local')")
+	p.shoot("state-token")
+	p.fill("#token", "wrong-token")
+	p.press("Show the cluster")
+	p.sees("This token is not valid")
+	p.fill("#token", "the-right-token")
+	p.press("Show the cluster")
+	p.sees("hello", "Edit")
+	p.until("!location.href.includes('token')")
+	p.open("#maps?map=~default")
+	p.sees("Show its entries")
+	p.until("!document.body.innerText.includes('Clear the map')") // the role write must not
+}
+
+func TestSteeringMembers(t *testing.T) {
+	c := imdgotest.NewCluster(t, 4)
+	shop(t, c.Node("n1"))
+	p := browse(t, console(t, c.Node("n1").Cache), 1440, 900)
+	p.open("#members")
+	row := func(name, text string) string {
+		return fmt.Sprintf("[...document.querySelectorAll('tbody tr')].some(r => r.innerText.includes(%q) && "+
+			"r.innerText.includes(%q))", name+"\n", text)
+	}
+	act := func(name, button string) {
+		p.until(fmt.Sprintf("[...document.querySelectorAll('tbody tr')].find(r => r.querySelector('b')?.innerText "+
+			"=== %q)?.querySelectorAll('button').length && [...[...document.querySelectorAll('tbody tr')].find(r => "+
+			"r.querySelector('b').innerText === %q).querySelectorAll('button')].some(b => b.innerText.startsWith(%q) "+
+			"&& !b.disabled && (b.click(), true))", name, name, button))
+	}
+	leader := c.Leader().Name
+	next := "n2"
+	if leader == next {
+		next = "n3"
+	}
+	act(next, "Make leader")
+	p.press("Hand over")
+	p.sees(next + " leads now")
+	p.until(row(next, "leader"))
+
+	p.open("#health")
+	p.press("Compare the entries of all members")
+	p.sees("copies are equal, on 4 members")
+	p.run(chromedp.Click("input[type=checkbox]"))
+	p.sees("Go on from the memory of the other members")
+
+	p.open("#members")
+	act("n4", "Drain")
+	p.sees("End its process within 15 minutes")
+	p.fill("#word", "n4")
+	p.press("Drain")
+	p.sees("n4 is out of service")
+
+	c.Kill("n3")
+	p.sees("n3 does not answer")
+	act("n3", "Remove")
+	p.fill("#word", "n3")
+	p.press("Remove")
+	p.sees("n3 has been removed")
+}

@@ -1,0 +1,75 @@
+package console
+
+import (
+	"net/http/httptest"
+	"testing"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// A node dies, the leader hangs, and the majority is lost, while a page is open.
+func TestFailuresWhileThePageIsOpen(t *testing.T) {
+	c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(64<<20)))
+	shop(t, c.Node("n1"))
+	server := httptest.NewServer(admin.Handler(c.Node("n1").Cache))
+	defer server.Close()
+	p := browse(t, server.URL, 1440, 900)
+	p.open("")
+	p.sees("Any one member may stop")
+	check(t, c.Node("n1").Cache.Cluster().TransferLeadership(t.Context(), c.Node("n2").Cache.Stats().NodeID))
+	p.until(`document.querySelector('#main').innerText.match(/n2\s+Yes, with Close\s+leader/)`)
+
+	c.Kill("n3")
+	p.sees("Stop no other member: n3 does not answer", "See if it runs")
+	p.shoot("state-unreachable")
+	p.open("#members")
+	p.shoot("state-unreachable-members")
+	p.open("#partitions")
+	p.sees("no answer")
+	p.shoot("state-unreachable-partitions")
+
+	c.Isolate("n2") // the leader
+	p.open("")
+	p.until(`/Writes wait|Writes fail/.test(document.body.innerText)`)
+	p.sees("Writes fail: 1 of 3 voters answer, and 2 are needed")
+	p.shoot("state-quorum")
+	p.press("What to do")
+	p.sees("Do not restart the process", "Go on with n1")
+	p.shoot("state-quorum-health")
+	p.open("#events")
+	p.sees("writes fail")
+	p.shoot("state-quorum-events")
+
+	p.open("#health")
+	p.press("Go on with n1")
+	c.Kill("n2")
+	p.sees("Otherwise there are two clusters")
+	p.fill("#word", "n1")
+	p.press("Go on")
+	p.sees("n1 goes on", "A member is missing")
+	p.shoot("state-recovered")
+
+	server.CloseClientConnections()
+	server.Close()
+	p.sees("n1 does not answer this page")
+	p.shoot("state-lost")
+}
+
+func TestFullMemory(t *testing.T) {
+	c, err := imdgo.New(imdgo.WithMemoryLimit(1 << 20))
+	check(t, err)
+	defer c.Close()
+	m, err := imdgo.OpenMap[int, []byte](c, "locks", imdgo.NoEviction)
+	check(t, err)
+	for i := 0; err == nil; i++ {
+		err = m.Set(t.Context(), i, make([]byte, 10000))
+	}
+	p := browse(t, console(t, c), 1440, 900)
+	p.open("")
+	p.sees("Writes to a full map fail", `"locks"`)
+	p.shoot("state-full")
+	p.open("#maps")
+	p.shoot("state-full-maps")
+}

@@ -1,0 +1,179 @@
+package console
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/manage"
+)
+
+var pages = []string{"overview", "members", "partitions", "maps", "maps?map=prices", "entries?map=sessions",
+	"entries?map=sessions&key=s-0001", "events", "health"}
+
+// nameless finds a control that a screen reader could not name.
+const nameless = `[...document.querySelectorAll('button, a[href], input, select, textarea, [tabindex="0"]')].find(e =>
+	e.checkVisibility() && !(e.innerText?.trim() || e.ariaLabel || e.title || e.labels?.length ||
+		e.querySelector('[aria-label]')))?.outerHTML ?? ''`
+
+// widths has the narrowest screen of each layout in narrow.css, and a wide one. Fonts differ
+// between machines, and wide ones need the most room there.
+var widths = []int64{2560, 1440, 1350, 1241, 1050, 1001, 761, 360}
+
+// misplaced finds a part of the page that is outside of the window, its section or its cell. Only
+// the table of the partitions may scroll.
+const misplaced = `[...document.querySelectorAll('html, #head, section:not(.matrix), .fold td, dialog')].find(e =>
+	e.checkVisibility() && (e.scrollWidth > e.clientWidth + 1 || e.getBoundingClientRect().right > innerWidth + 1)
+	)?.outerHTML.slice(0, 100).replaceAll('\n', '') ?? ''`
+
+// fits checks the page at all widths.
+func (p *page) fits(name string) {
+	p.Helper()
+	for _, width := range widths {
+		p.run(chromedp.EmulateViewport(width, 800))
+		p.until(fmt.Sprint("innerWidth === ", width))
+		if part, err := chromedp.Run(p.ctx, chromedp.Evaluate[string](misplaced)); err != nil || part != "" {
+			p.Errorf("%s does not fit into %d pixels: %s %v", name, width, part, err)
+		}
+	}
+	p.shoot(strings.NewReplacer("?", "-", "=", "-", "&", "-", "/", "-").Replace(fmt.Sprintf("%.40s", name)))
+}
+
+func TestPagesFitEveryScreen(t *testing.T) {
+	long := strings.Repeat("w", 63)
+	t.Run("usual", func(t *testing.T) {
+		pagesFit(t, "", "recommendations_by_customer", "cache-0.cache.shop.svc.cluster.local",
+			"cache-0.cache.next.svc.cluster.local", "10.12.7.101")
+	})
+	t.Run("long", func(t *testing.T) {
+		pagesFit(t, "long-", strings.Repeat(long, 4), long+"."+long+".a", long+"."+long+".b", long[1:])
+	})
+}
+
+func pagesFit(t *testing.T, kind, mapName string, hosts ...string) {
+	c := imdgotest.NewCluster(t, 0, imdgotest.Unstarted(),
+		imdgotest.With(imdgo.WithMemoryLimit(64<<20), imdgo.WithMembers(hosts...)))
+	for _, host := range hosts {
+		c.Start(host)
+	}
+	c.WaitReady()
+	first := c.Node(hosts[0])
+	shop(t, first)
+	m, err := imdgo.OpenMap[string, string](first.Cache, mapName)
+	check(t, err)
+	check(t, m.Set(t.Context(), mapName, mapName))
+	p := browse(t, console(t, first.Cache), 1440, 900)
+	for _, name := range append(pages, "maps?map="+mapName, "entries?map="+mapName+"&key="+mapName) {
+		p.open("#" + name)
+		p.sees("Any one member may stop", "seen by "+hosts[0])
+		p.until(`document.querySelector('#main').innerText.length > 100 &&
+			!document.querySelector('#main').innerText.includes('Reading…')`)
+		if control, err := chromedp.Run(p.ctx, chromedp.Evaluate[string](nameless)); err != nil || control != "" {
+			t.Errorf("on %s, a control has no name: %s %v", name, control, err)
+		}
+		p.fits(kind + name)
+	}
+	p.open("#members")
+	p.press("Drain")
+	p.fits(kind + "dialog")
+	p.press("Cancel")
+	c.Isolate(hosts[0])
+	defer c.Heal()
+	p.sees("Writes fail")
+	for _, name := range []string{"overview", "members", "events", "health"} {
+		p.open("#" + name)
+		p.until(fmt.Sprintf("document.querySelector('#nav [aria-current]').hash === '#%s'", name))
+		p.fits(kind + "broken-" + name)
+	}
+}
+
+func TestKeyboardReachesEverything(t *testing.T) {
+	c, err := imdgo.New()
+	check(t, err)
+	defer c.Close()
+	check(t, c.Set("greeting", "hello"))
+	p := browse(t, console(t, c), 1000, 800)
+	p.open("")
+	p.sees("There is no other member")
+	for i, page := range []string{"Overview", "Members", "Partitions", "Maps", "Entries", "Events", "Health"} {
+		p.run(chromedp.KeyEvent(fmt.Sprint(i + 1)))
+		p.until(fmt.Sprintf("document.querySelector('#nav [aria-current]').innerText.startsWith(%q)", page))
+	}
+	p.run(chromedp.KeyEvent("5"), chromedp.KeyEvent("/"))
+	p.until("document.activeElement.id === 'prefix'")
+	p.fill("#prefix", "gr")
+	p.sees("1 begins with gr")
+	for range 20 { // to the first key of the list
+		if at, err := chromedp.Run(p.ctx,
+			chromedp.Evaluate[string]("document.activeElement.innerText ?? ''")); err != nil || at == "greeting" {
+			break
+		}
+		p.run(chromedp.KeyEvent(kb.Tab))
+	}
+	p.run(chromedp.KeyEvent(kb.Enter))
+	p.sees("hello", "Change expiry")
+	p.run(chromedp.KeyEvent("\x1b"), chromedp.KeyEvent("?"))
+	p.sees("This list")
+	p.run(chromedp.KeyEvent("\x1b"), chromedp.KeyEvent("p"))
+	p.sees("Paused: go on")
+	p.run(chromedp.KeyEvent("p"), chromedp.KeyEvent("1"))
+	p.until("document.querySelector('#band')")
+	p.run(chromedp.Focus("#band"), chromedp.KeyEvent(kb.ArrowLeft))
+	p.until("location.hash.includes('at=')")
+	p.sees("Back to now")
+}
+
+// Programs choose the names and the details of their events.
+func TestOddEventsAreShown(t *testing.T) {
+	c, err := imdgo.New()
+	check(t, err)
+	defer c.Close()
+	p := browse(t, console(t, c), 1440, 900)
+	names := []string{"constructor", "__proto__", "toString", "entry_set", "node_drained", "leadership_transferred",
+		"map_cleared"}
+	for _, name := range names {
+		manage.Of(c).AddEvent(slog.LevelInfo, name, "a deployment", nil)
+	}
+	manage.Of(c).AddEvent(slog.LevelInfo, "odd", "odd details", map[string]string{
+		"__proto__": "x", "constructor": "9999-99-99T", "took_ms": strings.Repeat("9", 400)})
+	p.open("#overview") // has only some events
+	p.sees("a deployment")
+	p.open("#events")
+	p.sees("a deployment", "odd details", "somebody has set an entry", "somebody has taken a member out of service")
+}
+
+func TestEmptyCluster(t *testing.T) {
+	c, err := imdgo.New()
+	check(t, err)
+	defer c.Close()
+	p := browse(t, console(t, c), 1440, 900)
+	for _, name := range []string{"overview", "maps", "entries"} {
+		p.open("#" + name)
+		p.sees("Nothing is stored yet")
+	}
+	p.open("")
+	p.shoot("state-empty")
+}
+
+// The console works behind a path of the application, and shows only what its options allow.
+func TestReadOnlyConsoleHidesValues(t *testing.T) {
+	c, err := imdgo.New()
+	check(t, err)
+	defer c.Close()
+	check(t, c.Set("greeting", "secret"))
+	p := browse(t, console(t, c, admin.ReadOnly(), admin.HideValues()), 1440, 900)
+	p.open("#entries?map=~default&key=greeting")
+	p.sees("Values are hidden on this console", "read only")
+	p.until(`!/Edit|Delete|New|secret/.test(document.querySelector('#main').innerText)`)
+	p.shoot("state-hidden")
+	p.open("#maps?map=~default")
+	p.sees("Show its entries")
+	p.until(`!/Change|Clear/.test(document.querySelector('#main').innerText)`)
+}

@@ -1,0 +1,79 @@
+package console
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
+)
+
+func TestThroughNginx(t *testing.T) { // see console
+	t.Run("editing", TestEditingAnEntry)
+	t.Run("conflict", TestTwoPeopleEditOneEntry)
+	t.Run("map", TestChangingAMap)
+	t.Run("members", TestSteeringMembers)
+	t.Run("odd keys", TestOddKeysWithoutTheFinalSlash)
+}
+
+func TestOddKeysWithoutTheFinalSlash(t *testing.T) {
+	c, err := imdgo.New()
+	check(t, err)
+	defer c.Close()
+	m, err := imdgo.OpenMap[string, string](c, "a/../\xff")
+	check(t, err)
+	long := strings.Repeat("k", 64<<10)
+	keys := map[string]string{"a\nb": "escaped:a%0Ab", "\xff": "escaped:%FF", `,"value":/`: `,"value":/`, long: "kkk"}
+	for key := range keys {
+		check(t, m.Set(t.Context(), key, "left\u202eright"))
+	}
+	p := browse(t, console(t, c), 1440, 900)
+	p.run(chromedp.Navigate(p.base + "#entries"))
+	p.sees("escaped:a/../%FF")
+	p.until("getComputedStyle(document.querySelector('#nav')).position === 'fixed'")
+	for key, shown := range keys {
+		p.press(shown)
+		p.sees(`"left\u202eright"`)
+		p.press("Delete")
+		p.press("Delete")
+		p.sees("There is no such entry")
+		p.until("!document.querySelector('dialog[open]')")
+		if _, ok := m.Get(key); ok {
+			t.Errorf("%s is still there", shown)
+		}
+	}
+}
+
+func TestOnlyTheMemberConfirmsAChange(t *testing.T) {
+	c, err := imdgo.New()
+	check(t, err)
+	defer c.Close()
+	check(t, c.Set("k", 1))
+	var status atomic.Int64
+	api := admin.Handler(c)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, ":set") {
+			api.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Location", "/v1/status")
+		w.WriteHeader(int(status.Load()))
+		_, _ = io.WriteString(w, "{}")
+	}))
+	t.Cleanup(server.Close)
+	p := browse(t, server.URL, 1440, 900)
+	p.open("#entries?map=~default&key=k")
+	p.press("Edit")
+	for code, text := range map[int64]string{302: "A proxy redirects", 200: "status 200, and not the member",
+		504: "status 504, and not the member. The member may have made the change"} {
+		status.Store(code)
+		p.press("Save")
+		p.sees(text)
+	}
+}

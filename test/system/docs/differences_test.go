@@ -1,0 +1,145 @@
+package docs
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	"github.com/dgraph-io/ristretto/v2"
+	"github.com/hashicorp/golang-lru/v2/expirable"
+	"github.com/jellydator/ttlcache/v3"
+	"github.com/maypok86/otter/v2"
+	gocache "github.com/patrickmn/go-cache"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// These tests check the sections "What behaves differently".
+
+func claim(t *testing.T, text string, holds bool) {
+	t.Helper()
+	if !holds {
+		t.Errorf("the guides are wrong: %s", text)
+	}
+}
+
+func TestTTLsOfTheOldCaches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := gocache.New(time.Minute, 0)
+		c.Set("default", 1, 0)
+		c.Set("for ever", 1, -1)
+		tc := ttlcache.New(ttlcache.WithTTL[string, int](time.Minute))
+		tc.Set("default", 1, 0)
+		tc.Set("for ever", 1, -1)
+		tc.Set("read", 1, 0)
+		l := expirable.NewLRU[string, int](0, nil, -1)
+		l.Add("for ever", 1)
+		for range 3 {
+			time.Sleep(40 * time.Second)
+			claim(t, "in ttlcache, a read renews the TTL", tc.Get("read") != nil)
+		}
+		_, left := c.Items()["for ever"]
+		claim(t, "go-cache: 0 is the default, -1 for ever", left && len(c.Items()) == 1)
+		claim(t, "ttlcache: 0 is the default, -1 for ever", tc.Has("for ever") && !tc.Has("default"))
+		_, left = l.Get("for ever")
+		claim(t, "expirable: a negative TTL is for ever", left)
+	})
+
+	r, err := ristretto.NewCache(&ristretto.Config[string, int]{NumCounters: 100, MaxCost: 1000, BufferItems: 64})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	claim(t, "ristretto drops a write with a negative TTL", !r.SetWithTTL("key", 1, 1, -1))
+
+	o := otter.Must(&otter.Options[string, int]{ExpiryCalculator: otter.ExpiryWriting[string, int](time.Hour)})
+	defer o.StopAllGoroutines()
+	o.Set("key", 1)
+	o.SetExpiresAfter("key", -1)
+	entry, _ := o.GetEntry("key")
+	claim(t, "otter ignores a negative TTL", entry.ExpiresAfter().Round(time.Hour) == time.Hour)
+
+	server := miniredis.RunT(t)
+	rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer rdb.Close()
+	rdb.Set(t.Context(), "key", 1, time.Hour)
+	rdb.Set(t.Context(), "key", 2, -1)
+	claim(t, "go-redis: -1 keeps the TTL", server.TTL("key") == time.Hour)
+	rdb.Set(t.Context(), "key", 3, -time.Second)
+	claim(t, "go-redis: other negative TTLs are for ever", server.Exists("key") && server.TTL("key") == 0)
+	rdb.Expire(t.Context(), "key", -time.Second)
+	claim(t, "go-redis: Expire with a negative TTL deletes", !server.Exists("key"))
+}
+
+func open[V any](t *testing.T, node *imdgotest.Node, name string) *imdgo.Map[string, V] {
+	m, err := imdgo.OpenMap[string, V](node.Cache, name, imdgo.TTL(time.Minute))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func TestValuesAndLimitsOfImdgo(t *testing.T) {
+	type user struct {
+		Password  string `json:"-"`
+		Age, Home any
+	}
+	synctest.Test(t, func(t *testing.T) {
+		node, ctx := imdgotest.NewCluster(t, 1).Leader(), t.Context()
+		users, u := open[*user](t, node, "users"), &user{"secret", 36, struct{ City string }{"London"}}
+		claim(t, "a negative TTL is invalid", errors.Is(users.Set(ctx, "ada", u, imdgo.TTL(-1)), imdgo.ErrInvalid))
+		claim(t, "TTL(0) is valid", users.Set(ctx, "ada", u, imdgo.TTL(0)) == nil)
+		u.Password = "changed"
+		time.Sleep(2 * time.Minute)
+		first, found := users.Get("ada")
+		second, _ := users.Get("ada")
+		claim(t, "TTL(0) is for ever, and callers share a value", found && first == second)
+		claim(t, "the cache has a copy, ignores json tags, and loses the types behind any",
+			reflect.DeepEqual(first, &user{"secret", int64(36), map[string]any{"City": "London"}}))
+
+		_, err := imdgo.OpenMap[string, struct{ Err error }](node.Cache, "errors")
+		claim(t, "OpenMap refuses a field of type error", errors.Is(err, imdgo.ErrInvalid))
+
+		files, large := open[[]byte](t, node, "files"), make([]byte, 1<<20+1)
+		claim(t, "the largest value has 1 MiB", files.Set(ctx, "fits", large[1:]) == nil &&
+			errors.Is(files.Set(ctx, "large", large), imdgo.ErrTooLarge))
+		load := func(context.Context, string) ([]byte, error) { return large, nil }
+		loaded, err := files.GetOrLoad(ctx, "large", load)
+		claim(t, "GetOrLoad returns a larger value", err == nil && len(loaded) == len(large) && files.Len() == 1)
+
+		slow := func(context.Context, string) ([]byte, error) { time.Sleep(11 * time.Second); return nil, nil }
+		_, err = files.GetOrLoad(ctx, "slow", slow)
+		claim(t, "a load has 10 s", errors.Is(err, imdgo.ErrTimeout))
+		longer, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		_, err = files.GetOrLoad(longer, "slower", slow)
+		claim(t, "a deadline gives a load more time", err == nil)
+	})
+}
+
+func TestAnInstanceThatIsCutOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := imdgotest.NewCluster(t, 3), t.Context()
+		node := c.Followers()[0]
+		here, there := open[int](t, node, "prices"), open[int](t, c.Leader(), "prices")
+		claim(t, "a write works", here.SetMany(ctx, map[string]int{"tea": 1}) == nil)
+		c.Isolate(node.Name)
+		claim(t, "the majority goes on", there.Delete(ctx, "tea") == nil)
+
+		begun := time.Now()
+		claim(t, "a write fails after 10 s", here.Delete(ctx, "other") != nil && time.Since(begun) == 10*time.Second)
+		price, err := here.GetOrLoad(ctx, "milk", func(context.Context, string) (int, error) { return 2, nil })
+		claim(t, "GetOrLoad returns the loaded value", price == 2 && err == nil)
+		_, found := here.Get("tea")
+		claim(t, "Get returns the old value", found)
+		time.Sleep(51 * time.Second)
+		_, found = here.Get("tea")
+		claim(t, "the old value ends with its TTL", !found)
+	})
+}

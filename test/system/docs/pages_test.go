@@ -1,0 +1,217 @@
+// Package docs tests the code in the README, docs/tasks.md, docs/production.md and docs/moving.
+// The pages are the only home of that code: the tests cut it out, and build a module from it.
+package docs
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	// Only the pages import these packages. The lines keep them in go.mod.
+	_ "github.com/golang/groupcache"
+	_ "github.com/redis/rueidis"
+	_ "golang.org/x/sync/singleflight"
+)
+
+// imports has the packages that a page can use without a word.
+var imports = map[string]string{
+	"json":         "encoding/json",
+	"synctest":     "testing/synctest",
+	"imdgo":        "github.com/inelpandzic/imdgo",
+	"admin":        "github.com/inelpandzic/imdgo/admin",
+	"imdgotest":    "github.com/inelpandzic/imdgo/imdgotest",
+	"ristretto":    "github.com/dgraph-io/ristretto/v2",
+	"groupcache":   "github.com/golang/groupcache",
+	"lru":          "github.com/hashicorp/golang-lru/v2",
+	"expirable":    "github.com/hashicorp/golang-lru/v2/expirable",
+	"ttlcache":     "github.com/jellydator/ttlcache/v3",
+	"otter":        "github.com/maypok86/otter/v2",
+	"gocache":      "github.com/patrickmn/go-cache",
+	"redis":        "github.com/redis/go-redis/v9",
+	"rueidis":      "github.com/redis/rueidis",
+	"singleflight": "golang.org/x/sync/singleflight",
+
+	"context": "context", "errors": "errors", "fmt": "fmt", "maps": "maps", "os": "os", "slices": "slices",
+	"strings": "strings", "sync": "sync", "testing": "testing", "time": "time",
+}
+
+var (
+	block   = regexp.MustCompile("(?ms)^ *```go\n(.*?)^ *```$")
+	table   = regexp.MustCompile(`(?m)^\| today.*\| with imdgo \|\n(\|.*\n)+`)
+	comment = regexp.MustCompile(`\s// .*`)
+	span    = regexp.MustCompile("`([^`]+)`")
+)
+
+// module is a directory with the code of pages. Package snippets has their statements, and the
+// variables of testdata/scope.go. Each block of declarations is a package, such as redis/before.
+type module struct {
+	*testing.T
+	dir      string
+	snippets int
+}
+
+func newModule(t *testing.T) *module {
+	m := &module{T: t, dir: t.TempDir()}
+	root, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.write("go.mod", strings.Replace(read(t, "go.mod"), "../..", fmt.Sprintf("%q", root), 1))
+	m.write("go.sum", read(t, "go.sum"))
+	m.write("snippets/scope.go", read(t, "testdata/scope.go"))
+	return m
+}
+
+func read(t *testing.T, file string) string {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func (m *module) write(name, text string) {
+	file := filepath.Join(m.dir, name)
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		m.Fatal(err)
+	}
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		m.Fatal(err)
+	}
+}
+
+// add adds the code blocks of a page, and the code in its tables "today → with imdgo".
+func (m *module) add(page, text string) {
+	// from lets the errors of the compiler name the line of the page.
+	from := func(offset int) string {
+		return fmt.Sprintf("\n//line /%s:%d\n", page, 1+strings.Count(text[:offset], "\n"))
+	}
+	services := []string{"before", "after"}
+	for _, at := range block.FindAllStringSubmatchIndex(text, -1) {
+		code := text[at[2]:at[3]]
+		if strings.HasPrefix(code, "package main\n") {
+			m.snippets++
+			m.write(path.Join(strings.TrimSuffix(path.Base(page), ".md"), "main.go"), from(at[2])+code)
+			continue
+		}
+		if !strings.Contains(code, "\nfunc ") {
+			m.addSnippet(from(at[2]), code)
+			continue
+		}
+		if len(services) == 0 {
+			m.Fatalf("%s has more than two blocks with functions", page)
+		}
+		m.addFile(path.Join(strings.TrimSuffix(path.Base(page), ".md"), services[0], "service.go"), from(at[2])+code)
+		services = services[1:]
+	}
+	for _, rows := range table.FindAllStringIndex(text, -1) {
+		for _, at := range span.FindAllStringSubmatchIndex(text[rows[0]:rows[1]], -1) {
+			m.addSnippet(from(rows[0]+at[2]), text[rows[0]+at[2]:rows[0]+at[3]])
+		}
+	}
+}
+
+// addSnippet puts statements or an expression into a function that uses their results.
+func (m *module) addSnippet(from, code string) {
+	if expr, err := parser.ParseExpr(code); err == nil {
+		if _, call := expr.(*ast.CallExpr); !call || strings.HasPrefix(code, "imdgo.") { // TTL(…) is no call
+			code = "_ = " + code
+		}
+	}
+	const head = "func _() (err error) { {"
+	file, err := parser.ParseFile(token.NewFileSet(), "", "package p;"+head+from+code+"\n}}", 0)
+	if err != nil {
+		m.Fatal(err)
+	}
+	for _, statement := range file.Decls[0].(*ast.FuncDecl).Body.List[0].(*ast.BlockStmt).List {
+		if assign, ok := statement.(*ast.AssignStmt); ok && assign.Tok == token.DEFINE {
+			for _, left := range assign.Lhs {
+				if name := left.(*ast.Ident).Name; name != "_" {
+					code += "\n_ = " + name
+				}
+			}
+		}
+	}
+	m.snippets++
+	m.addFile(fmt.Sprintf("snippets/%d.go", m.snippets), head+from+code+"\n}; return }")
+}
+
+func (m *module) addFile(name, code string) {
+	head := "package " + path.Base(path.Dir(name)) + "\n"
+	bare := comment.ReplaceAllString(code, "")
+	for name, importPath := range imports {
+		if regexp.MustCompile(`(^|[^.\w])` + name + `\.[A-Z]`).MatchString(bare) {
+			head += fmt.Sprintf("import %s %q\n", name, importPath)
+		}
+	}
+	m.write(name, head+code)
+}
+
+func (m *module) run(args ...string) (string, error) {
+	cmd := exec.Command("go", args...)
+	cmd.Dir = m.dir
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func guides(t *testing.T) []string {
+	pages, err := filepath.Glob("../../docs/moving/[a-z]*.md")
+	if err != nil || len(pages) < 6 {
+		t.Fatalf("found the guides %q, error %v", pages, err)
+	}
+	return pages
+}
+
+func TestTheCodeCompilesAndTheServicesWork(t *testing.T) {
+	m := newModule(t)
+	for _, page := range append(guides(t), "../../README.md", "../../docs/tasks.md", "../../docs/production.md") {
+		text, before := read(t, page), m.snippets
+		m.add(strings.TrimPrefix(page, "../../"), text)
+		if m.snippets == before || strings.Contains(page, "moving") && !table.MatchString(text) {
+			t.Errorf("found no code, or no table, in %s", page)
+		}
+	}
+	m.write("services_test.go", read(t, "testdata/services_test.go"))
+	// Most of the time would go into optimising the generic code of the caches for each package.
+	if out, err := m.run("test", "-vet=off", "-gcflags=-N -l", "./..."); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+	if out, err := m.run("run", "-gcflags=-N -l", "./README"); err != nil || !strings.HasSuffix(out, "{Ada} true\n") {
+		t.Errorf("the README's program: %v\n%s", err, out)
+	}
+	t.Logf("%d snippets", m.snippets)
+}
+
+func TestWrongCodeInAPageIsFound(t *testing.T) {
+	m := newModule(t)
+	m.add("page.md", "| today | with imdgo |\n|---|---|\n| `c.Get(id)` | `users.Get(ctx, id)` |\n"+
+		"```go\nn := users.Len()\nusers.Flush()\n```\n")
+	out, err := m.run("build", "./...")
+	if err == nil || !strings.Contains(out, "page.md:3") || !strings.Contains(out, "page.md:6") {
+		t.Errorf("got %v, want errors in the lines 3 and 6:\n%s", err, out)
+	}
+}
+
+// A reader needs only one guide, so all guides repeat two sections. The copies must not drift.
+func TestTheGuidesAgree(t *testing.T) {
+	shared := regexp.MustCompile(`(?s)## Start the cache.*?\n## |## Test it, and roll it out.*?\n2\. .*?\n(\n|$)`)
+	var first string
+	for i, page := range guides(t) {
+		sections := shared.FindAllString(read(t, page), -1)
+		text := strings.TrimSpace(strings.Join(sections, ""))
+		if i == 0 {
+			first = text
+		}
+		if len(sections) != 2 || text != first {
+			t.Errorf("%s starts, tests or rolls out the cache in another way than the first guide", page)
+		}
+	}
+}

@@ -1,0 +1,102 @@
+package upgrade
+
+import (
+	"encoding/json"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// root is the directory of the repository, and programs has the builds of the node.
+var root, programs string
+
+func TestMain(m *testing.M) {
+	var err error
+	if root, err = filepath.Abs("../.."); err == nil {
+		programs, err = os.MkdirTemp("", "neighbours")
+	}
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(programs)
+	m.Run()
+}
+
+// release is a build of the node.
+type release struct {
+	name    string
+	program func() (path string, err error)
+}
+
+var (
+	older = build("older", checkout)
+	newer = build("newer", checkout, "-tags", "nextlevel")
+)
+
+func checkout() (string, error) { return root, nil }
+
+// build returns a release that is built at its first use. source returns the repository.
+func build(name string, source func() (string, error), flags ...string) release {
+	return release{name, sync.OnceValues(func() (string, error) {
+		dir, err := source()
+		if err != nil {
+			return "", err
+		}
+		path := filepath.Join(programs, name+".exe")
+		_, err = run(filepath.Join(dir, "internal", "neighbours"), "go",
+			append(append([]string{"build", "-buildvcs=false", "-o", path}, flags...), "./node")...)
+		return path, err
+	})}
+}
+
+// tagged returns the release at a tag or a commit of the repository.
+func tagged(ref string) release {
+	return build(ref, func() (string, error) {
+		dir, err := os.MkdirTemp(programs, "source")
+		if err == nil {
+			_, err = run(root, "git", "archive", "-o", dir+".tar", ref)
+		}
+		if err == nil {
+			_, err = run(dir, "tar", "-xf", dir+".tar")
+		}
+		return dir, err
+	})
+}
+
+func run(dir, program string, args ...string) (string, error) {
+	cmd := exec.Command(program, args...)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%s %s: %w\n%s", program, strings.Join(args, " "), err, out)
+	}
+	return string(out), err
+}
+
+// patch returns the flag with which the go command replaces a piece of a file.
+func patch(t *testing.T, file, piece, replacement string) string {
+	t.Helper()
+	file = filepath.Join(root, file)
+	source, err := os.ReadFile(file)
+	if err != nil || strings.Count(string(source), piece) != 1 {
+		t.Fatalf("%s must have %q once: %v", file, piece, err)
+	}
+	patched, overlay := filepath.Join(t.TempDir(), "patched.go"), filepath.Join(t.TempDir(), "overlay.json")
+	text, err := json.Marshal(map[string]any{"Replace": map[string]string{file: patched}})
+	ok(t, err)
+	ok(t, os.WriteFile(overlay, text, 0o600))
+	ok(t, os.WriteFile(patched, []byte(strings.Replace(string(source), piece, replacement, 1)), 0o600))
+	return "-overlay=" + overlay
+}
+
+func ok(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

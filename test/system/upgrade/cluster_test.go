@@ -1,0 +1,258 @@
+package upgrade
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/rpc"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
+)
+
+const (
+	// patience is how long a test waits for a condition.
+	patience = time.Minute
+	// writePause is the time between two writes of the load on one node.
+	writePause = 150 * time.Millisecond
+)
+
+// cluster is some processes, with the keys that they have acknowledged.
+type cluster struct {
+	t     *testing.T
+	nodes []*node
+	log   subprocess.Output // of all processes
+	keys  atomic.Int64      // the number of keys that were tried
+
+	mu           sync.Mutex // guards acknowledged
+	acknowledged []string
+}
+
+// node is one address with its data directory. Its process changes.
+type node struct {
+	addr, dir string
+	cmd       *exec.Cmd
+	client    atomic.Pointer[rpc.Client]
+}
+
+// lastPort is below the ports that the system gives to connections, because one of them could take
+// the port of a node that restarts.
+var lastPort = func() *atomic.Int32 {
+	var port atomic.Int32
+	port.Store(12000 + rand.Int32N(8000))
+	return &port
+}()
+
+func freeAddress() string {
+	for {
+		addr := fmt.Sprint("127.0.0.1:", lastPort.Add(1))
+		if l, err := net.Listen("tcp", addr); err == nil && l.Close() == nil {
+			return addr
+		}
+	}
+}
+
+// harm finds the events that no deployment may cause.
+var harm = regexp.MustCompile(`.*event=(stopped|panicked|entries_lost|partition_lost|copy_lost)\b.*`)
+
+// ofRaft finds the lines of the library, which would bury the events.
+var ofRaft = regexp.MustCompile(`.*logger=imdgo.raft .*\n`)
+
+// newCluster returns a cluster whose nodes do not run yet.
+func newCluster(t *testing.T, nodes int, onDisk bool) *cluster {
+	c := &cluster{t: t}
+	for range nodes {
+		n := &node{addr: freeAddress()}
+		if c.nodes = append(c.nodes, n); onDisk {
+			n.dir = t.TempDir()
+		}
+	}
+	t.Cleanup(func() {
+		for _, n := range c.nodes {
+			n.kill()
+		}
+		if line := harm.FindString(c.log.String()); line != "" {
+			t.Error(line)
+		}
+		if t.Failed() {
+			t.Log("\n" + ofRaft.ReplaceAllString(c.log.String(), ""))
+		}
+	})
+	return c
+}
+
+// start starts some nodes, and does not wait for them.
+func (c *cluster) start(r release, nodes ...*node) {
+	c.t.Helper()
+	program, err := r.program()
+	ok(c.t, err)
+	var members []string
+	for _, n := range c.nodes {
+		members = append(members, n.addr)
+	}
+	for _, n := range nodes {
+		fmt.Fprintf(&c.log, "--- %s starts with the release %s\n", n.addr, r.name)
+		n.cmd = exec.Command(program, "-addr", n.addr, "-members", strings.Join(members, ","), "-dir", n.dir)
+		n.cmd.Stderr = &c.log
+		client, err := subprocess.Connect(n.cmd, n.cmd.Start) // the node ends with its input
+		ok(c.t, err)
+		n.client.Store(client)
+	}
+}
+
+// run starts some nodes, and waits until they are ready.
+func (c *cluster) run(r release, nodes ...*node) {
+	c.t.Helper()
+	c.start(r, nodes...)
+	for _, n := range nodes {
+		ok(c.t, n.call("Ready", patience))
+	}
+}
+
+// replace gives some nodes another release, one after the other.
+func (c *cluster) replace(r release, nodes ...*node) {
+	c.t.Helper()
+	for _, n := range nodes {
+		ok(c.t, n.call("Close", true))
+		n.kill()
+		c.run(r, n)
+	}
+}
+
+func (n *node) call(method string, argument any) error {
+	if err := n.client.Load().Call("Node."+method, argument, nil); err != nil {
+		return fmt.Errorf("%s on %s: %w", method, n.addr, err)
+	}
+	return nil
+}
+
+func (n *node) kill() {
+	subprocess.Kill(n.cmd)
+	n.cmd = nil
+}
+
+// is reports whether the error of a call is a certain one. Only its text has arrived.
+func is(err, wanted error) bool { return err != nil && strings.Contains(err.Error(), wanted.Error()) }
+
+// write writes another key.
+func (c *cluster) write(n *node) error {
+	key := fmt.Sprint("k", c.keys.Add(1))
+	if err := n.call("Set", key); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.acknowledged = append(c.acknowledged, key)
+	return nil
+}
+
+func (c *cluster) fill(n *node, keys int) {
+	c.t.Helper()
+	for range keys {
+		ok(c.t, c.write(n))
+	}
+}
+
+func (c *cluster) written() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.acknowledged)
+}
+
+// load writes on all nodes until the test ends. It also calls the function of the newer release,
+// so that such calls meet every change of the level.
+func (c *cluster) load() {
+	var writers sync.WaitGroup
+	c.t.Cleanup(writers.Wait)
+	for _, n := range c.nodes {
+		writers.Go(func() {
+			for i := 0; c.t.Context().Err() == nil; i++ {
+				if _ = c.write(n); i%4 == 0 { // a write fails if its node restarts
+					_ = n.call("Trial", true)
+				}
+				time.Sleep(writePause)
+			}
+		})
+	}
+}
+
+// eventually waits until f returns nil.
+func (c *cluster) eventually(f func() error) {
+	c.t.Helper()
+	for began, err := time.Now(), f(); err != nil; err = f() {
+		if time.Since(began) > patience {
+			c.t.Fatal(err)
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// compare returns an error if two copies have different hashes. It tries again while copies move.
+func (c *cluster) compare(n *node) (diverged error) {
+	c.t.Helper()
+	c.eventually(func() error {
+		err := n.call("Verify", true)
+		if is(err, imdgo.ErrDiverged) {
+			diverged, err = err, nil
+		}
+		return err
+	})
+	return diverged
+}
+
+// check checks that all copies are equal, and that a node finds all acknowledged writes.
+func (c *cluster) check(n *node) {
+	c.t.Helper()
+	keys := c.written()
+	ok(c.t, c.compare(n)) // after that, each copy has applied the writes
+	ok(c.t, n.call("Has", keys))
+}
+
+// awaitRaise waits until the function of the newer release works.
+func (c *cluster) awaitRaise(n *node) {
+	c.t.Helper()
+	c.eventually(func() error { return n.call("Trial", true) })
+}
+
+// expectRefusal checks that the function of the newer release is refused at once. It waits until
+// the error names one of some nodes.
+func (c *cluster) expectRefusal(n *node, old ...*node) {
+	c.t.Helper()
+	c.eventually(func() error {
+		err := n.call("Trial", true)
+		if !is(err, imdgo.ErrOldMember) && !is(err, imdgo.ErrUnknownOutcome) {
+			c.t.Fatalf("beside an older release, the new function returns %v", err)
+		}
+		if slices.ContainsFunc(old, func(o *node) bool { return strings.Contains(err.Error(), o.addr+" has imdgo") }) {
+			return nil
+		}
+		return err
+	})
+}
+
+// expectEvent checks that a node has logged an event.
+func (c *cluster) expectEvent(name string) {
+	c.t.Helper()
+	if !strings.Contains(c.log.String(), "event="+name) {
+		c.t.Errorf("no node has logged %s", name)
+	}
+}
+
+// inBothPlaces runs a test in memory and with data directories.
+func inBothPlaces(t *testing.T, test func(t *testing.T, onDisk bool)) {
+	t.Parallel()
+	for name, onDisk := range map[string]bool{"in memory": false, "on disk": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, onDisk)
+		})
+	}
+}

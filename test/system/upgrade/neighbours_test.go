@@ -1,0 +1,283 @@
+package upgrade
+
+import (
+	"encoding/binary"
+	"flag"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+var (
+	clusters = flag.Int("clusters", 2, "the number of clusters that roll; every second one has data directories")
+	rolls    = flag.Int("rolls", 1, "how often each cluster is upgraded and rolled back")
+	former   = flag.String("release", "", "a tag or commit for TestFormerReleases; default: the first and last v1.*")
+)
+
+// A deployment replaces one node after the other under load, and another one goes back. After each
+// step, no acknowledged write is missing, and all copies have the same hash.
+func TestRolls(t *testing.T) {
+	t.Parallel()
+	var rolled, written atomic.Int64
+	t.Cleanup(func() { t.Logf("%d upgrades and rollbacks, %d acknowledged keys", rolled.Load(), written.Load()) })
+	for i := range *clusters {
+		t.Run(fmt.Sprint(i, []string{" in memory", " on disk"}[i%2]), func(t *testing.T) {
+			t.Parallel()
+			c, random := newCluster(t, 3, i%2 == 1), rand.New(rand.NewPCG(uint64(i), 0))
+			c.run(older, c.nodes...)
+			c.fill(c.nodes[0], 50)
+			c.load()
+			for range *rolls {
+				began := time.Now()
+				c.roll(random, newer, func(done, left []*node) {
+					if len(left) > 0 {
+						c.expectRefusal(done[0], left...)
+					}
+				})
+				c.awaitRaise(c.nodes[0])
+				c.check(c.nodes[0])
+				c.roll(random, older, func(done, left []*node) {
+					if len(left) > 0 {
+						c.expectRefusal(left[0], done...)
+					}
+				})
+				t.Logf("roll %d of %d has taken %.0f s", rolled.Add(1), *clusters**rolls, time.Since(began).Seconds())
+			}
+			c.expectEvent("level_raised")
+			c.expectEvent("level_lowered")
+			written.Add(int64(len(c.written())))
+		})
+	}
+}
+
+// roll gives all nodes a release, in a random order. It kills a third of the processes, and closes
+// the others. It calls step after each node.
+func (c *cluster) roll(random *rand.Rand, to release, step func(done, left []*node)) {
+	c.t.Helper()
+	nodes := slices.Clone(c.nodes)
+	random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	for i, n := range nodes {
+		before := len(c.written())
+		if random.IntN(3) == 0 {
+			n.kill()
+			c.run(to, n)
+		} else {
+			c.replace(to, n)
+		}
+		step(nodes[:i+1], nodes[i+1:])
+		if c.check(n); len(c.written()) == before {
+			c.t.Fatal("the load has written nothing")
+		}
+	}
+}
+
+// The same holds between the checkout and the last release, and between the checkout and the first
+// one, because users may skip releases.
+func TestFormerReleases(t *testing.T) {
+	refs := strings.Fields(*former)
+	if len(refs) == 0 {
+		tags, err := run(root, "git", "tag", "--list", "--sort=version:refname", "v1.*")
+		if refs = strings.Fields(tags); err != nil || len(refs) == 0 {
+			t.Skip("the repository has no tag of a release")
+		}
+		refs = slices.Compact([]string{refs[0], refs[len(refs)-1]})
+	}
+	for _, ref := range refs {
+		released := tagged(ref)
+		t.Run(ref, func(t *testing.T) {
+			inBothPlaces(t, func(t *testing.T, onDisk bool) {
+				c, random := newCluster(t, 3, onDisk), rand.New(rand.NewPCG(0, 0))
+				c.run(released, c.nodes...)
+				c.fill(c.nodes[0], 50)
+				c.load()
+				c.roll(random, older, func(_, _ []*node) {})
+				c.roll(random, released, func(_, _ []*node) {})
+			})
+		})
+	}
+}
+
+// Nodes of two releases found a cluster. With either leader, all calls work on both releases,
+// apart from the new function.
+func TestEitherReleaseLeads(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, false)
+	c.start(newer, c.nodes[0])
+	c.run(older, c.nodes[1:]...)
+	ok(t, c.nodes[0].call("Ready", patience))
+	c.fill(c.nodes[0], 500)
+	for _, leader := range c.nodes[:2] {
+		c.eventually(func() error { return leader.call("Lead", true) })
+		c.expectRefusal(c.nodes[0], c.nodes[1:]...)
+		c.check(c.nodes[0])
+		c.check(c.nodes[1])
+	}
+}
+
+// If the level has never been raised, the older release goes on from the data directory.
+func TestUnfinishedUpgradeGoesBack(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, true)
+	c.run(older, c.nodes...)
+	c.replace(newer, c.nodes[:2]...)
+	c.fill(c.nodes[0], 20)
+	for _, n := range c.nodes {
+		n.kill()
+	}
+	c.run(older, c.nodes...)
+	c.check(c.nodes[0])
+}
+
+// If all nodes go back at once, they found no cluster, and say why. The newer release then finds
+// all entries again, also if the nodes get it one after the other.
+func TestAllGoBackAtOnce(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, true)
+	c.run(newer, c.nodes...)
+	c.awaitRaise(c.nodes[0])
+	c.fill(c.nodes[0], 20)
+	c.check(c.nodes[0])
+	for range 2 { // the second process finds the files where the first one has put them
+		for _, n := range c.nodes {
+			n.kill()
+		}
+		c.start(older, c.nodes...)
+		for _, n := range c.nodes {
+			err := n.call("Ready", 1500*time.Millisecond) // together longer than a cluster takes to form
+			if err == nil || !strings.Contains(err.Error(), "or delete the directory to begin empty") {
+				t.Fatalf("the error is %v", err)
+			}
+		}
+	}
+	c.nodes[0].kill()
+	c.start(newer, c.nodes[0]) // it must not take the other two for nodes that have lost their entries
+	c.eventually(func() error {
+		err := c.nodes[0].call("Ready", 100*time.Millisecond)
+		if err != nil && strings.Contains(err.Error(), "start that release there") {
+			return nil
+		}
+		return fmt.Errorf("the error is %v", err)
+	})
+	c.nodes[1].kill()
+	c.run(newer, c.nodes[1])
+	c.check(c.nodes[1])
+	c.replace(newer, c.nodes[2])
+	c.awaitRaise(c.nodes[0])
+
+	c.replace(older, c.nodes[0])
+	c.expectEvent("later_release_found")
+	if files, err := filepath.Glob(filepath.Join(c.nodes[0].dir, "later-release*")); err != nil || len(files) > 0 {
+		t.Errorf("the node has joined, and still has %q: %v", files, err)
+	}
+}
+
+// One of two voters comes back with the older release. The other one can only go on with the vote
+// of that node, so no log entry can lower the level first.
+func TestHalfOfTheVotersGoBack(t *testing.T) {
+	inBothPlaces(t, func(t *testing.T, onDisk bool) {
+		c := newCluster(t, 2, onDisk)
+		c.run(newer, c.nodes...)
+		c.awaitRaise(c.nodes[0])
+		c.fill(c.nodes[0], 20)
+		c.nodes[1].kill()
+		c.run(older, c.nodes[1])
+		c.expectEvent("recovered")
+		c.check(c.nodes[1])
+	})
+}
+
+// One of two voters goes back after it has reported the higher level. The patch makes the leader
+// believe that report for good. If the leader logged the raise, the voter
+// would refuse that entry and all later ones.
+func TestLevelWaitsForEveryVoter(t *testing.T) {
+	t.Parallel()
+	const look = "member, certain := oldest(l.Roster.Table())"
+	credulous := build("credulous", checkout, "-tags", "nextlevel",
+		patch(t, "internal/membership/level.go", look, look+"; member.Level, certain = level.Newest, true"))
+	c := newCluster(t, 2, true)
+	c.run(older, c.nodes...)
+	c.replace(credulous, c.nodes[0])
+	c.eventually(func() error { return c.nodes[0].call("Lead", true) })
+	c.fill(c.nodes[0], 20)
+	c.check(c.nodes[1])
+}
+
+// A member has an older release than the level of the cluster. It refuses the entries, and the
+// level falls.
+func TestMemberMissesTheRaise(t *testing.T) {
+	t.Parallel()
+	hasty := build("hasty", checkout, "-tags", "nextlevel", patch(t, "internal/membership/level.go",
+		"certain && time.Since(l.lowered) > raiseAfter &&\n\t\tl.announce(ctx, member.Level)", "(certain || true)"))
+	c := newCluster(t, 3, true)
+	c.run(older, c.nodes...)
+	c.fill(c.nodes[0], 20)
+	for _, n := range c.nodes {
+		n.kill()
+	}
+	c.run(hasty, c.nodes[:2]...)
+	c.awaitRaise(c.nodes[0])
+	c.fill(c.nodes[0], 20)
+	c.run(older, c.nodes[2])
+	c.expectEvent("level_lowered")
+	c.check(c.nodes[2])
+	if _, err := os.Stat(filepath.Join(c.nodes[2].dir, "later-release")); err == nil ||
+		strings.Contains(c.log.String(), "event=member_replaced") {
+		t.Error("the member has not gone on from its data directory")
+	}
+}
+
+// A node whose only neighbours speak another protocol says so.
+func TestOtherProtocol(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 2, false)
+	other, err := net.Listen("tcp", c.nodes[1].addr)
+	ok(t, err)
+	defer other.Close()
+	reply := []byte("imd\xf5\x03\x01\x28\x29\x00\x00\x00\x00\x00\x00\x00\x01") // versions 40 to 41
+	reply = binary.BigEndian.AppendUint32(reply, crc32.Checksum(reply, crc32.MakeTable(crc32.Castagnoli)))
+	go func() {
+		for conn, err := other.Accept(); err == nil; conn, err = other.Accept() {
+			_, _ = io.CopyN(io.Discard, conn, 88) // the preamble; after a failure, the node dials again
+			_, _ = conn.Write(reply)
+			_ = conn.Close()
+		}
+	}()
+	c.start(older, c.nodes[0])
+	c.eventually(func() error {
+		err := c.nodes[0].call("Ready", 100*time.Millisecond)
+		if err != nil && strings.Contains(err.Error(), "speaks the protocol versions 40 to 41") {
+			return nil
+		}
+		return fmt.Errorf("the error is %v", err)
+	})
+	c.expectEvent("protocol_differs")
+}
+
+// The planted bug: entries cost more, without a new level. Both the golden log and a cluster of two
+// releases must show it.
+func TestAnotherCostIsFound(t *testing.T) {
+	t.Parallel()
+	bug := patch(t, "fsm/cost.go", "const entryCost = 62", "const entryCost = 70")
+	out, err := run(root, "go", "test", bug, "-vet=off", "-run", "^TestGoldenLog$", "./fsm")
+	if !strings.Contains(out, "nodes of both releases would have different entries") {
+		t.Errorf("the golden log has not found the bug: %v", err)
+	}
+	c := newCluster(t, 3, false)
+	c.start(older, c.nodes[:2]...)
+	c.run(build("costly", checkout, bug), c.nodes[2])
+	c.eventually(func() error {
+		if c.fill(c.nodes[0], 100); c.compare(c.nodes[0]) == nil {
+			return fmt.Errorf("the hashes are equal after %d keys", len(c.written()))
+		}
+		return nil
+	})
+}
