@@ -81,7 +81,7 @@ func TestSingleNodeIsReadyAtOnce(t *testing.T) {
 	c := alone(t)
 	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond) // an election by Raft's timeouts would take longer
 	defer cancel()
-	ok(t, c.Ready(ctx))
+	ok(t, c.WaitReady(ctx))
 	if role := c.Stats().Role; role != monitor.RoleLeader {
 		t.Errorf("the role is %v", role)
 	}
@@ -244,8 +244,8 @@ func TestSetManyDeleteAndClear(t *testing.T) {
 	m := open[int, string](t, alone(t), "m")
 	ok(t, m.SetMany(ctx, map[int]string{1: "a", 2: "b", 3: "c"}))
 	ok(t, m.SetMany(ctx, nil))
-	one, _ := m.Read(ctx, 1)
-	if two, err := m.Read(ctx, 2); err != nil || two.Version != one.Version {
+	one, _ := m.GetEntry(ctx, 1)
+	if two, err := m.GetEntry(ctx, 2); err != nil || two.Version != one.Version {
 		t.Error(one, two, err)
 	}
 	if got := maps.Collect(m.All()); !maps.Equal(got, map[int]string{1: "a", 2: "b", 3: "c"}) {
@@ -314,7 +314,7 @@ func TestTTLPrecedence(t *testing.T) {
 			t.Errorf("%s: TTL %v", k, ttl)
 		}
 	}
-	e, err := long.Read(ctx, "l")
+	e, err := long.GetEntry(ctx, "l")
 	if at := clock.Node("n").Now().Add(24 * time.Hour).Sub(e.ExpiresAt); err != nil || at < 0 || at > time.Minute {
 		t.Errorf("expires at %v, %v", e.ExpiresAt, err)
 	}
@@ -326,7 +326,7 @@ func TestExpiredEntryIsAbsent(t *testing.T) {
 	c := alone(t, imdgo.WithClock(clock.Node("n")))
 	m := open[string, int](t, c, "m")
 	ok(t, m.Set(ctx, "k", 1, imdgo.TTL(time.Minute)))
-	was, _ := m.Read(ctx, "k")
+	was, _ := m.GetEntry(ctx, "k")
 	clock.Advance(time.Minute)
 	if _, found := m.Get("k"); found {
 		t.Error("Get")
@@ -337,8 +337,8 @@ func TestExpiredEntryIsAbsent(t *testing.T) {
 	for range m.All() {
 		t.Error("All")
 	}
-	for _, level := range []imdgo.Consistency{imdgo.Local, imdgo.Linearizable} {
-		_, err := m.Read(ctx, "k", level)
+	for _, level := range []imdgo.Consistency{imdgo.Eventual, imdgo.Linearizable} {
+		_, err := m.GetEntry(ctx, "k", level)
 		expectError(t, err, imdgo.ErrNotFound)
 	}
 	if found, err := m.Expire(ctx, "k", time.Hour); found || err != nil {
@@ -414,13 +414,13 @@ func TestClosedCacheIsEmptyAndRefusesCalls(t *testing.T) {
 	for range m.All() {
 		t.Error("an entry is left after Close")
 	}
-	_, readErr := m.Read(ctx, "k")
+	_, readErr := m.GetEntry(ctx, "k")
 	_, loadErr := m.GetOrLoad(ctx, "k", func(context.Context, string) (int, error) {
 		t.Error("GetOrLoad called load after Close")
 		return 0, nil
 	})
 	for _, err := range []error{m.Set(ctx, "k", 1), c.Set("k", 1), m.Delete(ctx, "k"), m.Clear(ctx), readErr, loadErr,
-		c.Ready(ctx), c.Leave(ctx), m.SetMany(ctx, map[string]int{"k": 1})} {
+		c.WaitReady(ctx), c.Leave(ctx), m.SetMany(ctx, map[string]int{"k": 1})} {
 		expectError(t, err, imdgo.ErrClosed)
 	}
 	if s := c.Stats(); s.Role != monitor.RoleClosed || s.Entries != 0 {
@@ -434,8 +434,8 @@ func TestStats(t *testing.T) {
 	c.Get("k")
 	c.Get("nowhere")
 	s := c.Stats()
-	if s.Hits != 1 || s.Misses != 1 || s.Entries != 1 || s.AccountedBytes <= s.LogBytes || s.BudgetOf != s.NodeID ||
-		s.AccountedBytes > s.BudgetBytes ||
+	if s.Hits != 1 || s.Misses != 1 || s.Entries != 1 || s.UsedBytes <= s.LogBytes || s.BudgetNodeID != s.NodeID ||
+		s.UsedBytes > s.BudgetBytes ||
 		s.LogBytes <= 0 || s.Term == 0 || s.AppliedIndex == 0 || s.Leader != s.NodeID {
 		t.Errorf("%+v", s)
 	}

@@ -29,7 +29,7 @@ func (c *Cluster) Members() []monitor.Member {
 	members := make([]monitor.Member, len(rows))
 	for i, row := range rows {
 		members[i] = row.Member
-		members[i].Needed = needed(row, rows, partitions)
+		members[i].StopBlocker = needed(row, rows, partitions)
 	}
 	return members
 }
@@ -50,12 +50,12 @@ func needed(row health.Row, rows []health.Row, partitions []monitor.Partition) s
 		return fmt.Sprintf("writes would fail, because %d of %d voters are missing", missing, voters)
 	}
 	for _, p := range partitions {
-		if p.NoRoom && slices.Equal(p.Copies, []string{row.NodeID}) {
+		if p.OutOfMemory && slices.Equal(p.Replicas, []string{row.NodeID}) {
 			return fmt.Sprintf("it has the last copy of partition %d, and entries with NoEviction leave no room for "+
-				"another copy: add a member, or delete entries", p.Number)
+				"another copy: add a member, or delete entries", p.ID)
 		}
-		if p.Wanted > 1 && len(p.Copies) == 1 && p.Copies[0] == row.NodeID {
-			return fmt.Sprintf("partition %d has no other copy at the moment", p.Number)
+		if p.DesiredReplicas > 1 && len(p.Replicas) == 1 && p.Replicas[0] == row.NodeID {
+			return fmt.Sprintf("partition %d has no other copy at the moment", p.ID)
 		}
 	}
 	return ""
@@ -85,7 +85,7 @@ func needed(row health.Row, rows []health.Row, partitions []monitor.Partition) s
 //
 // The cluster keeps all writes that this node has stored. Acknowledged writes that had not reached
 // this node are lost. A partition survives if a node that answers has a copy. The other partitions
-// begin again without entries. Tokens of the former cluster are not valid any more, see [Token].
+// begin again without entries. Tokens of the former cluster are not valid any more, see [Bookmark].
 func (c *Cluster) Recover(ctx context.Context) (err error) {
 	defer forward.Catch(c.cache.fail, &err)
 	return wrap("recovering the cluster", "", c.cache.node.Recover(ctx))

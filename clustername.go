@@ -10,7 +10,7 @@ import (
 // WithClusterName sets the name of the cluster. Give the same name to all nodes. Nodes with
 // different names refuse each other, so that a node with the member list of another cluster cannot
 // join it by mistake. Both names then appear in a logged warning, and in the error of
-// [Cache.Ready]. Default: "default". Maximum: 64 characters. A name has visible ASCII characters,
+// [Cache.WaitReady]. Default: "default". Maximum: 64 characters. A name has visible ASCII characters,
 // and no spaces.
 //
 // Nodes with the default name compare their lists of members. Two nodes connect only if their lists

@@ -10,14 +10,14 @@ import (
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-// Consistency is the guarantee that a read gives. If you pass it to [OpenMap], [Map.Read] uses it
+// Consistency is the guarantee that a read gives. If you pass it to [OpenMap], [Map.GetEntry] uses it
 // by default.
 type Consistency uint8
 
 const (
-	// Local means that a read looks only at this node's memory, as Get does. It sees everything
+	// Eventual means that a read looks only at this node's memory, as Get does. It sees everything
 	// that this node has written, and everything that has arrived from other nodes.
-	Local Consistency = iota + 1
+	Eventual Consistency = iota + 1
 	// Linearizable means that a read sees everything that was acknowledged on any node before the
 	// read began. It takes a round trip to a majority of the voters. Reads that wait at the same
 	// time share the round trip.
@@ -25,8 +25,8 @@ const (
 )
 
 func (c Consistency) applyRead(s *readSettings) error {
-	if c != Local && c != Linearizable {
-		return invalid("consistency %d: it must be Local or Linearizable", uint8(c))
+	if c != Eventual && c != Linearizable {
+		return invalid("consistency %d: it must be Eventual or Linearizable", uint8(c))
 	}
 	s.Linearizable = s.Linearizable || c == Linearizable
 	return nil
@@ -36,7 +36,7 @@ func (c Consistency) applyMap(s *mapSettings) error { return c.applyRead(&s.read
 
 // MaxStaleness is the maximum age of the state that a read may see. With
 // MaxStaleness(5*time.Second), a read misses at most the writes of the last 5 seconds. If you pass
-// MaxStaleness to [OpenMap], [Map.Read] uses it by default. Minimum: 0.
+// MaxStaleness to [OpenMap], [Map.GetEntry] uses it by default. Minimum: 0.
 //
 // If this node has heard from a majority of the voters recently enough, the read costs as much as a
 // local one. Otherwise it takes a round trip, as with [Linearizable]. If the context ends before
@@ -55,26 +55,26 @@ func (m MaxStaleness) applyRead(s *readSettings) error {
 
 func (m MaxStaleness) applyMap(s *mapSettings) error { return m.applyRead(&s.read) }
 
-// Token stands for everything that a node has seen at one moment. A read with [After] sees all of
+// Bookmark stands for everything that a node has seen at one moment. A read with [After] sees all of
 // it, on every node. Send the token with the response to a user, and use it for the user's next
-// request. A read with the zero Token does not wait.
+// request. A read with the zero Bookmark does not wait.
 //
 // A token belongs to one cluster. If a cluster has lost all entries and begins again, a read with
 // an old token returns ErrInvalid. Drop the token then.
-type Token struct{ at node.Position }
+type Bookmark struct{ at node.Position }
 
-// Token returns a bookmark that covers everything this node has written or read so far. Pass the
-// token to [After], and a read on another node sees at least that state. Token does not contact
+// Bookmark returns a bookmark that covers everything this node has written or read so far. Pass the
+// token to [After], and a read on another node sees at least that state. Bookmark does not contact
 // other nodes.
-func (c *Cache) Token() Token {
+func (c *Cache) Bookmark() Bookmark {
 	defer panics.Catch(c.fail)
-	return Token{c.node.Reads.Seen()}
+	return Bookmark{c.node.Reads.Seen()}
 }
 
-// String returns the token as text for [ParseToken]. The text has letters, digits, hyphens and
+// String returns the token as text for [ParseBookmark]. The text has letters, digits, hyphens and
 // underscores, so it fits into an HTTP header or a cookie. The text has at most 40 characters, or
 // 400 if the cluster has partitioned maps.
-func (t Token) String() string {
+func (t Bookmark) String() string {
 	text := fmt.Sprintf("%016x-%d", t.at.Cluster, t.at.Index)
 	if t.at.Parts != "" {
 		text += "-" + base64.RawURLEncoding.EncodeToString([]byte(t.at.Parts))
@@ -82,12 +82,12 @@ func (t Token) String() string {
 	return text
 }
 
-// ParseToken returns the token with this text. If the text is not from [Token.String], the error
+// ParseBookmark returns the token with this text. If the text is not from [Bookmark.String], the error
 // is ErrInvalid.
-func ParseToken(s string) (Token, error) {
-	var t Token
-	if len(s) > maxToken {
-		return t, invalid("token of %d bytes, the maximum is %d: %q…", len(s), maxToken, s[:40])
+func ParseBookmark(s string) (Bookmark, error) {
+	var t Bookmark
+	if len(s) > maxBookmark {
+		return t, invalid("token of %d bytes, the maximum is %d: %q…", len(s), maxBookmark, s[:40])
 	}
 	_, err := fmt.Sscanf(s, "%016x-%d", &t.at.Cluster, &t.at.Index)
 	if _, rest, _ := strings.Cut(s, "-"); err == nil {
@@ -97,27 +97,27 @@ func ParseToken(s string) (Token, error) {
 		t.at.Parts = node.Parts(b)
 	}
 	if err != nil || t.String() != s {
-		return Token{}, invalid("%q is not a token", strings.ToValidUTF8(s, "?"))
+		return Bookmark{}, invalid("%q is not a token", strings.ToValidUTF8(s, "?"))
 	}
 	return t, nil
 }
 
-// maxToken is the maximum length of a token: 16 digits, a hyphen, 20 digits, and the positions in
+// maxBookmark is the maximum length of a token: 16 digits, a hyphen, 20 digits, and the positions in
 // 32 partitions.
-const maxToken = 37 + 1 + (32*8*4+2)/3
+const maxBookmark = 37 + 1 + (32*8*4+2)/3
 
-type after struct{ Token }
+type after struct{ Bookmark }
 
 // After makes a read see everything that a token stands for. The read waits until this node has
 // received it.
-func After(t Token) ReadOption { return after{t} }
+func After(t Bookmark) ReadOption { return after{t} }
 
 func (a after) applyRead(s *readSettings) error {
-	if a.Token == (Token{}) {
+	if a.Bookmark == (Bookmark{}) {
 		return nil
 	}
 	if s.After != (node.Position{}) && s.After.Cluster != a.at.Cluster {
-		return invalid("the tokens %v and %v belong to different clusters", Token{s.After}, a.Token)
+		return invalid("the tokens %v and %v belong to different clusters", Bookmark{s.After}, a.Bookmark)
 	}
 	s.After = node.Position{
 		Cluster: a.at.Cluster,

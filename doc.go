@@ -28,8 +28,8 @@
 // [Map]. A typed map can also load missing values ([Map.GetOrLoad]), change a value in one step
 // ([Map.Update], [Map.Increment]), and tell a program of changes ([Map.Watch]).
 //
-// A [Map] is replicated: every node holds all of its entries. [OpenPartitioned] opens a
-// [Partitioned] map, whose keys are divided into partitions. Each node holds only some partitions,
+// A [Map] is replicated: every node holds all of its entries. [OpenPartitionedMap] opens a
+// [PartitionedMap] map, whose keys are divided into partitions. Each node holds only some partitions,
 // so the capacity grows with the nodes. A read can then take a round trip.
 //
 // # Guarantees
@@ -57,7 +57,7 @@
 // comes on top. About a second after the deadline, the entry has left the memory of all nodes.
 //
 // A node that joins or restarts does not know the cluster's time at first. Until it knows the time,
-// Get does not find entries that have a TTL. [Cache.Ready] waits until the node knows the time.
+// Get does not find entries that have a TTL. [Cache.WaitReady] waits until the node knows the time.
 //
 // # Memory
 //

@@ -12,7 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
-// entries does the work for [Map] and [Partitioned] that does not depend on the place of the
+// entries does the work for [Map] and [PartitionedMap] that does not depend on the place of the
 // entries.
 type entries[K Key, V any] struct {
 	schema[K, V]

@@ -57,7 +57,7 @@ func (c *Cache) events(after uint64) (events []monitor.Event, now uint64, change
 			details[e.Details[i]] = e.Details[i+1]
 		}
 		events = append(events, monitor.Event{
-			Number:  now - uint64(len(found)-i-1),
+			Seq:     now - uint64(len(found)-i-1),
 			NodeID:  e.Node,
 			Time:    e.At.UTC(),
 			Level:   slog.Level(e.Level),

@@ -241,7 +241,7 @@ func ExampleMap_Increment_generation() {
 	// page tea/1/en <nil>
 }
 
-func ExamplePartitioned_Update() {
+func ExamplePartitionedMap_Update() {
 	stock, done := newStock()
 	defer done()
 
@@ -251,7 +251,7 @@ func ExamplePartitioned_Update() {
 	// Output: 10 <nil>
 }
 
-func ExamplePartitioned_Increment() {
+func ExamplePartitionedMap_Increment() {
 	stock, done := newStock()
 	defer done()
 
@@ -262,7 +262,7 @@ func ExamplePartitioned_Increment() {
 	// 3 <nil>
 }
 
-func ExamplePartitioned_GetOrLoadMany() {
+func ExamplePartitionedMap_GetOrLoadMany() {
 	stock, done := newStock()
 	defer done()
 

@@ -25,16 +25,16 @@ func ExampleAfter() {
 	}
 
 	handler := func(w http.ResponseWriter, r *http.Request) {
-		var seen imdgo.Token // the zero Token asks for nothing
+		var seen imdgo.Bookmark // the zero Token asks for nothing
 		if cookie, err := r.Cookie("seen"); err == nil {
-			seen, _ = imdgo.ParseToken(cookie.Value)
+			seen, _ = imdgo.ParseBookmark(cookie.Value)
 		}
-		cart, _ := carts.Read(r.Context(), "ada", imdgo.After(seen)) // an empty cart if there is none
+		cart, _ := carts.GetEntry(r.Context(), "ada", imdgo.After(seen)) // an empty cart if there is none
 		if err := carts.Set(r.Context(), "ada", cart.Value+1); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
-		http.SetCookie(w, &http.Cookie{Name: "seen", Value: cache.Token().String()})
+		http.SetCookie(w, &http.Cookie{Name: "seen", Value: cache.Bookmark().String()})
 		fmt.Fprintf(w, "%d items", cart.Value+1)
 	}
 
@@ -48,7 +48,7 @@ func ExampleAfter() {
 	// Output: 2 items
 }
 
-func ExampleCache_Token() {
+func ExampleCache_Bookmark() {
 	cache, err := imdgo.New()
 	if err != nil {
 		log.Fatal(err)
@@ -57,14 +57,14 @@ func ExampleCache_Token() {
 	if err := cache.Set("k", "v"); err != nil {
 		log.Fatal(err)
 	}
-	text := cache.Token().String()
-	token, err := imdgo.ParseToken(text)
-	fmt.Println(token == cache.Token(), err)
+	text := cache.Bookmark().String()
+	token, err := imdgo.ParseBookmark(text)
+	fmt.Println(token == cache.Bookmark(), err)
 	// Output: true <nil>
 }
 
-func ExampleParseToken() {
-	_, err := imdgo.ParseToken("not a token")
+func ExampleParseBookmark() {
+	_, err := imdgo.ParseBookmark("not a token")
 	fmt.Println(err)
 	// Output: imdgo: invalid: "not a token" is not a token
 }
@@ -83,7 +83,7 @@ func ExampleMaxStaleness() {
 	if err := prices.Set(ctx, "tea", 350); err != nil {
 		log.Fatal(err)
 	}
-	price, err := prices.Read(ctx, "tea") // at most a second old, or ErrStale
+	price, err := prices.GetEntry(ctx, "tea") // at most a second old, or ErrStale
 	fmt.Println(price.Value, err)
 	// Output: 350 <nil>
 }

@@ -15,7 +15,7 @@ import (
 func ExampleCache_Cluster() {
 	cache := newCache()
 	defer cache.Close()
-	if err := cache.Ready(context.Background()); err != nil {
+	if err := cache.WaitReady(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 	cluster := cache.Cluster()
@@ -70,7 +70,7 @@ func ExampleCluster_Events() {
 func ExampleCluster_Metrics() {
 	cache := newCache()
 	defer cache.Close()
-	if err := cache.Ready(context.Background()); err != nil {
+	if err := cache.WaitReady(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 	for _, m := range cache.Cluster().Metrics() {
@@ -84,7 +84,7 @@ func ExampleCluster_Metrics() {
 func ExampleCluster_Problems() {
 	cache := newCache()
 	defer cache.Close()
-	if err := cache.Ready(context.Background()); err != nil {
+	if err := cache.WaitReady(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 	for _, p := range cache.Cluster().Problems() {

@@ -11,9 +11,9 @@ import (
 )
 
 // newStock returns a partitioned map, and a function that closes its cache.
-func newStock() (stock *imdgo.Partitioned[string, int], done func()) {
+func newStock() (stock *imdgo.PartitionedMap[string, int], done func()) {
 	cache := newCache()
-	stock, err := imdgo.OpenPartitioned[string, int](cache, "stock")
+	stock, err := imdgo.OpenPartitionedMap[string, int](cache, "stock")
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -21,12 +21,12 @@ func newStock() (stock *imdgo.Partitioned[string, int], done func()) {
 }
 
 // Each node holds a part of the entries. So five nodes can keep more sessions than one.
-func ExampleOpenPartitioned() {
+func ExampleOpenPartitionedMap() {
 	cache := newCache()
 	defer cache.Close()
 
 	type session struct{ User string }
-	sessions, err := imdgo.OpenPartitioned[string, session](cache, "sessions", imdgo.TTL(30*time.Minute))
+	sessions, err := imdgo.OpenPartitionedMap[string, session](cache, "sessions", imdgo.TTL(30*time.Minute))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func ExampleOpenPartitioned() {
 	// {Ada} <nil>
 }
 
-func ExamplePartitioned_Get() {
+func ExamplePartitionedMap_Get() {
 	stock, done := newStock()
 	defer done()
 
@@ -47,7 +47,7 @@ func ExamplePartitioned_Get() {
 	// Output: true
 }
 
-func ExamplePartitioned_GetMany() {
+func ExamplePartitionedMap_GetMany() {
 	stock, done := newStock()
 	defer done()
 
@@ -57,18 +57,18 @@ func ExamplePartitioned_GetMany() {
 	// Output: map[milk:5 tea:3] <nil>
 }
 
-func ExamplePartitioned_Read() {
+func ExamplePartitionedMap_GetEntry() {
 	stock, done := newStock()
 	defer done()
 
 	ctx := context.Background()
 	_ = stock.Set(ctx, "tea", 3)
-	e, err := stock.Read(ctx, "tea", imdgo.Linearizable) // everything that was acknowledged before
+	e, err := stock.GetEntry(ctx, "tea", imdgo.Linearizable) // everything that was acknowledged before
 	fmt.Println(e.Value, e.Version > 0, err)
 	// Output: 3 true <nil>
 }
 
-func ExamplePartitioned_TTL() {
+func ExamplePartitionedMap_TTL() {
 	stock, done := newStock()
 	defer done()
 
@@ -80,7 +80,7 @@ func ExamplePartitioned_TTL() {
 }
 
 // If several instances miss the same value at the same time, one of them loads it.
-func ExamplePartitioned_GetOrLoad() {
+func ExamplePartitionedMap_GetOrLoad() {
 	stock, done := newStock()
 	defer done()
 
@@ -91,7 +91,7 @@ func ExamplePartitioned_GetOrLoad() {
 	// Output: 3 <nil>
 }
 
-func ExamplePartitioned_Set() {
+func ExamplePartitionedMap_Set() {
 	stock, done := newStock()
 	defer done()
 
@@ -99,7 +99,7 @@ func ExamplePartitioned_Set() {
 	// Output: <nil>
 }
 
-func ExamplePartitioned_SetIfAbsent() {
+func ExamplePartitionedMap_SetIfAbsent() {
 	stock, done := newStock()
 	defer done()
 
@@ -111,7 +111,7 @@ func ExamplePartitioned_SetIfAbsent() {
 }
 
 // Take one piece, and do not lose what others take at the same time.
-func ExamplePartitioned_SetIfVersion() {
+func ExamplePartitionedMap_SetIfVersion() {
 	stock, done := newStock()
 	defer done()
 
@@ -119,7 +119,7 @@ func ExamplePartitioned_SetIfVersion() {
 	_ = stock.Set(ctx, "tea", 3)
 	var err error
 	for stored := false; !stored && err == nil; {
-		e, _ := stock.Read(ctx, "tea")
+		e, _ := stock.GetEntry(ctx, "tea")
 		_, stored, err = stock.SetIfVersion(ctx, "tea", e.Version, e.Value-1)
 	}
 	fmt.Println(stock.Get(ctx, "tea"))
@@ -127,7 +127,7 @@ func ExamplePartitioned_SetIfVersion() {
 }
 
 // If some partitions fail and others do not, the error names the keys that were not written.
-func ExamplePartitioned_SetMany() {
+func ExamplePartitionedMap_SetMany() {
 	stock, done := newStock()
 	defer done()
 
@@ -142,7 +142,7 @@ func ExamplePartitioned_SetMany() {
 	// Output: <nil>
 }
 
-func ExamplePartitioned_Delete() {
+func ExamplePartitionedMap_Delete() {
 	stock, done := newStock()
 	defer done()
 
@@ -155,7 +155,7 @@ func ExamplePartitioned_Delete() {
 	// 0 <nil>
 }
 
-func ExamplePartitioned_DeleteIfVersion() {
+func ExamplePartitionedMap_DeleteIfVersion() {
 	stock, done := newStock()
 	defer done()
 
@@ -166,7 +166,7 @@ func ExamplePartitioned_DeleteIfVersion() {
 	// Output: false <nil>
 }
 
-func ExamplePartitioned_Expire() {
+func ExamplePartitionedMap_Expire() {
 	stock, done := newStock()
 	defer done()
 
@@ -176,7 +176,7 @@ func ExamplePartitioned_Expire() {
 	// Output: true <nil>
 }
 
-func ExamplePartitioned_Persist() {
+func ExamplePartitionedMap_Persist() {
 	stock, done := newStock()
 	defer done()
 
@@ -189,7 +189,7 @@ func ExamplePartitioned_Persist() {
 	// 0s <nil>
 }
 
-func ExamplePartitioned_Len() {
+func ExamplePartitionedMap_Len() {
 	stock, done := newStock()
 	defer done()
 
@@ -199,7 +199,7 @@ func ExamplePartitioned_Len() {
 	// Output: 2 <nil>
 }
 
-func ExamplePartitioned_All() {
+func ExamplePartitionedMap_All() {
 	stock, done := newStock()
 	defer done()
 
@@ -216,7 +216,7 @@ func ExamplePartitioned_All() {
 	// Output: 8
 }
 
-func ExamplePartitioned_Clear() {
+func ExamplePartitionedMap_Clear() {
 	stock, done := newStock()
 	defer done()
 
@@ -236,7 +236,7 @@ func ExamplePartitionKeyer() {
 	cache := newCache()
 	defer cache.Close()
 
-	carts, err := imdgo.OpenPartitioned[cartKey, int](cache, "carts")
+	carts, err := imdgo.OpenPartitionedMap[cartKey, int](cache, "carts")
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -248,15 +248,15 @@ func ExampleCluster_Partitions() {
 	cache := newCache()
 	defer cache.Close()
 
-	stock, err := imdgo.OpenPartitioned[string, int](cache, "stock")
+	stock, err := imdgo.OpenPartitionedMap[string, int](cache, "stock")
 	if err != nil {
 		log.Fatal(err)
 	}
 	_ = stock.Set(context.Background(), "tea", 3)
-	_ = cache.Ready(context.Background())
+	_ = cache.WaitReady(context.Background())
 	for _, p := range cache.Cluster().Partitions() {
-		if len(p.Copies) < p.Wanted {
-			fmt.Println("partition", p.Number, "lacks a copy")
+		if len(p.Replicas) < p.DesiredReplicas {
+			fmt.Println("partition", p.ID, "lacks a copy")
 		}
 	}
 	fmt.Println(len(cache.Cluster().Partitions()), "partitions")
@@ -269,9 +269,9 @@ func ExampleWithZone() {
 	cache, err := imdgo.New(
 		imdgo.WithMembers("10.0.1.1", "10.0.2.1", "10.0.3.1"),
 		imdgo.WithZone("eu-central-1a"),
-		imdgo.WithCopies(3),
-		imdgo.WithPartitions(32), // the service may grow to many instances
-		imdgo.WithPartitionedPercent(80),
+		imdgo.WithReplicationFactor(3),
+		imdgo.WithPartitionCount(32), // the service may grow to many instances
+		imdgo.WithPartitionedMemoryPercent(80),
 	)
 	if err != nil {
 		log.Fatal(err)

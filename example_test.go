@@ -151,13 +151,13 @@ func ExampleCache_Count() {
 }
 
 // A startup probe asks Ready with a short deadline.
-func ExampleCache_Ready() {
+func ExampleCache_WaitReady() {
 	cache := newCache()
 	defer cache.Close()
 
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	fmt.Println(cache.Ready(ctx))
+	fmt.Println(cache.WaitReady(ctx))
 	// Output: <nil>
 }
 
@@ -185,7 +185,7 @@ func ExampleCache_Stats() {
 	cache.Get("key")
 	cache.Get("another")
 	s := cache.Stats()
-	fmt.Println(s.Role, s.Entries, s.AccountedBytes > 0)
+	fmt.Println(s.Role, s.Entries, s.UsedBytes > 0)
 	fmt.Println(s.Hits, "hit,", s.Misses, "miss")
 	// Output:
 	// leader 1 true
@@ -199,7 +199,7 @@ func ExampleCluster_Members() {
 		log.Fatal(err)
 	}
 	defer cache.Close()
-	if err := cache.Ready(context.Background()); err != nil {
+	if err := cache.WaitReady(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 
@@ -213,7 +213,7 @@ func ExampleCluster_Members() {
 func ExampleCluster_TransferLeadership() {
 	cache := newCache()
 	defer cache.Close()
-	if err := cache.Ready(context.Background()); err != nil {
+	if err := cache.WaitReady(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 
@@ -227,7 +227,7 @@ func ExampleCluster_TransferLeadership() {
 func ExampleCluster_Drain() {
 	cache := newCache()
 	defer cache.Close()
-	if err := cache.Ready(context.Background()); err != nil {
+	if err := cache.WaitReady(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 
@@ -240,7 +240,7 @@ func ExampleCluster_Drain() {
 func ExampleCluster_Remove() {
 	cache := newCache()
 	defer cache.Close()
-	if err := cache.Ready(context.Background()); err != nil {
+	if err := cache.WaitReady(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 
@@ -434,7 +434,7 @@ func ExampleMap_Get() {
 }
 
 // A linearizable read sees all writes that any node acknowledged before the read began.
-func ExampleMap_Read() {
+func ExampleMap_GetEntry() {
 	cache := newCache()
 	defer cache.Close()
 
@@ -442,10 +442,10 @@ func ExampleMap_Read() {
 	ctx := context.Background()
 	_ = stock.Set(ctx, "apples", 12)
 
-	entry, err := stock.Read(ctx, "apples", imdgo.Linearizable)
+	entry, err := stock.GetEntry(ctx, "apples", imdgo.Linearizable)
 	fmt.Println(entry.Value, entry.Version > 0, entry.ExpiresAt.IsZero(), err)
 
-	_, err = stock.Read(ctx, "pears", imdgo.Linearizable)
+	_, err = stock.GetEntry(ctx, "pears", imdgo.Linearizable)
 	fmt.Println(errors.Is(err, imdgo.ErrNotFound))
 	// Output:
 	// 12 true true <nil>
@@ -460,7 +460,7 @@ func ExampleMap_SetIfVersion() {
 
 	ctx := context.Background()
 	pages := openMap[string, string](cache, "pages")
-	opened, _ := pages.Read(ctx, "home") // a missing entry has version 0
+	opened, _ := pages.GetEntry(ctx, "home") // a missing entry has version 0
 	for _, text := range []string{"by Ada", "by Grace"} {
 		_, saved, err := pages.SetIfVersion(ctx, "home", opened.Version, text)
 		fmt.Println(saved, err)
@@ -503,7 +503,7 @@ func ExampleMap_DeleteIfVersion() {
 	drafts := openMap[string, string](cache, "drafts")
 	ctx := context.Background()
 	_ = drafts.Set(ctx, "d", "first")
-	seen, _ := drafts.Read(ctx, "d")
+	seen, _ := drafts.GetEntry(ctx, "d")
 	_ = drafts.Set(ctx, "d", "second")
 
 	fmt.Println(drafts.DeleteIfVersion(ctx, "d", seen.Version))
@@ -683,7 +683,7 @@ func ExampleWithClusterName() {
 
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
-	fmt.Println(errors.Is(staging.Ready(ctx), imdgo.ErrNoLeader))
+	fmt.Println(errors.Is(staging.WaitReady(ctx), imdgo.ErrNoLeader))
 	// Output: true
 }
 
@@ -701,8 +701,8 @@ func ExampleWithMemoryPercent() {
 
 // The example writes more than the cache can hold. The cache evicts entries to stay within its
 // limit.
-func ExampleWithMemoryLimit() {
-	cache := newCache(imdgo.WithMemoryLimit(4 << 20))
+func ExampleWithMemoryBytes() {
+	cache := newCache(imdgo.WithMemoryBytes(4 << 20))
 	defer cache.Close()
 
 	pages := openMap[int, []byte](cache, "pages")
@@ -710,7 +710,7 @@ func ExampleWithMemoryLimit() {
 		_ = pages.Set(context.Background(), i, make([]byte, 10_000))
 	}
 	s := cache.Stats()
-	fmt.Println(s.BudgetBytes, s.AccountedBytes <= s.BudgetBytes, s.Evictions > 0)
+	fmt.Println(s.BudgetBytes, s.UsedBytes <= s.BudgetBytes, s.Evictions > 0)
 	// Output: 4194304 true true
 }
 
@@ -778,7 +778,7 @@ func Example_cluster() {
 		log.Fatal(err)
 	}
 	// then the node has all writes that were acknowledged before
-	if err := caches[2].Ready(context.Background()); err != nil {
+	if err := caches[2].WaitReady(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println(caches[2].Get("key"))

@@ -22,11 +22,11 @@ type goldenUser struct {
 }
 
 // goldenMaps opens a node on a data directory.
-func goldenMaps(t *testing.T, dir string) (*imdgo.Cache, *imdgo.Map[string, goldenUser], *imdgo.Partitioned[int, int]) {
-	c, err := imdgo.New(imdgo.WithDataDir(dir), imdgo.WithMemoryLimit(16<<20), imdgo.WithTimeout(time.Minute))
+func goldenMaps(t *testing.T, dir string) (*imdgo.Cache, *imdgo.Map[string, goldenUser], *imdgo.PartitionedMap[int, int]) {
+	c, err := imdgo.New(imdgo.WithDataDir(dir), imdgo.WithMemoryBytes(16<<20), imdgo.WithTimeout(time.Minute))
 	ok(t, err)
 	t.Cleanup(func() { ok(t, c.Close()) })
-	squares, err := imdgo.OpenPartitioned[int, int](c, "squares")
+	squares, err := imdgo.OpenPartitionedMap[int, int](c, "squares")
 	ok(t, err)
 	return c, open[string, goldenUser](t, c, "users"), squares
 }
@@ -56,14 +56,14 @@ func TestGoldenDirectory(t *testing.T) {
 	dir := t.TempDir()
 	ok(t, os.CopyFS(dir, files))
 	c, users, squares := goldenMaps(t, dir)
-	ok(t, c.Ready(t.Context()))
+	ok(t, c.WaitReady(t.Context()))
 	for _, key := range []string{"for ever", "for long"} {
 		if got, _ := users.Get(key); got != user {
 			t.Errorf("%q is %+v", key, got)
 		}
 	}
 	for i := range 100 {
-		if got, err := squares.Read(t.Context(), i, imdgo.Linearizable); err != nil || got.Value != i*i {
+		if got, err := squares.GetEntry(t.Context(), i, imdgo.Linearizable); err != nil || got.Value != i*i {
 			t.Fatalf("the square of %d is %d, with the error %v", i, got.Value, err)
 		}
 	}
@@ -89,7 +89,7 @@ func TestDirectoryOfLaterRelease(t *testing.T) {
 // A token of one instance is parsed by another one.
 func TestGoldenToken(t *testing.T) {
 	const text = "0123456789abcdef-42-AAAAAAAAAAEAAAAAAAAAAg"
-	if token, err := imdgo.ParseToken(text); err != nil || token.String() != text {
+	if token, err := imdgo.ParseBookmark(text); err != nil || token.String() != text {
 		t.Errorf("the token is read as %v, with the error %v", token, err)
 	}
 }

@@ -29,7 +29,7 @@ const maxAskWait = time.Second
 // its own load.
 //
 // If a loaded value cannot be stored, GetOrLoad returns the value without an error. After the load,
-// it waits at most 100 ms for the write. FailedStores in [Stats] counts the values that could not
+// it waits at most 100 ms for the write. LoadStoreErrors in [Stats] counts the values that could not
 // be stored.
 //
 // If the entry is written or removed while load runs, the loaded value may be out of date, and
@@ -88,7 +88,7 @@ func (m *Map[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
 //
 // If V cannot hold the value under key, the loaded value replaces the old one. Everything else is
 // as in [Map.GetOrLoad].
-func (m *Partitioned[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
+func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts ...WriteOption) (V, error) {
 	soon, cancel := m.entries.cache.soon(ctx)
 	defer cancel()
@@ -102,8 +102,8 @@ func (m *Partitioned[K, V]) GetOrLoad(ctx context.Context, key K, load func(cont
 }
 
 // GetOrLoadMany returns the values under several keys, and calls load once with the missing keys,
-// see [Map.GetOrLoadMany]. It waits for other nodes as [Partitioned.GetOrLoad] does.
-func (m *Partitioned[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
+// see [Map.GetOrLoadMany]. It waits for other nodes as [PartitionedMap.GetOrLoad] does.
+func (m *PartitionedMap[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
 	load func(ctx context.Context, missing []K) (map[K]V, error), opts ...WriteOption) (map[K]V, error) {
 	soon, cancel := m.entries.cache.soon(ctx)
 	defer cancel()

@@ -24,7 +24,7 @@ type ReadOption interface{ applyRead(*readSettings) error }
 
 type mapSettings struct {
 	declare []command.Option
-	read    readSettings // the default of Map.Read
+	read    readSettings // the default of Map.GetEntry
 	hasTTL  bool
 	times
 }

@@ -130,7 +130,7 @@ func (g *gatherer) cluster() {
 }
 
 func (g *gatherer) memory() {
-	g.gauge("accounted_bytes", "The memory of everything that the cache keeps.", float64(g.stats.AccountedBytes))
+	g.gauge("accounted_bytes", "The memory of everything that the cache keeps.", float64(g.stats.UsedBytes))
 	g.gauge("budget_bytes", "The limit for imdgo_accounted_bytes.", float64(g.stats.BudgetBytes))
 	g.gauge("decoded_bytes", "The estimated size of decoded values, a part of imdgo_accounted_bytes.",
 		float64(g.stats.DecodedBytes))
@@ -161,7 +161,7 @@ func (g *gatherer) writes() {
 		failed = append(failed, sample(float64(g.usages.failed[i].Load()), "reason", reason))
 	}
 	g.add(monitor.Counter, "write_errors_total", "Writes on this node that have failed.", failed...)
-	g.counter("load_store_errors_total", "Values that GetOrLoad has loaded and could not store.", g.stats.FailedStores)
+	g.counter("load_store_errors_total", "Values that GetOrLoad has loaded and could not store.", g.stats.LoadStoreErrors)
 	marks := m.Marks.Read()
 	g.add(monitor.Counter, "read_marks_total", "Round trips of linearizable reads.",
 		sample(float64(marks.Count()), "result", "ok"), sample(float64(m.FailedMarks.Load()), "result", "error"))
@@ -223,7 +223,7 @@ func (g *gatherer) partitions() {
 	incomplete, lost := 0, 0
 	for _, p := range all {
 		lost += p.Lost
-		if len(p.Copies) < p.Wanted {
+		if len(p.Replicas) < p.DesiredReplicas {
 			incomplete++
 		}
 	}

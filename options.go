@@ -107,7 +107,7 @@ func newSettings(opts []Option) (*settings, error) {
 		}
 	}
 	if m := s.memory; m.percent != 0 && m.bytes != 0 {
-		return nil, invalid("both WithMemoryPercent(%v) and WithMemoryLimit(%d) are set: use one of them",
+		return nil, invalid("both WithMemoryPercent(%v) and WithMemoryBytes(%d) are set: use one of them",
 			m.percent, m.bytes)
 	}
 	if err := s.membership.check(s.members); err != nil {
@@ -289,7 +289,7 @@ func WithClock(c Clock) Option {
 //
 // All nodes use the smallest budget in the cluster. [Stats] names the node with that budget. The
 // cluster refuses a new node that would cut this budget by more than half. A node that sets its
-// budget with [WithMemoryLimit] can join anyway.
+// budget with [WithMemoryBytes] can join anyway.
 //
 // The Go garbage collector needs memory beside the budget. With the default GOGC, the heap grows to
 // about twice the memory in use. If the budget is more than a third of the container's memory, set
@@ -311,9 +311,9 @@ func WithMemoryPercent(percent float64) Option {
 	})
 }
 
-// WithMemoryLimit sets the memory budget in bytes. Do not combine it with [WithMemoryPercent]. See
+// WithMemoryBytes sets the memory budget in bytes. Do not combine it with [WithMemoryPercent]. See
 // that option for what the budget covers. Minimum: 1 MiB.
-func WithMemoryLimit(bytes int64) Option {
+func WithMemoryBytes(bytes int64) Option {
 	return option(func(s *settings) error {
 		if bytes < minMemory {
 			return invalid("memory budget of %d bytes: the minimum is %d", bytes, minMemory)

@@ -62,7 +62,7 @@ func expectReady(t *testing.T, c *imdgo.Cache, nodeID string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := c.Ready(ctx); err != nil {
+	if err := c.WaitReady(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.Set("key", "value"); err != nil {
@@ -147,13 +147,13 @@ func TestNewRefusesInvalidOptions(t *testing.T) {
 		{"service without the number of nodes", []imdgo.Option{imdgo.WithMembers("srv:_imdgo._tcp.example.com")},
 			"srv:_imdgo._tcp.example.com"},
 		{"name of a service with a port", []imdgo.Option{imdgo.WithMembers("srv:example.com:80")}, "example.com:80"},
-		{"half of the members expected", []imdgo.Option{imdgo.WithMembers("a", "b", "c", "d"), imdgo.WithExpect(2)},
-			"WithExpect(2)"},
-		{"more nodes expected than members", []imdgo.Option{imdgo.WithMembers("a", "b", "c"), imdgo.WithExpect(4)},
-			"WithExpect(4)"},
-		{"no expected node", []imdgo.Option{imdgo.WithExpect(0)}, "0 expected"},
-		{"too few partitions", []imdgo.Option{imdgo.WithPartitions(7)}, "WithPartitions(7)"},
-		{"too many partitions", []imdgo.Option{imdgo.WithPartitions(33)}, "WithPartitions(33)"},
+		{"half of the members expected", []imdgo.Option{imdgo.WithMembers("a", "b", "c", "d"), imdgo.WithBootstrapQuorum(2)},
+			"WithBootstrapQuorum(2)"},
+		{"more nodes expected than members", []imdgo.Option{imdgo.WithMembers("a", "b", "c"), imdgo.WithBootstrapQuorum(4)},
+			"WithBootstrapQuorum(4)"},
+		{"no expected node", []imdgo.Option{imdgo.WithBootstrapQuorum(0)}, "0 expected"},
+		{"too few partitions", []imdgo.Option{imdgo.WithPartitionCount(7)}, "WithPartitionCount(7)"},
+		{"too many partitions", []imdgo.Option{imdgo.WithPartitionCount(33)}, "WithPartitionCount(33)"},
 		{"no voter", []imdgo.Option{imdgo.WithMaxVoters(0)}, "0 voters"},
 		{"negative dead member timeout", []imdgo.Option{imdgo.WithDeadMemberTimeout(-time.Second)}, "-1s"},
 		{"all interfaces, without an advertised address", []imdgo.Option{imdgo.WithBindAddr(":" + portOf(t, bind))},
@@ -196,10 +196,10 @@ func TestNewRefusesInvalidOptions(t *testing.T) {
 		{"NaN", withBind(imdgo.WithMemoryPercent(math.NaN())), "NaN"},
 		{"infinite percentage", withBind(imdgo.WithMemoryPercent(math.Inf(1))), "+Inf"},
 		{"percentage too small", withBind(imdgo.WithMemoryPercent(1e-6)), "1e-06 %"},
-		{"negative bytes", withBind(imdgo.WithMemoryLimit(-4096)), "-4096"},
-		{"too few bytes", withBind(imdgo.WithMemoryLimit(123456)), "123456"},
-		{"percentage and bytes", withBind(imdgo.WithMemoryLimit(1<<30), imdgo.WithMemoryPercent(30)),
-			"WithMemoryPercent(30) and WithMemoryLimit(1073741824)"},
+		{"negative bytes", withBind(imdgo.WithMemoryBytes(-4096)), "-4096"},
+		{"too few bytes", withBind(imdgo.WithMemoryBytes(123456)), "123456"},
+		{"percentage and bytes", withBind(imdgo.WithMemoryBytes(1<<30), imdgo.WithMemoryPercent(30)),
+			"WithMemoryPercent(30) and WithMemoryBytes(1073741824)"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -401,8 +401,8 @@ func TestCallsRefuseInvalidOptions(t *testing.T) {
 		"-2s":           c.Set("k", 1, imdgo.TTL(-2*time.Second)),
 		"nil Write":     m.Set(ctx, "k", 1, nil),
 		"-3s":           second(m.Expire(ctx, "k", -3*time.Second)),
-		"nil Read":      second(m.Read(ctx, "k", nil)),
-		"consistency 5": second(m.Read(ctx, "k", imdgo.Consistency(5))),
+		"nil Read":      second(m.GetEntry(ctx, "k", nil)),
+		"consistency 5": second(m.GetEntry(ctx, "k", imdgo.Consistency(5))),
 	} {
 		if !errors.Is(err, imdgo.ErrInvalid) || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: %v", name, err)
@@ -444,12 +444,12 @@ func TestAddressOptions(t *testing.T) {
 	})
 	run("all interfaces, with a member", func(t *testing.T) {
 		port := portOf(t, freeAddr(t, ""))
-		c := startWith(t, imdgo.WithoutTLS(), imdgo.WithMembers("127.0.0.1:"+port), imdgo.WithBindAddr(":"+port))
+		c := startWith(t, imdgo.WithInsecure(), imdgo.WithMembers("127.0.0.1:"+port), imdgo.WithBindAddr(":"+port))
 		expectReady(t, c, "127.0.0.1:"+port)
 	})
 	run("all interfaces, with an advertised address", func(t *testing.T) {
 		port := portOf(t, freeAddr(t, ""))
-		c := startWith(t, imdgo.WithoutTLS(), imdgo.WithBindAddr("0.0.0.0:"+port),
+		c := startWith(t, imdgo.WithInsecure(), imdgo.WithBindAddr("0.0.0.0:"+port),
 			imdgo.WithAdvertiseAddr("127.0.0.1:"+port))
 		expectReady(t, c, "127.0.0.1:"+port)
 	})
@@ -466,7 +466,7 @@ func TestUnlistedNodeJoinsByItsName(t *testing.T) {
 	t.Parallel()
 	listed, port := freeAddr(t, "127.0.0.1"), portOf(t, freeAddr(t, "127.0.0.1"))
 	expectReady(t, startWith(t, imdgo.WithMembers(listed)), listed)
-	joined := startWith(t, imdgo.WithoutTLS(), imdgo.WithMembers(listed), imdgo.WithBindAddr(":"+port),
+	joined := startWith(t, imdgo.WithInsecure(), imdgo.WithMembers(listed), imdgo.WithBindAddr(":"+port),
 		imdgo.WithAdvertiseAddr("localhost:"+port))
 	expectReady(t, joined, "localhost:"+port)
 	if members := joined.Cluster().Members(); len(members) != 2 {
@@ -487,7 +487,7 @@ func TestPortZeroTakesFreePort(t *testing.T) {
 	other := startWith(t, imdgo.WithBindAddr("127.0.0.1:0"), imdgo.WithMembers(addr))
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := other.Ready(ctx); err != nil {
+	if err := other.WaitReady(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if v, ok := other.Get("key"); v != "value" || !ok {

@@ -17,32 +17,32 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
-// Partitioned is a named map whose entries are spread over the nodes. Each entry has two copies,
-// unless [WithCopies] says otherwise. So the capacity grows with the number of nodes, and a call
+// PartitionedMap is a named map whose entries are spread over the nodes. Each entry has two copies,
+// unless [WithReplicationFactor] says otherwise. So the capacity grows with the number of nodes, and a call
 // can take a round trip to another node. It is safe for concurrent use.
 //
-// Options, errors, and the types of keys and values are those of [Map]. A Map and a Partitioned
+// Options, errors, and the types of keys and values are those of [Map]. A Map and a PartitionedMap
 // cannot share a name. If a replicated map already uses the name, calls return ErrMapMismatch.
 // GetOrLoad is the exception: it returns the loaded value without storing it.
 //
 // A node always sees its own writes, and never reads an older value after it has read a newer one.
-// Another node may miss a write for some milliseconds, see [Partitioned.Get]. If all copies of a
+// Another node may miss a write for some milliseconds, see [PartitionedMap.Get]. If all copies of a
 // partition are lost at once, its entries are absent, as after an eviction, see
 // [Cluster.Partitions].
-type Partitioned[K Key, V any] struct{ entries entries[K, V] }
+type PartitionedMap[K Key, V any] struct{ entries entries[K, V] }
 
 // PartitionKeyer is an optional interface for key types. Implement it to keep related keys
 // together. All keys of a map with the same PartitionKey are in one partition, so a SetMany of them
 // is all or none. Keep each group small, because all of it must fit on one node.
 type PartitionKeyer interface{ PartitionKey() string }
 
-// OpenPartitioned returns the partitioned map with this name. The name has 1 to 255 bytes.
-// OpenPartitioned checks its arguments, and sends nothing to other nodes. The first call of a
+// OpenPartitionedMap returns the partitioned map with this name. The name has 1 to 255 bytes.
+// OpenPartitionedMap checks its arguments, and sends nothing to other nodes. The first call of a
 // method waits until the partitions exist, and applies the options.
 //
-// [MaxEntries] and [MaxBytes] are divided among the partitions, see [WithPartitions]. If a limit is
-// too small for one entry in each partition, OpenPartitioned or the first call returns ErrInvalid.
-func OpenPartitioned[K Key, V any](c *Cache, name string, opts ...MapOption) (*Partitioned[K, V], error) {
+// [MaxEntries] and [MaxBytes] are divided among the partitions, see [WithPartitionCount]. If a limit is
+// too small for one entry in each partition, OpenPartitionedMap or the first call returns ErrInvalid.
+func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) (*PartitionedMap[K, V], error) {
 	schema, declare, err := newSchema[K, V](c, name, opts)
 	if err != nil {
 		return nil, wrap("opening", name, err)
@@ -59,7 +59,7 @@ func OpenPartitioned[K Key, V any](c *Cache, name string, opts ...MapOption) (*P
 	if _, err := divide(declare, partition.Fewest); err != nil {
 		return nil, wrap("opening", name, err)
 	}
-	return &Partitioned[K, V]{entries[K, V]{schema, newPartitions[K](schema.target, home, declare)}}, nil
+	return &PartitionedMap[K, V]{entries[K, V]{schema, newPartitions[K](schema.target, home, declare)}}, nil
 }
 
 // partitions are the shards of a partitioned map.

@@ -42,7 +42,7 @@ func TestGetOrLoadFindsCachedValue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := imdgotest.NewCluster(t, 4,
-					imdgotest.With(imdgo.WithMaxValueSize(14<<20), imdgo.WithMemoryLimit(2<<30)))
+					imdgotest.WithCacheOptions(imdgo.WithMaxValueSize(14<<20), imdgo.WithMemoryBytes(2<<30)))
 				all := openPartitioned(t, c)
 				check(t, all[0].Set(t.Context(), "k", strings.Repeat("x", test.size)))
 				slowLinks(c, test.delay)

@@ -16,14 +16,14 @@ import (
 // would skip. Nobody may miss an entry meanwhile.
 func TestPartitionsMoveBetweenDisks(t *testing.T) {
 	testtier.Long(t)
-	c := imdgotest.NewCluster(t, 3, imdgotest.Loopback(), imdgotest.Durable(t.TempDir()))
-	m, err := imdgo.OpenPartitioned[string, []byte](c.Node("n1").Cache, "m")
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithLoopback(), imdgotest.WithDataDirs(t.TempDir()))
+	m, err := imdgo.OpenPartitionedMap[string, []byte](c.Node("n1").Cache, "m")
 	check(t, err)
 	for i := range 300 {
 		check(t, m.Set(t.Context(), fmt.Sprint(i), make([]byte, 32<<10)))
 	}
 	c.WaitReady()
-	joined, err := imdgo.OpenPartitioned[string, []byte](c.Start("n4").Cache, "m")
+	joined, err := imdgo.OpenPartitionedMap[string, []byte](c.Start("n4").Cache, "m")
 	check(t, err)
 	for began := time.Now(); time.Since(began) < time.Second; time.Sleep(time.Millisecond) {
 		if n, err := joined.Len(t.Context()); n != 300 || err != nil {
@@ -37,8 +37,8 @@ func TestPartitionsMoveBetweenDisks(t *testing.T) {
 func TestPartitionStaysWhileItCannotEnd(t *testing.T) {
 	testtier.Standard(t)
 	dir := t.TempDir()
-	c := imdgotest.NewCluster(t, 3, imdgotest.Loopback(), imdgotest.Durable(dir), imdgotest.With(imdgo.WithCopies(1)))
-	m, err := imdgo.OpenPartitioned[string, int](c.Node("n1").Cache, "m")
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithLoopback(), imdgotest.WithDataDirs(dir), imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
+	m, err := imdgo.OpenPartitionedMap[string, int](c.Node("n1").Cache, "m")
 	check(t, err)
 	for i := range 200 {
 		check(t, m.Set(t.Context(), fmt.Sprint(i), i))

@@ -18,13 +18,13 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-type partitionedMaps []*imdgo.Partitioned[string, string]
+type partitionedMaps []*imdgo.PartitionedMap[string, string]
 
 // openPartitioned opens a partitioned map on all nodes of a cluster.
 func openPartitioned(t *testing.T, c *imdgotest.Cluster, opts ...imdgo.MapOption) (maps partitionedMaps) {
 	t.Helper()
 	for _, n := range c.Nodes() {
-		m, err := imdgo.OpenPartitioned[string, string](n.Cache, "m", opts...)
+		m, err := imdgo.OpenPartitionedMap[string, string](n.Cache, "m", opts...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -124,16 +124,16 @@ func TestNameBelongsToOneKindOfMap(t *testing.T) {
 		ctx, c := t.Context(), imdgotest.NewCluster(t, 3)
 		all := openPartitioned(t, c)
 		check(t, all[0].Set(ctx, "k", "v"))
-		check(t, c.Nodes()[1].Cache.Ready(ctx))
+		check(t, c.Nodes()[1].Cache.WaitReady(ctx))
 		if _, err := imdgo.OpenMap[string, string](c.Nodes()[1].Cache, "m"); !errors.Is(err, imdgo.ErrMapMismatch) {
 			t.Errorf("OpenMap for the name of a partitioned map returns %v", err)
 		}
-		if _, err := imdgo.OpenPartitioned[int, string](c.Nodes()[0].Cache, "m"); !errors.Is(err,
+		if _, err := imdgo.OpenPartitionedMap[int, string](c.Nodes()[0].Cache, "m"); !errors.Is(err,
 			imdgo.ErrMapMismatch) || !strings.Contains(err.Error(), "string keys") {
-			t.Errorf("OpenPartitioned with another type of keys returns %v", err)
+			t.Errorf("OpenPartitionedMap with another type of keys returns %v", err)
 		}
-		if _, err := imdgo.OpenPartitioned[string, any](c.Nodes()[0].Cache, ""); !errors.Is(err, imdgo.ErrInvalid) {
-			t.Errorf("OpenPartitioned without a name returns %v", err)
+		if _, err := imdgo.OpenPartitionedMap[string, any](c.Nodes()[0].Cache, ""); !errors.Is(err, imdgo.ErrInvalid) {
+			t.Errorf("OpenPartitionedMap without a name returns %v", err)
 		}
 
 		check(t, c.Nodes()[0].Cache.Cluster().Drop(ctx, "m"))
@@ -143,9 +143,9 @@ func TestNameBelongsToOneKindOfMap(t *testing.T) {
 		if err := all[0].Set(ctx, "k", "v"); !errors.Is(err, imdgo.ErrMapMismatch) {
 			t.Errorf("when a replicated map has the name, a write to the partitioned map returns %v", err)
 		}
-		if _, err := imdgo.OpenPartitioned[string, string](c.Nodes()[0].Cache, "m"); !errors.Is(err,
+		if _, err := imdgo.OpenPartitionedMap[string, string](c.Nodes()[0].Cache, "m"); !errors.Is(err,
 			imdgo.ErrMapMismatch) {
-			t.Errorf("OpenPartitioned for the name of a replicated map returns %v", err)
+			t.Errorf("OpenPartitionedMap for the name of a replicated map returns %v", err)
 		}
 		check(t, c.Nodes()[0].Cache.Cluster().Drop(ctx, "m"))
 		check(t, all[0].Set(ctx, "new", "v"))
@@ -162,7 +162,7 @@ func (g grouped) PartitionKey() string { return string(g[:1]) }
 func TestKeysWithOnePartitionKeyAreWrittenTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
-		m, err := imdgo.OpenPartitioned[grouped, int](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(32), imdgo.NoEviction)
+		m, err := imdgo.OpenPartitionedMap[grouped, int](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(32), imdgo.NoEviction)
 		check(t, err)
 		check(t, m.Set(t.Context(), "a", 0))
 		values := make(map[grouped]int)
@@ -182,7 +182,7 @@ func TestKeysWithOnePartitionKeyAreWrittenTogether(t *testing.T) {
 func TestPartialErrorNamesTheKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 1)
-		m, err := imdgo.OpenPartitioned[string, string](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(8), imdgo.NoEviction)
+		m, err := imdgo.OpenPartitionedMap[string, string](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(8), imdgo.NoEviction)
 		check(t, err)
 		for i := range 8 { // each partition has room for one of them
 			if err := m.Set(t.Context(), fmt.Sprint("old", i), "v"); err != nil && !errors.Is(err, imdgo.ErrFull) {
@@ -226,7 +226,7 @@ func TestOneNodeLoadsAMissingValue(t *testing.T) {
 			})
 		}
 		callers.Wait()
-		if v, err := all[1].Read(ctx, "k", imdgo.Linearizable); v.Value != "loaded 1" || err != nil {
+		if v, err := all[1].GetEntry(ctx, "k", imdgo.Linearizable); v.Value != "loaded 1" || err != nil {
 			t.Errorf("the stored value is %q, %v", v.Value, err)
 		}
 	})
@@ -237,9 +237,9 @@ func TestFirstUserChoosesTheNumberOfPartitions(t *testing.T) {
 	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 2)
-		c.Start("late", imdgo.WithPartitions(12))
+		c.Start("late", imdgo.WithPartitionCount(12))
 		c.WaitReady()
-		m, err := imdgo.OpenPartitioned[int, int](c.Node("late").Cache, "m")
+		m, err := imdgo.OpenPartitionedMap[int, int](c.Node("late").Cache, "m")
 		check(t, err)
 		for i := range 100 {
 			check(t, m.Set(t.Context(), i, i))

@@ -22,26 +22,26 @@ import (
 // caller.
 //
 // Like [Map.Get], Get ignores the map's [Consistency] option. It may miss another node's write for
-// a few milliseconds. Where that matters, call [Partitioned.Read] with [Linearizable] or [After].
-func (m *Partitioned[K, V]) Get(ctx context.Context, key K) (V, error) {
+// a few milliseconds. Where that matters, call [PartitionedMap.GetEntry] with [Linearizable] or [After].
+func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
 	e, err := m.entries.readAs(ctx, key, readSettings{})
 	return e.Value, wrap("getting", m.entries.name, err)
 }
 
-// Read returns the entry under key with its version and deadline. If there is no entry, the error
+// GetEntry returns the entry under key with its version and deadline. If there is no entry, the error
 // is ErrNotFound. If V cannot hold the value, the error is ErrMapMismatch, and the returned entry
 // has only a version and a deadline.
 //
 // Options set the consistency of this read. Without options, the consistency of the map applies.
-// The default is [Local]. Despite the name, the read asks another node if this node has no copy.
+// The default is [Eventual]. Despite the name, the read asks another node if this node has no copy.
 // [MaxStaleness] costs as much as [Linearizable].
-func (m *Partitioned[K, V]) Read(ctx context.Context, key K, opts ...ReadOption) (Entry[V], error) {
+func (m *PartitionedMap[K, V]) GetEntry(ctx context.Context, key K, opts ...ReadOption) (Entry[V], error) {
 	return m.entries.read(ctx, key, opts)
 }
 
 // TTL returns the remaining time to live of the entry under key. 0 means that the entry has no
 // deadline. If there is no entry, the error is ErrNotFound.
-func (m *Partitioned[K, V]) TTL(ctx context.Context, key K) (left time.Duration, err error) {
+func (m *PartitionedMap[K, V]) TTL(ctx context.Context, key K) (left time.Duration, err error) {
 	const what = "reading a TTL"
 	k := value.EncodeKey(key)
 	s, err := m.entries.find(ctx, key, k)
@@ -58,10 +58,10 @@ func (m *Partitioned[K, V]) TTL(ctx context.Context, key K) (left time.Duration,
 }
 
 // GetMany returns the values under several keys. It asks each node once. The result omits missing
-// keys, and values that do not fit into V. Like [Partitioned.Get], it may miss a write of another
+// keys, and values that do not fit into V. Like [PartitionedMap.Get], it may miss a write of another
 // node for some milliseconds. The values are not a snapshot: if a SetMany arrives during the call,
 // the result may contain some of its values and miss others.
-func (m *Partitioned[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
+func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
 	values, _, err := m.getMany(ctx, keys)
 	if err != nil {
 		return nil, wrap("getting many", m.entries.name, err)
@@ -71,7 +71,7 @@ func (m *Partitioned[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, er
 
 // getMany returns the values that it has got, also after an error. With RefreshAfter, it also
 // returns their entries.
-func (m *Partitioned[K, V]) getMany(ctx context.Context, keys []K) (values map[K]V, hits []hit[K], err error) {
+func (m *PartitionedMap[K, V]) getMany(ctx context.Context, keys []K) (values map[K]V, hits []hit[K], err error) {
 	values = make(map[K]V, len(keys))
 	all, err := m.entries.places.open(ctx)
 	if err != nil {
@@ -103,7 +103,7 @@ func (m *Partitioned[K, V]) getMany(ctx context.Context, keys []K) (values map[K
 
 // Len returns the number of entries. An expired entry counts until it leaves memory, which takes
 // about a second. For each partition, Len asks one node that has a copy.
-func (m *Partitioned[K, V]) Len(ctx context.Context) (n int, err error) {
+func (m *PartitionedMap[K, V]) Len(ctx context.Context) (n int, err error) {
 	defer forward.Catch(m.entries.cache.fail, &err)
 	all, err := m.entries.places.open(ctx)
 	var total atomic.Int64
@@ -122,7 +122,7 @@ func (m *Partitioned[K, V]) Len(ctx context.Context) (n int, err error) {
 // exists during the whole loop appears exactly once, with its old or its new value. An entry that
 // is added or removed during the loop may be missing. If an error occurs, it comes with an empty
 // Item, and ends the loop.
-func (m *Partitioned[K, V]) All(ctx context.Context) iter.Seq2[Item[K, V], error] {
+func (m *PartitionedMap[K, V]) All(ctx context.Context) iter.Seq2[Item[K, V], error] {
 	return m.entries.items("reading all entries", nil, func(visit func(group.Entry) bool) error {
 		all, err := m.entries.places.open(ctx)
 		for _, s := range all {

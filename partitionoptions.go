@@ -23,24 +23,24 @@ func (s partitionSettings) config(budget int64) node.PartitionsConfig {
 	return node.PartitionsConfig{Shape: s.shape, Budget: budget - rest, Zone: s.zone}
 }
 
-// WithCopies sets the number of copies of each partition of the partitioned maps. Default: 2.
+// WithReplicationFactor sets the number of copies of each partition of the partitioned maps. Default: 2.
 // Minimum: 1. Maximum: 5. Set the same value on all nodes. The first node that uses a partitioned
 // map fixes the value for the life of the cluster.
 //
 // With two copies, an acknowledged write survives the death of any node. With three, it survives
 // even if a second node dies before the lost copy is rebuilt. With one copy, the death of a node
 // loses its partitions.
-func WithCopies(n int) Option {
+func WithReplicationFactor(n int) Option {
 	return option(func(s *settings) error {
 		if n < 1 || n > partition.MaxCopies {
-			return invalid("WithCopies(%d): the minimum is 1, and the maximum is %d", n, partition.MaxCopies)
+			return invalid("WithReplicationFactor(%d): the minimum is 1, and the maximum is %d", n, partition.MaxCopies)
 		}
 		s.partitions.shape.Copies = n
 		return nil
 	})
 }
 
-// WithPartitions sets the number of partitions of the partitioned maps. Default: 8, or 32 if the
+// WithPartitionCount sets the number of partitions of the partitioned maps. Default: 8, or 32 if the
 // cluster has eight nodes or more when it first uses a partitioned map. Minimum: 8. Maximum: 32.
 // Set the same value on all nodes. The first node that uses a partitioned map fixes the value for
 // the life of the cluster.
@@ -48,10 +48,10 @@ func WithCopies(n int) Option {
 // Set 32 if the cluster begins small, and may grow beyond eight nodes. A node holds only whole
 // copies, so 8 partitions with two copies can use the memory of at most 16 nodes. With more
 // partitions, a write costs more processor time.
-func WithPartitions(n int) Option {
+func WithPartitionCount(n int) Option {
 	return option(func(s *settings) error {
 		if n < partition.Fewest || n > partition.Most {
-			return invalid("WithPartitions(%d): the minimum is %d, and the maximum is %d", n, partition.Fewest,
+			return invalid("WithPartitionCount(%d): the minimum is %d, and the maximum is %d", n, partition.Fewest,
 				partition.Most)
 		}
 		s.partitions.shape.Count = n
@@ -59,14 +59,14 @@ func WithPartitions(n int) Option {
 	})
 }
 
-// WithPartitionedPercent sets the share of this node's memory budget for partitioned maps, in
+// WithPartitionedMemoryPercent sets the share of this node's memory budget for partitioned maps, in
 // percent. Default: 50. It takes effect when the cluster first uses a partitioned map. From then
 // on, the maps of [OpenMap] have less memory, so they may evict entries. Until then, they have the
 // whole budget. With 100, the replicated maps keep 1 MiB.
-func WithPartitionedPercent(percent float64) Option {
+func WithPartitionedMemoryPercent(percent float64) Option {
 	return option(func(s *settings) error {
 		if !(percent > 0 && percent <= 100) || math.IsNaN(percent) {
-			return invalid("WithPartitionedPercent(%v): it must be more than 0, and at most 100", percent)
+			return invalid("WithPartitionedMemoryPercent(%v): it must be more than 0, and at most 100", percent)
 		}
 		s.partitions.percent = percent
 		return nil

@@ -14,7 +14,7 @@ func (c *Cluster) Partitions() []monitor.Partition {
 	defer panics.Catch(c.cache.fail)
 	partitions := slices.Clone(c.cache.node.Partitions().View())
 	for i := range partitions {
-		partitions[i].Copies = slices.Clone(partitions[i].Copies) // the next caller gets the same view
+		partitions[i].Replicas = slices.Clone(partitions[i].Replicas) // the next caller gets the same view
 	}
 	return partitions
 }

@@ -64,8 +64,8 @@ func TestNewWarnsIfMemoryBudgetMayNotHold(t *testing.T) {
 		{"95 % of the machine", []imdgo.Option{imdgo.WithMemoryPercent(95)}, math.MaxInt64, 100, "it needs"},
 		{"50 % of GOMEMLIMIT", []imdgo.Option{imdgo.WithMemoryPercent(50)}, gib, 100, ""},
 		{"95 % of GOMEMLIMIT", []imdgo.Option{imdgo.WithMemoryPercent(95)}, gib, 100, "it needs"},
-		{"bytes that fit into GOMEMLIMIT", []imdgo.Option{imdgo.WithMemoryLimit(600 << 20)}, gib, 100, ""},
-		{"bytes that do not fit into GOMEMLIMIT", []imdgo.Option{imdgo.WithMemoryLimit(950 << 20)}, gib, 100,
+		{"bytes that fit into GOMEMLIMIT", []imdgo.Option{imdgo.WithMemoryBytes(600 << 20)}, gib, 100, ""},
+		{"bytes that do not fit into GOMEMLIMIT", []imdgo.Option{imdgo.WithMemoryBytes(950 << 20)}, gib, 100,
 			"GOMEMLIMIT"},
 		{"no garbage collection", nil, math.MaxInt64, -1, "GOGC is off"},
 	}

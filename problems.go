@@ -182,7 +182,7 @@ func (c *Cache) obstacles() []string {
 
 // entriesLost is the text of the problem with the same name.
 const entriesLost = "the cluster has lost the %v entries of %s at %s UTC: %s; load them again; " +
-	"WithOldEntries keeps old entries after such a loss, and WithDataDir keeps all of them"
+	"WithUncleanRecovery keeps old entries after such a loss, and WithDataDir keeps all of them"
 
 // formerLosses returns the losses of processes that have ended since then. Their events are still
 // there. reported are the problems that the running processes know.
@@ -273,7 +273,7 @@ func missingMembers(rows []health.Row, voters int, settings *settings) []monitor
 		text += ", without " + strings.Join(names, " and ")
 	}
 	text += ": see if the process runs, and if it hangs; if the node is gone for good, correct WithMembers " +
-		"or WithExpect"
+		"or WithBootstrapQuorum"
 	if voters == 2 {
 		text += "; until then, writes stop if one of the two remaining voters crashes"
 	}
@@ -351,10 +351,10 @@ func (s *silence) notice(partitions []monitor.Partition) {
 	defer s.mu.Unlock()
 	silent := make(map[int]time.Time)
 	for _, p := range partitions {
-		if len(p.Copies) == 0 {
-			silent[p.Number] = time.Now()
-			if since, known := s.since[p.Number]; known {
-				silent[p.Number] = since
+		if len(p.Replicas) == 0 {
+			silent[p.ID] = time.Now()
+			if since, known := s.since[p.ID]; known {
+				silent[p.ID] = since
 			}
 		}
 	}
@@ -375,7 +375,7 @@ func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []health.
 		var numbers []string
 		for _, p := range partitions {
 			if has(p) {
-				numbers = append(numbers, fmt.Sprint(p.Number))
+				numbers = append(numbers, fmt.Sprint(p.ID))
 			}
 		}
 		word := "number " // or a single one would read like a count
@@ -393,15 +393,15 @@ func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []health.
 	if !hasLeader {
 		return problems // only a leader updates the view of the partitions
 	}
-	isSilent := func(p monitor.Partition) bool { return len(p.Copies) == 0 && c.silence.lasts(p.Number) }
-	lacks := func(p monitor.Partition) bool { return len(p.Copies) < p.Wanted && !isSilent(p) }
+	isSilent := func(p monitor.Partition) bool { return len(p.Replicas) == 0 && c.silence.lasts(p.ID) }
+	lacks := func(p monitor.Partition) bool { return len(p.Replicas) < p.DesiredReplicas && !isSilent(p) }
 	add("partition_unavailable", isSilent,
 		"partitions in which reads and writes fail, because no member with a copy answers: %s; "+
 			"start the missing members")
-	add("partition_incomplete", func(p monitor.Partition) bool { return lacks(p) && !p.NoRoom },
+	add("partition_incomplete", func(p monitor.Partition) bool { return lacks(p) && !p.OutOfMemory },
 		"partitions without all of their copies: %s; the cluster copies them at the moment, so stop no node until "+
 			"that is finished")
-	add("partition_without_room", func(p monitor.Partition) bool { return lacks(p) && p.NoRoom },
+	add("partition_without_room", func(p monitor.Partition) bool { return lacks(p) && p.OutOfMemory },
 		"partitions without all of their copies, because entries with NoEviction fill the members: %s; add a "+
 			"member, raise the memory budget, or delete entries")
 	add("partition_full", func(p monitor.Partition) bool { return p.Full },
@@ -418,11 +418,11 @@ func (c *Cache) partitionProblems(partitions []monitor.Partition, rows []health.
 func isInOneZone(p monitor.Partition, rows []health.Row) bool {
 	copies, most := make(map[string]int), 0
 	for _, row := range rows {
-		if copies[row.Zone] += 0; slices.Contains(p.Copies, row.NodeID) {
+		if copies[row.Zone] += 0; slices.Contains(p.Replicas, row.NodeID) {
 			copies[row.Zone]++
 		}
 		most = max(most, copies[row.Zone])
 	}
 	delete(copies, "")
-	return most > 1 && len(copies) > 1 && (most == len(p.Copies) || len(copies) > 2 && 2*most > len(p.Copies))
+	return most > 1 && len(copies) > 1 && (most == len(p.Replicas) || len(copies) > 2 && 2*most > len(p.Replicas))
 }

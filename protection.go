@@ -11,7 +11,7 @@ import (
 
 // protection says how the connections with other nodes are protected.
 type protection struct {
-	option string         // the option that has decided: WithSecret, WithTLS or WithoutTLS; "" if none has
+	option string         // the option that has decided: WithSecret, WithTLS or WithInsecure; "" if none has
 	tls    *transport.TLS // nil: the connections have no encryption and no authentication
 	// emptySecret is set if WithSecret was used, and all of its secrets were empty.
 	emptySecret bool
@@ -62,7 +62,7 @@ func (p *protection) check(members []string) error {
 // # Refused nodes
 //
 // If two nodes have no secret in common, both log a warning with the address of the other one, at
-// most once a minute, and the error of [Cache.Ready] has the reason. [Stats] counts these
+// most once a minute, and the error of [Cache.WaitReady] has the reason. [Stats] counts these
 // connections. A node with a secret and a node without one refuse each other as well.
 //
 // If your organisation has a CA, you can use [WithTLS] instead. Do not combine the two options.
@@ -88,10 +88,10 @@ func WithSecret(secrets ...string) Option {
 	})
 }
 
-// WithoutTLS turns off encryption and authentication. Anyone who reaches the port can then read and
+// WithInsecure turns off encryption and authentication. Anyone who reaches the port can then read and
 // change the cache. Use it only if your network keeps all other programs away from the port.
-func WithoutTLS() Option {
-	return option(func(s *settings) error { return s.protection.choose("WithoutTLS", nil) })
+func WithInsecure() Option {
+	return option(func(s *settings) error { return s.protection.choose("WithInsecure", nil) })
 }
 
 // checkPort returns an error if other machines can reach the port of this node, and no option says
@@ -106,7 +106,7 @@ func (s *settings) checkPort(port net.Addr) error {
 	}
 	if !s.protection.optional {
 		return invalid("%s is open to the network: set WithSecret (make one with: openssl rand -hex 32), "+
-			"or WithoutTLS if only the nodes can reach the port", port)
+			"or WithInsecure if only the nodes can reach the port", port)
 	}
 	s.exposed = true
 	s.logger.Warn("everybody who reaches the port of this node can read and change the cache: set WithSecret",

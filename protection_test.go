@@ -34,7 +34,7 @@ func TestOpenPortNeedsProtection(t *testing.T) {
 		{"an empty secret", append(onAll, imdgo.WithSecret("")), "is open to the network: set WithSecret", 0},
 		{"a secret", append(onAll, imdgo.WithSecret(secret)), "", 0},
 		{"certificates", append(onAll, imdgo.WithTLS(testca.New("cluster").Config("127.0.0.1"))), "", 0},
-		{"a safe network", append(onAll, imdgo.WithoutTLS()), "", 0},
+		{"a safe network", append(onAll, imdgo.WithInsecure()), "", 0},
 		{"a config of the original imdgo", append(onAll, &imdgo.Config{}), "", 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -94,9 +94,9 @@ func TestOptionsForProtectionContradictEachOther(t *testing.T) {
 	testtier.Standard(t)
 	certificates := imdgo.WithTLS(testca.New("cluster").Config("127.0.0.1"))
 	for name, opts := range map[string][]imdgo.Option{
-		"WithSecret and WithTLS":    {imdgo.WithSecret(secret), certificates},
-		"WithTLS and WithoutTLS":    {certificates, imdgo.WithoutTLS()},
-		"WithoutTLS and WithSecret": {imdgo.WithoutTLS(), imdgo.WithSecret(secret)},
+		"WithSecret and WithTLS":      {imdgo.WithSecret(secret), certificates},
+		"WithTLS and WithInsecure":    {certificates, imdgo.WithInsecure()},
+		"WithInsecure and WithSecret": {imdgo.WithInsecure(), imdgo.WithSecret(secret)},
 	} {
 		if _, err := imdgo.New(opts...); !errors.Is(err, imdgo.ErrInvalid) || !strings.Contains(err.Error(), name) {
 			t.Errorf("with %s, New returns %v", name, err)

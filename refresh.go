@@ -15,7 +15,7 @@ import (
 // than this, they return it at once, and one node of the cluster loads a new value in the
 // background. An entry that nobody asks for is not refreshed. Minimum: more than 0.
 //
-// Pass a longer [TTL] in the same call of [OpenMap] or [OpenPartitioned]. The age of a value is
+// Pass a longer [TTL] in the same call of [OpenMap] or [OpenPartitionedMap]. The age of a value is
 // that TTL minus the entry's remaining time. So an entry that was set with a shorter TTL is
 // refreshed sooner. If GetOrLoad has a TTL of its own, that TTL counts instead. A refreshed value
 // gets that TTL, also if [Cluster.Configure] has given the map another one.

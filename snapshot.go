@@ -18,7 +18,7 @@ type Item[K Key, V any] struct {
 
 // Snapshot ranges over all entries of the map as they are at one moment, in no particular order.
 // The loop does not see writes that are made after its start, and never sees half of a SetMany.
-// [Map.All] is cheaper, and has no such guarantee. Options set the consistency, as for [Map.Read].
+// [Map.All] is cheaper, and has no such guarantee. Options set the consistency, as for [Map.GetEntry].
 //
 // If an error occurs, it comes with an empty Item, and ends the loop. While the loop runs, the node
 // keeps the old values of the entries that change. If they take more than a tenth of the memory

@@ -27,15 +27,15 @@ type Stats struct {
 	AppliedIndex uint64
 	// Entries is the number of entries in all maps. An expired entry counts until it leaves memory.
 	Entries int
-	// AccountedBytes is the memory of everything that the cache keeps: entries with their index,
+	// UsedBytes is the memory of everything that the cache keeps: entries with their index,
 	// decoded values, Raft's log if there is no data directory, old values that a snapshot still
 	// needs, and a state that this node is receiving.
-	AccountedBytes int64
-	// BudgetBytes is the present limit for AccountedBytes. It follows from the smallest memory
+	UsedBytes int64
+	// BudgetBytes is the present limit for UsedBytes. It follows from the smallest memory
 	// budget in the cluster, so it can be lower than this node's own budget.
 	BudgetBytes int64
-	// BudgetOf is the NodeID of the node with the smallest memory budget, empty if none is known.
-	BudgetOf string
+	// BudgetNodeID is the NodeID of the node with the smallest memory budget, empty if none is known.
+	BudgetNodeID string
 	// WithoutDataDir is the NodeID of a member without a data directory, if other members have one.
 	// It is empty if all members have a data directory, or if none has. See [WithDataDir].
 	WithoutDataDir string
@@ -47,16 +47,16 @@ type Stats struct {
 	// by spaces. [Cluster.Members] says since when each is missing.
 	MissingVoters string
 	// LogBytes is the size of Raft's log. With a data directory, the log is on disk, and is not a
-	// part of AccountedBytes.
+	// part of UsedBytes.
 	LogBytes int64
 	// DecodedBytes is the estimated size of the decoded values that this node keeps, so that the
-	// next Get need not decode them. It is a part of AccountedBytes.
-	DecodedBytes int64
-	Hits         uint64 // reads on this node that found an entry
-	Misses       uint64 // reads on this node that found no entry
-	Evictions    uint64 // entries that were removed to make room
-	Expirations  uint64 // entries that were removed because their deadline had passed
-	FailedStores uint64 // values that GetOrLoad has loaded and could not store
+	// next Get need not decode them. It is a part of UsedBytes.
+	DecodedBytes    int64
+	Hits            uint64 // reads on this node that found an entry
+	Misses          uint64 // reads on this node that found no entry
+	Evictions       uint64 // entries that were removed to make room
+	Expirations     uint64 // entries that were removed because their deadline had passed
+	LoadStoreErrors uint64 // values that GetOrLoad has loaded and could not store
 	// RefusedConnections counts the connections with other nodes that failed because of TLS, see
 	// [WithSecret]: the two nodes have no secret in common, one has no valid certificate, or only
 	// one of them uses TLS.
@@ -69,23 +69,23 @@ func (c *Cache) Stats() Stats {
 	n := c.node.Stats()
 	hits, misses := c.usages.reads()
 	s := Stats{
-		ClusterName:    cmp.Or(c.settings.cluster, transport.DefaultClusterName),
-		NodeID:         n.ID,
-		Leader:         n.Leader,
-		Term:           n.Term,
-		AppliedIndex:   n.Index,
-		Entries:        n.Entries,
-		AccountedBytes: n.Accounted,
-		BudgetBytes:    n.Budget,
-		BudgetOf:       n.BudgetOf,
-		WithoutDataDir: n.WithoutDataDir,
-		LogBytes:       n.Log,
-		DecodedBytes:   n.Decoded,
-		Hits:           hits,
-		Misses:         misses,
-		Evictions:      n.Evictions,
-		Expirations:    n.Expirations,
-		FailedStores:   c.unstored.Load(),
+		ClusterName:     cmp.Or(c.settings.cluster, transport.DefaultClusterName),
+		NodeID:          n.ID,
+		Leader:          n.Leader,
+		Term:            n.Term,
+		AppliedIndex:    n.Index,
+		Entries:         n.Entries,
+		UsedBytes:       n.Accounted,
+		BudgetBytes:     n.Budget,
+		BudgetNodeID:    n.BudgetOf,
+		WithoutDataDir:  n.WithoutDataDir,
+		LogBytes:        n.Log,
+		DecodedBytes:    n.Decoded,
+		Hits:            hits,
+		Misses:          misses,
+		Evictions:       n.Evictions,
+		Expirations:     n.Expirations,
+		LoadStoreErrors: c.unstored.Load(),
 
 		RefusedConnections: n.Refused,
 	}

@@ -24,7 +24,7 @@ func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 // Drain takes a member out of service before its process ends. Identify the member by its NodeID,
 // its name in the console, its address, or its host. The value must match only one member. The node
 // hands over the leadership, and its copies of partitions. As soon as the drain begins,
-// [Cache.Ready] and [Cache.Readable] fail on that node, so a load balancer sends no more requests.
+// [Cache.WaitReady] and [Cache.Readable] fail on that node, so a load balancer sends no more requests.
 // The application on that node can use the cache until Close. If the process still runs after 15
 // minutes, the node returns to service by itself.
 //

@@ -49,13 +49,13 @@ func (m *Map[K, V]) Increment(ctx context.Context, key K, delta V, opts ...Write
 }
 
 // Update changes the value under key in one step, see [Map.Update].
-func (m *Partitioned[K, V]) Update(ctx context.Context, key K, change func(old V, found bool) (V, error),
+func (m *PartitionedMap[K, V]) Update(ctx context.Context, key K, change func(old V, found bool) (V, error),
 	opts ...WriteOption) (V, error) {
 	return m.entries.update(ctx, key, change, opts)
 }
 
 // Increment adds delta to the integer under key, and returns the sum, see [Map.Increment].
-func (m *Partitioned[K, V]) Increment(ctx context.Context, key K, delta V, opts ...WriteOption) (V, error) {
+func (m *PartitionedMap[K, V]) Increment(ctx context.Context, key K, delta V, opts ...WriteOption) (V, error) {
 	return m.entries.increment(ctx, key, delta, opts)
 }
 

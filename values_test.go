@@ -18,7 +18,7 @@ func readAs[V any](t *testing.T, c *imdgo.Cache, name string) (got V, found bool
 	t.Helper()
 	m := open[string, V](t, c, name)
 	got, found = m.Get("k")
-	e, err := m.Read(ctx, "k")
+	e, err := m.GetEntry(ctx, "k")
 	if err == nil && !reflect.DeepEqual(e.Value, got) {
 		t.Errorf("Get returned %v and Read %v", got, e.Value)
 	}

@@ -27,7 +27,7 @@ const verifyPause = 50 * time.Millisecond
 // differ, the error is ErrDiverged: imdgo or the memory of a machine has a fault. Stop the node
 // that differs from the others, delete its data directory, start the node again, and report the
 // fault. If a node does not report its hash in time, the error is ErrTimeout.
-func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.Replica, err error) {
+func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, err error) {
 	defer forward.Catch(c.cache.fail, &err)
 	const what = "comparing the nodes"
 	ctx, cancel := c.cache.bound(ctx)
@@ -56,7 +56,7 @@ func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.Replica, err e
 
 // compared returns the hashes of all copies, and a node that has yet to report one, "" if there is
 // none. before is a view from before the comparison.
-func (c *Cluster) compared(partitions int, before *health.Table) (replicas []monitor.Replica, missing string) {
+func (c *Cluster) compared(partitions int, before *health.Table) (replicas []monitor.ReplicaHash, missing string) {
 	view, placement := c.cache.node.Members(), c.Partitions()
 	add := func(group uint16, node string) {
 		m, former := view.Row(node).Figures, before.Row(node).Figures
@@ -64,7 +64,7 @@ func (c *Cluster) compared(partitions int, before *health.Table) (replicas []mon
 		if sum.Index == former.Checksum(group).Index {
 			missing = node
 		}
-		replicas = append(replicas, monitor.Replica{
+		replicas = append(replicas, monitor.ReplicaHash{
 			NodeID:    node,
 			Partition: int(group) - 1,
 			Index:     sum.Index,
@@ -77,13 +77,13 @@ func (c *Cluster) compared(partitions int, before *health.Table) (replicas []mon
 		}
 	}
 	for i := range min(partitions, len(placement)) {
-		for _, node := range placement[i].Copies {
+		for _, node := range placement[i].Replicas {
 			add(uint16(i+1), node)
 		}
 	}
 	for _, r := range replicas { // another comparison may have begun meanwhile
 		if i := slices.IndexFunc(replicas,
-			func(o monitor.Replica) bool { return o.Partition == r.Partition }); replicas[i].Index != r.Index {
+			func(o monitor.ReplicaHash) bool { return o.Partition == r.Partition }); replicas[i].Index != r.Index {
 			missing = r.NodeID
 		}
 	}
@@ -91,9 +91,9 @@ func (c *Cluster) compared(partitions int, before *health.Table) (replicas []mon
 }
 
 // diverged returns an error if two copies differ.
-func diverged(replicas []monitor.Replica) error {
+func diverged(replicas []monitor.ReplicaHash) error {
 	for _, r := range replicas {
-		i := slices.IndexFunc(replicas, func(o monitor.Replica) bool { return o.Partition == r.Partition })
+		i := slices.IndexFunc(replicas, func(o monitor.ReplicaHash) bool { return o.Partition == r.Partition })
 		if first := replicas[i]; first.Hash != r.Hash {
 			return fmt.Errorf("%w: at log entry %d of partition %d, %s has the hash %016x, and %s has %016x",
 				ErrDiverged, r.Index, r.Partition, first.NodeID, first.Hash, r.NodeID, r.Hash)

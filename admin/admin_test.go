@@ -238,7 +238,7 @@ func TestMapOptionsAndClear(t *testing.T) {
 // math.MaxInt means "no limit" whatever the size of an int. make test-386 runs this test.
 func TestLimitIsRemovedOn32Bits(t *testing.T) {
 	cache := shop(t)
-	partitioned, err := imdgo.OpenPartitioned[int, int](cache, "partitioned", imdgo.MaxEntries(1000))
+	partitioned, err := imdgo.OpenPartitionedMap[int, int](cache, "partitioned", imdgo.MaxEntries(1000))
 	check(t, err)
 	check(t, partitioned.Set(t.Context(), 1, 1))
 	check(t, cache.Cluster().Configure(t.Context(), "partitioned", imdgo.MaxEntries(math.MaxInt)))
@@ -286,7 +286,7 @@ func TestMembersAreSteered(t *testing.T) {
 
 func TestWriteProbePassesWhileVoterIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMaxVoters(3)))
+		cluster := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
 		names := make(map[monitor.Role]string)
 		for _, m := range cluster.Leader().Cache.Cluster().Members() {
 			names[m.Role] = strings.TrimSuffix(m.Address, ":6701")
@@ -335,7 +335,7 @@ func TestProbesDuringOutages(t *testing.T) {
 func TestPartitionsAreShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := imdgotest.NewCluster(t, 2)
-		m, err := imdgo.OpenPartitioned[string, int](cluster.Node("n1").Cache, "m")
+		m, err := imdgo.OpenPartitionedMap[string, int](cluster.Node("n1").Cache, "m")
 		check(t, err)
 		check(t, m.Set(t.Context(), "k", 1))
 		cluster.WaitReady()
@@ -391,7 +391,7 @@ func TestTokensHaveRoles(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "tokens")
 	writeTokens(t, file, "# people\nread:looking-on-only\nwrite: changing-entries\n\nadmin:ruling-all-of-it\n")
 	cache := shop(t)
-	c := newClient(t, Handler(cache, WithTokens(file)))
+	c := newClient(t, Handler(cache, WithTokenFile(file)))
 	as := func(token string) *client { return c.with("Authorization", "Bearer "+token) }
 	c.do("GET /livez", "", 200)
 	c.do("GET /v1/status", "", 401)
@@ -430,7 +430,7 @@ func TestTokensHaveRoles(t *testing.T) {
 func TestGuessingTokensIsSlowedDown(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "tokens")
 	writeTokens(t, file, "read:looking-on-only\n")
-	h := newHandler(shop(t), []Option{WithTokens(file)})
+	h := newHandler(shop(t), []Option{WithTokenFile(file)})
 	refused := 0
 	for range 100 {
 		if _, _, err := h.authorize(withToken("guess"), reader); err.(problem).Status == 429 {

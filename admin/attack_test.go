@@ -26,7 +26,7 @@ func TestMissingContentBlocksNobody(t *testing.T) {
 	testtier.Standard(t)
 	file := filepath.Join(t.TempDir(), "tokens")
 	writeTokens(t, file, "read:looking-on-only\n")
-	addr := start(t, shop(t), nil, WithTokens(file))
+	addr := start(t, shop(t), nil, WithTokenFile(file))
 	for range maxConns {
 		conn, err := net.Dial("tcp", addr)
 		check(t, err)

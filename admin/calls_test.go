@@ -80,7 +80,7 @@ func TestReadersMayPost(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "tokens")
 	writeTokens(t, file, "read:looking-on-only")
 	const path = "POST /v1/maps/products/entries:"
-	for _, option := range []Option{WithTokens(file), ReadOnly()} {
+	for _, option := range []Option{WithTokenFile(file), ReadOnly()} {
 		c := newClient(t, Handler(shop(t), option)).with("Authorization", "Bearer looking-on-only")
 		for action, status := range map[string]int{"get": 200, "list": 200, "set": 403, "delete": 403, "expire": 403} {
 			c.do(path+action, `{"key":"1"}`, status)

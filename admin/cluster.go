@@ -21,21 +21,21 @@ import (
 func (h *handler) status(w http.ResponseWriter, r *request) error {
 	s, all, problems := h.cache.Stats(), h.cluster.Members(), h.cluster.Problems()
 	out := openapi.Status{
-		ClusterName:    s.ClusterName,
-		NodeID:         s.NodeID,
-		Role:           s.Role.String(),
-		Leader:         s.Leader,
-		Term:           s.Term,
-		Problems:       len(problems),
-		AccountedBytes: s.AccountedBytes,
-		BudgetBytes:    s.BudgetBytes,
-		BudgetOf:       s.BudgetOf,
-		AppliedIndex:   s.AppliedIndex,
-		GoVersion:      runtime.Version(),
-		StartedAt:      h.began.UTC(),
-		Time:           h.managed.Now().UTC(),
-		ReadOnly:       h.readOnly,
-		ValuesHidden:   h.hideValues,
+		ClusterName:  s.ClusterName,
+		NodeID:       s.NodeID,
+		Role:         s.Role.String(),
+		Leader:       s.Leader,
+		Term:         s.Term,
+		Problems:     len(problems),
+		UsedBytes:    s.UsedBytes,
+		BudgetBytes:  s.BudgetBytes,
+		BudgetOf:     s.BudgetNodeID,
+		AppliedIndex: s.AppliedIndex,
+		GoVersion:    runtime.Version(),
+		StartedAt:    h.began.UTC(),
+		Time:         h.managed.Now().UTC(),
+		ReadOnly:     h.readOnly,
+		ValuesHidden: h.hideValues,
 	}
 	if out.Access = roleNames[r.role]; h.readOnly {
 		out.Access = roleNames[reader]
@@ -81,12 +81,12 @@ func (h *handler) members(w http.ResponseWriter, _ *request) error {
 			LagSeconds:  m.Lag.Seconds(),
 			LagEntries:  m.LagEntries,
 			BudgetBytes: m.BudgetBytes,
-			Accounted:   m.AccountedBytes,
+			Accounted:   m.UsedBytes,
 			ClockOffset: m.ClockOffset.Seconds(),
 			Version:     m.Version,
 			Error:       readable(m.Error, name),
-			MayStop:     m.Needed == "" && m.Error == "",
-			Needed:      m.Needed,
+			MayStop:     m.StopBlocker == "" && m.Error == "",
+			Needed:      m.StopBlocker,
 		})
 	}
 	return writeJSON(w, map[string]any{"members": all})
@@ -191,10 +191,10 @@ func (h *handler) partitions(w http.ResponseWriter, _ *request) error {
 	all := []openapi.Partition{}
 	for _, p := range h.cluster.Partitions() {
 		out := openapi.Partition{
-			Number:  p.Number,
+			Number:  p.ID,
 			Leader:  p.Leader,
-			Copies:  append([]string{}, p.Copies...),
-			Wanted:  p.Wanted,
+			Copies:  append([]string{}, p.Replicas...),
+			Wanted:  p.DesiredReplicas,
 			Entries: p.Entries,
 			Bytes:   p.Bytes,
 			Lost:    p.Lost,

@@ -1,6 +1,6 @@
 // Package admin serves a management API for a running cache over HTTP. [Handler] has no
 // authentication of its own: put the handler behind the authentication of your application, or pass
-// [WithTokens].
+// [WithTokenFile].
 //
 //	mux.Handle("/imdgo/", onlyOperators(http.StripPrefix("/imdgo", admin.Handler(cache))))
 //

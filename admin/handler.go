@@ -63,7 +63,7 @@ func ReadOnly() Option { return func(o *options) { o.readOnly = true } }
 // HideValues hides the values of entries. Clients still see keys, sizes and deadlines.
 func HideValues() Option { return func(o *options) { o.hideValues = true } }
 
-// WithTokens refuses requests without a valid token. Each line of the file has the form role:token.
+// WithTokenFile refuses requests without a valid token. Each line of the file has the form role:token.
 // Minimum of a token: 15 characters. To make a token, run: openssl rand -hex 16. Lines that begin
 // with # are comments. The role read cannot change anything. The role write can also change
 // entries, and the role admin can also change maps and members. A request has the token in a
@@ -71,7 +71,7 @@ func HideValues() Option { return func(o *options) { o.hideValues = true } }
 //
 // If the file changes, the new tokens are valid within a second. While the file cannot be read, all
 // requests except probes get the status 503, and the log names the file.
-func WithTokens(file string) Option { return func(o *options) { o.tokens = &tokens{path: file} } }
+func WithTokenFile(file string) Option { return func(o *options) { o.tokens = &tokens{path: file} } }
 
 // WithHosts names the hosts under which a proxy on this machine serves the management API, such as
 // "ops.example.org". Without tokens, requests to an address of this machine alone, such as
@@ -82,7 +82,7 @@ func WithHosts(names ...string) Option {
 	return func(o *options) { o.hosts = append(o.hosts, names...) }
 }
 
-// Handler returns a handler for the management API of a cache. Without [WithTokens], the handler
+// Handler returns a handler for the management API of a cache. Without [WithTokenFile], the handler
 // has no authentication. To serve the API under another path, use http.StripPrefix. The handler
 // refuses all requests that a browser sends for a page of another website. Behind a proxy on the
 // same machine, pass [WithHosts].

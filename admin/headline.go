@@ -110,8 +110,8 @@ func (h *handler) headline(leader string, all []monitor.Member,
 			"a data directory."
 	}
 	for _, m := range all {
-		if m.Needed != "" {
-			return "ok", "Healthy, but do not stop " + name(m.NodeID), sentence(m.Needed)
+		if m.StopBlocker != "" {
+			return "ok", "Healthy, but do not stop " + name(m.NodeID), sentence(m.StopBlocker)
 		}
 	}
 	switch spare := h.spare(voters); {
@@ -132,7 +132,7 @@ func (h *handler) headline(leader string, all []monitor.Member,
 func (h *handler) spare(voters int) int {
 	spare := (voters - 1) / 2
 	for _, p := range h.cluster.Partitions() {
-		spare = min(spare, len(p.Copies)-1)
+		spare = min(spare, len(p.Replicas)-1)
 	}
 	return spare
 }

@@ -47,7 +47,7 @@ func (h *handler) hasStarted(ctx context.Context) error {
 	if h.started.Load() {
 		return nil
 	}
-	err := h.cache.Ready(ctx)
+	err := h.cache.WaitReady(ctx)
 	if err == nil {
 		h.started.Store(true)
 	}

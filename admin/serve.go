@@ -29,7 +29,7 @@ const (
 
 // Serve serves the management API of a cache on a port of its own. When ctx ends, Serve returns
 // nil. If Serve cannot listen at the address, it returns an error at once. The usual address is
-// "localhost:6801". If other machines can reach the address, pass [WithTokens]: otherwise Serve
+// "localhost:6801". If other machines can reach the address, pass [WithTokenFile]: otherwise Serve
 // returns [imdgo.ErrInvalid]. Serve also works while the cache has no leader, and after
 // [imdgo.Cache.Close].
 func Serve(ctx context.Context, c *imdgo.Cache, addr string, opts ...Option) error {
@@ -38,7 +38,7 @@ func Serve(ctx context.Context, c *imdgo.Cache, addr string, opts ...Option) err
 
 // ServeTLS is [Serve] with TLS. If config has tls.RequireAndVerifyClientCert, clients with a valid
 // certificate can do everything, and need no token. If config has tls.VerifyClientCertIfGiven, also
-// pass [WithTokens]: a client then needs a certificate or a token.
+// pass [WithTokenFile]: a client then needs a certificate or a token.
 func ServeTLS(ctx context.Context, c *imdgo.Cache, addr string, config *tls.Config, opts ...Option) error {
 	if config == nil {
 		return fmt.Errorf("%w: serving the management API with a nil *tls.Config", imdgo.ErrInvalid)
@@ -64,7 +64,7 @@ func serve(ctx context.Context, c *imdgo.Cache, addr string, config *tls.Config,
 	defer listener.Close()
 	open := h.tokens == nil && !required
 	if open && !isLoopback(listener.Addr()) {
-		return fmt.Errorf("%s: %w: other machines can reach this address: pass WithTokens, or use ServeTLS with "+
+		return fmt.Errorf("%s: %w: other machines can reach this address: pass WithTokenFile, or use ServeTLS with "+
 			"client certificates, or listen on localhost", what, imdgo.ErrInvalid)
 	}
 	conns := &connections{open: make(map[net.Conn]time.Time)}

@@ -89,7 +89,7 @@ func TestServeNeedsTokensForOtherMachines(t *testing.T) {
 	stop()
 	file := filepath.Join(t.TempDir(), "tokens")
 	writeTokens(t, file, "read:looking-on-only")
-	check(t, Serve(ctx, c, ":0", WithTokens(file)))
+	check(t, Serve(ctx, c, ":0", WithTokenFile(file)))
 	if err := Serve(t.Context(), c, "localhost:no"); err == nil || !strings.Contains(err.Error(), "localhost:no") {
 		t.Errorf("%v", err)
 	}
@@ -155,7 +155,7 @@ func TestEmbeddedHandlerKnowsItsHosts(t *testing.T) {
 		{"evil.example:6801", 403, []Option{WithHosts("ops.example.org")}},
 		{"ops.example.org", 200, []Option{WithHosts("ops.example.org", "other")}},
 		{"OPS.example.org:443", 200, []Option{WithHosts("ops.example.org")}},
-		{"evil.example", 401, []Option{WithTokens(file)}}, // a page does not know the token
+		{"evil.example", 401, []Option{WithTokenFile(file)}}, // a page does not know the token
 	} {
 		s := httptest.NewServer(Handler(shop(t), test.options...))
 		conn, err := net.Dial("tcp", s.Listener.Addr().String())
@@ -281,7 +281,7 @@ func (endless) Read(b []byte) (int, error) { return copy(b, bytes.Repeat([]byte(
 // Clients ask for the largest responses, and read nothing.
 func TestSlowReadersAreCutOff(t *testing.T) {
 	testtier.Long(t)
-	c, err := imdgo.New(imdgo.WithMemoryLimit(64 << 20))
+	c, err := imdgo.New(imdgo.WithMemoryBytes(64 << 20))
 	check(t, err)
 	t.Cleanup(func() { check(t, c.Close()) })
 	m := cacheMap(t, c, "large")

@@ -25,23 +25,23 @@ type settings struct {
 	dataDir   string
 }
 
-// With passes options to imdgo.New for every node. The Cluster itself sets the members, the bind
+// WithCacheOptions passes options to imdgo.New for every node. The Cluster itself sets the members, the bind
 // address, the network, the clock and the logger. An option of With replaces the same option of the
 // Cluster.
-func With(opts ...imdgo.Option) Option {
+func WithCacheOptions(opts ...imdgo.Option) Option {
 	return func(s *settings) { s.node = append(s.node, opts...) }
 }
 
-// Loopback connects the nodes over TCP connections within this machine. Default: in memory.
-// A Cluster with Loopback does not work in a synctest bubble.
-func Loopback() Option { return func(s *settings) { s.loopback = true } }
+// WithLoopback connects the nodes over TCP connections within this machine. Default: in memory.
+// A Cluster with WithLoopback does not work in a synctest bubble.
+func WithLoopback() Option { return func(s *settings) { s.loopback = true } }
 
-// Unstarted makes [NewCluster] start no node. The test starts each node with [Cluster.Start].
-func Unstarted() Option { return func(s *settings) { s.unstarted = true } }
+// WithManualStart makes [NewCluster] start no node. The test starts each node with [Cluster.Start].
+func WithManualStart() Option { return func(s *settings) { s.unstarted = true } }
 
-// Durable gives each node a data directory below dir, see imdgo.WithDataDir. A restarted node
+// WithDataDirs gives each node a data directory below dir, see imdgo.WithDataDir. A restarted node
 // uses the directory of its predecessor. Default: everything is in memory.
-func Durable(dir string) Option { return func(s *settings) { s.dataDir = dir } }
+func WithDataDirs(dir string) Option { return func(s *settings) { s.dataDir = dir } }
 
 // Cluster is a cluster of imdgo nodes in this process, with a [Net] and a [Clock] of its own.
 //

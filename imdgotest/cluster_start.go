@@ -45,7 +45,7 @@ func NewCluster(t testing.TB, n int, opts ...Option) *Cluster {
 
 // Start starts a node, and does not wait until the node is ready. A node that was stopped or killed
 // starts as a new process at the same address. It has lost its memory, and keeps its data
-// directory. The options opts follow those of [With].
+// directory. The options opts follow those of [WithCacheOptions].
 func (c *Cluster) Start(name string, opts ...imdgo.Option) *Node {
 	c.t.Helper()
 	if old, ok := c.find(name); ok && !c.isStopped(old) {

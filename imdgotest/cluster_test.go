@@ -21,7 +21,7 @@ func onClusters(t *testing.T, test func(t *testing.T, c *imdgotest.Cluster)) {
 	})
 	t.Run("tcp", func(t *testing.T) {
 		t.Parallel()
-		test(t, imdgotest.NewCluster(t, 3, imdgotest.Loopback()))
+		test(t, imdgotest.NewCluster(t, 3, imdgotest.WithLoopback()))
 	})
 }
 

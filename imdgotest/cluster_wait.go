@@ -11,7 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// WaitReady waits until all running nodes are ready, see imdgo.Cache.Ready. After 30 s it ends
+// WaitReady waits until all running nodes are ready, see imdgo.Cache.WaitReady. After 30 s it ends
 // the test.
 func (c *Cluster) WaitReady() {
 	c.t.Helper()
@@ -22,7 +22,7 @@ func (c *Cluster) WaitReady() {
 	var waiting sync.WaitGroup
 	for i, n := range nodes {
 		waiting.Go(func() {
-			if err := n.Cache.Ready(ctx); err != nil {
+			if err := n.Cache.WaitReady(ctx); err != nil {
 				errs[i] = fmt.Errorf("%s: %w", n.Name, err)
 			}
 		})
@@ -62,7 +62,7 @@ func (c *Cluster) waitLeader() (leader *Node, followers []*Node) {
 		ctx, cancel := context.WithTimeout(context.Background(), limit)
 		defer cancel()
 		limit = min(2*limit, maxWait/6)
-		return leader.Cache.Ready(ctx)
+		return leader.Cache.WaitReady(ctx)
 	})
 	return leader, followers
 }

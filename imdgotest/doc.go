@@ -24,7 +24,7 @@
 //	}
 //
 // In a bubble, time passes only while all goroutines wait. A loop without a blocking call must
-// sleep. A test over real TCP connections cannot run in a bubble, see [Loopback].
+// sleep. A test over real TCP connections cannot run in a bubble, see [WithLoopback].
 //
 // # Network and clock without a Cluster
 //

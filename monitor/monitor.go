@@ -31,14 +31,14 @@ type Member struct {
 	Version string
 	// Error says why the node does not answer. It is empty if the node answers.
 	Error string
-	// AccountedBytes is the memory of everything that the cache keeps on the node, as in Stats. It
+	// UsedBytes is the memory of everything that the cache keeps on the node, as in Stats. It
 	// is 0 until the node has reported it.
-	AccountedBytes int64
+	UsedBytes int64
 	// ClockOffset is by how much the wall clock of the node is ahead of the leader's.
 	ClockOffset time.Duration
-	// Needed says why the node must not stop now. It is empty if the node may stop, or does not
+	// StopBlocker says why the node must not stop now. It is empty if the node may stop, or does not
 	// answer.
-	Needed string
+	StopBlocker string
 }
 
 // Problem is something that is wrong with the cluster.
@@ -84,31 +84,31 @@ type Map struct {
 
 // Partition describes one partition of the partitioned maps.
 type Partition struct {
-	// Number is the number of the partition, from 0 on.
-	Number int
+	// ID is the number of the partition, from 0 on.
+	ID int
 	// Leader is the NodeID of the node that orders the writes, empty if none is known.
 	Leader string
-	// Copies has the NodeIDs of the nodes with a copy.
-	Copies []string
-	// Wanted is the number of copies that there should be: that of WithCopies, or the number of
+	// Replicas has the NodeIDs of the nodes with a copy.
+	Replicas []string
+	// DesiredReplicas is the number of copies that there should be: that of WithReplicationFactor, or the number of
 	// members if there are fewer.
-	Wanted int
+	DesiredReplicas int
 	// Entries and Bytes are the number and the size of the entries of all maps in the partition.
 	Entries int
 	Bytes   int64
 	// Full says that the partition evicts entries or refuses writes, although others have room.
 	Full bool
-	// NoRoom says that entries with NoEviction leave no room for a missing copy, or for the move of
+	// OutOfMemory says that entries with NoEviction leave no room for a missing copy, or for the move of
 	// the only copy.
-	NoRoom bool
+	OutOfMemory bool
 	// Lost counts how often the partition has lost too many copies at once, and has begun again
 	// without entries. LostAt is the last time.
 	Lost   int
 	LostAt time.Time
 }
 
-// Replica describes a copy of some entries at one moment.
-type Replica struct {
+// ReplicaHash describes a copy of some entries at one moment.
+type ReplicaHash struct {
 	NodeID string
 	// Partition is the number of the partition, or -1 for all replicated maps together.
 	Partition int
@@ -119,9 +119,9 @@ type Replica struct {
 // Event is something that has happened in the cluster. The log of the node has a line with the same
 // text, and with the name under the key "event". docs/operating.md explains each name.
 type Event struct {
-	// Number is the number of the event on the node that returns it, from 1 on. It begins again
+	// Seq is the number of the event on the node that returns it, from 1 on. It begins again
 	// with each process.
-	Number uint64
+	Seq uint64
 	// NodeID is the node that reports the event.
 	NodeID string
 	// Time is the moment of the event by the wall clock of that node.

@@ -150,7 +150,7 @@ function recovery() {
       h(
         'li',
         'If the processes have ended, start them, and writes work again. Nothing is lost if at most half of the voters have ended, or if they have data directories. ' +
-          'Otherwise the cache begins again without entries, unless WithOldEntries is set.',
+          'Otherwise the cache begins again without entries, unless WithUncleanRecovery is set.',
       ),
       h(
         'li',

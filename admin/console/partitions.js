@@ -8,7 +8,7 @@ export function partitions() {
   if (!data.partitions.length) {
     return [
       lead('Partitions', 'No program has opened a partitioned map.'),
-      h('div.empty', h('p', 'A partitioned map is spread over the members, so it can be larger than the memory of one. OpenPartitioned creates one.')),
+      h('div.empty', h('p', 'A partitioned map is spread over the members, so it can be larger than the memory of one. OpenPartitionedMap creates one.')),
     ]
   }
   const away = id => data.members.find(m => m.id === id)?.error !== ''

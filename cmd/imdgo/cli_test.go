@@ -77,7 +77,7 @@ func shop(t *testing.T) *imdgo.Cache {
 	t.Helper()
 	c, err := imdgo.New()
 	if err == nil {
-		err = errors.Join(c.Ready(t.Context()), c.Set("greeting", "hello"))
+		err = errors.Join(c.WaitReady(t.Context()), c.Set("greeting", "hello"))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -300,7 +300,7 @@ func TestTokenFile(t *testing.T) {
 	if err := os.WriteFile(file, []byte("read:looking-on-only"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	serve(t, shop(t), admin.WithTokens(file))
+	serve(t, shop(t), admin.WithTokenFile(file))
 	wants(t, "get greeting", exitFailed, "", "needs a valid token")
 	mine := filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(mine, []byte("looking-on-only\n"), 0o600); err != nil {

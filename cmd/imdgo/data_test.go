@@ -100,7 +100,7 @@ func TestKeyInAnotherMap(t *testing.T) {
 	serve(t, c)
 	users, err := imdgo.OpenMap[int, int](c, "users")
 	check(t, err)
-	carts, err := imdgo.OpenPartitioned[string, int](c, "carts")
+	carts, err := imdgo.OpenPartitionedMap[string, int](c, "carts")
 	check(t, err)
 	check(t, errors.Join(users.Set(t.Context(), 42, 1), carts.Set(t.Context(), "42", 1)))
 	wants(t, "get -m carts greeting", exitNotFound, "", `"carts" has no such entry; the key is in the default map`)

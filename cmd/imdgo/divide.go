@@ -35,7 +35,7 @@ func (d *demo) divide() {
 // drawCopies draws which node has which partition.
 func (d *demo) drawCopies(p *process) {
 	var partitions []monitor.Partition
-	incomplete := func(q monitor.Partition) bool { return len(q.Copies) < 2 }
+	incomplete := func(q monitor.Partition) bool { return len(q.Replicas) < 2 }
 	for begun := time.Now(); len(partitions) == 0 || slices.ContainsFunc(partitions, incomplete) &&
 		time.Since(begun) < patience; time.Sleep(pause) {
 		partitions = nil
@@ -44,7 +44,7 @@ func (d *demo) drawCopies(p *process) {
 	for _, n := range d.nodes {
 		id, held, row := d.stats(n).NodeID, 0, ""
 		for _, q := range partitions {
-			if slices.Contains(q.Copies, id) {
+			if slices.Contains(q.Replicas, id) {
 				held++
 				row += "█"
 			} else {

@@ -38,7 +38,7 @@ func diagnose(t *testing.T, cause, want string) {
 		return imdgo.WithTLS(&tls.Config{RootCAs: testca.Pool(ca),
 			Certificates: []tls.Certificate{ca.IssueUntil(time.Now().Add(d), "n1", "n2", "n3")}})
 	}
-	c := imdgotest.NewCluster(t, 3, imdgotest.With(validFor(1000*time.Hour),
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(validFor(1000*time.Hour),
 		imdgo.WithDeadMemberTimeout(15*time.Second)))
 	says := func(want string) {
 		t.Helper()

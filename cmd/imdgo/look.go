@@ -72,7 +72,7 @@ func summary(to printer, s *openapi.Status, all roster) {
 	to.printf("leader   %s, term %d\n", cmp.Or(all.name(s.Leader), "none"), s.Term)
 	to.printf("members  %d voters, %d others, %d do not answer\n", s.Voters, s.NonVoters, s.Unreachable)
 	to.printf("memory   replicated maps take %s of %s, and the cache %s of %s on %s\n",
-		mib(s.EntryBytes), mib(s.EntryBudget), mib(s.AccountedBytes), mib(s.BudgetBytes), all.name(s.NodeID))
+		mib(s.EntryBytes), mib(s.EntryBudget), mib(s.UsedBytes), mib(s.BudgetBytes), all.name(s.NodeID))
 	to.printf("entries  %s in %d maps\n", grouped(s.Entries), s.Maps)
 }
 

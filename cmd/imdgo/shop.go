@@ -58,7 +58,7 @@ func serveShop(args []string) error {
 	}
 	cache, err := imdgo.New(imdgo.WithClusterName("shop-demo"), imdgo.WithSecret(os.Getenv(secretVariable)),
 		imdgo.WithMembers(shopMembers...), imdgo.WithBindAddr(args[0]), imdgo.WithNetwork(names(args[2:])),
-		imdgo.WithMemoryLimit(24<<20))
+		imdgo.WithMemoryBytes(24<<20))
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func sell(ctx context.Context, cache *imdgo.Cache) error {
 	if err != nil {
 		return err
 	}
-	catalog, err := imdgo.OpenPartitioned[string, item](cache, "catalog")
+	catalog, err := imdgo.OpenPartitionedMap[string, item](cache, "catalog")
 	if err != nil {
 		return err
 	}

@@ -223,11 +223,11 @@ func (d *demo) fill() {
 	write := func(p *process, number int64) {
 		d.call(p, "Set", Write{Key: fmt.Sprint("large ", number), Value: strings.Repeat("x", size)}, new(time.Duration))
 		s := d.stats(p)
-		used.Store(s.AccountedBytes)
+		used.Store(s.UsedBytes)
 		mu.Lock()
 		defer mu.Unlock()
-		peak = max(peak, s.AccountedBytes)
-		if s.AccountedBytes > min(s.BudgetBytes, memoryLimit) {
+		peak = max(peak, s.UsedBytes)
+		if s.UsedBytes > min(s.BudgetBytes, memoryLimit) {
 			over++
 		}
 	}

@@ -41,7 +41,7 @@ var uses = []use{
 	{line: "verify", says: "member"},
 	{line: "maps", says: "S3FIFO"},
 	{line: "partitions", says: "n3", prepare: func(c *imdgotest.Cluster) {
-		m, _ := imdgo.OpenPartitioned[int, int](c.Node("n1").Cache, "m")
+		m, _ := imdgo.OpenPartitionedMap[int, int](c.Node("n1").Cache, "m")
 		_ = m.Set(context.Background(), 1, 1)
 	}},
 	{line: "keys", says: "user/42"},
@@ -248,7 +248,7 @@ func TestEveryNameOfAMemberWorks(t *testing.T) {
 	for _, suffix := range []string{"", ":6701", domain, domain + ":6701"} {
 		synctest.Test(t, func(t *testing.T) {
 			hosts := []string{"cache-0" + domain, "cache-1" + domain, "cache-2" + domain}
-			c := imdgotest.NewCluster(t, 0, imdgotest.Unstarted(), imdgotest.With(imdgo.WithMembers(hosts...)))
+			c := imdgotest.NewCluster(t, 0, imdgotest.WithManualStart(), imdgotest.WithCacheOptions(imdgo.WithMembers(hosts...)))
 			for _, host := range hosts {
 				c.Start(host)
 			}

@@ -23,7 +23,7 @@ func metrics(t *testing.T) map[string]bool {
 		t.Fatal(err)
 	}
 	defer cache.Close()
-	m, err := imdgo.OpenPartitioned[string, int](cache, "m")
+	m, err := imdgo.OpenPartitionedMap[string, int](cache, "m")
 	if err == nil {
 		err = m.Set(t.Context(), "written", 1)
 	}

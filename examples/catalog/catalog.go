@@ -93,7 +93,7 @@ func (c *catalog) put(ctx context.Context, id string, p Product) (Product, error
 // price that is not in the store, until the TTL of the product ends.
 func (c *catalog) changePrice(ctx context.Context, id string, by int) (Product, error) {
 	for {
-		e, err := c.products.Read(ctx, id) // if the entry is absent, e.Version is 0
+		e, err := c.products.GetEntry(ctx, id) // if the entry is absent, e.Version is 0
 		if errors.Is(err, imdgo.ErrNotFound) {
 			e.Value, err = c.store.read(ctx, id)
 		}

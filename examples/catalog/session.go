@@ -18,10 +18,10 @@ func sessions(cache *imdgo.Cache, products *imdgo.Map[string, Product], next htt
 		if cookie, err := r.Cookie(seenCookie); err == nil {
 			// An invalid token is from a cluster that has lost all its entries. The request does
 			// without it.
-			seen, err := imdgo.ParseToken(cookie.Value)
+			seen, err := imdgo.ParseBookmark(cookie.Value)
 			if err == nil {
 				// This read waits. From then on all local reads on this instance see as much.
-				_, err = products.Read(r.Context(), "", imdgo.After(seen))
+				_, err = products.GetEntry(r.Context(), "", imdgo.After(seen))
 			}
 			if err != nil && !errors.Is(err, imdgo.ErrNotFound) && !errors.Is(err, imdgo.ErrInvalid) {
 				fail(w, err)
@@ -44,7 +44,7 @@ type sessionWriter struct {
 func (w *sessionWriter) WriteHeader(status int) {
 	if !w.done {
 		w.done = true
-		http.SetCookie(w, &http.Cookie{Name: seenCookie, Value: w.cache.Token().String(), Path: "/", HttpOnly: true})
+		http.SetCookie(w, &http.Cookie{Name: seenCookie, Value: w.cache.Bookmark().String(), Path: "/", HttpOnly: true})
 	}
 	w.ResponseWriter.WriteHeader(status)
 }

@@ -25,11 +25,11 @@ var errLoggedOut = errors.New("log in first")
 // sessions keeps the sessions of all instances. Each instance holds a part of them, and can find
 // all.
 type sessions struct {
-	byToken *imdgo.Partitioned[string, Session]
+	byToken *imdgo.PartitionedMap[string, Session]
 }
 
 func newSessions(cache *imdgo.Cache) (*sessions, error) {
-	byToken, err := imdgo.OpenPartitioned[string, Session](cache, "sessions", imdgo.MaxIdle(lifetime))
+	byToken, err := imdgo.OpenPartitionedMap[string, Session](cache, "sessions", imdgo.MaxIdle(lifetime))
 	return &sessions{byToken}, err
 }
 

@@ -22,8 +22,8 @@ var users = flag.Int("users", 5_000, "the `number` of sessions on five instances
 // Users stay logged in when any of the five instances dies.
 func TestFiveInstances(t *testing.T) {
 	testtier.Standard(t)
-	c := imdgotest.NewCluster(t, 5, imdgotest.Loopback(),
-		imdgotest.With(imdgo.WithMemoryLimit(512<<20), imdgo.WithPartitionedPercent(100)))
+	c := imdgotest.NewCluster(t, 5, imdgotest.WithLoopback(),
+		imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(512<<20), imdgo.WithPartitionedMemoryPercent(100)))
 	service := func(node string) *sessions {
 		s, err := newSessions(c.Node(node).Cache)
 		if err != nil {
@@ -52,7 +52,7 @@ func TestFiveInstances(t *testing.T) {
 	}
 	for _, n := range c.Nodes() {
 		s := n.Cache.Stats()
-		t.Logf("%s: %d entries, %d KiB of %d KiB", n.Name, s.Entries, s.AccountedBytes>>10, s.BudgetBytes>>10)
+		t.Logf("%s: %d entries, %d KiB of %d KiB", n.Name, s.Entries, s.UsedBytes>>10, s.BudgetBytes>>10)
 	}
 }
 

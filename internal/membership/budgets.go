@@ -140,7 +140,7 @@ func (b *budgets) makeRoom(ctx context.Context, home *group.Replica, q *request)
 		case account.BudgetOf == "": // before this leader's first batch
 		case !q.Explicit && q.Budget < account.Target/2:
 			return budgetError(fmt.Sprintf("its memory leaves %d MiB for entries, less than half of the cluster's %d "+
-				"MiB (set by %s): give this node more memory, or set WithMemoryLimit to shrink the whole cluster",
+				"MiB (set by %s): give this node more memory, or set WithMemoryBytes to shrink the whole cluster",
 				q.Budget>>20, account.Target>>20, account.BudgetOf))
 		case account.Pinned > q.Budget:
 			return budgetError(fmt.Sprintf("its memory leaves %d bytes for entries, and the entries that are never "+

@@ -135,7 +135,7 @@ type settings struct {
 	name        string // the address that other nodes dial
 	incarnation transport.Incarnation
 	members     []string // the list that the user has given, sorted
-	expect      int      // the user's WithExpect, 0 if there is none
+	expect      int      // the user's WithBootstrapQuorum, 0 if there is none
 	cluster     transport.ClusterID
 	led         bool // the node knows a leader
 	replaced    []transport.ClusterID
@@ -166,8 +166,8 @@ func (ps *peers) compareSeeds(other settings) (found []Conflict) {
 			"the same WithMembers to all nodes", other.name, other.members, ps.list.names()))
 	}
 	if other.expect != ps.cfg.Expect {
-		found = append(found, newConflict("settings_differ", "%s has WithExpect(%d), and this node has "+
-			"WithExpect(%d): give the same number to all nodes", other.name, other.expect, ps.cfg.Expect))
+		found = append(found, newConflict("settings_differ", "%s has WithBootstrapQuorum(%d), and this node has "+
+			"WithBootstrapQuorum(%d): give the same number to all nodes", other.name, other.expect, ps.cfg.Expect))
 	}
 	return found
 }

@@ -69,7 +69,7 @@ type request struct {
 	Cluster     transport.ClusterID     // 0: none
 	Led         bool                    // the sender knows a leader
 	Members     []string                // the list that the user has given, sorted
-	Expect      int                     // the user's WithExpect, 0: none
+	Expect      int                     // the user's WithBootstrapQuorum, 0: none
 	Round       uint64                  // the sender's latest attempt to form a cluster
 	Asked       []transport.Incarnation // of askPromise: the nodes that the sender asks
 	Budget      int64                   // the sender's memory for entries, in bytes

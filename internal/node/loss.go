@@ -30,7 +30,7 @@ func (n *Node) noticeLoss(reason error) {
 		return
 	}
 	n.cfg.Logger.Error(fmt.Sprintf("this node drops its %d entries, because the cluster has lost newer ones: "+
-		"they can be kept with WithOldEntries, or with WithDataDir", entries),
+		"they can be kept with WithUncleanRecovery, or with WithDataDir", entries),
 		"event", "entries_lost", "entries", entries, "reason", reason)
 	n.lost.mu.Lock()
 	defer n.lost.mu.Unlock()

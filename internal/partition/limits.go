@@ -98,10 +98,10 @@ func (k *look) describeMemory(t *table, rows []monitor.Partition) {
 		u := k.usage[i]
 		rows[i].Full = 2*calm >= len(rows) && k.evicts[i] ||
 			2*roomy >= len(rows) && u.Used > 0 && u.IsFull() && !r.Limits.Grows
-		rows[i].NoRoom = k.fitting[i] < rows[i].Wanted
+		rows[i].OutOfMemory = k.fitting[i] < rows[i].DesiredReplicas
 		if n := r.Voters[0]; t.Copies == 1 && u.Pinned > k.capacity[n]/64 {
 			others := slices.DeleteFunc(slices.Clone(k.staying()), func(m placement.Member) bool { return m.ID == n })
-			rows[i].NoRoom = len(others) > 0 && k.memory.Fit(k.voters, others, 1)[i][0] == n
+			rows[i].OutOfMemory = len(others) > 0 && k.memory.Fit(k.voters, others, 1)[i][0] == n
 		}
 	}
 }

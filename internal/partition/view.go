@@ -21,15 +21,15 @@ func (k *look) rows(t *table) []monitor.Partition {
 	rows := make([]monitor.Partition, len(t.Rows))
 	for i, r := range t.Rows {
 		rows[i] = monitor.Partition{
-			Number: i,
-			Leader: k.leader(i, r.Generation),
-			Wanted: min(t.Copies, len(k.staying())),
-			Lost:   r.Lost,
-			LostAt: r.LostAt,
+			ID:              i,
+			Leader:          k.leader(i, r.Generation),
+			DesiredReplicas: min(t.Copies, len(k.staying())),
+			Lost:            r.Lost,
+			LostAt:          r.LostAt,
 		}
 		for _, v := range r.Voters {
 			if k.hasReplica(v, i, r.Generation) {
-				rows[i].Copies = append(rows[i].Copies, string(serverOf(v)))
+				rows[i].Replicas = append(rows[i].Replicas, string(serverOf(v)))
 			}
 		}
 		if rows[i].Leader != "" {

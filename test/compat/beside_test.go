@@ -85,7 +85,7 @@ func check(t *testing.T, stop func() error) {
 func TestAClusterWorks(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		first := c.Leader()
 		if err := first.Cache.Set("key", "value"); err != nil {
 			t.Fatal(err)

@@ -25,7 +25,7 @@ var accountedBudget = flag.Int64("accounted", 12<<20, "the smallest memory budge
 // TestAccountedChild.
 const accountedEnv = "IMDGO_ACCOUNTED_CHILD"
 
-// The heap grows by Stats.AccountedBytes, plus or minus 10 %. For values below 100 bytes it is 12.5
+// The heap grows by Stats.UsedBytes, plus or minus 10 %. For values below 100 bytes it is 12.5
 // %. After half of the entries are deleted, the heap is larger: the index keeps its size for new
 // entries.
 //
@@ -102,7 +102,7 @@ func TestAccountedChild(t *testing.T) {
 func measureLog(t *testing.T, size int) {
 	w := workload{size: size, budget: 128 << 20}
 	var err error
-	w.cache, err = imdgo.New(imdgo.WithMemoryLimit(w.budget))
+	w.cache, err = imdgo.New(imdgo.WithMemoryBytes(w.budget))
 	ok(t, err)
 	defer w.cache.Close()
 	m, err := imdgo.OpenMap[string, string](w.cache, "m")
@@ -138,7 +138,7 @@ type workload struct {
 // deletes half of them and adds new ones. Then it writes far more than the budget.
 func churn[V any](t *testing.T, w *workload, value func(string) V) {
 	var err error
-	w.cache, err = imdgo.New(imdgo.WithMemoryLimit(w.budget))
+	w.cache, err = imdgo.New(imdgo.WithMemoryBytes(w.budget))
 	ok(t, err)
 	defer w.cache.Close()
 	m, err := imdgo.OpenMap[string, V](w.cache, "m")
@@ -166,7 +166,7 @@ func churn[V any](t *testing.T, w *workload, value func(string) V) {
 	s := w.cache.Stats()
 	fmt.Printf("\n%s    %.3f %.3f %.3f %.3f\n", figuresPrefix, filled, deleted, churned, full)
 	if s.Evictions == 0 {
-		t.Errorf("values of %d bytes: nothing was evicted, %d of %d bytes", w.size, s.AccountedBytes, s.BudgetBytes)
+		t.Errorf("values of %d bytes: nothing was evicted, %d of %d bytes", w.size, s.UsedBytes, s.BudgetBytes)
 	}
 	if deleted > 1.4 {
 		t.Errorf("values of %d bytes: after half of them are deleted, the heap has grown by %.3f times the "+
@@ -187,7 +187,7 @@ func churn[V any](t *testing.T, w *workload, value func(string) V) {
 func costOf[V any](t testing.TB, w *workload, m *imdgo.Map[string, V], value func(string) V) int64 {
 	entries := func() int64 {
 		s := w.cache.Stats()
-		return s.AccountedBytes - s.LogBytes
+		return s.UsedBytes - s.LogBytes
 	}
 	const count = 10
 	before := entries()
@@ -228,12 +228,12 @@ func (w *workload) ratio() float64 {
 // meanwhile, so measure checks that the accounted bytes have not changed.
 func (w *workload) measure() (accounted, heap int64) {
 	for {
-		accounted = w.cache.Stats().AccountedBytes
+		accounted = w.cache.Stats().UsedBytes
 		runtime.GC()
 		runtime.GC() // the second cycle empties each sync.Pool
 		var stats runtime.MemStats
 		runtime.ReadMemStats(&stats)
-		if w.cache.Stats().AccountedBytes == accounted {
+		if w.cache.Stats().UsedBytes == accounted {
 			return accounted, int64(stats.HeapAlloc)
 		}
 	}
@@ -268,7 +268,7 @@ func BenchmarkEntryCost(b *testing.B) {
 func entryCost(b *testing.B, w *workload) (filled, replaced float64) {
 	b.Helper()
 	var err error
-	w.cache, err = imdgo.New(imdgo.WithMemoryLimit(w.budget))
+	w.cache, err = imdgo.New(imdgo.WithMemoryBytes(w.budget))
 	ok(b, err)
 	defer w.cache.Close()
 	m, err := imdgo.OpenMap[string, string](w.cache, "m")

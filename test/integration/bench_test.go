@@ -33,7 +33,7 @@ func tcpNodes(b *testing.B, n int, opts ...imdgo.Option) []*imdgo.Cache {
 		caches = append(caches, alone(b, append(opts, imdgo.WithMembers(addrs...), imdgo.WithBindAddr(addr))...))
 	}
 	for _, c := range caches {
-		ok(b, c.Ready(ctx))
+		ok(b, c.WaitReady(ctx))
 	}
 	return caches
 }
@@ -131,7 +131,7 @@ func BenchmarkJoin(b *testing.B) {
 			var err error
 			joiner, err = imdgo.New(imdgo.WithMembers(nodeAddr(caches[0])), imdgo.WithBindAddr("127.0.0.1:0"))
 			ok(b, err)
-			ok(b, joiner.Ready(ctx))
+			ok(b, joiner.WaitReady(ctx))
 			took = time.Since(begin)
 		})
 		if n := joiner.Stats().Entries; n < entries {
@@ -155,7 +155,7 @@ func (together) PartitionKey() string { return "" }
 func BenchmarkMovePartition(b *testing.B) {
 	const entries = 200_000
 	caches := tcpNodes(b, 3)
-	large, err := imdgo.OpenPartitioned[together, []byte](caches[0], "large")
+	large, err := imdgo.OpenPartitionedMap[together, []byte](caches[0], "large")
 	ok(b, err)
 	for from := 0; from < entries; from += 10_000 {
 		many := make(map[together][]byte)
@@ -164,17 +164,17 @@ func BenchmarkMovePartition(b *testing.B) {
 		}
 		ok(b, large.SetMany(ctx, many))
 	}
-	m, err := imdgo.OpenPartitioned[string, []byte](caches[0], "m")
+	m, err := imdgo.OpenPartitionedMap[string, []byte](caches[0], "m")
 	ok(b, err)
 	var leaving, slowest, before []time.Duration
 	for b.Loop() {
 		for _, c := range caches {
-			ok(b, c.Ready(ctx))
+			ok(b, c.WaitReady(ctx))
 		}
 		parts := caches[0].Cluster().Partitions()
 		full := parts[slices.IndexFunc(parts, func(p monitor.Partition) bool { return p.Entries >= entries })]
 		at := slices.IndexFunc(caches[1:],
-			func(c *imdgo.Cache) bool { return slices.Contains(full.Copies, c.Stats().NodeID) }) + 1
+			func(c *imdgo.Cache) bool { return slices.Contains(full.Replicas, c.Stats().NodeID) }) + 1
 		before = append(before, slowestWrite(b, m, func() { time.Sleep(time.Second) }))
 		slowest = append(slowest, slowestWrite(b, m, func() {
 			began := time.Now()
@@ -199,7 +199,7 @@ func BenchmarkMovePartition(b *testing.B) {
 // three nodes share this process. It reports the time of the slowest write in five seconds. Run it
 // with -benchtime 1x -count 10.
 func BenchmarkBrokenConnections(b *testing.B) {
-	c := imdgotest.NewCluster(b, 3, imdgotest.Loopback())
+	c := imdgotest.NewCluster(b, 3, imdgotest.WithLoopback())
 	for b.Loop() {
 		var slowest atomic.Int64
 		var callers sync.WaitGroup
@@ -240,7 +240,7 @@ func BenchmarkNew(b *testing.B) {
 	start := func() *imdgo.Cache {
 		c, err := imdgo.New(imdgo.WithBindAddr("127.0.0.1:0"))
 		ok(b, err)
-		ok(b, c.Ready(ctx))
+		ok(b, c.WaitReady(ctx))
 		return c
 	}
 	ok(b, start().Close()) // the first one fills pools that all share

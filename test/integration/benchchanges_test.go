@@ -36,7 +36,7 @@ func quantile(values []float64, q float64) float64 {
 
 // leaderFirst opens a map on three nodes that are connected over TCP.
 func leaderFirst[V any](b *testing.B) (all []*imdgo.Map[string, V]) {
-	for _, c := range tcpNodes(b, 3, imdgo.WithMemoryLimit(256<<20)) {
+	for _, c := range tcpNodes(b, 3, imdgo.WithMemoryBytes(256<<20)) {
 		if all = append(all, open[string, V](b, c, "m")); c.Stats().Role == monitor.RoleLeader {
 			slices.Reverse(all)
 		}
@@ -74,7 +74,7 @@ var ways = map[string]func(m *imdgo.Map[string, int]) error{
 	"Increment": func(m *imdgo.Map[string, int]) error { _, err := m.Increment(ctx, "k", 1); return err },
 	"loop": func(m *imdgo.Map[string, int]) (err error) {
 		for stored := false; !stored && err == nil; {
-			e, _ := m.Read(ctx, "k")
+			e, _ := m.GetEntry(ctx, "k")
 			_, stored, err = m.SetIfVersion(ctx, "k", e.Version, e.Value+1)
 		}
 		return err

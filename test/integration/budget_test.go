@@ -22,8 +22,8 @@ import (
 func checkBudgets(t *testing.T, c *imdgotest.Cluster) {
 	t.Helper()
 	for _, n := range c.Nodes() {
-		if s := n.Cache.Stats(); s.AccountedBytes > s.BudgetBytes {
-			t.Errorf("%s takes %d bytes, its budget is %d: %+v", n.Name, s.AccountedBytes, s.BudgetBytes, s)
+		if s := n.Cache.Stats(); s.UsedBytes > s.BudgetBytes {
+			t.Errorf("%s takes %d bytes, its budget is %d: %+v", n.Name, s.UsedBytes, s.BudgetBytes, s)
 		}
 	}
 }
@@ -34,7 +34,7 @@ func TestMemoryBudgetHoldsDuringWrites(t *testing.T) {
 	t.Parallel()
 	const limit = 8 << 20
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(limit)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(limit)))
 		var writing sync.WaitGroup
 		var done atomic.Int32
 		for i, n := range c.Nodes() {
@@ -59,10 +59,10 @@ func TestMemoryBudgetHoldsDuringWrites(t *testing.T) {
 		checkBudgets(t, c)
 		ok(t, c.Converged(ctx))
 		s := c.Leader().Cache.Stats()
-		if s.Evictions == 0 || s.AccountedBytes < limit/2 {
+		if s.Evictions == 0 || s.UsedBytes < limit/2 {
 			t.Errorf("the cache evicted nothing, or uses less than half of its budget: %+v", s)
 		}
-		t.Logf("%d entries, %d evictions, %d of %d bytes", s.Entries, s.Evictions, s.AccountedBytes, s.BudgetBytes)
+		t.Logf("%d entries, %d evictions, %d of %d bytes", s.Entries, s.Evictions, s.UsedBytes, s.BudgetBytes)
 	})
 }
 
@@ -70,7 +70,7 @@ func TestMemoryBudgetHoldsDuringWrites(t *testing.T) {
 func TestNoEvictionReturnsErrFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(2<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(2<<20)))
 		for _, n := range c.Nodes() {
 			cache := n.Cache
 			kept, err := imdgo.OpenMap[string, []byte](cache, "kept", imdgo.NoEviction)
@@ -153,19 +153,19 @@ func TestSmallestBudgetAppliesToAllNodes(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(16<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(16<<20)))
 		m := table[[]byte](t, c, "n1", "filled")
 		for i := range 3000 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), make([]byte, 10_000)))
 		}
 		full := c.Leader().Cache.Stats()
-		small := c.Start("n4", imdgo.WithMemoryLimit(5<<20))
-		ok(t, small.Cache.Ready(ctx))
+		small := c.Start("n4", imdgo.WithMemoryBytes(5<<20))
+		ok(t, small.Cache.WaitReady(ctx))
 		checkBudgets(t, c)
 		for _, n := range c.Nodes() {
-			if s := n.Cache.Stats(); s.BudgetOf != small.Cache.Stats().NodeID || s.Entries >= full.Entries/2 {
+			if s := n.Cache.Stats(); s.BudgetNodeID != small.Cache.Stats().NodeID || s.Entries >= full.Entries/2 {
 				t.Errorf("%s has %d entries, after %d before, and the budget of %s", n.Name, s.Entries, full.Entries,
-					s.BudgetOf)
+					s.BudgetNodeID)
 			}
 		}
 		if s := small.Cache.Stats(); s.BudgetBytes != 5<<20 {
@@ -186,12 +186,12 @@ func TestNodeWithFarLessMemoryCannotJoin(t *testing.T) {
 		small := c.Start("n4", imdgo.WithMemoryPercent(1))
 		short, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
-		err := small.Cache.Ready(short)
+		err := small.Cache.WaitReady(short)
 		if err == nil || !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("ready: %v", err)
 		}
 		c.Kill("n4")
-		for _, text := range []string{"does not let this node join", "less than half", "WithMemoryLimit"} {
+		for _, text := range []string{"does not let this node join", "less than half", "WithMemoryBytes"} {
 			if !strings.Contains(err.Error(), text) {
 				t.Errorf("the error %q does not contain %q", err, text)
 			}
@@ -207,7 +207,7 @@ func TestReadsOnFollowersPreventEvictions(t *testing.T) {
 	measuresMemory(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(4<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(4<<20)))
 		leader, follower := c.Leader(), c.Followers()[0]
 		m := table[[]byte](t, c, leader.Name, "filled")
 		read := table[[]byte](t, c, follower.Name, "filled")
@@ -249,7 +249,7 @@ func TestEvictionsOfLongKeys(t *testing.T) {
 	for _, limit := range []int64{8 << 20, 256 << 20} {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(limit)))
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(limit)))
 				p := newPressure(t, c)
 				m, err := imdgo.OpenMap[string, []byte](c.Leader().Cache, "long")
 				ok(t, err)
@@ -275,10 +275,10 @@ func TestEvictionsOfLongKeys(t *testing.T) {
 
 // A key from All must not keep its entry in memory, nor other entries.
 func TestKeyFromAllKeepsNoEntryInMemory(t *testing.T) {
-	c, err := imdgo.New(imdgo.WithMemoryLimit(64 << 20))
+	c, err := imdgo.New(imdgo.WithMemoryBytes(64 << 20))
 	ok(t, err)
 	defer c.Close()
-	ok(t, c.Ready(ctx))
+	ok(t, c.WaitReady(ctx))
 	m, err := imdgo.OpenMap[string, []byte](c, "m")
 	ok(t, err)
 	for i := range 200 {
@@ -313,11 +313,11 @@ func heap() int64 {
 func TestHeapShrinksWithAccountedBytes(t *testing.T) {
 	testtier.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(32<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(32<<20)))
 		account := func() (bytes int64) {
 			for _, n := range c.Nodes() {
 				s := n.Cache.Stats()
-				bytes += s.AccountedBytes
+				bytes += s.UsedBytes
 			}
 			return bytes
 		}

@@ -46,7 +46,7 @@ type counted struct {
 }
 
 // step counts up once, and reads the result.
-func (c *counted) step(m *imdgo.Partitioned[string, int], opts ...imdgo.WriteOption) error {
+func (c *counted) step(m *imdgo.PartitionedMap[string, int], opts ...imdgo.WriteOption) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	now, stored, err := m.SetIfVersion(ctx, c.key, c.version, c.count+1, opts...)
@@ -92,19 +92,19 @@ func TestNoWriteIsLostWhileNodesDie(t *testing.T) {
 		"TLS": {opts: func() []imdgo.Option {
 			return []imdgo.Option{imdgo.WithTLS(testca.New("cluster").Config(names...))}
 		}},
-		"full": {opts: func() []imdgo.Option { return []imdgo.Option{imdgo.WithMemoryLimit(4 << 20)} }, ttl: time.Hour,
+		"full": {opts: func() []imdgo.Option { return []imdgo.Option{imdgo.WithMemoryBytes(4 << 20)} }, ttl: time.Hour,
 			mayMiss: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				settings := []imdgotest.Option{imdgotest.With(test.opts()...)}
+				settings := []imdgotest.Option{imdgotest.WithCacheOptions(test.opts()...)}
 				if test.disk {
-					settings = append(settings, imdgotest.Durable(t.TempDir()))
+					settings = append(settings, imdgotest.WithDataDirs(t.TempDir()))
 				}
 				c := imdgotest.NewCluster(t, len(names), settings...)
 				var mu sync.Mutex // guards maps
-				maps := make(map[string]*imdgo.Partitioned[string, int])
+				maps := make(map[string]*imdgo.PartitionedMap[string, int])
 				open := func(n *imdgotest.Node) {
 					m := partitioned[int](t, n.Cache, "m")
 					mu.Lock()
@@ -162,7 +162,7 @@ func TestNoWriteIsLostWhileNodesDie(t *testing.T) {
 				counting.Wait()
 				for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
 					if p.Lost != 0 {
-						t.Errorf("partition %d was lost", p.Number)
+						t.Errorf("partition %d was lost", p.ID)
 					}
 				}
 				t.Logf("%d counts", total.Load())

@@ -47,7 +47,7 @@ func TestNodeWithFastClockTakesPartInTheCluster(t *testing.T) {
 				ok(t, fast.Cache.Set("k", "v", imdgo.TTL(time.Minute)))
 				left := countdown(c, time.Minute)
 				wantRead(t, "k", "v", fast)
-				ok(t, fast.Cache.Ready(ctx))
+				ok(t, fast.Cache.WaitReady(ctx))
 				time.Sleep(2 * time.Second)
 				wantTTL(t, "k", left(), c.Nodes()...)
 
@@ -127,7 +127,7 @@ func TestNewLeaderThatAsksForTheTimeMovesNoDeadline(t *testing.T) {
 		elected := false
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
-			c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+			c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 			left := countdown(c, time.Hour)
 			former, restarted := c.Leader(), c.Followers()[0].Name
 			ok(t, former.Cache.Set("k", 1, imdgo.TTL(time.Hour)))

@@ -169,11 +169,11 @@ func isUnknown(t *testing.T, err error) bool {
 // failed increment never.
 func TestEachIncrementCountsOnceDuringFaults(t *testing.T) {
 	onSeeds(t, 3, func(t *testing.T, random *rand.Rand) {
-		c := slowCluster(t, 3, random, imdgotest.With(imdgo.WithTimeout(3*time.Second)))
+		c := slowCluster(t, 3, random, imdgotest.WithCacheOptions(imdgo.WithTimeout(3*time.Second)))
 		var acknowledged, unknown atomic.Int64
 		stop := workers(t, c, 2, random, func(node string, _ int, _ *rand.Rand) {
 			m, ctx := table[int64](t, c, node, "counters"), context.Background()
-			e, err := m.Read(ctx, "hits", imdgo.Local)
+			e, err := m.GetEntry(ctx, "hits", imdgo.Eventual)
 			if err != nil && !errors.Is(err, imdgo.ErrNotFound) {
 				isUnknown(t, err)
 				return
@@ -187,7 +187,7 @@ func TestEachIncrementCountsOnceDuringFaults(t *testing.T) {
 		})
 		injectFaults(c, 8, random)
 		stop()
-		e, err := table[int64](t, c, "n1", "counters").Read(t.Context(), "hits", imdgo.Linearizable)
+		e, err := table[int64](t, c, "n1", "counters").GetEntry(t.Context(), "hits", imdgo.Linearizable)
 		least, most := acknowledged.Load(), acknowledged.Load()+unknown.Load()
 		if err != nil || e.Value < least || e.Value > most {
 			t.Errorf("the counter is %d, error %v, want %d to %d", e.Value, err, least, most)
@@ -199,7 +199,7 @@ func TestEachIncrementCountsOnceDuringFaults(t *testing.T) {
 func TestLockHasOneHolderDuringFaults(t *testing.T) {
 	testtier.Long(t)
 	onSeeds(t, 3, func(t *testing.T, random *rand.Rand) {
-		c := slowCluster(t, 3, random, imdgotest.With(imdgo.WithTimeout(3*time.Second)))
+		c := slowCluster(t, 3, random, imdgotest.WithCacheOptions(imdgo.WithTimeout(3*time.Second)))
 		var holders, taken, attempts atomic.Int64
 		stop := workers(t, c, 2, random, func(node string, _ int, random *rand.Rand) {
 			locks := func() *imdgo.Map[string, int64] { return table[int64](t, c, node, "locks") }
@@ -210,7 +210,7 @@ func TestLockHasOneHolderDuringFaults(t *testing.T) {
 			}
 			for err != nil { // the outcome is unknown
 				var e imdgo.Entry[int64]
-				e, err = locks().Read(ctx, "lock", imdgo.Linearizable)
+				e, err = locks().GetEntry(ctx, "lock", imdgo.Linearizable)
 				version = e.Version
 				if errors.Is(err, imdgo.ErrNotFound) || err == nil && e.Value != me {
 					return // the timeout of the write has passed, so it will not be applied later
@@ -232,7 +232,7 @@ func TestLockHasOneHolderDuringFaults(t *testing.T) {
 		})
 		injectFaults(c, 8, random)
 		stop()
-		if e, err := table[int64](t, c, "n1", "locks").Read(t.Context(), "lock", imdgo.Linearizable); !errors.Is(err,
+		if e, err := table[int64](t, c, "n1", "locks").GetEntry(t.Context(), "lock", imdgo.Linearizable); !errors.Is(err,
 			imdgo.ErrNotFound) {
 			t.Errorf("the lock still exists: %v, error %v", e, err)
 		}
@@ -264,7 +264,7 @@ func survive(t *testing.T, size int, random *rand.Rand) {
 			isUnknown(t, err)
 			return
 		}
-		e, err := m.Read(t.Context(), key, imdgo.Local)
+		e, err := m.GetEntry(t.Context(), key, imdgo.Eventual)
 		if err != nil {
 			isUnknown(t, err) // the node has been killed since
 		}
@@ -281,7 +281,7 @@ func survive(t *testing.T, size int, random *rand.Rand) {
 	for _, n := range c.Nodes() {
 		m := table[int64](t, c, n.Name, "all")
 		for key, version := range acknowledged {
-			e, err := m.Read(t.Context(), key, imdgo.Local)
+			e, err := m.GetEntry(t.Context(), key, imdgo.Eventual)
 			if err != nil || version != 0 && e.Version != version {
 				t.Errorf("%s has %s in version %d, error %v, want version %d", n.Name, key, e.Version, err, version)
 			}
@@ -358,7 +358,7 @@ func TestReadYourWrites(t *testing.T) {
 // compares the replicas at the end of the test.
 func TestReplicasAreEqualAfterFaults(t *testing.T) {
 	onSeeds(t, 4, func(t *testing.T, random *rand.Rand) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(30<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(30<<20)))
 		stop := workers(t, c, 2, random, func(node string, id int, random *rand.Rand) {
 			m := table[[]byte](t, c, node, "m")
 			key := fmt.Sprint(random.IntN(300))

@@ -21,7 +21,7 @@ func wantForeign(t *testing.T, n *imdgotest.Node, clusters ...string) {
 	t.Helper()
 	short, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	err := n.Cache.Ready(short)
+	err := n.Cache.WaitReady(short)
 	if !errors.Is(err, imdgo.ErrNoLeader) {
 		t.Errorf("Ready on %s returns %v, want ErrNoLeader", n.Name, err)
 		return
@@ -38,7 +38,7 @@ func TestNodeOfAnotherClusterCannotJoin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var production, staging lockedBuffer
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithClusterName("production"),
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithClusterName("production"),
 			imdgo.WithLogger(slog.New(slog.NewTextHandler(&production, &slog.HandlerOptions{Level: slog.LevelWarn})))))
 		ok(t, c.Node("n1").Cache.Set("k", "secret"))
 		n4 := c.Start("n4", imdgo.WithClusterName("staging"),
@@ -64,7 +64,7 @@ func TestNodeOfAnotherClusterCannotJoin(t *testing.T) {
 func TestNodesFormNoClusterWithAnotherName(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithManualStart())
 		for _, name := range []string{"n1", "n2"} {
 			c.Start(name, imdgo.WithClusterName("blue"))
 		}

@@ -24,7 +24,7 @@ func farFollower(c *imdgotest.Cluster) *imdgotest.Node {
 
 func reads(t *testing.T, m *imdgo.Map[string, int], key string, want int, opts ...imdgo.ReadOption) {
 	t.Helper()
-	if e, err := m.Read(ctx, key, opts...); err != nil || e.Value != want {
+	if e, err := m.GetEntry(ctx, key, opts...); err != nil || e.Value != want {
 		t.Errorf("read %d, %v, want %d", e.Value, err, want)
 	}
 }
@@ -44,18 +44,18 @@ func TestReadAfterTokenSeesWritesAndReadsOfAnotherNode(t *testing.T) {
 		old := 0
 		for i, how := range []string{"its own write", "a value that it has read"} {
 			ok(t, table[int](t, c, writer.Name, "m").Set(ctx, "k", i+1))
-			token := writer.Cache.Token()
+			token := writer.Cache.Bookmark()
 			if i == 1 {
 				settle()
 				if v, _ := table[int](t, c, reader.Name, "m").Get("k"); v != i+1 {
 					t.Fatalf("%s has not received the value", reader.Name)
 				}
-				token = reader.Cache.Token()
+				token = reader.Cache.Bookmark()
 			}
 			if v, _ := there.Get("k"); v != old {
 				t.Fatalf("%s: the far node has %d already", how, v)
 			}
-			parsed, err := imdgo.ParseToken(token.String())
+			parsed, err := imdgo.ParseBookmark(token.String())
 			ok(t, err)
 			reads(t, there, "k", i+1, imdgo.After(parsed))
 			old = i + 1
@@ -69,7 +69,7 @@ func TestTokenHoldsAfterANewLeaderAndARestart(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader := c.Leader()
 		ok(t, table[int](t, c, leader.Name, "m").Set(ctx, "k", 1))
-		token := leader.Cache.Token()
+		token := leader.Cache.Bookmark()
 		c.Kill(leader.Name)
 		for _, n := range c.Nodes() {
 			reads(t, table[int](t, c, n.Name, "m"), "k", 1, imdgo.After(token))
@@ -87,7 +87,7 @@ func TestReadAfterTokenFindsEntriesWithATTLOnANodeThatJoins(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, joins := c.Leader(), c.Followers()[0].Name
 		ok(t, table[int](t, c, leader.Name, "m").Set(ctx, "k", 1, imdgo.TTL(time.Hour)))
-		token := leader.Cache.Token()
+		token := leader.Cache.Bookmark()
 		c.Restart(joins)
 		reads(t, table[int](t, c, joins, "m"), "k", 1, imdgo.After(token))
 	})
@@ -100,12 +100,12 @@ func TestCloseEndsAReadThatWaitsForAToken(t *testing.T) {
 		leader, cut := c.Leader(), c.Followers()[0].Name
 		c.Isolate(cut)
 		ok(t, leader.Cache.Set("k", 1))
-		m, token := table[int](t, c, cut, "m"), leader.Cache.Token()
+		m, token := table[int](t, c, cut, "m"), leader.Cache.Bookmark()
 		done := make(chan error)
 		go func() {
 			patient, cancel := context.WithTimeout(ctx, time.Hour)
 			defer cancel()
-			_, err := m.Read(patient, "k", imdgo.After(token))
+			_, err := m.GetEntry(patient, "k", imdgo.After(token))
 			done <- err
 		}()
 		time.Sleep(time.Second)
@@ -130,8 +130,8 @@ func TestNodeOfAFormerClusterWaitsForTheNextOne(t *testing.T) {
 		c.Restart("n2")
 		c.Restart("n3")
 		ok(t, table[int](t, c, "n2", "m").Set(ctx, "k", 2))
-		token := c.Node("n2").Cache.Token()
-		_, err := m.Read(ctx, "k", imdgo.After(token))
+		token := c.Node("n2").Cache.Bookmark()
+		_, err := m.GetEntry(ctx, "k", imdgo.After(token))
 		wants(t, err, imdgo.ErrNoLeader)
 		c.Heal()
 		reads(t, m, "k", 2, imdgo.After(token))
@@ -143,7 +143,7 @@ func TestTokenOfAFormerClusterIsInvalid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, c.Leader().Cache.Set("k", 1))
-		token := c.Leader().Cache.Token()
+		token := c.Leader().Cache.Bookmark()
 		names := []string{"n1", "n2", "n3"}
 		for _, name := range names {
 			c.Kill(name)
@@ -152,7 +152,7 @@ func TestTokenOfAFormerClusterIsInvalid(t *testing.T) {
 			c.Start(name)
 		}
 		c.WaitReady()
-		_, err := table[int](t, c, "n1", "m").Read(ctx, "k", imdgo.After(token))
+		_, err := table[int](t, c, "n1", "m").GetEntry(ctx, "k", imdgo.After(token))
 		wants(t, err, imdgo.ErrInvalid)
 	})
 }
@@ -177,7 +177,7 @@ func TestMaxStalenessOfANodeThatIsCutOff(t *testing.T) {
 				time.Sleep(5 * time.Second)
 				short, cancel := context.WithTimeout(ctx, time.Second)
 				defer cancel()
-				_, err := m.Read(short, "k", imdgo.MaxStaleness(10*time.Second))
+				_, err := m.GetEntry(short, "k", imdgo.MaxStaleness(10*time.Second))
 				wants(t, err, imdgo.ErrStale, context.DeadlineExceeded)
 				reads(t, m, "k", 1) // a local read
 
@@ -203,7 +203,7 @@ func TestMaxStalenessBoundsTheAgeOfEachRead(t *testing.T) {
 			time.Sleep(7 * time.Millisecond)
 			maxAge := time.Duration(i) * time.Millisecond
 			began := time.Now()
-			e, err := reader.Read(ctx, "k", imdgo.MaxStaleness(maxAge))
+			e, err := reader.GetEntry(ctx, "k", imdgo.MaxStaleness(maxAge))
 			ok(t, err)
 			if next, ok := written[e.Value+1]; ok && began.Sub(next) > maxAge {
 				t.Errorf("read %d, although %d was written %v before, want at most %v", e.Value, e.Value+1,
@@ -221,7 +221,7 @@ func TestReadOptionsReplaceTheDefaultOfTheMap(t *testing.T) {
 		for i, level := range []imdgo.MapOption{imdgo.Linearizable, imdgo.MaxStaleness(0)} {
 			m := open[string, int](t, far.Cache, "m", level)
 			ok(t, table[int](t, c, c.Leader().Name, "m").Set(ctx, "k", i+1))
-			if e, _ := m.Read(ctx, "k", imdgo.Local); e.Value != i {
+			if e, _ := m.GetEntry(ctx, "k", imdgo.Eventual); e.Value != i {
 				t.Errorf("a local read returned %d, want the old value %d", e.Value, i)
 			}
 			reads(t, m, "k", i+1)
@@ -238,7 +238,7 @@ func TestSessionsWithTokensAreNeverStale(t *testing.T) {
 		farFollower(c)
 		stale := 0
 		for user := range 100 {
-			key, token := fmt.Sprint("user", user), imdgo.Token{}
+			key, token := fmt.Sprint("user", user), imdgo.Bookmark{}
 			for request := range 5 {
 				server := table[int](t, c, fmt.Sprintf("n%d", 1+(user+request)%3), "sessions")
 				if v, _ := server.Get(key); v != request {
@@ -248,7 +248,7 @@ func TestSessionsWithTokensAreNeverStale(t *testing.T) {
 					reads(t, server, key, request, imdgo.After(token))
 				}
 				ok(t, server.Set(ctx, key, request+1))
-				token = c.Node(fmt.Sprintf("n%d", 1+(user+request)%3)).Cache.Token()
+				token = c.Node(fmt.Sprintf("n%d", 1+(user+request)%3)).Cache.Bookmark()
 			}
 		}
 		if stale == 0 {

@@ -49,7 +49,7 @@ func TestCountersNeverFall(t *testing.T) {
 			empty, _ = imdgo.OpenMap[int, int](cache, name)
 			_, _ = empty.GetOrLoad(t.Context(), 1, func(context.Context, int) (int, error) { return 0, io.EOF })
 		}
-		m, err := imdgo.OpenPartitioned[int, int](cache, "m", imdgo.TTL(time.Second))
+		m, err := imdgo.OpenPartitionedMap[int, int](cache, "m", imdgo.TTL(time.Second))
 		for i := 0; i < 100 && err == nil; i++ {
 			err = m.Set(t.Context(), i, i)
 		}

@@ -32,7 +32,7 @@ import (
 func filledDir(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "filled")
-	c, err := imdgo.New(imdgo.WithDataDir(dir), imdgo.WithMemoryLimit(5<<20))
+	c, err := imdgo.New(imdgo.WithDataDir(dir), imdgo.WithMemoryBytes(5<<20))
 	ok(t, err)
 	defer c.Close()
 	for i := 0; len(snapshotsIn(t, dir)) < 2; i++ {
@@ -180,7 +180,7 @@ func TestNewWithDamagedDataDirectory(t *testing.T) {
 			case test.quote != "":
 				t.Error("New accepts the directory")
 			default:
-				if err := c.Ready(t.Context()); err != nil {
+				if err := c.WaitReady(t.Context()); err != nil {
 					t.Error(err)
 				}
 				if v, ok := c.Get("last"); !ok || v != int64(1) || c.Count() != 11 {
@@ -265,7 +265,7 @@ func expectFree(t *testing.T, addr string) {
 // A node without raft.db has lost its votes. It must not vote again in its old role.
 func TestNodeWithoutItsVotesDoesNotStart(t *testing.T) {
 	dir := t.TempDir()
-	c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 	ok(t, c.Node("n1").Cache.Set("a", 1))
 	c.Stop("n3")
 	ok(t, os.Remove(filepath.Join(dir, "n3", "raft.db")))
@@ -282,7 +282,7 @@ func TestNewClusterFormsAfterAMajorityLostItsDirectories(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		ok(t, c.Node("n1").Cache.Set("a", 1))
 		old := c.Node("n3").Cache.Stats().NodeID
 		for _, name := range three {
@@ -421,7 +421,7 @@ func openDamaged(ctx context.Context, dir string) (outcome string, err error) {
 		return "refused", nil
 	}
 	defer c.Close()
-	if err := c.Ready(ctx); err != nil {
+	if err := c.WaitReady(ctx); err != nil {
 		return "stuck", err
 	}
 	if v, ok := c.Get("last"); !ok || v != int64(1) || c.Count() != 11 {

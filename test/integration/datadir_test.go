@@ -18,7 +18,7 @@ import (
 // durable starts three nodes with data directories below dir.
 func durable(t *testing.T, dir string, opts ...imdgotest.Option) *imdgotest.Cluster {
 	t.Helper()
-	return imdgotest.NewCluster(t, 3, append([]imdgotest.Option{imdgotest.Durable(dir)}, opts...)...)
+	return imdgotest.NewCluster(t, 3, append([]imdgotest.Option{imdgotest.WithDataDirs(dir)}, opts...)...)
 }
 
 var three = []string{"n1", "n2", "n3"}
@@ -111,7 +111,7 @@ func TestAllNodesRestartWithSnapshots(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+		c := durable(t, dir, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20)))
 		value := strings.Repeat("x", 10_000)
 		for round := range 2 {
 			m := table[string](t, c, "n2", "m")
@@ -161,7 +161,7 @@ func TestKilledNodeWithDataDirectoryCatchesUp(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(5<<20)))
+		c := durable(t, dir, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(5<<20)))
 		for round, amount := range []int{10, 600} {
 			id := c.Node("n3").Cache.Stats().NodeID
 			c.Kill("n3")
@@ -257,9 +257,9 @@ func BenchmarkSetDurable(b *testing.B) {
 	for _, where := range []string{"memory", "disk"} {
 		for _, callers := range []int{1, 64} {
 			b.Run(fmt.Sprint(where, "/", callers), func(b *testing.B) {
-				opts := []imdgotest.Option{imdgotest.Loopback()}
+				opts := []imdgotest.Option{imdgotest.WithLoopback()}
 				if where == "disk" {
-					opts = append(opts, imdgotest.Durable(b.TempDir()))
+					opts = append(opts, imdgotest.WithDataDirs(b.TempDir()))
 				}
 				c := imdgotest.NewCluster(b, 3, opts...)
 				leader := c.Leader().Cache
@@ -336,7 +336,7 @@ func TestIsolatedNodeAfterRestartReturnsNoEntryWithTTL(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(5<<20)))
+		c := durable(t, dir, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(5<<20)))
 		m := table[[]byte](t, c, "n1", "m")
 		for i := range 400 {
 			ttl := imdgo.TTL([]time.Duration{0, time.Hour}[i%2])

@@ -31,7 +31,7 @@ func TestChildProcess(t *testing.T) {
 		t.Skip("only for TestKilledProcessesKeepAcknowledgedWrites")
 	}
 	c, err := imdgo.New(imdgo.WithDataDir(spec[0]), imdgo.WithBindAddr(spec[1]), imdgo.WithMembers(spec[1:]...),
-		imdgo.WithMemoryLimit(8<<20))
+		imdgo.WithMemoryBytes(8<<20))
 	ok(t, err)
 	defer c.Close()
 	for i := 0; ; i++ {
@@ -98,7 +98,7 @@ func TestKilledProcessesKeepAcknowledgedWrites(t *testing.T) {
 		nodes[i] = c
 	}
 	for i, c := range nodes {
-		ok(t, c.Ready(t.Context()))
+		ok(t, c.WaitReady(t.Context()))
 		imdgotest.Eventually(t, 5*time.Second, func() error {
 			for _, key := range acknowledged {
 				if _, ok := c.Get(key); !ok {

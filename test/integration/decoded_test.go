@@ -30,7 +30,7 @@ func (b *bitmap) UnmarshalBinary(data []byte) error {
 // checkHeapAfterReads fills a cache, reads every entry, and compares the heap with the budget.
 func checkHeapAfterReads(t *testing.T, value func(key int) any, read func(*imdgo.Cache) func(key int)) {
 	const budget = 8 << 20
-	cache := alone(t, imdgo.WithMemoryLimit(budget))
+	cache := alone(t, imdgo.WithMemoryBytes(budget))
 	m, get := open[int, any](t, cache, "values"), read(cache)
 	before, keys := heap(), 0
 	for cache.Stats().Evictions == 0 {

@@ -67,7 +67,7 @@ func clusters(t *testing.T, nodes []*imdgotest.Node) int {
 	t.Helper()
 	found := make(map[string]bool)
 	for _, n := range nodes {
-		ok(t, n.Cache.Ready(ctx))
+		ok(t, n.Cache.WaitReady(ctx))
 		found[n.Cache.Stats().Leader] = true
 	}
 	return len(found)
@@ -80,8 +80,8 @@ func TestPodsBehindOneNameFormOneCluster(t *testing.T) {
 		t.Run(member, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dns := new(nameServer)
-				c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers(member), imdgo.WithResolver(dns),
-					imdgo.WithExpect(2)))
+				c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers(member), imdgo.WithResolver(dns),
+					imdgo.WithBootstrapQuorum(2)))
 				for i := range 3 {
 					c.Start(pod(i))
 				}
@@ -124,7 +124,7 @@ func TestPodsBehindIncompleteAnswersFormOneCluster(t *testing.T) {
 	onSeeds(t, 5, func(t *testing.T, random *rand.Rand) {
 		dns := &consul{random: random}
 		c := imdgotest.NewCluster(t, 0,
-			imdgotest.With(imdgo.WithMembers("dns:shop.service.consul"), imdgo.WithResolver(dns), imdgo.WithExpect(4)))
+			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop.service.consul"), imdgo.WithResolver(dns), imdgo.WithBootstrapQuorum(4)))
 		for i := range 7 {
 			c.Start(pod(i))
 		}
@@ -162,7 +162,7 @@ func TestResolverIsAskedForFullNames(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dns := &canonical{asked: make(chan string, 1)}
-			alone(t, append(opts, imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns), imdgo.WithExpect(2),
+			alone(t, append(opts, imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns), imdgo.WithBootstrapQuorum(2),
 				imdgo.WithBindAddr("127.0.0.1:0"))...)
 			select {
 			case host := <-dns.asked:
@@ -183,7 +183,7 @@ func TestListBecomesOneName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("cache", pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithResolver(dns)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithResolver(dns)))
 		names := []string{"cache-1", "cache-2", "cache-3"}
 		for i, name := range names {
 			dns.set(name, pod(i+1))
@@ -196,7 +196,7 @@ func TestListBecomesOneName(t *testing.T) {
 		for _, next := range [][]string{append(names, "dns:cache"), {"dns:cache"}} {
 			for i := range names {
 				c.Stop(pod(i + 1))
-				c.Start(pod(i+1), imdgo.WithMembers(next...), imdgo.WithExpect(2))
+				c.Start(pod(i+1), imdgo.WithMembers(next...), imdgo.WithBootstrapQuorum(2))
 				c.WaitReady()
 			}
 		}
@@ -210,8 +210,8 @@ func TestDividedPodsFormNoSecondCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("imdgo", pod(0), pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
-			imdgo.WithExpect(3)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
+			imdgo.WithBootstrapQuorum(3)))
 		c.Partition([]string{pod(0), pod(1)}, []string{pod(2), pod(3)})
 		for i := range 4 {
 			c.Start(pod(i))
@@ -241,8 +241,8 @@ func TestDelayedPodsFormOneCluster(t *testing.T) {
 			if 2*expect <= pods {
 				expect++
 			}
-			c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
-				imdgo.WithExpect(expect)))
+			c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(expect)))
 			var published []string
 			for i := range pods {
 				p := pod((i*seed + i) % 250)
@@ -266,17 +266,17 @@ func TestPlainNameOfSeveralNodesFormsNoCluster(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("imdgo", pod(0), pod(1), pod(2))
 		log := new(lockedBuffer)
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("imdgo"), imdgo.WithResolver(dns),
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("imdgo"), imdgo.WithResolver(dns),
 			imdgo.WithLogger(slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn})))))
 		for i := range 3 {
 			c.Start(pod(i))
 		}
 		for _, n := range c.Nodes() {
 			short, cancel := context.WithTimeout(ctx, 5*time.Second)
-			err := n.Cache.Ready(short)
+			err := n.Cache.WaitReady(short)
 			cancel()
 			wants(t, err, imdgo.ErrNoLeader)
-			if text := err.Error(); !strings.Contains(text, "dns:imdgo:6701") || !strings.Contains(text, "WithExpect") {
+			if text := err.Error(); !strings.Contains(text, "dns:imdgo:6701") || !strings.Contains(text, "WithBootstrapQuorum") {
 				t.Errorf("the error does not help: %v", err)
 			}
 		}
@@ -294,19 +294,19 @@ func TestPlainNameWithIPv4AndIPv6IsOneNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("imdgo", pod(0), "fd00::1")
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("imdgo"), imdgo.WithResolver(dns)))
-		ok(t, c.Start(pod(0)).Cache.Ready(ctx))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("imdgo"), imdgo.WithResolver(dns)))
+		ok(t, c.Start(pod(0)).Cache.WaitReady(ctx))
 	})
 }
 
 func TestReadyNamesMemberThatDoesNotResolve(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("later"), imdgo.WithResolver(new(nameServer))))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("later"), imdgo.WithResolver(new(nameServer))))
 		n := c.Start(pod(0))
 		short, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		if err := n.Cache.Ready(short); err == nil || !strings.Contains(err.Error(), `"later:6701"`) {
+		if err := n.Cache.WaitReady(short); err == nil || !strings.Contains(err.Error(), `"later:6701"`) {
 			t.Errorf("the error does not name the member: %v", err)
 		}
 		c.Kill(n.Name)
@@ -319,8 +319,8 @@ func TestReadySaysThatServiceIsNotHeadless(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", "10.96.0.1")
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-			imdgo.WithExpect(2)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+			imdgo.WithBootstrapQuorum(2)))
 		c.Start(pod(1))
 		c.Start(pod(2))
 		wantNotReady(t, c.Node(pod(1)), "10.96.0.1:6701", "must be headless")
@@ -335,8 +335,8 @@ func TestReadyNamesClusterWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-			imdgo.WithExpect(2)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+			imdgo.WithBootstrapQuorum(2)))
 		c.Start(pod(1))
 		c.Start(pod(2))
 		c.WaitReady()
@@ -353,7 +353,7 @@ func wantNotReady(t *testing.T, n *imdgotest.Node, words ...string) {
 	t.Helper()
 	short, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	err := n.Cache.Ready(short)
+	err := n.Cache.WaitReady(short)
 	for _, w := range words {
 		if err == nil || !strings.Contains(err.Error(), w) {
 			t.Errorf("the error of %s has no %q: %v", n.Name, w, err)
@@ -369,13 +369,13 @@ func TestDifferentSettingsAreLoggedOnce(t *testing.T) {
 		text   string
 	}{
 		"members": {imdgo.WithMembers("n1", "n2", "n3", "n4"), "give the same WithMembers"},
-		"expect":  {imdgo.WithExpect(3), "give the same number"},
+		"expect":  {imdgo.WithBootstrapQuorum(3), "give the same number"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				log := new(lockedBuffer)
-				c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted(),
-					imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart(),
+					imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
 						&slog.HandlerOptions{Level: slog.LevelWarn})))))
 				c.Start("n1")
 				c.Start("n2")
@@ -396,7 +396,7 @@ func TestSharedAddressIsLoggedOnBothSides(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := new(lockedBuffer)
 		c := imdgotest.NewCluster(t, 2,
-			imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
+			imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
 				&slog.HandlerOptions{Level: slog.LevelWarn})))))
 		thief := c.Start("n9", imdgo.WithAdvertiseAddr("n1"))
 		time.Sleep(3 * time.Second)

@@ -74,7 +74,7 @@ func (p *pages) write(set func(context.Context, string, []byte, ...imdgo.WriteOp
 // verify checks that each key has its last acknowledged value. All keys must fit into the cache.
 func (p *pages) verify(t *testing.T, c *imdgo.Cache) {
 	t.Helper()
-	ok(t, c.Ready(ctx))
+	ok(t, c.WaitReady(ctx))
 	m := open[string, []byte](t, c, "pages")
 	for i := max(p.written-p.keys, 0); i < p.written; i++ {
 		if v, found := m.Get(fmt.Sprint(i % p.keys)); !found || binary.BigEndian.Uint64(v) < uint64(i) {
@@ -85,7 +85,7 @@ func (p *pages) verify(t *testing.T, c *imdgo.Cache) {
 
 func durableNode(t *testing.T, dir string, budget int64) *imdgo.Cache {
 	t.Helper()
-	return alone(t, imdgo.WithDataDir(dir), imdgo.WithMemoryLimit(budget),
+	return alone(t, imdgo.WithDataDir(dir), imdgo.WithMemoryBytes(budget),
 		imdgo.WithMaxValueSize(4<<20),
 		imdgo.WithLogger(slog.New(slog.DiscardHandler)))
 }
@@ -112,7 +112,7 @@ func TestDirectoryStaysWithinFourBudgets(t *testing.T) {
 				ok(t, p.write(open[string, []byte](t, c, "pages").Set, 4*budget))
 			}
 			if size := test.partitioned; size > 0 {
-				m, err := imdgo.OpenPartitioned[string, []byte](c, "parts")
+				m, err := imdgo.OpenPartitionedMap[string, []byte](c, "parts")
 				ok(t, err)
 				p := pages{keys: budget / size, size: size}
 				ok(t, p.write(m.Set, 4*budget))
@@ -131,7 +131,7 @@ func TestClusterKeepsWritesWhileLogFilesAreReplaced(t *testing.T) {
 		limitDirectory(t, filepath.Join(dir, name), budget)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(budget), imdgo.WithMaxValueSize(2<<20)))
+		c := durable(t, dir, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget), imdgo.WithMaxValueSize(2<<20)))
 		leader, follower := c.Leader(), three[0]
 		if follower == leader.Name {
 			follower = three[1]
@@ -163,7 +163,7 @@ func TestDistantFollowerReceivesASnapshotDuringHugeWrites(t *testing.T) {
 	testtier.Long(t)
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(8<<20), imdgo.WithMaxValueSize(4<<20)))
+		c := durable(t, dir, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20), imdgo.WithMaxValueSize(4<<20)))
 		leader, follower := c.Leader(), c.Followers()[0]
 		p, set := pages{keys: 1, size: 2_000_000}, open[string, []byte](t, leader.Cache, "pages").Set
 		received := open[string, []byte](t, follower.Cache, "pages")
@@ -190,8 +190,8 @@ func TestDirectoriesStayWithinFourBudgetsWhilePartitionsMove(t *testing.T) {
 	for _, name := range []string{"n1", "n2", "n3", "n4"} {
 		limitDirectory(t, filepath.Join(dir, name), budget)
 	}
-	c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(budget)))
-	m, err := imdgo.OpenPartitioned[string, []byte](c.Node("n1").Cache, "parts")
+	c := durable(t, dir, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
+	m, err := imdgo.OpenPartitionedMap[string, []byte](c.Node("n1").Cache, "parts")
 	ok(t, err)
 	p := pages{keys: 200, size: 250_000}
 	ok(t, p.write(m.Set, 2*budget))
@@ -199,7 +199,7 @@ func TestDirectoriesStayWithinFourBudgetsWhilePartitionsMove(t *testing.T) {
 	ok(t, p.write(m.Set, 2*budget))
 	imdgotest.Eventually(t, time.Minute, func() error {
 		for _, part := range added.Cache.Cluster().Partitions() {
-			if part.Entries > 0 && slices.Contains(part.Copies, added.Cache.Stats().NodeID) {
+			if part.Entries > 0 && slices.Contains(part.Replicas, added.Cache.Stats().NodeID) {
 				return nil
 			}
 		}

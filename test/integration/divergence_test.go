@@ -87,7 +87,7 @@ func TestHeartbeatOvertakesBatch(t *testing.T) {
 			t.Error("SetIfAbsent returned true on two nodes, want one")
 		}
 		for _, m := range []*imdgo.Map[string, string]{onOld, onOther} {
-			if e, err := m.Read(ctx, "job", imdgo.Linearizable); err != nil || e.Value != "second" {
+			if e, err := m.GetEntry(ctx, "job", imdgo.Linearizable); err != nil || e.Value != "second" {
 				t.Errorf("a linearizable read returned %q, %v, want the second value", e.Value, err)
 			}
 		}
@@ -126,7 +126,7 @@ func (c corruptingConn) Read(b []byte) (int, error) {
 
 // corruptingCluster starts three nodes, and also returns the follower that has a corruptingNetwork.
 func corruptingCluster(t *testing.T, opts ...imdgo.Option) (*imdgotest.Cluster, *imdgotest.Node) {
-	c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted(), imdgotest.With(opts...))
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart(), imdgotest.WithCacheOptions(opts...))
 	c.Start("n1")
 	c.Start("n2")
 	c.WaitReady()
@@ -230,7 +230,7 @@ func TestDivergenceIsReportedDuringWrites(t *testing.T) {
 func TestDivergenceOfPartitionIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, odd := corruptingCluster(t, imdgo.WithCopies(3))
+		c, odd := corruptingCluster(t, imdgo.WithReplicationFactor(3))
 		m := partitioned[string](t, c.Leader().Cache, "m")
 		ok(t, m.Set(ctx, "key", "intact"))
 		time.Sleep(5 * time.Second) // all replicas are in place
@@ -256,10 +256,10 @@ func TestEqualReplicasAreNeverReportedAsDiverged(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				log, dir := new(lockedBuffer), t.TempDir()
-				opts := []imdgotest.Option{imdgotest.With(imdgo.WithMemoryLimit(16<<20),
+				opts := []imdgotest.Option{imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(16<<20),
 					imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil))))}
 				if durable {
-					opts = append(opts, imdgotest.Durable(dir))
+					opts = append(opts, imdgotest.WithDataDirs(dir))
 				}
 				c := imdgotest.NewCluster(t, 3, opts...)
 				write := func() {

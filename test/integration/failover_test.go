@@ -175,7 +175,7 @@ func TestFailedDiskDuringAnElection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		c := imdgotest.NewCluster(t, 5, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithDataDirs(dir))
 		time.Sleep(time.Second)
 		leader, others := leaderAndOthers(c)
 		c.Cut(others[0], others[3]) // so that there is time

@@ -48,7 +48,7 @@ func TestThousandsOfMapsDoNotBlindTheCluster(t *testing.T) {
 				t.Errorf("%s: %d entries", n.Name, m.Entries)
 			}
 			for _, m := range n.Cache.Cluster().Members() {
-				if m.AccountedBytes == 0 {
+				if m.UsedBytes == 0 {
 					t.Errorf("%s knows nothing of %s", n.Name, m.NodeID)
 				}
 			}
@@ -82,7 +82,7 @@ func TestNodeWithTheSmallestBudgetJoinsAgain(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(1<<20),
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(1<<20),
 			imdgo.WithDeadMemberTimeout(5*time.Second)))
 		ok(t, partitioned[string](t, c.Node("n1").Cache, "catalog").Set(ctx, "k", "x"))
 		time.Sleep(viewAge)
@@ -92,6 +92,6 @@ func TestNodeWithTheSmallestBudgetJoinsAgain(t *testing.T) {
 		c.Heal()
 		ready, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		ok(t, late.Cache.Ready(ready))
+		ok(t, late.Cache.WaitReady(ready))
 	})
 }

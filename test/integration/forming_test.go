@@ -18,7 +18,7 @@ import (
 func TestClusterFormsOnceAMajorityHasStarted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithManualStart())
 		first := c.Start("n4")
 		time.Sleep(3 * time.Second)
 		c.Start("n2")
@@ -44,7 +44,7 @@ func TestClusterFormsOnceAMajorityHasStarted(t *testing.T) {
 func TestMinorityOfAPartitionFormsNoCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithManualStart())
 		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4", "n5"})
 		for _, name := range []string{"n1", "n2", "n3", "n4", "n5"} {
 			c.Start(name)
@@ -78,7 +78,7 @@ func TestClusterFormsWithoutASilentFounder(t *testing.T) {
 	for runs := 0; (waited == 0 || !complete) && runs < most; runs++ {
 		formed := false
 		synctest.Test(t, func(t *testing.T) {
-			c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
+			c := imdgotest.NewCluster(t, 5, imdgotest.WithManualStart())
 			c.Partition([]string{"n1", "n2"}, []string{"n1", "n3"}, []string{"n1", "n4"}, []string{"n1", "n5"})
 			others := []string{"n2", "n3", "n4", "n5"}
 			for _, name := range others {
@@ -113,7 +113,7 @@ func ready(c *imdgotest.Cluster, within time.Duration, names ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	for _, name := range names {
-		if err := c.Node(name).Cache.Ready(ctx); err != nil {
+		if err := c.Node(name).Cache.WaitReady(ctx); err != nil {
 			return err
 		}
 	}
@@ -144,7 +144,7 @@ func TestClusterFormsWhileANodeRestarts(t *testing.T) {
 }
 
 func formWithRestart(t *testing.T, size int, random *rand.Rand) {
-	c := imdgotest.NewCluster(t, size, imdgotest.Unstarted())
+	c := imdgotest.NewCluster(t, size, imdgotest.WithManualStart())
 	name := func(i int) string { return fmt.Sprint("n", i%size+1) }
 	for i := range size {
 		for j := range i {
@@ -172,7 +172,7 @@ func formWithRestart(t *testing.T, size int, random *rand.Rand) {
 	short, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	for _, n := range c.Nodes() {
-		if err := n.Cache.Ready(short); err != nil {
+		if err := n.Cache.WaitReady(short); err != nil {
 			t.Fatalf("%s was restarted, and %s does not become ready: %v", name(victim), n.Name, err)
 		}
 	}
@@ -189,8 +189,8 @@ func TestExactlyOneClusterForms(t *testing.T) {
 
 func form(t *testing.T, size int, random *rand.Rand) {
 	var log lockedBuffer
-	c := imdgotest.NewCluster(t, size, imdgotest.Unstarted(),
-		imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
+	c := imdgotest.NewCluster(t, size, imdgotest.WithManualStart(),
+		imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
 	for _, i := range random.Perm(size) {
 		name := fmt.Sprint("n", i+1)
 		for range random.IntN(size) {

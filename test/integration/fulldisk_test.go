@@ -178,7 +178,7 @@ func TestNodeStartsOnAFullDisk(t *testing.T) {
 	for round := range 3 {
 		c, err := imdgo.New(imdgo.WithDataDir(dir), quiet)
 		if err == nil {
-			err = c.Ready(t.Context())
+			err = c.WaitReady(t.Context())
 		}
 		ok(t, err)
 		for i := range round {
@@ -232,7 +232,7 @@ func TestPartitionFreesSpaceOfOtherGroupsOnAFullDisk(t *testing.T) {
 	mountDisk(t, dir, 4*budget)
 	synctest.Test(t, func(t *testing.T) {
 		c := durableNode(t, dir, budget)
-		m, err := imdgo.OpenPartitioned[string, []byte](c, "parts")
+		m, err := imdgo.OpenPartitionedMap[string, []byte](c, "parts")
 		ok(t, err)
 		parts, p := pages{keys: 50, size: 20_000}, pages{keys: 40, size: 100_000}
 		ok(t, parts.write(m.Set, 1))
@@ -329,7 +329,7 @@ func TestPartitionsContinueBesideAnExhaustedGroup(t *testing.T) {
 	mountDisk(t, dir, 12<<20)
 	synctest.Test(t, func(t *testing.T) {
 		c := durableNode(t, dir, budget)
-		m, err := imdgo.OpenPartitioned[string, []byte](c, "parts")
+		m, err := imdgo.OpenPartitionedMap[string, []byte](c, "parts")
 		ok(t, err)
 		parts, p := pages{keys: 1, size: 100}, pages{keys: 1000, size: 100_000}
 		ok(t, parts.write(m.Set, 1))
@@ -349,7 +349,7 @@ func TestClearGetsThroughWhileWritersContinue(t *testing.T) {
 	testtier.Long(t)
 	dir := smallDisks(t, three...)
 	synctest.Test(t, func(t *testing.T) {
-		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(16<<20)))
+		c := durable(t, dir, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(16<<20)))
 		for _, name := range three {
 			defer startWriters(t, c.Node(name).Cache, 3, 10_000)()
 		}
@@ -373,7 +373,7 @@ func TestClearRecoversAFollowerWhoseDiskIsTooSmall(t *testing.T) {
 	ok(t, os.Mkdir(filepath.Join(dir, "n3"), 0o700))
 	mountDisk(t, filepath.Join(dir, "n3"), 2<<20)
 	synctest.Test(t, func(t *testing.T) {
-		c := durable(t, dir, imdgotest.With(imdgo.WithMemoryLimit(budget)))
+		c := durable(t, dir, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
 		m, p := open[string, []byte](t, c.Node("n1").Cache, "pages"), pages{keys: 1000, size: 30_000}
 		for range 80 {
 			ok(t, p.write(m.Set, 1))
@@ -434,7 +434,7 @@ func TestNodeStopsIfTheDiskAcceptsNoWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	ok(t, c.Ready(t.Context()))
+	ok(t, c.WaitReady(t.Context()))
 	if _, ok := c.Get("before"); !ok {
 		t.Error("an acknowledged write is lost")
 	}

@@ -225,8 +225,8 @@ func TestReplacedPodsFormClusterWithSurvivor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("imdgo", pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
-			imdgo.WithExpect(2)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
+			imdgo.WithBootstrapQuorum(2)))
 		for i := range 3 {
 			c.Start(pod(i + 1))
 		}
@@ -241,7 +241,7 @@ func TestReplacedPodsFormClusterWithSurvivor(t *testing.T) {
 	})
 }
 
-// Five pods, and WithExpect(3). Pod 1 founds a cluster with 2 and 3, and is cut off from all but 3.
+// Five pods, and WithBootstrapQuorum(3). Pod 1 founds a cluster with 2 and 3, and is cut off from all but 3.
 // The name server of the others lists pod 3 a minute later. They must not take themselves for all.
 func TestUnlistedPodKeepsPromise(t *testing.T) {
 	testtier.Long(t)
@@ -252,8 +252,8 @@ func TestUnlistedPodKeepsPromise(t *testing.T) {
 				first, others := new(nameServer), new(nameServer)
 				first.set("imdgo", pod(1), pod(2), pod(3))
 				others.set("imdgo", pod(1), pod(2))
-				c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:imdgo"),
-					imdgo.WithResolver(others), imdgo.WithExpect(3)))
+				c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"),
+					imdgo.WithResolver(others), imdgo.WithBootstrapQuorum(3)))
 				for _, link := range [][2]int{{1, 2}, {1, 3}, {2, 3}} {
 					c.Delay(pod(link[0]), pod(link[1]), 20*time.Millisecond)
 				}

@@ -155,7 +155,7 @@ func wantGet(t *testing.T, key string, want any, nodes ...*imdgotest.Node) {
 // wantRead is wantGet for a linearizable read.
 func wantRead(t *testing.T, key string, want any, n *imdgotest.Node) {
 	t.Helper()
-	e, err := open[string, any](t, n.Cache, "").Read(ctx, key, imdgo.Linearizable)
+	e, err := open[string, any](t, n.Cache, "").GetEntry(ctx, key, imdgo.Linearizable)
 	if want == nil && errors.Is(err, imdgo.ErrNotFound) {
 		return
 	}

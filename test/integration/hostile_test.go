@@ -278,11 +278,11 @@ func withFaultyMember(t *testing.T, seed uint64) (*imdgo.Cache, *faulty) {
 	network := imdgotest.NewNet()
 	t.Cleanup(func() { _ = network.Close() })
 	c, err := imdgo.New(imdgo.WithBindAddr(target), imdgo.WithNetwork(network.Node("n1")),
-		imdgo.WithMemoryLimit(16<<20), imdgo.WithTimeout(3*time.Second),
+		imdgo.WithMemoryBytes(16<<20), imdgo.WithTimeout(3*time.Second),
 		imdgo.WithLogger(slog.New(slog.DiscardHandler)))
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
-	ok(t, c.Ready(ctx))
+	ok(t, c.WaitReady(ctx))
 	return c, newFaulty(t, network, "x", seed)
 }
 
@@ -307,7 +307,7 @@ func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
 		lies := span > 0 && seed%2 == 0
 		inBubble(t, lies, func(t *testing.T) {
 			c, f := withFaultyMember(t, seed)
-			m, err := imdgo.OpenPartitioned[string, string](c, "p")
+			m, err := imdgo.OpenPartitionedMap[string, string](c, "p")
 			ok(t, err)
 			ok(t, m.Set(ctx, "k", "v"))
 			kinds := []rpc.Kind{16, 17, 18, 19, 20, 21, 22, 23}
@@ -327,8 +327,8 @@ func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
 				c.Cluster().Problems()
 				c.Cluster().Metrics()
 			}
-			if s := c.Stats(); s.AccountedBytes > s.BudgetBytes || s.BudgetBytes > 16<<20 {
-				t.Errorf("seed %d: the cache takes %d of %d bytes", seed, s.AccountedBytes, s.BudgetBytes)
+			if s := c.Stats(); s.UsedBytes > s.BudgetBytes || s.BudgetBytes > 16<<20 {
+				t.Errorf("seed %d: the cache takes %d of %d bytes", seed, s.UsedBytes, s.BudgetBytes)
 			}
 		})
 	}
@@ -348,8 +348,8 @@ func TestStateOfMemberStaysWithinTheBudget(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "larger than the memory budget") {
 			t.Errorf("a state of 40 MiB: %v", err)
 		}
-		if s := c.Stats(); s.AccountedBytes > s.BudgetBytes {
-			t.Errorf("the cache takes %d of %d bytes", s.AccountedBytes, s.BudgetBytes)
+		if s := c.Stats(); s.UsedBytes > s.BudgetBytes {
+			t.Errorf("the cache takes %d of %d bytes", s.UsedBytes, s.BudgetBytes)
 		}
 		ok(t, f.sendState(target, 4, 1<<20))
 	})

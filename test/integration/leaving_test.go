@@ -137,7 +137,7 @@ func TestCloseEndsAllGoroutinesAndWrites(t *testing.T) {
 func TestCloseEndsAllGoroutinesOverTCP(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	c := imdgotest.NewCluster(t, 3, imdgotest.Loopback())
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithLoopback())
 	leader := c.Leader()
 	c.Isolate(leader.Name)
 	const size = 10_000

@@ -17,7 +17,7 @@ import (
 )
 
 // smallNode leaves 2 MiB for the log of Raft. The log is trimmed at a third of that.
-var smallNode = []imdgo.Option{imdgo.WithMemoryLimit(20 << 20)}
+var smallNode = []imdgo.Option{imdgo.WithMemoryBytes(20 << 20)}
 
 // setPages writes count pages of this size in one operation.
 func setPages(t *testing.T, m *imdgo.Map[string, []byte], prefix string, count, size int) {
@@ -55,7 +55,7 @@ func TestFollowerThatIsTenMillisecondsBehindGetsTheLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sent := newStateTransfers()
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(30<<20), imdgo.WithLogger(slog.New(sent))))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(30<<20), imdgo.WithLogger(slog.New(sent))))
 		leader, late := c.Leader(), c.Followers()[0]
 		m := table[[]byte](t, c, leader.Name, "pages")
 		for i := range 200 {
@@ -85,7 +85,7 @@ func TestFollowerThatNeedsTheStateDropsItsOwnFirst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sent := newStateTransfers()
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
 		leader, late := c.Leader(), c.Followers()[0]
 		m := table[[]byte](t, c, leader.Name, "pages")
 		for i := range 130 {
@@ -113,9 +113,9 @@ func staysWithinBudget(t *testing.T, c *imdgotest.Cluster, d time.Duration) {
 	over, worst := 0, ""
 	for began := time.Now(); time.Since(began) < d; time.Sleep(time.Millisecond) {
 		for _, n := range c.Nodes() {
-			if s := n.Cache.Stats(); s.AccountedBytes > s.BudgetBytes {
+			if s := n.Cache.Stats(); s.UsedBytes > s.BudgetBytes {
 				over++
-				worst = fmt.Sprintf("%s takes %.1f of %.1f MiB", n.Name, float64(s.AccountedBytes)/(1<<20),
+				worst = fmt.Sprintf("%s takes %.1f of %.1f MiB", n.Name, float64(s.UsedBytes)/(1<<20),
 					float64(s.BudgetBytes)/(1<<20))
 			}
 		}
@@ -132,7 +132,7 @@ func TestStateIsSentOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sent := newStateTransfers()
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
 		leader, late, other := c.Leader(), c.Followers()[0], c.Followers()[1]
 		c.Delay(leader.Name, late.Name, time.Millisecond) // or no time passes in the bubble
 		m := table[[]byte](t, c, leader.Name, "pages")
@@ -168,15 +168,15 @@ func TestLargestOperationFollowsFromTheSmallestBudget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var warned lockedBuffer
-		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted(),
-			imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(&warned,
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart(),
+			imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(&warned,
 				&slog.HandlerOptions{Level: slog.LevelWarn})))))
-		c.Start("n1", imdgo.WithMemoryLimit(80<<20))
-		c.Start("n2", imdgo.WithMemoryLimit(80<<20))
+		c.Start("n1", imdgo.WithMemoryBytes(80<<20))
+		c.Start("n2", imdgo.WithMemoryBytes(80<<20))
 		c.WaitReady()
 		m := table[[]byte](t, c, "n1", "pages")
 		setPages(t, m, "large", 40, 64<<10)
-		small := c.Start("n3", imdgo.WithMemoryLimit(20<<20))
+		small := c.Start("n3", imdgo.WithMemoryBytes(20<<20))
 		c.WaitReady()
 		for i := range 160 {
 			setPages(t, m, fmt.Sprint("small ", i), 100, 1000)
@@ -211,7 +211,7 @@ func TestHungFollowerDoesNotGrowTheLog(t *testing.T) {
 	const share, size, keys = 2 << 20, 64 << 10, 80
 	const limit = share / 3
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(smallNode...))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(smallNode...))
 		leader, late := c.Leader(), c.Followers()[0].Name
 		m := table[[]byte](t, c, leader.Name, "filler")
 		logBytes := func() int64 { return leader.Cache.Stats().LogBytes }
@@ -224,7 +224,7 @@ func TestHungFollowerDoesNotGrowTheLog(t *testing.T) {
 		for range keys {
 			write()
 		}
-		state := leader.Cache.Stats().AccountedBytes
+		state := leader.Cache.Stats().UsedBytes
 		eventually(t, "the log has been trimmed", func() bool { return logBytes() <= limit })
 		for _, n := range c.Nodes() {
 			if n.Name != late {
@@ -269,7 +269,7 @@ func TestLogStaysWithinItsShareDuringStateTransfers(t *testing.T) {
 	for _, size := range []int{1 << 10, 64 << 10, 256 << 10, 690_000} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(budget)))
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
 				p := newPressure(t, c)
 				p.unused.Store(budget / 5) // the test decodes nothing
 				leader, late := c.Leader(), c.Followers()[0].Name
@@ -324,7 +324,7 @@ func TestFollowerCatchesUpDuringWrites(t *testing.T) {
 	t.Parallel()
 	const delay = 10 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(smallNode...))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(smallNode...))
 		leader, late := c.Leader(), c.Followers()[0]
 		m := table[[]byte](t, c, leader.Name, "pages")
 		write := func(d time.Duration, each func()) {

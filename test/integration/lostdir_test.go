@@ -59,7 +59,7 @@ func TestNodeStopsIfItsDataDirectoryIsLost(t *testing.T) {
 					ok(t, os.RemoveAll(dir))
 					if os.Rename(dir+".old", dir) == nil { // the advice of the error
 						c := alone(t, imdgo.WithDataDir(dir))
-						ok(t, c.Ready(t.Context()))
+						ok(t, c.WaitReady(t.Context()))
 						if v, _ := c.Get("a"); v != int64(1) {
 							t.Errorf("after the directory was moved back, the entry is %v, want 1", v)
 						}

@@ -15,9 +15,9 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
-// mapOf has the methods that [imdgo.Map] and [imdgo.Partitioned] share.
+// mapOf has the methods that [imdgo.Map] and [imdgo.PartitionedMap] share.
 type mapOf[V any] interface {
-	Read(ctx context.Context, key string, opts ...imdgo.ReadOption) (imdgo.Entry[V], error)
+	GetEntry(ctx context.Context, key string, opts ...imdgo.ReadOption) (imdgo.Entry[V], error)
 	GetOrLoad(ctx context.Context, key string, load func(context.Context, string) (V, error),
 		opts ...imdgo.WriteOption) (V, error)
 	GetOrLoadMany(ctx context.Context, keys []string, load func(context.Context, []string) (map[string]V, error),
@@ -58,7 +58,7 @@ func eachKind(t *testing.T, name string, test func(t *testing.T, s *stage)) {
 
 func (s *stage) start(t *testing.T, opts ...imdgotest.Option) {
 	log := imdgo.WithLogger(slog.New(slog.NewTextHandler(s.log, nil)))
-	s.Cluster = imdgotest.NewCluster(t, 3, append(opts, imdgotest.With(log))...)
+	s.Cluster = imdgotest.NewCluster(t, 3, append(opts, imdgotest.WithCacheOptions(log))...)
 }
 
 // on opens the map on a node.
@@ -85,7 +85,7 @@ func TestBothKindsOfMaps(t *testing.T) {
 		"increments": incrementStatements, "idle": idleStatements,
 	} {
 		eachKind(t, name, func(t *testing.T, s *stage) {
-			s.start(t, imdgotest.With(imdgo.WithMaxValueSize(1000)))
+			s.start(t, imdgotest.WithCacheOptions(imdgo.WithMaxValueSize(1000)))
 			for _, statement := range statements {
 				s.name = statement.text
 				if statement.check(t, s); t.Failed() {
@@ -123,7 +123,7 @@ var methodStatements = []statement{
 		second, stored, err := other.SetIfVersion(ctx, "k", first, "3")
 		wantDone(t, "SetIfVersion", stored && second > first, err, true)
 		expectResults(t,
-			result(m.Read(ctx, "k", imdgo.Linearizable)), result(imdgo.Entry[string]{Value: "3", Version: second}, nil),
+			result(m.GetEntry(ctx, "k", imdgo.Linearizable)), result(imdgo.Entry[string]{Value: "3", Version: second}, nil),
 			result(m.DeleteIfVersion(ctx, "k", first)), result(false, nil),
 			result(m.DeleteIfVersion(ctx, "k", second)), result(true, nil),
 			result(m.DeleteIfVersion(ctx, "k", second)), result(false, nil),
@@ -139,7 +139,7 @@ var methodStatements = []statement{
 		}
 		left := func() (n int) {
 			for key, want := range values {
-				e, err := other.Read(ctx, key, imdgo.Linearizable)
+				e, err := other.GetEntry(ctx, key, imdgo.Linearizable)
 				if err == nil && e.Value == want {
 					n++
 				} else if !errors.Is(err, imdgo.ErrNotFound) {
@@ -170,7 +170,7 @@ var methodStatements = []statement{
 	{"a write sets the deadline, and Expire and Persist change it", func(t *testing.T, s *stage) {
 		m, other := on[string](t, s, "n1", imdgo.TTL(time.Minute)), on[string](t, s, "n2")
 		left := func() time.Duration {
-			e, err := other.Read(ctx, "k", imdgo.Linearizable)
+			e, err := other.GetEntry(ctx, "k", imdgo.Linearizable)
 			if ok(t, err); e.ExpiresAt.IsZero() {
 				return 0
 			}
@@ -179,14 +179,14 @@ var methodStatements = []statement{
 		ok(t, m.Set(ctx, "k", "v"))
 		expectResults(t, result(left()), "1m0s")
 		ok(t, m.Set(ctx, "k", "v", imdgo.TTL(time.Hour)))
-		before, _ := m.Read(ctx, "k")
+		before, _ := m.GetEntry(ctx, "k")
 		expectResults(t, result(left()), "1h0m0s",
 			result(m.Expire(ctx, "k", time.Second)), result(true, nil), result(left()), "1s",
 			result(m.Persist(ctx, "k")), result(true, nil), result(left()), "0s",
-			result(m.Read(ctx, "k")), result(imdgo.Entry[string]{Value: "v", Version: before.Version}, nil),
+			result(m.GetEntry(ctx, "k")), result(imdgo.Entry[string]{Value: "v", Version: before.Version}, nil),
 			result(m.Expire(ctx, "k", time.Second)), result(true, nil))
 		time.Sleep(2 * time.Second)
-		_, err := other.Read(ctx, "k")
+		_, err := other.GetEntry(ctx, "k")
 		wants(t, err, imdgo.ErrNotFound)
 		expectResults(t,
 			result(m.Expire(ctx, "k", time.Hour)), result(false, nil),
@@ -201,7 +201,7 @@ func everyCall(ctx context.Context, m mapOf[string], key string) map[string]erro
 	errs := make(map[string]error)
 	var calling sync.WaitGroup
 	for name, call := range map[string]func() error{
-		"Read":            func() error { _, err := m.Read(ctx, key, imdgo.Linearizable); return err },
+		"Read":            func() error { _, err := m.GetEntry(ctx, key, imdgo.Linearizable); return err },
 		"GetOrLoad":       func() error { _, err := m.GetOrLoad(ctx, key, loads("v")); return err },
 		"Update":          func() error { _, err := m.Update(ctx, key, becomes("v")); return err },
 		"Set":             func() error { return m.Set(ctx, key, "v") },
@@ -248,7 +248,7 @@ func loads[V any](v V) func(context.Context, string) (V, error) {
 var errorStatements = []statement{
 	{"invalid arguments are refused", func(t *testing.T, s *stage) {
 		m := on[string](t, s, "n1")
-		_, read := m.Read(ctx, "k", nil)
+		_, read := m.GetEntry(ctx, "k", nil)
 		_, load := m.GetOrLoad(ctx, "k", nil)
 		_, loadTTL := m.GetOrLoad(ctx, "k", loads("v"), imdgo.TTL(-1))
 		_, expire := m.Expire(ctx, "k", 0)
@@ -274,7 +274,7 @@ var errorStatements = []statement{
 		}
 		wants(t, m.Set(ctx, "k", strings.Repeat("v", 1001)), imdgo.ErrTooLarge)
 		expectErrors(t, everyCall(ctx, m, strings.Repeat("k", 64<<10+1)), "Read Clear", imdgo.ErrTooLarge)
-		_, err := m.Read(ctx, "k")
+		_, err := m.GetEntry(ctx, "k")
 		wants(t, err, imdgo.ErrNotFound)
 	}},
 	{"a full map without eviction takes no entry", func(t *testing.T, s *stage) {
@@ -293,7 +293,7 @@ var errorStatements = []statement{
 		}
 		s.name += ", also if the encoding is the same"
 		ok(t, on[oldRelease](t, s, "n1").Set(ctx, "k", oldRelease{7}))
-		e, err := on[newRelease](t, s, "n1").Read(ctx, "k")
+		e, err := on[newRelease](t, s, "n1").GetEntry(ctx, "k")
 		if wants(t, err, imdgo.ErrMapMismatch); e.Version == 0 {
 			t.Error("the entry has no version")
 		}
@@ -304,7 +304,7 @@ var errorStatements = []statement{
 		ended, cancel := context.WithCancel(ctx)
 		cancel()
 		expectErrors(t, everyCall(ended, m, "k"), "", imdgo.ErrTimeout, context.Canceled)
-		if _, err := m.Read(ctx, "there"); err != nil {
+		if _, err := m.GetEntry(ctx, "there"); err != nil {
 			t.Errorf("Clear with an ended context was applied: %v", err)
 		}
 	}},
@@ -340,7 +340,7 @@ var errorStatements = []statement{
 		calling.Wait()
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		_, err := m.Read(short, "k", imdgo.MaxStaleness(time.Second))
+		_, err := m.GetEntry(short, "k", imdgo.MaxStaleness(time.Second))
 		wants(t, err, imdgo.ErrStale)
 	}},
 	{"the outcome of a write can be unknown", func(t *testing.T, s *stage) {

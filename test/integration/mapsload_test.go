@@ -43,7 +43,7 @@ var loadStatements = []statement{
 		}
 		callers.Wait()
 		wantLoad(t, on[int](t, s, "n1"), "k", load, 1)
-		if e, err := on[int](t, s, "n2").Read(ctx, "k", imdgo.Linearizable); e.Value != 1 || err != nil {
+		if e, err := on[int](t, s, "n2").GetEntry(ctx, "k", imdgo.Linearizable); e.Value != 1 || err != nil {
 			t.Errorf("%d is stored, %v", e.Value, err)
 		}
 	}},
@@ -51,11 +51,11 @@ var loadStatements = []statement{
 		m, missing := on[int](t, s, "n1"), errors.New("no such row")
 		_, err := m.GetOrLoad(ctx, "k", func(context.Context, string) (int, error) { return 0, missing })
 		wants(t, err, missing)
-		_, err = m.Read(ctx, "k")
+		_, err = m.GetEntry(ctx, "k")
 		wants(t, err, imdgo.ErrNotFound)
 		_, err = m.GetOrLoad(ctx, "k", loads(1), imdgo.TTL(time.Hour))
 		ok(t, err)
-		e, err := m.Read(ctx, "k")
+		e, err := m.GetEntry(ctx, "k")
 		if left := e.ExpiresAt.Sub(s.Clock().Node("n1").Now()); e.Value != 1 || left < 59*time.Minute || err != nil {
 			t.Errorf("%d is stored for %v, %v", e.Value, left, err)
 		}
@@ -218,11 +218,11 @@ var loadStatements = []statement{
 		}
 	}},
 	{"a value that cannot be stored is returned as it was loaded", func(t *testing.T, s *stage) {
-		m, before := on[any](t, s, "n1"), s.Node("n1").Cache.Stats().FailedStores
+		m, before := on[any](t, s, "n1"), s.Node("n1").Cache.Stats().LoadStoreErrors
 		for range 2 {
 			wantLoad(t, m, "k", loads[any](struct{ f func() }{}), any(struct{ f func() }{}))
 		}
-		if n := s.Node("n1").Cache.Stats().FailedStores - before; n != 2 {
+		if n := s.Node("n1").Cache.Stats().LoadStoreErrors - before; n != 2 {
 			t.Errorf("%d failed stores, want 2", n)
 		}
 	}},
@@ -243,7 +243,7 @@ var loadStatements = []statement{
 		for range 5 {
 			wantLoad(t, on[oldRelease](t, s, "n1"), "k", loads(oldRelease{7}), oldRelease{7})
 			wantLoad(t, on[newRelease](t, s, "n1"), "k", loads(newRelease{"seven"}), newRelease{"seven"})
-			e, _ := on[oldRelease](t, s, "n1").Read(ctx, "k")
+			e, _ := on[oldRelease](t, s, "n1").GetEntry(ctx, "k")
 			versions[e.Version] = true
 		}
 		if len(versions) > 2 {
@@ -286,7 +286,7 @@ var loadStatements = []statement{
 				if n := row.reads.Load(); n != 2 {
 					t.Errorf("%s: %d loads, want 2", s.name, n)
 				}
-				e, err := on[string](t, s, node).Read(ctx, "k", imdgo.Linearizable)
+				e, err := on[string](t, s, node).GetEntry(ctx, "k", imdgo.Linearizable)
 				if e.Value != "new" || err != nil {
 					t.Errorf("%s: %q is stored, %v", s.name, e.Value, err)
 				}

@@ -20,7 +20,7 @@ func TestSnapshotIsOfOneMoment(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 1000
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(64<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(64<<20)))
 		writer := table[int](t, c, c.Leader().Name, "m")
 		write := func(n int) {
 			values := map[string]int{}
@@ -41,7 +41,7 @@ func TestSnapshotIsOfOneMoment(t *testing.T) {
 		})
 		for i, n := range c.Nodes() {
 			m := table[int](t, c, n.Name, "m")
-			level := []imdgo.ReadOption{imdgo.Local, imdgo.Linearizable, imdgo.MaxStaleness(time.Second)}[i]
+			level := []imdgo.ReadOption{imdgo.Eventual, imdgo.Linearizable, imdgo.MaxStaleness(time.Second)}[i]
 			tasks.Go(func() {
 				for range 5 {
 					seen := map[int]int{}
@@ -116,7 +116,7 @@ func TestSnapshotKeepsWhatIsRemovedMeanwhile(t *testing.T) {
 func TestSnapshotEndsWithAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := alone(t, imdgo.WithMemoryLimit(8<<20))
+		c := alone(t, imdgo.WithMemoryBytes(8<<20))
 		m := open[string, []byte](t, c, "m")
 		fill := func() {
 			for i := range 200 {
@@ -151,8 +151,8 @@ func TestSnapshotEndsWithAnError(t *testing.T) {
 		for range m.Snapshot(ctx) {
 			break
 		}
-		if s := c.Stats(); s.AccountedBytes > s.BudgetBytes {
-			t.Errorf("%d of %d bytes are accounted for", s.AccountedBytes, s.BudgetBytes)
+		if s := c.Stats(); s.UsedBytes > s.BudgetBytes {
+			t.Errorf("%d of %d bytes are accounted for", s.UsedBytes, s.BudgetBytes)
 		}
 		ok(t, c.Close())
 		for _, err := range m.Snapshot(ctx) {

@@ -22,7 +22,7 @@ type reader interface {
 }
 
 func readerOf(t *testing.T, m mapOf[string]) reader {
-	if p, isPartitioned := m.(*imdgo.Partitioned[string, string]); isPartitioned {
+	if p, isPartitioned := m.(*imdgo.PartitionedMap[string, string]); isPartitioned {
 		return partitionedReader{t, p}
 	}
 	return m.(reader)
@@ -30,7 +30,7 @@ func readerOf(t *testing.T, m mapOf[string]) reader {
 
 type partitionedReader struct {
 	t *testing.T
-	m *imdgo.Partitioned[string, string]
+	m *imdgo.PartitionedMap[string, string]
 }
 
 func (r partitionedReader) found(err error) bool {
@@ -121,11 +121,11 @@ var readStatements = []statement{
 	{"a token counts only in its cluster", func(t *testing.T, s *stage) {
 		m, other := on[string](t, s, "n1"), on[string](t, s, "n2")
 		ok(t, m.Set(ctx, "k", "v"))
-		token := s.Node("n1").Cache.Token()
-		expectResults(t, result(other.Read(ctx, "k", imdgo.After(token))), result(m.Read(ctx, "k")))
-		foreign, err := imdgo.ParseToken("0123456789abcdef" + token.String()[16:])
+		token := s.Node("n1").Cache.Bookmark()
+		expectResults(t, result(other.GetEntry(ctx, "k", imdgo.After(token))), result(m.GetEntry(ctx, "k")))
+		foreign, err := imdgo.ParseBookmark("0123456789abcdef" + token.String()[16:])
 		ok(t, err)
-		_, err = other.Read(ctx, "k", imdgo.After(foreign))
+		_, err = other.GetEntry(ctx, "k", imdgo.After(foreign))
 		wants(t, err, imdgo.ErrInvalid)
 	}},
 	{"a node that is cut off knows that its entries may be stale", func(t *testing.T, s *stage) {
@@ -135,7 +135,7 @@ var readStatements = []statement{
 		time.Sleep(5 * time.Second)
 		s.name += ", even in a map that it has never used"
 		for _, m := range []mapOf[string]{m, on[string](t, s, "n1")} {
-			_, err := m.Read(ctx, "k", imdgo.MaxStaleness(time.Second))
+			_, err := m.GetEntry(ctx, "k", imdgo.MaxStaleness(time.Second))
 			wants(t, err, imdgo.ErrStale)
 		}
 	}},

@@ -27,7 +27,7 @@ func plusOne(n int, _ bool) (int, error) { return n + 1, nil }
 
 // newest returns the newest value under a key, or the error.
 func newest[V any](m mapOf[V], key string) string {
-	e, err := m.Read(ctx, key, imdgo.Linearizable)
+	e, err := m.GetEntry(ctx, key, imdgo.Linearizable)
 	if errors.Is(err, imdgo.ErrNotFound) {
 		return "nothing"
 	} else if err != nil {
@@ -39,7 +39,7 @@ func newest[V any](m mapOf[V], key string) string {
 // timeLeft returns the TTL of an entry on n1, in whole seconds.
 func timeLeft[V any](t *testing.T, s *stage, key string) string {
 	t.Helper()
-	e, err := on[V](t, s, "n1").Read(ctx, key, imdgo.Linearizable)
+	e, err := on[V](t, s, "n1").GetEntry(ctx, key, imdgo.Linearizable)
 	if ok(t, err); e.ExpiresAt.IsZero() {
 		return "none"
 	}
@@ -152,7 +152,7 @@ var updateStatements = []statement{
 	{"change gets a copy of the old value", func(t *testing.T, s *stage) {
 		m := on[map[string]int](t, s, "n1")
 		ok(t, m.Set(ctx, "k", map[string]int{"tea": 1}))
-		shared, _ := m.Read(ctx, "k")
+		shared, _ := m.GetEntry(ctx, "k")
 		var sums [2]map[string]int
 		add := func(cart map[string]int, _ bool) (map[string]int, error) { cart["tea"]++; return cart, nil }
 		behind(m, "k", func() { sums[0], _ = m.Update(ctx, "k", add) }, func() { sums[1], _ = m.Update(ctx, "k", add) })
@@ -315,7 +315,7 @@ var idleStatements = []statement{
 			time.Sleep(idle * 7 / 10)
 			m := on[int](t, s, three[round%3], imdgo.MaxIdle(idle))
 			for i := range 600 {
-				_, err := m.Read(ctx, fmt.Sprint(i))
+				_, err := m.GetEntry(ctx, fmt.Sprint(i))
 				ok(t, err)
 			}
 			expectResults(t, result(m.Update(ctx, "updated", plusOne)), result(round+2, nil),
@@ -335,7 +335,7 @@ var idleStatements = []statement{
 		ok(t, m.Set(ctx, "k", 1))
 		for range 45 {
 			time.Sleep(100 * time.Millisecond)
-			_, err := m.Read(ctx, "k")
+			_, err := m.GetEntry(ctx, "k")
 			ok(t, err)
 		}
 		expectResults(t, result(sumOf(s, "writes_total", "expire")), "4")
@@ -344,7 +344,7 @@ var idleStatements = []statement{
 		m := on[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))
 		ok(t, m.Set(ctx, "k", 1))
 		time.Sleep(2 * time.Second)
-		_, err := m.Read(ctx, "k")
+		_, err := m.GetEntry(ctx, "k")
 		ok(t, errors.Join(err, m.Delete(ctx, "k")))
 		settle()
 		expectResults(t, newest(m, "k"), "nothing")
@@ -353,7 +353,7 @@ var idleStatements = []statement{
 		m := on[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))
 		ok(t, m.Set(ctx, "k", 1))
 		time.Sleep(2 * time.Second)
-		_, err := m.Read(ctx, "k")
+		_, err := m.GetEntry(ctx, "k")
 		ok(t, errors.Join(err, s.Node("n2").Cache.Cluster().Drop(ctx, s.name)))
 		settle()
 		for _, m := range s.Node("n1").Cache.Cluster().Maps() {
@@ -418,7 +418,7 @@ func TestCountersSurviveTheirLeaders(t *testing.T) {
 		stop()
 		callers.Wait()
 		for way := range 2 {
-			e, err := on[int](t, s, "n1").Read(ctx, fmt.Sprint(way), imdgo.Linearizable)
+			e, err := on[int](t, s, "n1").GetEntry(ctx, fmt.Sprint(way), imdgo.Linearizable)
 			least, maybe := int(acknowledged[way].Load()), int(unknown[way].Load())
 			if e.Value < max(least, 1) || e.Value > least+maybe {
 				t.Errorf("counter %d is %d, %v after %d calls, and %d unknown ones", way, e.Value, err, least, maybe)

@@ -133,7 +133,7 @@ func TestDeadMemberIsRemovedBeforeTheNextFailure(t *testing.T) {
 func TestDeadMemberStaysIfTimeoutIsZero(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithDeadMemberTimeout(0)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithDeadMemberTimeout(0)))
 		dead := c.Followers()[0].Name
 		c.Kill(dead)
 		time.Sleep(2 * deadMemberTimeout)
@@ -196,7 +196,7 @@ func TestSuspendedLeaderRemovesNobody(t *testing.T) {
 func TestFurtherNodesHaveNoVote(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 5, imdgotest.With(imdgo.WithMaxVoters(3)))
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
 		time.Sleep(5 * time.Second)
 		ok(t, c.Leader().Cache.Set("k", "v"))
 		settle()
@@ -204,7 +204,7 @@ func TestFurtherNodesHaveNoVote(t *testing.T) {
 			if got := voters(n); got != 3 {
 				t.Errorf("%s sees %d voters, want 3: %+v", n.Name, got, n.Cache.Cluster().Members())
 			}
-			ok(t, n.Cache.Ready(ctx))
+			ok(t, n.Cache.WaitReady(ctx))
 			wantGet(t, "k", "v", n)
 			wantRead(t, "k", "v", n)
 			ok(t, n.Cache.Set(n.Name, "written there"))
@@ -224,7 +224,7 @@ func TestAnotherNodeGetsVoteWhenVoterLeaves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 5, imdgotest.With(imdgo.WithMaxVoters(3)))
+				c := imdgotest.NewCluster(t, 5, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
 				time.Sleep(5 * time.Second)
 				for _, m := range c.Leader().Cache.Cluster().Members() {
 					if m.Role == monitor.RoleFollower {
@@ -245,7 +245,7 @@ func TestAnotherNodeGetsVoteWhenVoterLeaves(t *testing.T) {
 func TestNodesWithoutVoteGoOnWhenAllVotersClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 6, imdgotest.With(imdgo.WithMaxVoters(3)))
+		c := imdgotest.NewCluster(t, 6, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
 		time.Sleep(5 * time.Second)
 		ok(t, c.Leader().Cache.Set("k", "v"))
 		var leaving []string
@@ -276,7 +276,7 @@ func TestReadySaysWhichVotersAreMissing(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		err := alive.Cache.Ready(short)
+		err := alive.Cache.WaitReady(short)
 		wants(t, err, imdgo.ErrNoLeader)
 		s := alive.Cache.Stats()
 		for _, name := range dead {
@@ -303,7 +303,7 @@ func TestScalingDownWithDataDirectories(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 9, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 9, imdgotest.WithDataDirs(dir))
 		ok(t, c.Leader().Cache.Set("k", "v"))
 		var stopping []string
 		for _, role := range []monitor.Role{monitor.RoleLeader, monitor.RoleFollower, monitor.RoleNonVoter} {
@@ -327,18 +327,18 @@ func TestScalingDownWithDataDirectories(t *testing.T) {
 func TestBudgetOfRemovedMemberDoesNotCount(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(64<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(64<<20)))
 		time.Sleep(2 * time.Second)
 		before := c.Leader().Cache.Stats().BudgetBytes
-		c.Start("n4", imdgo.WithMemoryLimit(16<<20))
+		c.Start("n4", imdgo.WithMemoryBytes(16<<20))
 		c.WaitReady()
-		if s := c.Leader().Cache.Stats(); s.BudgetBytes >= before || !strings.HasPrefix(s.BudgetOf, "n4:") {
-			t.Errorf("the budget is %d of %s, and n4 has the smallest one", s.BudgetBytes, s.BudgetOf)
+		if s := c.Leader().Cache.Stats(); s.BudgetBytes >= before || !strings.HasPrefix(s.BudgetNodeID, "n4:") {
+			t.Errorf("the budget is %d of %s, and n4 has the smallest one", s.BudgetBytes, s.BudgetNodeID)
 		}
 		c.Kill("n4")
 		time.Sleep(deadMemberTimeout + 10*time.Second)
 		if s := c.Leader().Cache.Stats(); s.BudgetBytes != before {
-			t.Errorf("the budget is %d of %s, want %d", s.BudgetBytes, s.BudgetOf, before)
+			t.Errorf("the budget is %d of %s, want %d", s.BudgetBytes, s.BudgetNodeID, before)
 		}
 	})
 }

@@ -18,7 +18,7 @@ func TestMemberWithoutDataDirectoryIsReported(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 		var logs [3]lockedBuffer
 		start := func(i int, opts ...imdgo.Option) {
 			handler := slog.NewTextHandler(&logs[i], &slog.HandlerOptions{Level: slog.LevelWarn})

@@ -42,7 +42,7 @@ func TestEveryNodeKnowsTheMapsOfAllNodes(t *testing.T) {
 		for i, n := range c.Nodes() {
 			sessions := open[string, string](t, n.Cache, "sessions", imdgo.TTL(time.Hour),
 				imdgo.MaxEntries(500), imdgo.LRU)
-			catalog, err := imdgo.OpenPartitioned[int, float64](n.Cache, "catalog", imdgo.MaxBytes(1<<20))
+			catalog, err := imdgo.OpenPartitionedMap[int, float64](n.Cache, "catalog", imdgo.MaxBytes(1<<20))
 			ok(t, err)
 			for j := range 10 {
 				ok(t, sessions.Set(ctx, fmt.Sprint(i, j), "x"))
@@ -177,11 +177,11 @@ func TestEventsAreNumbered(t *testing.T) {
 		add("second")
 		all := eventsOf(c, 0)
 		for i, e := range all {
-			if rest := eventsOf(c, e.Number); e.Number != uint64(i+1) || len(rest) != len(all)-i-1 {
-				t.Errorf("event %d has the number %d, and %d events follow", i+1, e.Number, len(rest))
+			if rest := eventsOf(c, e.Seq); e.Seq != uint64(i+1) || len(rest) != len(all)-i-1 {
+				t.Errorf("event %d has the number %d, and %d events follow", i+1, e.Seq, len(rest))
 			}
 		}
-		last := all[len(all)-1].Number
+		last := all[len(all)-1].Seq
 		for number, want := range map[uint64]int{last: 0, last + 100: 0, math.MaxUint64: 0} {
 			if got := eventsOf(c, number); len(got) != want {
 				t.Errorf("after number %d of %d: %+v", number, last, got)
@@ -312,7 +312,7 @@ func TestClusterSaysWhichNodesAreNeeded(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		needed := func() (all string) {
 			for _, m := range c.Node("n1").Cache.Cluster().Members() {
-				all += m.Needed
+				all += m.StopBlocker
 			}
 			return all
 		}
@@ -323,7 +323,7 @@ func TestClusterSaysWhichNodesAreNeeded(t *testing.T) {
 		})
 	})
 	only := alone(t)
-	if m := only.Cluster().Members(); len(m) != 1 || m[0].Needed != "it is the only member" {
+	if m := only.Cluster().Members(); len(m) != 1 || m[0].StopBlocker != "it is the only member" {
 		t.Errorf("%+v", m)
 	}
 }
@@ -348,7 +348,7 @@ func TestMetricsCountEverything(t *testing.T) {
 			ok(t, m.Set(ctx, fmt.Sprint(i), "x", imdgo.TTL(time.Second)))
 		}
 		m.Get("none")
-		_, err := m.Read(ctx, "9", imdgo.Linearizable)
+		_, err := m.GetEntry(ctx, "9", imdgo.Linearizable)
 		ok(t, err)
 		_, err = m.GetOrLoad(ctx, "loaded", func(_ context.Context, key string) (string, error) {
 			return "", errors.New("no source")

@@ -20,7 +20,7 @@ func TestNodeWithDataDirectoryComesBackAtAnotherAddress(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		for i, name := range []string{c.Followers()[0].Name, c.Leader().Name} {
 			key := name + " is away"
 			id := c.Node(name).Cache.Stats().NodeID
@@ -28,7 +28,7 @@ func TestNodeWithDataDirectoryComesBackAtAnotherAddress(t *testing.T) {
 			time.Sleep(time.Second)
 			ok(t, c.Leader().Cache.Set(key, "v"))
 			moved := move(c, dir, name, "moved-"+name)
-			ok(t, moved.Cache.Ready(ctx))
+			ok(t, moved.Cache.WaitReady(ctx))
 			wantGet(t, key, "v", moved)
 			if now := moved.Cache.Stats().NodeID; now != id {
 				t.Errorf("%s has become %s", id, now)
@@ -52,7 +52,7 @@ func TestAllNodesComeBackAtOtherAddresses(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		ok(t, c.Leader().Cache.Set("k", "v"))
 		settle()
 		for _, n := range c.Nodes() {

@@ -28,13 +28,13 @@ func TestJobTakesTheOnlyListedName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("a", pod(1))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("a"), imdgo.WithResolver(dns)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("a"), imdgo.WithResolver(dns)))
 		job, a := c.Start(pod(1)), c.Start(pod(2), imdgo.WithAdvertiseAddr("a"))
 		time.Sleep(10 * time.Second)
 		wantWriters(t, c, job.Name)
 		wantNotReady(t, a, "leads to another process")
 		dns.set("a", pod(2))
-		ok(t, a.Cache.Ready(ctx))
+		ok(t, a.Cache.WaitReady(ctx))
 		wantWriters(t, c, a.Name)
 		wantProblem(t, job, "entries_lost", "leads to another process")
 		wantProblem(t, job, "settings_differ", "another process also has the address a:6701")
@@ -54,7 +54,7 @@ func TestListedNodeReplacesItsNamesake(t *testing.T) {
 				dns.set("a", pod(1))
 				dns.set("b", pod(2))
 				dns.set("c", pod(3))
-				c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers(list...), imdgo.WithResolver(dns)))
+				c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers(list...), imdgo.WithResolver(dns)))
 				job := c.Start(pod(1))
 				c.Start(pod(2))
 				c.Start(pod(3))
@@ -87,7 +87,7 @@ func TestNodeWithDataDirectoryOutlastsItsNamesake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns, dir := new(nameServer), t.TempDir()
 		dns.set("a", pod(1))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("a"), imdgo.WithResolver(dns)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("a"), imdgo.WithResolver(dns)))
 		a := c.Start(pod(1), imdgo.WithDataDir(dir))
 		c.WaitReady()
 		ok(t, a.Cache.Set("k", "v"))
@@ -109,7 +109,7 @@ func TestNodeKeepsANameThatAlsoLeadsToOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("app", pod(1))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("app"), imdgo.WithResolver(dns)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("app"), imdgo.WithResolver(dns)))
 		first := c.Start(pod(1))
 		c.WaitReady()
 		ok(t, first.Cache.Set("k", "v"))
@@ -147,12 +147,12 @@ func TestJobTakesTheLongNameOfTheOnlyPod(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := pods(1)
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(
-			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(1), imdgo.WithResolver(dns)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
+			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(1), imdgo.WithResolver(dns)))
 		job := c.Start(pod(1))
 		c.WaitReady()
 		a := startPod(c, dns, 1, pod(2))
-		ok(t, a.Cache.Ready(ctx))
+		ok(t, a.Cache.WaitReady(ctx))
 		wantWriters(t, c, a.Name)
 		c.Kill(job.Name)
 	})
@@ -165,8 +165,8 @@ func TestLastVoterGivesUpAJobWithTheNameOfAPod(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := pods(3)
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(
-			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns),
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
+			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns),
 			imdgo.WithDeadMemberTimeout(15*time.Second)))
 		startPod(c, dns, 1, pod(1))
 		c.Start(pod(2))
@@ -188,8 +188,8 @@ func TestJobWithTheNameOfAPodHandsOverTheLeadership(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := pods(3)
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(
-			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
+			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns)))
 		job := c.Start(pod(1))
 		startPod(c, dns, 2, pod(2))
 		startPod(c, dns, 3, pod(3))
@@ -210,8 +210,8 @@ func TestLastVoterFindsThePodBehindTheNameOfAJob(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := pods(2)
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(
-			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns),
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
+			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns),
 			imdgo.WithDeadMemberTimeout(15*time.Second)))
 		job, b := c.Start(pod(1)), startPod(c, dns, 2, pod(2))
 		c.WaitReady()

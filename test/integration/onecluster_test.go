@@ -135,8 +135,8 @@ func TestJobsBesidePodsDieForGood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-			imdgo.WithExpect(2)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+			imdgo.WithBootstrapQuorum(2)))
 		for i := 1; i <= 3; i++ {
 			c.Start(pod(i))
 		}
@@ -163,8 +163,8 @@ func TestPodsFindTheJobThatHasGoneOn(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			dns := new(nameServer)
 			dns.set("shop", pod(1), pod(2))
-			c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-				imdgo.WithExpect(2)))
+			c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(2)))
 			c.Start(pod(1))
 			c.Start(pod(2))
 			c.WaitReady()
@@ -201,8 +201,8 @@ func TestJobFindsPodsThatArePublishedLate(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			dns := new(slowNameServer)
 			dns.set("shop", pod(1), pod(2))
-			c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-				imdgo.WithExpect(2)))
+			c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(2)))
 			for _, name := range []string{pod(1), pod(2), "job"} {
 				c.Start(name)
 			}
@@ -215,7 +215,7 @@ func TestJobFindsPodsThatArePublishedLate(t *testing.T) {
 			time.Sleep(1200 * time.Millisecond)
 			dns.set("shop", pod(3), pod(4))
 			for _, n := range pods {
-				ok(t, n.Cache.Ready(ctx))
+				ok(t, n.Cache.WaitReady(ctx))
 				if _, found := n.Cache.Get("k"); !found {
 					t.Errorf("a pod that starts %v later is ready without the job's entries", start)
 				}
@@ -231,8 +231,8 @@ func TestPodsAreReplacedFasterThanNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-			imdgo.WithExpect(2)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+			imdgo.WithBootstrapQuorum(2)))
 		for i := 1; i <= 3; i++ {
 			c.Start(pod(i))
 		}
@@ -260,8 +260,8 @@ func TestNameMovesToNewPodsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-			imdgo.WithExpect(2)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+			imdgo.WithBootstrapQuorum(2)))
 		for i := range 3 {
 			c.Start(pod(i + 1))
 		}
@@ -364,7 +364,7 @@ func TestYoungerClusterGivesWay(t *testing.T) {
 		c.Isolate("n1")
 		c.Start("n2")
 		c.Start("n3")
-		ok(t, c.Node("n2").Cache.Ready(ctx))
+		ok(t, c.Node("n2").Cache.WaitReady(ctx))
 		ok(t, c.Node("n2").Cache.Set("k", "younger"))
 		c.Heal()
 		time.Sleep(20 * time.Second)
@@ -559,13 +559,13 @@ func TestPartitionsOutliveNodesBeyondTheList(t *testing.T) {
 		c.Start("x1")
 		c.Start("x2")
 		c.WaitReady()
-		carts, err := imdgo.OpenPartitioned[string, int](c.Node("x1").Cache, "carts")
+		carts, err := imdgo.OpenPartitionedMap[string, int](c.Node("x1").Cache, "carts")
 		ok(t, err)
 		for i := range 200 {
 			ok(t, carts.Set(ctx, fmt.Sprint(i), i))
 		}
 		c.WaitReady()
-		carts, err = imdgo.OpenPartitioned[string, int](c.Node("n1").Cache, "carts")
+		carts, err = imdgo.OpenPartitionedMap[string, int](c.Node("n1").Cache, "carts")
 		ok(t, err)
 		for _, name := range []string{"x1", "x2"} {
 			c.Kill(name)
@@ -647,7 +647,7 @@ func TestMostVotersLoseTheirMemory(t *testing.T) {
 				var opts []imdgotest.Option
 				want := any(nil)
 				if keep {
-					opts, want = append(opts, imdgotest.With(imdgo.WithOldEntries())), "v"
+					opts, want = append(opts, imdgotest.WithCacheOptions(imdgo.WithUncleanRecovery())), "v"
 				}
 				c := imdgotest.NewCluster(t, 3, opts...)
 				m := table[int](t, c, "n1", "numbers")
@@ -668,7 +668,7 @@ func TestMostVotersLoseTheirMemory(t *testing.T) {
 				}
 				if !keep {
 					wantProblem(t, c.Node("n2"), "entries_lost", "the 2 entries")
-					wantProblem(t, c.Node("n3"), "entries_lost", "WithOldEntries")
+					wantProblem(t, c.Node("n3"), "entries_lost", "WithUncleanRecovery")
 				}
 				c.Stop("n2")
 				c.Stop("n3")
@@ -716,7 +716,7 @@ func TestLossOutlivesTheNodeThatReportsIt(t *testing.T) {
 func TestMemberWithoutVoteKeepsOldEntries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithOldEntries()))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithUncleanRecovery()))
 		c.Start("n4")
 		c.WaitReady()
 		ok(t, c.Node("n1").Cache.Set("k", "v"))
@@ -741,12 +741,12 @@ func TestMemberWithoutVoteKeepsOldEntries(t *testing.T) {
 func TestReadyNamesTheNodesThatAnswer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 5, imdgotest.Unstarted())
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithManualStart())
 		c.Start("n1")
 		c.Start("n2")
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
-		err := c.Node("n1").Cache.Ready(ctx)
+		err := c.Node("n1").Cache.WaitReady(ctx)
 		for _, words := range []string{`"n5:6701"`, `answered: ["n1:6701" "n2:6701"]`, "3 of them must agree"} {
 			if err == nil || !strings.Contains(err.Error(), words) {
 				t.Errorf("the error has no %s: %v", words, err)
@@ -826,7 +826,7 @@ func TestLeaderRestartsAfterAMachineHasDied(t *testing.T) {
 		c.Stop(leader)
 		c.Start(leader)
 		c.Isolate(dead)
-		ok(t, c.Node(leader).Cache.Ready(ctx))
+		ok(t, c.Node(leader).Cache.WaitReady(ctx))
 		wantGet(t, "k", "v", c.Node(leader))
 		c.Heal()
 		c.WaitReady()
@@ -873,10 +873,10 @@ func TestLostQuorumSaysWhatToDo(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var opts []imdgotest.Option
 				if test.durable {
-					opts = append(opts, imdgotest.Durable(t.TempDir()))
+					opts = append(opts, imdgotest.WithDataDirs(t.TempDir()))
 				}
 				if test.old {
-					opts = append(opts, imdgotest.With(imdgo.WithOldEntries()))
+					opts = append(opts, imdgotest.WithCacheOptions(imdgo.WithUncleanRecovery()))
 				}
 				c := imdgotest.NewCluster(t, test.nodes, opts...)
 				time.Sleep(5 * time.Second)

@@ -44,7 +44,7 @@ func TestLoadedValueIsReturnedWithoutALeader(t *testing.T) {
 		},
 	} {
 		eachKind(t, name, func(t *testing.T, s *stage) {
-			s.start(t, imdgotest.Unstarted())
+			s.start(t, imdgotest.WithManualStart())
 			lose(s.Cluster)
 			m, limit, loaded := on[int](t, s, "n1"), duration+100*time.Millisecond, uint64(100)
 			if s.partitioned {
@@ -70,7 +70,7 @@ func TestLoadedValueIsReturnedWithoutALeader(t *testing.T) {
 				loaded++
 			}
 			time.Sleep(11 * time.Second)
-			if n := s.Node("n1").Cache.Stats().FailedStores; n != loaded {
+			if n := s.Node("n1").Cache.Stats().LoadStoreErrors; n != loaded {
 				t.Errorf("%d failed stores, want %d", n, loaded)
 			}
 			if n := s.log.count("could not store a loaded value"); n != 1 {
@@ -145,11 +145,11 @@ func TestLoadsGoOnAfterTheSourceHasFailed(t *testing.T) {
 func TestReadsNeverReturnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	for name, read := range map[string]func(context.Context, *imdgo.Cache) error{
-		"Ready": func(ctx context.Context, c *imdgo.Cache) error { return c.Ready(ctx) },
+		"Ready": func(ctx context.Context, c *imdgo.Cache) error { return c.WaitReady(ctx) },
 		"Read": func(ctx context.Context, c *imdgo.Cache) error {
 			m, err := imdgo.OpenMap[string, int](c, "m")
 			if err == nil {
-				_, err = m.Read(ctx, "k", imdgo.Linearizable)
+				_, err = m.GetEntry(ctx, "k", imdgo.Linearizable)
 			}
 			return err
 		},

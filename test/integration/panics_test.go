@@ -89,7 +89,7 @@ func TestServiceGoesOnAfterAPanic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := new(lines)
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))
 		ok(t, partitioned[string](t, c.Node("n1").Cache, "p").Set(ctx, "k", "v"))
 		for _, within := range []string{"forward.", "internal/clock.", "internal/raft/group.", "internal/status/sampler.",
 			"internal/node.",
@@ -109,8 +109,8 @@ func TestServiceGoesOnAfterAPanic(t *testing.T) {
 				callers.Go(func() {
 					for n.Cache.Readable() == nil && time.Since(began) < 5*time.Second {
 						_ = m.Set(ctx, "k", "v", imdgo.TTL(time.Second))
-						_, _ = m.Read(ctx, "k", imdgo.Linearizable)
-						_, _ = p.Read(ctx, "k", imdgo.Linearizable)
+						_, _ = m.GetEntry(ctx, "k", imdgo.Linearizable)
+						_, _ = p.GetEntry(ctx, "k", imdgo.Linearizable)
 						time.Sleep(50 * time.Millisecond)
 					}
 				})
@@ -131,7 +131,7 @@ func TestServiceGoesOnAfterAPanic(t *testing.T) {
 }
 
 // wantService checks what a service gets from a cache that has panicked.
-func wantService(t *testing.T, c *imdgo.Cache, m *imdgo.Map[string, string], p *imdgo.Partitioned[string, string],
+func wantService(t *testing.T, c *imdgo.Cache, m *imdgo.Map[string, string], p *imdgo.PartitionedMap[string, string],
 	within string) {
 	t.Helper()
 	began := time.Now()
@@ -146,9 +146,9 @@ func wantService(t *testing.T, c *imdgo.Cache, m *imdgo.Map[string, string], p *
 			t.Errorf("%s: GetOrLoad %d returned %q, %v", within, i, v, err)
 		}
 	}
-	_, read := m.Read(ctx, "k")
+	_, read := m.GetEntry(ctx, "k")
 	for i, err := range []error{m.Set(ctx, "k", "v"), p.Set(ctx, "k", "v"), m.Delete(ctx, "k"), c.Readable(),
-		c.Ready(ctx), read} {
+		c.WaitReady(ctx), read} {
 		if !errors.Is(err, imdgo.ErrClosed) || !strings.Contains(err.Error(), "planted in "+within) {
 			t.Errorf("%s: call %d returned %v, want ErrClosed with the panic", within, i, err)
 		}

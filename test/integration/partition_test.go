@@ -53,7 +53,7 @@ func TestIsolatedFollowerServesLocalReads(t *testing.T) {
 		wants(t, m.Set(ctx, "never", "v"), imdgo.ErrNoLeader)
 		_, _, err := m.SetIfAbsent(ctx, "never", "v")
 		wants(t, err, imdgo.ErrNoLeader)
-		_, err = m.Read(ctx, "k", imdgo.Linearizable)
+		_, err = m.GetEntry(ctx, "k", imdgo.Linearizable)
 		wants(t, err, imdgo.ErrNoLeader)
 		wantGet(t, "k", "first", isolated)
 		advance(c, time.Minute)
@@ -128,7 +128,7 @@ func TestLastOfThreeNodesServesOnlyLocalReads(t *testing.T) {
 		}
 		time.Sleep(3 * time.Second)
 		wants(t, last.Cache.Set("k", "new"), imdgo.ErrNoLeader)
-		_, err := table[any](t, c, "n3", "").Read(ctx, "k", imdgo.Linearizable)
+		_, err := table[any](t, c, "n3", "").GetEntry(ctx, "k", imdgo.Linearizable)
 		wants(t, err, imdgo.ErrNoLeader)
 		wantGet(t, "k", "old", last)
 		c.Start("n1")
@@ -145,7 +145,7 @@ func TestSlowLinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const delay = 20 * time.Millisecond
-		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 		for _, link := range [][2]string{{"n1", "n2"}, {"n1", "n3"}, {"n2", "n3"}} {
 			c.Delay(link[0], link[1], delay)
 		}

@@ -21,9 +21,9 @@ import (
 )
 
 func partitioned[V any](t *testing.T, cache *imdgo.Cache, name string,
-	opts ...imdgo.MapOption) *imdgo.Partitioned[string, V] {
+	opts ...imdgo.MapOption) *imdgo.PartitionedMap[string, V] {
 	t.Helper()
-	m, err := imdgo.OpenPartitioned[string, V](cache, name, opts...)
+	m, err := imdgo.OpenPartitionedMap[string, V](cache, name, opts...)
 	ok(t, err)
 	return m
 }
@@ -39,7 +39,7 @@ func TestMemoryBudgetHoldsWithPartitions(t *testing.T) {
 		writes = 2500
 	}
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMemoryLimit(limit)))
+		c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(limit)))
 		time.Sleep(time.Second)
 		replicated := table[[]byte](t, c, c.Nodes()[0].Name, "replicated")
 		for i := range 1000 { // the replicated maps have the whole budget at first
@@ -67,8 +67,8 @@ func TestMemoryBudgetHoldsWithPartitions(t *testing.T) {
 		for round := 0; done.Load() < 3; round++ {
 			checkBudgets(t, c)
 			for _, n := range c.Nodes() {
-				if s := n.Cache.Stats(); s.AccountedBytes > limit {
-					t.Fatalf("%s takes %d bytes, and may take %d", n.Name, s.AccountedBytes, limit)
+				if s := n.Cache.Stats(); s.UsedBytes > limit {
+					t.Fatalf("%s takes %d bytes, and may take %d", n.Name, s.UsedBytes, limit)
 				}
 			}
 			time.Sleep(5 * time.Millisecond)
@@ -83,7 +83,7 @@ func TestMemoryBudgetHoldsWithPartitions(t *testing.T) {
 		checkBudgets(t, c)
 		used := int64(0)
 		for _, n := range c.Nodes() {
-			used += n.Cache.Stats().AccountedBytes
+			used += n.Cache.Stats().UsedBytes
 		}
 		if used < limit {
 			t.Errorf("four nodes use %d bytes together, and each of them may use %d", used, limit)
@@ -91,7 +91,7 @@ func TestMemoryBudgetHoldsWithPartitions(t *testing.T) {
 		entries, evictions := 0, uint64(0)
 		for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
 			entries += p.Entries
-			if len(p.Copies) != 2 || p.Leader == "" || p.Lost != 0 {
+			if len(p.Replicas) != 2 || p.Leader == "" || p.Lost != 0 {
 				t.Errorf("%+v", p)
 			}
 		}
@@ -108,7 +108,7 @@ func TestPartitionsGoOnBesideEntriesThatMustStay(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20)))
 		first := c.Nodes()[0].Cache
 		replicated := open[int, []byte](t, first, "replicated", imdgo.NoEviction)
 		for _, size := range []int{10000, 100, 0} {
@@ -139,8 +139,8 @@ func TestCapacityGrowsWithTheNodes(t *testing.T) {
 	held := make(map[int]int)
 	for _, nodes := range []int{1, 6} {
 		synctest.Test(t, func(t *testing.T) {
-			c := imdgotest.NewCluster(t, nodes, imdgotest.With(imdgo.WithMemoryLimit(8<<20),
-				imdgo.WithPartitionedPercent(100)))
+			c := imdgotest.NewCluster(t, nodes, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20),
+				imdgo.WithPartitionedMemoryPercent(100)))
 			m := partitioned[[]byte](t, c.Nodes()[0].Cache, "m")
 			for i := range 120_000 / 1000 {
 				values := make(map[string][]byte)
@@ -166,7 +166,7 @@ func TestCapacityGrowsWithTheNodes(t *testing.T) {
 func TestClosingNodeHandsItsOnlyCopiesOver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithCopies(1)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
 		ok(t, partitioned[int](t, c.Nodes()[0].Cache, "m").Set(ctx, "k", 1))
 		for i := range 100 {
 			ok(t, partitioned[int](t, c.Nodes()[i%3].Cache, "m").Set(ctx, fmt.Sprint(i), i))
@@ -191,7 +191,7 @@ func TestOnlyCopiesMoveBetweenDisks(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()), imdgotest.With(imdgo.WithCopies(1)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()), imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
 		m := partitioned[int](t, c.Node("n1").Cache, "m")
 		for i := range 100 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), i))
@@ -206,7 +206,7 @@ func TestOnlyCopiesMoveBetweenDisks(t *testing.T) {
 			c.WaitReady()
 			time.Sleep(3 * time.Second) // until the view of all nodes is new
 			for _, p := range c.Node("n1").Cache.Cluster().Partitions() {
-				if len(p.Copies) != 1 || p.Lost != 0 {
+				if len(p.Replicas) != 1 || p.Lost != 0 {
 					t.Errorf("%+v", p)
 				}
 			}
@@ -220,7 +220,7 @@ func TestNodesThatCloseTogetherHandTheirOnlyCopiesOver(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithCopies(1)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
 		m := partitioned[int](t, c.Node("n1").Cache, "m")
 		for i := range 100 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), i))
@@ -292,7 +292,7 @@ func TestNodesJoinAndLeaveUnderLoad(t *testing.T) {
 		held := make(map[string]int)
 		time.Sleep(2 * time.Second) // until the view of all nodes is new
 		for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
-			for _, id := range p.Copies {
+			for _, id := range p.Replicas {
 				held[id]++
 			}
 		}
@@ -314,7 +314,7 @@ func TestPartitionsGoOnWithoutBothCopies(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5)
-		maps := make(map[string]*imdgo.Partitioned[string, int])
+		maps := make(map[string]*imdgo.PartitionedMap[string, int])
 		for _, n := range c.Nodes() {
 			maps[n.Name] = partitioned[int](t, n.Cache, "m")
 		}
@@ -324,7 +324,7 @@ func TestPartitionsGoOnWithoutBothCopies(t *testing.T) {
 		c.WaitReady()
 		time.Sleep(2 * time.Second) // until the view is new
 		var away, rest []string
-		for _, id := range c.Node("n1").Cache.Cluster().Partitions()[0].Copies {
+		for _, id := range c.Node("n1").Cache.Cluster().Partitions()[0].Replicas {
 			name, _, _ := strings.Cut(id, ":")
 			away = append(away, name)
 		}
@@ -361,7 +361,7 @@ func TestPartitionsGoOnWithoutBothCopies(t *testing.T) {
 		c.Heal()
 		c.WaitReady()
 		for i := range 200 {
-			if e, err := maps[away[1]].Read(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != 2*i || err != nil {
+			if e, err := maps[away[1]].GetEntry(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != 2*i || err != nil {
 				t.Errorf("%d reads %d, %v", i, e.Value, err)
 			}
 		}
@@ -383,7 +383,7 @@ func TestPartitionsComeBackFromDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		names := []string{"n1", "n2", "n3"}
 		for i := range 200 {
 			ok(t, partitioned[int](t, c.Nodes()[i%3].Cache, "m").Set(ctx, fmt.Sprint(i), i,
@@ -394,14 +394,14 @@ func TestPartitionsComeBackFromDisk(t *testing.T) {
 			t.Helper()
 			c.WaitReady()
 			for i := range 200 {
-				if e, err := partitioned[int](t, c.Nodes()[i%3].Cache, "m").Read(ctx, fmt.Sprint(i),
+				if e, err := partitioned[int](t, c.Nodes()[i%3].Cache, "m").GetEntry(ctx, fmt.Sprint(i),
 					imdgo.Linearizable); e.Value != i || err != nil {
 					t.Fatalf("after %s, %d reads %d, %v", after, i, e.Value, err)
 				}
 			}
 			for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
 				if p.Lost != 0 {
-					t.Errorf("after %s, partition %d was lost", after, p.Number)
+					t.Errorf("after %s, partition %d was lost", after, p.ID)
 				}
 			}
 		}
@@ -437,7 +437,7 @@ func TestMissingFilesLoseNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		m := partitioned[int](t, c.Node("n1").Cache, "m")
 		for i := range 40 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), i))
@@ -454,7 +454,7 @@ func TestMissingFilesLoseNothing(t *testing.T) {
 		c.WaitReady()
 		m = partitioned[int](t, c.Node("n1").Cache, "m")
 		for i := range 40 {
-			if e, err := m.Read(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != i || err != nil {
+			if e, err := m.GetEntry(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != i || err != nil {
 				t.Errorf("%d reads %d, %v", i, e.Value, err)
 			}
 		}
@@ -467,7 +467,7 @@ func TestDamagedCopiesAreReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		m := partitioned[int](t, c.Node("n1").Cache, "m")
 		for i := range 40 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), i))
@@ -487,13 +487,13 @@ func TestDamagedCopiesAreReplaced(t *testing.T) {
 		c.WaitReady()
 		for i := range 40 {
 			m := partitioned[int](t, c.Nodes()[i%3].Cache, "m")
-			if e, err := m.Read(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != 2*i || err != nil {
+			if e, err := m.GetEntry(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != 2*i || err != nil {
 				t.Errorf("%d reads %d, %v", i, e.Value, err)
 			}
 		}
 		for _, p := range c.Node("n2").Cache.Cluster().Partitions() {
 			if p.Lost != 0 {
-				t.Errorf("partition %d was lost", p.Number)
+				t.Errorf("partition %d was lost", p.ID)
 			}
 		}
 	})
@@ -521,7 +521,7 @@ func TestBrokenLinkBetweenTwoCopies(t *testing.T) {
 		c.Heal()
 		c.WaitReady()
 		for i := range 100 {
-			if e, err := m.Read(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != 2*i || err != nil {
+			if e, err := m.GetEntry(ctx, fmt.Sprint(i), imdgo.Linearizable); e.Value != 2*i || err != nil {
 				t.Errorf("%d reads %d, %v", i, e.Value, err)
 			}
 		}
@@ -595,7 +595,7 @@ func TestThreeCopiesSurviveTwoDeaths(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 5, imdgotest.With(imdgo.WithCopies(3)))
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(3)))
 		m := partitioned[int](t, c.Node("n1").Cache, "m")
 		for i := range 200 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), i))

@@ -64,11 +64,11 @@ func (p *pressure) sample() {
 	p.samples++
 	for _, n := range p.Nodes() {
 		s := n.Cache.Stats()
-		if s.AccountedBytes > s.BudgetBytes-p.unused.Load() {
+		if s.UsedBytes > s.BudgetBytes-p.unused.Load() {
 			p.mu.Lock()
 			if p.over == "" {
 				p.over = fmt.Sprintf("%s takes %d bytes, %d of them for the log, and its budget is %d: %+v", n.Name,
-					s.AccountedBytes, s.LogBytes, s.BudgetBytes, s)
+					s.UsedBytes, s.LogBytes, s.BudgetBytes, s)
 			}
 			p.mu.Unlock()
 		}
@@ -167,7 +167,7 @@ func TestEvictionsDuringLeaderChanges(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 0))
-		p := newPressure(t, slowCluster(t, 3, random, imdgotest.With(imdgo.WithMemoryLimit(4<<20))))
+		p := newPressure(t, slowCluster(t, 3, random, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(4<<20))))
 		p.write(1000)
 		var total atomic.Uint64
 		count := func(n *imdgotest.Node) { total.Add(n.Cache.Stats().Evictions) }
@@ -209,8 +209,8 @@ func (p *pressure) waitBudgetOf(name string, within time.Duration) {
 	id := p.Node(name).Cache.Stats().NodeID
 	imdgotest.Eventually(p.T, within, func() error {
 		for _, n := range p.Nodes() {
-			if s := n.Cache.Stats(); s.BudgetOf != id {
-				return fmt.Errorf("%s has the budget of %s, want that of %s (%s)", n.Name, s.BudgetOf, name, id)
+			if s := n.Cache.Stats(); s.BudgetNodeID != id {
+				return fmt.Errorf("%s has the budget of %s, want that of %s (%s)", n.Name, s.BudgetNodeID, name, id)
 			}
 		}
 		return nil
@@ -222,16 +222,16 @@ func TestNodesJoinDuringEvictions(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := newPressure(t, imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(16<<20))))
+		p := newPressure(t, imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(16<<20))))
 		p.pause = 5 * time.Millisecond
 		p.write(8000)
 		p.fill()
-		p.Start("n4", imdgo.WithMemoryLimit(32<<20))
+		p.Start("n4", imdgo.WithMemoryBytes(32<<20))
 		p.WaitReady()
 		p.Restart("n2")
 		p.WaitReady()
-		small := p.Start("n5", imdgo.WithMemoryLimit(6<<20))
-		ok(t, small.Cache.Ready(ctx))
+		small := p.Start("n5", imdgo.WithMemoryBytes(6<<20))
+		ok(t, small.Cache.WaitReady(ctx))
 		p.waitBudgetOf("n5", time.Second)
 		time.Sleep(3 * time.Second)
 		// the leader may be n4, whose own shares for the log and decoded values are larger
@@ -244,8 +244,8 @@ func TestNodesJoinDuringEvictions(t *testing.T) {
 		// The small node restarts with a larger budget. Its old budget applies until then.
 		before := p.Leader().Cache.Stats().Entries
 		p.Kill("n5")
-		larger := p.Start("n5", imdgo.WithMemoryLimit(16<<20))
-		ok(t, larger.Cache.Ready(ctx))
+		larger := p.Start("n5", imdgo.WithMemoryBytes(16<<20))
+		ok(t, larger.Cache.WaitReady(ctx))
 		eventually(t, "the budget is 16 MiB again", func() bool {
 			return p.Node("n1").Cache.Stats().BudgetBytes == 16<<20
 		})
@@ -261,21 +261,21 @@ func TestSmallNodeDiesWhileItJoins(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPressure(t, slowCluster(t, 3, rand.New(rand.NewPCG(1, 0)),
-			imdgotest.With(imdgo.WithMemoryLimit(16<<20))))
+			imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(16<<20))))
 		p.pause = 5 * time.Millisecond
 		p.write(8000)
 		p.fill()
-		p.Start("n4", imdgo.WithMemoryLimit(9<<20))
-		p.Start("n5", imdgo.WithMemoryLimit(4<<20))
+		p.Start("n4", imdgo.WithMemoryBytes(9<<20))
+		p.Start("n5", imdgo.WithMemoryBytes(4<<20))
 		leader := p.Leader()
 		for leader.Cache.Stats().BudgetBytes > 8<<20 { // it falls from 16 to 4 MiB
 			time.Sleep(time.Millisecond)
 		}
 		p.Kill("n5")
-		ok(t, p.Node("n4").Cache.Ready(ctx))
+		ok(t, p.Node("n4").Cache.WaitReady(ctx))
 		p.waitBudgetOf("n4", 15*time.Second)
 		time.Sleep(2 * time.Second)
-		p.Start("n5", imdgo.WithMemoryLimit(7<<20))
+		p.Start("n5", imdgo.WithMemoryBytes(7<<20))
 		time.Sleep(20 * time.Millisecond) // the cluster evicts entries for the new node when the leader restarts
 		p.Restart(p.Leader().Name)
 		p.WaitReady()
@@ -289,8 +289,8 @@ func TestRollingRestartChangesMemoryLimit(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := newPressure(t, imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()),
-			imdgotest.With(imdgo.WithMemoryLimit(8<<20))))
+		p := newPressure(t, imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()),
+			imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20))))
 		p.pause = 50 * time.Millisecond
 		p.write(6000)
 		p.fill()
@@ -298,7 +298,7 @@ func TestRollingRestartChangesMemoryLimit(t *testing.T) {
 			for _, name := range []string{"n1", "n2", "n3"} {
 				time.Sleep(time.Second)
 				p.Stop(name)
-				p.Start(name, imdgo.WithMemoryLimit(limit))
+				p.Start(name, imdgo.WithMemoryBytes(limit))
 				p.WaitReady()
 				if i == 0 {
 					p.waitBudgetOf("n1", 6*time.Second)

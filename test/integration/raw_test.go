@@ -23,7 +23,7 @@ func raw(t *testing.T, c *imdgo.Cache, name string) manage.Map {
 
 // typed has the methods of Map and Partitioned that a test needs.
 type typed[K imdgo.Key, V any] interface {
-	Read(ctx context.Context, key K, opts ...imdgo.ReadOption) (imdgo.Entry[V], error)
+	GetEntry(ctx context.Context, key K, opts ...imdgo.ReadOption) (imdgo.Entry[V], error)
 	Set(ctx context.Context, key K, value V, opts ...imdgo.WriteOption) error
 }
 
@@ -49,7 +49,7 @@ func TestToolEditsValueWithoutItsType(t *testing.T) {
 				t.Errorf("version %d follows %d", now, e.Version)
 			}
 		}
-		got, err := m.Read(ctx, -42, imdgo.Linearizable)
+		got, err := m.GetEntry(ctx, -42, imdgo.Linearizable)
 		if ok(t, err); got.Value != price {
 			t.Errorf("the program reads %v, want %v", got.Value, price)
 		}
@@ -63,7 +63,7 @@ func TestToolEditsValueWithoutItsType(t *testing.T) {
 	t.Run("partitioned", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := imdgotest.NewCluster(t, 3)
-			m, err := imdgo.OpenPartitioned[int, float64](c.Leader().Cache, "prices")
+			m, err := imdgo.OpenPartitionedMap[int, float64](c.Leader().Cache, "prices")
 			ok(t, err)
 			edit(t, c, m)
 		})
@@ -176,7 +176,7 @@ func TestScanReturnsEveryEntryOnce(t *testing.T) {
 
 func TestScanBoundsTheSizeOfAPage(t *testing.T) {
 	t.Parallel()
-	c := alone(t, imdgo.WithMemoryLimit(64<<20))
+	c := alone(t, imdgo.WithMemoryBytes(64<<20))
 	m := open[string, []byte](t, c, "large")
 	for text, want := range map[string]int{"x": 2, "\x00": 1} { // in JSON, a zero byte takes six bytes
 		for i := range 8 {
@@ -199,7 +199,7 @@ func TestRawFindsKeysWithPartitionKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
-		m, err := imdgo.OpenPartitioned[tenantKey, string](c.Node("n1").Cache, "tenants")
+		m, err := imdgo.OpenPartitionedMap[tenantKey, string](c.Node("n1").Cache, "tenants")
 		ok(t, err)
 		for i := range 20 {
 			ok(t, m.Set(ctx, tenantKey(fmt.Sprintf("t%d/x", i)), "old"))
@@ -208,15 +208,15 @@ func TestRawFindsKeysWithPartitionKey(t *testing.T) {
 		for i := range 20 {
 			key := fmt.Sprintf("t%d/x", i)
 			ok(t, r.Set(ctx, key, []byte(`"new"`), nil))
-			if e, err := m.Read(ctx, tenantKey(key), imdgo.Linearizable); err != nil || e.Value != "new" {
+			if e, err := m.GetEntry(ctx, tenantKey(key), imdgo.Linearizable); err != nil || e.Value != "new" {
 				t.Errorf("%s is %q, %v", key, e.Value, err)
 			}
 		}
 		wants(t, r.Set(ctx, "t99/x", []byte(`"new"`), nil), imdgo.ErrNotFound)
 		ok(t, r.Delete(ctx, "t99/x", "t1/x"))
-		_, err = m.Read(ctx, "t1/x", imdgo.Linearizable)
+		_, err = m.GetEntry(ctx, "t1/x", imdgo.Linearizable)
 		wants(t, err, imdgo.ErrNotFound)
-		_, err = imdgo.OpenPartitioned[string, string](c.Node("n1").Cache, "tenants")
+		_, err = imdgo.OpenPartitionedMap[string, string](c.Node("n1").Cache, "tenants")
 		wants(t, err, imdgo.ErrMapMismatch)
 	})
 }

@@ -46,7 +46,7 @@ func TestReadinessProbeSurvivesTheLossOfTheLeader(t *testing.T) {
 func TestNodeIsReadableOnceItHasStateAndTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 		c.Start("n1")
 		for range 30 {
 			time.Sleep(100 * time.Millisecond)
@@ -114,7 +114,7 @@ func TestLateFoundingMemberReturnsNoExpiredEntries(t *testing.T) {
 
 // cutOffFoundingMember reports whether the schedule has come about.
 func cutOffFoundingMember(t *testing.T, after time.Duration) bool {
-	c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 	for _, link := range [][2]string{{"n1", "n2"}, {"n1", "n3"}, {"n2", "n3"}} {
 		c.Delay(link[0], link[1], 10*time.Millisecond)
 	}
@@ -130,7 +130,7 @@ func cutOffFoundingMember(t *testing.T, after time.Duration) bool {
 	}
 	time.Sleep(after)
 	c.Isolate(member.Name)
-	if member.Cache.Readable() == nil || n1.Cache.Ready(ctx) != nil {
+	if member.Cache.Readable() == nil || n1.Cache.WaitReady(ctx) != nil {
 		return false // the node was quick enough, or the cluster had begun with two nodes
 	}
 	m := table[[]byte](t, c, "n1", "m")
@@ -179,7 +179,7 @@ func TestNodeThatJoinsAnewIsNotReadable(t *testing.T) {
 
 func TestReadableAfterClose(t *testing.T) {
 	c := alone(t)
-	ok(t, c.Ready(ctx))
+	ok(t, c.WaitReady(ctx))
 	ok(t, c.Readable())
 	ok(t, c.Close())
 	wants(t, c.Readable(), imdgo.ErrClosed)

@@ -20,7 +20,7 @@ func TestLinearizableReadsWriteNothingToTheDisk(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		far := farFollower(c)
 		for i := range 20 {
 			ok(t, table[int](t, c, c.Leader().Name, "m").Set(ctx, "k", i))
@@ -48,7 +48,7 @@ func TestLeaderThatIsCutOffAnswersNoLinearizableRead(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		old := c.Leader()
 		m := table[int](t, c, old.Name, "m")
 		ok(t, m.Set(ctx, "k", 1))
@@ -56,7 +56,7 @@ func TestLeaderThatIsCutOffAnswersNoLinearizableRead(t *testing.T) {
 		ok(t, table[int](t, c, c.Leader().Name, "m").Set(ctx, "k", 2))
 		result := make(chan int, 1)
 		go func() {
-			e, err := m.Read(ctx, "k", imdgo.Linearizable)
+			e, err := m.GetEntry(ctx, "k", imdgo.Linearizable)
 			ok(t, err)
 			result <- e.Value
 		}()
@@ -75,12 +75,12 @@ func TestExpiredEntryStaysExpiredForLinearizableReads(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		leader, follower := c.Leader(), c.Followers()[0]
 		for range 30 {
 			ok(t, table[int](t, c, leader.Name, "m").Set(ctx, "k", 1, imdgo.TTL(100*time.Millisecond)))
 			for there := true; there; time.Sleep(time.Millisecond) {
-				_, err := table[int](t, c, leader.Name, "m").Read(ctx, "k", imdgo.Linearizable)
+				_, err := table[int](t, c, leader.Name, "m").GetEntry(ctx, "k", imdgo.Linearizable)
 				there = err == nil
 			}
 			_, stored, err := table[int](t, c, follower.Name, "m").SetIfAbsent(ctx, "k", 2)
@@ -95,7 +95,7 @@ func TestExpiredEntryStaysExpiredWhenAllNodesRestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		ok(t, table[int](t, c, "n1", "m").Set(ctx, "k", 1, imdgo.TTL(time.Second)))
 		ok(t, c.Converged(ctx))
 		for _, name := range three {
@@ -106,7 +106,7 @@ func TestExpiredEntryStaysExpiredWhenAllNodesRestart(t *testing.T) {
 		for _, name := range three {
 			c.Start(name)
 		}
-		_, err := table[int](t, c, c.Leader().Name, "m").Read(ctx, "k", imdgo.Linearizable)
+		_, err := table[int](t, c, c.Leader().Name, "m").GetEntry(ctx, "k", imdgo.Linearizable)
 		wants(t, err, imdgo.ErrNotFound)
 	})
 }
@@ -115,22 +115,22 @@ func TestExpiredEntryStaysExpiredWhenAllNodesRestart(t *testing.T) {
 // miss entries with a TTL. Reads of the other levels find them.
 func TestReadsOnARestartedNodeFindEntriesWithATTL(t *testing.T) {
 	t.Parallel()
-	for name, level := range map[string]func(imdgo.Token) imdgo.ReadOption{
+	for name, level := range map[string]func(imdgo.Bookmark) imdgo.ReadOption{
 		"After":        imdgo.After,
-		"MaxStaleness": func(imdgo.Token) imdgo.ReadOption { return imdgo.MaxStaleness(time.Second) },
-		"Linearizable": func(imdgo.Token) imdgo.ReadOption { return imdgo.Linearizable },
+		"MaxStaleness": func(imdgo.Bookmark) imdgo.ReadOption { return imdgo.MaxStaleness(time.Second) },
+		"Linearizable": func(imdgo.Bookmark) imdgo.ReadOption { return imdgo.Linearizable },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 				leader, restarts := c.Leader(), c.Followers()[0].Name
 				ok(t, table[int](t, c, leader.Name, "m").Set(ctx, "k", 1, imdgo.TTL(time.Hour)))
 				ok(t, c.Converged(ctx))
 				c.Delay(leader.Name, restarts, 20*time.Millisecond)
 				c.Restart(restarts)
-				reads(t, table[int](t, c, restarts, "m"), "k", 1, level(leader.Cache.Token()))
+				reads(t, table[int](t, c, restarts, "m"), "k", 1, level(leader.Cache.Bookmark()))
 			})
 		})
 	}
@@ -152,7 +152,7 @@ func TestStoppedNodeAnswersReadsAtOnce(t *testing.T) {
 		began := time.Now()
 		patient, cancel := context.WithTimeout(ctx, time.Hour)
 		defer cancel()
-		_, err = m.Read(patient, "k", imdgo.Linearizable)
+		_, err = m.GetEntry(patient, "k", imdgo.Linearizable)
 		wants(t, err, imdgo.ErrClosed)
 		if waited := time.Since(began); waited > time.Minute {
 			t.Errorf("the read took %v", waited)

@@ -21,7 +21,7 @@ func storages(t *testing.T, test func(t *testing.T, opts ...imdgotest.Option)) {
 	t.Run("in memory", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t) }) })
 	t.Run("on disk", func(t *testing.T) {
 		dir := t.TempDir()
-		synctest.Test(t, func(t *testing.T) { test(t, imdgotest.Durable(dir)) })
+		synctest.Test(t, func(t *testing.T) { test(t, imdgotest.WithDataDirs(dir)) })
 	})
 }
 
@@ -79,7 +79,7 @@ func TestRecoverKeepsPartitions(t *testing.T) {
 		time.Sleep(3 * time.Second) // until the view of all nodes is new
 		alive, kept, lost := c.Followers()[0], 0, 0
 		for _, p := range alive.Cache.Cluster().Partitions() {
-			if slices.Contains(p.Copies, alive.Cache.Stats().NodeID) {
+			if slices.Contains(p.Replicas, alive.Cache.Stats().NodeID) {
 				kept += p.Entries
 			} else {
 				lost += p.Entries
@@ -121,7 +121,7 @@ func TestProcessEndsRightAfterRecover(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		many := make(map[string]int)
 		for i := range 200 {
 			many[fmt.Sprint(i)] = i
@@ -131,7 +131,7 @@ func TestProcessEndsRightAfterRecover(t *testing.T) {
 		time.Sleep(3 * time.Second) // until the view of all nodes is new
 		alive, kept := c.Followers()[0], 0
 		for _, p := range alive.Cache.Cluster().Partitions() {
-			if slices.Contains(p.Copies, id(alive)) {
+			if slices.Contains(p.Replicas, id(alive)) {
 				kept += p.Entries
 			}
 		}
@@ -139,7 +139,7 @@ func TestProcessEndsRightAfterRecover(t *testing.T) {
 		ok(t, alive.Cache.Cluster().Recover(ctx))
 		for range 2 {
 			c.Kill(alive.Name)
-			ok(t, c.Start(alive.Name).Cache.Ready(ctx))
+			ok(t, c.Start(alive.Name).Cache.WaitReady(ctx))
 			if n, err := partitioned[int](t, c.Node(alive.Name).Cache, "m").Len(ctx); n != kept || err != nil {
 				t.Fatalf("%d entries are there, %v, want %d", n, err, kept)
 			}
@@ -247,7 +247,7 @@ func TestRecoverAfterRestartFromDataDirectory(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.Durable(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		ok(t, c.Leader().Cache.Set("k", "v"))
 		settle()
 		names := []string{c.Leader().Name, c.Followers()[0].Name, c.Followers()[1].Name}
@@ -259,7 +259,7 @@ func TestRecoverAfterRestartFromDataDirectory(t *testing.T) {
 		ok(t, alone.Cache.Cluster().Recover(ctx))
 		wantGet(t, "k", "v", alone)
 		alone = c.Restart(names[0]) // the new cluster is on disk, too
-		ok(t, alone.Cache.Ready(ctx))
+		ok(t, alone.Cache.WaitReady(ctx))
 		wantGet(t, "k", "v", alone)
 		c.Start(names[1])
 		c.Start(names[2])
@@ -276,7 +276,7 @@ func TestTwoClustersThatMeetStayApart(t *testing.T) {
 		log := new(lockedBuffer)
 		c := imdgotest.NewCluster(t, 5,
 			append(opts,
-				imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
+				imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
 					&slog.HandlerOptions{Level: slog.LevelError})))))...)
 		few, many := []string{"n1", "n2"}, []string{"n3", "n4", "n5"}
 		c.Partition(few, many)
@@ -284,7 +284,7 @@ func TestTwoClustersThatMeetStayApart(t *testing.T) {
 		ok(t, c.Node("n1").Cache.Cluster().Recover(ctx))
 		ok(t, c.Node("n1").Cache.Set("k", "few"))
 		ok(t, c.Node("n3").Cache.Set("k", "many"))
-		ok(t, c.Node("n2").Cache.Ready(ctx))
+		ok(t, c.Node("n2").Cache.WaitReady(ctx))
 		if n := log.count("belongs to another cluster"); n > 0 {
 			t.Errorf("%d errors before the clusters meet", n)
 		}
@@ -335,7 +335,7 @@ func TestLastOfTwoVotersKeepsData(t *testing.T) {
 				alive, restarted := prepare(c)
 				ok(t, c.Node(restarted).Cache.Set("k", "v"))
 				ready := func(name string) {
-					imdgotest.Eventually(t, time.Minute, func() error { return c.Node(name).Cache.Ready(ctx) })
+					imdgotest.Eventually(t, time.Minute, func() error { return c.Node(name).Cache.WaitReady(ctx) })
 				}
 				c.Restart(restarted)
 				ready(restarted)
@@ -407,7 +407,7 @@ func withFormerVoter(t *testing.T) *imdgotest.Cluster {
 	time.Sleep(5 * time.Second)
 	for _, name := range []string{"n2", "n1"} {
 		c.Stop(name)
-		ok(t, c.Start(name).Cache.Ready(ctx))
+		ok(t, c.Start(name).Cache.WaitReady(ctx))
 		settle()
 	}
 	ok(t, c.Node("n1").Cache.Set("k", "v"))
@@ -466,7 +466,7 @@ func TestJobGoesOnIfNoVoterKnowsTheNewestVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, behind, leaving := c.Leader(), c.Followers()[0], c.Followers()[1]
-		ok(t, c.Start("job").Cache.Ready(ctx))
+		ok(t, c.Start("job").Cache.WaitReady(ctx))
 		ok(t, leader.Cache.Set("k", "old"))
 		settle()
 		c.Isolate(behind.Name)

@@ -29,8 +29,8 @@ type deployment struct {
 
 func newDeployment(t *testing.T, pods int, opts ...imdgo.Option) *deployment {
 	d := new(deployment)
-	d.Cluster = imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("dns:shop-cache"),
-		imdgo.WithResolver(&d.dns), imdgo.WithExpect(2), imdgo.WithClusterName("shop")), imdgotest.With(opts...))
+	d.Cluster = imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop-cache"),
+		imdgo.WithResolver(&d.dns), imdgo.WithBootstrapQuorum(2), imdgo.WithClusterName("shop")), imdgotest.WithCacheOptions(opts...))
 	for range pods {
 		d.add()
 	}
@@ -75,7 +75,7 @@ func nameWithRole(t *testing.T, c *imdgotest.Cluster, role monitor.Role) string 
 func readyTime(t *testing.T, n *imdgotest.Node) time.Duration {
 	t.Helper()
 	start := time.Now()
-	ok(t, n.Cache.Ready(ctx))
+	ok(t, n.Cache.WaitReady(ctx))
 	return time.Since(start)
 }
 
@@ -104,7 +104,7 @@ func TestRollingUpdateWithoutClose(t *testing.T) {
 				for range r.pods + min(r.pods, 3) {
 					next := d.add()
 					time.Sleep(r.pace)
-					ok(t, next.Cache.Ready(ctx))
+					ok(t, next.Cache.WaitReady(ctx))
 					if r.vanish {
 						d.Isolate(d.pods[0])
 					}
@@ -131,7 +131,7 @@ func TestPodThatAppearsLateInDNSReplacesDeadVoter(t *testing.T) {
 		d.WaitReady()
 		d.pods = append(d.pods, late.Name)
 		d.killOldest()
-		ok(t, late.Cache.Ready(ctx))
+		ok(t, late.Cache.WaitReady(ctx))
 		d.killOldest()
 		ok(t, late.Cache.Set("k", "v"))
 	})
@@ -175,25 +175,25 @@ func TestRollingUpdateWithoutCloseKeepsPartitionedMaps(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const pods, keys = 3, 100
-		sessions := func(n *imdgotest.Node) *imdgo.Partitioned[string, string] {
-			m, err := imdgo.OpenPartitioned[string, string](n.Cache, "sessions")
+		sessions := func(n *imdgotest.Node) *imdgo.PartitionedMap[string, string] {
+			m, err := imdgo.OpenPartitionedMap[string, string](n.Cache, "sessions")
 			ok(t, err)
 			return m
 		}
-		d := newDeployment(t, pods, imdgo.WithPartitions(8))
+		d := newDeployment(t, pods, imdgo.WithPartitionCount(8))
 		m := sessions(d.Leader())
 		for i := range keys {
 			ok(t, m.Set(ctx, strconv.Itoa(i), "ada"))
 		}
 		for range 2 * pods {
 			next := d.add()
-			imdgotest.Eventually(t, time.Minute, func() error { return next.Cache.Ready(ctx) })
+			imdgotest.Eventually(t, time.Minute, func() error { return next.Cache.WaitReady(ctx) })
 			d.killOldest()
 		}
 		d.WaitReady()
 		m = sessions(d.Leader())
 		for i := range keys {
-			_, err := m.Read(ctx, strconv.Itoa(i), imdgo.Linearizable)
+			_, err := m.GetEntry(ctx, strconv.Itoa(i), imdgo.Linearizable)
 			ok(t, err)
 		}
 	})
@@ -202,7 +202,7 @@ func TestRollingUpdateWithoutCloseKeepsPartitionedMaps(t *testing.T) {
 func TestNonVoterReplacesDeadVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMaxVoters(3)))
+		c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
 		leader, dead, successor := c.Leader(), followerName(t, c), nameWithRole(t, c, monitor.RoleNonVoter)
 		if took := readyTime(t, c.Node(successor)); took > 100*time.Millisecond {
 			t.Errorf("with all voters alive, Ready of the non-voter took %v", took)
@@ -229,12 +229,12 @@ func TestNonVoterReplacesDeadVoter(t *testing.T) {
 func TestReadyNamesTheReplacementThatItWaitsFor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMaxVoters(3)))
+		c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
 		successor := c.Node(nameWithRole(t, c, monitor.RoleNonVoter))
 		c.Kill(followerName(t, c))
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		err := successor.Cache.Ready(brief)
+		err := successor.Cache.WaitReady(brief)
 		wants(t, err, imdgo.ErrTimeout)
 		if want := "a silent voter has yet to be replaced"; !strings.Contains(err.Error(), want) {
 			t.Errorf("got error %q, want one with %q", err, want)
@@ -245,7 +245,7 @@ func TestReadyNamesTheReplacementThatItWaitsFor(t *testing.T) {
 func TestNodeOutsideTheSeedsReplacesNoVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMaxVoters(3)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
 		job := c.Start("job")
 		c.WaitReady()
 		dead := followerName(t, c)
@@ -266,7 +266,7 @@ func TestNodeOutsideTheSeedsReplacesNoVoter(t *testing.T) {
 func TestReadyDoesNotWaitForSlowVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMaxVoters(3)))
+		c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
 		slow := followerName(t, c)
 		c.Delay(c.Leader().Name, slow, 300*time.Millisecond)
 		time.Sleep(5 * time.Second)

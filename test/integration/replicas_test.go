@@ -19,7 +19,7 @@ func TestStateHashesAreEqualAtEachIndexDuringWrites(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(2<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(2<<20)))
 		leader, followers := c.Leader(), c.Followers()
 		c.Delay(leader.Name, followers[0].Name, 2*time.Millisecond)
 		c.Delay(leader.Name, followers[1].Name, 9*time.Millisecond)
@@ -67,7 +67,7 @@ func TestReturnOfANodeDoesNotInterruptWrites(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(16<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(16<<20)))
 		filler := table[[]byte](t, c, c.Leader().Name, "filler")
 		for i := range 500 { // more than the log holds, so the node is sent the state
 			ok(t, filler.Set(ctx, fmt.Sprint(i), make([]byte, 10_000)))
@@ -90,7 +90,7 @@ func TestReturnOfANodeDoesNotInterruptWrites(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		back := c.Restart(victim)
-		ok(t, back.Cache.Ready(ctx))
+		ok(t, back.Cache.WaitReady(ctx))
 		begun := time.Now()
 		ok(t, back.Cache.Set("k", "v"))
 		first := time.Since(begun)
@@ -113,7 +113,7 @@ func TestEvictionsCountAllMissingEntries(t *testing.T) {
 	t.Parallel()
 	const each = 1500
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(2<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(2<<20)))
 		var slowest [3]time.Duration
 		var writing sync.WaitGroup
 		for i, n := range c.Nodes() {

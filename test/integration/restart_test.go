@@ -146,7 +146,7 @@ func TestDistantNodeGetsItsVoteDuringWrites(t *testing.T) {
 				c.Restart(distant)
 				short, cancel := context.WithTimeout(ctx, 5*time.Second)
 				defer cancel()
-				ok(t, c.Node(distant).Cache.Ready(short))
+				ok(t, c.Node(distant).Cache.WaitReady(short))
 			})
 		})
 	}
@@ -163,7 +163,7 @@ func TestVersionsContinueAfterAMajorityHasLostItsMemory(t *testing.T) {
 				c := imdgotest.NewCluster(t, 3)
 				survivor := table[string](t, c, "n1", "m")
 				ok(t, survivor.Set(ctx, "k", "old"))
-				old, err := survivor.Read(ctx, "k")
+				old, err := survivor.GetEntry(ctx, "k")
 				ok(t, err)
 				for _, name := range []string{"n2", "n3"} {
 					c.Kill(name)
@@ -196,7 +196,7 @@ func TestNodeThatJoinsGivesUpASilentLeader(t *testing.T) {
 		n := c.Restart(joins)
 		short, cancel := context.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
-		ok(t, n.Cache.Ready(short))
+		ok(t, n.Cache.WaitReady(short))
 	})
 }
 

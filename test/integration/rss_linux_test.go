@@ -39,7 +39,7 @@ func TestResidentChild(t *testing.T) {
 	ok(t, err)
 	rate, err := strconv.ParseInt(spec[1], 10, 64)
 	ok(t, err)
-	opts := []imdgo.Option{imdgo.WithMemoryLimit(budget), imdgo.WithTimeout(time.Minute)}
+	opts := []imdgo.Option{imdgo.WithMemoryBytes(budget), imdgo.WithTimeout(time.Minute)}
 	if len(spec) > 2 {
 		opts = append(opts, imdgo.WithBindAddr(spec[2]), imdgo.WithMembers(spec[2:]...))
 	}
@@ -54,7 +54,7 @@ func TestResidentChild(t *testing.T) {
 		_, _ = bufio.NewReader(os.Stdin).ReadByte() // the input ends
 		cancel()
 	}()
-	ok(t, c.Ready(ctx))
+	ok(t, c.WaitReady(ctx))
 	var written, allowed atomic.Int64
 	var writing sync.WaitGroup
 	for i := range 16 {
@@ -70,7 +70,7 @@ func TestResidentChild(t *testing.T) {
 		}
 		allowed.Store(int64(time.Since(began).Seconds() * float64(rate)))
 		s := c.Stats()
-		fmt.Println("written", written.Load(), "accounted", s.AccountedBytes, "evicted", s.Evictions)
+		fmt.Println("written", written.Load(), "accounted", s.UsedBytes, "evicted", s.Evictions)
 	}
 	writing.Wait()
 	<-ended

@@ -28,13 +28,13 @@ func TestNodesWithoutCommonSecretSayWhy(t *testing.T) {
 		reason string
 	}{
 		"another secret": {onlyNew, "the two nodes have no secret in common"},
-		"no secret":      {imdgo.WithoutTLS(), "only one of the two nodes uses TLS"},
+		"no secret":      {imdgo.WithInsecure(), "only one of the two nodes uses TLS"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				logs := map[string]*lockedBuffer{"n1": new(lockedBuffer), "n2": new(lockedBuffer),
 					"n3": new(lockedBuffer)}
-				c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 				start := func(n string, protection imdgo.Option) {
 					handler := slog.NewTextHandler(logs[n], &slog.HandlerOptions{Level: slog.LevelWarn})
 					c.Start(n, protection, imdgo.WithLogger(slog.New(handler)))
@@ -69,7 +69,7 @@ func TestSecretIsReplacedWithoutFailedWrite(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(onlyOld))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(onlyOld))
 		ok(t, c.Node("n1").Cache.Set("k", "v"))
 		for _, secrets := range []imdgo.Option{newAndOld, onlyNew} {
 			for i, n := range three {

@@ -23,7 +23,7 @@ import (
 func TestNobodySpeaksInTheNameOfAMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMaxVoters(3)))
+		c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
 		c.WaitReady()
 		for i := range 100 {
 			ok(t, c.Leader().Cache.Set(fmt.Sprint(i), make([]byte, 10_000)))

@@ -32,7 +32,7 @@ func TestAddingANodeEvictsNothing(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 5, imdgotest.With(imdgo.WithMemoryLimit(8<<20), imdgo.WithZone("a")))
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20), imdgo.WithZone("a")))
 		m := partitioned[[]byte](t, c.Node("n1").Cache, "m")
 		for i := range 2000 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), make([]byte, 4000)))
@@ -48,7 +48,7 @@ func TestAddingANodeEvictsNothing(t *testing.T) {
 			wantPartitionProblem(t, c, "partition_in_one_zone", i < 3) // four of nine hold 8 copies
 			wantLen(t, m, before)
 		}
-		c.Start("small", imdgo.WithZone("c"), imdgo.WithMemoryLimit(2<<20))
+		c.Start("small", imdgo.WithZone("c"), imdgo.WithMemoryBytes(2<<20))
 		c.WaitReady()
 		time.Sleep(3 * time.Second)
 		wantLen(t, m, before)
@@ -63,7 +63,7 @@ func TestScaleInWithNoEviction(t *testing.T) {
 	for name, steps := range map[string][][]string{"one by one": {{"n4"}, {"n3"}}, "together": {{"n3", "n4"}}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+				c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20)))
 				locks, stored := partitioned[[]byte](t, c.Node("n1").Cache, "locks", imdgo.NoEviction), 0
 				for i := range 1200 {
 					if err := locks.Set(ctx, fmt.Sprint(i), make([]byte, 4000)); err != nil {
@@ -84,8 +84,8 @@ func TestScaleInWithNoEviction(t *testing.T) {
 					wantPartitionProblem(t, c, "partition_without_room", true)
 				}
 				for _, m := range c.Node("n1").Cache.Cluster().Members() {
-					if !strings.Contains(m.Needed, "NoEviction") {
-						t.Errorf("%s is needed because: %q", m.Address, m.Needed)
+					if !strings.Contains(m.StopBlocker, "NoEviction") {
+						t.Errorf("%s is needed because: %q", m.Address, m.StopBlocker)
 					}
 				}
 				for _, n := range []string{"n3", "n4", "n5"} {
@@ -110,8 +110,8 @@ func TestLargeTenantUsesFreeMemory(t *testing.T) {
 	t.Parallel()
 	for _, policy := range []imdgo.MapOption{imdgo.LRU, imdgo.NoEviction} {
 		synctest.Test(t, func(t *testing.T) {
-			c := imdgotest.NewCluster(t, 4, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
-			m, err := imdgo.OpenPartitioned[oneTenant, []byte](c.Node("n1").Cache, "tenant", policy)
+			c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20)))
+			m, err := imdgo.OpenPartitionedMap[oneTenant, []byte](c.Node("n1").Cache, "tenant", policy)
 			ok(t, err)
 			for i := range oneTenant(300) {
 				ok(t, m.Set(ctx, i, make([]byte, 4000)))
@@ -147,9 +147,9 @@ func TestLargeTenantUsesFreeMemory(t *testing.T) {
 func TestLargeTenantSurvivesRecover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
-		tenant := func(n *imdgotest.Node) *imdgo.Partitioned[oneTenant, []byte] {
-			m, err := imdgo.OpenPartitioned[oneTenant, []byte](n.Cache, "tenant")
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20)))
+		tenant := func(n *imdgotest.Node) *imdgo.PartitionedMap[oneTenant, []byte] {
+			m, err := imdgo.OpenPartitionedMap[oneTenant, []byte](n.Cache, "tenant")
 			ok(t, err)
 			return m
 		}
@@ -176,7 +176,7 @@ func TestCloseReportsLostPartitions(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 2, imdgotest.With(imdgo.WithMemoryLimit(8<<20), imdgo.WithCopies(1)))
+		c := imdgotest.NewCluster(t, 2, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20), imdgo.WithReplicationFactor(1)))
 		locks := partitioned[[]byte](t, c.Node("n1").Cache, "locks", imdgo.NoEviction)
 		for i := range 200 {
 			if err := locks.Set(ctx, fmt.Sprint(i), make([]byte, 20_000)); err != nil {

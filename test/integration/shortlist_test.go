@@ -20,7 +20,7 @@ func TestNodeWaitsForACallBeforeItsPromise(t *testing.T) {
 	t.Parallel()
 	for between := 1500 * time.Millisecond; between < 3*time.Second; between += 250 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
-			c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("a"),
+			c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("a"),
 				imdgo.WithDeadMemberTimeout(15*time.Second)))
 			c.Start("a")
 			c.Start("x1")
@@ -35,7 +35,7 @@ func TestNodeWaitsForACallBeforeItsPromise(t *testing.T) {
 			time.Sleep(between)
 			a := c.Start("a", next)
 			for _, n := range []*imdgotest.Node{a, b} {
-				ok(t, n.Cache.Ready(ctx))
+				ok(t, n.Cache.WaitReady(ctx))
 				if _, found := n.Cache.Get("k"); !found {
 					t.Errorf("a starts %v after b: %s is in a second cluster", between, n.Name)
 				}
@@ -53,7 +53,7 @@ func TestOnlyListedNodeMoves(t *testing.T) {
 			dns := new(nameServer)
 			dns.set("a", pod(1))
 			c := imdgotest.NewCluster(t, 0,
-				imdgotest.With(imdgo.WithMembers("a"), imdgo.WithResolver(dns),
+				imdgotest.WithCacheOptions(imdgo.WithMembers("a"), imdgo.WithResolver(dns),
 					imdgo.WithDeadMemberTimeout(15*time.Second)))
 			listed := imdgo.WithAdvertiseAddr("a")
 			c.Start(pod(1), listed)
@@ -74,7 +74,7 @@ func TestOnlyListedNodeMoves(t *testing.T) {
 				}
 				dns.set("a", next)
 				a := c.Start(next, listed)
-				ok(t, a.Cache.Ready(ctx))
+				ok(t, a.Cache.WaitReady(ctx))
 				if got, _ := a.Cache.Get("k"); got != fmt.Sprint(move) {
 					t.Errorf("move %d, former address taken: %v: k is %v", move, isTaken, got)
 				}
@@ -93,8 +93,8 @@ func TestJobWithTheNameOfAPodEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := &nameServer{services: map[string][]string{"shop": {"node-1.shop.svc", "node-2.shop.svc",
 			"node-3.shop.svc"}}}
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(
-			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns),
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
+			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns),
 			imdgo.WithDeadMemberTimeout(15*time.Second)))
 		start := func(i int, addr string) {
 			short := fmt.Sprintf("node-%d.shop", i)
@@ -109,7 +109,7 @@ func TestJobWithTheNameOfAPodEnds(t *testing.T) {
 		ok(t, c.Node(pod(1)).Cache.Set("k", "v"))
 		c.Kill(pod(3))
 		job := c.Start(pod(3))
-		ok(t, job.Cache.Ready(ctx))
+		ok(t, job.Cache.WaitReady(ctx))
 		time.Sleep(10 * time.Second)
 		start(3, pod(4))
 		c.WaitReady()
@@ -129,8 +129,8 @@ func TestPodFindsItselfWhenTheNameServerIsRightAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := &nameServer{services: map[string][]string{"shop": {"node-1.shop.svc", "node-2.shop.svc",
 			"node-3.shop.svc"}}}
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(
-			imdgo.WithMembers("srv:shop"), imdgo.WithExpect(2), imdgo.WithResolver(dns)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
+			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns)))
 		for i, addr := range []string{pod(1), pod(2), pod(4)} {
 			short := fmt.Sprintf("node-%d.shop", i+1)
 			dns.set(short, addr)

@@ -63,7 +63,7 @@ func (c *limping) use(d time.Duration, nodes ...string) {
 		node, key := nodes[i%len(nodes)], fmt.Sprint(rand.Int())
 		m, all := partitioned[int](c.t, c.Node(node).Cache, "m"), table[int](c.t, c.Cluster, node, "all")
 		read := func(key string, want int, opts ...imdgo.ReadOption) error {
-			if e, err := m.Read(ctx, key, opts...); err != nil || e.Value != want {
+			if e, err := m.GetEntry(ctx, key, opts...); err != nil || e.Value != want {
 				return fmt.Errorf("got %v, %v", e.Value, err)
 			}
 			return nil
@@ -99,7 +99,7 @@ func (c *limping) use(d time.Duration, nodes ...string) {
 func (c *limping) holders() int {
 	nodes := make(map[string]bool)
 	for _, p := range c.Leader().Cache.Cluster().Partitions() {
-		for _, node := range p.Copies {
+		for _, node := range p.Replicas {
 			nodes[node] = true
 		}
 	}
@@ -184,7 +184,7 @@ func TestBadLinkBetweenFollowers(t *testing.T) {
 		for _, copies := range []int{2, 3} {
 			t.Run(fmt.Sprint(name, ", copies: ", copies), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := newLimping(t, 4, false, imdgotest.With(imdgo.WithCopies(copies)))
+					c := newLimping(t, 4, false, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(copies)))
 					fault(c, c.others[2])
 					c.use(8*time.Second, c.slow, c.others[1], c.others[2])
 					c.recovers()
@@ -199,7 +199,7 @@ func TestSlowNodeWhilePartitionsMove(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newLimping(t, 5, false, imdgotest.With(imdgo.WithCopies(3)))
+		c := newLimping(t, 5, false, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(3)))
 		c.delay(20 * time.Millisecond) // so the leader spends its time with this node
 		c.Kill(c.others[3])
 		time.Sleep(200*time.Millisecond + rand.N(200*time.Millisecond))
@@ -228,7 +228,7 @@ func TestSlowNodeHandsOverItsOnlyCopies(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newLimping(t, 4, false, imdgotest.With(imdgo.WithCopies(1)))
+		c := newLimping(t, 4, false, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
 		c.delay(300 * time.Millisecond)
 		time.Sleep(40 * time.Second)
 		c.use(time.Second, c.others...)
@@ -241,7 +241,7 @@ func TestOnlyCopiesGoAroundBadLink(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newLimping(t, 4, false, imdgotest.With(imdgo.WithCopies(1)))
+		c := newLimping(t, 4, false, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
 		c.Cut(c.slow, c.others[1])
 		c.Cut(c.slow, c.others[2])
 		c.use(4*time.Second, c.others...)

@@ -21,7 +21,7 @@ func TestSlowDiskBlocksNoPartition(t *testing.T) {
 		for _, leads := range []bool{false, true} {
 			t.Run(fmt.Sprint(write, ", leads: ", leads), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := newLimping(t, 4, leads, imdgotest.Durable(t.TempDir()))
+					c := newLimping(t, 4, leads, imdgotest.WithDataDirs(t.TempDir()))
 					slow, until := c.Clock().Node(c.slow), time.Now().Add(28*time.Second)
 					failpoint.Aim(func(point string, node any) bool {
 						if point == "entries stored" && node == any(slow) {
@@ -47,7 +47,7 @@ func TestSlowDiskDeposesOnlyAStalledLeader(t *testing.T) {
 	for name, hangs := range map[string]bool{"the leader's disk hangs": true, "all disks are slow": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()))
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()))
 				leader, follower := c.Leader(), c.Followers()[0].Cache
 				m, stale := open[string, int](t, follower, "m"), open[string, int](t, leader.Cache, "m")
 				ok(t, m.Set(ctx, "k", 0))
@@ -79,7 +79,7 @@ func TestSlowDiskDeposesOnlyAStalledLeader(t *testing.T) {
 						return s.Leader != s.NodeID
 					})
 				}
-				if e, err := stale.Read(ctx, "k", imdgo.Linearizable); err == nil && e.Value != writes {
+				if e, err := stale.GetEntry(ctx, "k", imdgo.Linearizable); err == nil && e.Value != writes {
 					t.Errorf("a linearizable read returned %d, want %d or an error", e.Value, writes)
 				}
 				time.Sleep(time.Until(until))
@@ -93,7 +93,7 @@ func TestSlowDiskDeposesOnlyAStalledLeader(t *testing.T) {
 // runs in real time, because goroutines that wait for the state machine's mutex stop virtual time.
 func TestLeaderWithBlockedStateMachineStepsDown(t *testing.T) {
 	var log lockedBuffer
-	c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithTimeout(30*time.Second),
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithTimeout(30*time.Second),
 		imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
 	blocked, follower := c.Leader(), c.Followers()[0].Cache
 	clock, unblock := c.Clock().Node(blocked.Name), make(chan struct{})

@@ -53,7 +53,7 @@ const manyValues, fewValues = 500, 200
 // newTransfer starts a cluster and prepares a transfer, which begins when the test calls Heal.
 func newTransfer(t *testing.T, values, size int, opts ...imdgotest.Option) *transfer {
 	r := prepareTransfer(t, values, 2000/values, imdgotest.NewCluster(t, size,
-		append(opts, imdgotest.With(imdgo.WithMemoryLimit(small)))...))
+		append(opts, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(small)))...))
 	r.onDisk = len(opts) > 0
 	return r
 }
@@ -126,7 +126,7 @@ func (r *transfer) sample(hashes bool) {
 	nodesAt := map[uint64][]*imdgotest.Node{} // by index
 	for _, n := range r.Nodes() {
 		s := n.Cache.Stats()
-		if s.AccountedBytes > s.BudgetBytes {
+		if s.UsedBytes > s.BudgetBytes {
 			r.failures[n.Name+" exceeds its memory budget"] = true
 		}
 		if s.AppliedIndex == 0 && s.Role == monitor.RoleLeader {
@@ -168,10 +168,10 @@ func (r *transfer) compare(nodesAt map[uint64][]*imdgotest.Node) {
 // entryBytes returns the bytes that entries take on the receiver.
 func (r *transfer) entryBytes() int64 {
 	s := r.receiver.Cache.Stats()
-	if r.onDisk { // AccountedBytes does not contain the log
-		return s.AccountedBytes
+	if r.onDisk { // UsedBytes does not contain the log
+		return s.UsedBytes
 	}
-	return s.AccountedBytes - s.LogBytes
+	return s.UsedBytes - s.LogBytes
 }
 
 // read reads an entry that always exists, on the receiver.
@@ -179,7 +179,7 @@ func (r *transfer) read() {
 	m, err := imdgo.OpenMap[string, string](r.receiver.Cache, "pinned")
 	for r.running.Err() == nil && err == nil {
 		short, cancel := context.WithTimeout(r.running, time.Second)
-		e, err := m.Read(short, "k", imdgo.Linearizable)
+		e, err := m.GetEntry(short, "k", imdgo.Linearizable)
 		cancel()
 		r.mu.Lock()
 		if err == nil && e.Value == "there" {
@@ -255,7 +255,7 @@ func (r *transfer) checkNoState() {
 	}
 	short, cancel := context.WithTimeout(ctx, time.Millisecond)
 	defer cancel()
-	if r.receiver.Cache.Ready(short) == nil {
+	if r.receiver.Cache.WaitReady(short) == nil {
 		r.Error("the receiver is ready without a state")
 	}
 	if r.receiver.Cache.Readable() == nil {
@@ -270,7 +270,7 @@ func onStores(t *testing.T, test func(t *testing.T, opts ...imdgotest.Option)) {
 	})
 	t.Run("on disk", func(t *testing.T) {
 		dir := t.TempDir()
-		synctest.Test(t, func(t *testing.T) { test(t, imdgotest.Durable(dir)) })
+		synctest.Test(t, func(t *testing.T) { test(t, imdgotest.WithDataDirs(dir)) })
 	})
 }
 
@@ -408,7 +408,7 @@ func TestReceiverIsKilledDuringSnapshotTransfer(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		r := newTransfer(t, manyValues, 3, imdgotest.Durable(dir))
+		r := newTransfer(t, manyValues, 3, imdgotest.WithDataDirs(dir))
 		before, id := r.receiver.Cache.Stats(), r.receiver.Cache.Stats().NodeID
 		r.Heal()
 		r.waitPartialState()
@@ -435,17 +435,17 @@ func TestNewLeaderWithALongerLogSendsASnapshot(t *testing.T) {
 		before int // how often all values are written before the receiver is isolated
 		option imdgo.Option
 	}{
-		"whole":          {1, imdgo.WithMemoryLimit(960 << 20)},
+		"whole":          {1, imdgo.WithMemoryBytes(960 << 20)},
 		"whole, on disk": {1, imdgo.WithDataDir(t.TempDir())},
-		"trimmed":        {4, imdgo.WithMemoryLimit(150 << 20)},
+		"trimmed":        {4, imdgo.WithMemoryBytes(150 << 20)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted(), imdgotest.With(imdgo.WithMemoryLimit(small)))
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart(), imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(small)))
 				c.Start("n1")
 				c.Start("n2")
 				c.WaitReady()
-				c.Start("n3", imdgo.WithMemoryLimit(256<<20), test.option)
+				c.Start("n3", imdgo.WithMemoryBytes(256<<20), test.option)
 				c.WaitReady()
 				r := &transfer{T: t, Cluster: c, values: manyValues}
 				for range test.before - 1 {
@@ -481,7 +481,7 @@ func TestSnapshotTransfersDuringFaults(t *testing.T) {
 }
 
 func transferDuringFaults(t *testing.T, size int, random *rand.Rand) {
-	c := imdgotest.NewCluster(t, size, imdgotest.With(imdgo.WithMemoryLimit(small)))
+	c := imdgotest.NewCluster(t, size, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(small)))
 	slowDown(c, 50*time.Millisecond, random) // a fault can come in the middle of a transfer
 	r := &transfer{
 		T:          t,
@@ -553,7 +553,7 @@ func transferDuringFaults(t *testing.T, size int, random *rand.Rand) {
 // them, so new nodes receive a snapshot.
 func filledCluster(t *testing.T) *imdgotest.Cluster {
 	t.Helper()
-	c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(30<<20)))
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(30<<20)))
 	m := table[[]byte](t, c, c.Leader().Name, "filler")
 	for i := range 40 {
 		many := make(map[string][]byte)
@@ -592,7 +592,7 @@ func TestNewNodesReceiveASnapshot(t *testing.T) {
 func TestIsolatedFollowerReceivesASnapshot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(30<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(30<<20)))
 		follower := c.Followers()[0]
 		ok(t, follower.Cache.Set("before", 1))
 		c.Isolate(follower.Name)
@@ -606,12 +606,12 @@ func TestIsolatedFollowerReceivesASnapshot(t *testing.T) {
 		}
 		counter := table[int](t, c, follower.Name, "counter")
 		for i := range 10 {
-			e, _ := counter.Read(ctx, "n")
+			e, _ := counter.GetEntry(ctx, "n")
 			if _, swapped, err := counter.SetIfVersion(ctx, "n", e.Version, e.Value+1); err != nil || !swapped {
 				t.Fatal(i, swapped, err)
 			}
 		}
-		if e, err := counter.Read(ctx, "n", imdgo.Linearizable); err != nil || e.Value != 10 {
+		if e, err := counter.GetEntry(ctx, "n", imdgo.Linearizable); err != nil || e.Value != 10 {
 			t.Error(e, err)
 		}
 		ok(t, c.Converged(ctx))

@@ -67,11 +67,11 @@ func TestHealedClusterDoesNotAdviseRecover(t *testing.T) {
 		"one of two":                    {2, []string{"n1"}, nil},
 		"two of four":                   {4, []string{"n1", "n2"}, nil},
 		"two of three":                  {3, []string{"n1", "n2"}, nil},
-		"two of three with old entries": {3, []string{"n1", "n2"}, []imdgo.Option{imdgo.WithOldEntries()}},
+		"two of three with old entries": {3, []string{"n1", "n2"}, []imdgo.Option{imdgo.WithUncleanRecovery()}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, test.nodes, imdgotest.With(test.opts...))
+				c := imdgotest.NewCluster(t, test.nodes, imdgotest.WithCacheOptions(test.opts...))
 				time.Sleep(viewAge)
 				crashAndRestart(c, test.restart...)
 				ok(t, c.Node("n1").Cache.Set("k", 1))
@@ -158,12 +158,12 @@ func TestConflictLastsAsLongAsItsCause(t *testing.T) {
 		option  imdgo.Option
 	}{
 		"other seeds":            {"settings_differ", imdgo.WithMembers("n1", "n2", "n3", "n4")},
-		"other bootstrap quorum": {"settings_differ", imdgo.WithExpect(3)},
+		"other bootstrap quorum": {"settings_differ", imdgo.WithBootstrapQuorum(3)},
 		"other service":          {"foreign_cluster", imdgo.WithMembers("n3", "n8", "n9")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 				n1 := c.Start("n1")
 				c.Start("n2")
 				c.Start("n3", test.option)
@@ -196,7 +196,7 @@ func TestDuplicateAddressEndsWithTheOtherProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("a", pod(1))
-		c := imdgotest.NewCluster(t, 0, imdgotest.With(imdgo.WithMembers("a"), imdgo.WithResolver(dns)))
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("a"), imdgo.WithResolver(dns)))
 		job, a := c.Start(pod(1)), c.Start(pod(2), imdgo.WithAdvertiseAddr("a"))
 		wantLasting(t, a, "settings_differ")
 		c.Kill(job.Name)
@@ -211,7 +211,7 @@ func TestDeadMemberHasNoOtherProblems(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir1, dir2 := t.TempDir(), t.TempDir() // first, so that they outlive the cluster
-		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 		n1 := c.Start("n1", imdgo.WithDataDir(dir1))
 		c.Start("n2", imdgo.WithDataDir(dir2))
 		c.Start("n3")
@@ -288,7 +288,7 @@ func TestPartitionIsNotFullAfterClear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 1)
 		n1 := c.Node("n1")
-		m, err := imdgo.OpenPartitioned[oneTenant, int](n1.Cache, "tenant", imdgo.MaxEntries(320))
+		m, err := imdgo.OpenPartitionedMap[oneTenant, int](n1.Cache, "tenant", imdgo.MaxEntries(320))
 		ok(t, err)
 		for i := range oneTenant(100) {
 			ok(t, m.Set(ctx, i, 1))

@@ -76,7 +76,7 @@ func TestDrainedNodeHandsOverEverything(t *testing.T) {
 		out, caller := c.Leader(), c.Followers()[0]
 		ok(t, out.Cache.Set("k", "v"))
 		ok(t, caller.Cache.Cluster().Drain(ctx, out.Name))
-		if out.Cache.Readable() == nil || out.Cache.Ready(ctx) == nil {
+		if out.Cache.Readable() == nil || out.Cache.WaitReady(ctx) == nil {
 			t.Error("the node is still in service")
 		}
 		wantGet(t, "k", "v", out)
@@ -86,8 +86,8 @@ func TestDrainedNodeHandsOverEverything(t *testing.T) {
 		}
 		time.Sleep(3 * time.Second) // until the view of all nodes is new
 		for _, p := range caller.Cache.Cluster().Partitions() {
-			if slices.Contains(p.Copies, id(out)) || len(p.Copies) != 2 {
-				t.Errorf("partition %d is on %v", p.Number, p.Copies)
+			if slices.Contains(p.Replicas, id(out)) || len(p.Replicas) != 2 {
+				t.Errorf("partition %d is on %v", p.ID, p.Replicas)
 			}
 		}
 		stop()
@@ -109,7 +109,7 @@ func TestDrainedNodeDoesNotKeepTheLeadership(t *testing.T) {
 			dead := c.Leader().Name
 			c.Kill(dead)
 			eventually(t, "the node in service leads", func() bool { return c.Leader() != out })
-			ok(t, c.Start(dead).Cache.Ready(ctx))
+			ok(t, c.Start(dead).Cache.WaitReady(ctx))
 		}
 	})
 }
@@ -209,7 +209,7 @@ func TestNewLeaderAllowsNoSecondDrain(t *testing.T) {
 		ok(t, drainNow(next, next))
 		c.Heal()
 		eventually(t, "the removed node is in service", func() bool { return out.Cache.Readable() == nil })
-		ok(t, out.Cache.Ready(ctx))
+		ok(t, out.Cache.WaitReady(ctx))
 		wantTurn(t, c, next)
 	})
 }
@@ -231,9 +231,9 @@ func TestDrainEndsByItself(t *testing.T) {
 			t.Error("the node is in service too early")
 		}
 		eventually(t, "the node is in service", func() bool { return out.Cache.Readable() == nil })
-		ok(t, out.Cache.Ready(ctx))
+		ok(t, out.Cache.WaitReady(ctx))
 		ok(t, other.Cache.Cluster().TransferLeadership(ctx, id(out)))
-		holds := func(p monitor.Partition) bool { return slices.Contains(p.Copies, id(out)) }
+		holds := func(p monitor.Partition) bool { return slices.Contains(p.Replicas, id(out)) }
 		eventually(t, "the node has copies", func() bool {
 			return slices.ContainsFunc(out.Cache.Cluster().Partitions(), holds)
 		})
@@ -254,7 +254,7 @@ func TestCrashEndsTheDrain(t *testing.T) {
 		c.Kill("n1")
 		first = c.Start("n1")
 		ok(t, drainNow(third, second))
-		ok(t, first.Cache.Ready(ctx))
+		ok(t, first.Cache.WaitReady(ctx))
 		c.Kill("n2")
 		ok(t, drainNow(third, third))
 	})
@@ -278,7 +278,7 @@ func TestLastNodeInServiceCannotBeDrained(t *testing.T) {
 func TestOnlyMemberCannotBeDrained(t *testing.T) {
 	t.Parallel()
 	c := alone(t)
-	ok(t, c.Ready(ctx))
+	ok(t, c.WaitReady(ctx))
 	wants(t, c.Cluster().Drain(ctx, c.Stats().NodeID), imdgo.ErrInvalid)
 	ok(t, c.Readable())
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // setNumbers stores the numbers below n under their names.
-func setNumbers(t *testing.T, m *imdgo.Partitioned[string, int], n int) {
+func setNumbers(t *testing.T, m *imdgo.PartitionedMap[string, int], n int) {
 	t.Helper()
 	values := make(map[string]int)
 	for i := range n {
@@ -27,7 +27,7 @@ func setNumbers(t *testing.T, m *imdgo.Partitioned[string, int], n int) {
 	ok(t, m.SetMany(ctx, values))
 }
 
-func wantLen[K imdgo.Key, V any](t *testing.T, m *imdgo.Partitioned[K, V], want int) {
+func wantLen[K imdgo.Key, V any](t *testing.T, m *imdgo.PartitionedMap[K, V], want int) {
 	t.Helper()
 	if n, err := m.Len(ctx); n != want || err != nil {
 		t.Fatalf("%d entries, want %d: %v", n, want, err)
@@ -66,7 +66,7 @@ func TestSurvivorsJoinAClusterWithOtherPartitions(t *testing.T) {
 		var calls sync.WaitGroup
 		for i := range 20 {
 			calls.Go(func() { _ = old.Set(patient, fmt.Sprint(i), -1) })
-			calls.Go(func() { _, _ = old.Read(patient, fmt.Sprint(i), imdgo.Linearizable) })
+			calls.Go(func() { _, _ = old.GetEntry(patient, fmt.Sprint(i), imdgo.Linearizable) })
 		}
 		time.Sleep(time.Second)
 		c.Heal()
@@ -104,13 +104,13 @@ func TestRecoverKeepsPartitionsOfAllSurvivors(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			opts := []imdgotest.Option{imdgotest.With(imdgo.WithCopies(test.copies))}
+			opts := []imdgotest.Option{imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(test.copies))}
 			if test.durable {
-				opts = append(opts, imdgotest.Durable(t.TempDir()))
+				opts = append(opts, imdgotest.WithDataDirs(t.TempDir()))
 			}
 			synctest.Test(t, func(t *testing.T) {
 				c := imdgotest.NewCluster(t, test.nodes, opts...)
-				carts := func() *imdgo.Partitioned[string, int] { return partitioned[int](t, c.Node("n1").Cache, "m") }
+				carts := func() *imdgo.PartitionedMap[string, int] { return partitioned[int](t, c.Node("n1").Cache, "m") }
 				other, dead := "", []string(nil)
 				restart := func() {
 					c.Kill("n1")
@@ -157,7 +157,7 @@ func TestRecoverKeepsPartitionsOfAllSurvivors(t *testing.T) {
 // entriesOn counts the entries in the partitions of which some nodes have a copy.
 func entriesOn(c *imdgotest.Cluster, nodes ...string) (entries int) {
 	for _, p := range c.Leader().Cache.Cluster().Partitions() {
-		if slices.ContainsFunc(p.Copies, func(id string) bool { return slices.Contains(nodes, id[:2]) }) {
+		if slices.ContainsFunc(p.Replicas, func(id string) bool { return slices.Contains(nodes, id[:2]) }) {
 			entries += p.Entries
 		}
 	}
@@ -170,7 +170,7 @@ func TestSurvivorRestartsDuringRecovery(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 5, imdgotest.Durable(dir), imdgotest.With(imdgo.WithCopies(1)))
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithDataDirs(dir), imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
 		setNumbers(t, partitioned[int](t, c.Node("n1").Cache, "m"), 400)
 		time.Sleep(3 * time.Second)
 		left, dead := entriesOn(c, "n1", "n2"), []string{"n3", "n4", "n5"}

@@ -38,7 +38,7 @@ func TestTLSWithBrokenConnections(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithTLS(testca.New("cluster").Config(three...))))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithTLS(testca.New("cluster").Config(three...))))
 		var writers sync.WaitGroup
 		for _, n := range c.Nodes() {
 			counts := open[string, int](t, n.Cache, "counts")
@@ -92,7 +92,7 @@ func TestTLSRefusesMember(t *testing.T) {
 			t.Run(name+" on "+member, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					ca := testca.New("cluster")
-					c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+					c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 					refused := c.Start(member, test.options(ca)...)
 					var others []*imdgotest.Node
 					for _, n := range three {
@@ -151,7 +151,7 @@ func TestCertificatesAreReplacedWithoutRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ca, certificates := testca.New("cluster"), make(map[string]*replaceable)
-		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 		for _, n := range three {
 			certificates[n] = new(replaceable)
 			certificates[n].replace(ca.IssueUntil(time.Now().Add(time.Minute), n))
@@ -196,7 +196,7 @@ func TestCAIsReplacedWithoutFailedWrite(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		old, next, certificates := testca.New("old"), testca.New("next"), make(map[string]*replaceable)
-		c := imdgotest.NewCluster(t, 3, imdgotest.Unstarted())
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 		for _, n := range three {
 			certificates[n] = new(replaceable)
 			certificates[n].replace(old.Issue(n))
@@ -250,7 +250,7 @@ func TestTLSOverTCP(t *testing.T) {
 			imdgo.WithTLS(ca.Config("127.0.0.1"))))
 	}
 	for i, c := range caches {
-		ok(t, c.Ready(ctx))
+		ok(t, c.WaitReady(ctx))
 		ok(t, c.Set(fmt.Sprint(i), i))
 	}
 	for _, c := range caches {

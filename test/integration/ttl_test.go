@@ -43,7 +43,7 @@ func TestConditionalWritesIgnoreExpiredEntries(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		m1, m2 := table[any](t, c, "n1", ""), table[any](t, c, "n2", "")
 		ok(t, m1.SetMany(ctx, map[string]any{"a": "old", "b": "old", "c": "old", "d": "old"}, imdgo.TTL(5*time.Second)))
-		old, err := m1.Read(ctx, "a")
+		old, err := m1.GetEntry(ctx, "a")
 		ok(t, err)
 		advance(c, 5*time.Second)
 		if n := m1.Len(); n != 4 {
@@ -108,7 +108,7 @@ func TestExpiredEntriesMakeRoomFirst(t *testing.T) {
 func TestExpiredEntriesLeaveFullCacheFirst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(4<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(4<<20)))
 		leader, value := c.Leader().Cache, make([]byte, 1000)
 		live := open[int, []byte](t, leader, "live")
 		expired := open[int, []byte](t, leader, "expired", imdgo.TTL(time.Minute))
@@ -155,7 +155,7 @@ func TestTTLCanBeChangedOnAnyNode(t *testing.T) {
 		wantDone(t, "Expire", found, err, true)
 		ok(t, m1.Set(ctx, "k", "v")) // a write without a TTL removes the deadline
 		wantTTL(t, "k", 0, n1)
-		e, err := m1.Read(ctx, "k")
+		e, err := m1.GetEntry(ctx, "k")
 		ok(t, err)
 		_, stored, err := m1.SetIfVersion(ctx, "k", e.Version, "v", imdgo.TTL(20*time.Second))
 		wantDone(t, "SetIfVersion", stored, err, true)

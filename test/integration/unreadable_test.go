@@ -29,7 +29,7 @@ func TestEntryOfAnotherTypeIsReplaced(t *testing.T) {
 		if v, found := m.Get("k"); found {
 			t.Errorf("Get returned %v", v)
 		}
-		e, err := m.Read(ctx, "k")
+		e, err := m.GetEntry(ctx, "k")
 		wants(t, err, imdgo.ErrMapMismatch)
 		if s := c.Stats(); s.Hits != before.Hits || s.Misses != before.Misses+2 {
 			t.Errorf("%d hits and %d misses, want 0 and 2", s.Hits-before.Hits, s.Misses-before.Misses)
@@ -105,7 +105,7 @@ func TestTwoReleasesDoNotOverwriteEachOther(t *testing.T) {
 					}
 					settle()
 					loadOld()
-					e, _ := m.Read(ctx, "k")
+					e, _ := m.GetEntry(ctx, "k")
 					versions[e.Version] = true
 				}
 				if len(versions) > 2 {

@@ -223,7 +223,7 @@ func TestWatchGoesOnAfterEachKindOfAbsence(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(8<<20)))
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20)))
 				leader, node := c.Leader(), c.Followers()[0].Name
 				m := open[string, int](t, leader.Cache, "m", imdgo.NoEviction)
 				fill := func() {
@@ -258,7 +258,7 @@ func TestManyWatchers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const values = 1200 // more than wait for a watcher of keys, and more than the log keeps
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(16<<20)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(16<<20)))
 		m := table[int](t, c, "n1", "m")
 		countUp(t, m, 1, 1)
 		settle()
@@ -283,14 +283,14 @@ func TestWatchedValuesStayWithinTheBudget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const budget = 32 << 20
-		c := alone(t, imdgo.WithMemoryLimit(budget))
+		c := alone(t, imdgo.WithMemoryBytes(budget))
 		m := open[string, string](t, c, "m")
 		stuck := make(chan struct{})
 		w := watch(t, m, func([]imdgo.Change[string, string]) { <-stuck })
 		for i := range 1000 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), strings.Repeat("v", 50_000)))
-			if s := c.Stats(); s.AccountedBytes > s.BudgetBytes {
-				t.Fatalf("%d of %d bytes", s.AccountedBytes, s.BudgetBytes)
+			if s := c.Stats(); s.UsedBytes > s.BudgetBytes {
+				t.Fatalf("%d of %d bytes", s.UsedBytes, s.BudgetBytes)
 			}
 		}
 		close(stuck)
@@ -301,7 +301,7 @@ func TestWatchedValuesStayWithinTheBudget(t *testing.T) {
 		watched := c.Stats()
 		w.stop()
 		wants(t, w.ended(), context.Canceled)
-		if changes := watched.AccountedBytes - c.Stats().AccountedBytes; changes < 50_000 || changes > budget/64 {
+		if changes := watched.UsedBytes - c.Stats().UsedBytes; changes < 50_000 || changes > budget/64 {
 			t.Errorf("the changes have taken %d bytes", changes)
 		}
 	})

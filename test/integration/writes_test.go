@@ -97,7 +97,7 @@ func TestLinearizableReadsSeeWholeSetMany(t *testing.T) {
 			default:
 			}
 			first, _ := reader.Get(fmt.Sprint(i % keys))
-			second, err := reader.Read(ctx, fmt.Sprint(i*7%keys), imdgo.Linearizable)
+			second, err := reader.GetEntry(ctx, fmt.Sprint(i*7%keys), imdgo.Linearizable)
 			ok(t, err)
 			if second.Value < first {
 				t.Errorf("a local read returned a value of round %d, and then a linearizable read a value of round %d",
@@ -191,7 +191,7 @@ func TestCanceledWritesDoNotStopReplicas(t *testing.T) {
 func TestWritesThatWaitForMapOptionsTimeOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithTimeout(time.Second)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithTimeout(time.Second)))
 		c.Isolate("n1")
 		eventually(t, "n1 knows no leader", func() bool { return c.Node("n1").Cache.Stats().Leader == "" })
 		m := open[string, int](t, c.Node("n1").Cache, "m", imdgo.TTL(5*time.Second))
@@ -275,7 +275,7 @@ func TestWriteAfterDropDeclaresOptionsAgain(t *testing.T) {
 func TestLargeWriteOnAFollowerOfAQuietCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(1<<30)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(1<<30)))
 		leader, writer := c.Leader(), c.Followers()[0]
 		c.Delay(leader.Name, writer.Name, time.Millisecond)
 		m := table[[]byte](t, c, writer.Name, "pages")

@@ -124,7 +124,7 @@ func TestEveryMetricIsExplained(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cache.Close()
-	m, err := imdgo.OpenPartitioned[string, int](cache, "m")
+	m, err := imdgo.OpenPartitionedMap[string, int](cache, "m")
 	if err == nil {
 		err = m.Set(t.Context(), "written", 1)
 	}

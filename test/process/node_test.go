@@ -33,7 +33,7 @@ type Settings struct {
 // Node is a cache in a child process. Its parent calls the exported methods with package net/rpc.
 type Node struct {
 	cache    *imdgo.Cache
-	counters *imdgo.Partitioned[string, int]
+	counters *imdgo.PartitionedMap[string, int]
 }
 
 // Entry is an entry of the default map. TTL 0 means no deadline.
@@ -73,9 +73,9 @@ func (stdio) Read(p []byte) (int, error) {
 // Start starts the cache.
 func (n *Node) Start(s Settings, _ *int) (err error) {
 	opts := []imdgo.Option{imdgo.WithBindAddr(s.Bind), imdgo.WithAdvertiseAddr(s.Advertise),
-		imdgo.WithMembers(s.Members...), imdgo.WithDataDir(s.DataDir), imdgo.WithMemoryLimit(32 << 20)}
+		imdgo.WithMembers(s.Members...), imdgo.WithDataDir(s.DataDir), imdgo.WithMemoryBytes(32 << 20)}
 	if s.Expect > 0 {
-		opts = append(opts, imdgo.WithExpect(s.Expect))
+		opts = append(opts, imdgo.WithBootstrapQuorum(s.Expect))
 	}
 	if s.MaxVoters > 0 {
 		opts = append(opts, imdgo.WithMaxVoters(s.MaxVoters))
@@ -93,7 +93,7 @@ func (n *Node) Start(s Settings, _ *int) (err error) {
 	if n.cache, err = imdgo.New(opts...); err != nil {
 		return err
 	}
-	n.counters, err = imdgo.OpenPartitioned[string, int](n.cache, "counters")
+	n.counters, err = imdgo.OpenPartitionedMap[string, int](n.cache, "counters")
 	return err
 }
 
@@ -113,7 +113,7 @@ func readTLS(dir string) (*tls.Config, error) {
 func (n *Node) Ready(limit time.Duration, _ *int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	return n.cache.Ready(ctx)
+	return n.cache.WaitReady(ctx)
 }
 
 // Set stores an entry.
@@ -133,7 +133,7 @@ func (n *Node) Get(key string, value *string) error {
 // Count adds 1 to a counter in a partitioned map.
 func (n *Node) Count(key string, now *int) error {
 	for {
-		e, err := n.counters.Read(context.Background(), key)
+		e, err := n.counters.GetEntry(context.Background(), key)
 		if err != nil && !errors.Is(err, imdgo.ErrNotFound) {
 			return err
 		}
@@ -146,7 +146,7 @@ func (n *Node) Count(key string, now *int) error {
 
 // Total returns the latest value of a counter.
 func (n *Node) Total(key string, now *int) error {
-	e, err := n.counters.Read(context.Background(), key, imdgo.Linearizable)
+	e, err := n.counters.GetEntry(context.Background(), key, imdgo.Linearizable)
 	*now = e.Value
 	return err
 }

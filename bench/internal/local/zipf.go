@@ -94,7 +94,7 @@ func newFullImdgo(n int) (Cache[Product], error) {
 	const attempts, headroom = 10, 1.02
 	budget := max(int64(n)*256, 1<<20)
 	for range attempts {
-		c, err := openImdgo[Product](imdgo.WithMemoryLimit(budget))
+		c, err := openImdgo[Product](imdgo.WithMemoryBytes(budget))
 		if err != nil {
 			return nil, err
 		}

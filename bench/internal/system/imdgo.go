@@ -23,7 +23,7 @@ type imdgoNode struct {
 	entries *imdgo.Map[string, []byte]
 }
 
-func openImdgo(p Place) (Node, error) { return openImdgoWith(p, imdgo.WithoutTLS()) }
+func openImdgo(p Place) (Node, error) { return openImdgoWith(p, imdgo.WithInsecure()) }
 
 func openImdgoWith(p Place, opts ...imdgo.Option) (Node, error) {
 	var members []string
@@ -46,7 +46,7 @@ func openImdgoWith(p Place, opts ...imdgo.Option) (Node, error) {
 	return &imdgoNode{cache: cache, entries: entries}, nil
 }
 
-func (n *imdgoNode) Ready(ctx context.Context) error { return n.cache.Ready(ctx) }
+func (n *imdgoNode) Ready(ctx context.Context) error { return n.cache.WaitReady(ctx) }
 
 func (n *imdgoNode) Leads(context.Context) (bool, error) {
 	return n.cache.Stats().Role == monitor.RoleLeader, nil
@@ -76,7 +76,7 @@ func (n *imdgoNode) Get(_ context.Context, _ int, key string) ([]byte, error) {
 }
 
 func (n *imdgoNode) Read(ctx context.Context, _ int, key string) ([]byte, error) {
-	e, err := n.entries.Read(ctx, key, imdgo.Linearizable)
+	e, err := n.entries.GetEntry(ctx, key, imdgo.Linearizable)
 	if errors.Is(err, imdgo.ErrNotFound) {
 		return nil, nil
 	}

@@ -18,7 +18,7 @@ var imdgoPartitionedSystem = System{
 
 type partitionedNode struct {
 	*imdgoNode
-	entries *imdgo.Partitioned[string, []byte]
+	entries *imdgo.PartitionedMap[string, []byte]
 }
 
 func openImdgoPartitioned(p Place) (Node, error) {
@@ -27,7 +27,7 @@ func openImdgoPartitioned(p Place) (Node, error) {
 		return nil, err
 	}
 	home := n.(*imdgoNode)
-	entries, err := imdgo.OpenPartitioned[string, []byte](home.cache, "partitioned")
+	entries, err := imdgo.OpenPartitionedMap[string, []byte](home.cache, "partitioned")
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
@@ -39,7 +39,7 @@ func (n *partitionedNode) Ready(ctx context.Context) error {
 	if err := n.entries.Set(ctx, "ready", nil); err != nil {
 		return err
 	}
-	return n.cache.Ready(ctx)
+	return n.cache.WaitReady(ctx)
 }
 
 func (n *partitionedNode) Set(ctx context.Context, _ int, key string, value []byte, ttl time.Duration) error {
@@ -63,7 +63,7 @@ func (n *partitionedNode) Get(ctx context.Context, _ int, key string) ([]byte, e
 }
 
 func (n *partitionedNode) Read(ctx context.Context, _ int, key string) ([]byte, error) {
-	e, err := n.entries.Read(ctx, key, imdgo.Linearizable)
+	e, err := n.entries.GetEntry(ctx, key, imdgo.Linearizable)
 	if errors.Is(err, imdgo.ErrNotFound) {
 		return nil, nil
 	}

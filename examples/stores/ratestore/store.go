@@ -55,7 +55,7 @@ func (s *Store) Increment(ctx context.Context, key string, n int64, rate limiter
 
 // Peek returns the state of a key, with the requests of all instances, and counts nothing.
 func (s *Store) Peek(ctx context.Context, key string, rate limiter.Rate) (limiter.Context, error) {
-	counter, err := s.counters.Read(ctx, key, imdgo.Linearizable)
+	counter, err := s.counters.GetEntry(ctx, key, imdgo.Linearizable)
 	if errors.Is(err, imdgo.ErrNotFound) {
 		return state(rate, 0, time.Now().Add(rate.Period)), nil
 	} else if err != nil {

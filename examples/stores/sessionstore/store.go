@@ -41,7 +41,7 @@ func New(cache *imdgo.Cache, maxBytes int64) (*Store, error) {
 
 // FindCtx returns the data of a session that has not expired.
 func (s *Store) FindCtx(ctx context.Context, token string) (data []byte, found bool, err error) {
-	entry, err := s.sessions.Read(ctx, token)
+	entry, err := s.sessions.GetEntry(ctx, token)
 	if errors.Is(err, imdgo.ErrNotFound) {
 		return nil, false, nil
 	}

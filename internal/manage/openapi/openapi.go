@@ -22,11 +22,11 @@ type Status struct {
 	Problems    int    `json:"problems"`
 	Entries     int    `json:"entries"`
 	Maps        int    `json:"maps"`
-	// AccountedBytes is the memory that the cache takes on this node, and BudgetBytes its limit,
+	// UsedBytes is the memory that the cache takes on this node, and BudgetBytes its limit,
 	// which follows from the member BudgetOf.
-	AccountedBytes int64  `json:"accounted_bytes"`
-	BudgetBytes    int64  `json:"budget_bytes"`
-	BudgetOf       string `json:"budget_of"`
+	UsedBytes   int64  `json:"accounted_bytes"`
+	BudgetBytes int64  `json:"budget_bytes"`
+	BudgetOf    string `json:"budget_of"`
 	// EntryBytes is the size of all entries in replicated maps, and EntryBudget its limit.
 	EntryBytes   int64     `json:"entry_bytes"`
 	EntryBudget  int64     `json:"entry_budget_bytes"`

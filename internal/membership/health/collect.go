@@ -120,7 +120,7 @@ func (l *leading) rows() *Table {
 			m.Index = last
 		}
 		if m.Error != "" {
-			m.Figures, m.AccountedBytes, m.ClockOffset = Figures{}, 0, 0
+			m.Figures, m.UsedBytes, m.ClockOffset = Figures{}, 0, 0
 		}
 		m.Lag, m.LagEntries, m.Fresh = 0, last-min(m.Index, last), m.answered && m.looked == l.looks.Load()
 		t.Rows = append(t.Rows, m.Row)

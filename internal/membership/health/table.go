@@ -57,7 +57,7 @@ func (r *Row) take(s Standing, figures *Figures) {
 	r.Version, r.Zone, r.Durable, r.BudgetBytes = s.Release, s.Zone, s.Durable, max(s.Budget, 0)
 	r.Level = s.Level
 	if figures != nil {
-		r.Figures, r.AccountedBytes = *figures, figures.Accounted
+		r.Figures, r.UsedBytes = *figures, figures.Accounted
 		r.Figures.Maps, r.Figures.Logs = nil, nil
 	}
 }
@@ -65,7 +65,7 @@ func (r *Row) take(s Standing, figures *Figures) {
 // news returns the row without the figures that change all the time.
 func (r *Row) news() Row {
 	n := *r
-	n.LastSeen, n.Lag, n.LagEntries, n.AccountedBytes, n.ClockOffset = time.Time{}, 0, 0, 0, 0
+	n.LastSeen, n.Lag, n.LagEntries, n.UsedBytes, n.ClockOffset = time.Time{}, 0, 0, 0, 0
 	n.Index, n.Report, n.Fresh = 0, nil, false
 	n.Figures = Figures{Problems: r.Figures.Problems, Checksums: r.Figures.Checksums}
 	if n.Error == "" {

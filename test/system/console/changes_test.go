@@ -162,7 +162,7 @@ func TestMapWithMaxIdleHasNoTTL(t *testing.T) {
 }
 
 func TestLargeMapsAndValues(t *testing.T) {
-	c, err := imdgo.New(imdgo.WithMemoryLimit(1 << 30))
+	c, err := imdgo.New(imdgo.WithMemoryBytes(1 << 30))
 	check(t, err)
 	defer c.Close()
 	m, err := imdgo.OpenMap[int, string](c, "large")
@@ -196,7 +196,7 @@ func TestSigningIn(t *testing.T) {
 	check(t, c.Set("greeting", "hello"))
 	file := filepath.Join(t.TempDir(), "tokens")
 	check(t, os.WriteFile(file, []byte("write:the-right-token\n"), 0o600))
-	p := browse(t, console(t, c, admin.WithTokens(file)), 1440, 900)
+	p := browse(t, console(t, c, admin.WithTokenFile(file)), 1440, 900)
 	p.open("#entries?map=~default&key=greeting")
 	p.sees("Sign in to see the cluster")
 	p.until("!document.body.innerText.includes('local')")

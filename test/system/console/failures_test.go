@@ -11,7 +11,7 @@ import (
 
 // A node dies, the leader hangs, and the majority is lost, while a page is open.
 func TestFailuresWhileThePageIsOpen(t *testing.T) {
-	c := imdgotest.NewCluster(t, 3, imdgotest.With(imdgo.WithMemoryLimit(64<<20)))
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(64<<20)))
 	shop(t, c.Node("n1"))
 	server := httptest.NewServer(admin.Handler(c.Node("n1").Cache))
 	defer server.Close()
@@ -58,7 +58,7 @@ func TestFailuresWhileThePageIsOpen(t *testing.T) {
 }
 
 func TestFullMemory(t *testing.T) {
-	c, err := imdgo.New(imdgo.WithMemoryLimit(1 << 20))
+	c, err := imdgo.New(imdgo.WithMemoryBytes(1 << 20))
 	check(t, err)
 	defer c.Close()
 	m, err := imdgo.OpenMap[int, []byte](c, "locks", imdgo.NoEviction)

@@ -35,7 +35,7 @@ func shop(t testing.TB, nodes ...*imdgotest.Node) {
 	prices, err := imdgo.OpenMap[int, float64](nodes[0].Cache, "prices", imdgo.TTL(time.Minute),
 		imdgo.MaxEntries(5000), imdgo.LRU)
 	check(t, err)
-	catalog, err := imdgo.OpenPartitioned[string, product](nodes[0].Cache, "catalog")
+	catalog, err := imdgo.OpenPartitionedMap[string, product](nodes[0].Cache, "catalog")
 	check(t, err)
 	ctx := t.Context()
 	users := []string{"Ada Okafor", "Bob Lindqvist", "Chiara Moretti", "Dev Raman"}

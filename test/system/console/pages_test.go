@@ -58,8 +58,8 @@ func TestPagesFitEveryScreen(t *testing.T) {
 }
 
 func pagesFit(t *testing.T, kind, mapName string, hosts ...string) {
-	c := imdgotest.NewCluster(t, 0, imdgotest.Unstarted(),
-		imdgotest.With(imdgo.WithMemoryLimit(64<<20), imdgo.WithMembers(hosts...)))
+	c := imdgotest.NewCluster(t, 0, imdgotest.WithManualStart(),
+		imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(64<<20), imdgo.WithMembers(hosts...)))
 	for _, host := range hosts {
 		c.Start(host)
 	}

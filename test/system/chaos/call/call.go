@@ -97,7 +97,7 @@ func (g Guarantee) options() (opts []imdgo.ReadOption, err error) {
 		opts = append(opts, imdgo.MaxStaleness(g.Staleness))
 	}
 	if g.After != "" {
-		t, err := imdgo.ParseToken(g.After)
+		t, err := imdgo.ParseBookmark(g.After)
 		if err != nil {
 			return nil, err
 		}
@@ -153,7 +153,7 @@ type Value struct {
 
 // entries is a map of either kind.
 type entries interface {
-	Read(ctx context.Context, key string, opts ...imdgo.ReadOption) (imdgo.Entry[Value], error)
+	GetEntry(ctx context.Context, key string, opts ...imdgo.ReadOption) (imdgo.Entry[Value], error)
 	GetOrLoad(ctx context.Context, key string, load func(context.Context, string) (Value, error),
 		opts ...imdgo.WriteOption) (Value, error)
 	GetOrLoadMany(ctx context.Context, keys []string, load func(context.Context, []string) (map[string]Value, error),
@@ -198,13 +198,13 @@ func (c *Caller) Do(q *Call) (a Answer) {
 func (c *Caller) do(ctx context.Context, q *Call, a *Answer) (err error) {
 	switch q.Kind {
 	case Token:
-		a.Token = c.cache.Token().String()
+		a.Token = c.cache.Bookmark().String()
 		return nil
 	case Look:
 		a.Node = c.look()
 		return nil
 	case Ready:
-		return c.cache.Ready(ctx)
+		return c.cache.WaitReady(ctx)
 	case Recover:
 		return c.cache.Cluster().Recover(ctx)
 	case Transfer:
@@ -264,7 +264,7 @@ func read(ctx context.Context, m entries, q *Call, a *Answer) error {
 		return err
 	}
 	if q.Kind == Read {
-		e, err := m.Read(ctx, q.Keys[0], opts...)
+		e, err := m.GetEntry(ctx, q.Keys[0], opts...)
 		a.Value, a.Version = e.Value.N, uint64(e.Version)
 		return err
 	}
@@ -293,7 +293,7 @@ func (c *Caller) look() Node {
 		Lost:     lost,
 		Index:    index,
 		Hash:     hash,
-		Used:     s.AccountedBytes,
+		Used:     s.UsedBytes,
 		Budget:   s.BudgetBytes,
 		Leads:    s.Role == monitor.RoleLeader,
 		Readable: c.cache.Readable() == nil,
@@ -315,7 +315,7 @@ func (c *Caller) isWhole() bool {
 	}
 	partitions := c.cache.Cluster().Partitions()
 	return len(partitions) > 0 && !slices.ContainsFunc(partitions, func(p monitor.Partition) bool {
-		return len(p.Copies) < max(p.Wanted, 2) ||
-			slices.ContainsFunc(p.Copies, func(id string) bool { return !well[id] })
+		return len(p.Replicas) < max(p.DesiredReplicas, 2) ||
+			slices.ContainsFunc(p.Replicas, func(id string) bool { return !well[id] })
 	})
 }

@@ -58,7 +58,7 @@ func open[V, M any](c *Caller, name string) (none M, err error) {
 		return m.(M), nil
 	}
 	if IsPartitioned(name) {
-		m, err = imdgo.OpenPartitioned[string, V](c.cache, name, mapOptions(name)...)
+		m, err = imdgo.OpenPartitionedMap[string, V](c.cache, name, mapOptions(name)...)
 	} else {
 		m, err = imdgo.OpenMap[string, V](c.cache, name, mapOptions(name)...)
 	}

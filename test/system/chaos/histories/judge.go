@@ -45,7 +45,7 @@ func (s *service) Names() (all []string) {
 // incarnation returns the cluster of a node, and the node's place in it. The cluster is empty if
 // there is none.
 func incarnation(c *imdgo.Cache) (cluster, id string) {
-	cluster, _, _ = strings.Cut(c.Token().String(), "-")
+	cluster, _, _ = strings.Cut(c.Bookmark().String(), "-")
 	return strings.TrimLeft(cluster, "0"), c.Stats().NodeID
 }
 
@@ -231,7 +231,7 @@ func (s *service) works() string {
 		all.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			defer cancel()
-			if err := n.cache.Ready(ctx); err != nil {
+			if err := n.cache.WaitReady(ctx); err != nil {
 				problems[i] = fmt.Sprintf("%s is not ready: %v", n.name, err)
 			} else if a, ok := s.Do(n.name, &call.Call{
 				Kind:    call.Set,

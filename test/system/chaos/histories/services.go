@@ -142,17 +142,17 @@ func (n *node) run(list []*node, addr netip.Addr) {
 	names := view{n.names, n.namespace}
 	opts := []imdgo.Option{imdgo.WithMembers(n.option(list)...), imdgo.WithResolver(names),
 		imdgo.WithNetwork(machine{n.network.Node(addr.String()), names}),
-		imdgo.WithClock(n.clock.Node(n.name)), imdgo.WithMemoryLimit(4 << 20),
+		imdgo.WithClock(n.clock.Node(n.name)), imdgo.WithMemoryBytes(4 << 20),
 		imdgo.WithDeadMemberTimeout(n.deadTimeout), imdgo.WithZone(n.zone), imdgo.WithMaxVoters(n.maxVoters),
 		imdgo.WithLogger(slog.New(listener{n.log, n}).With("node", n.name)), imdgo.WithBindAddr(at(addr))}
 	if n.host != "" && n.form != byDNS {
 		opts = append(opts, imdgo.WithAdvertiseAddr(n.host+"."+n.service.name))
 	}
 	if n.form != byName {
-		opts = append(opts, imdgo.WithExpect(n.expect))
+		opts = append(opts, imdgo.WithBootstrapQuorum(n.expect))
 	}
 	if n.keepsOld {
-		opts = append(opts, imdgo.WithOldEntries())
+		opts = append(opts, imdgo.WithUncleanRecovery())
 	}
 	if n.form == byName && n.title() != n.service.name { // equal lists cannot tell the services apart
 		opts = append(opts, imdgo.WithClusterName(n.namespace))

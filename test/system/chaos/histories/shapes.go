@@ -69,7 +69,7 @@ func (p *planner) drawService(name, namespace string, first byte) {
 func (s *service) String() string {
 	text := fmt.Sprintf("%s has the members %s by %s", s.title(), namesOf(s.list), s.form)
 	if s.expect > 0 {
-		text += fmt.Sprintf(", WithExpect(%d)", s.expect)
+		text += fmt.Sprintf(", WithBootstrapQuorum(%d)", s.expect)
 	}
 	text += fmt.Sprintf(", WithDeadMemberTimeout(%v), WithMaxVoters(%d)", s.deadTimeout, s.maxVoters)
 	if s.durable {
@@ -79,7 +79,7 @@ func (s *service) String() string {
 		text += ", three zones"
 	}
 	if s.keepsOld {
-		text += ", WithOldEntries"
+		text += ", WithUncleanRecovery"
 	}
 	return text
 }

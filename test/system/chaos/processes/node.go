@@ -45,7 +45,7 @@ func RunNode(config string) error {
 		return err
 	}
 	opts := []imdgo.Option{imdgo.WithMembers(cfg.Members...), imdgo.WithBindAddr(cfg.Address), imdgo.WithSecret(secret),
-		imdgo.WithDataDir(cfg.Dir), imdgo.WithMemoryLimit(cfg.Budget), imdgo.WithDeadMemberTimeout(faults.DeadTimeout),
+		imdgo.WithDataDir(cfg.Dir), imdgo.WithMemoryBytes(cfg.Budget), imdgo.WithDeadMemberTimeout(faults.DeadTimeout),
 		imdgo.WithLogger(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With(
 			"node", cfg.Address))}
 	n := &Node{clock: imdgotest.NewClock()}

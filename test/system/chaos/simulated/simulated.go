@@ -99,7 +99,7 @@ func (c *Cluster) Start(node string) {
 	}
 	clock := c.clock.Node(node)
 	opts := []imdgo.Option{imdgo.WithMembers(members...), imdgo.WithBindAddr(address(node)), imdgo.WithClock(clock),
-		imdgo.WithMemoryLimit(c.cfg.Budget), imdgo.WithDeadMemberTimeout(faults.DeadTimeout),
+		imdgo.WithMemoryBytes(c.cfg.Budget), imdgo.WithDeadMemberTimeout(faults.DeadTimeout),
 		imdgo.WithLogger(slog.New(c.cfg.Log).With("node", node))}
 	if c.cfg.Dir != "" {
 		c.ending.Wait() // a killed process still has its data directory

@@ -79,7 +79,7 @@ var (
 	cache                         *imdgo.Cache
 	users, products, pages        *imdgo.Map[string, User]
 	counters, prices, generations *imdgo.Map[string, int]
-	images                        *imdgo.Partitioned[string, []byte]
+	images                        *imdgo.PartitionedMap[string, []byte]
 	entry                         imdgo.Entry[User]
 	version                       imdgo.Version
 )

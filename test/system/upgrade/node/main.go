@@ -22,7 +22,7 @@ func main() {
 	addr, members, dir := flag.String("addr", "", ""), flag.String("members", "", ""), flag.String("dir", "", "")
 	flag.Parse()
 	cache, err := imdgo.New(imdgo.WithBindAddr(*addr), imdgo.WithMembers(strings.Split(*members, ",")...),
-		imdgo.WithoutTLS(), imdgo.WithMemoryLimit(64<<20), imdgo.WithDataDir(*dir), imdgo.WithTimeout(10*time.Second),
+		imdgo.WithInsecure(), imdgo.WithMemoryBytes(64<<20), imdgo.WithDataDir(*dir), imdgo.WithTimeout(10*time.Second),
 		imdgo.WithLogger(slog.New(slog.NewTextHandler(os.Stderr, nil))))
 	if err != nil {
 		log.Fatal(err)
@@ -31,7 +31,7 @@ func main() {
 	var errs [4]error
 	n.replicated, errs[0] = imdgo.OpenMap[string, string](cache, "replicated")
 	n.full, errs[1] = imdgo.OpenMap[string, string](cache, "full", imdgo.MaxBytes(16<<10))
-	n.partitioned, errs[2] = imdgo.OpenPartitioned[string, string](cache, "partitioned")
+	n.partitioned, errs[2] = imdgo.OpenPartitionedMap[string, string](cache, "partitioned")
 	errs[3] = rpc.Register(n)
 	if err := errors.Join(errs[:]...); err != nil {
 		log.Fatal(err)
@@ -47,14 +47,14 @@ type Node struct {
 	cache       *imdgo.Cache
 	replicated  *imdgo.Map[string, string]
 	full        *imdgo.Map[string, string] // always evicts, so its content depends on the cost of entries
-	partitioned *imdgo.Partitioned[string, string]
+	partitioned *imdgo.PartitionedMap[string, string]
 }
 
 // Ready waits until the node is ready.
 func (n *Node) Ready(limit time.Duration, _ *bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	return n.cache.Ready(ctx)
+	return n.cache.WaitReady(ctx)
 }
 
 // Set writes a key as its own value into the replicated and the partitioned map.

@@ -53,15 +53,15 @@ var ctx = context.Background()
 type instance struct {
 	*imdgotest.Node
 	replicated  *imdgo.Map[string, string]
-	partitioned *imdgo.Partitioned[string, string]
+	partitioned *imdgo.PartitionedMap[string, string]
 }
 
 func TestService(t *testing.T) { synctest.Test(t, testService) }
 
 func testService(t *testing.T) {
 	log := new(lines)
-	c := imdgotest.NewCluster(t, 3, imdgotest.Durable(t.TempDir()),
-		imdgotest.With(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()),
+		imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))
 	var service []*instance
 	for _, n := range c.Nodes() {
 		service = append(service, newInstance(t, n))
@@ -115,7 +115,7 @@ func newInstance(t *testing.T, n *imdgotest.Node) *instance {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := imdgo.OpenPartitioned[string, string](n.Cache, "partitioned")
+	p, err := imdgo.OpenPartitionedMap[string, string](n.Cache, "partitioned")
 	if err == nil {
 		err = p.Set(ctx, "first", "v")
 	}
@@ -214,7 +214,7 @@ func (in *instance) wantWithoutCache(t *testing.T) {
 		}
 	}
 	for i, err := range []error{in.replicated.Set(ctx, "x", "y"), in.partitioned.Set(ctx, "x", "y"),
-		in.Cache.Ready(ctx), in.Cache.Readable()} {
+		in.Cache.WaitReady(ctx), in.Cache.Readable()} {
 		if !errors.Is(err, imdgo.ErrClosed) || !strings.Contains(err.Error(), *function) {
 			t.Errorf("call %d returned %v, want ErrClosed with the panic", i, err)
 		}

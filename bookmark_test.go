@@ -14,12 +14,12 @@ func TestTextsThatAreNoTokens(t *testing.T) {
 		"0123456789abcdef-+1",
 		"0123456789abcdef-01", "0123456789abcdef-1 ", " 0123456789abcdef-1", "0123456789abcdef-18446744073709551616",
 		"\xff\n", strings.Repeat("0", 1<<20)} {
-		if token, err := imdgo.ParseToken(text); !errors.Is(err, imdgo.ErrInvalid) || token != (imdgo.Token{}) ||
+		if token, err := imdgo.ParseBookmark(text); !errors.Is(err, imdgo.ErrInvalid) || token != (imdgo.Bookmark{}) ||
 			len(err.Error()) > 200 {
 			t.Errorf("%.50q: token %v, error %.300v", text, token, err)
 		}
 	}
-	if token, err := imdgo.ParseToken(imdgo.Token{}.String()); err != nil || token != (imdgo.Token{}) {
+	if token, err := imdgo.ParseBookmark(imdgo.Bookmark{}.String()); err != nil || token != (imdgo.Bookmark{}) {
 		t.Errorf("the zero Token: %v, %v", token, err)
 	}
 }
@@ -33,7 +33,7 @@ func TestInvalidReadOptions(t *testing.T) {
 	if err := cache.Set("k", 1); err != nil {
 		t.Fatal(err)
 	}
-	foreign, err := imdgo.ParseToken("0123456789abcdef-1")
+	foreign, err := imdgo.ParseBookmark("0123456789abcdef-1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,16 +45,16 @@ func TestInvalidReadOptions(t *testing.T) {
 		"negative staleness":         {imdgo.MaxStaleness(-time.Second)},
 		"unknown consistency":        {imdgo.Consistency(9)},
 		"token of another cluster":   {imdgo.After(foreign)},
-		"tokens of several clusters": {imdgo.After(foreign), imdgo.After(cache.Token())},
+		"tokens of several clusters": {imdgo.After(foreign), imdgo.After(cache.Bookmark())},
 		"nil":                        {nil},
 	} {
-		if _, err := m.Read(t.Context(), "k", opts...); !errors.Is(err, imdgo.ErrInvalid) {
+		if _, err := m.GetEntry(t.Context(), "k", opts...); !errors.Is(err, imdgo.ErrInvalid) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	all := []imdgo.ReadOption{imdgo.Local, imdgo.Linearizable, imdgo.MaxStaleness(time.Hour),
-		imdgo.After(cache.Token()), imdgo.After(imdgo.Token{})}
-	if e, err := m.Read(t.Context(), "k", all...); err != nil || e.Value != int64(1) {
+	all := []imdgo.ReadOption{imdgo.Eventual, imdgo.Linearizable, imdgo.MaxStaleness(time.Hour),
+		imdgo.After(cache.Bookmark()), imdgo.After(imdgo.Bookmark{})}
+	if e, err := m.GetEntry(t.Context(), "k", all...); err != nil || e.Value != int64(1) {
 		t.Errorf("all options together: %v, %v", e.Value, err)
 	}
 }
@@ -64,7 +64,7 @@ func FuzzParseToken(f *testing.F) {
 	f.Add("0123456789abcdef-1")
 	f.Add("0123456789abcdef-0-fwAAAAAAAAA")
 	f.Fuzz(func(t *testing.T, text string) {
-		if token, err := imdgo.ParseToken(text); err == nil && token.String() != text {
+		if token, err := imdgo.ParseBookmark(text); err == nil && token.String() != text {
 			t.Errorf("%q was read as %q", text, token)
 		}
 	})
