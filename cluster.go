@@ -2,63 +2,24 @@ package imdgo
 
 import (
 	"context"
-	"fmt"
-	"runtime/debug"
-	"slices"
+	"iter"
 
-	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/membership/health"
-	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/monitor"
 )
-
-// Cluster is all nodes together, as an operator sees them.
-type Cluster struct{ cache *Cache }
 
 // Cluster returns the API with which an operator inspects and manages the whole cluster. Package
 // admin serves it over HTTP.
 func (c *Cache) Cluster() *Cluster { return &Cluster{c} }
+
+// Cluster is all nodes together, as an operator sees them.
+type Cluster struct{ cache *Cache }
 
 // Members returns all members of the cluster, including those that do not answer. It does not talk
 // to other nodes. The figures are the leader's, and at most 2 s old. On a node without a vote, lag
 // and memory can be older: by 1 s with 20 members, and by 2 s with 30. If no leader is known,
 // Members returns this node's own view. Before the node belongs to a cluster, the result is empty.
 func (c *Cluster) Members() []monitor.Member {
-	defer panics.Catch(c.cache.fail)
-	rows, partitions := c.cache.node.Members().Rows, c.Partitions()
-	members := make([]monitor.Member, len(rows))
-	for i, row := range rows {
-		members[i] = row.Member
-		members[i].StopBlocker = needed(row, rows, partitions)
-	}
-	return members
-}
-
-// needed returns the reason why a member must not stop now, "" if it may.
-func needed(row health.Row, rows []health.Row, partitions []monitor.Partition) string {
-	voters, missing := countVoters(rows)
-	switch {
-	case row.Error != "":
-		return "" // a member that does not answer may have stopped already
-	case len(rows) == 1:
-		return "it is the only member"
-	case row.Votes() && voters-missing-1 < voters/2+1 && !(voters == 2 && missing == 0 && !row.Durable):
-		// Close of one of two nodes takes it out of the cluster
-		if missing == 0 {
-			return fmt.Sprintf("writes would wait until it is back, because they need all %d voters", voters)
-		}
-		return fmt.Sprintf("writes would fail, because %d of %d voters are missing", missing, voters)
-	}
-	for _, p := range partitions {
-		if p.OutOfMemory && slices.Equal(p.Replicas, []string{row.NodeID}) {
-			return fmt.Sprintf("it has the last copy of partition %d, and entries with NoEviction leave no room for "+
-				"another copy: add a member, or delete entries", p.ID)
-		}
-		if p.DesiredReplicas > 1 && len(p.Replicas) == 1 && p.Replicas[0] == row.NodeID {
-			return fmt.Sprintf("partition %d has no other copy at the moment", p.ID)
-		}
-	}
-	return ""
+	return c.cache.status.Members()
 }
 
 // Recover is for a cluster that has lost its majority. It makes this node continue without the
@@ -87,25 +48,116 @@ func needed(row health.Row, rows []health.Row, partitions []monitor.Partition) s
 // this node are lost. A partition survives if a node that answers has a copy. The other partitions
 // begin again without entries. Tokens of the former cluster are not valid any more, see [Bookmark].
 func (c *Cluster) Recover(ctx context.Context) (err error) {
-	defer forward.Catch(c.cache.fail, &err)
-	return wrap("recovering the cluster", "", c.cache.node.Recover(ctx))
+	return c.cache.manager.Recover(ctx)
 }
 
-// modulePath is the path of imdgo's module.
-const modulePath = "github.com/inelpandzic/imdgo"
+// Events yields the events whose Number is greater than after, in the order in which they arrived
+// at this node. Then it waits for new events until ctx ends, or the cache closes. If ctx has
+// already ended, Events yields the stored events and does not wait. Pass 0 for all events.
+//
+// A node keeps the last thousand events of the cluster, also those of nodes that have died. An
+// event of another node arrives within about two seconds. The events are only in memory: a restart
+// of all nodes deletes them. If a loop is more than a thousand events behind, it misses the oldest
+// events, and sees a gap in the numbers.
+func (c *Cluster) Events(ctx context.Context, after uint64) iter.Seq[monitor.Event] {
+	return c.cache.status.Events(ctx, after)
+}
 
-// release returns the release of imdgo that the program was built with. It is "(devel)" in imdgo's
-// own repository.
-func release() string {
-	const unknown = "(devel)"
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return unknown
-	}
-	for _, m := range append(info.Deps, &info.Main) {
-		if m.Path == modulePath && m.Version != "" {
-			return m.Version
-		}
-	}
-	return unknown
+// Maps returns all maps, sorted by their names. It does not talk to other nodes. The figures of
+// other nodes are at most 2 s old. A map exists from its first write on.
+func (c *Cluster) Maps() []monitor.Map {
+	return c.cache.status.Maps()
+}
+
+// Configure changes the options of a map on all nodes: [TTL], [MaxEntries], [MaxBytes] or
+// [EvictionPolicy]. The other options stay. These changes are overwritten if a process later opens
+// the map with different options and writes to it. To remove a limit, pass MaxEntries(math.MaxInt)
+// or MaxBytes(math.MaxInt64).
+//
+// If there is no such map, the error is ErrNotFound. If an option is a [Consistency], a
+// [MaxStaleness], a [MaxIdle] or a [RefreshAfter], the error is ErrInvalid: pass these options to
+// [OpenMap].
+func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) (err error) {
+	return c.cache.manager.Configure(ctx, name, newMapSettings(opts))
+}
+
+// Drop removes the map with this name and its options from all nodes, and frees its memory.
+// Dropping a missing map is not an error. A later write through an open [Map] creates the map
+// again, with the options of that Map.
+func (c *Cluster) Drop(ctx context.Context, name string) (err error) {
+	return c.cache.manager.Drop(ctx, name)
+}
+
+// Metrics returns all figures of this node. It takes locks for a moment only.
+func (c *Cluster) Metrics() []monitor.Metric {
+	return c.cache.status.Metrics()
+}
+
+// Partitions returns the partitions of the partitioned maps. It does not talk to other nodes. The
+// figures are the leader's, and at most 2 s old. Without a leader, they are older. The result is
+// empty until a node has used a partitioned map. To compare the copies, see [Cluster.Verify].
+func (c *Cluster) Partitions() []monitor.Partition {
+	return c.cache.status.Partitions()
+}
+
+// Problems returns everything that is wrong with the cluster: first the severe problems, then the
+// warnings, and last the losses of the past hour, which are also warnings. It does not talk to other
+// nodes. The result is empty if nothing is wrong. Problems of other nodes are at most 2 s old.
+func (c *Cluster) Problems() []monitor.Problem {
+	return c.cache.status.Problems()
+}
+
+// TransferLeadership makes another node the leader. Identify the new leader by its NodeID, its name
+// in the console, its address, or its host. If to is empty, the leader chooses the voter that has
+// the most complete log. TransferLeadership returns when this node knows the new leader. Until
+// then, writes wait for some milliseconds.
+//
+// The leader first waits until the target has caught up, and writes continue meanwhile. It attempts
+// one transfer per voter and term; an attempt that fails pauses writes for at most four seconds.
+//
+// It returns ErrInvalid if the target is not a voter or an attempt has already failed in this term,
+// and ErrTimeout if no target responds and catches up in time.
+func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
+	return c.cache.manager.TransferLeadership(ctx, to)
+}
+
+// Drain takes a member out of service before its process ends. Identify the member by its NodeID,
+// its name in the console, its address, or its host. The value must match only one member. The node
+// hands over the leadership, and its copies of partitions. As soon as the drain begins,
+// [Cache.WaitReady] and [Cache.Readable] fail on that node, so a load balancer sends no more requests.
+// The application on that node can use the cache until Close. If the process still runs after 15
+// minutes, the node returns to service by itself.
+//
+// The cluster drains one node at a time. If another node is draining or already drained, Drain
+// waits until its process has ended. So a script can drain and end one process after the other.
+// Drain also waits until at least one other node can serve requests.
+//
+// Drain returns when the node has handed over everything. It returns ErrInvalid if there is no such
+// member, or if all other members are unreachable. It returns ErrTimeout if ctx ends first. If the
+// drain of another node has blocked the call, the error names that node. The drain may continue
+// after ErrTimeout, and you can call Drain again.
+func (c *Cluster) Drain(ctx context.Context, member string) error {
+	return c.cache.manager.Drain(ctx, member)
+}
+
+// Remove removes a member whose process has ended for good. Identify the member by its NodeID, its
+// name in the console, its address, or its host. If you do not call Remove, the cluster removes the
+// member after the time that [WithDeadMemberTimeout] sets. If the node comes back, it joins again.
+//
+// Remove needs a majority of the voters: without one, see [Cluster.Recover]. It returns ErrInvalid
+// if there is no such member, or if the member answers.
+func (c *Cluster) Remove(ctx context.Context, member string) error {
+	return c.cache.manager.Remove(ctx, member)
+}
+
+// Verify compares the entries of all nodes that answer. All nodes hash their entries at the same
+// position in the log, so Verify also works while clients write. Each node takes about 0.2 µs per
+// entry, and writes wait for that time.
+//
+// If all copies are equal, Verify returns a description of each copy and a nil error. If two copies
+// differ, the error is ErrDiverged: imdgo or the memory of a machine has a fault. Stop the node
+// that differs from the others, delete its data directory, start the node again, and report the
+// fault. If a node does not report its hash in time, the error is ErrTimeout.
+func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, err error) {
+	return c.cache.manager.Verify(ctx)
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
@@ -24,15 +26,15 @@ const (
 	Linearizable
 )
 
-func (c Consistency) applyRead(s *readSettings) error {
+func (c Consistency) applyRead(s *kv.ReadOptions) error {
 	if c != Eventual && c != Linearizable {
-		return invalid("consistency %d: it must be Eventual or Linearizable", uint8(c))
+		return errs.Invalidf("consistency %d: it must be Eventual or Linearizable", uint8(c))
 	}
 	s.Linearizable = s.Linearizable || c == Linearizable
 	return nil
 }
 
-func (c Consistency) applyMap(s *mapSettings) error { return c.applyRead(&s.read) }
+func (c Consistency) applyMap(s *kv.MapOptions) error { return c.applyRead(&s.Read) }
 
 // MaxStaleness is the maximum age of the state that a read may see. With
 // MaxStaleness(5*time.Second), a read misses at most the writes of the last 5 seconds. If you pass
@@ -43,9 +45,9 @@ func (c Consistency) applyMap(s *mapSettings) error { return c.applyRead(&s.read
 // the node reaches a majority, the error is ErrStale.
 type MaxStaleness time.Duration
 
-func (m MaxStaleness) applyRead(s *readSettings) error {
+func (m MaxStaleness) applyRead(s *kv.ReadOptions) error {
 	if m < 0 {
-		return invalid("MaxStaleness(%v): it must not be negative", time.Duration(m))
+		return errs.Invalidf("MaxStaleness(%v): it must not be negative", time.Duration(m))
 	}
 	if !s.Bounded || time.Duration(m) < s.Staleness {
 		s.Bounded, s.Staleness = true, time.Duration(m)
@@ -53,7 +55,7 @@ func (m MaxStaleness) applyRead(s *readSettings) error {
 	return nil
 }
 
-func (m MaxStaleness) applyMap(s *mapSettings) error { return m.applyRead(&s.read) }
+func (m MaxStaleness) applyMap(s *kv.MapOptions) error { return m.applyRead(&s.Read) }
 
 // Bookmark stands for everything that a node has seen at one moment. A read with [After] sees all of
 // it, on every node. Send the token with the response to a user, and use it for the user's next
@@ -67,8 +69,8 @@ type Bookmark struct{ at node.Position }
 // token to [After], and a read on another node sees at least that state. Bookmark does not contact
 // other nodes.
 func (c *Cache) Bookmark() Bookmark {
-	defer panics.Catch(c.fail)
-	return Bookmark{c.node.Reads.Seen()}
+	defer panics.Catch(c.store.Fail)
+	return Bookmark{c.store.Node.Reads.Seen()}
 }
 
 // String returns the token as text for [ParseBookmark]. The text has letters, digits, hyphens and
@@ -87,7 +89,7 @@ func (t Bookmark) String() string {
 func ParseBookmark(s string) (Bookmark, error) {
 	var t Bookmark
 	if len(s) > maxBookmark {
-		return t, invalid("token of %d bytes, the maximum is %d: %q…", len(s), maxBookmark, s[:40])
+		return t, errs.Invalidf("token of %d bytes, the maximum is %d: %q…", len(s), maxBookmark, s[:40])
 	}
 	_, err := fmt.Sscanf(s, "%016x-%d", &t.at.Cluster, &t.at.Index)
 	if _, rest, _ := strings.Cut(s, "-"); err == nil {
@@ -97,10 +99,14 @@ func ParseBookmark(s string) (Bookmark, error) {
 		t.at.Parts = node.Parts(b)
 	}
 	if err != nil || t.String() != s {
-		return Bookmark{}, invalid("%q is not a token", strings.ToValidUTF8(s, "?"))
+		return Bookmark{}, errs.Invalidf("%q is not a token", strings.ToValidUTF8(s, "?"))
 	}
 	return t, nil
 }
+
+// After makes a read see everything that a token stands for. The read waits until this node has
+// received it.
+func After(t Bookmark) ReadOption { return after{t} }
 
 // maxBookmark is the maximum length of a token: 16 digits, a hyphen, 20 digits, and the positions in
 // 32 partitions.
@@ -108,16 +114,12 @@ const maxBookmark = 37 + 1 + (32*8*4+2)/3
 
 type after struct{ Bookmark }
 
-// After makes a read see everything that a token stands for. The read waits until this node has
-// received it.
-func After(t Bookmark) ReadOption { return after{t} }
-
-func (a after) applyRead(s *readSettings) error {
+func (a after) applyRead(s *kv.ReadOptions) error {
 	if a.Bookmark == (Bookmark{}) {
 		return nil
 	}
 	if s.After != (node.Position{}) && s.After.Cluster != a.at.Cluster {
-		return invalid("the tokens %v and %v belong to different clusters", Bookmark{s.After}, a.Bookmark)
+		return errs.Invalidf("the tokens %v and %v belong to different clusters", Bookmark{s.After}, a.Bookmark)
 	}
 	s.After = node.Position{
 		Cluster: a.at.Cluster,

@@ -1,59 +1,28 @@
 package imdgo
 
 import (
-	"fmt"
 	"math"
 	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv"
 )
 
 // MapOption configures a map when it is opened: [TTL], [MaxIdle], [RefreshAfter], [MaxEntries],
 // [MaxBytes], [EvictionPolicy], [Consistency] or [MaxStaleness].
-type MapOption interface{ applyMap(*mapSettings) error }
+type MapOption interface{ applyMap(*kv.MapOptions) error }
 
 // WriteOption configures one write. The only WriteOption is [TTL].
-type WriteOption interface{ applyWrite(*writeSettings) error }
+type WriteOption interface {
+	applyWrite(kv.WriteOptions) kv.WriteOptions
+}
 
 // ReadOption configures one read: a [Consistency], [MaxStaleness] or [After]. If one read has
 // several options, all of them hold. They replace the default of the map.
-type ReadOption interface{ applyRead(*readSettings) error }
-
-type mapSettings struct {
-	declare []command.Option
-	read    readSettings // the default of Map.GetEntry
-	hasTTL  bool
-	times
-}
-
-// times are the options of a map about the age of its entries. 0: the map has no such option.
-type times struct{ mapTTL, idle, refreshAfter time.Duration }
-
-// newMapSettings applies and checks options.
-func newMapSettings(opts []MapOption) (s mapSettings, err error) {
-	for _, o := range opts {
-		if o == nil {
-			return s, invalid("a nil MapOption")
-		}
-		if err := o.applyMap(&s); err != nil {
-			return s, err
-		}
-	}
-	if s.idle != 0 && s.hasTTL {
-		return s, errIdle
-	}
-	if s.refreshAfter != 0 && s.mapTTL <= s.refreshAfter {
-		return s, invalid("RefreshAfter(%v) with TTL(%v): the map needs a longer TTL", s.refreshAfter, s.mapTTL)
-	}
-	return s, nil
-}
-
-type writeSettings struct{ ttl command.TTL }
-
-type readSettings = node.Guarantee
+type ReadOption interface{ applyRead(*kv.ReadOptions) error }
 
 // TTL is the time that an entry lives. As an option of a write, it applies to the written entry. As
 // an option of a map, it applies to every entry that is written without a TTL of its own. TTL(0)
@@ -64,22 +33,15 @@ type readSettings = node.Guarantee
 // Entries that exist keep their deadlines.
 type TTL time.Duration
 
-func (t TTL) check() error {
-	if t < 0 {
-		return invalid("TTL %v: it must not be negative", time.Duration(t))
-	}
-	return nil
+func (t TTL) applyWrite(s kv.WriteOptions) kv.WriteOptions {
+	s.TTL, s.Err = command.TTL{Nanoseconds: int64(t), Explicit: true}, kv.CheckTTL(time.Duration(t))
+	return s
 }
 
-func (t TTL) applyWrite(s *writeSettings) error {
-	s.ttl = command.TTL{Nanoseconds: int64(t), Explicit: true}
-	return t.check()
-}
-
-func (t TTL) applyMap(s *mapSettings) error {
-	s.declare = append(s.declare, command.Option{Field: command.FieldTTL, Value: uint64(t)})
-	s.hasTTL, s.mapTTL = true, time.Duration(t)
-	return t.check()
+func (t TTL) applyMap(s *kv.MapOptions) error {
+	s.Declare = append(s.Declare, command.Option{Field: command.FieldTTL, Value: uint64(t)})
+	s.HasTTL, s.MapTTL = true, time.Duration(t)
+	return kv.CheckTTL(time.Duration(t))
 }
 
 // MaxEntries is the maximum number of entries in a map. Minimum: 1. If the map is full, a write
@@ -91,15 +53,15 @@ func (t TTL) applyMap(s *mapSettings) error {
 // more entries than the new limit, the cache evicts them in steps of a few thousand.
 type MaxEntries int
 
-func (m MaxEntries) applyMap(s *mapSettings) error {
+func (m MaxEntries) applyMap(s *kv.MapOptions) error {
 	if m < 1 {
-		return invalid("MaxEntries(%d): the minimum is 1", int(m))
+		return errs.Invalidf("MaxEntries(%d): the minimum is 1", int(m))
 	}
 	limit := uint64(m)
 	if m == math.MaxInt {
 		limit = math.MaxInt64 // no limit, even if an int has 32 bits
 	}
-	s.declare = append(s.declare, command.Option{Field: command.FieldEntries, Value: limit})
+	s.Declare = append(s.Declare, command.Option{Field: command.FieldEntries, Value: limit})
 	return nil
 }
 
@@ -108,11 +70,11 @@ func (m MaxEntries) applyMap(s *mapSettings) error {
 // both limits, and within the memory budget.
 type MaxBytes int64
 
-func (m MaxBytes) applyMap(s *mapSettings) error {
+func (m MaxBytes) applyMap(s *kv.MapOptions) error {
 	if least := fsm.Cost(0, 0); int64(m) < least {
-		return invalid("MaxBytes(%d): one entry takes at least %d bytes", int64(m), least)
+		return errs.Invalidf("MaxBytes(%d): one entry takes at least %d bytes", int64(m), least)
 	}
-	s.declare = append(s.declare, command.Option{Field: command.FieldBytes, Value: uint64(m)})
+	s.Declare = append(s.Declare, command.Option{Field: command.FieldBytes, Value: uint64(m)})
 	return nil
 }
 
@@ -142,22 +104,17 @@ const (
 	NoEviction = EvictionPolicy(command.NoEviction)
 )
 
-func (p EvictionPolicy) applyMap(s *mapSettings) error {
+func (p EvictionPolicy) applyMap(s *kv.MapOptions) error {
 	if !command.Policy(p).Valid() {
-		return invalid("EvictionPolicy(%d): there is no such policy", uint8(p))
+		return errs.Invalidf("EvictionPolicy(%d): there is no such policy", uint8(p))
 	}
-	s.declare = append(s.declare, command.Option{Field: command.FieldPolicy, Value: uint64(p)})
+	s.Declare = append(s.Declare, command.Option{Field: command.FieldPolicy, Value: uint64(p)})
 	return nil
 }
 
-var policyNames = []string{S3FIFO: "S3FIFO", LRU: "LRU", NoEviction: "NoEviction"}
-
 // String returns the name of the policy.
 func (p EvictionPolicy) String() string {
-	if int(p) < len(policyNames) {
-		return policyNames[p]
-	}
-	return fmt.Sprintf("EvictionPolicy(%d)", uint8(p))
+	return kv.PolicyName(command.Policy(p))
 }
 
 // MarshalText returns the name of the policy, for example for JSON.
@@ -165,10 +122,101 @@ func (p EvictionPolicy) MarshalText() ([]byte, error) { return []byte(p.String()
 
 // UnmarshalText reads a name that MarshalText has written.
 func (p *EvictionPolicy) UnmarshalText(text []byte) error {
-	i := slices.Index(policyNames, string(text))
+	i := slices.Index(kv.PolicyNames, string(text))
 	if i < 0 {
-		return invalid("eviction policy %q: it must be one of %q", text, policyNames)
+		return errs.Invalidf("eviction policy %q: it must be one of %q", text, kv.PolicyNames)
 	}
 	*p = EvictionPolicy(i)
 	return nil
+}
+
+// MaxIdle is a [MapOption]. An entry that nobody uses for this time is gone. To keep an entry,
+// use it again within three quarters of this time, on a node that reaches the leader. Get, GetMany,
+// Read, GetOrLoad, GetOrLoadMany and writes are uses, on every node. TTL, All, Snapshot, Watch and
+// the management API are not. Minimum: more than 0.
+//
+// If a read finds that less than three quarters of the time are left, the node renews the deadline
+// in the background, and the read does not wait. So an entry costs one write per quarter of the
+// time. The renewal takes as long as any write, so a read in the last moment may come too late.
+//
+// Such a map has no [TTL]: a write with a TTL, Expire and Persist return ErrInvalid, and
+// [WithDefaultTTL] does not count for the map. Open the map with the same MaxIdle on all nodes.
+type MaxIdle time.Duration
+
+func (d MaxIdle) applyMap(s *kv.MapOptions) error {
+	if s.Idle = time.Duration(d); d <= 0 {
+		return errs.Invalidf("MaxIdle(%v): it must be positive", time.Duration(d))
+	}
+	s.Declare = append(s.Declare, command.Option{Field: command.FieldTTL, Value: uint64(d)})
+	return nil
+}
+
+// RefreshAfter is a [MapOption] for GetOrLoad and GetOrLoadMany. If the value of an entry is older
+// than this, they return it at once, and one node of the cluster loads a new value in the
+// background. An entry that nobody asks for is not refreshed. Minimum: more than 0.
+//
+// Pass a longer [TTL] in the same call of [OpenMap] or [OpenPartitionedMap]. The age of a value is
+// that TTL minus the entry's remaining time. So an entry that was set with a shorter TTL is
+// refreshed sooner. If GetOrLoad has a TTL of its own, that TTL counts instead. A refreshed value
+// gets that TTL, also if [Cluster.Configure] has given the map another one.
+//
+// A refresh never replaces a newer value, and never brings a deleted entry back. If it fails or
+// panics, the entry stays until its deadline, and the node logs the event refresh_failed. The node
+// tries again after a second, if somebody asks for the key. The context of the load function ends
+// at the deadline of the entry, but not before the limit of [WithTimeout].
+//
+// If the function of GetOrLoadMany leaves a key out, the entry stays as after a failure, without a
+// warning. To remove the entry at once, call Delete.
+type RefreshAfter time.Duration
+
+func (d RefreshAfter) applyMap(s *kv.MapOptions) error {
+	if s.RefreshAfter = time.Duration(d); d <= 0 {
+		return errs.Invalidf("RefreshAfter(%v): it must be positive", time.Duration(d))
+	}
+	return nil
+}
+
+// newMapSettings applies and checks options.
+func newMapSettings(opts []MapOption) (s kv.MapOptions) {
+	for _, o := range opts {
+		if o == nil {
+			return kv.MapOptions{Err: errs.Invalidf("a nil MapOption")}
+		}
+		if s.Err = o.applyMap(&s); s.Err != nil {
+			return s
+		}
+	}
+	if s.Idle != 0 && s.HasTTL {
+		s.Err = kv.ErrIdle
+	} else if s.RefreshAfter != 0 && s.MapTTL <= s.RefreshAfter {
+		s.Err = errs.Invalidf("RefreshAfter(%v) with TTL(%v): the map needs a longer TTL", s.RefreshAfter, s.MapTTL)
+	}
+	return s
+}
+
+func newWriteSettings(opts []WriteOption) (s kv.WriteOptions) {
+	for i := 0; i < len(opts) && s.Err == nil; i++ {
+		if opts[i] == nil {
+			s.Err = errs.Invalidf("a nil WriteOption")
+		} else {
+			s = opts[i].applyWrite(s)
+		}
+	}
+	return s
+}
+
+func newReadSettings(opts []ReadOption, defaults kv.ReadOptions) (kv.ReadOptions, error) {
+	if len(opts) == 0 {
+		return defaults, nil
+	}
+	var s kv.ReadOptions
+	for _, o := range opts {
+		if o == nil {
+			return s, errs.Invalidf("a nil ReadOption")
+		}
+		if err := o.applyRead(&s); err != nil {
+			return s, err
+		}
+	}
+	return s, nil
 }

@@ -2,34 +2,13 @@ package imdgo
 
 import (
 	"context"
-	"fmt"
-	"math"
-	"math/bits"
-	"slices"
-	"sync/atomic"
+	"iter"
+	"time"
 
-	"github.com/cespare/xxhash/v2"
-
-	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/partition"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/loader"
 )
-
-// PartitionedMap is a named map whose entries are spread over the nodes. Each entry has two copies,
-// unless [WithReplicationFactor] says otherwise. So the capacity grows with the number of nodes, and a call
-// can take a round trip to another node. It is safe for concurrent use.
-//
-// Options, errors, and the types of keys and values are those of [Map]. A Map and a PartitionedMap
-// cannot share a name. If a replicated map already uses the name, calls return ErrMapMismatch.
-// GetOrLoad is the exception: it returns the loaded value without storing it.
-//
-// A node always sees its own writes, and never reads an older value after it has read a newer one.
-// Another node may miss a write for some milliseconds, see [PartitionedMap.Get]. If all copies of a
-// partition are lost at once, its entries are absent, as after an eviction, see
-// [Cluster.Partitions].
-type PartitionedMap[K Key, V any] struct{ entries entries[K, V] }
 
 // PartitionKeyer is an optional interface for key types. Implement it to keep related keys
 // together. All keys of a map with the same PartitionKey are in one partition, so a SetMany of them
@@ -43,173 +22,199 @@ type PartitionKeyer interface{ PartitionKey() string }
 // [MaxEntries] and [MaxBytes] are divided among the partitions, see [WithPartitionCount]. If a limit is
 // too small for one entry in each partition, OpenPartitionedMap or the first call returns ErrInvalid.
 func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) (*PartitionedMap[K, V], error) {
-	schema, declare, err := newSchema[K, V](c, name, opts)
-	if err != nil {
-		return nil, wrap("opening", name, err)
+	if c == nil {
+		return nil, errs.Wrap("opening", name, errs.Invalidf("a nil *Cache"))
 	}
-	if name == "" {
-		return nil, wrap("opening", name, invalid("a partitioned map without a name: the empty name belongs to "+
-			"the default map"))
+	m := new(PartitionedMap[K, V])
+	m.loader = loader.New(&m.kv.Map, c.loads)
+	if err := m.kv.Open(c.store, name, newMapSettings(opts)); err != nil {
+		return nil, errs.Wrap("opening", name, err)
 	}
-	_, keyed := any(*new(K)).(PartitionKeyer)
-	home := newHome(c, name, schema.target.Type, keyed, declare)
-	if err := home.checkType(); err != nil {
-		return nil, wrap("opening", name, err)
-	}
-	if _, err := divide(declare, partition.Fewest); err != nil {
-		return nil, wrap("opening", name, err)
-	}
-	return &PartitionedMap[K, V]{entries[K, V]{schema, newPartitions[K](schema.target, home, declare)}}, nil
+	return m, nil
 }
 
-// partitions are the shards of a partitioned map.
-type partitions[K Key] struct {
-	target  command.Target
-	declare []command.Option
-	home    *shard                   // the empty replicated map that keeps the name and the options
-	all     atomic.Pointer[[]*shard] // nil until the first call
-	opening chan struct{}            // has a token while a call opens the partitions
-
-	inherits  bool // the map goes by the options that it has, see [manage.Map]
-	scattered bool // the keys do not say which partition they are in, because they are encoded [PartitionKeyer]s
+// GetOrLoad returns the value under key. If there is no value, it calls load, stores the loaded
+// value and returns it. If several callers miss the same key at the same time, load runs once for
+// all of them, on one node of the cluster.
+//
+// If no node answers for the partition, GetOrLoad calls load after a second at most, and returns
+// the loaded value. If another node was already loading the value, GetOrLoad can wait four seconds
+// before it calls load.
+//
+// If V cannot hold the value under key, the loaded value replaces the old one. Everything else is
+// as in [Map.GetOrLoad].
+func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
+	opts ...WriteOption) (V, error) {
+	return m.loader.GetPartitioned(ctx, &m.kv, key, load, newWriteSettings(opts))
 }
 
-func newPartitions[K Key](target command.Target, home *shard, declare []command.Option) *partitions[K] {
-	return &partitions[K]{target: target, declare: declare, home: home, opening: make(chan struct{}, 1)}
+// GetOrLoadMany returns the values under several keys, and calls load once with the missing keys,
+// see [Map.GetOrLoadMany]. It waits for other nodes as [PartitionedMap.GetOrLoad] does.
+func (m *PartitionedMap[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
+	load func(ctx context.Context, missing []K) (map[K]V, error), opts ...WriteOption) (map[K]V, error) {
+	return m.loader.GetManyPartitioned(ctx, &m.kv, keys, load, newWriteSettings(opts))
 }
 
-// The type of the empty replicated map that keeps the name of a partitioned one has a flag, and
-// another one if the keys are [PartitionKeyer]s.
-const (
-	partitionedFlag command.MapType = 0x80
-	keyedFlag       command.MapType = 0x08
-)
-
-func isPartitioned(t command.MapType) bool { return t&partitionedFlag != 0 }
-
-// newHome returns the replicated map that keeps the name of a partitioned one.
-func newHome(c *Cache, name string, t command.MapType, keyed bool, declare []command.Option) *shard {
-	if t |= partitionedFlag; keyed {
-		t |= keyedFlag
-	}
-	return newShard(c, name, c.node.Table(name), command.Target{Type: t, Name: name}, c.node, declare)
+// PartitionedMap is a named map whose entries are spread over the nodes. Each entry has two copies,
+// unless [WithReplicationFactor] says otherwise. So the capacity grows with the number of nodes, and a call
+// can take a round trip to another node. It is safe for concurrent use.
+//
+// Options, errors, and the types of keys and values are those of [Map]. A Map and a PartitionedMap
+// cannot share a name. If a replicated map already uses the name, calls return ErrMapMismatch.
+// GetOrLoad is the exception: it returns the loaded value without storing it.
+//
+// A node always sees its own writes, and never reads an older value after it has read a newer one.
+// Another node may miss a write for some milliseconds, see [PartitionedMap.Get]. If all copies of a
+// partition are lost at once, its entries are absent, as after an eviction, see
+// [Cluster.Partitions].
+type PartitionedMap[K Key, V any] struct {
+	kv     kv.Partitioned[K, V]
+	loader loader.Loader[K, V]
 }
 
-// divide returns the options of one of several partitions.
-func divide(options []command.Option, partitions int) ([]command.Option, error) {
-	var divided []command.Option
-	for _, o := range options {
-		least := uint64(1)
-		switch o.Field {
-		case command.FieldBytes:
-			least = uint64(fsm.Cost(0, 0))
-			fallthrough
-		case command.FieldEntries:
-			if o.Value == math.MaxInt64 { // no limit
-				break
-			}
-			if o.Value/uint64(partitions) < least {
-				return nil, invalid("%s(%d): the minimum is %d, room for one entry in each of %d partitions",
-					map[command.Field]string{command.FieldBytes: "MaxBytes",
-						command.FieldEntries: "MaxEntries"}[o.Field], o.Value, least*uint64(partitions), partitions)
-			}
-			o.Value /= uint64(partitions)
-		}
-		divided = append(divided, o)
-	}
-	return divided, nil
+// Get returns the value under key. If this node has a copy, it does not ask another one. If there
+// is no entry, the error is ErrNotFound. If V cannot hold the value, the error is ErrMapMismatch.
+// All callers on this node may share the value, and must not modify it. A []byte belongs to the
+// caller.
+//
+// Like [Map.Get], Get ignores the map's [Consistency] option. It may miss another node's write for
+// a few milliseconds. Where that matters, call [PartitionedMap.GetEntry] with [Linearizable] or [After].
+func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
+	return m.kv.Get(ctx, key)
 }
 
-// open implements [places]. The first call waits until the partitions exist, and claims the name of
-// the map.
-func (p *partitions[K]) open(ctx context.Context) (all []*shard, err error) {
-	c := p.home.cache
-	defer forward.Catch(c.fail, &err)
-	if err := c.open(); err != nil {
-		return nil, err
-	}
-	if all := p.all.Load(); p.isCurrent(all) {
-		return *all, nil
-	}
-	ctx, cancel := c.bound(ctx)
-	defer cancel()
-	select {
-	case p.opening <- struct{}{}:
-		defer func() { <-p.opening }()
-	case <-ctx.Done():
-		return nil, withContextErr(ctx, ErrTimeout)
-	}
-	if all := p.all.Load(); p.isCurrent(all) {
-		return *all, nil
-	}
-	parts, err := c.node.Partitions().Open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	options, err := divide(p.declare, len(parts))
-	if err != nil {
-		return nil, err
-	}
-	if err := p.claimName(ctx); err != nil {
-		return nil, err
-	}
-	all = make([]*shard, len(parts))
-	for i, part := range parts {
-		all[i] = newShard(c, p.home.name, part.Table(p.home.name), p.target, part, options)
-		all[i].number, all[i].part = i, part
-		all[i].claims = c.node.Claims.Client(part.Group, p.home.name, part.AskLeader)
-		if p.inherits {
-			all[i].inherit()
-		}
-	}
-	p.all.Store(&all)
-	return all, nil
+// GetEntry returns the entry under key with its version and deadline. If there is no entry, the error
+// is ErrNotFound. If V cannot hold the value, the error is ErrMapMismatch, and the returned entry
+// has only a version and a deadline.
+//
+// Options set the consistency of this read. Without options, the consistency of the map applies.
+// The default is [Eventual]. Despite the name, the read asks another node if this node has no copy.
+// [MaxStaleness] costs as much as [Linearizable].
+func (m *PartitionedMap[K, V]) GetEntry(ctx context.Context, key K, opts ...ReadOption) (Entry[V], error) {
+	return read(ctx, &m.kv.Map, key, opts)
 }
 
-// isCurrent reports whether shards can be used. A new cluster may have other partitions.
-func (p *partitions[K]) isCurrent(all *[]*shard) bool {
-	return all != nil && p.hasName() && len(*all) == len(p.home.cache.node.Partitions().All())
+// TTL returns the remaining time to live of the entry under key. 0 means that the entry has no
+// deadline. If there is no entry, the error is ErrNotFound.
+func (m *PartitionedMap[K, V]) TTL(ctx context.Context, key K) (left time.Duration, err error) {
+	return m.kv.TTL(ctx, key)
 }
 
-// hasName reports whether the name belongs to this map. After [Cluster.Drop], it does not.
-func (p *partitions[K]) hasName() bool { return p.home.table.Is(p.home.target.Type) }
-
-// claimName creates an empty replicated map with the options, so that no program can use the name
-// for another kind of map.
-func (p *partitions[K]) claimName(ctx context.Context) error {
-	if p.hasName() && p.home.isDeclared() {
-		return nil
-	}
-	p.home.declared.Store(0)
-	return p.home.declareOptions(ctx)
+// GetMany returns the values under several keys. It asks each node once. The result omits missing
+// keys, and values that do not fit into V. Like [PartitionedMap.Get], it may miss a write of another
+// node for some milliseconds. The values are not a snapshot: if a SetMany arrives during the call,
+// the result may contain some of its values and miss others.
+func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
+	return m.kv.GetMany(ctx, keys...)
 }
 
-// locate implements [places]. A key never moves to another partition. If the keys are scattered,
-// locate looks for the entry in all partitions.
-func (p *partitions[K]) locate(ctx context.Context, key K, encoded string, parts int) (int, error) {
-	if _, err := encodeKey(encoded); err != nil { // other nodes would refuse the key
-		return 0, err
+// Len returns the number of entries. An expired entry counts until it leaves memory, which takes
+// about a second. For each partition, Len asks one node that has a copy.
+func (m *PartitionedMap[K, V]) Len(ctx context.Context) (n int, err error) {
+	return m.kv.Len(ctx)
+}
+
+// All ranges over the entries, one partition after the other, in no particular order. An entry that
+// exists during the whole loop appears exactly once, with its old or its new value. An entry that
+// is added or removed during the loop may be missing. If an error occurs, it comes with an empty
+// Item, and ends the loop.
+func (m *PartitionedMap[K, V]) All(ctx context.Context) iter.Seq2[Item[K, V], error] {
+	return items(m.kv.All(ctx))
+}
+
+// Set stores a value under key. It replaces the former value and its deadline. When Set returns
+// nil, a majority of the copies has the value: with two copies, both have it. Do not modify the
+// value before Set has returned.
+func (m *PartitionedMap[K, V]) Set(ctx context.Context, key K, value V, opts ...WriteOption) error {
+	return m.kv.Map.Set(ctx, key, value, newWriteSettings(opts))
+}
+
+// SetIfAbsent stores a value under key if there is no entry, see [Map.SetIfAbsent].
+func (m *PartitionedMap[K, V]) SetIfAbsent(ctx context.Context, key K, value V,
+	opts ...WriteOption) (now Version, stored bool, err error) {
+	v, stored, err := m.kv.Map.SetIfAbsent(ctx, key, value, newWriteSettings(opts))
+	return Version(v), stored, err
+}
+
+// SetIfVersion stores a value under key if the present version of the entry equals the parameter
+// old, see [Map.SetIfVersion].
+func (m *PartitionedMap[K, V]) SetIfVersion(ctx context.Context, key K, old Version, value V,
+	opts ...WriteOption) (now Version, stored bool, err error) {
+	v, stored, err := m.kv.Map.SetIfVersion(ctx, key, uint64(old), value, newWriteSettings(opts))
+	return Version(v), stored, err
+}
+
+// SetMany stores all values. In each partition, it stores all of its values or none, see
+// [PartitionKeyer]. If some partitions fail, the error is a [*PartialError]. The limits are those
+// of [Map.SetMany].
+func (m *PartitionedMap[K, V]) SetMany(ctx context.Context, values map[K]V, opts ...WriteOption) error {
+	return partial[K](m.kv.Map.SetMany(ctx, values, newWriteSettings(opts)))
+}
+
+// Delete removes the entries under several keys. In each partition, it removes all of them or none.
+// If some partitions fail, the error is a [*PartialError]. Deleting a missing key is not an error.
+// Maximum: 25,000 keys.
+func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
+	return partial[K](m.kv.Map.Delete(ctx, keys))
+}
+
+// DeleteIfVersion removes the entry under key if its present version equals the parameter old. It
+// reports whether it has removed the entry.
+func (m *PartitionedMap[K, V]) DeleteIfVersion(ctx context.Context, key K, old Version) (deleted bool, err error) {
+	return m.kv.Map.DeleteIfVersion(ctx, key, uint64(old))
+}
+
+// Expire replaces the TTL of the entry under key, see [Map.Expire].
+func (m *PartitionedMap[K, V]) Expire(ctx context.Context, key K, ttl time.Duration) (found bool, err error) {
+	return m.kv.Map.Expire(ctx, key, ttl)
+}
+
+// Persist removes the deadline of the entry under key, see [Map.Persist].
+func (m *PartitionedMap[K, V]) Persist(ctx context.Context, key K) (found bool, err error) {
+	return m.kv.Map.Persist(ctx, key)
+}
+
+// Clear removes all entries of the map. If some partitions fail, the error is a [*PartialError].
+func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
+	return partial[K](m.kv.Map.Clear(ctx))
+}
+
+// Update changes the value under key in one step, see [Map.Update].
+func (m *PartitionedMap[K, V]) Update(ctx context.Context, key K, change func(old V, found bool) (V, error),
+	opts ...WriteOption) (V, error) {
+	return m.kv.Map.Update(ctx, key, change, newWriteSettings(opts))
+}
+
+// Increment adds delta to the integer under key, and returns the sum, see [Map.Increment].
+func (m *PartitionedMap[K, V]) Increment(ctx context.Context, key K, delta V, opts ...WriteOption) (V, error) {
+	return m.kv.Map.Increment(ctx, key, delta, newWriteSettings(opts))
+}
+
+// PartialError means that a call has failed in some partitions, but may have succeeded in others.
+// SetMany, Delete and Clear of a [PartitionedMap] can return it.
+type PartialError[K Key] struct {
+	// Failed has the error of each key that was not written. Failed is empty if the error comes
+	// from [PartitionedMap.Clear].
+	Failed map[K]error
+	// Partitions has the error of each partition that has failed, by its number in
+	// [Cluster.Partitions].
+	Partitions map[int]error
+}
+
+// Error implements error.
+func (e *PartialError[K]) Error() string {
+	return (*kv.PartialError[K])(e).Error()
+}
+
+// Unwrap returns the errors of all partitions that have failed, sorted by partition number.
+func (e *PartialError[K]) Unwrap() []error {
+	return (*kv.PartialError[K])(e).Unwrap()
+}
+
+// partial gives the error of a write to several partitions its public type.
+func partial[K Key](err error) error {
+	if p, ok := err.(*kv.PartialError[K]); ok {
+		return (*PartialError[K])(p)
 	}
-	if !p.scattered {
-		if k, ok := any(key).(PartitionKeyer); ok {
-			encoded = k.PartitionKey()
-		}
-		place, _ := bits.Mul64(xxhash.Sum64String(encoded), uint64(parts))
-		return int(place), nil
-	}
-	questions := make([]partition.Question, parts)
-	for i := range questions {
-		questions[i] = partition.Question{Partition: i, Key: encoded}
-	}
-	how := lookup(p.target, readSettings{Linearizable: true})
-	values, err := p.home.cache.node.Partitions().Read(ctx, how, parts, questions)
-	if err != nil {
-		return 0, err
-	}
-	i := slices.IndexFunc(values, func(e group.Entry) bool { return e.Found() })
-	if i < 0 {
-		return 0, fmt.Errorf("%w: the partition of a new key follows from its PartitionKey, which only the Go type has",
-			ErrNotFound)
-	}
-	return i, nil
+	return err
 }

@@ -32,7 +32,7 @@ func TestBudgetIsDivided(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			got, err := imdgo.BudgetOf(test.total, test.durable)
+			got := group.NewBudget(test.total, true, test.durable)
 			want := group.Budget{
 				Entries:  test.total - test.decoded - test.log,
 				Log:      test.log,
@@ -40,8 +40,8 @@ func TestBudgetIsDivided(t *testing.T) {
 				Decoded:  test.decoded,
 				Explicit: true,
 			}
-			if err != nil || got != want {
-				t.Errorf("got %+v, %v, want %+v", got, err, want)
+			if got != want {
+				t.Errorf("got %+v, want %+v", got, want)
 			}
 		})
 	}

@@ -4,12 +4,9 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"slices"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
-	"github.com/inelpandzic/imdgo/internal/kv/watch"
+	"github.com/inelpandzic/imdgo/internal/kv"
 )
 
 // Change is a change that [Map.Watch] yields. Callers on this node share Value, and must not modify
@@ -38,9 +35,6 @@ const (
 	// EntryEvicted means that the cache has removed the entry to make room.
 	EntryEvicted
 )
-
-var changeKinds = []ChangeKind{fsm.Stored: EntrySet, fsm.Deleted: EntryDeleted, fsm.Expired: EntryExpired,
-	fsm.Evicted: EntryEvicted}
 
 // String returns the name of the constant.
 func (k ChangeKind) String() string {
@@ -72,90 +66,12 @@ func (k ChangeKind) String() string {
 // Without a deadline in ctx, the loop has no limit. It ends with the error of the context, with
 // ErrClosed, or with ErrMapMismatch if the map exists with another type.
 func (m *Map[K, V]) Watch(ctx context.Context, keys ...K) iter.Seq2[[]Change[K, V], error] {
-	keys = slices.Clone(keys)
-	return func(yield func([]Change[K, V], error) bool) {
-		c := m.entries.cache
-		waits, stop := context.WithCancel(ctx)
-		defer stop()
-		defer context.AfterFunc(c.background.closing, stop)()
-		defer context.AfterFunc(c.node.Running(), stop)()
-		lists := make(chan []Change[K, V], 1)
-		w, err := m.watcher(keys, lists)
-		if err != nil {
-			yield(nil, wrap("watching", m.entries.name, err))
-			return
-		}
-		defer w.Close()
-		for {
-			list, err := m.nextChanges(waits, w, lists)
-			if err != nil {
-				yield(nil, wrap("watching", m.entries.name, err))
-				return
-			}
-			if !yield(list, nil) {
-				return
-			}
-		}
+	w := kv.Watching[K, V, Change[K, V]]{Replicated: &m.kv}
+	w.Change = func(kind fsm.ChangeKind, key K, v V, version uint64) Change[K, V] {
+		return Change[K, V]{changeKinds[kind], key, v, Version(version)}
 	}
+	return w.Watch(ctx, keys)
 }
 
-// watcher begins to watch. The hub of the map sends to lists, once after each call of Next.
-func (m *Map[K, V]) watcher(keys []K, lists chan<- []Change[K, V]) (w *watch.Watcher, err error) {
-	defer forward.Catch(m.entries.cache.fail, &err)
-	if err := checkCount(len(keys)); err != nil {
-		return nil, err
-	}
-	encoded := make([]string, len(keys))
-	for i, key := range keys {
-		if encoded[i], err = encodeKey(key); err != nil {
-			return nil, err
-		}
-	}
-	return m.entries.cache.hubs.Watch(m.table, m.entries.target.Type, encoded, func(some []fsm.Change) bool {
-		list := m.decodeChanges(some)
-		if len(list) == 0 && len(some) > 0 {
-			return false
-		}
-		lists <- list
-		return true
-	}), nil
-}
-
-// nextChanges waits for the next list.
-func (m *Map[K, V]) nextChanges(ctx context.Context, w *watch.Watcher,
-	lists <-chan []Change[K, V]) (list []Change[K, V], err error) {
-	defer forward.Catch(m.entries.cache.fail, &err)
-	if ctx.Err() == nil {
-		w.Next()
-		select {
-		case list = <-lists:
-		case <-ctx.Done():
-		}
-	}
-	if err := m.entries.cache.open(); err != nil {
-		return nil, err
-	}
-	if ctx.Err() != nil || len(list) > 0 {
-		return list, ctx.Err()
-	}
-	return nil, m.shard.checkType()
-}
-
-// decodeChanges leaves out the keys that K cannot hold.
-func (m *Map[K, V]) decodeChanges(some []fsm.Change) []Change[K, V] {
-	list := make([]Change[K, V], 0, len(some))
-	for _, c := range some {
-		key, err := value.DecodeKey[K](c.Entry.Key())
-		if err != nil {
-			continue
-		}
-		change := Change[K, V]{Kind: changeKinds[c.Kind], Key: key, Version: Version(c.Value.Version())}
-		if change.Value, err = m.entries.decode(m.table, c.Entry, c.Value); err != nil {
-			if m.entries.warnUnreadable(err); change.Kind == EntrySet {
-				change.Kind = EntryDeleted
-			}
-		}
-		list = append(list, change)
-	}
-	return list
-}
+var changeKinds = []ChangeKind{fsm.Stored: EntrySet, fsm.Deleted: EntryDeleted, fsm.Expired: EntryExpired,
+	fsm.Evicted: EntryEvicted}

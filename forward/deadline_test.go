@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
 // callWith performs an operation with a context, and passes its duration and error to then.
@@ -23,7 +24,7 @@ func TestCallWithoutDeadlineUsesTheQueueTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
 		gaveUp := func(took time.Duration, err error) {
-			b.checkError(err, ErrNoLeader, context.DeadlineExceeded)
+			b.checkError(err, errs.ErrNoLeader, context.DeadlineExceeded)
 			if took != time.Minute {
 				t.Errorf("gave up after %v", took)
 			}
@@ -35,7 +36,7 @@ func TestCallWithoutDeadlineUsesTheQueueTimeout(t *testing.T) {
 		b.calls.Wait()
 		b.expectNoBatch()
 		b.callWith(context.Background(), func(took time.Duration, err error) {
-			b.checkError(err, ErrUnknownOutcome, context.DeadlineExceeded)
+			b.checkError(err, errs.ErrUnknownOutcome, context.DeadlineExceeded)
 			if took != time.Minute {
 				t.Errorf("gave up after %v", took)
 			}
@@ -48,7 +49,7 @@ func TestCallWithoutDeadlineUsesTheQueueTimeout(t *testing.T) {
 func TestTimeoutEndsOnlyItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
-		b.callWith(context.Background(), func(_ time.Duration, err error) { b.checkError(err, ErrUnknownOutcome) })
+		b.callWith(context.Background(), func(_ time.Duration, err error) { b.checkError(err, errs.ErrUnknownOutcome) })
 		time.Sleep(30 * time.Second)
 		b.callWith(context.Background(), func(_ time.Duration, err error) { b.checkError(err) })
 		b.call(time.Hour, set, func(_ Outcome, err error) { b.checkError(err) })
@@ -64,7 +65,7 @@ func TestCancelledContextEndsTheWait(t *testing.T) {
 		b := newQueueTest(t)
 		ctx, cancel := context.WithCancel(context.Background())
 		b.callWith(ctx, func(took time.Duration, err error) {
-			b.checkError(err, ErrNoLeader, context.Canceled)
+			b.checkError(err, errs.ErrNoLeader, context.Canceled)
 			if took != time.Second {
 				t.Errorf("gave up after %v", took)
 			}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
@@ -77,8 +78,8 @@ func (q *Queue) endOwn() {
 	isOwn := func(b *batch) bool { return b.own }
 	for i := slices.IndexFunc(q.queue, isOwn); i >= 0; i = slices.IndexFunc(q.queue, isOwn) {
 		b := q.queue[i]
-		if b.err = ErrNoLeader; b.mayBeLogged {
-			b.err = ErrUnknownOutcome
+		if b.err = errs.ErrNoLeader; b.mayBeLogged {
+			b.err = errs.ErrUnknownOutcome
 		}
 		q.drop(b)
 		b.decide()
@@ -106,14 +107,14 @@ func (q *Queue) refused(by *leaderConn, first uint64, why command.Rejection) {
 		}
 		switch {
 		case why == command.Invalid:
-			b.err = fmt.Errorf("%w: the leader could not decode the operation", ErrInvalid)
+			b.err = fmt.Errorf("%w: the leader could not decode the operation", errs.ErrInvalid)
 		case why != command.Oversized && why != command.OldMember && why != command.NoSpace:
 			return
 		case b.mayBeLogged:
 			b.err = fmt.Errorf("%w: a former leader may have logged the operation, which the present one refuses: %v",
-				ErrUnknownOutcome, why)
+				errs.ErrUnknownOutcome, why)
 		case why == command.OldMember:
-			b.err = ErrOldMember
+			b.err = errs.ErrOldMember
 		case why == command.NoSpace:
 			b.err = errNoSpace
 		default:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
 // queueTest is a queue. The test plays its leader.
@@ -140,7 +141,7 @@ func TestOperationThatWasNotSentIsNeverApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
 		b.call(time.Second, set, func(_ Outcome, err error) {
-			b.checkError(err, ErrNoLeader, context.DeadlineExceeded)
+			b.checkError(err, errs.ErrNoLeader, context.DeadlineExceeded)
 		})
 		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkError(err) })
 		time.Sleep(2 * time.Second) // the first caller gives up
@@ -157,7 +158,7 @@ func TestErrorIsTimeoutIfTheLeaderIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
 		b.leaderKnown.Store(true)
-		b.call(time.Second, set, func(_ Outcome, err error) { b.checkError(err, ErrTimeout, context.DeadlineExceeded) })
+		b.call(time.Second, set, func(_ Outcome, err error) { b.checkError(err, errs.ErrTimeout, context.DeadlineExceeded) })
 		b.calls.Wait()
 		b.expectNoBatch()
 	})
@@ -167,7 +168,7 @@ func TestSentOperationWithoutResultHasUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
 		b.call(time.Second, set, func(_ Outcome, err error) {
-			b.checkError(err, ErrUnknownOutcome, context.DeadlineExceeded)
+			b.checkError(err, errs.ErrUnknownOutcome, context.DeadlineExceeded)
 		})
 		first := b.takeBatch()
 		b.calls.Wait()
@@ -184,7 +185,7 @@ func TestSentOperationWithoutResultHasUnknownOutcome(t *testing.T) {
 func TestRefusedOperationWasNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
-		b.call(time.Second, set, func(_ Outcome, err error) { b.checkError(err, ErrNoLeader) })
+		b.call(time.Second, set, func(_ Outcome, err error) { b.checkError(err, errs.ErrNoLeader) })
 		b.refused(b.conn, b.takeBatch().First, command.NotLeader)
 		b.calls.Wait()
 		b.expectNoBatch()
@@ -212,7 +213,7 @@ func TestLostBatchIsSentAgainUnchanged(t *testing.T) {
 func TestRefusalDoesNotUndoAnEarlierSend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
-		b.call(time.Second, set, func(_ Outcome, err error) { b.checkError(err, ErrUnknownOutcome) })
+		b.call(time.Second, set, func(_ Outcome, err error) { b.checkError(err, errs.ErrUnknownOutcome) })
 		b.takeBatch()
 		b.requeue(b.conn)
 		b.refused(b.conn, b.takeBatch().First, command.NotLeader)
@@ -223,7 +224,7 @@ func TestRefusalDoesNotUndoAnEarlierSend(t *testing.T) {
 func TestRefusalFromFormerConnectionIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
-		b.call(time.Second, set, func(_ Outcome, err error) { b.checkError(err, ErrUnknownOutcome) })
+		b.call(time.Second, set, func(_ Outcome, err error) { b.checkError(err, errs.ErrUnknownOutcome) })
 		p := b.takeBatch()
 		b.refused(new(leaderConn), p.First, command.NotLeader)
 		b.expectNoBatch()
@@ -312,25 +313,25 @@ func TestReaderNeverGetsUnknownOutcome(t *testing.T) {
 				ctx, cancel := within(d)
 				defer cancel()
 				_, err := b.Mark(ctx)
-				if b.checkError(err, wanted...); errors.Is(err, ErrUnknownOutcome) {
+				if b.checkError(err, wanted...); errors.Is(err, errs.ErrUnknownOutcome) {
 					b.Errorf("got error %v", err)
 				}
 			})
 			synctest.Wait()
 		}
-		mark(time.Second, ErrTimeout, context.DeadlineExceeded)
+		mark(time.Second, errs.ErrTimeout, context.DeadlineExceeded)
 		b.takeBatch()
 		b.calls.Wait()
 		mark(time.Minute)
 		b.takeBatch()
-		b.Restart(errors.Join(ErrUnknownOutcome, errRemoved))
+		b.Restart(errors.Join(errs.ErrUnknownOutcome, errRemoved))
 		synctest.Wait()
 		b.conn = &leaderConn{epoch: b.currentEpoch()}
 		b.apply(b.takeBatch(), command.Applied)
 		b.calls.Wait()
-		mark(time.Minute, ErrClosed)
+		mark(time.Minute, errs.ErrClosed)
 		b.takeBatch()
-		b.Close(ErrClosed, errors.Join(ErrUnknownOutcome, ErrClosed))
+		b.Close(errs.ErrClosed, errors.Join(errs.ErrUnknownOutcome, errs.ErrClosed))
 		b.calls.Wait()
 	})
 }
@@ -338,10 +339,10 @@ func TestReaderNeverGetsUnknownOutcome(t *testing.T) {
 func TestRestartKeepsOperationsThatWereNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
-		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkError(err, ErrUnknownOutcome, errRemoved) })
+		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkError(err, errs.ErrUnknownOutcome, errRemoved) })
 		b.takeBatch()
 		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkError(err) })
-		b.Restart(errors.Join(ErrUnknownOutcome, errRemoved))
+		b.Restart(errors.Join(errs.ErrUnknownOutcome, errRemoved))
 		b.expectNoBatch() // for the connection of the former incarnation
 		b.conn = &leaderConn{epoch: b.currentEpoch()}
 		b.apply(b.takeBatch(), command.Applied)
@@ -352,9 +353,9 @@ func TestRestartKeepsOperationsThatWereNotSent(t *testing.T) {
 func TestClosedQueueRefusesOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
-		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkError(err, ErrClosed) })
-		b.Close(ErrClosed, ErrUnknownOutcome)
-		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkError(err, ErrClosed) })
+		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkError(err, errs.ErrClosed) })
+		b.Close(errs.ErrClosed, errs.ErrUnknownOutcome)
+		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkError(err, errs.ErrClosed) })
 		b.calls.Wait()
 		b.expectNoBatch()
 	})
@@ -407,7 +408,7 @@ func TestBatchReleasesBytesOfCallersThatGaveUp(t *testing.T) {
 		big := setOf(string(make([]byte, 1000)))
 		b.call(time.Hour, set, func(_ Outcome, err error) { b.checkError(err) })
 		for range 50 {
-			b.call(time.Second, big, func(_ Outcome, err error) { b.checkError(err, ErrNoLeader) })
+			b.call(time.Second, big, func(_ Outcome, err error) { b.checkError(err, errs.ErrNoLeader) })
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()

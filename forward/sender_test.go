@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -115,7 +116,7 @@ func TestRefusalOfSecondCopyDoesNotSpeakForTheFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var why command.Rejection
 		f := newFollower(t, func(command.Batch) command.Rejection { return why })
-		f.call(time.Second, set, func(_ Outcome, err error) { f.checkError(err, ErrUnknownOutcome) })
+		f.call(time.Second, set, func(_ Outcome, err error) { f.checkError(err, errs.ErrUnknownOutcome) })
 		if len(f.take()) != 1 {
 			t.Fatal("the leader has not got the batch")
 		}
@@ -175,7 +176,7 @@ func TestLeaderRefusesOriginOfAnotherProcess(t *testing.T) {
 func TestOperationOfTheLeaderIsNotForwarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFollower(t, func(command.Batch) command.Rejection { return 0 })
-		if _, err := f.DoAsLeader(t.Context(), 10, setOf("v")); !errors.Is(err, ErrNoLeader) || len(f.take()) > 0 {
+		if _, err := f.DoAsLeader(t.Context(), 10, setOf("v")); !errors.Is(err, errs.ErrNoLeader) || len(f.take()) > 0 {
 			t.Errorf("on a node that does not lead: %v", err)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -41,7 +42,7 @@ func (q *Queue) DoSince(ctx context.Context, level uint8, size int, encode Encod
 func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outcome, error) {
 	d := q.deadline(ctx)
 	if ctx.Err() != nil {
-		return Outcome{}, d.wrap(ErrTimeout)
+		return Outcome{}, d.wrap(errs.ErrTimeout)
 	}
 	weight := int64(min(size+64, maxQueueBytes))
 	if !q.space.TryAcquire(weight) {
@@ -73,7 +74,7 @@ func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outco
 			wait.Pause(d.ctx, latePause)
 		}
 		if d.err() != nil {
-			return Outcome{}, d.wrap(ErrTimeout)
+			return Outcome{}, d.wrap(errs.ErrTimeout)
 		}
 		d.began = time.Now()
 	}
@@ -84,7 +85,7 @@ func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outco
 const latePause = time.Millisecond
 
 // errNoSpace is the outcome of a batch that was rejected with [command.NoSpace].
-var errNoSpace = fmt.Errorf("%w: %v", ErrTimeout, command.NoSpace)
+var errNoSpace = fmt.Errorf("%w: %v", errs.ErrTimeout, command.NoSpace)
 
 // retryAlone prepares the next attempt after errNoSpace, or fails if the deadline has passed. The
 // operation gets a batch of its own, because the leader may have objected only to another one.
@@ -122,7 +123,7 @@ func (q *Queue) Bound(ctx context.Context) (context.Context, context.CancelFunc)
 func (q *Queue) Mark(ctx context.Context) (Moment, error) {
 	d := q.deadline(ctx)
 	if ctx.Err() != nil {
-		return Moment{}, d.wrap(ErrTimeout)
+		return Moment{}, d.wrap(errs.ErrTimeout)
 	}
 	for t := (terms{}); ; {
 		m, err := q.mark(d, t)
@@ -132,7 +133,7 @@ func (q *Queue) Mark(ctx context.Context) (Moment, error) {
 			}
 			continue
 		}
-		if !errors.Is(err, ErrUnknownOutcome) {
+		if !errors.Is(err, errs.ErrUnknownOutcome) {
 			return m, err
 		}
 		if d.err() != nil {
@@ -184,7 +185,7 @@ func (q *Queue) wait(d deadline, b *batch, i int, woken <-chan struct{}) (Outcom
 		return Outcome{}, b.err
 	}
 	if b.mayBeRestored && b.results[i].Code == command.TooLate {
-		return Outcome{}, d.wrap(ErrUnknownOutcome)
+		return Outcome{}, d.wrap(errs.ErrUnknownOutcome)
 	}
 	return Outcome{b.results[i], b.stamp}, nil
 }
@@ -210,7 +211,7 @@ func (q *Queue) giveUp(d deadline, b *batch, i int) error {
 		q.drop(b)
 	}
 	if b.mayBeLogged {
-		return d.wrap(ErrUnknownOutcome)
+		return d.wrap(errs.ErrUnknownOutcome)
 	}
 	return d.wrap(q.notSent())
 }
@@ -228,9 +229,9 @@ func (q *Queue) Unreached(ctx context.Context) error {
 // notSent returns the error for an operation that no leader got.
 func (q *Queue) notSent() error {
 	if q.leaderKnown.Load() {
-		return ErrTimeout
+		return errs.ErrTimeout
 	}
-	return ErrNoLeader
+	return errs.ErrNoLeader
 }
 
 func (q *Queue) deadline(ctx context.Context) deadline {

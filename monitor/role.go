@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
 // Role is a node's role in its cluster.
@@ -41,7 +41,7 @@ func (r Role) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 func (r *Role) UnmarshalText(text []byte) error {
 	i := slices.Index(roleNames, string(text))
 	if i < 0 {
-		return fmt.Errorf("%w: role %q: it must be one of %q", forward.ErrInvalid, text, roleNames)
+		return fmt.Errorf("%w: role %q: it must be one of %q", errs.ErrInvalid, text, roleNames)
 	}
 	*r = Role(i)
 	return nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -34,11 +35,11 @@ func (c *Claims) Home(name string) *Client {
 	return c.Client(c.home, name, func(ctx context.Context, ask Ask) error {
 		leader, ok := c.home.KnownLeader()
 		if !ok {
-			return forward.ErrNoLeader
+			return errs.ErrNoLeader
 		}
 		hub, _ := leader.Origin.Hub(leader.Incarnation)
 		if !leader.Origin.Leads(leader.Incarnation) && !isConnected(hub, leader) {
-			return forward.ErrNoLeader // its process has probably ended
+			return errs.ErrNoLeader // its process has probably ended
 		}
 		return ask(ctx, leader.Addr, leader.Incarnation)
 	})
@@ -56,7 +57,7 @@ func (c *Claims) Client(g *group.Group, name string, route Route) *Client {
 
 // ask sends a request to the leader. It waits at most for limit.
 func (c *Client) ask(ctx context.Context, limit time.Duration, q request) (a Answer, err error) {
-	defer forward.Catch(c.claims.fail, &err)
+	defer errs.Catch(c.claims.fail, &err)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	q.Group, q.Map = c.group.Number(), c.name

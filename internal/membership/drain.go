@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -135,7 +135,7 @@ func (st *Steering) takeTurn(ctx context.Context) error {
 	}
 	leader, ok := st.home.Leader()
 	if !ok {
-		return forward.ErrNoLeader
+		return errs.ErrNoLeader
 	}
 	_, err = st.peers.demand(ctx, leader.Addr, q)
 	return err

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -58,7 +58,7 @@ func (m *Member) leaveNow(ctx context.Context) error {
 	}
 	addr, ok := m.findLeader(ctx)
 	if !ok {
-		return forward.ErrNoLeader
+		return errs.ErrNoLeader
 	}
 	return m.askToLeave(ctx, addr)
 }

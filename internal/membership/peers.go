@@ -9,9 +9,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -185,7 +185,7 @@ func (m *Member) ReadPoint(ctx context.Context) (group.ReadPoint, error) {
 	}
 	leader, ok := m.home.Leader()
 	if !ok {
-		return group.ReadPoint{}, forward.ErrNoLeader
+		return group.ReadPoint{}, errs.ErrNoLeader
 	}
 	r, err := m.peers.demand(ctx, leader.Addr, m.peers.request(askReadPoint))
 	return r.ReadPoint, err

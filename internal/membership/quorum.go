@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -133,7 +134,7 @@ func (f *following) checkQuorum(ctx context.Context) error {
 		// Only a leader knows. The log entry that names this node may still be on its way to other
 		// nodes.
 		if r.Cluster == f.home.Cluster() && r.Leads && !r.Knows {
-			return ErrRemoved
+			return errs.ErrRemoved
 		}
 	}
 	voters := p.newestVoters(f.home)

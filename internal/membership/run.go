@@ -2,7 +2,6 @@ package membership
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"time"
 
@@ -30,9 +29,6 @@ const (
 	// members.
 	lookUpUnlisted = 5 * time.Second
 )
-
-// ErrRemoved is returned when the cluster has removed this incarnation of the node.
-var ErrRemoved = errors.New("imdgo: removed from the cluster")
 
 // Run finds or forms a cluster, and sees that this node gets its lasting role. It returns an error
 // if this incarnation has no future, and nil if ctx has ended.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -38,7 +38,7 @@ func refuse(format string, args ...any) error { return refusal(fmt.Sprintf(forma
 func (st *Steering) steer(ctx context.Context, a ask, target string, address func() (string, bool)) error {
 	q := st.peers.request(a)
 	q.Target = target
-	last := forward.ErrNoLeader
+	last := errs.ErrNoLeader
 	for {
 		if addr, ok := address(); ok {
 			var r response
@@ -50,13 +50,13 @@ func (st *Steering) steer(ctx context.Context, a ask, target string, address fun
 			}
 			switch {
 			case err != nil:
-				last = fmt.Errorf("%w: %w", forward.ErrTimeout, err)
+				last = fmt.Errorf("%w: %w", errs.ErrTimeout, err)
 			case r.Granted:
 				return nil
 			case r.Rejected:
-				return fmt.Errorf("%w: %s", forward.ErrInvalid, r.Reason)
+				return fmt.Errorf("%w: %s", errs.ErrInvalid, r.Reason)
 			default:
-				last = fmt.Errorf("%w: %s", forward.ErrTimeout, r.Reason)
+				last = fmt.Errorf("%w: %s", errs.ErrTimeout, r.Reason)
 			}
 		}
 		if wait.Pause(ctx, steerPause); ctx.Err() != nil {
@@ -81,7 +81,7 @@ func (st *Steering) named(name string) (string, error) {
 	case 1:
 		return found[0], nil
 	default:
-		return "", fmt.Errorf("%w: %q can stand for %s", forward.ErrInvalid, name, strings.Join(found, " and "))
+		return "", fmt.Errorf("%w: %q can stand for %s", errs.ErrInvalid, name, strings.Join(found, " and "))
 	}
 }
 
@@ -107,7 +107,7 @@ func (st *Steering) TransferLeadership(ctx context.Context, name string) error {
 			return nil
 		}
 		if wait.Pause(ctx, steerPause); ctx.Err() != nil {
-			return fmt.Errorf("%w: this node does not know the new leader yet: %w", forward.ErrTimeout, ctx.Err())
+			return fmt.Errorf("%w: this node does not know the new leader yet: %w", errs.ErrTimeout, ctx.Err())
 		}
 	}
 }
@@ -131,7 +131,7 @@ func (st *Steering) Drain(ctx context.Context, name string) error {
 	s := st.server(id)
 	addr, _, err := transport.SplitAddress(s.Address)
 	if err != nil {
-		return fmt.Errorf("%w: there is no member %q", forward.ErrInvalid, id)
+		return fmt.Errorf("%w: there is no member %q", errs.ErrInvalid, id)
 	}
 	return st.steer(ctx, askDrain, id, func() (string, bool) { return addr, true })
 }

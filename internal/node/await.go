@@ -12,13 +12,11 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
-
-// ErrStale is returned if this replica cannot tell that its state is recent enough.
-var ErrStale = errors.New("imdgo: stale")
 
 // ErrOtherCluster is returned for a position in the log of another cluster.
 var ErrOtherCluster = errors.New("the token belongs to another cluster, which may have lost all entries: drop the " +
@@ -110,8 +108,8 @@ func (r *Reads) Await(ctx context.Context, g Guarantee) (at int64, err error) {
 	if r.isRecent(g) {
 		return 0, nil
 	}
-	if err = r.catchUp(ctx); err != nil && !errors.Is(err, forward.ErrClosed) {
-		err = fmt.Errorf("%w: this node could not reach a majority of the nodes: %w", ErrStale, err)
+	if err = r.catchUp(ctx); err != nil && !errors.Is(err, errs.ErrClosed) {
+		err = fmt.Errorf("%w: this node could not reach a majority of the nodes: %w", errs.ErrStale, err)
 	}
 	return 0, err
 }
@@ -165,7 +163,7 @@ func (r *Reads) awaitPosition(ctx context.Context, p Position) error {
 			err = r.home.Writes.Err()
 			wait.Pause(ctx, positionPause)
 		case cluster != p.Cluster && cluster == alive:
-			err = fmt.Errorf("%w: %w", forward.ErrInvalid, ErrOtherCluster)
+			err = fmt.Errorf("%w: %w", errs.ErrInvalid, ErrOtherCluster)
 		case cluster != p.Cluster:
 			err, alive = r.Mark(ctx), cluster
 		case m.Home().AwaitApplied(ctx, p.Index) && !r.home.Clock.Known():

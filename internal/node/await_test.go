@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
 // removed starts a node that writes an entry. It calls then after the write, and makes the node
@@ -21,7 +21,7 @@ func removed(t *testing.T, then func(*Node)) *Node {
 	then(n)
 	n.tasks.stopMember() // which restarts the node as well
 	<-n.tasks.memberStopped
-	if _, err := n.restart(membership.ErrRemoved); err != nil {
+	if _, err := n.restart(errs.ErrRemoved); err != nil {
 		t.Fatal(err)
 	}
 	return n

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
@@ -44,7 +44,7 @@ func (c *chain) write(p *partitionsTest, at int) error {
 			[]byte("v"))
 	})
 	switch {
-	case errors.Is(err, forward.ErrUnknownOutcome):
+	case errors.Is(err, errs.ErrUnknownOutcome):
 		c.open = true
 	case err != nil:
 	case outcome.Code == command.Applied, outcome.Code == command.ConditionFailed && c.open &&

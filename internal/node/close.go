@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
@@ -34,7 +34,7 @@ type ending struct {
 // says so. A concurrent Close ends the wait as well.
 func (n *Node) Leave(ctx context.Context) error {
 	if n.tasks.ctx.Err() != nil {
-		return forward.ErrClosed
+		return errs.ErrClosed
 	}
 	ctx, cancel := n.home.Writes.Bound(ctx)
 	defer cancel()
@@ -146,8 +146,8 @@ func (n *Node) closeDir() error {
 }
 
 func (n *Node) shutDown() (err error) {
-	closed := cmp.Or(n.Failure(), forward.ErrClosed)
-	unknown := fmt.Errorf("%w: %w", forward.ErrUnknownOutcome, closed)
+	closed := cmp.Or(n.Failure(), errs.ErrClosed)
+	unknown := fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, closed)
 	n.try(func() { n.home.Writes.Close(closed, unknown) })
 	n.try(func() { n.parts.Close(closed, unknown) })
 	n.tasks.cancel()

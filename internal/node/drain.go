@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership"
 )
 
@@ -37,7 +37,7 @@ func (n *Node) Steer(ctx context.Context, what func(*membership.Steering, contex
 	defer cancel()
 	m := n.member.Load()
 	if m == nil {
-		return errors.Join(n.home.Writes.Err(), forward.ErrNoLeader)
+		return errors.Join(n.home.Writes.Err(), errs.ErrNoLeader)
 	}
 	return what(m.Steering, ctx)
 }

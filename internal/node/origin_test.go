@@ -14,7 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -86,7 +86,7 @@ func TestNextIncarnationKeepsTheOrigin(t *testing.T) {
 		origin := n.home.Origin
 		n.tasks.stopMember() // which restarts the node as well
 		<-n.tasks.memberStopped
-		m, err := n.restart(membership.ErrRemoved)
+		m, err := n.restart(errs.ErrRemoved)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -133,7 +133,7 @@ func TestNodeThatHasStoppedDoesNotClaimToHaveLeft(t *testing.T) {
 	fault := errors.New("a fault")
 	n.fail(fault)
 	<-n.tasks.memberStopped
-	if err := n.Leave(t.Context()); !errors.Is(err, forward.ErrClosed) || !errors.Is(err, fault) {
+	if err := n.Leave(t.Context()); !errors.Is(err, errs.ErrClosed) || !errors.Is(err, fault) {
 		t.Errorf("Leave returned %v, want ErrClosed with the fault", err)
 	}
 }

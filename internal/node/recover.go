@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
@@ -20,14 +20,14 @@ func (n *Node) Recover(ctx context.Context) error {
 	defer cancel()
 	m := n.member.Load()
 	if m == nil {
-		return errors.Join(n.home.Writes.Err(), forward.ErrNoLeader)
+		return errors.Join(n.home.Writes.Err(), errs.ErrNoLeader)
 	}
 	select {
 	case <-n.recovered: // of a call that did not wait for it
 	default:
 	}
 	if err := m.CheckRecovery(ctx); err != nil {
-		return fmt.Errorf("%w: %w", forward.ErrInvalid, err)
+		return fmt.Errorf("%w: %w", errs.ErrInvalid, err)
 	}
 	select {
 	case err := <-n.recovered:
@@ -35,9 +35,9 @@ func (n *Node) Recover(ctx context.Context) error {
 			return err
 		}
 	case <-ctx.Done():
-		return fmt.Errorf("%w: this node has not begun the next cluster yet: %w", forward.ErrTimeout, ctx.Err())
+		return fmt.Errorf("%w: this node has not begun the next cluster yet: %w", errs.ErrTimeout, ctx.Err())
 	case <-n.tasks.ctx.Done():
-		return forward.ErrClosed
+		return errs.ErrClosed
 	}
 	return n.Reads.catchUp(ctx)
 }
@@ -55,7 +55,7 @@ func (n *Node) goOn(m *membership.Member) (next *membership.Member, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("going on without the missing voters: %w", err)
 	}
-	n.home.Writes.Restart(fmt.Errorf("%w: %w", forward.ErrUnknownOutcome, membership.ErrRecover))
+	n.home.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, membership.ErrRecover))
 	n.start.time.Store(0)
 	begins := m.Next()
 	id := begins.Identity

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -71,7 +71,7 @@ func (n *Node) awaitFailure(ctx context.Context) {
 	}
 	err := n.Failure()
 	defer n.logFailure()
-	unknown := fmt.Errorf("%w: %w", forward.ErrUnknownOutcome, err)
+	unknown := fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, err)
 	n.home.Writes.Close(err, unknown)
 	n.parts.Close(err, unknown)
 	n.home.State.Close()
@@ -100,7 +100,7 @@ func (n *Node) Failure() error {
 	if n.failure.Err() == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: %w", forward.ErrClosed, context.Cause(n.failure))
+	return fmt.Errorf("%w: %w", errs.ErrClosed, context.Cause(n.failure))
 }
 
 // restart ends the present incarnation and begins the next one. The outcome of operations that
@@ -115,8 +115,8 @@ func (n *Node) restart(reason error) (*membership.Member, error) {
 	}
 	n.endIncarnation()
 	n.endRecovery(fmt.Errorf("this node has begun another incarnation meanwhile: %w", reason))
-	n.home.Writes.Restart(fmt.Errorf("%w: %w", forward.ErrUnknownOutcome, reason))
-	n.parts.Restart(fmt.Errorf("%w: %w", forward.ErrUnknownOutcome, reason))
+	n.home.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
+	n.parts.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
 	n.home.State.HideOlder()
 	n.home.Reset()
 	n.start.time.Store(0) // the next cluster has another time

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
@@ -268,7 +269,7 @@ func (p *Partitions) create(count int) []*Partition {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, q := range former {
-		q.Writes.Close(errOtherCount, forward.ErrUnknownOutcome)
+		q.Writes.Close(errOtherCount, errs.ErrUnknownOutcome)
 	}
 	all := p.sets[count] // if the node returns to a cluster, its sequence numbers must not begin again
 	for i := len(all); i < count; i++ {

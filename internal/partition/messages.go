@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -84,4 +84,4 @@ type scan struct {
 }
 
 // errMalformed is returned for a message that another node cannot have sent.
-var errMalformed = fmt.Errorf("%w: a malformed question about a partition", forward.ErrInvalid)
+var errMalformed = fmt.Errorf("%w: a malformed question about a partition", errs.ErrInvalid)

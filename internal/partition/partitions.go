@@ -45,8 +45,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -142,13 +142,13 @@ func (p *Partitions) Open(ctx context.Context) ([]*Partition, error) {
 	case <-ctx.Done():
 		return nil, p.cfg.Home.Writes.Unreached(ctx)
 	case <-p.queues.Done():
-		return nil, forward.ErrClosed
+		return nil, errs.ErrClosed
 	}
 }
 
 // errOtherCount ends the calls that have waited for the partitions of a former cluster.
 var errOtherCount = fmt.Errorf("%w: the cluster has begun again with another number of partitions: repeat the call",
-	forward.ErrNoLeader)
+	errs.ErrNoLeader)
 
 // Restart ends the operations that may have been applied in a cluster that has ended.
 func (p *Partitions) Restart(unknown error) {

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -49,7 +49,7 @@ func (p *Partition) ReadMany(ctx context.Context, l group.Lookup, keys []string)
 }
 
 func (p *Partitions) read(ctx context.Context, l group.Lookup, questions []Question) (found []group.Entry, err error) {
-	defer forward.Catch(p.cfg.Fail, &err)
+	defer errs.Catch(p.cfg.Fail, &err)
 	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)
 	defer cancel()
 	found = make([]group.Entry, len(questions))

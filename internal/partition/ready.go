@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -47,7 +47,7 @@ func (p *Partitions) Ready(ctx context.Context) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("%w: waiting for the copies of all partitions: %w: %w", forward.ErrTimeout,
+			return fmt.Errorf("%w: waiting for the copies of all partitions: %w: %w", errs.ErrTimeout,
 				reason, ctx.Err())
 		}
 		reason = cmp.Or(err, errors.New(r.Missing))

@@ -5,14 +5,14 @@ import (
 	"math"
 	"slices"
 
-	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // Page returns entries of a map from a node that has a copy. If the node of the cursor has no copy
 // any more, or has received its state again, the page begins at the first entry.
 func (p *Partition) Page(ctx context.Context, l group.Lookup, want group.Selection) (page group.Page, err error) {
-	defer forward.Catch(p.of.cfg.Fail, &err)
+	defer errs.Catch(p.of.cfg.Fail, &err)
 	ctx, cancel := p.of.cfg.Home.Writes.Bound(ctx)
 	defer cancel()
 	_, index := p.Seen()

@@ -191,7 +191,7 @@ func plant(t *testing.T, file, dir string) []byte {
 // catches reports whether a deferred call catches panics.
 func catches(s *ast.DeferStmt) bool {
 	name := types.ExprString(s.Call.Fun)
-	return strings.HasPrefix(name, "panics.") || name == "forward.Catch"
+	return strings.HasPrefix(name, "panics.") || name == "errs.Catch"
 }
 
 // nameOf returns the name of a function, with its receiver.

@@ -1,0 +1,90 @@
+// Package config holds the validated options of a cache, and derives the node's configuration from
+// them.
+package config
+
+import (
+	"runtime/debug"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// Config are the values of all options.
+type Config struct {
+	Members    []string // nil if the user has given no list, which may be empty
+	Cluster    string   // its name
+	Bind       string
+	Advertise  string
+	DefaultTTL time.Duration
+	Timeout    time.Duration
+	MaxValue   int
+	Membership membershipSettings
+	DataDir    string
+	LogLevel   hclog.Level // NoLevel unless Config.LogLevel is set
+	Logger     hclog.Logger
+	Network    transport.Network
+	Resolver   discovery.Resolver
+	Clock      clock.Source
+	Protection protection
+	Memory     budgetSettings
+	Partitions partitionSettings
+
+	Misfit  func() string // returns the reason why the memory budget may not hold, "" if it should
+	Exposed bool          // other machines can reach the port, and nothing protects it
+}
+
+// Default returns the configuration without options.
+func Default() *Config {
+	return &Config{
+		Timeout:    10 * time.Second,
+		MaxValue:   1 << 20,
+		Membership: defaultMembership,
+		Partitions: defaultPartitions,
+		Clock:      clock.Default(),
+		Misfit:     func() string { return "" },
+	}
+}
+
+// Validate checks the options against each other, and adds the default logger.
+func (s *Config) Validate() error {
+	if m := s.Memory; m.Percent != 0 && m.Bytes != 0 {
+		return errs.Invalidf("both WithMemoryPercent(%v) and WithMemoryBytes(%d) are set: use one of them",
+			m.Percent, m.Bytes)
+	}
+	if err := s.Membership.check(s.Members); err != nil {
+		return err
+	}
+	if err := s.Protection.check(s.Members); err != nil {
+		return err
+	}
+	if s.Logger == nil && s.LogLevel == hclog.NoLevel {
+		s.Logger = FromSlog(nil)
+	} else if s.Logger == nil {
+		s.Logger = hclog.New(&hclog.LoggerOptions{Name: "imdgo", Level: s.LogLevel})
+	}
+	return nil
+}
+
+// modulePath is the path of imdgo's module.
+const modulePath = "github.com/inelpandzic/imdgo"
+
+// Release returns the release of imdgo that the program was built with. It is "(devel)" in imdgo's
+// own repository.
+func Release() string {
+	const unknown = "(devel)"
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return unknown
+	}
+	for _, m := range append(info.Deps, &info.Main) {
+		if m.Path == modulePath && m.Version != "" {
+			return m.Version
+		}
+	}
+	return unknown
+}

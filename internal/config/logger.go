@@ -1,0 +1,63 @@
+package config
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"reflect"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/panics"
+)
+
+// FromSlog returns the logger that Raft needs, on top of a slog.Logger. If l is nil, each line
+// goes to the current [slog.Default].
+func FromSlog(l *slog.Logger) hclog.Logger {
+	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "imdgo", Output: io.Discard, Level: hclog.Off})
+	logger.RegisterSink(slogSink{l})
+	return logger
+}
+
+// slogSink passes log messages to a slog.Logger, whose handler decides about levels.
+type slogSink struct{ to *slog.Logger } // nil: the default logger
+
+// isBuiltin reports whether l has the handler that package slog uses until a program sets another.
+// Comparing l with slog.Default() at initialization would miss a SetDefault in an earlier init.
+func isBuiltin(l *slog.Logger) bool {
+	return reflect.TypeOf(l.Handler()).String() == "*slog.defaultHandler"
+}
+
+// Accept implements hclog.SinkAdapter.
+//
+// A panic of the handler only loses the line. The handler often runs on a goroutine of the cache,
+// and the cache is not damaged.
+func (s slogSink) Accept(name string, level hclog.Level, msg string, args ...any) {
+	defer panics.Catch(func(error) {})
+	ctx, at, to := context.Background(), slogLevel(level), cmp.Or(s.to, slog.Default())
+	if !to.Enabled(ctx, at) || s.to == nil && at < slog.LevelWarn && isBuiltin(to) {
+		return
+	}
+	for i, arg := range args {
+		if f, ok := arg.(hclog.Format); ok && len(f) > 0 {
+			if layout, ok := f[0].(string); ok {
+				args[i] = fmt.Sprintf(layout, f[1:]...)
+			}
+		}
+	}
+	to.Log(ctx, at, msg, append([]any{"logger", name}, args...)...)
+}
+
+func slogLevel(level hclog.Level) slog.Level {
+	switch level {
+	case hclog.Trace, hclog.Debug:
+		return slog.LevelDebug
+	case hclog.Warn:
+		return slog.LevelWarn
+	case hclog.Error:
+		return slog.LevelError
+	}
+	return slog.LevelInfo
+}

@@ -1,0 +1,71 @@
+// Package errs defines the sentinel errors that package imdgo exports, so that every layer can
+// return them, and the helpers that wrap them.
+package errs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/inelpandzic/imdgo/internal/panics"
+)
+
+// Package imdgo documents these errors.
+var (
+	ErrNotFound       = errors.New("imdgo: not found")
+	ErrClosed         = errors.New("imdgo: closed")
+	ErrNoLeader       = errors.New("imdgo: no leader")
+	ErrTimeout        = errors.New("imdgo: timeout")
+	ErrUnknownOutcome = errors.New("imdgo: unknown outcome")
+	ErrTooLarge       = errors.New("imdgo: too large")
+	ErrFull           = errors.New("imdgo: full")
+	ErrMapMismatch    = errors.New("imdgo: map mismatch")
+	ErrRemoved        = errors.New("imdgo: removed from the cluster")
+	ErrStale          = errors.New("imdgo: stale")
+	ErrDiverged       = errors.New("imdgo: the nodes have diverged")
+	ErrInvalid        = errors.New("imdgo: invalid")
+	ErrDeleteEntry    = errors.New("imdgo: delete the entry")
+)
+
+// ErrOldMember is returned for an operation that needs a later protocol version than some member
+// supports. The operation was not applied. No operation of version 1 can return it.
+var ErrOldMember = errors.New("imdgo: a member has an older release")
+
+// Invalidf returns an error that wraps [ErrInvalid] and the formatted cause.
+func Invalidf(format string, args ...any) error {
+	return fmt.Errorf("%w: %w", ErrInvalid, fmt.Errorf(format, args...))
+}
+
+// Wrap prefixes err with the operation and, if it is not empty, the map name. It returns nil if err
+// is nil.
+func Wrap(operation, mapName string, err error) error {
+	if err == nil {
+		return nil
+	}
+	if mapName == "" {
+		return fmt.Errorf("%s: %w", operation, err)
+	}
+	return fmt.Errorf("%s in map %q: %w", operation, mapName, err)
+}
+
+// WithContext returns an error that wraps err and, if ctx is done, the context's error.
+func WithContext(ctx context.Context, err error) error {
+	if cause := ctx.Err(); cause != nil {
+		return fmt.Errorf("%w: %w", err, cause)
+	}
+	return err
+}
+
+// Catch recovers a panic, stops the node by calling fail, and reports the panic in *err as
+// [ErrClosed]. It is for functions that run on a caller's goroutine, and must be deferred directly.
+// See [panics.Catch].
+func Catch(fail func(error), err *error) {
+	if fail == nil {
+		return
+	}
+	if p := recover(); p != nil {
+		e := panics.New(p)
+		fail(e)
+		*err = fmt.Errorf("%w: %w", ErrClosed, e)
+	}
+}

@@ -1,0 +1,52 @@
+package kv
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/node"
+)
+
+// MapOptions are the options of a map.
+type MapOptions struct {
+	Err     error // an option is not valid
+	Declare []command.Option
+	Read    ReadOptions // the default of Map.GetEntry
+	HasTTL  bool
+	times
+}
+
+// times are the options of a map about the age of its entries. 0: the map has no such option.
+type times struct{ MapTTL, Idle, RefreshAfter time.Duration }
+
+// WriteOptions are the options of a write.
+type WriteOptions struct {
+	TTL command.TTL
+	Err error // an option is not valid
+}
+
+// ReadOptions are the options of a read.
+type ReadOptions = node.Guarantee
+
+// CheckTTL returns an error if a TTL is negative.
+func CheckTTL(d time.Duration) error {
+	if d < 0 {
+		return errs.Invalidf("TTL %v: it must not be negative", d)
+	}
+	return nil
+}
+
+// PolicyNames has the names of the eviction policies.
+var PolicyNames = []string{command.S3FIFO: "S3FIFO", command.LRU: "LRU", command.NoEviction: "NoEviction"}
+
+// PolicyName returns the name of a policy.
+func PolicyName(p command.Policy) string {
+	if int(p) < len(PolicyNames) {
+		return PolicyNames[p]
+	}
+	return fmt.Sprintf("EvictionPolicy(%d)", uint8(p))
+}
+
+var ErrIdle = errs.Invalidf("a TTL in a map with MaxIdle: each use sets the deadline of its entries")

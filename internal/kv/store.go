@@ -1,0 +1,204 @@
+// Package kv implements maps on top of a node: it encodes keys and values, routes them to shards,
+// and reads, writes, updates and watches entries.
+package kv
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/config"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/watch"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// Store is what all maps of a node share.
+type Store struct {
+	Node       *node.Node
+	Log        hclog.Logger
+	Config     *config.Config
+	Usages     CounterSet
+	Closed     atomic.Bool
+	Background *Background
+	updates    updates
+	renewals   sync.Map // from each raftGroup to its *renewals
+	hubs       *watch.Hubs
+	Unstored   atomic.Uint64 // loaded values that could not be stored
+	Reminders  reminders
+}
+
+// Start starts the node. After an error, the listener is closed.
+func (c *Store) Start(cfg node.Config) (err error) {
+	c.Log = cfg.Logger
+	if c.Node, err = node.New(cfg); err != nil {
+		if cfg.Listener != nil {
+			err = errors.Join(err, ignoreClosed(cfg.Listener.Close()))
+		}
+		return errs.Wrap("starting imdgo", "", err)
+	}
+	c.hubs = &watch.Hubs{Closing: c.Background.Closing, Start: c.Background.Start, Readable: c.Node.Readable,
+		Fail: c.Fail}
+	return nil
+}
+
+// WaitReady waits until this node can serve reads and writes.
+func (c *Store) WaitReady(ctx context.Context) (err error) {
+	defer errs.Catch(c.Fail, &err)
+	if err := c.Node.InService(); err != nil && !c.Closed.Load() {
+		return errs.Wrap("getting ready", "", err)
+	}
+	return errs.Wrap("getting ready", "", c.Node.Ready(ctx))
+}
+
+// Readable returns nil if this node can serve local reads: it has received the cluster's entries,
+// and knows the cluster's time.
+func (c *Store) Readable() (err error) {
+	defer errs.Catch(c.Fail, &err)
+	if err := c.Err(); err != nil {
+		return errs.Wrap("checking local reads", "", err)
+	}
+	return errs.Wrap("checking local reads", "", cmp.Or(c.Node.Readable(), c.Node.InService()))
+}
+
+func (c *Store) WaitForLoads() {
+	if !c.Background.finished() {
+		c.Log.Warn("closed the cache although a function that was passed to GetOrLoad or Update still runs",
+			"event", "load_still_runs")
+	}
+}
+
+// Fail stops the node after a panic in this package.
+func (c *Store) Fail(err error) { c.Node.Fail(err) }
+
+// Err returns an error if the cache is closed, or has stopped because of a fault.
+func (c *Store) Err() error {
+	if c.Closed.Load() {
+		return errs.ErrClosed
+	}
+	return c.Node.Failure()
+}
+
+// stopIf stops the node if recover has returned a panic, and reports whether it has.
+func (c *Store) stopIf(recovered any) bool {
+	if recovered != nil {
+		c.Fail(panics.New(recovered))
+	}
+	return recovered != nil
+}
+
+// Usable returns an error if the cache is closed or ctx has ended.
+func (c *Store) Usable(ctx context.Context) error {
+	if err := c.Err(); err != nil || ctx.Err() == nil {
+		return err
+	}
+	return errs.WithContext(ctx, errs.ErrTimeout)
+}
+
+// Bound returns ctx with the cache's timeout, unless ctx has a deadline.
+func (c *Store) Bound(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, c.Config.Timeout)
+}
+
+func (c *Store) ExpiresAt(deadline int64) time.Time {
+	if deadline == 0 {
+		return time.Time{}
+	}
+	return c.Node.Wall(deadline)
+}
+
+// remaining returns the time to live of an entry, or 0 if the entry has no deadline. The second
+// result is false if there is no entry, or if the deadline has passed since the read.
+func (c *Store) remaining(e *group.Entry) (time.Duration, bool) {
+	if e.Deadline == 0 {
+		return 0, e.Found()
+	}
+	left := c.Node.Remaining(e.Deadline)
+	return max(left, 0), left > 0
+}
+
+// NewStore returns a store without a node. The caller must call start.
+func NewStore(s *config.Config) *Store {
+	c := &Store{Config: s}
+	c.Background = newBackground(c.Fail)
+	return c
+}
+
+func ignoreClosed(err error) error {
+	if errors.Is(err, net.ErrClosed) {
+		return nil
+	}
+	return err
+}
+
+// reminders are the warnings that are logged once a minute as long as their reason lasts.
+type reminders struct {
+	mu   sync.Mutex
+	last map[string]time.Time // guarded by mu
+}
+
+// Due reports whether a warning about a subject is to be logged now.
+func (r *reminders) Due(subject string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if last, logged := r.last[subject]; logged && time.Since(last) < time.Minute {
+		return false
+	}
+	if r.last == nil {
+		r.last = make(map[string]time.Time)
+	}
+	r.last[subject] = time.Now()
+	return true
+}
+
+// maxUserWait is how long Close waits for functions of the user that ignore their context.
+const maxUserWait = 5 * time.Second
+
+// Background owns the goroutines that work for the maps of a cache: loads, updates, renewals, and
+// the hubs of watchers.
+type Background struct {
+	Closing context.Context // ends when the cache closes
+	close   context.CancelFunc
+
+	mu  sync.RWMutex // held for writing while the cache closes, so that no goroutine starts afterwards
+	All panics.Group
+}
+
+func newBackground(fail func(error)) *Background {
+	b := &Background{All: panics.Group{Fail: fail}}
+	b.Closing, b.close = context.WithCancel(context.Background())
+	return b
+}
+
+// Start calls f in a goroutine. It returns false if the cache is closing.
+func (b *Background) Start(f func()) bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	if b.Closing.Err() != nil {
+		return false
+	}
+	b.All.Go(f)
+	return true
+}
+
+// End ends closing.
+func (b *Background) End() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.close()
+}
+
+// finished waits for the goroutines, at most for maxUserWait. It reports whether all have ended.
+func (b *Background) finished() bool { return wait.AtMost(maxUserWait, b.All.Wait) }

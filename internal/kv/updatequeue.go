@@ -1,0 +1,334 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+)
+
+// updates has the calls of Update on this node.
+//
+// A lone caller tries one conditional write on the value that this node has. If the write fails, or
+// if other callers come, a goroutine serves the queue of the key. It claims the key at the leader,
+// runs all waiting changes one after the other, and stores the result with one conditional write.
+// Without the claims, callers on the leader would always win, because they see each version first.
+type updates struct {
+	mu     sync.Mutex // guards queues, and the fields of all queues and updates that change
+	queues map[updateKey]*updateQueue
+}
+
+type updateKey struct {
+	shard *Shard
+	key   string
+}
+
+// content is the encoded value of a key, if there is one.
+type content struct {
+	bytes []byte
+	found bool
+}
+
+// update is one call of Update.
+type update struct {
+	until  time.Time // when the caller leaves at the latest
+	ttl    command.TTL
+	change func(old content) (content, error)
+	done   chan struct{}
+
+	step    updateStep
+	alone   bool      // it shares no write, because a shared one has found no room
+	refusal error     // of the last run of change
+	panic   *Panicked // of change
+	err     error     // why the last run does not count; it may be set while change is running
+}
+
+type updateStep uint8
+
+const (
+	isWaiting  updateStep = iota
+	isRunning             // change is running
+	isSent                // the result of change is a part of a write that is under way
+	isFinished            // the caller may return
+)
+
+// updateQueue has the callers of one key. It exists while a lone caller or a goroutine works for
+// them.
+type updateQueue struct {
+	*updates
+	updateKey
+	waiting []*update // includes some that are finished
+}
+
+// do returns when an update is finished. The error says why its change does not count.
+func (all *updates) do(ctx context.Context, key updateKey, u *update) (err error) {
+	defer errs.Catch(key.shard.Store.Fail, &err)
+	until, ok := ctx.Deadline()
+	if !ok { // a context with a timer would make a lone call slower than a Set
+		until = time.Now().Add(key.shard.Store.Config.Timeout)
+	}
+	u.until, u.done = until, make(chan struct{})
+	if q, first := all.add(key, u); first && q.tryAlone(ctx, u) {
+		return u.err
+	}
+	ctx, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	select {
+	case <-u.done:
+	case <-ctx.Done():
+		all.leave(ctx, key.shard, u)
+		<-u.done // while change is running
+	}
+	return u.err
+}
+
+func (all *updates) add(key updateKey, u *update) (q *updateQueue, first bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if q = all.queues[key]; q == nil {
+		if all.queues == nil {
+			all.queues = make(map[updateKey]*updateQueue)
+		}
+		q, first = &updateQueue{updates: all, updateKey: key}, true
+		all.queues[key] = q
+	}
+	if len(q.waiting) == cap(q.waiting) { // during a long attempt, many callers may come and leave
+		left := q.unfinished()
+		q.waiting = slices.Grow(left, len(left))
+	}
+	q.waiting = append(q.waiting, u)
+	return q, first
+}
+
+// leave finishes an update whose context has ended. If its change is running, run does so later.
+func (all *updates) leave(ctx context.Context, s *Shard, u *update) {
+	unsent := errs.Wrap(whatUpdates, s.name, s.Claims.Unreached(ctx))
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	switch u.step {
+	case isWaiting:
+		u.finish(unsent)
+	case isRunning:
+		u.err = unsent
+	case isSent:
+		u.finish(errs.Wrap(whatUpdates, s.name, errs.WithContext(ctx, errs.ErrUnknownOutcome)))
+	}
+}
+
+// finish lets the caller return. The caller of finish holds the mutex.
+func (u *update) finish(err error) {
+	if u.step != isFinished {
+		u.step, u.err = isFinished, err
+		close(u.done)
+	}
+}
+
+// tryAlone makes one attempt on the caller's goroutine, and reports whether the update is finished.
+// On the leader, the caller first looks at the claims, or it would overtake all other nodes.
+func (q *updateQueue) tryAlone(ctx context.Context, u *update) bool {
+	defer q.pass()
+	return !q.shard.Claims.IsUpdated(q.key) && q.attempt(ctx, []*update{u}, ReadOptions{})
+}
+
+// pass starts a goroutine for the callers that still wait, or removes the queue.
+func (q *updateQueue) pass() {
+	c := q.shard.Store
+	c.stopIf(recover())
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	closed := cmp.Or(c.Err(), errs.ErrClosed)
+	for _, u := range q.waiting {
+		switch u.step {
+		case isRunning: // it has not returned
+			u.finish(errs.Wrap(whatUpdates, q.shard.name, ErrExit))
+		case isSent: // after a panic
+			u.finish(errs.Wrap(whatUpdates, q.shard.name, fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, closed)))
+		}
+	}
+	if len(q.unfinished()) > 0 && c.Err() == nil && c.Background.Start(q.serve) {
+		return
+	}
+	for _, u := range q.waiting {
+		u.finish(errs.Wrap(whatUpdates, q.shard.name, closed))
+	}
+	delete(q.queues, q.updateKey)
+}
+
+// unfinished drops the finished updates, and returns the others. The caller holds the mutex.
+func (q *updateQueue) unfinished() []*update {
+	q.waiting = slices.DeleteFunc(q.waiting, func(u *update) bool { return u.step == isFinished })
+	return q.waiting
+}
+
+// serve works for the callers of the queue. It ends only when it gets a turn, and no caller waits.
+// If it ended earlier, callers that come back would try alone, and overtake the other nodes.
+func (q *updateQueue) serve() {
+	defer q.pass()
+	closing := q.shard.Store.Background.Closing
+	turns := q.shard.Claims.Turns(q.key)
+	defer turns.End(closing)
+	for failed := false; ; {
+		// A write may have failed because this node and the leader disagree about a deadline.
+		how := ReadOptions{Linearizable: !turns.Next(closing) || failed}
+		some, until := q.take()
+		if len(some) == 0 {
+			return
+		}
+		ctx, cancel := context.WithDeadline(context.Background(), until)
+		failed = !q.attempt(ctx, some, how)
+		cancel()
+	}
+}
+
+// take returns the updates of one attempt, and the latest of their deadlines.
+func (q *updateQueue) take() (some []*update, until time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if some = q.unfinished(); len(some) > 0 && some[0].alone {
+		some = some[:1]
+	}
+	for _, u := range some {
+		if u.until.After(until) {
+			until = u.until
+		}
+	}
+	return slices.Clone(some), until
+}
+
+// attempt runs some changes one after the other on the present value, and stores the result if
+// nobody has changed the entry in between. It returns false if it has to be repeated.
+func (q *updateQueue) attempt(ctx context.Context, some []*update, how ReadOptions) bool {
+	base, err := q.shard.Lookup(ctx, q.key, how)
+	if err != nil {
+		return q.conclude(some, errs.Wrap(whatUpdates, q.shard.name, err))
+	}
+	next, ttl := content{base.Bytes, base.Found()}, some[0].ttl
+	var writers []*update
+	for _, u := range some {
+		existed := next.found
+		if q.run(u, &next) {
+			writers = append(writers, u)
+			if !existed { // the change creates an entry, perhaps after an earlier one has removed it
+				ttl, ttl.Keep = u.ttl, false
+			}
+		}
+	}
+	writes := len(writers) > 0 && (next.found || base.Found())
+	if !writes && !how.Linearizable { // without a write, nothing checks that the value is the newest
+		return q.attempt(ctx, some, ReadOptions{Linearizable: true})
+	}
+	if !q.send(writers) {
+		return false
+	}
+	if !writes {
+		return q.conclude(some, nil)
+	}
+	applied, err := q.write(ctx, base.Version, next, ttl)
+	switch {
+	case len(writers) > 1 && (errors.Is(err, errs.ErrTooLarge) || errors.Is(err, errs.ErrFull)):
+		for _, u := range some {
+			u.alone = true
+		}
+	case err != nil: // the others have seen values that may never exist, and run again
+		return q.conclude(writers, err)
+	case applied:
+		return q.conclude(some, nil)
+	}
+	q.withdraw(writers)
+	return false
+}
+
+// run runs the change of an update, unless its caller has left. It reports whether the change has
+// replaced next.
+func (q *updateQueue) run(u *update, next *content) bool {
+	if !q.advance(u, isWaiting, isRunning) {
+		return false
+	}
+	changed, ok := u.call(*next)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if u.step = isWaiting; u.err != nil {
+		u.finish(u.err)
+		return false
+	}
+	if ok {
+		*next = changed
+	}
+	return ok
+}
+
+// call calls change, and reports whether it has returned without an error. A panic counts as an
+// error: the old value may have caused it.
+func (u *update) call(old content) (next content, ok bool) {
+	u.panic = nil
+	defer func() {
+		if p, is := recover().(Panicked); is {
+			u.panic = &p
+		}
+	}()
+	next, u.refusal = CallUser(func() (content, error) { return u.change(old) })
+	return next, u.refusal == nil
+}
+
+// advance takes an update from one step to another. It returns false if it is at another step.
+func (q *updateQueue) advance(u *update, from, to updateStep) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if u.step != from {
+		return false
+	}
+	u.step = to
+	return true
+}
+
+// send records that the changes of some updates are about to be sent. It returns false if a caller
+// has left, and believes that its change will never be applied.
+func (q *updateQueue) send(writers []*update) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if slices.ContainsFunc(writers, func(u *update) bool { return u.step == isFinished }) {
+		return false
+	}
+	for _, u := range writers {
+		u.step = isSent
+	}
+	return true
+}
+
+// withdraw records that the write of some updates was not applied.
+func (q *updateQueue) withdraw(writers []*update) {
+	for _, u := range writers {
+		q.advance(u, isSent, isWaiting)
+	}
+}
+
+// conclude finishes some updates. It returns true, which is then the result of attempt.
+func (q *updateQueue) conclude(some []*update, err error) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, u := range some {
+		u.finish(err)
+	}
+	return true
+}
+
+// write replaces the entry if it has a version. After ErrUnknownOutcome, nobody may repeat it.
+func (q *updateQueue) write(ctx context.Context, old uint64, next content, ttl command.TTL) (applied bool, err error) {
+	s, kind := q.shard, command.SetIfVersion
+	if !next.found {
+		kind = command.DeleteIfVersion
+	}
+	r, err := s.Do(ctx, kind, whatUpdates, len(q.key)+len(next.bytes), func(dst []byte, patience uint64) []byte {
+		if !next.found {
+			return command.AppendDeleteIfVersion(dst, patience, s.Target, q.key, old)
+		}
+		return command.AppendSetIfVersion(dst, patience, s.Target, q.key, old, ttl, next.bytes)
+	})
+	return r.Code == command.Applied, err
+}

@@ -1,0 +1,59 @@
+package loader
+
+import (
+	"context"
+	"reflect"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+)
+
+// refreshPause is the time after a failed refresh until the next one of the same key on this node.
+const refreshPause = time.Second
+
+// refresh begins to load new values for the entries that are old. It does not wait.
+func (e *Loader[K, V]) refresh(ctx context.Context, from source[K, V], opts kv.WriteOptions, hits ...kv.Hit[K]) {
+	if e.RefreshAfter == 0 {
+		return
+	}
+	defer panics.Catch(e.Store.Fail)
+	ttl, err := e.WriteTTL(opts)
+	if !ttl.Explicit { // if an operator has shortened the TTL of the map, a new value must not look old
+		ttl.Nanoseconds, ttl.Explicit = int64(e.MapTTL), true
+	}
+	var old []*wanted[K]
+	limit, left := e.Store.Config.Timeout, ttl.Nanoseconds-int64(e.RefreshAfter)
+	for _, h := range hits {
+		isOld := left > 0 && h.Deadline != 0 && e.Store.Node.Passed(h.Deadline-left)
+		if isOld && err == nil && len(old) < command.MaxElements {
+			w := &wanted[K]{typed: h.UserKey, shard: h.Shard, reached: true, there: group.Entry{Version: h.Version}}
+			w.flightKey = flightKey{table: h.Shard.Table, values: reflect.TypeFor[V](), key: h.Key, refresh: true}
+			old, limit = append(old, w), max(limit, e.Store.Node.Remaining(h.Deadline))
+		}
+	}
+	if len(old) == 0 {
+		return
+	}
+	l := &loading[K, V]{Loader: e, source: from, ttl: ttl}
+	e.flights.refresh(ctx, boardings(old), limit, from.many != nil, func(fl *flight) func() time.Duration {
+		return l.newTrip(fl, old).runRefresh
+	})
+}
+
+// runRefresh runs a refresh, and returns the time until the next one of its keys may begin. Without
+// that pause, a node would ask the leader at each read while another node loads the value.
+func (t *trip[K, V]) runRefresh() time.Duration {
+	t.run()
+	err := t.err.Load()
+	if err == nil || t.Store.Err() != nil {
+		return min(t.RefreshAfter, refreshPause)
+	}
+	if t.Store.Reminders.Due("refresh\n" + t.Name) {
+		t.Store.Log.Warn("a refresh has failed; the old value stays until its deadline", "event", "refresh_failed",
+			"map", t.Name, "error", *err)
+	}
+	return refreshPause
+}

@@ -1,0 +1,97 @@
+package manage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/wait"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// verifyPause is the time between two looks for the hashes of other nodes, which report once a
+// second.
+const verifyPause = 50 * time.Millisecond
+
+// Verify compares the entries of all nodes that answer.
+func (c *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, err error) {
+	defer errs.Catch(c.cache.Fail, &err)
+	const what = "comparing the nodes"
+	ctx, cancel := c.cache.Bound(ctx)
+	defer cancel()
+	before := c.cache.Node.Members()
+	parts := c.cache.Node.Partitions().All()
+	_, err = c.cache.Node.Do(ctx, 0, command.AppendChecksum)
+	results := append(kv.ForEach(parts, func(_ int, p *partition.Partition) error {
+		_, err := p.Do(ctx, 0, command.AppendChecksum)
+		return err
+	}), err)
+	if err := errors.Join(results...); err != nil {
+		return nil, errs.Wrap(what, "", kv.NotSent(err))
+	}
+	for {
+		replicas, missing := c.compared(len(parts), before)
+		if missing == "" {
+			return replicas, errs.Wrap(what, "", diverged(replicas))
+		}
+		if wait.Pause(ctx, verifyPause); ctx.Err() != nil {
+			return replicas, errs.Wrap(what, "", fmt.Errorf("%w: %s has not reported its hash: %w", errs.ErrTimeout, missing,
+				ctx.Err()))
+		}
+	}
+}
+
+// compared returns the hashes of all copies, and a node that has yet to report one, "" if there is
+// none. before is a view from before the comparison.
+func (c *Manager) compared(partitions int, before *health.Table) (replicas []monitor.ReplicaHash, missing string) {
+	view, placement := c.cache.Node.Members(), c.cache.Partitions()
+	add := func(group uint16, node string) {
+		m, former := view.Row(node).Figures, before.Row(node).Figures
+		sum := m.Checksum(group)
+		if sum.Index == former.Checksum(group).Index {
+			missing = node
+		}
+		replicas = append(replicas, monitor.ReplicaHash{
+			NodeID:    node,
+			Partition: int(group) - 1,
+			Index:     sum.Index,
+			Hash:      sum.Hash,
+		})
+	}
+	for _, row := range view.Rows {
+		if row.Error == "" {
+			add(0, row.NodeID)
+		}
+	}
+	for i := range min(partitions, len(placement)) {
+		for _, node := range placement[i].Replicas {
+			add(uint16(i+1), node)
+		}
+	}
+	for _, r := range replicas { // another comparison may have begun meanwhile
+		if i := slices.IndexFunc(replicas,
+			func(o monitor.ReplicaHash) bool { return o.Partition == r.Partition }); replicas[i].Index != r.Index {
+			missing = r.NodeID
+		}
+	}
+	return replicas, missing
+}
+
+// diverged returns an error if two copies differ.
+func diverged(replicas []monitor.ReplicaHash) error {
+	for _, r := range replicas {
+		i := slices.IndexFunc(replicas, func(o monitor.ReplicaHash) bool { return o.Partition == r.Partition })
+		if first := replicas[i]; first.Hash != r.Hash {
+			return fmt.Errorf("%w: at log entry %d of partition %d, %s has the hash %016x, and %s has %016x",
+				errs.ErrDiverged, r.Index, r.Partition, first.NodeID, first.Hash, r.NodeID, r.Hash)
+		}
+	}
+	return nil
+}

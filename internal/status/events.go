@@ -1,0 +1,117 @@
+package status
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// Events yields the events whose Number is greater than after, in the order in which they arrived
+// at this node.
+func (c *Status) Events(ctx context.Context, after uint64) iter.Seq[monitor.Event] {
+	return func(yield func(monitor.Event) bool) {
+		for next := after; ; {
+			events, now, changed := c.EventsAfter(next)
+			for _, e := range events {
+				if !yield(e) {
+					return
+				}
+			}
+			if next = now; ctx.Err() != nil {
+				return
+			}
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				return
+			case <-c.Background.Closing.Done():
+				return
+			}
+		}
+	}
+}
+
+// EventsAfter returns the events after a number, and the number of the newest one. The channel changed
+// is closed when the next event arrives.
+func (c *Status) EventsAfter(after uint64) (events []monitor.Event, now uint64, changed <-chan struct{}) {
+	defer panics.Catch(c.Fail)
+	found, now, changed := c.journal.Since(after)
+	for i, e := range found {
+		details := make(map[string]string, len(e.Details)/2)
+		for i := 0; i+1 < len(e.Details); i += 2 {
+			details[e.Details[i]] = e.Details[i+1]
+		}
+		events = append(events, monitor.Event{
+			Seq:     now - uint64(len(found)-i-1),
+			NodeID:  e.Node,
+			Time:    e.At.UTC(),
+			Level:   slog.Level(e.Level),
+			Name:    e.Name,
+			Text:    e.Text,
+			Details: details,
+		})
+	}
+	return events, now, changed
+}
+
+// recorder is a logger that also writes the lines with an event into a journal.
+type recorder struct {
+	hclog.Logger
+	implied []any // of With
+	events  *eventlog.Journal
+	now     func() time.Time
+	node    func() string // the present NodeID
+}
+
+// Info implements hclog.Logger.
+func (r recorder) Info(msg string, args ...any) {
+	r.record(slog.LevelInfo, msg, args)
+	r.Logger.Info(msg, args...)
+}
+
+// Warn implements hclog.Logger.
+func (r recorder) Warn(msg string, args ...any) {
+	r.record(slog.LevelWarn, msg, args)
+	r.Logger.Warn(msg, args...)
+}
+
+// Error implements hclog.Logger.
+func (r recorder) Error(msg string, args ...any) {
+	r.record(slog.LevelError, msg, args)
+	r.Logger.Error(msg, args...)
+}
+
+// Named implements hclog.Logger.
+func (r recorder) Named(name string) hclog.Logger {
+	r.Logger = r.Logger.Named(name)
+	return r
+}
+
+// With implements hclog.Logger.
+func (r recorder) With(args ...any) hclog.Logger {
+	r.Logger, r.implied = r.Logger.With(args...), slices.Concat(r.implied, args)
+	return r
+}
+
+func (r recorder) record(level slog.Level, msg string, args []any) {
+	if len(args) < 2 || args[0] != "event" {
+		return // a line of another library
+	}
+	e := eventlog.Event{Node: r.node(), At: r.now(), Level: int8(level), Name: fmt.Sprint(args[1]), Text: msg}
+	for _, arg := range slices.Concat(args[2:], r.implied) {
+		if t, ok := arg.(time.Time); ok {
+			arg = t.UTC().Format(time.RFC3339)
+		}
+		e.Details = append(e.Details, fmt.Sprint(arg))
+	}
+	r.events.Add(e)
+}

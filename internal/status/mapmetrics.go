@@ -1,0 +1,206 @@
+package status
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+const (
+	// maxLabeledMaps is the number of maps with samples of their own. The others are added up as
+	// otherMaps, so that a program with thousands of maps does not overload its monitoring system.
+	maxLabeledMaps = 100
+	otherMaps      = "_other"
+)
+
+// mapMetrics adds the metrics that each map has.
+func (g *gatherer) mapMetrics() {
+	labels := &g.mapLabels
+	labels.mu.Lock() // before the counts are read: an old count would look like a fall, and the next one like a rise
+	defer labels.mu.Unlock()
+	local := g.localMaps()
+	labels.choose(local)
+	label := labels.of
+	gauges, counters, histograms := new(sums), new(sums), new(sums)
+	for _, m := range local {
+		gauges.add("entries", float64(m.Entries), "map", label(m.Name))
+		gauges.add("map_bytes", float64(m.Bytes), "map", label(m.Name))
+		counters.add("evictions_total", float64(m.Evicted-m.Limited), "map", label(m.Name), "reason", "budget")
+		counters.add("evictions_total", float64(m.Limited), "map", label(m.Name), "reason", "map_limit")
+		counters.add("expirations_total", float64(m.Expired), "map", label(m.Name))
+	}
+	for _, u := range g.Usages.All() {
+		name := label(u.Name)
+		counters.add("reads_total", float64(u.Hits.Total()), "map", name, "result", "hit")
+		counters.add("reads_total", float64(u.Misses.Total()), "map", name, "result", "miss")
+		for kind, op := range operationNames {
+			if n := u.Writes[kind].Load(); n > 0 && op != "" {
+				counters.add("writes_total", float64(n), "map", name, "op", op)
+			}
+		}
+		if took := u.Took.Read(); took.Count() > 0 || u.Shared.Load() > 0 {
+			counters.add("loads_total", float64(u.Loaded.Load()), "map", name, "result", "ok")
+			counters.add("loads_total", float64(u.Failed.Load()), "map", name, "result", "error")
+			counters.add("loads_total", float64(u.Shared.Load()), "map", name, "result", "shared")
+			histograms.merge("load_duration_seconds", took, "map", name)
+		}
+	}
+	for key, c := range counters.by {
+		c.value = labels.count(key, c.value)
+	}
+	g.add(monitor.Gauge, "entries", "Entries of a map on this node. An expired entry counts until it leaves memory.",
+		gauges.samples("entries")...)
+	g.add(monitor.Gauge, "map_bytes", "The memory of these entries.", gauges.samples("map_bytes")...)
+	g.add(monitor.Counter, "evictions_total",
+		"Entries on this node that were removed to make room: in the memory budget, or below the limits of the map.",
+		counters.samples("evictions_total")...)
+	g.add(monitor.Counter, "expirations_total",
+		"Entries on this node that were removed because their deadline had passed.",
+		counters.samples("expirations_total")...)
+	g.add(monitor.Counter, "reads_total", "Reads on this node.", counters.samples("reads_total")...)
+	g.add(monitor.Counter, "writes_total", "Writes on this node that have been applied.",
+		counters.samples("writes_total")...)
+	g.add(monitor.Counter, "loads_total",
+		"Calls of load functions on this node; their sum is that of the cluster. A shared value comes from another "+
+			"caller's load, on any node.",
+		counters.samples("loads_total")...)
+	g.add(monitor.Histogram, "load_duration_seconds", "The time of load functions.",
+		histograms.samples("load_duration_seconds")...)
+}
+
+// operationNames has the label of each kind of operation, by command.Kind.
+var operationNames = []string{
+	command.Set:                "set",
+	command.SetIfAbsent:        "cas",
+	command.SetIfVersion:       "cas",
+	command.SetIfUnchanged:     "load",
+	command.SetMany:            "many",
+	command.Delete:             "delete",
+	command.DeleteIfVersion:    "cas",
+	command.SetTTL:             "expire",
+	command.Clear:              "clear",
+	command.Increment:          "increment",
+	command.SetManyIfUnchanged: "load",
+}
+
+// localMaps returns the content of all maps on this node, sorted by their names.
+func (g *gatherer) localMaps() (local []fsm.MapInfo) {
+	byName := make(map[string]fsm.MapInfo)
+	for _, group := range g.Status.Node.Groups() {
+		for _, m := range group.State.Maps() {
+			if command.IsInternal(m.Name) {
+				continue // it belongs to imdgo itself
+			}
+			sum := byName[m.Name]
+			m.Entries += sum.Entries
+			m.Bytes += sum.Bytes
+			m.Evicted += sum.Evicted
+			m.Limited += sum.Limited
+			m.Expired += sum.Expired
+			byName[m.Name] = m
+		}
+	}
+	return slices.SortedFunc(maps.Values(byName), func(a, b fsm.MapInfo) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// largestMaps returns the maps with samples of their own: the ones with the most entries.
+func largestMaps(all []fsm.MapInfo) (names []string) {
+	largest := slices.Clone(all)
+	slices.SortStableFunc(largest, func(a, b fsm.MapInfo) int { return cmp.Compare(b.Entries, a.Entries) })
+	for _, m := range largest[:min(len(largest), maxLabeledMaps)] {
+		names = append(names, m.Name)
+	}
+	return names
+}
+
+// mapLabels remembers which maps have samples of their own, and the last counts. So a counter never
+// falls when a map is dropped, or when a partition moves to another node.
+type mapLabels struct {
+	mu    sync.Mutex // guards all below
+	named map[string]bool
+	last  map[string]rising // by metric and labels
+}
+
+// rising is a counter that never falls: the sum of all rises of a value.
+type rising struct{ value, sum float64 }
+
+// choose gives the largest maps samples of their own, as long as there is room. The caller holds
+// mu, as for all methods.
+func (l *mapLabels) choose(all []fsm.MapInfo) {
+	if l.named == nil {
+		l.named, l.last = make(map[string]bool), make(map[string]rising)
+	}
+	for _, name := range largestMaps(all) {
+		l.of(name)
+	}
+}
+
+// of returns the label of a map, which never changes.
+func (l *mapLabels) of(name string) string {
+	if !l.named[name] && len(l.named) == maxLabeledMaps {
+		return otherMaps
+	}
+	l.named[name] = true // a map can have reads before its first entry, and its counts must not move
+	return name
+}
+
+func (l *mapLabels) count(key string, value float64) float64 {
+	r := l.last[key]
+	r.sum, r.value = r.sum+max(value-r.value, 0), value
+	l.last[key] = r
+	return r.sum
+}
+
+// sums adds up samples with the same labels.
+type sums struct {
+	order []string // metrics with their labels
+	by    map[string]*summed
+}
+
+type summed struct {
+	metric string
+	labels []string
+	value  float64
+	took   metrics.Distribution
+}
+
+func (s *sums) of(metric string, labels []string) *summed {
+	key := metric + "\x00" + strings.Join(labels, "\x00")
+	if s.by == nil {
+		s.by = make(map[string]*summed)
+	}
+	if s.by[key] == nil {
+		s.by[key] = &summed{metric: metric, labels: labels}
+		s.order = append(s.order, key)
+	}
+	return s.by[key]
+}
+
+func (s *sums) add(metric string, value float64, labels ...string) {
+	s.of(metric, labels).value += value
+}
+
+func (s *sums) merge(metric string, d metrics.Distribution, labels ...string) {
+	s.of(metric, labels).took.Merge(d)
+}
+
+// samples returns the samples of one metric.
+func (s *sums) samples(metric string) (samples []monitor.Sample) {
+	for _, key := range s.order {
+		switch v := s.by[key]; {
+		case v.metric != metric:
+		case v.took.Counts != nil:
+			samples = append(samples, distribution(v.took, v.labels...))
+		default:
+			samples = append(samples, sample(v.value, v.labels...))
+		}
+	}
+	return samples
+}

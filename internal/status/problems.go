@@ -1,0 +1,428 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/config"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+const (
+	// maxOffset is by how much the wall clocks of two nodes may differ.
+	maxOffset = time.Second
+	// maxLag is how far a member may be behind.
+	maxLag = 10 * time.Second
+	// certificateWarning is how long before its end a certificate is a problem.
+	certificateWarning = 14 * 24 * time.Hour
+	// recentRefusal is how long a rejected write is a problem if its map remains full.
+	recentRefusal = time.Minute
+	// maxFullMaps bounds a node's report: a full memory budget can reject writes to every map.
+	maxFullMaps = 8
+	// recentLoss is how long a partition that has lost its entries is a problem.
+	recentLoss = time.Hour
+)
+
+// Problems returns everything that is wrong with the cluster: first the severe problems, then the
+// warnings, and last the losses of the past hour, which are also warnings.
+func (c *Status) Problems() []monitor.Problem {
+	defer panics.Catch(c.Fail)
+	if c.Closed.Load() {
+		return []monitor.Problem{{Name: "closed", Text: "the cache is closed", Severe: true}}
+	}
+	stats, rows := c.Stats(), c.Node.Members().Rows
+	problems := slices.Concat(quorumProblems(stats, rows, c.Config), memberProblems(rows),
+		c.partitionProblems(c.Partitions(), rows, stats.Leader != ""))
+	for _, m := range rows {
+		if m.NodeID == stats.NodeID {
+			continue
+		}
+		problems = append(problems, problemsOf(m.NodeID, m.Figures.Problems)...)
+	}
+	problems = append(problems, problemsOf(stats.NodeID, c.ownProblems())...)
+	problems = append(problems, c.formerLosses(problems)...)
+	reachable := health.Table{Rows: slices.DeleteFunc(slices.Clone(rows), func(r health.Row) bool {
+		return r.Error != "" // its last report may no longer be true
+	})}
+	for _, m := range reachable.Rows {
+		if stats.Leader != "" && m.ClockOffset.Abs() > maxOffset {
+			problems = append(problems, monitor.Problem{Name: "clock_differs", NodeID: m.NodeID, Text: fmt.Sprintf(
+				"the wall clock is %v away from the leader's: check the time service of the machine; deadlines are "+
+					"right all the same, but shown times are not", m.ClockOffset.Round(time.Millisecond))})
+		}
+	}
+	for _, d := range health.Divergences(rows) {
+		problems = append(problems, monitor.Problem{Name: "replicas_diverged", Severe: true, Text: fmt.Sprintf(
+			"members have applied different logs, so their entries can differ: %v; restart the members in the "+
+				"minority without their data directories, one at a time, and report the bug", d)})
+	}
+	if id := cmp.Or(reachable.WithoutDataDir()...); id != "" {
+		problems = append(problems, monitor.Problem{
+			Name:   "data_dirs_differ",
+			NodeID: id,
+			Text:   "the node has no data directory, and others have one: set WithDataDir on all nodes or on none",
+		})
+	}
+	slices.SortStableFunc(problems, func(a, b monitor.Problem) int { return cmp.Compare(rank(a), rank(b)) })
+	seen := make(map[monitor.Problem]bool)
+	return slices.DeleteFunc(problems, func(p monitor.Problem) bool {
+		isDuplicate := seen[p]
+		seen[p] = true
+		return isDuplicate
+	})
+}
+
+func rank(p monitor.Problem) int {
+	switch {
+	case p.Severe:
+		return 0
+	case p.Name == "entries_lost" || p.Name == "partition_lost":
+		return 2
+	}
+	return 1
+}
+
+// problemsOf returns the problems that a node has reported, with the node's ID.
+func problemsOf(node string, problems []monitor.Problem) []monitor.Problem {
+	problems = slices.Clone(problems)
+	for i := range problems {
+		if problems[i].Name != "writes_refused" { // every replica reports this problem of the cluster
+			problems[i].NodeID = node
+		}
+	}
+	return problems
+}
+
+// ownProblems returns the problems that only this node knows.
+func (c *Status) ownProblems() (problems []monitor.Problem) {
+	add := func(name string, severe bool, format string, args ...any) {
+		problems = append(problems, monitor.Problem{Name: name, Text: fmt.Sprintf(format, args...), Severe: severe})
+	}
+	if c.Closed.Load() {
+		return nil
+	}
+	c.silence.notice(c.Partitions())
+	if err := c.Node.InService(); err != nil {
+		add("drained", false, "%v: end its process before, or the member returns to service then", err)
+	} else if err := c.Node.Readable(); err != nil {
+		add("not_readable", true, "local reads miss entries: %v", err)
+	}
+	if l := c.Node.Loss(); !l.At.IsZero() && time.Since(l.At) < recentLoss {
+		add("entries_lost", false, entriesLost, l.Entries, "this member", l.At.UTC().Format(time.TimeOnly), l.Reason)
+	}
+	if err := c.Node.DiskError(); err != nil {
+		add("disk_failed", true, "writes on the member time out, because the log cannot be written: %v; free some "+
+			"space on the disk of the data directory", err)
+	}
+	if err := c.Node.Partitions().Refused(); err != nil {
+		add("placement_refused", true, "partitioned maps may fail on the member: %v", err)
+	}
+	for _, name := range c.fullMaps() {
+		add("writes_refused", true, "writes to the map %q return ErrFull, because entries with NoEviction fill it: "+
+			"delete some of them, or raise the memory budget of all nodes or the map's limits", name)
+	}
+	if expires := c.Node.Gauges().Certificate; !expires.IsZero() && time.Until(expires) < certificateWarning {
+		expired, state := time.Until(expires) < 0, "is valid until"
+		if expired {
+			state = "has expired at"
+		}
+		add("certificate_expires", expired, "the certificate of the member %s %s UTC: "+
+			"replace the certificate, or the members refuse each other", state, expires.UTC().Format(time.DateTime))
+	}
+	if reason := c.Config.Misfit(); reason != "" {
+		add("budget_misfit", false, "the memory budget may not hold: %s", reason)
+	}
+	if c.Config.Exposed {
+		add("port_open", false, "everybody who reaches the port can read and change the cache: set WithSecret "+
+			"on all members")
+	}
+	for _, conflict := range c.Node.Conflicts() {
+		add(conflict.Name, conflict.Name == "two_clusters", "%s", conflict.Text)
+	}
+	for _, text := range c.obstacles() {
+		add("handshake_fails", false, "%s", text)
+	}
+	return problems
+}
+
+// fullMaps returns the maps whose replicas on this node have recently rejected a write, and still
+// have no space for it.
+func (c *Status) fullMaps() (names []string) {
+	for _, g := range c.Node.Groups() {
+		names = append(names, g.State.FullMaps(g.Clock.Now()-int64(recentRefusal))...)
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	return names[:min(len(names), maxFullMaps)]
+}
+
+// obstacles says why processes that run are missing. A leader speaks for all members.
+func (c *Status) obstacles() []string {
+	texts := c.Node.Obstacles()
+	if len(texts) == 0 {
+		return nil
+	}
+	for _, m := range c.Members() {
+		if m.Error == "" && m.Role == monitor.RoleLeader && m.NodeID != c.Node.ID() {
+			return nil
+		} else if m.Error == "" {
+			delete(texts, m.Address) // the member has connected to this node
+		}
+	}
+	return slices.Sorted(maps.Values(texts))
+}
+
+// entriesLost is the text of the problem with the same name.
+const entriesLost = "the cluster has lost the %v entries of %s at %s UTC: %s; load them again; " +
+	"WithUncleanRecovery keeps old entries after such a loss, and WithDataDir keeps all of them"
+
+// formerLosses returns the losses of processes that have ended since then. Their events are still
+// there. reported are the problems that the running processes know.
+func (c *Status) formerLosses(reported []monitor.Problem) (problems []monitor.Problem) {
+	events, _, _ := c.EventsAfter(0)
+	for _, e := range events {
+		address, _, _ := strings.Cut(e.NodeID, "/")
+		isSame := func(p monitor.Problem) bool { return p.Name == e.Name && strings.HasPrefix(p.NodeID, address+"/") }
+		if e.Name == "entries_lost" && c.Config.Clock.Now().Sub(e.Time) < recentLoss &&
+			!slices.ContainsFunc(reported, isSame) {
+			text := fmt.Sprintf(entriesLost, e.Details["entries"], address, e.Time.Format(time.TimeOnly),
+				e.Details["reason"])
+			problems = append(problems, monitor.Problem{Name: e.Name, Text: text})
+		}
+	}
+	return problems
+}
+
+// quorumProblems returns the problems of the voters as a whole.
+func quorumProblems(s Stats, rows []health.Row, settings *config.Config) []monitor.Problem {
+	if !s.QuorumLost.IsZero() {
+		text := fmt.Sprintf("writes have failed since %s UTC, because too many voters are missing: %s; %s",
+			s.QuorumLost.UTC().Format(time.TimeOnly), s.MissingVoters,
+			afterLostQuorum(rows, settings.Membership.KeepOld))
+		return []monitor.Problem{{Name: "quorum_lost", Severe: true, Text: text}}
+	}
+	if s.Leader == "" {
+		return []monitor.Problem{{Name: "no_leader", Severe: true,
+			Text: "this node knows no leader, and writes wait: an election takes a few seconds at most; if it takes " +
+				"longer, check the network of this node"}}
+	}
+	voters, missing := countVoters(rows)
+	if missing > 0 && voters-missing == voters/2+1 {
+		return []monitor.Problem{{Name: "no_spare_voter",
+			Text: fmt.Sprintf("%d of %d voters are missing: stop no other voter, or writes fail", missing, voters)}}
+	}
+	return slices.Concat(missingMembers(rows, voters, settings), zoneProblems(rows))
+}
+
+// afterLostQuorum says what to do when too many voters are missing. Only a person knows whether
+// their machines are gone for good.
+func afterLostQuorum(rows []health.Row, keepsOld bool) string {
+	voters, missing := countVoters(rows)
+	result, reason := "nothing is lost", "their machines are gone for good"
+	inMemory := func(r health.Row) bool { return r.Votes() && r.Error != "" && !r.Durable }
+	if 2*missing > voters && slices.ContainsFunc(rows, inMemory) {
+		if result = "the cache goes on with the newest entries that are left"; !keepsOld {
+			result, reason = "the cache begins again without entries", reason+", or if the old entries matter"
+		}
+	}
+	text := fmt.Sprintf("if the missing processes run, repair the network, and do not restart them; "+
+		"if they have ended, start them, and %s; only if %s, call Recover on a remaining node first", result, reason)
+	if voters == 2 {
+		text += "; with a third instance, writes go on while one is missing"
+	}
+	return text
+}
+
+// zoneProblems returns a problem if the cluster does not survive the loss of one zone.
+func zoneProblems(rows []health.Row) []monitor.Problem {
+	var members []quorum.Member
+	voters, _ := countVoters(rows)
+	for _, row := range rows {
+		members = append(members, quorum.Member{Votes: row.Votes(), Zone: row.Zone})
+	}
+	zone, votes := quorum.Dominant(members)
+	if zone == "" || voters < 3 {
+		return nil
+	}
+	return []monitor.Problem{{Name: "zone_has_majority",
+		Text: fmt.Sprintf("%d of the %d voters are in the zone %q: without that zone, writes fail; run more members "+
+			"of the list outside it, in at least two other zones", votes,
+			voters, zone)}}
+}
+
+// missingMembers returns a problem if the cluster has fewer members than the settings name.
+func missingMembers(rows []health.Row, voters int, settings *config.Config) []monitor.Problem {
+	var addresses []string
+	for _, row := range rows {
+		addresses = append(addresses, row.Address)
+	}
+	expected, names := settings.Absent(addresses)
+	if len(rows) == 0 || len(rows) >= expected {
+		return nil
+	}
+	text := fmt.Sprintf("the cluster has %d of the %d nodes in its settings", len(rows), expected)
+	if len(names) == expected-len(rows) {
+		text += ", without " + strings.Join(names, " and ")
+	}
+	text += ": see if the process runs, and if it hangs; if the node is gone for good, correct WithMembers " +
+		"or WithBootstrapQuorum"
+	if voters == 2 {
+		text += "; until then, writes stop if one of the two remaining voters crashes"
+	}
+	return []monitor.Problem{{Name: "members_missing", Text: text}}
+}
+
+func countVoters(rows []health.Row) (voters, missing int) {
+	for _, row := range rows {
+		if row.Votes() {
+			voters++
+			if row.Error != "" {
+				missing++
+			}
+		}
+	}
+	return voters, missing
+}
+
+// memberProblems returns the problems of single members as the leader sees them.
+func memberProblems(rows []health.Row) (problems []monitor.Problem) {
+	releases := make(map[string]string) // a member of each release
+	for _, row := range rows {
+		switch {
+		case row.Error != "":
+			problems = append(problems, monitor.Problem{
+				Name:   "member_unreachable",
+				NodeID: row.NodeID,
+				Text: fmt.Sprintf("the member has not answered for %v: %s; see if its process runs, and if the "+
+					"network between the nodes works",
+					max(row.Silent.Round(time.Second), time.Second), row.Error),
+			})
+		case row.Lag > maxLag:
+			problems = append(problems, monitor.Problem{
+				Name:   "member_behind",
+				NodeID: row.NodeID,
+				Text: fmt.Sprintf("the member is %v and %d log entries behind: reads on the member return old "+
+					"values; check its processor time and its network", row.Lag.Round(time.Second), row.LagEntries),
+			})
+		case row.Slow != "":
+			problems = append(problems, monitor.Problem{
+				Name:   "member_slow",
+				NodeID: row.NodeID,
+				Text: "the member is slow: " + row.Slow + "; other members hold its partitions until it has been " +
+					"fast for a while; check its processor time, its disk and its network",
+			})
+		}
+		if row.Version != "" && row.Error == "" {
+			releases[row.Version] = row.NodeID
+		}
+	}
+	if len(releases) > 1 {
+		var list []string
+		for release, id := range releases {
+			list = append(list, release+" on "+id)
+		}
+		slices.Sort(list)
+		problems = append(problems, monitor.Problem{
+			Name: "versions_differ",
+			Text: "the members have different releases of imdgo: " + strings.Join(list, ", ") +
+				"; finish the deployment",
+		})
+	}
+	return problems
+}
+
+// silence remembers since when partitions have no copy that answers. Every second, ownProblems
+// looks. A partition that has just begun has none for a moment.
+type silence struct {
+	mu    sync.Mutex // guards since
+	since map[int]time.Time
+}
+
+func (s *silence) notice(partitions []monitor.Partition) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	silent := make(map[int]time.Time)
+	for _, p := range partitions {
+		if len(p.Replicas) == 0 {
+			silent[p.ID] = time.Now()
+			if since, known := s.since[p.ID]; known {
+				silent[p.ID] = since
+			}
+		}
+	}
+	s.since = silent
+}
+
+// lasts reports whether a partition has had no copy for longer than a view takes to arrive.
+func (s *silence) lasts(number int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	since, silent := s.since[number]
+	return silent && time.Since(since) > 3*time.Second
+}
+
+func (c *Status) partitionProblems(partitions []monitor.Partition, rows []health.Row,
+	hasLeader bool) (problems []monitor.Problem) {
+	add := func(name string, has func(monitor.Partition) bool, format string) {
+		var numbers []string
+		for _, p := range partitions {
+			if has(p) {
+				numbers = append(numbers, fmt.Sprint(p.ID))
+			}
+		}
+		word := "number " // or a single one would read like a count
+		if len(numbers) > 1 {
+			word = "numbers "
+		}
+		if numbers != nil {
+			problems = append(problems, monitor.Problem{Name: name, Severe: name == "partition_unavailable",
+				Text: fmt.Sprintf(format, word+strings.Join(numbers, ", "))})
+		}
+	}
+	add("partition_lost", func(p monitor.Partition) bool { return p.Lost > 0 && time.Since(p.LostAt) < recentLoss },
+		"partitions that have lost all copies within the last hour, and have begun again without entries: %s; "+
+			"load their entries again")
+	if !hasLeader {
+		return problems // only a leader updates the view of the partitions
+	}
+	isSilent := func(p monitor.Partition) bool { return len(p.Replicas) == 0 && c.silence.lasts(p.ID) }
+	lacks := func(p monitor.Partition) bool { return len(p.Replicas) < p.DesiredReplicas && !isSilent(p) }
+	add("partition_unavailable", isSilent,
+		"partitions in which reads and writes fail, because no member with a copy answers: %s; "+
+			"start the missing members")
+	add("partition_incomplete", func(p monitor.Partition) bool { return lacks(p) && !p.OutOfMemory },
+		"partitions without all of their copies: %s; the cluster copies them at the moment, so stop no node until "+
+			"that is finished")
+	add("partition_without_room", func(p monitor.Partition) bool { return lacks(p) && p.OutOfMemory },
+		"partitions without all of their copies, because entries with NoEviction fill the members: %s; add a "+
+			"member, raise the memory budget, or delete entries")
+	add("partition_full", func(p monitor.Partition) bool { return p.Full },
+		"partitions that are full although others are not: %s; they evict entries or refuse writes; spread large "+
+			"groups of keys over several PartitionKeys, or raise the memory budget or the map's limits")
+	add("partition_in_one_zone", func(p monitor.Partition) bool { return isInOneZone(p, rows) },
+		"partitions that have all or most copies in one zone, and are lost with that zone: %s; add members in "+
+			"other zones until all zones have equal numbers of members")
+	return problems
+}
+
+// isInOneZone reports whether one of several zones has all copies of a partition, or one of three
+// or more zones has most of them. The loss of that zone loses the partition.
+func isInOneZone(p monitor.Partition, rows []health.Row) bool {
+	copies, most := make(map[string]int), 0
+	for _, row := range rows {
+		if copies[row.Zone] += 0; slices.Contains(p.Replicas, row.NodeID) {
+			copies[row.Zone]++
+		}
+		most = max(most, copies[row.Zone])
+	}
+	delete(copies, "")
+	return most > 1 && len(copies) > 1 && (most == len(p.Replicas) || len(copies) > 2 && 2*most > len(p.Replicas))
+}

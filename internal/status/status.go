@@ -1,0 +1,232 @@
+// Package status reports the state of a node and its cluster: statistics, members, metrics, events
+// and problems. It never changes the cluster.
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/status/sampler"
+	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// Status collects the statistics, metrics, events and problems of a node.
+type Status struct {
+	*kv.Store
+	Reports   *sampler.Monitor // the figures of this node, and the history
+	journal   *eventlog.Journal
+	measure   *metrics.Node
+	started   atomic.Pointer[node.Node]
+	mapLabels mapLabels
+	silence   silence
+}
+
+// New returns the status of a store. From now on, the configured logger also records events.
+func New(of *kv.Store) *Status {
+	c, s := &Status{Store: of, journal: eventlog.New(rand.Uint64()), measure: new(metrics.Node)}, of.Config
+	s.Logger = recorder{Logger: s.Logger, events: c.journal, now: s.Clock.Now, node: func() string {
+		if n := c.started.Load(); n != nil {
+			return n.ID()
+		}
+		return ""
+	}}
+	c.Reports = sampler.New(sampler.Config{
+		Measure:  c.measure,
+		Usage:    c.Usages.Report,
+		Problems: c.ownProblems,
+		Clock:    s.Clock,
+		Fail:     c.Fail,
+	})
+	return c
+}
+
+// Instrument makes a node report to c.
+func (c *Status) Instrument(cfg node.Config) node.Config {
+	cfg.Measure, cfg.Figures, cfg.Journal = c.measure, c.Reports.Figures, c.journal
+	return cfg
+}
+
+// Run starts collecting, once the node has started.
+func (c *Status) Run() {
+	c.started.Store(c.Node)
+	c.journal.Name(c.Node.ID())
+	c.Reports.Run(c.Node)
+}
+
+// Stats returns the figures of this moment.
+func (c *Status) Stats() Stats {
+	defer panics.Catch(c.Fail)
+	n := c.Node.Stats()
+	hits, misses := c.Usages.Reads()
+	s := Stats{
+		ClusterName:     cmp.Or(c.Config.Cluster, transport.DefaultClusterName),
+		NodeID:          n.ID,
+		Leader:          n.Leader,
+		Term:            n.Term,
+		AppliedIndex:    n.Index,
+		Entries:         n.Entries,
+		UsedBytes:       n.Accounted,
+		BudgetBytes:     n.Budget,
+		BudgetNodeID:    n.BudgetOf,
+		WithoutDataDir:  n.WithoutDataDir,
+		LogBytes:        n.Log,
+		DecodedBytes:    n.Decoded,
+		Hits:            hits,
+		Misses:          misses,
+		Evictions:       n.Evictions,
+		Expirations:     n.Expirations,
+		LoadStoreErrors: c.Unstored.Load(),
+
+		RefusedConnections: n.Refused,
+	}
+	if lost := n.LostQuorum; lost != nil {
+		s.QuorumLost, s.MissingVoters = lost.Since, strings.Join(lost.IDs(), " ")
+	}
+	switch {
+	case n.ID == "":
+		s.Role = monitor.RoleClosed
+	case n.IsLeader():
+		s.Role = monitor.RoleLeader
+	case n.IsCandidate():
+		s.Role = monitor.RoleCandidate
+	case n.IsVoter():
+		s.Role = monitor.RoleFollower
+	case n.Member:
+		s.Role = monitor.RoleNonVoter
+	}
+	return s
+}
+
+// Stats is imdgo.Stats, which documents the fields.
+type Stats struct {
+	ClusterName        string
+	NodeID             string
+	Role               monitor.Role
+	Leader             string
+	Term               uint64
+	AppliedIndex       uint64
+	Entries            int
+	UsedBytes          int64
+	BudgetBytes        int64
+	BudgetNodeID       string
+	WithoutDataDir     string
+	QuorumLost         time.Time
+	MissingVoters      string
+	LogBytes           int64
+	DecodedBytes       int64
+	Hits               uint64
+	Misses             uint64
+	Evictions          uint64
+	Expirations        uint64
+	LoadStoreErrors    uint64
+	RefusedConnections uint64
+}
+
+// Members returns all members of the cluster, including those that do not answer.
+func (c *Status) Members() []monitor.Member {
+	defer panics.Catch(c.Fail)
+	rows, partitions := c.Node.Members().Rows, c.Partitions()
+	members := make([]monitor.Member, len(rows))
+	for i, row := range rows {
+		members[i] = row.Member
+		members[i].StopBlocker = needed(row, rows, partitions)
+	}
+	return members
+}
+
+// needed returns the reason why a member must not stop now, "" if it may.
+func needed(row health.Row, rows []health.Row, partitions []monitor.Partition) string {
+	voters, missing := countVoters(rows)
+	switch {
+	case row.Error != "":
+		return "" // a member that does not answer may have stopped already
+	case len(rows) == 1:
+		return "it is the only member"
+	case row.Votes() && voters-missing-1 < voters/2+1 && !(voters == 2 && missing == 0 && !row.Durable):
+		// Close of one of two nodes takes it out of the cluster
+		if missing == 0 {
+			return fmt.Sprintf("writes would wait until it is back, because they need all %d voters", voters)
+		}
+		return fmt.Sprintf("writes would fail, because %d of %d voters are missing", missing, voters)
+	}
+	for _, p := range partitions {
+		if p.OutOfMemory && slices.Equal(p.Replicas, []string{row.NodeID}) {
+			return fmt.Sprintf("it has the last copy of partition %d, and entries with NoEviction leave no room for "+
+				"another copy: add a member, or delete entries", p.ID)
+		}
+		if p.DesiredReplicas > 1 && len(p.Replicas) == 1 && p.Replicas[0] == row.NodeID {
+			return fmt.Sprintf("partition %d has no other copy at the moment", p.ID)
+		}
+	}
+	return ""
+}
+
+// Partitions returns the partitions of the partitioned maps.
+func (c *Status) Partitions() []monitor.Partition {
+	defer panics.Catch(c.Fail)
+	partitions := slices.Clone(c.Node.Partitions().View())
+	for i := range partitions {
+		partitions[i].Replicas = slices.Clone(partitions[i].Replicas) // the next caller gets the same view
+	}
+	return partitions
+}
+
+// Maps returns all maps, sorted by their names.
+func (c *Status) Maps() []monitor.Map {
+	defer panics.Catch(c.Fail)
+	view := c.Node.Members()
+	var all []monitor.Map
+	for _, m := range c.Node.Maps() {
+		if command.IsInternal(m.Name) {
+			continue // it belongs to imdgo itself
+		}
+		keys, values := (m.Type &^ (kv.PartitionedFlag | kv.KeyedFlag)).Split()
+		sum := view.Maps[m.Name]
+		info := monitor.Map{
+			Name:        m.Name,
+			Keys:        value.KeyKind(keys).String(),
+			Values:      value.Encoding(values).String(),
+			Partitioned: kv.IsPartitioned(m.Type),
+			Entries:     m.Entries,
+			Bytes:       m.Bytes,
+			TTL:         time.Duration(m.TTL),
+			MaxEntries:  int(min(m.MaxEntries, math.MaxInt)), // a 64-bit node may have set it
+			MaxBytes:    m.MaxBytes,
+			Policy:      kv.PolicyName(m.Policy),
+			Evictions:   m.Evicted,
+			Expirations: m.Expired,
+		}
+		if info.Partitioned {
+			info.Entries, info.Bytes, info.Evictions, info.Expirations = sum.Entries, sum.Bytes, sum.Evicted,
+				sum.Expired
+		}
+		info.Hits, info.Misses, info.MaxIdle = sum.Hits, sum.Misses, sum.MaxIdle
+		if own := c.Usages.Find(m.Name); own != nil { // the view may be older
+			info.Hits, info.Misses = max(sum.Hits, own.Hits.Total()), max(sum.Misses, own.Misses.Total())
+			if t := own.Times.Load(); t != nil {
+				info.MaxIdle, info.RefreshAfter = t.Idle, t.RefreshAfter
+			}
+		}
+		if info.TTL == info.MaxIdle {
+			info.TTL = 0 // MaxIdle is replicated as the default TTL
+		}
+		all = append(all, info)
+	}
+	slices.SortFunc(all, func(a, b monitor.Map) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
