@@ -78,7 +78,7 @@ func (c *Cluster) Maps() []monitor.Map {
 // [MaxStaleness], a [MaxIdle] or a [RefreshAfter], the error is ErrInvalid: pass these options to
 // [OpenMap].
 func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) (err error) {
-	return c.cache.manager.Configure(ctx, name, newMapSettings(opts))
+	return c.cache.manager.Configure(ctx, name, mapOptions(opts))
 }
 
 // Drop removes the map with this name and its options from all nodes, and frees its memory.

@@ -26,7 +26,7 @@ const (
 	Linearizable
 )
 
-func (c Consistency) applyRead(s *kv.ReadOptions) error {
+func (c Consistency) applyRead(s *node.Guarantee) error {
 	if c != Eventual && c != Linearizable {
 		return errs.Invalidf("consistency %d: it must be Eventual or Linearizable", uint8(c))
 	}
@@ -45,7 +45,7 @@ func (c Consistency) applyMap(s *kv.MapOptions) error { return c.applyRead(&s.Re
 // the node reaches a majority, the error is ErrStale.
 type MaxStaleness time.Duration
 
-func (m MaxStaleness) applyRead(s *kv.ReadOptions) error {
+func (m MaxStaleness) applyRead(s *node.Guarantee) error {
 	if m < 0 {
 		return errs.Invalidf("MaxStaleness(%v): it must not be negative", time.Duration(m))
 	}
@@ -114,7 +114,7 @@ const maxBookmark = 37 + 1 + (32*8*4+2)/3
 
 type after struct{ Bookmark }
 
-func (a after) applyRead(s *kv.ReadOptions) error {
+func (a after) applyRead(s *node.Guarantee) error {
 	if a.Bookmark == (Bookmark{}) {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/node"
 )
 
 // MapOption configures a map when it is opened: [TTL], [MaxIdle], [RefreshAfter], [MaxEntries],
@@ -22,7 +23,7 @@ type WriteOption interface {
 
 // ReadOption configures one read: a [Consistency], [MaxStaleness] or [After]. If one read has
 // several options, all of them hold. They replace the default of the map.
-type ReadOption interface{ applyRead(*kv.ReadOptions) error }
+type ReadOption interface{ applyRead(*node.Guarantee) error }
 
 // TTL is the time that an entry lives. As an option of a write, it applies to the written entry. As
 // an option of a map, it applies to every entry that is written without a TTL of its own. TTL(0)
@@ -176,8 +177,8 @@ func (d RefreshAfter) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// newMapSettings applies and checks options.
-func newMapSettings(opts []MapOption) (s kv.MapOptions) {
+// mapOptions applies and checks options.
+func mapOptions(opts []MapOption) (s kv.MapOptions) {
 	for _, o := range opts {
 		if o == nil {
 			return kv.MapOptions{Err: errs.Invalidf("a nil MapOption")}
@@ -186,15 +187,11 @@ func newMapSettings(opts []MapOption) (s kv.MapOptions) {
 			return s
 		}
 	}
-	if s.Idle != 0 && s.HasTTL {
-		s.Err = kv.ErrIdle
-	} else if s.RefreshAfter != 0 && s.MapTTL <= s.RefreshAfter {
-		s.Err = errs.Invalidf("RefreshAfter(%v) with TTL(%v): the map needs a longer TTL", s.RefreshAfter, s.MapTTL)
-	}
+	s.Err = s.Check()
 	return s
 }
 
-func newWriteSettings(opts []WriteOption) (s kv.WriteOptions) {
+func writeOptions(opts []WriteOption) (s kv.WriteOptions) {
 	for i := 0; i < len(opts) && s.Err == nil; i++ {
 		if opts[i] == nil {
 			s.Err = errs.Invalidf("a nil WriteOption")
@@ -205,18 +202,18 @@ func newWriteSettings(opts []WriteOption) (s kv.WriteOptions) {
 	return s
 }
 
-func newReadSettings(opts []ReadOption, defaults kv.ReadOptions) (kv.ReadOptions, error) {
+func readOptions(opts []ReadOption) kv.ReadOptions {
 	if len(opts) == 0 {
-		return defaults, nil
+		return kv.ReadOptions{}
 	}
-	var s kv.ReadOptions
+	var g node.Guarantee // escapes, so it is allocated only if there are options
 	for _, o := range opts {
 		if o == nil {
-			return s, errs.Invalidf("a nil ReadOption")
+			return kv.ReadOptions{Err: errs.Invalidf("a nil ReadOption")}
 		}
-		if err := o.applyRead(&s); err != nil {
-			return s, err
+		if err := o.applyRead(&g); err != nil {
+			return kv.ReadOptions{Err: err}
 		}
 	}
-	return s, nil
+	return kv.ReadOptions{Guarantee: g, Explicit: true}
 }

@@ -5,7 +5,7 @@ import (
 	"iter"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/loader"
 )
@@ -22,15 +22,11 @@ type PartitionKeyer interface{ PartitionKey() string }
 // [MaxEntries] and [MaxBytes] are divided among the partitions, see [WithPartitionCount]. If a limit is
 // too small for one entry in each partition, OpenPartitionedMap or the first call returns ErrInvalid.
 func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) (*PartitionedMap[K, V], error) {
-	if c == nil {
-		return nil, errs.Wrap("opening", name, errs.Invalidf("a nil *Cache"))
+	m, err := kv.OpenPartitioned(c.storeOrNil(), name, kv.SchemaOf[K, V](), mapOptions(opts))
+	if err != nil {
+		return nil, err
 	}
-	m := new(PartitionedMap[K, V])
-	m.loader = loader.New(&m.kv.Map, c.loads)
-	if err := m.kv.Open(c.store, name, newMapSettings(opts)); err != nil {
-		return nil, errs.Wrap("opening", name, err)
-	}
-	return m, nil
+	return &PartitionedMap[K, V]{kv.NewTyped[K, V](&m.Map), loader.New[K, V](&m.Map, c.loads), m}, nil
 }
 
 // GetOrLoad returns the value under key. If there is no value, it calls load, stores the loaded
@@ -45,14 +41,14 @@ func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) 
 // as in [Map.GetOrLoad].
 func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts ...WriteOption) (V, error) {
-	return m.loader.GetPartitioned(ctx, &m.kv, key, load, newWriteSettings(opts))
+	return m.loader.Read(ctx, key, load, writeOptions(opts))
 }
 
 // GetOrLoadMany returns the values under several keys, and calls load once with the missing keys,
 // see [Map.GetOrLoadMany]. It waits for other nodes as [PartitionedMap.GetOrLoad] does.
 func (m *PartitionedMap[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
 	load func(ctx context.Context, missing []K) (map[K]V, error), opts ...WriteOption) (map[K]V, error) {
-	return m.loader.GetManyPartitioned(ctx, &m.kv, keys, load, newWriteSettings(opts))
+	return m.loader.ReadMany(ctx, keys, load, writeOptions(opts))
 }
 
 // PartitionedMap is a named map whose entries are spread over the nodes. Each entry has two copies,
@@ -68,8 +64,9 @@ func (m *PartitionedMap[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
 // partition are lost at once, its entries are absent, as after an eviction, see
 // [Cluster.Partitions].
 type PartitionedMap[K Key, V any] struct {
-	kv     kv.Partitioned[K, V]
-	loader loader.Loader[K, V]
+	typed  kv.Typed[K, V]
+	loader loader.Typed[K, V]
+	kv     *kv.Partitioned
 }
 
 // Get returns the value under key. If this node has a copy, it does not ask another one. If there
@@ -80,7 +77,8 @@ type PartitionedMap[K Key, V any] struct {
 // Like [Map.Get], Get ignores the map's [Consistency] option. It may miss another node's write for
 // a few milliseconds. Where that matters, call [PartitionedMap.GetEntry] with [Linearizable] or [After].
 func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
-	return m.kv.Get(ctx, key)
+	v, _, err := m.typed.Read(ctx, key, kv.Eventual)
+	return v, m.kv.Wrap("getting", err)
 }
 
 // GetEntry returns the entry under key with its version and deadline. If there is no entry, the error
@@ -91,13 +89,14 @@ func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
 // The default is [Eventual]. Despite the name, the read asks another node if this node has no copy.
 // [MaxStaleness] costs as much as [Linearizable].
 func (m *PartitionedMap[K, V]) GetEntry(ctx context.Context, key K, opts ...ReadOption) (Entry[V], error) {
-	return read(ctx, &m.kv.Map, key, opts)
+	v, hit, err := m.typed.Read(ctx, key, readOptions(opts))
+	return newEntry(v, m.kv.Meta(&hit.Entry)), m.kv.Wrap("reading", err)
 }
 
 // TTL returns the remaining time to live of the entry under key. 0 means that the entry has no
 // deadline. If there is no entry, the error is ErrNotFound.
 func (m *PartitionedMap[K, V]) TTL(ctx context.Context, key K) (left time.Duration, err error) {
-	return m.kv.TTL(ctx, key)
+	return m.kv.TTL(ctx, m.typed.Key(key))
 }
 
 // GetMany returns the values under several keys. It asks each node once. The result omits missing
@@ -105,7 +104,11 @@ func (m *PartitionedMap[K, V]) TTL(ctx context.Context, key K) (left time.Durati
 // node for some milliseconds. The values are not a snapshot: if a SetMany arrives during the call,
 // the result may contain some of its values and miss others.
 func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
-	return m.kv.GetMany(ctx, keys...)
+	values, _, err := m.typed.ReadMany(ctx, keys)
+	if err != nil {
+		return nil, m.kv.Wrap("getting many", err)
+	}
+	return values, nil
 }
 
 // Len returns the number of entries. An expired entry counts until it leaves memory, which takes
@@ -119,20 +122,20 @@ func (m *PartitionedMap[K, V]) Len(ctx context.Context) (n int, err error) {
 // is added or removed during the loop may be missing. If an error occurs, it comes with an empty
 // Item, and ends the loop.
 func (m *PartitionedMap[K, V]) All(ctx context.Context) iter.Seq2[Item[K, V], error] {
-	return items(m.kv.All(ctx))
+	return items(&m.typed, m.kv.All(ctx))
 }
 
 // Set stores a value under key. It replaces the former value and its deadline. When Set returns
 // nil, a majority of the copies has the value: with two copies, both have it. Do not modify the
 // value before Set has returned.
 func (m *PartitionedMap[K, V]) Set(ctx context.Context, key K, value V, opts ...WriteOption) error {
-	return m.kv.Map.Set(ctx, key, value, newWriteSettings(opts))
+	return m.kv.Set(ctx, m.typed.Key(key), m.typed.Value(value), writeOptions(opts))
 }
 
 // SetIfAbsent stores a value under key if there is no entry, see [Map.SetIfAbsent].
 func (m *PartitionedMap[K, V]) SetIfAbsent(ctx context.Context, key K, value V,
 	opts ...WriteOption) (now Version, stored bool, err error) {
-	v, stored, err := m.kv.Map.SetIfAbsent(ctx, key, value, newWriteSettings(opts))
+	v, stored, err := m.kv.SetIfAbsent(ctx, m.typed.Key(key), m.typed.Value(value), writeOptions(opts))
 	return Version(v), stored, err
 }
 
@@ -140,7 +143,7 @@ func (m *PartitionedMap[K, V]) SetIfAbsent(ctx context.Context, key K, value V,
 // old, see [Map.SetIfVersion].
 func (m *PartitionedMap[K, V]) SetIfVersion(ctx context.Context, key K, old Version, value V,
 	opts ...WriteOption) (now Version, stored bool, err error) {
-	v, stored, err := m.kv.Map.SetIfVersion(ctx, key, uint64(old), value, newWriteSettings(opts))
+	v, stored, err := m.kv.SetIfVersion(ctx, m.typed.Key(key), uint64(old), m.typed.Value(value), writeOptions(opts))
 	return Version(v), stored, err
 }
 
@@ -148,46 +151,46 @@ func (m *PartitionedMap[K, V]) SetIfVersion(ctx context.Context, key K, old Vers
 // [PartitionKeyer]. If some partitions fail, the error is a [*PartialError]. The limits are those
 // of [Map.SetMany].
 func (m *PartitionedMap[K, V]) SetMany(ctx context.Context, values map[K]V, opts ...WriteOption) error {
-	return partial[K](m.kv.Map.SetMany(ctx, values, newWriteSettings(opts)))
+	return partial[K](m.kv.SetMany(ctx, len(values), m.typed.Entries(values), writeOptions(opts)))
 }
 
 // Delete removes the entries under several keys. In each partition, it removes all of them or none.
 // If some partitions fail, the error is a [*PartialError]. Deleting a missing key is not an error.
 // Maximum: 25,000 keys.
 func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
-	return partial[K](m.kv.Map.Delete(ctx, keys))
+	return partial[K](m.kv.Delete(ctx, m.typed.Keys(keys)))
 }
 
 // DeleteIfVersion removes the entry under key if its present version equals the parameter old. It
 // reports whether it has removed the entry.
 func (m *PartitionedMap[K, V]) DeleteIfVersion(ctx context.Context, key K, old Version) (deleted bool, err error) {
-	return m.kv.Map.DeleteIfVersion(ctx, key, uint64(old))
+	return m.kv.DeleteIfVersion(ctx, m.typed.Key(key), uint64(old))
 }
 
 // Expire replaces the TTL of the entry under key, see [Map.Expire].
 func (m *PartitionedMap[K, V]) Expire(ctx context.Context, key K, ttl time.Duration) (found bool, err error) {
-	return m.kv.Map.Expire(ctx, key, ttl)
+	return m.kv.Expire(ctx, m.typed.Key(key), ttl)
 }
 
 // Persist removes the deadline of the entry under key, see [Map.Persist].
 func (m *PartitionedMap[K, V]) Persist(ctx context.Context, key K) (found bool, err error) {
-	return m.kv.Map.Persist(ctx, key)
+	return m.kv.Persist(ctx, m.typed.Key(key))
 }
 
 // Clear removes all entries of the map. If some partitions fail, the error is a [*PartialError].
 func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
-	return partial[K](m.kv.Map.Clear(ctx))
+	return partial[K](m.kv.Clear(ctx))
 }
 
 // Update changes the value under key in one step, see [Map.Update].
 func (m *PartitionedMap[K, V]) Update(ctx context.Context, key K, change func(old V, found bool) (V, error),
 	opts ...WriteOption) (V, error) {
-	return m.kv.Map.Update(ctx, key, change, newWriteSettings(opts))
+	return m.typed.Update(ctx, key, change, writeOptions(opts))
 }
 
 // Increment adds delta to the integer under key, and returns the sum, see [Map.Increment].
 func (m *PartitionedMap[K, V]) Increment(ctx context.Context, key K, delta V, opts ...WriteOption) (V, error) {
-	return m.kv.Map.Increment(ctx, key, delta, newWriteSettings(opts))
+	return m.typed.Increment(ctx, key, delta, writeOptions(opts))
 }
 
 // PartialError means that a call has failed in some partitions, but may have succeeded in others.
@@ -203,18 +206,24 @@ type PartialError[K Key] struct {
 
 // Error implements error.
 func (e *PartialError[K]) Error() string {
-	return (*kv.PartialError[K])(e).Error()
+	return (&kv.PartialError{Partitions: e.Partitions}).Error()
 }
 
 // Unwrap returns the errors of all partitions that have failed, sorted by partition number.
 func (e *PartialError[K]) Unwrap() []error {
-	return (*kv.PartialError[K])(e).Unwrap()
+	return (&kv.PartialError{Partitions: e.Partitions}).Unwrap()
 }
 
 // partial gives the error of a write to several partitions its public type.
 func partial[K Key](err error) error {
-	if p, ok := err.(*kv.PartialError[K]); ok {
-		return (*PartialError[K])(p)
+	p, ok := err.(*kv.PartialError)
+	if !ok {
+		return err
 	}
-	return err
+	failed := make(map[K]error, len(p.Failed))
+	for encoded, err := range p.Failed {
+		key, _ := value.DecodeKey[K](encoded) // it was encoded from a K
+		failed[key] = err
+	}
+	return &PartialError[K]{failed, p.Partitions}
 }

@@ -66,11 +66,9 @@ func (k ChangeKind) String() string {
 // Without a deadline in ctx, the loop has no limit. It ends with the error of the context, with
 // ErrClosed, or with ErrMapMismatch if the map exists with another type.
 func (m *Map[K, V]) Watch(ctx context.Context, keys ...K) iter.Seq2[[]Change[K, V], error] {
-	w := kv.Watching[K, V, Change[K, V]]{Replicated: &m.kv}
-	w.Change = func(kind fsm.ChangeKind, key K, v V, version uint64) Change[K, V] {
+	return kv.Watch(ctx, &m.typed, keys, func(kind fsm.ChangeKind, key K, v V, version uint64) Change[K, V] {
 		return Change[K, V]{changeKinds[kind], key, v, Version(version)}
-	}
-	return w.Watch(ctx, keys)
+	})
 }
 
 var changeKinds = []ChangeKind{fsm.Stored: EntrySet, fsm.Deleted: EntryDeleted, fsm.Expired: EntryExpired,

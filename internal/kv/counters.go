@@ -10,7 +10,6 @@ import (
 	"unsafe"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/status/sampler"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 )
 
@@ -76,22 +75,6 @@ func (u *CounterSet) All() []*Counters {
 		all = append(all, m)
 	}
 	slices.SortFunc(all, func(a, b *Counters) int { return cmp.Compare(a.Name, b.Name) })
-	return all
-}
-
-// Report returns the counts of all maps for the leader.
-func (u *CounterSet) Report() []sampler.Usage {
-	var all []sampler.Usage
-	for _, m := range u.All() {
-		r := sampler.Usage{Map: m.Name, Hits: m.Hits.Total(), Misses: m.Misses.Total()}
-		for i := range m.Writes {
-			r.Writes += m.Writes[i].Load()
-		}
-		if t := m.Times.Load(); t != nil {
-			r.MaxIdle = t.Idle
-		}
-		all = append(all, r)
-	}
 	return all
 }
 

@@ -50,7 +50,7 @@ func (s *Shard) renewals() *renewals {
 
 // use counts the read of an entry whose deadline is less than lead ahead. It returns false if the
 // entry has expired.
-func (m *Schema[K, V]) use(s *Shard, key string, deadline int64) bool {
+func (m *Map) use(s *Shard, key string, deadline int64) bool {
 	if m.Store.Node.Passed(deadline) {
 		return false
 	}

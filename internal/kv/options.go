@@ -13,7 +13,7 @@ import (
 type MapOptions struct {
 	Err     error // an option is not valid
 	Declare []command.Option
-	Read    ReadOptions // the default of Map.GetEntry
+	Read    node.Guarantee // the default of Map.GetEntry
 	HasTTL  bool
 	times
 }
@@ -28,7 +28,25 @@ type WriteOptions struct {
 }
 
 // ReadOptions are the options of a read.
-type ReadOptions = node.Guarantee
+type ReadOptions struct {
+	Guarantee node.Guarantee
+	Explicit  bool  // else the map's default applies
+	Err       error // an option is not valid
+}
+
+// Eventual selects a read without guarantees, whatever the map's default.
+var Eventual = ReadOptions{Explicit: true}
+
+// Check returns an error if the options of a map contradict each other.
+func (o *MapOptions) Check() error {
+	if o.Idle != 0 && o.HasTTL {
+		return errIdle
+	}
+	if o.RefreshAfter != 0 && o.MapTTL <= o.RefreshAfter {
+		return errs.Invalidf("RefreshAfter(%v) with TTL(%v): the map needs a longer TTL", o.RefreshAfter, o.MapTTL)
+	}
+	return nil
+}
 
 // CheckTTL returns an error if a TTL is negative.
 func CheckTTL(d time.Duration) error {
@@ -49,4 +67,4 @@ func PolicyName(p command.Policy) string {
 	return fmt.Sprintf("EvictionPolicy(%d)", uint8(p))
 }
 
-var ErrIdle = errs.Invalidf("a TTL in a map with MaxIdle: each use sets the deadline of its entries")
+var errIdle = errs.Invalidf("a TTL in a map with MaxIdle: each use sets the deadline of its entries")

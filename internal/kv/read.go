@@ -4,143 +4,175 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
+	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
-// Read is Read of both kinds of maps.
-func (e *Map[K, V]) Read(ctx context.Context, key K, how ReadOptions) (Entry[V], error) {
-	got, err := e.ReadAs(ctx, key, how)
-	if how.Bounded && !how.Linearizable && !errors.Is(err, errs.ErrStale) &&
+// Hit is the result of a lookup: an entry, which may be missing, and the shard that was read.
+type Hit struct {
+	Shard *Shard
+	group.Entry
+}
+
+// Meta is the metadata of an entry.
+type Meta struct {
+	Version   uint64
+	ExpiresAt time.Time // zero if the entry does not expire
+}
+
+// Meta returns the metadata of e.
+func (m *Map) Meta(e *group.Entry) Meta {
+	if !e.Found() || e.Deadline == 0 {
+		return Meta{Version: e.Version}
+	}
+	return Meta{e.Version, m.Store.Node.Wall(e.Deadline)}
+}
+
+// guaranteeOf returns the guarantee that opts select.
+func (m *Map) guaranteeOf(opts ReadOptions) node.Guarantee {
+	if opts.Explicit {
+		return opts.Guarantee
+	}
+	return m.guarantee
+}
+
+// read looks up key with the guarantee that opts select. It counts neither a hit nor a miss.
+func (m *Map) read(ctx context.Context, key Key, opts ReadOptions) (h Hit, err error) {
+	if opts.Err != nil {
+		return h, opts.Err
+	}
+	g := m.guaranteeOf(opts)
+	if err := m.Store.Usable(ctx); err != nil {
+		return h, staleIfBounded(g, err)
+	}
+	if h.Shard, err = m.shardOf(ctx, key); err == nil {
+		h.Entry, err = h.Shard.lookup(ctx, key.Encoded, g)
+	}
+	return h, staleIfBounded(g, err)
+}
+
+// staleIfBounded adds ErrStale to the timeout of a read with bounded staleness.
+func staleIfBounded(g node.Guarantee, err error) error {
+	if g.Bounded && !g.Linearizable && !errors.Is(err, errs.ErrStale) &&
 		(errors.Is(err, errs.ErrTimeout) || errors.Is(err, errs.ErrNoLeader)) {
-		err = fmt.Errorf("%w: %w", errs.ErrStale, err)
+		return fmt.Errorf("%w: %w", errs.ErrStale, err)
 	}
-	return got, errs.Wrap("reading", e.Name, err)
+	return err
 }
 
-func (e *Map[K, V]) ReadAs(ctx context.Context, key K, how ReadOptions) (Entry[V], error) {
-	s, found, err := e.Lookup(ctx, key, how)
-	if err != nil {
-		return Entry[V]{}, err
+// record counts a read as a hit or a miss, and returns its error. decodeErr is the result of
+// decoding the value. A hit is reported to the eviction policy, and renews the entry under MaxIdle.
+func (m *Map) record(h *Hit, decodeErr error) error {
+	if !h.Found() {
+		m.Usage.Misses.add()
+		return errs.ErrNotFound
 	}
-	return e.DecodeEntry(s, &found)
+	if decodeErr != nil {
+		m.Usage.Misses.add()
+		return m.unreadable(decodeErr)
+	}
+	if own, _ := h.Own(); own != nil {
+		h.Shard.Table.MarkRead(own)
+	}
+	if m.Idle != 0 && m.Store.Node.Passed(h.Deadline-m.renewLead) {
+		m.use(h.Shard, h.Key, h.Deadline)
+	}
+	m.Usage.Hits.add()
+	return nil
 }
 
-// Lookup returns the entry under a key, and its shard.
-func (e *Map[K, V]) Lookup(ctx context.Context, key K, how ReadOptions) (s *Shard, found group.Entry, err error) {
-	if err := e.Store.Usable(ctx); err != nil {
-		return nil, found, err
+// remaining returns the time to live of e, or 0 if e does not expire. It reports false if e is
+// missing, or has expired since it was read.
+func (m *Map) remaining(e *group.Entry) (time.Duration, bool) {
+	if e.Deadline == 0 {
+		return 0, e.Found()
 	}
-	k := value.EncodeKey(key)
-	if s, err = e.find(ctx, key, k); err == nil {
-		found, err = s.Lookup(ctx, k, how)
-	}
-	return s, found, err
+	left := m.Store.Node.Remaining(e.Deadline)
+	return max(left, 0), left > 0
 }
 
-// DecodeEntry decodes the result of a read, and counts a hit or a miss. A hit is a use.
-func (e *Map[K, V]) DecodeEntry(s *Shard, found *group.Entry) (got Entry[V], err error) {
-	defer errs.Catch(e.Store.Fail, &err)
-	if !found.Found() {
-		e.Usage.Misses.add()
-		return got, errs.ErrNotFound
-	}
-	got = Entry[V]{Version: found.Version, ExpiresAt: e.Store.ExpiresAt(found.Deadline)}
-	decoded, err := e.decodeFound(s, found)
-	if err != nil {
-		e.Usage.Misses.add()
-		return got, unreadable[V](err)
-	}
-	if own, _ := found.Own(); own != nil {
-		s.Table.MarkRead(own)
-	}
-	if e.Idle != 0 && e.Store.Node.Passed(found.Deadline-e.lead) {
-		e.use(s, found.Key, found.Deadline)
-	}
-	e.Usage.Hits.add()
-	got.Value = decoded
-	return got, nil
+// A Walk is an iteration over encoded entries. Pass it to [Typed.Range].
+type Walk struct {
+	op     string
+	shared *Shard // caches the decoded values; nil if they belong to the caller
+	run    func(visit func(group.Entry) bool) error
 }
 
-// decodeFound decodes a value. Callers share the values of this node's copy of a shard. Without a
-// shard, the value belongs to the caller.
-func (e *Map[K, V]) decodeFound(s *Shard, found *group.Entry) (V, error) {
-	if own, v := found.Own(); own != nil && s != nil {
-		return e.decode(s.Table, own, v)
-	}
-	return e.Codec.Decode(found.Bytes)
-}
-
-// items returns a loop over the entries that walk visits, without the entries that K or V cannot
-// hold. For shared, see decodeFound. A panic of imdgo stops the node, and ends the loop with an
-// error. A panic of the loop's body belongs to the user.
-func (e *Map[K, V]) items(what string, shared *Shard,
-	walk func(visit func(group.Entry) bool) error) iter.Seq2[Item[K, V], error] {
-	return func(yield func(Item[K, V], error) bool) {
-		inBody := false // stays true after a break
-		err := func() (err error) {
-			defer func() {
-				if !inBody && e.Store.stopIf(recover()) {
-					err = e.Store.Err()
-				}
-			}()
-			return walk(func(found group.Entry) bool {
-				key, err := value.DecodeKey[K](found.Key)
-				if err != nil {
-					return true // for example, K is int32, and the key needs an int64
-				}
-				decoded, err := e.decodeFound(shared, &found)
-				if err != nil {
-					e.WarnUnreadable(err)
-					return true
-				}
-				inBody = true
-				inBody = !yield(Item[K, V]{key, decoded}, nil)
-				return !inBody
-			})
-		}()
-		if err != nil && !inBody {
-			yield(Item[K, V]{}, errs.Wrap(what, e.Name, err))
+// walk calls body after each entry that decode accepts, until body returns false; then it returns
+// nil. A panic in imdgo stops the node and is returned as an error. A panic in body propagates.
+func (m *Map) walk(w Walk, decode func(group.Entry) bool, body func() bool) (err error) {
+	inBody := false // remains true after a break
+	defer func() {
+		if inBody {
+			err = nil
+		} else if m.Store.stopIf(recover()) {
+			err = m.Wrap(w.op, m.Store.Err())
 		}
-	}
+	}()
+	return m.Wrap(w.op, w.run(func(e group.Entry) bool {
+		if !decode(e) {
+			return true
+		}
+		inBody = true
+		inBody = !body()
+		return !inBody
+	}))
 }
 
-// Lookup returns the entry under a key: from this node's copy if the copy is recent enough, else from
-// another node. It counts no hit and no miss.
-func (s *Shard) Lookup(ctx context.Context, key string, how ReadOptions) (found group.Entry, err error) {
+// lookup returns the entry under key, from the local replica if that satisfies g, and otherwise
+// from another node.
+func (s *Shard) lookup(ctx context.Context, key string, g node.Guarantee) (e group.Entry, err error) {
 	defer errs.Catch(s.Store.Fail, &err)
 	if s.Part != nil {
-		return s.lookInPartition(ctx, key, how)
+		return s.lookupInPartition(ctx, key, g)
 	}
-	if found, err = s.Store.Node.Reads.Read(ctx, s.Table, s.Target.Type, key, how); err != nil || found.Found() {
-		return found, err
+	if e, err = s.Store.Node.Reads.Read(ctx, s.Table, s.Target.Type, key, g); err != nil || e.Found() {
+		return e, err
 	}
-	if err := s.Store.Err(); err != nil { // a node that closes drops its entries
-		return found, err
+	if err := s.Store.Err(); err != nil { // a closing node drops its entries
+		return e, err
 	}
-	return found, s.checkType()
+	return e, s.checkType()
 }
 
-func (s *Shard) lookInPartition(ctx context.Context, key string, how ReadOptions) (found group.Entry, err error) {
-	if of := how.After.Cluster; of != 0 && of != s.Store.Node.Cluster() { // its indexes say nothing here
-		sameCluster := ReadOptions{After: node.Position{Cluster: of}}
+func (s *Shard) lookupInPartition(ctx context.Context, key string, g node.Guarantee) (e group.Entry, err error) {
+	if id := g.After.Cluster; id != 0 && id != s.Store.Node.Cluster() { // its indexes are meaningless here
+		sameCluster := node.Guarantee{After: node.Position{Cluster: id}}
 		if _, err := s.Store.Node.Reads.Await(ctx, sameCluster); err != nil {
-			return found, err
+			return e, err
 		}
 	}
-	l, index := Lookup(s.Target, how), how.After.Partition(s.number)
+	l, index := lookup(s.Target, g), g.After.Partition(s.number)
 	if !l.Linearizable {
-		if found, err = s.Part.Read(ctx, s.Table, l, key, index); err != partition.ErrNoCopy {
-			return found, err
+		if e, err = s.Part.Read(ctx, s.Table, l, key, index); err != partition.ErrNoCopy {
+			return e, err
 		}
 	}
 	return s.Part.Fetch(ctx, l, key, index)
+}
+
+// Peek returns the entries under keys, without counting hits. An entry that cannot be read is
+// returned as missing.
+func (s *Shard) Peek(ctx context.Context, keys []string) []group.Entry {
+	if s.Part != nil {
+		entries, _ := s.Part.ReadMany(ctx, lookup(s.Target, node.Guarantee{}), keys)
+		return entries
+	}
+	entries := make([]group.Entry, len(keys))
+	for i, key := range keys {
+		entries[i], _ = s.lookup(ctx, key, node.Guarantee{})
+	}
+	return entries
+}
+
+// Page returns the selected entries of the shard.
+func (s *Shard) Page(ctx context.Context, want group.Selection) (group.Page, error) {
+	return s.Group.Page(ctx, lookup(s.Target, node.Guarantee{}), want)
 }
 
 // checkType returns ErrMapMismatch if the map exists with another type.
@@ -151,17 +183,7 @@ func (s *Shard) checkType() error {
 	return nil
 }
 
-// Lookup names a map for the nodes that have its entries.
-func Lookup(target command.Target, how ReadOptions) group.Lookup {
-	return group.Lookup{Type: target.Type, Map: target.Name, Linearizable: how.Linearizable || how.Bounded}
+// lookup identifies a map to the nodes that hold its entries.
+func lookup(target command.Target, g node.Guarantee) group.Lookup {
+	return group.Lookup{Type: target.Type, Map: target.Name, Linearizable: g.Linearizable || g.Bounded}
 }
-
-// Hit is an entry that a caller has found.
-type Hit[K value.Key] struct {
-	UserKey K
-	Shard   *Shard
-	group.Entry
-}
-
-// NewHit returns the hit of a key.
-func NewHit[K value.Key](key K, s *Shard, e group.Entry) Hit[K] { return Hit[K]{key, s, e} }

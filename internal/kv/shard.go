@@ -20,7 +20,6 @@ import (
 type Shard struct {
 	Store  *Store
 	usage  *Counters
-	name   string
 	Table  *fsm.Table
 	Target command.Target
 	Group  raftGroup
@@ -43,24 +42,22 @@ type raftGroup interface {
 	Cluster() uint64
 }
 
-func NewShard(c *Store, name string, table *fsm.Table, target command.Target, group raftGroup,
-	declare []command.Option) *Shard {
+func newShard(c *Store, table *fsm.Table, target command.Target, group raftGroup, declare []command.Option) *Shard {
 	return &Shard{
 		Store:     c,
-		usage:     c.Usages.of(name),
-		name:      name,
+		usage:     c.Usages.of(target.Name),
 		Table:     table,
 		Target:    target,
 		Group:     group,
-		Claims:    c.Node.Claims.Home(name),
+		Claims:    c.Node.Claims.Home(target.Name),
 		declare:   declare,
 		declaring: make(chan struct{}, 1),
 	}
 }
 
-// Inherit makes the shard go by the options that the map has. They are applied only if the map is
+// inherit makes the shard go by the options that the map has. They are applied only if the map is
 // dropped.
-func (s *Shard) Inherit() { s.declared.Store(s.Group.Cluster()) }
+func (s *Shard) inherit() { s.declared.Store(s.Group.Cluster()) }
 
 // Resets returns a number that changes when versions from before cannot be compared with later
 // ones.
@@ -81,7 +78,7 @@ func (s *Shard) Do(ctx context.Context, kind command.Kind, what string, size int
 	defer errs.Catch(s.Store.Fail, &err)
 	r, err = s.performDeclared(ctx, size, encode)
 	s.count(kind, err)
-	return r, errs.Wrap(what, s.name, err)
+	return r, errs.Wrap(what, s.Target.Name, err)
 }
 
 // count counts an operation for the metrics.
@@ -136,7 +133,7 @@ func (s *Shard) declareAndPerform(ctx context.Context, size int, encode forward.
 	ctx, cancel := s.Store.Bound(ctx)
 	defer cancel()
 	for {
-		if err := s.DeclareOptions(ctx); err != nil {
+		if err := s.declareOptions(ctx); err != nil {
 			return command.Result{}, err
 		}
 		if r, err := s.perform(ctx, size, encode); err != errNotDeclared {
@@ -145,11 +142,11 @@ func (s *Shard) declareAndPerform(ctx context.Context, size int, encode forward.
 	}
 }
 
-// DeclareOptions has the map's options applied, once per cluster. Concurrent writers wait for that,
+// declareOptions has the map's options applied, once per cluster. Concurrent writers wait for that,
 // because their entries need the TTL with which the map was opened. If the cluster has lost its
 // data and begins again, the options are applied again: without its TTL, an entry would stay for
 // ever.
-func (s *Shard) DeclareOptions(ctx context.Context) error {
+func (s *Shard) declareOptions(ctx context.Context) error {
 	select {
 	case s.declaring <- struct{}{}:
 		defer func() { <-s.declaring }()

@@ -1,5 +1,3 @@
-// Package kv implements maps on top of a node: it encodes keys and values, routes them to shards,
-// and reads, writes, updates and watches entries.
 package kv
 
 import (
@@ -18,7 +16,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv/watch"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -110,23 +107,6 @@ func (c *Store) Bound(ctx context.Context) (context.Context, context.CancelFunc)
 		return ctx, func() {}
 	}
 	return context.WithTimeout(ctx, c.Config.Timeout)
-}
-
-func (c *Store) ExpiresAt(deadline int64) time.Time {
-	if deadline == 0 {
-		return time.Time{}
-	}
-	return c.Node.Wall(deadline)
-}
-
-// remaining returns the time to live of an entry, or 0 if the entry has no deadline. The second
-// result is false if there is no entry, or if the deadline has passed since the read.
-func (c *Store) remaining(e *group.Entry) (time.Duration, bool) {
-	if e.Deadline == 0 {
-		return 0, e.Found()
-	}
-	left := c.Node.Remaining(e.Deadline)
-	return max(left, 0), left > 0
 }
 
 // NewStore returns a store without a node. The caller must call start.

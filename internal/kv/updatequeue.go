@@ -11,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/node"
 )
 
 // updates has the calls of Update on this node.
@@ -39,7 +40,7 @@ type content struct {
 type update struct {
 	until  time.Time // when the caller leaves at the latest
 	ttl    command.TTL
-	change func(old content) (content, error)
+	change func(s *Shard, old content) (content, error)
 	done   chan struct{}
 
 	step    updateStep
@@ -108,7 +109,7 @@ func (all *updates) add(key updateKey, u *update) (q *updateQueue, first bool) {
 
 // leave finishes an update whose context has ended. If its change is running, run does so later.
 func (all *updates) leave(ctx context.Context, s *Shard, u *update) {
-	unsent := errs.Wrap(whatUpdates, s.name, s.Claims.Unreached(ctx))
+	unsent := errs.Wrap(opUpdate, s.Target.Name, s.Claims.Unreached(ctx))
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	switch u.step {
@@ -117,7 +118,7 @@ func (all *updates) leave(ctx context.Context, s *Shard, u *update) {
 	case isRunning:
 		u.err = unsent
 	case isSent:
-		u.finish(errs.Wrap(whatUpdates, s.name, errs.WithContext(ctx, errs.ErrUnknownOutcome)))
+		u.finish(errs.Wrap(opUpdate, s.Target.Name, errs.WithContext(ctx, errs.ErrUnknownOutcome)))
 	}
 }
 
@@ -133,7 +134,7 @@ func (u *update) finish(err error) {
 // On the leader, the caller first looks at the claims, or it would overtake all other nodes.
 func (q *updateQueue) tryAlone(ctx context.Context, u *update) bool {
 	defer q.pass()
-	return !q.shard.Claims.IsUpdated(q.key) && q.attempt(ctx, []*update{u}, ReadOptions{})
+	return !q.shard.Claims.IsUpdated(q.key) && q.attempt(ctx, []*update{u}, node.Guarantee{})
 }
 
 // pass starts a goroutine for the callers that still wait, or removes the queue.
@@ -146,16 +147,16 @@ func (q *updateQueue) pass() {
 	for _, u := range q.waiting {
 		switch u.step {
 		case isRunning: // it has not returned
-			u.finish(errs.Wrap(whatUpdates, q.shard.name, ErrExit))
+			u.finish(errs.Wrap(opUpdate, q.shard.Target.Name, ErrExit))
 		case isSent: // after a panic
-			u.finish(errs.Wrap(whatUpdates, q.shard.name, fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, closed)))
+			u.finish(errs.Wrap(opUpdate, q.shard.Target.Name, fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, closed)))
 		}
 	}
 	if len(q.unfinished()) > 0 && c.Err() == nil && c.Background.Start(q.serve) {
 		return
 	}
 	for _, u := range q.waiting {
-		u.finish(errs.Wrap(whatUpdates, q.shard.name, closed))
+		u.finish(errs.Wrap(opUpdate, q.shard.Target.Name, closed))
 	}
 	delete(q.queues, q.updateKey)
 }
@@ -175,7 +176,7 @@ func (q *updateQueue) serve() {
 	defer turns.End(closing)
 	for failed := false; ; {
 		// A write may have failed because this node and the leader disagree about a deadline.
-		how := ReadOptions{Linearizable: !turns.Next(closing) || failed}
+		how := node.Guarantee{Linearizable: !turns.Next(closing) || failed}
 		some, until := q.take()
 		if len(some) == 0 {
 			return
@@ -203,10 +204,10 @@ func (q *updateQueue) take() (some []*update, until time.Time) {
 
 // attempt runs some changes one after the other on the present value, and stores the result if
 // nobody has changed the entry in between. It returns false if it has to be repeated.
-func (q *updateQueue) attempt(ctx context.Context, some []*update, how ReadOptions) bool {
-	base, err := q.shard.Lookup(ctx, q.key, how)
+func (q *updateQueue) attempt(ctx context.Context, some []*update, how node.Guarantee) bool {
+	base, err := q.shard.lookup(ctx, q.key, how)
 	if err != nil {
-		return q.conclude(some, errs.Wrap(whatUpdates, q.shard.name, err))
+		return q.conclude(some, errs.Wrap(opUpdate, q.shard.Target.Name, err))
 	}
 	next, ttl := content{base.Bytes, base.Found()}, some[0].ttl
 	var writers []*update
@@ -221,7 +222,7 @@ func (q *updateQueue) attempt(ctx context.Context, some []*update, how ReadOptio
 	}
 	writes := len(writers) > 0 && (next.found || base.Found())
 	if !writes && !how.Linearizable { // without a write, nothing checks that the value is the newest
-		return q.attempt(ctx, some, ReadOptions{Linearizable: true})
+		return q.attempt(ctx, some, node.Guarantee{Linearizable: true})
 	}
 	if !q.send(writers) {
 		return false
@@ -250,7 +251,7 @@ func (q *updateQueue) run(u *update, next *content) bool {
 	if !q.advance(u, isWaiting, isRunning) {
 		return false
 	}
-	changed, ok := u.call(*next)
+	changed, ok := u.call(q.shard, *next)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if u.step = isWaiting; u.err != nil {
@@ -265,14 +266,14 @@ func (q *updateQueue) run(u *update, next *content) bool {
 
 // call calls change, and reports whether it has returned without an error. A panic counts as an
 // error: the old value may have caused it.
-func (u *update) call(old content) (next content, ok bool) {
+func (u *update) call(s *Shard, old content) (next content, ok bool) {
 	u.panic = nil
 	defer func() {
 		if p, is := recover().(Panicked); is {
 			u.panic = &p
 		}
 	}()
-	next, u.refusal = CallUser(func() (content, error) { return u.change(old) })
+	next, u.refusal = CallUser(func() (content, error) { return u.change(s, old) })
 	return next, u.refusal == nil
 }
 
@@ -324,7 +325,7 @@ func (q *updateQueue) write(ctx context.Context, old uint64, next content, ttl c
 	if !next.found {
 		kind = command.DeleteIfVersion
 	}
-	r, err := s.Do(ctx, kind, whatUpdates, len(q.key)+len(next.bytes), func(dst []byte, patience uint64) []byte {
+	r, err := s.Do(ctx, kind, opUpdate, len(q.key)+len(next.bytes), func(dst []byte, patience uint64) []byte {
 		if !next.found {
 			return command.AppendDeleteIfVersion(dst, patience, s.Target, q.key, old)
 		}

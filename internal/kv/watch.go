@@ -2,108 +2,79 @@ package kv
 
 import (
 	"context"
-	"iter"
-	"slices"
 
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/watch"
 )
 
-// Watch yields the changes since the last turn of the loop, in the order in which they were
-// applied.
-func (m Watching[K, V, C]) Watch(ctx context.Context, keys []K) iter.Seq2[[]C, error] {
-	keys = slices.Clone(keys)
-	return func(yield func([]C, error) bool) {
-		c := m.Map.Store
-		waits, stop := context.WithCancel(ctx)
-		defer stop()
-		defer context.AfterFunc(c.Background.Closing, stop)()
-		defer context.AfterFunc(c.Node.Running(), stop)()
-		lists := make(chan []C, 1)
-		w, err := m.watcher(keys, lists)
-		if err != nil {
-			yield(nil, errs.Wrap("watching", m.Map.Name, err))
-			return
+// watch calls body once per batch of changes to keys, or to any key if there are none, until body
+// returns false; then it returns nil.
+//
+// Before each call of body, the map's hub calls decode on its own goroutine. decode prepares the
+// batch, and returns the number of changes that it has kept. An empty batch means that changes may
+// have been missed.
+func (m *Map) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) int, body func() bool) error {
+	const op = "watching"
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(m.Store.Background.Closing, stop)()
+	defer context.AfterFunc(m.Store.Node.Running(), stop)()
+	sizes := make(chan int, 1)
+	w, err := m.newWatcher(keys, func(changes []fsm.Change) bool {
+		n := decode(changes)
+		if n == 0 && len(changes) > 0 {
+			return false
 		}
-		defer w.Close()
-		for {
-			list, err := m.nextChanges(waits, w, lists)
-			if err != nil {
-				yield(nil, errs.Wrap("watching", m.Map.Name, err))
-				return
-			}
-			if !yield(list, nil) {
-				return
-			}
+		sizes <- n
+		return true
+	})
+	if err != nil {
+		return m.Wrap(op, err)
+	}
+	defer w.Close()
+	for {
+		if err := m.nextBatch(ctx, w, sizes); err != nil {
+			return m.Wrap(op, err)
+		}
+		if !body() {
+			return nil
 		}
 	}
 }
 
-// watcher begins to watch. The hub of the map sends to lists, once after each call of Next.
-func (m Watching[K, V, C]) watcher(keys []K, lists chan<- []C) (w *watch.Watcher, err error) {
-	defer errs.Catch(m.Map.Store.Fail, &err)
+// newWatcher starts a watcher. The hub calls deliver after each call of Next, until it returns true.
+func (m *Map) newWatcher(keys []Key, deliver func([]fsm.Change) bool) (w *watch.Watcher, err error) {
+	defer errs.Catch(m.Store.Fail, &err)
 	if err := CheckCount(len(keys)); err != nil {
 		return nil, err
 	}
 	encoded := make([]string, len(keys))
 	for i, key := range keys {
-		if encoded[i], err = EncodeKey(key); err != nil {
+		if err := key.Check(); err != nil {
 			return nil, err
 		}
+		encoded[i] = key.Encoded
 	}
-	return m.Map.Store.hubs.Watch(m.table, m.Map.Target.Type, encoded, func(some []fsm.Change) bool {
-		list := m.decodeChanges(some)
-		if len(list) == 0 && len(some) > 0 {
-			return false
-		}
-		lists <- list
-		return true
-	}), nil
+	return m.Store.hubs.Watch(m.local.Table, m.Target.Type, encoded, deliver), nil
 }
 
-// nextChanges waits for the next list.
-func (m Watching[K, V, C]) nextChanges(ctx context.Context, w *watch.Watcher,
-	lists <-chan []C) (list []C, err error) {
-	defer errs.Catch(m.Map.Store.Fail, &err)
+// nextBatch waits until the hub has delivered a batch.
+func (m *Map) nextBatch(ctx context.Context, w *watch.Watcher, sizes <-chan int) (err error) {
+	defer errs.Catch(m.Store.Fail, &err)
+	n := 0
 	if ctx.Err() == nil {
 		w.Next()
 		select {
-		case list = <-lists:
+		case n = <-sizes:
 		case <-ctx.Done():
 		}
 	}
-	if err := m.Map.Store.Err(); err != nil {
-		return nil, err
+	if err := m.Store.Err(); err != nil {
+		return err
 	}
-	if ctx.Err() != nil || len(list) > 0 {
-		return list, ctx.Err()
+	if ctx.Err() != nil || n > 0 {
+		return ctx.Err()
 	}
-	return nil, m.shard.checkType()
-}
-
-// decodeChanges leaves out the keys that K cannot hold.
-func (m Watching[K, V, C]) decodeChanges(some []fsm.Change) []C {
-	list := make([]C, 0, len(some))
-	for _, c := range some {
-		key, err := value.DecodeKey[K](c.Entry.Key())
-		if err != nil {
-			continue
-		}
-		v, err := m.Map.decode(m.table, c.Entry, c.Value)
-		if err != nil {
-			if m.Map.WarnUnreadable(err); c.Kind == fsm.Stored {
-				c.Kind = fsm.Deleted
-			}
-		}
-		list = append(list, m.Change(c.Kind, key, v, c.Value.Version()))
-	}
-	return list
-}
-
-// Watching yields the changes of a map as values of type C.
-type Watching[K value.Key, V, C any] struct {
-	*Replicated[K, V]
-	Change func(kind fsm.ChangeKind, key K, v V, version uint64) C
+	return m.local.checkType()
 }

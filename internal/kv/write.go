@@ -11,283 +11,264 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
-// Map does the work for [Map] and [PartitionedMap] that does not depend on the place of the
-// entries.
-type Map[K value.Key, V any] struct {
-	Schema[K, V]
-	Router Router[K]
-}
-
-// Router knows the shards of a map.
-type Router[K value.Key] interface {
-	// Open returns the shards. The first call may wait until they exist.
-	Open(ctx context.Context) ([]*Shard, error)
-	// Locate returns the index of the shard that has a key. If a new key can be in any shard, and
-	// there is no entry, the error is ErrNotFound.
-	Locate(ctx context.Context, key K, encoded string, shards int) (int, error)
-}
-
-// SingleShard is the only shard of a replicated map.
-type SingleShard[K value.Key] [1]*Shard
-
-func (s *SingleShard[K]) Open(context.Context) ([]*Shard, error) { return s[:], nil }
-
-func (s *SingleShard[K]) Locate(context.Context, K, string, int) (int, error) { return 0, nil }
-
-// find returns the shard of a key.
-func (e *Map[K, V]) find(ctx context.Context, key K, encoded string) (*Shard, error) {
-	shards, err := e.Router.Open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	i, err := e.Router.Locate(ctx, key, encoded, len(shards))
-	if err != nil {
-		return nil, err
-	}
-	return shards[i], nil
-}
-
-func (e *Map[K, V]) Set(ctx context.Context, key K, v V, opts WriteOptions) error {
-	_, _, err := e.put(ctx, "setting", command.Set, key, 0, v, opts)
+// Set stores v under key.
+func (m *Map) Set(ctx context.Context, key Key, v Value, opts WriteOptions) error {
+	_, _, err := m.put(ctx, "setting", command.Set, key, 0, v, opts)
 	return err
 }
 
-func (e *Map[K, V]) SetIfAbsent(ctx context.Context, key K, v V,
-	opts WriteOptions) (now uint64, stored bool, err error) {
-	return e.put(ctx, "setting if absent", command.SetIfAbsent, key, 0, v, opts)
+// SetIfAbsent stores v if key has no entry, and returns the entry's version after the call.
+func (m *Map) SetIfAbsent(ctx context.Context, key Key, v Value,
+	opts WriteOptions) (version uint64, stored bool, err error) {
+	return m.put(ctx, "setting if absent", command.SetIfAbsent, key, 0, v, opts)
 }
 
-func (e *Map[K, V]) SetIfVersion(ctx context.Context, key K, old uint64, v V,
-	opts WriteOptions) (now uint64, stored bool, err error) {
-	return e.put(ctx, "setting if the version is the same", command.SetIfVersion, key, old, v, opts)
+// SetIfVersion stores v if the entry's version is old, and returns its version after the call.
+func (m *Map) SetIfVersion(ctx context.Context, key Key, old uint64, v Value,
+	opts WriteOptions) (version uint64, stored bool, err error) {
+	return m.put(ctx, "setting if the version is the same", command.SetIfVersion, key, old, v, opts)
 }
 
-// put has one of the operations applied that store a single value.
-func (e *Map[K, V]) put(ctx context.Context, what string, kind command.Kind, key K, old uint64, v V,
-	opts WriteOptions) (now uint64, stored bool, err error) {
-	ttl, err := e.WriteTTL(opts)
-	if err != nil {
-		return 0, false, errs.Wrap(what, e.Name, err)
+// put submits a write of one value, and waits for its result.
+func (m *Map) put(ctx context.Context, op string, kind command.Kind, key Key, old uint64, v Value,
+	opts WriteOptions) (version uint64, stored bool, err error) {
+	ttl, err := m.WriteTTL(opts)
+	if err == nil {
+		err = m.checkEntry(key, v)
 	}
-	k, data, err := e.Encode(key, v)
 	if err != nil {
-		return 0, false, errs.Wrap(what, e.Name, err)
+		return 0, false, m.Wrap(op, err)
 	}
-	r, err := e.do(ctx, kind, what, key, k, len(data), func(dst []byte, patience uint64) []byte {
+	k, data := key.Encoded, v.Bytes
+	r, err := m.do(ctx, op, kind, key, len(data), func(dst []byte, timeout uint64) []byte {
 		if kind == command.SetIfVersion {
-			return command.AppendSetIfVersion(dst, patience, e.Target, k, old, ttl, data)
+			return command.AppendSetIfVersion(dst, timeout, m.Target, k, old, ttl, data)
 		}
-		return command.AppendSet(dst, kind, patience, e.Target, k, ttl, data)
+		return command.AppendSet(dst, kind, timeout, m.Target, k, ttl, data)
 	})
 	return r.Version, r.Code == command.Applied, err
 }
 
-// do has one operation on a key applied. size is the size of the new value.
-func (e *Map[K, V]) do(ctx context.Context, kind command.Kind, what string, key K, encoded string, size int,
+// do submits an operation on key to its shard. size is the size of the new value, if any.
+func (m *Map) do(ctx context.Context, op string, kind command.Kind, key Key, size int,
 	encode forward.Encode) (command.Result, error) {
-	s, err := e.find(ctx, key, encoded)
-	if err != nil {
-		return command.Result{}, errs.Wrap(what, e.Name, err)
+	if err := key.Check(); err != nil {
+		return command.Result{}, m.Wrap(op, err)
 	}
-	return s.Do(ctx, kind, what, len(encoded)+size, encode)
+	s, err := m.shardOf(ctx, key)
+	if err != nil {
+		return command.Result{}, m.Wrap(op, err)
+	}
+	return s.Do(ctx, kind, op, len(key.Encoded)+size, encode)
 }
 
-func (e *Map[K, V]) DeleteIfVersion(ctx context.Context, key K, old uint64) (deleted bool, err error) {
-	const what = "deleting if the version is the same"
-	k, err := EncodeKey(key)
-	if err != nil {
-		return false, errs.Wrap(what, e.Name, err)
-	}
-	r, err := e.do(ctx, command.DeleteIfVersion, what, key, k, 0, func(dst []byte, patience uint64) []byte {
-		return command.AppendDeleteIfVersion(dst, patience, e.Target, k, old)
+// DeleteIfVersion removes the entry under key if its version is old.
+func (m *Map) DeleteIfVersion(ctx context.Context, key Key, old uint64) (deleted bool, err error) {
+	const op = "deleting if the version is the same"
+	r, err := m.do(ctx, op, command.DeleteIfVersion, key, 0, func(dst []byte, timeout uint64) []byte {
+		return command.AppendDeleteIfVersion(dst, timeout, m.Target, key.Encoded, old)
 	})
 	return r.Code == command.Applied, err
 }
 
-func (e *Map[K, V]) Expire(ctx context.Context, key K, ttl time.Duration) (found bool, err error) {
-	const what = "changing a TTL"
+// Expire replaces the TTL of the entry under key.
+func (m *Map) Expire(ctx context.Context, key Key, ttl time.Duration) (found bool, err error) {
+	const op = "changing a TTL"
 	if ttl <= 0 {
-		return false, errs.Wrap(what, e.Name, errs.Invalidf("TTL %v: it must be positive", ttl))
+		return false, m.Wrap(op, errs.Invalidf("TTL %v: it must be positive", ttl))
 	}
-	return e.setTTL(ctx, what, key, ttl)
+	return m.setTTL(ctx, op, key, ttl)
 }
 
-func (e *Map[K, V]) Persist(ctx context.Context, key K) (found bool, err error) {
-	return e.setTTL(ctx, "removing a deadline", key, 0)
+// Persist removes the TTL of the entry under key.
+func (m *Map) Persist(ctx context.Context, key Key) (found bool, err error) {
+	return m.setTTL(ctx, "removing a deadline", key, 0)
 }
 
-func (e *Map[K, V]) setTTL(ctx context.Context, what string, key K, ttl time.Duration) (found bool, err error) {
-	if e.Idle != 0 {
-		return false, errs.Wrap(what, e.Name, ErrIdle)
+func (m *Map) setTTL(ctx context.Context, op string, key Key, ttl time.Duration) (found bool, err error) {
+	if m.Idle != 0 {
+		return false, m.Wrap(op, errIdle)
 	}
-	k, err := EncodeKey(key)
-	if err != nil {
-		return false, errs.Wrap(what, e.Name, err)
-	}
-	r, err := e.do(ctx, command.SetTTL, what, key, k, 0, func(dst []byte, patience uint64) []byte {
-		return command.AppendSetTTL(dst, patience, e.Target, k, int64(ttl))
+	r, err := m.do(ctx, op, command.SetTTL, key, 0, func(dst []byte, timeout uint64) []byte {
+		return command.AppendSetTTL(dst, timeout, m.Target, key.Encoded, int64(ttl))
 	})
 	return r.Code == command.Applied, err
 }
 
-// share is the part of a call with several keys that belongs to one shard.
-type share[K value.Key] struct {
-	*Shard
-	keys    []K
-	encoded []string // the keys of Delete
-	pairs   []byte   // the keys and values of SetMany
+// shardBatch is the part of a multi-key write that belongs to one shard.
+type shardBatch struct {
+	shard *Shard
+	keys  []string
+	pairs []byte // the keys and values of SetMany
 }
 
-func (e *Map[K, V]) SetMany(ctx context.Context, values map[K]V, opts WriteOptions) error {
-	const what = "setting many"
-	ttl, err := e.WriteTTL(opts)
+// SetMany stores n entries, atomically within each shard. It stops consuming entries as soon as a
+// shard's batch is too large.
+func (m *Map) SetMany(ctx context.Context, n int, entries iter.Seq2[Key, Value], opts WriteOptions) error {
+	const op = "setting many"
+	ttl, err := m.WriteTTL(opts)
 	if err != nil {
-		return errs.Wrap(what, e.Name, err)
+		return m.Wrap(op, err)
 	}
-	shares, err := e.groupByShard(ctx, len(values), maps.Keys(values), func(s *share[K], key K, _ string) error {
-		k, data, err := e.Encode(key, values[key])
-		if err != nil {
-			return err
-		}
-		if s.pairs = command.AppendPair(s.pairs, k, data); len(s.pairs) > s.Group.MaxOperation() {
-			return s.tooMuch(len(s.pairs))
-		}
-		return nil
-	})
+	b, err := m.newBatcher(ctx, n)
 	if err != nil {
-		return errs.Wrap(what, e.Name, err)
+		return m.Wrap(op, err)
 	}
-	return e.doShares(ctx, command.SetMany, what, shares, func(s *share[K]) (int, forward.Encode) {
-		return len(s.pairs), func(dst []byte, patience uint64) []byte {
-			return append(command.AppendSetMany(dst, patience, e.Target, ttl, len(s.keys)), s.pairs...)
+	for key, v := range entries {
+		if err := b.addEntry(ctx, key, v); err != nil {
+			return m.Wrap(op, err)
+		}
+	}
+	return b.submit(ctx, op, command.SetMany, func(b *shardBatch) (int, forward.Encode) {
+		return len(b.pairs), func(dst []byte, timeout uint64) []byte {
+			return append(command.AppendSetMany(dst, timeout, m.Target, ttl, len(b.keys)), b.pairs...)
 		}
 	})
 }
 
-func (e *Map[K, V]) Delete(ctx context.Context, keys []K) error {
-	const what = "deleting"
-	shares, err := e.groupByShard(ctx, len(keys), slices.Values(keys), func(s *share[K], _ K, k string) error {
-		s.encoded = append(s.encoded, k)
-		return nil
-	})
+// Delete removes the entries under keys, atomically within each shard.
+func (m *Map) Delete(ctx context.Context, keys []Key) error {
+	const op = "deleting"
+	b, err := m.newBatcher(ctx, len(keys))
 	if err != nil {
-		return errs.Wrap(what, e.Name, err)
+		return m.Wrap(op, err)
 	}
-	return e.doShares(ctx, command.Delete, what, shares, func(s *share[K]) (size int, encode forward.Encode) {
-		for _, k := range s.encoded {
+	for _, key := range keys {
+		if _, err := b.addKey(ctx, key); err != nil {
+			return m.Wrap(op, err)
+		}
+	}
+	return b.submit(ctx, op, command.Delete, func(b *shardBatch) (size int, encode forward.Encode) {
+		for _, k := range b.keys {
 			size += len(k) + 3
 		}
-		return size, func(dst []byte, patience uint64) []byte {
-			return command.AppendDelete(dst, patience, e.Target, s.encoded)
+		return size, func(dst []byte, timeout uint64) []byte {
+			return command.AppendDelete(dst, timeout, m.Target, b.keys)
 		}
 	})
 }
 
-func (e *Map[K, V]) Clear(ctx context.Context) error {
-	const what = "clearing"
-	shards, err := e.Router.Open(ctx)
+// Clear removes all entries.
+func (m *Map) Clear(ctx context.Context) error {
+	const op = "clearing"
+	b, err := m.newBatcher(ctx, 0)
 	if err != nil {
-		return errs.Wrap(what, e.Name, err)
+		return m.Wrap(op, err)
 	}
-	shares := make([]*share[K], len(shards))
-	for i, s := range shards {
-		shares[i] = &share[K]{Shard: s}
+	for i, s := range b.shards {
+		b.batches[i] = &shardBatch{shard: s}
 	}
-	return e.doShares(ctx, command.Clear, what, shares, func(*share[K]) (int, forward.Encode) {
-		return 0, func(dst []byte, patience uint64) []byte { return command.AppendClear(dst, patience, e.Target) }
+	return b.submit(ctx, op, command.Clear, func(*shardBatch) (int, forward.Encode) {
+		return 0, func(dst []byte, timeout uint64) []byte { return command.AppendClear(dst, timeout, m.Target) }
 	})
 }
 
-// groupByShard returns the shares of all shards that have some of the keys. add adds a key to its share.
-// Keys that no shard can have are left out.
-func (e *Map[K, V]) groupByShard(ctx context.Context, count int, keys iter.Seq[K],
-	add func(s *share[K], key K, encoded string) error) ([]*share[K], error) {
-	if err := CheckCount(count); err != nil {
+// batcher groups the keys of a write by shard.
+type batcher struct {
+	m       *Map
+	shards  []*Shard
+	batches []*shardBatch // by shard; nil for a shard without keys
+}
+
+// newBatcher returns a batcher for a write of n keys.
+func (m *Map) newBatcher(ctx context.Context, n int) (batcher, error) {
+	if err := CheckCount(n); err != nil {
+		return batcher{}, err
+	}
+	shards, err := m.Shards(ctx)
+	return batcher{m, shards, make([]*shardBatch, len(shards))}, err
+}
+
+// addKey adds key to the batch of its shard, and returns that batch. It skips a key that no shard
+// can hold, and returns nil.
+func (b batcher) addKey(ctx context.Context, key Key) (*shardBatch, error) {
+	if err := key.Check(); err != nil {
 		return nil, err
 	}
-	shards, err := e.Router.Open(ctx)
+	i, err := b.m.router.locate(ctx, key, len(b.shards))
+	if errors.Is(err, errs.ErrNotFound) {
+		return nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}
-	shares := make([]*share[K], len(shards))
-	for key := range keys {
-		k, err := EncodeKey(key)
-		if err != nil {
-			return nil, err
-		}
-		i, err := e.Router.Locate(ctx, key, k, len(shards))
-		if errors.Is(err, errs.ErrNotFound) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		if shares[i] == nil {
-			shares[i] = &share[K]{Shard: shards[i]}
-		}
-		shares[i].keys = append(shares[i].keys, key)
-		if err := add(shares[i], key, k); err != nil {
-			return nil, err
-		}
+	if b.batches[i] == nil {
+		b.batches[i] = &shardBatch{shard: b.shards[i]}
 	}
-	return slices.DeleteFunc(shares, func(s *share[K]) bool { return s == nil }), nil
+	b.batches[i].keys = append(b.batches[i].keys, key.Encoded)
+	return b.batches[i], nil
 }
 
-// doShares has one operation applied in each shard that has a share. If no shard has applied its
-// operation, and none may yet, the error is an ordinary one.
-func (e *Map[K, V]) doShares(ctx context.Context, kind command.Kind, what string, shares []*share[K],
-	operation func(*share[K]) (int, forward.Encode)) error {
-	if len(shares) != 1 { // a shard checks both by itself
-		if err := e.Store.Usable(ctx); err != nil {
-			return errs.Wrap(what, e.Name, err)
+func (b batcher) addEntry(ctx context.Context, key Key, v Value) error {
+	batch, err := b.addKey(ctx, key)
+	if batch == nil {
+		return err
+	}
+	if err := b.m.CheckValue(v); err != nil {
+		return err
+	}
+	batch.pairs = command.AppendPair(batch.pairs, key.Encoded, v.Bytes)
+	if len(batch.pairs) > batch.shard.Group.MaxOperation() {
+		return batch.shard.tooMuch(len(batch.pairs))
+	}
+	return nil
+}
+
+// submit submits one operation per batch, concurrently. It returns a *PartialError if some shards
+// have applied their operation, or may yet, and others have not.
+func (b batcher) submit(ctx context.Context, op string, kind command.Kind,
+	operation func(*shardBatch) (size int, encode forward.Encode)) error {
+	batches := slices.DeleteFunc(b.batches, func(batch *shardBatch) bool { return batch == nil })
+	if len(batches) != 1 { // a single shard makes the same checks
+		if err := b.m.Store.Usable(ctx); err != nil {
+			return b.m.Wrap(op, err)
 		}
 	}
-	results := ForEach(shares, func(_ int, s *share[K]) error {
-		size, encode := operation(s)
-		_, err := s.Do(ctx, kind, what, size, encode)
+	results := ForEach(batches, func(_ int, batch *shardBatch) error {
+		size, encode := operation(batch)
+		_, err := batch.shard.Do(ctx, kind, op, size, encode)
 		return err
 	})
 	joined := errors.Join(results...)
-	if joined == nil || len(shares) == 1 {
+	if joined == nil || len(batches) == 1 {
 		return joined
 	}
-	partial := &PartialError[K]{make(map[K]error), make(map[int]error)}
+	partial := &PartialError{make(map[string]error), make(map[int]error)}
 	for i, err := range results {
 		if err == nil {
 			continue
 		}
-		partial.Partitions[shares[i].number] = err
-		for _, key := range shares[i].keys {
+		partial.Partitions[batches[i].shard.number] = err
+		for _, key := range batches[i].keys {
 			partial.Failed[key] = err
 		}
 	}
-	if len(partial.Partitions) == len(shares) && !errors.Is(joined, errs.ErrUnknownOutcome) {
+	if len(partial.Partitions) == len(batches) && !errors.Is(joined, errs.ErrUnknownOutcome) {
 		return joined
 	}
 	return partial
 }
 
+// PartialError is imdgo.PartialError with encoded keys.
+type PartialError struct {
+	Failed     map[string]error
+	Partitions map[int]error
+}
+
 // Error implements error.
-func (e *PartialError[K]) Error() string {
+func (e *PartialError) Error() string {
 	return fmt.Sprintf("%d partitions have not confirmed the call: %v", len(e.Partitions),
 		errors.Join(e.Unwrap()...))
 }
 
-// Unwrap returns the errors of all partitions that have failed, sorted by partition number.
-func (e *PartialError[K]) Unwrap() []error {
+// Unwrap returns the errors of the failed partitions, ordered by partition.
+func (e *PartialError) Unwrap() []error {
 	var all []error
-	for _, number := range slices.Sorted(maps.Keys(e.Partitions)) {
-		all = append(all, e.Partitions[number])
+	for _, id := range slices.Sorted(maps.Keys(e.Partitions)) {
+		all = append(all, e.Partitions[id])
 	}
 	return all
-}
-
-// PartialError is imdgo.PartialError.
-type PartialError[K value.Key] struct {
-	Failed     map[K]error
-	Partitions map[int]error
 }

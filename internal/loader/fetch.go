@@ -22,40 +22,40 @@ const maxTurnWait = 4 * time.Second
 
 // trip is the work of a flight. It claims the keys, loads those that it gets, stores their values,
 // and waits for the nodes that load the others.
-type trip[K value.Key, V any] struct {
-	*loading[K, V]
+type trip struct {
+	*loading
 	*flight
-	lots    []*lot[K]
+	lots    []*lot
 	refresh bool
-	turns   []*turn[K] // whose values are not being stored yet
+	turns   []*turn // whose values are not being stored yet
 	storing panics.Group
 	err     atomic.Pointer[error] // the first failure; only a refresh reports it
 }
 
 // lot has keys of one shard, as many as one request for claims takes.
-type lot[K value.Key] struct {
+type lot struct {
 	*kv.Shard
-	waiting []*wanted[K] // have no verdict yet
-	size    int          // of their keys, in bytes
+	waiting []*wanted // have no verdict yet
+	size    int       // of their keys, in bytes
 	claim   *lease.Load
 	since   uint64 // a version of the state from before the next load
 }
 
 // turn has the keys of a lot that this node loads with one call.
-type turn[K value.Key] struct {
+type turn struct {
 	*kv.Shard
 	since   uint64
-	keys    []*wanted[K]
+	keys    []*wanted
 	claimed int                   // the number of keys that may have a claim; they come first
 	end     func([]lease.Verdict) // ends the claims
 }
 
-func lotsOf[K value.Key](all []*wanted[K]) (lots []*lot[K]) {
-	open := make(map[*kv.Shard]*lot[K])
+func lotsOf(all []*wanted) (lots []*lot) {
+	open := make(map[*kv.Shard]*lot)
 	for _, w := range all {
 		t := open[w.shard]
 		if t == nil || len(t.waiting) == lease.MaxKeys || t.size >= lease.MaxBytes {
-			t = &lot[K]{Shard: w.shard, since: w.now}
+			t = &lot{Shard: w.shard, since: w.now}
 			lots, open[w.shard] = append(lots, t), t
 		}
 		t.waiting, t.size, t.since = append(t.waiting, w), t.size+len(w.key), min(t.since, w.now)
@@ -63,7 +63,7 @@ func lotsOf[K value.Key](all []*wanted[K]) (lots []*lot[K]) {
 	return lots
 }
 
-func encodedKeys[K value.Key](all []*wanted[K]) []string {
+func encodedKeys(all []*wanted) []string {
 	keys := make([]string, len(all))
 	for i, w := range all {
 		keys[i] = w.key
@@ -72,19 +72,19 @@ func encodedKeys[K value.Key](all []*wanted[K]) []string {
 }
 
 // newTrip returns the work for the keys that have begun a flight.
-func (l *loading[K, V]) newTrip(fl *flight, all []*wanted[K]) *trip[K, V] {
-	var own []*wanted[K]
+func (l *loading) newTrip(fl *flight, all []*wanted) *trip {
+	var own []*wanted
 	for _, w := range all {
 		if w.first {
 			copied := *w // the caller may leave
 			own = append(own, &copied)
 		}
 	}
-	return &trip[K, V]{loading: l, flight: fl, lots: lotsOf(own), refresh: own[0].refresh}
+	return &trip{loading: l, flight: fl, lots: lotsOf(own), refresh: own[0].refresh}
 }
 
 // run runs in the goroutine of the flight.
-func (t *trip[K, V]) run() {
+func (t *trip) run() {
 	flights := t.flights
 	defer context.AfterFunc(flights.Closing, t.cancel)()
 	defer t.cancel()
@@ -98,8 +98,8 @@ func (t *trip[K, V]) run() {
 		t.storing.Wait()
 	}()
 	for t.ctx.Err() == nil && t.waits() {
-		t.turns = make([]*turn[K], len(t.lots))
-		kv.ForEach(t.lots, func(i int, l *lot[K]) error { t.turns[i] = t.claim(l); return nil })
+		t.turns = make([]*turn, len(t.lots))
+		kv.ForEach(t.lots, func(i int, l *lot) error { t.turns[i] = t.claim(l); return nil })
 		if t.ctx.Err() == nil && t.loadTurns() && t.waits() {
 			loaded := t.turns
 			t.turns = nil
@@ -110,19 +110,19 @@ func (t *trip[K, V]) run() {
 }
 
 // waits reports whether some keys have no verdict yet.
-func (t *trip[K, V]) waits() bool {
-	return slices.ContainsFunc(t.lots, func(l *lot[K]) bool { return len(l.waiting) > 0 })
+func (t *trip) waits() bool {
+	return slices.ContainsFunc(t.lots, func(l *lot) bool { return len(l.waiting) > 0 })
 }
 
-func (t *trip[K, V]) failure(err error) func() (V, error) {
-	return func() (none V, _ error) { return none, err }
+func (t *trip) failure(err error) func() (any, error) {
+	return func() (any, error) { return nil, err }
 }
 
-func (t *trip[K, V]) failed(err error) { t.err.CompareAndSwap(nil, &err) }
+func (t *trip) failed(err error) { t.err.CompareAndSwap(nil, &err) }
 
 // claim returns the keys that this node loads, nil if there are none. Without an answer of the
 // leader, the node loads all keys.
-func (t *trip[K, V]) claim(l *lot[K]) *turn[K] {
+func (t *trip) claim(l *lot) *turn {
 	patience := maxTurnWait
 	if l.Part == nil && !t.refresh {
 		patience = t.patience
@@ -149,7 +149,7 @@ func (t *trip[K, V]) claim(l *lot[K]) *turn[K] {
 		return t.newTurn(l, asked, nil) // only the answer may have got lost
 	}
 	l.since = a.Now
-	var claimed, found, unclaimed []*wanted[K]
+	var claimed, found, unclaimed []*wanted
 	for i, w := range asked {
 		switch v := a.Verdicts[i]; {
 		case v == lease.Claimed:
@@ -172,11 +172,11 @@ func (t *trip[K, V]) claim(l *lot[K]) *turn[K] {
 	return t.newTurn(l, claimed, append(unclaimed, found...))
 }
 
-func (t *trip[K, V]) newTurn(l *lot[K], claimed, unclaimed []*wanted[K]) *turn[K] {
+func (t *trip) newTurn(l *lot, claimed, unclaimed []*wanted) *turn {
 	if len(claimed)+len(unclaimed) == 0 {
 		return nil
 	}
-	n := &turn[K]{l.Shard, l.since, append(claimed, unclaimed...), len(claimed), func([]lease.Verdict) {}}
+	n := &turn{l.Shard, l.since, append(claimed, unclaimed...), len(claimed), func([]lease.Verdict) {}}
 	if len(claimed) > 0 {
 		n.end = l.claim.Keep(t.ctx, encodedKeys(claimed), l.since)
 	}
@@ -184,7 +184,7 @@ func (t *trip[K, V]) newTurn(l *lot[K], claimed, unclaimed []*wanted[K]) *turn[K
 }
 
 // takePresent gives the callers the values that exist by now. It returns the other keys.
-func (t *trip[K, V]) takePresent(l *lot[K], some []*wanted[K]) (left []*wanted[K]) {
+func (t *trip) takePresent(l *lot, some []*wanted) (left []*wanted) {
 	for i, there := range present(t.ctx, l.Shard, encodedKeys(some)) {
 		if w := some[i]; t.offer(w, there) {
 			t.Usage.Shared.Add(1)
@@ -197,15 +197,15 @@ func (t *trip[K, V]) takePresent(l *lot[K], some []*wanted[K]) (left []*wanted[K
 }
 
 // offer makes an entry the result for a key, if V can hold its value.
-func (t *trip[K, V]) offer(w *wanted[K], e group.Entry) bool {
+func (t *trip) offer(w *wanted, e group.Entry) bool {
 	if !e.Found() {
 		return false
 	}
-	if _, err := t.Codec.Decode(e.Bytes); err != nil {
+	if _, err := t.Schema.Codec.DecodeAny(e.Bytes); err != nil {
 		t.WarnUnreadable(err)
 		return false
 	}
-	t.flights.loaded(w.seat, func() (V, error) { return t.Codec.Decode(e.Bytes) })
+	t.flights.loaded(w.seat, func() (any, error) { return t.Schema.Codec.DecodeAny(e.Bytes) })
 	return true
 }
 
@@ -214,38 +214,27 @@ func (t *trip[K, V]) offer(w *wanted[K], e group.Entry) bool {
 func present(ctx context.Context, s *kv.Shard, keys []string) []group.Entry {
 	ctx, cancel := askContext(ctx, s.Store)
 	defer cancel()
-	if s.Part != nil {
-		found, _ := s.Part.ReadMany(ctx, kv.Lookup(s.Target, kv.ReadOptions{}), keys)
-		return found
-	}
-	found := make([]group.Entry, len(keys))
-	for i, key := range keys {
-		found[i], _ = s.Lookup(ctx, key, kv.ReadOptions{})
-	}
-	return found
+	return s.Peek(ctx, keys)
 }
 
 // loadTurns calls the load function for the keys of the turns. It returns false if there are none.
-func (t *trip[K, V]) loadTurns() bool {
+func (t *trip) loadTurns() bool {
 	mine := keysOf(t.turns)
 	if len(mine) == 0 {
 		return false
 	}
-	keys := make([]K, len(mine))
-	for i, w := range mine {
-		keys[i] = w.typed
-	}
+	keys := encodedKeys(mine)
 	flights, began := t.flights, time.Now()
-	values, err := kv.CallUser(func() (map[K]V, error) { return t.source.load(t.ctx, keys) })
+	values, err := kv.CallUser(func() (map[string]any, error) { return t.source.load(t.ctx, keys) })
 	t.Usage.Loads.Add(began, err)
 	if errors.Is(err, context.Canceled) && flights.Closing.Err() != nil { // no caller has canceled the load
 		err = errs.Wrap("loading", t.Name, fmt.Errorf("%w: %w", errs.ErrClosed, err))
 	}
 	for _, w := range mine {
-		switch v, found := values[w.typed]; {
+		switch v, found := values[w.key]; {
 		case err != nil:
 			t.failed(err)
-			flights.loaded(w.seat, func() (V, error) { return v, err })
+			flights.loaded(w.seat, func() (any, error) { return v, err })
 		case !found:
 			w.verdict = lease.Absent
 			flights.loaded(w.seat, t.failure(errNoValue))
@@ -256,7 +245,7 @@ func (t *trip[K, V]) loadTurns() bool {
 	return true
 }
 
-func keysOf[K value.Key](turns []*turn[K]) (all []*wanted[K]) {
+func keysOf(turns []*turn) (all []*wanted) {
 	for _, n := range turns {
 		if n != nil {
 			all = append(all, n.keys...)
@@ -267,20 +256,23 @@ func keysOf[K value.Key](turns []*turn[K]) (all []*wanted[K]) {
 
 // keep makes a loaded value the result for a key. Each caller decodes the encoded value. So every
 // caller has a value of its own, and of the type that later callers get.
-func (t *trip[K, V]) keep(w *wanted[K], v V) {
-	data, err := kv.CallUser(func() ([]byte, error) { _, data, err := t.Encode(w.typed, v); return data, err })
-	if t.Codec.Encoding() == value.Raw {
+func (t *trip) keep(w *wanted, v any) {
+	data, err := kv.CallUser(func() ([]byte, error) {
+		data, err := t.Schema.Codec.EncodeAny(v)
+		return data, t.CheckValue(kv.Value{Bytes: data, Err: err})
+	})
+	if t.Schema.Codec.Encoding() == value.Raw {
 		data = append([]byte{}, data...) // the load function may have kept v
 	}
-	t.flights.loaded(w.seat, func() (V, error) {
-		if own, err := t.Codec.Decode(data); err == nil {
+	t.flights.loaded(w.seat, func() (any, error) {
+		if own, err := t.Schema.Codec.DecodeAny(data); err == nil {
 			return own, nil
 		}
 		return v, nil // it cannot be stored
 	})
 	if err != nil {
 		t.failed(err)
-		t.NotStored(err, 1)
+		t.notStored(err, 1)
 	} else if w.data = data; w.there.Found() && !t.refresh {
 		w.data, _ = value.Replace(w.there.Bytes, data, t.Store.Node.Began())
 	}
@@ -288,7 +280,7 @@ func (t *trip[K, V]) keep(w *wanted[K], v V) {
 
 // panicked returns the result for the keys that have none after a panic. A panic of imdgo stops the
 // node.
-func (t *trip[K, V]) panicked(err *panics.Error) func() (V, error) {
+func (t *trip) panicked(err *panics.Error) func() (any, error) {
 	p, ok := err.Value.(kv.Panicked)
 	if !ok {
 		t.Store.Fail(err)
@@ -299,5 +291,5 @@ func (t *trip[K, V]) panicked(err *panics.Error) func() (V, error) {
 		t.Store.Log.Error("a load function has panicked after its callers had given up", "event", "load_panicked",
 			"map", t.Name, "panic", p)
 	}
-	return func() (V, error) { panic(p) }
+	return func() (any, error) { panic(p) }
 }

@@ -2,7 +2,6 @@ package loader
 
 import (
 	"context"
-	"reflect"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -15,7 +14,7 @@ import (
 const refreshPause = time.Second
 
 // refresh begins to load new values for the entries that are old. It does not wait.
-func (e *Loader[K, V]) refresh(ctx context.Context, from source[K, V], opts kv.WriteOptions, hits ...kv.Hit[K]) {
+func (e *loader) refresh(ctx context.Context, from source, opts kv.WriteOptions, hits ...kv.Hit) {
 	if e.RefreshAfter == 0 {
 		return
 	}
@@ -24,28 +23,28 @@ func (e *Loader[K, V]) refresh(ctx context.Context, from source[K, V], opts kv.W
 	if !ttl.Explicit { // if an operator has shortened the TTL of the map, a new value must not look old
 		ttl.Nanoseconds, ttl.Explicit = int64(e.MapTTL), true
 	}
-	var old []*wanted[K]
+	var old []*wanted
 	limit, left := e.Store.Config.Timeout, ttl.Nanoseconds-int64(e.RefreshAfter)
 	for _, h := range hits {
 		isOld := left > 0 && h.Deadline != 0 && e.Store.Node.Passed(h.Deadline-left)
 		if isOld && err == nil && len(old) < command.MaxElements {
-			w := &wanted[K]{typed: h.UserKey, shard: h.Shard, reached: true, there: group.Entry{Version: h.Version}}
-			w.flightKey = flightKey{table: h.Shard.Table, values: reflect.TypeFor[V](), key: h.Key, refresh: true}
+			w := &wanted{shard: h.Shard, reached: true, there: group.Entry{Version: h.Version}}
+			w.flightKey = flightKey{table: h.Shard.Table, values: e.Schema.ValueType, key: h.Key, refresh: true}
 			old, limit = append(old, w), max(limit, e.Store.Node.Remaining(h.Deadline))
 		}
 	}
 	if len(old) == 0 {
 		return
 	}
-	l := &loading[K, V]{Loader: e, source: from, ttl: ttl}
-	e.flights.refresh(ctx, boardings(old), limit, from.many != nil, func(fl *flight) func() time.Duration {
+	l := &loading{loader: e, source: from, ttl: ttl}
+	e.flights.refresh(ctx, boardings(old), limit, from.isMany(), func(fl *flight) func() time.Duration {
 		return l.newTrip(fl, old).runRefresh
 	})
 }
 
 // runRefresh runs a refresh, and returns the time until the next one of its keys may begin. Without
 // that pause, a node would ask the leader at each read while another node loads the value.
-func (t *trip[K, V]) runRefresh() time.Duration {
+func (t *trip) runRefresh() time.Duration {
 	t.run()
 	err := t.err.Load()
 	if err == nil || t.Store.Err() != nil {

@@ -69,7 +69,7 @@ type seat struct {
 	flight *flight
 	since  uint64        // the version of the state when the flight began
 	done   chan struct{} // closed when callers wait no longer
-	result any           // a func() (V, error) that returns the result to one caller; nil until it is known
+	result any           // a func() (any, error) that returns the result to one caller; nil until it is known
 }
 
 // boarding is the wish of a caller to get the value of a key.

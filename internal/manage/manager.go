@@ -3,7 +3,6 @@ package manage
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/status"
@@ -104,39 +104,11 @@ func (c *Manager) Configure(ctx context.Context, name string, s kv.MapOptions) (
 	if s.Err != nil {
 		return errs.Wrap(what, name, s.Err)
 	}
-	if s.Read != (kv.ReadOptions{}) || s.Idle != 0 || s.RefreshAfter != 0 {
+	if s.Read != (node.Guarantee{}) || s.Idle != 0 || s.RefreshAfter != 0 {
 		return errs.Wrap(what, name, errs.Invalidf("a consistency, MaxIdle and RefreshAfter belong to a Map of one process: "+
 			"pass them to OpenMap"))
 	}
-	return errs.Wrap(what, name, c.applyOptions(ctx, name, s.Declare))
-}
-
-func (c *Manager) applyOptions(ctx context.Context, name string, options []command.Option) error {
-	table := c.cache.Node.Find(name)
-	if table == nil || command.IsInternal(name) {
-		return fmt.Errorf("%w: there is no such map", errs.ErrNotFound)
-	}
-	known, ok := table.Kind()
-	if !ok {
-		return fmt.Errorf("%w: the map appears with its first write", errs.ErrNotFound)
-	}
-	home := kv.NewShard(c.cache.Store, name, table, command.Target{Type: known, Name: name}, c.cache.Node, options)
-	if !kv.IsPartitioned(known) {
-		return home.DeclareOptions(ctx)
-	}
-	parts, err := c.cache.Node.Partitions().Open(ctx)
-	if err != nil {
-		return err
-	}
-	divided, err := kv.SplitLimits(options, len(parts))
-	if err != nil {
-		return err
-	}
-	target := command.Target{Type: known &^ (kv.PartitionedFlag | kv.KeyedFlag), Name: name}
-	results := kv.ForEach(parts, func(_ int, p *partition.Partition) error {
-		return kv.NewShard(c.cache.Store, name, p.Table(name), target, p, divided).DeclareOptions(ctx)
-	})
-	return errors.Join(append(results, home.DeclareOptions(ctx))...)
+	return errs.Wrap(what, name, c.cache.Store.Configure(ctx, name, s.Declare))
 }
 
 // Drop removes the map with this name and its options from all nodes, and frees its memory.

@@ -11,44 +11,27 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // rawMap implements Map. It is a map of encoded keys and values.
 type rawMap struct {
-	kv.Map[string, []byte]
+	kv     *kv.Map
+	typed  kv.Typed[string, []byte]
 	keys   value.KeyKind
 	values value.Encoding
 }
 
 // Map implements Cache.
 func (m *Manager) Map(name string) (opened Map, err error) {
-	c := m.cache.Store
-	defer errs.Catch(c.Fail, &err)
-	const what = "opening without the types"
-	if name != "" && (c.Node.Find(name) == nil || name[0] == 0) {
-		return nil, errs.Wrap(what, name, fmt.Errorf("%w: there is no such map", errs.ErrNotFound))
-	}
-	schema, _, err := kv.NewSchema[string, []byte](c, name, kv.MapOptions{})
+	defer errs.Catch(m.cache.Fail, &err)
+	existing, err := kv.OpenExisting(m.cache.Store, name)
 	if err != nil {
-		return nil, errs.Wrap(what, name, err)
+		return nil, errs.Wrap("opening without the types", name, err)
 	}
-	schema.Usage = new(kv.Counters) // the reads of tools must not change the hit ratio that they show
-	table := c.Node.Table(name)
-	info, _ := table.Info()
-	known, options := table.Opened(), info.Options()
-	schema.Target.Type, schema.Target.Declared = known&^(kv.PartitionedFlag|kv.KeyedFlag), len(options) > 0
-	home := kv.NewShard(c, name, table, schema.Target, c.Node, options)
-	var shards kv.Router[string] = &kv.SingleShard[string]{home}
-	if kv.IsPartitioned(known) {
-		home = kv.NewHome(c, name, schema.Target.Type, known&kv.KeyedFlag != 0, options)
-		parts := kv.NewPartitionRouter[string](schema.Target, home, options)
-		parts.Inherits, parts.Scattered = true, known&kv.KeyedFlag != 0
-		shards = parts
-	}
-	home.Inherit()
-	keys, values := schema.Target.Type.Split()
-	return &rawMap{kv.Map[string, []byte]{Schema: schema, Router: shards}, value.KeyKind(keys), value.Encoding(values)}, nil
+	keys, values := existing.Target.Type.Split()
+	return &rawMap{existing, kv.NewTyped[string, []byte](existing), value.KeyKind(keys), value.Encoding(values)}, nil
 }
 
 // IsRaw implements Map.
@@ -58,21 +41,23 @@ func (m *rawMap) IsRaw() bool { return m.values == value.Raw }
 func (m *rawMap) Read(ctx context.Context, key string, linearizable bool) (Entry, error) {
 	k, err := m.parseKey(key)
 	if err != nil {
-		return Entry{}, errs.Wrap("reading", m.Name, err)
+		return Entry{}, m.kv.Wrap("reading", err)
 	}
-	e, err := m.ReadAs(ctx, k, kv.ReadOptions{Linearizable: linearizable})
+	opts := kv.ReadOptions{Guarantee: node.Guarantee{Linearizable: linearizable}, Explicit: true}
+	stored, hit, err := m.typed.Read(ctx, k.Encoded, opts)
 	if err != nil {
-		return Entry{}, errs.Wrap("reading", m.Name, err)
+		return Entry{}, m.kv.Wrap("reading", err)
 	}
-	return m.describe(key, e), nil
+	return m.describe(key, stored, &hit.Entry), nil
 }
 
-func (m *rawMap) describe(key string, e kv.Entry[[]byte]) Entry {
-	text, err := value.JSON(m.values, e.Value)
+func (m *rawMap) describe(key string, stored []byte, e *group.Entry) Entry {
+	text, err := value.JSON(m.values, stored)
 	if err != nil {
 		text = nil
 	}
-	return Entry{Key: key, JSON: text, Stored: e.Value, Version: e.Version, ExpiresAt: e.ExpiresAt}
+	meta := m.kv.Meta(e)
+	return Entry{Key: key, JSON: text, Stored: stored, Version: meta.Version, ExpiresAt: meta.ExpiresAt}
 }
 
 // options returns the options of a write.
@@ -87,9 +72,9 @@ func (m *rawMap) options(ttl *time.Duration) (s kv.WriteOptions) {
 func (m *rawMap) Set(ctx context.Context, key string, value []byte, ttl *time.Duration) error {
 	k, v, err := m.parse(key, value)
 	if err != nil {
-		return errs.Wrap("setting", m.Name, err)
+		return m.kv.Wrap("setting", err)
 	}
-	return m.Map.Set(ctx, k, v, m.options(ttl))
+	return m.kv.Set(ctx, k, v, m.options(ttl))
 }
 
 // SetIfVersion implements Map.
@@ -97,67 +82,67 @@ func (m *rawMap) SetIfVersion(ctx context.Context, key string, old uint64, value
 	ttl *time.Duration) (now uint64, stored bool, err error) {
 	k, v, err := m.parse(key, value)
 	if err != nil {
-		return 0, false, errs.Wrap("setting if the version is the same", m.Name, err)
+		return 0, false, m.kv.Wrap("setting if the version is the same", err)
 	}
-	return m.Map.SetIfVersion(ctx, k, old, v, m.options(ttl))
+	return m.kv.SetIfVersion(ctx, k, old, v, m.options(ttl))
 }
 
 // Delete implements Map.
 func (m *rawMap) Delete(ctx context.Context, keys ...string) error {
-	encoded := make([]string, len(keys))
+	encoded := make([]kv.Key, len(keys))
 	for i, key := range keys {
 		var err error
 		if encoded[i], err = m.parseKey(key); err != nil {
-			return errs.Wrap("deleting", m.Name, err)
+			return m.kv.Wrap("deleting", err)
 		}
 	}
-	return m.Map.Delete(ctx, encoded)
+	return m.kv.Delete(ctx, encoded)
 }
 
 // DeleteIfVersion implements Map.
 func (m *rawMap) DeleteIfVersion(ctx context.Context, key string, old uint64) (deleted bool, err error) {
 	k, err := m.parseKey(key)
 	if err != nil {
-		return false, errs.Wrap("deleting if the version is the same", m.Name, err)
+		return false, m.kv.Wrap("deleting if the version is the same", err)
 	}
-	return m.Map.DeleteIfVersion(ctx, k, old)
+	return m.kv.DeleteIfVersion(ctx, k, old)
 }
 
 // Expire implements Map.
 func (m *rawMap) Expire(ctx context.Context, key string, ttl time.Duration) (found bool, err error) {
 	k, err := m.parseKey(key)
 	if err != nil {
-		return false, errs.Wrap("changing a TTL", m.Name, err)
+		return false, m.kv.Wrap("changing a TTL", err)
 	}
-	return m.Map.Expire(ctx, k, ttl)
+	return m.kv.Expire(ctx, k, ttl)
 }
 
 // Persist implements Map.
 func (m *rawMap) Persist(ctx context.Context, key string) (found bool, err error) {
 	k, err := m.parseKey(key)
 	if err != nil {
-		return false, errs.Wrap("removing a deadline", m.Name, err)
+		return false, m.kv.Wrap("removing a deadline", err)
 	}
-	return m.Map.Persist(ctx, k)
+	return m.kv.Persist(ctx, k)
 }
 
 // Clear implements Map.
-func (m *rawMap) Clear(ctx context.Context) error { return m.Map.Clear(ctx) }
+func (m *rawMap) Clear(ctx context.Context) error { return m.kv.Clear(ctx) }
 
-func (m *rawMap) parseKey(key string) (string, error) {
+func (m *rawMap) parseKey(key string) (kv.Key, error) {
 	k, err := value.ParseKey(m.keys, key)
 	if err != nil {
-		return "", errs.Invalidf("%w", err)
+		return kv.Key{}, errs.Invalidf("%w", err)
 	}
-	return k, nil
+	return m.typed.Key(k), nil
 }
 
-func (m *rawMap) parse(key string, text []byte) (k string, v []byte, err error) {
+func (m *rawMap) parse(key string, text []byte) (k kv.Key, v kv.Value, err error) {
 	if k, err = m.parseKey(key); err != nil {
-		return "", nil, err
+		return k, v, err
 	}
-	if v, err = value.FromJSON(m.values, text); err != nil {
-		return "", nil, errs.Invalidf("%w", err)
+	if v.Bytes, err = value.FromJSON(m.values, text); err != nil {
+		return k, v, errs.Invalidf("%w", err)
 	}
 	return k, v, nil
 }
@@ -169,20 +154,20 @@ const maxScanBytes = 2 << 20
 // Scan implements Map.
 func (m *rawMap) Scan(ctx context.Context, prefix, cursor string, limit int) ([]Entry, string, error) {
 	found, next, err := m.scan(ctx, prefix, cursor, limit)
-	return found, next, errs.Wrap("scanning", m.Name, err)
+	return found, next, m.kv.Wrap("scanning", err)
 }
 
 func (m *rawMap) scan(ctx context.Context, prefix, cursor string,
 	limit int) (found []Entry, next string, err error) {
-	defer errs.Catch(m.Store.Fail, &err)
+	defer errs.Catch(m.kv.Store.Fail, &err)
 	if limit < 1 || limit > MaxScan {
 		return nil, "", errs.Invalidf("limit %d: it must be between 1 and %d", limit, MaxScan)
 	}
 	at, err := parseCursor(cursor)
-	if err := cmp.Or(err, m.Store.Usable(ctx)); err != nil {
+	if err := cmp.Or(err, m.kv.Store.Usable(ctx)); err != nil {
 		return nil, "", err
 	}
-	shards, err := m.Router.Open(ctx)
+	shards, err := m.kv.Shards(ctx)
 	if err != nil {
 		return nil, "", err
 	}
@@ -194,15 +179,13 @@ func (m *rawMap) scan(ctx context.Context, prefix, cursor string,
 		if len(found) == limit || size > maxScanBytes {
 			return found, at.String(), nil
 		}
-		page, err := shards[at.partition].Group.Page(ctx, kv.Lookup(m.Target, kv.ReadOptions{}),
+		page, err := shards[at.partition].Page(ctx,
 			group.Selection{From: at.Cursor, Prefix: prefix, Limit: limit - len(found)})
 		if err != nil {
 			return nil, "", err
 		}
 		for _, e := range page.Entries {
-			got := m.describe(value.KeyText(m.keys, e.Key),
-				kv.Entry[[]byte]{Value: bytes.Clone(e.Bytes), Version: e.Version,
-					ExpiresAt: m.Store.ExpiresAt(e.Deadline)})
+			got := m.describe(value.KeyText(m.keys, e.Key), bytes.Clone(e.Bytes), &e)
 			size += len(got.Key) + len(got.Stored) + len(got.JSON)
 			found = append(found, got)
 		}

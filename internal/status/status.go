@@ -47,12 +47,28 @@ func New(of *kv.Store) *Status {
 	}}
 	c.Reports = sampler.New(sampler.Config{
 		Measure:  c.measure,
-		Usage:    c.Usages.Report,
+		Usage:    c.mapUsage,
 		Problems: c.ownProblems,
 		Clock:    s.Clock,
 		Fail:     c.Fail,
 	})
 	return c
+}
+
+// mapUsage returns the counters of all maps, for this node's report to the leader.
+func (c *Status) mapUsage() []sampler.Usage {
+	var all []sampler.Usage
+	for _, m := range c.Usages.All() {
+		u := sampler.Usage{Map: m.Name, Hits: m.Hits.Total(), Misses: m.Misses.Total()}
+		for i := range m.Writes {
+			u.Writes += m.Writes[i].Load()
+		}
+		if t := m.Times.Load(); t != nil {
+			u.MaxIdle = t.Idle
+		}
+		all = append(all, u)
+	}
+	return all
 }
 
 // Instrument makes a node report to c.
@@ -195,7 +211,7 @@ func (c *Status) Maps() []monitor.Map {
 		if command.IsInternal(m.Name) {
 			continue // it belongs to imdgo itself
 		}
-		keys, values := (m.Type &^ (kv.PartitionedFlag | kv.KeyedFlag)).Split()
+		keys, values := kv.EntryType(m.Type).Split()
 		sum := view.Maps[m.Name]
 		info := monitor.Map{
 			Name:        m.Name,

@@ -115,6 +115,15 @@ func (c *Codec[V]) Decode(b []byte) (V, error) {
 	return c.decodeMsgpack(b)
 }
 
+// EncodeAny is Encode for callers that hold a V as any.
+func (c *Codec[V]) EncodeAny(v any) ([]byte, error) {
+	typed, _ := v.(V) // else v is a nil interface, which is the zero V
+	return c.Encode(typed)
+}
+
+// DecodeAny is Decode for callers that hold a V as any.
+func (c *Codec[V]) DecodeAny(b []byte) (any, error) { return c.Decode(b) }
+
 func (c *Codec[V]) decodeMsgpack(b []byte) (V, error) {
 	var v, zero V
 	if err := decode(withoutHead(b), reflect.ValueOf(&v).Elem(), maxSpare); err != nil {

@@ -1,0 +1,219 @@
+package kv
+
+import (
+	"fmt"
+	"reflect"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/node"
+)
+
+// Map is an open map. It implements the operations that replicated and partitioned maps share.
+type Map struct {
+	Store  *Store
+	Name   string
+	Target command.Target
+	Schema Schema
+	Usage  *Counters
+	times
+
+	guarantee node.Guarantee // the default of reads
+	renewLead int64          // a read renews an entry with fewer nanoseconds left; 0 without MaxIdle
+	router    router
+	local     *Shard // the only shard of a replicated map; nil if the map is partitioned
+}
+
+// Schema describes the Go types that a map was opened with. See [SchemaOf].
+type Schema struct {
+	ValueType reflect.Type
+	Codec     Codec
+
+	keyKind         value.KeyKind
+	hasPartitionKey bool
+	err             error // values of this type cannot be stored
+}
+
+// Codec is a [value.Codec] without its type parameter.
+type Codec interface {
+	Encoding() value.Encoding
+	Integer() (value.Integer, bool)
+	EncodeAny(v any) ([]byte, error)
+	DecodeAny(b []byte) (any, error)
+}
+
+// Key is an encoded key.
+type Key struct {
+	Encoded string
+	route   string // selects the partition: the key's PartitionKey, or else Encoded
+}
+
+// Check returns ErrTooLarge if the key cannot be stored.
+func (k Key) Check() error {
+	if len(k.Encoded) > command.MaxKey {
+		return fmt.Errorf("%w: key of %d bytes, the maximum is %d", errs.ErrTooLarge, len(k.Encoded), command.MaxKey)
+	}
+	return nil
+}
+
+// Value is the result of encoding a value. Bytes may alias the caller's value, so it is valid only
+// until the call returns.
+type Value struct {
+	Bytes []byte
+	Err   error
+}
+
+// newMap validates the arguments of OpenMap and OpenPartitionedMap. The caller sets the router.
+func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) {
+	if s == nil {
+		return Map{}, errs.Invalidf("a nil *Cache")
+	}
+	if err := CheckName(name); err != nil {
+		return Map{}, err
+	}
+	if schema.err != nil {
+		return Map{}, errs.Invalidf("%w", schema.err)
+	}
+	if opts.Err != nil {
+		return Map{}, opts.Err
+	}
+	usage := s.Usages.of(name)
+	if opts.times != (times{}) {
+		usage.Times.Store(&opts.times)
+	}
+	return Map{
+		Store: s,
+		Name:  name,
+		Target: command.Target{
+			Type:     command.NewMapType(uint8(schema.keyKind), uint8(schema.Codec.Encoding())),
+			Name:     name,
+			Declared: len(opts.Declare) > 0,
+		},
+		Schema:    schema,
+		Usage:     usage,
+		times:     opts.times,
+		guarantee: opts.Read,
+		renewLead: int64(opts.Idle - opts.Idle/4),
+	}, nil
+}
+
+// OpenExisting opens a map with the types and options that it has in the cluster, for tools that do
+// not know its Go types. Keys and values pass through in their encoded form. Reads do not count
+// towards the map's hit ratio.
+func OpenExisting(s *Store, name string) (*Map, error) {
+	if name != "" && (s.Node.Find(name) == nil || command.IsInternal(name)) {
+		return nil, fmt.Errorf("%w: there is no such map", errs.ErrNotFound)
+	}
+	m, err := newMap(s, name, SchemaOf[string, []byte](), MapOptions{})
+	if err != nil {
+		return nil, err
+	}
+	table := s.Node.Table(name)
+	info, _ := table.Info()
+	known, options := table.Opened(), info.Options()
+	m.Target.Type, m.Target.Declared, m.Usage = EntryType(known), len(options) > 0, new(Counters)
+	if !IsPartitioned(known) {
+		m.local = newShard(s, table, m.Target, s.Node, options)
+		m.local.inherit()
+		m.router = &singleShard{m.local}
+		return &m, nil
+	}
+	keyed := known&keyedFlag != 0
+	r := newPartitionRouter(s, m.Target, keyed, options)
+	r.inherits, r.scattered = true, keyed
+	r.metadata.inherit()
+	m.router = r
+	return &m, nil
+}
+
+// CheckName returns an error if name is not a valid name for a user's map.
+func CheckName(name string) error {
+	switch {
+	case len(name) > command.MaxName:
+		return errs.Invalidf("map name of %d bytes, the maximum is %d: %q…", len(name), command.MaxName, name[:32])
+	case command.IsInternal(name):
+		return errs.Invalidf("the map name %q begins with a zero byte: such names are for imdgo itself", name)
+	}
+	return nil
+}
+
+// CheckCount returns ErrTooLarge if one operation cannot hold n entries.
+func CheckCount(n int) error {
+	if n <= command.MaxElements {
+		return nil
+	}
+	return fmt.Errorf("%w: one operation has %d entries, and the maximum is %d; split the entries into several calls",
+		errs.ErrTooLarge, n, command.MaxElements)
+}
+
+// CheckValue returns an error if v could not be encoded, or exceeds the maximum size.
+func (m *Map) CheckValue(v Value) error {
+	if v.Err != nil {
+		return errs.Invalidf("%w", v.Err)
+	}
+	if limit := m.Store.Config.MaxValue; len(v.Bytes) > limit {
+		return fmt.Errorf("%w: value of %d bytes, the maximum is %d (WithMaxValueSize)", errs.ErrTooLarge,
+			len(v.Bytes), limit)
+	}
+	return nil
+}
+
+// checkEntry returns an error if the key or the value cannot be stored.
+func (m *Map) checkEntry(key Key, v Value) error {
+	if err := key.Check(); err != nil {
+		return err
+	}
+	return m.CheckValue(v)
+}
+
+// WriteTTL returns the TTL of a write: that of opts, or else this node's default, which the map's
+// own TTL overrides when the write is applied.
+func (m *Map) WriteTTL(opts WriteOptions) (command.TTL, error) {
+	switch {
+	case m.Idle != 0 && opts.TTL.Explicit:
+		return opts.TTL, errIdle
+	case opts.Err != nil || opts.TTL.Explicit:
+		return opts.TTL, opts.Err
+	case m.Idle != 0:
+		return command.TTL{Nanoseconds: int64(m.Idle), Explicit: true}, nil
+	}
+	return command.TTL{Nanoseconds: int64(m.Store.Config.DefaultTTL)}, nil
+}
+
+// WarnUnreadable logs, at most once a minute, that the map's value type cannot hold an entry.
+func (m *Map) WarnUnreadable(err error) {
+	if values := m.Schema.ValueType.String(); m.Store.Reminders.Due(m.Name + "\n" + values) {
+		m.Store.Log.Warn("a map has entries of another type, which this node does not find; if the type has changed, "+
+			"GetOrLoad and Set replace them", "event", "entries_unreadable",
+			"map", m.Name, "type", values, "error", err)
+	}
+}
+
+// unreadable returns the error for an entry that the map's value type cannot hold.
+func (m *Map) unreadable(err error) error {
+	return fmt.Errorf("%w: the value is no %s: %w", errs.ErrMapMismatch, m.Schema.ValueType, err)
+}
+
+// Wrap prefixes err with the operation and the map's name. It returns nil if err is nil.
+func (m *Map) Wrap(op string, err error) error { return errs.Wrap(op, m.Name, err) }
+
+// mismatch returns the error for a map that exists with another type.
+func mismatch(known, wanted command.MapType) error {
+	switch {
+	case IsPartitioned(known) && !IsPartitioned(wanted):
+		return fmt.Errorf("%w: it is a partitioned map; open it with OpenPartitionedMap, or use another name",
+			errs.ErrMapMismatch)
+	case !IsPartitioned(known) && IsPartitioned(wanted):
+		return fmt.Errorf("%w: it is a replicated map; open it with OpenMap, or use another name", errs.ErrMapMismatch)
+	}
+	describe := func(t command.MapType) string {
+		keys, values := EntryType(t).Split()
+		text := value.KeyKind(keys).String() + " keys and " + value.Encoding(values).String() + " values"
+		if t&keyedFlag != 0 {
+			text = "PartitionKeyers as " + text
+		}
+		return text
+	}
+	return fmt.Errorf("%w: it has %s, not %s", errs.ErrMapMismatch, describe(known), describe(wanted))
+}

@@ -1,0 +1,255 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/bits"
+	"slices"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+)
+
+// A router maps keys to shards.
+type router interface {
+	// open returns the shards. The first call may wait until they exist.
+	open(ctx context.Context) ([]*Shard, error)
+	// locate returns the index of the key's shard. It returns ErrNotFound if the key has no entry
+	// and does not determine a shard.
+	locate(ctx context.Context, key Key, shards int) (int, error)
+}
+
+// Shards returns the map's shards. The first call for a partitioned map waits until they exist.
+func (m *Map) Shards(ctx context.Context) ([]*Shard, error) { return m.router.open(ctx) }
+
+// Locate returns the one of shards that is responsible for key.
+func (m *Map) Locate(ctx context.Context, shards []*Shard, key Key) (*Shard, error) {
+	i, err := m.router.locate(ctx, key, len(shards))
+	if err != nil {
+		return nil, err
+	}
+	return shards[i], nil
+}
+
+// shardOf returns the shard that is responsible for key.
+func (m *Map) shardOf(ctx context.Context, key Key) (*Shard, error) {
+	shards, err := m.Shards(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return m.Locate(ctx, shards, key)
+}
+
+// UnavailableShard returns a stand-in for partitions that cannot be opened. It is empty, and its
+// operations fail with err.
+func (m *Map) UnavailableShard(err error) *Shard {
+	target := command.Target{Type: m.Target.Type | partitionedFlag, Name: m.Name}
+	return newShard(m.Store, m.Store.Node.Table(m.Name), target, unavailable{err}, nil)
+}
+
+// unavailable is a [raftGroup] whose operations fail.
+type unavailable struct{ err error }
+
+func (u unavailable) Do(context.Context, int, forward.Encode) (forward.Outcome, error) {
+	return forward.Outcome{}, u.err
+}
+
+func (u unavailable) Page(context.Context, group.Lookup, group.Selection) (group.Page, error) {
+	return group.Page{}, u.err
+}
+
+func (unavailable) MaxOperation() int { return math.MaxInt }
+func (unavailable) Cluster() uint64   { return 0 }
+
+// singleShard is the router of a replicated map.
+type singleShard [1]*Shard
+
+func (s *singleShard) open(context.Context) ([]*Shard, error)        { return s[:], nil }
+func (s *singleShard) locate(context.Context, Key, int) (int, error) { return 0, nil }
+
+// A partitioned map reserves its name, and stores its options, with an empty map in the metadata
+// group. These flags mark the type of that map.
+const (
+	partitionedFlag command.MapType = 0x80
+	keyedFlag       command.MapType = 0x08 // the keys have a PartitionKey method
+)
+
+// IsPartitioned reports whether a map of type t in the metadata group stands for a partitioned map.
+func IsPartitioned(t command.MapType) bool { return t&partitionedFlag != 0 }
+
+// EntryType returns t without the flags of a partitioned map.
+func EntryType(t command.MapType) command.MapType { return t &^ (partitionedFlag | keyedFlag) }
+
+// partitionRouter is the router of a partitioned map.
+type partitionRouter struct {
+	target   command.Target
+	declare  []command.Option
+	metadata *Shard                   // reserves the name
+	shards   atomic.Pointer[[]*Shard] // nil until the first call
+	opening  chan struct{}            // held while a call opens the partitions
+
+	inherits  bool // keep the options that the map has, see [OpenExisting]
+	scattered bool // the keys lack their PartitionKey, so any partition may hold them
+}
+
+func newPartitionRouter(s *Store, target command.Target, keyed bool, declare []command.Option) *partitionRouter {
+	reserved := command.Target{Type: target.Type | partitionedFlag, Name: target.Name}
+	if keyed {
+		reserved.Type |= keyedFlag
+	}
+	return &partitionRouter{
+		target:   target,
+		declare:  declare,
+		metadata: newShard(s, s.Node.Table(target.Name), reserved, s.Node, declare),
+		opening:  make(chan struct{}, 1),
+	}
+}
+
+// open waits, on the first call, until the partitions exist and the name is reserved.
+func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error) {
+	s, name := r.metadata.Store, r.target.Name
+	defer errs.Catch(s.Fail, &err)
+	if err := s.Err(); err != nil {
+		return nil, err
+	}
+	if shards := r.shards.Load(); r.isCurrent(shards) {
+		return *shards, nil
+	}
+	ctx, cancel := s.Bound(ctx)
+	defer cancel()
+	select {
+	case r.opening <- struct{}{}:
+		defer func() { <-r.opening }()
+	case <-ctx.Done():
+		return nil, errs.WithContext(ctx, errs.ErrTimeout)
+	}
+	if shards := r.shards.Load(); r.isCurrent(shards) {
+		return *shards, nil
+	}
+	parts, err := s.Node.Partitions().Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	options, err := splitLimits(r.declare, len(parts))
+	if err != nil {
+		return nil, err
+	}
+	if err := r.reserveName(ctx); err != nil {
+		return nil, err
+	}
+	opened := make([]*Shard, len(parts))
+	for i, part := range parts {
+		opened[i] = newShard(s, part.Table(name), r.target, part, options)
+		opened[i].number, opened[i].Part = i, part
+		opened[i].Claims = s.Node.Claims.Client(part.Group, name, part.AskLeader)
+		if r.inherits {
+			opened[i].inherit()
+		}
+	}
+	r.shards.Store(&opened)
+	return opened, nil
+}
+
+// isCurrent reports whether shards are still valid. A new cluster may have other partitions.
+func (r *partitionRouter) isCurrent(shards *[]*Shard) bool {
+	return shards != nil && r.hasName() && len(*shards) == len(r.metadata.Store.Node.Partitions().All())
+}
+
+// hasName reports whether the name is reserved for this map. Dropping the map releases it.
+func (r *partitionRouter) hasName() bool { return r.metadata.Table.Is(r.metadata.Target.Type) }
+
+// reserveName prevents other processes from using the name for another kind of map.
+func (r *partitionRouter) reserveName(ctx context.Context) error {
+	if r.hasName() && r.metadata.isDeclared() {
+		return nil
+	}
+	r.metadata.declared.Store(0)
+	return r.metadata.declareOptions(ctx)
+}
+
+// locate hashes the key, so a key never moves to another partition. Scattered keys are looked up in
+// all partitions instead.
+func (r *partitionRouter) locate(ctx context.Context, key Key, parts int) (int, error) {
+	if err := key.Check(); err != nil { // other nodes would reject the key
+		return 0, err
+	}
+	if !r.scattered {
+		i, _ := bits.Mul64(xxhash.Sum64String(key.route), uint64(parts))
+		return int(i), nil
+	}
+	questions := make([]partition.Question, parts)
+	for i := range questions {
+		questions[i] = partition.Question{Partition: i, Key: key.Encoded}
+	}
+	l := lookup(r.target, node.Guarantee{Linearizable: true})
+	entries, err := r.metadata.Store.Node.Partitions().Read(ctx, l, parts, questions)
+	if err != nil {
+		return 0, err
+	}
+	i := slices.IndexFunc(entries, func(e group.Entry) bool { return e.Found() })
+	if i < 0 {
+		return 0, fmt.Errorf("%w: the partition of a new key follows from its PartitionKey, which only the Go type has",
+			errs.ErrNotFound)
+	}
+	return i, nil
+}
+
+// splitLimits returns the options of each of n partitions: MaxEntries and MaxBytes are divided by n.
+func splitLimits(options []command.Option, n int) ([]command.Option, error) {
+	var split []command.Option
+	for _, o := range options {
+		name, least := "MaxEntries", uint64(1)
+		if o.Field == command.FieldBytes {
+			name, least = "MaxBytes", uint64(fsm.Cost(0, 0))
+		}
+		if isLimit := o.Field == command.FieldBytes || o.Field == command.FieldEntries; isLimit &&
+			o.Value != math.MaxInt64 {
+			if o.Value/uint64(n) < least {
+				return nil, errs.Invalidf("%s(%d): the minimum is %d, room for one entry in each of %d partitions",
+					name, o.Value, least*uint64(n), n)
+			}
+			o.Value /= uint64(n)
+		}
+		split = append(split, o)
+	}
+	return split, nil
+}
+
+// Configure applies options to all shards of an existing map.
+func (s *Store) Configure(ctx context.Context, name string, options []command.Option) error {
+	table := s.Node.Find(name)
+	if table == nil || command.IsInternal(name) {
+		return fmt.Errorf("%w: there is no such map", errs.ErrNotFound)
+	}
+	known, ok := table.Kind()
+	if !ok {
+		return fmt.Errorf("%w: the map appears with its first write", errs.ErrNotFound)
+	}
+	metadata := newShard(s, table, command.Target{Type: known, Name: name}, s.Node, options)
+	if !IsPartitioned(known) {
+		return metadata.declareOptions(ctx)
+	}
+	parts, err := s.Node.Partitions().Open(ctx)
+	if err != nil {
+		return err
+	}
+	split, err := splitLimits(options, len(parts))
+	if err != nil {
+		return err
+	}
+	target := command.Target{Type: EntryType(known), Name: name}
+	results := ForEach(parts, func(_ int, p *partition.Partition) error {
+		return newShard(s, p.Table(name), target, p, split).declareOptions(ctx)
+	})
+	return errors.Join(append(results, metadata.declareOptions(ctx))...)
+}

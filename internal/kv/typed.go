@@ -1,0 +1,313 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"reflect"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+)
+
+// partitionKeyer is imdgo.PartitionKeyer.
+type partitionKeyer interface{ PartitionKey() string }
+
+// SchemaOf returns the schema of a map with keys of type K and values of type V.
+func SchemaOf[K value.Key, V any]() Schema {
+	codec, err := value.NewCodec[V]()
+	_, keyed := any(*new(K)).(partitionKeyer)
+	return Schema{reflect.TypeFor[V](), codec, value.KeyKindOf[K](), keyed, err}
+}
+
+// Typed converts between a caller's types and the encoded keys and values of a [Map].
+type Typed[K value.Key, V any] struct {
+	m     *Map
+	codec *value.Codec[V]
+	// Copies of m's fields, which save Get two dependent loads.
+	table *fsm.Table // nil if m is partitioned
+	kind  command.MapType
+}
+
+// NewTyped returns the typed view of m, which must have been opened with SchemaOf[K, V].
+func NewTyped[K value.Key, V any](m *Map) Typed[K, V] {
+	t := Typed[K, V]{m: m, codec: m.Schema.Codec.(*value.Codec[V]), kind: m.Target.Type}
+	if m.local != nil {
+		t.table = m.local.Table
+	}
+	return t
+}
+
+// Key encodes a key.
+func (t *Typed[K, V]) Key(key K) Key {
+	k := value.EncodeKey(key)
+	if t.table == nil && t.m.Schema.hasPartitionKey {
+		return Key{k, any(key).(partitionKeyer).PartitionKey()}
+	}
+	return Key{k, k}
+}
+
+// Keys encodes several keys.
+func (t *Typed[K, V]) Keys(keys []K) []Key {
+	encoded := make([]Key, len(keys))
+	for i, key := range keys {
+		encoded[i] = t.Key(key)
+	}
+	return encoded
+}
+
+// Value encodes a value.
+func (t *Typed[K, V]) Value(v V) Value {
+	data, err := t.codec.Encode(v)
+	return Value{data, err}
+}
+
+// Entries encodes keys and values as they are consumed.
+func (t *Typed[K, V]) Entries(values map[K]V) iter.Seq2[Key, Value] {
+	return func(yield func(Key, Value) bool) {
+		for key, v := range values {
+			if !yield(t.Key(key), t.Value(v)) {
+				return
+			}
+		}
+	}
+}
+
+// Get returns the local value under key in a replicated map. This is the hot path: it takes one
+// read lock, and does not allocate if the decoded value is cached.
+func (t *Typed[K, V]) Get(key K) (V, bool) {
+	m, hit := t.m, false
+	defer func() {
+		if !hit { // a hit saves the call of recover
+			m.Store.stopIf(recover())
+		}
+	}()
+	e, v := t.table.Lookup(t.kind, value.EncodeKeyIn(new([16]byte), key))
+	if v != nil && (!m.Store.Node.Passed(v.Deadline()-m.renewLead) || m.use(m.local, e.Key(), v.Deadline())) {
+		decoded, err := t.decodeShared(t.table, e, v)
+		if err == nil {
+			m.Usage.Hits.add()
+			t.table.MarkRead(e)
+			hit = true
+			return decoded, true
+		}
+		m.WarnUnreadable(err)
+	}
+	m.Usage.Misses.add()
+	var zero V
+	return zero, false
+}
+
+// GetMany is [Typed.Get] for several keys.
+func (t *Typed[K, V]) GetMany(keys []K) map[K]V {
+	values := make(map[K]V, len(keys))
+	for _, key := range keys {
+		if v, ok := t.Get(key); ok {
+			values[key] = v
+		}
+	}
+	return values
+}
+
+// Peek returns the local entry under key in a replicated map, without counting a read.
+func (t *Typed[K, V]) Peek(key K) Hit { return t.m.peek(value.EncodeKeyIn(new([16]byte), key)) }
+
+// TTL returns the remaining time to live of the local entry under key in a replicated map. It
+// reports false if Get would miss.
+func (t *Typed[K, V]) TTL(key K) (time.Duration, bool) {
+	defer panics.Catch(t.m.Store.Fail)
+	e, _ := t.m.local.lookup(context.Background(), value.EncodeKey(key), node.Guarantee{}) // a miss on error
+	if e.Found() && t.codec.Encoding() != value.Raw {                                      // else any bytes fit
+		if _, err := t.decode(t.m.local, &e); err != nil {
+			t.m.WarnUnreadable(err)
+			return 0, false
+		}
+	}
+	return t.m.remaining(&e)
+}
+
+// Read returns the value under key, and its entry. If V cannot hold the value, it returns the entry
+// and ErrMapMismatch. The caller wraps the error.
+func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h Hit, err error) {
+	if h, err = t.m.read(ctx, t.Key(key), opts); err != nil {
+		return v, Hit{}, err
+	}
+	v, err = t.take(&h)
+	return v, h, err
+}
+
+// ReadMany returns the values under keys in a partitioned map. If the map has RefreshAfter, it also
+// returns their entries. After an error, it returns what it could read. The caller wraps the error.
+func (t *Typed[K, V]) ReadMany(ctx context.Context, keys []K) (values map[K]V, hits []Hit, err error) {
+	values = make(map[K]V, len(keys))
+	err = t.m.readMany(ctx, t.Keys(keys), func(i int, h Hit) error {
+		v, err := t.take(&h)
+		if err == nil {
+			if values[keys[i]] = v; t.m.RefreshAfter != 0 {
+				hits = append(hits, h)
+			}
+		}
+		return err
+	})
+	return values, hits, err
+}
+
+// take decodes the result of a read, and records it.
+func (t *Typed[K, V]) take(h *Hit) (v V, err error) {
+	defer errs.Catch(t.m.Store.Fail, &err)
+	if h.Found() {
+		v, err = t.decode(h.Shard, &h.Entry)
+	}
+	return v, t.m.record(h, err)
+}
+
+// decode decodes the value of e. If e is in the local replica of s, callers share the result. If s
+// is nil, the result belongs to the caller.
+func (t *Typed[K, V]) decode(s *Shard, e *group.Entry) (V, error) {
+	if own, v := e.Own(); own != nil && s != nil {
+		return t.decodeShared(s.Table, own, v)
+	}
+	return t.codec.Decode(e.Bytes)
+}
+
+// decodedAs is a cached decoded value. Without this wrapper, a reader with V = any would also
+// receive the values that readers with other types have cached.
+type decodedAs[V any] struct{ value V }
+
+// decodeShared decodes v, or returns the value that an earlier reader with the same V has cached.
+func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value) (V, error) {
+	if t.codec.Encoding() == value.Raw {
+		return t.codec.Decode(v.Bytes())
+	}
+	if d, ok := e.Decoded(v).(*decodedAs[V]); ok {
+		return d.value, nil
+	}
+	decoded, err := t.codec.Decode(v.Bytes())
+	if err != nil {
+		return decoded, err
+	}
+	// With V = any, the value can be a []byte. Callers may modify those, so they are not shared.
+	if _, isBytes := any(decoded).([]byte); !isBytes {
+		d := &decodedAs[V]{decoded}
+		keepDecoded(table, e, v, d, &d.value)
+	}
+	return decoded, nil
+}
+
+// keepDecoded caches a decodedAs, and charges the memory of the value to which field points. A
+// value that cannot be measured is not cached, because it could break the memory budget.
+func keepDecoded(t *fsm.Table, e *fsm.Entry, v *fsm.Value, decoded, field any) {
+	if bytes, ok := value.HeapSize(field, v.Bytes(), t.MaxDecoded(), fsm.AllocSize); ok {
+		t.KeepDecoded(e, v, decoded, bytes)
+	}
+}
+
+// Range calls yield for the entries of w that K and V can hold. It returns nil if yield returns
+// false.
+func (t *Typed[K, V]) Range(w Walk, yield func(K, V) bool) error {
+	var key K
+	var v V
+	return t.m.walk(w, func(e group.Entry) bool {
+		var err error
+		if key, err = value.DecodeKey[K](e.Key); err != nil {
+			return false // for example, K is int32, and the key needs 64 bits
+		}
+		if v, err = t.decode(w.shared, &e); err != nil {
+			t.m.WarnUnreadable(err)
+		}
+		return err == nil
+	}, func() bool { return yield(key, v) })
+}
+
+// Increment adds delta to the integer under key, and returns the sum.
+func (t *Typed[K, V]) Increment(ctx context.Context, key K, delta V, opts WriteOptions) (sum V, err error) {
+	var bits uint64
+	if _, ok := t.codec.Integer(); ok { // else increment fails
+		bits = value.Bits(delta)
+	}
+	if bits, err = t.m.increment(ctx, t.Key(key), bits, opts); err != nil {
+		return sum, err
+	}
+	return value.FromBits[V](bits), nil
+}
+
+// Update replaces the value under key with the result of change, and returns that result.
+func (t *Typed[K, V]) Update(ctx context.Context, key K, change func(V, bool) (V, error),
+	opts WriteOptions) (zero V, err error) {
+	if change == nil {
+		return zero, t.m.Wrap(opUpdate, errs.Invalidf("a nil change"))
+	}
+	var result V
+	k := t.Key(key)
+	changeErr, err := t.m.update(ctx, k, opts, func(s *Shard, old content) (next content, err error) {
+		result, next, err = t.change(s, k, old, change)
+		return next, err
+	})
+	if err != nil {
+		return zero, err
+	}
+	return result, changeErr
+}
+
+// change runs the caller's function on encoded content.
+func (t *Typed[K, V]) change(s *Shard, key Key, old content,
+	change func(V, bool) (V, error)) (zero V, next content, err error) {
+	var v V
+	if old.found {
+		if v, err = t.codec.Decode(old.bytes); err != nil {
+			return zero, old, t.m.Wrap(opUpdate, t.m.unreadable(err))
+		}
+	}
+	if v, err = change(v, old.found); errors.Is(err, errs.ErrDeleteEntry) {
+		return v, content{}, nil
+	} else if err != nil {
+		return v, old, err
+	}
+	if next, err = t.m.newContent(s, key, t.Value(v)); err != nil {
+		return zero, old, err
+	}
+	return v, next, nil
+}
+
+// Watch yields batches of changes to keys in a replicated map. It builds them with newChange, so
+// that they need not be copied into the public type.
+func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
+	newChange func(kind fsm.ChangeKind, key K, v V, version uint64) C) iter.Seq2[[]C, error] {
+	encoded := t.Keys(keys)
+	return func(yield func([]C, error) bool) {
+		var batch []C
+		decode := func(changes []fsm.Change) int {
+			if batch = nil; len(changes) > 0 {
+				batch = make([]C, 0, len(changes))
+			}
+			for _, c := range changes {
+				key, err := value.DecodeKey[K](c.Entry.Key())
+				if err != nil {
+					continue // K cannot hold the key
+				}
+				v, err := t.decodeShared(t.table, c.Entry, c.Value)
+				if err != nil {
+					if t.m.WarnUnreadable(err); c.Kind == fsm.Stored {
+						c.Kind = fsm.Deleted // Get misses the entry
+					}
+				}
+				batch = append(batch, newChange(c.Kind, key, v, c.Value.Version()))
+			}
+			return len(batch)
+		}
+		body := func() bool {
+			changes := batch
+			batch = nil // an idle watcher must not retain values
+			return yield(changes, nil)
+		}
+		if err := t.m.watch(ctx, encoded, decode, body); err != nil {
+			yield(nil, err)
+		}
+	}
+}
