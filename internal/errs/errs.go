@@ -31,6 +31,9 @@ var (
 // supports. The operation was not applied. No operation of version 1 can return it.
 var ErrOldMember = errors.New("imdgo: a member has an older release")
 
+// ErrGoexit is returned if a callback of the application has called runtime.Goexit.
+var ErrGoexit = Invalidf("the function has ended its goroutine, for example with t.FailNow")
+
 // Invalidf returns an error that wraps [ErrInvalid] and the formatted cause.
 func Invalidf(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrInvalid, fmt.Errorf(format, args...))

@@ -60,7 +60,7 @@ func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 		return nil, err
 	}
 	if u.panic != nil {
-		panic(*u.panic)
+		panic(u.panic)
 	}
 	return u.refusal, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
 // updates has the calls of Update on this node.
@@ -44,10 +45,10 @@ type update struct {
 	done   chan struct{}
 
 	step    updateStep
-	alone   bool      // it shares no write, because a shared one has found no room
-	refusal error     // of the last run of change
-	panic   *Panicked // of change
-	err     error     // why the last run does not count; it may be set while change is running
+	alone   bool          // it shares no write, because a shared one has found no room
+	refusal error         // of the last run of change
+	panic   *panics.Error // of change
+	err     error         // why the last run does not count; it may be set while change is running
 }
 
 type updateStep uint8
@@ -147,7 +148,7 @@ func (q *updateQueue) pass() {
 	for _, u := range q.waiting {
 		switch u.step {
 		case isRunning: // it has not returned
-			u.finish(errs.Wrap(opUpdate, q.shard.Target.Name, ErrExit))
+			u.finish(errs.Wrap(opUpdate, q.shard.Target.Name, errs.ErrGoexit))
 		case isSent: // after a panic
 			u.finish(errs.Wrap(opUpdate, q.shard.Target.Name, fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, closed)))
 		}
@@ -267,13 +268,8 @@ func (q *updateQueue) run(u *update, next *content) bool {
 // call calls change, and reports whether it has returned without an error. A panic counts as an
 // error: the old value may have caused it.
 func (u *update) call(s *Shard, old content) (next content, ok bool) {
-	u.panic = nil
-	defer func() {
-		if p, is := recover().(Panicked); is {
-			u.panic = &p
-		}
-	}()
-	next, u.refusal = CallUser(func() (content, error) { return u.change(s, old) })
+	defer func() { u.panic, _ = recover().(*panics.Error) }()
+	next, u.refusal = panics.Call(func() (content, error) { return u.change(s, old) })
 	return next, u.refusal == nil
 }
 

@@ -88,7 +88,7 @@ func (t *trip) run() {
 	flights := t.flights
 	defer context.AfterFunc(flights.Closing, t.cancel)()
 	defer t.cancel()
-	rest := t.failure(errs.Wrap("loading", t.Name, kv.ErrExit)) // the result of the keys that get no other one
+	rest := t.failure(errs.Wrap("loading", t.Name, errs.ErrGoexit)) // the result of the keys that get no other one
 	defer func() {
 		if r := recover(); r != nil {
 			rest = t.panicked(panics.New(r))
@@ -225,7 +225,7 @@ func (t *trip) loadTurns() bool {
 	}
 	keys := encodedKeys(mine)
 	flights, began := t.flights, time.Now()
-	values, err := kv.CallUser(func() (map[string]any, error) { return t.source.load(t.ctx, keys) })
+	values, err := panics.Call(func() (map[string]any, error) { return t.source.load(t.ctx, keys) })
 	t.Usage.Loads.Add(began, err)
 	if errors.Is(err, context.Canceled) && flights.Closing.Err() != nil { // no caller has canceled the load
 		err = errs.Wrap("loading", t.Name, fmt.Errorf("%w: %w", errs.ErrClosed, err))
@@ -257,7 +257,7 @@ func keysOf(turns []*turn) (all []*wanted) {
 // keep makes a loaded value the result for a key. Each caller decodes the encoded value. So every
 // caller has a value of its own, and of the type that later callers get.
 func (t *trip) keep(w *wanted, v any) {
-	data, err := kv.CallUser(func() ([]byte, error) {
+	data, err := panics.Call(func() ([]byte, error) {
 		data, err := t.Schema.Codec.EncodeAny(v)
 		return data, t.CheckValue(kv.Value{Bytes: data, Err: err})
 	})
@@ -280,10 +280,9 @@ func (t *trip) keep(w *wanted, v any) {
 
 // panicked returns the result for the keys that have none after a panic. A panic of imdgo stops the
 // node.
-func (t *trip) panicked(err *panics.Error) func() (any, error) {
-	p, ok := err.Value.(kv.Panicked)
-	if !ok {
-		t.Store.Fail(err)
+func (t *trip) panicked(p *panics.Error) func() (any, error) {
+	if !p.InCallback {
+		t.Store.Fail(p)
 		return t.failure(errs.Wrap("loading", t.Name, t.Store.Node.Failure()))
 	}
 	t.Usage.Failed.Add(1)

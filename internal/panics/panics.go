@@ -23,6 +23,8 @@ type Error struct {
 	Value any
 	// Stack is the stack of the goroutine.
 	Stack []byte
+	// InCallback reports that the application's code has panicked, not imdgo. See [Call].
+	InCallback bool
 }
 
 // New returns the error for a recovered value. Only a deferred function may call New, because the
@@ -31,11 +33,16 @@ func New(recovered any) *Error {
 	if e, ok := recovered.(*Error); ok {
 		return e // of a Group: its stack says more
 	}
-	return &Error{recovered, debug.Stack()}
+	return &Error{Value: recovered, Stack: debug.Stack()}
 }
 
 // Error implements error.
-func (e *Error) Error() string { return fmt.Sprintf("imdgo has panicked: %v", e.Value) }
+func (e *Error) Error() string {
+	if e.InCallback {
+		return fmt.Sprintf("%v\n\nin the function:\n%s", e.Value, e.Stack)
+	}
+	return fmt.Sprintf("imdgo has panicked: %v", e.Value)
+}
 
 // Unwrap returns the value if it is an error.
 func (e *Error) Unwrap() error {
@@ -62,6 +69,18 @@ func Return(fail func(error), err *error) {
 		*err = New(p)
 		fail(*err)
 	}
+}
+
+// Call calls a callback of the application. If f panics, Call panics with an [*Error] that has
+// InCallback set, so that the panic can be passed to the callers that wait for f instead of
+// stopping the node.
+func Call[T any](f func() (T, error)) (T, error) {
+	defer func() {
+		if p := recover(); p != nil {
+			panic(&Error{Value: p, Stack: debug.Stack(), InCallback: true})
+		}
+	}()
+	return f()
 }
 
 // Foreign returns the panic of a function that the user has passed, such as a resolver, as an
