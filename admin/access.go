@@ -72,7 +72,7 @@ func hasCertificate(r *http.Request) bool { return r.TLS != nil && len(r.TLS.Ver
 // tokens are the tokens in a file.
 type tokens struct {
 	path    string
-	managed manage.Cache // for the log
+	managed *manage.Manager // for the log
 
 	mu       sync.Mutex // guards all below
 	checked  time.Time

@@ -31,7 +31,7 @@ type call struct {
 	openapi.Call
 	*handler
 	r   *request
-	m   manage.Map
+	m   *manage.Map
 	key string
 }
 

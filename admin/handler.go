@@ -95,7 +95,7 @@ type handler struct {
 	options
 	cache     *imdgo.Cache
 	cluster   *imdgo.Cluster
-	managed   manage.Cache
+	managed   *manage.Manager
 	mux       *http.ServeMux
 	responses *semaphore.Weighted // see maxResponses
 	streams   *semaphore.Weighted

@@ -1,3 +1,5 @@
+// Package manage implements an operator's actions on a cluster, and access to maps whose Go types
+// are unknown. Package imdgo exports some of it, and package admin serves all of it over HTTP.
 package manage
 
 import (
@@ -20,86 +22,96 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// Manager carries out the requests of operators.
-type Manager struct{ cache *status.Status }
+// Of returns the manager of an *imdgo.Cache. Package imdgo sets it, because this package must not
+// import that one.
+var Of func(cache any) *Manager
+
+// Manager carries out an operator's requests on one node.
+type Manager struct {
+	store  *kv.Store
+	status *status.Status
+}
 
 // New returns the manager of a node.
-func New(s *status.Status) *Manager { return &Manager{s} }
+func New(store *kv.Store, s *status.Status) *Manager { return &Manager{store, s} }
 
-// AddEvent implements Cache.
+// AddEvent logs an event, and shares it with the other members. A name consists of lowercase letters
+// and underscores. Beyond 30 events of one name per minute, events are only logged.
 func (m *Manager) AddEvent(level slog.Level, name, text string, details map[string]string) {
-	defer panics.Catch(m.cache.Fail)
+	defer panics.Catch(m.store.Fail)
 	args := []any{"event", name}
 	for _, key := range slices.Sorted(maps.Keys(details)) {
 		args = append(args, key, details[key])
 	}
 	switch {
 	case level >= slog.LevelError:
-		m.cache.Log.Error(text, args...)
+		m.store.Log.Error(text, args...)
 	case level >= slog.LevelWarn:
-		m.cache.Log.Warn(text, args...)
+		m.store.Log.Warn(text, args...)
 	default:
-		m.cache.Log.Info(text, args...)
+		m.store.Log.Info(text, args...)
 	}
 }
 
-// Events implements Cache.
+// Events returns the events after a sequence number, ordered by time, and the newest sequence
+// number. The channel is closed when the next event arrives.
 func (m *Manager) Events(after uint64) (events []monitor.Event, newest uint64, changed <-chan struct{}) {
-	events, newest, changed = m.cache.EventsAfter(after)
+	events, newest, changed = m.status.EventsAfter(after)
 	slices.SortStableFunc(events, func(a, b monitor.Event) int { return a.Time.Compare(b.Time) })
 	return events, newest, changed
 }
 
-// Now implements Cache.
+// Now returns the time of the clock that events, expiry times and the history use.
 func (m *Manager) Now() time.Time {
-	defer panics.Catch(m.cache.Fail)
-	return m.cache.Config.Clock.Now()
+	defer panics.Catch(m.store.Fail)
+	return m.store.Config.Clock.Now()
 }
 
-// Writable implements Cache.
+// Writable waits until a write would succeed. Unlike WaitReady, it does not wait for a promotion.
 func (m *Manager) Writable(ctx context.Context) (err error) {
-	defer errs.Catch(m.cache.Fail, &err)
-	return errs.Wrap("checking writes", "", m.cache.Node.Writable(ctx))
+	defer errs.Catch(m.store.Fail, &err)
+	return errs.Wrap("checking writes", "", m.store.Node.Writable(ctx))
 }
 
-// History implements Cache.
+// History returns the cluster's time series between two points of the last hour, with one sample per
+// step of at least 1 s. Each node records its own history from the start of its process.
 func (m *Manager) History(from, to time.Time, step time.Duration) []history.Series {
-	defer panics.Catch(m.cache.Fail)
-	return m.cache.Reports.History.Read(from, to, step)
+	defer panics.Catch(m.store.Fail)
+	return m.status.Reports.History.Read(from, to, step)
 }
 
-// Recover is for a cluster that has lost its majority.
-func (c *Manager) Recover(ctx context.Context) (err error) {
-	defer errs.Catch(c.cache.Fail, &err)
-	return errs.Wrap("recovering the cluster", "", c.cache.Node.Recover(ctx))
+// Recover forms a new cluster from the reachable members after a loss of quorum.
+func (m *Manager) Recover(ctx context.Context) (err error) {
+	defer errs.Catch(m.store.Fail, &err)
+	return errs.Wrap("recovering the cluster", "", m.store.Node.Recover(ctx))
 }
 
 // TransferLeadership makes another node the leader.
-func (c *Manager) TransferLeadership(ctx context.Context, to string) error {
-	return c.steer(ctx, "transferring the leadership", to, (*membership.Steering).TransferLeadership)
+func (m *Manager) TransferLeadership(ctx context.Context, to string) error {
+	return m.steer(ctx, "transferring the leadership", to, (*membership.Steering).TransferLeadership)
 }
 
-// Drain takes a member out of service before its process ends.
-func (c *Manager) Drain(ctx context.Context, member string) error {
-	return c.steer(ctx, "draining "+member, member, (*membership.Steering).Drain)
+// Drain takes a member out of service before its process exits.
+func (m *Manager) Drain(ctx context.Context, member string) error {
+	return m.steer(ctx, "draining "+member, member, (*membership.Steering).Drain)
 }
 
-// Remove removes a member whose process has ended for good.
-func (c *Manager) Remove(ctx context.Context, member string) error {
-	return c.steer(ctx, "removing "+member, member, (*membership.Steering).Remove)
+// Remove removes a member that has stopped permanently.
+func (m *Manager) Remove(ctx context.Context, member string) error {
+	return m.steer(ctx, "removing "+member, member, (*membership.Steering).Remove)
 }
 
-func (c *Manager) steer(ctx context.Context, what, member string,
-	do func(m *membership.Steering, ctx context.Context, member string) error) (err error) {
-	defer errs.Catch(c.cache.Fail, &err)
-	return errs.Wrap(what, "", c.cache.Node.Steer(ctx, func(m *membership.Steering, ctx context.Context) error {
-		return do(m, ctx, member)
+func (m *Manager) steer(ctx context.Context, what, member string,
+	do func(s *membership.Steering, ctx context.Context, member string) error) (err error) {
+	defer errs.Catch(m.store.Fail, &err)
+	return errs.Wrap(what, "", m.store.Node.Steer(ctx, func(s *membership.Steering, ctx context.Context) error {
+		return do(s, ctx, member)
 	}))
 }
 
 // Configure changes the options of a map on all nodes.
-func (c *Manager) Configure(ctx context.Context, name string, s kv.MapOptions) (err error) {
-	defer errs.Catch(c.cache.Fail, &err)
+func (m *Manager) Configure(ctx context.Context, name string, s kv.MapOptions) (err error) {
+	defer errs.Catch(m.store.Fail, &err)
 	const what = "changing the options"
 	if s.Err != nil {
 		return errs.Wrap(what, name, s.Err)
@@ -108,25 +120,25 @@ func (c *Manager) Configure(ctx context.Context, name string, s kv.MapOptions) (
 		return errs.Wrap(what, name, errs.Invalidf("a consistency, MaxIdle and RefreshAfter belong to a Map of one process: "+
 			"pass them to OpenMap"))
 	}
-	return errs.Wrap(what, name, c.cache.Store.Configure(ctx, name, s.Declare))
+	return errs.Wrap(what, name, m.store.Configure(ctx, name, s.Declare))
 }
 
 // Drop removes the map with this name and its options from all nodes, and frees its memory.
-func (c *Manager) Drop(ctx context.Context, name string) (err error) {
-	defer errs.Catch(c.cache.Fail, &err)
+func (m *Manager) Drop(ctx context.Context, name string) (err error) {
+	defer errs.Catch(m.store.Fail, &err)
 	if err := kv.CheckName(name); err != nil {
 		return err
 	}
 	encode := func(dst []byte, timeout uint64) []byte { return command.AppendDrop(dst, timeout, name) }
 	var results []error
-	if c.cache.Node.Partitions().All() != nil { // a call may have used the name for a partitioned map a moment ago
-		results = kv.ForEach(c.cache.Node.Partitions().All(), func(_ int, p *partition.Partition) error {
+	if m.store.Node.Partitions().All() != nil { // a call may have used the name for a partitioned map a moment ago
+		results = kv.ForEach(m.store.Node.Partitions().All(), func(_ int, p *partition.Partition) error {
 			_, err := p.Do(ctx, 0, encode)
 			return err
 		})
 	}
 	if errors.Join(results...) == nil { // else the name stays, and Drop can be called again
-		_, err = c.cache.Node.Do(ctx, 0, encode)
+		_, err = m.store.Node.Do(ctx, 0, encode)
 		results = append(results, err)
 	}
 	return errs.Wrap("dropping", name, errors.Join(results...))

@@ -21,14 +21,14 @@ import (
 const verifyPause = 50 * time.Millisecond
 
 // Verify compares the entries of all nodes that answer.
-func (c *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, err error) {
-	defer errs.Catch(c.cache.Fail, &err)
+func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, err error) {
+	defer errs.Catch(m.store.Fail, &err)
 	const what = "comparing the nodes"
-	ctx, cancel := c.cache.Bound(ctx)
+	ctx, cancel := m.store.Bound(ctx)
 	defer cancel()
-	before := c.cache.Node.Members()
-	parts := c.cache.Node.Partitions().All()
-	_, err = c.cache.Node.Do(ctx, 0, command.AppendChecksum)
+	before := m.store.Node.Members()
+	parts := m.store.Node.Partitions().All()
+	_, err = m.store.Node.Do(ctx, 0, command.AppendChecksum)
 	results := append(kv.ForEach(parts, func(_ int, p *partition.Partition) error {
 		_, err := p.Do(ctx, 0, command.AppendChecksum)
 		return err
@@ -37,7 +37,7 @@ func (c *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 		return nil, errs.Wrap(what, "", kv.NotSent(err))
 	}
 	for {
-		replicas, missing := c.compared(len(parts), before)
+		replicas, missing := m.compared(len(parts), before)
 		if missing == "" {
 			return replicas, errs.Wrap(what, "", diverged(replicas))
 		}
@@ -50,11 +50,11 @@ func (c *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 
 // compared returns the hashes of all copies, and a node that has yet to report one, "" if there is
 // none. before is a view from before the comparison.
-func (c *Manager) compared(partitions int, before *health.Table) (replicas []monitor.ReplicaHash, missing string) {
-	view, placement := c.cache.Node.Members(), c.cache.Partitions()
+func (m *Manager) compared(partitions int, before *health.Table) (replicas []monitor.ReplicaHash, missing string) {
+	view, placement := m.store.Node.Members(), m.status.Partitions()
 	add := func(group uint16, node string) {
-		m, former := view.Row(node).Figures, before.Row(node).Figures
-		sum := m.Checksum(group)
+		current, former := view.Row(node).Figures, before.Row(node).Figures
+		sum := current.Checksum(group)
 		if sum.Index == former.Checksum(group).Index {
 			missing = node
 		}

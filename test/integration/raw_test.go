@@ -14,7 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/manage"
 )
 
-func raw(t *testing.T, c *imdgo.Cache, name string) manage.Map {
+func raw(t *testing.T, c *imdgo.Cache, name string) *manage.Map {
 	t.Helper()
 	m, err := manage.Of(c).Map(name)
 	ok(t, err)
@@ -125,7 +125,7 @@ func TestRawRefusesInvalidInput(t *testing.T) {
 }
 
 // scanAll reads a map in pages. It fails the test if a key is missing, or comes twice.
-func scanAll(t *testing.T, m manage.Map, prefix string, limit, want int) {
+func scanAll(t *testing.T, m *manage.Map, prefix string, limit, want int) {
 	t.Helper()
 	seen, cursor := make(map[string]bool), ""
 	for {

@@ -15,30 +15,53 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
-// rawMap implements Map. It is a map of encoded keys and values.
-type rawMap struct {
+// MaxScan is the maximum number of entries that one call of [Map.Scan] returns.
+const MaxScan = 1000
+
+// Entry is an entry of a [Map]. Its memory belongs to the caller.
+type Entry struct {
+	Key  string // as text
+	JSON []byte // nil if the stored bytes have no JSON form
+	// Stored is the value as the cache holds it: the bytes of a string or a []byte, and MessagePack
+	// for all other types.
+	Stored    []byte
+	Version   uint64
+	ExpiresAt time.Time // zero if the entry does not expire
+}
+
+// Map reads and writes a map whose Go types are unknown. Its methods mirror those of imdgo.Map, and
+// are safe for concurrent use. In a write, a nil ttl selects the map's TTL.
+//
+// Keys are text: a string as it is, an integer in decimal, and a [16]byte as 32 hexadecimal digits.
+// Values are JSON, in which bytes that are not valid UTF-8 appear as {"base64": "…"}.
+//
+// A Map reads any value, but writes only strings, numbers, booleans and bytes. For other values it
+// returns ErrInvalid, because JSON does not determine their Go types. It cannot check a value against
+// the application's type either: if that type cannot hold the value, Get misses the entry and
+// GetOrLoad replaces it.
+type Map struct {
 	kv     *kv.Map
 	typed  kv.Typed[string, []byte]
 	keys   value.KeyKind
 	values value.Encoding
 }
 
-// Map implements Cache.
-func (m *Manager) Map(name string) (opened Map, err error) {
-	defer errs.Catch(m.cache.Fail, &err)
-	existing, err := kv.OpenExisting(m.cache.Store, name)
+// Map opens an existing map, or returns ErrNotFound. The name of the default map is "".
+func (m *Manager) Map(name string) (opened *Map, err error) {
+	defer errs.Catch(m.store.Fail, &err)
+	existing, err := kv.OpenExisting(m.store, name)
 	if err != nil {
 		return nil, errs.Wrap("opening without the types", name, err)
 	}
 	keys, values := existing.Target.Type.Split()
-	return &rawMap{existing, kv.NewTyped[string, []byte](existing), value.KeyKind(keys), value.Encoding(values)}, nil
+	return &Map{existing, kv.NewTyped[string, []byte](existing), value.KeyKind(keys), value.Encoding(values)}, nil
 }
 
-// IsRaw implements Map.
-func (m *rawMap) IsRaw() bool { return m.values == value.Raw }
+// IsRaw reports whether the values are strings or bytes, which are stored unchanged.
+func (m *Map) IsRaw() bool { return m.values == value.Raw }
 
-// Read implements Map.
-func (m *rawMap) Read(ctx context.Context, key string, linearizable bool) (Entry, error) {
+// Read returns the entry under key.
+func (m *Map) Read(ctx context.Context, key string, linearizable bool) (Entry, error) {
 	k, err := m.parseKey(key)
 	if err != nil {
 		return Entry{}, m.kv.Wrap("reading", err)
@@ -51,7 +74,7 @@ func (m *rawMap) Read(ctx context.Context, key string, linearizable bool) (Entry
 	return m.describe(key, stored, &hit.Entry), nil
 }
 
-func (m *rawMap) describe(key string, stored []byte, e *group.Entry) Entry {
+func (m *Map) describe(key string, stored []byte, e *group.Entry) Entry {
 	text, err := value.JSON(m.values, stored)
 	if err != nil {
 		text = nil
@@ -61,15 +84,15 @@ func (m *rawMap) describe(key string, stored []byte, e *group.Entry) Entry {
 }
 
 // options returns the options of a write.
-func (m *rawMap) options(ttl *time.Duration) (s kv.WriteOptions) {
+func (m *Map) options(ttl *time.Duration) (s kv.WriteOptions) {
 	if ttl != nil {
 		s.TTL, s.Err = command.TTL{Nanoseconds: int64(*ttl), Explicit: true}, kv.CheckTTL(*ttl)
 	}
 	return s
 }
 
-// Set implements Map.
-func (m *rawMap) Set(ctx context.Context, key string, value []byte, ttl *time.Duration) error {
+// Set stores a value under key.
+func (m *Map) Set(ctx context.Context, key string, value []byte, ttl *time.Duration) error {
 	k, v, err := m.parse(key, value)
 	if err != nil {
 		return m.kv.Wrap("setting", err)
@@ -77,8 +100,8 @@ func (m *rawMap) Set(ctx context.Context, key string, value []byte, ttl *time.Du
 	return m.kv.Set(ctx, k, v, m.options(ttl))
 }
 
-// SetIfVersion implements Map.
-func (m *rawMap) SetIfVersion(ctx context.Context, key string, old uint64, value []byte,
+// SetIfVersion stores a value if the entry's version is old. Version 0 matches a missing entry.
+func (m *Map) SetIfVersion(ctx context.Context, key string, old uint64, value []byte,
 	ttl *time.Duration) (now uint64, stored bool, err error) {
 	k, v, err := m.parse(key, value)
 	if err != nil {
@@ -87,8 +110,8 @@ func (m *rawMap) SetIfVersion(ctx context.Context, key string, old uint64, value
 	return m.kv.SetIfVersion(ctx, k, old, v, m.options(ttl))
 }
 
-// Delete implements Map.
-func (m *rawMap) Delete(ctx context.Context, keys ...string) error {
+// Delete removes the entries under keys.
+func (m *Map) Delete(ctx context.Context, keys ...string) error {
 	encoded := make([]kv.Key, len(keys))
 	for i, key := range keys {
 		var err error
@@ -99,8 +122,8 @@ func (m *rawMap) Delete(ctx context.Context, keys ...string) error {
 	return m.kv.Delete(ctx, encoded)
 }
 
-// DeleteIfVersion implements Map.
-func (m *rawMap) DeleteIfVersion(ctx context.Context, key string, old uint64) (deleted bool, err error) {
+// DeleteIfVersion removes the entry under key if its version is old.
+func (m *Map) DeleteIfVersion(ctx context.Context, key string, old uint64) (deleted bool, err error) {
 	k, err := m.parseKey(key)
 	if err != nil {
 		return false, m.kv.Wrap("deleting if the version is the same", err)
@@ -108,8 +131,8 @@ func (m *rawMap) DeleteIfVersion(ctx context.Context, key string, old uint64) (d
 	return m.kv.DeleteIfVersion(ctx, k, old)
 }
 
-// Expire implements Map.
-func (m *rawMap) Expire(ctx context.Context, key string, ttl time.Duration) (found bool, err error) {
+// Expire replaces the TTL of the entry under key.
+func (m *Map) Expire(ctx context.Context, key string, ttl time.Duration) (found bool, err error) {
 	k, err := m.parseKey(key)
 	if err != nil {
 		return false, m.kv.Wrap("changing a TTL", err)
@@ -117,8 +140,8 @@ func (m *rawMap) Expire(ctx context.Context, key string, ttl time.Duration) (fou
 	return m.kv.Expire(ctx, k, ttl)
 }
 
-// Persist implements Map.
-func (m *rawMap) Persist(ctx context.Context, key string) (found bool, err error) {
+// Persist removes the TTL of the entry under key.
+func (m *Map) Persist(ctx context.Context, key string) (found bool, err error) {
 	k, err := m.parseKey(key)
 	if err != nil {
 		return false, m.kv.Wrap("removing a deadline", err)
@@ -126,10 +149,10 @@ func (m *rawMap) Persist(ctx context.Context, key string) (found bool, err error
 	return m.kv.Persist(ctx, k)
 }
 
-// Clear implements Map.
-func (m *rawMap) Clear(ctx context.Context) error { return m.kv.Clear(ctx) }
+// Clear removes all entries.
+func (m *Map) Clear(ctx context.Context) error { return m.kv.Clear(ctx) }
 
-func (m *rawMap) parseKey(key string) (kv.Key, error) {
+func (m *Map) parseKey(key string) (kv.Key, error) {
 	k, err := value.ParseKey(m.keys, key)
 	if err != nil {
 		return kv.Key{}, errs.Invalidf("%w", err)
@@ -137,7 +160,7 @@ func (m *rawMap) parseKey(key string) (kv.Key, error) {
 	return m.typed.Key(k), nil
 }
 
-func (m *rawMap) parse(key string, text []byte) (k kv.Key, v kv.Value, err error) {
+func (m *Map) parse(key string, text []byte) (k kv.Key, v kv.Value, err error) {
 	if k, err = m.parseKey(key); err != nil {
 		return k, v, err
 	}
@@ -151,13 +174,19 @@ func (m *rawMap) parse(key string, text []byte) (k kv.Key, v kv.Value, err error
 // and as JSON.
 const maxScanBytes = 2 << 20
 
-// Scan implements Map.
-func (m *rawMap) Scan(ctx context.Context, prefix, cursor string, limit int) ([]Entry, string, error) {
+// Scan returns the next page of entries whose keys start with prefix, in no particular order. Pass ""
+// as the first cursor, and then the previous call's next, until that is "". A page holds at most limit
+// entries and about 1 MiB; it may be short, or empty, although more entries follow.
+//
+// An entry that exists throughout the scan is returned at least once, and may be returned twice if a
+// partition's replica moves. A replicated map is read from local memory, so its cursor is valid only
+// on this node, and only until the node installs a snapshot; otherwise Scan returns ErrStale.
+func (m *Map) Scan(ctx context.Context, prefix, cursor string, limit int) ([]Entry, string, error) {
 	found, next, err := m.scan(ctx, prefix, cursor, limit)
 	return found, next, m.kv.Wrap("scanning", err)
 }
 
-func (m *rawMap) scan(ctx context.Context, prefix, cursor string,
+func (m *Map) scan(ctx context.Context, prefix, cursor string,
 	limit int) (found []Entry, next string, err error) {
 	defer errs.Catch(m.kv.Store.Fail, &err)
 	if limit < 1 || limit > MaxScan {
