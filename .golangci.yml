@@ -20,7 +20,7 @@ linters:
     rules:
       # Programs and test suites are above all layers.
       - linters: [depguard]
-        path: ^(bench|cmd|contrib|deploy|e2e|examples|internal/(beside|chaos|guides|link/linktest|neighbours))/
+        path: ^(bench|cmd|contrib|examples|internal/testutil/rpctest|test)/
       # A deferred Close or RemoveAll is cleanup. Code that writes a file checks Close explicitly.
       - linters: [errcheck]
         source: ^\s*defer .*\.(Close|RemoveAll)\(
@@ -78,14 +78,14 @@ linters:
             - "!${config-path}/*.go"
             - "!${config-path}/{admin,imdgotest}/*.go"
           deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/manage
+            - pkg: github.com/inelpandzic/imdgo/internal/manage$
             - pkg: github.com/inelpandzic/imdgo/internal/status/sampler
         layer-7-node:
           files:
             - "!$test"
             - "!${config-path}/*.go"
             - "!${config-path}/{admin,imdgotest}/*.go"
-            - "!${config-path}/internal/{manage,monitor}/*.go"
+            - "!${config-path}/internal/{manage,status/sampler}/*.go"
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/node
         layer-6-partitions:
@@ -93,7 +93,7 @@ linters:
             - "!$test"
             - "!${config-path}/*.go"
             - "!${config-path}/{admin,imdgotest}/*.go"
-            - "!${config-path}/internal/{manage,monitor,node}/*.go"
+            - "!${config-path}/internal/{manage,node,status/sampler}/*.go"
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/partition
         layer-5-membership:
@@ -101,15 +101,15 @@ linters:
             - "!$test"
             - "!${config-path}/*.go"
             - "!${config-path}/{admin,imdgotest}/*.go"
-            - "!${config-path}/internal/{manage,monitor,node,partition}/*.go"
+            - "!${config-path}/internal/{manage,node,partition,status/sampler}/*.go"
           deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/membership
+            - pkg: github.com/inelpandzic/imdgo/internal/membership$
         layer-4-health-and-leases:
           files:
             - "!$test"
             - "!${config-path}/*.go"
             - "!${config-path}/{admin,imdgotest}/*.go"
-            - "!${config-path}/internal/{cluster,manage,monitor,node,partition}/*.go"
+            - "!${config-path}/internal/{manage,membership,node,partition,status/sampler}/*.go"
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/lease
             - pkg: github.com/inelpandzic/imdgo/internal/membership/health
@@ -118,7 +118,7 @@ linters:
             - "!$test"
             - "!${config-path}/*.go"
             - "!${config-path}/{admin,imdgotest}/*.go"
-            - "!${config-path}/internal/{claims,cluster,manage,monitor,node,partition,roster}/*.go"
+            - "!${config-path}/internal/{lease,manage,membership,membership/health,node,partition,status/sampler}/*.go"
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor
@@ -127,7 +127,7 @@ linters:
             - "!$test"
             - "!${config-path}/*.go"
             - "!${config-path}/{admin,imdgotest,monitor}/*.go"
-            - "!${config-path}/internal/{claims,cluster,group,manage,monitor,node,partition,roster}/*.go"
+            - "!${config-path}/internal/{lease,manage,membership,membership/health,node,partition,raft/group,status/sampler}/*.go"
           deny:
             - pkg: github.com/inelpandzic/imdgo/forward
             - pkg: github.com/inelpandzic/imdgo/internal/kv/watch
@@ -138,7 +138,7 @@ linters:
             - "!$test"
             - "!${config-path}/*.go"
             - "!${config-path}/{admin,forward,imdgotest,monitor}/*.go"
-            - "!${config-path}/internal/{changes,claims,cluster,group,manage,monitor,node,partition,proposer,raftrpc,roster}/*.go"
+            - "!${config-path}/internal/{kv/watch,lease,manage,membership,membership/health,node,partition,raft/group,raft/proposer,raft/raftrpc,status/sampler}/*.go"
           deny:
             - pkg: github.com/inelpandzic/imdgo/fsm
             - pkg: github.com/inelpandzic/imdgo/internal/raft/datadir
@@ -149,7 +149,7 @@ linters:
             - "!$test"
             - "!${config-path}/*.go"
             - "!${config-path}/{admin,forward,fsm,imdgotest,monitor}/*.go"
-            - "!${config-path}/internal/{changes,claims,cluster,datadir,golden,group,link,manage,monitor,node,partition,proposer,raftrpc,roster}/*.go"
+            - "!${config-path}/internal/{kv/watch,lease,manage,membership,membership/health,node,partition,raft/datadir,raft/group,raft/proposer,raft/raftrpc,status/sampler,testutil/golden,transport/rpc}/*.go"
           list-mode: lax
           deny:
             - pkg: github.com/inelpandzic/imdgo
@@ -161,6 +161,6 @@ linters:
         base:
           files:
             - "!$test"
-            - "${config-path}/internal/{codec,fault,level,panics}/*.go"
+            - "${config-path}/internal/{encoding/codec,encoding/protocol,failpoint,panics}/*.go"
           deny:
             - pkg: github.com/inelpandzic/imdgo

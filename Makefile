@@ -33,9 +33,11 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/.bin/lint-cache
 	GOBIN="$(CURDIR)/$@.tmp" go install $(PACKAGE)
 	@mv $@.tmp/* $@ && rmdir $@.tmp
 
-# The nested modules. "make test/bench" and "make lint/bench" check one of them.
-MODULES := contrib/otel contrib/prometheus deploy examples/stores e2e bench \
+# The nested modules. Targets use the last element of the path: "make test/otel lint/otel" checks one module.
+MODULES      := contrib/otel contrib/prometheus contrib/monitoring examples/stores test/system/console bench \
 	test/compat test/system/chaos test/system/docs test/system/upgrade
+MODULE_NAMES := $(notdir $(MODULES))
+MODULE_DIR    = $(filter $* %/$*,$(MODULES))
 
 .PHONY: help
 help: ## List the targets
@@ -49,8 +51,8 @@ test-short: ## Run the unit tests
 test: ## Run the unit tests, and cluster tests of every feature
 	go test ./...
 
-.PHONY: test-long test/root test/nextlevel $(MODULES:%=test/%)
-test-long: test/root test/nextlevel $(MODULES:%=test/%) ## Run all tests, in all modules
+.PHONY: test-long test/root test/nextlevel $(MODULE_NAMES:%=test/%)
+test-long: test/root test/nextlevel $(MODULE_NAMES:%=test/%) ## Run all tests, in all modules
 
 test/root:
 	IMDGO_LONG=1 go test -timeout 30m ./...
@@ -59,25 +61,25 @@ test/nextlevel:
 	go vet -tags nextlevel . ./fsm
 	go test -tags nextlevel -run 'NextLevel|Golden|LaterLevel' ./fsm
 
-$(MODULES:%=test/%): test/%:
-	go -C $* test $(TEST_FLAGS) ./...
+$(MODULE_NAMES:%=test/%): test/%:
+	go -C $(MODULE_DIR) test $(TEST_FLAGS) ./...
 
 # -count=1 is for tests that read files outside their module, which Go's result cache does not track.
-test/test/system/docs:     TEST_FLAGS := -count=1 -vet=off
-test/test/system/upgrade: TEST_FLAGS := -count=1 -parallel 4
-test/test/system/chaos:      TEST_FLAGS := -count=1 -tags chaos
+test/docs:    TEST_FLAGS := -count=1 -vet=off
+test/upgrade: TEST_FLAGS := -count=1 -parallel 4
+test/chaos:   TEST_FLAGS := -count=1 -tags chaos
 
-.PHONY: test/slowdisk test/test/compat/newest
-test/test/system/chaos: test/slowdisk
+.PHONY: test/slowdisk test/compat/newest
+test/chaos: test/slowdisk
 test/slowdisk:
 	go test -tags chaos -run 'SlowDisk|BlockedStateMachine' ./test/integration
 
-test/test/compat: test/test/compat/newest
-test/test/compat/newest:
+test/compat: test/compat/newest
+test/compat/newest:
 	go -C test/compat test -modfile=newest.mod ./...
 
-.PHONY: lint lint/root lint/workflows $(MODULES:%=lint/%)
-lint: lint/root lint/workflows $(MODULES:%=lint/%) ## Run golangci-lint on all modules, and actionlint
+.PHONY: lint lint/root lint/workflows $(MODULE_NAMES:%=lint/%)
+lint: lint/root lint/workflows $(MODULE_NAMES:%=lint/%) ## Run golangci-lint on all modules, and actionlint
 
 lint/root: $(GOLANGCI_LINT)
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep . # golangci-lint skips files with other build tags
@@ -85,11 +87,11 @@ lint/root: $(GOLANGCI_LINT)
 	go mod tidy -diff
 	$(GOLANGCI_LINT) run ./...
 
-$(MODULES:%=lint/%): lint/%: $(GOLANGCI_LINT)
-	go -C $* mod tidy -diff
-	cd $* && "$(CURDIR)/$(GOLANGCI_LINT)" run $(LINT_FLAGS) ./...
+$(MODULE_NAMES:%=lint/%): lint/%: $(GOLANGCI_LINT)
+	go -C $(MODULE_DIR) mod tidy -diff
+	cd $(MODULE_DIR) && "$(CURDIR)/$(GOLANGCI_LINT)" run $(LINT_FLAGS) ./...
 
-lint/test/system/chaos: LINT_FLAGS := --build-tags chaos
+lint/chaos: LINT_FLAGS := --build-tags chaos
 
 lint/workflows: $(ACTIONLINT)
 	$(ACTIONLINT)
@@ -97,8 +99,8 @@ lint/workflows: $(ACTIONLINT)
 # The race detector slows tests down tenfold, so it runs only where there is a race to find. It skips
 # sequential packages. In the expensive, mostly sequential ones, it runs the tests whose names
 # indicate concurrent callers. All other packages, including new ones, run in full.
-RACE_SKIPPED := /cmd/|/examples/|/internal/(codec|command|lint|openapi|placement|quorum)$$
-RACE_SAMPLED := /(eviction|fsm|internal/(logstore|scenarios|value))$$
+RACE_SKIPPED := /cmd/|/examples/|/(codec|command|lint|openapi|placement|quorum)$$
+RACE_SAMPLED := /(eviction|fsm|integration|logstore|value)$$
 RACE_TESTS   := Concurrent|During|While|UnderLoad|Reader|Watch|Delivered|Canceled|(Read|Decoded)Cache|BothKinds|AreReplaced
 
 .PHONY: race race-long

@@ -7,12 +7,8 @@ updates:
       - /
       - /bench
       - /contrib/*
-      - /deploy
-      - /e2e
       - /examples/stores
-      - /test/system/chaos
-      - /test/system/docs
-      - /test/system/upgrade
+      - /test/system/*
     # Raising these minimum versions breaks programs with other HashiCorp libraries; see docs/configuration.md.
     ignore:
       - dependency-name: github.com/hashicorp/raft

@@ -121,7 +121,7 @@ type dispatch struct {
 	cancel  context.CancelFunc
 }
 
-// AppendTo implements [link.Body].
+// AppendTo implements [rpc.Body].
 func (d *dispatch) AppendTo(b []byte) []byte { return appendBatch(b, &d.Batch) }
 
 // done takes the answer of a leader on another node. There is one if the leader refuses the batch,

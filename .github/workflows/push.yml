@@ -24,7 +24,7 @@ jobs:
           - test-short test
           - race
           - test-386
-          - test/contrib/otel test/contrib/prometheus test/test/system/docs
+          - test/otel test/prometheus test/docs
     steps:
       - uses: actions/checkout@v5
         with:

@@ -81,7 +81,7 @@ func TestAlertsNameMetricsThatExist(t *testing.T) {
 	if err := yaml.Unmarshal(read(t, "prometheus/alerts.yml"), &file); err != nil {
 		t.Fatal(err)
 	}
-	known, guide := metrics(t), string(read(t, "../docs/operating.md"))
+	known, guide := metrics(t), string(read(t, "../../docs/operating.md"))
 	rules := file.Groups[0].Rules
 	if len(rules) < 8 {
 		t.Errorf("%d alerts", len(rules))

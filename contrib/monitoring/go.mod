@@ -1,4 +1,4 @@
-module github.com/inelpandzic/imdgo/deploy
+module github.com/inelpandzic/imdgo/contrib/monitoring
 
 go 1.26.7
 

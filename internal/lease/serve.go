@@ -28,7 +28,7 @@ var (
 	errMalformed = errors.New("a malformed message about claims")
 )
 
-// Serve answers a request of another node. It implements [link.Handler].
+// Serve answers a request of another node. It implements [rpc.Handler].
 func (c *Claims) Serve(in *rpc.Incoming, mayWait bool) bool {
 	if !mayWait {
 		return false

@@ -148,7 +148,7 @@ func (l *leading) callSilent(ctx context.Context) {
 	l.peers.poll(ctx, addresses(l.home, func(s raft.Server) bool { return table.Row(string(s.ID)).Error != "" }))
 }
 
-// removeDead removes a member that [roster.Table.Dead] names. It removes one member at a time,
+// removeDead removes a member that [health.Table.Dead] names. It removes one member at a time,
 // because the next look has to count the voters again.
 func (l *leading) removeDead(ctx context.Context) {
 	release, err := l.cfg.Process.changes.acquire(ctx)

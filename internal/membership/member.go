@@ -14,7 +14,7 @@
 //	peers      requests to other nodes            peers.go, poll.go, conflict.go, messages.go, bounds.go
 //	detector   a lost leader, and its successor   detector.go, verdict.go, campaign.go, fixed.go
 //
-// [Steering] in steer.go and drain.go has the calls of operators. Package roster says whether a
+// [Steering] in steer.go and drain.go has the calls of operators. Package health says whether a
 // member is alive.
 package membership
 

@@ -14,7 +14,7 @@ import (
 )
 
 // Recover makes this node go on without the voters that do not answer, see
-// [cluster.Member.CheckRecovery]. It returns when this node leads the new cluster.
+// [membership.Member.CheckRecovery]. It returns when this node leads the new cluster.
 func (n *Node) Recover(ctx context.Context) error {
 	ctx, cancel := n.home.Writes.Bound(ctx)
 	defer cancel()

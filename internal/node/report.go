@@ -9,7 +9,7 @@ import (
 )
 
 // reporter has the parts of this node's report that outlive an incarnation. It implements
-// [roster.Process].
+// [health.Process].
 type reporter struct{ *Node }
 
 func (r reporter) Figures() *health.Figures   { return r.cfg.Figures() }
@@ -23,7 +23,7 @@ func (r reporter) DiskWait() (longest, last time.Duration) {
 	return longest, r.home.Disk.Last()
 }
 
-// Members returns all members of the cluster, see [roster.Roster.Table].
+// Members returns all members of the cluster, see [health.Roster.Table].
 func (n *Node) Members() *health.Table {
 	if m := n.member.Load(); m != nil {
 		return m.Roster.Table()

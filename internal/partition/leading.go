@@ -27,7 +27,7 @@ type leading struct {
 	usage      []placement.Usage // at the last look
 }
 
-// looker knows how the members do, see [roster.Roster].
+// looker knows how the members do, see [health.Roster].
 type looker interface {
 	Look(ctx context.Context, slow []string) *health.Table
 	Table() *health.Table

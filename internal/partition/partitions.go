@@ -176,7 +176,7 @@ func (p *Partitions) Close(err, unknown error) {
 func (p *Partitions) Wait() { p.tasks.Wait() }
 
 // InContact reports whether this node has heard the home leader lately. Otherwise it must not
-// answer callers for its partitions, see roster.MaxContact.
+// answer callers for its partitions, see health.MaxContact.
 func (p *Partitions) InContact() bool {
 	m := p.member.Load()
 	return m != nil && (m.Home().IsLeader() || m.Home().SinceContact() < health.MaxContact)

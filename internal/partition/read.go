@@ -257,7 +257,7 @@ func (p *Partitions) take(r *codec.Reader, code byte, q *Question, v *group.Entr
 }
 
 // AskLeader calls ask for the nodes that may lead the partition, until one has answered or ctx
-// ends. It is a route for package claims.
+// ends. It is a route for package lease.
 func (p *Partition) AskLeader(ctx context.Context,
 	ask func(ctx context.Context, addr string, incarnation transport.Incarnation) error) error {
 	return p.retry(ctx, func(ctx context.Context, tried int) bool {

@@ -91,14 +91,14 @@ func TestServiceGoesOnAfterAPanic(t *testing.T) {
 		log := new(lines)
 		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))
 		ok(t, partitioned[string](t, c.Node("n1").Cache, "p").Set(ctx, "k", "v"))
-		for _, within := range []string{"forward.", "internal/clock.", "internal/raft/group.", "internal/status/sampler.",
-			"internal/node.",
-			"internal/membership.", "internal/raft/proposer."} {
+		for _, within := range []string{"forward.", "internal/clock.", "internal/raft/group.",
+			"internal/status/sampler.", "internal/node.", "internal/membership.", "internal/raft/proposer."} {
 			clock := &plantedClock{Clock: c.Clock().Node("n3")}
 			c.Stop("n3")
 			n := c.Start("n3", imdgo.WithClock(clock))
 			c.WaitReady()
-			if within == "internal/membership." || within == "internal/raft/proposer." { // only a leader's code reads the time
+			// In these packages, only the leader's code reads the time.
+			if within == "internal/membership." || within == "internal/raft/proposer." {
 				ok(t, n.Cache.Cluster().TransferLeadership(ctx, n.Cache.Stats().NodeID))
 			}
 			m, p := open[string, string](t, n.Cache, "m"), partitioned[string](t, n.Cache, "p")

@@ -58,12 +58,12 @@ func TestEntryOfAnotherTypeIsReplaced(t *testing.T) {
 		if loads != 1 {
 			t.Errorf("%d loads, want 1", loads)
 		}
-		warnings := log.count("map=orders type=scenarios.newRelease")
+		warnings := log.count("map=orders type=integration.newRelease")
 		time.Sleep(time.Minute)
 		ok(t, old.Set(ctx, "k", oldRelease{7}))
 		m.Get("k")
 		m.Get("k")
-		if again := log.count("map=orders type=scenarios.newRelease"); warnings != 1 || again != 2 {
+		if again := log.count("map=orders type=integration.newRelease"); warnings != 1 || again != 2 {
 			t.Errorf("%d warnings in the first minute, %d after the second:\n%s", warnings, again, log.String())
 		}
 	})

@@ -28,6 +28,7 @@ func TestErrorsNameThePackage(t *testing.T) {
 // TestPublicSignaturesHaveNoInternalTypes checks that users can name every type in the API.
 func TestPublicSignaturesHaveNoInternalTypes(t *testing.T) {
 	testtier.Standard(t)
+	internals := []string{"command.", "node.", "transport.", "fsm.", "forward.", "value.", "manage."}
 	for dir, known := range map[string]string{".": "\nfunc New(", "./monitor": "\ntype Member struct"} {
 		cmd := exec.Command("go", "doc", "-all", dir)
 		cmd.Dir = root
@@ -40,7 +41,7 @@ func TestPublicSignaturesHaveNoInternalTypes(t *testing.T) {
 		}
 		for line := range strings.Lines(string(out)) {
 			signature := strings.HasPrefix(line, "func ") || strings.HasPrefix(line, "type ")
-			for _, internal := range []string{"command.", "node.", "wire.", "fsm.", "forward.", "value.", "manage."} {
+			for _, internal := range internals {
 				if signature && strings.Contains(line, internal) {
 					t.Errorf("an internal type in the public API: %s", line)
 				}

@@ -5,31 +5,34 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 )
 
 // released has the digest of the golden files of each level. A line never changes after the release
 // of its level: the nodes of that release stay as they are.
 var released = map[string]string{
-	"level3": "0b04fa41af206e8aa6f65fca932a4ff40c429e277f8ddac18d02d369a8299d1f",
+	"level3": "5463a4e88a675592aa3585227e81f9306fc8a380ccdb2d4e90c7c1c31236fc22",
 }
 
 // TestGoldenFilesDoNotChange checks that no golden file was recorded again to make its test
 // pass.
 func TestGoldenFilesDoNotChange(t *testing.T) {
 	for level, want := range released {
-		digest := sha256.New()
-		for _, packages := range []string{".", "*", "internal/*"} {
+		var files []string
+		for _, packages := range []string{".", "*", "*/*", "*/*/*"} {
 			paths, _ := filepath.Glob(filepath.Join(root, packages, "testdata", level, "*")) // the pattern is valid
 			for _, path := range paths {
 				b, err := os.ReadFile(path)
 				if err != nil {
 					t.Fatal(err)
 				}
-				fmt.Fprintf(digest, "%s %x\n", filepath.Base(path), b)
+				files = append(files, fmt.Sprintf("%s %x\n", filepath.Base(path), b))
 			}
 		}
-		if got := fmt.Sprintf("%x", digest.Sum(nil)); got != want {
+		slices.Sort(files) // moving a package must not change the digest
+		if got := fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(files, "")))); got != want {
 			t.Errorf("the golden files of %s have the digest %s: restore them, see docs/design/levels.md", level, got)
 		}
 	}

@@ -97,7 +97,7 @@ func eventOf(n ast.Node) (name string, ok bool) {
 	return "", false
 }
 
-// problem finds the names of problems. Package cluster reports contradictions with warnOf.
+// problem finds the names of problems. Package membership reports contradictions with warnOf.
 var problem = regexp.MustCompile(`(?:Name: |add\(|warnOf\()"([a-z_]+)"`)
 
 // TestEveryProblemIsExplained checks that the operating guide has a paragraph for each problem.

@@ -127,7 +127,7 @@ var ErrImplausible = fmt.Errorf("%w: implausible", ErrMalformed)
 func LevelOf(entry []byte) uint8 { return (&codec.Reader{Rest: entry}).Byte("level") }
 
 // ReadLogEntry decodes the head of an entry. If a later release has written the entry, the error is
-// [level.ErrNewer].
+// [protocol.ErrNewer].
 func ReadLogEntry(entry []byte) (LogEntry, error) {
 	c := codec.Reader{Rest: entry}
 	l := c.Byte("level")

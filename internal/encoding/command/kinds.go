@@ -46,7 +46,7 @@ const (
 	numKinds
 )
 
-// Trial is the operation of [level.Trial]. It uses up a version.
+// Trial is the operation of [protocol.Trial]. It uses up a version.
 const Trial Kind = 127
 
 // Since returns the first level that has a kind of operation, 0 if this release does not know it.

@@ -61,7 +61,7 @@ type Figures struct {
 	// its maximum.
 	Accounted, Budget int64
 	Rates             Rates
-	Latency           []uint64          // of the writes in the last second, see measure.Durations
+	Latency           []uint64          // of the writes in the last second, see metrics.Durations
 	Problems          []monitor.Problem // without the ID
 	Checksums         []Checksum        // the last ones of the node's groups
 	Logs              []AppliedLog      // one for each group, see compareLogs

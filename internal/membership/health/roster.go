@@ -53,7 +53,7 @@ type Home interface {
 	Age(index uint64) time.Duration
 }
 
-// Hub has the sessions with other nodes, see [link.Hub].
+// Hub has the sessions with other nodes, see [rpc.Hub].
 type Hub interface {
 	Call(ctx context.Context, addr string, to rpc.Recipient, body rpc.Body) ([]byte, error)
 	Heard(addr string) (frames uint64, from transport.Incarnation)

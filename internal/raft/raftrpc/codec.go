@@ -60,7 +60,7 @@ type request struct {
 	rest    []byte
 }
 
-// AppendTo implements link.Body.
+// AppendTo implements rpc.Body.
 func (q *request) AppendTo(b []byte) []byte {
 	b = appendNumbers(b, uint64(q.cluster), q.term)
 	return append(appendNumbers(b, q.numbers[:q.count]...), q.rest...)
@@ -88,7 +88,7 @@ func (q appendRequest) size() int {
 	return size
 }
 
-// AppendTo implements link.Body.
+// AppendTo implements rpc.Body.
 func (q appendRequest) AppendTo(b []byte) []byte {
 	b = appendNumbers(b, uint64(q.cluster), q.Term, q.PrevLogEntry, q.PrevLogTerm, q.LeaderCommitIndex)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(q.Entries)))

@@ -167,7 +167,7 @@ func (c *conn) wrote(err error) {
 	}
 }
 
-// hurrier is a connection of package wire.
+// hurrier is a connection of package transport.
 type hurrier interface {
 	WriteAtOnce(b []byte) (rest func() error)
 }

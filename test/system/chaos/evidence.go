@@ -18,7 +18,7 @@ import (
 
 const (
 	evidenceFile = "EVIDENCE.json"
-	evidencePage = "../../docs/evidence.md"
+	evidencePage = "../../../docs/evidence.md"
 )
 
 // evidence is the content of EVIDENCE.json.
@@ -57,9 +57,6 @@ func productCommit(ctx context.Context) (string, error) {
 	paths := []string{"--", ":(top,glob)*.go", ":(top,exclude,glob)**/*_test.go"}
 	for _, p := range []string{"go.mod", "fsm", "eviction", "snapshot", "forward", "internal"} {
 		paths = append(paths, ":(top)"+p)
-	}
-	for _, p := range []string{"chaos", "lint", "processes", "scenarios"} {
-		paths = append(paths, ":(top,exclude)internal/"+p)
 	}
 	out, err := exec.CommandContext(ctx, "git", append([]string{"log", "-1", "--format=%h"}, paths...)...).Output()
 	if err != nil {

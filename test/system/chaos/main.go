@@ -31,8 +31,8 @@
 //   - A new promise: a workload with its checker, see package workload.
 //   - A new way to break a cluster: an element of the list in package faults.
 //   - A new event in histories: an element of the list kinds or single in package histories.
-//   - A moment that random faults miss: call fault.At in the code of imdgo, and name the point in
-//     package faults.
+//   - A moment that random faults miss: call failpoint.At in the code of imdgo, and name the point
+//     in package faults.
 //   - A planted bug: a patch in bugs/bugs.txt. Each checker needs at least one bug that it finds.
 //
 // With -record, the results go to EVIDENCE.json and docs/evidence.md. Results of the same commit

@@ -15,9 +15,9 @@ import (
 
 // TestPointsAreInTheCode checks that the code of imdgo has all points of the list, and no others.
 func TestPointsAreInTheCode(t *testing.T) {
-	uses := regexp.MustCompile(`fault\.At\("([^"]+)"`)
+	uses := regexp.MustCompile(`failpoint\.At\("([^"]+)"`)
 	found := map[string]bool{}
-	root := filepath.Join("..", "..")
+	root := filepath.Join("..", "..", "..")
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() && (d.Name() == "chaos" || strings.HasPrefix(d.Name(), ".") && path != root) {
 			if d != nil && d.IsDir() {

@@ -70,7 +70,7 @@ func build(ctx context.Context, o options, bug string) (program string, err erro
 	program = filepath.Join(o.programs, "chaos-"+bug)
 	args := []string{"build", "-tags", "chaos", "-ldflags", "-w", "-o", program}
 	if bug != "" {
-		overlay, err := bugs.Overlay(bug, "../..", o.programs)
+		overlay, err := bugs.Overlay(bug, "../../..", o.programs)
 		if err != nil {
 			return "", err
 		}

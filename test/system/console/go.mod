@@ -1,4 +1,4 @@
-module github.com/inelpandzic/imdgo/e2e
+module github.com/inelpandzic/imdgo/test/system/console
 
 go 1.26.0
 

@@ -21,6 +21,9 @@ import (
 	_ "golang.org/x/sync/singleflight"
 )
 
+// root is the directory of the repository.
+const root = "../../.."
+
 // imports has the packages that a page can use without a word.
 var imports = map[string]string{
 	"json":         "encoding/json",
@@ -60,11 +63,11 @@ type module struct {
 
 func newModule(t *testing.T) *module {
 	m := &module{T: t, dir: t.TempDir()}
-	root, err := filepath.Abs("../..")
+	checkout, err := filepath.Abs(root)
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.write("go.mod", strings.Replace(read(t, "go.mod"), "../..", fmt.Sprintf("%q", root), 1))
+	m.write("go.mod", strings.Replace(read(t, "go.mod"), root, fmt.Sprintf("%q", checkout), 1))
 	m.write("go.sum", read(t, "go.sum"))
 	m.write("snippets/scope.go", read(t, "testdata/scope.go"))
 	return m
@@ -163,7 +166,7 @@ func (m *module) run(args ...string) (string, error) {
 }
 
 func guides(t *testing.T) []string {
-	pages, err := filepath.Glob("../../docs/moving/[a-z]*.md")
+	pages, err := filepath.Glob(root + "/docs/moving/[a-z]*.md")
 	if err != nil || len(pages) < 6 {
 		t.Fatalf("found the guides %q, error %v", pages, err)
 	}
@@ -172,9 +175,9 @@ func guides(t *testing.T) []string {
 
 func TestTheCodeCompilesAndTheServicesWork(t *testing.T) {
 	m := newModule(t)
-	for _, page := range append(guides(t), "../../README.md", "../../docs/tasks.md", "../../docs/production.md") {
+	for _, page := range append(guides(t), root+"/README.md", root+"/docs/tasks.md", root+"/docs/production.md") {
 		text, before := read(t, page), m.snippets
-		m.add(strings.TrimPrefix(page, "../../"), text)
+		m.add(strings.TrimPrefix(page, root+"/"), text)
 		if m.snippets == before || strings.Contains(page, "moving") && !table.MatchString(text) {
 			t.Errorf("found no code, or no table, in %s", page)
 		}

@@ -17,8 +17,8 @@ var root, programs string
 
 func TestMain(m *testing.M) {
 	var err error
-	if root, err = filepath.Abs("../.."); err == nil {
-		programs, err = os.MkdirTemp("", "neighbours")
+	if root, err = filepath.Abs("../../.."); err == nil {
+		programs, err = os.MkdirTemp("", "upgrade")
 	}
 	if err != nil {
 		log.Fatal(err)
@@ -48,7 +48,7 @@ func build(name string, source func() (string, error), flags ...string) release 
 			return "", err
 		}
 		path := filepath.Join(programs, name+".exe")
-		_, err = run(filepath.Join(dir, "internal", "neighbours"), "go",
+		_, err = run(filepath.Join(dir, "test", "system", "upgrade"), "go",
 			append(append([]string{"build", "-buildvcs=false", "-o", path}, flags...), "./node")...)
 		return path, err
 	})}

@@ -202,7 +202,7 @@ func TestLevelWaitsForEveryVoter(t *testing.T) {
 	t.Parallel()
 	const look = "member, certain := oldest(l.Roster.Table())"
 	credulous := build("credulous", checkout, "-tags", "nextlevel",
-		patch(t, "internal/membership/level.go", look, look+"; member.Level, certain = level.Newest, true"))
+		patch(t, "internal/membership/level.go", look, look+"; member.Level, certain = protocol.Newest, true"))
 	c := newCluster(t, 2, true)
 	c.run(older, c.nodes...)
 	c.replace(credulous, c.nodes[0])

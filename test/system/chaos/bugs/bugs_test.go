@@ -15,7 +15,7 @@ import (
 	"testing"
 )
 
-const root = "../../.."
+const root = "../../../.."
 
 // TestPatchesFit checks that each piece occurs once, and that its package would compile with the
 // replacement. A check of the types takes milliseconds, and a build seconds.

@@ -25,7 +25,7 @@ var functions = flag.Int("functions", 0, "how many functions of each package pan
 var onlyInNew = []string{"internal/manage", "internal/config/memlimit", "internal/manage/openapi"}
 
 // root is the folder of the module that gets the panics.
-const root = "../../.."
+const root = "../../../.."
 
 // passage is the function that each function of imdgo calls first. The service decides which call
 // panics.

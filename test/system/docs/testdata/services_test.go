@@ -1,5 +1,5 @@
 // These tests run the service of each guide, before and after its move.
-package guides
+package docs
 
 import (
 	"context"
