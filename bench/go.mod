@@ -76,7 +76,6 @@ require (
 	github.com/hashicorp/golang-lru v1.0.2 // indirect
 	github.com/hashicorp/raft v1.7.3 // indirect
 	github.com/hashicorp/raft-boltdb/v2 v2.3.0 // indirect
-	github.com/inelpandzic/imdgo/test/system/chaos v0.0.0
 	github.com/jonboulle/clockwork v0.5.0 // indirect
 	github.com/klauspost/compress v1.20.3 // indirect
 	github.com/klauspost/cpuid/v2 v2.4.0 // indirect
@@ -131,7 +130,4 @@ require (
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
 
-replace (
-	github.com/inelpandzic/imdgo => ../
-	github.com/inelpandzic/imdgo/test/system/chaos => ../test/system/chaos
-)
+replace github.com/inelpandzic/imdgo => ../

@@ -101,7 +101,8 @@ func isTestOnly(importPath string) bool {
 
 // testHelpers are the packages that only tests import.
 var testHelpers = []string{"imdgotest", "internal/testutil/golden", "internal/testutil/rpctest",
-	"internal/testutil/testproxy", "internal/testutil/testtier", "internal/testutil/transcript"}
+	"internal/testutil/testnet", "internal/testutil/testproxy", "internal/testutil/testtier",
+	"internal/testutil/transcript"}
 
 // TestProgramsContainNoTestPackages checks that only test helpers import test packages. Programs
 // that use imdgo contain the package testing nevertheless, because hashicorp/raft imports it. The

@@ -19,7 +19,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/node"
 	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
-	"github.com/inelpandzic/imdgo/test/system/chaos/network"
+	"github.com/inelpandzic/imdgo/internal/testutil/testnet"
 )
 
 // shape describes the nodes of a cluster, and their network.
@@ -36,7 +36,7 @@ type cluster struct {
 	system    system.System
 	addrs     [][]string // of each node
 	processes []*process.Process
-	network   *network.Network // nil: all nodes share the loopback interface
+	network   *testnet.Network // nil: all nodes share the loopback interface
 	dir       string
 }
 
@@ -69,12 +69,12 @@ func (r *Run) tryCluster(ctx context.Context, s system.System, sh shape) (c *clu
 		return c, err
 	}
 	if c.hosts {
-		c.network = new(network.Network)
+		c.network = new(testnet.Network)
 		for i := range addrs {
 			addrs[i] = netip.AddrPortFrom(host(i/s.Ports), uint16(7000+i)).String()
 		}
 		for pair := range c.size * c.size {
-			c.network.Change(host(pair/c.size), host(pair%c.size), func(l *network.Condition) { l.Delay = c.delay })
+			c.network.Change(host(pair/c.size), host(pair%c.size), func(l *testnet.Condition) { l.Delay = c.delay })
 		}
 	}
 	c.addrs = slices.Collect(slices.Chunk(addrs, s.Ports))

@@ -12,7 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/node"
 	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
-	"github.com/inelpandzic/imdgo/test/system/chaos/network"
+	"github.com/inelpandzic/imdgo/internal/testutil/testnet"
 )
 
 // loss is a way in which a cluster loses its leader.
@@ -51,8 +51,8 @@ func cut(from, to bool) func(*cluster, context.Context, int) error {
 			if other == i {
 				continue
 			}
-			c.network.Change(host(i), host(other), func(l *network.Condition) { l.Cut = from })
-			c.network.Change(host(other), host(i), func(l *network.Condition) { l.Cut = to })
+			c.network.Change(host(i), host(other), func(l *testnet.Condition) { l.Cut = from })
+			c.network.Change(host(other), host(i), func(l *testnet.Condition) { l.Cut = to })
 		}
 		return nil
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/inelpandzic/imdgo/bench/internal/system"
-	"github.com/inelpandzic/imdgo/test/system/chaos/network"
+	"github.com/inelpandzic/imdgo/internal/testutil/testnet"
 )
 
 // The cases that are no loads.
@@ -80,7 +80,7 @@ func (r *Run) possible(w work) bool {
 		return false
 	}
 	if w.shape.hosts {
-		try := new(network.Network)
+		try := new(testnet.Network)
 		if err := errors.Join(try.Check(host(0)), try.Close()); err != nil {
 			r.note("%s: left out, because it needs Linux and the rights of an administrator: %v", w.name, err)
 			return false

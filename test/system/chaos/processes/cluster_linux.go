@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/internal/testutil/testnet"
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 	"github.com/inelpandzic/imdgo/test/system/chaos/faults"
-	"github.com/inelpandzic/imdgo/test/system/chaos/network"
 )
 
 // Config describes a cluster.
@@ -40,7 +40,7 @@ type Cluster struct {
 	faults.Unable
 	cfg     Config
 	names   []string
-	network *network.Network // nil: all nodes share the loopback interface
+	network *testnet.Network // nil: all nodes share the loopback interface
 	disks   map[string]*disk
 	able    faults.Ability
 	limits  []string
@@ -89,7 +89,7 @@ func Start(cfg Config) (*Cluster, error) {
 	for i := range cfg.Nodes {
 		c.names = append(c.names, fmt.Sprintf("n%d", i+1))
 	}
-	stacks := new(network.Network)
+	stacks := new(testnet.Network)
 	if err := stacks.Check(ip(c.names[0])); err == nil {
 		c.network = stacks
 		c.able |= faults.Network | faults.Packets

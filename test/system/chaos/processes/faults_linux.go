@@ -7,37 +7,37 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/testutil/testnet"
 	"github.com/inelpandzic/imdgo/test/system/chaos/faults"
-	"github.com/inelpandzic/imdgo/test/system/chaos/network"
 )
 
 // CutOneWay implements [faults.Cluster].
 func (c *Cluster) CutOneWay(from, to string) {
-	c.network.Change(ip(from), ip(to), func(l *network.Condition) { l.Cut = true })
+	c.network.Change(ip(from), ip(to), func(l *testnet.Condition) { l.Cut = true })
 }
 
 // Heal implements [faults.Cluster].
 func (c *Cluster) Heal() { c.network.Heal() }
 
-func (c *Cluster) changeBoth(a, b string, f func(*network.Condition)) {
+func (c *Cluster) changeBoth(a, b string, f func(*testnet.Condition)) {
 	c.network.Change(ip(a), ip(b), f)
 	c.network.Change(ip(b), ip(a), f)
 }
 
 // Delay implements [faults.Cluster].
 func (c *Cluster) Delay(a, b string, d time.Duration) {
-	c.changeBoth(a, b, func(l *network.Condition) { l.Delay = d })
+	c.changeBoth(a, b, func(l *testnet.Condition) { l.Delay = d })
 }
 
 // Lose implements [faults.Cluster].
 func (c *Cluster) Lose(from, to string, share float64) {
-	c.network.Change(ip(from), ip(to), func(l *network.Condition) { l.Loss = share })
+	c.network.Change(ip(from), ip(to), func(l *testnet.Condition) { l.Loss = share })
 }
 
 // Reset implements [faults.Cluster].
 func (c *Cluster) Reset(a, b string) {
 	until := time.Now().Add(100 * time.Millisecond)
-	c.changeBoth(a, b, func(l *network.Condition) { l.Reset = until })
+	c.changeBoth(a, b, func(l *testnet.Condition) { l.Reset = until })
 }
 
 // Pause implements [faults.Cluster].

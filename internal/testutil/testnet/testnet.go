@@ -1,6 +1,6 @@
-// Package network gives each process of this machine a network stack of its own, and connects them.
-// The connections can be cut, slow and lossy.
-package network
+// Package testnet runs processes in separate network namespaces, and injects partitions, latency
+// and packet loss between them. The chaos tests and the benchmarks use it.
+package testnet
 
 import (
 	"encoding/binary"
