@@ -34,8 +34,7 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/.bin/lint-cache
 	@mv $@.tmp/* $@ && rmdir $@.tmp
 
 # The nested modules. Targets use the last element of the path: "make test/otel lint/otel" checks one module.
-MODULES      := contrib/otel contrib/prometheus contrib/monitoring examples/stores test/system/console bench \
-	test/compat test/system/chaos test/system/docs test/system/upgrade
+MODULES      := bench contrib/otel contrib/prometheus examples/stores test/compat test/system
 MODULE_NAMES := $(notdir $(MODULES))
 MODULE_DIR    = $(filter $* %/$*,$(MODULES))
 
@@ -61,22 +60,30 @@ test/nextlevel:
 	go vet -tags nextlevel . ./fsm
 	go test -tags nextlevel -run 'NextLevel|Golden|LaterLevel' ./fsm
 
-$(MODULE_NAMES:%=test/%): test/%:
-	go -C $(MODULE_DIR) test $(TEST_FLAGS) ./...
+$(filter-out test/system,$(MODULE_NAMES:%=test/%)): test/%:
+	go -C $(MODULE_DIR) test ./...
 
-# -count=1 is for tests that read files outside their module, which Go's result cache does not track.
-test/docs:    TEST_FLAGS := -count=1 -vet=off
-test/upgrade: TEST_FLAGS := -count=1 -parallel 4
-test/chaos:   TEST_FLAGS := -count=1 -tags chaos
-
-.PHONY: test/slowdisk test/compat/newest
-test/chaos: test/slowdisk
-test/slowdisk:
-	go test -tags chaos -run 'SlowDisk|BlockedStateMachine' ./test/integration
-
+.PHONY: test/compat/newest
 test/compat: test/compat/newest
 test/compat/newest:
 	go -C test/compat test -modfile=newest.mod ./...
+
+# The suites of test/system run one at a time, because some of them depend on real time. -count=1 is
+# needed because they read files outside their module, which Go's result cache does not track.
+SUITES := $(addprefix test/system/,alerts chaos console docs upgrade)
+
+.PHONY: $(SUITES) test/slowdisk
+test/system: $(SUITES)
+$(SUITES):
+	go -C $@ test -count=1 $(TEST_FLAGS) ./...
+
+test/system/chaos:   TEST_FLAGS := -tags chaos
+test/system/docs:    TEST_FLAGS := -vet=off
+test/system/upgrade: TEST_FLAGS := -parallel 4
+
+test/system/chaos: test/slowdisk
+test/slowdisk:
+	go test -tags chaos -run 'SlowDisk|BlockedStateMachine' ./test/integration
 
 .PHONY: lint lint/root lint/workflows $(MODULE_NAMES:%=lint/%)
 lint: lint/root lint/workflows $(MODULE_NAMES:%=lint/%) ## Run golangci-lint on all modules, and actionlint
@@ -91,7 +98,7 @@ $(MODULE_NAMES:%=lint/%): lint/%: $(GOLANGCI_LINT)
 	go -C $(MODULE_DIR) mod tidy -diff
 	cd $(MODULE_DIR) && "$(CURDIR)/$(GOLANGCI_LINT)" run $(LINT_FLAGS) ./...
 
-lint/chaos: LINT_FLAGS := --build-tags chaos
+lint/system: LINT_FLAGS := --build-tags chaos
 
 lint/workflows: $(ACTIONLINT)
 	$(ACTIONLINT)

@@ -6,9 +6,10 @@ updates:
     directories:
       - /
       - /bench
-      - /contrib/*
+      - /contrib/otel
+      - /contrib/prometheus
       - /examples/stores
-      - /test/system/*
+      - /test/system
     # Raising these minimum versions breaks programs with other HashiCorp libraries; see docs/configuration.md.
     ignore:
       - dependency-name: github.com/hashicorp/raft

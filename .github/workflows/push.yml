@@ -24,7 +24,7 @@ jobs:
           - test-short test
           - race
           - test-386
-          - test/otel test/prometheus test/docs
+          - test/otel test/prometheus test/system/docs
     steps:
       - uses: actions/checkout@v5
         with:

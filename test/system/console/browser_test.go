@@ -1,5 +1,4 @@
-// Package console tests the console in a browser. It is a module of its own, so that imdgo does not
-// depend on its packages.
+// Package console tests the web console in a browser.
 package console
 
 import (

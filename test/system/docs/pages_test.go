@@ -67,8 +67,13 @@ func newModule(t *testing.T) *module {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.write("go.mod", strings.Replace(read(t, "go.mod"), root, fmt.Sprintf("%q", checkout), 1))
-	m.write("go.sum", read(t, "go.sum"))
+	m.write("go.mod", read(t, "../go.mod"))
+	m.write("go.sum", read(t, "../go.sum"))
+	const imdgo = "github.com/inelpandzic/imdgo"
+	out, err := m.run("mod", "edit", "-module", imdgo+"/test/system/docs", "-replace", imdgo+"="+checkout)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
 	m.write("snippets/scope.go", read(t, "testdata/scope.go"))
 	return m
 }

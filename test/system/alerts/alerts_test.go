@@ -1,5 +1,6 @@
-// Package monitoring checks the alerts and the dashboard against the metrics of a cache.
-package monitoring
+// Package alerts checks the alerts and the dashboard in contrib/monitoring against the metrics of a
+// cache.
+package alerts
 
 import (
 	"context"
@@ -13,6 +14,11 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/monitor"
+)
+
+const (
+	root       = "../../.."
+	monitoring = root + "/contrib/monitoring"
 )
 
 // metrics returns the names of all metrics, with the suffixes of histograms.
@@ -78,10 +84,10 @@ func TestAlertsNameMetricsThatExist(t *testing.T) {
 			}
 		}
 	}
-	if err := yaml.Unmarshal(read(t, "prometheus/alerts.yml"), &file); err != nil {
+	if err := yaml.Unmarshal(read(t, monitoring+"/prometheus/alerts.yml"), &file); err != nil {
 		t.Fatal(err)
 	}
-	known, guide := metrics(t), string(read(t, "../../docs/operating.md"))
+	known, guide := metrics(t), string(read(t, root+"/docs/operating.md"))
 	rules := file.Groups[0].Rules
 	if len(rules) < 8 {
 		t.Errorf("%d alerts", len(rules))
@@ -103,7 +109,7 @@ func TestDashboardNamesMetricsThatExist(t *testing.T) {
 			Targets            []struct{ Expr string }
 		}
 	}
-	if err := json.Unmarshal(read(t, "grafana/dashboard.json"), &dashboard); err != nil {
+	if err := json.Unmarshal(read(t, monitoring+"/grafana/dashboard.json"), &dashboard); err != nil {
 		t.Fatal(err)
 	}
 	known := metrics(t)
