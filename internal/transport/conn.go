@@ -20,8 +20,8 @@ type Greeting struct {
 // connection is no longer in use. The Port can disconnect it earlier. The user must call Close even
 // then.
 type conn struct {
-	net.Conn // the connection of TLS, if the Port uses TLS
-	socket   *socket
+	net.Conn          // the connection of TLS, if the Port uses TLS
+	socket   net.Conn // the connection below TLS
 	port     *Port
 	accepted bool // counts against Config.MaxConns; guarded by the Port's mutex
 	once     sync.Once

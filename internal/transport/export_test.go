@@ -27,6 +27,3 @@ func EncodePreamble(lowest, highest uint8, purpose Purpose, origin Incarnation, 
 func EncodeReply(version uint8, r Rejection, i Incarnation) []byte {
 	return reply{version, r, i, lowestVersion, highestVersion}.encode()
 }
-
-// NewSocket returns the part of a connection below TLS.
-var NewSocket = newSocket

@@ -123,8 +123,7 @@ func (p *Port) openConns() (conns []*conn) {
 // track adds nc to the connections that Close disconnects. If the Port is closed, track closes nc
 // and returns nil.
 func (p *Port) track(nc net.Conn) *conn {
-	s := newSocket(nc)
-	c := &conn{Conn: s, socket: s, port: p}
+	c := &conn{Conn: nc, socket: nc, port: p}
 	if !p.add(c) {
 		_ = nc.Close()
 		return nil

@@ -167,33 +167,8 @@ func (c *conn) wrote(err error) {
 	}
 }
 
-// hurrier is a connection of package transport.
-type hurrier interface {
-	WriteAtOnce(b []byte) (rest func() error)
-}
-
-// writeAtOnce is write for a caller that must not wait. Waking another goroutine takes as long as
-// the write itself. So another goroutine only writes the bytes that the kernel does not take at
-// once, or if it can collect the frames of many requests.
-func (c *conn) writeAtOnce() {
-	hub := c.session.hub
-	h, ok := c.Conn.(hurrier)
-	if !ok || c.isBusy() {
-		hub.start(func() { c.write(-1) })
-		return
-	}
-	out, answers := c.next(nil, 0, true)
-	if len(out) > readBuffer {
-		hub.start(func() { c.writeAll(out); c.next(out, answers, false) })
-	} else if len(out) == 0 {
-		return // the connection has ended
-	} else if rest := h.WriteAtOnce(out); rest != nil {
-		hub.start(func() { c.wrote(rest()); c.next(out, answers, false) })
-	} else {
-		c.wrote(nil)
-		c.next(out, answers, false)
-	}
-}
+// writeAsync is write for a caller that must not block.
+func (c *conn) writeAsync() { c.session.hub.start(func() { c.write(-1) }) }
 
 // isBusy reports whether several requests are open.
 func (c *conn) isBusy() bool {
@@ -217,7 +192,7 @@ func (c *conn) next(written []byte, answered int64, mayGoOn bool) (out []byte, a
 		return nil, 0
 	}
 	if !mayGoOn {
-		s.hub.start(func() { c.write(-1) })
+		c.writeAsync()
 		return nil, 0
 	}
 	out, answers = c.out, c.answers
@@ -275,7 +250,7 @@ func (c *conn) flush(claimed, mayWait bool) {
 	case mayWait:
 		c.write(1)
 	case !c.reader.CompareAndSwap(readerWorks, readerOwes):
-		c.writeAtOnce()
+		c.writeAsync()
 	}
 }
 
@@ -283,7 +258,7 @@ func (c *conn) flush(claimed, mayWait bool) {
 // arrived, so they share one system call.
 func (c *conn) Read(b []byte) (int, error) {
 	if c.reader.Swap(readerWaits) == readerOwes {
-		c.writeAtOnce()
+		c.writeAsync()
 	}
 	defer c.reader.Store(readerWorks)
 	return c.Conn.Read(b)

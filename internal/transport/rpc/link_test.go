@@ -49,19 +49,6 @@ func TestTwoNodesHaveOneConnection(t *testing.T) {
 	})
 }
 
-func TestGoroutineThatReadsWritesTheAnswers(t *testing.T) {
-	inBubble(t, func(t *testing.T, n *network) {
-		a, _ := n.add(t, "a"), n.add(t, "b")
-		for range 10 {
-			call(t, a, "b", "ping")
-			synctest.Wait()
-		}
-		if hurried := n.conns[1].(*testConn).hurried.Load(); hurried != 10 {
-			t.Errorf("%d of 10 answers were written at once", hurried)
-		}
-	})
-}
-
 // A notice gets no answer, so the session cannot know whether it has arrived.
 func TestLastNoticeIsRepeatedOnTheNextConnection(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *network) {

@@ -116,7 +116,6 @@ type testConn struct {
 	net.Conn
 	mute    *atomic.Bool
 	dropped atomic.Bool
-	hurried atomic.Int32 // calls of WriteAtOnce
 }
 
 func (c *testConn) Write(b []byte) (int, error) {
@@ -125,12 +124,6 @@ func (c *testConn) Write(b []byte) (int, error) {
 		return len(b), nil
 	}
 	return c.Conn.Write(b)
-}
-
-// WriteAtOnce implements hurrier. The connection has no buffer, so it takes nothing at once.
-func (c *testConn) WriteAtOnce(b []byte) (rest func() error) {
-	c.hurried.Add(1)
-	return func() error { _, err := c.Write(b); return err }
 }
 
 func number(n int) Bytes { return binary.BigEndian.AppendUint32(nil, uint32(n)) }
