@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"fmt"
@@ -29,7 +29,7 @@ func (d *demo) form() {
 	}
 	begun := time.Now()
 	for i, addr := range addrs {
-		p := &process{name: fmt.Sprintf("node %d", i+1), args: append([]string{nodeCommand, addr}, addrs...)}
+		p := &process{name: fmt.Sprintf("node %d", i+1), args: append([]string{NodeCommand, addr}, addrs...)}
 		d.start(p)
 		d.nodes = append(d.nodes, p)
 		fmt.Fprintf(d.out, "   %s  %s  process %d\n", p.name, addr, p.cmd.Process.Pid)

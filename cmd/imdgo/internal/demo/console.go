@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"context"
@@ -17,9 +17,9 @@ const restartAfter = 20 * time.Second
 // endTimeout is how long a process may take to end. Then it is killed.
 const endTimeout = 10 * time.Second
 
-// runConsole keeps a cluster of three processes alive until the user ends it, and serves its
+// RunConsole keeps a cluster of three processes alive until the user ends it, and serves its
 // console.
-func runConsole(ctx context.Context, out io.Writer) error {
+func RunConsole(ctx context.Context, out io.Writer) error {
 	real, err := freeAddrs(len(shopMembers))
 	if err != nil {
 		return err
@@ -33,7 +33,7 @@ func runConsole(ctx context.Context, out io.Writer) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	for i, name := range shopMembers {
-		running.Go(func() { keepAlive(ctx, out, append([]string{shopCommand, name, consoles[i]}, real...)) })
+		running.Go(func() { keepAlive(ctx, out, append([]string{ShopCommand, name, consoles[i]}, real...)) })
 	}
 	if err := await(ctx, consoles[0]); err != nil {
 		return err

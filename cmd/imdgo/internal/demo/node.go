@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"context"
@@ -13,9 +13,9 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// nodeCommand is the hidden command of the demo's child processes. Its arguments
+// NodeCommand is the hidden command of the demo's child processes. Its arguments
 // are the address of the node and the addresses of all members.
-const nodeCommand = "demo-node"
+const NodeCommand = "demo-node"
 
 // Node is one process of the cluster. Its parent calls the exported methods with
 // package net/rpc, over standard input and output.
@@ -40,10 +40,10 @@ type Found struct {
 // State is a state hash, and the log index of the state.
 type State struct{ Index, Hash uint64 }
 
-// serveNode runs a node until its standard input ends.
-func serveNode(addrs []string) error {
+// ServeNode runs a node until its standard input ends.
+func ServeNode(addrs []string) error {
 	if len(addrs) < 2 {
-		return fmt.Errorf("%s is for the demo only. To see the demo, run: imdgo demo", nodeCommand)
+		return fmt.Errorf("%s is for the demo only. To see the demo, run: imdgo demo", NodeCommand)
 	}
 	cache, err := imdgo.New(imdgo.WithBindAddr(addrs[0]), imdgo.WithMembers(addrs[1:]...),
 		imdgo.WithSecret(os.Getenv(secretVariable)), imdgo.WithMemoryBytes(memoryLimit), imdgo.WithTimeout(timeLimit))
@@ -74,7 +74,7 @@ type stdio struct{ io.WriteCloser }
 func (stdio) Read(p []byte) (int, error) {
 	n, err := os.Stdin.Read(p)
 	if err != nil {
-		os.Exit(exitOK)
+		os.Exit(0)
 	}
 	return n, nil
 }

@@ -1,4 +1,6 @@
-package main
+// Package demo implements "imdgo demo": a cluster of three child processes on the local machine,
+// which either runs a scripted series of checks or serves the web console under synthetic load.
+package demo
 
 import (
 	"fmt"
@@ -27,7 +29,8 @@ type demo struct {
 	failed bool         // at least one check has failed
 }
 
-func runDemo() int {
+// Run runs the scripted demo. If a check fails, it exits the process with status 1.
+func Run() {
 	d := &demo{out: newScreen(os.Stdout)}
 	defer time.AfterFunc(timeLimit, func() { d.abort("The demo did not end within %v.", timeLimit) }).Stop()
 	begun := time.Now()
@@ -45,7 +48,6 @@ func runDemo() int {
 		d.abort("At least one check has failed.")
 	}
 	fmt.Fprintf(d.out, "\nAll checks have passed, in %.1f s.\n", time.Since(begun).Seconds())
-	return exitOK
 }
 
 // check prints a statement about the cluster, and whether it is true. ok is true
@@ -66,7 +68,7 @@ func (d *demo) abort(format string, args ...any) {
 		p.kill()
 		fmt.Fprintf(os.Stderr, "\nThe log of %s:\n%s", p.name, &p.log)
 	}
-	os.Exit(exitFailed)
+	os.Exit(1)
 }
 
 // call calls a method of a Node.

@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"context"
@@ -16,9 +16,9 @@ import (
 	"github.com/inelpandzic/imdgo/admin"
 )
 
-// shopCommand is the hidden command of the processes behind "imdgo demo -console". Its arguments
+// ShopCommand is the hidden command of the processes behind "imdgo demo -console". Its arguments
 // are the name of the node, the address of its console, and the real addresses of all nodes.
-const shopCommand = "demo-shop"
+const ShopCommand = "demo-shop"
 
 // shopMembers are the names of the nodes in the console.
 var shopMembers = []string{"cache-1:6701", "cache-2:6701", "cache-3:6701"}
@@ -51,10 +51,10 @@ func (n names) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", real)
 }
 
-// serveShop runs a node of a shop with customers until the standard input ends.
-func serveShop(args []string) error {
+// ServeShop runs a node of a shop with customers until the standard input ends.
+func ServeShop(args []string) error {
 	if len(args) != 2+len(shopMembers) {
-		return fmt.Errorf("%s is for the demo only: run imdgo demo -console", shopCommand)
+		return fmt.Errorf("%s is for the demo only: run imdgo demo -console", ShopCommand)
 	}
 	cache, err := imdgo.New(imdgo.WithClusterName("shop-demo"), imdgo.WithSecret(os.Getenv(secretVariable)),
 		imdgo.WithMembers(shopMembers...), imdgo.WithBindAddr(args[0]), imdgo.WithNetwork(names(args[2:])),
