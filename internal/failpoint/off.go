@@ -1,6 +1,6 @@
 //go:build !chaos
 
-// Package failpoint lets the test harness in test/system/chaos break imdgo on purpose.
+// Package failpoint marks points in the code at which test/system/chaos can inject faults.
 //
 // Random faults miss moments of a microsecond. [At] names such a moment in the code. The harness
 // can stop a node there, kill it, cut it off, or have a step repeated.

@@ -1,14 +1,9 @@
-// Package lease lets nodes take turns with a key: one node loads its missing value, or updates its
-// entry, while the others wait.
+// Package lease grants per-key leases, so that one node at a time loads a missing value or updates
+// an entry while the others wait.
 //
-// Claims are in the memory of the leader of the key's group, and not in the log. They only keep
-// nodes from disturbing each other. Every write still has its condition, so a lost claim costs time
-// and nothing else. A new leader knows no claims.
-//
-//	claims.go  the messages
-//	table.go   who has a claim, and who waits for it
-//	serve.go   how the leader answers
-//	client.go  how a node asks
+// Leases live in the memory of the leader of the key's Raft group, not in the log, so a new leader
+// starts with none. They only reduce contention: every write is still conditional, and a lost lease
+// costs nothing but time.
 package lease
 
 import (

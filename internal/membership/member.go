@@ -1,21 +1,10 @@
-// Package membership decides who belongs to the cluster. It finds or forms a cluster for this node,
-// lets other nodes join and leave, and notices when this node has no future in its cluster.
+// Package membership decides which nodes belong to the cluster. It bootstraps or joins a cluster,
+// admits, promotes and removes members, handles leader failover, and recovers from the loss of a
+// quorum.
 //
-// A [Member] has a part for each time of its life. [Member.Run] and [Member.Serve] choose the part:
-//
-//	forming    this node has no cluster yet       forming.go, promise.go, founder.go, ignored.go, join.go
-//	following  it belongs to a cluster            following.go, quorum.go, recover.go, merge.go
-//	leading    it leads, for one term             leading.go, members.go, voters.go, budgets.go, time.go, level.go
-//
-// These parts serve all three:
-//
-//	core       settings, replica and roster       core.go
-//	list       the user's list of members         list.go, namesake.go
-//	peers      requests to other nodes            peers.go, poll.go, conflict.go, messages.go, bounds.go
-//	detector   a lost leader, and its successor   detector.go, verdict.go, campaign.go, fixed.go
-//
-// [Steering] in steer.go and drain.go has the calls of operators. Package health says whether a
-// member is alive.
+// A [Member] is in one of three phases: forming (it has no cluster yet), following, or leading (for
+// one term). [Member.Run] and [Member.Serve] dispatch on the phase. Package health reports whether
+// a member is alive.
 package membership
 
 import (

@@ -1,39 +1,6 @@
-// Package partition is this node's part in the partitioned maps. Each partition is a Raft group of
-// its own, on some of the nodes.
-// The files in testdata show the protocol by examples.
-//
-// The data:
-//
-//	table.go       the placement table, which says who holds which partition
-//	look.go        what the home leader sees at one moment, and how it treats slow nodes
-//	leaving.go     which nodes are about to close, and which looks have finished
-//	messages.go    the requests between nodes
-//	partitions.go  all partitions
-//	partition.go   one partition, as this node sees it
-//
-// The work of every node:
-//
-//	run.go         how it begins and ends
-//	follow.go      how this node's replicas follow the table
-//	budgets.go     how a node divides its memory among its replicas
-//	files.go       the files of the replicas, with a data directory
-//	recover.go     how the copies go on in a cluster that replaces the former one
-//	view.go        this node's copies for its report, and all partitions for operators
-//	copy.go        how this node's copy answers readers
-//	serve.go       how this node answers all other requests
-//	read.go        how values are read from other nodes
-//	scan.go        how all entries of a map are read
-//	codec.go       the encoding of questions and values
-//	drain.go       how a node hands its copies over
-//	ready.go       how a node waits until nothing is missing
-//
-// The work of the home leader:
-//
-//	lead.go        one look after the other
-//	decide.go      which nodes shall hold a partition, and how they receive it
-//	change.go      how one generation follows another
-//	limits.go      how much memory each partition gets
-//	leading.go     the leader's state
+// Package partition runs the partitioned maps on one node. Each partition is a separate Raft group
+// on a subset of the nodes, assigned by the leader of the metadata group. The transcripts in
+// testdata show the protocol.
 package partition
 
 import (

@@ -3,11 +3,6 @@
 // A partition is a Raft group of its own. Its voters never change. If a node dies, joins or leaves,
 // the home leader ends the generation of the partition, and begins the next one with other voters.
 // The placement table in the home group has a [Row] for each partition.
-//
-//	assign.go      which nodes shall hold which partition
-//	fit.go         which of these copies the nodes have room for
-//	memory.go      how the partitions share the memory of the nodes
-//	generation.go  how one generation follows another without the loss of an acknowledged write
 package placement
 
 import "cmp"

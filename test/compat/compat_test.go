@@ -1,5 +1,5 @@
-// Package compat is a program that has imdgo beside libraries that need the same modules
-// as imdgo. Go selects one version of each module for the whole program, and not every
+// Package compat tests that imdgo builds and runs alongside libraries that share its
+// dependencies. Go selects one version of each module for the whole program, and not every
 // version of these modules works with every other.
 //
 // The program is built with two sets of requirements, because its libraries do not build

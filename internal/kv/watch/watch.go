@@ -1,4 +1,4 @@
-// Package watch hands the changes of a map to its watchers on this node.
+// Package watch delivers the changes of a map to its watchers on this node.
 //
 // All watchers of a map read one [fsm.ChangeLog], each from its own position. A hub, which is a
 // goroutine, serves one watcher after the other. If many are due, the hub pauses for twice as long

@@ -1,5 +1,5 @@
-// Package discovery parses the addresses of a cluster's members, and finds this node among
-// them.
+// Package discovery parses and resolves the seed addresses of a cluster, and identifies the local
+// node among them.
 package discovery
 
 import (

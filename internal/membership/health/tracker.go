@@ -1,16 +1,6 @@
-// Package health is the one place that knows how the members of the cluster do. Once a second, the
-// home leader sends each member the [Table] of all members, and the member answers with its
-// [Report]. So every node can answer for the whole cluster. The files in testdata show examples.
-//
-//	report.go      the report of a member
-//	table.go       the table, and which member is dead
-//	health.go      whether a member is well, slow, silent or gone
-//	pings.go       how nodes measure the time that others take to answer
-//	roster.go      how a member answers the leader
-//	leading.go     how the leader watches the members
-//	collect.go     how it collects their reports, and makes the table
-//	divergence.go  how it compares their applied logs
-//	bounds.go      the limits for everything that arrives
+// Package health detects slow and dead members. Once a second, the leader of the metadata group
+// sends each member the [Table] of all members, and the member responds with its [Report], so every
+// node can describe the whole cluster. The transcripts in testdata show examples.
 package health
 
 import (

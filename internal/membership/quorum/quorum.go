@@ -1,11 +1,7 @@
-// Package quorum has the rules that keep a cluster one, and that let it heal without a person.
+// Package quorum holds the rules that prevent split brain and allow unattended recovery: how many
+// nodes bootstrap a cluster, which members vote, and which survivors may recover.
 //
-//	quorum.go   how many nodes found a cluster, and who goes on after a loss
-//	votes.go    which members vote
-//	service.go  which nodes belong together
-//
-// All functions are pure. The model in model_test.go applies them in every order of events that a
-// small cluster can have.
+// All functions are pure. A model test applies them to every order of events in a small cluster.
 package quorum
 
 // Majority returns the least number that is more than half of n.

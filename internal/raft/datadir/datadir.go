@@ -26,8 +26,7 @@
 //     says that these files count. Then they take the places of the old ones. If the process ends
 //     meanwhile, the next process goes on with that.
 //   - Clear ends as a new incarnation begins, and removes the identity last.
-//   - The identity has the highest level of all files. An older release puts them aside, see
-//     level.go.
+//   - The identity has the highest level of all files. An older release sets them aside.
 package datadir
 
 import (

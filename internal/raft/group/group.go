@@ -5,28 +5,6 @@
 // callers wait for. A [Replica] is the group's Raft node during one incarnation of the process. If
 // the cluster removes the node, the replica ends, and the group gets another one. Callers go on
 // waiting meanwhile.
-//
-//	replica.go        how a replica starts and runs
-//	open.go           how it opens its storage
-//	fsm.go            how Raft changes the state
-//	compaction.go     how the log is trimmed
-//	configuration.go  Raft's configuration, and the membership's view of a replica
-//	transfer.go       leadership transfer
-//	stall.go          how a leader that cannot commit steps down
-//	status.go         role and figures of this node
-//	group.go          the group, and the replica of the present incarnation
-//	install.go        a state that this node receives
-//	balance.go        the bytes that a node holds, and may hold
-//	state.go          the state, with its position in the log
-//	read.go           how readers find entries in the state
-//	record.go         a value that the cache itself keeps in the state
-//	recover.go        how a node goes on after its cluster has lost its quorum
-//	origin.go         the operations that callers on this and other nodes send
-//	generation.go     the generations of a group whose voters never change
-//	storage.go        log, votes and snapshots, in memory or on disk
-//	identity.go       the incarnation
-//	level.go          the level of the log entries
-//	sizes.go          sizes that follow from the memory budgets
 package group
 
 import (

@@ -1,4 +1,4 @@
-// Package history keeps the figures of the last hour, one for each second.
+// Package history stores one sample of statistics per second for the last hour.
 package history
 
 import (

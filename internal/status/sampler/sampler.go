@@ -1,6 +1,6 @@
-// Package sampler counts the figures of this node for its report, see internal/membership/health. It also
-// keeps the figures of the whole cluster for an hour, so every node knows the past of one that has
-// died.
+// Package sampler periodically samples the statistics of this node for its health report. It also
+// retains an hour of history for the whole cluster, so the statistics of a dead node remain
+// available.
 package sampler
 
 import (

@@ -1,6 +1,5 @@
-// Package eventlog keeps the latest events of a cluster on every node. Each node adds its own
-// events, and exchanges events with the leader. So a node still has the last events of another one
-// that has died.
+// Package eventlog keeps the recent events of a cluster on every node. Each node records its own
+// events and exchanges them with the leader, so the last events of a dead node remain available.
 package eventlog
 
 import (

@@ -1,5 +1,6 @@
-// Package metrics counts what a node does. Its histograms have fixed bounds and take no lock, so a
-// count costs some nanoseconds. The zero value of each type is ready for use.
+// Package metrics provides the counters and histograms of a node. Histograms have fixed buckets and
+// are lock-free, so an observation costs a few nanoseconds. The zero value of each type is ready to
+// use.
 package metrics
 
 import (

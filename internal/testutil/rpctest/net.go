@@ -1,4 +1,4 @@
-// Package rpctest connects sessions in memory, for the tests of packages that use internal/transport/rpc.
+// Package rpctest provides an in-memory network for the tests of packages that use package rpc.
 package rpctest
 
 import (

@@ -1,5 +1,5 @@
-// Package rpc is the session between two nodes. Everything that two nodes say to each other
-// travels on one connection, for all groups. Only large data has a connection of its own.
+// Package rpc multiplexes the requests and responses between two nodes, for all Raft groups, over
+// one connection. Only bulk transfers use a connection of their own.
 //
 // A [Hub] has the sessions of this node, one for each other node. A [Session] has two verbs.
 // [Session.Call] sends a request and waits for the answer. A [Stream] sends requests that the other
@@ -23,12 +23,4 @@
 // The goroutine that reads a connection never waits for a group, nor for a write. A handler that
 // has to wait gets a goroutine. All requests that this node handles at the same time share a limit
 // of memory. A request beyond that limit is refused before any memory is allocated for it.
-//
-//	hub.go       the sessions, and how nodes find each other
-//	session.go   the requests of this node, until they are answered
-//	conn.go      one connection: how frames are written and read
-//	serve.go     the requests of the other node
-//	transfer.go  requests with more content than a frame takes
-//	workers.go   the goroutines of all sessions
-//	frame.go     the encoding
 package rpc
