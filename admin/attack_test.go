@@ -135,10 +135,10 @@ func TestConsoleIsServedSafely(t *testing.T) {
 
 func TestTextsAreReadable(t *testing.T) {
 	for _, test := range []struct{ text, want string }{
-		{"for 9s: asking a:1: the node cannot be reached: wire: dial a:1: dial tcp a:1: " +
+		{"for 9s: asking a:1: the node cannot be reached: transport: dial a:1: dial tcp a:1: " +
 			"connect: connection refused; see",
 			"for 9s: the node cannot be reached: connection refused; see"},
-		{"the node cannot be reached: wire: dial a:1: context deadline exceeded",
+		{"the node cannot be reached: transport: dial a:1: context deadline exceeded",
 			"the node cannot be reached: context deadline exceeded"},
 		{"[cache-1.shop.local:6701/0123456789abcdef [::1]:1/0123456789abcdef]", "[cache-1 [::1]:1]"},
 		{"missing: a:1/0123456789abcdef b:1/0123456789abcdef", "missing: a:1 b:1"},

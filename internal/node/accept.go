@@ -38,7 +38,7 @@ func (n *Node) serve(g transport.Greeting, conn net.Conn) {
 // newHub returns the sessions of an incarnation.
 func (n *Node) newHub(id *group.Identity) *rpc.Hub {
 	return rpc.New(rpc.Config{Addr: id.Name, Place: n.cfg.Name, Self: id.Incarnation, Origin: n.home.Origin,
-		MaxMemory: maxIncoming, Fail: n.fail, Log: n.cfg.Logger.Named("link"),
+		MaxMemory: maxIncoming, Fail: n.fail, Log: n.cfg.Logger.Named("rpc"),
 		Verify: n.port.Verify,
 		Disconnected: func() {
 			if m := n.member.Load(); m != nil {

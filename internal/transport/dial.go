@@ -31,7 +31,7 @@ func (p *Port) Dial(parent context.Context, addr string, purpose Purpose,
 	case parent.Err() != nil:
 		err = parent.Err() // err is only the symptom: a closed connection or a socket timeout
 	}
-	return nil, g, fmt.Errorf("wire: dial %s: %w", addr, err)
+	return nil, g, fmt.Errorf("transport: dial %s: %w", addr, err)
 }
 
 func (p *Port) connect(ctx context.Context, addr string, g Greeting) (*conn, Greeting, error) {

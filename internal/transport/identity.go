@@ -31,12 +31,12 @@ func ParseIncarnation(s string) (Incarnation, error) {
 	for i := range len(s) {
 		digit := strings.IndexByte("0123456789abcdef", s[i])
 		if digit < 0 {
-			return 0, fmt.Errorf("wire: invalid incarnation %q: want lower-case hexadecimal digits", s)
+			return 0, fmt.Errorf("transport: invalid incarnation %q: want lower-case hexadecimal digits", s)
 		}
 		n = n<<4 | Incarnation(digit)
 	}
 	if len(s) != hexDigits {
-		return 0, fmt.Errorf("wire: invalid incarnation %q: want %d digits", s, hexDigits)
+		return 0, fmt.Errorf("transport: invalid incarnation %q: want %d digits", s, hexDigits)
 	}
 	return n, nil
 }
@@ -133,11 +133,11 @@ func Address(addr string, inc Incarnation) raft.ServerAddress {
 func SplitAddress(a raft.ServerAddress) (addr string, inc Incarnation, err error) {
 	slash := strings.LastIndexByte(string(a), '/')
 	if slash < 0 {
-		return "", 0, fmt.Errorf("wire: address %q has no incarnation: want host:port/incarnation", string(a))
+		return "", 0, fmt.Errorf("transport: address %q has no incarnation: want host:port/incarnation", string(a))
 	}
 	inc, err = ParseIncarnation(string(a[slash+1:]))
 	if err != nil {
-		return "", 0, fmt.Errorf("wire: address %q: %w", string(a), err)
+		return "", 0, fmt.Errorf("transport: address %q: %w", string(a), err)
 	}
 	return string(a[:slash]), inc, nil
 }

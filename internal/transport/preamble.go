@@ -61,11 +61,11 @@ const (
 )
 
 // ErrProtocol is returned if the other side does not use this protocol, or if its reply is damaged.
-var ErrProtocol = errors.New("wire: not an imdgo node")
+var ErrProtocol = errors.New("transport: not an imdgo node")
 
 var (
-	errMagic    = errors.New("wire: wrong magic number")
-	errChecksum = errors.New("wire: wrong checksum")
+	errMagic    = errors.New("transport: wrong magic number")
+	errChecksum = errors.New("transport: wrong checksum")
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

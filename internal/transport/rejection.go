@@ -55,5 +55,5 @@ type RejectedError struct {
 
 // Error returns the address and the reason.
 func (e *RejectedError) Error() string {
-	return fmt.Sprintf("wire: %s rejected the connection: %v", e.Addr, e.Reason)
+	return fmt.Sprintf("transport: %s rejected the connection: %v", e.Addr, e.Reason)
 }
