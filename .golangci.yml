@@ -18,9 +18,9 @@ linters:
 
   exclusions:
     rules:
-      # Programs and test suites are above all layers.
+      # Programs, tests and their helpers are above all layers.
       - linters: [depguard]
-        path: ^(bench|cmd|contrib|examples|internal/testutil/rpctest|test)/
+        path: ^(bench|cmd|contrib|examples|internal/testutil|test)/|_test\.go$
       # A deferred Close or RemoveAll is cleanup. Code that writes a file checks Close explicitly.
       - linters: [errcheck]
         source: ^\s*defer .*\.(Close|RemoveAll)\(
@@ -55,112 +55,85 @@ linters:
     staticcheck:
       checks: [all, -QF*] # QF checks are editor refactorings, not findings
 
-    # The layers of ARCHITECTURE.md, from the top. Each rule denies the packages of its layer to all
-    # files but those of higher layers, so a new package starts at the bottom.
+    # The layers of ARCHITECTURE.md, from the top. Each rule denies the packages of one layer to the whole engine,
+    # except for the directories of higher layers, which follow the "!". A new package therefore starts as a leaf.
     depguard:
       rules:
-        layer-10-admin:
-          files:
-            - "!$test"
+        top:
           deny:
             - pkg: github.com/inelpandzic/imdgo/admin
             - pkg: github.com/inelpandzic/imdgo/imdgotest
-            - pkg: github.com/inelpandzic/imdgo/internal/testutil/rpctest
-        layer-9-api:
-          files:
-            - "!$test"
-            - "!${config-path}/{admin,imdgotest}/*.go"
+            - pkg: github.com/inelpandzic/imdgo/internal/testutil
+        root:
+          files: [&engine "${config-path}/{eviction,forward,fsm,internal,monitor,snapshot}/**"]
           deny:
             - pkg: github.com/inelpandzic/imdgo$
-        layer-8-management:
-          files:
-            - "!$test"
-            - "!${config-path}/*.go"
-            - "!${config-path}/{admin,imdgotest}/*.go"
-          deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/manage$
-            - pkg: github.com/inelpandzic/imdgo/internal/status/sampler
-        layer-7-node:
-          files:
-            - "!$test"
-            - "!${config-path}/*.go"
-            - "!${config-path}/{admin,imdgotest}/*.go"
-            - "!${config-path}/internal/{manage,status/sampler}/*.go"
-          deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/node
-        layer-6-partitions:
-          files:
-            - "!$test"
-            - "!${config-path}/*.go"
-            - "!${config-path}/{admin,imdgotest}/*.go"
-            - "!${config-path}/internal/{manage,node,status/sampler}/*.go"
-          deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/partition
-        layer-5-membership:
-          files:
-            - "!$test"
-            - "!${config-path}/*.go"
-            - "!${config-path}/{admin,imdgotest}/*.go"
-            - "!${config-path}/internal/{manage,node,partition,status/sampler}/*.go"
-          deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/membership$
-        layer-4-health-and-leases:
-          files:
-            - "!$test"
-            - "!${config-path}/*.go"
-            - "!${config-path}/{admin,imdgotest}/*.go"
-            - "!${config-path}/internal/{manage,membership,node,partition,status/sampler}/*.go"
+            - pkg: github.com/inelpandzic/imdgo/internal/manage
+
+        # Maps, and what operators see of them.
+        status:
+          files: [*engine, "!**/manage/*"]
+          deny: [pkg: github.com/inelpandzic/imdgo/internal/status$]
+        sampler:
+          files: [*engine, "!**/{manage,status}/*"]
+          deny: [pkg: github.com/inelpandzic/imdgo/internal/status/sampler]
+        loader:
+          files: [*engine, "!**/{manage,status}/*"]
+          deny: [pkg: github.com/inelpandzic/imdgo/internal/loader]
+        kv:
+          files: [*engine, "!**/{manage,status,loader}/*"]
+          deny: [pkg: github.com/inelpandzic/imdgo/internal/kv$]
+        config:
+          files: [*engine, "!**/{manage,status,loader,kv}/*"]
+          deny: [pkg: github.com/inelpandzic/imdgo/internal/config$]
+
+        # The cluster.
+        node:
+          files: [*engine, &maps "!**/{manage,status,sampler,loader,kv,config}/*"]
+          deny: [pkg: github.com/inelpandzic/imdgo/internal/node]
+        partition:
+          files: [*engine, *maps, "!**/node/*"]
+          deny: [pkg: github.com/inelpandzic/imdgo/internal/partition]
+        membership:
+          files: [*engine, *maps, "!**/{node,partition}/*"]
+          deny: [pkg: github.com/inelpandzic/imdgo/internal/membership$]
+        health-and-lease:
+          files: [*engine, *maps, "!**/{node,partition,membership}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/lease
             - pkg: github.com/inelpandzic/imdgo/internal/membership/health
-        layer-3-raft-group:
-          files:
-            - "!$test"
-            - "!${config-path}/*.go"
-            - "!${config-path}/{admin,imdgotest}/*.go"
-            - "!${config-path}/internal/{lease,manage,membership,membership/health,node,partition,status/sampler}/*.go"
+
+        # One Raft group.
+        group:
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor
-        layer-2-replication:
-          files:
-            - "!$test"
-            - "!${config-path}/*.go"
-            - "!${config-path}/{admin,imdgotest,monitor}/*.go"
-            - "!${config-path}/internal/{lease,manage,membership,membership/health,node,partition,raft/group,status/sampler}/*.go"
+        replication:
+          files: [*engine, *maps, *cluster, "!**/{group,monitor}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/forward
             - pkg: github.com/inelpandzic/imdgo/internal/kv/watch
             - pkg: github.com/inelpandzic/imdgo/internal/raft/proposer
             - pkg: github.com/inelpandzic/imdgo/internal/raft/raftrpc
-        layer-1-state:
-          files:
-            - "!$test"
-            - "!${config-path}/*.go"
-            - "!${config-path}/{admin,forward,imdgotest,monitor}/*.go"
-            - "!${config-path}/internal/{kv/watch,lease,manage,membership,membership/health,node,partition,raft/group,raft/proposer,raft/raftrpc,status/sampler}/*.go"
+        state:
+          files: [*engine, *maps, *cluster, &raft "!**/{group,monitor,forward,watch,proposer,raftrpc}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/fsm
             - pkg: github.com/inelpandzic/imdgo/internal/raft/datadir
-            - pkg: github.com/inelpandzic/imdgo/internal/testutil/golden
             - pkg: github.com/inelpandzic/imdgo/internal/transport/rpc
-        layer-0-leaves:
-          files:
-            - "!$test"
-            - "!${config-path}/*.go"
-            - "!${config-path}/{admin,forward,fsm,imdgotest,monitor}/*.go"
-            - "!${config-path}/internal/{kv/watch,lease,manage,membership,membership/health,node,partition,raft/datadir,raft/group,raft/proposer,raft/raftrpc,status/sampler,testutil/golden,transport/rpc}/*.go"
+
+        # All other packages are leaves. They import only errs and the base, which imports no other package here.
+        leaves:
+          files: [*engine, *maps, *cluster, *raft, "!**/{fsm,datadir,rpc}/*"]
           list-mode: lax
-          deny:
-            - pkg: github.com/inelpandzic/imdgo
+          deny: [pkg: github.com/inelpandzic/imdgo]
           allow:
             - github.com/inelpandzic/imdgo/internal/encoding/codec
-            - github.com/inelpandzic/imdgo/internal/failpoint
             - github.com/inelpandzic/imdgo/internal/encoding/protocol
+            - github.com/inelpandzic/imdgo/internal/errs
+            - github.com/inelpandzic/imdgo/internal/failpoint
             - github.com/inelpandzic/imdgo/internal/panics
         base:
-          files:
-            - "!$test"
-            - "${config-path}/internal/{encoding/codec,encoding/protocol,failpoint,panics}/*.go"
-          deny:
-            - pkg: github.com/inelpandzic/imdgo
+          files: ["${config-path}/internal/{encoding/codec,encoding/protocol,failpoint,panics}/*"]
+          deny: [pkg: github.com/inelpandzic/imdgo]
