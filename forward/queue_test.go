@@ -158,7 +158,9 @@ func TestErrorIsTimeoutIfTheLeaderIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
 		b.leaderKnown.Store(true)
-		b.call(time.Second, set, func(_ Outcome, err error) { b.checkError(err, errs.ErrTimeout, context.DeadlineExceeded) })
+		b.call(time.Second, set, func(_ Outcome, err error) {
+			b.checkError(err, errs.ErrTimeout, context.DeadlineExceeded)
+		})
 		b.calls.Wait()
 		b.expectNoBatch()
 	})

@@ -177,7 +177,8 @@ func (c *cli) partitions([]string) error {
 		table(to, "PARTITION|ENTRIES|SIZE|LEADER|COPIES|ON", func(row func(...any)) {
 			for _, p := range found.Partitions {
 				row(p.Number, grouped(p.Entries), mib(p.Bytes), all.name(p.Leader),
-					fmt.Sprint(len(p.Copies), " of ", p.Wanted), discovery.Rename(strings.Join(p.Copies, " "), all.name))
+					fmt.Sprint(len(p.Copies), " of ", p.Wanted),
+					discovery.Rename(strings.Join(p.Copies, " "), all.name))
 			}
 		})
 	})

@@ -248,7 +248,8 @@ func TestEveryNameOfAMemberWorks(t *testing.T) {
 	for _, suffix := range []string{"", ":6701", domain, domain + ":6701"} {
 		synctest.Test(t, func(t *testing.T) {
 			hosts := []string{"cache-0" + domain, "cache-1" + domain, "cache-2" + domain}
-			c := imdgotest.NewCluster(t, 0, imdgotest.WithManualStart(), imdgotest.WithCacheOptions(imdgo.WithMembers(hosts...)))
+			c := imdgotest.NewCluster(t, 0, imdgotest.WithManualStart(),
+				imdgotest.WithCacheOptions(imdgo.WithMembers(hosts...)))
 			for _, host := range hosts {
 				c.Start(host)
 			}

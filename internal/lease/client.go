@@ -71,7 +71,8 @@ func (c *Client) ask(ctx context.Context, limit time.Duration, q request) (a Ans
 	return a, err
 }
 
-func (c *Client) exchange(ctx context.Context, addr string, leader transport.Incarnation, q *request) (a Answer, err error) {
+func (c *Client) exchange(ctx context.Context, addr string, leader transport.Incarnation, q *request) (a Answer,
+	err error) {
 	home := c.claims.home.Replica()
 	if home == nil {
 		return a, errNoMember

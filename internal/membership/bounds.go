@@ -21,6 +21,7 @@ func (r *response) check() error {
 
 // bound makes the response safe to use. Its texts end up in logs and on terminals.
 func (r *response) bound() {
-	r.Release, r.Zone, r.Reason = transport.Printable(r.Release), transport.Printable(r.Zone), transport.Printable(r.Reason)
+	r.Release, r.Zone = transport.Printable(r.Release), transport.Printable(r.Zone)
+	r.Reason = transport.Printable(r.Reason)
 	maps.DeleteFunc(r.Places, func(_, place string) bool { return transport.CheckAddress(place) != nil })
 }

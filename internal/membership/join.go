@@ -116,8 +116,8 @@ func (f *forming) checkNames(ctx context.Context) error {
 		}
 		// The other nodes behind this node's own name may not have started yet.
 		if len(nodes) > 1 || nodes[f.home.Incarnation] && silent > 0 {
-			err := fmt.Errorf("the member %q stands for several nodes, also at %s: write %q, and set WithBootstrapQuorum to "+
-				"more than half of the nodes",
+			err := fmt.Errorf("the member %q stands for several nodes, also at %s: write %q, and set "+
+				"WithBootstrapQuorum to more than half of the nodes",
 				shared.Member, strings.Join(shared.Others, ", "), "dns:"+shared.Member)
 			f.peers.warnOf("settings_differ", "%v", err)
 			return err

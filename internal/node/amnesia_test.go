@@ -57,7 +57,8 @@ func withStranger(t *testing.T) (*Node, *rpc.Hub) {
 	}
 	name := listener.Addr().String()
 	n, err := New(Config{Name: name, Members: []string{name, "127.0.0.1:1", "127.0.0.1:2"}, Listener: listener,
-		Network: transport.TCP{}, Clock: clock.System{}, Timeout: time.Second, Budget: group.NewBudget(2<<20, true, false),
+		Network: transport.TCP{}, Clock: clock.System{}, Timeout: time.Second,
+		Budget: group.NewBudget(2<<20, true, false),
 		Logger: hclog.NewNullLogger()})
 	if err != nil {
 		t.Fatal(err)

@@ -69,7 +69,8 @@ func (p *process) begin(dir string) {
 	if err != nil {
 		p.Fatal(err)
 	}
-	p.member = membership.New(membership.Config{Address: p.name, Budget: budget, MaxVoters: 1, Hub: p.node.Hub, Log: p.log,
+	p.member = membership.New(membership.Config{Address: p.name, Budget: budget, MaxVoters: 1, Hub: p.node.Hub,
+		Log:   p.log,
 		Seeds: discovery.NewSeeds(discovery.Host{}, nil), Process: new(membership.Process), Now: time.Now,
 		Reporter: noReport{}}, replica)
 	replica.Run(p.member)

@@ -44,7 +44,8 @@ func TestPortClosesConnectionWhenServeReturns(t *testing.T) {
 
 func TestRejectionReachesDialer(t *testing.T) {
 	var now atomic.Uint64
-	_, addr := open(t, transport.Config{Identity: func() transport.Incarnation { return transport.Incarnation(now.Load()) }})
+	identity := func() transport.Incarnation { return transport.Incarnation(now.Load()) }
+	_, addr := open(t, transport.Config{Identity: identity})
 	dialer := openDialer(t, transport.Config{})
 	wantRejected(t, dialer, addr, transport.Session, transport.NotReady)
 	now.Store(uint64(alice))
@@ -77,7 +78,8 @@ func TestDialReturnsErrProtocolForOtherServers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dialer := openDialer(t, transport.Config{Network: replyingNetwork(t, reply)})
-			if _, _, err := dialer.Dial(testContext(t), "there", transport.Session, bob); !errors.Is(err, transport.ErrProtocol) {
+			_, _, err := dialer.Dial(testContext(t), "there", transport.Session, bob)
+			if !errors.Is(err, transport.ErrProtocol) {
 				t.Errorf("got %v, want ErrProtocol", err)
 			}
 		})
@@ -276,11 +278,12 @@ func TestCloseWaitsForServe(t *testing.T) {
 		var mem memory
 		listener, _ := mem.Listen("alice")
 		var served atomic.Bool
-		p, addr := open(t, transport.Config{Network: &mem, Listener: listener, Serve: func(g transport.Greeting, c net.Conn) {
-			echo(g, c)
-			time.Sleep(time.Hour)
-			served.Store(true)
-		}})
+		p, addr := open(t, transport.Config{Network: &mem, Listener: listener,
+			Serve: func(g transport.Greeting, c net.Conn) {
+				echo(g, c)
+				time.Sleep(time.Hour)
+				served.Store(true)
+			}})
 		mustDial(t, openDialer(t, transport.Config{Network: &mem}), addr, transport.Session)
 		for range 2 { // concurrent calls must wait, too
 			go func() { _ = p.Close() }()

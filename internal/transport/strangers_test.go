@@ -45,10 +45,13 @@ func TestVersionIsNegotiated(t *testing.T) {
 		lowest, highest uint8
 		want            []byte
 	}{
-		"the same versions":                   {protocol.First, newest, transport.EncodeReply(newest, transport.Admitted, alice)},
-		"a newer node that speaks this one":   {protocol.First, 99, transport.EncodeReply(newest, transport.Admitted, alice)},
-		"a newer node that does not speak it": {newest + 1, 99, transport.EncodeReply(newest, transport.WrongVersion, alice)},
-		"an older node":                       {0, 0, transport.EncodeReply(0, transport.WrongVersion, alice)},
+		"the same versions": {protocol.First, newest,
+			transport.EncodeReply(newest, transport.Admitted, alice)},
+		"a newer node that speaks this one": {protocol.First, 99,
+			transport.EncodeReply(newest, transport.Admitted, alice)},
+		"a newer node that does not speak it": {newest + 1, 99,
+			transport.EncodeReply(newest, transport.WrongVersion, alice)},
+		"an older node": {0, 0, transport.EncodeReply(0, transport.WrongVersion, alice)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			conn := rawDial(t, transport.TCP{}, addr)
@@ -236,5 +239,6 @@ func (c *counted) Close() error {
 }
 
 func preambleOfBob() []byte {
-	return transport.EncodePreamble(protocol.First, protocol.Newest, transport.Session, bob, transport.DefaultClusterName)
+	return transport.EncodePreamble(protocol.First, protocol.Newest, transport.Session, bob,
+		transport.DefaultClusterName)
 }

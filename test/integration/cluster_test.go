@@ -232,8 +232,8 @@ func TestLockHasOneHolderDuringFaults(t *testing.T) {
 		})
 		injectFaults(c, 8, random)
 		stop()
-		if e, err := table[int64](t, c, "n1", "locks").GetEntry(t.Context(), "lock", imdgo.Linearizable); !errors.Is(err,
-			imdgo.ErrNotFound) {
+		locks := table[int64](t, c, "n1", "locks")
+		if e, err := locks.GetEntry(t.Context(), "lock", imdgo.Linearizable); !errors.Is(err, imdgo.ErrNotFound) {
 			t.Errorf("the lock still exists: %v, error %v", e, err)
 		}
 		t.Logf("%d of %d attempts took the lock", taken.Load(), attempts.Load())

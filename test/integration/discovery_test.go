@@ -80,8 +80,9 @@ func TestPodsBehindOneNameFormOneCluster(t *testing.T) {
 		t.Run(member, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dns := new(nameServer)
-				c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers(member), imdgo.WithResolver(dns),
-					imdgo.WithBootstrapQuorum(2)))
+				c := imdgotest.NewCluster(t, 0,
+					imdgotest.WithCacheOptions(imdgo.WithMembers(member), imdgo.WithResolver(dns),
+						imdgo.WithBootstrapQuorum(2)))
 				for i := range 3 {
 					c.Start(pod(i))
 				}
@@ -124,7 +125,8 @@ func TestPodsBehindIncompleteAnswersFormOneCluster(t *testing.T) {
 	onSeeds(t, 5, func(t *testing.T, random *rand.Rand) {
 		dns := &consul{random: random}
 		c := imdgotest.NewCluster(t, 0,
-			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop.service.consul"), imdgo.WithResolver(dns), imdgo.WithBootstrapQuorum(4)))
+			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop.service.consul"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(4)))
 		for i := range 7 {
 			c.Start(pod(i))
 		}
@@ -210,8 +212,9 @@ func TestDividedPodsFormNoSecondCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("imdgo", pod(0), pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
-			imdgo.WithBootstrapQuorum(3)))
+		c := imdgotest.NewCluster(t, 0,
+			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(3)))
 		c.Partition([]string{pod(0), pod(1)}, []string{pod(2), pod(3)})
 		for i := range 4 {
 			c.Start(pod(i))
@@ -241,8 +244,9 @@ func TestDelayedPodsFormOneCluster(t *testing.T) {
 			if 2*expect <= pods {
 				expect++
 			}
-			c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(expect)))
+			c := imdgotest.NewCluster(t, 0,
+				imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
+					imdgo.WithBootstrapQuorum(expect)))
 			var published []string
 			for i := range pods {
 				p := pod((i*seed + i) % 250)
@@ -276,7 +280,8 @@ func TestPlainNameOfSeveralNodesFormsNoCluster(t *testing.T) {
 			err := n.Cache.WaitReady(short)
 			cancel()
 			wants(t, err, imdgo.ErrNoLeader)
-			if text := err.Error(); !strings.Contains(text, "dns:imdgo:6701") || !strings.Contains(text, "WithBootstrapQuorum") {
+			text := err.Error()
+			if !strings.Contains(text, "dns:imdgo:6701") || !strings.Contains(text, "WithBootstrapQuorum") {
 				t.Errorf("the error does not help: %v", err)
 			}
 		}
@@ -302,7 +307,8 @@ func TestPlainNameWithIPv4AndIPv6IsOneNode(t *testing.T) {
 func TestReadyNamesMemberThatDoesNotResolve(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("later"), imdgo.WithResolver(new(nameServer))))
+		c := imdgotest.NewCluster(t, 0,
+			imdgotest.WithCacheOptions(imdgo.WithMembers("later"), imdgo.WithResolver(new(nameServer))))
 		n := c.Start(pod(0))
 		short, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
@@ -319,8 +325,9 @@ func TestReadySaysThatServiceIsNotHeadless(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", "10.96.0.1")
-		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-			imdgo.WithBootstrapQuorum(2)))
+		c := imdgotest.NewCluster(t, 0,
+			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(2)))
 		c.Start(pod(1))
 		c.Start(pod(2))
 		wantNotReady(t, c.Node(pod(1)), "10.96.0.1:6701", "must be headless")
@@ -335,8 +342,9 @@ func TestReadyNamesClusterWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2))
-		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-			imdgo.WithBootstrapQuorum(2)))
+		c := imdgotest.NewCluster(t, 0,
+			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(2)))
 		c.Start(pod(1))
 		c.Start(pod(2))
 		c.WaitReady()

@@ -47,7 +47,8 @@ func TestClusterRecoversFromLossBeforeItsFirstElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log lockedBuffer
 		c := imdgotest.NewCluster(t, 4, imdgotest.WithManualStart(),
-			imdgotest.WithCacheOptions(imdgo.WithBootstrapQuorum(4), imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
+			imdgotest.WithCacheOptions(imdgo.WithBootstrapQuorum(4),
+				imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
 		near, late := []string{"n1", "n2"}, []string{"n3", "n4"}
 		for i := range 4 {
 			c.Delay(near[i/2], late[i%2], 20*time.Millisecond)

@@ -225,8 +225,9 @@ func TestReplacedPodsFormClusterWithSurvivor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("imdgo", pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
-			imdgo.WithBootstrapQuorum(2)))
+		c := imdgotest.NewCluster(t, 0,
+			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(2)))
 		for i := range 3 {
 			c.Start(pod(i + 1))
 		}

@@ -54,7 +54,8 @@ func newFaulty(t *testing.T, network *imdgotest.Net, name string, seed uint64) *
 	f := &faulty{Rand: rand.New(rand.NewPCG(seed, 0)), name: name + ":6701", self: transport.NewIncarnation()}
 	l, err := network.Node(name).Listen(f.name)
 	ok(t, err)
-	port := transport.Open(transport.Config{Network: network.Node(name), Listener: l, Addr: f.name, Logger: hclog.NewNullLogger(),
+	port := transport.Open(transport.Config{Network: network.Node(name), Listener: l, Addr: f.name,
+		Logger:   hclog.NewNullLogger(),
 		Identity: func() transport.Incarnation { return f.self },
 		Serve: func(g transport.Greeting, nc net.Conn) {
 			if g.Purpose == transport.Transfer {

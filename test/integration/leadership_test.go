@@ -54,7 +54,8 @@ func (c throttledConn) Read(b []byte) (int, error) {
 
 // throttledCluster starts three voters. n1 leads, and the returned switch throttles n3.
 func throttledCluster(t *testing.T, budget int64) (*imdgotest.Cluster, *atomic.Bool) {
-	c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart(), imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart(),
+		imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
 	throttled := new(atomic.Bool)
 	n1 := c.Start("n1")
 	c.Start("n2")

@@ -55,7 +55,8 @@ func TestFollowerThatIsTenMillisecondsBehindGetsTheLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sent := newStateTransfers()
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(30<<20), imdgo.WithLogger(slog.New(sent))))
+		c := imdgotest.NewCluster(t, 3,
+			imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(30<<20), imdgo.WithLogger(slog.New(sent))))
 		leader, late := c.Leader(), c.Followers()[0]
 		m := table[[]byte](t, c, leader.Name, "pages")
 		for i := range 200 {
@@ -85,7 +86,8 @@ func TestFollowerThatNeedsTheStateDropsItsOwnFirst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sent := newStateTransfers()
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
+		c := imdgotest.NewCluster(t, 3,
+			imdgotest.WithCacheOptions(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
 		leader, late := c.Leader(), c.Followers()[0]
 		m := table[[]byte](t, c, leader.Name, "pages")
 		for i := range 130 {
@@ -132,7 +134,8 @@ func TestStateIsSentOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sent := newStateTransfers()
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
+		c := imdgotest.NewCluster(t, 3,
+			imdgotest.WithCacheOptions(append(smallNode, imdgo.WithLogger(slog.New(sent)))...))
 		leader, late, other := c.Leader(), c.Followers()[0], c.Followers()[1]
 		c.Delay(leader.Name, late.Name, time.Millisecond) // or no time passes in the bubble
 		m := table[[]byte](t, c, leader.Name, "pages")

@@ -60,7 +60,8 @@ func TestRaftLogsAtDebugLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var output lockedBuffer
 		logger := slog.New(slog.NewTextHandler(&output, &slog.HandlerOptions{Level: slog.LevelDebug}))
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()), imdgotest.WithCacheOptions(imdgo.WithLogger(logger)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()),
+			imdgotest.WithCacheOptions(imdgo.WithLogger(logger)))
 		n1 := c.Node("n1")
 		ok(t, n1.Cache.Set("k", 1))
 		c.Kill("n2")
@@ -85,7 +86,8 @@ func TestLogsAndEventsShowTheSameIDs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var output lockedBuffer
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewJSONHandler(&output, nil)))))
+		c := imdgotest.NewCluster(t, 3,
+			imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewJSONHandler(&output, nil)))))
 		crashAndRestart(c, "n2", "n3") // n1 logs its previous incarnation
 		events, _, _ := manage.Of(c.Node("n1").Cache).Events(0)
 		for _, key := range []string{"cluster", "incarnation"} {

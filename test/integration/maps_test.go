@@ -123,7 +123,8 @@ var methodStatements = []statement{
 		second, stored, err := other.SetIfVersion(ctx, "k", first, "3")
 		wantDone(t, "SetIfVersion", stored && second > first, err, true)
 		expectResults(t,
-			result(m.GetEntry(ctx, "k", imdgo.Linearizable)), result(imdgo.Entry[string]{Value: "3", Version: second}, nil),
+			result(m.GetEntry(ctx, "k", imdgo.Linearizable)),
+			result(imdgo.Entry[string]{Value: "3", Version: second}, nil),
 			result(m.DeleteIfVersion(ctx, "k", first)), result(false, nil),
 			result(m.DeleteIfVersion(ctx, "k", second)), result(true, nil),
 			result(m.DeleteIfVersion(ctx, "k", second)), result(false, nil),

@@ -54,7 +54,8 @@ func TestListedNodeReplacesItsNamesake(t *testing.T) {
 				dns.set("a", pod(1))
 				dns.set("b", pod(2))
 				dns.set("c", pod(3))
-				c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers(list...), imdgo.WithResolver(dns)))
+				c := imdgotest.NewCluster(t, 0,
+					imdgotest.WithCacheOptions(imdgo.WithMembers(list...), imdgo.WithResolver(dns)))
 				job := c.Start(pod(1))
 				c.Start(pod(2))
 				c.Start(pod(3))

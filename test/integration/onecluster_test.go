@@ -135,8 +135,9 @@ func TestJobsBesidePodsDieForGood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-			imdgo.WithBootstrapQuorum(2)))
+		c := imdgotest.NewCluster(t, 0,
+			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(2)))
 		for i := 1; i <= 3; i++ {
 			c.Start(pod(i))
 		}
@@ -163,8 +164,9 @@ func TestPodsFindTheJobThatHasGoneOn(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			dns := new(nameServer)
 			dns.set("shop", pod(1), pod(2))
-			c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(2)))
+			c := imdgotest.NewCluster(t, 0,
+				imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+					imdgo.WithBootstrapQuorum(2)))
 			c.Start(pod(1))
 			c.Start(pod(2))
 			c.WaitReady()
@@ -201,8 +203,9 @@ func TestJobFindsPodsThatArePublishedLate(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			dns := new(slowNameServer)
 			dns.set("shop", pod(1), pod(2))
-			c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(2)))
+			c := imdgotest.NewCluster(t, 0,
+				imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+					imdgo.WithBootstrapQuorum(2)))
 			for _, name := range []string{pod(1), pod(2), "job"} {
 				c.Start(name)
 			}
@@ -231,8 +234,9 @@ func TestPodsAreReplacedFasterThanNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-			imdgo.WithBootstrapQuorum(2)))
+		c := imdgotest.NewCluster(t, 0,
+			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(2)))
 		for i := 1; i <= 3; i++ {
 			c.Start(pod(i))
 		}
@@ -260,8 +264,9 @@ func TestNameMovesToNewPodsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
 		dns.set("shop", pod(1), pod(2), pod(3))
-		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-			imdgo.WithBootstrapQuorum(2)))
+		c := imdgotest.NewCluster(t, 0,
+			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
+				imdgo.WithBootstrapQuorum(2)))
 		for i := range 3 {
 			c.Start(pod(i + 1))
 		}

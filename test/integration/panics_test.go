@@ -89,7 +89,8 @@ func TestServiceGoesOnAfterAPanic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := new(lines)
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))
+		c := imdgotest.NewCluster(t, 3,
+			imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))
 		ok(t, partitioned[string](t, c.Node("n1").Cache, "p").Set(ctx, "k", "v"))
 		for _, within := range []string{"forward.", "internal/clock.", "internal/raft/group.",
 			"internal/status/sampler.", "internal/node.", "internal/membership.", "internal/raft/proposer."} {

@@ -191,7 +191,8 @@ func TestOnlyCopiesMoveBetweenDisks(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()), imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()),
+			imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
 		m := partitioned[int](t, c.Node("n1").Cache, "m")
 		for i := range 100 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), i))

@@ -30,7 +30,8 @@ type deployment struct {
 func newDeployment(t *testing.T, pods int, opts ...imdgo.Option) *deployment {
 	d := new(deployment)
 	d.Cluster = imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop-cache"),
-		imdgo.WithResolver(&d.dns), imdgo.WithBootstrapQuorum(2), imdgo.WithClusterName("shop")), imdgotest.WithCacheOptions(opts...))
+		imdgo.WithResolver(&d.dns), imdgo.WithBootstrapQuorum(2), imdgo.WithClusterName("shop")),
+		imdgotest.WithCacheOptions(opts...))
 	for range pods {
 		d.add()
 	}

@@ -176,7 +176,8 @@ func TestCloseReportsLostPartitions(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 2, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20), imdgo.WithReplicationFactor(1)))
+		c := imdgotest.NewCluster(t, 2,
+			imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20), imdgo.WithReplicationFactor(1)))
 		locks := partitioned[[]byte](t, c.Node("n1").Cache, "locks", imdgo.NoEviction)
 		for i := range 200 {
 			if err := locks.Set(ctx, fmt.Sprint(i), make([]byte, 20_000)); err != nil {

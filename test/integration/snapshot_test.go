@@ -441,7 +441,8 @@ func TestNewLeaderWithALongerLogSendsASnapshot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart(), imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(small)))
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart(),
+					imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(small)))
 				c.Start("n1")
 				c.Start("n2")
 				c.WaitReady()

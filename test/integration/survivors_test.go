@@ -110,7 +110,9 @@ func TestRecoverKeepsPartitionsOfAllSurvivors(t *testing.T) {
 			}
 			synctest.Test(t, func(t *testing.T) {
 				c := imdgotest.NewCluster(t, test.nodes, opts...)
-				carts := func() *imdgo.PartitionedMap[string, int] { return partitioned[int](t, c.Node("n1").Cache, "m") }
+				carts := func() *imdgo.PartitionedMap[string, int] {
+					return partitioned[int](t, c.Node("n1").Cache, "m")
+				}
 				other, dead := "", []string(nil)
 				restart := func() {
 					c.Kill("n1")
@@ -170,7 +172,8 @@ func TestSurvivorRestartsDuringRecovery(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 5, imdgotest.WithDataDirs(dir), imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithDataDirs(dir),
+			imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
 		setNumbers(t, partitioned[int](t, c.Node("n1").Cache, "m"), 400)
 		time.Sleep(3 * time.Second)
 		left, dead := entriesOn(c, "n1", "n2"), []string{"n3", "n4", "n5"}

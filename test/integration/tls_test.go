@@ -38,7 +38,8 @@ func TestTLSWithBrokenConnections(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithTLS(testca.New("cluster").Config(three...))))
+		c := imdgotest.NewCluster(t, 3,
+			imdgotest.WithCacheOptions(imdgo.WithTLS(testca.New("cluster").Config(three...))))
 		var writers sync.WaitGroup
 		for _, n := range c.Nodes() {
 			counts := open[string, int](t, n.Cache, "counts")

@@ -213,7 +213,8 @@ func (d *Dir) Invalidate(keepPartitions bool) {
 }
 
 func (d *Dir) begin() error {
-	d.incarnation, d.cluster, d.born, d.used, d.replaced, d.rivals = transport.NewIncarnation(), 0, d.name, nil, nil, nil
+	d.incarnation, d.cluster, d.born = transport.NewIncarnation(), 0, d.name
+	d.used, d.replaced, d.rivals = nil, nil, nil
 	if !d.keepPartitions {
 		d.raisedBy = ""
 		d.level.Store(protocol.First)

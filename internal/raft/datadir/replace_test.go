@@ -57,7 +57,8 @@ func TestReplaceSurvivesCrash(t *testing.T) {
 			if test.want == old && (now != incarnation || cluster != 1 || d.Replaced() != nil) {
 				t.Errorf("incarnation %v of cluster %v, which has replaced %v", now, cluster, d.Replaced())
 			}
-			if test.want == next && (now != 7 || cluster != 2 || !slices.Equal(d.Replaced(), []transport.ClusterID{1}) ||
+			if test.want == next && (now != 7 || cluster != 2 ||
+				!slices.Equal(d.Replaced(), []transport.ClusterID{1}) ||
 				exists(d.nextPath())) {
 				t.Errorf("incarnation %v of cluster %v, which has replaced %v", now, cluster, d.Replaced())
 			}

@@ -29,7 +29,8 @@ func (n *network) add(t testing.TB, addr string, changes ...func(*Config)) *node
 	cfg := Config{Hub: x.Hub, Self: transport.Address(addr, x.Incarnation), Cluster: func() transport.ClusterID {
 		return testCluster
 	},
-		Admit: func(transport.ClusterID, transport.Incarnation) bool { return false }, Term: func() uint64 { return x.term },
+		Admit:      func(transport.ClusterID, transport.Incarnation) bool { return false },
+		Term:       func() uint64 { return x.term },
 		Replicates: func(raft.ServerID, uint64) bool { return true }, MaxRequest: func() int64 { return math.MaxInt64 },
 		HasRoom: func(int64) bool { return true }, Refuse: func(any) (raft.RPCResponse, bool) {
 			return raft.RPCResponse{}, false

@@ -220,7 +220,8 @@ func seek(ctx context.Context, o options) error {
 	t := search(limit, program, o, 5, func(t *totals) {
 		for ; violations < len(t.Violations); violations++ {
 			v := t.Violations[violations]
-			fmt.Printf("\nseed %d: %s\n%s\nall files: test/system/chaos/%s\nto repeat: %s\n\n", v.Seed, v.Violation.Text,
+			fmt.Printf("\nseed %d: %s\n%s\nall files: test/system/chaos/%s\nto repeat: %s\n\n", v.Seed,
+				v.Violation.Text,
 				strings.Join(v.Violation.Calls, "\n"), v.path("*"), v.Command)
 		}
 		if time.Since(shown) > 5*time.Second {
