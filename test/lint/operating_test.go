@@ -103,7 +103,8 @@ var problem = regexp.MustCompile(`(?:Name: |add\(|warnOf\()"([a-z_]+)"`)
 // TestEveryProblemIsExplained checks that the operating guide has a paragraph for each problem.
 func TestEveryProblemIsExplained(t *testing.T) {
 	guide := guide(t)
-	code := source(t, filepath.Join(root, "problems.go")) + source(t, filepath.Join(root, "internal/membership"))
+	code := source(t, filepath.Join(root, "internal/status/problems.go")) +
+		source(t, filepath.Join(root, "internal/membership"))
 	found := problem.FindAllStringSubmatch(code, -1)
 	for _, m := range found {
 		if !strings.Contains(guide, "\n### "+m[1]+"\n") {
