@@ -3,6 +3,8 @@ package lint
 import (
 	"go/ast"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -87,5 +89,21 @@ func TestPublicAPIStaysSmall(t *testing.T) {
 	}
 	if len(names) > maxNames || len(names) < maxNames/2 {
 		t.Errorf("package imdgo exports %d names, and the maximum is %d: %q", len(names), maxNames, names)
+	}
+}
+
+// TestRootPackageStaysSmall checks that the root package remains a thin API over the engine in
+// internal. It counts the files of all build tags.
+func TestRootPackageStaysSmall(t *testing.T) {
+	const maxFiles, maxLines = 12, 600
+	files, _ := filepath.Glob(filepath.Join(root, "*.go")) // the pattern is valid
+	files = slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") })
+	if len(files) == 0 || len(files) > maxFiles {
+		t.Errorf("package imdgo has %d files, want 1 to %d", len(files), maxFiles)
+	}
+	for _, file := range files {
+		if lines := strings.Count(source(t, file), "\n"); lines > maxLines {
+			t.Errorf("%s has %d lines, want at most %d", filepath.Base(file), lines, maxLines)
+		}
 	}
 }
