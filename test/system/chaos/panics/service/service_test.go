@@ -133,7 +133,7 @@ func (in *instance) use(t *testing.T, key string) {
 	many := map[string]string{key: "a", "b": "c"}
 	for name, call := range map[string]func(){
 		"Set":       func() { _ = r.Set(ctx, key, "v", imdgo.TTL(time.Second)) },
-		"Read":      func() { _, _ = r.Read(ctx, key, imdgo.Linearizable) },
+		"GetEntry":  func() { _, _ = r.GetEntry(ctx, key, imdgo.Linearizable) },
 		"GetOrLoad": func() { _, _ = r.GetOrLoad(ctx, key+" loaded", load) },
 		"SetMany":   func() { _ = r.SetMany(ctx, many) },
 		"Delete":    func() { _ = r.Delete(ctx, key) },
@@ -157,7 +157,7 @@ func (in *instance) use(t *testing.T, key string) {
 		},
 		"partitioned Set":       func() { _ = p.Set(ctx, key, "v") },
 		"partitioned Get":       func() { _, _ = p.Get(ctx, key) },
-		"partitioned Read":      func() { _, _ = p.Read(ctx, key, imdgo.Linearizable) },
+		"partitioned GetEntry":  func() { _, _ = p.GetEntry(ctx, key, imdgo.Linearizable) },
 		"partitioned GetOrLoad": func() { _, _ = p.GetOrLoad(ctx, key+" loaded", load) },
 		"partitioned GetMany":   func() { _, _ = p.GetMany(ctx, key, "first") },
 		"partitioned SetMany":   func() { _ = p.SetMany(ctx, many) },
@@ -165,7 +165,7 @@ func (in *instance) use(t *testing.T, key string) {
 		"partitioned All": func() {
 			p.All(ctx)(func(imdgo.Item[string, string], error) bool { return true })
 		},
-		"Stats": func() { c.Stats(); c.StateHash(); _ = c.Readable(); _ = c.Token().String() },
+		"Stats": func() { c.Stats(); c.StateHash(); _ = c.Readable(); _ = c.Bookmark().String() },
 		"management API": func() {
 			for _, path := range []string{"/", "/metrics", "/readyz", "/v1/members", "/v1/maps", "/v1/partitions",
 				"/v1/problems", "/v1/series", "/v1/maps/replicated/entries", "/v1/maps/partitioned/entries"} {
