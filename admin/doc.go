@@ -1,61 +1,74 @@
-// Package admin serves a management API for a running cache over HTTP. [Handler] has no
-// authentication of its own: put the handler behind the authentication of your application, or pass
-// [WithTokenFile].
+// Package admin serves the HTTP management API of a running cache: a web console, health probes,
+// Prometheus metrics, and endpoints for members, maps and entries. Any node responds for the whole
+// cluster. The imdgo command is a client of this API; run "imdgo help" for details.
+//
+// Use [Handler] to mount the API in an existing server. The handler does not authenticate clients
+// by default, so wrap it in your application's authentication or pass [WithTokenFile]:
 //
 //	mux.Handle("/imdgo/", onlyOperators(http.StripPrefix("/imdgo", admin.Handler(cache))))
 //
-// [Serve] uses a port of its own. Any node answers for the whole cluster.
+// Use [Serve] or [ServeTLS] to serve the API on a dedicated port:
 //
 //	go admin.Serve(ctx, cache, "localhost:6801")
 //
-// # Paths
+// # Endpoints
 //
-//	GET    /                                              the console, for a browser
-//	GET    /livez  /startupz  /readyz  /readyz/writes     probes, without authentication
-//	GET    /metrics                                       for Prometheus
-//	GET    /v1/openapi.json                               the OpenAPI description of the paths below
+//	GET    /                                              web console
+//	GET    /livez  /startupz  /readyz  /readyz/writes     probes; never authenticated
+//	GET    /metrics                                       Prometheus metrics
+//	GET    /v1/openapi.json                               OpenAPI description of the endpoints below
 //	GET    /v1/status  /v1/members  /v1/maps  /v1/partitions  /v1/problems  /v1/events  /v1/series  /v1/state-hash
 //	POST   /v1/members/{id}:transfer  /v1/members/{id}:drain  /v1/verify  /v1/recover
 //	DELETE /v1/members/{id}
 //	PATCH  /v1/maps/{map}
 //	GET    /v1/maps/{map}/entries
-//	DELETE /v1/maps/{map}/entries                         needs the header X-Imdgo-Confirm with the text of {map}
+//	DELETE /v1/maps/{map}/entries
 //	GET    /v1/maps/{map}/entries/{key}                   also HEAD, PUT and DELETE
 //	POST   /v1/maps/{map}/entries/{key}:expire
 //	POST   /v1/maps/{map}/entries:get                     also :list, :set, :delete and :expire
 //
-// {map} is ~default for the default map. If the name of a map begins with ~, write another ~ before
-// it. Percent-encode IDs and keys. The imdgo command uses this API: run `imdgo help`.
+// Member IDs and keys must be percent-encoded. In {map}, ~default denotes the default map, and a
+// name that starts with ~ is escaped with a second ~.
+//
+// Two destructive requests must be confirmed with an X-Imdgo-Confirm header. To delete all entries
+// of a map, set it to the value of {map}. For /v1/recover, set it to the ID of the member that
+// serves the request.
+//
+// # Values
+//
+// Values are represented as JSON. Clients can write strings, numbers, booleans, and bytes in the
+// form {"base64": "…"}. Other values cannot be written, because JSON does not identify their Go
+// types; delete the entry instead and let the application reload it.
+//
+// # Conditional writes
+//
+// The ETag response header carries the version of an entry. A write with If-Match succeeds only if
+// the entry still has that version, and a PUT with "If-None-Match: *" succeeds only if the entry
+// does not exist. If the condition fails, the status is 412 and the body contains the current
+// version.
 //
 // # Proxies
 //
-// Proxies decode and shorten paths, and change headers. So the requests of the last row have the
-// key, the value and the conditions in their content, and confirm a change with {"applied": "yes"}:
+// Proxies may decode and normalize paths and rewrite headers. The entries:get, :list, :set, :delete
+// and :expire endpoints are immune to this: they take the key, the value and any condition in the
+// request body, and acknowledge a write with {"applied": "yes"}.
 //
 //	curl localhost:6801/v1/maps/users/entries:get -d '{"key": "user/42"}'
 //
-// The console and the command always use these requests. For :get and :list, the role read is
-// enough. If the name of a map has a slash, write ~64- and the name as base64 for {map}.
+// The console and the imdgo command always use these endpoints. Although they are POST requests,
+// :get and :list require only the read role. To pass a map name that contains a slash through a
+// proxy, write {map} as ~64- followed by the name in URL-safe base64.
 //
-// # Requests
+// # Errors
 //
-// Values are JSON. A client can write texts, numbers, booleans, and bytes as {"base64": "…"}. JSON
-// does not tell the Go types of other values: delete such an entry, and let your program load it
-// again.
-//
-// The header ETag has the version of the entry. With If-Match, a request changes the entry only if
-// the entry still has this version. With If-None-Match: *, a PUT stores the value only if there is
-// no entry. Otherwise the status is 412, and the body has the present version.
-//
-// /v1/recover needs the header X-Imdgo-Confirm with the ID of the member that answers.
-//
-// Errors are problem documents as in RFC 9457. If a write has failed, the field "applied" is "no",
-// or "unknown" if the write may be applied.
+// Errors are returned as RFC 9457 problem details. For a failed write, the "applied" field is "no"
+// if the write did not take effect and "unknown" if it may have.
 //
 // # Limits
 //
-// A request has at most 16 KiB of headers and a value of 2 MiB. All large responses together take
-// at most 24 MiB. If there is no room for another response, its request waits for a second, and
-// then gets the status 503. [Serve] keeps at most 256 connections. Beyond that, Serve closes the
-// oldest idle one.
+// A value in a request may be at most 2 MiB. Large requests and responses in flight share 24 MiB of
+// memory; a request that does not get its share within one second fails with status 503.
+//
+// [Serve] and [ServeTLS] also limit request headers to 16 KiB and open connections to 256. At the
+// connection limit, they close the connection that has been idle longest.
 package admin

@@ -46,7 +46,7 @@ const (
 	discardTimeout = time.Second
 )
 
-// Option configures a [Handler], or a server.
+// An Option configures [Handler], [Serve] or [ServeTLS].
 type Option func(*options)
 
 type options struct {
@@ -57,35 +57,48 @@ type options struct {
 	hosts      []string // see WithHosts
 }
 
-// ReadOnly refuses all requests that change anything, and /v1/verify.
+// ReadOnly rejects every request that modifies the cache or the cluster with status 403. It also
+// rejects /v1/verify.
 func ReadOnly() Option { return func(o *options) { o.readOnly = true } }
 
-// HideValues hides the values of entries. Clients still see keys, sizes and deadlines.
+// HideValues withholds the values of entries from clients. Keys, sizes, versions and TTLs remain
+// visible.
 func HideValues() Option { return func(o *options) { o.hideValues = true } }
 
-// WithTokenFile refuses requests without a valid token. Each line of the file has the form role:token.
-// Minimum of a token: 15 characters. To make a token, run: openssl rand -hex 16. Lines that begin
-// with # are comments. The role read cannot change anything. The role write can also change
-// entries, and the role admin can also change maps and members. A request has the token in a
-// header: "Authorization: Bearer <token>". The probes need no token.
+// WithTokenFile requires clients to send one of the tokens listed in file, in an "Authorization:
+// Bearer <token>" header. The probes and the console's static files need no token.
 //
-// If the file changes, the new tokens are valid within a second. While the file cannot be read, all
-// requests except probes get the status 503, and the log names the file.
+// Each line of the file has the form role:token; lines that start with # are comments. A token must
+// be at least 15 characters long, such as the output of "openssl rand -hex 16". The roles are:
+//
+//   - read, which cannot modify anything;
+//   - write, which can also modify entries;
+//   - admin, which can also manage maps and members.
+//
+// Changes to the file take effect within a second. While the file is unreadable or malformed, every
+// request that needs a token fails with status 503, and the cache logs an error that names the
+// file.
 func WithTokenFile(file string) Option { return func(o *options) { o.tokens = &tokens{path: file} } }
 
-// WithHosts names the hosts under which a proxy on this machine serves the management API, such as
-// "ops.example.org". Without tokens, requests to an address of this machine alone, such as
-// 127.0.0.1, need one of these names, localhost, or an IP address as their host. Otherwise a page
-// of another website could reach the API under a name of its own. If a proxy without TLS replaces
-// the header Host, the console also needs its name here, with the port if that is not 80.
+// WithHosts lists the host names, such as "ops.example.org", under which a reverse proxy on the
+// same machine exposes the API.
+//
+// Unless clients authenticate with tokens or certificates, a request that arrives on a loopback
+// address is accepted only if its Host header is localhost, an IP address or one of these names.
+// This prevents DNS rebinding, in which another website reaches the API under its own name.
+//
+// If a proxy without TLS rewrites the Host header, the console works only if the proxy's name is
+// listed here, including the port unless it is 80.
 func WithHosts(names ...string) Option {
 	return func(o *options) { o.hosts = append(o.hosts, names...) }
 }
 
-// Handler returns a handler for the management API of a cache. Without [WithTokenFile], the handler
-// has no authentication. To serve the API under another path, use http.StripPrefix. The handler
-// refuses all requests that a browser sends for a page of another website. Behind a proxy on the
-// same machine, pass [WithHosts].
+// Handler returns an HTTP handler that serves the management API of c. The handler does not
+// authenticate clients unless [WithTokenFile] is given. Use [http.StripPrefix] to mount it below a
+// path prefix.
+//
+// The handler rejects API requests that a browser sends on behalf of another website. If it runs
+// behind a reverse proxy on the same machine, pass [WithHosts].
 func Handler(c *imdgo.Cache, opts ...Option) http.Handler {
 	return newHandler(c, opts)
 }

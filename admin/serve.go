@@ -27,18 +27,24 @@ const (
 	shutdownTimeout = 5 * time.Second
 )
 
-// Serve serves the management API of a cache on a port of its own. When ctx ends, Serve returns
-// nil. If Serve cannot listen at the address, it returns an error at once. The usual address is
-// "localhost:6801". If other machines can reach the address, pass [WithTokenFile]: otherwise Serve
-// returns [imdgo.ErrInvalid]. Serve also works while the cache has no leader, and after
+// Serve listens on the TCP address addr, conventionally "localhost:6801", and serves the management
+// API of c until ctx is done. It then gives active requests up to five seconds to finish and
+// returns nil. The API remains available while the cluster has no leader, and after
 // [imdgo.Cache.Close].
+//
+// Serve returns an error immediately if it cannot listen on addr. Any address other than a loopback
+// address requires [WithTokenFile]; without it, the error wraps [imdgo.ErrInvalid].
 func Serve(ctx context.Context, c *imdgo.Cache, addr string, opts ...Option) error {
 	return serve(ctx, c, addr, nil, opts)
 }
 
-// ServeTLS is [Serve] with TLS. If config has tls.RequireAndVerifyClientCert, clients with a valid
-// certificate can do everything, and need no token. If config has tls.VerifyClientCertIfGiven, also
-// pass [WithTokenFile]: a client then needs a certificate or a token.
+// ServeTLS is like [Serve] but serves HTTPS using config, and can authenticate clients by
+// certificate. If config.ClientAuth is [tls.RequireAndVerifyClientCert], every client with a valid
+// certificate has the admin role and needs no token. If it is [tls.VerifyClientCertIfGiven], also
+// pass [WithTokenFile]; a client then needs either a certificate or a token.
+//
+// ServeTLS returns an error wrapping [imdgo.ErrInvalid] if config is nil, or if it verifies client
+// certificates without setting ClientCAs.
 func ServeTLS(ctx context.Context, c *imdgo.Cache, addr string, config *tls.Config, opts ...Option) error {
 	if config == nil {
 		return fmt.Errorf("%w: serving the management API with a nil *tls.Config", imdgo.ErrInvalid)
