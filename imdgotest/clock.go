@@ -7,14 +7,15 @@ import (
 	"time"
 )
 
-// Clock is the time of one cluster. It runs at the speed of the real clock, or of the clock of a
-// synctest bubble. [Clock.Advance] moves it forward. Each node has its own view of the Clock, see
-// [Clock.Node]. Jump, Skew and Drift make the view of one node wrong.
+// A Clock is a controllable time source for the nodes of one cluster. It runs at the speed of real
+// time, or of the fake time in a synctest bubble, and [Clock.Advance] moves it forward. Each node
+// reads it through a [NodeClock], which [Clock.Jump], [Clock.Skew] and [Clock.Drift] can make
+// inaccurate.
 //
-// TTLs follow a Clock. Timers do not: Advance wakes no sleeping goroutine.
+// A Clock governs TTLs but not timers: advancing it does not wake sleeping goroutines.
 //
-// All methods may be called concurrently. Advance, Jump and Drift panic if their argument is
-// negative, because a clock of elapsed time never runs backwards.
+// A Clock is safe for concurrent use. Because elapsed time is monotonic, Advance, Jump and Drift
+// panic if given a negative argument.
 type Clock struct {
 	start    time.Time
 	advanced atomic.Int64 // nanoseconds
@@ -23,13 +24,13 @@ type Clock struct {
 	nodes map[string]*NodeClock
 }
 
-// NewClock returns a clock that starts now.
+// NewClock returns a Clock set to the current time.
 func NewClock() *Clock {
 	return &Clock{start: time.Now(), nodes: map[string]*NodeClock{}}
 }
 
-// Node returns the clock of one node, for imdgo.WithClock. The same name gives the same clock, so a
-// restarted node keeps its clock.
+// Node returns the named node's clock, to be passed to [imdgo.WithClock]. It always returns the
+// same clock for the same name, so a node keeps its clock across restarts.
 func (c *Clock) Node(name string) *NodeClock {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -41,13 +42,12 @@ func (c *Clock) Node(name string) *NodeClock {
 	return n
 }
 
-// Advance moves the clocks of all nodes forward by d.
+// Advance moves every node's clock forward by d.
 func (c *Clock) Advance(d time.Duration) {
 	c.advanced.Add(int64(notNegative("Advance", d)))
 }
 
-// Jump moves the clock of one node forward by d. The node behaves as if it had been suspended for
-// that time.
+// Jump moves one node's clock forward by d, as if its machine had been suspended for that long.
 func (c *Clock) Jump(node string, d time.Duration) {
 	n := c.Node(node)
 	n.mu.Lock()
@@ -55,8 +55,8 @@ func (c *Clock) Jump(node string, d time.Duration) {
 	n.reached += notNegative("Jump", d)
 }
 
-// Skew sets the error of a node's wall clock to d. A clock with a positive error is fast. 0
-// corrects the clock. Skew does not change [NodeClock.Elapsed].
+// Skew sets the offset of a node's wall clock to d. A positive offset puts the clock ahead, and
+// zero removes the skew. [NodeClock.Elapsed] is unaffected.
 func (c *Clock) Skew(node string, d time.Duration) {
 	n := c.Node(node)
 	n.mu.Lock()
@@ -64,9 +64,9 @@ func (c *Clock) Skew(node string, d time.Duration) {
 	n.skew = d
 }
 
-// Drift sets the rate of a node's clock. A clock with rate 1 is correct, and a clock with rate 1.01
-// gains 1 %. A clock with rate 0 stands still. The rate applies to Advance as well. The clock keeps
-// the time that it has gained or lost before.
+// Drift sets the rate at which a node's clock runs: 1 is accurate, 1.01 is 1% fast, and 0 stops the
+// clock. The rate also scales [Clock.Advance]. Time that the clock has already gained or lost is
+// preserved.
 func (c *Clock) Drift(node string, rate float64) {
 	if !(rate >= 0) { // this refuses NaN as well
 		panic(fmt.Sprintf("imdgotest: Drift(%v): the rate must not be negative", rate))
@@ -90,7 +90,7 @@ func notNegative(method string, d time.Duration) time.Duration {
 	return d
 }
 
-// NodeClock is the clock of one node. It implements imdgo.Clock.
+// A NodeClock is one node's view of a [Clock]. It implements [imdgo.Clock].
 type NodeClock struct {
 	cluster *Clock
 
@@ -101,15 +101,15 @@ type NodeClock struct {
 	skew    time.Duration
 }
 
-// Elapsed returns the time since NewClock, as this node measures it. It never goes back.
+// Elapsed returns the time since [NewClock] as measured by this node. It never decreases.
 func (n *NodeClock) Elapsed() time.Duration {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	return n.at(n.cluster.elapsed()) // under the lock: an old time with a new rate would go back
 }
 
-// Now returns the wall time of this node. The result has no monotonic clock reading, so the
-// difference between the times of two nodes includes their errors.
+// Now returns the node's wall-clock time. The result carries no monotonic clock reading, so the
+// difference between two nodes' times reflects their skew.
 func (n *NodeClock) Now() time.Time {
 	n.mu.RLock()
 	defer n.mu.RUnlock()

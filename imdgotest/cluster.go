@@ -15,7 +15,7 @@ import (
 // for the end of a node. An election takes 1 to 3 s, and a busy machine makes it longer.
 const maxWait = 30 * time.Second
 
-// Option configures a [Cluster].
+// An Option configures a [Cluster].
 type Option func(*settings)
 
 type settings struct {
@@ -25,38 +25,40 @@ type settings struct {
 	dataDir   string
 }
 
-// WithCacheOptions passes options to imdgo.New for every node. The Cluster itself sets the members, the bind
-// address, the network, the clock and the logger. An option of With replaces the same option of the
-// Cluster.
+// WithCacheOptions passes opts to [imdgo.New] for every node. The Cluster sets the members, bind
+// address, network, clock and logger itself; opts take precedence over those settings.
 func WithCacheOptions(opts ...imdgo.Option) Option {
 	return func(s *settings) { s.node = append(s.node, opts...) }
 }
 
-// WithLoopback connects the nodes over TCP connections within this machine. Default: in memory.
-// A Cluster with WithLoopback does not work in a synctest bubble.
+// WithLoopback connects the nodes over loopback TCP instead of the default in-memory network. Such
+// a cluster cannot run in a synctest bubble.
 func WithLoopback() Option { return func(s *settings) { s.loopback = true } }
 
-// WithManualStart makes [NewCluster] start no node. The test starts each node with [Cluster.Start].
+// WithManualStart prevents [NewCluster] from starting any nodes. The test starts each one with
+// [Cluster.Start].
 func WithManualStart() Option { return func(s *settings) { s.unstarted = true } }
 
-// WithDataDirs gives each node a data directory below dir, see imdgo.WithDataDir. A restarted node
-// uses the directory of its predecessor. Default: everything is in memory.
+// WithDataDirs gives each node a data directory under dir, which the node reuses when it restarts;
+// see [imdgo.WithDataDir]. By default, nodes keep their state in memory only.
 func WithDataDirs(dir string) Option { return func(s *settings) { s.dataDir = dir } }
 
-// Cluster is a cluster of imdgo nodes in this process, with a [Net] and a [Clock] of its own.
+// A Cluster is a set of in-process imdgo nodes that share a [Net] and a [Clock]. [NewCluster] names
+// its nodes n1, n2 and so on. [Cluster.Start] accepts any other name as well, and that node joins
+// as a new member.
 //
-// The nodes that NewCluster starts are named n1, n2 and so on. A test can start further nodes under
-// any other name with [Cluster.Start]. They join the cluster as new members.
+// A Cluster is safe for concurrent use. However, Start, Leader, Followers and WaitReady call
+// t.Fatal on failure, so they must be called from the goroutine running the test. Node, Kill, Stop,
+// Leave and Restart also call t.Fatal if they are misused, for example with an unknown name.
 //
-// At the end of the test, the Cluster heals the network. It waits until all running nodes hold the
-// same entries, and closes them. If the entries still differ after 30 s, the test fails. If the
-// test has failed, the Cluster prints the last 4000 lines that the nodes have logged.
+// # Cleanup
 //
-// A cluster that has lost its majority cannot make its nodes equal. If a test kills a majority, it
-// must restart those nodes or stop the other nodes as well.
+// When the test finishes, the Cluster heals the network, waits for the running nodes to converge,
+// and closes them. The test fails if their entries still differ after 30 seconds. If the test has
+// failed for any reason, the Cluster prints the last 4000 lines of the nodes' logs.
 //
-// All methods may be called concurrently. Start, Leader, Followers and WaitReady can end the test,
-// as t.Fatal does. Call them on the goroutine of the test.
+// Nodes cannot converge without a quorum. A test that kills a majority of the nodes must either
+// restart them or stop the remaining ones.
 type Cluster struct {
 	t        testing.TB
 	settings settings
@@ -70,9 +72,10 @@ type Cluster struct {
 	nodes map[string]*Node
 }
 
-// Node is one run of a node of a [Cluster]. After a restart, [Cluster.Node] returns another Node.
+// A Node is one run of a [Cluster] node, from its start until it is stopped or killed. After a
+// restart, [Cluster.Node] returns a new Node.
 type Node struct {
-	Name  string       // such as n1
+	Name  string       // for example "n1"
 	Cache *imdgo.Cache // closed when the node is stopped or killed
 
 	stopped bool
@@ -80,10 +83,10 @@ type Node struct {
 
 func address(name string) string { return net.JoinHostPort(name, port) }
 
-// Net returns the network of the nodes.
+// Net returns the network that connects the nodes.
 func (c *Cluster) Net() *Net { return c.network }
 
-// Clock returns the clock of the nodes.
+// Clock returns the clock that the nodes share.
 func (c *Cluster) Clock() *Clock { return c.clock }
 
 func (c *Cluster) find(name string) (*Node, bool) {
@@ -99,7 +102,8 @@ func (c *Cluster) isStopped(n *Node) bool {
 	return n.stopped
 }
 
-// Node returns the latest run of a node. The node need not run any more.
+// Node returns the most recent run of the named node, even if it has been stopped. It fails the
+// test if the node was never started.
 func (c *Cluster) Node(name string) *Node {
 	c.t.Helper()
 	n, ok := c.find(name)
@@ -109,7 +113,7 @@ func (c *Cluster) Node(name string) *Node {
 	return n
 }
 
-// Nodes returns the running nodes, sorted by name: n2 comes before n10.
+// Nodes returns the running nodes in natural order of their names, so n2 precedes n10.
 func (c *Cluster) Nodes() []*Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -6,45 +6,45 @@ import (
 	"time"
 )
 
-// Cut cuts the link between two nodes, see [Net.Cut].
+// Cut severs the link between a and b in both directions. See [Net.Cut].
 func (c *Cluster) Cut(a, b string) { c.network.Cut(a, b) }
 
-// CutOneWay cuts one direction of a link, see [Net.CutOneWay].
+// CutOneWay blocks traffic from one node to another. See [Net.CutOneWay].
 func (c *Cluster) CutOneWay(from, to string) { c.network.CutOneWay(from, to) }
 
-// Isolate cuts all links of a node, see [Net.Isolate].
+// Isolate severs all of a node's links. See [Net.Isolate].
 func (c *Cluster) Isolate(name string) { c.network.Isolate(name) }
 
-// Partition separates groups of nodes, see [Net.Partition].
+// Partition splits the network into the given groups of nodes. See [Net.Partition].
 func (c *Cluster) Partition(groups ...[]string) { c.network.Partition(groups...) }
 
-// Heal ends all cuts, isolations and partitions, see [Net.Heal].
+// Heal restores all severed links. See [Net.Heal].
 func (c *Cluster) Heal() { c.network.Heal() }
 
-// Reset resets the connections between two nodes, see [Net.Reset].
+// Reset resets all connections between a and b. See [Net.Reset].
 func (c *Cluster) Reset(a, b string) { c.network.Reset(a, b) }
 
-// Delay delays all data between two nodes by d, see [Net.Delay].
+// Delay sets the one-way latency between a and b to d. See [Net.Delay].
 func (c *Cluster) Delay(a, b string, d time.Duration) { c.network.Delay(a, b, d) }
 
-// Advance moves the clocks of all nodes forward by d, and returns at once. TTLs follow these
-// clocks. Timeouts and elections do not.
+// Advance moves every node's clock forward by d without blocking. It affects TTLs, but not timeouts
+// or elections.
 //
-// First wait until all nodes have applied all writes, see [Cluster.Converged]. If a node that has
-// just started receives an older write after Advance, its clock can lag by d for about a second.
+// Call [Cluster.Converged] first, so that every node has applied all writes. If a newly started
+// node receives an earlier write after Advance, its clock can lag by d for about a second.
 func (c *Cluster) Advance(d time.Duration) { c.clock.Advance(d) }
 
-// Jump moves the clock of one node forward by d, see [Clock.Jump].
+// Jump moves one node's clock forward by d. See [Clock.Jump].
 func (c *Cluster) Jump(name string, d time.Duration) { c.clock.Jump(name, d) }
 
-// Skew sets the error of a node's wall clock to d, see [Clock.Skew].
+// Skew sets the offset of a node's wall clock to d. See [Clock.Skew].
 func (c *Cluster) Skew(name string, d time.Duration) { c.clock.Skew(name, d) }
 
-// Drift sets the rate of a node's clock, see [Clock.Drift].
+// Drift sets the rate at which a node's clock runs. See [Clock.Drift].
 func (c *Cluster) Drift(name string, rate float64) { c.clock.Drift(name, rate) }
 
-// Kill ends a node as SIGKILL ends a process, and returns at once. The network resets the
-// connections of the node and closes its port. The node cannot hand over leadership or leave the
+// Kill simulates a crash of the named node, as if by SIGKILL, and returns immediately. The node's
+// connections are reset and its port is closed, so it can neither transfer leadership nor leave the
 // cluster.
 func (c *Cluster) Kill(name string) {
 	c.t.Helper()
@@ -53,7 +53,8 @@ func (c *Cluster) Kill(name string) {
 	c.killed.Go(func() { _ = n.Cache.Close() }) // without a network it cannot end in good order
 }
 
-// Stop closes a node, see imdgo.Cache.Close. The loss of last copies does not fail the test.
+// Stop shuts the named node down gracefully with [imdgo.Cache.Close]. An error from Close fails the
+// test, except that losing the last replica of a partition is only logged.
 func (c *Cluster) Stop(name string) {
 	c.t.Helper()
 	c.closeNode(c.markStopped(name))
@@ -68,7 +69,8 @@ func (c *Cluster) closeNode(n *Node) {
 	}
 }
 
-// Leave makes a node leave the cluster and closes it, see imdgo.Cache.Leave.
+// Leave removes the named node from the cluster and closes it with [imdgo.Cache.Leave]. It fails
+// the test if the node cannot leave within 30 seconds.
 func (c *Cluster) Leave(name string) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), maxWait)

@@ -12,8 +12,8 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// NewCluster starts a cluster of n nodes, and waits until all nodes are ready. The cluster stops
-// when the test ends.
+// NewCluster starts a cluster of n nodes and waits until all of them are ready. The cluster is
+// stopped when the test finishes.
 func NewCluster(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, clock: NewClock(), logs: newRecorder(), nodes: map[string]*Node{}}
@@ -43,9 +43,12 @@ func NewCluster(t testing.TB, n int, opts ...Option) *Cluster {
 	return c
 }
 
-// Start starts a node, and does not wait until the node is ready. A node that was stopped or killed
-// starts as a new process at the same address. It has lost its memory, and keeps its data
-// directory. The options opts follow those of [WithCacheOptions].
+// Start starts the named node and returns without waiting for it to become ready. The options are
+// applied after those of [WithCacheOptions]. Start fails the test if the node is already running or
+// [imdgo.New] returns an error.
+//
+// A node that was stopped or killed restarts like a new process at the same address: it loses its
+// in-memory state but keeps its data directory.
 func (c *Cluster) Start(name string, opts ...imdgo.Option) *Node {
 	c.t.Helper()
 	if old, ok := c.find(name); ok && !c.isStopped(old) {
@@ -120,7 +123,7 @@ func stacks() []byte {
 	return buffer[:runtime.Stack(buffer, true)]
 }
 
-// Restart kills a node if it runs, and starts it as [Cluster.Start] does.
+// Restart kills the named node if it is running, and then starts it again with [Cluster.Start].
 func (c *Cluster) Restart(name string) *Node {
 	c.t.Helper()
 	if !c.isStopped(c.Node(name)) {

@@ -11,8 +11,8 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// WaitReady waits until all running nodes are ready, see imdgo.Cache.WaitReady. After 30 s it ends
-// the test.
+// WaitReady waits until [imdgo.Cache.WaitReady] succeeds on every running node. It fails the test
+// after 30 seconds.
 func (c *Cluster) WaitReady() {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), maxWait)
@@ -33,19 +33,20 @@ func (c *Cluster) WaitReady() {
 	}
 }
 
-// Leader returns the leader. If there is none, Leader waits for an election. After 30 s it ends the
-// test. A new leader has applied everything that its predecessors have acknowledged.
+// Leader returns the current leader, waiting for an election if necessary. The returned node has
+// applied every write acknowledged by previous leaders. Leader fails the test if there is no leader
+// after 30 seconds.
 //
-// More than half of the running nodes, the leader included, must follow the leader over links that
-// are not cut. So Leader never returns an isolated node that still believes it leads.
+// A node counts as the leader only if a majority of the running nodes, including itself, follow it
+// over intact links. Leader therefore never returns a stale leader that has been isolated.
 func (c *Cluster) Leader() *Node {
 	c.t.Helper()
 	leader, _ := c.waitLeader()
 	return leader
 }
 
-// Followers returns the voting nodes that follow the leader. It waits for a leader as
-// [Cluster.Leader] does.
+// Followers returns the voters that follow the current leader. Like [Cluster.Leader], it waits for
+// an election if necessary.
 func (c *Cluster) Followers() []*Node {
 	c.t.Helper()
 	_, followers := c.waitLeader()
@@ -111,9 +112,9 @@ func (c *Cluster) isCut(a, b *Node) bool {
 	return cut
 }
 
-// Converged waits until all running nodes have applied the same log index and have the same state
-// hash, see imdgo.Cache.StateHash. If ctx ends first, the error lists the nodes with their indexes
-// and hashes. Call Converged while no goroutine writes.
+// Converged waits until all running nodes report the same log index and hash from
+// [imdgo.Cache.StateHash]. Call it only while no writes are in progress. If ctx is done first,
+// Converged returns an error that lists each node's index and hash.
 func (c *Cluster) Converged(ctx context.Context) error { return poll(ctx, c.compareReplicas) }
 
 func (c *Cluster) compareReplicas() error {

@@ -1,13 +1,14 @@
-// Package imdgotest runs clusters of imdgo nodes inside a test. A test can cut a link, kill a
-// node, or let an hour pass without waiting.
+// Package imdgotest runs imdgo clusters inside a test and injects faults into them. A test can
+// partition the network, kill a node, or advance the clock by an hour without waiting.
 //
-// Most tests need no cluster. imdgo.New without members returns a working cache of one node.
+// Most tests do not need this package: [imdgo.New] without members returns a fully functional
+// single-node cache.
 //
 // # Clusters
 //
-// [NewCluster] starts a [Cluster] and stops it when the test ends. Run it in a bubble of
-// testing/synctest: elections and timeouts then take no real time, and a busy machine does not
-// make the test fail.
+// [NewCluster] starts a [Cluster] and stops it when the test finishes. Run it in a
+// [testing/synctest] bubble, where elections and timeouts take no real time and a busy machine
+// cannot make the test flaky:
 //
 //	func TestSessionSurvivesLeader(t *testing.T) {
 //		synctest.Test(t, func(t *testing.T) {
@@ -18,18 +19,18 @@
 //			}
 //			c.Kill(leader.Name)
 //			if user, _ := c.Leader().Cache.Get("session"); user != "Ada" { // the new leader
-//				t.Errorf("session of %v", user)
+//				t.Errorf("session = %v, want Ada", user)
 //			}
 //		})
 //	}
 //
-// In a bubble, time passes only while all goroutines wait. A loop without a blocking call must
-// sleep. A test over real TCP connections cannot run in a bubble, see [WithLoopback].
+// Time in a bubble advances only while every goroutine is blocked, so a polling loop must sleep.
+// Real TCP connections do not work in a bubble; see [WithLoopback].
 //
-// # Network and clock without a Cluster
+// # Fault injection without a Cluster
 //
-// A program that calls imdgo.New itself can use the same faults. Pass the view that a node has of
-// a [Net] to imdgo.WithNetwork, and the view that it has of a [Clock] to imdgo.WithClock:
+// Code that calls [imdgo.New] itself can inject the same faults with a [Net] and a [Clock]. Give
+// each node its own view of both:
 //
 //	network, clock := imdgotest.NewNet(), imdgotest.NewClock()
 //	defer network.Close()

@@ -12,9 +12,9 @@ const (
 	maxPause = 20 * time.Millisecond
 )
 
-// Eventually calls check again and again, at most 20 ms apart, until check returns nil. If check
-// still fails after the time within, Eventually ends the test with the last error of check. Call
-// Eventually on the goroutine of the test, as t.Fatal.
+// Eventually polls check, at intervals of at most 20 ms, until it returns nil. If check has not
+// succeeded within the given duration, Eventually fails the test with the last error. It calls
+// t.Fatal, so it must be called from the goroutine running the test.
 func Eventually(t testing.TB, within time.Duration, check func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), within)

@@ -10,9 +10,9 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
-// The leader dies. Its acknowledged write is still there, until its TTL ends.
+// An acknowledged write survives the crash of the leader and still expires on time.
 func ExampleCluster() {
-	t := new(exampleT) // a test uses its *testing.T
+	t := new(exampleT) // in a real test, use its *testing.T
 	defer t.end()
 
 	c := imdgotest.NewCluster(t, 3)
@@ -31,9 +31,9 @@ func ExampleCluster() {
 	// <nil> false
 }
 
-// An isolated node reads old values from its own memory. It catches up when the network heals.
+// An isolated node serves stale values from its own replica, and catches up once the network heals.
 func ExampleCluster_Isolate() {
-	t := new(exampleT) // a test uses its *testing.T
+	t := new(exampleT) // in a real test, use its *testing.T
 	defer t.end()
 
 	c := imdgotest.NewCluster(t, 3)
@@ -60,7 +60,7 @@ func ExampleCluster_Isolate() {
 	// 120 true
 }
 
-// A cache of one node needs no Cluster to test TTLs.
+// Testing TTLs requires only a Clock and a single-node cache.
 func ExampleClock() {
 	clock := imdgotest.NewClock()
 	cache, err := imdgo.New(imdgo.WithClock(clock.Node("n1")))
@@ -81,7 +81,7 @@ func ExampleClock() {
 	// <nil> false
 }
 
-// exampleT stands in for *testing.T, which examples do not have.
+// exampleT stands in for the *testing.T that examples lack.
 type exampleT struct {
 	testing.TB
 	cleanups []func()

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// Cut cuts the link between two nodes in both directions. Neither side sees an error, as if a cable
-// had been pulled: reads and dials wait, and writes wait once 256 KiB are on their way. [Net.Heal]
-// delivers the waiting data.
+// Cut severs the link between a and b in both directions. As with an unplugged cable, neither side
+// sees an error: reads and dials block, and writes block once 256 KiB are in flight. [Net.Heal]
+// delivers the pending data.
 //
-// If one side closes a connection, the other side learns of that after Heal. Up to 64 KiB that
-// reached a node before the cut can still be read there.
+// A node can still read up to 64 KiB that reached it before the cut. If one side closes a
+// connection, the other does not notice until the link is healed.
 func (n *Net) Cut(a, b string) {
 	n.topology.change(func() {
 		n.topology.cuts[edge{a, b}] = true
@@ -20,23 +20,22 @@ func (n *Net) Cut(a, b string) {
 	})
 }
 
-// CutOneWay cuts one direction of a link. Data of the first node does not reach the second node any
-// more. Data in the other direction still arrives. The two nodes cannot open new connections,
-// because a new connection needs both directions.
+// CutOneWay blocks traffic from one node to another, while traffic in the opposite direction still
+// flows. Neither node can connect to the other, because a handshake needs both directions.
 func (n *Net) CutOneWay(from, to string) {
 	n.topology.change(func() { n.topology.cuts[edge{from, to}] = true })
 }
 
-// Isolate cuts the links between a node and all other nodes, also those that start later.
+// Isolate severs the links between node and all other nodes, including nodes that start later.
 func (n *Net) Isolate(node string) {
 	n.topology.change(func() { n.topology.isolated[node] = true })
 }
 
-// Partition cuts the links between nodes that share no group. All nodes that are in none of the
-// groups form one more group. So Partition([]string{"n1"}) separates n1 from all other nodes. A
-// node can be in several groups.
+// Partition splits the network so that two nodes can communicate only if they share a group. Groups
+// may overlap. Nodes that are not listed form one additional group, so Partition([]string{"n1"})
+// separates n1 from the rest.
 //
-// A partition replaces the previous partition. It does not change the cuts of the other methods.
+// Each call replaces the previous partition. Links severed by other methods are unaffected.
 func (n *Net) Partition(groups ...[]string) {
 	sets := make([]map[string]bool, len(groups))
 	for i, g := range groups {
@@ -48,30 +47,33 @@ func (n *Net) Partition(groups ...[]string) {
 	n.topology.change(func() { n.topology.groups = sets })
 }
 
-// Heal ends all cuts, isolations and partitions. It does not end delays, and does not revive killed
-// nodes.
+// Heal restores all links severed by Cut, CutOneWay, Isolate and Partition. It does not remove
+// delays or revive killed nodes.
 func (n *Net) Heal() {
 	n.topology.change(n.topology.heal)
 }
 
-// Delay delays all data between two nodes by d in each direction, and each dial by 2 × d. Data
-// keeps its order. At most 256 KiB of a connection are on their way in one direction, which limits
-// its bandwidth. Data that is on its way already keeps its old delay. Default: 0.
+// Delay sets the latency between a and b to d in each direction, so a dial takes 2×d. The default
+// is zero.
+//
+// Data is never reordered, and data already in flight keeps its previous delay. A connection holds
+// at most 256 KiB in flight per direction, so a delay also limits its bandwidth.
 func (n *Net) Delay(a, b string, d time.Duration) {
 	n.DelayOneWay(a, b, d)
 	n.DelayOneWay(b, a, d)
 }
 
-// DelayOneWay delays the data that one node sends to another node, see [Net.Delay].
+// DelayOneWay is like [Net.Delay] but affects only traffic from one node to the other.
 func (n *Net) DelayOneWay(from, to string, d time.Duration) {
 	n.topology.change(func() { n.topology.delays[edge{from, to}] = d })
 }
 
-// Kill closes the listeners of a node and resets its connections, as if its process had died. Dials
-// to the node fail with syscall.ECONNREFUSED. A node behind a cut learns of the death after
-// [Net.Heal].
+// Kill simulates the crash of a node's process: it closes the node's listeners and resets its
+// connections. Subsequent dials to the node fail with [syscall.ECONNREFUSED]. A peer on the other
+// side of a severed link does not notice until [Net.Heal].
 //
-// Goroutines of the killed process cannot use the network any more, not even after [Net.Revive].
+// The node's existing [NodeNet] stays unusable, even after [Net.Revive], so goroutines of the
+// killed process cannot reach the network again.
 func (n *Net) Kill(node string) {
 	conns, listeners := n.endProcess(node)
 	for _, l := range listeners {
@@ -85,8 +87,8 @@ func (n *Net) Kill(node string) {
 	}
 }
 
-// Revive makes the name of a killed node usable again: [Net.Node] returns a working view. Revive
-// does nothing for a node that was not killed.
+// Revive allows a killed node to restart: the next call to [Net.Node] returns a working view. It
+// has no effect on a node that has not been killed.
 func (n *Net) Revive(node string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -95,8 +97,8 @@ func (n *Net) Revive(node string) {
 	}
 }
 
-// Reset resets all connections between two nodes, as a restarted router does. Both sides see
-// syscall.ECONNRESET, and data on its way is lost. The nodes can connect again at once.
+// Reset resets all connections between a and b, as a rebooted router would. Both sides see
+// [syscall.ECONNRESET], and data in flight is lost. The nodes can reconnect immediately.
 func (n *Net) Reset(a, b string) {
 	for _, c := range n.between(a, b) {
 		c.end(syscall.ECONNRESET, true)
@@ -117,7 +119,7 @@ func (n *Net) between(a, b string) (conns []*conn) {
 	return conns
 }
 
-// Close closes all listeners and connections, and waits for all goroutines of the network.
+// Close closes all listeners and connections and waits for the network's goroutines to exit.
 func (n *Net) Close() error {
 	n.mu.Lock()
 	n.cancel(net.ErrClosed)

@@ -10,12 +10,11 @@ import (
 	"syscall"
 )
 
-// Net is a network with faults between the nodes of one cluster.
+// A Net is a simulated network for the nodes of one cluster, with methods to inject faults. Each
+// node accesses it through the view returned by [Net.Node]. Addresses such as "n1:6701" exist only
+// within the Net and occupy no real port.
 //
-// Each node has a view of the Net, see [Net.Node]. A node listens on addresses such as "n1:6701".
-// They exist only within the Net, and take no port of the machine.
-//
-// All methods may be called concurrently. To cut a link twice is the same as to cut it once.
+// A Net is safe for concurrent use. Severing a link is idempotent.
 type Net struct {
 	transport transport
 	topology  *topology
@@ -43,11 +42,11 @@ type process struct {
 // errKilled is the cause with which Kill ends the context of a process.
 var errKilled = os.NewSyscallError("killed", syscall.ENETDOWN)
 
-// NewNet returns a network in memory. In a synctest bubble, call NewNet inside the bubble.
+// NewNet returns an in-memory network. To use it in a synctest bubble, create it inside the bubble.
 func NewNet() *Net { return newNet(memory{}) }
 
-// NewLoopback returns a network that sends all data over TCP connections within this machine. It
-// does not work in a synctest bubble.
+// NewLoopback returns a network that carries its traffic over loopback TCP connections. It cannot
+// be used in a synctest bubble.
 func NewLoopback() (*Net, error) {
 	t, err := newLoopback()
 	if err != nil {

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// NodeNet is a node's view of a [Net]. It implements imdgo.Network.
+// A NodeNet is one node's view of a [Net]. It implements [imdgo.Network].
 type NodeNet struct {
 	network *Net
 	process *process
 }
 
-// Listen listens on an address, which must have the form host:port. An empty host stands for the
-// name of the node. Port 0 stands for an unused port.
+// Listen listens on address, which must have the form "host:port". An empty host means the node's
+// name, and port 0 selects an unused port.
 func (v *NodeNet) Listen(address string) (net.Listener, error) {
 	l, err := v.network.listen(v.process, address)
 	if err != nil {
@@ -23,8 +23,9 @@ func (v *NodeNet) Listen(address string) (net.Listener, error) {
 	return l, nil
 }
 
-// Dial connects to an address of the form host:port. If no node listens there, the error wraps
-// syscall.ECONNREFUSED. If the link is cut, Dial waits until the link heals or ctx ends.
+// Dial connects to address, which must have the form "host:port". If nothing listens there, the
+// error wraps [syscall.ECONNREFUSED]. If the link is severed, Dial blocks until it is healed or ctx
+// is done.
 func (v *NodeNet) Dial(ctx context.Context, address string) (net.Conn, error) {
 	c, err := v.network.dial(ctx, v.process, address)
 	if err != nil {
@@ -118,8 +119,8 @@ func (n *Net) register(from *process, l *listener, dialing, accepting stream) (*
 	return c, nil
 }
 
-// Node returns a node's view of the network, for imdgo.WithNetwork. After [Net.Kill] and
-// [Net.Revive], the new process of the node needs a new view.
+// Node returns the named node's view of the network, to be passed to [imdgo.WithNetwork]. A node
+// that restarts after [Net.Kill] and [Net.Revive] must call Node again for a new view.
 func (n *Net) Node(name string) *NodeNet {
 	n.mu.Lock()
 	defer n.mu.Unlock()
