@@ -37,19 +37,19 @@ func (a *memoryAccount) setBudget(b command.Budget) {
 // adjustLimit moves the limit as close to the smallest budget as the current entries allow.
 func (a *memoryAccount) adjustLimit() { a.limit = max(a.target, min(a.limit, a.used)) }
 
-// Account describes the memory of the machine, in bytes, and its counters. All figures belong to
-// one moment between two log entries.
+// Account reports a machine's memory usage, in bytes, and its removal counters. All fields are
+// sampled together between two log entries.
 type Account struct {
-	Index       uint64 // last applied log entry
+	Index       uint64 // index of the last applied log entry
 	Entries     int
-	Used        int64  // cost of all entries, see Cost
-	Retained    int64  // in addition to Used: Changes, and View.RetainedBytes of all views
-	Changes     int64  // of all [ChangeLog]s
-	Pinned      int64  // part of Used that is never evicted
-	Limit       int64  // math.MaxInt64 if no budget is known
-	Target      int64  // the smallest budget; less than Limit while the entries exceed it
-	BudgetOf    string // the member with the smallest budget
-	Decoded     int64  // see DecodedBytes
+	Used        int64  // total [Cost] of all entries
+	Retained    int64  // held by change logs and open views, in addition to Used
+	Changes     int64  // portion of Retained held by change logs
+	Pinned      int64  // portion of Used that cannot be evicted
+	Limit       int64  // current limit on Used; math.MaxInt64 if no budget is known
+	Target      int64  // smallest budget of any member; below Limit while Used exceeds it
+	BudgetOf    string // member with the smallest budget
+	Decoded     int64  // see [Machine.DecodedBytes]
 	Expirations uint64
 	Evictions   uint64
 }

@@ -5,9 +5,9 @@ import "github.com/inelpandzic/imdgo/internal/encoding/command"
 // shown is the newest state that readers on this node may have seen before a Reset.
 type shown struct{ founded, version uint64 }
 
-// HideOlder must come before a Reset after which the node may receive the history of its cluster
-// again. Until the new state is as new as the present one, readers find no entries. Otherwise they
-// would see the former values of each key, one after the other.
+// HideOlder hides all entries from readers after the next [Machine.Reset], until the state has
+// caught up with its current version. Call it before a Reset after which the node may replay its
+// cluster's log. Readers would otherwise see each key step through its past values.
 func (m *Machine) HideOlder() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

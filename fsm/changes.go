@@ -9,18 +9,18 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// ChangeKind says what has happened to an entry.
+// ChangeKind identifies what happened to an entry.
 type ChangeKind uint8
 
-// The kinds of changes.
+// The kinds of [Change].
 const (
 	Stored ChangeKind = iota + 1
 	Deleted
-	Expired // the deadline had passed, whatever removed the entry
+	Expired // the entry had expired, regardless of what removed it
 	Evicted
 )
 
-// Change is a change of an entry.
+// A Change describes a write to an entry or its removal.
 type Change struct {
 	Entry *Entry
 	Value *Value // the new value, or the last value of a removed entry
@@ -31,22 +31,23 @@ type Change struct {
 // changeSize is the size of a Change in bytes.
 const changeSize = 24
 
-// Changes are the latest changes of a map. Nobody modifies them.
+// Changes is an immutable window of a map's most recent changes.
 //
-// Each change has a number. A reader keeps the number of the next change that it wants. If that
-// number is below First, the reader has missed something. So no full queue can swallow that notice.
+// Changes are numbered consecutively, and each reader tracks the number of the next one it needs.
+// If that number is less than First, the reader has missed changes. Unlike a notification in a
+// queue, this signal cannot itself be lost to overflow.
 type Changes struct {
-	First uint64 // the number of List[0]; never 0
+	First uint64 // number of List[0]; never 0
 	List  []Change
 }
 
-// End returns the number of the next change.
+// End returns the number that the next change will have.
 func (c *Changes) End() uint64 { return c.First + uint64(len(c.List)) }
 
-// ChangeLog records the changes of a map for all watchers on this node. It is no part of the state.
-// Readers take no lock, and keep no memory of their own.
+// A ChangeLog records the changes to one map for all watchers on this node. It is not part of the
+// replicated state. Readers share its memory and take no lock.
 type ChangeLog struct {
-	// Changed has a token when Latest may have another result.
+	// Changed is signaled when the result of Latest may have changed.
 	Changed chan struct{}
 
 	table     *Table
@@ -67,8 +68,8 @@ type changeLogs struct {
 	bytes, limit int64
 }
 
-// Watch begins to record the changes of the map, while the map has this type. For a map of imdgo
-// itself, the log only tells that something has changed.
+// Watch returns a [ChangeLog] that records the map's changes for as long as the map has the given
+// type. For imdgo's internal maps, the log signals that something changed but retains no changes.
 func (t *Table) Watch(kind command.MapType) *ChangeLog {
 	t.machine.mu.Lock()
 	defer t.machine.mu.Unlock()
@@ -80,7 +81,7 @@ func (t *Table) Watch(kind command.MapType) *ChangeLog {
 	return l
 }
 
-// Close ends the recording, and frees its memory.
+// Close stops recording and releases the log's memory.
 func (l *ChangeLog) Close() {
 	m := l.table.machine
 	m.mu.Lock()
@@ -91,10 +92,11 @@ func (l *ChangeLog) Close() {
 	m.shareDecoded()
 }
 
-// Latest returns the changes that are still in memory. Reads see all of them.
+// Latest returns the changes that are still in memory. All of them are already visible to reads.
 func (l *ChangeLog) Latest() *Changes { return l.published.Load() }
 
-// LimitChanges sets the maximum size of all logs of changes in bytes. Default: 0.
+// LimitChanges limits the combined size of all change logs to the given number of bytes. The
+// default is 0.
 func (m *Machine) LimitChanges(bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -103,8 +105,8 @@ func (m *Machine) LimitChanges(bytes int64) {
 	m.shareDecoded()
 }
 
-// DropChanges drops the older half of the largest log of changes. It returns false if all logs are
-// empty.
+// DropChanges frees memory by discarding the older half of the largest [ChangeLog]. It returns
+// false if all change logs are empty.
 func (m *Machine) DropChanges() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

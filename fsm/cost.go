@@ -21,7 +21,8 @@ import "sort"
 // All nodes must account alike, so another entryCost needs a new level, see surcharge.
 const entryCost = 62
 
-// Cost returns the accounted bytes of an entry, given the lengths of its key and its value.
+// Cost returns the number of bytes that an entry with the given key and value lengths counts
+// against the memory budget.
 func Cost(key, value int) int64 {
 	return entryCost + entryBytes(key) + allocated(valueHeader+value)
 }
@@ -59,7 +60,8 @@ func allocated(n int) int64 {
 	return (int64(n) + page - 1) / page * page
 }
 
-// AllocSize returns the heap memory that an allocation of n bytes takes.
+// AllocSize returns the number of heap bytes that an allocation of n bytes occupies after rounding
+// by Go's allocator.
 func AllocSize(n int) int64 { return allocated(n) }
 
 // entryBytes returns the memory of an entry whose key has n bytes.
@@ -73,5 +75,6 @@ func entryBytes(n int) int64 {
 	return int64(max(n, 1)+79) / 16 * 16 // 80, 96, 112 or 128
 }
 
-// Cost implements eviction.Item. It returns the accounted bytes of the entry.
+// Cost implements [eviction.Item]. It returns the number of bytes that the entry counts against the
+// memory budget.
 func (e *Entry) Cost() int64 { return Cost(len(e.Key()), int(e.size)) }

@@ -166,7 +166,7 @@ func (c *decodedCache) removeQueue(q *decodedQueue) {
 	c.queues = slices.Delete(c.queues, at, at+1)
 }
 
-// Decoded returns the cached decoded form of v, or nil.
+// Decoded returns the decoded form of v cached by [Table.KeepDecoded], or nil if there is none.
 func (e *Entry) Decoded(v *Value) any {
 	if d := e.decoded.Load(); d != nil && d.source == v {
 		if !d.read.Load() {

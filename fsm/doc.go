@@ -1,38 +1,42 @@
-// Package fsm is the replicated state machine of the cache. It holds maps of entries with versions
-// and deadlines, the cluster's clock, the memory limit, and the results of recent requests.
+// Package fsm implements the cache's replicated state machine. The state consists of maps of
+// versioned entries with optional expiry times, the cluster clock, the memory limit, and the
+// results of recent requests.
+//
+// This package is part of imdgo's implementation and is not meant to be imported by applications.
+// Its API may change in any release.
+//
+// # Determinism
 //
 // A [Machine] is a pure function of the log: the same log entries produce the same state on every
-// node. The package therefore reads no clock, starts no goroutine, does no I/O and uses no random
-// numbers. The state never depends on the iteration order of a Go map. The index hashes keys with
-// a seed of the process, but the seed only decides where the index stores an entry.
+// node. The package therefore reads no clock, starts no goroutines, performs no I/O and uses no
+// randomness, and the state never depends on the iteration order of a Go map. The key index does
+// hash with a per-process seed, but the seed affects only where an entry is stored.
 //
-// This package is an internal part of imdgo. It carries no compatibility promise.
+// # Concurrency
 //
-// # Writes and reads
+// A single goroutine applies log entries. Lookups run concurrently with it and do not take the
+// machine's mutex: a reader finds an [Entry] in a concurrent map and loads its immutable [Value].
+// Readers check expiry against their own current time, whereas every replicated decision uses the
+// applied clock; see [Machine.Clock].
 //
-// One goroutine applies log entries. Readers run concurrently and take no lock of the machine. A
-// reader finds an [Entry] in a concurrent map and loads its [Value], which is immutable. The
-// reader passes in the current time. The machine's own clock decides everything that is
-// replicated.
+// # Expiry
 //
-// # Deadlines
+// An entry expires when the applied clock reaches its expiry time, and all operations treat it as
+// absent from then on. Its memory is reclaimed when an operation needs the space, or when the
+// leader logs a command to remove a number of expired entries. Entries are removed in order of
+// expiry time and then version, so the choice depends only on the state and not on the layout of a
+// node's expiry index.
 //
-// An entry expires when the applied clock reaches its deadline. Every operation then treats the
-// entry as absent. The entry leaves memory when an operation needs its room, or when the leader
-// logs a command that removes a number of expired entries. The entry with the earliest deadline and
-// version goes first. So the removed entries depend on the state alone, not on the layout of a
-// node's deadline index.
+// # Watching
 //
-// # Watchers
-//
-// While somebody on this node watches a map, the machine records its changes in a [ChangeLog]. The
-// log is no part of the state.
+// While a map is watched on this node, the machine records its changes in a [ChangeLog]. Change
+// logs are not part of the replicated state.
 //
 // # Exactly-once writes
 //
-// A request carries its origin, its sequence number, the origin's first pending sequence number,
-// and a deadline. The machine keeps the result of a request until the origin has acknowledged the
-// result or the deadline has passed. If the log contains the request a second time, the machine
-// returns the stored result or rejects the request. This is the method of section 6.3 of Ongaro's
-// thesis, except that time bounds the stored results, not a number of clients.
+// Each request carries its origin, its sequence number, the origin's lowest pending sequence
+// number, and a deadline. The machine retains the result until the origin acknowledges it or the
+// deadline passes. If the request appears in the log again, the machine returns the retained result
+// or rejects the duplicate. This follows section 6.3 of Ongaro's dissertation, except that
+// retention is bounded by time rather than by the number of clients.
 package fsm

@@ -12,11 +12,11 @@ import (
 	"github.com/inelpandzic/imdgo/eviction"
 )
 
-// Entry is one key of a map. An overwrite keeps the Entry and replaces its Value, so the index and
-// the deadlines need no update.
+// An Entry represents one key of a map. An overwrite keeps the Entry and replaces only its [Value],
+// so the key index and the expiry index need no update.
 //
-// The bytes of the key follow the Entry in the same allocation, see newEntry. This saves an
-// allocation, 16 bytes, and a cache miss per lookup.
+// Keys of up to 128 bytes are stored directly after the Entry in the same allocation, which saves
+// an allocation, 16 bytes, and a cache miss per lookup.
 type Entry struct {
 	value   atomic.Pointer[Value] // nil after the entry has left the map
 	decoded atomic.Pointer[decodedValue]
@@ -131,10 +131,10 @@ func (e *Entry) setNumber(n uint64) {
 	e.order = [3]uint16{uint16(n), uint16(n >> 16), uint16(n >> 32)}
 }
 
-// Hook implements eviction.Item.
+// Hook implements [eviction.Item].
 func (e *Entry) Hook() *eviction.Hook[*Entry] { return &e.hook }
 
-// Hash implements eviction.Item.
+// Hash implements [eviction.Item].
 func (e *Entry) Hash() uint64 { return xxhash.Sum64String(e.Key()) }
 
 // decodedValue is the decoded Go value of an entry. It points to its source because of this

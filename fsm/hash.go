@@ -6,25 +6,27 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Hash returns a digest of the whole state and its log index. The digest covers entries with
-// versions and deadlines, declarations, request results, removals, limit and clock. Nodes at
-// the same index have the same digest. Hash visits every entry, about 0.2 µs each, and blocks
-// Apply.
+// Hash returns the last applied log index and a hash of the entire state. Replicas at the same
+// index return the same hash. It visits every entry, at about 0.2 µs each, and blocks
+// [Machine.Apply] while it runs.
 //
-// Hash adds up the digests of the elements of a set, because Go's maps have no order, and a
-// restored node has another order. The method protects against accidents, not against an attacker.
-// See Bellare and Micciancio, "A New Paradigm for Collision-free Hashing", 1997.
+// The hash covers entries with their versions and expiry times, map declarations, request results,
+// removals, the memory limit and the clock. Sets are hashed by summing the hashes of their
+// elements, because iteration order differs between Go maps and after a restore. This detects
+// accidental divergence but not deliberate tampering; see Bellare and Micciancio, "A New Paradigm
+// for Collision-free Hashing", 1997.
 func (m *Machine) Hash() (index, hash uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.index, m.hash()
 }
 
-// Checksum is the digest of the state at a command.Checksum, and the index of its log entry. All
-// nodes have the same one for the same index.
+// A Checksum is the state hash computed by a [command.Checksum] operation, with the index of the
+// log entry that contained it. All nodes compute the same Hash for the same Index.
 type Checksum struct{ Index, Hash uint64 }
 
-// Checksum returns the last one, which is zero if there was none.
+// Checksum returns the result of the most recent [command.Checksum] operation, or the zero value if
+// there has been none.
 func (m *Machine) Checksum() Checksum {
 	m.mu.Lock()
 	defer m.mu.Unlock()

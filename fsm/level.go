@@ -2,18 +2,19 @@ package fsm
 
 import "github.com/inelpandzic/imdgo/internal/encoding/protocol"
 
-// Level returns the level of the last applied log entry. It takes no lock.
+// Level returns the protocol version of the last applied log entry. It takes no lock.
 func (m *Machine) Level() uint8 { return uint8(m.publishedLevel.Load()) }
 
-// LevelAt returns the level and the applied clock of one moment.
+// LevelAt atomically returns the protocol version and the applied clock.
 func (m *Machine) LevelAt() (level uint8, clock int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.level, m.clock.Load()
 }
 
-// Lower converts the state to a level, unless it has that level or a lower one. It is for a state
-// with which a cluster begins. In a running cluster, only log entries change the level.
+// Lower downgrades the state to the given protocol version, if its version is higher. Use it only
+// on a state from which a new cluster is bootstrapped; in a running cluster, only log entries
+// change the version.
 func (m *Machine) Lower(to uint8) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -11,13 +11,13 @@ import (
 const (
 	// checkpointInterval is the cluster time between two checkpoints, in nanoseconds.
 	checkpointInterval = int64(4 * time.Second)
-	// MaxCheckpoints is the maximum length of the result of [Machine.Checkpoints]. Two replicas
-	// share a checkpoint unless one is more than three intervals behind the other.
+	// MaxCheckpoints is the maximum number of checkpoints that [Machine.Checkpoints] returns. Two
+	// replicas have a checkpoint in common unless one lags by more than three checkpoint intervals.
 	MaxCheckpoints = 5
 )
 
-// Checkpoint is the running checksum of all log entries that were applied up to Index. Replicas
-// that have applied the same log have the same Sum at the same Index.
+// A Checkpoint is the running checksum of the log entries applied up to Index. Replicas that have
+// applied the same log have the same Sum at the same Index.
 type Checkpoint struct{ Index, Sum uint64 }
 
 // logChecksum is the running checksum of the applied log.
@@ -43,8 +43,9 @@ func (c *logChecksum) add(index uint64, entry []byte, before, after int64) {
 	}
 }
 
-// Checkpoints returns the checksum of the log at the last applied entry and at a few recent ones,
-// newest first. Unlike [Machine.Hash], it takes constant time and does not cover the state itself.
+// Checkpoints returns the running log checksum at the last applied entry and at a few recent ones,
+// newest first. Unlike [Machine.Hash], it takes constant time, but it covers only the log and not
+// the resulting state.
 func (m *Machine) Checkpoints() []Checkpoint {
 	m.mu.Lock()
 	defer m.mu.Unlock()

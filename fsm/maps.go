@@ -24,27 +24,28 @@ func (s *mapState) expire(e *Entry) {
 	s.remove(e)
 }
 
-// MapInfo describes a map at one moment.
+// MapInfo describes a map's options and usage at one point in time.
 type MapInfo struct {
 	Name    string
 	Type    command.MapType
 	Entries int
-	Bytes   int64 // the cost of the entries, see Cost
-	// Declared is set if the options below come from a Declare operation.
+	Bytes   int64 // total [Cost] of the entries
+	// Declared reports whether the options below were set by a Declare operation.
 	Declared bool
-	// TTL is the default TTL of new entries in nanoseconds, 0: no deadline. HasTTL is set if the
-	// map has such a default.
+	// TTL is the default TTL of new entries in nanoseconds, where 0 means no expiry. HasTTL reports
+	// whether the map declares a default.
 	TTL    int64
 	HasTTL bool
-	// MaxEntries and MaxBytes are the limits of the map, 0: none.
+	// MaxEntries and MaxBytes are the map's limits. Zero means unlimited.
 	MaxEntries, MaxBytes int64
 	Policy               command.Policy
-	// Evicted and Expired count the entries that the cache has removed on this node. Limited is the
-	// part of Evicted that a limit of the map has removed.
+	// Evicted and Expired count the entries evicted and expired on this node. Limited is the
+	// portion of Evicted caused by the map's own limits.
 	Evicted, Expired, Limited uint64
 }
 
-// Options returns the options as an operation declares them.
+// Options returns the map's options in the form used by a Declare operation, or nil if the map has
+// not been declared.
 func (i *MapInfo) Options() []command.Option {
 	if !i.Declared {
 		return nil
@@ -62,7 +63,7 @@ func (i *MapInfo) Options() []command.Option {
 	return options
 }
 
-// Maps returns all maps, in no particular order.
+// Maps describes all existing maps, in unspecified order.
 func (m *Machine) Maps() []MapInfo {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -73,7 +74,7 @@ func (m *Machine) Maps() []MapInfo {
 	return all
 }
 
-// Info describes the map, false if the map does not exist.
+// Info describes the map. It returns false if the map does not exist.
 func (t *Table) Info() (MapInfo, bool) {
 	t.machine.mu.Lock()
 	defer t.machine.mu.Unlock()
@@ -110,9 +111,11 @@ func zeroIfNone(limit int64) int64 {
 	return limit
 }
 
-// Find returns the table of a map that exists, or that this process has opened, else nil. Use it
-// only for a moment: if the map is dropped, it can get another table, unless [Machine.Table] has
-// returned this one.
+// Find returns the table of the named map, or nil if the map neither exists nor has been opened by
+// this process.
+//
+// The caller should not retain the result. Unless [Machine.Table] has also returned it, a map that
+// is dropped and recreated may get a different table.
 func (m *Machine) Find(name string) *Table {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -123,7 +126,8 @@ func (m *Machine) Find(name string) *Table {
 	return t
 }
 
-// Opened returns the type of the map, or the one with which this process has opened it.
+// Opened returns the map's type or, if the map does not exist, the type that was passed to
+// [Table.Open].
 func (t *Table) Opened() command.MapType {
 	if kind, ok := t.Kind(); ok {
 		return kind

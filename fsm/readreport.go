@@ -7,7 +7,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
-// MarkRead records a read of an entry of this map.
+// MarkRead records a read of e, an entry of this map, for the eviction policy and the next read
+// report.
 func (t *Table) MarkRead(e *Entry) {
 	e.hook.MarkRead()
 	if n := t.readReport.Load(); n != nil {
@@ -15,8 +16,8 @@ func (t *Table) MarkRead(e *Entry) {
 	}
 }
 
-// ReportReads starts or stops the collection of reads for the leader. It collects reads only of
-// maps from which entries may soon be evicted.
+// ReportReads enables or disables the collection of reads for [Machine.Reads]. Reads are collected
+// only for maps that may soon need to evict entries.
 func (m *Machine) ReportReads(on bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -45,8 +46,8 @@ func (m *Machine) existingTables() []*Table {
 	return slices.Collect(maps.Values(m.existing))
 }
 
-// Reads returns a report of the reads since the last call. The report has at most maxBytes bytes.
-// Reads that do not fit are lost.
+// Reads returns an encoded report, of at most maxBytes bytes, of the entries read since the
+// previous call. Reads that do not fit are dropped.
 func (m *Machine) Reads(maxBytes int) []byte {
 	tables := m.existingTables()
 	var report []byte
@@ -71,7 +72,8 @@ func (m *Machine) Reads(maxBytes int) []byte {
 	return report
 }
 
-// AddRemoteReads adds a read report of another node.
+// AddRemoteReads passes a report from another node's [Machine.Reads] to the eviction policies. It
+// returns an error if the report is malformed.
 func (m *Machine) AddRemoteReads(report []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -65,8 +65,8 @@ type rejectedWrite struct {
 	at int64 // on the cluster's clock
 }
 
-// FullMaps returns the names of the maps that rejected a write with command.NoRoom at or after the
-// cluster time since, and that would still reject that write.
+// FullMaps returns the names of the maps that rejected a write with [command.NoRoom] at or after
+// the cluster time since, and would still reject it.
 func (m *Machine) FullMaps(since int64) (names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -2,11 +2,11 @@ package fsm
 
 import "unsafe"
 
-// Value is the encoded value of an entry with its version and deadline. It is immutable. A write
-// replaces the Value, so readers need no lock and views need no copy.
+// A Value is an entry's encoded value together with its version and expiry time. It is immutable: a
+// write installs a new Value, so readers need no lock and views need no copy.
 //
-// Header and bytes are one allocation without pointers, so the garbage collector does not scan it.
-// A struct with a slice would take two allocations per write, and the state machine would lose a
+// The header and the bytes share one pointer-free allocation, which the garbage collector does not
+// scan. A struct with a slice would need two allocations per write and cost the state machine a
 // third of its throughput.
 type Value struct {
 	version  uint64
@@ -34,16 +34,15 @@ func newValue(version uint64, deadline int64, data []byte) *Value {
 // Version returns the version of the write that created the value.
 func (v *Value) Version() uint64 { return v.version }
 
-// Deadline returns the time from which the entry is absent, in nanoseconds of the cluster's clock.
-// 0 means no deadline.
+// Deadline returns the time at which the entry expires, in nanoseconds of cluster time, or 0 if it
+// never expires.
 func (v *Value) Deadline() int64 { return v.deadline }
 
-// Bytes returns the encoded value. The caller must not change the bytes. They stay valid as long
-// as the caller holds them.
+// Bytes returns the encoded value. The caller must not modify the slice, which remains valid for as
+// long as it is referenced.
 //
-// The bytes are a slice of the whole allocation. Adding the header size to the pointer would be
-// wrong: the pointer of an empty value would point behind the allocation, and the garbage
-// collector would crash the process.
+// The result is resliced from the whole allocation rather than computed by pointer arithmetic. For
+// an empty value, the latter would point past the allocation and crash the garbage collector.
 func (v *Value) Bytes() []byte {
 	whole := unsafe.Slice((*byte)(unsafe.Pointer(v)), valueHeader+int(v.size))
 	return whole[valueHeader:]

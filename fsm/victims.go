@@ -6,12 +6,13 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
-// AddVictims adds to v the entries that a log entry may evict. bytes is the size of the log
-// entry's operations. Only the leader calls AddVictims. The eviction policies of the leader choose
-// the victims, and other nodes' policies may disagree.
+// AddVictims appends to v the entries that the next log entry may evict, given the size of its
+// operations in bytes. Only the leader calls it, so the leader's eviction policies choose the
+// victims even if those of other nodes would disagree.
 //
-// The next call adds unused victims again, before other entries of their map. If v is full and the
-// victims do not suffice, the operations return command.Retry and their origin sends them again.
+// Victims that go unused are proposed again by the next call, ahead of the other entries of their
+// map. If v fills up with too few victims, the affected operations return [command.Retry] and their
+// origin resubmits them.
 func (m *Machine) AddVictims(v *command.Victims, bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -33,8 +34,8 @@ func (m *Machine) AddVictims(v *command.Victims, bytes int64) {
 	}
 }
 
-// Shrinking reports whether the leader must evict entries although there are no writes, because a
-// limit was lowered.
+// Shrinking reports whether a lowered limit requires the leader to evict entries even when there
+// are no writes.
 func (m *Machine) Shrinking() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

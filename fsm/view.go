@@ -10,13 +10,14 @@ import (
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
-// ErrViewOpen means that Machine.View was called while another view is open.
+// ErrViewOpen is returned by [Machine.View] if another view of the whole state is open.
 var ErrViewOpen = errors.New("another view of the state is open; close it first")
 
 var (
-	// ErrStateReplaced ends a view when the node receives or drops its state.
+	// ErrStateReplaced is the error of a view that was aborted because the node installed a
+	// snapshot or discarded its state.
 	ErrStateReplaced = errors.New("the state was replaced while the view was open")
-	// ErrRetained ends a view of a map that retains too much.
+	// ErrRetained is the error of a single-map view that exceeded its limit on retained bytes.
 	ErrRetained = errors.New("the entries that were overwritten or removed while the view was open exceed its limit")
 )
 
@@ -24,10 +25,12 @@ var (
 // it.
 const maxReadBytes = 64 << 10
 
-// View is the state at a point in time. It can be read while the machine applies further log
-// entries. Opening a view copies no entries: the view notes the end of the sequence of each map.
-// While the view is open, the machine retains the old value of every entry that changes or is
-// removed, until the view has read the entry.
+// A View is a point-in-time image of the whole state or of one map. It can be read while the
+// machine continues to apply log entries.
+//
+// Opening a view copies no entries; it only records the current end of each map's insertion order.
+// While the view is open, the machine retains the previous value of every entry that is overwritten
+// or removed before the view has read it.
 type View struct {
 	machine *Machine
 	index   uint64
@@ -72,8 +75,8 @@ func (v *View) add(state *mapState, record []byte) {
 	v.maps = append(v.maps, mv)
 }
 
-// View returns a view of the map. The view ends with ErrRetained when it retains more than
-// maxRetained bytes. The caller must close the view.
+// View opens a view of this map, which the caller must close. The view is aborted with
+// [ErrRetained] if it retains more than maxRetained bytes.
 func (t *Table) View(maxRetained int64) *View {
 	t.machine.mu.Lock()
 	defer t.machine.mu.Unlock()
@@ -84,7 +87,8 @@ func (t *Table) View(maxRetained int64) *View {
 	return v
 }
 
-// Walk calls yield for each entry in the view of a map, until yield returns false.
+// Walk calls yield for each entry of a single-map view until yield returns false. If the view is
+// aborted, Walk returns the cause.
 func (v *View) Walk(yield func(*Entry, *Value) bool) error {
 	var batch []viewEntry
 	for _, t := range v.maps {
@@ -104,10 +108,11 @@ func (v *View) Walk(yield func(*Entry, *Value) bool) error {
 	return nil
 }
 
-// Clock returns the applied clock at the time of the view, see [Machine.Clock].
+// Clock returns the applied clock at the time the view was opened. See [Machine.Clock].
 func (v *View) Clock() int64 { return v.clock }
 
-// View returns a view of the current state. The caller must close the view.
+// View opens a view of the whole state, which the caller must close. Only one such view can be open
+// at a time; otherwise View returns [ErrViewOpen].
 func (m *Machine) View() (*View, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -141,22 +146,22 @@ func (m *Machine) View() (*View, error) {
 	return v, nil
 }
 
-// Index returns the log index of the last log entry in the view.
+// Index returns the index of the last log entry that the view includes.
 func (v *View) Index() uint64 { return v.index }
 
-// Size returns the exact number of bytes that WriteTo writes.
+// Size returns the exact number of bytes that [View.WriteTo] will write.
 func (v *View) Size() int64 { return snapshot.Size(v.size) }
 
-// RetainedBytes returns the size of the replaced and removed entries that the view keeps in
-// memory. The size is computed like the cost of entries. The machine's account no longer includes
-// these entries.
+// RetainedBytes returns the size of the overwritten and removed entries that the view keeps in
+// memory. It is computed like [Cost], and is not included in the Used field of the machine's
+// [Account].
 func (v *View) RetainedBytes() int64 {
 	v.machine.mu.Lock()
 	defer v.machine.mu.Unlock()
 	return v.retained.bytes
 }
 
-// Abort makes WriteTo fail with err.
+// Abort releases the retained entries and causes [View.WriteTo] and [View.Walk] to fail with err.
 func (v *View) Abort(err error) {
 	v.machine.mu.Lock()
 	defer v.machine.mu.Unlock()
@@ -170,7 +175,7 @@ func (v *View) abort(err error) {
 	v.release()
 }
 
-// Close releases the retained entries. WriteTo must have returned.
+// Close releases the retained entries. It must not be called while [View.WriteTo] is running.
 func (v *View) Close() {
 	v.machine.mu.Lock()
 	defer v.machine.mu.Unlock()
@@ -185,8 +190,8 @@ func (v *View) release() {
 	v.machine.views = slices.DeleteFunc(v.machine.views, func(other *View) bool { return other == v })
 }
 
-// WriteTo writes the view as a snapshot stream. Call it once. WriteTo takes the machine's mutex
-// for one segment of entries at a time.
+// WriteTo writes the view as a snapshot stream. It may be called only once. It holds the machine's
+// mutex for one segment of entries at a time.
 func (v *View) WriteTo(to io.Writer) (int64, error) {
 	counted := &countingWriter{to: to}
 	w, err := snapshot.NewWriter(counted, v.level, v.size)

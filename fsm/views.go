@@ -30,8 +30,8 @@ func (all views) abort(err error) {
 	}
 }
 
-// RetainedBytes returns the retained bytes of the view of the whole state, or 0 if there is none.
-// See [View.RetainedBytes].
+// RetainedBytes returns [View.RetainedBytes] for the open view of the whole state, or 0 if there is
+// none.
 func (m *Machine) RetainedBytes() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -41,8 +41,8 @@ func (m *Machine) RetainedBytes() int64 {
 	return 0
 }
 
-// AbortViews aborts the views of single maps. If there is none, it aborts the view of the whole
-// state, and returns true.
+// AbortViews aborts all single-map views with err. If there are none, it aborts the view of the
+// whole state instead, and reports whether there was one.
 func (m *Machine) AbortViews(err error) (whole bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -59,7 +59,7 @@ func (m *Machine) AbortViews(err error) (whole bool) {
 	return whole
 }
 
-// Retains reports whether an open view or a log of changes retains entries.
+// Retains reports whether any open view or change log is keeping entries in memory.
 func (m *Machine) Retains() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
