@@ -1,25 +1,29 @@
-// Package eviction decides which entries of a cache to evict. A [Policy] orders the
-// entries of one map. The default policy is [S3FIFO]; [LRU] is for users who expect it.
+// Package eviction implements the policies that choose which cache entries to evict. A [Policy]
+// orders the entries of one map. [S3FIFO] is the default, and [LRU] is available for users who
+// expect recency-based eviction.
 //
-// The package is part of imdgo and carries no compatibility promise.
+// This package is part of imdgo's implementation and is not meant to be imported by applications.
+// Its API may change in any release. To choose a policy, pass an
+// [github.com/inelpandzic/imdgo.EvictionPolicy] when opening a map.
 //
-// # The leader selects, all replicas evict
+// # Replication
 //
-// Each replica has a policy for each map, and tells it about every entry that is added or
-// removed, in the order of the log. Only the leader asks its policy for victims. The log
-// then names the victims, and all replicas evict them, the leader too.
+// Every replica keeps a policy for each map and notifies it of insertions and removals in log
+// order. Only the leader selects victims. It records them in the log, and all replicas, including
+// the leader, evict them when they apply that log entry.
 //
-// So all policies see the same insertions. Reads differ: a reader only marks the entry
-// ([Hook.MarkRead]), without a lock, and the policy looks at the mark when it judges the
-// entry. [RemoteReads] adds the reads of other nodes.
+// All replicas thus see the same insertions, but not the same reads. A reader only marks the entry
+// with the lock-free [Hook.MarkRead], and the policy inspects the mark when it considers the entry
+// for eviction. [RemoteReads] contributes the reads made on other nodes.
 //
-// A follower learns from each eviction. If an entry is evicted while older entries stay in
-// its queue, the leader has skipped the older ones, and the follower moves them back as the
-// leader did. Its order stays close to the leader's, so it can become the leader at any time.
+// Followers infer the leader's decisions from the evictions. If a victim is not the oldest entry in
+// its queue, the leader must have skipped the older ones, so the follower reinserts them too. This
+// keeps its order close enough to the leader's that it can take over at any time.
 //
-// # Limits
+// # Concurrency and determinism
 //
-// A policy has no clock, no lock and no goroutine, and it knows no memory budget. The caller
-// holds a lock around each call except MarkRead, and asks for as many victims as it needs.
-// No result depends on the order in which Go ranges over a map.
+// A policy reads no system clock, takes no locks and starts no goroutines. The caller must
+// serialize all calls, except those to the methods of [Hook]. A policy is also unaware of the
+// memory budget: the caller takes as many victims as it needs. No result depends on the iteration
+// order of a Go map.
 package eviction

@@ -16,9 +16,11 @@ const (
 	victimQueue         // entries that Victims has yielded, and that were not evicted yet
 )
 
-// Hook is the part of an entry that belongs to its policy, 24 bytes. The zero value is for an
-// entry without a policy; an entry is in one policy at a time. The policy's lock guards all
-// fields except mark.
+// A Hook is the 24 bytes of policy state embedded in each entry. An entry belongs to at most one
+// policy at a time, and the zero Hook belongs to none.
+//
+// The exported methods are safe for concurrent use. The rest of the state is guarded by the lock
+// that guards the policy.
 type Hook[E any] struct {
 	prev, next E // in the queue; prev is the younger entry
 
@@ -70,17 +72,20 @@ const (
 	flagBit   = 1 << 2
 )
 
-// MarkRead counts a read or an overwrite of the entry, up to 3. Any number of goroutines may
-// call MarkRead at any time, without the lock. Two reads at the same time may count as one,
-// and a read may get lost while the policy judges the entry. At 3, MarkRead writes nothing,
-// so processors that read the same entry do not compete for its cache line.
+// MarkRead records a read or overwrite of the entry. It takes no lock and may be called at any
+// time.
+//
+// The count is approximate: concurrent reads may count as one, and a read may be lost while the
+// policy examines the entry. The count saturates at 3, after which MarkRead no longer writes, so
+// CPUs that read a hot entry do not contend for its cache line.
 func (h *Hook[E]) MarkRead() {
 	if m := h.mark.Load(); m&readsMask < maxReads {
 		h.mark.CompareAndSwap(m, m+1)
 	}
 }
 
-// Reads returns the number of reads since the policy last judged the entry, at most 3.
+// Reads returns the entry's read count, from 0 to 3. The policy consumes the count when it
+// considers the entry for eviction.
 func (h *Hook[E]) Reads() int { return int(h.mark.Load() & readsMask) }
 
 func (h *Hook[E]) setReads(n uint32) {
@@ -92,8 +97,8 @@ func (h *Hook[E]) setReads(n uint32) {
 	}
 }
 
-// Flag sets a bit that is free for the caller, and reports whether the bit was clear. A caller
-// that collects entries can use it to collect each entry once. Flag needs no lock.
+// Flag atomically sets a bit reserved for the caller and reports whether it was previously clear. A
+// caller that collects entries can use it to avoid duplicates.
 func (h *Hook[E]) Flag() bool {
 	for m := h.mark.Load(); m&flagBit == 0; m = h.mark.Load() {
 		if h.mark.CompareAndSwap(m, m|flagBit) {
@@ -103,7 +108,7 @@ func (h *Hook[E]) Flag() bool {
 	return false
 }
 
-// Unflag clears the bit that Flag sets. It needs no lock.
+// Unflag atomically clears the bit set by [Hook.Flag].
 func (h *Hook[E]) Unflag() {
 	for m := h.mark.Load(); m&flagBit != 0; m = h.mark.Load() {
 		if h.mark.CompareAndSwap(m, m&^flagBit) {

@@ -6,10 +6,12 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
-// LRU evicts an entry that was not read for a long time. That is not always the least recently
-// used one, because an exact order needs a lock for each read. Instead, LRU looks for reads when
-// an entry is next: if the entry was read, it gets a second chance and becomes the youngest
-// (Corbató's CLOCK). LRU takes about 100 bytes per entry more than [S3FIFO].
+// LRU is a [Policy] that approximates least-recently-used eviction. It uses about 100 bytes more
+// per entry than [S3FIFO].
+//
+// An exact order would require a lock on every read, so LRU uses Corbató's CLOCK algorithm: an
+// entry that has been read by the time it is due for eviction gets a second chance and is
+// reinserted as the newest.
 type LRU[E Item[E]] struct {
 	base[E]
 	queue *simplelru.LRU[E, struct{}]

@@ -1,67 +1,70 @@
 package eviction
 
-// Item is a pointer to an entry that a policy orders.
+// Item is the constraint for the entries that a policy orders. It is implemented by a pointer type.
 type Item[E any] interface {
 	comparable
-	// Hook returns the hook that is embedded in the entry.
+	// Hook returns the entry's embedded hook.
 	Hook() *Hook[E]
-	// Hash returns a hash of the map and the key, equal on all nodes. Policies ask for it only
-	// when they judge or evict an entry, so it can be computed each time.
+	// Hash returns a hash of the entry's key, which must be the same on all nodes. It is called
+	// only when the entry is added, considered for eviction or evicted, so it need not be cached.
 	Hash() uint64
-	// Cost returns the bytes that the entry takes from the memory budget. The cost may only
-	// change between a call of Resize and the next call of the policy.
+	// Cost returns the number of bytes that the entry counts against the memory budget. It may
+	// change only between a call to Resize and the next call to the policy.
 	Cost() int64
 }
 
-// Policy orders the entries of one map. It is not safe for concurrent use.
+// A Policy orders the entries of one map for eviction. It is not safe for concurrent use.
 type Policy[E Item[E]] interface {
-	// Add adds a new entry, the youngest.
+	// Add inserts e as the newest entry.
 	Add(e E)
 
-	// Restore adds an entry of a restored state. Restore all entries before any other call,
-	// in the order in which they were inserted, the oldest first.
+	// Restore inserts an entry from a snapshot. All entries must be restored in their original
+	// insertion order, before any other method is called.
 	Restore(e E)
 
-	// Resize announces that the cost of an entry changes by a number of bytes.
+	// Resize notifies the policy that the cost of e is about to change by the given number of
+	// bytes.
 	Resize(e E, by int64)
 
-	// Remove removes an entry that was deleted, has expired or was cleared. It ignores an
-	// entry that is in no policy.
+	// Remove removes an entry that was deleted, expired or cleared. It does nothing if e belongs to
+	// no policy.
 	Remove(e E)
 
-	// Evict removes an entry that the log names as a victim. If another node selected it, older
-	// entries may still be before it in its queue. That node has skipped them, so Evict
-	// reinserts them as well, up to 64. It ignores an entry that is in no policy.
+	// Evict removes an entry that the log names as a victim. It does nothing if e belongs to no
+	// policy.
+	//
+	// If another node selected e, older entries may still precede it in its queue. That node
+	// skipped them, so Evict reinserts up to 64 of them as well.
 	Evict(e E)
 
-	// Victims yields entries to evict, the best victim first. It first repeats the victims of
-	// earlier calls that are still there and were not read since. If the caller continues, it
-	// yields all entries. A victim leaves its queue and waits for Evict, Remove or a read.
+	// Victims yields eviction candidates, best first, until the caller stops or all entries have
+	// been yielded. A yielded entry leaves its queue and remains a victim until it is evicted,
+	// removed or read. Each call first yields the remaining victims of earlier calls.
 	//
-	// After a call that changes the policy, the caller must not continue the iteration. Oldest
-	// is the exception.
+	// The caller must not continue the iteration after calling a method that modifies the policy,
+	// other than Oldest.
 	Victims(yield func(e E) bool)
 
-	// Oldest returns the time at which the oldest entry was added or last reinserted, as a
-	// reading of Config.Clock. It returns false if there are no entries. If several maps compete
-	// for memory, evict from the one with the lowest time: it keeps unread entries for longer
-	// than the others do.
+	// Oldest returns the time, according to Config.Clock, at which the oldest entry was added or
+	// last reinserted. It returns false if the policy is empty. When several maps compete for
+	// memory, evict from the one with the earliest time, since it retains unread entries longest.
 	//
-	// Victims count only if there is no other entry. So the time advances while Victims yields.
+	// Victims are considered only if no other entries remain, so the time advances as Victims
+	// yields.
 	Oldest() (at uint64, ok bool)
 
-	// Len returns the number of entries, victims included.
+	// Len returns the number of entries, including victims.
 	Len() int
 }
 
 // Config configures a policy. The zero value is valid.
 type Config struct {
-	// Clock returns a time that never goes back. It can be any counter, for example one of the
-	// writes, which is equal on all nodes. Without Clock, Oldest returns 0.
+	// Clock returns a monotonic logical time. Any counter will do, such as the number of writes,
+	// which is the same on all nodes. If Clock is nil, Oldest reports time 0.
 	Clock func() uint64
 
-	// Remote has the reads of other nodes, nil if there are none. Several policies may share it.
-	// A policy takes the reads of an entry once, and counts them like those of this node.
+	// Remote optionally supplies the reads made on other nodes, and may be shared by several
+	// policies. A policy consumes each remote read once and counts it like a local one.
 	Remote *RemoteReads
 }
 

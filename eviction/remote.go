@@ -8,17 +8,20 @@ const (
 	maxSlots = 1 << 24
 )
 
-// RemoteReads counts reads that happened on other nodes. It has one byte per slot: six bits
-// of the entry's hash, and a count of two bits. It loses reads, because two hashes may need
-// the same slot. It may also take one entry for another, once in 64 times that two hashes
-// meet. RemoteReads needs the lock of the policies that use it.
+// RemoteReads is a lossy table of the reads made on other nodes. The zero value is ready to use. It
+// must be guarded by the same lock as the policies that use it.
+//
+// Each one-byte slot holds a 6-bit tag from the entry's hash and a 2-bit count. When two entries
+// map to the same slot, the later one overwrites the earlier one's count or, in one of 64 such
+// collisions, is mistaken for it.
 type RemoteReads struct {
 	slots []uint8
 	used  int
 }
 
-// Fit adapts the number of slots to the number of entries: the next power of two, from 1,024
-// to 16 Mi. If that number changes, Fit forgets all reads.
+// Fit sizes the table for the given number of entries, rounded up to a power of two between 2^10
+// and 2^24 slots. The table shrinks only if it is at least four times too large. Resizing discards
+// all recorded reads.
 func (r *RemoteReads) Fit(entries int) {
 	want := min(max(minSlots, 1<<bits.Len(uint(max(entries-1, 0)))), maxSlots)
 	if want > len(r.slots) || want*4 <= len(r.slots) {
@@ -26,7 +29,7 @@ func (r *RemoteReads) Fit(entries int) {
 	}
 }
 
-// Add counts reads of the entry with this hash, up to 3.
+// Add records reads of the entry with the given hash. The count saturates at 3.
 func (r *RemoteReads) Add(hash uint64, reads uint8) {
 	if reads == 0 {
 		return
@@ -44,7 +47,7 @@ func (r *RemoteReads) Add(hash uint64, reads uint8) {
 	*slot = tag<<2 | min(reads, maxReads)
 }
 
-// Take returns the reads of the entry with this hash, 0 to 3, and forgets them.
+// Take returns and clears the read count, from 0 to 3, of the entry with the given hash.
 func (r *RemoteReads) Take(hash uint64) uint8 {
 	if r.Len() == 0 {
 		return 0
@@ -59,7 +62,7 @@ func (r *RemoteReads) Take(hash uint64) uint8 {
 	return old & 3
 }
 
-// Len returns the number of slots in use. It is 0 for a nil RemoteReads.
+// Len returns the number of slots in use, or 0 if r is nil.
 func (r *RemoteReads) Len() int {
 	if r == nil {
 		return 0

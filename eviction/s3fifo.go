@@ -1,30 +1,35 @@
 package eviction
 
-// S3FIFO is the default policy, after Yang, Zhang, Qiu, Yue and Rashmi: "FIFO queues are all you
-// need for cache eviction", SOSP 2023. New entries start in a small queue. Most entries are
-// hardly ever read, and are evicted from there. An entry that was read more than once moves on
-// to the main queue. There, each read gives an entry one more round, up to three. The policy
-// remembers entries that it has evicted from the small queue. If such an entry returns, it may
-// go to the main queue at once.
+// S3FIFO is the default [Policy], based on Yang, Zhang, Qiu, Yue and Rashmi, "FIFO queues are all
+// you need for cache eviction", SOSP 2023. It uses 24 bytes per entry, plus 6 to 13 bytes for
+// ghosts (9 with a million entries).
 //
-// The paper's policy has no hits if a workload loops over more entries than the cache holds,
-// and its small queue has the same size for all workloads. So this policy differs:
+// New entries enter a small queue, and most are evicted from it having rarely been read. An entry
+// that is read more than once is promoted to the main queue, where each read earns it another pass,
+// up to three. Entries evicted from the small queue are remembered as ghosts, and may be admitted
+// directly to the main queue if they return.
 //
-//   - While the cache grows, entries move on to the main queue unread. The entries of a loop
-//     thus fill the main queue, and all of them are read there. As a side effect, if nothing is
-//     ever read, the first entries stay, and the small queue has the last ones.
-//   - An entry that returns goes to the main queue only if it was away for less time than the
-//     oldest entry there has waited. That is the rule of LIRS: Jiang and Zhang, SIGMETRICS 2002.
-//     Other entries start in the small queue again.
-//   - The share of the small queue adapts to the workload, see adapt.go.
+// # Differences from the paper
 //
-// Shares are shares of the cost, so a few large new entries do not empty the main queue. This
-// gave 0.5 to 2 % more hits on workloads with runs of large entries, and no fewer on others.
+// The published algorithm gets no hits when a workload loops over more entries than the cache
+// holds, and it fixes the size of the small queue. This implementation differs as follows:
 //
-// The policy has one known weakness: an entry that is read three times at once, and never again,
-// stays in the main queue for several rounds.
+//   - While the cache is growing, entries are promoted without being read, so a loop fills the main
+//     queue and gets hits there. As a side effect, if nothing is ever read, the main queue keeps
+//     the earliest entries and the small queue the latest.
+//   - A returning entry is admitted to the main queue only if it was absent for less time than the
+//     oldest entry there has been queued. Otherwise it reenters the small queue. This rule comes
+//     from LIRS (Jiang and Zhang, SIGMETRICS 2002).
+//   - The size of the small queue adapts to the workload.
 //
-// S3FIFO takes 24 bytes in each entry, and 6 to 13 bytes for ghosts: 9 with a million entries.
+// Queue sizes are measured in cost rather than entries, so a few large new entries cannot flush the
+// main queue. This yielded 0.5 to 2% more hits on workloads with runs of large entries, and no
+// fewer on others.
+//
+// # Known weakness
+//
+// An entry that is read three times in a burst and never again stays in the main queue for several
+// passes.
 type S3FIFO[E Item[E]] struct {
 	base[E]
 	small, main list[E]
@@ -54,8 +59,8 @@ func (p *S3FIFO[E]) Add(e E) {
 	}
 }
 
-// Restore implements [Policy]. The small queue keeps its share of the youngest entries. The older
-// ones have passed it on another node.
+// Restore implements [Policy]. The newest entries fill the small queue; older ones go to the main
+// queue, because they have already passed through the small queue on another node.
 func (p *S3FIFO[E]) Restore(e E) {
 	p.enter(e)
 	p.small.push(e, smallQueue)
@@ -118,8 +123,8 @@ func (p *S3FIFO[E]) Victims(yield func(e E) bool) {
 	}
 }
 
-// Oldest implements [Policy]. If the oldest entry of the main queue was read, its time says
-// nothing. So Oldest reinserts a few such entries first.
+// Oldest implements [Policy]. The age of an entry that has been read is not meaningful, so Oldest
+// first reinserts a few such entries from the head of the main queue.
 func (p *S3FIFO[E]) Oldest() (at uint64, ok bool) {
 	for n := 0; ; n++ {
 		small, anySmall := p.oldest(&p.small)
