@@ -10,7 +10,12 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
-// Decoder reads the records of a stream. Write the stream to it, in pieces of any size.
+// A Decoder verifies a snapshot stream and extracts its records. The stream may be written to it in
+// pieces of any size.
+//
+// Each record is delivered as soon as the checksums of its chunks have been verified. The rest of
+// the stream may still be missing, so the caller must not use the resulting state until
+// [Decoder.Close] returns nil.
 type Decoder struct {
 	record func([]byte) error
 	level  uint8
@@ -23,22 +28,24 @@ type Decoder struct {
 	err    error
 }
 
-// NewDecoder returns a decoder that calls record for each record. The bytes are only valid until
-// record returns. After an error of record, the decoder returns that error.
+// NewDecoder returns a Decoder that calls record for each record in the stream. The slice is valid
+// only for the duration of the call. If record returns an error, decoding stops, and Write and
+// Close return that error.
 func NewDecoder(record func([]byte) error) *Decoder {
 	d := &Decoder{record: record}
 	d.digest.Reset()
 	return d
 }
 
-// Payload returns the size of the payload that is still to come. It returns false before the head
-// of the stream has been read.
+// Payload returns the number of payload bytes that remain to be decoded. It returns false until the
+// stream header has been read.
 func (d *Decoder) Payload() (int64, bool) { return d.left, d.begun }
 
-// Level returns the level of the state, 0 before the head of the stream has been read.
+// Level returns the protocol version of the snapshot, or 0 until the stream header has been read.
 func (d *Decoder) Level() uint8 { return d.level }
 
-// Write implements io.Writer.
+// Write decodes the next part of the stream. If the stream is corrupt, the error wraps
+// [ErrDamaged].
 func (d *Decoder) Write(b []byte) (int, error) {
 	n := len(b)
 	for len(b) > 0 && d.err == nil {
@@ -57,7 +64,8 @@ func (d *Decoder) Write(b []byte) (int, error) {
 	return n - len(b), d.err
 }
 
-// Close returns an error if the stream is not complete.
+// Close returns the first decoding error, or an error wrapping [ErrDamaged] if the stream is
+// incomplete.
 func (d *Decoder) Close() error {
 	if d.err == nil && !d.ended {
 		d.err = damaged("the stream is cut off")

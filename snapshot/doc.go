@@ -1,22 +1,18 @@
-// Package snapshot writes and checks snapshots of the cache, and keeps them for Raft.
+// Package snapshot encodes, verifies and stores Raft snapshots of the cache. [Writer] and [Decoder]
+// implement the stream format, and [MemoryStore] and [FileStore] implement [raft.SnapshotStore].
+// The state itself is opaque to this package: the caller serializes it as a sequence of records.
 //
-// [Writer] and [Decoder] implement the format. [MemoryStore] and [FileStore] implement
-// raft.SnapshotStore. The package does not know the state: the caller writes it as records, and
-// builds it from records.
-//
-// The package is part of imdgo and carries no compatibility promise.
+// This package is part of imdgo's implementation and is not meant to be imported by applications.
+// Its API may change in any release.
 //
 // # Format
 //
-//	stream  = "imdgosnp" level payload-size chunk* end
-//	chunk   = length bytes checksum              64 KiB, the last one may be shorter
-//	end     = 0 digest                           of the whole payload
+//	stream  = "imdgosnp" version payload-size chunk* end
+//	chunk   = length bytes checksum              64 KiB of payload; the last chunk may be shorter
+//	end     = 0 digest                           covers the whole payload
 //	payload = (length record)*
 //
-// level has one byte; payload-size and digest (xxHash64) have eight; length and checksum
-// (CRC-32C) have four. All numbers are big endian. Raft needs the size of a stream before its
-// first byte: [Size] computes it from the size of the payload.
-//
-// A Decoder passes on a record as soon as the checksums of its chunks are right. Do not use a
-// state before Close has returned nil: the rest of the stream may be missing.
+// The protocol version is one byte. The payload size and the digest (xxHash64) are eight bytes
+// each, and lengths and checksums (CRC-32C) are four. All integers are big-endian. Raft needs the
+// size of a stream before it is written; [Size] computes it from the size of the payload.
 package snapshot

@@ -26,9 +26,10 @@ const maxRetained = 2
 // replace a newer one.
 var errSuperseded = errors.New("another snapshot is being written, or is newer")
 
-// FileStore is a raft.SnapshotStore for a node that keeps its state on disk. It adds to
-// Raft's own store: a state is built while a snapshot arrives, so that a damaged stream
-// never becomes a snapshot, and the description of each snapshot has a checksum.
+// FileStore is a [raft.SnapshotStore] for nodes that persist their state on disk. It extends
+// [raft.FileSnapshotStore] in two ways: it builds the state while a snapshot is being received, so
+// that a corrupt stream is never stored as a snapshot, and it protects each snapshot's metadata
+// with a checksum.
 type FileStore struct {
 	*raft.FileSnapshotStore
 	receiver
@@ -42,23 +43,25 @@ type FileStore struct {
 
 // FileStoreConfig configures a [FileStore]. All fields except OnWriteError are required.
 type FileStoreConfig struct {
-	// Dir is the parent of the directory "snapshots".
+	// Dir is the directory in which the "snapshots" subdirectory is created.
 	Dir string
-	// Cluster returns the ID of the node's cluster. Load refuses snapshots of others.
+	// Cluster returns the ID of the node's cluster. Load rejects snapshots from other clusters.
 	Cluster func() uint64
-	// Build begins the state of a snapshot that arrives, or that Load reads.
+	// Build returns a Builder for a snapshot that is being received or loaded.
 	Build func(*raft.SnapshotMeta) Builder
-	// Finished is called when a snapshot is on disk, before Raft compacts its log. After an
-	// error, Raft does not compact the log.
+	// Finished is called once a snapshot is on disk, before Raft compacts its log. If it returns an
+	// error, the log is not compacted.
 	Finished func(index uint64) error
-	// OnWriteError is called with each error from writing a snapshot. Raft passes on only its text.
+	// OnWriteError is called with every error that occurs while writing a snapshot. It receives the
+	// original error, whereas Raft propagates only the message.
 	OnWriteError func(error)
-	// Timeout ends the transfer of a snapshot to a follower that reads nothing.
+	// Timeout is how long a transfer to a follower may stall before it is canceled.
 	Timeout time.Duration
 	Log     hclog.Logger
 }
 
-// NewFileStore opens the store in c.Dir. Call [FileStore.Load] before Raft starts.
+// NewFileStore opens the store in c.Dir. The caller must call [FileStore.Load] before starting
+// Raft.
 func NewFileStore(c FileStoreConfig) (*FileStore, error) {
 	f := &FileStore{
 		receiver:  receiver{build: c.Build},
@@ -73,7 +76,7 @@ func NewFileStore(c FileStoreConfig) (*FileStore, error) {
 	return f, nil
 }
 
-// Open implements raft.SnapshotStore.
+// Open implements [raft.SnapshotStore].
 func (f *FileStore) Open(id string) (found *raft.SnapshotMeta, state io.ReadCloser, err error) {
 	defer panics.Return(f.Fail, &err)
 	if meta, from, ok := f.openReceived(id); ok {
@@ -101,8 +104,8 @@ func (f *FileStore) open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return meta, from, nil
 }
 
-// Create implements raft.SnapshotStore. It first removes all snapshots except the newest, and it
-// fails while another sink is open, so the store never takes the space of more than two.
+// Create implements [raft.SnapshotStore]. To keep at most two snapshots on disk, it first removes
+// all but the newest. It fails if another sink is open or a snapshot with a higher index exists.
 func (f *FileStore) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
 	configurationIndex uint64, transport raft.Transport) (_ raft.SnapshotSink, err error) {
 	newest, ok := f.startWriting(index)
@@ -139,8 +142,8 @@ func (f *FileStore) Create(version raft.SnapshotVersion, index, term uint64, con
 	return &sink{SnapshotSink: file, store: &f.receiver, meta: meta}, nil
 }
 
-// RemoveOlder removes the snapshots that precede the newest one, and cancels their transfers. It
-// reports whether there were any.
+// RemoveOlder removes all snapshots older than the newest and cancels their transfers. It reports
+// whether it found any.
 func (f *FileStore) RemoveOlder() (found bool, err error) {
 	newest := f.Newest()
 	f.closeTransfersBefore(newest.Index)
@@ -155,8 +158,9 @@ func (f *FileStore) RemoveOlder() (found bool, err error) {
 	return found, err
 }
 
-// Reusable returns how many bytes of the next snapshot need no new disk space: the size of the older
-// snapshot, which it replaces, or the part of it that has been written. After Load, it returns 0.
+// Reusable returns the number of bytes of the next snapshot that need no additional disk space.
+// This is the size of the older snapshot that it will replace or, while it is being written, the
+// number of bytes written so far. Reusable returns 0 right after [FileStore.Load].
 func (f *FileStore) Reusable() int64 { return f.reusable.Load() }
 
 // report passes an error to OnWriteError, and returns it.

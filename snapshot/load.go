@@ -18,13 +18,15 @@ import (
 // unfinished ends the name of a snapshot that Raft has not finished.
 const unfinished = ".tmp"
 
-// LogRange describes a node's log: the first and the last index, 0 if the log is empty,
-// and the index of the last snapshot that was finished.
+// LogRange describes a node's Raft log. First and Last are its first and last index, or 0 if it is
+// empty. Snapshot is the index of the last completed snapshot.
 type LogRange struct{ First, Last, Snapshot uint64 }
 
-// Load builds the state of the newest readable snapshot from which the log leads to the
-// node's last position, and returns the snapshot's description. Raft then opens that
-// snapshot. Without a snapshot, the log must start at its first entry.
+// Load builds the state from the newest readable snapshot from which the log can be replayed up to
+// the node's last position. It returns the metadata of that snapshot, which Raft opens next.
+//
+// If there is no snapshot and the log has not been compacted, Load returns zero metadata. If a
+// snapshot is needed but none is usable, the error wraps [ErrDamaged].
 func (f *FileStore) Load(log LogRange) (raft.SnapshotMeta, error) {
 	// The names of the directories tell how far the snapshots reach: Raft does not list a
 	// snapshot whose description cannot be read.
@@ -67,7 +69,8 @@ func (f *FileStore) Load(log LogRange) (raft.SnapshotMeta, error) {
 	return raft.SnapshotMeta{}, nil
 }
 
-// Damage explains why Load did not use the newest snapshot. It is nil if Load did.
+// Damage returns the errors that [FileStore.Load] recovered from, such as the reason it fell back
+// to an older snapshot. It returns nil if there were none.
 func (f *FileStore) Damage() error { return f.damage }
 
 // load builds the state of a snapshot, as if the snapshot arrived from the leader.

@@ -11,28 +11,29 @@ import (
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-// ErrUnknown is returned by Open for a snapshot that the store no longer has.
+// ErrUnknown is returned by [MemoryStore.Open] for a snapshot that the store no longer holds.
 var ErrUnknown = errors.New("unknown snapshot")
 
-// View is the state at one moment. It can be written while the state changes.
+// A View is a point-in-time image of the state. It can be serialized while the state continues to
+// change.
 type View interface {
-	// Meta returns the log position and the configuration of exactly that moment.
+	// Meta returns the log position and Raft configuration at which the view was taken.
 	Meta() (index, term uint64, configuration raft.Configuration, configurationIndex uint64)
-	// Size returns the exact number of bytes that WriteTo writes.
+	// Size returns the exact number of bytes that WriteTo will write.
 	Size() int64
 	WriteTo(io.Writer) (int64, error)
-	// Abort makes WriteTo return err.
+	// Abort causes WriteTo to fail with err.
 	Abort(err error)
 	Close()
 }
 
-// MemoryStore is a raft.SnapshotStore for a node that keeps its state in memory
-// only. A snapshot is no more than a marker, which allows Raft to compact its log.
-// If a follower needs the state, the store reads it at that moment, and keeps no copy.
+// MemoryStore is a [raft.SnapshotStore] for nodes that keep their state in memory only. It stores
+// no copy of the state: a snapshot is merely a placeholder that lets Raft compact its log. When a
+// follower needs a snapshot, the store streams a [View] of the current state.
 //
-// Raft's own InmemSnapshotStore keeps a copy of everything. It also publishes a
-// snapshot before the snapshot is complete: a new node restored 30,000 of 100,000
-// bytes and counted as up to date.
+// [raft.InmemSnapshotStore] is unsuitable because it keeps a full copy, and because it publishes a
+// snapshot before it is complete: a new node was seen to restore 30,000 of 100,000 bytes and count
+// as up to date.
 type MemoryStore struct {
 	receiver
 	view    func() (View, error)
@@ -40,15 +41,14 @@ type MemoryStore struct {
 	count   int // of the sinks, for their IDs
 }
 
-// NewMemoryStore returns a store that sends views of the state, and builds a state from
-// each snapshot that arrives. If a follower reads nothing for as long as timeout, the
-// transfer ends.
+// NewMemoryStore returns a store that calls view to send a snapshot and build to receive one. A
+// transfer to a follower is aborted if it stalls for the given timeout.
 func NewMemoryStore(view func() (View, error), build func(*raft.SnapshotMeta) Builder,
 	timeout time.Duration) *MemoryStore {
 	return &MemoryStore{receiver: receiver{build: build}, view: view, timeout: timeout}
 }
 
-// Create implements raft.SnapshotStore.
+// Create implements [raft.SnapshotStore].
 func (m *MemoryStore) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
 	configurationIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	m.mu.Lock()
@@ -59,7 +59,7 @@ func (m *MemoryStore) Create(version raft.SnapshotVersion, index, term uint64, c
 		Configuration: configuration, ConfigurationIndex: configurationIndex}}, nil
 }
 
-// List implements raft.SnapshotStore. It returns the newest snapshot only.
+// List implements [raft.SnapshotStore]. It returns only the newest snapshot.
 func (m *MemoryStore) List() ([]*raft.SnapshotMeta, error) {
 	meta := m.Newest()
 	if meta.ID == "" {
@@ -68,8 +68,9 @@ func (m *MemoryStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{&meta}, nil
 }
 
-// Open implements raft.SnapshotStore. For a follower it reads the state of this
-// moment, whose index is later than that of the marker.
+// Open implements [raft.SnapshotStore]. When Raft opens a snapshot to send it to a follower, Open
+// streams the current state, so the returned index may be higher than the one the snapshot was
+// created with.
 func (m *MemoryStore) Open(id string) (found *raft.SnapshotMeta, state io.ReadCloser, err error) {
 	defer panics.Return(m.Fail, &err)
 	if meta, from, ok := m.openReceived(id); ok {

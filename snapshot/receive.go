@@ -12,13 +12,13 @@ import (
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-// Builder builds a state from the stream of a snapshot, next to the state in use.
+// A Builder constructs a new state from a snapshot stream, alongside the state in use.
 type Builder interface {
 	io.Writer
-	// Close returns an error if the stream is not complete.
+	// Close returns an error if the stream is incomplete.
 	Close() error
-	// Cancel discards the state. The store cancels each state that Raft will not
-	// restore, whether the state was closed or not.
+	// Cancel discards the new state. The store calls it for every state that Raft will not restore,
+	// even after Close.
 	Cancel()
 }
 
@@ -26,7 +26,7 @@ type Builder interface {
 // loop reads the snapshot without a time limit, so the transport must end a transfer
 // that stalls.
 type receiver struct {
-	// Fail stops the node after a panic. Set it when Raft is about to start its goroutines.
+	// Fail is called to stop the node after a panic. Set it just before Raft starts its goroutines.
 	Fail  func(error)
 	build func(*raft.SnapshotMeta) Builder
 
@@ -55,22 +55,22 @@ func (r *receiver) stopWriting() {
 	r.writing = false
 }
 
-// Newest describes the newest snapshot. Its ID is empty if there is none.
+// Newest returns the metadata of the newest snapshot. The ID is empty if there is none.
 func (r *receiver) Newest() raft.SnapshotMeta {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.newest
 }
 
-// Receiving reports whether a snapshot arrives, or waits for Raft to restore it.
+// Receiving reports whether a snapshot is being received or is waiting for Raft to restore it.
 func (r *receiver) Receiving() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.received != nil
 }
 
-// Received returns the state that Raft has opened last, so that the state machine
-// can restore it. Received returns each state once.
+// Received returns the Builder of the received snapshot that Raft opened last, for the state
+// machine to restore. It returns each Builder only once, and false if there is none.
 func (r *receiver) Received() (Builder, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -103,8 +103,9 @@ type sink struct {
 	closed            bool
 }
 
-// Persist writes this node's state to a sink of a store, and closes the sink. For a
-// [MemoryStore], view is nil: that store reads the state when a follower needs it.
+// Persist writes view, a snapshot of this node's own state, to a sink and closes the sink. The sink
+// must have been created by a store of this package. For a [MemoryStore], pass a nil view, because
+// that store reads the state only when a follower needs it.
 func Persist(to raft.SnapshotSink, view io.WriterTo) error {
 	s, ok := to.(*sink)
 	if !ok {

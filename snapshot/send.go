@@ -94,7 +94,7 @@ func (r *fileReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// SentBytes returns the total number of bytes that transfers to followers have read.
+// SentBytes returns the total number of snapshot bytes read for transfers to followers.
 func (f *FileStore) SentBytes() int64 { return f.sent.Load() }
 
 // Close implements io.Closer.
@@ -118,9 +118,8 @@ func (f *FileStore) end(r *fileReader) {
 	}
 }
 
-// Transferring returns the lowest index of the snapshots that are being sent to
-// followers, or whose transfer ended less than grace ago. It returns false if there are
-// none.
+// Transferring returns the lowest index of any snapshot whose transfer to a follower is in progress
+// or finished within the grace period. It returns false if there is none.
 func (f *FileStore) Transferring(grace time.Duration) (lowest uint64, any bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -134,7 +133,7 @@ func (f *FileStore) Transferring(grace time.Duration) (lowest uint64, any bool) 
 	return lowest, any
 }
 
-// CancelTransfers ends the transfers to followers, if the log can no longer keep the
+// CancelTransfers cancels all transfers to followers. Call it when the log can no longer retain the
 // entries that follow their snapshots.
 func (f *FileStore) CancelTransfers() {
 	f.mu.Lock()

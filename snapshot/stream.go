@@ -18,26 +18,26 @@ const (
 	endSize   = 4 + 8
 )
 
-// MaxRecord is the maximum size of a record, in bytes. The largest key and value need a little
-// less.
+// MaxRecord is the maximum size of a record in bytes. It is slightly larger than a record with the
+// largest key and value.
 const MaxRecord = 33 << 20
 
-// ErrDamaged is returned for a stream that is cut off, has changed, has a record without a
-// meaning, or comes from another program.
+// ErrDamaged indicates that a stream is truncated or corrupt, contains an invalid record, or was
+// not written by imdgo.
 var ErrDamaged = errors.New("damaged snapshot")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Size returns the size of a stream from the size of its payload.
+// Size returns the size in bytes of a stream with the given payload size.
 func Size(payload int64) int64 {
 	chunks := (payload + chunkSize - 1) / chunkSize
 	return int64(headSize) + payload + chunks*frameSize + endSize
 }
 
-// RecordSize returns the size of a record of n bytes within the payload.
+// RecordSize returns the number of payload bytes that a record of n bytes occupies.
 func RecordSize(n int) int64 { return 4 + int64(n) }
 
-// Writer writes the records of a state as a stream.
+// A Writer encodes records as a snapshot stream.
 type Writer struct {
 	to      io.Writer
 	left    int64 // declared bytes of the payload that have not been written
@@ -46,8 +46,8 @@ type Writer struct {
 	scratch []byte
 }
 
-// NewWriter starts the stream of a state with a level. payload is the sum of the [RecordSize] of
-// all records.
+// NewWriter writes the stream header and returns a Writer for the records. The level is the
+// protocol version of the state, and payload must equal the sum of [RecordSize] over all records.
 func NewWriter(to io.Writer, level uint8, payload int64) (*Writer, error) {
 	head := append(make([]byte, 0, headSize), magic...)
 	head = binary.BigEndian.AppendUint64(append(head, level), uint64(payload))
@@ -59,7 +59,8 @@ func NewWriter(to io.Writer, level uint8, payload int64) (*Writer, error) {
 	return w, nil
 }
 
-// Record writes a record. The record consists of all parts, one after the other.
+// Record writes the concatenation of parts as one record. It returns an error if the record would
+// exceed the declared payload size.
 func (w *Writer) Record(parts ...[]byte) error {
 	n := 0
 	for _, p := range parts {
@@ -114,8 +115,8 @@ func (w *Writer) flush() error {
 	return nil
 }
 
-// Close ends the stream. It does not close the underlying writer. It returns an error if the
-// records are smaller than the declared payload.
+// Close flushes and terminates the stream, but does not close the underlying writer. It returns an
+// error if the records fall short of the declared payload size.
 func (w *Writer) Close() error {
 	if w.left != 0 {
 		return fmt.Errorf("writing a snapshot: %d bytes of the declared payload are missing", w.left)
