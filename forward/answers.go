@@ -9,8 +9,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// Answers are what a leader owes nodes that have no replica: the results of their operations. Other
-// nodes see the results in their own replicas.
+// Answers tracks the requests to which a leader must respond with results. Nodes that hold no
+// replica of the group depend on these responses, because they do not apply the log themselves.
 type Answers struct {
 	mu   sync.Mutex // guards open
 	open map[question]*rpc.Incoming
@@ -19,11 +19,12 @@ type Answers struct {
 // question identifies a batch. A node that sends a batch again gets an answer to the last copy.
 type question struct{ origin, first uint64 }
 
-// NewAnswers returns a leader's answers.
+// NewAnswers returns an Answers with no pending requests.
 func NewAnswers() *Answers { return &Answers{open: make(map[question]*rpc.Incoming)} }
 
-// Receive is the function Receive for a group with nodes that have no replica. The request is
-// answered in any case.
+// Receive is like the package-level [Receive], but for groups that serve nodes without a replica.
+// Every request gets a response: either a rejection, or the one sent by [Answers.Applied] or
+// [Answers.Lost].
 func (a *Answers) Receive(q *rpc.Incoming, submit Submit) {
 	batch, ok := receive(q)
 	if !ok {
@@ -52,15 +53,16 @@ func (a *Answers) remove(k question, q *rpc.Incoming) {
 	}
 }
 
-// Applied answers a batch that has been applied with the log entry at an index.
+// Applied responds with the results of a batch that was applied at the given log index. The batch
+// is identified by its origin and first sequence number.
 func (a *Answers) Applied(origin, first uint64, results []command.Result, stamp int64, index uint64) {
 	if q := a.take(origin, first); q != nil {
 		q.Answer(appendResults(nil, results, stamp, index), false)
 	}
 }
 
-// Lost answers a batch that has been applied although nobody may know that. Its node sends it
-// again.
+// Lost responds with [command.Lost] to a batch that was applied but that this node may not
+// acknowledge. The origin then resends the batch.
 func (a *Answers) Lost(origin, first uint64) {
 	if q := a.take(origin, first); q != nil {
 		q.Answer([]byte{byte(command.Lost)}, false)

@@ -33,10 +33,10 @@ type terms struct {
 	level uint8 // only a leader whose group has this level or a higher one
 }
 
-// Moment is a moment by two clocks.
+// A Moment is an instant as read from two clocks.
 type Moment struct {
-	At      time.Time     // by the clock of the process, which stands still while the machine is suspended
-	Elapsed time.Duration // by the source of the node's clock
+	At      time.Time     // process clock, which stops while the machine is suspended
+	Elapsed time.Duration // the node's clock source, which keeps running
 }
 
 // start is the moment from which the timeouts of a batch's operations count.
@@ -121,6 +121,6 @@ type buffers struct {
 	ends []int
 }
 
-// Encode appends one operation to dst. timeout is in milliseconds since the operation's batch
-// was begun.
+// An Encode function appends one encoded operation to dst and returns the extended slice. The
+// timeout is in milliseconds from the creation of the operation's batch.
 type Encode func(dst []byte, timeout uint64) []byte

@@ -1,16 +1,21 @@
-// Package forward takes an operation from the caller on one node to the leader, and returns the
-// outcome to the caller.
+// Package forward sends operations from the node on which they are called to the Raft leader, and
+// returns their outcomes to the callers.
 //
-// A [Queue] collects the operations of a node into batches. A [Sender] sends the batches to the
-// leader, which takes them with [Receive]. The leader answers only the batches that it refuses.
-// Callers learn of a result when their own node applies the batch.
+// This package is part of imdgo's implementation and is not meant to be imported by applications.
+// Its API may change in any release.
 //
-// A batch travels as valid MessagePack, so that other tools can read it. The fields are those of
-// [command.Batch]:
+// A [Queue] groups a node's operations into batches, a [Sender] sends the batches to the leader,
+// and the leader accepts them with [Receive]. The leader normally responds only to reject a batch;
+// callers get their results when their own node applies it. Nodes that hold no replica get their
+// results from the leader instead; see [Answers].
 //
-//	[origin uint64, firstPending uint64, first uint64, base uint64, count uint64, operations bin32]
+// # Wire format
 //
-// The answer to a batch is one byte, a [command.Rejection].
+// A request is a valid MessagePack array, so that other tools can decode it. Its elements are the
+// fields of [command.Batch]:
 //
-// imdgo uses this package internally. It carries no promise of compatibility.
+//	[origin uint64, firstPending uint64, first uint64, base uint64, count uint64,
+//	 protocolVersion uint64, operations bin32]
+//
+// A rejection is a single byte, a [command.Rejection].
 package forward

@@ -14,19 +14,19 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// Origin is one incarnation of this node, which sends operations.
+// An Origin is the incarnation of this node on whose behalf operations are sent.
 type Origin interface {
-	// OriginID identifies the sequences of this incarnation's operations.
+	// OriginID returns the ID that scopes this incarnation's sequence numbers.
 	OriginID() uint64
-	// Leads reports whether this incarnation is the leader itself.
+	// Leads reports whether this incarnation is the given leader.
 	Leads(leader transport.Incarnation) bool
-	// Submit proposes a batch if this incarnation leads.
+	// Submit proposes a batch locally. It is used while this incarnation is the leader.
 	Submit(batch command.Batch, refuse func(command.Rejection))
-	// Hub returns the sessions with other nodes, and the recipient of operations on a leader.
+	// Hub returns the node's connection pool and the recipient of operations on the given leader.
 	Hub(leader transport.Incarnation) (*rpc.Hub, rpc.Recipient)
 }
 
-// Leader says which node leads, and from which incarnation of this node it was seen.
+// Leader identifies the current leader, along with the incarnation of this node that observed it.
 type Leader struct {
 	Addr        string
 	Incarnation transport.Incarnation

@@ -34,16 +34,16 @@ const (
 	maxGatherYields = 16
 )
 
-// Queue holds the operations that callers on this node wait for. It collects them into
-// batches, and keeps each batch until this node has applied it, or until no caller waits for
-// it any more. It is safe for concurrent use.
+// A Queue batches the operations submitted on this node and tracks them until they complete. It
+// keeps each batch until the batch is applied or all of its callers have given up. It is safe for
+// concurrent use.
 type Queue struct {
-	// Saw is called with the log index at which another node has applied a batch of this queue.
-	// Nil: this node applies all of them.
+	// Saw is called with the log index at which another node applied one of the queue's batches. It
+	// may be nil if this node applies all of them itself.
 	Saw func(index uint64)
-	// Measure takes the durations of the operations. Nil: the queue measures nothing.
+	// Measure, if not nil, records the latency of operations.
 	Measure *metrics.Node
-	// Fail stops the node after a panic.
+	// Fail is called to stop the node after a panic.
 	Fail func(error)
 
 	clock       *clock.Clock
@@ -65,8 +65,9 @@ type Queue struct {
 	sweepAt time.Time   // when it does; zero: not at all
 }
 
-// NewQueue returns a queue. timeout bounds a call whose context has no deadline. maxEntry
-// returns the maximum size of a log entry; nil means no maximum.
+// NewQueue returns an empty Queue. The timeout applies to calls whose context has no deadline. The
+// maxEntry function returns the maximum size of a log entry in bytes; if it is nil, there is no
+// limit.
 func NewQueue(clock *clock.Clock, timeout time.Duration, maxEntry func() int64) *Queue {
 	if maxEntry == nil {
 		maxEntry = func() int64 { return math.MaxInt64 }
@@ -128,11 +129,12 @@ func (q *Queue) add(d deadline, size int, encode Encode, t terms) (*batch, int, 
 	return b, len(b.ends) - 1, q.watch(b, d), nil
 }
 
-// Gather gives callers that have just got their outcome the time to call again, so that their
-// next operation joins the batch that is about to be sent or proposed. Otherwise 64 callers
-// fall into two halves, and each half waits while the other half's batch is replicated: 160
-// instead of 195 thousand writes a second. Gather takes a few microseconds at most. It reports
-// whether it waited.
+// Gather yields briefly so that callers that have just received an outcome can add their next
+// operation to the batch that is about to be sent or proposed. It takes at most a few microseconds
+// and reports whether it waited.
+//
+// Without it, concurrent callers split into two groups, each of which waits while the other's batch
+// is replicated. With 64 callers, that lowers throughput from 195,000 to 160,000 writes per second.
 func (q *Queue) Gather() (waited bool) {
 	for i := 0; i < maxGatherYields && q.returning.Load() > 0; i++ {
 		runtime.Gosched()
@@ -144,7 +146,8 @@ func (q *Queue) Gather() (waited bool) {
 	return waited
 }
 
-// Crowded reports whether many callers have just got their outcome, and may call again at once.
+// Crowded reports whether many callers have just received an outcome and are likely to submit again
+// immediately.
 func (q *Queue) Crowded() bool { return q.returning.Load() > 0 }
 
 // returned counts a caller that has joined a batch. The caller holds the queue's mutex.
@@ -174,8 +177,8 @@ func (q *Queue) drop(b *batch) {
 	}
 }
 
-// Applied takes the results of a batch that this node has applied. results may be reused
-// after the call.
+// Applied delivers the results of the applied batch that starts at sequence number first. It copies
+// results, so the caller may reuse the slice.
 func (q *Queue) Applied(first uint64, results []command.Result, stamp int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -217,7 +220,7 @@ func (q *Queue) measure(b *batch) {
 	}
 }
 
-// Waiting returns the number of operations without an outcome.
+// Waiting returns the number of calls that are waiting for an outcome.
 func (q *Queue) Waiting() (n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -20,22 +20,24 @@ const (
 	maxReportRate = 128 << 10
 )
 
-// Reads are the reports to the leader about the entries that are read on this node, while memory is
-// so short that entries may be evicted. The leader decides about evictions, and counts the reads of
-// all nodes. A lost report does no harm: an entry is reported again when it is read again.
+// Reads produces a follower's reports of recently read entries, which let the leader consider the
+// reads of all nodes when it selects victims. Reads are reported only while memory is scarce enough
+// that entries may be evicted. A lost report is harmless, because an entry is reported again the
+// next time it is read.
 type Reads struct {
 	state   *fsm.Machine
 	evicted uint64 // entries, at the last report
-	// Pause is the time until the next report.
+	// Pause is how long to wait before the next call to Next, which updates it.
 	Pause time.Duration
 }
 
-// NewReads returns the reports about a state.
+// NewReads returns a Reads that reports on the given state machine.
 func NewReads(state *fsm.Machine) *Reads {
 	return &Reads{state: state, evicted: state.Evictions(), Pause: maxReportPause}
 }
 
-// Next returns the next report, empty if there is none. following says whether another node leads.
+// Next returns the next report, which is empty if there is nothing to report. The following
+// argument tells whether another node is the leader; if not, no reads are collected.
 func (r *Reads) Next(following bool) (reads []byte) {
 	r.state.ReportReads(following)
 	if !following {

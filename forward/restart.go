@@ -6,12 +6,12 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
-// Restored tells the queue that this node has replaced its state by one that it received,
-// which has the time stamp. answered returns the results of a batch, if the state has them.
-// Their stamp was no later than that of the state.
+// Restored notifies the queue that this node has installed a snapshot with the given timestamp. The
+// answered function returns a batch's results if the snapshot contains them; such a batch was
+// applied no later than stamp.
 //
-// A batch without results is sent again. If it is then too late for the batch, this says
-// nothing: the batch may have been applied, and its results forgotten.
+// Batches without results are resent. If one is then refused as too late, its outcome is unknown,
+// because it may have been applied and its results since discarded.
 func (q *Queue) Restored(stamp int64, answered func(first uint64, count int) ([]command.Result, bool)) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -28,22 +28,23 @@ func (q *Queue) Restored(stamp int64, answered func(first uint64, count int) ([]
 	}
 }
 
-// Restart ends every batch that may be in the log of the incarnation that has ended, with the
-// error unknown. The other batches stay for the next incarnation.
+// Restart prepares the queue for a new incarnation of the node. Batches that may have been logged
+// fail with the error unknown; the others remain queued.
 func (q *Queue) Restart(unknown error) { q.end(nil, unknown) }
 
-// Close ends every batch: with the error unknown if it may have been logged, else with err. From
-// then on every call returns err.
+// Close fails all queued batches: with unknown if they may have been logged, and otherwise with
+// err. Subsequent operations fail with err until [Queue.Reopen] is called.
 func (q *Queue) Close(err, unknown error) { q.end(err, unknown) }
 
-// Reopen takes calls again after Close. Their sequence numbers follow those of the former calls.
+// Reopen makes a closed queue accept operations again. Sequence numbers continue where they left
+// off.
 func (q *Queue) Reopen() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = nil
 }
 
-// Err returns the error that every call returns since Close, nil before.
+// Err returns the error with which the queue was closed, or nil if it is open.
 func (q *Queue) Err() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -17,10 +17,10 @@ const (
 	maxRetry = 100 * time.Millisecond
 )
 
-// Sender sends the batches of a queue to the leader. If the leader changes, it sends the batches
-// without an outcome to the new one.
+// A Sender sends the batches of a [Queue] to the leader. After a leader change, it resends the
+// outstanding batches to the new leader.
 type Sender struct {
-	// Refused is called when a leader has refused a batch, or cannot be reached. May be nil.
+	// Refused, if not nil, is called when a leader rejects a batch or is unreachable.
 	Refused func(Leader)
 
 	queue  *Queue
@@ -34,12 +34,13 @@ type Sender struct {
 	conn *leaderConn // nil: none
 }
 
-// NewSender returns a sender. leader returns the present leader, false if none is known.
+// NewSender returns a Sender for queue. The leader function returns the current leader, or false if
+// none is known.
 func NewSender(queue *Queue, leader func() (Leader, bool)) *Sender {
 	return &Sender{queue: queue, leader: leader}
 }
 
-// Run sends batches until ctx ends.
+// Run sends batches until ctx is done.
 func (s *Sender) Run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -149,8 +150,8 @@ func (s *Sender) disconnect() {
 	c.transfers.Wait()
 }
 
-// LeaderChanged ends a send that hangs on a former leader. Without that the send would hang until
-// its timeout while the new leader waits for work.
+// LeaderChanged wakes the sender and aborts any send that is blocked on a previous leader. Such a
+// send would otherwise keep batches from the new leader until it timed out.
 func (s *Sender) LeaderChanged() {
 	if c := s.current(); c != nil {
 		if now, ok := s.leader(); !ok || now != c.leader {

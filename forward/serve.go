@@ -9,14 +9,15 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// Kind is the kind of the requests with operations, see internal/transport/rpc.
+// Kind is the RPC kind of requests that carry a batch of operations.
 const Kind rpc.Kind = 16
 
-// Submit proposes a batch. It may call refuse later, once and from any goroutine.
+// A Submit function proposes a batch to Raft. To reject the batch it calls refuse, at most once,
+// possibly later and from any goroutine.
 type Submit func(batch command.Batch, refuse func(command.Rejection))
 
-// Receive takes a request with operations of another node. It answers the request only if the
-// operations do not get into the log. The other node forgets the request when it has applied them.
+// Receive decodes a batch from another node and passes it to submit. It responds only if the batch
+// is rejected; otherwise the sender discards the request once it has applied the batch itself.
 func Receive(q *rpc.Incoming, submit Submit) {
 	if batch, ok := receive(q); ok {
 		submit(batch, func(why command.Rejection) { q.Answer([]byte{byte(why)}, false) })

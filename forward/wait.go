@@ -11,30 +11,32 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// Outcome is the result of an operation, and the stamp of its batch. If the result arrived with
-// a whole state, the stamp may be later.
+// An Outcome is the result of an operation and the timestamp of its batch. If the result was
+// recovered from a snapshot, Stamp may be later than the batch's actual timestamp.
 type Outcome struct {
 	command.Result
 	Stamp int64
 }
 
-// Do has one operation of about size bytes applied, and waits until this node has applied it. If
-// ctx has no deadline, the queue's timeout applies. If a leader got the operation and the result
-// did not come in time, the error is ErrUnknownOutcome. After any other error the operation is
-// never applied.
+// Do submits an operation of approximately size bytes and waits until this node has applied it or,
+// without a replica, has received its result. If ctx has no deadline, the queue's timeout applies.
+//
+// If the operation was sent to a leader but no result arrived in time, the error wraps
+// [errs.ErrUnknownOutcome]. Any other error means that the operation was not applied and never will
+// be.
 func (q *Queue) Do(ctx context.Context, size int, encode Encode) (Outcome, error) {
 	return q.do(ctx, size, encode, terms{})
 }
 
-// DoAsLeader is Do for an operation on a map of imdgo itself. Only the leader may log it, and
-// leaders refuse such operations of other nodes. If this node does not lead any more, DoAsLeader
-// returns at once.
+// DoAsLeader is like [Queue.Do] for operations on imdgo's internal maps, which a leader accepts
+// only from itself. If another node has become the leader, it fails immediately instead of
+// forwarding the operation.
 func (q *Queue) DoAsLeader(ctx context.Context, size int, encode Encode) (Outcome, error) {
 	return q.do(ctx, size, encode, terms{own: true})
 }
 
-// DoSince is Do for an operation that needs a level, see [command.Since]. If the group has a lower
-// level, the error is ErrOldMember.
+// DoSince is like [Queue.Do] for operations that require at least the given protocol version; see
+// [command.Since]. It returns [errs.ErrOldMember] if the group runs an older version.
 func (q *Queue) DoSince(ctx context.Context, level uint8, size int, encode Encode) (Outcome, error) {
 	return q.do(ctx, size, encode, terms{level: level})
 }
@@ -106,7 +108,7 @@ func (q *Queue) awaitSpace(d deadline, weight int64) bool {
 	return q.space.Acquire(ctx, weight) == nil
 }
 
-// Bound returns ctx with the queue's timeout, unless ctx has a deadline.
+// Bound applies the queue's timeout to ctx, unless ctx already has a deadline.
 func (q *Queue) Bound(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
@@ -114,12 +116,12 @@ func (q *Queue) Bound(ctx context.Context) (context.Context, context.CancelFunc)
 	return context.WithTimeout(ctx, q.timeout)
 }
 
-// Mark waits until this node has applied everything that was acknowledged anywhere before the call.
-// Callers that wait at the same time share one operation. The operation changes nothing. So Mark
-// sends another one if the outcome is unknown, and never returns ErrUnknownOutcome.
+// Mark submits a barrier and waits until this node has applied every write that was acknowledged,
+// on any node, before the call. Concurrent callers share one barrier. A barrier has no effect on
+// the state, so Mark retries if the outcome is unknown and never returns [errs.ErrUnknownOutcome].
 //
-// The returned moment is no later than the sending of that operation. This node has also applied
-// everything that was acknowledged before that moment.
+// The returned Moment is no later than the time the barrier was sent. This node has also applied
+// every write acknowledged before that moment.
 func (q *Queue) Mark(ctx context.Context) (Moment, error) {
 	d := q.deadline(ctx)
 	if ctx.Err() != nil {
@@ -216,7 +218,9 @@ func (q *Queue) giveUp(d deadline, b *batch, i int) error {
 	return d.wrap(q.notSent())
 }
 
-// Unreached returns the error of a caller that waited for the cluster in vain.
+// Unreached returns the error for a caller whose ctx was done before it could reach the cluster. If
+// the queue is closed, that is the error passed to [Queue.Close]. Otherwise it wraps ctx.Err() and
+// either [errs.ErrTimeout] or, if no leader is known, [errs.ErrNoLeader].
 func (q *Queue) Unreached(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
