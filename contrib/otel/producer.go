@@ -1,11 +1,12 @@
-// Package otel passes the metrics of a cache to OpenTelemetry. A reader of the SDK collects them
-// with those of your program:
+// Package otel exports the metrics of an imdgo cache to OpenTelemetry. Register the producer with
+// an SDK reader, which then collects the cache's metrics along with the application's:
 //
 //	import imdgootel "github.com/inelpandzic/imdgo/contrib/otel"
 //
 //	reader := metric.NewPeriodicReader(exporter, metric.WithProducer(imdgootel.NewProducer(cache)))
 //
-// The metrics have the same names as in Prometheus. docs/operating.md explains each of them.
+// The metric names are the same as in Prometheus. They are described in docs/operating.md in the
+// imdgo repository.
 package otel
 
 import (
@@ -26,7 +27,8 @@ type producer struct {
 	began time.Time
 }
 
-// NewProducer returns a producer for all metrics of a cache.
+// NewProducer returns a producer that reports all metrics of c. Counters and histograms use
+// cumulative temporality.
 func NewProducer(c *imdgo.Cache) metric.Producer { return &producer{c, time.Now()} }
 
 // Produce implements metric.Producer.

@@ -20,7 +20,7 @@ func ExampleNewProducer() {
 	}
 	defer cache.Close()
 	_ = cache.Set("key", "value")
-	// a program has a PeriodicReader with an exporter
+	// A real program would use a PeriodicReader with an exporter.
 	reader := metric.NewManualReader(metric.WithProducer(imdgootel.NewProducer(cache)))
 	provider := metric.NewMeterProvider(metric.WithReader(reader))
 	defer provider.Shutdown(context.Background())
