@@ -1,11 +1,13 @@
-// Package prometheus passes the metrics of a cache to the registry of your program.
+// Package prometheus exports the metrics of an imdgo cache through an application's Prometheus
+// registry:
 //
 //	import imdgoprom "github.com/inelpandzic/imdgo/contrib/prometheus"
 //
 //	prometheus.MustRegister(imdgoprom.NewCollector(cache))
 //
-// docs/operating.md explains each metric. Package admin serves the same metrics without this
-// module, under /metrics.
+// The metrics are described in docs/operating.md in the imdgo repository. Applications without a
+// registry do not need this module: [github.com/inelpandzic/imdgo/admin] serves the same metrics at
+// /metrics.
 package prometheus
 
 import (
@@ -17,8 +19,8 @@ import (
 
 type collector struct{ cache *imdgo.Cache }
 
-// NewCollector returns a collector for all metrics of a cache. If a program has several caches,
-// wrap each collector with a label of its own, see prometheus.WrapRegistererWith.
+// NewCollector returns a collector that reports all metrics of c. To register several caches, give
+// each collector a distinguishing label with [prometheus.WrapRegistererWith].
 func NewCollector(c *imdgo.Cache) prometheus.Collector { return collector{c} }
 
 // Describe implements prometheus.Collector. It describes nothing, because the labels depend on the
