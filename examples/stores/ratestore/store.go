@@ -1,11 +1,11 @@
-// Package ratestore keeps the counters of github.com/ulule/limiter in imdgo, so that a limit holds
-// for all instances of a service together. Copy this file into your program.
+// Package ratestore is an imdgo-backed store for github.com/ulule/limiter, which enforces a rate
+// limit across all instances of a service. It is an example, meant to be copied into your program.
 //
 //	store, err := ratestore.New(cache, "logins", 100_000)
 //	logins := limiter.New(store, limiter.Rate{Limit: 10, Period: time.Minute})
 //
-// The middlewares of limiter panic if their store fails. Pass them WithErrorHandler, and decide
-// there whether the request may pass.
+// By default, limiter's middleware panics when its store returns an error. Use the middleware's
+// WithErrorHandler option to decide whether such requests are allowed or denied.
 package ratestore
 
 import (
@@ -19,16 +19,19 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// Store implements [limiter.Store]. While the cluster has no majority, its methods wait until their
-// context ends or the time of [imdgo.WithTimeout] has passed, and fail.
+// Store implements [limiter.Store]. While the cluster has no quorum, its methods block and then
+// fail when their context is done or, if it has no deadline, when the timeout set by
+// [imdgo.WithTimeout] expires.
 type Store struct {
 	counters *imdgo.Map[string, int64]
 }
 
 var _ limiter.Store = (*Store)(nil)
 
-// New opens the map with this name. Give each limiter a name of its own. If maxKeys keys have
-// counters, further keys fail with [imdgo.ErrFull], so a flood of keys resets nobody's counter.
+// New returns a Store that keeps its counters in the named map. Each limiter needs its own map.
+//
+// Counters are never evicted, so a flood of new keys cannot reset existing limits. Once the map
+// holds maxKeys counters, requests for new keys fail with [imdgo.ErrFull].
 func New(cache *imdgo.Cache, name string, maxKeys int) (*Store, error) {
 	counters, err := imdgo.OpenMap[string, int64](cache, name, imdgo.NoEviction, imdgo.MaxEntries(maxKeys))
 	if err != nil {
@@ -37,13 +40,14 @@ func New(cache *imdgo.Cache, name string, maxKeys int) (*Store, error) {
 	return &Store{counters}, nil
 }
 
-// Get counts one request.
+// Get counts one request for key and returns the resulting state of its limit.
 func (s *Store) Get(ctx context.Context, key string, rate limiter.Rate) (limiter.Context, error) {
 	return s.Increment(ctx, key, 1, rate)
 }
 
-// Increment counts n requests. The first request of a key begins its window, because a counter
-// keeps its deadline.
+// Increment counts n requests for key and returns the resulting state of its limit. The window is
+// fixed: it starts with the key's first request, and later increments do not extend the counter's
+// TTL.
 func (s *Store) Increment(ctx context.Context, key string, n int64, rate limiter.Rate) (limiter.Context, error) {
 	count, err := s.counters.Increment(ctx, key, n, imdgo.TTL(rate.Period))
 	if err != nil {
@@ -53,7 +57,8 @@ func (s *Store) Increment(ctx context.Context, key string, n int64, rate limiter
 	return state(rate, count, time.Now().Add(left)), nil
 }
 
-// Peek returns the state of a key, with the requests of all instances, and counts nothing.
+// Peek returns the state of key's limit without counting a request. The read is linearizable, so it
+// reflects the requests counted by all instances.
 func (s *Store) Peek(ctx context.Context, key string, rate limiter.Rate) (limiter.Context, error) {
 	counter, err := s.counters.GetEntry(ctx, key, imdgo.Linearizable)
 	if errors.Is(err, imdgo.ErrNotFound) {
@@ -64,7 +69,7 @@ func (s *Store) Peek(ctx context.Context, key string, rate limiter.Rate) (limite
 	return state(rate, counter.Value, counter.ExpiresAt), nil
 }
 
-// Reset forgets the requests of a key.
+// Reset deletes the counter for key.
 func (s *Store) Reset(ctx context.Context, key string, rate limiter.Rate) (limiter.Context, error) {
 	if err := s.counters.Delete(ctx, key); err != nil {
 		return limiter.Context{}, err
