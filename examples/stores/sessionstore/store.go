@@ -1,5 +1,6 @@
-// Package sessionstore keeps the sessions of github.com/alexedwards/scs in imdgo, so that every
-// instance of a service knows every session. Copy this file into your program.
+// Package sessionstore is an imdgo-backed store for github.com/alexedwards/scs, which shares
+// sessions among all instances of a service. It is an example, meant to be copied into your
+// program.
 //
 //	manager := scs.New()
 //	manager.Store, err = sessionstore.New(cache, 64<<20)
@@ -15,8 +16,8 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// Store implements [scs.CtxStore] and [scs.IterableCtxStore]. While the cluster has no majority,
-// its methods fail, and scs calls the ErrorFunc of its SessionManager.
+// Store implements [scs.CtxStore] and [scs.IterableCtxStore]. While the cluster has no quorum, its
+// methods return errors, which scs passes to the session manager's ErrorFunc.
 type Store struct {
 	sessions *imdgo.Map[string, []byte]
 }
@@ -26,8 +27,10 @@ var (
 	_ scs.IterableCtxStore = (*Store)(nil)
 )
 
-// New opens the map "sessions". If the sessions take maxBytes, new ones fail with [imdgo.ErrFull].
-// So a flood of visitors ends no session, and leaves room for the other maps of the cache.
+// New returns a Store that keeps up to maxBytes of sessions in the map named "sessions".
+//
+// Sessions are never evicted; once the map is full, new ones fail with [imdgo.ErrFull]. A flood of
+// visitors can therefore neither log users out nor crowd out the cache's other maps.
 func New(cache *imdgo.Cache, maxBytes int64) (*Store, error) {
 	// Linearizable costs a round trip per read. Without it, an instance could miss a login of a
 	// millisecond ago, and an instance that is cut off would accept a session after its logout.
@@ -39,7 +42,8 @@ func New(cache *imdgo.Cache, maxBytes int64) (*Store, error) {
 	return &Store{sessions}, nil
 }
 
-// FindCtx returns the data of a session that has not expired.
+// FindCtx returns the data of the session identified by token. If the session does not exist or has
+// expired, found is false and err is nil.
 func (s *Store) FindCtx(ctx context.Context, token string) (data []byte, found bool, err error) {
 	entry, err := s.sessions.GetEntry(ctx, token)
 	if errors.Is(err, imdgo.ErrNotFound) {
@@ -48,7 +52,8 @@ func (s *Store) FindCtx(ctx context.Context, token string) (data []byte, found b
 	return entry.Value, err == nil, err
 }
 
-// CommitCtx stores a session until expiry.
+// CommitCtx stores the session's data until expiry. If expiry is not in the future, it deletes the
+// session.
 func (s *Store) CommitCtx(ctx context.Context, token string, data []byte, expiry time.Time) error {
 	ttl := time.Until(expiry)
 	if ttl <= 0 { // imdgo refuses a negative TTL, and 0 means for ever
@@ -57,12 +62,12 @@ func (s *Store) CommitCtx(ctx context.Context, token string, data []byte, expiry
 	return s.sessions.Set(ctx, token, data, imdgo.TTL(ttl))
 }
 
-// DeleteCtx removes a session, if it exists.
+// DeleteCtx deletes the session, if it exists.
 func (s *Store) DeleteCtx(ctx context.Context, token string) error {
 	return s.sessions.Delete(ctx, token)
 }
 
-// AllCtx returns the data of all sessions by their tokens.
+// AllCtx returns the data of all sessions, keyed by token.
 func (s *Store) AllCtx(ctx context.Context) (map[string][]byte, error) {
 	all := make(map[string][]byte)
 	for item, err := range s.sessions.Snapshot(ctx) {
@@ -74,18 +79,18 @@ func (s *Store) AllCtx(ctx context.Context) (map[string][]byte, error) {
 	return all, nil
 }
 
-// Find is FindCtx without a context. scs requires the three methods without one, but does not call
-// them.
+// Find calls [Store.FindCtx] with a background context. The scs interfaces require Find, Commit and
+// Delete, but scs calls only their context-aware variants.
 func (s *Store) Find(token string) (data []byte, found bool, err error) {
 	return s.FindCtx(context.Background(), token)
 }
 
-// Commit is CommitCtx without a context.
+// Commit calls [Store.CommitCtx] with a background context.
 func (s *Store) Commit(token string, data []byte, expiry time.Time) error {
 	return s.CommitCtx(context.Background(), token, data, expiry)
 }
 
-// Delete is DeleteCtx without a context.
+// Delete calls [Store.DeleteCtx] with a background context.
 func (s *Store) Delete(token string) error {
 	return s.DeleteCtx(context.Background(), token)
 }
