@@ -7,16 +7,16 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// seenCookie has a token for everything that the user has seen.
+// seenCookie has a bookmark for everything that the user has seen.
 const seenCookie = "seen"
 
 // sessions lets each user see their own changes, although a load balancer sends every request to
-// another instance. The response carries a token, and the next request brings it back. An instance
+// another instance. The response carries a bookmark, and the next request brings it back. An instance
 // that has not received everything yet waits, usually for less than a millisecond.
 func sessions(cache *imdgo.Cache, products *imdgo.Map[string, Product], next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if cookie, err := r.Cookie(seenCookie); err == nil {
-			// An invalid token is from a cluster that has lost all its entries. The request does
+			// An invalid bookmark is from a cluster that has lost all its entries. The request does
 			// without it.
 			seen, err := imdgo.ParseBookmark(cookie.Value)
 			if err == nil {
@@ -32,7 +32,7 @@ func sessions(cache *imdgo.Cache, products *imdgo.Map[string, Product], next htt
 	})
 }
 
-// sessionWriter adds the cookie to a response as late as possible, so that the token covers what
+// sessionWriter adds the cookie to a response as late as possible, so that the bookmark covers what
 // the handler has done.
 type sessionWriter struct {
 	http.ResponseWriter

@@ -19,8 +19,8 @@ import (
 )
 
 // ErrOtherCluster is returned for a position in the log of another cluster.
-var ErrOtherCluster = errors.New("the token belongs to another cluster, which may have lost all entries: drop the " +
-	"token, and read again")
+var ErrOtherCluster = errors.New("the bookmark belongs to another cluster, which may have lost all entries: drop the " +
+	"bookmark, and read again")
 
 // Position is a position in the log of one cluster. The zero Position is before all entries.
 type Position struct {

@@ -27,7 +27,7 @@ func removed(t *testing.T, then func(*Node)) *Node {
 	return n
 }
 
-// Callers still have the values that they have read before the next incarnation began. So a token
+// Callers still have the values that they have read before the next incarnation began. So a bookmark
 // must stand for these values.
 func TestPositionOutlivesTheIncarnation(t *testing.T) {
 	var before Position

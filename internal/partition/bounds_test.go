@@ -62,7 +62,7 @@ func TestWrongPagesAreRefused(t *testing.T) {
 	}
 }
 
-// A user has changed the token of a service, and waits for a log entry that will never come.
+// A user has changed the bookmark of a service, and waits for a log entry that will never come.
 func TestReadersAskLessAndLessOften(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0

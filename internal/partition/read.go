@@ -121,7 +121,7 @@ const (
 )
 
 // retryPause waits if all nodes have been asked, longer each time. The log entry for which a reader
-// waits may never come: users of a service can change the tokens that they send back.
+// waits may never come: users of a service can change the bookmarks that they send back.
 func retryPause(ctx context.Context, tried int) {
 	if tried > maxVoters {
 		wait.Pause(ctx, min(behindPause<<min(tried-maxVoters-1, 16), maxRetryPause))

@@ -23,12 +23,12 @@ func wantForeign(t *testing.T, n *imdgotest.Node, clusters ...string) {
 	defer cancel()
 	err := n.Cache.WaitReady(short)
 	if !errors.Is(err, imdgo.ErrNoLeader) {
-		t.Errorf("Ready on %s returns %v, want ErrNoLeader", n.Name, err)
+		t.Errorf("WaitReady on %s returns %v, want ErrNoLeader", n.Name, err)
 		return
 	}
 	for _, name := range clusters {
 		if !strings.Contains(err.Error(), fmt.Sprintf("%q", name)) {
-			t.Errorf("the error of Ready on %s does not name the cluster %q: %v", n.Name, name, err)
+			t.Errorf("the error of WaitReady on %s does not name the cluster %q: %v", n.Name, name, err)
 		}
 	}
 }

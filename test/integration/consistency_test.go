@@ -29,9 +29,9 @@ func reads(t *testing.T, m *imdgo.Map[string, int], key string, want int, opts .
 	}
 }
 
-// The token of a node stands for its writes, and for the writes of others that its reads have
-// returned. A far node reads them with the token. Without the token it reads an old value.
-func TestReadAfterTokenSeesWritesAndReadsOfAnotherNode(t *testing.T) {
+// The bookmark of a node stands for its writes, and for the writes of others that its reads have
+// returned. A far node reads them with the bookmark. Without the bookmark it reads an old value.
+func TestReadAfterBookmarkSeesWritesAndReadsOfAnotherNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
@@ -44,18 +44,18 @@ func TestReadAfterTokenSeesWritesAndReadsOfAnotherNode(t *testing.T) {
 		old := 0
 		for i, how := range []string{"its own write", "a value that it has read"} {
 			ok(t, table[int](t, c, writer.Name, "m").Set(ctx, "k", i+1))
-			token := writer.Cache.Bookmark()
+			bookmark := writer.Cache.Bookmark()
 			if i == 1 {
 				settle()
 				if v, _ := table[int](t, c, reader.Name, "m").Get("k"); v != i+1 {
 					t.Fatalf("%s has not received the value", reader.Name)
 				}
-				token = reader.Cache.Bookmark()
+				bookmark = reader.Cache.Bookmark()
 			}
 			if v, _ := there.Get("k"); v != old {
 				t.Fatalf("%s: the far node has %d already", how, v)
 			}
-			parsed, err := imdgo.ParseBookmark(token.String())
+			parsed, err := imdgo.ParseBookmark(bookmark.String())
 			ok(t, err)
 			reads(t, there, "k", i+1, imdgo.After(parsed))
 			old = i + 1
@@ -63,49 +63,49 @@ func TestReadAfterTokenSeesWritesAndReadsOfAnotherNode(t *testing.T) {
 	})
 }
 
-func TestTokenHoldsAfterANewLeaderAndARestart(t *testing.T) {
+func TestBookmarkHoldsAfterANewLeaderAndARestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader := c.Leader()
 		ok(t, table[int](t, c, leader.Name, "m").Set(ctx, "k", 1))
-		token := leader.Cache.Bookmark()
+		bookmark := leader.Cache.Bookmark()
 		c.Kill(leader.Name)
 		for _, n := range c.Nodes() {
-			reads(t, table[int](t, c, n.Name, "m"), "k", 1, imdgo.After(token))
+			reads(t, table[int](t, c, n.Name, "m"), "k", 1, imdgo.After(bookmark))
 		}
 		c.Start(leader.Name)
-		reads(t, table[int](t, c, leader.Name, "m"), "k", 1, imdgo.After(token))
+		reads(t, table[int](t, c, leader.Name, "m"), "k", 1, imdgo.After(bookmark))
 	})
 }
 
 // A node that has just received its state does not know the time yet, and its local reads miss
-// entries with a TTL. A read with a token finds them.
-func TestReadAfterTokenFindsEntriesWithATTLOnANodeThatJoins(t *testing.T) {
+// entries with a TTL. A read with a bookmark finds them.
+func TestReadAfterBookmarkFindsEntriesWithATTLOnANodeThatJoins(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, joins := c.Leader(), c.Followers()[0].Name
 		ok(t, table[int](t, c, leader.Name, "m").Set(ctx, "k", 1, imdgo.TTL(time.Hour)))
-		token := leader.Cache.Bookmark()
+		bookmark := leader.Cache.Bookmark()
 		c.Restart(joins)
-		reads(t, table[int](t, c, joins, "m"), "k", 1, imdgo.After(token))
+		reads(t, table[int](t, c, joins, "m"), "k", 1, imdgo.After(bookmark))
 	})
 }
 
-func TestCloseEndsAReadThatWaitsForAToken(t *testing.T) {
+func TestCloseEndsAReadThatWaitsForABookmark(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, cut := c.Leader(), c.Followers()[0].Name
 		c.Isolate(cut)
 		ok(t, leader.Cache.Set("k", 1))
-		m, token := table[int](t, c, cut, "m"), leader.Cache.Bookmark()
+		m, bookmark := table[int](t, c, cut, "m"), leader.Cache.Bookmark()
 		done := make(chan error)
 		go func() {
 			patient, cancel := context.WithTimeout(ctx, time.Hour)
 			defer cancel()
-			_, err := m.GetEntry(patient, "k", imdgo.After(token))
+			_, err := m.GetEntry(patient, "k", imdgo.After(bookmark))
 			done <- err
 		}()
 		time.Sleep(time.Second)
@@ -119,7 +119,7 @@ func TestCloseEndsAReadThatWaitsForAToken(t *testing.T) {
 }
 
 // A node is cut off, and the others lose their memory and form the next cluster. The node must not
-// refuse a token of that cluster: its user would drop the token, and read the old value.
+// refuse a bookmark of that cluster: its user would drop the bookmark, and read the old value.
 func TestNodeOfAFormerClusterWaitsForTheNextOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -130,20 +130,20 @@ func TestNodeOfAFormerClusterWaitsForTheNextOne(t *testing.T) {
 		c.Restart("n2")
 		c.Restart("n3")
 		ok(t, table[int](t, c, "n2", "m").Set(ctx, "k", 2))
-		token := c.Node("n2").Cache.Bookmark()
-		_, err := m.GetEntry(ctx, "k", imdgo.After(token))
+		bookmark := c.Node("n2").Cache.Bookmark()
+		_, err := m.GetEntry(ctx, "k", imdgo.After(bookmark))
 		wants(t, err, imdgo.ErrNoLeader)
 		c.Heal()
-		reads(t, m, "k", 2, imdgo.After(token))
+		reads(t, m, "k", 2, imdgo.After(bookmark))
 	})
 }
 
-func TestTokenOfAFormerClusterIsInvalid(t *testing.T) {
+func TestBookmarkOfAFormerClusterIsInvalid(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, c.Leader().Cache.Set("k", 1))
-		token := c.Leader().Cache.Bookmark()
+		bookmark := c.Leader().Cache.Bookmark()
 		names := []string{"n1", "n2", "n3"}
 		for _, name := range names {
 			c.Kill(name)
@@ -152,7 +152,7 @@ func TestTokenOfAFormerClusterIsInvalid(t *testing.T) {
 			c.Start(name)
 		}
 		c.WaitReady()
-		_, err := table[int](t, c, "n1", "m").GetEntry(ctx, "k", imdgo.After(token))
+		_, err := table[int](t, c, "n1", "m").GetEntry(ctx, "k", imdgo.After(bookmark))
 		wants(t, err, imdgo.ErrInvalid)
 	})
 }
@@ -229,26 +229,26 @@ func TestReadOptionsReplaceTheDefaultOfTheMap(t *testing.T) {
 	})
 }
 
-// Users of a web site send one request after the other, each to another server. With a token in a
+// Users of a web site send one request after the other, each to another server. With a bookmark in a
 // cookie, each user sees the result of the former request.
-func TestSessionsWithTokensAreNeverStale(t *testing.T) {
+func TestSessionsWithBookmarksAreNeverStale(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		farFollower(c)
 		stale := 0
 		for user := range 100 {
-			key, token := fmt.Sprint("user", user), imdgo.Bookmark{}
+			key, bookmark := fmt.Sprint("user", user), imdgo.Bookmark{}
 			for request := range 5 {
 				server := table[int](t, c, fmt.Sprintf("n%d", 1+(user+request)%3), "sessions")
 				if v, _ := server.Get(key); v != request {
 					stale++
 				}
 				if request > 0 {
-					reads(t, server, key, request, imdgo.After(token))
+					reads(t, server, key, request, imdgo.After(bookmark))
 				}
 				ok(t, server.Set(ctx, key, request+1))
-				token = c.Node(fmt.Sprintf("n%d", 1+(user+request)%3)).Cache.Bookmark()
+				bookmark = c.Node(fmt.Sprintf("n%d", 1+(user+request)%3)).Cache.Bookmark()
 			}
 		}
 		if stale == 0 {

@@ -304,7 +304,7 @@ func TestPlainNameWithIPv4AndIPv6IsOneNode(t *testing.T) {
 	})
 }
 
-func TestReadyNamesMemberThatDoesNotResolve(t *testing.T) {
+func TestWaitReadyNamesMemberThatDoesNotResolve(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 0,
@@ -320,7 +320,7 @@ func TestReadyNamesMemberThatDoesNotResolve(t *testing.T) {
 }
 
 // A service that is not headless has one address for all pods.
-func TestReadySaysThatServiceIsNotHeadless(t *testing.T) {
+func TestWaitReadySaysThatServiceIsNotHeadless(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
@@ -337,7 +337,7 @@ func TestReadySaysThatServiceIsNotHeadless(t *testing.T) {
 }
 
 // A new pod waits for a cluster without a leader, and says so, although no name leads to the pod.
-func TestReadyNamesClusterWithoutLeader(t *testing.T) {
+func TestWaitReadyNamesClusterWithoutLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := new(nameServer)
@@ -388,7 +388,7 @@ func TestDifferentSettingsAreLoggedOnce(t *testing.T) {
 				c.Start("n1")
 				c.Start("n2")
 				c.Start("n3", test.option)
-				c.WaitReady() // different settings alone do not make Ready fail
+				c.WaitReady() // different settings alone do not make WaitReady fail
 				time.Sleep(3 * time.Second)
 				if n := log.count(test.text); n < 2 || n > 4 { // on each side of one or two pairs
 					t.Errorf("%d warnings:\n%s", n, log)

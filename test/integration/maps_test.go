@@ -202,7 +202,7 @@ func everyCall(ctx context.Context, m mapOf[string], key string) map[string]erro
 	errs := make(map[string]error)
 	var calling sync.WaitGroup
 	for name, call := range map[string]func() error{
-		"Read":            func() error { _, err := m.GetEntry(ctx, key, imdgo.Linearizable); return err },
+		"GetEntry":        func() error { _, err := m.GetEntry(ctx, key, imdgo.Linearizable); return err },
 		"GetOrLoad":       func() error { _, err := m.GetOrLoad(ctx, key, loads("v")); return err },
 		"Update":          func() error { _, err := m.Update(ctx, key, becomes("v")); return err },
 		"Set":             func() error { return m.Set(ctx, key, "v") },
@@ -274,7 +274,7 @@ var errorStatements = []statement{
 			}
 		}
 		wants(t, m.Set(ctx, "k", strings.Repeat("v", 1001)), imdgo.ErrTooLarge)
-		expectErrors(t, everyCall(ctx, m, strings.Repeat("k", 64<<10+1)), "Read Clear", imdgo.ErrTooLarge)
+		expectErrors(t, everyCall(ctx, m, strings.Repeat("k", 64<<10+1)), "GetEntry Clear", imdgo.ErrTooLarge)
 		_, err := m.GetEntry(ctx, "k")
 		wants(t, err, imdgo.ErrNotFound)
 	}},

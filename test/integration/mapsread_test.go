@@ -118,12 +118,12 @@ var readStatements = []statement{
 			panic("mine")
 		}
 	}},
-	{"a token counts only in its cluster", func(t *testing.T, s *stage) {
+	{"a bookmark counts only in its cluster", func(t *testing.T, s *stage) {
 		m, other := on[string](t, s, "n1"), on[string](t, s, "n2")
 		ok(t, m.Set(ctx, "k", "v"))
-		token := s.Node("n1").Cache.Bookmark()
-		expectResults(t, result(other.GetEntry(ctx, "k", imdgo.After(token))), result(m.GetEntry(ctx, "k")))
-		foreign, err := imdgo.ParseBookmark("0123456789abcdef" + token.String()[16:])
+		bookmark := s.Node("n1").Cache.Bookmark()
+		expectResults(t, result(other.GetEntry(ctx, "k", imdgo.After(bookmark))), result(m.GetEntry(ctx, "k")))
+		foreign, err := imdgo.ParseBookmark("0123456789abcdef" + bookmark.String()[16:])
 		ok(t, err)
 		_, err = other.GetEntry(ctx, "k", imdgo.After(foreign))
 		wants(t, err, imdgo.ErrInvalid)

@@ -514,7 +514,7 @@ func TestUpdateQueueForgetsCallersThatHaveLeft(t *testing.T) {
 	})
 }
 
-// With a loop of Read and SetIfVersion, all callers compare the same version, and one of 500 writes
+// With a loop of GetEntry and SetIfVersion, all callers compare the same version, and one of 500 writes
 // succeeds. BenchmarkOneNodeCounts has the rates.
 func TestSharedCounterUnderLoad(t *testing.T) {
 	t.Parallel()

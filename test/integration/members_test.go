@@ -264,7 +264,7 @@ func TestNodesWithoutVoteGoOnWhenAllVotersClose(t *testing.T) {
 	})
 }
 
-func TestReadySaysWhichVotersAreMissing(t *testing.T) {
+func TestWaitReadySaysWhichVotersAreMissing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)

@@ -335,7 +335,7 @@ func TestMetricsCountEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		follower := c.Followers()[0]
-		marks := 0.0 // of Ready, which asks again and again if the node has joined late
+		marks := 0.0 // of WaitReady, which asks again and again if the node has joined late
 		for _, metric := range follower.Cache.Cluster().Metrics() {
 			for _, s := range metric.Samples {
 				if metric.Name == "imdgo_read_marks_total" && s.Labels[0].Value == "ok" {

@@ -742,8 +742,8 @@ func TestMemberWithoutVoteKeepsOldEntries(t *testing.T) {
 	})
 }
 
-// Ready says why there is no cluster yet.
-func TestReadyNamesTheNodesThatAnswer(t *testing.T) {
+// WaitReady says why there is no cluster yet.
+func TestWaitReadyNamesTheNodesThatAnswer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5, imdgotest.WithManualStart())

@@ -145,8 +145,8 @@ func TestLoadsGoOnAfterTheSourceHasFailed(t *testing.T) {
 func TestReadsNeverReturnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	for name, read := range map[string]func(context.Context, *imdgo.Cache) error{
-		"Ready": func(ctx context.Context, c *imdgo.Cache) error { return c.WaitReady(ctx) },
-		"Read": func(ctx context.Context, c *imdgo.Cache) error {
+		"WaitReady": func(ctx context.Context, c *imdgo.Cache) error { return c.WaitReady(ctx) },
+		"GetEntry": func(ctx context.Context, c *imdgo.Cache) error {
 			m, err := imdgo.OpenMap[string, int](c, "m")
 			if err == nil {
 				_, err = m.GetEntry(ctx, "k", imdgo.Linearizable)

@@ -21,7 +21,7 @@ func raw(t *testing.T, c *imdgo.Cache, name string) *manage.Map {
 	return m
 }
 
-// typed has the methods of Map and Partitioned that a test needs.
+// typed has the methods of Map and PartitionedMap that a test needs.
 type typed[K imdgo.Key, V any] interface {
 	GetEntry(ctx context.Context, key K, opts ...imdgo.ReadOption) (imdgo.Entry[V], error)
 	Set(ctx context.Context, key K, value V, opts ...imdgo.WriteOption) error

@@ -38,7 +38,7 @@ func TestReadinessProbeSurvivesTheLossOfTheLeader(t *testing.T) {
 		if unready == 0 {
 			t.Error("the nodes were always ready: the test shows nothing")
 		}
-		t.Logf("%d of %d calls of Ready failed", unready, probes)
+		t.Logf("%d of %d calls of WaitReady failed", unready, probes)
 	})
 }
 

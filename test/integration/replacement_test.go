@@ -72,7 +72,7 @@ func nameWithRole(t *testing.T, c *imdgotest.Cluster, role monitor.Role) string 
 	return name
 }
 
-// readyTime returns how long Ready takes.
+// readyTime returns how long WaitReady takes.
 func readyTime(t *testing.T, n *imdgotest.Node) time.Duration {
 	t.Helper()
 	start := time.Now()
@@ -206,12 +206,12 @@ func TestNonVoterReplacesDeadVoter(t *testing.T) {
 		c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
 		leader, dead, successor := c.Leader(), followerName(t, c), nameWithRole(t, c, monitor.RoleNonVoter)
 		if took := readyTime(t, c.Node(successor)); took > 100*time.Millisecond {
-			t.Errorf("with all voters alive, Ready of the non-voter took %v", took)
+			t.Errorf("with all voters alive, WaitReady of the non-voter took %v", took)
 		}
 
 		c.Kill(dead)
 		if took := readyTime(t, leader); took > 100*time.Millisecond {
-			t.Errorf("Ready of a voter took %v", took)
+			t.Errorf("WaitReady of a voter took %v", took)
 		}
 		if took := readyTime(t, c.Node(successor)); took > 4*time.Second {
 			t.Errorf("the replacement took %v", took)
@@ -227,7 +227,7 @@ func TestNonVoterReplacesDeadVoter(t *testing.T) {
 	})
 }
 
-func TestReadyNamesTheReplacementThatItWaitsFor(t *testing.T) {
+func TestWaitReadyNamesTheReplacementThatItWaitsFor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
@@ -253,7 +253,7 @@ func TestNodeOutsideTheSeedsReplacesNoVoter(t *testing.T) {
 		c.Kill(dead)
 		for range 5 {
 			if took := readyTime(t, job); took > 100*time.Millisecond {
-				t.Errorf("Ready took %v", took)
+				t.Errorf("WaitReady took %v", took)
 			}
 			time.Sleep(time.Second)
 		}
@@ -263,8 +263,8 @@ func TestNodeOutsideTheSeedsReplacesNoVoter(t *testing.T) {
 	})
 }
 
-// A voter that responds late is not silent, so Ready must not wait for its replacement.
-func TestReadyDoesNotWaitForSlowVoter(t *testing.T) {
+// A voter that responds late is not silent, so WaitReady must not wait for its replacement.
+func TestWaitReadyDoesNotWaitForSlowVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(3)))
@@ -272,7 +272,7 @@ func TestReadyDoesNotWaitForSlowVoter(t *testing.T) {
 		c.Delay(c.Leader().Name, slow, 300*time.Millisecond)
 		time.Sleep(5 * time.Second)
 		if took := readyTime(t, c.Node(nameWithRole(t, c, monitor.RoleNonVoter))); took > 2*time.Second {
-			t.Errorf("Ready took %v", took)
+			t.Errorf("WaitReady took %v", took)
 		}
 		if m, _ := member(t, c.Leader(), slow); m.Role == monitor.RoleNonVoter {
 			t.Errorf("%s has been demoted", slow)

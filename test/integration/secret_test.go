@@ -20,7 +20,7 @@ var (
 	onlyNew   = imdgo.WithSecret("c91e8d3f7a204b5695e2f1a3d8b7c604")
 )
 
-// The operator of either node finds the reason in the log of that node. Ready tells it as well.
+// The operator of either node finds the reason in the log of that node. WaitReady tells it as well.
 func TestNodesWithoutCommonSecretSayWhy(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
@@ -54,7 +54,7 @@ func TestNodesWithoutCommonSecretSayWhy(t *testing.T) {
 					}
 				}
 				if err := ready(c, time.Second, "n3"); err == nil || !strings.Contains(err.Error(), test.reason) {
-					t.Errorf("Ready returns %v, want the reason %q", err, test.reason)
+					t.Errorf("WaitReady returns %v, want the reason %q", err, test.reason)
 				}
 				c.Kill("n3")
 				c.Start("n3", onlyOld)

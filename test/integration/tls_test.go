@@ -105,7 +105,7 @@ func TestTLSRefusesMember(t *testing.T) {
 					ok(t, others[0].Cache.Set("k", "secret"))
 					if err := ready(c, 5*time.Second, member); err == nil ||
 						!strings.Contains(err.Error(), test.reason) {
-						t.Errorf("Ready on the refused node returns %v, want the reason %q", err, test.reason)
+						t.Errorf("WaitReady on the refused node returns %v, want the reason %q", err, test.reason)
 					}
 					wantGet(t, "k", nil, refused)
 					for _, n := range others {

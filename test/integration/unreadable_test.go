@@ -43,7 +43,7 @@ func TestEntryOfAnotherTypeIsReplaced(t *testing.T) {
 		// The entry takes up memory, and may be another node's lock.
 		now, stored, err := m.SetIfAbsent(ctx, "k", newRelease{"of SetIfAbsent"})
 		if m.Len() != 1 || stored || now == 0 || now != e.Version || err != nil {
-			t.Errorf("Len %d, SetIfAbsent %v, %v, %v, Read has version %d", m.Len(), now, stored, err, e.Version)
+			t.Errorf("Len %d, SetIfAbsent %v, %v, %v, GetEntry has version %d", m.Len(), now, stored, err, e.Version)
 		}
 		loads := 0
 		for range 3 {

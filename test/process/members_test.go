@@ -9,7 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// A rolling restart waits for Ready. No write on another node may fail, whether the nodes close or
+// A rolling restart waits for WaitReady. No write on another node may fail, whether the nodes close or
 // are killed.
 func TestRollingRestart(t *testing.T) {
 	testtier.Standard(t)
@@ -95,7 +95,7 @@ func TestLostQuorum(t *testing.T) {
 		})
 		if err := alive.try("Ready", time.Second, nil); err == nil ||
 			!strings.Contains(err.Error(), "lost its quorum") {
-			c.t.Errorf("Ready returns %v", err)
+			c.t.Errorf("WaitReady returns %v", err)
 		}
 		alive.call("Recover", 0, nil)
 		alive.call("Set", Entry{Key: "k", Value: "v2"}, nil)

@@ -86,7 +86,7 @@ type Guarantee struct {
 	Linearizable bool
 	Bounded      bool // by Staleness
 	Staleness    time.Duration
-	After        string // a token
+	After        string // a bookmark
 }
 
 func (g Guarantee) options() (opts []imdgo.ReadOption, err error) {

@@ -25,7 +25,7 @@ const (
 // replacement is one step of a rolling replacement.
 type replacement struct {
 	old, next *node
-	startup   time.Duration // from the start of next until it calls Ready
+	startup   time.Duration // from the start of next until it calls WaitReady
 	grace     time.Duration // from then until old is killed
 	delay     time.Duration // from then until the next step
 	silent    bool          // the address of old does not even reject connections afterwards

@@ -44,7 +44,7 @@ type world struct {
 	mu     sync.Mutex // guards the fields below, and the processes of all nodes
 	owners map[string]*service
 	writes []write
-	// clusters has the cluster in which each incarnation has written. Before that, a token can
+	// clusters has the cluster in which each incarnation has written. Before that, a bookmark can
 	// still name the former cluster.
 	clusters map[string]string
 	seen     map[string]time.Duration // when each cluster was first seen

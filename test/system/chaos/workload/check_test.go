@@ -68,10 +68,10 @@ func TestStreamsFindOldValues(t *testing.T) {
 			Bounded:   true,
 			Staleness: 5 * time.Second,
 		}, 1, "must return 2"},
-		"a token stands for what its node had seen": {"b", call.Guarantee{After: "t"}, 1, "must return 2"},
-		"an earlier token asks for less":            {"b", call.Guarantee{After: "early"}, 1, ""},
-		"no read returns a refused write":           {"b", call.Guarantee{}, 4, "never written"},
-		"no read returns the future":                {"b", call.Guarantee{}, 5, "before it was written"},
+		"a bookmark stands for what its node had seen": {"b", call.Guarantee{After: "t"}, 1, "must return 2"},
+		"an earlier bookmark asks for less":            {"b", call.Guarantee{After: "early"}, 1, ""},
+		"no read returns a refused write":              {"b", call.Guarantee{}, 4, "never written"},
+		"no read returns the future":                   {"b", call.Guarantee{}, 5, "before it was written"},
 	} {
 		var h history
 		h.add("a", 1, 2, write(1), call.Answer{})
@@ -298,9 +298,9 @@ func TestRestarts(t *testing.T) {
 		answer call.Answer
 		broken string
 	}{
-		"a token before the loss": {3, read(call.Guarantee{After: "t"}), call.Answer{}, ""},
-		"a token after the loss":  {7, read(call.Guarantee{After: "t"}), call.Answer{}, "accepted a token"},
-		"a refused token":         {7, read(call.Guarantee{After: "t"}), call.Answer{Outcome: call.Refused}, ""},
+		"a bookmark before the loss": {3, read(call.Guarantee{After: "t"}), call.Answer{}, ""},
+		"a bookmark after the loss":  {7, read(call.Guarantee{After: "t"}), call.Answer{}, "accepted a bookmark"},
+		"a refused bookmark":         {7, read(call.Guarantee{After: "t"}), call.Answer{Outcome: call.Refused}, ""},
 		"a version before the loss": {3, call.Call{
 			Kind:  call.SetIfVersion,
 			Old:   10,

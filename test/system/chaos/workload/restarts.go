@@ -9,13 +9,13 @@ import (
 )
 
 // restarts checks a cluster that loses all entries, because all nodes are killed at the same time.
-// Versions and tokens of the lost entries must not be valid in the next cluster.
+// Versions and bookmarks of the lost entries must not be valid in the next cluster.
 type restarts struct{ value atomic.Int64 }
 
 const (
 	restartMap  = "restarts"
 	restartKeys = 3
-	// noPosition is the token of a node that belongs to no cluster yet. It is valid everywhere.
+	// noPosition is the bookmark of a node that belongs to no cluster yet. It is valid everywhere.
 	noPosition = "0000000000000000-0"
 )
 
@@ -77,7 +77,7 @@ func (w *restarts) Check(run *Run, calls []*Event) *Violation {
 				return violation("a write has replaced a version that was lost", old, e)
 			}
 			if token := tokens[e.Q.After]; token != nil && e.spans(run, token) {
-				return violation("a read has accepted a token of a cluster that has lost all entries", token, e)
+				return violation("a read has accepted a bookmark of a cluster that has lost all entries", token, e)
 			}
 		}
 	}
