@@ -22,7 +22,7 @@ var functions = flag.Int("functions", 0, "how many functions of each package pan
 
 // onlyInNew are the packages that a service reaches only in New, or whose functions only serve the
 // command.
-var onlyInNew = []string{"internal/manage", "internal/config/memlimit", "internal/manage/openapi"}
+var onlyInNew = []string{"internal/config/memlimit", "internal/manage/openapi"}
 
 // root is the folder of the module that gets the panics.
 const root = "../../../.."

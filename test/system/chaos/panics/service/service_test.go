@@ -196,8 +196,10 @@ func (in *instance) use(t *testing.T, key string) {
 // takesArguments.
 func takesArguments() bool {
 	dir, _, _ := strings.Cut(*function, ":")
-	return slices.Contains([]string{"", "internal/encoding/value", "internal/encoding/command"}, dir) &&
-		!slices.ContainsFunc([]string{".decode", ".decodeFound", ".take", ".look", ".perform", ".add"}, panics.Within)
+	onCallersPath := []string{"", "internal/errs", "internal/kv", "internal/loader", "internal/encoding/value",
+		"internal/encoding/command"}
+	protected := []string{".decode", ".decodeShared", ".take", "(*Shard).lookup", ".perform", ".add"}
+	return slices.Contains(onCallersPath, dir) && !slices.ContainsFunc(protected, panics.Within)
 }
 
 // wantWithoutCache checks what a service gets from a cache that has stopped.
