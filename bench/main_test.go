@@ -27,7 +27,7 @@ func TestRunMeasuresAndWrites(t *testing.T) {
 	path := func(name string) string { return filepath.Join(dir, name) }
 	var stdout, stderr bytes.Buffer
 	code := run([]string{"-systems", "imdgo", "-cases", "set/leader/1,get/follower/1", "-callers", "1", "-rounds", "1",
-		"-duration", "40ms", "-keys", "100",
+		"-duration", "40ms", "-keys", "100", "-caches", "imdgo",
 		"-json", path("r.json"), "-markdown", path("r.md"), "-svg", path("r.svg"), "-cpuprofile", "-memprofile",
 		"-profiles", path("profiles")}, &stdout, &stderr)
 	if code != exitFine {
@@ -118,7 +118,7 @@ func TestAnotherBuildTakesTurns(t *testing.T) {
 func TestServiceAndScale(t *testing.T) {
 	var out bytes.Buffer
 	s, err := parse(strings.Fields("-systems imdgo,otter -cases restart,scale/near/3,service/1k/0 -rounds 1 "+
-		"-duration 100ms -idle 100ms -serve 100ms -rate 100 -keys 100 -entries 1000"), &out)
+		"-duration 100ms -idle 100ms -serve 100ms -rate 100 -keys 100 -entries 1000 -caches imdgo"), &out)
 	if err != nil {
 		t.Fatal(err)
 	}
