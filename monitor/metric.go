@@ -1,46 +1,46 @@
 package monitor
 
-// Metric is a figure of a node for a monitoring system. Package admin serves all metrics in the
-// text format of Prometheus. contrib/prometheus and contrib/otel pass them to the registry of your
-// program.
+// Metric is a metric family of one node, in the Prometheus data model. Package admin serves all
+// metrics in the Prometheus text format, and the modules contrib/prometheus and contrib/otel export
+// them through your program's own registry.
 type Metric struct {
-	Name string // as in Prometheus, for example "imdgo_writes_total"
+	Name string // for example "imdgo_writes_total"
 	Help string
 	Type MetricType
-	// Samples has a value for each combination of labels.
+	// Samples holds one sample for each combination of label values.
 	Samples []Sample
 }
 
-// MetricType says how the value of a metric changes.
+// MetricType is the Prometheus type of a metric.
 type MetricType uint8
 
 const (
-	// Gauge is the type of a figure that goes up and down.
+	// Gauge is a value that can go up and down.
 	Gauge MetricType = iota
-	// Counter is the type of a figure that only grows while the process runs.
+	// Counter is a value that never decreases while the process runs.
 	Counter
-	// Histogram is the type of a distribution.
+	// Histogram is a distribution of observations, counted in buckets.
 	Histogram
 )
 
-// String returns the name of the type in Prometheus.
+// String returns "gauge", "counter" or "histogram".
 func (t MetricType) String() string {
 	return []string{Gauge: "gauge", Counter: "counter", Histogram: "histogram"}[min(t, Histogram)]
 }
 
-// Sample is a value of a metric.
+// Sample is the value of a metric for one set of labels.
 type Sample struct {
-	Labels []Label // sorted by their names
-	Value  float64 // of a histogram: the sum of all counted values
-	// Buckets has the counts of a histogram, from the lowest bound to infinity. Each count includes
-	// those before it.
+	Labels []Label // sorted by name
+	Value  float64 // for a histogram, the sum of all observations
+	// Buckets holds a histogram's cumulative counts in increasing order of their bounds. The last
+	// bound is +Inf.
 	Buckets []Bucket
 }
 
-// Label is a name with its value.
+// Label is a name-value pair that identifies a sample.
 type Label struct{ Name, Value string }
 
-// Bucket counts the values up to a bound.
+// Bucket counts the observations that are less than or equal to UpperBound.
 type Bucket struct {
 	UpperBound float64
 	Count      uint64

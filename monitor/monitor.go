@@ -1,7 +1,12 @@
-// Package monitor has the figures of a cluster as plain data. The methods of [imdgo.Cluster] return
-// them.
+// Package monitor defines the types that describe a running cluster: its members, maps, partitions,
+// problems, events and metrics. The methods of [imdgo.Cluster] return them. All values are plain
+// data that belongs to the caller.
+//
+// The names of problems, events and metrics are stable across all 1.x releases, and the
+// [operating guide] documents each one. Match on names, not on texts, which may change.
 //
 // [imdgo.Cluster]: https://pkg.go.dev/github.com/inelpandzic/imdgo#Cluster
+// [operating guide]: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md
 package monitor
 
 import (
@@ -9,129 +14,133 @@ import (
 	"time"
 )
 
-// Member is a node of the cluster as the leader sees it.
+// Member describes a cluster member from the leader's point of view.
 type Member struct {
-	NodeID  string // as in Stats of package imdgo
-	Address string // that other nodes dial
+	NodeID  string // the member's Stats.NodeID
+	Address string // the address that other nodes dial
 	// Role is RoleLeader, RoleFollower or RoleNonVoter.
 	Role Role
-	// LastSeen is when the leader last heard from the node, by the clock of the node that Members
-	// was called on.
+	// LastSeen is the time of the leader's last contact with the member, on the caller's clock.
 	LastSeen time.Time
-	// Lag is the age of the oldest write that the node has not stored yet, 0 if the node has all
-	// writes.
+	// Lag is the age of the oldest write that the member has not stored yet, or 0 if the member is
+	// up to date.
 	Lag time.Duration
-	// LagEntries is the number of log entries that the node has not stored yet. One entry can have
-	// many writes.
+	// LagEntries is the number of log entries that the member has not stored yet. A log entry can
+	// contain many writes.
 	LagEntries uint64
-	// BudgetBytes is the part of the node's memory budget that is for entries. The smallest one of
-	// all members is the limit for all nodes. It is 0 until the node has reported it.
+	// BudgetBytes is the part of the member's memory budget that is available for entries. The
+	// smallest value in the cluster applies to all members. It is 0 until the member reports it.
 	BudgetBytes int64
-	// Version is the release of imdgo on the node, empty until the node has reported it.
+	// Version is the member's imdgo release. It is empty until the member reports it.
 	Version string
-	// Error says why the node does not answer. It is empty if the node answers.
+	// Error explains why the member is unreachable. It is empty if the member is reachable.
 	Error string
-	// UsedBytes is the memory of everything that the cache keeps on the node, as in Stats. It
-	// is 0 until the node has reported it.
+	// UsedBytes is the member's Stats.UsedBytes: all memory that the cache uses there. It is 0
+	// until the member reports it.
 	UsedBytes int64
-	// ClockOffset is by how much the wall clock of the node is ahead of the leader's.
+	// ClockOffset is how far the member's wall clock is ahead of the leader's.
 	ClockOffset time.Duration
-	// StopBlocker says why the node must not stop now. It is empty if the node may stop, or does not
-	// answer.
+	// StopBlocker explains why it is unsafe to stop the member now. It is empty if the member is
+	// safe to stop, or unreachable.
 	StopBlocker string
 }
 
-// Problem is something that is wrong with the cluster.
+// Problem describes a condition that needs an operator's attention.
 type Problem struct {
-	// Name identifies the kind of the problem, for example "quorum_lost". A name never changes its
-	// meaning. docs/operating.md has a paragraph for each.
+	// Name identifies the kind of problem, for example "quorum_lost".
 	Name string
-	// NodeID is the node that has the problem, empty if the cluster has it.
+	// NodeID identifies the affected node. It is empty if the problem affects the whole cluster.
 	NodeID string
-	// Text says what is wrong, and what to do.
+	// Text explains what is wrong and how to fix it.
 	Text string
-	// Severe means that reads or writes currently fail, or that they return wrong results. Any other
-	// problem is a warning, including a past loss of entries.
+	// Severe reports whether reads or writes currently fail or return wrong results. All other
+	// problems are warnings, including a past loss of entries.
 	Severe bool
 }
 
-// Map describes a map.
+// Map describes a map's options and its cluster-wide statistics.
 type Map struct {
-	Name string // "" is the default map
-	// Keys is the type of the keys: string, int, uint or [16]byte. Values is the encoding of the
-	// values: raw for strings and byte slices, and msgpack for all other types.
-	Keys, Values string
-	Partitioned  bool
-	// Entries and Bytes are the number and the size of the entries. An expired entry counts until
-	// it leaves memory.
+	Name string // empty for the default map
+	// Keys is the key type: "string", "int", "uint" or "[16]byte".
+	Keys string
+	// Values is the value encoding: "raw" for strings and byte slices, and "msgpack" for all
+	// other types.
+	Values string
+	// Partitioned reports whether the map is partitioned, as opposed to replicated on every node.
+	Partitioned bool
+	// Entries and Bytes are the number of entries and their total size. An expired entry counts
+	// until it is removed from memory.
 	Entries int
 	Bytes   int64
-	// TTL, MaxEntries and MaxBytes are options of the map. 0: none. Policy is the name of its
-	// EvictionPolicy: S3FIFO, LRU or NoEviction.
+	// TTL, MaxEntries and MaxBytes are the map options of the same names, or 0 if unset.
 	TTL        time.Duration
 	MaxEntries int
 	MaxBytes   int64
-	Policy     string
-	// MaxIdle and RefreshAfter are the options with which this process has opened the map. 0: none.
-	// If this process has not opened it, MaxIdle is that of the other nodes. A map with MaxIdle has
-	// no TTL.
+	// Policy is the name of the eviction policy: "S3FIFO", "LRU" or "NoEviction".
+	Policy string
+	// MaxIdle and RefreshAfter are the options that this process opened the map with, or 0 if
+	// unset. If this process has not opened the map, MaxIdle is the value that other nodes use. A
+	// map with MaxIdle has no TTL.
 	MaxIdle, RefreshAfter time.Duration
-	// Hits and Misses count the reads on all nodes, since their processes began.
+	// Hits and Misses count the reads on all nodes since their processes started.
 	Hits, Misses uint64
-	// Evictions and Expirations count the entries that the cache has removed.
+	// Evictions and Expirations count the entries that were evicted and that expired.
 	Evictions, Expirations uint64
 }
 
-// Partition describes one partition of the partitioned maps.
+// Partition describes a partition. All partitioned maps share the same partitions.
 type Partition struct {
-	// ID is the number of the partition, from 0 on.
+	// ID identifies the partition. IDs start at 0.
 	ID int
-	// Leader is the NodeID of the node that orders the writes, empty if none is known.
+	// Leader is the NodeID of the partition's leader. It is empty if no leader is known.
 	Leader string
-	// Replicas has the NodeIDs of the nodes with a copy.
+	// Replicas lists the NodeIDs of the nodes that hold a replica.
 	Replicas []string
-	// DesiredReplicas is the number of copies that there should be: that of WithReplicationFactor, or the number of
-	// members if there are fewer.
+	// DesiredReplicas is the replication factor, or the number of members if that is smaller.
 	DesiredReplicas int
-	// Entries and Bytes are the number and the size of the entries of all maps in the partition.
+	// Entries and Bytes are the number of entries in the partition and their total size, across all
+	// maps.
 	Entries int
 	Bytes   int64
-	// Full says that the partition evicts entries or refuses writes, although others have room.
+	// Full reports whether the partition evicts entries or rejects writes while other partitions
+	// have free memory.
 	Full bool
-	// OutOfMemory says that entries with NoEviction leave no room for a missing copy, or for the move of
-	// the only copy.
+	// OutOfMemory reports whether entries with NoEviction leave too little free memory to restore a
+	// missing replica, or to move the only one.
 	OutOfMemory bool
-	// Lost counts how often the partition has lost too many copies at once, and has begun again
-	// without entries. LostAt is the last time.
-	Lost   int
+	// Lost is the number of times that the partition lost too many replicas at once and
+	// restarted empty.
+	Lost int
+	// LostAt is the time of the most recent loss.
 	LostAt time.Time
 }
 
-// ReplicaHash describes a copy of some entries at one moment.
+// ReplicaHash is the hash of one replica at a log index.
 type ReplicaHash struct {
+	// NodeID identifies the node that holds the replica.
 	NodeID string
-	// Partition is the number of the partition, or -1 for all replicated maps together.
+	// Partition is the partition's ID, or -1 for the replicated maps, which are hashed together.
 	Partition int
-	// Index is the log entry at which the copy was compared, and Hash is the hash of the copy.
+	// Index is the log index at which Hash was computed.
 	Index, Hash uint64
 }
 
-// Event is something that has happened in the cluster. The log of the node has a line with the same
-// text, and with the name under the key "event". docs/operating.md explains each name.
+// Event records a change or an incident in the cluster. The reporting node also logs it, with Text
+// as the message and Name as the attribute "event".
 type Event struct {
-	// Seq is the number of the event on the node that returns it, from 1 on. It begins again
-	// with each process.
+	// Seq is the event's sequence number on the node that returned it. It starts at 1 in each
+	// process.
 	Seq uint64
-	// NodeID is the node that reports the event.
+	// NodeID identifies the reporting node.
 	NodeID string
-	// Time is the moment of the event by the wall clock of that node.
+	// Time is when the event occurred, on the reporting node's wall clock.
 	Time time.Time
-	// Level is Info, Warn or Error.
+	// Level is slog.LevelInfo, slog.LevelWarn or slog.LevelError.
 	Level slog.Level
-	// Name says what has happened, for example "member_left". A name never changes its meaning.
+	// Name identifies the kind of event, for example "member_left".
 	Name string
-	// Text describes the event for people.
+	// Text is a human-readable description.
 	Text string
-	// Details are the attributes of the log line.
+	// Details holds the remaining attributes of the log record.
 	Details map[string]string
 }

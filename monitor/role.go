@@ -10,34 +10,34 @@ import (
 // Role is a node's role in its cluster.
 type Role uint8
 
-// The roles.
 const (
-	// RoleJoining is the role of a node that has not joined a cluster yet.
+	// RoleJoining means that the node has not joined a cluster yet.
 	RoleJoining Role = iota
-	// RoleFollower is the role of a node that has a vote and does not lead.
+	// RoleFollower is a voter that replicates the leader's log.
 	RoleFollower
-	// RoleCandidate is the role of a node that asks the others for their votes.
+	// RoleCandidate is a voter that campaigns to become the leader.
 	RoleCandidate
-	// RoleLeader is the role of the node that orders all writes.
+	// RoleLeader is the voter that orders all writes.
 	RoleLeader
-	// RoleNonVoter is the role of a node that receives all writes and has no vote: the cluster has
-	// all of its voters, see WithMaxVoters, or the list of members has three names or more, and not
-	// this node. A node that has just joined has this role until it has caught up.
+	// RoleNonVoter is a member that replicates the leader's log but does not vote. A new member is a
+	// non-voter until it has caught up. It remains one while the cluster has enough voters (see
+	// WithMaxVoters), or if WithMembers lists three or more nodes and this node is not among them.
 	RoleNonVoter
-	// RoleClosed is the role of a node after Close.
+	// RoleClosed means that the cache is closed.
 	RoleClosed
 )
 
 var roleNames = []string{RoleJoining: "joining", RoleFollower: "follower", RoleCandidate: "candidate",
 	RoleLeader: "leader", RoleNonVoter: "non-voter", RoleClosed: "closed"}
 
-// String returns the role as a word.
+// String returns the role's name, for example "leader" or "non-voter".
 func (r Role) String() string { return roleNames[min(r, RoleClosed)] }
 
-// MarshalText returns the role as a word, for example for JSON.
+// MarshalText implements [encoding.TextMarshaler]. It returns the same name as [Role.String].
 func (r Role) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
-// UnmarshalText reads a word that MarshalText has written.
+// UnmarshalText implements [encoding.TextUnmarshaler]. It returns an error that matches
+// imdgo.ErrInvalid if text is not the name of a role.
 func (r *Role) UnmarshalText(text []byte) error {
 	i := slices.Index(roleNames, string(text))
 	if i < 0 {
