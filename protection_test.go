@@ -47,7 +47,7 @@ func TestOpenPortNeedsProtection(t *testing.T) {
 			} else if !errors.Is(err, imdgo.ErrInvalid) || !strings.Contains(err.Error(), test.err) {
 				t.Errorf("New returns %v, want %q", err, test.err)
 			}
-			if got := strings.Count(log.String(), "event=port_open"); got != test.warnings {
+			if got := strings.Count(log.String(), "event=port_insecure"); got != test.warnings {
 				t.Errorf("%d warnings, want %d:\n%s", got, test.warnings, &log)
 			}
 		})

@@ -95,7 +95,7 @@ func (t *tokens) check(r *http.Request, host string) (role, error) {
 	if t.load(); t.err != nil {
 		return 0, problem{
 			Status: http.StatusServiceUnavailable,
-			Type:   "imdgo:tokens",
+			Type:   "imdgo:token-file-unreadable",
 			Detail: "this member cannot read its tokens file: correct the file that its log names",
 			retry:  true,
 		}
@@ -150,9 +150,9 @@ func (t *tokens) load() {
 		valid, err = readTokens(t.path)
 	}
 	if err != nil && (t.err == nil || t.err.Error() != err.Error()) {
-		t.managed.AddEvent(slog.LevelError, "tokens_unreadable",
+		t.managed.AddEvent(slog.LevelError, "token_file_unreadable",
 			"the management API refuses all requests, because the file of its tokens cannot be read",
-			map[string]string{"file": t.path, "error": err.Error()})
+			map[string]string{"path": t.path, "error": err.Error()})
 	}
 	t.file, t.valid, t.err = file, valid, err
 }

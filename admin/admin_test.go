@@ -230,7 +230,7 @@ func TestMapOptionsAndClear(t *testing.T) {
 	}
 	events, _, _ := manage.Of(cache).Events(0)
 	last := events[len(events)-1]
-	if last.Name != "map_cleared" || last.Details["by"] == "" {
+	if last.Name != "map_cleared" || last.Details["actor"] == "" {
 		t.Errorf("the last event is %+v", last)
 	}
 }
@@ -268,14 +268,14 @@ func TestMembersAreSteered(t *testing.T) {
 		cluster.Kill(other.Name)
 		var now openapi.Status
 		imdgotest.Eventually(t, 10*time.Second, func() error {
-			if c.get("/v1/status", &now); now.Unreachable != 1 || now.Level != "warn" || now.Voters != 3 {
+			if c.get("/v1/status", &now); now.Unreachable != 1 || now.Health != "warning" || now.Voters != 3 {
 				return fmt.Errorf("%+v", now)
 			}
 			return nil
 		})
 		var all struct{ Members []openapi.Member }
 		if c.get("/v1/members", &all); len(all.Members) != 3 ||
-			slices.ContainsFunc(all.Members, func(m openapi.Member) bool { return m.MayStop }) {
+			slices.ContainsFunc(all.Members, func(m openapi.Member) bool { return m.SafeToStop }) {
 			t.Errorf("%+v", all.Members)
 		}
 		c.do("DELETE /v1/members/"+id, "", 204)
@@ -342,7 +342,7 @@ func TestPartitionsAreShown(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		c := newClient(t, Handler(cluster.Node("n2").Cache))
 		var all struct{ Partitions []openapi.Partition }
-		if c.get("/v1/partitions", &all); len(all.Partitions) != 8 || len(all.Partitions[3].Copies) != 2 {
+		if c.get("/v1/partitions", &all); len(all.Partitions) != 8 || len(all.Partitions[3].Replicas) != 2 {
 			t.Errorf("%+v", all)
 		}
 		c.do("GET /v1/maps/m/entries/k", "", 200)
@@ -375,7 +375,7 @@ func TestSeriesEventsAndHashes(t *testing.T) {
 		now := cluster.Clock().Node("n1").Now().Unix()
 		var all struct{ Series []openapi.Series }
 		c.get(fmt.Sprintf("/v1/series?from=%d&to=%d&name=writes&step=10", now-60, now), &all)
-		if len(all.Series) != 1 || len(all.Series[0].At) < 3 || all.Series[0].Mean[1] < 0.5 {
+		if len(all.Series) != 1 || len(all.Series[0].Timestamps) < 3 || all.Series[0].Mean[1] < 0.5 {
 			t.Errorf("%+v", all)
 		}
 	})
@@ -416,7 +416,7 @@ func TestTokensHaveRoles(t *testing.T) {
 	if header.Get("Retry-After") == "" {
 		t.Errorf("%v", header)
 	}
-	if events, _, _ := manage.Of(cache).Events(0); events[len(events)-1].Details["file"] != file {
+	if events, _, _ := manage.Of(cache).Events(0); events[len(events)-1].Details["path"] != file {
 		t.Errorf("the log does not name the file: %+v", events[len(events)-1])
 	}
 	for _, text := range []string{"", "root:0123456789abcdef", "read:0123456789abcd", "read"} {

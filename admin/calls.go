@@ -28,7 +28,7 @@ const (
 
 // call is a request about entries, whether its arguments were in its content or in its path.
 type call struct {
-	openapi.Call
+	openapi.EntryRequest
 	*handler
 	r   *request
 	m   *manage.Map
@@ -39,7 +39,7 @@ type call struct {
 func posted[R any](h *handler, do func(*call) (R, error)) func(http.ResponseWriter, *request) error {
 	return func(w http.ResponseWriter, r *request) error {
 		c := &call{handler: h, r: r}
-		if err := readJSON(r, &c.Call); err != nil {
+		if err := readJSON(r, &c.EntryRequest); err != nil {
 			return err
 		}
 		if err := c.open(); err != nil {
@@ -74,8 +74,8 @@ func (c *call) open() (err error) {
 		return err
 	case keys > 1, keys == 0 && !strings.HasSuffix(c.r.Pattern, ":list"):
 		return invalid("the request needs one of key, key_base64 and key_escaped")
-	case c.Form != "" && c.Form != "json" && c.Form != "stored" && c.Form != "none":
-		return invalid("form is %.40q: it must be json, stored or none", c.Form)
+	case c.Format != "" && c.Format != "json" && c.Format != "stored" && c.Format != "none":
+		return invalid("format is %.40q: it must be json, stored or none", c.Format)
 	case c.TTL != nil && (*c.TTL < 0 || *c.TTL > maxTTL):
 		return invalid("ttl_ms is %d: it must be between 0, for no deadline, and %d", *c.TTL, maxTTL)
 	case c.IfVersion != nil && (*c.IfVersion == 0 || c.IfAbsent):
@@ -129,7 +129,7 @@ func (c *call) list() (openapi.Page, error) {
 	}
 	page, total := openapi.Page{Entries: []openapi.Entry{}, Cursor: next, Done: next == ""}, 0
 	for _, e := range found {
-		out, size := c.describe(e, cmp.Or(c.Form, "none"))
+		out, size := c.describe(e, cmp.Or(c.Format, "none"))
 		page.Entries, total = append(page.Entries, out), total+size
 	}
 	return page, c.reserveMore(c.r, total)
@@ -140,14 +140,14 @@ func (c *call) get() (openapi.Entry, error) {
 	if err != nil {
 		return openapi.Entry{}, err
 	}
-	if c.hideValues && c.Form != "none" {
+	if c.hideValues && c.Format != "none" {
 		return openapi.Entry{}, problem{
 			Status: http.StatusForbidden,
 			Type:   "imdgo:values-hidden",
 			Detail: "this server shows no values: ask only for the version and the TTL, with HEAD or imdgo ttl",
 		}
 	}
-	out, size := c.describe(e, c.Form)
+	out, size := c.describe(e, c.Format)
 	return out, c.reserveMore(c.r, size)
 }
 
@@ -257,7 +257,7 @@ func (c *call) delete() (out openapi.Outcome, err error) {
 	if err != nil && !errors.Is(err, imdgo.ErrNotFound) {
 		return out, problem{
 			Status: http.StatusPreconditionFailed,
-			Type:   "imdgo:version-differs",
+			Type:   "imdgo:version-mismatch",
 			Detail: "the entry has another version, which cannot be read now: " + err.Error(),
 		}
 	}

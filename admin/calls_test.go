@@ -43,7 +43,7 @@ func TestEveryKeyHasACall(t *testing.T) {
 				t.Errorf("%.20q is %q", key, v)
 			}
 			call("get", "", 200, `,"value":"v"}`)
-			call("list", `,"form":"stored"`, 200, `"stored":"dg=="`)
+			call("list", `,"format":"stored"`, 200, `"stored":"dg=="`)
 			call("expire", `,"ttl_ms":60000`, 200, "yes")
 			call("delete", `,"if_version":"1"`, 412, "has the version")
 			call("delete", "", 200, "yes")
@@ -65,7 +65,7 @@ func TestInvalidCallsChangeNothing(t *testing.T) {
 		`set {"key":"k","value":1,"if_version":"1","if_absent":true}`, `set {"key_base64":"!","value":1}`,
 		`delete {}`, `delete {"key":"greeting","if_absent":true}`, `delete {"key":"greeting","version":"1"}`,
 		`expire {"key":"greeting"}`, `expire {"key":"greeting","ttl_ms":1,"if_version":"1"}`,
-		`get {"key":"greeting","form":"xml"}`, `list {"limit":-1}`, `list {"limit":1001}`,
+		`get {"key":"greeting","format":"xml"}`, `list {"limit":-1}`, `list {"limit":1001}`,
 	} {
 		action, body, _ := strings.Cut(text, " ")
 		c.do("POST /v1/maps/~default/entries:"+action, body, 400)
@@ -88,8 +88,8 @@ func TestReadersMayPost(t *testing.T) {
 	}
 	c := newClient(t, Handler(shop(t), HideValues()))
 	for form, status := range map[string]int{"json": 403, "stored": 403, "none": 200} {
-		_, one := c.do(path+"get", `{"key":"1","form":"`+form+`"}`, status)
-		_, all := c.do(path+"list", `{"form":"`+form+`"}`, 200)
+		_, one := c.do(path+"get", `{"key":"1","format":"`+form+`"}`, status)
+		_, all := c.do(path+"list", `{"format":"`+form+`"}`, 200)
 		if strings.Contains(one+all, `"value"`) || strings.Contains(one+all, `"stored"`) {
 			t.Errorf("values are shown: %s %s", one, all)
 		}

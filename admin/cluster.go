@@ -29,7 +29,7 @@ func (h *handler) status(w http.ResponseWriter, r *request) error {
 		Problems:     len(problems),
 		UsedBytes:    s.UsedBytes,
 		BudgetBytes:  s.BudgetBytes,
-		BudgetOf:     s.BudgetNodeID,
+		BudgetNodeID: s.BudgetNodeID,
 		AppliedIndex: s.AppliedIndex,
 		GoVersion:    runtime.Version(),
 		StartedAt:    h.began.UTC(),
@@ -52,8 +52,8 @@ func (h *handler) status(w http.ResponseWriter, r *request) error {
 		if m.NodeID == s.NodeID {
 			out.Version = m.Version
 		}
-		if m.BudgetBytes > 0 && (out.EntryBudget == 0 || m.BudgetBytes < out.EntryBudget) {
-			out.EntryBudget = m.BudgetBytes
+		if m.EntryBudgetBytes > 0 && (out.EntryBudgetBytes == 0 || m.EntryBudgetBytes < out.EntryBudgetBytes) {
+			out.EntryBudgetBytes = m.EntryBudgetBytes
 		}
 	}
 	for _, m := range h.cluster.Maps() {
@@ -63,7 +63,7 @@ func (h *handler) status(w http.ResponseWriter, r *request) error {
 			out.EntryBytes += m.Bytes
 		}
 	}
-	out.Level, out.Headline, out.Advice = h.headline(s.Leader, all, problems)
+	out.Health, out.Headline, out.Advice = h.headline(s.Leader, all, problems)
 	return writeJSON(w, out)
 }
 
@@ -72,21 +72,21 @@ func (h *handler) members(w http.ResponseWriter, _ *request) error {
 	name := namesOf(cluster)
 	for _, m := range cluster {
 		all = append(all, openapi.Member{
-			ID:          m.NodeID,
-			Name:        name(m.NodeID),
-			Address:     m.Address,
-			Role:        m.Role.String(),
-			LastSeen:    m.LastSeen.UTC(),
-			Silent:      max(time.Since(m.LastSeen), 0).Seconds(),
-			LagSeconds:  m.Lag.Seconds(),
-			LagEntries:  m.LagEntries,
-			BudgetBytes: m.BudgetBytes,
-			Accounted:   m.UsedBytes,
-			ClockOffset: m.ClockOffset.Seconds(),
-			Version:     m.Version,
-			Error:       readable(m.Error, name),
-			MayStop:     m.StopBlocker == "" && m.Error == "",
-			Needed:      m.StopBlocker,
+			NodeID:           m.NodeID,
+			Name:             name(m.NodeID),
+			Address:          m.Address,
+			Role:             m.Role.String(),
+			LastSeen:         m.LastSeen.UTC(),
+			LastSeenAge:      max(time.Since(m.LastSeen), 0).Seconds(),
+			LagSeconds:       m.Lag.Seconds(),
+			LagEntries:       m.LagEntries,
+			EntryBudgetBytes: m.EntryBudgetBytes,
+			UsedBytes:        m.UsedBytes,
+			ClockOffset:      m.ClockOffset.Seconds(),
+			Version:          m.Version,
+			Error:            readable(m.Error, name),
+			SafeToStop:       m.StopBlocker == "" && m.Error == "",
+			StopBlocker:      m.StopBlocker,
 		})
 	}
 	return writeJSON(w, map[string]any{"members": all})
@@ -130,10 +130,10 @@ func (h *handler) steer(_ http.ResponseWriter, r *request) error {
 	err := unfinished(do(ctx, id))
 	if action == "transfer" {
 		err = h.changed(r, err, "leadership_transferred", "an operator has made another node the leader",
-			map[string]string{"to": cmp.Or(id, h.cache.Stats().Leader)})
+			map[string]string{"target": cmp.Or(id, h.cache.Stats().Leader)})
 	} else {
-		err = h.changed(r, err, "node_drained", "an operator has taken a node out of service",
-			map[string]string{"member": id})
+		err = h.changed(r, err, "drain_requested", "an operator has taken a node out of service",
+			map[string]string{"target": id})
 	}
 	return err
 }
@@ -167,8 +167,8 @@ func (h *handler) isSilent(name string) bool {
 
 func (h *handler) remove(_ http.ResponseWriter, r *request) error {
 	id := r.PathValue("id")
-	return h.changed(r, unfinished(h.cluster.Remove(r.Context(), id)), "node_removed",
-		"an operator has removed a node that did not answer", map[string]string{"member": id})
+	return h.changed(r, unfinished(h.cluster.Remove(r.Context(), id)), "removal_requested",
+		"an operator has removed a node that did not answer", map[string]string{"target": id})
 }
 
 // recover makes this node go on without the missing voters. The request must name the node, because
@@ -178,28 +178,28 @@ func (h *handler) recover(_ http.ResponseWriter, r *request) error {
 	if r.Header.Get(confirmHeader) != id {
 		return problem{
 			Status: http.StatusBadRequest,
-			Type:   "imdgo:not-confirmed",
+			Type:   "imdgo:confirmation-required",
 			Detail: fmt.Sprintf("to make this member go on without the missing ones, send the header %s: %s",
 				confirmHeader, id),
 		}
 	}
-	return h.changed(r, unfinished(h.cluster.Recover(r.Context())), "cluster_recovered",
-		"an operator has let a node go on without the missing voters", map[string]string{"member": id})
+	return h.changed(r, unfinished(h.cluster.Recover(r.Context())), "recovery_requested",
+		"an operator has let a node go on without the missing voters", map[string]string{"target": id})
 }
 
 func (h *handler) partitions(w http.ResponseWriter, _ *request) error {
 	all := []openapi.Partition{}
 	for _, p := range h.cluster.Partitions() {
 		out := openapi.Partition{
-			Number:  p.ID,
-			Leader:  p.Leader,
-			Copies:  append([]string{}, p.Replicas...),
-			Wanted:  p.DesiredReplicas,
-			Entries: p.Entries,
-			Bytes:   p.Bytes,
-			Lost:    p.Lost,
+			ID:              p.ID,
+			Leader:          p.Leader,
+			Replicas:        append([]string{}, p.Replicas...),
+			DesiredReplicas: p.DesiredReplicas,
+			Entries:         p.Entries,
+			Bytes:           p.Bytes,
+			LossCount:       p.LossCount,
 		}
-		if p.Lost > 0 {
+		if p.LossCount > 0 {
 			at := p.LostAt.UTC()
 			out.LostAt = &at
 		}
@@ -209,12 +209,12 @@ func (h *handler) partitions(w http.ResponseWriter, _ *request) error {
 }
 
 func (h *handler) problems(w http.ResponseWriter, _ *request) error {
-	all, name := []openapi.Finding{}, namesOf(h.cluster.Members())
+	all, name := []openapi.Problem{}, namesOf(h.cluster.Members())
 	for _, p := range h.cluster.Problems() {
-		all = append(all, openapi.Finding{
+		all = append(all, openapi.Problem{
 			Name:   p.Name,
 			Title:  titleOf(p, name),
-			Member: p.NodeID,
+			NodeID: p.NodeID,
 			Text:   readable(p.Text, name),
 			Severe: p.Severe,
 		})
@@ -249,9 +249,9 @@ func (h *handler) verify(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
-	all := []openapi.Replica{}
+	all := []openapi.ReplicaHash{}
 	for _, c := range replicas {
-		out := openapi.Replica{Member: c.NodeID, Index: fmt.Sprint(c.Index), Hash: fmt.Sprintf("%016x", c.Hash)}
+		out := openapi.ReplicaHash{NodeID: c.NodeID, Index: fmt.Sprint(c.Index), Hash: fmt.Sprintf("%016x", c.Hash)}
 		if c.Partition >= 0 {
 			out.Partition = &c.Partition
 		}

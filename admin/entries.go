@@ -79,7 +79,7 @@ func (h *handler) listEntries(w http.ResponseWriter, r *request) error {
 	if err := cmp.Or(err, badLimit, badValues); err != nil {
 		return err
 	}
-	c.Cursor, c.Limit, c.Form = r.query.Get("cursor"), int(limit), []string{"none", "json"}[values]
+	c.Cursor, c.Limit, c.Format = r.query.Get("cursor"), int(limit), []string{"none", "json"}[values]
 	page, err := c.list()
 	if err != nil {
 		return err
@@ -92,14 +92,14 @@ func (h *handler) getEntry(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
-	consistency := cmp.Or(r.query.Get("consistency"), "local")
-	if c.Linearizable = consistency == "linearizable"; !c.Linearizable && consistency != "local" {
-		return invalid("consistency is %.40q: it must be local or linearizable", consistency)
+	consistency := cmp.Or(r.query.Get("consistency"), "eventual")
+	if c.Linearizable = consistency == "linearizable"; !c.Linearizable && consistency != "eventual" {
+		return invalid("consistency is %.40q: it must be eventual or linearizable", consistency)
 	}
 	if h.hideValues && r.Method == http.MethodHead {
-		c.Form = "none"
+		c.Format = "none"
 	} else if r.Header.Get("Accept") == "application/octet-stream" {
-		c.Form = "stored"
+		c.Format = "stored"
 	}
 	e, err := c.get()
 	if err != nil {

@@ -349,7 +349,7 @@ func (h *handler) reserve(r *request, weight int64) error {
 // changed records a change that a client has made, or may have made: err is its result. The level
 // is that of a warning, so that the default logger writes the line.
 func (h *handler) changed(r *request, err error, name, text string, details map[string]string) error {
-	details["by"] = r.who
+	details["actor"] = r.who
 	if err != nil {
 		if problemOf(err, true).Applied != "unknown" {
 			return err

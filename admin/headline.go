@@ -14,46 +14,46 @@ import (
 
 // titles has a short sentence for each problem. %s is the member that has the problem.
 var titles = map[string]string{
-	"budget_misfit":          "The memory budget of %s does not fit",
-	"certificate_expires":    "The certificate of %s expires",
-	"clock_differs":          "The clock of %s differs from the leader's clock",
-	"closed":                 "The cache of this process is closed",
-	"cluster_without_leader": "%s waits for a cluster without a leader",
-	"data_dirs_differ":       "%s has no data directory",
-	"disk_failed":            "%s cannot write to its disk",
-	"drained":                "%s is out of service",
-	"entries_lost":           "The cluster has lost its entries",
-	"foreign_cluster":        "%s has met another service",
-	"handshake_fails":        "%s cannot talk to a process that runs",
-	"member_behind":          "%s is behind",
-	"member_slow":            "%s is slow",
-	"member_unreachable":     "%s does not answer",
-	"members_missing":        "A member is missing",
-	"no_leader":              "Writes wait: there is no leader",
-	"no_spare_voter":         "Stop no other member",
-	"not_readable":           "%s does not have all entries",
-	"partition_incomplete":   "Stop no member: partitions are being copied",
-	"partition_full":         "Some partitions are full, and others are not",
-	"partition_in_one_zone":  "Some partitions depend on one zone",
-	"partition_without_room": "Stop no member: copies of partitions find no room",
-	"partition_lost":         "Partitions have lost their entries",
-	"partition_unavailable":  "Reads and writes fail in some partitions",
-	"placement_refused":      "%s cannot use the placement of the partitions",
-	"port_open":              "The port of %s has no protection",
-	"quorum_lost":            "Writes fail: too many voters are missing",
-	"replicas_diverged":      "Members have different entries",
-	"settings_differ":        "%s has other settings",
-	"two_clusters":           "There are two clusters",
-	"versions_differ":        "The members have different releases",
-	"writes_refused":         "Writes to a full map fail",
-	"zone_has_majority":      "The cluster depends on one zone",
+	"memory_budget_unsafe":       "The memory budget of %s does not fit",
+	"certificate_expiring":       "The certificate of %s expires",
+	"clock_skew":                 "The clock of %s differs from the leader's clock",
+	"cache_closed":               "The cache of this process is closed",
+	"cluster_leaderless":         "%s waits for a cluster without a leader",
+	"data_dir_mismatch":          "%s has no data directory",
+	"disk_failed":                "%s cannot write to its disk",
+	"member_drained":             "%s is out of service",
+	"entries_lost":               "The cluster has lost its entries",
+	"foreign_cluster":            "%s has met another service",
+	"handshake_failed":           "%s cannot talk to a process that runs",
+	"member_lagging":             "%s is behind",
+	"member_slow":                "%s is slow",
+	"member_unreachable":         "%s does not answer",
+	"members_missing":            "A member is missing",
+	"no_leader":                  "Writes wait: there is no leader",
+	"quorum_at_risk":             "Stop no other member",
+	"not_readable":               "%s does not have all entries",
+	"partition_under_replicated": "Stop no member: partitions are being copied",
+	"partition_full":             "Some partitions are full, and others are not",
+	"partition_zone_dependent":   "Some partitions depend on one zone",
+	"partition_out_of_memory":    "Stop no member: copies of partitions find no room",
+	"partition_lost":             "Partitions have lost their entries",
+	"partition_unavailable":      "Reads and writes fail in some partitions",
+	"placement_rejected":         "%s cannot use the placement of the partitions",
+	"port_insecure":              "The port of %s has no protection",
+	"quorum_lost":                "Writes fail: too many voters are missing",
+	"replicas_diverged":          "Members have different entries",
+	"config_mismatch":            "%s has other settings",
+	"split_brain":                "There are two clusters",
+	"version_mismatch":           "The members have different releases",
+	"writes_rejected":            "Writes to a full map fail",
+	"quorum_zone_dependent":      "The cluster depends on one zone",
 }
 
 // quiet are the problems with which the cluster works as well as ever. They make the headline
 // only if there is no other problem.
-var quiet = map[string]bool{"budget_misfit": true, "certificate_expires": true, "clock_differs": true,
-	"data_dirs_differ": true, "foreign_cluster": true, "handshake_fails": true, "port_open": true,
-	"settings_differ": true, "versions_differ": true}
+var quiet = map[string]bool{"memory_budget_unsafe": true, "certificate_expiring": true, "clock_skew": true,
+	"data_dir_mismatch": true, "foreign_cluster": true, "handshake_failed": true, "port_insecure": true,
+	"config_mismatch": true, "version_mismatch": true}
 
 // titleOf returns a short sentence for a problem.
 func titleOf(p monitor.Problem, name func(id string) string) string {
@@ -66,7 +66,7 @@ func titleOf(p monitor.Problem, name func(id string) string) string {
 
 // headline says in one sentence how the cluster is, and in a few more what to do next.
 func (h *handler) headline(leader string, all []monitor.Member,
-	problems []monitor.Problem) (level, text, advice string) {
+	problems []monitor.Problem) (health, text, advice string) {
 	name := namesOf(all)
 	voters, silent := 0, []string{}
 	for _, m := range all {
@@ -82,16 +82,16 @@ func (h *handler) headline(leader string, all []monitor.Member,
 		if quiet[p.Name] && !p.Severe {
 			continue
 		}
-		level, text, advice = "warn", titleOf(p, name), sentence(readable(p.Text, name))
+		health, text, advice = "warning", titleOf(p, name), sentence(readable(p.Text, name))
 		if p.Severe {
-			level = "bad"
+			health = "critical"
 		}
 		switch p.Name {
 		case "quorum_lost":
 			text = fmt.Sprintf("Writes fail: %d of %d voters answer, and %d are needed", answer, voters, voters/2+1)
 			advice = "Local reads work. Start the missing processes that have ended. " +
 				"If a process still runs, repair its network, and do not restart the process."
-		case "no_spare_voter":
+		case "quorum_at_risk":
 			verb := " does not answer"
 			if len(silent) > 1 {
 				verb = " do not answer"
@@ -99,10 +99,10 @@ func (h *handler) headline(leader string, all []monitor.Member,
 			text += ": " + strings.Join(silent, " and ") + verb
 			advice = "Reads and writes work. If one more voter stops, writes fail."
 		}
-		return level, text, advice
+		return health, text, advice
 	}
 	if len(problems) > 0 {
-		return "warn", titleOf(problems[0], name),
+		return "warning", titleOf(problems[0], name),
 			"Reads and writes work. " + sentence(readable(problems[0].Text, name))
 	}
 	if voters == 1 {

@@ -15,14 +15,14 @@ import (
 )
 
 func (h *handler) newEvent(e monitor.Event) openapi.Event {
-	if h.hideValues && e.Name == "entries_unreadable" {
+	if h.hideValues && e.Name == "decode_failed" {
 		delete(e.Details, "error") // the error of a type can quote the value
 	}
 	if name, ok := e.Details["map"]; ok {
 		e.Details["map"] = openapi.Escape(name)
 	}
 	return openapi.Event{
-		Member:  e.NodeID,
+		NodeID:  e.NodeID,
 		Time:    e.Time,
 		Level:   strings.ToLower(e.Level.String()),
 		Name:    e.Name,
@@ -158,15 +158,15 @@ func (h *handler) series(w http.ResponseWriter, r *request) error {
 		return invalid("from %d to %d in steps of %d s: from must not be later than to, and there can be %d "+
 			"steps at most", from, to, step, maxPoints)
 	}
-	all, of := []openapi.Series{}, openapi.Unescape(r.query.Get("of"))
+	all, scope := []openapi.Series{}, openapi.Unescape(r.query.Get("scope"))
 	for _, s := range h.managed.History(time.Unix(from, 0), time.Unix(to, 0), time.Duration(step)*time.Second) {
-		if r.query.Has("name") && r.query.Get("name") != s.Figure || r.query.Has("of") && of != s.Of {
+		if r.query.Has("name") && r.query.Get("name") != s.Figure || r.query.Has("scope") && scope != s.Of {
 			continue
 		}
-		out := openapi.Series{Name: s.Figure, Of: openapi.Escape(s.Of)}
+		out := openapi.Series{Name: s.Figure, Scope: openapi.Escape(s.Of)}
 		for _, p := range s.Points {
-			out.At, out.Least, out.Mean, out.Most = append(out.At, p.At.Unix()), append(out.Least, p.Least),
-				append(out.Mean, p.Mean), append(out.Most, p.Most)
+			out.Timestamps = append(out.Timestamps, p.At.Unix())
+			out.Min, out.Mean, out.Max = append(out.Min, p.Least), append(out.Mean, p.Mean), append(out.Max, p.Most)
 		}
 		all = append(all, out)
 	}

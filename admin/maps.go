@@ -48,23 +48,23 @@ func (h *handler) maps(w http.ResponseWriter, _ *request) error {
 	all := []openapi.Map{}
 	for _, m := range h.cluster.Maps() {
 		all = append(all, openapi.Map{
-			Name:         m.Name,
-			NameEscaped:  ifEscaped(m.Name),
-			Keys:         m.Keys,
-			Values:       m.Values,
-			Partitioned:  m.Partitioned,
-			Entries:      m.Entries,
-			Bytes:        m.Bytes,
-			TTL:          m.TTL.Milliseconds(),
-			MaxIdle:      m.MaxIdle.Milliseconds(),
-			RefreshAfter: m.RefreshAfter.Milliseconds(),
-			MaxEntries:   int64(m.MaxEntries),
-			MaxBytes:     m.MaxBytes,
-			Policy:       m.Policy,
-			Hits:         m.Hits,
-			Misses:       m.Misses,
-			Evictions:    m.Evictions,
-			Expirations:  m.Expirations,
+			Name:          m.Name,
+			NameEscaped:   ifEscaped(m.Name),
+			KeyType:       m.KeyType,
+			ValueEncoding: m.ValueEncoding,
+			Partitioned:   m.Partitioned,
+			Entries:       m.Entries,
+			Bytes:         m.Bytes,
+			TTL:           m.TTL.Milliseconds(),
+			MaxIdle:       m.MaxIdle.Milliseconds(),
+			RefreshAfter:  m.RefreshAfter.Milliseconds(),
+			MaxEntries:    int64(m.MaxEntries),
+			MaxBytes:      m.MaxBytes,
+			Policy:        m.Policy,
+			Hits:          m.Hits,
+			Misses:        m.Misses,
+			Evictions:     m.Evictions,
+			Expirations:   m.Expirations,
 		})
 	}
 	return writeJSON(w, map[string]any{"maps": all})
@@ -130,7 +130,7 @@ func (h *handler) clear(_ http.ResponseWriter, r *request) error {
 	if unescaped, err := url.PathUnescape(confirmed); confirmed != name && (err != nil || unescaped != name) {
 		return problem{
 			Status: http.StatusBadRequest,
-			Type:   "imdgo:not-confirmed",
+			Type:   "imdgo:confirmation-required",
 			Detail: fmt.Sprintf("to remove all entries, send the header %s: %s", confirmHeader, r.PathValue("map")),
 		}
 	}

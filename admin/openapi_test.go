@@ -176,11 +176,11 @@ func TestEveryRouteIsDocumented(t *testing.T) {
 func TestSchemaFindsDifferences(t *testing.T) {
 	d := load(t)
 	for text, valid := range map[string]bool{
-		`{"name":"a","of":"","at":[1],"least":[1],"mean":[1.5],"most":[2]}`:             true,
-		`{"name":"a","of":"","at":[1],"least":[1],"mean":[1.5]}`:                        false,
-		`{"name":"a","of":"","at":[1.5],"least":[1],"mean":[1.5],"most":[2]}`:           false,
-		`{"name":"a","of":"","at":[1],"least":[1],"mean":[1.5],"most":[2],"other":1}`:   false,
-		`{"name":"a","of":null,"at":[1],"least":[1],"mean":[1.5],"most":[2],"other":1}`: false,
+		`{"name":"a","scope":"","timestamps":[1],"min":[1],"mean":[1.5],"max":[2]}`:             true,
+		`{"name":"a","scope":"","timestamps":[1],"min":[1],"mean":[1.5]}`:                       false,
+		`{"name":"a","scope":"","timestamps":[1.5],"min":[1],"mean":[1.5],"max":[2]}`:           false,
+		`{"name":"a","scope":"","timestamps":[1],"min":[1],"mean":[1.5],"max":[2],"other":1}`:   false,
+		`{"name":"a","scope":null,"timestamps":[1],"min":[1],"mean":[1.5],"max":[2],"other":1}`: false,
 	} {
 		var v any
 		_ = json.Unmarshal([]byte(text), &v)

@@ -41,7 +41,7 @@ func conflict(now uint64) error {
 	}
 	return problem{
 		Status:  http.StatusPreconditionFailed,
-		Type:    "imdgo:version-differs",
+		Type:    "imdgo:version-mismatch",
 		Detail:  detail,
 		Applied: "no",
 		Version: &now,

@@ -84,7 +84,7 @@ func serve(ctx context.Context, c *imdgo.Cache, addr string, config *tls.Config,
 		ConnState:         conns.changed,
 		ErrorLog:          slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
 	}
-	h.managed.AddEvent(slog.LevelInfo, "admin_listens", "the management API can be reached",
+	h.managed.AddEvent(slog.LevelInfo, "admin_listening", "the management API can be reached",
 		map[string]string{"address": listener.Addr().String()})
 	served := make(chan error, 1)
 	serving := panics.Group{Fail: func(err error) { served <- err }}

@@ -41,7 +41,7 @@ func start(t *testing.T, c *imdgo.Cache, config *tls.Config, opts ...Option) str
 	for {
 		events, _, changed := manage.Of(c).Events(before)
 		for _, e := range events {
-			if e.Name == "admin_listens" {
+			if e.Name == "admin_listening" {
 				return e.Details["address"]
 			}
 		}
@@ -184,7 +184,7 @@ func TestClientCertificatesReplaceTokens(t *testing.T) {
 		t.Errorf("a valid certificate got %d", status)
 	}
 	events, _, _ := manage.Of(c).Events(0)
-	if by := events[len(events)-1].Details["by"]; !strings.HasPrefix(by, "ada") {
+	if by := events[len(events)-1].Details["actor"]; !strings.HasPrefix(by, "ada") {
 		t.Errorf("the log says that %q has deleted the entry", by)
 	}
 	stranger := &tls.Config{RootCAs: person.RootCAs, ServerName: "localhost"}

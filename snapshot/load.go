@@ -141,7 +141,7 @@ func (f *FileStore) misnamed(name string) bool {
 	if json.NewDecoder(file).Decode(&meta) != nil || meta.ID == name {
 		return false
 	}
-	f.cfg.Log.Warn("removing a damaged snapshot", "event", "snapshot_damaged", "path", filepath.Dir(file.Name()),
+	f.cfg.Log.Warn("removing a damaged snapshot", "event", "snapshot_corrupted", "path", filepath.Dir(file.Name()),
 		"id", meta.ID)
 	return true
 }

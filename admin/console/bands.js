@@ -43,13 +43,13 @@ function compress(list, step) {
 export function timeline() {
   const { step, seconds } = range()
   const led = new Map()
-  for (const id of owners('leads')) {
-    const s = seriesOf('leads', id)
-    s.at.forEach((at, i) => {
+  for (const id of owners('is_leader')) {
+    const s = seriesOf('is_leader', id)
+    s.timestamps.forEach((at, i) => {
       if (!(led.get(at)?.share >= s.mean[i])) led.set(at, { share: s.mean[i], id })
     })
   }
-  const present = leader()?.id
+  const present = leader()?.node_id
   const parts = compress(
     [...led]
       .sort((a, b) => a[0] - b[0])
@@ -94,15 +94,15 @@ const addressOf = id => id.split('/')[0]
 /** memberBands show for each member when it led, followed, or did not answer. */
 export function memberBands() {
   const { step } = range()
-  const all = [...new Set(owners('leads').flatMap(id => seriesOf('leads', id).at))].sort((a, b) => a - b)
+  const all = [...new Set(owners('is_leader').flatMap(id => seriesOf('is_leader', id).timestamps))].sort((a, b) => a - b)
   return h(
     'div.bands',
     data.members.map(m => {
       const known = new Map()
-      for (const id of owners('leads').filter(id => addressOf(id) === addressOf(m.id))) {
+      for (const id of owners('is_leader').filter(id => addressOf(id) === addressOf(m.node_id))) {
         // also of its former processes
-        const s = seriesOf('leads', id)
-        s.at.forEach((at, i) => known.set(at, Math.max(s.mean[i], known.get(at) ?? 0)))
+        const s = seriesOf('is_leader', id)
+        s.timestamps.forEach((at, i) => known.set(at, Math.max(s.mean[i], known.get(at) ?? 0)))
       }
       const first = Math.min(...known.keys())
       const parts = compress(
@@ -117,7 +117,7 @@ export function memberBands() {
         ),
         step,
       )
-      return [h('b', { key: m.id }, m.name), h('div.band', { key: m.id }, ribbon(parts))]
+      return [h('b', { key: m.node_id }, m.name), h('div.band', { key: m.node_id }, ribbon(parts))]
     }),
     h('span'),
     times(),

@@ -15,7 +15,7 @@ export const data = {
   door: '', // the reason why the member wants a token
 }
 
-const series = new Map() // by figure and owner: { name, of, at, least, mean, most }
+const series = new Map() // by figure and owner: { name, scope, timestamps, min, mean, max }
 let shown = null // the range that the series cover
 let next = '0' // where the events go on
 let heard = 0 // when the last answer came, by performance.now
@@ -93,41 +93,41 @@ async function pollSeries(now) {
   if (whole) series.clear()
   shown = r
   for (const s of answer.series) {
-    const key = s.name + '\n' + s.of
+    const key = s.name + '\n' + s.scope
     const old = series.get(key)
     if (!old) {
       series.set(key, s)
       continue
     }
-    const begin = old.at.findIndex(at => at > now - r.seconds - r.step)
-    const end = old.at.findLastIndex(at => at < s.at[0]) + 1
-    for (const column of ['at', 'least', 'mean', 'most']) old[column] = [...old[column].slice(Math.max(begin, 0), end), ...s[column]]
+    const begin = old.timestamps.findIndex(at => at > now - r.seconds - r.step)
+    const end = old.timestamps.findLastIndex(at => at < s.timestamps[0]) + 1
+    for (const column of ['timestamps', 'min', 'mean', 'max']) old[column] = [...old[column].slice(Math.max(begin, 0), end), ...s[column]]
   }
 }
 
-const none = { at: [], least: [], mean: [], most: [] }
+const none = { timestamps: [], min: [], mean: [], max: [] }
 
 /** seriesOf returns the values of a figure, of a member or of a map. */
-export const seriesOf = (name, of = '') => series.get(name + '\n' + of) ?? none
-export const owners = name => [...series.values()].filter(s => s.name === name && s.of !== '').map(s => s.of)
+export const seriesOf = (name, scope = '') => series.get(name + '\n' + scope) ?? none
+export const owners = name => [...series.values()].filter(s => s.name === name && s.scope !== '').map(s => s.scope)
 
 /** valueAt returns the mean of a series at a moment in milliseconds since 1970, or the last one if the moment is 0. It is undefined if there is none. */
 export function valueAt(s, at) {
-  const last = s.at.length - 1
-  if (!at) return s.at[last] > data.now / 1000 - 3 * (shown ?? range()).step - 3 ? s.mean[last] : undefined
-  const i = s.at.findLastIndex(t => t <= at / 1000)
-  return i >= 0 && at / 1000 - s.at[i] < (shown ?? range()).step ? s.mean[i] : undefined
+  const last = s.timestamps.length - 1
+  if (!at) return s.timestamps[last] > data.now / 1000 - 3 * (shown ?? range()).step - 3 ? s.mean[last] : undefined
+  const i = s.timestamps.findLastIndex(t => t <= at / 1000)
+  return i >= 0 && at / 1000 - s.timestamps[i] < (shown ?? range()).step ? s.mean[i] : undefined
 }
 
 /** nameOf returns the name of a member. For one that has left, it follows Names in internal/members. */
 export function nameOf(id) {
   const addressOf = id => id.split('/')[0].replace(/:6701$/, '')
   const labelOf = id => (/^(\[|[\d.:]+$)/.test(addressOf(id)) ? addressOf(id) : addressOf(id).split('.')[0])
-  const member = data.members.find(m => addressOf(m.id) === addressOf(id))
-  return member?.name ?? (data.members.some(m => labelOf(m.id) === labelOf(id)) ? addressOf(id) : labelOf(id))
+  const member = data.members.find(m => addressOf(m.node_id) === addressOf(id))
+  return member?.name ?? (data.members.some(m => labelOf(m.node_id) === labelOf(id)) ? addressOf(id) : labelOf(id))
 }
 
-export const self = () => data.members.find(m => m.id === data.status.node_id)
+export const self = () => data.members.find(m => m.node_id === data.status.node_id)
 export const leader = () => data.members.find(m => m.role === 'leader' && !m.error)
 export const voters = () => data.members.filter(m => m.role !== 'non-voter')
 export const majority = () => Math.floor(voters().length / 2) + 1

@@ -34,7 +34,7 @@ async function check(e) {
   if (performance.now() - e.checked < 900) return
   e.checked = performance.now()
   try {
-    const { version, ttl_ms } = (await call('get', e.at, { form: 'none' })).json
+    const { version, ttl_ms } = (await call('get', e.at, { format: 'none' })).json
     const found = version === e.version || data.status.values_hidden ? { version } : await read(e.at)
     Object.assign(e, found, { deadline: ttl_ms === null ? 0 : live() + ttl_ms, isMissing: false, error: '' })
   } catch (problem) {

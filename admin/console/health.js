@@ -12,19 +12,19 @@ const stopped = new Set() // the members that the user has chosen
 const CHECKS = [
   [
     'Majority',
-    ['quorum_lost', 'no_spare_voter', 'members_missing'],
+    ['quorum_lost', 'quorum_at_risk', 'members_missing'],
     () => `${voters().filter(m => !m.error).length} of ${voters().length} voters answer, and ${majority()} are needed for writes`,
   ],
   ['Leader', ['no_leader', 'quorum_lost'], () => (leader() ? leader().name + ' leads' : 'none')],
-  ['Members', ['member_unreachable', 'drained', 'closed'], () => 'all answer'],
-  ['Replicas', ['member_behind', 'member_slow', 'not_readable', 'replicas_diverged'], () => `at most ${int(Math.max(100, ...data.members.map(m => m.lag_entries)))} log entries behind`],
-  ['Partitions', ['partition_incomplete', 'partition_in_one_zone', 'partition_without_room', 'partition_lost', 'partition_unavailable', 'placement_refused'], () => (data.partitions.length ? 'all have their copies' : 'not used')],
-  ['Memory', ['budget_misfit', 'partition_full', 'writes_refused'], () => percent((100 * data.status.accounted_bytes) / data.status.budget_bytes) + ' of the budget is used'],
-  ['Disk', ['disk_failed', 'data_dirs_differ'], () => 'no error'],
-  ['Clocks', ['clock_differs'], () => 'at most ' + span(Math.max(0.001, ...data.members.map(m => Math.abs(m.clock_offset_seconds)))) + ' apart'],
-  ['Releases', ['versions_differ'], () => 'all ' + data.status.version],
-  ['Settings', ['settings_differ', 'foreign_cluster', 'two_clusters', 'cluster_without_leader'], () => 'the same on all members'],
-  ['Network port', ['port_open', 'handshake_fails', 'certificate_expires'], () => 'protected, or on this machine only'],
+  ['Members', ['member_unreachable', 'member_drained', 'cache_closed'], () => 'all answer'],
+  ['Replicas', ['member_lagging', 'member_slow', 'not_readable', 'replicas_diverged'], () => `at most ${int(Math.max(100, ...data.members.map(m => m.lag_entries)))} log entries behind`],
+  ['Partitions', ['partition_under_replicated', 'partition_zone_dependent', 'partition_out_of_memory', 'partition_lost', 'partition_unavailable', 'placement_rejected'], () => (data.partitions.length ? 'all have their copies' : 'not used')],
+  ['Memory', ['memory_budget_unsafe', 'partition_full', 'writes_rejected'], () => percent((100 * data.status.used_bytes) / data.status.budget_bytes) + ' of the budget is used'],
+  ['Disk', ['disk_failed', 'data_dir_mismatch'], () => 'no error'],
+  ['Clocks', ['clock_skew'], () => 'at most ' + span(Math.max(0.001, ...data.members.map(m => Math.abs(m.clock_offset_seconds)))) + ' apart'],
+  ['Releases', ['version_mismatch'], () => 'all ' + data.status.version],
+  ['Settings', ['config_mismatch', 'foreign_cluster', 'split_brain', 'cluster_leaderless'], () => 'the same on all members'],
+  ['Network port', ['port_insecure', 'handshake_failed', 'certificate_expiring'], () => 'protected, or on this machine only'],
 ]
 
 /** health answers: What is wrong, and what if these members stopped? */
@@ -60,13 +60,13 @@ export function health() {
         data.members.map(m =>
           h(
             'label',
-            { key: m.id },
+            { key: m.node_id },
             h('input', {
               type: 'checkbox',
-              checked: stopped.has(m.id) || m.error !== '',
+              checked: stopped.has(m.node_id) || m.error !== '',
               disabled: m.error !== '',
               onchange: e => {
-                stopped[e.target.checked ? 'add' : 'delete'](m.id)
+                stopped[e.target.checked ? 'add' : 'delete'](m.node_id)
                 redraw()
               },
             }),
@@ -96,19 +96,19 @@ function good(title, found, isPartial) {
 const failed = p =>
   h(
     'tr',
-    { key: p.name + p.member + p.text, class: p.severe ? 'bad' : 'warn' },
+    { key: p.name + p.node_id + p.text, class: p.severe ? 'bad' : 'warn' },
     h('td', icon(SIGNS[p.severe ? 'bad' : 'warn'], p.severe ? 'failed' : 'warning')),
     h('td', h('b', p.title)),
     h('td', sentence(p.text), ' ', h('a', { href: `${GUIDE}#${p.name}`, target: '_blank', rel: 'noreferrer' }, 'What to do')),
   )
 
 function outcome() {
-  const gone = data.members.filter(m => m.error || stopped.has(m.id))
+  const gone = data.members.filter(m => m.error || stopped.has(m.node_id))
   if (!gone.length) return h('p.dim', 'Tick one or more.')
   const rest = data.members.length - gone.length
   const left = voters().filter(m => !gone.includes(m)).length
   const writes = left >= majority()
-  const lost = data.partitions.filter(p => p.copies.every(id => gone.some(m => m.id === id))).length
+  const lost = data.partitions.filter(p => p.replicas.every(id => gone.some(m => m.node_id === id))).length
   const rows = [
     writes
       ? gone.some(m => m.role === 'leader' && !m.error)
@@ -171,7 +171,7 @@ function recovery() {
 }
 
 function recover(me) {
-  const gone = data.partitions.filter(p => !p.copies.includes(me.id)).length
+  const gone = data.partitions.filter(p => !p.replicas.includes(me.node_id)).length
   confirm({
     title: `Let ${me.name} go on without the missing voters?`,
     word: me.name,
@@ -186,7 +186,7 @@ function recover(me) {
       h('b', 'Make sure that the processes of the missing members do not run. Otherwise there are two clusters.'),
     ],
     async act() {
-      await request('POST', 'v1/recover', { headers: { 'X-Imdgo-Confirm': me.id }, seconds: 30 })
+      await request('POST', 'v1/recover', { headers: { 'X-Imdgo-Confirm': me.node_id }, seconds: 30 })
       return me.name + ' goes on.'
     },
   })
@@ -209,7 +209,7 @@ async function compare() {
   redraw()
   try {
     const { replicas } = (await post('v1/verify', { seconds: 60, changes: false })).json
-    Object.assign(compared, { level: 'dim', text: `All ${replicas.length} copies are equal, on ${new Set(replicas.map(r => nameOf(r.member))).size} members.` })
+    Object.assign(compared, { level: 'dim', text: `All ${replicas.length} copies are equal, on ${new Set(replicas.map(r => nameOf(r.node_id))).size} members.` })
   } catch (e) {
     Object.assign(compared, { level: 'bad', text: explain(e) })
   }

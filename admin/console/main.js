@@ -34,9 +34,9 @@ function headline() {
       `${nameOf(data.status.node_id)} does not answer this page`,
       `The figures are ${span(silence())} old. The page tries again each second. If another member serves the console, open the console there.`,
     ]
-  const [late] = data.status.level === 'ok' ? data.problems : [] // it has begun between two requests
+  const [late] = data.status.health === 'ok' ? data.problems : [] // it has begun between two requests
   if (late) return [late.severe ? 'bad' : 'warn', late.title, sentence(late.text)]
-  return [data.status.level, data.status.headline, data.status.advice]
+  return [{ ok: 'ok', warning: 'warn', critical: 'bad' }[data.status.health], data.status.headline, data.status.advice]
 }
 
 /** signs returns the pages that need attention, with the level of the problem. */
@@ -46,7 +46,7 @@ function signs() {
     const level = p.severe ? 'bad' : 'warn'
     const page = /^partition/.test(p.name)
       ? 'partitions'
-      : p.name === 'writes_refused'
+      : p.name === 'writes_rejected'
         ? 'maps'
         : /^(quorum|no_|member|drained|not_readable)/.test(p.name)
           ? 'members'

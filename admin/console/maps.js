@@ -30,7 +30,7 @@ function verdict() {
   const atLimit = data.maps.filter(isAtLimit).map(m => mapTitle(m.name))
   return [
     hits + misses > 0 && `${percent((100 * hits) / (hits + misses))} of the reads find an entry.`,
-    data.problems.some(p => p.name === 'writes_refused')
+    data.problems.some(p => p.name === 'writes_rejected')
       ? 'Writes to a full map fail.'
       : budget > 0 && used > 0.97 * budget
         ? 'The memory is full, so writes evict other entries.'
@@ -43,7 +43,7 @@ function verdict() {
 
 /** filling shows which maps take the memory of this member. Partitioned maps are spread over all members. */
 function filling() {
-  const { accounted_bytes: used, budget_bytes: budget, budget_of, entry_bytes, entry_budget_bytes } = data.status
+  const { used_bytes: used, budget_bytes: budget, budget_node_id, entry_bytes, entry_budget_bytes } = data.status
   const whole = sortedMaps().filter(m => !m.partitioned && m.bytes > 0)
   const parts = whole.slice(0, 3).map(m => [mapTitle(m.name), m.bytes])
   if (whole.length > 3) parts.push(['other maps', whole.slice(3).reduce((sum, m) => sum + m.bytes, 0)])
@@ -55,7 +55,7 @@ function filling() {
     h(
       'div.bar',
       h('h2', 'What fills the memory'),
-      h('span.dim', `${bytes(used)} of ${bytes(budget)}. Every member keeps to the smallest budget, that of ${nameOf(budget_of)}.`),
+      h('span.dim', `${bytes(used)} of ${bytes(budget)}. Every member keeps to the smallest budget, that of ${nameOf(budget_node_id)}.`),
     ),
     h(
       'div.filling',
@@ -86,7 +86,7 @@ function detail(m) {
       'div.bar',
       h('a.button.quiet.back', { href: link('maps') }, '‹ Maps'),
       h('h2', mapTitle(m.name)),
-      h('span.dim', `keys: ${m.keys}, values: ${m.values}`),
+      h('span.dim', `keys: ${m.key_type}, values: ${m.value_encoding}`),
       h('a.button.right', { href: link('entries', { map: mapKey(m.name) }) }, 'Show its entries'),
     ),
     may('admin')

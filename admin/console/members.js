@@ -32,9 +32,9 @@ function actions(m) {
     m.role === 'leader'
       ? data.members.length > 1 &&
         h('button.button', { onclick: () => transfer('~any', `Move the leadership away from ${m.name}?`, 'Another member') }, 'Hand over…')
-      : m.role === 'follower' && h('button.button', { onclick: () => transfer(m.id, `Make ${m.name} the leader?`, m.name) }, 'Make leader…'),
+      : m.role === 'follower' && h('button.button', { onclick: () => transfer(m.node_id, `Make ${m.name} the leader?`, m.name) }, 'Make leader…'),
     ' ',
-    h('button.button', { onclick: () => drain(m), disabled: !m.may_stop, title: m.may_stop ? null : m.needed }, 'Drain…'),
+    h('button.button', { onclick: () => drain(m), disabled: !m.safe_to_stop, title: m.safe_to_stop ? null : m.stop_blocker }, 'Drain…'),
   ]
 }
 
@@ -67,7 +67,7 @@ const drain = m =>
     danger: true,
     word: m.name,
     async act() {
-      await post(memberPath(m.id) + ':drain', { seconds: 70 })
+      await post(memberPath(m.node_id) + ':drain', { seconds: 70 })
       return m.name + ' is out of service.'
     },
   })
@@ -80,7 +80,7 @@ const remove = m =>
     danger: true,
     word: m.name,
     async act() {
-      await request('DELETE', memberPath(m.id))
+      await request('DELETE', memberPath(m.node_id))
       return m.name + ' has been removed.'
     },
   })

@@ -11,9 +11,9 @@ export function partitions() {
       h('div.empty', h('p', 'A partitioned map is spread over the members, so it can be larger than the memory of one. OpenPartitionedMap creates one.')),
     ]
   }
-  const away = id => data.members.find(m => m.id === id)?.error !== ''
-  const incomplete = data.partitions.filter(p => p.copies.filter(id => !away(id)).length < p.wanted)
-  const silent = data.partitions.filter(p => p.copies.every(away)).length
+  const away = id => data.members.find(m => m.node_id === id)?.error !== ''
+  const incomplete = data.partitions.filter(p => p.replicas.filter(id => !away(id)).length < p.desired_replicas)
+  const silent = data.partitions.filter(p => p.replicas.every(away)).length
   const text = !leader()
     ? 'The cluster has no leader, so the members make no new copies.'
     : silent
@@ -37,13 +37,13 @@ export function partitions() {
             columns.map(m =>
               h(
                 'th.center.named',
-                { key: m.id },
+                { key: m.node_id },
                 h('b', m.name),
                 h(
                   'small.below',
                   m.error
                     ? 'no answer'
-                    : `leads ${data.partitions.filter(p => p.leader === m.id).length} of ${data.partitions.filter(p => p.copies.includes(m.id)).length}`,
+                    : `leads ${data.partitions.filter(p => p.leader === m.node_id).length} of ${data.partitions.filter(p => p.replicas.includes(m.node_id)).length}`,
                 ),
               ),
             ),
@@ -55,17 +55,17 @@ export function partitions() {
         h(
           'tbody',
           data.partitions.map(p => {
-            const live = p.copies.filter(id => !away(id)).length
+            const live = p.replicas.filter(id => !away(id)).length
             return h(
               'tr',
-              { key: p.number },
-              h('td.num', p.number),
-              columns.map(m => h('td', { key: m.id }, cell(p, m))),
+              { key: p.id },
+              h('td.num', p.id),
+              columns.map(m => h('td', { key: m.node_id }, cell(p, m))),
               h(
                 'td.state.nowrap',
-                { class: live < p.wanted ? 'warn' : 'faint' },
-                `${live} of ${p.wanted} copies`,
-                p.lost > 0 && h('small.below.warn', `lost its entries ${when(Date.parse(p.lost_at), data.now)}`),
+                { class: live < p.desired_replicas ? 'warn' : 'faint' },
+                `${live} of ${p.desired_replicas} copies`,
+                p.loss_count > 0 && h('small.below.warn', `lost its entries ${when(Date.parse(p.lost_at), data.now)}`),
               ),
               h('td.num.state', int(p.entries)),
               h('td.num.state.nowrap', bytes(p.bytes)),
@@ -79,7 +79,7 @@ export function partitions() {
 }
 
 function cell(p, m) {
-  if (!p.copies.includes(m.id)) return h('span.cell.without', h('span.sr', 'none'))
+  if (!p.replicas.includes(m.node_id)) return h('span.cell.without', h('span.sr', 'none'))
   if (m.error) return h('span.cell.without', 'no answer')
-  return p.leader === m.id ? h('span.cell.leads', 'leads') : h('span.cell', 'copy')
+  return p.leader === m.node_id ? h('span.cell.leads', 'leads') : h('span.cell', 'copy')
 }

@@ -29,12 +29,12 @@ export const choice = (label, items, current, address) =>
 /** mayStop says whether a member may stop now. */
 function mayStop(m) {
   if (m.error) return [leader() ? 'warn' : 'bad', 'See if it runs']
-  if (m.may_stop) return ['', m.role === 'leader' && data.members.length > 1 ? 'Yes, with Close' : 'Yes']
-  return [data.status.level === 'ok' ? '' : leader() ? 'warn' : 'bad', 'No: ' + m.needed]
+  if (m.safe_to_stop) return ['', m.role === 'leader' && data.members.length > 1 ? 'Yes, with Close' : 'Yes']
+  return [data.status.health === 'ok' ? '' : leader() ? 'warn' : 'bad', 'No: ' + m.stop_blocker]
 }
 
 /** heard says when the leader has heard from a member. Figures that mean nothing do not move. */
-const heard = m => (m.silent_seconds >= 3 || m.error ? span(Math.max(1, Math.ceil(m.silent_seconds))) : '< 3 s') + ' ago'
+const heard = m => (m.last_seen_age_seconds >= 3 || m.error ? span(Math.max(1, Math.ceil(m.last_seen_age_seconds))) : '< 3 s') + ' ago'
 
 /** memberTable shows the members. On their own page, actions is a function that returns the buttons of a member. */
 export function memberTable(actions) {
@@ -70,7 +70,7 @@ export function memberTable(actions) {
         const away = m.error !== ''
         return h(
           'tr',
-          { key: m.id, class: away && 'away' },
+          { key: m.node_id, class: away && 'away' },
           h(
             'td.keep.named',
             h('span.dot', { class: away ? 'off' : m.role === 'leader' && 'leads' }),
@@ -94,7 +94,7 @@ export function memberTable(actions) {
             { class: away && 'optional' },
             away
               ? '–'
-              : [meter(m.accounted_bytes / data.status.budget_bytes), bytes(m.accounted_bytes), h('span.faint', ' of ' + bytes(data.status.budget_bytes))],
+              : [meter(m.used_bytes / data.status.budget_bytes), bytes(m.used_bytes), h('span.faint', ' of ' + bytes(data.status.budget_bytes))],
           ),
           actions && [h('td.optional.extra', m.version), h('td.keep.wide.num', actions(m))],
         )
@@ -110,7 +110,7 @@ function hitRatio(m) {
   return hits + misses ? (100 * hits) / (hits + misses) : undefined
 }
 
-const lastMinute = s => s.mean.reduce((sum, v, i) => (s.at[i] > (moment() || time()) / 1000 - 60 && s.at[i] <= (moment() || time()) / 1000 ? sum + v : sum), 0)
+const lastMinute = s => s.mean.reduce((sum, v, i) => (s.timestamps[i] > (moment() || time()) / 1000 - 60 && s.timestamps[i] <= (moment() || time()) / 1000 ? sum + v : sum), 0)
 const recent = (name, figure, at = moment()) => valueAt(seriesOf(figure, name), at)
 
 /** readsOf and evictionsOf return the present rates of a map, undefined if the map is not among the largest. */
@@ -190,7 +190,7 @@ export function mapTable(chosen) {
 }
 
 /** levelOf returns the sign of an event. The changes that people make are warnings in the log, so that it has them, but no trouble. */
-export const levelOf = e => (e.level === 'error' ? 'bad' : e.level === 'warn' && !e.details?.by ? 'warn' : 'info')
+export const levelOf = e => (e.level === 'error' ? 'bad' : e.level === 'warn' && !e.details?.actor ? 'warn' : 'info')
 
 /** eventRow shows one event, or several that say the same. Without details it takes one line. */
 export function eventRow([e, ...more], details) {
@@ -198,7 +198,7 @@ export function eventRow([e, ...more], details) {
   const [subject, text] = describe(e)
   return h(
     'li',
-    { key: e.time + e.name + e.member + e.text, class: Math.abs(e.at - Number(state.q.at)) < 3000 && 'near' },
+    { key: e.time + e.name + e.node_id + e.text, class: Math.abs(e.at - Number(state.q.at)) < 3000 && 'near' },
     h('time', { title: clock(e.at) }, when(e.at, time())),
     h('span', { class: level }, icon(SIGNS[level], { info: 'note', warn: 'warning', bad: 'error' }[level])),
     h('span.what', { title: e.text }, h('b', subject), text, more.length > 0 && h('span.faint', ` (${more.length + 1} times)`)),

@@ -5,28 +5,28 @@ import { bytes, clock, int, span } from './format.js'
 import { mapTitle } from './state.js'
 
 const PHRASES = {
-  address_may_move: 'can lose its address to another member',
-  admin_listens: 'serves the management API',
-  budget_misfit: 'has a memory budget that does not fit',
-  cluster_founded: 'has founded a new, empty cluster',
-  cluster_recovered: 'was told to go on without the missing voters',
-  data_dirs_differ: 'has no data directory',
+  address_unstable: 'can lose its address to another member',
+  admin_listening: 'serves the management API',
+  memory_budget_unsafe: 'has a memory budget that does not fit',
+  cluster_bootstrapped: 'has founded a new, empty cluster',
+  recovery_requested: 'was told to go on without the missing voters',
+  data_dir_mismatch: 'has no data directory',
   disk_failed: 'cannot write to its disk',
-  drain_ended: 'is in service again, because its process was not ended',
-  drained: 'is out of service',
-  entries_unreadable: 'has entries that a program cannot read',
-  entry_deleted: d => `: ${d.by} has deleted ${short(d.key)}`,
-  entry_set: d => `: ${d.by} has set ${short(d.key)}`,
-  entry_ttl_changed: d => `: ${d.by} has changed when ${short(d.key)} expires`,
-  joining: 'joins the cluster',
+  drain_expired: 'is in service again, because its process was not ended',
+  member_drained: 'is out of service',
+  decode_failed: 'has entries that a program cannot read',
+  entry_deleted: d => `: ${d.actor} has deleted ${short(d.key)}`,
+  entry_set: d => `: ${d.actor} has set ${short(d.key)}`,
+  entry_ttl_changed: d => `: ${d.actor} has changed when ${short(d.key)} expires`,
+  join_started: 'joins the cluster',
   leader_elected: 'leads the cluster',
   leader_lost: d => (d.group === undefined || d.group === '0' ? 'reports that the leader failed' : 'reports that the leader of a partition failed'),
   leader_stalled: d => (d.group === '0' ? 'cannot commit writes, and steps down' : 'cannot commit writes in a partition, and steps down'),
-  leadership_given_up: d =>
+  leader_stepped_down: d =>
     d.group === undefined || d.group === '0' ? 'does not reach a majority, and no longer leads' : 'does not reach a majority, and no longer leads a partition',
-  leadership_transferred: d => `: ${d.by} has made ${nameOf(d.to)} the leader`,
-  map_cleared: d => `was cleared by ${d.by}`,
-  map_configured: d => `: ${d.by} has changed the options`,
+  leadership_transferred: d => `: ${d.actor} has made ${nameOf(d.target)} the leader`,
+  map_cleared: d => `was cleared by ${d.actor}`,
+  map_configured: d => `: ${d.actor} has changed the options`,
   member_joined: 'has joined the cluster',
   member_left: 'has left in good order',
   member_reachable: 'answers again',
@@ -34,36 +34,36 @@ const PHRASES = {
   member_replaced: 'has taken the place of its former process',
   member_slow: 'is slow',
   member_unreachable: 'does not answer',
-  node_drained: d => `: ${d.by} has taken ${nameOf(d.member)} out of service`,
-  node_removed: d => `: ${d.by} has removed ${nameOf(d.member)}`,
-  partitions_take_memory: 'gives partitioned maps their part of the memory',
-  placement_refused: 'cannot use the placement of the partitions',
-  port_open: 'has a port without protection',
+  drain_requested: d => `: ${d.actor} has taken ${nameOf(d.target)} out of service`,
+  removal_requested: d => `: ${d.actor} has removed ${nameOf(d.target)}`,
+  partition_memory_reserved: 'gives partitioned maps their part of the memory',
+  placement_rejected: 'cannot use the placement of the partitions',
+  port_insecure: 'has a port without protection',
   quorum_lost: 'sees too few voters: writes fail',
-  quorum_regained: 'sees enough voters again: writes go on',
-  recovered: 'goes on without the missing voters',
-  rejoins: 'joins the cluster anew',
+  quorum_restored: 'sees enough voters again: writes go on',
+  cluster_recovered: 'goes on without the missing voters',
+  rejoin_started: 'joins the cluster anew',
   replicas_diverged: 'has found members with different entries',
-  starts_alone: 'starts alone, without a list of members',
-  state_received: 'has received all entries',
-  stopped: 'has stopped because of a fault',
-  two_clusters: 'has found a second cluster',
-  vote_given: 'has caught up, and votes',
-  vote_taken: 'is no longer a voter',
+  seeds_empty: 'starts alone, without a list of members',
+  snapshot_installed: 'has received all entries',
+  node_failed: 'has stopped because of a fault',
+  split_brain: 'has found a second cluster',
+  member_promoted: 'has caught up, and votes',
+  member_demoted: 'is no longer a voter',
 }
 
 /** phraseOf returns undefined for names without a phrase. Programs choose names as well, such as constructor. */
 const phraseOf = name => (Object.hasOwn(PHRASES, name) ? PHRASES[name] : undefined)
 
 /** UNKNOWN has words for details that an event does not have. */
-const UNKNOWN = { by: 'somebody', key: 'an entry', to: 'another member', member: 'a member' }
+const UNKNOWN = { actor: 'somebody', key: 'an entry', target: 'a member' }
 
 const short = key => (key.length > 60 ? key.slice(0, 60) + '…' : key)
 
 /** describe returns the subject of an event, and what has happened. */
 export function describe(e) {
   const d = e.details ?? {}
-  const subject = d.map !== undefined ? mapTitle(d.map) : nameOf(d.node ?? d.now ?? e.member)
+  const subject = d.map !== undefined ? mapTitle(d.map) : nameOf(d.node ?? e.node_id)
   const phrase = phraseOf(e.name)
   const text = typeof phrase === 'function' ? phrase({ ...UNKNOWN, ...d }) : (phrase ?? ': ' + readable('', e.text))
   return [subject, text.startsWith(':') ? text : ' ' + text]
@@ -82,10 +82,10 @@ export function grouped(events) {
 
 /** detailsOf returns the details that the sentence does not have. */
 export function detailsOf(e) {
-  const known = phraseOf(e.name) ? ['node', 'map', 'by', 'key', 'member', 'to', 'cluster', 'former', 'now', 'group'] : ['node', 'map']
+  const known = phraseOf(e.name) ? ['node', 'map', 'actor', 'key', 'target', 'cluster', 'previous_cluster', 'previous_node', 'group'] : ['node', 'map']
   return Object.entries(e.details ?? {})
     .filter(([name]) => !known.includes(name))
-    .map(([name, value]) => name.replaceAll(/[-_]/g, ' ') + ' ' + readable(name, value))
+    .map(([name, value]) => name.replaceAll('_', ' ') + ' ' + readable(name, value))
     .join(', ')
 }
 

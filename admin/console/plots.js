@@ -6,34 +6,34 @@ import { bytes, clock, count, int, percent, rate, span } from './format.js'
 import { moment, range } from './state.js'
 
 /** MARKS are the events that all plots show as a line. */
-const MARKS = new Set(['leader_lost', 'quorum_lost', 'member_unreachable', 'partition_lost', 'stopped', 'recovered'])
+const MARKS = new Set(['leader_lost', 'quorum_lost', 'member_unreachable', 'partition_lost', 'node_failed', 'cluster_recovered'])
 export const marks = () => data.events.filter(e => MARKS.has(e.name))
 
 /** ratio is the part of the reads that have found an entry. */
 function ratio(hits, misses) {
-  const lost = new Map(misses.at.map((at, i) => [at, misses.mean[i]]))
-  const out = { at: [], mean: [] }
-  hits.at.forEach((at, i) => {
+  const lost = new Map(misses.timestamps.map((at, i) => [at, misses.mean[i]]))
+  const out = { timestamps: [], mean: [] }
+  hits.timestamps.forEach((at, i) => {
     const reads = hits.mean[i] + (lost.get(at) ?? 0)
     if (reads > 0) {
-      out.at.push(at)
+      out.timestamps.push(at)
       out.mean.push((100 * hits.mean[i]) / reads)
     }
   })
-  return { ...out, least: out.mean, most: out.mean }
+  return { ...out, min: out.mean, max: out.mean }
 }
 
 /** furthest is the member that is the furthest behind, as one series. */
 function furthest() {
-  const of = owners('behind')
-  const at = [...new Set(of.flatMap(id => seriesOf('behind', id).at))].sort((a, b) => a - b)
+  const of = owners('lag_entries')
+  const at = [...new Set(of.flatMap(id => seriesOf('lag_entries', id).timestamps))].sort((a, b) => a - b)
   const most = new Map()
   for (const id of of) {
-    const s = seriesOf('behind', id)
-    s.at.forEach((t, i) => most.set(t, Math.max(most.get(t) ?? 0, s.most[i])))
+    const s = seriesOf('lag_entries', id)
+    s.timestamps.forEach((t, i) => most.set(t, Math.max(most.get(t) ?? 0, s.max[i])))
   }
   const values = at.map(t => most.get(t))
-  return { at, least: values, mean: values, most: values }
+  return { timestamps: at, min: values, mean: values, max: values }
 }
 
 const line = (series, color = 'c1', label = '') => ({ series, color, label })
@@ -54,7 +54,7 @@ export const PLOTS = [
   {
     id: 'latency',
     title: 'Write latency',
-    lines: () => [line(seriesOf('write_p50'), 'c1', 'p50'), line(seriesOf('write_p99'), 'c2', 'p99')],
+    lines: () => [line(seriesOf('write_p50_seconds'), 'c1', 'p50'), line(seriesOf('write_p99_seconds'), 'c2', 'p99')],
     text: span,
     axis: span,
     ticks: [0.001, 0.01, 0.1, 1],
@@ -63,10 +63,10 @@ export const PLOTS = [
   {
     id: 'memory',
     title: 'Memory',
-    lines: () => [line(seriesOf('memory'))],
+    lines: () => [line(seriesOf('used_bytes'))],
     text: bytes,
     axis: v => 'budget ' + bytes(v),
-    limit: () => seriesOf('budget').mean.at(-1),
+    limit: () => seriesOf('budget_bytes').mean.at(-1),
   },
   { id: 'evictions', title: 'Evicted', lines: () => [line(seriesOf('evictions'))], text: rate, axis: count },
   { id: 'expirations', title: 'Expired', lines: () => [line(seriesOf('expirations'))], text: rate, axis: count },
@@ -209,10 +209,10 @@ function draw(canvas, p, colors) {
 
   for (const l of lines)
     for (const run of runs(l.series, end - seconds, step)) {
-      const points = column => run.map(i => [x(l.series.at[i] + step / 2), y(l.series[column][i])])
+      const points = column => run.map(i => [x(l.series.timestamps[i] + step / 2), y(l.series[column][i])])
       g.fillStyle = colors[l.color]
       g.globalAlpha = 0.16
-      path(g, null, [...points('most'), ...points('least').reverse()])
+      path(g, null, [...points('max'), ...points('min').reverse()])
       g.globalAlpha = 1
       g.lineWidth = 1.5
       path(g, colors[l.color], points('mean'))
@@ -249,9 +249,9 @@ function path(g, stroke, points) {
 /** runs returns the indexes of points without a gap between them. */
 function runs(s, from, step) {
   const out = []
-  s.at.forEach((at, i) => {
+  s.timestamps.forEach((at, i) => {
     if (at < from - step) return
-    if (out.length && at - s.at[i - 1] <= step) out.at(-1).push(i)
+    if (out.length && at - s.timestamps[i - 1] <= step) out.at(-1).push(i)
     else out.push([i])
   })
   return out
@@ -262,8 +262,8 @@ function vertical(p, lines, height) {
   let most = 0
   let least = Infinity
   for (const l of lines) {
-    for (const v of l.series.most) most = Math.max(most, v)
-    for (const v of l.series.least) least = Math.min(least, v)
+    for (const v of l.series.max) most = Math.max(most, v)
+    for (const v of l.series.min) least = Math.min(least, v)
   }
   const limit = p.limit?.() ?? 0
   const top = p.top ?? (p.ticks ? Math.max(most, p.ticks[0] * 1.2) * 3 : limit > 0 ? Math.max(most, limit) * 1.08 : round(most * 1.15))

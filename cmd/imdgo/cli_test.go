@@ -228,7 +228,7 @@ func TestLookingCommands(t *testing.T) {
 	wants(t, "maps", exitOK, "(default)", "")
 	wants(t, "events", exitOK, "leader_elected", "")
 	wants(t, "doctor", exitOK, "Nothing is wrong.", "")
-	wants(t, "verify", exitOK, "1 copies", "")
+	wants(t, "verify", exitOK, "1 replicas", "")
 	wants(t, "top -n 1", exitOK, "The last 1m0s", "")
 	for _, verb := range []string{"status", "members", "maps", "events", "doctor", "verify"} {
 		if _, out, _ := command(t, "", verb, "-json"); !json.Valid([]byte(out)) {
@@ -334,7 +334,7 @@ func TestDoctorOnBrokenClusters(t *testing.T) {
 	until("doctor", exitOK, "Nothing is wrong")
 	until("transfer n2", exitOK)
 	c.Kill("n3")
-	until("doctor", exitUnhealthy, "member_unreachable on n3", "no_spare_voter")
+	until("doctor", exitUnhealthy, "member_unreachable on n3", "quorum_at_risk")
 	until("status", exitOK, "warning")
 	until("members", exitOK, "writes would fail")
 	until("remove n3", exitOK)

@@ -43,7 +43,7 @@ type options struct {
 
 	defaultMap bool // clear names the default map
 
-	entry openapi.Call // the options that go to the member as they are
+	entry openapi.EntryRequest // the options that go to the member as they are
 
 	stored, text, zero, follow, console bool
 	frames                              int

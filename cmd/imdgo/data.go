@@ -43,7 +43,7 @@ func (c *cli) call(action, key string, result any) error {
 // get prints a value so that set reads it as the same one.
 func (c *cli) get(args []string) error {
 	if c.stored {
-		c.entry.Form = "stored"
+		c.entry.Format = "stored"
 	}
 	var e openapi.Entry
 	if err := c.call("get", args[0], &e); err != nil {
@@ -143,7 +143,7 @@ func (c *cli) clear(args []string) error {
 
 func (c *cli) ttl(args []string) error {
 	var e openapi.Entry
-	c.entry.Form = "none"
+	c.entry.Format = "none"
 	if err := c.call("get", args[0], &e); err != nil {
 		return err
 	}

@@ -55,14 +55,15 @@ func (c *cli) status([]string) error {
 	if err == nil {
 		err = c.show(s, func(to printer) { summary(to, &s, all) })
 	}
-	if err == nil && s.Level == "bad" {
+	if err == nil && s.Health == "critical" {
 		return exit(exitUnhealthy)
 	}
 	return err
 }
 
 func summary(to printer, s *openapi.Status, all roster) {
-	to.printf("%-8s %s\n", map[string]string{"ok": "healthy", "warn": "warning", "bad": "SEVERE"}[s.Level], s.Headline)
+	health := map[string]string{"ok": "healthy", "warning": "warning", "critical": "SEVERE"}[s.Health]
+	to.printf("%-8s %s\n", health, s.Headline)
 	if s.Advice != "" {
 		to.printf("         %s\n", s.Advice)
 	}
@@ -72,7 +73,7 @@ func summary(to printer, s *openapi.Status, all roster) {
 	to.printf("leader   %s, term %d\n", cmp.Or(all.name(s.Leader), "none"), s.Term)
 	to.printf("members  %d voters, %d others, %d do not answer\n", s.Voters, s.NonVoters, s.Unreachable)
 	to.printf("memory   replicated maps take %s of %s, and the cache %s of %s on %s\n",
-		mib(s.EntryBytes), mib(s.EntryBudget), mib(s.UsedBytes), mib(s.BudgetBytes), all.name(s.NodeID))
+		mib(s.EntryBytes), mib(s.EntryBudgetBytes), mib(s.UsedBytes), mib(s.BudgetBytes), all.name(s.NodeID))
 	to.printf("entries  %s in %d maps\n", grouped(s.Entries), s.Maps)
 }
 
@@ -90,16 +91,16 @@ func memberTable(to printer, all []openapi.Member) {
 			may := "yes"
 			if m.Error != "" {
 				may = "-"
-			} else if !m.MayStop {
+			} else if !m.SafeToStop {
 				may = "no"
 			}
 			// Never "now": the member may have died since its last answer.
-			heard := fmt.Sprint(time.Duration(max(math.Ceil(m.Silent), 1))*time.Second, " ago")
+			heard := fmt.Sprint(time.Duration(max(math.Ceil(m.LastSeenAge), 1))*time.Second, " ago")
 			behind := grouped(m.LagEntries)
 			if m.Error != "" && m.LagEntries == 0 {
 				behind = "-" // not known
 			}
-			row(m.Name, m.Role, may, behind, heard, mib(m.Accounted), m.Version, cmp.Or(m.Error, m.Needed))
+			row(m.Name, m.Role, may, behind, heard, mib(m.UsedBytes), m.Version, cmp.Or(m.Error, m.StopBlocker))
 		}
 	})
 }
@@ -134,7 +135,7 @@ func mapTable(to printer, all []openapi.Map) {
 				if reads := m.Hits + m.Misses; reads > 0 {
 					ratio = fmt.Sprintf("%.1f %%", 100*float64(m.Hits)/float64(reads))
 				}
-				row(name, m.Keys, grouped(m.Entries), mib(m.Bytes), expiryOf(m), limitOf(m), m.Policy, ratio,
+				row(name, m.KeyType, grouped(m.Entries), mib(m.Bytes), expiryOf(m), limitOf(m), m.Policy, ratio,
 					grouped(m.Evictions), grouped(m.Expirations))
 			}
 		})
@@ -174,11 +175,11 @@ func (c *cli) partitions([]string) error {
 		return err
 	}
 	return c.show(found, func(to printer) {
-		table(to, "PARTITION|ENTRIES|SIZE|LEADER|COPIES|ON", func(row func(...any)) {
+		table(to, "PARTITION|ENTRIES|SIZE|LEADER|REPLICAS|ON", func(row func(...any)) {
 			for _, p := range found.Partitions {
-				row(p.Number, grouped(p.Entries), mib(p.Bytes), all.name(p.Leader),
-					fmt.Sprint(len(p.Copies), " of ", p.Wanted),
-					discovery.Rename(strings.Join(p.Copies, " "), all.name))
+				row(p.ID, grouped(p.Entries), mib(p.Bytes), all.name(p.Leader),
+					fmt.Sprint(len(p.Replicas), " of ", p.DesiredReplicas),
+					discovery.Rename(strings.Join(p.Replicas, " "), all.name))
 			}
 		})
 	})
@@ -222,7 +223,7 @@ func printEvents(to printer, all roster, events ...openapi.Event) {
 		}
 		slices.Sort(details)
 		to.printf("%s  %-5s  %-12s  %s  %s  %s\n", e.Time.Local().Format(time.DateTime), e.Level,
-			cmp.Or(all.name(e.Member), "-"), e.Name, discovery.Rename(e.Text, all.name), strings.Join(details, " "))
+			cmp.Or(all.name(e.NodeID), "-"), e.Name, discovery.Rename(e.Text, all.name), strings.Join(details, " "))
 	}
 }
 
@@ -258,7 +259,7 @@ func (c *cli) followEvents(after *string, show func(openapi.Event) error) error 
 
 func (c *cli) doctor([]string) error {
 	var found struct {
-		Problems []openapi.Finding `json:"problems"`
+		Problems []openapi.Problem `json:"problems"`
 	}
 	all, err := c.roster()
 	if err == nil {
@@ -274,7 +275,7 @@ func (c *cli) doctor([]string) error {
 	return exit(exitUnhealthy)
 }
 
-func printProblems(to printer, all roster, problems []openapi.Finding) {
+func printProblems(to printer, all roster, problems []openapi.Problem) {
 	if len(problems) == 0 {
 		to.printf("Nothing is wrong.\n")
 	}
@@ -284,8 +285,8 @@ func printProblems(to printer, all roster, problems []openapi.Finding) {
 			mark = "SEVERE"
 		}
 		to.printf("%-7s  %s", mark, p.Name)
-		if p.Member != "" {
-			to.printf(" on %s", all.name(p.Member))
+		if p.NodeID != "" {
+			to.printf(" on %s", all.name(p.NodeID))
 		}
 		to.printf("\n")
 		for _, line := range wrapped(p.Text, 90) {

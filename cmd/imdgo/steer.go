@@ -24,7 +24,7 @@ func (c *cli) roster() (all roster, err error) {
 func (r roster) name(id string) string {
 	var ids []string
 	for _, m := range r.Members {
-		ids = append(ids, m.ID)
+		ids = append(ids, m.NodeID)
 	}
 	return discovery.Names(ids)(id)
 }
@@ -33,7 +33,7 @@ func (r roster) name(id string) string {
 func (r roster) find(name string) (string, error) {
 	var ids, addresses, names []string
 	for _, m := range r.Members {
-		ids, addresses, names = append(ids, m.ID), append(addresses, m.Address), append(names, m.Name)
+		ids, addresses, names = append(ids, m.NodeID), append(addresses, m.Address), append(names, m.Name)
 	}
 	found := discovery.Find(ids, addresses, name)
 	if len(found) != 1 {
@@ -48,13 +48,13 @@ func (r roster) find(name string) (string, error) {
 
 func (c *cli) verify([]string) error {
 	var all struct {
-		Replicas []openapi.Replica `json:"replicas"`
+		Replicas []openapi.ReplicaHash `json:"replicas"`
 	}
 	if err := c.do(request{method: http.MethodPost, path: "/v1/verify", proof: "replicas"}, &all); err != nil {
 		return err
 	}
 	return c.show(all, func(to printer) {
-		to.printf("%d copies are equal to those on the other members.\n", len(all.Replicas))
+		to.printf("%d replicas are equal to those on the other members.\n", len(all.Replicas))
 	})
 }
 
@@ -81,7 +81,7 @@ func (c *cli) recover(args []string) error {
 		return err
 	}
 	if _, err := all.find(s.NodeID); err != nil { // after a restart, the member may not have a list yet
-		all.Members = append(all.Members, openapi.Member{ID: s.NodeID})
+		all.Members = append(all.Members, openapi.Member{NodeID: s.NodeID})
 	}
 	if id, _ := all.find(args[0]); id != s.NodeID {
 		return usageError{fmt.Errorf("the member at %s is %s, not %s", c.addr, all.name(s.NodeID), args[0])}

@@ -60,7 +60,7 @@ func (c *cli) picture() (p picture, err error) {
 		p.mapList, err = c.largestMaps()
 	}
 	if now := p.Status.Time; err == nil {
-		path := fmt.Sprintf("/v1/series?from=%d&to=%d&step=1&of=", now.Add(-topSpan).Unix(), now.Unix())
+		path := fmt.Sprintf("/v1/series?from=%d&to=%d&step=1&scope=", now.Add(-topSpan).Unix(), now.Unix())
 		err = c.fetch(path, "series", &p)
 	}
 	p.Maps = p.Maps[:min(len(p.Maps), topMaps)]
@@ -74,11 +74,12 @@ func (p picture) draw(to printer) {
 	for _, line := range []struct {
 		name, label, unit string
 	}{{"hits", "reads that hit", "/s"}, {"misses", "reads that miss", "/s"}, {"writes", "writes", "/s"},
-		{"write_p99", "slowest writes", " s (p99)"}, {"evictions", "evicted", "/s"}} {
+		{"write_p99_seconds", "slowest writes", " s (p99)"}, {"evictions", "evicted", "/s"}} {
 		for _, series := range p.Series {
 			if series.Name == line.name && len(series.Mean) > 0 {
 				last := series.Mean[len(series.Mean)-1]
-				to.printf("  %-16s %s %.4g%s\n", line.label, sparkline(series.At, series.Mean, now), last, line.unit)
+				to.printf("  %-16s %s %.4g%s\n", line.label, sparkline(series.Timestamps, series.Mean, now),
+					last, line.unit)
 			}
 		}
 	}

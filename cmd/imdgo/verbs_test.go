@@ -38,7 +38,7 @@ var uses = []use{
 	{line: "doctor"},
 	{line: "events", says: "leader_elected"},
 	{line: "top -n 1", says: "follower"},
-	{line: "verify", says: "member"},
+	{line: "verify", says: "replicas"},
 	{line: "maps", says: "S3FIFO"},
 	{line: "partitions", says: "n3", prepare: func(c *imdgotest.Cluster) {
 		m, _ := imdgo.OpenPartitionedMap[int, int](c.Node("n1").Cache, "m")

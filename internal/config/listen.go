@@ -19,13 +19,13 @@ func Listen(s *Config) (node.Config, error) {
 		return node.Config{}, err
 	}
 	if reason := misfit(budget, process); reason != "" {
-		s.Logger.Warn("the memory budget may not hold", "event", "budget_misfit", "budget", budget.Total(),
+		s.Logger.Warn("the memory budget may not hold", "event", "memory_budget_unsafe", "budget_bytes", budget.Total(),
 			"reason", reason)
 		s.Misfit = func() string { return misfit(budget, process) } // the program may still tune the collector
 	}
 	if s.Members != nil && len(s.Members) == 0 {
 		s.Logger.Warn("this node starts alone, because its list of members is empty: check WithMembers", "event",
-			"starts_alone")
+			"seeds_empty")
 	}
 	cfg := node.Config{
 		Members:     s.Members,
@@ -73,7 +73,7 @@ func Listen(s *Config) (node.Config, error) {
 	}
 	if s.DataDir != "" && !s.Membership.stays(cfg.Name, s.Members) {
 		s.Logger.Warn("another node with a data directory may get this node's address later: set WithAdvertiseAddr "+
-			"to a name that stays", "event", "address_may_move", "address", cfg.Name)
+			"to a name that stays", "event", "address_unstable", "address", cfg.Name)
 	}
 	if len(cfg.Members) == 0 {
 		cfg.Members = []string{cfg.Name} // alone until others join

@@ -42,7 +42,7 @@ func (p *protection) check(members []string) error {
 // how the port is protected. So no cluster starts open by accident.
 func (s *Config) checkPort(port net.Addr) error {
 	if s.Protection.tls != nil {
-		s.Logger.Info("the port of this node is protected", "event", "port_protected", "address", port, "by",
+		s.Logger.Info("the port of this node is protected", "event", "port_secured", "address", port, "option",
 			s.Protection.option)
 	}
 	if s.Protection.option != "" || s.Network != nil || !isExposed(port) {
@@ -54,7 +54,7 @@ func (s *Config) checkPort(port net.Addr) error {
 	}
 	s.Exposed = true
 	s.Logger.Warn("everybody who reaches the port of this node can read and change the cache: set WithSecret",
-		"event", "port_open", "address", port)
+		"event", "port_insecure", "address", port)
 	return nil
 }
 

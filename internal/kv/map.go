@@ -185,7 +185,7 @@ func (m *Map) WriteTTL(opts WriteOptions) (command.TTL, error) {
 func (m *Map) WarnUnreadable(err error) {
 	if values := m.Schema.ValueType.String(); m.Store.Reminders.Due(m.Name + "\n" + values) {
 		m.Store.Log.Warn("a map has entries of another type, which this node does not find; if the type has changed, "+
-			"GetOrLoad and Set replace them", "event", "entries_unreadable",
+			"GetOrLoad and Set replace them", "event", "decode_failed",
 			"map", m.Name, "type", values, "error", err)
 	}
 }

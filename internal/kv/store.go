@@ -70,7 +70,7 @@ func (c *Store) Readable() (err error) {
 func (c *Store) WaitForLoads() {
 	if !c.Background.finished() {
 		c.Log.Warn("closed the cache although a function that was passed to GetOrLoad or Update still runs",
-			"event", "load_still_runs")
+			"event", "callback_still_running")
 	}
 }
 

@@ -118,7 +118,7 @@ func (l *loader) notStored(err error, count int) {
 	}
 	total := l.Store.Unstored.Add(uint64(count))
 	if l.Store.Reminders.Due("unstored") {
-		l.Store.Log.Warn("GetOrLoad could not store a loaded value", "event", "load_not_stored", "map", l.Name, "error",
-			err, "total", total)
+		l.Store.Log.Warn("GetOrLoad could not store a loaded value", "event", "load_store_failed", "map", l.Name,
+			"error", err, "total", total)
 	}
 }

@@ -114,7 +114,8 @@ func (b *budgets) check(home *group.Replica, log hclog.Logger) {
 	case b.warnedOf != node && time.Since(b.smallSince) >= smallBudgetFor:
 		b.warnedOf = node
 		log.Warn("one node's memory budget lowers the size of the largest write in the cluster",
-			"event", "budget_limits_writes", "node", node, "largest-write", with, "without-this-node", without)
+			"event", "write_size_limited", "node", node, "max_write_bytes", with,
+			"max_write_bytes_without_node", without)
 	}
 }
 

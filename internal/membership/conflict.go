@@ -117,7 +117,7 @@ func (ps *peers) observe(subject string, found ...Conflict) {
 	for _, c := range found {
 		switch {
 		case !ps.cfg.Process.conflicts.add(c):
-		case c.Name == "two_clusters" && subject != whileLeaderless: // both clusters accept writes
+		case c.Name == "split_brain" && subject != whileLeaderless: // both clusters accept writes
 			ps.cfg.Log.Error(c.Text, "event", c.Name)
 		default:
 			ps.cfg.Log.Warn(c.Text, "event", c.Name)
@@ -162,11 +162,11 @@ func (ps *peers) compare(other settings) {
 func (ps *peers) compareSeeds(other settings) (found []Conflict) {
 	listed := ps.cfg.Listed && !slices.Equal(other.members, []string{other.name}) // a node without a list has itself
 	if listed && !slices.Equal(other.members, ps.list.names()) {
-		found = append(found, newConflict("settings_differ", "%s has the members %q, and this node has %q: give "+
+		found = append(found, newConflict("config_mismatch", "%s has the members %q, and this node has %q: give "+
 			"the same WithMembers to all nodes", other.name, other.members, ps.list.names()))
 	}
 	if other.expect != ps.cfg.Expect {
-		found = append(found, newConflict("settings_differ", "%s has WithBootstrapQuorum(%d), and this node has "+
+		found = append(found, newConflict("config_mismatch", "%s has WithBootstrapQuorum(%d), and this node has "+
 			"WithBootstrapQuorum(%d): give the same number to all nodes", other.name, other.expect, ps.cfg.Expect))
 	}
 	return found
@@ -183,7 +183,7 @@ func (ps *peers) compareClusters(other settings) []Conflict {
 		return nil
 	}
 	ps.addRivals(other.cluster)
-	return []Conflict{newConflict("two_clusters", "%s belongs to another cluster, %v, and this node to %v: they "+
+	return []Conflict{newConflict("split_brain", "%s belongs to another cluster, %v, and this node to %v: they "+
 		"stay apart; let the nodes of one cluster leave, and start them again", other.name, other.cluster, own)}
 }
 
@@ -191,7 +191,8 @@ func (ps *peers) compareClusters(other settings) []Conflict {
 func (ps *peers) addRivals(clusters ...transport.ClusterID) {
 	if ps.cfg.Process.AddRival(clusters...) && ps.cfg.Dir != nil {
 		if err := ps.cfg.Dir.SetRivals(ps.cfg.Process.Rivals()); err != nil {
-			ps.cfg.Log.Warn("recording that there are two clusters", "event", "two_clusters_not_recorded", "error", err)
+			ps.cfg.Log.Warn("recording that there are two clusters", "event", "split_brain_persist_failed",
+				"error", err)
 		}
 	}
 }

@@ -92,7 +92,7 @@ func (c *core) HasEntries() bool { return c.home.HasState() && c.home.Clock().Kn
 
 func (c *core) logClockAhead(ahead time.Duration) {
 	c.cfg.Log.Warn("the clock of this machine had run ahead of the cluster's time; this node has gone back to the "+
-		"cluster's time", "event", "clock_corrected", "ahead", ahead)
+		"cluster's time", "event", "clock_corrected", "offset", ahead)
 }
 
 // addresses returns the addresses of some servers in the configuration of a group.

@@ -59,7 +59,7 @@ func (st *Steering) handleDrain(ctx context.Context, target string) error {
 		}
 		d := &drain{ends: st.cfg.Now().Add(maxDrain)}
 		st.drain.Store(d)
-		st.cfg.Log.Warn("an operator takes this node out of service", "event", "drained", "until", d.ends)
+		st.cfg.Log.Warn("an operator takes this node out of service", "event", "member_drained", "until", d.ends)
 		st.drained <- d
 	}
 	switch d := st.drain.Load(); {
@@ -92,7 +92,7 @@ func (st *Steering) stayDrained(ctx context.Context) {
 			d.empty.Store(st.cfg.HandOver(ctx, st.member))
 		}
 		st.drain.Store(nil)
-		st.cfg.Log.Warn("this node is in service again, because its process still runs", "event", "drain_ended")
+		st.cfg.Log.Warn("this node is in service again, because its process still runs", "event", "drain_expired")
 	}
 }
 

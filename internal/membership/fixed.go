@@ -164,7 +164,7 @@ func (d *detector) keepMajority(ctx context.Context, w *watched) time.Duration {
 	}
 	if alive < majority(voters) && w.StepDown(ctx) == nil {
 		d.cfg.Log.Warn("this node has given up the leadership of a group, because it does not reach a majority",
-			"event", "leadership_given_up", "group", w.Number())
+			"event", "leader_stepped_down", "group", w.Number())
 	}
 	return pause
 }

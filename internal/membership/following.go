@@ -150,7 +150,8 @@ func (f *following) compareDurability() {
 	without := strings.Join(f.Roster.Table().WithoutDataDir(), " ")
 	if without != "" && without != f.withoutDir {
 		f.cfg.Log.Warn("some nodes have no data directory, and others have one: set WithDataDir on all nodes or on "+
-			"none, or the cache can lose entries when all nodes stop", "event", "data_dirs_differ", "without", without)
+			"none, or the cache can lose entries when all nodes stop", "event", "data_dir_mismatch",
+			"nodes_without_data_dir", without)
 	}
 	f.withoutDir = without
 }

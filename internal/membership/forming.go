@@ -188,7 +188,7 @@ func (f *forming) candidates(p pollResult) (candidates []response, ok bool) {
 		}
 		if p.count(r.Voters, f.home.Identity).Judge(true, r.KeepsOld) != quorum.GiveUp {
 			if time.Since(f.leaderless) > maxElection {
-				f.peers.warnOf("cluster_without_leader", "%s belongs to a cluster without a leader, and this node "+
+				f.peers.warnOf("cluster_leaderless", "%s belongs to a cluster without a leader, and this node "+
 					"waits for it: start the missing members; if their machines are gone for good, call Recover there",
 					r.Name)
 			}
@@ -283,11 +283,11 @@ func (f *forming) found(id transport.ClusterID, agreed []response) error {
 	for _, s := range servers {
 		names = append(names, string(s.ID))
 	}
-	f.cfg.Log.Info("founded a cluster", "event", "cluster_founded", "cluster", id.String(),
+	f.cfg.Log.Info("founded a cluster", "event", "cluster_bootstrapped", "cluster", id.String(),
 		"members", strings.Join(names, " "))
 	if len(servers) == 1 && f.cfg.Listed {
 		f.cfg.Log.Warn("this node has founded a cluster alone, although it was given a list of members: "+
-			"check WithMembers", "event", "founded_alone", "members", f.cfg.Members)
+			"check WithMembers", "event", "bootstrapped_alone", "seeds", f.cfg.Members)
 	}
 	return f.home.Campaign(f.home.Context())
 }

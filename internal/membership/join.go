@@ -42,7 +42,8 @@ func (f *forming) join(ctx context.Context, r response) error {
 		}
 		if reply.Granted {
 			f.rejection.Store(nil)
-			f.cfg.Log.Info("joining a cluster", "event", "joining", "cluster", r.Cluster.String(), "leader", leader)
+			f.cfg.Log.Info("joining a cluster", "event", "join_started", "cluster", r.Cluster.String(),
+				"leader", leader)
 			return nil
 		}
 		f.logRejection(leader, reply)
@@ -62,7 +63,7 @@ func (f *forming) logRejection(leader string, r response) {
 		return
 	}
 	if former := f.rejection.Swap(&r.Reason); former == nil || *former != r.Reason {
-		f.cfg.Log.Warn("the cluster does not let this node join", "event", "join_refused", "leader", leader,
+		f.cfg.Log.Warn("the cluster does not let this node join", "event", "join_rejected", "leader", leader,
 			"reason", r.Reason)
 	}
 }
@@ -119,7 +120,7 @@ func (f *forming) checkNames(ctx context.Context) error {
 			err := fmt.Errorf("the member %q stands for several nodes, also at %s: write %q, and set "+
 				"WithBootstrapQuorum to more than half of the nodes",
 				shared.Member, strings.Join(shared.Others, ", "), "dns:"+shared.Member)
-			f.peers.warnOf("settings_differ", "%v", err)
+			f.peers.warnOf("config_mismatch", "%v", err)
 			return err
 		}
 	}

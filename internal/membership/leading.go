@@ -165,7 +165,7 @@ func (l *leading) removeDead(ctx context.Context) {
 		return
 	}
 	l.cfg.Log.Warn("removed a dead member from the cluster; it joins again if it comes back", "event", "member_removed",
-		"node", dead.NodeID, "unreachable-for", dead.Silent)
+		"node", dead.NodeID, "unreachable_for", dead.Silent)
 }
 
 // meetOthers calls the listed nodes that are no members. They may belong to another cluster, or

@@ -69,7 +69,7 @@ func (l *leading) keepLevel(ctx context.Context) {
 	} else if member.Level > now && certain && time.Since(l.lowered) > raiseAfter &&
 		l.announce(ctx, member.Level) {
 		l.cfg.Log.Info("all members have a newer release, and the cluster begins to use its functions",
-			"event", "level_raised", "from", now, "to", member.Level)
+			"event", "protocol_upgraded", "from", now, "to", member.Level)
 		l.home.ProposeLevel(member.Level)
 	}
 }
@@ -106,7 +106,7 @@ func (c *core) expectLevel(next uint8) error {
 func (l *leading) lower(node raft.ServerID, to uint8) {
 	if now, _ := l.home.NextLevel(); to < now {
 		l.cfg.Log.Warn("a node has an older release, so the cluster stops using the functions of the newer one",
-			"event", "level_lowered", "node", node, "from", now, "to", to)
+			"event", "protocol_downgraded", "node", node, "from", now, "to", to)
 		l.lowered = time.Now()
 		l.home.ProposeLevel(to)
 	}
@@ -139,6 +139,6 @@ func (f *following) dropLater() {
 		return
 	}
 	if err := f.cfg.Dir.DropLater(); err != nil {
-		f.cfg.Log.Warn("removing the files of a later release", "event", "files_not_removed", "error", err)
+		f.cfg.Log.Warn("removing the files of a later release", "event", "cleanup_failed", "error", err)
 	}
 }

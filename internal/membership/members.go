@@ -77,7 +77,8 @@ func (l *leading) removeFormer(former []raft.ServerID, node raft.Server) error {
 		if err := l.home.RemoveServer(id); err != nil {
 			return err
 		}
-		l.cfg.Log.Info("replaced a former incarnation", "event", "member_replaced", "former", id, "now", node.ID)
+		l.cfg.Log.Info("replaced a former incarnation", "event", "member_replaced",
+			"previous_node", id, "node", node.ID)
 	}
 	return nil
 }

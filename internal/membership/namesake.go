@@ -56,7 +56,7 @@ func (m *Member) SharesAddress() {
 // duplicateAddress is the only conflict that a node cannot always verify: it has no way to dial a
 // process that advertises the same address, unless the address leads there.
 func (m *Member) duplicateAddress() Conflict {
-	return newConflict("settings_differ", "another process also has the address %s: give each process an address of "+
+	return newConflict("config_mismatch", "another process also has the address %s: give each process an address of "+
 		"its own, see WithAdvertiseAddr", m.cfg.Address)
 }
 

@@ -129,7 +129,7 @@ func (f *founding) attach(home *group.Replica, id transport.ClusterID, log hclog
 // enter records the cluster of this incarnation. The caller holds the mutex of founding.
 func enter(home *group.Replica, id transport.ClusterID, log hclog.Logger) bool {
 	if err := home.JoinCluster(id); err != nil {
-		log.Error("this node cannot join a cluster", "event", "join_refused", "error", err)
+		log.Error("this node cannot join a cluster", "event", "join_rejected", "error", err)
 		return false
 	}
 	return true

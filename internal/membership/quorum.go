@@ -98,7 +98,7 @@ func (f *following) noticeLostQuorum() {
 // quorumRegained is called while there is a leader.
 func (f *following) quorumRegained() {
 	if former := f.lost.Swap(nil); former != nil {
-		f.cfg.Log.Info("the cluster has a leader again", "event", "quorum_regained", "without-quorum-for",
+		f.cfg.Log.Info("the cluster has a leader again", "event", "quorum_restored", "duration",
 			time.Since(former.Since))
 	}
 }
@@ -168,7 +168,7 @@ func (f *following) checkQuorum(ctx context.Context) error {
 	default: // the voters that are left have all acknowledged writes, and one of them goes on
 	}
 	if elsewhere {
-		f.peers.warnOf("two_clusters", "%s belongs to another cluster, %v, and this node to %v, which has no leader",
+		f.peers.warnOf("split_brain", "%s belongs to another cluster, %v, and this node to %v, which has no leader",
 			r.Name, r.Cluster, f.home.Cluster())
 	}
 	return nil

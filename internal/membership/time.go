@@ -97,7 +97,7 @@ func (l *leading) startTime(ctx context.Context) int64 {
 		return max(applied, least)
 	}
 	away := max(0, l.cfg.Now().UnixNano()-l.home.State().Wall())
-	l.cfg.Log.Info("the cluster has come back from disk", "event", "back_from_disk", "away", time.Duration(away))
+	l.cfg.Log.Info("the cluster has come back from disk", "event", "cluster_resumed", "downtime", time.Duration(away))
 	away = min(away, (command.MaxTime-applied)/2) // a wrong clock must not use up the time of the cluster
 	return max(applied+away, least)
 }

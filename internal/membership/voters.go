@@ -59,7 +59,7 @@ func (l *leading) giveVote(ctx context.Context, id string) error {
 	}
 	failpoint.At("vote given", l.home.Clock().Source)
 	l.home.RequestTimestamp()
-	l.cfg.Log.Info("a node has caught up and has a vote", "event", "vote_given", "node", node.ID)
+	l.cfg.Log.Info("a node has caught up and has a vote", "event", "member_promoted", "node", node.ID)
 	return nil
 }
 
@@ -183,7 +183,7 @@ func (l *leading) changeVoter(ctx context.Context, change quorum.Change) bool {
 		if row := l.Roster.Table().Row(change.Take); row.IsDown() {
 			reason = "it is unreachable, and another member has replaced it"
 		}
-		l.cfg.Log.Info("demoted a voter", "event", "vote_taken", "node", change.Take, "reason", reason)
+		l.cfg.Log.Info("demoted a voter", "event", "member_demoted", "node", change.Take, "reason", reason)
 		return true
 	}
 	return false

@@ -110,7 +110,7 @@ func (n *Node) handOver(ctx context.Context, all bool) error {
 		cancel()
 	}
 	if err != nil {
-		n.cfg.Logger.Warn("closing with partitions that no other node has", "event", "partitions_not_handed_over",
+		n.cfg.Logger.Warn("closing with partitions that no other node has", "event", "partition_handoff_failed",
 			"error", err)
 	}
 	return err

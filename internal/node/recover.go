@@ -60,8 +60,8 @@ func (n *Node) goOn(m *membership.Member) (next *membership.Member, err error) {
 	begins := m.Next()
 	id := begins.Identity
 	n.home.State.Lower(begins.Level)
-	n.cfg.Logger.Warn("this node goes on without the missing voters, as another cluster", "event", "recovered",
-		"former", former.String(), "cluster", id.Cluster().String())
+	n.cfg.Logger.Warn("this node goes on without the missing voters, as another cluster", "event", "cluster_recovered",
+		"previous_cluster", former.String(), "cluster", id.Cluster().String())
 	failpoint.At("cluster ended", n.cfg.Clock)
 	if n.dir == nil {
 		n.process.Recovered(former, id.Incarnation, n.cfg.Clock.Now())

@@ -36,7 +36,7 @@ func (n *Node) supervise(ctx context.Context, m *membership.Member) {
 			}
 			continue
 		}
-		n.cfg.Logger.Warn("this node begins another incarnation", "event", "rejoins", "incarnation",
+		n.cfg.Logger.Warn("this node begins another incarnation", "event", "rejoin_started", "incarnation",
 			m.Home().Incarnation.String(), "reason", err)
 		wait.Pause(ctx, min(maxRestartPause, minRestartPause<<min(restarts, 10)))
 		if m, err = n.restart(err); err != nil {
@@ -82,11 +82,11 @@ func (n *Node) logFailure() {
 	err := context.Cause(n.failure)
 	if p := new(panics.Error); errors.As(err, &p) {
 		n.cfg.Logger.Error("imdgo has panicked, and this node has stopped; the program goes on without the cache",
-			"event", "panicked",
+			"event", "node_panicked",
 			"error", err, "stack", string(p.Stack))
 		return
 	}
-	n.cfg.Logger.Error("this node has stopped", "event", "stopped", "error", err)
+	n.cfg.Logger.Error("this node has stopped", "event", "node_failed", "error", err)
 }
 
 // Fail stops the node because of a panic.

@@ -127,7 +127,8 @@ func (l *leading) fill(ctx context.Context, k *look, leader, node string, partit
 			Items: []item{{partition, generation, []string{node}}},
 		})
 		if err != nil || len(r.Items) != 1 || r.Items[0].Error != "" {
-			l.cfg.Log.Debug("sending a partition", "partition", partition, "to", node, "error", err, "answer", r.Items)
+			l.cfg.Log.Debug("sending a partition", "partition", partition, "to", node, "error", err,
+				"response", r.Items)
 			return answer{}, false
 		}
 		return r.Items[0], true

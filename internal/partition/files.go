@@ -51,7 +51,7 @@ func (p *Partition) removeFiles(but uint64) {
 		}
 	}
 	if err != nil {
-		p.of.cfg.Log.Warn("removing the files of a former generation", "event", "files_not_removed", "partition",
+		p.of.cfg.Log.Warn("removing the files of a former generation", "event", "cleanup_failed", "partition",
 			p.number-1, "error", err)
 	}
 }

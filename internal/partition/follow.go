@@ -42,7 +42,7 @@ func (p *Partitions) follow(ctx context.Context, m *membership.Member) {
 	for ctx.Err() == nil {
 		t, _, err := p.table.load()
 		if text := fmt.Sprint(err); err != nil && text != refused {
-			p.cfg.Log.Error("this node cannot follow the placement of the partitions", "event", "placement_refused",
+			p.cfg.Log.Error("this node cannot follow the placement of the partitions", "event", "placement_rejected",
 				"error", err)
 			refused = text
 		}
@@ -160,7 +160,7 @@ func (p *Partition) giveUp(r *row, reason error) bool {
 		return false
 	}
 	p.of.cfg.Log.Warn("this node has lost its copy of a partition",
-		"event", "copy_lost", "partition", p.number-1, "error", reason)
+		"event", "replica_lost", "partition", p.number-1, "error", reason)
 	if _, err := p.Stop(nil); err != nil {
 		p.of.cfg.Log.Debug("ending a damaged copy", "partition", p.number-1, "error", err)
 	}

@@ -184,5 +184,5 @@ func (p *Partitions) takeShare() {
 	rest := group.NewBudget(p.cfg.Total-p.cfg.Budget, former.Explicit, p.cfg.Dir != "")
 	p.cfg.Home.SetBudget(rest)
 	p.cfg.Log.Info("the partitioned maps take their part of the memory budget; replicated maps may evict entries",
-		"event", "partitions_take_memory", "partitioned", p.cfg.Budget, "replicated", rest.Total())
+		"event", "partition_memory_reserved", "partitioned_bytes", p.cfg.Budget, "replicated_bytes", rest.Total())
 }

@@ -32,7 +32,7 @@ func (p *Partitions) Keep(m *membership.Member, survivors []string) {
 	p.keeps.Store(true)
 	if err := p.remember(h); err != nil {
 		p.cfg.Log.Error("if this node restarts within the next seconds, its partitions begin again without entries",
-			"event", "recovery_not_recorded", "error", err)
+			"event", "recovery_persist_failed", "error", err)
 	}
 }
 
@@ -67,7 +67,7 @@ func (p *Partitions) readFormer() *holder {
 	number, numberErr := transport.ParseIncarnation(text) // both are written in the same way
 	if err = errors.Join(err, numberErr); err != nil {
 		p.cfg.Log.Error("reading which process has written the files of partitions; copies from before the last "+
-			"Recover are lost", "event", "recovery_not_recorded", "path", p.formerPath(), "error", err)
+			"Recover are lost", "event", "recovery_persist_failed", "path", p.formerPath(), "error", err)
 		return nil
 	}
 	return &holder{id, transport.ClusterID(number), strings.Fields(string(b))[2:]}

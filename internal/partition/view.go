@@ -24,7 +24,7 @@ func (k *look) rows(t *table) []monitor.Partition {
 			ID:              i,
 			Leader:          k.leader(i, r.Generation),
 			DesiredReplicas: min(t.Copies, len(k.staying())),
-			Lost:            r.Lost,
+			LossCount:       r.Lost,
 			LostAt:          r.LostAt,
 		}
 		for _, v := range r.Voters {

@@ -30,7 +30,7 @@ func (g *gatherer) mapMetrics() {
 	label := labels.of
 	gauges, counters, histograms := new(sums), new(sums), new(sums)
 	for _, m := range local {
-		gauges.add("entries", float64(m.Entries), "map", label(m.Name))
+		gauges.add("map_entries", float64(m.Entries), "map", label(m.Name))
 		gauges.add("map_bytes", float64(m.Bytes), "map", label(m.Name))
 		counters.add("evictions_total", float64(m.Evicted-m.Limited), "map", label(m.Name), "reason", "budget")
 		counters.add("evictions_total", float64(m.Limited), "map", label(m.Name), "reason", "map_limit")
@@ -55,8 +55,9 @@ func (g *gatherer) mapMetrics() {
 	for key, c := range counters.by {
 		c.value = labels.count(key, c.value)
 	}
-	g.add(monitor.Gauge, "entries", "Entries of a map on this node. An expired entry counts until it leaves memory.",
-		gauges.samples("entries")...)
+	g.add(monitor.Gauge, "map_entries",
+		"Entries of a map on this node. An expired entry counts until it leaves memory.",
+		gauges.samples("map_entries")...)
 	g.add(monitor.Gauge, "map_bytes", "The memory of these entries.", gauges.samples("map_bytes")...)
 	g.add(monitor.Counter, "evictions_total",
 		"Entries on this node that were removed to make room: in the memory budget, or below the limits of the map.",
@@ -81,7 +82,7 @@ var operationNames = []string{
 	command.SetIfAbsent:        "cas",
 	command.SetIfVersion:       "cas",
 	command.SetIfUnchanged:     "load",
-	command.SetMany:            "many",
+	command.SetMany:            "set_many",
 	command.Delete:             "delete",
 	command.DeleteIfVersion:    "cas",
 	command.SetTTL:             "expire",

@@ -84,7 +84,7 @@ func flag(b bool) float64 {
 func (g *gatherer) nodeMetrics() {
 	g.add(monitor.Gauge, "build_info", "The release of imdgo and of Go. The value is always 1.",
 		sample(1, "go_version", runtime.Version(), "version", config.Release()))
-	g.gauge("up_to_date", "1 if this node can serve local reads, see Cache.Readable.", flag(g.Readable() == nil))
+	g.gauge("readable", "1 if this node can serve local reads, see Cache.Readable.", flag(g.Readable() == nil))
 	var roles []monitor.Sample
 	for r := monitor.RoleJoining; r <= monitor.RoleClosed; r++ {
 		roles = append(roles, sample(flag(g.stats.Role == r), "role", r.String()))
@@ -96,8 +96,8 @@ func (g *gatherer) nodeMetrics() {
 		float64(g.gauges.Committed))
 	g.gauge("leader_contact_age_seconds", "The time since this node has heard from the leader. 0 on the leader.",
 		g.gauges.Silent.Seconds())
-	g.gauge("forward_inflight", "Writes on this node that wait for their outcome.", float64(g.gauges.Waiting))
-	g.gauge("proposer_queue_operations", "Writes that wait for the next log entry of this leader.",
+	g.gauge("writes_in_flight", "Writes on this node that wait for their outcome.", float64(g.gauges.Waiting))
+	g.gauge("proposer_pending_operations", "Writes that wait for the next log entry of this leader.",
 		float64(g.gauges.Queued))
 	g.gauge("raft_log_limit_bytes", "The size at which Raft's log is trimmed.", float64(g.gauges.LogLimit))
 }
@@ -116,7 +116,7 @@ func (g *gatherer) cluster() {
 	}
 	g.add(monitor.Gauge, "members",
 		"The members of the cluster. Unreachable members also count as voters or non-voters.",
-		sample(float64(voters), "kind", "voter"), sample(float64(len(rows)-voters), "kind", "non_voter"),
+		sample(float64(voters), "kind", "voter"), sample(float64(len(rows)-voters), "kind", "non-voter"),
 		sample(float64(unreachable), "kind", "unreachable"))
 	g.gauge("has_leader", "1 if this node knows a leader.", flag(g.stats.Leader != ""))
 	g.gauge("quorum_lost", "1 if there can be no leader, because too many voters are missing.",
@@ -132,12 +132,12 @@ func (g *gatherer) cluster() {
 }
 
 func (g *gatherer) memory() {
-	g.gauge("accounted_bytes", "The memory of everything that the cache keeps.", float64(g.stats.UsedBytes))
-	g.gauge("budget_bytes", "The limit for imdgo_accounted_bytes.", float64(g.stats.BudgetBytes))
-	g.gauge("decoded_bytes", "The estimated size of decoded values, a part of imdgo_accounted_bytes.",
+	g.gauge("memory_used_bytes", "The memory of everything that the cache keeps.", float64(g.stats.UsedBytes))
+	g.gauge("memory_budget_bytes", "The limit for imdgo_memory_used_bytes.", float64(g.stats.BudgetBytes))
+	g.gauge("memory_decoded_bytes", "The estimated size of decoded values, a part of imdgo_memory_used_bytes.",
 		float64(g.stats.DecodedBytes))
 	g.gauge("raft_log_bytes",
-		"The size of Raft's log. Without a data directory, it is a part of imdgo_accounted_bytes.",
+		"The size of Raft's log. Without a data directory, it is a part of imdgo_memory_used_bytes.",
 		float64(g.stats.LogBytes))
 	g.add(monitor.Histogram, "expiry_lag_seconds", "The time from the deadlines of entries to their removal.",
 		distribution(g.measure.ExpiryLag.Read()))
@@ -165,17 +165,17 @@ func (g *gatherer) writes() {
 	g.add(monitor.Counter, "write_errors_total", "Writes on this node that have failed.", failed...)
 	g.counter("load_store_errors_total", "Values that GetOrLoad has loaded and could not store.", g.stats.LoadStoreErrors)
 	marks := m.Marks.Read()
-	g.add(monitor.Counter, "read_marks_total", "Round trips of linearizable reads.",
+	g.add(monitor.Counter, "read_barriers_total", "Round trips of linearizable reads.",
 		sample(float64(marks.Count()), "result", "ok"), sample(float64(m.FailedMarks.Load()), "result", "error"))
-	g.add(monitor.Histogram, "read_mark_duration_seconds", "The time of these round trips.", distribution(marks))
-	g.add(monitor.Histogram, "batch_operations", "Operations in the log entries of this leader.",
+	g.add(monitor.Histogram, "read_barrier_duration_seconds", "The time of these round trips.", distribution(marks))
+	g.add(monitor.Histogram, "proposer_batch_operations", "Operations in the log entries of this leader.",
 		distribution(m.Operations.Read()))
-	g.add(monitor.Histogram, "queue_operations", "Operations that waited for this leader when it proposed a log entry.",
-		distribution(m.Queues.Read()))
-	g.add(monitor.Histogram, "batch_bytes", "The sizes of these log entries.", distribution(m.Bytes.Read()))
-	g.add(monitor.Histogram, "commit_duration_seconds", "The time until this leader has applied its log entries.",
+	g.add(monitor.Histogram, "proposer_queue_length",
+		"Operations that waited for this leader when it proposed a log entry.", distribution(m.Queues.Read()))
+	g.add(monitor.Histogram, "proposer_batch_bytes", "The sizes of these log entries.", distribution(m.Bytes.Read()))
+	g.add(monitor.Histogram, "raft_commit_duration_seconds", "The time until this leader has applied its log entries.",
 		distribution(m.Commits.Read()))
-	g.add(monitor.Histogram, "apply_duration_seconds", "The time in which this node applies log entries.",
+	g.add(monitor.Histogram, "raft_apply_duration_seconds", "The time in which this node applies log entries.",
 		distribution(m.Applies.Read()))
 	g.add(monitor.Counter, "write_throttle_seconds_total",
 		"The time for which writes have waited for room in the log, or for a snapshot on disk.",
@@ -197,12 +197,12 @@ func (g *gatherer) network() {
 	g.add(monitor.Counter, "snapshot_transfer_bytes_total", "The size of these transfers.",
 		sample(float64(received.Bytes.Load()), "direction", "in"),
 		sample(float64(sent.Bytes.Load()), "direction", "out"))
-	g.add(monitor.Histogram, "snapshot_duration_seconds", "The time of these transfers.",
-		distribution(received.Took.Read(), "kind", "receive"), distribution(sent.Took.Read(), "kind", "send"))
+	g.add(monitor.Histogram, "snapshot_transfer_duration_seconds", "The time of these transfers.",
+		distribution(received.Took.Read(), "direction", "in"), distribution(sent.Took.Read(), "direction", "out"))
 	gauges := g.gauges
-	g.add(monitor.Gauge, "connections", "Open connections.",
+	g.add(monitor.Gauge, "open_connections", "Open connections.",
 		sample(float64(gauges.Connections.Open), "purpose", "nodes"))
-	g.add(monitor.Counter, "connections_refused_total",
+	g.add(monitor.Counter, "connections_rejected_total",
 		"Connections that were refused: without imdgo's preamble, of another cluster or release, beyond the limit, "+
 			"or because of TLS.",
 		sample(float64(gauges.Connections.Malformed), "reason", "preamble"),
@@ -224,13 +224,14 @@ func (g *gatherer) partitions() {
 	}
 	incomplete, lost := 0, 0
 	for _, p := range all {
-		lost += p.Lost
+		lost += p.LossCount
 		if len(p.Replicas) < p.DesiredReplicas {
 			incomplete++
 		}
 	}
 	g.add(monitor.Gauge, "partitions", "The partitions of the partitioned maps, with all of their copies or without.",
-		sample(float64(len(all)-incomplete), "state", "complete"), sample(float64(incomplete), "state", "incomplete"))
+		sample(float64(len(all)-incomplete), "state", "fully_replicated"),
+		sample(float64(incomplete), "state", "under_replicated"))
 	g.counter("partitions_lost_total",
 		"How often a partition has lost all copies, and has begun again without entries.",
 		uint64(g.mapLabels.count("partitions_lost_total", float64(lost)))) // a new cluster counts from 0

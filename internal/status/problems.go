@@ -36,7 +36,7 @@ const (
 func (c *Status) Problems() []monitor.Problem {
 	defer panics.Catch(c.Fail)
 	if c.Closed.Load() {
-		return []monitor.Problem{{Name: "closed", Text: "the cache is closed", Severe: true}}
+		return []monitor.Problem{{Name: "cache_closed", Text: "the cache is closed", Severe: true}}
 	}
 	stats, rows := c.Stats(), c.Node.Members().Rows
 	problems := slices.Concat(quorumProblems(stats, rows, c.Config), memberProblems(rows),
@@ -54,7 +54,7 @@ func (c *Status) Problems() []monitor.Problem {
 	})}
 	for _, m := range reachable.Rows {
 		if stats.Leader != "" && m.ClockOffset.Abs() > maxOffset {
-			problems = append(problems, monitor.Problem{Name: "clock_differs", NodeID: m.NodeID, Text: fmt.Sprintf(
+			problems = append(problems, monitor.Problem{Name: "clock_skew", NodeID: m.NodeID, Text: fmt.Sprintf(
 				"the wall clock is %v away from the leader's: check the time service of the machine; deadlines are "+
 					"right all the same, but shown times are not", m.ClockOffset.Round(time.Millisecond))})
 		}
@@ -66,7 +66,7 @@ func (c *Status) Problems() []monitor.Problem {
 	}
 	if id := cmp.Or(reachable.WithoutDataDir()...); id != "" {
 		problems = append(problems, monitor.Problem{
-			Name:   "data_dirs_differ",
+			Name:   "data_dir_mismatch",
 			NodeID: id,
 			Text:   "the node has no data directory, and others have one: set WithDataDir on all nodes or on none",
 		})
@@ -94,7 +94,7 @@ func rank(p monitor.Problem) int {
 func problemsOf(node string, problems []monitor.Problem) []monitor.Problem {
 	problems = slices.Clone(problems)
 	for i := range problems {
-		if problems[i].Name != "writes_refused" { // every replica reports this problem of the cluster
+		if problems[i].Name != "writes_rejected" { // every replica reports this problem of the cluster
 			problems[i].NodeID = node
 		}
 	}
@@ -111,7 +111,7 @@ func (c *Status) ownProblems() (problems []monitor.Problem) {
 	}
 	c.silence.notice(c.Partitions())
 	if err := c.Node.InService(); err != nil {
-		add("drained", false, "%v: end its process before, or the member returns to service then", err)
+		add("member_drained", false, "%v: end its process before, or the member returns to service then", err)
 	} else if err := c.Node.Readable(); err != nil {
 		add("not_readable", true, "local reads miss entries: %v", err)
 	}
@@ -123,10 +123,10 @@ func (c *Status) ownProblems() (problems []monitor.Problem) {
 			"space on the disk of the data directory", err)
 	}
 	if err := c.Node.Partitions().Refused(); err != nil {
-		add("placement_refused", true, "partitioned maps may fail on the member: %v", err)
+		add("placement_rejected", true, "partitioned maps may fail on the member: %v", err)
 	}
 	for _, name := range c.fullMaps() {
-		add("writes_refused", true, "writes to the map %q return ErrFull, because entries with NoEviction fill it: "+
+		add("writes_rejected", true, "writes to the map %q return ErrFull, because entries with NoEviction fill it: "+
 			"delete some of them, or raise the memory budget of all nodes or the map's limits", name)
 	}
 	if expires := c.Node.Gauges().Certificate; !expires.IsZero() && time.Until(expires) < certificateWarning {
@@ -134,21 +134,21 @@ func (c *Status) ownProblems() (problems []monitor.Problem) {
 		if expired {
 			state = "has expired at"
 		}
-		add("certificate_expires", expired, "the certificate of the member %s %s UTC: "+
+		add("certificate_expiring", expired, "the certificate of the member %s %s UTC: "+
 			"replace the certificate, or the members refuse each other", state, expires.UTC().Format(time.DateTime))
 	}
 	if reason := c.Config.Misfit(); reason != "" {
-		add("budget_misfit", false, "the memory budget may not hold: %s", reason)
+		add("memory_budget_unsafe", false, "the memory budget may not hold: %s", reason)
 	}
 	if c.Config.Exposed {
-		add("port_open", false, "everybody who reaches the port can read and change the cache: set WithSecret "+
+		add("port_insecure", false, "everybody who reaches the port can read and change the cache: set WithSecret "+
 			"on all members")
 	}
 	for _, conflict := range c.Node.Conflicts() {
-		add(conflict.Name, conflict.Name == "two_clusters", "%s", conflict.Text)
+		add(conflict.Name, conflict.Name == "split_brain", "%s", conflict.Text)
 	}
 	for _, text := range c.obstacles() {
-		add("handshake_fails", false, "%s", text)
+		add("handshake_failed", false, "%s", text)
 	}
 	return problems
 }
@@ -216,7 +216,7 @@ func quorumProblems(s Stats, rows []health.Row, settings *config.Config) []monit
 	}
 	voters, missing := countVoters(rows)
 	if missing > 0 && voters-missing == voters/2+1 {
-		return []monitor.Problem{{Name: "no_spare_voter",
+		return []monitor.Problem{{Name: "quorum_at_risk",
 			Text: fmt.Sprintf("%d of %d voters are missing: stop no other voter, or writes fail", missing, voters)}}
 	}
 	return slices.Concat(missingMembers(rows, voters, settings), zoneProblems(rows))
@@ -252,7 +252,7 @@ func zoneProblems(rows []health.Row) []monitor.Problem {
 	if zone == "" || voters < 3 {
 		return nil
 	}
-	return []monitor.Problem{{Name: "zone_has_majority",
+	return []monitor.Problem{{Name: "quorum_zone_dependent",
 		Text: fmt.Sprintf("%d of the %d voters are in the zone %q: without that zone, writes fail; run more members "+
 			"of the list outside it, in at least two other zones", votes,
 			voters, zone)}}
@@ -307,7 +307,7 @@ func memberProblems(rows []health.Row) (problems []monitor.Problem) {
 			})
 		case row.Lag > maxLag:
 			problems = append(problems, monitor.Problem{
-				Name:   "member_behind",
+				Name:   "member_lagging",
 				NodeID: row.NodeID,
 				Text: fmt.Sprintf("the member is %v and %d log entries behind: reads on the member return old "+
 					"values; check its processor time and its network", row.Lag.Round(time.Second), row.LagEntries),
@@ -331,7 +331,7 @@ func memberProblems(rows []health.Row) (problems []monitor.Problem) {
 		}
 		slices.Sort(list)
 		problems = append(problems, monitor.Problem{
-			Name: "versions_differ",
+			Name: "version_mismatch",
 			Text: "the members have different releases of imdgo: " + strings.Join(list, ", ") +
 				"; finish the deployment",
 		})
@@ -387,7 +387,8 @@ func (c *Status) partitionProblems(partitions []monitor.Partition, rows []health
 				Text: fmt.Sprintf(format, word+strings.Join(numbers, ", "))})
 		}
 	}
-	add("partition_lost", func(p monitor.Partition) bool { return p.Lost > 0 && time.Since(p.LostAt) < recentLoss },
+	add("partition_lost",
+		func(p monitor.Partition) bool { return p.LossCount > 0 && time.Since(p.LostAt) < recentLoss },
 		"partitions that have lost all copies within the last hour, and have begun again without entries: %s; "+
 			"load their entries again")
 	if !hasLeader {
@@ -398,16 +399,16 @@ func (c *Status) partitionProblems(partitions []monitor.Partition, rows []health
 	add("partition_unavailable", isSilent,
 		"partitions in which reads and writes fail, because no member with a copy answers: %s; "+
 			"start the missing members")
-	add("partition_incomplete", func(p monitor.Partition) bool { return lacks(p) && !p.OutOfMemory },
+	add("partition_under_replicated", func(p monitor.Partition) bool { return lacks(p) && !p.OutOfMemory },
 		"partitions without all of their copies: %s; the cluster copies them at the moment, so stop no node until "+
 			"that is finished")
-	add("partition_without_room", func(p monitor.Partition) bool { return lacks(p) && p.OutOfMemory },
+	add("partition_out_of_memory", func(p monitor.Partition) bool { return lacks(p) && p.OutOfMemory },
 		"partitions without all of their copies, because entries with NoEviction fill the members: %s; add a "+
 			"member, raise the memory budget, or delete entries")
 	add("partition_full", func(p monitor.Partition) bool { return p.Full },
 		"partitions that are full although others are not: %s; they evict entries or refuse writes; spread large "+
 			"groups of keys over several PartitionKeys, or raise the memory budget or the map's limits")
-	add("partition_in_one_zone", func(p monitor.Partition) bool { return isInOneZone(p, rows) },
+	add("partition_zone_dependent", func(p monitor.Partition) bool { return isInOneZone(p, rows) },
 		"partitions that have all or most copies in one zone, and are lost with that zone: %s; add members in "+
 			"other zones until all zones have equal numbers of members")
 	return problems

@@ -25,7 +25,7 @@ func (p *Port) accept() {
 		}
 		if err != nil {
 			backoff = min(max(2*backoff, minAcceptBackoff), maxAcceptBackoff)
-			p.cfg.Logger.Debug("accepting a connection failed", "error", err, "retry-in", backoff)
+			p.cfg.Logger.Debug("accepting a connection failed", "error", err, "retry_in", backoff)
 			p.sleep(backoff)
 			continue
 		}

@@ -78,7 +78,7 @@ func (f *foreign) warn(node net.Addr, cluster string) {
 		f.warned[key] = true
 		f.log.Warn("this node and a node of another cluster refuse each other: check WithMembers and "+
 			"WithClusterName on both", "event", "foreign_cluster",
-			"address", host, "its-cluster", cluster, "this-cluster", f.own)
+			"address", host, "remote_cluster_name", cluster, "cluster_name", f.own)
 	}
 }
 

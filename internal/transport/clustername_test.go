@@ -33,7 +33,7 @@ func TestOtherClusterNameIsRejected(t *testing.T) {
 	if err := p.Close(); err != nil {
 		t.Error(err)
 	}
-	if n := strings.Count(log.String(), "its-cluster=green this-cluster=blue"); n != 1 {
+	if n := strings.Count(log.String(), "remote_cluster_name=green cluster_name=blue"); n != 1 {
 		t.Errorf("%d warnings, want one:\n%s", n, &log)
 	}
 }

@@ -32,14 +32,14 @@ type refused struct {
 func newRefused(t *TLS, log hclog.Logger) *refused {
 	warning := "this node and another one refuse each other: check " + t.option() + " on both"
 	return &refused{warned: make(map[string]time.Time), warn: func(address string, reason error) {
-		log.Warn(warning, "event", "tls_refused", "address", address, "reason", reason)
+		log.Warn(warning, "event", "tls_rejected", "address", address, "reason", reason)
 	}}
 }
 
 func newIncompatible(log hclog.Logger) *refused {
 	return &refused{warned: make(map[string]time.Time), warn: func(address string, reason error) {
 		log.Warn("this node and another one have releases of imdgo that cannot run in one cluster",
-			"event", "protocol_differs", "address", address, "reason", reason)
+			"event", "protocol_mismatch", "address", address, "reason", reason)
 	}}
 }
 

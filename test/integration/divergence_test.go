@@ -293,7 +293,7 @@ func TestEqualReplicasAreNeverReportedAsDiverged(t *testing.T) {
 				time.Sleep(time.Minute) // lost partitions restart
 				write()
 
-				if log.count("event=state_received") == 0 || log.count("event=replicas_diverged") > 0 {
+				if log.count("event=snapshot_installed") == 0 || log.count("event=replicas_diverged") > 0 {
 					t.Errorf("want snapshots and no divergence in the log:\n%s", log)
 				}
 			})

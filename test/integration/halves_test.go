@@ -56,7 +56,7 @@ func TestClusterRecoversFromLossBeforeItsFirstElection(t *testing.T) {
 		for _, name := range slices.Concat(near, late) {
 			c.Start(name)
 		}
-		for log.count("event=cluster_founded") == 0 {
+		for log.count("event=cluster_bootstrapped") == 0 {
 			time.Sleep(time.Millisecond)
 		}
 		if log.count(`members="n3`)+log.count(`members="n4`) > 0 { // the bootstrapper comes first
@@ -70,7 +70,7 @@ func TestClusterRecoversFromLossBeforeItsFirstElection(t *testing.T) {
 			c.Start(name)
 		}
 		c.WaitReady()
-		if log.count("event=recovered") == 0 {
+		if log.count("event=cluster_recovered") == 0 {
 			t.Errorf("the cluster has not lost its quorum:\n%s", &log)
 		}
 	})

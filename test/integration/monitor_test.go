@@ -55,12 +55,13 @@ func TestEveryNodeKnowsTheMapsOfAllNodes(t *testing.T) {
 			t.Helper()
 			for _, n := range c.Nodes() {
 				m := infoOf(t, n, "sessions")
-				if m.Keys != "string" || m.Values != "raw" || m.Partitioned || m.Entries != 30 || m.Bytes < 30*100 ||
+				if m.KeyType != "string" || m.ValueEncoding != "raw" || m.Partitioned || m.Entries != 30 ||
+					m.Bytes < 30*100 ||
 					m.TTL != time.Hour || m.MaxEntries != 500 || m.Policy != "LRU" || m.Hits != 30 ||
 					m.Misses != 30 {
 					t.Errorf("%s: %+v", n.Name, m)
 				}
-				if m := infoOf(t, n, "catalog"); m.Keys != "int" || m.Values != "msgpack" || !m.Partitioned ||
+				if m := infoOf(t, n, "catalog"); m.KeyType != "int" || m.ValueEncoding != "msgpack" || !m.Partitioned ||
 					m.Entries != 30 || m.Bytes < 30*100 || m.MaxBytes != 1<<20 {
 					t.Errorf("%s: %+v", n.Name, m)
 				}
@@ -250,7 +251,7 @@ func TestHistoryShowsADeadLeader(t *testing.T) {
 					t.Errorf("%s has for %s %+v", n.Name, name, p)
 				}
 			}
-			if p := series["leads "+id]; len(p) < 8 || len(p) > 13 || p[5].Mean != 1 {
+			if p := series["is_leader "+id]; len(p) < 8 || len(p) > 13 || p[5].Mean != 1 {
 				t.Errorf("%s: the dead node has led at %+v", n.Name, p)
 			}
 		}
@@ -287,15 +288,15 @@ func TestProblemsNameWhatIsWrong(t *testing.T) {
 		}
 		n1, n2 := c.Node("n1"), c.Node("n2")
 		c.Skew("n3", time.Minute)
-		wantProblems(t, n1, "clock_differs")
+		wantProblems(t, n1, "clock_skew")
 		c.Skew("n3", 0)
 		wantProblems(t, n1, "")
 		ok(t, n1.Cache.Cluster().Drain(ctx, n2.Cache.Stats().NodeID))
-		wantProblems(t, n1, "drained")
+		wantProblems(t, n1, "member_drained")
 		c.Restart("n2")
 		c.WaitReady()
 		c.Isolate("n3")
-		wantProblems(t, n1, "member_unreachable no_spare_voter")
+		wantProblems(t, n1, "member_unreachable quorum_at_risk")
 		c.Isolate("n2")
 		wantProblems(t, n1, "member_unreachable quorum_lost")
 		if p := n1.Cache.Cluster().Problems()[0]; p.Name != "quorum_lost" || !p.Severe {
@@ -338,7 +339,7 @@ func TestMetricsCountEverything(t *testing.T) {
 		marks := 0.0 // of WaitReady, which asks again and again if the node has joined late
 		for _, metric := range follower.Cache.Cluster().Metrics() {
 			for _, s := range metric.Samples {
-				if metric.Name == "imdgo_read_marks_total" && s.Labels[0].Value == "ok" {
+				if metric.Name == "imdgo_read_barriers_total" && s.Labels[0].Value == "ok" {
 					marks = s.Value
 				}
 			}
@@ -381,13 +382,13 @@ func TestMetricsCountEverything(t *testing.T) {
 		}
 		for name, want := range map[string]float64{
 			"imdgo_writes_total m set": 10, "imdgo_reads_total m hit": 1, "imdgo_reads_total m miss": 2,
-			"imdgo_read_marks_total ok":             marks + 1,
+			"imdgo_read_barriers_total ok":          marks + 1,
 			"imdgo_write_duration_seconds follower": 11, "imdgo_write_duration_seconds leader": 0,
 			"imdgo_evictions_total m map_limit": 7, "imdgo_expirations_total m": 3,
 			"imdgo_expiry_lag_seconds": 3, "imdgo_loads_total m error": 1, "imdgo_load_duration_seconds m": 1,
 			"imdgo_members voter": 3, "imdgo_members unreachable": 0,
-			"imdgo_has_leader": 1, "imdgo_up_to_date": 1, "imdgo_role follower": 1, "imdgo_role leader": 0,
-			"imdgo_problems": 0, "imdgo_leader_changes_total": 1, "imdgo_entries m": 0,
+			"imdgo_has_leader": 1, "imdgo_readable": 1, "imdgo_role follower": 1, "imdgo_role leader": 0,
+			"imdgo_problems": 0, "imdgo_leader_changes_total": 1, "imdgo_map_entries m": 0,
 		} {
 			if got, there := values[name]; got != want || !there {
 				t.Errorf("%s is %v (there: %v), want %v", name, got, there, want)

@@ -37,7 +37,7 @@ func TestJobTakesTheOnlyListedName(t *testing.T) {
 		ok(t, a.Cache.WaitReady(ctx))
 		wantWriters(t, c, a.Name)
 		wantProblem(t, job, "entries_lost", "leads to another process")
-		wantProblem(t, job, "settings_differ", "another process also has the address a:6701")
+		wantProblem(t, job, "config_mismatch", "another process also has the address a:6701")
 		c.Kill(job.Name)
 	})
 }

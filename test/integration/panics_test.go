@@ -121,7 +121,7 @@ func TestServiceGoesOnAfterAPanic(t *testing.T) {
 				t.Errorf("%s does not read the time", within)
 				continue
 			}
-			if log.count("event=panicked", "planted in "+within, "stack=") != 1 {
+			if log.count("event=node_panicked", "planted in "+within, "stack=") != 1 {
 				t.Errorf("%s: the log does not have the panic once", within)
 			}
 			wantService(t, n.Cache, m, p, within)

@@ -46,7 +46,7 @@ func TestNodesWithoutCommonSecretSayWhy(t *testing.T) {
 				time.Sleep(25 * time.Millisecond)
 				for n, other := range map[string]string{"n1": "n3", "n2": "n3", "n3": "n1"} {
 					log := logs[n].String()
-					for _, want := range []string{"check WithSecret", "event=tls_refused", "address=" + other,
+					for _, want := range []string{"check WithSecret", "event=tls_rejected", "address=" + other,
 						test.reason} {
 						if !strings.Contains(log, want) {
 							t.Errorf("after 25 ms, the log of %s lacks %q:\n%s", n, want, log)

@@ -45,7 +45,7 @@ func TestAddingANodeEvictsNothing(t *testing.T) {
 		for i := range 4 {
 			c.Start(fmt.Sprint("b", i), imdgo.WithZone("b"))
 			c.WaitReady()
-			wantPartitionProblem(t, c, "partition_in_one_zone", i < 3) // four of nine hold 8 copies
+			wantPartitionProblem(t, c, "partition_zone_dependent", i < 3) // four of nine hold 8 copies
 			wantLen(t, m, before)
 		}
 		c.Start("small", imdgo.WithZone("c"), imdgo.WithMemoryBytes(2<<20))
@@ -81,7 +81,7 @@ func TestScaleInWithNoEviction(t *testing.T) {
 					c.WaitReady()
 					wantLen(t, locks, stored)
 					checkBudgets(t, c)
-					wantPartitionProblem(t, c, "partition_without_room", true)
+					wantPartitionProblem(t, c, "partition_out_of_memory", true)
 				}
 				for _, m := range c.Node("n1").Cache.Cluster().Members() {
 					if !strings.Contains(m.StopBlocker, "NoEviction") {

@@ -75,7 +75,7 @@ func TestHealedClusterDoesNotAdviseRecover(t *testing.T) {
 				time.Sleep(viewAge)
 				crashAndRestart(c, test.restart...)
 				ok(t, c.Node("n1").Cache.Set("k", 1))
-				wantResolved(t, c, viewAge, "cluster_without_leader", "quorum_lost", "no_leader", "two_clusters")
+				wantResolved(t, c, viewAge, "cluster_leaderless", "quorum_lost", "no_leader", "split_brain")
 			})
 		})
 	}
@@ -126,7 +126,7 @@ func TestPastLossIsAWarning(t *testing.T) {
 		check("entries_lost")
 		c.Skew("n3", time.Minute)
 		ok(t, c.Node("n1").Cache.Cluster().TransferLeadership(ctx, "n1"))
-		check("clock_differs", "entries_lost") // the past does not hide the present
+		check("clock_skew", "entries_lost") // the past does not hide the present
 	})
 }
 
@@ -157,8 +157,8 @@ func TestConflictLastsAsLongAsItsCause(t *testing.T) {
 		problem string
 		option  imdgo.Option
 	}{
-		"other seeds":            {"settings_differ", imdgo.WithMembers("n1", "n2", "n3", "n4")},
-		"other bootstrap quorum": {"settings_differ", imdgo.WithBootstrapQuorum(3)},
+		"other seeds":            {"config_mismatch", imdgo.WithMembers("n1", "n2", "n3", "n4")},
+		"other bootstrap quorum": {"config_mismatch", imdgo.WithBootstrapQuorum(3)},
 		"other service":          {"foreign_cluster", imdgo.WithMembers("n3", "n8", "n9")},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -184,9 +184,9 @@ func TestSplitBrainEndsWithTheSecondCluster(t *testing.T) {
 		wantProblem(t, n1, "quorum_lost", "")
 		ok(t, n1.Cache.Cluster().Recover(ctx))
 		c.Heal()
-		wantLasting(t, n2, "two_clusters")
+		wantLasting(t, n2, "split_brain")
 		crashAndRestart(c, "n1")
-		wantResolved(t, c, viewAge, "two_clusters")
+		wantResolved(t, c, viewAge, "split_brain")
 	})
 }
 
@@ -198,11 +198,11 @@ func TestDuplicateAddressEndsWithTheOtherProcess(t *testing.T) {
 		dns.set("a", pod(1))
 		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("a"), imdgo.WithResolver(dns)))
 		job, a := c.Start(pod(1)), c.Start(pod(2), imdgo.WithAdvertiseAddr("a"))
-		wantLasting(t, a, "settings_differ")
+		wantLasting(t, a, "config_mismatch")
 		c.Kill(job.Name)
 		dns.set("a", pod(2))
 		c.WaitReady()
-		wantResolved(t, c, viewAge, "settings_differ")
+		wantResolved(t, c, viewAge, "config_mismatch")
 	})
 }
 
@@ -218,11 +218,11 @@ func TestDeadMemberHasNoOtherProblems(t *testing.T) {
 		c.WaitReady()
 		ok(t, n1.Cache.Cluster().TransferLeadership(ctx, "n1"))
 		c.Skew("n3", time.Minute)
-		wantProblem(t, n1, "clock_differs", "")
-		wantProblem(t, n1, "data_dirs_differ", "")
+		wantProblem(t, n1, "clock_skew", "")
+		wantProblem(t, n1, "data_dir_mismatch", "")
 		c.Kill("n3")
 		wantProblem(t, n1, "member_unreachable", "")
-		wantResolved(t, c, viewAge, "clock_differs", "data_dirs_differ")
+		wantResolved(t, c, viewAge, "clock_skew", "data_dir_mismatch")
 	})
 }
 
@@ -234,12 +234,12 @@ func TestLeadersViewIsNotReportedWithoutALeader(t *testing.T) {
 		n1 := c.Node("n1")
 		ok(t, n1.Cache.Cluster().TransferLeadership(ctx, "n2"))
 		c.Skew("n1", time.Minute)
-		wantProblem(t, n1, "clock_differs", "")
+		wantProblem(t, n1, "clock_skew", "")
 		c.Kill("n2")
 		c.Kill("n3")
 		wantProblem(t, n1, "quorum_lost", "")
 		c.Skew("n1", 0)
-		wantResolved(t, c, viewAge, "clock_differs")
+		wantResolved(t, c, viewAge, "clock_skew")
 	})
 }
 
@@ -272,13 +272,13 @@ func TestWritesAreRefusedUntilTheMapHasSpace(t *testing.T) {
 			ok(t, test.set("0")) // replacing an entry needs no space, and resolves nothing
 			time.Sleep(viewAge)
 			for _, n := range c.Nodes() {
-				found := problemsNamed(n.Cache, "writes_refused")
+				found := problemsNamed(n.Cache, "writes_rejected")
 				if len(found) != 1 || !found[0].Severe || !strings.Contains(found[0].Text, `"`+test.name+`"`) {
 					t.Fatalf("%s reports %+v, want one severe problem of the map %s", n.Name, found, test.name)
 				}
 			}
 			ok(t, test.remedy())
-			wantResolved(t, c, viewAge, "writes_refused")
+			wantResolved(t, c, viewAge, "writes_rejected")
 		}
 	})
 }
@@ -308,9 +308,9 @@ func TestBudgetProblemFollowsTheGarbageCollector(t *testing.T) {
 	defer debug.SetGCPercent(percent)
 	c, err := imdgo.New()
 	ok(t, err)
-	before := problemsNamed(c, "budget_misfit")
+	before := problemsNamed(c, "memory_budget_unsafe")
 	debug.SetGCPercent(100)
-	after := problemsNamed(c, "budget_misfit")
+	after := problemsNamed(c, "memory_budget_unsafe")
 	ok(t, c.Close())
 	if len(before) != 1 || len(after) != 0 {
 		t.Errorf("got %+v with GOGC=off and %+v afterwards, want one problem and none", before, after)

@@ -19,7 +19,7 @@ groups:
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#no_leader
 
       - alert: ImdgoNotReadable
-        expr: imdgo_up_to_date == 0
+        expr: imdgo_readable == 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -34,15 +34,15 @@ groups:
           summary: "{{ $value }} members of the imdgo cluster of {{ $labels.job }} do not answer."
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#member_unreachable
 
-      - alert: ImdgoMemberBehind
+      - alert: ImdgoMemberLagging
         expr: imdgo_raft_lag_entries > 10000
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} log entries behind. Its reads are old."
-          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#member_behind
+          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#member_lagging
 
-      - alert: ImdgoWritesFail
+      - alert: ImdgoWriteErrors
         expr: sum by (job, reason) (rate(imdgo_write_errors_total[5m])) > 0.1
         for: 2m
         labels: {severity: warning}
@@ -72,17 +72,17 @@ groups:
           summary: A partition of the imdgo cluster of {{ $labels.job }} has lost all of its copies, and has begun again without entries.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#partition_lost
 
-      - alert: ImdgoClockDiffers
+      - alert: ImdgoClockSkew
         expr: abs(imdgo_clock_offset_seconds) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The wall clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} away from that of the leader of the imdgo cluster."
-          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#clock_differs
+          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#clock_skew
 
-      - alert: ImdgoCertificateExpires
+      - alert: ImdgoCertificateExpiring
         expr: imdgo_tls_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} for imdgo expires in {{ $value | humanizeDuration }}."
-          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#certificate_expires
+          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#certificate_expiring

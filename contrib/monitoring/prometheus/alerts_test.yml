@@ -36,7 +36,7 @@ tests:
         values: 0+30x20
     alert_rule_test:
       - eval_time: 10m
-        alertname: ImdgoWritesFail
+        alertname: ImdgoWriteErrors
         exp_alerts:
           - exp_labels: {severity: warning, job: shop, reason: full}
             exp_annotations:

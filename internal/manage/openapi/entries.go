@@ -2,16 +2,16 @@ package openapi
 
 import "encoding/json"
 
-// Call is the content of a request about entries. Proxies change paths and headers, so a Call has
+// EntryRequest is the content of a request about entries. Proxies change paths and headers, so a EntryRequest has
 // everything that decides the result.
-type Call struct {
+type EntryRequest struct {
 	// A call has one of the three forms of the key. In a list, the key is a prefix, and optional.
 	Key        *string `json:"key,omitempty"`
 	KeyBase64  *string `json:"key_base64,omitempty"`
 	KeyEscaped *string `json:"key_escaped,omitempty"` // see Escape
 
-	// Form is the form of the values in the response: json, stored or none.
-	Form         string `json:"form,omitempty"`
+	// Format is the format of the values in the response: json, stored or none.
+	Format       string `json:"format,omitempty"`
 	Linearizable bool   `json:"linearizable,omitempty"`
 	// Search asks for the other maps that have the key, if this map does not.
 	Search bool   `json:"search,omitempty"`

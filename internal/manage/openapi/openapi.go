@@ -6,9 +6,8 @@ import "time"
 
 // Status describes the cluster, as this node sees it.
 type Status struct {
-	// Level is ok, warn or bad. Headline says in words how the cluster is, and Advice what to do
-	// next.
-	Level       string `json:"level"`
+	// Health is ok, warning or critical. Headline summarizes it, and Advice recommends an action.
+	Health      string `json:"health"`
 	Headline    string `json:"headline"`
 	Advice      string `json:"advice"`
 	ClusterName string `json:"cluster_name"`
@@ -23,18 +22,18 @@ type Status struct {
 	Entries     int    `json:"entries"`
 	Maps        int    `json:"maps"`
 	// UsedBytes is the memory that the cache takes on this node, and BudgetBytes its limit,
-	// which follows from the member BudgetOf.
-	UsedBytes   int64  `json:"accounted_bytes"`
-	BudgetBytes int64  `json:"budget_bytes"`
-	BudgetOf    string `json:"budget_of"`
-	// EntryBytes is the size of all entries in replicated maps, and EntryBudget its limit.
-	EntryBytes   int64     `json:"entry_bytes"`
-	EntryBudget  int64     `json:"entry_budget_bytes"`
-	AppliedIndex uint64    `json:"applied_index,string"`
-	Version      string    `json:"version"`
-	GoVersion    string    `json:"go_version"`
-	StartedAt    time.Time `json:"started_at"`
-	Time         time.Time `json:"time"`
+	// which follows from the member BudgetNodeID.
+	UsedBytes    int64  `json:"used_bytes"`
+	BudgetBytes  int64  `json:"budget_bytes"`
+	BudgetNodeID string `json:"budget_node_id"`
+	// EntryBytes is the size of all entries in replicated maps, and EntryBudgetBytes its limit.
+	EntryBytes       int64     `json:"entry_bytes"`
+	EntryBudgetBytes int64     `json:"entry_budget_bytes"`
+	AppliedIndex     uint64    `json:"applied_index,string"`
+	Version          string    `json:"version"`
+	GoVersion        string    `json:"go_version"`
+	StartedAt        time.Time `json:"started_at"`
+	Time             time.Time `json:"time"`
 	// Access is the role of the client: read, write or admin.
 	Access       string `json:"access"`
 	ReadOnly     bool   `json:"read_only"`
@@ -43,50 +42,50 @@ type Status struct {
 
 // Member is a member of the cluster.
 type Member struct {
-	ID string `json:"id"`
+	NodeID string `json:"node_id"`
 	// Name is a short name for people, such as cache-1.
-	Name        string    `json:"name"`
-	Address     string    `json:"address"`
-	Role        string    `json:"role"`
-	LastSeen    time.Time `json:"last_seen"`
-	Silent      float64   `json:"silent_seconds"` // the age of LastSeen
-	LagSeconds  float64   `json:"lag_seconds"`
-	LagEntries  uint64    `json:"lag_entries"`
-	BudgetBytes int64     `json:"budget_bytes"`
-	Accounted   int64     `json:"accounted_bytes"`
-	ClockOffset float64   `json:"clock_offset_seconds"`
-	Version     string    `json:"version"`
+	Name             string    `json:"name"`
+	Address          string    `json:"address"`
+	Role             string    `json:"role"`
+	LastSeen         time.Time `json:"last_seen"`
+	LastSeenAge      float64   `json:"last_seen_age_seconds"` // the age of LastSeen
+	LagSeconds       float64   `json:"lag_seconds"`
+	LagEntries       uint64    `json:"lag_entries"`
+	EntryBudgetBytes int64     `json:"entry_budget_bytes"`
+	UsedBytes        int64     `json:"used_bytes"`
+	ClockOffset      float64   `json:"clock_offset_seconds"`
+	Version          string    `json:"version"`
 	// Error says why the member does not answer, empty if it does.
 	Error string `json:"error"`
-	// MayStop says whether the member may stop now, and Needed why not.
-	MayStop bool   `json:"may_stop"`
-	Needed  string `json:"needed"`
+	// SafeToStop says whether the member may stop now, and StopBlocker why not.
+	SafeToStop  bool   `json:"safe_to_stop"`
+	StopBlocker string `json:"stop_blocker"`
 }
 
 // Partition is a partition of the partitioned maps.
 type Partition struct {
-	Number  int        `json:"number"`
-	Leader  string     `json:"leader"`
-	Copies  []string   `json:"copies"`
-	Wanted  int        `json:"wanted"`
-	Entries int        `json:"entries"`
-	Bytes   int64      `json:"bytes"`
-	Lost    int        `json:"lost"`
-	LostAt  *time.Time `json:"lost_at"`
+	ID              int        `json:"id"`
+	Leader          string     `json:"leader"`
+	Replicas        []string   `json:"replicas"`
+	DesiredReplicas int        `json:"desired_replicas"`
+	Entries         int        `json:"entries"`
+	Bytes           int64      `json:"bytes"`
+	LossCount       int        `json:"loss_count"`
+	LostAt          *time.Time `json:"lost_at"`
 }
 
-// Finding is something that is wrong with the cluster.
-type Finding struct {
+// Problem is something that is wrong with the cluster.
+type Problem struct {
 	Name   string `json:"name"`
 	Title  string `json:"title"`
-	Member string `json:"member"`
+	NodeID string `json:"node_id"`
 	Text   string `json:"text"`
 	Severe bool   `json:"severe"`
 }
 
-// Replica is a copy that the members have compared.
-type Replica struct {
-	Member    string `json:"member"`
+// ReplicaHash is a copy that the members have compared.
+type ReplicaHash struct {
+	NodeID    string `json:"node_id"`
 	Partition *int   `json:"partition"` // null: all replicated maps
 	Index     string `json:"index"`
 	Hash      string `json:"hash"`
@@ -94,7 +93,7 @@ type Replica struct {
 
 // Event is something that has happened.
 type Event struct {
-	Member  string            `json:"member"`
+	NodeID  string            `json:"node_id"`
 	Time    time.Time         `json:"time"`
 	Level   string            `json:"level"`
 	Name    string            `json:"name"`
@@ -104,31 +103,31 @@ type Event struct {
 
 // Series has the points as columns, which take a third of the bytes.
 type Series struct {
-	Name  string    `json:"name"`
-	Of    string    `json:"of"`
-	At    []int64   `json:"at"` // in seconds since 1970
-	Least []float64 `json:"least"`
-	Mean  []float64 `json:"mean"`
-	Most  []float64 `json:"most"`
+	Name       string    `json:"name"`
+	Scope      string    `json:"scope"`
+	Timestamps []int64   `json:"timestamps"` // in seconds since 1970
+	Min        []float64 `json:"min"`
+	Mean       []float64 `json:"mean"`
+	Max        []float64 `json:"max"`
 }
 
 // Map is a map with its options. 0 means none.
 type Map struct {
-	Name         string `json:"name"`
-	NameEscaped  string `json:"name_escaped,omitempty"` // if Escape changes the name
-	Keys         string `json:"keys"`
-	Values       string `json:"values"`
-	Partitioned  bool   `json:"partitioned"`
-	Entries      int    `json:"entries"`
-	Bytes        int64  `json:"bytes"`
-	TTL          int64  `json:"ttl_ms"`
-	MaxIdle      int64  `json:"max_idle_ms"`
-	RefreshAfter int64  `json:"refresh_after_ms"`
-	MaxEntries   int64  `json:"max_entries"`
-	MaxBytes     int64  `json:"max_bytes"`
-	Policy       string `json:"policy"`
-	Hits         uint64 `json:"hits"`
-	Misses       uint64 `json:"misses"`
-	Evictions    uint64 `json:"evictions"`
-	Expirations  uint64 `json:"expirations"`
+	Name          string `json:"name"`
+	NameEscaped   string `json:"name_escaped,omitempty"` // if Escape changes the name
+	KeyType       string `json:"key_type"`
+	ValueEncoding string `json:"value_encoding"`
+	Partitioned   bool   `json:"partitioned"`
+	Entries       int    `json:"entries"`
+	Bytes         int64  `json:"bytes"`
+	TTL           int64  `json:"ttl_ms"`
+	MaxIdle       int64  `json:"max_idle_ms"`
+	RefreshAfter  int64  `json:"refresh_after_ms"`
+	MaxEntries    int64  `json:"max_entries"`
+	MaxBytes      int64  `json:"max_bytes"`
+	Policy        string `json:"policy"`
+	Hits          uint64 `json:"hits"`
+	Misses        uint64 `json:"misses"`
+	Evictions     uint64 `json:"evictions"`
+	Expirations   uint64 `json:"expirations"`
 }

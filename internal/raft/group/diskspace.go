@@ -145,7 +145,7 @@ func (l *localGroups) removeOlderSnapshots() (freed bool) {
 	for _, r := range l.durable() {
 		found, err := r.files.RemoveOlder()
 		if err != nil {
-			r.group.cfg.Log.Warn("removing an older snapshot", "event", "files_not_removed", "error", err)
+			r.group.cfg.Log.Warn("removing an older snapshot", "event", "cleanup_failed", "error", err)
 		}
 		freed = freed || found
 	}
@@ -345,7 +345,7 @@ func (r *Replica) reclaim() error {
 	}
 	r.awaitFollowers()
 	if _, ok := r.files.Transferring(0); ok {
-		r.group.cfg.Log.Warn("giving up a transfer of the state", "event", "transfer_abandoned", "error",
+		r.group.cfg.Log.Warn("giving up a transfer of the state", "event", "snapshot_transfer_aborted", "error",
 			errNoDiskSpace)
 	}
 	r.files.CancelTransfers()

@@ -82,7 +82,7 @@ const maxAhead = time.Minute
 func (m *stateMachine) reportAhead(stamp int64) {
 	if ahead := time.Duration(stamp - m.clock.Now()); m.clock.Known() && ahead > maxAhead {
 		m.logger.Warn("the time of the leader is ahead of this node's clock, so entries expire early",
-			"event", "leader_clock_ahead", "ahead", ahead)
+			"event", "leader_clock_ahead", "offset", ahead)
 	}
 }
 
@@ -202,7 +202,7 @@ func (m *stateMachine) Restore(rc io.ReadCloser) (err error) {
 	m.arrival.notify()
 	m.restored()
 	if !m.sharesClock {
-		m.logger.Info("this node has received all entries", "event", "state_received", "index", last)
+		m.logger.Info("this node has received all entries", "event", "snapshot_installed", "index", last)
 	}
 	return rc.Close()
 }

@@ -283,7 +283,7 @@ func (g *Group) LoadStopped(id *Identity, hub *rpc.Hub, files string) error {
 func (g *Group) release() {
 	if r := g.stopped; r != nil && r.path != "" && g.HasEnded() {
 		if err := r.log.Close(); err != nil {
-			g.cfg.Log.Warn("closing the log", "event", "closing_failed", "error", err)
+			g.cfg.Log.Warn("closing the log", "event", "close_failed", "error", err)
 		}
 	}
 	g.stopped = nil

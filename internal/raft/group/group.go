@@ -296,14 +296,14 @@ func (r *Replica) shutDown(stopped func(), keepLog bool) {
 	close(r.disconnected)
 	wait.AtMost(shutdownTimeout, func() {
 		if err := r.raft.Shutdown().Error(); err != nil {
-			r.group.cfg.Log.Warn("shutting down Raft", "event", "closing_failed", "error", err)
+			r.group.cfg.Log.Warn("shutting down Raft", "event", "close_failed", "error", err)
 		}
 		stopped()
 		if keepLog {
 			return
 		}
 		if err := r.log.Close(); err != nil {
-			r.group.cfg.Log.Warn("closing the log", "event", "closing_failed", "error", err)
+			r.group.cfg.Log.Warn("closing the log", "event", "close_failed", "error", err)
 		}
 	})
 }

@@ -102,7 +102,7 @@ var errStateSize = errors.New("the state is larger than the memory budget of thi
 // cannot fill this node's memory.
 func (m *stateMachine) refuseSize(size, most int64) error {
 	m.logger.Warn("this node has refused the entries that the leader sends, because they exceed its memory budget",
-		"event", "state_refused", "bytes", size, "budget", most)
+		"event", "snapshot_rejected", "bytes", size, "budget_bytes", most)
 	return fmt.Errorf("%w: %d bytes, and the node has room for %d", errStateSize, size, most)
 }
 
@@ -186,7 +186,7 @@ func (m *stateMachine) dropIfNeeded(minimum int64) {
 	m.state.Reset()
 	m.logger.Info("this node has dropped its state to make room for the one that it receives; its reads miss until "+
 		"that is complete", "event", "state_dropped",
-		"bytes", used, "index", m.at.index, "receiving", m.incoming.at.index)
+		"bytes", used, "index", m.at.index, "snapshot_index", m.incoming.at.index)
 }
 
 // refuse answers a message in place of Raft if it returns true.

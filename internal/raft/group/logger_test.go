@@ -16,8 +16,8 @@ func TestRaftLoggerKeepsOnlyDiskErrorsAndEvents(t *testing.T) {
 	log.With("id", 1).Info("snapshot restore progress")
 	log.Named("snapshot").Info("creating new snapshot")
 	log.Error("failed to commit logs")
-	log.Warn("damaged", "event", "snapshot_damaged")
-	want := "[ERROR] raft: failed to commit logs\n[WARN]  raft: damaged: event=snapshot_damaged\n"
+	log.Warn("damaged", "event", "snapshot_corrupted")
+	want := "[ERROR] raft: failed to commit logs\n[WARN]  raft: damaged: event=snapshot_corrupted\n"
 	if output.String() != want {
 		t.Errorf("got\n%swant\n%s", &output, want)
 	}

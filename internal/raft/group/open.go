@@ -105,8 +105,8 @@ func (r *Replica) openSnapshots() (err error) {
 	}
 	from, err := r.files.Load(snapshot.LogRange{First: first, Last: last, Snapshot: reached})
 	if damage := r.files.Damage(); damage != nil {
-		r.group.cfg.Log.Warn("going on from an older snapshot and the log", "event", "older_snapshot_used", "index",
-			from.Index, "damage", damage)
+		r.group.cfg.Log.Warn("going on from an older snapshot and the log", "event", "snapshot_fallback", "index",
+			from.Index, "error", damage)
 	}
 	if err != nil || from.Index == 0 || last == 0 || r.goesOn(from, first, last) {
 		return err

@@ -337,7 +337,7 @@ func (r *Replica) logReachability(o raft.Observation, unreachable map[raft.Serve
 		if !unreachable[data.PeerID] {
 			unreachable[data.PeerID] = true
 			r.group.cfg.Log.Warn("a node cannot be reached", "event", "member_unreachable", "node", data.PeerID,
-				"last-contact", data.LastContact)
+				"last_contact", data.LastContact)
 		}
 	case raft.ResumedHeartbeatObservation:
 		delete(unreachable, data.PeerID)

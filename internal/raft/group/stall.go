@@ -84,7 +84,7 @@ func (r *Replica) watchStalls(ctx context.Context) {
 			r.stalls.reset(s)
 		} else if r.stalls.stalled(s) && !r.IsOnlyVoter() {
 			r.group.cfg.Log.Warn("the leader cannot commit and steps down", "event", "leader_stalled",
-				"group", r.Number(), "term", term, "last-index", s.last, "commit-index", s.committed)
+				"group", r.Number(), "term", term, "last_index", s.last, "commit_index", s.committed)
 			r.abdicate(ctx, term)
 			r.stalls.reset(r.sample())
 		} else if r.space.mustHandOver() {

@@ -25,7 +25,7 @@ func (m *Monitor) sample(v *health.Table) []history.Value {
 	var durations metrics.Durations
 	latency, accounted, budget := durations.Read(), int64(0), int64(0)
 	for _, row := range v.Rows {
-		add("behind", row.NodeID, float64(row.LagEntries))
+		add("lag_entries", row.NodeID, float64(row.LagEntries))
 		if row.Error != "" {
 			continue // a gap says that the member did not answer
 		}
@@ -33,24 +33,24 @@ func (m *Monitor) sample(v *health.Table) []history.Value {
 		if row.Role == monitor.RoleLeader {
 			leads = 1
 		}
-		add("leads", row.NodeID, leads)
+		add("is_leader", row.NodeID, leads)
 		all.Add(member.Rates)
 		if len(member.Latency) == len(latency.Counts) {
 			latency.Merge(metrics.Distribution{Counts: member.Latency})
 		}
 		accounted, budget = max(accounted, member.Accounted), max(budget, member.Budget)
-		add("memory", row.NodeID, float64(member.Accounted))
+		add("used_bytes", row.NodeID, float64(member.Accounted))
 	}
 	add("hits", "", all.Hits)
 	add("misses", "", all.Misses)
 	add("writes", "", all.Writes)
 	add("evictions", "", all.Evictions)
 	add("expirations", "", all.Expirations)
-	add("memory", "", float64(accounted))
-	add("budget", "", float64(budget))
+	add("used_bytes", "", float64(accounted))
+	add("budget_bytes", "", float64(budget))
 	if latency.Count() > 0 {
-		add("write_p50", "", latency.Quantile(0.5))
-		add("write_p99", "", latency.Quantile(0.99))
+		add("write_p50_seconds", "", latency.Quantile(0.5))
+		add("write_p99_seconds", "", latency.Quantile(0.99))
 	}
 	for _, name := range m.largestMaps(v) {
 		rates := v.Maps[name].Rates

@@ -136,7 +136,7 @@ func TestOddEventsAreShown(t *testing.T) {
 	check(t, err)
 	defer c.Close()
 	p := browse(t, console(t, c), 1440, 900)
-	names := []string{"constructor", "__proto__", "toString", "entry_set", "node_drained", "leadership_transferred",
+	names := []string{"constructor", "__proto__", "toString", "entry_set", "drain_requested", "leadership_transferred",
 		"map_cleared"}
 	for _, name := range names {
 		manage.Of(c).AddEvent(slog.LevelInfo, name, "a deployment", nil)

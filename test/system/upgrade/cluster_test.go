@@ -61,7 +61,7 @@ func freeAddress() string {
 }
 
 // harm finds the events that no deployment may cause.
-var harm = regexp.MustCompile(`.*event=(stopped|panicked|entries_lost|partition_lost|copy_lost)\b.*`)
+var harm = regexp.MustCompile(`.*event=(node_failed|node_panicked|entries_lost|partition_lost|replica_lost)\b.*`)
 
 // ofRaft finds the lines of the library, which would bury the events.
 var ofRaft = regexp.MustCompile(`.*logger=imdgo.raft .*\n`)

@@ -52,8 +52,8 @@ func TestRolls(t *testing.T) {
 				})
 				t.Logf("roll %d of %d has taken %.0f s", rolled.Add(1), *clusters**rolls, time.Since(began).Seconds())
 			}
-			c.expectEvent("level_raised")
-			c.expectEvent("level_lowered")
+			c.expectEvent("protocol_upgraded")
+			c.expectEvent("protocol_downgraded")
 			written.Add(int64(len(c.written())))
 		})
 	}
@@ -174,7 +174,7 @@ func TestAllGoBackAtOnce(t *testing.T) {
 	c.awaitRaise(c.nodes[0])
 
 	c.replace(older, c.nodes[0])
-	c.expectEvent("later_release_found")
+	c.expectEvent("data_dir_too_new")
 	if files, err := filepath.Glob(filepath.Join(c.nodes[0].dir, "later-release*")); err != nil || len(files) > 0 {
 		t.Errorf("the node has joined, and still has %q: %v", files, err)
 	}
@@ -190,7 +190,7 @@ func TestHalfOfTheVotersGoBack(t *testing.T) {
 		c.fill(c.nodes[0], 20)
 		c.nodes[1].kill()
 		c.run(older, c.nodes[1])
-		c.expectEvent("recovered")
+		c.expectEvent("cluster_recovered")
 		c.check(c.nodes[1])
 	})
 }
@@ -227,7 +227,7 @@ func TestMemberMissesTheRaise(t *testing.T) {
 	c.awaitRaise(c.nodes[0])
 	c.fill(c.nodes[0], 20)
 	c.run(older, c.nodes[2])
-	c.expectEvent("level_lowered")
+	c.expectEvent("protocol_downgraded")
 	c.check(c.nodes[2])
 	if _, err := os.Stat(filepath.Join(c.nodes[2].dir, "later-release")); err == nil ||
 		strings.Contains(c.log.String(), "event=member_replaced") {
@@ -259,7 +259,7 @@ func TestOtherProtocol(t *testing.T) {
 		}
 		return fmt.Errorf("the error is %v", err)
 	})
-	c.expectEvent("protocol_differs")
+	c.expectEvent("protocol_mismatch")
 }
 
 // The planted bug: entries cost more, without a new level. Both the golden log and a cluster of two

@@ -10,8 +10,8 @@ import (
 
 // steps are the events in the nodes' logs after which a cluster is in the middle of a change.
 // Random pauses miss these milliseconds, so a pause can end at such a step.
-var steps = []string{"cluster_founded", "leader_elected", "member_joined", "member_removed", "member_replaced",
-	"recovered", "rejoins", "vote_given", "vote_taken"}
+var steps = []string{"cluster_bootstrapped", "leader_elected", "member_joined", "member_removed", "member_replaced",
+	"cluster_recovered", "rejoin_started", "member_promoted", "member_demoted"}
 
 // listener follows the log of a node.
 type listener struct {
@@ -48,7 +48,7 @@ func (l listener) Handle(ctx context.Context, r slog.Record) error {
 		default:
 		}
 	}
-	if event == "cluster_founded" || event == "recovered" {
+	if event == "cluster_bootstrapped" || event == "cluster_recovered" {
 		l.node.began(cluster)
 	}
 	switch {
@@ -56,7 +56,7 @@ func (l listener) Handle(ctx context.Context, r slog.Record) error {
 		l.node.fail("replicas diverged: %s", replicas)
 	case event == "member_replaced":
 		go l.node.countVoters() // the caller holds locks
-	case event == "cluster_founded" && l.node.form == byName:
+	case event == "cluster_bootstrapped" && l.node.form == byName:
 		go l.node.judgeFounders(strings.Fields(members))
 	case event == "entries_lost" && strings.Contains(reason, "is older than"):
 		l.node.gaveWay(reason)

@@ -29,7 +29,7 @@ func (n *node) recoverAlone() {
 		defer cancel()
 		_ = cache.Cluster().Recover(ctx) // the node may have no cluster, or need no help
 	})
-	for step := ""; step != "recovered" && ctx.Err() == nil; {
+	for step := ""; step != "cluster_recovered" && ctx.Err() == nil; {
 		select {
 		case step = <-n.step:
 		case <-ctx.Done():

@@ -61,7 +61,7 @@ func (s *service) intact() *intact {
 // drained, so its vote has no better place, and a problem says so.
 func (in *intact) dependsOn(zone string) bool {
 	isReported := func(p monitor.Problem) bool {
-		return p.Name == "zone_has_majority" && strings.Contains(p.Text, strconv.Quote(zone))
+		return p.Name == "quorum_zone_dependent" && strings.Contains(p.Text, strconv.Quote(zone))
 	}
 	for n, cache := range in.processes {
 		isAlone := !slices.ContainsFunc(in.list, func(o *node) bool { return o != n && o.zone == n.zone })

@@ -89,7 +89,7 @@ func testService(t *testing.T) {
 	nodes := slices.DeleteFunc(c.Nodes(), func(n *imdgotest.Node) bool {
 		return !errors.Is(n.Cache.Readable(), imdgo.ErrClosed)
 	})
-	if n := log.count("event=panicked", "planted in "+*function, "stack="); n != len(nodes) || n > 1 {
+	if n := log.count("event=node_panicked", "planted in "+*function, "stack="); n != len(nodes) || n > 1 {
 		t.Errorf("%d nodes have stopped, and the log has %d panics:\n%s", len(nodes), n, log)
 	}
 	stopped := slices.DeleteFunc(slices.Clone(service), func(in *instance) bool {
