@@ -116,8 +116,8 @@ func (g *gatherer) cluster() {
 	}
 	g.add(monitor.Gauge, "members",
 		"The members of the cluster. Unreachable members also count as voters or non-voters.",
-		sample(float64(voters), "kind", "voter"), sample(float64(len(rows)-voters), "kind", "non-voter"),
-		sample(float64(unreachable), "kind", "unreachable"))
+		sample(float64(voters), "kind", "voter"), sample(float64(len(rows)-voters), "kind", "non-voter"))
+	g.gauge("unreachable_members", "Number of unreachable cluster members.", float64(unreachable))
 	g.gauge("has_leader", "1 if this node knows a leader.", flag(g.stats.Leader != ""))
 	g.gauge("quorum_lost", "1 if there can be no leader, because too many voters are missing.",
 		flag(!g.stats.QuorumLost.IsZero()))
@@ -200,8 +200,7 @@ func (g *gatherer) network() {
 	g.add(monitor.Histogram, "snapshot_transfer_duration_seconds", "The time of these transfers.",
 		distribution(received.Took.Read(), "direction", "in"), distribution(sent.Took.Read(), "direction", "out"))
 	gauges := g.gauges
-	g.add(monitor.Gauge, "open_connections", "Open connections.",
-		sample(float64(gauges.Connections.Open), "purpose", "nodes"))
+	g.gauge("open_connections", "Open connections.", float64(gauges.Connections.Open))
 	g.add(monitor.Counter, "connections_rejected_total",
 		"Connections that were refused: without imdgo's preamble, of another cluster or release, beyond the limit, "+
 			"or because of TLS.",

@@ -74,8 +74,7 @@ func TestClusterShowsAllMembersOnEveryNode(t *testing.T) {
 			}
 			for _, m := range members {
 				if m.Error != "" || m.Version == "" || m.EntryBudgetBytes == 0 ||
-					time.Since(m.LastSeen) > 4*time.Second ||
-					m.LagEntries > 0 || m.Lag > 0 {
+					time.Since(m.LastSeen) > 4*time.Second || m.LagEntries > 0 || m.Lag > 0 {
 					t.Errorf("%s sees %+v", n.Name, m)
 				}
 				if leads := m.NodeID == c.Leader().Cache.Stats().NodeID; leads != (m.Role == monitor.RoleLeader) {

@@ -56,13 +56,12 @@ func TestEveryNodeKnowsTheMapsOfAllNodes(t *testing.T) {
 			for _, n := range c.Nodes() {
 				m := infoOf(t, n, "sessions")
 				if m.KeyType != "string" || m.ValueEncoding != "raw" || m.Partitioned || m.Entries != 30 ||
-					m.Bytes < 30*100 ||
-					m.TTL != time.Hour || m.MaxEntries != 500 || m.Policy != "LRU" || m.Hits != 30 ||
-					m.Misses != 30 {
+					m.Bytes < 30*100 || m.TTL != time.Hour || m.MaxEntries != 500 || m.Policy != "LRU" ||
+					m.Hits != 30 || m.Misses != 30 {
 					t.Errorf("%s: %+v", n.Name, m)
 				}
-				if m := infoOf(t, n, "catalog"); m.KeyType != "int" || m.ValueEncoding != "msgpack" || !m.Partitioned ||
-					m.Entries != 30 || m.Bytes < 30*100 || m.MaxBytes != 1<<20 {
+				if m := infoOf(t, n, "catalog"); m.KeyType != "int" || m.ValueEncoding != "msgpack" ||
+					!m.Partitioned || m.Entries != 30 || m.Bytes < 30*100 || m.MaxBytes != 1<<20 {
 					t.Errorf("%s: %+v", n.Name, m)
 				}
 			}
@@ -386,7 +385,7 @@ func TestMetricsCountEverything(t *testing.T) {
 			"imdgo_write_duration_seconds follower": 11, "imdgo_write_duration_seconds leader": 0,
 			"imdgo_evictions_total m map_limit": 7, "imdgo_expirations_total m": 3,
 			"imdgo_expiry_lag_seconds": 3, "imdgo_loads_total m error": 1, "imdgo_load_duration_seconds m": 1,
-			"imdgo_members voter": 3, "imdgo_members unreachable": 0,
+			"imdgo_members voter": 3, "imdgo_unreachable_members": 0,
 			"imdgo_has_leader": 1, "imdgo_readable": 1, "imdgo_role follower": 1, "imdgo_role leader": 0,
 			"imdgo_problems": 0, "imdgo_leader_changes_total": 1, "imdgo_map_entries m": 0,
 		} {

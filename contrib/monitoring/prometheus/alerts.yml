@@ -27,7 +27,7 @@ groups:
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#not_readable
 
       - alert: ImdgoMemberUnreachable
-        expr: max by (job) (imdgo_members{kind="unreachable"}) > 0
+        expr: max by (job) (imdgo_unreachable_members) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
