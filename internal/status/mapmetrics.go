@@ -56,23 +56,21 @@ func (g *gatherer) mapMetrics() {
 		c.value = labels.count(key, c.value)
 	}
 	g.add(monitor.Gauge, "map_entries",
-		"Entries of a map on this node. An expired entry counts until it leaves memory.",
+		"Number of entries in a map on this node, including expired ones that are not removed yet.",
 		gauges.samples("map_entries")...)
-	g.add(monitor.Gauge, "map_bytes", "The memory of these entries.", gauges.samples("map_bytes")...)
+	g.add(monitor.Gauge, "map_bytes", "Memory used by a map's entries on this node.", gauges.samples("map_bytes")...)
 	g.add(monitor.Counter, "evictions_total",
-		"Entries on this node that were removed to make room: in the memory budget, or below the limits of the map.",
+		"Entries evicted on this node to stay within the memory budget or a map's limits.",
 		counters.samples("evictions_total")...)
-	g.add(monitor.Counter, "expirations_total",
-		"Entries on this node that were removed because their deadline had passed.",
+	g.add(monitor.Counter, "expirations_total", "Expired entries removed on this node.",
 		counters.samples("expirations_total")...)
 	g.add(monitor.Counter, "reads_total", "Reads on this node.", counters.samples("reads_total")...)
-	g.add(monitor.Counter, "writes_total", "Writes on this node that have been applied.",
+	g.add(monitor.Counter, "writes_total", "Writes submitted on this node and applied.",
 		counters.samples("writes_total")...)
 	g.add(monitor.Counter, "loads_total",
-		"Calls of load functions on this node; their sum is that of the cluster. A shared value comes from another "+
-			"caller's load, on any node.",
-		counters.samples("loads_total")...)
-	g.add(monitor.Histogram, "load_duration_seconds", "The time of load functions.",
+		"Loads on this node. The results ok and error count calls of load functions, and shared counts values "+
+			"received from another caller's load on any node.", counters.samples("loads_total")...)
+	g.add(monitor.Histogram, "load_duration_seconds", "Latency of load functions.",
 		histograms.samples("load_duration_seconds")...)
 }
 

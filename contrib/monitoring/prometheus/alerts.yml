@@ -7,7 +7,7 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: The imdgo cluster of {{ $labels.job }} takes no writes, because too many voters are missing.
+          summary: The imdgo cluster of {{ $labels.job }} has lost its quorum and cannot accept writes.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#quorum_lost
 
       - alert: ImdgoNoLeader
@@ -15,7 +15,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has known no leader of its imdgo cluster for a minute. Its writes fail."
+          summary: "{{ $labels.instance }} has had no imdgo leader for a minute. Its writes fail."
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#no_leader
 
       - alert: ImdgoNotReadable
@@ -23,7 +23,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot serve reads of imdgo: it has not received all entries, or was taken out of service."
+          summary: "{{ $labels.instance }} cannot serve imdgo reads: it is still catching up, or it is drained."
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#not_readable
 
       - alert: ImdgoMemberUnreachable
@@ -31,7 +31,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} members of the imdgo cluster of {{ $labels.job }} do not answer."
+          summary: "{{ $value }} members of the imdgo cluster of {{ $labels.job }} are unreachable."
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#member_unreachable
 
       - alert: ImdgoMemberLagging
@@ -39,7 +39,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is {{ $value }} log entries behind. Its reads are old."
+          summary: "{{ $labels.instance }} is {{ $value }} log entries behind. Its reads are stale."
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#member_lagging
 
       - alert: ImdgoWriteErrors
@@ -55,7 +55,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: One of a hundred writes to the imdgo cluster of {{ $labels.job }} takes more than {{ $value | humanizeDuration }}.
+          summary: The p99 write latency of the imdgo cluster of {{ $labels.job }} is {{ $value | humanizeDuration }}.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#slow-writes
 
       - alert: ImdgoEntriesLost
@@ -69,7 +69,7 @@ groups:
         expr: max by (job) (increase(imdgo_partitions_lost_total[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: A partition of the imdgo cluster of {{ $labels.job }} has lost all of its copies, and has begun again without entries.
+          summary: A partition of the imdgo cluster of {{ $labels.job }} lost its replicas and restarted empty.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#partition_lost
 
       - alert: ImdgoClockSkew
@@ -77,12 +77,12 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The wall clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} away from that of the leader of the imdgo cluster."
+          summary: "The wall clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off from the imdgo leader's."
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#clock_skew
 
       - alert: ImdgoCertificateExpiring
         expr: imdgo_tls_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} for imdgo expires in {{ $value | humanizeDuration }}."
+          summary: "The imdgo certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#certificate_expiring

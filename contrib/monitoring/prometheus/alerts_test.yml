@@ -17,7 +17,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: shop}
             exp_annotations:
-              summary: The imdgo cluster of shop takes no writes, because too many voters are missing.
+              summary: The imdgo cluster of shop has lost its quorum and cannot accept writes.
               runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/operating.md#quorum_lost
   - name: an election is no reason for an alert
     interval: 10s
