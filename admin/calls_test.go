@@ -13,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/status/catalog"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -108,10 +109,10 @@ func TestHeadOfEventsEnds(t *testing.T) {
 
 func TestHealthyMeansNoProblem(t *testing.T) {
 	h := newHandler(shop(t), nil)
-	for name := range titles {
-		level, text, _ := h.headline("", h.cluster.Members(), []monitor.Problem{{Name: name}})
-		if level == "ok" || strings.Contains(text, "Healthy") {
-			t.Errorf("with %s, the level is %s: %s", name, level, text)
+	for name := range catalog.Kinds {
+		health, text, _ := h.headline("", h.cluster.Members(), []monitor.Problem{{Name: name}})
+		if health == "ok" || strings.Contains(text, "Healthy") {
+			t.Errorf("with %s, the health is %s: %s", name, health, text)
 		}
 	}
 }

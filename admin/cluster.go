@@ -15,6 +15,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/status/catalog"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -212,11 +213,12 @@ func (h *handler) problems(w http.ResponseWriter, _ *request) error {
 	all, name := []openapi.Problem{}, namesOf(h.cluster.Members())
 	for _, p := range h.cluster.Problems() {
 		all = append(all, openapi.Problem{
-			Name:   p.Name,
-			Title:  titleOf(p, name),
-			NodeID: p.NodeID,
-			Text:   readable(p.Text, name),
-			Severe: p.Severe,
+			Name:    p.Name,
+			Title:   titleOf(p, name),
+			Subject: catalog.Kinds[p.Name].Subject,
+			NodeID:  p.NodeID,
+			Text:    readable(p.Text, name),
+			Severe:  p.Severe,
 		})
 	}
 	return writeJSON(w, map[string]any{"problems": all})

@@ -9,55 +9,13 @@ import (
 	"unicode/utf8"
 
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/status/catalog"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// titles has a short sentence for each problem. %s is the member that has the problem.
-var titles = map[string]string{
-	"memory_budget_unsafe":       "The memory budget of %s does not fit",
-	"certificate_expiring":       "The certificate of %s expires",
-	"clock_skew":                 "The clock of %s differs from the leader's clock",
-	"cache_closed":               "The cache of this process is closed",
-	"cluster_leaderless":         "%s waits for a cluster without a leader",
-	"data_dir_mismatch":          "%s has no data directory",
-	"disk_failed":                "%s cannot write to its disk",
-	"member_drained":             "%s is out of service",
-	"entries_lost":               "The cluster has lost its entries",
-	"foreign_cluster":            "%s has met another service",
-	"handshake_failed":           "%s cannot talk to a process that runs",
-	"member_lagging":             "%s is behind",
-	"member_slow":                "%s is slow",
-	"member_unreachable":         "%s does not answer",
-	"members_missing":            "A member is missing",
-	"no_leader":                  "Writes wait: there is no leader",
-	"quorum_at_risk":             "Stop no other member",
-	"not_readable":               "%s does not have all entries",
-	"partition_under_replicated": "Stop no member: partitions are being copied",
-	"partition_full":             "Some partitions are full, and others are not",
-	"partition_zone_dependent":   "Some partitions depend on one zone",
-	"partition_out_of_memory":    "Stop no member: copies of partitions find no room",
-	"partition_lost":             "Partitions have lost their entries",
-	"partition_unavailable":      "Reads and writes fail in some partitions",
-	"placement_rejected":         "%s cannot use the placement of the partitions",
-	"port_insecure":              "The port of %s has no protection",
-	"quorum_lost":                "Writes fail: too many voters are missing",
-	"replicas_diverged":          "Members have different entries",
-	"config_mismatch":            "%s has other settings",
-	"split_brain":                "There are two clusters",
-	"version_mismatch":           "The members have different releases",
-	"writes_rejected":            "Writes to a full map fail",
-	"quorum_zone_dependent":      "The cluster depends on one zone",
-}
-
-// quiet are the problems with which the cluster works as well as ever. They make the headline
-// only if there is no other problem.
-var quiet = map[string]bool{"memory_budget_unsafe": true, "certificate_expiring": true, "clock_skew": true,
-	"data_dir_mismatch": true, "foreign_cluster": true, "handshake_failed": true, "port_insecure": true,
-	"config_mismatch": true, "version_mismatch": true}
-
 // titleOf returns a short sentence for a problem.
 func titleOf(p monitor.Problem, name func(id string) string) string {
-	title := cmp.Or(titles[p.Name], p.Name)
+	title := cmp.Or(catalog.Kinds[p.Name].Title, p.Name)
 	if strings.Contains(title, "%s") {
 		return fmt.Sprintf(title, cmp.Or(name(p.NodeID), "a member"))
 	}
@@ -79,7 +37,7 @@ func (h *handler) headline(leader string, all []monitor.Member,
 	}
 	answer := voters - len(silent)
 	for _, p := range problems {
-		if quiet[p.Name] && !p.Severe {
+		if catalog.SeverityOf(p) == catalog.Advisory {
 			continue
 		}
 		health, text, advice = "warning", titleOf(p, name), sentence(readable(p.Text, name))

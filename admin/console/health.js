@@ -8,35 +8,34 @@ import { redraw } from './redraw.js'
 
 const stopped = new Set() // the members that the user has chosen
 
-/** CHECKS has for each subject the problems that belong to it, and the text if there is none. */
+/** CHECKS lists the title of each check, the subject of the problems that fail it, and its text when it passes. */
 const CHECKS = [
-  [
-    'Majority',
-    ['quorum_lost', 'quorum_at_risk', 'members_missing'],
-    () => `${voters().filter(m => !m.error).length} of ${voters().length} voters answer, and ${majority()} are needed for writes`,
-  ],
-  ['Leader', ['no_leader', 'quorum_lost'], () => (leader() ? leader().name + ' leads' : 'none')],
-  ['Members', ['member_unreachable', 'member_drained', 'cache_closed'], () => 'all answer'],
-  ['Replicas', ['member_lagging', 'member_slow', 'not_readable', 'replicas_diverged'], () => `at most ${int(Math.max(100, ...data.members.map(m => m.lag_entries)))} log entries behind`],
-  ['Partitions', ['partition_under_replicated', 'partition_zone_dependent', 'partition_out_of_memory', 'partition_lost', 'partition_unavailable', 'placement_rejected'], () => (data.partitions.length ? 'all have their copies' : 'not used')],
-  ['Memory', ['memory_budget_unsafe', 'partition_full', 'writes_rejected'], () => percent((100 * data.status.used_bytes) / data.status.budget_bytes) + ' of the budget is used'],
-  ['Disk', ['disk_failed', 'data_dir_mismatch'], () => 'no error'],
-  ['Clocks', ['clock_skew'], () => 'at most ' + span(Math.max(0.001, ...data.members.map(m => Math.abs(m.clock_offset_seconds)))) + ' apart'],
-  ['Releases', ['version_mismatch'], () => 'all ' + data.status.version],
-  ['Settings', ['config_mismatch', 'foreign_cluster', 'split_brain', 'cluster_leaderless'], () => 'the same on all members'],
-  ['Network port', ['port_insecure', 'handshake_failed', 'certificate_expiring'], () => 'protected, or on this machine only'],
+  ['Majority', 'quorum', () => `${voters().filter(m => !m.error).length} of ${voters().length} voters answer, and ${majority()} are needed for writes`],
+  ['Leader', 'leader', () => (leader() ? leader().name + ' leads' : 'none')],
+  ['Members', 'members', () => 'all answer'],
+  ['Replicas', 'replicas', () => `at most ${int(Math.max(100, ...data.members.map(m => m.lag_entries)))} log entries behind`],
+  ['Partitions', 'partitions', () => (data.partitions.length ? 'all have their copies' : 'not used')],
+  ['Memory', 'memory', () => percent((100 * data.status.used_bytes) / data.status.budget_bytes) + ' of the budget is used'],
+  ['Disk', 'disk', () => 'no error'],
+  ['Clocks', 'clock', () => 'at most ' + span(Math.max(0.001, ...data.members.map(m => Math.abs(m.clock_offset_seconds)))) + ' apart'],
+  ['Releases', 'version', () => 'all ' + data.status.version],
+  ['Settings', 'config', () => 'the same on all members'],
+  ['Network port', 'network', () => 'protected, or on this machine only'],
 ]
 
 /** health answers: What is wrong, and what if these members stopped? */
 export function health() {
-  const passed = CHECKS.filter(([, names]) => !data.problems.some(p => names.includes(p.name)))
+  const isQuorumLost = data.problems.some(p => p.name === 'quorum_lost')
+  const failing = new Set(data.problems.map(p => p.subject))
+  if (isQuorumLost) failing.add('leader')
+  const passed = CHECKS.filter(([, subject]) => !failing.has(subject))
   const isPartial = data.members.some(m => m.error)
   return [
     lead(
       'Health',
       data.problems.length ? `${data.problems.length} ${data.problems.length > 1 ? 'things need' : 'thing needs'} attention.` : 'All checks have passed.',
     ),
-    data.problems.some(p => p.name === 'quorum_lost') && recovery(),
+    isQuorumLost && recovery(),
     h(
       'section',
       { key: 'checks' },

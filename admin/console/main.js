@@ -39,18 +39,14 @@ function headline() {
   return [{ ok: 'ok', warning: 'warn', critical: 'bad' }[data.status.health], data.status.headline, data.status.advice]
 }
 
+const PAGE_OF_SUBJECT = { quorum: 'members', leader: 'members', members: 'members', replicas: 'members', partitions: 'partitions', memory: 'maps' }
+
 /** signs returns the pages that need attention, with the level of the problem. */
 function signs() {
   const found = {}
   for (const p of data.problems) {
     const level = p.severe ? 'bad' : 'warn'
-    const page = /^partition/.test(p.name)
-      ? 'partitions'
-      : p.name === 'writes_rejected'
-        ? 'maps'
-        : /^(quorum|no_|member|drained|not_readable)/.test(p.name)
-          ? 'members'
-          : 'health'
+    const page = PAGE_OF_SUBJECT[p.subject] ?? 'health'
     for (const id of [page, 'health']) if (found[id] !== 'bad') found[id] = level
   }
   return found

@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/status/catalog"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -36,7 +37,7 @@ const (
 func (c *Status) Problems() []monitor.Problem {
 	defer panics.Catch(c.Fail)
 	if c.Closed.Load() {
-		return []monitor.Problem{{Name: "cache_closed", Text: "the cache is closed", Severe: true}}
+		return []monitor.Problem{catalog.New("cache_closed", "", "the cache is closed")}
 	}
 	stats, rows := c.Stats(), c.Node.Members().Rows
 	problems := slices.Concat(quorumProblems(stats, rows, c.Config), memberProblems(rows),
@@ -54,22 +55,19 @@ func (c *Status) Problems() []monitor.Problem {
 	})}
 	for _, m := range reachable.Rows {
 		if stats.Leader != "" && m.ClockOffset.Abs() > maxOffset {
-			problems = append(problems, monitor.Problem{Name: "clock_skew", NodeID: m.NodeID, Text: fmt.Sprintf(
+			problems = append(problems, catalog.New("clock_skew", m.NodeID, fmt.Sprintf(
 				"the wall clock is %v away from the leader's: check the time service of the machine; deadlines are "+
-					"right all the same, but shown times are not", m.ClockOffset.Round(time.Millisecond))})
+					"right all the same, but shown times are not", m.ClockOffset.Round(time.Millisecond))))
 		}
 	}
 	for _, d := range health.Divergences(rows) {
-		problems = append(problems, monitor.Problem{Name: "replicas_diverged", Severe: true, Text: fmt.Sprintf(
+		problems = append(problems, catalog.New("replicas_diverged", "", fmt.Sprintf(
 			"members have applied different logs, so their entries can differ: %v; restart the members in the "+
-				"minority without their data directories, one at a time, and report the bug", d)})
+				"minority without their data directories, one at a time, and report the bug", d)))
 	}
 	if id := cmp.Or(reachable.WithoutDataDir()...); id != "" {
-		problems = append(problems, monitor.Problem{
-			Name:   "data_dir_mismatch",
-			NodeID: id,
-			Text:   "the node has no data directory, and others have one: set WithDataDir on all nodes or on none",
-		})
+		problems = append(problems, catalog.New("data_dir_mismatch", id,
+			"the node has no data directory, and others have one: set WithDataDir on all nodes or on none"))
 	}
 	slices.SortStableFunc(problems, func(a, b monitor.Problem) int { return cmp.Compare(rank(a), rank(b)) })
 	seen := make(map[monitor.Problem]bool)
@@ -81,10 +79,10 @@ func (c *Status) Problems() []monitor.Problem {
 }
 
 func rank(p monitor.Problem) int {
-	switch {
-	case p.Severe:
+	switch catalog.SeverityOf(p) {
+	case catalog.Severe:
 		return 0
-	case p.Name == "entries_lost" || p.Name == "partition_lost":
+	case catalog.Past:
 		return 2
 	}
 	return 1
@@ -103,30 +101,30 @@ func problemsOf(node string, problems []monitor.Problem) []monitor.Problem {
 
 // ownProblems returns the problems that only this node knows.
 func (c *Status) ownProblems() (problems []monitor.Problem) {
-	add := func(name string, severe bool, format string, args ...any) {
-		problems = append(problems, monitor.Problem{Name: name, Text: fmt.Sprintf(format, args...), Severe: severe})
+	add := func(name, format string, args ...any) {
+		problems = append(problems, catalog.New(name, "", fmt.Sprintf(format, args...)))
 	}
 	if c.Closed.Load() {
 		return nil
 	}
 	c.silence.notice(c.Partitions())
 	if err := c.Node.InService(); err != nil {
-		add("member_drained", false, "%v: end its process before, or the member returns to service then", err)
+		add("member_drained", "%v: end its process before, or the member returns to service then", err)
 	} else if err := c.Node.Readable(); err != nil {
-		add("not_readable", true, "local reads miss entries: %v", err)
+		add("not_readable", "local reads miss entries: %v", err)
 	}
 	if l := c.Node.Loss(); !l.At.IsZero() && time.Since(l.At) < recentLoss {
-		add("entries_lost", false, entriesLost, l.Entries, "this member", l.At.UTC().Format(time.TimeOnly), l.Reason)
+		add("entries_lost", entriesLost, l.Entries, "this member", l.At.UTC().Format(time.TimeOnly), l.Reason)
 	}
 	if err := c.Node.DiskError(); err != nil {
-		add("disk_failed", true, "writes on the member time out, because the log cannot be written: %v; free some "+
+		add("disk_failed", "writes on the member time out, because the log cannot be written: %v; free some "+
 			"space on the disk of the data directory", err)
 	}
 	if err := c.Node.Partitions().Refused(); err != nil {
-		add("placement_rejected", true, "partitioned maps may fail on the member: %v", err)
+		add("placement_rejected", "partitioned maps may fail on the member: %v", err)
 	}
 	for _, name := range c.fullMaps() {
-		add("writes_rejected", true, "writes to the map %q return ErrFull, because entries with NoEviction fill it: "+
+		add("writes_rejected", "writes to the map %q return ErrFull, because entries with NoEviction fill it: "+
 			"delete some of them, or raise the memory budget of all nodes or the map's limits", name)
 	}
 	if expires := c.Node.Gauges().Certificate; !expires.IsZero() && time.Until(expires) < certificateWarning {
@@ -134,21 +132,22 @@ func (c *Status) ownProblems() (problems []monitor.Problem) {
 		if expired {
 			state = "has expired at"
 		}
-		add("certificate_expiring", expired, "the certificate of the member %s %s UTC: "+
+		add("certificate_expiring", "the certificate of the member %s %s UTC: "+
 			"replace the certificate, or the members refuse each other", state, expires.UTC().Format(time.DateTime))
+		problems[len(problems)-1].Severe = expired
 	}
 	if reason := c.Config.Misfit(); reason != "" {
-		add("memory_budget_unsafe", false, "the memory budget may not hold: %s", reason)
+		add("memory_budget_unsafe", "the memory budget may not hold: %s", reason)
 	}
 	if c.Config.Exposed {
-		add("port_insecure", false, "everybody who reaches the port can read and change the cache: set WithSecret "+
+		add("port_insecure", "everybody who reaches the port can read and change the cache: set WithSecret "+
 			"on all members")
 	}
 	for _, conflict := range c.Node.Conflicts() {
-		add(conflict.Name, conflict.Name == "split_brain", "%s", conflict.Text)
+		add(conflict.Name, "%s", conflict.Text)
 	}
 	for _, text := range c.obstacles() {
-		add("handshake_failed", false, "%s", text)
+		add("handshake_failed", "%s", text)
 	}
 	return problems
 }
@@ -195,7 +194,7 @@ func (c *Status) formerLosses(reported []monitor.Problem) (problems []monitor.Pr
 			!slices.ContainsFunc(reported, isSame) {
 			text := fmt.Sprintf(entriesLost, e.Details["entries"], address, e.Time.Format(time.TimeOnly),
 				e.Details["reason"])
-			problems = append(problems, monitor.Problem{Name: e.Name, Text: text})
+			problems = append(problems, catalog.New(e.Name, "", text))
 		}
 	}
 	return problems
@@ -207,17 +206,17 @@ func quorumProblems(s Stats, rows []health.Row, settings *config.Config) []monit
 		text := fmt.Sprintf("writes have failed since %s UTC, because too many voters are missing: %s; %s",
 			s.QuorumLost.UTC().Format(time.TimeOnly), s.MissingVoters,
 			afterLostQuorum(rows, settings.Membership.KeepOld))
-		return []monitor.Problem{{Name: "quorum_lost", Severe: true, Text: text}}
+		return []monitor.Problem{catalog.New("quorum_lost", "", text)}
 	}
 	if s.Leader == "" {
-		return []monitor.Problem{{Name: "no_leader", Severe: true,
-			Text: "this node knows no leader, and writes wait: an election takes a few seconds at most; if it takes " +
-				"longer, check the network of this node"}}
+		return []monitor.Problem{catalog.New("no_leader", "",
+			"this node knows no leader, and writes wait: an election takes a few seconds at most; if it takes "+
+				"longer, check the network of this node")}
 	}
 	voters, missing := countVoters(rows)
 	if missing > 0 && voters-missing == voters/2+1 {
-		return []monitor.Problem{{Name: "quorum_at_risk",
-			Text: fmt.Sprintf("%d of %d voters are missing: stop no other voter, or writes fail", missing, voters)}}
+		return []monitor.Problem{catalog.New("quorum_at_risk", "",
+			fmt.Sprintf("%d of %d voters are missing: stop no other voter, or writes fail", missing, voters))}
 	}
 	return slices.Concat(missingMembers(rows, voters, settings), zoneProblems(rows))
 }
@@ -252,10 +251,9 @@ func zoneProblems(rows []health.Row) []monitor.Problem {
 	if zone == "" || voters < 3 {
 		return nil
 	}
-	return []monitor.Problem{{Name: "quorum_zone_dependent",
-		Text: fmt.Sprintf("%d of the %d voters are in the zone %q: without that zone, writes fail; run more members "+
-			"of the list outside it, in at least two other zones", votes,
-			voters, zone)}}
+	return []monitor.Problem{catalog.New("quorum_zone_dependent", "",
+		fmt.Sprintf("%d of the %d voters are in the zone %q: without that zone, writes fail; run more members "+
+			"of the list outside it, in at least two other zones", votes, voters, zone))}
 }
 
 // missingMembers returns a problem if the cluster has fewer members than the settings name.
@@ -277,7 +275,7 @@ func missingMembers(rows []health.Row, voters int, settings *config.Config) []mo
 	if voters == 2 {
 		text += "; until then, writes stop if one of the two remaining voters crashes"
 	}
-	return []monitor.Problem{{Name: "members_missing", Text: text}}
+	return []monitor.Problem{catalog.New("members_missing", "", text)}
 }
 
 func countVoters(rows []health.Row) (voters, missing int) {
@@ -298,27 +296,18 @@ func memberProblems(rows []health.Row) (problems []monitor.Problem) {
 	for _, row := range rows {
 		switch {
 		case row.Error != "":
-			problems = append(problems, monitor.Problem{
-				Name:   "member_unreachable",
-				NodeID: row.NodeID,
-				Text: fmt.Sprintf("the member has not answered for %v: %s; see if its process runs, and if the "+
+			problems = append(problems, catalog.New("member_unreachable", row.NodeID,
+				fmt.Sprintf("the member has not answered for %v: %s; see if its process runs, and if the "+
 					"network between the nodes works",
-					max(row.Silent.Round(time.Second), time.Second), row.Error),
-			})
+					max(row.Silent.Round(time.Second), time.Second), row.Error)))
 		case row.Lag > maxLag:
-			problems = append(problems, monitor.Problem{
-				Name:   "member_lagging",
-				NodeID: row.NodeID,
-				Text: fmt.Sprintf("the member is %v and %d log entries behind: reads on the member return old "+
-					"values; check its processor time and its network", row.Lag.Round(time.Second), row.LagEntries),
-			})
+			problems = append(problems, catalog.New("member_lagging", row.NodeID,
+				fmt.Sprintf("the member is %v and %d log entries behind: reads on the member return old "+
+					"values; check its processor time and its network", row.Lag.Round(time.Second), row.LagEntries)))
 		case row.Slow != "":
-			problems = append(problems, monitor.Problem{
-				Name:   "member_slow",
-				NodeID: row.NodeID,
-				Text: "the member is slow: " + row.Slow + "; other members hold its partitions until it has been " +
-					"fast for a while; check its processor time, its disk and its network",
-			})
+			problems = append(problems, catalog.New("member_slow", row.NodeID,
+				"the member is slow: "+row.Slow+"; other members hold its partitions until it has been "+
+					"fast for a while; check its processor time, its disk and its network"))
 		}
 		if row.Version != "" && row.Error == "" {
 			releases[row.Version] = row.NodeID
@@ -330,11 +319,9 @@ func memberProblems(rows []health.Row) (problems []monitor.Problem) {
 			list = append(list, release+" on "+id)
 		}
 		slices.Sort(list)
-		problems = append(problems, monitor.Problem{
-			Name: "version_mismatch",
-			Text: "the members have different releases of imdgo: " + strings.Join(list, ", ") +
-				"; finish the deployment",
-		})
+		problems = append(problems, catalog.New("version_mismatch", "",
+			"the members have different releases of imdgo: "+strings.Join(list, ", ")+
+				"; finish the deployment"))
 	}
 	return problems
 }
@@ -383,8 +370,7 @@ func (c *Status) partitionProblems(partitions []monitor.Partition, rows []health
 			word = "numbers "
 		}
 		if numbers != nil {
-			problems = append(problems, monitor.Problem{Name: name, Severe: name == "partition_unavailable",
-				Text: fmt.Sprintf(format, word+strings.Join(numbers, ", "))})
+			problems = append(problems, catalog.New(name, "", fmt.Sprintf(format, word+strings.Join(numbers, ", "))))
 		}
 	}
 	add("partition_lost",

@@ -4,14 +4,17 @@ import (
 	"context"
 	"go/ast"
 	"go/token"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/status/catalog"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -97,23 +100,66 @@ func eventOf(n ast.Node) (name string, ok bool) {
 	return "", false
 }
 
-// problem finds the names of problems. Package membership reports contradictions with warnOf.
-var problem = regexp.MustCompile(`(?:Name: |add\(|warnOf\()"([a-z_]+)"`)
+// problem finds the names of problems. Package membership reports conflicts with warnOf and
+// newConflict.
+var problem = regexp.MustCompile(`(?:catalog\.New|\badd|warnOf|newConflict)\("([a-z_]+)"`)
 
-// TestEveryProblemIsExplained checks that the operating guide has a paragraph for each problem.
+// TestEveryProblemIsExplained checks that the code, the catalog and the operating guide name the
+// same problems.
 func TestEveryProblemIsExplained(t *testing.T) {
-	guide := guide(t)
 	code := source(t, filepath.Join(root, "internal/status/problems.go")) +
 		source(t, filepath.Join(root, "internal/membership"))
-	found := problem.FindAllStringSubmatch(code, -1)
-	for _, m := range found {
-		if !strings.Contains(guide, "\n### "+m[1]+"\n") {
-			t.Errorf("docs/operating.md has no paragraph for %s", m[1])
+	want := slices.Sorted(maps.Keys(catalog.Kinds))
+	if got := submatches(problem, code); !slices.Equal(got, want) {
+		t.Errorf("the code reports the problems\n%q, and the catalog lists\n%q", got, want)
+	}
+	if got := submatches(regexp.MustCompile(`(?m)^### ([a-z_]+)$`), guide(t)); !slices.Equal(got, want) {
+		t.Errorf("docs/operating.md explains the problems\n%q, and the catalog lists\n%q", got, want)
+	}
+}
+
+// TestConsoleUsesKnownNames checks the events, problems and subjects that the console matches on.
+// A wrong name would cause no error in a browser.
+func TestConsoleUsesKnownNames(t *testing.T) {
+	files, _ := filepath.Glob(filepath.Join(root, "admin/console/*.js"))
+	scripts := make(map[string]string)
+	for _, file := range files {
+		b, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		scripts[filepath.Base(file)] = string(b)
+	}
+	find := func(pattern, text string) []string {
+		found := submatches(regexp.MustCompile(pattern), text)
+		if len(found) == 0 {
+			t.Fatalf("nothing in the console matches %s", pattern)
+		}
+		return found
+	}
+	guide := guide(t)
+	marks := find(`const MARKS = (.*)`, scripts["plots.js"])[0]
+	for _, name := range slices.Concat(find(`(?m)^  ([a-z_]+): `, scripts["phrases.js"]), find(`'(\w+)'`, marks),
+		find(`\bp\.name === '(\w+)'`, strings.Join(slices.Collect(maps.Values(scripts)), "\n"))) {
+		if _, isProblem := catalog.Kinds[name]; !isProblem && !strings.Contains(guide, "`"+name+"`") {
+			t.Errorf("the console matches on %s, which is neither an event nor a problem", name)
 		}
 	}
-	if len(found) < 15 {
-		t.Errorf("the test has found only %d problems", len(found))
+	kinds := slices.Collect(maps.Values(catalog.Kinds))
+	for _, subject := range find(`(?m)^  \['[A-Z][\w ]+', '(\w+)', \(\)`, scripts["health.js"]) {
+		if !slices.ContainsFunc(kinds, func(k catalog.Kind) bool { return k.Subject == subject }) {
+			t.Errorf("the console checks the subject %s, which no problem has", subject)
+		}
 	}
+}
+
+// submatches returns the distinct values of a pattern's first group, sorted.
+func submatches(pattern *regexp.Regexp, text string) (found []string) {
+	for _, m := range pattern.FindAllStringSubmatch(text, -1) {
+		found = append(found, m[1])
+	}
+	slices.Sort(found)
+	return slices.Compact(found)
 }
 
 // TestEveryMetricIsExplained checks that the operating guide explains each metric, and no other

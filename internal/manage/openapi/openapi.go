@@ -76,11 +76,12 @@ type Partition struct {
 
 // Problem is something that is wrong with the cluster.
 type Problem struct {
-	Name   string `json:"name"`
-	Title  string `json:"title"`
-	NodeID string `json:"node_id"`
-	Text   string `json:"text"`
-	Severe bool   `json:"severe"`
+	Name    string `json:"name"`
+	Title   string `json:"title"`
+	Subject string `json:"subject"`
+	NodeID  string `json:"node_id"`
+	Text    string `json:"text"`
+	Severe  bool   `json:"severe"`
 }
 
 // ReplicaHash is a copy that the members have compared.

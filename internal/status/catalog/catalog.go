@@ -1,0 +1,93 @@
+// Package catalog lists the kinds of problems that a cluster can report. Package status detects
+// them, and the management API and the console present them. docs/operating.md has a section for
+// each.
+package catalog
+
+import "github.com/inelpandzic/imdgo/monitor"
+
+// Severity says how much a problem affects the cluster.
+type Severity uint8
+
+const (
+	// Warning is a problem that degrades the cluster or its fault tolerance.
+	Warning Severity = iota
+	// Severe is a problem that makes reads or writes fail or return wrong results.
+	Severe
+	// Advisory is a warning that does not affect reads or writes. It makes the headline only if
+	// there is no other problem.
+	Advisory
+	// Past is a warning about a recent loss. It is listed last.
+	Past
+)
+
+// Kind describes a kind of problem.
+type Kind struct {
+	Severity Severity
+	// Subject is the affected area. The console groups its health checks by subject.
+	Subject string
+	// Title is a short sentence. If it contains %s, that is the name of the affected member.
+	Title string
+}
+
+// Kinds maps the name of each problem to its kind. A member that runs a newer release may report
+// other names, for which the zero Kind applies.
+var Kinds = map[string]Kind{
+	"quorum_lost":           {Severe, "quorum", "Writes fail: too many voters are missing"},
+	"quorum_at_risk":        {Warning, "quorum", "Stop no other member"},
+	"quorum_zone_dependent": {Warning, "quorum", "The cluster depends on one zone"},
+	"members_missing":       {Warning, "quorum", "A member is missing"},
+
+	"no_leader": {Severe, "leader", "Writes wait: there is no leader"},
+
+	"cache_closed":       {Severe, "members", "The cache of this process is closed"},
+	"member_drained":     {Warning, "members", "%s is out of service"},
+	"member_unreachable": {Warning, "members", "%s does not answer"},
+
+	"not_readable":      {Severe, "replicas", "%s does not have all entries"},
+	"replicas_diverged": {Severe, "replicas", "Members have different entries"},
+	"member_lagging":    {Warning, "replicas", "%s is behind"},
+	"member_slow":       {Warning, "replicas", "%s is slow"},
+
+	"entries_lost": {Past, "entries", "The cluster has lost its entries"},
+
+	"partition_unavailable":      {Severe, "partitions", "Reads and writes fail in some partitions"},
+	"placement_rejected":         {Severe, "partitions", "%s cannot use the placement of the partitions"},
+	"partition_full":             {Warning, "partitions", "Some partitions are full, and others are not"},
+	"partition_out_of_memory":    {Warning, "partitions", "Stop no member: copies of partitions find no room"},
+	"partition_under_replicated": {Warning, "partitions", "Stop no member: partitions are being copied"},
+	"partition_zone_dependent":   {Warning, "partitions", "Some partitions depend on one zone"},
+	"partition_lost":             {Past, "partitions", "Partitions have lost their entries"},
+
+	"writes_rejected":      {Severe, "memory", "Writes to a full map fail"},
+	"memory_budget_unsafe": {Advisory, "memory", "The memory budget of %s does not fit"},
+
+	"disk_failed":       {Severe, "disk", "%s cannot write to its disk"},
+	"data_dir_mismatch": {Advisory, "disk", "%s has no data directory"},
+
+	"clock_skew": {Advisory, "clock", "The clock of %s differs from the leader's clock"},
+
+	"version_mismatch": {Advisory, "version", "The members have different releases"},
+
+	"split_brain":        {Severe, "config", "There are two clusters"},
+	"cluster_leaderless": {Warning, "config", "%s waits for a cluster without a leader"},
+	"config_mismatch":    {Advisory, "config", "%s has other settings"},
+	"foreign_cluster":    {Advisory, "config", "%s has met another service"},
+
+	"certificate_expiring": {Advisory, "network", "The certificate of %s expires"}, // severe once it has expired
+	"handshake_failed":     {Advisory, "network", "%s cannot talk to a process that runs"},
+	"port_insecure":        {Advisory, "network", "The port of %s has no protection"},
+}
+
+// New returns a problem with the severity of its kind. If nodeID is empty, the problem affects the
+// whole cluster.
+func New(name, nodeID, text string) monitor.Problem {
+	return monitor.Problem{Name: name, NodeID: nodeID, Text: text, Severe: Kinds[name].Severity == Severe}
+}
+
+// SeverityOf returns the severity of a reported problem, which can be higher than that of its kind.
+func SeverityOf(p monitor.Problem) Severity {
+	if p.Severe {
+		return Severe
+	}
+	return Kinds[p.Name].Severity
+}
