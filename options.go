@@ -67,9 +67,9 @@ func (c *Config) apply(s *config.Config) error {
 
 // WithDataDir keeps the cache on disk as well. If all nodes stop or crash at the same time, the
 // cache then keeps every acknowledged write. Entries also expire while the nodes are down. Give a
-// data directory to all nodes or to none. Otherwise each node logs a warning, and [Stats] names a
-// node without a directory. Each node needs its own directory, on a disk of its own machine. New
-// creates the directory if it does not exist.
+// data directory to all nodes or to none. Otherwise each node logs a warning, and
+// [Cluster.Problems] names a node without a directory. Each node needs its own directory, on a disk
+// of its own machine. New creates the directory if it does not exist.
 //
 // Reads cost the same as without a data directory. A write returns after a majority of the voters
 // has written it to disk. Writes that arrive together share that wait. The directory needs up to

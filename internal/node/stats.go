@@ -1,8 +1,6 @@
 package node
 
 import (
-	"cmp"
-
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/membership"
@@ -13,9 +11,6 @@ import (
 type Stats struct {
 	group.Role
 	group.Balance
-	// WithoutDataDir is the server ID of a member without a data directory, if other members have
-	// one.
-	WithoutDataDir string
 	// LostQuorum says which voters are missing if there can be no leader without them. Nil: there
 	// can be one.
 	LostQuorum *membership.LostQuorum
@@ -59,7 +54,7 @@ func (n *Node) Stats() Stats {
 			}
 			s.Refused, _ = n.port.Refused()
 			if m := n.member.Load(); m != nil {
-				s.WithoutDataDir, s.LostQuorum = cmp.Or(m.Roster.Table().WithoutDataDir()...), m.LostQuorum()
+				s.LostQuorum = m.LostQuorum()
 			}
 			return s
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/config"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/status/catalog"
 	"github.com/inelpandzic/imdgo/monitor"
@@ -39,16 +40,16 @@ func (c *Status) Problems() []monitor.Problem {
 	if c.Closed.Load() {
 		return []monitor.Problem{catalog.New("cache_closed", "", "the cache is closed")}
 	}
-	stats, rows := c.Stats(), c.Node.Members().Rows
+	stats, rows := c.Node.Stats(), c.Node.Members().Rows
 	problems := slices.Concat(quorumProblems(stats, rows, c.Config), memberProblems(rows),
 		c.partitionProblems(c.Partitions(), rows, stats.Leader != ""))
 	for _, m := range rows {
-		if m.NodeID == stats.NodeID {
+		if m.NodeID == stats.ID {
 			continue
 		}
 		problems = append(problems, problemsOf(m.NodeID, m.Figures.Problems)...)
 	}
-	problems = append(problems, problemsOf(stats.NodeID, c.ownProblems())...)
+	problems = append(problems, problemsOf(stats.ID, c.ownProblems())...)
 	problems = append(problems, c.formerLosses(problems)...)
 	reachable := health.Table{Rows: slices.DeleteFunc(slices.Clone(rows), func(r health.Row) bool {
 		return r.Error != "" // its last report may no longer be true
@@ -89,11 +90,11 @@ func rank(p monitor.Problem) int {
 }
 
 // problemsOf returns the problems that a node has reported, with the node's ID.
-func problemsOf(node string, problems []monitor.Problem) []monitor.Problem {
+func problemsOf(id string, problems []monitor.Problem) []monitor.Problem {
 	problems = slices.Clone(problems)
 	for i := range problems {
 		if problems[i].Name != "writes_rejected" { // every replica reports this problem of the cluster
-			problems[i].NodeID = node
+			problems[i].NodeID = id
 		}
 	}
 	return problems
@@ -201,10 +202,10 @@ func (c *Status) formerLosses(reported []monitor.Problem) (problems []monitor.Pr
 }
 
 // quorumProblems returns the problems of the voters as a whole.
-func quorumProblems(s Stats, rows []health.Row, settings *config.Config) []monitor.Problem {
-	if !s.QuorumLost.IsZero() {
+func quorumProblems(s node.Stats, rows []health.Row, settings *config.Config) []monitor.Problem {
+	if lost := s.LostQuorum; lost != nil {
 		text := fmt.Sprintf("writes have failed since %s UTC, because too many voters are missing: %s; %s",
-			s.QuorumLost.UTC().Format(time.TimeOnly), s.MissingVoters,
+			lost.Since.UTC().Format(time.TimeOnly), strings.Join(lost.IDs(), " "),
 			afterLostQuorum(rows, settings.Membership.KeepOld))
 		return []monitor.Problem{catalog.New("quorum_lost", "", text)}
 	}

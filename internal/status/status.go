@@ -8,7 +8,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -99,7 +98,6 @@ func (c *Status) Stats() Stats {
 		UsedBytes:       n.Accounted,
 		BudgetBytes:     n.Budget,
 		BudgetNodeID:    n.BudgetOf,
-		WithoutDataDir:  n.WithoutDataDir,
 		LogBytes:        n.Log,
 		DecodedBytes:    n.Decoded,
 		Hits:            hits,
@@ -111,7 +109,7 @@ func (c *Status) Stats() Stats {
 		RefusedConnections: n.Refused,
 	}
 	if lost := n.LostQuorum; lost != nil {
-		s.QuorumLost, s.MissingVoters = lost.Since, strings.Join(lost.IDs(), " ")
+		s.QuorumLost = lost.Since
 	}
 	switch {
 	case n.ID == "":
@@ -140,9 +138,7 @@ type Stats struct {
 	UsedBytes          int64
 	BudgetBytes        int64
 	BudgetNodeID       string
-	WithoutDataDir     string
 	QuorumLost         time.Time
-	MissingVoters      string
 	LogBytes           int64
 	DecodedBytes       int64
 	Hits               uint64

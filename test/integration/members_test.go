@@ -278,20 +278,25 @@ func TestWaitReadySaysWhichVotersAreMissing(t *testing.T) {
 		defer cancel()
 		err := alive.Cache.WaitReady(short)
 		wants(t, err, imdgo.ErrNoLeader)
-		s := alive.Cache.Stats()
+		problems := problemsNamed(alive.Cache, "quorum_lost")
+		if len(problems) != 1 {
+			t.Fatalf("got the problems %+v, want one quorum_lost", problems)
+		}
 		for _, name := range dead {
-			if !strings.Contains(err.Error(), name+":") || !strings.Contains(s.MissingVoters, name+":") {
-				t.Errorf("%s is missing, error %v, Stats %q", name, err, s.MissingVoters)
+			if !strings.Contains(err.Error(), name+":") || !strings.Contains(problems[0].Text, name+":") {
+				t.Errorf("%s is missing, error %v, problem %q", name, err, problems[0].Text)
 			}
 		}
-		if s.QuorumLost.IsZero() {
+		if alive.Cache.Stats().QuorumLost.IsZero() {
 			t.Error("Stats does not say that the quorum is lost")
 		}
 		c.Start(dead[0])
 		c.Start(dead[1])
 		c.WaitReady()
-		if s := c.Leader().Cache.Stats(); !s.QuorumLost.IsZero() || s.MissingVoters != "" {
-			t.Errorf("the quorum is back, and Stats still has %v, %q", s.QuorumLost, s.MissingVoters)
+		leader := c.Leader().Cache
+		since, problems := leader.Stats().QuorumLost, problemsNamed(leader, "quorum_lost")
+		if !since.IsZero() || len(problems) > 0 {
+			t.Errorf("the quorum is back, and the leader still reports %v, %+v", since, problems)
 		}
 	})
 }

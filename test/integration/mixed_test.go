@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,7 +14,7 @@ import (
 )
 
 // A node that had a data directory is restarted without it by mistake. It joins, and every node
-// says so: once in the log, and in its statistics.
+// says so: once in the log, and as a problem.
 func TestMemberWithoutDataDirectoryIsReported(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -25,13 +26,16 @@ func TestMemberWithoutDataDirectoryIsReported(t *testing.T) {
 			c.Start(three[i], append(opts, imdgo.WithLogger(slog.New(handler)))...)
 		}
 		durable := func(i int) imdgo.Option { return imdgo.WithDataDir(filepath.Join(dir, three[i])) }
-		wantReported := func(id string) {
+		wantReported := func(ids ...string) {
 			t.Helper()
 			imdgotest.Eventually(t, 10*time.Second, func() error {
 				for _, n := range c.Nodes() {
-					if got := n.Cache.Stats().WithoutDataDir; got != id {
-						return fmt.Errorf("Stats on %s names %q as a node without a data directory, want %q",
-							n.Name, got, id)
+					var got []string
+					for _, p := range problemsNamed(n.Cache, "data_dir_mismatch") {
+						got = append(got, p.NodeID)
+					}
+					if !slices.Equal(got, ids) {
+						return fmt.Errorf("%s reports %q as nodes without a data directory, want %q", n.Name, got, ids)
 					}
 				}
 				return nil
@@ -54,6 +58,6 @@ func TestMemberWithoutDataDirectoryIsReported(t *testing.T) {
 		c.Stop("n3")
 		start(2, durable(2))
 		c.WaitReady()
-		wantReported("")
+		wantReported()
 	})
 }

@@ -169,6 +169,11 @@ func (n *Node) Cluster(_ int, members *[]monitor.Member) error {
 // Figures returns the node's role, among others.
 func (n *Node) Figures(_ int, f *Figures) error {
 	s := n.cache.Stats()
-	*f = Figures{ID: s.NodeID, Leader: s.Leader, Role: s.Role.String(), Missing: s.MissingVoters, Entries: s.Entries}
+	*f = Figures{ID: s.NodeID, Leader: s.Leader, Role: s.Role.String(), Entries: s.Entries}
+	for _, p := range n.cache.Cluster().Problems() {
+		if p.Name == "quorum_lost" {
+			f.Missing = p.Text
+		}
+	}
 	return nil
 }
