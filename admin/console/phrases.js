@@ -85,7 +85,7 @@ export function detailsOf(e) {
   const known = phraseOf(e.name) ? ['node', 'map', 'actor', 'key', 'target', 'cluster', 'previous_cluster', 'previous_node', 'group'] : ['node', 'map']
   return Object.entries(e.details ?? {})
     .filter(([name]) => !known.includes(name))
-    .map(([name, value]) => name.replaceAll('_', ' ') + ' ' + readable(name, value))
+    .map(([name, value]) => name.replace(/_bytes$/, '').replaceAll('_', ' ') + ' ' + readable(name, value))
     .join(', ')
 }
 
