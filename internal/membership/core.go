@@ -105,5 +105,3 @@ func addresses(r *group.Replica, wanted func(raft.Server) bool) []string {
 	}
 	return addrs
 }
-
-func majority(n int) int { return n/2 + 1 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -162,7 +163,7 @@ func (d *detector) keepMajority(ctx context.Context, w *watched) time.Duration {
 			alive++
 		}
 	}
-	if alive < majority(voters) && w.StepDown(ctx) == nil {
+	if alive < quorum.Majority(voters) && w.StepDown(ctx) == nil {
 		d.cfg.Log.Warn("this node has given up the leadership of a group, because it does not reach a majority",
 			"event", "leader_stepped_down", "group", w.Number())
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -216,7 +217,7 @@ func (l *leading) removeSilent(leaving raft.ServerID) error {
 			}
 			voters++
 		}
-		if silent == "" || alive >= majority(voters) {
+		if silent == "" || alive >= quorum.Majority(voters) {
 			return nil
 		}
 		if err := l.home.RemoveServer(silent); err != nil {

@@ -186,7 +186,7 @@ func (p pollResult) hasSilent(addrs []string, self *group.Identity) bool {
 			elsewhere++
 		}
 	}
-	return elsewhere < majority(len(addrs)) && slices.ContainsFunc(addrs, func(addr string) bool {
+	return elsewhere < quorum.Majority(len(addrs)) && slices.ContainsFunc(addrs, func(addr string) bool {
 		_, answered := p.responses[addr]
 		return !answered && !p.hasEnded(addr) && addr != self.Name
 	})

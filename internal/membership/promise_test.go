@@ -221,14 +221,6 @@ func TestQuorumIsLostWhenAMajorityHasRestarted(t *testing.T) {
 	}
 }
 
-func TestMajority(t *testing.T) {
-	for n, want := range map[int]int{1: 1, 2: 2, 3: 2, 4: 3, 5: 3} {
-		if got := majority(n); got != want {
-			t.Errorf("majority of %d is %d", n, got)
-		}
-	}
-}
-
 // The schedule: A founds a cluster with B's promise, and connects to C but not to B. Then A dies.
 // B's promise is over, but the cluster needs B's vote.
 func TestNodeFindsClusterThatListsItAsVoter(t *testing.T) {

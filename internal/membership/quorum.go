@@ -83,7 +83,7 @@ func (f *following) noticeLostQuorum() {
 		}
 	}
 	former := f.lost.Load()
-	if l.Voters-len(l.Missing) >= majority(l.Voters) {
+	if l.Voters-len(l.Missing) >= quorum.Majority(l.Voters) {
 		f.lost.Store(nil)
 		return
 	}

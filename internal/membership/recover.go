@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
@@ -207,7 +208,7 @@ func (f *following) askForRecovery(ctx context.Context, survivors []string, q re
 			}
 		}
 	}
-	if alive >= majority(voters) {
+	if alive >= quorum.Majority(voters) {
 		return nil, fmt.Errorf("%d of %d voters answer, which is a majority: the cluster goes on by itself",
 			alive, voters)
 	}

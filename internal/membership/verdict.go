@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -69,7 +70,7 @@ func (d *detector) isLeaderless(ctx context.Context, r *group.Replica, missed ra
 			case a.from < r.ServerID():
 				rank++
 			}
-			if agree++; agree == majority(voters) {
+			if agree++; agree == quorum.Majority(voters) {
 				if leaderless = true; again {
 					return rank, ctx.Err() == nil
 				}

@@ -2,6 +2,14 @@ package quorum
 
 import "testing"
 
+func TestMajority(t *testing.T) {
+	for n, want := range map[int]int{1: 1, 2: 2, 3: 2, 4: 3, 5: 3} {
+		if got := Majority(n); got != want {
+			t.Errorf("majority of %d is %d", n, got)
+		}
+	}
+}
+
 func TestJudge(t *testing.T) {
 	for _, test := range []struct {
 		voters    Voters
