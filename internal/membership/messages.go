@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -113,7 +114,7 @@ type response struct {
 	Knows       bool                    // the sender is in the node's configuration
 	Commit      uint64                  // the commit index of the request's group
 	Last        uint64                  // the index of its last log entry
-	End         group.Place             // the last entry of the home group's log
+	End         command.LogPosition     // the last entry of the home group's log
 	Term        uint64                  // Raft's term in that group
 	Time        int64                   // that group's time, 0 if it is not known
 	Version     uint64                  // the highest version of a write that the node knows

@@ -131,7 +131,7 @@ func (ps *peers) pollFound(ctx context.Context, p pollResult, pledge promise) {
 func (p pollResult) newestVoters(home *group.Replica) []string {
 	voters, end := votersOf(home), home.End()
 	for _, r := range p.responses {
-		if r.Cluster == home.Cluster() && isAfter(r.End, end) && len(r.Voters) > 0 {
+		if r.Cluster == home.Cluster() && r.End.After(end) && len(r.Voters) > 0 {
 			voters, end = r.Voters, r.End
 		}
 	}
@@ -172,8 +172,6 @@ func votersOf(home *group.Replica) (voters []string) {
 	}
 	return voters
 }
-
-func isAfter(a, b group.Place) bool { return a.Term > b.Term || a.Term == b.Term && a.Index > b.Index }
 
 // hasSilent reports whether one of the members does not answer that may know a newer configuration.
 //

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -190,7 +191,7 @@ func (f *following) askForRecovery(ctx context.Context, survivors []string, q re
 		id := transport.Address(r.Name, r.Incarnation)
 		switch {
 		case r.Cluster != f.home.Cluster() || r.Incarnation == f.home.Incarnation:
-		case isAfter(r.End, end) && slices.Contains(r.Voters, string(id)) && !r.Out && r.Leader == "":
+		case r.End.After(end) && slices.Contains(r.Voters, string(id)) && !r.Out && r.Leader == "":
 			// It would object. Others that had consented meanwhile could not consent to it.
 			return nil, fmt.Errorf("%s: %w", r.Name, errNewerData)
 		case f.IsMember(raft.ServerID(id)):
@@ -394,16 +395,16 @@ func (p *Process) EndRecovery() bool { return p.recovery.end() }
 
 // agreeToRecovery answers a node that wants to go on without the missing voters.
 func (f *following) agreeToRecovery(ctx context.Context, q *request) error {
-	end, theirs := f.home.End(), group.Place{Index: q.Index, Term: q.Term}
+	end, theirs := f.home.End(), command.LogPosition{Index: q.Index, Term: q.Term}
 	suffrage, _ := f.home.Suffrage()
 	// A sender with a newer log may be a member of which this node has not heard. This node may even
 	// have no log, if it has only voted in the first election.
-	isMember := f.IsMember(serverID(q)) || q.Cluster != 0 && q.Cluster == f.home.Cluster() && isAfter(theirs, end)
+	isMember := f.IsMember(serverID(q)) || q.Cluster != 0 && q.Cluster == f.home.Cluster() && theirs.After(end)
 	objects := f.home.HasState() && (suffrage == raft.Voter || q.Recovers != complete)
 	switch {
 	case f.detector.reachesNoLeader(ctx, f.home, &request{}) != nil:
 		return errHasLeader
-	case objects && isAfter(end, theirs):
+	case objects && end.After(theirs):
 		return errNewerData
 	case !isMember:
 		return errNoMember

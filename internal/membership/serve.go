@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -162,7 +163,7 @@ func handleState(g *group.Replica, q *request) error {
 	if !g.IsLeader() {
 		return errNotLeader
 	}
-	return g.SendState(group.Place{Index: q.Index, Term: q.Term})
+	return g.SendState(command.LogPosition{Index: q.Index, Term: q.Term})
 }
 
 // handleReads takes in the read report of a member.

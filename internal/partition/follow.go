@@ -173,7 +173,7 @@ func (p *Partition) giveUp(r *row, reason error) bool {
 
 // beginning describes how a generation begins.
 func (p *Partition) beginning(next *row, isNew bool) group.Generation {
-	from := group.Generation{Place: group.Place{Index: next.Begin.Index, Term: next.Begin.Term}, Empty: isNew,
+	from := group.Generation{LogPosition: next.Begin, Empty: isNew,
 		Files: p.files(next.Generation)}
 	for _, v := range next.Voters {
 		from.Voters = append(from.Voters, raft.Server{ID: serverOf(v), Address: raft.ServerAddress(serverOf(v))})

@@ -334,7 +334,7 @@ func TestReplicaEndsLate(t *testing.T) {
 		learn(placement.Row{
 			Generation: 2,
 			Voters:     first.Voters,
-			Begin:      placement.End{Term: end.Term, Index: end.Index},
+			Begin:      end,
 		}, a)
 		a.wantStopped("")
 		a.set("4")

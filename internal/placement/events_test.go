@@ -2,6 +2,8 @@ package placement
 
 import (
 	"fmt"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // say formats the name of an event, which only the way to a broken promise needs.
@@ -110,7 +112,7 @@ func (m *model) elect(s *state, n int, emit func(string, *state, string)) {
 	var votes nodes
 	for f := range m.nodes {
 		if to := &s.at[f]; s.voters[r.generation].has(f) && !s.dead.has(f) && to.generation == r.generation &&
-			!to.stopped && r.end().compare(to.end()) >= 0 {
+			!to.stopped && r.end().Compare(to.end()) >= 0 {
 			votes |= 1 << f
 		}
 	}
@@ -162,7 +164,7 @@ func (m *model) decide(s *state, emit func(string, *state, string)) {
 }
 
 // withEnd returns the part of a stopped log up to an end.
-func (s *state) withEnd(end End) logged {
+func (s *state) withEnd(end command.LogPosition) logged {
 	for n := range maxNodes {
 		if r := &s.at[n]; r.generation == s.newest && r.stopped && uint64(r.length) >= end.Index {
 			if part := r.first(uint8(end.Index)); part.end() == end {

@@ -2,6 +2,8 @@ package placement
 
 import (
 	"slices"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // The steps from one generation to the next:
@@ -35,7 +37,7 @@ func Survives(voters, left []string) bool {
 // begin returns the end of a log that has every committed entry, and that as many nodes as possible
 // have. It returns false if too few voters have stopped: the others could commit further entries,
 // or nobody may have the latest ones.
-func (r Row) begin(reports []Report) (End, bool) {
+func (r Row) begin(reports []Report) (command.LogPosition, bool) {
 	var newest []Report
 	for _, p := range reports {
 		if slices.Contains(r.Voters, p.Node) {
@@ -44,9 +46,9 @@ func (r Row) begin(reports []Report) (End, bool) {
 	}
 	complete := complete(len(r.Voters), len(newest))
 	if complete <= 0 {
-		return End{}, false
+		return command.LogPosition{}, false
 	}
-	slices.SortFunc(newest, func(p, q Report) int { return q.End().compare(p.End()) })
+	slices.SortFunc(newest, func(p, q Report) int { return q.End().Compare(p.End()) })
 	newest = newest[:complete]
 	for common := newest[complete-1]; ; common.Terms = common.Terms[:len(common.Terms)-1] {
 		end := common.End()
@@ -54,7 +56,7 @@ func (r Row) begin(reports []Report) (End, bool) {
 			return end, true
 		}
 		if len(common.Terms) == 0 {
-			return End{}, false // impossible: all of them have every entry that one of them knows to be committed
+			return command.LogPosition{}, false // impossible: each has every entry known to be committed
 		}
 	}
 }

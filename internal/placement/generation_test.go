@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -70,11 +71,11 @@ type logged struct {
 	entries [maxLog]entry
 }
 
-func (l *logged) end() End {
+func (l *logged) end() command.LogPosition {
 	if l.length == 0 {
-		return End{}
+		return command.LogPosition{}
 	}
-	return End{uint64(l.entries[l.length-1].term()), uint64(l.length)}
+	return command.LogPosition{Index: uint64(l.length), Term: uint64(l.entries[l.length-1].term())}
 }
 
 func (l *logged) append(term, write uint8) bool {
@@ -280,7 +281,7 @@ func TestModelFindsMistakes(t *testing.T) {
 			return Row{r.Generation, []string{reports[0].Node}, r.Begin}.Next(want, reports[:1])
 		}},
 		"the older log is chosen": {three, func(r Row, want []string, reports []Report) (Row, bool) {
-			newest := slices.MaxFunc(reports, func(p, q Report) int { return p.End().compare(q.End()) })
+			newest := slices.MaxFunc(reports, func(p, q Report) int { return p.End().Compare(q.End()) })
 			older := slices.DeleteFunc(slices.Clone(reports), func(p Report) bool { return p.End() == newest.End() })
 			if len(older) == 0 || len(reports) == 3 {
 				return r.Next(want, reports)
@@ -302,7 +303,10 @@ func TestModelFindsMistakes(t *testing.T) {
 // A node that lacks the end of the log would give its copy up, and the partition would end with it.
 func TestFormerVoterStaysIfTheWantedNodeLags(t *testing.T) {
 	r := Row{Generation: 1, Voters: []string{"a"}}
-	next, ok := r.Next([]string{"b"}, []Report{{Node: "a", Committed: End{1, 5}}, {Node: "b", Committed: End{1, 4}}})
+	next, ok := r.Next([]string{"b"}, []Report{
+		{Node: "a", Committed: command.LogPosition{Index: 5, Term: 1}},
+		{Node: "b", Committed: command.LogPosition{Index: 4, Term: 1}},
+	})
 	if !ok || !slices.Equal(next.Voters, r.Voters) {
 		t.Errorf("the next generation is %+v, %v", next, ok)
 	}

@@ -5,28 +5,20 @@
 // The placement table in the home group has a [Row] for each partition.
 package placement
 
-import "cmp"
-
-// End is the end of a Raft log. Within a generation, two logs with the same end are equal.
-type End struct{ Term, Index uint64 }
-
-// compare compares two ends as Raft does when a candidate asks for a vote.
-func (e End) compare(other End) int {
-	return cmp.Or(cmp.Compare(e.Term, other.Term), cmp.Compare(e.Index, other.Index))
-}
+import "github.com/inelpandzic/imdgo/internal/encoding/command"
 
 // Row says who holds a partition. A row is only replaced by the row of the next generation.
 type Row struct {
-	Generation uint64   // begins at 1
-	Voters     []string // the IDs of the nodes that hold the partition
-	Begin      End      // the generation begins with the log up to here
+	Generation uint64              // begins at 1
+	Voters     []string            // the IDs of the nodes that hold the partition
+	Begin      command.LogPosition // the generation begins with the log up to here
 }
 
 // Report describes the log of a replica that has stopped for good. It never changes again.
 type Report struct {
 	Node string
 	// Committed is an entry up to which the node knows the log to be committed.
-	Committed End
+	Committed command.LogPosition
 	// Terms has the terms of the entries after that one.
 	Terms []uint64
 	// NoState is set if the node has the log, and was about to receive the state before that log.
@@ -35,15 +27,15 @@ type Report struct {
 }
 
 // End returns the end of the log.
-func (p Report) End() End {
+func (p Report) End() command.LogPosition {
 	if n := len(p.Terms); n > 0 {
-		return End{p.Terms[n-1], p.Committed.Index + uint64(n)}
+		return command.LogPosition{Index: p.Committed.Index + uint64(n), Term: p.Terms[n-1]}
 	}
 	return p.Committed
 }
 
 // Has reports whether the log has everything up to an end that includes all committed entries.
-func (p Report) Has(e End) bool {
+func (p Report) Has(e command.LogPosition) bool {
 	if e.Index <= p.Committed.Index {
 		return e == p.Committed
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/snapshot"
@@ -41,7 +42,7 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 		m.levelChanged(log.Index, level)
 	}
 	failpoint.At("entry applied", m.clock.Source)
-	m.at.index, m.at.term, m.tooOld = log.Index, log.Term, false
+	m.at.Index, m.at.Term, m.tooOld = log.Index, log.Term, false
 	m.complete.Store(log.Index)
 	m.setClock(m.state.Clock(), log.Index, log.Term)
 	m.dropIfNeeded(0) // after the rest: it may drop the state, and the state's clock
@@ -117,7 +118,11 @@ func (m *stateMachine) StoreConfiguration(index uint64, configuration raft.Confi
 		m.failed(fmt.Errorf("looking up the configuration at %d: %w", index, err))
 		return
 	}
-	m.at = position{index: index, term: entry.Term, configuration: configuration.Clone(), configurationIndex: index}
+	m.at = stateMeta{
+		LogPosition:        command.LogPosition{Index: index, Term: entry.Term},
+		configuration:      configuration.Clone(),
+		configurationIndex: index,
+	}
 	m.reconfigured()
 }
 

@@ -36,10 +36,10 @@ const (
 
 // Generation is the beginning of a replica.
 type Generation struct {
-	Place       // the end of the log with which it begins
-	Empty  bool // it begins there without entries
-	Voters []raft.Server
-	Files  string // the directory for the log and the snapshots, which does not exist yet; "": everything is in memory
+	command.LogPosition      // the end of the log with which it begins
+	Empty               bool // it begins there without entries
+	Voters              []raft.Server
+	Files               string // the directory for the log and the snapshots, which does not exist yet; "": everything is in memory
 }
 
 // further is the part of a group that the home group does without.
@@ -117,7 +117,7 @@ func (r *Replica) report() (placement.Report, error) {
 	at := r.fsm.applied()
 	p := placement.Report{
 		Node:      string(r.ServerID()),
-		Committed: placement.End{Term: at.Term, Index: at.Index},
+		Committed: at,
 		NoState:   !r.HasState(),
 	}
 	last, err := r.log.LastIndex()
@@ -172,7 +172,7 @@ func (g *Group) Next(id *Identity, hub *rpc.Hub, from Generation) (*Replica, err
 		return nil, errRuns
 	}
 	if !from.Empty {
-		if err := g.goOnTo(from.Place); err != nil {
+		if err := g.goOnTo(from.LogPosition); err != nil {
 			return nil, err
 		}
 	}
@@ -195,13 +195,13 @@ func (g *Group) Next(id *Identity, hub *rpc.Hub, from Generation) (*Replica, err
 }
 
 // goOnTo makes the state that of a place in the log of the last replica.
-func (g *Group) goOnTo(at Place) error {
+func (g *Group) goOnTo(at command.LogPosition) error {
 	r := g.stopped
 	if r == nil {
 		return ErrNoReplica
 	}
 	report, err := r.report()
-	if err == nil && !report.Has(placement.End{Term: at.Term, Index: at.Index}) {
+	if err == nil && !report.Has(at) {
 		err = fmt.Errorf("%w: its log lacks entry %d of term %d", ErrNoReplica, at.Index, at.Term)
 	}
 	if err == nil {
@@ -224,7 +224,7 @@ func (g *Group) writeGeneration(id *Identity, from Generation) error {
 	unfinished := from.Files + ".tmp"
 	err := errors.Join(os.RemoveAll(unfinished), os.MkdirAll(unfinished, 0o700))
 	if err == nil {
-		err = g.writeState(unfinished, id, from.Place, raft.Configuration{Servers: from.Voters})
+		err = g.writeState(unfinished, id, from.LogPosition, raft.Configuration{Servers: from.Voters})
 	}
 	if err == nil {
 		err = errors.Join(datadir.Sync(unfinished), os.Rename(unfinished, from.Files),

@@ -39,7 +39,7 @@ type incoming struct {
 	*snapshot.Decoder
 	fsm     *stateMachine
 	builder *fsm.Builder
-	at      position
+	at      stateMeta
 	begun   bool        // the first record has arrived
 	most    int64       // the size that the state may have; written by record, with the state machine's mu
 	account fsm.Account // of the built part, up to a step behind; guarded by the state machine's mu
@@ -47,8 +47,11 @@ type incoming struct {
 
 // receive begins to build a state that Raft receives. Raft receives one at a time.
 func (m *stateMachine) receive(meta *raft.SnapshotMeta) snapshot.Builder {
-	in := &incoming{fsm: m, builder: fsm.NewBuilder(), at: position{index: meta.Index, term: meta.Term,
-		configuration: meta.Configuration.Clone(), configurationIndex: meta.ConfigurationIndex}}
+	in := &incoming{fsm: m, builder: fsm.NewBuilder(), at: stateMeta{
+		LogPosition:        command.LogPosition{Index: meta.Index, Term: meta.Term},
+		configuration:      meta.Configuration.Clone(),
+		configurationIndex: meta.ConfigurationIndex,
+	}}
 	in.Decoder = snapshot.NewDecoder(in.record)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -132,8 +135,8 @@ func (m *stateMachine) incomingGrew(in *incoming, account fsm.Account, minimum i
 		return err // the state belongs to the next incarnation, or will soon
 	}
 	// entries have arrived since refuseState; at the start, the log goes on from a snapshot
-	if m.at.index > 0 && in.at.before(m.end()) {
-		return fmt.Errorf("%w: index %d in term %d", errOldState, in.at.index, in.at.term)
+	if m.at.Index > 0 && in.at.Before(m.end()) {
+		return fmt.Errorf("%w: index %d in term %d", errOldState, in.at.Index, in.at.Term)
 	}
 	in.account = account
 	m.dropIfNeeded(minimum)
@@ -179,14 +182,14 @@ func (m *stateMachine) dropIfNeeded(minimum int64) {
 	if used == 0 || used+max(minimum, m.incoming.account.Used) <= m.budget().Entries {
 		return
 	}
-	if end, at := m.end(), m.incoming.at; !end.before(at) || end.index+minLead > at.index {
+	if end, at := m.end(), m.incoming.at.LogPosition; !end.Before(at) || end.Index+minLead > at.Index {
 		return
 	}
 	m.dropped.Store(true)
 	m.state.Reset()
 	m.logger.Info("this node has dropped its state to make room for the one that it receives; its reads miss until "+
 		"that is complete", "event", "state_dropped",
-		"bytes", used, "index", m.at.index, "snapshot_index", m.incoming.at.index)
+		"bytes", used, "index", m.at.Index, "snapshot_index", m.incoming.at.Index)
 }
 
 // refuse answers a message in place of Raft if it returns true.
@@ -238,10 +241,10 @@ func (m *stateMachine) refuseState(q *raft.InstallSnapshotRequest) (included, re
 	defer m.mu.Unlock()
 	var entry raft.Log
 	matches := m.log.GetLog(q.LastLogIndex, &entry) == nil && entry.Term == q.LastLogTerm
-	if !m.dropped.Load() && (matches || q.LastLogIndex <= m.at.index) {
+	if !m.dropped.Load() && (matches || q.LastLogIndex <= m.at.Index) {
 		return true, true
 	}
-	m.tooOld = !matches && q.LastLogIndex <= m.end().index
+	m.tooOld = !matches && q.LastLogIndex <= m.end().Index
 	return false, m.tooOld
 }
 
@@ -269,14 +272,13 @@ func (m *stateMachine) correct(q *raft.AppendEntriesRequest) {
 
 // needsState reports whether there is no state, or only an old one, and none is arriving. end is
 // the end of the log.
-func (m *stateMachine) needsState() (end Place, needs bool) {
+func (m *stateMachine) needsState() (end command.LogPosition, needs bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.dropped.Load() && !m.tooOld || m.incoming != nil {
-		return Place{}, false
+		return command.LogPosition{}, false
 	}
-	last := m.end()
-	return Place{Index: last.index, Term: last.term}, true
+	return m.end(), true
 }
 
 // frozenLog is the log as Raft sees it. While there is no state, the log does not change.

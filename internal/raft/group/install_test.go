@@ -126,7 +126,7 @@ func TestEntriesAreIgnoredWhileThereIsNoState(t *testing.T) {
 	}
 	b.Apply(entryAt(6))
 	b.StoreConfiguration(7, raft.Configuration{})
-	if b.state.Index() != 0 || b.state.Account().Used != 0 || b.at.index != 5 {
+	if b.state.Index() != 0 || b.state.Account().Used != 0 || b.at.Index != 5 {
 		t.Errorf("the queued entries were applied without a state: %+v", b.at)
 	}
 	if _, err := b.view(); !errors.Is(err, errNoState) {
@@ -154,7 +154,7 @@ func TestEntriesAreIgnoredWhileThereIsNoState(t *testing.T) {
 	if shown != 8 {
 		t.Errorf("readers have seen entry %d, want 8, the last one that was applied", shown)
 	}
-	if b.dropped.Load() || b.state.Account().Entries != 8 || b.at.index != 500 {
+	if b.dropped.Load() || b.state.Account().Entries != 8 || b.at.Index != 500 {
 		t.Errorf("after the second transfer: %+v at %+v", b.state.Account(), b.at)
 	}
 	b.Apply(entryAt(501))
@@ -175,7 +175,7 @@ func TestEntryThatDropsTheStateSetsTheClock(t *testing.T) {
 		t.Fatal("the old state was dropped before the entry")
 	}
 	b.Apply(entryAt(6))
-	if !b.dropped.Load() || b.at.index != 6 {
+	if !b.dropped.Load() || b.at.Index != 6 {
 		t.Fatalf("the old state was dropped: %v, at %+v", b.dropped.Load(), b.at)
 	}
 	if now := b.clock.Now(); now < 6 || now > int64(time.Minute) {
@@ -195,15 +195,15 @@ func TestLogIsFrozenWhileThereIsNoState(t *testing.T) {
 		}
 	}
 	stream := stateOf(t, 8)
-	for _, older := range []position{{index: 9, term: 2}, {index: 600, term: 1}} {
-		in := b.begin(older.index, older.term)
+	for _, older := range []command.LogPosition{{Index: 9, Term: 2}, {Index: 600, Term: 1}} {
+		in := b.begin(older.Index, older.Term)
 		if _, err := in.Write(stream); !errors.Is(err, errOldState) {
 			t.Errorf("a state at %+v, before the end of the log: %v", older, err)
 		}
 		in.Cancel()
 	}
-	for _, newer := range []position{{index: 10, term: 2}, {index: 600, term: 2}, {index: 9, term: 3}} {
-		in := b.begin(newer.index, newer.term)
+	for _, newer := range []command.LogPosition{{Index: 10, Term: 2}, {Index: 600, Term: 2}, {Index: 9, Term: 3}} {
+		in := b.begin(newer.Index, newer.Term)
 		if _, err := in.Write(stream); err != nil {
 			t.Errorf("a state at %+v, not before the end of the log: %v", newer, err)
 		}
@@ -344,9 +344,9 @@ func TestOldStateIsDroppedOnlyIfNeeded(t *testing.T) {
 
 // The schedule: Raft agrees to receive a state, and takes an append of another connection first.
 func TestStateIsRefusedIfEntriesArriveFirst(t *testing.T) {
-	for _, older := range []position{{index: 11, term: 2}, {index: 500, term: 1}} {
+	for _, older := range []command.LogPosition{{Index: 11, Term: 2}, {Index: 500, Term: 1}} {
 		b := newInstallation(t, 1_000_000)
-		in := b.begin(older.index, older.term)
+		in := b.begin(older.Index, older.Term)
 		for i := range uint64(2) {
 			if err := b.raft.StoreLog(entryAt(11 + i)); err != nil {
 				t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
@@ -18,22 +19,21 @@ import (
 // on from there, as if it had a snapshot at the end of the old log.
 
 // End returns the end of the log, or of the state if that is later.
-func (r *Replica) End() Place {
+func (r *Replica) End() command.LogPosition {
 	r.fsm.mu.Lock()
 	defer r.fsm.mu.Unlock()
-	end := r.fsm.end()
-	return Place{Index: end.index, Term: end.term}
+	return r.fsm.end()
 }
 
 // EndKeepingState ends the replica. The state stays, and gets all entries of the log, because each
 // of them may have been acknowledged. EndKeepingState returns the end of the log.
-func (g *Group) EndKeepingState() (end Place, err error) {
+func (g *Group) EndKeepingState() (end command.LogPosition, err error) {
 	r := g.replica.Swap(nil)
 	if r == nil {
 		return end, errors.New("this node is between two incarnations")
 	}
 	type result struct {
-		end Place
+		end command.LogPosition
 		err error
 	}
 	finished := make(chan result, 1)
@@ -74,7 +74,7 @@ func (r *Replica) beginAt(from *Generation) error {
 	if err != nil {
 		return err
 	}
-	r.fsm.at = position{index: from.Index, term: from.Term, configuration: voters, configurationIndex: from.Index}
+	r.fsm.at = stateMeta{LogPosition: from.LogPosition, configuration: voters, configurationIndex: from.Index}
 	r.fsm.complete.Store(r.State().Account().Index)
 	r.resumed = r.IsHome()
 	return errors.Join(snapshot.Persist(sink, nil), r.stable.SetUint64([]byte(logstore.TermKey), from.Term))
@@ -82,11 +82,11 @@ func (r *Replica) beginAt(from *Generation) error {
 
 // WriteState writes the group's state into an empty directory, as the snapshot with which a cluster
 // of some nodes begins. from is the end of the former log.
-func (g *Group) WriteState(dir string, id *Identity, from Place, members []raft.Server) error {
+func (g *Group) WriteState(dir string, id *Identity, from command.LogPosition, members []raft.Server) error {
 	return g.writeState(dir, id, from, raft.Configuration{Servers: members})
 }
 
-func (g *Group) writeState(dir string, id *Identity, from Place, voters raft.Configuration) (err error) {
+func (g *Group) writeState(dir string, id *Identity, from command.LogPosition, voters raft.Configuration) (err error) {
 	log, err := openLog(logstore.DurableConfig{
 		Path:             datadir.LogPathIn(dir),
 		Incarnation:      uint64(id.Incarnation),

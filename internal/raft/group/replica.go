@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/raft/proposer"
@@ -45,8 +46,8 @@ func (g *Group) Start(id *Identity, hub *rpc.Hub) (*Replica, error) {
 
 // GoOn is Start for the first node of a cluster that goes on from the group's present state, in
 // memory. from is the end of the former log, members are the nodes of the first configuration.
-func (g *Group) GoOn(id *Identity, hub *rpc.Hub, from Place, members []raft.Server) (*Replica, error) {
-	return g.start(id, hub, &Generation{Place: from, Voters: members}, "")
+func (g *Group) GoOn(id *Identity, hub *rpc.Hub, from command.LogPosition, members []raft.Server) (*Replica, error) {
+	return g.start(id, hub, &Generation{LogPosition: from, Voters: members}, "")
 }
 
 // start begins a replica. from is nil if the replica has nothing, or goes on from its files. files

@@ -13,13 +13,10 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
-
-// Place is the position of an entry in the log.
-type Place = raftrpc.Place
 
 // stateMachine is the group's state as Raft sees it, during one incarnation. It implements
 // raft.FSM and raft.ConfigurationStore.
@@ -29,7 +26,7 @@ type stateMachine struct {
 	fail   func(error) // see [Replica.guard]
 
 	mu   sync.Mutex // guards the fields below; held while an entry is applied, so that a view is taken between two
-	at   position
+	at   stateMeta
 	sent *sentView // the view that is being sent; nil: none
 
 	incoming *incoming   // the state that is being received, or waits to be restored; nil: none
@@ -68,34 +65,29 @@ type fsmConfig struct {
 	logger       hclog.Logger
 }
 
-// position is the position of the state in the log, with the configuration at that point.
-type position struct {
-	index, term        uint64
+// stateMeta is the position of the state in the log, with the configuration at that point.
+type stateMeta struct {
+	command.LogPosition
 	configuration      raft.Configuration
 	configurationIndex uint64
 }
 
-// before compares two positions as Raft does when it is asked for a vote.
-func (p position) before(q position) bool {
-	return p.term < q.term || p.term == q.term && p.index < q.index
-}
-
 // end returns the position of the last log entry, or of the state if that is later.
-func (m *stateMachine) end() position {
+func (m *stateMachine) end() command.LogPosition {
 	var entry raft.Log
-	if index, err := m.log.LastIndex(); err != nil || index == 0 || index < m.at.index {
-		return m.at
+	if index, err := m.log.LastIndex(); err != nil || index == 0 || index < m.at.Index {
+		return m.at.LogPosition
 	} else if m.log.GetLog(index, &entry) != nil {
-		return position{term: math.MaxUint64} // the entry cannot be read: no state may replace the log
+		return command.LogPosition{Term: math.MaxUint64} // the entry cannot be read: no state may replace the log
 	}
-	return position{index: entry.Index, term: entry.Term}
+	return command.LogPosition{Index: entry.Index, Term: entry.Term}
 }
 
 // applied returns the last entry that has been applied. Raft's own entries do not count.
-func (m *stateMachine) applied() Place {
+func (m *stateMachine) applied() command.LogPosition {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return Place{Index: m.at.index, Term: m.at.term}
+	return m.at.LogPosition
 }
 
 // clockKnown reports whether the applied entries say what the time is now.
@@ -105,7 +97,7 @@ func (m *stateMachine) clockKnown() bool {
 
 // answer is what a leader had committed when this node asked it.
 type answer struct {
-	Place
+	command.LogPosition
 	at time.Duration // by the clock's source
 }
 
@@ -119,7 +111,7 @@ func (m *stateMachine) isOld(a *answer) bool { return m.clock.Source.Elapsed()-a
 // a term is as true as a later one, and is passed sooner.
 func (m *stateMachine) leaderCommitted(term, index uint64) {
 	if asked := m.asked.Load(); asked == nil || asked.Term != term || m.isOld(asked) {
-		m.asked.Store(&answer{Place{Term: term, Index: index}, m.clock.Source.Elapsed()})
+		m.asked.Store(&answer{command.LogPosition{Term: term, Index: index}, m.clock.Source.Elapsed()})
 	}
 }
 
@@ -134,7 +126,7 @@ func (m *stateMachine) view() (snapshot.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	m.log.Pin(m.at.index)
+	m.log.Pin(m.at.Index)
 	m.sent = &sentView{View: c, fsm: m, at: m.at}
 	return m.sent, nil
 }
@@ -144,12 +136,12 @@ func (m *stateMachine) view() (snapshot.View, error) {
 type sentView struct {
 	*fsm.View
 	fsm *stateMachine
-	at  position
+	at  stateMeta
 }
 
 // Meta implements snapshot.View.
 func (v *sentView) Meta() (index, term uint64, configuration raft.Configuration, configurationIndex uint64) {
-	return v.at.index, v.at.term, v.at.configuration.Clone(), v.at.configurationIndex
+	return v.at.Index, v.at.Term, v.at.configuration.Clone(), v.at.configurationIndex
 }
 
 // Abort implements snapshot.View. It releases the retained values at once: the goroutine that sends

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -27,9 +28,6 @@ type Commits struct {
 	mu        sync.Mutex // guards pipelines
 	pipelines map[*pipeline]struct{}
 }
-
-// Place is the position of an entry in the log.
-type Place struct{ Index, Term uint64 }
 
 func newCommits() *Commits {
 	return &Commits{
@@ -62,7 +60,7 @@ func (c *Commits) NotifyConfiguration() {
 // Notify tells every follower that the entry at a place is committed. It does not wait. If the
 // entry has yet to be sent to a follower, the follower learns of the commit with the entry or after
 // it.
-func (c *Commits) Notify(at Place) {
+func (c *Commits) Notify(at command.LogPosition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for p := range c.pipelines {
@@ -73,14 +71,14 @@ func (c *Commits) Notify(at Place) {
 
 // sentEntries says what the follower of a pipeline has been sent.
 type sentEntries struct {
-	mu        sync.Mutex // guards the fields below
-	term      uint64     // the leader's
-	sent      uint64     // the last entry that has been sent; 0: none is known
-	notified  uint64     // the last entry that the follower knows to be committed
-	committed Place      // the last entry that it should know to be committed
+	mu        sync.Mutex          // guards the fields below
+	term      uint64              // the leader's
+	sent      uint64              // the last entry that has been sent; 0: none is known
+	notified  uint64              // the last entry that the follower knows to be committed
+	committed command.LogPosition // the last entry that it should know to be committed
 }
 
-func (s *sentEntries) commit(at Place) {
+func (s *sentEntries) commit(at command.LogPosition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.committed = at

@@ -1,0 +1,20 @@
+package command
+
+import "cmp"
+
+// LogPosition identifies an entry of a Raft log. Two logs of one cluster that end at the same position are equal.
+type LogPosition struct {
+	Index uint64
+	Term  uint64
+}
+
+// Compare orders positions as Raft does when it grants a vote: by term, then by index.
+func (p LogPosition) Compare(q LogPosition) int {
+	return cmp.Or(cmp.Compare(p.Term, q.Term), cmp.Compare(p.Index, q.Index))
+}
+
+// Before reports whether a log that ends at p is less up to date than one that ends at q.
+func (p LogPosition) Before(q LogPosition) bool { return p.Compare(q) < 0 }
+
+// After reports whether a log that ends at p is more up to date than one that ends at q.
+func (p LogPosition) After(q LogPosition) bool { return p.Compare(q) > 0 }
