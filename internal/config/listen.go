@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
@@ -28,19 +29,21 @@ func Listen(s *Config) (node.Config, error) {
 			"seeds_empty")
 	}
 	cfg := node.Config{
-		Members:     s.Members,
-		Listed:      len(s.Members) > 0,
-		Expect:      s.Membership.Expect,
+		Settings: membership.Settings{
+			Members:     s.Members,
+			Listed:      len(s.Members) > 0,
+			Expect:      s.Membership.Expect,
+			MaxVoters:   s.Membership.MaxVoters,
+			DeadTimeout: s.Membership.dead(s.DataDir != ""),
+			KeepOld:     s.Membership.KeepOld,
+			Release:     Release(),
+		},
 		ClusterName: s.Cluster,
 		Clock:       s.Clock,
 		Timeout:     s.Timeout,
 		Budget:      budget,
 		Partitions:  s.Partitions.config(budget.Total()),
 		DataDir:     s.DataDir,
-		MaxVoters:   s.Membership.MaxVoters,
-		DeadTimeout: s.Membership.dead(s.DataDir != ""),
-		KeepOld:     s.Membership.KeepOld,
-		Release:     Release(),
 		Logger:      s.Logger,
 		Network:     transport.Network(transport.TCP{}),
 	}

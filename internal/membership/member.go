@@ -30,35 +30,38 @@ import (
 // rolePause is the time between two looks whether this node can get its lasting role.
 const rolePause = 25 * time.Millisecond
 
-// Config describes a node to its cluster.
-type Config struct {
-	// Address is the address that other nodes dial. The node's name can be older.
-	Address string
-	// Members are the members that the user has given, sorted. Empty: the node is alone.
+// Settings are the membership settings of a process. They are the same in all of its incarnations.
+type Settings struct {
+	// Members are the seeds that the user has given, sorted. Empty: the node is alone.
 	Members []string
-	// Seeds finds their addresses.
+	// Seeds resolves Members to addresses.
 	Seeds *discovery.Seeds
-	// Listed is whether the user has given the members. Otherwise this node is the only one.
+	// Listed is whether the user has given seeds. Otherwise this node is its only seed.
 	Listed bool
-	// Named is whether the user has given the cluster a name, which says who belongs to it.
-	Named bool
 	// Awaited is whether other nodes can know the address of this node before it starts. Then they
 	// may have a cluster.
 	Awaited bool
-	// Zone is the place of the node, "" if it is not known.
-	Zone string
-	// KeepOld is whether the cluster goes on with old entries if newer ones are lost.
-	KeepOld bool
-	// Expect is the number of nodes that must agree to form a cluster. 0: more than half of
-	// Members.
+	// Expect is the bootstrap quorum. 0: a majority of Members.
 	Expect int
-	Budget group.Budget
-	// MaxVoters is the maximum number of voters. Further members have no vote.
+	// MaxVoters is the maximum number of voters. Additional members are non-voters.
 	MaxVoters int
-	// DeadTimeout is the time after which an unreachable member is removed. 0: never.
+	// DeadTimeout is the time after which the leader removes an unreachable member. 0: never.
 	DeadTimeout time.Duration
+	// KeepOld is whether the cluster recovers with old entries if newer ones are lost.
+	KeepOld bool
 	// Release is the release of imdgo.
 	Release string
+}
+
+// Config describes one incarnation of a node to its cluster.
+type Config struct {
+	Settings
+	// Address is the address that other nodes dial. The node's name can be older.
+	Address string
+	// Named is whether the user has given the cluster a name, which says who belongs to it.
+	Named bool
+	// Zone is the place of the node, "" if it is not known.
+	Zone string
 	// Hub has the sessions with other nodes.
 	Hub *rpc.Hub
 	// Dir is the data directory. Nil: there is none.

@@ -22,10 +22,9 @@ var five = []string{"a:1", "b:1", "c:1", "d:1", "e:1"}
 func memberOf(name string, incarnation transport.Incarnation, members ...string) *Member {
 	home := &group.Replica{Identity: &group.Identity{Name: name, Incarnation: incarnation}}
 	return New(Config{
-		Members: members,
-		Seeds:   discovery.NewSeeds(discovery.Host{}, members),
-		Log:     hclog.NewNullLogger(),
-		Process: new(Process),
+		Settings: Settings{Members: members, Seeds: discovery.NewSeeds(discovery.Host{}, members)},
+		Log:      hclog.NewNullLogger(),
+		Process:  new(Process),
 	}, home)
 }
 

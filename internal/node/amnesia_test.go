@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -56,10 +57,16 @@ func withStranger(t *testing.T) (*Node, *rpc.Hub) {
 		t.Fatal(err)
 	}
 	name := listener.Addr().String()
-	n, err := New(Config{Name: name, Members: []string{name, "127.0.0.1:1", "127.0.0.1:2"}, Listener: listener,
-		Network: transport.TCP{}, Clock: clock.System{}, Timeout: time.Second,
-		Budget: group.NewBudget(2<<20, true, false),
-		Logger: hclog.NewNullLogger()})
+	n, err := New(Config{
+		Name:     name,
+		Settings: membership.Settings{Members: []string{name, "127.0.0.1:1", "127.0.0.1:2"}},
+		Listener: listener,
+		Network:  transport.TCP{},
+		Clock:    clock.System{},
+		Timeout:  time.Second,
+		Budget:   group.NewBudget(2<<20, true, false),
+		Logger:   hclog.NewNullLogger(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -68,9 +69,8 @@ func (p *partitionsTest) start(i int) *node.Node {
 		p.Fatal(err)
 	}
 	n, err := node.New(node.Config{
-		MaxVoters:  5,
+		Settings:   membership.Settings{Members: p.names, MaxVoters: 5},
 		Name:       p.names[i],
-		Members:    p.names,
 		Listener:   l,
 		Network:    network,
 		Clock:      p.clock.Node(host(i)),

@@ -69,10 +69,15 @@ func (p *process) begin(dir string) {
 	if err != nil {
 		p.Fatal(err)
 	}
-	p.member = membership.New(membership.Config{Address: p.name, Budget: budget, MaxVoters: 1, Hub: p.node.Hub,
-		Log:   p.log,
-		Seeds: discovery.NewSeeds(discovery.Host{}, nil), Process: new(membership.Process), Now: time.Now,
-		Reporter: noReport{}}, replica)
+	p.member = membership.New(membership.Config{
+		Settings: membership.Settings{MaxVoters: 1, Seeds: discovery.NewSeeds(discovery.Host{}, nil)},
+		Address:  p.name,
+		Hub:      p.node.Hub,
+		Log:      p.log,
+		Process:  new(membership.Process),
+		Now:      time.Now,
+		Reporter: noReport{},
+	}, replica)
 	replica.Run(p.member)
 	if err := p.member.StartAlone(); err != nil {
 		p.Fatal(err)
