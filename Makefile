@@ -50,15 +50,15 @@ test-short: ## Run the unit tests
 test: ## Run the unit tests, and cluster tests of every feature
 	go test ./...
 
-.PHONY: test-long test/root test/nextlevel $(MODULE_NAMES:%=test/%)
-test-long: test/root test/nextlevel $(MODULE_NAMES:%=test/%) ## Run all tests, in all modules
+.PHONY: test-long test/root test/nextversion $(MODULE_NAMES:%=test/%)
+test-long: test/root test/nextversion $(MODULE_NAMES:%=test/%) ## Run all tests, in all modules
 
 test/root:
 	IMDGO_LONG=1 go test -timeout 30m ./...
 
-test/nextlevel:
-	go vet -tags nextlevel . ./fsm
-	go test -tags nextlevel -run 'NextLevel|Golden|LaterLevel' ./fsm
+test/nextversion:
+	go vet -tags nextversion . ./fsm
+	go test -tags nextversion -run 'NextVersion|Golden|LaterVersion' ./fsm
 
 $(filter-out test/system,$(MODULE_NAMES:%=test/%)): test/%:
 	go -C $(MODULE_DIR) test ./...

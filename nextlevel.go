@@ -1,4 +1,4 @@
-//go:build nextlevel
+//go:build nextversion
 
 package imdgo
 

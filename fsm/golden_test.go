@@ -196,7 +196,7 @@ func TestGoldenCosts(t *testing.T) {
 }
 
 // Data of a later release is not damaged. The error says what to do.
-func TestLaterLevel(t *testing.T) {
+func TestLaterVersion(t *testing.T) {
 	m := newReplica(t)
 	err := m.Apply(1, entryOf(1, 0, &command.Decisions{Level: protocol.Newest + 1}))
 	if !errors.Is(err, protocol.ErrNewer) || errors.Is(err, command.ErrMalformed) {

@@ -108,7 +108,7 @@ func (d *Decoder) readHead() error {
 		return damaged("the stream starts with %q, not with %q", d.in[:len(magic)], magic)
 	}
 	if d.level = d.in[len(magic)]; d.level < protocol.First {
-		return damaged("the stream has level %d", d.level)
+		return damaged("the stream has protocol version %d", d.level)
 	} else if err := protocol.Check(d.level); err != nil {
 		return fmt.Errorf("reading a snapshot: %w", err)
 	}

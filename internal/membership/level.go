@@ -14,15 +14,15 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// The leader writes the lowest level of all members, see docs/design/levels.md. It changes the
-// level with the lock for changes of the members, so that no raise overtakes a node that joins.
+// The leader writes the lowest protocol version of all members, see docs/design/protocol-versions.md. It changes
+// the version under the lock for configuration changes, so that no upgrade overtakes a joining node.
 
 // raiseAfter is how long a leader keeps a level to which it has gone back. The older node may be
 // restarting again and again, and each change converts the state.
 const raiseAfter = time.Minute
 
 var (
-	errLevel  = errors.New("the cluster is still going back to the level of that node's release")
+	errLevel  = errors.New("the cluster is still downgrading to the protocol version of that node")
 	errBarred = errors.New("its data directory belongs to a later release: start that release there")
 )
 

@@ -45,8 +45,8 @@ const (
 	replySize    = 20
 )
 
-// The protocol versions that this release speaks. They are levels. A new form of a message may only
-// be used on connections of its level, whatever level the cluster has.
+// The protocol versions that this release speaks. A new form of a message may only be used on
+// connections of its version, whatever version the cluster has.
 const (
 	lowestVersion  = protocol.First
 	highestVersion = protocol.Newest

@@ -10,19 +10,19 @@ import (
 	"testing"
 )
 
-// released has the digest of the golden files of each level. A line never changes after the release
-// of its level: the nodes of that release stay as they are.
+// released has the digest of the golden files of each protocol version. A line never changes after
+// its release: the nodes of that release stay as they are.
 var released = map[string]string{
-	"level3": "5463a4e88a675592aa3585227e81f9306fc8a380ccdb2d4e90c7c1c31236fc22",
+	"v1": "5463a4e88a675592aa3585227e81f9306fc8a380ccdb2d4e90c7c1c31236fc22",
 }
 
 // TestGoldenFilesDoNotChange checks that no golden file was recorded again to make its test
 // pass.
 func TestGoldenFilesDoNotChange(t *testing.T) {
-	for level, want := range released {
+	for version, want := range released {
 		var files []string
 		for _, packages := range []string{".", "*", "*/*", "*/*/*"} {
-			paths, _ := filepath.Glob(filepath.Join(root, packages, "testdata", level, "*")) // the pattern is valid
+			paths, _ := filepath.Glob(filepath.Join(root, packages, "testdata", version, "*")) // a valid pattern
 			for _, path := range paths {
 				b, err := os.ReadFile(path)
 				if err != nil {
@@ -33,7 +33,8 @@ func TestGoldenFilesDoNotChange(t *testing.T) {
 		}
 		slices.Sort(files) // moving a package must not change the digest
 		if got := fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(files, "")))); got != want {
-			t.Errorf("the golden files of %s have the digest %s: restore them, see docs/design/levels.md", level, got)
+			t.Errorf("the golden files of %s have the digest %s: restore them, see docs/design/protocol-versions.md",
+				version, got)
 		}
 	}
 }

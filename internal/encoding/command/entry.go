@@ -44,7 +44,7 @@ func (b *Batch) Check() error {
 			return fmt.Errorf("%w: timeout of %d ms, maximum %v", ErrMalformed, op.Timeout, MaxTimeout)
 		}
 		if Since(op.Kind) > max(b.Level, protocol.First) {
-			return fmt.Errorf("%w: kind %d in a batch of level %d", ErrMalformed, op.Kind, b.Level)
+			return fmt.Errorf("%w: kind %d in a batch of protocol version %d", ErrMalformed, op.Kind, b.Level)
 		}
 		if IsInternal(op.Map) {
 			return fmt.Errorf("%w: an operation of another node on the map %q of imdgo itself", ErrMalformed, op.Map)
@@ -123,18 +123,18 @@ var ErrMalformed = codec.ErrMalformed
 // cluster. It wraps [ErrMalformed]. No node may store such an entry.
 var ErrImplausible = fmt.Errorf("%w: implausible", ErrMalformed)
 
-// LevelOf returns the level of an entry, 0 if the entry is empty.
-func LevelOf(entry []byte) uint8 { return (&codec.Reader{Rest: entry}).Byte("level") }
+// LevelOf returns the protocol version of an entry, 0 if the entry is empty.
+func LevelOf(entry []byte) uint8 { return (&codec.Reader{Rest: entry}).Byte("protocol version") }
 
 // ReadLogEntry decodes the head of an entry. If a later release has written the entry, the error is
 // [protocol.ErrNewer].
 func ReadLogEntry(entry []byte) (LogEntry, error) {
 	c := codec.Reader{Rest: entry}
-	l := c.Byte("level")
+	l := c.Byte("protocol version")
 	if err := protocol.Check(l); err != nil {
 		return LogEntry{}, err
 	} else if l < protocol.First {
-		c.Fail("level")
+		c.Fail("protocol version")
 	}
 	e := LogEntry{Timestamp: c.Int63("timestamp"), WallTime: c.Varint("wall time")}
 	e.Decisions.Level = l

@@ -1,6 +1,6 @@
-//go:build !nextlevel
+//go:build !nextversion
 
 package protocol
 
-// Newest is the highest level that this program reads and writes.
+// Newest is the highest protocol version that this program reads and writes.
 const Newest = latest

@@ -62,7 +62,7 @@ func (id identity) sum() string {
 // parse returns the numbers that the text stands for.
 func (id identity) parse() (incarnation transport.Incarnation, cluster transport.ClusterID, err error) {
 	if id.Level < protocol.First {
-		return 0, 0, fmt.Errorf("level %d, and the first release has level %d", id.Level, protocol.First)
+		return 0, 0, fmt.Errorf("invalid protocol version %d", id.Level)
 	}
 	if incarnation, err = transport.ParseIncarnation(id.Incarnation); err != nil {
 		return 0, 0, err

@@ -8,7 +8,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
-// levels is a replica's part in changes of the level, see docs/design/levels.md.
+// levels is a replica's part in changes of the level, see docs/design/protocol-versions.md.
 type levels struct {
 	proposed atomic.Uint32 // for the next entries of the home group; 0: the level of the state
 	since    atomic.Int64  // the state has had its level since this time, or longer

@@ -1,5 +1,5 @@
 // Package golden compares formats with the bytes that the first release has written. The files are
-// in the directory testdata/level3 of each package, and never change. To write a file that does not
+// in the directory testdata/v1 of each package, and never change. To write a file that does not
 // exist yet:
 //
 //	go test ./internal/transport/rpc -run Golden -record-golden
@@ -22,12 +22,12 @@ import (
 
 var record = flag.Bool("record-golden", false, "write the golden files that are missing")
 
-const advice = "nodes of two releases would not understand each other, see docs/design/levels.md"
+const advice = "nodes of two releases would not understand each other, see docs/design/protocol-versions.md"
 
 // File returns the content of a golden file. write makes the content if the file is recorded.
 func File(t *testing.T, name string, write func() []byte) []byte {
 	t.Helper()
-	path := filepath.Join("testdata", "level3", name)
+	path := filepath.Join("testdata", "v1", name)
 	b, err := os.ReadFile(path)
 	if *record && errors.Is(err, fs.ErrNotExist) {
 		b = write()

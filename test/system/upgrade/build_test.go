@@ -35,7 +35,7 @@ type release struct {
 
 var (
 	older = build("older", checkout)
-	newer = build("newer", checkout, "-tags", "nextlevel")
+	newer = build("newer", checkout, "-tags", "nextversion")
 )
 
 func checkout() (string, error) { return root, nil }

@@ -201,7 +201,7 @@ func TestHalfOfTheVotersGoBack(t *testing.T) {
 func TestLevelWaitsForEveryVoter(t *testing.T) {
 	t.Parallel()
 	const look = "member, certain := oldest(l.Roster.Table())"
-	credulous := build("credulous", checkout, "-tags", "nextlevel",
+	credulous := build("credulous", checkout, "-tags", "nextversion",
 		patch(t, "internal/membership/level.go", look, look+"; member.Level, certain = protocol.Newest, true"))
 	c := newCluster(t, 2, true)
 	c.run(older, c.nodes...)
@@ -215,7 +215,7 @@ func TestLevelWaitsForEveryVoter(t *testing.T) {
 // level falls.
 func TestMemberMissesTheRaise(t *testing.T) {
 	t.Parallel()
-	hasty := build("hasty", checkout, "-tags", "nextlevel", patch(t, "internal/membership/level.go",
+	hasty := build("hasty", checkout, "-tags", "nextversion", patch(t, "internal/membership/level.go",
 		"certain && time.Since(l.lowered) > raiseAfter &&\n\t\tl.announce(ctx, member.Level)", "(certain || true)"))
 	c := newCluster(t, 3, true)
 	c.run(older, c.nodes...)

@@ -100,7 +100,7 @@ func (n *Node) Verify(_ bool, copies *int) error {
 	return err
 }
 
-// Trial calls the function that only a build with the tag nextlevel has.
+// Trial calls the function that only a build with the tag nextversion has.
 func (n *Node) Trial(_ bool, _ *bool) error {
 	if c, ok := any(n.cache).(interface{ Trial(context.Context) error }); ok {
 		return c.Trial(context.Background())

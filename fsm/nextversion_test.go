@@ -1,4 +1,4 @@
-//go:build nextlevel
+//go:build nextversion
 
 package fsm
 
@@ -13,7 +13,7 @@ import (
 
 // The level changes at random in a random history. A replica that is restored from snapshots again
 // and again has the same state and the same account as one that has applied the whole log.
-func TestNextLevelOnAllReplicas(t *testing.T) {
+func TestNextVersionOnAllReplicas(t *testing.T) {
 	for seed := range uint64(20) {
 		h, veteran, restored := newHistory(seed), New(nil), New(nil)
 		h.t = t
@@ -35,7 +35,7 @@ func TestNextLevelOnAllReplicas(t *testing.T) {
 	}
 }
 
-func TestNextLevelHasItsOwnRules(t *testing.T) {
+func TestNextVersionHasItsOwnRules(t *testing.T) {
 	m, raised := New(nil), &command.Decisions{Level: protocol.Trial}
 	trial := partOf(2, 1, 1, 1, binary.AppendUvarint([]byte{byte(command.Trial)}, patience))
 	must(t, m.Apply(1, entryOf(1, 0, nil, partOf(1, 1, 1, 1, set("a", "b", command.TTL{})))))

@@ -1,0 +1,34 @@
+// Package protocol defines the protocol version, which lets different releases of imdgo run in one cluster. A
+// version fixes every format and every rule of the state machine. A release reads and writes all versions from
+// First to Newest. See docs/design/protocol-versions.md.
+package protocol
+
+import (
+	"errors"
+	"fmt"
+)
+
+const (
+	// First is the protocol version of release 1.0.
+	First = 3
+	// latest is the protocol version of this release.
+	latest = First
+	// Trial stands for the version of a future release, with one more operation and a different cost of entries.
+	// Only tests with the build tag nextversion speak it.
+	Trial = latest + 1
+)
+
+// ErrNewer is returned for data that only a later release can read. The data is not damaged.
+var ErrNewer = errors.New("a later release of imdgo has written it: start that release here as well")
+
+// Check returns an error that wraps [ErrNewer] if version is above Newest.
+func Check(version uint8) error {
+	if version <= Newest {
+		return nil
+	}
+	return fmt.Errorf("it has protocol version %d, and this release reads versions %d to %d; %w",
+		version, First, Newest, ErrNewer)
+}
+
+// Common returns the highest version that this node shares with a node whose highest version is other.
+func Common(other uint8) uint8 { return min(max(other, First), Newest) }
