@@ -24,7 +24,7 @@ func TestStateIsEqualOnEveryArchitecture(t *testing.T) {
 		}
 		decided.Limit = command.Budget{}
 	}
-	const entries, hash = 27, 0xd6fa766b6d2aba37
+	const entries, hash = 27, 0x5ead01e33c2f3bae
 	if n, h := r.Account().Entries, r.hash(); n != entries || h != hash {
 		t.Errorf("%d entries and the state hash %#x, want %d and %#x", n, h, entries, uint64(hash))
 	}

@@ -109,8 +109,8 @@ func TestNewWithDamagedDataDirectory(t *testing.T) {
 		{"identity is garbage", change("identity", garbage), "identity"},
 		{"identity is empty", change("identity", none), "identity"},
 		{"identity is missing", remove("identity"), "identity"},
-		{"identity of a development version", change("identity", func(b []byte) []byte {
-			return []byte(strings.Replace(string(b), `"level": 3`, `"format": 1`, 1))
+		{"identity without a protocol version", change("identity", func(b []byte) []byte {
+			return []byte(strings.Replace(string(b), `"level": 1`, `"format": 1`, 1))
 		}), "identity"},
 		{"identity of another node", change("identity", func(b []byte) []byte {
 			return fixChecksum([]byte(strings.Replace(string(b), "local:6701", "other:6701", 1)))

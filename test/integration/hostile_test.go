@@ -193,7 +193,8 @@ func (f *faulty) message(kind rpc.Kind) []byte {
 		b, _ := msgpack.Marshal(f.operation())
 		frame := []byte{0x97}
 		origin, base := f.near(uint64(f.self)), f.near(uint64(f.known.Time))
-		for _, n := range []uint64{origin, f.number() % 5, 1 + f.number()%100, base, 1, f.number() % 5} {
+		version := f.number() % (protocol.Newest + 2)
+		for _, n := range []uint64{origin, f.number() % 5, 1 + f.number()%100, base, 1, version} {
 			frame = append(append(frame, 0xcf), numbers(n)...)
 		}
 		return append(binary.BigEndian.AppendUint32(append(frame, 0xc6), uint32(len(b))), b...)

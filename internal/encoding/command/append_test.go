@@ -74,7 +74,7 @@ func TestLogNumbersDoNotChange(t *testing.T) {
 			t.Errorf("rejection %q has the number %d, want %d", r, r, i+1)
 		}
 	}
-	if protocol.First != 3 || decisionExpire != 1 || decisionBudget != 2 || decisionVictims != 3 ||
+	if protocol.First != 1 || decisionExpire != 1 || decisionBudget != 2 || decisionVictims != 3 ||
 		FieldTTL != 1 || FieldEntries != 2 || FieldBytes != 3 || FieldPolicy != 4 ||
 		S3FIFO != 0 || LRU != 1 || NoEviction != 2 || Essential != 3 {
 		t.Error("a number of the log format has changed")

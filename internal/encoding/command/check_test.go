@@ -141,7 +141,7 @@ func TestUnknownFormatIsMalformed(t *testing.T) {
 	for name, entry := range map[string][]byte{
 		"empty":                   {},
 		"format 0":                append([]byte{0}, valid[1:]...),
-		"a former format":         append([]byte{protocol.First - 1}, valid[1:]...),
+		"protocol version 0":      append([]byte{protocol.First - 1}, valid[1:]...),
 		"trailing byte":           append(bytes.Clone(valid), 0),
 		"unknown decision":        head(1, 4, 0, 0),
 		"truncated victims":       head(1, 3, 9, 0),

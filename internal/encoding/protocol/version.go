@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// First is the protocol version of release 1.0.
-	First = 3
+	// First is the protocol version of release 1.0. It is not 0, which marks a version as unknown or unset.
+	First = 1
 	// latest is the protocol version of this release.
 	latest = First
 	// Trial stands for the version of a future release, with one more operation and a different cost of entries.

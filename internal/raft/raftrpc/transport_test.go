@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -32,6 +33,9 @@ func appendOf(sizes ...int) *raft.AppendEntriesRequest {
 	q := &raft.AppendEntriesRequest{Term: 7, PrevLogEntry: 4, PrevLogTerm: 6, LeaderCommitIndex: 3}
 	for i, n := range sizes {
 		e := &raft.Log{Index: 5 + uint64(i), Term: 6, Data: bytes.Repeat([]byte{byte(i + 1)}, n)}
+		if n > 0 {
+			e.Data[0] = protocol.First // an entry of a later version would be rejected
+		}
 		if i%2 == 0 {
 			e.AppendedAt, e.Extensions = time.Unix(1e9, int64(i)), []byte("more")
 		}
