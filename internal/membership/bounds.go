@@ -13,15 +13,14 @@ import (
 // them over: a new leader begins with the time that the others tell, and the versions of a new
 // cluster begin above all known ones.
 func (r *response) check() error {
-	if r.Time < 0 || r.Time > command.MaxTime || r.Version > command.MaxVersion {
-		return fmt.Errorf("implausible: %v since the cluster began, version %d", time.Duration(r.Time), r.Version)
+	if r.Time < 0 || r.Time > command.MaxTime || r.HighestVersion > command.MaxVersion {
+		return fmt.Errorf("implausible: %v since the cluster began, version %d", time.Duration(r.Time), r.HighestVersion)
 	}
 	return nil
 }
 
 // bound makes the response safe to use. Its texts end up in logs and on terminals.
 func (r *response) bound() {
-	r.Release, r.Zone = transport.Printable(r.Release), transport.Printable(r.Zone)
-	r.Reason = transport.Printable(r.Reason)
-	maps.DeleteFunc(r.Places, func(_, place string) bool { return transport.CheckAddress(place) != nil })
+	r.Release, r.Zone, r.Reason = transport.Printable(r.Release), transport.Printable(r.Zone), transport.Printable(r.Reason)
+	maps.DeleteFunc(r.Moved, func(_, place string) bool { return transport.CheckAddress(place) != nil })
 }

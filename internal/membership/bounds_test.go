@@ -16,13 +16,13 @@ func TestImplausibleResponsesAreRefused(t *testing.T) {
 	for name, r := range map[string]response{
 		"time after 292 years": {Time: math.MaxInt64},
 		"negative time":        {Time: -1},
-		"maximum version":      {Version: math.MaxUint64},
+		"maximum version":      {HighestVersion: math.MaxUint64},
 	} {
 		if r.check() == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
-	if r := (response{Time: command.MaxTime, Version: command.MaxVersion}); r.check() != nil {
+	if r := (response{Time: command.MaxTime, HighestVersion: command.MaxVersion}); r.check() != nil {
 		t.Error("the largest numbers were refused")
 	}
 }
@@ -30,7 +30,7 @@ func TestImplausibleResponsesAreRefused(t *testing.T) {
 // FuzzMessages decodes requests and responses about the cluster.
 func FuzzMessages(f *testing.F) {
 	for _, m := range []any{
-		&request{Ask: askJoin, Members: []string{"a:1"}},
+		&request{Ask: askJoin, Seeds: []string{"a:1"}},
 		&response{Voters: []string{"a:1/1"}},
 	} {
 		b, err := msgpack.Marshal(m)

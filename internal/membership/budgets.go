@@ -139,7 +139,7 @@ func (b *budgets) makeRoom(ctx context.Context, home *group.Replica, q *request)
 		settled, account := home.IsLimitSettled(), home.State().Account() // else a larger limit may be in flight
 		switch {
 		case account.BudgetOf == "": // before this leader's first batch
-		case !q.Explicit && q.Budget < account.Target/2:
+		case !q.ExplicitBudget && q.Budget < account.Target/2:
 			return budgetError(fmt.Sprintf("its memory leaves %d MiB for entries, less than half of the cluster's %d "+
 				"MiB (set by %s): give this node more memory, or set WithMemoryBytes to shrink the whole cluster",
 				q.Budget>>20, account.Target>>20, account.BudgetOf))

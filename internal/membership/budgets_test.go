@@ -41,10 +41,10 @@ func TestJoinWithImplausibleBudgetIsRefused(t *testing.T) {
 	var a budgets
 	for _, bytes := range []int64{math.MinInt64, -1, 0, 1, 200 << 10} {
 		if err := a.makeRoom(t.Context(), nil, &request{
-			Name:        "b:1",
-			Incarnation: 7,
-			Budget:      bytes,
-			Explicit:    true,
+			Name:           "b:1",
+			Incarnation:    7,
+			Budget:         bytes,
+			ExplicitBudget: true,
 		}); err == nil || !strings.Contains(err.Error(), fmt.Sprint(bytes)) {
 			t.Errorf("a budget of %d: %v", bytes, err)
 		}

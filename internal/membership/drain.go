@@ -31,12 +31,12 @@ type drain struct {
 	empty atomic.Bool // the member has handed over everything
 }
 
-// drainTurn says which member may be drained. The replicated state has the latest turn. So every
+// drainRecord says which member may be drained. The replicated state has the latest turn. So every
 // leader knows it, and of two members that take their turns together, only one succeeds.
 //
 // A turn is over when its member is not drained any more. So no member has to give its turn back,
 // and it does not matter whether the process closes, crashes, restarts, or goes on.
-type drainTurn struct {
+type drainRecord struct {
 	Member string // the server ID
 	Since  time.Time
 }
@@ -98,7 +98,7 @@ func (st *Steering) stayDrained(ctx context.Context) {
 
 // latestTurn returns the latest turn that this node knows, with its version. The version is 0 if
 // there is none.
-func (st *Steering) latestTurn() (t drainTurn, version uint64, err error) {
+func (st *Steering) latestTurn() (t drainRecord, version uint64, err error) {
 	b, version := st.home.Record(turnName).Load()
 	if version == 0 {
 		return t, 0, nil
@@ -144,7 +144,7 @@ func (st *Steering) takeTurn(ctx context.Context) error {
 // handleTurn records that it is the sender's turn to be drained, if the record has not changed
 // since the sender has read it.
 func (l *leading) handleTurn(ctx context.Context, q *request) error {
-	b, err := value.Marshal(drainTurn{string(serverID(q)), l.cfg.Now()})
+	b, err := value.Marshal(drainRecord{string(serverID(q)), l.cfg.Now()})
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (l *leading) handleTurn(ctx context.Context, q *request) error {
 
 // isOver returns nil if a turn is over, and else an error that names its member. A member that does
 // not answer may still be drained, until the cluster removes it.
-func (st *Steering) isOver(ctx context.Context, t drainTurn) error {
+func (st *Steering) isOver(ctx context.Context, t drainRecord) error {
 	addr, incarnation, err := transport.SplitAddress(raft.ServerAddress(t.Member))
 	if err != nil || addr == st.home.Name || !st.IsMember(raft.ServerID(t.Member)) {
 		return nil
@@ -168,7 +168,7 @@ func (st *Steering) isOver(ctx context.Context, t drainTurn) error {
 	advice := "end its process first"
 	if r, answers := p.responses[addr]; !answers && !p.refused(addr) {
 		advice = "it does not answer, so remove it if its process has ended"
-	} else if !answers || r.Incarnation != incarnation || !r.Drains {
+	} else if !answers || r.Incarnation != incarnation || !r.Draining {
 		return nil
 	}
 	return fmt.Errorf("%s has been drained since %s UTC: %s", t.Member, t.Since.UTC().Format(time.TimeOnly), advice)
@@ -181,7 +181,7 @@ func (st *Steering) hasOtherInService(ctx context.Context) error {
 	for _, r := range st.peers.poll(ctx, st.list.everyAddress(ctx)).responses {
 		switch {
 		case r.Incarnation == st.home.Incarnation:
-		case r.Cluster == st.home.Cluster() && !r.Out:
+		case r.Cluster == st.home.Cluster() && !r.OutOfService:
 			return nil
 		default:
 			err = errors.New("no other member is in service")

@@ -54,16 +54,16 @@ func (f *following) settle(ctx context.Context, leader string, incarnation trans
 	if clockKnown && suffrage == raft.Voter && time.Since(f.compared) < comparePause {
 		return wait.Beat(settledPause)
 	}
-	status, err := response{Leads: true}, error(nil)
+	status, err := response{IsLeader: true}, error(nil)
 	if !f.home.IsLeader() {
 		status, err = f.peers.ask(ctx, leader, askStatus)
 	}
-	if !clockKnown || err != nil || !status.Leads {
+	if !clockKnown || err != nil || !status.IsLeader {
 		return rolePause
 	}
 	f.compared = time.Now()
 	f.compareDurability()
-	if suffrage == raft.Voter || f.requestVote(ctx, leader, status.Commit) {
+	if suffrage == raft.Voter || f.requestVote(ctx, leader, status.CommitIndex) {
 		return wait.Beat(settledPause)
 	}
 	return rolePause
@@ -82,8 +82,8 @@ func (f *following) requestVote(ctx context.Context, leader string, commit uint6
 	if err == nil && !r.Granted {
 		f.cfg.Log.Debug("this node gets no vote yet", "reason", r.Reason)
 	}
-	f.lasting.Store(err == nil && r.Full)
-	return r.Full
+	f.lasting.Store(err == nil && r.VotersFull)
+	return r.VotersFull
 }
 
 // findSelf looks for this node behind the names of the members, if the name server did not know the
@@ -163,7 +163,7 @@ func (f *following) nextFor(q *request) transport.Incarnation {
 			return 0 // a node with a data directory chooses its incarnation later
 		}
 		// This node may have tried to go on as well, and has given up for the sender.
-		return f.cfg.Process.recovery.expected(q.Next)
+		return f.cfg.Process.recovery.expected(q.NextIncarnation)
 	}
 	if next := f.next.Load(); next != nil {
 		return next.Identity.Incarnation

@@ -120,7 +120,7 @@ func (f *forming) discover(ctx context.Context) error {
 		return nil
 	}
 	for _, r := range candidates {
-		if r.Able && r.Name < f.home.Name {
+		if r.CanBootstrap && r.Name < f.home.Name {
 			return nil // that node asks for promises
 		}
 	}
@@ -186,7 +186,7 @@ func (f *forming) candidates(p pollResult) (candidates []response, ok bool) {
 			candidates = append(candidates, r)
 			continue
 		}
-		if p.count(r.Voters, f.home.Identity).Judge(true, r.KeepsOld) != quorum.GiveUp {
+		if p.count(r.Voters, f.home.Identity).Judge(true, r.UncleanRecovery) != quorum.GiveUp {
 			if time.Since(f.leaderless) > maxElection {
 				f.peers.warnOf("cluster_leaderless", "%s belongs to a cluster without a leader, and this node "+
 					"waits for it: start the missing members; if their machines are gone for good, call Recover there",
@@ -260,7 +260,7 @@ func (f *forming) collectPromises(ctx context.Context, candidates []response,
 		if r.Granted && r.Incarnation == candidates[i].Incarnation {
 			agreed = append(agreed, r)
 		} else if r.Reason != "" {
-			contested = contested || r.Forming
+			contested = contested || r.Bootstrapping
 			f.cfg.Log.Debug("a node gives no promise", "node", candidates[i].Name, "reason", r.Reason)
 		}
 	}

@@ -29,13 +29,13 @@ func (f *forming) promiseOver(held promise, p pollResult) bool {
 	}
 	if r, ok := p.responses[held.name]; ok {
 		w.silentSince, w.refusedSince = time.Time{}, time.Time{}
-		if r.Next == held.to {
+		if r.NextIncarnation == held.to {
 			return false // the founder is about to begin that incarnation, with its data
 		}
 		if r.Incarnation != held.to {
 			return true
 		}
-		return r.Cluster == 0 && (r.Round > held.round || r.Round == held.round && !r.Forming)
+		return r.Cluster == 0 && (r.Round > held.round || r.Round == held.round && !r.Bootstrapping)
 	}
 	if held.to == f.home.Incarnation {
 		return false
@@ -62,12 +62,12 @@ func lasted(since *time.Time, d time.Duration) bool {
 func (f *forming) checkIgnored(held promise, p pollResult) error {
 	others := f.others(held, p)
 	for addr, r := range p.responses {
-		if slices.Contains(r.Ignores, f.home.Incarnation) {
+		if slices.Contains(r.Ignored, f.home.Incarnation) {
 			return fmt.Errorf("%s ignores this incarnation, which was silent for too long", addr)
 		}
 	}
 	for _, r := range others {
-		for _, founder := range r.Ignores {
+		for _, founder := range r.Ignored {
 			f.ignore(founder)
 		}
 	}
@@ -84,7 +84,7 @@ func (f *forming) checkIgnored(held promise, p pollResult) error {
 		f.ignore(held.to)
 	}
 	if !f.ignores(held.to) || slices.ContainsFunc(others,
-		func(r response) bool { return !slices.Contains(r.Ignores, held.to) }) {
+		func(r response) bool { return !slices.Contains(r.Ignored, held.to) }) {
 		return nil
 	}
 	return fmt.Errorf("%s, to which this node had given its promise, is silent, and all other members ignore it",

@@ -13,6 +13,6 @@ func TestGoldenMessages(t *testing.T) {
 	golden.Message[response](t, "response")
 	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, askStatus, askPromise, askRelease, askJoin, askPromote, askLeave,
 		askTime, askReportReads, askState, askReadPoint, askLeaderless, askRecover, askRest, askTransfer, askRemove,
-		askDrain, askTurn, askRaise, askRole, byUser, complete, withOld))
+		askDrain, askTurn, askRaise, askRole, recoverManual, recoverClean, recoverUnclean))
 	golden.Bytes(t, "reads", command.AppendRead(command.AppendReads(nil, "map", 1), 1<<60, 2))
 }

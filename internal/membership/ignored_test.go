@@ -12,9 +12,9 @@ import (
 func responsesOfThree(ignores ...bool) pollResult {
 	seen := pollResult{responses: map[string]response{}}
 	for i, addr := range five[2:] {
-		a := response{Name: addr, Incarnation: transport.Incarnation(i + 3), Members: five}
+		a := response{Name: addr, Incarnation: transport.Incarnation(i + 3), Seeds: five}
 		if ignores[i] {
-			a.Ignores = []transport.Incarnation{1}
+			a.Ignored = []transport.Incarnation{1}
 		}
 		seen.responses[addr] = a
 	}
@@ -31,9 +31,9 @@ func TestMemberIgnoresSilentFounder(t *testing.T) {
 	missing := responsesOfThree(true, true, true)
 	delete(missing.responses, "e:1")
 	attached := responsesOfThree(true, true, false)
-	attached.responses["e:1"] = response{Name: "e:1", Incarnation: 5, Members: five, Cluster: 7}
+	attached.responses["e:1"] = response{Name: "e:1", Incarnation: 5, Seeds: five, Cluster: 7}
 	heard := responsesOfThree(false, false, false)
-	heard.responses["a:1"] = response{Name: "a:1", Incarnation: 1, Members: five, Cluster: 7}
+	heard.responses["a:1"] = response{Name: "a:1", Incarnation: 1, Seeds: five, Cluster: 7}
 	twice := responsesOfThree(true, true, true)
 	twice.responses["e:1"] = twice.responses["d:1"]
 	for name, c := range map[string]struct {
@@ -98,8 +98,8 @@ func TestNodeNeverIgnoresFounderOfItsCluster(t *testing.T) {
 // incarnation: before it has a cluster because of checkIgnored, afterwards because of quorumLost.
 func TestIgnoredFounderStopsWaiting(t *testing.T) {
 	seen := pollResult{responses: map[string]response{
-		"b:1": {Name: "b:1", Incarnation: 2, Members: five, Ignores: []transport.Incarnation{1}},
-		"c:1": {Name: "c:1", Incarnation: 3, Members: five, Ignores: []transport.Incarnation{1}}}}
+		"b:1": {Name: "b:1", Incarnation: 2, Seeds: five, Ignored: []transport.Incarnation{1}},
+		"c:1": {Name: "c:1", Incarnation: 3, Seeds: five, Ignored: []transport.Incarnation{1}}}}
 	a := memberOf("a:1", 1, five...)
 	if err := a.forming.checkIgnored(promise{}, seen); err == nil {
 		t.Error("the founder waits for promises that it will never get")

@@ -47,7 +47,7 @@ func (f *forming) join(ctx context.Context, r response) error {
 			return nil
 		}
 		f.logRejection(leader, reply)
-		if reply.Leads || reply.Leader == "" || reply.Cluster != r.Cluster {
+		if reply.IsLeader || reply.Leader == "" || reply.Cluster != r.Cluster {
 			return nil
 		}
 		r = reply
@@ -58,7 +58,7 @@ func (f *forming) join(ctx context.Context, r response) error {
 // logRejection records why the cluster does not let this node join. It logs a warning, once, if
 // that will not change by itself.
 func (f *forming) logRejection(leader string, r response) {
-	if !r.Rejected {
+	if !r.Permanent {
 		f.cfg.Log.Debug("this node cannot join yet", "leader", leader, "reason", r.Reason)
 		return
 	}

@@ -247,7 +247,7 @@ func (l *leading) successors(ctx context.Context) (successors []raft.Server) {
 		// The node may have been restarted. Then the new incarnation has no vote yet.
 		if r.Cluster == l.home.Cluster() && !r.Closing && slices.Contains(l.home.Servers(), to) {
 			successors = append(successors, to)
-			last[to.ID] = r.Last
+			last[to.ID] = r.LastIndex
 		}
 	}
 	slices.SortFunc(successors, func(a, b raft.Server) int { return cmp.Compare(last[b.ID], last[a.ID]) })

@@ -76,7 +76,7 @@ func (m *Member) askToLeave(ctx context.Context, leader string) error {
 // closed.
 func (m *Member) findLeader(ctx context.Context) (addr string, ok bool) {
 	for addr, r := range m.peers.poll(ctx, addresses(m.home, func(raft.Server) bool { return true })).responses {
-		if r.Cluster == m.home.Cluster() && r.Leads {
+		if r.Cluster == m.home.Cluster() && r.IsLeader {
 			return addr, true
 		}
 	}

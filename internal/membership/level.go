@@ -30,7 +30,7 @@ var (
 func lowestLevel(nodes []response) uint8 {
 	lowest := uint8(protocol.Newest)
 	for _, r := range nodes {
-		lowest = min(lowest, protocol.Common(r.Level))
+		lowest = min(lowest, protocol.Common(r.Protocol))
 	}
 	return lowest
 }
@@ -38,10 +38,10 @@ func lowestLevel(nodes []response) uint8 {
 // oldest returns the member with the lowest level among those that have reported to this leader.
 // certain is whether all members have reported, and still answer.
 func oldest(t *health.Table) (oldest health.Row, certain bool) {
-	oldest.Level, certain = protocol.Newest, len(t.Rows) > 0
+	oldest.Protocol, certain = protocol.Newest, len(t.Rows) > 0
 	for _, r := range t.Rows {
 		certain = certain && r.Report != nil && r.Error == ""
-		if r.Level = protocol.Common(r.Level); r.Report != nil && r.Level < oldest.Level {
+		if r.Protocol = protocol.Common(r.Protocol); r.Report != nil && r.Protocol < oldest.Protocol {
 			oldest = r
 		}
 	}
@@ -64,13 +64,13 @@ func (l *leading) keepLevel(ctx context.Context) {
 	defer release()
 	member, certain := oldest(l.Roster.Table())
 	now, _ := l.home.NextLevel()
-	if member.Level < now {
-		l.lower(raft.ServerID(member.NodeID), member.Level)
-	} else if member.Level > now && certain && time.Since(l.lowered) > raiseAfter &&
-		l.announce(ctx, member.Level) {
+	if member.Protocol < now {
+		l.lower(raft.ServerID(member.NodeID), member.Protocol)
+	} else if member.Protocol > now && certain && time.Since(l.lowered) > raiseAfter &&
+		l.announce(ctx, member.Protocol) {
 		l.cfg.Log.Info("all members have a newer release, and the cluster begins to use its functions",
-			"event", "protocol_upgraded", "from", now, "to", member.Level)
-		l.home.ProposeLevel(member.Level)
+			"event", "protocol_upgraded", "from", now, "to", member.Protocol)
+		l.home.ProposeLevel(member.Protocol)
 	}
 }
 
@@ -117,7 +117,7 @@ func (l *leading) makeReadable(ctx context.Context, q *request) error {
 	ctx, cancel := context.WithTimeout(ctx, makeRoomTimeout)
 	defer cancel()
 	for ; ctx.Err() == nil && !l.isOver(); wait.Pause(ctx, makeRoomPause) {
-		if l.lower(serverID(q), protocol.Common(q.Level)); l.home.IsLevelSettled() {
+		if l.lower(serverID(q), protocol.Common(q.Protocol)); l.home.IsLevelSettled() {
 			return nil
 		}
 	}

@@ -123,27 +123,27 @@ func (l *list) isEnough(agree, answered []response) bool {
 		return false
 	}
 	return !slices.ContainsFunc(answered, func(r response) bool {
-		if slices.Equal(r.Members, l.names()) {
-			return r.Expect > l.needed() && l.countListed(agree) < r.Expect
+		if slices.Equal(r.Seeds, l.names()) {
+			return r.BootstrapQuorum > l.needed() && l.countListed(agree) < r.BootstrapQuorum
 		}
 		n := 0
 		for _, a := range agree {
-			if slices.Contains(r.Members, a.Name) || a.Listed && slices.Equal(a.Members, r.Members) {
+			if slices.Contains(r.Seeds, a.Name) || a.InSeeds && slices.Equal(a.Seeds, r.Seeds) {
 				n++
 			}
 		}
-		return n < l.founders(r.Members, r.Expect)
+		return n < l.founders(r.Seeds, r.BootstrapQuorum)
 	})
 }
 
 // isFounder reports whether a node without a cluster can found one with this node.
 func (l *list) isFounder(r response) bool {
-	return l.mayFoundWith(r.settings()) && (r.Listed || l.countListed([]response{r}) > 0)
+	return l.mayFoundWith(r.settings()) && (r.InSeeds || l.countListed([]response{r}) > 0)
 }
 
 func (l *list) countListed(nodes []response) (n int) {
 	for _, r := range nodes {
-		if slices.Contains(l.cfg.Seeds.Known(), r.Name) || r.Listed && slices.Equal(r.Members, l.names()) {
+		if slices.Contains(l.cfg.Seeds.Known(), r.Name) || r.InSeeds && slices.Equal(r.Seeds, l.names()) {
 			n++
 		}
 	}
@@ -152,7 +152,7 @@ func (l *list) countListed(nodes []response) (n int) {
 
 // self describes this node as one of those that agree.
 func (l *list) self() response {
-	return response{Name: l.home.Name, Incarnation: l.home.Incarnation, Members: l.names(), Listed: l.listed.Load()}
+	return response{Name: l.home.Name, Incarnation: l.home.Incarnation, Seeds: l.names(), InSeeds: l.listed.Load()}
 }
 
 // nameOf returns the address under which other nodes know a server.

@@ -150,20 +150,20 @@ func newRoster(m *Member) *health.Roster {
 		Hub:     m.cfg.Hub,
 		Process: m.cfg.Reporter,
 		Address: m.cfg.Address,
-		Standing: func() health.Standing {
-			return health.Standing{
+		MemberInfo: func() health.MemberInfo {
+			return health.MemberInfo{
 				Release:  m.cfg.Release,
-				Level:    protocol.Newest,
+				Protocol: protocol.Newest,
 				Zone:     m.cfg.Zone,
 				Durable:  m.home.IsDurable(),
 				Budget:   m.home.Budget().Entries,
-				List:     m.list.names(),
-				Listed:   m.listed.Load(),
+				Seeds:    m.list.names(),
+				InSeeds:  m.listed.Load(),
 				CaughtUp: m.following.caughtUp.Load(),
-				Stops:    m.leaving.Load() || m.isClosing(),
+				Stopping: m.leaving.Load() || m.isClosing(),
 			}
 		},
-		Reported: func(id raft.ServerID, s health.Standing) {
+		Reported: func(id raft.ServerID, s health.MemberInfo) {
 			if l := m.leading(); l != nil {
 				l.budgets.report(m.home, id, s.Budget)
 			}

@@ -64,96 +64,96 @@ func (a ask) isForMembers() bool {
 // request is a message about the cluster. Every request describes its sender, but only the session
 // says who that is: a message that names its sender could name any node.
 type request struct {
-	Ask         ask
-	Name        string                  `msgpack:"-"` // the sender's name, from the session
-	Incarnation transport.Incarnation   `msgpack:"-"` // of the sender, from the session
-	Cluster     transport.ClusterID     // 0: none
-	Led         bool                    // the sender knows a leader
-	Members     []string                // the list that the user has given, sorted
-	Expect      int                     // the user's WithBootstrapQuorum, 0: none
-	Round       uint64                  // the sender's latest attempt to form a cluster
-	Asked       []transport.Incarnation // of askPromise: the nodes that the sender asks
-	Budget      int64                   // the sender's memory for entries, in bytes
-	Level       uint8                   // the highest level that the sender reads
-	Raise       uint8                   // of askRaise: the next level
-	Explicit    bool                    // the sender's user has set that budget in bytes
-	Reads       []byte                  // of askReportReads: see command.AppendReads
-	Index, Term uint64                  // of askState and askRecover: the last entry of the sender's log
+	Ask             ask
+	Name            string                  `msgpack:"-"` // the sender's name, from the session
+	Incarnation     transport.Incarnation   `msgpack:"-"` // of the sender, from the session
+	Cluster         transport.ClusterID     // 0: none
+	HasLeader       bool                    // the sender knows a leader
+	Seeds           []string                // the list that the user has given, sorted
+	BootstrapQuorum int                     // the user's WithBootstrapQuorum, 0: none
+	Round           uint64                  // the sender's latest attempt to form a cluster
+	Candidates      []transport.Incarnation // of askPromise: the nodes that the sender asks
+	Budget          int64                   // the sender's memory for entries, in bytes
+	Protocol        uint8                   // the highest level that the sender reads
+	Raise           uint8                   // of askRaise: the next level
+	ExplicitBudget  bool                    // the sender's user has set that budget in bytes
+	Reads           []byte                  // of askReportReads: see command.AppendReads
+	Index, Term     uint64                  // of askState and askRecover: the last entry of the sender's log
 	// of askLeaderless: Raft's address of the leader that the sender misses, "" if it knows none
 	Leader string
 	// of askLeaderless: the sender has asked before, and now makes sure that it reaches a majority
-	Again   bool
+	Confirm bool
 	Version uint64 // of askTurn: of the record that the sender replaces
 	// of askTransfer, askRemove and askDrain: the server ID of the member that it is about
-	Target   string
-	Group    uint16 // that the request is about, 0 if it is about the members
-	Listless bool   // the sender's user has given no list
-	// Next belongs to askPromise, askRelease and askRecover: the incarnation in which the sender
+	Target  string
+	Group   uint16 // that the request is about, 0 if it is about the members
+	NoSeeds bool   // the sender's user has given no list
+	// NextIncarnation belongs to askPromise, askRelease and askRecover: the incarnation in which the sender
 	// goes on with its data. 0: it is empty, or a user wants it.
-	Next     transport.Incarnation
-	Recovers recoveryKind          // of askRecover
-	Replaced []transport.ClusterID // the clusters that the sender's cluster has replaced
+	NextIncarnation transport.Incarnation
+	Mode            RecoveryMode          // of askRecover
+	Replaced        []transport.ClusterID // the clusters that the sender's cluster has replaced
 }
 
 // serverID returns the ID under which the sender of a request is, or would be, a member.
 func serverID(q *request) raft.ServerID { return group.Server(q.Name, q.Incarnation).ID }
 
 // founder returns the incarnation that founds a cluster.
-func (q *request) founder() transport.Incarnation { return cmp.Or(q.Next, q.Incarnation) }
+func (q *request) founder() transport.Incarnation { return cmp.Or(q.NextIncarnation, q.Incarnation) }
 
 // response answers every request. It always describes the node that answers.
 type response struct {
-	Name        string                `msgpack:"-"` // from the session, as in a request
-	Incarnation transport.Incarnation `msgpack:"-"` // as Name
-	Cluster     transport.ClusterID   // 0: none
-	Members     []string
-	Expect      int
-	Voters      []string                // the server IDs of the voters in the newest configuration that the node knows
-	Leader      string                  // Raft's address of the leader, "" if none is known
-	Leads       bool                    // the node is the leader of the request's group
-	Knows       bool                    // the sender is in the node's configuration
-	Commit      uint64                  // the commit index of the request's group
-	Last        uint64                  // the index of its last log entry
-	End         command.LogPosition     // the last entry of the home group's log
-	Term        uint64                  // Raft's term in that group
-	Time        int64                   // that group's time, 0 if it is not known
-	Version     uint64                  // the highest version of a write that the node knows
-	Round       uint64                  // the latest attempt to form a cluster
-	Forming     bool                    // that attempt is under way
-	Leaving     bool                    // the node is about to leave its cluster
-	Closing     bool                    // the node must not become leader: it closes, or it is drained
-	Out         bool                    // the node is out of service: it has not all entries yet, ends, or is drained
-	Drains      bool                    // the node is drained, or waits for its turn
-	Ignores     []transport.Incarnation // founders with which the node forms no cluster
-	Able        bool                    // the node could found a cluster
-	CaughtUp    bool                    // the node has no vote, and has caught up
-	Budget      int64                   // the memory for entries, in bytes
-	Durable     bool                    // the node has a data directory
-	Release     string                  // of imdgo
-	Level       uint8                   // the highest level that the node reads
-	Barred      bool                    // the node keeps its former incarnation for a later release
-	Replaced    []transport.ClusterID   // the clusters that the node's cluster has replaced
-	Rivals      []transport.ClusterID   // the clusters that have replaced the node's cluster, although it has gone on
-	Places      map[string]string       // where to dial the members that have moved, by their names
-	Zone        string                  // the user's WithZone
-	Listed      bool                    // the node is in its list of members
-	Listless    bool                    // the node's user has given no list
-	KeepsOld    bool                    // the node has entries, and its user prefers old ones to none
-	Next        transport.Incarnation   // in which the node is about to go on with its data, 0: it is not
-	Abandoned   transport.ClusterID     // the last cluster that the process left because the quorum was lost; 0: none
+	Name            string                `msgpack:"-"` // from the session, as in a request
+	Incarnation     transport.Incarnation `msgpack:"-"` // as Name
+	Cluster         transport.ClusterID   // 0: none
+	Seeds           []string
+	BootstrapQuorum int
+	Voters          []string                // the server IDs of the voters in the newest configuration that the node knows
+	Leader          string                  // Raft's address of the leader, "" if none is known
+	IsLeader        bool                    // the node is the leader of the request's group
+	KnowsSender     bool                    // the sender is in the node's configuration
+	CommitIndex     uint64                  // the commit index of the request's group
+	LastIndex       uint64                  // the index of its last log entry
+	LastLog         command.LogPosition     // the last entry of the home group's log
+	Term            uint64                  // Raft's term in that group
+	Time            int64                   // that group's time, 0 if it is not known
+	HighestVersion  uint64                  // the highest version of a write that the node knows
+	Round           uint64                  // the latest attempt to form a cluster
+	Bootstrapping   bool                    // that attempt is under way
+	Leaving         bool                    // the node is about to leave its cluster
+	Closing         bool                    // the node must not become leader: it closes, or it is drained
+	OutOfService    bool                    // the node is out of service: it has not all entries yet, ends, or is drained
+	Draining        bool                    // the node is drained, or waits for its turn
+	Ignored         []transport.Incarnation // founders with which the node forms no cluster
+	CanBootstrap    bool                    // the node could found a cluster
+	CaughtUp        bool                    // the node has no vote, and has caught up
+	Budget          int64                   // the memory for entries, in bytes
+	Durable         bool                    // the node has a data directory
+	Release         string                  // of imdgo
+	Protocol        uint8                   // the highest level that the node reads
+	HasNewerData    bool                    // the node keeps its former incarnation for a later release
+	Replaced        []transport.ClusterID   // the clusters that the node's cluster has replaced
+	SplitBrain      []transport.ClusterID   // the clusters that have replaced the node's cluster, although it has gone on
+	Moved           map[string]string       // where to dial the members that have moved, by their names
+	Zone            string                  // the user's WithZone
+	InSeeds         bool                    // the node is in its list of members
+	NoSeeds         bool                    // the node's user has given no list
+	UncleanRecovery bool                    // the node has entries, and its user prefers old ones to none
+	NextIncarnation transport.Incarnation   // in which the node is about to go on with its data, 0: it is not
+	Abandoned       transport.ClusterID     // the last cluster that the process left because the quorum was lost; 0: none
 
-	ReadPoint group.ReadPoint // of askReadPoint
+	ReadPoint group.ReadIndex // of askReadPoint
 
-	Granted  bool
-	Reason   string // why the request was not granted
-	Rejected bool   // the request will not be granted until a user changes something
-	Full     bool   // of askPromote: the cluster has all of its voters
+	Granted    bool
+	Reason     string // why the request was not granted
+	Permanent  bool   // the request will not be granted until a user changes something
+	VotersFull bool   // of askPromote: the cluster has all of its voters
 }
 
 func (q *request) settings() settings {
-	return settings{q.Name, q.Incarnation, q.Members, q.Expect, q.Cluster, q.Led, q.Replaced, q.Listless}
+	return settings{q.Name, q.Incarnation, q.Seeds, q.BootstrapQuorum, q.Cluster, q.HasLeader, q.Replaced, q.NoSeeds}
 }
 
 func (r *response) settings() settings {
-	return settings{r.Name, r.Incarnation, r.Members, r.Expect, r.Cluster, r.Leader != "", r.Replaced, r.Listless}
+	return settings{r.Name, r.Incarnation, r.Seeds, r.BootstrapQuorum, r.Cluster, r.Leader != "", r.Replaced, r.NoSeeds}
 }

@@ -49,20 +49,20 @@ func (ps *peers) request(a ask) request {
 		asked = ps.founding.nodesAsked()
 	}
 	return request{
-		Asked:       asked,
-		Ask:         a,
-		Name:        ps.home.Name,
-		Incarnation: ps.home.Incarnation,
-		Cluster:     ps.home.Cluster(),
-		Led:         led,
-		Members:     ps.list.names(),
-		Expect:      ps.cfg.Expect,
-		Round:       round,
-		Budget:      ps.home.Budget().Entries,
-		Explicit:    ps.home.Budget().Explicit,
-		Level:       protocol.Newest,
-		Listless:    !ps.cfg.Listed,
-		Replaced:    ps.cfg.Process.Replaced(),
+		Candidates:      asked,
+		Ask:             a,
+		Name:            ps.home.Name,
+		Incarnation:     ps.home.Incarnation,
+		Cluster:         ps.home.Cluster(),
+		HasLeader:       led,
+		Seeds:           ps.list.names(),
+		BootstrapQuorum: ps.cfg.Expect,
+		Round:           round,
+		Budget:          ps.home.Budget().Entries,
+		ExplicitBudget:  ps.home.Budget().Explicit,
+		Protocol:        protocol.Newest,
+		NoSeeds:         !ps.cfg.Listed,
+		Replaced:        ps.cfg.Process.Replaced(),
 	}
 }
 
@@ -100,14 +100,14 @@ func (ps *peers) exchange(ctx context.Context, addr string, q request) (response
 	r.bound()
 	if !ps.list.isOurs(r.settings()) {
 		ps.warnOfStranger(r.settings())
-		return response{}, &strangerError{addr, r.Incarnation, r.Members}
+		return response{}, &strangerError{addr, r.Incarnation, r.Seeds}
 	}
 	ps.compare(r.settings())
-	ps.cfg.Process.raiseVersion(r.Version)
+	ps.cfg.Process.raiseVersion(r.HighestVersion)
 	if r.Cluster != 0 && r.Cluster == ps.home.Cluster() {
 		ps.cfg.Process.Replace(r.Replaced...)
-		ps.addRivals(r.Rivals...)
-		for addr, place := range r.Places {
+		ps.addRivals(r.SplitBrain...)
+		for addr, place := range r.Moved {
 			if addr != ps.home.Name {
 				ps.cfg.Hub.Moved(addr, place)
 			}
@@ -179,13 +179,13 @@ func (ps *peers) reportReads(ctx context.Context, r *group.Replica, reads []byte
 }
 
 // ReadPoint asks the leader for a point for linearizable reads, see [group.Replica.ReadPoint].
-func (m *Member) ReadPoint(ctx context.Context) (group.ReadPoint, error) {
+func (m *Member) ReadPoint(ctx context.Context) (group.ReadIndex, error) {
 	if m.home.IsLeader() {
 		return m.home.ReadPoint(ctx)
 	}
 	leader, ok := m.home.Leader()
 	if !ok {
-		return group.ReadPoint{}, errs.ErrNoLeader
+		return group.ReadIndex{}, errs.ErrNoLeader
 	}
 	r, err := m.peers.demand(ctx, leader.Addr, m.peers.request(askReadPoint))
 	return r.ReadPoint, err

@@ -131,8 +131,8 @@ func (ps *peers) pollFound(ctx context.Context, p pollResult, pledge promise) {
 func (p pollResult) newestVoters(home *group.Replica) []string {
 	voters, end := votersOf(home), home.End()
 	for _, r := range p.responses {
-		if r.Cluster == home.Cluster() && r.End.After(end) && len(r.Voters) > 0 {
-			voters, end = r.Voters, r.End
+		if r.Cluster == home.Cluster() && r.LastLog.After(end) && len(r.Voters) > 0 {
+			voters, end = r.Voters, r.LastLog
 		}
 	}
 	return voters
@@ -215,7 +215,7 @@ func (p pollResult) count(voters []string, self *group.Identity) (c quorum.Voter
 		r, answers := p.responses[name]
 		switch c.All++; {
 		case p.restarted(v, self):
-			if c.Lost++; r.Barred {
+			if c.Lost++; r.HasNewerData {
 				barred++
 			}
 		case err != nil || !answers && name != self.Name:
@@ -262,7 +262,7 @@ func (p pollResult) restarted(id string, self *group.Identity) bool {
 	r, ok := p.responses[name]
 	if ok && r.Incarnation == incarnation && r.Cluster != self.Cluster() && self.Cluster() != 0 {
 		// It belongs to another cluster, or has no part in the one that this node has founded.
-		return r.Cluster != 0 || slices.Contains(r.Ignores, self.Incarnation)
+		return r.Cluster != 0 || slices.Contains(r.Ignored, self.Incarnation)
 	}
 	// A node with a data directory may have come to the address of another one that has moved.
 	return ok && r.Incarnation != incarnation && (r.Name == name || !r.Durable)

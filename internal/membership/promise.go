@@ -143,10 +143,10 @@ func (f *forming) givePromise(q *request) error {
 	case f.home.Cluster() != 0:
 		return fmt.Errorf("%s belongs to a cluster", f.home.Name)
 	case !f.list.mayFoundWith(q.settings()):
-		return fmt.Errorf("%s has the list of members %v, not %v", f.home.Name, f.list.names(), q.Members)
+		return fmt.Errorf("%s has the list of members %v, not %v", f.home.Name, f.list.names(), q.Seeds)
 	case f.mayBeMissed(): // else a founder that has waited could found a second cluster with this node
 		return fmt.Errorf("%s waits for a call from its former cluster", f.home.Name)
-	case f.Barred() != nil && q.Next == 0: // else the founder goes on with its entries
+	case f.Barred() != nil && q.NextIncarnation == 0: // else the founder goes on with its entries
 		return fmt.Errorf("%s has the entries of a later release", f.home.Name)
 	case f.ignores(q.Incarnation):
 		return fmt.Errorf("%s ignores this incarnation of %s, which was silent for too long", f.home.Name, q.Name)
@@ -159,7 +159,7 @@ func (f *forming) givePromise(q *request) error {
 		round: max(f.founding.promise.round, q.Round),
 		joint: !f.list.agrees(q.settings()),
 	}
-	f.founding.asked = q.Asked
+	f.founding.asked = q.Candidates
 	return nil
 }
 

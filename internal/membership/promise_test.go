@@ -35,7 +35,7 @@ func withWatch(m *Member, w watch) *Member {
 }
 
 func requestFrom(name string, inc transport.Incarnation, round uint64, members ...string) *request {
-	return &request{Name: name, Incarnation: inc, Round: round, Members: members}
+	return &request{Name: name, Incarnation: inc, Round: round, Seeds: members}
 }
 
 func TestNodeGivesOnePromise(t *testing.T) {
@@ -124,10 +124,10 @@ func TestPromiseOver(t *testing.T) {
 		response response
 		over     bool
 	}{
-		"the founder collects promises":                 {response{Incarnation: 1, Round: 3, Forming: true}, false},
+		"the founder collects promises":                 {response{Incarnation: 1, Round: 3, Bootstrapping: true}, false},
 		"the founder has a cluster":                     {response{Incarnation: 1, Round: 3, Cluster: 7}, false},
 		"the founder gave up, and the release was lost": {response{Incarnation: 1, Round: 3}, true},
-		"the founder makes a later attempt":             {response{Incarnation: 1, Round: 4, Forming: true}, true},
+		"the founder makes a later attempt":             {response{Incarnation: 1, Round: 4, Bootstrapping: true}, true},
 		"the response is older than the promise":        {response{Incarnation: 1, Round: 2}, false},
 		"the founder has another incarnation":           {response{Incarnation: 9}, true},
 	} {
@@ -186,12 +186,12 @@ func TestBlankNodeWaitsForClusterWithPossibleQuorum(t *testing.T) {
 	m := memberOf("b:1", 22, five[:3]...)
 	voters := []string{id("a:1", 1), id("b:1", 2), id("c:1", 3)}
 	seen := pollResult{responses: map[string]response{"c:1": {Name: "c:1", Incarnation: 3, Cluster: 7,
-		Members: five[:3], Voters: voters}}}
+		Seeds: five[:3], Voters: voters}}}
 	if _, ok := m.forming.candidates(seen); ok {
 		t.Error("the node would found a second cluster beside C's")
 	}
 	// If A is blank as well, the cluster has lost two of three voters for ever.
-	seen.responses["a:1"] = response{Name: "a:1", Incarnation: 11, Members: five[:3]}
+	seen.responses["a:1"] = response{Name: "a:1", Incarnation: 11, Seeds: five[:3]}
 	if blank, ok := m.forming.candidates(seen); !ok || len(blank) != 1 {
 		t.Errorf("the node waits for a cluster that has lost its quorum: %v, %v", blank, ok)
 	}
@@ -225,8 +225,8 @@ func TestQuorumIsLostWhenAMajorityHasRestarted(t *testing.T) {
 func TestNodeFindsClusterThatListsItAsVoter(t *testing.T) {
 	m := memberOf("b:1", 2, five[:3]...)
 	seen := pollResult{responses: map[string]response{"c:1": {Name: "c:1", Incarnation: 3, Cluster: 7,
-		Members: five[:3],
-		Voters:  []string{id("a:1", 1), id("b:1", 2), id("c:1", 3)}}}}
+		Seeds:  five[:3],
+		Voters: []string{id("a:1", 1), id("b:1", 2), id("c:1", 3)}}}}
 	if _, ok := m.forming.countedOn(seen); !ok {
 		t.Error("the node and its cluster would wait for each other for ever")
 	}
@@ -238,9 +238,9 @@ func TestNodeFindsClusterThatListsItAsVoter(t *testing.T) {
 
 func TestCandidatesAreDistinctNodes(t *testing.T) {
 	m := memberOf("b:1", 2, five...)
-	twice := response{Name: "a:1", Incarnation: 1, Members: five}
+	twice := response{Name: "a:1", Incarnation: 1, Seeds: five}
 	seen := pollResult{responses: map[string]response{"a:1": twice, "c:1": twice,
-		"d:1": {Name: "b:1", Incarnation: 2, Members: five}}}
+		"d:1": {Name: "b:1", Incarnation: 2, Seeds: five}}}
 	if blank, ok := m.forming.candidates(seen); !ok || len(blank) != 1 {
 		t.Errorf("%d candidates, %v", len(blank), ok)
 	}

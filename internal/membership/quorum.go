@@ -111,15 +111,15 @@ func (f *following) checkQuorum(ctx context.Context) error {
 	f.findSelf(ctx)
 	addrs := f.list.everyAddress(ctx)
 	p := f.peers.poll(ctx, addrs)
-	f.Roster.Alone(func(addr string) (transport.Incarnation, health.Standing, error) {
+	f.Roster.Alone(func(addr string) (transport.Incarnation, health.MemberInfo, error) {
 		r, answered := p.responses[addr]
 		if !answered {
-			return 0, health.Standing{}, cmp.Or(p.errors[addr], health.ErrSilent)
+			return 0, health.MemberInfo{}, cmp.Or(p.errors[addr], health.ErrSilent)
 		}
-		if r.Barred {
-			return 0, health.Standing{}, errBarred
+		if r.HasNewerData {
+			return 0, health.MemberInfo{}, errBarred
 		}
-		s := health.Standing{Release: r.Release, Level: r.Level, Zone: r.Zone, Durable: r.Durable, Budget: r.Budget}
+		s := health.MemberInfo{Release: r.Release, Protocol: r.Protocol, Zone: r.Zone, Durable: r.Durable, Budget: r.Budget}
 		return r.Incarnation, s, nil
 	})
 	if time.Since(f.leaderless) < maxElection {
@@ -133,7 +133,7 @@ func (f *following) checkQuorum(ctx context.Context) error {
 	for _, r := range p.responses {
 		// Only a leader knows. The log entry that names this node may still be on its way to other
 		// nodes.
-		if r.Cluster == f.home.Cluster() && r.Leads && !r.Knows {
+		if r.Cluster == f.home.Cluster() && r.IsLeader && !r.KnowsSender {
 			return errs.ErrRemoved
 		}
 	}
@@ -162,9 +162,9 @@ func (f *following) checkQuorum(ctx context.Context) error {
 			"without their data",
 			f.home.Cluster(), p.crashed(voters, f.home.Identity), lost.All, voters)}
 	case verdict == quorum.GoOnOld || !p.isKnownToSurvivor(voters, f.home):
-		return f.goOn(ctx, p, withOld)
+		return f.goOn(ctx, p, recoverUnclean)
 	case suffrage == raft.Voter:
-		return f.goOn(ctx, p, complete)
+		return f.goOn(ctx, p, recoverClean)
 	default: // the voters that are left have all acknowledged writes, and one of them goes on
 	}
 	if elsewhere {
@@ -187,7 +187,7 @@ func (f *following) hasYounger(p pollResult) bool {
 		if !isYounger || len(r.Voters) == 0 || slices.Contains(f.cfg.Process.Replaced(), r.Cluster) {
 			continue
 		}
-		if p.count(r.Voters, f.home.Identity).Judge(true, r.KeepsOld) != quorum.GiveUp {
+		if p.count(r.Voters, f.home.Identity).Judge(true, r.UncleanRecovery) != quorum.GiveUp {
 			return true
 		}
 	}

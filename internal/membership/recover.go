@@ -126,13 +126,13 @@ func survivorsOf(self raft.ServerID, agreed []response) []string {
 	return ids
 }
 
-// recoveryKind says why a node goes on without voters.
-type recoveryKind uint8
+// RecoveryMode says why a node goes on without voters.
+type RecoveryMode uint8
 
 const (
-	byUser   recoveryKind = iota // a user has called Recover
-	complete                     // the voters that are left have all acknowledged writes
-	withOld                      // they may lack some, so the newest log goes on, with a vote or without
+	recoverManual  RecoveryMode = iota // a user has called Recover
+	recoverClean                       // the voters that are left have all acknowledged writes
+	recoverUnclean                     // they may lack some, so the newest log goes on, with a vote or without
 )
 
 // nextCluster returns the cluster of this node alone that goes on with its entries.
@@ -191,7 +191,7 @@ func (f *following) askForRecovery(ctx context.Context, survivors []string, q re
 		id := transport.Address(r.Name, r.Incarnation)
 		switch {
 		case r.Cluster != f.home.Cluster() || r.Incarnation == f.home.Incarnation:
-		case r.End.After(end) && slices.Contains(r.Voters, string(id)) && !r.Out && r.Leader == "":
+		case r.LastLog.After(end) && slices.Contains(r.Voters, string(id)) && !r.OutOfService && r.Leader == "":
 			// It would object. Others that had consented meanwhile could not consent to it.
 			return nil, fmt.Errorf("%s: %w", r.Name, errNewerData)
 		case f.IsMember(raft.ServerID(id)):
@@ -235,7 +235,7 @@ func (f *following) askForRecovery(ctx context.Context, survivors []string, q re
 
 // goOn ends this incarnation with ErrRecover if this node goes on with its entries. It returns nil
 // if another node does, or if too few listed nodes come along yet.
-func (f *following) goOn(ctx context.Context, p pollResult, kind recoveryKind) error {
+func (f *following) goOn(ctx context.Context, p pollResult, kind RecoveryMode) error {
 	r := &f.cfg.Process.recovery
 	answered := append(slices.Collect(maps.Values(p.responses)), f.list.self())
 	if f.list.countListed(answered) < f.list.needed() && !f.list.hasShortList() {
@@ -269,9 +269,9 @@ var errTooFew = errors.New("too few nodes of the list of members answer")
 // All of them must be voters. The schedule that requires this: a and b vote, and c has joined. b
 // restarts, and a goes on with c's consent, as the only voter. a is cut off, and b and c found
 // another cluster.
-func (f *following) gather(ctx context.Context, p pollResult, kind recoveryKind, next *Next) ([]raft.Server, error) {
+func (f *following) gather(ctx context.Context, p pollResult, kind RecoveryMode, next *Next) ([]raft.Server, error) {
 	q := f.peers.request(askRecover)
-	q.Next, q.Recovers = next.Identity.Incarnation, kind
+	q.NextIncarnation, q.Mode = next.Identity.Incarnation, kind
 	agreed, err := f.askForRecovery(ctx, p.survivors(f.home), q)
 	if err != nil {
 		return nil, err
@@ -285,11 +285,11 @@ func (f *following) gather(ctx context.Context, p pollResult, kind recoveryKind,
 		}
 	}
 	q = f.peers.request(askPromise)
-	q.Next = next.Identity.Incarnation
+	q.NextIncarnation = next.Identity.Incarnation
 	company, _ := f.forming.collectPromises(ctx, empty, q)
 	for _, r := range agreed {
-		if listed := r.Listed || f.list.countListed([]response{r}) > 0; listed && r.Next != 0 {
-			r.Incarnation = r.Next
+		if listed := r.InSeeds || f.list.countListed([]response{r}) > 0; listed && r.NextIncarnation != 0 {
+			r.Incarnation = r.NextIncarnation
 			company = append(company, r)
 		}
 	}
@@ -400,7 +400,7 @@ func (f *following) agreeToRecovery(ctx context.Context, q *request) error {
 	// A sender with a newer log may be a member of which this node has not heard. This node may even
 	// have no log, if it has only voted in the first election.
 	isMember := f.IsMember(serverID(q)) || q.Cluster != 0 && q.Cluster == f.home.Cluster() && theirs.After(end)
-	objects := f.home.HasState() && (suffrage == raft.Voter || q.Recovers != complete)
+	objects := f.home.HasState() && (suffrage == raft.Voter || q.Mode != recoverClean)
 	switch {
 	case f.detector.reachesNoLeader(ctx, f.home, &request{}) != nil:
 		return errHasLeader
@@ -430,8 +430,8 @@ func (r *recovery) agree(q *request, first, joint bool) error {
 		return errors.New("another node recovers at this moment")
 	}
 	r.agreed, r.agreedAt = to, time.Now()
-	if q.Next != 0 { // the other node counts on this one for a majority of the list
-		r.pledge, r.reserved = promise{to: q.Next, name: q.Name, joint: joint}, transport.NewIncarnation()
+	if q.NextIncarnation != 0 { // the other node counts on this one for a majority of the list
+		r.pledge, r.reserved = promise{to: q.NextIncarnation, name: q.Name, joint: joint}, transport.NewIncarnation()
 	}
 	return nil
 }

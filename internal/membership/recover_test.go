@@ -16,7 +16,7 @@ func TestNodeThatGivesUpItsRecoveryNamesItsNextIncarnation(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.following.next.Store(&Next{Identity: &group.Identity{Name: "b:1", Incarnation: 22}})
-	q := &request{Ask: askRecover, Name: "a:1", Incarnation: 1, Next: 11}
+	q := &request{Ask: askRecover, Name: "a:1", Incarnation: 1, NextIncarnation: 11}
 	if err := r.agree(q, true, false); err != nil {
 		t.Fatal(err)
 	}

@@ -49,8 +49,8 @@ func (m *Member) handle(g *group.Replica, q *request) response {
 		return response{
 			Name:        m.home.Name,
 			Incarnation: m.home.Incarnation,
-			Members:     m.list.names(),
-			Listless:    !m.cfg.Listed,
+			Seeds:       m.list.names(),
+			NoSeeds:     !m.cfg.Listed,
 			Reason:      "this node belongs to another service",
 		}
 	}
@@ -58,7 +58,7 @@ func (m *Member) handle(g *group.Replica, q *request) response {
 	if m.home.Cluster() == 0 && q.Incarnation != m.home.Incarnation {
 		m.cfg.Process.callers.add(q.Name)
 	}
-	var point group.ReadPoint
+	var point group.ReadIndex
 	err := errNoMember
 	if !q.Ask.isForMembers() || m.IsMember(serverID(q)) {
 		point, err = m.answer(ctx, g, q)
@@ -70,13 +70,13 @@ func (m *Member) handle(g *group.Replica, q *request) response {
 	r.Granted, r.ReadPoint = err == nil, point
 	if err != nil {
 		r.Reason = err.Error()
-		r.Rejected, r.Full = errors.As(err, new(budgetError)) || errors.As(err, new(refusal)), errors.Is(err, errFull)
+		r.Permanent, r.VotersFull = errors.As(err, new(budgetError)) || errors.As(err, new(refusal)), errors.Is(err, errFull)
 	}
 	return r
 }
 
 // answer does what a request wants.
-func (m *Member) answer(ctx context.Context, g *group.Replica, q *request) (point group.ReadPoint, err error) {
+func (m *Member) answer(ctx context.Context, g *group.Replica, q *request) (point group.ReadIndex, err error) {
 	switch q.Ask {
 	case askStatus:
 	case askPromise:
@@ -114,24 +114,24 @@ func (m *Member) answer(ctx context.Context, g *group.Replica, q *request) (poin
 func (m *Member) status(g *group.Replica, q *request) response {
 	progress := g.Progress()
 	r := response{
-		Name:        m.home.Name,
-		Incarnation: m.home.Incarnation,
-		Cluster:     m.home.Cluster(),
-		Members:     m.list.names(),
-		Expect:      m.cfg.Expect,
-		Voters:      votersOf(m.home),
-		Zone:        m.cfg.Zone,
-		Term:        progress.Term,
-		Commit:      progress.Committed,
-		Last:        progress.Last,
-		Leads:       g.IsLeader(),
-		Time:        g.Clock().Now(),
-		Budget:      m.home.Budget().Entries,
-		Durable:     m.home.IsDurable(),
-		Release:     m.cfg.Release,
-		Level:       protocol.Newest,
-		Barred:      m.Barred() != nil,
-		Version:     max(m.home.State().HighestVersion(), m.cfg.Process.version.Load()),
+		Name:            m.home.Name,
+		Incarnation:     m.home.Incarnation,
+		Cluster:         m.home.Cluster(),
+		Seeds:           m.list.names(),
+		BootstrapQuorum: m.cfg.Expect,
+		Voters:          votersOf(m.home),
+		Zone:            m.cfg.Zone,
+		Term:            progress.Term,
+		CommitIndex:     progress.Committed,
+		LastIndex:       progress.Last,
+		IsLeader:        g.IsLeader(),
+		Time:            g.Clock().Now(),
+		Budget:          m.home.Budget().Entries,
+		Durable:         m.home.IsDurable(),
+		Release:         m.cfg.Release,
+		Protocol:        protocol.Newest,
+		HasNewerData:    m.Barred() != nil,
+		HighestVersion:  max(m.home.State().HighestVersion(), m.cfg.Process.version.Load()),
 	}
 	if leader, ok := m.home.Leader(); ok {
 		r.Leader = string(transport.Address(leader.Addr, leader.Incarnation))
@@ -139,21 +139,21 @@ func (m *Member) status(g *group.Replica, q *request) response {
 	sender := serverID(q)
 	for _, s := range m.home.Servers() {
 		if addr, _, err := transport.SplitAddress(s.Address); err == nil && m.cfg.Hub.Place(addr) != addr {
-			if r.Places == nil {
-				r.Places = make(map[string]string)
+			if r.Moved == nil {
+				r.Moved = make(map[string]string)
 			}
-			r.Places[addr] = m.cfg.Hub.Place(addr)
+			r.Moved[addr] = m.cfg.Hub.Place(addr)
 		}
-		r.Knows = r.Knows || s.ID == sender
+		r.KnowsSender = r.KnowsSender || s.ID == sender
 	}
-	r.Ignores, r.Replaced, r.Rivals = m.cfg.Process.ignored.all(), m.cfg.Process.Replaced(), m.cfg.Process.Rivals()
-	r.Able, r.Leaving, r.Closing = m.founding.mayFound(m.home.Incarnation), m.leaving.Load(), m.isClosing()
-	r.Out, r.Drains = m.IsOut() || !m.HasEntries(), m.drain.Load() != nil
-	r.Round, r.Forming = m.founding.attempt()
-	r.Listless = !m.cfg.Listed
-	r.CaughtUp, r.Listed, r.End = m.following.caughtUp.Load(), m.listed.Load(), m.home.End()
-	r.KeepsOld = m.cfg.KeepOld && m.home.HasState() && r.Cluster != 0
-	r.Next = m.following.nextFor(q)
+	r.Ignored, r.Replaced, r.SplitBrain = m.cfg.Process.ignored.all(), m.cfg.Process.Replaced(), m.cfg.Process.Rivals()
+	r.CanBootstrap, r.Leaving, r.Closing = m.founding.mayFound(m.home.Incarnation), m.leaving.Load(), m.isClosing()
+	r.OutOfService, r.Draining = m.IsOut() || !m.HasEntries(), m.drain.Load() != nil
+	r.Round, r.Bootstrapping = m.founding.attempt()
+	r.NoSeeds = !m.cfg.Listed
+	r.CaughtUp, r.InSeeds, r.LastLog = m.following.caughtUp.Load(), m.listed.Load(), m.home.End()
+	r.UncleanRecovery = m.cfg.KeepOld && m.home.HasState() && r.Cluster != 0
+	r.NextIncarnation = m.following.nextFor(q)
 	r.Abandoned = transport.ClusterID(m.cfg.Process.abandoned.Load())
 	return r
 }

@@ -53,7 +53,7 @@ func (st *Steering) steer(ctx context.Context, a ask, target string, address fun
 				last = fmt.Errorf("%w: %w", errs.ErrTimeout, err)
 			case r.Granted:
 				return nil
-			case r.Rejected:
+			case r.Permanent:
 				return fmt.Errorf("%w: %s", errs.ErrInvalid, r.Reason)
 			default:
 				last = fmt.Errorf("%w: %s", errs.ErrTimeout, r.Reason)

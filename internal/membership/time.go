@@ -127,11 +127,11 @@ func (f *following) awaitClock(ctx context.Context, w *watched, leader string, i
 	w.clockAsked = time.Now()
 	r, err := f.peers.exchange(ctx, leader, f.peers.requestTo(w.Replica, askTime))
 	switch {
-	case err != nil || !r.Leads:
+	case err != nil || !r.IsLeader:
 	case r.Time == 0:
 		w.clockAsked = time.Time{} // the leader is about to give its first stamp
 	default:
-		w.LeaderCommitted(r.Term, r.Commit)
+		w.LeaderCommitted(r.Term, r.CommitIndex)
 		w.Clock().RaiseFloor(r.Time)
 	}
 	return false
@@ -144,7 +144,7 @@ func (f *following) checkClock(ctx context.Context, g *group.Replica, leader str
 	clock.SetDoubtful(false)
 	asked := clock.Now()
 	r, err := f.peers.exchange(ctx, leader, f.peers.requestTo(g, askStatus))
-	if err != nil || !r.Leads || r.Time == 0 {
+	if err != nil || !r.IsLeader || r.Time == 0 {
 		clock.SetDoubtful(true) // until a leader answers
 		return
 	}

@@ -42,7 +42,7 @@ func (d *detector) isLeaderless(ctx context.Context, r *group.Replica, missed ra
 	polls := panics.Group{Fail: d.cfg.Fail}
 	defer func() { stop(); polls.Wait() }()
 	q := d.peers.requestTo(r, askLeaderless)
-	q.Leader, q.Again = string(missed), again
+	q.Leader, q.Confirm = string(missed), again
 	type answer struct {
 		from raft.ServerID
 		err  error // errHasLeader, or the voter has not answered
@@ -113,7 +113,7 @@ func (d *detector) reachesNoLeader(ctx context.Context, g *group.Replica, q *req
 		g.Announce() // the sender may not know it
 		return errHasLeader
 	}
-	if q.Again {
+	if q.Confirm {
 		return nil
 	}
 	address := raft.ServerAddress(q.Leader)
@@ -131,7 +131,7 @@ func (d *detector) reachesNoLeader(ctx context.Context, g *group.Replica, q *req
 	for ; ctx.Err() == nil; wait.Pause(ctx, time.Millisecond) {
 		var refused *rpc.RefusedError
 		switch r, err := d.peers.exchange(ctx, addr, d.peers.requestTo(g, askStatus)); {
-		case err == nil && r.Leads, errors.As(err, &refused) && refused.Code == rpc.Busy:
+		case err == nil && r.IsLeader, errors.As(err, &refused) && refused.Code == rpc.Busy:
 			return errHasLeader
 		case err == nil, refused != nil, errors.Is(err, syscall.ECONNREFUSED): // no process listens there
 			return nil

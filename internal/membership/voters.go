@@ -72,8 +72,8 @@ func (l *leading) known() (all []quorum.Member) {
 		if r := cmp.Or(row.Report, new(health.Report)); s.ID == l.home.ServerID() {
 			e.Leads, e.Listed, e.Answers = true, l.list.isSelfListed(), true
 		} else {
-			e.Listed = l.list.mayVote(nameOf(s), r.Listed, r.List)
-			e.Answers = row.Report != nil && row.Error == "" && !r.Stops && (e.Votes || r.CaughtUp)
+			e.Listed = l.list.mayVote(nameOf(s), r.InSeeds, r.Seeds)
+			e.Answers = row.Report != nil && row.Error == "" && !r.Stopping && (e.Votes || r.CaughtUp)
 			e.Dead = row.IsDown()
 		}
 		all = append(all, e)
@@ -105,7 +105,7 @@ func (l *leading) electors(ctx context.Context, asking, leaving raft.ServerID) [
 			e.Votes, e.Answers = false, false
 		case !e.Votes:
 			e.Answers = answers && !r.Leaving && !r.Closing && (r.CaughtUp || e.ID == string(asking))
-			e.Listed, e.Zone, e.Last = l.list.mayVote(r.Name, r.Listed, r.Members), r.Zone, r.Last
+			e.Listed, e.Zone, e.Last = l.list.mayVote(r.Name, r.InSeeds, r.Seeds), r.Zone, r.LastIndex
 		}
 	}
 	return all

@@ -41,7 +41,7 @@ type question struct {
 	began  forward.Moment
 	done   chan struct{} // closed when the fields below are set
 	member *membership.Member
-	point  group.ReadPoint
+	point  group.ReadIndex
 	err    error
 }
 

@@ -12,9 +12,9 @@ import (
 // [health.Process].
 type reporter struct{ *Node }
 
-func (r reporter) Figures() *health.Figures   { return r.cfg.Figures() }
-func (r reporter) Holdings() health.Holdings  { return r.parts.Holdings() }
-func (r reporter) Journal() *eventlog.Journal { return r.cfg.Journal }
+func (r reporter) Figures() *health.Stats            { return r.cfg.Figures() }
+func (r reporter) ReplicaStats() health.ReplicaStats { return r.parts.ReplicaStats() }
+func (r reporter) Journal() *eventlog.Journal        { return r.cfg.Journal }
 
 func (r reporter) DiskWait() (longest, last time.Duration) {
 	for _, g := range r.Groups() {

@@ -31,7 +31,7 @@ const maxLogOnDisk = 64 << 20
 func (p *Partition) awaitMemory(ctx context.Context, bytes int, keys func() int) {
 	lacks := func(needed int64) bool {
 		l := p.demand.limits.Load()
-		return l != nil && l.Grows && needed > l.Entries
+		return l != nil && l.CanGrow && needed > l.Entries
 	}
 	// Go rounds allocations up. Keys are only counted near the limit: each takes a byte or more.
 	needed, each, m := p.State.Account().Used+int64(bytes+bytes/4), fsm.Cost(32, 0), p.of.member.Load()
@@ -77,7 +77,7 @@ func (p *Partitions) limit(m *membership.Member, t *table) {
 			Entries:  l.Entries,
 			Log:      all.Log,
 			LogLimit: all.LogLimit / max(replicas, 1),
-			Largest:  l.Largest,
+			Largest:  l.MaxLogEntry,
 			Decoded:  max(all.Decoded+min(free, 0), 0) / max(replicas, 1), // see placement.Reserve
 			Explicit: true,
 		}

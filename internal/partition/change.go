@@ -26,17 +26,17 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 	leaders, others := make(map[string][]item), make(map[string][]item)
 	for _, i := range k.change {
 		r := &next.Rows[i]
-		leader := k.leader(i, r.Generation)
+		leader := k.leader(i, r.Epoch)
 		for _, node := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Voters, k.want[i])))) {
 			switch {
-			case !k.lives(node) || !r.isVoter(node) && !k.hasReplica(node, i, r.Generation):
+			case !k.lives(node) || !r.isVoter(node) && !k.hasReplica(node, i, r.Epoch):
 			case node == leader:
 				leaders[node] = append(leaders[node],
-					item{i, r.Generation, slices.DeleteFunc(slices.Clone(k.want[i]), func(n string) bool {
-						return !k.hasReplica(n, i, r.Generation)
+					item{i, r.Epoch, slices.DeleteFunc(slices.Clone(k.want[i]), func(n string) bool {
+						return !k.hasReplica(n, i, r.Epoch)
 					})})
 			default:
-				others[node] = append(others[node], item{i, r.Generation, nil})
+				others[node] = append(others[node], item{i, r.Epoch, nil})
 			}
 		}
 	}
@@ -68,8 +68,8 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 		} else if !slices.ContainsFunc(r.Voters, func(v string) bool {
 			return !k.isGone(v) && !reports.has(i, v)
 		}) && leads() {
-			r.Generation++
-			r.Voters, r.Begin, r.Begun, r.Kept = k.want[i], emptyAt(r.Generation), false, false
+			r.Epoch++
+			r.Voters, r.Start, r.Started, r.Retained = k.want[i], emptyAt(r.Epoch), false, false
 			r.Lost, r.LostAt, changed = r.Lost+1, time.Now(), true
 			l.cfg.Log.Warn("a partition has lost too many copies at once, and begins again without entries", "event",
 				"partition_lost", "partition", i)
@@ -149,9 +149,9 @@ func (l *leading) inherit(next *table, k *look) (changed bool) {
 		}
 		for node, replicas := range k.nodes {
 			if i < len(replicas) {
-				awaited = slices.DeleteFunc(awaited, func(v string) bool { return v == replicas[i].Former })
-				if replicas[i].Kept {
-					heirs[replicas[i].Former] = node
+				awaited = slices.DeleteFunc(awaited, func(v string) bool { return v == replicas[i].PreviousID })
+				if replicas[i].Retained {
+					heirs[replicas[i].PreviousID] = node
 				}
 			}
 		}
@@ -159,7 +159,7 @@ func (l *leading) inherit(next *table, k *look) (changed bool) {
 		if since, ok := l.leaderless[i]; !ok {
 			l.leaderless[i] = time.Now()
 		} else if d := time.Since(since); len(awaited) == 0 || d > maxReturn || whole && d > shortReturn {
-			r.Voters, r.Cluster, r.Kept, changed = voters, l.member.Home().Cluster(), true, true
+			r.Voters, r.Cluster, r.Retained, changed = voters, l.member.Home().Cluster(), true, true
 			delete(l.leaderless, i)
 		}
 	}

@@ -17,13 +17,13 @@ func (l *leading) decide(ctx context.Context, t *table, k *look) {
 	for i, r := range t.Rows {
 		held[i] = slices.DeleteFunc(slices.Clone(r.Voters), func(v string) bool { return !k.lives(v) })
 		for node := range k.nodes { // also on behalf of a former home leader
-			if !r.isVoter(node) && k.hasReplica(node, i, r.Generation) {
+			if !r.isVoter(node) && k.hasReplica(node, i, r.Epoch) {
 				receiving[i] = append(receiving[i], node)
 			}
 		}
 	}
 	l.measure(t, k)
-	k.want = k.memory.Fit(held, k.staying(), t.Copies)
+	k.want = k.memory.Fit(held, k.staying(), t.ReplicationFactor)
 	for _, nodes := range k.want {
 		k.fitting = append(k.fitting, len(nodes))
 	}
@@ -39,7 +39,7 @@ func (l *leading) decide(ctx context.Context, t *table, k *look) {
 			if _, begun := l.filling[i]; slices.Contains(k.want[i], node) && !begun {
 				l.filling[i] = node
 			} else if l.filling[i] != node {
-				l.abandon(ctx, k, i, t.Rows[i].Generation, node)
+				l.abandon(ctx, k, i, t.Rows[i].Epoch, node)
 			}
 		}
 	}
@@ -66,14 +66,14 @@ func spreadLeaders(want [][]string, last []string) {
 // mustChange reports whether the next generation of a partition must begin now. If other nodes
 // shall hold the partition, it has them filled first.
 func (l *leading) mustChange(ctx context.Context, k *look, i int, r *row) bool {
-	if k.hasEnded(i, r.Generation) || slices.ContainsFunc(r.Voters, func(v string) bool { return !k.lives(v) }) {
+	if k.hasEnded(i, r.Epoch) || slices.ContainsFunc(r.Voters, func(v string) bool { return !k.lives(v) }) {
 		return true
 	}
-	if slices.ContainsFunc(r.Voters, func(v string) bool { return i < len(k.nodes[v]) && k.nodes[v][i].Begins }) {
+	if slices.ContainsFunc(r.Voters, func(v string) bool { return i < len(k.nodes[v]) && k.nodes[v][i].Starting }) {
 		delete(l.leaderless, i)
 		return false
 	}
-	leader := k.leader(i, r.Generation)
+	leader := k.leader(i, r.Epoch)
 	if leader != "" {
 		delete(l.leaderless, i)
 	} else if since, ok := l.leaderless[i]; !ok {
@@ -101,7 +101,7 @@ func (l *leading) mustChange(ctx context.Context, k *look, i int, r *row) bool {
 		}
 		return false
 	}
-	return k.memory.HasRoom(k.voters, i, node) && l.fill(ctx, k, leader, node, i, r.Generation)
+	return k.memory.HasRoom(k.voters, i, node) && l.fill(ctx, k, leader, node, i, r.Epoch)
 }
 
 // abandon makes a node drop a partition that it has begun to receive, and shall not hold any more.

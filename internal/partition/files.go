@@ -64,7 +64,7 @@ func (p *Partition) resume(m *membership.Member, next *row) (*group.Replica, err
 		return nil, fmt.Errorf("%w: its files are missing", group.ErrNoReplica)
 	}
 	files, id := p.files(newest), p.formerIdentity(m, newest)
-	if id == nil && newest == next.Generation && !group.HasStopped(files) {
+	if id == nil && newest == next.Epoch && !group.HasStopped(files) {
 		return p.Resume(p.identity(m, newest), m.Hub(), files)
 	}
 	if id == nil {

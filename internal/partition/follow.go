@@ -63,7 +63,7 @@ func (p *Partitions) follow(ctx context.Context, m *membership.Member) {
 				if t.Rows[i].isFormer(m) {
 					continue
 				}
-				if r := q.newest.Load(); r == nil || r.Generation < t.Rows[i].Generation {
+				if r := q.newest.Load(); r == nil || r.Epoch < t.Rows[i].Epoch {
 					following.Go(func() { q.follow(ctx, m, &t.Rows[i]) })
 				}
 			}
@@ -84,7 +84,7 @@ func (p *Partitions) follow(ctx context.Context, m *membership.Member) {
 func (p *Partition) follow(ctx context.Context, m *membership.Member, next *row) {
 	p.lock()
 	defer p.unlock()
-	if r := p.newest.Load(); r != nil && r.Generation >= next.Generation {
+	if r := p.newest.Load(); r != nil && r.Epoch >= next.Epoch {
 		return
 	}
 	p.begins.Store(time.Now().UnixNano())
@@ -103,14 +103,14 @@ func (p *Partition) follow(ctx context.Context, m *membership.Member, next *row)
 	isVoter, isFirst := next.isVoter(self), p.newest.Load() == nil
 	kept := uint64(0)
 	if isFirst {
-		kept = p.takeKept(m, isVoter && next.Kept)
+		kept = p.takeKept(m, isVoter && next.Retained)
 	}
-	if isVoter && kept >= next.Generation {
-		p.ended.Store(next.Generation)
+	if isVoter && kept >= next.Epoch {
+		p.ended.Store(next.Epoch)
 	}
 	isOnDisk := isFirst && kept == 0 && p.of.cfg.Dir != "" // a former process may have written files
-	isNew := next.isEmpty() && !next.Kept && kept != next.Generation &&
-		!(isOnDisk && (next.Begun || p.newestFiles() == next.Generation))
+	isNew := next.isEmpty() && !next.Retained && kept != next.Epoch &&
+		!(isOnDisk && (next.Started || p.newestFiles() == next.Epoch))
 	if !isVoter || isNew {
 		p.Forget()
 	}
@@ -118,24 +118,24 @@ func (p *Partition) follow(ctx context.Context, m *membership.Member, next *row)
 	var err error
 	if isVoter && isOnDisk && !isNew {
 		r, err = p.resume(m, next)
-		if r == nil && err == nil && p.newestFiles() == next.Generation {
-			p.ended.Store(next.Generation)
+		if r == nil && err == nil && p.newestFiles() == next.Epoch {
+			p.ended.Store(next.Epoch)
 		}
 	}
 	p.holds.Store(isVoter && err == nil)
 	p.newest.Store(next)
 	p.hint.Store(0)
 	p.askAgain()
-	if isVoter && r == nil && err == nil && p.ended.Load() != next.Generation {
-		r, err = p.Next(p.identity(m, next.Generation), m.Hub(), p.beginning(next, isNew))
+	if isVoter && r == nil && err == nil && p.ended.Load() != next.Epoch {
+		r, err = p.Next(p.identity(m, next.Epoch), m.Hub(), p.beginning(next, isNew))
 	}
-	if err != nil && !p.giveUp(next, fmt.Errorf("beginning generation %d: %w", next.Generation, err)) {
+	if err != nil && !p.giveUp(next, fmt.Errorf("beginning generation %d: %w", next.Epoch, err)) {
 		return
 	}
 	if r != nil {
 		m.RunFixed(r, next.Voters[0] == self)
 	}
-	p.removeFiles(next.Generation)
+	p.removeFiles(next.Epoch)
 	p.LeaderChanged()
 }
 
@@ -166,15 +166,15 @@ func (p *Partition) giveUp(r *row, reason error) bool {
 	}
 	p.Forget()
 	p.holds.Store(false)
-	p.ended.Store(r.Generation)
+	p.ended.Store(r.Epoch)
 	p.LeaderChanged()
 	return true
 }
 
 // beginning describes how a generation begins.
 func (p *Partition) beginning(next *row, isNew bool) group.Generation {
-	from := group.Generation{LogPosition: next.Begin, Empty: isNew,
-		Files: p.files(next.Generation)}
+	from := group.Generation{LogPosition: next.Start, Empty: isNew,
+		Files: p.files(next.Epoch)}
 	for _, v := range next.Voters {
 		from.Voters = append(from.Voters, raft.Server{ID: serverOf(v), Address: raft.ServerAddress(serverOf(v))})
 	}
@@ -188,12 +188,12 @@ func (p *Partition) inGeneration(ctx context.Context, generation uint64, f func(
 	for began := time.Now(); ; wait.Pause(ctx, behindPause) {
 		p.lock()
 		r := p.newest.Load()
-		if r != nil && r.Generation == generation {
+		if r != nil && r.Epoch == generation {
 			defer p.unlock()
 			return f()
 		}
 		p.unlock()
-		if r != nil && r.Generation > generation || ctx.Err() != nil || time.Since(began) > maxBehind {
+		if r != nil && r.Epoch > generation || ctx.Err() != nil || time.Since(began) > maxBehind {
 			return errGeneration
 		}
 	}

@@ -82,7 +82,7 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	l.looked.finish(number, look.missing(t))
 	l.leaving.looked(number, look)
 	l.member.Roster.SetPartitions(look.rows(t))
-	next := &table{Copies: t.Copies, Rows: slices.Clone(t.Rows)}
+	next := &table{ReplicationFactor: t.ReplicationFactor, Rows: slices.Clone(t.Rows)}
 	inherited := l.inherit(next, look)
 	changed := l.change(ctx, next, look) || inherited
 	begun := l.cfg.Dir != "" && look.setBegun(next)
@@ -131,11 +131,11 @@ func (l *leading) firstTable(living []placement.Member) *table {
 	case len(living) > fewNodes:
 		count = Most
 	}
-	t := &table{Copies: min(max(wanted.Copies, 1), MaxCopies), Rows: make([]row, count)}
-	want := placement.Assign(make([][]string, count), living, t.Copies)
+	t := &table{ReplicationFactor: min(max(wanted.Copies, 1), MaxCopies), Rows: make([]row, count)}
+	want := placement.Assign(make([][]string, count), living, t.ReplicationFactor)
 	spreadLeaders(want, nil)
 	for i := range t.Rows {
-		t.Rows[i].Row = placement.Row{Generation: 1, Voters: want[i], Begin: emptyAt(1)}
+		t.Rows[i].Row = placement.Row{Epoch: 1, Voters: want[i], Start: emptyAt(1)}
 		t.Rows[i].Cluster = l.member.Home().Cluster()
 	}
 	return t

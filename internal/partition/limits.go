@@ -37,18 +37,18 @@ func (l *leading) measure(t *table, k *look) {
 	raise := func(to *int64, reported int64) { *to = max(*to, min(reported, placement.MaxBytes)) }
 	for i, r := range t.Rows {
 		u := &k.usage[i]
-		if u.Limit = r.Limits.Entries; i < len(l.usage) && k.leader(i, r.Generation) == "" {
+		if u.Limit = r.Limits.Entries; i < len(l.usage) && k.leader(i, r.Epoch) == "" {
 			u.Used, u.Pinned = l.usage[i].Used, l.usage[i].Pinned // the copies may be reading their files
-		} else if k.leader(i, r.Generation) == "" {
+		} else if k.leader(i, r.Epoch) == "" {
 			raise(&u.Used, r.Used)
 		}
 		for node, copies := range k.nodes {
-			if i < len(copies) && copies[i].Replica && r.isVoter(node) {
+			if i < len(copies) && copies[i].Present && r.isVoter(node) {
 				raise(&u.Used, copies[i].Used)
 				raise(&u.Pinned, copies[i].Pinned)
 				raise(&u.Needed, copies[i].Needed)
-				raise(&u.Enforced, copies[i].Enforced)
-				k.evicts[i] = k.evicts[i] || copies[i].Evicts
+				raise(&u.Enforced, copies[i].Limit)
+				k.evicts[i] = k.evicts[i] || copies[i].Evicting
 			}
 		}
 	}
@@ -67,14 +67,14 @@ func (k *look) setLimits(next *table) (changed bool) {
 		old := next.Rows[i].Limits
 		now := limits{entries, math.MaxInt64, k.memory.CanGrow(holders, i, placement.Usage{Limit: entries}.Next())}
 		for _, node := range holders[i] {
-			largest := old.Largest
+			largest := old.MaxLogEntry
 			if share, ok := k.shares[node]; ok {
 				largest = group.NewBudget(share, true, false).LogLimit
 			}
-			now.Largest = min(now.Largest, largest)
+			now.MaxLogEntry = min(now.MaxLogEntry, largest)
 		}
-		if now.Largest <= old.Largest+old.Largest/16 {
-			now.Largest = min(now.Largest, old.Largest)
+		if now.MaxLogEntry <= old.MaxLogEntry+old.MaxLogEntry/16 {
+			now.MaxLogEntry = min(now.MaxLogEntry, old.MaxLogEntry)
 		}
 		if used := k.usage[i].Used; max(used-next.Rows[i].Used, next.Rows[i].Used-used) > entries/8 {
 			next.Rows[i].Used, changed = used, true
@@ -97,9 +97,9 @@ func (k *look) describeMemory(t *table, rows []monitor.Partition) {
 	for i, r := range t.Rows {
 		u := k.usage[i]
 		rows[i].Full = 2*calm >= len(rows) && k.evicts[i] ||
-			2*roomy >= len(rows) && u.Used > 0 && u.IsFull() && !r.Limits.Grows
+			2*roomy >= len(rows) && u.Used > 0 && u.IsFull() && !r.Limits.CanGrow
 		rows[i].OutOfMemory = k.fitting[i] < rows[i].DesiredReplicas
-		if n := r.Voters[0]; t.Copies == 1 && u.Pinned > k.capacity[n]/64 {
+		if n := r.Voters[0]; t.ReplicationFactor == 1 && u.Pinned > k.capacity[n]/64 {
 			others := slices.DeleteFunc(slices.Clone(k.staying()), func(m placement.Member) bool { return m.ID == n })
 			rows[i].OutOfMemory = len(others) > 0 && k.memory.Fit(k.voters, others, 1)[i][0] == n
 		}

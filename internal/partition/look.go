@@ -16,13 +16,13 @@ type look struct {
 	members  *health.Table
 	living   []placement.Member // the nodes that are well, and the slow ones that are needed
 	slow     []string
-	apart    []string                 // the nodes that should not lead, because another node does not reach them
-	nodes    map[string][]health.Copy // the replicas of each living node
-	shares   map[string]int64         // the memory of each living node, in bytes
-	waits    bool                     // a replicated map has not made room for the partitions yet
-	draining []string                 // the living nodes that are about to close
-	want     [][]string               // the nodes that shall hold each partition
-	change   []int                    // the partitions whose next generation must begin
+	apart    []string                    // the nodes that should not lead, because another node does not reach them
+	nodes    map[string][]health.Replica // the replicas of each living node
+	shares   map[string]int64            // the memory of each living node, in bytes
+	waits    bool                        // a replicated map has not made room for the partitions yet
+	draining []string                    // the living nodes that are about to close
+	want     [][]string                  // the nodes that shall hold each partition
+	change   []int                       // the partitions whose next generation must begin
 
 	memory   *placement.Memory
 	capacity map[string]int64 // the part of each share that is for entries
@@ -35,26 +35,26 @@ type look struct {
 // newLook reads the table of the members. needed has the server IDs of the slow members that count
 // as living.
 func newLook(members *health.Table, needed []string) *look {
-	k := &look{members: members, nodes: make(map[string][]health.Copy), shares: make(map[string]int64)}
+	k := &look{members: members, nodes: make(map[string][]health.Replica), shares: make(map[string]int64)}
 	for _, row := range members.Rows {
-		if row.Health > health.Slow || row.Report == nil || row.Report.Holdings.Process == 0 {
+		if row.Health > health.Slow || row.Report == nil || row.Report.Partitions.Process == 0 {
 			continue
 		}
-		h := &row.Report.Holdings
+		h := &row.Report.Partitions
 		id := holderID(raft.ServerID(row.NodeID), h.Process)
 		if row.Health == health.Slow {
 			if k.slow = append(k.slow, id); !slices.Contains(needed, row.NodeID) {
 				continue
 			}
 		}
-		if k.living = append(k.living, placement.Member{ID: id, Zone: row.Zone}); h.Drains {
+		if k.living = append(k.living, placement.Member{ID: id, Zone: row.Zone}); h.Draining {
 			k.draining = append(k.draining, id)
 		}
-		if row.Apart {
+		if row.BadLink {
 			k.apart = append(k.apart, id)
 		}
 		if row.Fresh {
-			k.nodes[id], k.shares[id], k.waits = h.Copies, h.Share, k.waits || h.Waits
+			k.nodes[id], k.shares[id], k.waits = h.Replicas, h.Budget, k.waits || h.BudgetPending
 		}
 	}
 	return k
@@ -69,14 +69,14 @@ func (k *look) needed(t *table) (servers []string) {
 	t, urgent := cmp.Or(t, new(table)), false
 	for i, r := range t.Rows {
 		others := slices.DeleteFunc(slices.Clone(r.Voters), func(v string) bool {
-			return i >= len(k.nodes[v]) || k.nodes[v][i].Generation == r.Generation && !k.nodes[v][i].Replica
+			return i >= len(k.nodes[v]) || k.nodes[v][i].Epoch == r.Epoch && !k.nodes[v][i].Present
 		})
 		urgent = urgent || len(others) < len(r.Voters) && placement.Survives(r.Voters, others)
 	}
 	for _, node := range k.slow {
-		copies := k.members.Row(string(serverOf(node))).Report.Holdings.Copies
+		copies := k.members.Row(string(serverOf(node))).Report.Partitions.Replicas
 		holds := slices.ContainsFunc(t.Rows, func(r row) bool { return r.isVoter(node) }) ||
-			slices.ContainsFunc(copies, func(c health.Copy) bool { return c.Kept })
+			slices.ContainsFunc(copies, func(c health.Replica) bool { return c.Retained })
 		if holds && !urgent || len(k.draining) == len(k.living) {
 			servers = append(servers, string(serverOf(node)))
 		}
@@ -90,7 +90,7 @@ func (k *look) detour(t *table) {
 		isCutOff := func(n string) bool { return slices.Contains(k.apart, n) && !r.isVoter(n) }
 		for _, m := range k.staying() {
 			at := slices.IndexFunc(k.want[i], isCutOff)
-			if at >= 0 && slices.Contains(k.slow, k.leader(i, r.Generation)) &&
+			if at >= 0 && slices.Contains(k.slow, k.leader(i, r.Epoch)) &&
 				!slices.Contains(slices.Concat(k.apart, k.want[i]), m.ID) {
 				k.want[i][at] = m.ID
 			}
@@ -112,7 +112,7 @@ func (k *look) staying() []placement.Member {
 // isGone reports whether a process has ended with its copies, or the cluster has removed its node.
 func (k *look) isGone(holder string) bool {
 	row := k.members.Row(string(serverOf(holder)))
-	process := cmp.Or(row.Report, new(health.Report)).Holdings.Process
+	process := cmp.Or(row.Report, new(health.Report)).Partitions.Process
 	return !row.IsMember() || row.Health == health.Gone && !keepsFiles(holder) ||
 		process != 0 && holderID(serverOf(holder), process) != holder
 }
@@ -124,7 +124,7 @@ func (k *look) lives(node string) bool {
 // leader returns the node that leads a generation of a partition, "" if none does.
 func (k *look) leader(partition int, generation uint64) string {
 	for node, replicas := range k.nodes {
-		if partition < len(replicas) && replicas[partition].Leads && replicas[partition].Generation == generation {
+		if partition < len(replicas) && replicas[partition].IsLeader && replicas[partition].Epoch == generation {
 			return node
 		}
 	}
@@ -136,9 +136,9 @@ func (k *look) missing(t *table) string {
 	for i, r := range t.Rows {
 		switch {
 		case len(r.Voters) < len(k.want[i]) ||
-			slices.ContainsFunc(r.Voters, func(v string) bool { return !k.hasReplica(v, i, r.Generation) }):
+			slices.ContainsFunc(r.Voters, func(v string) bool { return !k.hasReplica(v, i, r.Epoch) }):
 			return fmt.Sprintf("partition %d has fewer than %d copies", i, len(k.want[i]))
-		case k.leader(i, r.Generation) == "":
+		case k.leader(i, r.Epoch) == "":
 			return fmt.Sprintf("partition %d has no leader", i)
 		}
 	}
@@ -147,7 +147,7 @@ func (k *look) missing(t *table) string {
 
 func (k *look) hasReplica(node string, partition int, generation uint64) bool {
 	replicas := k.nodes[node]
-	return partition < len(replicas) && replicas[partition].Replica && replicas[partition].Generation == generation
+	return partition < len(replicas) && replicas[partition].Present && replicas[partition].Epoch == generation
 }
 
 // setBegun records which generations that begin without entries have a leader, and so may have got
@@ -158,8 +158,8 @@ func (k *look) hasReplica(node string, partition int, generation uint64) bool {
 func (k *look) setBegun(next *table) (changed bool) {
 	for i := range next.Rows {
 		r := &next.Rows[i]
-		if r.isEmpty() && !r.Begun && k.leader(i, r.Generation) != "" {
-			r.Begun, changed = true, true
+		if r.isEmpty() && !r.Started && k.leader(i, r.Epoch) != "" {
+			r.Started, changed = true, true
 		}
 	}
 	return changed
@@ -169,7 +169,7 @@ func (k *look) setBegun(next *table) (changed bool) {
 // again, so the next generation must begin.
 func (k *look) hasEnded(partition int, generation uint64) bool {
 	for _, replicas := range k.nodes {
-		if partition < len(replicas) && replicas[partition].Halted && replicas[partition].Generation == generation {
+		if partition < len(replicas) && replicas[partition].Sealed && replicas[partition].Epoch == generation {
 			return true
 		}
 	}

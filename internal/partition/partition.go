@@ -73,7 +73,7 @@ func (p *Partition) leader() (forward.Leader, bool) {
 	if m == nil || r == nil {
 		return forward.Leader{}, false
 	}
-	from := origin{p, m, r.Generation}
+	from := origin{p, m, r.Epoch}
 	if l, ok := p.KnownLeader(); ok {
 		return forward.Leader{Addr: l.Addr, Incarnation: l.Incarnation, Origin: from}, true
 	}

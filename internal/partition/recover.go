@@ -85,7 +85,7 @@ func (p *Partition) keep() bool {
 	if _, err := p.Stop(nil); errors.Is(err, group.ErrNoReplica) {
 		return false // any other error comes back when the home leader asks for the report
 	}
-	p.leaveCluster(newest.Generation)
+	p.leaveCluster(newest.Epoch)
 	return true
 }
 

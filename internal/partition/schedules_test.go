@@ -129,7 +129,7 @@ func (p *process) ask(a ask, generation uint64, nodes ...string) answer {
 // learn makes nodes follow a row.
 func learn(r placement.Row, nodes ...*process) {
 	for _, p := range nodes {
-		p.follow(p.Context(), p.member, &row{Row: r, Limits: limits{Entries: 1 << 20, Largest: 1 << 18}})
+		p.follow(p.Context(), p.member, &row{Row: r, Limits: limits{Entries: 1 << 20, MaxLogEntry: 1 << 18}})
 	}
 }
 
@@ -156,11 +156,11 @@ func (p *process) wantEntries(n int) {
 // move moves the partition from a to b, up to the next row. It returns that row.
 func move(a, b *process, r placement.Row) placement.Row {
 	a.Helper()
-	b.ask(askReceive, r.Generation)
-	for !a.ask(askAdd, r.Generation, b.id()).Ready {
+	b.ask(askReceive, r.Epoch)
+	for !a.ask(askAdd, r.Epoch, b.id()).Ready {
 		time.Sleep(time.Millisecond)
 	}
-	reports := []placement.Report{a.ask(askHalt, r.Generation, b.id()).Report, b.ask(askHalt, r.Generation).Report}
+	reports := []placement.Report{a.ask(askHalt, r.Epoch, b.id()).Report, b.ask(askHalt, r.Epoch).Report}
 	next, ok := r.Next([]string{b.id()}, reports)
 	if !ok || !slices.Equal(next.Voters, []string{b.id()}) {
 		a.Fatalf("the next row is %+v, %v", next, ok)
@@ -169,7 +169,7 @@ func move(a, b *process, r placement.Row) placement.Row {
 }
 
 func firstRow(voters ...*process) placement.Row {
-	r := placement.Row{Generation: 1, Begin: emptyAt(1)}
+	r := placement.Row{Epoch: 1, Start: emptyAt(1)}
 	for _, p := range voters {
 		r.Voters = append(r.Voters, p.id())
 	}
@@ -200,11 +200,11 @@ func TestCopyThatWasReportedStays(t *testing.T) {
 func TestGenerationEndsWithItsFirstReplica(t *testing.T) {
 	l := &leading{leaderless: make(map[int]time.Time), filling: map[int]string{0: "c"}}
 	k := &look{living: []placement.Member{{ID: "a"}, {ID: "c"}}, want: [][]string{{"c"}}}
-	k.nodes = map[string][]health.Copy{
-		"a": {{Generation: 3, Replica: true, Leads: true, Used: 1}}, // for which c has no room
-		"c": {{Generation: 3, Halted: true}},
+	k.nodes = map[string][]health.Replica{
+		"a": {{Epoch: 3, Present: true, IsLeader: true, Used: 1}}, // for which c has no room
+		"c": {{Epoch: 3, Sealed: true}},
 	}
-	if !l.mustChange(t.Context(), k, 0, &row{Row: placement.Row{Generation: 3, Voters: []string{"a"}}}) {
+	if !l.mustChange(t.Context(), k, 0, &row{Row: placement.Row{Epoch: 3, Voters: []string{"a"}}}) {
 		t.Error("the next generation does not begin")
 	}
 }
@@ -223,7 +223,7 @@ func TestRestartBeforeTheNextRow(t *testing.T) {
 		learn(first, b)
 		learn(next, b)
 		b.wantStopped("")
-		if s := b.status(); s.Replica || !s.Halted || !b.ask(askHalt, next.Generation).Missing {
+		if s := b.status(); s.Present || !s.Sealed || !b.ask(askHalt, next.Epoch).Missing {
 			t.Errorf("b has no entries, and says to the home leader: %+v", s)
 		}
 	})
@@ -245,7 +245,7 @@ func TestDamagedCopy(t *testing.T) {
 			a := start(t, &net, "a:1", t.TempDir())
 			for generation := uint64(1); ; generation++ {
 				r := firstRow(a)
-				r.Generation, r.Begin = generation, emptyAt(generation)
+				r.Epoch, r.Start = generation, emptyAt(generation)
 				learn(r, a)
 				a.set("1", "2", "3")
 				end, files := a.Replica().End(), a.listFiles(generation)
@@ -257,7 +257,7 @@ func TestDamagedCopy(t *testing.T) {
 					t.Fatal(err)
 				}
 				a.restart()
-				a.follow(t.Context(), a.member, &row{Row: r, Begun: true})
+				a.follow(t.Context(), a.member, &row{Row: r, Started: true})
 				a.wantStopped("")
 				says := a.ask(askHalt, generation)
 				last := says.Report.End()
@@ -337,9 +337,9 @@ func TestReplicaEndsLate(t *testing.T) {
 		a.set("1", "2", "3")
 		end := a.Replica().End()
 		learn(placement.Row{
-			Generation: 2,
-			Voters:     first.Voters,
-			Begin:      end,
+			Epoch:  2,
+			Voters: first.Voters,
+			Start:  end,
 		}, a)
 		a.wantStopped("")
 		a.set("4")
@@ -352,12 +352,12 @@ func TestReplicaEndsLate(t *testing.T) {
 func TestNodesThatCloseTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := start(t, new(rpctest.Net), "a:1", "")
-		placed := &table{Copies: MaxCopies, Rows: make([]row, MaxCopies)}
+		placed := &table{ReplicationFactor: MaxCopies, Rows: make([]row, MaxCopies)}
 		l := &a.of.leaving
 		l.reset()
 		l.stay = []string{"other"}
 		for i := range placed.Rows {
-			placed.Rows[i].Generation = 1
+			placed.Rows[i].Epoch = 1
 			for n := range i + 1 {
 				id := holderID(raft.ServerID(transport.Address(fmt.Sprintf("n%d%d:1", i+1, n), 1)), 1)
 				placed.Rows[i].Voters = append(placed.Rows[i].Voters, id)
@@ -385,10 +385,10 @@ func TestNodesThatCloseTogether(t *testing.T) {
 // noReport has nothing to say to the home leader.
 type noReport struct{}
 
-func (noReport) Figures() *health.Figures       { return nil }
-func (noReport) Holdings() health.Holdings      { return health.Holdings{} }
-func (noReport) DiskWait() (_, _ time.Duration) { return 0, 0 }
-func (noReport) Journal() *eventlog.Journal     { return eventlog.New(0) }
+func (noReport) Figures() *health.Stats            { return nil }
+func (noReport) ReplicaStats() health.ReplicaStats { return health.ReplicaStats{} }
+func (noReport) DiskWait() (_, _ time.Duration)    { return 0, 0 }
+func (noReport) Journal() *eventlog.Journal        { return eventlog.New(0) }
 
 // The schedule: a slow node has the last copy of one partition, and a copy of another one dies. The
 // second partition must not wait for the slow node.
@@ -396,7 +396,7 @@ func TestFailoverComesBeforeSlowNode(t *testing.T) {
 	members := new(health.Table)
 	for id, state := range map[string]health.Health{"slow": health.Slow, "well": health.Well} {
 		r := health.Row{Health: state, Fresh: true, Report: new(health.Report)}
-		r.NodeID, r.Report.Holdings = id, health.Holdings{Process: 1, Copies: []health.Copy{{}, {Replica: true}}}
+		r.NodeID, r.Report.Partitions = id, health.ReplicaStats{Process: 1, Replicas: []health.Replica{{}, {Present: true}}}
 		members.Rows = append(members.Rows, r)
 	}
 	placed := &table{Rows: make([]row, 2)}

@@ -159,7 +159,7 @@ func (p *Partition) abandon(ctx context.Context, m *membership.Member, it *item)
 // everything, apart from the latest entries.
 func (p *Partition) add(generation uint64, nodes []string) (ready bool, err error) {
 	newest, r := p.newest.Load(), p.Replica()
-	if newest == nil || newest.Generation != generation || r == nil || !r.IsLeader() || len(nodes) != 1 {
+	if newest == nil || newest.Epoch != generation || r == nil || !r.IsLeader() || len(nodes) != 1 {
 		return false, errNotLeader
 	}
 	return r.Feed(raft.Server{
@@ -191,7 +191,7 @@ func (p *Partitions) leave(node string) response {
 		all = append(all, t.Rows[i].Voters)
 	}
 	for _, voters := range all {
-		moves := len(voters) > t.Copies // see withFiles
+		moves := len(voters) > t.ReplicationFactor // see withFiles
 		if slices.Contains(voters, node) && (moves || !placement.Survives(voters, l.stay)) {
 			r.Only++
 		}

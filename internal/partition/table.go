@@ -49,20 +49,20 @@ func emptyAt(generation uint64) command.LogPosition {
 
 // table says who holds the partitions.
 type table struct {
-	Copies int // that the user wants of each partition
-	Rows   []row
+	ReplicationFactor int // that the user wants of each partition
+	Rows              []row
 }
 
 // row is the row of one partition.
 type row struct {
 	placement.Row
-	Cluster transport.ClusterID // in which the voters have their IDs
-	Kept    bool                // the entries come from a former cluster
-	Limits  limits
-	Used    int64     // about the size of the entries, for a home leader to which no copy has reported yet
-	Begun   bool      // with data directories: a voter without files has lost them, see look.setBegun
-	Lost    int       // how often the partition has lost all copies, and has begun again without entries
-	LostAt  time.Time // when that last happened
+	Cluster  transport.ClusterID // in which the voters have their IDs
+	Retained bool                // the entries come from a former cluster
+	Limits   limits
+	Used     int64     // about the size of the entries, for a home leader to which no copy has reported yet
+	Started  bool      // with data directories: a voter without files has lost them, see look.setBegun
+	Lost     int       // how often the partition has lost all copies, and has begun again without entries
+	LostAt   time.Time // when that last happened
 }
 
 // A copy belongs to one process: its server ID, and a number. Without a data directory, each
@@ -92,7 +92,7 @@ func addressOf(holder string) (addr string, incarnation transport.Incarnation, e
 }
 
 // isEmpty reports whether the generation begins without entries.
-func (r *row) isEmpty() bool { return r.Begin == emptyAt(r.Generation) }
+func (r *row) isEmpty() bool { return r.Start == emptyAt(r.Epoch) }
 
 // tableMap is the record in the home group that has the table.
 type tableMap struct {
@@ -167,8 +167,8 @@ const (
 
 // check returns an error if this node cannot go by the table.
 func (t *table) check() error {
-	if t.Copies < 1 || t.Copies > MaxCopies || len(t.Rows) == 0 || len(t.Rows) > Most {
-		return fmt.Errorf("%d partitions with %d copies each", len(t.Rows), t.Copies)
+	if t.ReplicationFactor < 1 || t.ReplicationFactor > MaxCopies || len(t.Rows) == 0 || len(t.Rows) > Most {
+		return fmt.Errorf("%d partitions with %d copies each", len(t.Rows), t.ReplicationFactor)
 	}
 	for i := range t.Rows {
 		if err := t.Rows[i].check(); err != nil {
@@ -179,10 +179,10 @@ func (t *table) check() error {
 }
 
 func (r *row) check() error {
-	if r.Generation < 1 || r.Generation > maxGeneration || r.Begin.Term > maxTerm || r.Begin.Index > maxIndex ||
+	if r.Epoch < 1 || r.Epoch > maxGeneration || r.Start.Term > maxTerm || r.Start.Index > maxIndex ||
 		r.Lost < 0 || r.Limits.Entries < 0 || r.Limits.Entries > 4*placement.MaxBytes ||
-		r.Limits.Largest < 0 || !isDate(r.LostAt) {
-		return fmt.Errorf("generation %d begins at %v, with the limits %v", r.Generation, r.Begin, r.Limits)
+		r.Limits.MaxLogEntry < 0 || !isDate(r.LostAt) {
+		return fmt.Errorf("generation %d begins at %v, with the limits %v", r.Epoch, r.Start, r.Limits)
 	}
 	if len(r.Voters) == 0 || len(r.Voters) > MaxCopies {
 		return fmt.Errorf("%d voters", len(r.Voters))
@@ -226,9 +226,9 @@ func (m *tableMap) store(ctx context.Context, old uint64, t *table) error {
 
 // limits bounds the memory of a partition on each node.
 type limits struct {
-	Entries int64 // in bytes
-	Largest int64 // the size of the largest log entry
-	Grows   bool  // the partition can get more for its entries
+	Entries     int64 // in bytes
+	MaxLogEntry int64 // the size of the largest log entry
+	CanGrow     bool  // the partition can get more for its entries
 }
 
 // isHeldBy reports whether a voter has the server ID of a node.

@@ -23,9 +23,9 @@ func TestNodeKeepsTheLastGoodTable(t *testing.T) {
 		x := start(t, &net, "a:1", "")
 		home, sequence := x.of.cfg.Home, uint64(0)
 		write := func(spoil func(*table)) {
-			next := table{Copies: 1, Rows: make([]row, Fewest)}
+			next := table{ReplicationFactor: 1, Rows: make([]row, Fewest)}
 			for i := range next.Rows {
-				next.Rows[i].Row = placement.Row{Generation: 1, Voters: []string{x.id()}, Begin: emptyAt(1)}
+				next.Rows[i].Row = placement.Row{Epoch: 1, Voters: []string{x.id()}, Start: emptyAt(1)}
 				next.Rows[i].LostAt = time.Unix(0, 0)
 			}
 			spoil(&next)
@@ -55,7 +55,7 @@ func TestNodeKeepsTheLastGoodTable(t *testing.T) {
 		}
 		for name, spoil := range map[string]func(*table){
 			"no partitions":        func(t *table) { t.Rows = nil },
-			"no copies":            func(t *table) { t.Copies = 0 },
+			"no copies":            func(t *table) { t.ReplicationFactor = 0 },
 			"twice the partitions": func(t *table) { t.Rows = append(t.Rows, t.Rows...) },
 			"no voters":            func(t *table) { t.Rows[3].Voters = nil },
 			"a voter without ID":   func(t *table) { t.Rows[3].Voters = []string{""} },
@@ -63,9 +63,9 @@ func TestNodeKeepsTheLastGoodTable(t *testing.T) {
 				t.Rows[3].Voters = []string{"a\nb:1/0000000000000001#0000000000000001"}
 			},
 			"one voter twice":     func(t *table) { t.Rows[3].Voters = []string{x.id(), x.id()} },
-			"the last generation": func(t *table) { t.Rows[3].Generation = math.MaxUint64 },
-			"the last log entry":  func(t *table) { t.Rows[3].Begin.Index = math.MaxUint64 },
-			"negative limits":     func(t *table) { t.Rows[3].Limits.Largest = -1 },
+			"the last generation": func(t *table) { t.Rows[3].Epoch = math.MaxUint64 },
+			"the last log entry":  func(t *table) { t.Rows[3].Start.Index = math.MaxUint64 },
+			"negative limits":     func(t *table) { t.Rows[3].Limits.MaxLogEntry = -1 },
 			"the year 10000":      func(t *table) { t.Rows[3].LostAt = time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC) },
 		} {
 			write(spoil)

@@ -72,10 +72,10 @@ func (w *world) Table() *health.Table {
 	t := new(health.Table)
 	for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
 		n := w.nodes[name]
-		row := health.Row{Health: w.health[name], Apart: name == w.apart, Fresh: true,
-			Report: &health.Report{Holdings: n.of.Holdings()}}
+		row := health.Row{Health: w.health[name], BadLink: name == w.apart, Fresh: true,
+			Report: &health.Report{Partitions: n.of.ReplicaStats()}}
 		row.NodeID, row.Role = string(serverOf(n.id())), monitor.RoleFollower
-		row.Report.Holdings.Drains = name == w.drains
+		row.Report.Partitions.Draining = name == w.drains
 		t.Rows = append(t.Rows, row)
 	}
 	return t
@@ -94,11 +94,11 @@ func (w *world) do(verb string, args []string) []string {
 		}
 		return nil
 	case verb == "place":
-		first := row{Row: firstRow(), Limits: limits{Entries: 1 << 18, Largest: 1 << 16}}
+		first := row{Row: firstRow(), Limits: limits{Entries: 1 << 18, MaxLogEntry: 1 << 16}}
 		for _, name := range args {
 			first.Voters = append(first.Voters, w.nodes[name].id())
 		}
-		if err := w.home.of.table.store(w.t.Context(), 0, &table{Copies: len(args), Rows: []row{first}}); err != nil {
+		if err := w.home.of.table.store(w.t.Context(), 0, &table{ReplicationFactor: len(args), Rows: []row{first}}); err != nil {
 			w.t.Fatal(err)
 		}
 	case verb == "write":
@@ -159,9 +159,9 @@ func (w *world) start(name string) {
 func (w *world) follow() {
 	t, _, _ := w.home.of.table.load()
 	r := &t.Rows[0]
-	if r.Generation != w.followed {
-		w.followed = r.Generation
-		w.say("table: generation %d on %.1s%s", r.Generation, r.Voters,
+	if r.Epoch != w.followed {
+		w.followed = r.Epoch
+		w.say("table: generation %d on %.1s%s", r.Epoch, r.Voters,
 			map[bool]string{true: ", without entries"}[r.isEmpty()])
 	}
 	for _, stands := range []bool{false, true} {

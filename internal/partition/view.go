@@ -22,13 +22,13 @@ func (k *look) rows(t *table) []monitor.Partition {
 	for i, r := range t.Rows {
 		rows[i] = monitor.Partition{
 			ID:              i,
-			Leader:          k.leader(i, r.Generation),
-			DesiredReplicas: min(t.Copies, len(k.staying())),
+			Leader:          k.leader(i, r.Epoch),
+			DesiredReplicas: min(t.ReplicationFactor, len(k.staying())),
 			LossCount:       r.Lost,
 			LostAt:          r.LostAt,
 		}
 		for _, v := range r.Voters {
-			if k.hasReplica(v, i, r.Generation) {
+			if k.hasReplica(v, i, r.Epoch) {
 				rows[i].Replicas = append(rows[i].Replicas, string(serverOf(v)))
 			}
 		}
@@ -42,18 +42,18 @@ func (k *look) rows(t *table) []monitor.Partition {
 	return rows
 }
 
-// Holdings describes this node's copies to the home leader. If there are no partitions yet, the
+// ReplicaStats describes this node's copies to the home leader. If there are no partitions yet, the
 // node makes room for them.
-func (p *Partitions) Holdings() health.Holdings {
+func (p *Partitions) ReplicaStats() health.ReplicaStats {
 	m := p.member.Load()
 	if m == nil {
-		return health.Holdings{}
+		return health.ReplicaStats{}
 	}
 	p.takeShare()
 	share := p.share()
-	h := health.Holdings{Process: p.process(m), Share: share, Waits: share < p.cfg.Budget, Drains: m.IsOut()}
+	h := health.ReplicaStats{Process: p.process(m), Budget: share, BudgetPending: share < p.cfg.Budget, Draining: m.IsOut()}
 	for _, part := range p.All() {
-		h.Copies = append(h.Copies, part.status())
+		h.Replicas = append(h.Replicas, part.status())
 		if replica := part.Replica(); replica != nil {
 			m.LimitFixed(replica) // again, because a new leader may have missed it
 		}
@@ -62,28 +62,28 @@ func (p *Partitions) Holdings() health.Holdings {
 }
 
 // status describes this node's replica.
-func (p *Partition) status() health.Copy {
+func (p *Partition) status() health.Replica {
 	since, newest, r := p.begins.Load(), p.newest.Load(), p.Replica()
 	begins := since != 0 && time.Since(time.Unix(0, since)) < maxBegin
 	if newest == nil {
 		former, kept := p.heritage()
-		return health.Copy{Begins: begins, Former: former, Kept: kept}
+		return health.Replica{Starting: begins, PreviousID: former, Retained: kept}
 	}
 	account := p.State.Account()
 	if account.BudgetOf == "" { // no limit has been logged yet
 		account.Limit = 0
 	}
-	return health.Copy{
-		Generation: newest.Generation,
-		Begins:     begins,
-		Replica:    r != nil || p.holds.Load(),
-		Halted:     p.ended.Load() == newest.Generation,
-		Leads:      r != nil && r.IsLeader(),
-		Entries:    account.Entries,
-		Used:       account.Used,
-		Pinned:     account.Pinned,
-		Needed:     p.demand.needed.Load(),
-		Enforced:   max(account.Limit, p.Budget().Entries),
-		Evicts:     p.demand.evicts(account),
+	return health.Replica{
+		Epoch:    newest.Epoch,
+		Starting: begins,
+		Present:  r != nil || p.holds.Load(),
+		Sealed:   p.ended.Load() == newest.Epoch,
+		IsLeader: r != nil && r.IsLeader(),
+		Entries:  account.Entries,
+		Used:     account.Used,
+		Pinned:   account.Pinned,
+		Needed:   p.demand.needed.Load(),
+		Limit:    max(account.Limit, p.Budget().Entries),
+		Evicting: p.demand.evicts(account),
 	}
 }

@@ -157,7 +157,7 @@ func (m *model) decide(s *state, emit func(string, *state, string)) {
 		}
 		if r, ok := m.next(row, want.names(), reports); ok {
 			next := *s
-			next.decided = decision{s.newest, setOf(r.Voters), s.withEnd(r.Begin)}
+			next.decided = decision{s.newest, setOf(r.Voters), s.withEnd(r.Start)}
 			emit(m.say("a home leader that wants %v chooses %v", want, next.decided.voters), &next, "")
 		}
 	}

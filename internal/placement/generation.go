@@ -71,10 +71,10 @@ func (r Row) Next(want []string, reports []Report) (Row, bool) {
 	if !known {
 		return Row{}, false
 	}
-	next := Row{Generation: r.Generation + 1, Begin: begin}
+	next := Row{Epoch: r.Epoch + 1, Start: begin}
 	for _, n := range slices.Concat(want, r.Voters) {
 		has := slices.ContainsFunc(reports, func(p Report) bool {
-			return p.Node == n && !p.NoState && p.Has(begin)
+			return p.Node == n && !p.NoSnapshot && p.Has(begin)
 		})
 		if has && len(next.Voters) < len(want) && !slices.Contains(next.Voters, n) {
 			next.Voters = append(next.Voters, n)

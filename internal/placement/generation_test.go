@@ -225,7 +225,7 @@ func (s *state) reports(from nodes) (Row, []Report) {
 		}
 		reports = append(reports, p)
 	}
-	return Row{Generation: uint64(s.newest), Voters: s.voters[s.newest].names()}, reports
+	return Row{Epoch: uint64(s.newest), Voters: s.voters[s.newest].names()}, reports
 }
 
 // apply makes a node apply a row.
@@ -278,7 +278,7 @@ func TestModelFindsMistakes(t *testing.T) {
 			return r.Next(want, reports[:1])
 		}},
 		"one of three voters has stopped": {three, func(r Row, want []string, reports []Report) (Row, bool) {
-			return Row{r.Generation, []string{reports[0].Node}, r.Begin}.Next(want, reports[:1])
+			return Row{r.Epoch, []string{reports[0].Node}, r.Start}.Next(want, reports[:1])
 		}},
 		"the older log is chosen": {three, func(r Row, want []string, reports []Report) (Row, bool) {
 			newest := slices.MaxFunc(reports, func(p, q Report) int { return p.End().Compare(q.End()) })
@@ -286,7 +286,7 @@ func TestModelFindsMistakes(t *testing.T) {
 			if len(older) == 0 || len(reports) == 3 {
 				return r.Next(want, reports)
 			}
-			return Row{r.Generation, []string{older[0].Node}, r.Begin}.Next(want, older)
+			return Row{r.Epoch, []string{older[0].Node}, r.Start}.Next(want, older)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -302,7 +302,7 @@ func TestModelFindsMistakes(t *testing.T) {
 
 // A node that lacks the end of the log would give its copy up, and the partition would end with it.
 func TestFormerVoterStaysIfTheWantedNodeLags(t *testing.T) {
-	r := Row{Generation: 1, Voters: []string{"a"}}
+	r := Row{Epoch: 1, Voters: []string{"a"}}
 	next, ok := r.Next([]string{"b"}, []Report{
 		{Node: "a", Committed: command.LogPosition{Index: 5, Term: 1}},
 		{Node: "b", Committed: command.LogPosition{Index: 4, Term: 1}},

@@ -9,9 +9,9 @@ import "github.com/inelpandzic/imdgo/internal/encoding/command"
 
 // Row says who holds a partition. A row is only replaced by the row of the next generation.
 type Row struct {
-	Generation uint64              // begins at 1
-	Voters     []string            // the IDs of the nodes that hold the partition
-	Begin      command.LogPosition // the generation begins with the log up to here
+	Epoch  uint64              // begins at 1
+	Voters []string            // the IDs of the nodes that hold the partition
+	Start  command.LogPosition // the generation begins with the log up to here
 }
 
 // Report describes the log of a replica that has stopped for good. It never changes again.
@@ -21,9 +21,9 @@ type Report struct {
 	Committed command.LogPosition
 	// Terms has the terms of the entries after that one.
 	Terms []uint64
-	// NoState is set if the node has the log, and was about to receive the state before that log.
+	// NoSnapshot is set if the node has the log, and was about to receive the state before that log.
 	// It counts, and cannot go on.
-	NoState bool
+	NoSnapshot bool
 }
 
 // End returns the end of the log.

@@ -80,7 +80,7 @@ func boundStruct(v reflect.Value) {
 			*s = latest
 		}
 		return
-	case *Figures:
+	case *Stats:
 		for i, n := range s.Latency {
 			s.Latency[i] = min(n, maxCount)
 		}
@@ -88,18 +88,18 @@ func boundStruct(v reflect.Value) {
 		s.Logs = s.Logs[:min(len(s.Logs), MaxPartitions+1)]
 	case *AppliedLog:
 		s.Checkpoints = s.Checkpoints[:min(len(s.Checkpoints), fsm.MaxCheckpoints)]
-	case *Standing: // these texts end up in logs and on terminals
+	case *MemberInfo: // these texts end up in logs and on terminals
 		s.Release, s.Zone = transport.Printable(s.Release), transport.Printable(s.Zone)
 	case *Row:
 		s.Mismatches = s.Mismatches[:min(len(s.Mismatches), MaxPartitions+1)]
 		for _, text := range []*string{&s.NodeID, &s.Address, &s.Error, &s.Version, &s.Zone, &s.Slow} {
 			*text = transport.Printable(*text)
 		}
-	case *Holdings:
-		s.Share, s.Copies = max(s.Share, 0), s.Copies[:min(len(s.Copies), MaxPartitions)]
-	case *Copy:
+	case *ReplicaStats:
+		s.Budget, s.Replicas = max(s.Budget, 0), s.Replicas[:min(len(s.Replicas), MaxPartitions)]
+	case *Replica:
 		s.Used, s.Entries = max(s.Used, 0), max(s.Entries, 0)
-	case *question:
+	case *reportRequest:
 		s.Partitions = s.Partitions[:min(len(s.Partitions), MaxPartitions)]
 	}
 	for i := range v.NumField() {
@@ -109,7 +109,7 @@ func boundStruct(v reflect.Value) {
 
 // CutMaps removes the last maps by name if there are too many, so that all nodes report the same
 // ones. The table with the maps of all members must fit into a message.
-func (f *Figures) CutMaps() {
+func (f *Stats) CutMaps() {
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(f.Maps)) {
 		if size += mapBytes + len(name); size >= maxMapBytes {

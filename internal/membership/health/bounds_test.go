@@ -20,30 +20,30 @@ import (
 func hostile() []Report {
 	endless := Rates{math.Inf(1), math.Inf(-1), math.NaN(), math.MaxFloat64, -math.MaxFloat64}
 	return []Report{
-		{Standing: Standing{Zone: "\xff"}, Figures: &Figures{Rates: endless, Latency: []uint64{math.MaxUint64},
+		{MemberInfo: MemberInfo{Zone: "\xff"}, Stats: &Stats{Rates: endless, Latency: []uint64{math.MaxUint64},
 			Maps: map[string]Map{"\xff": {Rates: endless}}}},
 		{Events: []eventlog.Event{{At: time.Unix(math.MinInt64, 0)},
 			{At: time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC), Text: "\xff"}}},
-		{Figures: &Figures{Maps: map[string]Map{strings.Repeat("m", maxMapBytes): {}, "a": {}}}},
+		{Stats: &Stats{Maps: map[string]Map{strings.Repeat("m", maxMapBytes): {}, "a": {}}}},
 	}
 }
 
 // checkBounded checks that two nodes with the same report can show their sums.
 func checkBounded(t *testing.T, r *Report) {
 	t.Helper()
-	r.Figures = cmp.Or(r.Figures, new(Figures))
-	for _, m := range r.Figures.Maps {
-		r.Figures.Rates.Add(m.Rates)
+	r.Stats = cmp.Or(r.Stats, new(Stats))
+	for _, m := range r.Stats.Maps {
+		r.Stats.Rates.Add(m.Rates)
 	}
-	r.Figures.Rates.Add(r.Figures.Rates)
+	r.Stats.Rates.Add(r.Stats.Rates)
 	if _, err := json.Marshal(r); err != nil {
 		t.Error(err)
 	}
-	if n := float64(float32(r.Figures.Rates.Writes)); math.IsInf(n, 0) {
+	if n := float64(float32(r.Stats.Rates.Writes)); math.IsInf(n, 0) {
 		t.Error("the rate is infinite in the history")
 	}
 	var h history.History
-	h.Add(time.Now(), []history.Value{{Number: r.Figures.Rates.Hits}})
+	h.Add(time.Now(), []history.Value{{Number: r.Stats.Rates.Hits}})
 	if _, err := json.Marshal(h.Read(time.Now().Add(-time.Minute), time.Now(), time.Second)); err != nil {
 		t.Error(err)
 	}
@@ -60,8 +60,8 @@ func TestReportsAreBoundedOnArrival(t *testing.T) {
 			t.Fatalf("report %d: %v", i, err)
 		}
 		checkBounded(t, &got)
-		if len(got.Figures.Maps) > 1 {
-			t.Errorf("report %d has %d maps, which take too much room in the table", i, len(got.Figures.Maps))
+		if len(got.Stats.Maps) > 1 {
+			t.Errorf("report %d has %d maps, which take too much room in the table", i, len(got.Stats.Maps))
 		}
 	}
 }
@@ -80,7 +80,7 @@ func FuzzReport(f *testing.F) {
 		if arrive(b, &r) == nil {
 			checkBounded(t, &r)
 		}
-		var a question
+		var a reportRequest
 		if arrive(b, &a) == nil {
 			if _, err := json.Marshal(&a); err != nil {
 				t.Error(err)
@@ -90,11 +90,11 @@ func FuzzReport(f *testing.F) {
 }
 
 func TestDecisionsGetBoundedReports(t *testing.T) {
-	b, _ := msgpack.Marshal(&Report{Standing: Standing{Zone: "a\nb"},
-		Holdings: Holdings{Share: -1, Copies: slices.Repeat([]Copy{{Used: -1, Entries: -1}}, 100)}})
+	b, _ := msgpack.Marshal(&Report{MemberInfo: MemberInfo{Zone: "a\nb"},
+		Partitions: ReplicaStats{Budget: -1, Replicas: slices.Repeat([]Replica{{Used: -1, Entries: -1}}, 100)}})
 	var r Report
-	if err := arrive(b, &r); err != nil || r.Zone != "a.b" || r.Holdings.Share != 0 ||
-		!slices.Equal(r.Holdings.Copies, make([]Copy, MaxPartitions)) {
+	if err := arrive(b, &r); err != nil || r.Zone != "a.b" || r.Partitions.Budget != 0 ||
+		!slices.Equal(r.Partitions.Replicas, make([]Replica, MaxPartitions)) {
 		t.Errorf("got %+v, %v", r, err)
 	}
 }
@@ -104,7 +104,7 @@ func TestOnlyTheLeaderIsBelieved(t *testing.T) {
 		w := newWorld(t)
 		w.do("start", []string{"a", "b", "c"})
 		c := w.nodes["c"]
-		lie, _ := msgpack.Marshal(&question{Table: new(Table), TakeOver: true})
+		lie, _ := msgpack.Marshal(&reportRequest{Table: new(Table), TakeOver: true})
 		if _, err := call(t.Context(), w.net.Add(t, "x:1"), c.ServerID(), reportKind, lie); err == nil {
 			t.Error("a stranger has got a report")
 		}

@@ -17,20 +17,20 @@ import (
 
 // ask gets the report of a member. If the table is due, the member gets it, with the latest events.
 //
-// Here the leader learns how full the member is: Standing.Budget is its memory for replicated maps,
-// and Holdings has its memory for partitions with the size of each copy. A new leader inherits no
+// Here the leader learns how full the member is: MemberInfo.Budget is its memory for replicated maps,
+// and ReplicaStats has its memory for partitions with the size of each copy. A new leader inherits no
 // reports, so its first step asks all members.
 func (l *leading) ask(ctx context.Context, m *member, look int64, due bool, table func() *Table) {
 	id, events := raft.ServerID(m.NodeID), l.cfg.Process.Journal()
-	q := &question{Partitioned: look > 0, Partitions: l.Partitions()}
+	q := &reportRequest{Partitioned: look > 0, Partitions: l.Partitions()}
 	if due {
-		q.Table, q.Known = table(), events.Known()
+		q.Table, q.KnownEvents = table(), events.Known()
 		q.TakeOver = q.Table.Row(string(l.cfg.Home.ServerID())).Health == Slow && q.Table.successor() == m.NodeID
 		if m.canSkip(q.Table) {
 			q.Table = new(Table)
 		}
 		if m.Report != nil { // only this goroutine changes it
-			q.Events = events.Missing(m.Report.Known, maxEventBytes)
+			q.Events = events.Missing(m.Report.KnownEvents, maxEventBytes)
 		}
 	}
 	sent := q.Table
@@ -39,7 +39,7 @@ func (l *leading) ask(ctx context.Context, m *member, look int64, due bool, tabl
 	took := time.Since(began)
 	if err == nil {
 		events.Merge(report.Events)
-		l.cfg.Reported(id, report.Standing)
+		l.cfg.Reported(id, report.MemberInfo)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -54,13 +54,13 @@ func (l *leading) ask(ctx context.Context, m *member, look int64, due bool, tabl
 		m.skipped++
 	}
 	m.Report = report
-	m.take(report.Standing, report.Figures)
+	m.take(report.MemberInfo, report.Stats)
 	if took <= maxRoundTrip && m.Role != monitor.RoleLeader {
-		m.ClockOffset = time.Unix(0, report.Wall).Sub(wall.Add(took / 2))
+		m.ClockOffset = time.Unix(0, report.WallClock).Sub(wall.Add(took / 2))
 	}
-	if report.Figures != nil {
-		m.maps, l.sums = report.Figures.Maps, nil
-		m.logs, l.newLogs = report.Figures.Logs, true
+	if report.Stats != nil {
+		m.maps, l.sums = report.Stats.Maps, nil
+		m.logs, l.newLogs = report.Stats.Logs, true
 	}
 }
 
@@ -77,7 +77,7 @@ func (m *member) canSkip(t *Table) bool {
 		slices.EqualFunc(t.Rows, m.table.Rows, func(a, b Row) bool { return reflect.DeepEqual(a.news(), b.news()) })
 }
 
-func (l *leading) exchange(ctx context.Context, id raft.ServerID, q *question) (*Report, error) {
+func (l *leading) exchange(ctx context.Context, id raft.ServerID, q *reportRequest) (*Report, error) {
 	if id == l.cfg.Home.ServerID() {
 		return l.report(q), nil
 	}
@@ -85,7 +85,7 @@ func (l *leading) exchange(ctx context.Context, id raft.ServerID, q *question) (
 	if len(b) > rpc.MaxBody && q.Table != nil { // the cluster can do without figures, but not without the table
 		q.Table = &Table{Rows: slices.Clone(q.Table.Rows)}
 		for i := range q.Table.Rows {
-			q.Table.Rows[i].Figures = Figures{}
+			q.Table.Rows[i].Figures = Stats{}
 		}
 		b, err = value.Marshal(q)
 	}
@@ -120,7 +120,7 @@ func (l *leading) rows() *Table {
 			m.Index = last
 		}
 		if m.Error != "" {
-			m.Figures, m.UsedBytes, m.ClockOffset = Figures{}, 0, 0
+			m.Figures, m.UsedBytes, m.ClockOffset = Stats{}, 0, 0
 		}
 		m.Lag, m.LagEntries, m.Fresh = 0, last-min(m.Index, last), m.answered && m.looked == l.looks.Load()
 		t.Rows = append(t.Rows, m.Row)

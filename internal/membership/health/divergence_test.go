@@ -60,7 +60,7 @@ func TestCompareLogs(t *testing.T) {
 func TestReportedCheckpointsAreBounded(t *testing.T) {
 	logs := make([]AppliedLog, 100)
 	logs[0].Checkpoints = make([]fsm.Checkpoint, 100)
-	b, err := value.Marshal(&Report{Figures: &Figures{Logs: logs}})
+	b, err := value.Marshal(&Report{Stats: &Stats{Logs: logs}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +68,7 @@ func TestReportedCheckpointsAreBounded(t *testing.T) {
 	if err := arrive(b, &r); err != nil {
 		t.Fatal(err)
 	}
-	if logs = r.Figures.Logs; len(logs) != MaxPartitions+1 || len(logs[0].Checkpoints) != fsm.MaxCheckpoints {
+	if logs = r.Stats.Logs; len(logs) != MaxPartitions+1 || len(logs[0].Checkpoints) != fsm.MaxCheckpoints {
 		t.Errorf("the report has %d logs, the first with %d checkpoints", len(logs), len(logs[0].Checkpoints))
 	}
 }

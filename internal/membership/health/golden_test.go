@@ -8,8 +8,8 @@ import (
 )
 
 func TestGoldenMessages(t *testing.T) {
-	golden.Message[question](t, "question")
+	golden.Message[reportRequest](t, "question")
 	golden.Message[Report](t, "report")
-	golden.Message[waits](t, "waits")
+	golden.Message[pingResponse](t, "waits")
 	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d %d %d %d %d\n", reportKind, pingKind, Well, Slow, Silent, Gone))
 }

@@ -52,8 +52,8 @@ var ErrSilent = errors.New("the node sends nothing")
 type member struct {
 	Row
 	ping      pinger
-	waits     waits // the answer to the last ping
-	failure   error // of the last ping
+	waits     pingResponse // the answer to the last ping
+	failure   error        // of the last ping
 	connected bool
 	frames    uint64               // that have arrived from the member
 	absent    time.Duration        // how long this leader has had no sign of life
@@ -140,7 +140,7 @@ func findSlow(members []*member) {
 	maxAnswer, maxDisk := limit(answers), limit(disks)
 	var prompt []*member
 	for _, m := range members {
-		switch m.Apart = false; {
+		switch m.BadLink = false; {
 		// One late answer keeps a member slow, because a busy node answers some pings at once.
 		case m.ping.Read() > maxAnswer || m.Slow != "" && m.ping.Last() > maxAnswer:
 			m.lagged = time.Now()
@@ -175,6 +175,6 @@ func blameLinks(prompt []*member, limit time.Duration) {
 			other, slow = slow, other
 		}
 		slow.blame("its link to " + other.Address + " is slow, or loses packets")
-		other.Apart = true
+		other.BadLink = true
 	}
 }

@@ -141,7 +141,7 @@ func (l *leading) inherit(id raft.ServerID) *member {
 	switch {
 	case id == l.cfg.Home.ServerID():
 		m.Silent, m.Error, m.Slow, m.ClockOffset = 0, "", "", 0
-		m.take(l.cfg.Standing(), nil)
+		m.take(l.cfg.MemberInfo(), nil)
 	case m.Slow != "":
 		m.blame(m.Slow)
 	}
@@ -223,7 +223,7 @@ func (l *leading) judge() (changed bool) {
 				l.cfg.Log.Warn("a member is slow", "event", "member_slow", "node", m.NodeID, "reason", reason)
 			})
 		}
-		summary = append(summary, state{m, m.Role, m.Health, m.Apart, m.Report != nil})
+		summary = append(summary, state{m, m.Role, m.Health, m.BadLink, m.Report != nil})
 	}
 	changed, l.summary = !slices.Equal(summary, l.summary), summary
 	return changed
@@ -241,7 +241,7 @@ type state struct {
 // at the member's address.
 func (l *leading) ping(ctx context.Context, m *member) {
 	m.ping.Start()
-	var answer waits
+	var answer pingResponse
 	err := l.identify(ctx, m)
 	if err == nil {
 		var b []byte

@@ -29,8 +29,8 @@ const (
 
 var errRestarted = errors.New("the process at this address has restarted, and has not joined yet")
 
-// waits is the answer to the leader's ping.
-type waits struct {
+// pingResponse is the answer to the leader's ping.
+type pingResponse struct {
 	Disk, LastWrite time.Duration                   // see Process.DiskWait
 	Late            map[raft.ServerID]time.Duration // the members that take longer than minLate
 }

@@ -10,62 +10,62 @@ import (
 
 // Report is the answer of a member to the leader.
 type Report struct {
-	Standing
-	Holdings Holdings         // zero while there are no partitions
-	Figures  *Figures         // once a second, else nil
-	Wall     int64            // the member's wall clock
-	Known    eventlog.Known   // the events that the member has had
-	Events   []eventlog.Event // those that the leader has not had
+	MemberInfo
+	Partitions  ReplicaStats     // zero while there are no partitions
+	Stats       *Stats           // once a second, else nil
+	WallClock   int64            // the member's wall clock
+	KnownEvents eventlog.Known   // the events that the member has had
+	Events      []eventlog.Event // those that the leader has not had
 }
 
-// Standing describes a node as a member of the home group.
-type Standing struct {
+// MemberInfo describes a node as a member of the home group.
+type MemberInfo struct {
 	Release  string   // of imdgo
-	Level    uint8    // the highest level that the node reads
+	Protocol uint8    // the highest level that the node reads
 	Zone     string   // the user's WithZone
 	Durable  bool     // the node has a data directory
 	Budget   int64    // the memory for entries of replicated maps, in bytes
-	List     []string // the members that the user has given
-	Listed   bool     // the node is in that list
+	Seeds    []string // the members that the user has given
+	InSeeds  bool     // the node is in that list
 	CaughtUp bool     // the node has no vote, and has caught up
-	Stops    bool     // the node is about to close, or to leave its cluster
+	Stopping bool     // the node is about to close, or to leave its cluster
 }
 
-// Holdings says which partitions a node holds, and how full the node is.
-type Holdings struct {
-	Process transport.Incarnation // the number of the process in the placement table
-	Share   int64                 // the memory for all copies, in bytes
-	Waits   bool                  // Share is less than the user allows, until the replicated maps have made room
-	Drains  bool                  // the node hands its copies over
-	Copies  []Copy                // one for each partition
+// ReplicaStats says which partitions a node holds, and how full the node is.
+type ReplicaStats struct {
+	Process       transport.Incarnation // the number of the process in the placement table
+	Budget        int64                 // the memory for all copies, in bytes
+	BudgetPending bool                  // Share is less than the user allows, until the replicated maps have made room
+	Draining      bool                  // the node hands its copies over
+	Replicas      []Replica             // one for each partition
 }
 
-// Copy describes a node's replica of a partition.
-type Copy struct {
-	Generation uint64
-	Replica    bool   // there is a replica of the generation
-	Halted     bool   // it has ended, and the next generation has not begun
-	Begins     bool   // the node is beginning a generation
-	Former     string // the ID of the node in a cluster that was replaced
-	Kept       bool   // the node has its copy from that cluster
-	Leads      bool
+// Replica describes a node's replica of a partition.
+type Replica struct {
+	Epoch      uint64
+	Present    bool   // there is a replica of the generation
+	Sealed     bool   // it has ended, and the next generation has not begun
+	Starting   bool   // the node is beginning a generation
+	PreviousID string // the ID of the node in a cluster that was replaced
+	Retained   bool   // the node has its copy from that cluster
+	IsLeader   bool
 	Entries    int
-	Evicts     bool // it has evicted entries within the last minute
+	Evicting   bool // it has evicted entries within the last minute
 	// in bytes, see placement.Usage
-	Used, Pinned, Needed, Enforced int64
+	Used, Pinned, Needed, Limit int64
 }
 
-// Figures has the numbers of a node for operators. No decision depends on them.
-type Figures struct {
-	// Accounted is the memory of everything that the cache keeps on the node, in bytes. Budget is
+// Stats has the numbers of a node for operators. No decision depends on them.
+type Stats struct {
+	// Used is the memory of everything that the cache keeps on the node, in bytes. Budget is
 	// its maximum.
-	Accounted, Budget int64
-	Rates             Rates
-	Latency           []uint64          // of the writes in the last second, see metrics.Durations
-	Problems          []monitor.Problem // without the ID
-	Checksums         []Checksum        // the last ones of the node's groups
-	Logs              []AppliedLog      // one for each group, see compareLogs
-	Maps              map[string]Map
+	Used, Budget int64
+	Rates        Rates
+	Latency      []uint64          // of the writes in the last second, see measure.Durations
+	Problems     []monitor.Problem // without the ID
+	Checksums    []Checksum        // the last ones of the node's groups
+	Logs         []AppliedLog      // one for each group, see compareLogs
+	Maps         map[string]Map
 }
 
 // Checksum is the hash of one group's state at a log entry. Group 0 has the replicated maps, and
@@ -76,7 +76,7 @@ type Checksum struct {
 }
 
 // Checksum returns the last checksum of a group, zero if there is none.
-func (f *Figures) Checksum(group uint16) Checksum {
+func (f *Stats) Checksum(group uint16) Checksum {
 	for _, c := range f.Checksums {
 		if c.Group == group {
 			return c

@@ -17,15 +17,15 @@ type Table struct {
 // Row is a member of the cluster. Users get the embedded part as it is.
 type Row struct {
 	monitor.Member
-	Health  Health
-	Slow    string        // why the member counts as slow, "" if it does not
-	Apart   bool          // the member has a bad link to another one, which counts as slow for that
-	Silent  time.Duration // how long this leader and the former ones have watched the member be silent
-	Index   uint64        // the last log entry that the member has confirmed
-	Level   uint8         // the highest level that the member reads; 0: not known
-	Zone    string        // "": not known
-	Durable bool          // the member has a data directory
-	Figures Figures       // without maps and logs; zero if the member does not answer
+	Health   Health
+	Slow     string        // why the member counts as slow, "" if it does not
+	BadLink  bool          // the member has a bad link to another one, which counts as slow for that
+	Silent   time.Duration // how long this leader and the former ones have watched the member be silent
+	Index    uint64        // the last log entry that the member has confirmed
+	Protocol uint8         // the highest level that the member reads; 0: not known
+	Zone     string        // "": not known
+	Durable  bool          // the member has a data directory
+	Figures  Stats         // without maps and logs; zero if the member does not answer
 	// Mismatches holds the checksum of the member's log for each group whose replicas have diverged,
 	// also if the member is in the majority. See [Divergences].
 	Mismatches []Checksum
@@ -53,11 +53,11 @@ func (r *Row) IsMissing() bool { return r.Error != "" && r.Silent >= maxQuiet }
 func (r *Row) IsDown() bool { return r.IsMissing() && r.Health >= Silent }
 
 // take writes the member's own words into its row. figures may be nil.
-func (r *Row) take(s Standing, figures *Figures) {
+func (r *Row) take(s MemberInfo, figures *Stats) {
 	r.Version, r.Zone, r.Durable, r.EntryBudgetBytes = s.Release, s.Zone, s.Durable, max(s.Budget, 0)
-	r.Level = s.Level
+	r.Protocol = s.Protocol
 	if figures != nil {
-		r.Figures, r.UsedBytes = *figures, figures.Accounted
+		r.Figures, r.UsedBytes = *figures, figures.Used
 		r.Figures.Maps, r.Figures.Logs = nil, nil
 	}
 }
@@ -67,7 +67,7 @@ func (r *Row) news() Row {
 	n := *r
 	n.LastSeen, n.Lag, n.LagEntries, n.UsedBytes, n.ClockOffset = time.Time{}, 0, 0, 0, 0
 	n.Index, n.Report, n.Fresh = 0, nil, false
-	n.Figures = Figures{Problems: r.Figures.Problems, Checksums: r.Figures.Checksums}
+	n.Figures = Stats{Problems: r.Figures.Problems, Checksums: r.Figures.Checksums}
 	if n.Error == "" {
 		n.Silent = 0
 	}
@@ -121,7 +121,7 @@ func (t *Table) Dead(timeout time.Duration) (dead Row, found bool) {
 func (t *Table) successor() string {
 	var best Row
 	for _, r := range t.Rows {
-		if r.Votes() && r.Health == Well && r.Report != nil && !r.Report.Stops && r.Index >= best.Index &&
+		if r.Votes() && r.Health == Well && r.Report != nil && !r.Report.Stopping && r.Index >= best.Index &&
 			t.mostVoters(func(r *Row) bool { return r.Health == Well }) {
 			best = r
 		}
@@ -145,7 +145,7 @@ func (t *Table) WithoutDataDir() (without []string) {
 // WhoLacks says why the cluster does not have a level, for the text of an error.
 func (t *Table) WhoLacks(level uint8) string {
 	for _, r := range t.Rows {
-		if r.Level > 0 && r.Level < level {
+		if r.Protocol > 0 && r.Protocol < level {
 			return fmt.Sprintf("%s has imdgo %s, which cannot do this; the function works when %[1]s has been updated",
 				r.Address, r.Version)
 		}

@@ -54,9 +54,9 @@ type Hub interface {
 // Process has the parts of a report that higher layers know.
 type Process interface {
 	// Figures returns the figures for the console, nil if there are none yet.
-	Figures() *Figures
-	// Holdings describes the copies of partitions. The first call makes room for them.
-	Holdings() Holdings
+	Figures() *Stats
+	// ReplicaStats describes the copies of partitions. The first call makes room for them.
+	ReplicaStats() ReplicaStats
 	// DiskWait returns how long the disk takes for a write at the moment, 0 if the disk is idle,
 	// and how long the last write of the home group took.
 	DiskWait() (now, last time.Duration)
@@ -70,10 +70,10 @@ type Config struct {
 	Process Process
 	// Address is the address that other nodes dial.
 	Address string
-	// Standing describes this node as a member.
-	Standing func() Standing
+	// MemberInfo describes this node as a member.
+	MemberInfo func() MemberInfo
 	// Reported is called on the leader for each report.
-	Reported func(raft.ServerID, Standing)
+	Reported func(raft.ServerID, MemberInfo)
 	// Changed is called on the leader when the members or their health have changed.
 	Changed func()
 	// TakeOver makes this node a candidate, because the leader is slow.
@@ -94,15 +94,15 @@ type Roster struct {
 	leading    atomic.Pointer[leading] // nil: this node does not lead
 }
 
-// question is the leader's request for a report.
-type question struct {
+// reportRequest is the leader's request for a report.
+type reportRequest struct {
 	// Table is nil between two seconds; then the report has no figures and no events. A table
 	// without rows confirms the last one, see [member.canSkip].
 	Table       *Table
 	Partitioned bool // there are partitions, or will be
 	Partitions  []monitor.Partition
 	TakeOver    bool           // the leader is slow, and wants the member to replace it
-	Known       eventlog.Known // the events that the leader has had
+	KnownEvents eventlog.Known // the events that the leader has had
 	Events      []eventlog.Event
 }
 
@@ -137,7 +137,7 @@ func (r *Roster) Table() *Table {
 // other end of such a link.
 func (r *Roster) Avoids(id raft.ServerID) bool {
 	t := r.table.Load()
-	return !r.Leads() && t.Row(string(id)).Apart && t.Row(string(r.cfg.Home.ServerID())).Health == Slow
+	return !r.Leads() && t.Row(string(id)).BadLink && t.Row(string(r.cfg.Home.ServerID())).Health == Slow
 }
 
 // Partitions returns the partitions as the leader saw them last.
@@ -158,7 +158,7 @@ func (r *Roster) serve(in *rpc.Incoming, mayWait bool) bool {
 	if !mayWait {
 		return false
 	}
-	var q question
+	var q reportRequest
 	switch err := arrive(in.Body, &q); {
 	case err != nil:
 		in.Refuse(rpc.Failed, err)
@@ -179,7 +179,7 @@ func reply(in *rpc.Incoming, message any) {
 }
 
 // believe takes in the leader's knowledge.
-func (r *Roster) believe(q *question) {
+func (r *Roster) believe(q *reportRequest) {
 	if t := q.Table; t != nil {
 		if last := r.table.Load(); len(t.Rows) == 0 {
 			t = &Table{Rows: slices.Clone(last.Rows), Maps: last.Maps}
@@ -196,16 +196,16 @@ func (r *Roster) believe(q *question) {
 }
 
 // report describes this node.
-func (r *Roster) report(q *question) *Report {
+func (r *Roster) report(q *reportRequest) *Report {
 	p := r.cfg.Process
-	report := &Report{Known: p.Journal().Known(), Wall: r.cfg.Now().UnixNano()}
+	report := &Report{KnownEvents: p.Journal().Known(), WallClock: r.cfg.Now().UnixNano()}
 	if q.Partitioned {
-		report.Holdings = p.Holdings()
+		report.Partitions = p.ReplicaStats()
 	}
 	if q.Table != nil {
-		report.Figures, report.Events = p.Figures(), p.Journal().Missing(q.Known, maxEventBytes)
+		report.Stats, report.Events = p.Figures(), p.Journal().Missing(q.KnownEvents, maxEventBytes)
 	}
-	report.Standing = r.cfg.Standing() // after Holdings, which can lower the budget
+	report.MemberInfo = r.cfg.MemberInfo() // after ReplicaStats, which can lower the budget
 	return report
 }
 
@@ -216,7 +216,7 @@ func (r *Roster) servePing(in *rpc.Incoming, mayWait bool) bool {
 		return false
 	}
 	if !r.follows(in.Sender) {
-		reply(in, waits{})
+		reply(in, pingResponse{})
 		return true
 	}
 	var others []raft.Server
@@ -226,26 +226,26 @@ func (r *Roster) servePing(in *rpc.Incoming, mayWait bool) bool {
 		})
 	}
 	now, last := r.cfg.Process.DiskWait()
-	reply(in, waits{Disk: now, LastWrite: last, Late: r.pings.late(others)})
+	reply(in, pingResponse{Disk: now, LastWrite: last, Late: r.pings.late(others)})
 	r.pings.send(r.cfg.Home.Context())
 	return true
 }
 
 // Alone makes the table of a node without a leader. answer returns who has answered this node at an
 // address.
-func (r *Roster) Alone(answer func(addr string) (transport.Incarnation, Standing, error)) {
+func (r *Roster) Alone(answer func(addr string) (transport.Incarnation, MemberInfo, error)) {
 	former := r.table.Load()
 	t := &Table{Maps: former.Maps}
 	for _, s := range r.cfg.Home.Servers() {
 		row := former.Row(string(s.ID))
 		r.place(&row, s)
-		row.Health, row.Error, row.Slow, row.Figures = Well, "", "", Figures{}
+		row.Health, row.Error, row.Slow, row.Figures = Well, "", "", Stats{}
 		addr, incarnation, _ := transport.SplitAddress(s.Address)
 		now, standing, err := answer(addr)
 		switch {
 		case s.ID == r.cfg.Home.ServerID():
 			row.Silent = 0
-			row.take(r.cfg.Standing(), r.cfg.Process.Figures())
+			row.take(r.cfg.MemberInfo(), r.cfg.Process.Figures())
 		case err == nil && now == incarnation:
 			row.Silent = 0
 			row.take(standing, nil)

@@ -74,8 +74,8 @@ func (n *node) Servers() []raft.Server            { return n.w.servers }
 func (n *node) Progress() group.Progress          { return group.Progress{} }
 func (n *node) Confirmed(id raft.ServerID) uint64 { return uint64('z' - id[0]) }
 func (n *node) Age(uint64) time.Duration          { return 0 }
-func (n *node) Figures() *Figures                 { return &Figures{Maps: map[string]Map{"m": {Hits: 10}}} }
-func (n *node) Holdings() Holdings                { return Holdings{Process: 1} }
+func (n *node) Figures() *Stats                   { return &Stats{Maps: map[string]Map{"m": {Hits: 10}}} }
+func (n *node) ReplicaStats() ReplicaStats        { return ReplicaStats{Process: 1} }
 func (n *node) Journal() *eventlog.Journal        { return n.events }
 
 func (n *node) DiskWait() (wait, last time.Duration) {
@@ -120,11 +120,11 @@ func (n *node) Call(ctx context.Context, addr string, to rpc.Recipient, body rpc
 	}
 	b, err := n.Hub.Call(ctx, addr, to, body)
 	text := "ping"
-	var q question
+	var q reportRequest
 	var r Report
 	if to.Kind == reportKind && errors.Join(arrive(body.AppendTo(nil), &q), arrive(b, &r)) == nil {
 		text = "question" + when(q.Table != nil && len(q.Table.Rows) > 0, " with table") +
-			"; back: report" + when(r.Figures != nil, ", figures") + when(r.Holdings.Process != 0, ", holdings")
+			"; back: report" + when(r.Stats != nil, ", figures") + when(r.Partitions.Process != 0, ", holdings")
 	}
 	n.w.locked(func() {
 		if n.w.traces {
@@ -204,10 +204,10 @@ func (w *world) do(verb string, args []string) (effects []string) {
 func (w *world) start(name string) {
 	n := &node{Node: w.net.Add(w.t, name+":1"), w: w, name: name, events: eventlog.New(uint64(name[0]))}
 	n.roster = New(Config{Home: n, Hub: n, Process: n, Address: name + ":1", Now: time.Now, Log: hclog.NewNullLogger(),
-		Standing: func() Standing { return Standing{Budget: 100 * int64(name[0]-'a'+1)} },
-		Reported: func(raft.ServerID, Standing) {},
-		Changed:  func() {},
-		TakeOver: func() { w.locked(func() { w.effects = append(w.effects, name+" stands for election") }) },
+		MemberInfo: func() MemberInfo { return MemberInfo{Budget: 100 * int64(name[0]-'a'+1)} },
+		Reported:   func(raft.ServerID, MemberInfo) {},
+		Changed:    func() {},
+		TakeOver:   func() { w.locked(func() { w.effects = append(w.effects, name+" stands for election") }) },
 	})
 	n.roster.Serve(n.Hub)
 	w.nodes[name], w.said[name], w.servers = n, "well", append(w.servers, group.Server(name+":1", n.Incarnation))
@@ -223,7 +223,7 @@ func (w *world) elect(name string) {
 }
 
 func words(r Row) string {
-	return []string{"well", "slow: " + r.Slow, "silent", "gone"}[r.Health] + when(r.Apart, ", and should not lead")
+	return []string{"well", "slow: " + r.Slow, "silent", "gone"}[r.Health] + when(r.BadLink, ", and should not lead")
 }
 
 // wait lets time pass, and returns the effects of each tick.

@@ -116,9 +116,9 @@ func (r *Replica) calm(followers []raft.ServerID) {
 func (r *Replica) report() (placement.Report, error) {
 	at := r.fsm.applied()
 	p := placement.Report{
-		Node:      string(r.ServerID()),
-		Committed: at,
-		NoState:   !r.HasState(),
+		Node:       string(r.ServerID()),
+		Committed:  at,
+		NoSnapshot: !r.HasState(),
 	}
 	last, err := r.log.LastIndex()
 	for index := at.Index + 1; index <= last && err == nil; index++ {

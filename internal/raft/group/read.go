@@ -44,7 +44,7 @@ func (g *Group) Passed(deadline int64) bool { return deadline != 0 && g.Clock.Pa
 
 // Read returns the entry under a key from this node's state. It does not mark the entry as read.
 //
-// await returns when the state is recent enough. Its result is the time of its [ReadPoint], or 0 if
+// await returns when the state is recent enough. Its result is the time of its [ReadIndex], or 0 if
 // it has needed none. If this node loses its state during the read, Read calls await again.
 func (g *Group) Read(ctx context.Context, t *fsm.Table, l Lookup, key string,
 	await func() (at int64, err error)) (Entry, error) {

@@ -10,9 +10,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 )
 
-// ReadPoint is a point in the log and in time. A replica that has applied the log up to this point
+// ReadIndex is a point in the log and in time. A replica that has applied the log up to this point
 // has everything that was acknowledged before the question for it.
-type ReadPoint struct {
+type ReadIndex struct {
 	Index uint64
 	Time  int64 // the cluster's time
 }
@@ -32,24 +32,24 @@ var errNotConfirmed = errors.New("no majority has confirmed that this node leads
 //
 // A node that has restarted and is elected at once does not know the time until it has asked the
 // others. Until then, an expired entry would seem to be there.
-func (r *Replica) ReadPoint(ctx context.Context) (ReadPoint, error) {
+func (r *Replica) ReadPoint(ctx context.Context) (ReadIndex, error) {
 	term := r.currentTerm()
 	if !r.IsLeader() || r.currentTerm() != term {
-		return ReadPoint{}, errNotConfirmed
+		return ReadIndex{}, errNotConfirmed
 	}
 	committed := r.raft.CommitIndex()
-	p := ReadPoint{Time: r.group.Clock.Now()}
+	p := ReadIndex{Time: r.group.Clock.Now()}
 	if p.Time == 0 {
-		return ReadPoint{}, errNotConfirmed // see the last paragraph
+		return ReadIndex{}, errNotConfirmed // see the last paragraph
 	}
 	var entry raft.Log
 	if err := r.log.GetLog(committed, &entry); err != nil || entry.Term != term {
-		return ReadPoint{}, errors.Join(errNotConfirmed, err)
+		return ReadIndex{}, errors.Join(errNotConfirmed, err)
 	}
 	p.Index = lastCommand(r.log, entry, r.fsm.complete.Load)
 	failpoint.At("read point taken", r.group.Clock.Source)
 	if !r.confirmTerm(ctx, term) {
-		return ReadPoint{}, errNotConfirmed
+		return ReadIndex{}, errNotConfirmed
 	}
 	return p, nil
 }

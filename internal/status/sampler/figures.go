@@ -56,17 +56,17 @@ func addGroup(m health.Map, info fsm.MapInfo, home bool) health.Map {
 }
 
 // measure describes this node since the last call. The caller holds mu.
-func (m *Monitor) measure() *health.Figures {
+func (m *Monitor) measure() *health.Stats {
 	former, now, stats := m.former, m.count(), m.node.Stats()
 	m.former = now
 	seconds := max(now.at.Sub(former.at).Seconds(), 1e-3)
 	// a group may have another leader since
 	rate := func(now, former uint64) float64 { return float64(now-min(now, former)) / seconds }
-	r := &health.Figures{
-		Maps:      make(map[string]health.Map),
-		Accounted: stats.Accounted,
-		Budget:    stats.Budget,
-		Problems:  m.cfg.Problems(),
+	r := &health.Stats{
+		Maps:     make(map[string]health.Map),
+		Used:     stats.Accounted,
+		Budget:   stats.Budget,
+		Problems: m.cfg.Problems(),
 	}
 	for _, g := range m.node.Groups() {
 		if c := g.State.Checksum(); c.Index > 0 {

@@ -38,8 +38,8 @@ func (m *Monitor) sample(v *health.Table) []history.Value {
 		if len(member.Latency) == len(latency.Counts) {
 			latency.Merge(metrics.Distribution{Counts: member.Latency})
 		}
-		accounted, budget = max(accounted, member.Accounted), max(budget, member.Budget)
-		add("used_bytes", row.NodeID, float64(member.Accounted))
+		accounted, budget = max(accounted, member.Used), max(budget, member.Budget)
+		add("used_bytes", row.NodeID, float64(member.Used))
 	}
 	add("hits", "", all.Hits)
 	add("misses", "", all.Misses)

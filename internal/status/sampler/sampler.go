@@ -46,7 +46,7 @@ type Monitor struct {
 	mu      sync.Mutex // guards the next three fields
 	node    *node.Node // nil before Run
 	former  counters
-	figures *health.Figures
+	figures *health.Stats
 
 	stop    context.CancelFunc
 	running panics.Group
@@ -89,7 +89,7 @@ func (m *Monitor) Close() {
 
 // Figures describes this node, nil during its first moments. If the last figures are new, Figures
 // returns them again, because rates need some time.
-func (m *Monitor) Figures() *health.Figures {
+func (m *Monitor) Figures() *health.Stats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.node != nil && time.Since(m.former.at) >= health.Interval/2 {

@@ -32,7 +32,7 @@ const (
 // Event is something that has happened to a node.
 type Event struct {
 	Origin  uint64 // the process that has added the event
-	Number  uint64 // among the events of that process, from 1 on
+	Seq     uint64 // among the events of that process, from 1 on
 	Node    string // the server ID of the node at that time
 	At      time.Time
 	Level   int8 // as in log/slog
@@ -73,7 +73,7 @@ func (j *Journal) Add(e Event) {
 		return
 	}
 	j.own++
-	e.Origin, e.Number = j.origin, j.own
+	e.Origin, e.Seq = j.origin, j.own
 	j.append(e.bounded())
 }
 
@@ -115,12 +115,12 @@ func (j *Journal) append(e Event) {
 // learn records that this journal has had an event. The caller holds mu.
 func (j *Journal) learn(e Event) {
 	if !j.known.isFar(e) {
-		j.known[e.Origin] = e.Number
+		j.known[e.Origin] = e.Seq
 	}
 }
 
 // isFar reports whether the number of an event is too high to be right, see maxStep.
-func (k Known) isFar(e Event) bool { return e.Number > k[e.Origin] && e.Number-k[e.Origin] > maxStep }
+func (k Known) isFar(e Event) bool { return e.Seq > k[e.Origin] && e.Seq-k[e.Origin] > maxStep }
 
 // Name sets the node of the events that were added before this process had one.
 func (j *Journal) Name(node string) {
@@ -146,7 +146,7 @@ func (j *Journal) Missing(known Known, maxBytes int) (missing []Event) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, e := range j.events {
-		if e.Number <= known[e.Origin] || known.isFar(e) {
+		if e.Seq <= known[e.Origin] || known.isFar(e) {
 			continue
 		}
 		if maxBytes -= e.size(); maxBytes < 0 && len(missing) > 0 {
@@ -170,7 +170,7 @@ func (j *Journal) Merge(events []Event) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, e := range events {
-		if e.Number <= j.known[e.Origin] || e.Origin == j.origin {
+		if e.Seq <= j.known[e.Origin] || e.Origin == j.origin {
 			continue
 		}
 		if len(j.events) == Size && e.At.Before(j.events[0].At) {

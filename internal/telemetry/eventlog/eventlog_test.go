@@ -99,8 +99,8 @@ func TestWaitingForEvents(t *testing.T) {
 
 func TestJournalBoundsForeignEvents(t *testing.T) {
 	j := New(1)
-	j.Merge([]Event{{Origin: 2, Number: 1, Text: strings.Repeat("ü", 1<<20), Details: make([]string, 1001)},
-		{Origin: 1, Number: 9, Name: "forged"}})
+	j.Merge([]Event{{Origin: 2, Seq: 1, Text: strings.Repeat("ü", 1<<20), Details: make([]string, 1001)},
+		{Origin: 1, Seq: 9, Name: "forged"}})
 	events, _, _ := j.Since(0)
 	if len(events) != 1 || len(events[0].Text) > maxText+4 || !utf8.ValidString(events[0].Text) ||
 		len(events[0].Details) != 2*maxDetails {
@@ -108,7 +108,7 @@ func TestJournalBoundsForeignEvents(t *testing.T) {
 			len(events[0].Details))
 	}
 	for i := range uint64(2 * maxOrigins) {
-		j.Merge([]Event{{Origin: 10 + i, Number: 1}})
+		j.Merge([]Event{{Origin: 10 + i, Seq: 1}})
 	}
 	if len(j.known) > Size+1 {
 		t.Errorf("the journal knows %d processes", len(j.known))
@@ -118,9 +118,9 @@ func TestJournalBoundsForeignEvents(t *testing.T) {
 // A member cannot hide the events of another node by claiming the largest number for that node.
 func TestClaimedNumberHidesNoEvents(t *testing.T) {
 	j, other := New(1), New(3)
-	j.Merge([]Event{{Origin: 2, Number: math.MaxUint64, At: time.Unix(1, 0), Name: "claimed"}})
+	j.Merge([]Event{{Origin: 2, Seq: math.MaxUint64, At: time.Unix(1, 0), Name: "claimed"}})
 	exchange(other, j)
-	j.Merge([]Event{{Origin: 2, Number: 5, At: time.Unix(2, 0), Name: "disk_failed"}})
+	j.Merge([]Event{{Origin: 2, Seq: 5, At: time.Unix(2, 0), Name: "disk_failed"}})
 	exchange(other, j)
 	if own, told := names(j), names(other); own != "claimed disk_failed" || told != "disk_failed" {
 		t.Errorf("the journal has %q, and another one %q", own, told)
