@@ -11,9 +11,12 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -24,10 +27,13 @@ var record = flag.Bool("record-golden", false, "write the golden files that are 
 
 const advice = "nodes of two releases would not understand each other, see docs/design/protocol-versions.md"
 
+// Path returns the path of a golden file of the package in dir.
+func Path(dir, name string) string { return filepath.Join(dir, "testdata", "v1", name) }
+
 // File returns the content of a golden file. write makes the content if the file is recorded.
 func File(t *testing.T, name string, write func() []byte) []byte {
 	t.Helper()
-	path := filepath.Join("testdata", "v1", name)
+	path := Path(".", name)
 	b, err := os.ReadFile(path)
 	if *record && errors.Is(err, fs.ErrNotExist) {
 		b = write()
@@ -50,20 +56,108 @@ func Bytes(t *testing.T, name string, got []byte) []byte {
 	return want
 }
 
-// Message checks a message with named fields. It may have more fields than the golden one, but the
-// former fields must keep their names and their encodings. The decoder must ignore unknown fields.
+// Message checks a message in MessagePack. It may have more fields than the golden one, but the existing fields must
+// keep their keys and their encodings. The decoder must ignore unknown fields. All fields need explicit tags.
 func Message[T any](t *testing.T, name string) {
 	t.Helper()
-	var sample, decoded T
+	message[T](t, name+".bin", nil)
+}
+
+// method is an rpc.Method. The tests of package rpc import this package, so it cannot name that type.
+type method[Req, Resp any] interface {
+	~uint8
+	DecodeRequest([]byte, int, *Req) error
+	DecodeResponse([]byte, int, *Resp) error
+}
+
+const (
+	requestSuffix  = ".request.bin"
+	responseSuffix = ".response.bin"
+)
+
+// Method checks the number of an rpc.Method, and its request and its response as [Message] does.
+func Method[Req, Resp any, M method[Req, Resp]](t *testing.T, name string, m M) {
+	t.Helper()
+	message[Req](t, name+requestSuffix, []byte{uint8(m)})
+	message[Resp](t, name+responseSuffix, nil)
+}
+
+func message[T any](t *testing.T, file string, prefix []byte) {
+	t.Helper()
+	if err := checkTags(reflect.TypeFor[T]()); err != nil {
+		t.Fatalf("%s: %v", file, err)
+	}
+	sample := Sample[T]()
+	b, ok := bytes.CutPrefix(File(t, file, func() []byte { return append(prefix, marshal(t, &sample)...) }), prefix)
+	if !ok {
+		t.Fatalf("%s: the method number has changed: %s", file, advice)
+	}
+	var decoded T
 	var former, present any
-	fill(reflect.ValueOf(&sample).Elem())
-	b := File(t, name+".bin", func() []byte { return marshal(t, &sample) })
 	unmarshal(t, b, &former)
 	unmarshal(t, marshal(t, extend(former)), &decoded)
 	unmarshal(t, marshal(t, &decoded), &present)
 	if err := contains(present, former); err != nil {
-		t.Errorf("%s%v: %s", name, err, advice)
+		t.Errorf("%s%v: %s", file, err, advice)
 	}
+}
+
+// Sample returns a T in which no exported field is zero.
+func Sample[T any]() (sample T) {
+	fill(reflect.ValueOf(&sample).Elem())
+	return sample
+}
+
+// Request is the golden request of a method. Tests that play another node start from it, so that they cannot miss a
+// method or use an outdated key.
+type Request struct {
+	Method uint8
+	Fields map[string]any
+}
+
+// Requests returns the golden requests of the package in dir, by the names of their methods.
+func Requests(t *testing.T, dir string) map[string]Request {
+	t.Helper()
+	requests := make(map[string]Request)
+	for file, b := range readAll(t, dir) {
+		if name, ok := strings.CutSuffix(file, requestSuffix); ok {
+			q := Request{Method: b[0]}
+			unmarshal(t, b[1:], &q.Fields)
+			requests[name] = q
+		}
+	}
+	if len(requests) == 0 {
+		t.Fatalf("%s has no golden requests", dir)
+	}
+	return requests
+}
+
+// Payloads returns the golden files of the package under test as seeds for fuzzing, without method numbers.
+func Payloads(f *testing.F) (payloads [][]byte) {
+	files := readAll(f, ".")
+	for _, file := range slices.Sorted(maps.Keys(files)) {
+		b := files[file]
+		if strings.HasSuffix(file, requestSuffix) {
+			b = b[1:]
+		}
+		payloads = append(payloads, b)
+	}
+	return payloads
+}
+
+func readAll(t testing.TB, dir string) map[string][]byte {
+	t.Helper()
+	entries, err := os.ReadDir(Path(dir, ""))
+	files := make(map[string][]byte)
+	for _, e := range entries {
+		if err == nil {
+			files[e.Name()], err = os.ReadFile(Path(dir, e.Name()))
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
 }
 
 func marshal(t *testing.T, v any) []byte {
@@ -92,7 +186,7 @@ func fill(v reflect.Value) {
 		v.Set(reflect.ValueOf(time.Unix(1e9, 1).UTC()))
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
-			if v.Field(i).CanSet() {
+			if v.Field(i).CanSet() || v.Type().Field(i).Anonymous {
 				fill(v.Field(i))
 			}
 		}
@@ -129,9 +223,10 @@ func extend(v any) any {
 	case map[string]any:
 		fields := map[string]any{}
 		for name, field := range v {
-			if fields[name] = extend(field); name[0] >= 'A' && name[0] <= 'Z' {
-				fields["OfLaterRelease"] = map[string]any{"List": []any{1, word}}
-			}
+			fields[name] = extend(field)
+		}
+		if _, isMap := v[word]; !isMap {
+			fields["ofLaterRelease"] = map[string]any{"list": []any{1, word}}
 		}
 		return fields
 	}

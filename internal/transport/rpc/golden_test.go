@@ -21,3 +21,19 @@ func TestGoldenFrames(t *testing.T) {
 	golden.Bytes(t, "numbers", fmt.Appendln(nil, typeCall, typeOrdered, typeAnswer, typeRefusal, typePing, typePong,
 		typeTransfer, typeNotice, Failed, Busy, NoGroup, MaxBody))
 }
+
+func TestGoldenMethod(t *testing.T) {
+	const method Method[string, string] = 7
+	want, got := "request", ""
+	body, err := method.EncodeRequest(&want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	number, payload := SplitMethod(golden.Bytes(t, "method", body.AppendTo(nil)))
+	if err := method.DecodeRequest(payload, MaxBody, &got); number != 7 || got != want {
+		t.Errorf("the request is read as method %d with %q, with the error %v", number, got, err)
+	}
+	if number, _ := SplitMethod(nil); number != 0 {
+		t.Errorf("an empty request has the method %d", number)
+	}
+}
