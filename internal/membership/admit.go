@@ -61,7 +61,7 @@ func (ps *peers) isVouchedFor(ctx context.Context, server string) bool {
 	answers := make(chan bool, len(addrs))
 	for _, addr := range addrs {
 		asking.Go(func() {
-			r, err := ps.ask(ctx, addr, askStatus)
+			r, err := call(ctx, ps, addr, methodStatus, StatusRequest{})
 			answers <- err == nil && r.Cluster == ps.home.Cluster() && slices.Contains(r.Voters, server)
 		})
 	}

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"time"
@@ -9,18 +10,44 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// check refuses a response with a time or a version that no cluster can reach. This node would take
-// them over: a new leader begins with the time that the others tell, and the versions of a new
-// cluster begin above all known ones.
-func (r *response) check() error {
-	if r.Time < 0 || r.Time > command.MaxTime || r.HighestVersion > command.MaxVersion {
-		return fmt.Errorf("implausible: %v since the cluster began, version %d", time.Duration(r.Time), r.HighestVersion)
+// sanitize rejects a version that no cluster can reach: the versions of a new cluster start above all known ones.
+// Texts end up in logs and on terminals.
+func (h *ResponseHeader) sanitize() error {
+	if h.HighestVersion > command.MaxVersion {
+		return fmt.Errorf("implausible version %d", h.HighestVersion)
 	}
+	h.Reason = transport.Printable(h.Reason)
+	maps.DeleteFunc(h.Moved, func(_, addr string) bool { return transport.CheckAddress(addr) != nil })
 	return nil
 }
 
-// bound makes the response safe to use. Its texts end up in logs and on terminals.
-func (r *response) bound() {
-	r.Release, r.Zone, r.Reason = transport.Printable(r.Release), transport.Printable(r.Zone), transport.Printable(r.Reason)
-	maps.DeleteFunc(r.Moved, func(_, place string) bool { return transport.CheckAddress(place) != nil })
+func (r *StatusResponse) sanitize() error {
+	r.Release, r.Zone = transport.Printable(r.Release), transport.Printable(r.Zone)
+	return cmp.Or(checkTime(r.Time), r.ResponseHeader.sanitize())
+}
+
+func (r *PromiseResponse) sanitize() error {
+	r.Zone = transport.Printable(r.Zone)
+	return r.ResponseHeader.sanitize()
+}
+
+func (r *RecoverResponse) sanitize() error {
+	r.Zone = transport.Printable(r.Zone)
+	return r.ResponseHeader.sanitize()
+}
+
+func (r *ReadIndexResponse) sanitize() error {
+	return cmp.Or(checkTime(r.Time), r.ResponseHeader.sanitize())
+}
+
+func (r *TimestampResponse) sanitize() error {
+	return cmp.Or(checkTime(r.Time), r.ResponseHeader.sanitize())
+}
+
+// checkTime rejects a time that no cluster can reach: a new leader starts with the time that the others report.
+func checkTime(t int64) error {
+	if t < 0 || t > command.MaxTime {
+		return fmt.Errorf("implausible time: %v since the cluster started", time.Duration(t))
+	}
+	return nil
 }

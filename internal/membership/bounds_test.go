@@ -1,49 +1,95 @@
 package membership
 
 import (
+	"errors"
+	"fmt"
 	"math"
+	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // A new leader begins with the time that other nodes tell, and a new cluster with versions above
 // theirs.
 func TestImplausibleResponsesAreRefused(t *testing.T) {
-	for name, r := range map[string]response{
-		"time after 292 years": {Time: math.MaxInt64},
-		"negative time":        {Time: -1},
-		"maximum version":      {HighestVersion: math.MaxUint64},
-	} {
-		if r.check() == nil {
-			t.Errorf("%s: accepted", name)
+	for number := range handlers {
+		_, r := decode(t, number, nil)
+		header, at := r.responseHeader(), reflect.ValueOf(r).Elem().FieldByName("Time")
+		if header.HighestVersion = math.MaxUint64; r.sanitize() == nil {
+			t.Errorf("%T with the maximum version: accepted", r)
 		}
-	}
-	if r := (response{Time: command.MaxTime, HighestVersion: command.MaxVersion}); r.check() != nil {
-		t.Error("the largest numbers were refused")
+		header.HighestVersion = command.MaxVersion
+		if at.IsValid() {
+			for _, implausible := range []int64{math.MaxInt64, -1} {
+				if at.SetInt(implausible); r.sanitize() == nil {
+					t.Errorf("%T with the time %d: accepted", r, implausible)
+				}
+			}
+			at.SetInt(command.MaxTime)
+		}
+		if err := r.sanitize(); err != nil {
+			t.Errorf("%T with the largest numbers: %v", r, err)
+		}
 	}
 }
 
-// FuzzMessages decodes requests and responses about the cluster.
-func FuzzMessages(f *testing.F) {
-	for _, m := range []any{
-		&request{Ask: askJoin, Seeds: []string{"a:1"}},
-		&response{Voters: []string{"a:1/1"}},
-	} {
-		b, err := msgpack.Marshal(m)
-		if err != nil {
-			f.Fatal(err)
+func TestTextsOfResponsesArePrintable(t *testing.T) {
+	for number := range handlers {
+		_, r := decode(t, number, map[string]any{
+			"reason": "a\nb", "zone": "a\nb", "release": "a\nb", "moved": map[string]string{"a:1": "a\nb"},
+		})
+		if err := r.sanitize(); err != nil || strings.Contains(fmt.Sprint(r), "\n") || r.responseHeader().Reason == "" {
+			t.Errorf("%T is %+v, with the error %v", r, r, err)
 		}
-		f.Add(b)
+	}
+}
+
+// decode decodes the same fields as the request and as the response of a method.
+func decode(t *testing.T, number uint8, fields map[string]any) (request, response) {
+	t.Helper()
+	b := []byte{0x80} // an empty map
+	if fields != nil {
+		b, _ = msgpack.Marshal(fields) // decoding fails after an error
+	}
+	q, r, err := handlers[number].decode(b)
+	if err = errors.Join(err, value.Unmarshal(b, maxMessage, r)); err != nil {
+		t.Fatal(err)
+	}
+	return q, r
+}
+
+func TestEveryMethodHasAHandler(t *testing.T) {
+	for name, q := range golden.Requests(t, ".") {
+		if handlers[q.Method] == nil {
+			t.Errorf("%s has no handler", name)
+		}
+	}
+	if _, err := memberOf("a:1", 1).serve(rpc.Sender{}, math.MaxUint8, nil); err == nil {
+		t.Error("an unknown method is served")
+	}
+}
+
+// FuzzMessages decodes the requests and the responses of all methods.
+func FuzzMessages(f *testing.F) {
+	for _, seed := range golden.Payloads(f) {
+		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		_ = value.Unmarshal(b, maxMessage, new(request))
-		var r response
-		if value.Unmarshal(b, maxMessage, &r) == nil && r.check() == nil && r.Time < 0 {
-			t.Errorf("time %d", r.Time)
+		for _, h := range handlers {
+			_, r, _ := h.decode(b)
+			if value.Unmarshal(b, maxMessage, r) != nil || r.sanitize() != nil {
+				continue
+			}
+			if at := reflect.ValueOf(r).Elem().FieldByName("Time"); at.IsValid() && at.Int() < 0 {
+				t.Errorf("%T has the time %d", r, at.Int())
+			}
 		}
 	})
 }

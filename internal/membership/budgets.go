@@ -128,13 +128,13 @@ func (e budgetError) Error() string { return string(e) }
 // makeRoom lowers the limit for entries to the budget of a node that wants to join, so that all
 // entries fit there when it joins. If the budget is too small in any case, nothing is evicted for
 // the node.
-func (b *budgets) makeRoom(ctx context.Context, home *group.Replica, q *request) error {
+func (b *budgets) makeRoom(ctx context.Context, home *group.Replica, q *JoinRequest) error {
 	if !group.IsPlausible(q.Budget) {
 		return fmt.Errorf("a budget of %d bytes for entries is below the minimum", q.Budget)
 	}
 	ctx, cancel := context.WithTimeout(ctx, makeRoomTimeout)
 	defer cancel()
-	id, proposed := group.Server(q.Name, q.Incarnation).ID, false
+	id, proposed := q.serverID(), false
 	for {
 		settled, account := home.IsLimitSettled(), home.State().Account() // else a larger limit may be in flight
 		switch {

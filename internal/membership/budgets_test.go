@@ -40,9 +40,8 @@ func TestLimitIsTheSmallestBudgetThatCounts(t *testing.T) {
 func TestJoinWithImplausibleBudgetIsRefused(t *testing.T) {
 	var a budgets
 	for _, bytes := range []int64{math.MinInt64, -1, 0, 1, 200 << 10} {
-		if err := a.makeRoom(t.Context(), nil, &request{
-			Name:           "b:1",
-			Incarnation:    7,
+		if err := a.makeRoom(t.Context(), nil, &JoinRequest{
+			Header:         Header{Name: "b:1", Incarnation: 7},
 			Budget:         bytes,
 			ExplicitBudget: true,
 		}); err == nil || !strings.Contains(err.Error(), fmt.Sprint(bytes)) {

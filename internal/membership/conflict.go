@@ -130,61 +130,50 @@ func (ps *peers) warnOf(event, format string, args ...any) {
 	ps.observe(whileLeaderless, newConflict(event, format, args...))
 }
 
-// settings are the settings of a node that others compare with their own.
-type settings struct {
-	name        string // the address that other nodes dial
-	incarnation transport.Incarnation
-	members     []string // the list that the user has given, sorted
-	expect      int      // the user's WithBootstrapQuorum, 0 if there is none
-	cluster     transport.ClusterID
-	led         bool // the node knows a leader
-	replaced    []transport.ClusterID
-	listless    bool // the user has given no list
-}
-
 // warnOfStranger says once that a node of another service was found at an address in the list, or
 // has found this one.
-func (ps *peers) warnOfStranger(other settings) {
-	if len(other.members) > 0 && len(ps.list.names()) > 0 { // else one of the two has yet to look up its list
-		ps.observe(other.name, newConflict("foreign_cluster", "%s has the members %q, and this node has %q: they do "+
+func (ps *peers) warnOfStranger(other *Header) {
+	if len(other.Seeds) > 0 && len(ps.list.names()) > 0 { // else one of the two has yet to look up its list
+		ps.observe(other.Name, newConflict("foreign_cluster", "%s has the members %q, and this node has %q: they do "+
 			"not belong together, and ignore each other; if they should be one cluster, give the same WithMembers "+
-			"to both", other.name, other.members, ps.list.names()))
+			"to both", other.Name, other.Seeds, ps.list.names()))
 	}
 }
 
 // compare records the conflicts between this node's settings and those of another one.
-func (ps *peers) compare(other settings) {
-	if other.incarnation != ps.home.Incarnation {
-		ps.observe(other.name, append(ps.compareSeeds(other), ps.compareClusters(other)...)...)
+func (ps *peers) compare(other *Header) {
+	if other.Incarnation != ps.home.Incarnation {
+		ps.observe(other.Name, append(ps.compareSeeds(other), ps.compareClusters(other)...)...)
 	}
 }
 
-func (ps *peers) compareSeeds(other settings) (found []Conflict) {
-	listed := ps.cfg.Listed && !slices.Equal(other.members, []string{other.name}) // a node without a list has itself
-	if listed && !slices.Equal(other.members, ps.list.names()) {
+func (ps *peers) compareSeeds(other *Header) (found []Conflict) {
+	listed := ps.cfg.Listed && !slices.Equal(other.Seeds, []string{other.Name}) // a node without a list has itself
+	if listed && !slices.Equal(other.Seeds, ps.list.names()) {
 		found = append(found, newConflict("config_mismatch", "%s has the members %q, and this node has %q: give "+
-			"the same WithMembers to all nodes", other.name, other.members, ps.list.names()))
+			"the same WithMembers to all nodes", other.Name, other.Seeds, ps.list.names()))
 	}
-	if other.expect != ps.cfg.Expect {
+	if other.BootstrapQuorum != ps.cfg.Expect {
 		found = append(found, newConflict("config_mismatch", "%s has WithBootstrapQuorum(%d), and this node has "+
-			"WithBootstrapQuorum(%d): give the same number to all nodes", other.name, other.expect, ps.cfg.Expect))
+			"WithBootstrapQuorum(%d): give the same number to all nodes", other.Name, other.BootstrapQuorum, ps.cfg.Expect))
 	}
 	return found
 }
 
 // compareClusters detects a split brain. It returns a conflict unless the clusters will merge.
-func (ps *peers) compareClusters(other settings) []Conflict {
+func (ps *peers) compareClusters(other *Header) []Conflict {
 	own := ps.home.Cluster()
-	if _, led := ps.home.Leader(); !led || !other.led || own == 0 || other.cluster == 0 || own == other.cluster {
+	_, hasLeader := ps.home.Leader()
+	if !hasLeader || !other.HasLeader || own == 0 || other.Cluster == 0 || own == other.Cluster {
 		return nil
 	}
-	if !slices.Contains(ps.cfg.Process.Replaced(), other.cluster) && !slices.Contains(other.replaced, own) {
-		ps.merge.found(other.cluster, own, other.name)
+	if !slices.Contains(ps.cfg.Process.Replaced(), other.Cluster) && !slices.Contains(other.Replaced, own) {
+		ps.merge.found(other.Cluster, own, other.Name)
 		return nil
 	}
-	ps.addRivals(other.cluster)
+	ps.addRivals(other.Cluster)
 	return []Conflict{newConflict("split_brain", "%s belongs to another cluster, %v, and this node to %v: they "+
-		"stay apart; let the nodes of one cluster leave, and start them again", other.name, other.cluster, own)}
+		"stay apart; let the nodes of one cluster leave, and start them again", other.Name, other.Cluster, own)}
 }
 
 // addRivals records clusters that exist beside this node's cluster, also in the data directory.

@@ -37,8 +37,8 @@ type drain struct {
 // A turn is over when its member is not drained any more. So no member has to give its turn back,
 // and it does not matter whether the process closes, crashes, restarts, or goes on.
 type drainRecord struct {
-	Member string // the server ID
-	Since  time.Time
+	Member string    `msgpack:"member"` // the server ID
+	Since  time.Time `msgpack:"since"`
 }
 
 // handleDrain takes this node out of service when it is the node's turn. It returns an error until
@@ -128,27 +128,25 @@ func (st *Steering) takeTurn(ctx context.Context) error {
 	if err := st.hasOtherInService(ctx); err != nil {
 		return err
 	}
-	q := st.peers.request(askTurn)
-	q.Version = version
 	if l := st.member.leading(); l != nil {
-		return l.handleTurn(ctx, &q)
+		return l.handleTurn(ctx, st.home.ServerID(), version)
 	}
 	leader, ok := st.home.Leader()
 	if !ok {
 		return errs.ErrNoLeader
 	}
-	_, err = st.peers.demand(ctx, leader.Addr, q)
+	_, err = callGranted(ctx, st.peers, leader.Addr, methodDrainTurn, DrainTurnRequest{Version: version})
 	return err
 }
 
-// handleTurn records that it is the sender's turn to be drained, if the record has not changed
-// since the sender has read it.
-func (l *leading) handleTurn(ctx context.Context, q *request) error {
-	b, err := value.Marshal(drainRecord{string(serverID(q)), l.cfg.Now()})
+// handleTurn records that it is a member's turn to be drained, if the record still has the version
+// that the member has read.
+func (l *leading) handleTurn(ctx context.Context, member raft.ServerID, version uint64) error {
+	b, err := value.Marshal(drainRecord{string(member), l.cfg.Now()})
 	if err != nil {
 		return err
 	}
-	switch taken, err := l.home.Record(turnName).Replace(ctx, q.Version, b); {
+	switch taken, err := l.home.Record(turnName).Replace(ctx, version, b); {
 	case err != nil:
 		return fmt.Errorf("waiting for the turn to be drained: %w", err)
 	case !taken:

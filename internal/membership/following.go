@@ -54,9 +54,9 @@ func (f *following) settle(ctx context.Context, leader string, incarnation trans
 	if clockKnown && suffrage == raft.Voter && time.Since(f.compared) < comparePause {
 		return wait.Beat(settledPause)
 	}
-	status, err := response{IsLeader: true}, error(nil)
+	status, err := StatusResponse{IsLeader: true}, error(nil)
 	if !f.home.IsLeader() {
-		status, err = f.peers.ask(ctx, leader, askStatus)
+		status, err = call(ctx, f.peers, leader, methodStatus, StatusRequest{})
 	}
 	if !clockKnown || err != nil || !status.IsLeader {
 		return rolePause
@@ -78,7 +78,7 @@ func (f *following) requestVote(ctx context.Context, leader string, commit uint6
 	if !caughtUp {
 		return false // a vote must stand for a complete log
 	}
-	r, err := f.peers.ask(ctx, leader, askPromote)
+	r, err := call(ctx, f.peers, leader, methodPromote, PromoteRequest{})
 	if err == nil && !r.Granted {
 		f.cfg.Log.Debug("this node gets no vote yet", "reason", r.Reason)
 	}
@@ -120,7 +120,7 @@ func (m *Member) CheckRole(ctx context.Context) error {
 	case !known:
 		return errors.New("the leader is unknown")
 	}
-	_, err := m.peers.demand(ctx, leader.Addr, m.peers.request(askRole))
+	_, err := callGranted(ctx, m.peers, leader.Addr, methodRole, RoleRequest{})
 	m.rolePending.Store(err != nil)
 	return err
 }
@@ -156,15 +156,17 @@ func (f *following) compareDurability() {
 	f.withoutDir = without
 }
 
-// nextFor returns the next incarnation of this node, if the sender has to know it. 0: none.
-func (f *following) nextFor(q *request) transport.Incarnation {
-	if q.Ask == askRecover {
-		if f.home.IsDurable() {
-			return 0 // a node with a data directory chooses its incarnation later
-		}
-		// This node may have tried to go on as well, and has given up for the sender.
-		return f.cfg.Process.recovery.expected(q.NextIncarnation)
+// nextFor returns the incarnation in which this node takes part in the recovery of the sender. 0: none.
+func (f *following) nextFor(q *RecoverRequest) transport.Incarnation {
+	if f.home.IsDurable() {
+		return 0 // a node with a data directory chooses its incarnation later
 	}
+	// This node may have tried to recover as well, and has yielded to the sender.
+	return f.cfg.Process.recovery.expected(q.NextIncarnation)
+}
+
+// nextIncarnation returns the incarnation in which this node is about to recover. 0: none.
+func (f *following) nextIncarnation() transport.Incarnation {
 	if next := f.next.Load(); next != nil {
 		return next.Identity.Incarnation
 	}

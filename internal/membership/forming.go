@@ -36,6 +36,22 @@ type watch struct {
 	unready      time.Time // when a member began to restart; zero if none is restarting
 }
 
+// candidate is a node that may become a voter of a new cluster.
+type candidate struct {
+	Header
+	VoterInfo
+}
+
+func (r *StatusResponse) candidate() candidate { return candidate{r.Header, r.VoterInfo} }
+
+func candidatesOf(statuses []StatusResponse) []candidate {
+	candidates := make([]candidate, len(statuses))
+	for i := range statuses {
+		candidates[i] = statuses[i].candidate()
+	}
+	return candidates
+}
+
 // maxYields is how often this node gives up an attempt to form a cluster because another node is
 // asking as well.
 const maxYields = 3
@@ -109,17 +125,18 @@ func (f *forming) discover(ctx context.Context) error {
 	if founder, ok := f.countedOn(p); ok {
 		return fmt.Errorf("%s lists this node as a voter but cannot reach it", founder)
 	}
-	candidates, ok := f.candidates(p)
+	statuses, ok := f.candidates(p)
+	candidates := candidatesOf(statuses)
 	if !ok {
 		f.watch.survivor = time.Now()
 	}
 	able := ok && !f.mayReturn(p) && f.Barred() == nil &&
-		f.list.isEnough(append([]response{f.list.self()}, candidates...), candidates)
+		f.list.isEnough(append([]candidate{f.list.self()}, candidates...), candidates)
 	f.founding.setAble(able)
 	if !able {
 		return nil
 	}
-	for _, r := range candidates {
+	for _, r := range statuses {
 		if r.CanBootstrap && r.Name < f.home.Name {
 			return nil // that node asks for promises
 		}
@@ -172,10 +189,10 @@ func (f *forming) countedOn(p pollResult) (founder string, ok bool) {
 // candidates returns the members that could form a cluster with this node. It returns false if
 // this node must not form one: a member belongs to a cluster that has no leader at the moment, and
 // may have one again, or whose survivors go on without the others.
-func (f *forming) candidates(p pollResult) (candidates []response, ok bool) {
+func (f *forming) candidates(p pollResult) (candidates []StatusResponse, ok bool) {
 	counted := map[transport.Incarnation]bool{f.home.Incarnation: true}
 	for _, r := range p.responses {
-		if counted[r.Incarnation] || r.Cluster == 0 && !f.list.isFounder(r) {
+		if counted[r.Incarnation] || r.Cluster == 0 && !f.list.isFounder(r.candidate()) {
 			continue
 		}
 		if r.Cluster == 0 && f.ignores(r.Incarnation) {
@@ -227,21 +244,23 @@ func (f *forming) mayReturn(p pollResult) bool {
 
 // bootstrap asks the candidates for their promises. If they and this node are enough, it founds a
 // cluster with the nodes that gave their promise.
-func (f *forming) bootstrap(ctx context.Context, candidates []response) error {
+func (f *forming) bootstrap(ctx context.Context, candidates []candidate) error {
 	if !f.founding.begin(f.home.Identity, candidates...) {
 		return nil
 	}
-	agreed, contested := f.collectPromises(ctx, candidates, f.peers.request(askPromise))
+	round, _ := f.founding.attempt()
+	attempt := Attempt{Round: round}
+	agreed, contested := f.collectPromises(ctx, candidates, attempt)
 	// A node that asks at the same moment would be left out of the cluster, and missed if another
 	// member fails. One of the two yields sooner.
 	yield := contested && f.founding.countYield() < maxYields
-	if f.list.isEnough(append([]response{f.list.self()}, agreed...), candidates) && !yield {
+	if f.list.isEnough(append([]candidate{f.list.self()}, agreed...), candidates) && !yield {
 		return f.found(f.newCluster(), agreed)
 	}
 	// The release also goes to the nodes whose response was lost: they may have given their
 	// promise.
 	f.founding.abandon()
-	f.peers.askAll(ctx, candidates, f.peers.request(askRelease))
+	callAll(ctx, f.peers, candidates, methodRelease, ReleaseRequest{Attempt: attempt})
 	return nil
 }
 
@@ -254,11 +273,12 @@ func (f *forming) newCluster() transport.ClusterID {
 
 // collectPromises returns the nodes that agree to form a cluster. contested: one of the others asks
 // as well.
-func (f *forming) collectPromises(ctx context.Context, candidates []response,
-	q request) (agreed []response, contested bool) {
-	for i, r := range f.peers.askAll(ctx, candidates, q) {
+func (f *forming) collectPromises(ctx context.Context, candidates []candidate,
+	attempt Attempt) (agreed []candidate, contested bool) {
+	q := PromiseRequest{Attempt: attempt, Candidates: f.founding.nodesAsked()}
+	for i, r := range callAll(ctx, f.peers, candidates, methodPromise, q) {
 		if r.Granted && r.Incarnation == candidates[i].Incarnation {
-			agreed = append(agreed, r)
+			agreed = append(agreed, candidate{r.Header, r.VoterInfo})
 		} else if r.Reason != "" {
 			contested = contested || r.Bootstrapping
 			f.cfg.Log.Debug("a node gives no promise", "node", candidates[i].Name, "reason", r.Reason)
@@ -269,7 +289,7 @@ func (f *forming) collectPromises(ctx context.Context, candidates []response,
 
 // found begins a cluster of this node and the nodes that gave their promise. Only this node writes
 // the first configuration. The others are blank, and get it with the first log entries.
-func (f *forming) found(id transport.ClusterID, agreed []response) error {
+func (f *forming) found(id transport.ClusterID, agreed []candidate) error {
 	if !f.founding.attach(f.home, id, f.cfg.Log) {
 		return errors.New("this node could not found a cluster: another cluster took it in meanwhile, or " +
 			"its disk failed")
@@ -293,7 +313,7 @@ func (f *forming) found(id transport.ClusterID, agreed []response) error {
 }
 
 // firstVoters returns the first configuration of a cluster of this node and those that have agreed.
-func (f *forming) firstVoters(self raft.Server, agreed []response) []raft.Server {
+func (f *forming) firstVoters(self raft.Server, agreed []candidate) []raft.Server {
 	all := []quorum.Member{{ID: string(self.ID), Zone: f.cfg.Zone, Votes: true, Listed: true, Answers: true}}
 	servers := []raft.Server{self}
 	for _, r := range agreed {

@@ -84,7 +84,7 @@ func (f *forming) checkIgnored(held promise, p pollResult) error {
 		f.ignore(held.to)
 	}
 	if !f.ignores(held.to) || slices.ContainsFunc(others,
-		func(r response) bool { return !slices.Contains(r.Ignored, held.to) }) {
+		func(r StatusResponse) bool { return !slices.Contains(r.Ignored, held.to) }) {
 		return nil
 	}
 	return fmt.Errorf("%s, to which this node had given its promise, is silent, and all other members ignore it",
@@ -94,19 +94,19 @@ func (f *forming) checkIgnored(held promise, p pollResult) error {
 // allAskedAnswer reports whether all nodes that the founder has asked belong to no cluster. A
 // cluster that the founder has founded has no other nodes. The nodes behind the names of the
 // members may be more, or not be known yet.
-func (f *forming) allAskedAnswer(held promise, others []response) bool {
+func (f *forming) allAskedAnswer(held promise, others []StatusResponse) bool {
 	return !slices.ContainsFunc(f.founding.nodesAsked(), func(asked transport.Incarnation) bool {
 		return asked != held.to && asked != f.home.Incarnation &&
-			!slices.ContainsFunc(others, func(r response) bool { return r.Incarnation == asked })
+			!slices.ContainsFunc(others, func(r StatusResponse) bool { return r.Incarnation == asked })
 	})
 }
 
 // others returns the responses of the members that belong to no cluster, without this node and the
 // holder of its promise.
-func (f *forming) others(held promise, p pollResult) (others []response) {
+func (f *forming) others(held promise, p pollResult) (others []StatusResponse) {
 	counted := map[transport.Incarnation]bool{f.home.Incarnation: true, held.to: true}
 	for addr, r := range p.responses {
-		if addr != held.name && r.Cluster == 0 && !counted[r.Incarnation] && f.list.agrees(r.settings()) {
+		if addr != held.name && r.Cluster == 0 && !counted[r.Incarnation] && f.list.agrees(&r.Header) {
 			counted[r.Incarnation] = true
 			others = append(others, r)
 		}

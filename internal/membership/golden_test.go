@@ -9,10 +9,26 @@ import (
 )
 
 func TestGoldenMessages(t *testing.T) {
-	golden.Message[request](t, "request")
-	golden.Message[response](t, "response")
-	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, askStatus, askPromise, askRelease, askJoin, askPromote, askLeave,
-		askTime, askReportReads, askState, askReadPoint, askLeaderless, askRecover, askRest, askTransfer, askRemove,
-		askDrain, askTurn, askRaise, askRole, recoverManual, recoverClean, recoverUnclean))
+	golden.Method(t, "status", methodStatus)
+	golden.Method(t, "promise", methodPromise)
+	golden.Method(t, "release", methodRelease)
+	golden.Method(t, "join", methodJoin)
+	golden.Method(t, "promote", methodPromote)
+	golden.Method(t, "demote", methodDemote)
+	golden.Method(t, "leave", methodLeave)
+	golden.Method(t, "role", methodRole)
+	golden.Method(t, "recover", methodRecover)
+	golden.Method(t, "leader-probe", methodLeaderProbe)
+	golden.Method(t, "read-index", methodReadIndex)
+	golden.Method(t, "timestamp", methodTimestamp)
+	golden.Method(t, "snapshot", methodSnapshot)
+	golden.Method(t, "report-reads", methodReportReads)
+	golden.Method(t, "upgrade", methodUpgrade)
+	golden.Method(t, "transfer", methodTransfer)
+	golden.Method(t, "remove", methodRemove)
+	golden.Method(t, "drain", methodDrain)
+	golden.Method(t, "drain-turn", methodDrainTurn)
+	golden.Message[drainRecord](t, "drain-record")
+	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, recoverManual, recoverClean, recoverUnclean))
 	golden.Bytes(t, "reads", command.AppendRead(command.AppendReads(nil, "map", 1), 1<<60, 2))
 }

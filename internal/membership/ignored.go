@@ -43,7 +43,7 @@ type ignored struct {
 	incarnations []transport.Incarnation
 }
 
-// maxIgnored is the maximum length of the list, which is part of every response.
+// maxIgnored is the maximum length of the list, which is part of every status.
 const maxIgnored = 8
 
 func (g *ignored) all() []transport.Incarnation {

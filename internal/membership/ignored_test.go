@@ -10,13 +10,13 @@ import (
 // responsesOfThree returns the responses of c, d and e to b. Founder a does not answer. An argument
 // says whether the node ignores the founder.
 func responsesOfThree(ignores ...bool) pollResult {
-	seen := pollResult{responses: map[string]response{}}
+	seen := pollOf(map[string]polled{})
 	for i, addr := range five[2:] {
-		a := response{Name: addr, Incarnation: transport.Incarnation(i + 3), Seeds: five}
+		a := polled{Name: addr, Incarnation: transport.Incarnation(i + 3), Seeds: five}
 		if ignores[i] {
 			a.Ignored = []transport.Incarnation{1}
 		}
-		seen.responses[addr] = a
+		seen.responses[addr] = a.status()
 	}
 	return seen
 }
@@ -31,9 +31,9 @@ func TestMemberIgnoresSilentFounder(t *testing.T) {
 	missing := responsesOfThree(true, true, true)
 	delete(missing.responses, "e:1")
 	attached := responsesOfThree(true, true, false)
-	attached.responses["e:1"] = response{Name: "e:1", Incarnation: 5, Seeds: five, Cluster: 7}
+	attached.responses["e:1"] = polled{Name: "e:1", Incarnation: 5, Seeds: five, Cluster: 7}.status()
 	heard := responsesOfThree(false, false, false)
-	heard.responses["a:1"] = response{Name: "a:1", Incarnation: 1, Seeds: five, Cluster: 7}
+	heard.responses["a:1"] = polled{Name: "a:1", Incarnation: 1, Seeds: five, Cluster: 7}.status()
 	twice := responsesOfThree(true, true, true)
 	twice.responses["e:1"] = twice.responses["d:1"]
 	for name, c := range map[string]struct {
@@ -97,9 +97,9 @@ func TestNodeNeverIgnoresFounderOfItsCluster(t *testing.T) {
 // A founder that answers again learns that other members ignore it. It must begin another
 // incarnation: before it has a cluster because of checkIgnored, afterwards because of quorumLost.
 func TestIgnoredFounderStopsWaiting(t *testing.T) {
-	seen := pollResult{responses: map[string]response{
+	seen := pollOf(map[string]polled{
 		"b:1": {Name: "b:1", Incarnation: 2, Seeds: five, Ignored: []transport.Incarnation{1}},
-		"c:1": {Name: "c:1", Incarnation: 3, Seeds: five, Ignored: []transport.Incarnation{1}}}}
+		"c:1": {Name: "c:1", Incarnation: 3, Seeds: five, Ignored: []transport.Incarnation{1}}})
 	a := memberOf("a:1", 1, five...)
 	if err := a.forming.checkIgnored(promise{}, seen); err == nil {
 		t.Error("the founder waits for promises that it will never get")

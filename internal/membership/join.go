@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -24,18 +25,21 @@ const (
 // join asks a cluster to let this node join. r is the response of one of its members. Before the
 // node asks, it records the cluster: the leader's first connection may be faster than its
 // response.
-func (f *forming) join(ctx context.Context, r response) error {
+func (f *forming) join(ctx context.Context, r StatusResponse) error {
 	if !f.founding.attach(f.home, r.Cluster, f.cfg.Log) {
 		return nil
 	}
 	f.watch.asked = time.Now()
 	f.rolePending.Store(true)
+	address := r.Leader
 	for range maxRedirects {
-		leader, _, err := transport.SplitAddress(raft.ServerAddress(r.Leader))
+		leader, _, err := transport.SplitAddress(raft.ServerAddress(address))
 		if err != nil {
 			return nil
 		}
-		reply, err := f.peers.ask(ctx, leader, askJoin)
+		budget := f.home.Budget()
+		q := JoinRequest{Budget: budget.Entries, ExplicitBudget: budget.Explicit, Protocol: protocol.Newest}
+		reply, err := call(ctx, f.peers, leader, methodJoin, q)
 		if err != nil {
 			f.cfg.Log.Debug("asking to join", "error", err)
 			return nil
@@ -50,14 +54,14 @@ func (f *forming) join(ctx context.Context, r response) error {
 		if reply.IsLeader || reply.Leader == "" || reply.Cluster != r.Cluster {
 			return nil
 		}
-		r = reply
+		address = reply.Leader
 	}
 	return nil
 }
 
 // logRejection records why the cluster does not let this node join. It logs a warning, once, if
 // that will not change by itself.
-func (f *forming) logRejection(leader string, r response) {
+func (f *forming) logRejection(leader string, r JoinResponse) {
 	if !r.Permanent {
 		f.cfg.Log.Debug("this node cannot join yet", "leader", leader, "reason", r.Reason)
 		return

@@ -86,22 +86,8 @@ func (m *Member) Lead(ctx context.Context) {
 	}
 }
 
-// answer handles a request for the leader. The members change one request at a time.
-func (l *leading) answer(ctx context.Context, q *request) error {
-	soon, cancel := context.WithTimeout(ctx, exchangeTimeout) // an operator's node asks again
-	defer cancel()
-	switch id := serverID(q); {
-	case q.Ask == askTurn:
-		return l.handleTurn(soon, q)
-	case q.Ask == askTransfer:
-		return l.handleTransfer(soon, q.Target)
-	case q.Ask == askRole:
-		return l.handleRole(soon, id)
-	case q.Ask == askRemove:
-		ctx = soon
-	case q.Ask == askPromote && l.IsMember(id) && !l.isVoter(id) && l.voters("") >= l.cfg.MaxVoters && !l.hasFormer(q):
-		return errFull // in a large cluster, most requests end here
-	}
+// changeMembers calls change with the lock for configuration changes held, unless this term has ended.
+func (l *leading) changeMembers(ctx context.Context, change func() error) error {
 	release, err := l.cfg.Process.changes.acquire(ctx)
 	if err != nil {
 		return err
@@ -110,17 +96,7 @@ func (l *leading) answer(ctx context.Context, q *request) error {
 	if l.isOver() {
 		return errNotLeader
 	}
-	switch q.Ask {
-	case askJoin:
-		return l.handleJoin(ctx, q)
-	case askPromote:
-		return l.handlePromote(ctx, q)
-	case askLeave:
-		return l.handleLeave(ctx, q)
-	case askRest:
-		return l.handleRest(ctx, q)
-	}
-	return l.handleRemove(ctx, q.Target)
+	return change()
 }
 
 // keepMembers acts on the table while this node leads. It waits for no silent node: the calls have

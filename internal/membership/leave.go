@@ -64,7 +64,7 @@ func (m *Member) leaveNow(ctx context.Context) error {
 }
 
 func (m *Member) askToLeave(ctx context.Context, leader string) error {
-	_, err := m.peers.demand(ctx, leader, m.peers.request(askLeave))
+	_, err := callGranted(ctx, m.peers, leader, methodLeave, LeaveRequest{})
 	return err
 }
 
@@ -105,7 +105,7 @@ func (m *Member) StepDown(ctx context.Context) error {
 	for {
 		leader, ok := m.home.Leader()
 		if ok {
-			r, err := m.peers.ask(ctx, leader.Addr, askRest)
+			r, err := call(ctx, m.peers, leader.Addr, methodDemote, DemoteRequest{})
 			if err == nil && r.Granted {
 				return nil
 			}

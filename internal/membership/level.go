@@ -27,7 +27,7 @@ var (
 )
 
 // lowestLevel returns the highest level that this node and some others read.
-func lowestLevel(nodes []response) uint8 {
+func lowestLevel(nodes []candidate) uint8 {
 	lowest := uint8(protocol.Newest)
 	for _, r := range nodes {
 		lowest = min(lowest, protocol.Common(r.Protocol))
@@ -81,15 +81,14 @@ func (l *leading) keepLevel(ctx context.Context) {
 // older release. The leader logs the raise, which that voter refuses. Nothing can be committed
 // after that entry, so the level could never fall again.
 func (l *leading) announce(ctx context.Context, next uint8) bool {
-	var members []response
+	var members []candidate
 	for _, s := range l.home.Servers() {
 		if name, incarnation, err := transport.SplitAddress(s.Address); err == nil && s.ID != l.home.ServerID() {
-			members = append(members, response{Name: name, Incarnation: incarnation})
+			members = append(members, candidate{Header: Header{Name: name, Incarnation: incarnation}})
 		}
 	}
-	q := l.peers.request(askRaise)
-	q.Raise = next
-	return slices.EqualFunc(l.peers.askAll(ctx, members, q), members, func(r, member response) bool {
+	acks := callAll(ctx, l.peers, members, methodUpgrade, UpgradeRequest{Protocol: next})
+	return slices.EqualFunc(acks, members, func(r Ack, member candidate) bool {
 		return r.Granted && r.Incarnation == member.Incarnation
 	})
 }
@@ -113,11 +112,11 @@ func (l *leading) lower(node raft.ServerID, to uint8) {
 }
 
 // makeReadable returns when a node that wants to join can read everything that it will receive.
-func (l *leading) makeReadable(ctx context.Context, q *request) error {
+func (l *leading) makeReadable(ctx context.Context, q *JoinRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, makeRoomTimeout)
 	defer cancel()
 	for ; ctx.Err() == nil && !l.isOver(); wait.Pause(ctx, makeRoomPause) {
-		if l.lower(serverID(q), protocol.Common(q.Protocol)); l.home.IsLevelSettled() {
+		if l.lower(q.serverID(), protocol.Common(q.Protocol)); l.home.IsLevelSettled() {
 			return nil
 		}
 	}

@@ -93,24 +93,24 @@ func (l *list) followNames(ctx context.Context) {
 // isOurs reports whether a node belongs to this node's service. A node without a list belongs to
 // everybody who lists it, perhaps under another name. Nodes with different names of their clusters
 // do not reach each other at all.
-func (l *list) isOurs(other settings) bool {
+func (l *list) isOurs(other *Header) bool {
 	own := l.home.Cluster()
-	isMember := own != 0 && own == other.cluster
-	return l.cfg.Named || isMember || other.listless || !l.cfg.Listed || quorum.SameService(other.members, l.names())
+	isMember := own != 0 && own == other.Cluster
+	return l.cfg.Named || isMember || other.NoSeeds || !l.cfg.Listed || quorum.SameService(other.Seeds, l.names())
 }
 
 // agrees reports whether another node has the same settings for the members.
-func (l *list) agrees(other settings) bool {
-	return slices.Equal(other.members, l.names()) && other.expect == l.cfg.Expect
+func (l *list) agrees(other *Header) bool {
+	return slices.Equal(other.Seeds, l.names()) && other.BootstrapQuorum == l.cfg.Expect
 }
 
 // mayFoundWith reports whether two nodes may form a cluster together. Their lists can differ while
 // they are being changed, see isEnough. A list that names many absent nodes must not keep the
 // others from forming a cluster for ever.
-func (l *list) mayFoundWith(other settings) bool {
-	longer := max(len(other.members), len(l.names()))
-	return quorum.SameService(other.members, l.names()) &&
-		(time.Since(l.began) < maxRecovery || 2*quorum.Common(other.members, l.names()) > longer)
+func (l *list) mayFoundWith(other *Header) bool {
+	longer := max(len(other.Seeds), len(l.names()))
+	return quorum.SameService(other.Seeds, l.names()) &&
+		(time.Since(l.began) < maxRecovery || 2*quorum.Common(other.Seeds, l.names()) > longer)
 }
 
 // isEnough reports whether some nodes are enough to found a cluster: by the list of this node, and
@@ -118,11 +118,11 @@ func (l *list) mayFoundWith(other settings) bool {
 //
 // The schedule that requires this: the list a, b, c is being changed to b, c, d, and all nodes
 // start at once. a and b are a majority of the old list, and c and d of the new one.
-func (l *list) isEnough(agree, answered []response) bool {
+func (l *list) isEnough(agree, answered []candidate) bool {
 	if l.countListed(agree) < l.needed() {
 		return false
 	}
-	return !slices.ContainsFunc(answered, func(r response) bool {
+	return !slices.ContainsFunc(answered, func(r candidate) bool {
 		if slices.Equal(r.Seeds, l.names()) {
 			return r.BootstrapQuorum > l.needed() && l.countListed(agree) < r.BootstrapQuorum
 		}
@@ -137,11 +137,11 @@ func (l *list) isEnough(agree, answered []response) bool {
 }
 
 // isFounder reports whether a node without a cluster can found one with this node.
-func (l *list) isFounder(r response) bool {
-	return l.mayFoundWith(r.settings()) && (r.InSeeds || l.countListed([]response{r}) > 0)
+func (l *list) isFounder(r candidate) bool {
+	return l.mayFoundWith(&r.Header) && (r.InSeeds || l.countListed([]candidate{r}) > 0)
 }
 
-func (l *list) countListed(nodes []response) (n int) {
+func (l *list) countListed(nodes []candidate) (n int) {
 	for _, r := range nodes {
 		if slices.Contains(l.cfg.Seeds.Known(), r.Name) || r.InSeeds && slices.Equal(r.Seeds, l.names()) {
 			n++
@@ -151,8 +151,8 @@ func (l *list) countListed(nodes []response) (n int) {
 }
 
 // self describes this node as one of those that agree.
-func (l *list) self() response {
-	return response{Name: l.home.Name, Incarnation: l.home.Incarnation, Seeds: l.names(), InSeeds: l.listed.Load()}
+func (l *list) self() candidate {
+	return candidate{l.header(), l.voterInfo()}
 }
 
 // nameOf returns the address under which other nodes know a server.

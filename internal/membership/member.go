@@ -97,7 +97,7 @@ type Process struct {
 	namesakes namesakes
 	listed    atomic.Bool   // this node is in the list of members; an incarnation cannot always ask again
 	version   atomic.Uint64 // the highest version of a write that another node has reported
-	abandoned atomic.Uint64 // see response.Abandoned
+	abandoned atomic.Uint64 // see StatusResponse.Abandoned
 }
 
 // raiseVersion takes in the highest version that another node knows.

@@ -37,11 +37,11 @@ var (
 // requires this: seven nodes are listed, and five vote. a and b restart, and lose their votes. The
 // network separates two of the three voters from all others, and the third one restarts. The two go
 // on, and the five others found another cluster.
-func (l *leading) handleJoin(ctx context.Context, q *request) error {
+func (l *leading) handleJoin(ctx context.Context, q *JoinRequest) error {
 	if q.Name == l.home.Name && q.Incarnation != l.home.Incarnation {
 		return fmt.Errorf("%q is the address of the leader", q.Name)
 	}
-	if err := l.verifyCaller(ctx, q); err != nil {
+	if err := l.verifyCaller(ctx, &q.Header); err != nil {
 		return err
 	}
 	node := group.Server(q.Name, q.Incarnation)
@@ -56,7 +56,7 @@ func (l *leading) handleJoin(ctx context.Context, q *request) error {
 		}
 		// The node may have died meanwhile. As a member, its memory budget would count until
 		// another node takes its place.
-		if err := l.verifyCaller(ctx, q); err != nil {
+		if err := l.verifyCaller(ctx, &q.Header); err != nil {
 			return err
 		}
 		if l.isOver() { // a later leadership may have raised the limit again
@@ -90,13 +90,13 @@ func (l *leading) removeFormer(former []raft.ServerID, node raft.Server) error {
 //
 // The error is for the sender, who may be a stranger. So it does not say what answers at the
 // address: the sender could scan the network behind this node.
-func (l *leading) verifyCaller(ctx context.Context, q *request) error {
-	err := l.Roster.Reach(ctx, serverID(q), verifyTimeout)
+func (l *leading) verifyCaller(ctx context.Context, q *Header) error {
+	err := l.Roster.Reach(ctx, q.serverID(), verifyTimeout)
 	if err == nil {
 		return nil
 	}
-	l.cfg.Log.Debug("a node does not answer at the address that it has given", "node", serverID(q), "error", err)
-	return fmt.Errorf("%s cannot reach %s there", l.home.Name, serverID(q))
+	l.cfg.Log.Debug("a node does not answer at the address that it has given", "node", q.serverID(), "error", err)
+	return fmt.Errorf("%s cannot reach %s there", l.home.Name, q.serverID())
 }
 
 // incarnationsOf looks for the present and the former incarnations of a node in the configuration.
@@ -132,7 +132,7 @@ func (l *leading) incarnationsOf(ctx context.Context, node raft.Server) (present
 }
 
 // hasFormer reports whether the configuration has a former incarnation of the sender.
-func (l *leading) hasFormer(q *request) bool {
+func (l *leading) hasFormer(q *Header) bool {
 	return slices.ContainsFunc(l.home.Servers(), func(s raft.Server) bool {
 		name, incarnation, err := transport.SplitAddress(s.Address)
 		return err == nil && name == q.Name && incarnation != q.Incarnation
@@ -151,7 +151,7 @@ func (l *leading) isConnected(addr string, incarnation transport.Incarnation) bo
 // loses the leadership before it has removed the old one. If both had votes, there would be four
 // voters. The next death would leave two voters, which are no majority, and the cluster would begin
 // again, empty.
-func (l *leading) handlePromote(ctx context.Context, q *request) error {
+func (l *leading) handlePromote(ctx context.Context, q *Header) error {
 	if err := l.verifyCaller(ctx, q); err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (l *leading) handlePromote(ctx context.Context, q *request) error {
 }
 
 // handleLeave removes the sender from the configuration.
-func (l *leading) handleLeave(ctx context.Context, q *request) error {
+func (l *leading) handleLeave(ctx context.Context, q *Header) error {
 	if !l.Roster.Leads() {
 		return errNotLeader
 	}
@@ -176,7 +176,7 @@ func (l *leading) handleLeave(ctx context.Context, q *request) error {
 	}
 	asking, stop := context.WithTimeout(ctx, identifyTimeout) // meanwhile, nobody else can leave
 	defer stop()
-	if r, err := l.peers.ask(asking, q.Name, askStatus); err != nil || !r.Leaving {
+	if r, err := call(asking, l.peers, q.Name, methodStatus, StatusRequest{}); err != nil || !r.Leaving {
 		return errors.Join(err, errNotLeaving)
 	}
 	node := group.Server(q.Name, q.Incarnation)
@@ -235,8 +235,7 @@ func (l *leading) removeSilent(leaving raft.ServerID) error {
 // The schedule that requires this: five of nine nodes have votes, and all have data directories.
 // These five are stopped, because fewer nodes are needed now. The other four have all entries, and
 // could elect no leader.
-func (l *leading) handleRest(ctx context.Context, q *request) error {
-	id := serverID(q)
+func (l *leading) handleRest(ctx context.Context, id raft.ServerID) error {
 	if !l.isVoter(id) {
 		return nil
 	}

@@ -40,19 +40,20 @@ func (f *following) giveWay(ctx context.Context) error {
 	if member == nil {
 		return nil
 	}
-	r, err := f.peers.ask(ctx, *member, askStatus)
+	r, err := call(ctx, f.peers, *member, methodStatus, StatusRequest{})
 	leader, _, malformed := transport.SplitAddress(raft.ServerAddress(r.Leader))
 	if err != nil || malformed != nil || r.Cluster == 0 || r.Cluster >= f.home.Cluster() {
 		return nil
 	}
-	// A read point proves that the older cluster has a majority.
-	if r, err = f.peers.ask(ctx, leader, askReadPoint); err != nil || !r.Granted || r.Cluster >= f.home.Cluster() {
+	// A read index proves that the older cluster has a majority.
+	proof, err := callGranted(ctx, f.peers, leader, methodReadIndex, ReadIndexRequest{})
+	if err != nil || proof.Cluster >= f.home.Cluster() {
 		return nil
 	}
 	// else the next incarnation might not find the older cluster, and found another one
 	f.cfg.Process.callers.add(*member)
 	return &lossError{fmt.Sprintf("the cluster %v of the same service is older than this node's cluster %v, which ends",
-		r.Cluster, f.home.Cluster())}
+		proof.Cluster, f.home.Cluster())}
 }
 
 // callers are the nodes that have called this one while it belonged to no cluster, and those of an

@@ -23,137 +23,308 @@ const (
 	exchangeTimeout = 3 * time.Second
 )
 
-// ask says what a request wants. The numbers are on the wire: new ones are only appended.
-type ask uint8
-
+// The methods. Their numbers are on the wire: new ones are only appended.
 const (
-	askStatus      ask = iota + 1 // nothing but the response
-	askPromise                    // promise to form a cluster with the sender, and with no other node
-	askRelease                    // the sender releases that promise
-	askJoin                       // let the sender join the cluster
-	askPromote                    // the sender has caught up: give it a vote
-	askLeave                      // let the sender leave the cluster
-	askTime                       // the sender needs a stamp of the present time
-	askReportReads                // entries that were read on the sender
-	askState                      // the sender has no state: make sure that it can be sent one
-	askReadPoint                  // the sender has linearizable reads, and needs a point for them
-	askLeaderless                 // the sender misses the leader of a group: does this node reach none, either?
-	askRecover                    // the sender wants to go on without the voters that do not answer
-	// the sender is about to close, and may return: let another member have its vote meanwhile
-	askRest
-	_
-	askTransfer // an operator wants another leader
-	askRemove   // an operator wants a dead member to be removed
-	askDrain    // an operator takes this node out of service
-	askTurn     // it is the sender's turn to be drained: record that
-	askRaise    // the leader is about to raise the level: record that in the data directory
-	askRole     // granted unless the sender has a part in replacing a silent voter
+	methodStatus      rpc.Method[StatusRequest, StatusResponse]       = 1
+	methodPromise     rpc.Method[PromiseRequest, PromiseResponse]     = 2
+	methodRelease     rpc.Method[ReleaseRequest, Ack]                 = 3
+	methodJoin        rpc.Method[JoinRequest, JoinResponse]           = 4
+	methodPromote     rpc.Method[PromoteRequest, PromoteResponse]     = 5
+	methodDemote      rpc.Method[DemoteRequest, Ack]                  = 6
+	methodLeave       rpc.Method[LeaveRequest, Ack]                   = 7
+	methodRole        rpc.Method[RoleRequest, Ack]                    = 8
+	methodRecover     rpc.Method[RecoverRequest, RecoverResponse]     = 9
+	methodLeaderProbe rpc.Method[LeaderProbeRequest, Ack]             = 10
+	methodReadIndex   rpc.Method[ReadIndexRequest, ReadIndexResponse] = 11
+	methodTimestamp   rpc.Method[TimestampRequest, TimestampResponse] = 12
+	methodSnapshot    rpc.Method[SnapshotRequest, Ack]                = 13
+	methodReportReads rpc.Method[ReportReadsRequest, Ack]             = 14
+	methodUpgrade     rpc.Method[UpgradeRequest, Ack]                 = 15
+	methodTransfer    rpc.Method[TransferRequest, Ack]                = 16
+	methodRemove      rpc.Method[RemoveRequest, Ack]                  = 17
+	methodDrain       rpc.Method[DrainRequest, Ack]                   = 18
+	methodDrainTurn   rpc.Method[DrainTurnRequest, Ack]               = 19
 )
 
-// isForMembers reports whether only members may send such a request. Nodes that look for a cluster,
-// or have found another one, send the rest. So does a node whose vote has yet to arrive in the log
-// of the node that it asks.
-func (a ask) isForMembers() bool {
-	switch a {
-	case askTime, askReportReads, askState, askTransfer, askRemove, askDrain, askTurn, askRaise, askRole:
-		return true
-	}
-	return false
+// request is a pointer to one of the request types.
+type request interface {
+	header() *Header
+	// group returns the number of the Raft group that the request concerns.
+	group() uint16
 }
 
-// request is a message about the cluster. Every request describes its sender, but only the session
-// says who that is: a message that names its sender could name any node.
-type request struct {
-	Ask             ask
-	Name            string                  `msgpack:"-"` // the sender's name, from the session
-	Incarnation     transport.Incarnation   `msgpack:"-"` // of the sender, from the session
-	Cluster         transport.ClusterID     // 0: none
-	HasLeader       bool                    // the sender knows a leader
-	Seeds           []string                // the list that the user has given, sorted
-	BootstrapQuorum int                     // the user's WithBootstrapQuorum, 0: none
-	Round           uint64                  // the sender's latest attempt to form a cluster
-	Candidates      []transport.Incarnation // of askPromise: the nodes that the sender asks
-	Budget          int64                   // the sender's memory for entries, in bytes
-	Protocol        uint8                   // the highest level that the sender reads
-	Raise           uint8                   // of askRaise: the next level
-	ExplicitBudget  bool                    // the sender's user has set that budget in bytes
-	Reads           []byte                  // of askReportReads: see command.AppendReads
-	Index, Term     uint64                  // of askState and askRecover: the last entry of the sender's log
-	// of askLeaderless: Raft's address of the leader that the sender misses, "" if it knows none
-	Leader string
-	// of askLeaderless: the sender has asked before, and now makes sure that it reaches a majority
-	Confirm bool
-	Version uint64 // of askTurn: of the record that the sender replaces
-	// of askTransfer, askRemove and askDrain: the server ID of the member that it is about
-	Target  string
-	Group   uint16 // that the request is about, 0 if it is about the members
-	NoSeeds bool   // the sender's user has given no list
-	// NextIncarnation belongs to askPromise, askRelease and askRecover: the incarnation in which the sender
-	// goes on with its data. 0: it is empty, or a user wants it.
-	NextIncarnation transport.Incarnation
-	Mode            RecoveryMode          // of askRecover
-	Replaced        []transport.ClusterID // the clusters that the sender's cluster has replaced
+// response is a pointer to one of the response types.
+type response interface {
+	responseHeader() *ResponseHeader
+	// sanitize makes a response of another node safe to use, or returns an error.
+	sanitize() error
 }
 
-// serverID returns the ID under which the sender of a request is, or would be, a member.
-func serverID(q *request) raft.ServerID { return group.Server(q.Name, q.Incarnation).ID }
+// Header describes the sender of a request or a response. Every exchange lets both nodes detect a foreign node,
+// conflicting settings and a split brain.
+type Header struct {
+	// Name and Incarnation come from the connection: a message that named its sender could name any node.
+	Name        string                `msgpack:"-"`
+	Incarnation transport.Incarnation `msgpack:"-"`
 
-// founder returns the incarnation that founds a cluster.
-func (q *request) founder() transport.Incarnation { return cmp.Or(q.NextIncarnation, q.Incarnation) }
-
-// response answers every request. It always describes the node that answers.
-type response struct {
-	Name            string                `msgpack:"-"` // from the session, as in a request
-	Incarnation     transport.Incarnation `msgpack:"-"` // as Name
-	Cluster         transport.ClusterID   // 0: none
-	Seeds           []string
-	BootstrapQuorum int
-	Voters          []string                // the server IDs of the voters in the newest configuration that the node knows
-	Leader          string                  // Raft's address of the leader, "" if none is known
-	IsLeader        bool                    // the node is the leader of the request's group
-	KnowsSender     bool                    // the sender is in the node's configuration
-	CommitIndex     uint64                  // the commit index of the request's group
-	LastIndex       uint64                  // the index of its last log entry
-	LastLog         command.LogPosition     // the last entry of the home group's log
-	Term            uint64                  // Raft's term in that group
-	Time            int64                   // that group's time, 0 if it is not known
-	HighestVersion  uint64                  // the highest version of a write that the node knows
-	Round           uint64                  // the latest attempt to form a cluster
-	Bootstrapping   bool                    // that attempt is under way
-	Leaving         bool                    // the node is about to leave its cluster
-	Closing         bool                    // the node must not become leader: it closes, or it is drained
-	OutOfService    bool                    // the node is out of service: it has not all entries yet, ends, or is drained
-	Draining        bool                    // the node is drained, or waits for its turn
-	Ignored         []transport.Incarnation // founders with which the node forms no cluster
-	CanBootstrap    bool                    // the node could found a cluster
-	CaughtUp        bool                    // the node has no vote, and has caught up
-	Budget          int64                   // the memory for entries, in bytes
-	Durable         bool                    // the node has a data directory
-	Release         string                  // of imdgo
-	Protocol        uint8                   // the highest level that the node reads
-	HasNewerData    bool                    // the node keeps its former incarnation for a later release
-	Replaced        []transport.ClusterID   // the clusters that the node's cluster has replaced
-	SplitBrain      []transport.ClusterID   // the clusters that have replaced the node's cluster, although it has gone on
-	Moved           map[string]string       // where to dial the members that have moved, by their names
-	Zone            string                  // the user's WithZone
-	InSeeds         bool                    // the node is in its list of members
-	NoSeeds         bool                    // the node's user has given no list
-	UncleanRecovery bool                    // the node has entries, and its user prefers old ones to none
-	NextIncarnation transport.Incarnation   // in which the node is about to go on with its data, 0: it is not
-	Abandoned       transport.ClusterID     // the last cluster that the process left because the quorum was lost; 0: none
-
-	ReadPoint group.ReadIndex // of askReadPoint
-
-	Granted    bool
-	Reason     string // why the request was not granted
-	Permanent  bool   // the request will not be granted until a user changes something
-	VotersFull bool   // of askPromote: the cluster has all of its voters
+	Cluster         transport.ClusterID   `msgpack:"cluster"`  // 0: none
+	Replaced        []transport.ClusterID `msgpack:"replaced"` // the clusters that Cluster has replaced
+	HasLeader       bool                  `msgpack:"hasLeader"`
+	Seeds           []string              `msgpack:"seeds"`   // sorted
+	NoSeeds         bool                  `msgpack:"noSeeds"` // the user has given none
+	BootstrapQuorum int                   `msgpack:"quorum"`  // 0: not set
 }
 
-func (q *request) settings() settings {
-	return settings{q.Name, q.Incarnation, q.Seeds, q.BootstrapQuorum, q.Cluster, q.HasLeader, q.Replaced, q.NoSeeds}
+func (h *Header) header() *Header { return h }
+
+// group returns the metadata group. Requests that can concern a partition group override it.
+func (h *Header) group() uint16 { return 0 }
+
+// serverID returns the ID under which the sender is, or would be, a member.
+func (h *Header) serverID() raft.ServerID { return group.Server(h.Name, h.Incarnation).ID }
+
+// ResponseHeader holds the outcome of a request, and the facts that members spread with every response.
+type ResponseHeader struct {
+	Header
+	Granted   bool   `msgpack:"granted"`
+	Reason    string `msgpack:"reason"`    // why the request was not granted
+	Permanent bool   `msgpack:"permanent"` // retries fail until a user changes something
+
+	HighestVersion uint64 `msgpack:"version"` // of any write that the node knows of
+	// SplitBrain lists the clusters that have replaced Cluster, although it has continued.
+	SplitBrain []transport.ClusterID `msgpack:"splitBrain"`
+	// Moved maps the names of members that have moved to their current addresses.
+	Moved map[string]string `msgpack:"moved"`
 }
 
-func (r *response) settings() settings {
-	return settings{r.Name, r.Incarnation, r.Seeds, r.BootstrapQuorum, r.Cluster, r.Leader != "", r.Replaced, r.NoSeeds}
+func (h *ResponseHeader) responseHeader() *ResponseHeader { return h }
+
+// Ack is the response to a request that has no result but its outcome.
+type Ack struct{ ResponseHeader }
+
+// VoterInfo holds what a node must know about another one to make it a voter of a new cluster.
+type VoterInfo struct {
+	InSeeds  bool   `msgpack:"inSeeds"` // the node has found itself among its seeds
+	Zone     string `msgpack:"zone"`
+	Protocol uint8  `msgpack:"protocol"` // the highest protocol version that the node speaks
+}
+
+// StatusRequest polls a node.
+type StatusRequest struct {
+	Header
+	Group uint16 `msgpack:"group"`
+}
+
+func (q *StatusRequest) group() uint16 { return q.Group }
+
+// StatusResponse describes a node.
+type StatusResponse struct {
+	ResponseHeader
+	VoterInfo
+	Release string `msgpack:"release"` // of imdgo
+	Budget  int64  `msgpack:"budget"`  // the memory for entries, in bytes
+	Durable bool   `msgpack:"durable"` // the node has a data directory
+
+	// The requested group.
+	IsLeader    bool   `msgpack:"isLeader"`
+	CommitIndex uint64 `msgpack:"commitIndex"`
+	LastIndex   uint64 `msgpack:"lastIndex"`
+	Time        int64  `msgpack:"time"` // 0: unknown
+
+	// The metadata group.
+	Leader      string              `msgpack:"leader"`      // its Raft address; "": unknown
+	Voters      []string            `msgpack:"voters"`      // server IDs, from the node's latest configuration
+	KnowsSender bool                `msgpack:"knowsSender"` // the sender is in that configuration
+	LastLog     command.LogPosition `msgpack:"lastLog"`
+	CaughtUp    bool                `msgpack:"caughtUp"` // the node is a non-voter that has caught up
+
+	// Bootstrap.
+	CanBootstrap  bool                    `msgpack:"canBootstrap"`
+	Round         uint64                  `msgpack:"round"`         // the node's latest attempt
+	Bootstrapping bool                    `msgpack:"bootstrapping"` // that attempt is under way
+	Ignored       []transport.Incarnation `msgpack:"ignored"`       // bootstrappers, see ignored
+
+	// Recovery.
+
+	// HasNewerData is set while the node keeps its previous incarnation for a later release.
+	HasNewerData bool `msgpack:"hasNewerData"`
+	// UncleanRecovery is set if the node has entries, and its user prefers old entries to none.
+	UncleanRecovery bool `msgpack:"uncleanRecovery"`
+	// NextIncarnation is the incarnation in which the node is about to recover. 0: none.
+	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
+	// Abandoned is the last cluster that the process left because its quorum was lost. 0: none.
+	Abandoned transport.ClusterID `msgpack:"abandoned"`
+
+	// Shutdown.
+	Leaving      bool `msgpack:"leaving"`      // the node is about to leave its cluster
+	Closing      bool `msgpack:"closing"`      // it closes or is drained, so it must not become leader
+	Draining     bool `msgpack:"draining"`     // it is drained, or waits for its turn
+	OutOfService bool `msgpack:"outOfService"` // it lacks entries, stops, or is drained
+}
+
+// Attempt identifies an attempt to bootstrap or recover a cluster.
+type Attempt struct {
+	Round uint64 `msgpack:"round"` // the sender's latest attempt to bootstrap
+	// NextIncarnation is the incarnation in which the sender recovers with its data. 0: it bootstraps.
+	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
+}
+
+// bootstrapper returns the incarnation that holds the promises of the attempt.
+func (a Attempt) bootstrapper(sender *Header) transport.Incarnation {
+	return cmp.Or(a.NextIncarnation, sender.Incarnation)
+}
+
+// PromiseRequest asks a node to form a cluster with the sender, and with no other node.
+type PromiseRequest struct {
+	Header
+	Attempt
+	Candidates []transport.Incarnation `msgpack:"candidates"` // all nodes that get this request
+}
+
+// PromiseResponse is the response to a [PromiseRequest].
+type PromiseResponse struct {
+	ResponseHeader
+	VoterInfo
+	Bootstrapping bool `msgpack:"bootstrapping"` // the node collects promises itself
+}
+
+// ReleaseRequest releases a node from its promise, because the sender has abandoned an attempt.
+type ReleaseRequest struct {
+	Header
+	Attempt
+}
+
+// JoinRequest asks the leader to add the sender as a non-voter.
+type JoinRequest struct {
+	Header
+	Budget         int64 `msgpack:"budget"`         // the memory for entries, in bytes
+	ExplicitBudget bool  `msgpack:"explicitBudget"` // the user has set the budget in bytes
+	Protocol       uint8 `msgpack:"protocol"`       // the highest protocol version that the sender speaks
+}
+
+// JoinResponse is the response to a [JoinRequest]. A follower redirects the sender to the leader.
+type JoinResponse struct {
+	ResponseHeader
+	IsLeader bool   `msgpack:"isLeader"`
+	Leader   string `msgpack:"leader"` // its Raft address; "": unknown
+}
+
+// PromoteRequest asks the leader to promote the sender, which has caught up.
+type PromoteRequest struct{ Header }
+
+// PromoteResponse is the response to a [PromoteRequest].
+type PromoteResponse struct {
+	ResponseHeader
+	VotersFull bool `msgpack:"votersFull"` // the cluster needs no additional voter
+}
+
+// DemoteRequest asks the leader to replace the sender as a voter. The sender is about to close, and may return.
+type DemoteRequest struct{ Header }
+
+// LeaveRequest asks the leader to remove the sender.
+type LeaveRequest struct{ Header }
+
+// RoleRequest is granted by the leader unless the sender has a part in replacing a silent voter.
+type RoleRequest struct{ Header }
+
+// RecoverRequest asks a member to consent that the sender recovers without the missing voters.
+type RecoverRequest struct {
+	Header
+	Mode    RecoveryMode        `msgpack:"mode"`
+	LastLog command.LogPosition `msgpack:"lastLog"`
+	// NextIncarnation is the incarnation in which the sender recovers. 0 for a manual recovery.
+	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
+}
+
+// RecoverResponse is the response to a [RecoverRequest].
+type RecoverResponse struct {
+	ResponseHeader
+	VoterInfo
+	// NextIncarnation is the incarnation in which the node votes in the recovered cluster. 0: it does not.
+	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
+}
+
+// LeaderProbeRequest is granted by a voter that reaches no leader of a group either.
+type LeaderProbeRequest struct {
+	Header
+	Group  uint16 `msgpack:"group"`
+	Leader string `msgpack:"leader"` // the Raft address of the leader that the sender misses; "": it knows none
+	// Confirm is set if the sender has just probed, and now only verifies that it reaches a quorum.
+	Confirm bool `msgpack:"confirm"`
+}
+
+func (q *LeaderProbeRequest) group() uint16 { return q.Group }
+
+// ReadIndexRequest asks the leader for a read index for linearizable reads.
+type ReadIndexRequest struct{ Header }
+
+// ReadIndexResponse is the response to a [ReadIndexRequest].
+type ReadIndexResponse struct {
+	ResponseHeader
+	group.ReadIndex
+}
+
+// TimestampRequest asks the leader of a group to log the current time.
+type TimestampRequest struct {
+	Header
+	Group uint16 `msgpack:"group"`
+}
+
+func (q *TimestampRequest) group() uint16 { return q.Group }
+
+// TimestampResponse describes the group of a [TimestampRequest], even if the request is not granted.
+type TimestampResponse struct {
+	ResponseHeader
+	IsLeader    bool   `msgpack:"isLeader"`
+	Term        uint64 `msgpack:"term"`
+	CommitIndex uint64 `msgpack:"commitIndex"`
+	Time        int64  `msgpack:"time"` // 0: unknown
+}
+
+// SnapshotRequest asks the leader of a group for a snapshot, because the sender has no state.
+type SnapshotRequest struct {
+	Header
+	Group   uint16              `msgpack:"group"`
+	LastLog command.LogPosition `msgpack:"lastLog"`
+}
+
+func (q *SnapshotRequest) group() uint16 { return q.Group }
+
+// ReportReadsRequest tells the leader of a group which entries were read on the sender.
+type ReportReadsRequest struct {
+	Header
+	Group uint16 `msgpack:"group"`
+	Reads []byte `msgpack:"reads"` // see command.AppendReads
+}
+
+func (q *ReportReadsRequest) group() uint16 { return q.Group }
+
+// UpgradeRequest asks a member to record a protocol version in its data directory before the leader upgrades to it.
+type UpgradeRequest struct {
+	Header
+	Protocol uint8 `msgpack:"protocol"`
+}
+
+// TransferRequest asks the leader to transfer the leadership, on behalf of an operator.
+type TransferRequest struct {
+	Header
+	Target string `msgpack:"target"` // a server ID; "": any voter
+}
+
+// RemoveRequest asks the leader to remove a dead member, on behalf of an operator.
+type RemoveRequest struct {
+	Header
+	Target string `msgpack:"target"` // a server ID
+}
+
+// DrainRequest asks a member to drain, on behalf of an operator.
+type DrainRequest struct {
+	Header
+	Target string `msgpack:"target"` // the server ID of that member
+}
+
+// DrainTurnRequest asks the leader to record that it is the sender's turn to drain.
+type DrainTurnRequest struct {
+	Header
+	Version uint64 `msgpack:"version"` // of the drainRecord that the sender replaces
 }

@@ -9,8 +9,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -21,99 +19,110 @@ import (
 // peers sends requests to other nodes, and compares their settings with those of this node.
 type peers struct {
 	*core
-	handle    func(*group.Replica, *request) response // answers a request to this node itself
+	handle    func(*group.Replica, uint8, request, response) // Member.handle, for requests to this node
 	merge     merge
 	observed  observations
 	questions atomic.Int32 // see isVouchedFor
 }
 
-// ask sends a request without further arguments to the node at an address.
-func (ps *peers) ask(ctx context.Context, addr string, a ask) (response, error) {
-	return ps.exchange(ctx, addr, ps.request(a))
+// header describes this node.
+func (c *core) header() Header {
+	_, hasLeader := c.home.Leader()
+	return Header{
+		Name:            c.home.Name,
+		Incarnation:     c.home.Incarnation,
+		Cluster:         c.home.Cluster(),
+		Replaced:        c.cfg.Process.Replaced(),
+		HasLeader:       hasLeader,
+		Seeds:           c.list.names(),
+		NoSeeds:         !c.cfg.Listed,
+		BootstrapQuorum: c.cfg.Expect,
+	}
 }
 
-// demand is exchange with an error if the node does not grant the request.
-func (ps *peers) demand(ctx context.Context, addr string, q request) (response, error) {
-	r, err := ps.exchange(ctx, addr, q)
-	if err == nil && !r.Granted {
-		err = errors.New(r.Reason)
+// call adds the header to a request, sends it to the node at addr, and returns the response. A request that the node
+// denies is not an error. After an error, the response is empty.
+func call[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers, addr string,
+	method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+	defer cancel()
+	*Q(&q).header() = ps.header()
+	body, err := method.EncodeRequest(&q)
+	if err != nil {
+		return none, err
+	}
+	// If the address is no name, the user may have listed a member under another address.
+	encoded, from, err := ps.cfg.Hub.Ask(ctx, addr, ps.isName(addr), rpc.Recipient{Kind: Kind}, body)
+	if errors.Is(err, rpc.ErrSelf) && (addr == ps.home.Name || !ps.isName(addr)) {
+		return callSelf[Req, Resp, Q, R](ps, method, q), nil // the user has listed this node under another address
+	}
+	var r Resp
+	if err == nil {
+		err = method.DecodeResponse(encoded, maxMessage, &r)
+	}
+	if err == nil {
+		err = R(&r).sanitize()
+	}
+	if err != nil {
+		return none, fmt.Errorf("asking %s: %w", addr, err)
+	}
+	if err := ps.accept(addr, from, R(&r).responseHeader()); err != nil {
+		return none, err
+	}
+	return r, nil
+}
+
+// callSelf is call for a request to this node's replica of the metadata group.
+func callSelf[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ps *peers, method rpc.Method[Req, Resp],
+	q Req) (r Resp) {
+	*Q(&q).header() = ps.header()
+	ps.handle(ps.home, uint8(method), Q(&q), R(&r))
+	return r
+}
+
+// callGranted is call with an error if the node denies the request.
+func callGranted[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers, addr string,
+	method rpc.Method[Req, Resp], q Req) (Resp, error) {
+	r, err := call[Req, Resp, Q, R](ctx, ps, addr, method, q)
+	if outcome := R(&r).responseHeader(); err == nil && !outcome.Granted {
+		err = errors.New(outcome.Reason)
 	}
 	return r, err
 }
 
-func (ps *peers) request(a ask) request {
-	round, _ := ps.founding.attempt()
-	_, led := ps.home.Leader()
-	var asked []transport.Incarnation
-	if a == askPromise {
-		asked = ps.founding.nodesAsked()
-	}
-	return request{
-		Candidates:      asked,
-		Ask:             a,
-		Name:            ps.home.Name,
-		Incarnation:     ps.home.Incarnation,
-		Cluster:         ps.home.Cluster(),
-		HasLeader:       led,
-		Seeds:           ps.list.names(),
-		BootstrapQuorum: ps.cfg.Expect,
-		Round:           round,
-		Budget:          ps.home.Budget().Entries,
-		ExplicitBudget:  ps.home.Budget().Explicit,
-		Protocol:        protocol.Newest,
-		NoSeeds:         !ps.cfg.Listed,
-		Replaced:        ps.cfg.Process.Replaced(),
-	}
-}
-
-// requestTo returns a request about a group.
-func (ps *peers) requestTo(g *group.Replica, a ask) request {
-	q := ps.request(a)
-	q.Group = g.Number()
-	return q
-}
-
-// exchange sends a request to the node at an address, and returns its response.
-func (ps *peers) exchange(ctx context.Context, addr string, q request) (response, error) {
-	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+// callAll sends a request to several nodes concurrently. The response of a node that fails is empty.
+func callAll[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers, nodes []candidate,
+	method rpc.Method[Req, Resp], q Req) []Resp {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	var r response
-	body, err := value.Marshal(&q)
-	if err != nil {
-		return r, fmt.Errorf("encoding a request: %w", err)
+	responses := make([]Resp, len(nodes))
+	var wg panics.Group
+	for i, node := range nodes {
+		wg.Go(func() { responses[i], _ = call[Req, Resp, Q, R](ctx, ps, node.Name, method, q) })
 	}
-	// If the address is no name, the user may have listed a member under another address.
-	answer, by, err := ps.cfg.Hub.Ask(ctx, addr, ps.isName(addr), rpc.Recipient{Kind: Kind}, rpc.Bytes(body))
-	switch {
-	case errors.Is(err, rpc.ErrSelf) && (addr == ps.home.Name || !ps.isName(addr)):
-		return ps.handle(ps.home, &q), nil // the user has listed this node under another address
-	case err == nil:
-		err = value.Unmarshal(answer, maxMessage, &r)
+	wg.Wait()
+	return responses
+}
+
+// accept records the sender of a response, and takes in the facts of its header. It rejects a foreign node.
+func (ps *peers) accept(addr string, from rpc.Sender, r *ResponseHeader) error {
+	r.Name, r.Incarnation = from.Addr, from.From
+	if !ps.list.isOurs(&r.Header) {
+		ps.warnOfStranger(&r.Header)
+		return &strangerError{addr, r.Incarnation, r.Seeds}
 	}
-	if err == nil {
-		err = r.check()
-	}
-	if err != nil {
-		return r, fmt.Errorf("asking %s: %w", addr, err)
-	}
-	r.Name, r.Incarnation = by.Addr, by.From
-	r.bound()
-	if !ps.list.isOurs(r.settings()) {
-		ps.warnOfStranger(r.settings())
-		return response{}, &strangerError{addr, r.Incarnation, r.Seeds}
-	}
-	ps.compare(r.settings())
+	ps.compare(&r.Header)
 	ps.cfg.Process.raiseVersion(r.HighestVersion)
 	if r.Cluster != 0 && r.Cluster == ps.home.Cluster() {
 		ps.cfg.Process.Replace(r.Replaced...)
 		ps.addRivals(r.SplitBrain...)
-		for addr, place := range r.Moved {
-			if addr != ps.home.Name {
-				ps.cfg.Hub.Moved(addr, place)
+		for name, moved := range r.Moved {
+			if name != ps.home.Name {
+				ps.cfg.Hub.Moved(name, moved)
 			}
 		}
 	}
-	return r, nil
+	return nil
 }
 
 // isName reports whether an address is the name of a member.
@@ -122,24 +131,6 @@ func (ps *peers) isName(addr string) bool {
 		name, _, err := transport.SplitAddress(s.Address)
 		return err == nil && name == addr
 	})
-}
-
-// askAll sends a request to several nodes at once. The response of a node that does not answer is
-// empty.
-func (ps *peers) askAll(ctx context.Context, nodes []response, q request) []response {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	defer cancel()
-	responses := make([]response, len(nodes))
-	var wg panics.Group
-	for i, node := range nodes {
-		wg.Go(func() {
-			if r, err := ps.exchange(ctx, node.Name, q); err == nil {
-				responses[i] = r
-			}
-		})
-	}
-	wg.Wait()
-	return responses
 }
 
 func (ps *peers) identify(ctx context.Context, addr string) (transport.Incarnation, error) {
@@ -152,9 +143,8 @@ func (ps *peers) identify(ctx context.Context, addr string) (transport.Incarnati
 // none, it asks the leader for one.
 func (ps *peers) awaitState(ctx context.Context, g *group.Replica, leader string) bool {
 	if end, needs := g.NeedsState(); needs {
-		q := ps.requestTo(g, askState)
-		q.Index, q.Term = end.Index, end.Term
-		if r, err := ps.exchange(ctx, leader, q); err != nil || !r.Granted {
+		q := SnapshotRequest{Group: g.Number(), LastLog: end}
+		if r, err := call(ctx, ps, leader, methodSnapshot, q); err != nil || !r.Granted {
 			ps.cfg.Log.Debug("asking for the state", "reason", r.Reason, "error", err)
 		}
 	}
@@ -171,9 +161,8 @@ func (ps *peers) reportReads(ctx context.Context, r *group.Replica, reads []byte
 	if !ok {
 		return
 	}
-	q := ps.requestTo(r, askReportReads)
-	q.Reads = reads
-	if _, err := ps.exchange(ctx, leader.Addr, q); err != nil {
+	q := ReportReadsRequest{Group: r.Number(), Reads: reads}
+	if _, err := call(ctx, ps, leader.Addr, methodReportReads, q); err != nil {
 		ps.cfg.Log.Debug("reporting reads to the leader", "error", err)
 	}
 }
@@ -187,6 +176,6 @@ func (m *Member) ReadPoint(ctx context.Context) (group.ReadIndex, error) {
 	if !ok {
 		return group.ReadIndex{}, errs.ErrNoLeader
 	}
-	r, err := m.peers.demand(ctx, leader.Addr, m.peers.request(askReadPoint))
-	return r.ReadPoint, err
+	r, err := callGranted(ctx, m.peers, leader.Addr, methodReadIndex, ReadIndexRequest{})
+	return r.ReadIndex, err
 }

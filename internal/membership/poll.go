@@ -24,10 +24,10 @@ const pollTimeout = 700 * time.Millisecond
 
 // pollResult has the responses of several nodes.
 type pollResult struct {
-	responses map[string]response // by the address that was asked
-	errors    map[string]error    // of the nodes that have not answered, by their addresses
-	gone      map[string]bool     // the voters that count as gone for good, by their IDs, see goneVoters
-	durable   bool                // this node has a data directory, so the others should have one, too
+	responses map[string]StatusResponse // by the address that was asked
+	errors    map[string]error          // of the nodes that have not answered, by their addresses
+	gone      map[string]bool           // the voters that count as gone for good, by their IDs, see goneVoters
+	durable   bool                      // this node has a data directory, so the others should have one, too
 }
 
 // strangerError is returned if a node of another service answers.
@@ -67,7 +67,7 @@ func (ps *peers) poll(ctx context.Context, addrs []string) pollResult {
 func (ps *peers) pollGroup(ctx context.Context, g *group.Replica, addrs []string) pollResult {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	p := pollResult{responses: make(map[string]response), errors: make(map[string]error), durable: ps.home.IsDurable()}
+	p := pollResult{responses: make(map[string]StatusResponse), errors: make(map[string]error), durable: ps.home.IsDurable()}
 	elapsed, arrived := ps.home.Clock().Source.Elapsed, make(map[string]time.Duration)
 	var mu sync.Mutex
 	var wg panics.Group
@@ -76,7 +76,7 @@ func (ps *peers) pollGroup(ctx context.Context, g *group.Replica, addrs []string
 			continue
 		}
 		wg.Go(func() {
-			r, err := ps.exchange(ctx, addr, ps.requestTo(g, askStatus))
+			r, err := call(ctx, ps, addr, methodStatus, StatusRequest{Group: g.Number()})
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {
@@ -194,13 +194,13 @@ func (p pollResult) hasSilent(addrs []string, self *group.Identity) bool {
 //
 // The schedule that requires the exception: a leader has lost its majority, and a member without a
 // vote still follows it.
-func (p pollResult) withLeader(own transport.ClusterID) (response, bool) {
+func (p pollResult) withLeader(own transport.ClusterID) (StatusResponse, bool) {
 	for _, r := range p.responses {
 		if r.Cluster != 0 && r.Cluster != own && r.Leader != "" {
 			return r, true
 		}
 	}
-	return response{}, false
+	return StatusResponse{}, false
 }
 
 // count says how many voters of a cluster have lost their data.

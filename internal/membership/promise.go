@@ -82,7 +82,7 @@ func (f *founding) end(held promise, self *group.Identity) {
 }
 
 // begin starts an attempt of this node, which gives its promise to itself.
-func (f *founding) begin(self *group.Identity, candidates ...response) bool {
+func (f *founding) begin(self *group.Identity, candidates ...candidate) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if self.Cluster() != 0 || f.promise.to != 0 {
@@ -136,13 +136,14 @@ func enter(home *group.Replica, id transport.ClusterID, log hclog.Logger) bool {
 }
 
 // givePromise answers a node that wants to found a cluster.
-func (f *forming) givePromise(q *request) error {
+func (f *forming) givePromise(q *PromiseRequest) error {
+	bootstrapper := q.bootstrapper(&q.Header)
 	f.founding.mu.Lock()
 	defer f.founding.mu.Unlock()
 	switch {
 	case f.home.Cluster() != 0:
 		return fmt.Errorf("%s belongs to a cluster", f.home.Name)
-	case !f.list.mayFoundWith(q.settings()):
+	case !f.list.mayFoundWith(&q.Header):
 		return fmt.Errorf("%s has the list of members %v, not %v", f.home.Name, f.list.names(), q.Seeds)
 	case f.mayBeMissed(): // else a founder that has waited could found a second cluster with this node
 		return fmt.Errorf("%s waits for a call from its former cluster", f.home.Name)
@@ -150,25 +151,26 @@ func (f *forming) givePromise(q *request) error {
 		return fmt.Errorf("%s has the entries of a later release", f.home.Name)
 	case f.ignores(q.Incarnation):
 		return fmt.Errorf("%s ignores this incarnation of %s, which was silent for too long", f.home.Name, q.Name)
-	case f.founding.promise.to != 0 && f.founding.promise.to != q.founder():
+	case f.founding.promise.to != 0 && f.founding.promise.to != bootstrapper:
 		return fmt.Errorf("%s has given its promise to %s", f.home.Name, f.founding.promise.name)
 	}
 	f.founding.promise = promise{
-		to:    q.founder(),
+		to:    bootstrapper,
 		name:  q.Name,
 		round: max(f.founding.promise.round, q.Round),
-		joint: !f.list.agrees(q.settings()),
+		joint: !f.list.agrees(&q.Header),
 	}
 	f.founding.asked = q.Candidates
 	return nil
 }
 
 // releasePromise answers a founder that has given up its attempt.
-func (f *forming) releasePromise(q *request) {
-	f.cfg.Process.recovery.endPledge(q.founder())
+func (f *forming) releasePromise(q *ReleaseRequest) {
+	bootstrapper := q.bootstrapper(&q.Header)
+	f.cfg.Process.recovery.endPledge(bootstrapper)
 	f.founding.mu.Lock()
 	defer f.founding.mu.Unlock()
-	if f.founding.promise.to == q.founder() && f.home.Cluster() == 0 && q.Round >= f.founding.promise.round {
+	if f.founding.promise.to == bootstrapper && f.home.Cluster() == 0 && q.Round >= f.founding.promise.round {
 		f.founding.promise = promise{}
 	}
 }

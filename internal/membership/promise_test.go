@@ -1,16 +1,14 @@
 package membership
 
 import (
-	"errors"
+	"maps"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -34,8 +32,38 @@ func withWatch(m *Member, w watch) *Member {
 	return m
 }
 
-func requestFrom(name string, inc transport.Incarnation, round uint64, members ...string) *request {
-	return &request{Name: name, Incarnation: inc, Round: round, Seeds: members}
+func requestFrom(name string, inc transport.Incarnation, round uint64, members ...string) *PromiseRequest {
+	return &PromiseRequest{Header: Header{Name: name, Incarnation: inc, Seeds: members}, Attempt: Attempt{Round: round}}
+}
+
+func releaseFrom(name string, inc transport.Incarnation, round uint64) *ReleaseRequest {
+	return &ReleaseRequest{Header{Name: name, Incarnation: inc}, Attempt{Round: round}}
+}
+
+// polled has the fields of a StatusResponse that these tests set, without the nesting of its headers.
+type polled struct {
+	Name          string
+	Incarnation   transport.Incarnation
+	Cluster       transport.ClusterID
+	Seeds, Voters []string
+	Round         uint64
+	Bootstrapping bool
+	Ignored       []transport.Incarnation
+}
+
+func (p polled) status() StatusResponse {
+	r := StatusResponse{Voters: p.Voters, Round: p.Round, Bootstrapping: p.Bootstrapping, Ignored: p.Ignored}
+	r.Header = Header{Name: p.Name, Incarnation: p.Incarnation, Cluster: p.Cluster, Seeds: p.Seeds}
+	return r
+}
+
+// pollOf returns the result of a poll in which these addresses have responded.
+func pollOf(nodes map[string]polled) pollResult {
+	p := pollResult{responses: make(map[string]StatusResponse)}
+	for addr, node := range nodes {
+		p.responses[addr] = node.status()
+	}
+	return p
 }
 
 func TestNodeGivesOnePromise(t *testing.T) {
@@ -53,7 +81,7 @@ func TestNodeGivesOnePromise(t *testing.T) {
 	if m.founding.begin(m.home.Identity) {
 		t.Error("asks for promises although it has given its own")
 	}
-	m.forming.releasePromise(requestFrom("a:1", 1, 1))
+	m.forming.releasePromise(releaseFrom("a:1", 1, 1))
 	if err := m.forming.givePromise(requestFrom("c:1", 3, 1, five...)); err != nil {
 		t.Errorf("after the release: %v", err)
 	}
@@ -92,7 +120,7 @@ func TestLateReleaseKeepsLaterPromise(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	m.forming.releasePromise(requestFrom("a:1", 1, 1))
+	m.forming.releasePromise(releaseFrom("a:1", 1, 1))
 	if m.founding.held().to != 1 {
 		t.Error("the release of round 1 has ended the promise of round 2")
 	}
@@ -105,7 +133,7 @@ func TestLateResponseKeepsLaterPromise(t *testing.T) {
 		t.Fatal(err)
 	}
 	seen := m.founding.held()
-	idle := pollResult{responses: map[string]response{"a:1": {Incarnation: 1, Round: 1}}}
+	idle := pollOf(map[string]polled{"a:1": {Incarnation: 1, Round: 1}})
 	if !m.forming.promiseOver(seen, idle) {
 		t.Fatal("the promise goes on after the founder has given up round 1")
 	}
@@ -121,18 +149,18 @@ func TestLateResponseKeepsLaterPromise(t *testing.T) {
 func TestPromiseOver(t *testing.T) {
 	held := promise{to: 1, name: "a:1", round: 3}
 	for name, c := range map[string]struct {
-		response response
+		response polled
 		over     bool
 	}{
-		"the founder collects promises":                 {response{Incarnation: 1, Round: 3, Bootstrapping: true}, false},
-		"the founder has a cluster":                     {response{Incarnation: 1, Round: 3, Cluster: 7}, false},
-		"the founder gave up, and the release was lost": {response{Incarnation: 1, Round: 3}, true},
-		"the founder makes a later attempt":             {response{Incarnation: 1, Round: 4, Bootstrapping: true}, true},
-		"the response is older than the promise":        {response{Incarnation: 1, Round: 2}, false},
-		"the founder has another incarnation":           {response{Incarnation: 9}, true},
+		"the founder collects promises":                 {polled{Incarnation: 1, Round: 3, Bootstrapping: true}, false},
+		"the founder has a cluster":                     {polled{Incarnation: 1, Round: 3, Cluster: 7}, false},
+		"the founder gave up, and the release was lost": {polled{Incarnation: 1, Round: 3}, true},
+		"the founder makes a later attempt":             {polled{Incarnation: 1, Round: 4, Bootstrapping: true}, true},
+		"the response is older than the promise":        {polled{Incarnation: 1, Round: 2}, false},
+		"the founder has another incarnation":           {polled{Incarnation: 9}, true},
 	} {
 		m := memberOf("b:1", 2, five...)
-		seen := pollResult{responses: map[string]response{"a:1": c.response}}
+		seen := pollOf(map[string]polled{"a:1": c.response})
 		if over := m.forming.promiseOver(held, seen); over != c.over {
 			t.Errorf("%s: the promise is over: %v", name, over)
 		}
@@ -185,13 +213,13 @@ func id(name string, inc transport.Incarnation) string { return string(transport
 func TestBlankNodeWaitsForClusterWithPossibleQuorum(t *testing.T) {
 	m := memberOf("b:1", 22, five[:3]...)
 	voters := []string{id("a:1", 1), id("b:1", 2), id("c:1", 3)}
-	seen := pollResult{responses: map[string]response{"c:1": {Name: "c:1", Incarnation: 3, Cluster: 7,
-		Seeds: five[:3], Voters: voters}}}
+	seen := pollOf(map[string]polled{"c:1": {Name: "c:1", Incarnation: 3, Cluster: 7,
+		Seeds: five[:3], Voters: voters}})
 	if _, ok := m.forming.candidates(seen); ok {
 		t.Error("the node would found a second cluster beside C's")
 	}
 	// If A is blank as well, the cluster has lost two of three voters for ever.
-	seen.responses["a:1"] = response{Name: "a:1", Incarnation: 11, Seeds: five[:3]}
+	seen.responses["a:1"] = polled{Name: "a:1", Incarnation: 11, Seeds: five[:3]}.status()
 	if blank, ok := m.forming.candidates(seen); !ok || len(blank) != 1 {
 		t.Errorf("the node waits for a cluster that has lost its quorum: %v, %v", blank, ok)
 	}
@@ -206,11 +234,11 @@ func TestQuorumIsLostWhenAMajorityHasRestarted(t *testing.T) {
 		lost   bool
 	}{
 		"no voter answers": {pollResult{}, voters, false},
-		"one voter has another incarnation": {pollResult{responses: map[string]response{"b:1": {Incarnation: 9}}},
+		"one voter has another incarnation": {pollOf(map[string]polled{"b:1": {Incarnation: 9}}),
 			voters, false},
-		"two voters have": {pollResult{responses: map[string]response{"b:1": {Incarnation: 9},
-			"c:1": {Incarnation: 9}}}, voters, true},
-		"this node and another voter have": {pollResult{responses: map[string]response{"b:1": {Incarnation: 9}}},
+		"two voters have": {pollOf(map[string]polled{"b:1": {Incarnation: 9},
+			"c:1": {Incarnation: 9}}), voters, true},
+		"this node and another voter have": {pollOf(map[string]polled{"b:1": {Incarnation: 9}}),
 			[]string{id("a:1", 5), id("b:1", 2), id("c:1", 3)}, true},
 		"the voters are unknown": {pollResult{}, nil, false},
 	} {
@@ -224,9 +252,9 @@ func TestQuorumIsLostWhenAMajorityHasRestarted(t *testing.T) {
 // B's promise is over, but the cluster needs B's vote.
 func TestNodeFindsClusterThatListsItAsVoter(t *testing.T) {
 	m := memberOf("b:1", 2, five[:3]...)
-	seen := pollResult{responses: map[string]response{"c:1": {Name: "c:1", Incarnation: 3, Cluster: 7,
+	seen := pollOf(map[string]polled{"c:1": {Name: "c:1", Incarnation: 3, Cluster: 7,
 		Seeds:  five[:3],
-		Voters: []string{id("a:1", 1), id("b:1", 2), id("c:1", 3)}}}}
+		Voters: []string{id("a:1", 1), id("b:1", 2), id("c:1", 3)}}})
 	if _, ok := m.forming.countedOn(seen); !ok {
 		t.Error("the node and its cluster would wait for each other for ever")
 	}
@@ -238,9 +266,9 @@ func TestNodeFindsClusterThatListsItAsVoter(t *testing.T) {
 
 func TestCandidatesAreDistinctNodes(t *testing.T) {
 	m := memberOf("b:1", 2, five...)
-	twice := response{Name: "a:1", Incarnation: 1, Seeds: five}
-	seen := pollResult{responses: map[string]response{"a:1": twice, "c:1": twice,
-		"d:1": {Name: "b:1", Incarnation: 2, Seeds: five}}}
+	twice := polled{Name: "a:1", Incarnation: 1, Seeds: five}
+	seen := pollOf(map[string]polled{"a:1": twice, "c:1": twice,
+		"d:1": {Name: "b:1", Incarnation: 2, Seeds: five}})
 	if blank, ok := m.forming.candidates(seen); !ok || len(blank) != 1 {
 		t.Errorf("%d candidates, %v", len(blank), ok)
 	}
@@ -260,16 +288,15 @@ func TestNodeThatGaveItsPromiseMayNotFound(t *testing.T) {
 // Only the session says who has sent a message. So no member can lower the memory budget of another
 // one, take it out of service, or give its vote away.
 func TestMessageCannotNameItsSender(t *testing.T) {
-	body, err := msgpack.Marshal(map[string]any{"Ask": askRest, "Name": "victim:1", "Incarnation": 7})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var q request
-	var r response
-	if err := errors.Join(value.Unmarshal(body, maxMessage, &q), value.Unmarshal(body, maxMessage, &r)); err != nil {
-		t.Fatal(err)
-	}
-	if q.Ask != askRest || q.Name != "" || q.Incarnation != 0 || r.Name != "" || r.Incarnation != 0 {
-		t.Errorf("decoded as %+v and %+v", q, r)
+	for number := range handlers {
+		identity := map[string]any{"Name": "victim:1", "name": "victim:1", "Incarnation": 7, "incarnation": 7}
+		fields := maps.Clone(identity)
+		fields["Header"], fields["cluster"] = identity, 3
+		q, r := decode(t, number, fields)
+		for _, h := range []*Header{q.header(), &r.responseHeader().Header} {
+			if h.Cluster != 3 || h.Name != "" || h.Incarnation != 0 {
+				t.Errorf("method %d: decoded as %+v", number, h)
+			}
+		}
 	}
 }

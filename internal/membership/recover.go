@@ -12,7 +12,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -118,7 +117,7 @@ type Next struct {
 }
 
 // survivorsOf returns [Next.Survivors].
-func survivorsOf(self raft.ServerID, agreed []response) []string {
+func survivorsOf(self raft.ServerID, agreed []RecoverResponse) []string {
 	ids := []string{string(self)}
 	for _, r := range agreed {
 		ids = append(ids, string(transport.Address(r.Name, r.Incarnation)))
@@ -153,7 +152,7 @@ func (m *Member) CheckRecovery(ctx context.Context) error {
 	if err := m.cfg.Process.recovery.begin(); err != nil {
 		return err
 	}
-	agreed, err := m.following.askForRecovery(ctx, nil, m.peers.request(askRecover))
+	agreed, err := m.following.askForRecovery(ctx, nil, RecoverRequest{Mode: recoverManual})
 	if err != nil {
 		m.cfg.Process.recovery.end()
 		return err
@@ -177,11 +176,12 @@ func (m *Member) CheckRecovery(ctx context.Context) error {
 // This node's configuration may be old, so it also asks listed nodes that are not in there. The
 // schedule: c is cut off and removed, and a and b restart one after the other. Then b crashes. c
 // takes itself for a voter, and would go on without the acknowledged writes that a has.
-func (f *following) askForRecovery(ctx context.Context, survivors []string, q request) (agreed []response, err error) {
+func (f *following) askForRecovery(ctx context.Context, survivors []string,
+	q RecoverRequest) (agreed []RecoverResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	// a leader without a majority has yet to notice that
-	if !f.home.IsLeader() && f.detector.reachesNoLeader(ctx, f.home, &request{}) != nil {
+	if !f.home.IsLeader() && f.detector.reachesNoLeader(ctx, f.home, &LeaderProbeRequest{}) != nil {
 		return nil, errHasLeader
 	}
 	p := f.peers.poll(ctx, f.list.everyAddress(ctx))
@@ -217,11 +217,10 @@ func (f *following) askForRecovery(ctx context.Context, survivors []string, q re
 		return nil, errors.New("another node with acknowledged writes does not answer any more")
 	}
 	f.home.SuspendVotes(consentFor)
-	end = f.home.End()
-	q.Index, q.Term = end.Index, end.Term
+	q.LastLog = f.home.End()
 	var objections []error
 	for _, addr := range slices.Sorted(maps.Values(answering)) {
-		r, err := f.peers.exchange(ctx, addr, q)
+		r, err := call(ctx, f.peers, addr, methodRecover, q)
 		if err == nil && !r.Granted {
 			err = fmt.Errorf("%s: %s", addr, r.Reason)
 		}
@@ -237,7 +236,7 @@ func (f *following) askForRecovery(ctx context.Context, survivors []string, q re
 // if another node does, or if too few listed nodes come along yet.
 func (f *following) goOn(ctx context.Context, p pollResult, kind RecoveryMode) error {
 	r := &f.cfg.Process.recovery
-	answered := append(slices.Collect(maps.Values(p.responses)), f.list.self())
+	answered := append(candidatesOf(slices.Collect(maps.Values(p.responses))), f.list.self())
 	if f.list.countListed(answered) < f.list.needed() && !f.list.hasShortList() {
 		return nil // to ask would suspend the votes, and a missing voter may return
 	}
@@ -270,34 +269,34 @@ var errTooFew = errors.New("too few nodes of the list of members answer")
 // restarts, and a goes on with c's consent, as the only voter. a is cut off, and b and c found
 // another cluster.
 func (f *following) gather(ctx context.Context, p pollResult, kind RecoveryMode, next *Next) ([]raft.Server, error) {
-	q := f.peers.request(askRecover)
-	q.NextIncarnation, q.Mode = next.Identity.Incarnation, kind
+	q := RecoverRequest{Mode: kind, NextIncarnation: next.Identity.Incarnation}
 	agreed, err := f.askForRecovery(ctx, p.survivors(f.home), q)
 	if err != nil {
 		return nil, err
 	}
 	next.Survivors = survivorsOf(f.home.ServerID(), agreed)
-	var empty []response
+	var empty, members []candidate
 	for _, r := range p.responses {
-		isKnown := slices.ContainsFunc(empty, func(o response) bool { return o.Incarnation == r.Incarnation })
-		if r.Cluster == 0 && !isKnown && f.list.isFounder(r) {
-			empty = append(empty, r)
+		isKnown := slices.ContainsFunc(empty, func(c candidate) bool { return c.Incarnation == r.Incarnation })
+		if r.Cluster == 0 && !isKnown && f.list.isFounder(r.candidate()) {
+			empty = append(empty, r.candidate())
 		}
 	}
-	q = f.peers.request(askPromise)
-	q.NextIncarnation = next.Identity.Incarnation
-	company, _ := f.forming.collectPromises(ctx, empty, q)
+	round, _ := f.founding.attempt()
+	attempt := Attempt{Round: round, NextIncarnation: next.Identity.Incarnation}
+	company, _ := f.forming.collectPromises(ctx, empty, attempt)
 	for _, r := range agreed {
-		if listed := r.InSeeds || f.list.countListed([]response{r}) > 0; listed && r.NextIncarnation != 0 {
-			r.Incarnation = r.NextIncarnation
-			company = append(company, r)
+		c := candidate{r.Header, r.VoterInfo}
+		members = append(members, c)
+		if listed := c.InSeeds || f.list.countListed([]candidate{c}) > 0; listed && r.NextIncarnation != 0 {
+			c.Incarnation = r.NextIncarnation
+			company = append(company, c)
 		}
 	}
-	isEnough := f.list.hasShortList() ||
-		f.list.isEnough(append([]response{f.list.self()}, company...), slices.Concat(agreed, empty))
+	asked := slices.Concat(members, empty)
+	isEnough := f.list.hasShortList() || f.list.isEnough(append([]candidate{f.list.self()}, company...), asked)
 	if !isEnough {
-		q.Ask = askRelease
-		f.peers.askAll(ctx, slices.Concat(agreed, empty), q)
+		callAll(ctx, f.peers, asked, methodRelease, ReleaseRequest{Attempt: attempt})
 		return nil, errTooFew
 	}
 	next.Level = lowestLevel(company)
@@ -394,15 +393,15 @@ func (p *Process) Recovered(former transport.ClusterID, as transport.Incarnation
 func (p *Process) EndRecovery() bool { return p.recovery.end() }
 
 // agreeToRecovery answers a node that wants to go on without the missing voters.
-func (f *following) agreeToRecovery(ctx context.Context, q *request) error {
-	end, theirs := f.home.End(), command.LogPosition{Index: q.Index, Term: q.Term}
+func (f *following) agreeToRecovery(ctx context.Context, q *RecoverRequest) error {
+	end, theirs := f.home.End(), q.LastLog
 	suffrage, _ := f.home.Suffrage()
 	// A sender with a newer log may be a member of which this node has not heard. This node may even
 	// have no log, if it has only voted in the first election.
-	isMember := f.IsMember(serverID(q)) || q.Cluster != 0 && q.Cluster == f.home.Cluster() && theirs.After(end)
+	isMember := f.IsMember(q.serverID()) || q.Cluster != 0 && q.Cluster == f.home.Cluster() && theirs.After(end)
 	objects := f.home.HasState() && (suffrage == raft.Voter || q.Mode != recoverClean)
 	switch {
-	case f.detector.reachesNoLeader(ctx, f.home, &request{}) != nil:
+	case f.detector.reachesNoLeader(ctx, f.home, &LeaderProbeRequest{}) != nil:
 		return errHasLeader
 	case objects && end.After(theirs):
 		return errNewerData
@@ -410,7 +409,7 @@ func (f *following) agreeToRecovery(ctx context.Context, q *request) error {
 		return errNoMember
 	}
 	first := !objects || end != theirs || q.Name < f.home.Name
-	err := f.cfg.Process.recovery.agree(q, first, !f.list.agrees(q.settings()))
+	err := f.cfg.Process.recovery.agree(q, first, !f.list.agrees(&q.Header))
 	if err == nil {
 		f.home.SuspendVotes(consentFor) // else the old cluster could go on with this node's vote
 	}
@@ -419,7 +418,7 @@ func (f *following) agreeToRecovery(ctx context.Context, q *request) error {
 
 // agree lets another node recover. first: if this node wants to recover as well, the other one
 // comes first. joint: the other one has another list.
-func (r *recovery) agree(q *request, first, joint bool) error {
+func (r *recovery) agree(q *RecoverRequest, first, joint bool) error {
 	to := q.Incarnation
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -474,7 +473,7 @@ func (f *following) wasReplaced(p pollResult) bool {
 
 // hasLeader reports whether a member of this node's cluster knows a leader.
 func (f *following) hasLeader(p pollResult) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(p.responses)), func(r response) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(p.responses)), func(r StatusResponse) bool {
 		return r.Cluster == f.home.Cluster() && r.Leader != ""
 	})
 }

@@ -16,7 +16,7 @@ func TestNodeThatGivesUpItsRecoveryNamesItsNextIncarnation(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.following.next.Store(&Next{Identity: &group.Identity{Name: "b:1", Incarnation: 22}})
-	q := &request{Ask: askRecover, Name: "a:1", Incarnation: 1, NextIncarnation: 11}
+	q := &RecoverRequest{Header: Header{Name: "a:1", Incarnation: 1}, NextIncarnation: 11}
 	if err := r.agree(q, true, false); err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +24,7 @@ func TestNodeThatGivesUpItsRecoveryNamesItsNextIncarnation(t *testing.T) {
 	if begun := b.cfg.Process.NextIncarnation(); named != begun || named == 0 {
 		t.Errorf("b names the incarnation %v, and begins %v", named, begun)
 	}
-	if got := b.following.nextFor(&request{Ask: askStatus}); got != 22 {
+	if got := b.following.nextIncarnation(); got != 22 {
 		t.Errorf("until b knows that it has given up, others see its next incarnation %v, want 22", got)
 	}
 }

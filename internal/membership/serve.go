@@ -1,40 +1,103 @@
 package membership
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// Serve answers a request about the cluster.
+// access says who may send a request.
+type access bool
+
+const (
+	// anyNode admits nodes that look for a cluster or have found another one, and members whose addition has yet to
+	// arrive in this node's log.
+	anyNode     access = false
+	membersOnly access = true
+)
+
+// handlers holds the handler of each method, by its number.
+var handlers = indexHandlers(
+	route(methodStatus, anyNode, server.status),
+	route(methodPromise, anyNode, server.promise),
+	route(methodRelease, anyNode, server.release),
+	route(methodJoin, anyNode, server.join),
+	route(methodPromote, anyNode, server.promote),
+	route(methodDemote, anyNode, server.demote),
+	route(methodLeave, anyNode, server.leave),
+	route(methodRole, membersOnly, server.role),
+	route(methodRecover, anyNode, server.consentToRecovery),
+	route(methodLeaderProbe, anyNode, server.leaderProbe),
+	route(methodReadIndex, anyNode, server.readIndex),
+	route(methodTimestamp, anyNode, server.timestamp), // logs one only for members
+	route(methodSnapshot, membersOnly, server.snapshot),
+	route(methodReportReads, membersOnly, server.reportReads),
+	route(methodUpgrade, membersOnly, server.upgrade),
+	route(methodTransfer, membersOnly, server.transfer),
+	route(methodRemove, membersOnly, server.remove),
+	route(methodDrain, membersOnly, server.drain),
+	route(methodDrainTurn, membersOnly, server.drainTurn),
+)
+
+// handler serves one method.
+type handler struct {
+	number uint8
+	access access
+	// serve fills in the fields of the response that follow its header. An error denies the request.
+	serve func(server, request, response) error
+	// decode returns the request in a payload, and an empty response.
+	decode func(payload []byte) (request, response, error)
+	encode func(response) ([]byte, error)
+}
+
+// requestPtr and responsePtr let generic code use the methods of *T.
+type (
+	requestPtr[T any] interface {
+		*T
+		request
+	}
+	responsePtr[T any] interface {
+		*T
+		response
+	}
+)
+
+func route[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](method rpc.Method[Req, Resp], a access,
+	serve func(server, Q, R) error) *handler {
+	return &handler{
+		number: uint8(method),
+		access: a,
+		serve:  func(s server, q request, r response) error { return serve(s, q.(Q), r.(R)) },
+		decode: func(payload []byte) (request, response, error) {
+			q := new(Req)
+			return Q(q), R(new(Resp)), method.DecodeRequest(payload, maxMessage, q)
+		},
+		encode: func(r response) ([]byte, error) { return method.EncodeResponse(r.(R)) },
+	}
+}
+
+func indexHandlers(all ...*handler) map[uint8]*handler {
+	byNumber := make(map[uint8]*handler, len(all))
+	for _, h := range all {
+		byNumber[h.number] = h
+	}
+	return byNumber
+}
+
+// Serve responds to a membership request. It implements [rpc.Handler].
 func (m *Member) Serve(in *rpc.Incoming, mayWait bool) bool {
 	if !mayWait {
 		return false
 	}
-	var q request
-	if err := value.Unmarshal(in.Body, maxMessage, &q); err != nil {
-		in.Refuse(rpc.Failed, err)
-		return true
-	}
-	q.Name, q.Incarnation = in.Addr, in.From
-	if q.Ask == askLeave {
+	number, payload := rpc.SplitMethod(in.Body)
+	if number == uint8(methodLeave) {
 		m.cfg.Process.goodbyes.Add(1)
 		defer m.cfg.Process.goodbyes.Add(-1)
 	}
-	g := m.detector.replica(q.Group)
-	if g == nil {
-		in.Refuse(rpc.Failed, fmt.Errorf("%s has no group %d", m.home.Name, q.Group))
-		return true
-	}
-	r := m.handle(g, &q)
-	if body, err := value.Marshal(&r); err != nil {
+	if body, err := m.serve(in.Sender, number, payload); err != nil {
 		in.Refuse(rpc.Failed, err)
 	} else {
 		in.Answer(body, true)
@@ -42,134 +105,68 @@ func (m *Member) Serve(in *rpc.Incoming, mayWait bool) bool {
 	return true
 }
 
-func (m *Member) handle(g *group.Replica, q *request) response {
-	ctx := m.home.Context()
-	if !m.list.isOurs(q.settings()) {
-		m.peers.warnOfStranger(q.settings())
-		return response{
+func (m *Member) serve(from rpc.Sender, number uint8, payload []byte) ([]byte, error) {
+	h := handlers[number]
+	if h == nil {
+		return nil, rpc.UnknownMethod(number)
+	}
+	q, r, err := h.decode(payload)
+	if err != nil {
+		return nil, err
+	}
+	q.header().Name, q.header().Incarnation = from.Addr, from.From
+	g := m.detector.replica(q.group())
+	if g == nil {
+		return nil, fmt.Errorf("%s has no group %d", m.home.Name, q.group())
+	}
+	m.handle(g, number, q, r)
+	return h.encode(r)
+}
+
+// handle serves a request about the group g, and fills in the empty response r.
+func (m *Member) handle(g *group.Replica, number uint8, q request, r response) {
+	h, sender, outcome := handlers[number], q.header(), r.responseHeader()
+	if !m.list.isOurs(sender) {
+		m.peers.warnOfStranger(sender)
+		outcome.Header = Header{
 			Name:        m.home.Name,
 			Incarnation: m.home.Incarnation,
 			Seeds:       m.list.names(),
 			NoSeeds:     !m.cfg.Listed,
-			Reason:      "this node belongs to another service",
 		}
+		outcome.Reason = "this node belongs to another service"
+		return
 	}
-	m.peers.compare(q.settings())
-	if m.home.Cluster() == 0 && q.Incarnation != m.home.Incarnation {
-		m.cfg.Process.callers.add(q.Name)
+	m.peers.compare(sender)
+	if m.home.Cluster() == 0 && sender.Incarnation != m.home.Incarnation {
+		m.cfg.Process.callers.add(sender.Name)
 	}
-	var point group.ReadIndex
 	err := errNoMember
-	if !q.Ask.isForMembers() || m.IsMember(serverID(q)) {
-		point, err = m.answer(ctx, g, q)
+	if h.access == anyNode || m.IsMember(sender.serverID()) {
+		err = h.serve(server{m, g}, q, r)
 	}
-	if err == nil && (q.Ask == askJoin || q.Ask == askPromote || q.Ask == askLeave) {
-		m.Roster.Wake()
+	*outcome = ResponseHeader{
+		Header:         m.header(),
+		Granted:        err == nil,
+		HighestVersion: max(m.home.State().HighestVersion(), m.cfg.Process.version.Load()),
+		SplitBrain:     m.cfg.Process.Rivals(),
+		Moved:          m.moved(),
 	}
-	r := m.status(g, q)
-	r.Granted, r.ReadPoint = err == nil, point
 	if err != nil {
-		r.Reason = err.Error()
-		r.Permanent, r.VotersFull = errors.As(err, new(budgetError)) || errors.As(err, new(refusal)), errors.Is(err, errFull)
+		outcome.Reason = err.Error()
+		outcome.Permanent = errors.As(err, new(budgetError)) || errors.As(err, new(refusal))
 	}
-	return r
 }
 
-// answer does what a request wants.
-func (m *Member) answer(ctx context.Context, g *group.Replica, q *request) (point group.ReadIndex, err error) {
-	switch q.Ask {
-	case askStatus:
-	case askPromise:
-		err = m.forming.givePromise(q)
-	case askRelease:
-		m.forming.releasePromise(q)
-	case askTime:
-		g.RequestTimestamp()
-	case askReportReads:
-		err = m.handleReads(g, q)
-	case askState:
-		err = handleState(g, q)
-	case askLeaderless:
-		err = m.detector.reachesNoLeader(ctx, g, q)
-	case askReadPoint:
-		point, err = m.home.ReadPoint(ctx)
-	case askRecover:
-		err = m.following.agreeToRecovery(ctx, q)
-	case askDrain:
-		err = m.Steering.handleDrain(ctx, q.Target)
-	case askRaise:
-		err = m.expectLevel(q.Raise)
-	case askJoin, askPromote, askLeave, askRest, askTurn, askTransfer, askRemove, askRole:
-		err = errNotLeader
-		if l := m.leading(); l != nil {
-			err = l.answer(ctx, q)
-		}
-	default:
-		err = fmt.Errorf("this release does not know request %d", q.Ask)
-	}
-	return point, err
-}
-
-// status describes this node to the sender of a request.
-func (m *Member) status(g *group.Replica, q *request) response {
-	progress := g.Progress()
-	r := response{
-		Name:            m.home.Name,
-		Incarnation:     m.home.Incarnation,
-		Cluster:         m.home.Cluster(),
-		Seeds:           m.list.names(),
-		BootstrapQuorum: m.cfg.Expect,
-		Voters:          votersOf(m.home),
-		Zone:            m.cfg.Zone,
-		Term:            progress.Term,
-		CommitIndex:     progress.Committed,
-		LastIndex:       progress.Last,
-		IsLeader:        g.IsLeader(),
-		Time:            g.Clock().Now(),
-		Budget:          m.home.Budget().Entries,
-		Durable:         m.home.IsDurable(),
-		Release:         m.cfg.Release,
-		Protocol:        protocol.Newest,
-		HasNewerData:    m.Barred() != nil,
-		HighestVersion:  max(m.home.State().HighestVersion(), m.cfg.Process.version.Load()),
-	}
-	if leader, ok := m.home.Leader(); ok {
-		r.Leader = string(transport.Address(leader.Addr, leader.Incarnation))
-	}
-	sender := serverID(q)
-	for _, s := range m.home.Servers() {
-		if addr, _, err := transport.SplitAddress(s.Address); err == nil && m.cfg.Hub.Place(addr) != addr {
-			if r.Moved == nil {
-				r.Moved = make(map[string]string)
+// moved returns [ResponseHeader.Moved].
+func (c *core) moved() (addrs map[string]string) {
+	for _, s := range c.home.Servers() {
+		if name, _, err := transport.SplitAddress(s.Address); err == nil && c.cfg.Hub.Place(name) != name {
+			if addrs == nil {
+				addrs = make(map[string]string)
 			}
-			r.Moved[addr] = m.cfg.Hub.Place(addr)
+			addrs[name] = c.cfg.Hub.Place(name)
 		}
-		r.KnowsSender = r.KnowsSender || s.ID == sender
 	}
-	r.Ignored, r.Replaced, r.SplitBrain = m.cfg.Process.ignored.all(), m.cfg.Process.Replaced(), m.cfg.Process.Rivals()
-	r.CanBootstrap, r.Leaving, r.Closing = m.founding.mayFound(m.home.Incarnation), m.leaving.Load(), m.isClosing()
-	r.OutOfService, r.Draining = m.IsOut() || !m.HasEntries(), m.drain.Load() != nil
-	r.Round, r.Bootstrapping = m.founding.attempt()
-	r.NoSeeds = !m.cfg.Listed
-	r.CaughtUp, r.InSeeds, r.LastLog = m.following.caughtUp.Load(), m.listed.Load(), m.home.End()
-	r.UncleanRecovery = m.cfg.KeepOld && m.home.HasState() && r.Cluster != 0
-	r.NextIncarnation = m.following.nextFor(q)
-	r.Abandoned = transport.ClusterID(m.cfg.Process.abandoned.Load())
-	return r
-}
-
-// handleState makes sure that the sender, which has no state of a group, can be sent one.
-func handleState(g *group.Replica, q *request) error {
-	if !g.IsLeader() {
-		return errNotLeader
-	}
-	return g.SendState(command.LogPosition{Index: q.Index, Term: q.Term})
-}
-
-// handleReads takes in the read report of a member.
-func (m *Member) handleReads(g *group.Replica, q *request) error {
-	if !g.IsLeader() {
-		return errNotLeader
-	}
-	return g.State().AddRemoteReads(q.Reads)
+	return addrs
 }

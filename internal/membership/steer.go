@@ -10,6 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -35,18 +36,17 @@ func refuse(format string, args ...any) error { return refusal(fmt.Sprintf(forma
 
 // steer sends an operator's request until it is granted or refused, or ctx ends. address returns
 // where to send it.
-func (st *Steering) steer(ctx context.Context, a ask, target string, address func() (string, bool)) error {
-	q := st.peers.request(a)
-	q.Target = target
+func steer[Req any, Q requestPtr[Req]](ctx context.Context, st *Steering, address func() (string, bool),
+	method rpc.Method[Req, Ack], q Req) error {
 	last := errs.ErrNoLeader
 	for {
 		if addr, ok := address(); ok {
-			var r response
+			var r Ack
 			var err error
 			if addr == st.home.Name {
-				r = st.peers.handle(st.home, &q)
+				r = callSelf[Req, Ack, Q](st.peers, method, q)
 			} else {
-				r, err = st.peers.exchange(ctx, addr, q)
+				r, err = call[Req, Ack, Q](ctx, st.peers, addr, method, q)
 			}
 			switch {
 			case err != nil:
@@ -98,7 +98,7 @@ func (st *Steering) TransferLeadership(ctx context.Context, name string) error {
 		return err
 	}
 	before, _ := st.home.Leader()
-	if err := st.steer(ctx, askTransfer, to, st.leaderAddress); err != nil {
+	if err := steer(ctx, st, st.leaderAddress, methodTransfer, TransferRequest{Target: to}); err != nil {
 		return err
 	}
 	for {
@@ -118,7 +118,7 @@ func (st *Steering) Remove(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	return st.steer(ctx, askRemove, id, st.leaderAddress)
+	return steer(ctx, st, st.leaderAddress, methodRemove, RemoveRequest{Target: id})
 }
 
 // Drain takes a member out of service when it is the member's turn. It returns when the member has
@@ -133,5 +133,5 @@ func (st *Steering) Drain(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("%w: there is no member %q", errs.ErrInvalid, id)
 	}
-	return st.steer(ctx, askDrain, id, func() (string, bool) { return addr, true })
+	return steer(ctx, st, func() (string, bool) { return addr, true }, methodDrain, DrainRequest{Target: id})
 }

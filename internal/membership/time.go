@@ -125,7 +125,7 @@ func (f *following) awaitClock(ctx context.Context, w *watched, leader string, i
 		return false
 	}
 	w.clockAsked = time.Now()
-	r, err := f.peers.exchange(ctx, leader, f.peers.requestTo(w.Replica, askTime))
+	r, err := call(ctx, f.peers, leader, methodTimestamp, TimestampRequest{Group: w.Number()})
 	switch {
 	case err != nil || !r.IsLeader:
 	case r.Time == 0:
@@ -143,7 +143,7 @@ func (f *following) checkClock(ctx context.Context, g *group.Replica, leader str
 	clock := g.Clock()
 	clock.SetDoubtful(false)
 	asked := clock.Now()
-	r, err := f.peers.exchange(ctx, leader, f.peers.requestTo(g, askStatus))
+	r, err := call(ctx, f.peers, leader, methodStatus, StatusRequest{Group: g.Number()})
 	if err != nil || !r.IsLeader || r.Time == 0 {
 		clock.SetDoubtful(true) // until a leader answers
 		return

@@ -41,8 +41,7 @@ func (d *detector) isLeaderless(ctx context.Context, r *group.Replica, missed ra
 	asking, stop := context.WithTimeout(ctx, verdictTimeout)
 	polls := panics.Group{Fail: d.cfg.Fail}
 	defer func() { stop(); polls.Wait() }()
-	q := d.peers.requestTo(r, askLeaderless)
-	q.Leader, q.Confirm = string(missed), again
+	q := LeaderProbeRequest{Group: r.Number(), Leader: string(missed), Confirm: again}
 	type answer struct {
 		from raft.ServerID
 		err  error // errHasLeader, or the voter has not answered
@@ -84,7 +83,7 @@ func (d *detector) isLeaderless(ctx context.Context, r *group.Replica, missed ra
 }
 
 // askVoter returns nil if a voter reaches no leader, and errHasLeader if the voter reaches one.
-func (d *detector) askVoter(ctx context.Context, r *group.Replica, s raft.Server, q *request) error {
+func (d *detector) askVoter(ctx context.Context, r *group.Replica, s raft.Server, q *LeaderProbeRequest) error {
 	if s.ID == r.ServerID() {
 		return d.reachesNoLeader(ctx, r, q)
 	}
@@ -92,7 +91,7 @@ func (d *detector) askVoter(ctx context.Context, r *group.Replica, s raft.Server
 	if err != nil {
 		return err
 	}
-	a, err := d.peers.exchange(ctx, addr, *q)
+	a, err := call(ctx, d.peers, addr, methodLeaderProbe, *q)
 	switch {
 	case err != nil:
 		return err
@@ -108,7 +107,7 @@ var errHasLeader = errors.New("the group has a leader")
 
 // reachesNoLeader answers whether this node reaches a leader of a group: the one that it knows, or
 // else the one that the sender misses. It returns errHasLeader if so.
-func (d *detector) reachesNoLeader(ctx context.Context, g *group.Replica, q *request) error {
+func (d *detector) reachesNoLeader(ctx context.Context, g *group.Replica, q *LeaderProbeRequest) error {
 	if g.IsLeader() {
 		g.Announce() // the sender may not know it
 		return errHasLeader
@@ -130,7 +129,7 @@ func (d *detector) reachesNoLeader(ctx context.Context, g *group.Replica, q *req
 	defer cancel()
 	for ; ctx.Err() == nil; wait.Pause(ctx, time.Millisecond) {
 		var refused *rpc.RefusedError
-		switch r, err := d.peers.exchange(ctx, addr, d.peers.requestTo(g, askStatus)); {
+		switch r, err := call(ctx, d.peers, addr, methodStatus, StatusRequest{Group: g.Number()}); {
 		case err == nil && r.IsLeader, errors.As(err, &refused) && refused.Code == rpc.Busy:
 			return errHasLeader
 		case err == nil, refused != nil, errors.Is(err, syscall.ECONNREFUSED): // no process listens there

@@ -91,7 +91,7 @@ func (l *leading) electors(ctx context.Context, asking, leaving raft.ServerID) [
 			addrs = append(addrs, nameOf(l.server(m.ID)))
 		}
 	}
-	responses := make(map[string]response)
+	responses := make(map[string]StatusResponse)
 	if len(addrs) > 0 {
 		for _, r := range l.peers.poll(ctx, addrs).responses {
 			responses[string(transport.Address(r.Name, r.Incarnation))] = r

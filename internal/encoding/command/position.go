@@ -4,8 +4,8 @@ import "cmp"
 
 // LogPosition identifies an entry of a Raft log. Two logs of one cluster that end at the same position are equal.
 type LogPosition struct {
-	Index uint64
-	Term  uint64
+	Index uint64 `msgpack:"index"`
+	Term  uint64 `msgpack:"term"`
 }
 
 // Compare orders positions as Raft does when it grants a vote: by term, then by index.

@@ -13,8 +13,8 @@ import (
 // ReadIndex is a point in the log and in time. A replica that has applied the log up to this point
 // has everything that was acknowledged before the question for it.
 type ReadIndex struct {
-	Index uint64
-	Time  int64 // the cluster's time
+	Index uint64 `msgpack:"index"`
+	Time  int64  `msgpack:"time"` // the cluster's time
 }
 
 // errNotConfirmed is returned if this node does not lead, or a majority does not confirm that.
