@@ -1,12 +1,10 @@
 package lease
 
 import (
-	"cmp"
 	"context"
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -55,53 +53,50 @@ func (c *Claims) Client(g *group.Group, name string, route Route) *Client {
 	return &Client{c, g, route, name}
 }
 
-// ask sends a request to the leader. It waits at most for limit.
-func (c *Client) ask(ctx context.Context, limit time.Duration, q request) (a Answer, err error) {
+// call adds the header to a request, sends it to the leader, and waits at most for limit.
+func call[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, c *Client, limit time.Duration,
+	method rpc.Method[Req, Resp], q Req) (r Resp, err error) {
 	defer errs.Catch(c.claims.fail, &err)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	q.Group, q.Map = c.group.Number(), c.name
-	err = c.route(ctx, func(ctx context.Context, addr string, leader transport.Incarnation) (err error) {
-		a, err = c.exchange(ctx, addr, leader, &q)
-		return err
+	*Q(&q).Header() = requestHeader{Group: c.group.Number(), Map: c.name}
+	err = c.route(ctx, func(ctx context.Context, addr string, leader transport.Incarnation) error {
+		r = *new(Resp)
+		return exchange(ctx, c, addr, leader, method, Q(&q), R(&r))
 	})
 	if err == nil && c.group != c.claims.home {
-		c.group.Saw(a.Index) // so the next read sees the state of the answer
+		c.group.Saw(R(&r).Header().Index) // so the next read sees the state of the response
 	}
-	return a, err
+	return r, err
 }
 
-func (c *Client) exchange(ctx context.Context, addr string, leader transport.Incarnation, q *request) (a Answer,
-	err error) {
+// exchange sends a request to one node, and fills in the empty response r.
+func exchange[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, c *Client, addr string,
+	leader transport.Incarnation, method rpc.Method[Req, Resp], q Q, r R) error {
 	home := c.claims.home.Replica()
 	if home == nil {
-		return a, errNoMember
+		return errNoMember
 	}
 	if cluster, index := c.group.Seen(); c.group != c.claims.home || cluster == home.Cluster() {
-		q.Index = index
+		q.Header().Index = index
 	}
 	if home.Leads(leader) {
-		return c.claims.answer(ctx, c.group.Origin, q)
+		return handle(ctx, c.claims, c.group.Origin, q, r)
 	}
-	b, err := value.Marshal(q)
+	body, err := method.EncodeRequest(q)
 	if err != nil {
-		return a, err
+		return err
 	}
 	hub, to := home.Hub(leader)
 	to.Kind = Kind
-	if b, err = hub.Call(ctx, addr, to, rpc.Bytes(b)); err != nil {
-		return a, err
+	encoded, err := hub.Call(ctx, addr, to, body)
+	if err == nil {
+		err = method.DecodeResponse(encoded, rpc.MaxBody, r)
 	}
-	return a, cmp.Or(value.Unmarshal(b, rpc.MaxBody, &a), a.check(q))
-}
-
-// check returns an error if the answer does not belong to a request.
-func (a *Answer) check(q *request) error {
-	claims := q.Step == load || q.Step == awaitLoad || q.Step == update
-	if claims && len(a.Verdicts) != len(q.Keys) || q.Step == look && len(a.Changed) != len(q.Keys) {
-		return errMalformed
+	if err == nil && !q.Matches(r) {
+		err = errMalformed
 	}
-	return nil
+	return err
 }
 
 // CatchUp waits until reads on this node see the state of an answer. It returns false if that takes
@@ -118,7 +113,8 @@ func (c *Client) CatchUp(ctx context.Context, limit time.Duration, a *Answer) bo
 
 // Look asks when some keys have last changed.
 func (c *Client) Look(ctx context.Context, limit time.Duration, keys []string) (Answer, error) {
-	return c.ask(ctx, limit, request{Step: look, Keys: keys})
+	r, err := call(ctx, c, limit, methodLookup, lookupRequest{Keys: keys})
+	return Answer{Changed: r.Changed, Now: r.Version, Index: r.Index}, err
 }
 
 // Load is one attempt to get missing values. Only one goroutine may use it.
@@ -140,17 +136,17 @@ func (c *Client) Load(patience, maxAge time.Duration) *Load {
 // Claim claims keys. The first call returns at once. A later call waits for a while if all keys are
 // Busy. For a refresh, old has the versions of the entries.
 func (l *Load) Claim(ctx context.Context, keys []string, old []uint64) (Answer, error) {
-	q := request{Step: load, Keys: keys, Old: old, Ticket: l.ticket, Ends: l.ends}
+	q := acquireLoadRequest{LeaseID: l.ticket, Keys: keys, Old: old, Wait: l.waits, Released: l.ends}
 	q.MaxAge = max(l.maxAge, l.maxAge+time.Since(l.began)) // the sum may overflow
 	limit := l.patience
 	if l.waits {
-		q.Step, limit = awaitLoad, limit+maxWait
+		limit += maxWait
 	}
-	a, err := l.ask(ctx, limit, q)
+	r, err := call(ctx, l.Client, limit, methodAcquireLoad, q)
 	if !l.waits {
-		l.waits, l.ends = true, a.Ends
+		l.waits, l.ends = true, r.Released
 	}
-	return a, err
+	return Answer{Verdicts: r.Statuses, Now: r.Version, Index: r.Index}, err
 }
 
 // Keep renews claims until ctx ends, or until end is called. Then the claims end. since is the
@@ -159,20 +155,22 @@ func (l *Load) Claim(ctx context.Context, keys []string, old []uint64) (Answer, 
 //
 // If a request gets lost, another node may load the value as well, or waits for a second.
 func (l *Load) Keep(ctx context.Context, keys []string, since uint64) (end func([]Verdict)) {
-	q, began := request{Step: renewLoad, Keys: keys, Ticket: l.ticket, Since: since}, time.Now()
+	began := time.Now()
 	ended, keeping := make(chan []Verdict, 1), &panics.Group{Fail: l.claims.fail}
 	keeping.Go(func() {
-		for q.Step == renewLoad {
+		// The requests do not use ctx, because the release must not overtake a renewal.
+		release := releaseLoadRequest{LeaseID: l.ticket, Keys: keys}
+		for {
 			select {
 			case <-time.After(renewPause):
-				q.Age = time.Since(began)
-			case q.Verdicts = <-ended:
-				q.Step = endLoad
+				renewal := renewLoadRequest{LeaseID: l.ticket, Keys: keys, Since: since, Age: time.Since(began)}
+				_, _ = call(context.Background(), l.Client, loadHold, methodRenewLoad, renewal)
+				continue
+			case release.Statuses = <-ended:
 			case <-ctx.Done():
-				q.Step = endLoad
 			}
-			// without ctx, because the end must not overtake a renewal
-			_, _ = l.ask(context.Background(), loadHold, q)
+			_, _ = call(context.Background(), l.Client, loadHold, methodReleaseLoad, release)
+			return
 		}
 	})
 	return func(verdicts []Verdict) {
@@ -195,24 +193,24 @@ func (c *Client) IsUpdated(key string) bool {
 // Turns are the turns of this node to update one key. Only one goroutine may use them.
 type Turns struct {
 	*Client
-	q request
+	key     string
+	leaseID uint64
 }
 
 // Turns begins to take turns. The caller must call End.
 func (c *Client) Turns(key string) *Turns {
-	return &Turns{c, request{Keys: []string{key}, Ticket: c.claims.tickets.Add(1)}}
+	return &Turns{c, key, c.claims.tickets.Add(1)}
 }
 
 // Next ends the present turn, and waits for the next one. If it returns true, reads on this node
 // see the writes of the turns before. Otherwise the node may have no claim, or old entries.
 func (t *Turns) Next(ctx context.Context) bool {
-	t.q.Step = update
-	a, err := t.ask(ctx, Patience, t.q)
-	return err == nil && a.Verdicts[0] == Claimed && t.CatchUp(ctx, Patience, &a)
+	r, err := call(ctx, t.Client, Patience, methodAcquireUpdate, acquireUpdateRequest{LeaseID: t.leaseID, Key: t.key})
+	return err == nil && r.Status == Claimed && t.CatchUp(ctx, Patience, &Answer{Index: r.Index})
 }
 
 // End ends the present turn.
 func (t *Turns) End(ctx context.Context) {
-	t.q.Step = endUpdate
-	_, _ = t.ask(ctx, updateHold, t.q) // else the claim ends by itself
+	q := releaseUpdateRequest{LeaseID: t.leaseID, Key: t.key}
+	_, _ = call(ctx, t.Client, updateHold, methodReleaseUpdate, q) // else the claim ends by itself
 }

@@ -8,8 +8,11 @@ import (
 )
 
 func TestGoldenMessages(t *testing.T) {
-	golden.Message[request](t, "request")
-	golden.Message[Answer](t, "answer")
-	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, look, load, awaitLoad, renewLoad, endLoad, update, endUpdate,
-		Free, Claimed, Busy, Found, Absent))
+	golden.Method(t, "lookup", methodLookup)
+	golden.Method(t, "acquire-load", methodAcquireLoad)
+	golden.Method(t, "renew-load", methodRenewLoad)
+	golden.Method(t, "release-load", methodReleaseLoad)
+	golden.Method(t, "acquire-update", methodAcquireUpdate)
+	golden.Method(t, "release-update", methodReleaseUpdate)
+	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, Free, Claimed, Busy, Found, Absent))
 }

@@ -51,43 +51,12 @@ func New(home *group.Group, find func(number uint16) *group.Group, fail func(err
 	return &Claims{home: home, group: find, fail: fail, table: newTable()}
 }
 
-// step says what a node wants. The numbers are on the wire: new ones are only appended.
-type step uint8
-
-const (
-	look      step = iota + 1 // when have the keys changed?
-	load                      // claim the keys for a load
-	awaitLoad                 // the same, and wait while other nodes load all of them
-	renewLoad
-	endLoad
-	update // end my claim if I have it, and wait for my next turn
-	endUpdate
-)
-
-// request is a question to the leader of a group about keys of one map.
-type request struct {
-	Step   step
-	Group  uint16
-	Map    string
-	Keys   []string
-	Ticket uint64 // tells the claims of one node apart
-	Index  uint64 // the leader first applies its log up to here
-
-	Old      []uint64      // of load: the versions of entries that are to be refreshed; else empty
-	MaxAge   time.Duration // of load: an older claim does not count, because its load may hang
-	Ends     uint64        // of awaitLoad: [Answer].Ends of the first answer
-	Since    uint64        // of renewLoad: [Answer].Now of the claim
-	Age      time.Duration // of renewLoad: how long the node has had the claim
-	Verdicts []Verdict     // of endLoad: for the nodes that wait; empty: they claim the keys
-}
-
-// Answer is the leader's answer. Its lists have one element for each key.
+// Answer is the result of [Client.Look] or [Load.Claim]. Its lists have one element for each key.
 type Answer struct {
 	Verdicts []Verdict // of a claim
 	Changed  []uint64  // of Look: the version of the key's last change; it may be too high
 	Now      uint64    // the version of the last write in the group
 	Index    uint64    // of the log entry with that write, or of a later one
-	Ends     uint64    // the number of loads that have ended on this leader
 }
 
 // Verdict says what a node does about a key. The numbers are on the wire: new ones are only

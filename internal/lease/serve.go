@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
@@ -51,74 +50,99 @@ func (c *Claims) serve(in *rpc.Incoming) ([]byte, error) {
 	if c.serving.Add(cost) > maxServing {
 		return nil, errBusy
 	}
-	var q request
-	if err := value.Unmarshal(in.Body, rpc.MaxBody, &q); err != nil {
-		return nil, err
+	number, payload := rpc.SplitMethod(in.Body)
+	h := handlers[number]
+	if h == nil {
+		return nil, rpc.UnknownMethod(number)
 	}
-	in.Release() // requests that wait must not keep Raft's messages out
-	a, err := c.answer(home.Context(), in.Origin, &q)
-	if err != nil {
-		return nil, err
-	}
-	return value.Marshal(&a)
+	return h(home.Context(), c, in, payload)
 }
 
-// isValid reports whether a node can have sent the request.
-func (q *request) isValid() bool {
-	n := len(q.Keys)
-	return q.Step >= look && q.Step <= endUpdate && n > 0 && n <= MaxKeys && (q.Step < update || n == 1) &&
-		len(q.Map) <= command.MaxName && (len(q.Old) == 0 || len(q.Old) == n) &&
-		(len(q.Verdicts) == 0 || len(q.Verdicts) == n) &&
-		!slices.ContainsFunc(q.Keys, func(key string) bool { return len(key) > command.MaxKey })
+// handler decodes the payload of a request, serves it, and encodes the response.
+type handler func(ctx context.Context, c *Claims, in *rpc.Incoming, payload []byte) ([]byte, error)
+
+// handlers holds the handler of each method, by its number.
+var handlers = map[uint8]handler{
+	uint8(methodLookup):        route(methodLookup),
+	uint8(methodAcquireLoad):   route(methodAcquireLoad),
+	uint8(methodRenewLoad):     route(methodRenewLoad),
+	uint8(methodReleaseLoad):   route(methodReleaseLoad),
+	uint8(methodAcquireUpdate): route(methodAcquireUpdate),
+	uint8(methodReleaseUpdate): route(methodReleaseUpdate),
 }
 
-func (q *request) subject(i int) subject { return subject{q.Group, q.Step >= update, q.Map, q.Keys[i]} }
-
-// answer answers the request of a process, if this node leads the group.
-func (c *Claims) answer(ctx context.Context, process uint64, q *request) (a Answer, err error) {
-	if !q.isValid() {
-		return a, errMalformed
+func route[Req, Resp any, Q request[Req, Resp], R response[Resp]](method rpc.Method[Req, Resp]) handler {
+	return func(ctx context.Context, c *Claims, in *rpc.Incoming, payload []byte) ([]byte, error) {
+		q, r := new(Req), new(Resp)
+		if err := method.DecodeRequest(payload, rpc.MaxBody, q); err != nil {
+			return nil, err
+		}
+		in.Release() // requests that wait must not keep Raft's messages out
+		if err := handle(ctx, c, in.Origin, Q(q), R(r)); err != nil {
+			return nil, err
+		}
+		return method.EncodeResponse(r)
 	}
-	g := c.group(q.Group)
+}
+
+// server serves one request of a process.
+type server struct {
+	table   *table
+	group   *group.Group // which this node leads
+	process uint64
+}
+
+// handle serves the request of a process if this node leads the group, and fills in the empty response r.
+func handle[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, c *Claims, process uint64,
+	q Q, r R) error {
+	h := q.Header()
+	if len(h.Map) > command.MaxName || !q.IsValid() {
+		return errMalformed
+	}
+	g := c.group(h.Group)
 	if g == nil {
-		return a, errNotLeader
+		return errNotLeader
 	}
-	limit := maxWait
-	if q.Step == update {
-		limit = Patience
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, q.Timeout())
 	defer cancel()
 	// A follower can apply an entry before its leader does. The next node must see that write.
-	if r := g.Replica(); r == nil || !r.IsLeader() || !r.AwaitApplied(ctx, q.Index) {
-		return a, errNotLeader
+	if replica := g.Replica(); replica == nil || !replica.IsLeader() || !replica.AwaitApplied(ctx, h.Index) {
+		return errNotLeader
 	}
-	by := owner{process, q.Ticket}
-	switch q.Step {
-	case look:
-		a.Now = g.State.Version()
-		for _, key := range q.Keys {
-			a.Changed = append(a.Changed, g.State.Key(q.Map, key).Changed)
-		}
-	case load, awaitLoad:
-		a = c.awaitLoads(ctx, g, by, q)
-	case renewLoad:
-		for i := range q.Keys {
-			c.table.renewLoad(q.subject(i), by, q.Since, q.Age)
-		}
-	case endLoad, endUpdate:
-		for i := range q.Keys {
-			verdict := Found
-			if q.Step == endLoad && len(q.Verdicts) > 0 {
-				verdict = q.Verdicts[i]
-			}
-			c.table.end(q.subject(i), by, verdict)
-		}
-	case update:
-		a.Verdicts = []Verdict{c.awaitUpdate(ctx, q.subject(0), by)}
+	q.Serve(ctx, server{c.table, g, process}, r)
+	_, r.Header().Index = g.Seen()
+	return nil
+}
+
+func (q *lookupRequest) Serve(_ context.Context, s server, r *lookupResponse) {
+	r.Version = s.group.State.Version()
+	for _, key := range q.Keys {
+		r.Changed = append(r.Changed, s.group.State.Key(q.Map, key).Changed)
 	}
-	_, a.Index = g.Seen()
-	return a, nil
+}
+
+func (q *renewLoadRequest) Serve(_ context.Context, s server, _ *ack) {
+	for _, key := range q.Keys {
+		s.table.renewLoad(q.loadOf(key), owner{s.process, q.LeaseID}, q.Since, q.Age)
+	}
+}
+
+func (q *releaseLoadRequest) Serve(_ context.Context, s server, _ *ack) {
+	for i, key := range q.Keys {
+		status := Found
+		if len(q.Statuses) > 0 {
+			status = q.Statuses[i]
+		}
+		s.table.end(q.loadOf(key), owner{s.process, q.LeaseID}, status)
+	}
+}
+
+func (q *acquireUpdateRequest) Serve(ctx context.Context, s server, r *acquireUpdateResponse) {
+	r.Status = s.table.awaitUpdate(ctx, q.updateOf(q.Key), owner{s.process, q.LeaseID})
+}
+
+func (q *releaseUpdateRequest) Serve(_ context.Context, s server, _ *ack) {
+	s.table.end(q.updateOf(q.Key), owner{s.process, q.LeaseID}, Found)
 }
 
 // await waits until the claim may be free. It returns false if ctx ends first.
@@ -136,42 +160,42 @@ func (o *obstacle) await(ctx context.Context) bool {
 	return true
 }
 
-func (c *Claims) awaitUpdate(ctx context.Context, s subject, by owner) Verdict {
-	c.table.end(s, by, Found)
+func (t *table) awaitUpdate(ctx context.Context, s subject, by owner) Verdict {
+	t.end(s, by, Found)
 	for {
-		verdict, o := c.table.takeUpdate(s, by)
+		verdict, o := t.takeUpdate(s, by)
 		if o == nil {
 			return verdict
 		}
 		if !o.await(ctx) {
-			c.table.leave(s, by)
+			t.leave(s, by)
 			return Busy
 		}
 	}
 }
 
-// awaitLoads claims keys for a load. A node that waits gets its answer as soon as one of its keys
-// is not busy any more.
-func (c *Claims) awaitLoads(ctx context.Context, g *group.Group, by owner, q *request) Answer {
+// Serve responds to a waiting node as soon as one of its keys is no longer busy.
+func (q *acquireLoadRequest) Serve(ctx context.Context, s server, r *acquireLoadResponse) {
+	r.Statuses = make([]Verdict, len(q.Keys))
 	for {
-		a := Answer{Verdicts: make([]Verdict, len(q.Keys)), Now: g.State.Version(), Ends: c.table.ended()}
+		r.Version, r.Released = s.group.State.Version(), s.table.ended()
 		var first *obstacle
 		for i := range q.Keys {
 			var o *obstacle
-			if a.Verdicts[i], o = c.takeLoad(g, by, q, i); first == nil {
+			if r.Statuses[i], o = s.takeLoad(q, i); first == nil {
 				first = o
 			}
 		}
-		if q.Step == load || slices.ContainsFunc(a.Verdicts, func(v Verdict) bool { return v != Busy }) ||
-			!first.await(ctx) {
-			return a
+		if !q.Wait || slices.ContainsFunc(r.Statuses, func(v Verdict) bool { return v != Busy }) || !first.await(ctx) {
+			return
 		}
 	}
 }
 
 // takeLoad claims key i of a request, unless the key has a value.
-func (c *Claims) takeLoad(g *group.Group, by owner, q *request, i int) (Verdict, *obstacle) {
-	l := loader{owner: by, maxAge: q.MaxAge, waits: q.Step == awaitLoad, ends: q.Ends}
+func (s server) takeLoad(q *acquireLoadRequest, i int) (Verdict, *obstacle) {
+	g, by := s.group, owner{s.process, q.LeaseID}
+	l := loader{owner: by, maxAge: q.MaxAge, waits: q.Wait, ends: q.Released}
 	isFound := func() bool {
 		state, version := g.State.Key(q.Map, q.Keys[i]), uint64(0)
 		if l.changed, l.now = state.Changed, state.Now; state.Value != nil && !g.Passed(state.Value.Deadline()) {
@@ -182,9 +206,9 @@ func (c *Claims) takeLoad(g *group.Group, by owner, q *request, i int) (Verdict,
 	if isFound() {
 		return Found, nil
 	}
-	verdict, o := c.table.takeLoad(q.subject(i), l)
+	verdict, o := s.table.takeLoad(q.loadOf(q.Keys[i]), l)
 	if verdict == Claimed && isFound() { // the former holder has stored its value in between
-		c.table.end(q.subject(i), by, Found)
+		s.table.end(q.loadOf(q.Keys[i]), by, Found)
 		return Found, nil
 	}
 	return verdict, o

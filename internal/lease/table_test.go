@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -8,6 +9,8 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 var (
@@ -102,21 +105,48 @@ func TestClaimsAreBounded(t *testing.T) {
 	})
 }
 
+// rejects reports whether a leader rejects a request as malformed, before it looks for the group.
+func rejects[Req, Resp any, Q request[Req, Resp], R response[Resp]](t *testing.T, _ rpc.Method[Req, Resp], q Req) bool {
+	claims := New(nil, func(uint16) *group.Group { return nil }, nil)
+	return errors.Is(handle(t.Context(), claims, 1, Q(&q), R(new(Resp))), errMalformed)
+}
+
 func TestRequestsAreBounded(t *testing.T) {
-	one, two := []string{"k"}, []string{"k", "l"}
-	for name, q := range map[string]request{
-		"no step":           {Keys: one},
-		"an unknown step":   {Step: endUpdate + 1, Keys: one},
-		"no key":            {Step: load},
-		"too many keys":     {Step: load, Keys: make([]string, MaxKeys+1)},
-		"an update of two":  {Step: update, Keys: two},
-		"a long key":        {Step: load, Keys: []string{strings.Repeat("k", command.MaxKey+1)}},
-		"a long name":       {Step: load, Keys: one, Map: strings.Repeat("m", command.MaxName+1)},
-		"too few versions":  {Step: load, Keys: two, Old: []uint64{1}},
-		"too many verdicts": {Step: endLoad, Keys: one, Verdicts: []Verdict{Free, Free}},
+	one, two, longKey := []string{"k"}, []string{"k", "l"}, strings.Repeat("k", command.MaxKey+1)
+	for name, keys := range map[string][]string{
+		"no key": nil, "too many keys": make([]string, MaxKeys+1), "a long key": {longKey},
 	} {
-		if q.isValid() {
+		if !rejects(t, methodLookup, lookupRequest{Keys: keys}) ||
+			!rejects(t, methodAcquireLoad, acquireLoadRequest{Keys: keys}) ||
+			!rejects(t, methodRenewLoad, renewLoadRequest{Keys: keys}) ||
+			!rejects(t, methodReleaseLoad, releaseLoadRequest{Keys: keys}) {
 			t.Errorf("a request with %s is valid", name)
 		}
+	}
+	longName := requestHeader{Map: strings.Repeat("m", command.MaxName+1)}
+	for name, rejected := range map[string]bool{
+		"a long key to update":  rejects(t, methodAcquireUpdate, acquireUpdateRequest{Key: longKey}),
+		"a long key to release": rejects(t, methodReleaseUpdate, releaseUpdateRequest{Key: longKey}),
+		"a long name":           rejects(t, methodLookup, lookupRequest{longName, one}),
+		"too few versions":      rejects(t, methodAcquireLoad, acquireLoadRequest{Keys: two, Old: []uint64{1}}),
+		"too many statuses":     rejects(t, methodReleaseLoad, releaseLoadRequest{Keys: one, Statuses: []Verdict{0, 0}}),
+	} {
+		if !rejected {
+			t.Errorf("a request with %s is valid", name)
+		}
+	}
+	if rejects(t, methodAcquireLoad, acquireLoadRequest{Keys: two, Old: []uint64{1, 2}}) {
+		t.Error("a valid request is rejected")
+	}
+	if handlers[0] != nil || handlers[uint8(methodReleaseUpdate)+1] != nil {
+		t.Error("an unknown method has a handler")
+	}
+}
+
+func TestResponsesNeedOneElementForEachKey(t *testing.T) {
+	keys := []string{"k", "l"}
+	if (&lookupRequest{Keys: keys}).Matches(&lookupResponse{Changed: []uint64{1}}) ||
+		(&acquireLoadRequest{Keys: keys}).Matches(&acquireLoadResponse{Statuses: []Verdict{Claimed}}) {
+		t.Error("a response with one element for two keys is accepted")
 	}
 }
