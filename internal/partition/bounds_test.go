@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"errors"
 	"math"
 	"testing"
 	"testing/synctest"
@@ -10,6 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 )
 
 // partOf returns a part of a value, as another node sends it.
@@ -75,12 +77,22 @@ func TestReadersAskLessAndLessOften(t *testing.T) {
 	})
 }
 
+func TestNoNodeLeavesInTheNameOfAnother(t *testing.T) {
+	q := leaveRequest{Node: holderID("a:1/0000000000000001", 1)}
+	if err := q.Serve(t.Context(), server{sender: "b:1/0000000000000002"}, nil); !errors.Is(err, errMalformed) {
+		t.Errorf("got the error %v", err)
+	}
+}
+
 // FuzzMessages decodes everything that another node sends about partitions.
 func FuzzMessages(f *testing.F) {
 	f.Add(partOf(1, 3, "abc"))
 	f.Add((&Question{Partition: 3, Key: "k", index: 7}).append(appendLookup(nil, group.Lookup{Map: "m"})))
-	page, _ := value.Marshal(response{Page: &group.Page{Entries: []group.Entry{{Key: "k", Version: 1}}}})
+	page, _ := value.Marshal(scanResponse{Page: &group.Page{Entries: []group.Entry{{Key: "k", Version: 1}}}})
 	f.Add(page)
+	for _, seed := range golden.Payloads(f) {
+		f.Add(seed)
+	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var v group.Entry
 		for r := (&codec.Reader{Rest: b}); len(r.Rest) > 0; {
@@ -98,7 +110,12 @@ func FuzzMessages(f *testing.F) {
 				t.Errorf("question %+v", q)
 			}
 		}
-		_ = value.Unmarshal(b, maxMessage, new(request))
-		_ = value.Unmarshal(b, maxMessage, new(response))
+		for _, message := range []any{
+			new(createRequest), new(readyRequest), new(leaveRequest), new(sealRequest), new(receiveRequest),
+			new(transferRequest), new(abandonRequest), new(scanRequest), new(ack), new(readyResponse),
+			new(leaveResponse), new(sealResponse), new(transferResponse), new(scanResponse),
+		} {
+			_ = value.Unmarshal(b, maxMessage, message)
+		}
 	})
 }

@@ -23,7 +23,7 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 	if len(k.change) == 0 {
 		return false
 	}
-	leaders, others := make(map[string][]item), make(map[string][]item)
+	leaders, others := make(map[string][]sealTarget), make(map[string][]sealTarget)
 	for _, i := range k.change {
 		r := &next.Rows[i]
 		leader := k.leader(i, r.Epoch)
@@ -32,11 +32,11 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 			case !k.lives(node) || !r.isVoter(node) && !k.hasReplica(node, i, r.Epoch):
 			case node == leader:
 				leaders[node] = append(leaders[node],
-					item{i, r.Epoch, slices.DeleteFunc(slices.Clone(k.want[i]), func(n string) bool {
+					sealTarget{epochID{i, r.Epoch}, slices.DeleteFunc(slices.Clone(k.want[i]), func(n string) bool {
 						return !k.hasReplica(n, i, r.Epoch)
 					})})
 			default:
-				others[node] = append(others[node], item{i, r.Epoch, nil})
+				others[node] = append(others[node], sealTarget{epochID: epochID{i, r.Epoch}})
 			}
 		}
 	}
@@ -70,7 +70,7 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 		}) && leads() {
 			r.Epoch++
 			r.Voters, r.Start, r.Started, r.Retained = k.want[i], emptyAt(r.Epoch), false, false
-			r.Lost, r.LostAt, changed = r.Lost+1, time.Now(), true
+			r.LossCount, r.LostAt, changed = r.LossCount+1, time.Now(), true
 			l.cfg.Log.Warn("a partition has lost too many copies at once, and begins again without entries", "event",
 				"partition_lost", "partition", i)
 		}
@@ -102,11 +102,11 @@ func (h *haltReports) has(partition int, node string) bool {
 }
 
 // halt ends replicas, and collects the reports about their logs.
-func (l *leading) halt(ctx context.Context, k *look, nodes map[string][]item, reports *haltReports) {
+func (l *leading) halt(ctx context.Context, k *look, nodes map[string][]sealTarget, reports *haltReports) {
 	var asking panics.Group
 	for node, items := range nodes {
 		asking.Go(func() {
-			r, err := l.tell(ctx, k, node, &request{Ask: askHalt, Items: items})
+			r, err := tell(ctx, l, k, node, methodSeal, sealRequest{items})
 			if err != nil {
 				l.cfg.Log.Debug("ending generations", "node", node, "error", err)
 				return
@@ -116,11 +116,11 @@ func (l *leading) halt(ctx context.Context, k *look, nodes map[string][]item, re
 			if reports.logs == nil {
 				reports.logs, reports.missing = make(map[int][]placement.Report), make(map[int][]string)
 			}
-			for i, a := range r.Items[:min(len(r.Items), len(items))] {
+			for i, a := range r.Results[:min(len(r.Results), len(items))] {
 				switch partition := items[i].Partition; {
 				case a.Error == "":
-					a.Report.Node = node // which no other node can name
-					reports.logs[partition] = append(reports.logs[partition], a.Report)
+					a.Log.Node = node
+					reports.logs[partition] = append(reports.logs[partition], a.Log)
 				case a.Missing:
 					reports.missing[partition] = append(reports.missing[partition], node)
 				default:

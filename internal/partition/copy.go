@@ -121,12 +121,12 @@ func (p *Partition) confirm(ctx context.Context) (int64, error) {
 }
 
 // page answers a scan.
-func (p *Partition) page(q *scan) (*group.Page, error) {
+func (p *Partition) page(q *scanRequest) (*group.Page, error) {
 	resets := p.State.Resets()
-	if q == nil || len(q.Lookup.Map) > command.MaxName || !p.has(q.Index) {
+	if len(q.Lookup.Map) > command.MaxName || !p.has(q.Index) {
 		return nil, ErrNoCopy
 	}
-	page, whole := p.Group.Page(p.Table(q.Lookup.Map), q.Lookup.Type, q.Want)
+	page, whole := p.Group.Page(p.Table(q.Lookup.Map), q.Lookup.Type, q.Selection)
 	if !whole || page.Next.Resets != resets || !p.has(q.Index) {
 		return nil, ErrNoCopy
 	}

@@ -106,12 +106,12 @@ func (l *leading) mustChange(ctx context.Context, k *look, i int, r *row) bool {
 
 // abandon makes a node drop a partition that it has begun to receive, and shall not hold any more.
 func (l *leading) abandon(ctx context.Context, k *look, partition int, generation uint64, node string) {
-	q := &request{Ask: askAbandon, Items: []item{{partition, generation, []string{node}}}}
+	q := abandonRequest{epochID{partition, generation}, node}
 	for _, to := range []string{k.leader(partition, generation), node} {
 		if to == "" {
 			continue
 		}
-		if _, err := l.tell(ctx, k, to, q); err != nil {
+		if _, err := tell(ctx, l, k, to, methodAbandon, q); err != nil {
 			l.cfg.Log.Debug("giving up the way of a partition to a node", "partition", partition, "node", node,
 				"error", err)
 		}
@@ -121,21 +121,14 @@ func (l *leading) abandon(ctx context.Context, k *look, partition int, generatio
 // fill has the leader of a partition send everything to a node, and reports whether the node has
 // everything.
 func (l *leading) fill(ctx context.Context, k *look, leader, node string, partition int, generation uint64) bool {
-	ask := func(to string, a ask) (answer, bool) {
-		r, err := l.tell(ctx, k, to, &request{
-			Ask:   a,
-			Items: []item{{partition, generation, []string{node}}},
-		})
-		if err != nil || len(r.Items) != 1 || r.Items[0].Error != "" {
-			l.cfg.Log.Debug("sending a partition", "partition", partition, "to", node, "error", err,
-				"response", r.Items)
-			return answer{}, false
-		}
-		return r.Items[0], true
+	epoch := epochID{partition, generation}
+	var r transferResponse
+	_, err := tell(ctx, l, k, node, methodReceive, receiveRequest{epoch})
+	if err == nil {
+		r, err = tell(ctx, l, k, leader, methodTransfer, transferRequest{epoch, node})
 	}
-	if _, ok := ask(node, askReceive); !ok {
-		return false
+	if err != nil {
+		l.cfg.Log.Debug("sending a partition", "partition", partition, "to", node, "error", err)
 	}
-	a, ok := ask(leader, askAdd)
-	return ok && a.Ready
+	return r.CaughtUp
 }

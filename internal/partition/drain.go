@@ -50,16 +50,16 @@ func (p *Partitions) Drain(ctx context.Context, all bool) error {
 		if len(m.Home().Servers()) < 2 {
 			return nil
 		}
-		r, err := p.askHome(ctx, &request{Ask: askLeave, Items: []item{{Nodes: []string{p.self(m)}}}})
+		r, err := callLeader(ctx, p, methodLeave, leaveRequest{Node: p.self(m)})
 		switch most = max(most, held); {
-		case err == nil && (r.NobodyStays || r.Only == 0 && (!all || held == 0)):
+		case err == nil && (r.AllLeaving || r.AtRisk == 0 && (!all || held == 0)):
 			// even with held == 0, the leader may be about to give this node a partition
 			return nil
 		case err != nil && only == 0 && !all && time.Since(began) > maxDeaf:
 			return nil
 		case ctx.Err() != nil && held < most:
 			return fmt.Errorf("handing over %d partitions: %w; %w", held, ctx.Err(), ErrMoving)
-		case ctx.Err() != nil && (only > 0 || r.Only > 0):
+		case ctx.Err() != nil && (only > 0 || r.AtRisk > 0):
 			return fmt.Errorf("%w: %w", ErrLastCopies, ctx.Err())
 		case ctx.Err() != nil:
 			return fmt.Errorf("handing over %d partitions: %w", held, ctx.Err())

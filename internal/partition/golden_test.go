@@ -2,6 +2,8 @@ package partition
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"reflect"
 	"testing"
 
@@ -11,11 +13,33 @@ import (
 )
 
 func TestGoldenMessages(t *testing.T) {
-	golden.Message[request](t, "request")
-	golden.Message[response](t, "response")
+	golden.Method(t, "create", methodCreate)
+	golden.Method(t, "ready", methodReady)
+	golden.Method(t, "leave", methodLeave)
+	golden.Method(t, "seal", methodSeal)
+	golden.Method(t, "receive", methodReceive)
+	golden.Method(t, "transfer", methodTransfer)
+	golden.Method(t, "abandon", methodAbandon)
+	golden.Method(t, "scan", methodScan)
 	golden.Message[table](t, "table")
-	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, ReadKind, askOpen, askHalt, askReceive, askAdd, askWhole,
-		askAbandon, askLeave, askPage, refused, absent, found, emptyAt(3)))
+	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, ReadKind, refused, absent, found, emptyAt(3)))
+}
+
+// The file that names the process whose replicas a recovery has retained.
+func TestGoldenPreviousProcess(t *testing.T) {
+	p := &Partitions{cfg: Config{Dir: t.TempDir()}}
+	want := &holder{holderID("a:1/0000000000000001", 1), 7, []string{"a:1/0000000000000001", "b:1/0000000000000002"}}
+	if err := p.remember(want); err != nil {
+		t.Fatal(err)
+	}
+	b, err := os.ReadFile(filepath.Join(p.cfg.Dir, "previous"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	golden.Bytes(t, "previous", b)
+	if got := p.readFormer(); !reflect.DeepEqual(got, want) {
+		t.Errorf("the file is read as %+v", got)
+	}
 }
 
 func TestGoldenReads(t *testing.T) {

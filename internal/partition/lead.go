@@ -143,7 +143,8 @@ func (l *leading) firstTable(living []placement.Member) *table {
 
 // askOpen asks the home leader to create the partitions.
 func (p *Partitions) askOpen(ctx context.Context) {
-	if _, err := p.askHome(ctx, &request{Ask: askOpen, Shape: *cmp.Or(p.wanted.Load(), &p.cfg.Shape)}); err != nil {
+	q := createRequest{*cmp.Or(p.wanted.Load(), &p.cfg.Shape)}
+	if _, err := callLeader(ctx, p, methodCreate, q); err != nil {
 		p.cfg.Log.Debug("asking for partitions", "error", err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // maxLeaderless is how long a partition may be without a leader before its next generation
@@ -40,10 +41,11 @@ func newLeading(p *Partitions, m *membership.Member) *leading {
 
 // tell sends a request to a node. If any member has got worse since the look, tell waits only for
 // nodes that are well, because the partitions of that member need the next look soon.
-func (l *leading) tell(ctx context.Context, k *look, node string, q *request) (response, error) {
+func tell[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, l *leading, k *look, node string,
+	method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
 	if now := l.roster.Table(); now.Row(string(serverOf(node))).Health != health.Well &&
 		slices.ContainsFunc(now.Rows, func(r health.Row) bool { return r.Health > k.members.Row(r.NodeID).Health }) {
-		return response{}, fmt.Errorf("%s does not answer in time", node)
+		return none, fmt.Errorf("%s does not answer in time", node)
 	}
-	return l.exchange(ctx, l.member, node, q)
+	return call[Req, Resp, Q, R](ctx, l.Partitions, l.member, node, method, q)
 }

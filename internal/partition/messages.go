@@ -1,9 +1,9 @@
 package partition
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -18,70 +18,120 @@ const Kind rpc.Kind = 18
 // askTimeout bounds a request with its response.
 const askTimeout = 2 * time.Second
 
-// ask says what a request wants. The numbers are on the wire: new ones are only appended.
-type ask uint8
-
+// The methods. Their numbers are on the wire: new ones are only appended.
 const (
-	askOpen ask = iota + 1 // create the partitions
-	_
-	askHalt    // end your replicas of these generations, and describe their logs
-	askReceive // begin a replica without a vote
-	askAdd     // you lead: send your state to a node, and say whether it has everything
-	askWhole   // you are the home leader: do all partitions have all of their copies?
-	askAbandon // a node shall not receive a partition any more: you are that node, or you lead
-	askLeave   // you are the home leader: this node is about to close, see Partitions.leave
-	_
-	askPage // you have a copy: send some entries of a map
+	methodCreate   rpc.Method[createRequest, ack]                = 1
+	methodReady    rpc.Method[readyRequest, readyResponse]       = 2
+	methodLeave    rpc.Method[leaveRequest, leaveResponse]       = 3
+	methodSeal     rpc.Method[sealRequest, sealResponse]         = 4
+	methodReceive  rpc.Method[receiveRequest, ack]               = 5
+	methodTransfer rpc.Method[transferRequest, transferResponse] = 6
+	methodAbandon  rpc.Method[abandonRequest, ack]               = 7
+	methodScan     rpc.Method[scanRequest, scanResponse]         = 8
 )
 
-// request asks a node about some partitions.
-type request struct {
-	Ask   ask
-	Shape Shape // of askOpen
-	Items []item
-	Scan  *scan // of askPage
+// request is a pointer to a request of type Req, whose response has type Resp.
+type request[Req, Resp any] interface {
+	*Req
+	Serve(context.Context, server, *Resp) error
 }
 
-// item is the part of a request about one generation of a partition.
-type item struct {
-	Partition  int
-	Generation uint64
-	Nodes      []string // of askHalt: the followers that a leader waits for; of askAdd: the node
+// response is a pointer to a response of type Resp.
+type response[Resp any] interface {
+	*Resp
+	Header() *ack
 }
 
-// response has an answer to each item.
-type response struct {
-	Refused     string // why the request was not handled, "" if it was
-	NobodyStays bool   // of askLeave: all nodes are about to close
-	Only        int    // of askLeave: the number of partitions that the staying nodes could not go on with
-	Missing     string // of askWhole: what is missing, "" if nothing is
-	Items       []answer
-	Page        *group.Page // of askPage
+// ack is the header of every response.
+type ack struct {
+	Error string `msgpack:"error"` // why the request failed; "": it succeeded
 }
 
-// answer is the answer to one item.
-type answer struct {
-	Ready   bool // of askAdd: the node has everything
-	Error   string
-	Missing bool             // of askHalt: the node has no replica, although it should
-	Report  placement.Report // of askHalt
+func (a *ack) Header() *ack { return a }
+
+// createRequest asks the metadata leader to create the partitions.
+type createRequest struct{ Shape }
+
+// readyRequest asks the metadata leader whether all partitions have all of their replicas.
+type readyRequest struct{}
+
+type readyResponse struct {
+	ack
+	Missing string `msgpack:"missing"` // describes the missing replicas; "": there are none
 }
 
-// bound returns false if another node cannot have sent a request.
-func (q *request) bound(from rpc.Sender) bool {
-	// no node closes in the name of another one
-	return q.Ask != askLeave || slices.ContainsFunc(q.Items,
-		func(it item) bool { return len(it.Nodes) == 1 && serverOf(it.Nodes[0]) == from.ID() })
+// leaveRequest tells the metadata leader that the sender is about to close, see [Partitions.leave].
+type leaveRequest struct {
+	Node string `msgpack:"node"` // the sender's ID in the placement table
+}
+
+type leaveResponse struct {
+	ack
+	AllLeaving bool `msgpack:"allLeaving"` // all nodes are about to close
+	AtRisk     int  `msgpack:"atRisk"`     // the number of partitions that the remaining nodes could not continue
+}
+
+// epochID identifies one epoch of a partition.
+type epochID struct {
+	Partition int    `msgpack:"partition"`
+	Epoch     uint64 `msgpack:"epoch"`
+}
+
+// sealRequest asks a node to seal some of its replicas, and to describe their logs.
+type sealRequest struct {
+	Replicas []sealTarget `msgpack:"replicas"`
+}
+
+type sealTarget struct {
+	epochID
+	Followers []string `msgpack:"followers"` // the nodes that a leader lets catch up first
+}
+
+type sealResponse struct {
+	ack
+	Results []sealResult `msgpack:"results"` // one for each replica
+}
+
+type sealResult struct {
+	Error   string           `msgpack:"error"`
+	Missing bool             `msgpack:"missing"` // the node has no replica, although it should
+	Log     placement.Report `msgpack:"log"`
+}
+
+// receiveRequest asks a node to start a non-voting replica.
+type receiveRequest struct{ epochID }
+
+// transferRequest asks the leader of a partition to send its state and its log to a node.
+type transferRequest struct {
+	epochID
+	Node string `msgpack:"node"`
+}
+
+type transferResponse struct {
+	ack
+	CaughtUp bool `msgpack:"caughtUp"` // the node has everything but the latest entries
+}
+
+// abandonRequest cancels the transfer of a partition to a node. It goes to that node and to the partition's leader.
+type abandonRequest struct {
+	epochID
+	Node string `msgpack:"node"`
+}
+
+// scanRequest asks a node for a page of its replica.
+type scanRequest struct {
+	Partition int             `msgpack:"partition"`
+	Lookup    group.Lookup    `msgpack:"lookup"`
+	Index     uint64          `msgpack:"index"` // the replica must have applied the log up to here
+	Selection group.Selection `msgpack:"selection"`
+}
+
+type scanResponse struct {
+	ack
+	Page *group.Page `msgpack:"page"`
 }
 
 var errNotLeader = errors.New("this node does not lead the partition")
-
-// scan asks a node for a page of its copy.
-type scan struct {
-	Lookup group.Lookup
-	Index  uint64 // the copy must have applied the log up to here
-	Want   group.Selection
-}
 
 // errMalformed is returned for a message that another node cannot have sent.
 var errMalformed = fmt.Errorf("%w: a malformed question about a partition", errs.ErrInvalid)

@@ -126,7 +126,7 @@ func (p *Partition) Cluster() uint64 {
 	if m == nil || r == nil {
 		return 0
 	}
-	return uint64(m.Home().Cluster()) + uint64(r.Lost)
+	return uint64(m.Home().Cluster()) + uint64(r.LossCount)
 }
 
 // Holds reports whether this node has a copy of the partition.

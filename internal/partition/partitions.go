@@ -45,8 +45,8 @@ type Config struct {
 
 // Shape is the user's choice of partitions. It stays for the life of a cluster.
 type Shape struct {
-	Copies int // of each partition
-	Count  int // 0: it depends on the number of members
+	Copies int `msgpack:"replicationFactor"` // of each partition
+	Count  int `msgpack:"partitionCount"`    // 0: it depends on the number of members
 }
 
 // Partitions is this node's part in all partitions, through all incarnations of the process.

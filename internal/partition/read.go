@@ -148,19 +148,6 @@ func (p *Partition) retry(ctx context.Context, attempt func(ctx context.Context,
 	return nil
 }
 
-// askNode sends a node a request about this partition, and reports whether the node has handled it.
-func (p *Partition) askNode(ctx context.Context, node string, q *request) (response, bool) {
-	m := p.of.member.Load()
-	if m == nil || node == "" {
-		return response{}, false
-	}
-	q.Items = []item{{Partition: int(p.number - 1)}}
-	ctx, cancel := p.attempt(ctx, node, askTimeout)
-	defer cancel()
-	r, err := p.of.exchange(ctx, m, node, q)
-	return r, err == nil && len(r.Items) == 1 && r.Items[0].Error == ""
-}
-
 // nodeFor returns the node that gets a question next. Usually the leader has the newest entries.
 func (p *Partition) nodeFor(tried int) string {
 	if l, ok := p.KnownLeader(); ok && tried == 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -17,21 +18,18 @@ const wholePause = 10 * time.Millisecond
 
 var errNoLeader = errors.New("no leader")
 
-// askHome sends a request to the home leader.
-func (p *Partitions) askHome(ctx context.Context, q *request) (response, error) {
+// callLeader sends a request to the leader of the metadata group.
+func callLeader[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, p *Partitions,
+	method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
 	m := p.member.Load()
 	if m == nil {
-		return response{}, errNoLeader
+		return none, errNoLeader
 	}
 	leader, ok := m.Home().Leader()
 	if !ok {
-		return response{}, errNoLeader
+		return none, errNoLeader
 	}
-	r, err := p.exchange(ctx, m, string(transport.Address(leader.Addr, leader.Incarnation)), q)
-	if err == nil && r.Refused != "" { // this node leads
-		err = errors.New(r.Refused)
-	}
-	return r, err
+	return call[Req, Resp, Q, R](ctx, p, m, string(transport.Address(leader.Addr, leader.Incarnation)), method, q)
 }
 
 // Ready waits until each partition has as many copies as fit. If there are no partitions,
@@ -42,7 +40,7 @@ func (p *Partitions) Ready(ctx context.Context) error {
 	}
 	reason := errNoLeader
 	for ; ; wait.Pause(ctx, wholePause) {
-		r, err := p.askHome(ctx, &request{Ask: askWhole})
+		r, err := callLeader(ctx, p, methodReady, readyRequest{})
 		if err == nil && r.Missing == "" {
 			return nil
 		}

@@ -39,7 +39,7 @@ func (p *Partitions) Keep(m *membership.Member, survivors []string) {
 // With a data directory, a file names the former process: the files of its copies belong to the
 // former cluster until the next generation begins, and the node can restart before.
 
-func (p *Partitions) formerPath() string { return filepath.Join(p.cfg.Dir, "former") }
+func (p *Partitions) formerPath() string { return filepath.Join(p.cfg.Dir, "previous") }
 
 func (p *Partitions) remember(h *holder) error {
 	if _, err := os.Stat(p.cfg.Dir); errors.Is(err, fs.ErrNotExist) {

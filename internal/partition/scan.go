@@ -21,11 +21,11 @@ func (p *Partition) Page(ctx context.Context, l group.Lookup, want group.Selecti
 		if r := p.newest.Load(); r == nil || !r.isHeldBy(want.From.Node) || want.From.After == 0 || tried > 2 {
 			want.From = group.Cursor{Node: p.nodeFor(tried)}
 		}
-		r, ok := p.askNode(ctx, want.From.Node, &request{Ask: askPage, Scan: &scan{l, index, want}})
-		if !ok || r.Page == nil {
+		found := p.scan(ctx, want.From.Node, scanRequest{int(p.number - 1), l, index, want})
+		if found == nil {
 			return false
 		}
-		page = *r.Page
+		page = *found
 		page.Next.Node = want.From.Node
 		return isAnswer(&page, want)
 	})
@@ -41,6 +41,18 @@ func (p *Partition) Page(ctx context.Context, l group.Lookup, want group.Selecti
 	}
 	page.Entries = slices.DeleteFunc(page.Entries, func(e group.Entry) bool { return !e.Found() })
 	return page, nil
+}
+
+// scan requests a page from a node. It returns nil if the request fails.
+func (p *Partition) scan(ctx context.Context, node string, q scanRequest) *group.Page {
+	m := p.of.member.Load()
+	if m == nil || node == "" {
+		return nil
+	}
+	ctx, cancel := p.attempt(ctx, node, askTimeout)
+	defer cancel()
+	r, _ := call(ctx, p.of, m, node, methodScan, q) // the caller tries another node
+	return r.Page
 }
 
 // isAnswer reports whether a node without a fault can have sent a page. If pages did not advance,

@@ -121,9 +121,16 @@ func (p *process) wantStopped(reason string) {
 
 func (p *process) id() string { return p.of.self(p.member) }
 
-// ask has the node answer a request of a home leader.
-func (p *process) ask(a ask, generation uint64, nodes ...string) answer {
-	return p.answer(p.Context(), p.member, a, &item{0, generation, nodes})
+// onSeal, onReceive and onTransfer serve the requests of a metadata leader.
+func (p *process) onSeal(epoch uint64, followers ...string) sealResult {
+	return p.seal(p.Context(), epoch, followers)
+}
+
+func (p *process) onReceive(epoch uint64) { _ = p.receive(p.Context(), p.member, epoch) }
+
+func (p *process) onTransfer(epoch uint64, node string) (caughtUp bool) {
+	caughtUp, _ = p.add(epoch, node)
+	return caughtUp
 }
 
 // learn makes nodes follow a row.
@@ -156,11 +163,11 @@ func (p *process) wantEntries(n int) {
 // move moves the partition from a to b, up to the next row. It returns that row.
 func move(a, b *process, r placement.Row) placement.Row {
 	a.Helper()
-	b.ask(askReceive, r.Epoch)
-	for !a.ask(askAdd, r.Epoch, b.id()).Ready {
+	b.onReceive(r.Epoch)
+	for !a.onTransfer(r.Epoch, b.id()) {
 		time.Sleep(time.Millisecond)
 	}
-	reports := []placement.Report{a.ask(askHalt, r.Epoch, b.id()).Report, b.ask(askHalt, r.Epoch).Report}
+	reports := []placement.Report{a.onSeal(r.Epoch, b.id()).Log, b.onSeal(r.Epoch).Log}
 	next, ok := r.Next([]string{b.id()}, reports)
 	if !ok || !slices.Equal(next.Voters, []string{b.id()}) {
 		a.Fatalf("the next row is %+v, %v", next, ok)
@@ -186,7 +193,7 @@ func TestCopyThatWasReportedStays(t *testing.T) {
 		learn(first, a, b)
 		a.set("1", "2", "3")
 		next := move(a, b, first)
-		b.ask(askReceive, 1)
+		b.onReceive(1)
 		learn(next, a, b)
 		b.wantStopped("")
 		b.set("4")
@@ -223,7 +230,7 @@ func TestRestartBeforeTheNextRow(t *testing.T) {
 		learn(first, b)
 		learn(next, b)
 		b.wantStopped("")
-		if s := b.status(); s.Present || !s.Sealed || !b.ask(askHalt, next.Epoch).Missing {
+		if s := b.status(); s.Present || !s.Sealed || !b.onSeal(next.Epoch).Missing {
 			t.Errorf("b has no entries, and says to the home leader: %+v", s)
 		}
 	})
@@ -259,8 +266,8 @@ func TestDamagedCopy(t *testing.T) {
 				a.restart()
 				a.follow(t.Context(), a.member, &row{Row: r, Started: true})
 				a.wantStopped("")
-				says := a.ask(askHalt, generation)
-				last := says.Report.End()
+				says := a.onSeal(generation)
+				last := says.Log.End()
 				intact := last.Index == end.Index
 				if last.Term > end.Term { // the only voter has already elected itself, and appended a no-op
 					intact = last.Index > end.Index
@@ -371,7 +378,9 @@ func TestNodesThatCloseTogether(t *testing.T) {
 		for i, want := range []int{0, 1, 1, 2, 2} {
 			closed := 0
 			for _, v := range placed.Rows[i].Voters {
-				if a.of.leave(v).Only == 0 {
+				if r, err := a.of.leave(v); err != nil {
+					t.Fatal(err)
+				} else if r.AtRisk == 0 {
 					closed++
 				}
 			}

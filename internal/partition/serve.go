@@ -8,7 +8,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
@@ -16,137 +15,204 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// exchange sends a request to a member, and returns the response.
-func (p *Partitions) exchange(ctx context.Context, m *membership.Member, to string, q *request) (response, error) {
-	if serverOf(to) == m.Home().ServerID() {
-		return p.handle(ctx, m, q), nil
+// call sends a request to a member, which may be this node, and returns the response. After an error, the response
+// is empty.
+func call[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, p *Partitions,
+	m *membership.Member, to string, method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
+	var r Resp
+	if self := m.Home().ServerID(); serverOf(to) == self {
+		if err := Q(&q).Serve(ctx, server{p, m, self}, &r); err != nil {
+			return none, err
+		}
+		return r, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	addr, incarnation, err := addressOf(to)
 	if err != nil {
-		return response{}, err
+		return none, err
 	}
-	body, err := value.Marshal(q)
+	body, err := method.EncodeRequest(&q)
 	if err != nil {
-		return response{}, err
+		return none, err
 	}
-	b, err := m.Hub().Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Kind: Kind}, rpc.Bytes(body))
-	var r response
+	encoded, err := m.Hub().Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Kind: Kind}, body)
 	if err == nil {
-		err = value.Unmarshal(b, maxMessage, &r)
+		err = method.DecodeResponse(encoded, maxMessage, &r)
 	}
-	if err == nil && r.Refused != "" {
-		err = errors.New(r.Refused)
+	if failure := R(&r).Header().Error; err == nil && failure != "" {
+		err = errors.New(failure)
 	}
 	if err != nil {
-		err = fmt.Errorf("asking %s about partitions: %w", to, err)
+		return none, fmt.Errorf("asking %s about partitions: %w", to, err)
 	}
-	return r, err
+	return r, nil
 }
 
-// serve answers a request of another member.
+// server serves one request.
+type server struct {
+	*Partitions
+	member *membership.Member
+	sender raft.ServerID
+}
+
+// handler decodes the payload of a request, serves it, and encodes the response.
+type handler func(ctx context.Context, s server, payload []byte) ([]byte, error)
+
+// handlers holds the handler of each method, by its number.
+var handlers = map[uint8]handler{
+	uint8(methodCreate):   route(methodCreate),
+	uint8(methodReady):    route(methodReady),
+	uint8(methodLeave):    route(methodLeave),
+	uint8(methodSeal):     route(methodSeal),
+	uint8(methodReceive):  route(methodReceive),
+	uint8(methodTransfer): route(methodTransfer),
+	uint8(methodAbandon):  route(methodAbandon),
+	uint8(methodScan):     route(methodScan),
+}
+
+func route[Req, Resp any, Q request[Req, Resp], R response[Resp]](method rpc.Method[Req, Resp]) handler {
+	return func(ctx context.Context, s server, payload []byte) ([]byte, error) {
+		q, r := new(Req), new(Resp)
+		if err := method.DecodeRequest(payload, maxMessage, q); err != nil {
+			return nil, err
+		}
+		if err := Q(q).Serve(ctx, s, r); err != nil {
+			R(r).Header().Error = err.Error()
+		}
+		return method.EncodeResponse(r)
+	}
+}
+
+// serve responds to a request of another member.
 func (p *Partitions) serve(in *rpc.Incoming, mayWait bool) bool {
 	if !mayWait {
 		return false
 	}
-	m := p.member.Load()
-	var q request
-	err := value.Unmarshal(in.Body, maxMessage, &q)
-	switch {
-	case err != nil:
-	case m == nil || !m.IsMember(in.ID()):
-		err = errors.New("only members ask about partitions")
-	case !q.bound(in.Sender):
-		err = errMalformed
-	default:
-		r := p.handle(m.Home().Context(), m, &q)
-		var b []byte
-		if b, err = value.Marshal(&r); err == nil {
-			in.Answer(b, true)
-			return true
-		}
+	if body, err := p.handle(in.ID(), in.Body); err != nil {
+		in.Refuse(rpc.Failed, err)
+	} else {
+		in.Answer(body, true)
 	}
-	in.Refuse(rpc.Failed, err)
 	return true
 }
 
-// handle answers a request.
-func (p *Partitions) handle(ctx context.Context, m *membership.Member, q *request) response {
-	all := p.All()
-	if (q.Ask == askOpen || q.Ask == askWhole || q.Ask == askLeave) && !m.Home().IsLeader() {
-		return response{Refused: "this node is not the leader"}
+func (p *Partitions) handle(sender raft.ServerID, body []byte) ([]byte, error) {
+	m := p.member.Load()
+	if m == nil || !m.IsMember(sender) {
+		return nil, errors.New("only members ask about partitions")
 	}
-	switch q.Ask {
-	case askLeave:
-		p.Wake()
-		if len(q.Items) != 1 || len(q.Items[0].Nodes) != 1 {
-			return response{Refused: errMalformed.Error()}
-		}
-		return p.leave(q.Items[0].Nodes[0])
-	case askWhole:
-		missing, err := p.whatIsMissing(ctx)
-		if err != nil {
-			return response{Refused: err.Error()}
-		}
-		return response{Missing: missing}
-	case askOpen:
-		p.wanted.CompareAndSwap(nil, &q.Shape)
-		p.Wake()
-		return response{}
+	number, payload := rpc.SplitMethod(body)
+	h := handlers[number]
+	if h == nil {
+		return nil, rpc.UnknownMethod(number)
 	}
-	r := response{Items: make([]answer, len(q.Items))}
-	if q.Ask == askPage && len(q.Items) == 1 && uint(q.Items[0].Partition) < uint(len(all)) {
-		var err error
-		if r.Page, err = all[q.Items[0].Partition].page(q.Scan); err != nil {
-			r.Items[0].Error = err.Error()
-		}
-		return r
-	}
-	var handling panics.Group
-	for i, it := range q.Items {
-		if it.Partition < 0 || it.Partition >= len(all) {
-			r.Items[i].Error = "this node does not know the partition yet"
-			continue
-		}
-		handling.Go(func() { r.Items[i] = all[it.Partition].answer(ctx, m, q.Ask, &it) })
-	}
-	handling.Wait()
-	return r
+	return h(m.Home().Context(), server{p, m, sender}, payload)
 }
 
-// answer handles the part of a request about this partition.
-func (p *Partition) answer(ctx context.Context, m *membership.Member, a ask, it *item) (r answer) {
-	var err error
-	switch a {
-	case askHalt:
-		r.Report, err = p.halt(ctx, it.Generation, it.Nodes)
-	case askReceive:
-		err = p.receive(ctx, m, it.Generation)
-	case askAdd:
-		r.Ready, err = p.add(it.Generation, it.Nodes)
-	case askAbandon:
-		err = p.abandon(ctx, m, it)
-	default:
-		err = fmt.Errorf("this release does not know request %d", a)
+var errNotMetadataLeader = errors.New("this node is not the leader")
+
+// partition returns the partition with a number from a request.
+func (s server) partition(number int) (*Partition, error) {
+	all := s.All()
+	if number < 0 || number >= len(all) {
+		return nil, errors.New("this node does not know the partition yet")
 	}
+	return all[number], nil
+}
+
+func (q *createRequest) Serve(_ context.Context, s server, _ *ack) error {
+	if !s.member.Home().IsLeader() {
+		return errNotMetadataLeader
+	}
+	s.wanted.CompareAndSwap(nil, &q.Shape)
+	s.Wake()
+	return nil
+}
+
+func (*readyRequest) Serve(ctx context.Context, s server, r *readyResponse) (err error) {
+	if !s.member.Home().IsLeader() {
+		return errNotMetadataLeader
+	}
+	r.Missing, err = s.whatIsMissing(ctx)
+	return err
+}
+
+func (q *leaveRequest) Serve(_ context.Context, s server, r *leaveResponse) (err error) {
+	if serverOf(q.Node) != s.sender { // no node closes in the name of another one
+		return errMalformed
+	}
+	if !s.member.Home().IsLeader() {
+		return errNotMetadataLeader
+	}
+	s.Wake()
+	*r, err = s.leave(q.Node)
+	return err
+}
+
+func (q *sealRequest) Serve(ctx context.Context, s server, r *sealResponse) error {
+	r.Results = make([]sealResult, len(q.Replicas))
+	var sealing panics.Group
+	for i, target := range q.Replicas {
+		if p, err := s.partition(target.Partition); err != nil {
+			r.Results[i].Error = err.Error()
+		} else {
+			sealing.Go(func() { r.Results[i] = p.seal(ctx, target.Epoch, target.Followers) })
+		}
+	}
+	sealing.Wait()
+	return nil
+}
+
+// seal is halt with a result for the wire.
+func (p *Partition) seal(ctx context.Context, epoch uint64, followers []string) sealResult {
+	log, err := p.halt(ctx, epoch, followers)
 	if err != nil {
-		r.Error, r.Missing = err.Error(), errors.Is(err, group.ErrNoReplica)
+		return sealResult{Error: err.Error(), Missing: errors.Is(err, group.ErrNoReplica), Log: log}
 	}
-	return r
+	return sealResult{Log: log}
+}
+
+func (q *receiveRequest) Serve(ctx context.Context, s server, _ *ack) error {
+	p, err := s.partition(q.Partition)
+	if err != nil {
+		return err
+	}
+	return p.receive(ctx, s.member, q.Epoch)
+}
+
+func (q *transferRequest) Serve(_ context.Context, s server, r *transferResponse) error {
+	p, err := s.partition(q.Partition)
+	if err == nil {
+		r.CaughtUp, err = p.add(q.Epoch, q.Node)
+	}
+	return err
+}
+
+func (q *abandonRequest) Serve(ctx context.Context, s server, _ *ack) error {
+	p, err := s.partition(q.Partition)
+	if err != nil {
+		return err
+	}
+	return p.abandon(ctx, s.member, q.Epoch, q.Node)
+}
+
+func (q *scanRequest) Serve(_ context.Context, s server, r *scanResponse) error {
+	p, err := s.partition(q.Partition)
+	if err == nil {
+		r.Page, err = p.page(q)
+	}
+	return err
 }
 
 // abandon ends the way of the partition to a node, which is this one or a follower.
-func (p *Partition) abandon(ctx context.Context, m *membership.Member, it *item) error {
-	if len(it.Nodes) != 1 {
-		return errMalformed
-	}
+func (p *Partition) abandon(ctx context.Context, m *membership.Member, epoch uint64, node string) error {
 	if r := p.Replica(); r != nil && r.IsLeader() {
-		r.Unfeed(serverOf(it.Nodes[0]))
+		r.Unfeed(serverOf(node))
 		return nil
 	}
-	return p.inGeneration(ctx, it.Generation, func() error {
-		if self := p.of.self(m); it.Nodes[0] != self || p.newest.Load().isVoter(self) || p.Replica() == nil {
+	return p.inGeneration(ctx, epoch, func() error {
+		if self := p.of.self(m); node != self || p.newest.Load().isVoter(self) || p.Replica() == nil {
 			return nil
 		}
 		_, err := p.Stop(nil)
@@ -157,35 +223,35 @@ func (p *Partition) abandon(ctx context.Context, m *membership.Member, it *item)
 
 // add has this leader send its state and its log to a node, and reports whether the node has
 // everything, apart from the latest entries.
-func (p *Partition) add(generation uint64, nodes []string) (ready bool, err error) {
+func (p *Partition) add(generation uint64, node string) (ready bool, err error) {
 	newest, r := p.newest.Load(), p.Replica()
-	if newest == nil || newest.Epoch != generation || r == nil || !r.IsLeader() || len(nodes) != 1 {
+	if newest == nil || newest.Epoch != generation || r == nil || !r.IsLeader() {
 		return false, errNotLeader
 	}
 	return r.Feed(raft.Server{
 		Suffrage: raft.Nonvoter,
-		ID:       serverOf(nodes[0]),
-		Address:  raft.ServerAddress(serverOf(nodes[0])),
+		ID:       serverOf(node),
+		Address:  raft.ServerAddress(serverOf(node)),
 	}), nil
 }
 
 // errNotLooked is the answer of a home leader that does not know yet which nodes stay.
-const errNotLooked = "the leader has not looked at the partitions yet"
+var errNotLooked = errors.New("the leader has not looked at the partitions yet")
 
 // leave records that a node is about to close, and counts its partitions that the staying nodes
 // could not go on with.
-func (p *Partitions) leave(node string) response {
+func (p *Partitions) leave(node string) (leaveResponse, error) {
 	l := &p.leaving
 	number := p.looked.lastBegun()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t, _, _ := p.table.load()
 	if l.stay == nil || t == nil {
-		return response{Refused: errNotLooked}
+		return leaveResponse{}, errNotLooked
 	}
 	l.nodes[node] = number
 	l.stay = slices.DeleteFunc(l.stay, func(n string) bool { return n == node })
-	r := response{NobodyStays: len(l.stay) == 0 && !l.spare}
+	r := leaveResponse{AllLeaving: len(l.stay) == 0 && !l.spare}
 	all := slices.Clone(l.next)
 	for i := range t.Rows {
 		all = append(all, t.Rows[i].Voters)
@@ -193,10 +259,10 @@ func (p *Partitions) leave(node string) response {
 	for _, voters := range all {
 		moves := len(voters) > t.ReplicationFactor // see withFiles
 		if slices.Contains(voters, node) && (moves || !placement.Survives(voters, l.stay)) {
-			r.Only++
+			r.AtRisk++
 		}
 	}
-	return r
+	return r, nil
 }
 
 // whatIsMissing says which copies are missing. Only the home leader knows.

@@ -49,20 +49,20 @@ func emptyAt(generation uint64) command.LogPosition {
 
 // table says who holds the partitions.
 type table struct {
-	ReplicationFactor int // that the user wants of each partition
-	Rows              []row
+	ReplicationFactor int   `msgpack:"replicationFactor"` // that the user wants of each partition
+	Rows              []row `msgpack:"partitions"`
 }
 
 // row is the row of one partition.
 type row struct {
 	placement.Row
-	Cluster  transport.ClusterID // in which the voters have their IDs
-	Retained bool                // the entries come from a former cluster
-	Limits   limits
-	Used     int64     // about the size of the entries, for a home leader to which no copy has reported yet
-	Started  bool      // with data directories: a voter without files has lost them, see look.setBegun
-	Lost     int       // how often the partition has lost all copies, and has begun again without entries
-	LostAt   time.Time // when that last happened
+	Cluster   transport.ClusterID `msgpack:"cluster"`  // in which the voters have their IDs
+	Retained  bool                `msgpack:"retained"` // the entries come from a former cluster
+	Limits    limits              `msgpack:"limits"`
+	Used      int64               `msgpack:"used"`      // approximate bytes, until a replica reports to a new leader
+	Started   bool                `msgpack:"started"`   // a voter without files has lost them, see look.setBegun
+	LossCount int                 `msgpack:"lossCount"` // how often all replicas were lost, and it restarted empty
+	LostAt    time.Time           `msgpack:"lostAt"`    // when that last happened
 }
 
 // A copy belongs to one process: its server ID, and a number. Without a data directory, each
@@ -180,7 +180,7 @@ func (t *table) check() error {
 
 func (r *row) check() error {
 	if r.Epoch < 1 || r.Epoch > maxGeneration || r.Start.Term > maxTerm || r.Start.Index > maxIndex ||
-		r.Lost < 0 || r.Limits.Entries < 0 || r.Limits.Entries > 4*placement.MaxBytes ||
+		r.LossCount < 0 || r.Limits.Entries < 0 || r.Limits.Entries > 4*placement.MaxBytes ||
 		r.Limits.MaxLogEntry < 0 || !isDate(r.LostAt) {
 		return fmt.Errorf("generation %d begins at %v, with the limits %v", r.Epoch, r.Start, r.Limits)
 	}
@@ -226,9 +226,9 @@ func (m *tableMap) store(ctx context.Context, old uint64, t *table) error {
 
 // limits bounds the memory of a partition on each node.
 type limits struct {
-	Entries     int64 // in bytes
-	MaxLogEntry int64 // the size of the largest log entry
-	CanGrow     bool  // the partition can get more for its entries
+	Entries     int64 `msgpack:"entries"`     // in bytes
+	MaxLogEntry int64 `msgpack:"maxLogEntry"` // the size of the largest log entry
+	CanGrow     bool  `msgpack:"canGrow"`     // the partition can get more for its entries
 }
 
 // isHeldBy reports whether a voter has the server ID of a node.

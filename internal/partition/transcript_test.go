@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
 	"github.com/inelpandzic/imdgo/internal/testutil/transcript"
@@ -118,7 +117,7 @@ func (w *world) do(verb string, args []string) []string {
 	case verb == "apart":
 		w.apart = args[0]
 	case verb == "halt": // by a home leader that dies right then
-		w.nodes[args[0]].ask(askHalt, w.followed)
+		w.nodes[args[0]].onSeal(w.followed)
 		w.elect()
 	default:
 		w.t.Fatalf("there is no command %q", verb)
@@ -135,23 +134,44 @@ func (w *world) start(name string) {
 	n := start(w.t, &w.net, name+":1", "")
 	w.nodes[name] = n
 	n.node.Handle(0, Kind, func(in *rpc.Incoming, mayWait bool) bool {
-		var q request
-		if !mayWait || value.Unmarshal(in.Body, maxMessage, &q) != nil {
+		if !mayWait {
 			return false
 		}
 		time.Sleep(time.Duration(name[0]) * time.Microsecond) // requests to several nodes arrive in one order
-		it := q.Items[0]
-		w.say("-> %s: %s", name, map[ask]string{
-			askHalt:    fmt.Sprintf("end generation %d, and describe your log", it.Generation),
-			askReceive: fmt.Sprintf("receive generation %d without a vote", it.Generation),
-			askAdd:     fmt.Sprintf("send generation %d to %.1s", it.Generation, it.Nodes),
-			askAbandon: fmt.Sprintf("%.1s shall not receive generation %d", it.Nodes, it.Generation),
-		}[q.Ask])
-		r := n.of.handle(w.t.Context(), n.member, &q)
-		b, _ := value.Marshal(&r)
+		number, payload := rpc.SplitMethod(in.Body)
+		w.say("-> %s: %s", name, w.describe(number, payload))
+		b, err := handlers[number](w.t.Context(), server{n.of, n.member, in.ID()}, payload)
+		if err != nil {
+			w.t.Error(err)
+		}
 		in.Answer(b, true)
 		return true
 	})
+}
+
+// describe returns a request of the metadata leader as text.
+func (w *world) describe(number uint8, payload []byte) string {
+	switch number {
+	case uint8(methodSeal):
+		q := decoded(w.t, methodSeal, payload)
+		return fmt.Sprintf("end generation %d, and describe your log", q.Replicas[0].Epoch)
+	case uint8(methodReceive):
+		return fmt.Sprintf("receive generation %d without a vote", decoded(w.t, methodReceive, payload).Epoch)
+	case uint8(methodTransfer):
+		q := decoded(w.t, methodTransfer, payload)
+		return fmt.Sprintf("send generation %d to [%.1s]", q.Epoch, q.Node)
+	case uint8(methodAbandon):
+		q := decoded(w.t, methodAbandon, payload)
+		return fmt.Sprintf("[%.1s] shall not receive generation %d", q.Node, q.Epoch)
+	}
+	return fmt.Sprintf("method %d", number)
+}
+
+func decoded[Req, Resp any](t *testing.T, method rpc.Method[Req, Resp], payload []byte) (q Req) {
+	if err := method.DecodeRequest(payload, maxMessage, &q); err != nil {
+		t.Error(err)
+	}
+	return q
 }
 
 // follow hands the row to the nodes that answer. The first voter stands for election, so it is

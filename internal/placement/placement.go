@@ -9,21 +9,21 @@ import "github.com/inelpandzic/imdgo/internal/encoding/command"
 
 // Row says who holds a partition. A row is only replaced by the row of the next generation.
 type Row struct {
-	Epoch  uint64              // begins at 1
-	Voters []string            // the IDs of the nodes that hold the partition
-	Start  command.LogPosition // the generation begins with the log up to here
+	Epoch  uint64              `msgpack:"epoch"`  // begins at 1
+	Voters []string            `msgpack:"voters"` // the IDs of the nodes that hold the partition
+	Start  command.LogPosition `msgpack:"start"`  // the generation begins with the log up to here
 }
 
 // Report describes the log of a replica that has stopped for good. It never changes again.
 type Report struct {
-	Node string
+	Node string `msgpack:"-"` // set by the receiver, so that no node reports for another one
 	// Committed is an entry up to which the node knows the log to be committed.
-	Committed command.LogPosition
+	Committed command.LogPosition `msgpack:"committed"`
 	// Terms has the terms of the entries after that one.
-	Terms []uint64
+	Terms []uint64 `msgpack:"terms"`
 	// NoSnapshot is set if the node has the log, and was about to receive the state before that log.
 	// It counts, and cannot go on.
-	NoSnapshot bool
+	NoSnapshot bool `msgpack:"noSnapshot"`
 }
 
 // End returns the end of the log.

@@ -11,10 +11,10 @@ import (
 
 // Entry is an entry as a reader has found it, on this node or on another node. Do not modify Bytes.
 type Entry struct {
-	Key      string
-	Bytes    []byte
-	Version  uint64 // 0: there is no entry
-	Deadline int64  // by the cluster's time; 0: none
+	Key      string `msgpack:"key"`
+	Bytes    []byte `msgpack:"value"`
+	Version  uint64 `msgpack:"version"` // 0: there is no entry
+	Deadline int64  `msgpack:"expiry"`  // by the cluster's time; 0: none
 
 	entry *fsm.Entry
 	value *fsm.Value
@@ -33,10 +33,10 @@ func (e *Entry) Own() (*fsm.Entry, *fsm.Value) { return e.entry, e.value }
 
 // Lookup says in which map a reader looks, and how recent the entries must be.
 type Lookup struct {
-	Type command.MapType
-	Map  string
+	Type command.MapType `msgpack:"type"`
+	Map  string          `msgpack:"map"`
 	// Linearizable means that the entries include everything that was acknowledged before the call.
-	Linearizable bool
+	Linearizable bool `msgpack:"linearizable"`
 }
 
 // Passed reports whether a deadline has passed for a local read.
@@ -93,24 +93,24 @@ func (g *Group) needsStamp(deadline, at int64) bool {
 
 // Cursor is a position among the entries of a map. The zero Cursor is before all entries.
 type Cursor struct {
-	Node   string // each node numbers the entries in its own way
-	Resets uint64 // how often that node had lost its state
-	After  uint64 // the number of the last entry
+	Node   string `msgpack:"node"`   // each node numbers the entries in its own way
+	Resets uint64 `msgpack:"resets"` // how often that node had lost its state
+	After  uint64 `msgpack:"after"`  // the number of the last entry
 }
 
 // Selection asks for a page.
 type Selection struct {
-	From   Cursor
-	Prefix string // of the key as text, see value.KeyText
-	Limit  int    // the maximum number of entries
+	From   Cursor `msgpack:"from"`
+	Prefix string `msgpack:"prefix"` // of the key as text, see value.KeyText
+	Limit  int    `msgpack:"limit"`  // the maximum number of entries
 }
 
 // Page has some entries of a map.
 type Page struct {
-	Entries []Entry
-	Next    Cursor
-	More    bool // further entries may follow
-	Len     int  // the number of all entries of the map
+	Entries []Entry `msgpack:"entries"`
+	Next    Cursor  `msgpack:"next"`
+	More    bool    `msgpack:"more"` // further entries may follow
+	Len     int     `msgpack:"len"`  // the number of all entries of the map
 }
 
 const (
