@@ -47,7 +47,7 @@ func (c *Status) Problems() []monitor.Problem {
 		if m.NodeID == stats.ID {
 			continue
 		}
-		problems = append(problems, problemsOf(m.NodeID, m.Figures.Problems)...)
+		problems = append(problems, problemsOf(m.NodeID, m.Figures.PublicProblems())...)
 	}
 	problems = append(problems, problemsOf(stats.ID, c.ownProblems())...)
 	problems = append(problems, c.formerLosses(problems)...)

@@ -37,7 +37,7 @@ var (
 // arrive decodes the report of another node, or the leader's question, and bounds everything
 // in it. Charts, metrics and JSON need finite numbers, years of four digits, and valid UTF-8. The
 // other node may have a fault, and its report reaches the consoles of all nodes.
-func arrive(b []byte, message any) error {
+func arrive[T any](b []byte, message *T) error {
 	if err := value.Unmarshal(b, rpc.MaxBody, message); err != nil {
 		return err
 	}
@@ -90,9 +90,9 @@ func boundStruct(v reflect.Value) {
 		s.Checkpoints = s.Checkpoints[:min(len(s.Checkpoints), fsm.MaxCheckpoints)]
 	case *MemberInfo: // these texts end up in logs and on terminals
 		s.Release, s.Zone = transport.Printable(s.Release), transport.Printable(s.Zone)
-	case *Row:
+	case *memberRecord:
 		s.Mismatches = s.Mismatches[:min(len(s.Mismatches), MaxPartitions+1)]
-		for _, text := range []*string{&s.NodeID, &s.Address, &s.Error, &s.Version, &s.Zone, &s.Slow} {
+		for _, text := range []*string{&s.ID, &s.Address, &s.Error, &s.Release, &s.Zone, &s.SlowReason} {
 			*text = transport.Printable(*text)
 		}
 	case *ReplicaStats:

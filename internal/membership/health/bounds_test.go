@@ -14,6 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/status/history"
 	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 )
 
 // hostile returns reports that no honest node sends.
@@ -75,6 +76,9 @@ func FuzzReport(f *testing.F) {
 		}
 		f.Add(b)
 	}
+	for _, seed := range golden.Payloads(f) {
+		f.Add(seed)
+	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var r Report
 		if arrive(b, &r) == nil {
@@ -104,7 +108,7 @@ func TestOnlyTheLeaderIsBelieved(t *testing.T) {
 		w := newWorld(t)
 		w.do("start", []string{"a", "b", "c"})
 		c := w.nodes["c"]
-		lie, _ := msgpack.Marshal(&reportRequest{Table: new(Table), TakeOver: true})
+		lie, _ := msgpack.Marshal(&reportRequest{Table: new(tableRecord), TakeOver: true})
 		if _, err := call(t.Context(), w.net.Add(t, "x:1"), c.ServerID(), reportKind, lie); err == nil {
 			t.Error("a stranger has got a report")
 		}

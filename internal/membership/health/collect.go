@@ -22,18 +22,19 @@ import (
 // reports, so its first step asks all members.
 func (l *leading) ask(ctx context.Context, m *member, look int64, due bool, table func() *Table) {
 	id, events := raft.ServerID(m.NodeID), l.cfg.Process.Journal()
-	q := &reportRequest{Partitioned: look > 0, Partitions: l.Partitions()}
+	q := &reportRequest{Partitioned: look > 0, Partitions: convert(l.Partitions(), recordOfPartition)}
+	var sent *Table
 	if due {
-		q.Table, q.KnownEvents = table(), events.Known()
-		q.TakeOver = q.Table.Row(string(l.cfg.Home.ServerID())).Health == Slow && q.Table.successor() == m.NodeID
-		if m.canSkip(q.Table) {
-			q.Table = new(Table)
+		sent, q.KnownEvents = table(), events.Known()
+		q.TakeOver = sent.Row(string(l.cfg.Home.ServerID())).Health == Slow && sent.successor() == m.NodeID
+		if m.canSkip(sent) {
+			sent = new(Table)
 		}
+		q.Table = sent.record()
 		if m.Report != nil { // only this goroutine changes it
 			q.Events = events.Missing(m.Report.KnownEvents, maxEventBytes)
 		}
 	}
-	sent := q.Table
 	began, wall := time.Now(), l.cfg.Now()
 	report, err := l.exchange(ctx, id, q)
 	took := time.Since(began)
@@ -83,9 +84,9 @@ func (l *leading) exchange(ctx context.Context, id raft.ServerID, q *reportReque
 	}
 	b, err := value.Marshal(q)
 	if len(b) > rpc.MaxBody && q.Table != nil { // the cluster can do without figures, but not without the table
-		q.Table = &Table{Rows: slices.Clone(q.Table.Rows)}
-		for i := range q.Table.Rows {
-			q.Table.Rows[i].Figures = Stats{}
+		q.Table.Maps = nil
+		for i := range q.Table.Members {
+			q.Table.Members[i].Stats = Stats{}
 		}
 		b, err = value.Marshal(q)
 	}

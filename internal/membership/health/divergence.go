@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -17,11 +16,17 @@ import (
 
 // AppliedLog holds the checkpoints of a member's replica of one group.
 type AppliedLog struct {
-	Group uint16
+	Group uint16 `msgpack:"group"`
 	// Cluster identifies the log. Each epoch of a partition has its own ID, and an epoch that starts
 	// after a loss can reuse indexes.
-	Cluster     transport.ClusterID
-	Checkpoints []fsm.Checkpoint
+	Cluster     transport.ClusterID `msgpack:"cluster"`
+	Checkpoints []Checkpoint        `msgpack:"checkpoints"`
+}
+
+// Checkpoint is the running checksum of the log entries up to Index, see fsm.Checkpoint.
+type Checkpoint struct {
+	Index uint64 `msgpack:"index"`
+	Sum   uint64 `msgpack:"sum"`
 }
 
 // logPosition identifies a log entry among those of all groups.

@@ -13,7 +13,7 @@ import (
 func appliedLog(group uint16, cluster transport.ClusterID, pairs ...uint64) []AppliedLog {
 	log := AppliedLog{Group: group, Cluster: cluster}
 	for i := 0; i < len(pairs); i += 2 {
-		log.Checkpoints = append(log.Checkpoints, fsm.Checkpoint{Index: pairs[i], Sum: pairs[i+1]})
+		log.Checkpoints = append(log.Checkpoints, Checkpoint{Index: pairs[i], Sum: pairs[i+1]})
 	}
 	return []AppliedLog{log}
 }
@@ -59,7 +59,7 @@ func TestCompareLogs(t *testing.T) {
 
 func TestReportedCheckpointsAreBounded(t *testing.T) {
 	logs := make([]AppliedLog, 100)
-	logs[0].Checkpoints = make([]fsm.Checkpoint, 100)
+	logs[0].Checkpoints = make([]Checkpoint, 100)
 	b, err := value.Marshal(&Report{Stats: &Stats{Logs: logs}})
 	if err != nil {
 		t.Fatal(err)

@@ -8,8 +8,8 @@ import (
 )
 
 func TestGoldenMessages(t *testing.T) {
-	golden.Message[reportRequest](t, "question")
+	golden.Message[reportRequest](t, "report-request")
 	golden.Message[Report](t, "report")
-	golden.Message[pingResponse](t, "waits")
+	golden.Message[pingResponse](t, "ping-response")
 	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d %d %d %d %d\n", reportKind, pingKind, Well, Slow, Silent, Gone))
 }

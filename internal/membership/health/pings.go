@@ -31,8 +31,9 @@ var errRestarted = errors.New("the process at this address has restarted, and ha
 
 // pingResponse is the answer to the leader's ping.
 type pingResponse struct {
-	Disk, LastWrite time.Duration                   // see Process.DiskWait
-	Late            map[raft.ServerID]time.Duration // the members that take longer than minLate
+	Disk      time.Duration                   `msgpack:"disk"`      // see Process.DiskWait
+	LastWrite time.Duration                   `msgpack:"lastWrite"` // see Process.DiskWait
+	Late      map[raft.ServerID]time.Duration `msgpack:"late"`      // the members that take longer than minLate
 }
 
 // call sends a request to a member.

@@ -14,7 +14,7 @@ type Table struct {
 	Maps map[string]Map // the sums of all members, by name
 }
 
-// Row is a member of the cluster. Users get the embedded part as it is.
+// Row is a member of the cluster. Users get the embedded part as it is. Other nodes get a [memberRecord].
 type Row struct {
 	monitor.Member
 	Health   Health
@@ -31,8 +31,8 @@ type Row struct {
 	Mismatches []Checksum
 
 	// Only the leader knows the fields below.
-	Report *Report `msgpack:"-"` // the last one, nil if there is none
-	Fresh  bool    `msgpack:"-"` // the report answers the last call of [Roster.Look]
+	Report *Report // the last one, nil if there is none
+	Fresh  bool    // the report answers the last call of [Roster.Look]
 }
 
 // IsMember reports whether [Table.Row] has found the member.

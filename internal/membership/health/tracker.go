@@ -94,18 +94,6 @@ type Roster struct {
 	leading    atomic.Pointer[leading] // nil: this node does not lead
 }
 
-// reportRequest is the leader's request for a report.
-type reportRequest struct {
-	// Table is nil between two seconds; then the report has no figures and no events. A table
-	// without rows confirms the last one, see [member.canSkip].
-	Table       *Table
-	Partitioned bool // there are partitions, or will be
-	Partitions  []monitor.Partition
-	TakeOver    bool           // the leader is slow, and wants the member to replace it
-	KnownEvents eventlog.Known // the events that the leader has had
-	Events      []eventlog.Event
-}
-
 // New returns a roster with an empty table.
 func New(cfg Config) *Roster {
 	r := &Roster{cfg: cfg, pings: pings{hub: cfg.Hub}}
@@ -173,21 +161,22 @@ func (r *Roster) serve(in *rpc.Incoming, mayWait bool) bool {
 	return true
 }
 
-func reply(in *rpc.Incoming, message any) {
+func reply[T any](in *rpc.Incoming, message *T) {
 	b, _ := value.Marshal(message) // plain data; the leader would refuse an empty answer
 	in.Answer(b, true)
 }
 
 // believe takes in the leader's knowledge.
 func (r *Roster) believe(q *reportRequest) {
-	if t := q.Table; t != nil {
+	if q.Table != nil {
+		t := q.Table.table()
 		if last := r.table.Load(); len(t.Rows) == 0 {
 			t = &Table{Rows: slices.Clone(last.Rows), Maps: last.Maps}
 		}
 		r.table.Store(t.dated())
 	}
 	if q.Partitions != nil {
-		r.SetPartitions(q.Partitions)
+		r.SetPartitions(convert(q.Partitions, (*partitionRecord).partition))
 	}
 	r.cfg.Process.Journal().Merge(q.Events)
 	if q.TakeOver {
@@ -216,7 +205,7 @@ func (r *Roster) servePing(in *rpc.Incoming, mayWait bool) bool {
 		return false
 	}
 	if !r.follows(in.Sender) {
-		reply(in, pingResponse{})
+		reply(in, &pingResponse{})
 		return true
 	}
 	var others []raft.Server
@@ -226,7 +215,7 @@ func (r *Roster) servePing(in *rpc.Incoming, mayWait bool) bool {
 		})
 	}
 	now, last := r.cfg.Process.DiskWait()
-	reply(in, pingResponse{Disk: now, LastWrite: last, Late: r.pings.late(others)})
+	reply(in, &pingResponse{Disk: now, LastWrite: last, Late: r.pings.late(others)})
 	r.pings.send(r.cfg.Home.Context())
 	return true
 }

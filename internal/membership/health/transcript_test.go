@@ -123,7 +123,7 @@ func (n *node) Call(ctx context.Context, addr string, to rpc.Recipient, body rpc
 	var q reportRequest
 	var r Report
 	if to.Kind == reportKind && errors.Join(arrive(body.AppendTo(nil), &q), arrive(b, &r)) == nil {
-		text = "question" + when(q.Table != nil && len(q.Table.Rows) > 0, " with table") +
+		text = "question" + when(q.Table != nil && len(q.Table.Members) > 0, " with table") +
 			"; back: report" + when(r.Stats != nil, ", figures") + when(r.Partitions.Process != 0, ", holdings")
 	}
 	n.w.locked(func() {

@@ -63,17 +63,22 @@ func (m *Monitor) measure() *health.Stats {
 	// a group may have another leader since
 	rate := func(now, former uint64) float64 { return float64(now-min(now, former)) / seconds }
 	r := &health.Stats{
-		Maps:     make(map[string]health.Map),
-		Used:     stats.Accounted,
-		Budget:   stats.Budget,
-		Problems: m.cfg.Problems(),
+		Maps:   make(map[string]health.Map),
+		Used:   stats.Accounted,
+		Budget: stats.Budget,
 	}
+	r.SetProblems(m.cfg.Problems())
 	for _, g := range m.node.Groups() {
 		if c := g.State.Checksum(); c.Index > 0 {
 			r.Checksums = append(r.Checksums, health.Checksum{Group: g.Number(), Index: c.Index, Hash: c.Hash})
 		}
 		if cluster, checkpoints := g.Checkpoints(); len(checkpoints) > 0 {
-			r.Logs = append(r.Logs, health.AppliedLog{Group: g.Number(), Cluster: cluster, Checkpoints: checkpoints})
+			log := health.AppliedLog{Group: g.Number(), Cluster: cluster}
+			log.Checkpoints = make([]health.Checkpoint, len(checkpoints))
+			for i, c := range checkpoints {
+				log.Checkpoints[i] = health.Checkpoint(c)
+			}
+			r.Logs = append(r.Logs, log)
 		}
 	}
 	latency := now.writes.Since(former.writes)

@@ -31,14 +31,14 @@ const (
 
 // Event is something that has happened to a node.
 type Event struct {
-	Origin  uint64 // the process that has added the event
-	Seq     uint64 // among the events of that process, from 1 on
-	Node    string // the server ID of the node at that time
-	At      time.Time
-	Level   int8 // as in log/slog
-	Name    string
-	Text    string
-	Details []string // names and values in turn
+	Origin  uint64    `msgpack:"origin"` // the process that has added the event
+	Seq     uint64    `msgpack:"seq"`    // among the events of that process, from 1 on
+	Node    string    `msgpack:"node"`   // the server ID of the node at that time
+	At      time.Time `msgpack:"time"`
+	Level   int8      `msgpack:"severity"` // as in log/slog
+	Name    string    `msgpack:"name"`
+	Text    string    `msgpack:"text"`
+	Details []string  `msgpack:"details"` // names and values in turn
 }
 
 // Known has the number of the newest known event of each process.

@@ -1,0 +1,166 @@
+package health
+
+import (
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// The public types of package monitor must not define a wire format, so the leader sends records instead.
+
+// reportRequest is the leader's request for a [Report].
+type reportRequest struct {
+	// Table is sent once per Interval. Without it, the report has no statistics and no events. A table without
+	// members confirms the previous one, see [member.canSkip].
+	Table       *tableRecord      `msgpack:"table"`
+	Partitioned bool              `msgpack:"partitioned"` // there are partitions, or will be
+	Partitions  []partitionRecord `msgpack:"partitions"`
+	TakeOver    bool              `msgpack:"takeOver"`    // the leader is slow, and wants the member to replace it
+	KnownEvents eventlog.Known    `msgpack:"knownEvents"` // the events that the leader has had
+	Events      []eventlog.Event  `msgpack:"events"`
+}
+
+// tableRecord is a [Table] on the wire.
+type tableRecord struct {
+	Members []memberRecord `msgpack:"members"`
+	Maps    map[string]Map `msgpack:"maps"`
+}
+
+// memberRecord is a [Row] on the wire. It omits LastSeen, which the receiver derives from Silent by its own clock.
+type memberRecord struct {
+	ID       string `msgpack:"id"`
+	Address  string `msgpack:"address"`
+	IsVoter  bool   `msgpack:"isVoter"`
+	IsLeader bool   `msgpack:"isLeader"`
+	Release  string `msgpack:"release"`
+	Protocol uint8  `msgpack:"protocol"`
+	Zone     string `msgpack:"zone"`
+	Durable  bool   `msgpack:"durable"`
+	Budget   int64  `msgpack:"budget"`
+	Used     int64  `msgpack:"used"`
+
+	Health      Health        `msgpack:"health"`
+	Error       string        `msgpack:"error"`
+	SlowReason  string        `msgpack:"slowReason"`
+	BadLink     bool          `msgpack:"badLink"`
+	Silent      time.Duration `msgpack:"silent"`
+	ClockOffset time.Duration `msgpack:"clockOffset"`
+	Index       uint64        `msgpack:"index"`
+	Lag         time.Duration `msgpack:"lag"`
+	LagEntries  uint64        `msgpack:"lagEntries"`
+
+	Stats      Stats      `msgpack:"stats"`
+	Mismatches []Checksum `msgpack:"mismatches"`
+}
+
+// partitionRecord is a [monitor.Partition] on the wire.
+type partitionRecord struct {
+	ID              int       `msgpack:"id"`
+	Leader          string    `msgpack:"leader"`
+	Replicas        []string  `msgpack:"replicas"`
+	DesiredReplicas int       `msgpack:"desiredReplicas"`
+	Entries         int       `msgpack:"entries"`
+	Bytes           int64     `msgpack:"bytes"`
+	Full            bool      `msgpack:"full"`
+	OutOfMemory     bool      `msgpack:"outOfMemory"`
+	LossCount       int       `msgpack:"lossCount"`
+	LostAt          time.Time `msgpack:"lostAt"`
+}
+
+// convert applies f to each element. It preserves nil, which means "unchanged" for the partitions.
+func convert[From, To any](list []From, f func(*From) To) []To {
+	if list == nil {
+		return nil
+	}
+	converted := make([]To, len(list))
+	for i := range list {
+		converted[i] = f(&list[i])
+	}
+	return converted
+}
+
+func (t *Table) record() *tableRecord {
+	return &tableRecord{Members: convert(t.Rows, (*Row).record), Maps: t.Maps}
+}
+
+func (t *tableRecord) table() *Table {
+	return &Table{Rows: convert(t.Members, (*memberRecord).row), Maps: t.Maps}
+}
+
+func (r *Row) record() memberRecord {
+	return memberRecord{
+		ID:          r.NodeID,
+		Address:     r.Address,
+		IsVoter:     r.Votes(),
+		IsLeader:    r.Role == monitor.RoleLeader,
+		Release:     r.Version,
+		Protocol:    r.Protocol,
+		Zone:        r.Zone,
+		Durable:     r.Durable,
+		Budget:      r.EntryBudgetBytes,
+		Used:        r.UsedBytes,
+		Health:      r.Health,
+		Error:       r.Error,
+		SlowReason:  r.Slow,
+		BadLink:     r.BadLink,
+		Silent:      r.Silent,
+		ClockOffset: r.ClockOffset,
+		Index:       r.Index,
+		Lag:         r.Lag,
+		LagEntries:  r.LagEntries,
+		Stats:       r.Figures,
+		Mismatches:  r.Mismatches,
+	}
+}
+
+func (m *memberRecord) row() Row {
+	role := monitor.RoleNonVoter
+	if m.IsLeader {
+		role = monitor.RoleLeader
+	} else if m.IsVoter {
+		role = monitor.RoleFollower
+	}
+	return Row{
+		Member: monitor.Member{
+			NodeID:           m.ID,
+			Address:          m.Address,
+			Role:             role,
+			Version:          m.Release,
+			EntryBudgetBytes: m.Budget,
+			UsedBytes:        m.Used,
+			Error:            m.Error,
+			ClockOffset:      m.ClockOffset,
+			Lag:              m.Lag,
+			LagEntries:       m.LagEntries,
+		},
+		Protocol:   m.Protocol,
+		Zone:       m.Zone,
+		Durable:    m.Durable,
+		Health:     m.Health,
+		Slow:       m.SlowReason,
+		BadLink:    m.BadLink,
+		Silent:     m.Silent,
+		Index:      m.Index,
+		Figures:    m.Stats,
+		Mismatches: m.Mismatches,
+	}
+}
+
+// These conversions stop compiling if monitor.Partition changes, so that no field is lost by accident.
+
+func recordOfPartition(p *monitor.Partition) partitionRecord { return partitionRecord(*p) }
+
+func (p *partitionRecord) partition() monitor.Partition { return monitor.Partition(*p) }
+
+// SetProblems sets the problems of the node, without their node IDs.
+func (f *Stats) SetProblems(problems []monitor.Problem) {
+	f.Problems = convert(problems, func(p *monitor.Problem) Problem { return Problem{p.Name, p.Text, p.Severe} })
+}
+
+// PublicProblems returns the problems of the node, without node IDs.
+func (f *Stats) PublicProblems() []monitor.Problem {
+	return convert(f.Problems, func(p *Problem) monitor.Problem {
+		return monitor.Problem{Name: p.Name, Text: p.Text, Severe: p.Severe}
+	})
+}

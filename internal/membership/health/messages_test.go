@@ -1,0 +1,29 @@
+package health
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// A field that is added to a row or to a type of package monitor must be added to its record as well.
+func TestRecordsLoseNoField(t *testing.T) {
+	for _, role := range []monitor.Role{monitor.RoleLeader, monitor.RoleFollower, monitor.RoleNonVoter} {
+		want := golden.Sample[Table]()
+		row := &want.Rows[0]
+		row.Role = role
+		row.LastSeen, row.StopBlocker, row.Report, row.Fresh = time.Time{}, "", nil, false // each node has its own
+		if got := want.record().table(); !reflect.DeepEqual(got, &want) {
+			t.Errorf("a table arrives as\n%+v, want\n%+v", got, want)
+		}
+	}
+	want := golden.Sample[[]monitor.Problem]()
+	want[0].NodeID = ""
+	var stats Stats
+	if stats.SetProblems(want); !reflect.DeepEqual(stats.PublicProblems(), want) {
+		t.Errorf("the problems arrive as %+v, want %+v", stats.PublicProblems(), want)
+	}
+}
