@@ -110,7 +110,7 @@ func TestNewWithDamagedDataDirectory(t *testing.T) {
 		{"identity is empty", change("identity", none), "identity"},
 		{"identity is missing", remove("identity"), "identity"},
 		{"identity without a protocol version", change("identity", func(b []byte) []byte {
-			return []byte(strings.Replace(string(b), `"level": 1`, `"format": 1`, 1))
+			return []byte(strings.Replace(string(b), `"protocolVersion": 1`, `"format": 1`, 1))
 		}), "identity"},
 		{"identity of another node", change("identity", func(b []byte) []byte {
 			return fixChecksum([]byte(strings.Replace(string(b), "local:6701", "other:6701", 1)))
@@ -310,13 +310,16 @@ func TestNewClusterFormsAfterAMajorityLostItsDirectories(t *testing.T) {
 // fixChecksum gives a changed identity file a correct checksum.
 func fixChecksum(b []byte) []byte {
 	var id struct {
-		Level                                int
-		Name, Incarnation, Cluster, Checksum string
+		ProtocolVersion                                            int
+		Release, Name, Incarnation, Cluster, ClusterName, Checksum string
+		Replaced, SplitBrain                                       []string
+		Moving, RetainsPartitions                                  bool
 	}
 	if err := json.Unmarshal(b, &id); err != nil {
 		panic(err)
 	}
-	text := fmt.Sprintf("%d %q %q %q", id.Level, id.Name, id.Incarnation, id.Cluster)
+	text := fmt.Sprintf("%d %q %q %q %q %q %q %q %t %t", id.ProtocolVersion, id.Release, id.Name, id.Incarnation,
+		id.Cluster, id.ClusterName, id.Replaced, id.SplitBrain, id.Moving, id.RetainsPartitions)
 	sum := fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(text)))
 	return []byte(strings.Replace(string(b), id.Checksum, sum, 1))
 }

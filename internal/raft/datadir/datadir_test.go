@@ -107,7 +107,7 @@ func TestIdentityIsWrittenWhole(t *testing.T) {
 	if err := want.write(path); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(path+".next", []byte(`{"level": 1, "na`), 0o600); err != nil {
+	if err := os.WriteFile(path+".next", []byte(`{"protocolVersion": 1, "na`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := readIdentity(path); err != nil || got.sum() != want.sum() {
@@ -120,10 +120,10 @@ func TestIdentityIsWrittenWhole(t *testing.T) {
 	if got, err := readIdentity(path); err != nil || got.sum() != want.sum() {
 		t.Errorf("%+v, %v", got, err)
 	}
-	for _, damaged := range []string{"", "{}", `{"level":1,"name":"a:1","incarnation":"5"}`,
-		`{"level":1,"incarnation":"0000000000000000"}`,
-		`{"level":1,"incarnation":"0000000000000005","cluster":"x"}`,
-		`{"level":0,"incarnation":"0000000000000005"}`} {
+	for _, damaged := range []string{"", "{}", `{"protocolVersion":1,"name":"a:1","incarnation":"5"}`,
+		`{"protocolVersion":1,"incarnation":"0000000000000000"}`,
+		`{"protocolVersion":1,"incarnation":"0000000000000005","cluster":"x"}`,
+		`{"protocolVersion":0,"incarnation":"0000000000000005"}`} {
 		if err := os.WriteFile(path, []byte(damaged), 0o600); err != nil {
 			t.Fatal(err)
 		}

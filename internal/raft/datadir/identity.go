@@ -18,7 +18,7 @@ import (
 // Every release must be able to check the file of a later one. So a new field stays out of the
 // checksum, and no field changes its type.
 type identity struct {
-	Level       uint8    `json:"level"`             // the highest level of anything in the directory
+	Level       uint8    `json:"protocolVersion"`   // the highest one of any file in the directory
 	Release     string   `json:"release,omitempty"` // that has raised Level
 	Name        string   `json:"name"`
 	Incarnation string   `json:"incarnation"`
@@ -26,10 +26,10 @@ type identity struct {
 	ClusterName string   `json:"clusterName,omitempty"` // empty: the default
 	Replaced    []string `json:"replaced,omitempty"`    // the clusters that this one has replaced
 	// the clusters that have replaced this one, although it has gone on
-	Rivals   []string `json:"rivals,omitempty"`
-	Moving   bool     `json:"moving,omitempty"` // the files in the directory "next" count
-	Keeps    bool     `json:"keeps,omitempty"`  // the files of partitions count, even without a cluster
-	Checksum string   `json:"checksum"`         // of the fields above
+	Rivals   []string `json:"splitBrain,omitempty"`
+	Moving   bool     `json:"moving,omitempty"`            // the files in the directory "next" count
+	Keeps    bool     `json:"retainsPartitions,omitempty"` // their files count, even without a cluster
+	Checksum string   `json:"checksum"`                    // of the fields above
 }
 
 func newIdentity(name string, incarnation transport.Incarnation, cluster transport.ClusterID) identity {
@@ -43,19 +43,8 @@ func newIdentity(name string, incarnation transport.Incarnation, cluster transpo
 // sum returns the checksum. Without it, a damaged byte could hide the cluster, and the node
 // would take the directory for unused and empty it.
 func (id identity) sum() string {
-	text := fmt.Sprintf("%d %q %q %q", id.Level, id.Name, id.Incarnation, id.Cluster)
-	if id.ClusterName != "" {
-		text += fmt.Sprintf(" %q", id.ClusterName)
-	}
-	if len(id.Replaced) > 0 || len(id.Rivals) > 0 || id.Moving {
-		text += fmt.Sprintf(" %q %q %v", id.Replaced, id.Rivals, id.Moving)
-	}
-	if id.Release != "" {
-		text += fmt.Sprintf(" release %q", id.Release)
-	}
-	if id.Keeps {
-		text += " keeps"
-	}
+	text := fmt.Sprintf("%d %q %q %q %q %q %q %q %t %t", id.Level, id.Release, id.Name, id.Incarnation, id.Cluster,
+		id.ClusterName, id.Replaced, id.Rivals, id.Moving, id.Keeps)
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(text)))
 }
 

@@ -107,11 +107,14 @@ func TestRaisedLevelIsOnDisk(t *testing.T) {
 
 // A damaged byte must not make a node put its files aside. A field of a later release is no damage.
 func TestLaterIdentityIsChecked(t *testing.T) {
-	for replacement, damaged := range map[string]bool{`"level": 98`: true, `"more": [1], "level": 99`: false} {
+	for replacement, damaged := range map[string]bool{
+		`"protocolVersion": 98`:              true,
+		`"more": [1], "protocolVersion": 99`: false,
+	} {
 		path := filepath.Join(directoryWith(t, 99, "identity"), "identity")
 		b, err := os.ReadFile(path)
 		must(t, err)
-		must(t, os.WriteFile(path, []byte(strings.Replace(string(b), `"level": 99`, replacement, 1)), 0o600))
+		must(t, os.WriteFile(path, []byte(strings.Replace(string(b), `"protocolVersion": 99`, replacement, 1)), 0o600))
 		d, err := Open(filepath.Dir(path), "a:1", "", "v1.0.0")
 		if errors.Is(err, ErrDamaged) != damaged {
 			t.Errorf("with %s, the error is %v", replacement, err)

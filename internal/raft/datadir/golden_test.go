@@ -1,0 +1,26 @@
+package datadir
+
+import (
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+func TestGoldenIdentity(t *testing.T) {
+	want := newIdentity("a:1", 5, 7)
+	want.Release, want.ClusterName, want.Moving, want.Keeps = "v1.0.0", "shop", true, true
+	want.Replaced, want.Rivals = formatClusters([]transport.ClusterID{2, 3}), formatClusters([]transport.ClusterID{9})
+	want.Checksum = want.sum()
+	path := filepath.Join(t.TempDir(), "identity")
+	must(t, want.write(path))
+	b, err := os.ReadFile(path)
+	must(t, err)
+	golden.Bytes(t, "identity", b)
+	if got, err := readIdentity(path); !reflect.DeepEqual(got, want) {
+		t.Errorf("the identity is read as %+v, with the error %v", got, err)
+	}
+}
