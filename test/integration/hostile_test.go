@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"net"
@@ -24,7 +25,11 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/snapshot"
@@ -35,23 +40,35 @@ import (
 type faulty struct {
 	*rpc.Hub
 	*rand.Rand
-	name  string
-	self  transport.Incarnation
-	known clusterState
+	t    *testing.T
+	name string
+	self transport.Incarnation
+	// known is the target's status after the last join, and joined its response to that join.
+	known  clusterState
+	joined membership.JoinResponse
+	// requests holds the golden requests of each kind that has methods.
+	requests      map[rpc.Kind]map[string]golden.Request
+	reportRequest map[string]any // the golden one
 }
 
-// clusterState has fields of the response of a node.
+// clusterState has what a node knows of the cluster.
 type clusterState struct {
 	Cluster, Last, Term uint64
 	Time, Budget        int64
-	Granted             bool
-	Reason              string
 }
 
 // newFaulty starts a node that belongs to no cluster yet.
 func newFaulty(t *testing.T, network *imdgotest.Net, name string, seed uint64) *faulty {
 	t.Helper()
-	f := &faulty{Rand: rand.New(rand.NewPCG(seed, 0)), name: name + ":6701", self: transport.NewIncarnation()}
+	f := &faulty{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, name: name + ":6701", self: transport.NewIncarnation()}
+	f.requests = map[rpc.Kind]map[string]golden.Request{
+		membership.Kind: golden.Requests(t, "../../internal/membership"),
+		partition.Kind:  golden.Requests(t, "../../internal/partition"),
+		lease.Kind:      golden.Requests(t, "../../internal/lease"),
+	}
+	b, err := os.ReadFile(golden.Path("../../internal/membership/health", "report-request.bin"))
+	ok(t, err)
+	ok(t, value.Unmarshal(b, len(b), &f.reportRequest))
 	l, err := network.Node(name).Listen(f.name)
 	ok(t, err)
 	port := transport.Open(transport.Config{Network: network.Node(name), Listener: l, Addr: f.name,
@@ -77,21 +94,36 @@ func newFaulty(t *testing.T, network *imdgotest.Net, name string, seed uint64) *
 	return f
 }
 
-// The requests of internal/membership that a test needs.
-const (
-	askStatus = 1
-	askJoin   = 4
-)
+// request returns the body of a request with only some fields. It fails the test if the method lacks one of them.
+func (f *faulty) request(kind rpc.Kind, method string, fields map[string]any) []byte {
+	q, found := f.requests[kind][method]
+	if !found {
+		f.t.Fatalf("kind %d has no method %s", kind, method)
+	}
+	for key := range fields {
+		if _, found := q.Fields[key]; !found {
+			f.t.Fatalf("the request %s has no field %s", method, key)
+		}
+	}
+	return append([]byte{q.Method}, marshalled(fields)...)
+}
 
 // join makes the node a member without a vote, and learns the state of the cluster.
 func (f *faulty) join(addr string) {
-	for _, ask := range []int{askStatus, askJoin} {
-		body, _ := msgpack.Marshal(map[string]any{"Ask": ask, "Name": f.name, "Incarnation": uint64(f.self),
-			"Cluster": f.known.Cluster, "Budget": f.known.Budget, "Explicit": true, "Listless": true})
-		if b, err := f.call(addr, rpc.Recipient{Kind: membership.Kind}, body); err == nil {
-			_ = msgpack.Unmarshal(b, &f.known)
+	call := func(method string, fields map[string]any, response any) bool {
+		fields["cluster"], fields["noSeeds"] = f.known.Cluster, true
+		b, err := f.call(addr, rpc.Recipient{Kind: membership.Kind}, f.request(membership.Kind, method, fields))
+		return err == nil && msgpack.Unmarshal(b, response) == nil
+	}
+	learn := func() {
+		var r membership.StatusResponse
+		if call("status", map[string]any{}, &r) {
+			f.known = clusterState{uint64(r.Cluster), r.LastIndex, r.LastLog.Term, r.Time, r.Budget}
 		}
 	}
+	learn()
+	call("join", map[string]any{"budget": f.known.Budget, "explicitBudget": true}, &f.joined)
+	learn()
 }
 
 func (f *faulty) call(addr string, to rpc.Recipient, body []byte) ([]byte, error) {
@@ -126,18 +158,67 @@ func (f *faulty) value(depth int) any {
 	case i == len(scalars):
 		return []any{f.value(depth - 1), f.value(depth - 1)}
 	}
-	return f.fields(depth-1, "Partition", "Generation", "Nodes", "Map", "Key", "Name", "Text", "At", "Number", "Writes")
+	return map[string]any{f.text(): f.value(depth - 1)}
 }
 
-// fields returns a message with some fields.
-func (f *faulty) fields(depth int, names ...string) map[string]any {
+// mutate returns a variant of a golden value. Most parts keep their types, so that most variants pass the decoder.
+func (f *faulty) mutate(v any) any {
+	if f.IntN(20) == 0 {
+		return f.value(2)
+	}
+	switch v := v.(type) {
+	case map[string]any:
+		return f.mutateFields(v)
+	case map[any]any:
+		return map[uint64]uint64{f.number(): f.number()}
+	case []any:
+		list := make([]any, f.IntN(3))
+		for i := range list {
+			list[i] = f.mutate(v[0])
+		}
+		return list
+	case bool:
+		return f.IntN(2) == 0
+	case string:
+		return f.text()
+	case []byte:
+		return []byte(f.text())
+	case float64:
+		return []float64{-1, 1, math.Inf(1), math.NaN()}[f.IntN(4)]
+	case time.Time:
+		return time.Unix(int64(f.number()), 0)
+	case int64, uint64:
+		return []any{f.number(), int64(f.number()), f.IntN(4), f.IntN(4), f.IntN(20), f.IntN(20)}[f.IntN(6)]
+	}
+	return v
+}
+
+// mutateFields returns variants of some fields.
+func (f *faulty) mutateFields(fields map[string]any) map[string]any {
 	m := make(map[string]any)
-	for _, name := range names {
+	for _, key := range slices.Sorted(maps.Keys(fields)) {
 		if f.IntN(3) > 0 {
-			m[name] = f.value(depth)
+			m[key] = f.mutate(fields[key])
 		}
 	}
 	return m
+}
+
+// mutateRequest returns a variant of the request of any method. Where the request has the fields in plausible, they
+// get these values, so that the request reaches its handler.
+func (f *faulty) mutateRequest(kind rpc.Kind, plausible map[string]any) []byte {
+	methods := slices.Sorted(maps.Keys(f.requests[kind]))
+	q := f.requests[kind][methods[f.IntN(len(methods))]]
+	fields := f.mutateFields(q.Fields)
+	for key, v := range plausible {
+		if _, found := q.Fields[key]; found {
+			fields[key] = v
+		}
+	}
+	if f.IntN(20) == 0 {
+		q.Method = uint8(f.Uint32()) // unknown, or with the fields of another method
+	}
+	return append([]byte{q.Method}, marshalled(fields)...)
 }
 
 func numbers(all ...uint64) (b []byte) {
@@ -198,23 +279,15 @@ func (f *faulty) message(kind rpc.Kind) []byte {
 			frame = append(append(frame, 0xcf), numbers(n)...)
 		}
 		return append(binary.BigEndian.AppendUint32(append(frame, 0xc6), uint32(len(b))), b...)
-	case 17: // the cluster
-		m := f.fields(2, "Members", "Expect", "Round", "Asked", "Reads", "Index", "Term", "Leader", "Replaced")
-		m["Ask"], m["Name"], m["Incarnation"] = 1+f.IntN(17), f.name, uint64(f.self)
-		m["Cluster"], m["Group"], m["Listless"] = f.known.Cluster, f.IntN(20), true
-		m["Budget"] = f.near(uint64(f.known.Budget))
-		return marshalled(m)
-	case 18: // partitions
-		m := f.fields(2, "Copies", "Items")
-		m["Ask"] = 1 + f.IntN(9)
-		return marshalled(m)
-	case 23: // claims
-		m := f.fields(2, "Ticket", "Old", "MaxAge", "Ends", "Since", "Age", "Verdicts")
-		m["Step"], m["Group"], m["Map"], m["Keys"] = f.IntN(9), f.IntN(3), f.text(), []string{f.text()}
-		m["Index"] = f.near(0)
-		return marshalled(m)
-	case 21: // the leader's question
-		return marshalled(f.fields(3, "Table", "Partitioned", "Partitions", "TakeOver", "Known", "Events"))
+	case membership.Kind:
+		return f.mutateRequest(kind, map[string]any{"cluster": f.known.Cluster, "noSeeds": true,
+			"group": f.IntN(2) * f.IntN(20), "budget": f.near(uint64(f.known.Budget))})
+	case partition.Kind:
+		return f.mutateRequest(kind, nil)
+	case lease.Kind:
+		return f.mutateRequest(kind, map[string]any{"group": f.IntN(3), "keys": []string{f.text()}, "index": f.near(0)})
+	case 21: // the leader's request for a report
+		return marshalled(f.mutateFields(f.reportRequest))
 	}
 	b := []byte{byte(f.IntN(2)), byte(f.Uint32()), 1, 'p'} // reads of partitions
 	for range 1 + f.IntN(3) {
@@ -305,6 +378,7 @@ func inBubble(t *testing.T, lies bool, f func(*testing.T)) {
 // Raft. Then the cache may stop, because Raft trusts its members.
 func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
 	span, _ := time.ParseDuration(os.Getenv("HOSTILE"))
+	served := make(map[rpc.Kind]int)
 	for seed, began := uint64(1), time.Now(); seed <= 4 || time.Since(began) < span; seed++ {
 		lies := span > 0 && seed%2 == 0
 		inBubble(t, lies, func(t *testing.T) {
@@ -324,7 +398,9 @@ func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
 				if kind <= 16 && f.IntN(3) == 0 {
 					group = uint16(f.IntN(20))
 				}
-				_, _ = f.call(target, rpc.Recipient{Group: group, Kind: kind}, f.message(kind))
+				if _, err := f.call(target, rpc.Recipient{Group: group, Kind: kind}, f.message(kind)); err == nil {
+					served[kind]++
+				}
 				c.Get("k")
 				c.Cluster().Problems()
 				c.Cluster().Metrics()
@@ -333,6 +409,12 @@ func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
 				t.Errorf("seed %d: the cache takes %d of %d bytes", seed, s.UsedBytes, s.BudgetBytes)
 			}
 		})
+	}
+	t.Log("served requests by kind:", served)
+	for _, kind := range []rpc.Kind{membership.Kind, partition.Kind, lease.Kind, 21} {
+		if served[kind] < 20 {
+			t.Errorf("only %d requests of kind %d were served: the test no longer speaks the protocol", served[kind], kind)
+		}
 	}
 }
 
@@ -343,8 +425,8 @@ func TestStateOfMemberStaysWithinTheBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, f := withFaultyMember(t, 1)
 		f.join(target)
-		if !f.known.Granted {
-			t.Fatal(f.known.Reason)
+		if !f.joined.Granted {
+			t.Fatal(f.joined.Reason)
 		}
 		err := f.sendState(target, 40, 1<<20)
 		if err == nil || !strings.Contains(err.Error(), "larger than the memory budget") {

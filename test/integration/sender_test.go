@@ -2,6 +2,7 @@ package integration
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -44,18 +45,25 @@ func TestNobodySpeaksInTheNameOfAMember(t *testing.T) {
 			ok(t, err)
 			for _, to := range c.Nodes() {
 				addr, _, _ := strings.Cut(to.Cache.Stats().NodeID, "/")
-				for _, ask := range []int{askStatus, 13, 17} { // askRest and askDrain
-					body, err := msgpack.Marshal(map[string]any{
-						"Ask":         ask,
-						"Name":        name,
-						"Incarnation": uint64(incarnation),
-						"Budget":      256 << 10,
-						"Target":      to.Cache.Stats().NodeID,
-						"Listless":    true,
-					})
+				for method, fields := range map[string]map[string]any{
+					"status": {},
+					"demote": {},
+					"drain":  {"target": to.Cache.Stats().NodeID},
+				} {
+					fields["noSeeds"] = true
+					number := stranger.request(membership.Kind, method, fields)[0]
+					claimed := map[string]any{"name": name, "incarnation": uint64(incarnation), "Name": name,
+						"Incarnation": uint64(incarnation), "budget": 256 << 10}
+					maps.Copy(fields, claimed)
+					fields["Header"] = claimed
+					b, err := stranger.call(addr, rpc.Recipient{Kind: membership.Kind},
+						append([]byte{number}, marshalled(fields)...))
 					ok(t, err)
-					_, err = stranger.call(addr, rpc.Recipient{Kind: membership.Kind}, body)
-					ok(t, err)
+					var r membership.Ack
+					ok(t, msgpack.Unmarshal(b, &r))
+					if r.Cluster == 0 || method == "drain" && !strings.Contains(r.Reason, "not a member") {
+						t.Errorf("%s in the name of %s: %+v", method, id, r)
+					}
 				}
 			}
 		}
@@ -70,9 +78,9 @@ func TestStrangerClaimsNoKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
-		body := marshalled(map[string]any{"Step": 2, "Map": "m", "Keys": []string{"k"}})
-		_, err := newFaulty(t, c.Net(), "stranger", 1).call(nodeAddr(c.Leader().Cache),
-			rpc.Recipient{Kind: lease.Kind}, body)
+		stranger := newFaulty(t, c.Net(), "stranger", 1)
+		body := stranger.request(lease.Kind, "acquire-load", map[string]any{"map": "m", "keys": []string{"k"}})
+		_, err := stranger.call(nodeAddr(c.Leader().Cache), rpc.Recipient{Kind: lease.Kind}, body)
 		if err == nil || !strings.Contains(err.Error(), "only members") {
 			t.Errorf("got the error %v", err)
 		}
