@@ -23,6 +23,7 @@ type pkg struct {
 	ImportPath   string
 	Name         string
 	Standard     bool
+	Export       string
 	GoFiles      []string
 	TestGoFiles  []string
 	XTestGoFiles []string
