@@ -125,11 +125,11 @@ func TestRequestsAreBounded(t *testing.T) {
 	}
 	longName := requestHeader{Map: strings.Repeat("m", command.MaxName+1)}
 	for name, rejected := range map[string]bool{
-		"a long key to update":  rejects(t, methodAcquireUpdate, acquireUpdateRequest{Key: longKey}),
-		"a long key to release": rejects(t, methodReleaseUpdate, releaseUpdateRequest{Key: longKey}),
-		"a long name":           rejects(t, methodLookup, lookupRequest{longName, one}),
-		"too few versions":      rejects(t, methodAcquireLoad, acquireLoadRequest{Keys: two, Old: []uint64{1}}),
-		"too many statuses":     rejects(t, methodReleaseLoad, releaseLoadRequest{Keys: one, Statuses: []Verdict{0, 0}}),
+		"a long update key":  rejects(t, methodAcquireUpdate, acquireUpdateRequest{Key: longKey}),
+		"a long release key": rejects(t, methodReleaseUpdate, releaseUpdateRequest{Key: longKey}),
+		"a long name":        rejects(t, methodLookup, lookupRequest{longName, one}),
+		"too few versions":   rejects(t, methodAcquireLoad, acquireLoadRequest{Keys: two, Old: []uint64{1}}),
+		"too many statuses":  rejects(t, methodReleaseLoad, releaseLoadRequest{Keys: one, Statuses: []Verdict{0, 0}}),
 	} {
 		if !rejected {
 			t.Errorf("a request with %s is valid", name)

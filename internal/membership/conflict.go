@@ -155,7 +155,8 @@ func (ps *peers) compareSeeds(other *Header) (found []Conflict) {
 	}
 	if other.BootstrapQuorum != ps.cfg.Expect {
 		found = append(found, newConflict("config_mismatch", "%s has WithBootstrapQuorum(%d), and this node has "+
-			"WithBootstrapQuorum(%d): give the same number to all nodes", other.Name, other.BootstrapQuorum, ps.cfg.Expect))
+			"WithBootstrapQuorum(%d): give the same number to all nodes",
+			other.Name, other.BootstrapQuorum, ps.cfg.Expect))
 	}
 	return found
 }

@@ -67,7 +67,11 @@ func (ps *peers) poll(ctx context.Context, addrs []string) pollResult {
 func (ps *peers) pollGroup(ctx context.Context, g *group.Replica, addrs []string) pollResult {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	p := pollResult{responses: make(map[string]StatusResponse), errors: make(map[string]error), durable: ps.home.IsDurable()}
+	p := pollResult{
+		responses: make(map[string]StatusResponse),
+		errors:    make(map[string]error),
+		durable:   ps.home.IsDurable(),
+	}
 	elapsed, arrived := ps.home.Clock().Source.Elapsed, make(map[string]time.Duration)
 	var mu sync.Mutex
 	var wg panics.Group

@@ -119,7 +119,13 @@ func (f *following) checkQuorum(ctx context.Context) error {
 		if r.HasNewerData {
 			return 0, health.MemberInfo{}, errBarred
 		}
-		s := health.MemberInfo{Release: r.Release, Protocol: r.Protocol, Zone: r.Zone, Durable: r.Durable, Budget: r.Budget}
+		s := health.MemberInfo{
+			Release:  r.Release,
+			Protocol: r.Protocol,
+			Zone:     r.Zone,
+			Durable:  r.Durable,
+			Budget:   r.Budget,
+		}
 		return r.Incarnation, s, nil
 	})
 	if time.Since(f.leaderless) < maxElection {

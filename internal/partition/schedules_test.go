@@ -405,7 +405,8 @@ func TestFailoverComesBeforeSlowNode(t *testing.T) {
 	members := new(health.Table)
 	for id, state := range map[string]health.Health{"slow": health.Slow, "well": health.Well} {
 		r := health.Row{Health: state, Fresh: true, Report: new(health.Report)}
-		r.NodeID, r.Report.Partitions = id, health.ReplicaStats{Process: 1, Replicas: []health.Replica{{}, {Present: true}}}
+		r.NodeID = id
+		r.Report.Partitions = health.ReplicaStats{Process: 1, Replicas: []health.Replica{{}, {Present: true}}}
 		members.Rows = append(members.Rows, r)
 	}
 	placed := &table{Rows: make([]row, 2)}

@@ -97,7 +97,8 @@ func (w *world) do(verb string, args []string) []string {
 		for _, name := range args {
 			first.Voters = append(first.Voters, w.nodes[name].id())
 		}
-		if err := w.home.of.table.store(w.t.Context(), 0, &table{ReplicationFactor: len(args), Rows: []row{first}}); err != nil {
+		placed := &table{ReplicationFactor: len(args), Rows: []row{first}}
+		if err := w.home.of.table.store(w.t.Context(), 0, placed); err != nil {
 			w.t.Fatal(err)
 		}
 	case verb == "write":

@@ -51,7 +51,12 @@ func (p *Partitions) ReplicaStats() health.ReplicaStats {
 	}
 	p.takeShare()
 	share := p.share()
-	h := health.ReplicaStats{Process: p.process(m), Budget: share, BudgetPending: share < p.cfg.Budget, Draining: m.IsOut()}
+	h := health.ReplicaStats{
+		Process:       p.process(m),
+		Budget:        share,
+		BudgetPending: share < p.cfg.Budget,
+		Draining:      m.IsOut(),
+	}
 	for _, part := range p.All() {
 		h.Replicas = append(h.Replicas, part.status())
 		if replica := part.Replica(); replica != nil {

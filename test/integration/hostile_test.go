@@ -413,7 +413,7 @@ func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
 	t.Log("served requests by kind:", served)
 	for _, kind := range []rpc.Kind{membership.Kind, partition.Kind, lease.Kind, 21} {
 		if served[kind] < 20 {
-			t.Errorf("only %d requests of kind %d were served: the test no longer speaks the protocol", served[kind], kind)
+			t.Errorf("only %d requests of kind %d were served: the messages are outdated", served[kind], kind)
 		}
 	}
 }

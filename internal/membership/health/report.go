@@ -34,7 +34,7 @@ type MemberInfo struct {
 type ReplicaStats struct {
 	Process       transport.Incarnation `msgpack:"process"`       // identifies the process in the placement table
 	Budget        int64                 `msgpack:"budget"`        // the memory for all copies, in bytes
-	BudgetPending bool                  `msgpack:"budgetPending"` // Budget is reduced until the replicated maps have made room
+	BudgetPending bool                  `msgpack:"budgetPending"` // reduced until replicated maps have made room
 	Draining      bool                  `msgpack:"draining"`      // the node hands its copies over
 	Replicas      []Replica             `msgpack:"replicas"`      // one for each partition
 }

@@ -39,7 +39,7 @@ type Generation struct {
 	command.LogPosition      // the end of the log with which it begins
 	Empty               bool // it begins there without entries
 	Voters              []raft.Server
-	Files               string // the directory for the log and the snapshots, which does not exist yet; "": everything is in memory
+	Files               string // a new directory for the log and the snapshots; "": they are in memory
 }
 
 // further is the part of a group that the home group does without.
