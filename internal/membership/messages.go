@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -132,11 +132,11 @@ type StatusResponse struct {
 	Time        int64  `msgpack:"time"` // 0: unknown
 
 	// The metadata group.
-	Leader      string              `msgpack:"leader"`      // its Raft address; "": unknown
-	Voters      []string            `msgpack:"voters"`      // server IDs, from the node's latest configuration
-	KnowsSender bool                `msgpack:"knowsSender"` // the sender is in that configuration
-	LastLog     command.LogPosition `msgpack:"lastLog"`
-	CaughtUp    bool                `msgpack:"caughtUp"` // the node is a non-voter that has caught up
+	Leader      string               `msgpack:"leader"`      // its Raft address; "": unknown
+	Voters      []string             `msgpack:"voters"`      // server IDs, from the node's latest configuration
+	KnowsSender bool                 `msgpack:"knowsSender"` // the sender is in that configuration
+	LastLog     protocol.LogPosition `msgpack:"lastLog"`
+	CaughtUp    bool                 `msgpack:"caughtUp"` // the node is a non-voter that has caught up
 
 	// Bootstrap.
 	CanBootstrap  bool                    `msgpack:"canBootstrap"`
@@ -230,8 +230,8 @@ type RoleRequest struct{ Header }
 // RecoverRequest asks a member to consent that the sender recovers without the missing voters.
 type RecoverRequest struct {
 	Header
-	Mode    RecoveryMode        `msgpack:"mode"`
-	LastLog command.LogPosition `msgpack:"lastLog"`
+	Mode    RecoveryMode         `msgpack:"mode"`
+	LastLog protocol.LogPosition `msgpack:"lastLog"`
 	// NextIncarnation is the incarnation in which the sender recovers. 0 for a manual recovery.
 	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
 }
@@ -284,8 +284,8 @@ type TimestampResponse struct {
 // SnapshotRequest asks the leader of a group for a snapshot, because the sender has no state.
 type SnapshotRequest struct {
 	Header
-	Group   uint16              `msgpack:"group"`
-	LastLog command.LogPosition `msgpack:"lastLog"`
+	Group   uint16               `msgpack:"group"`
+	LastLog protocol.LogPosition `msgpack:"lastLog"`
 }
 
 func (q *SnapshotRequest) group() uint16 { return q.Group }

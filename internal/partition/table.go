@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
@@ -43,8 +44,8 @@ const tableName = "\x00partitions"
 // emptyAt returns the place in the log at which a partition begins without entries. The indexes of
 // a partition never begin again: a reader that has seen the lost entries waits for no index that
 // never comes, and an old replica is behind everything that is new.
-func emptyAt(generation uint64) command.LogPosition {
-	return command.LogPosition{Term: 1, Index: generation << 40}
+func emptyAt(generation uint64) protocol.LogPosition {
+	return protocol.LogPosition{Term: 1, Index: generation << 40}
 }
 
 // table says who holds the partitions.

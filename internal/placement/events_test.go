@@ -3,7 +3,7 @@ package placement
 import (
 	"fmt"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
 // say formats the name of an event, which only the way to a broken promise needs.
@@ -164,7 +164,7 @@ func (m *model) decide(s *state, emit func(string, *state, string)) {
 }
 
 // withEnd returns the part of a stopped log up to an end.
-func (s *state) withEnd(end command.LogPosition) logged {
+func (s *state) withEnd(end protocol.LogPosition) logged {
 	for n := range maxNodes {
 		if r := &s.at[n]; r.generation == s.newest && r.stopped && uint64(r.length) >= end.Index {
 			if part := r.first(uint8(end.Index)); part.end() == end {

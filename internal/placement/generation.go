@@ -3,7 +3,7 @@ package placement
 import (
 	"slices"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
 // The steps from one generation to the next:
@@ -37,7 +37,7 @@ func Survives(voters, left []string) bool {
 // begin returns the end of a log that has every committed entry, and that as many nodes as possible
 // have. It returns false if too few voters have stopped: the others could commit further entries,
 // or nobody may have the latest ones.
-func (r Row) begin(reports []Report) (command.LogPosition, bool) {
+func (r Row) begin(reports []Report) (protocol.LogPosition, bool) {
 	var newest []Report
 	for _, p := range reports {
 		if slices.Contains(r.Voters, p.Node) {
@@ -46,7 +46,7 @@ func (r Row) begin(reports []Report) (command.LogPosition, bool) {
 	}
 	complete := complete(len(r.Voters), len(newest))
 	if complete <= 0 {
-		return command.LogPosition{}, false
+		return protocol.LogPosition{}, false
 	}
 	slices.SortFunc(newest, func(p, q Report) int { return q.End().Compare(p.End()) })
 	newest = newest[:complete]
@@ -56,7 +56,7 @@ func (r Row) begin(reports []Report) (command.LogPosition, bool) {
 			return end, true
 		}
 		if len(common.Terms) == 0 {
-			return command.LogPosition{}, false // impossible: each has every entry known to be committed
+			return protocol.LogPosition{}, false // impossible: each has every entry known to be committed
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -71,11 +71,11 @@ type logged struct {
 	entries [maxLog]entry
 }
 
-func (l *logged) end() command.LogPosition {
+func (l *logged) end() protocol.LogPosition {
 	if l.length == 0 {
-		return command.LogPosition{}
+		return protocol.LogPosition{}
 	}
-	return command.LogPosition{Index: uint64(l.length), Term: uint64(l.entries[l.length-1].term())}
+	return protocol.LogPosition{Index: uint64(l.length), Term: uint64(l.entries[l.length-1].term())}
 }
 
 func (l *logged) append(term, write uint8) bool {
@@ -304,8 +304,8 @@ func TestModelFindsMistakes(t *testing.T) {
 func TestFormerVoterStaysIfTheWantedNodeLags(t *testing.T) {
 	r := Row{Epoch: 1, Voters: []string{"a"}}
 	next, ok := r.Next([]string{"b"}, []Report{
-		{Node: "a", Committed: command.LogPosition{Index: 5, Term: 1}},
-		{Node: "b", Committed: command.LogPosition{Index: 4, Term: 1}},
+		{Node: "a", Committed: protocol.LogPosition{Index: 5, Term: 1}},
+		{Node: "b", Committed: protocol.LogPosition{Index: 4, Term: 1}},
 	})
 	if !ok || !slices.Equal(next.Voters, r.Voters) {
 		t.Errorf("the next generation is %+v, %v", next, ok)

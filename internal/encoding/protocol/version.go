@@ -1,6 +1,8 @@
 // Package protocol defines the protocol version, which lets different releases of imdgo run in one cluster. A
 // version fixes every format and every rule of the state machine. A release reads and writes all versions from
 // First to Newest. See docs/design/protocol-versions.md.
+//
+// It also defines [LogPosition], which all layers share.
 package protocol
 
 import (

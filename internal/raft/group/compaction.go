@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/snapshot"
@@ -199,7 +199,7 @@ func (r *Replica) trimDisk() {
 // a place. Raft would send the log if the log begins at entry 1. And with a data directory, Raft
 // would send the newest snapshot, which may be older than the follower's log. If even the present
 // state is older, an empty batch makes it newer.
-func (r *Replica) SendState(end command.LogPosition) error {
+func (r *Replica) SendState(end protocol.LogPosition) error {
 	first, err := r.log.FirstIndex()
 	if err != nil {
 		return fmt.Errorf("looking up the first log entry: %w", err)

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
@@ -251,7 +252,7 @@ func (r *Replica) HasState() bool { return !r.fsm.dropped.Load() }
 
 // NeedsState reports whether this node has no state and is receiving none. end is the end of its
 // log.
-func (r *Replica) NeedsState() (end command.LogPosition, needs bool) { return r.fsm.needsState() }
+func (r *Replica) NeedsState() (end protocol.LogPosition, needs bool) { return r.fsm.needsState() }
 
 // JoinCluster makes this incarnation belong to a cluster. If the node has a data directory, the
 // cluster is on disk when JoinCluster returns. From then on members of that cluster may send Raft

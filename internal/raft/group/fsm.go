@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/snapshot"
@@ -119,7 +119,7 @@ func (m *stateMachine) StoreConfiguration(index uint64, configuration raft.Confi
 		return
 	}
 	m.at = stateMeta{
-		LogPosition:        command.LogPosition{Index: index, Term: entry.Term},
+		LogPosition:        protocol.LogPosition{Index: index, Term: entry.Term},
 		configuration:      configuration.Clone(),
 		configurationIndex: index,
 	}

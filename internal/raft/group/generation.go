@@ -13,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
@@ -36,10 +37,10 @@ const (
 
 // Generation is the beginning of a replica.
 type Generation struct {
-	command.LogPosition      // the end of the log with which it begins
-	Empty               bool // it begins there without entries
-	Voters              []raft.Server
-	Files               string // a new directory for the log and the snapshots; "": they are in memory
+	protocol.LogPosition      // the end of the log with which it begins
+	Empty                bool // it begins there without entries
+	Voters               []raft.Server
+	Files                string // a new directory for the log and the snapshots; "": they are in memory
 }
 
 // further is the part of a group that the home group does without.
@@ -195,7 +196,7 @@ func (g *Group) Next(id *Identity, hub *rpc.Hub, from Generation) (*Replica, err
 }
 
 // goOnTo makes the state that of a place in the log of the last replica.
-func (g *Group) goOnTo(at command.LogPosition) error {
+func (g *Group) goOnTo(at protocol.LogPosition) error {
 	r := g.stopped
 	if r == nil {
 		return ErrNoReplica

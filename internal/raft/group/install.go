@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
@@ -48,7 +49,7 @@ type incoming struct {
 // receive begins to build a state that Raft receives. Raft receives one at a time.
 func (m *stateMachine) receive(meta *raft.SnapshotMeta) snapshot.Builder {
 	in := &incoming{fsm: m, builder: fsm.NewBuilder(), at: stateMeta{
-		LogPosition:        command.LogPosition{Index: meta.Index, Term: meta.Term},
+		LogPosition:        protocol.LogPosition{Index: meta.Index, Term: meta.Term},
 		configuration:      meta.Configuration.Clone(),
 		configurationIndex: meta.ConfigurationIndex,
 	}}
@@ -272,11 +273,11 @@ func (m *stateMachine) correct(q *raft.AppendEntriesRequest) {
 
 // needsState reports whether there is no state, or only an old one, and none is arriving. end is
 // the end of the log.
-func (m *stateMachine) needsState() (end command.LogPosition, needs bool) {
+func (m *stateMachine) needsState() (end protocol.LogPosition, needs bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.dropped.Load() && !m.tooOld || m.incoming != nil {
-		return command.LogPosition{}, false
+		return protocol.LogPosition{}, false
 	}
 	return m.end(), true
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
@@ -195,14 +196,14 @@ func TestLogIsFrozenWhileThereIsNoState(t *testing.T) {
 		}
 	}
 	stream := stateOf(t, 8)
-	for _, older := range []command.LogPosition{{Index: 9, Term: 2}, {Index: 600, Term: 1}} {
+	for _, older := range []protocol.LogPosition{{Index: 9, Term: 2}, {Index: 600, Term: 1}} {
 		in := b.begin(older.Index, older.Term)
 		if _, err := in.Write(stream); !errors.Is(err, errOldState) {
 			t.Errorf("a state at %+v, before the end of the log: %v", older, err)
 		}
 		in.Cancel()
 	}
-	for _, newer := range []command.LogPosition{{Index: 10, Term: 2}, {Index: 600, Term: 2}, {Index: 9, Term: 3}} {
+	for _, newer := range []protocol.LogPosition{{Index: 10, Term: 2}, {Index: 600, Term: 2}, {Index: 9, Term: 3}} {
 		in := b.begin(newer.Index, newer.Term)
 		if _, err := in.Write(stream); err != nil {
 			t.Errorf("a state at %+v, not before the end of the log: %v", newer, err)
@@ -344,7 +345,7 @@ func TestOldStateIsDroppedOnlyIfNeeded(t *testing.T) {
 
 // The schedule: Raft agrees to receive a state, and takes an append of another connection first.
 func TestStateIsRefusedIfEntriesArriveFirst(t *testing.T) {
-	for _, older := range []command.LogPosition{{Index: 11, Term: 2}, {Index: 500, Term: 1}} {
+	for _, older := range []protocol.LogPosition{{Index: 11, Term: 2}, {Index: 500, Term: 1}} {
 		b := newInstallation(t, 1_000_000)
 		in := b.begin(older.Index, older.Term)
 		for i := range uint64(2) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
@@ -19,7 +19,7 @@ import (
 // on from there, as if it had a snapshot at the end of the old log.
 
 // End returns the end of the log, or of the state if that is later.
-func (r *Replica) End() command.LogPosition {
+func (r *Replica) End() protocol.LogPosition {
 	r.fsm.mu.Lock()
 	defer r.fsm.mu.Unlock()
 	return r.fsm.end()
@@ -27,13 +27,13 @@ func (r *Replica) End() command.LogPosition {
 
 // EndKeepingState ends the replica. The state stays, and gets all entries of the log, because each
 // of them may have been acknowledged. EndKeepingState returns the end of the log.
-func (g *Group) EndKeepingState() (end command.LogPosition, err error) {
+func (g *Group) EndKeepingState() (end protocol.LogPosition, err error) {
 	r := g.replica.Swap(nil)
 	if r == nil {
 		return end, errors.New("this node is between two incarnations")
 	}
 	type result struct {
-		end command.LogPosition
+		end protocol.LogPosition
 		err error
 	}
 	finished := make(chan result, 1)
@@ -82,11 +82,11 @@ func (r *Replica) beginAt(from *Generation) error {
 
 // WriteState writes the group's state into an empty directory, as the snapshot with which a cluster
 // of some nodes begins. from is the end of the former log.
-func (g *Group) WriteState(dir string, id *Identity, from command.LogPosition, members []raft.Server) error {
+func (g *Group) WriteState(dir string, id *Identity, from protocol.LogPosition, members []raft.Server) error {
 	return g.writeState(dir, id, from, raft.Configuration{Servers: members})
 }
 
-func (g *Group) writeState(dir string, id *Identity, from command.LogPosition, voters raft.Configuration) (err error) {
+func (g *Group) writeState(dir string, id *Identity, from protocol.LogPosition, voters raft.Configuration) (err error) {
 	log, err := openLog(logstore.DurableConfig{
 		Path:             datadir.LogPathIn(dir),
 		Incarnation:      uint64(id.Incarnation),

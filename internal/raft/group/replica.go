@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/raft/proposer"
@@ -46,7 +46,7 @@ func (g *Group) Start(id *Identity, hub *rpc.Hub) (*Replica, error) {
 
 // GoOn is Start for the first node of a cluster that goes on from the group's present state, in
 // memory. from is the end of the former log, members are the nodes of the first configuration.
-func (g *Group) GoOn(id *Identity, hub *rpc.Hub, from command.LogPosition, members []raft.Server) (*Replica, error) {
+func (g *Group) GoOn(id *Identity, hub *rpc.Hub, from protocol.LogPosition, members []raft.Server) (*Replica, error) {
 	return g.start(id, hub, &Generation{LogPosition: from, Voters: members}, "")
 }
 

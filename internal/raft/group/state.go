@@ -13,7 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -67,24 +67,24 @@ type fsmConfig struct {
 
 // stateMeta is the position of the state in the log, with the configuration at that point.
 type stateMeta struct {
-	command.LogPosition
+	protocol.LogPosition
 	configuration      raft.Configuration
 	configurationIndex uint64
 }
 
 // end returns the position of the last log entry, or of the state if that is later.
-func (m *stateMachine) end() command.LogPosition {
+func (m *stateMachine) end() protocol.LogPosition {
 	var entry raft.Log
 	if index, err := m.log.LastIndex(); err != nil || index == 0 || index < m.at.Index {
 		return m.at.LogPosition
 	} else if m.log.GetLog(index, &entry) != nil {
-		return command.LogPosition{Term: math.MaxUint64} // the entry cannot be read: no state may replace the log
+		return protocol.LogPosition{Term: math.MaxUint64} // the entry cannot be read: no state may replace the log
 	}
-	return command.LogPosition{Index: entry.Index, Term: entry.Term}
+	return protocol.LogPosition{Index: entry.Index, Term: entry.Term}
 }
 
 // applied returns the last entry that has been applied. Raft's own entries do not count.
-func (m *stateMachine) applied() command.LogPosition {
+func (m *stateMachine) applied() protocol.LogPosition {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.at.LogPosition
@@ -97,7 +97,7 @@ func (m *stateMachine) clockKnown() bool {
 
 // answer is what a leader had committed when this node asked it.
 type answer struct {
-	command.LogPosition
+	protocol.LogPosition
 	at time.Duration // by the clock's source
 }
 
@@ -111,7 +111,7 @@ func (m *stateMachine) isOld(a *answer) bool { return m.clock.Source.Elapsed()-a
 // a term is as true as a later one, and is passed sooner.
 func (m *stateMachine) leaderCommitted(term, index uint64) {
 	if asked := m.asked.Load(); asked == nil || asked.Term != term || m.isOld(asked) {
-		m.asked.Store(&answer{command.LogPosition{Term: term, Index: index}, m.clock.Source.Elapsed()})
+		m.asked.Store(&answer{protocol.LogPosition{Term: term, Index: index}, m.clock.Source.Elapsed()})
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -60,7 +60,7 @@ func (c *Commits) NotifyConfiguration() {
 // Notify tells every follower that the entry at a place is committed. It does not wait. If the
 // entry has yet to be sent to a follower, the follower learns of the commit with the entry or after
 // it.
-func (c *Commits) Notify(at command.LogPosition) {
+func (c *Commits) Notify(at protocol.LogPosition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for p := range c.pipelines {
@@ -71,14 +71,14 @@ func (c *Commits) Notify(at command.LogPosition) {
 
 // sentEntries says what the follower of a pipeline has been sent.
 type sentEntries struct {
-	mu        sync.Mutex          // guards the fields below
-	term      uint64              // the leader's
-	sent      uint64              // the last entry that has been sent; 0: none is known
-	notified  uint64              // the last entry that the follower knows to be committed
-	committed command.LogPosition // the last entry that it should know to be committed
+	mu        sync.Mutex           // guards the fields below
+	term      uint64               // the leader's
+	sent      uint64               // the last entry that has been sent; 0: none is known
+	notified  uint64               // the last entry that the follower knows to be committed
+	committed protocol.LogPosition // the last entry that it should know to be committed
 }
 
-func (s *sentEntries) commit(at command.LogPosition) {
+func (s *sentEntries) commit(at protocol.LogPosition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.committed = at

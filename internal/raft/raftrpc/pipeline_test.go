@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
@@ -214,7 +214,7 @@ func TestCloseReportsEndOfPipelineThatWasAnswered(t *testing.T) {
 func TestFollowersAreNotifiedOfCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, f := pipelineTo(t, new(network), accept)
-		notify := func(index uint64) { p.transport.Commits.Notify(command.LogPosition{Index: index, Term: 6}) }
+		notify := func(index uint64) { p.transport.Commits.Notify(protocol.LogPosition{Index: index, Term: 6}) }
 		send := func(index, commit uint64) {
 			t.Helper()
 			q := &raft.AppendEntriesRequest{
@@ -266,7 +266,7 @@ func TestCommitDuringSendIsNotified(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p, f := pipelineTo(t, new(network), accept)
-				p.transport.Commits.Notify(command.LogPosition{Index: 5, Term: 6})
+				p.transport.Commits.Notify(protocol.LogPosition{Index: 5, Term: 6})
 				if _, err := p.AppendEntries(appendOf(size), new(raft.AppendEntriesResponse)); err != nil {
 					t.Fatal(err)
 				}
