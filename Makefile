@@ -57,7 +57,7 @@ test/root:
 	IMDGO_LONG=1 go test -timeout 30m ./...
 
 test/nextversion:
-	go vet -tags nextversion . ./fsm
+	go vet -tags nextversion ./internal/manage ./fsm
 	go test -tags nextversion -run 'NextVersion|Golden|LaterVersion' ./fsm
 
 $(filter-out test/system,$(MODULE_NAMES:%=test/%)): test/%:

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/manage"
 )
 
 func main() {
@@ -102,8 +103,8 @@ func (n *Node) Verify(_ bool, copies *int) error {
 
 // Trial calls the function that only a build with the tag nextversion has.
 func (n *Node) Trial(_ bool, _ *bool) error {
-	if c, ok := any(n.cache).(interface{ Trial(context.Context) error }); ok {
-		return c.Trial(context.Background())
+	if m, ok := any(manage.Of(n.cache)).(interface{ Trial(context.Context) error }); ok {
+		return m.Trial(context.Background())
 	}
 	return errors.ErrUnsupported
 }

@@ -1,6 +1,6 @@
 //go:build nextversion
 
-package imdgo
+package manage
 
 import (
 	"context"
@@ -12,16 +12,16 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
-// Trial stands for a new function of a future release, in the tests of upgrades. It has an
-// operation applied in the home group, and in all partitions of which this node has a copy.
-func (c *Cache) Trial(ctx context.Context) error {
+// Trial stands in for a function of a future release, in the upgrade tests. It submits an operation
+// to the metadata group, and to every partition of which this node holds a replica.
+func (m *Manager) Trial(ctx context.Context) error {
 	since := command.Since(command.Trial)
-	for _, g := range c.store.Node.Groups() {
+	for _, g := range m.store.Node.Groups() {
 		_, err := g.Writes.DoSince(ctx, since, 0, func(dst []byte, timeout uint64) []byte {
 			return binary.AppendUvarint(append(dst, byte(command.Trial)), timeout)
 		})
-		if errors.Is(err, ErrOldMember) {
-			err = fmt.Errorf("%w: %s", err, c.store.Node.Members().WhoLacks(since))
+		if errors.Is(err, errs.ErrOldMember) {
+			err = fmt.Errorf("%w: %s", err, m.store.Node.Members().WhoLacks(since))
 		}
 		if err != nil {
 			return errs.Wrap("trial", "", err)
