@@ -40,10 +40,6 @@ var (
 	ErrStale = errs.ErrStale
 	// ErrDiverged is returned by [Cluster.Verify] if two nodes have different entries.
 	ErrDiverged = errs.ErrDiverged
-	// ErrOldMember is returned if another member runs a release of imdgo that lacks the called
-	// function. The text names that member. Nothing was written. The function works when all
-	// members have been updated. All functions of the first release work with all members.
-	ErrOldMember = errs.ErrOldMember
 	// ErrInvalid is returned when an argument or an option is not valid. The error text quotes it.
 	ErrInvalid = errs.ErrInvalid
 )

@@ -16,7 +16,7 @@ import (
 func TestErrorsNameThePackage(t *testing.T) {
 	all := []error{imdgo.ErrNotFound, imdgo.ErrClosed, imdgo.ErrNoLeader, imdgo.ErrTimeout, imdgo.ErrUnknownOutcome,
 		imdgo.ErrTooLarge,
-		imdgo.ErrFull, imdgo.ErrMapMismatch, imdgo.ErrRemoved, imdgo.ErrStale, imdgo.ErrInvalid, imdgo.ErrOldMember}
+		imdgo.ErrFull, imdgo.ErrMapMismatch, imdgo.ErrRemoved, imdgo.ErrStale, imdgo.ErrInvalid, imdgo.ErrDiverged}
 	texts := make(map[string]bool)
 	for _, err := range all {
 		text := err.Error()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
@@ -228,7 +229,7 @@ func (c *cluster) expectRefusal(n *node, old ...*node) {
 	c.t.Helper()
 	c.eventually(func() error {
 		err := n.call("Trial", true)
-		if !is(err, imdgo.ErrOldMember) && !is(err, imdgo.ErrUnknownOutcome) {
+		if !is(err, errs.ErrOldMember) && !is(err, imdgo.ErrUnknownOutcome) {
 			c.t.Fatalf("beside an older release, the new function returns %v", err)
 		}
 		if slices.ContainsFunc(old, func(o *node) bool { return strings.Contains(err.Error(), o.addr+" has imdgo") }) {
