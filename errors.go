@@ -38,6 +38,11 @@ var (
 	// ErrStale is returned when a read has the option [MaxStaleness], and this node could not reach
 	// a majority of the voters in time. So it does not know whether its state is recent enough.
 	ErrStale = errs.ErrStale
+	// ErrAborted is returned when this node could not complete a [Map.Snapshot]. A new one may succeed.
+	ErrAborted = errs.ErrAborted
+	// ErrRejected is returned when the cluster's current state does not permit an operator's request,
+	// such as [Cluster.Remove] of a live member. Nothing was changed.
+	ErrRejected = errs.ErrRejected
 	// ErrDiverged is returned by [Cluster.Verify] if two nodes have different entries.
 	ErrDiverged = errs.ErrDiverged
 	// ErrInvalid is returned when an argument or an option is not valid. The error text quotes it.

@@ -205,9 +205,9 @@ func TestInvalidRequestsAreQuoted(t *testing.T) {
 	c.do("PATCH /v1/maps/none", `{"ttl_ms":1}`, 404)
 	c.do("GET /v2/status", "", 404)
 	c.do("POST /v1/members/x:promote", "", 404)
-	c.do("POST /v1/members/x:transfer", "", 400)
-	c.do("DELETE /v1/members/x", "", 400)
-	c.do("POST /v1/recover", "", 400)
+	c.do("POST /v1/members/x:transfer", "", 409)
+	c.do("DELETE /v1/members/x", "", 409)
+	c.do("POST /v1/recover", "", 409)
 	if header, _ := c.do("PUT /v1/status", "", 405); header.Get("Allow") != "GET" {
 		t.Errorf("Allow: %q", header.Get("Allow"))
 	}
@@ -262,7 +262,7 @@ func TestMembersAreSteered(t *testing.T) {
 			t.Errorf("%s leads", cluster.Leader().Name)
 		}
 		c.do("POST /v1/members/~any:transfer", "", 204)
-		c.do("DELETE /v1/members/"+id, "", 400) // it answers
+		c.do("DELETE /v1/members/"+id, "", 409) // it answers
 		c.do("POST /v1/verify", "", 200)
 		c.do("POST /v1/members/"+id+":drain", "", 204)
 		cluster.Kill(other.Name)

@@ -22,6 +22,8 @@ var (
 	ErrMapMismatch    = errors.New("imdgo: map mismatch")
 	ErrRemoved        = errors.New("imdgo: removed from the cluster")
 	ErrStale          = errors.New("imdgo: stale")
+	ErrAborted        = errors.New("imdgo: aborted")
+	ErrRejected       = errors.New("imdgo: rejected")
 	ErrDiverged       = errors.New("imdgo: the nodes have diverged")
 	ErrInvalid        = errors.New("imdgo: invalid")
 	ErrDeleteEntry    = errors.New("imdgo: delete the entry")

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/inelpandzic/imdgo/fsm"
@@ -74,7 +73,7 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 	}
 	resets := n.Reads.Resets()
 	if err := n.Readable(); err != nil {
-		return fmt.Errorf("%w: %w", errs.ErrStale, err)
+		return fmt.Errorf("%w: %w", errs.ErrAborted, err)
 	}
 	view := m.local.Table.View(n.Reads.MaxSnapshot())
 	defer view.Close()
@@ -104,10 +103,8 @@ func (m *Replicated) snapshotErr(err error) error {
 		return nil
 	case m.Store.Closed.Load():
 		return errs.ErrClosed
-	case errors.Is(err, fsm.ErrStateReplaced):
-		return fmt.Errorf("%w: %w", errs.ErrStale, err)
 	}
-	return fmt.Errorf("%w: %w", errs.ErrFull, err)
+	return fmt.Errorf("%w: %w", errs.ErrAborted, err)
 }
 
 // peek returns the local entry under key, even if it has expired.

@@ -180,7 +180,7 @@ const maxScanBytes = 2 << 20
 //
 // An entry that exists throughout the scan is returned at least once, and may be returned twice if a
 // partition's replica moves. A replicated map is read from local memory, so its cursor is valid only
-// on this node, and only until the node installs a snapshot; otherwise Scan returns ErrStale.
+// on this node, and only until the node installs a snapshot; otherwise Scan returns ErrAborted.
 func (m *Map) Scan(ctx context.Context, prefix, cursor string, limit int) ([]Entry, string, error) {
 	found, next, err := m.scan(ctx, prefix, cursor, limit)
 	return found, next, m.kv.Wrap("scanning", err)

@@ -54,7 +54,7 @@ func steer[Req any, Q requestPtr[Req]](ctx context.Context, st *Steering, addres
 			case r.Granted:
 				return nil
 			case r.Permanent:
-				return fmt.Errorf("%w: %s", errs.ErrInvalid, r.Reason)
+				return fmt.Errorf("%w: %s", errs.ErrRejected, r.Reason)
 			default:
 				last = fmt.Errorf("%w: %s", errs.ErrTimeout, r.Reason)
 			}
@@ -81,7 +81,7 @@ func (st *Steering) named(name string) (string, error) {
 	case 1:
 		return found[0], nil
 	default:
-		return "", fmt.Errorf("%w: %q can stand for %s", errs.ErrInvalid, name, strings.Join(found, " and "))
+		return "", fmt.Errorf("%w: %q can stand for %s", errs.ErrRejected, name, strings.Join(found, " and "))
 	}
 }
 
@@ -131,7 +131,7 @@ func (st *Steering) Drain(ctx context.Context, name string) error {
 	s := st.server(id)
 	addr, _, err := transport.SplitAddress(s.Address)
 	if err != nil {
-		return fmt.Errorf("%w: there is no member %q", errs.ErrInvalid, id)
+		return fmt.Errorf("%w: there is no member %q", errs.ErrRejected, id)
 	}
 	return steer(ctx, st, func() (string, bool) { return addr, true }, methodDrain, DrainRequest{Target: id})
 }

@@ -27,7 +27,7 @@ func (n *Node) Recover(ctx context.Context) error {
 	default:
 	}
 	if err := m.CheckRecovery(ctx); err != nil {
-		return fmt.Errorf("%w: %w", errs.ErrInvalid, err)
+		return fmt.Errorf("%w: %w", errs.ErrRejected, err)
 	}
 	select {
 	case err := <-n.recovered:

@@ -159,7 +159,7 @@ func TestRecoverIsRefusedBesideLeader(t *testing.T) {
 				c.Cut(cut.Name, n.Name)
 			}
 		}
-		wants(t, cut.Cache.Cluster().Recover(ctx), imdgo.ErrInvalid)
+		wants(t, cut.Cache.Cluster().Recover(ctx), imdgo.ErrRejected)
 		c.Heal()
 	})
 }

@@ -130,7 +130,7 @@ func TestSnapshotEndsWithAnError(t *testing.T) {
 			during func()
 			want   error
 		}{
-			"too many writes": {ctx, fill, imdgo.ErrFull},
+			"too many writes": {ctx, fill, imdgo.ErrAborted},
 			"canceled":        {canceled, cancel, context.Canceled},
 		} {
 			var got error

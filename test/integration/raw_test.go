@@ -170,7 +170,7 @@ func TestScanReturnsEveryEntryOnce(t *testing.T) {
 		_, next, err := raw(t, c.Node("n1").Cache, "replicated").Scan(ctx, "", "", 1)
 		ok(t, err)
 		_, _, err = raw(t, c.Node("n2").Cache, "replicated").Scan(ctx, "", next, 1)
-		wants(t, err, imdgo.ErrStale)
+		wants(t, err, imdgo.ErrAborted)
 	})
 }
 

@@ -211,7 +211,7 @@ func TestRecoverIsRefused(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := imdgotest.NewCluster(t, 3)
 			for _, n := range c.Nodes() {
-				wants(t, n.Cache.Cluster().Recover(ctx), imdgo.ErrInvalid)
+				wants(t, n.Cache.Cluster().Recover(ctx), imdgo.ErrRejected)
 			}
 			ok(t, c.Leader().Cache.Set("k", "v"))
 		})
@@ -231,7 +231,7 @@ func TestRecoverIsRefused(t *testing.T) {
 			c.Heal()
 			time.Sleep(5 * time.Second)
 			err := behind.Cache.Cluster().Recover(ctx)
-			wants(t, err, imdgo.ErrInvalid)
+			wants(t, err, imdgo.ErrRejected)
 			if !strings.Contains(err.Error(), newer.Name+":") {
 				t.Errorf("the error does not name %s: %v", newer.Name, err)
 			}
@@ -448,7 +448,7 @@ func TestFormerVoterDoesNotGoOnWithOldEntries(t *testing.T) {
 			c.Heal()
 			time.Sleep(5 * time.Second)
 			err := c.Node("n3").Cache.Cluster().Recover(ctx)
-			if wants(t, err, imdgo.ErrInvalid); !strings.Contains(err.Error(), "newer data") {
+			if wants(t, err, imdgo.ErrRejected); !strings.Contains(err.Error(), "newer data") {
 				t.Errorf("the error does not say where to go on: %v", err)
 			}
 			ok(t, c.Node("n1").Cache.Cluster().Recover(ctx))

@@ -38,7 +38,7 @@ func TestEveryNodeTransfersTheLeadershipToEveryNode(t *testing.T) {
 			if now := caller.Cache.Stats().Leader; now == before || now == "" {
 				t.Errorf("the leader was %s, and is %q", before, now)
 			}
-			wants(t, caller.Cache.Cluster().TransferLeadership(ctx, "n9"), imdgo.ErrInvalid)
+			wants(t, caller.Cache.Cluster().TransferLeadership(ctx, "n9"), imdgo.ErrRejected)
 		}
 	})
 }
@@ -49,9 +49,9 @@ func TestRemoveRefusesMembersThatAnswer(t *testing.T) {
 		c.WaitReady()
 		dead, alive := c.Followers()[0], c.Followers()[1]
 		for _, caller := range c.Nodes() {
-			wants(t, caller.Cache.Cluster().Remove(ctx, alive.Name), imdgo.ErrInvalid)
-			wants(t, caller.Cache.Cluster().Remove(ctx, id(c.Leader())), imdgo.ErrInvalid)
-			wants(t, caller.Cache.Cluster().Remove(ctx, "n9"), imdgo.ErrInvalid)
+			wants(t, caller.Cache.Cluster().Remove(ctx, alive.Name), imdgo.ErrRejected)
+			wants(t, caller.Cache.Cluster().Remove(ctx, id(c.Leader())), imdgo.ErrRejected)
+			wants(t, caller.Cache.Cluster().Remove(ctx, "n9"), imdgo.ErrRejected)
 		}
 		gone := id(dead)
 		c.Kill(dead.Name)
@@ -270,7 +270,7 @@ func TestLastNodeInServiceCannotBeDrained(t *testing.T) {
 			ok(t, last.Cache.Cluster().Drain(ctx, id(c.Node(name))))
 			c.Stop(name)
 		}
-		wants(t, last.Cache.Cluster().Drain(ctx, id(last)), imdgo.ErrInvalid)
+		wants(t, last.Cache.Cluster().Drain(ctx, id(last)), imdgo.ErrRejected)
 		ok(t, last.Cache.Readable())
 	})
 }
@@ -279,6 +279,6 @@ func TestOnlyMemberCannotBeDrained(t *testing.T) {
 	t.Parallel()
 	c := alone(t)
 	ok(t, c.WaitReady(ctx))
-	wants(t, c.Cluster().Drain(ctx, c.Stats().NodeID), imdgo.ErrInvalid)
+	wants(t, c.Cluster().Drain(ctx, c.Stats().NodeID), imdgo.ErrRejected)
 	ok(t, c.Readable())
 }
