@@ -34,7 +34,7 @@ func ExampleCluster_Maps() {
 	pages.Get("/")
 	pages.Get("/none")
 	for _, m := range cache.Cluster().Maps() {
-		fmt.Println(m.Name, m.KeyType, m.Entries, m.TTL, m.MaxEntries, m.Policy, m.Hits, m.Misses)
+		fmt.Println(m.Name, m.Keys, m.Entries, m.TTL, m.MaxEntries, m.Policy, m.Hits, m.Misses)
 	}
 	// Output: pages string 1 1h0m0s 1000 LRU 1 1
 }

@@ -12,8 +12,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
-	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/internal/status/catalog"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 

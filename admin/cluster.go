@@ -53,8 +53,8 @@ func (h *handler) status(w http.ResponseWriter, r *request) error {
 		if m.NodeID == s.NodeID {
 			out.Version = m.Version
 		}
-		if m.EntryBudgetBytes > 0 && (out.EntryBudgetBytes == 0 || m.EntryBudgetBytes < out.EntryBudgetBytes) {
-			out.EntryBudgetBytes = m.EntryBudgetBytes
+		if m.BudgetBytes > 0 && (out.EntryBudgetBytes == 0 || m.BudgetBytes < out.EntryBudgetBytes) {
+			out.EntryBudgetBytes = m.BudgetBytes
 		}
 	}
 	for _, m := range h.cluster.Maps() {
@@ -81,7 +81,7 @@ func (h *handler) members(w http.ResponseWriter, _ *request) error {
 			LastSeenAge:      max(time.Since(m.LastSeen), 0).Seconds(),
 			LagSeconds:       m.Lag.Seconds(),
 			LagEntries:       m.LagEntries,
-			EntryBudgetBytes: m.EntryBudgetBytes,
+			EntryBudgetBytes: m.BudgetBytes,
 			UsedBytes:        m.UsedBytes,
 			ClockOffset:      m.ClockOffset.Seconds(),
 			Version:          m.Version,
@@ -198,9 +198,9 @@ func (h *handler) partitions(w http.ResponseWriter, _ *request) error {
 			DesiredReplicas: p.DesiredReplicas,
 			Entries:         p.Entries,
 			Bytes:           p.Bytes,
-			LossCount:       p.LossCount,
+			LossCount:       p.Lost,
 		}
-		if p.LossCount > 0 {
+		if p.Lost > 0 {
 			at := p.LostAt.UTC()
 			out.LostAt = &at
 		}

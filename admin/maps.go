@@ -50,8 +50,8 @@ func (h *handler) maps(w http.ResponseWriter, _ *request) error {
 		all = append(all, openapi.Map{
 			Name:          m.Name,
 			NameEscaped:   ifEscaped(m.Name),
-			KeyType:       m.KeyType,
-			ValueEncoding: m.ValueEncoding,
+			KeyType:       m.Keys,
+			ValueEncoding: m.Values,
 			Partitioned:   m.Partitioned,
 			Entries:       m.Entries,
 			Bytes:         m.Bytes,

@@ -28,9 +28,9 @@ type Member struct {
 	// LagEntries is the number of log entries that the member has not stored yet. A log entry can
 	// contain many writes.
 	LagEntries uint64
-	// EntryBudgetBytes is the part of the member's memory budget that is available for entries. The
+	// BudgetBytes is the part of the member's memory budget that is available for entries. The
 	// smallest value in the cluster applies to all members. It is 0 until the member reports it.
-	EntryBudgetBytes int64
+	BudgetBytes int64
 	// Version is the member's imdgo release. It is empty until the member reports it.
 	Version string
 	// Error explains why the member is unreachable. It is empty if the member is reachable.
@@ -61,11 +61,11 @@ type Problem struct {
 // Map describes a map's options and its cluster-wide statistics.
 type Map struct {
 	Name string // empty for the default map
-	// KeyType is "string", "int", "uint" or "[16]byte".
-	KeyType string
-	// ValueEncoding is "raw" for strings and byte slices, and "msgpack" for all
+	// Keys is the key type: "string", "int", "uint" or "[16]byte".
+	Keys string
+	// Values is the value encoding: "raw" for strings and byte slices, and "msgpack" for all
 	// other types.
-	ValueEncoding string
+	Values string
 	// Partitioned reports whether the map is partitioned, as opposed to replicated on every node.
 	Partitioned bool
 	// Entries and Bytes are the number of entries and their total size. An expired entry counts
@@ -108,9 +108,9 @@ type Partition struct {
 	// OutOfMemory reports whether entries with NoEviction leave too little free memory to restore a
 	// missing replica, or to move the only one.
 	OutOfMemory bool
-	// LossCount is the number of times that the partition lost too many replicas at once and
+	// Lost is the number of times that the partition lost too many replicas at once and
 	// restarted empty.
-	LossCount int
+	Lost int
 	// LostAt is the time of the most recent loss.
 	LostAt time.Time
 }

@@ -24,7 +24,7 @@ func (k *look) rows(t *table) []monitor.Partition {
 			ID:              i,
 			Leader:          k.leader(i, r.Epoch),
 			DesiredReplicas: min(t.ReplicationFactor, len(k.staying())),
-			LossCount:       r.LossCount,
+			Lost:            r.LossCount,
 			LostAt:          r.LostAt,
 		}
 		for _, v := range r.Voters {

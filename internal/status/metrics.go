@@ -226,7 +226,7 @@ func (g *gatherer) partitions() {
 	}
 	incomplete, lost := 0, 0
 	for _, p := range all {
-		lost += p.LossCount
+		lost += p.Lost
 		if len(p.Replicas) < p.DesiredReplicas {
 			incomplete++
 		}

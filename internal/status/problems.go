@@ -375,7 +375,7 @@ func (c *Status) partitionProblems(partitions []monitor.Partition, rows []health
 		}
 	}
 	add("partition_lost",
-		func(p monitor.Partition) bool { return p.LossCount > 0 && time.Since(p.LostAt) < recentLoss },
+		func(p monitor.Partition) bool { return p.Lost > 0 && time.Since(p.LostAt) < recentLoss },
 		"partitions that have lost all copies within the last hour, and have begun again without entries: %s; "+
 			"load their entries again")
 	if !hasLeader {

@@ -210,18 +210,18 @@ func (c *Status) Maps() []monitor.Map {
 		keys, values := kv.EntryType(m.Type).Split()
 		sum := view.Maps[m.Name]
 		info := monitor.Map{
-			Name:          m.Name,
-			KeyType:       value.KeyKind(keys).String(),
-			ValueEncoding: value.Encoding(values).String(),
-			Partitioned:   kv.IsPartitioned(m.Type),
-			Entries:       m.Entries,
-			Bytes:         m.Bytes,
-			TTL:           time.Duration(m.TTL),
-			MaxEntries:    int(min(m.MaxEntries, math.MaxInt)), // a 64-bit node may have set it
-			MaxBytes:      m.MaxBytes,
-			Policy:        kv.PolicyName(m.Policy),
-			Evictions:     m.Evicted,
-			Expirations:   m.Expired,
+			Name:        m.Name,
+			Keys:        value.KeyKind(keys).String(),
+			Values:      value.Encoding(values).String(),
+			Partitioned: kv.IsPartitioned(m.Type),
+			Entries:     m.Entries,
+			Bytes:       m.Bytes,
+			TTL:         time.Duration(m.TTL),
+			MaxEntries:  int(min(m.MaxEntries, math.MaxInt)), // a 64-bit node may have set it
+			MaxBytes:    m.MaxBytes,
+			Policy:      kv.PolicyName(m.Policy),
+			Evictions:   m.Evicted,
+			Expirations: m.Expired,
 		}
 		if info.Partitioned {
 			info.Entries, info.Bytes, info.Evictions, info.Expirations = sum.Entries, sum.Bytes, sum.Evicted,

@@ -161,7 +161,7 @@ func TestNoWriteIsLostWhileNodesDie(t *testing.T) {
 				stop.Store(true)
 				counting.Wait()
 				for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
-					if p.LossCount != 0 {
+					if p.Lost != 0 {
 						t.Errorf("partition %d was lost", p.ID)
 					}
 				}

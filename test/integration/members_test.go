@@ -73,7 +73,7 @@ func TestClusterShowsAllMembersOnEveryNode(t *testing.T) {
 				t.Fatalf("%s sees %d members, want 3: %+v", n.Name, len(members), members)
 			}
 			for _, m := range members {
-				if m.Error != "" || m.Version == "" || m.EntryBudgetBytes == 0 ||
+				if m.Error != "" || m.Version == "" || m.BudgetBytes == 0 ||
 					time.Since(m.LastSeen) > 4*time.Second || m.LagEntries > 0 || m.Lag > 0 {
 					t.Errorf("%s sees %+v", n.Name, m)
 				}

@@ -55,12 +55,12 @@ func TestEveryNodeKnowsTheMapsOfAllNodes(t *testing.T) {
 			t.Helper()
 			for _, n := range c.Nodes() {
 				m := infoOf(t, n, "sessions")
-				if m.KeyType != "string" || m.ValueEncoding != "raw" || m.Partitioned || m.Entries != 30 ||
+				if m.Keys != "string" || m.Values != "raw" || m.Partitioned || m.Entries != 30 ||
 					m.Bytes < 30*100 || m.TTL != time.Hour || m.MaxEntries != 500 || m.Policy != "LRU" ||
 					m.Hits != 30 || m.Misses != 30 {
 					t.Errorf("%s: %+v", n.Name, m)
 				}
-				if m := infoOf(t, n, "catalog"); m.KeyType != "int" || m.ValueEncoding != "msgpack" ||
+				if m := infoOf(t, n, "catalog"); m.Keys != "int" || m.Values != "msgpack" ||
 					!m.Partitioned || m.Entries != 30 || m.Bytes < 30*100 || m.MaxBytes != 1<<20 {
 					t.Errorf("%s: %+v", n.Name, m)
 				}

@@ -91,7 +91,7 @@ func TestMemoryBudgetHoldsWithPartitions(t *testing.T) {
 		entries, evictions := 0, uint64(0)
 		for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
 			entries += p.Entries
-			if len(p.Replicas) != 2 || p.Leader == "" || p.LossCount != 0 {
+			if len(p.Replicas) != 2 || p.Leader == "" || p.Lost != 0 {
 				t.Errorf("%+v", p)
 			}
 		}
@@ -207,7 +207,7 @@ func TestOnlyCopiesMoveBetweenDisks(t *testing.T) {
 			c.WaitReady()
 			time.Sleep(3 * time.Second) // until the view of all nodes is new
 			for _, p := range c.Node("n1").Cache.Cluster().Partitions() {
-				if len(p.Replicas) != 1 || p.LossCount != 0 {
+				if len(p.Replicas) != 1 || p.Lost != 0 {
 					t.Errorf("%+v", p)
 				}
 			}
@@ -369,7 +369,7 @@ func TestPartitionsGoOnWithoutBothCopies(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		lost := 0
 		for _, p := range c.Node(rest[1]).Cache.Cluster().Partitions() {
-			lost += p.LossCount
+			lost += p.Lost
 		}
 		if lost == 0 || lost == 8 {
 			t.Errorf("%d partitions have begun again", lost)
@@ -401,7 +401,7 @@ func TestPartitionsComeBackFromDisk(t *testing.T) {
 				}
 			}
 			for _, p := range c.Nodes()[0].Cache.Cluster().Partitions() {
-				if p.LossCount != 0 {
+				if p.Lost != 0 {
 					t.Errorf("after %s, partition %d was lost", after, p.ID)
 				}
 			}
@@ -493,7 +493,7 @@ func TestDamagedCopiesAreReplaced(t *testing.T) {
 			}
 		}
 		for _, p := range c.Node("n2").Cache.Cluster().Partitions() {
-			if p.LossCount != 0 {
+			if p.Lost != 0 {
 				t.Errorf("partition %d was lost", p.ID)
 			}
 		}

@@ -64,7 +64,7 @@ type partitionRecord struct {
 	Bytes           int64     `msgpack:"bytes"`
 	Full            bool      `msgpack:"full"`
 	OutOfMemory     bool      `msgpack:"outOfMemory"`
-	LossCount       int       `msgpack:"lossCount"`
+	Lost            int       `msgpack:"lossCount"`
 	LostAt          time.Time `msgpack:"lostAt"`
 }
 
@@ -98,7 +98,7 @@ func (r *Row) record() memberRecord {
 		Protocol:    r.Protocol,
 		Zone:        r.Zone,
 		Durable:     r.Durable,
-		Budget:      r.EntryBudgetBytes,
+		Budget:      r.BudgetBytes,
 		Used:        r.UsedBytes,
 		Health:      r.Health,
 		Error:       r.Error,
@@ -123,16 +123,16 @@ func (m *memberRecord) row() Row {
 	}
 	return Row{
 		Member: monitor.Member{
-			NodeID:           m.ID,
-			Address:          m.Address,
-			Role:             role,
-			Version:          m.Release,
-			EntryBudgetBytes: m.Budget,
-			UsedBytes:        m.Used,
-			Error:            m.Error,
-			ClockOffset:      m.ClockOffset,
-			Lag:              m.Lag,
-			LagEntries:       m.LagEntries,
+			NodeID:      m.ID,
+			Address:     m.Address,
+			Role:        role,
+			Version:     m.Release,
+			BudgetBytes: m.Budget,
+			UsedBytes:   m.Used,
+			Error:       m.Error,
+			ClockOffset: m.ClockOffset,
+			Lag:         m.Lag,
+			LagEntries:  m.LagEntries,
 		},
 		Protocol:   m.Protocol,
 		Zone:       m.Zone,

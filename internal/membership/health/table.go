@@ -54,7 +54,7 @@ func (r *Row) IsDown() bool { return r.IsMissing() && r.Health >= Silent }
 
 // take writes the member's own words into its row. figures may be nil.
 func (r *Row) take(s MemberInfo, figures *Stats) {
-	r.Version, r.Zone, r.Durable, r.EntryBudgetBytes = s.Release, s.Zone, s.Durable, max(s.Budget, 0)
+	r.Version, r.Zone, r.Durable, r.BudgetBytes = s.Release, s.Zone, s.Durable, max(s.Budget, 0)
 	r.Protocol = s.Protocol
 	if figures != nil {
 		r.Figures, r.UsedBytes = *figures, figures.Used

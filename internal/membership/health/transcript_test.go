@@ -191,7 +191,7 @@ func (w *world) do(verb string, args []string) (effects []string) {
 	case "table":
 		t := w.nodes[args[0]].roster.Table()
 		for _, r := range t.Rows {
-			effects = append(effects, fmt.Sprintf("%.1s: %v, budget %d, %s", r.NodeID, r.Role, r.EntryBudgetBytes,
+			effects = append(effects, fmt.Sprintf("%.1s: %v, budget %d, %s", r.NodeID, r.Role, r.BudgetBytes,
 				words(r)))
 		}
 		return append(effects, fmt.Sprint("hits of all members: ", t.Maps["m"].Hits))

@@ -287,7 +287,7 @@ func (c *Caller) look() Node {
 	index, hash := c.cache.StateHash()
 	s, lost := c.cache.Stats(), 0
 	for _, p := range c.cache.Cluster().Partitions() {
-		lost += p.LossCount
+		lost += p.Lost
 	}
 	return Node{
 		Lost:     lost,
