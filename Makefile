@@ -108,7 +108,7 @@ lint/workflows: $(ACTIONLINT)
 # indicate concurrent callers. All other packages, including new ones, run in full.
 RACE_SKIPPED := /cmd/|/examples/|/(codec|command|lint|openapi|placement|quorum)$$
 RACE_SAMPLED := /(eviction|fsm|integration|logstore|value)$$
-RACE_TESTS   := Concurrent|During|While|UnderLoad|Reader|Watch|Delivered|Canceled|(Read|Decoded)Cache|BothKinds|AreReplaced
+RACE_TESTS   := Concurrent|During|While|UnderLoad|Reader|Watch|Delivered|Canceled|(Read|Decoded)Cache|BothKinds|AreReplaced|OnEveryNode|OneNodeLoads|PartialError
 
 .PHONY: race race-long
 race: ## Run the concurrent tests under the race detector

@@ -1,9 +1,12 @@
 package imdgo_test
 
 import (
+	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"log"
 	"log/slog"
 	"math"
 	"net"
@@ -11,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -19,6 +23,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testca"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -560,4 +566,182 @@ func TestLogLevels(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+// New warns if the heap may outgrow the machine or GOMEMLIMIT with the settings of the garbage
+// collector. Otherwise New does not warn.
+func TestNewWarnsIfMemoryBudgetMayNotHold(t *testing.T) {
+	const gib = 1 << 30
+	tests := []struct {
+		name     string
+		opts     []imdgo.Option
+		memLimit int64
+		percent  int    // GOGC; -1: off
+		reason   string // in the warning; "": no warning
+	}{
+		{"the default", nil, math.MaxInt64, 100, ""},
+		{"33 % of the machine", []imdgo.Option{imdgo.WithMemoryPercent(33)}, math.MaxInt64, 100, ""},
+		{"70 % of the machine", []imdgo.Option{imdgo.WithMemoryPercent(70)}, math.MaxInt64, 100, "set GOMEMLIMIT"},
+		{"95 % of the machine", []imdgo.Option{imdgo.WithMemoryPercent(95)}, math.MaxInt64, 100, "it needs"},
+		{"50 % of GOMEMLIMIT", []imdgo.Option{imdgo.WithMemoryPercent(50)}, gib, 100, ""},
+		{"95 % of GOMEMLIMIT", []imdgo.Option{imdgo.WithMemoryPercent(95)}, gib, 100, "it needs"},
+		{"bytes that fit into GOMEMLIMIT", []imdgo.Option{imdgo.WithMemoryBytes(600 << 20)}, gib, 100, ""},
+		{"bytes that do not fit into GOMEMLIMIT", []imdgo.Option{imdgo.WithMemoryBytes(950 << 20)}, gib, 100,
+			"GOMEMLIMIT"},
+		{"no garbage collection", nil, math.MaxInt64, -1, "GOGC is off"},
+	}
+	limit, percent := debug.SetMemoryLimit(-1), debug.SetGCPercent(100)
+	t.Cleanup(func() {
+		debug.SetMemoryLimit(limit)
+		debug.SetGCPercent(percent)
+	})
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			debug.SetMemoryLimit(test.memLimit)
+			debug.SetGCPercent(test.percent)
+			var log bytes.Buffer
+			c, err := imdgo.New(append(test.opts,
+				imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))))...)
+			ok(t, err)
+			ok(t, c.Close()) // nothing writes to the log after that
+			const warning = "the memory budget may not hold"
+			if got := log.String(); test.reason == "" && strings.Contains(got, warning) ||
+				test.reason != "" && (!strings.Contains(got, warning) || !strings.Contains(got, test.reason)) {
+				t.Errorf("the log is %q, want a warning with the reason %q", got, test.reason)
+			}
+		})
+	}
+}
+
+const secret = "5f0c7a1be29d4836a7c1f05be8d2936410fb7c2ea95d4e83b6a1c07f92e5d348"
+
+// The user has to decide about a port that other machines can reach.
+func TestOpenPortNeedsProtection(t *testing.T) {
+	testtier.Standard(t)
+	onAll := []imdgo.Option{imdgo.WithBindAddr(":0"), imdgo.WithAdvertiseAddr("127.0.0.1:6701")}
+	network := imdgotest.NewNet()
+	defer network.Close()
+	for _, test := range []struct {
+		name     string
+		opts     []imdgo.Option
+		err      string // "": New returns none
+		warnings int
+	}{
+		{"no port", nil, "", 0},
+		{"loopback", []imdgo.Option{imdgo.WithBindAddr("127.0.0.1:0")}, "", 0},
+		{"loopback of IPv6", []imdgo.Option{imdgo.WithBindAddr("[::ffff:127.0.0.1]:0")}, "", 0},
+		{"another network", []imdgo.Option{imdgo.WithBindAddr("n1"), imdgo.WithNetwork(network.Node("n1"))}, "", 0},
+		{"all interfaces", onAll, "is open to the network: set WithSecret", 0},
+		{"an empty secret", append(onAll, imdgo.WithSecret("")), "is open to the network: set WithSecret", 0},
+		{"a secret", append(onAll, imdgo.WithSecret(secret)), "", 0},
+		{"certificates", append(onAll, imdgo.WithTLS(testca.New("cluster").Config("127.0.0.1"))), "", 0},
+		{"a safe network", append(onAll, imdgo.WithInsecure()), "", 0},
+		{"a config of the original imdgo", append(onAll, &imdgo.Config{}), "", 1},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			var log strings.Builder
+			logger := imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})))
+			c, err := imdgo.New(append(test.opts[:len(test.opts):len(test.opts)], logger)...)
+			if test.err == "" {
+				ok(t, err)
+				ok(t, c.Close())
+			} else if !errors.Is(err, imdgo.ErrInvalid) || !strings.Contains(err.Error(), test.err) {
+				t.Errorf("New returns %v, want %q", err, test.err)
+			}
+			if got := strings.Count(log.String(), "event=port_insecure"); got != test.warnings {
+				t.Errorf("%d warnings, want %d:\n%s", got, test.warnings, &log)
+			}
+		})
+	}
+}
+
+// One call of New serves on a laptop and in production. On a laptop, both variables are empty.
+func TestMembersAndSecretFromTheEnvironment(t *testing.T) {
+	testtier.Standard(t)
+	member := freeAddr(t, "127.0.0.1")
+	for _, test := range []struct {
+		name, members, secret, old string
+		err                        string // "": the cache works
+	}{
+		{name: "laptop"},
+		{name: "production", members: member, secret: secret},
+		{name: "change of the secret", members: member, secret: secret, old: strings.ToUpper(secret)},
+		{name: "missing secret", members: member, err: "the secret is empty"},
+		{name: "secret of spaces", members: member, secret: " \n", err: "the secret is empty"},
+		{name: "missing members", secret: secret},
+		{name: "weak secret", members: member, secret: "changeme", err: "a secret with 8 characters, 7 of " +
+			"them different"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			cache, err := imdgo.New(
+				imdgo.WithMembers(strings.Split(test.members, ",")...),
+				imdgo.WithSecret(test.secret, test.old))
+			if test.err != "" {
+				if !errors.Is(err, imdgo.ErrInvalid) || !strings.Contains(err.Error(), test.err) {
+					t.Errorf("New returns %v, want %q", err, test.err)
+				}
+				return
+			}
+			ok(t, err)
+			if test.members == "" { // else the node would wait for other members
+				ok(t, cache.Set("k", "v"))
+			}
+			ok(t, cache.Close())
+		})
+	}
+}
+
+func TestOptionsForProtectionContradictEachOther(t *testing.T) {
+	testtier.Standard(t)
+	certificates := imdgo.WithTLS(testca.New("cluster").Config("127.0.0.1"))
+	for name, opts := range map[string][]imdgo.Option{
+		"WithSecret and WithTLS":      {imdgo.WithSecret(secret), certificates},
+		"WithTLS and WithInsecure":    {certificates, imdgo.WithInsecure()},
+		"WithInsecure and WithSecret": {imdgo.WithInsecure(), imdgo.WithSecret(secret)},
+	} {
+		if _, err := imdgo.New(opts...); !errors.Is(err, imdgo.ErrInvalid) || !strings.Contains(err.Error(), name) {
+			t.Errorf("with %s, New returns %v", name, err)
+		}
+	}
+}
+
+// New refuses a configuration with which the nodes could not check each other, and says what to
+// change.
+func TestNewRefusesInvalidTLS(t *testing.T) {
+	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
+	if _, err := imdgo.New(imdgo.WithTLS(nil)); !errors.Is(err, imdgo.ErrInvalid) {
+		t.Errorf("a nil configuration: %v", err)
+	}
+	ca := testca.New("cluster")
+	for name, test := range map[string]struct {
+		change func(*tls.Config)
+		quote  string
+	}{
+		"no CA":          {func(c *tls.Config) { c.RootCAs = nil }, "set RootCAs"},
+		"no certificate": {func(c *tls.Config) { c.Certificates = nil }, "set Certificates"},
+		"no client certificate": {func(c *tls.Config) { c.Certificates, c.GetCertificate = nil, certificate },
+			"set GetClientCertificate"},
+		"no check": {func(c *tls.Config) { c.InsecureSkipVerify = true }, "InsecureSkipVerify"},
+		"TLS 1.2":  {func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }, "MaxVersion TLS 1.2"},
+	} {
+		c := ca.Config("127.0.0.1")
+		test.change(c)
+		_, err := imdgo.New(imdgo.WithBindAddr("127.0.0.1:0"), imdgo.WithTLS(c))
+		if !errors.Is(err, imdgo.ErrInvalid) || !strings.Contains(err.Error(), test.quote) {
+			t.Errorf("%s: got error %v, want ErrInvalid that names %s", name, err, test.quote)
+		}
+	}
+}
+
+func certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.New("unused") }
+
+// certificateFiles returns a new directory with the certificates and the key of a node for an
+// example.
+func certificateFiles() string {
+	dir, err := os.MkdirTemp("", "imdgo-certificates-")
+	if err != nil {
+		log.Fatal(err)
+	}
+	testca.New("cluster").WriteFiles(dir, "127.0.0.1")
+	return dir
 }

@@ -1,6 +1,6 @@
 //go:build !(386 || amd64 || arm || arm64 || ppc64 || ppc64le || s390x)
 
-package imdgo_test
+package integration
 
 import (
 	"errors"
@@ -15,7 +15,7 @@ import (
 // If raft-boltdb does not support the architecture, New refuses a data directory, creates no files,
 // and works without a data directory. To run this test on another architecture:
 //
-//	GOARCH=riscv64 go test -exec qemu-riscv64 -run '^TestDataDirIsRefused$' .
+//	GOARCH=riscv64 go test -exec qemu-riscv64 -run '^TestDataDirIsRefused$' ./test/integration
 func TestDataDirIsRefused(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	_, err := imdgo.New(imdgo.WithDataDir(dir))

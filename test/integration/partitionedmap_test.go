@@ -1,4 +1,4 @@
-package imdgo_test
+package integration
 
 import (
 	"context"
