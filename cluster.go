@@ -7,157 +7,155 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// Cluster returns the API with which an operator inspects and manages the whole cluster. Package
-// admin serves it over HTTP.
+// Cluster returns the API for inspecting and managing the whole cluster. Package admin serves it
+// over HTTP.
 func (c *Cache) Cluster() *Cluster { return &Cluster{c} }
 
-// Cluster is all nodes together, as an operator sees them.
+// Cluster is an operator's view of all nodes. It is safe for concurrent use.
+//
+// Methods without a context report what this node knows, and do not contact other nodes. Their
+// results belong to the caller. Methods that take a member accept its NodeID, its name in the
+// console, its address, or its host, which must match exactly one member.
 type Cluster struct{ cache *Cache }
 
-// Members returns all members of the cluster, including those that do not answer. It does not talk
-// to other nodes. The figures are the leader's, and at most 2 s old. On a node without a vote, lag
-// and memory can be older: by 1 s with 20 members, and by 2 s with 30. If no leader is known,
-// Members returns this node's own view. Before the node belongs to a cluster, the result is empty.
+// Members returns all members, including unreachable ones. The result is empty until this node
+// belongs to a cluster.
+//
+// The data is the leader's, and at most 2 s old. On a non-voter, lag and memory usage can be older:
+// by 1 s with 20 members, and by 2 s with 30. Without a known leader, Members returns this node's
+// own view.
 func (c *Cluster) Members() []monitor.Member {
 	return c.cache.status.Members()
 }
 
-// Recover is for a cluster that has lost its majority. It makes this node continue without the
-// unreachable voters. The node begins another cluster with its own data, and leads it. Recover
-// returns when this node takes writes again.
+// Recover makes this node the leader of a new cluster, with its own data, after the quorum has been
+// lost. It returns when the node accepts writes again. Acknowledged writes that had not reached
+// this node are lost. Call it on one node only.
 //
-// Usually Recover is not necessary: start the missing nodes, and the cluster heals by itself. Call
-// Recover if their machines are gone for good.
-//
-// Recover can also prevent a loss of data. If more than half of the voters have crashed without
-// data directories, their restart empties the cache. To prevent that, call Recover before you
-// restart them.
-//
-// Recover returns ErrInvalid, and changes nothing, in two cases: the cluster still has a majority,
-// or a reachable node has newer data. The error names that node: call Recover there. Call Recover
-// on one node only. [Stats] says whether the majority is lost. [Cluster.Members] shows which nodes
+// Recover is rarely needed, because a cluster heals when the missing nodes restart. Call it if
+// their machines are permanently gone. It also prevents data loss if a majority of the voters has
+// crashed without data directories, which empties the cache when they restart: call it before
+// restarting them. [Stats] reports whether the quorum is lost, and [Cluster.Members] which nodes
 // are missing. With a data directory, Recover also works after a restart.
 //
-// The other nodes that answer join the new cluster, and receive this node's replicated maps. The
-// missing nodes do the same when they return. Their own data is lost. If the missing nodes were
-// only cut off, and have kept running as a majority, you now have two clusters. Both log an error,
-// and stay apart. To repair that, call [Cache.Leave] on every node of one cluster, and restart
-// those nodes.
+// Recover returns [ErrRejected] and changes nothing if the cluster still has a quorum, or if a
+// reachable node has newer data. In the latter case the error names that node; call Recover there.
 //
-// The cluster keeps all writes that this node has stored. Acknowledged writes that had not reached
-// this node are lost. A partition survives if a node that answers has a copy. The other partitions
-// begin again without entries. Tokens of the former cluster are not valid any more, see [Bookmark].
+// # Effects
+//
+// Reachable nodes join the new cluster, discard their own data, and receive this node's replicated
+// maps. The missing nodes do the same when they return. A partition survives if a reachable node
+// holds a replica, and otherwise restarts empty. A [Bookmark] of the previous cluster is no longer
+// valid.
+//
+// # Split brain
+//
+// If the missing nodes were only partitioned away and still form a quorum, there are now two
+// clusters. Both log an error, and they do not merge. Call [Cache.Leave] on every node of one of
+// them, and restart those nodes.
 func (c *Cluster) Recover(ctx context.Context) (err error) {
 	return c.cache.manager.Recover(ctx)
 }
 
-// Events yields the events whose Number is greater than after, in the order in which they arrived
-// at this node. Then it waits for new events until ctx ends, or the cache closes. If ctx has
-// already ended, Events yields the stored events and does not wait. Pass 0 for all events.
+// Events yields the events whose Seq is greater than after, in the order in which they reached this
+// node, and then waits for new ones until ctx is done or the cache is closed. Pass 0 for all
+// events. If ctx is already done, Events yields the stored events and returns.
 //
-// A node keeps the last thousand events of the cluster, also those of nodes that have died. An
-// event of another node arrives within about two seconds. The events are only in memory: a restart
-// of all nodes deletes them. If a loop is more than a thousand events behind, it misses the oldest
-// events, and sees a gap in the numbers.
+// A node keeps the cluster's last thousand events in memory, including those of nodes that have
+// died; restarting all nodes discards them. An event from another node arrives within about two
+// seconds. A consumer that falls more than a thousand events behind sees a gap in Seq.
 func (c *Cluster) Events(ctx context.Context, after uint64) iter.Seq[monitor.Event] {
 	return c.cache.status.Events(ctx, after)
 }
 
-// Maps returns all maps, sorted by their names. It does not talk to other nodes. The figures of
-// other nodes are at most 2 s old. A map exists from its first write on.
+// Maps returns all maps, sorted by name. A map exists from its first write. Statistics from other
+// nodes are at most 2 s old.
 func (c *Cluster) Maps() []monitor.Map {
 	return c.cache.status.Maps()
 }
 
-// Configure changes the options of a map on all nodes: [TTL], [MaxEntries], [MaxBytes] or
-// [EvictionPolicy]. The other options stay. These changes are overwritten if a process later opens
-// the map with different options and writes to it. To remove a limit, pass MaxEntries(math.MaxInt)
-// or MaxBytes(math.MaxInt64).
+// Configure changes a map's [TTL], [MaxEntries], [MaxBytes] or [EvictionPolicy] on all nodes, and
+// keeps its other options. To remove a limit, pass MaxEntries(math.MaxInt) or
+// MaxBytes(math.MaxInt64). A process that later opens the map with its own options and writes to it
+// overrides the change.
 //
-// If there is no such map, the error is ErrNotFound. If an option is a [Consistency], a
-// [MaxStaleness], a [MaxIdle] or a [RefreshAfter], the error is ErrInvalid: pass these options to
+// Configure returns [ErrNotFound] if there is no such map. It returns [ErrInvalid] for a
+// [Consistency], [MaxStaleness], [MaxIdle] or [RefreshAfter], which each process passes to
 // [OpenMap].
 func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) (err error) {
 	return c.cache.manager.Configure(ctx, name, mapOptions(opts))
 }
 
-// Drop removes the map with this name and its options from all nodes, and frees its memory.
-// Dropping a missing map is not an error. A later write through an open [Map] creates the map
-// again, with the options of that Map.
+// Drop removes a map and its options from all nodes, and frees its memory. Dropping a missing map
+// is not an error. A later write through an open [Map] recreates the map with the options of that
+// Map.
 func (c *Cluster) Drop(ctx context.Context, name string) (err error) {
 	return c.cache.manager.Drop(ctx, name)
 }
 
-// Metrics returns all figures of this node. It takes locks for a moment only.
+// Metrics returns all metrics of this node. It holds locks only briefly.
 func (c *Cluster) Metrics() []monitor.Metric {
 	return c.cache.status.Metrics()
 }
 
-// Partitions returns the partitions of the partitioned maps. It does not talk to other nodes. The
-// figures are the leader's, and at most 2 s old. Without a leader, they are older. The result is
-// empty until a node has used a partitioned map. To compare the copies, see [Cluster.Verify].
+// Partitions returns the partitions that hold the partitioned maps. The result is empty until a
+// node has used a partitioned map. The data is the leader's, and at most 2 s old while there is a
+// leader.
 func (c *Cluster) Partitions() []monitor.Partition {
 	return c.cache.status.Partitions()
 }
 
-// Problems returns everything that is wrong with the cluster: first the severe problems, then the
-// warnings, and last the losses of the past hour, which are also warnings. It does not talk to other
-// nodes. The result is empty if nothing is wrong. Problems of other nodes are at most 2 s old.
+// Problems returns everything that is wrong with the cluster, and nothing if it is healthy. Severe
+// problems come first, then warnings, and last the data losses of the past hour, which are also
+// warnings. Problems of other nodes are at most 2 s old.
 func (c *Cluster) Problems() []monitor.Problem {
 	return c.cache.status.Problems()
 }
 
-// TransferLeadership makes another node the leader. Identify the new leader by its NodeID, its name
-// in the console, its address, or its host. If to is empty, the leader chooses the voter that has
-// the most complete log. TransferLeadership returns when this node knows the new leader. Until
-// then, writes wait for some milliseconds.
+// TransferLeadership makes the member to the leader, or, if to is empty, the voter with the most
+// complete log. It returns when this node knows the new leader. Writes continue while the target
+// catches up, and then pause for a few milliseconds.
 //
-// The leader first waits until the target has caught up, and writes continue meanwhile. It attempts
-// one transfer per voter and term; an attempt that fails pauses writes for at most four seconds.
-//
-// It returns ErrInvalid if the target is not a voter or an attempt has already failed in this term,
-// and ErrTimeout if no target responds and catches up in time.
+// A leader attempts one transfer per voter and term; a failed attempt pauses writes for at most
+// four seconds. TransferLeadership returns [ErrRejected] if the target is not a voter or an attempt
+// has already failed in this term, and [ErrTimeout] if no target responds and catches up in time.
 func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 	return c.cache.manager.TransferLeadership(ctx, to)
 }
 
-// Drain takes a member out of service before its process ends. Identify the member by its NodeID,
-// its name in the console, its address, or its host. The value must match only one member. The node
-// hands over the leadership, and its copies of partitions. As soon as the drain begins,
-// [Cache.WaitReady] and [Cache.Readable] fail on that node, so a load balancer sends no more requests.
-// The application on that node can use the cache until Close. If the process still runs after 15
-// minutes, the node returns to service by itself.
+// Drain takes a member out of service before its process exits, and returns when the member has
+// handed over its leadership and its partition replicas. From the start of the drain,
+// [Cache.WaitReady] and [Cache.Readable] fail on that node, so that load balancers stop sending it
+// requests. Its application can use the cache until Close. If the process is still running after 15
+// minutes, the node returns to service.
 //
-// The cluster drains one node at a time. If another node is draining or already drained, Drain
-// waits until its process has ended. So a script can drain and end one process after the other.
-// Drain also waits until at least one other node can serve requests.
+// The cluster drains one node at a time: while another node is draining or drained, Drain waits for
+// that process to exit. It also waits until at least one other node can serve requests. A script
+// can therefore drain and stop one process after another.
 //
-// Drain returns when the node has handed over everything. It returns ErrInvalid if there is no such
-// member, or if all other members are unreachable. It returns ErrTimeout if ctx ends first. If the
-// drain of another node has blocked the call, the error names that node. The drain may continue
-// after ErrTimeout, and you can call Drain again.
+// Drain returns [ErrRejected] if there is no such member, or if all other members are unreachable.
+// It returns [ErrTimeout] if ctx is done first, naming the node whose drain has blocked the call,
+// if any. The drain may continue after a timeout, and it is safe to call Drain again.
 func (c *Cluster) Drain(ctx context.Context, member string) error {
 	return c.cache.manager.Drain(ctx, member)
 }
 
-// Remove removes a member whose process has ended for good. Identify the member by its NodeID, its
-// name in the console, its address, or its host. If you do not call Remove, the cluster removes the
-// member after the time that [WithDeadMemberTimeout] sets. If the node comes back, it joins again.
+// Remove removes a member that has stopped permanently, without waiting for
+// [WithDeadMemberTimeout]. If the node comes back, it rejoins.
 //
-// Remove needs a majority of the voters: without one, see [Cluster.Recover]. It returns ErrInvalid
-// if there is no such member, or if the member answers.
+// Remove requires a quorum; without one, see [Cluster.Recover]. It returns [ErrRejected] if there
+// is no such member, or if the member is still reachable.
 func (c *Cluster) Remove(ctx context.Context, member string) error {
 	return c.cache.manager.Remove(ctx, member)
 }
 
-// Verify compares the entries of all nodes that answer. All nodes hash their entries at the same
-// position in the log, so Verify also works while clients write. Each node takes about 0.2 µs per
-// entry, and writes wait for that time.
+// Verify checks that all reachable replicas hold the same entries, and returns their hashes. The
+// replicas are hashed at the same log index, so Verify works under load. Hashing takes about 0.2 µs
+// per entry, and blocks writes.
 //
-// If all copies are equal, Verify returns a description of each copy and a nil error. If two copies
-// differ, the error is ErrDiverged: imdgo or the memory of a machine has a fault. Stop the node
-// that differs from the others, delete its data directory, start the node again, and report the
-// fault. If a node does not report its hash in time, the error is ErrTimeout.
+// Verify returns [ErrTimeout] if a node does not report its hash in time. It returns [ErrDiverged]
+// if two replicas differ, which means a bug in imdgo or faulty memory: stop the node that disagrees
+// with the others, delete its data directory, restart it, and report the bug.
 func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, err error) {
 	return c.cache.manager.Verify(ctx)
 }

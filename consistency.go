@@ -12,17 +12,17 @@ import (
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-// Consistency is the guarantee that a read gives. If you pass it to [OpenMap], [Map.GetEntry] uses it
-// by default.
+// Consistency is the guarantee that a read provides. It is a [ReadOption], and a [MapOption] that
+// sets the default for [Map.GetEntry] and [Map.Snapshot].
 type Consistency uint8
 
+// The consistency levels.
 const (
-	// Eventual means that a read looks only at this node's memory, as Get does. It sees everything
-	// that this node has written, and everything that has arrived from other nodes.
+	// Eventual reads see all of this node's writes, and the writes of other nodes that have been
+	// replicated so far. On a [Map], they only access local memory, as Get does.
 	Eventual Consistency = iota + 1
-	// Linearizable means that a read sees everything that was acknowledged on any node before the
-	// read began. It takes a round trip to a majority of the voters. Reads that wait at the same
-	// time share the round trip.
+	// Linearizable reads see every write that was acknowledged, on any node, before the read
+	// started. They take a round trip to a quorum, which concurrent reads share.
 	Linearizable
 )
 
@@ -36,13 +36,13 @@ func (c Consistency) applyRead(s *node.Guarantee) error {
 
 func (c Consistency) applyMap(s *kv.MapOptions) error { return c.applyRead(&s.Read) }
 
-// MaxStaleness is the maximum age of the state that a read may see. With
-// MaxStaleness(5*time.Second), a read misses at most the writes of the last 5 seconds. If you pass
-// MaxStaleness to [OpenMap], [Map.GetEntry] uses it by default. Minimum: 0.
+// MaxStaleness bounds how stale a read may be: with MaxStaleness(5*time.Second), it misses at most
+// the writes of the last 5 seconds. It must not be negative. It is a [ReadOption], and a
+// [MapOption] that sets the default for [Map.GetEntry] and [Map.Snapshot].
 //
-// If this node has heard from a majority of the voters recently enough, the read costs as much as a
-// local one. Otherwise it takes a round trip, as with [Linearizable]. If the context ends before
-// the node reaches a majority, the error is ErrStale.
+// If this node has been in contact with a quorum recently enough, the read is local. Otherwise it
+// takes a round trip, like a [Linearizable] read, and returns [ErrStale] if no quorum responds in
+// time.
 type MaxStaleness time.Duration
 
 func (m MaxStaleness) applyRead(s *node.Guarantee) error {
@@ -57,25 +57,24 @@ func (m MaxStaleness) applyRead(s *node.Guarantee) error {
 
 func (m MaxStaleness) applyMap(s *kv.MapOptions) error { return m.applyRead(&s.Read) }
 
-// Bookmark stands for everything that a node has seen at one moment. A read with [After] sees all of
-// it, on every node. Send the token with the response to a user, and use it for the user's next
-// request. A read with the zero Bookmark does not wait.
+// A Bookmark records a node's position in the log, for read-your-writes across nodes. Send it to a
+// client with the response, and pass it to [After] in the client's next request, on any node. A
+// read with the zero Bookmark does not wait.
 //
-// A token belongs to one cluster. If a cluster has lost all entries and begins again, a read with
-// an old token returns ErrInvalid. Drop the token then.
+// A bookmark is valid in one cluster. If the cluster has since restarted empty, a read with the
+// bookmark returns [ErrInvalid], and the caller should discard it.
 type Bookmark struct{ at node.Position }
 
-// Bookmark returns a bookmark that covers everything this node has written or read so far. Pass the
-// token to [After], and a read on another node sees at least that state. Bookmark does not contact
-// other nodes.
+// Bookmark returns a bookmark that covers everything this node has written or read so far. It does
+// not contact other nodes.
 func (c *Cache) Bookmark() Bookmark {
 	defer panics.Catch(c.store.Fail)
 	return Bookmark{c.store.Node.Reads.Seen()}
 }
 
-// String returns the token as text for [ParseBookmark]. The text has letters, digits, hyphens and
-// underscores, so it fits into an HTTP header or a cookie. The text has at most 40 characters, or
-// 400 if the cluster has partitioned maps.
+// String encodes the bookmark for [ParseBookmark]. The result consists of letters, digits, hyphens
+// and underscores, so it is safe in an HTTP header or a cookie. It is at most 40 bytes long, or 400
+// if the cluster has partitioned maps.
 func (t Bookmark) String() string {
 	text := fmt.Sprintf("%016x-%d", t.at.Cluster, t.at.Index)
 	if t.at.Parts != "" {
@@ -84,8 +83,8 @@ func (t Bookmark) String() string {
 	return text
 }
 
-// ParseBookmark returns the token with this text. If the text is not from [Bookmark.String], the error
-// is ErrInvalid.
+// ParseBookmark decodes the result of [Bookmark.String]. For any other input, it returns
+// [ErrInvalid].
 func ParseBookmark(s string) (Bookmark, error) {
 	var t Bookmark
 	if len(s) > maxBookmark {
@@ -104,12 +103,12 @@ func ParseBookmark(s string) (Bookmark, error) {
 	return t, nil
 }
 
-// After makes a read see everything that a token stands for. The read waits until this node has
-// received it.
+// After returns a [ReadOption] that makes a read wait until it can see everything that the bookmark
+// covers.
 func After(t Bookmark) ReadOption { return after{t} }
 
-// maxBookmark is the maximum length of a token: 16 digits, a hyphen, 20 digits, and the positions in
-// 32 partitions.
+// maxBookmark is the maximum length of an encoded bookmark: 16 digits, a hyphen, 20 digits, and the
+// positions in 32 partitions.
 const maxBookmark = 37 + 1 + (32*8*4+2)/3
 
 type after struct{ Bookmark }

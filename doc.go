@@ -1,78 +1,72 @@
-// Package imdgo is an in-memory cache for Go services that run several instances. Every instance
-// reads from its own memory. Writes are replicated to all instances with Raft. The cache lives
-// inside the application: there is no server to run.
+// Package imdgo is an embedded, Raft-replicated cache for Go services that run several instances.
 //
 //	cache, err := imdgo.New(
-//		imdgo.WithMembers("192.168.10.1", "192.168.10.2", "192.168.10.3"),
+//		imdgo.WithMembers("10.0.0.1", "10.0.0.2", "10.0.0.3"),
 //		imdgo.WithSecret(os.Getenv("CACHE_SECRET")))
 //	if err != nil {
-//		return err
+//		log.Fatal(err)
 //	}
 //	defer cache.Close()
+//	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions")
+//	err = sessions.Set(ctx, "s-1", Session{User: "Ada"}, imdgo.TTL(30*time.Minute))
+//	s, ok := sessions.Get("s-1") // a local memory read, on any of the three machines
 //
-//	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions", imdgo.TTL(30*time.Minute))
-//	if err != nil {
-//		return err
-//	}
-//	err = sessions.Set(ctx, "s-1", Session{User: "Ada"})
-//	s, ok := sessions.Get("s-1")
-//
-// Run the same code on all three machines. Each node finds its own address in the list, and the
-// nodes form one cluster over port 6701. Without members, the cache is a single node that is ready
-// at once.
+// Every instance reads from its own memory, and each write is replicated to all of them. There is no
+// server to run. Start the same code on all three machines: each node finds its own address in the
+// list, and they form a cluster on port 6701. Without members, the cache is a single node.
 //
 // # Maps
 //
-// A [Cache] holds any number of maps. The methods Get, Set, Delete and Count of [Cache] use the
-// default map. Its keys are strings, and its values can have any type. [OpenMap] opens a typed
-// [Map]. A typed map can also load missing values ([Map.GetOrLoad]), change a value in one step
-// ([Map.Update], [Map.Increment]), and tell a program of changes ([Map.Watch]).
+// A [Cache] holds any number of maps. [OpenMap] opens a typed [Map], which is replicated to every
+// node. Besides Get and Set, it can load missing values ([Map.GetOrLoad]), modify values atomically
+// ([Map.Update], [Map.Increment]), and report changes ([Map.Watch]). The methods Get, Set, Delete
+// and Count of Cache use an untyped default map.
 //
-// A [Map] is replicated: every node holds all of its entries. [OpenPartitionedMap] opens a
-// [PartitionedMap] map, whose keys are divided into partitions. Each node holds only some partitions,
-// so the capacity grows with the nodes. A read can then take a round trip.
+// [OpenPartitionedMap] opens a [PartitionedMap], of which each node holds only a part. Its capacity
+// grows with the cluster, but a read may take a network round trip.
+//
+// # Options
+//
+// A function named With… configures a cache, and is passed to [New]. A noun, such as [TTL] or
+// [MaxEntries], configures a map or a single call.
 //
 // # Guarantees
 //
-// Each process with a cache is a node, or member, of the cluster. Some nodes are voters, by default
-// at most five. A write succeeds when a majority of the voters has stored it, and is never applied
-// twice. While the network is not divided, crashes and restarts do not split the cluster. The
-// cluster recovers by itself when the failed nodes are back. If most voters crash together, it
-// begins empty, unless they use [WithDataDir]. See [docs/guarantees.md] for the details.
+// Each process with a cache is a node, or member, of the cluster. Up to five of them are voters by
+// default, and a majority of the voters is a quorum. A write succeeds once a quorum has stored it,
+// and is applied at most once. Crashes and restarts do not cause a split brain while the network is
+// intact, and the cluster recovers when the failed nodes return. If a majority of the voters crashes
+// at the same time, the cluster restarts empty, unless it uses [WithDataDir]. See the [guarantees]
+// for details.
 //
 // # Contexts
 //
-// A method with a context may talk to other nodes. If the context has no deadline, the limit of
-// [WithTimeout] applies. A method without a context only reads this node's memory, and never waits.
-// [Cache.Set], [Cache.Delete] and [Cache.Close] are the exceptions: they have no context, and can
-// wait and fail. [Map.Watch] has no time limit of its own, and talks to no other node.
+// A method that takes a context may contact other nodes. If the context has no deadline,
+// [WithTimeout] applies, except to [Map.Watch] and [Cluster.Events]. A method without a context
+// only reads local memory, except for [Cache.Set], [Cache.Delete] and [Cache.Close].
 //
-// # Time to live
+// # Expiry
 //
-// Every entry can have a TTL. The leader measures the time for all nodes, and sends the time with
-// the writes. So all nodes agree on every deadline. Entries expire on time even if a machine's
-// clock is wrong or the leader changes.
+// Any entry can have a TTL. The leader timestamps each write, so all nodes agree on when an entry
+// expires, even if their wall clocks differ or the leader changes. Get may return an entry for up to
+// 50 ms after that, plus the network delay from the leader. All nodes free its memory about a second
+// later.
 //
-// Get can return an entry for up to 50 ms after its deadline. The network delay from the leader
-// comes on top. About a second after the deadline, the entry has left the memory of all nodes.
-//
-// A node that joins or restarts does not know the cluster's time at first. Until it knows the time,
-// Get does not find entries that have a TTL. [Cache.WaitReady] waits until the node knows the time.
+// A node that has just joined or restarted misses entries with a TTL until it has learned the
+// cluster's time. [Cache.WaitReady] waits for that.
 //
 // # Memory
 //
-// Set encodes the value before it returns, and keeps no reference to the caller's memory. The first
-// Get on a node decodes the value. Later calls on that node return the same decoded value, so
-// callers must not modify it. If the value itself is a []byte, each caller gets a copy. A node
-// keeps decoded values only as far as its memory budget allows, and decodes the others again.
+// The cache stays within a memory budget by evicting entries; see [WithMemoryPercent].
 //
-// The cache has a memory budget, see [WithMemoryPercent]. If the budget is used up, the cache
-// evicts entries.
+// Set encodes the value before it returns, and keeps no reference to it. Get decodes a value once
+// per node and, as far as the budget allows, caches the result. Callers therefore share decoded
+// values, and must not modify them. A []byte value is the exception: each caller receives a copy.
 //
 // # Operation
 //
-// [Cache.Cluster] lets an operator inspect and manage the cluster: members, problems, events,
-// metrics, and the options of maps. Package admin serves it over HTTP, with a console.
+// [Cache.Cluster] reports members, problems, events and metrics, and manages nodes and maps.
+// Package admin serves that API over HTTP, with a web console.
 //
-// [docs/guarantees.md]: https://github.com/inelpandzic/imdgo/blob/main/docs/guarantees.md
+// [guarantees]: https://github.com/inelpandzic/imdgo/blob/main/docs/guarantees.md
 package imdgo

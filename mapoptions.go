@@ -12,26 +12,28 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 )
 
-// MapOption configures a map when it is opened: [TTL], [MaxIdle], [RefreshAfter], [MaxEntries],
-// [MaxBytes], [EvictionPolicy], [Consistency] or [MaxStaleness].
+// A MapOption configures a map when it is opened. The options are [TTL], [MaxIdle], [RefreshAfter],
+// [MaxEntries], [MaxBytes], [EvictionPolicy], [Consistency] and [MaxStaleness].
+//
+// TTL, MaxEntries, MaxBytes and EvictionPolicy are replicated: the cluster has one value of each
+// per map. A [Map] applies them once, with its first write, and the last one to do so wins. Open a
+// map with the same options on all nodes.
 type MapOption interface{ applyMap(*kv.MapOptions) error }
 
-// WriteOption configures one write. The only WriteOption is [TTL].
+// A WriteOption configures a single write. The only one is [TTL].
 type WriteOption interface {
 	applyWrite(kv.WriteOptions) kv.WriteOptions
 }
 
-// ReadOption configures one read: a [Consistency], [MaxStaleness] or [After]. If one read has
-// several options, all of them hold. They replace the default of the map.
+// A ReadOption configures a single read. The options are [Consistency], [MaxStaleness] and [After].
+// They replace the map's default, and if there are several, the read satisfies all of them.
 type ReadOption interface{ applyRead(*node.Guarantee) error }
 
-// TTL is the time that an entry lives. As an option of a write, it applies to the written entry. As
-// an option of a map, it applies to every entry that is written without a TTL of its own. TTL(0)
-// means no deadline, and overrides all defaults. A negative TTL is an error.
+// TTL is the time to live of an entry. As a [WriteOption], it applies to the entries that are
+// written. As a [MapOption], it is the default for writes without a TTL, and does not affect
+// existing entries.
 //
-// The TTL of a map takes effect with the first write through the [Map] that OpenMap returned. Each
-// process applies the map's TTL once, with its first write. The TTL that is applied last wins.
-// Entries that exist keep their deadlines.
+// TTL(0) means that entries do not expire, and overrides all defaults. A negative TTL is invalid.
 type TTL time.Duration
 
 func (t TTL) applyWrite(s kv.WriteOptions) kv.WriteOptions {
@@ -45,13 +47,11 @@ func (t TTL) applyMap(s *kv.MapOptions) error {
 	return kv.CheckTTL(time.Duration(t))
 }
 
-// MaxEntries is the maximum number of entries in a map. Minimum: 1. If the map is full, a write
-// evicts other entries of the map. If the map has the policy [NoEviction], the write returns
-// ErrFull instead. MaxEntries(math.MaxInt) means no limit.
+// MaxEntries is a [MapOption] that limits the number of entries in a map. It must be at least 1;
+// MaxEntries(math.MaxInt) means no limit.
 //
-// The limit takes effect with the first write through the [Map] that OpenMap returned. Each process
-// applies its limit once, with its first write. The limit that is applied last wins. If the map has
-// more entries than the new limit, the cache evicts them in steps of a few thousand.
+// A write to a full map evicts other entries of that map, or returns [ErrFull] under [NoEviction].
+// If the limit is lowered, the excess entries are evicted in batches of a few thousand.
 type MaxEntries int
 
 func (m MaxEntries) applyMap(s *kv.MapOptions) error {
@@ -66,9 +66,9 @@ func (m MaxEntries) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// MaxBytes is the maximum size of a map's entries in bytes. The size of an entry is the size of its
-// key and value, plus about 160 bytes. MaxBytes works like [MaxEntries]. A map must stay within
-// both limits, and within the memory budget.
+// MaxBytes is a [MapOption] that limits the total size of a map's entries, in bytes. An entry
+// counts as its key, its encoded value, and about 160 bytes of overhead. MaxBytes works like
+// [MaxEntries]; a map stays within both limits, and within the memory budget.
 type MaxBytes int64
 
 func (m MaxBytes) applyMap(s *kv.MapOptions) error {
@@ -79,29 +79,26 @@ func (m MaxBytes) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// EvictionPolicy decides which entries of a map are evicted first. Default: [S3FIFO]. Pass the
-// policy to [OpenMap]. It takes effect with the first write through the returned [Map]. A map has
-// one policy for the whole cluster. Each process overwrites the policy when it first writes to the
-// map.
+// An EvictionPolicy is a [MapOption] that decides which of a map's entries are evicted first. The
+// default is [S3FIFO].
 //
-// The leader selects the entries. The other nodes tell the leader which entries were read there.
-// Expired entries go first. If the memory budget is used up, the policy of each map proposes a
-// candidate, and the cache evicts the candidate with the oldest write.
+// The leader selects the victims, using the reads that all nodes report. Expired entries are
+// removed first. When the memory budget is exhausted, each map's policy nominates a candidate, and
+// the least recently written candidate is evicted.
 //
-// A change of the policy of a large map delays writes once, by some tenths of a second per million
+// Changing the policy of a large map pauses writes once, for a few tenths of a second per million
 // entries.
 type EvictionPolicy uint8
 
-// The policies.
+// The eviction policies.
 const (
-	// S3FIFO first evicts new entries that are hardly read. It keeps entries that are read again.
-	// (Yang et al.: FIFO queues are all you need for cache eviction. SOSP 2023.)
+	// S3FIFO quickly evicts new entries that are not read again, and keeps those that are. See Yang
+	// et al., "FIFO queues are all you need for cache eviction", SOSP 2023.
 	S3FIFO = EvictionPolicy(command.S3FIFO)
-	// LRU evicts the entry that has not been read or written for the longest time, approximately.
-	// LRU needs about 100 bytes more per entry than S3FIFO. The memory budget does not include
-	// them.
+	// LRU evicts approximately the least recently read or written entry. It needs about 100 bytes
+	// more per entry than S3FIFO, outside the memory budget.
 	LRU = EvictionPolicy(command.LRU)
-	// NoEviction evicts nothing. If a write finds no room, it returns ErrFull.
+	// NoEviction never evicts. A write that does not fit returns [ErrFull].
 	NoEviction = EvictionPolicy(command.NoEviction)
 )
 
@@ -118,10 +115,10 @@ func (p EvictionPolicy) String() string {
 	return kv.PolicyName(command.Policy(p))
 }
 
-// MarshalText returns the name of the policy, for example for JSON.
+// MarshalText implements [encoding.TextMarshaler], and returns the name of the policy.
 func (p EvictionPolicy) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-// UnmarshalText reads a name that MarshalText has written.
+// UnmarshalText implements [encoding.TextUnmarshaler]. It returns [ErrInvalid] for an unknown name.
 func (p *EvictionPolicy) UnmarshalText(text []byte) error {
 	i := slices.Index(kv.PolicyNames, string(text))
 	if i < 0 {
@@ -131,17 +128,17 @@ func (p *EvictionPolicy) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// MaxIdle is a [MapOption]. An entry that nobody uses for this time is gone. To keep an entry,
-// use it again within three quarters of this time, on a node that reaches the leader. Get, GetMany,
-// Read, GetOrLoad, GetOrLoadMany and writes are uses, on every node. TTL, All, Snapshot, Watch and
-// the management API are not. Minimum: more than 0.
+// MaxIdle is a [MapOption] that expires entries when they have not been accessed for the given
+// duration, which must be positive. An entry is guaranteed to stay if it is accessed again within
+// three quarters of that duration, on any node that can reach the leader.
 //
-// If a read finds that less than three quarters of the time are left, the node renews the deadline
-// in the background, and the read does not wait. So an entry costs one write per quarter of the
-// time. The renewal takes as long as any write, so a read in the last moment may come too late.
+// Writes, Get, GetMany, GetEntry, GetOrLoad and GetOrLoadMany count as accesses. TTL, All,
+// Snapshot, Watch and the management API do not. A read that finds less than three quarters of the
+// duration left renews the entry in the background, so a hot entry costs four writes per duration.
+// A renewal takes as long as any write, so a read just before expiry may come too late.
 //
-// Such a map has no [TTL]: a write with a TTL, Expire and Persist return ErrInvalid, and
-// [WithDefaultTTL] does not count for the map. Open the map with the same MaxIdle on all nodes.
+// MaxIdle excludes [TTL]: Expire, Persist and writes with a TTL return [ErrInvalid], and
+// [WithDefaultTTL] does not apply. Open the map with the same MaxIdle on all nodes.
 type MaxIdle time.Duration
 
 func (d MaxIdle) applyMap(s *kv.MapOptions) error {
@@ -152,22 +149,25 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// RefreshAfter is a [MapOption] for GetOrLoad and GetOrLoadMany. If the value of an entry is older
-// than this, they return it at once, and one node of the cluster loads a new value in the
-// background. An entry that nobody asks for is not refreshed. Minimum: more than 0.
+// RefreshAfter is a [MapOption] that enables refresh-ahead. If GetOrLoad or GetOrLoadMany finds a
+// value older than the given duration, it returns that value immediately, and one node reloads it
+// in the background. Entries that are not requested are not refreshed.
 //
-// Pass a longer [TTL] in the same call of [OpenMap] or [OpenPartitionedMap]. The age of a value is
-// that TTL minus the entry's remaining time. So an entry that was set with a shorter TTL is
-// refreshed sooner. If GetOrLoad has a TTL of its own, that TTL counts instead. A refreshed value
-// gets that TTL, also if [Cluster.Configure] has given the map another one.
+// The duration must be positive, and the map must be opened with a longer [TTL]. A value's age is
+// that TTL, or the TTL passed to GetOrLoad, minus its remaining time to live, so an entry that was
+// written with a shorter TTL is refreshed sooner. A refreshed value receives that same TTL, even if
+// [Cluster.Configure] has changed the map's.
 //
-// A refresh never replaces a newer value, and never brings a deleted entry back. If it fails or
-// panics, the entry stays until its deadline, and the node logs the event refresh_failed. The node
-// tries again after a second, if somebody asks for the key. The context of the load function ends
-// at the deadline of the entry, but not before the limit of [WithTimeout].
+// A refresh never overwrites a newer value, and never resurrects a deleted entry.
 //
-// If the function of GetOrLoadMany leaves a key out, the entry stays as after a failure, without a
-// warning. To remove the entry at once, call Delete.
+// # Failures
+//
+// If a refresh fails or panics, the entry stays until it expires, and the node logs the event
+// refresh_failed. A request for the key at least a second later tries again. The load function's
+// context is canceled when the entry expires, but not before the duration of [WithTimeout].
+//
+// If the function passed to GetOrLoadMany omits a key, its entry also stays, without a warning.
+// Call Delete to remove it immediately.
 type RefreshAfter time.Duration
 
 func (d RefreshAfter) applyMap(s *kv.MapOptions) error {

@@ -23,22 +23,24 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// DefaultPort is the port of addresses without a port.
+// DefaultPort is the port of an address that does not specify one.
 const DefaultPort = discovery.DefaultPort
 
-// Option configures a [Cache]. A [*Config] is an Option as well. Passing "" to an option is like
-// omitting the option, so you can pass the result of os.Getenv.
+// An Option configures a [Cache]. Passing an empty string to an option is the same as omitting the
+// option, so the result of os.Getenv can be passed directly. A [*Config] is also an Option.
 type Option interface{ apply(*config.Config) error }
 
-// Config is an Option for programs that were written for imdgo before version 1.0.
+// Config is the configuration of imdgo's original API, which [New] still accepts as an [Option].
+// New programs usually use [WithMembers] and [WithLogger].
 //
-// Deprecated: Use [WithMembers] and [WithLogger].
+// Unlike with those options, New does not require [WithSecret] or [WithInsecure]; it logs a warning
+// if the port is unprotected.
 type Config struct {
-	// Members are the addresses of all nodes in the cluster, including this one, see [WithMembers].
-	// Empty: a single node.
+	// Members lists the addresses of all nodes, including this one, as for [WithMembers]. If it is
+	// empty, the cache is a single node.
 	Members []string
-	// LogLevel selects a logger that writes to standard error, and is its lowest level: trace, debug,
-	// info, warn, error or off. If Logger is set, LogLevel has no effect.
+	// LogLevel selects a logger that writes to standard error, and sets its level: trace, debug,
+	// info, warn, error or off. It is ignored if Logger is set.
 	LogLevel string
 	// Logger receives the log messages. For the default, see [WithLogger].
 	Logger hclog.Logger
@@ -65,57 +67,55 @@ func (c *Config) apply(s *config.Config) error {
 	return nil
 }
 
-// WithDataDir keeps the cache on disk as well. If all nodes stop or crash at the same time, the
-// cache then keeps every acknowledged write. Entries also expire while the nodes are down. Give a
-// data directory to all nodes or to none. Otherwise each node logs a warning, and
-// [Cluster.Problems] names a node without a directory. Each node needs its own directory, on a disk
-// of its own machine. New creates the directory if it does not exist.
+// WithDataDir persists the cache in dir, so that acknowledged writes survive even if all nodes stop
+// or crash together. Entries continue to expire while the nodes are down. Each node needs its own
+// directory on a local disk, which New creates if necessary. Set it on all nodes or on none;
+// [Cluster.Problems] reports a mix.
 //
-// Reads cost the same as without a data directory. A write returns after a majority of the voters
-// has written it to disk. Writes that arrive together share that wait. The directory needs up to
-// four times the memory budget: two snapshots, and a log of up to twice the budget. If writes outpace
-// the snapshots, they wait. Small budgets can need more: up to 512 KiB per partition if the budget is
-// below 32 MiB, and five times the size of a single write that exceeds a third of the budget.
+// Reads are unaffected. A write returns once a quorum has synced it to disk, and concurrent writes
+// share a sync. Close keeps the node in the cluster; [Cache.Leave] removes it and empties the
+// directory.
 //
-// With a data directory, Close keeps the node in the cluster. [Cache.Leave] removes the node from
-// the cluster and empties the directory.
+// # Disk usage
 //
-// # Damage
+// The directory needs up to four times the memory budget: two snapshots, and a log of up to twice
+// the budget. Writes are throttled if they outpace snapshots. Small budgets can need more: up to
+// 512 KiB per partition below 32 MiB, and five times the size of any single write that exceeds a
+// third of the budget.
 //
-// New checks the whole directory. If a file is damaged or missing, or comes from another node, New
-// returns an error that names the file. Remove the directory then. The node joins the cluster
-// again, and receives all entries from the other nodes. If only the newest snapshot is damaged, New
-// uses an older one and logs a warning. There is no older one while a snapshot is being written, or
-// after the node has had to free disk space.
+// # Corruption
 //
-// Never restore an old copy of the directory while other nodes run. The cluster could then lose
-// acknowledged writes, and imdgo cannot detect it.
+// New verifies the whole directory. If a file is corrupt, missing, or belongs to another node, the
+// error names it. Remove the directory, and the node rejoins and receives all entries from the
+// cluster. If only the newest snapshot is corrupt, New logs a warning and uses the previous one.
+// There is none while a snapshot is being written, or after the node has had to free disk space.
 //
-// If a running node finds damage, the node stops. Local reads then find nothing. Methods with an
-// error result return ErrClosed and the reason. The node also stops, within a second, if the
-// directory is deleted, moved or replaced. Close then returns an error as well.
+// Never restore a backup of the directory while other nodes are running. The cluster could lose
+// acknowledged writes, and imdgo cannot detect that.
 //
-// If only files of partitioned maps are damaged or missing, the node goes on, and receives these
-// entries from other nodes. If no other node has them, the partition begins again without entries.
+// A running node stops if it detects corruption, and within a second if the directory is deleted,
+// moved or replaced; in the latter case Close returns an error too. Local reads then miss, and
+// methods return [ErrClosed] with the cause. If only files of partitioned maps are affected, the
+// node keeps running and fetches their entries from other replicas. A partition without another
+// replica restarts empty.
 //
 // # Full disk
 //
-// If the disk is full, the node first frees its older snapshot and its log, and continues. If a new
-// snapshot still does not fit, Set and other writes on this node time out until there is space
-// again. On Linux, the node stops before the disk is completely full, so that the snapshot can still
-// be made smaller. As the leader, it then rejects writes that can enlarge a map until they time out.
-// It accepts Delete and linearizable reads while half a snapshot would fit, and Clear until the disk
-// is full. As a follower, it stops storing writes at half a snapshot. After that, a Clear reaches it
-// only with a snapshot, once further writes have made the leader compact its log.
+// On a full disk, the node frees its older snapshot and its log, and continues. If a new snapshot
+// still does not fit, writes on this node time out until there is space. A leader hands over its
+// leadership, and the other nodes continue. If the disk is too full to start an election or to
+// store a partition replica, the node stops; free some space, and restart it.
 //
-// If the node is the leader, another node takes over. The other nodes go on. If the disk is too
-// full to start an election, or to store a copy of a partition, the node stops. Free some space
-// then, and restart the node.
+// On Linux, the node keeps a reserve, so that the state can still be shrunk. A leader then rejects
+// writes that can grow a map until they time out, but accepts Delete and linearizable reads while
+// half a snapshot would fit, and Clear until the disk is full. A follower stops appending at half a
+// snapshot. After that, a Clear reaches it only in a snapshot, once the leader has compacted its
+// log.
 //
 // # Architectures
 //
-// If GOARCH is riscv64, loong64 or one of the mips architectures, New refuses a data directory,
-// because raft-boltdb does not support them.
+// On riscv64, loong64 and mips, New rejects a data directory, because raft-boltdb does not support
+// them.
 func WithDataDir(dir string) Option {
 	return option(func(s *config.Config) error {
 		if dir == "" {
@@ -130,8 +130,8 @@ func WithDataDir(dir string) Option {
 	})
 }
 
-// WithDefaultTTL sets the TTL of entries that this node writes, if neither the write nor the map
-// has a TTL. Default: 0, which means no deadline.
+// WithDefaultTTL sets the TTL of entries that this node writes if neither the write nor the map
+// specifies one. The default is 0, which means that they do not expire.
 func WithDefaultTTL(d time.Duration) Option {
 	return option(func(s *config.Config) error {
 		if d < 0 {
@@ -142,8 +142,8 @@ func WithDefaultTTL(d time.Duration) Option {
 	})
 }
 
-// WithTimeout sets the limit for calls without a context, and for calls whose context has no
-// deadline. Default: 10 s.
+// WithTimeout sets the timeout of calls that take no context, or whose context has no deadline. It
+// must be positive. The default is 10 s.
 func WithTimeout(d time.Duration) Option {
 	return option(func(s *config.Config) error {
 		if d <= 0 {
@@ -154,9 +154,9 @@ func WithTimeout(d time.Duration) Option {
 	})
 }
 
-// WithMaxValueSize sets the maximum size of an encoded value that this node writes, in bytes.
-// Default: 1 MiB. Maximum: 16 MiB. The smallest memory budget of all nodes may set a lower maximum,
-// see [Map.SetMany].
+// WithMaxValueSize limits the size of an encoded value that this node writes, in bytes. The default
+// is 1 MiB, and the maximum is 16 MiB. The smallest memory budget in the cluster may impose a lower
+// limit; see [Map.SetMany].
 func WithMaxValueSize(bytes int) Option {
 	return option(func(s *config.Config) error {
 		if bytes <= 0 || bytes > maxMaxValueSize {
@@ -167,11 +167,10 @@ func WithMaxValueSize(bytes int) Option {
 	})
 }
 
-// WithLogger sets the logger. Default: [slog.Default], even if the program calls [slog.SetDefault]
-// after New. Until the program sets a default logger, only warnings and errors are logged, by default
-// to standard error.
+// WithLogger sets the logger. The default is the current [slog.Default], even if the program calls
+// [slog.SetDefault] after New; until it does, only warnings and errors are logged.
 //
-// The Raft library logs at the level Debug, except for disk errors.
+// Messages of the Raft library are logged at level Debug, except for disk errors.
 func WithLogger(l *slog.Logger) Option {
 	return option(func(s *config.Config) error {
 		if l == nil {
@@ -182,14 +181,14 @@ func WithLogger(l *slog.Logger) Option {
 	})
 }
 
-// Network listens and dials for the cache. Addresses have the form host:port.
+// A Network provides the connections between nodes. Addresses have the form host:port.
 type Network interface {
 	Listen(addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// WithNetwork replaces TCP. It is for tests: package imdgotest has a Network with faults. On such a
-// network, the cache cannot find its own address. So also set WithBindAddr.
+// WithNetwork replaces TCP, for tests. Package imdgotest provides a Network with fault injection. A
+// node cannot detect its own address on such a network, so also set [WithBindAddr].
 func WithNetwork(n Network) Option {
 	return option(func(s *config.Config) error {
 		if n == nil {
@@ -200,16 +199,15 @@ func WithNetwork(n Network) Option {
 	})
 }
 
-// Clock is a source of time. Now returns the wall clock. Elapsed returns the time since an
-// arbitrary moment. It must never go back, and must go on while the machine is suspended. Both
+// A Clock is a source of time. Now returns the wall clock time. Elapsed returns the time since an
+// arbitrary point; it must be monotonic, and must advance while the machine is suspended. Both
 // methods must be cheap and safe for concurrent use.
 type Clock interface {
 	Now() time.Time
 	Elapsed() time.Duration
 }
 
-// WithClock replaces the clock of the machine. It is for tests: package imdgotest has a Clock that
-// can jump.
+// WithClock replaces the system clock, for tests. Package imdgotest provides a Clock that can jump.
 func WithClock(c Clock) Option {
 	return option(func(s *config.Config) error {
 		if c == nil {
@@ -220,31 +218,34 @@ func WithClock(c Clock) Option {
 	})
 }
 
-// WithMemoryPercent sets the memory budget as a percentage of the application's memory. The
-// application's memory is the smallest of GOMEMLIMIT, the memory limit of the process's cgroup, and
-// the memory of the machine. Default: 20. Minimum: more than 0. Maximum: 100.
+// WithMemoryPercent sets the memory budget to a percentage of the application's memory, which is
+// the smallest of GOMEMLIMIT, the cgroup's memory limit, and the machine's memory. It must be
+// greater than 0 and at most 100. The default is 20.
 //
-// The budget includes keys and values, the index, and decoded values. Without a data directory, it
-// also includes Raft's log. If a new entry does not fit, the cache evicts other entries in the same
-// step. All nodes evict the same entries. [EvictionPolicy] says which entries go first.
+// The budget covers keys, values, the index, decoded values, and, without a data directory, the
+// Raft log. A write that does not fit evicts other entries, the same ones on all nodes; see
+// [EvictionPolicy].
 //
-// All nodes use the smallest budget in the cluster. [Stats] names the node with that budget. The
-// cluster refuses a new node that would cut this budget by more than half. A node that sets its
-// budget with [WithMemoryBytes] can join anyway.
+// All nodes use the smallest budget in the cluster, and [Stats] names the node that has it. The
+// cluster rejects a new node that would more than halve the budget, unless that node uses
+// [WithMemoryBytes].
 //
-// The Go garbage collector needs memory beside the budget. With the default GOGC, the heap grows to
-// about twice the memory in use. If the budget is more than a third of the container's memory, set
-// GOMEMLIMIT to nine tenths of the container's limit. New logs a warning if the process could run
-// out of memory before the cache reaches its budget.
+// # Garbage collection
 //
-// If a node was disconnected for a long time, it receives a full copy from the leader. If there is
-// no room for both the copy and the old entries, the node drops the old entries first. Until the
-// transfer is complete, local reads on that node find nothing, and its writes and linearizable
-// reads wait. Exception: if the node is needed for a majority, it keeps its old entries. It then
-// needs up to twice its budget.
+// The garbage collector needs headroom beyond the budget: with the default GOGC, the heap grows to
+// about twice the live data. If the budget exceeds a third of the container's memory, set
+// GOMEMLIMIT to 90 % of the container's limit. New logs a warning if the process could run out of
+// memory before the cache reaches its budget.
+//
+// # Snapshots
+//
+// A node that has been disconnected for long receives a snapshot from the leader. If the snapshot
+// and the old entries do not both fit, the node drops the old entries first. Until the snapshot is
+// installed, its local reads miss, and its writes and linearizable reads block. A node that is
+// needed for the quorum keeps its old entries instead, and temporarily uses up to twice its budget.
 func WithMemoryPercent(percent float64) Option {
 	return option(func(s *config.Config) error {
-		if !(percent > 0 && percent <= 100) { // also refuses NaN
+		if !(percent > 0 && percent <= 100) { // also rejects NaN
 			return errs.Invalidf("memory budget of %v %%: it must be more than 0 and at most 100 %%", percent)
 		}
 		s.Memory.Percent = percent
@@ -252,8 +253,8 @@ func WithMemoryPercent(percent float64) Option {
 	})
 }
 
-// WithMemoryBytes sets the memory budget in bytes. Do not combine it with [WithMemoryPercent]. See
-// that option for what the budget covers. Minimum: 1 MiB.
+// WithMemoryBytes sets the memory budget in bytes, at least 1 MiB. It is an alternative to
+// [WithMemoryPercent], which describes the budget; New rejects a combination of the two.
 func WithMemoryBytes(bytes int64) Option {
 	return option(func(s *config.Config) error {
 		if bytes < config.MinMemory {
@@ -282,40 +283,42 @@ func newSettings(opts []Option) (*config.Config, error) {
 	return s, s.Validate()
 }
 
-// maxMaxValueSize is the largest value for [WithMaxValueSize], in bytes. A value is one entry of
-// Raft's log, and all other writes wait while it travels.
+// maxMaxValueSize is the upper bound for [WithMaxValueSize], in bytes. A value is a single log entry,
+// which delays all other writes while it is replicated.
 const maxMaxValueSize = 16 << 20
 
-// WithMembers sets the addresses of the nodes that form the cluster. Give the same list to all
-// nodes. An address is host or host:port, where the host is a name, an IPv4 address or an IPv6
-// address. Default port: 6701. New ignores empty addresses, and spaces around an address.
+// WithMembers sets the seeds: the addresses of the nodes that bootstrap the cluster. Pass the same
+// list to all nodes, which can then start in any order. An address is host or host:port, where host
+// is a name or an IP address and the port defaults to 6701. Empty addresses and surrounding spaces
+// are ignored.
 //
-// One address in the list can expand to several nodes. With "dns:host:port", every IP address of
-// the host is a node. Use this form for a headless service in Kubernetes. With "srv:name", every
-// target of the SRV record is a node. If a target's port is 0, imdgo uses 6701. Both forms need
-// [WithBootstrapQuorum]. imdgo looks up the names again while nodes are missing, and at least every 30 s. A
-// name need not resolve yet when New is called.
+// Without members, the cache is a single node, and opens no port unless [WithBindAddr] is set. New
+// logs a warning if the list is given but empty.
 //
-// imdgo merges all DNS answers of the last minute, because some name servers return only a few of
-// the addresses each time. If a look-up fails, the known addresses stay.
+// Each node finds itself in the list by its IP address, or by its host name if the names do not
+// resolve yet. If its listed address is not on a local interface, as behind NAT, also set
+// [WithAdvertiseAddr].
 //
-// Each node finds itself in the list by its IP address. If the names do not resolve yet, it looks
-// for its host name. If the node's listed address belongs to no network interface of the machine,
-// for example behind NAT, also set [WithAdvertiseAddr] to that address. The nodes can start in any
-// order, see [WithBootstrapQuorum].
+// # DNS discovery
 //
-// If you list three addresses or more, only the listed nodes can vote. Other nodes can join later:
-// give them the same list, and set [WithBindAddr] to their own addresses. These extra nodes hold
-// all entries, and can read and write. If they die, the majority is not affected. If you list only
-// one or two addresses, unlisted nodes can vote as well. With such a short list, or with DNS
-// discovery, a node waits 2.5 s before it creates a cluster, in case an existing cluster contacts
-// it.
+// "dns:host:port" stands for every IP address of host, as with a headless service in Kubernetes.
+// "srv:name" stands for every target of an SRV record, with port 6701 if a target's port is 0. Both
+// forms require [WithBootstrapQuorum].
 //
-// To edit the list of a running cluster, change one address per deployment. docs/configuration.md
-// says how, and how to move from a list to dns:.
+// The names need not resolve when New is called. They are resolved again while nodes are missing,
+// and at least every 30 s. The responses of the last minute are merged, because some DNS servers
+// return only a subset each time, and a failed lookup keeps the known addresses.
 //
-// Without members, the cache is a single node. It opens no port, unless [WithBindAddr] is set. If
-// the given list is empty, New logs a warning.
+// # Nodes outside the list
+//
+// Other nodes can join with the same list, and their own address in [WithBindAddr]. They hold all
+// entries, and can read and write. With three or more seeds, they never become voters, so losing
+// them does not affect the quorum. With one or two seeds, they can. With such a short list, or with
+// DNS discovery, a node waits 2.5 s before it bootstraps a cluster, in case an existing one
+// contacts it.
+//
+// To change the list of a running cluster, change one address per deployment. See
+// docs/configuration.md, which also describes the migration from a list to DNS discovery.
 func WithMembers(addrs ...string) Option {
 	return option(func(s *config.Config) error {
 		list, err := discovery.ParseList(addrs)
@@ -329,15 +332,12 @@ func WithMembers(addrs ...string) Option {
 	})
 }
 
-// WithBindAddr sets the address on which this node listens, as host:port. Default: this node's
-// address in the list of members. With different ports, several nodes can run on one machine.
+// WithBindAddr sets the host:port on which this node listens. The default is its address in
+// [WithMembers]. An empty host or 0.0.0.0 listens on all interfaces, and port 0 selects a free
+// port. Other nodes still dial the listed address.
 //
-// If the host is empty or 0.0.0.0, the node listens on all interfaces. Other nodes still connect to
-// the address that [WithMembers] lists for this node. If the port is 0, the node uses a free port.
-//
-// If you omit [WithMembers], the node starts a new cluster. Other nodes join by listing its
-// address. Before it creates the cluster, the node waits 2.5 s in case an existing cluster contacts
-// it. With port 0, no other node can know the address, and the node is ready at once.
+// Without WithMembers, the node bootstraps a new cluster, which others join by listing its address.
+// It first waits 2.5 s in case an existing cluster contacts it, unless the port is 0.
 func WithBindAddr(addr string) Option {
 	return option(func(s *config.Config) error {
 		s.Bind = cmp.Or(strings.TrimSpace(addr), s.Bind)
@@ -345,9 +345,9 @@ func WithBindAddr(addr string) Option {
 	})
 }
 
-// WithAdvertiseAddr sets the address that other nodes dial, as host:port. If this node is listed in
-// [WithMembers], addr must match its entry. Default: the address in the list, or else the bind
-// address.
+// WithAdvertiseAddr sets the host:port that other nodes dial. The default is this node's address in
+// [WithMembers], or else its bind address. If the node is listed in WithMembers, addr must match
+// its entry.
 func WithAdvertiseAddr(addr string) Option {
 	return option(func(s *config.Config) error {
 		addr = strings.TrimSpace(addr)
@@ -363,20 +363,18 @@ func WithAdvertiseAddr(addr string) Option {
 	})
 }
 
-// WithBootstrapQuorum sets the number of nodes that must agree before they form a new cluster. It is
-// required if an address in [WithMembers] starts with "dns:" or "srv:". Give the same number to all
-// nodes. By default, n is a majority of the listed members. If you list seven members or more, the
-// default is all but two. A cluster that has lost its majority also needs n nodes before it
-// resumes.
+// WithBootstrapQuorum sets how many nodes must agree to bootstrap a cluster, or to resume one that
+// has lost its quorum. It is required with DNS discovery; see [WithMembers]. With a static list,
+// the default is a majority of the list, or all but two if it has seven or more addresses. Use the
+// same value on all nodes.
 //
-// To choose n, find the largest number of nodes that might run before the cluster first forms. Use
-// more than half of that number. Otherwise two halves that cannot reach each other could form two
-// clusters. Example: with three replicas in Kubernetes, use 2. If a rolling update may start a
-// fourth pod before the first cluster exists, use 3.
+// Choose more than half of the largest number of nodes that can run before the cluster exists.
+// Otherwise a network partition could let both sides bootstrap, causing a split brain. For three
+// replicas in Kubernetes, use 2; if a rolling update can start a fourth pod before the cluster
+// exists, use 3.
 //
-// With DNS discovery, the voters are chosen from the nodes in the DNS answer. Other nodes, such as
-// jobs, normally do not vote. They become temporary voters while the cluster has fewer than n
-// voters.
+// With DNS discovery, voters are chosen from the nodes in the DNS response. Other nodes, such as
+// jobs, are promoted only temporarily, while there are fewer than n voters.
 func WithBootstrapQuorum(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 {
@@ -387,19 +385,17 @@ func WithBootstrapQuorum(n int) Option {
 	})
 }
 
-// Resolver looks up names. [*net.Resolver] implements it.
+// A Resolver looks up DNS names. [*net.Resolver] implements it.
 type Resolver interface {
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 	LookupSRV(ctx context.Context, service, proto, name string) (cname string, addrs []*net.SRV, err error)
 }
 
-// WithResolver replaces the system's resolver for the names in [WithMembers]. It is for tests, and
-// for a name server of your own. The nodes dial the IP addresses that r returns, also on a network
-// from [WithNetwork].
+// WithResolver replaces the system's resolver for the names in [WithMembers], for tests or a custom
+// DNS server. Nodes dial the IP addresses that r returns, even with [WithNetwork].
 //
-// If r also has the method LookupCNAME of [*net.Resolver], imdgo uses it to find the full names of
-// dns: members. The full names tell apart two services that have the same short name, for example
-// in staging and in production.
+// If r also has the LookupCNAME method of [*net.Resolver], it is used to fully qualify "dns:"
+// names, which distinguishes services with the same short name, such as staging and production.
 func WithResolver(r Resolver) Option {
 	return option(func(s *config.Config) error {
 		if r == nil {
@@ -410,17 +406,16 @@ func WithResolver(r Resolver) Option {
 	})
 }
 
-// WithMaxVoters sets the maximum number of nodes that have a vote. Default: 5. Minimum: 1. Use an
-// odd number, and the same one on all nodes. If the nodes disagree, the leader's setting applies.
+// WithMaxVoters limits the number of voters. The default is 5, and the minimum is 1. Use an odd
+// number, and the same one on all nodes; if they disagree, the leader's value applies.
 //
-// A write needs the answers of more than half of the voters. Further nodes have no vote, and do not
-// slow down writes. They hold all entries, and Get reads from their own memory. If [WithMembers]
-// lists three addresses or more, unlisted nodes never vote. If a voter leaves, or is unreachable for
-// two seconds, a non-voter replaces it. The leader prefers a node in the zone with the fewest voters,
-// see [WithZone].
+// A write needs a majority of the voters. Additional nodes are non-voters: they hold all entries
+// and read locally, but do not slow down writes. If a voter leaves, or is unreachable for two
+// seconds, the leader promotes an eligible non-voter (see [WithMembers]), preferably in the zone
+// with the fewest voters (see [WithZone]).
 //
-// Without data directories, even the surviving nodes lose their entries if a majority of the voters
-// crashes at once. [WithUncleanRecovery] keeps them.
+// Without data directories, all nodes lose their entries if a majority of the voters crashes at the
+// same time, unless [WithUncleanRecovery] is set.
 func WithMaxVoters(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 {
@@ -431,15 +426,14 @@ func WithMaxVoters(n int) Option {
 	})
 }
 
-// WithUncleanRecovery keeps the entries of the cache after more than half of the voters have crashed
-// without data directories. Set it on all nodes. The survivor with the newest entries takes over,
-// even if it has no vote, and the crashed nodes join it when they are back.
+// WithUncleanRecovery keeps the cache's entries after a majority of the voters has crashed without
+// data directories, at the risk of resurrecting overwritten and deleted entries. Without it, the
+// cluster restarts empty in that case. Do not use it if a deleted entry must stay deleted, such as
+// the session of a user who has logged out.
 //
-// The survivor may have missed recent writes, so old values and deleted entries can reappear. Do
-// not use this option if a removed entry must stay removed, for example the session of a user who
-// has logged out. The first start of a cluster takes 2.5 s with this option, because an empty node
-// waits in case a survivor contacts it. Without this option, the cache loses all entries if more
-// than half of the voters crash.
+// The survivor with the most recent state takes over, even if it is a non-voter and has missed
+// writes, and the crashed nodes rejoin it. Set the option on all nodes. It delays a cluster's first
+// start by 2.5 s, because an empty node waits in case a survivor contacts it.
 func WithUncleanRecovery() Option {
 	return option(func(s *config.Config) error {
 		s.Membership.KeepOld = true
@@ -447,21 +441,22 @@ func WithUncleanRecovery() Option {
 	})
 }
 
-// WithDeadMemberTimeout sets the time after which the leader removes a member that it cannot reach.
-// Default: 1 minute, with a data directory 15 minutes. 0 means never. If the nodes disagree, the
-// leader's setting applies.
+// WithDeadMemberTimeout sets how long a member may be unreachable before the leader removes it. The
+// default is 1 minute, or 15 minutes with a data directory; 0 means never. If the nodes disagree,
+// the leader's value applies.
 //
-// A dead voter is demoted within seconds if another member can replace it, regardless of this
-// timeout. Otherwise it counts as a missing voter until its removal. The leader removes one member at
-// a time, and only while it has a quorum. A removed node that comes back rejoins by itself.
+// Regardless of this timeout, a dead voter is demoted within seconds if another member can replace
+// it. Otherwise it counts as a missing voter until it is removed. The leader removes one member at
+// a time, and only while it has a quorum. A removed node that comes back rejoins automatically.
 //
-// The timeout also applies when half of the voters or more are missing, so that there is no leader.
-// After the timeout, the cluster stops waiting for the voters that [WithMembers] or DNS no longer
-// lists. Lists with only one or two addresses have stricter rules, see docs/guarantees.md.
+// # Without a quorum
 //
-// The entries survive if at least half of all voters are still running. Otherwise the cluster
-// starts again, empty, unless you have called [Cluster.Recover] before. With data directories, the
-// cluster never starts empty by itself, but waits for the voters or for Recover.
+// After the timeout, a cluster without a quorum stops waiting for voters that [WithMembers] or DNS
+// no longer lists. Lists of one or two addresses have stricter rules; see docs/guarantees.md.
+//
+// The entries survive if at least half of the voters are still running. Otherwise the cluster
+// restarts empty, unless [Cluster.Recover] was called first. With data directories, it never
+// restarts empty on its own, but waits for the voters or for Recover.
 func WithDeadMemberTimeout(d time.Duration) Option {
 	return option(func(s *config.Config) error {
 		if d < 0 {
@@ -472,20 +467,20 @@ func WithDeadMemberTimeout(d time.Duration) Option {
 	})
 }
 
-// WithClusterName sets the name of the cluster. Give the same name to all nodes. Nodes with
-// different names refuse each other, so that a node with the member list of another cluster cannot
-// join it by mistake. Both names then appear in a logged warning, and in the error of
-// [Cache.WaitReady]. Default: "default". Maximum: 64 characters. A name has visible ASCII characters,
-// and no spaces.
+// WithClusterName names the cluster. Nodes with different names reject each other, so a
+// misconfigured node cannot join the wrong cluster; both names then appear in a warning, and in the
+// error of [Cache.WaitReady]. A name is at most 64 printable ASCII characters, without spaces. The
+// default is "default".
 //
-// Nodes with the default name compare their lists of members. Two nodes connect only if their lists
-// overlap. The overlap must be more than half of the shorter list. Nodes with the same custom name
-// connect even if their lists differ. So do not give two services one name.
+// Nodes with the default name connect only if their lists of members overlap by more than half of
+// the shorter list. Nodes with the same custom name always connect, so never give two services the
+// same name.
 //
-// A data directory keeps the name of its cluster, and New refuses any other name. Only a cluster
-// with the default name can get a name later: restart its nodes one after the other with the new
-// name. Writes pause until a majority of the voters has the new name. Without data directories, the
-// cluster loses all entries by this change.
+// # Renaming
+//
+// A data directory records its cluster's name, and New rejects any other. Only a cluster with the
+// default name can be renamed, by a rolling restart. Writes pause until a majority of the voters
+// has the new name, and without data directories, all entries are lost.
 func WithClusterName(name string) Option {
 	return option(func(s *config.Config) error {
 		name = strings.TrimSpace(name)
@@ -497,33 +492,31 @@ func WithClusterName(name string) Option {
 	})
 }
 
-// WithSecret protects all connections between the nodes with a secret that only the nodes know. The
-// nodes check each other, and encrypt everything with TLS 1.3. There are no certificates to make or
-// to renew, and wrong clocks do no harm. Give the same secret to all nodes:
+// WithSecret authenticates and encrypts all connections between nodes with a shared secret, using
+// TLS 1.3. It needs no certificates, and does not depend on clocks. Pass the same secret to all
+// nodes:
 //
 //	imdgo.WithSecret(os.Getenv("CACHE_SECRET"))
 //
-// To make a secret, run: openssl rand -hex 32. Minimum: 32 characters, 8 of them different. Spaces
-// and line breaks around a secret do not count. Everybody who has the secret can read and change
-// the cache, so each cluster needs a secret of its own.
+// Generate one with "openssl rand -hex 32". It must have at least 32 characters, 8 of them
+// distinct; surrounding white space is ignored. Anyone who knows it can read and modify the cache,
+// so use a separate secret for each cluster. [WithTLS] is the alternative for organizations with a
+// CA; do not combine them.
 //
-// Without members, the secret can be empty: a laptop needs none. If the node has members, an empty
-// secret is an error, so that a missing environment variable cannot leave the port unprotected.
+// An empty secret is allowed without members, as in development. With members it is an error, so
+// that an unset environment variable cannot leave the port open.
 //
-// # Replacing the secret
+// # Rotation
 //
-// Two nodes accept each other if they have a secret in common. To replace a secret, restart the
-// nodes one after the other with WithSecret(new, old), and then again with WithSecret(new). If at
-// least one secret is set, empty secrets are ignored, so your program can always pass
-// os.Getenv("CACHE_OLD_SECRET").
+// Two nodes accept each other if they share any secret. To rotate, do a rolling restart with
+// WithSecret(new, old), and another with WithSecret(new). Empty secrets are ignored if one is set,
+// so a program can always pass os.Getenv("CACHE_OLD_SECRET") as well.
 //
-// # Refused nodes
+// # Rejected connections
 //
-// If two nodes have no secret in common, both log a warning with the address of the other one, at
-// most once a minute, and the error of [Cache.WaitReady] has the reason. [Stats] counts these
-// connections. A node with a secret and a node without one refuse each other as well.
-//
-// If your organisation has a CA, you can use [WithTLS] instead. Do not combine the two options.
+// Nodes that share no secret reject each other, as do a node with a secret and one without. Both
+// log the peer's address, at most once a minute. The error of [Cache.WaitReady] gives the reason,
+// and [Stats] counts the connections.
 func WithSecret(secrets ...string) Option {
 	var given []string
 	for _, secret := range secrets {
@@ -531,8 +524,7 @@ func WithSecret(secrets ...string) Option {
 			given = append(given, secret)
 		}
 	}
-	// A secret takes 50 ms of processor time. Tests with several nodes in one process need it only
-	// once.
+	// Deriving a key takes 50 ms of CPU time, so nodes in one process share the result.
 	derived := sync.OnceValues(func() (*transport.TLS, error) { return transport.NewSecret(given...) })
 	return option(func(s *config.Config) error {
 		if s.Protection.EmptySecret = len(given) == 0; s.Protection.EmptySecret {
@@ -546,39 +538,39 @@ func WithSecret(secrets ...string) Option {
 	})
 }
 
-// WithInsecure turns off encryption and authentication. Anyone who reaches the port can then read and
-// change the cache. Use it only if your network keeps all other programs away from the port.
+// WithInsecure disables both encryption and authentication, so anyone who can reach the port can
+// read and modify the cache. Use it only on a network that isolates the port from all other
+// programs.
 func WithInsecure() Option {
 	return option(func(s *config.Config) error { return s.Protection.Choose("WithInsecure", nil) })
 }
 
-// WithTLS protects all connections between the nodes with TLS 1.3. Each node shows its certificate,
-// and refuses nodes without a valid one. Use WithTLS on all nodes: a node with TLS and a node
-// without TLS refuse each other. [WithSecret] gives the same protection without certificates.
+// WithTLS authenticates and encrypts all connections between nodes with mutual TLS 1.3. Set it on
+// all nodes: a node with TLS and one without reject each other. [WithSecret] offers the same
+// protection without certificates.
 //
-// The configuration needs two fields. RootCAs has the CA that signs the certificates of the nodes.
-// Certificates has the certificate of this node. New copies the configuration. New rejects a
-// configuration that does not verify other nodes, such as one with InsecureSkipVerify.
+// c must set RootCAs to the CA that signs the nodes' certificates, and Certificates to this node's
+// certificate. New copies c, and rejects a configuration that does not verify peers, such as one
+// with InsecureSkipVerify.
 //
 // # Names
 //
-// The certificate of a node must be valid for the name of the node. If ServerName is set, all nodes
-// have that name. Otherwise the name is the node's host in the list of members. If a node is not in
-// the list, its name is the host of its advertised address, see [WithAdvertiseAddr].
+// A node's certificate must be valid for its name. That is ServerName if set, and otherwise the
+// node's host in the list of members, or the host of [WithAdvertiseAddr] if it is not listed.
 //
-// Set ClientCAs if a different CA signs the client certificates of the nodes. Default: RootCAs.
-// imdgo does not check the names in the certificates of such a client CA.
+// Set ClientCAs if another CA signs the nodes' client certificates. The names in those certificates
+// are not checked.
 //
-// # Replacing certificates without a restart
+// # Rotation
 //
-// GetCertificate and GetClientCertificate return the certificate for each new connection. Set both:
-// nodes dial each other in both directions. GetConfigForClient works as well.
+// To replace certificates without a restart, set both GetCertificate and GetClientCertificate,
+// because nodes dial each other in both directions. They are called for each new connection.
+// GetConfigForClient is also supported.
 //
-// # Refused nodes
+// # Rejected connections
 //
-// If a connection fails because of TLS, this node logs the reason, at most once a second for each
-// address. [Stats] counts these connections. docs/security.md shows how to make and replace
-// certificates.
+// A failed handshake is logged at most once a second per address, and counted in [Stats]. See
+// docs/security.md for how to create and rotate certificates.
 func WithTLS(c *tls.Config) Option {
 	return option(func(s *config.Config) error {
 		secure, err := transport.NewTLS(c)
@@ -589,13 +581,13 @@ func WithTLS(c *tls.Config) Option {
 	})
 }
 
-// WithReplicationFactor sets the number of copies of each partition of the partitioned maps. Default: 2.
-// Minimum: 1. Maximum: 5. Set the same value on all nodes. The first node that uses a partitioned
-// map fixes the value for the life of the cluster.
+// WithReplicationFactor sets the number of replicas of each partition, from 1 to 5. The default is
+// 2. Use the same value on all nodes: the first node to use a partitioned map fixes it for the
+// cluster's lifetime.
 //
-// With two copies, an acknowledged write survives the death of any node. With three, it survives
-// even if a second node dies before the lost copy is rebuilt. With one copy, the death of a node
-// loses its partitions.
+// With two replicas, an acknowledged write survives the loss of any node. With three, it also
+// survives the loss of a second node before the first replica is rebuilt. With one, a node's
+// partitions are lost with it.
 func WithReplicationFactor(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 || n > partition.MaxCopies {
@@ -606,14 +598,13 @@ func WithReplicationFactor(n int) Option {
 	})
 }
 
-// WithPartitionCount sets the number of partitions of the partitioned maps. Default: 8, or 32 if the
-// cluster has eight nodes or more when it first uses a partitioned map. Minimum: 8. Maximum: 32.
-// Set the same value on all nodes. The first node that uses a partitioned map fixes the value for
-// the life of the cluster.
+// WithPartitionCount sets the number of partitions, from 8 to 32. The default is 8, or 32 if the
+// cluster has at least eight nodes when it first uses a partitioned map. Use the same value on all
+// nodes: the first node to use a partitioned map fixes it for the cluster's lifetime.
 //
-// Set 32 if the cluster begins small, and may grow beyond eight nodes. A node holds only whole
-// copies, so 8 partitions with two copies can use the memory of at most 16 nodes. With more
-// partitions, a write costs more processor time.
+// Choose 32 if the cluster starts small and may grow beyond eight nodes. A node holds only whole
+// replicas, so 8 partitions with two replicas can use at most 16 nodes. More partitions cost more
+// CPU time per write.
 func WithPartitionCount(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < partition.Fewest || n > partition.Most {
@@ -625,10 +616,12 @@ func WithPartitionCount(n int) Option {
 	})
 }
 
-// WithPartitionedMemoryPercent sets the share of this node's memory budget for partitioned maps, in
-// percent. Default: 50. It takes effect when the cluster first uses a partitioned map. From then
-// on, the maps of [OpenMap] have less memory, so they may evict entries. Until then, they have the
-// whole budget. With 100, the replicated maps keep 1 MiB.
+// WithPartitionedMemoryPercent sets the percentage of this node's memory budget that is reserved
+// for partitioned maps. It must be greater than 0 and at most 100. The default is 50; at 100,
+// replicated maps still keep 1 MiB.
+//
+// The reservation takes effect when the cluster first uses a partitioned map. Until then,
+// replicated maps have the whole budget, so they may evict entries at that point.
 func WithPartitionedMemoryPercent(percent float64) Option {
 	return option(func(s *config.Config) error {
 		if !(percent > 0 && percent <= 100) || math.IsNaN(percent) {
@@ -639,14 +632,13 @@ func WithPartitionedMemoryPercent(percent float64) Option {
 	})
 }
 
-// WithZone names the place of this node, for example its availability zone. Default: all nodes are
-// in one zone. Maximum: 64 bytes.
+// WithZone sets this node's failure domain, such as its availability zone. The name is at most 64
+// bytes long. By default, all nodes are in one zone.
 //
-// imdgo spreads the voters over as many zones as possible, see [WithMaxVoters]. With nodes in three
-// zones, writes go on after the loss of one. imdgo also puts the copies of a partition into
-// different zones, as long as that keeps the nodes evenly loaded. Partitioned maps survive the
-// outage of a zone under two conditions: all zones have equally many nodes, and there are at least
-// as many zones as copies.
+// Voters are spread over as many zones as possible, so with three zones, writes survive the loss of
+// one. The replicas of a partition are placed in different zones, as far as that keeps the load
+// balanced. Partitioned maps survive the loss of a zone if all zones have the same number of nodes,
+// and there are at least as many zones as replicas.
 func WithZone(name string) Option {
 	return option(func(s *config.Config) error {
 		if len(name) > maxZone {
