@@ -7,16 +7,16 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// Cluster returns the API for inspecting and managing the whole cluster. Package admin serves it
-// over HTTP.
-func (c *Cache) Cluster() *Cluster { return &Cluster{c} }
-
 // Cluster is an operator's view of all nodes. It is safe for concurrent use.
 //
 // Methods without a context report what this node knows, and do not contact other nodes. Their
 // results belong to the caller. Methods that take a member accept its NodeID, its name in the
 // console, its address, or its host, which must match exactly one member.
 type Cluster struct{ cache *Cache }
+
+// Cluster returns the API for inspecting and managing the whole cluster. Package admin serves it
+// over HTTP.
+func (c *Cache) Cluster() *Cluster { return &Cluster{c} }
 
 // Members returns all members, including unreachable ones. The result is empty until this node
 // belongs to a cluster.
@@ -28,33 +28,11 @@ func (c *Cluster) Members() []monitor.Member {
 	return c.cache.status.Members()
 }
 
-// Recover makes this node the leader of a new cluster, with its own data, after the quorum has been
-// lost. It returns when the node accepts writes again. Acknowledged writes that had not reached
-// this node are lost. Call it on one node only.
-//
-// Recover is rarely needed, because a cluster heals when the missing nodes restart. Call it if
-// their machines are permanently gone. It also prevents data loss if a majority of the voters has
-// crashed without data directories, which empties the cache when they restart: call it before
-// restarting them. [Stats] reports whether the quorum is lost, and [Cluster.Members] which nodes
-// are missing. With a data directory, Recover also works after a restart.
-//
-// Recover returns [ErrRejected] and changes nothing if the cluster still has a quorum, or if a
-// reachable node has newer data. In the latter case the error names that node; call Recover there.
-//
-// # Effects
-//
-// Reachable nodes join the new cluster, discard their own data, and receive this node's replicated
-// maps. The missing nodes do the same when they return. A partition survives if a reachable node
-// holds a replica, and otherwise restarts empty. A [Bookmark] of the previous cluster is no longer
-// valid.
-//
-// # Split brain
-//
-// If the missing nodes were only partitioned away and still form a quorum, there are now two
-// clusters. Both log an error, and they do not merge. Call [Cache.Leave] on every node of one of
-// them, and restart those nodes.
-func (c *Cluster) Recover(ctx context.Context) (err error) {
-	return c.cache.manager.Recover(ctx)
+// Problems returns everything that is wrong with the cluster, and nothing if it is healthy. Severe
+// problems come first, then warnings, and last the data losses of the past hour, which are also
+// warnings. Problems of other nodes are at most 2 s old.
+func (c *Cluster) Problems() []monitor.Problem {
+	return c.cache.status.Problems()
 }
 
 // Events yields the events whose Seq is greater than after, in the order in which they reached this
@@ -68,10 +46,22 @@ func (c *Cluster) Events(ctx context.Context, after uint64) iter.Seq[monitor.Eve
 	return c.cache.status.Events(ctx, after)
 }
 
+// Metrics returns all metrics of this node. It holds locks only briefly.
+func (c *Cluster) Metrics() []monitor.Metric {
+	return c.cache.status.Metrics()
+}
+
 // Maps returns all maps, sorted by name. A map exists from its first write. Statistics from other
 // nodes are at most 2 s old.
 func (c *Cluster) Maps() []monitor.Map {
 	return c.cache.status.Maps()
+}
+
+// Partitions returns the partitions that hold the partitioned maps. The result is empty until a
+// node has used a partitioned map. The data is the leader's, and at most 2 s old while there is a
+// leader.
+func (c *Cluster) Partitions() []monitor.Partition {
+	return c.cache.status.Partitions()
 }
 
 // Configure changes a map's [TTL], [MaxEntries], [MaxBytes] or [EvictionPolicy] on all nodes, and
@@ -91,25 +81,6 @@ func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption)
 // Map.
 func (c *Cluster) Drop(ctx context.Context, name string) (err error) {
 	return c.cache.manager.Drop(ctx, name)
-}
-
-// Metrics returns all metrics of this node. It holds locks only briefly.
-func (c *Cluster) Metrics() []monitor.Metric {
-	return c.cache.status.Metrics()
-}
-
-// Partitions returns the partitions that hold the partitioned maps. The result is empty until a
-// node has used a partitioned map. The data is the leader's, and at most 2 s old while there is a
-// leader.
-func (c *Cluster) Partitions() []monitor.Partition {
-	return c.cache.status.Partitions()
-}
-
-// Problems returns everything that is wrong with the cluster, and nothing if it is healthy. Severe
-// problems come first, then warnings, and last the data losses of the past hour, which are also
-// warnings. Problems of other nodes are at most 2 s old.
-func (c *Cluster) Problems() []monitor.Problem {
-	return c.cache.status.Problems()
 }
 
 // TransferLeadership makes the member to the leader, or, if to is empty, the voter with the most
@@ -147,6 +118,35 @@ func (c *Cluster) Drain(ctx context.Context, member string) error {
 // is no such member, or if the member is still reachable.
 func (c *Cluster) Remove(ctx context.Context, member string) error {
 	return c.cache.manager.Remove(ctx, member)
+}
+
+// Recover makes this node the leader of a new cluster, with its own data, after the quorum has been
+// lost. It returns when the node accepts writes again. Acknowledged writes that had not reached
+// this node are lost. Call it on one node only.
+//
+// Recover is rarely needed, because a cluster heals when the missing nodes restart. Call it if
+// their machines are permanently gone. It also prevents data loss if a majority of the voters has
+// crashed without data directories, which empties the cache when they restart: call it before
+// restarting them. [Stats] reports whether the quorum is lost, and [Cluster.Members] which nodes
+// are missing. With a data directory, Recover also works after a restart.
+//
+// Recover returns [ErrRejected] and changes nothing if the cluster still has a quorum, or if a
+// reachable node has newer data. In the latter case the error names that node; call Recover there.
+//
+// # Effects
+//
+// Reachable nodes join the new cluster, discard their own data, and receive this node's replicated
+// maps. The missing nodes do the same when they return. A partition survives if a reachable node
+// holds a replica, and otherwise restarts empty. A [Bookmark] of the previous cluster is no longer
+// valid.
+//
+// # Split brain
+//
+// If the missing nodes were only partitioned away and still form a quorum, there are now two
+// clusters. Both log an error, and they do not merge. Call [Cache.Leave] on every node of one of
+// them, and restart those nodes.
+func (c *Cluster) Recover(ctx context.Context) (err error) {
+	return c.cache.manager.Recover(ctx)
 }
 
 // Verify checks that all reachable replicas hold the same entries, and returns their hashes. The

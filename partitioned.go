@@ -10,6 +10,23 @@ import (
 	"github.com/inelpandzic/imdgo/internal/loader"
 )
 
+// A PartitionedMap is a typed map whose entries are spread over the nodes, so its capacity grows
+// with the cluster, and any call may take a network round trip. Each entry has two replicas by
+// default; see [WithReplicationFactor]. It is safe for concurrent use.
+//
+// Options, errors, and the types of keys and values are as for [Map]. The two kinds of maps cannot
+// share a name: calls return [ErrMapMismatch], except for GetOrLoad, which returns the loaded value
+// without storing it.
+//
+// A node always reads its own writes, and its reads are monotonic. Other nodes may miss a write for
+// a few milliseconds; see [PartitionedMap.Get]. If all replicas of a partition are lost together,
+// its entries disappear as if they had been evicted; see [Cluster.Partitions].
+type PartitionedMap[K Key, V any] struct {
+	typed  kv.Typed[K, V]
+	loader loader.Typed[K, V]
+	kv     *kv.Partitioned
+}
+
 // PartitionKeyer is an optional interface for key types. Keys with the same PartitionKey are stored
 // in the same partition, so a SetMany of them is atomic. Keep each such group small, because it
 // must fit on one node.
@@ -30,39 +47,6 @@ func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) 
 	return &PartitionedMap[K, V]{kv.NewTyped[K, V](&m.Map), loader.New[K, V](&m.Map, c.loads), m}, nil
 }
 
-// GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls
-// load, and stores and returns the result. See [Map.GetOrLoad] for the details.
-//
-// If no replica of the partition responds, GetOrLoad calls load after at most one second, or after
-// four if another node was already loading the value.
-func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
-	opts ...WriteOption) (V, error) {
-	return m.loader.Read(ctx, key, load, writeOptions(opts))
-}
-
-// GetOrLoadMany is like [Map.GetOrLoadMany], with the timeouts of [PartitionedMap.GetOrLoad].
-func (m *PartitionedMap[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
-	load func(ctx context.Context, missing []K) (map[K]V, error), opts ...WriteOption) (map[K]V, error) {
-	return m.loader.ReadMany(ctx, keys, load, writeOptions(opts))
-}
-
-// A PartitionedMap is a typed map whose entries are spread over the nodes, so its capacity grows
-// with the cluster, and any call may take a network round trip. Each entry has two replicas by
-// default; see [WithReplicationFactor]. It is safe for concurrent use.
-//
-// Options, errors, and the types of keys and values are as for [Map]. The two kinds of maps cannot
-// share a name: calls return [ErrMapMismatch], except for GetOrLoad, which returns the loaded value
-// without storing it.
-//
-// A node always reads its own writes, and its reads are monotonic. Other nodes may miss a write for
-// a few milliseconds; see [PartitionedMap.Get]. If all replicas of a partition are lost together,
-// its entries disappear as if they had been evicted; see [Cluster.Partitions].
-type PartitionedMap[K Key, V any] struct {
-	typed  kv.Typed[K, V]
-	loader loader.Typed[K, V]
-	kv     *kv.Partitioned
-}
-
 // Get returns the value under key, from this node's replica if it holds one, and otherwise from
 // another node. It returns [ErrNotFound] if there is no entry, and [ErrMapMismatch] if V cannot
 // hold the value. Callers on this node may share the value, and must not modify it, unless it is a
@@ -73,6 +57,17 @@ type PartitionedMap[K Key, V any] struct {
 func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
 	v, _, err := m.typed.Read(ctx, key, kv.Eventual)
 	return v, m.kv.Wrap("getting", err)
+}
+
+// GetMany is [PartitionedMap.Get] for several keys, with one request per node. The result omits
+// missing keys, and values that V cannot hold. It is not a snapshot: it may contain only part of a
+// concurrent SetMany.
+func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
+	values, _, err := m.typed.ReadMany(ctx, keys)
+	if err != nil {
+		return nil, m.kv.Wrap("getting many", err)
+	}
+	return values, nil
 }
 
 // GetEntry is like [Map.GetEntry], except that an [Eventual] read contacts another node if this one
@@ -88,23 +83,6 @@ func (m *PartitionedMap[K, V]) TTL(ctx context.Context, key K) (left time.Durati
 	return m.kv.TTL(ctx, m.typed.Key(key))
 }
 
-// GetMany is [PartitionedMap.Get] for several keys, with one request per node. The result omits
-// missing keys, and values that V cannot hold. It is not a snapshot: it may contain only part of a
-// concurrent SetMany.
-func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
-	values, _, err := m.typed.ReadMany(ctx, keys)
-	if err != nil {
-		return nil, m.kv.Wrap("getting many", err)
-	}
-	return values, nil
-}
-
-// Len returns the number of entries, by querying one replica of each partition. An expired entry is
-// counted until it is removed, which takes about a second.
-func (m *PartitionedMap[K, V]) Len(ctx context.Context) (n int, err error) {
-	return m.kv.Len(ctx)
-}
-
 // All returns an iterator over the entries, one partition at a time, in no particular order. An
 // error is yielded with an empty Item, and ends the iteration.
 //
@@ -112,6 +90,12 @@ func (m *PartitionedMap[K, V]) Len(ctx context.Context) (n int, err error) {
 // An entry that is added or removed during the iteration may be skipped.
 func (m *PartitionedMap[K, V]) All(ctx context.Context) iter.Seq2[Item[K, V], error] {
 	return items(&m.typed, m.kv.All(ctx))
+}
+
+// Len returns the number of entries, by querying one replica of each partition. An expired entry is
+// counted until it is removed, which takes about a second.
+func (m *PartitionedMap[K, V]) Len(ctx context.Context) (n int, err error) {
+	return m.kv.Len(ctx)
 }
 
 // Set stores a value under key, replacing the previous value and its TTL. When Set returns nil, a
@@ -166,6 +150,22 @@ func (m *PartitionedMap[K, V]) Persist(ctx context.Context, key K) (found bool, 
 // [*PartialError].
 func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
 	return partial[K](m.kv.Clear(ctx))
+}
+
+// GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls
+// load, and stores and returns the result. See [Map.GetOrLoad] for the details.
+//
+// If no replica of the partition responds, GetOrLoad calls load after at most one second, or after
+// four if another node was already loading the value.
+func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
+	opts ...WriteOption) (V, error) {
+	return m.loader.Read(ctx, key, load, writeOptions(opts))
+}
+
+// GetOrLoadMany is like [Map.GetOrLoadMany], with the timeouts of [PartitionedMap.GetOrLoad].
+func (m *PartitionedMap[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
+	load func(ctx context.Context, missing []K) (map[K]V, error), opts ...WriteOption) (map[K]V, error) {
+	return m.loader.ReadMany(ctx, keys, load, writeOptions(opts))
 }
 
 // Update atomically replaces the value under key with the result of change. See [Map.Update].
