@@ -72,14 +72,14 @@ func (c *Cluster) Partitions() []monitor.Partition {
 // Configure returns [ErrNotFound] if there is no such map. It returns [ErrInvalid] for a
 // [Consistency], [MaxStaleness], [MaxIdle] or [RefreshAfter], which each process passes to
 // [OpenMap].
-func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) (err error) {
+func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) error {
 	return c.cache.manager.Configure(ctx, name, mapOptions(opts))
 }
 
 // Drop removes a map and its options from all nodes, and frees its memory. Dropping a missing map
 // is not an error. A later write through an open [Map] recreates the map with the options of that
 // Map.
-func (c *Cluster) Drop(ctx context.Context, name string) (err error) {
+func (c *Cluster) Drop(ctx context.Context, name string) error {
 	return c.cache.manager.Drop(ctx, name)
 }
 
@@ -145,7 +145,7 @@ func (c *Cluster) Remove(ctx context.Context, member string) error {
 // If the missing nodes were only partitioned away and still form a quorum, there are now two
 // clusters. Both log an error, and they do not merge. Call [Cache.Leave] on every node of one of
 // them, and restart those nodes.
-func (c *Cluster) Recover(ctx context.Context) (err error) {
+func (c *Cluster) Recover(ctx context.Context) error {
 	return c.cache.manager.Recover(ctx)
 }
 

@@ -75,10 +75,10 @@ func (c *Cache) Bookmark() Bookmark {
 // String encodes the bookmark for [ParseBookmark]. The result consists of letters, digits, hyphens
 // and underscores, so it is safe in an HTTP header or a cookie. It is at most 40 bytes long, or 400
 // if the cluster has partitioned maps.
-func (t Bookmark) String() string {
-	text := fmt.Sprintf("%016x-%d", t.at.Cluster, t.at.Index)
-	if t.at.Parts != "" {
-		text += "-" + base64.RawURLEncoding.EncodeToString([]byte(t.at.Parts))
+func (b Bookmark) String() string {
+	text := fmt.Sprintf("%016x-%d", b.at.Cluster, b.at.Index)
+	if b.at.Parts != "" {
+		text += "-" + base64.RawURLEncoding.EncodeToString([]byte(b.at.Parts))
 	}
 	return text
 }
@@ -86,26 +86,26 @@ func (t Bookmark) String() string {
 // ParseBookmark decodes the result of [Bookmark.String]. For any other input, it returns
 // [ErrInvalid].
 func ParseBookmark(s string) (Bookmark, error) {
-	var t Bookmark
+	var b Bookmark
 	if len(s) > maxBookmark {
-		return t, errs.Invalidf("token of %d bytes, the maximum is %d: %q…", len(s), maxBookmark, s[:40])
+		return b, errs.Invalidf("bookmark of %d bytes, the maximum is %d: %q…", len(s), maxBookmark, s[:40])
 	}
-	_, err := fmt.Sscanf(s, "%016x-%d", &t.at.Cluster, &t.at.Index)
+	_, err := fmt.Sscanf(s, "%016x-%d", &b.at.Cluster, &b.at.Index)
 	if _, rest, _ := strings.Cut(s, "-"); err == nil {
 		_, parts, _ := strings.Cut(rest, "-")
-		var b []byte
-		b, err = base64.RawURLEncoding.DecodeString(parts)
-		t.at.Parts = node.Parts(b)
+		var decoded []byte
+		decoded, err = base64.RawURLEncoding.DecodeString(parts)
+		b.at.Parts = node.Parts(decoded)
 	}
-	if err != nil || t.String() != s {
-		return Bookmark{}, errs.Invalidf("%q is not a token", strings.ToValidUTF8(s, "?"))
+	if err != nil || b.String() != s {
+		return Bookmark{}, errs.Invalidf("%q is not a bookmark", strings.ToValidUTF8(s, "?"))
 	}
-	return t, nil
+	return b, nil
 }
 
 // After returns a [ReadOption] that makes a read wait until it can see everything that the bookmark
 // covers.
-func After(t Bookmark) ReadOption { return after{t} }
+func After(b Bookmark) ReadOption { return after{b} }
 
 // maxBookmark is the maximum length of an encoded bookmark: 16 digits, a hyphen, 20 digits, and the
 // positions in 32 partitions.
@@ -118,7 +118,7 @@ func (a after) applyRead(s *node.Guarantee) error {
 		return nil
 	}
 	if s.After != (node.Position{}) && s.After.Cluster != a.at.Cluster {
-		return errs.Invalidf("the tokens %v and %v belong to different clusters", Bookmark{s.After}, a.Bookmark)
+		return errs.Invalidf("the bookmarks %v and %v belong to different clusters", Bookmark{s.After}, a.Bookmark)
 	}
 	s.After = node.Position{
 		Cluster: a.at.Cluster,

@@ -150,7 +150,7 @@ func ExampleCache_Count() {
 	// Output: 2
 }
 
-// A startup probe asks Ready with a short deadline.
+// A startup probe calls WaitReady with a short deadline.
 func ExampleCache_WaitReady() {
 	cache := newCache()
 	defer cache.Close()

@@ -22,8 +22,8 @@ type option func(*config.Config) error
 
 func (o option) apply(s *config.Config) error { return o(s) }
 
-// newSettings applies the options to the defaults.
-func newSettings(opts []Option) (*config.Config, error) {
+// newConfig applies the options to the defaults.
+func newConfig(opts []Option) (*config.Config, error) {
 	s := config.Default()
 	for _, o := range opts {
 		if o == nil {

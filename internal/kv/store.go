@@ -34,6 +34,13 @@ type Store struct {
 	Reminders  reminders
 }
 
+// NewStore returns a store without a node. The caller must call Start.
+func NewStore(s *config.Config) *Store {
+	c := &Store{Config: s}
+	c.Background = newBackground(c.Fail)
+	return c
+}
+
 // Start starts the node. After an error, the listener is closed.
 func (c *Store) Start(cfg node.Config) (err error) {
 	c.Log = cfg.Logger
@@ -67,11 +74,29 @@ func (c *Store) Readable() (err error) {
 	return errs.Wrap("checking local reads", "", cmp.Or(c.Node.Readable(), c.Node.InService()))
 }
 
-func (c *Store) WaitForLoads() {
+// Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.
+func (c *Store) Close(stopObservers func()) error {
+	c.Closed.Store(true)
+	return errs.Wrap("closing", "", c.shutDown(stopObservers, c.Node.Close))
+}
+
+// Leave is like Close, but also removes the node from its cluster.
+func (c *Store) Leave(ctx context.Context, stopObservers func()) error {
+	if c.Closed.Swap(true) {
+		return errs.Wrap("leaving", "", errs.ErrClosed)
+	}
+	return errs.Wrap("leaving", "", c.shutDown(stopObservers, func() error { return c.Node.Leave(ctx) }))
+}
+
+func (c *Store) shutDown(stopObservers func(), stopNode func() error) error {
+	c.Background.End()
+	stopObservers()
+	err := stopNode()
 	if !c.Background.finished() {
 		c.Log.Warn("closed the cache although a function that was passed to GetOrLoad or Update still runs",
 			"event", "callback_still_running")
 	}
+	return err
 }
 
 // Fail stops the node after a panic in this package.
@@ -107,13 +132,6 @@ func (c *Store) Bound(ctx context.Context) (context.Context, context.CancelFunc)
 		return ctx, func() {}
 	}
 	return context.WithTimeout(ctx, c.Config.Timeout)
-}
-
-// NewStore returns a store without a node. The caller must call start.
-func NewStore(s *config.Config) *Store {
-	c := &Store{Config: s}
-	c.Background = newBackground(c.Fail)
-	return c
 }
 
 func ignoreClosed(err error) error {

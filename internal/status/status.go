@@ -83,6 +83,9 @@ func (c *Status) Run() {
 	c.Reports.Run(c.Node)
 }
 
+// Stop stops collecting.
+func (c *Status) Stop() { c.Reports.Close() }
+
 // Stats returns the figures of this moment.
 func (c *Status) Stats() Stats {
 	defer panics.Catch(c.Fail)

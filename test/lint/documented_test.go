@@ -30,7 +30,8 @@ func parsed(t *testing.T, p *pkg) (*token.FileSet, []*ast.File) {
 	return fset, files
 }
 
-// TestEveryMethodHasAnExample checks the public methods and constructors of Cache, Cluster and Map.
+// TestEveryMethodHasAnExample checks the public methods and constructors of Cache, Cluster and both
+// kinds of maps.
 func TestEveryMethodHasAnExample(t *testing.T) {
 	_, ours := listed(t)
 	fset, files := parsed(t, ours["."])
@@ -53,7 +54,7 @@ func TestEveryMethodHasAnExample(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, typ := range d.Types {
-		if !slices.Contains([]string{"Cache", "Cluster", "Map"}, typ.Name) {
+		if !slices.Contains([]string{"Cache", "Cluster", "Map", "PartitionedMap"}, typ.Name) {
 			continue
 		}
 		for _, m := range append(typ.Methods, typ.Funcs...) {
