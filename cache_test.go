@@ -614,18 +614,18 @@ func getAllocatesNothing[K imdgo.Key](t *testing.T, c *imdgo.Cache, key K) {
 	}
 }
 
-func TestTextsThatAreNoTokens(t *testing.T) {
+func TestTextsThatAreNoBookmarks(t *testing.T) {
 	for _, text := range []string{"", "x", "1-2", "0123456789abcdef", "0123456789abcdef-", "0123456789ABCDEF-1",
 		"0123456789abcdef-+1",
 		"0123456789abcdef-01", "0123456789abcdef-1 ", " 0123456789abcdef-1", "0123456789abcdef-18446744073709551616",
 		"\xff\n", strings.Repeat("0", 1<<20)} {
-		if token, err := imdgo.ParseBookmark(text); !errors.Is(err, imdgo.ErrInvalid) || token != (imdgo.Bookmark{}) ||
+		if bookmark, err := imdgo.ParseBookmark(text); !errors.Is(err, imdgo.ErrInvalid) || bookmark != (imdgo.Bookmark{}) ||
 			len(err.Error()) > 200 {
-			t.Errorf("%.50q: token %v, error %.300v", text, token, err)
+			t.Errorf("%.50q: bookmark %v, error %.300v", text, bookmark, err)
 		}
 	}
-	if token, err := imdgo.ParseBookmark(imdgo.Bookmark{}.String()); err != nil || token != (imdgo.Bookmark{}) {
-		t.Errorf("the zero Token: %v, %v", token, err)
+	if bookmark, err := imdgo.ParseBookmark(imdgo.Bookmark{}.String()); err != nil || bookmark != (imdgo.Bookmark{}) {
+		t.Errorf("the zero Bookmark: %v, %v", bookmark, err)
 	}
 }
 
@@ -647,11 +647,11 @@ func TestInvalidReadOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, opts := range map[string][]imdgo.ReadOption{
-		"negative staleness":         {imdgo.MaxStaleness(-time.Second)},
-		"unknown consistency":        {imdgo.Consistency(9)},
-		"token of another cluster":   {imdgo.After(foreign)},
-		"tokens of several clusters": {imdgo.After(foreign), imdgo.After(cache.Bookmark())},
-		"nil":                        {nil},
+		"negative staleness":            {imdgo.MaxStaleness(-time.Second)},
+		"unknown consistency":           {imdgo.Consistency(9)},
+		"bookmark of another cluster":   {imdgo.After(foreign)},
+		"bookmarks of several clusters": {imdgo.After(foreign), imdgo.After(cache.Bookmark())},
+		"nil":                           {nil},
 	} {
 		if _, err := m.GetEntry(t.Context(), "k", opts...); !errors.Is(err, imdgo.ErrInvalid) {
 			t.Errorf("%s: %v", name, err)
@@ -664,13 +664,13 @@ func TestInvalidReadOptions(t *testing.T) {
 	}
 }
 
-// Tokens come back from the users of a service.
-func FuzzParseToken(f *testing.F) {
+// Bookmarks come back from the users of a service.
+func FuzzParseBookmark(f *testing.F) {
 	f.Add("0123456789abcdef-1")
 	f.Add("0123456789abcdef-0-fwAAAAAAAAA")
 	f.Fuzz(func(t *testing.T, text string) {
-		if token, err := imdgo.ParseBookmark(text); err == nil && token.String() != text {
-			t.Errorf("%q was read as %q", text, token)
+		if bookmark, err := imdgo.ParseBookmark(text); err == nil && bookmark.String() != text {
+			t.Errorf("%q was read as %q", text, bookmark)
 		}
 	})
 }

@@ -345,7 +345,8 @@ func WithInsecure() Option {
 func WithReplicationFactor(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 || n > partition.MaxCopies {
-			return errs.Invalidf("WithReplicationFactor(%d): the minimum is 1, and the maximum is %d", n, partition.MaxCopies)
+			return errs.Invalidf("WithReplicationFactor(%d): the minimum is 1, and the maximum is %d", n,
+				partition.MaxCopies)
 		}
 		s.Partitions.Shape.Copies = n
 		return nil
@@ -362,8 +363,8 @@ func WithReplicationFactor(n int) Option {
 func WithPartitionCount(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < partition.Fewest || n > partition.Most {
-			return errs.Invalidf("WithPartitionCount(%d): the minimum is %d, and the maximum is %d", n, partition.Fewest,
-				partition.Most)
+			return errs.Invalidf("WithPartitionCount(%d): the minimum is %d, and the maximum is %d", n,
+				partition.Fewest, partition.Most)
 		}
 		s.Partitions.Shape.Count = n
 		return nil

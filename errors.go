@@ -43,7 +43,8 @@ var (
 	ErrRejected = errs.ErrRejected
 	// ErrDiverged is returned by [Cluster.Verify] when two replicas hold different entries.
 	ErrDiverged = errs.ErrDiverged
-	ErrInvalid  = errs.ErrInvalid
+	// ErrInvalid is returned when an argument or an option is invalid. The error quotes it.
+	ErrInvalid = errs.ErrInvalid
 )
 
 // DeleteEntry is returned by the function passed to [Map.Update] to remove the entry. It is never

@@ -11,7 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// A user's requests go to different servers. The token in a cookie makes each server wait until it
+// A user's requests go to different servers. The bookmark in a cookie makes each server wait until it
 // has received everything that the user has seen on the others.
 func ExampleAfter() {
 	cache, err := imdgo.New()
@@ -25,7 +25,7 @@ func ExampleAfter() {
 	}
 
 	handler := func(w http.ResponseWriter, r *http.Request) {
-		var seen imdgo.Bookmark // the zero Token asks for nothing
+		var seen imdgo.Bookmark // the zero Bookmark asks for nothing
 		if cookie, err := r.Cookie("seen"); err == nil {
 			seen, _ = imdgo.ParseBookmark(cookie.Value)
 		}
@@ -58,15 +58,15 @@ func ExampleCache_Bookmark() {
 		log.Fatal(err)
 	}
 	text := cache.Bookmark().String()
-	token, err := imdgo.ParseBookmark(text)
-	fmt.Println(token == cache.Bookmark(), err)
+	bookmark, err := imdgo.ParseBookmark(text)
+	fmt.Println(bookmark == cache.Bookmark(), err)
 	// Output: true <nil>
 }
 
 func ExampleParseBookmark() {
-	_, err := imdgo.ParseBookmark("not a token")
+	_, err := imdgo.ParseBookmark("not a bookmark")
 	fmt.Println(err)
-	// Output: imdgo: invalid: "not a token" is not a token
+	// Output: imdgo: invalid: "not a bookmark" is not a bookmark
 }
 
 func ExampleMaxStaleness() {

@@ -37,14 +37,14 @@ func (s membershipSettings) check(list []string) error {
 	several := slices.ContainsFunc(list, discovery.StandsForSeveral)
 	switch {
 	case s.Expect == 0 && several:
-		return errs.Invalidf("the members %q stand for several nodes: set WithBootstrapQuorum to more than half of the nodes that "+
-			"can run before the cluster exists", list)
+		return errs.Invalidf("the members %q stand for several nodes: set WithBootstrapQuorum to more than half "+
+			"of the nodes that can run before the cluster exists", list)
 	case s.Expect == 0 || several:
 		return nil
 	case s.Expect > len(list) || s.Expect <= len(list)/2:
 		return errs.Invalidf(
-			"WithBootstrapQuorum(%d) with the %d members %q: it must be more than half of them, and not more than all", s.Expect,
-			len(list), list)
+			"WithBootstrapQuorum(%d) with the %d members %q: it must be more than half of them, and not more than all",
+			s.Expect, len(list), list)
 	}
 	return nil
 }

@@ -33,9 +33,8 @@ func (b budgetSettings) budget(durable bool) (group.Budget, memlimit.Limit, erro
 	percent := cmp.Or(b.Percent, 20)
 	total := int64(float64(process.Bytes) * percent / 100)
 	if total < MinMemory {
-		return group.Budget{}, process, errs.Invalidf("memory budget of %v %% of %d bytes (%s): that is %d bytes, and the "+
-			"minimum is %d",
-			percent, process.Bytes, process.Source, total, MinMemory)
+		return group.Budget{}, process, errs.Invalidf("memory budget of %v %% of %d bytes (%s): that is %d bytes, "+
+			"and the minimum is %d", percent, process.Bytes, process.Source, total, MinMemory)
 	}
 	return group.NewBudget(total, false, durable), process, nil
 }

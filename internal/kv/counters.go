@@ -106,7 +106,9 @@ const (
 func (u *CounterSet) countFailure(err error) { u.Failed[failureOf(err)].Add(1) }
 
 func failureOf(err error) FailureReason {
-	for i, target := range []error{errs.ErrNoLeader, errs.ErrTimeout, errs.ErrUnknownOutcome, errs.ErrFull, errs.ErrTooLarge, errs.ErrMapMismatch} {
+	sentinels := []error{errs.ErrNoLeader, errs.ErrTimeout, errs.ErrUnknownOutcome, errs.ErrFull, errs.ErrTooLarge,
+		errs.ErrMapMismatch}
+	for i, target := range sentinels {
 		if errors.Is(err, target) {
 			return FailureReason(i)
 		}

@@ -118,7 +118,8 @@ func (e *loader) load(ctx, soon context.Context, keys []kv.Key, values map[strin
 // GetOrLoad and GetOrLoadMany share values, but not errors. If the source lacks a key, the function
 // of GetOrLoad returns an error, while that of GetOrLoadMany leaves the key out. So if a load of
 // the other kind has ended without a value, await returns the key, and the caller loads it alone.
-func (l *loading) await(ctx, soon context.Context, keys []kv.Key, values map[string]any, alone bool) (left []kv.Key, err error) {
+func (l *loading) await(ctx, soon context.Context, keys []kv.Key, values map[string]any,
+	alone bool) (left []kv.Key, err error) {
 	all, err := l.want(soon, keys)
 	defer l.flights.leave(ctx, boardings(all)...)
 	if err == nil {

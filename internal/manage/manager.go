@@ -117,8 +117,8 @@ func (m *Manager) Configure(ctx context.Context, name string, s kv.MapOptions) (
 		return errs.Wrap(what, name, s.Err)
 	}
 	if s.Read != (node.Guarantee{}) || s.Idle != 0 || s.RefreshAfter != 0 {
-		return errs.Wrap(what, name, errs.Invalidf("a consistency, MaxIdle and RefreshAfter belong to a Map of one process: "+
-			"pass them to OpenMap"))
+		return errs.Wrap(what, name, errs.Invalidf("a consistency, MaxIdle and RefreshAfter belong to a Map of "+
+			"one process: pass them to OpenMap"))
 	}
 	return errs.Wrap(what, name, m.store.Configure(ctx, name, s.Declare))
 }

@@ -42,8 +42,8 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 			return replicas, errs.Wrap(what, "", diverged(replicas))
 		}
 		if wait.Pause(ctx, verifyPause); ctx.Err() != nil {
-			return replicas, errs.Wrap(what, "", fmt.Errorf("%w: %s has not reported its hash: %w", errs.ErrTimeout, missing,
-				ctx.Err()))
+			return replicas, errs.Wrap(what, "", fmt.Errorf("%w: %s has not reported its hash: %w", errs.ErrTimeout,
+				missing, ctx.Err()))
 		}
 	}
 }

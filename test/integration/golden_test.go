@@ -22,7 +22,8 @@ type goldenUser struct {
 }
 
 // goldenMaps opens a node on a data directory.
-func goldenMaps(t *testing.T, dir string) (*imdgo.Cache, *imdgo.Map[string, goldenUser], *imdgo.PartitionedMap[int, int]) {
+func goldenMaps(t *testing.T, dir string) (*imdgo.Cache, *imdgo.Map[string, goldenUser],
+	*imdgo.PartitionedMap[int, int]) {
 	c, err := imdgo.New(imdgo.WithDataDir(dir), imdgo.WithMemoryBytes(16<<20), imdgo.WithTimeout(time.Minute))
 	ok(t, err)
 	t.Cleanup(func() { ok(t, c.Close()) })
@@ -86,10 +87,10 @@ func TestDirectoryOfLaterRelease(t *testing.T) {
 	}
 }
 
-// A token of one instance is parsed by another one.
-func TestGoldenToken(t *testing.T) {
+// A bookmark of one instance is parsed by another one.
+func TestGoldenBookmark(t *testing.T) {
 	const text = "0123456789abcdef-42-AAAAAAAAAAEAAAAAAAAAAg"
-	if token, err := imdgo.ParseBookmark(text); err != nil || token.String() != text {
-		t.Errorf("the token is read as %v, with the error %v", token, err)
+	if bookmark, err := imdgo.ParseBookmark(text); err != nil || bookmark.String() != text {
+		t.Errorf("the bookmark is read as %v, with the error %v", bookmark, err)
 	}
 }

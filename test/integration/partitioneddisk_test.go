@@ -37,7 +37,8 @@ func TestPartitionsMoveBetweenDisks(t *testing.T) {
 func TestPartitionStaysWhileItCannotEnd(t *testing.T) {
 	testtier.Standard(t)
 	dir := t.TempDir()
-	c := imdgotest.NewCluster(t, 3, imdgotest.WithLoopback(), imdgotest.WithDataDirs(dir), imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithLoopback(), imdgotest.WithDataDirs(dir),
+		imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
 	m, err := imdgo.OpenPartitionedMap[string, int](c.Node("n1").Cache, "m")
 	check(t, err)
 	for i := range 200 {

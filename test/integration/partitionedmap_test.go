@@ -162,7 +162,8 @@ func (g grouped) PartitionKey() string { return string(g[:1]) }
 func TestKeysWithOnePartitionKeyAreWrittenTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
-		m, err := imdgo.OpenPartitionedMap[grouped, int](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(32), imdgo.NoEviction)
+		m, err := imdgo.OpenPartitionedMap[grouped, int](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(32),
+			imdgo.NoEviction)
 		check(t, err)
 		check(t, m.Set(t.Context(), "a", 0))
 		values := make(map[grouped]int)
@@ -182,7 +183,8 @@ func TestKeysWithOnePartitionKeyAreWrittenTogether(t *testing.T) {
 func TestPartialErrorNamesTheKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 1)
-		m, err := imdgo.OpenPartitionedMap[string, string](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(8), imdgo.NoEviction)
+		m, err := imdgo.OpenPartitionedMap[string, string](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(8),
+			imdgo.NoEviction)
 		check(t, err)
 		for i := range 8 { // each partition has room for one of them
 			if err := m.Set(t.Context(), fmt.Sprint("old", i), "v"); err != nil && !errors.Is(err, imdgo.ErrFull) {
