@@ -232,7 +232,7 @@ func ExampleCluster_Drain() {
 	}
 
 	err := cache.Cluster().Drain(context.Background(), cache.Stats().NodeID)
-	fmt.Println(errors.Is(err, imdgo.ErrInvalid))
+	fmt.Println(errors.Is(err, imdgo.ErrRejected))
 	// Output: true
 }
 
@@ -265,7 +265,7 @@ func ExampleCluster_Recover() {
 	defer cache.Close()
 
 	err = cache.Cluster().Recover(context.Background())
-	fmt.Println(errors.Is(err, imdgo.ErrInvalid))
+	fmt.Println(errors.Is(err, imdgo.ErrRejected))
 	// Output: true
 }
 

@@ -207,7 +207,7 @@ func TestInvalidRequestsAreQuoted(t *testing.T) {
 	c.do("POST /v1/members/x:promote", "", 404)
 	c.do("POST /v1/members/x:transfer", "", 409)
 	c.do("DELETE /v1/members/x", "", 409)
-	c.do("POST /v1/recover", "", 409)
+	c.do("POST /v1/recover", "", 400)
 	if header, _ := c.do("PUT /v1/status", "", 405); header.Get("Allow") != "GET" {
 		t.Errorf("Allow: %q", header.Get("Allow"))
 	}

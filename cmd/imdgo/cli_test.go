@@ -236,7 +236,7 @@ func TestLookingCommands(t *testing.T) {
 		}
 	}
 	wants(t, "drain nobody", exitNotFound, "", "nobody")
-	wants(t, "transfer", exitUsage, "", "invalid")
+	wants(t, "transfer", exitFailed, "", "rejected")
 }
 
 func TestFollowingEvents(t *testing.T) {
