@@ -14,7 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// Two instances can add to the same cart at the same time, and no item is lost.
+// Update is atomic, so two instances can add to the same cart concurrently without losing an item.
 func ExampleMap_Update() {
 	cache := newCache()
 	defer cache.Close()
@@ -30,7 +30,7 @@ func ExampleMap_Update() {
 	// [tea milk] <nil>
 }
 
-// A token for one use: only one caller in the whole cluster gets its value.
+// This example redeems a single-use token: only one caller in the whole cluster receives its value.
 func ExampleDeleteEntry() {
 	cache := newCache()
 	defer cache.Close()
@@ -54,8 +54,8 @@ func ExampleDeleteEntry() {
 	// true
 }
 
-// A rate limiter: at most two requests per minute and user, on all instances together. The minute
-// begins with the user's first request.
+// This example implements a fixed-window rate limiter that allows each user two requests per minute
+// across all instances. The window starts with the user's first request.
 func ExampleMap_Increment() {
 	cache := newCache()
 	defer cache.Close()
@@ -63,7 +63,7 @@ func ExampleMap_Increment() {
 	requests := openMap[string, int](cache, "requests")
 	for range 3 {
 		n, err := requests.Increment(context.Background(), "ada", 1, imdgo.TTL(time.Minute))
-		fmt.Println("allowed:", err != nil || n <= 2) // if the cluster is down, let the request pass
+		fmt.Println("allowed:", err != nil || n <= 2) // fail open if the cluster is unavailable
 	}
 	// Output:
 	// allowed: true
@@ -71,8 +71,8 @@ func ExampleMap_Increment() {
 	// allowed: false
 }
 
-// Each instance derives something from all flags. The loop runs once at the beginning, and after
-// each change on any instance.
+// Each instance keeps state that is derived from all flags. The loop body runs once at the start,
+// and again after each batch of changes, whichever instance made them.
 func ExampleMap_Watch() {
 	cache := newCache()
 	defer cache.Close()
@@ -88,14 +88,15 @@ func ExampleMap_Watch() {
 		}
 		all := maps.Collect(flags.All())
 		if rules.Store(all); len(all) > 0 {
-			break // a service goes on until ctx ends
+			break // a real service would continue until ctx is done
 		}
 	}
 	fmt.Println(rules.Load())
 	// Output: map[dark:true]
 }
 
-// With keys, Watch yields only their changes. After an empty list, the loop reads the entry itself.
+// Given keys, Watch yields only their changes. An empty batch means that changes may have been
+// missed, so the loop rereads the entry.
 func ExampleMap_Watch_keys() {
 	cache := newCache()
 	defer cache.Close()
@@ -119,7 +120,8 @@ func ExampleMap_Watch_keys() {
 	// EntrySet report done
 }
 
-// A user stays logged in until 30 minutes after the last request on any instance.
+// A user stays logged in while requests keep reaching any instance. The session expires at most 30
+// minutes after the last one.
 func ExampleMaxIdle() {
 	cache := newCache()
 	defer cache.Close()
@@ -128,7 +130,7 @@ func ExampleMaxIdle() {
 	if err := sessions.Set(context.Background(), "s-1", "ada"); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(sessions.Get("s-1")) // a use
+	fmt.Println(sessions.Get("s-1")) // counts as an access
 	left, _ := sessions.TTL("s-1")
 	fmt.Println(left.Round(time.Minute))
 	// Output:
@@ -136,7 +138,8 @@ func ExampleMaxIdle() {
 	// 30m0s
 }
 
-// A price is fresh for a moment. After that, callers get it at once, while one node loads the next.
+// Once a price is older than RefreshAfter, callers still receive it immediately, while one node
+// reloads it in the background.
 func ExampleRefreshAfter() {
 	cache := newCache()
 	defer cache.Close()
@@ -150,13 +153,13 @@ func ExampleRefreshAfter() {
 	}
 	price, err := int64(42), error(nil)
 	for price == 42 && err == nil {
-		price, err = prices.GetOrLoad(ctx, "tea", readFromDatabase) // never waits for the database
+		price, err = prices.GetOrLoad(ctx, "tea", readFromDatabase) // a refresh never blocks the caller
 	}
 	fmt.Println(price, err)
 	// Output: 43 <nil>
 }
 
-// A page with many products needs one query for those that are missing.
+// A page that lists many products loads all the missing ones with a single query.
 func ExampleMap_GetOrLoadMany() {
 	cache := newCache()
 	defer cache.Close()
@@ -177,8 +180,8 @@ func ExampleMap_GetOrLoadMany() {
 	// map[1:tea 2:milk 3:sugar] <nil>
 }
 
-// Three instances start the same nightly job, and one of them runs it. If that instance dies, no
-// other one repeats the job on that day.
+// Three instances start the same nightly job, and only one of them runs it. The job runs at most
+// once: if that instance dies, no other retries it that day.
 func ExampleMap_SetIfAbsent_once() {
 	cache := newCache()
 	defer cache.Close()
@@ -196,8 +199,8 @@ func ExampleMap_SetIfAbsent_once() {
 	// Output: sending the reports
 }
 
-// Delete removes a group of entries, here all pages of one product. The search reads this node's
-// memory, so it misses a page that is being stored at that moment.
+// This example deletes a group of entries: all pages of one product. The scan reads local memory,
+// so it may miss a page that is stored concurrently.
 func ExampleMap_Delete_group() {
 	cache := newCache()
 	defer cache.Close()
@@ -217,8 +220,9 @@ func ExampleMap_Delete_group() {
 	// Output: <nil> 1
 }
 
-// If the key of a page contains the generation of its product, one Increment puts all pages of the
-// product out of use, also those that are being loaded. Their TTL removes them later.
+// If each page's key includes a generation counter of its product, a single Increment invalidates
+// all pages of that product, even those that are still being loaded. The obsolete entries remain
+// until they expire.
 func ExampleMap_Increment_generation() {
 	cache := newCache()
 	defer cache.Close()
@@ -268,7 +272,7 @@ func ExamplePartitionedMap_GetOrLoadMany() {
 
 	fmt.Println(stock.GetOrLoadMany(context.Background(), []string{"rice", "unicorns"},
 		func(ctx context.Context, items []string) (map[string]int, error) {
-			return map[string]int{"rice": 7}, nil // one query
+			return map[string]int{"rice": 7}, nil // a single query for all missing keys
 		}))
 	// Output: map[rice:7] <nil>
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// A user's requests go to different servers. The bookmark in a cookie makes each server wait until it
-// has received everything that the user has seen on the others.
+// This example provides read-your-writes to a user whose requests reach different servers. A
+// bookmark in a cookie makes each server wait until it has applied everything that the user has
+// seen on the others.
 func ExampleAfter() {
 	cache, err := imdgo.New()
 	if err != nil {
@@ -25,11 +26,11 @@ func ExampleAfter() {
 	}
 
 	handler := func(w http.ResponseWriter, r *http.Request) {
-		var seen imdgo.Bookmark // the zero Bookmark asks for nothing
+		var seen imdgo.Bookmark // a read with the zero Bookmark does not wait
 		if cookie, err := r.Cookie("seen"); err == nil {
 			seen, _ = imdgo.ParseBookmark(cookie.Value)
 		}
-		cart, _ := carts.GetEntry(r.Context(), "ada", imdgo.After(seen)) // an empty cart if there is none
+		cart, _ := carts.GetEntry(r.Context(), "ada", imdgo.After(seen)) // a missing cart is treated as empty
 		if err := carts.Set(r.Context(), "ada", cart.Value+1); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -83,12 +84,13 @@ func ExampleMaxStaleness() {
 	if err := prices.Set(ctx, "tea", 350); err != nil {
 		log.Fatal(err)
 	}
-	price, err := prices.GetEntry(ctx, "tea") // at most a second old, or ErrStale
+	price, err := prices.GetEntry(ctx, "tea") // at most one second stale, or ErrStale
 	fmt.Println(price.Value, err)
 	// Output: 350 <nil>
 }
 
-// Snapshot sees all transfers that were complete when the loop began, and no half of another one.
+// Snapshot reads all accounts at a single point in time. It sees every transfer that this node had
+// applied when the iteration started, and never half of a concurrent SetMany.
 func ExampleMap_Snapshot() {
 	cache, err := imdgo.New()
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// An operator's tool prints what is wrong, or who is there.
+// An operator's tool prints the cluster's problems, if any, and the number of members.
 func ExampleCache_Cluster() {
 	cache := newCache()
 	defer cache.Close()
@@ -39,7 +39,7 @@ func ExampleCluster_Maps() {
 	// Output: pages string 1 1h0m0s 1000 LRU 1 1
 }
 
-// An operator raises the limit of a map while all nodes run.
+// An operator removes a map's entry limit and changes its TTL without restarting any node.
 func ExampleCluster_Configure() {
 	cache := newCache()
 	defer cache.Close()
@@ -53,8 +53,8 @@ func ExampleCluster_Configure() {
 	// 0 1m0s
 }
 
-// A program waits for an event. With a context that has ended, it would only get those that are
-// there.
+// This example waits for an event. If the context were already done, Events would yield only the
+// stored events.
 func ExampleCluster_Events() {
 	cache := newCache()
 	defer cache.Close()

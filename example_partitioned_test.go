@@ -10,7 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// newStock returns a partitioned map, and a function that closes its cache.
+// newStock returns a partitioned map and a function that closes its cache.
 func newStock() (stock *imdgo.PartitionedMap[string, int], done func()) {
 	cache := newCache()
 	stock, err := imdgo.OpenPartitionedMap[string, int](cache, "stock")
@@ -20,7 +20,7 @@ func newStock() (stock *imdgo.PartitionedMap[string, int], done func()) {
 	return stock, func() { _ = cache.Close() }
 }
 
-// Each node holds a part of the entries. So five nodes can keep more sessions than one.
+// Each node holds only a part of the entries, so five nodes can hold more sessions than one.
 func ExampleOpenPartitionedMap() {
 	cache := newCache()
 	defer cache.Close()
@@ -63,7 +63,7 @@ func ExamplePartitionedMap_GetEntry() {
 
 	ctx := context.Background()
 	_ = stock.Set(ctx, "tea", 3)
-	e, err := stock.GetEntry(ctx, "tea", imdgo.Linearizable) // everything that was acknowledged before
+	e, err := stock.GetEntry(ctx, "tea", imdgo.Linearizable) // sees every acknowledged write
 	fmt.Println(e.Value, e.Version > 0, err)
 	// Output: 3 true <nil>
 }
@@ -79,7 +79,7 @@ func ExamplePartitionedMap_TTL() {
 	// Output: true <nil>
 }
 
-// If several instances miss the same value at the same time, one of them loads it.
+// If several instances miss the same key concurrently, only one of them loads the value.
 func ExamplePartitionedMap_GetOrLoad() {
 	stock, done := newStock()
 	defer done()
@@ -110,7 +110,8 @@ func ExamplePartitionedMap_SetIfAbsent() {
 	// Output: true false
 }
 
-// Take one piece, and do not lose what others take at the same time.
+// This example decrements the stock in a compare-and-swap loop, so that no concurrent update is
+// lost.
 func ExamplePartitionedMap_SetIfVersion() {
 	stock, done := newStock()
 	defer done()
@@ -126,7 +127,8 @@ func ExamplePartitionedMap_SetIfVersion() {
 	// Output: 2 <nil>
 }
 
-// If some partitions fail and others do not, the error names the keys that were not written.
+// If only some partitions fail, the error is a *PartialError that lists the keys in those
+// partitions.
 func ExamplePartitionedMap_SetMany() {
 	stock, done := newStock()
 	defer done()
@@ -226,12 +228,12 @@ func ExamplePartitionedMap_Clear() {
 	// Output: <nil>
 }
 
-// cartKey is the key of one item in a user's cart. All items of a user are in one partition.
+// A cartKey identifies one item in a user's cart. All of a user's items share a partition.
 type cartKey string
 
 func (k cartKey) PartitionKey() string { return string(k[:3]) }
 
-// SetMany stores all of these entries or none, because they are in one partition.
+// These keys share a partition, so SetMany stores them atomically.
 func ExamplePartitionKeyer() {
 	cache := newCache()
 	defer cache.Close()
@@ -263,8 +265,8 @@ func ExampleCluster_Partitions() {
 	// Output: 8 partitions
 }
 
-// The copies of a partition are in different availability zones. Partitioned maps get most of the
-// memory.
+// This configuration spreads each partition's replicas over availability zones, and reserves most
+// of the memory budget for partitioned maps.
 func ExampleWithZone() {
 	cache, err := imdgo.New(
 		imdgo.WithMembers("10.0.1.1", "10.0.2.1", "10.0.3.1"),

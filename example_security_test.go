@@ -12,8 +12,9 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// The same code runs on a laptop and in production. On a laptop, both variables are empty, and the
-// cache is a single node. In production, all nodes have the same members and the same secret.
+// The same code runs in development and in production. In development, both variables are empty,
+// and the cache is a single node. In production, all nodes use the same members and the same
+// secret.
 func ExampleWithSecret() {
 	cache, err := imdgo.New(
 		imdgo.WithMembers(strings.Split(os.Getenv("CACHE_MEMBERS"), ",")...),
@@ -26,8 +27,8 @@ func ExampleWithSecret() {
 	// Output: <nil>
 }
 
-// While you replace a secret, the nodes also accept the old one. Afterwards, the second variable is
-// empty.
+// While a secret is being rotated, the nodes also accept the old one. Unset the second variable
+// when the rotation is complete.
 func ExampleWithSecret_replace() {
 	cache, err := imdgo.New(
 		imdgo.WithMembers("192.168.10.1", "192.168.10.2", "192.168.10.3"),
@@ -38,10 +39,10 @@ func ExampleWithSecret_replace() {
 	defer cache.Close()
 }
 
-// The node reads its certificate and its key for each new connection. So the files can be replaced
-// while the node runs.
+// The node loads its certificate and key for each new connection, so the files can be rotated
+// without a restart.
 func ExampleWithTLS() {
-	dir := certificateFiles() // with ca.pem, node.pem and node.key
+	dir := certificateFiles() // contains ca.pem, node.pem and node.key
 	defer os.RemoveAll(dir)
 
 	ca, err := os.ReadFile(filepath.Join(dir, "ca.pem"))
@@ -56,7 +57,7 @@ func ExampleWithTLS() {
 	}
 
 	cache, err := imdgo.New(
-		imdgo.WithBindAddr("127.0.0.1:0"), // in production: WithMembers
+		imdgo.WithBindAddr("127.0.0.1:0"), // in production, use WithMembers
 		imdgo.WithTLS(&tls.Config{
 			RootCAs:              trusted,
 			GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return load() },

@@ -14,7 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
-// The same program runs on three hosts. Each node finds its own address in the list of members.
+// Run the same program on three hosts. Each node finds its own address in the list of members.
 func Example() {
 	store, err := imdgo.New(
 		imdgo.WithMembers("192.168.10.1", "192.168.10.2", "192.168.10.3"),
@@ -34,8 +34,8 @@ func Example() {
 	}
 }
 
-// Without members, New returns a cache of one node that opens no port. Use it in tests and for
-// services with a single instance.
+// Without members, New returns a single-node cache that opens no port, which suits tests and
+// single-instance services.
 func ExampleNew() {
 	cache, err := imdgo.New()
 	if err != nil {
@@ -51,7 +51,7 @@ func ExampleNew() {
 	// Output: hello true
 }
 
-// The Config of the original imdgo still works.
+// New still accepts the Config of imdgo's original API.
 func ExampleNew_config() {
 	c := &imdgo.Config{LogLevel: "error"}
 	store, err := imdgo.New(c)
@@ -66,7 +66,7 @@ func ExampleNew_config() {
 	// Output: 42, as int64
 }
 
-// A service in production may use these options.
+// This example shows typical options for a production service.
 func ExampleNew_options() {
 	cache, err := imdgo.New(
 		imdgo.WithClusterName("production"),
@@ -85,7 +85,7 @@ func ExampleNew_options() {
 	defer cache.Close()
 }
 
-// The error of New quotes the invalid option.
+// If an option is invalid, the error quotes it.
 func ExampleNew_invalid() {
 	_, err := imdgo.New(imdgo.WithMembers("10.0.0.2:http"))
 	fmt.Println(errors.Is(err, imdgo.ErrInvalid))
@@ -106,8 +106,8 @@ func ExampleCache_Set() {
 	// 4711 true
 }
 
-// The cache does not store Go types. Get returns integers as int64, slices as []any, and structs as
-// map[string]any. A typed map returns the original types, see OpenMap.
+// The default map does not preserve Go types: Get returns integers as int64, slices as []any, and
+// structs as map[string]any. To get the original types back, use OpenMap.
 func ExampleCache_Get() {
 	cache := newCache()
 	defer cache.Close()
@@ -150,7 +150,7 @@ func ExampleCache_Count() {
 	// Output: 2
 }
 
-// A startup probe calls WaitReady with a short deadline.
+// A startup probe calls WaitReady with a short timeout.
 func ExampleCache_WaitReady() {
 	cache := newCache()
 	defer cache.Close()
@@ -161,14 +161,14 @@ func ExampleCache_WaitReady() {
 	// Output: <nil>
 }
 
-// A readiness probe asks Readable. A liveness probe asks whether the cache has stopped. Both
-// succeed while the cluster elects a leader.
+// A readiness probe checks that Readable returns nil, and a liveness probe that it does not return
+// ErrClosed. Both probes keep succeeding during a leader election.
 func ExampleCache_Readable() {
 	cache := newCache()
 	ready := func() bool { return cache.Readable() == nil }
 	alive := func() bool { return !errors.Is(cache.Readable(), imdgo.ErrClosed) }
 
-	_ = cache.Set("key", "value") // waits until there is a leader
+	_ = cache.Set("key", "value") // blocks until there is a leader
 	fmt.Println(ready(), alive())
 	_ = cache.Close()
 	fmt.Println(ready(), alive())
@@ -192,7 +192,7 @@ func ExampleCache_Stats() {
 	// 1 hit, 1 miss
 }
 
-// Replicas at the same index have the same hash. Compare the hashes of two nodes to verify this.
+// This example prints each member's role and replication lag.
 func ExampleCluster_Members() {
 	cache, err := imdgo.New()
 	if err != nil {
@@ -209,7 +209,8 @@ func ExampleCluster_Members() {
 	// Output: local:6701 is a leader, 0 entries behind
 }
 
-// The leader hands over before its machine is serviced. Here, it is the only node.
+// Transfer the leadership before taking the leader's machine down for maintenance. This cluster has
+// a single node, so the target is already the leader.
 func ExampleCluster_TransferLeadership() {
 	cache := newCache()
 	defer cache.Close()
@@ -222,8 +223,8 @@ func ExampleCluster_TransferLeadership() {
 	// Output: <nil>
 }
 
-// A deployment takes a node out of service before it ends the process. The only node cannot be
-// drained.
+// A deployment drains a node before stopping its process. Drain rejects the request if, as here,
+// there is no other node.
 func ExampleCluster_Drain() {
 	cache := newCache()
 	defer cache.Close()
@@ -236,7 +237,8 @@ func ExampleCluster_Drain() {
 	// Output: true
 }
 
-// Remove all members whose machines are gone.
+// This example removes all unreachable members. Do that only if their machines are permanently
+// gone.
 func ExampleCluster_Remove() {
 	cache := newCache()
 	defer cache.Close()
@@ -246,7 +248,7 @@ func ExampleCluster_Remove() {
 
 	for _, m := range cache.Cluster().Members() {
 		if m.Error == "" {
-			continue // the member answers
+			continue // the member is reachable
 		}
 		if err := cache.Cluster().Remove(context.Background(), m.NodeID); err != nil {
 			log.Fatal(err)
@@ -256,7 +258,7 @@ func ExampleCluster_Remove() {
 	// Output: 1
 }
 
-// Recover is refused while the cluster can go on by itself.
+// Recover rejects the request unless the cluster has lost its quorum.
 func ExampleCluster_Recover() {
 	cache, err := imdgo.New()
 	if err != nil {
@@ -269,6 +271,8 @@ func ExampleCluster_Recover() {
 	// Output: true
 }
 
+// Replicas at the same log index have the same hash, so comparing the hashes of two nodes verifies
+// that they agree. Here, a write changes both the index and the hash.
 func ExampleCache_StateHash() {
 	cache := newCache()
 	defer cache.Close()
@@ -281,7 +285,8 @@ func ExampleCache_StateHash() {
 	// Output: true true
 }
 
-// Call Leave if a node will not return. Then the other nodes do not count on its vote any more.
+// Call Leave instead of Close if the node will not return, so that the cluster stops counting it as
+// a voter.
 func ExampleCache_Leave() {
 	cache := newCache()
 
@@ -298,7 +303,7 @@ func ExampleCache_Close() {
 	cache := newCache()
 	_ = cache.Set("key", "value")
 
-	fmt.Println(cache.Close(), cache.Close()) // the second call does nothing
+	fmt.Println(cache.Close(), cache.Close()) // Close is idempotent
 	fmt.Println(cache.Get("key"))
 	fmt.Println(errors.Is(cache.Set("key", "value"), imdgo.ErrClosed))
 	// Output:
@@ -307,13 +312,13 @@ func ExampleCache_Close() {
 	// true
 }
 
-// Session is an example of a value. All its fields are exported.
+// Session is a value type for the examples. Its fields are exported so that they can be encoded.
 type Session struct {
 	User  string
 	Roles []string
 }
 
-// A typed map returns structs as structs. Writes without a TTL use the TTL of the map.
+// A typed map returns values with their original type. Writes without a TTL use the map's TTL.
 func ExampleOpenMap() {
 	cache := newCache()
 	defer cache.Close()
@@ -334,7 +339,8 @@ func ExampleOpenMap() {
 	// 30m0s
 }
 
-// OpenMap refuses types that cannot be decoded again. The error names the field.
+// OpenMap rejects a value type that would not survive encoding and decoding. The error names the
+// offending field.
 func ExampleOpenMap_invalid() {
 	cache := newCache()
 	defer cache.Close()
@@ -349,8 +355,9 @@ func ExampleOpenMap_invalid() {
 	// Output: true
 }
 
-// All nodes must open a map with the same type of keys. OpenMap returns an error if this node knows
-// the map with other keys. Otherwise the first write returns the error.
+// All nodes must open a map with the same key type. OpenMap returns ErrMapMismatch if this node
+// knows the map with another key type. If this node does not know the map yet, the first write
+// returns that error.
 func ExampleOpenMap_mismatch() {
 	cache := newCache()
 	defer cache.Close()
@@ -364,8 +371,8 @@ func ExampleOpenMap_mismatch() {
 	// true
 }
 
-// An entry expires after its TTL. This example uses a clock for tests, see imdgotest.Clock. Without
-// WithClock, the cache uses the clock of the machine.
+// An entry expires after its TTL. This example advances an imdgotest.Clock instead of sleeping;
+// without WithClock, the cache uses the system clock.
 func ExampleTTL() {
 	clock := imdgotest.NewClock()
 	cache := newCache(imdgo.WithClock(clock.Node("n1")))
@@ -385,7 +392,7 @@ func ExampleTTL() {
 	// for ever true
 }
 
-// TTL(0) overrides the default TTL. The entry has no deadline.
+// TTL(0) overrides the default TTL, so the entry does not expire.
 func ExampleTTL_none() {
 	cache := newCache(imdgo.WithDefaultTTL(time.Minute))
 	defer cache.Close()
@@ -402,7 +409,7 @@ func ExampleTTL_none() {
 	// 0s true
 }
 
-// Keys can have any string or integer type.
+// A key can be of any type that satisfies Key, including named string and integer types.
 func ExampleMap_Set() {
 	cache := newCache()
 	defer cache.Close()
@@ -411,7 +418,7 @@ func ExampleMap_Set() {
 	names := openMap[UserID, string](cache, "names")
 	ctx := context.Background()
 	fmt.Println(names.Set(ctx, 7, "Grace"))
-	fmt.Println(names.Set(ctx, 7, "Grace Hopper", imdgo.TTL(time.Hour))) // replaces the value and the deadline
+	fmt.Println(names.Set(ctx, 7, "Grace Hopper", imdgo.TTL(time.Hour))) // replaces the value and the TTL
 	fmt.Println(names.Get(7))
 	// Output:
 	// <nil>
@@ -419,7 +426,7 @@ func ExampleMap_Set() {
 	// Grace Hopper true
 }
 
-// Get reads the memory of this node. It does not block, and cannot fail.
+// Get reads local memory. It never waits for other nodes, and cannot fail.
 func ExampleMap_Get() {
 	cache := newCache()
 	defer cache.Close()
@@ -433,7 +440,7 @@ func ExampleMap_Get() {
 	// 0 false
 }
 
-// A linearizable read sees all writes that any node acknowledged before the read began.
+// A linearizable read sees every write that was acknowledged, on any node, before the read started.
 func ExampleMap_GetEntry() {
 	cache := newCache()
 	defer cache.Close()
@@ -452,8 +459,8 @@ func ExampleMap_GetEntry() {
 	// true
 }
 
-// An editor saves a page only if nobody else has saved it since the editor opened it. To change a
-// value in one step, use Update.
+// This example uses optimistic locking: an editor saves a page only if it has not changed since the
+// editor opened it. For a read-modify-write in a single call, use Update.
 func ExampleMap_SetIfVersion() {
 	cache := newCache()
 	defer cache.Close()
@@ -472,9 +479,9 @@ func ExampleMap_SetIfVersion() {
 	// by Ada true
 }
 
-// SetIfAbsent can take a lock. The first node that stores the entry has the lock. If that node
-// dies, the lock ends after its TTL. A node that pauses for longer than the TTL loses the lock and
-// does not notice. So the protected resource should check the version.
+// This example uses SetIfAbsent as a lock, held by the first node to store the entry. If that node
+// dies, the lock expires after its TTL. A node that pauses for longer than the TTL loses the lock
+// without noticing, so the protected resource should check the version as a fencing token.
 func ExampleMap_SetIfAbsent() {
 	cache := newCache()
 	defer cache.Close()
@@ -495,7 +502,7 @@ func ExampleMap_SetIfAbsent() {
 	// true <nil>
 }
 
-// DeleteIfVersion deletes the entry only if it still has this version.
+// DeleteIfVersion keeps an entry that has been overwritten since its version was read.
 func ExampleMap_DeleteIfVersion() {
 	cache := newCache()
 	defer cache.Close()
@@ -513,7 +520,8 @@ func ExampleMap_DeleteIfVersion() {
 	// second true
 }
 
-// If several callers on this node ask for a missing entry, the entry is loaded once.
+// The first call loads and stores the value, and the second finds it in the cache. Concurrent
+// misses of a key also share a single load.
 func ExampleMap_GetOrLoad() {
 	cache := newCache()
 	defer cache.Close()
@@ -532,7 +540,8 @@ func ExampleMap_GetOrLoad() {
 	// 42 <nil>
 }
 
-// SetMany writes all entries or none. No reader sees only some of them.
+// SetMany stores all entries or none. Local reads may briefly see a mix of old and new values;
+// Snapshot never does.
 func ExampleMap_SetMany() {
 	cache := newCache()
 	defer cache.Close()
@@ -543,7 +552,7 @@ func ExampleMap_SetMany() {
 	// Output: 2 <nil>
 }
 
-// All ranges over the entries in the memory of this node. The loop may write to the map.
+// All iterates over the entries in local memory. The loop body may write to the map.
 func ExampleMap_All() {
 	cache := newCache()
 	defer cache.Close()
@@ -556,7 +565,7 @@ func ExampleMap_All() {
 			names = append(names, name)
 		}
 	}
-	slices.Sort(names) // All has no fixed order
+	slices.Sort(names) // the iteration order is unspecified
 	fmt.Println(names)
 	// Output: [Alan Grace]
 }
@@ -575,7 +584,7 @@ func ExampleMap_Delete() {
 	// 1
 }
 
-// Expire sets a new TTL and keeps the version of the entry. Persist removes the deadline.
+// Expire sets a new TTL without changing the entry's version. To remove the TTL, use Persist.
 func ExampleMap_Expire() {
 	cache := newCache()
 	defer cache.Close()
@@ -602,7 +611,7 @@ func ExampleMap_Persist() {
 
 	found, err := sessions.Persist(ctx, "s-1")
 	ttl, _ := sessions.TTL("s-1")
-	fmt.Println(found, err, ttl) // a TTL of 0 means that the entry has no deadline
+	fmt.Println(found, err, ttl) // 0 means that the entry does not expire
 	// Output:
 	// true <nil> 0s
 }
@@ -643,7 +652,7 @@ func ExampleMap_Len() {
 	// Output: 1 0 1
 }
 
-// Clear takes the same time for a million entries as for one.
+// Clear takes constant time, however many entries the map holds.
 func ExampleMap_Clear() {
 	cache := newCache()
 	defer cache.Close()
@@ -668,8 +677,8 @@ func ExampleCluster_Drop() {
 	// Output: <nil> 0
 }
 
-// A node of the cluster "staging" has the member list of the cluster "production" by mistake. The
-// two clusters refuse each other, and the error of Ready names both.
+// A node of the cluster "staging" is misconfigured with the members of "production". The nodes
+// reject each other, and the error of WaitReady names both clusters.
 func ExampleWithClusterName() {
 	network := imdgotest.NewNet()
 	defer network.Close()
@@ -687,8 +696,8 @@ func ExampleWithClusterName() {
 	// Output: true
 }
 
-// A container has 1 GiB, and GOMEMLIMIT=900MiB in its environment. The cache may use half of
-// GOMEMLIMIT.
+// In a container with 1 GiB of memory and GOMEMLIMIT=900MiB, this sets the memory budget to half of
+// GOMEMLIMIT, or 450 MiB.
 func ExampleWithMemoryPercent() {
 	cache, err := imdgo.New(
 		imdgo.WithMembers("cache-1.internal", "cache-2.internal", "cache-3.internal"),
@@ -699,8 +708,8 @@ func ExampleWithMemoryPercent() {
 	defer cache.Close()
 }
 
-// The example writes more than the cache can hold. The cache evicts entries to stay within its
-// limit.
+// This example writes more than the cache can hold, so the cache evicts entries to stay within its
+// memory budget.
 func ExampleWithMemoryBytes() {
 	cache := newCache(imdgo.WithMemoryBytes(4 << 20))
 	defer cache.Close()
@@ -714,7 +723,7 @@ func ExampleWithMemoryBytes() {
 	// Output: 4194304 true true
 }
 
-// The map keeps the last 100 searches.
+// This map keeps the 100 most recent searches.
 func ExampleMaxEntries() {
 	cache := newCache()
 	defer cache.Close()
@@ -729,7 +738,7 @@ func ExampleMaxEntries() {
 	// Output: 100 false true
 }
 
-// The thumbnails take at most 1 MiB of the cache.
+// This map limits the thumbnails to 1 MiB in total.
 func ExampleMaxBytes() {
 	cache := newCache()
 	defer cache.Close()
@@ -742,8 +751,8 @@ func ExampleMaxBytes() {
 	// Output: true
 }
 
-// With NoEviction, the map never evicts its entries, which may be locks. If the map is full, a
-// write returns ErrFull.
+// NoEviction suits entries that must not be evicted, such as locks. A write that does not fit
+// returns ErrFull instead.
 func ExampleEvictionPolicy() {
 	cache := newCache()
 	defer cache.Close()
@@ -760,7 +769,8 @@ func ExampleEvictionPolicy() {
 	// <nil>
 }
 
-// A test runs a cluster of three nodes, with its own network and clock.
+// This example runs a three-node cluster in one process, as a test would, with a simulated network
+// and clock.
 func Example_cluster() {
 	fabric, clock := imdgotest.NewNet(), imdgotest.NewClock()
 	defer fabric.Close()
@@ -777,7 +787,7 @@ func Example_cluster() {
 	if err := caches[0].Set("key", "set on n1"); err != nil {
 		log.Fatal(err)
 	}
-	// then the node has all writes that were acknowledged before
+	// Wait until n3 has applied every write that was acknowledged so far.
 	if err := caches[2].WaitReady(context.Background()); err != nil {
 		log.Fatal(err)
 	}
