@@ -19,16 +19,16 @@ func New[K value.Key, V any](m *kv.Map, g *Group) Typed[K, V] {
 	return Typed[K, V]{kv.NewTyped[K, V](m), &loader{m, g}}
 }
 
-// Get is GetOrLoad for a replicated map.
-func (t *Typed[K, V]) Get(ctx context.Context, key K, load func(context.Context, K) (V, error),
+// Load is GetOrLoad for a key that is missing from a replicated map.
+func (t *Typed[K, V]) Load(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts kv.WriteOptions) (V, error) {
-	if v, found := t.m.Get(key); found && load != nil {
-		if t.loader.RefreshAfter != 0 {
-			t.loader.refresh(ctx, oneFunc[K, V](load), opts, t.m.Peek(key))
-		}
-		return v, nil
-	}
 	return t.loadOne(ctx, ctx, key, load, opts)
+}
+
+// Refresh reloads key in the background if its value in a replicated map is old.
+func (t *Typed[K, V]) Refresh(ctx context.Context, key K, load func(context.Context, K) (V, error),
+	opts kv.WriteOptions) {
+	t.loader.refresh(ctx, oneFunc[K, V](load), opts, t.m.Peek(key))
 }
 
 // GetMany is GetOrLoadMany for a replicated map.
