@@ -168,7 +168,7 @@ func (c *conn) wrote(err error) {
 }
 
 // writeAsync is write for a caller that must not block.
-func (c *conn) writeAsync() { c.session.hub.start(func() { c.write(-1) }) }
+func (c *conn) writeAsync() { c.session.hub.startWriter(func() { c.write(-1) }) }
 
 // isBusy reports whether several requests are open.
 func (c *conn) isBusy() bool {

@@ -68,7 +68,8 @@ type Hub struct {
 	attempts atomic.Uint64 // to open a connection
 
 	mu       sync.Mutex // guards the fields below
-	closed   bool
+	closed   bool       // no new work starts, except for writers
+	stopped  bool       // no writers start either
 	sessions map[string]*session
 	aliases  map[string]alias // by the address at which a node with another address has answered
 	handlers map[topic]Handler
@@ -211,7 +212,7 @@ func (h *Hub) Close() {
 	for began := time.Now(); slices.ContainsFunc(sessions, (*session).writes) && time.Since(began) < maxFarewell; {
 		wait.Pause(h.ctx, time.Millisecond)
 	}
-	h.stop()
+	h.markStopped()
 	for _, s := range sessions {
 		if c, _ := s.connection(); c != nil {
 			c.close(ErrClosed)
@@ -227,6 +228,14 @@ func (h *Hub) markClosed() []*session {
 	defer h.mu.Unlock()
 	h.closed = true
 	return slices.Collect(maps.Values(h.sessions))
+}
+
+// markStopped ends the grace period for unwritten responses.
+func (h *Hub) markStopped() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.stopped = true
+	h.stop()
 }
 
 // session returns the session with the node at an address. named: the address is the node's name.

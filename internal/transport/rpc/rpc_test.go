@@ -447,3 +447,28 @@ func TestNodesThatHaveMovedAreReachedByName(t *testing.T) {
 		}
 	})
 }
+
+// Close waits briefly for responses that are still unwritten, so it must let a writer start for them.
+func TestResponseIsWrittenWhileTheHubCloses(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, b := n.add(t, "a"), n.add(t, "b")
+		requests := make(chan *Incoming, 1)
+		b.Handle(7, 0, func(q *Incoming, _ bool) bool { requests <- q; return true })
+		result := make(chan error, 1)
+		go func() {
+			_, err := a.Call(t.Context(), "b", Recipient{Group: 7}, nil)
+			result <- err
+		}()
+		q := <-requests
+		synctest.Wait()
+
+		b.markClosed()
+		for b.start(func() { <-b.ctx.Done() }) { // occupy the idle workers
+		}
+		q.Answer(nil, false)
+		b.Close()
+		if err := <-result; err != nil {
+			t.Errorf("the response was lost: %v", err)
+		}
+	})
+}

@@ -4,7 +4,13 @@ package rpc
 const maxWaiting = 4
 
 // start runs f on a goroutine for which Close waits. It returns false if the hub is closed.
-func (h *Hub) start(f func()) bool {
+func (h *Hub) start(f func()) bool { return h.startUnless(&h.closed, f) }
+
+// startWriter is like start, but also works while Close waits for unwritten responses.
+func (h *Hub) startWriter(f func()) { h.startUnless(&h.stopped, f) }
+
+// startUnless runs f on an idle worker, or else on a new one unless *done, which mu guards, is set.
+func (h *Hub) startUnless(done *bool, f func()) bool {
 	select {
 	case h.jobs <- f:
 		return true
@@ -12,10 +18,10 @@ func (h *Hub) start(f func()) bool {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.closed {
+	if !*done {
 		h.running.Go(func() { h.work(f) })
 	}
-	return !h.closed
+	return !*done
 }
 
 // work runs f, and then waits for more to do, unless enough goroutines do so. A new goroutine for
