@@ -541,6 +541,7 @@ func TestConfig(t *testing.T) {
 	t.Parallel()
 	addr := freeAddr(t, "127.0.0.1")
 	c := &imdgo.Config{Members: []string{addr}}
+	var store *imdgo.Store
 	store, err := imdgo.New(c)
 	if err != nil {
 		t.Fatal(err)
@@ -553,7 +554,15 @@ func TestConfig(t *testing.T) {
 	if val, ok := store.Get("my-key"); !ok || val != "and my value which can be anything, not just string" {
 		t.Errorf("Get: %v, %v", val, ok)
 	}
+	if n := store.Count(); n != 1 {
+		t.Errorf("Count: %d", n)
+	}
+	ok(t, store.Delete("my-key"))
+	if _, found := store.Get("my-key"); found || store.Count() != 0 {
+		t.Error("the entry was not deleted")
+	}
 	expectReady(t, store, addr)
+	ok(t, store.Close())
 }
 
 // New accepts the log levels of hclog.

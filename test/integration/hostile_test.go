@@ -394,6 +394,9 @@ func TestMemberWithFaultDoesNotEndTheProcess(t *testing.T) {
 				if i%50 == 0 {
 					f.join(target)
 				}
+				if i == 0 && !f.joined.Granted { // most handlers serve only members
+					t.Fatalf("seed %d: the node has not joined: %+v", seed, f.joined)
+				}
 				kind, group := kinds[f.IntN(len(kinds))], uint16(0)
 				if kind <= 16 && f.IntN(3) == 0 {
 					group = uint16(f.IntN(20))
