@@ -71,21 +71,22 @@ func (c *Cluster) Partitions() []monitor.Partition {
 //
 // Configure returns [ErrNotFound] if there is no such map. It returns [ErrInvalid] for a
 // [Consistency], [MaxStaleness], [MaxIdle] or [RefreshAfter], which each process passes to
-// [OpenMap].
+// [OpenMap]. After other errors, the change may have been applied in whole or in part; call
+// Configure again.
 func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) error {
 	return c.cache.manager.Configure(ctx, name, mapOptions(opts))
 }
 
 // Drop removes a map and its options from all nodes, and frees its memory. Dropping a missing map
 // is not an error. A later write through an open [Map] recreates the map with the options of that
-// Map.
+// Map. After an error, the map may be partly dropped; call Drop again.
 func (c *Cluster) Drop(ctx context.Context, name string) error {
 	return c.cache.manager.Drop(ctx, name)
 }
 
-// TransferLeadership makes the member to the leader, or, if to is empty, the voter with the most
-// complete log. It returns when this node knows the new leader. Writes continue while the target
-// catches up, and then pause for a few milliseconds.
+// TransferLeadership transfers the leadership to the given member, or, if to is empty, to the voter
+// with the most complete log. It returns when this node knows the new leader. Writes continue while
+// the target catches up, and then pause for a few milliseconds.
 //
 // A leader attempts one transfer per voter and term; a failed attempt pauses writes for at most
 // four seconds. TransferLeadership returns [ErrRejected] if the target is not a voter or an attempt
@@ -125,9 +126,9 @@ func (c *Cluster) Remove(ctx context.Context, member string) error {
 // this node are lost. Call it on one node only.
 //
 // Recover is rarely needed, because a cluster heals when the missing nodes restart. Call it if
-// their machines are permanently gone. It also prevents data loss if a majority of the voters has
-// crashed without data directories, which empties the cache when they restart: call it before
-// restarting them. [Stats] reports whether the quorum is lost, and [Cluster.Members] which nodes
+// their machines are permanently gone. Also call it before you restart a majority of voters that
+// has crashed without data directories, if this node's data matters: otherwise their restart
+// empties the cache. [Stats] reports whether the quorum is lost, and [Cluster.Members] which nodes
 // are missing. With a data directory, Recover also works after a restart.
 //
 // Recover returns [ErrRejected] and changes nothing if the cluster still has a quorum, or if a
@@ -135,10 +136,10 @@ func (c *Cluster) Remove(ctx context.Context, member string) error {
 //
 // # Effects
 //
-// Reachable nodes join the new cluster, discard their own data, and receive this node's replicated
-// maps. The missing nodes do the same when they return. A partition survives if a reachable node
-// holds a replica, and otherwise restarts empty. A [Bookmark] of the previous cluster is no longer
-// valid.
+// Reachable nodes join the new cluster, and replace their replicated maps with this node's. The
+// missing nodes discard their data and join when they return. A partition survives if a reachable
+// node holds a replica, and otherwise restarts empty. A [Bookmark] of the previous cluster is no
+// longer valid.
 //
 // # Split brain
 //

@@ -30,8 +30,8 @@ const DefaultPort = discovery.DefaultPort
 // logs a warning if the list is given but empty.
 //
 // Each node finds itself in the list by its IP address, or by its host name if the names do not
-// resolve yet. If its listed address is not on a local interface, as behind NAT, also set
-// [WithAdvertiseAddr].
+// resolve yet. If its listed address is not on a local interface, as behind NAT, also pass that
+// address to [WithAdvertiseAddr].
 //
 // # DNS discovery
 //
@@ -68,7 +68,7 @@ func WithMembers(addrs ...string) Option {
 
 // WithBindAddr sets the host:port on which this node listens. The default is its address in
 // [WithMembers]. An empty host or 0.0.0.0 listens on all interfaces, and port 0 selects a free
-// port. Other nodes still dial the listed address.
+// port. Other nodes still dial the listed address. Nodes with different ports can share a machine.
 //
 // Without WithMembers, the node bootstraps a new cluster, which others join by listing its address.
 // It first waits 2.5 s in case an existing cluster contacts it, unless the port is 0.
@@ -104,8 +104,8 @@ func WithAdvertiseAddr(addr string) Option {
 //
 // Choose more than half of the largest number of nodes that can run before the cluster exists.
 // Otherwise a network partition could let both sides bootstrap, causing a split brain. For three
-// replicas in Kubernetes, use 2; if a rolling update can start a fourth pod before the cluster
-// exists, use 3.
+// pods in Kubernetes, use 2; if a rolling update can start a fourth pod before the cluster exists,
+// use 3.
 //
 // With DNS discovery, voters are chosen from the nodes in the DNS response. Other nodes, such as
 // jobs, are promoted only temporarily, while there are fewer than n voters.
@@ -263,8 +263,8 @@ func WithZone(name string) Option {
 // # Rotation
 //
 // Two nodes accept each other if they share any secret. To rotate, do a rolling restart with
-// WithSecret(new, old), and another with WithSecret(new). Empty secrets are ignored if one is set,
-// so a program can always pass os.Getenv("CACHE_OLD_SECRET") as well.
+// WithSecret(new, old), and another with WithSecret(new). Empty secrets are ignored if at least one
+// is not empty, so a program can always pass os.Getenv("CACHE_OLD_SECRET") as well.
 //
 // # Rejected connections
 //
@@ -305,8 +305,8 @@ func WithSecret(secrets ...string) Option {
 // A node's certificate must be valid for its name. That is ServerName if set, and otherwise the
 // node's host in the list of members, or the host of [WithAdvertiseAddr] if it is not listed.
 //
-// Set ClientCAs if another CA signs the nodes' client certificates. The names in those certificates
-// are not checked.
+// Set ClientCAs if a CA other than RootCAs signs the nodes' client certificates. The names in those
+// certificates are not checked.
 //
 // # Rotation
 //
@@ -316,7 +316,7 @@ func WithSecret(secrets ...string) Option {
 //
 // # Rejected connections
 //
-// A failed handshake is logged at most once a second per address, and counted in [Stats]. See
+// A failed handshake is logged at most once a minute per address, and counted in [Stats]. See
 // docs/security.md for how to create and rotate certificates.
 func WithTLS(c *tls.Config) Option {
 	return option(func(s *config.Config) error {
@@ -375,8 +375,8 @@ func WithPartitionCount(n int) Option {
 // for partitioned maps. It must be greater than 0 and at most 100. The default is 50; at 100,
 // replicated maps still keep 1 MiB.
 //
-// The reservation takes effect when the cluster first uses a partitioned map. Until then,
-// replicated maps have the whole budget, so they may evict entries at that point.
+// The reservation takes effect when the cluster first uses a partitioned map. Replicated maps have
+// the whole budget until then, and may have to evict entries to make room.
 func WithPartitionedMemoryPercent(percent float64) Option {
 	return option(func(s *config.Config) error {
 		if !(percent > 0 && percent <= 100) || math.IsNaN(percent) {

@@ -1,19 +1,21 @@
 // Package imdgo is an embedded, Raft-replicated cache for Go services that run several instances.
 //
-//	cache, err := imdgo.New(
-//		imdgo.WithMembers("10.0.0.1", "10.0.0.2", "10.0.0.3"),
-//		imdgo.WithSecret(os.Getenv("CACHE_SECRET")))
+//	cache, err := imdgo.New(imdgo.WithMembers("10.0.0.1", "10.0.0.2", "10.0.0.3"), imdgo.WithSecret(secret))
 //	if err != nil {
-//		log.Fatal(err)
+//		return err
 //	}
 //	defer cache.Close()
 //	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions")
+//	if err != nil {
+//		return err
+//	}
 //	err = sessions.Set(ctx, "s-1", Session{User: "Ada"}, imdgo.TTL(30*time.Minute))
 //	s, ok := sessions.Get("s-1") // a local memory read, on any of the three machines
 //
 // Every instance reads from its own memory, and each write is replicated to all of them. There is no
 // server to run. Start the same code on all three machines: each node finds its own address in the
-// list, and they form a cluster on port 6701. Without members, the cache is a single node.
+// list, and they form a cluster on port 6701. Without members, the cache is a single node that is
+// ready immediately.
 //
 // # Maps
 //

@@ -7,8 +7,8 @@ import (
 // Match errors with [errors.Is]. A returned error also names the operation that failed, and matches
 // the context's error if the context was done.
 //
-// A write that returns an error was not applied, and never will be, unless the error matches
-// ErrUnknownOutcome or is a [*PartialError].
+// A write to a map that returns an error was not applied, and never will be, unless the error
+// matches ErrUnknownOutcome, is a [*PartialError], or reports that the node itself has failed.
 var (
 	// ErrNotFound is returned when an entry or a map does not exist.
 	ErrNotFound = errs.ErrNotFound
@@ -31,7 +31,7 @@ var (
 	// when the map's value type cannot hold a stored value.
 	ErrMapMismatch = errs.ErrMapMismatch
 	// ErrRemoved is returned when the cluster removed this node during a write, because another
-	// process uses the same address. The error also matches ErrUnknownOutcome.
+	// process uses the same address; give each its own. The error also matches ErrUnknownOutcome.
 	ErrRemoved = errs.ErrRemoved
 	// ErrStale is returned when a read with [MaxStaleness] could not confirm in time, with a quorum,
 	// that this node's state is recent enough.

@@ -16,8 +16,8 @@ import (
 // [MaxEntries], [MaxBytes], [EvictionPolicy], [Consistency] and [MaxStaleness].
 //
 // TTL, MaxEntries, MaxBytes and EvictionPolicy are replicated: the cluster has one value of each
-// per map. A [Map] applies them once, with its first write, and the last one to do so wins. Open a
-// map with the same options on all nodes.
+// per map, and MaxIdle takes the place of TTL. A [Map] applies them once, with its first write, and
+// the last one to do so wins. Open a map with the same options on all nodes.
 type MapOption interface{ applyMap(*kv.MapOptions) error }
 
 // A WriteOption configures a single write. The only one is [TTL].
@@ -129,8 +129,8 @@ func (p *EvictionPolicy) UnmarshalText(text []byte) error {
 }
 
 // MaxIdle is a [MapOption] that expires entries when they have not been accessed for the given
-// duration, which must be positive. An entry is guaranteed to stay if it is accessed again within
-// three quarters of that duration, on any node that can reach the leader.
+// duration, which must be positive. To keep an entry, access it again within three quarters of that
+// duration, on any node that can reach the leader.
 //
 // Writes, Get, GetMany, GetEntry, GetOrLoad and GetOrLoadMany count as accesses. TTL, All,
 // Snapshot, Watch and the management API do not. A read that finds less than three quarters of the

@@ -39,8 +39,8 @@ func newConfig(opts []Option) (*config.Config, error) {
 // Config is the configuration of imdgo's original API, which [New] still accepts as an [Option].
 // New programs usually use [WithMembers] and [WithLogger].
 //
-// Unlike with those options, New does not require [WithSecret] or [WithInsecure]; it logs a warning
-// if the port is unprotected.
+// With a Config, New accepts a port that other machines can reach even without [WithSecret],
+// [WithTLS] or [WithInsecure], and only logs a warning.
 type Config struct {
 	// Members lists the addresses of all nodes, including this one, as for [WithMembers]. If it is
 	// empty, the cache is a single node.
@@ -108,8 +108,8 @@ func WithMemoryPercent(percent float64) Option {
 	})
 }
 
-// WithMemoryBytes sets the memory budget in bytes, at least 1 MiB. It is an alternative to
-// [WithMemoryPercent], which describes the budget; New rejects a combination of the two.
+// WithMemoryBytes sets the memory budget in bytes, at least 1 MiB. See [WithMemoryPercent] for what
+// the budget covers. New rejects a combination of the two options.
 func WithMemoryBytes(bytes int64) Option {
 	return option(func(s *config.Config) error {
 		if bytes < config.MinMemory {
@@ -182,14 +182,15 @@ func WithMaxValueSize(bytes int) Option {
 // New verifies the whole directory. If a file is corrupt, missing, or belongs to another node, the
 // error names it. Remove the directory, and the node rejoins and receives all entries from the
 // cluster. If only the newest snapshot is corrupt, New logs a warning and uses the previous one.
-// There is none while a snapshot is being written, or after the node has had to free disk space.
+// There is no previous snapshot while a snapshot is being written, or after the node has had to
+// free disk space.
 //
 // Never restore a backup of the directory while other nodes are running. The cluster could lose
 // acknowledged writes, and imdgo cannot detect that.
 //
-// A running node stops if it detects corruption, and within a second if the directory is deleted,
-// moved or replaced; in the latter case Close returns an error too. Local reads then miss, and
-// methods return [ErrClosed] with the cause. If only files of partitioned maps are affected, the
+// A running node stops if it detects corruption. Local reads then miss, and methods return
+// [ErrClosed] with the cause. It also stops, within a second, if the directory is deleted, moved or
+// replaced, and Close then returns an error. If only files of partitioned maps are affected, the
 // node keeps running and fetches their entries from other replicas. A partition without another
 // replica restarts empty.
 //
@@ -200,11 +201,11 @@ func WithMaxValueSize(bytes int) Option {
 // leadership, and the other nodes continue. If the disk is too full to start an election or to
 // store a partition replica, the node stops; free some space, and restart it.
 //
-// On Linux, the node keeps a reserve, so that the state can still be shrunk. A leader then rejects
-// writes that can grow a map until they time out, but accepts Delete and linearizable reads while
-// half a snapshot would fit, and Clear until the disk is full. A follower stops appending at half a
-// snapshot. After that, a Clear reaches it only in a snapshot, once the leader has compacted its
-// log.
+// On Linux, the node keeps some space in reserve, so that entries can still be removed. When only
+// the reserve is left, a leader rejects writes that can grow a map until they time out, but accepts
+// Delete and linearizable reads while half a snapshot's size is free, and Clear until the disk is
+// full. A follower stops appending to its log when less than half a snapshot's size is free. After
+// that, a Clear reaches it only in a snapshot, once the leader has compacted its log.
 //
 // # Architectures
 //
@@ -225,7 +226,8 @@ func WithDataDir(dir string) Option {
 }
 
 // WithLogger sets the logger. The default is the current [slog.Default], even if the program calls
-// [slog.SetDefault] after New; until it does, only warnings and errors are logged.
+// [slog.SetDefault] after New; until it does, only warnings and errors are logged, to standard
+// error.
 //
 // Messages of the Raft library are logged at level Debug, except for disk errors.
 func WithLogger(l *slog.Logger) Option {

@@ -119,14 +119,14 @@ func (m *PartitionedMap[K, V]) SetIfVersion(ctx context.Context, key K, old Vers
 	return Version(v), stored, err
 }
 
-// SetMany stores all values, atomically within each partition; see [PartitionKeyer]. If only some
+// SetMany stores all values, atomically within each partition; see [PartitionKeyer]. If some
 // partitions fail, the error is a [*PartialError]. The limits are those of [Map.SetMany].
 func (m *PartitionedMap[K, V]) SetMany(ctx context.Context, values map[K]V, opts ...WriteOption) error {
 	return partial[K](m.kv.SetMany(ctx, len(values), m.typed.Entries(values), writeOptions(opts)))
 }
 
-// Delete removes the entries under at most 25,000 keys, atomically within each partition. If only
-// some partitions fail, the error is a [*PartialError]. Deleting a missing key is not an error.
+// Delete removes the entries under at most 25,000 keys, atomically within each partition. If some
+// partitions fail, the error is a [*PartialError]. Deleting a missing key is not an error.
 func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
 	return partial[K](m.kv.Delete(ctx, m.typed.Keys(keys)))
 }
@@ -146,8 +146,7 @@ func (m *PartitionedMap[K, V]) Persist(ctx context.Context, key K) (found bool, 
 	return m.kv.Persist(ctx, m.typed.Key(key))
 }
 
-// Clear removes all entries of the map. If only some partitions fail, the error is a
-// [*PartialError].
+// Clear removes all entries of the map. If some partitions fail, the error is a [*PartialError].
 func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
 	return partial[K](m.kv.Clear(ctx))
 }
@@ -180,8 +179,9 @@ func (m *PartitionedMap[K, V]) Increment(ctx context.Context, key K, delta V, op
 	return m.typed.Increment(ctx, key, delta, writeOptions(opts))
 }
 
-// A PartialError reports that a write failed in some partitions, and may have succeeded in others.
-// SetMany, Delete and Clear of a [PartitionedMap] can return one.
+// A PartialError reports that a write failed in some partitions, and may have succeeded in others,
+// or that it failed in all of them and some outcomes are unknown. SetMany, Delete and Clear of a
+// [PartitionedMap] can return one.
 type PartialError[K Key] struct {
 	// Failed holds the error of each key in a failed partition. It is empty after
 	// [PartitionedMap.Clear].
