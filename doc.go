@@ -1,6 +1,6 @@
 // Package imdgo is an embedded, Raft-replicated cache for Go services that run several instances.
 //
-//	cache, err := imdgo.New(imdgo.WithMembers("10.0.0.1", "10.0.0.2", "10.0.0.3"), imdgo.WithSecret(secret))
+//	cache, err := imdgo.New(imdgo.WithMembers("app1", "app2", "app3"), imdgo.WithSecret(secret))
 //	if err != nil {
 //		return err
 //	}
