@@ -619,8 +619,8 @@ func TestTextsThatAreNoBookmarks(t *testing.T) {
 		"0123456789abcdef-+1",
 		"0123456789abcdef-01", "0123456789abcdef-1 ", " 0123456789abcdef-1", "0123456789abcdef-18446744073709551616",
 		"\xff\n", strings.Repeat("0", 1<<20)} {
-		if bookmark, err := imdgo.ParseBookmark(text); !errors.Is(err, imdgo.ErrInvalid) || bookmark != (imdgo.Bookmark{}) ||
-			len(err.Error()) > 200 {
+		if bookmark, err := imdgo.ParseBookmark(text); !errors.Is(err, imdgo.ErrInvalid) ||
+			bookmark != (imdgo.Bookmark{}) || len(err.Error()) > 200 {
 			t.Errorf("%.50q: bookmark %v, error %.300v", text, bookmark, err)
 		}
 	}

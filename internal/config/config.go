@@ -14,7 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// Config are the values of all options.
+// Config holds the values of all options.
 type Config struct {
 	Members    []string // nil if the user has given no list, which may be empty
 	Cluster    string   // its name

@@ -14,7 +14,7 @@ type protection struct {
 	tls    *transport.TLS // nil: the connections have no encryption and no authentication
 	// EmptySecret is set if WithSecret was used, and all of its secrets were empty.
 	EmptySecret bool
-	// Optional is set if the user has a [Config]: the original imdgo had no protection.
+	// Optional is set if the user passes an imdgo.Config: the original imdgo had no protection.
 	Optional bool
 }
 

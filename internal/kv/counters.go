@@ -91,6 +91,7 @@ func (u *CounterSet) Reads() (hits, misses uint64) {
 // FailureReason is the reason for which a write has failed.
 type FailureReason int
 
+// The reasons, in the order in which failureOf checks them.
 const (
 	FailedNoLeader FailureReason = iota
 	FailedTimeout

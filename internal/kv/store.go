@@ -35,103 +35,103 @@ type Store struct {
 }
 
 // NewStore returns a store without a node. The caller must call Start.
-func NewStore(s *config.Config) *Store {
-	c := &Store{Config: s}
-	c.Background = newBackground(c.Fail)
-	return c
+func NewStore(cfg *config.Config) *Store {
+	s := &Store{Config: cfg}
+	s.Background = newBackground(s.Fail)
+	return s
 }
 
 // Start starts the node. After an error, the listener is closed.
-func (c *Store) Start(cfg node.Config) (err error) {
-	c.Log = cfg.Logger
-	if c.Node, err = node.New(cfg); err != nil {
+func (s *Store) Start(cfg node.Config) (err error) {
+	s.Log = cfg.Logger
+	if s.Node, err = node.New(cfg); err != nil {
 		if cfg.Listener != nil {
 			err = errors.Join(err, ignoreClosed(cfg.Listener.Close()))
 		}
 		return errs.Wrap("starting imdgo", "", err)
 	}
-	c.hubs = &watch.Hubs{Closing: c.Background.Closing, Start: c.Background.Start, Readable: c.Node.Readable,
-		Fail: c.Fail}
+	s.hubs = &watch.Hubs{Closing: s.Background.Closing, Start: s.Background.Start, Readable: s.Node.Readable,
+		Fail: s.Fail}
 	return nil
 }
 
 // WaitReady waits until this node can serve reads and writes.
-func (c *Store) WaitReady(ctx context.Context) (err error) {
-	defer errs.Catch(c.Fail, &err)
-	if err := c.Node.InService(); err != nil && !c.Closed.Load() {
+func (s *Store) WaitReady(ctx context.Context) (err error) {
+	defer errs.Catch(s.Fail, &err)
+	if err := s.Node.InService(); err != nil && !s.Closed.Load() {
 		return errs.Wrap("getting ready", "", err)
 	}
-	return errs.Wrap("getting ready", "", c.Node.Ready(ctx))
+	return errs.Wrap("getting ready", "", s.Node.Ready(ctx))
 }
 
 // Readable returns nil if this node can serve local reads: it has received the cluster's entries,
 // and knows the cluster's time.
-func (c *Store) Readable() (err error) {
-	defer errs.Catch(c.Fail, &err)
-	if err := c.Err(); err != nil {
+func (s *Store) Readable() (err error) {
+	defer errs.Catch(s.Fail, &err)
+	if err := s.Err(); err != nil {
 		return errs.Wrap("checking local reads", "", err)
 	}
-	return errs.Wrap("checking local reads", "", cmp.Or(c.Node.Readable(), c.Node.InService()))
+	return errs.Wrap("checking local reads", "", cmp.Or(s.Node.Readable(), s.Node.InService()))
 }
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.
-func (c *Store) Close(stopObservers func()) error {
-	c.Closed.Store(true)
-	return errs.Wrap("closing", "", c.shutDown(stopObservers, c.Node.Close))
+func (s *Store) Close(stopObservers func()) error {
+	s.Closed.Store(true)
+	return errs.Wrap("closing", "", s.shutDown(stopObservers, s.Node.Close))
 }
 
 // Leave is like Close, but also removes the node from its cluster.
-func (c *Store) Leave(ctx context.Context, stopObservers func()) error {
-	if c.Closed.Swap(true) {
+func (s *Store) Leave(ctx context.Context, stopObservers func()) error {
+	if s.Closed.Swap(true) {
 		return errs.Wrap("leaving", "", errs.ErrClosed)
 	}
-	return errs.Wrap("leaving", "", c.shutDown(stopObservers, func() error { return c.Node.Leave(ctx) }))
+	return errs.Wrap("leaving", "", s.shutDown(stopObservers, func() error { return s.Node.Leave(ctx) }))
 }
 
-func (c *Store) shutDown(stopObservers func(), stopNode func() error) error {
-	c.Background.End()
+func (s *Store) shutDown(stopObservers func(), stopNode func() error) error {
+	s.Background.End()
 	stopObservers()
 	err := stopNode()
-	if !c.Background.finished() {
-		c.Log.Warn("closed the cache although a function that was passed to GetOrLoad or Update still runs",
+	if !s.Background.finished() {
+		s.Log.Warn("closed the cache although a function that was passed to GetOrLoad or Update still runs",
 			"event", "callback_still_running")
 	}
 	return err
 }
 
 // Fail stops the node after a panic in this package.
-func (c *Store) Fail(err error) { c.Node.Fail(err) }
+func (s *Store) Fail(err error) { s.Node.Fail(err) }
 
 // Err returns an error if the cache is closed, or has stopped because of a fault.
-func (c *Store) Err() error {
-	if c.Closed.Load() {
+func (s *Store) Err() error {
+	if s.Closed.Load() {
 		return errs.ErrClosed
 	}
-	return c.Node.Failure()
+	return s.Node.Failure()
 }
 
 // stopIf stops the node if recover has returned a panic, and reports whether it has.
-func (c *Store) stopIf(recovered any) bool {
+func (s *Store) stopIf(recovered any) bool {
 	if recovered != nil {
-		c.Fail(panics.New(recovered))
+		s.Fail(panics.New(recovered))
 	}
 	return recovered != nil
 }
 
 // Usable returns an error if the cache is closed or ctx has ended.
-func (c *Store) Usable(ctx context.Context) error {
-	if err := c.Err(); err != nil || ctx.Err() == nil {
+func (s *Store) Usable(ctx context.Context) error {
+	if err := s.Err(); err != nil || ctx.Err() == nil {
 		return err
 	}
 	return errs.WithContext(ctx, errs.ErrTimeout)
 }
 
 // Bound returns ctx with the cache's timeout, unless ctx has a deadline.
-func (c *Store) Bound(ctx context.Context) (context.Context, context.CancelFunc) {
+func (s *Store) Bound(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, c.Config.Timeout)
+	return context.WithTimeout(ctx, s.Config.Timeout)
 }
 
 func ignoreClosed(err error) error {

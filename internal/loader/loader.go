@@ -88,28 +88,28 @@ const whatLoads = "getting or loading"
 
 // load gets the values of missing keys, and adds them to values. soon bounds the questions to other
 // nodes before the load.
-func (e *loader) load(ctx, soon context.Context, keys []kv.Key, values map[string]any, from source,
+func (l *loader) load(ctx, soon context.Context, keys []kv.Key, values map[string]any, from source,
 	opts kv.WriteOptions) error {
 	if from.isNil() {
-		return errs.Wrap(whatLoads, e.Name, errs.Invalidf("a nil load"))
+		return errs.Wrap(whatLoads, l.Name, errs.Invalidf("a nil load"))
 	}
-	ttl, err := e.WriteTTL(opts)
+	ttl, err := l.WriteTTL(opts)
 	if err = errors.Join(err, kv.CheckCount(len(keys))); err != nil {
-		return errs.Wrap(whatLoads, e.Name, err)
+		return errs.Wrap(whatLoads, l.Name, err)
 	}
-	if err := e.Store.Usable(ctx); err != nil && e.Store.Node.Failure() == nil { // else load still runs
-		return errs.Wrap(whatLoads, e.Name, err)
+	if err := l.Store.Usable(ctx); err != nil && l.Store.Node.Failure() == nil { // else load still runs
+		return errs.Wrap(whatLoads, l.Name, err)
 	}
-	ctx, cancel := e.Store.Bound(ctx)
+	ctx, cancel := l.Store.Bound(ctx)
 	defer cancel()
 	until, _ := ctx.Deadline()
-	l := &loading{e, from, ttl, min(lease.Patience, time.Until(until)/4)}
-	if keys, err = l.await(ctx, soon, keys, values, false); err != nil || len(keys) == 0 {
+	call := &loading{l, from, ttl, min(lease.Patience, time.Until(until)/4)}
+	if keys, err = call.await(ctx, soon, keys, values, false); err != nil || len(keys) == 0 {
 		return err
 	}
-	soon, cancel = askContext(ctx, e.Store)
+	soon, cancel = askContext(ctx, l.Store)
 	defer cancel()
-	_, err = l.await(ctx, soon, keys, values, true)
+	_, err = call.await(ctx, soon, keys, values, true)
 	return err
 }
 

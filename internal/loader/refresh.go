@@ -14,31 +14,31 @@ import (
 const refreshPause = time.Second
 
 // refresh begins to load new values for the entries that are old. It does not wait.
-func (e *loader) refresh(ctx context.Context, from source, opts kv.WriteOptions, hits ...kv.Hit) {
-	if e.RefreshAfter == 0 {
+func (l *loader) refresh(ctx context.Context, from source, opts kv.WriteOptions, hits ...kv.Hit) {
+	if l.RefreshAfter == 0 {
 		return
 	}
-	defer panics.Catch(e.Store.Fail)
-	ttl, err := e.WriteTTL(opts)
+	defer panics.Catch(l.Store.Fail)
+	ttl, err := l.WriteTTL(opts)
 	if !ttl.Explicit { // if an operator has shortened the TTL of the map, a new value must not look old
-		ttl.Nanoseconds, ttl.Explicit = int64(e.MapTTL), true
+		ttl.Nanoseconds, ttl.Explicit = int64(l.MapTTL), true
 	}
 	var old []*wanted
-	limit, left := e.Store.Config.Timeout, ttl.Nanoseconds-int64(e.RefreshAfter)
+	limit, left := l.Store.Config.Timeout, ttl.Nanoseconds-int64(l.RefreshAfter)
 	for _, h := range hits {
-		isOld := left > 0 && h.Deadline != 0 && e.Store.Node.Passed(h.Deadline-left)
+		isOld := left > 0 && h.Deadline != 0 && l.Store.Node.Passed(h.Deadline-left)
 		if isOld && err == nil && len(old) < command.MaxElements {
 			w := &wanted{shard: h.Shard, reached: true, there: group.Entry{Version: h.Version}}
-			w.flightKey = flightKey{table: h.Shard.Table, values: e.Schema.ValueType, key: h.Key, refresh: true}
-			old, limit = append(old, w), max(limit, e.Store.Node.Remaining(h.Deadline))
+			w.flightKey = flightKey{table: h.Shard.Table, values: l.Schema.ValueType, key: h.Key, refresh: true}
+			old, limit = append(old, w), max(limit, l.Store.Node.Remaining(h.Deadline))
 		}
 	}
 	if len(old) == 0 {
 		return
 	}
-	l := &loading{loader: e, source: from, ttl: ttl}
-	e.flights.refresh(ctx, boardings(old), limit, from.isMany(), func(fl *flight) func() time.Duration {
-		return l.newTrip(fl, old).runRefresh
+	call := &loading{loader: l, source: from, ttl: ttl}
+	l.flights.refresh(ctx, boardings(old), limit, from.isMany(), func(fl *flight) func() time.Duration {
+		return call.newTrip(fl, old).runRefresh
 	})
 }
 

@@ -23,7 +23,7 @@ const (
 	maxRefreshes = 256
 )
 
-// Group are the loads that run on this node, for all its maps.
+// Group coalesces the loads that run on this node, for all its maps.
 type Group struct {
 	*kv.Background
 	timeout time.Duration
@@ -82,6 +82,7 @@ type boarding struct {
 	needed bool // the caller is a load function, see flight.needs
 }
 
+// NewGroup returns a group whose loads run in b. A caller does not join a load older than timeout.
 func NewGroup(b *kv.Background, timeout time.Duration) *Group {
 	return &Group{Background: b, timeout: timeout, running: make(map[flightKey]*seat)}
 }
