@@ -204,16 +204,25 @@ func TestLockHasOneHolderDuringFaults(t *testing.T) {
 		stop := workers(t, c, 2, random, func(node string, _ int, random *rand.Rand) {
 			locks := func() *imdgo.Map[string, int64] { return table[int64](t, c, node, "locks") }
 			me, ctx := attempts.Add(1), context.Background()
+			deadline := time.Now().Add(3 * time.Second)
 			version, held, err := locks().SetIfAbsent(ctx, "lock", me)
 			if err != nil && !isUnknown(t, err) || err == nil && !held {
 				return
 			}
-			for err != nil { // the outcome is unknown
+			if err != nil {
+				// The outcome is unknown, and a read could overtake the write. After the deadline, no leader
+				// accepts the write, and another write flushes it from the log if one already has.
+				time.Sleep(time.Until(deadline) + 200*time.Millisecond) // the clocks may differ
+				for locks().Delete(ctx, "barrier") != nil {
+					doze(random, 100*time.Millisecond)
+				}
+			}
+			for err != nil {
 				var e imdgo.Entry[int64]
 				e, err = locks().GetEntry(ctx, "lock", imdgo.Linearizable)
 				version = e.Version
 				if errors.Is(err, imdgo.ErrNotFound) || err == nil && e.Value != me {
-					return // the timeout of the write has passed, so it will not be applied later
+					return
 				}
 				doze(random, 100*time.Millisecond)
 			}
