@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -83,7 +84,7 @@ func exchange[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context
 	if home.Leads(leader) {
 		return handle(ctx, c.claims, c.group.Origin, q, r)
 	}
-	body, err := method.EncodeRequest(q)
+	body, err := rpc.EncodeRequest(uint8(method), q)
 	if err != nil {
 		return err
 	}
@@ -91,7 +92,7 @@ func exchange[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context
 	to.Kind = Kind
 	encoded, err := hub.Call(ctx, addr, to, body)
 	if err == nil {
-		err = method.DecodeResponse(encoded, rpc.MaxBody, r)
+		err = value.Unmarshal(encoded, rpc.MaxBody, r)
 	}
 	if err == nil && !q.Matches(r) {
 		err = errMalformed

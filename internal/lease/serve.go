@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
@@ -73,15 +74,15 @@ var handlers = map[uint8]handler{
 
 func route[Req, Resp any, Q request[Req, Resp], R response[Resp]](method rpc.Method[Req, Resp]) handler {
 	return func(ctx context.Context, c *Claims, in *rpc.Incoming, payload []byte) ([]byte, error) {
-		q, r := new(Req), new(Resp)
-		if err := method.DecodeRequest(payload, rpc.MaxBody, q); err != nil {
+		q, r := method.Messages()
+		if err := value.Unmarshal(payload, rpc.MaxBody, q); err != nil {
 			return nil, err
 		}
 		in.Release() // requests that wait must not keep Raft's messages out
 		if err := handle(ctx, c, in.Origin, Q(q), R(r)); err != nil {
 			return nil, err
 		}
-		return method.EncodeResponse(r)
+		return value.Marshal(r)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -44,40 +45,44 @@ func (c *core) header() Header {
 // denies is not an error. After an error, the response is empty.
 func call[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers, addr string,
 	method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
-	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
-	defer cancel()
-	*Q(&q).header() = ps.header()
-	body, err := method.EncodeRequest(&q)
-	if err != nil {
-		return none, err
-	}
-	// If the address is no name, the user may have listed a member under another address.
-	encoded, from, err := ps.cfg.Hub.Ask(ctx, addr, ps.isName(addr), rpc.Recipient{Kind: Kind}, body)
-	if errors.Is(err, rpc.ErrSelf) && (addr == ps.home.Name || !ps.isName(addr)) {
-		return callSelf[Req, Resp, Q, R](ps, method, q), nil // the user has listed this node under another address
-	}
 	var r Resp
-	if err == nil {
-		err = method.DecodeResponse(encoded, maxMessage, &r)
-	}
-	if err == nil {
-		err = R(&r).sanitize()
-	}
-	if err != nil {
-		return none, fmt.Errorf("asking %s: %w", addr, err)
-	}
-	if err := ps.accept(addr, from, R(&r).responseHeader()); err != nil {
+	if err := ps.exchange(ctx, addr, uint8(method), Q(&q), R(&r)); err != nil {
 		return none, err
 	}
 	return r, nil
 }
 
-// callSelf is call for a request to this node's replica of the metadata group.
-func callSelf[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ps *peers, method rpc.Method[Req, Resp],
-	q Req) (r Resp) {
-	*Q(&q).header() = ps.header()
-	ps.handle(ps.home, uint8(method), Q(&q), R(&r))
-	return r
+// exchange is the part of call that does not depend on the message types. It fills in the empty response r.
+func (ps *peers) exchange(ctx context.Context, addr string, method uint8, q request, r response) error {
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+	defer cancel()
+	*q.header() = ps.header()
+	body, err := rpc.EncodeRequest(method, q)
+	if err != nil {
+		return err
+	}
+	// If the address is no name, the user may have listed a member under another address.
+	encoded, from, err := ps.cfg.Hub.Ask(ctx, addr, ps.isName(addr), rpc.Recipient{Kind: Kind}, body)
+	if errors.Is(err, rpc.ErrSelf) && (addr == ps.home.Name || !ps.isName(addr)) {
+		ps.serveSelf(method, q, r) // the user has listed this node under another address
+		return nil
+	}
+	if err == nil {
+		err = value.Unmarshal(encoded, maxMessage, r)
+	}
+	if err == nil {
+		err = r.sanitize()
+	}
+	if err != nil {
+		return fmt.Errorf("asking %s: %w", addr, err)
+	}
+	return ps.accept(addr, from, r.responseHeader())
+}
+
+// serveSelf serves a request to this node without the network.
+func (ps *peers) serveSelf(method uint8, q request, r response) {
+	*q.header() = ps.header()
+	ps.handle(ps.home, method, q, r)
 }
 
 // callGranted is call with an error if the node denies the request.

@@ -3,7 +3,9 @@ package membership
 import (
 	"errors"
 	"fmt"
+	"reflect"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -47,10 +49,14 @@ type handler struct {
 	number uint8
 	access access
 	// serve fills in the fields of the response that follow its header. An error denies the request.
-	serve func(server, request, response) error
-	// decode returns the request in a payload, and an empty response.
-	decode func(payload []byte) (request, response, error)
-	encode func(response) ([]byte, error)
+	serve                     func(server, request, response) error
+	requestType, responseType reflect.Type
+}
+
+// decode returns the request in a payload, and an empty response.
+func (h *handler) decode(payload []byte) (request, response, error) {
+	q, r := reflect.New(h.requestType).Interface().(request), reflect.New(h.responseType).Interface().(response)
+	return q, r, value.Unmarshal(payload, maxMessage, q)
 }
 
 // requestPtr and responsePtr let generic code use the methods of *T.
@@ -71,11 +77,9 @@ func route[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](method rpc.Met
 		number: uint8(method),
 		access: a,
 		serve:  func(s server, q request, r response) error { return serve(s, q.(Q), r.(R)) },
-		decode: func(payload []byte) (request, response, error) {
-			q := new(Req)
-			return Q(q), R(new(Resp)), method.DecodeRequest(payload, maxMessage, q)
-		},
-		encode: func(r response) ([]byte, error) { return method.EncodeResponse(r.(R)) },
+
+		requestType:  reflect.TypeFor[Req](),
+		responseType: reflect.TypeFor[Resp](),
 	}
 }
 
@@ -120,7 +124,7 @@ func (m *Member) serve(from rpc.Sender, number uint8, payload []byte) ([]byte, e
 		return nil, fmt.Errorf("%s has no group %d", m.home.Name, q.group())
 	}
 	m.handle(g, number, q, r)
-	return h.encode(r)
+	return value.Marshal(r)
 }
 
 // handle serves a request about the group g, and fills in the empty response r.

@@ -44,7 +44,8 @@ func steer[Req any, Q requestPtr[Req]](ctx context.Context, st *Steering, addres
 			var r Ack
 			var err error
 			if addr == st.home.Name {
-				r = callSelf[Req, Ack, Q](st.peers, method, q)
+				self := q
+				st.peers.serveSelf(uint8(method), Q(&self), &r)
 			} else {
 				r, err = call[Req, Ack, Q](ctx, st.peers, addr, method, q)
 			}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
@@ -26,27 +27,35 @@ func call[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Con
 		}
 		return r, nil
 	}
+	if err := callRemote(ctx, m, to, uint8(method), &q, &r, R(&r).Header()); err != nil {
+		return none, err
+	}
+	return r, nil
+}
+
+// callRemote sends the request q to another node, and decodes the response into r, whose header is outcome.
+func callRemote(ctx context.Context, m *membership.Member, to string, method uint8, q, r any, outcome *ack) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	addr, incarnation, err := addressOf(to)
 	if err != nil {
-		return none, err
+		return err
 	}
-	body, err := method.EncodeRequest(&q)
+	body, err := rpc.EncodeRequest(method, q)
 	if err != nil {
-		return none, err
+		return err
 	}
 	encoded, err := m.Hub().Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Kind: Kind}, body)
 	if err == nil {
-		err = method.DecodeResponse(encoded, maxMessage, &r)
+		err = value.Unmarshal(encoded, maxMessage, r)
 	}
-	if failure := R(&r).Header().Error; err == nil && failure != "" {
-		err = errors.New(failure)
+	if err == nil && outcome.Error != "" {
+		err = errors.New(outcome.Error)
 	}
 	if err != nil {
-		return none, fmt.Errorf("asking %s about partitions: %w", to, err)
+		return fmt.Errorf("asking %s about partitions: %w", to, err)
 	}
-	return r, nil
+	return nil
 }
 
 // server serves one request.
@@ -73,14 +82,14 @@ var handlers = map[uint8]handler{
 
 func route[Req, Resp any, Q request[Req, Resp], R response[Resp]](method rpc.Method[Req, Resp]) handler {
 	return func(ctx context.Context, s server, payload []byte) ([]byte, error) {
-		q, r := new(Req), new(Resp)
-		if err := method.DecodeRequest(payload, maxMessage, q); err != nil {
+		q, r := method.Messages()
+		if err := value.Unmarshal(payload, maxMessage, q); err != nil {
 			return nil, err
 		}
 		if err := Q(q).Serve(ctx, s, r); err != nil {
 			R(r).Header().Error = err.Error()
 		}
-		return method.EncodeResponse(r)
+		return value.Marshal(r)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
 	"github.com/inelpandzic/imdgo/internal/testutil/transcript"
@@ -168,8 +169,8 @@ func (w *world) describe(number uint8, payload []byte) string {
 	return fmt.Sprintf("method %d", number)
 }
 
-func decoded[Req, Resp any](t *testing.T, method rpc.Method[Req, Resp], payload []byte) (q Req) {
-	if err := method.DecodeRequest(payload, maxMessage, &q); err != nil {
+func decoded[Req, Resp any](t *testing.T, _ rpc.Method[Req, Resp], payload []byte) (q Req) {
+	if err := value.Unmarshal(payload, maxMessage, &q); err != nil {
 		t.Error(err)
 	}
 	return q

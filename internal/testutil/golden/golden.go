@@ -66,8 +66,7 @@ func Message[T any](t *testing.T, name string) {
 // method is an rpc.Method. The tests of package rpc import this package, so it cannot name that type.
 type method[Req, Resp any] interface {
 	~uint8
-	DecodeRequest([]byte, int, *Req) error
-	DecodeResponse([]byte, int, *Resp) error
+	Messages() (*Req, *Resp)
 }
 
 const (

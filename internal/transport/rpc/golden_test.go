@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 )
 
@@ -23,14 +24,13 @@ func TestGoldenFrames(t *testing.T) {
 }
 
 func TestGoldenMethod(t *testing.T) {
-	const method Method[string, string] = 7
 	want, got := "request", ""
-	body, err := method.EncodeRequest(&want)
+	body, err := EncodeRequest(7, &want)
 	if err != nil {
 		t.Fatal(err)
 	}
 	number, payload := SplitMethod(golden.Bytes(t, "method", body.AppendTo(nil)))
-	if err := method.DecodeRequest(payload, MaxBody, &got); number != 7 || got != want {
+	if err := value.Unmarshal(payload, MaxBody, &got); number != 7 || got != want {
 		t.Errorf("the request is read as method %d with %q, with the error %v", number, got, err)
 	}
 	if number, _ := SplitMethod(nil); number != 0 {

@@ -11,7 +11,13 @@ import (
 // reused.
 //
 // A request is the number in one byte, followed by Req in MessagePack. A response is Resp in MessagePack.
+//
+// Keep functions that take a Method thin. Every program contains them once per method, under names that spell out
+// both message types.
 type Method[Req, Resp any] uint8
+
+// Messages returns an empty request and an empty response.
+func (Method[Req, Resp]) Messages() (*Req, *Resp) { return new(Req), new(Resp) }
 
 // SplitMethod returns the method number and the payload of a request. The number is 0 if the request is empty.
 func SplitMethod(body []byte) (number uint8, payload []byte) {
@@ -33,24 +39,11 @@ type methodBody struct {
 // AppendTo implements [Body].
 func (b methodBody) AppendTo(dst []byte) []byte { return append(append(dst, b.number), b.payload...) }
 
-// EncodeRequest returns the body of a request.
-func (m Method[Req, Resp]) EncodeRequest(q *Req) (Body, error) {
+// EncodeRequest returns the body of a request of the method with this number.
+func EncodeRequest(number uint8, q any) (Body, error) {
 	payload, err := value.Marshal(q)
 	if err != nil {
 		return nil, fmt.Errorf("encoding a request: %w", err)
 	}
-	return methodBody{uint8(m), payload}, nil
-}
-
-// DecodeRequest decodes a payload of at most limit bytes, see [SplitMethod]. q must point to a zero value.
-func (Method[Req, Resp]) DecodeRequest(payload []byte, limit int, q *Req) error {
-	return value.Unmarshal(payload, limit, q)
-}
-
-// EncodeResponse returns the body of a response.
-func (Method[Req, Resp]) EncodeResponse(r *Resp) ([]byte, error) { return value.Marshal(r) }
-
-// DecodeResponse decodes a body of at most limit bytes. r must point to a zero value.
-func (Method[Req, Resp]) DecodeResponse(body []byte, limit int, r *Resp) error {
-	return value.Unmarshal(body, limit, r)
+	return methodBody{number, payload}, nil
 }
