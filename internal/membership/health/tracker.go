@@ -204,8 +204,11 @@ func (r *Roster) servePing(in *rpc.Incoming, mayWait bool) bool {
 	if !mayWait {
 		return false
 	}
+	now, last := r.cfg.Process.DiskWait()
 	if !r.follows(in.Sender) {
-		reply(in, &pingResponse{})
+		// While Raft is blocked on the disk, this node does not learn of a new leader. Without the
+		// wait, that leader would consider the disk fast, and assign partitions to it.
+		reply(in, &pingResponse{Disk: now, LastWrite: last})
 		return true
 	}
 	var others []raft.Server
@@ -214,7 +217,6 @@ func (r *Roster) servePing(in *rpc.Incoming, mayWait bool) bool {
 			return s.ID == in.ID() || s.ID == r.cfg.Home.ServerID()
 		})
 	}
-	now, last := r.cfg.Process.DiskWait()
 	reply(in, &pingResponse{Disk: now, LastWrite: last, Late: r.pings.late(others)})
 	r.pings.send(r.cfg.Home.Context())
 	return true
