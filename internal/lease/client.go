@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -92,7 +91,7 @@ func exchange[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context
 	to.Kind = Kind
 	encoded, err := hub.Call(ctx, addr, to, body)
 	if err == nil {
-		err = value.Unmarshal(encoded, rpc.MaxBody, r)
+		err = rpc.Decode(encoded, rpc.MaxBody, r)
 	}
 	if err == nil && !q.Matches(r) {
 		err = errMalformed

@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
@@ -75,14 +74,14 @@ var handlers = map[uint8]handler{
 func route[Req, Resp any, Q request[Req, Resp], R response[Resp]](method rpc.Method[Req, Resp]) handler {
 	return func(ctx context.Context, c *Claims, in *rpc.Incoming, payload []byte) ([]byte, error) {
 		q, r := method.Messages()
-		if err := value.Unmarshal(payload, rpc.MaxBody, q); err != nil {
+		if err := rpc.Decode(payload, rpc.MaxBody, q); err != nil {
 			return nil, err
 		}
 		in.Release() // requests that wait must not keep Raft's messages out
 		if err := handle(ctx, c, in.Origin, Q(q), R(r)); err != nil {
 			return nil, err
 		}
-		return value.Marshal(r)
+		return rpc.EncodeResponse(r)
 	}
 }
 

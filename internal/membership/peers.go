@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -68,7 +67,7 @@ func (ps *peers) exchange(ctx context.Context, addr string, method uint8, q requ
 		return nil
 	}
 	if err == nil {
-		err = value.Unmarshal(encoded, maxMessage, r)
+		err = rpc.Decode(encoded, maxMessage, r)
 	}
 	if err == nil {
 		err = r.sanitize()

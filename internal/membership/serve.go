@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -56,7 +55,7 @@ type handler struct {
 // decode returns the request in a payload, and an empty response.
 func (h *handler) decode(payload []byte) (request, response, error) {
 	q, r := reflect.New(h.requestType).Interface().(request), reflect.New(h.responseType).Interface().(response)
-	return q, r, value.Unmarshal(payload, maxMessage, q)
+	return q, r, rpc.Decode(payload, maxMessage, q)
 }
 
 // requestPtr and responsePtr let generic code use the methods of *T.
@@ -124,7 +123,7 @@ func (m *Member) serve(from rpc.Sender, number uint8, payload []byte) ([]byte, e
 		return nil, fmt.Errorf("%s has no group %d", m.home.Name, q.group())
 	}
 	m.handle(g, number, q, r)
-	return value.Marshal(r)
+	return rpc.EncodeResponse(r)
 }
 
 // handle serves a request about the group g, and fills in the empty response r.

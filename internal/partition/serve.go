@@ -8,7 +8,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
@@ -47,7 +46,7 @@ func callRemote(ctx context.Context, m *membership.Member, to string, method uin
 	}
 	encoded, err := m.Hub().Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Kind: Kind}, body)
 	if err == nil {
-		err = value.Unmarshal(encoded, maxMessage, r)
+		err = rpc.Decode(encoded, maxMessage, r)
 	}
 	if err == nil && outcome.Error != "" {
 		err = errors.New(outcome.Error)
@@ -83,13 +82,13 @@ var handlers = map[uint8]handler{
 func route[Req, Resp any, Q request[Req, Resp], R response[Resp]](method rpc.Method[Req, Resp]) handler {
 	return func(ctx context.Context, s server, payload []byte) ([]byte, error) {
 		q, r := method.Messages()
-		if err := value.Unmarshal(payload, maxMessage, q); err != nil {
+		if err := rpc.Decode(payload, maxMessage, q); err != nil {
 			return nil, err
 		}
 		if err := Q(q).Serve(ctx, s, r); err != nil {
 			R(r).Header().Error = err.Error()
 		}
-		return value.Marshal(r)
+		return rpc.EncodeResponse(r)
 	}
 }
 

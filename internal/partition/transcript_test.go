@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
 	"github.com/inelpandzic/imdgo/internal/testutil/transcript"
@@ -170,7 +169,7 @@ func (w *world) describe(number uint8, payload []byte) string {
 }
 
 func decoded[Req, Resp any](t *testing.T, _ rpc.Method[Req, Resp], payload []byte) (q Req) {
-	if err := value.Unmarshal(payload, maxMessage, &q); err != nil {
+	if err := rpc.Decode(payload, maxMessage, &q); err != nil {
 		t.Error(err)
 	}
 	return q

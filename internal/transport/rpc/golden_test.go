@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 )
 
@@ -30,7 +29,7 @@ func TestGoldenMethod(t *testing.T) {
 		t.Fatal(err)
 	}
 	number, payload := SplitMethod(golden.Bytes(t, "method", body.AppendTo(nil)))
-	if err := value.Unmarshal(payload, MaxBody, &got); number != 7 || got != want {
+	if err := Decode(payload, MaxBody, &got); number != 7 || got != want {
 		t.Errorf("the request is read as method %d with %q, with the error %v", number, got, err)
 	}
 	if number, _ := SplitMethod(nil); number != 0 {

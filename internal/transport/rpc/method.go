@@ -47,3 +47,11 @@ func EncodeRequest(number uint8, q any) (Body, error) {
 	}
 	return methodBody{number, payload}, nil
 }
+
+// EncodeResponse returns the body of a method's response.
+func EncodeResponse(r any) ([]byte, error) { return value.Marshal(r) }
+
+// Decode decodes a method's request or response of at most limit bytes. message must point to a zero value.
+func Decode(payload []byte, limit int, message any) error {
+	return value.Unmarshal(payload, limit, message)
+}
