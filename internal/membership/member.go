@@ -69,6 +69,8 @@ type Config struct {
 	// Changed is called when the leader may have changed, or a connection has broken. It must not
 	// wait. May be nil.
 	Changed func()
+	// PartitionLeadersChanging is [health.Config.LeadersChanging].
+	PartitionLeadersChanging func()
 	// HandOver gives the leadership, and this node's copies of partitions, to other members. It
 	// returns false if something is left.
 	HandOver func(context.Context, *Member) bool
@@ -168,11 +170,12 @@ func newRoster(m *Member) *health.Roster {
 				l.budgets.report(m.home, id, s.Budget)
 			}
 		},
-		Changed:  m.Disconnected,
-		TakeOver: func() { m.detector.stand(m.home.Context(), m.watched) },
-		Now:      m.cfg.Now,
-		Fail:     m.cfg.Fail,
-		Log:      m.cfg.Log,
+		Changed:         m.Disconnected,
+		LeadersChanging: m.cfg.PartitionLeadersChanging,
+		TakeOver:        func() { m.detector.stand(m.home.Context(), m.watched) },
+		Now:             m.cfg.Now,
+		Fail:            m.cfg.Fail,
+		Log:             m.cfg.Log,
 	})
 }
 

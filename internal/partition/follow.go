@@ -305,6 +305,7 @@ func newPartition(of *Partitions, place int) *Partition {
 		MaxState:    p.maxState,
 		MayAnswer:   of.InContact,
 		Leader:      p.leader,
+		Contact:     p.lastContact,
 		Refused:     func(forward.Leader) { p.hint.Add(1) },
 		Budget:      budget,
 		AwaitMemory: p.awaitMemory,

@@ -81,7 +81,7 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	l.decide(ctx, t, look)
 	l.looked.finish(number, look.missing(t))
 	l.leaving.looked(number, look)
-	l.member.Roster.SetPartitions(look.rows(t))
+	newLeaders := l.member.Roster.SetPartitions(look.rows(t))
 	next := &table{ReplicationFactor: t.ReplicationFactor, Rows: slices.Clone(t.Rows)}
 	inherited := l.inherit(next, look)
 	changed := l.change(ctx, next, look) || inherited
@@ -89,7 +89,8 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	if look.setLimits(next) || changed || begun {
 		return l.store(ctx, version, next)
 	}
-	if len(l.filling) > 0 || len(l.leaderless) > 0 {
+	// The members learn of new leaders with the next request, and count an outage until then.
+	if len(l.filling) > 0 || len(l.leaderless) > 0 || newLeaders {
 		return fillPause
 	}
 	return lookPause

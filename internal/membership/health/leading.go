@@ -240,7 +240,7 @@ type state struct {
 // ping measures how long a member takes to answer. Without a connection, it first finds out who is
 // at the member's address.
 func (l *leading) ping(ctx context.Context, m *member) {
-	m.ping.Start()
+	m.ping.start()
 	var answer pingResponse
 	err := l.identify(ctx, m)
 	if err == nil {

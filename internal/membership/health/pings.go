@@ -53,7 +53,15 @@ func hasEnded(err error) bool {
 // pinger measures how long one member takes to answer.
 type pinger struct {
 	metrics.Stopwatch
-	open atomic.Bool // a ping is on its way
+	open       atomic.Bool               // a ping is on its way
+	unanswered atomic.Pointer[time.Time] // when the first ping since the last response was sent; nil: none
+}
+
+// start records that a ping is being sent.
+func (p *pinger) start() {
+	now := time.Now()
+	p.unanswered.CompareAndSwap(nil, &now)
+	p.Start()
 }
 
 // end takes the outcome of a ping. If the ping got lost, the wait goes on.
@@ -63,8 +71,39 @@ func (p *pinger) end(err error) {
 		p.Reset()
 	case err == nil, errors.As(err, new(*rpc.RefusedError)):
 		p.Stop()
+		p.unanswered.Store(nil)
 	}
 	p.open.Store(false)
+}
+
+// UnreachableSince returns since when a member has not responded to this node's pings. It reports
+// false if no ping is outstanding. Once there are partitions, all members ping each other every
+// tick, except that followers do not ping the leader.
+func (r *Roster) UnreachableSince(id raft.ServerID) (time.Time, bool) {
+	if p := r.pingerOf(id); p != nil {
+		if since := p.unanswered.Load(); since != nil {
+			return *since, true
+		}
+	}
+	return time.Time{}, false
+}
+
+// pingerOf returns the pinger of a member, or nil.
+func (r *Roster) pingerOf(id raft.ServerID) *pinger {
+	l := r.leading.Load()
+	if l == nil {
+		r.pings.mu.Lock()
+		defer r.pings.mu.Unlock()
+		return r.pings.to[id]
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, m := range l.members {
+		if m.NodeID == string(id) {
+			return &m.ping
+		}
+	}
+	return nil
 }
 
 // pings has the pings of a follower to the other followers.
@@ -97,7 +136,7 @@ func (p *pings) send(ctx context.Context) {
 	defer p.mu.Unlock()
 	for id, to := range p.to {
 		if !to.open.Swap(true) {
-			to.Start()
+			to.start()
 			pinging.Go(func() {
 				_, err := call(ctx, p.hub, id, rpc.KindPing, nil)
 				to.end(err)

@@ -76,6 +76,8 @@ type Config struct {
 	Reported func(raft.ServerID, MemberInfo)
 	// Changed is called on the leader when the members or their health have changed.
 	Changed func()
+	// LeadersChanging is called before the leaders in [Roster.Partitions] change. It may be nil.
+	LeadersChanging func()
 	// TakeOver makes this node a candidate, because the leader is slow.
 	TakeOver func()
 	// Now returns the wall clock.
@@ -98,7 +100,7 @@ type Roster struct {
 func New(cfg Config) *Roster {
 	r := &Roster{cfg: cfg, pings: pings{hub: cfg.Hub}}
 	r.table.Store(new(Table))
-	r.SetPartitions(nil)
+	r.partitions.Store(new([]monitor.Partition))
 	return r
 }
 
@@ -131,8 +133,18 @@ func (r *Roster) Avoids(id raft.ServerID) bool {
 // Partitions returns the partitions as the leader saw them last.
 func (r *Roster) Partitions() []monitor.Partition { return *r.partitions.Load() }
 
-// SetPartitions is called on the leader. The members get the partitions with the next question.
-func (r *Roster) SetPartitions(all []monitor.Partition) { r.partitions.Store(&all) }
+// SetPartitions replaces the partitions, and reports whether their leaders have changed. The leader
+// sends them to the members with its next request.
+func (r *Roster) SetPartitions(all []monitor.Partition) (newLeaders bool) {
+	newLeaders = !slices.EqualFunc(r.Partitions(), all, func(a, b monitor.Partition) bool {
+		return a.Leader == b.Leader
+	})
+	if newLeaders && r.cfg.LeadersChanging != nil {
+		r.cfg.LeadersChanging()
+	}
+	r.partitions.Store(&all)
+	return newLeaders
+}
 
 // follows reports whether the sender of a request is this node's leader.
 func (r *Roster) follows(from rpc.Sender) bool {

@@ -57,7 +57,7 @@ var ErrNoReplica = errors.New("this node has no complete replica of the group")
 // the next generation. A leader first waits until some followers have its whole log, so that they
 // can go on with it.
 func (g *Group) Stop(followers []raft.ServerID) (placement.Report, error) {
-	r := g.replica.Swap(nil)
+	r := g.takeReplica()
 	if r != nil {
 		if r.IsLeader() {
 			r.cancel() // the proposer ends

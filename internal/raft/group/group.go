@@ -50,6 +50,9 @@ type Config struct {
 	Home *Group
 	// Leader returns the leader of a further group, false if none is known.
 	Leader func() (forward.Leader, bool)
+	// Contact returns the last time at which this node had a reachable leader of a partition group,
+	// or the zero time if it has no evidence of one.
+	Contact func() time.Time
 	// Refused is called when a leader has refused operations. May be nil.
 	Refused func(forward.Leader)
 	// MayAnswer reports whether this node may tell callers that a further group has applied their
@@ -103,7 +106,8 @@ type Group struct {
 	ending  atomic.Pointer[Replica] // the replica between Detach and End
 	seen    atomic.Pointer[seen]    // nil: nothing yet
 	local   *localGroups            // shared with the other groups of the process
-	further                         // not used by the home group
+	contact contact
+	further // not used by the home group
 }
 
 // New returns a group without a replica.
@@ -111,7 +115,7 @@ func New(cfg Config) *Group {
 	if cfg.Measure == nil {
 		cfg.Measure = new(metrics.Node)
 	}
-	g := &Group{cfg: cfg}
+	g := &Group{cfg: cfg, contact: contact{start: time.Now()}}
 	if cfg.Home == nil {
 		g.Clock = clock.New(cfg.Source)
 		g.Clock.Fail = cfg.Panicked
@@ -146,15 +150,21 @@ func (g *Group) Number() uint16 { return g.cfg.Number }
 // Replica returns the replica of the present incarnation, nil if there is none.
 func (g *Group) Replica() *Replica { return g.replica.Load() }
 
+// takeReplica removes the replica from the group, and returns it.
+func (g *Group) takeReplica() *Replica {
+	g.UpdateContact()
+	return g.replica.Swap(nil)
+}
+
 // Detach makes the group have no replica, and makes a send that hangs return. End must follow.
 func (g *Group) Detach() {
-	g.ending.Store(g.replica.Swap(nil))
+	g.ending.Store(g.takeReplica())
 	g.sender.LeaderChanged()
 }
 
 // End ends the replica, if there is one. The operations that callers wait for stay.
 func (g *Group) End() {
-	r := g.replica.Swap(nil)
+	r := g.takeReplica()
 	if r == nil {
 		r = g.ending.Swap(nil)
 	}

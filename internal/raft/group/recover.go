@@ -28,7 +28,7 @@ func (r *Replica) End() protocol.LogPosition {
 // EndKeepingState ends the replica. The state stays, and gets all entries of the log, because each
 // of them may have been acknowledged. EndKeepingState returns the end of the log.
 func (g *Group) EndKeepingState() (end protocol.LogPosition, err error) {
-	r := g.replica.Swap(nil)
+	r := g.takeReplica()
 	if r == nil {
 		return end, errors.New("this node is between two incarnations")
 	}

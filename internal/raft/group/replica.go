@@ -256,6 +256,7 @@ func (r *Replica) watch(m Membership) {
 			r.leaderChanged(m)
 			r.logReachability(o, unreachable)
 		case leading := <-r.raft.LeaderCh():
+			r.group.UpdateContact() // Progress forgets silent followers, and a sole voter has none
 			stop()
 			if stop = func() {}; leading {
 				stop = r.lead(m)

@@ -148,6 +148,9 @@ func (t *Transport) take(q *rpc.Incoming, body []byte, mayWait bool) (wait bool,
 			return false, err
 		}
 	case *raft.AppendEntriesRequest:
+		if m.Term >= t.cfg.Term() {
+			t.lastAppend.Store(int64(time.Since(t.created)))
+		}
 		if q.Kind == kindHeartbeat {
 			response := t.respondToHeartbeat(m)
 			if response == nil {
@@ -167,6 +170,15 @@ func (t *Transport) take(q *rpc.Incoming, body []byte, mayWait bool) (wait bool,
 		}
 	}
 	return t.pass(q, message, mayWait), nil
+}
+
+// LastAppend returns when a current leader last sent entries or a heartbeat, or the zero time.
+// Unlike Raft's LastContact, it does not advance during an election.
+func (t *Transport) LastAppend() time.Time {
+	if last := t.lastAppend.Load(); last != never {
+		return t.created.Add(time.Duration(last))
+	}
+	return time.Time{}
 }
 
 // pass passes a message to Raft, and the response to the sender. It returns true if it would have

@@ -2,6 +2,7 @@ package raftrpc
 
 import (
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -50,6 +51,22 @@ func (p *Progress) Confirmed(id raft.ServerID) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.followers[id].index
+}
+
+// Responded returns the last time since which n of the followers have responded, or the zero time.
+// n must be positive.
+func (p *Progress) Responded(followers []raft.ServerID, n int) time.Time {
+	if n > len(followers) {
+		return time.Time{}
+	}
+	times := make([]time.Time, len(followers))
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, id := range followers {
+		times[i] = p.followers[id].at
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	return times[len(times)-n]
 }
 
 // forget records that a follower has refused entries, so how far its log agrees with this one

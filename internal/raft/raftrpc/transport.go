@@ -29,6 +29,8 @@ const (
 	beginPause = 500 * time.Microsecond
 	// headRoom is the part of a message that is no data of entries.
 	headRoom = 16 << 10
+	// never is the value of Transport.lastAppend before the first request.
+	never = -1
 )
 
 // Config connects a Transport with the rest of the node. The functions may be called from many
@@ -84,6 +86,8 @@ type Transport struct {
 	known      atomic.Pointer[knownSender] // the last one; nil: there was none
 	rpcs       chan raft.RPC
 	heartbeats *heartbeats
+	created    time.Time
+	lastAppend atomic.Int64    // nanoseconds since created; see LastAppend
 	ctx        context.Context // ends when Close begins
 	stop       context.CancelFunc
 }
@@ -100,7 +104,8 @@ func New(c Config) *Transport {
 		c.Measure = new(metrics.Node)
 	}
 	t := &Transport{Commits: newCommits(), Progress: new(Progress), cfg: c, rpcs: make(chan raft.RPC, maxWaiting),
-		heartbeats: newHeartbeats()}
+		heartbeats: newHeartbeats(), created: time.Now()}
+	t.lastAppend.Store(never)
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	return t
 }

@@ -1,0 +1,74 @@
+package group
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// minOutage is how long a node must be without a reachable leader for that to be an outage.
+// Heartbeats are 100 to 200 ms apart, and most elections are shorter.
+const minOutage = time.Second
+
+// contact is the last time at which this node is known to have had a reachable leader. It stands
+// still during an outage and advances whenever a leader is back, so it also identifies the outage.
+//
+// It is computed on demand, from timestamps that replication records anyway.
+type contact struct {
+	start time.Time    // of the group, which counts as a contact
+	last  atomic.Int64 // nanoseconds since start
+}
+
+func (c *contact) time() time.Time { return c.start.Add(time.Duration(c.last.Load())) }
+
+func (c *contact) advance(to time.Time) {
+	next := int64(to.Sub(c.start))
+	for last := c.last.Load(); next > last && !c.last.CompareAndSwap(last, next); last = c.last.Load() {
+	}
+}
+
+// Outage returns 0 unless this node has had no reachable leader of the group for a second.
+// Otherwise it returns an ID that is constant during this outage, and differs from all earlier ones.
+func (g *Group) Outage() uint64 {
+	if time.Since(g.contact.time()) < minOutage {
+		return 0
+	}
+	if last := g.UpdateContact(); time.Since(last) >= minOutage {
+		return uint64(last.Sub(g.contact.start)) + 1
+	}
+	return 0
+}
+
+// UpdateContact records and returns the last time at which this node had a reachable leader. It must
+// be called before the evidence for that time is discarded.
+func (g *Group) UpdateContact() time.Time {
+	if g.cfg.Contact != nil {
+		g.contact.advance(g.cfg.Contact())
+	} else if r := g.Replica(); r != nil {
+		g.contact.advance(r.rpc.LastAppend())
+		g.contact.advance(r.quorumContact())
+	}
+	return g.contact.time()
+}
+
+// quorumContact returns the last time at which a quorum had responded to this node as the leader,
+// or the zero time.
+func (r *Replica) quorumContact() time.Time {
+	var voters int
+	var others []raft.ServerID
+	for _, s := range r.Servers() {
+		if s.Suffrage == raft.Voter {
+			if voters++; s.ID != r.ServerID() {
+				others = append(others, s.ID)
+			}
+		}
+	}
+	if needed := voters/2 + 1 - (voters - len(others)); needed > 0 {
+		return r.rpc.Progress.Responded(others, needed)
+	}
+	if r.IsLeader() {
+		return time.Now()
+	}
+	return time.Time{}
+}
