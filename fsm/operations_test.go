@@ -321,3 +321,27 @@ func TestDropLeavesNoTable(t *testing.T) {
 		t.Errorf("%d tables and %d maps are left", len(r.tables), len(r.existing))
 	}
 }
+
+func TestSetManyIfUnchangedOfOneKeyAllocatesLikeSetIfUnchanged(t *testing.T) {
+	allocs := func(store func(version uint64) op) float64 {
+		r := newReplica(t)
+		r.do(1, set("k", "v", noTTL))
+		var ops []op
+		for version := range uint64(11) {
+			ops = append(ops, store(version+1))
+		}
+		var decoded command.Op
+		n := testing.AllocsPerRun(len(ops)-1, func() {
+			reader := command.ReadOps(ops[0])
+			reader.Next(&decoded)
+			r.perform(&decoded)
+			ops = ops[1:]
+		})
+		r.expectShow("k", "loaded@12 until 0")
+		return n
+	}
+	one := allocs(func(version uint64) op { return setIfUnchanged("k", version, version, "loaded") })
+	if many := allocs(func(version uint64) op { return setManyIfUnchanged(version, "k") }); many > one {
+		t.Errorf("%v allocations, want at most %v", many, one)
+	}
+}

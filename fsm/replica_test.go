@@ -128,6 +128,14 @@ func setIfUnchanged(key string, old, since uint64, value string) op {
 	return command.AppendSetIfUnchanged(nil, patience, sessions, key, old, since, command.TTL{}, []byte(value))
 }
 
+func setManyIfUnchanged(since uint64, keys ...string) op {
+	dst := command.AppendSetManyIfUnchanged(nil, patience, sessions, since, since, command.TTL{}, len(keys))
+	for _, key := range keys {
+		dst = command.AppendPair(dst, key, []byte("loaded"))
+	}
+	return dst
+}
+
 func setMany(ttl command.TTL, keysAndValues ...string) op {
 	dst := command.AppendSetMany(nil, patience, sessions, ttl, len(keysAndValues)/2)
 	for i := 0; i < len(keysAndValues); i += 2 {

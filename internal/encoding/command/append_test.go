@@ -200,3 +200,25 @@ func TestStringMethods(t *testing.T) {
 		}
 	}
 }
+
+func TestKeepPairs(t *testing.T) {
+	encoded := operation{kind: SetMany, pairs: [][2]string{{"a", "1"}, {"b", "22"}, {"c", ""}}}.append(nil)
+	original := string(encoded)
+	for keys, want := range map[string]string{
+		"": "[]", "a": "[[a 1]]", "b": "[[b 22]]", "c": "[[c ]]", "ab": "[[a 1] [b 22]]", "ac": "[[a 1] [c ]]",
+		"bc": "[[b 22] [c ]]", "abc": "[[a 1] [b 22] [c ]]",
+	} {
+		var op Op
+		allocs := testing.AllocsPerRun(1, func() {
+			ops := ReadOps(encoded)
+			ops.Next(&op)
+			op.KeepPairs(func(key []byte) bool { return strings.IndexByte(keys, key[0]) >= 0 })
+		})
+		if got := fmt.Sprint(operationOf(&op).pairs); got != want || string(encoded) != original {
+			t.Errorf("keeping %q: got %s, want %s; the log entry is %q, was %q", keys, got, want, encoded, original)
+		}
+		if strings.HasPrefix("abc", keys) && allocs > 0 {
+			t.Errorf("keeping %q: %v allocations, want none", keys, allocs)
+		}
+	}
+}

@@ -137,15 +137,26 @@ func (op *Op) Pairs(f func(key, value []byte)) {
 	}
 }
 
-// KeepPairs removes the pairs whose keys keep does not accept. It leaves the log entry as it is.
+// KeepPairs removes the pairs whose keys keep rejects. It does not modify the log entry, and copies
+// only if a pair that it keeps follows one that it removes.
 func (op *Op) KeepPairs(keep func(key []byte) bool) {
-	list, count := []byte(nil), 0
-	op.Pairs(func(key, value []byte) {
-		if keep(key) {
-			list, count = codec.AppendBytes(codec.AppendBytes(list, key), value), count+1
+	c := codec.Reader{Rest: op.list}
+	kept, count := op.list[:0:0], 0
+	for i := range op.Count {
+		start := len(op.list) - len(c.Rest)
+		key := c.Bytes("key", MaxKey)
+		c.Bytes("value", MaxOp)
+		if !keep(key) {
+			continue
 		}
-	})
-	op.list, op.Count = list, count
+		if end := len(op.list) - len(c.Rest); count == i {
+			kept = op.list[:end:end] // without spare capacity, so that append copies
+		} else {
+			kept = append(kept, op.list[start:end]...)
+		}
+		count++
+	}
+	op.list, op.Count = kept, count
 }
 
 // Keys calls f for each key of a Delete.
