@@ -195,7 +195,7 @@ func (m *model) applyOnce(o *modelOrigin, p modelPart, sequence uint64, r reques
 func (m *model) perform(r request) command.Result {
 	mm := m.maps[r.target.Name]
 	if r.kind == command.SetIfUnchanged {
-		if m.removals.last(nameHash(r.target.Name), xxhash.Sum64String(r.key)) > r.since {
+		if r.since > m.version || m.removals.last(nameHash(r.target.Name), xxhash.Sum64String(r.key)) > r.since {
 			return command.Result{Code: command.ConditionFailed}
 		}
 		if mm != nil && mm.entries[r.key].version > r.since {
@@ -348,7 +348,7 @@ func (m *model) setManyIfUnchanged(mm *modelMap, r request) command.Result {
 				return true
 			}
 		}
-		return m.removals.last(nameHash(r.target.Name), xxhash.Sum64String(p[0])) > r.since
+		return r.since > m.version || m.removals.last(nameHash(r.target.Name), xxhash.Sum64String(p[0])) > r.since
 	})
 	if len(r.pairs) > 0 {
 		if result := m.perform(r); result.Code != command.Applied {

@@ -331,6 +331,9 @@ func (m *Machine) deadline(s *mapState, ttl command.TTL) int64 {
 // operation then. The version in the result is 0 if the key was removed, even if there is an entry
 // again.
 func (m *Machine) hasChanged(op *command.Op) (command.Result, bool) {
+	if op.Since > m.version { // a version of another cluster says nothing about the changes in this one
+		return command.Result{Code: command.ConditionFailed}, true
+	}
 	removed, written, e := m.lastChange(op.Map, op.Key)
 	if op.Since > 0 { // else the value was found before the node knew any version
 		removed = max(removed, m.removals.founded)

@@ -345,3 +345,20 @@ func TestSetManyIfUnchangedOfOneKeyAllocatesLikeSetIfUnchanged(t *testing.T) {
 		t.Errorf("%v allocations, want at most %v", many, one)
 	}
 }
+
+// A load starts in a cluster with higher versions. Its node then merges into this cluster, in which
+// the key was deleted.
+func TestConditionalStoresRejectAVersionOfAnotherCluster(t *testing.T) {
+	r := newReplica(t)
+	expect(t, "without a map", r.do(1, setManyIfUnchanged(1, "k")), command.Applied, 1)
+	if len(r.tables) > 0 {
+		t.Error("a rejected store has created the map")
+	}
+	r.do(1, set("l", "v", noTTL), del("k"))
+	expect(t, "SetIfUnchanged", r.do(1, setIfUnchanged("k", 0, 3, "loaded")), command.ConditionFailed, 0)
+	expect(t, "SetManyIfUnchanged", r.do(1, setManyIfUnchanged(3, "k", "l")), command.Applied, 2)
+	r.expectShow("k", "nothing")
+	r.expectShow("l", "v@1 until 0")
+	expect(t, "the current version", r.do(1, setManyIfUnchanged(2, "k", "l")), command.Applied, 0)
+	r.expectShow("k", "loaded@3 until 0")
+}

@@ -120,13 +120,13 @@ func (h *history) request() request {
 	switch r.kind {
 	case command.SetIfVersion, command.DeleteIfVersion, command.SetIfUnchanged:
 		r.old = h.old(r)
-		r.since = h.model.version - min(h.model.version, h.Uint64N(20))
+		r.since = h.since()
 	case command.SetTTL:
 		r.ttl.Explicit = true
 	case command.Declare:
 		r.options = h.options()
 	case command.SetMany, command.SetManyIfUnchanged:
-		r.since = h.model.version - min(h.model.version, h.Uint64N(20))
+		r.since = h.since()
 		r.old = r.since * h.Uint64N(2)
 		for range h.IntN(6) {
 			r.pairs = append(r.pairs, [2]string{h.key(), h.value()})
@@ -137,6 +137,14 @@ func (h *history) request() request {
 		}
 	}
 	return r
+}
+
+// since returns a recent version, or sometimes one that the state has not reached.
+func (h *history) since() uint64 {
+	if h.IntN(8) == 0 {
+		return h.model.version + 1 + h.Uint64N(20)
+	}
+	return h.model.version - min(h.model.version, h.Uint64N(20))
 }
 
 // old often returns the current version of the key.
