@@ -266,6 +266,19 @@ func (s *mapState) replace(e *Entry, v *Value) {
 	s.decodedCache.invalidate(&s.decodedQueue, e)
 }
 
+// setExpiry changes the expiry of e. It copies the value, so that a reader sees value and expiry
+// change together. If the expiry were a separate field, an expired value could reappear: a write
+// replaces an expired entry and stores the expiry first, and a reader then finds the old value with
+// the new expiry.
+func (s *mapState) setExpiry(e *Entry, expiry int64) {
+	old := e.value.Load()
+	v := newValue(old.version, expiry, old.Bytes())
+	s.retentions.retain(e)
+	e.value.Store(v)
+	s.decodedCache.transfer(&s.decodedQueue, e, old, v)
+	s.deadlines.schedule(e, expiry, s.memory.appliedTime)
+}
+
 // remove removes e. A reader that still holds e finds no value in it.
 func (s *mapState) remove(e *Entry) {
 	if s.policy != nil {

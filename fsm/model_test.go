@@ -67,6 +67,7 @@ type request struct {
 	ttl      command.TTL
 	old      uint64
 	since    uint64
+	expiry   int64
 	pairs    [][2]string
 	keys     []string
 	options  []command.Option
@@ -209,6 +210,9 @@ func (m *model) perform(r request) command.Result {
 	if r.kind == command.SetManyIfUnchanged {
 		return m.setManyIfUnchanged(mm, r)
 	}
+	if r.kind == command.Renew {
+		return m.renew(mm, r)
+	}
 	if r.kind == command.Drop {
 		m.version++
 		m.removals.add(nameHash(r.target.Name), wholeMap, m.version)
@@ -314,6 +318,22 @@ func (m *model) perform(r request) command.Result {
 		return command.Result{Code: command.Applied}
 	}
 	panic(fmt.Sprintf("kind %d", r.kind))
+}
+
+func (m *model) renew(mm *modelMap, r request) command.Result {
+	if mm == nil {
+		return command.Result{Code: command.Applied}
+	}
+	if mm.kind != r.target.Type {
+		return command.Result{Code: command.MapMismatch}
+	}
+	expiry := m.clock + min(r.expiry-m.clock, r.ttl.Nanoseconds)
+	for _, key := range r.keys {
+		if e := mm.entries[key]; e.deadline > m.clock {
+			mm.entries[key] = modelEntry{e.version, max(e.deadline, expiry), e.value}
+		}
+	}
+	return command.Result{Code: command.Applied}
 }
 
 // increment adds 100 to a uint8.
@@ -504,6 +524,8 @@ func (r request) bytes() op {
 		return command.AppendDeleteIfVersion(nil, r.patience, r.target, r.key, r.old)
 	case command.SetTTL:
 		return command.AppendSetTTL(nil, r.patience, r.target, r.key, r.ttl.Nanoseconds)
+	case command.Renew:
+		return command.AppendRenew(nil, r.patience, r.target, r.ttl.Nanoseconds, r.expiry, r.keys)
 	case command.Clear:
 		return command.AppendClear(nil, r.patience, r.target)
 	case command.Drop:

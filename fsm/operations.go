@@ -31,6 +31,9 @@ func (m *Machine) perform(op *command.Op) command.Result {
 	if op.Kind == command.SetManyIfUnchanged {
 		return m.setManyIfUnchanged(op)
 	}
+	if op.Kind == command.Renew {
+		return m.renew(op)
+	}
 	table := m.table(op.Map)
 	s := table.state.Load()
 	if op.Declared && (s == nil || !s.declared) {
@@ -241,21 +244,31 @@ func (m *Machine) deleteIfVersion(s *mapState, op *command.Op) command.Result {
 	return command.Result{Code: command.Applied}
 }
 
-// setTTL copies the value, so that a reader sees value and deadline change together. If the
-// deadline were a separate field, an expired value could reappear: a write replaces an expired
-// entry and stores the deadline first. A reader then finds the old value with the new deadline.
 func (m *Machine) setTTL(s *mapState, op *command.Op) command.Result {
 	e, v := m.find(s, op.Key)
 	if v == nil {
 		return command.Result{Code: command.ConditionFailed}
 	}
-	deadline := m.deadline(s, op.TTL)
-	moved := newValue(v.version, deadline, v.Bytes())
-	s.retentions.retain(e)
-	e.value.Store(moved)
-	m.decodedCache.transfer(&s.decodedQueue, e, v, moved)
-	s.deadlines.schedule(e, deadline, m.appliedTime)
+	s.setExpiry(e, m.deadline(s, op.TTL))
 	return command.Result{Code: command.Applied, Version: v.version}
+}
+
+func (m *Machine) renew(op *command.Op) command.Result {
+	table := m.existing[string(op.Map)]
+	if table == nil {
+		return command.Result{Code: command.Applied}
+	}
+	s := table.state.Load()
+	if s.kind != op.Type {
+		return mismatch
+	}
+	expiry := min(op.Expiry, m.deadline(s, op.TTL))
+	op.Keys(func(key []byte) {
+		if e, v := m.find(s, key); v != nil && v.deadline != 0 && v.deadline < expiry {
+			s.setExpiry(e, expiry)
+		}
+	})
+	return command.Result{Code: command.Applied}
 }
 
 func (m *Machine) clear(table *Table, s *mapState) command.Result {

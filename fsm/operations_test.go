@@ -74,6 +74,28 @@ func TestSetTTLKeepsVersion(t *testing.T) {
 	expect(t, "next version", r.do(3, set("k", "w", noTTL)), command.Applied, 2)
 }
 
+func TestRenewOnlyExtends(t *testing.T) {
+	r := newReplica(t)
+	expect(t, "without a map", r.do(0, renew(100, 100, "due")), command.Applied, 0)
+	if len(r.tables) > 0 {
+		t.Error("a renewal has created the map")
+	}
+	r.do(0, set("due", "v", explicit(20)), set("expired", "v", explicit(10)), set("later", "v", explicit(500)),
+		set("permanent", "v", noTTL))
+	for _, now := range []int64{10, 50} { // the second one is a retry
+		expect(t, "Renew", r.do(now, renew(100, 105, "due", "expired", "later", "permanent", "missing")),
+			command.Applied, 0)
+		r.expectShow("due", "v@1 until 105")
+		r.expectShow("expired", "v@2 until 10")
+		r.expectShow("later", "v@3 until 500")
+		r.expectShow("permanent", "v@4 until 0")
+		r.expectShow("missing", "nothing")
+	}
+	r.do(60, renew(100, hour, "due")) // from a node whose clock is ahead
+	r.expectShow("due", "v@1 until 160")
+	expect(t, "next version", r.do(60, set("k", "v", noTTL)), command.Applied, 5)
+}
+
 func TestSetManyIsOneWrite(t *testing.T) {
 	r := newReplica(t)
 	expect(t, "SetMany", r.do(0, setMany(explicit(5), "a", "1", "b", "2", "a", "3")), command.Applied, 1)

@@ -97,7 +97,7 @@ func (h *history) request() request {
 		command.SetIfVersion,
 		command.SetIfVersion, command.SetIfUnchanged, command.SetIfUnchanged, command.SetMany, command.Delete,
 		command.DeleteIfVersion, command.SetTTL, command.SetTTL, command.Increment, command.SetManyIfUnchanged,
-		command.Clear, command.Drop, command.Declare, command.Barrier}
+		command.Renew, command.Clear, command.Drop, command.Declare, command.Barrier}
 	r := request{kind: kinds[h.IntN(len(kinds))]}
 	if r.kind == command.NoOp {
 		return r
@@ -130,6 +130,11 @@ func (h *history) request() request {
 		r.old = r.since * h.Uint64N(2)
 		for range h.IntN(6) {
 			r.pairs = append(r.pairs, [2]string{h.key(), h.value()})
+		}
+	case command.Renew:
+		r.expiry = []int64{0, h.model.clock + h.Int64N(10*second), math.MaxInt64}[h.IntN(3)]
+		for range h.IntN(8) {
+			r.keys = append(r.keys, h.key())
 		}
 	case command.Delete:
 		for range h.IntN(3) {

@@ -154,6 +154,10 @@ func setTTL(key string, ttl int64) op {
 	return command.AppendSetTTL(nil, patience, sessions, key, ttl)
 }
 
+func renew(ttl, expiry int64, keys ...string) op {
+	return command.AppendRenew(nil, patience, sessions, ttl, expiry, keys)
+}
+
 func clearMap() op { return command.AppendClear(nil, patience, sessions) }
 
 func declareTTL(ns int64) op {

@@ -244,7 +244,8 @@ func (f *faulty) operation() []byte {
 		command.AppendChecksum(nil, timeout),
 		command.AppendIncrement(nil, timeout, to, "k", ttl, uint8(f.Uint32()), f.number()),
 		append(command.AppendSetManyIfUnchanged(nil, timeout, to, f.number(), f.number(), ttl, 1), 1, 'k', 0),
-	}[f.IntN(10)]
+		command.AppendRenew(nil, timeout, to, int64(f.number()>>1), int64(f.number()>>1), []string{"k", f.text()}),
+	}[f.IntN(11)]
 }
 
 // entry returns a log entry with any numbers.

@@ -82,7 +82,18 @@ func AppendPair(dst []byte, key string, value []byte) []byte {
 
 // AppendDelete appends a Delete of keys.
 func AppendDelete(dst []byte, timeout uint64, m Target, keys []string) []byte {
-	dst = appendHead(dst, Delete, timeout, m)
+	return appendKeys(appendHead(dst, Delete, timeout, m), keys)
+}
+
+// AppendRenew appends a Renew of keys. expiry is in cluster time.
+func AppendRenew(dst []byte, timeout uint64, m Target, ttl, expiry int64, keys []string) []byte {
+	dst = appendHead(dst, Renew, timeout, m)
+	dst = binary.AppendUvarint(dst, uint64(ttl))
+	dst = binary.AppendUvarint(dst, uint64(expiry))
+	return appendKeys(dst, keys)
+}
+
+func appendKeys(dst []byte, keys []string) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(keys)))
 	for _, key := range keys {
 		dst = codec.AppendBytes(dst, key)

@@ -22,6 +22,7 @@
 //	increment              map key ttl integer delta
 //	delete                 map count key*
 //	set-ttl                map key ttl
+//	renew                  map nanoseconds expiry count key*
 //	clear                  map
 //	declare                map count (field value)*
 //	barrier, checksum, no-op

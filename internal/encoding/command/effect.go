@@ -38,7 +38,7 @@ func (op *Op) effect(sequence uint64) Effect {
 	switch {
 	case IsInternal(op.Map):
 		return Freeing
-	case op.Kind == Delete, op.Kind == DeleteIfVersion:
+	case op.Kind == Delete, op.Kind == DeleteIfVersion, op.Kind == Renew:
 		return Neutral
 	}
 	return Growing

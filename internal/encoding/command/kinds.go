@@ -44,6 +44,10 @@ const (
 	// [Op].OldVersion. The result has the number of these keys in place of a version. A version
 	// that the state has not reached leaves out all keys, as for SetIfUnchanged.
 	SetManyIfUnchanged
+	// Renew extends the expiry of entries to [Op].Expiry, but to at most [Op].TTL from now, in case
+	// the sender's clock is ahead. It skips missing and expired entries, and those that expire later
+	// or never. It changes no version, and creates no map.
+	Renew
 
 	numKinds
 )

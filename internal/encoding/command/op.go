@@ -19,6 +19,7 @@ type Op struct {
 	TTL        TTL
 	OldVersion uint64
 	Since      uint64
+	Expiry     int64  // of a Renew, in cluster time
 	Integer    uint8  // the type of an Increment, see value.Integer
 	Delta      uint64 // in two's complement
 	Count      int    // number of pairs, keys or options in list
@@ -92,6 +93,9 @@ func readBody(c *codec.Reader, op *Op) {
 		readList(c, op, 2)
 	case Delete:
 		readList(c, op, 1)
+	case Renew:
+		op.TTL, op.Expiry = TTL{Nanoseconds: c.Int63("TTL"), Explicit: true}, c.Int63("expiry")
+		readList(c, op, 1)
 	case Declare:
 		readList(c, op, 2)
 	}
@@ -110,7 +114,7 @@ func readList(c *codec.Reader, op *Op, minSize int) {
 		case SetMany, SetManyIfUnchanged:
 			c.Bytes("key", MaxKey)
 			c.Bytes("value", MaxOp)
-		case Delete:
+		case Delete, Renew:
 			c.Bytes("key", MaxKey)
 		default: // Declare
 			skipOption(c)
@@ -159,7 +163,7 @@ func (op *Op) KeepPairs(keep func(key []byte) bool) {
 	op.list, op.Count = kept, count
 }
 
-// Keys calls f for each key of a Delete.
+// Keys calls f for each key of a Delete or a Renew.
 func (op *Op) Keys(f func(key []byte)) {
 	c := codec.Reader{Rest: op.list}
 	for range op.Count {

@@ -18,6 +18,7 @@ type operation struct {
 	ttl        TTL
 	oldVersion uint64
 	since      uint64
+	expiry     int64
 	integer    uint8
 	delta      uint64
 	pairs      [][2]string
@@ -51,6 +52,8 @@ func (o operation) append(dst []byte) []byte {
 		return AppendDeleteIfVersion(dst, o.timeout, o.target, o.key, o.oldVersion)
 	case SetTTL:
 		return AppendSetTTL(dst, o.timeout, o.target, o.key, o.ttl.Nanoseconds)
+	case Renew:
+		return AppendRenew(dst, o.timeout, o.target, o.ttl.Nanoseconds, o.expiry, o.keys)
 	case Clear:
 		return AppendClear(dst, o.timeout, o.target)
 	case Drop:
@@ -70,11 +73,11 @@ func (o operation) append(dst []byte) []byte {
 func operationOf(op *Op) operation {
 	o := operation{kind: op.Kind, timeout: op.Timeout, target: Target{op.Type, string(op.Map), op.Declared},
 		key: string(op.Key), value: string(op.Value), ttl: op.TTL, oldVersion: op.OldVersion, since: op.Since,
-		integer: op.Integer, delta: op.Delta}
+		expiry: op.Expiry, integer: op.Integer, delta: op.Delta}
 	switch op.Kind {
 	case SetMany, SetManyIfUnchanged:
 		op.Pairs(func(k, v []byte) { o.pairs = append(o.pairs, [2]string{string(k), string(v)}) })
-	case Delete:
+	case Delete, Renew:
 		op.Keys(func(k []byte) { o.keys = append(o.keys, string(k)) })
 	case Declare:
 		op.Options(func(option Option) { o.options = append(o.options, option) })
@@ -109,6 +112,7 @@ func everyKind() []operation {
 		{kind: DeleteIfVersion, timeout: 5, target: m, key: "k", oldVersion: 7},
 		{kind: SetTTL, timeout: 6, target: m, key: "k", ttl: hour},
 		{kind: SetTTL, target: m, key: "k", ttl: TTL{0, true, false}},
+		{kind: Renew, timeout: 6, target: m, ttl: hour, expiry: math.MaxInt64, keys: []string{"a", "", "b"}},
 		{kind: Clear, timeout: 7, target: m},
 		{kind: Set, timeout: 7, target: declared, key: "k", value: "v"},
 		{kind: Drop, timeout: 7, target: Target{Name: "sessions"}},
@@ -155,6 +159,9 @@ func randomOperation(r *rand.Rand) operation {
 		for range r.IntN(5) {
 			o.pairs = append(o.pairs, [2]string{randomText(r, 20), randomText(r, 200)})
 		}
+	case Renew:
+		o.ttl, o.expiry = TTL{ttl.Nanoseconds, true, false}, int64(randomNumber(r)&math.MaxInt64)
+		fallthrough
 	case Delete:
 		for range r.IntN(5) {
 			o.keys = append(o.keys, randomText(r, 20))
