@@ -120,7 +120,7 @@ func ExampleMap_Watch_keys() {
 	// EntrySet report done
 }
 
-// A user stays logged in while requests keep reaching any instance. The session expires at most 30
+// A user stays logged in while requests keep reaching any instance. The session expires 30 to 40
 // minutes after the last one.
 func ExampleMaxIdle() {
 	cache := newCache()
@@ -135,7 +135,7 @@ func ExampleMaxIdle() {
 	fmt.Println(left.Round(time.Minute))
 	// Output:
 	// ada true
-	// 30m0s
+	// 40m0s
 }
 
 // Once a price is older than RefreshAfter, callers still receive it immediately, while one node

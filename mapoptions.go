@@ -128,14 +128,20 @@ func (p *EvictionPolicy) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// MaxIdle is a [MapOption] that expires entries when they have not been accessed for the given
-// duration, which must be positive. To keep an entry, access it again within three quarters of that
-// duration, on any node that can reach the leader.
+// MaxIdle is a [MapOption] that expires entries when they have not been used for the given duration
+// d, which must be positive. On a node that reaches a leader, a use keeps the entry for at least d,
+// and for at most 4/3 d plus the latency of a write.
 //
-// Writes, Get, GetMany, GetEntry, GetOrLoad and GetOrLoadMany count as accesses. TTL, All,
-// Snapshot, Watch and the management API do not. A read that finds less than three quarters of the
-// duration left renews the entry in the background, so a hot entry costs four writes per duration.
-// A renewal takes as long as any write, so a read just before expiry may come too late.
+// Successful writes and the hits of Get, GetMany, GetEntry, GetOrLoad and GetOrLoadMany count as
+// uses. TTL, All, Snapshot, Watch, reads of the management API and reads that cannot decode the value
+// do not.
+//
+// Entries are stored with a TTL of 4/3 d. A read that finds less than 7/6 d left renews the entry in
+// the background, so a hot entry costs six renewals per d, and many entries share one write. A
+// renewal is retried until it is committed, but cannot revive an expired entry. It has at least d/6
+// if the previous use was at most d ago; a later read may still hit, yet come too late to keep the
+// entry. In a large burst, reads of a [PartitionedMap] on a node without a replica may wait for
+// earlier renewals.
 //
 // MaxIdle excludes [TTL]: Expire, Persist and writes with a TTL return [ErrInvalid], and
 // [WithDefaultTTL] does not apply. Open the map with the same MaxIdle on all nodes.
@@ -145,7 +151,7 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 	if s.Idle = time.Duration(d); d <= 0 {
 		return errs.Invalidf("MaxIdle(%v): it must be positive", time.Duration(d))
 	}
-	s.Declare = append(s.Declare, command.Option{Field: command.FieldTTL, Value: uint64(d)})
+	s.Declare = append(s.Declare, command.Option{Field: command.FieldTTL, Value: uint64(kv.IdleTTL(s.Idle))})
 	return nil
 }
 

@@ -21,8 +21,8 @@ type Entry struct {
 	value   atomic.Pointer[Value] // nil after the entry has left the map
 	decoded atomic.Pointer[decodedValue]
 
-	// The machine's mutex guards the fields below, except the key, which never changes, and the
-	// read counter of hook.
+	// The machine's mutex guards the fields below, except the key, which never changes, the read
+	// counter of hook, and renewal.
 	hook      eviction.Hook[*Entry]
 	slotID    uint32    // its id in the deadline index; 0: none
 	slotIndex uint32    // its index in the slot
@@ -30,6 +30,8 @@ type Entry struct {
 	keyLength uint8     // or externalKey
 	timed     bool      // the entry has a deadline; a copy, as size is
 	size      uint32    // of the value; reading it from the value would be a cache miss for each write
+
+	renewal atomic.Bool // see MarkForRenewal; fills the padding
 }
 
 const (
@@ -120,6 +122,15 @@ func (e *Entry) Key() string {
 	}
 	return unsafe.String((*byte)(unsafe.Add(unsafe.Pointer(e), entrySize)), int(e.keyLength))
 }
+
+// Value returns the current value, or nil if the entry has left its map.
+func (e *Entry) Value() *Value { return e.value.Load() }
+
+// MarkForRenewal records that this node has yet to renew the entry. The mark is not replicated.
+func (e *Entry) MarkForRenewal() { e.renewal.Store(true) }
+
+// TakeRenewalMark clears the mark of [Entry.MarkForRenewal], and reports whether it was set.
+func (e *Entry) TakeRenewalMark() bool { return e.renewal.Load() && e.renewal.Swap(false) }
 
 // number returns the entry's number in the sequence. It has 48 bits: enough for one new entry per
 // microsecond for nine years.

@@ -9,7 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// lifetime is how long a user stays logged in without a request.
+// lifetime is how long a user stays logged in without a request, at least.
 const lifetime = 30 * time.Minute
 
 // Session is the state of a user who is logged in. The cache encodes only exported fields.

@@ -93,14 +93,14 @@ func TestSessionsEnd(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			time.Sleep(lifetime - time.Minute)
+			time.Sleep(lifetime)
 			if _, err := s.find(t.Context(), token); err != nil {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(lifetime + time.Minute)
+		time.Sleep(lifetime*4/3 + time.Minute)
 		if _, err := s.find(t.Context(), token); !errors.Is(err, errLoggedOut) {
-			t.Errorf("after %v without a request: %v, want %v", lifetime, err, errLoggedOut)
+			t.Errorf("after %v without a request: %v, want %v", lifetime*4/3, err, errLoggedOut)
 		}
 	})
 }

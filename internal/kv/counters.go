@@ -17,7 +17,7 @@ import (
 type Counters struct {
 	Name         string
 	Hits, Misses counter
-	Writes       [16]atomic.Uint64     // by command.Kind
+	Writes       [17]atomic.Uint64     // by command.Kind
 	Times        atomic.Pointer[times] // with which this process has last opened the map; nil: none
 	Loads
 }

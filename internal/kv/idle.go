@@ -1,101 +1,280 @@
 package kv
 
 import (
+	"context"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
+
+// MaxIdle(d) is a TTL of 4/3 d, which a read renews when less than 7/6 d is left. A use therefore
+// keeps the entry for at least d, and the renewal after the next use has d/6 to be committed.
+//
+// Each shard queues its renewals and keeps one batch in flight, so a group without a leader delays no
+// other. A full queue drops nothing while the group makes progress: a read of the local replica marks
+// the entry for a later scan, and a remote read, which has no entry to mark, waits.
 
 const (
-	// maxRenewers is the maximum number of renewals that are under way for the replicated maps, and
-	// for all partitions together.
-	maxRenewers = 256
-	// maxRenewalBytes is the maximum memory of the renewals that wait for each of them. A renewal
-	// takes renewalCost and its key. If it finds no room, or fails, the next read repeats it.
-	maxRenewalBytes = 32 << 10
-	renewalCost     = 128
+	// maxRenewalBytes limits the queued renewals of a map, and likewise those in flight. Partitions
+	// get equal shares. A renewal takes renewalOverhead plus its key, so a batch stays below
+	// command.MaxElements.
+	maxRenewalBytes = 1 << 20
+	renewalOverhead = 64
+	// renewalRetryInterval keeps retries from spinning while writes fail fast.
+	renewalRetryInterval = 50 * time.Millisecond
+	// renewalStallTimeout is the time without a committed renewal after which remote reads stop
+	// waiting for a full queue, and drop their renewals.
+	renewalStallTimeout = time.Second
 )
 
-// renewal is an entry that a read has found with too little time left.
-type renewal struct {
-	shard *Shard
-	key   string
+// IdleTTL returns the TTL of the entries in a map with MaxIdle(d).
+func IdleTTL(d time.Duration) time.Duration { return d + min(d/3, math.MaxInt64-d) }
+
+// renewLead returns the remaining time to live, in nanoseconds, at which a read renews an entry.
+func renewLead(idle time.Duration) int64 {
+	d := min(int64(idle), command.MaxTime)
+	return d + d/6
+}
+
+// needsRenewal reports whether a read must renew an entry with the given expiry.
+func (m *Map) needsRenewal(expiry int64) bool {
+	return m.Idle != 0 && expiry != 0 && m.Store.Node.Passed(expiry-m.renewLead)
+}
+
+// renewedExpiry returns the expiry of an entry that is used now.
+func (m *Map) renewedExpiry() int64 {
+	now, _ := m.Store.Node.Time()
+	return now + min(int64(IdleTTL(m.Idle)), math.MaxInt64-now)
+}
+
+// renewLocal renews an entry of the local replica if necessary. It does not wait.
+func (m *Map) renewLocal(s *Shard, e *fsm.Entry, v *fsm.Value) {
+	if m.needsRenewal(v.Deadline()) {
+		m.Store.renewals.add(m, s, e.Key(), e)
+	}
+}
+
+// renew renews the entry that a read returned, if necessary. It fails if ctx is done while it waits
+// for space in the queue.
+func (m *Map) renew(ctx context.Context, h *Hit) error {
+	if e, v := h.Own(); e != nil {
+		m.renewLocal(h.Shard, e, v)
+		return nil
+	}
+	if !m.needsRenewal(h.Deadline) {
+		return nil
+	}
+	ctx, cancel := m.Store.Bound(ctx)
+	defer cancel()
+	for {
+		drained, timeout := m.Store.renewals.add(m, h.Shard, h.Key, nil)
+		if drained == nil {
+			return nil
+		}
+		select {
+		case <-drained:
+		case <-time.After(timeout):
+		case <-ctx.Done():
+			return errs.WithContext(ctx, errs.ErrTimeout)
+		}
+	}
+}
+
+// renewals holds the active queues. Each runs a goroutine, which removes the queue once it is empty.
+type renewals struct {
+	mu     sync.Mutex // guards queues and their mutable fields
+	queues map[renewalQueueID]*renewalQueue
+}
+
+// renewalQueueID is the same for all handles of a shard with the same MaxIdle.
+type renewalQueueID struct {
+	table *fsm.Table
+	kind  command.MapType
 	idle  time.Duration
 }
 
-// renewals are the renewals in one group. So a partition without a leader holds up no other group.
-type renewals struct {
-	limit int // of renewers
+type renewalQueue struct {
+	m     *Map
+	shard *Shard
+	limit int // of a batch, in bytes
 
-	mu       sync.Mutex           // guards the fields below
-	open     map[renewal]struct{} // those in the queue, and those that are under way
-	queue    []renewal
-	bytes    int
-	renewers int
+	pending, inflight renewalBatch
+	marked            bool          // entries have been marked since the last scan started
+	drained           chan struct{} // closed when pending is taken; nil unless a read waits
+	progress          time.Time     // when the queue was created or last committed a renewal
 }
 
-// renewals returns the renewals of the shard's group.
-func (s *Shard) renewals() *renewals {
-	r, ok := s.Store.renewals.Load(s.Group)
-	if !ok {
-		limit := maxRenewers
-		if s.Part != nil {
-			limit /= len(s.Store.Node.Partitions().All())
+// renewalBatch is a set of keys with their new expiry. The expiry counts from the latest use, not
+// from the commit, so a retry cannot extend it.
+type renewalBatch struct {
+	keys   map[string]struct{}
+	bytes  int
+	expiry int64
+}
+
+func (b *renewalBatch) contains(key string) bool {
+	_, ok := b.keys[key]
+	return ok
+}
+
+// add adds key, and reports false if that would exceed limit. An empty batch accepts any key.
+func (b *renewalBatch) add(key string, expiry int64, limit int) bool {
+	if !b.contains(key) {
+		bytes := b.bytes + renewalOverhead + len(key)
+		if b.keys == nil {
+			b.keys = make(map[string]struct{})
+		} else if bytes > limit {
+			return false
 		}
-		r, _ = s.Store.renewals.LoadOrStore(s.Group, &renewals{limit: limit, open: make(map[renewal]struct{})})
+		b.keys[strings.Clone(key)], b.bytes = struct{}{}, bytes
 	}
-	return r.(*renewals)
-}
-
-// use counts the read of an entry whose deadline is less than lead ahead. It returns false if the
-// entry has expired.
-func (m *Map) use(s *Shard, key string, deadline int64) bool {
-	if m.Store.Node.Passed(deadline) {
-		return false
-	}
-	if m.Idle != 0 {
-		s.renewals().add(renewal{s, key, m.Idle})
-	}
+	b.expiry = max(b.expiry, expiry)
 	return true
 }
 
-func (r *renewals) add(n renewal) {
+// add queues the renewal of key. e is its entry in the local replica, or nil. If drained is not nil,
+// the caller must call add again once drained is closed or the timeout has passed.
+func (r *renewals) add(m *Map, s *Shard, key string, e *fsm.Entry) (drained <-chan struct{}, timeout time.Duration) {
+	expiry := m.renewedExpiry()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, known := r.open[n]; known || r.bytes > r.limit*maxRenewalBytes {
-		return
+	q := r.queue(m, s)
+	switch {
+	case q == nil:
+	case q.inflight.contains(key) && !m.needsRenewal(q.inflight.expiry):
+	case q.pending.add(key, expiry, q.limit):
+	case e != nil:
+		e.MarkForRenewal()
+		q.marked = true
+	default:
+		if timeout = renewalStallTimeout - time.Since(q.progress); timeout <= 0 {
+			break
+		}
+		if q.drained == nil {
+			q.drained = make(chan struct{})
+		}
+		return q.drained, timeout
 	}
-	r.open[n], r.bytes = struct{}{}, r.bytes+renewalCost+len(n.key)
-	if r.renewers == r.limit {
-		r.queue = append(r.queue, n)
-	} else if n.shard.Store.Background.Start(func() { r.run(n) }) {
-		r.renewers++
-	}
+	return nil, 0
 }
 
-// run renews one entry after the other, until the queue is empty.
-func (r *renewals) run(n renewal) {
-	for more := true; more; n, more = r.next(n) {
-		// A renewal does not declare the map's options, so it creates neither an entry nor a map.
-		s := n.shard
-		_, err := s.perform(s.Store.Background.Closing, len(n.key), func(dst []byte, patience uint64) []byte {
-			return command.AppendSetTTL(dst, patience, s.Target, n.key, int64(n.idle))
-		})
-		if err != errNotDeclared {
-			s.count(command.SetTTL, err)
+// queue returns the queue of s, and starts it if necessary. It returns nil if the cache is closing.
+// The caller holds r.mu.
+func (r *renewals) queue(m *Map, s *Shard) *renewalQueue {
+	id := renewalQueueID{s.Table, s.Target.Type, m.Idle}
+	if q := r.queues[id]; q != nil {
+		return q
+	}
+	q := &renewalQueue{m: m, shard: s, limit: maxRenewalBytes, progress: time.Now()}
+	if s.Part != nil {
+		q.limit /= max(len(s.Store.Node.Partitions().All()), 1)
+	}
+	if !s.Store.Background.Start(func() { r.run(id, q) }) {
+		return nil
+	}
+	if r.queues == nil {
+		r.queues = make(map[renewalQueueID]*renewalQueue)
+	}
+	r.queues[id] = q
+	return q
+}
+
+func (r *renewals) run(id renewalQueueID, q *renewalQueue) {
+	for {
+		batch, marked := r.take(id, q)
+		if batch.keys == nil {
+			return
+		}
+		r.send(q, batch)
+		if marked {
+			r.sendMarked(q)
 		}
 	}
 }
 
-func (r *renewals) next(done renewal) (n renewal, more bool) {
+// take returns the pending batch, and whether entries are marked, which they are only if the batch
+// is full. If the batch is empty, take removes the queue.
+func (r *renewals) take(id renewalQueueID, q *renewalQueue) (batch renewalBatch, marked bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.open, done)
-	if r.bytes -= renewalCost + len(done.key); len(r.queue) == 0 {
-		r.queue, r.renewers = nil, r.renewers-1
-		return n, false
+	batch, marked = q.pending, q.marked
+	q.inflight, q.pending, q.marked = batch, renewalBatch{}, false
+	if q.drained != nil {
+		close(q.drained)
+		q.drained = nil
 	}
-	n, r.queue = r.queue[0], r.queue[1:]
-	return n, true
+	if batch.keys == nil {
+		delete(r.queues, id)
+	}
+	return batch, marked
+}
+
+// sendMarked renews the marked entries of the local replica.
+func (r *renewals) sendMarked(q *renewalQueue) {
+	m := q.m
+	var batch renewalBatch
+	q.shard.Table.Walk(func(e *fsm.Entry, v *fsm.Value) bool {
+		// Skipping expired entries keeps a node from renewing, after an outage, what it read long ago.
+		if !e.TakeRenewalMark() || !m.needsRenewal(v.Deadline()) || m.unexpired(e, v) == nil {
+			return true
+		}
+		for !batch.add(e.Key(), m.renewedExpiry(), q.limit) {
+			r.send(q, batch)
+			batch = renewalBatch{}
+		}
+		return m.Store.Err() == nil
+	})
+	r.send(q, batch)
+}
+
+// send commits a batch, in several operations if one would be too large. It retries until the new
+// expiry has passed.
+func (r *renewals) send(q *renewalQueue, batch renewalBatch) {
+	s, ctx := q.shard, q.shard.Store.Background.Closing
+	for keys := slices.Collect(maps.Keys(batch.keys)); len(keys) > 0 && ctx.Err() == nil; {
+		n, size := keysThatFit(keys, s.Group.MaxOperation())
+		_, err := s.perform(ctx, size, func(dst []byte, timeout uint64) []byte {
+			return command.AppendRenew(dst, timeout, s.Target, int64(IdleTTL(q.m.Idle)), batch.expiry, keys[:n])
+		})
+		switch {
+		case err == nil:
+			s.count(command.Renew, nil)
+			keys = keys[n:]
+			r.noteProgress(q)
+		case errors.Is(err, errs.ErrMapMismatch), errors.Is(err, errs.ErrClosed),
+			s.Store.Node.Remaining(batch.expiry) <= 0:
+			s.count(command.Renew, err)
+			return
+		default:
+			wait.Pause(ctx, renewalRetryInterval)
+		}
+	}
+}
+
+func (r *renewals) noteProgress(q *renewalQueue) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	q.progress = time.Now()
+}
+
+// keysThatFit returns the number and the encoded size of the leading keys that fit into limit bytes.
+// The first key always does.
+func keysThatFit(keys []string, limit int) (n, size int) {
+	for _, key := range keys {
+		const lengthPrefix = 3
+		if n > 0 && size+lengthPrefix+len(key) > limit {
+			break
+		}
+		n, size = n+1, size+lengthPrefix+len(key)
+	}
+	return n, size
 }

@@ -94,7 +94,7 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 		Usage:     usage,
 		times:     opts.times,
 		guarantee: opts.Read,
-		renewLead: int64(opts.Idle - opts.Idle/4),
+		renewLead: renewLead(opts.Idle),
 	}, nil
 }
 
@@ -176,7 +176,7 @@ func (m *Map) WriteTTL(opts WriteOptions) (command.TTL, error) {
 	case opts.Err != nil || opts.TTL.Explicit:
 		return opts.TTL, opts.Err
 	case m.Idle != 0:
-		return command.TTL{Nanoseconds: int64(m.Idle), Explicit: true}, nil
+		return command.TTL{Nanoseconds: int64(IdleTTL(m.Idle)), Explicit: true}, nil
 	}
 	return command.TTL{Nanoseconds: int64(m.Store.Config.DefaultTTL)}, nil
 }

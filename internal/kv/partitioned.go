@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -115,6 +116,8 @@ func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit
 		err := decode(i, Hit{shards[questions[i].Partition], e})
 		if errors.Is(err, errs.ErrMapMismatch) {
 			m.WarnUnreadable(err)
+		} else if errors.Is(err, errs.ErrTimeout) { // the renewal queue of this partition is full
+			failed = cmp.Or(failed, err)
 		} else if err != nil && err != errs.ErrNotFound {
 			return err
 		}

@@ -67,7 +67,7 @@ func staleIfBounded(g node.Guarantee, err error) error {
 
 // record counts a read as a hit or a miss, and returns its error. decodeErr is the result of
 // decoding the value. A hit is reported to the eviction policy, and renews the entry under MaxIdle.
-func (m *Map) record(h *Hit, decodeErr error) error {
+func (m *Map) record(ctx context.Context, h *Hit, decodeErr error) error {
 	if !h.Found() {
 		m.Usage.Misses.add()
 		return errs.ErrNotFound
@@ -79,8 +79,10 @@ func (m *Map) record(h *Hit, decodeErr error) error {
 	if own, _ := h.Own(); own != nil {
 		h.Shard.Table.MarkRead(own)
 	}
-	if m.Idle != 0 && m.Store.Node.Passed(h.Deadline-m.renewLead) {
-		m.use(h.Shard, h.Key, h.Deadline)
+	if m.Idle != 0 {
+		if err := m.renew(ctx, h); err != nil {
+			return err
+		}
 	}
 	m.Usage.Hits.add()
 	return nil

@@ -116,3 +116,17 @@ func (m *Map) peek(key string) (h Hit) {
 	}
 	return h
 }
+
+// unexpired returns v, the value that a reader has loaded from e, or nil if it has expired. If a
+// write has replaced v before the reader saw it expire, the new value counts: the entry was never
+// absent, so no watcher would be told that it is back.
+func (m *Map) unexpired(e *fsm.Entry, v *fsm.Value) *fsm.Value {
+	for v != nil && m.Store.Node.Passed(v.Deadline()) {
+		current := e.Value()
+		if current == v {
+			return nil
+		}
+		v = current
+	}
+	return v
+}

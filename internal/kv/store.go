@@ -28,7 +28,7 @@ type Store struct {
 	Closed     atomic.Bool
 	Background *Background
 	updates    updates
-	renewals   sync.Map // from each raftGroup to its *renewals
+	renewals   renewals
 	hubs       *watch.Hubs
 	Unstored   atomic.Uint64 // loaded values that could not be stored
 	Reminders  reminders

@@ -89,9 +89,16 @@ func (t *Typed[K, V]) Get(key K) (V, bool) {
 		}
 	}()
 	e, v := t.table.Lookup(t.kind, value.EncodeKeyIn(new([16]byte), key))
-	if v != nil && (!m.Store.Node.Passed(v.Deadline()-m.renewLead) || m.use(m.local, e.Key(), v.Deadline())) {
+	due := v != nil && m.Store.Node.Passed(v.Deadline()-m.renewLead) // expired, or due for renewal
+	if due {
+		v = m.unexpired(e, v)
+	}
+	if v != nil {
 		decoded, err := t.decodeShared(t.table, e, v)
 		if err == nil {
+			if due {
+				m.renewLocal(m.local, e, v)
+			}
 			m.Usage.Hits.add()
 			t.table.MarkRead(e)
 			hit = true
@@ -138,7 +145,7 @@ func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h
 	if h, err = t.m.read(ctx, t.Key(key), opts); err != nil {
 		return v, Hit{}, err
 	}
-	v, err = t.take(&h)
+	v, err = t.take(ctx, &h)
 	return v, h, err
 }
 
@@ -147,7 +154,7 @@ func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h
 func (t *Typed[K, V]) ReadMany(ctx context.Context, keys []K) (values map[K]V, hits []Hit, err error) {
 	values = make(map[K]V, len(keys))
 	err = t.m.readMany(ctx, t.Keys(keys), func(i int, h Hit) error {
-		v, err := t.take(&h)
+		v, err := t.take(ctx, &h)
 		if err == nil {
 			if values[keys[i]] = v; t.m.RefreshAfter != 0 {
 				hits = append(hits, h)
@@ -159,12 +166,12 @@ func (t *Typed[K, V]) ReadMany(ctx context.Context, keys []K) (values map[K]V, h
 }
 
 // take decodes the result of a read, and records it.
-func (t *Typed[K, V]) take(h *Hit) (v V, err error) {
+func (t *Typed[K, V]) take(ctx context.Context, h *Hit) (v V, err error) {
 	defer errs.Catch(t.m.Store.Fail, &err)
 	if h.Found() {
 		v, err = t.decode(h.Shard, &h.Entry)
 	}
-	return v, t.m.record(h, err)
+	return v, t.m.record(ctx, h, err)
 }
 
 // decode decodes the value of e. If e is in the local replica of s, callers share the result. If s

@@ -84,6 +84,7 @@ var operationNames = []string{
 	command.Delete:             "delete",
 	command.DeleteIfVersion:    "cas",
 	command.SetTTL:             "expire",
+	command.Renew:              "expire",
 	command.Clear:              "clear",
 	command.Increment:          "increment",
 	command.SetManyIfUnchanged: "load",

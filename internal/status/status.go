@@ -237,7 +237,7 @@ func (c *Status) Maps() []monitor.Map {
 				info.MaxIdle, info.RefreshAfter = t.Idle, t.RefreshAfter
 			}
 		}
-		if info.TTL == info.MaxIdle {
+		if info.TTL == kv.IdleTTL(info.MaxIdle) {
 			info.TTL = 0 // MaxIdle is replicated as the default TTL
 		}
 		all = append(all, info)

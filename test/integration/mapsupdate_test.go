@@ -307,12 +307,12 @@ var idleStatements = []statement{
 	{"entries that are used stay, and others go", func(t *testing.T, s *stage) {
 		const idle = 2 * time.Second
 		values := map[string]int{"unused": 1, "updated": 1, "counted": 1, "loaded": 1, "many": 1}
-		for i := range 600 { // more than are renewed at once
+		for i := range 600 {
 			values[fmt.Sprint(i)] = 1
 		}
 		ok(t, on[int](t, s, "n1", imdgo.MaxIdle(idle)).SetMany(ctx, values))
 		for round := range 6 {
-			time.Sleep(idle * 7 / 10)
+			time.Sleep(idle)
 			m := on[int](t, s, three[round%3], imdgo.MaxIdle(idle))
 			for i := range 600 {
 				_, err := m.GetEntry(ctx, fmt.Sprint(i))
@@ -325,12 +325,12 @@ var idleStatements = []statement{
 		}
 		m := on[int](t, s, "n1") // without the option, a read is no use
 		expectResults(t, newest(m, "unused"), "nothing")
-		time.Sleep(idle + time.Millisecond)
+		time.Sleep(idle*4/3 + time.Millisecond)
 		for key := range values {
 			expectResults(t, newest(m, key), "nothing")
 		}
 	}},
-	{"an entry costs one write per quarter of the time", func(t *testing.T, s *stage) {
+	{"an entry costs one write per sixth of the time", func(t *testing.T, s *stage) {
 		m := on[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))
 		ok(t, m.Set(ctx, "k", 1))
 		for range 45 {
@@ -338,7 +338,7 @@ var idleStatements = []statement{
 			_, err := m.GetEntry(ctx, "k")
 			ok(t, err)
 		}
-		expectResults(t, result(sumOf(s, "writes_total", "expire")), "4")
+		expectResults(t, result(sumOf(s, "writes_total", "expire")), "6")
 	}},
 	{"a renewal brings no entry back", func(t *testing.T, s *stage) {
 		m := on[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))

@@ -154,7 +154,9 @@ func (p *Proposer) nextLimit() command.Budget {
 func keys(batch []submission) (n int) {
 	for _, s := range batch {
 		for ops, op := command.ReadOps(s.part.Ops), (command.Op{}); ops.Next(&op); {
-			n += max(op.Count, 1)
+			if op.Kind != command.Renew {
+				n += max(op.Count, 1)
+			}
 		}
 	}
 	return n

@@ -10,7 +10,7 @@ import (
 )
 
 // idle checks MaxIdle. An entry stays while it is used on a node that reaches the leader. It is
-// gone when nobody has used it for that time, and it never returns.
+// gone when nobody has used it for 4/3 of that time, and it never returns.
 //
 // A client sets a new key, visits it several times, and then deletes or abandons it. A visit is a
 // few reads on one node, with probes before, between and after them. A probe is a write whose
@@ -18,7 +18,7 @@ import (
 type idle struct{ keys atomic.Int64 }
 
 const (
-	// visitReads is the number of reads in a visit. If a renewal fails, the next read repeats it.
+	// visitReads is the number of reads in a visit, which lasts long enough for the retry of a renewal.
 	visitReads = 3
 	// renewalPause gives a renewal a lead over the next probe.
 	renewalPause = 30 * time.Millisecond
@@ -26,9 +26,9 @@ const (
 	noVersion = 1 << 62
 	// keptFor is how long an entry stays after a write or a visit has begun. The clock of the node
 	// may be behind, and the leader may change.
-	keptFor = call.MaxIdle*3/4 - maxArrival - maxEarly
+	keptFor = call.MaxIdle - maxArrival - maxEarly
 	// goneAfter is how long an entry may stay after a write or a renewal was applied.
-	goneAfter = call.MaxIdle + maxLate
+	goneAfter = call.MaxIdle*4/3 + maxLate
 )
 
 // Clients implements [Workload].
@@ -140,9 +140,9 @@ func isUndisturbed(visit []*Event) bool {
 
 // checkIdleEnds checks that an entry is gone after its last use, and stays so.
 //
-// A fault may delay a renewal until the last moment of the entry. Each process has one renewal of a
-// key under way, so each may add the whole time once. In fake time, a probe shows that the renewal
-// before it has arrived.
+// A fault may delay a renewal until the last moment of the entry. The renewal may then share the
+// expiry of later uses on its process, so each process may add the whole time once. In fake time, a
+// probe shows that the renewal before it has arrived.
 func checkIdleEnds(run *Run, calls []*Event) *Violation {
 	var gone *Event
 	renews, known := map[process]bool{}, true

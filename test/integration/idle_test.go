@@ -1,0 +1,228 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// ttlOf returns the remaining time to live of an entry, without using the entry.
+func ttlOf(t *testing.T, s *stage, key string) time.Duration {
+	t.Helper()
+	settle()
+	e, err := on[int](t, s, "n1").GetEntry(ctx, key, imdgo.Linearizable)
+	if ok(t, err); e.ExpiresAt.IsZero() {
+		return 0
+	}
+	return e.ExpiresAt.Sub(s.Clock().Node("n1").Now()).Round(100 * time.Millisecond)
+}
+
+// readAll reads keys with GetMany, and returns the number of hits.
+func readAll(t *testing.T, m mapOf[int], keys ...string) int {
+	t.Helper()
+	if p, isPartitioned := m.(*imdgo.PartitionedMap[string, int]); isPartitioned {
+		values, err := p.GetMany(ctx, keys...)
+		ok(t, err)
+		return len(values)
+	}
+	return len(m.(*imdgo.Map[string, int]).GetMany(keys...))
+}
+
+// storeKeys stores n entries whose keys are padded to a length, and returns the keys.
+func storeKeys(t *testing.T, m mapOf[int], n, length int) (keys []string) {
+	t.Helper()
+	values := make(map[string]int)
+	for i := range n {
+		keys = append(keys, fmt.Sprintf("%0*d", length, i))
+		if values[keys[i]] = 1; len(values)*length >= 50_000 || i == n-1 {
+			ok(t, m.SetMany(ctx, values))
+			clear(values)
+		}
+	}
+	return keys
+}
+
+func TestMaxIdle(t *testing.T) {
+	t.Parallel()
+	const idle = imdgo.MaxIdle(3 * time.Second)
+	statements := []statement{
+		{"every write stores four thirds of the duration", func(t *testing.T, s *stage) {
+			m := on[int](t, s, "n2", idle)
+			ok(t, m.SetMany(ctx, map[string]int{"Update": 1, "Increment": 1}))
+			time.Sleep(200 * time.Millisecond)
+			stored := func(key string, err error) {
+				ok(t, err)
+				expectResults(t, result(key, " ", ttlOf(t, s, key)), key+" 4s")
+			}
+			errOf := func(_ any, err error) error { return err }
+			stored("Update", errOf(m.Update(ctx, "Update", plusOne)))
+			stored("Increment", errOf(m.Increment(ctx, "Increment", 1)))
+			stored("Set", m.Set(ctx, "Set", 1))
+			stored("SetMany", m.SetMany(ctx, map[string]int{"SetMany": 1}))
+			_, _, err := m.SetIfAbsent(ctx, "SetIfAbsent", 1)
+			stored("SetIfAbsent", err)
+			stored("GetOrLoad", errOf(m.GetOrLoad(ctx, "GetOrLoad", loads(1))))
+			stored("GetOrLoadMany", errOf(m.GetOrLoadMany(ctx, []string{"GetOrLoadMany"}, new(database).many)))
+			stored("without the option", on[int](t, s, "n3").Set(ctx, "without the option", 1))
+		}},
+		{"a read keeps the entry for at least d and at most 4/3 d", func(t *testing.T, s *stage) {
+			m := on[int](t, s, "n2", idle)
+			ok(t, m.Set(ctx, "k", 1))
+			for _, step := range []struct {
+				after time.Duration // in milliseconds
+				left  string
+			}{{400, "3.6s"}, {200, "4s"}, {3000, "4s"}, {3900, "4s"}} {
+				time.Sleep(step.after * time.Millisecond)
+				expectResults(t, result(readAll(t, m, "k"), ttlOf(t, s, "k")), "1 "+step.left)
+			}
+			time.Sleep(4 * time.Second)
+			expectResults(t, newest(m, "k"), "nothing")
+		}},
+		{"a read that cannot decode the entry renews nothing", func(t *testing.T, s *stage) {
+			ok(t, on[float64](t, s, "n1", idle).Set(ctx, "k", 0.5))
+			time.Sleep(2 * time.Second)
+			for _, node := range three {
+				m := on[int](t, s, node, idle)
+				_, err := m.GetEntry(ctx, "k")
+				wants(t, err, imdgo.ErrMapMismatch)
+				expectResults(t, result(readAll(t, m, "k")), "0")
+			}
+			time.Sleep(2100 * time.Millisecond)
+			expectResults(t, newest(on[float64](t, s, "n1"), "k"), "nothing")
+		}},
+		{"a read does not shorten a TTL", func(t *testing.T, s *stage) {
+			m, plain := on[int](t, s, "n2", idle), on[int](t, s, "n1")
+			ok(t, errors.Join(m.Set(ctx, "raced", 1), plain.Set(ctx, "permanent", 1, imdgo.TTL(0))))
+			time.Sleep(time.Second)
+			expectResults(t, result(readAll(t, m, "permanent"), ttlOf(t, s, "permanent")), "1 0s",
+				result(sumOf(s, "writes_total", "expire")), "0",
+				result(readAll(t, m, "raced")), "1", result(plain.Expire(ctx, "raced", time.Hour)), "true <nil>",
+				result(ttlOf(t, s, "raced")), "1h0m0s")
+		}},
+		{"the longest duration does not overflow", func(t *testing.T, s *stage) {
+			m := on[int](t, s, "n1", imdgo.MaxIdle(math.MaxInt64))
+			ok(t, m.Set(ctx, "k", 1))
+			time.Sleep(time.Second)
+			expectResults(t, result(readAll(t, m, "k")), "1")
+			settle()
+			expectResults(t, result(sumOf(s, "writes_total", "expire")), "0",
+				result(described(s).TTL, described(s).MaxIdle == math.MaxInt64), "0s true")
+		}},
+	}
+	eachKind(t, "statements", func(t *testing.T, s *stage) {
+		s.start(t)
+		for _, statement := range statements {
+			s.name = statement.text
+			if statement.check(t, s); t.Failed() {
+				t.Fatalf("it is not true that %s", statement.text)
+			}
+		}
+	})
+}
+
+// One burst reads several times as many entries as the queues hold. The reader has no replica of
+// some partitions.
+func TestMaxIdleRenewsEveryEntryOfABurst(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	for name, burst := range map[string]struct {
+		keys, length int
+		memory       int64
+	}{
+		"many keys":                    {testtier.Pick(40_000, 100_000), 6, 256 << 20},
+		"batches exceed one operation": {1500, 1000, 16 << 20},
+	} {
+		eachKind(t, name, func(t *testing.T, s *stage) {
+			s.start(t, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(burst.memory)))
+			m := everywhere(t, s, imdgo.MaxIdle(6*time.Second))[1]
+			keys := storeKeys(t, m, burst.keys, burst.length)
+			unused, used := keys[:100], keys[100:]
+			s.Delay("n2", "n1", time.Millisecond)
+			s.Delay("n2", "n3", time.Millisecond)
+			time.Sleep(3 * time.Second)
+			expectResults(t, result(readAll(t, m, used...)), result(len(used)))
+			time.Sleep(6 * time.Second)
+			if writes := sumOf(s, "writes_total", "expire"); writes > 200 {
+				t.Errorf("%v operations have renewed %d entries", writes, len(used))
+			}
+			expectResults(t, result(readAll(t, m, used...), readAll(t, m, unused...)), result(len(used), 0))
+		})
+	}
+}
+
+// The only read of the entries happens on a node that reaches no leader until the first attempts to
+// renew them have failed.
+func TestMaxIdleRetriesARenewal(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "isolated", func(t *testing.T, s *stage) {
+		s.start(t, imdgotest.WithCacheOptions(imdgo.WithTimeout(time.Second), imdgo.WithReplicationFactor(3)))
+		const idle = imdgo.MaxIdle(9 * time.Second)
+		everywhere(t, s, idle)
+		node := s.Followers()[0].Name
+		m := on[int](t, s, node, idle)
+		keys := storeKeys(t, m, 20, 2)
+		time.Sleep(3 * time.Second)
+		s.Isolate(node)
+		expectResults(t, result(readAll(t, m, keys...)), "20")
+		time.Sleep(4 * time.Second)
+		s.Heal()
+		time.Sleep(7900 * time.Millisecond)
+		plain := on[int](t, s, node)
+		expectResults(t, result(readAll(t, plain, keys...)), "20")
+		time.Sleep(200 * time.Millisecond) // the 12 s count from the read, not from the retry
+		expectResults(t, result(readAll(t, plain, keys...)), "0")
+	})
+}
+
+// With two replicas, the partitions of an isolated node have no leader at first. The other partitions
+// renew their entries anyway, although the leaderless queues are full.
+func TestMaxIdlePartitionWithoutALeaderDelaysNoOther(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &stage{partitioned: true, name: "m", log: new(lockedBuffer)}
+		s.start(t)
+		const idle = imdgo.MaxIdle(6 * time.Second)
+		everywhere(t, s, idle)
+		// Whatever the placement, one of the readers shares a partition with the isolated node.
+		readers := []*imdgo.PartitionedMap[string, int]{partitioned[int](t, s.Leader().Cache, s.name, idle),
+			partitioned[int](t, s.Followers()[0].Cache, s.name, idle)}
+		keys := storeKeys(t, readers[0], 400, 10_000)
+		time.Sleep(2 * time.Second)
+		s.Isolate(s.Followers()[1].Name)
+		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond) // less than an election
+		defer cancel()
+		var all sync.WaitGroup
+		var renewed, leaderless atomic.Int64
+		for i, key := range keys {
+			all.Go(func() {
+				m := readers[i%2]
+				if _, err := m.GetEntry(short, key); err != nil {
+					return
+				}
+				time.Sleep(10 * time.Millisecond)
+				if _, err := m.DeleteIfVersion(short, key, math.MaxUint64); err != nil {
+					leaderless.Add(1)
+				} else if left, err := m.TTL(short, key); left > 7*time.Second {
+					renewed.Add(1)
+				} else {
+					t.Errorf("entry %d expires in %v, %v; want a renewal", i, left, err)
+				}
+			})
+		}
+		all.Wait()
+		if renewed.Load() == 0 || leaderless.Load() == 0 {
+			t.Errorf("%d renewed and %d leaderless entries, want some of each", renewed.Load(), leaderless.Load())
+		}
+	})
+}
