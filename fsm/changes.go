@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -44,15 +45,30 @@ type Changes struct {
 // End returns the number that the next change will have.
 func (c *Changes) End() uint64 { return c.First + uint64(len(c.List)) }
 
+// An Extension reports that the log has postponed or removed the expiry of an entry. That is no
+// [Change], but if the previous expiry has passed on this node, readers may have missed the entry,
+// and find it again now. Only the caller has a clock to tell.
+type Extension struct {
+	Entry    *Entry // nil stands for any entry
+	Previous int64  // the previous expiry; for a nil Entry, the earliest one
+}
+
+// maxExtensions is the number of extensions that a log keeps individually. They are kept apart from
+// the changes, so that a burst of renewals cannot displace those.
+const maxExtensions = 1024
+
 // A ChangeLog records the changes to one map for all watchers on this node. It is not part of the
-// replicated state. Readers share its memory and take no lock.
+// replicated state. Readers of changes share its memory and take no lock.
 type ChangeLog struct {
-	// Changed is signaled when the result of Latest may have changed.
+	// Changed is signaled when the result of Latest or TakeExtensions may have changed.
 	Changed chan struct{}
 
 	table     *Table
 	kind      command.MapType
 	published atomic.Pointer[Changes]
+
+	mu         sync.Mutex // guards extensions
+	extensions []Extension
 
 	// The machine's mutex guards the fields below.
 	changes Changes // appending leaves the published part as it is
@@ -94,6 +110,40 @@ func (l *ChangeLog) Close() {
 
 // Latest returns the changes that are still in memory. All of them are already visible to reads.
 func (l *ChangeLog) Latest() *Changes { return l.published.Load() }
+
+// TakeExtensions returns the extensions since the previous call. All of them are already visible to
+// reads.
+func (l *ChangeLog) TakeExtensions() []Extension {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	taken := l.extensions
+	l.extensions = nil
+	return taken
+}
+
+func (l *ChangeLog) addExtension(e *Entry, previous int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if n := len(l.extensions); n == maxExtensions {
+		l.extensions[n-1] = Extension{nil, min(l.extensions[n-1].Previous, previous)}
+		return
+	}
+	l.extensions = append(l.extensions, Extension{e, previous})
+	if len(l.extensions) == 1 {
+		wait.Notify(l.Changed)
+	}
+}
+
+// ResyncWatchers tells all watchers to read their maps again. Call it after this node's clock has
+// gone back, because entries that seemed expired are then visible again.
+func (m *Machine) ResyncWatchers() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, l := range m.logs.all {
+		l.lose()
+	}
+	m.logs.publish()
+}
 
 // LimitChanges limits the combined size of all change logs to the given number of bytes. The
 // default is 0.
@@ -137,11 +187,16 @@ func (s *mapState) record(kind ChangeKind, e *Entry, v *Value) {
 func (t *Table) loseChanges(created *mapState) {
 	for _, l := range t.logs {
 		if created == nil || created.kind != l.kind {
-			l.touch()
-			l.drop(len(l.changes.List))
-			l.changes.First++
+			l.lose()
 		}
 	}
+}
+
+// lose leaves a gap that every reader notices.
+func (l *ChangeLog) lose() {
+	l.touch()
+	l.drop(len(l.changes.List))
+	l.changes.First++
 }
 
 func (l *ChangeLog) touch() {

@@ -277,6 +277,13 @@ func (s *mapState) setExpiry(e *Entry, expiry int64) {
 	e.value.Store(v)
 	s.decodedCache.transfer(&s.decodedQueue, e, old, v)
 	s.deadlines.schedule(e, expiry, s.memory.appliedTime)
+	if old.deadline != 0 && v.presentAt(old.deadline) {
+		for _, l := range s.table.logs {
+			if l.kind == s.kind {
+				l.addExtension(e, old.deadline)
+			}
+		}
+	}
 }
 
 // remove removes e. A reader that still holds e finds no value in it.

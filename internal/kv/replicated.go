@@ -42,7 +42,8 @@ func (m *Replicated) All() Walk {
 	return Walk{"reading all entries", m.local, func(visit func(group.Entry) bool) error {
 		if m.local.Table.Is(m.Target.Type) {
 			m.local.Table.Walk(func(e *fsm.Entry, v *fsm.Value) bool {
-				return m.Store.Node.Passed(v.Deadline()) || visit(group.EntryOf(e, v))
+				v = m.unexpired(e, v)
+				return v == nil || visit(group.EntryOf(e, v))
 			})
 		}
 		return nil
@@ -75,6 +76,7 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 	if err := n.Readable(); err != nil {
 		return fmt.Errorf("%w: %w", errs.ErrAborted, err)
 	}
+	now, _ := n.Time() // before the view, which does not see an expiry that is extended later
 	view := m.local.Table.View(n.Reads.MaxSnapshot())
 	defer view.Close()
 	if n.Reads.Resets() != resets {
@@ -83,7 +85,6 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 	if err := m.local.checkType(); err != nil {
 		return err
 	}
-	now, _ := n.Time()
 	if g.Linearizable {
 		now = view.Clock()
 	}

@@ -51,7 +51,7 @@ func (s *Store) Start(cfg node.Config) (err error) {
 		return errs.Wrap("starting imdgo", "", err)
 	}
 	s.hubs = &watch.Hubs{Closing: s.Background.Closing, Start: s.Background.Start, Readable: s.Node.Readable,
-		Fail: s.Fail}
+		Passed: s.Node.Passed, Fail: s.Fail}
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -303,6 +304,98 @@ func TestWatchedValuesStayWithinTheBudget(t *testing.T) {
 		wants(t, w.ended(), context.Canceled)
 		if changes := watched.UsedBytes - c.Stats().UsedBytes; changes < 50_000 || changes > budget/64 {
 			t.Errorf("the changes have taken %d bytes", changes)
+		}
+	})
+}
+
+// A node is isolated while the others extend the expiry of an entry, so its reads miss the entry for
+// a while. A consumer that has reread the map meanwhile must learn that the entry is back.
+func TestWatchReportsAnEntryThatReturns(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, lagging := c.Leader().Cache, c.Followers()[0]
+		for name, extend := range map[string]func(m *imdgo.Map[string, int]) (bool, error){
+			"Persist": func(m *imdgo.Map[string, int]) (bool, error) { return m.Persist(ctx, "k") },
+			"Expire":  func(m *imdgo.Map[string, int]) (bool, error) { return m.Expire(ctx, "k", time.Hour) },
+			"renewal": func(*imdgo.Map[string, int]) (bool, error) {
+				_, found := open[string, int](t, leader, "renewal", imdgo.MaxIdle(time.Hour)).Get("k")
+				return found, nil
+			},
+		} {
+			m, watched := open[string, int](t, leader, name), open[string, int](t, lagging.Cache, name)
+			for _, late := range []bool{false, true} {
+				ok(t, m.Set(ctx, "k", 1, imdgo.TTL(time.Second)))
+				settle()
+				all, one, other := watch(t, watched, nil), watch(t, watched, nil, "k"), watch(t, watched, nil, "l")
+				expectResults(t, all.take(), "again", one.take(), "again", other.take(), "again")
+				want := ""
+				if late {
+					c.Isolate(lagging.Name)
+					want = "again"
+				}
+				expectResults(t, result(extend(m)), "true <nil>")
+				time.Sleep(1500 * time.Millisecond)
+				_, found := watched.Get("k")
+				c.Heal()
+				time.Sleep(3 * time.Second)
+				expectResults(t, result(found), result(!late), result(watched.Get("k")), "1 true",
+					name+all.take(), name+want, name+one.take(), name+want, other.take(), "")
+			}
+		}
+	})
+}
+
+func TestWatchReportsEntriesThatReturnAfterAClockCorrection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		node := c.Followers()[0]
+		m := open[string, int](t, node.Cache, "m")
+		ok(t, m.Set(ctx, "k", 1, imdgo.TTL(time.Minute)))
+		w := watch(t, m, nil)
+		expectResults(t, w.take(), "again")
+		c.Jump(node.Name, time.Hour)
+		expectResults(t, result(m.Get("k")), "0 false")
+		time.Sleep(5 * time.Second)
+		expectResults(t, result(m.Get("k")), "1 true", w.take(), "again")
+	})
+}
+
+// interruptedClock runs a function when it is next read.
+type interruptedClock struct {
+	interrupt atomic.Pointer[func()]
+	start     time.Time
+}
+
+func (c *interruptedClock) Now() time.Time { return time.Now() }
+
+func (c *interruptedClock) Elapsed() time.Duration {
+	if f := c.interrupt.Swap(nil); f != nil {
+		(*f)()
+	}
+	return time.Since(c.start)
+}
+
+// A reader loads a value. Before it reads the clock, Persist is applied in time, so watchers are not
+// told, and then the previous expiry passes. The reader must not miss the entry.
+func TestReadFindsAnEntryThatIsExtendedDuringTheRead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		clock := &interruptedClock{start: time.Now()}
+		m := open[string, int](t, alone(t, imdgo.WithClock(clock)), "m")
+		for name, read := range map[string]func() int{
+			"Get": func() int { return len(m.GetMany("k")) },
+			"All": func() int { return len(maps.Collect(m.All())) },
+		} {
+			ok(t, m.Set(ctx, "k", 1, imdgo.TTL(time.Second)))
+			settle()
+			persist := func() {
+				expectResults(t, result(m.Persist(ctx, "k")), "true <nil>")
+				time.Sleep(2 * time.Second)
+			}
+			clock.interrupt.Store(&persist)
+			expectResults(t, result(name, read()), name+"1")
 		}
 	})
 }

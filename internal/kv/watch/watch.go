@@ -41,6 +41,8 @@ type Hubs struct {
 	Start func(func()) bool
 	// Readable returns nil while this node has the state and the time of its cluster.
 	Readable func() error
+	// Passed reports whether an expiry has passed for reads on this node.
+	Passed func(expiry int64) bool
 	// Fail stops the node.
 	Fail func(error)
 
@@ -64,6 +66,7 @@ type hub struct {
 	mu       sync.Mutex // guards the fields below, and those of the watchers that change
 	watchers int
 	routed   uint64         // the hub has looked at all changes before this number
+	whole    set            // the watchers of the whole map
 	byKey    map[string]set // the watchers of keys
 	idle     set            // wait for any change, or for the state
 	due      []*Watcher     // have something to read
@@ -101,6 +104,9 @@ func (hubs *Hubs) Watch(t *fsm.Table, kind command.MapType, keys []string, deliv
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.watchers++
+	if len(keys) == 0 {
+		h.whole[w] = struct{}{}
+	}
 	for _, key := range keys {
 		if h.byKey[key] == nil {
 			h.byKey[key] = make(set)
@@ -112,7 +118,8 @@ func (hubs *Hubs) Watch(t *fsm.Table, kind command.MapType, keys []string, deliv
 
 // start starts a hub. The caller holds mu.
 func (hubs *Hubs) start(m watched) *hub {
-	h := &hub{Hubs: hubs, watched: m, log: m.table.Watch(m.kind), byKey: make(map[string]set), idle: make(set)}
+	h := &hub{Hubs: hubs, watched: m, log: m.table.Watch(m.kind), whole: make(set), byKey: make(map[string]set),
+		idle: make(set)}
 	if hubs.all == nil {
 		hubs.all = make(map[watched]*hub)
 	}
@@ -142,6 +149,7 @@ func (h *hub) remove(w *Watcher) (last bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	w.closed = true
+	delete(h.whole, w)
 	delete(h.idle, w)
 	for _, key := range w.keys {
 		if delete(h.byKey[key], w); len(h.byKey[key]) == 0 {
@@ -217,6 +225,7 @@ type turn struct {
 func (h *hub) nextTurn(retry bool) turn {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.checkExtensions()
 	latest := h.log.Latest()
 	if h.route(latest) || retry {
 		h.waits = false
@@ -244,6 +253,38 @@ func (h *hub) nextTurn(retry bool) turn {
 	return turn{waits: h.waits}
 }
 
+// checkExtensions sends an empty batch to the watchers of entries that reads may have missed, because
+// the previous expiry had passed. It reads the clock after the new expiry has become visible, so it
+// finds every expiry passed that a reader has. The caller holds mu.
+func (h *hub) checkExtensions() {
+	missed, anyKey := false, false
+	for _, x := range h.log.TakeExtensions() {
+		if !h.Passed(x.Previous) {
+			continue
+		}
+		missed, anyKey = true, anyKey || x.Entry == nil
+		if x.Entry != nil {
+			h.lose(h.byKey[x.Entry.Key()])
+		}
+	}
+	if missed {
+		h.lose(h.whole)
+	}
+	if anyKey {
+		for _, watchers := range h.byKey {
+			h.lose(watchers)
+		}
+	}
+}
+
+// lose makes the next batch of the watchers empty. The caller holds mu.
+func (h *hub) lose(watchers set) {
+	for w := range watchers {
+		w.lost = true
+		h.schedule(w)
+	}
+}
+
 // route gives the watchers of keys the numbers of their changes, and reports whether anything has
 // changed. The caller holds mu.
 func (h *hub) route(latest *fsm.Changes) (changed bool) {
@@ -253,10 +294,7 @@ func (h *hub) route(latest *fsm.Changes) (changed bool) {
 	case len(h.byKey) == 0:
 	case from < latest.First:
 		for _, all := range h.byKey {
-			for w := range all {
-				w.lost = true
-				h.schedule(w)
-			}
+			h.lose(all)
 		}
 	default:
 		for i, c := range latest.List[from-latest.First:] {

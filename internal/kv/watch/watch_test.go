@@ -22,6 +22,7 @@ type rig struct {
 	table      *fsm.Table
 	hubs       *Hubs
 	unreadable atomic.Bool
+	now        atomic.Int64 // the clock of reads
 	sequence   uint64
 }
 
@@ -35,6 +36,7 @@ func newRig(t testing.TB) *rig {
 		}
 		return nil
 	}}
+	r.hubs.Passed = func(expiry int64) bool { return expiry <= r.now.Load() }
 	return r
 }
 
@@ -138,4 +140,56 @@ func TestFullLogTellsOnlyThoseWhoMissSomething(t *testing.T) {
 		r.set("large", 1<<20)
 		fast("[]")
 	})
+}
+
+// The log's time is 1, so an entry with a TTL of 99 expires at 100.
+func TestWatchersLearnOfAnEntryThatReturns(t *testing.T) {
+	setTTL := func(ttl int64) []byte { return command.AppendSetTTL(nil, 1000, target, "a", ttl) }
+	renew := func(keys ...string) []byte { return command.AppendRenew(nil, 1000, target, 500, 500, keys) }
+	var many []string
+	for i := range 20_000 { // more than the log has memory for
+		many = append(many, fmt.Sprint(i))
+	}
+	for name, c := range map[string]struct {
+		now           int64
+		op            []byte
+		all, a, other string
+	}{
+		"Expire in time":    {99, setTTL(500), "nothing", "nothing", "nothing"},
+		"Persist in time":   {99, setTTL(0), "nothing", "nothing", "nothing"},
+		"renewals in time":  {99, renew(append(many, "a")...), "nothing", "nothing", "nothing"},
+		"late Expire":       {100, setTTL(500), "[]", "[]", "nothing"},
+		"late Persist":      {100, setTTL(0), "[]", "[]", "nothing"},
+		"late renewal":      {100, renew("a"), "[]", "[]", "nothing"},
+		"an earlier expiry": {100, setTTL(50), "nothing", "nothing", "nothing"},
+		"one late of many":  {100, renew(append(append(many[:2000:2000], "a"), many[2000:]...)...), "[]", "[]", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				r.apply(command.AppendSet(nil, command.Set, 1000, target, "a", command.TTL{Nanoseconds: 99}, nil), 1)
+				if len(c.op) > len(many) {
+					op := command.AppendSetMany(nil, 1000, target, command.TTL{Nanoseconds: 200}, len(many))
+					for _, key := range many {
+						op = command.AppendPair(op, key, nil)
+					}
+					r.apply(op, 1)
+				}
+				all, a, other := r.watch(), r.watch("a"), r.watch("other")
+				all("[]")
+				a("[]")
+				other("[]")
+				r.now.Store(c.now)
+				r.apply(c.op, 1)
+				synctest.Wait()
+				r.now.Store(300) // the hub does not wait for the consumers before it reads the clock
+				all(c.all)
+				a(c.a)
+				if c.other != "" { // else it depends on how fast the hub is
+					other(c.other)
+				}
+				all("nothing")
+			})
+		})
+	}
 }

@@ -119,6 +119,7 @@ func New(cfg Config) *Group {
 	if cfg.Home == nil {
 		g.Clock = clock.New(cfg.Source)
 		g.Clock.Fail = cfg.Panicked
+		g.Clock.WentBack = func() { g.State.ResyncWatchers() }
 		g.cfg.Leader = g.KnownLeader
 		g.Origin = uint64(transport.NewIncarnation())
 		g.local = newLocalGroups()
