@@ -60,10 +60,15 @@ func ExampleMap_Increment() {
 	cache := newCache()
 	defer cache.Close()
 
-	requests := openMap[string, int](cache, "requests")
+	// Without MaxEntries, a flood of users would evict the entries of all other maps.
+	requests := openMap[string, int](cache, "requests", imdgo.NoEviction, imdgo.MaxEntries(100_000))
 	for range 3 {
 		n, err := requests.Increment(context.Background(), "ada", 1, imdgo.TTL(time.Minute))
-		fmt.Println("allowed:", err != nil || n <= 2) // fail open if the cluster is unavailable
+		allowed := n <= 2
+		if err != nil {
+			allowed = !errors.Is(err, imdgo.ErrFull) // fail open only if the cluster is unavailable
+		}
+		fmt.Println("allowed:", allowed)
 	}
 	// Output:
 	// allowed: true

@@ -1,0 +1,55 @@
+package integration
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// The recipe "Limit requests" of docs/tasks.md, with a MaxEntries that suits a small memory budget.
+// After a flood of users, the limit still holds, and the other maps still work.
+func TestRateLimitRecipeSurvivesAFloodOfUsers(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "flood", func(t *testing.T, s *stage) {
+		s.Cluster = imdgotest.NewCluster(t, 1, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(2<<20)))
+		sessions := open[string, string](t, s.Node("n1").Cache, "sessions", imdgo.MaxIdle(30*time.Minute))
+		requests := on[int](t, s, "n1", imdgo.NoEviction, imdgo.MaxEntries(1000))
+		allow := func(user string) bool {
+			n, err := requests.Increment(ctx, user, 1, imdgo.TTL(time.Minute))
+			allowed := n <= 100
+			if err != nil {
+				allowed = !errors.Is(err, imdgo.ErrFull)
+			}
+			return allowed
+		}
+		passed := func(user string, attempts int) (n int) {
+			for range attempts {
+				if allow(user) {
+					n++
+				}
+			}
+			return n
+		}
+		ok(t, sessions.Set(ctx, "ada", "session"))
+		expectResults(t, result(passed("known", 1)), "1")
+		var flood sync.WaitGroup
+		for i := range 100 {
+			flood.Go(func() {
+				for j := range 60 {
+					allow(fmt.Sprint(i, "/", j))
+				}
+			})
+		}
+		flood.Wait()
+		expectResults(t, result(passed("known", 300), passed("new", 300)), "99 0",
+			result(sessions.Get("ada")), result("session", true),
+			result(sessions.Set(ctx, "grace", "session")), "<nil>")
+		time.Sleep(time.Minute)
+		expectResults(t, result(passed("new", 300)), "100")
+	})
+}
