@@ -22,10 +22,12 @@ const (
 // chance. Each map has a queue of its own, and clearing the map drops the whole queue. A value
 // that stayed in a queue would keep all entries of the cleared map in memory.
 type decodedCache struct {
-	maxBytes atomic.Int64 // an estimate, as all sizes here are
+	maxBytes atomic.Int64 // limit minus reserved; an estimate, as all sizes here are
 
 	mu         sync.Mutex
 	used       int64 // never exceeds maxBytes
+	limit      int64
+	reserved   int64 // lent to other node-local data
 	lastNumber uint64
 	queues     []*decodedQueue // the queues that are not empty
 }
@@ -96,6 +98,12 @@ func (c *decodedCache) clear(q *decodedQueue) (bytes int64) {
 	q.oldest, q.newest = nil, nil
 	c.removeQueue(q)
 	return q.used
+}
+
+// resize evicts values until they fit beside the reserved memory. The caller holds mu.
+func (c *decodedCache) resize() {
+	c.maxBytes.Store(max(c.limit-c.reserved, 0))
+	c.evictFor(0)
 }
 
 // evictFor evicts values until another value of this cost fits.

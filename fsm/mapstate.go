@@ -309,7 +309,7 @@ func (s *mapState) evict(key []byte, version uint64, own []*Entry) bool {
 func (s *mapState) discard(e *Entry, why ChangeKind) {
 	s.record(why, e, e.value.Load())
 	s.retentions.retainRemoved(e)
-	s.memory.removals.add(s.name, e.Hash(), e.value.Load().version)
+	s.table.machine.noteRemoval(s.name, e.Hash(), e.value.Load().version)
 	e.value.Store(nil) // must happen before the index forgets the entry, see readCache
 	hash := s.index.hash(e.Key())
 	s.readCache.remove(hash, e)

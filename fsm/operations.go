@@ -225,7 +225,7 @@ func entryList(e *Entry) []*Entry {
 func (m *Machine) deleteKeys(s *mapState, op *command.Op) command.Result {
 	result := m.countWrite()
 	op.Keys(func(key []byte) {
-		m.removals.add(s.name, xxhash.Sum64(key), result.Version)
+		m.noteRemoval(s.name, xxhash.Sum64(key), result.Version)
 		if e := s.find(key); e != nil {
 			s.remove(e)
 		}
@@ -239,7 +239,7 @@ func (m *Machine) deleteIfVersion(s *mapState, op *command.Op) command.Result {
 	if v == nil || v.version != op.OldVersion {
 		return command.Result{Code: command.ConditionFailed, Version: m.liveVersion(e)}
 	}
-	m.removals.add(s.name, e.Hash(), m.countWrite().Version)
+	m.noteRemoval(s.name, e.Hash(), m.countWrite().Version)
 	s.remove(e)
 	return command.Result{Code: command.Applied}
 }
@@ -273,7 +273,7 @@ func (m *Machine) renew(op *command.Op) command.Result {
 
 func (m *Machine) clear(table *Table, s *mapState) command.Result {
 	result := m.countWrite()
-	m.removals.add(s.name, wholeMap, result.Version)
+	m.noteRemoval(s.name, wholeMap, result.Version)
 	s.clear()
 	empty := m.newMap(s.kind, s.ttl, s.limits)
 	empty.declared = s.declared
@@ -285,7 +285,7 @@ func (m *Machine) clear(table *Table, s *mapState) command.Result {
 // drop removes the map and its options. The table remains if a Map uses it.
 func (m *Machine) drop(name []byte) command.Result {
 	result := m.countWrite()
-	m.removals.add(nameHash(name), wholeMap, result.Version)
+	m.noteRemoval(nameHash(name), wholeMap, result.Version)
 	result.Version = 0
 	table := m.tables[string(name)]
 	if table == nil {

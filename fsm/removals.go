@@ -6,15 +6,14 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// removalSlots is the number of slots in removals, which take 32 KB. With 1,000 deletions per
-// second and loads of 50 ms, another key's deletion keeps one loaded value in eighty from being
-// stored.
+// removalSlots is the number of slots in removals, which take 32 KB. With 5,000 removals per second
+// and writes of 2 ms, about one store in 400 collides with another key's removal, and is retried.
 const removalSlots = 4096
 
 // removals remembers when keys without an entry were last changed. SetIfUnchanged depends on it.
 //
 // Each slot has the latest version of all keys that share the slot. So a key may seem to have
-// changed later than it has. The value is then not stored, and the next reader loads it again. For
+// changed later than it has. The store then fails, and the loader consults the [tracker]. For
 // a deletion, the version is that of the deletion. For an expired or evicted entry, it is that of
 // the entry: the value was right until then. For Clear and Drop, the name of the map is the key.
 //

@@ -1,0 +1,105 @@
+package fsm
+
+import "github.com/cespare/xxhash/v2"
+
+// tracker records the exact removals of the keys that are being loaded, by the hashes of their map
+// and key. The replicated slots of [removals] only give an upper bound, which unrelated removals
+// raise. A loader that learns here that its key is untouched can make its store conditional on the
+// current version, so that the slots need to cover only the latency of that write.
+//
+// The tracker is not replicated, and no operation depends on it. The machine's mutex guards it.
+type tracker map[uint64]*trackedMap
+
+type trackedMap struct {
+	cleared uint64 // version of the last Clear or Drop
+	keys    map[uint64]trackedKey
+}
+
+type trackedKey struct {
+	refs    int
+	removed uint64 // an upper bound until tracking started, exact from then on
+}
+
+// A Tracking makes [KeyState].Changed exact for one key until it is stopped.
+type Tracking struct {
+	machine   *Machine
+	name, key uint64
+}
+
+// Track starts tracking key in the named map. From then on, only changes of that key raise its
+// [KeyState].Changed, unless the state is replaced. The caller must call [Tracking.Stop].
+func (m *Machine) Track(name, key string) (Tracking, KeyState) {
+	t := Tracking{m, nameHash(name), xxhash.Sum64String(key)}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	tracked := m.tracker[t.name]
+	if tracked == nil {
+		tracked = &trackedMap{keys: make(map[uint64]trackedKey)}
+		m.tracker[t.name] = tracked
+	}
+	k := tracked.keys[t.key]
+	if k.refs++; k.refs == 1 {
+		k.removed = m.removals.last(t.name, t.key)
+	}
+	tracked.keys[t.key] = k
+	return t, m.keyState(name, key)
+}
+
+// Track is [Machine.Track] for a key of this map.
+func (t *Table) Track(key string) (Tracking, KeyState) { return t.machine.Track(t.name, key) }
+
+// Stop stops tracking. It must be called only once. Stopping the zero Tracking does nothing.
+func (t Tracking) Stop() {
+	if t.machine == nil {
+		return
+	}
+	t.machine.mu.Lock()
+	defer t.machine.mu.Unlock()
+	tracked := t.machine.tracker[t.name]
+	k := tracked.keys[t.key]
+	if k.refs--; k.refs > 0 {
+		tracked.keys[t.key] = k
+	} else if delete(tracked.keys, t.key); len(tracked.keys) == 0 {
+		delete(t.machine.tracker, t.name)
+	}
+}
+
+// noteRemoval records the removal of a key, or of all keys if key is wholeMap.
+func (m *Machine) noteRemoval(name, key, version uint64) {
+	m.removals.add(name, key, version)
+	if len(m.tracker) == 0 {
+		return
+	}
+	switch tracked := m.tracker[name]; {
+	case tracked == nil:
+	case key == wholeMap:
+		tracked.cleared = version
+	default:
+		tracked.raise(key, version)
+	}
+}
+
+func (t *trackedMap) raise(key, version uint64) {
+	if k, ok := t.keys[key]; ok {
+		t.keys[key] = trackedKey{k.refs, max(k.removed, version)}
+	}
+}
+
+// last returns the version of a key's last removal. It reports false if the key is not tracked.
+func (t tracker) last(name, key uint64) (version uint64, ok bool) {
+	tracked := t[name]
+	if tracked == nil {
+		return 0, false
+	}
+	k, ok := tracked.keys[key]
+	return max(k.removed, tracked.cleared), ok
+}
+
+// rebase falls back to the upper bounds of a new state, whose removals the tracker has not seen.
+func (t tracker) rebase(r *removals) {
+	for name, tracked := range t {
+		for key := range tracked.keys {
+			tracked.raise(key, r.last(name, key))
+		}
+	}
+}
