@@ -60,6 +60,7 @@ type Reads struct {
 	node   *Node
 	home   *group.Group
 	fresh  freshness
+	lease  readLease
 	shared sharedReads
 }
 
@@ -213,14 +214,13 @@ func (f *freshness) reached(m forward.Moment, resets uint64) {
 	}
 }
 
-// age returns how long ago the moment was. The clock of the process stands still while the machine
-// is suspended. The node's clock may be wrong in other ways. The age is the larger of the two.
+// age returns how long ago the moment was.
 func (f *freshness) age(r *Reads) time.Duration {
 	m := f.latest.Load()
 	if m == nil || m.resets != r.Resets() {
 		return 1<<63 - 1
 	}
-	return max(time.Since(m.At), r.node.cfg.Clock.Elapsed()-m.Elapsed)
+	return r.node.Since(m.Moment)
 }
 
 // Resets returns how often this replica has lost its state. If two calls return the same number, a

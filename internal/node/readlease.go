@@ -1,0 +1,112 @@
+package node
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+const (
+	// renewalsPerLease is how often a read lease is renewed within its duration. The other three
+	// quarters must outlast an election.
+	renewalsPerLease = 4
+	// leaseRetry is the backoff after a failed renewal.
+	leaseRetry = 50 * time.Millisecond
+	// coarseMargin is how much of a lease must be left for the coarse clock to decide. On an
+	// overloaded machine, a tick may be late by almost this much.
+	coarseMargin = 500 * time.Millisecond
+)
+
+// readLease keeps this replica provably current, so that reads with bounded staleness need not wait.
+// A read index proves that the replica holds every write that was acknowledged before it was
+// requested, so a lease counts from the request, not from the response.
+type readLease struct {
+	shortest atomic.Int64 // the smallest staleness bound of any open map; 0 if there is none
+	changed  chan struct{}
+}
+
+// A Moment is an instant by both of the node's clocks.
+type Moment = forward.Moment
+
+// Now returns the current moment.
+func (n *Node) Now() Moment { return moment(n.cfg.Clock) }
+
+// Since returns the time since m. The process clock stops while the machine is suspended, and the
+// node's clock may be wrong in other ways, so it returns the larger reading.
+func (n *Node) Since(m Moment) time.Duration {
+	return max(time.Since(m.At), n.cfg.Clock.Elapsed()-m.Elapsed)
+}
+
+// KeepCurrent makes IsCurrent(d) true from now on, whenever this node can reach a quorum.
+func (r *Reads) KeepCurrent(d time.Duration) {
+	for {
+		old := r.lease.shortest.Load()
+		if old != 0 && old <= int64(d) {
+			return
+		}
+		if r.lease.shortest.CompareAndSwap(old, int64(d)) {
+			wait.Notify(r.lease.changed)
+			return
+		}
+	}
+}
+
+// IsCurrent reports whether this replica holds every write that was acknowledged more than d ago. It
+// does not block.
+func (r *Reads) IsCurrent(d time.Duration) bool {
+	f := r.fresh.latest.Load()
+	if f == nil || f.resets != r.Resets() {
+		return false
+	}
+	now, ok := r.home.Clock.CoarseElapsed()
+	return ok && now-f.Elapsed < d-coarseMargin || r.node.Since(f.Moment) <= d
+}
+
+// renewLease requests read indexes until ctx is done.
+func (r *Reads) renewLease(ctx context.Context) {
+	for ctx.Err() == nil {
+		var due <-chan time.Time
+		if d := time.Duration(r.lease.shortest.Load()); d != 0 {
+			// The limit restores a long lease soon after the state has been replaced.
+			due = time.After(min(r.renewIfDue(ctx, d/renewalsPerLease), time.Second))
+		}
+		select {
+		case <-ctx.Done():
+		case <-r.lease.changed:
+		case <-due:
+		}
+	}
+}
+
+// renewIfDue renews the lease if it is older than interval, and returns the time until the next call.
+func (r *Reads) renewIfDue(ctx context.Context, interval time.Duration) time.Duration {
+	if age := r.fresh.age(r); age < interval {
+		return interval - age
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	resets := r.Resets()
+	q := r.ask(ctx)
+	if q == nil {
+		return leaseRetry
+	}
+	r.fresh.reached(q.began, resets)
+	return 0
+}
+
+// write submits an operation. If the read lease has lapsed, the operation restores it, as a barrier
+// would, so that the caller can read its own write.
+func (r *Reads) write(ctx context.Context, size int, encode forward.Encode) (forward.Outcome, error) {
+	if d := time.Duration(r.lease.shortest.Load()); d == 0 || r.IsCurrent(d/2) {
+		return r.home.Writes.Do(ctx, size, encode)
+	}
+	start, resets := r.node.Now(), r.Resets()
+	outcome, err := r.home.Writes.Do(ctx, size, encode)
+	if err == nil && outcome.Stamp != 0 { // otherwise the leader has rejected it without logging it
+		r.fresh.reached(start, resets)
+	}
+	return outcome, err
+}
