@@ -55,7 +55,7 @@ func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) 
 // Like [Map.Get], it ignores the map's [Consistency], and may miss another node's write for a few
 // milliseconds. Where that matters, use [PartitionedMap.GetEntry] with [Linearizable] or [After].
 func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
-	v, _, err := m.typed.Read(ctx, key, kv.Eventual)
+	v, _, err := m.typed.Read(ctx, key, kv.ReadOptions{})
 	return v, m.kv.Wrap("getting", err)
 }
 
@@ -63,7 +63,7 @@ func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
 // missing keys, and values that V cannot hold. It is not a snapshot: it may contain only part of a
 // concurrent SetMany.
 func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
-	values, _, err := m.typed.ReadMany(ctx, keys)
+	values, err := m.typed.ReadMany(ctx, keys)
 	if err != nil {
 		return nil, m.kv.Wrap("getting many", err)
 	}
@@ -131,6 +131,12 @@ func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
 	return partial[K](m.kv.Delete(ctx, m.typed.Keys(keys)))
 }
 
+// Invalidate removes cached copies of data that has changed at its source. See [Map.Invalidate].
+// Partitions retry independently, so one that is unavailable delays only its own keys.
+func (m *PartitionedMap[K, V]) Invalidate(ctx context.Context, keys ...K) error {
+	return m.kv.Invalidate(ctx, m.typed.Keys(keys))
+}
+
 // DeleteIfVersion removes the entry under key if its version is old, and reports whether it did.
 func (m *PartitionedMap[K, V]) DeleteIfVersion(ctx context.Context, key K, old Version) (deleted bool, err error) {
 	return m.kv.DeleteIfVersion(ctx, m.typed.Key(key), uint64(old))
@@ -158,13 +164,13 @@ func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
 // four if another node was already loading the value.
 func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts ...WriteOption) (V, error) {
-	return m.loader.Read(ctx, key, load, writeOptions(opts))
+	return m.loader.Load(ctx, key, load, writeOptions(opts))
 }
 
 // GetOrLoadMany is like [Map.GetOrLoadMany], with the timeouts of [PartitionedMap.GetOrLoad].
 func (m *PartitionedMap[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
 	load func(ctx context.Context, missing []K) (map[K]V, error), opts ...WriteOption) (map[K]V, error) {
-	return m.loader.ReadMany(ctx, keys, load, writeOptions(opts))
+	return m.loader.LoadMany(ctx, keys, load, writeOptions(opts))
 }
 
 // Update atomically replaces the value under key with the result of change. See [Map.Update].

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/manage"
 )
 
 // Cut severs the link between a and b in both directions. See [Net.Cut].
@@ -50,6 +52,7 @@ func (c *Cluster) Kill(name string) {
 	c.t.Helper()
 	n := c.markStopped(name)
 	c.network.Kill(name)
+	manage.Of(n.Cache).DiscardInvalidations()
 	c.killed.Go(func() { _ = n.Cache.Close() }) // without a network it cannot end in good order
 }
 

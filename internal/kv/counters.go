@@ -24,9 +24,10 @@ type Counters struct {
 
 // Loads counts the loads of GetOrLoad.
 type Loads struct {
-	Loaded, Failed atomic.Uint64 // load functions that have returned a value, or an error
-	Shared         atomic.Uint64 // values that callers have got from another caller's load, on any node
-	Took           metrics.Durations
+	Loaded, Failed      atomic.Uint64 // load functions that have returned a value, or an error
+	Shared              atomic.Uint64 // values that callers have got from another caller's load, on any node
+	Discarded, Unstored atomic.Uint64 // loaded values whose key had changed, or that could not be stored
+	Took                metrics.Durations
 }
 
 // Add counts a load function that has returned.

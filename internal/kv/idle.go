@@ -270,11 +270,10 @@ func (r *renewals) noteProgress(q *renewalQueue) {
 // The first key always does.
 func keysThatFit(keys []string, limit int) (n, size int) {
 	for _, key := range keys {
-		const lengthPrefix = 3
-		if n > 0 && size+lengthPrefix+len(key) > limit {
+		if n > 0 && size+keySize(key) > limit {
 			break
 		}
-		n, size = n+1, size+lengthPrefix+len(key)
+		n, size = n+1, size+keySize(key)
 	}
 	return n, size
 }

@@ -17,6 +17,7 @@ type Map struct {
 	Target command.Target
 	Schema Schema
 	Usage  *Counters
+	Shared *Shared
 	times
 
 	guarantee node.Guarantee // the default of reads
@@ -92,6 +93,7 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 		},
 		Schema:    schema,
 		Usage:     usage,
+		Shared:    s.sharedOf(name),
 		times:     opts.times,
 		guarantee: opts.Read,
 		renewLead: renewLead(opts.Idle),

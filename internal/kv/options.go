@@ -13,7 +13,7 @@ import (
 type MapOptions struct {
 	Err     error // an option is not valid
 	Declare []command.Option
-	Read    node.Guarantee // the default of Map.GetEntry
+	Read    node.Guarantee // the default of lookups
 	HasTTL  bool
 	times
 }
@@ -34,13 +34,13 @@ type ReadOptions struct {
 	Err       error // an option is not valid
 }
 
-// Eventual selects a read without guarantees, whatever the map's default.
-var Eventual = ReadOptions{Explicit: true}
-
 // Check returns an error if the options of a map contradict each other.
 func (o *MapOptions) Check() error {
 	if o.Idle != 0 && o.HasTTL {
 		return errIdle
+	}
+	if o.Read.Bounded && o.Read.Staleness < time.Second {
+		return errs.Invalidf("MaxStaleness(%v): the minimum for a map is 1s", o.Read.Staleness)
 	}
 	if o.RefreshAfter != 0 && o.MapTTL <= o.RefreshAfter {
 		return errs.Invalidf("RefreshAfter(%v) with TTL(%v): the map needs a longer TTL", o.RefreshAfter, o.MapTTL)

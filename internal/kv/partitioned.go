@@ -11,7 +11,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
@@ -44,13 +43,9 @@ func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Pa
 // TTL returns the remaining time to live of the entry under key, or 0 if it does not expire.
 func (m *Partitioned) TTL(ctx context.Context, key Key) (left time.Duration, err error) {
 	const op = "reading a TTL"
-	s, err := m.shardOf(ctx, key)
-	if err != nil {
-		return 0, m.Wrap(op, err)
-	}
 	defer errs.Catch(m.Store.Fail, &err)
-	e, err := s.Part.Fetch(ctx, lookup(s.Target, node.Guarantee{}), key.Encoded, 0)
-	left, ok := m.remaining(&e)
+	h, err := m.read(ctx, key, ReadOptions{})
+	left, ok := m.remaining(&h.Entry)
 	if err == nil && !ok {
 		err = errs.ErrNotFound
 	}
@@ -102,18 +97,24 @@ func (m *Partitioned) All(ctx context.Context) Walk {
 func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit) error) error {
 	shards, err := m.Shards(ctx)
 	if err != nil {
-		return err
+		return staleIfBounded(m.guarantee, err)
 	}
-	questions := make([]partition.Question, len(keys))
+	var questions []partition.Question
+	var asked []int // the index in keys of each question
 	for i, key := range keys {
-		questions[i].Key = key.Encoded
-		if questions[i].Partition, err = m.router.locate(ctx, key, len(shards)); err != nil {
+		at, err := m.router.locate(ctx, key, len(shards))
+		if err != nil {
 			return err
 		}
+		if shards[at].Hides(key.Encoded) {
+			m.Usage.Misses.add()
+		} else {
+			questions, asked = append(questions, partition.Question{Partition: at, Key: key.Encoded}), append(asked, i)
+		}
 	}
-	entries, failed := m.Store.Node.Partitions().Read(ctx, lookup(m.Target, node.Guarantee{}), len(shards), questions)
-	for i, e := range entries {
-		err := decode(i, Hit{shards[questions[i].Partition], e})
+	entries, failed := m.Store.Node.Partitions().Read(ctx, lookup(m.Target, m.guarantee), len(shards), questions)
+	for n, e := range entries {
+		err := decode(asked[n], Hit{shards[questions[n].Partition], e})
 		if errors.Is(err, errs.ErrMapMismatch) {
 			m.WarnUnreadable(err)
 		} else if errors.Is(err, errs.ErrTimeout) { // the renewal queue of this partition is full
@@ -122,5 +123,5 @@ func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit
 			return err
 		}
 	}
-	return failed
+	return staleIfBounded(m.guarantee, failed)
 }

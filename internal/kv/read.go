@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -130,6 +131,9 @@ func (m *Map) walk(w Walk, decode func(group.Entry) bool, body func() bool) (err
 // from another node.
 func (s *Shard) lookup(ctx context.Context, key string, g node.Guarantee) (e group.Entry, err error) {
 	defer errs.Catch(s.Store.Fail, &err)
+	if s.Hides(key) {
+		return e, s.Store.Err()
+	}
 	if s.Part != nil {
 		return s.lookupInPartition(ctx, key, g)
 	}
@@ -149,7 +153,7 @@ func (s *Shard) lookupInPartition(ctx context.Context, key string, g node.Guaran
 			return e, err
 		}
 	}
-	l, index := lookup(s.Target, g), g.After.Partition(s.number)
+	l, index := lookup(s.Target, g), g.After.Partition(s.index)
 	if !l.Linearizable {
 		if e, err = s.Part.Read(ctx, s.Table, l, key, index); err != partition.ErrNoCopy {
 			return e, err
@@ -158,23 +162,15 @@ func (s *Shard) lookupInPartition(ctx context.Context, key string, g node.Guaran
 	return s.Part.Fetch(ctx, l, key, index)
 }
 
-// Peek returns the entries under keys, without counting hits. An entry that cannot be read is
-// returned as missing.
-func (s *Shard) Peek(ctx context.Context, keys []string) []group.Entry {
-	if s.Part != nil {
-		entries, _ := s.Part.ReadMany(ctx, lookup(s.Target, node.Guarantee{}), keys)
-		return entries
-	}
-	entries := make([]group.Entry, len(keys))
-	for i, key := range keys {
-		entries[i], _ = s.lookup(ctx, key, node.Guarantee{})
-	}
-	return entries
-}
-
-// Page returns the selected entries of the shard.
+// Page returns the selected entries of the shard, except those with a pending invalidation.
 func (s *Shard) Page(ctx context.Context, want group.Selection) (group.Page, error) {
-	return s.Group.Page(ctx, lookup(s.Target, node.Guarantee{}), want)
+	hides := func(string) bool { return false }
+	if want.Limit > 0 {
+		hides = s.Hider()
+	}
+	page, err := s.Group.Page(ctx, lookup(s.Target, node.Guarantee{}), want)
+	page.Entries = slices.DeleteFunc(page.Entries, func(e group.Entry) bool { return hides(e.Key) })
+	return page, err
 }
 
 // checkType returns ErrMapMismatch if the map exists with another type.

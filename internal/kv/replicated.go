@@ -25,6 +25,9 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 	}
 	m.local = newShard(s, table, m.Target, s.Node, opts.Declare)
 	m.router = &singleShard{m.local}
+	if m.guarantee.Bounded {
+		s.Node.Reads.KeepCurrent(m.guarantee.Staleness)
+	}
 	return &Replicated{m}, nil
 }
 
@@ -41,9 +44,10 @@ func (m *Replicated) Len() int {
 func (m *Replicated) All() Walk {
 	return Walk{"reading all entries", m.local, func(visit func(group.Entry) bool) error {
 		if m.local.Table.Is(m.Target.Type) {
+			hides := m.local.Hider()
 			m.local.Table.Walk(func(e *fsm.Entry, v *fsm.Value) bool {
 				v = m.unexpired(e, v)
-				return v == nil || visit(group.EntryOf(e, v))
+				return v == nil || hides(e.Key()) || visit(group.EntryOf(e, v))
 			})
 		}
 		return nil
@@ -77,6 +81,7 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 		return fmt.Errorf("%w: %w", errs.ErrAborted, err)
 	}
 	now, _ := n.Time() // before the view, which does not see an expiry that is extended later
+	hides := m.local.Hider()
 	view := m.local.Table.View(n.Reads.MaxSnapshot())
 	defer view.Close()
 	if n.Reads.Resets() != resets {
@@ -89,7 +94,8 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 		now = view.Clock()
 	}
 	err = view.Walk(func(e *fsm.Entry, v *fsm.Value) bool {
-		return ctx.Err() == nil && (v.Deadline() != 0 && v.Deadline() <= now || visit(group.EntryOf(e, v)))
+		expired := v.Deadline() != 0 && v.Deadline() <= now
+		return ctx.Err() == nil && (expired || hides(e.Key()) || visit(group.EntryOf(e, v)))
 	})
 	if ctx.Err() != nil {
 		return errs.WithContext(ctx, errs.ErrTimeout)
@@ -107,6 +113,9 @@ func (m *Replicated) snapshotErr(err error) error {
 	}
 	return fmt.Errorf("%w: %w", errs.ErrAborted, err)
 }
+
+// mayLookUp reports whether a local read may return the entry under key.
+func (m *Map) mayLookUp(key string) bool { return m.isCurrent() && !m.local.Hides(key) }
 
 // peek returns the local entry under key, even if it has expired.
 func (m *Map) peek(key string) (h Hit) {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -24,6 +23,12 @@ import (
 type router interface {
 	// open returns the shards. The first call may wait until they exist.
 	open(ctx context.Context) ([]*Shard, error)
+	// current returns the shards if open would not wait, and otherwise nil.
+	current() []*Shard
+	// count returns the number of shards, or 0 if it is not known yet.
+	count() int
+	// checkType returns ErrMapMismatch if this node knows the map with another type.
+	checkType() error
 	// locate returns the index of the key's shard. It returns ErrNotFound if the key has no entry
 	// and does not determine a shard.
 	locate(ctx context.Context, key Key, shards int) (int, error)
@@ -32,8 +37,12 @@ type router interface {
 // Shards returns the map's shards. The first call for a partitioned map waits until they exist.
 func (m *Map) Shards(ctx context.Context) ([]*Shard, error) { return m.router.open(ctx) }
 
-// Locate returns the one of shards that is responsible for key.
-func (m *Map) Locate(ctx context.Context, shards []*Shard, key Key) (*Shard, error) {
+// shardOf returns the shard that is responsible for key.
+func (m *Map) shardOf(ctx context.Context, key Key) (*Shard, error) {
+	shards, err := m.Shards(ctx)
+	if err != nil {
+		return nil, err
+	}
 	i, err := m.router.locate(ctx, key, len(shards))
 	if err != nil {
 		return nil, err
@@ -41,40 +50,13 @@ func (m *Map) Locate(ctx context.Context, shards []*Shard, key Key) (*Shard, err
 	return shards[i], nil
 }
 
-// shardOf returns the shard that is responsible for key.
-func (m *Map) shardOf(ctx context.Context, key Key) (*Shard, error) {
-	shards, err := m.Shards(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return m.Locate(ctx, shards, key)
-}
-
-// UnavailableShard returns a stand-in for partitions that cannot be opened. It is empty, and its
-// operations fail with err.
-func (m *Map) UnavailableShard(err error) *Shard {
-	target := command.Target{Type: m.Target.Type | partitionedFlag, Name: m.Name}
-	return newShard(m.Store, m.Store.Node.Table(m.Name), target, unavailable{err}, nil)
-}
-
-// unavailable is a [raftGroup] whose operations fail.
-type unavailable struct{ err error }
-
-func (u unavailable) Do(context.Context, int, forward.Encode) (forward.Outcome, error) {
-	return forward.Outcome{}, u.err
-}
-
-func (u unavailable) Page(context.Context, group.Lookup, group.Selection) (group.Page, error) {
-	return group.Page{}, u.err
-}
-
-func (unavailable) MaxOperation() int { return math.MaxInt }
-func (unavailable) Cluster() uint64   { return 0 }
-
 // singleShard is the router of a replicated map.
 type singleShard [1]*Shard
 
 func (s *singleShard) open(context.Context) ([]*Shard, error)        { return s[:], nil }
+func (s *singleShard) current() []*Shard                             { return s[:] }
+func (s *singleShard) count() int                                    { return 1 }
+func (s *singleShard) checkType() error                              { return s[0].checkType() }
 func (s *singleShard) locate(context.Context, Key, int) (int, error) { return 0, nil }
 
 // A partitioned map reserves its name, and stores its options, with an empty map in the metadata
@@ -122,8 +104,8 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	if err := s.Err(); err != nil {
 		return nil, err
 	}
-	if shards := r.shards.Load(); r.isCurrent(shards) {
-		return *shards, nil
+	if shards := r.current(); shards != nil {
+		return shards, nil
 	}
 	ctx, cancel := s.Bound(ctx)
 	defer cancel()
@@ -133,8 +115,8 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	case <-ctx.Done():
 		return nil, errs.WithContext(ctx, errs.ErrTimeout)
 	}
-	if shards := r.shards.Load(); r.isCurrent(shards) {
-		return *shards, nil
+	if shards := r.current(); shards != nil {
+		return shards, nil
 	}
 	parts, err := s.Node.Partitions().Open(ctx)
 	if err != nil {
@@ -150,7 +132,7 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	opened := make([]*Shard, len(parts))
 	for i, part := range parts {
 		opened[i] = newShard(s, part.Table(name), r.target, part, options)
-		opened[i].number, opened[i].Part = i, part
+		opened[i].position, opened[i].Part = position{i, len(parts)}, part
 		opened[i].Claims = s.Node.Claims.Client(part.Group, name, part.AskLeader)
 		if r.inherits {
 			opened[i].inherit()
@@ -160,10 +142,16 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	return opened, nil
 }
 
-// isCurrent reports whether shards are still valid. A new cluster may have other partitions.
-func (r *partitionRouter) isCurrent(shards *[]*Shard) bool {
-	return shards != nil && r.hasName() && len(*shards) == len(r.metadata.Store.Node.Partitions().All())
+// current also checks that the shards are still valid: a new cluster may have other partitions.
+func (r *partitionRouter) current() []*Shard {
+	if shards := r.shards.Load(); shards != nil && r.hasName() && len(*shards) == r.count() {
+		return *shards
+	}
+	return nil
 }
+
+func (r *partitionRouter) count() int       { return len(r.metadata.Store.Node.Partitions().All()) }
+func (r *partitionRouter) checkType() error { return r.metadata.checkType() }
 
 // hasName reports whether the name is reserved for this map. Dropping the map releases it.
 func (r *partitionRouter) hasName() bool { return r.metadata.Table.Is(r.metadata.Target.Type) }
@@ -184,8 +172,7 @@ func (r *partitionRouter) locate(ctx context.Context, key Key, parts int) (int, 
 		return 0, err
 	}
 	if !r.scattered {
-		i, _ := bits.Mul64(xxhash.Sum64String(key.route), uint64(parts))
-		return int(i), nil
+		return partitionOf(key, parts), nil
 	}
 	questions := make([]partition.Question, parts)
 	for i := range questions {
@@ -202,6 +189,12 @@ func (r *partitionRouter) locate(ctx context.Context, key Key, parts int) (int, 
 			errs.ErrNotFound)
 	}
 	return i, nil
+}
+
+// partitionOf returns the index of a key's shard among n.
+func partitionOf(key Key, n int) int {
+	i, _ := bits.Mul64(xxhash.Sum64String(key.route), uint64(n))
+	return int(i)
 }
 
 // splitLimits returns the options of each of n partitions: MaxEntries and MaxBytes are divided by n.

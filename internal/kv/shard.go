@@ -23,9 +23,12 @@ type Shard struct {
 	Table  *fsm.Table
 	Target command.Target
 	Group  raftGroup
-	number int                  // of the partition
+	position
 	Part   *partition.Partition // nil: every node has the entries
 	Claims *lease.Client
+	Err    error // why the real shard is unavailable, if this is a substitute; see [Map.Route]
+
+	pending *pendingSet
 
 	declare   []command.Option
 	declaring chan struct{} // has a token while a write applies the options
@@ -49,6 +52,8 @@ func newShard(c *Store, table *fsm.Table, target command.Target, group raftGroup
 		Table:     table,
 		Target:    target,
 		Group:     group,
+		position:  position{0, 1},
+		pending:   &c.sharedOf(target.Name).pending,
 		Claims:    c.Node.Claims.Home(target.Name),
 		declare:   declare,
 		declaring: make(chan struct{}, 1),
@@ -58,15 +63,6 @@ func newShard(c *Store, table *fsm.Table, target command.Target, group raftGroup
 // inherit makes the shard go by the options that the map has. They are applied only if the map is
 // dropped.
 func (s *Shard) inherit() { s.declared.Store(s.Group.Cluster()) }
-
-// Resets returns a number that changes when versions from before cannot be compared with later
-// ones.
-func (s *Shard) Resets() uint64 {
-	if s.Part != nil {
-		return s.Part.Cluster()
-	}
-	return s.Store.Node.Reads.Resets()
-}
 
 // errNotDeclared means that the map was dropped after this Map had declared its options. The
 // operation was not applied.

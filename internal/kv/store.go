@@ -30,13 +30,19 @@ type Store struct {
 	updates    updates
 	renewals   renewals
 	hubs       *watch.Hubs
-	Unstored   atomic.Uint64 // loaded values that could not be stored
 	Reminders  reminders
+
+	Observer      Observer // must be set before a map is observed
+	shared        sync.Map // from the name of each map to its *Shared
+	invalidations invalidations
+	flush         sync.Once
+	flushErr      error
 }
 
 // NewStore returns a store without a node. The caller must call Start.
 func NewStore(cfg *config.Config) *Store {
 	s := &Store{Config: cfg}
+	s.invalidations.queues = make(map[*removalQueue]struct{})
 	s.Background = newBackground(s.Fail)
 	return s
 }
@@ -76,16 +82,19 @@ func (s *Store) Readable() (err error) {
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.
 func (s *Store) Close(stopObservers func()) error {
+	lost := s.FlushInvalidations(context.Background())
 	s.Closed.Store(true)
-	return errs.Wrap("closing", "", s.shutDown(stopObservers, s.Node.Close))
+	return errs.Wrap("closing", "", errors.Join(lost, s.shutDown(stopObservers, s.Node.Close)))
 }
 
 // Leave is like Close, but also removes the node from its cluster.
 func (s *Store) Leave(ctx context.Context, stopObservers func()) error {
+	lost := s.FlushInvalidations(ctx)
 	if s.Closed.Swap(true) {
 		return errs.Wrap("leaving", "", errs.ErrClosed)
 	}
-	return errs.Wrap("leaving", "", s.shutDown(stopObservers, func() error { return s.Node.Leave(ctx) }))
+	err := s.shutDown(stopObservers, func() error { return s.Node.Leave(ctx) })
+	return errs.Wrap("leaving", "", errors.Join(lost, err))
 }
 
 func (s *Store) shutDown(stopObservers func(), stopNode func() error) error {
@@ -164,8 +173,8 @@ func (r *reminders) Due(subject string) bool {
 // maxUserWait is how long Close waits for functions of the user that ignore their context.
 const maxUserWait = 5 * time.Second
 
-// Background owns the goroutines that work for the maps of a cache: loads, updates, renewals, and
-// the hubs of watchers.
+// Background owns the goroutines that work for the maps of a cache: loads, updates, renewals,
+// invalidations, and the hubs of watchers.
 type Background struct {
 	Closing context.Context // ends when the cache closes
 	close   context.CancelFunc

@@ -31,13 +31,16 @@ type Typed[K value.Key, V any] struct {
 	m     *Map
 	codec *value.Codec[V]
 	// Copies of m's fields, which save Get two dependent loads.
-	table *fsm.Table // nil if m is partitioned
-	kind  command.MapType
+	table   *fsm.Table // nil if m is partitioned
+	kind    command.MapType
+	bounded bool
+	pending *pendingSet
 }
 
 // NewTyped returns the typed view of m, which must have been opened with SchemaOf[K, V].
 func NewTyped[K value.Key, V any](m *Map) Typed[K, V] {
-	t := Typed[K, V]{m: m, codec: m.Schema.Codec.(*value.Codec[V]), kind: m.Target.Type}
+	t := Typed[K, V]{m: m, codec: m.Schema.Codec.(*value.Codec[V]), kind: m.Target.Type,
+		bounded: m.guarantee.Bounded, pending: &m.Shared.pending}
 	if m.local != nil {
 		t.table = m.local.Table
 	}
@@ -88,7 +91,12 @@ func (t *Typed[K, V]) Get(key K) (V, bool) {
 			m.Store.stopIf(recover())
 		}
 	}()
-	e, v := t.table.Lookup(t.kind, value.EncodeKeyIn(new([16]byte), key))
+	k := value.EncodeKeyIn(new([16]byte), key)
+	var e *fsm.Entry
+	var v *fsm.Value
+	if !t.bounded && !t.pending.active.Load() || m.mayLookUp(k) {
+		e, v = t.table.Lookup(t.kind, k)
+	}
 	due := v != nil && m.Store.Node.Passed(v.Deadline()-m.renewLead) // expired, or due for renewal
 	if due {
 		v = m.unexpired(e, v)
@@ -129,6 +137,9 @@ func (t *Typed[K, V]) Peek(key K) Hit { return t.m.peek(value.EncodeKeyIn(new([1
 // reports false if Get would miss.
 func (t *Typed[K, V]) TTL(key K) (time.Duration, bool) {
 	defer panics.Catch(t.m.Store.Fail)
+	if !t.m.isCurrent() {
+		return 0, false
+	}
 	e, _ := t.m.local.lookup(context.Background(), value.EncodeKey(key), node.Guarantee{}) // a miss on error
 	if e.Found() && t.codec.Encoding() != value.Raw {                                      // else any bytes fit
 		if _, err := t.decode(t.m.local, &e); err != nil {
@@ -145,28 +156,28 @@ func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h
 	if h, err = t.m.read(ctx, t.Key(key), opts); err != nil {
 		return v, Hit{}, err
 	}
-	v, err = t.take(ctx, &h)
+	v, err = t.Take(ctx, &h)
 	return v, h, err
 }
 
-// ReadMany returns the values under keys in a partitioned map. If the map has RefreshAfter, it also
-// returns their entries. After an error, it returns what it could read. The caller wraps the error.
-func (t *Typed[K, V]) ReadMany(ctx context.Context, keys []K) (values map[K]V, hits []Hit, err error) {
-	values = make(map[K]V, len(keys))
-	err = t.m.readMany(ctx, t.Keys(keys), func(i int, h Hit) error {
-		v, err := t.take(ctx, &h)
+// ReadMany returns the values under keys in a partitioned map. The caller wraps the error.
+func (t *Typed[K, V]) ReadMany(ctx context.Context, keys []K) (map[K]V, error) {
+	values := make(map[K]V, len(keys))
+	err := t.m.readMany(ctx, t.Keys(keys), func(i int, h Hit) error {
+		v, err := t.Take(ctx, &h)
 		if err == nil {
-			if values[keys[i]] = v; t.m.RefreshAfter != 0 {
-				hits = append(hits, h)
-			}
+			values[keys[i]] = v
 		}
 		return err
 	})
-	return values, hits, err
+	return values, err
 }
 
-// take decodes the result of a read, and records it.
-func (t *Typed[K, V]) take(ctx context.Context, h *Hit) (v V, err error) {
+// Decode returns the value of encoded bytes. It belongs to the caller.
+func (t *Typed[K, V]) Decode(data []byte) (V, error) { return t.codec.Decode(data) }
+
+// Take decodes the result of a read, and records it.
+func (t *Typed[K, V]) Take(ctx context.Context, h *Hit) (v V, err error) {
 	defer errs.Catch(t.m.Store.Fail, &err)
 	if h.Found() {
 		v, err = t.decode(h.Shard, &h.Entry)

@@ -49,6 +49,7 @@ func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 	if err := key.Check(); err != nil {
 		return nil, m.Wrap(opUpdate, err)
 	}
+	m.forget(key)
 	if err := m.Store.Usable(ctx); err != nil {
 		return nil, m.Wrap(opUpdate, err)
 	}

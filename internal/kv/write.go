@@ -58,6 +58,7 @@ func (m *Map) do(ctx context.Context, op string, kind command.Kind, key Key, siz
 	if err := key.Check(); err != nil {
 		return command.Result{}, m.Wrap(op, err)
 	}
+	m.forget(key)
 	s, err := m.shardOf(ctx, key)
 	if err != nil {
 		return command.Result{}, m.Wrap(op, err)
@@ -115,9 +116,13 @@ func (m *Map) SetMany(ctx context.Context, n int, entries iter.Seq2[Key, Value],
 	}
 	b, err := m.newBatcher(ctx, n)
 	if err != nil {
+		for key := range entries {
+			m.forget(key)
+		}
 		return m.Wrap(op, err)
 	}
 	for key, v := range entries {
+		m.forget(key)
 		if err := b.addEntry(ctx, key, v); err != nil {
 			return m.Wrap(op, err)
 		}
@@ -132,6 +137,7 @@ func (m *Map) SetMany(ctx context.Context, n int, entries iter.Seq2[Key, Value],
 // Delete removes the entries under keys, atomically within each shard.
 func (m *Map) Delete(ctx context.Context, keys []Key) error {
 	const op = "deleting"
+	m.forget(keys...)
 	b, err := m.newBatcher(ctx, len(keys))
 	if err != nil {
 		return m.Wrap(op, err)
@@ -143,7 +149,7 @@ func (m *Map) Delete(ctx context.Context, keys []Key) error {
 	}
 	return b.submit(ctx, op, command.Delete, func(b *shardBatch) (size int, encode forward.Encode) {
 		for _, k := range b.keys {
-			size += len(k) + 3
+			size += keySize(k)
 		}
 		return size, func(dst []byte, timeout uint64) []byte {
 			return command.AppendDelete(dst, timeout, m.Target, b.keys)
@@ -154,6 +160,7 @@ func (m *Map) Delete(ctx context.Context, keys []Key) error {
 // Clear removes all entries.
 func (m *Map) Clear(ctx context.Context) error {
 	const op = "clearing"
+	m.Store.ForgetAll(m.Name)
 	b, err := m.newBatcher(ctx, 0)
 	if err != nil {
 		return m.Wrap(op, err)
@@ -241,7 +248,7 @@ func (b batcher) submit(ctx context.Context, op string, kind command.Kind,
 		if err == nil {
 			continue
 		}
-		partial.Partitions[batches[i].shard.number] = err
+		partial.Partitions[batches[i].shard.index] = err
 		for _, key := range batches[i].keys {
 			partial.Failed[key] = err
 		}

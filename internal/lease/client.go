@@ -2,11 +2,11 @@ package lease
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -19,10 +19,11 @@ type Ask = func(ctx context.Context, addr string, incarnation transport.Incarnat
 // an error if none does.
 type Route func(ctx context.Context, ask Ask) error
 
-// Client claims keys of one map in one group.
+// Client requests the leases of one map in one group.
 type Client struct {
 	claims *Claims
 	group  *group.Group
+	state  *groupState
 	route  Route
 	name   string
 }
@@ -50,7 +51,7 @@ func isConnected(hub *rpc.Hub, to forward.Leader) bool {
 
 // Client returns the client for a map in a group.
 func (c *Claims) Client(g *group.Group, name string, route Route) *Client {
-	return &Client{c, g, route, name}
+	return &Client{c, g, c.stateOf(g), route, name}
 }
 
 // call adds the header to a request, sends it to the leader, and waits at most for limit.
@@ -59,7 +60,7 @@ func call[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Con
 	defer errs.Catch(c.claims.fail, &err)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	*Q(&q).Header() = requestHeader{Group: c.group.Number(), Map: c.name}
+	Q(&q).Header().Group = c.group.Number()
 	err = c.route(ctx, func(ctx context.Context, addr string, leader transport.Incarnation) error {
 		r = *new(Resp)
 		return exchange(ctx, c, addr, leader, method, Q(&q), R(&r))
@@ -77,9 +78,7 @@ func exchange[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context
 	if home == nil {
 		return errNoMember
 	}
-	if cluster, index := c.group.Seen(); c.group != c.claims.home || cluster == home.Cluster() {
-		q.Header().Index = index
-	}
+	q.Header().Index = c.seen(home)
 	if home.Leads(leader) {
 		return handle(ctx, c.claims, c.group.Origin, q, r)
 	}
@@ -99,118 +98,136 @@ func exchange[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context
 	return err
 }
 
-// CatchUp waits until reads on this node see the state of an answer. It returns false if that takes
+// seen returns the index of the last log entry whose effects callers on this node may have seen.
+func (c *Client) seen(home *group.Replica) uint64 {
+	if cluster, index := c.group.Seen(); c.group != c.claims.home || cluster == home.Cluster() {
+		return index
+	}
+	return 0
+}
+
+// CatchUp waits until reads on this node see the log up to index. It returns false if that takes
 // longer than limit.
-func (c *Client) CatchUp(ctx context.Context, limit time.Duration, a *Answer) bool {
+func (c *Client) CatchUp(ctx context.Context, limit time.Duration, index uint64) bool {
 	if c.group != c.claims.home {
-		return true // the read asks another node if necessary
+		return true // the read goes to another node if necessary
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	r := c.group.Replica()
-	return r != nil && r.AwaitApplied(ctx, a.Index)
+	return r != nil && r.AwaitApplied(ctx, index)
 }
 
-// Look asks when some keys have last changed.
-func (c *Client) Look(ctx context.Context, limit time.Duration, keys []string) (Answer, error) {
-	r, err := call(ctx, c, limit, methodLookup, lookupRequest{Keys: keys})
-	return Answer{Changed: r.Changed, Now: r.Version, Index: r.Index}, err
+// Response is the leader's response about some keys.
+type Response struct {
+	Result
+	Index uint64 // pass it to [Client.CatchUp] before reading a key that was Found
 }
 
-// Load is one attempt to get missing values. Only one goroutine may use it.
-type Load struct {
-	*Client
-	patience, maxAge time.Duration
-	ticket           uint64
-	began            time.Time
-	waits            bool   // there has been an answer
-	ends             uint64 // of the first answer
-}
-
-// Load begins an attempt. patience bounds the wait for an answer of the leader. If another load has
-// already taken maxAge, this one does not wait for it.
-func (c *Client) Load(patience, maxAge time.Duration) *Load {
-	return &Load{Client: c, patience: patience, maxAge: maxAge, ticket: c.claims.tickets.Add(1), began: time.Now()}
-}
-
-// Claim claims keys. The first call returns at once. A later call waits for a while if all keys are
-// Busy. For a refresh, old has the versions of the entries.
-func (l *Load) Claim(ctx context.Context, keys []string, old []uint64) (Answer, error) {
-	q := acquireLoadRequest{LeaseID: l.ticket, Keys: keys, Old: old, Wait: l.waits, Released: l.ends}
-	q.MaxAge = max(l.maxAge, l.maxAge+time.Since(l.began)) // the sum may overflow
-	limit := l.patience
-	if l.waits {
-		limit += maxWait
-	}
-	r, err := call(ctx, l.Client, limit, methodAcquireLoad, q)
-	if !l.waits {
-		l.waits, l.ends = true, r.Released
-	}
-	return Answer{Verdicts: r.Statuses, Now: r.Version, Index: r.Index}, err
-}
-
-// Keep renews claims until ctx ends, or until end is called. Then the claims end. since is the
-// version of the state before the load. The caller must call end, with a verdict for each key or
-// with none. Only the first call counts.
-//
-// If a request gets lost, another node may load the value as well, or waits for a second.
-func (l *Load) Keep(ctx context.Context, keys []string, since uint64) (end func([]Verdict)) {
-	began := time.Now()
-	ended, keeping := make(chan []Verdict, 1), &panics.Group{Fail: l.claims.fail}
-	keeping.Go(func() {
-		// The requests do not use ctx, because the release must not overtake a renewal.
-		release := releaseLoadRequest{LeaseID: l.ticket, Keys: keys}
-		for {
-			select {
-			case <-time.After(renewPause):
-				renewal := renewLoadRequest{LeaseID: l.ticket, Keys: keys, Since: since, Age: time.Since(began)}
-				_, _ = call(context.Background(), l.Client, loadHold, methodRenewLoad, renewal)
-				continue
-			case release.Statuses = <-ended:
-			case <-ctx.Done():
-			}
-			_, _ = call(context.Background(), l.Client, loadHold, methodReleaseLoad, release)
-			return
-		}
+// Lookup returns the versions of the keys' last changes. It waits until deadline at the latest.
+func (c *Client) Lookup(ctx context.Context, deadline time.Time, keys []string) (Result, error) {
+	b, i := c.submit(keys, func(q *batchRequest) int {
+		q.Lookups = append(q.Lookups, keySet{Map: c.name, Keys: keys})
+		return len(q.Lookups) - 1
 	})
-	return func(verdicts []Verdict) {
-		select {
-		case ended <- verdicts:
-		default:
-		}
-		keeping.Wait()
+	if err := c.await(ctx, deadline, b); err != nil {
+		return Result{}, err
+	}
+	return b.response.Lookups[i], nil
+}
+
+// A Load requests the leases of one load, from one goroutine. Its methods retain their slices, which
+// the caller must not modify.
+type Load struct {
+	client *Client
+	id     uint64
+	maxAge time.Duration
+
+	busySince time.Time // when the first response arrived
+	waited    bool
+}
+
+// Load returns a new Load. It does not wait for another load that has already taken maxAge.
+func (c *Client) Load(maxAge time.Duration) *Load {
+	return &Load{client: c, id: c.claims.lastID.Add(1), maxAge: maxAge}
+}
+
+func (l *Load) keySet(keys []string) keySet { return keySet{l.client.name, keys, l.id} }
+
+// Acquire requests leases, and waits until deadline at the latest. A refresh passes the versions of
+// its entries in old. After an error, the leader may still grant the leases.
+func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, old []uint64,
+	maxBackoff time.Duration) (Response, error) {
+	b, i := l.client.submit(keys, func(q *batchRequest) int {
+		q.Acquires = append(q.Acquires, acquire{l.keySet(keys), l.maxAge, old, maxBackoff})
+		return len(q.Acquires) - 1
+	})
+	if err := l.client.await(ctx, deadline, b); err != nil {
+		return Response{}, err
+	}
+	l.busySince = time.Now()
+	return Response{b.response.Acquires[i], b.response.Index}, nil
+}
+
+// Await waits until one of the Busy keys has another status, or for PollInterval. From hedgeAt on, it
+// requests a second lease. timeout limits the round trip.
+func (l *Load) Await(ctx context.Context, timeout time.Duration, keys []string, hedgeAt time.Time) (Response, error) {
+	l.waited = true
+	q := awaitRequest{keySet: l.keySet(keys), MaxAge: l.maxAge, Waited: time.Since(l.busySince), Timeout: PollInterval}
+	if left := time.Until(hedgeAt); left > 0 {
+		q.Timeout = min(left, PollInterval)
+	} else {
+		q.Hedge = true
+	}
+	r, err := call(ctx, l.client, q.Timeout+timeout, methodAwaitLoad, q)
+	return Response{r.Result, r.Index}, err
+}
+
+// Release releases leases. If the request is lost, they expire within a second. l may be nil.
+//
+// absent is nil, or tells for each key that the source has no value. Only then does Release wait, for at
+// most Timeout, so that a call that follows on another node cannot take this load's result for its own.
+func (l *Load) Release(keys []string, absent []bool) {
+	if l == nil || len(keys) == 0 {
+		return
+	}
+	if !slices.Contains(absent, true) {
+		absent = nil
+	}
+	b, _ := l.client.submit(keys, func(q *batchRequest) int {
+		q.Releases = append(q.Releases, release{l.keySet(keys), absent})
+		return 0
+	})
+	if absent != nil {
+		_ = l.client.await(l.client.claims.ctx, time.Now().Add(Timeout), b)
 	}
 }
 
 // Unreached returns the error of a caller that has waited for the group in vain.
 func (c *Client) Unreached(ctx context.Context) error { return c.group.Writes.Unreached(ctx) }
 
-// IsUpdated reports whether this node leads, and some node has claimed a key for an update.
-func (c *Client) IsUpdated(key string) bool {
-	return c.claims.table.isWanted(subject{c.group.Number(), true, c.name, key})
-}
+// IsUpdated reports whether this node leads, and some node wants the lease to update a key.
+func (c *Client) IsUpdated(key string) bool { return c.state.updates.isWanted(hashOf(c.name, key)) }
 
 // Turns are the turns of this node to update one key. Only one goroutine may use them.
 type Turns struct {
 	*Client
-	key     string
-	leaseID uint64
+	key updateKey
 }
 
-// Turns begins to take turns. The caller must call End.
+// Turns starts taking turns. The caller must call End.
 func (c *Client) Turns(key string) *Turns {
-	return &Turns{c, key, c.claims.tickets.Add(1)}
+	return &Turns{c, updateKey{c.name, key, c.claims.lastID.Add(1)}}
 }
 
-// Next ends the present turn, and waits for the next one. If it returns true, reads on this node
-// see the writes of the turns before. Otherwise the node may have no claim, or old entries.
+// Next ends the current turn, and waits for the next one. If it returns true, reads on this node see
+// the writes of the previous turns. Otherwise the node may hold no lease, or stale entries.
 func (t *Turns) Next(ctx context.Context) bool {
-	r, err := call(ctx, t.Client, Patience, methodAcquireUpdate, acquireUpdateRequest{LeaseID: t.leaseID, Key: t.key})
-	return err == nil && r.Status == Claimed && t.CatchUp(ctx, Patience, &Answer{Index: r.Index})
+	r, err := call(ctx, t.Client, Timeout, methodAcquireUpdate, acquireUpdateRequest{updateKey: t.key})
+	return err == nil && r.Status == Granted && t.CatchUp(ctx, Timeout, r.Index)
 }
 
-// End ends the present turn.
+// End ends the current turn. If the request fails, the lease expires.
 func (t *Turns) End(ctx context.Context) {
-	q := releaseUpdateRequest{LeaseID: t.leaseID, Key: t.key}
-	_, _ = call(ctx, t.Client, updateHold, methodReleaseUpdate, q) // else the claim ends by itself
+	_, _ = call(ctx, t.Client, updateTTL, methodReleaseUpdate, releaseUpdateRequest{updateKey: t.key})
 }

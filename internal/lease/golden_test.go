@@ -8,11 +8,10 @@ import (
 )
 
 func TestGoldenMessages(t *testing.T) {
-	golden.Method(t, "lookup", methodLookup)
-	golden.Method(t, "acquire-load", methodAcquireLoad)
+	golden.Method(t, "batch", methodBatch)
+	golden.Method(t, "await-load", methodAwaitLoad)
 	golden.Method(t, "renew-load", methodRenewLoad)
-	golden.Method(t, "release-load", methodReleaseLoad)
 	golden.Method(t, "acquire-update", methodAcquireUpdate)
 	golden.Method(t, "release-update", methodReleaseUpdate)
-	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, Free, Claimed, Busy, Found, Absent))
+	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, Denied, Granted, Busy, Found, Absent))
 }

@@ -4,75 +4,118 @@
 // Leases live in the memory of the leader of the key's Raft group, not in the log, so a new leader
 // starts with none. They only reduce contention: every write is still conditional, and a lost lease
 // costs nothing but time.
+//
+// Requests that the leader can serve immediately travel in batches, because every miss sends two of
+// them. Requests that wait are long polls of their own.
 package lease
 
 import (
+	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// Kind is the kind of the requests for claims, see internal/transport/rpc.
+// Kind is the RPC kind of lease requests.
 const Kind rpc.Kind = 23
 
 const (
-	// updateHold is the time after which the claim for an update ends.
-	updateHold = 50 * time.Millisecond
-	// loadHold is the time after which the claim for a load ends, unless its node renews it. The
-	// node does so after each renewPause.
-	loadHold   = time.Second
-	renewPause = 300 * time.Millisecond
-	// maxWait is how long the leader lets a request for a load wait. Then the node asks again.
-	maxWait = 300 * time.Millisecond
-	// Patience is how long a node waits for an answer that needs no wait, if callers are waiting.
-	Patience = 100 * time.Millisecond
+	// updateTTL and loadTTL are the lifetimes of leases. Only those of loads can be renewed.
+	updateTTL = 50 * time.Millisecond
+	loadTTL   = time.Second
+	// PollInterval is the maximum duration of a long poll, and thus the interval between renewals.
+	PollInterval = 300 * time.Millisecond
+	// Timeout is how long callers wait for a response that the leader can send immediately.
+	Timeout = 100 * time.Millisecond
 
 	// MaxKeys is the maximum number of keys in a request.
 	MaxKeys = 4096
-	// MaxBytes is the size of the keys at which a request is full.
+	// MaxBytes is the total size of the keys at which a request is full.
 	MaxBytes = 128 << 10
+
+	// maxLeases limits the leases of each kind in the metadata group, at about 250 bytes each. A
+	// partition may hold an eighth of that.
+	maxLeases = 32 << 10
 )
 
-// Claims is this node's part in the claims of all groups, through all incarnations of the process.
+// Status is the leader's decision about one key. The numbers are on the wire: new ones are only
+// appended.
+type Status uint8
+
+const (
+	// Denied means that the node proceeds without a lease: the leader holds too many, or the load for
+	// which the node has waited has not produced a value.
+	Denied Status = iota
+	// Granted means that the node holds the lease.
+	Granted
+	// Busy means that another node holds the lease, or that a refresh must back off.
+	Busy
+	// Found means that the key has a value. For a refresh, it means that the entry has changed.
+	Found
+	// Absent means that the load for which the node has waited found no value in the source.
+	Absent
+)
+
+// Claims requests and grants the leases of all groups, for the lifetime of the process.
 type Claims struct {
 	home  *group.Group
 	group func(number uint16) *group.Group
 	fail  func(error)
 
-	table   *table
-	serving atomic.Int64  // the memory of the requests of other nodes, in bytes
-	tickets atomic.Uint64 // the last ticket of this process
+	groups  sync.Map      // from *group.Group to *groupState
+	serving atomic.Int64  // the memory of other nodes' requests, in bytes
+	lastID  atomic.Uint64 // the last lease ID of this process
+
+	mu      sync.RWMutex // held for writing while ctx is canceled, so that no sender starts afterwards
+	ctx     context.Context
+	cancel  context.CancelFunc
+	senders panics.Group
 }
 
-// New returns a node's claims. find returns the group with a number, or nil. fail stops the node.
+// groupState holds the leases that this node grants for a group, and its requests to the leader.
+type groupState struct {
+	loads   *loadTable
+	updates *updateTable
+	batches batcher
+}
+
+// New returns a node's leases. find returns the group with a number, or nil. fail stops the node.
 func New(home *group.Group, find func(number uint16) *group.Group, fail func(error)) *Claims {
-	return &Claims{home: home, group: find, fail: fail, table: newTable()}
+	c := &Claims{home: home, group: find, fail: fail, senders: panics.Group{Fail: fail}}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	return c
 }
 
-// Answer is the result of [Client.Look] or [Load.Claim]. Its lists have one element for each key.
-type Answer struct {
-	Verdicts []Verdict // of a claim
-	Changed  []uint64  // of Look: the version of the key's last change; it may be too high
-	Now      uint64    // the version of the last write in the group
-	Index    uint64    // of the log entry with that write, or of a later one
+// Close aborts the batches in flight, and waits for their goroutines.
+func (c *Claims) Close() {
+	defer c.senders.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.cancel()
 }
 
-// Verdict says what a node does about a key. The numbers are on the wire: new ones are only
-// appended.
-type Verdict uint8
+// start calls f in a goroutine, unless c is closed.
+func (c *Claims) start(f func()) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if c.ctx.Err() == nil {
+		c.senders.Go(f)
+	}
+}
 
-const (
-	// Free means that the node goes on without a claim: the leader has too many claims, or the load
-	// for which the node has waited has failed. So all waiting nodes ask their source at once.
-	Free Verdict = iota
-	// Claimed means that the node has the claim.
-	Claimed
-	// Busy means that another node has the claim.
-	Busy
-	// Found means that there is a value. For a refresh, it means that the entry has changed.
-	Found
-	// Absent means that the load for which the node has waited has found no value in the source.
-	Absent
-)
+func (c *Claims) stateOf(g *group.Group) *groupState {
+	s, ok := c.groups.Load(g)
+	if !ok {
+		limit := maxLeases
+		if g != c.home {
+			limit /= 8
+		}
+		loads := newLoadTable(g.State, g.Passed, limit)
+		s, _ = c.groups.LoadOrStore(g, &groupState{loads: loads, updates: newUpdateTable(limit)})
+	}
+	return s.(*groupState)
+}

@@ -12,12 +12,11 @@ import (
 // The methods. Their numbers are on the wire: new ones are only appended. The keys of the messages are short, because
 // every load and every update sends them.
 const (
-	methodLookup        rpc.Method[lookupRequest, lookupResponse]               = 1
-	methodAcquireLoad   rpc.Method[acquireLoadRequest, acquireLoadResponse]     = 2
-	methodRenewLoad     rpc.Method[renewLoadRequest, ack]                       = 3
-	methodReleaseLoad   rpc.Method[releaseLoadRequest, ack]                     = 4
-	methodAcquireUpdate rpc.Method[acquireUpdateRequest, acquireUpdateResponse] = 5
-	methodReleaseUpdate rpc.Method[releaseUpdateRequest, ack]                   = 6
+	methodBatch         rpc.Method[batchRequest, batchResponse]                 = 1
+	methodAwaitLoad     rpc.Method[awaitRequest, pollResponse]                  = 2
+	methodRenewLoad     rpc.Method[renewRequest, pollResponse]                  = 3
+	methodAcquireUpdate rpc.Method[acquireUpdateRequest, acquireUpdateResponse] = 4
+	methodReleaseUpdate rpc.Method[releaseUpdateRequest, ack]                   = 5
 )
 
 // request is a pointer to a request of type Req, whose response has type Resp.
@@ -28,8 +27,6 @@ type request[Req, Resp any] interface {
 	IsValid() bool
 	// Matches reports whether a leader can have sent a response to the request.
 	Matches(*Resp) bool
-	// Timeout returns how long the leader lets the request wait.
-	Timeout() time.Duration
 	Serve(context.Context, server, *Resp)
 }
 
@@ -39,18 +36,13 @@ type response[Resp any] interface {
 	Header() *ack
 }
 
-// requestHeader names the map that a request to the leader of a group concerns.
+// requestHeader is the header of every request.
 type requestHeader struct {
 	Group uint16 `msgpack:"group"`
-	Map   string `msgpack:"map"`
 	Index uint64 `msgpack:"index"` // the leader first applies its log up to here
 }
 
 func (h *requestHeader) Header() *requestHeader { return h }
-func (h *requestHeader) Timeout() time.Duration { return maxWait }
-
-func (h *requestHeader) loadOf(key string) subject   { return subject{h.Group, false, h.Map, key} }
-func (h *requestHeader) updateOf(key string) subject { return subject{h.Group, true, h.Map, key} }
 
 // ack is the header of every response.
 type ack struct {
@@ -59,101 +51,139 @@ type ack struct {
 
 func (a *ack) Header() *ack { return a }
 
-func areValidKeys(keys ...string) bool {
-	return len(keys) > 0 && len(keys) <= MaxKeys &&
-		!slices.ContainsFunc(keys, func(key string) bool { return len(key) > command.MaxKey })
+// keySet names keys of one map, and the lease that a request concerns.
+type keySet struct {
+	Map     string   `msgpack:"map"`
+	Keys    []string `msgpack:"keys"`
+	LeaseID uint64   `msgpack:"lease"` // unique within the sender's process
 }
 
-// lookupRequest asks when some keys last changed.
-type lookupRequest struct {
+func (k *keySet) IsValid() bool {
+	return len(k.Map) <= command.MaxName && len(k.Keys) > 0 && len(k.Keys) <= MaxKeys &&
+		!slices.ContainsFunc(k.Keys, func(key string) bool { return len(key) > command.MaxKey })
+}
+
+// Result is the leader's response about some keys. Its lists have one element per key.
+type Result struct {
+	Statuses []Status `msgpack:"status,omitempty"`
+	// Changed holds the version of each key's last change, and Removed that of its last removal. They
+	// are exact while the key is leased, and otherwise upper bounds.
+	Changed []uint64 `msgpack:"changed,omitempty"`
+	Removed []uint64 `msgpack:"removed,omitempty"`
+	// Version is a version of the group. A load that starts now sees all changes up to it; a load whose
+	// key is unchanged has missed none.
+	Version uint64 `msgpack:"version"`
+}
+
+// batchRequest carries the requests that need not wait. The leader serves the releases first.
+type batchRequest struct {
 	requestHeader
-	Keys []string `msgpack:"keys"`
+	Releases []release `msgpack:"releases,omitempty"`
+	Acquires []acquire `msgpack:"acquires,omitempty"`
+	Lookups  []keySet  `msgpack:"lookups,omitempty"` // see [Changes]
 }
 
-type lookupResponse struct {
+type batchResponse struct {
 	ack
-	Version uint64   `msgpack:"version"` // of the group's last write
-	Changed []uint64 `msgpack:"changed"` // the version of each key's last change; it may be too high
+	Acquires []Result `msgpack:"acquires,omitempty"`
+	Lookups  []Result `msgpack:"lookups,omitempty"`
 }
 
-func (q *lookupRequest) IsValid() bool                  { return areValidKeys(q.Keys...) }
-func (q *lookupRequest) Matches(r *lookupResponse) bool { return len(r.Changed) == len(q.Keys) }
+// acquire requests the leases to load some keys.
+type acquire struct {
+	keySet
+	MaxAge time.Duration `msgpack:"maxAge"` // an older lease does not count, because its load may hang
+	// A refresh names the versions of its entries, and the upper bound of the backoff between attempts.
+	Old        []uint64      `msgpack:"old,omitempty"`
+	MaxBackoff time.Duration `msgpack:"maxBackoff,omitempty"`
+}
 
-// acquireLoadRequest acquires the leases to load some keys.
-type acquireLoadRequest struct {
+// release releases the leases of a load.
+type release struct {
+	keySet
+	Absent []bool `msgpack:"absent,omitempty"` // the source has no value for the key; empty: false for all
+}
+
+func (q *batchRequest) IsValid() bool {
+	valid, keys := true, 0
+	check := func(k *keySet, optional int) {
+		valid, keys = valid && k.IsValid() && (optional == 0 || optional == len(k.Keys)), keys+len(k.Keys)
+	}
+	for i := range q.Releases {
+		check(&q.Releases[i].keySet, len(q.Releases[i].Absent))
+	}
+	for i := range q.Acquires {
+		check(&q.Acquires[i].keySet, len(q.Acquires[i].Old))
+	}
+	for i := range q.Lookups {
+		check(&q.Lookups[i], 0)
+	}
+	return valid && keys <= MaxKeys
+}
+
+func (q *batchRequest) Matches(r *batchResponse) bool {
+	return slices.EqualFunc(q.Acquires, r.Acquires, func(a acquire, r Result) bool {
+		return len(a.Keys) == len(r.Statuses)
+	}) && slices.EqualFunc(q.Lookups, r.Lookups, func(k keySet, r Result) bool {
+		return len(k.Keys) == len(r.Changed) && len(k.Keys) == len(r.Removed)
+	})
+}
+
+// awaitRequest waits for the loads that have made some keys Busy. The leader responds as soon as one
+// key has another status.
+type awaitRequest struct {
 	requestHeader
-	LeaseID uint64        `msgpack:"lease"` // unique within the sender's process
-	Keys    []string      `msgpack:"keys"`
-	Old     []uint64      `msgpack:"old"`    // the versions of entries to refresh; else empty
-	MaxAge  time.Duration `msgpack:"maxAge"` // an older lease does not count, because its load may hang
-	// Wait is set after the first response: the leader waits while other nodes load all of the keys.
-	Wait     bool   `msgpack:"wait"`
-	Released uint64 `msgpack:"released"` // of the first response
+	keySet
+	MaxAge  time.Duration `msgpack:"maxAge"`
+	Waited  time.Duration `msgpack:"waited"`  // since the keys were first Busy; younger leases are not awaited
+	Timeout time.Duration `msgpack:"timeout"` // at most PollInterval
+	Hedge   bool          `msgpack:"hedge"`   // the sender wants a second lease
 }
 
-type acquireLoadResponse struct {
+// renewRequest extends the leases of a load, or restores them on a new leader. The leader responds
+// after PollInterval, or as soon as one key is no longer Granted.
+type renewRequest struct {
+	requestHeader
+	keySet
+	Since uint64        `msgpack:"since"` // the keys had not changed up to this version
+	Age   time.Duration `msgpack:"age"`   // how long the sender has held the leases
+}
+
+type pollResponse struct {
 	ack
-	Statuses []Verdict `msgpack:"status"`   // one for each key
-	Version  uint64    `msgpack:"version"`  // of the group's last write
-	Released uint64    `msgpack:"released"` // the number of loads that have ended on this leader
+	Result
 }
 
-func (q *acquireLoadRequest) IsValid() bool {
-	return areValidKeys(q.Keys...) && (len(q.Old) == 0 || len(q.Old) == len(q.Keys))
+func (k *keySet) Matches(r *pollResponse) bool { return len(r.Statuses) == len(k.Keys) }
+
+// updateKey names the lease to update a key.
+type updateKey struct {
+	Map     string `msgpack:"map"`
+	Key     string `msgpack:"key"`
+	LeaseID uint64 `msgpack:"lease"`
 }
 
-func (q *acquireLoadRequest) Matches(r *acquireLoadResponse) bool {
-	return len(r.Statuses) == len(q.Keys)
+func (k *updateKey) IsValid() bool {
+	return len(k.Map) <= command.MaxName && len(k.Key) <= command.MaxKey
 }
-
-// renewLoadRequest extends the leases of a load. It also restores them on a new leader.
-type renewLoadRequest struct {
-	requestHeader
-	LeaseID uint64        `msgpack:"lease"`
-	Keys    []string      `msgpack:"keys"`
-	Since   uint64        `msgpack:"since"` // the Version of the response that granted the leases
-	Age     time.Duration `msgpack:"age"`   // how long the sender has held them
-}
-
-func (q *renewLoadRequest) IsValid() bool     { return areValidKeys(q.Keys...) }
-func (q *renewLoadRequest) Matches(*ack) bool { return true }
-
-// releaseLoadRequest releases the leases of a load.
-type releaseLoadRequest struct {
-	requestHeader
-	LeaseID  uint64    `msgpack:"lease"`
-	Keys     []string  `msgpack:"keys"`
-	Statuses []Verdict `msgpack:"status"` // for the nodes that wait; empty: they acquire the leases
-}
-
-func (q *releaseLoadRequest) IsValid() bool {
-	return areValidKeys(q.Keys...) && (len(q.Statuses) == 0 || len(q.Statuses) == len(q.Keys))
-}
-
-func (q *releaseLoadRequest) Matches(*ack) bool { return true }
 
 // acquireUpdateRequest releases the lease to update a key if the sender holds it, and waits for the next one.
 type acquireUpdateRequest struct {
 	requestHeader
-	LeaseID uint64 `msgpack:"lease"`
-	Key     string `msgpack:"key"`
+	updateKey
 }
 
 type acquireUpdateResponse struct {
 	ack
-	Status Verdict `msgpack:"status"`
+	Status Status `msgpack:"status"`
 }
 
-func (q *acquireUpdateRequest) IsValid() bool                       { return areValidKeys(q.Key) }
-func (q *acquireUpdateRequest) Matches(*acquireUpdateResponse) bool { return true }
-func (q *acquireUpdateRequest) Timeout() time.Duration              { return Patience }
+func (*acquireUpdateRequest) Matches(*acquireUpdateResponse) bool { return true }
 
 // releaseUpdateRequest releases the lease to update a key.
 type releaseUpdateRequest struct {
 	requestHeader
-	LeaseID uint64 `msgpack:"lease"`
-	Key     string `msgpack:"key"`
+	updateKey
 }
 
-func (q *releaseUpdateRequest) IsValid() bool     { return areValidKeys(q.Key) }
-func (q *releaseUpdateRequest) Matches(*ack) bool { return true }
+func (*releaseUpdateRequest) Matches(*ack) bool { return true }

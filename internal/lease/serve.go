@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
@@ -21,13 +21,13 @@ const (
 )
 
 var (
-	errNoMember  = errors.New("only members claim keys")
+	errNoMember  = errors.New("only members may request leases")
 	errNotLeader = errors.New("this node does not lead the group")
-	errBusy      = errors.New("too many requests for claims are waiting")
-	errMalformed = errors.New("a malformed message about claims")
+	errBusy      = errors.New("too many lease requests are waiting")
+	errMalformed = errors.New("malformed lease message")
 )
 
-// Serve answers a request of another node. It implements [rpc.Handler].
+// Serve responds to a request of another node. It implements [rpc.Handler].
 func (c *Claims) Serve(in *rpc.Incoming, mayWait bool) bool {
 	if !mayWait {
 		return false
@@ -63,10 +63,9 @@ type handler func(ctx context.Context, c *Claims, in *rpc.Incoming, payload []by
 
 // handlers holds the handler of each method, by its number.
 var handlers = map[uint8]handler{
-	uint8(methodLookup):        route(methodLookup),
-	uint8(methodAcquireLoad):   route(methodAcquireLoad),
+	uint8(methodBatch):         route(methodBatch),
+	uint8(methodAwaitLoad):     route(methodAwaitLoad),
 	uint8(methodRenewLoad):     route(methodRenewLoad),
-	uint8(methodReleaseLoad):   route(methodReleaseLoad),
 	uint8(methodAcquireUpdate): route(methodAcquireUpdate),
 	uint8(methodReleaseUpdate): route(methodReleaseUpdate),
 }
@@ -85,131 +84,126 @@ func route[Req, Resp any, Q request[Req, Resp], R response[Resp]](method rpc.Met
 	}
 }
 
-// server serves one request of a process.
+// owner is a load, or a queue of updates, on one node.
+type owner struct{ process, id uint64 }
+
+// server serves one request of a process, for a group that this node leads.
 type server struct {
-	table   *table
-	group   *group.Group // which this node leads
+	*groupState
 	process uint64
 }
 
 // handle serves the request of a process if this node leads the group, and fills in the empty response r.
 func handle[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, c *Claims, process uint64,
 	q Q, r R) error {
-	h := q.Header()
-	if len(h.Map) > command.MaxName || !q.IsValid() {
+	if !q.IsValid() {
 		return errMalformed
 	}
-	g := c.group(h.Group)
-	if g == nil {
+	g := c.group(q.Header().Group)
+	if g == nil || !leadsAt(ctx, g, q.Header().Index) {
 		return errNotLeader
 	}
-	ctx, cancel := context.WithTimeout(ctx, q.Timeout())
-	defer cancel()
-	// A follower can apply an entry before its leader does. The next node must see that write.
-	if replica := g.Replica(); replica == nil || !replica.IsLeader() || !replica.AwaitApplied(ctx, h.Index) {
-		return errNotLeader
-	}
-	q.Serve(ctx, server{c.table, g, process}, r)
+	q.Serve(ctx, server{c.stateOf(g), process}, r)
 	_, r.Header().Index = g.Seen()
 	return nil
 }
 
-func (q *lookupRequest) Serve(_ context.Context, s server, r *lookupResponse) {
-	r.Version = s.group.State.Version()
-	for _, key := range q.Keys {
-		r.Changed = append(r.Changed, s.group.State.Key(q.Map, key).Changed)
+// leadsAt reports whether this node leads g, once it has applied the log up to index. A follower can
+// apply a write before its leader does, and the response must account for that write.
+func leadsAt(ctx context.Context, g *group.Group, index uint64) bool {
+	replica := g.Replica()
+	if replica == nil || !replica.IsLeader() {
+		return false
+	}
+	if replica.HasApplied(index) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, PollInterval)
+	defer cancel()
+	return replica.AwaitApplied(ctx, index)
+}
+
+func (q *batchRequest) Serve(_ context.Context, s server, r *batchResponse) {
+	for i := range q.Releases {
+		s.loads.release(&q.Releases[i], owner{s.process, q.Releases[i].LeaseID})
+	}
+	r.Acquires, r.Lookups = make([]Result, len(q.Acquires)), make([]Result, len(q.Lookups))
+	for i := range q.Acquires {
+		r.Acquires[i] = s.loads.acquire(&q.Acquires[i], owner{s.process, q.Acquires[i].LeaseID})
+	}
+	for i, k := range q.Lookups {
+		r.Lookups[i] = Changes(k.Keys, func(key string) fsm.KeyState { return s.loads.state.Key(k.Map, key) })
 	}
 }
 
-func (q *renewLoadRequest) Serve(_ context.Context, s server, _ *ack) {
-	for _, key := range q.Keys {
-		s.table.renewLoad(q.loadOf(key), owner{s.process, q.LeaseID}, q.Since, q.Age)
-	}
+func (q *awaitRequest) Serve(ctx context.Context, s server, r *pollResponse) {
+	cutoff := time.Now().Add(-q.Waited)
+	r.Result = poll(ctx, q.Timeout, Busy, func(bool) (Result, wakeup) {
+		return s.loads.await(q, owner{s.process, q.LeaseID}, cutoff)
+	})
 }
 
-func (q *releaseLoadRequest) Serve(_ context.Context, s server, _ *ack) {
-	for i, key := range q.Keys {
-		status := Found
-		if len(q.Statuses) > 0 {
-			status = q.Statuses[i]
-		}
-		s.table.end(q.loadOf(key), owner{s.process, q.LeaseID}, status)
+func (q *renewRequest) Serve(ctx context.Context, s server, r *pollResponse) {
+	r.Result = poll(ctx, PollInterval, Granted, func(first bool) (Result, wakeup) {
+		return s.loads.renew(q, owner{s.process, q.LeaseID}, first) // later, the load may have released its leases
+	})
+}
+
+// poll repeats a decision while all keys have the given status, until the timeout.
+func poll(ctx context.Context, timeout time.Duration, while Status, decide func(first bool) (Result, wakeup)) Result {
+	ctx, cancel := context.WithTimeout(ctx, min(timeout, PollInterval))
+	defer cancel()
+	r, next := decide(true)
+	for waiting := true; waiting && !slices.ContainsFunc(r.Statuses, func(s Status) bool { return s != while }); {
+		waiting = next.await(ctx)
+		r, next = decide(false)
 	}
+	return r
 }
 
 func (q *acquireUpdateRequest) Serve(ctx context.Context, s server, r *acquireUpdateResponse) {
-	r.Status = s.table.awaitUpdate(ctx, q.updateOf(q.Key), owner{s.process, q.LeaseID})
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	r.Status = s.updates.await(ctx, hashOf(q.Map, q.Key), owner{s.process, q.LeaseID})
 }
 
 func (q *releaseUpdateRequest) Serve(_ context.Context, s server, _ *ack) {
-	s.table.end(q.updateOf(q.Key), owner{s.process, q.LeaseID}, Found)
+	s.updates.release(hashOf(q.Map, q.Key), owner{s.process, q.LeaseID})
 }
 
-// await waits until the claim may be free. It returns false if ctx ends first.
-func (o *obstacle) await(ctx context.Context) bool {
+// signal is a broadcast that costs nothing while nobody waits. Its table's mutex guards it.
+type signal struct{ c chan struct{} }
+
+func (s *signal) wait() <-chan struct{} {
+	if s.c == nil {
+		s.c = make(chan struct{})
+	}
+	return s.c
+}
+
+func (s *signal) notify() {
+	if s.c != nil {
+		close(s.c)
+		s.c = nil
+	}
+}
+
+// wakeup tells a waiting request when a lease may have become available.
+type wakeup struct {
+	signal  <-chan struct{}
+	expires time.Time // zero if the lease is not held
+}
+
+// await waits for the wakeup. It returns false if ctx is done first.
+func (w wakeup) await(ctx context.Context) bool {
 	var expired <-chan time.Time
-	if !o.until.IsZero() {
-		expired = time.After(time.Until(o.until))
+	if !w.expires.IsZero() {
+		expired = time.After(time.Until(w.expires))
 	}
 	select {
-	case <-o.changed:
+	case <-w.signal:
 	case <-expired:
 	case <-ctx.Done():
-		return false
 	}
-	return true
-}
-
-func (t *table) awaitUpdate(ctx context.Context, s subject, by owner) Verdict {
-	t.end(s, by, Found)
-	for {
-		verdict, o := t.takeUpdate(s, by)
-		if o == nil {
-			return verdict
-		}
-		if !o.await(ctx) {
-			t.leave(s, by)
-			return Busy
-		}
-	}
-}
-
-// Serve responds to a waiting node as soon as one of its keys is no longer busy.
-func (q *acquireLoadRequest) Serve(ctx context.Context, s server, r *acquireLoadResponse) {
-	r.Statuses = make([]Verdict, len(q.Keys))
-	for {
-		r.Version, r.Released = s.group.State.Version(), s.table.ended()
-		var first *obstacle
-		for i := range q.Keys {
-			var o *obstacle
-			if r.Statuses[i], o = s.takeLoad(q, i); first == nil {
-				first = o
-			}
-		}
-		if !q.Wait || slices.ContainsFunc(r.Statuses, func(v Verdict) bool { return v != Busy }) || !first.await(ctx) {
-			return
-		}
-	}
-}
-
-// takeLoad claims key i of a request, unless the key has a value.
-func (s server) takeLoad(q *acquireLoadRequest, i int) (Verdict, *obstacle) {
-	g, by := s.group, owner{s.process, q.LeaseID}
-	l := loader{owner: by, maxAge: q.MaxAge, waits: q.Wait, ends: q.Released}
-	isFound := func() bool {
-		state, version := g.State.Key(q.Map, q.Keys[i]), uint64(0)
-		if l.changed, l.now = state.Changed, state.Now; state.Value != nil && !g.Passed(state.Value.Deadline()) {
-			version = state.Value.Version()
-		}
-		return len(q.Old) == 0 && version != 0 || len(q.Old) > 0 && version != q.Old[i]
-	}
-	if isFound() {
-		return Found, nil
-	}
-	verdict, o := s.table.takeLoad(q.loadOf(q.Keys[i]), l)
-	if verdict == Claimed && isFound() { // the former holder has stored its value in between
-		s.table.end(q.loadOf(q.Keys[i]), by, Found)
-		return Found, nil
-	}
-	return verdict, o
+	return ctx.Err() == nil
 }

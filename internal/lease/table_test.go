@@ -8,99 +8,194 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-var (
-	a, b, c = owner{1, 1}, owner{2, 1}, owner{2, 2}
-	key     = subject{name: "m", key: "k"}
-)
-
-// gets returns a function that checks the result of a request for a claim.
-func gets(t *testing.T, want Verdict) func(Verdict, *obstacle) {
-	return func(got Verdict, o *obstacle) {
-		t.Helper()
-		if got != want || (o != nil) != (want == Busy) {
-			t.Errorf("got verdict %d with obstacle %v, want %d", got, o, want)
-		}
-	}
-}
+var a, b, c, d = owner{1, 1}, owner{2, 1}, owner{3, 1}, owner{4, 1}
 
 func TestUpdatesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		table := newTable()
-		gets(t, Claimed)(table.takeUpdate(key, a))
-		gets(t, Busy)(table.takeUpdate(key, b))
-		gets(t, Busy)(table.takeUpdate(key, c))
-		table.end(key, b, Found) // it has no claim
-		gets(t, Busy)(table.takeUpdate(key, b))
-		table.end(key, a, Found)
-		gets(t, Busy)(table.takeUpdate(key, a))
-		gets(t, Busy)(table.takeUpdate(key, c))
-		gets(t, Claimed)(table.takeUpdate(key, b))
-		time.Sleep(updateHold) // b has died
-		table.leave(key, c)
-		gets(t, Claimed)(table.takeUpdate(key, a))
-		if table.end(key, a, Found); table.isWanted(key) || len(table.claims) > 0 {
-			t.Error("a claim is left")
+		const key = 7
+		table := newUpdateTable(1)
+		want := func(by owner, want Status) {
+			t.Helper()
+			if got, next := table.acquire(key, by); got != want || (next.signal != nil) != (want == Busy) {
+				t.Errorf("got status %d and wakeup %v, want %d", got, next, want)
+			}
+		}
+		want(a, Granted)
+		want(b, Busy)
+		want(c, Busy)
+		if got, _ := table.acquire(key+1, a); got != Denied {
+			t.Errorf("a full table responds %d", got)
+		}
+		table.release(key, d) // it holds no lease
+		want(b, Busy)
+		table.release(key, a)
+		want(a, Busy)
+		want(c, Busy)
+		want(b, Granted)
+		time.Sleep(updateTTL) // b has died
+		table.release(key, c)
+		want(a, Granted)
+		if table.release(key, a); table.isWanted(key) || len(table.leases) > 0 {
+			t.Error("a lease is left")
 		}
 	})
 }
 
-func TestOneNodeLoads(t *testing.T) {
-	wants := func(by owner) loader { return loader{owner: by, changed: 3, now: 5, maxAge: time.Minute} }
-	for name, test := range map[string]struct {
-		then        func(*table)
-		waited, new Verdict // for a node that has waited, and for one that comes later
-	}{
-		"the load runs":           {func(*table) { time.Sleep(loadHold - 1) }, Busy, Busy},
-		"its node has died":       {func(*table) { time.Sleep(loadHold) }, Claimed, Claimed},
-		"its callers have left":   {func(t *table) { t.end(key, a, Found) }, Claimed, Claimed},
-		"it has failed":           {func(t *table) { t.end(key, a, Free) }, Free, Claimed},
-		"the source has no value": {func(t *table) { t.end(key, a, Absent) }, Absent, Claimed},
-		"it hangs": {func(t *table) {
-			for range 2 * time.Minute / renewPause {
-				time.Sleep(renewPause)
-				t.renewLoad(key, a, 5, 0)
-			}
-		}, Claimed, Claimed},
-		"a new leader hears of it": {func(t *table) { clear(t.claims); t.renewLoad(key, a, 5, 0) }, Busy, Busy},
-		"it has hung": {func(t *table) { clear(t.claims); t.renewLoad(key, a, 5, time.Hour) },
-			Claimed, Claimed},
-	} {
-		t.Run(name, func(t *testing.T) {
-			for _, next := range []struct {
-				waits   bool
-				changed uint64
-				want    Verdict
-			}{{true, 3, test.waited}, {false, 3, test.new}, {true, 6, Claimed}} { // the last one comes after a removal
-				synctest.Test(t, func(t *testing.T) {
-					table := newTable()
-					gets(t, Claimed)(table.takeLoad(key, wants(a)))
-					gets(t, Claimed)(table.takeLoad(key, wants(a))) // the request was sent twice
-					test.then(table)
-					l := wants(b)
-					l.waits, l.changed = next.waits, next.changed
-					gets(t, next.want)(table.takeLoad(key, l))
-				})
-			}
-		})
+// leader is a table of load leases with its state machine. Its requests concern the key "k".
+type leader struct {
+	*testing.T
+	*loadTable
+}
+
+var k = keySet{Map: "m", Keys: []string{"k"}}
+
+func withLeader(t *testing.T, test func(leader)) {
+	synctest.Test(t, func(t *testing.T) {
+		test(leader{t, newLoadTable(fsm.New(nil), func(int64) bool { return false }, 100)})
+	})
+}
+
+func (l leader) apply(op []byte) {
+	l.Helper()
+	index := l.state.Index() + 1
+	entry := command.AppendLogEntry(nil, 1, 0, nil, 1)
+	entry = command.AppendBatch(entry, &command.Batch{Origin: index, FirstPending: 1, First: 1, Count: 1, Ops: op})
+	if err := l.state.Apply(index, entry); err != nil {
+		l.Fatal(err)
 	}
 }
 
-func TestClaimsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		table := newTable()
-		for i := range maxClaims {
-			gets(t, Claimed)(table.takeLoad(subject{key: fmt.Sprint(i)}, loader{owner: a}))
+func (l leader) set() {
+	l.apply(command.AppendSet(nil, command.Set, 1000, command.Target{Name: "m"}, "k", command.TTL{}, nil))
+}
+
+func (l leader) delete(keys ...string) {
+	l.apply(command.AppendDelete(nil, 1000, command.Target{Name: "m"}, keys))
+}
+
+func (l leader) want(r Result, want Status) {
+	l.Helper()
+	if r.Statuses[0] != want {
+		l.Errorf("got status %d, want %d", r.Statuses[0], want)
+	}
+}
+
+func (l leader) first(by owner) Result {
+	return l.acquire(&acquire{keySet: k, MaxAge: time.Minute}, by)
+}
+
+func (l leader) poll(by owner, since time.Time, hedge bool) Result {
+	r, _ := l.await(&awaitRequest{keySet: k, MaxAge: time.Minute, Hedge: hedge}, by, since)
+	return r
+}
+
+func (l leader) keep(by owner, age time.Duration) Result {
+	r, _ := l.renew(&renewRequest{keySet: k, Age: age}, by, true)
+	return r
+}
+
+func TestOneNodeLoads(t *testing.T) {
+	for name, test := range map[string]struct {
+		then        func(leader)
+		waited, new Status // for a node that has waited, and for one that arrives later
+	}{
+		"the load runs":           {func(leader) { time.Sleep(loadTTL - 2) }, Busy, Busy},
+		"its node has died":       {func(leader) { time.Sleep(loadTTL) }, Granted, Granted},
+		"it has failed":           {func(l leader) { l.release(&release{keySet: k}, a) }, Granted, Granted},
+		"the source has no value": {func(l leader) { l.release(&release{k, []bool{true}}, a) }, Absent, Granted},
+		"it has stored a value":   {leader.set, Found, Found},
+		"the key is deleted":      {func(l leader) { l.delete("k") }, Granted, Granted},
+		"another load follows":    {func(l leader) { l.delete("k"); l.first(c) }, Denied, Busy},
+		"a stale load finds none": {func(l leader) { l.delete("k"); l.release(&release{k, []bool{true}}, a) },
+			Granted, Granted},
+		"other keys are deleted": {func(l leader) {
+			keys := make([]string, command.MaxElements)
+			for i := range keys {
+				keys[i] = fmt.Sprint(i)
+			}
+			l.delete(keys...)
+		}, Busy, Busy},
+		"it hangs": {func(l leader) {
+			for range 2 * time.Minute / PollInterval {
+				time.Sleep(PollInterval)
+				l.keep(a, 0)
+			}
+		}, Busy, Granted},
+		"a new leader learns of it":  {func(l leader) { clear(l.leases); l.keep(a, time.Second) }, Busy, Busy},
+		"and that it has hung since": {func(l leader) { clear(l.leases); l.keep(a, time.Hour) }, Busy, Granted},
+	} {
+		for _, waited := range []bool{true, false} {
+			t.Run(fmt.Sprint(name, "/waited=", waited), func(t *testing.T) {
+				withLeader(t, func(l leader) {
+					l.want(l.first(a), Granted)
+					l.want(l.first(a), Granted) // the request was sent twice
+					since := time.Now()
+					time.Sleep(1)
+					if test.then(l); waited {
+						l.want(l.poll(b, since, false), test.waited)
+					} else {
+						l.want(l.first(b), test.new)
+					}
+				})
+			})
 		}
-		gets(t, Free)(table.takeLoad(key, loader{owner: b}))
-		gets(t, Free)(table.takeUpdate(key, b))
-		time.Sleep(2 * loadHold)
-		if gets(t, Claimed)(table.takeUpdate(key, b)); len(table.claims) != 1 {
-			t.Errorf("%d claims are left", len(table.claims))
+	}
+}
+
+func TestOneHedgeAtATime(t *testing.T) {
+	withLeader(t, func(l leader) {
+		l.first(a)
+		since := time.Now()
+		time.Sleep(1)
+		l.want(l.poll(owner{a.process, 2}, since, true), Busy) // it has the same source
+		l.want(l.poll(b, since, true), Granted)
+		l.want(l.poll(b, since, true), Granted) // the response was lost
+		l.want(l.poll(c, since, true), Busy)
+		l.release(&release{keySet: k}, b)
+		l.want(l.poll(c, since, true), Granted)
+		l.set()
+		l.want(l.keep(a, 0), Found)
+		l.want(l.keep(c, 0), Found)
+	})
+}
+
+func TestRefreshesBackOff(t *testing.T) {
+	withLeader(t, func(l leader) {
+		refresh := func(by owner) Result {
+			defer l.release(&release{keySet: k}, by)
+			return l.acquire(&acquire{k, time.Minute, []uint64{l.state.Version()}, 8 * time.Second}, by)
+		}
+		for range 2 { // a new version starts over
+			l.set()
+			for _, backoff := range []time.Duration{1, 2, 4, 8, 8} {
+				l.want(refresh(a), Granted)
+				time.Sleep(backoff*time.Second/2 - 1)
+				l.want(refresh(b), Busy)
+				time.Sleep(backoff*time.Second/2 + 1)
+			}
+		}
+		l.set()
+		if l.release(&release{keySet: k}, a); len(l.backoffs) != 0 {
+			t.Error("the backoff outlasts a successful refresh")
+		}
+	})
+}
+
+func TestLoadLeasesAreBounded(t *testing.T) {
+	withLeader(t, func(l leader) {
+		for i := range l.limit {
+			l.want(l.acquire(&acquire{keySet: keySet{Keys: []string{fmt.Sprint(i)}}}, a), Granted)
+		}
+		l.want(l.first(b), Denied)
+		time.Sleep(loadTTL)
+		if l.want(l.first(b), Granted); len(l.leases) != 1 {
+			t.Errorf("%d leases are left", len(l.leases))
 		}
 	})
 }
@@ -108,34 +203,36 @@ func TestClaimsAreBounded(t *testing.T) {
 // rejects reports whether a leader rejects a request as malformed, before it looks for the group.
 func rejects[Req, Resp any, Q request[Req, Resp], R response[Resp]](t *testing.T, _ rpc.Method[Req, Resp], q Req) bool {
 	claims := New(nil, func(uint16) *group.Group { return nil }, nil)
+	defer claims.Close()
 	return errors.Is(handle(t.Context(), claims, 1, Q(&q), R(new(Resp))), errMalformed)
 }
 
 func TestRequestsAreBounded(t *testing.T) {
-	one, two, longKey := []string{"k"}, []string{"k", "l"}, strings.Repeat("k", command.MaxKey+1)
-	for name, keys := range map[string][]string{
-		"no key": nil, "too many keys": make([]string, MaxKeys+1), "a long key": {longKey},
+	longKey, full := strings.Repeat("k", command.MaxKey+1), keySet{Keys: make([]string, MaxKeys)}
+	for name, keys := range map[string]keySet{
+		"no key": {}, "too many keys": {Keys: make([]string, MaxKeys+1)}, "a long key": {Keys: []string{longKey}},
+		"a long name": {Map: strings.Repeat("m", command.MaxName+1), Keys: k.Keys},
 	} {
-		if !rejects(t, methodLookup, lookupRequest{Keys: keys}) ||
-			!rejects(t, methodAcquireLoad, acquireLoadRequest{Keys: keys}) ||
-			!rejects(t, methodRenewLoad, renewLoadRequest{Keys: keys}) ||
-			!rejects(t, methodReleaseLoad, releaseLoadRequest{Keys: keys}) {
+		if !rejects(t, methodBatch, batchRequest{Lookups: []keySet{keys}}) ||
+			!rejects(t, methodBatch, batchRequest{Acquires: []acquire{{keySet: keys}}}) ||
+			!rejects(t, methodBatch, batchRequest{Releases: []release{{keySet: keys}}}) ||
+			!rejects(t, methodAwaitLoad, awaitRequest{keySet: keys}) ||
+			!rejects(t, methodRenewLoad, renewRequest{keySet: keys}) {
 			t.Errorf("a request with %s is valid", name)
 		}
 	}
-	longName := requestHeader{Map: strings.Repeat("m", command.MaxName+1)}
 	for name, rejected := range map[string]bool{
-		"a long update key":  rejects(t, methodAcquireUpdate, acquireUpdateRequest{Key: longKey}),
-		"a long release key": rejects(t, methodReleaseUpdate, releaseUpdateRequest{Key: longKey}),
-		"a long name":        rejects(t, methodLookup, lookupRequest{longName, one}),
-		"too few versions":   rejects(t, methodAcquireLoad, acquireLoadRequest{Keys: two, Old: []uint64{1}}),
-		"too many statuses":  rejects(t, methodReleaseLoad, releaseLoadRequest{Keys: one, Statuses: []Verdict{0, 0}}),
+		"a long update key":    rejects(t, methodAcquireUpdate, acquireUpdateRequest{updateKey: updateKey{Key: longKey}}),
+		"a long release key":   rejects(t, methodReleaseUpdate, releaseUpdateRequest{updateKey: updateKey{Key: longKey}}),
+		"too few versions":     rejects(t, methodBatch, batchRequest{Acquires: []acquire{{keySet: full, Old: []uint64{1}}}}),
+		"too many outcomes":    rejects(t, methodBatch, batchRequest{Releases: []release{{k, []bool{true, true}}}}),
+		"too many keys in all": rejects(t, methodBatch, batchRequest{Lookups: []keySet{full, k}}),
 	} {
 		if !rejected {
 			t.Errorf("a request with %s is valid", name)
 		}
 	}
-	if rejects(t, methodAcquireLoad, acquireLoadRequest{Keys: two, Old: []uint64{1, 2}}) {
+	if rejects(t, methodBatch, batchRequest{Acquires: []acquire{{keySet: k, Old: []uint64{1}}}}) {
 		t.Error("a valid request is rejected")
 	}
 	if handlers[0] != nil || handlers[uint8(methodReleaseUpdate)+1] != nil {
@@ -143,10 +240,12 @@ func TestRequestsAreBounded(t *testing.T) {
 	}
 }
 
-func TestResponsesNeedOneElementForEachKey(t *testing.T) {
-	keys := []string{"k", "l"}
-	if (&lookupRequest{Keys: keys}).Matches(&lookupResponse{Changed: []uint64{1}}) ||
-		(&acquireLoadRequest{Keys: keys}).Matches(&acquireLoadResponse{Statuses: []Verdict{Claimed}}) {
-		t.Error("a response with one element for two keys is accepted")
+func TestResponsesNeedOneElementPerKey(t *testing.T) {
+	two, short := keySet{Keys: []string{"k", "l"}}, Result{Statuses: []Status{Granted}, Changed: []uint64{1}, Removed: []uint64{1}}
+	if (&batchRequest{Lookups: []keySet{two}}).Matches(&batchResponse{Lookups: []Result{short}}) ||
+		(&batchRequest{Acquires: []acquire{{keySet: two}}}).Matches(&batchResponse{Acquires: []Result{short}}) ||
+		(&batchRequest{Acquires: []acquire{{keySet: k}}}).Matches(&batchResponse{}) ||
+		(&awaitRequest{keySet: two}).Matches(&pollResponse{Result: short}) {
+		t.Error("a response with too few elements is accepted")
 	}
 }

@@ -5,290 +5,259 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
-// maxTurnWait is how long a node waits for an answer about its claims if there is time to find the
-// next leader: in a partition, and for a refresh.
-const maxTurnWait = 4 * time.Second
-
-// trip is the work of a flight. It claims the keys, loads those that it gets, stores their values,
-// and waits for the nodes that load the others.
-type trip struct {
-	*loading
-	*flight
-	lots    []*lot
+// A fetch is the goroutine that drives the calls started by one request.
+type fetch struct {
+	request // its ctx is the load function's
+	cancel  context.CancelFunc
+	calls   []*call
 	refresh bool
-	turns   []*turn // whose values are not being stored yet
-	storing panics.Group
-	err     atomic.Pointer[error] // the first failure; only a refresh reports it
+
+	// Guarded by Group.mu, as is hedgeAt.
+	waiters   int
+	loadStart time.Time          // zero unless the load function is running
+	detached  *time.Timer        // cancels a load that has no waiters
+	interrupt context.CancelFunc // ends the current poll, for a waiter that needs a hedge sooner
 }
 
-// lot has keys of one shard, as many as one request for claims takes.
-type lot struct {
-	*kv.Shard
-	waiting []*wanted // have no verdict yet
-	size    int       // of their keys, in bytes
-	claim   *lease.Load
-	since   uint64 // a version of the state from before the next load
+// A batch holds calls of one shard, as many as one lease request takes.
+type batch struct {
+	shard *kv.Shard
+	calls []*call
+	lease *lease.Load // nil if there is no leader to ask
+	hold  *lease.Hold // while the calls are loading or storing
 }
 
-// turn has the keys of a lot that this node loads with one call.
-type turn struct {
-	*kv.Shard
-	since   uint64
-	keys    []*wanted
-	claimed int                   // the number of keys that may have a claim; they come first
-	end     func([]lease.Verdict) // ends the claims
+func (r *request) newFetch() *fetch {
+	f := &fetch{request: *r}
+	f.ctx, f.cancel = context.WithCancel(context.WithoutCancel(r.ctx))
+	return f
 }
 
-func lotsOf(all []*wanted) (lots []*lot) {
-	open := make(map[*kv.Shard]*lot)
-	for _, w := range all {
-		t := open[w.shard]
-		if t == nil || len(t.waiting) == lease.MaxKeys || t.size >= lease.MaxBytes {
-			t = &lot{Shard: w.shard, since: w.now}
-			lots, open[w.shard] = append(lots, t), t
-		}
-		t.waiting, t.size, t.since = append(t.waiting, w), t.size+len(w.key), min(t.since, w.now)
-	}
-	return lots
-}
-
-func encodedKeys(all []*wanted) []string {
-	keys := make([]string, len(all))
-	for i, w := range all {
-		keys[i] = w.key
-	}
-	return keys
-}
-
-// newTrip returns the work for the keys that have begun a flight.
-func (l *loading) newTrip(fl *flight, all []*wanted) *trip {
-	var own []*wanted
-	for _, w := range all {
-		if w.first {
-			copied := *w // the caller may leave
-			own = append(own, &copied)
-		}
-	}
-	return &trip{loading: l, flight: fl, lots: lotsOf(own), refresh: own[0].refresh}
-}
-
-// run runs in the goroutine of the flight.
-func (t *trip) run() {
-	flights := t.flights
-	defer context.AfterFunc(flights.Closing, t.cancel)()
-	defer t.cancel()
-	rest := t.failure(errs.Wrap("loading", t.Name, errs.ErrGoexit)) // the result of the keys that get no other one
+// run loads the keys as they become ready, until none is left or nobody waits for them.
+func (f *fetch) run() {
+	defer context.AfterFunc(f.Store.Background.Closing, f.cancel)()
+	var waiting, ready []*batch
+	var stores panics.Group
+	reason := errs.ErrGoexit
 	defer func() {
-		if r := recover(); r != nil {
-			rest = t.panicked(panics.New(r))
+		defer f.cancel()
+		f.abort(append(ready, waiting...), reason, recover())
+		stores.Wait()
+		for _, c := range f.calls {
+			c.tracking.Stop()
 		}
-		defer flights.release(flights.conclude(t.flight, rest)...)
-		t.finish(t.turns)
-		t.storing.Wait()
 	}()
-	for t.ctx.Err() == nil && t.waits() {
-		t.turns = make([]*turn, len(t.lots))
-		kv.ForEach(t.lots, func(i int, l *lot) error { t.turns[i] = t.claim(l); return nil })
-		if t.ctx.Err() == nil && t.loadTurns() && t.waits() {
-			loaded := t.turns
-			t.turns = nil
-			t.storing.Go(func() { t.finish(loaded) }) // the store may take long
+	for _, calls := range kv.Split(f.calls) {
+		waiting = append(waiting, &batch{shard: calls[0].Shard, calls: calls})
+	}
+	for first := true; len(waiting) > 0 && f.ctx.Err() == nil; first = false {
+		ready = f.acquire(waiting, first)
+		if waiting = slices.DeleteFunc(waiting, isEmpty); len(ready) == 0 || !f.load(ready) {
+			continue
+		}
+		loaded := ready
+		if ready = nil; len(waiting) == 0 {
+			kv.ForEach(loaded, f.store)
+		} else { // a slow store must not delay the other keys
+			stores.Go(func() { kv.ForEach(loaded, f.store) })
 		}
 	}
-	rest = t.failure(errs.Wrap("loading", t.Name, errs.ErrClosed)) // callers that have given up get no result
+	reason = errs.ErrClosed // otherwise nobody is waiting
 }
 
-// waits reports whether some keys have no verdict yet.
-func (t *trip) waits() bool {
-	return slices.ContainsFunc(t.lots, func(l *lot) bool { return len(l.waiting) > 0 })
-}
+func isEmpty(b *batch) bool { return len(b.calls) == 0 }
 
-func (t *trip) failure(err error) func() (any, error) {
-	return func() (any, error) { return nil, err }
-}
-
-func (t *trip) failed(err error) { t.err.CompareAndSwap(nil, &err) }
-
-// claim returns the keys that this node loads, nil if there are none. Without an answer of the
-// leader, the node loads all keys.
-func (t *trip) claim(l *lot) *turn {
-	patience := maxTurnWait
-	if l.Part == nil && !t.refresh {
-		patience = t.patience
+// abort fails the batches that are left when a fetch ends. A panic in imdgo stops the node.
+func (f *fetch) abort(batches []*batch, reason error, recovered any) {
+	if len(batches) == 0 && recovered == nil {
+		return
 	}
-	if l.claim == nil {
-		if l.claim = l.Claims.Load(patience, t.flights.timeout); l.Part == nil && !t.refresh {
-			l.waiting = t.takePresent(l, l.waiting) // an earlier flight may have just stored the values
+	r := result{err: f.Wrap(opLoad, reason)}
+	if recovered != nil {
+		if p := panics.New(recovered); p.InCallback {
+			r = result{err: p, panic: p}
+		} else {
+			f.Store.Fail(p)
+			r.err = f.Wrap(opLoad, f.Store.Node.Failure())
+			f.group.finish(f.calls, &r)
 		}
 	}
-	asked := l.waiting
-	if l.waiting = nil; len(asked) == 0 || !asked[0].reached {
-		return t.newTurn(l, nil, asked)
+	if awaited := f.group.finishLoad(f, nil); r.panic != nil {
+		if f.Usage.Failed.Add(1); f.refresh {
+			f.refreshFailed(r.panic)
+		} else if !awaited {
+			f.Store.Log.Error("a load function panicked after its callers had left", "event", "load_panicked",
+				"map", f.Name, "panic", r.panic)
+		}
+	}
+	for _, b := range batches {
+		if b.hold.Release(nil); b.hold == nil {
+			b.lease.Release(kv.KeysOf(b.calls), nil)
+		}
+		f.group.finish(b.calls, &r)
+	}
+}
+
+// acquire sends one lease request per batch, and moves the calls that this node must load into new
+// batches. Requests outlast the callers, so that a lease is not granted after its release.
+func (f *fetch) acquire(waiting []*batch, first bool) []*batch {
+	ctx, hedgeAt := f.Store.Background.Closing, time.Time{}
+	if !first {
+		ctx, hedgeAt = f.group.startPoll(f)
+		defer f.interrupt()
+	}
+	ready := make([]*batch, len(waiting))
+	kv.ForEach(waiting, func(i int, b *batch) (err error) {
+		var r lease.Response
+		if ready[i] = new(batch); first {
+			r, err = f.requestLeases(ctx, b)
+		} else if r, err = b.lease.Await(ctx, f.timeout, kv.KeysOf(b.calls), hedgeAt); err != nil && ctx.Err() != nil {
+			return nil
+		}
+		*ready[i] = batch{shard: b.shard, lease: b.lease, calls: f.dispatch(b, r, err)}
+		return nil
+	})
+	return slices.DeleteFunc(ready, isEmpty)
+}
+
+// errNoLease ends a refresh that another node runs, or that must back off.
+var errNoLease = errors.New("no lease")
+
+// requestLeases sends the first lease request of a batch.
+func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, error) {
+	if b.shard.Err != nil || b.calls[0].outage != 0 {
+		return lease.Response{}, errNoLease
 	}
 	var old []uint64
-	for i := 0; t.refresh && i < len(asked); i++ {
-		old = append(old, asked[i].there.Version)
+	for _, c := range b.calls {
+		var since uint64
+		c.tracking, since = b.shard.Track(c.Key)
+		if c.advance(since); f.refresh {
+			old = append(old, c.Version)
+		}
 	}
-	// The request goes on if the callers give up. Otherwise nobody would end the claims.
-	a, err := l.claim.Claim(t.flights.Closing, encodedKeys(asked), old)
-	if err != nil && t.refresh { // a new value could not be stored either
-		t.failed(err)
+	deadline, keys := time.Now().Add(f.timeout), kv.KeysOf(b.calls)
+	// Until the leader has applied an invalidation, it would let the call wait for an older load.
+	if b.lease = b.shard.Claims.Load(f.Store.Config.Timeout); f.timeout == 0 || !b.shard.AwaitRemovals(deadline, keys) {
+		return lease.Response{}, errs.ErrTimeout
+	}
+	return b.lease.Acquire(ctx, deadline, keys, old, f.RefreshAfter)
+}
+
+// advance records that the load reflects all changes up to a version.
+func (c *call) advance(version uint64) {
+	if version > c.since.Load() {
+		c.since.Store(version)
+	}
+}
+
+// dispatch applies the leader's response to a batch. It leaves the calls that keep waiting in the
+// batch, and returns those to load.
+func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
+	calls := b.calls
+	if b.calls = nil; err != nil && f.refresh { // the values could not be stored either
+		f.refreshFailed(err)
+		f.group.finish(calls, &result{err: err})
 		return nil
-	} else if err != nil {
-		return t.newTurn(l, asked, nil) // only the answer may have got lost
+	} else if err != nil { // an earlier call may have just stored the values
+		return f.takeEntries(calls, 0, true)
 	}
-	l.since = a.Now
-	var claimed, found, unclaimed []*wanted
-	for i, w := range asked {
-		switch v := a.Verdicts[i]; {
-		case v == lease.Claimed:
-			claimed = append(claimed, w)
-		case t.refresh && v != lease.Free:
-		case v == lease.Busy:
-			l.waiting = append(l.waiting, w)
-		case v == lease.Found:
-			found = append(found, w)
-		case v == lease.Absent && t.many:
-			t.Usage.Shared.Add(1)
-			t.flights.answer(w.seat, t.failure(errNoValue))
+	var found []*call
+	for i, c := range calls {
+		c.advance(r.Version)
+		switch status := r.Statuses[i]; {
+		case f.refresh && status != lease.Granted && status != lease.Denied:
+			f.group.finish(calls[i:i+1], &result{err: errNoLease})
+		case status == lease.Busy && !f.retry:
+			b.calls = append(b.calls, c)
+		case status == lease.Found:
+			found = append(found, c)
+		case status == lease.Absent && f.source.isMany() && f.IsEventual(): // a deposed leader may miss a removal
+			f.group.finish(calls[i:i+1], &result{})
 		default:
-			unclaimed = append(unclaimed, w)
+			load = append(load, c)
 		}
 	}
-	if len(found) > 0 && l.Claims.CatchUp(t.ctx, patience, &a) {
-		found = t.takePresent(l, found)
+	if len(found) > 0 && b.shard.Claims.CatchUp(f.ctx, f.timeout, r.Index) {
+		found = f.takeEntries(found, f.timeout, true)
 	}
-	return t.newTurn(l, claimed, append(unclaimed, found...))
+	return append(load, found...)
 }
 
-func (t *trip) newTurn(l *lot, claimed, unclaimed []*wanted) *turn {
-	if len(claimed)+len(unclaimed) == 0 {
-		return nil
+// takeEntries finishes the calls whose keys have a new, readable entry, and returns the others. Before
+// the load, it records an unreadable entry as the one to replace.
+func (f *fetch) takeEntries(calls []*call, timeout time.Duration, beforeLoad bool) (left []*call) {
+	hits := make([]kv.Hit, len(calls))
+	for i, c := range calls {
+		hits[i].Shard, hits[i].Key = c.Shard, c.Key
 	}
-	n := &turn{l.Shard, l.since, append(claimed, unclaimed...), len(claimed), func([]lease.Verdict) {}}
-	if len(claimed) > 0 {
-		n.end = l.claim.Keep(t.ctx, encodedKeys(claimed), l.since)
+	if beforeLoad {
+		f.group.startLookup(calls)
 	}
-	return n
-}
-
-// takePresent gives the callers the values that exist by now. It returns the other keys.
-func (t *trip) takePresent(l *lot, some []*wanted) (left []*wanted) {
-	for i, there := range present(t.ctx, l.Shard, encodedKeys(some)) {
-		if w := some[i]; t.offer(w, there) {
-			t.Usage.Shared.Add(1)
-			t.flights.release(w.seat)
-		} else {
-			w.there, left = there, append(left, w)
+	f.Probe(f.Store.Background.Closing, time.Now().Add(timeout), hits)
+	for i, h := range hits {
+		if h.Found() && (beforeLoad || h.Version != calls[i].Version) {
+			_, err := f.Schema.Codec.DecodeAny(h.Bytes)
+			if err == nil {
+				f.group.finish(calls[i:i+1], &result{found: true, Value: kv.Value{Bytes: h.Bytes}})
+				continue
+			}
+			if f.WarnUnreadable(err); beforeLoad {
+				calls[i].Entry = h.Entry
+			}
 		}
+		left = append(left, calls[i])
 	}
 	return left
 }
 
-// offer makes an entry the result for a key, if V can hold its value.
-func (t *trip) offer(w *wanted, e group.Entry) bool {
-	if !e.Found() {
+// load calls the load function. It returns false if the fetch has been canceled.
+func (f *fetch) load(batches []*batch) bool {
+	var calls []*call
+	for _, b := range batches {
+		calls = append(calls, b.calls...)
+	}
+	if !f.group.startLoad(f, calls) {
 		return false
 	}
-	if _, err := t.Schema.Codec.DecodeAny(e.Bytes); err != nil {
-		t.WarnUnreadable(err)
-		return false
+	for _, b := range batches {
+		b.hold = b.lease.Hold(f.ctx, kv.KeysOf(b.calls), sinceOf(b.calls), func(r lease.Renewal) { f.renewed(b, r) })
 	}
-	t.flights.loaded(w.seat, func() (any, error) { return t.Schema.Codec.DecodeAny(e.Bytes) })
+	start := time.Now()
+	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.ctx, kv.KeysOf(calls), f.Schema.Codec) })
+	if f.Usage.Loads.Add(start, err); errors.Is(err, context.Canceled) && f.Store.Background.Closing.Err() != nil {
+		err = f.Wrap(opLoad, fmt.Errorf("%w: %w", errs.ErrClosed, err))
+	} else if err != nil && f.refresh {
+		f.refreshFailed(err)
+	}
+	for i, c := range calls {
+		if i < len(results) {
+			c.loaded = results[i]
+		}
+		c.loaded.err = err
+	}
+	f.group.finishLoad(f, calls)
 	return true
 }
 
-// present returns the entries under some keys. If this node cannot read an entry soon, the entry
-// counts as missing.
-func present(ctx context.Context, s *kv.Shard, keys []string) []group.Entry {
-	ctx, cancel := askContext(ctx, s.Store)
-	defer cancel()
-	return s.Peek(ctx, keys)
-}
-
-// loadTurns calls the load function for the keys of the turns. It returns false if there are none.
-func (t *trip) loadTurns() bool {
-	mine := keysOf(t.turns)
-	if len(mine) == 0 {
-		return false
+// renewed takes the values that other nodes have stored during a slow load.
+func (f *fetch) renewed(b *batch, r lease.Renewal) {
+	for _, i := range r.Unchanged {
+		b.calls[i].advance(r.Version)
 	}
-	keys := encodedKeys(mine)
-	flights, began := t.flights, time.Now()
-	values, err := panics.Call(func() (map[string]any, error) { return t.source.load(t.ctx, keys) })
-	t.Usage.Loads.Add(began, err)
-	if errors.Is(err, context.Canceled) && flights.Closing.Err() != nil { // no caller has canceled the load
-		err = errs.Wrap("loading", t.Name, fmt.Errorf("%w: %w", errs.ErrClosed, err))
+	var found []*call
+	for _, i := range r.Found {
+		found = append(found, b.calls[i])
 	}
-	for _, w := range mine {
-		switch v, found := values[w.key]; {
-		case err != nil:
-			t.failed(err)
-			flights.loaded(w.seat, func() (any, error) { return v, err })
-		case !found:
-			w.verdict = lease.Absent
-			flights.loaded(w.seat, t.failure(errNoValue))
-		default:
-			t.keep(w, v)
-		}
+	if len(found) > 0 && b.shard.Claims.CatchUp(f.ctx, f.MaxResponseTime(), r.Index) {
+		f.takeEntries(found, f.MaxResponseTime(), false)
 	}
-	return true
-}
-
-func keysOf(turns []*turn) (all []*wanted) {
-	for _, n := range turns {
-		if n != nil {
-			all = append(all, n.keys...)
-		}
-	}
-	return all
-}
-
-// keep makes a loaded value the result for a key. Each caller decodes the encoded value. So every
-// caller has a value of its own, and of the type that later callers get.
-func (t *trip) keep(w *wanted, v any) {
-	data, err := panics.Call(func() ([]byte, error) {
-		data, err := t.Schema.Codec.EncodeAny(v)
-		return data, t.CheckValue(kv.Value{Bytes: data, Err: err})
-	})
-	if t.Schema.Codec.Encoding() == value.Raw {
-		data = append([]byte{}, data...) // the load function may have kept v
-	}
-	t.flights.loaded(w.seat, func() (any, error) {
-		if own, err := t.Schema.Codec.DecodeAny(data); err == nil {
-			return own, nil
-		}
-		return v, nil // it cannot be stored
-	})
-	if err != nil {
-		t.failed(err)
-		t.notStored(err, 1)
-	} else if w.data = data; w.there.Found() && !t.refresh {
-		w.data, _ = value.Replace(w.there.Bytes, data, t.Store.Node.Began())
-	}
-}
-
-// panicked returns the result for the keys that have none after a panic. A panic of imdgo stops the
-// node.
-func (t *trip) panicked(p *panics.Error) func() (any, error) {
-	if !p.InCallback {
-		t.Store.Fail(p)
-		return t.failure(errs.Wrap("loading", t.Name, t.Store.Node.Failure()))
-	}
-	t.Usage.Failed.Add(1)
-	if t.failed(p); !t.refresh && !t.flights.isAwaited(t.flight) {
-		t.Store.Log.Error("a load function has panicked after its callers had given up", "event", "load_panicked",
-			"map", t.Name, "panic", p)
-	}
-	return func() (any, error) { panic(p) }
 }

@@ -1,5 +1,3 @@
-// Package loader implements GetOrLoad and refresh-ahead. It coalesces concurrent loads of a key on
-// this node, and uses leases to coalesce them across the cluster.
 package loader
 
 import (
@@ -11,222 +9,176 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
-	"github.com/inelpandzic/imdgo/internal/lease"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
 )
+
+const opLoad = "getting or loading"
 
 // loader loads the missing values of one map.
 type loader struct {
 	*kv.Map
-	flights *Group
+	group *Group
 }
 
-// maxAskWait is how long GetOrLoad asks the nodes with the copies of a partition whether there is a
-// value. After the crash of a leader, the next one answers within this time.
-const maxAskWait = time.Second
+func (l *loader) key(key string) local.Key { return local.Key{Map: l.Name, Key: key} }
 
-// askContext bounds how long GetOrLoad asks other nodes, so that there is time left for the load. If this
-// node is cut off, it hardly waits.
-func askContext(ctx context.Context, c *kv.Store) (context.Context, context.CancelFunc) {
-	limit := maxAskWait
-	if !c.Node.Partitions().InContact() {
-		limit = maxStoreWait
-	}
-	if until, ok := ctx.Deadline(); ok {
-		left := time.Until(until)
-		limit = min(limit, max(left/4, min(left/2, maxStoreWait)))
-	}
-	return context.WithTimeout(ctx, limit)
-}
-
-// source is the load function of a call.
+// source is a load function.
 type source interface {
-	// load returns the values of encoded keys.
-	load(ctx context.Context, keys []string) (map[string]any, error)
-	isMany() bool // it is the function of GetOrLoadMany
+	// load returns one result per key. After an error, there may be none.
+	load(ctx context.Context, keys []string, codec kv.Codec) ([]result, error)
+	isMany() bool
 	isNil() bool
 }
 
-// errNoValue is the result for a key that the load function of GetOrLoadMany has left out.
-var errNoValue = errors.New("the source has no value")
-
-// distinct returns keys without duplicates.
-func distinct(keys []kv.Key) []kv.Key {
-	seen := make(map[kv.Key]bool, len(keys))
-	return slices.DeleteFunc(slices.Clone(keys), func(key kv.Key) bool {
-		isDuplicate := seen[key]
-		seen[key] = true
-		return isDuplicate
-	})
-}
-
-// loading is a call that misses some values.
-type loading struct {
+// A request is one call of GetOrLoad or GetOrLoadMany, or one refresh.
+type request struct {
 	*loader
 	source source
 	ttl    command.TTL
-	// patience is how long the call waits for an answer about its claims in a replicated map. It
-	// leaves most of the caller's time to the load.
-	patience time.Duration
+
+	ctx      context.Context
+	timeout  time.Duration // for each response from the cluster; 0 once the lookup has timed out
+	hedgeAt  time.Time
+	retry    bool   // the request has already waited for one load
+	sequence uint64 // its arrival
 }
 
-// wanted is a key whose value is missing, or old.
-type wanted struct {
-	boarding
-	full  kv.Key
-	shard *kv.Shard
-	// reached is false if the leader of the key's partition has not answered. Then this node loads
-	// the value without a claim.
-	reached bool
-	there   group.Entry // an entry to replace, because it is old or V cannot hold its value
+// A waiter is a request's interest in one key.
+type waiter struct {
+	kv.Hit
+	index int // among the caller's keys
 
-	data    []byte        // the loaded value; nil: there is nothing to store
-	verdict lease.Verdict // for the nodes that wait
+	cached   []byte // from the local cache
+	isCached bool
+	call     *call // unless isCached
+	own      bool  // the request has started the call
+	trusted  bool  // the call's load is recent enough, although it started earlier
 }
 
-const whatLoads = "getting or loading"
-
-// load gets the values of missing keys, and adds them to values. soon bounds the questions to other
-// nodes before the load.
-func (l *loader) load(ctx, soon context.Context, keys []kv.Key, values map[string]any, from source,
-	opts kv.WriteOptions) error {
+// getOrLoad passes the entries under keys to hit, and for the keys that hit rejects, the results of
+// loads to loaded. If the map is local, the caller has already missed the keys.
+func (l *loader) getOrLoad(ctx context.Context, keys []kv.Key, from source, opts kv.WriteOptions,
+	hit func(i int, h *kv.Hit) bool, loaded func(i int, r result)) error {
 	if from.isNil() {
-		return errs.Wrap(whatLoads, l.Name, errs.Invalidf("a nil load"))
+		return l.Wrap(opLoad, errs.Invalidf("load function is nil"))
 	}
-	ttl, err := l.WriteTTL(opts)
-	if err = errors.Join(err, kv.CheckCount(len(keys))); err != nil {
-		return errs.Wrap(whatLoads, l.Name, err)
+	left := l.Store.Config.Timeout
+	if deadline, ok := ctx.Deadline(); ok {
+		left = time.Until(deadline)
 	}
-	if err := l.Store.Usable(ctx); err != nil && l.Store.Node.Failure() == nil { // else load still runs
-		return errs.Wrap(whatLoads, l.Name, err)
+	r := request{loader: l, source: from, ctx: ctx, timeout: l.ResponseTime(left), hedgeAt: time.Now().Add(left / 2)}
+	missing, err := r.lookUp(keys, opts, hit)
+	if err != nil || len(missing) == 0 {
+		return l.Wrap(opLoad, err)
 	}
-	ctx, cancel := l.Store.Bound(ctx)
+	var cancel context.CancelFunc
+	r.ctx, cancel = l.Store.Bound(ctx)
 	defer cancel()
-	until, _ := ctx.Deadline()
-	call := &loading{l, from, ttl, min(lease.Patience, time.Until(until)/4)}
-	if keys, err = call.await(ctx, soon, keys, values, false); err != nil || len(keys) == 0 {
-		return err
+	l.Shared.Observe()
+	if missing, err = r.await(missing, loaded); len(missing) > 0 {
+		r.retry = true
+		_, err = r.await(missing, loaded)
 	}
-	soon, cancel = askContext(ctx, l.Store)
-	defer cancel()
-	_, err = call.await(ctx, soon, keys, values, true)
 	return err
 }
 
-// await waits for the loads of some keys, and adds their values to values.
-//
-// GetOrLoad and GetOrLoadMany share values, but not errors. If the source lacks a key, the function
-// of GetOrLoad returns an error, while that of GetOrLoadMany leaves the key out. So if a load of
-// the other kind has ended without a value, await returns the key, and the caller loads it alone.
-func (l *loading) await(ctx, soon context.Context, keys []kv.Key, values map[string]any,
-	alone bool) (left []kv.Key, err error) {
-	all, err := l.want(soon, keys)
-	defer l.flights.leave(ctx, boardings(all)...)
-	if err == nil {
-		err = l.join(ctx, soon, all, alone)
-	}
+// lookUp returns a waiter for each distinct key that misses.
+func (r *request) lookUp(keys []kv.Key, opts kv.WriteOptions, hit func(int, *kv.Hit) bool) (_ []*waiter, err error) {
+	defer errs.Catch(r.Store.Fail, &err)
+	deadline := time.Now().Add(r.timeout)
+	hits, err := r.Route(r.ctx, deadline, keys)
 	if err != nil {
-		return nil, errs.Wrap(whatLoads, l.Name, err)
-	}
-	for _, w := range all {
-		result, ok := l.flights.wait(ctx, w.seat).(func() (any, error))
-		if !ok {
-			return nil, errs.Wrap(whatLoads, l.Name, errs.WithContext(ctx, errs.ErrTimeout))
-		}
-		switch v, err := result(); {
-		case err != nil && w.seat.flight.many != l.source.isMany():
-			left = append(left, w.full)
-		case err != errNoValue:
-			if values[w.key] = v; err != nil {
-				return nil, err
-			}
-		}
-	}
-	return left, nil
-}
-
-func boardings(all []*wanted) []*boarding {
-	b := make([]*boarding, len(all))
-	for i, w := range all {
-		b[i] = &w.boarding
-	}
-	return b
-}
-
-// want finds the shards of some keys. If this node cannot use the partitions, load still runs, and
-// its values are not stored. Only wrong arguments are an error.
-func (l *loading) want(ctx context.Context, keys []kv.Key) (all []*wanted, err error) {
-	shards, err := l.Shards(ctx)
-	if errors.Is(err, errs.ErrInvalid) {
 		return nil, err
 	}
-	var none *kv.Shard
-	if err != nil {
-		none = l.UnavailableShard(err)
+	if !r.IsLocal() && !r.Probe(r.ctx, deadline, hits) {
+		r.timeout = 0
 	}
-	for _, key := range keys {
-		w := &wanted{full: key, shard: none, reached: none == nil}
-		if err := key.Check(); err != nil {
-			return nil, err
+	var missing []*waiter
+	seen := make(map[string]bool)
+	for i, h := range hits {
+		if !r.IsLocal() && hit(i, &hits[i]) {
+			continue
 		}
-		if none == nil {
-			if w.shard, err = l.Locate(ctx, shards, key); err != nil {
-				return nil, err
-			}
+		if hits[i] = (kv.Hit{}); !seen[h.Key] {
+			missing, seen[h.Key] = append(missing, &waiter{Hit: h, index: i}), true
 		}
-		w.key, w.table, w.values = key.Encoded, w.shard.Table, l.Schema.ValueType
-		all = append(all, w)
 	}
-	return all, nil
+	r.refresh(r.ctx, r.source, opts, hits)
+	if len(missing) == 0 {
+		return nil, nil
+	}
+	if err := r.Store.Usable(r.ctx); err != nil && r.Store.Node.Failure() == nil { // a failed node still loads
+		return nil, err
+	}
+	r.ttl, err = r.WriteTTL(opts)
+	return missing, errors.Join(err, kv.CheckCount(len(missing)))
 }
 
-// join gets the caller a seat for each key, and begins a load if necessary.
+// await waits for the calls of some keys. It returns the keys whose call has no result for this request.
+func (r *request) await(waiters []*waiter, loaded func(int, result)) (retry []*waiter, err error) {
+	if err := r.join(waiters); err != nil {
+		return nil, r.Wrap(opLoad, err)
+	}
+	defer r.group.leave(waiters)
+	for _, w := range waiters {
+		if w.isCached {
+			r.Usage.Shared.Add(1)
+			loaded(w.index, result{Value: kv.Value{Bytes: w.cached}})
+			continue
+		}
+		res, sequence, ok := r.group.wait(r.ctx, w.call)
+		f := w.call.fetch
+		// The error of another caller's batch may be due to any of its keys.
+		sharesError := w.own || !r.source.isMany() && !f.source.isMany() && !f.refresh
+		switch {
+		case !ok:
+			return nil, r.Wrap(opLoad, errs.WithContext(r.ctx, errs.ErrTimeout))
+		case res.panic != nil && !f.refresh:
+			panic(res.panic)
+		case res.err != nil && !sharesError,
+			res.err == nil && !res.found && !r.source.isMany(), // only its own function can tell it why
+			!r.IsEventual() && !w.own && !w.trusted && sequence < r.sequence:
+			retry = append(retry, &waiter{Hit: w.Hit, index: w.index})
+			continue
+		case res.found:
+			loaded(w.index, res)
+		}
+		if res.err != nil {
+			return nil, res.err
+		}
+		if !w.own || w.call.start.At.IsZero() {
+			r.Usage.Shared.Add(1)
+		}
+	}
+	return retry, nil
+}
+
+// join attaches the waiters to calls whose values will be recent enough.
 //
-// Another node may have removed an entry before this call, although the removal has not arrived
-// here. So a caller that joins a running load asks the leader whether the load is too old. If the
-// leader does not answer, the caller joins it all the same.
-func (l *loading) join(ctx, soon context.Context, all []*wanted, alone bool) (err error) {
-	defer errs.Catch(l.Store.Fail, &err)
-	flights := l.flights
-	for confirmed := all[0].shard.Part != nil; len(all) > 0; confirmed = true { // see findChanges
-		kv.ForEach(lotsOf(all), func(_ int, t *lot) error { t.findChanges(soon); return nil })
-		err := flights.board(ctx, boardings(all), l.source.isMany(), alone, func(fl *flight) func() {
-			return l.newTrip(fl, all).run
-		})
-		if err != nil {
-			return err
+// Another node may have removed a key after its load started, without this node knowing yet. So a
+// request confirms each running load that it joins. If the leader cannot tell, the load's age decides.
+func (r *request) join(waiters []*waiter) (err error) {
+	defer errs.Catch(r.Store.Fail, &err)
+	var running []*waiter
+	r.group.join(r, waiters, func(w *waiter) bool {
+		if !r.retry && w.call.state >= loading {
+			running = append(running, w)
 		}
-		joined := slices.DeleteFunc(slices.Clone(all), func(w *wanted) bool { return w.first })
-		if all = nil; !confirmed && len(joined) > 0 {
-			short, cancel := context.WithTimeout(ctx, maxStoreWait)
-			_ = l.Store.Node.Reads.Mark(short)
-			cancel()
-			all = slices.DeleteFunc(slices.Clone(joined), func(w *wanted) bool {
-				return w.table.Key(w.key).Changed <= w.seat.since && w.shard.Resets() == w.resets
-			})
-			flights.leave(ctx, boardings(all)...)
-		}
-		l.Usage.Shared.Add(uint64(len(joined) - len(all)))
+		return !r.retry
+	})
+	if len(running) == 0 {
+		return nil
 	}
+	kv.ForEach(kv.Split(running), func(_ int, some []*waiter) error {
+		changes, confirmed := r.LatestChanges(r.ctx, r.timeout, some[0].Shard, kv.KeysOf(some))
+		for i, w := range some {
+			changed := changes.Changed != nil && changes.Changed[i] > w.call.since.Load()
+			w.trusted = !changed && (confirmed || r.Store.Node.Since(w.call.start) < r.MaxStaleness())
+		}
+		return nil
+	})
+	stale := slices.DeleteFunc(running, func(w *waiter) bool { return w.trusted })
+	r.group.leave(stale)
+	r.group.join(r, stale, func(w *waiter) bool { return w.call.state == acquiring || w.call.sequence > r.sequence })
 	return nil
-}
-
-// findChanges finds out when the keys have last changed. For a partition, it asks the leader.
-func (t *lot) findChanges(ctx context.Context) {
-	resets, keys := t.Resets(), encodedKeys(t.waiting)
-	if t.Part != nil {
-		if a, err := t.Claims.Look(ctx, maxAskWait, keys); err == nil {
-			for i, w := range t.waiting {
-				w.resets, w.changed, w.now = resets, a.Changed[i], a.Now
-			}
-			return
-		}
-	}
-	for _, w := range t.waiting {
-		state := t.Table.Key(w.key)
-		if w.resets, w.changed, w.now = resets, state.Changed, state.Now; t.Part != nil {
-			_, w.seen = t.Part.Seen()
-			w.reached, w.now = false, max(w.now, 1) // 0 would mean that the partition has never had an entry
-		}
-	}
 }

@@ -2,57 +2,109 @@ package loader
 
 import (
 	"context"
+	"math/bits"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
-// refreshPause is the time after a failed refresh until the next one of the same key on this node.
-const refreshPause = time.Second
+const (
+	// maxRefreshes is the maximum number of concurrent refreshes on a node.
+	maxRefreshes = 256
+	// refreshTimeout is how long a refresh waits for a response from the cluster.
+	refreshTimeout = time.Second
+	// refreshCooldown is how long a node starts no other refresh of a key. Without it, every read of a
+	// due entry would send a lease request. The leader applies the backoff after failures.
+	refreshCooldown = time.Second
+)
 
-// refresh begins to load new values for the entries that are old. It does not wait.
-func (l *loader) refresh(ctx context.Context, from source, opts kv.WriteOptions, hits ...kv.Hit) {
+// refreshTTL returns the TTL of a refreshed value. It does not follow an operator's change of the map's
+// TTL, because the age of an entry is inferred from it.
+func (l *loader) refreshTTL(opts kv.WriteOptions) command.TTL {
+	if opts.TTL.Explicit {
+		return opts.TTL
+	}
+	return command.TTL{Nanoseconds: int64(l.MapTTL), Explicit: true}
+}
+
+// isDue reports whether an entry should be refreshed. It becomes due in the last tenth of RefreshAfter,
+// so that keys that were loaded together drift apart. All reads and nodes agree on that point.
+func (l *loader) isDue(h *kv.Hit, opts kv.WriteOptions) bool {
+	lead, window := l.refreshTTL(opts).Nanoseconds-int64(l.RefreshAfter), int64(l.RefreshAfter/10)
+	if l.RefreshAfter == 0 || opts.Err != nil || lead <= 0 || h.Deadline == 0 ||
+		!l.Store.Node.Passed(h.Deadline-lead-window) {
+		return false
+	}
+	jitter, _ := bits.Mul64((xxhash.Sum64String(h.Key)^h.Version)*0x9e3779b97f4a7c15, uint64(window))
+	return l.Store.Node.Passed(h.Deadline - lead - int64(jitter))
+}
+
+// refresh starts to reload those entries that are due and have no call. It does not wait.
+func (l *loader) refresh(ctx context.Context, from source, opts kv.WriteOptions, hits []kv.Hit) {
 	if l.RefreshAfter == 0 {
 		return
 	}
 	defer panics.Catch(l.Store.Fail)
-	ttl, err := l.WriteTTL(opts)
-	if !ttl.Explicit { // if an operator has shortened the TTL of the map, a new value must not look old
-		ttl.Nanoseconds, ttl.Explicit = int64(l.MapTTL), true
-	}
-	var old []*wanted
-	limit, left := l.Store.Config.Timeout, ttl.Nanoseconds-int64(l.RefreshAfter)
-	for _, h := range hits {
-		isOld := left > 0 && h.Deadline != 0 && l.Store.Node.Passed(h.Deadline-left)
-		if isOld && err == nil && len(old) < command.MaxElements {
-			w := &wanted{shard: h.Shard, reached: true, there: group.Entry{Version: h.Version}}
-			w.flightKey = flightKey{table: h.Shard.Table, values: l.Schema.ValueType, key: h.Key, refresh: true}
-			old, limit = append(old, w), max(limit, l.Store.Node.Remaining(h.Deadline))
+	var due []kv.Hit
+	limit := l.Store.Config.Timeout
+	for i := range hits {
+		if h := &hits[i]; len(due) < command.MaxElements && l.isDue(h, opts) && h.Shard.Outage() == 0 {
+			due, limit = append(due, *h), max(limit, l.Store.Node.Remaining(h.Deadline))
 		}
 	}
-	if len(old) == 0 {
+	if len(due) == 0 {
 		return
 	}
-	call := &loading{loader: l, source: from, ttl: ttl}
-	l.flights.refresh(ctx, boardings(old), limit, from.isMany(), func(fl *flight) func() time.Duration {
-		return call.newTrip(fl, old).runRefresh
+	l.Shared.Observe()
+	r := request{loader: l, source: from, ttl: l.refreshTTL(opts), ctx: ctx, timeout: refreshTimeout}
+	if f := l.group.newRefresh(&r, due); f != nil {
+		l.Store.Background.Start(func() {
+			defer l.group.finishRefresh(f)
+			defer panics.AfterFunc(l.Store.Fail, limit, f.cancel).Stop()
+			f.run()
+		})
+	}
+}
+
+// newRefresh returns a fetch for the entries that have no call, or nil.
+func (g *Group) newRefresh(r *request, due []kv.Hit) (f *fetch) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, h := range due {
+		if len(g.calls[r.key(h.Key)]) > 0 || f == nil && g.refreshes == maxRefreshes {
+			continue
+		}
+		if f == nil {
+			f = r.newFetch()
+			f.refresh = true
+			g.refreshes++
+		}
+		g.newCall(f, h, 0)
+	}
+	return f
+}
+
+// finishRefresh removes the calls of a refresh after the cooldown.
+func (g *Group) finishRefresh(f *fetch) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.refreshes--
+	panics.AfterFunc(g.store.Fail, min(refreshCooldown, f.RefreshAfter/2), func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		for _, c := range f.calls {
+			g.remove(c)
+		}
 	})
 }
 
-// runRefresh runs a refresh, and returns the time until the next one of its keys may begin. Without
-// that pause, a node would ask the leader at each read while another node loads the value.
-func (t *trip) runRefresh() time.Duration {
-	t.run()
-	err := t.err.Load()
-	if err == nil || t.Store.Err() != nil {
-		return min(t.RefreshAfter, refreshPause)
+func (f *fetch) refreshFailed(err error) {
+	if f.Store.Err() == nil && f.Store.Reminders.Due("refresh\n"+f.Name) {
+		f.Store.Log.Warn("a refresh failed; the old value stays until it expires", "event", "refresh_failed",
+			"map", f.Name, "error", err)
 	}
-	if t.Store.Reminders.Due("refresh\n" + t.Name) {
-		t.Store.Log.Warn("a refresh has failed; the old value stays until its deadline", "event", "refresh_failed",
-			"map", t.Name, "error", *err)
-	}
-	return refreshPause
 }

@@ -1,124 +1,137 @@
 package loader
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"time"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
-	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-// finish stores the loaded values of some turns, ends their claims, and releases their callers.
-// Callers wait at most maxStoreWait for all of this.
-//
-// If a value is not stored, the claims end before the callers return. Otherwise the next call of
-// such a caller could take the verdict of its former load.
-func (t *trip) finish(turns []*turn) {
-	turns = slices.DeleteFunc(turns, func(n *turn) bool { return n == nil })
-	flights, keys := t.flights, keysOf(turns)
-	seats := make([]*seat, len(keys))
-	for i, w := range keys {
-		seats[i] = w.seat
-	}
-	ctx, cancel := context.WithTimeout(flights.Closing, flights.timeout)
-	defer cancel()
-	defer flights.release(seats...)
-	defer flights.releaseLate(seats, cancel)()
-	kv.ForEach(turns, func(_ int, n *turn) error { t.store(ctx, n); return nil })
-	if !slices.ContainsFunc(keys, func(w *wanted) bool { return w.verdict != lease.Found }) {
-		flights.release(seats...)
-	}
-	givenUp := t.ctx.Err() != nil // then there are no verdicts, because another node may succeed
-	kv.ForEach(turns, func(_ int, n *turn) error {
-		var verdicts []lease.Verdict
-		for i := 0; i < n.claimed && !givenUp; i++ {
-			verdicts = append(verdicts, n.keys[i].verdict)
+const (
+	// maxStoreWait is how long callers wait for the store.
+	maxStoreWait = 100 * time.Millisecond
+	// maxLateStores limits the stores that continue after that, so that their values cannot fill the memory.
+	maxLateStores = 64
+	// maxStoreAttempts limits the attempts of a store that collides with the removals of other keys.
+	maxStoreAttempts = 8
+)
+
+// store stores the loaded values of a batch, releases its leases, and wakes its callers.
+func (f *fetch) store(_ int, b *batch) error {
+	g, absent := f.group, make([]bool, len(b.calls))
+	defer g.finish(b.calls, nil)
+	defer b.hold.Release(absent)
+	var calls []*call
+	for i, c := range b.calls {
+		absent[i] = !c.loaded.found && c.loaded.err == nil
+		if c.loaded.found && c.loaded.err == nil && f.stored(1, f.CheckValue(c.loaded.Value)) {
+			calls = append(calls, c)
 		}
-		n.end(verdicts)
+	}
+	if len(calls) == 0 {
 		return nil
+	}
+	if outage := b.shard.Outage(); outage != 0 || b.lease == nil {
+		f.keepLocally(calls, outage)
+		f.stored(len(calls), cmp.Or(b.shard.Err, errs.ErrNoLeader))
+		return nil
+	}
+	ctx, cancel := context.WithCancel(context.Background()) // the queue applies the timeout, and closes with the cache
+	defer cancel()
+	late := panics.AfterFunc(f.Store.Fail, maxStoreWait, func() {
+		// Writes may be stuck while the leader responds, so other nodes must not keep waiting either.
+		panics.AfterFunc(f.Store.Fail, f.MaxResponseTime()-maxStoreWait, func() { b.hold.Release(absent) })
+		if g.finish(b.calls, nil); g.lateStores.Add(1) > maxLateStores {
+			cancel()
+		}
 	})
+	if discarded, written := f.storeUnchanged(ctx, b.shard, calls); discarded > 0 {
+		f.Usage.Discarded.Add(uint64(discarded))
+		f.takeEntries(written, maxStoreWait, false) // callers get a value that was written during the load
+	}
+	if b.hold.Release(absent); !late.Stop() {
+		g.lateStores.Add(-1)
+	}
+	return nil
 }
 
-// store stores the loaded values of a turn with as few operations as their size allows. If that
-// takes long, the claims end, because writes may be stuck while the leader still answers.
-func (t *trip) store(ctx context.Context, n *turn) {
-	limit := maxStoreWait
-	if n.Part != nil {
-		limit = maxAskWait
+// keepLocally caches the values of loads that ran within one outage, unless this node has written
+// their keys since.
+func (f *fetch) keepLocally(calls []*call, outage uint64) {
+	e := local.Entry{Type: f.Schema.ValueType, Outage: outage, TTL: f.Lifetime(f.ttl)}
+	f.group.mu.Lock()
+	defer f.group.mu.Unlock()
+	for _, c := range calls {
+		if e.Bytes, e.Start = c.loaded.Bytes, c.start; outage != 0 && c.outage == outage && !c.forgotten {
+			f.group.local.Add(f.key(c.Key), e)
+		}
 	}
-	defer panics.AfterFunc(t.Store.Fail, limit, func() { n.end(make([]lease.Verdict, n.claimed)) }).Stop()
-	var some []*wanted
-	var pairs []byte
-	for _, w := range n.keys {
-		switch {
-		case w.data == nil:
-		case !t.refresh && (len(n.keys) == 1 || w.there.Found()):
-			t.storeOne(ctx, n, w)
-		default:
-			if len(some) > 0 && len(pairs)+len(w.key)+len(w.data)+command.OpOverhead > n.Group.MaxOperation() {
-				t.storeMany(ctx, n, some, pairs)
-				some, pairs = nil, nil
+}
+
+// storeUnchanged stores the values whose keys have not changed since their load started. It returns the
+// number of the others, and the calls whose keys have been written, but not removed.
+//
+// The write's condition also fails after the removal of some other keys; see fsm.Machine.Track. So it
+// names the latest version at which the keys are known to be unchanged, and is retried.
+func (f *fetch) storeUnchanged(ctx context.Context, s *kv.Shard, calls []*call) (discarded int, written []*call) {
+	discarded = len(calls)
+	for attempt, skipped := 0, 1; attempt < maxStoreAttempts && skipped > 0; attempt++ {
+		if attempt > 0 || f.IsReplicated() {
+			calls = f.unchanged(ctx, s, calls, &written)
+		}
+		var values []kv.Loaded
+		for _, c := range calls {
+			data, ok := c.loaded.Bytes, c.inCluster() && !s.Hides(c.Key)
+			if ok && c.Found() && !f.refresh {
+				data, ok = value.Replace(c.Bytes, data, f.Store.Node.Began())
 			}
-			some, pairs = append(some, w), command.AppendPair(pairs, w.key, w.data)
+			if ok {
+				values = append(values, kv.Loaded{Key: c.Key, Bytes: data, Old: c.Version})
+			}
+		}
+		n, failed, err := s.SetIfUnchanged(ctx, values, sinceOf(calls), f.ttl)
+		if skipped, discarded = n, discarded-len(values)+n; !f.stored(failed, err) {
+			break
 		}
 	}
-	if len(some) > 0 {
-		t.storeMany(ctx, n, some, pairs)
-	}
+	return discarded, written
 }
 
-const whatStores = "storing a loaded value"
-
-// storeOne stores a value, unless its key has changed since the load began.
-func (t *trip) storeOne(ctx context.Context, n *turn, w *wanted) {
-	r, err := n.Do(ctx, command.SetIfUnchanged, whatStores, len(w.key)+len(w.data),
-		func(dst []byte, patience uint64) []byte {
-			return command.AppendSetIfUnchanged(dst, patience, t.Target, w.key, w.there.Version, n.since, t.ttl, w.data)
-		})
-	t.stored(ctx, n, []*wanted{w}, r.Code == command.ConditionFailed && r.Version != 0, err)
-}
-
-// storeMany stores the values whose keys have not changed since the load began.
-func (t *trip) storeMany(ctx context.Context, n *turn, some []*wanted, pairs []byte) {
-	var old uint64
-	if t.refresh { // the leader has confirmed that the old entries were there at that version
-		old = n.since
-	}
-	r, err := n.Do(ctx, command.SetManyIfUnchanged, whatStores, len(pairs), func(dst []byte, patience uint64) []byte {
-		dst = command.AppendSetManyIfUnchanged(dst, patience, t.Target, old, n.since, t.ttl, len(some))
-		return append(dst, pairs...)
-	})
-	t.stored(ctx, n, some, r.Version != 0 && !t.refresh, err)
-}
-
-// stored takes the outcome of the operation that stores some values. overtaken means that a key may
-// have been written during its load. The callers then get that value.
-func (t *trip) stored(ctx context.Context, n *turn, some []*wanted, overtaken bool, err error) {
-	if err != nil {
-		t.failed(err)
-		t.notStored(err, len(some))
-		return
-	}
-	if overtaken {
-		for i, newer := range present(ctx, n.Shard, encodedKeys(some)) {
-			t.offer(some[i], newer)
+// unchanged returns the calls whose keys have not changed, and advances them to the current version.
+func (f *fetch) unchanged(ctx context.Context, s *kv.Shard, calls []*call, written *[]*call) (left []*call) {
+	r := s.Changes(ctx, f.MaxResponseTime(), kv.KeysOf(calls))
+	for i, changed := range r.Changed {
+		if c := calls[i]; changed <= c.since.Load() {
+			c.advance(r.Version)
+			left = append(left, c)
+		} else if r.Removed[i] <= c.since.Load() {
+			*written = append(*written, c)
 		}
 	}
-	for _, w := range some {
-		w.verdict = lease.Found
-	}
+	return left
 }
 
-// notStored counts loaded values that could not be stored.
-func (l *loader) notStored(err error, count int) {
-	if l.Store.Background.Closing.Err() != nil {
-		return
+// sinceOf returns the latest version that the loads of all calls reflect.
+func sinceOf(calls []*call) uint64 {
+	if len(calls) == 0 {
+		return 0
 	}
-	total := l.Store.Unstored.Add(uint64(count))
-	if l.Store.Reminders.Due("unstored") {
-		l.Store.Log.Warn("GetOrLoad could not store a loaded value", "event", "load_store_failed", "map", l.Name,
-			"error", err, "total", total)
+	return slices.MinFunc(calls, func(a, b *call) int { return cmp.Compare(a.since.Load(), b.since.Load()) }).since.Load()
+}
+
+// stored reports whether err is nil. Otherwise it records that n values could not be stored.
+func (f *fetch) stored(n int, err error) bool {
+	if err != nil && f.Store.Background.Closing.Err() == nil {
+		if total := f.Usage.Unstored.Add(uint64(n)); f.Store.Reminders.Due("unstored") {
+			f.Store.Log.Warn("GetOrLoad could not store a loaded value", "event", "load_store_failed", "map", f.Name,
+				"error", err, "total", total)
+		}
 	}
+	return err == nil
 }

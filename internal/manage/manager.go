@@ -123,12 +123,20 @@ func (m *Manager) Configure(ctx context.Context, name string, s kv.MapOptions) (
 	return errs.Wrap(what, name, m.store.Configure(ctx, name, s.Declare))
 }
 
+// DiscardInvalidations keeps Close from waiting for pending invalidations, to simulate a crash.
+func (m *Manager) DiscardInvalidations() {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = m.store.FlushInvalidations(ctx) // Close returns the error
+}
+
 // Drop removes the map with this name and its options from all nodes, and frees its memory.
 func (m *Manager) Drop(ctx context.Context, name string) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
 	if err := kv.CheckName(name); err != nil {
 		return err
 	}
+	m.store.ForgetAll(name)
 	encode := func(dst []byte, timeout uint64) []byte { return command.AppendDrop(dst, timeout, name) }
 	var results []error
 	if m.store.Node.Partitions().All() != nil { // a call may have used the name for a partitioned map a moment ago

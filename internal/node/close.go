@@ -154,6 +154,7 @@ func (n *Node) shutDown() (err error) {
 	m := n.member.Swap(nil)
 	n.try(n.parts.end)
 	n.try(n.parts.Wait)
+	n.try(n.Claims.Close)
 	n.try(n.home.Detach)
 	n.tasks.running.Wait()
 	n.try(n.home.End)

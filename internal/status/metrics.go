@@ -165,6 +165,10 @@ func (g *gatherer) writes() {
 	}
 	g.add(monitor.Counter, "write_errors_total", "Failed writes on this node.", failed...)
 	g.counter("load_store_errors_total", "Values that GetOrLoad loaded but could not store.", g.stats.LoadStoreErrors)
+	g.counter("loads_discarded_total", "Values that GetOrLoad did not store because their key changed during the load.",
+		g.stats.DiscardedLoads)
+	g.gauge("pending_invalidations", "Invalidations on this node that have yet to be applied.",
+		float64(g.stats.PendingInvalidations))
 	marks := m.Marks.Read()
 	g.add(monitor.Counter, "read_barriers_total", "Read barriers performed for linearizable reads.",
 		sample(float64(marks.Count()), "result", "ok"), sample(float64(m.FailedMarks.Load()), "result", "error"))

@@ -27,6 +27,8 @@ const (
 	certificateWarning = 14 * 24 * time.Hour
 	// recentRefusal is how long a rejected write is a problem if its map remains full.
 	recentRefusal = time.Minute
+	// maxPending is how long an invalidation may be pending.
+	maxPending = 10 * time.Second
 	// maxFullMaps bounds a node's report: a full memory budget can reject writes to every map.
 	maxFullMaps = 8
 	// recentLoss is how long a partition that has lost its entries is a problem.
@@ -123,6 +125,10 @@ func (c *Status) ownProblems() (problems []monitor.Problem) {
 	}
 	if err := c.Node.Partitions().Refused(); err != nil {
 		add("placement_rejected", "partitioned maps may fail on the member: %v", err)
+	}
+	if n, age := c.PendingInvalidations(); age >= maxPending {
+		add("invalidations_pending", "%d invalidations have been waiting for a leader for up to %v, so other members "+
+			"may serve stale values: restore the leader before you stop this member", n, age.Round(time.Second))
 	}
 	for _, name := range c.fullMaps() {
 		add("writes_rejected", "writes to the map %q return ErrFull, because entries with NoEviction fill it: "+

@@ -92,25 +92,28 @@ func (c *Status) Stats() Stats {
 	n := c.Node.Stats()
 	hits, misses := c.Usages.Reads()
 	s := Stats{
-		ClusterName:     cmp.Or(c.Config.Cluster, transport.DefaultClusterName),
-		NodeID:          n.ID,
-		Leader:          n.Leader,
-		Term:            n.Term,
-		AppliedIndex:    n.Index,
-		Entries:         n.Entries,
-		UsedBytes:       n.Accounted,
-		BudgetBytes:     n.Budget,
-		BudgetNodeID:    n.BudgetOf,
-		LogBytes:        n.Log,
-		DecodedBytes:    n.Decoded,
-		Hits:            hits,
-		Misses:          misses,
-		Evictions:       n.Evictions,
-		Expirations:     n.Expirations,
-		LoadStoreErrors: c.Unstored.Load(),
+		ClusterName:  cmp.Or(c.Config.Cluster, transport.DefaultClusterName),
+		NodeID:       n.ID,
+		Leader:       n.Leader,
+		Term:         n.Term,
+		AppliedIndex: n.Index,
+		Entries:      n.Entries,
+		UsedBytes:    n.Accounted,
+		BudgetBytes:  n.Budget,
+		BudgetNodeID: n.BudgetOf,
+		LogBytes:     n.Log,
+		DecodedBytes: n.Decoded,
+		Hits:         hits,
+		Misses:       misses,
+		Evictions:    n.Evictions,
+		Expirations:  n.Expirations,
 
 		RefusedConnections: n.Refused,
 	}
+	for _, u := range c.Usages.All() {
+		s.LoadStoreErrors, s.DiscardedLoads = s.LoadStoreErrors+u.Unstored.Load(), s.DiscardedLoads+u.Discarded.Load()
+	}
+	s.PendingInvalidations, _ = c.PendingInvalidations()
 	if lost := n.LostQuorum; lost != nil {
 		s.QuorumLost = lost.Since
 	}
@@ -131,25 +134,27 @@ func (c *Status) Stats() Stats {
 
 // Stats is imdgo.Stats, which documents the fields.
 type Stats struct {
-	ClusterName        string
-	NodeID             string
-	Role               monitor.Role
-	Leader             string
-	Term               uint64
-	AppliedIndex       uint64
-	Entries            int
-	UsedBytes          int64
-	BudgetBytes        int64
-	BudgetNodeID       string
-	QuorumLost         time.Time
-	LogBytes           int64
-	DecodedBytes       int64
-	Hits               uint64
-	Misses             uint64
-	Evictions          uint64
-	Expirations        uint64
-	LoadStoreErrors    uint64
-	RefusedConnections uint64
+	ClusterName          string
+	NodeID               string
+	Role                 monitor.Role
+	Leader               string
+	Term                 uint64
+	AppliedIndex         uint64
+	Entries              int
+	UsedBytes            int64
+	BudgetBytes          int64
+	BudgetNodeID         string
+	QuorumLost           time.Time
+	LogBytes             int64
+	DecodedBytes         int64
+	Hits                 uint64
+	Misses               uint64
+	Evictions            uint64
+	Expirations          uint64
+	LoadStoreErrors      uint64
+	DiscardedLoads       uint64
+	PendingInvalidations int
+	RefusedConnections   uint64
 }
 
 // Members returns all members of the cluster, including those that do not answer.

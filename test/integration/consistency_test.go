@@ -218,14 +218,12 @@ func TestReadOptionsReplaceTheDefaultOfTheMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		far := farFollower(c)
-		for i, level := range []imdgo.MapOption{imdgo.Linearizable, imdgo.MaxStaleness(0)} {
-			m := open[string, int](t, far.Cache, "m", level)
-			ok(t, table[int](t, c, c.Leader().Name, "m").Set(ctx, "k", i+1))
-			if e, _ := m.GetEntry(ctx, "k", imdgo.Eventual); e.Value != i {
-				t.Errorf("a local read returned %d, want the old value %d", e.Value, i)
-			}
-			reads(t, m, "k", i+1)
+		m := open[string, int](t, far.Cache, "m", imdgo.Linearizable)
+		ok(t, table[int](t, c, c.Leader().Name, "m").Set(ctx, "k", 1))
+		if e, _ := m.GetEntry(ctx, "k", imdgo.Eventual); e.Value != 0 {
+			t.Errorf("a local read returned %d, want no entry", e.Value)
 		}
+		reads(t, m, "k", 1)
 	})
 }
 

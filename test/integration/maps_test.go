@@ -30,6 +30,7 @@ type mapOf[V any] interface {
 		opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
 	SetMany(ctx context.Context, values map[string]V, opts ...imdgo.WriteOption) error
 	Delete(ctx context.Context, keys ...string) error
+	Invalidate(ctx context.Context, keys ...string) error
 	DeleteIfVersion(ctx context.Context, key string, old imdgo.Version) (bool, error)
 	Expire(ctx context.Context, key string, ttl time.Duration) (bool, error)
 	Persist(ctx context.Context, key string) (bool, error)

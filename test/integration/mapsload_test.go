@@ -65,30 +65,25 @@ var loadStatements = []statement{
 		load := func(context.Context, string) (string, error) { return "old", m.Set(ctx, "k", "new") }
 		wantLoad(t, m, "k", load, "new")
 	}},
-	{"a load goes on without its first caller, and ends without any", func(t *testing.T, s *stage) {
-		m, ended := on[int](t, s, "n1"), make(chan struct{})
-		load := func(ctx context.Context, _ string) (int, error) {
-			select {
-			case <-time.After(3 * query):
-				return 7, nil
-			case <-ctx.Done():
-				close(ended)
-				return 0, ctx.Err()
-			}
-		}
-		var callers sync.WaitGroup
-		giveUp := func(key string) {
-			short, cancel := context.WithTimeout(ctx, 2*query)
-			defer cancel()
-			_, err := m.GetOrLoad(short, key, load)
+	{"a load continues without its first caller, and without any until the timeout", func(t *testing.T, s *stage) {
+		m, canceled := on[int](t, s, "n1"), make(chan time.Time, 1)
+		giveUp := func(key string, load func(context.Context, string) (int, error)) {
+			_, err := m.GetOrLoad(within(2*query), key, load)
 			wants(t, err, imdgo.ErrTimeout, context.DeadlineExceeded)
 		}
-		callers.Go(func() { giveUp("k") })
+		slow := &rowSource{takes: 3 * query}
+		var callers sync.WaitGroup
+		callers.Go(func() { giveUp("k", slow.load) })
 		time.Sleep(query)
-		wantLoad(t, m, "k", load, 7)
+		wantLoad(t, m, "k", slow.load, 1)
 		callers.Wait()
-		giveUp("of one caller")
-		<-ended
+		start := time.Now()
+		giveUp("of one caller", func(ctx context.Context, _ string) (int, error) {
+			<-ctx.Done()
+			canceled <- time.Now()
+			return 0, ctx.Err()
+		})
+		expectResults(t, result((<-canceled).Sub(start).Round(query)), "10s")
 	}},
 	{"every caller gets a panic of the load, with its stack", func(t *testing.T, s *stage) {
 		m := on[int](t, s, "n1")
@@ -115,7 +110,7 @@ var loadStatements = []statement{
 			panic("no connection")
 		})
 		wants(t, err, imdgo.ErrTimeout)
-		synctest.Wait()
+		time.Sleep(10 * time.Second) // until the load is canceled
 		if s.log.count("no connection") != 1 {
 			t.Errorf("the log is\n%s", s.log.String())
 		}
@@ -130,28 +125,29 @@ var loadStatements = []statement{
 			t.Errorf("GetOrLoad returned after %v", time.Since(began))
 		}
 	}},
-	// It asks for its own key at once, through another key, or through another load that began at
-	// the same time.
-	{"no load waits for itself", func(t *testing.T, s *stage) {
+	// It requests its own key directly, through another key, or through a concurrent load.
+	{"the timeout ends a cycle of loads", func(t *testing.T, s *stage) {
 		m, next := on[int](t, s, "n1"), map[string]string{"itself": "itself", "a": "b", "b": "c", "c": "a"}
+		var running atomic.Int32
 		var load func(ctx context.Context, key string) (int, error)
 		load = func(ctx context.Context, key string) (int, error) {
+			running.Add(1)
+			defer running.Add(-1)
 			time.Sleep(query)
 			return m.GetOrLoad(ctx, next[key], load)
 		}
-		began := time.Now()
 		for _, keys := range [][]string{{"itself", "a"}, {"a", "b", "c"}} {
 			var callers sync.WaitGroup
 			for _, key := range keys {
 				callers.Go(func() {
-					_, err := m.GetOrLoad(ctx, key, load)
-					wants(t, err, imdgo.ErrInvalid)
+					if _, err := m.GetOrLoad(ctx, key, load); !errors.Is(err, imdgo.ErrTimeout) {
+						t.Errorf("%s: got error %v, want a timeout", key, err)
+					}
 				})
 			}
 			callers.Wait()
-		}
-		if took := time.Since(began); took > 10*query {
-			t.Errorf("the callers waited for %v", took)
+			time.Sleep(time.Second)
+			expectResults(t, result(running.Load()), "0")
 		}
 	}},
 	// A load function returns, and leaves a goroutine behind that uses its context.

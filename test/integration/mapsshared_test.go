@@ -144,7 +144,7 @@ var sharedLoadStatements = []statement{
 		time.Sleep(time.Second) // the first load renews its claim
 		expectResults(t, db.getOne(m[1], "k")(), "1 <nil>")
 	}},
-	{"a caller that gives up while it claims the key leaves no claim behind", func(t *testing.T, s *stage) {
+	{"a caller that gives up while it acquires the lease leaves none behind", func(t *testing.T, s *stage) {
 		m := everywhere(t, s)
 		for i, node := range three {
 			s.Delay(node, three[(i+1)%3], 2*time.Millisecond)
@@ -153,12 +153,12 @@ var sharedLoadStatements = []statement{
 		for i := range 30 {
 			gone, cancel := context.WithCancel(ctx)
 			time.AfterFunc(time.Duration(i/3+1)*time.Millisecond, cancel)
-			_, _ = m[i%3].GetOrLoad(gone, fmt.Sprint(i), func(ctx context.Context, _ string) (int, error) {
-				<-ctx.Done()
-				return 0, ctx.Err()
+			_, _ = m[i%3].GetOrLoad(gone, fmt.Sprint(i), func(context.Context, string) (int, error) {
+				<-gone.Done()
+				return 0, gone.Err()
 			})
 			began := time.Now()
-			wantLoad(t, m[i%3], fmt.Sprint(i), loads(1), 1)
+			wantLoad(t, m[(i+1)%3], fmt.Sprint(i), loads(1), 1)
 			expectResults(t, result(time.Since(began) < 2*query), "true")
 		}
 	}},
@@ -301,7 +301,7 @@ var refreshStatements = []statement{
 		time.Sleep(700 * time.Millisecond)
 		expectResults(t, db.getOne(m[1], "k")(), "1 <nil>", db.asked(), "[[k]]")
 	}},
-	{"after a failed refresh the entry stays, and the node tries once a second", func(t *testing.T, s *stage) {
+	{"after a failed refresh the entry stays, and the node tries again", func(t *testing.T, s *stage) {
 		m, db := everywhere(t, s, refreshed...)[1], new(database)
 		db.getOne(m, "k")()
 		db.fails(errors.New("broken"))
@@ -310,7 +310,8 @@ var refreshStatements = []statement{
 			atOnce(t, db.getOne(m, "k"), "1 <nil>")
 			time.Sleep(50 * time.Millisecond)
 		}
-		expectResults(t, result(sumOf(s, "loads_total", "error"), s.log.count("event=refresh_failed")), "3 1")
+		attempts := sumOf(s, "loads_total", "error") // the second backoff is between 1 and 2 s
+		expectResults(t, result(attempts == 2 || attempts == 3, s.log.count("event=refresh_failed")), "true 1")
 		time.Sleep(5 * time.Second)
 		expectResults(t, newest(m, "k"), "nothing")
 	}},

@@ -79,7 +79,7 @@ func TestStrangerClaimsNoKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		stranger := newFaulty(t, c.Net(), "stranger", 1)
-		body := stranger.request(lease.Kind, "acquire-load", map[string]any{"map": "m", "keys": []string{"k"}})
+		body := stranger.request(lease.Kind, "await-load", map[string]any{"map": "m", "keys": []string{"k"}})
 		_, err := stranger.call(nodeAddr(c.Leader().Cache), rpc.Recipient{Kind: lease.Kind}, body)
 		if err == nil || !strings.Contains(err.Error(), "only members") {
 			t.Errorf("got the error %v", err)

@@ -48,7 +48,8 @@ var Kinds = map[string]Kind{
 	"member_lagging":    {Warning, "replicas", "%s is behind"},
 	"member_slow":       {Warning, "replicas", "%s is slow"},
 
-	"entries_lost": {Past, "entries", "The cluster has lost its entries"},
+	"entries_lost":          {Past, "entries", "The cluster has lost its entries"},
+	"invalidations_pending": {Warning, "entries", "Invalidations are waiting on %s"},
 
 	"partition_unavailable":      {Severe, "partitions", "Reads and writes fail in some partitions"},
 	"placement_rejected":         {Severe, "partitions", "%s cannot use the placement of the partitions"},

@@ -1,0 +1,446 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+const (
+	opInvalidate = "invalidating"
+
+	// maxInvalidateWait is how long Invalidate waits, and the timeout of a queue's first attempt.
+	maxInvalidateWait = time.Second
+	// removalRetry is the pause after a failed attempt.
+	removalRetry = 50 * time.Millisecond
+	// pendingPart is the part of the memory budget that removals may take once an attempt has failed.
+	pendingPart = 64
+	// maxRemovalKeys limits the keys of one operation, which are copied on every attempt.
+	maxRemovalKeys = 4096
+)
+
+// invalidations tracks the pending removals of all maps. Its mutex is taken before that of a pendingSet.
+type invalidations struct {
+	mu       sync.Mutex
+	queues   map[*removalQueue]struct{}
+	reserved int64         // the memory that failing queues have borrowed from decoded values
+	drained  chan struct{} // set when the cache closes, and closed when no queue is left
+}
+
+// Invalidate hides keys on this node, and removes them from the cluster at least once.
+func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
+	defer errs.Catch(m.Store.Fail, &err)
+	batches, err := m.checkRemovals(keys)
+	if err != nil {
+		return m.Wrap(opInvalidate, err)
+	}
+	awaited, err := m.Store.invalidations.add(m, batches)
+	if err != nil {
+		return m.Wrap(opInvalidate, err)
+	}
+	m.forget(keys...) // after add, so that any load that is not forgotten sees the keys pending
+	ctx, cancel := context.WithTimeout(ctx, maxInvalidateWait)
+	defer cancel()
+	for _, a := range awaited {
+		err = cmp.Or(a.await(ctx), err)
+	}
+	return m.Wrap(opInvalidate, err)
+}
+
+// checkRemovals makes those checks of Delete that need no leader, and groups the keys by shard.
+func (m *Map) checkRemovals(keys []Key) ([][]Key, error) {
+	if err := cmp.Or(m.Store.Err(), CheckCount(len(keys)), m.router.checkType()); err != nil {
+		return nil, err
+	}
+	shards := m.router.current()
+	batches := make([][]Key, max(m.router.count(), 1))
+	sizes := make([]int, len(batches))
+	for _, key := range keys {
+		if err := key.Check(); err != nil {
+			return nil, err
+		}
+		i := partitionOf(key, len(batches))
+		batches[i], sizes[i] = append(batches[i], key), sizes[i]+keySize(key.Encoded)
+		if len(shards) == len(batches) && sizes[i] > shards[i].Group.MaxOperation() {
+			return nil, shards[i].tooMuch(sizes[i])
+		}
+	}
+	return batches, nil
+}
+
+// keySize returns the space that a key takes in the list of an operation.
+func keySize(key string) int { return len(key) + 3 }
+
+// ticket stands for the removals of a queue up to a generation.
+type ticket struct {
+	*removalQueue
+	generation uint64
+	caller     bool // the holder counts among the queue's waiters
+}
+
+// add adds keys to the queues of their shards. The caller must await all tickets.
+func (all *invalidations) add(m *Map, batches [][]Key) (tickets []ticket, err error) {
+	var overflowed []string
+	defer func() { m.Store.warnOverflow(overflowed) }()
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.drained != nil {
+		return nil, errs.ErrClosed
+	}
+	failing := false
+	for i, keys := range batches {
+		if len(keys) > 0 {
+			t, isFailing := all.enqueue(m, position{i, len(batches)}, keys)
+			tickets, failing = append(tickets, t), failing || isFailing
+		}
+	}
+	if failing {
+		overflowed = all.enforceBound(m.Store)
+	}
+	return tickets, nil
+}
+
+func (all *invalidations) enqueue(m *Map, at position, keys []Key) (t ticket, failing bool) {
+	p, outage := &m.Shared.pending, m.outageAt(at) != 0
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	i := slices.IndexFunc(p.queues, func(q *removalQueue) bool {
+		return q.position == at && q.m.Target.Type == m.Target.Type && q.m.IsReplicated() == m.IsReplicated()
+	})
+	if i < 0 {
+		q := &removalQueue{m: m, position: at, keys: make(map[string]pendingKey, len(keys)), since: time.Now(),
+			generation: 1, progress: make(chan struct{})}
+		i, p.queues, all.queues[q] = len(p.queues), append(p.queues, q), struct{}{}
+		p.active.Store(true)
+		m.Store.Background.Start(q.run) // Close waits for the queues before it stops the background
+	}
+	q := p.queues[i]
+	q.failing = q.failing || outage
+	for _, key := range keys {
+		q.add(key)
+	}
+	q.waiters++
+	return ticket{q, q.generation, true}, q.failing
+}
+
+// outageAt returns the outage of the group that holds a shard.
+func (m *Map) outageAt(p position) uint64 {
+	if parts := m.Store.Node.Partitions().All(); !m.IsReplicated() && len(parts) == p.of {
+		return parts[p.index].Outage()
+	}
+	return m.Store.Node.Outage()
+}
+
+// await waits until the removals are applied or ctx is done. During an outage, it does not wait.
+func (t ticket) await(ctx context.Context) error {
+	for waiting := t.m.outageAt(t.position) == 0; ; {
+		progress, err := t.poll(waiting)
+		if progress == nil {
+			return err
+		}
+		select {
+		case <-progress:
+		case <-ctx.Done():
+			waiting = false
+		}
+	}
+}
+
+// poll returns a channel to wait for, or else the ticket's result.
+func (t ticket) poll(waiting bool) (progress <-chan struct{}, err error) {
+	t.set().mu.Lock()
+	defer t.set().mu.Unlock()
+	if waiting && t.applied < t.generation && t.err == nil {
+		return t.progress, nil
+	}
+	if t.caller {
+		t.waiters--
+	}
+	return nil, t.err
+}
+
+// AwaitRemovals waits until the pending invalidations of keys have been applied. It reports false if
+// that takes until the deadline, or if there is an outage.
+func (s *Shard) AwaitRemovals(deadline time.Time, keys []string) bool {
+	if !slices.ContainsFunc(keys, s.Hides) {
+		return true
+	}
+	ctx, cancel := context.WithDeadline(s.Store.Background.Closing, deadline)
+	defer cancel()
+	for _, t := range s.tickets() {
+		_ = t.await(ctx) // Invalidate returns the error, or the queue logs it
+	}
+	return ctx.Err() == nil && s.Outage() == 0
+}
+
+// tickets returns tickets for all pending removals of the shard.
+func (s *Shard) tickets() (tickets []ticket) {
+	s.pending.mu.RLock()
+	defer s.pending.mu.RUnlock()
+	for _, q := range s.pending.queues {
+		if q.overlaps(s.position) {
+			tickets = append(tickets, ticket{q, q.generation, false})
+		}
+	}
+	return tickets
+}
+
+// enforceBound collapses the failing queues of the largest maps until all fit into their bound, and
+// returns the names of those maps. The caller holds mu.
+func (all *invalidations) enforceBound(s *Store) (overflowed []string) {
+	sizes, total := make(map[*pendingSet]int64), int64(0)
+	for q := range all.queues {
+		if q.failing { // it changes, as bytes does, only while both mutexes are held
+			sizes[q.set()] += q.bytes
+			total += q.bytes
+		}
+	}
+	for limit := s.Node.MemoryBudget() / pendingPart; total > limit; {
+		var largest *pendingSet
+		for p, size := range sizes {
+			if size > sizes[largest] {
+				largest = p
+			}
+		}
+		total -= sizes[largest]
+		delete(sizes, largest)
+		overflowed = append(overflowed, largest.collapse())
+	}
+	s.Node.ReserveMemory(total - all.reserved)
+	all.reserved = total
+	return overflowed
+}
+
+func (s *Store) warnOverflow(names []string) {
+	for _, name := range names {
+		if s.Reminders.Due("overflow\n" + name) {
+			s.Log.Warn("too many invalidations are pending; the map will be cleared instead",
+				"event", "invalidations_overflowed", "map", name)
+		}
+	}
+}
+
+// collapse replaces the keys of all failing queues with Clears, and returns the map's name.
+func (p *pendingSet) collapse() (name string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, q := range p.queues {
+		if name = q.m.Name; q.failing {
+			q.collapse()
+		}
+	}
+	return name
+}
+
+// run sends the queue's removals until none is left, or the node stops.
+func (q *removalQueue) run() {
+	s := q.m.Store
+	for timeout, more := maxInvalidateWait, true; more; {
+		start := time.Now()
+		generation := q.startAttempt()
+		err := q.attempt(generation, timeout)
+		if more = q.finishAttempt(generation, start, err); err != nil && more {
+			timeout = min(2*timeout, max(s.Config.Timeout, maxInvalidateWait)) // the cluster may just be slow
+			wait.Pause(s.Background.Closing, removalRetry)
+		}
+	}
+}
+
+// update calls f with both mutexes held.
+func (q *removalQueue) update(f func()) {
+	all := &q.m.Store.invalidations
+	var overflowed []string
+	defer func() { q.m.Store.warnOverflow(overflowed) }()
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	wasFailing := q.failing
+	func() {
+		q.set().mu.Lock()
+		defer q.set().mu.Unlock()
+		f()
+	}()
+	if wasFailing || q.failing {
+		overflowed = all.enforceBound(q.m.Store)
+	}
+}
+
+func (q *removalQueue) startAttempt() (generation uint64) {
+	q.set().mu.Lock()
+	defer q.set().mu.Unlock()
+	q.generation++
+	return q.generation - 1
+}
+
+// attempt sends the removals up to a generation. timeout applies to each operation.
+func (q *removalQueue) attempt(generation uint64, timeout time.Duration) error {
+	for {
+		keys, clear := q.next(generation)
+		if len(keys) == 0 && !clear {
+			return nil
+		}
+		ctx, cancel := context.WithTimeout(q.m.Store.Background.Closing, timeout)
+		removed, err := q.send(ctx, keys)
+		cancel()
+		q.update(func() {
+			for _, key := range removed {
+				q.remove(key, generation)
+			}
+			if err == nil && clear && q.clear <= generation {
+				q.setClear(0)
+			}
+			q.failing = q.failing && err != nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// next returns the keys of the next operation, or reports that it is a Clear.
+func (q *removalQueue) next(generation uint64) (keys []Key, clear bool) {
+	q.set().mu.RLock()
+	defer q.set().mu.RUnlock()
+	if q.clear != 0 && q.clear <= generation {
+		return nil, true
+	}
+	for key, k := range q.keys {
+		if k.generation > generation {
+			continue
+		}
+		if keys = append(keys, Key{key, k.route}); len(keys) == maxRemovalKeys {
+			break
+		}
+	}
+	return keys, false
+}
+
+// send removes keys, or clears the queue's shard if there are none. It returns the keys that it has
+// removed. Failures do not count as failed writes, because no caller sees them.
+func (q *removalQueue) send(ctx context.Context, keys []Key) (removed []string, err error) {
+	m := q.m
+	shards, err := m.Shards(ctx)
+	if err != nil {
+		return nil, err
+	}
+	batches, sizes := make([][]string, len(shards)), make([]int, len(shards))
+	for _, key := range keys {
+		i, size := partitionOf(key, len(shards)), keySize(key.Encoded)
+		if sizes[i] == 0 || sizes[i]+size <= shards[i].Group.MaxOperation() { // the rest follows in the next operation
+			batches[i], sizes[i] = append(batches[i], key.Encoded), sizes[i]+size
+		}
+	}
+	shards = slices.DeleteFunc(slices.Clone(shards), func(s *Shard) bool {
+		return !q.overlaps(s.position) || len(keys) > 0 && sizes[s.index] == 0
+	})
+	results := ForEach(shards, func(_ int, s *Shard) error {
+		kind := command.Delete
+		if len(keys) == 0 {
+			kind = command.Clear
+		}
+		_, err := s.performDeclared(ctx, sizes[s.index], func(dst []byte, timeout uint64) []byte {
+			if kind == command.Clear {
+				return command.AppendClear(dst, timeout, m.Target)
+			}
+			return command.AppendDelete(dst, timeout, m.Target, batches[s.index])
+		})
+		if err == nil {
+			s.count(kind, nil)
+		}
+		return err
+	})
+	for i, s := range shards {
+		if results[i] == nil {
+			removed = append(removed, batches[s.index]...)
+		}
+	}
+	return removed, errors.Join(results...)
+}
+
+// finishAttempt records the result of an attempt, and reports whether the queue needs another.
+func (q *removalQueue) finishAttempt(generation uint64, start time.Time, err error) (more bool) {
+	s, unseen := q.m.Store, false
+	q.update(func() {
+		switch {
+		case err == nil && q.clear == 0:
+			q.applied, q.since = generation, start
+		case errors.Is(err, errs.ErrMapMismatch) || errors.Is(err, errs.ErrInvalid):
+			q.err, unseen = err, q.waiters == 0
+			q.setClear(0)
+			q.dropKeys()
+		case errors.Is(err, errs.ErrTooLarge): // a smaller member has joined
+			q.collapse()
+		case err != nil:
+			q.failing = true
+		}
+		if more = q.clear != 0 || len(q.keys) > 0; !more {
+			q.applied = q.generation
+			s.invalidations.retire(q)
+		} else if s.Background.Closing.Err() != nil || s.Node.Failure() != nil {
+			q.applied, more = q.generation, false // the removals stay, for Close to count
+		}
+		q.notify()
+	})
+	if unseen && s.Reminders.Due("invalidate\n"+q.m.Name) {
+		s.Log.Error("dropped invalidations that the cluster rejects", "event", "invalidations_dropped",
+			"map", q.m.Name, "error", err)
+	}
+	return more
+}
+
+// retire removes an empty queue. The caller holds both mutexes.
+func (all *invalidations) retire(q *removalQueue) {
+	p := q.set()
+	p.queues = slices.DeleteFunc(p.queues, func(other *removalQueue) bool { return other == q })
+	p.active.Store(len(p.queues) > 0)
+	if delete(all.queues, q); len(all.queues) == 0 && all.drained != nil {
+		close(all.drained)
+	}
+}
+
+// PendingInvalidations returns the number of invalidations that this node has yet to see applied, and
+// how long the oldest has waited.
+func (s *Store) PendingInvalidations() (n int, age time.Duration) {
+	s.invalidations.mu.Lock()
+	defer s.invalidations.mu.Unlock()
+	for q := range s.invalidations.queues {
+		n, age = n+len(q.keys)+q.absorbed, max(age, time.Since(q.since))
+	}
+	return n, age
+}
+
+// close rejects further invalidations, and returns a channel that is closed when none is pending.
+func (all *invalidations) close() <-chan struct{} {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.drained = make(chan struct{}); len(all.queues) == 0 {
+		close(all.drained)
+	}
+	return all.drained
+}
+
+// FlushInvalidations makes Invalidate fail from now on, and waits until the pending removals are
+// applied, for at most the cache's timeout. Only the first call waits; the others return its result.
+func (s *Store) FlushInvalidations(ctx context.Context) error {
+	s.flush.Do(func() {
+		ctx, cancel := context.WithTimeout(ctx, s.Config.Timeout)
+		defer cancel()
+		select {
+		case <-s.invalidations.close():
+		case <-ctx.Done():
+		case <-s.Node.Running().Done():
+		}
+		if n, _ := s.PendingInvalidations(); n > 0 {
+			s.flushErr = fmt.Errorf("%d invalidations are lost, so other nodes may serve stale values: %w", n,
+				cmp.Or(s.Node.Failure(), errs.WithContext(ctx, errs.ErrTimeout)))
+		}
+	})
+	return s.flushErr
+}

@@ -1,0 +1,166 @@
+package kv
+
+import (
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// pendingKeyCost is the memory of a pending key beyond its bytes.
+const pendingKeyCost = 96
+
+// pendingSet hides the keys of one map whose invalidation this node has yet to see applied.
+//
+// A reader must consult it before it looks a key up. Otherwise it could find the stale entry, and
+// then see the key leave the set.
+type pendingSet struct {
+	active atomic.Bool // there are queues; in the common case, a read checks nothing else
+	// A service that invalidates all the time is almost always active. These counters of pending
+	// Clears and keys keep the readers of other keys away from the mutex.
+	clears  atomic.Int32
+	buckets [256]atomic.Int32
+
+	mu     sync.RWMutex // guards queues and their fields
+	queues []*removalQueue
+}
+
+// removalQueue holds the pending removals of one shard. It exists while a goroutine sends them.
+//
+// Each attempt starts a new generation, and completes only the older ones. So a key that is added
+// again during an attempt stays pending: its source may have changed after the removal was applied.
+type removalQueue struct {
+	m *Map
+	position
+
+	keys     map[string]pendingKey
+	bytes    int64     // the memory of keys
+	clear    uint64    // the generation of a pending Clear, or 0
+	absorbed int       // the number of invalidations that the Clear stands for
+	since    time.Time // no removal is older
+	failing  bool      // the last attempt has failed, so bytes count towards the bound
+
+	generation uint64        // of the removals that are added now; starts at 1
+	applied    uint64        // all removals up to this generation have been applied
+	err        error         // the removals can never be applied, and have been dropped
+	waiters    int           // the callers that will return err
+	progress   chan struct{} // closed and replaced when applied or err changes
+}
+
+type pendingKey struct {
+	route      string
+	generation uint64
+}
+
+// position identifies the shard with an index among a number of shards. Until a node knows the
+// partitions, it treats a map as a single shard.
+type position struct{ index, of int }
+
+// overlaps reports whether two shards may have keys in common.
+func (p position) overlaps(other position) bool { return p.of != other.of || p.index == other.index }
+
+func (p *pendingSet) bucket(key string) *atomic.Int32 {
+	return &p.buckets[xxhash.Sum64String(key)%uint64(len(p.buckets))]
+}
+
+// Hides reports whether key has a pending invalidation.
+func (s *Shard) Hides(key string) bool { return s.pending.active.Load() && s.hides(key) }
+
+func (s *Shard) hides(key string) bool {
+	p := s.pending
+	if p.bucket(key).Load() == 0 && p.clears.Load() == 0 { // in this order, see collapse
+		return false
+	}
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	for _, q := range p.queues {
+		if q.overlaps(s.position) && q.has(key) {
+			return true
+		}
+	}
+	return false
+}
+
+// Hider is [Shard.Hides] for a reader that looks up many entries before it checks them. The function
+// also hides the keys that were pending when Hider was called.
+func (s *Shard) Hider() func(key string) bool {
+	before := removalQueue{keys: make(map[string]pendingKey)}
+	s.pending.mu.RLock()
+	defer s.pending.mu.RUnlock()
+	for _, q := range s.pending.queues {
+		if q.overlaps(s.position) {
+			maps.Copy(before.keys, q.keys)
+			before.clear = max(before.clear, q.clear)
+		}
+	}
+	return func(key string) bool { return before.has(key) || s.Hides(key) }
+}
+
+// The caller of the methods below holds the set's mutex.
+
+func (q *removalQueue) set() *pendingSet { return &q.m.Shared.pending }
+
+func (q *removalQueue) has(key string) bool {
+	_, ok := q.keys[key]
+	return ok || q.clear != 0
+}
+
+func (q *removalQueue) add(key Key) {
+	if q.clear != 0 && q.failing { // otherwise, a stream of keys would repeat the Clear forever
+		q.clear = q.generation
+		q.absorbed++
+		return
+	}
+	if _, ok := q.keys[key.Encoded]; !ok {
+		q.account(key, 1)
+	}
+	q.keys[key.Encoded] = pendingKey{key.route, q.generation}
+}
+
+func (q *removalQueue) account(key Key, n int) {
+	size := pendingKeyCost + len(key.Encoded)
+	if key.route != key.Encoded {
+		size += len(key.route)
+	}
+	q.bytes += int64(n * size)
+	q.set().bucket(key.Encoded).Add(int32(n))
+}
+
+// remove removes a key that has not been added since a generation.
+func (q *removalQueue) remove(key string, generation uint64) {
+	if k, ok := q.keys[key]; ok && k.generation <= generation {
+		delete(q.keys, key)
+		q.account(Key{key, k.route}, -1)
+	}
+}
+
+// collapse replaces all keys with a Clear.
+func (q *removalQueue) collapse() {
+	q.setClear(q.generation) // first, or a reader could pass both checks of hides
+	q.absorbed += len(q.keys)
+	q.dropKeys()
+}
+
+func (q *removalQueue) dropKeys() {
+	for key, k := range q.keys {
+		q.account(Key{key, k.route}, -1)
+	}
+	q.keys = make(map[string]pendingKey) // a map never shrinks
+}
+
+func (q *removalQueue) setClear(generation uint64) {
+	if q.clear == 0 && generation != 0 {
+		q.set().clears.Add(1)
+	} else if q.clear != 0 && generation == 0 {
+		q.set().clears.Add(-1)
+		q.absorbed = 0
+	}
+	q.clear = generation
+}
+
+func (q *removalQueue) notify() {
+	close(q.progress)
+	q.progress = make(chan struct{})
+}

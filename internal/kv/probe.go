@@ -1,0 +1,154 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+)
+
+// This file holds the lookups of GetOrLoad, for which a cache that does not respond is just a miss.
+
+// partitionTimeout is lease.Timeout for a partition. There is time for its next leader to respond,
+// because the alternative is to load all keys of the partition.
+const partitionTimeout = time.Second
+
+// MaxResponseTime returns how long GetOrLoad waits at most for a response from the cluster.
+func (m *Map) MaxResponseTime() time.Duration {
+	if m.IsReplicated() || m.guarantee.Linearizable {
+		return lease.Timeout
+	}
+	return partitionTimeout
+}
+
+// ResponseTime is MaxResponseTime for a caller that must keep most of its time for the load.
+func (m *Map) ResponseTime(left time.Duration) time.Duration {
+	if m.IsLocal() {
+		return min(lease.Timeout, left/4)
+	}
+	// A timeout turns a hit into a load, so even a caller in a hurry grants half of its time.
+	return min(m.MaxResponseTime(), max(left/4, min(left/2, lease.Timeout)))
+}
+
+// Route returns a miss for each key, with the key's shard. If the shards cannot be opened by the
+// deadline, it substitutes one whose Err is set. Only invalid arguments are an error.
+func (m *Map) Route(ctx context.Context, deadline time.Time, keys []Key) ([]Hit, error) {
+	shards, err := m.router.current(), m.Store.Err()
+	if shards == nil && err == nil {
+		if err = errs.ErrNoLeader; m.Store.Node.Outage() == 0 {
+			ctx, cancel := context.WithDeadline(ctx, deadline)
+			defer cancel()
+			shards, err = m.Shards(ctx)
+		}
+	}
+	if errors.Is(err, errs.ErrInvalid) {
+		return nil, err
+	}
+	if err != nil {
+		shards = []*Shard{newShard(m.Store, nil, m.Target, m.Store.Node, nil)}
+		shards[0].Err = err
+	}
+	hits := make([]Hit, len(keys))
+	for i, key := range keys {
+		if err := key.Check(); err != nil {
+			return nil, err
+		}
+		hits[i] = Hit{shards[partitionOf(key, len(shards))], group.Entry{Key: key.Encoded}}
+	}
+	return hits, nil
+}
+
+// Probe looks up routed keys with the map's consistency, and fills in the entries that it finds. It
+// counts no reads. It waits for other nodes until the deadline, and not at all during an outage; it
+// reports false if they have not responded.
+func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (responded bool) {
+	var remote []int
+	for i := range hits {
+		if h := &hits[i]; h.Shard.Err == nil && !h.Shard.Hides(h.Key) && !m.probeLocally(ctx, h) && h.Shard.Outage() == 0 {
+			remote = append(remote, i)
+		}
+	}
+	if len(remote) == 0 {
+		return true
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if m.IsReplicated() {
+		if _, err := m.Store.Node.Reads.Await(ctx, m.guarantee); err != nil {
+			return false
+		}
+		for _, i := range remote {
+			hits[i].fill(m.local.lookup(ctx, hits[i].Key, node.Guarantee{}))
+		}
+		return true
+	}
+	questions := make([]partition.Question, len(remote))
+	for n, i := range remote {
+		questions[n] = partition.Question{Partition: hits[i].Shard.index, Key: hits[i].Key}
+	}
+	entries, err := m.Store.Node.Partitions().Read(ctx, lookup(m.Target, m.guarantee), hits[remote[0]].Shard.of, questions)
+	for n, e := range entries {
+		hits[remote[n]].fill(e, nil)
+	}
+	return err == nil
+}
+
+// probeLocally reports whether this node's replica can decide a lookup without other nodes.
+func (m *Map) probeLocally(ctx context.Context, h *Hit) bool {
+	switch s := h.Shard; {
+	case s.Part != nil:
+		return m.IsEventual() && h.fill(s.Part.Read(ctx, s.Table, lookup(s.Target, node.Guarantee{}), h.Key, 0))
+	case m.guarantee.Linearizable || !m.isCurrent():
+		return false
+	default:
+		h.fill(s.lookup(ctx, h.Key, node.Guarantee{}))
+		return true
+	}
+}
+
+// fill takes the result of a lookup, and reports whether the lookup has succeeded.
+func (h *Hit) fill(e group.Entry, err error) bool {
+	if err == nil && e.Found() {
+		h.Entry = e
+	}
+	return err == nil
+}
+
+// IsReplicated reports whether every node holds all entries of the map.
+func (m *Map) IsReplicated() bool { return m.local != nil }
+
+// IsLocal reports whether [Typed.Get] has the consistency that GetOrLoad requires.
+func (m *Map) IsLocal() bool { return m.local != nil && !m.guarantee.Linearizable }
+
+// MaxStaleness returns how long before a call of GetOrLoad its value may have been replaced.
+func (m *Map) MaxStaleness() time.Duration {
+	switch {
+	case m.guarantee.Linearizable:
+		return 0
+	case m.guarantee.Bounded:
+		return m.guarantee.Staleness
+	}
+	return math.MaxInt64
+}
+
+// IsEventual reports whether the map's lookups may be arbitrarily stale.
+func (m *Map) IsEventual() bool { return !m.guarantee.Linearizable && !m.guarantee.Bounded }
+
+// isCurrent reports whether the local replica of a replicated map is within the map's MaxStaleness.
+func (m *Map) isCurrent() bool {
+	return !m.guarantee.Bounded || m.Store.Node.Reads.IsCurrent(m.guarantee.Staleness)
+}
+
+// Outage is [node.Node.Outage] for the shard's group.
+func (s *Shard) Outage() uint64 {
+	if s.Part != nil {
+		return s.Part.Outage()
+	}
+	return s.Store.Node.Outage()
+}

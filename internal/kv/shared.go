@@ -1,0 +1,68 @@
+package kv
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+// Shared is the node-local state that all handles of a map share.
+type Shared struct {
+	pending  pendingSet
+	observed atomic.Bool
+}
+
+// An Observer learns which keys this node is about to write or invalidate, whatever the outcome.
+type Observer interface {
+	Forget(name, key string)
+	ForgetAll(name string)
+}
+
+// Observe reports the map's writes to the store's Observer from now on. Maps that are never
+// observed pay nothing for it.
+func (m *Shared) Observe() {
+	if !m.observed.Load() {
+		m.observed.Store(true)
+	}
+}
+
+// sharedOf returns the shared state of the named map.
+func (s *Store) sharedOf(name string) *Shared {
+	m, ok := s.shared.Load(name)
+	if !ok {
+		m, _ = s.shared.LoadOrStore(name, new(Shared))
+	}
+	return m.(*Shared)
+}
+
+// ForgetAll tells the observer that this node is about to remove all entries of the named map.
+func (s *Store) ForgetAll(name string) {
+	if m, ok := s.shared.Load(name); ok && m.(*Shared).observed.Load() {
+		s.Observer.ForgetAll(name)
+	}
+}
+
+// forget tells the observer that this node is about to write or remove keys.
+func (m *Map) forget(keys ...Key) {
+	if m.Shared.observed.Load() {
+		for _, key := range keys {
+			m.Store.Observer.Forget(m.Name, key.Encoded)
+		}
+	}
+}
+
+// Lifetime returns the TTL that an entry written with ttl would get, or 0 if it would not expire.
+func (m *Map) Lifetime(ttl command.TTL) time.Duration {
+	if ttl.Explicit {
+		return time.Duration(ttl.Nanoseconds)
+	}
+	info, _ := m.Store.Node.Table(m.Name).Info()
+	switch declared := time.Duration(info.TTL); {
+	case m.MapTTL != 0 && (declared == 0 || m.MapTTL < declared): // this handle may have yet to declare it
+		return m.MapTTL
+	case info.HasTTL:
+		return declared
+	}
+	return time.Duration(ttl.Nanoseconds)
+}

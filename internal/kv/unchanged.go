@@ -1,0 +1,112 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/lease"
+)
+
+// Track returns the version that this node has applied. In a replicated map, it also makes
+// [Shard.Changes] exact for key until the tracking is stopped. In a partition, a lease does that.
+func (s *Shard) Track(key string) (fsm.Tracking, uint64) {
+	if s.Part != nil {
+		return fsm.Tracking{}, max(s.Table.Key(key).Now, 1) // 0 would be valid in any cluster
+	}
+	tracking, state := s.Table.Track(key)
+	return tracking, state.Now
+}
+
+// Changes returns when keys last changed, according to this node's replica or the partition's leader.
+// The result is empty if the leader does not respond in time.
+func (s *Shard) Changes(ctx context.Context, timeout time.Duration, keys []string) (r lease.Result) {
+	switch {
+	case s.Err != nil:
+	case s.Part == nil:
+		r = lease.Changes(keys, s.Table.Key)
+	case timeout > 0 && s.Outage() == 0:
+		r, _ = s.Claims.Lookup(ctx, time.Now().Add(timeout), keys)
+	}
+	return r
+}
+
+// LatestChanges is [Shard.Changes] for a caller that must see the changes that were acknowledged before
+// the call. It reports false if it cannot make sure of that in time.
+func (m *Map) LatestChanges(ctx context.Context, timeout time.Duration, s *Shard, keys []string) (lease.Result, bool) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var err error
+	switch {
+	case s.Err != nil || timeout <= 0 || s.Outage() != 0:
+		return s.Changes(ctx, 0, keys), false
+	case s.Part == nil:
+		err = m.Store.Node.Reads.Mark(ctx)
+	case !m.IsEventual(): // otherwise the word of a leader that may have been deposed is enough
+		_, err = s.Part.Writes.Mark(ctx)
+	}
+	r := s.Changes(ctx, timeout, keys)
+	return r, err == nil && r.Changed != nil
+}
+
+// Loaded is a loaded value.
+type Loaded struct {
+	Key   string
+	Bytes []byte
+	Old   uint64 // the version of the entry to replace, or 0
+}
+
+// SetIfUnchanged stores the values whose keys have not changed since a version, with as few operations
+// as their size allows. It returns how many it has skipped, and after an error, how many have failed.
+func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since uint64,
+	ttl command.TTL) (skipped, failed int, err error) {
+	for len(values) > 0 {
+		var pairs []byte
+		n, old := 0, uint64(0)
+		for _, v := range values {
+			if n > 0 && len(pairs)+len(v.Key)+len(v.Bytes)+command.OpOverhead > s.Group.MaxOperation() {
+				break
+			}
+			pairs, n, old = command.AppendPair(pairs, v.Key, v.Bytes), n+1, max(old, v.Old)
+		}
+		r, opErr := s.Do(ctx, command.SetManyIfUnchanged, "storing a loaded value", len(pairs),
+			func(dst []byte, timeout uint64) []byte {
+				return append(command.AppendSetManyIfUnchanged(dst, timeout, s.Target, old, since, ttl, n), pairs...)
+			})
+		if values, skipped = values[n:], skipped+int(r.Version); opErr != nil {
+			failed, err = failed+n, opErr
+		}
+	}
+	return skipped, failed, err
+}
+
+// A routed is a value that embeds a [Hit].
+type routed interface{ hit() *Hit }
+
+func (h *Hit) hit() *Hit { return h }
+
+// Split groups keys by shard, in batches that fit into one lease request.
+func Split[T routed](all []T) (batches [][]T) {
+	var sizes []int // of the keys, in bytes
+	for _, item := range all {
+		h, i := item.hit(), len(batches)-1
+		for i >= 0 && batches[i][0].hit().Shard != h.Shard {
+			i--
+		}
+		if i < 0 || len(batches[i]) == lease.MaxKeys || sizes[i] >= lease.MaxBytes {
+			i, batches, sizes = len(batches), append(batches, nil), append(sizes, 0)
+		}
+		batches[i], sizes[i] = append(batches[i], item), sizes[i]+len(h.Key)
+	}
+	return batches
+}
+
+// KeysOf returns the encoded keys of a batch.
+func KeysOf[T routed](batch []T) []string {
+	keys := make([]string, len(batch))
+	for i, item := range batch {
+		keys[i] = item.hit().Key
+	}
+	return keys
+}

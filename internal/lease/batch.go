@@ -1,0 +1,106 @@
+package lease
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+)
+
+// maxBatchDelay is how long a batch waits for the response to the previous one. Without this limit, a
+// request to a distant leader would take up to two round trips.
+const maxBatchDelay = 2 * time.Millisecond
+
+// batcher collects this node's requests to the leader of one group. An idle batcher sends a request
+// immediately; the requests that arrive before its response form the next batch.
+type batcher struct {
+	mu   sync.Mutex
+	last *batch // the newest batch, or nil
+}
+
+type batch struct {
+	// The batcher's mutex guards these fields until the batch is sealed.
+	request     batchRequest
+	keys, bytes int
+	sealed      bool
+
+	done     chan struct{} // closed when the fields below are set; nil if they were set from the start
+	response batchResponse
+	err      error
+}
+
+// submit adds a request about keys to a batch, and returns the batch and the result of add.
+func (c *Client) submit(keys []string, add func(*batchRequest) int) (*batch, int) {
+	if r := c.group.Replica(); r != nil && r.IsLeader() { // there is no message to save
+		b := new(batch)
+		i := add(&b.request)
+		b.request.requestHeader = requestHeader{c.group.Number(), c.seen(r)}
+		b.err = handle(c.claims.ctx, c.claims, c.group.Origin, &b.request, &b.response)
+		if c.group != c.claims.home {
+			c.group.Saw(b.response.Index)
+		}
+		return b, i
+	}
+	size := 0
+	for _, key := range keys {
+		size += len(key)
+	}
+	size += len(c.name) + requestOverhead
+
+	batches := &c.state.batches
+	batches.mu.Lock()
+	defer batches.mu.Unlock()
+	b := batches.last
+	if b == nil || b.sealed || b.keys+len(keys) > MaxKeys || b.bytes+size > MaxBytes {
+		previous, next := b, &batch{done: make(chan struct{})}
+		c.claims.start(func() { c.send(next, previous) })
+		b, batches.last = next, next
+	}
+	b.keys, b.bytes = b.keys+len(keys), b.bytes+size
+	return b, add(&b.request)
+}
+
+// requestOverhead is an upper bound for the encoded size of a request without its keys and its map's name.
+const requestOverhead = 96
+
+func (c *Client) send(b, previous *batch) {
+	defer close(b.done)
+	if previous != nil {
+		_ = c.await(c.claims.ctx, time.Now().Add(maxBatchDelay), previous) // its own callers get the error
+	}
+	c.state.batches.seal(b)
+	b.response, b.err = call(c.claims.ctx, c, loadTTL, methodBatch, b.request)
+	c.state.batches.forget(b)
+}
+
+func (r *batcher) seal(b *batch) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	b.sealed = true
+}
+
+func (r *batcher) forget(b *batch) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.last == b {
+		r.last = nil
+	}
+}
+
+// await waits for the response to a batch.
+func (c *Client) await(ctx context.Context, deadline time.Time, b *batch) error {
+	if b.done == nil {
+		return b.err
+	}
+	timer := time.NewTimer(time.Until(deadline))
+	defer timer.Stop()
+	select {
+	case <-b.done:
+		return b.err
+	case <-timer.C:
+		return errs.ErrTimeout
+	case <-ctx.Done():
+		return errs.WithContext(ctx, errs.ErrTimeout)
+	}
+}

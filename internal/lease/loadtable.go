@@ -1,0 +1,294 @@
+package lease
+
+import (
+	"hash/maphash"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+)
+
+const (
+	// minBackoff is the backoff after the first attempt to refresh an entry, before jitter.
+	minBackoff = time.Second
+	// backoffsPerLease is the ratio of the limits on backoffs, which take about 70 bytes, and leases.
+	backoffsPerLease = 4
+)
+
+// loadTable holds the leases for the loads of one group. It stores hashes, so the size of a key
+// makes no difference. A collision costs a wait, or a second load.
+type loadTable struct {
+	state   *fsm.Machine
+	expired func(expiry int64) bool
+	limit   int
+
+	// mu guards the fields below. It is held while a key's state is read, so that no load can store
+	// its value and release its lease between that read and the decision.
+	mu       sync.Mutex
+	leases   map[uint64]*loadLease
+	backoffs map[uint64]backoff
+	swept    time.Time
+}
+
+// loadLease is the right to load one key.
+type loadLease struct {
+	holders  []holder // the first load, and at most one hedge
+	absent   holder   // the last load, if it found no value; waiters may be between two polls
+	tracking fsm.Tracking
+	released signal
+}
+
+type holder struct {
+	owner
+	since          uint64 // the version of the group when the load started
+	start, expires time.Time
+}
+
+// backoff delays the next attempt to refresh one version of an entry.
+type backoff struct {
+	version       uint64
+	delay         time.Duration // of the last attempt, before jitter
+	next, expires int64         // in Unix nanoseconds, which take a third of the space of a time.Time
+}
+
+func newLoadTable(state *fsm.Machine, expired func(int64) bool, limit int) *loadTable {
+	return &loadTable{state: state, expired: expired, limit: limit,
+		leases: make(map[uint64]*loadLease), backoffs: make(map[uint64]backoff)}
+}
+
+// subject is a key as the leader sees it during one decision.
+type subject struct {
+	*loadLease
+	hash    uint64
+	now     time.Time
+	entry   uint64 // the version of the key's entry, or 0
+	changed uint64 // the version of the key's last change
+	removed uint64 // and of its last removal
+	version uint64 // of the group
+}
+
+// A rule decides on one key. If the status may change, it also returns the holder to wait for.
+type rule func(i int, s subject) (Status, *holder)
+
+// decide applies a rule to each key, and returns when to decide again. If the loads have yet to start,
+// the result has the group's version at the last key, and otherwise that at the first.
+func (t *loadTable) decide(k *keySet, beforeLoad bool, apply rule) (r Result, next wakeup) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	t.sweep(now)
+	r.Statuses = make([]Status, len(k.Keys))
+	for i, key := range k.Keys {
+		s := t.open(k.Map, key, now)
+		if i == 0 || beforeLoad {
+			r.Version = s.version
+		}
+		var h *holder
+		if r.Statuses[i], h = apply(i, s); h != nil && next.signal == nil {
+			next = wakeup{s.released.wait(), h.expires}
+		}
+		if len(t.leases) > t.limit && r.Statuses[i] == Granted { // only this key's lease can be new
+			s.holders, r.Statuses[i] = nil, Denied
+		}
+		t.dropIfUnused(s.hash, s.loadLease, now)
+	}
+	return r, next
+}
+
+// open returns the lease of a key, without the holders that have expired or whose value is stale.
+func (t *loadTable) open(name, key string, now time.Time) subject {
+	s := subject{hash: hashOf(name, key), now: now}
+	var state fsm.KeyState
+	if s.loadLease = t.leases[s.hash]; s.loadLease == nil {
+		s.loadLease = new(loadLease)
+		s.tracking, state = t.state.Track(name, key)
+		t.leases[s.hash] = s.loadLease
+	} else {
+		state = t.state.Key(name, key)
+	}
+	s.changed, s.removed, s.version = state.Changed, state.Removed, state.Now
+	if state.Value != nil && !t.expired(state.Value.Deadline()) {
+		s.entry = state.Value.Version()
+	}
+	s.revoke(func(h holder) bool { return !now.Before(h.expires) || h.since < s.changed })
+	return s
+}
+
+func (t *loadTable) dropIfUnused(hash uint64, l *loadLease, now time.Time) {
+	if !now.Before(l.absent.expires) && !slices.ContainsFunc(l.holders, func(h holder) bool {
+		return now.Before(h.expires)
+	}) {
+		l.tracking.Stop()
+		delete(t.leases, hash)
+	}
+}
+
+// sweep removes the leases of nodes that have died, and the backoffs of entries that nobody reads.
+func (t *loadTable) sweep(now time.Time) {
+	if now.Sub(t.swept) < loadTTL {
+		return
+	}
+	t.swept = now
+	for hash, l := range t.leases {
+		t.dropIfUnused(hash, l, now)
+	}
+	maps.DeleteFunc(t.backoffs, func(_ uint64, b backoff) bool { return b.expires < now.UnixNano() })
+}
+
+// revoke removes the matching holders, and wakes the polls if there were any.
+func (l *loadLease) revoke(match func(holder) bool) {
+	if slices.ContainsFunc(l.holders, match) {
+		l.holders = slices.DeleteFunc(l.holders, match)
+		l.released.notify()
+	}
+}
+
+// find returns the holder that is part of the owner's process, or nil.
+func (l *loadLease) find(o owner) *holder {
+	if i := slices.IndexFunc(l.holders, func(h holder) bool { return h.process == o.process }); i >= 0 {
+		return &l.holders[i]
+	}
+	return nil
+}
+
+func (s subject) grant(to owner) *holder {
+	s.holders, s.absent = append(s.holders, holder{to, s.version, s.now, s.now.Add(loadTTL)}), holder{}
+	return &s.holders[len(s.holders)-1]
+}
+
+// acquire decides on the first request of a load.
+func (t *loadTable) acquire(q *acquire, by owner) Result {
+	refresh := len(q.Old) > 0
+	r, _ := t.decide(&q.keySet, true, func(i int, s subject) (Status, *holder) {
+		if refresh && s.entry != q.Old[i] || !refresh && s.entry != 0 {
+			return Found, nil
+		}
+		s.revoke(func(h holder) bool { return s.now.Sub(h.start) >= q.MaxAge })
+		// A process never waits for itself. It coalesces its own loads, so it has abandoned the previous
+		// one, or the release has been overtaken.
+		if h := s.find(by); h != nil {
+			h.owner, h.expires = by, s.now.Add(loadTTL)
+			return Granted, nil
+		}
+		if len(s.holders) > 0 || refresh && !t.admitRefresh(s, q.MaxBackoff) {
+			return Busy, nil
+		}
+		s.grant(by)
+		return Granted, nil
+	})
+	return r
+}
+
+// admitRefresh reports whether an entry may be refreshed now. It assumes that the attempt will fail,
+// and doubles the backoff, so that a node need not survive to report that.
+func (t *loadTable) admitRefresh(s subject, maxBackoff time.Duration) bool {
+	b, known := t.backoffs[s.hash]
+	if !known && len(t.backoffs) >= backoffsPerLease*t.limit {
+		for hash := range t.backoffs { // evicts a random one
+			delete(t.backoffs, hash)
+			break
+		}
+	}
+	if b.version != s.entry {
+		b = backoff{version: s.entry, delay: minBackoff / 2}
+	} else if s.now.UnixNano() < b.next {
+		return false
+	}
+	const year = 365 * 24 * time.Hour // keeps the sums below from overflowing
+	b.delay = max(min(2*b.delay, maxBackoff, year), 1)
+	b.next = s.now.Add(b.delay - rand.N(b.delay)/2).UnixNano()
+	b.expires = s.now.Add(2*b.delay + time.Minute).UnixNano()
+	t.backoffs[s.hash] = b
+	return true
+}
+
+// await decides on the poll of a node that has waited since cutoff. Such a node waits for no load
+// that has started later, so a key that changes faster than it loads cannot starve it.
+func (t *loadTable) await(q *awaitRequest, by owner, cutoff time.Time) (Result, wakeup) {
+	return t.decide(&q.keySet, true, func(_ int, s subject) (Status, *holder) {
+		switch h := s.find(by); {
+		case s.entry != 0:
+			return Found, nil
+		case h != nil && h.owner == by: // the previous response was lost
+			return Granted, nil
+		case !s.absent.expires.Before(cutoff.Add(loadTTL)) && s.absent.since >= s.changed: // it ended after cutoff
+			return Absent, nil
+		case len(s.holders) == 0:
+			s.grant(by)
+			return Granted, nil
+		case s.holders[0].start.After(cutoff):
+			return Denied, nil
+		case !q.Hedge || h != nil:
+		case len(s.holders) == 1:
+			s.grant(by)
+			return Granted, nil
+		case s.now.Sub(s.holders[1].start) >= q.MaxAge: // both loads may hang
+			s.holders = s.holders[:1]
+			s.grant(by)
+			return Granted, nil
+		}
+		return Busy, &s.holders[0]
+	})
+}
+
+// renew extends the leases of a load. If restore is set, it also grants those that the table lacks,
+// as it does after a leader change. They keep their age, or a load that hangs would block its key anew.
+func (t *loadTable) renew(q *renewRequest, by owner, restore bool) (Result, wakeup) {
+	return t.decide(&q.keySet, false, func(_ int, s subject) (Status, *holder) {
+		h := s.find(by)
+		switch {
+		case s.entry > q.Since && s.removed <= q.Since:
+			return Found, nil
+		case s.changed > q.Since:
+			return Denied, nil
+		case h == nil && restore && len(s.holders) < 2:
+			h = s.grant(by)
+			h.start = s.now.Add(-q.Age)
+		case h == nil || h.owner != by:
+			return Denied, nil
+		}
+		h.expires = s.now.Add(loadTTL)
+		return Granted, h
+	})
+}
+
+// release releases the leases that the owner holds.
+func (t *loadTable) release(q *release, by owner) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	for i, key := range q.Keys {
+		hash := hashOf(q.Map, key)
+		if b, ok := t.backoffs[hash]; ok && t.state.Key(q.Map, key).Changed > b.version {
+			delete(t.backoffs, hash) // the refresh has succeeded
+		}
+		l := t.leases[hash]
+		if l == nil {
+			continue
+		}
+		if h := l.find(by); h != nil && h.owner == by && len(q.Absent) > 0 && q.Absent[i] {
+			l.absent, l.absent.expires = *h, now.Add(loadTTL)
+		}
+		l.revoke(func(h holder) bool { return h.owner == by })
+		t.dropIfUnused(hash, l, now)
+	}
+}
+
+// Changes returns when keys last changed, according to lookup.
+func Changes(keys []string, lookup func(key string) fsm.KeyState) (r Result) {
+	r.Changed, r.Removed = make([]uint64, len(keys)), make([]uint64, len(keys))
+	for i, key := range keys {
+		state := lookup(key)
+		if r.Changed[i], r.Removed[i] = state.Changed, state.Removed; i == 0 {
+			r.Version = state.Now
+		}
+	}
+	return r
+}
+
+var seed = maphash.MakeSeed()
+
+func hashOf(name, key string) uint64 { return maphash.Comparable(seed, [2]string{name, key}) }

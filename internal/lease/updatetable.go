@@ -1,0 +1,104 @@
+package lease
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// updateTable holds the leases for the updates of one group, by the hashes of their keys.
+type updateTable struct {
+	limit int
+
+	mu     sync.Mutex // guards the fields below
+	leases map[uint64]*updateLease
+	swept  time.Time
+}
+
+// updateLease is the right to update one key. It is granted in the order of the requests.
+type updateLease struct {
+	holder  owner
+	expires time.Time
+	queue   []owner
+	changed signal
+}
+
+func newUpdateTable(limit int) *updateTable {
+	return &updateTable{limit: limit, leases: make(map[uint64]*updateLease)}
+}
+
+func (l *updateLease) isHeld() bool   { return time.Now().Before(l.expires) }
+func (l *updateLease) isUnused() bool { return !l.isHeld() && len(l.queue) == 0 }
+
+// await releases the owner's lease if it holds one, and waits for the next.
+func (t *updateTable) await(ctx context.Context, hash uint64, by owner) Status {
+	t.release(hash, by)
+	for {
+		status, next := t.acquire(hash, by)
+		if status != Busy {
+			return status
+		}
+		if !next.await(ctx) {
+			t.release(hash, by)
+			return Busy
+		}
+	}
+}
+
+// acquire grants a lease. If it returns Busy, the owner is queued until it calls release.
+func (t *updateTable) acquire(hash uint64, by owner) (Status, wakeup) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if time.Since(t.swept) > time.Second { // some holders may have died
+		t.swept = time.Now()
+		maps.DeleteFunc(t.leases, func(_ uint64, l *updateLease) bool { return l.isUnused() })
+	}
+	l := t.leases[hash]
+	if l == nil {
+		if len(t.leases) >= t.limit {
+			return Denied, wakeup{}
+		}
+		l = new(updateLease)
+		t.leases[hash] = l
+	}
+	if !slices.Contains(l.queue, by) {
+		l.queue = append(l.queue, by)
+	}
+	if l.isHeld() {
+		return Busy, wakeup{l.changed.wait(), l.expires}
+	}
+	if l.queue[0] != by {
+		return Busy, wakeup{signal: l.changed.wait()}
+	}
+	l.queue = slices.Delete(l.queue, 0, 1)
+	l.holder, l.expires = by, time.Now().Add(updateTTL)
+	l.changed.notify() // the others learn when this lease expires
+	return Granted, wakeup{}
+}
+
+// release releases the owner's lease, or removes the owner from the queue.
+func (t *updateTable) release(hash uint64, by owner) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.leases[hash]
+	if l == nil || l.holder != by && !slices.Contains(l.queue, by) {
+		return
+	}
+	if l.holder == by {
+		l.holder, l.expires = owner{}, time.Time{}
+	}
+	l.queue = slices.DeleteFunc(l.queue, func(o owner) bool { return o == by })
+	if l.changed.notify(); l.isUnused() {
+		delete(t.leases, hash)
+	}
+}
+
+// isWanted reports whether a node holds the lease, or waits for it.
+func (t *updateTable) isWanted(hash uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.leases[hash]
+	return l != nil && !l.isUnused()
+}

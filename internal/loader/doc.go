@@ -1,0 +1,23 @@
+// Package loader implements GetOrLoad and refresh-ahead, on encoded keys and bytes.
+//
+// As in golang.org/x/sync/singleflight, the callers on this node share one call per key. A lease from
+// the leader extends that to the cluster. One goroutine, the fetch, drives all calls that a caller has
+// started, so that GetOrLoadMany can load them together.
+//
+// # The life of a call
+//
+//	miss ──▶ acquiring ──────────▶ loading ──────────▶ storing ──────────▶ done
+//	          │ ▲   │   granted,      │    the function    stored, discarded,  ▲
+//	          └─┘   │   denied, or    │    has returned    or 100 ms later     │
+//	         busy   │   no response   │                                        │
+//	                └─────────────────┴────────────────────────────────────────┘
+//	                            another node has stored a value
+//
+// While it is acquiring, a call waits for at most one load on another node. Halfway to the deadline of
+// any of its callers, it requests a hedge: a second lease, in case that load hangs. While it is loading,
+// it renews its lease, and takes a value that another node stores first. A load continues for a while
+// after its callers have left. The store succeeds only if the key has not changed since the load
+// started.
+//
+// During an outage, a call skips the lease and the store, and its value goes to a node-local LRU.
+package loader

@@ -1,0 +1,280 @@
+package loader
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
+	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/panics"
+)
+
+// maxDetached is the maximum number of loads that continue without a caller.
+const maxDetached = 256
+
+// Group coalesces the loads of all maps on this node. It implements [kv.Observer].
+type Group struct {
+	store      *kv.Store
+	local      *local.Cache
+	lateStores atomic.Int32
+
+	mu                  sync.Mutex            // guards the fields below, and the marked ones of calls and fetches
+	calls               map[local.Key][]*call // oldest first
+	sequence            uint64                // orders arrivals and loads, which may read the same time
+	detached, refreshes int
+}
+
+type state uint8
+
+const (
+	acquiring state = iota
+	loading
+	storing // the result is set
+	done
+)
+
+// A call is the attempt to get the value of one key.
+type call struct {
+	kv.Hit          // the key, its shard, and the entry to replace, which is due or unreadable
+	fetch           *fetch
+	done            chan struct{}
+	cluster, outage uint64        // when the call was created
+	since           atomic.Uint64 // the load reflects all changes up to this version
+	tracking        fsm.Tracking
+	loaded          result // of the load function
+
+	// Guarded by Group.mu.
+	state     state
+	forgotten bool        // this node has since written or invalidated the key
+	sequence  uint64      // when the call last started to read the source or the cache
+	start     node.Moment // of the load
+	result    result
+}
+
+// result is the outcome of a call.
+type result struct {
+	found bool
+	kv.Value
+	original any // what the load function returned, in case Bytes cannot be decoded
+	err      error
+	panic    *panics.Error
+}
+
+// NewGroup returns the group of a store that has been started.
+func NewGroup(s *kv.Store) *Group {
+	g := &Group{store: s, local: local.New(s.Node), calls: make(map[local.Key][]*call)}
+	s.Observer = g
+	return g
+}
+
+// join attaches each waiter to the key's call if accept allows it, and starts one fetch for the others.
+func (g *Group) join(r *request, waiters []*waiter, accept func(*waiter) bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if r.sequence == 0 {
+		r.sequence = g.next()
+	}
+	var own *fetch
+	for _, w := range waiters {
+		k, outage := r.key(w.Key), w.Shard.Outage()
+		if w.cached, w.isCached = g.local.Get(k, r.Schema.ValueType, outage, r.MaxStaleness()); w.isCached {
+			continue
+		}
+		if w.call = g.find(r.loader, k, outage); w.call == nil || !accept(w) {
+			if own == nil {
+				own = r.newFetch()
+			}
+			w.own, w.call = true, g.newCall(own, w.Hit, outage)
+		}
+		f := w.call.fetch
+		g.reattach(f)
+		if f.waiters++; r.hedgeAt.Before(f.hedgeAt) {
+			if f.hedgeAt = r.hedgeAt; f.interrupt != nil && time.Until(f.hedgeAt) < lease.PollInterval {
+				f.interrupt()
+			}
+		}
+	}
+	if own != nil && !g.store.Background.Start(own.run) {
+		g.finishLocked(own.calls, &result{err: r.Wrap(opLoad, errs.ErrClosed)})
+	}
+}
+
+// find returns the newest call that a caller of l may join, or nil.
+func (g *Group) find(l *loader, k local.Key, outage uint64) *call {
+	for _, c := range slices.Backward(g.calls[k]) {
+		abandoned := c.state == done || c.state < storing && c.fetch.ctx.Err() != nil
+		mayHang := c.state == loading && time.Since(c.start.At) >= g.store.Config.Timeout
+		stale := c.forgotten || !c.inCluster() || c.outage != 0 && c.outage != outage
+		if !abandoned && !mayHang && !stale && c.fetch.Schema.ValueType == l.Schema.ValueType {
+			return c
+		}
+	}
+	return nil
+}
+
+func (g *Group) newCall(f *fetch, h kv.Hit, outage uint64) *call {
+	c := &call{Hit: h, fetch: f, done: make(chan struct{}), cluster: h.Shard.Group.Cluster(), outage: outage}
+	g.calls[f.key(h.Key)], f.calls = append(g.calls[f.key(h.Key)], c), append(f.calls, c)
+	return c
+}
+
+func (g *Group) next() uint64 {
+	g.sequence++
+	return g.sequence
+}
+
+// inCluster reports whether versions from the start of the call can be compared with current ones.
+func (c *call) inCluster() bool { return c.cluster == 0 || c.cluster == c.Shard.Group.Cluster() }
+
+// leave detaches waiters from their calls. A load that loses its last caller continues until the
+// cache's timeout after its start, so that a source slower than its callers still fills the cache.
+func (g *Group) leave(waiters []*waiter) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, w := range waiters {
+		if w.isCached {
+			continue
+		}
+		f := w.call.fetch
+		switch f.waiters--; {
+		case f.waiters > 0 || f.refresh:
+		case f.loadStart.IsZero() || g.detached == maxDetached:
+			f.cancel()
+		default:
+			g.detached++
+			f.detached = panics.AfterFunc(g.store.Fail, g.store.Config.Timeout-time.Since(f.loadStart), func() {
+				g.mu.Lock()
+				defer g.mu.Unlock()
+				if g.reattach(f); f.waiters == 0 {
+					f.cancel()
+				}
+			})
+		}
+	}
+}
+
+// reattach undoes the detachment of a load, if any.
+func (g *Group) reattach(f *fetch) {
+	if f.detached != nil {
+		f.detached.Stop()
+		f.detached = nil
+		g.detached--
+	}
+}
+
+// startPoll returns the context of a fetch's next poll, and the time from which it needs a hedge.
+func (g *Group) startPoll(f *fetch) (ctx context.Context, hedgeAt time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	ctx, f.interrupt = context.WithCancel(g.store.Background.Closing)
+	return ctx, f.hedgeAt
+}
+
+func (g *Group) startLookup(calls []*call) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, c := range calls {
+		c.sequence = g.next()
+	}
+}
+
+// startLoad moves calls to loading. It returns false if the fetch has been canceled.
+func (g *Group) startLoad(f *fetch, calls []*call) bool {
+	now := g.store.Node.Now()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if f.ctx.Err() != nil {
+		return false
+	}
+	f.loadStart = now.At
+	for _, c := range calls {
+		c.state, c.sequence, c.start = loading, g.next(), now
+	}
+	return true
+}
+
+// finishLoad moves calls to storing, unless they have taken another node's value. It reports whether
+// any caller is waiting.
+func (g *Group) finishLoad(f *fetch, calls []*call) (awaited bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.reattach(f)
+	if f.loadStart = (time.Time{}); f.waiters == 0 && !f.refresh {
+		f.cancel() // nobody needs the remaining keys
+	}
+	for _, c := range calls {
+		if c.state < storing {
+			c.state, c.result = storing, c.loaded
+		}
+	}
+	return f.waiters > 0
+}
+
+// finish wakes the callers of calls that are not done yet. If r is not nil, it replaces their results.
+func (g *Group) finish(calls []*call, r *result) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.finishLocked(calls, r)
+}
+
+func (g *Group) finishLocked(calls []*call, r *result) {
+	for _, c := range calls {
+		if c.state == done {
+			continue
+		}
+		if c.state = done; r != nil {
+			c.result = *r
+		}
+		if close(c.done); !c.fetch.refresh { // a refresh stays for its cooldown
+			g.remove(c)
+		}
+	}
+}
+
+func (g *Group) remove(c *call) {
+	k := c.fetch.key(c.Key)
+	if g.calls[k] = slices.DeleteFunc(g.calls[k], func(o *call) bool { return o == c }); len(g.calls[k]) == 0 {
+		delete(g.calls, k)
+	}
+}
+
+// wait returns the result of a call. It reports false if ctx is done before there is one.
+func (g *Group) wait(ctx context.Context, c *call) (r result, sequence uint64, ok bool) {
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return c.result, c.sequence, c.state >= storing
+}
+
+// Forget keeps later callers from the key's calls in flight, and from its locally cached value.
+func (g *Group) Forget(name, key string) {
+	k := local.Key{Map: name, Key: key}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.local.Remove(k)
+	for _, c := range g.calls[k] {
+		c.forgotten = true
+	}
+}
+
+// ForgetAll is Forget for all keys of a map.
+func (g *Group) ForgetAll(name string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.local.Clear(name)
+	for k, calls := range g.calls {
+		for _, c := range calls {
+			c.forgotten = c.forgotten || k.Map == name
+		}
+	}
+}

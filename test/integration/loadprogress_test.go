@@ -1,0 +1,403 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// rowSource is a source whose value is the number of the query.
+type rowSource struct {
+	takes   time.Duration
+	queries atomic.Int32
+}
+
+func (s *rowSource) load(ctx context.Context, _ string) (int, error) {
+	n := int(s.queries.Add(1))
+	select {
+	case <-time.After(s.takes):
+		return n, nil
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+}
+
+func (s *rowSource) loadMany(ctx context.Context, keys []string) (map[string]int, error) {
+	n, err := s.load(ctx, "")
+	return valuesFor(keys, n), err
+}
+
+func (s *rowSource) wantQueries(t *testing.T, want int) {
+	t.Helper()
+	if n := int(s.queries.Load()); n != want {
+		t.Errorf("%d queries, want %d", n, want)
+	}
+}
+
+// within returns a context that is done after d.
+func within(d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	context.AfterFunc(ctx, cancel)
+	return ctx
+}
+
+func manyKeys(prefix string, n int) []string {
+	keys := make([]string, n)
+	for i := range keys {
+		keys[i] = fmt.Sprint(prefix, i)
+	}
+	return keys
+}
+
+func valuesFor(keys []string, v int) map[string]int {
+	values := make(map[string]int, len(keys))
+	for _, key := range keys {
+		values[key] = v
+	}
+	return values
+}
+
+// specify runs a test on three nodes for both kinds of maps, which it has opened on all of them.
+func specify(t *testing.T, name string, test func(t *testing.T, s *stage, m [3]mapOf[int]), opts ...imdgo.MapOption) {
+	eachKind(t, name, func(t *testing.T, s *stage) {
+		s.start(t)
+		test(t, s, everywhere(t, s, opts...))
+	})
+}
+
+// at returns the one of three maps that belongs to a node.
+func at(m [3]mapOf[int], n *imdgotest.Node) mapOf[int] { return m[slices.Index(three, n.Name)] }
+
+// wantTook checks that f takes at most limit.
+func wantTook(t *testing.T, limit time.Duration, f func()) {
+	t.Helper()
+	start := time.Now()
+	if f(); time.Since(start) > limit {
+		t.Errorf("took %v, want at most %v", time.Since(start), limit)
+	}
+}
+
+func TestCallerDependsOnlyOnItsOwnSource(t *testing.T) {
+	t.Parallel()
+	specify(t, "a row changes faster than it loads", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		db := rowSource{takes: 300 * time.Millisecond}
+		var callers sync.WaitGroup
+		callers.Go(func() {
+			time.Sleep(30 * time.Millisecond)
+			wantTook(t, 2*db.takes, func() {
+				_, err := m[1].GetOrLoad(ctx, "k", db.load)
+				wantDone(t, "GetOrLoad", true, err, true)
+			})
+		})
+		for range 15 {
+			ok(t, m[0].Delete(ctx, "k"))
+			callers.Go(func() { _, _ = m[0].GetOrLoad(ctx, "k", db.load) })
+			time.Sleep(100 * time.Millisecond)
+		}
+		callers.Wait()
+	})
+	specify(t, "the source of another node hangs", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		hangs, works := rowSource{takes: time.Hour}, rowSource{takes: 5 * time.Millisecond}
+		var callers sync.WaitGroup
+		for range 12 {
+			for i, db := range []*rowSource{&hangs, &works} { // the callers of both nodes get the hedge's value
+				callers.Go(func() {
+					if v, err := m[i].GetOrLoad(within(time.Second), "k", db.load); v != 1 || err != nil {
+						t.Errorf("node %d: got %d, %v", i, v, err)
+					}
+				})
+				time.Sleep(50 * time.Millisecond)
+			}
+		}
+		callers.Wait()
+		works.wantQueries(t, 1)
+	})
+	specify(t, "the default timeout hedges after 5 s", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		go m[0].GetOrLoad(ctx, "k", (&rowSource{takes: time.Hour}).load)
+		settle()
+		start := time.Now()
+		wantLoad(t, m[1], "k", new(rowSource).load, 1)
+		expectResults(t, result(time.Since(start).Round(query)), "5s")
+	})
+	specify(t, "a later caller in a hurry advances the hedge", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		go m[0].GetOrLoad(ctx, "k", (&rowSource{takes: time.Hour}).load)
+		settle()
+		db := rowSource{takes: 10 * time.Millisecond}
+		go m[1].GetOrLoad(ctx, "k", db.load)
+		settle()
+		expectResults(t, result(m[1].GetOrLoad(within(60*time.Millisecond), "k", db.load)), "1 <nil>")
+	})
+	specify(t, "another caller's batch fails", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		load := func(_ context.Context, keys []string) (map[string]int, error) {
+			if time.Sleep(query); slices.Contains(keys, "malformed") {
+				return nil, errors.New("malformed key")
+			}
+			return valuesFor(keys, 1), nil
+		}
+		get := func(keys ...string) func() string {
+			return func() string { return result(m[0].GetOrLoadMany(ctx, keys, load)) }
+		}
+		expectResults(t, staggered(get("tea", "malformed"), get("tea", "milk")),
+			"map[] malformed key; map[milk:1 tea:1] <nil>")
+	})
+}
+
+// The hedge starts at 500 ms, and would end too late for its own callers.
+func TestOneHedgeAmongManyNodes(t *testing.T) {
+	testtier.Standard(t)
+	eachKind(t, "", func(t *testing.T, s *stage) {
+		s.Cluster = imdgotest.NewCluster(t, testtier.Pick(7, 30))
+		db := rowSource{takes: 600 * time.Millisecond}
+		var all []mapOf[int]
+		for _, n := range s.Nodes() {
+			all = append(all, on[int](t, s, n.Name))
+			ok(t, all[len(all)-1].Delete(ctx, "other"))
+		}
+		s.WaitReady()
+		var callers sync.WaitGroup
+		for _, m := range all {
+			callers.Go(func() {
+				wantTook(t, db.takes+query, func() {
+					expectResults(t, result(m.GetOrLoad(within(time.Second), "k", db.load)), "1 <nil>")
+				})
+			})
+		}
+		callers.Wait()
+		db.wantQueries(t, 2)
+	})
+}
+
+func TestLoadOutlastsItsCallers(t *testing.T) {
+	t.Parallel()
+	specify(t, "and fills the cache", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		db := rowSource{takes: 1500 * time.Millisecond}
+		_, err := m[0].GetOrLoad(within(time.Second), "k", db.load)
+		wants(t, err, imdgo.ErrTimeout)
+		time.Sleep(time.Second)
+		expectResults(t, newest(m[1], "k"), "1")
+	})
+	specify(t, "while a later caller waits", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		db := rowSource{takes: 12 * time.Second}
+		_, err := m[0].GetOrLoad(within(time.Second), "k", db.load)
+		wants(t, err, imdgo.ErrTimeout)
+		expectResults(t, result(m[0].GetOrLoad(within(time.Minute), "k", db.load)), "1 <nil>")
+	})
+	specify(t, "at most 256 times", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		db := rowSource{takes: time.Second}
+		for round := range 2 { // the first round must return its slots
+			var callers sync.WaitGroup
+			for _, key := range manyKeys(fmt.Sprint(round, "/"), 300) {
+				callers.Go(func() { _, _ = m[0].GetOrLoad(within(db.takes/2), key, db.load) })
+			}
+			callers.Wait()
+			time.Sleep(db.takes)
+			expectResults(t, result(sumOf(s, "loads_total", "ok")), result(256*(round+1)))
+		}
+	})
+}
+
+// Each load needs the two values before it. A search for cycles among them would take exponential time.
+func TestLoadsMayDependOnEachOther(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := open[int, int](t, alone(t), "fibonacci")
+		var load func(context.Context, int) (int, error)
+		load = func(ctx context.Context, n int) (int, error) {
+			if n < 2 {
+				time.Sleep(query)
+				return n, nil
+			}
+			var terms [2]int
+			var failures [2]error
+			var both sync.WaitGroup
+			for i := range terms {
+				both.Go(func() { terms[i], failures[i] = m.GetOrLoad(ctx, n-1-i, load) })
+			}
+			both.Wait()
+			return terms[0] + terms[1], errors.Join(failures[:]...)
+		}
+		expectResults(t, result(m.GetOrLoad(ctx, 40, load)), "102334155 <nil>")
+	})
+}
+
+func TestRefreshesBackOffAcrossTheCluster(t *testing.T) {
+	testtier.Standard(t)
+	specify(t, "", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		ok(t, m[0].Set(ctx, "k", 0))
+		time.Sleep(8 * time.Second)
+		var mu sync.Mutex
+		var attempts []time.Time
+		for i := range 3 * 4 * 40 { // every node reads four times a second
+			wantLoad(t, m[i%3], "k", func(context.Context, string) (int, error) {
+				mu.Lock()
+				defer mu.Unlock()
+				attempts = append(attempts, time.Now())
+				return 0, errors.New("too many connections")
+			}, 0)
+			time.Sleep(time.Second / 12)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if len(attempts) < 6 {
+			t.Fatalf("%d attempts in 40 s", len(attempts))
+		}
+		for i := 1; i < len(attempts); i++ {
+			backoff := min(time.Second<<(i-1), 8*time.Second)
+			if d := attempts[i].Sub(attempts[i-1]); d < backoff/2 || d > backoff+1500*time.Millisecond {
+				t.Errorf("attempt %d came after %v, want %v with jitter", i+1, d, backoff)
+			}
+		}
+	}, imdgo.TTL(time.Hour), imdgo.RefreshAfter(8*time.Second))
+}
+
+func TestRefreshesOfAWarmUpAreSpread(t *testing.T) {
+	t.Parallel()
+	specify(t, "", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		keys := manyKeys("", 200)
+		ok(t, m[0].SetMany(ctx, valuesFor(keys, 0)))
+		var due atomic.Int32
+		load := func(_ context.Context, keys []string) (map[string]int, error) {
+			due.Add(int32(len(keys)))
+			return valuesFor(keys, 1), nil
+		}
+		for _, step := range []struct {
+			pause    time.Duration
+			from, to int32
+		}{{4490 * time.Millisecond, 0, 0}, {250 * time.Millisecond, 60, 140}, {270 * time.Millisecond, 200, 200}} {
+			time.Sleep(step.pause)
+			for range 5 { // repeated reads must not make more entries due
+				_, err := m[0].GetOrLoadMany(ctx, keys, load)
+				ok(t, err)
+			}
+			if settle(); due.Load() < step.from || due.Load() > step.to {
+				t.Errorf("%d entries have been refreshed, want %d to %d", due.Load(), step.from, step.to)
+			}
+		}
+	}, imdgo.TTL(time.Hour), imdgo.RefreshAfter(5*time.Second))
+}
+
+// A load starts in the younger of two clusters, whose versions are higher. Its node joins the older
+// cluster, in which the key is then deleted.
+func TestNothingIsStoredAcrossAChangeOfCluster(t *testing.T) {
+	testtier.Standard(t)
+	eachKind(t, "", func(t *testing.T, s *stage) {
+		s.start(t)
+		time.Sleep(5 * time.Second)
+		s.Stop("n2")
+		s.Stop("n3")
+		older := on[string](t, s, "n1")
+		ok(t, older.Set(ctx, "cluster", "older"))
+		s.Isolate("n1")
+		s.Start("n2")
+		s.Start("n3")
+		ok(t, s.Node("n2").Cache.WaitReady(ctx))
+		younger, row := on[string](t, s, "n2"), newSource("old")
+		ok(t, younger.Set(ctx, "cluster", "younger"))
+		var caller sync.WaitGroup
+		caller.Go(func() { _, _ = younger.GetOrLoad(within(time.Minute), "k", row.read) })
+		settle()
+		s.Heal()
+		imdgotest.Eventually(t, 30*time.Second, func() error {
+			if e, err := younger.GetEntry(within(query), "cluster"); e.Value != "older" {
+				return fmt.Errorf("n2 reads %q, %v", e.Value, err)
+			}
+			return nil
+		})
+		ok(t, older.Delete(ctx, "k"))
+		close(row.gate)
+		caller.Wait()
+		s.WaitReady()
+		expectResults(t, newest(older, "k"), "nothing")
+	})
+}
+
+func discarded(s *stage) (n uint64) {
+	for _, node := range s.Nodes() {
+		n += node.Cache.Stats().DiscardedLoads
+	}
+	return n
+}
+
+func TestOnlyAChangeOfItsOwnKeyDiscardsALoad(t *testing.T) {
+	testtier.Standard(t)
+	for name, removals := range map[string]struct {
+		sameMap bool
+		opts    []imdgo.MapOption
+	}{
+		"deletions in another map":   {},
+		"deletions in the same map":  {sameMap: true},
+		"expirations in another map": {opts: []imdgo.MapOption{imdgo.TTL(query)}},
+		"evictions in another map":   {opts: []imdgo.MapOption{imdgo.MaxEntries(1000)}},
+	} {
+		specify(t, name, func(t *testing.T, s *stage, m [3]mapOf[int]) {
+			other := m[0]
+			if s.name = "other"; !removals.sameMap {
+				other = on[int](t, s, "n1", removals.opts...)
+			}
+			db := rowSource{takes: 4 * time.Second}
+			keys := manyKeys("report ", 30)
+			var callers sync.WaitGroup
+			for i, key := range keys {
+				callers.Go(func() {
+					_, err := m[i%3].GetOrLoad(ctx, key, db.load)
+					wantDone(t, "GetOrLoad", true, err, true)
+				})
+			}
+			for tick := range 42 { // 5,000 removals a second
+				if batch := manyKeys(fmt.Sprint(tick, "/"), 500); removals.opts == nil {
+					ok(t, other.Delete(ctx, batch...))
+				} else {
+					ok(t, other.SetMany(ctx, valuesFor(batch, 1)))
+				}
+				callers.Go(func() { _, _ = m[tick%3].GetOrLoad(ctx, keys[tick%len(keys)], db.load) })
+				time.Sleep(100 * time.Millisecond)
+			}
+			callers.Wait()
+			_, err := m[1].GetOrLoadMany(ctx, keys, db.loadMany)
+			ok(t, err)
+			db.wantQueries(t, len(keys))
+			expectResults(t, result(discarded(s)), "0")
+		})
+	}
+	specify(t, "one large Delete", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		keys := manyKeys("product ", 1000)
+		_, err := m[0].GetOrLoadMany(ctx, keys, func(_ context.Context, keys []string) (map[string]int, error) {
+			return valuesFor(keys, 7), m[1].Delete(ctx, append(manyKeys("", 20_000), keys[:3]...)...)
+		})
+		ok(t, err)
+		var missing []string
+		_, err = m[0].GetOrLoadMany(ctx, keys, func(_ context.Context, keys []string) (map[string]int, error) {
+			missing = append(missing, keys...)
+			return nil, nil
+		})
+		expectResults(t, result(len(missing), discarded(s), err), "3 3 <nil>")
+	})
+	// The node has not applied the Delete when its store arrives, which therefore collides.
+	specify(t, "a Delete that overtakes the store", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		slowLinks(s.Cluster, 10*time.Millisecond)
+		keys := manyKeys("product ", 20)
+		var deleting sync.WaitGroup
+		_, err := at(m, s.Followers()[0]).GetOrLoadMany(ctx, keys,
+			func(_ context.Context, keys []string) (map[string]int, error) {
+				deleting.Go(func() { _ = at(m, s.Leader()).Delete(ctx, manyKeys("", 20_000)...) })
+				time.Sleep(time.Millisecond)
+				return valuesFor(keys, 7), nil
+			})
+		ok(t, err)
+		deleting.Wait()
+		time.Sleep(time.Second)
+		for _, key := range keys {
+			expectResults(t, newest(m[0], key), "7")
+		}
+	})
+}
