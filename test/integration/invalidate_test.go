@@ -1,0 +1,367 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// eventual returns what a node reads under a key without asking a quorum.
+func eventual(m mapOf[int], key string) string {
+	e, err := m.GetEntry(within(query), key, imdgo.Eventual)
+	if errors.Is(err, imdgo.ErrNotFound) {
+		return "nothing"
+	}
+	return result(e.Value, err)
+}
+
+func pending(n *imdgotest.Node) int { return n.Cache.Stats().PendingInvalidations }
+
+// awaitLeader returns as soon as a node can write again.
+func awaitLeader(t *testing.T, m mapOf[int], key string) {
+	t.Helper()
+	imdgotest.Eventually(t, 30*time.Second, func() error {
+		_, err := m.Expire(within(query), key, time.Hour)
+		return err
+	})
+}
+
+func TestInvalidateRemovesEverywhere(t *testing.T) {
+	t.Parallel()
+	specify(t, "", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		ok(t, m[0].SetMany(ctx, valuesFor([]string{"a", "b", "c"}, 1)))
+		wantTook(t, query/10, func() { ok(t, errors.Join(m[1].Invalidate(ctx, "a", "b", "a"), m[1].Invalidate(ctx))) })
+		expectResults(t, result(pending(s.Node("n2"))), "0",
+			newest(m[2], "a"), "nothing", newest(m[2], "b"), "nothing", newest(m[2], "c"), "1")
+		ok(t, m[1].Set(ctx, "a", 2))
+		expectResults(t, eventual(m[1], "a"), "2 <nil>")
+	})
+}
+
+func TestInvalidationSurvivesAnOutage(t *testing.T) {
+	t.Parallel()
+	canceled, cancel := context.WithCancel(ctx)
+	cancel()
+	for name, c := range map[string]struct {
+		fault    func(s *stage, writer string)
+		deadline time.Duration // 0: the context is canceled
+		wait     time.Duration
+	}{
+		"election": {func(s *stage, _ string) { s.Isolate(s.Leader().Name) }, 250 * time.Millisecond,
+			250 * time.Millisecond},
+		"isolated writer": {func(s *stage, writer string) { s.Isolate(writer) }, time.Hour, time.Second},
+		"no majority": {func(s *stage, _ string) {
+			s.Partition([]string{"n1"}, []string{"n2"}, []string{"n3"})
+			time.Sleep(5 * time.Second)
+		}, time.Hour, 0},
+		"canceled context": {func(*stage, string) {}, 0, 0},
+	} {
+		specify(t, name, func(t *testing.T, s *stage, m [3]mapOf[int]) {
+			node := s.Followers()[0]
+			writer, keys := at(m, node), manyKeys("", 40)
+			ok(t, writer.SetMany(ctx, valuesFor(keys, 1)))
+			c.fault(s, node.Name)
+			caller := canceled
+			if c.deadline > 0 {
+				caller = within(c.deadline)
+			}
+			wantTook(t, c.wait, func() { ok(t, writer.Invalidate(caller, keys...)) })
+			for _, key := range keys {
+				expectResults(t, eventual(writer, key), "nothing")
+			}
+			time.Sleep(2 * time.Second)
+			s.Heal()
+			for _, key := range keys {
+				awaitLeader(t, writer, key)
+			}
+			time.Sleep(time.Second)
+			expectResults(t, result(pending(node)), "0")
+			s.WaitReady()
+			for i, key := range keys {
+				expectResults(t, eventual(m[i%3], key), "nothing")
+			}
+		}, imdgo.TTL(time.Hour))
+	}
+}
+
+func TestEveryReadMissesAPendingKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n := c.Followers()[0]
+		m, other := open[string, int](t, n.Cache, "m"), open[string, any](t, n.Cache, "m")
+		ok(t, m.SetMany(ctx, map[string]int{"k": 1, "kept": 2}))
+		c.Isolate(n.Name)
+		defer c.Heal()
+		ok(t, m.Invalidate(ctx, "k"))
+		var snapshot []string
+		for item, err := range m.Snapshot(ctx) {
+			snapshot = append(snapshot, result(item, err))
+		}
+		expectResults(t, result(m.Get("k")), "0 false", result(other.Get("k")), "<nil> false",
+			result(m.TTL("k")), "0s false", result(m.GetMany("k", "kept")), "map[kept:2]",
+			result(maps.Collect(m.All())), "map[kept:2]", result(snapshot), "[{kept 2} <nil>]",
+			newest(m, "k"), "nothing", result(m.Len()), "2", result(pending(n)), "1")
+	})
+}
+
+func TestEveryReadOfAPartitionMissesAPendingKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := partitioned[int](t, c.Node("n1").Cache, "m")
+		ok(t, m.Set(ctx, "k", 1))
+		slowLinks(c, 20*time.Millisecond)
+		ok(t, m.Invalidate(within(0), "k"))
+		_, getErr := m.Get(ctx, "k")
+		_, ttlErr := m.TTL(ctx, "k")
+		wants(t, getErr, imdgo.ErrNotFound)
+		wants(t, ttlErr, imdgo.ErrNotFound)
+		expectResults(t, result(m.GetMany(ctx, "k")), "map[] <nil>", result(pending(c.Node("n1"))), "1")
+		for item, err := range m.All(ctx) {
+			t.Errorf("All yields %v, %v", item, err)
+		}
+	})
+}
+
+func TestGetOrLoadJoinsNoLoadFromBeforeInvalidate(t *testing.T) {
+	t.Parallel()
+	for name, loading := range map[string]int{"on the same node": 0, "on another node": 1} {
+		specify(t, name, func(t *testing.T, s *stage, m [3]mapOf[int]) {
+			slowLinks(s.Cluster, 5*time.Millisecond)
+			db := rowSource{takes: time.Second}
+			expectResults(t, staggered(func() string { return result(m[loading].GetOrLoad(ctx, "k", db.load)) },
+				func() string {
+					time.Sleep(query)
+					return result(m[0].Invalidate(within(0), "k"), result(m[0].GetOrLoad(ctx, "k", db.load)))
+				}), "1 <nil>; <nil>2 <nil>", newest(m[2], "k"), "2")
+		})
+	}
+}
+
+// The first removal is applied, and another node stores a value. Before the writer learns of either,
+// the source changes again.
+func TestKeyAddedDuringARemovalIsRemovedAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		far := farFollower(c) // 50 ms away
+		writer, other := table[int](t, c, far.Name, "m"), table[int](t, c, c.Leader().Name, "m")
+		ok(t, writer.Invalidate(within(0), "k"))
+		time.Sleep(60 * time.Millisecond)
+		ok(t, other.Set(ctx, "k", 1))
+		ok(t, writer.Invalidate(within(0), "k"))
+		for pending(far) > 0 {
+			expectResults(t, result(writer.Get("k")), "0 false")
+			time.Sleep(5 * time.Millisecond)
+		}
+		expectResults(t, newest(other, "k"), "nothing")
+	})
+}
+
+func TestOverflowClearsTheLargestMap(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "", func(t *testing.T, s *stage) {
+		const budget = 64 << 20
+		s.start(t, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
+		large := everywhere(t, s)
+		s.name = "small"
+		small := everywhere(t, s)
+		node, keys := s.Followers()[0], manyKeys("", budget/64/80)
+		for _, m := range []mapOf[int]{large[0], small[0]} {
+			ok(t, m.SetMany(ctx, map[string]int{"unrelated": 1, "k": 1}))
+		}
+		ok(t, at(large, node).Invalidate(ctx, keys...)) // the bound does not apply to a first attempt
+		expectResults(t, newest(large[0], "unrelated"), "1", result(s.log.count("invalidations_overflowed")), "0")
+
+		s.Isolate(node.Name)
+		time.Sleep(time.Second)
+		ok(t, at(small, node).Invalidate(ctx, "k"))
+		ok(t, at(large, node).Invalidate(ctx, keys...))
+		ok(t, at(large, node).Invalidate(ctx, "k"))
+		expectResults(t, eventual(at(large, node), "unrelated"), "nothing", result(pending(node)), result(len(keys)+2),
+			result(s.log.count("event=invalidations_overflowed map=m")), "1")
+		if used := node.Cache.Stats().DecodedBytes; used > budget/64 {
+			t.Errorf("pending invalidations take %d bytes", used)
+		}
+		s.Heal()
+		s.WaitReady()
+		time.Sleep(time.Second)
+		expectResults(t, newest(large[0], "unrelated"), "nothing", newest(large[0], "k"), "nothing",
+			newest(small[0], "unrelated"), "1", newest(small[0], "k"), "nothing", result(pending(node)), "0")
+		ok(t, at(large, node).Set(ctx, "k", 2))
+		expectResults(t, eventual(at(large, node), "k"), "2 <nil>")
+	})
+}
+
+func TestCloseFlushesInvalidations(t *testing.T) {
+	t.Parallel()
+	specify(t, "once there is a leader", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		node, other := s.Followers()[0], at(m, s.Leader())
+		ok(t, other.Set(ctx, "k", 1))
+		s.Isolate(node.Name)
+		ok(t, at(m, node).Invalidate(ctx, "k"))
+		time.AfterFunc(time.Second, s.Heal)
+		s.Stop(node.Name)
+		expectResults(t, newest(other, "k"), "nothing")
+		wants(t, at(m, node).Invalidate(ctx, "k"), imdgo.ErrClosed)
+	})
+	specify(t, "or reports their number", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		node := s.Followers()[0]
+		s.Isolate(node.Name)
+		defer s.Heal()
+		ok(t, at(m, node).Invalidate(ctx, "a", "b", "c"))
+		start := time.Now()
+		err := node.Cache.Close()
+		wants(t, err, imdgo.ErrTimeout)
+		if took := time.Since(start); took < 10*time.Second || !strings.Contains(err.Error(), "3 invalidations are lost") {
+			t.Errorf("after %v: %v", took, err)
+		}
+		s.Kill(node.Name)
+	})
+}
+
+func TestDeadPartitionDelaysOnlyItsOwnKeys(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5)
+		n, keys := c.Leader(), manyKeys("", 200)
+		m := partitioned[int](t, n.Cache, "m")
+		ok(t, m.SetMany(ctx, valuesFor(keys, 1)))
+		c.WaitReady()
+		time.Sleep(2 * time.Second)
+		all := n.Cache.Cluster().Partitions()
+		dead := all[slices.IndexFunc(all, func(p monitor.Partition) bool {
+			return !slices.Contains(p.Replicas, n.Cache.Stats().NodeID)
+		})]
+		for _, node := range c.Nodes() {
+			if slices.Contains(dead.Replicas, node.Cache.Stats().NodeID) {
+				c.Isolate(node.Name)
+			}
+		}
+		ok(t, m.Invalidate(ctx, keys...))
+		if left := pending(n); left == 0 || left == len(keys) {
+			t.Errorf("%d of %d invalidations are pending", left, len(keys))
+		}
+		c.Heal()
+		eventually(t, "nothing is pending", func() bool { return pending(n) == 0 })
+		expectResults(t, result(m.GetMany(ctx, keys...)), "map[] <nil>")
+	})
+}
+
+func TestInvalidateRejectsWhatDeleteRejects(t *testing.T) {
+	t.Parallel()
+	specify(t, "", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		ok(t, m[0].Set(ctx, "k", 1))
+		wants(t, m[0].Invalidate(ctx, "k", strings.Repeat("k", 65<<10)), imdgo.ErrTooLarge)
+		wants(t, m[0].Invalidate(ctx, append(manyKeys("", 25_000), "k")...), imdgo.ErrTooLarge)
+		if !s.partitioned {
+			wants(t, m[0].Invalidate(ctx, append(manyKeys(strings.Repeat("k", 60<<10), 300), "k")...), imdgo.ErrTooLarge)
+		}
+		expectResults(t, result(pending(s.Node("n1"))), "0", eventual(m[0], "k"), "1 <nil>")
+
+		// The map is opened before it exists with another type.
+		s.name = "of another type"
+		early := on[int](t, s, "n2")
+		s.partitioned = !s.partitioned
+		ok(t, on[int](t, s, "n1").Set(ctx, "k", 1))
+		settle()
+		wants(t, early.Invalidate(ctx, "k"), imdgo.ErrMapMismatch)
+		expectResults(t, result(pending(s.Node("n2"))), "0")
+	})
+}
+
+// The node learns of the mismatch only from the leader, so no retry could succeed.
+func TestInvalidationOfAnotherTypeIsDroppedAndLogged(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "", func(t *testing.T, s *stage) {
+		s.start(t)
+		node := s.Followers()[0]
+		s.Isolate(node.Name)
+		ok(t, open[int, int](t, s.Leader().Cache, s.name).Set(ctx, 1, 1))
+		ok(t, on[int](t, s, node.Name).Invalidate(ctx, "k"))
+		s.Heal()
+		eventually(t, "nothing is pending", func() bool { return pending(node) == 0 })
+		settle()
+		expectResults(t, result(s.log.count("event=invalidations_dropped")), "1")
+	})
+}
+
+func TestOperatorsSeePendingInvalidations(t *testing.T) {
+	t.Parallel()
+	specify(t, "", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		node := s.Followers()[0]
+		s.Isolate(node.Name)
+		ok(t, at(m, node).Invalidate(ctx, "a", "b"))
+		state := func() string {
+			all := node.Cache.Cluster().Metrics()
+			i := slices.IndexFunc(all, func(m monitor.Metric) bool { return m.Name == "imdgo_pending_invalidations" })
+			return result(all[i].Samples[0].Value, len(problemsNamed(node.Cache, "invalidations_pending")))
+		}
+		time.Sleep(8 * time.Second)
+		expectResults(t, state(), "2 0")
+		ok(t, at(m, node).Invalidate(ctx, "a")) // it must not restart the age
+		time.Sleep(2 * time.Second)
+		expectResults(t, state(), "2 1")
+		s.Heal()
+		eventually(t, "the problem is gone", func() bool { return state() == "0 0" })
+	})
+}
+
+// Writers change rows and invalidate them, while readers load them and the network fails.
+func TestInvalidateUnderConcurrency(t *testing.T) {
+	t.Parallel()
+	specify(t, "", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		var mu sync.Mutex // guards rows
+		rows := make(map[string]int)
+		row := func(key string, change int) int {
+			mu.Lock()
+			defer mu.Unlock()
+			rows[key] += change
+			return rows[key]
+		}
+		load := func(_ context.Context, key string) (int, error) {
+			defer time.Sleep(30 * time.Millisecond)
+			return row(key, 0), nil
+		}
+		var clients sync.WaitGroup
+		for i := range 6 {
+			clients.Go(func() {
+				for n, end := 0, time.Now().Add(4*time.Second); time.Now().Before(end); n++ {
+					key, least := fmt.Sprint((n+i)%3), 0
+					if n%4 == 0 {
+						least = row(key, 1)
+						wantDone(t, "Invalidate", true, m[i%3].Invalidate(within(time.Duration(i)*query), key), true)
+					}
+					if v, err := m[i%3].GetOrLoad(ctx, key, load); v < least || err != nil {
+						t.Errorf("got %d, %v after invalidating version %d", v, err, least)
+					}
+					time.Sleep(20 * time.Millisecond)
+				}
+			})
+		}
+		time.Sleep(time.Second / 2)
+		s.Isolate(s.Leader().Name)
+		time.Sleep(2 * time.Second)
+		s.Heal()
+		clients.Wait()
+		s.WaitReady()
+		time.Sleep(time.Second)
+		for i := range 9 {
+			wantLoad(t, m[i/3], fmt.Sprint(i%3), load, row(fmt.Sprint(i%3), 0))
+		}
+	})
+}

@@ -1,0 +1,154 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// isolate cuts a follower off, and returns it once it has noticed.
+func isolate(s *stage) *imdgotest.Node {
+	n := s.Followers()[0]
+	s.Isolate(n.Name)
+	time.Sleep(time.Second)
+	return n
+}
+
+func TestSurvivorOfTwoNodesIsALocalCache(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "", func(t *testing.T, s *stage) {
+		s.Cluster = imdgotest.NewCluster(t, 2)
+		survivor := s.Followers()[0].Name
+		m, db, keys := on[int](t, s, survivor), new(rowSource), manyKeys("", 20)
+		ok(t, m.Delete(ctx, "other"))
+		s.Kill(s.Leader().Name)
+		time.Sleep(time.Second)
+		s.name = "first used during the outage"
+		for _, m := range []mapOf[int]{m, on[int](t, s, survivor)} {
+			db.queries.Store(0)
+			for range 11 {
+				wantTook(t, 0, func() {
+					for _, key := range keys[1:] {
+						_, err := m.GetOrLoad(ctx, key, db.load)
+						ok(t, err)
+					}
+					_, err := m.GetOrLoadMany(ctx, keys, db.loadMany)
+					ok(t, err)
+				})
+				time.Sleep(time.Second)
+			}
+			db.wantQueries(t, 2*len(keys)) // once in 10 s
+		}
+	})
+}
+
+func TestLocalValueExpires(t *testing.T) {
+	t.Parallel()
+	const ttl = 2 * time.Second
+	for name, c := range map[string]struct {
+		ofMap  []imdgo.MapOption
+		ofCall []imdgo.WriteOption
+	}{
+		"with the TTL of the map":  {ofMap: []imdgo.MapOption{imdgo.TTL(ttl)}},
+		"with the TTL of the call": {[]imdgo.MapOption{imdgo.TTL(time.Hour)}, []imdgo.WriteOption{imdgo.TTL(ttl)}},
+		"with MaxStaleness":        {ofMap: []imdgo.MapOption{imdgo.TTL(time.Hour), imdgo.MaxStaleness(ttl)}},
+	} {
+		specify(t, name, func(t *testing.T, s *stage, all [3]mapOf[int]) {
+			m, db := at(all, isolate(s)), rowSource{takes: time.Second} // the age counts from the start of the load
+			defer s.Heal()
+			get := func() string { return result(m.GetOrLoad(ctx, "k", db.load, c.ofCall...)) }
+			expectResults(t, get(), "1 <nil>")
+			time.Sleep(ttl - db.takes - time.Millisecond)
+			expectResults(t, get(), "1 <nil>")
+			time.Sleep(time.Millisecond)
+			expectResults(t, get(), "2 <nil>")
+		}, c.ofMap...)
+	}
+}
+
+func TestEveryWriteEvictsTheLocalValue(t *testing.T) {
+	t.Parallel()
+	specify(t, "", func(t *testing.T, s *stage, all [3]mapOf[int]) {
+		node := isolate(s)
+		defer s.Heal()
+		m, other := at(all, node), on[int](t, s, node.Name)
+		time.Sleep(4 * time.Second)
+		keep := func(old int, _ bool) (int, error) { return old, nil }
+		for name, write := range map[string]func(ctx context.Context, key string){
+			"Set":             func(ctx context.Context, key string) { _ = other.Set(ctx, key, 0) },
+			"SetMany":         func(ctx context.Context, key string) { _ = other.SetMany(ctx, map[string]int{key: 0}) },
+			"SetIfAbsent":     func(ctx context.Context, key string) { _, _, _ = other.SetIfAbsent(ctx, key, 0) },
+			"Update":          func(ctx context.Context, key string) { _, _ = other.Update(ctx, key, keep) },
+			"Increment":       func(ctx context.Context, key string) { _, _ = other.Increment(ctx, key, 1) },
+			"Expire":          func(ctx context.Context, key string) { _, _ = other.Expire(ctx, key, 1) },
+			"Delete":          func(ctx context.Context, key string) { _ = other.Delete(ctx, key) },
+			"DeleteIfVersion": func(ctx context.Context, key string) { _, _ = other.DeleteIfVersion(ctx, key, 1) },
+			"Invalidate":      func(ctx context.Context, key string) { _ = other.Invalidate(ctx, key) },
+			"Clear":           func(ctx context.Context, _ string) { _ = other.Clear(ctx) },
+			"Drop":            func(ctx context.Context, _ string) { _ = node.Cache.Cluster().Drop(ctx, s.name) },
+		} {
+			db := rowSource{takes: query}
+			get := func() string { return result(m.GetOrLoad(ctx, name, db.load)) }
+			change := func() string { write(within(time.Millisecond), name); return name }
+			// The second load is in flight during the write, and must not add its value.
+			expectResults(t, get(), "1 <nil>", get(), "1 <nil>", change(), name,
+				staggered(get, change), "2 <nil>; "+name, get(), "3 <nil>", get(), "3 <nil>")
+		}
+		if e, err := m.GetEntry(within(query), "Set"); err == nil {
+			t.Errorf("GetEntry finds the local value %d", e.Value)
+		}
+	})
+}
+
+func TestLocalValuesEndWithTheOutage(t *testing.T) {
+	testtier.Standard(t)
+	specify(t, "", func(t *testing.T, s *stage, all [3]mapOf[int]) {
+		node, db, gate := isolate(s), new(rowSource), make(chan struct{})
+		m := at(all, node)
+		wantLoad(t, m, "cached", db.load, 1)
+		var caller sync.WaitGroup
+		caller.Go(func() {
+			wantLoad(t, m, "in flight", func(context.Context, string) (int, error) { <-gate; return 0, nil }, 0)
+		})
+		settle()
+		s.Heal()
+		awaitLeader(t, m, "cached")
+		awaitLeader(t, m, "in flight")
+		s.Isolate(node.Name) // no GetOrLoad has seen the leader
+		defer s.Heal()
+		time.Sleep(time.Second)
+		close(gate)
+		caller.Wait()
+		wantLoad(t, m, "cached", db.load, 2)
+		wantLoad(t, m, "in flight", db.load, 3)
+	})
+}
+
+func TestLocalValuesStayWithinTheBudget(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "", func(t *testing.T, s *stage) {
+		const budget = 16 << 20
+		s.start(t, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
+		node := isolate(s)
+		defer s.Heal()
+		m, value := on[string](t, s, node.Name), strings.Repeat("v", 10_000)
+		load := func(context.Context, string) (string, error) { return value, nil }
+		fail := func(context.Context, string) (string, error) { return "", errors.New("not cached") }
+		for _, key := range manyKeys("", budget/len(value)) {
+			wantLoad(t, m, key, load, value)
+			wantLoad(t, m, "0", fail, value) // recently used
+		}
+		if used := node.Cache.Stats().DecodedBytes; used < budget/10 || used > budget/5 {
+			t.Errorf("local values take %d of %d bytes", used, budget)
+		}
+		time.Sleep(10*time.Second + query)
+		expectResults(t, result(node.Cache.Stats().DecodedBytes), "0")
+	})
+}

@@ -1,0 +1,190 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+func TestMaxStalenessOfAMapBoundsEveryLookup(t *testing.T) {
+	t.Parallel()
+	const bound = 2 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n := c.Followers()[0]
+		m, unbounded := open[string, int](t, n.Cache, "m", imdgo.MaxStaleness(bound)), table[int](t, c, n.Name, "m")
+		ok(t, m.Set(ctx, "k", 7))
+		for range 50 {
+			time.Sleep(query)
+			expectResults(t, result(m.Get("k")), "7 true")
+		}
+		c.Isolate(n.Name)
+		time.Sleep(bound + time.Nanosecond)
+		wantTook(t, 0, func() {
+			expectResults(t, result(m.Get("k")), "0 false", result(m.GetMany("k")), "map[]",
+				result(m.TTL("k")), "0s false", result(m.GetOrLoad(ctx, "k", new(rowSource).load)), "1 <nil>",
+				result(maps.Collect(m.All()), m.Len()), "map[k:7] 1", eventual(m, "k"), "7 <nil>",
+				result(unbounded.Get("k")), "7 true")
+		})
+		_, err := m.GetEntry(within(query), "k")
+		wants(t, err, imdgo.ErrStale)
+		c.Heal()
+		eventually(t, "Get hits again", func() bool { _, found := m.Get("k"); return found })
+	})
+}
+
+func TestMaxStalenessOfAPartitionedMapBoundsEveryLookup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n, keys := c.Followers()[0], manyKeys("", 8) // the node holds replicas of some
+		m := partitioned[int](t, n.Cache, "m", imdgo.MaxStaleness(time.Second))
+		ok(t, m.SetMany(ctx, valuesFor(keys, 7)))
+		expectResults(t, result(m.GetMany(ctx, keys...)), result(valuesFor(keys, 7), nil))
+		c.Isolate(n.Name)
+		defer c.Heal()
+		time.Sleep(time.Second)
+		for _, key := range keys {
+			_, getErr := m.Get(within(query), key)
+			_, manyErr := m.GetMany(within(query), key)
+			_, ttlErr := m.TTL(within(query), key)
+			for _, err := range []error{getErr, manyErr, ttlErr} {
+				wants(t, err, imdgo.ErrStale)
+			}
+			wantTook(t, 0, func() { wantLoad(t, m, key, new(rowSource).load, 1) })
+		}
+	})
+}
+
+// Responses take 400 ms. A lease that counted from the response would outlast the bound by that much.
+func TestReadLeaseCountsFromTheRequest(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const bound, delay = 2 * time.Second, 200 * time.Millisecond
+		c := imdgotest.NewCluster(t, 3)
+		n, leader := c.Followers()[0], c.Leader()
+		m := open[string, int](t, n.Cache, "m", imdgo.MaxStaleness(bound))
+		ok(t, m.Set(ctx, "k", 1))
+		c.Delay(n.Name, leader.Name, delay)
+		time.Sleep(3 * time.Second)
+		c.Isolate(n.Name)
+		defer c.Heal()
+		time.Sleep(bound - 2*delay + time.Nanosecond) // the last response was requested a round trip ago, or earlier
+		expectResults(t, result(m.Get("k")), "0 false")
+	})
+}
+
+func TestReadLeaseOutlastsAnElection(t *testing.T) {
+	testtier.Standard(t)
+	for phase := range testtier.Pick(3, 15) {
+		t.Run(fmt.Sprint(phase), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				var all []*imdgo.Map[string, int]
+				for _, n := range c.Followers() {
+					all = append(all, open[string, int](t, n.Cache, "m", imdgo.MaxStaleness(3*time.Second)))
+					ok(t, all[len(all)-1].Set(ctx, "k", 1))
+				}
+				leader := c.Leader().Name
+				time.Sleep(time.Duration(749-50*phase) * time.Millisecond) // the lease is renewed every 750 ms
+				c.Isolate(leader)
+				defer c.Heal()
+				for start := time.Now(); time.Since(start) < 4*time.Second; time.Sleep(10 * time.Millisecond) {
+					for _, m := range all {
+						if _, found := m.Get("k"); !found {
+							t.Fatalf("a miss %v after the leader was cut off", time.Since(start))
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestBoundedMapReadsItsOwnFirstWrite(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		time.Sleep(5 * time.Second)
+		for _, n := range c.Nodes() {
+			m := open[string, string](t, n.Cache, "m", imdgo.MaxStaleness(time.Second))
+			ok(t, m.Set(ctx, "k", n.Name))
+			expectResults(t, result(m.Get("k")), n.Name+"true")
+		}
+	})
+}
+
+func TestMaxStalenessOfAMapIsAtLeastASecond(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := alone(t)
+		_, replicatedErr := imdgo.OpenMap[string, int](c, "m", imdgo.MaxStaleness(time.Second-1))
+		_, partitionedErr := imdgo.OpenPartitionedMap[string, int](c, "p", imdgo.MaxStaleness(0))
+		wants(t, replicatedErr, imdgo.ErrInvalid)
+		wants(t, partitionedErr, imdgo.ErrInvalid)
+		if _, err := open[string, int](t, c, "m").GetEntry(ctx, "k", imdgo.MaxStaleness(0)); !errors.Is(err, imdgo.ErrNotFound) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestIsolatedNodeJoinsNoLoadBeyondTheBound(t *testing.T) {
+	t.Parallel()
+	specify(t, "", func(t *testing.T, s *stage, all [3]mapOf[int]) {
+		m, db := at(all, isolate(s)), rowSource{takes: 3 * time.Second}
+		defer s.Heal()
+		after := func(d time.Duration) func() string {
+			return func() string { time.Sleep(d); return result(m.GetOrLoad(ctx, "k", db.load)) }
+		}
+		expectResults(t, staggered(after(0), after(1900*time.Millisecond), after(2*time.Second)),
+			"1 <nil>; 1 <nil>; 2 <nil>")
+	}, imdgo.MaxStaleness(2*time.Second))
+}
+
+func TestGetOrLoadOfALinearizableMap(t *testing.T) {
+	t.Parallel()
+	specify(t, "sees every write", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		leader, follower := s.Leader(), s.Followers()[0]
+		s.Delay(leader.Name, follower.Name, 10*time.Millisecond)
+		for i, key := range manyKeys("", 8) {
+			for v := range 2 {
+				ok(t, at(m, leader).Set(ctx, key, i+v))
+				wantLoad(t, at(m, follower), key, loads(-1), i+v)
+			}
+		}
+	}, imdgo.Linearizable)
+	specify(t, "shares a load that it has confirmed", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		db := rowSource{takes: time.Second}
+		get := func() string { return result(m[0].GetOrLoad(ctx, "k", db.load)) }
+		expectResults(t, staggered(get, get, get), "1 <nil>; 1 <nil>; 1 <nil>")
+	}, imdgo.Linearizable)
+	specify(t, "loads after 100 ms without a response", func(t *testing.T, s *stage, all [3]mapOf[int]) {
+		node := s.Followers()[0]
+		m, db := at(all, node), new(rowSource)
+		ok(t, m.Set(ctx, "k", 0))
+		s.Isolate(node.Name)
+		defer s.Heal()
+		for want := 1; want < 10; want++ { // it caches nothing locally either
+			start := time.Now()
+			wantLoad(t, m, "k", func(ctx context.Context, key string) (int, error) {
+				if waited := time.Since(start); waited > 100*time.Millisecond {
+					t.Errorf("the load started after %v", waited)
+				}
+				return db.load(ctx, key)
+			}, want)
+			time.Sleep(query)
+		}
+		if local, isLocal := m.(*imdgo.Map[string, int]); isLocal {
+			expectResults(t, result(local.Get("k")), "0 true")
+		}
+	}, imdgo.Linearizable)
+}
