@@ -2,6 +2,7 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"runtime"
@@ -320,4 +321,28 @@ func BenchmarkGet(b *testing.B) {
 			})
 		})
 	}
+}
+
+// BenchmarkLookups compares the hits of other lookups with those of Get, in alternating rounds.
+func BenchmarkLookups(b *testing.B) {
+	c, results := alone(b), make(roundResults)
+	m := open[int, record](b, c, "m", imdgo.TTL(time.Hour))
+	bounded := open[int, record](b, c, "m", imdgo.MaxStaleness(time.Second))
+	for i := range 512 {
+		ok(b, m.Set(ctx, i, record{Owner: "Ada"}))
+	}
+	took := func(lookup func(key int)) float64 {
+		start := time.Now()
+		for i := range 1 << 21 {
+			lookup(i % 512)
+		}
+		return time.Since(start).Seconds()
+	}
+	load := func(context.Context, int) (record, error) { return record{}, errors.New("a miss") }
+	for b.Loop() {
+		get := took(func(key int) { m.Get(key) })
+		results.add("MaxStaleness:Get", took(func(key int) { bounded.Get(key) })/get)
+		results.add("GetOrLoad:Get", took(func(key int) { _, _ = m.GetOrLoad(ctx, key, load) })/get)
+	}
+	results.report(b)
 }

@@ -163,6 +163,10 @@ func (c *caller) call(ctx context.Context, op system.Op) error {
 			c.keys[i] = Key((first + uint64(i)) % c.spec.Keys)
 		}
 		return c.node.SetMany(ctx, c.index, c.keys, Value, 0)
+	case system.OpMiss:
+		if loader, ok := c.node.(system.Loader); ok { // not c.dice, which repeats its keys in every run
+			return c.found(loader.GetOrLoad(ctx, Key(rand.Uint64()), Value))
+		}
 	case system.OpGet:
 		return c.found(c.node.Get(ctx, c.index, c.key()))
 	case system.OpRead:

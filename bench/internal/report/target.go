@@ -33,6 +33,10 @@ var targets = []target{
 	{"", "that of Redis SET + WAIT 1", timesAtMost("set/follower/1", P50, ours, "redis-wait", 1)},
 	{"processor time of a partitioned write on the leader, 512 callers", "1.8 times that of a replicated one",
 		timesAtMost("set/leader/512", CPUPerOp, "imdgo-partitioned", ours, 1.8)},
+	{"processor time of a miss on the leader, 128 callers", "5 times that of a write",
+		costsAtMost("miss/leader/128", "set/leader/128", 5)},
+	{"processor time of a miss on another instance, 128 callers", "5 times that of a write",
+		costsAtMost("miss/follower/128", "set/follower/128", 5)},
 	{"linearizable reads, follower, 512 callers", "3.5 times etcd", times("read/follower/512", "etcd", 3.5)},
 	{"a lone linearizable reader on the leader, p50", "100 µs", atMost("read/leader/1", P50, 100e3)},
 	{"lag behind an idle leader, p50", "0.3 ms", atMost("lag", P50, 300e3)},
@@ -65,6 +69,16 @@ func timesAtMost(name string, m Metric, who, other string, factor float64) func(
 		a, ok := r.Of(name, who, m)
 		b, okOther := r.Of(name, other, m)
 		return fmt.Sprintf("%.2f times (%s to %s)", a/b, m.Words(a), m.Words(b)), a/b <= factor, ok && okOther
+	}
+}
+
+// costsAtMost compares imdgo's processor time per operation in two cases.
+func costsAtMost(name, of string, factor float64) func(*Report) (string, bool, bool) {
+	return func(r *Report) (string, bool, bool) {
+		a, ok := r.Of(name, ours, CPUPerOp)
+		b, okOther := r.Of(of, ours, CPUPerOp)
+		words := fmt.Sprintf("%.2f times (%s to %s)", a/b, CPUPerOp.Words(a), CPUPerOp.Words(b))
+		return words, a/b <= factor, ok && okOther
 	}
 }
 

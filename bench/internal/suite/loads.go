@@ -47,6 +47,7 @@ var loadTitles = []struct {
 	{system.OpSet, "writes"},
 	{system.OpSetTTL, "writes with a TTL"},
 	{system.OpSetMany, "writes, a hundred at a time"},
+	{system.OpMiss, "misses of GetOrLoad"},
 	{system.OpGet, "local reads"},
 	{system.OpRead, "linearizable reads"},
 	{system.OpMixed, "nine local reads to a write"},
@@ -59,7 +60,10 @@ func (r *Run) loads() (parts []part) {
 		if len(cases) == 0 {
 			continue
 		}
-		can := func(s system.System, _ int) bool { _, not := s.Unsupported[l.op]; return !not }
+		can := func(s system.System, _ int) bool {
+			_, not := s.Unsupported[l.op]
+			return !not && (l.op != system.OpMiss || s.Loads)
+		}
 		parts = append(parts, part{string(l.op), l.title, r.options.Rounds,
 			r.eachSystem(work{name: string(l.op), can: can, do: func(ctx context.Context, c *cluster, round int) error {
 				return r.loadAll(ctx, c, cases, round)

@@ -13,8 +13,8 @@ import (
 
 var imdgoSystem = System{
 	Name: "imdgo", Title: "imdgo", Ports: 1, Open: openImdgo, Module: "github.com/inelpandzic/imdgo", Missing: present,
-	Takeover: 4 * time.Second,
-	Told:     "in memory; a Set returns when a majority has it and the node it was called on has applied it",
+	Takeover: 4 * time.Second, Loads: true,
+	Told: "in memory; a Set returns when a majority has it and the node it was called on has applied it",
 }
 
 type imdgoNode struct {
@@ -73,6 +73,10 @@ func (n *imdgoNode) SetMany(ctx context.Context, _ int, keys []string, value []b
 func (n *imdgoNode) Get(_ context.Context, _ int, key string) ([]byte, error) {
 	value, _ := n.entries.Get(key)
 	return value, nil
+}
+
+func (n *imdgoNode) GetOrLoad(ctx context.Context, key string, value []byte) ([]byte, error) {
+	return n.entries.GetOrLoad(ctx, key, func(context.Context, string) ([]byte, error) { return value, nil })
 }
 
 func (n *imdgoNode) Read(ctx context.Context, _ int, key string) ([]byte, error) {

@@ -11,7 +11,7 @@ import (
 var imdgoPartitionedSystem = System{
 	Name: "imdgo-partitioned", Title: "imdgo, partitioned map", Ports: 1, Open: openImdgoPartitioned,
 	Module: "github.com/inelpandzic/imdgo", Missing: present,
-	Partitioned: true, Takeover: 4 * time.Second,
+	Partitioned: true, Takeover: 4 * time.Second, Loads: true,
 	Told: "as imdgo, with a partitioned map: 8 partitions of two copies; a Set returns when both copies have it; a " +
 		"read asks another node for a third of the keys; the time of a fail-over is that of the longest write",
 }
@@ -60,6 +60,10 @@ func (n *partitionedNode) Get(ctx context.Context, _ int, key string) ([]byte, e
 		return nil, nil
 	}
 	return value, err
+}
+
+func (n *partitionedNode) GetOrLoad(ctx context.Context, key string, value []byte) ([]byte, error) {
+	return n.entries.GetOrLoad(ctx, key, func(context.Context, string) ([]byte, error) { return value, nil })
 }
 
 func (n *partitionedNode) Read(ctx context.Context, _ int, key string) ([]byte, error) {

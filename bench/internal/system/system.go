@@ -37,6 +37,12 @@ type Node interface {
 	Close() error
 }
 
+// Loader is a [Node] that loads missing values.
+type Loader interface {
+	// GetOrLoad returns the value under key, and stores value if there is none.
+	GetOrLoad(ctx context.Context, key string, value []byte) ([]byte, error)
+}
+
 // ErrNotOffered is returned for what a system does not have.
 var ErrNotOffered = errors.New("not offered")
 
@@ -68,6 +74,8 @@ type System struct {
 	Takeover time.Duration
 	// Beside says whether a node starts processes of its own, which it has to end.
 	Beside bool
+	// Loads reports whether its nodes implement [Loader].
+	Loads bool
 	// Partitioned systems divide the entries among the nodes.
 	Partitioned bool
 	// Local systems form no cluster. Only a single instance of the HTTP service uses them.
@@ -86,6 +94,7 @@ const (
 	OpSet     Op = "set"     // a write without a deadline
 	OpSetTTL  Op = "set-ttl" // a write with one
 	OpSetMany Op = "set-100" // a hundred entries at once
+	OpMiss    Op = "miss"    // a GetOrLoad of a new key, whose source takes no time
 	OpGet     Op = "get"     // a local read
 	OpRead    Op = "read"    // a linearizable read
 	OpMixed   Op = "mixed"   // nine local reads to a write
