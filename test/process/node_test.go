@@ -34,6 +34,7 @@ type Settings struct {
 type Node struct {
 	cache    *imdgo.Cache
 	counters *imdgo.PartitionedMap[string, int]
+	shop     *shop
 }
 
 // Entry is an entry of the default map. TTL 0 means no deadline.
