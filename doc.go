@@ -47,6 +47,11 @@
 // [WithTimeout] applies, except to [Map.Watch] and [Cluster.Events]. A method without a context
 // only reads local memory, except for [Cache.Set], [Cache.Delete] and [Cache.Close].
 //
+// Calls wait for a leader during an election, and until this node has had its first leader. Once the
+// node knows that the quorum is lost, after about 3 s, writes and reads that need a leader fail fast
+// with [ErrNoLeader], and those that are waiting return. [Cache.WaitReady] and the methods of
+// [Cluster] always wait.
+//
 // # Expiry
 //
 // Any entry can have a TTL. The leader timestamps each write, so all nodes agree on when an entry

@@ -15,13 +15,14 @@ var (
 	// ErrClosed is returned when the cache is closing or closed, or its node has stopped after a
 	// failure.
 	ErrClosed = errs.ErrClosed
-	// ErrNoLeader is returned when this node did not find a leader in time.
+	// ErrNoLeader is returned when this node did not find a leader in time. Writes and strong reads
+	// return it immediately while the quorum is lost; see [Stats].QuorumLost.
 	ErrNoLeader = errs.ErrNoLeader
 	// ErrTimeout is returned when an operation timed out, or its context was canceled.
 	ErrTimeout = errs.ErrTimeout
 	// ErrUnknownOutcome is returned when a write was sent to a leader, but its result did not arrive
-	// in time. The write may have been applied, may be applied later, or may never be; it is applied
-	// at most once.
+	// in time, or before the quorum was lost. The write may have been applied, may be applied later,
+	// or may never be; it is applied at most once.
 	ErrUnknownOutcome = errs.ErrUnknownOutcome
 	// ErrTooLarge is returned when a key, a value or an operation exceeds its maximum size.
 	ErrTooLarge = errs.ErrTooLarge

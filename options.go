@@ -133,7 +133,8 @@ func WithDefaultTTL(d time.Duration) Option {
 }
 
 // WithTimeout sets the timeout of calls that take no context, or whose context has no deadline. It
-// must be positive. The default is 10 s.
+// must be positive. The default is 10 s. While the quorum is lost, writes and strong reads do not
+// wait for it, but return [ErrNoLeader] immediately.
 func WithTimeout(d time.Duration) Option {
 	return option(func(s *config.Config) error {
 		if d <= 0 {

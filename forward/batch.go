@@ -20,7 +20,7 @@ type batch struct {
 	sealed  bool   // the batch takes no more operations
 	terms
 	delivery
-	woken chan struct{} // closed when the batch is decided, or a caller's time is up; then replaced
+	woken chan struct{} // closed when the batch is decided, or a caller must stop waiting; then replaced
 	dueAt time.Time     // when the first caller's time is up that has no deadline of its own; zero: none has
 	decision
 }
@@ -80,6 +80,13 @@ func (b *batch) timeout(now time.Time, left time.Duration) uint64 {
 		left = min(left+now.Sub(b.At), command.MaxTimeout)
 	}
 	return uint64((left + time.Millisecond - 1) / time.Millisecond)
+}
+
+// wake makes all callers of an undecided batch check whether they still wait. The caller holds the
+// queue's mutex.
+func (b *batch) wake() {
+	close(b.woken)
+	b.woken = make(chan struct{})
 }
 
 // decide wakes all callers of the batch. The caller holds the queue's mutex.

@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"context"
 	"math"
 	"runtime"
 	"sync"
@@ -45,6 +46,8 @@ type Queue struct {
 	Measure *metrics.Node
 	// Fail is called to stop the node after a panic.
 	Fail func(error)
+	// QuorumLost, if not nil, reports whether calls fail fast. It must not block or use the queue.
+	QuorumLost func() bool
 
 	clock       *clock.Clock
 	wake        chan struct{} // has a token when the sender has something to do
@@ -60,6 +63,8 @@ type Queue struct {
 	epoch  uint64     // the number of incarnations that have ended
 	closed error      // why the queue takes nothing any more; nil: it does
 	free   []buffers  // of batches that have been applied
+
+	waits map[context.Context]context.CancelCauseFunc // see UntilQuorumLost
 
 	sweeper *time.Timer // runs sweep
 	sweepAt time.Time   // when it does; zero: not at all
@@ -79,6 +84,7 @@ func NewQueue(clock *clock.Clock, timeout time.Duration, maxEntry func() int64) 
 		timeout:  timeout,
 		maxEntry: maxEntry,
 		next:     1,
+		waits:    make(map[context.Context]context.CancelCauseFunc),
 	}
 	if clock.Began == nil { // else the sender notices by itself
 		clock.Began = func() { wait.Notify(q.wake) }
@@ -265,6 +271,11 @@ func (q *Queue) recycle(b *batch) {
 // watch returns the channel that wakes a caller of a batch, and has the caller woken when its
 // time is up. The caller holds the queue's mutex.
 func (q *Queue) watch(b *batch, d deadline) <-chan struct{} {
+	if q.FailFast(d.ctx) != nil { // the caller may have missed Interrupt
+		woken := make(chan struct{})
+		close(woken)
+		return woken
+	}
 	if !d.own && (b.dueAt.IsZero() || d.until.Before(b.dueAt)) {
 		b.dueAt = d.until
 		if q.sweepAt.IsZero() || b.dueAt.Before(q.sweepAt) {
@@ -294,8 +305,7 @@ func (q *Queue) sweep() {
 	for _, b := range q.queue {
 		if !b.dueAt.IsZero() && !b.dueAt.After(now) {
 			b.dueAt = time.Time{}
-			close(b.woken)
-			b.woken = make(chan struct{})
+			b.wake()
 		}
 		if !b.dueAt.IsZero() && (next.IsZero() || b.dueAt.Before(next)) {
 			next = b.dueAt

@@ -20,6 +20,7 @@ type Outcome struct {
 
 // Do submits an operation of approximately size bytes and waits until this node has applied it or,
 // without a replica, has received its result. If ctx has no deadline, the queue's timeout applies.
+// Do stops waiting when the quorum is lost; see [Queue.FailFast].
 //
 // If the operation was sent to a leader but no result arrived in time, the error wraps
 // [errs.ErrUnknownOutcome]. Any other error means that the operation was not applied and never will
@@ -32,7 +33,7 @@ func (q *Queue) Do(ctx context.Context, size int, encode Encode) (Outcome, error
 // only from itself. If another node has become the leader, it fails immediately instead of
 // forwarding the operation.
 func (q *Queue) DoAsLeader(ctx context.Context, size int, encode Encode) (Outcome, error) {
-	return q.do(ctx, size, encode, terms{own: true})
+	return q.do(WaitForLeader(ctx), size, encode, terms{own: true})
 }
 
 // DoSince is like [Queue.Do] for operations that require at least the given protocol version; see
@@ -43,8 +44,8 @@ func (q *Queue) DoSince(ctx context.Context, level uint8, size int, encode Encod
 
 func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outcome, error) {
 	d := q.deadline(ctx)
-	if ctx.Err() != nil {
-		return Outcome{}, d.wrap(errs.ErrTimeout)
+	if err := d.interrupted(); err != nil {
+		return Outcome{}, withCause(errs.ErrTimeout, err)
 	}
 	weight := int64(min(size+64, maxQueueBytes))
 	if !q.space.TryAcquire(weight) {
@@ -105,6 +106,8 @@ func retryAlone(d *deadline, t *terms) error {
 func (q *Queue) awaitSpace(d deadline, weight int64) bool {
 	ctx, cancel := context.WithDeadline(d.ctx, d.until)
 	defer cancel()
+	ctx, stop := q.UntilQuorumLost(ctx)
+	defer stop()
 	return q.space.Acquire(ctx, weight) == nil
 }
 
@@ -124,8 +127,8 @@ func (q *Queue) Bound(ctx context.Context) (context.Context, context.CancelFunc)
 // every write acknowledged before that moment.
 func (q *Queue) Mark(ctx context.Context) (Moment, error) {
 	d := q.deadline(ctx)
-	if ctx.Err() != nil {
-		return Moment{}, d.wrap(errs.ErrTimeout)
+	if err := d.interrupted(); err != nil {
+		return Moment{}, withCause(errs.ErrTimeout, err)
 	}
 	for t := (terms{}); ; {
 		m, err := q.mark(d, t)
@@ -220,14 +223,15 @@ func (q *Queue) giveUp(d deadline, b *batch, i int) error {
 
 // Unreached returns the error for a caller whose ctx was done before it could reach the cluster. If
 // the queue is closed, that is the error passed to [Queue.Close]. Otherwise it wraps ctx.Err() and
-// either [errs.ErrTimeout] or, if no leader is known, [errs.ErrNoLeader].
+// either [errs.ErrTimeout] or, if no leader is known, [errs.ErrNoLeader]. See also
+// [Queue.UntilQuorumLost].
 func (q *Queue) Unreached(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed != nil {
 		return q.closed
 	}
-	return fmt.Errorf("%w: %w", q.notSent(), ctx.Err())
+	return withCause(q.notSent(), contextErr(ctx))
 }
 
 // notSent returns the error for an operation that no leader got.
@@ -241,7 +245,7 @@ func (q *Queue) notSent() error {
 func (q *Queue) deadline(ctx context.Context) deadline {
 	now := time.Now()
 	if until, ok := ctx.Deadline(); ok {
-		return deadline{ctx, now, until, true}
+		return deadline{q, ctx, now, until, true}
 	}
-	return deadline{ctx, now, now.Add(q.timeout), false}
+	return deadline{q, ctx, now, now.Add(q.timeout), false}
 }

@@ -183,6 +183,8 @@ func NotSent(err error) error {
 		return err
 	case errors.Is(err, errs.ErrClosed):
 		return errs.ErrClosed
+	case errors.Is(err, errs.ErrQuorumLost):
+		return fmt.Errorf("%w: %w", errs.ErrNoLeader, errs.ErrQuorumLost)
 	}
 	return fmt.Errorf("%w: %v", errs.ErrTimeout, err)
 }

@@ -1,5 +1,7 @@
 // Package manage implements an operator's actions on a cluster, and access to maps whose Go types
 // are unknown. Package imdgo exports some of it, and package admin serves all of it over HTTP.
+//
+// Unlike the application's calls, these wait for a leader even if the quorum is lost.
 package manage
 
 import (
@@ -10,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
@@ -120,7 +123,7 @@ func (m *Manager) Configure(ctx context.Context, name string, s kv.MapOptions) (
 		return errs.Wrap(what, name, errs.Invalidf("a consistency, MaxIdle and RefreshAfter belong to a Map of "+
 			"one process: pass them to OpenMap"))
 	}
-	return errs.Wrap(what, name, m.store.Configure(ctx, name, s.Declare))
+	return errs.Wrap(what, name, m.store.Configure(forward.WaitForLeader(ctx), name, s.Declare))
 }
 
 // DiscardInvalidations keeps Close from waiting for pending invalidations, to simulate a crash.
@@ -138,6 +141,7 @@ func (m *Manager) Drop(ctx context.Context, name string) (err error) {
 	}
 	m.store.ForgetAll(name)
 	encode := func(dst []byte, timeout uint64) []byte { return command.AppendDrop(dst, timeout, name) }
+	ctx = forward.WaitForLeader(ctx)
 	var results []error
 	if m.store.Node.Partitions().All() != nil { // a call may have used the name for a partitioned map a moment ago
 		results = kv.ForEach(m.store.Node.Partitions().All(), func(_ int, p *partition.Partition) error {

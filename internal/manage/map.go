@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -67,7 +68,7 @@ func (m *Map) Read(ctx context.Context, key string, linearizable bool) (Entry, e
 		return Entry{}, m.kv.Wrap("reading", err)
 	}
 	opts := kv.ReadOptions{Guarantee: node.Guarantee{Linearizable: linearizable}, Explicit: true}
-	stored, hit, err := m.typed.Read(ctx, k.Encoded, opts)
+	stored, hit, err := m.typed.Read(forward.WaitForLeader(ctx), k.Encoded, opts)
 	if err != nil {
 		return Entry{}, m.kv.Wrap("reading", err)
 	}
@@ -97,7 +98,7 @@ func (m *Map) Set(ctx context.Context, key string, value []byte, ttl *time.Durat
 	if err != nil {
 		return m.kv.Wrap("setting", err)
 	}
-	return m.kv.Set(ctx, k, v, m.options(ttl))
+	return m.kv.Set(forward.WaitForLeader(ctx), k, v, m.options(ttl))
 }
 
 // SetIfVersion stores a value if the entry's version is old. Version 0 matches a missing entry.
@@ -107,7 +108,7 @@ func (m *Map) SetIfVersion(ctx context.Context, key string, old uint64, value []
 	if err != nil {
 		return 0, false, m.kv.Wrap("setting if the version is the same", err)
 	}
-	return m.kv.SetIfVersion(ctx, k, old, v, m.options(ttl))
+	return m.kv.SetIfVersion(forward.WaitForLeader(ctx), k, old, v, m.options(ttl))
 }
 
 // Delete removes the entries under keys.
@@ -119,7 +120,7 @@ func (m *Map) Delete(ctx context.Context, keys ...string) error {
 			return m.kv.Wrap("deleting", err)
 		}
 	}
-	return m.kv.Delete(ctx, encoded)
+	return m.kv.Delete(forward.WaitForLeader(ctx), encoded)
 }
 
 // DeleteIfVersion removes the entry under key if its version is old.
@@ -128,7 +129,7 @@ func (m *Map) DeleteIfVersion(ctx context.Context, key string, old uint64) (dele
 	if err != nil {
 		return false, m.kv.Wrap("deleting if the version is the same", err)
 	}
-	return m.kv.DeleteIfVersion(ctx, k, old)
+	return m.kv.DeleteIfVersion(forward.WaitForLeader(ctx), k, old)
 }
 
 // Expire replaces the TTL of the entry under key.
@@ -137,7 +138,7 @@ func (m *Map) Expire(ctx context.Context, key string, ttl time.Duration) (found 
 	if err != nil {
 		return false, m.kv.Wrap("changing a TTL", err)
 	}
-	return m.kv.Expire(ctx, k, ttl)
+	return m.kv.Expire(forward.WaitForLeader(ctx), k, ttl)
 }
 
 // Persist removes the TTL of the entry under key.
@@ -146,11 +147,11 @@ func (m *Map) Persist(ctx context.Context, key string) (found bool, err error) {
 	if err != nil {
 		return false, m.kv.Wrap("removing a deadline", err)
 	}
-	return m.kv.Persist(ctx, k)
+	return m.kv.Persist(forward.WaitForLeader(ctx), k)
 }
 
 // Clear removes all entries.
-func (m *Map) Clear(ctx context.Context) error { return m.kv.Clear(ctx) }
+func (m *Map) Clear(ctx context.Context) error { return m.kv.Clear(forward.WaitForLeader(ctx)) }
 
 func (m *Map) parseKey(key string) (kv.Key, error) {
 	k, err := value.ParseKey(m.keys, key)
@@ -182,7 +183,7 @@ const maxScanBytes = 2 << 20
 // partition's replica moves. A replicated map is read from local memory, so its cursor is valid only
 // on this node, and only until the node installs a snapshot; otherwise Scan returns ErrAborted.
 func (m *Map) Scan(ctx context.Context, prefix, cursor string, limit int) ([]Entry, string, error) {
-	found, next, err := m.scan(ctx, prefix, cursor, limit)
+	found, next, err := m.scan(forward.WaitForLeader(ctx), prefix, cursor, limit)
 	return found, next, m.kv.Wrap("scanning", err)
 }
 

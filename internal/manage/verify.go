@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
@@ -24,7 +25,7 @@ const verifyPause = 50 * time.Millisecond
 func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, err error) {
 	defer errs.Catch(m.store.Fail, &err)
 	const what = "comparing the nodes"
-	ctx, cancel := m.store.Bound(ctx)
+	ctx, cancel := m.store.Bound(forward.WaitForLeader(ctx))
 	defer cancel()
 	before := m.store.Node.Members()
 	parts := m.store.Node.Partitions().All()

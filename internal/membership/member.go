@@ -66,8 +66,8 @@ type Config struct {
 	Hub *rpc.Hub
 	// Dir is the data directory. Nil: there is none.
 	Dir *datadir.Dir
-	// Changed is called when the leader may have changed, or a connection has broken. It must not
-	// wait. May be nil.
+	// Changed is called when the leader may have changed, a connection has broken, or the quorum is
+	// lost. It must not wait. May be nil.
 	Changed func()
 	// PartitionLeadersChanging is [health.Config.LeadersChanging].
 	PartitionLeadersChanging func()

@@ -63,10 +63,14 @@ func (l *LostQuorum) String() string {
 
 // LostQuorum returns which voters are missing if there can be no leader without them, else nil.
 func (m *Member) LostQuorum() *LostQuorum {
+	lost := m.following.lost.Load()
+	if lost == nil {
+		return nil
+	}
 	if _, hasLeader := m.home.Leader(); hasLeader { // Run may still be waiting for a poll
 		return nil
 	}
-	return m.following.lost.Load()
+	return lost
 }
 
 // noticeLostQuorum records, from this node's own view, whether too many voters are missing. It logs
@@ -91,6 +95,9 @@ func (f *following) noticeLostQuorum() {
 		l.Since = former.Since
 	}
 	if f.lost.Store(l); former == nil {
+		if f.cfg.Changed != nil {
+			f.cfg.Changed()
+		}
 		f.cfg.Log.Error(l.String(), "event", "quorum_lost")
 	}
 }

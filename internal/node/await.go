@@ -100,6 +100,8 @@ func (r *Reads) Await(ctx context.Context, g Guarantee) (at int64, err error) {
 	}
 	ctx, cancel := r.home.Writes.Bound(ctx)
 	defer cancel()
+	ctx, stop := r.home.Writes.UntilQuorumLost(ctx)
+	defer stop()
 	if err := r.awaitPosition(ctx, g.After); err != nil {
 		return 0, err
 	}

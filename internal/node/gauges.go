@@ -57,7 +57,7 @@ type leaders struct {
 	count uint64
 }
 
-// leaderMayHaveChanged is called when the leader may have changed, or a connection has broken.
+// leaderMayHaveChanged is [membership.Config.Changed].
 func (n *Node) leaderMayHaveChanged() {
 	n.parts.Wake()
 	m := n.member.Load()
@@ -66,7 +66,17 @@ func (n *Node) leaderMayHaveChanged() {
 	}
 	if l, ok := m.Home().Leader(); ok {
 		n.leaders.see(l.Incarnation)
+	} else if n.quorumLost() {
+		n.home.Writes.Interrupt()
+		n.parts.Interrupt()
 	}
+}
+
+// quorumLost reports whether calls fail fast. Before its first leader, a node waits: the other
+// nodes of a cluster that restarts from disk may be about to start.
+func (n *Node) quorumLost() bool {
+	m := n.member.Load()
+	return m != nil && m.LostQuorum() != nil && n.leaders.seen() > 0
 }
 
 func (l *leaders) see(leader transport.Incarnation) {

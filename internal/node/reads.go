@@ -91,6 +91,8 @@ func (r *Reads) confirmReads(ctx context.Context) {
 func (r *Reads) confirm(ctx context.Context) (int64, forward.Moment, error) {
 	ctx, cancel := r.home.Writes.Bound(ctx)
 	defer cancel()
+	ctx, stop := r.home.Writes.UntilQuorumLost(ctx)
+	defer stop()
 	for ; ctx.Err() == nil && r.home.Writes.Err() == nil; wait.Pause(ctx, readRetry) {
 		if q := r.ask(ctx); q != nil {
 			return q.point.Time, q.began, nil

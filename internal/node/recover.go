@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/membership"
@@ -16,7 +17,7 @@ import (
 // Recover makes this node go on without the voters that do not answer, see
 // [membership.Member.CheckRecovery]. It returns when this node leads the new cluster.
 func (n *Node) Recover(ctx context.Context) error {
-	ctx, cancel := n.home.Writes.Bound(ctx)
+	ctx, cancel := n.home.Writes.Bound(forward.WaitForLeader(ctx))
 	defer cancel()
 	m := n.member.Load()
 	if m == nil {

@@ -57,7 +57,20 @@ func (p *Partition) attempt(ctx context.Context, node string, timeout time.Durat
 	if r := p.newest.Load(); r != nil && !r.isHeldBy(node) { // the caller has chosen the node just before
 		cancel()
 	}
+	if p.Writes.FailFast(ctx) != nil && p.of.isUnreachable(node) {
+		cancel()
+	}
 	return ctx, func() { stop(); cancel() }
+}
+
+// isUnreachable reports whether the health table considers a node dead or unreachable.
+func (p *Partitions) isUnreachable(node string) bool {
+	m := p.member.Load()
+	if m == nil {
+		return true
+	}
+	row := m.Roster.Table().Row(string(serverOf(node)))
+	return row.Error != "" || !row.IsMember()
 }
 
 // knows reports whether a server may send this node messages about the partition: a voter of the

@@ -103,6 +103,8 @@ func (p *Partitions) Open(ctx context.Context) ([]*Partition, error) {
 	p.Wake()
 	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)
 	defer cancel()
+	ctx, stop := p.cfg.Home.Writes.UntilQuorumLost(ctx)
+	defer stop()
 	select {
 	case <-p.ready:
 		return p.All(), nil
@@ -121,6 +123,15 @@ var errOtherCount = fmt.Errorf("%w: the cluster has begun again with another num
 func (p *Partitions) Restart(unknown error) {
 	for _, q := range p.All() {
 		q.Writes.Restart(unknown)
+	}
+}
+
+// Interrupt makes the waiting calls fail fast; see [forward.Queue.Interrupt]. Without a metadata
+// leader, no partition acknowledges a write or serves a linearizable read.
+func (p *Partitions) Interrupt() {
+	for _, q := range p.All() {
+		q.Writes.Interrupt()
+		q.askAgain()
 	}
 }
 

@@ -70,7 +70,7 @@ func (p *Partitions) fetch(ctx context.Context, l group.Lookup, questions []Ques
 	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)
 	defer cancel()
 	for rounds := 0; len(open) > 0; rounds++ {
-		if err := questions[0].part.awaitAttempt(ctx, rounds); err != nil {
+		if err := questions[0].part.awaitAttempt(ctx, rounds, l.Linearizable); err != nil {
 			for _, i := range open {
 				values[i] = group.Entry{} // it may be a part of a value
 			}
@@ -129,19 +129,29 @@ func retryPause(ctx context.Context, tried int) {
 }
 
 // awaitAttempt returns when this node may ask again, or with the reason why it may not.
-func (p *Partition) awaitAttempt(ctx context.Context, tried int) error {
+// A request that any replica can serve fails fast only after it has tried them all.
+func (p *Partition) awaitAttempt(ctx context.Context, tried int, needsLeader bool) error {
+	if tried > maxVoters {
+		var stop context.CancelFunc
+		ctx, stop = p.Writes.UntilQuorumLost(ctx)
+		defer stop()
+	}
 	if retryPause(ctx, tried); ctx.Err() != nil {
 		return p.of.cfg.Home.Writes.Unreached(ctx)
 	}
-	return p.Writes.Err()
+	if err := p.Writes.Err(); err != nil || !needsLeader {
+		return err
+	}
+	return p.Writes.FailFast(ctx)
 }
 
 // retry calls attempt until it succeeds, or ctx ends.
-func (p *Partition) retry(ctx context.Context, attempt func(ctx context.Context, tried int) bool) error {
+func (p *Partition) retry(ctx context.Context, needsLeader bool,
+	attempt func(ctx context.Context, tried int) bool) error {
 	ctx, cancel := p.Writes.Bound(ctx)
 	defer cancel()
 	for tried := 0; !attempt(ctx, tried); tried++ {
-		if err := p.awaitAttempt(ctx, tried); err != nil {
+		if err := p.awaitAttempt(ctx, tried, needsLeader); err != nil {
 			return err
 		}
 	}
@@ -247,7 +257,7 @@ func (p *Partitions) take(r *codec.Reader, code byte, q *Question, v *group.Entr
 // ends. It is a route for package lease.
 func (p *Partition) AskLeader(ctx context.Context,
 	ask func(ctx context.Context, addr string, incarnation transport.Incarnation) error) error {
-	return p.retry(ctx, func(ctx context.Context, tried int) bool {
+	return p.retry(ctx, true, func(ctx context.Context, tried int) bool {
 		node := p.nodeFor(tried)
 		ctx, cancel := p.attempt(ctx, node, askTimeout)
 		defer cancel()

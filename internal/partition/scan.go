@@ -16,7 +16,7 @@ func (p *Partition) Page(ctx context.Context, l group.Lookup, want group.Selecti
 	ctx, cancel := p.of.cfg.Home.Writes.Bound(ctx)
 	defer cancel()
 	_, index := p.Seen()
-	err = p.retry(ctx, func(ctx context.Context, tried int) bool {
+	err = p.retry(ctx, false, func(ctx context.Context, tried int) bool {
 		// If one late answer ended the cursor, a loop over a busy network might never end.
 		if r := p.newest.Load(); r == nil || !r.isHeldBy(want.From.Node) || want.From.After == 0 || tried > 2 {
 			want.From = group.Cursor{Node: p.nodeFor(tried)}

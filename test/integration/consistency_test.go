@@ -134,6 +134,10 @@ func TestNodeOfAFormerClusterWaitsForTheNextOne(t *testing.T) {
 		_, err := m.GetEntry(ctx, "k", imdgo.After(bookmark))
 		wants(t, err, imdgo.ErrNoLeader)
 		c.Heal()
+		// The read must wait for the next cluster, so it starts as soon as it no longer fails fast.
+		eventually(t, "n1 has reached the others", func() bool {
+			return c.Node("n1").Cache.Stats().QuorumLost.IsZero()
+		})
 		reads(t, m, "k", 2, imdgo.After(bookmark))
 	})
 }
@@ -178,10 +182,11 @@ func TestMaxStalenessOfANodeThatIsCutOff(t *testing.T) {
 				short, cancel := context.WithTimeout(ctx, time.Second)
 				defer cancel()
 				_, err := m.GetEntry(short, "k", imdgo.MaxStaleness(10*time.Second))
-				wants(t, err, imdgo.ErrStale, context.DeadlineExceeded)
+				wants(t, err, imdgo.ErrStale, imdgo.ErrNoLeader)
 				reads(t, m, "k", 1) // a local read
 
 				c.Heal()
+				ok(t, cut.Cache.WaitReady(ctx))
 				reads(t, m, "k", 2, imdgo.MaxStaleness(10*time.Second))
 			})
 		})

@@ -169,6 +169,9 @@ func TestReadsNeverReturnUnknownOutcome(t *testing.T) {
 						t.Errorf("after %v: %v", patience, err)
 					}
 				}
+				c.Heal()
+				ok(t, n.Cache.WaitReady(ctx))
+				c.Isolate(n.Name) // a read waits until the quorum is known to be lost
 				var reading sync.WaitGroup
 				reading.Go(func() {
 					err := read(ctx, n.Cache)

@@ -57,10 +57,12 @@ func TestLeaderThatIsCutOffAnswersNoLinearizableRead(t *testing.T) {
 		result := make(chan int, 1)
 		go func() {
 			e, err := m.GetEntry(ctx, "k", imdgo.Linearizable)
-			ok(t, err)
+			if err != nil {
+				t.Error(err)
+			}
 			result <- e.Value
 		}()
-		time.Sleep(3 * time.Second)
+		time.Sleep(time.Second) // later, the read would fail fast
 		c.Heal()
 		if v := <-result; v != 2 {
 			t.Errorf("read %d after 2 was acknowledged", v)

@@ -58,6 +58,8 @@ type Config struct {
 	// MayAnswer reports whether this node may tell callers that a further group has applied their
 	// operations.
 	MayAnswer func() bool
+	// QuorumLost is [forward.Queue.QuorumLost]. Partition groups use that of the metadata group.
+	QuorumLost func() bool
 	// Timeout bounds a call whose context has no deadline.
 	Timeout time.Duration
 	Budget  Budget
@@ -133,10 +135,11 @@ func New(cfg Config) *Group {
 	g.SetBudget(cfg.Budget)
 	g.Writes = forward.NewQueue(g.Clock, cfg.Timeout, g.maxEntry)
 	g.Writes.Measure, g.Writes.Fail = cfg.Measure, cfg.Panicked
+	g.Writes.QuorumLost = cfg.QuorumLost
 	g.sender = forward.NewSender(g.Writes, g.cfg.Leader)
 	g.sender.Refused = cfg.Refused
 	if cfg.Home != nil {
-		g.Writes.Saw = g.Saw
+		g.Writes.Saw, g.Writes.QuorumLost = g.Saw, cfg.Home.cfg.QuorumLost
 	}
 	g.local.add(g)
 	return g

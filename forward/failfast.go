@@ -1,0 +1,77 @@
+package forward
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+)
+
+// Calls fail fast, as in gRPC: while Queue.QuorumLost reports true, they return instead of waiting
+// for a leader that cannot be elected. Do and Mark obey that rule themselves. Any other wait for a
+// leader uses [Queue.FailFast] or [Queue.UntilQuorumLost].
+
+type waitForLeaderKey struct{}
+
+// WaitForLeader returns a context whose calls wait for a leader even if the quorum is lost. It is
+// for operators and for the node's own work. Any other caller that retries must pause in between.
+func WaitForLeader(ctx context.Context) context.Context {
+	return context.WithValue(ctx, waitForLeaderKey{}, true)
+}
+
+func waitsForLeader(ctx context.Context) bool { return ctx.Value(waitForLeaderKey{}) != nil }
+
+// errFailFast is the error of a call that failed fast, and was not sent.
+var errFailFast = fmt.Errorf("%w: %w", errs.ErrNoLeader, errs.ErrQuorumLost)
+
+// FailFast returns an error that wraps [errs.ErrNoLeader] if a call with this context must not wait
+// for a leader. Otherwise it returns nil.
+func (q *Queue) FailFast(ctx context.Context) error {
+	if q.QuorumLost != nil && q.QuorumLost() && !waitsForLeader(ctx) {
+		return errFailFast
+	}
+	return nil
+}
+
+// UntilQuorumLost returns a copy of ctx that is canceled as soon as its call must fail fast.
+// [Queue.Unreached] then returns the error of [Queue.FailFast].
+func (q *Queue) UntilQuorumLost(ctx context.Context) (context.Context, context.CancelFunc) {
+	if waitsForLeader(ctx) {
+		return ctx, func() {}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.waits[ctx] = cancel
+	if err := q.FailFast(ctx); err != nil {
+		cancel(err)
+	}
+	return ctx, func() {
+		cancel(nil)
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		delete(q.waits, ctx)
+	}
+}
+
+// Interrupt makes the waiting calls fail fast. It must be called after QuorumLost has become true.
+func (q *Queue) Interrupt() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, b := range q.queue {
+		b.wake()
+	}
+	for _, cancel := range q.waits {
+		cancel(errFailFast)
+	}
+}
+
+// contextErr is ctx.Err, except that it returns errFailFast for a context that was canceled for that
+// reason: the caller has not canceled it.
+func contextErr(ctx context.Context) error {
+	err := ctx.Err()
+	if err != nil && context.Cause(ctx) == errFailFast {
+		return errFailFast
+	}
+	return err
+}

@@ -1,0 +1,100 @@
+package forward
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+)
+
+// newFailFastTest returns a queue, and the flag that says whether its quorum is lost.
+func newFailFastTest(t *testing.T) (*queueTest, *atomic.Bool) {
+	b, lost := newQueueTest(t), new(atomic.Bool)
+	b.QuorumLost = lost.Load
+	b.leaderKnown.Store(true) // as in a partition
+	return b, lost
+}
+
+// checkFailedFast checks that a call has failed at the given time, with one of the public errors.
+func (b *queueTest) checkFailedFast(err error, at time.Time, want error) {
+	b.Helper()
+	b.checkError(err, want, errs.ErrQuorumLost)
+	for _, other := range []error{errs.ErrNoLeader, errs.ErrUnknownOutcome, errs.ErrTimeout, context.Canceled} {
+		if other != want && errors.Is(err, other) {
+			b.Errorf("the error %v matches %v", err, other)
+		}
+	}
+	if late := time.Since(at); late != 0 {
+		b.Errorf("the call returned %v late", late)
+	}
+}
+
+func TestWaitingCallsReturnWhenTheQuorumIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, lost := newFailFastTest(t)
+		at := time.Now().Add(3 * time.Second)
+		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkFailedFast(err, at, errs.ErrUnknownOutcome) })
+		b.calls.Go(func() {
+			_, err := b.Mark(context.Background())
+			b.checkFailedFast(err, at, errs.ErrNoLeader)
+		})
+		synctest.Wait()
+		b.takeBatch()
+		for _, size := range []int{10, maxQueueBytes} { // the second one waits for space
+			b.calls.Go(func() {
+				_, err := b.Do(context.Background(), size, set)
+				b.checkFailedFast(err, at, errs.ErrNoLeader)
+			})
+			synctest.Wait()
+		}
+		b.calls.Go(func() {
+			ctx, stop := b.UntilQuorumLost(context.Background())
+			defer stop()
+			<-ctx.Done()
+			b.checkFailedFast(b.Unreached(ctx), at, errs.ErrNoLeader)
+		})
+		time.Sleep(time.Until(at))
+		lost.Store(true)
+		b.Interrupt()
+		b.calls.Wait()
+		b.expectNoBatch()
+	})
+}
+
+func TestOnlyExemptCallsWaitWhileTheQuorumIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, lost := newFailFastTest(t)
+		lost.Store(true)
+		start := time.Now()
+		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkFailedFast(err, start, errs.ErrNoLeader) })
+		b.expectNoBatch()
+		b.calls.Go(func() {
+			_, err := b.Do(WaitForLeader(t.Context()), 10, set)
+			b.checkError(err)
+		})
+		synctest.Wait()
+		b.Interrupt()
+		time.Sleep(time.Second)
+
+		lost.Store(false)
+		b.call(time.Minute, set, func(_ Outcome, err error) { b.checkError(err) })
+		b.apply(b.takeBatch(), command.Applied)
+		b.calls.Wait()
+	})
+}
+
+// The quorum is lost, and Interrupt has run, after a call has made its first check.
+func TestCallThatMissesTheInterruptFailsFast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, lost := newFailFastTest(t)
+		b.QuorumLost = func() bool { return lost.Swap(true) }
+		start := time.Now()
+		_, err := b.Do(t.Context(), 10, set)
+		b.checkFailedFast(err, start, errs.ErrNoLeader)
+	})
+}

@@ -1,0 +1,228 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// callsNeedingALeader returns the writes and strong reads of a map. The bookmark is of a write that
+// the map's node has not seen.
+func callsNeedingALeader(m mapOf[int], key string, unseen imdgo.Bookmark) map[string]func() error {
+	read := func(o imdgo.ReadOption) func() error {
+		return func() error { _, err := m.GetEntry(ctx, key, o); return err }
+	}
+	keep := func(int, bool) (int, error) { return 0, errors.New("no change") }
+	calls := map[string]func() error{
+		"Linearizable":    read(imdgo.Linearizable),
+		"MaxStaleness":    read(imdgo.MaxStaleness(0)),
+		"Update":          func() error { _, err := m.Update(ctx, key, plusOne); return err },
+		"a second Update": func() error { _, err := m.Update(ctx, key, plusOne); return err },
+		"a failed Update": func() error { _, err := m.Update(ctx, key+"!", keep); return err },
+		"Increment":       func() error { _, err := m.Increment(ctx, key, 1); return err },
+		"Set":             func() error { return m.Set(ctx, key, 1) },
+		"SetIfAbsent":     func() error { _, _, err := m.SetIfAbsent(ctx, key, 1); return err },
+		"SetMany":         func() error { return m.SetMany(ctx, map[string]int{key: 1, key + "!": 1}) },
+		"Delete":          func() error { return m.Delete(ctx, key) },
+		"Expire":          func() error { _, err := m.Expire(ctx, key, time.Hour); return err },
+		"Clear":           func() error { return m.Clear(ctx) },
+	}
+	if m, isReplicated := m.(*imdgo.Map[string, int]); isReplicated {
+		calls["After"] = read(imdgo.After(unseen))
+		calls["Snapshot"] = func() error {
+			for _, err := range m.Snapshot(ctx, imdgo.Linearizable) {
+				return err
+			}
+			return nil
+		}
+	}
+	return calls
+}
+
+func awaitQuorumLost(t *testing.T, c *imdgo.Cache) {
+	t.Helper()
+	eventually(t, "the quorum is lost", func() bool { return !c.Stats().QuorumLost.IsZero() })
+}
+
+func TestCallsFailFastWithoutAQuorum(t *testing.T) {
+	t.Parallel()
+	for _, variant := range []string{"leader", "follower", "follower with a data directory"} {
+		eachKind(t, variant, func(t *testing.T, s *stage) {
+			if variant == "follower with a data directory" {
+				testtier.Standard(t)
+				s.start(t, imdgotest.WithDataDirs(t.TempDir()))
+			} else {
+				s.start(t)
+			}
+			n, other := s.Followers()[0], s.Followers()[1]
+			if variant == "leader" {
+				n = s.Leader()
+			}
+			m := on[int](t, s, n.Name)
+			ok(t, m.Set(ctx, "k", 1))
+			s.name = "undeclared"
+			unused := on[int](t, s, n.Name, imdgo.TTL(time.Hour))
+			time.Sleep(time.Second)
+			s.Isolate(n.Name)
+
+			// run makes all calls. They must return when the quorum is lost, and no earlier.
+			run := func(unseen imdgo.Bookmark, maySend bool) {
+				var calling sync.WaitGroup
+				start := time.Now()
+				for i, m := range []mapOf[int]{m, m, m, m, m, m, unused} { // keys of several partitions
+					for name, call := range callsNeedingALeader(m, fmt.Sprint(i), unseen) {
+						if name == "After" && unseen == (imdgo.Bookmark{}) {
+							continue
+						}
+						calling.Go(func() {
+							err := call()
+							lost := n.Cache.Stats().QuorumLost
+							if late := min(time.Since(lost), time.Since(start)); lost.IsZero() || late > 0 {
+								t.Errorf("%s returned %v after %v; the quorum was lost at %v", name, err,
+									time.Since(start), lost)
+							}
+							want := imdgo.ErrNoLeader
+							if name == "MaxStaleness" {
+								want = imdgo.ErrStale
+							} else if maySend && errors.Is(err, imdgo.ErrUnknownOutcome) {
+								want = imdgo.ErrUnknownOutcome
+							}
+							if !errors.Is(err, want) || errors.Is(err, imdgo.ErrTimeout) ||
+								errors.Is(err, context.Canceled) {
+								t.Errorf("%s returned %v, want %v", name, err, want)
+							}
+						})
+					}
+				}
+				calling.Wait()
+			}
+			time.Sleep(time.Millisecond)
+			run(imdgo.Bookmark{}, true)
+			ok(t, other.Cache.Set("unseen", 1))
+			run(other.Cache.Bookmark(), false)
+
+			s.Heal()
+			ok(t, n.Cache.WaitReady(ctx))
+			ok(t, m.Set(ctx, "k", 2))
+			ok(t, unused.Set(ctx, "k", 2))
+		})
+	}
+}
+
+// The cluster has no partitions yet, and a read waits for a bookmark.
+func TestOtherWaitsEndWhenTheQuorumIsLost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n, leader := c.Followers()[0], c.Leader()
+		c.Isolate(n.Name)
+		defer c.Heal()
+		ok(t, leader.Cache.Set("k", 1))
+		var calling sync.WaitGroup
+		for range 2 {
+			calling.Go(func() { wants(t, partitioned[int](t, n.Cache, "p").Set(ctx, "k", 1), imdgo.ErrNoLeader) })
+		}
+		_, err := open[string, int](t, n.Cache, "m").GetEntry(ctx, "k", imdgo.After(leader.Cache.Bookmark()))
+		wants(t, err, imdgo.ErrNoLeader)
+		calling.Wait()
+		if late := time.Since(n.Cache.Stats().QuorumLost); late != 0 {
+			t.Errorf("the calls returned %v after the quorum was lost", late)
+		}
+	})
+}
+
+// Two of four nodes are left. Their replicas still serve reads.
+func TestPartitionReadsFailFastOnlyWithoutAReplica(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 4, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
+		m := partitioned[int](t, c.Node("n1").Cache, "m")
+		const keys = 100
+		for i := range keys {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		c.WaitReady()
+		time.Sleep(2 * time.Second)
+		reachable := 0
+		for _, p := range c.Node("n1").Cache.Cluster().Partitions() {
+			if p.Leader == c.Node("n1").Cache.Stats().NodeID || p.Leader == c.Node("n2").Cache.Stats().NodeID {
+				reachable += p.Entries
+			}
+		}
+		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4"})
+		defer c.Heal()
+		awaitQuorumLost(t, c.Node("n1").Cache)
+		start, found := time.Now(), 0
+		for i := range keys {
+			if _, err := m.Get(ctx, fmt.Sprint(i)); err == nil {
+				found++
+			} else {
+				wants(t, err, imdgo.ErrNoLeader)
+			}
+		}
+		_, err := m.Len(ctx)
+		wants(t, err, imdgo.ErrNoLeader)
+		if took := time.Since(start); found != reachable || took != 0 {
+			t.Errorf("found %d entries in %v, want %d immediately", found, took, reachable)
+		}
+	})
+}
+
+func TestOperatorsWaitForTheQuorum(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "isolated", func(t *testing.T, s *stage) {
+		s.start(t)
+		n := s.Followers()[0]
+		ok(t, on[string](t, s, n.Name).Set(ctx, "k", "v"))
+		m, err := manage.Of(n.Cache).Map(s.name)
+		ok(t, err)
+		s.Isolate(n.Name)
+		defer s.Heal()
+		awaitQuorumLost(t, n.Cache)
+		limited, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		var calling sync.WaitGroup
+		for name, call := range map[string]func() error{
+			"WaitReady": func() error { return n.Cache.WaitReady(limited) },
+			"Configure": func() error { return n.Cache.Cluster().Configure(limited, s.name, imdgo.TTL(time.Hour)) },
+			"Drop":      func() error { return n.Cache.Cluster().Drop(limited, "other") },
+			"Verify":    func() error { _, err := n.Cache.Cluster().Verify(limited); return err },
+			"Read":      func() error { _, err := m.Read(limited, "k", true); return err },
+			"Delete":    func() error { return m.Delete(limited, "k") },
+		} {
+			calling.Go(func() {
+				if err := call(); limited.Err() == nil {
+					t.Errorf("%s returned %v before its deadline", name, err)
+				}
+			})
+		}
+		calling.Wait()
+	})
+}
+
+// After a restart of all nodes, the first one knows that the quorum is missing, but has had no leader.
+func TestWritesWaitForTheFirstLeader(t *testing.T) {
+	t.Parallel()
+	testtier.Standard(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 2, imdgotest.WithDataDirs(t.TempDir()))
+		c.Kill("n1")
+		c.Kill("n2")
+		first := c.Start("n1").Cache
+		awaitQuorumLost(t, first)
+		var writing sync.WaitGroup
+		writing.Go(func() { ok(t, first.Set("k", "v")) })
+		time.Sleep(time.Second)
+		c.Start("n2")
+		writing.Wait()
+	})
+}
