@@ -75,13 +75,9 @@ func (m *Machine) noteRemoval(name, key, version uint64) {
 	case key == wholeMap:
 		tracked.cleared = version
 	default:
-		tracked.raise(key, version)
-	}
-}
-
-func (t *trackedMap) raise(key, version uint64) {
-	if k, ok := t.keys[key]; ok {
-		t.keys[key] = trackedKey{k.refs, max(k.removed, version)}
+		if k, ok := tracked.keys[key]; ok {
+			tracked.keys[key] = trackedKey{k.refs, max(k.removed, version)}
+		}
 	}
 }
 
@@ -95,11 +91,13 @@ func (t tracker) last(name, key uint64) (version uint64, ok bool) {
 	return max(k.removed, tracked.cleared), ok
 }
 
-// rebase falls back to the upper bounds of a new state, whose removals the tracker has not seen.
+// rebase falls back to the upper bounds of a new state, whose removals the tracker has not seen. That
+// state may belong to another cluster, with lower versions.
 func (t tracker) rebase(r *removals) {
 	for name, tracked := range t {
-		for key := range tracked.keys {
-			tracked.raise(key, r.last(name, key))
+		tracked.cleared = 0
+		for key, k := range tracked.keys {
+			tracked.keys[key] = trackedKey{k.refs, r.last(name, key)}
 		}
 	}
 }

@@ -73,3 +73,15 @@ func TestTrackedKeySeesRemovalsInASnapshot(t *testing.T) {
 		t.Errorf("changed at version %d, tracked since %d, want a change", got.Changed, start.Now)
 	}
 }
+
+// After a merge, the node has the state of a cluster with lower versions.
+func TestTrackerForgetsTheVersionsOfAReplacedState(t *testing.T) {
+	r := newReplica(t)
+	tracking, _ := r.Track(sessions.Name, "k")
+	defer tracking.Stop()
+	r.do(1, del("k"), clearMap())
+	r.Reset()
+	if got := r.Key(sessions.Name, "k"); got.Changed > got.Now {
+		t.Errorf("changed at version %d of %d, so no load can ever be stored", got.Changed, got.Now)
+	}
+}
