@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -210,7 +211,9 @@ func moment(c clock.Source) forward.Moment {
 func (f *freshness) reached(m forward.Moment, resets uint64) {
 	for {
 		latest := f.latest.Load()
-		if latest != nil && !m.At.After(latest.At) || f.latest.CompareAndSwap(latest, &fresh{m, resets}) {
+		isNewer := latest == nil ||
+			cmp.Or(cmp.Compare(resets, latest.resets), m.At.Compare(latest.At), cmp.Compare(m.Elapsed, latest.Elapsed)) > 0
+		if !isNewer || f.latest.CompareAndSwap(latest, &fresh{m, resets}) {
 			return
 		}
 	}

@@ -94,7 +94,7 @@ func (r *Reads) renewIfDue(ctx context.Context, interval time.Duration) time.Dur
 		return leaseRetry
 	}
 	r.fresh.reached(q.began, resets)
-	return 0
+	return max(interval-r.fresh.age(r), time.Millisecond)
 }
 
 // write submits an operation. If the read lease has lapsed, the operation restores it, as a barrier

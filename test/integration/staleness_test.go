@@ -119,6 +119,9 @@ func TestBoundedMapReadsItsOwnFirstWrite(t *testing.T) {
 			m := open[string, string](t, n.Cache, "m", imdgo.MaxStaleness(time.Second))
 			ok(t, m.Set(ctx, "k", n.Name))
 			expectResults(t, result(m.Get("k")), n.Name+"true")
+			c.Advance(time.Minute) // the lease lapses, although the process clock reads the same
+			ok(t, m.Set(ctx, "k", "later"))
+			expectResults(t, result(m.Get("k")), "latertrue")
 		}
 	})
 }
