@@ -388,6 +388,9 @@ func (q *removalQueue) finishAttempt(generation uint64, start time.Time, err err
 		}
 		q.notify()
 	})
+	if errors.Is(err, errs.ErrTooLarge) {
+		s.warnOverflow([]string{q.m.Name})
+	}
 	if unseen && s.Reminders.Due("invalidate\n"+q.m.Name) {
 		s.Log.Error("dropped invalidations that the cluster rejects", "event", "invalidations_dropped",
 			"map", q.m.Name, "error", err)

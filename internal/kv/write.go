@@ -40,6 +40,7 @@ func (m *Map) put(ctx context.Context, op string, kind command.Kind, key Key, ol
 		err = m.checkEntry(key, v)
 	}
 	if err != nil {
+		m.forget(key)
 		return 0, false, m.Wrap(op, err)
 	}
 	k, data := key.Encoded, v.Bytes
@@ -106,7 +107,7 @@ type shardBatch struct {
 	pairs []byte // the keys and values of SetMany
 }
 
-// SetMany stores n entries, atomically within each shard. It stops consuming entries as soon as a
+// SetMany stores n entries, atomically within each shard. It stops collecting entries as soon as a
 // shard's batch is too large.
 func (m *Map) SetMany(ctx context.Context, n int, entries iter.Seq2[Key, Value], opts WriteOptions) error {
 	const op = "setting many"
@@ -115,17 +116,17 @@ func (m *Map) SetMany(ctx context.Context, n int, entries iter.Seq2[Key, Value],
 		return m.Wrap(op, err)
 	}
 	b, err := m.newBatcher(ctx, n)
-	if err != nil {
-		for key := range entries {
-			m.forget(key)
-		}
-		return m.Wrap(op, err)
-	}
 	for key, v := range entries {
 		m.forget(key)
-		if err := b.addEntry(ctx, key, v); err != nil {
-			return m.Wrap(op, err)
+		if err == nil {
+			err = b.addEntry(ctx, key, v)
 		}
+		if err != nil && !m.Shared.observed.Load() { // otherwise the observer needs the remaining keys
+			break
+		}
+	}
+	if err != nil {
+		return m.Wrap(op, err)
 	}
 	return b.submit(ctx, op, command.SetMany, func(b *shardBatch) (int, forward.Encode) {
 		return len(b.pairs), func(dst []byte, timeout uint64) []byte {

@@ -169,7 +169,7 @@ func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, o
 	return Response{b.response.Acquires[i], b.response.Index}, nil
 }
 
-// Await waits until one of the Busy keys has another status, or for PollInterval. From hedgeAt on, it
+// Await waits until the first of the Busy keys has another status, or for PollInterval. From hedgeAt on, it
 // requests a second lease. timeout limits the round trip.
 func (l *Load) Await(ctx context.Context, timeout time.Duration, keys []string, hedgeAt time.Time) (Response, error) {
 	l.waited = true

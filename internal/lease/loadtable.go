@@ -35,8 +35,9 @@ type loadTable struct {
 
 // loadLease is the right to load one key.
 type loadLease struct {
-	holders  []holder // the first load, and at most one hedge
-	absent   holder   // the last load, if it found no value; waiters may be between two polls
+	holders  []holder  // the first load, and at most one hedge
+	promoted time.Time // when a hedge last became the first load
+	absent   holder    // the last load, if it found no value; waiters may be between two polls
 	tracking fsm.Tracking
 	released signal
 }
@@ -141,6 +142,9 @@ func (t *loadTable) sweep(now time.Time) {
 // revoke removes the matching holders, and wakes the polls if there were any.
 func (l *loadLease) revoke(match func(holder) bool) {
 	if slices.ContainsFunc(l.holders, match) {
+		if match(l.holders[0]) && len(l.holders) > 1 {
+			l.promoted = time.Now()
+		}
 		l.holders = slices.DeleteFunc(l.holders, match)
 		l.released.notify()
 	}
@@ -219,7 +223,7 @@ func (t *loadTable) await(q *awaitRequest, by owner, cutoff time.Time) (Result, 
 		case len(s.holders) == 0:
 			s.grant(by)
 			return Granted, nil
-		case s.holders[0].start.After(cutoff):
+		case s.holders[0].start.After(cutoff) || s.promoted.After(cutoff):
 			return Denied, nil
 		case !q.Hedge || h != nil:
 		case len(s.holders) == 1:

@@ -129,8 +129,8 @@ func (q *batchRequest) Matches(r *batchResponse) bool {
 	})
 }
 
-// awaitRequest waits for the loads that have made some keys Busy. The leader responds as soon as one
-// key has another status.
+// awaitRequest waits for the loads that have made some keys Busy. The leader responds when the first
+// key has another status, or at the timeout.
 type awaitRequest struct {
 	requestHeader
 	keySet
@@ -141,7 +141,7 @@ type awaitRequest struct {
 }
 
 // renewRequest extends the leases of a load, or restores them on a new leader. The leader responds
-// after PollInterval, or as soon as one key is no longer Granted.
+// after PollInterval, or when the first key is no longer Granted.
 type renewRequest struct {
 	requestHeader
 	keySet

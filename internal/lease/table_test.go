@@ -165,6 +165,20 @@ func TestOneHedgeAtATime(t *testing.T) {
 	})
 }
 
+func TestNodeWaitsForOneLoadEvenIfAHedgeIsRunning(t *testing.T) {
+	withLeader(t, func(l leader) {
+		l.first(a)
+		l.poll(b, time.Now(), true)
+		l.want(l.first(c), Busy)
+		since := time.Now()
+		time.Sleep(1)
+		l.release(&release{keySet: k}, a)
+		l.want(l.poll(c, since, false), Denied)
+		l.want(l.first(d), Busy)
+		l.want(l.poll(d, time.Now(), false), Busy)
+	})
+}
+
 func TestRefreshesBackOff(t *testing.T) {
 	withLeader(t, func(l leader) {
 		refresh := func(by owner) Result {

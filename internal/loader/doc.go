@@ -19,5 +19,8 @@
 // after its callers have left. The store succeeds only if the key has not changed since the load
 // started.
 //
+// A caller that joins a running load confirms with the leader that the key is unchanged. If a call has
+// no result for it, such as another batch's error, it retries once, without waiting for other nodes.
+//
 // During an outage, a call skips the lease and the store, and its value goes to a node-local LRU.
 package loader

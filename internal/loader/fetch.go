@@ -20,6 +20,8 @@ type fetch struct {
 	calls   []*call
 	refresh bool
 
+	waiting, ready []*batch // for a lease or another node's value, and for the load function
+
 	// Guarded by Group.mu, as is hedgeAt.
 	waiters   int
 	loadStart time.Time          // zero unless the load function is running
@@ -44,27 +46,32 @@ func (r *request) newFetch() *fetch {
 // run loads the keys as they become ready, until none is left or nobody waits for them.
 func (f *fetch) run() {
 	defer context.AfterFunc(f.Store.Background.Closing, f.cancel)()
-	var waiting, ready []*batch
+	var loading []*batch
 	var stores panics.Group
 	reason := errs.ErrGoexit
 	defer func() {
 		defer f.cancel()
-		f.abort(append(ready, waiting...), reason, recover())
+		f.abort(slices.Concat(loading, f.ready, f.waiting), reason, recover())
 		stores.Wait()
 		for _, c := range f.calls {
 			c.tracking.Stop()
 		}
 	}()
 	for _, calls := range kv.Split(f.calls) {
-		waiting = append(waiting, &batch{shard: calls[0].Shard, calls: calls})
+		f.waiting = append(f.waiting, &batch{shard: calls[0].Shard, calls: calls})
 	}
-	for first := true; len(waiting) > 0 && f.ctx.Err() == nil; first = false {
-		ready = f.acquire(waiting, first)
-		if waiting = slices.DeleteFunc(waiting, isEmpty); len(ready) == 0 || !f.load(ready) {
+	f.acquire(f.requestLeases)
+	for len(f.ready)+len(f.waiting) > 0 && f.ctx.Err() == nil {
+		if len(f.ready) == 0 {
+			f.poll(f.Store.Background.Closing)
 			continue
 		}
-		loaded := ready
-		if ready = nil; len(waiting) == 0 {
+		if loading, f.ready = f.ready, nil; !f.load(loading) {
+			break
+		}
+		loaded := loading
+		loading = nil
+		if len(f.ready)+len(f.waiting) == 0 {
 			kv.ForEach(loaded, f.store)
 		} else { // a slow store must not delay the other keys
 			stores.Go(func() { kv.ForEach(loaded, f.store) })
@@ -91,7 +98,8 @@ func (f *fetch) abort(batches []*batch, reason error, recovered any) {
 		}
 	}
 	if awaited := f.group.finishLoad(f, nil); r.panic != nil {
-		if f.Usage.Failed.Add(1); f.refresh {
+		f.Usage.Failed.Add(1)
+		if f.refresh {
 			f.refreshFailed(r.panic)
 		} else if !awaited {
 			f.Store.Log.Error("a load function panicked after its callers had left", "event", "load_panicked",
@@ -99,57 +107,69 @@ func (f *fetch) abort(batches []*batch, reason error, recovered any) {
 		}
 	}
 	for _, b := range batches {
-		if b.hold.Release(nil); b.hold == nil {
-			b.lease.Release(kv.KeysOf(b.calls), nil)
-		}
+		b.hold.Release(nil)
+		b.lease.Release(kv.KeysOf(b.calls), nil)
 		f.group.finish(b.calls, &r)
 	}
 }
 
-// acquire sends one lease request per batch, and moves the calls that this node must load into new
-// batches. Requests outlast the callers, so that a lease is not granted after its release.
-func (f *fetch) acquire(waiting []*batch, first bool) []*batch {
-	ctx, hedgeAt := f.Store.Background.Closing, time.Time{}
-	if !first {
-		ctx, hedgeAt = f.group.startPoll(f)
-		defer f.interrupt()
-	}
-	ready := make([]*batch, len(waiting))
-	kv.ForEach(waiting, func(i int, b *batch) (err error) {
-		var r lease.Response
-		if ready[i] = new(batch); first {
-			r, err = f.requestLeases(ctx, b)
-		} else if r, err = b.lease.Await(ctx, f.timeout, kv.KeysOf(b.calls), hedgeAt); err != nil && ctx.Err() != nil {
-			return nil
+// acquire sends a lease request for each waiting batch, and moves the calls to load into ready batches.
+func (f *fetch) acquire(send func(*batch) (lease.Response, error)) {
+	ready := make([]*batch, len(f.waiting))
+	kv.ForEach(f.waiting, func(i int, b *batch) error {
+		r, err := send(b)
+		ready[i] = &batch{shard: b.shard, lease: b.lease}
+		if err != errInterrupted {
+			ready[i].calls = f.dispatch(b, r, err)
 		}
-		*ready[i] = batch{shard: b.shard, lease: b.lease, calls: f.dispatch(b, r, err)}
 		return nil
 	})
-	return slices.DeleteFunc(ready, isEmpty)
+	f.waiting, f.ready = slices.DeleteFunc(f.waiting, isEmpty), append(f.ready, slices.DeleteFunc(ready, isEmpty)...)
 }
 
-// errNoLease ends a refresh that another node runs, or that must back off.
-var errNoLease = errors.New("no lease")
+// poll waits for the loads of other nodes. It outlasts the callers, so that no lease is granted after
+// its release.
+func (f *fetch) poll(ctx context.Context) {
+	ctx, hedgeAt := f.group.startPoll(ctx, f)
+	defer f.interrupt()
+	f.acquire(func(b *batch) (lease.Response, error) {
+		r, err := b.lease.Await(ctx, f.timeout, kv.KeysOf(b.calls), hedgeAt)
+		if err != nil && ctx.Err() != nil {
+			err = errInterrupted
+		}
+		return r, err
+	})
+}
+
+var (
+	errNoLease     = errors.New("no lease") // ends a refresh that another node runs, or that must back off
+	errInterrupted = errors.New("poll interrupted")
+)
 
 // requestLeases sends the first lease request of a batch.
-func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, error) {
-	if b.shard.Err != nil || b.calls[0].outage != 0 {
-		return lease.Response{}, errNoLease
+func (f *fetch) requestLeases(b *batch) (lease.Response, error) {
+	if b.shard.Err != nil {
+		return lease.Response{}, b.shard.Err
 	}
 	var old []uint64
 	for _, c := range b.calls {
 		var since uint64
 		c.tracking, since = b.shard.Track(c.Key)
-		if c.advance(since); f.refresh {
+		c.advance(since)
+		if f.refresh {
 			old = append(old, c.Version)
 		}
 	}
+	if b.calls[0].outage != 0 {
+		return lease.Response{}, errs.ErrNoLeader
+	}
+	b.lease = b.shard.Claims.Load(f.Store.Config.Timeout)
 	deadline, keys := time.Now().Add(f.timeout), kv.KeysOf(b.calls)
 	// Until the leader has applied an invalidation, it would let the call wait for an older load.
-	if b.lease = b.shard.Claims.Load(f.Store.Config.Timeout); f.timeout == 0 || !b.shard.AwaitRemovals(deadline, keys) {
+	if f.timeout == 0 || !b.shard.AwaitRemovals(deadline, keys) {
 		return lease.Response{}, errs.ErrTimeout
 	}
-	return b.lease.Acquire(ctx, deadline, keys, old, f.RefreshAfter)
+	return b.lease.Acquire(f.Store.Background.Closing, deadline, keys, old, f.RefreshAfter)
 }
 
 // advance records that the load reflects all changes up to a version.
@@ -163,7 +183,8 @@ func (c *call) advance(version uint64) {
 // batch, and returns those to load.
 func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 	calls := b.calls
-	if b.calls = nil; err != nil && f.refresh { // the values could not be stored either
+	b.calls = nil
+	if err != nil && f.refresh { // the values could not be stored either
 		f.refreshFailed(err)
 		f.group.finish(calls, &result{err: err})
 		return nil
@@ -176,7 +197,7 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 		switch status := r.Statuses[i]; {
 		case f.refresh && status != lease.Granted && status != lease.Denied:
 			f.group.finish(calls[i:i+1], &result{err: errNoLease})
-		case status == lease.Busy && !f.retry:
+		case status == lease.Busy && f.retry == 0:
 			b.calls = append(b.calls, c)
 		case status == lease.Found:
 			found = append(found, c)
@@ -210,7 +231,8 @@ func (f *fetch) takeEntries(calls []*call, timeout time.Duration, beforeLoad boo
 				f.group.finish(calls[i:i+1], &result{found: true, Value: kv.Value{Bytes: h.Bytes}})
 				continue
 			}
-			if f.WarnUnreadable(err); beforeLoad {
+			f.WarnUnreadable(err)
+			if beforeLoad {
 				calls[i].Entry = h.Entry
 			}
 		}
@@ -231,9 +253,21 @@ func (f *fetch) load(batches []*batch) bool {
 	for _, b := range batches {
 		b.hold = b.lease.Hold(f.ctx, kv.KeysOf(b.calls), sinceOf(b.calls), func(r lease.Renewal) { f.renewed(b, r) })
 	}
+	if len(f.waiting) > 0 { // their callers must not depend on this load
+		ctx, stop := context.WithCancel(f.Store.Background.Closing)
+		var poller panics.Group
+		defer poller.Wait()
+		defer stop()
+		poller.Go(func() {
+			for len(f.waiting) > 0 && ctx.Err() == nil {
+				f.poll(ctx)
+			}
+		})
+	}
 	start := time.Now()
 	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.ctx, kv.KeysOf(calls), f.Schema.Codec) })
-	if f.Usage.Loads.Add(start, err); errors.Is(err, context.Canceled) && f.Store.Background.Closing.Err() != nil {
+	f.Usage.Loads.Add(start, err)
+	if errors.Is(err, context.Canceled) && f.Store.Background.Closing.Err() != nil {
 		err = f.Wrap(opLoad, fmt.Errorf("%w: %w", errs.ErrClosed, err))
 	} else if err != nil && f.refresh {
 		f.refreshFailed(err)

@@ -95,8 +95,10 @@ func (g *Group) join(r *request, waiters []*waiter, accept func(*waiter) bool) {
 		}
 		f := w.call.fetch
 		g.reattach(f)
-		if f.waiters++; r.hedgeAt.Before(f.hedgeAt) {
-			if f.hedgeAt = r.hedgeAt; f.interrupt != nil && time.Until(f.hedgeAt) < lease.PollInterval {
+		f.waiters++
+		if r.hedgeAt.Before(f.hedgeAt) {
+			f.hedgeAt = r.hedgeAt
+			if f.interrupt != nil && time.Until(f.hedgeAt) < lease.PollInterval {
 				f.interrupt()
 			}
 		}
@@ -121,6 +123,7 @@ func (g *Group) find(l *loader, k local.Key, outage uint64) *call {
 
 func (g *Group) newCall(f *fetch, h kv.Hit, outage uint64) *call {
 	c := &call{Hit: h, fetch: f, done: make(chan struct{}), cluster: h.Shard.Group.Cluster(), outage: outage}
+	c.sequence = g.next()
 	g.calls[f.key(h.Key)], f.calls = append(g.calls[f.key(h.Key)], c), append(f.calls, c)
 	return c
 }
@@ -143,7 +146,8 @@ func (g *Group) leave(waiters []*waiter) {
 			continue
 		}
 		f := w.call.fetch
-		switch f.waiters--; {
+		f.waiters--
+		switch {
 		case f.waiters > 0 || f.refresh:
 		case f.loadStart.IsZero() || g.detached == maxDetached:
 			f.cancel()
@@ -152,7 +156,8 @@ func (g *Group) leave(waiters []*waiter) {
 			f.detached = panics.AfterFunc(g.store.Fail, g.store.Config.Timeout-time.Since(f.loadStart), func() {
 				g.mu.Lock()
 				defer g.mu.Unlock()
-				if g.reattach(f); f.waiters == 0 {
+				g.reattach(f)
+				if f.waiters == 0 {
 					f.cancel()
 				}
 			})
@@ -170,10 +175,13 @@ func (g *Group) reattach(f *fetch) {
 }
 
 // startPoll returns the context of a fetch's next poll, and the time from which it needs a hedge.
-func (g *Group) startPoll(f *fetch) (ctx context.Context, hedgeAt time.Time) {
+func (g *Group) startPoll(ctx context.Context, f *fetch) (_ context.Context, hedgeAt time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	ctx, f.interrupt = context.WithCancel(g.store.Background.Closing)
+	ctx, f.interrupt = context.WithCancel(ctx)
+	if !f.loadStart.IsZero() { // the load function runs once at a time
+		return ctx, time.Now().Add(time.Hour)
+	}
 	return ctx, f.hedgeAt
 }
 
@@ -206,7 +214,8 @@ func (g *Group) finishLoad(f *fetch, calls []*call) (awaited bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.reattach(f)
-	if f.loadStart = (time.Time{}); f.waiters == 0 && !f.refresh {
+	f.loadStart = time.Time{}
+	if f.waiters == 0 && !f.refresh {
 		f.cancel() // nobody needs the remaining keys
 	}
 	for _, c := range calls {
@@ -229,10 +238,12 @@ func (g *Group) finishLocked(calls []*call, r *result) {
 		if c.state == done {
 			continue
 		}
-		if c.state = done; r != nil {
+		if r != nil {
 			c.result = *r
 		}
-		if close(c.done); !c.fetch.refresh { // a refresh stays for its cooldown
+		c.state = done
+		close(c.done)
+		if !c.fetch.refresh { // a refresh stays for its cooldown
 			g.remove(c)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
@@ -39,7 +41,7 @@ type request struct {
 	ctx      context.Context
 	timeout  time.Duration // for each response from the cluster; 0 once the lookup has timed out
 	hedgeAt  time.Time
-	retry    bool   // the request has already waited for one load
+	retry    uint64 // after the request has waited for one load in vain, a hash of the keys that are left
 	sequence uint64 // its arrival
 }
 
@@ -76,7 +78,9 @@ func (l *loader) getOrLoad(ctx context.Context, keys []kv.Key, from source, opts
 	defer cancel()
 	l.Shared.Observe()
 	if missing, err = r.await(missing, loaded); len(missing) > 0 {
-		r.retry = true
+		for _, w := range missing {
+			r.retry += xxhash.Sum64String(w.Key) | 1
+		}
 		_, err = r.await(missing, loaded)
 	}
 	return err
@@ -99,7 +103,8 @@ func (r *request) lookUp(keys []kv.Key, opts kv.WriteOptions, hit func(int, *kv.
 		if !r.IsLocal() && hit(i, &hits[i]) {
 			continue
 		}
-		if hits[i] = (kv.Hit{}); !seen[h.Key] {
+		hits[i] = kv.Hit{} // it needs no refresh
+		if !seen[h.Key] {
 			missing, seen[h.Key] = append(missing, &waiter{Hit: h, index: i}), true
 		}
 	}
@@ -129,7 +134,7 @@ func (r *request) await(waiters []*waiter, loaded func(int, result)) (retry []*w
 		res, sequence, ok := r.group.wait(r.ctx, w.call)
 		f := w.call.fetch
 		// The error of another caller's batch may be due to any of its keys.
-		sharesError := w.own || !r.source.isMany() && !f.source.isMany() && !f.refresh
+		sharesError := w.own || r.retry != 0 || !r.source.isMany() && !f.source.isMany() && !f.refresh
 		switch {
 		case !ok:
 			return nil, r.Wrap(opLoad, errs.WithContext(r.ctx, errs.ErrTimeout))
@@ -161,10 +166,13 @@ func (r *request) join(waiters []*waiter) (err error) {
 	defer errs.Catch(r.Store.Fail, &err)
 	var running []*waiter
 	r.group.join(r, waiters, func(w *waiter) bool {
-		if !r.retry && w.call.state >= loading {
+		if f := w.call.fetch; r.retry != 0 { // requests that retry the same keys share one attempt
+			return f.retry == r.retry && f.source.isMany() == r.source.isMany() && w.call.sequence > r.sequence
+		}
+		if w.call.state >= loading {
 			running = append(running, w)
 		}
-		return !r.retry
+		return true
 	})
 	if len(running) == 0 {
 		return nil

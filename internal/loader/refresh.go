@@ -10,6 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 const (
@@ -83,7 +84,7 @@ func (g *Group) newRefresh(r *request, due []kv.Hit) (f *fetch) {
 			f.refresh = true
 			g.refreshes++
 		}
-		g.newCall(f, h, 0)
+		g.newCall(f, kv.Hit{Shard: h.Shard, Entry: group.Entry{Key: h.Key, Version: h.Version}}, 0)
 	}
 	return f
 }
@@ -93,6 +94,11 @@ func (g *Group) finishRefresh(f *fetch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.refreshes--
+	for _, c := range f.calls {
+		if c.loaded = (result{}); f.waiters == 0 {
+			c.result = result{}
+		}
+	}
 	panics.AfterFunc(g.store.Fail, min(refreshCooldown, f.RefreshAfter/2), func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()

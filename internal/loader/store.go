@@ -47,7 +47,8 @@ func (f *fetch) store(_ int, b *batch) error {
 	late := panics.AfterFunc(f.Store.Fail, maxStoreWait, func() {
 		// Writes may be stuck while the leader responds, so other nodes must not keep waiting either.
 		panics.AfterFunc(f.Store.Fail, f.MaxResponseTime()-maxStoreWait, func() { b.hold.Release(absent) })
-		if g.finish(b.calls, nil); g.lateStores.Add(1) > maxLateStores {
+		g.finish(b.calls, nil)
+		if g.lateStores.Add(1) > maxLateStores {
 			cancel()
 		}
 	})
@@ -55,7 +56,8 @@ func (f *fetch) store(_ int, b *batch) error {
 		f.Usage.Discarded.Add(uint64(discarded))
 		f.takeEntries(written, maxStoreWait, false) // callers get a value that was written during the load
 	}
-	if b.hold.Release(absent); !late.Stop() {
+	b.hold.Release(absent)
+	if !late.Stop() {
 		g.lateStores.Add(-1)
 	}
 	return nil
@@ -65,10 +67,14 @@ func (f *fetch) store(_ int, b *batch) error {
 // their keys since.
 func (f *fetch) keepLocally(calls []*call, outage uint64) {
 	e := local.Entry{Type: f.Schema.ValueType, Outage: outage, TTL: f.Lifetime(f.ttl)}
+	calls = slices.DeleteFunc(slices.Clone(calls), func(c *call) bool {
+		_, err := f.Schema.Codec.DecodeAny(c.loaded.Bytes)
+		return err != nil || outage == 0 || c.outage != outage
+	})
 	f.group.mu.Lock()
 	defer f.group.mu.Unlock()
 	for _, c := range calls {
-		if e.Bytes, e.Start = c.loaded.Bytes, c.start; outage != 0 && c.outage == outage && !c.forgotten {
+		if e.Bytes, e.Start = c.loaded.Bytes, c.start; !c.forgotten {
 			f.group.local.Add(f.key(c.Key), e)
 		}
 	}
@@ -96,7 +102,8 @@ func (f *fetch) storeUnchanged(ctx context.Context, s *kv.Shard, calls []*call) 
 			}
 		}
 		n, failed, err := s.SetIfUnchanged(ctx, values, sinceOf(calls), f.ttl)
-		if skipped, discarded = n, discarded-len(values)+n; !f.stored(failed, err) {
+		skipped, discarded = n, discarded-len(values)+n
+		if !f.stored(failed, err) {
 			break
 		}
 	}

@@ -39,15 +39,6 @@ func (p *Partitions) Read(ctx context.Context, l group.Lookup, count int, questi
 	return p.read(ctx, l, questions)
 }
 
-// ReadMany is [Partitions.Read] for keys of this partition. The result has an element for each key.
-func (p *Partition) ReadMany(ctx context.Context, l group.Lookup, keys []string) ([]group.Entry, error) {
-	questions := make([]Question, len(keys))
-	for i, key := range keys {
-		questions[i] = Question{Partition: int(p.number - 1), Key: key, part: p}
-	}
-	return p.of.read(ctx, l, questions)
-}
-
 func (p *Partitions) read(ctx context.Context, l group.Lookup, questions []Question) (found []group.Entry, err error) {
 	defer errs.Catch(p.cfg.Fail, &err)
 	ctx, cancel := p.cfg.Home.Writes.Bound(ctx)

@@ -137,6 +137,13 @@ func TestCallerDependsOnlyOnItsOwnSource(t *testing.T) {
 		settle()
 		expectResults(t, result(m[1].GetOrLoad(within(60*time.Millisecond), "k", db.load)), "1 <nil>")
 	})
+	specify(t, "another caller's batch is slow", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		fast, slow := rowSource{takes: query}, rowSource{takes: 3 * time.Second}
+		expectResults(t, staggered(func() string { return result(m[0].GetOrLoad(ctx, "b", fast.load)) },
+			func() string { return result(m[1].GetOrLoadMany(ctx, []string{"a", "b"}, slow.loadMany)) },
+			func() string { return result(m[1].GetOrLoad(within(time.Second), "b", fast.load)) }),
+			"1 <nil>; map[a:1 b:1] <nil>; 1 <nil>")
+	})
 	specify(t, "another caller's batch fails", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
 		load := func(_ context.Context, keys []string) (map[string]int, error) {
 			if time.Sleep(query); slices.Contains(keys, "malformed") {
@@ -150,6 +157,24 @@ func TestCallerDependsOnlyOnItsOwnSource(t *testing.T) {
 		expectResults(t, staggered(get("tea", "malformed"), get("tea", "milk")),
 			"map[] malformed key; map[milk:1 tea:1] <nil>")
 	})
+}
+
+func TestRetriesShareOneLoad(t *testing.T) {
+	t.Parallel()
+	specify(t, "after a failed batch", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		db := &database{err: errors.New("broken")}
+		get := db.getMany(m[0], "a", "b")
+		expectResults(t, staggered(get, get, get, get), "map[] broken; map[] broken; map[] broken; map[] broken",
+			db.asked(), "[[a b] [a b]]")
+	})
+	specify(t, "after a failed refresh", func(t *testing.T, _ *stage, m [3]mapOf[int]) {
+		ok(t, m[0].Set(ctx, "k", 0))
+		time.Sleep(9500 * time.Millisecond)
+		(&database{err: errors.New("broken"), takes: time.Second}).getOne(m[0], "k")()
+		time.Sleep(700 * time.Millisecond) // the entry expires
+		get := new(database).getOne(m[0], "k")
+		expectResults(t, staggered(get, get, get), "1 <nil>; 1 <nil>; 1 <nil>")
+	}, refreshed...)
 }
 
 // The hedge starts at 500 ms, and would end too late for its own callers.

@@ -49,6 +49,40 @@ func TestSurvivorOfTwoNodesIsALocalCache(t *testing.T) {
 	})
 }
 
+func TestCallersShareALoadDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	specify(t, "", func(t *testing.T, s *stage, all [3]mapOf[int]) {
+		ok(t, errors.Join(all[0].Set(ctx, "invalidated", 0), all[0].Set(ctx, "expired", 0, imdgo.TTL(query)),
+			all[0].Delete(ctx, "deleted")))
+		m := at(all, isolate(s))
+		defer s.Heal()
+		ok(t, m.Invalidate(ctx, "invalidated"))
+		for _, key := range []string{"new", "invalidated", "expired", "deleted"} {
+			db := rowSource{takes: query}
+			get := func() string { return result(m.GetOrLoad(ctx, key, db.load)) }
+			expectResults(t, key+staggered(get, get, get), key+"1 <nil>; 1 <nil>; 1 <nil>")
+		}
+	})
+}
+
+// unreadable can be encoded, but not decoded.
+type unreadable struct{ N int }
+
+func (unreadable) MarshalBinary() ([]byte, error) { return []byte{1}, nil }
+func (*unreadable) UnmarshalBinary([]byte) error  { return errors.New("unreadable") }
+
+func TestUnreadableValueIsNotCachedLocally(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "", func(t *testing.T, s *stage) {
+		s.start(t)
+		m := on[unreadable](t, s, isolate(s).Name)
+		defer s.Heal()
+		for n := range 2 {
+			wantLoad(t, m, "k", loads(unreadable{n + 1}), unreadable{n + 1})
+		}
+	})
+}
+
 func TestLocalValueExpires(t *testing.T) {
 	t.Parallel()
 	const ttl = 2 * time.Second
@@ -85,6 +119,7 @@ func TestEveryWriteEvictsTheLocalValue(t *testing.T) {
 			"Set":             func(ctx context.Context, key string) { _ = other.Set(ctx, key, 0) },
 			"SetMany":         func(ctx context.Context, key string) { _ = other.SetMany(ctx, map[string]int{key: 0}) },
 			"SetIfAbsent":     func(ctx context.Context, key string) { _, _, _ = other.SetIfAbsent(ctx, key, 0) },
+			"invalid Set":     func(ctx context.Context, key string) { _ = other.Set(ctx, key, 0, imdgo.TTL(-1)) },
 			"Update":          func(ctx context.Context, key string) { _, _ = other.Update(ctx, key, keep) },
 			"Increment":       func(ctx context.Context, key string) { _, _ = other.Increment(ctx, key, 1) },
 			"Expire":          func(ctx context.Context, key string) { _, _ = other.Expire(ctx, key, 1) },
