@@ -2,10 +2,7 @@ package loader
 
 import (
 	"context"
-	"math/bits"
 	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/kv"
@@ -23,27 +20,6 @@ const (
 	refreshCooldown = time.Second
 )
 
-// refreshTTL returns the TTL of a refreshed value. It does not follow an operator's change of the map's
-// TTL, because the age of an entry is inferred from it.
-func (l *loader) refreshTTL(opts kv.WriteOptions) command.TTL {
-	if opts.TTL.Explicit {
-		return opts.TTL
-	}
-	return command.TTL{Nanoseconds: int64(l.MapTTL), Explicit: true}
-}
-
-// isDue reports whether an entry should be refreshed. It becomes due in the last tenth of RefreshAfter,
-// so that keys that were loaded together drift apart. All reads and nodes agree on that point.
-func (l *loader) isDue(h *kv.Hit, opts kv.WriteOptions) bool {
-	lead, window := l.refreshTTL(opts).Nanoseconds-int64(l.RefreshAfter), int64(l.RefreshAfter/10)
-	if l.RefreshAfter == 0 || opts.Err != nil || lead <= 0 || h.Deadline == 0 ||
-		!l.Store.Node.Passed(h.Deadline-lead-window) {
-		return false
-	}
-	jitter, _ := bits.Mul64((xxhash.Sum64String(h.Key)^h.Version)*0x9e3779b97f4a7c15, uint64(window))
-	return l.Store.Node.Passed(h.Deadline - lead - int64(jitter))
-}
-
 // refresh starts to reload those entries that are due and have no call. It does not wait.
 func (l *loader) refresh(ctx context.Context, from source, opts kv.WriteOptions, hits []kv.Hit) {
 	if l.RefreshAfter == 0 {
@@ -53,7 +29,7 @@ func (l *loader) refresh(ctx context.Context, from source, opts kv.WriteOptions,
 	var due []kv.Hit
 	limit := l.Store.Config.Timeout
 	for i := range hits {
-		if h := &hits[i]; len(due) < command.MaxElements && l.isDue(h, opts) && h.Shard.Outage() == 0 {
+		if h := &hits[i]; len(due) < command.MaxElements && l.IsDue(h, opts) && h.Shard.Outage() == 0 {
 			due, limit = append(due, *h), max(limit, l.Store.Node.Remaining(h.Deadline))
 		}
 	}
@@ -61,7 +37,7 @@ func (l *loader) refresh(ctx context.Context, from source, opts kv.WriteOptions,
 		return
 	}
 	l.Shared.Observe()
-	r := request{loader: l, source: from, ttl: l.refreshTTL(opts), ctx: ctx, timeout: refreshTimeout}
+	r := request{loader: l, source: from, ttl: l.RefreshTTL(opts), ctx: ctx, timeout: refreshTimeout}
 	if f := l.group.newRefresh(&r, due); f != nil {
 		l.Store.Background.Start(func() {
 			defer l.group.finishRefresh(f)
