@@ -92,7 +92,7 @@ func New(home *group.Group, find func(number uint16) *group.Group, fail func(err
 
 // Close aborts the batches in flight, and waits for their goroutines.
 func (c *Claims) Close() {
-	defer c.senders.Wait()
+	defer c.senders.End()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cancel()
