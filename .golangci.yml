@@ -89,7 +89,7 @@ linters:
 
         # The cluster.
         node:
-          files: [*engine, &maps "!**/{manage,status,sampler,catalog,loader,kv,config}/*"]
+          files: [*engine, &maps "!**/{manage,status,sampler,catalog,loader,kv,local,config}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/node]
         partition:
           files: [*engine, *maps, "!**/node/*"]
