@@ -13,7 +13,11 @@ import (
 )
 
 // Consistency is the guarantee that a read provides. It is a [ReadOption], and a [MapOption] that
-// sets the default for [Map.GetEntry] and [Map.Snapshot].
+// sets the default for GetEntry and Snapshot.
+//
+// A map's Consistency also applies to GetOrLoad and GetOrLoadMany, which load the value if they cannot
+// provide it, and to Get, GetMany and TTL of a [PartitionedMap]. Get, GetMany and TTL of a [Map] always
+// read local memory.
 type Consistency uint8
 
 // The consistency levels.
@@ -37,12 +41,26 @@ func (c Consistency) applyRead(s *node.Guarantee) error {
 func (c Consistency) applyMap(s *kv.MapOptions) error { return c.applyRead(&s.Read) }
 
 // MaxStaleness bounds how stale a read may be: with MaxStaleness(5*time.Second), it misses at most
-// the writes of the last 5 seconds. It must not be negative. It is a [ReadOption], and a
-// [MapOption] that sets the default for [Map.GetEntry] and [Map.Snapshot].
+// the writes of the last 5 seconds. It is a [ReadOption], which must not be negative, and a
+// [MapOption], which must be at least one second.
 //
-// If this node has been in contact with a quorum recently enough, the read is local. Otherwise it
-// takes a round trip, like a [Linearizable] read, and returns [ErrStale] if no quorum responds in
-// time.
+// If this node has been in contact with a quorum recently enough, a read of a [Map] is local.
+// Otherwise, and always in a [PartitionedMap], it takes a round trip, like a [Linearizable] read, and
+// returns [ErrStale] if no quorum responds in time.
+//
+// # As a map option
+//
+// No lookup returns an entry that was removed or replaced longer ago than the bound. While this node
+// cannot prove that:
+//   - Get, GetMany and TTL of a Map miss, without waiting.
+//   - GetOrLoad and GetOrLoadMany load the value.
+//   - GetEntry, Snapshot, and Get, GetMany and TTL of a PartitionedMap wait for a quorum, as above.
+//
+// All, Len, Watch and GetEntry with [Eventual] ignore the bound.
+//
+// Once a Map with this option is open, the node contacts a quorum four times per bound, in the
+// background; Get may miss until the first response. With a bound of 3 s or more, one election causes
+// no misses.
 type MaxStaleness time.Duration
 
 func (m MaxStaleness) applyRead(s *node.Guarantee) error {

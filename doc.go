@@ -17,12 +17,29 @@
 // list, and they form a cluster on port 6701. Without members, the cache is a single node that is
 // ready immediately.
 //
+// # Caching a database
+//
+// Read through the cache with [Map.GetOrLoad], and call [Map.Invalidate] after each commit:
+//
+//	products, err := imdgo.OpenMap[string, Product](cache, "products", imdgo.TTL(time.Hour))
+//
+//	p, err := products.GetOrLoad(ctx, id, db.Load) // one query for the whole cluster
+//
+//	if err := db.Save(ctx, id, p); err != nil {
+//		return err
+//	}
+//	return products.Invalidate(ctx, id) // retried in the background until it is applied
+//
+// Neither call fails because the cluster is unavailable: without a leader, they work as in a local
+// cache. Do not call Set after the commit, because two instances could update the database in one
+// order and the cache in the other. Keep a TTL, because a process can die between the two steps.
+//
 // # Maps
 //
 // A [Cache] holds any number of maps. [OpenMap] opens a typed [Map], which is replicated to every
-// node. Besides Get and Set, it can load missing values ([Map.GetOrLoad]), modify values atomically
-// ([Map.Update], [Map.Increment]), and report changes ([Map.Watch]). The methods Get, Set, Delete
-// and Count of Cache use an untyped default map.
+// node. Besides Get, Set and GetOrLoad, it can modify values atomically ([Map.Update],
+// [Map.Increment]), and report changes ([Map.Watch]). The methods Get, Set, Delete and Count of Cache
+// use an untyped default map.
 //
 // [OpenPartitionedMap] opens a [PartitionedMap], of which each node holds only a part. Its capacity
 // grows with the cluster, but a read may take a network round trip.
@@ -36,10 +53,10 @@
 //
 // Each process with a cache is a node, or member, of the cluster. Up to five of them are voters by
 // default, and a majority of the voters is a quorum. A write succeeds once a quorum has stored it,
-// and is applied at most once. Crashes and restarts do not cause a split brain while the network is
-// intact, and the cluster recovers when the failed nodes return. If a majority of the voters crashes
-// at the same time, the cluster restarts empty, unless it uses [WithDataDir]. See the [guarantees]
-// for details.
+// and is applied at most once; only Invalidate may be applied again. Crashes and restarts do not cause
+// a split brain while the network is intact, and the cluster recovers when the failed nodes return. If
+// a majority of the voters crashes at the same time, the cluster restarts empty, unless it uses
+// [WithDataDir]. See the [guarantees] for details.
 //
 // # Contexts
 //

@@ -86,7 +86,10 @@ func ExampleMaxStaleness() {
 	}
 	price, err := prices.GetEntry(ctx, "tea") // at most one second stale, or ErrStale
 	fmt.Println(price.Value, err)
-	// Output: 350 <nil>
+	fmt.Println(prices.Get("tea")) // at most one second stale, or a miss
+	// Output:
+	// 350 <nil>
+	// 350 true
 }
 
 // Snapshot reads all accounts at a single point in time. It sees every transfer that this node had

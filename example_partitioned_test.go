@@ -157,6 +157,26 @@ func ExamplePartitionedMap_Delete() {
 	// 0 <nil>
 }
 
+func ExamplePartitionedMap_Invalidate() {
+	stock, done := newStock()
+	defer done()
+
+	database := map[string]int{"tea": 3}
+	load := func(_ context.Context, item string) (int, error) { return database[item], nil }
+
+	ctx := context.Background()
+	fmt.Println(stock.GetOrLoad(ctx, "tea", load, imdgo.TTL(time.Hour)))
+
+	database["tea"]-- // commit first
+	if err := stock.Invalidate(ctx, "tea"); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(stock.GetOrLoad(ctx, "tea", load, imdgo.TTL(time.Hour)))
+	// Output:
+	// 3 <nil>
+	// 2 <nil>
+}
+
 func ExamplePartitionedMap_DeleteIfVersion() {
 	stock, done := newStock()
 	defer done()

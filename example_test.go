@@ -542,6 +542,30 @@ func ExampleMap_GetOrLoad() {
 
 // SetMany stores all entries or none. Local reads may briefly see a mix of old and new values;
 // Snapshot never does.
+// This is the pattern for caching a database: read with GetOrLoad, and call Invalidate after each
+// commit.
+func ExampleMap_Invalidate() {
+	cache := newCache()
+	defer cache.Close()
+
+	// The TTL bounds the staleness if the process dies before its invalidation is applied.
+	prices := openMap[string, int](cache, "prices", imdgo.TTL(time.Hour))
+	database := map[string]int{"tea": 350}
+	load := func(_ context.Context, item string) (int, error) { return database[item], nil }
+
+	ctx := context.Background()
+	fmt.Println(prices.GetOrLoad(ctx, "tea", load))
+
+	database["tea"] = 390 // commit first
+	if err := prices.Invalidate(ctx, "tea"); err != nil {
+		log.Fatal(err) // an unavailable cluster is not an error
+	}
+	fmt.Println(prices.GetOrLoad(ctx, "tea", load))
+	// Output:
+	// 350 <nil>
+	// 390 <nil>
+}
+
 func ExampleMap_SetMany() {
 	cache := newCache()
 	defer cache.Close()

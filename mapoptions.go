@@ -18,6 +18,8 @@ import (
 // TTL, MaxEntries, MaxBytes and EvictionPolicy are replicated: the cluster has one value of each
 // per map, and MaxIdle takes the place of TTL. A [Map] applies them once, with its first write, and
 // the last one to do so wins. Open a map with the same options on all nodes.
+//
+// RefreshAfter, Consistency and MaxStaleness apply only to calls through the returned map.
 type MapOption interface{ applyMap(*kv.MapOptions) error }
 
 // A WriteOption configures a single write. The only one is [TTL].
@@ -157,7 +159,9 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 
 // RefreshAfter is a [MapOption] that enables refresh-ahead. If GetOrLoad or GetOrLoadMany finds a
 // value older than the given duration, it returns that value immediately, and one node reloads it
-// in the background. Entries that are not requested are not refreshed.
+// in the background. Entries that are not requested are not refreshed. Each entry becomes due at a
+// random point in the last tenth of the duration, so that entries that were loaded together drift
+// apart.
 //
 // The duration must be positive, and the map must be opened with a longer [TTL]. A value's age is
 // that TTL, or the TTL passed to GetOrLoad, minus its remaining time to live, so an entry that was
@@ -169,11 +173,13 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 // # Failures
 //
 // If a refresh fails or panics, the entry stays until it expires, and the node logs the event
-// refresh_failed. A request for the key at least a second later tries again. The load function's
-// context is canceled when the entry expires, but not before the duration of [WithTimeout].
+// refresh_failed. Later requests try again with exponential backoff, for the cluster as a whole: the
+// delay doubles from one second up to the duration, and jitter shortens it by up to half. A node that
+// has had no leader for a second starts no refreshes. The load function's context is canceled when the
+// entry expires, but not before the duration of [WithTimeout].
 //
 // If the function passed to GetOrLoadMany omits a key, its entry also stays, without a warning.
-// Call Delete to remove it immediately.
+// Call Invalidate to remove it immediately.
 type RefreshAfter time.Duration
 
 func (d RefreshAfter) applyMap(s *kv.MapOptions) error {

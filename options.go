@@ -135,6 +135,9 @@ func WithDefaultTTL(d time.Duration) Option {
 // WithTimeout sets the timeout of calls that take no context, or whose context has no deadline. It
 // must be positive. The default is 10 s. While the quorum is lost, writes and strong reads do not
 // wait for it, but return [ErrNoLeader] immediately.
+//
+// It also limits how long a load of [Map.GetOrLoad] runs without a caller, and how long [Cache.Close]
+// waits for pending invalidations.
 func WithTimeout(d time.Duration) Option {
 	return option(func(s *config.Config) error {
 		if d <= 0 {

@@ -52,8 +52,9 @@ func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) 
 // hold the value. Callers on this node may share the value, and must not modify it, unless it is a
 // []byte.
 //
-// Like [Map.Get], it ignores the map's [Consistency], and may miss another node's write for a few
-// milliseconds. Where that matters, use [PartitionedMap.GetEntry] with [Linearizable] or [After].
+// Get follows the map's consistency, as [PartitionedMap.GetEntry] does without options. By default,
+// it may miss another node's write for a few milliseconds. With [Linearizable] or [MaxStaleness] on the
+// map, every call takes a round trip to a quorum of the partition.
 func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
 	v, _, err := m.typed.Read(ctx, key, kv.ReadOptions{})
 	return v, m.kv.Wrap("getting", err)
@@ -78,7 +79,7 @@ func (m *PartitionedMap[K, V]) GetEntry(ctx context.Context, key K, opts ...Read
 }
 
 // TTL returns the remaining time to live of the entry under key, or 0 if the entry does not expire.
-// It returns [ErrNotFound] if there is no entry.
+// It returns [ErrNotFound] if there is no entry. Like Get, it follows the map's consistency.
 func (m *PartitionedMap[K, V]) TTL(ctx context.Context, key K) (left time.Duration, err error) {
 	return m.kv.TTL(ctx, m.typed.Key(key))
 }
@@ -127,6 +128,9 @@ func (m *PartitionedMap[K, V]) SetMany(ctx context.Context, values map[K]V, opts
 
 // Delete removes the entries under at most 25,000 keys, atomically within each partition. If some
 // partitions fail, the error is a [*PartialError]. Deleting a missing key is not an error.
+//
+// A Delete that fails is not retried. After changing the source of a cached value, call
+// [PartitionedMap.Invalidate] instead.
 func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
 	return partial[K](m.kv.Delete(ctx, m.typed.Keys(keys)))
 }
@@ -160,8 +164,10 @@ func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
 // GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls
 // load, and stores and returns the result. See [Map.GetOrLoad] for the details.
 //
-// If no replica of the partition responds, GetOrLoad calls load after at most one second, or after
-// four if another node was already loading the value.
+// The timeout for a response from the partition is one second instead of 100 ms, to outlast an
+// election, unless the map is [Linearizable]. It is shorter if ctx has less than four seconds left.
+// After a second without a reachable leader of the key's partition, GetOrLoad no longer waits, and
+// keeps loaded values on this node.
 func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts ...WriteOption) (V, error) {
 	return m.loader.Load(ctx, key, load, writeOptions(opts))
