@@ -43,6 +43,21 @@ func awaitApplied(t *testing.T, one *instance, all []*instance) {
 	})
 }
 
+// awaitInvalidations waits until all instances have applied all invalidations.
+func awaitInvalidations(t *testing.T, all []*instance) {
+	t.Helper()
+	for _, in := range all {
+		imdgotest.Eventually(t, testTimeout, func() error {
+			s, err := in.stats(t.Context())
+			if err == nil && s.PendingInvalidations > 0 {
+				err = fmt.Errorf("%s has %d pending invalidations", in.name, s.PendingInvalidations)
+			}
+			return err
+		})
+		awaitApplied(t, in, all)
+	}
+}
+
 // awaitSameState waits until all instances report the same state index. It fails the
 // test if their state hashes differ.
 func awaitSameState(t *testing.T, all []*instance) {

@@ -20,117 +20,79 @@ type Product struct {
 	Revision int `json:"revision"`
 }
 
-func (p Product) ttl() imdgo.TTL {
-	return imdgo.TTL(time.Duration(p.FreshSeconds) * time.Second)
-}
-
-// cachingTimeout is how long a request waits until a loaded product is cached. While
-// there is no leader, requests must not wait long.
-const cachingTimeout = 100 * time.Millisecond
+const (
+	// maxTTL is the TTL of a loaded product, until get shortens it to the product's own.
+	maxTTL = time.Hour
+	// expireTimeout is how long a request waits for that. Without a leader, it must not wait long.
+	expireTimeout = 100 * time.Millisecond
+)
 
 // errPrice is returned when a change would make a price negative.
 var errPrice = errors.New("a price cannot be negative")
 
-// catalog reads and writes products through the cache. All instances share the
-// cached products. If a write reaches the store but not the cache, the instances
-// return the old product until its TTL ends, and never longer.
+// catalog reads products through the cache, which all instances share. Every change is committed
+// to the store first, and then invalidated. It is never written to the cache: two instances could
+// change the store in one order, and the cache in the other. If an instance dies before its
+// invalidation is applied, the others return the old product until it expires.
 type catalog struct {
 	products *imdgo.Map[string, Product]
 	store    *store
 }
 
 func newCatalog(cache *imdgo.Cache, s *store) (*catalog, error) {
-	products, err := imdgo.OpenMap[string, Product](cache, "products")
+	products, err := imdgo.OpenMap[string, Product](cache, "products", imdgo.TTL(maxTTL))
 	if err != nil {
 		return nil, err
 	}
 	return &catalog{products, s}, nil
 }
 
-// get returns a product from this instance's memory. If the product is not
-// cached, get reads the store once for all waiting requests.
+// get returns a product from this instance's memory. If the product is not cached, one instance
+// reads the store for all waiting requests.
 func (c *catalog) get(ctx context.Context, id string) (Product, error) {
-	p, err := c.products.GetOrLoad(ctx, id, c.load)
-	if err != nil && p.Revision > 0 {
-		// The product was loaded but not cached, for example because there is no
-		// leader. The request still succeeds.
-		slog.Warn("could not cache a product", "id", id, "error", err)
-		return p, nil
+	p, err := c.products.GetOrLoad(ctx, id, c.store.read)
+	if err == nil {
+		c.shortenTTL(ctx, id, time.Duration(p.FreshSeconds)*time.Second)
 	}
 	return p, err
 }
 
-// load reads a product from the store and caches it with the product's own TTL.
-// A TTL option of GetOrLoad would apply to all products. GetOrLoad does not
-// overwrite the entry that load has stored.
-func (c *catalog) load(ctx context.Context, id string) (Product, error) {
-	p, err := c.store.read(ctx, id)
-	if err != nil {
-		return Product{}, err
+// shortenTTL applies a product's own TTL, which a load cannot choose. If that fails, the next
+// request tries again.
+func (c *catalog) shortenTTL(ctx context.Context, id string, ttl time.Duration) {
+	// Without the margin, an instance whose clock lags could extend the TTL again and again.
+	if left, ok := c.products.TTL(id); !ok || left-time.Second <= ttl {
+		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, cachingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, expireTimeout)
 	defer cancel()
-	_, _, err = c.products.SetIfAbsent(ctx, id, p, p.ttl())
-	return p, err
+	if _, err := c.products.Expire(ctx, id, ttl); err != nil {
+		slog.Warn("could not shorten the TTL of a product", "id", id, "error", err)
+	}
 }
 
-// put writes a product to the store and then to the cache of all instances.
+// put creates or replaces a product.
 func (c *catalog) put(ctx context.Context, id string, p Product) (Product, error) {
-	if cached, ok := c.products.Get(id); ok {
-		p.Revision = cached.Revision // the cache can be ahead of the store during a price change
-	}
 	p, err := c.store.put(ctx, id, p)
 	if err != nil {
 		return Product{}, err
 	}
-	return p, c.products.Set(ctx, id, p, p.ttl())
+	return p, c.products.Invalidate(ctx, id) // succeeds even without a leader, or if the client has gone
 }
 
-// changePrice adds by to the price of a product. Several instances can change the
-// same price at once without losing a change: SetIfVersion stores the new price
-// only if the entry still has the version that changePrice read. Otherwise
-// changePrice tries again. After an imdgo.ErrUnknownOutcome, the cache can have a
-// price that is not in the store, until the TTL of the product ends.
+// changePrice adds by to the price of a product.
 func (c *catalog) changePrice(ctx context.Context, id string, by int) (Product, error) {
-	for {
-		e, err := c.products.GetEntry(ctx, id) // if the entry is absent, e.Version is 0
-		if errors.Is(err, imdgo.ErrNotFound) {
-			e.Value, err = c.store.read(ctx, id)
-		}
-		if err != nil {
-			return Product{}, err
-		}
-		next := e.Value
-		next.Cents += by
-		next.Revision++
-		if next.Cents < 0 {
-			return Product{}, errPrice
-		}
-		now, stored, err := c.products.SetIfVersion(ctx, id, e.Version, next, next.ttl())
-		if err != nil {
-			return Product{}, err
-		}
-		if !stored {
-			continue
-		}
-		err = c.store.update(ctx, id, next)
-		if err == nil {
-			return next, nil
-		}
-		// The store has not saved the new price, so delete it from the cache, unless
-		// another request has already replaced it. After errOutdated, try again: the
-		// store had a later revision than the cache.
-		_, undoErr := c.products.DeleteIfVersion(context.WithoutCancel(ctx), id, now)
-		if undoErr != nil || !errors.Is(err, errOutdated) {
-			return Product{}, errors.Join(err, undoErr)
-		}
+	p, err := c.store.changePrice(ctx, id, by)
+	if err != nil {
+		return Product{}, err
 	}
+	return p, c.products.Invalidate(ctx, id)
 }
 
-// delete deletes a product from the store and then from the cache of all instances.
+// delete deletes a product.
 func (c *catalog) delete(ctx context.Context, id string) error {
 	if err := c.store.delete(ctx, id); err != nil {
 		return err
 	}
-	return c.products.Delete(ctx, id)
+	return c.products.Invalidate(ctx, id)
 }

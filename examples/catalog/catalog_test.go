@@ -45,6 +45,7 @@ func TestThreeInstances(t *testing.T) {
 		{"a deleted product is missing on all instances", testDelete},
 		{"a follower is killed and restarted", func(t *testing.T, all []*instance) { testKill(t, all, "follower") }},
 		{"the leader is killed and restarted", func(t *testing.T, all []*instance) { testKill(t, all, "leader") }},
+		{"one instance alone works as a local cache", testOutage},
 		{"SIGTERM stops all instances", testShutdown},
 	} {
 		begun := time.Now()
@@ -126,9 +127,7 @@ func testPriceChanges(t *testing.T, all []*instance) {
 	want := was
 	want.Cents += each * len(all)
 	want.Revision += each * len(all)
-	for _, in := range all {
-		awaitApplied(t, in, all)
-	}
+	awaitInvalidations(t, all)
 	for _, in := range all {
 		if got, err := in.get(t.Context(), "tea"); err != nil || got != want {
 			t.Errorf("%s returned %+v, error %v; want %+v", in.name, got, err, want)
@@ -151,7 +150,7 @@ func testExpiry(t *testing.T, all []*instance) {
 		if p, err := in.get(t.Context(), "soup"); err != nil || p.Cents != 650 {
 			t.Fatalf("got product %+v, error %v", p, err)
 		}
-		if in.storeReads(t) == before {
+		if in.storeReads(t) < before+2 { // the first read fills the cache
 			return fmt.Errorf("%s has not read its store again yet", in.name)
 		}
 		return nil
@@ -188,11 +187,14 @@ func testDelete(t *testing.T, all []*instance) {
 	if err := all[1].put(t.Context(), "pie", Product{Name: "Pie", FreshSeconds: 60}); err != nil {
 		t.Fatal(err)
 	}
+	if _, err := all[0].get(t.Context(), "pie"); err != nil {
+		t.Fatal(err)
+	}
 	if status, response, err := all[1].do(t.Context(), "DELETE", "/products/pie", nil); err != nil ||
 		status != http.StatusNoContent {
 		t.Fatalf("DELETE returned %d %q, error %v; want 204", status, response, err)
 	}
-	awaitApplied(t, all[1], all)
+	awaitInvalidations(t, all)
 	for _, in := range all {
 		if status, _, err := in.do(t.Context(), "GET", "/products/pie", nil); err != nil ||
 			status != http.StatusNotFound {
@@ -202,7 +204,7 @@ func testDelete(t *testing.T, all []*instance) {
 }
 
 // testKill kills the instance with a role and starts it again, while clients write
-// to the other instances. No acknowledged write may be lost.
+// to the other instances. No invalidation may be lost.
 func testKill(t *testing.T, all []*instance, role string) {
 	victim, others := awaitRole(t, all, role)
 	load := startLoad(t, role, others)
@@ -219,23 +221,67 @@ func testKill(t *testing.T, all []*instance, role string) {
 	load.awaitWrites(t)
 	written := load.stop()
 
+	awaitInvalidations(t, all)
+	awaitCached(t, others[0], written)
+	awaitApplied(t, others[0], all)
 	awaitSameState(t, all)
 	for _, in := range all {
 		before := in.storeReads(t)
-		for id, want := range written {
-			got, err := in.get(t.Context(), id)
-			got.Revision = 0 // retries of the same write increase the revision
-			if err != nil || got != want {
-				t.Fatalf("after %d acknowledged writes, %s returned for %q: %+v, error %v; want %+v", len(written),
-					in.name, id, got, err, want)
-			}
-		}
+		wantProducts(t, in, written)
 		if n := in.storeReads(t) - before; n != 0 {
 			t.Errorf("%s read its store %d times, want 0: all products must be in the cache", in.name, n)
 		}
 	}
 	t.Logf("         killed %s (%s): %d writes acknowledged, longest gap %v", victim.name, role, len(written),
 		load.longest.Round(time.Millisecond))
+}
+
+// wantProducts checks that an instance returns the given products, whatever their revisions.
+func wantProducts(t *testing.T, in *instance, products map[string]Product) {
+	var wg sync.WaitGroup
+	for id, want := range products {
+		wg.Go(func() {
+			got, err := in.get(t.Context(), id)
+			if got.Revision = 0; err != nil || got != want {
+				t.Errorf("%s returned for %q: %+v, error %v; want %+v", in.name, id, got, err, want)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// awaitCached repeats wantProducts until the instance no longer reads the store.
+func awaitCached(t *testing.T, in *instance, products map[string]Product) {
+	imdgotest.Eventually(t, testTimeout, func() error {
+		before := in.storeReads(t)
+		if wantProducts(t, in, products); in.storeReads(t) != before {
+			return fmt.Errorf("%s has not cached all products", in.name)
+		}
+		return nil
+	})
+}
+
+// testOutage kills two instances. The third must keep serving reads and writes, as with a local cache.
+func testOutage(t *testing.T, all []*instance) {
+	in := all[0]
+	all[1].kill(t)
+	all[2].kill(t)
+	want := map[string]Product{"bread": {Name: "Bread", Cents: 300, FreshSeconds: 600}}
+	for _, p := range []Product{{Name: "stale", FreshSeconds: 600}, want["bread"]} {
+		if err := in.put(t.Context(), "bread", p); err != nil {
+			t.Fatal(err)
+		}
+		awaitCached(t, in, map[string]Product{"bread": p})
+	}
+	all[1].start(t)
+	all[2].start(t)
+	for _, in := range all {
+		awaitReady(t, in)
+	}
+	awaitInvalidations(t, all)
+	for _, in := range all {
+		wantProducts(t, in, want)
+	}
 }
 
 // testShutdown sends SIGTERM to all instances at the same time.

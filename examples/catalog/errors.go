@@ -24,17 +24,12 @@ func fail(w http.ResponseWriter, err error) {
 	http.Error(w, text, status)
 }
 
-// describe returns the HTTP status and the text for an error. It checks
-// ErrUnknownOutcome first, because that error can also wrap ErrClosed or the error
-// of a context.
+// describe returns the HTTP status and the text for an error.
 func describe(err error) (status int, text string) {
 	var tooLarge *http.MaxBytesError
 	switch {
-	case errors.Is(err, imdgo.ErrUnknownOutcome):
-		return http.StatusGatewayTimeout, "the cluster received the write but did not confirm it in time.\n" +
-			"The write may or may not take effect. Read the product before you try again."
 	case errors.Is(err, imdgo.ErrNoLeader), errors.Is(err, imdgo.ErrTimeout):
-		return http.StatusServiceUnavailable, "the cluster has no majority or is electing a leader; try again"
+		return http.StatusServiceUnavailable, "the store is slow, or this instance is behind the others; try again"
 	case errors.Is(err, imdgo.ErrClosed):
 		return http.StatusServiceUnavailable, "this instance is shutting down; try again"
 	case errors.Is(err, imdgo.ErrTooLarge), errors.As(err, &tooLarge):

@@ -57,7 +57,6 @@ func (h *handler) put(w http.ResponseWriter, r *http.Request) {
 			errRequest))
 		return
 	}
-	p.Revision = 0 // clients cannot set the revision
 	p, err := h.catalog.put(r.Context(), r.PathValue("id"), p)
 	respond(w, p, err)
 }

@@ -45,7 +45,7 @@ func build(t *testing.T) string {
 // newInstances returns three instances of one cluster. They are not started yet.
 func newInstances(t *testing.T, storeDelay time.Duration) []*instance {
 	t.Helper()
-	program, addrs, logs := build(t), freeAddrs(t, 6), t.TempDir()
+	program, addrs, logs, data := build(t), freeAddrs(t, 6), t.TempDir(), t.TempDir()
 	nodes, fronts := addrs[:3], addrs[3:]
 	all := make([]*instance, 3)
 	for i := range all {
@@ -56,7 +56,7 @@ func newInstances(t *testing.T, storeDelay time.Duration) []*instance {
 			log:  filepath.Join(logs, name),
 			args: []string{program,
 				"-http", fronts[i], "-node", nodes[i], "-members", strings.Join(nodes, ","), "-store",
-				storeDelay.String()},
+				storeDelay.String(), "-data", data},
 		}
 		t.Cleanup(func() { all[i].showLog(t) })
 	}

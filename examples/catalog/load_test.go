@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"sync"
 	"testing"
@@ -21,8 +20,8 @@ const (
 	minWrites = 5
 )
 
-// load writes new products through some instances until stop is called. It repeats
-// each write that fails or has an unknown outcome.
+// load changes cached products through some instances until stop is called. No request may fail, even
+// without a leader.
 type load struct {
 	cancel  context.CancelFunc
 	writers sync.WaitGroup
@@ -55,24 +54,21 @@ func startLoad(t *testing.T, prefix string, instances []*instance) *load {
 	return l
 }
 
-// write repeats the write of one product until it is acknowledged or ctx ends.
+// write creates a product, reads it into the cache, and then replaces it with p.
 func (l *load) write(ctx context.Context, t *testing.T, writer int, in *instance, id string, p Product) {
-	for ctx.Err() == nil {
-		status, response, err := in.do(ctx, http.MethodPut, "/products/"+id, p)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case status == http.StatusOK:
-			l.acknowledged(writer, id, p)
-			pause(ctx)
-			return
-		case status == http.StatusServiceUnavailable, status == http.StatusGatewayTimeout:
-			pause(ctx)
-		default:
-			t.Errorf("%s: write returned %d %q, error %v", in.name, status, response, err)
-			return
-		}
+	err := in.put(ctx, id, Product{Name: "stale", FreshSeconds: p.FreshSeconds})
+	if err == nil {
+		_, err = in.get(ctx, id)
 	}
+	if err == nil {
+		err = in.put(ctx, id, p)
+	}
+	if err == nil {
+		l.acknowledged(writer, id, p)
+	} else if ctx.Err() == nil {
+		t.Error(err)
+	}
+	pause(ctx)
 }
 
 func pause(ctx context.Context) {

@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// testSessions sends the requests of 800 users around the instances. Each user changes a product on
-// one instance, and reads it on the next one. With the cookie, nobody gets the old product. Without
-// the cookie, some users usually do.
+// testSessions sends the requests of 800 users around the instances. Each user changes a product that
+// the previous one has left in the cache, and reads it on the next instance. With the cookie, nobody
+// gets the old product. Without the cookie, some users may.
 func testSessions(t *testing.T, all []*instance) {
-	const users, atOnce = 800, 8
+	const users, atOnce = 800, 32
 	run := func(name string, withCookie bool) (stale int64, took time.Duration) {
 		var old atomic.Int64
 		var running sync.WaitGroup
@@ -23,7 +23,7 @@ func testSessions(t *testing.T, all []*instance) {
 		for first := range atOnce {
 			running.Go(func() {
 				for user := first; user < users; user += atOnce {
-					path := fmt.Sprintf("/products/%s-%d", name, user)
+					path := fmt.Sprintf("/products/%s-%d", name, first)
 					changed, cookies, err := exchange(all[user%3], http.MethodPut, path, nil)
 					if err != nil {
 						t.Error(err)

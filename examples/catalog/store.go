@@ -2,36 +2,34 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
-	"sync"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
 	"sync/atomic"
 	"time"
 )
 
-var (
-	// errNoProduct is returned if the store does not have the product.
-	errNoProduct = errors.New("no such product")
-	// errOutdated is returned if the store already has the same or a later revision.
-	errOutdated = errors.New("the store has a later revision of the product")
-)
+// errNoProduct is returned if the store does not have the product.
+var errNoProduct = errors.New("no such product")
 
-// store simulates a database with slow reads. In a real service, all instances
-// share one database. Here each instance has its own store. All stores start with
-// the same products, and each store receives only the writes of its own instance.
-type store struct {
-	delay time.Duration
-	reads atomic.Int64
-
-	mu       sync.Mutex // guards products
-	products map[string]Product
+// initial holds the products of a new store.
+var initial = map[string]Product{
+	"tea":    {Name: "Darjeeling, 100 g", Cents: 1290, FreshSeconds: 60, Revision: 1},
+	"coffee": {Name: "Sidamo, 250 g", Cents: 1450, FreshSeconds: 60, Revision: 1},
+	"cake":   {Name: "Cake of the day", Cents: 420, FreshSeconds: 5, Revision: 1},
 }
 
-func newStore(delay time.Duration) *store {
-	return &store{delay: delay, products: map[string]Product{
-		"tea":    {Name: "Darjeeling, 100 g", Cents: 1290, FreshSeconds: 60, Revision: 1},
-		"coffee": {Name: "Sidamo, 250 g", Cents: 1450, FreshSeconds: 60, Revision: 1},
-		"cake":   {Name: "Cake of the day", Cents: 420, FreshSeconds: 5, Revision: 1},
-	}}
+// store simulates a database with slow reads, in a directory that all instances share. Each
+// product has a subdirectory with one numbered file per change. Revision 0 marks a deletion.
+type store struct {
+	dir   string
+	delay time.Duration
+	reads atomic.Int64 // of this instance
 }
 
 // read returns a product after the delay of the store.
@@ -42,54 +40,94 @@ func (s *store) read(ctx context.Context, id string) (Product, error) {
 	case <-ctx.Done():
 		return Product{}, ctx.Err()
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p, ok := s.products[id]
-	if !ok {
-		return Product{}, errNoProduct
+	p, _, err := s.latest(id)
+	if err == nil && p.Revision == 0 {
+		err = errNoProduct
 	}
-	return p, nil
+	return p, err
 }
 
-// put stores a product and returns it with its new revision. The new revision is
-// higher than that of p and that of the stored product.
+// put stores a product, and returns it with its new revision.
 //
-//	INSERT … ON CONFLICT … SET …, revision = GREATEST(revision, $revision) + 1 RETURNING *
+//	INSERT … ON CONFLICT … SET …, revision = revision + 1 RETURNING *
 func (s *store) put(ctx context.Context, id string, p Product) (Product, error) {
-	if err := ctx.Err(); err != nil {
-		return Product{}, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p.Revision = max(p.Revision, s.products[id].Revision) + 1
-	s.products[id] = p
-	return p, nil
+	return s.transact(ctx, id, func(old Product) (Product, error) {
+		p.Revision = old.Revision + 1
+		return p, nil
+	})
 }
 
-// update stores a product if its revision is higher than that of the stored
-// product. Otherwise it returns errOutdated.
+// changePrice adds by to the price of a product, and returns the product.
 //
-//	INSERT … ON CONFLICT … SET … WHERE revision < $revision
-func (s *store) update(ctx context.Context, id string, p Product) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.products[id].Revision >= p.Revision {
-		return errOutdated
-	}
-	s.products[id] = p
-	return nil
+//	UPDATE … SET cents = cents + $by, revision = revision + 1 WHERE cents + $by >= 0 RETURNING *
+func (s *store) changePrice(ctx context.Context, id string, by int) (Product, error) {
+	return s.transact(ctx, id, func(p Product) (Product, error) {
+		if p.Revision == 0 {
+			return Product{}, errNoProduct
+		}
+		if p.Cents += by; p.Cents < 0 {
+			return Product{}, errPrice
+		}
+		p.Revision++
+		return p, nil
+	})
 }
 
 // delete deletes a product.
 func (s *store) delete(ctx context.Context, id string) error {
-	if err := ctx.Err(); err != nil {
+	_, err := s.transact(ctx, id, func(Product) (Product, error) { return Product{}, nil })
+	return err
+}
+
+// transact atomically replaces a product with the result of change, which may run several times.
+func (s *store) transact(ctx context.Context, id string, change func(Product) (Product, error)) (Product, error) {
+	for ctx.Err() == nil {
+		p, changes, err := s.latest(id)
+		if err != nil {
+			return Product{}, err
+		}
+		if p, err = change(p); err != nil {
+			return Product{}, err
+		}
+		if err := s.commit(id, changes+1, p); !errors.Is(err, fs.ErrExist) {
+			return p, err
+		}
+	}
+	return Product{}, ctx.Err()
+}
+
+// latest returns a product and the number of its changes.
+func (s *store) latest(id string) (p Product, changes int, err error) {
+	files, err := os.ReadDir(s.dirOf(id))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Product{}, 0, err
+	}
+	if len(files) == 0 {
+		return initial[id], 0, nil
+	}
+	data, err := os.ReadFile(filepath.Join(s.dirOf(id), strconv.Itoa(len(files))))
+	if err == nil {
+		err = json.Unmarshal(data, &p)
+	}
+	return p, len(files), err
+}
+
+// commit records the nth change of a product. It returns fs.ErrExist if another request was faster.
+func (s *store) commit(id string, n int, p Product) error {
+	if err := os.MkdirAll(s.dirOf(id), 0o700); err != nil {
 		return err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.products, id)
-	return nil
+	f, err := os.CreateTemp(s.dir, "uncommitted")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	if err := errors.Join(json.NewEncoder(f).Encode(p), f.Close()); err != nil {
+		return err
+	}
+	return os.Link(f.Name(), filepath.Join(s.dirOf(id), strconv.Itoa(n))) // unlike Rename, it never overwrites
+}
+
+func (s *store) dirOf(id string) string {
+	return filepath.Join(s.dir, fmt.Sprintf("%x", sha256.Sum256([]byte(id))))
 }
