@@ -130,15 +130,24 @@ func TestAnInstanceThatIsCutOff(t *testing.T) {
 		here, there := open[int](t, node, "prices"), open[int](t, c.Leader(), "prices")
 		claim(t, "a write works", here.SetMany(ctx, map[string]int{"tea": 1}) == nil)
 		c.Isolate(node.Name)
+		defer c.Heal() // Close waits for the invalidation
 		claim(t, "the majority goes on", there.Delete(ctx, "tea") == nil)
 
 		begun := time.Now()
-		claim(t, "a write fails after 10 s", here.Delete(ctx, "other") != nil && time.Since(begun) == 10*time.Second)
-		price, err := here.GetOrLoad(ctx, "milk", func(context.Context, string) (int, error) { return 2, nil })
-		claim(t, "GetOrLoad returns the loaded value", price == 2 && err == nil)
+		claim(t, "a write fails when the quorum is lost", here.Delete(ctx, "other") != nil &&
+			time.Since(begun) < 10*time.Second && !node.Cache.Stats().QuorumLost.IsZero())
+		loads := 0
+		load := func(context.Context, string) (int, error) { loads++; return loads, nil }
+		price, err := here.GetOrLoad(ctx, "milk", load)
+		claim(t, "GetOrLoad returns the loaded value", price == 1 && err == nil)
+		price, err = here.GetOrLoad(ctx, "milk", load)
+		claim(t, "GetOrLoad keeps it on its instance", price == 1 && err == nil)
+		claim(t, "Invalidate does not fail", here.Invalidate(ctx, "milk") == nil)
+		price, err = here.GetOrLoad(ctx, "milk", load)
+		claim(t, "Invalidate takes effect on its instance", price == 2 && err == nil)
 		_, found := here.Get("tea")
 		claim(t, "Get returns the old value", found)
-		time.Sleep(51 * time.Second)
+		time.Sleep(61*time.Second - time.Since(begun))
 		_, found = here.Get("tea")
 		claim(t, "the old value ends with its TTL", !found)
 	})
