@@ -112,6 +112,48 @@ func TestDiskOfTheLeaderIsFull(t *testing.T) {
 	})
 }
 
+// A deposed leader deletes its uncommitted entry, and has no space for the entries that replace it.
+// It keeps running, and catches up when its disk has room again.
+func TestDiskIsFullWhenEntriesAreReplaced(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	dir := smallDisks(t, three...)
+	synctest.Test(t, func(t *testing.T) {
+		c := durable(t, dir)
+		deposed, other := c.Leader(), c.Followers()[0]
+		ok(t, deposed.Cache.Set("before", 1))
+		time.Sleep(time.Second)
+		synctest.Wait() // a batch in flight would keep the next write out of the log
+		c.Isolate(deposed.Name)
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		err := table[any](t, c, deposed.Name, "").Set(ctx, "uncommitted", 1)
+		if !errors.Is(err, imdgo.ErrUnknownOutcome) {
+			t.Fatalf("a write on the isolated leader: %v", err)
+		}
+		time.Sleep(2 * time.Second) // for the election
+		ok(t, other.Cache.Set("large", strings.Repeat("x", 200_000)))
+		// This leader's pending request has only its first entry. The next one sends all of them at once.
+		c.Restart(c.Leader().Name)
+		time.Sleep(5 * time.Second)
+		spare := filepath.Join(dir, deposed.Name, "spare") // the deletion needs some space
+		ok(t, os.WriteFile(spare, make([]byte, 100_000), 0o600))
+		fillDisk(t, filepath.Join(dir, deposed.Name))
+		ok(t, os.Remove(spare))
+		c.Heal()
+		time.Sleep(2 * time.Second)
+		if _, ok := deposed.Cache.Get("large"); ok {
+			t.Fatal("the entry fits on the full disk")
+		}
+		freeDisk(t, filepath.Join(dir, deposed.Name))
+		ok(t, deposed.Cache.Set("after", 1))
+		ok(t, c.Converged(t.Context()))
+		if _, ok := deposed.Cache.Get("large"); !ok {
+			t.Error("the deposed leader has not caught up")
+		}
+	})
+}
+
 // Writes fail while all disks are full. Later the nodes continue without a restart. In one round
 // they are killed and restarted.
 func TestDisksOfAllNodesAreFull(t *testing.T) {

@@ -310,7 +310,7 @@ func (l boundedLog) admits(logs []*raft.Log) bool {
 	}
 	// A Clear may follow entries that a leader with slightly more space has admitted.
 	grows := func(log *raft.Log) bool { return log.Type == raft.LogCommand && command.Grows(log.Data) }
-	return l.AwaitsReplacement() || r.fits(bytes) || r.space.isExhausted() && !slices.ContainsFunc(logs, grows)
+	return r.fits(bytes) || r.space.isExhausted() && !slices.ContainsFunc(logs, grows)
 }
 
 // isSnapshotDue reports whether the log has grown enough since the newest snapshot.

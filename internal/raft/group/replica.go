@@ -132,9 +132,15 @@ func (r *Replica) startRaft(hasState bool) (err error) {
 	} else {
 		log.logStore = boundedLog{r.disk, r}
 	}
+	guarded, err := raftrpc.GuardTruncation(log, func(err error) {
+		r.group.cfg.Log.Warn("replacing conflicting log entries", "event", "log_replace_failed", "error", err)
+	})
+	if err != nil {
+		return err
+	}
 	config := r.raftConfig()
 	config.NoSnapshotRestoreOnStart = hasState
-	r.raft, err = raft.NewRaft(config, r.fsm, log, r.stable, r.snapshots, r.rpc)
+	r.raft, err = raft.NewRaft(config, r.fsm, guarded, r.stable, r.snapshots, r.rpc)
 	return err
 }
 

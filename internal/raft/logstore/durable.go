@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"sync"
-	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
@@ -54,8 +53,6 @@ type writes struct {
 	broken   error  // if set, every write returns it
 	locked   bool   // bbolt panicked and may hold its locks
 	lastSum  uint32 // the checksum of the last entry
-
-	tailRemoved atomic.Bool // the newest entries were deleted, and none was stored since
 }
 
 // extent describes the entries in the file.

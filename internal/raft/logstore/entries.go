@@ -103,18 +103,12 @@ func (d *Durable) StoreLogs(logs []*raft.Log) error {
 		return d.notStored(fmt.Errorf("storing log entries %d to %d: %w", logs[0].Index, last, err))
 	}
 	d.lastSum = sum
-	d.tailRemoved.Store(false)
 	d.appendAll(logs)
 	return nil
 }
 
-// notStored returns the error of StoreLogs. After a deletion of the newest entries it also ends the
-// node: if raft 1.7.1 to 1.8.0 cannot store the entries in their place, it looks for the deleted
-// ones with every request.
+// notStored returns the error of StoreLogs. If the file is unusable, the outcome is unknown.
 func (d *Durable) notStored(err error) error {
-	if d.tailRemoved.Load() {
-		d.onFailure(err)
-	}
 	if d.broken == nil {
 		return fmt.Errorf("%w: %w", ErrNotStored, err)
 	}
@@ -195,7 +189,6 @@ func (d *Durable) deleteEntries(lowest, highest, first, last uint64) error {
 	}
 	if highest == last {
 		d.lastSum = newLast.sum
-		d.tailRemoved.Store(lowest > first)
 	}
 	return nil
 }

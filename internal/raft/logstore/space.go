@@ -89,10 +89,6 @@ func (d *Durable) MaxGrowth(bytes int64) int64 {
 // AvailableSpace returns the free space on the file's disk in bytes, or false if that is unknown.
 func (d *Durable) AvailableSpace() (int64, bool) { return availableSpace(d.path) }
 
-// AwaitsReplacement reports whether the newest entries have been deleted, and none has been stored
-// since. The next entries must not be rejected then, see notStored.
-func (d *Durable) AwaitsReplacement() bool { return d.tailRemoved.Load() }
-
 // Rewrite shrinks the file by copying its contents into a new one. It does nothing unless a quarter
 // of the file is free. Writes wait for it, so the log should be short.
 //

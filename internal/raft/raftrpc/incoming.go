@@ -207,6 +207,7 @@ func (t *Transport) pass(q *rpc.Incoming, message any, mayWait bool) (wait bool)
 		select {
 		case response := <-answered:
 			received(response.Error)
+			rejectDiscarded(message, response)
 			t.answer(q, response, true)
 			if r, ok := response.Response.(*raft.RequestVoteResponse); ok && !r.Granted {
 				t.cfg.Denied(message.(*raft.RequestVoteRequest))
