@@ -346,3 +346,28 @@ func BenchmarkLookups(b *testing.B) {
 	}
 	results.report(b)
 }
+
+// BenchmarkMiss is BenchmarkSet for misses of GetOrLoad, whose source takes no time.
+func BenchmarkMiss(b *testing.B) {
+	caches := tcpNodes(b, 3)
+	var next atomic.Int64
+	for _, c := range caches[:2] {
+		b.Run(c.Stats().Role.String(), func(b *testing.B) {
+			m, value, last := open[string, []byte](b, c, "m"), make([]byte, 100), next.Load()+int64(b.N)
+			load := func(context.Context, string) ([]byte, error) { return value, nil }
+			var all sync.WaitGroup
+			b.ReportAllocs()
+			for range 128 {
+				all.Go(func() {
+					for i := next.Add(1); i <= last; i = next.Add(1) {
+						if _, err := m.GetOrLoad(ctx, fmt.Sprintf("%016d", i), load); err != nil {
+							b.Error(err)
+							return
+						}
+					}
+				})
+			}
+			all.Wait()
+		})
+	}
+}
