@@ -66,12 +66,17 @@ func (p *plan) choose(r *rand.Rand, workloads []string) {
 
 // abilities returns the abilities that depend on the clients. The checkers of locks and idle judge
 // deadlines, so they need faster links than a limping node has.
-func (p plan) abilities() faults.Ability {
-	if slices.Contains(p.Workloads, "partitions") && !slices.Contains(p.Workloads, "locks") &&
-		!slices.Contains(p.Workloads, "idle") {
-		return faults.Partitions
+func (p plan) abilities() (able faults.Ability) {
+	if slices.Contains(p.Workloads, "locks") || slices.Contains(p.Workloads, "idle") {
+		return 0
 	}
-	return 0
+	if slices.Contains(p.Workloads, "partitions") {
+		able |= faults.Partitions
+	}
+	if slices.Contains(p.Workloads, "invalidations") {
+		able |= faults.Outages
+	}
+	return able
 }
 
 func (p plan) String() string {
@@ -131,7 +136,7 @@ func play(c faults.Cluster, p plan, inProcess bool) (r report, check func(*repor
 		injector.Only(p.Only)
 	}
 	r.Faults = injector.Run(disturbed)
-	r.Log, run.Amnesia = injector.Log(), injector.Amnesia()
+	r.Log, run.Amnesia, run.Outages = injector.Log(), injector.Amnesia(), injector.Outages()
 	stop()
 	if r.Violation = awaitReady(c); r.Violation == nil && injector.Failure() != "" {
 		r.Violation = &workload.Violation{Text: injector.Failure()}

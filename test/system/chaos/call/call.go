@@ -5,6 +5,7 @@ package call
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -38,6 +39,9 @@ const (
 	Watch     // returns the turns of a loop that goes on between the calls
 	Clear
 	Transfer // of the leadership
+	GetMany
+	Invalidate
+	Pending // counts the node's pending invalidations
 )
 
 var kinds = []string{
@@ -61,6 +65,9 @@ var kinds = []string{
 	Watch:           "Watch",
 	Clear:           "Clear",
 	Transfer:        "TransferLeadership",
+	GetMany:         "GetMany",
+	Invalidate:      "Invalidate",
+	Pending:         "PendingInvalidations",
 }
 
 func (k Kind) String() string { return kinds[k] }
@@ -126,6 +133,8 @@ type Answer struct {
 	Stored  bool // a conditional write was applied
 	Values  map[string]int64
 	Loaded  bool    // the call has run its own load function
+	Queries []Query // of the map, on this node, that no earlier response has reported
+	Pending int     // the node's pending invalidations after a call of Invalidate or Pending
 	Tickets []int64 // of the latest updates in Value, the newest first
 	Turns   []Turn
 	Token   string
@@ -134,6 +143,7 @@ type Answer struct {
 	Node    Node
 	Process int  // the number of the node's process, counted from 1
 	Paused  bool // the node's process was paused during the call or just before
+	Halted  bool // a fault may have blocked the caller's goroutine inside a read
 }
 
 // Node describes a node at one moment.
@@ -142,7 +152,8 @@ type Node struct {
 	Used, Budget int64
 	Leads        bool
 	Readable     bool
-	Lost         int // how often partitions have begun again without entries
+	Lost         int    // how often partitions have begun again without entries
+	Placement    string // the leaders and replicas of all partitions
 }
 
 // Value is the value of all entries, except those of Update and Increment.
@@ -164,15 +175,17 @@ type entries interface {
 	SetIfVersion(ctx context.Context, key string, old imdgo.Version, value Value,
 		opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
 	Delete(ctx context.Context, keys ...string) error
+	Invalidate(ctx context.Context, keys ...string) error
 	Clear(ctx context.Context) error
 	DeleteIfVersion(ctx context.Context, key string, old imdgo.Version) (bool, error)
 }
 
 // Caller makes calls on one node.
 type Caller struct {
-	cache *imdgo.Cache
-	maps  sync.Map // by name
-	loops sync.Map // by number
+	cache    *imdgo.Cache
+	maps     sync.Map // by name
+	loops    sync.Map // by number
+	database database
 }
 
 // NewCaller returns a Caller.
@@ -202,6 +215,9 @@ func (c *Caller) do(ctx context.Context, q *Call, a *Answer) (err error) {
 		return nil
 	case Look:
 		a.Node = c.look()
+		return nil
+	case Pending:
+		a.Pending = c.cache.Stats().PendingInvalidations
 		return nil
 	case Ready:
 		return c.cache.WaitReady(ctx)
@@ -250,7 +266,12 @@ func (c *Caller) do(ctx context.Context, q *Call, a *Answer) (err error) {
 	case Clear:
 		return m.Clear(ctx)
 	case Load, LoadMany:
-		return load(ctx, m, q, a)
+		return c.load(ctx, m, q, a)
+	case GetMany:
+		return getMany(ctx, m, q, a)
+	case Invalidate:
+		err = m.Invalidate(ctx, q.Keys...)
+		a.Pending = c.cache.Stats().PendingInvalidations
 	case Watch:
 		return c.watch(m.(*imdgo.Map[string, Value]), q, a)
 	}
@@ -285,18 +306,20 @@ func read(ctx context.Context, m entries, q *Call, a *Answer) error {
 
 func (c *Caller) look() Node {
 	index, hash := c.cache.StateHash()
-	s, lost := c.cache.Stats(), 0
+	s, lost, placement := c.cache.Stats(), 0, []byte(nil)
 	for _, p := range c.cache.Cluster().Partitions() {
 		lost += p.Lost
+		placement = fmt.Append(placement, p.Leader, p.Replicas)
 	}
 	return Node{
-		Lost:     lost,
-		Index:    index,
-		Hash:     hash,
-		Used:     s.UsedBytes,
-		Budget:   s.BudgetBytes,
-		Leads:    s.Role == monitor.RoleLeader,
-		Readable: c.cache.Readable() == nil,
+		Lost:      lost,
+		Index:     index,
+		Hash:      hash,
+		Used:      s.UsedBytes,
+		Budget:    s.BudgetBytes,
+		Leads:     s.Role == monitor.RoleLeader,
+		Readable:  c.cache.Readable() == nil,
+		Placement: string(placement),
 	}
 }
 

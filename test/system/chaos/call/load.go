@@ -2,39 +2,97 @@ package call
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/inelpandzic/imdgo"
 )
 
-// Source returns the present value of the source of all loads. The source is the machine's clock,
-// because it never stops changing, and all processes can read it.
+// Source returns the current version of the fake database behind all loads. Versions are readings of
+// the machine's clock, which only grows, and which all processes share. A query returns the version
+// at its start, so a value is stale if it is smaller than the version of a commit to its row.
 func Source() int64 { return time.Now().UnixNano() }
 
-// load calls GetOrLoad or GetOrLoadMany. The load function reads the source, and then pauses.
-func load(ctx context.Context, m entries, q *Call, a *Answer) error {
-	var loaded atomic.Bool // the function may run after the call has returned
-	defer func() { a.Loaded = loaded.Load() }()
-	one := func(context.Context, string) (Value, error) {
-		defer time.Sleep(q.Slow)
-		loaded.Store(true)
-		return Value{N: Source()}, nil
+// Query is one run of a load function. Refreshes, and loads that outlive their callers, belong to no
+// call.
+type Query struct {
+	Keys    []string
+	Version int64
+	Slow    time.Duration
+}
+
+// database is one node's connection to the fake database.
+type database struct {
+	mu         sync.Mutex
+	unreported map[string][]Query // by map
+}
+
+// query reads the current version, and returns it after q.Slow.
+func (d *database) query(ctx context.Context, q *Call, keys ...string) (Value, error) {
+	version := Source()
+	d.mu.Lock()
+	if d.unreported == nil {
+		d.unreported = map[string][]Query{}
 	}
+	d.unreported[q.Map] = append(d.unreported[q.Map], Query{slices.Clone(keys), version, q.Slow})
+	d.mu.Unlock()
+	select {
+	case <-time.After(q.Slow):
+		return Value{N: version}, nil
+	case <-ctx.Done():
+		return Value{}, ctx.Err()
+	}
+}
+
+// report returns the queries of a map that have started since the previous report.
+func (d *database) report(name string) []Query {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	defer delete(d.unreported, name)
+	return d.unreported[name]
+}
+
+// load calls GetOrLoad or GetOrLoadMany.
+func (c *Caller) load(ctx context.Context, m entries, q *Call, a *Answer) error {
+	var loaded atomic.Bool // the function may run after the call has returned
+	defer func() { a.Loaded, a.Queries = loaded.Load(), c.database.report(q.Map) }()
 	if q.Kind == Load {
-		v, err := m.GetOrLoad(ctx, q.Keys[0], one)
+		v, err := m.GetOrLoad(ctx, q.Keys[0], func(ctx context.Context, key string) (Value, error) {
+			loaded.Store(true)
+			return c.database.query(ctx, q, key)
+		})
 		a.Value = v.N
 		return err
 	}
 	values, err := m.GetOrLoadMany(ctx, q.Keys, func(ctx context.Context, missing []string) (map[string]Value, error) {
-		v, err := one(ctx, "")
+		loaded.Store(true)
+		v, err := c.database.query(ctx, q, missing...)
 		values := map[string]Value{}
 		for _, key := range missing {
 			values[key] = v
 		}
 		return values, err
 	})
-	a.Values = map[string]int64{}
+	a.setValues(values)
+	return err
+}
+
+// getMany calls GetMany, whose signature depends on the kind of the map.
+func getMany(ctx context.Context, m entries, q *Call, a *Answer) error {
+	if replicated, ok := m.(*imdgo.Map[string, Value]); ok {
+		a.setValues(replicated.GetMany(q.Keys...))
+		return nil
+	}
+	values, err := m.(*imdgo.PartitionedMap[string, Value]).GetMany(ctx, q.Keys...)
+	a.setValues(values)
+	return err
+}
+
+func (a *Answer) setValues(values map[string]Value) {
+	a.Values = make(map[string]int64, len(values))
 	for key, v := range values {
 		a.Values[key] = v.N
 	}
-	return err
 }

@@ -21,6 +21,12 @@ const (
 	Sums = "sums"
 	// Tallies has sums with the tickets of their latest updates, for Update.
 	Tallies = "tallies"
+	// Rows caches rows of the database. It has no TTL, so only an invalidation removes a stale value.
+	Rows = "rows"
+	// BoundedRows is Rows with the option MaxStaleness.
+	BoundedRows = "bounded rows"
+	// RefreshedRows is Rows with the option RefreshAfter.
+	RefreshedRows = "refreshed rows"
 )
 
 const (
@@ -29,6 +35,11 @@ const (
 	// refreshAfter and refreshedTTL are the options of the map Refreshed.
 	refreshAfter = 20 * time.Millisecond
 	refreshedTTL = time.Second
+	// MaxStaleness is the option of the map BoundedRows.
+	MaxStaleness = time.Second
+	// rowRefreshAfter and RowTTL are the options of the map RefreshedRows.
+	rowRefreshAfter = 300 * time.Millisecond
+	RowTTL          = 3 * time.Second
 )
 
 // IsPartitioned reports whether the map with a name is partitioned.
@@ -47,6 +58,10 @@ func mapOptions(name string) []imdgo.MapOption {
 		return []imdgo.MapOption{imdgo.NoEviction, imdgo.MaxIdle(MaxIdle)}
 	case Refreshed:
 		return []imdgo.MapOption{imdgo.NoEviction, imdgo.TTL(refreshedTTL), imdgo.RefreshAfter(refreshAfter)}
+	case BoundedRows:
+		return []imdgo.MapOption{imdgo.NoEviction, imdgo.MaxStaleness(MaxStaleness)}
+	case RefreshedRows:
+		return []imdgo.MapOption{imdgo.NoEviction, imdgo.TTL(RowTTL), imdgo.RefreshAfter(rowRefreshAfter)}
 	}
 	return []imdgo.MapOption{imdgo.NoEviction}
 }

@@ -25,6 +25,7 @@ const (
 	Amnesia                        // the clients expect that the cluster loses all entries
 	RealTime                       // time passes while a goroutine waits for a mutex
 	Partitions                     // the clients use a partitioned map
+	Outages                        // the clients check what a node does without a leader
 )
 
 // DeadTimeout is the time after which the clusters remove a dead member. It is short, so that many

@@ -41,6 +41,7 @@ type Injector struct {
 	// acknowledged writes.
 	recovering string
 	amnesia    []workload.Amnesia
+	outages    []workload.Outage
 	dead       bool   // the newcomer has been killed for good, and the cluster may not have removed it yet
 	calm       bool   // there is no other fault at the moment
 	limped     bool   // see limping

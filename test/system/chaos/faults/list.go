@@ -191,5 +191,7 @@ var all = []fault{
 	{"limping: busy processor", Partitions | Pauses, limping((*Injector).starve)},
 	{"limping: packets lost in one direction", Partitions | Packets, limping((*Injector).loseOneWay)},
 	{"node killed while keys are watched", Partitions, limping((*Injector).stayDead)},
+	{"outage of one node behind slow links", Outages | Network, (*Injector).isolateSlowNode},
+	{"outage of all nodes", Outages | Network, (*Injector).isolateAll},
 	{"aimed", 0, (*Injector).aim},
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,8 +45,9 @@ type Cluster struct {
 
 	mu      sync.Mutex // guards the fields below
 	running map[string]*process
-	started map[string]int // processes of each node so far
-	clocks  map[any]string // the name of each node by its clock
+	started map[string]int       // processes of each node so far
+	clocks  map[any]string       // the name of each node by its clock
+	halted  map[string]time.Time // until when a read is blocked on each node
 }
 
 // process is one run of a node.
@@ -64,6 +66,7 @@ func Start(cfg Config) *Cluster {
 		running: map[string]*process{},
 		started: map[string]int{},
 		clocks:  map[any]string{},
+		halted:  map[string]time.Time{},
 	}
 	failpoint.Aim(c.reached)
 	for i := range cfg.Nodes {
@@ -183,8 +186,11 @@ func (c *Cluster) Do(node string, q *call.Call) (call.Answer, bool) {
 	if p == nil {
 		return call.Answer{}, false
 	}
+	start := time.Now()
 	a := p.caller.Do(q)
-	a.Process = p.number
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	a.Process, a.Halted = p.number, c.halted[node].After(start)
 	return a, true
 }
 
@@ -216,6 +222,15 @@ func (c *Cluster) Aim(a faults.Aim) { c.aim.Store(&a) }
 // goroutine waits for a mutex, so nothing can halt there.
 var locked = []string{"entry applied", "state begun"}
 
+// noteHalt records a halt at one of the points that callers reach in their own goroutines.
+func (c *Cluster) noteHalt(node, point string, until time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if strings.HasPrefix(point, "read ") && until.After(c.halted[node]) {
+		c.halted[node] = until
+	}
+}
+
 // reached is called when a node reaches a point in the code.
 func (c *Cluster) reached(point string, clock any) (again bool) {
 	if point == "entries stored" && c.cfg.Dir != "" {
@@ -237,6 +252,7 @@ func (c *Cluster) reached(point string, clock any) (again bool) {
 	}
 	switch a.Action {
 	case faults.Halt:
+		c.noteHalt(node, point, time.Now().Add(a.For))
 		time.Sleep(a.For)
 	case faults.Die:
 		c.Kill(node)

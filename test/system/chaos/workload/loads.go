@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,7 +17,8 @@ import (
 // refreshes its values. Each value is the time at which it was read, see [call.Source].
 //
 // After the last fault of a simulated run, loads also checks that a missing key causes one load in
-// the cluster. During faults, or on a busy machine, each node may run its own load.
+// the cluster, even while many other keys are deleted. During faults, or on a busy machine, each
+// node may run its own load.
 type loads struct{}
 
 const (
@@ -24,6 +27,8 @@ const (
 	onceMap = "once"
 	// maxHealthy is how long a write may take in a cluster that answers all claims in time.
 	maxHealthy = 50 * time.Millisecond
+	// otherKeys are deleted during a slow load, in batches that fit the smallest memory budget.
+	otherKeys, deleteBatch = 20_000, 2_000
 )
 
 var loadKeys = []string{"0", "1"}
@@ -79,53 +84,71 @@ func (w *loads) Finish(c *Client) {
 }
 
 // missEverywhere lets all nodes miss the same key. Some loads take so long that their node must
-// renew its claim. Looks and writes before and after the loads show whether the cluster is healthy.
+// renew its lease. Looks and writes before and after the loads show whether the cluster is healthy.
 func (w *loads) missEverywhere(c *Client) {
-	names := c.recorded.run.Cluster.Names()
+	names, name := c.recorded.run.Cluster.Names(), c.eitherKind(onceMap)
 	probe := func() {
 		for _, node := range names {
-			c.Do(node, call.Call{Kind: call.Look, Map: onceMap})
-			c.Do(node, call.Call{Kind: call.Set, Map: onceMap, Keys: []string{"probe"}})
+			c.Do(node, call.Call{Kind: call.Look, Map: name})
+			c.Do(node, call.Call{Kind: call.Set, Map: name, Keys: []string{"probe"}})
 		}
 	}
 	time.Sleep(maxArrival)
 	probe()
 	slow := []time.Duration{0, 30 * time.Millisecond, 200 * time.Millisecond, 1200 * time.Millisecond}[c.IntN(4)]
+	load := call.Call{Kind: call.Load, Map: name, Keys: []string{"0"}, Slow: slow, Timeout: lastRead}
 	var all sync.WaitGroup
 	for _, node := range slices.Concat(names, names) {
-		q := call.Call{Kind: call.Load, Map: onceMap, Keys: []string{"0"}, Slow: slow, Timeout: lastRead}
+		q := load
 		if c.IntN(2) == 0 {
 			q.Kind = call.LoadMany
 		}
 		all.Go(func() { c.Do(node, q) })
 		time.Sleep(c.upTo(2 * time.Millisecond))
 	}
+	if slow > time.Second {
+		deleteOthers(c, name)
+	}
 	all.Wait()
+	c.DoOnAny(load)         // a hit, unless the value was discarded
+	time.Sleep(time.Second) // until the leader knows of partitions that have moved
 	probe()
+}
+
+// deleteOthers deletes so many other keys that any hash of the loading key collides with one.
+func deleteOthers(c *Client, name string) {
+	for first := 1; first <= otherKeys; first += deleteBatch {
+		keys := make([]string, deleteBatch)
+		for i := range keys {
+			keys[i] = strconv.Itoa(first + i)
+		}
+		c.DoOnAny(call.Call{Kind: call.Delete, Map: name, Keys: keys, Timeout: lastRead})
+	}
 }
 
 // Check implements [Workload].
 func (w *loads) Check(_ *Run, calls []*Event) *Violation {
-	isOnce := func(e *Event) bool { return e.Q.Map == onceMap }
+	isOnce := func(e *Event) bool { return strings.HasSuffix(e.Q.Map, onceMap) }
 	return cmp.Or(checkOldLoads(slices.DeleteFunc(unlessLost(calls), isOnce)),
 		checkOneLoad(slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool { return !isOnce(e) })))
 }
 
 // checkOneLoad checks the calls of missEverywhere, if they show a healthy cluster with one leader.
 func checkOneLoad(calls []*Event) *Violation {
-	var leaders []process
-	var loaded []*Event
+	var leaders, loaded []*Event
 	for _, e := range calls {
 		switch {
 		case e.Q.Kind == call.Set && (e.A.Outcome != call.Done || e.To-e.From > maxHealthy):
 			return nil
 		case e.A.Node.Leads:
-			leaders = append(leaders, e.process())
+			leaders = append(leaders, e)
 		case e.A.Loaded:
 			loaded = append(loaded, e)
 		}
 	}
-	if len(leaders) == 2 && leaders[0] == leaders[1] && len(loaded) > 1 {
+	stable := len(leaders) == 2 && leaders[0].process() == leaders[1].process() &&
+		(!call.IsPartitioned(leaders[0].Q.Map) || leaders[0].A.Node.Placement == leaders[1].A.Node.Placement)
+	if stable && len(loaded) > 1 {
 		return violation(fmt.Sprintf("a missing key has caused %d loads in a healthy cluster", len(loaded)), loaded...)
 	}
 	return nil

@@ -36,17 +36,18 @@ type Workload interface {
 
 // All has a constructor for each workload.
 var All = map[string]func() Workload{
-	"streams":    func() Workload { return &streams{} },
-	"registers":  func() Workload { return &registers{} },
-	"locks":      func() Workload { return &locks{} },
-	"counters":   func() Workload { return &counters{} },
-	"loads":      func() Workload { return &loads{} },
-	"replicas":   func() Workload { return &replicas{} },
-	"partitions": func() Workload { return &partitions{} },
-	"watches":    func() Workload { return &watches{} },
-	"updates":    func() Workload { return &updates{} },
-	"idle":       func() Workload { return &idle{} },
-	Restarts:     func() Workload { return &restarts{} },
+	"streams":       func() Workload { return &streams{} },
+	"registers":     func() Workload { return &registers{} },
+	"locks":         func() Workload { return &locks{} },
+	"counters":      func() Workload { return &counters{} },
+	"loads":         func() Workload { return &loads{} },
+	"invalidations": func() Workload { return &invalidations{} },
+	"replicas":      func() Workload { return &replicas{} },
+	"partitions":    func() Workload { return &partitions{} },
+	"watches":       func() Workload { return &watches{} },
+	"updates":       func() Workload { return &updates{} },
+	"idle":          func() Workload { return &idle{} },
+	Restarts:        func() Workload { return &restarts{} },
 }
 
 // Restarts is the workload that expects that all entries are lost. No other one does.
@@ -97,6 +98,9 @@ func (e *Event) String() string {
 	if e.Q.Old != 0 {
 		fmt.Fprintf(&b, " if %d", e.Q.Old)
 	}
+	if e.Q.Kind == call.Load || e.Q.Kind == call.LoadMany {
+		fmt.Fprintf(&b, " in %s, query of %v, timeout %v", e.Q.Map, e.Q.Slow, e.Q.Timeout)
+	}
 	if e.Q.TTL != 0 {
 		fmt.Fprintf(&b, " for %v", e.Q.TTL)
 	}
@@ -118,7 +122,9 @@ func (e *Event) String() string {
 		fmt.Fprintf(&b, " %d turns, derived %v", len(e.A.Turns), e.A.Values)
 	case e.Q.Kind == call.Update || e.Q.Kind == call.Increment:
 		fmt.Fprintf(&b, " %d %v in %s, only reads: %v", e.A.Value, e.A.Tickets, e.Q.Map, e.Q.Refuse)
-	case e.Q.Kind == call.Snapshot || e.Q.Kind == call.LoadMany:
+	case e.Q.Kind == call.Invalidate || e.Q.Kind == call.Pending:
+		fmt.Fprintf(&b, ", %d pending", e.A.Pending)
+	case e.Q.Kind == call.Snapshot || e.Q.Kind == call.LoadMany || e.Q.Kind == call.GetMany:
 		fmt.Fprintf(&b, " %v", e.A.Values)
 	case e.Q.Kind == call.Read || e.Q.Kind == call.Load:
 		fmt.Fprintf(&b, " %d, version %d", e.A.Value, e.A.Version)
@@ -156,6 +162,8 @@ type Run struct {
 	Jumps bool
 	// Amnesia has the moments at which the cluster has lost all entries.
 	Amnesia []Amnesia
+	// Outages lists the periods in which nodes are known to have had no leader.
+	Outages []Outage
 	// Seed determines the choices of the clients.
 	Seed uint64
 	// Start is the beginning of the run.
@@ -174,6 +182,12 @@ type Run struct {
 
 // Amnesia is a time in which all nodes were killed, and lost their memory.
 type Amnesia struct{ From, To time.Time }
+
+// Outage is a period in which some nodes could reach no other node.
+type Outage struct {
+	Nodes    []string
+	From, To time.Time
+}
 
 // Calls returns the number of calls so far.
 func (r *Run) Calls() int64 { return r.calls.Load() }

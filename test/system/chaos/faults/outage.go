@@ -1,0 +1,47 @@
+package faults
+
+import (
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
+)
+
+// Other faults rarely leave a node without a leader for long enough to become a local cache.
+
+// Outages returns the periods in which nodes could reach no other node.
+func (in *Injector) Outages() []workload.Outage { return in.outages }
+
+// isolateSlowNode delays a node's links, and then cuts them. The last responses that the node receives
+// are old on arrival, which its read lease must allow for.
+func (in *Injector) isolateSlowNode() (func(), bool) {
+	node, ok := in.anyReady()
+	if !ok || !in.mayStartOutage() || !in.lose(node) { // the cluster may remove the node
+		return nil, false
+	}
+	defer in.delay(node, in.between(0, 4*MaxDelay))()
+	time.Sleep(in.between(time.Second, 2*time.Second))
+	return in.isolate(node)
+}
+
+// isolateAll cuts all links, so that no node has a quorum.
+func (in *Injector) isolateAll() (func(), bool) {
+	if _, ok := in.anyReady(); !ok || !in.mayStartOutage() {
+		return nil, false
+	}
+	return in.isolate(in.cluster.Names()...)
+}
+
+// mayStartOutage allows one outage per run, which leaves time for other faults.
+func (in *Injector) mayStartOutage() bool { return len(in.outages) == 0 || in.only }
+
+// isolate cuts all links of some nodes for several seconds.
+func (in *Injector) isolate(nodes ...string) (func(), bool) {
+	defer in.cluster.Heal()
+	for _, node := range nodes {
+		in.cut([]string{node})
+	}
+	start := time.Now()
+	time.Sleep(in.between(2*time.Second, 5*time.Second))
+	in.outages = append(in.outages, workload.Outage{Nodes: nodes, From: start, To: time.Now()})
+	return func() {}, true
+}

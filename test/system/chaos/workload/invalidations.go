@@ -1,0 +1,176 @@
+package workload
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// invalidations uses the cache as most services do: GetOrLoad in front of a database, and Invalidate
+// after each commit. See [call.Source] for the database. The maps are plain, bounded by MaxStaleness,
+// or refreshed. On one node, some queries hang.
+//
+// staleness.go checks safety: no lookup returns a value that an invalidation rules out. progress.go
+// checks that calls return in time, that the database is protected, and that nothing stays pending.
+type invalidations struct{}
+
+const (
+	// maxQuery is how long a healthy database takes at most.
+	maxQuery = 30 * time.Millisecond
+	// maxPending is how long invalidations may stay pending once all nodes are ready.
+	maxPending = 30 * time.Second
+	// maxPropagation is how long other nodes may serve a value after its removal, in a healthy cluster.
+	maxPropagation = time.Second
+)
+
+var (
+	rowMaps = []string{call.Rows, call.BoundedRows, call.RefreshedRows}
+	rowKeys = []string{"0", "1", "2", "3", "4", "5"}
+)
+
+// Clients implements [Workload].
+func (w *invalidations) Clients() []func(*Client) {
+	return []func(*Client){w.commit, w.commit, w.load, w.load, w.loadHotKey, w.loadHungKey, w.scan}
+}
+
+// anyRow returns a call with any key of any map. Some keys change often, so that they race with loads,
+// and others rarely, so that no later invalidation repairs a lost one.
+func (w *invalidations) anyRow(c *Client, kind call.Kind) call.Call {
+	key := rowKeys[c.IntN(1+c.IntN(len(rowKeys)))]
+	return call.Call{Kind: kind, Map: c.eitherKind(rowMaps[c.IntN(len(rowMaps))]), Keys: []string{key}}
+}
+
+// commit changes rows and invalidates them. It then looks them up on the same node, and on any node.
+func (w *invalidations) commit(c *Client) {
+	for c.Next() && c.pause(c.upTo(100*time.Millisecond)) {
+		q := w.anyRow(c, call.Invalidate)
+		if c.IntN(8) == 0 {
+			q.Keys = rowKeys
+		}
+		q.Value = call.Source()
+		e := c.DoOnAny(q)
+		if e == nil {
+			return
+		}
+		lookup := call.Call{Map: q.Map, Keys: q.Keys[:1], Timeout: 200 * time.Millisecond}
+		lookup.Kind = []call.Kind{call.GetMany, call.Read, call.Load, call.LoadMany}[c.IntN(4)]
+		c.Do(e.Node, lookup)
+		if e.A.Pending > 0 {
+			c.Do(e.Node, call.Call{Kind: call.Pending})
+		}
+		c.followUp(q.Map, q.Keys[0])
+	}
+}
+
+func (w *invalidations) load(c *Client) {
+	names := c.recorded.run.Cluster.Names()
+	unhealthy := names[c.recorded.run.Seed%uint64(len(names))]
+	for c.Next() {
+		node, q := c.AnyNode(), w.anyRow(c, call.Load)
+		if q.Slow = c.upTo(maxQuery); c.IntN(4) == 0 {
+			q.Kind, q.Keys = call.LoadMany, rowKeys[c.IntN(len(rowKeys)):]
+		} else if node == unhealthy && c.IntN(8) == 0 { // the load outlives its caller, and returns a stale value
+			q.Slow, q.Timeout = c.upTo(3*time.Second), 20*time.Millisecond
+		}
+		c.Do(node, q)
+	}
+}
+
+// loadHotKey requests one key repeatedly, which only a cache keeps from the database.
+func (w *invalidations) loadHotKey(c *Client) {
+	for c.pause(c.upTo(400 * time.Millisecond)) {
+		node, q := c.AnyNode(), w.anyRow(c, call.Load)
+		for range 10 {
+			q.Slow = c.upTo(maxQuery)
+			c.Do(node, q)
+		}
+	}
+}
+
+// loadHungKey requests a key whose load hangs on another node. No invalidation revokes that lease.
+func (w *invalidations) loadHungKey(c *Client) {
+	for n := 0; c.pause(c.upTo(2 * time.Second)); n++ {
+		q := w.anyRow(c, call.Load)
+		q.Keys, q.Slow, q.Timeout = []string{fmt.Sprint("hung ", n)}, time.Hour, 200*time.Millisecond
+		hung := c.DoOnAny(q)
+		if q.Slow, q.Timeout = c.upTo(maxQuery), minTimeout; c.IntN(2) == 0 {
+			q.Kind, q.Keys = call.LoadMany, append(q.Keys[:1:1], rowKeys[0])
+		}
+		if node := c.AnyNode(); hung != nil && node != hung.Node {
+			c.Do(node, q)
+		}
+	}
+}
+
+// scan reads the bounded map on all nodes, so often that it notices a read lease that lasts too long.
+func (w *invalidations) scan(c *Client) {
+	q := call.Call{Kind: call.GetMany, Map: c.eitherKind(call.BoundedRows), Keys: rowKeys, Timeout: maxQuery}
+	for c.Next() && c.pause(c.upTo(50*time.Millisecond)) {
+		for _, node := range c.recorded.run.Cluster.Names() {
+			c.Do(node, q)
+		}
+		if call.IsPartitioned(q.Map) { // these reads are expensive, and use no lease
+			c.pause(500 * time.Millisecond)
+		}
+	}
+}
+
+// Finish waits until nothing is pending, and then looks up all keys on all nodes.
+func (w *invalidations) Finish(c *Client) {
+	names, start := c.recorded.run.Cluster.Names(), time.Now()
+	for _, node := range names {
+		for time.Since(start) < maxPending && isPending(c.Do(node, call.Call{Kind: call.Pending, Timeout: lastRead})) {
+			time.Sleep(100 * time.Millisecond)
+		}
+	}
+	time.Sleep(maxPropagation)
+	var all sync.WaitGroup
+	for _, node := range names {
+		all.Go(func() {
+			for _, name := range rowMaps {
+				q := call.Call{Kind: call.LoadMany, Map: c.eitherKind(name), Keys: rowKeys, Timeout: lastRead}
+				if !c.recorded.run.InProcess { // on a busy machine, a replica may lag for any time
+					for _, key := range rowKeys {
+						c.Do(node, call.Call{Kind: call.Read, Map: q.Map, Keys: []string{key}, Guarantee: linearizable,
+							Timeout: lastRead})
+					}
+				}
+				c.Do(node, q)
+			}
+		})
+	}
+	all.Wait()
+	c.askForLosses()
+}
+
+func isPending(e *Event) bool { return e != nil && e.A.Pending > 0 }
+
+func isLoad(e *Event) bool { return e.Q.Kind == call.Load || e.Q.Kind == call.LoadMany }
+
+// invalidatedBy returns the entries that a call invalidates. The checkers know nothing else about
+// invalidations, so a call that names tags only needs to be resolved here.
+func invalidatedBy(e *Event) (keys []mapKey) {
+	if e.Q.Kind == call.Invalidate {
+		for _, key := range e.Q.Keys {
+			keys = append(keys, mapKey{e.Q.Map, key})
+		}
+	}
+	return keys
+}
+
+// Check implements [Workload].
+func (w *invalidations) Check(run *Run, calls []*Event) *Violation {
+	v := cmp.Or(checkNothingPending(calls), checkStaleness(unlessLost(calls)))
+	if v != nil || !run.InProcess { // a busy machine can delay anything
+		return v
+	}
+	queries := queriesOf(run, calls)
+	calls = slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool {
+		return !isLoad(e) && e.Q.Kind != call.Invalidate
+	})
+	return cmp.Or(checkLatency(run, calls, queries), checkOutageQueries(run, calls, queries))
+}

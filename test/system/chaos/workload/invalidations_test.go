@@ -1,0 +1,185 @@
+package workload
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// epoch is the start of a run, so that the version of a query is also its time.
+var epoch = time.Unix(0, 0)
+
+// Node a commits version 5, and invalidates the key from 1 to 2 s. It counts what is pending from 5 to 6 s.
+func TestStaleValues(t *testing.T) {
+	get := call.Call{Kind: call.GetMany, Map: call.Rows}
+	bounded := call.Call{Kind: call.Load, Map: call.Partitioned + call.BoundedRows}
+	strong := call.Call{Kind: call.Read, Map: call.Rows, Guarantee: linearizable}
+	last := call.Call{Kind: call.LoadMany, Map: call.Rows, Timeout: lastRead}
+	const (
+		immediately = iota
+		later
+		never
+		byNextProcess
+	)
+	for name, c := range map[string]struct {
+		confirmed int
+		node      string
+		at        int64
+		q         call.Call
+		version   int64
+		broken    string
+	}{
+		"the same node, during Invalidate":       {never, "a", 1, get, 4, ""},
+		"the same node, while it is pending":     {never, "a", 7, get, 4, "on the same node"},
+		"the same node, with a new value":        {never, "a", 7, get, 5, ""},
+		"another node lags":                      {immediately, "b", 9, get, 4, ""},
+		"linearizable, after the removal":        {immediately, "b", 7, strong, 4, "linearizable"},
+		"linearizable, while it is pending":      {later, "b", 5, strong, 4, ""},
+		"linearizable, after a retry":            {later, "b", 7, strong, 4, "linearizable"},
+		"within MaxStaleness of the removal":     {later, "b", 7, bounded, 4, ""},
+		"beyond MaxStaleness":                    {later, "b", 8, bounded, 4, "beyond MaxStaleness"},
+		"beyond MaxStaleness, but still pending": {never, "b", 8, bounded, 4, ""},
+		"at the end":                             {later, "b", 9, last, 4, "no invalidation was pending"},
+		"at the end, with a new value":           {later, "b", 9, last, 5, ""},
+		"at the end, after the process has died": {byNextProcess, "b", 9, last, 4, ""},
+	} {
+		var h history
+		invalidation := h.add("a", 1, 2, call.Call{Kind: call.Invalidate, Map: c.q.Map, Keys: oneKey, Value: 5},
+			call.Answer{Pending: 1})
+		count := h.add("a", 5, 6, call.Call{Kind: call.Pending}, call.Answer{})
+		switch c.confirmed {
+		case immediately:
+			invalidation.A.Pending = 0
+		case never:
+			count.A.Pending = 1
+		case byNextProcess:
+			count.A.Process = 2
+		}
+		c.q.Keys = oneKey
+		h.add(c.node, c.at, c.at+1, c.q, call.Answer{Value: c.version, Values: map[string]int64{"0": c.version}})
+		slices.SortStableFunc(h, func(a, b *Event) int { return int(a.Begin - b.Begin) })
+		expect(t, name, &invalidations{}, &Run{}, h, c.broken)
+	}
+}
+
+// The count may have been taken before the key was added.
+func TestConcurrentCountConfirmsNothing(t *testing.T) {
+	var h history
+	h.add("a", 1, 4, call.Call{Kind: call.Pending}, call.Answer{})
+	h.add("a", 2, 3, call.Call{Kind: call.Invalidate, Keys: oneKey, Value: 5}, call.Answer{Pending: 1})
+	h.add("b", 5, 6, call.Call{Kind: call.Read, Keys: oneKey, Guarantee: linearizable}, call.Answer{Value: 4})
+	expect(t, "a concurrent count", &invalidations{}, &Run{}, h, "")
+}
+
+func TestNothingStaysPending(t *testing.T) {
+	for last, broken := range []string{"", "still pending"} {
+		var h history
+		count := call.Call{Kind: call.Pending, Timeout: lastRead}
+		h.add("a", 1, 2, count, call.Answer{Pending: 1})
+		h.add("a", 3, 4, count, call.Answer{Pending: last})
+		h.add("b", 5, 6, count, call.Answer{})
+		expect(t, "the last count", &invalidations{}, &Run{}, h, broken)
+	}
+}
+
+// Queries hang on some nodes from 1 to 5 s, and a call fails on node a.
+func TestCallsDependOnTheirOwnDatabase(t *testing.T) {
+	failed := call.Answer{Outcome: call.Refused}
+	for name, c := range map[string]struct {
+		hung    []string
+		at      int64
+		timeout time.Duration
+		answer  call.Answer
+		broken  string
+	}{
+		"no query hangs":            {nil, 3, minTimeout, failed, "no value"},
+		"another node's hangs":      {[]string{"b"}, 3, minTimeout, failed, "no value"},
+		"its own hangs":             {[]string{"a"}, 3, minTimeout, failed, ""},
+		"its own has returned":      {[]string{"a"}, 7, minTimeout, failed, "no value"},
+		"a load and its hedge hang": {[]string{"b", "c"}, 3, minTimeout, failed, ""},
+		"a short timeout":           {nil, 3, maxQuery, failed, ""},
+		"a halted caller":           {nil, 3, minTimeout, call.Answer{Outcome: call.Refused, Halted: true}, ""},
+		"a closed cache": {nil, 3, minTimeout,
+			call.Answer{Outcome: call.Refused, Error: imdgo.ErrClosed.Error()}, ""},
+	} {
+		var h history
+		for _, node := range c.hung {
+			h.add(node, 1, 2, call.Call{Kind: call.Load, Keys: oneKey}, call.Answer{Outcome: call.Refused,
+				Queries: []call.Query{{Keys: oneKey, Version: int64(time.Second), Slow: 4 * time.Second}}})
+		}
+		h.add("a", c.at, c.at+2, call.Call{Kind: call.Load, Keys: oneKey, Timeout: c.timeout}, c.answer)
+		expect(t, name, &invalidations{}, &Run{InProcess: true, Start: epoch}, h, c.broken)
+		expect(t, name+" on a busy machine", &invalidations{}, &Run{Start: epoch}, h, "")
+	}
+}
+
+// isolated is a run in which node a has no leader for the first 7 s.
+func isolated() *Run {
+	return &Run{InProcess: true, Start: epoch, Outages: []Outage{{[]string{"a"}, epoch, epoch.Add(7 * time.Second)}}}
+}
+
+func TestWaitsAreBounded(t *testing.T) {
+	for name, c := range map[string]struct {
+		node     string
+		kind     call.Kind
+		from, to int64
+		broken   string
+	}{
+		"a load at the start of an outage": {"a", call.Load, 1, 2, ""},
+		"a load during an outage":          {"a", call.Load, 3, 4, "during an outage"},
+		"a load after an outage":           {"a", call.Load, 7, 8, ""},
+		"Invalidate during an outage":      {"a", call.Invalidate, 3, 4, "during an outage"},
+		"Invalidate on another node":       {"b", call.Invalidate, 3, 4, ""},
+		"Invalidate for two seconds":       {"b", call.Invalidate, 3, 5, "within 1s"},
+	} {
+		var h history
+		h.add(c.node, c.from, c.to, call.Call{Kind: c.kind, Keys: oneKey}, call.Answer{})
+		expect(t, name, &invalidations{}, isolated(), h, c.broken)
+	}
+}
+
+func TestOutageQueriesAreBounded(t *testing.T) {
+	for name, c := range map[string]struct {
+		node, in    string
+		at          int64
+		queries     int
+		invalidator string
+		broken      string
+	}{
+		"few queries":                     {"a", call.Rows, 3, 2, "", ""},
+		"too many":                        {"a", call.Rows, 3, 3, "", "3 times"},
+		"one more after an invalidation":  {"a", call.Rows, 3, 3, "a", ""},
+		"an invalidation on another node": {"a", call.Rows, 3, 3, "b", "3 times"},
+		"one per MaxStaleness":            {"a", call.BoundedRows, 3, 7, "", ""},
+		"more than that":                  {"a", call.BoundedRows, 3, 8, "", "8 times"},
+		"in the first second":             {"a", call.Rows, 1, 9, "", ""},
+		"on a node with a leader":         {"b", call.Rows, 3, 9, "", ""},
+	} {
+		var h history
+		for range c.queries {
+			h.add(c.node, c.at, c.at, call.Call{Kind: call.Load, Map: c.in, Keys: oneKey},
+				call.Answer{Queries: []call.Query{{Keys: oneKey, Version: c.at * int64(time.Second)}}})
+		}
+		if c.invalidator != "" {
+			h.add(c.invalidator, 4, 4, call.Call{Kind: call.Invalidate, Map: c.in, Keys: oneKey}, call.Answer{})
+		}
+		expect(t, name, &invalidations{}, isolated(), h, c.broken)
+	}
+}
+
+// A partition that has moved has lost its leases.
+func TestOneLoadPerPartition(t *testing.T) {
+	const name = call.Partitioned + onceMap
+	for placement, broken := range map[string]string{"same": "2 loads", "moved": ""} {
+		var h history
+		look := call.Call{Kind: call.Look, Map: name}
+		h.add("a", 1, 2, look, call.Answer{Node: call.Node{Leads: true, Placement: "same"}})
+		h.add("a", 3, 4, call.Call{Kind: call.Load, Map: name}, call.Answer{Loaded: true})
+		h.add("b", 5, 6, call.Call{Kind: call.Load, Map: name}, call.Answer{Loaded: true})
+		h.add("a", 7, 8, look, call.Answer{Node: call.Node{Leads: true, Placement: placement}})
+		expect(t, placement, &loads{}, nil, h, broken)
+	}
+}

@@ -1,0 +1,149 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+const (
+	// minTimeout is the shortest timeout within which GetOrLoad must return a value, whatever the faults.
+	minTimeout = 2 * time.Second
+	// leaseTTL is how long the lease of a load outlives its node.
+	leaseTTL = time.Second
+	// maxInvalidate is how long Invalidate waits at most.
+	maxInvalidate = time.Second
+	// untilLocal is the time from the start of an outage until a node acts as a local cache, with a margin.
+	untilLocal = 1100 * time.Millisecond
+	// untilPrompt is the time until, in addition, its earlier requests to the leader have timed out.
+	untilPrompt = 2500 * time.Millisecond
+	// maxOutageWait is how long a call may wait for the cache from then on.
+	maxOutageWait = 100 * time.Millisecond
+	// localTTL is how long a node keeps a value that it has loaded during an outage.
+	localTTL = 10 * time.Second
+)
+
+// query is a [call.Query] for one key.
+type query struct {
+	process
+	from, to time.Duration
+}
+
+// queriesOf returns the queries that the calls report.
+func queriesOf(run *Run, calls []*Event) map[mapKey][]query {
+	all := map[mapKey][]query{}
+	for _, e := range calls {
+		for _, q := range e.A.Queries {
+			from := time.Unix(0, q.Version).Sub(run.Start)
+			for _, key := range q.Keys {
+				k := mapKey{e.Q.Map, key}
+				all[k] = append(all[k], query{e.process(), from, from + q.Slow})
+			}
+		}
+	}
+	return all
+}
+
+// checkNothingPending checks the last count of pending invalidations on each node.
+func checkNothingPending(calls []*Event) *Violation {
+	seen := map[string]bool{}
+	for _, e := range slices.Backward(calls) {
+		if e.Q.Kind != call.Pending || e.Q.Timeout != lastRead || seen[e.Node] {
+			continue
+		}
+		if seen[e.Node] = true; isPending(e) {
+			return violation(fmt.Sprintf("invalidations are still pending %v after the last fault", maxPending), e)
+		}
+	}
+	return nil
+}
+
+// checkLatency checks that calls of Invalidate and GetOrLoad succeed in time.
+func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violation {
+	for _, e := range calls {
+		switch took := e.To - e.From; {
+		case e.A.Halted || strings.Contains(e.A.Error, imdgo.ErrClosed.Error()):
+		case e.Q.Kind == call.Invalidate && (e.A.Outcome != call.Done || took > maxInvalidate):
+			return violation(fmt.Sprintf("Invalidate did not succeed within %v", maxInvalidate), e)
+		case isLoad(e) && mayHang(e, queries):
+		case e.A.Outcome != call.Done && e.Q.Timeout >= minTimeout:
+			return violation(fmt.Sprintf("%v returned no value, although its node's database is healthy", e.Q.Kind), e)
+		case took > maxQuery+maxOutageWait && slices.ContainsFunc(run.Outages, func(o Outage) bool {
+			from, to := o.after(run, untilPrompt)
+			return slices.Contains(o.Nodes, e.Node) && from <= e.From && e.From+maxQuery+maxOutageWait < to
+		}):
+			return violation(fmt.Sprintf("%v waited for the cluster during an outage", e.Q.Kind), e)
+		}
+	}
+	return nil
+}
+
+// mayHang reports whether a call may depend on a query that hangs: one on its own node, or both a load
+// and its hedge on other nodes.
+func mayHang(e *Event, queries map[mapKey][]query) bool {
+	for _, key := range e.Q.Keys {
+		others := map[process]bool{}
+		for _, q := range queries[mapKey{e.Q.Map, key}] {
+			if q.to-q.from > maxQuery && q.from <= e.To && e.From <= q.to+leaseTTL {
+				others[q.process] = true
+			}
+		}
+		if others[e.process()] || len(others) > 1 {
+			return true
+		}
+	}
+	return false
+}
+
+// after returns the part of an outage that starts after a delay, in the time of a run.
+func (o Outage) after(run *Run, delay time.Duration) (from, to time.Duration) {
+	return o.From.Sub(run.Start) + delay, o.To.Sub(run.Start)
+}
+
+// checkOutageQueries checks that a node without a leader queries the database no more often than a
+// local cache would: once per lifetime of a value, and once per invalidation on that node.
+func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *Violation {
+	for _, o := range run.Outages {
+		from, to := o.after(run, untilLocal)
+		counts := map[processMapKey]int{}
+		for key, all := range queries {
+			for _, q := range all {
+				if from <= q.from && q.from < to && slices.Contains(o.Nodes, q.node) {
+					counts[processMapKey{q.process, key}]++
+				}
+			}
+		}
+		during := slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool { return e.To < from || e.From > to })
+		for k, n := range counts {
+			// One more may be for a call that had started before the outage, and is therefore not cached.
+			limit := 2 + int((to-from)/localLifetime(k.name))
+			own := slices.DeleteFunc(slices.Clone(during), func(e *Event) bool {
+				if e.process() == k.process && slices.Contains(invalidatedBy(e), k.mapKey) {
+					limit++
+					return false
+				}
+				return e.process() != k.process || e.Q.Map != k.name || !slices.Contains(e.Q.Keys, k.key)
+			})
+			if n > limit {
+				return violation(fmt.Sprintf("a node without a leader queried one key %d times, want at most %d", n,
+					limit), own...)
+			}
+		}
+	}
+	return nil
+}
+
+// localLifetime returns how long a node without a leader serves a value that it has loaded.
+func localLifetime(name string) time.Duration {
+	switch strings.TrimPrefix(name, call.Partitioned) {
+	case call.BoundedRows:
+		return call.MaxStaleness
+	case call.RefreshedRows:
+		return call.RowTTL
+	}
+	return localTTL
+}
