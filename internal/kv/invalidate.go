@@ -168,12 +168,12 @@ func (t ticket) poll(waiting bool) (progress <-chan struct{}, err error) {
 }
 
 // AwaitRemovals waits until the pending invalidations of keys have been applied. It reports false if
-// that takes until the deadline, or if there is an outage.
-func (s *Shard) AwaitRemovals(deadline time.Time, keys []string) bool {
+// that takes until the deadline or until ctx is done, or if there is an outage.
+func (s *Shard) AwaitRemovals(ctx context.Context, deadline time.Time, keys []string) bool {
 	if !slices.ContainsFunc(keys, s.Hides) {
 		return true
 	}
-	ctx, cancel := context.WithDeadline(s.Store.Background.Closing, deadline)
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	for _, t := range s.tickets() {
 		_ = t.await(ctx) // Invalidate returns the error, or the queue logs it

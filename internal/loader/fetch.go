@@ -26,7 +26,9 @@ type fetch struct {
 	waiters   int
 	loadStart time.Time          // zero unless the load function is running
 	detached  *time.Timer        // cancels a load that has no waiters
-	interrupt context.CancelFunc // ends the current poll, for a waiter that needs a hedge sooner
+	interrupt context.CancelFunc // cancels the current lease request, for a waiter in a hurry
+	polling   bool               // that request waits for another node's load, and will be repeated
+	hurried   time.Duration      // the timeout of the next request, which waiters may shorten
 }
 
 // A batch holds calls of one shard, as many as one lease request takes.
@@ -38,7 +40,7 @@ type batch struct {
 }
 
 func (r *request) newFetch() *fetch {
-	f := &fetch{request: *r}
+	f := &fetch{request: *r, hurried: r.timeout}
 	f.ctx, f.cancel = context.WithCancel(context.WithoutCancel(r.ctx))
 	return f
 }
@@ -60,7 +62,9 @@ func (f *fetch) run() {
 	for _, calls := range kv.Split(f.calls) {
 		f.waiting = append(f.waiting, &batch{shard: calls[0].Shard, calls: calls})
 	}
-	f.acquire(f.requestLeases)
+	ctx, _ := f.group.startRequest(f.Store.Background.Closing, f, false)
+	f.acquire(func(b *batch) (lease.Response, error) { return f.requestLeases(ctx, b) })
+	f.interrupt()
 	for len(f.ready)+len(f.waiting) > 0 && f.ctx.Err() == nil {
 		if len(f.ready) == 0 {
 			f.poll(f.Store.Background.Closing)
@@ -130,7 +134,7 @@ func (f *fetch) acquire(send func(*batch) (lease.Response, error)) {
 // poll waits for the loads of other nodes. It outlasts the callers, so that no lease is granted after
 // its release.
 func (f *fetch) poll(ctx context.Context) {
-	ctx, hedgeAt := f.group.startPoll(ctx, f)
+	ctx, hedgeAt := f.group.startRequest(ctx, f, true)
 	defer f.interrupt()
 	f.acquire(func(b *batch) (lease.Response, error) {
 		r, err := b.lease.Await(ctx, f.timeout, kv.KeysOf(b.calls), hedgeAt)
@@ -147,7 +151,7 @@ var (
 )
 
 // requestLeases sends the first lease request of a batch.
-func (f *fetch) requestLeases(b *batch) (lease.Response, error) {
+func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, error) {
 	if b.shard.Err != nil {
 		return lease.Response{}, b.shard.Err
 	}
@@ -166,10 +170,10 @@ func (f *fetch) requestLeases(b *batch) (lease.Response, error) {
 	b.lease = b.shard.Claims.Load(f.Store.Config.Timeout)
 	deadline, keys := time.Now().Add(f.timeout), kv.KeysOf(b.calls)
 	// Until the leader has applied an invalidation, it would let the call wait for an older load.
-	if f.timeout == 0 || !b.shard.AwaitRemovals(deadline, keys) {
+	if f.timeout == 0 || !b.shard.AwaitRemovals(ctx, deadline, keys) {
 		return lease.Response{}, errs.ErrTimeout
 	}
-	return b.lease.Acquire(f.Store.Background.Closing, deadline, keys, old, f.RefreshAfter)
+	return b.lease.Acquire(ctx, deadline, keys, old, f.RefreshAfter)
 }
 
 // advance records that the load reflects all changes up to a version.

@@ -96,15 +96,28 @@ func (g *Group) join(r *request, waiters []*waiter, accept func(*waiter) bool) {
 		f := w.call.fetch
 		g.reattach(f)
 		f.waiters++
-		if r.hedgeAt.Before(f.hedgeAt) {
-			f.hedgeAt = r.hedgeAt
-			if f.interrupt != nil && time.Until(f.hedgeAt) < lease.PollInterval {
-				f.interrupt()
-			}
-		}
+		f.hurry(r)
 	}
 	if own != nil && !g.store.Background.Start(own.run) {
 		g.finishLocked(own.calls, &result{err: r.Wrap(opLoad, errs.ErrClosed)})
+	}
+}
+
+// hurry makes a fetch meet the deadline of a request that joins it: the fetch hedges in time, and waits
+// no longer for an unresponsive leader than the request would. The caller holds Group.mu.
+func (f *fetch) hurry(r *request) {
+	if r.hedgeAt.Before(f.hedgeAt) {
+		f.hedgeAt = r.hedgeAt
+		if f.polling && time.Until(f.hedgeAt) < lease.PollInterval {
+			f.interrupt()
+		}
+	}
+	// The minimum keeps a request that is about to expire from costing the others their lease.
+	if timeout := max(r.timeout, lease.Timeout); timeout < f.hurried {
+		f.hurried = timeout
+		if f.interrupt != nil {
+			panics.AfterFunc(f.Store.Fail, timeout, f.interrupt)
+		}
 	}
 }
 
@@ -114,7 +127,8 @@ func (g *Group) find(l *loader, k local.Key, outage uint64) *call {
 		abandoned := c.state == done || c.state < storing && c.fetch.ctx.Err() != nil
 		mayHang := c.state == loading && time.Since(c.start.At) >= g.store.Config.Timeout
 		stale := c.forgotten || !c.inCluster() || c.outage != 0 && c.outage != outage
-		if !abandoned && !mayHang && !stale && c.fetch.Schema.ValueType == l.Schema.ValueType {
+		mayNotLoad := c.fetch.refresh && c.state == acquiring // a refresh gives up without a lease
+		if !abandoned && !mayHang && !stale && !mayNotLoad && c.fetch.Schema.ValueType == l.Schema.ValueType {
 			return c
 		}
 	}
@@ -174,10 +188,11 @@ func (g *Group) reattach(f *fetch) {
 	}
 }
 
-// startPoll returns the context of a fetch's next poll, and the time from which it needs a hedge.
-func (g *Group) startPoll(ctx context.Context, f *fetch) (_ context.Context, hedgeAt time.Time) {
+// startRequest returns the context of a fetch's next lease request, and the time from which it needs a hedge.
+func (g *Group) startRequest(ctx context.Context, f *fetch, polling bool) (_ context.Context, hedgeAt time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	f.polling, f.timeout = polling, f.hurried
 	ctx, f.interrupt = context.WithCancel(ctx)
 	if !f.loadStart.IsZero() { // the load function runs once at a time
 		return ctx, time.Now().Add(time.Hour)

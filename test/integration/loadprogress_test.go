@@ -177,6 +177,35 @@ func TestRetriesShareOneLoad(t *testing.T) {
 	}, refreshed...)
 }
 
+// An earlier call waits up to a second for a leader that has just become unreachable.
+func TestCallerInAHurryDoesNotInheritAWait(t *testing.T) {
+	t.Parallel()
+	keys := manyKeys("k", 16) // for some, the node holds a replica, so the lookup does not wait
+	run := func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		follower := s.Followers()[0]
+		s.Isolate(follower.Name)
+		defer s.Heal()
+		db := rowSource{takes: 5 * time.Millisecond}
+		var callers sync.WaitGroup
+		for _, key := range keys {
+			callers.Go(func() { _, _ = at(m, follower).GetOrLoad(ctx, key, db.load) })
+			callers.Go(func() {
+				time.Sleep(200 * time.Millisecond)
+				if _, err := at(m, follower).GetOrLoad(within(250*time.Millisecond), key, db.load); err != nil {
+					t.Errorf("%s: %v", key, err)
+				}
+			})
+		}
+		callers.Wait()
+	}
+	specify(t, "of a caller without a deadline", run)
+	specify(t, "of the refresh of an entry that then expires", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		ok(t, m[0].SetMany(ctx, valuesFor(keys, 0)))
+		time.Sleep(1900 * time.Millisecond)
+		run(t, s, m)
+	}, imdgo.TTL(2*time.Second), imdgo.RefreshAfter(time.Second))
+}
+
 // The hedge starts at 500 ms, and would end too late for its own callers.
 func TestOneHedgeAmongManyNodes(t *testing.T) {
 	testtier.Standard(t)
