@@ -80,14 +80,17 @@ func (w *invalidations) load(c *Client) {
 	}
 }
 
-// loadHotKey requests one key repeatedly, which only a cache keeps from the database.
+// loadHotKey requests one key in overlapping calls, which a node must coalesce and then serve from memory.
 func (w *invalidations) loadHotKey(c *Client) {
 	for c.pause(c.upTo(400 * time.Millisecond)) {
 		node, q := c.AnyNode(), w.anyRow(c, call.Load)
-		for range 10 {
-			q.Slow = c.upTo(maxQuery)
-			c.Do(node, q)
+		q.Slow, q.Timeout = c.upTo(maxQuery), minTimeout
+		var callers sync.WaitGroup
+		for range 16 {
+			callers.Go(func() { c.Do(node, q) })
+			time.Sleep(c.upTo(maxQuery / 2))
 		}
+		callers.Wait()
 	}
 }
 
