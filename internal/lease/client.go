@@ -145,6 +145,7 @@ type Load struct {
 
 	busySince time.Time // when the first response arrived
 	waited    bool
+	hedged    bool // the leader has responded to a request for a hedge
 }
 
 // Load returns a new Load. It does not wait for another load that has already taken maxAge.
@@ -178,8 +179,12 @@ func (l *Load) Await(ctx context.Context, timeout time.Duration, keys []string, 
 		q.Timeout = min(left, PollInterval)
 	} else {
 		q.Hedge = true
+		if !l.hedged { // a long poll would hide an unreachable leader until there is no time left to load
+			q.Timeout = 0
+		}
 	}
 	r, err := call(ctx, l.client, q.Timeout+timeout, methodAwaitLoad, q)
+	l.hedged = l.hedged || q.Hedge && err == nil
 	return Response{r.Result, r.Index}, err
 }
 

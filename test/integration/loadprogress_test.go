@@ -206,6 +206,31 @@ func TestCallerInAHurryDoesNotInheritAWait(t *testing.T) {
 	}, imdgo.TTL(2*time.Second), imdgo.RefreshAfter(time.Second))
 }
 
+func TestLostHedgeRequestLeavesTimeToLoad(t *testing.T) {
+	t.Parallel()
+	specify(t, "", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		leader, follower := s.Leader(), s.Followers()[0]
+		keys := manyKeys("k", 16) // some of their partitions have another leader than the follower
+		go at(m, leader).GetOrLoadMany(ctx, keys, (&rowSource{takes: time.Second}).loadMany)
+		settle()
+		s.Delay(follower.Name, leader.Name, 10*time.Millisecond)
+		s.Delay(follower.Name, s.Followers()[1].Name, 10*time.Millisecond)
+		var callers sync.WaitGroup
+		for _, key := range keys {
+			callers.Go(func() {
+				_, err := at(m, follower).GetOrLoad(within(400*time.Millisecond), key, new(rowSource).load)
+				if err != nil {
+					t.Errorf("%s: %v", key, err)
+				}
+			})
+		}
+		time.Sleep(225 * time.Millisecond) // the requests for hedges are in flight
+		s.Isolate(follower.Name)
+		callers.Wait()
+		s.Heal()
+	})
+}
+
 // The hedge starts at 500 ms, and would end too late for its own callers.
 func TestOneHedgeAmongManyNodes(t *testing.T) {
 	testtier.Standard(t)
