@@ -84,7 +84,7 @@ func (w *invalidations) load(c *Client) {
 func (w *invalidations) loadHotKey(c *Client) {
 	for c.pause(c.upTo(400 * time.Millisecond)) {
 		node, q := c.AnyNode(), w.anyRow(c, call.Load)
-		q.Slow, q.Timeout = c.upTo(maxQuery), minTimeout
+		q.Slow, q.Timeout = c.upTo(maxQuery), minTimeout(q.Map)
 		var callers sync.WaitGroup
 		for range 16 {
 			callers.Go(func() { c.Do(node, q) })
@@ -100,7 +100,7 @@ func (w *invalidations) loadHungKey(c *Client) {
 		q := w.anyRow(c, call.Load)
 		q.Keys, q.Slow, q.Timeout = []string{fmt.Sprint("hung ", n)}, time.Hour, 200*time.Millisecond
 		hung := c.DoOnAny(q)
-		if q.Slow, q.Timeout = c.upTo(maxQuery), minTimeout; c.IntN(2) == 0 {
+		if q.Slow, q.Timeout = c.upTo(maxQuery), minTimeout(q.Map); c.IntN(2) == 0 {
 			q.Kind, q.Keys = call.LoadMany, append(q.Keys[:1:1], rowKeys[0])
 		}
 		if node := c.AnyNode(); hung != nil && node != hung.Node {

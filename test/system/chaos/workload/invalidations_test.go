@@ -87,7 +87,7 @@ func TestNothingStaysPending(t *testing.T) {
 
 // Queries hang on some nodes from 1 to 5 s, and a call fails on node a.
 func TestCallsDependOnTheirOwnDatabase(t *testing.T) {
-	failed := call.Answer{Outcome: call.Refused}
+	failed, timeout := call.Answer{Outcome: call.Refused}, minTimeout(call.Rows)
 	for name, c := range map[string]struct {
 		hung    []string
 		at      int64
@@ -95,14 +95,14 @@ func TestCallsDependOnTheirOwnDatabase(t *testing.T) {
 		answer  call.Answer
 		broken  string
 	}{
-		"no query hangs":            {nil, 3, minTimeout, failed, "no value"},
-		"another node's hangs":      {[]string{"b"}, 3, minTimeout, failed, "no value"},
-		"its own hangs":             {[]string{"a"}, 3, minTimeout, failed, ""},
-		"its own has returned":      {[]string{"a"}, 7, minTimeout, failed, "no value"},
-		"a load and its hedge hang": {[]string{"b", "c"}, 3, minTimeout, failed, ""},
+		"no query hangs":            {nil, 3, timeout, failed, "no value"},
+		"another node's hangs":      {[]string{"b"}, 3, timeout, failed, "no value"},
+		"its own hangs":             {[]string{"a"}, 3, timeout, failed, ""},
+		"its own has returned":      {[]string{"a"}, 7, timeout, failed, "no value"},
+		"a load and its hedge hang": {[]string{"b", "c"}, 3, timeout, failed, ""},
 		"a short timeout":           {nil, 3, maxQuery, failed, ""},
-		"a halted caller":           {nil, 3, minTimeout, call.Answer{Outcome: call.Refused, Halted: true}, ""},
-		"a closed cache": {nil, 3, minTimeout,
+		"a halted caller":           {nil, 3, timeout, call.Answer{Outcome: call.Refused, Halted: true}, ""},
+		"a closed cache": {nil, 3, timeout,
 			call.Answer{Outcome: call.Refused, Error: imdgo.ErrClosed.Error()}, ""},
 	} {
 		var h history

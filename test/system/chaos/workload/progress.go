@@ -11,8 +11,6 @@ import (
 )
 
 const (
-	// minTimeout is the shortest timeout within which GetOrLoad must return a value, whatever the faults.
-	minTimeout = 2 * time.Second
 	// leaseTTL is how long the lease of a load outlives its node.
 	leaseTTL = time.Second
 	// maxInvalidate is how long Invalidate waits at most.
@@ -26,6 +24,15 @@ const (
 	// localTTL is how long a node keeps a value that it has loaded during an outage.
 	localTTL = 10 * time.Second
 )
+
+// minTimeout returns the shortest timeout within which GetOrLoad must return a value, whatever the faults.
+// A call may need four responses in a row, and waits up to 100 ms for each, or a second in a partition.
+func minTimeout(name string) time.Duration {
+	if call.IsPartitioned(name) {
+		return 5 * time.Second
+	}
+	return 2 * time.Second
+}
 
 // query is a [call.Query] for one key.
 type query struct {
@@ -70,7 +77,7 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 		case e.Q.Kind == call.Invalidate && (e.A.Outcome != call.Done || took > maxInvalidate):
 			return violation(fmt.Sprintf("Invalidate did not succeed within %v", maxInvalidate), e)
 		case isLoad(e) && mayHang(e, queries):
-		case e.A.Outcome != call.Done && e.Q.Timeout >= minTimeout:
+		case e.A.Outcome != call.Done && e.Q.Timeout >= minTimeout(e.Q.Map):
 			return violation(fmt.Sprintf("%v returned no value, although its node's database is healthy", e.Q.Kind), e)
 		case took > maxQuery+maxOutageWait && slices.ContainsFunc(run.Outages, func(o Outage) bool {
 			from, to := o.after(run, untilPrompt)
@@ -82,17 +89,21 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 	return nil
 }
 
-// mayHang reports whether a call may depend on a query that hangs: one on its own node, or both a load
-// and its hedge on other nodes.
+// mayHang reports whether a call may depend on a query that hangs: one on its own node, or one whose only
+// hedge went to a third node, which may hang or die as well.
 func mayHang(e *Event, queries map[mapKey][]query) bool {
 	for _, key := range e.Q.Keys {
-		others := map[process]bool{}
+		others, hangs := map[process]bool{}, false
 		for _, q := range queries[mapKey{e.Q.Map, key}] {
-			if q.to-q.from > maxQuery && q.from <= e.To && e.From <= q.to+leaseTTL {
-				others[q.process] = true
+			switch slow := q.to-q.from > maxQuery; {
+			case q.from > e.To || q.to+leaseTTL < e.From:
+			case q.process != e.process():
+				others[q.process], hangs = true, hangs || slow
+			case slow:
+				return true
 			}
 		}
-		if others[e.process()] || len(others) > 1 {
+		if hangs && len(others) > 1 {
 			return true
 		}
 	}
