@@ -15,7 +15,7 @@ var numbers = []string{
 	"-cases zipf -rounds 5 -duration 2s -systems imdgo",
 	"-cases set -callers 1,512 -rounds 7 -duration 400ms " +
 		"-systems imdgo,imdgo-partitioned,redis,redis-wait,redis-pipelined,etcd,nats",
-	"-cases set/leader,set/follower,miss -callers 128 -rounds 7 -duration 400ms -systems imdgo",
+	"-cases insert,miss -callers 128 -rounds 7 -duration 400ms -systems imdgo",
 	"-cases get/follower/1,memory -duration 400ms -systems imdgo,redis",
 	"-cases lag,idle -rounds 3 -idle 3s -systems imdgo,redis,etcd,nats",
 	"-cases large -rounds 10 -systems imdgo",

@@ -163,9 +163,11 @@ func (c *caller) call(ctx context.Context, op system.Op) error {
 			c.keys[i] = Key((first + uint64(i)) % c.spec.Keys)
 		}
 		return c.node.SetMany(ctx, c.index, c.keys, Value, 0)
+	case system.OpInsert:
+		return c.node.Set(ctx, c.index, newKey(), Value, 0)
 	case system.OpMiss:
-		if loader, ok := c.node.(system.Loader); ok { // not c.dice, which repeats its keys in every run
-			return c.found(loader.GetOrLoad(ctx, Key(rand.Uint64()), Value))
+		if loader, ok := c.node.(system.Loader); ok {
+			return c.found(loader.GetOrLoad(ctx, newKey(), Value))
 		}
 	case system.OpGet:
 		return c.found(c.node.Get(ctx, c.index, c.key()))
@@ -176,6 +178,9 @@ func (c *caller) call(ctx context.Context, op system.Op) error {
 }
 
 func (c *caller) key() string { return Key(c.dice.Uint64N(c.spec.Keys)) }
+
+// newKey does not use a caller's generator, which repeats its keys in every run.
+func newKey() string { return Key(rand.Uint64()) }
 
 func (c *caller) found(value []byte, err error) error {
 	if err == nil && value == nil {

@@ -24,6 +24,7 @@ var loadTables = []struct {
 		"asynchronous publishing. etcd: a transaction. Entries per second; times are of a hundred."},
 	{"get", "Local reads", "The cheapest read on the node that is asked, which may be of an older state; 100 " +
 		"bytes, copied."},
+	{"insert", "Writes of new keys", "The baseline of a miss, which stores a new key too."},
 	{"miss", "Misses of GetOrLoad", "The load function returns immediately."},
 	{"read", "Linearizable reads", ""},
 	{"mixed", "Nine local reads to a write", "Times are of both together: p50 is a read's, p99 a write's."},

@@ -47,6 +47,7 @@ var loadTitles = []struct {
 	{system.OpSet, "writes"},
 	{system.OpSetTTL, "writes with a TTL"},
 	{system.OpSetMany, "writes, a hundred at a time"},
+	{system.OpInsert, "writes of new keys"},
 	{system.OpMiss, "misses of GetOrLoad"},
 	{system.OpGet, "local reads"},
 	{system.OpRead, "linearizable reads"},
@@ -62,7 +63,7 @@ func (r *Run) loads() (parts []part) {
 		}
 		can := func(s system.System, _ int) bool {
 			_, not := s.Unsupported[l.op]
-			return !not && (l.op != system.OpMiss || s.Loads)
+			return !not && (s.Loads || l.op != system.OpMiss && l.op != system.OpInsert)
 		}
 		parts = append(parts, part{string(l.op), l.title, r.options.Rounds,
 			r.eachSystem(work{name: string(l.op), can: can, do: func(ctx context.Context, c *cluster, round int) error {

@@ -94,6 +94,7 @@ const (
 	OpSet     Op = "set"     // a write without a deadline
 	OpSetTTL  Op = "set-ttl" // a write with one
 	OpSetMany Op = "set-100" // a hundred entries at once
+	OpInsert  Op = "insert"  // a write of a new key, which is what a miss stores
 	OpMiss    Op = "miss"    // a GetOrLoad of a new key, whose source takes no time
 	OpGet     Op = "get"     // a local read
 	OpRead    Op = "read"    // a linearizable read
