@@ -47,7 +47,7 @@ func (r *request) newFetch() *fetch {
 
 // run loads the keys as they become ready, until none is left or nobody waits for them.
 func (f *fetch) run() {
-	defer context.AfterFunc(f.Store.Background.Closing, f.cancel)()
+	growStack(0)
 	var loading []*batch
 	var stores panics.Group
 	reason := errs.ErrGoexit
@@ -62,10 +62,13 @@ func (f *fetch) run() {
 	for _, calls := range kv.Split(f.calls) {
 		f.waiting = append(f.waiting, &batch{shard: calls[0].Shard, calls: calls})
 	}
-	ctx, _ := f.group.startRequest(f.Store.Background.Closing, f, false)
+	ctx := context.Background()    // the requests have a deadline
+	if f.timeout > lease.Timeout { // otherwise no caller can shorten it
+		ctx, _ = f.group.startRequest(f.Store.Background.Closing, f, false)
+		defer f.interrupt()
+	}
 	f.acquire(func(b *batch) (lease.Response, error) { return f.requestLeases(ctx, b) })
-	f.interrupt()
-	for len(f.ready)+len(f.waiting) > 0 && f.ctx.Err() == nil {
+	for len(f.ready)+len(f.waiting) > 0 && f.ctx.Err() == nil && f.Store.Background.Closing.Err() == nil {
 		if len(f.ready) == 0 {
 			f.poll(f.Store.Background.Closing)
 			continue
@@ -82,6 +85,15 @@ func (f *fetch) run() {
 		}
 	}
 	reason = errs.ErrClosed // otherwise nobody is waiting
+}
+
+// growStack grows a new goroutine's stack while that copies almost nothing. Deep in the store, it took
+// a tenth of a miss.
+//
+//go:noinline
+func growStack(i int) byte {
+	var frame [6 << 10]byte
+	return frame[i]
 }
 
 func isEmpty(b *batch) bool { return len(b.calls) == 0 }
@@ -268,8 +280,8 @@ func (f *fetch) load(batches []*batch) bool {
 			}
 		})
 	}
-	start := time.Now()
-	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.ctx, kv.KeysOf(calls), f.Schema.Codec) })
+	start, keys := time.Now(), kv.KeysOf(calls)
+	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.ctx, keys, f.Schema.Codec) })
 	f.Usage.Loads.Add(start, err)
 	if errors.Is(err, context.Canceled) && f.Store.Background.Closing.Err() != nil {
 		err = f.Wrap(opLoad, fmt.Errorf("%w: %w", errs.ErrClosed, err))

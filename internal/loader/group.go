@@ -27,6 +27,7 @@ type Group struct {
 
 	mu                  sync.Mutex            // guards the fields below, and the marked ones of calls and fetches
 	calls               map[local.Key][]*call // oldest first
+	loading             map[*fetch]struct{}   // whose load function is running
 	sequence            uint64                // orders arrivals and loads, which may read the same time
 	detached, refreshes int
 }
@@ -69,7 +70,15 @@ type result struct {
 
 // NewGroup returns the group of a store that has been started.
 func NewGroup(s *kv.Store) *Group {
-	g := &Group{store: s, local: local.New(s.Node), calls: make(map[local.Key][]*call)}
+	g := &Group{store: s, local: local.New(s.Node), calls: make(map[local.Key][]*call),
+		loading: make(map[*fetch]struct{})}
+	panics.AfterEnd(s.Fail, s.Background.Closing, func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		for f := range g.loading {
+			f.cancel()
+		}
+	})
 	s.Observer = g
 	return g
 }
@@ -213,10 +222,10 @@ func (g *Group) startLoad(f *fetch, calls []*call) bool {
 	now := g.store.Node.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if f.ctx.Err() != nil {
+	if f.ctx.Err() != nil || g.store.Background.Closing.Err() != nil {
 		return false
 	}
-	f.loadStart = now.At
+	f.loadStart, g.loading[f] = now.At, struct{}{}
 	for _, c := range calls {
 		c.state, c.sequence, c.start = loading, g.next(), now
 	}
@@ -229,6 +238,7 @@ func (g *Group) finishLoad(f *fetch, calls []*call) (awaited bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.reattach(f)
+	delete(g.loading, f)
 	f.loadStart = time.Time{}
 	if f.waiters == 0 && !f.refresh {
 		f.cancel() // nobody needs the remaining keys
