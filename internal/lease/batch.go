@@ -30,17 +30,17 @@ type batch struct {
 	err      error
 }
 
-// submit adds a request about keys to a batch, and returns the batch and the result of add.
-func (c *Client) submit(keys []string, add func(*batchRequest) int) (*batch, int) {
+// submit adds a request about keys to a batch, and returns the batch.
+func (c *Client) submit(keys []string, add func(*batchRequest)) *batch {
 	if r := c.group.Replica(); r != nil && r.IsLeader() { // there is no message to save
 		b := new(batch)
-		i := add(&b.request)
+		add(&b.request)
 		b.request.requestHeader = requestHeader{c.group.Number(), c.seen(r)}
 		b.err = handle(c.claims.ctx, c.claims, c.group.Origin, &b.request, &b.response)
 		if c.group != c.claims.home {
 			c.group.Saw(b.response.Index)
 		}
-		return b, i
+		return b
 	}
 	size := 0
 	for _, key := range keys {
@@ -58,7 +58,8 @@ func (c *Client) submit(keys []string, add func(*batchRequest) int) (*batch, int
 		b, batches.last = next, next
 	}
 	b.keys, b.bytes = b.keys+len(keys), b.bytes+size
-	return b, add(&b.request)
+	add(&b.request)
+	return b
 }
 
 // requestOverhead is an upper bound for the encoded size of a request without its keys and its map's name.

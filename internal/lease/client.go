@@ -126,14 +126,18 @@ type Response struct {
 
 // Lookup returns the versions of the keys' last changes. It waits until deadline at the latest.
 func (c *Client) Lookup(ctx context.Context, deadline time.Time, keys []string) (Result, error) {
-	b, i := c.submit(keys, func(q *batchRequest) int {
-		q.Lookups = append(q.Lookups, keySet{Map: c.name, Keys: keys})
-		return len(q.Lookups) - 1
+	var set, at int
+	b := c.submit(keys, func(q *batchRequest) {
+		if set = len(q.Lookups) - 1; set < 0 || q.Lookups[set].Map != c.name {
+			set, q.Lookups = set+1, append(q.Lookups, keySet{Map: c.name})
+		}
+		at = q.Lookups[set].add(keys, 0)
 	})
 	if err := c.await(ctx, deadline, b); err != nil {
 		return Result{}, err
 	}
-	return b.response.Lookups[i], nil
+	r := b.response.Lookups[set]
+	return Result{Changed: r.Changed[at:][:len(keys)], Removed: r.Removed[at:][:len(keys)], Version: r.Version}, nil
 }
 
 // A Load requests the leases of one load, from one goroutine. Its methods retain their slices, which
@@ -148,26 +152,36 @@ type Load struct {
 	hedged    bool // the leader has responded to a request for a hedge
 }
 
-// Load returns a new Load. It does not wait for another load that has already taken maxAge.
+// Load returns a new Load. It does not wait for another load that has already taken maxAge,
+// which must be the same for all loads of a node.
 func (c *Client) Load(maxAge time.Duration) *Load {
 	return &Load{client: c, id: c.claims.lastID.Add(1), maxAge: maxAge}
 }
 
-func (l *Load) keySet(keys []string) keySet { return keySet{l.client.name, keys, l.id} }
+func (l *Load) keySet(keys []string) keySet {
+	k := keySet{Map: l.client.name}
+	k.add(keys, l.id)
+	return k
+}
 
 // Acquire requests leases, and waits until deadline at the latest. A refresh passes the versions of
 // its entries in old. After an error, the leader may still grant the leases.
 func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, old []uint64,
 	maxBackoff time.Duration) (Response, error) {
-	b, i := l.client.submit(keys, func(q *batchRequest) int {
-		q.Acquires = append(q.Acquires, acquire{l.keySet(keys), l.maxAge, old, maxBackoff})
-		return len(q.Acquires) - 1
+	var set, at int
+	b := l.client.submit(keys, func(q *batchRequest) {
+		set = len(q.Acquires) - 1
+		if set < 0 || q.Acquires[set].Map != l.client.name || old != nil || q.Acquires[set].Old != nil {
+			set, q.Acquires = set+1, append(q.Acquires, acquire{keySet{Map: l.client.name}, l.maxAge, old, maxBackoff})
+		}
+		at = q.Acquires[set].add(keys, l.id)
 	})
 	if err := l.client.await(ctx, deadline, b); err != nil {
 		return Response{}, err
 	}
 	l.busySince = time.Now()
-	return Response{b.response.Acquires[i], b.response.Index}, nil
+	r := b.response.Acquires[set]
+	return Response{Result{Statuses: r.Statuses[at:][:len(keys)], Version: r.Version}, b.response.Index}, nil
 }
 
 // Await waits until the first of the Busy keys has another status, or for PollInterval. From hedgeAt on, it
@@ -199,9 +213,12 @@ func (l *Load) Release(keys []string, absent []bool) {
 	if !slices.Contains(absent, true) {
 		absent = nil
 	}
-	b, _ := l.client.submit(keys, func(q *batchRequest) int {
-		q.Releases = append(q.Releases, release{l.keySet(keys), absent})
-		return 0
+	b := l.client.submit(keys, func(q *batchRequest) {
+		set := len(q.Releases) - 1
+		if set < 0 || q.Releases[set].Map != l.client.name || absent != nil || q.Releases[set].Absent != nil {
+			set, q.Releases = set+1, append(q.Releases, release{keySet{Map: l.client.name}, absent})
+		}
+		q.Releases[set].add(keys, l.id)
 	})
 	if absent != nil {
 		_ = l.client.await(l.client.claims.ctx, time.Now().Add(Timeout), b)

@@ -63,6 +63,7 @@ func newLoadTable(state *fsm.Machine, expired func(int64) bool, limit int) *load
 // subject is a key as the leader sees it during one decision.
 type subject struct {
 	*loadLease
+	by      owner // the load that requests a decision
 	hash    uint64
 	now     time.Time
 	entry   uint64 // the version of the key's entry, or 0
@@ -76,7 +77,7 @@ type rule func(i int, s subject) (Status, *holder)
 
 // decide applies a rule to each key, and returns when to decide again. If the loads have yet to start,
 // the result has the group's version at the last key, and otherwise that at the first.
-func (t *loadTable) decide(k *keySet, beforeLoad bool, apply rule) (r Result, next wakeup) {
+func (t *loadTable) decide(k *keySet, process uint64, beforeLoad bool, apply rule) (r Result, next wakeup) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
@@ -84,6 +85,7 @@ func (t *loadTable) decide(k *keySet, beforeLoad bool, apply rule) (r Result, ne
 	r.Statuses = make([]Status, len(k.Keys))
 	for i, key := range k.Keys {
 		s := t.open(k.Map, key, now)
+		s.by = owner{process, k.IDs[i]}
 		if i == 0 || beforeLoad {
 			r.Version = s.version
 		}
@@ -158,29 +160,29 @@ func (l *loadLease) find(o owner) *holder {
 	return nil
 }
 
-func (s subject) grant(to owner) *holder {
-	s.holders, s.absent = append(s.holders, holder{to, s.version, s.now, s.now.Add(loadTTL)}), holder{}
+func (s subject) grant() *holder {
+	s.holders, s.absent = append(s.holders, holder{s.by, s.version, s.now, s.now.Add(loadTTL)}), holder{}
 	return &s.holders[len(s.holders)-1]
 }
 
 // acquire decides on the first request of a load.
-func (t *loadTable) acquire(q *acquire, by owner) Result {
+func (t *loadTable) acquire(q *acquire, process uint64) Result {
 	refresh := len(q.Old) > 0
-	r, _ := t.decide(&q.keySet, true, func(i int, s subject) (Status, *holder) {
+	r, _ := t.decide(&q.keySet, process, true, func(i int, s subject) (Status, *holder) {
 		if refresh && s.entry != q.Old[i] || !refresh && s.entry != 0 {
 			return Found, nil
 		}
 		s.revoke(func(h holder) bool { return s.now.Sub(h.start) >= q.MaxAge })
 		// A process never waits for itself. It coalesces its own loads, so it has abandoned the previous
 		// one, or the release has been overtaken.
-		if h := s.find(by); h != nil {
-			h.owner, h.expires = by, s.now.Add(loadTTL)
+		if h := s.find(s.by); h != nil {
+			h.owner, h.expires = s.by, s.now.Add(loadTTL)
 			return Granted, nil
 		}
 		if len(s.holders) > 0 || refresh && !t.admitRefresh(s, q.MaxBackoff) {
 			return Busy, nil
 		}
-		s.grant(by)
+		s.grant()
 		return Granted, nil
 	})
 	return r
@@ -211,27 +213,27 @@ func (t *loadTable) admitRefresh(s subject, maxBackoff time.Duration) bool {
 
 // await decides on the poll of a node that has waited since cutoff. Such a node waits for no load
 // that has started later, so a key that changes faster than it loads cannot starve it.
-func (t *loadTable) await(q *awaitRequest, by owner, cutoff time.Time) (Result, wakeup) {
-	return t.decide(&q.keySet, true, func(_ int, s subject) (Status, *holder) {
-		switch h := s.find(by); {
+func (t *loadTable) await(q *awaitRequest, process uint64, cutoff time.Time) (Result, wakeup) {
+	return t.decide(&q.keySet, process, true, func(_ int, s subject) (Status, *holder) {
+		switch h := s.find(s.by); {
 		case s.entry != 0:
 			return Found, nil
-		case h != nil && h.owner == by: // the previous response was lost
+		case h != nil && h.owner == s.by: // the previous response was lost
 			return Granted, nil
 		case !s.absent.expires.Before(cutoff.Add(loadTTL)) && s.absent.since >= s.changed: // it ended after cutoff
 			return Absent, nil
 		case len(s.holders) == 0:
-			s.grant(by)
+			s.grant()
 			return Granted, nil
 		case s.holders[0].start.After(cutoff) || s.promoted.After(cutoff):
 			return Denied, nil
 		case !q.Hedge || h != nil:
 		case len(s.holders) == 1:
-			s.grant(by)
+			s.grant()
 			return Granted, nil
 		case s.now.Sub(s.holders[1].start) >= q.MaxAge: // both loads may hang
 			s.holders = s.holders[:1]
-			s.grant(by)
+			s.grant()
 			return Granted, nil
 		}
 		return Busy, &s.holders[0]
@@ -240,18 +242,18 @@ func (t *loadTable) await(q *awaitRequest, by owner, cutoff time.Time) (Result, 
 
 // renew extends the leases of a load. If restore is set, it also grants those that the table lacks,
 // as it does after a leader change. They keep their age, or a load that hangs would block its key anew.
-func (t *loadTable) renew(q *renewRequest, by owner, restore bool) (Result, wakeup) {
-	return t.decide(&q.keySet, false, func(_ int, s subject) (Status, *holder) {
-		h := s.find(by)
+func (t *loadTable) renew(q *renewRequest, process uint64, restore bool) (Result, wakeup) {
+	return t.decide(&q.keySet, process, false, func(_ int, s subject) (Status, *holder) {
+		h := s.find(s.by)
 		switch {
 		case s.entry > q.Since && s.removed <= q.Since:
 			return Found, nil
 		case s.changed > q.Since:
 			return Denied, nil
 		case h == nil && restore && len(s.holders) < 2:
-			h = s.grant(by)
+			h = s.grant()
 			h.start = s.now.Add(-q.Age)
-		case h == nil || h.owner != by:
+		case h == nil || h.owner != s.by:
 			return Denied, nil
 		}
 		h.expires = s.now.Add(loadTTL)
@@ -259,13 +261,13 @@ func (t *loadTable) renew(q *renewRequest, by owner, restore bool) (Result, wake
 	})
 }
 
-// release releases the leases that the owner holds.
-func (t *loadTable) release(q *release, by owner) {
+// release releases the leases that the named loads hold.
+func (t *loadTable) release(q *release, process uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
 	for i, key := range q.Keys {
-		hash := hashOf(q.Map, key)
+		hash, by := hashOf(q.Map, key), owner{process, q.IDs[i]}
 		if b, ok := t.backoffs[hash]; ok && t.state.Key(q.Map, key).Changed > b.version {
 			delete(t.backoffs, hash) // the refresh has succeeded
 		}

@@ -51,25 +51,36 @@ type ack struct {
 
 func (a *ack) Header() *ack { return a }
 
-// keySet names keys of one map, and the lease that a request concerns.
+// keySet names keys of one map. A batch merges the key sets of its loads, because encoding a struct
+// per load took a tenth of a miss.
 type keySet struct {
-	Map     string   `msgpack:"map"`
-	Keys    []string `msgpack:"keys"`
-	LeaseID uint64   `msgpack:"lease"` // unique within the sender's process
+	Map  string   `msgpack:"map"`
+	Keys []string `msgpack:"keys"`
+	IDs  []uint64 `msgpack:"ids"` // of each key's load; unique within the sender's process
+}
+
+// add appends the keys of a load, and returns the index of the first.
+func (k *keySet) add(keys []string, id uint64) int {
+	k.Keys = append(k.Keys, keys...)
+	for range keys {
+		k.IDs = append(k.IDs, id)
+	}
+	return len(k.Keys) - len(keys)
 }
 
 func (k *keySet) IsValid() bool {
 	return len(k.Map) <= command.MaxName && len(k.Keys) > 0 && len(k.Keys) <= MaxKeys &&
+		len(k.IDs) == len(k.Keys) &&
 		!slices.ContainsFunc(k.Keys, func(key string) bool { return len(key) > command.MaxKey })
 }
 
 // Result is the leader's response about some keys. Its lists have one element per key.
 type Result struct {
-	Statuses []Status `msgpack:"status,omitempty"`
+	Statuses []Status `msgpack:"status"`
 	// Changed holds the version of each key's last change, and Removed that of its last removal. They
 	// are exact while the key is leased, and otherwise upper bounds.
-	Changed []uint64 `msgpack:"changed,omitempty"`
-	Removed []uint64 `msgpack:"removed,omitempty"`
+	Changed []uint64 `msgpack:"changed"`
+	Removed []uint64 `msgpack:"removed"`
 	// Version is a version of the group. A load that starts now sees all changes up to it; a load whose
 	// key is unchanged has missed none.
 	Version uint64 `msgpack:"version"`
@@ -78,15 +89,15 @@ type Result struct {
 // batchRequest carries the requests that need not wait. The leader serves the releases first.
 type batchRequest struct {
 	requestHeader
-	Releases []release `msgpack:"releases,omitempty"`
-	Acquires []acquire `msgpack:"acquires,omitempty"`
-	Lookups  []keySet  `msgpack:"lookups,omitempty"` // see [Changes]
+	Releases []release `msgpack:"releases"`
+	Acquires []acquire `msgpack:"acquires"`
+	Lookups  []keySet  `msgpack:"lookups"` // see [Changes]
 }
 
 type batchResponse struct {
 	ack
-	Acquires []Result `msgpack:"acquires,omitempty"`
-	Lookups  []Result `msgpack:"lookups,omitempty"`
+	Acquires []Result `msgpack:"acquires"`
+	Lookups  []Result `msgpack:"lookups"`
 }
 
 // acquire requests the leases to load some keys.
@@ -94,14 +105,14 @@ type acquire struct {
 	keySet
 	MaxAge time.Duration `msgpack:"maxAge"` // an older lease does not count, because its load may hang
 	// A refresh names the versions of its entries, and the upper bound of the backoff between attempts.
-	Old        []uint64      `msgpack:"old,omitempty"`
-	MaxBackoff time.Duration `msgpack:"maxBackoff,omitempty"`
+	Old        []uint64      `msgpack:"old"`
+	MaxBackoff time.Duration `msgpack:"maxBackoff"`
 }
 
 // release releases the leases of a load.
 type release struct {
 	keySet
-	Absent []bool `msgpack:"absent,omitempty"` // the source has no value for the key; empty: false for all
+	Absent []bool `msgpack:"absent"` // the source has no value for the key; empty: false for all
 }
 
 func (q *batchRequest) IsValid() bool {

@@ -125,11 +125,11 @@ func leadsAt(ctx context.Context, g *group.Group, index uint64) bool {
 
 func (q *batchRequest) Serve(_ context.Context, s server, r *batchResponse) {
 	for i := range q.Releases {
-		s.loads.release(&q.Releases[i], owner{s.process, q.Releases[i].LeaseID})
+		s.loads.release(&q.Releases[i], s.process)
 	}
 	r.Acquires, r.Lookups = make([]Result, len(q.Acquires)), make([]Result, len(q.Lookups))
 	for i := range q.Acquires {
-		r.Acquires[i] = s.loads.acquire(&q.Acquires[i], owner{s.process, q.Acquires[i].LeaseID})
+		r.Acquires[i] = s.loads.acquire(&q.Acquires[i], s.process)
 	}
 	for i, k := range q.Lookups {
 		r.Lookups[i] = Changes(k.Keys, func(key string) fsm.KeyState { return s.loads.state.Key(k.Map, key) })
@@ -139,13 +139,13 @@ func (q *batchRequest) Serve(_ context.Context, s server, r *batchResponse) {
 func (q *awaitRequest) Serve(ctx context.Context, s server, r *pollResponse) {
 	cutoff := time.Now().Add(-q.Waited)
 	r.Result = poll(ctx, q.Timeout, Busy, func(bool) (Result, wakeup) {
-		return s.loads.await(q, owner{s.process, q.LeaseID}, cutoff)
+		return s.loads.await(q, s.process, cutoff)
 	})
 }
 
 func (q *renewRequest) Serve(ctx context.Context, s server, r *pollResponse) {
 	r.Result = poll(ctx, PollInterval, Granted, func(first bool) (Result, wakeup) {
-		return s.loads.renew(q, owner{s.process, q.LeaseID}, first) // later, the load may have released its leases
+		return s.loads.renew(q, s.process, first) // later, the load may have released its leases
 	})
 }
 

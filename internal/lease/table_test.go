@@ -14,34 +14,35 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-var a, b, c, d = owner{1, 1}, owner{2, 1}, owner{3, 1}, owner{4, 1}
+// Four processes.
+const a, b, c, d = 1, 2, 3, 4
 
 func TestUpdatesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const key = 7
 		table := newUpdateTable(1)
-		want := func(by owner, want Status) {
+		want := func(by uint64, want Status) {
 			t.Helper()
-			if got, next := table.acquire(key, by); got != want || (next.signal != nil) != (want == Busy) {
+			if got, next := table.acquire(key, owner{by, 1}); got != want || (next.signal != nil) != (want == Busy) {
 				t.Errorf("got status %d and wakeup %v, want %d", got, next, want)
 			}
 		}
 		want(a, Granted)
 		want(b, Busy)
 		want(c, Busy)
-		if got, _ := table.acquire(key+1, a); got != Denied {
+		if got, _ := table.acquire(key+1, owner{a, 1}); got != Denied {
 			t.Errorf("a full table responds %d", got)
 		}
-		table.release(key, d) // it holds no lease
+		table.release(key, owner{d, 1}) // it holds no lease
 		want(b, Busy)
-		table.release(key, a)
+		table.release(key, owner{a, 1})
 		want(a, Busy)
 		want(c, Busy)
 		want(b, Granted)
 		time.Sleep(updateTTL) // b has died
-		table.release(key, c)
+		table.release(key, owner{c, 1})
 		want(a, Granted)
-		if table.release(key, a); table.isWanted(key) || len(table.leases) > 0 {
+		if table.release(key, owner{a, 1}); table.isWanted(key) || len(table.leases) > 0 {
 			t.Error("a lease is left")
 		}
 	})
@@ -53,7 +54,7 @@ type leader struct {
 	*loadTable
 }
 
-var k = keySet{Map: "m", Keys: []string{"k"}}
+var k = keySet{Map: "m", Keys: []string{"k"}, IDs: []uint64{1}}
 
 func withLeader(t *testing.T, test func(leader)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -86,16 +87,16 @@ func (l leader) want(r Result, want Status) {
 	}
 }
 
-func (l leader) first(by owner) Result {
+func (l leader) first(by uint64) Result {
 	return l.acquire(&acquire{keySet: k, MaxAge: time.Minute}, by)
 }
 
-func (l leader) poll(by owner, since time.Time, hedge bool) Result {
+func (l leader) poll(by uint64, since time.Time, hedge bool) Result {
 	r, _ := l.await(&awaitRequest{keySet: k, MaxAge: time.Minute, Hedge: hedge}, by, since)
 	return r
 }
 
-func (l leader) keep(by owner, age time.Duration) Result {
+func (l leader) keep(by uint64, age time.Duration) Result {
 	r, _ := l.renew(&renewRequest{keySet: k, Age: age}, by, true)
 	return r
 }
@@ -153,7 +154,9 @@ func TestOneHedgeAtATime(t *testing.T) {
 		l.first(a)
 		since := time.Now()
 		time.Sleep(1)
-		l.want(l.poll(owner{a.process, 2}, since, true), Busy) // it has the same source
+		second := keySet{k.Map, k.Keys, []uint64{2}}
+		r, _ := l.await(&awaitRequest{keySet: second, MaxAge: time.Minute, Hedge: true}, a, since)
+		l.want(r, Busy) // it has the same source
 		l.want(l.poll(b, since, true), Granted)
 		l.want(l.poll(b, since, true), Granted) // the response was lost
 		l.want(l.poll(c, since, true), Busy)
@@ -181,7 +184,7 @@ func TestNodeWaitsForOneLoadEvenIfAHedgeIsRunning(t *testing.T) {
 
 func TestRefreshesBackOff(t *testing.T) {
 	withLeader(t, func(l leader) {
-		refresh := func(by owner) Result {
+		refresh := func(by uint64) Result {
 			defer l.release(&release{keySet: k}, by)
 			return l.acquire(&acquire{k, time.Minute, []uint64{l.state.Version()}, 8 * time.Second}, by)
 		}
@@ -204,7 +207,7 @@ func TestRefreshesBackOff(t *testing.T) {
 func TestLoadLeasesAreBounded(t *testing.T) {
 	withLeader(t, func(l leader) {
 		for i := range l.limit {
-			l.want(l.acquire(&acquire{keySet: keySet{Keys: []string{fmt.Sprint(i)}}}, a), Granted)
+			l.want(l.acquire(&acquire{keySet: keySet{"", []string{fmt.Sprint(i)}, k.IDs}}, a), Granted)
 		}
 		l.want(l.first(b), Denied)
 		time.Sleep(loadTTL)
@@ -222,10 +225,11 @@ func rejects[Req, Resp any, Q request[Req, Resp], R response[Resp]](t *testing.T
 }
 
 func TestRequestsAreBounded(t *testing.T) {
-	longKey, full := strings.Repeat("k", command.MaxKey+1), keySet{Keys: make([]string, MaxKeys)}
+	longKey, full := strings.Repeat("k", command.MaxKey+1), keySet{"", make([]string, MaxKeys), make([]uint64, MaxKeys)}
 	for name, keys := range map[string]keySet{
-		"no key": {}, "too many keys": {Keys: make([]string, MaxKeys+1)}, "a long key": {Keys: []string{longKey}},
-		"a long name": {Map: strings.Repeat("m", command.MaxName+1), Keys: k.Keys},
+		"no key": {}, "too many keys": {"", make([]string, MaxKeys+1), make([]uint64, MaxKeys+1)},
+		"a long key": {"", []string{longKey}, k.IDs}, "no ID": {Keys: k.Keys},
+		"a long name": {Map: strings.Repeat("m", command.MaxName+1), Keys: k.Keys, IDs: k.IDs},
 	} {
 		if !rejects(t, methodBatch, batchRequest{Lookups: []keySet{keys}}) ||
 			!rejects(t, methodBatch, batchRequest{Acquires: []acquire{{keySet: keys}}}) ||
