@@ -42,7 +42,7 @@ func TestOnlyItsOwnChangesAffectATrackedKey(t *testing.T) {
 			r.do(1, c.then...)
 			r.apply(second, &command.Decisions{Expire: 9})
 			if got := r.Key(sessions.Name, "k"); (got.Changed > start.Now) != c.changed {
-				t.Errorf("changed at version %d, tracked since %d, want a change: %v", got.Changed, start.Now, c.changed)
+				t.Errorf("changed at %d, tracked since %d, want a change: %v", got.Changed, start.Now, c.changed)
 			}
 			if tracking.Stop(); len(r.tracker) != 0 {
 				t.Error("the tracker is not empty")

@@ -121,7 +121,7 @@ func (s *store) commit(id string, n int, p Product) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name())
+	defer func() { _ = os.Remove(f.Name()) }()
 	if err := errors.Join(json.NewEncoder(f).Encode(p), f.Close()); err != nil {
 		return err
 	}

@@ -70,7 +70,8 @@ func (m *Map) Route(ctx context.Context, deadline time.Time, keys []Key) ([]Hit,
 func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (responded bool) {
 	var remote []int
 	for i := range hits {
-		if h := &hits[i]; h.Shard.Err == nil && !h.Shard.Hides(h.Key) && !m.probeLocally(ctx, h) && h.Shard.Outage() == 0 {
+		h := &hits[i]
+		if h.Shard.Err == nil && !h.Shard.Hides(h.Key) && !m.probeLocally(ctx, h) && h.Shard.Outage() == 0 {
 			remote = append(remote, i)
 		}
 	}
@@ -92,7 +93,8 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	for n, i := range remote {
 		questions[n] = partition.Question{Partition: hits[i].Shard.index, Key: hits[i].Key}
 	}
-	entries, err := m.Store.Node.Partitions().Read(ctx, lookup(m.Target, m.guarantee), hits[remote[0]].Shard.of, questions)
+	count := hits[remote[0]].Shard.of
+	entries, err := m.Store.Node.Partitions().Read(ctx, lookup(m.Target, m.guarantee), count, questions)
 	for n, e := range entries {
 		hits[remote[n]].fill(e, nil)
 	}

@@ -137,7 +137,7 @@ func TestOneNodeLoads(t *testing.T) {
 					l.want(l.first(a), Granted)
 					l.want(l.first(a), Granted) // the request was sent twice
 					since := time.Now()
-					time.Sleep(1)
+					time.Sleep(time.Nanosecond)
 					if test.then(l); waited {
 						l.want(l.poll(b, since, false), test.waited)
 					} else {
@@ -153,7 +153,7 @@ func TestOneHedgeAtATime(t *testing.T) {
 	withLeader(t, func(l leader) {
 		l.first(a)
 		since := time.Now()
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		second := keySet{k.Map, k.Keys, []uint64{2}}
 		r, _ := l.await(&awaitRequest{keySet: second, MaxAge: time.Minute, Hedge: true}, a, since)
 		l.want(r, Busy) // it has the same source
@@ -174,7 +174,7 @@ func TestNodeWaitsForOneLoadEvenIfAHedgeIsRunning(t *testing.T) {
 		l.poll(b, time.Now(), true)
 		l.want(l.first(c), Busy)
 		since := time.Now()
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		l.release(&release{keySet: k}, a)
 		l.want(l.poll(c, since, false), Denied)
 		l.want(l.first(d), Busy)
@@ -239,10 +239,11 @@ func TestRequestsAreBounded(t *testing.T) {
 			t.Errorf("a request with %s is valid", name)
 		}
 	}
+	long, oneVersion := updateKey{Key: longKey}, []acquire{{keySet: full, Old: []uint64{1}}}
 	for name, rejected := range map[string]bool{
-		"a long update key":    rejects(t, methodAcquireUpdate, acquireUpdateRequest{updateKey: updateKey{Key: longKey}}),
-		"a long release key":   rejects(t, methodReleaseUpdate, releaseUpdateRequest{updateKey: updateKey{Key: longKey}}),
-		"too few versions":     rejects(t, methodBatch, batchRequest{Acquires: []acquire{{keySet: full, Old: []uint64{1}}}}),
+		"a long update key":    rejects(t, methodAcquireUpdate, acquireUpdateRequest{updateKey: long}),
+		"a long release key":   rejects(t, methodReleaseUpdate, releaseUpdateRequest{updateKey: long}),
+		"too few versions":     rejects(t, methodBatch, batchRequest{Acquires: oneVersion}),
 		"too many outcomes":    rejects(t, methodBatch, batchRequest{Releases: []release{{k, []bool{true, true}}}}),
 		"too many keys in all": rejects(t, methodBatch, batchRequest{Lookups: []keySet{full, k}}),
 	} {
@@ -259,7 +260,8 @@ func TestRequestsAreBounded(t *testing.T) {
 }
 
 func TestResponsesNeedOneElementPerKey(t *testing.T) {
-	two, short := keySet{Keys: []string{"k", "l"}}, Result{Statuses: []Status{Granted}, Changed: []uint64{1}, Removed: []uint64{1}}
+	two := keySet{Keys: []string{"k", "l"}}
+	short := Result{Statuses: []Status{Granted}, Changed: []uint64{1}, Removed: []uint64{1}}
 	if (&batchRequest{Lookups: []keySet{two}}).Matches(&batchResponse{Lookups: []Result{short}}) ||
 		(&batchRequest{Acquires: []acquire{{keySet: two}}}).Matches(&batchResponse{Acquires: []Result{short}}) ||
 		(&batchRequest{Acquires: []acquire{{keySet: k}}}).Matches(&batchResponse{}) ||

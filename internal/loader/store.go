@@ -129,7 +129,8 @@ func sinceOf(calls []*call) uint64 {
 	if len(calls) == 0 {
 		return 0
 	}
-	return slices.MinFunc(calls, func(a, b *call) int { return cmp.Compare(a.since.Load(), b.since.Load()) }).since.Load()
+	oldest := slices.MinFunc(calls, func(a, b *call) int { return cmp.Compare(a.since.Load(), b.since.Load()) })
+	return oldest.since.Load()
 }
 
 // stored reports whether err is nil. Otherwise it records that n values could not be stored.

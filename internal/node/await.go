@@ -211,8 +211,8 @@ func moment(c clock.Source) forward.Moment {
 func (f *freshness) reached(m forward.Moment, resets uint64) {
 	for {
 		latest := f.latest.Load()
-		isNewer := latest == nil ||
-			cmp.Or(cmp.Compare(resets, latest.resets), m.At.Compare(latest.At), cmp.Compare(m.Elapsed, latest.Elapsed)) > 0
+		isNewer := latest == nil || cmp.Or(cmp.Compare(resets, latest.resets), m.At.Compare(latest.At),
+			cmp.Compare(m.Elapsed, latest.Elapsed)) > 0
 		if !isNewer || f.latest.CompareAndSwap(latest, &fresh{m, resets}) {
 			return
 		}

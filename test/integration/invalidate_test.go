@@ -226,7 +226,8 @@ func TestCloseFlushesInvalidations(t *testing.T) {
 		start := time.Now()
 		err := node.Cache.Close()
 		wants(t, err, imdgo.ErrTimeout)
-		if took := time.Since(start); took < 10*time.Second || !strings.Contains(err.Error(), "3 invalidations are lost") {
+		took := time.Since(start)
+		if took < 10*time.Second || !strings.Contains(err.Error(), "3 invalidations are lost") {
 			t.Errorf("after %v: %v", took, err)
 		}
 		s.Kill(node.Name)
@@ -269,7 +270,8 @@ func TestInvalidateRejectsWhatDeleteRejects(t *testing.T) {
 		wants(t, m[0].Invalidate(ctx, "k", strings.Repeat("k", 65<<10)), imdgo.ErrTooLarge)
 		wants(t, m[0].Invalidate(ctx, append(manyKeys("", 25_000), "k")...), imdgo.ErrTooLarge)
 		if !s.partitioned {
-			wants(t, m[0].Invalidate(ctx, append(manyKeys(strings.Repeat("k", 60<<10), 300), "k")...), imdgo.ErrTooLarge)
+			longKeys := manyKeys(strings.Repeat("k", 60<<10), 300)
+			wants(t, m[0].Invalidate(ctx, append(longKeys, "k")...), imdgo.ErrTooLarge)
 		}
 		expectResults(t, result(pending(s.Node("n1"))), "0", eventual(m[0], "k"), "1 <nil>")
 

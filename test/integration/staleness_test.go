@@ -2,7 +2,6 @@ package integration
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"testing"
@@ -134,9 +133,8 @@ func TestMaxStalenessOfAMapIsAtLeastASecond(t *testing.T) {
 		_, partitionedErr := imdgo.OpenPartitionedMap[string, int](c, "p", imdgo.MaxStaleness(0))
 		wants(t, replicatedErr, imdgo.ErrInvalid)
 		wants(t, partitionedErr, imdgo.ErrInvalid)
-		if _, err := open[string, int](t, c, "m").GetEntry(ctx, "k", imdgo.MaxStaleness(0)); !errors.Is(err, imdgo.ErrNotFound) {
-			t.Error(err)
-		}
+		_, err := open[string, int](t, c, "m").GetEntry(ctx, "k", imdgo.MaxStaleness(0))
+		wants(t, err, imdgo.ErrNotFound)
 	})
 }
 
