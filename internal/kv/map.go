@@ -31,6 +31,11 @@ type Schema struct {
 	ValueType reflect.Type
 	Codec     Codec
 
+	// SchemaVersion is the version of the value type, if Versioned. It is registered with the cluster
+	// when the map is opened; see [Map.SchemaInUse].
+	SchemaVersion uint32
+	Versioned     bool
+
 	keyKind         value.KeyKind
 	hasPartitionKey bool
 	err             error // values of this type cannot be stored

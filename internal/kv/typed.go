@@ -23,7 +23,8 @@ type partitionKeyer interface{ PartitionKey() string }
 func SchemaOf[K value.Key, V any]() Schema {
 	codec, err := value.NewCodec[V]()
 	_, keyed := any(*new(K)).(partitionKeyer)
-	return Schema{reflect.TypeFor[V](), codec, value.KeyKindOf[K](), keyed, err}
+	return Schema{ValueType: reflect.TypeFor[V](), Codec: codec, keyKind: value.KeyKindOf[K](),
+		hasPartitionKey: keyed, err: err}
 }
 
 // Typed converts between a caller's types and the encoded keys and values of a [Map].
