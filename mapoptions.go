@@ -16,8 +16,12 @@ import (
 // [MaxEntries], [MaxBytes], [EvictionPolicy], [Consistency] and [MaxStaleness].
 //
 // TTL, MaxEntries, MaxBytes and EvictionPolicy are replicated: the cluster has one value of each
-// per map, and MaxIdle takes the place of TTL. A [Map] applies them once, with its first write, and
-// the last one to do so wins. Open a map with the same options on all nodes.
+// per map, and MaxIdle takes the place of TTL. Opening a map declares them for the life of the
+// process. Each option has the value that was declared last by a process that is still a member. If
+// members have the map open and none of them names the option, it returns to its default; a map that
+// no member has open keeps its options. This holds before a [Map]'s first write, and within seconds
+// after a member is gone. While members disagree, [Cluster.Problems] reports map_options_mismatch.
+// [Cluster.Configure] overrides the declared values.
 //
 // RefreshAfter, Consistency and MaxStaleness apply only to calls through the returned map.
 type MapOption interface{ applyMap(*kv.MapOptions) error }

@@ -10,7 +10,7 @@ import (
 // index return the same hash. It visits every entry, at about 0.2 µs each, and blocks
 // [Machine.Apply] while it runs.
 //
-// The hash covers entries with their versions and expiry times, map declarations, request results,
+// The hash covers entries with their versions and expiry times, options, registrations, request results,
 // removals, the memory limit and the clock. Sets are hashed by summing the hashes of their
 // elements, because iteration order differs between Go maps and after a restore. This detects
 // accidental divergence but not deliberate tampering; see Bellare and Micciancio, "A New Paradigm
@@ -37,7 +37,7 @@ func (m *Machine) Checksum() Checksum {
 func (m *Machine) hash() uint64 {
 	d := newDigest()
 	d.numbers(m.version, uint64(m.clock.Load()), uint64(m.wall), uint64(m.limit), uint64(m.level))
-	d.numbers(m.hashTables(), m.hashOrigins(), uint64(m.target))
+	d.numbers(m.hashTables(), m.hashOrigins(), m.hashRegistry(), uint64(m.target))
 	d.text(m.budgetOf)
 	_, _ = d.Write(m.removals.record())
 	return d.Sum64()

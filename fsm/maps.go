@@ -30,8 +30,6 @@ type MapInfo struct {
 	Type    command.MapType
 	Entries int
 	Bytes   int64 // total [Cost] of the entries
-	// Declared reports whether the options below were set by a Declare operation.
-	Declared bool
 	// TTL is the default TTL of new entries in nanoseconds, where 0 means no expiry. HasTTL reports
 	// whether the map declares a default.
 	TTL    int64
@@ -42,25 +40,6 @@ type MapInfo struct {
 	// Evicted and Expired count the entries evicted and expired on this node. Limited is the
 	// portion of Evicted caused by the map's own limits.
 	Evicted, Expired, Limited uint64
-}
-
-// Options returns the map's options in the form used by a Declare operation, or nil if the map has
-// not been declared.
-func (i *MapInfo) Options() []command.Option {
-	if !i.Declared {
-		return nil
-	}
-	options := []command.Option{{Field: command.FieldPolicy, Value: uint64(i.Policy)}}
-	if i.HasTTL {
-		options = append(options, command.Option{Field: command.FieldTTL, Value: uint64(i.TTL)})
-	}
-	if i.MaxEntries > 0 {
-		options = append(options, command.Option{Field: command.FieldEntries, Value: uint64(i.MaxEntries)})
-	}
-	if i.MaxBytes > 0 {
-		options = append(options, command.Option{Field: command.FieldBytes, Value: uint64(i.MaxBytes)})
-	}
-	return options
 }
 
 // Maps describes all existing maps, in unspecified order.
@@ -92,7 +71,6 @@ func (t *Table) info() MapInfo {
 		Type:       s.kind,
 		Entries:    int(s.entries.Load()),
 		Bytes:      s.cost,
-		Declared:   s.declared,
 		TTL:        s.ttl.nanoseconds,
 		HasTTL:     s.ttl.declared,
 		MaxEntries: zeroIfNone(s.limits.entries),

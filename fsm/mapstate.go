@@ -51,9 +51,9 @@ type duties struct {
 	cleared bool // the map has no duties any more
 }
 
-// mapOptions are the options that Declare operations have set.
+// mapOptions are the options that the registry or Declare operations have set.
 type mapOptions struct {
-	declared bool // there was a Declare since the map was created
+	declared bool // the map accepts operations that require declared options
 	ttl      declaredTTL
 	limits   limits
 }

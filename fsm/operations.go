@@ -16,11 +16,19 @@ var mismatch = command.Result{Code: command.MapMismatch}
 // perform applies an operation. The first operation on a map creates the map, unless the operation
 // requires options that are missing because the map was dropped.
 func (m *Machine) perform(op *command.Op) command.Result {
-	if op.Kind == command.Drop {
+	switch op.Kind {
+	case command.Drop:
 		return m.drop(op.Map)
-	}
-	if op.Kind == command.Trial {
+	case command.Trial:
 		return m.countWrite()
+	case command.Register:
+		return m.register(op)
+	case command.Retire:
+		return m.retire(op)
+	case command.Override:
+		return m.override(op)
+	case command.SetOptions:
+		return m.setOptions(op)
 	}
 	// first, because the map may have been dropped, and must not be created again
 	if op.Kind == command.SetIfUnchanged {
@@ -36,12 +44,13 @@ func (m *Machine) perform(op *command.Op) command.Result {
 	}
 	table := m.table(op.Map)
 	s := table.state.Load()
-	if op.Declared && (s == nil || !s.declared) {
+	if op.Declared && (s == nil || !s.declared) && !m.registry.all[idOf(op)].isDeclared() {
 		return command.Result{Code: command.NotDeclared}
 	}
 	if s == nil {
 		s = m.newMap(op.Type, declaredTTL{}, noLimits)
 		table.setState(s)
+		s.setOptions(m.registry.all[idOf(op)])
 		table.loseChanges(s)
 	}
 	if s.kind != op.Type {
@@ -287,6 +296,7 @@ func (m *Machine) drop(name []byte) command.Result {
 	result := m.countWrite()
 	m.noteRemoval(nameHash(name), wholeMap, result.Version)
 	result.Version = 0
+	defer m.dropRegistrations(string(name)) // once the map is gone
 	table := m.tables[string(name)]
 	if table == nil {
 		return result

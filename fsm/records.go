@@ -14,12 +14,15 @@ import (
 //	entry   version deadline key-length key value     of the preceding map
 //	origin  id firstPending maxNotAfter row*          row = sequence notAfter code version
 //	removed version*                                  one for each slot of removals
+//
+// The record of a registration has a variable size; see appendRegistration.
 const (
 	recordHead = iota + 1
 	recordMap
 	recordEntry
 	recordOrigin
 	recordRemovals
+	recordRegistration
 )
 
 const (

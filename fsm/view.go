@@ -38,7 +38,7 @@ type View struct {
 	level   uint8
 	size    int64
 	head    []byte   // nil: a view of a single map
-	records [][]byte // of removals and origins
+	records [][]byte // of removals, origins and registrations
 	maps    []*mapView
 
 	// The machine's mutex guards the fields below.
@@ -141,6 +141,11 @@ func (m *Machine) View() (*View, error) {
 			v.records = append(v.records, r)
 			payload += snapshot.RecordSize(len(r))
 		}
+	}
+	for id, registration := range m.registry.all {
+		r := appendRegistration(nil, id, registration)
+		v.records = append(v.records, r)
+		payload += snapshot.RecordSize(len(r))
 	}
 	v.size = payload
 	return v, nil

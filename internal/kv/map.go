@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -23,7 +24,8 @@ type Map struct {
 	guarantee node.Guarantee // the default of reads
 	renewLead int64          // a read renews an entry with fewer nanoseconds left; 0 without MaxIdle
 	router    router
-	local     *Shard // the only shard of a replicated map; nil if the map is partitioned
+	opened    *openMap // nil for [OpenExisting]
+	local     *Shard   // the only shard of a replicated map; nil if the map is partitioned
 }
 
 // Schema describes the Go types that a map was opened with. See [SchemaOf].
@@ -117,19 +119,17 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 		return nil, err
 	}
 	table := s.Node.Table(name)
-	info, _ := table.Info()
-	known, options := table.Opened(), info.Options()
-	m.Target.Type, m.Target.Declared, m.Usage = EntryType(known), len(options) > 0, new(Counters)
+	known := table.Opened()
+	m.Target.Type, m.Usage = EntryType(known), new(Counters)
 	if !IsPartitioned(known) {
-		m.local = newShard(s, table, m.Target, s.Node, options)
-		m.local.inherit()
+		m.local = newShard(s, table, m.Target, s.Node)
 		m.router = &singleShard{m.local}
 		return &m, nil
 	}
+	m.Target.Declared = s.Node.Metadata().Registration(fsm.MapID{Name: name, Type: known}).HadOptions
 	keyed := known&keyedFlag != 0
-	r := newPartitionRouter(s, m.Target, keyed, options)
-	r.inherits, r.scattered = true, keyed
-	r.metadata.inherit()
+	r := newPartitionRouter(s, m.Target, keyed, nil)
+	r.scattered = keyed
 	m.router = r
 	return &m, nil
 }

@@ -18,7 +18,7 @@ import (
 // Partitioned is a map whose entries are spread over the partitions.
 type Partitioned struct{ Map }
 
-// OpenPartitioned opens a partitioned map. It does not contact other nodes.
+// OpenPartitioned opens a partitioned map. It does not wait for other nodes.
 func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Partitioned, error) {
 	const op = "opening"
 	m, err := newMap(s, name, schema, opts)
@@ -33,9 +33,10 @@ func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Pa
 	if err := r.metadata.checkType(); err != nil {
 		return nil, m.Wrap(op, err)
 	}
-	if _, err := splitLimits(opts.Declare, partition.Fewest); err != nil {
+	if err := checkLimits(opts.Declare, max(r.count(), partition.Fewest)); err != nil {
 		return nil, m.Wrap(op, err)
 	}
+	r.metadata.opened = m.open(r.metadata.Target.Type, opts.Declare)
 	m.router = r
 	return &Partitioned{m}, nil
 }

@@ -51,7 +51,7 @@ func (m *Map) Route(ctx context.Context, deadline time.Time, keys []Key) ([]Hit,
 		return nil, err
 	}
 	if err != nil {
-		shards = []*Shard{newShard(m.Store, nil, m.Target, m.Store.Node, nil)}
+		shards = []*Shard{newShard(m.Store, nil, m.Target, m.Store.Node)}
 		shards[0].Err = err
 	}
 	hits := make([]Hit, len(keys))

@@ -1,7 +1,257 @@
 package kv
 
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// openMaps are the maps that this process has opened. Handles are never closed, so it only grows.
+type openMaps struct {
+	wake chan struct{} // signals the reconciler that changed is not empty
+
+	mu      sync.Mutex
+	all     map[fsm.MapID]*openMap
+	changed map[*openMap]bool // since the reconciler last took them
+}
+
+// An openMap combines this process's handles of one map, and registers them with the metadata group.
+type openMap struct {
+	store *Store
+	id    fsm.MapID // in the metadata group
+	// declaration lacks its Process. It is nil until the map counts as open, and is replaced under
+	// openMaps.mu.
+	declaration atomic.Pointer[command.Declaration]
+}
+
+// open adds the handle to the process's declaration for the map that has the given type in the
+// metadata group.
+func (m *Map) open(kind command.MapType, options []command.Option) *openMap {
+	m.opened = m.Store.openMap(fsm.MapID{Name: m.Name, Type: kind})
+	// Every process opens the default map before the program can name its options. Counting that
+	// would reset them during a restart, so such a handle counts from its first write.
+	switch {
+	case m.Schema.Versioned:
+		m.opened.declare(options, m.Schema.SchemaVersion)
+	case m.Name != "" || len(options) > 0:
+		m.opened.declare(options)
+	}
+	return m.opened
+}
+
+// openMap returns the state that the handles of a map share.
+func (s *Store) openMap(id fsm.MapID) *openMap {
+	s.openMaps.mu.Lock()
+	defer s.openMaps.mu.Unlock()
+	if s.openMaps.all[id] == nil {
+		s.openMaps.all[id] = &openMap{store: s, id: id}
+	}
+	return s.openMaps.all[id]
+}
+
+// declare adds options and schema versions to the declaration.
+func (o *openMap) declare(options []command.Option, schemas ...uint32) {
+	maps := &o.store.openMaps
+	maps.mu.Lock()
+	defer maps.mu.Unlock()
+	var next command.Declaration
+	previous := o.declaration.Load()
+	if previous != nil {
+		next = *previous
+	}
+	next.Options = next.Options.With(options...)
+	for _, version := range schemas {
+		if !slices.Contains(next.Schemas, version) {
+			newest := next.Schemas[max(0, len(next.Schemas)+1-command.MaxSchemas):]
+			next.Schemas = append(slices.Clone(newest), version)
+		}
+	}
+	if previous == nil || !isSame(previous, &next) {
+		o.declaration.Store(&next)
+		maps.changed[o] = true
+		wait.Notify(maps.wake)
+	}
+}
+
+func isSame(a, b *command.Declaration) bool {
+	return a.Options == b.Options && slices.Equal(a.Schemas, b.Schemas)
+}
+
 // SchemaInUse reports whether a process that is still a member has the map open with this schema
-// version, according to the local replica of the metadata group. It does not block.
+// version, according to the local replica of the metadata group. It does not wait for other nodes.
 func (m *Map) SchemaInUse(version uint32) bool {
-	return m.Schema.Versioned && m.Schema.SchemaVersion == version
+	if m.opened == nil {
+		return false
+	}
+	if own := m.opened.declaration.Load(); own != nil && slices.Contains(own.Schemas, version) {
+		return true
+	}
+	return slices.ContainsFunc(m.opened.registration().Registrants, func(p fsm.Registrant) bool {
+		return slices.Contains(p.Schemas, version)
+	})
+}
+
+func (o *openMap) registration() fsm.Registration { return o.store.Node.Metadata().Registration(o.id) }
+
+// needsRegistration reports whether the local replica lacks the declaration. One without options
+// and schema versions only matters if the map has declared options.
+func (o *openMap) needsRegistration(self command.Process) bool {
+	d, r := o.declaration.Load(), o.registration()
+	if d == nil || d.Options.IsEmpty() && len(d.Schemas) == 0 && r.Declared.IsEmpty() {
+		return false
+	}
+	return !slices.ContainsFunc(r.Registrants, func(p fsm.Registrant) bool {
+		return p.Process == self && isSame(&p.Declaration, d)
+	})
+}
+
+// register submits the declaration, and waits until this node has applied it.
+func (o *openMap) register(ctx context.Context) error {
+	for n := o.store.Node; ; {
+		self := n.Process()
+		outcome, err := n.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+			d := *o.declaration.Load() // in the order of the queue, so that the newest declaration is last
+			d.Process = self
+			return command.AppendRegister(dst, timeout, command.Target{Type: o.id.Type, Name: o.id.Name}, &d)
+		})
+		switch {
+		case err != nil:
+			return err
+		case outcome.Code != command.Applied:
+			return fmt.Errorf("%w: too many processes have the map open", errs.ErrTooLarge)
+		case n.Process() == self: // otherwise the node has rejoined in the meantime
+			return nil
+		}
+	}
+}
+
+// isSettled reports whether the local replica shows that a write need not call settle. From then on,
+// the map counts as open.
+func (o *openMap) isSettled() bool {
+	if o.declaration.Load() == nil {
+		o.declare(nil)
+	}
+	return o.store.Node.Readable() == nil && !o.isStale()
+}
+
+// settle makes the map's options in the metadata group those of the running processes. Registering
+// first also brings this node's view of the members up to date.
+func (o *openMap) settle(ctx context.Context) error {
+	if err := o.register(ctx); err != nil || !o.isStale() {
+		return err
+	}
+	processes := processesOf(o.store.Node.Metadata().Registrations())
+	return o.store.retire(ctx, processes, o.store.Node.Departed())
+}
+
+// isStale reports whether registering this process and retiring the departed ones may change the
+// map's options.
+func (o *openMap) isStale() bool {
+	r, self := o.registration(), o.store.Node.Process()
+	if !o.declaration.Load().Options.IsEmpty() && o.needsRegistration(self) {
+		return true
+	}
+	if r.Declared.IsEmpty() {
+		return false
+	}
+	departed := o.store.Node.Departed()
+	return r.Declared != r.DeclaredBy(func(p command.Process) bool { return !departed(p) && !succeeds(self, p) })
+}
+
+// succeeds reports whether self was started from the data directory of p.
+func succeeds(self, p command.Process) bool {
+	return p.Member == self.Member && p.Origin != self.Origin
+}
+
+// processesOf returns the processes that have any map open.
+func processesOf(all map[fsm.MapID]fsm.Registration) (processes []command.Process) {
+	seen := make(map[command.Process]bool)
+	for _, r := range all {
+		for _, p := range r.Registrants {
+			if !seen[p.Process] {
+				seen[p.Process], processes = true, append(processes, p.Process)
+			}
+		}
+	}
+	return processes
+}
+
+// retire removes the processes that are gone from all registrations. It uses one operation, so that
+// no map passes through the options of only some of them.
+func (s *Store) retire(ctx context.Context, processes []command.Process, isGone func(command.Process) bool) error {
+	var gone []command.Process
+	for _, p := range processes {
+		if isGone(p) && len(gone) < maxRetired {
+			gone = append(gone, p)
+		}
+	}
+	if len(gone) == 0 {
+		return nil
+	}
+	_, err := s.Node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+		return command.AppendRetire(dst, timeout, gone)
+	})
+	return err
+}
+
+// maxRetired keeps a Retire within the smallest log.
+const maxRetired = 128
+
+// pushOptions gives one of n partitions its share of a partitioned map's effective options.
+func (s *Store) pushOptions(ctx context.Context, id fsm.MapID, p *partition.Partition, n int) error {
+	cluster := s.Node.Cluster()
+	options, index := s.Node.Metadata().OptionsAt(id)
+	if cluster == 0 || cluster != s.Node.Cluster() {
+		return fmt.Errorf("%w: this node is joining a cluster", errs.ErrNoLeader)
+	}
+	target := command.Target{Type: EntryType(id.Type), Name: id.Name}
+	at := command.Revision{Cluster: cluster, Index: index}
+	_, err := p.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+		return command.AppendSetOptions(dst, timeout, target, at, splitLimits(options, n))
+	})
+	return err
+}
+
+// Configure overrides options of an existing map. Without options, it removes all overrides.
+func (s *Store) Configure(ctx context.Context, name string, options []command.Option) (err error) {
+	errMissing := fmt.Errorf("%w: there is no such map", errs.ErrNotFound)
+	table := s.Node.Find(name)
+	if table == nil || command.IsInternal(name) {
+		return errMissing
+	}
+	known, ok := table.Kind()
+	if !ok {
+		return fmt.Errorf("%w: the map appears with its first write", errs.ErrNotFound)
+	}
+	var parts []*partition.Partition
+	if IsPartitioned(known) {
+		if parts, err = s.Node.Partitions().Open(ctx); err != nil {
+			return err
+		}
+		if err := checkLimits(options, len(parts)); err != nil {
+			return err
+		}
+	}
+	outcome, err := s.Node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+		target := command.Target{Type: known, Name: name}
+		return command.AppendOverride(dst, timeout, target, command.OptionSet{}.With(options...))
+	})
+	if err != nil {
+		return NotSent(err)
+	}
+	if outcome.Code != command.Applied {
+		return errMissing
+	}
+	return errors.Join(ForEach(parts, func(_ int, p *partition.Partition) error {
+		return NotSent(s.pushOptions(ctx, fsm.MapID{Name: name, Type: known}, p, len(parts)))
+	})...)
 }

@@ -13,7 +13,7 @@ import (
 // Replicated is a map whose entries are held by every node.
 type Replicated struct{ Map }
 
-// OpenReplicated opens a replicated map. It does not contact other nodes.
+// OpenReplicated opens a replicated map. It does not wait for other nodes.
 func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Replicated, error) {
 	m, err := newMap(s, name, schema, opts)
 	if err != nil {
@@ -23,7 +23,8 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 	if known, ok := table.Open(m.Target.Type); !ok {
 		return nil, m.Wrap("opening", mismatch(known, m.Target.Type))
 	}
-	m.local = newShard(s, table, m.Target, s.Node, opts.Declare)
+	m.local = newShard(s, table, m.Target, s.Node)
+	m.local.opened = m.open(m.Target.Type, opts.Declare)
 	m.router = &singleShard{m.local}
 	if m.guarantee.Bounded {
 		s.Node.Reads.KeepCurrent(m.guarantee.Staleness)

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"math/bits"
@@ -80,7 +79,6 @@ type partitionRouter struct {
 	shards   atomic.Pointer[[]*Shard] // nil until the first call
 	opening  chan struct{}            // held while a call opens the partitions
 
-	inherits  bool // keep the options that the map has, see [OpenExisting]
 	scattered bool // the keys lack their PartitionKey, so any partition may hold them
 }
 
@@ -92,7 +90,7 @@ func newPartitionRouter(s *Store, target command.Target, keyed bool, declare []c
 	return &partitionRouter{
 		target:   target,
 		declare:  declare,
-		metadata: newShard(s, s.Node.Table(target.Name), reserved, s.Node, declare),
+		metadata: newShard(s, s.Node.Table(target.Name), reserved, s.Node),
 		opening:  make(chan struct{}, 1),
 	}
 }
@@ -122,8 +120,7 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	if err != nil {
 		return nil, err
 	}
-	options, err := splitLimits(r.declare, len(parts))
-	if err != nil {
+	if err := checkLimits(r.declare, len(parts)); err != nil {
 		return nil, err
 	}
 	if err := r.reserveName(ctx); err != nil {
@@ -131,11 +128,12 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	}
 	opened := make([]*Shard, len(parts))
 	for i, part := range parts {
-		opened[i] = newShard(s, part.Table(name), r.target, part, options)
+		opened[i] = newShard(s, part.Table(name), r.target, part)
 		opened[i].position, opened[i].Part = position{i, len(parts)}, part
 		opened[i].Claims = s.Node.Claims.Client(part.Group, name, part.AskLeader)
-		if r.inherits {
-			opened[i].inherit()
+		opened[i].opened, opened[i].reserved = r.metadata.opened, r.metadata.Target.Type
+		if r.metadata.opened == nil { // a tool: the partition rejects its writes if it lacks the options
+			opened[i].prepared.Store(part.Cluster())
 		}
 	}
 	r.shards.Store(&opened)
@@ -158,11 +156,16 @@ func (r *partitionRouter) hasName() bool { return r.metadata.Table.Is(r.metadata
 
 // reserveName prevents other processes from using the name for another kind of map.
 func (r *partitionRouter) reserveName(ctx context.Context) error {
-	if r.hasName() && r.metadata.isDeclared() {
+	if r.hasName() {
 		return nil
 	}
-	r.metadata.declared.Store(0)
-	return r.metadata.declareOptions(ctx)
+	_, err := r.metadata.perform(ctx, 0, func(dst []byte, timeout uint64) []byte {
+		return command.AppendDeclare(dst, timeout, r.metadata.Target, nil)
+	})
+	if err != nil {
+		return fmt.Errorf("reserving the map's name: %w", NotSent(err))
+	}
+	return nil
 }
 
 // locate hashes the key, so a key never moves to another partition. Scattered keys are looked up in
@@ -197,52 +200,32 @@ func partitionOf(key Key, n int) int {
 	return int(i)
 }
 
-// splitLimits returns the options of each of n partitions: MaxEntries and MaxBytes are divided by n.
-func splitLimits(options []command.Option, n int) ([]command.Option, error) {
-	var split []command.Option
-	for _, o := range options {
-		name, least := "MaxEntries", uint64(1)
-		if o.Field == command.FieldBytes {
-			name, least = "MaxBytes", uint64(fsm.Cost(0, 0))
+// limits are the options that are divided among the partitions, with the minimum for each partition.
+var limits = []struct {
+	field command.Field
+	name  string
+	least uint64
+}{{command.FieldEntries, "MaxEntries", 1}, {command.FieldBytes, "MaxBytes", uint64(fsm.Cost(0, 0))}}
+
+// checkLimits returns ErrInvalid unless the options allow one entry in each of n partitions.
+func checkLimits(options []command.Option, n int) error {
+	set := command.OptionSet{}.With(options...)
+	for _, l := range limits {
+		if o := set[l.field]; o.Valid && o.Value/uint64(n) < l.least {
+			return errs.Invalidf("%s(%d): the minimum is %d, room for one entry in each of %d partitions",
+				l.name, o.Value, l.least*uint64(n), n)
 		}
-		if isLimit := o.Field == command.FieldBytes || o.Field == command.FieldEntries; isLimit &&
-			o.Value != math.MaxInt64 {
-			if o.Value/uint64(n) < least {
-				return nil, errs.Invalidf("%s(%d): the minimum is %d, room for one entry in each of %d partitions",
-					name, o.Value, least*uint64(n), n)
-			}
-			o.Value /= uint64(n)
-		}
-		split = append(split, o)
 	}
-	return split, nil
+	return nil
 }
 
-// Configure applies options to all shards of an existing map.
-func (s *Store) Configure(ctx context.Context, name string, options []command.Option) error {
-	table := s.Node.Find(name)
-	if table == nil || command.IsInternal(name) {
-		return fmt.Errorf("%w: there is no such map", errs.ErrNotFound)
+// splitLimits returns the options of each of n partitions. It raises a limit that is too low: a
+// process can register one before it knows n.
+func splitLimits(options command.OptionSet, n int) command.OptionSet {
+	for _, l := range limits {
+		if o := &options[l.field]; o.Valid && o.Value != math.MaxInt64 {
+			o.Value = max(o.Value/uint64(n), l.least)
+		}
 	}
-	known, ok := table.Kind()
-	if !ok {
-		return fmt.Errorf("%w: the map appears with its first write", errs.ErrNotFound)
-	}
-	metadata := newShard(s, table, command.Target{Type: known, Name: name}, s.Node, options)
-	if !IsPartitioned(known) {
-		return metadata.declareOptions(ctx)
-	}
-	parts, err := s.Node.Partitions().Open(ctx)
-	if err != nil {
-		return err
-	}
-	split, err := splitLimits(options, len(parts))
-	if err != nil {
-		return err
-	}
-	target := command.Target{Type: EntryType(known), Name: name}
-	results := ForEach(parts, func(_ int, p *partition.Partition) error {
-		return newShard(s, p.Table(name), target, p, split).declareOptions(ctx)
-	})
-	return errors.Join(append(results, metadata.declareOptions(ctx))...)
+	return options
 }

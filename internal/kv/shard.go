@@ -30,9 +30,10 @@ type Shard struct {
 
 	pending *pendingSet
 
-	declare   []command.Option
-	declaring chan struct{} // has a token while a write applies the options
-	declared  atomic.Uint64 // the cluster in which the options have been applied; 0: none
+	opened    *openMap        // nil for [OpenExisting]
+	reserved  command.MapType // the map's type in the metadata group, if Part is set
+	preparing chan struct{}   // held while a write prepares the options
+	prepared  atomic.Uint64   // the cluster in which they were prepared; 0: none
 }
 
 // raftGroup is the home group, or a partition.
@@ -45,7 +46,7 @@ type raftGroup interface {
 	Cluster() uint64
 }
 
-func newShard(c *Store, table *fsm.Table, target command.Target, group raftGroup, declare []command.Option) *Shard {
+func newShard(c *Store, table *fsm.Table, target command.Target, group raftGroup) *Shard {
 	return &Shard{
 		Store:     c,
 		usage:     c.Usages.of(target.Name),
@@ -55,20 +56,15 @@ func newShard(c *Store, table *fsm.Table, target command.Target, group raftGroup
 		position:  position{0, 1},
 		pending:   &c.sharedOf(target.Name).pending,
 		Claims:    c.Node.Claims.Home(target.Name),
-		declare:   declare,
-		declaring: make(chan struct{}, 1),
+		preparing: make(chan struct{}, 1),
 	}
 }
 
-// inherit makes the shard go by the options that the map has. They are applied only if the map is
-// dropped.
-func (s *Shard) inherit() { s.declared.Store(s.Group.Cluster()) }
+// errNotDeclared means that the group lacks the options that the handle has declared, because the map
+// was dropped or the group has lost its state. The operation was not applied.
+var errNotDeclared = errors.New("the map lacks its options")
 
-// errNotDeclared means that the map was dropped after this Map had declared its options. The
-// operation was not applied.
-var errNotDeclared = errors.New("the map was dropped")
-
-// Do has one operation applied. The first operation of a Map is preceded by the map's options.
+// Do submits an operation. A handle's first one waits until the map's options are current.
 func (s *Shard) Do(ctx context.Context, kind command.Kind, what string, size int,
 	encode forward.Encode) (r command.Result, err error) {
 	defer errs.Catch(s.Store.Fail, &err)
@@ -90,12 +86,12 @@ func (s *Shard) performDeclared(ctx context.Context, size int, encode forward.En
 	if size > s.Group.MaxOperation() {
 		return command.Result{}, s.tooMuch(size)
 	}
-	if s.isDeclared() {
+	if s.isPrepared() {
 		if r, err := s.perform(ctx, size, encode); err != errNotDeclared {
 			return r, err
 		}
 	}
-	return s.declareAndPerform(ctx, size, encode)
+	return s.prepareAndPerform(ctx, size, encode)
 }
 
 func (s *Shard) perform(ctx context.Context, size int, encode forward.Encode) (command.Result, error) {
@@ -108,7 +104,7 @@ func (s *Shard) perform(ctx context.Context, size int, encode forward.Encode) (c
 		known, _ := s.Table.Kind()
 		return command.Result{}, mismatch(known, s.Target.Type)
 	case command.NotDeclared:
-		s.declared.Store(0)
+		s.prepared.Store(0)
 		return command.Result{}, errNotDeclared
 	case command.NoInteger:
 		return command.Result{}, fmt.Errorf("%w: the value is no integer", errs.ErrMapMismatch)
@@ -123,14 +119,17 @@ func (s *Shard) perform(ctx context.Context, size int, encode forward.Encode) (c
 	return outcome.Result, nil
 }
 
-// declareAndPerform repeats the operation if the map is dropped between the declaration and the
-// operation.
-func (s *Shard) declareAndPerform(ctx context.Context, size int, encode forward.Encode) (command.Result, error) {
+// prepareAndPerform repeats the operation if the options are lost between the two steps.
+func (s *Shard) prepareAndPerform(ctx context.Context, size int, encode forward.Encode) (command.Result, error) {
+	if !s.Target.Declared && !s.hasOptionsToPrepare() {
+		s.prepared.Store(max(s.Group.Cluster(), 1))
+		return s.perform(ctx, size, encode)
+	}
 	ctx, cancel := s.Store.Bound(ctx)
 	defer cancel()
-	for {
-		if err := s.declareOptions(ctx); err != nil {
-			return command.Result{}, err
+	for rejected := false; ; rejected = true {
+		if err := s.prepare(ctx, rejected); err != nil {
+			return command.Result{}, fmt.Errorf("declaring the map's options: %w", NotSent(err))
 		}
 		if r, err := s.perform(ctx, size, encode); err != errNotDeclared {
 			return r, err
@@ -138,41 +137,47 @@ func (s *Shard) declareAndPerform(ctx context.Context, size int, encode forward.
 	}
 }
 
-// declareOptions has the map's options applied, once per cluster. Concurrent writers wait for that,
-// because their entries need the TTL with which the map was opened. If the cluster has lost its
-// data and begins again, the options are applied again: without its TTL, an entry would stay for
-// ever.
-func (s *Shard) declareOptions(ctx context.Context) error {
+// hasOptionsToPrepare reports whether a handle without options has to prepare those of the map.
+func (s *Shard) hasOptionsToPrepare() bool {
+	return s.opened != nil && (!s.opened.isSettled() || s.Part != nil && s.opened.registration().HadOptions)
+}
+
+// prepare gives the shard the options of the running processes, once per cluster. Concurrent writers
+// wait, because an entry that is written without the map's TTL would never expire. rejected means
+// that the group has just reported the options as missing, whatever the local replica shows.
+func (s *Shard) prepare(ctx context.Context, rejected bool) error {
 	select {
-	case s.declaring <- struct{}{}:
-		defer func() { <-s.declaring }()
+	case s.preparing <- struct{}{}:
+		defer func() { <-s.preparing }()
 	case <-ctx.Done():
 		return errs.WithContext(ctx, errs.ErrTimeout)
 	}
-	if len(s.declare) > 0 && s.isDeclared() {
+	if s.isPrepared() {
 		return nil
 	}
 	cluster := s.Group.Cluster()
-	_, err := s.perform(ctx, 0, func(dst []byte, patience uint64) []byte {
-		return command.AppendDeclare(dst, patience, s.Target, s.declare)
-	})
-	if err != nil {
-		return fmt.Errorf("declaring the map's options: %w", NotSent(err))
+	if s.opened != nil && (rejected || s.Target.Declared && s.Part == nil || !s.opened.isSettled()) {
+		if err := s.opened.settle(ctx); err != nil {
+			return err
+		}
+	}
+	if s.Part != nil {
+		id := fsm.MapID{Name: s.Target.Name, Type: s.reserved}
+		if err := s.Store.pushOptions(ctx, id, s.Part, s.of); err != nil {
+			return err
+		}
 	}
 	if s.Group.Cluster() == cluster {
-		s.declared.Store(cluster)
+		s.prepared.Store(cluster)
 	}
 	return nil
 }
 
-// isDeclared reports whether the map has no options, or whether they have been applied in the
-// present cluster.
-func (s *Shard) isDeclared() bool {
-	if len(s.declare) == 0 {
-		return true
-	}
-	cluster := s.declared.Load()
-	return cluster != 0 && cluster == s.Group.Cluster()
+// isPrepared reports whether writes can skip prepare. A handle with options prepares them again in a
+// new cluster.
+func (s *Shard) isPrepared() bool {
+	cluster := s.prepared.Load()
+	return cluster != 0 && (!s.Target.Declared || cluster == s.Group.Cluster())
 }
 
 // NotSent returns the error of a write that was not sent because its map's options could not be

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/config"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/watch"
@@ -34,6 +35,7 @@ type Store struct {
 
 	Observer      Observer // must be set before a map is observed
 	shared        sync.Map // from the name of each map to its *Shared
+	openMaps      openMaps
 	invalidations invalidations
 	flush         sync.Once
 	flushErr      error
@@ -43,6 +45,8 @@ type Store struct {
 func NewStore(cfg *config.Config) *Store {
 	s := &Store{Config: cfg}
 	s.invalidations.queues = make(map[*removalQueue]struct{})
+	s.openMaps.all, s.openMaps.changed = make(map[fsm.MapID]*openMap), make(map[*openMap]bool)
+	s.openMaps.wake = make(chan struct{}, 1)
 	s.Background = newBackground(s.Fail)
 	return s
 }
@@ -58,6 +62,7 @@ func (s *Store) Start(cfg node.Config) (err error) {
 	}
 	s.hubs = &watch.Hubs{Closing: s.Background.Closing, Start: s.Background.Start, Readable: s.Node.Readable,
 		Passed: s.Node.Passed, Fail: s.Fail}
+	s.Background.Start(func() { (&reconciler{Store: s}).run(s.Background.Closing) })
 	return nil
 }
 
@@ -174,7 +179,7 @@ func (r *reminders) Due(subject string) bool {
 const maxUserWait = 5 * time.Second
 
 // Background owns the goroutines that work for the maps of a cache: loads, updates, renewals,
-// invalidations, and the hubs of watchers.
+// invalidations, the reconciler, and the hubs of watchers.
 type Background struct {
 	Closing context.Context // ends when the cache closes
 	close   context.CancelFunc

@@ -112,7 +112,7 @@ func (m *Manager) steer(ctx context.Context, what, member string,
 	}))
 }
 
-// Configure changes the options of a map on all nodes.
+// Configure overrides options of a map on all nodes. Without options, it removes the overrides.
 func (m *Manager) Configure(ctx context.Context, name string, s kv.MapOptions) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
 	const what = "changing the options"
@@ -133,7 +133,7 @@ func (m *Manager) DiscardInvalidations() {
 	_ = m.store.FlushInvalidations(ctx) // Close returns the error
 }
 
-// Drop removes the map with this name and its options from all nodes, and frees its memory.
+// Drop removes the map with this name and its overrides from all nodes, and frees its memory.
 func (m *Manager) Drop(ctx context.Context, name string) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
 	if err := kv.CheckName(name); err != nil {

@@ -233,6 +233,9 @@ func (f *faulty) operation() []byte {
 	to := command.Target{Type: command.MapType(f.Uint32()), Name: f.text(), Declared: f.IntN(4) == 0}
 	timeout, ttl := f.number()%(1<<21), command.TTL{Nanoseconds: int64(f.number() >> 1), Explicit: f.IntN(2) == 0}
 	option := command.Option{Field: command.Field(1 + f.IntN(5)), Value: f.number() >> 1}
+	field := min(option.Field, command.FieldPolicy)
+	options := command.OptionSet{}.With(command.Option{Field: field, Value: option.Value})
+	process := command.Process{Member: f.text(), Origin: f.number()}
 	return [][]byte{
 		command.AppendSet(nil, command.Set, timeout, to, f.text(), ttl, []byte(f.text())),
 		command.AppendSetIfVersion(nil, timeout, to, "k", f.number(), ttl, nil),
@@ -245,7 +248,11 @@ func (f *faulty) operation() []byte {
 		command.AppendIncrement(nil, timeout, to, "k", ttl, uint8(f.Uint32()), f.number()),
 		append(command.AppendSetManyIfUnchanged(nil, timeout, to, f.number(), f.number(), ttl, 1), 1, 'k', 0),
 		command.AppendRenew(nil, timeout, to, int64(f.number()>>1), int64(f.number()>>1), []string{"k", f.text()}),
-	}[f.IntN(11)]
+		command.AppendRegister(nil, timeout, to, &command.Declaration{Process: process, Options: options}),
+		command.AppendRetire(nil, timeout, []command.Process{process}),
+		command.AppendOverride(nil, timeout, to, options),
+		command.AppendSetOptions(nil, timeout, to, command.Revision{Cluster: f.number(), Index: f.number()}, options),
+	}[f.IntN(15)]
 }
 
 // entry returns a log entry with any numbers.

@@ -129,7 +129,10 @@ type Option struct {
 // AppendDeclare appends a Declare with these options.
 func AppendDeclare(dst []byte, timeout uint64, m Target, options []Option) []byte {
 	m.Declared = false
-	dst = appendHead(dst, Declare, timeout, m)
+	return appendOptions(appendHead(dst, Declare, timeout, m), options)
+}
+
+func appendOptions(dst []byte, options []Option) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(options)))
 	for _, o := range options {
 		dst = append(dst, byte(o.Field))

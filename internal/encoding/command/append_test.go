@@ -40,7 +40,7 @@ func roundTrip(t *testing.T, want operation) {
 func kindName(k Kind) string {
 	return [...]string{"NoOp", "Set", "SetIfAbsent", "SetIfVersion", "SetMany", "Delete",
 		"DeleteIfVersion", "SetTTL", "Clear", "Declare", "Barrier", "Drop", "SetIfUnchanged", "Checksum",
-		"Increment", "SetManyIfUnchanged", "Renew"}[k]
+		"Increment", "SetManyIfUnchanged", "Renew", "Register", "Retire", "Override", "SetOptions"}[k]
 }
 
 func TestEveryKindHasRoundTripTest(t *testing.T) {
@@ -57,7 +57,8 @@ func TestEveryKindHasRoundTripTest(t *testing.T) {
 
 func TestLogNumbersDoNotChange(t *testing.T) {
 	kinds := []Kind{NoOp, Set, SetIfAbsent, SetIfVersion, SetMany, Delete, DeleteIfVersion, SetTTL, Clear, Declare,
-		Barrier, Drop, SetIfUnchanged, Checksum, Increment, SetManyIfUnchanged, Renew}
+		Barrier, Drop, SetIfUnchanged, Checksum, Increment, SetManyIfUnchanged, Renew, Register, Retire, Override,
+		SetOptions}
 	for i, k := range kinds {
 		if int(k) != i {
 			t.Errorf("kind %s has the number %d, want %d", kindName(k), k, i)

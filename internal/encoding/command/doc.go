@@ -24,15 +24,19 @@
 //	set-ttl                map key ttl
 //	renew                  map nanoseconds expiry count key*
 //	clear                  map
-//	declare                map count (field value)*
+//	declare, override      map options
+//	set-options            map cluster index options
+//	register               map process options count schema*
+//	retire                 map count process*         (the map is empty)
 //	barrier, checksum, no-op
 //
 //	map = type name, key = bytes, value = bytes, name = bytes
-//	ttl = flags nanoseconds
+//	ttl = flags nanoseconds, options = count (field value)*, process = member origin
 //
-// level, kind, type, flags and integer take one byte each. origin takes eight bytes, big endian.
-// bytes are a length followed by the data. wallTime and delta are signed varints; all other numbers
-// are unsigned varints. The level says how the rest is decoded and applied, see internal/encoding/protocol.
+// level, kind, type, flags and integer take one byte each. origin and cluster take eight bytes,
+// big endian. bytes, such as member, are a length followed by the data. wallTime and delta are
+// signed varints; all other numbers are unsigned varints. The level says how the rest is decoded
+// and applied, see internal/encoding/protocol.
 //
 // A batch holds operations of one node. Their sequence numbers are consecutive and start at first.
 // firstPending is the lowest sequence number whose caller still waits for a result. The deadline

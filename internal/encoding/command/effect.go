@@ -27,7 +27,7 @@ func (b *Batch) Effect() (effect Effect) {
 
 func (op *Op) effect(sequence uint64) Effect {
 	switch op.Kind {
-	case Clear, Drop, Declare, NoOp:
+	case Clear, Drop, NoOp:
 		return Freeing
 	case Barrier, Checksum:
 		if sequence <= startupOps {
@@ -36,7 +36,7 @@ func (op *Op) effect(sequence uint64) Effect {
 		return Neutral
 	}
 	switch {
-	case IsInternal(op.Map):
+	case IsInternal(op.Map), op.Kind.configures():
 		return Freeing
 	case op.Kind == Delete, op.Kind == DeleteIfVersion, op.Kind == Renew:
 		return Neutral

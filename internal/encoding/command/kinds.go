@@ -23,7 +23,7 @@ const (
 	// SetTTL changes the deadline of an entry but not its version.
 	SetTTL
 	Clear
-	// Declare sets the options of a map.
+	// Declare creates a map, and sets options of a map that is not registered.
 	Declare
 	// Barrier changes nothing. A node that has applied a barrier has also applied all writes that
 	// were acknowledged before the barrier was issued.
@@ -48,6 +48,16 @@ const (
 	// the sender's clock is ahead. It skips missing and expired entries, and those that expire later
 	// or never. It changes no version, and creates no map.
 	Renew
+	// Register records that a process has a map open, with its options and schema versions. It
+	// replaces the declarations of the same process and of the same member, and creates no map.
+	Register
+	// Retire removes the declarations of processes from all maps.
+	Retire
+	// Override sets an operator's options for an existing map. Without options, it removes all.
+	Override
+	// SetOptions replaces a map's options in a partition with those that the metadata group had at
+	// a [Revision], unless the partition has a later one. It creates no map.
+	SetOptions
 
 	numKinds
 )

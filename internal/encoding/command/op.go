@@ -54,7 +54,7 @@ func (r *Ops) Err() error { return r.c.Err }
 
 func readBody(c *codec.Reader, op *Op) {
 	switch withoutMap := op.Kind == NoOp || op.Kind == Barrier || op.Kind == Checksum || op.Kind == Trial; {
-	case Since(op.Kind) == 0 || op.Declared && (withoutMap || op.Kind == Declare || op.Kind == Drop):
+	case Since(op.Kind) == 0 || op.Declared && (withoutMap || op.Kind == Drop || op.Kind.configures()):
 		c.Fail(fmt.Sprintf("kind %d", op.Kind))
 		return
 	case withoutMap:
@@ -96,9 +96,22 @@ func readBody(c *codec.Reader, op *Op) {
 	case Renew:
 		op.TTL, op.Expiry = TTL{Nanoseconds: c.Int63("TTL"), Explicit: true}, c.Int63("expiry")
 		readList(c, op, 1)
-	case Declare:
+	case Declare, Retire:
 		readList(c, op, 2)
+	case Register:
+		op.list = c.Rest
+		skipDeclaration(c)
+	case Override, SetOptions:
+		if op.list = c.Rest; op.Kind == SetOptions {
+			ReadRevision(c)
+		}
+		ReadOptionSet(c)
 	}
+}
+
+// configures reports whether operations of this kind change options instead of entries.
+func (k Kind) configures() bool {
+	return k == Declare || k == Register || k == Retire || k == Override || k == SetOptions
 }
 
 // readList validates the whole list and stores its start in op. A replica that applies the
@@ -116,20 +129,24 @@ func readList(c *codec.Reader, op *Op, minSize int) {
 			c.Bytes("value", MaxOp)
 		case Delete, Renew:
 			c.Bytes("key", MaxKey)
+		case Retire:
+			readProcess(c)
 		default: // Declare
-			skipOption(c)
+			readOption(c)
 		}
 	}
 }
 
-func skipOption(c *codec.Reader) {
+func readOption(c *codec.Reader) Option {
 	f := Field(c.Byte("option"))
 	if f == 0 || f >= numFields {
 		c.Fail(fmt.Sprintf("option %d", f))
 	}
-	if v := c.Int63("option value"); f == FieldPolicy && v >= int64(numPolicies) {
+	v := c.Int63("option value")
+	if f == FieldPolicy && v >= int64(numPolicies) {
 		c.Fail(fmt.Sprintf("policy %d", v))
 	}
+	return Option{f, uint64(v)}
 }
 
 // Pairs calls f for each pair of a SetMany.

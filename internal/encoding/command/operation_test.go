@@ -4,26 +4,31 @@ import (
 	"bytes"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 )
 
 // operation is an operation in plain Go types. Tests encode and decode it.
 type operation struct {
-	kind       Kind
-	timeout    uint64
-	target     Target
-	key        string
-	value      string
-	ttl        TTL
-	oldVersion uint64
-	since      uint64
-	expiry     int64
-	integer    uint8
-	delta      uint64
-	pairs      [][2]string
-	keys       []string
-	options    []Option
+	kind        Kind
+	timeout     uint64
+	target      Target
+	key         string
+	value       string
+	ttl         TTL
+	oldVersion  uint64
+	since       uint64
+	expiry      int64
+	integer     uint8
+	delta       uint64
+	pairs       [][2]string
+	keys        []string
+	options     []Option
+	declaration Declaration
+	processes   []Process
+	set         OptionSet
+	revision    Revision
 }
 
 func (o operation) append(dst []byte) []byte {
@@ -60,6 +65,14 @@ func (o operation) append(dst []byte) []byte {
 		return AppendDrop(dst, o.timeout, o.target.Name)
 	case Declare:
 		return AppendDeclare(dst, o.timeout, o.target, o.options)
+	case Register:
+		return AppendRegister(dst, o.timeout, o.target, &o.declaration)
+	case Retire:
+		return AppendRetire(dst, o.timeout, o.processes)
+	case Override:
+		return AppendOverride(dst, o.timeout, o.target, o.set)
+	case SetOptions:
+		return AppendSetOptions(dst, o.timeout, o.target, o.revision, o.set)
 	case Barrier:
 		return AppendBarrier(dst, o.timeout)
 	case Checksum:
@@ -81,6 +94,12 @@ func operationOf(op *Op) operation {
 		op.Keys(func(k []byte) { o.keys = append(o.keys, string(k)) })
 	case Declare:
 		op.Options(func(option Option) { o.options = append(o.options, option) })
+	case Register:
+		o.declaration = op.Declaration()
+	case Retire:
+		o.processes = slices.Collect(op.Processes())
+	case Override, SetOptions:
+		o.set, o.revision = op.OptionSet()
 	}
 	return o
 }
@@ -118,6 +137,11 @@ func everyKind() []operation {
 		{kind: Drop, timeout: 7, target: Target{Name: "sessions"}},
 		{kind: Declare, timeout: 8, target: m, options: []Option{{FieldTTL, 0}, {FieldTTL, math.MaxInt64}}},
 		{kind: Declare, target: m},
+		{kind: Register, target: m, declaration: Declaration{Process{"n1", math.MaxUint64},
+			OptionSet{}.With(Option{FieldTTL, 0}, Option{FieldPolicy, 1}), []uint32{0, math.MaxUint32}}},
+		{kind: Retire, processes: []Process{{"n1", 1}, {}}},
+		{kind: Override, target: m, set: OptionSet{}.With(Option{FieldBytes, math.MaxInt64})},
+		{kind: SetOptions, target: m, revision: Revision{math.MaxUint64, 7}},
 		{kind: Barrier, timeout: 9},
 		{kind: Checksum, timeout: 9},
 	}
@@ -129,14 +153,14 @@ func randomOperation(r *rand.Rand) operation {
 		return operation{}
 	}
 	o := operation{kind: kind, timeout: randomNumber(r) % uint64(MaxTimeout/time.Millisecond+1)}
-	if kind == Barrier || kind == Checksum {
+	if kind == Barrier || kind == Checksum || kind == Retire {
 		return o
 	}
 	o.target.Name = strings.TrimLeft(randomText(r, MaxName), "\x00") // else it is a map of imdgo itself
 	if kind == Drop {
 		return o
 	}
-	o.target.Type, o.target.Declared = MapType(r.UintN(256)), kind != Declare && r.IntN(2) == 0
+	o.target.Type, o.target.Declared = MapType(r.UintN(256)), !kind.configures() && r.IntN(2) == 0
 	ttl := TTL{int64(randomNumber(r) & math.MaxInt64), r.IntN(2) == 0, r.IntN(2) == 0}
 	switch kind {
 	case Set, SetIfAbsent:

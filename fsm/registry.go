@@ -1,0 +1,296 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"unsafe"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+// maxRegistrants bounds the processes that register one map.
+const maxRegistrants = 1024
+
+// A MapID identifies a registration. It includes the type, so that a process which opens a name
+// with the wrong type does not affect the map.
+type MapID struct {
+	Name string
+	Type command.MapType
+}
+
+// A Registration records which processes have a map open, and determines the map's options. It is
+// independent of the map's existence. Callers must not modify it.
+type Registration struct {
+	Registrants []Registrant
+	// Declared holds the last declared value of each option. It outlasts the last registrant.
+	Declared command.OptionSet
+	// Overrides holds an operator's values. Each lasts until its value in Declared changes.
+	Overrides command.OptionSet
+	// HadOptions reports whether the map has had any option since it was last dropped.
+	HadOptions bool
+
+	// revision is set only in a partition, which has no registrants: a SetOptions provides Declared.
+	revision command.Revision
+}
+
+// A Registrant is a process that has a map open.
+type Registrant struct {
+	command.Declaration
+	order [len(command.OptionSet{})]uint64 // of each option; the highest was declared last
+}
+
+// Options returns the effective options.
+func (r Registration) Options() command.OptionSet { return r.Declared.With(r.Overrides.List()...) }
+
+// DeclaredBy returns what Declared would be if the registrants were those for which keep is true.
+func (r Registration) DeclaredBy(keep func(command.Process) bool) (options command.OptionSet) {
+	var last Registrant
+	for i := range r.Registrants {
+		p := &r.Registrants[i]
+		if !keep(p.Process) {
+			continue
+		}
+		for f, o := range p.Options {
+			if o.Valid && p.order[f] >= last.order[f] {
+				options[f], last.order[f] = o, p.order[f]
+			}
+		}
+	}
+	return options
+}
+
+// isDeclared reports whether the map accepts operations that require declared options.
+func (r Registration) isDeclared() bool {
+	return !r.Declared.IsEmpty() || r.revision != command.Revision{}
+}
+
+// registry holds the registrations. Writers hold both its mutex and the machine's, so readers need
+// either, and do not have to wait for the log entry that is being applied.
+type registry struct {
+	mu      sync.RWMutex
+	all     map[MapID]Registration
+	changes atomic.Uint64 // not replicated
+}
+
+func (r *registry) update(f func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f()
+	r.changes.Add(1)
+}
+
+// Registration returns the registration of a map, or the zero value if it has none.
+func (m *Machine) Registration(id MapID) Registration {
+	m.registry.mu.RLock()
+	defer m.registry.mu.RUnlock()
+	return m.registry.all[id]
+}
+
+// Registrations returns all registrations.
+func (m *Machine) Registrations() map[MapID]Registration {
+	m.registry.mu.RLock()
+	defer m.registry.mu.RUnlock()
+	return maps.Clone(m.registry.all)
+}
+
+// RegistryChanges returns a counter that increases whenever a registration may have changed.
+func (m *Machine) RegistryChanges() uint64 { return m.registry.changes.Load() }
+
+// OptionsAt atomically returns a map's effective options and the last applied log index.
+func (m *Machine) OptionsAt(id MapID) (options command.OptionSet, index uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.registry.all[id].Options(), m.index
+}
+
+func idOf(op *command.Op) MapID { return MapID{string(op.Map), op.Type} }
+
+// stateOf returns the state of a map, or nil if it does not exist with that type.
+func (m *Machine) stateOf(id MapID) *mapState {
+	if t := m.existing[id.Name]; t != nil && t.Is(id.Type) {
+		return t.state.Load()
+	}
+	return nil
+}
+
+// storeRegistration derives the options from the registrants, and applies them to the map.
+func (m *Machine) storeRegistration(id MapID, r Registration) {
+	if len(r.Registrants) > 0 {
+		declared := r.DeclaredBy(func(command.Process) bool { return true })
+		for f := range declared {
+			if declared[f] != r.Declared[f] {
+				r.Overrides[f].Value, r.Overrides[f].Valid = 0, false
+			}
+		}
+		r.Declared = declared
+	}
+	r.HadOptions = r.HadOptions || !r.Options().IsEmpty()
+	s := m.stateOf(id)
+	if s != nil {
+		s.setOptions(r)
+	}
+	m.registry.update(func() {
+		if len(r.Registrants) > 0 || r.revision != (command.Revision{}) || s != nil && r.HadOptions {
+			m.registry.all[id] = r
+		} else {
+			delete(m.registry.all, id)
+		}
+	})
+}
+
+// setOptions replaces all options of the map with the effective ones.
+func (s *mapState) setOptions(r Registration) {
+	o := r.Options()
+	s.declared = r.isDeclared()
+	s.ttl = declaredTTL{nanoseconds: int64(o[command.FieldTTL].Value), declared: o[command.FieldTTL].Valid}
+	s.limits.entries = limitOrMax(o[command.FieldEntries].Value)
+	s.limits.bytes = limitOrMax(o[command.FieldBytes].Value)
+	s.setPolicy(command.Policy(o[command.FieldPolicy].Value))
+	s.touch()
+}
+
+// register replaces the declarations of the same member and of the same process in one step, so that
+// a restart or a rejoin with the same options changes nothing.
+func (m *Machine) register(op *command.Op) command.Result {
+	id, next := idOf(op), Registrant{Declaration: op.Declaration()}
+	r := m.registry.all[id]
+	var previous Registrant
+	var others []Registrant
+	var last uint64
+	for _, p := range r.Registrants {
+		last = max(last, slices.Max(p.order[:]))
+		if p.Origin == next.Origin {
+			previous = p
+		} else if p.Member != next.Member {
+			others = append(others, p)
+		}
+	}
+	if len(others) >= maxRegistrants {
+		return command.Result{Code: command.TooLarge}
+	}
+	for f, o := range next.Options {
+		if o == previous.Options[f] { // a repetition is not a new declaration
+			next.order[f] = previous.order[f]
+		} else if o.Valid {
+			next.order[f] = last + 1
+		}
+	}
+	r.Registrants = append(others, next)
+	m.storeRegistration(id, r)
+	return command.Result{Code: command.Applied}
+}
+
+// retire removes processes from all registrations.
+func (m *Machine) retire(op *command.Op) command.Result {
+	retired := make(map[command.Process]bool)
+	for p := range op.Processes() {
+		retired[p] = true
+	}
+	isRetired := func(p Registrant) bool { return retired[p.Process] }
+	var ids []MapID
+	for id, r := range m.registry.all {
+		if slices.ContainsFunc(r.Registrants, isRetired) {
+			ids = append(ids, id)
+		}
+	}
+	// Maps whose limits fall evict in the order in which they are touched.
+	slices.SortFunc(ids, func(a, b MapID) int { return strings.Compare(a.Name, b.Name) })
+	for _, id := range ids {
+		r := m.registry.all[id]
+		r.Registrants = slices.DeleteFunc(slices.Clone(r.Registrants), isRetired)
+		m.storeRegistration(id, r)
+	}
+	return command.Result{Code: command.Applied}
+}
+
+func (m *Machine) override(op *command.Op) command.Result {
+	id := idOf(op)
+	if m.stateOf(id) == nil {
+		return command.Result{Code: command.ConditionFailed}
+	}
+	r := m.registry.all[id]
+	if options, _ := op.OptionSet(); options.IsEmpty() {
+		r.Overrides = options
+	} else {
+		r.Overrides = r.Overrides.With(options.List()...)
+	}
+	m.storeRegistration(id, r)
+	return command.Result{Code: command.Applied}
+}
+
+// setOptions ignores an older revision, so that a lagging node cannot reinstate earlier options.
+func (m *Machine) setOptions(op *command.Op) command.Result {
+	id := idOf(op)
+	r := m.registry.all[id]
+	if options, at := op.OptionSet(); at.Cluster != r.revision.Cluster || at.Index >= r.revision.Index {
+		r.Declared, r.revision = options, at
+		m.storeRegistration(id, r)
+	}
+	return command.Result{Code: command.Applied}
+}
+
+// dropRegistrations keeps only the registrants of a dropped map, which still have it open.
+func (m *Machine) dropRegistrations(name string) {
+	for kind := range 1 << 8 {
+		id := MapID{name, command.MapType(kind)}
+		if r, ok := m.registry.all[id]; ok {
+			m.storeRegistration(id, Registration{Registrants: r.Registrants})
+		}
+	}
+}
+
+// appendRegistration appends the snapshot record of a registration.
+func appendRegistration(b []byte, id MapID, r Registration) []byte {
+	b = codec.AppendBytes(append(b, recordRegistration, byte(id.Type), byte(bit(r.HadOptions))), id.Name)
+	b = r.Overrides.Append(r.Declared.Append(r.revision.Append(b)))
+	b = binary.AppendUvarint(b, uint64(len(r.Registrants)))
+	for _, p := range r.Registrants {
+		b = p.Append(b)
+		for _, o := range p.Options.List() {
+			b = binary.AppendUvarint(b, p.order[o.Field])
+		}
+	}
+	return b
+}
+
+func (b *Builder) registration(record []byte) error {
+	c := &codec.Reader{Rest: record}
+	kind, flags := c.Byte("map type"), c.Byte("flags")
+	id := MapID{string(c.Bytes("map name", command.MaxName)), command.MapType(kind)}
+	r := Registration{HadOptions: flags == 1, revision: command.ReadRevision(c),
+		Declared: command.ReadOptionSet(c), Overrides: command.ReadOptionSet(c)}
+	n := c.Count("number of registrants", 1)
+	r.Registrants = make([]Registrant, 0, min(n, maxRegistrants))
+	for len(r.Registrants) < cap(r.Registrants) && c.Err == nil {
+		p := Registrant{Declaration: command.ReadDeclaration(c)}
+		for _, o := range p.Options.List() {
+			p.order[o.Field] = uint64(c.Int63("order"))
+		}
+		r.Registrants = append(r.Registrants, p)
+	}
+	if c.Err != nil {
+		return malformed("registration of the map %q: %v", id.Name, c.Err)
+	}
+	if _, ok := b.machine.registry.all[id]; ok || flags > 1 || n > maxRegistrants || len(c.Rest) > 0 {
+		return malformed("invalid or repeated registration of the map %q with %d processes", id.Name, n)
+	}
+	b.machine.registry.all[id] = r
+	b.further += int64(cap(r.Registrants)) * int64(unsafe.Sizeof(Registrant{}))
+	return nil
+}
+
+func (m *Machine) hashRegistry() (sum uint64) {
+	var record []byte
+	for id, r := range m.registry.all {
+		record = appendRegistration(record[:0], id, r)
+		sum += xxhash.Sum64(record)
+	}
+	return sum
+}

@@ -1,0 +1,115 @@
+package fsm
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+var sessionsID = MapID{sessions.Name, sessions.Type}
+
+func process(member string, origin uint64) command.Process {
+	return command.Process{Member: member, Origin: origin}
+}
+
+// maxEntries returns a set with that limit, or an empty one for 0.
+func maxEntries(n uint64) (s command.OptionSet) {
+	if n == 0 {
+		return s
+	}
+	return s.With(command.Option{Field: command.FieldEntries, Value: n})
+}
+
+func registerLimit(p command.Process, n uint64) op {
+	return command.AppendRegister(nil, patience, sessions,
+		&command.Declaration{Process: p, Options: maxEntries(n), Schemas: []uint32{uint32(p.Origin)}})
+}
+
+func retireAll(processes ...command.Process) op {
+	return command.AppendRetire(nil, patience, processes)
+}
+
+func overrideLimit(n uint64) op {
+	return command.AppendOverride(nil, patience, sessions, maxEntries(n))
+}
+
+func setLimit(cluster, index, n uint64) op {
+	return command.AppendSetOptions(nil, patience, sessions, command.Revision{Cluster: cluster, Index: index},
+		maxEntries(n))
+}
+
+func TestRegistryDeterminesOptions(t *testing.T) {
+	a, b, c := process("a", 1), process("b", 2), process("c", 3)
+	restarted, rejoined := process("a", 4), process("d", 1)
+	write, drop := set("k", "v", command.TTL{}), command.AppendDrop(nil, patience, sessions.Name)
+	otherType := command.AppendRegister(nil, patience, command.Target{Name: sessions.Name, Type: sessions.Type + 1},
+		&command.Declaration{Process: b, Options: maxEntries(20)})
+	for name, test := range map[string]struct {
+		ops  []op // after a has registered the limit 10, and the map was created
+		want int64
+	}{
+		"applied on creation":          {nil, 10},
+		"the last declaration wins":    {[]op{registerLimit(b, 20)}, 20},
+		"a repetition does not win":    {[]op{registerLimit(b, 20), registerLimit(a, 10)}, 20},
+		"nor does a rejoin":            {[]op{registerLimit(b, 20), registerLimit(rejoined, 10), retireAll(a)}, 20},
+		"an omission does not win":     {[]op{registerLimit(b, 0)}, 10},
+		"rollback":                     {[]op{registerLimit(b, 20), retireAll(b)}, 10},
+		"default if nobody names it":   {[]op{registerLimit(b, 0), retireAll(a)}, 0},
+		"kept if nobody has it open":   {[]op{registerLimit(b, 0), retireAll(a, b)}, 10},
+		"kept until it is opened":      {[]op{retireAll(a), registerLimit(b, 0)}, 0},
+		"a restart replaces":           {[]op{registerLimit(restarted, 0)}, 0},
+		"another type has no effect":   {[]op{otherType}, 10},
+		"override":                     {[]op{overrideLimit(5)}, 5},
+		"override removed":             {[]op{overrideLimit(5), overrideLimit(0)}, 10},
+		"override outlasts a restart":  {[]op{overrideLimit(5), registerLimit(restarted, 10)}, 5},
+		"override outlasts all":        {[]op{overrideLimit(5), retireAll(a), registerLimit(c, 10)}, 5},
+		"override ends with a change":  {[]op{overrideLimit(5), registerLimit(b, 20), retireAll(b)}, 10},
+		"override ends with a removal": {[]op{overrideLimit(5), registerLimit(restarted, 0)}, 0},
+		"clear keeps options":          {[]op{overrideLimit(5), clearMap()}, 5},
+		"drop removes the override":    {[]op{overrideLimit(5), drop, write}, 10},
+		"drop removes kept options":    {[]op{retireAll(a), drop, write}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newReplica(t)
+			r.do(1, registerLimit(a, 10))
+			if len(r.Maps()) != 0 {
+				t.Fatal("a registration has created the map")
+			}
+			for _, op := range append([]op{write}, test.ops...) {
+				r.do(1, op)
+				if restoredHash(t, streamOf(t, r.Machine)) != r.hash() {
+					t.Fatal("the snapshot differs from the state")
+				}
+			}
+			if got := r.Maps()[0].MaxEntries; got != test.want {
+				t.Errorf("MaxEntries = %d, want %d", got, test.want)
+			}
+		})
+	}
+}
+
+// A lagging node sends a partition the options that the map had before.
+func TestPartitionIgnoresOlderOptions(t *testing.T) {
+	r := newReplica(t)
+	r.do(1, setLimit(1, 8, 10), set("k", "v", command.TTL{}), setLimit(1, 7, 20))
+	if got := r.Maps()[0].MaxEntries; got != 10 {
+		t.Errorf("MaxEntries = %d after an older revision, want 10", got)
+	}
+	r.do(1, setLimit(2, 1, 0))
+	if got := r.Maps()[0].MaxEntries; got != 0 {
+		t.Errorf("MaxEntries = %d after a revision of another cluster, want 0", got)
+	}
+}
+
+func TestRegistrantsAreBounded(t *testing.T) {
+	r := newReplica(t)
+	var ops []op
+	for i := range uint64(maxRegistrants + 1) {
+		ops = append(ops, registerLimit(process(fmt.Sprint(i), i), 0))
+	}
+	expect(t, "one process too many", r.do(1, ops...)[maxRegistrants:], command.TooLarge, 0)
+	if n := len(r.Registration(sessionsID).Registrants); n != maxRegistrants {
+		t.Errorf("%d registrants, want %d", n, maxRegistrants)
+	}
+}

@@ -1,0 +1,167 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+const (
+	reconcileInterval = time.Second
+	// registerDelay lets the handles that a program opens together share one registration, and spares
+	// a second one if a write follows immediately.
+	registerDelay = 10 * time.Millisecond
+	// retireDelay is how long a node retires no process after it has started or joined a cluster.
+	// In that time, a restarted program opens its maps, and the survivors of a recovery register.
+	retireDelay = 3 * time.Second
+	// registerBatch is the number of concurrent registrations.
+	registerBatch = 64
+)
+
+// The reconciler keeps the registry, and the options of the partitions that this node leads, in
+// line with the running processes. It acts only on differences, so any step can be repeated.
+type reconciler struct {
+	*Store
+	self    command.Process
+	cluster uint64
+	joined  time.Time // when self or cluster last changed
+
+	// The result of the last scan of the registry, and its change counter at that time.
+	scanned     bool
+	changes     uint64
+	processes   []command.Process
+	partitioned []fsm.MapID // that have had options
+}
+
+// run reconciles until ctx is done. New handles do not wait for the next tick.
+func (r *reconciler) run(ctx context.Context) {
+	tick := time.NewTimer(wait.Beat(reconcileInterval))
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.openMaps.wake:
+			wait.Pause(ctx, registerDelay)
+			r.attempt(ctx, func(ctx context.Context) error { return r.register(ctx, r.takeChanged()) })
+		case <-tick.C:
+			r.attempt(ctx, r.reconcile)
+			tick.Reset(wait.Beat(reconcileInterval))
+		}
+	}
+}
+
+// attempt runs step if the local replica is usable. Otherwise, and after an error, the next tick
+// starts over.
+func (r *reconciler) attempt(ctx context.Context, step func(context.Context) error) {
+	if r.Node.Outage() != 0 || r.Node.Readable() != nil {
+		r.scanned = false
+	} else if err := step(ctx); err != nil {
+		r.scanned = false
+		r.Log.Debug("cannot reconcile the options of maps; retrying", "error", err)
+	}
+}
+
+func (r *reconciler) reconcile(ctx context.Context) error {
+	if self, cluster := r.Node.Process(), r.Node.Cluster(); self != r.self || cluster != r.cluster {
+		r.self, r.cluster, r.joined, r.scanned = self, cluster, time.Now(), false
+	}
+	if changes := r.Node.Metadata().RegistryChanges(); !r.scanned || changes != r.changes {
+		r.scanned, r.changes = true, changes
+		// First, so that a restarted process replaces its predecessor instead of retiring it.
+		if err := r.register(ctx, r.takeAll()); err != nil {
+			return err
+		}
+		r.scan()
+	}
+	return errors.Join(r.retireGone(ctx), r.updatePartitions(ctx))
+}
+
+func (r *reconciler) takeChanged() []*openMap {
+	r.openMaps.mu.Lock()
+	defer r.openMaps.mu.Unlock()
+	changed := slices.Collect(maps.Keys(r.openMaps.changed))
+	clear(r.openMaps.changed)
+	return changed
+}
+
+func (r *reconciler) takeAll() []*openMap {
+	r.openMaps.mu.Lock()
+	defer r.openMaps.mu.Unlock()
+	clear(r.openMaps.changed)
+	return slices.Collect(maps.Values(r.openMaps.all))
+}
+
+func (r *reconciler) register(ctx context.Context, open []*openMap) error {
+	self := r.Node.Process()
+	open = slices.DeleteFunc(open, func(o *openMap) bool { return !o.needsRegistration(self) })
+	for batch := range slices.Chunk(open, registerBatch) {
+		results := ForEach(batch, func(_ int, o *openMap) error { return o.register(ctx) })
+		if err := errors.Join(results...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *reconciler) scan() {
+	all := r.Node.Metadata().Registrations()
+	r.processes, r.partitioned = processesOf(all), nil
+	for id, registration := range all {
+		if IsPartitioned(id.Type) && registration.HadOptions {
+			r.partitioned = append(r.partitioned, id)
+		}
+	}
+}
+
+// retireGone retires this process's predecessors and, on the leader, those that are no longer members.
+func (r *reconciler) retireGone(ctx context.Context) error {
+	if len(r.processes) == 0 || time.Since(r.joined) < retireDelay {
+		return nil
+	}
+	departed := func(command.Process) bool { return false }
+	if r.Node.IsLeader() {
+		departed = r.Node.Departed()
+	}
+	return r.retire(ctx, r.processes, func(p command.Process) bool { return departed(p) || succeeds(r.self, p) })
+}
+
+// updatePartitions corrects the options of the partitions that this node leads.
+func (r *reconciler) updatePartitions(ctx context.Context) error {
+	parts := r.Node.Partitions().All()
+	if len(parts) == 0 {
+		return nil
+	}
+	var results []error
+	for _, id := range r.partitioned {
+		if t := r.Node.Find(id.Name); t == nil || !t.Is(id.Type) {
+			continue
+		}
+		want := splitLimits(r.Node.Metadata().Registration(id).Options(), len(parts))
+		shard := fsm.MapID{Name: id.Name, Type: EntryType(id.Type)}
+		var stale []*partition.Partition
+		for _, p := range parts {
+			if replica := p.Replica(); replica == nil || !replica.IsLeader() {
+				continue
+			}
+			t := p.State.Find(id.Name)
+			if t != nil && t.Is(shard.Type) && p.State.Registration(shard).Declared != want {
+				stale = append(stale, p)
+			}
+		}
+		if len(stale) == 0 {
+			continue
+		}
+		results = append(results, ForEach(stale, func(_ int, p *partition.Partition) error {
+			return r.pushOptions(ctx, id, p, len(parts))
+		})...)
+	}
+	return errors.Join(results...)
+}
