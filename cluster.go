@@ -64,10 +64,13 @@ func (c *Cluster) Partitions() []monitor.Partition {
 	return c.cache.status.Partitions()
 }
 
-// Configure changes a map's [TTL], [MaxEntries], [MaxBytes] or [EvictionPolicy] on all nodes, and
+// Configure overrides a map's [TTL], [MaxEntries], [MaxBytes] or [EvictionPolicy] on all nodes, and
 // keeps its other options. To remove a limit, pass MaxEntries(math.MaxInt) or
-// MaxBytes(math.MaxInt64). A process that later opens the map with its own options and writes to it
-// overrides the change.
+// MaxBytes(math.MaxInt64).
+//
+// An override survives restarts. It lasts until Configure is called without options, which removes
+// all overrides of the map, or until the value that the program declares for that option changes.
+// [Cluster.Maps] reports which options are overridden.
 //
 // Configure returns [ErrNotFound] if there is no such map. It returns [ErrInvalid] for a
 // [Consistency], [MaxStaleness], [MaxIdle] or [RefreshAfter], which each process passes to
@@ -77,9 +80,9 @@ func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption)
 	return c.cache.manager.Configure(ctx, name, mapOptions(opts))
 }
 
-// Drop removes a map and its options from all nodes, and frees its memory. Dropping a missing map
-// is not an error. A later write through an open [Map] recreates the map with the options of that
-// Map. After an error, the map may be partly dropped; call Drop again.
+// Drop removes a map and its overrides from all nodes, and frees its memory. Dropping a missing map
+// is not an error. A later write through an open [Map] recreates the map with the options that the
+// running processes have declared. After an error, the map may be partly dropped; call Drop again.
 func (c *Cluster) Drop(ctx context.Context, name string) error {
 	return c.cache.manager.Drop(ctx, name)
 }

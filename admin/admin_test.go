@@ -220,8 +220,15 @@ func TestMapOptionsAndClear(t *testing.T) {
 	var all struct{ Maps []openapi.Map }
 	c.get("/v1/maps", &all)
 	if m := all.Maps[1]; m.Name != "products" || m.TTL != 60000 || m.MaxEntries != 0 || m.Policy != "LRU" ||
-		m.Entries != 5 {
+		m.Entries != 5 || !slices.Equal(m.Overridden, []string{"ttl_ms", "max_entries", "policy"}) {
 		t.Errorf("%+v", m)
+	}
+	c.do("DELETE /v1/maps/none/overrides", "", 404)
+	c.do("DELETE /v1/maps/products/overrides", "", 204)
+	all.Maps = nil
+	c.get("/v1/maps", &all)
+	if m := all.Maps[1]; m.TTL == 60000 || m.Policy != "S3FIFO" || m.Overridden != nil {
+		t.Errorf("without overrides: %+v", m)
 	}
 	c.with(confirmHeader, "products").do("DELETE /v1/maps/products/entries", "", 204)
 	c.with(confirmHeader, "~default").do("DELETE /v1/maps/~default/entries", "", 204)

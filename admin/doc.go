@@ -21,6 +21,7 @@
 //	POST   /v1/members/{id}:transfer  /v1/members/{id}:drain  /v1/verify  /v1/recover
 //	DELETE /v1/members/{id}
 //	PATCH  /v1/maps/{map}
+//	DELETE /v1/maps/{map}/overrides
 //	GET    /v1/maps/{map}/entries
 //	DELETE /v1/maps/{map}/entries
 //	GET    /v1/maps/{map}/entries/{key}                   also HEAD, PUT and DELETE

@@ -13,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // defaultMap stands for the default map in paths, whose name is empty.
@@ -61,6 +62,7 @@ func (h *handler) maps(w http.ResponseWriter, _ *request) error {
 			MaxEntries:    int64(m.MaxEntries),
 			MaxBytes:      m.MaxBytes,
 			Policy:        m.Policy,
+			Overridden:    overridden(m),
 			Hits:          m.Hits,
 			Misses:        m.Misses,
 			Evictions:     m.Evictions,
@@ -70,7 +72,28 @@ func (h *handler) maps(w http.ResponseWriter, _ *request) error {
 	return writeJSON(w, map[string]any{"maps": all})
 }
 
-// configure changes the options of a map. Options that the request does not name stay as they are.
+// overridden returns the JSON names of the options that an operator has overridden.
+func overridden(m monitor.Map) (names []string) {
+	add := func(name string, isOverridden bool) {
+		if isOverridden {
+			names = append(names, name)
+		}
+	}
+	add("ttl_ms", m.Overridden.TTL)
+	add("max_entries", m.Overridden.MaxEntries)
+	add("max_bytes", m.Overridden.MaxBytes)
+	add("policy", m.Overridden.Policy)
+	return names
+}
+
+// removeOverrides returns a map to the options that the program declares.
+func (h *handler) removeOverrides(_ http.ResponseWriter, r *request) error {
+	err := h.cluster.Configure(r.Context(), mapName(r))
+	return h.changed(r, err, "map_configured", "an operator has removed the overrides of a map",
+		map[string]string{"map": mapName(r), "overrides": "removed"})
+}
+
+// configure overrides options of a map. Options that the request does not name stay as they are.
 func (h *handler) configure(_ http.ResponseWriter, r *request) error {
 	var o mapOptions
 	if err := readJSON(r, &o); err != nil {

@@ -122,8 +122,29 @@ function detail(m) {
             ['When full', m.policy],
           ].map(([name, value]) => [h('dt', name), h('dd', value)]),
         ),
+    m.overridden &&
+      h(
+        'div.bar',
+        { key: 'overrides' },
+        h('span.dim', `Overridden by an operator: ${m.overridden.map(name => OPTIONS[name] ?? name).join(', ')}.`),
+        may('admin') && h('button.button.quiet.right', { type: 'button', onclick: () => removeOverrides(m) }, 'Remove overrides'),
+      ),
     plots(mapPlots(m.name)),
   )
+}
+
+const OPTIONS = { ttl_ms: 'TTL', max_entries: 'maximum entries', max_bytes: 'maximum size', policy: 'eviction policy' }
+
+function removeOverrides(m) {
+  confirm({
+    title: `Remove the overrides of ${mapTitle(m.name)}?`,
+    text: ['The options of the program apply again. A lower limit evicts entries.'],
+    button: 'Remove',
+    async act() {
+      await request('DELETE', mapPath(m.name) + '/overrides')
+      return 'Overrides removed.'
+    },
+  })
 }
 
 /** change sends only the options that the user has changed. */

@@ -135,10 +135,19 @@ func mapTable(to printer, all []openapi.Map) {
 				if reads := m.Hits + m.Misses; reads > 0 {
 					ratio = fmt.Sprintf("%.1f %%", 100*float64(m.Hits)/float64(reads))
 				}
-				row(name, m.KeyType, grouped(m.Entries), mib(m.Bytes), expiryOf(m), limitOf(m), m.Policy, ratio,
+				row(name, m.KeyType, grouped(m.Entries), mib(m.Bytes), expiryOf(m)+overrideMark(m, "ttl_ms"),
+					limitOf(m)+overrideMark(m, "max_entries", "max_bytes"), m.Policy+overrideMark(m, "policy"), ratio,
 					grouped(m.Evictions), grouped(m.Expirations))
 			}
 		})
+}
+
+// overrideMark returns a suffix for a column that shows any option which an operator has overridden.
+func overrideMark(m openapi.Map, options ...string) string {
+	if slices.ContainsFunc(options, func(o string) bool { return slices.Contains(m.Overridden, o) }) {
+		return " (overridden)"
+	}
+	return ""
 }
 
 func expiryOf(m openapi.Map) string {

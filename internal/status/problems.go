@@ -63,6 +63,7 @@ func (c *Status) Problems() []monitor.Problem {
 					"right all the same, but shown times are not", m.ClockOffset.Round(time.Millisecond))))
 		}
 	}
+	problems = append(problems, c.optionProblems(reachable.Rows)...)
 	for _, d := range health.Divergences(rows) {
 		problems = append(problems, catalog.New("replicas_diverged", "", fmt.Sprintf(
 			"members have applied different logs, so their entries can differ: %v; restart the members in the "+

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/kv"
@@ -231,6 +232,11 @@ func (c *Status) Maps() []monitor.Map {
 			Evictions:   m.Evicted,
 			Expirations: m.Expired,
 		}
+		overrides := c.Node.Metadata().Registration(fsm.MapID{Name: m.Name, Type: m.Type}).Overrides
+		info.Overridden.TTL = overrides[command.FieldTTL].Valid
+		info.Overridden.MaxEntries = overrides[command.FieldEntries].Valid
+		info.Overridden.MaxBytes = overrides[command.FieldBytes].Valid
+		info.Overridden.Policy = overrides[command.FieldPolicy].Valid
 		if info.Partitioned {
 			info.Entries, info.Bytes, info.Evictions, info.Expirations = sum.Entries, sum.Bytes, sum.Evicted,
 				sum.Expired

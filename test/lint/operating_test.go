@@ -108,6 +108,7 @@ var problem = regexp.MustCompile(`(?:catalog\.New|\badd|warnOf|newConflict)\("([
 // same problems.
 func TestEveryProblemIsExplained(t *testing.T) {
 	code := source(t, filepath.Join(root, "internal/status/problems.go")) +
+		source(t, filepath.Join(root, "internal/status/options.go")) +
 		source(t, filepath.Join(root, "internal/membership"))
 	want := slices.Sorted(maps.Keys(catalog.Kinds))
 	if got := submatches(problem, code); !slices.Equal(got, want) {

@@ -69,10 +69,11 @@ var Kinds = map[string]Kind{
 
 	"version_mismatch": {Advisory, "version", "The members have different releases"},
 
-	"split_brain":        {Severe, "config", "There are two clusters"},
-	"cluster_leaderless": {Warning, "config", "%s waits for a cluster without a leader"},
-	"config_mismatch":    {Advisory, "config", "%s has other settings"},
-	"foreign_cluster":    {Advisory, "config", "%s has met another service"},
+	"split_brain":          {Severe, "config", "There are two clusters"},
+	"cluster_leaderless":   {Warning, "config", "%s waits for a cluster without a leader"},
+	"config_mismatch":      {Advisory, "config", "%s has other settings"},
+	"map_options_mismatch": {Advisory, "config", "Members open a map with different options"},
+	"foreign_cluster":      {Advisory, "config", "%s has met another service"},
 
 	"certificate_expiring": {Advisory, "network", "The certificate of %s expires"}, // severe once it has expired
 	"handshake_failed":     {Advisory, "network", "%s cannot talk to a process that runs"},

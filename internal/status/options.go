@@ -1,0 +1,75 @@
+package status
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/status/catalog"
+	"github.com/inelpandzic/imdgo/monitor"
+)
+
+// maxOptionProblems bounds the result of optionProblems: a deployment can change every map.
+const maxOptionProblems = 8
+
+// optionProblems returns a problem for each map whose options differ between reachable members.
+func (c *Status) optionProblems(reachable []health.Row) (problems []monitor.Problem) {
+	running := make(map[string]bool)
+	for _, row := range reachable {
+		running[row.NodeID] = true
+	}
+	for id, r := range c.Node.Metadata().Registrations() {
+		if r.Declared.IsEmpty() {
+			continue
+		}
+		if text := disagreements(r, running); text != "" {
+			problems = append(problems, catalog.New("map_options_mismatch", "", fmt.Sprintf(
+				"members open the map %q with different options: %s; finish the deployment, or pass the same "+
+					"options on all members", id.Name, text)))
+		}
+	}
+	slices.SortFunc(problems, func(a, b monitor.Problem) int { return strings.Compare(a.Text, b.Text) })
+	return problems[:min(len(problems), maxOptionProblems)]
+}
+
+// disagreements names two members for each option on which the running members differ.
+func disagreements(r fsm.Registration, running map[string]bool) string {
+	members := slices.DeleteFunc(slices.Clone(r.Registrants), func(p fsm.Registrant) bool { return !running[p.Member] })
+	slices.SortFunc(members, func(a, b fsm.Registrant) int { return strings.Compare(a.Member, b.Member) })
+	var texts []string
+	for _, o := range r.Declared.List() {
+		value := func(p fsm.Registrant) string { return describeOption(p.Options, o.Field) }
+		if i := slices.IndexFunc(members, func(p fsm.Registrant) bool { return value(p) != value(members[0]) }); i > 0 {
+			texts = append(texts, fmt.Sprintf("%s on %s and %s on %s (%s applies)",
+				value(members[0]), members[0].Member, value(members[i]), members[i].Member,
+				describeOption(r.Options(), o.Field)))
+		}
+	}
+	return strings.Join(texts, ", ")
+}
+
+// describeOption returns the same text for an omitted option and for its default value.
+func describeOption(options command.OptionSet, f command.Field) string {
+	o, name := options[f], "MaxEntries"
+	switch f {
+	case command.FieldPolicy:
+		return kv.PolicyName(command.Policy(o.Value))
+	case command.FieldTTL:
+		if !o.Valid {
+			return "the default TTL"
+		}
+		return fmt.Sprintf("TTL(%v)", time.Duration(o.Value))
+	case command.FieldBytes:
+		name = "MaxBytes"
+	}
+	if !o.Valid || o.Value == math.MaxInt64 {
+		return "no " + name
+	}
+	return fmt.Sprintf("%s(%d)", name, o.Value)
+}
