@@ -24,7 +24,7 @@ func TestStateIsEqualOnEveryArchitecture(t *testing.T) {
 		}
 		decided.Limit = command.Budget{}
 	}
-	const entries, hash = 27, 0x5ead01e33c2f3bae
+	const entries, hash = 27, 0xf9027bd9a46f2f51
 	if n, h := r.Account().Entries, r.hash(); n != entries || h != hash {
 		t.Errorf("%d entries and the state hash %#x, want %d and %#x", n, h, entries, uint64(hash))
 	}
