@@ -195,18 +195,6 @@ func (m *model) applyOnce(o *modelOrigin, p modelPart, sequence uint64, r reques
 
 func (m *model) perform(r request) command.Result {
 	mm := m.maps[r.target.Name]
-	if r.kind == command.SetIfUnchanged {
-		if r.since > m.version || m.removals.last(nameHash(r.target.Name), xxhash.Sum64String(r.key)) > r.since {
-			return command.Result{Code: command.ConditionFailed}
-		}
-		if mm != nil && mm.entries[r.key].version > r.since {
-			e := mm.entries[r.key]
-			if e.deadline != 0 && m.clock >= e.deadline {
-				e.version = 0
-			}
-			return command.Result{Code: command.ConditionFailed, Version: e.version}
-		}
-	}
 	if r.kind == command.SetManyIfUnchanged {
 		return m.setManyIfUnchanged(mm, r)
 	}
@@ -255,7 +243,7 @@ func (m *model) perform(r request) command.Result {
 	switch r.kind {
 	case command.Increment:
 		return m.increment(r, e.value, there)
-	case command.SetIfAbsent, command.SetIfVersion, command.SetIfUnchanged:
+	case command.SetIfAbsent, command.SetIfVersion:
 		if version != r.old {
 			return command.Result{Code: command.ConditionFailed, Version: version}
 		}
@@ -505,8 +493,6 @@ func (r request) bytes() op {
 		return command.AppendSet(nil, r.kind, r.patience, r.target, r.key, r.ttl, []byte(r.value))
 	case command.SetIfVersion:
 		return command.AppendSetIfVersion(nil, r.patience, r.target, r.key, r.old, r.ttl, []byte(r.value))
-	case command.SetIfUnchanged:
-		return command.AppendSetIfUnchanged(nil, r.patience, r.target, r.key, r.old, r.since, r.ttl, []byte(r.value))
 	case command.Increment:
 		return command.AppendIncrement(nil, r.patience, r.target, r.key, r.ttl, 8, 100)
 	case command.SetMany, command.SetManyIfUnchanged:

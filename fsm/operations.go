@@ -30,12 +30,6 @@ func (m *Machine) perform(op *command.Op) command.Result {
 	case command.SetOptions:
 		return m.setOptions(op)
 	}
-	// first, because the map may have been dropped, and must not be created again
-	if op.Kind == command.SetIfUnchanged {
-		if result, changed := m.hasChanged(op); changed {
-			return result
-		}
-	}
 	if op.Kind == command.SetManyIfUnchanged {
 		return m.setManyIfUnchanged(op)
 	}
@@ -58,7 +52,7 @@ func (m *Machine) perform(op *command.Op) command.Result {
 	}
 	s.touch()
 	switch op.Kind {
-	case command.Set, command.SetIfAbsent, command.SetIfVersion, command.SetIfUnchanged:
+	case command.Set, command.SetIfAbsent, command.SetIfVersion:
 		return m.set(s, op)
 	case command.Increment:
 		return m.increment(s, op)
@@ -162,12 +156,8 @@ func (m *Machine) setMany(s *mapState, op *command.Op) command.Result {
 }
 
 func (m *Machine) setManyIfUnchanged(op *command.Op) command.Result {
-	all, one := op.Count, command.Op{Map: op.Map, Since: op.Since}
-	op.KeepPairs(func(key []byte) bool {
-		one.Key = key
-		result, changed := m.hasChanged(&one)
-		return !changed && result.Version <= op.OldVersion
-	})
+	all := op.Count
+	op.KeepPairs(func(key []byte) bool { return m.isUnchanged(op, key) })
 	result := command.Result{Code: command.Applied}
 	if op.Kind = command.SetMany; op.Count > 0 { // else a map that was dropped must not be created again
 		result = m.perform(op)
@@ -350,20 +340,14 @@ func (m *Machine) deadline(s *mapState, ttl command.TTL) int64 {
 	return math.MaxInt64
 }
 
-// hasChanged reports whether the key of a SetIfUnchanged has changed, and returns the result of the
-// operation then. The version in the result is 0 if the key was removed, even if there is an entry
-// again.
-func (m *Machine) hasChanged(op *command.Op) (command.Result, bool) {
+// isUnchanged reports whether a key satisfies the condition of a SetManyIfUnchanged.
+func (m *Machine) isUnchanged(op *command.Op, key []byte) bool {
 	if op.Since > m.version { // a version of another cluster says nothing about the changes in this one
-		return command.Result{Code: command.ConditionFailed}, true
+		return false
 	}
-	removed, written, e := m.lastChange(op.Map, op.Key)
+	removed, written, e := m.lastChange(op.Map, key)
 	if op.Since > 0 { // else the value was found before the node knew any version
 		removed = max(removed, m.removals.founded)
 	}
-	result := command.Result{Code: command.ConditionFailed}
-	if removed <= op.Since {
-		result.Version = m.liveVersion(e)
-	}
-	return result, max(removed, written) > op.Since
+	return max(removed, written) <= op.Since && m.liveVersion(e) <= op.OldVersion
 }

@@ -344,7 +344,7 @@ func TestDropLeavesNoTable(t *testing.T) {
 	}
 }
 
-func TestSetManyIfUnchangedOfOneKeyAllocatesLikeSetIfUnchanged(t *testing.T) {
+func TestSetManyIfUnchangedOfOneKeyAllocatesLikeSetIfVersion(t *testing.T) {
 	allocs := func(store func(version uint64) op) float64 {
 		r := newReplica(t)
 		r.do(1, set("k", "v", noTTL))
@@ -362,7 +362,7 @@ func TestSetManyIfUnchangedOfOneKeyAllocatesLikeSetIfUnchanged(t *testing.T) {
 		r.expectShow("k", "loaded@12 until 0")
 		return n
 	}
-	one := allocs(func(version uint64) op { return setIfUnchanged("k", version, version, "loaded") })
+	one := allocs(func(version uint64) op { return setIfVersion("k", version, "loaded") })
 	if many := allocs(func(version uint64) op { return setManyIfUnchanged(version, "k") }); many > one {
 		t.Errorf("%v allocations, want at most %v", many, one)
 	}
@@ -377,7 +377,6 @@ func TestConditionalStoresRejectAVersionOfAnotherCluster(t *testing.T) {
 		t.Error("a rejected store has created the map")
 	}
 	r.do(1, set("l", "v", noTTL), del("k"))
-	expect(t, "SetIfUnchanged", r.do(1, setIfUnchanged("k", 0, 3, "loaded")), command.ConditionFailed, 0)
 	expect(t, "SetManyIfUnchanged", r.do(1, setManyIfUnchanged(3, "k", "l")), command.Applied, 2)
 	r.expectShow("k", "nothing")
 	r.expectShow("l", "v@1 until 0")

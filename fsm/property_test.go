@@ -95,7 +95,7 @@ func (h *history) part() modelPart {
 func (h *history) request() request {
 	kinds := []command.Kind{command.NoOp, command.Set, command.Set, command.Set, command.SetIfAbsent,
 		command.SetIfVersion,
-		command.SetIfVersion, command.SetIfUnchanged, command.SetIfUnchanged, command.SetMany, command.Delete,
+		command.SetIfVersion, command.SetManyIfUnchanged, command.SetMany, command.Delete,
 		command.DeleteIfVersion, command.SetTTL, command.SetTTL, command.Increment, command.SetManyIfUnchanged,
 		command.Renew, command.Clear, command.Drop, command.Declare, command.Barrier}
 	r := request{kind: kinds[h.IntN(len(kinds))]}
@@ -118,9 +118,8 @@ func (h *history) request() request {
 	r.key, r.value, r.ttl = h.key(), h.value(), h.ttl()
 	r.ttl.Keep = h.IntN(4) == 0
 	switch r.kind {
-	case command.SetIfVersion, command.DeleteIfVersion, command.SetIfUnchanged:
+	case command.SetIfVersion, command.DeleteIfVersion:
 		r.old = h.old(r)
-		r.since = h.since()
 	case command.SetTTL:
 		r.ttl.Explicit = true
 	case command.Declare:

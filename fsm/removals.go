@@ -10,7 +10,7 @@ import (
 // and writes of 2 ms, about one store in 400 collides with another key's removal, and is retried.
 const removalSlots = 4096
 
-// removals remembers when keys without an entry were last changed. SetIfUnchanged depends on it.
+// removals remembers when keys without an entry were last changed. SetManyIfUnchanged needs it.
 //
 // Each slot has the latest version of all keys that share the slot. So a key may seem to have
 // changed later than it has. The store then fails, and the loader consults the [tracker]. For

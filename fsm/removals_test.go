@@ -8,18 +8,17 @@ import (
 
 // A value was found when the state had version 2: "k" was written, and another key. Each case has
 // operations that follow, and says whether the value may still be stored.
-func TestSetIfUnchangedSeesEveryChange(t *testing.T) {
+func TestSetManyIfUnchangedSeesEveryChange(t *testing.T) {
 	const since = 2
 	other := command.Target{Type: sessions.Type, Name: "other"}
 	for name, c := range map[string]struct {
 		then   []op
 		stored bool
-		now    uint64 // the version of the entry if the value is not stored
 	}{
 		"nothing":                {stored: true},
 		"delete of another key":  {then: []op{del("l")}, stored: true},
 		"clear of another map":   {then: []op{command.AppendClear(nil, patience, other)}, stored: true},
-		"set":                    {then: []op{set("k", "new", noTTL)}, now: 3},
+		"set":                    {then: []op{set("k", "new", noTTL)}},
 		"delete":                 {then: []op{del("k")}},
 		"delete of several keys": {then: []op{del("l", "k")}},
 		"delete if version":      {then: []op{set("k", "new", noTTL), deleteIfVersion("k", 3)}},
@@ -45,26 +44,26 @@ func TestSetIfUnchangedSeesEveryChange(t *testing.T) {
 				old = 0
 			}
 			got := r.do(second, setIfUnchanged("k", old, since, "found"))[0]
-			if stored := got.Code == command.Applied; stored != c.stored || !stored && got.Version != c.now {
-				t.Errorf("%+v, want stored: %v, else version %d", got, c.stored, c.now)
+			if stored := got.Version == 0; got.Code != command.Applied || stored != c.stored {
+				t.Errorf("%+v, want stored: %v", got, c.stored)
 			}
 		})
 	}
 }
 
 // The entry has expired, and is still in memory.
-func TestSetIfUnchangedSeesExpiredEntry(t *testing.T) {
+func TestSetManyIfUnchangedSeesExpiredEntry(t *testing.T) {
 	r := newReplica(t)
 	r.do(1, set("k", "of another writer", explicit(1)))
-	expect(t, "before the write", r.do(second, setIfUnchanged("k", 0, 0, "found")), command.ConditionFailed, 0)
-	expect(t, "after the write", r.do(second, setIfUnchanged("k", 0, 1, "found")), command.Applied, 2)
+	expect(t, "before the write", r.do(second, setIfUnchanged("k", 0, 0, "found")), command.Applied, 1)
+	expect(t, "after the write", r.do(second, setIfUnchanged("k", 0, 1, "found")), command.Applied, 0)
 }
 
 // A value that was found before the map was dropped does not create the map again.
-func TestSetIfUnchangedDoesNotRecreateDroppedMap(t *testing.T) {
+func TestSetManyIfUnchangedDoesNotRecreateDroppedMap(t *testing.T) {
 	r := newReplica(t)
 	r.do(1, set("k", "v", noTTL), command.AppendDrop(nil, patience, sessions.Name))
-	expect(t, "SetIfUnchanged", r.do(1, setIfUnchanged("k", 0, 1, "found")), command.ConditionFailed, 0)
+	expect(t, "the store", r.do(1, setIfUnchanged("k", 0, 1, "found")), command.Applied, 1)
 	if len(r.tables) > 0 {
 		t.Error("the map exists again")
 	}
@@ -83,12 +82,12 @@ func TestLastChange(t *testing.T) {
 
 // A value was found in a former cluster, whose removals are lost. Another one was found before its
 // node knew any version.
-func TestSetIfUnchangedRefusesValuesOfAFormerCluster(t *testing.T) {
+func TestSetManyIfUnchangedRefusesValuesOfAFormerCluster(t *testing.T) {
 	r := newReplica(t)
 	if err := r.Apply(1, entryOf(1, 0, &command.Decisions{FirstVersion: 100})); err != nil {
 		t.Fatal(err)
 	}
-	expect(t, "found in the former cluster", r.do(1, setIfUnchanged("k", 0, 99, "found")), command.ConditionFailed, 0)
-	expect(t, "found at the beginning of this one", r.do(1, setIfUnchanged("k", 0, 100, "found")), command.Applied, 101)
-	expect(t, "found before any version", r.do(1, setIfUnchanged("l", 0, 0, "found")), command.Applied, 102)
+	expect(t, "found in the former cluster", r.do(1, setIfUnchanged("k", 0, 99, "found")), command.Applied, 1)
+	expect(t, "found at the beginning of this one", r.do(1, setIfUnchanged("k", 0, 100, "found")), command.Applied, 0)
+	expect(t, "found before any version", r.do(1, setIfUnchanged("l", 0, 0, "found")), command.Applied, 0)
 }

@@ -125,7 +125,8 @@ func setIfVersion(key string, old uint64, value string) op {
 }
 
 func setIfUnchanged(key string, old, since uint64, value string) op {
-	return command.AppendSetIfUnchanged(nil, patience, sessions, key, old, since, command.TTL{}, []byte(value))
+	dst := command.AppendSetManyIfUnchanged(nil, patience, sessions, old, since, command.TTL{}, 1)
+	return command.AppendPair(dst, key, []byte(value))
 }
 
 func setManyIfUnchanged(since uint64, keys ...string) op {

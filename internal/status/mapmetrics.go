@@ -79,7 +79,6 @@ var operationNames = []string{
 	command.Set:                "set",
 	command.SetIfAbsent:        "cas",
 	command.SetIfVersion:       "cas",
-	command.SetIfUnchanged:     "load",
 	command.SetMany:            "set_many",
 	command.Delete:             "delete",
 	command.DeleteIfVersion:    "cas",

@@ -40,17 +40,6 @@ func AppendSetIfVersion(dst []byte, timeout uint64, m Target, key string, old ui
 	return codec.AppendBytes(dst, value)
 }
 
-// AppendSetIfUnchanged appends a SetIfUnchanged.
-func AppendSetIfUnchanged(dst []byte, timeout uint64, m Target, key string, old, since uint64, ttl TTL,
-	value []byte) []byte {
-	dst = appendHead(dst, SetIfUnchanged, timeout, m)
-	dst = codec.AppendBytes(dst, key)
-	dst = binary.AppendUvarint(dst, old)
-	dst = binary.AppendUvarint(dst, since)
-	dst = appendTTL(dst, ttl)
-	return codec.AppendBytes(dst, value)
-}
-
 // AppendSetMany appends the head of a SetMany with n pairs. Call [AppendPair] exactly n times
 // after it.
 func AppendSetMany(dst []byte, timeout uint64, m Target, ttl TTL, n int) []byte {

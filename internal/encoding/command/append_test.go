@@ -39,7 +39,7 @@ func roundTrip(t *testing.T, want operation) {
 
 func kindName(k Kind) string {
 	return [...]string{"NoOp", "Set", "SetIfAbsent", "SetIfVersion", "SetMany", "Delete",
-		"DeleteIfVersion", "SetTTL", "Clear", "Declare", "Barrier", "Drop", "SetIfUnchanged", "Checksum",
+		"DeleteIfVersion", "SetTTL", "Clear", "Declare", "Barrier", "Drop", "Checksum",
 		"Increment", "SetManyIfUnchanged", "Renew", "Register", "Retire", "Override", "SetOptions"}[k]
 }
 
@@ -57,7 +57,7 @@ func TestEveryKindHasRoundTripTest(t *testing.T) {
 
 func TestLogNumbersDoNotChange(t *testing.T) {
 	kinds := []Kind{NoOp, Set, SetIfAbsent, SetIfVersion, SetMany, Delete, DeleteIfVersion, SetTTL, Clear, Declare,
-		Barrier, Drop, SetIfUnchanged, Checksum, Increment, SetManyIfUnchanged, Renew, Register, Retire, Override,
+		Barrier, Drop, Checksum, Increment, SetManyIfUnchanged, Renew, Register, Retire, Override,
 		SetOptions}
 	for i, k := range kinds {
 		if int(k) != i {

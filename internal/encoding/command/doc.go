@@ -15,7 +15,6 @@
 //
 //	set, set-if-absent     map key ttl value
 //	set-if-version         map key old ttl value
-//	set-if-unchanged       map key old since ttl value
 //	delete-if-version      map key old
 //	set-many               map ttl count (key value)*
 //	set-many-if-unchanged  map old since ttl count (key value)*

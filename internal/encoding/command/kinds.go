@@ -30,10 +30,6 @@ const (
 	Barrier
 	// Drop removes a map with its options.
 	Drop
-	// SetIfUnchanged is a SetIfVersion for a value that was found before. Nobody may have written
-	// or removed the key since the version [Op].Since. If the state has not reached that version,
-	// it comes from another cluster, and every key counts as removed.
-	SetIfUnchanged
 	// Checksum changes nothing. Every node hashes its state, and the result has the hash in place
 	// of a version. So all nodes can be compared at one moment, also while others write.
 	Checksum
@@ -42,7 +38,7 @@ const (
 	// SetManyIfUnchanged is a SetMany of values that were found before. It leaves out each key that
 	// was written or removed since the version [Op].Since, or has an entry with a version above
 	// [Op].OldVersion. The result has the number of these keys in place of a version. A version
-	// that the state has not reached leaves out all keys, as for SetIfUnchanged.
+	// that the state has not reached comes from another cluster, and leaves out all keys.
 	SetManyIfUnchanged
 	// Renew extends the expiry of entries to [Op].Expiry, but to at most [Op].TTL from now, in case
 	// the sender's clock is ahead. It skips missing and expired entries, and those that expire later

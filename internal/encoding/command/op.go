@@ -67,12 +67,9 @@ func readBody(c *codec.Reader, op *Op) {
 		op.Key = c.Bytes("key", MaxKey)
 		op.TTL = readTTL(c)
 		op.Value = c.Bytes("value", MaxOp)
-	case SetIfVersion, SetIfUnchanged:
+	case SetIfVersion:
 		op.Key = c.Bytes("key", MaxKey)
 		op.OldVersion = c.Uvarint("old version")
-		if op.Kind == SetIfUnchanged {
-			op.Since = c.Uvarint("version since when")
-		}
 		op.TTL = readTTL(c)
 		op.Value = c.Bytes("value", MaxOp)
 	case DeleteIfVersion:

@@ -37,8 +37,6 @@ func (o operation) append(dst []byte) []byte {
 		return AppendSet(dst, o.kind, o.timeout, o.target, o.key, o.ttl, []byte(o.value))
 	case SetIfVersion:
 		return AppendSetIfVersion(dst, o.timeout, o.target, o.key, o.oldVersion, o.ttl, []byte(o.value))
-	case SetIfUnchanged:
-		return AppendSetIfUnchanged(dst, o.timeout, o.target, o.key, o.oldVersion, o.since, o.ttl, []byte(o.value))
 	case Increment:
 		return AppendIncrement(dst, o.timeout, o.target, o.key, o.ttl, o.integer, o.delta)
 	case SetMany, SetManyIfUnchanged:
@@ -120,8 +118,6 @@ func everyKind() []operation {
 			key: strings.Repeat("k", MaxKey), value: "v", ttl: TTL{math.MaxInt64, false, false}},
 		{kind: SetIfAbsent, timeout: 1, target: m, key: "k", value: "v", ttl: TTL{60e9, false, false}},
 		{kind: SetIfVersion, timeout: 2, target: m, key: "k", oldVersion: math.MaxUint64, value: "w", ttl: hour},
-		{kind: SetIfUnchanged, timeout: 2, target: m, key: "k", oldVersion: 5, since: math.MaxUint64, value: "w",
-			ttl: hour},
 		{kind: SetMany, timeout: 3, target: m, ttl: hour, pairs: [][2]string{{"a", "1"}, {"", ""}, {"b", "2"}}},
 		{kind: SetMany, target: m},
 		{kind: SetManyIfUnchanged, target: m, since: math.MaxUint64, ttl: hour, pairs: [][2]string{{"a", "1"}}},
@@ -167,9 +163,6 @@ func randomOperation(r *rand.Rand) operation {
 		o.key, o.value, o.ttl = randomText(r, 100), randomText(r, 1000), ttl
 	case SetIfVersion:
 		o.key, o.value, o.ttl, o.oldVersion = randomText(r, 100), randomText(r, 1000), ttl, randomNumber(r)
-	case SetIfUnchanged:
-		o.key, o.value, o.ttl, o.oldVersion, o.since = randomText(r, 100), randomText(r, 1000), ttl, randomNumber(r),
-			randomNumber(r)
 	case DeleteIfVersion:
 		o.key, o.oldVersion = randomText(r, 100), randomNumber(r)
 	case SetTTL:
