@@ -93,8 +93,7 @@ func (s *shape) refuse(off int, value string) error {
 }
 
 func (w *typedWalk) visitContainer(s *shape, start, items int) error {
-	code := w.b[start]
-	isMap := msgpcode.IsFixedMap(code) || code == msgpcode.Map16 || code == msgpcode.Map32
+	isMap := isMap(w.b[start])
 	if err := w.takeContainer(s, items, isMap); err != nil {
 		return err
 	}

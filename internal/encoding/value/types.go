@@ -38,6 +38,8 @@ type field struct {
 	index     []int
 	typ       reflect.Type
 	path      string
+	name      string // under which it is stored
+	alias     string // another name under which it is decoded, or ""
 	omitEmpty bool
 }
 
@@ -191,13 +193,14 @@ func (w *typeWalk) storedFields(t reflect.Type, outer field, names map[string]re
 			continue
 		}
 		f := field{index: slices.Concat(outer.index, sf.Index), typ: sf.Type, path: outer.path + "." + sf.Name,
+			name: cmp.Or(tag.Name, sf.Name), alias: tag.Options["alias"],
 			omitEmpty: omitAll || tag.HasOption("omitempty")}
 		inlined := sf.Anonymous && !tag.HasOption("noinline") && sf.Type.Kind() == reflect.Struct &&
 			!encodesItself(sf.Type)
 		if !inlined {
 			w.checkField(f, sf, tag)
 		}
-		for _, name := range []string{cmp.Or(tag.Name, sf.Name), tag.Options["alias"]} {
+		for _, name := range []string{f.name, f.alias} {
 			if names[name] != nil {
 				w.refuse(f.path, "another field is stored under the name %q; give one of them another name in its tag",
 					name)
