@@ -387,9 +387,7 @@ func TestMapTypeMismatch(t *testing.T) {
 	if _, err := imdgo.OpenMap[int, string](c, "m"); !errors.Is(err, imdgo.ErrMapMismatch) {
 		t.Errorf("another type of keys: %v", err)
 	}
-	if _, err := imdgo.OpenMap[string, int](c, "m"); !errors.Is(err, imdgo.ErrMapMismatch) {
-		t.Errorf("another encoding: %v", err)
-	}
+	expectUnreadable[int](t, c, "m")
 	if v, found := open[string, []byte](t, c, "m").Get("k"); !found || string(v) != "v" {
 		t.Errorf("as bytes: %q, %v", v, found)
 	}
@@ -502,8 +500,8 @@ func TestReadNeverCutsAValue(t *testing.T) {
 func TestReadersWithOtherTypesDoNotChangeARead(t *testing.T) {
 	type point struct{ X, Y int }
 	c := alone(t)
-	for range 2 { // the second value replaces one that has been read
-		ok(t, open[string, point](t, c, "points").Set(ctx, "k", point{1, 2}))
+	for range 2 { // the second value replaces one that has been read; neither has a schema version
+		ok(t, open[string, any](t, c, "points").Set(ctx, "k", point{1, 2}))
 		for range 2 {
 			if got, _, err := readAs[point](t, c, "points"); got != (point{1, 2}) {
 				t.Errorf("a reader of structs got %v, %v", got, err)

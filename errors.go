@@ -28,8 +28,8 @@ var (
 	ErrTooLarge = errs.ErrTooLarge
 	// ErrFull is returned when a write needs memory, and [NoEviction] forbids freeing any.
 	ErrFull = errs.ErrFull
-	// ErrMapMismatch is returned when a map exists with another kind, key type or value encoding, or
-	// when the map's value type cannot hold a stored value.
+	// ErrMapMismatch is returned when a map exists with another kind or key type, or when a stored
+	// value has another [SchemaVersion] or does not fit into the map's value type.
 	ErrMapMismatch = errs.ErrMapMismatch
 	// ErrRemoved is returned when the cluster removed this node during a write, because another
 	// process uses the same address; give each its own. The error also matches ErrUnknownOutcome.

@@ -12,8 +12,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 )
 
-// A MapOption configures a map when it is opened. The options are [TTL], [MaxIdle], [RefreshAfter],
-// [MaxEntries], [MaxBytes], [EvictionPolicy], [Consistency] and [MaxStaleness].
+// A MapOption configures a map when it is opened. The options are [TTL], [TTLFunc], [MaxIdle],
+// [RefreshAfter], [MaxEntries], [MaxBytes], [EvictionPolicy], [SchemaVersion], [Consistency] and
+// [MaxStaleness].
 //
 // TTL, MaxEntries, MaxBytes and EvictionPolicy are replicated: the cluster has one value of each
 // per map, and MaxIdle takes the place of TTL. Opening a map declares them for the life of the
@@ -23,7 +24,7 @@ import (
 // after a member is gone. While members disagree, [Cluster.Problems] reports map_options_mismatch.
 // [Cluster.Configure] overrides the declared values.
 //
-// RefreshAfter, Consistency and MaxStaleness apply only to calls through the returned map.
+// The other options apply only to calls through the returned map.
 type MapOption interface{ applyMap(*kv.MapOptions) error }
 
 // A WriteOption configures a single write. The only one is [TTL].
@@ -51,6 +52,73 @@ func (t TTL) applyMap(s *kv.MapOptions) error {
 	s.Declare = append(s.Declare, command.Option{Field: command.FieldTTL, Value: uint64(t)})
 	s.HasTTL, s.MapTTL = true, time.Duration(t)
 	return kv.CheckTTL(time.Duration(t))
+}
+
+// TTLFunc returns a [MapOption] that computes the TTL of each entry that is written through this map
+// without a TTL of its own, including loaded and refreshed values. If f returns zero or less, the value
+// is not cached: callers of GetOrLoad still get it, and a previous entry is removed. Use it for tokens
+// with an expiry, for Cache-Control, to remember a missing row briefly, or to add jitter.
+//
+// f runs on the writing node, and must be safe for concurrent use. If it panics, so does the caller, as
+// with a load function. If the map also has a [TTL], that is the upper bound, and applies to writes that
+// do not run f, such as an operator's. [WithDefaultTTL] is not a bound.
+//
+// Update applies f to its new value. Increment calls f(key, delta), and uses the result only for a new
+// entry. For a result of zero or less, unlike TTL(0), Set and SetMany remove the key and return nil;
+// SetIfAbsent, SetIfVersion, Update and Increment return [ErrInvalid] and change nothing.
+//
+// Opening the map returns ErrInvalid if f is nil, if K and V are not the map's types, or if the map has
+// [MaxIdle].
+func TTLFunc[K Key, V any](f func(K, V) time.Duration) MapOption {
+	if f == nil {
+		return ttlFunc{}
+	}
+	return ttlFunc{f}
+}
+
+type ttlFunc struct{ f any }
+
+func (o ttlFunc) applyMap(s *kv.MapOptions) error {
+	if s.TTLFunc = o.f; o.f == nil {
+		return errs.Invalidf("TTLFunc: function is nil")
+	}
+	return nil
+}
+
+// SchemaVersion is a [MapOption] that names the version of a map's value type. A program reads only
+// values that were written with the same version. By default, the version is derived from the type's
+// fields, so any change to them turns old entries into misses. Set it for data that cannot be reloaded,
+// and keep it while fields are only added or removed: unknown fields are then skipped, and missing ones
+// are zero. Change it when a field is renamed or changes its meaning.
+//
+// # The derived version
+//
+// The derived version is a fingerprint of the MessagePack names and kinds of the stored fields,
+// recursively. Their order counts only with as_array. Type names, json tags and pointers do not count.
+// All integer types are one kind, as are both floats, slices and arrays, and strings and bytes. A type
+// with its own marshaler contributes only its name and those of its type arguments, without package
+// paths, so set a version when its encoding changes.
+//
+// Maps of any and the management API ignore versions and write none. Every map tries to decode a value
+// without a version.
+//
+// # Entries with another version
+//
+// For Get, GetMany, TTL, All, Snapshot and Watch, such an entry does not exist, and GetOrLoad loads.
+// GetEntry, Update and Increment return [ErrMapMismatch]. The error names the stored version, even a
+// derived one; open the map with that number to read those entries. All other writes act on the key,
+// whatever it holds. The node counts mismatches, and reports the event and the problem schema_mismatch.
+//
+// While a member has the map open with the entry's version, GetOrLoad does not replace the entry. It keeps
+// the loaded value on this node until the entry changes, for at most the value's TTL and [RefreshAfter].
+// Both releases therefore get hits, and an invalidation from either reaches both. When one release is
+// gone, the other replaces its entries as it loads them. Two maps with different versions in one process
+// behave like two releases.
+type SchemaVersion uint32
+
+func (v SchemaVersion) applyMap(s *kv.MapOptions) error {
+	s.SchemaVersion = (*uint32)(&v)
+	return nil
 }
 
 // MaxEntries is a [MapOption] that limits the number of entries in a map. It must be at least 1;
@@ -149,7 +217,7 @@ func (p *EvictionPolicy) UnmarshalText(text []byte) error {
 // entry. In a large burst, reads of a [PartitionedMap] on a node without a replica may wait for
 // earlier renewals.
 //
-// MaxIdle excludes [TTL]: Expire, Persist and writes with a TTL return [ErrInvalid], and
+// MaxIdle excludes [TTL] and [TTLFunc]: Expire, Persist and writes with a TTL return [ErrInvalid], and
 // [WithDefaultTTL] does not apply. Open the map with the same MaxIdle on all nodes.
 type MaxIdle time.Duration
 
@@ -167,23 +235,22 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 // random point in the last tenth of the duration, so that entries that were loaded together drift
 // apart.
 //
-// The duration must be positive, and the map must be opened with a longer [TTL]. A value's age is
-// that TTL, or the TTL passed to GetOrLoad, minus its remaining time to live, so an entry that was
-// written with a shorter TTL is refreshed sooner. A refreshed value receives that same TTL, even if
-// [Cluster.Configure] has changed the map's.
+// An entry with a short TTL is due earlier, after nine tenths of that TTL. Its age counts from the last
+// write or Expire, except that a write which keeps the expiry time also keeps the age. A refreshed value
+// receives the TTL of any other loaded value. The duration must be positive, and the map must be opened
+// with a longer [TTL], or with [TTLFunc] in place of a TTL.
 //
-// A refresh never overwrites a newer value, and never resurrects a deleted entry.
+// A refresh removes the entry if the load function returns an error that matches [ErrNotFound], omits
+// the key in GetOrLoadMany, or returns a value that is too large or that TTLFunc does not cache. It never
+// overwrites or removes a newer value, and never resurrects a deleted entry.
 //
 // # Failures
 //
-// If a refresh fails or panics, the entry stays until it expires, and the node logs the event
+// After any other error, or a panic, the entry stays until it expires, and the node logs the event
 // refresh_failed. Later requests try again with exponential backoff, for the cluster as a whole: the
 // delay doubles from one second up to the duration, and jitter shortens it by up to half. A node that
 // has had no leader for a second starts no refreshes. The load function's context is canceled when the
 // entry expires, but not before the duration of [WithTimeout].
-//
-// If the function passed to GetOrLoadMany omits a key, its entry also stays, without a warning.
-// Call Invalidate to remove it immediately.
 type RefreshAfter time.Duration
 
 func (d RefreshAfter) applyMap(s *kv.MapOptions) error {

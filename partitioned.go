@@ -48,15 +48,15 @@ func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) 
 }
 
 // Get returns the value under key, from this node's replica if it holds one, and otherwise from
-// another node. It returns [ErrNotFound] if there is no entry, and [ErrMapMismatch] if V cannot
-// hold the value. Callers on this node may share the value, and must not modify it, unless it is a
-// []byte.
+// another node. It returns [ErrNotFound] if there is no entry with the map's [SchemaVersion], and
+// [ErrMapMismatch] if V cannot hold the value. Callers on this node may share the value, and must not
+// modify it, unless it is a []byte.
 //
 // Get follows the map's consistency, as [PartitionedMap.GetEntry] does without options. By default,
 // it may miss another node's write for a few milliseconds. With [Linearizable] or [MaxStaleness] on the
 // map, every call takes a round trip to a quorum of the partition.
 func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
-	v, _, err := m.typed.Read(ctx, key, kv.ReadOptions{})
+	v, err := m.typed.Find(ctx, key)
 	return v, m.kv.Wrap("getting", err)
 }
 
@@ -79,7 +79,8 @@ func (m *PartitionedMap[K, V]) GetEntry(ctx context.Context, key K, opts ...Read
 }
 
 // TTL returns the remaining time to live of the entry under key, or 0 if the entry does not expire.
-// It returns [ErrNotFound] if there is no entry. Like Get, it follows the map's consistency.
+// Like Get, it follows the map's consistency, and returns [ErrNotFound] if there is no entry with the
+// map's [SchemaVersion].
 func (m *PartitionedMap[K, V]) TTL(ctx context.Context, key K) (left time.Duration, err error) {
 	return m.kv.TTL(ctx, m.typed.Key(key))
 }
@@ -103,27 +104,31 @@ func (m *PartitionedMap[K, V]) Len(ctx context.Context) (n int, err error) {
 // majority of the partition's replicas has stored the value, which means both if there are two. The
 // caller must not modify the value until Set returns.
 func (m *PartitionedMap[K, V]) Set(ctx context.Context, key K, value V, opts ...WriteOption) error {
-	return m.kv.Set(ctx, m.typed.Key(key), m.typed.Value(value), writeOptions(opts))
+	o := writeOptions(opts)
+	return m.kv.Set(ctx, m.typed.Key(key), m.typed.Value(key, value, &o), o)
 }
 
 // SetIfAbsent stores a value under key if there is no entry. See [Map.SetIfAbsent].
 func (m *PartitionedMap[K, V]) SetIfAbsent(ctx context.Context, key K, value V,
 	opts ...WriteOption) (now Version, stored bool, err error) {
-	v, stored, err := m.kv.SetIfAbsent(ctx, m.typed.Key(key), m.typed.Value(value), writeOptions(opts))
+	o := writeOptions(opts)
+	v, stored, err := m.kv.SetIfAbsent(ctx, m.typed.Key(key), m.typed.Value(key, value, &o), o)
 	return Version(v), stored, err
 }
 
 // SetIfVersion stores a value under key if the entry's version is old. See [Map.SetIfVersion].
 func (m *PartitionedMap[K, V]) SetIfVersion(ctx context.Context, key K, old Version, value V,
 	opts ...WriteOption) (now Version, stored bool, err error) {
-	v, stored, err := m.kv.SetIfVersion(ctx, m.typed.Key(key), uint64(old), m.typed.Value(value), writeOptions(opts))
+	o := writeOptions(opts)
+	v, stored, err := m.kv.SetIfVersion(ctx, m.typed.Key(key), uint64(old), m.typed.Value(key, value, &o), o)
 	return Version(v), stored, err
 }
 
 // SetMany stores all values, atomically within each partition; see [PartitionKeyer]. If some
 // partitions fail, the error is a [*PartialError]. The limits are those of [Map.SetMany].
 func (m *PartitionedMap[K, V]) SetMany(ctx context.Context, values map[K]V, opts ...WriteOption) error {
-	return partial[K](m.kv.SetMany(ctx, len(values), m.typed.Entries(values), writeOptions(opts)))
+	o := writeOptions(opts)
+	return partial[K](m.kv.SetMany(ctx, len(values), m.typed.Entries(values, o), o))
 }
 
 // Delete removes the entries under at most 25,000 keys, atomically within each partition. If some

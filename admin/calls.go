@@ -104,7 +104,7 @@ func ifEscaped(text string) string {
 // describe returns an entry with its value in a form, and about its size as JSON.
 func (c *call) describe(e manage.Entry, form string) (out openapi.Entry, size int) {
 	out = openapi.Entry{Key: e.Key, KeyEscaped: ifEscaped(e.Key), Version: e.Version, Size: len(e.Stored),
-		Raw: c.m.IsRaw()}
+		Raw: e.Raw}
 	if !utf8.ValidString(e.Key) {
 		out.KeyBase64 = base64.RawURLEncoding.EncodeToString([]byte(e.Key))
 	}

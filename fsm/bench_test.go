@@ -40,7 +40,7 @@ func filled(b *testing.B, n int, ttl, over int64) *Machine {
 		if ttl > 0 {
 			deadline = ttl + over/int64(n)*int64(i)
 		}
-		s.put(nil, []byte(benchKey(i)), benchValue, m.version, deadline)
+		s.put(nil, []byte(benchKey(i)), benchValue, header{version: m.version, deadline: deadline})
 	}
 	return m
 }
@@ -172,7 +172,7 @@ func BenchmarkKeepDecoded(b *testing.B) {
 				for pb.Next() {
 					e, v := table.Lookup(sessions.Type, benchKey(random.IntN(c.read)))
 					if e.Decoded(v) == nil {
-						table.KeepDecoded(e, v, v, int64(v.size)*3/2)
+						table.KeepDecoded(e, v, v, int64(v.size())*3/2)
 					}
 				}
 			})
@@ -188,10 +188,10 @@ func BenchmarkKeepDecoded(b *testing.B) {
 			key := []byte(benchKey(random.IntN(1 << 16)))
 			e, v := table.Lookup(sessions.Type, string(key))
 			if e.Decoded(v) == nil {
-				table.KeepDecoded(e, v, v, int64(v.size)*3/2)
+				table.KeepDecoded(e, v, v, int64(v.size())*3/2)
 			}
 			m.version++
-			c.put(e, key, benchValue, m.version, 0)
+			c.put(e, key, benchValue, header{version: m.version})
 		}
 	})
 }

@@ -25,12 +25,14 @@ const (
 type Change struct {
 	Entry *Entry
 	Value *Value // the new value, or the last value of a removed entry
-	Kind  ChangeKind
-	cost  uint32 // in bytes; kept here because reading it from the value would be a cache miss
+	// Displaced is the value that a write has replaced, if it had another format.
+	Displaced *Value
+	Kind      ChangeKind
+	cost      uint32 // in bytes; kept here because reading it from the value would be a cache miss
 }
 
 // changeSize is the size of a Change in bytes.
-const changeSize = 24
+const changeSize = 32
 
 // Changes is an immutable window of a map's most recent changes.
 //
@@ -164,12 +166,15 @@ func (m *Machine) DropChanges() bool {
 }
 
 // record records a change, if somebody watches the map.
-func (s *mapState) record(kind ChangeKind, e *Entry, v *Value) {
+func (s *mapState) record(kind ChangeKind, e *Entry, v, displaced *Value) {
 	for _, l := range s.table.logs {
 		if l.kind != s.kind {
 			continue
 		}
-		c := Change{Entry: e, Value: v, Kind: kind, cost: uint32(changeSize + allocated(valueHeader+int(v.size)))}
+		c := Change{Entry: e, Value: v, Kind: kind, cost: uint32(changeSize + allocated(valueHeader+int(v.size())))}
+		if c.Displaced = displaced; displaced != nil {
+			c.cost += uint32(allocated(valueHeader + int(displaced.size())))
+		}
 		if kind != Stored {
 			c.cost += uint32(entryBytes(len(e.Key())))
 		}

@@ -66,7 +66,7 @@ func TestDecodedCacheStaysWithinLimit(t *testing.T) {
 				}
 				e, v := table.Lookup(sessions.Type, fmt.Sprint(random.IntN(keys)))
 				if v != nil && e.Decoded(v) == nil {
-					table.KeepDecoded(e, v, v.Version(), int64(v.size)*3/2)
+					table.KeepDecoded(e, v, v.Version(), int64(v.size())*3/2)
 				}
 			}
 		})

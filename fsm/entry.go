@@ -172,8 +172,8 @@ func (e *Entry) among(own []*Entry) bool {
 	return found && own[at] == e
 }
 
-// expiry is the order in which entries expire. All entries of one SetMany have the same expiry, and
-// only those can have. So the order depends on the state alone.
+// expiry is the order in which entries expire. Only entries of one SetMany can have the same expiry,
+// so the order depends on the state alone.
 type expiry struct {
 	deadline int64
 	version  uint64

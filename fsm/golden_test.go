@@ -55,9 +55,9 @@ func TestGoldenLog(t *testing.T) {
 			t.Errorf("history %d: the checksum of the log is %x, and was %x in the first release", history, got, want)
 		}
 	}
-	const want = "[code 1 code 10 code 2 code 3 code 4 code 5 code 6 code 7 code 8 code 9 declared expire " +
-		"first version kind 0 kind 1 kind 10 kind 11 kind 12 kind 13 kind 14 kind 15 kind 16 kind 17 kind 18 " +
-		"kind 19 kind 2 kind 20 kind 3 kind 4 kind 5 kind 6 kind 7 kind 8 kind 9 limit option 1 option 2 option 3 " +
+	const want = "[code 1 code 10 code 11 code 2 code 3 code 4 code 5 code 6 code 7 code 8 code 9 declared " +
+		"expire first version kind 0 kind 1 kind 10 kind 11 kind 12 kind 13 kind 14 kind 15 kind 16 kind 17 kind 18 " +
+		"kind 19 kind 2 kind 3 kind 4 kind 5 kind 6 kind 7 kind 8 kind 9 limit option 1 option 2 option 3 " +
 		"option 4 policy 0 policy 1 policy 2 policy 3 sum ttl explicit ttl kept victims]"
 	if got := fmt.Sprint(slices.Sorted(maps.Keys(seen))); got != want {
 		t.Errorf("the golden log covers\n%s, want\n%s", got, want)
@@ -182,6 +182,11 @@ func rareOperations() [][]op {
 			sums = append(sums, command.AppendIncrement(nil, patience, sessions, fmt.Sprint("sum", integer),
 				command.TTL{Nanoseconds: hour, Keep: true}, integer, delta))
 		}
+	}
+	for version := range uint32(2) {
+		counters := sessions
+		counters.Format = command.NewFormat(2).WithSchema(version)
+		sums = append(sums, command.AppendIncrement(nil, patience, counters, "versioned", noTTL, 8, 1))
 	}
 	a, b := process("a", 1), process("b", 2)
 	return [][]op{essential, sums, {command.AppendChecksum(nil, patience)},

@@ -51,6 +51,7 @@ func (m *Machine) hashTables() (sum uint64) {
 		}
 		d := newDigest()
 		d.text(name)
+		d.numbers(uint64(s.encoding))
 		d.numbers(uint64(s.kind), uint64(s.ttl.nanoseconds), bit(s.declared), bit(s.ttl.declared),
 			uint64(s.limits.entries), uint64(s.limits.bytes), uint64(s.limits.policy), s.hash())
 		sum += d.Sum64()
@@ -63,7 +64,7 @@ func (s *mapState) hash() (sum uint64) {
 	s.sequence.each(func(e *Entry) {
 		v := e.value.Load()
 		d.Reset()
-		d.numbers(v.version, uint64(v.deadline))
+		d.numbers(v.version, uint64(v.deadline), uint64(v.Format()), uint64(v.Birth()))
 		d.text(e.Key())
 		_, _ = d.Write(v.Bytes()) // a Digest never fails
 		sum += d.Sum64()

@@ -12,6 +12,12 @@ import (
 func (m *Machine) increment(s *mapState, op *command.Op) command.Result {
 	var old []byte
 	if _, v := m.find(s, op.Key); v != nil {
+		switch f := v.Format(); {
+		case f.Conflicts(op.Format):
+			return command.Result{Code: command.OtherSchema, Version: uint64(f.Schema())}
+		case value.Encoding(f.Encoding()) == value.Raw:
+			return command.Result{Code: command.NoInteger}
+		}
 		old = v.Bytes()
 	}
 	encoded, sum, err := value.Integer(op.Integer).Add(m.buffer[:0], old, op.Delta)

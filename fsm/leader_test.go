@@ -143,7 +143,7 @@ func (l *leader) randomWrite(target command.Target) (op, map[string]int) {
 	}
 	o := op(command.AppendSetMany(nil, patience, target, noTTL, len(pairs)))
 	for key, size := range pairs {
-		o = command.AppendPair(o, key, []byte(zeros[:size]))
+		o = command.AppendPair(o, key, []byte(zeros[:size]), 0)
 	}
 	return o, pairs
 }

@@ -30,6 +30,9 @@ type MapInfo struct {
 	Type    command.MapType
 	Entries int
 	Bytes   int64 // total [Cost] of the entries
+	// Encoding is the value.Encoding of the latest write or Declare, for tools that do not know the map's
+	// Go type. Each value has its own.
+	Encoding uint8
 	// TTL is the default TTL of new entries in nanoseconds, where 0 means no expiry. HasTTL reports
 	// whether the map declares a default.
 	TTL    int64
@@ -69,6 +72,7 @@ func (t *Table) info() MapInfo {
 	return MapInfo{
 		Name:       t.name,
 		Type:       s.kind,
+		Encoding:   s.encoding,
 		Entries:    int(s.entries.Load()),
 		Bytes:      s.cost,
 		TTL:        s.ttl.nanoseconds,

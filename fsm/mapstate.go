@@ -23,6 +23,7 @@ type mapState struct {
 	duties
 	decodedValues
 	mapOptions
+	encoding   uint8 // see MapInfo
 	bytes      int64 // keys and values
 	cost       int64 // sum over all entries
 	sequence   sequence
@@ -203,18 +204,23 @@ func (s *mapState) growthOf(e *Entry, key, data []byte) growth {
 
 // put writes an entry. If e is nil, put creates the entry. It copies key and data. The caller has
 // reserved the memory.
-func (s *mapState) put(e *Entry, key, data []byte, version uint64, deadline int64) {
-	v := newValue(version, deadline, data)
+func (s *mapState) put(e *Entry, key, data []byte, h header) {
+	v := newValue(h, data)
 	if e == nil {
-		s.record(Stored, s.insert(alias(key), v), v)
+		s.record(Stored, s.insert(alias(key), v), v, nil)
 		return
 	}
-	if old := e.value.Load(); len(s.table.logs) > 0 && e.timed && !old.presentAt(s.memory.appliedTime) {
-		s.record(Expired, e, old)
+	var displaced *Value
+	switch old := e.value.Load(); {
+	case len(s.table.logs) == 0: // reading old would be a cache miss
+	case !old.presentAt(s.memory.appliedTime):
+		s.record(Expired, e, old, nil)
+	case old.Format() != h.format:
+		displaced = old
 	}
 	s.replace(e, v)
-	s.deadlines.schedule(e, deadline, s.memory.appliedTime)
-	s.record(Stored, e, v)
+	s.deadlines.schedule(e, h.deadline, s.memory.appliedTime)
+	s.record(Stored, e, v, displaced)
 }
 
 // insert adds an entry. The map must not contain the key.
@@ -238,14 +244,14 @@ func (s *mapState) restore(key string, v *Value) bool {
 func (s *mapState) create(key string, v *Value) *Entry {
 	e := newEntry(key)
 	e.value.Store(v)
-	e.size = v.size
+	e.size = v.size()
 	if !s.index.add(s.index.hash(key), e, s.entries.Load()+1) {
 		return nil
 	}
 	s.sequence.add(e)
 	s.deadlines.schedule(e, v.deadline, s.memory.appliedTime)
 	s.count(1)
-	s.bytes += int64(len(key)) + int64(v.size)
+	s.bytes += int64(len(key)) + int64(v.size())
 	s.addCost(s.costOf(e))
 	return e
 }
@@ -253,15 +259,15 @@ func (s *mapState) create(key string, v *Value) *Entry {
 // replace replaces the value of e. The eviction policy counts a write as a read.
 func (s *mapState) replace(e *Entry, v *Value) {
 	s.retentions.retain(e)
-	if by := Cost(len(e.Key()), int(v.size)) - e.Cost(); by != 0 {
+	if by := Cost(len(e.Key()), int(v.size())) - e.Cost(); by != 0 {
 		s.addCost(by)
 		if s.policy != nil {
 			s.policy.Resize(e, by)
 		}
 	}
-	s.bytes += int64(v.size) - int64(e.size)
+	s.bytes += int64(v.size()) - int64(e.size)
 	e.value.Store(v)
-	e.size = v.size
+	e.size = v.size()
 	e.hook.MarkRead()
 	s.decodedCache.invalidate(&s.decodedQueue, e)
 }
@@ -270,9 +276,9 @@ func (s *mapState) replace(e *Entry, v *Value) {
 // change together. If the expiry were a separate field, an expired value could reappear: a write
 // replaces an expired entry and stores the expiry first, and a reader then finds the old value with
 // the new expiry.
-func (s *mapState) setExpiry(e *Entry, expiry int64) {
+func (s *mapState) setExpiry(e *Entry, expiry int64, birth Birth) {
 	old := e.value.Load()
-	v := newValue(old.version, expiry, old.Bytes())
+	v := newValue(header{old.version, expiry, old.Format(), birth}, old.Bytes())
 	s.retentions.retain(e)
 	e.value.Store(v)
 	s.decodedCache.transfer(&s.decodedQueue, e, old, v)
@@ -307,7 +313,7 @@ func (s *mapState) evict(key []byte, version uint64, own []*Entry) bool {
 }
 
 func (s *mapState) discard(e *Entry, why ChangeKind) {
-	s.record(why, e, e.value.Load())
+	s.record(why, e, e.value.Load(), nil)
 	s.retentions.retainRemoved(e)
 	s.table.machine.noteRemoval(s.name, e.Hash(), e.value.Load().version)
 	e.value.Store(nil) // must happen before the index forgets the entry, see readCache

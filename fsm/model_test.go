@@ -34,12 +34,15 @@ type modelMap struct {
 	limits     limits
 	entries    map[string]modelEntry
 	cleared    bool
+	encoding   uint8
 }
 
 type modelEntry struct {
 	version  uint64
 	deadline int64
 	value    string
+	format   command.Format
+	birth    Birth
 }
 
 type modelOrigin struct {
@@ -69,6 +72,7 @@ type request struct {
 	since    uint64
 	expiry   int64
 	pairs    [][2]string
+	pairTTLs map[string]command.PairTTL // by key
 	keys     []string
 	options  []command.Option
 }
@@ -226,22 +230,21 @@ func (m *model) perform(r request) command.Result {
 	if there {
 		version = e.version
 	}
-	ttl := r.ttl.Nanoseconds
-	if !r.ttl.Explicit && mm.declared {
-		ttl = mm.ttl
-	}
-	var deadline int64
-	if ttl > 0 {
-		deadline = math.MaxInt64
-		if ttl < math.MaxInt64-m.clock {
-			deadline = m.clock + ttl
-		}
+	deadline, birth := m.deadline(mm, r.ttl), birthAt(m.clock)
+	if encoding := r.target.Format.Encoding(); encoding != 0 {
+		mm.encoding = encoding
 	}
 	if there && r.ttl.Keep && r.kind != command.SetMany && r.kind != command.SetTTL {
-		deadline = e.deadline
+		deadline, birth = e.deadline, e.birth
 	}
 	switch r.kind {
 	case command.Increment:
+		if there && e.format.Conflicts(r.target.Format) {
+			return command.Result{Code: command.OtherSchema, Version: uint64(e.format.Schema())}
+		}
+		if there && value.Encoding(e.format.Encoding()) == value.Raw {
+			return command.Result{Code: command.NoInteger}
+		}
 		return m.increment(r, e.value, there)
 	case command.SetIfAbsent, command.SetIfVersion:
 		if version != r.old {
@@ -253,15 +256,21 @@ func (m *model) perform(r request) command.Result {
 			return command.Result{Code: code}
 		}
 		m.version++
-		mm.entries[r.key] = modelEntry{m.version, deadline, r.value}
+		mm.entries[r.key] = modelEntry{m.version, deadline, r.value, r.target.Format, birth}
 		return command.Result{Code: command.Applied, Version: m.version}
 	case command.SetMany:
-		if code := m.reserve(mm, r.pairs...); code != command.Applied {
+		removes := func(p [2]string) bool { return r.pairTTLs[p[0]] == command.Remove }
+		if code := m.reserve(mm, slices.DeleteFunc(slices.Clone(r.pairs), removes)...); code != command.Applied {
 			return command.Result{Code: code}
 		}
 		m.version++
 		for _, p := range r.pairs {
-			mm.entries[p[0]] = modelEntry{m.version, deadline, p[1]}
+			deadline = m.deadline(mm, r.pairTTLs[p[0]].Or(r.ttl))
+			mm.entries[p[0]] = modelEntry{m.version, deadline, p[1], r.target.Format, birth}
+			if removes(p) {
+				delete(mm.entries, p[0])
+				m.removed(r.target.Name, p[0], m.version)
+			}
 		}
 		return command.Result{Code: command.Applied, Version: m.version}
 	case command.Delete:
@@ -283,7 +292,10 @@ func (m *model) perform(r request) command.Result {
 		if !there {
 			return command.Result{Code: command.ConditionFailed}
 		}
-		mm.entries[r.key] = modelEntry{e.version, deadline, e.value}
+		if deadline == 0 {
+			birth = e.birth
+		}
+		mm.entries[r.key] = modelEntry{e.version, deadline, e.value, e.format, birth}
 		return command.Result{Code: command.Applied, Version: e.version}
 	case command.Clear:
 		m.version++
@@ -292,6 +304,7 @@ func (m *model) perform(r request) command.Result {
 		m.maps[r.target.Name] = &modelMap{
 			kind:       mm.kind,
 			hasOptions: mm.hasOptions,
+			encoding:   mm.encoding,
 			declared:   mm.declared,
 			ttl:        mm.ttl,
 			limits:     mm.limits,
@@ -308,6 +321,17 @@ func (m *model) perform(r request) command.Result {
 	panic(fmt.Sprintf("kind %d", r.kind))
 }
 
+func (m *model) deadline(mm *modelMap, t command.TTL) int64 {
+	ttl := t.Nanoseconds
+	if mm.declared && (!t.Explicit || t.Capped && mm.ttl != 0 && mm.ttl < ttl) {
+		ttl = mm.ttl
+	}
+	if ttl == 0 {
+		return 0
+	}
+	return m.clock + min(ttl, math.MaxInt64-m.clock)
+}
+
 func (m *model) renew(mm *modelMap, r request) command.Result {
 	if mm == nil {
 		return command.Result{Code: command.Applied}
@@ -318,7 +342,7 @@ func (m *model) renew(mm *modelMap, r request) command.Result {
 	expiry := m.clock + min(r.expiry-m.clock, r.ttl.Nanoseconds)
 	for _, key := range r.keys {
 		if e := mm.entries[key]; e.deadline > m.clock {
-			mm.entries[key] = modelEntry{e.version, max(e.deadline, expiry), e.value}
+			mm.entries[key] = modelEntry{e.version, max(e.deadline, expiry), e.value, e.format, e.birth}
 		}
 	}
 	return command.Result{Code: command.Applied}
@@ -376,11 +400,11 @@ func (m *model) machine(r *rand.Rand) *Machine {
 	for _, name := range shuffled(r, m.maps) {
 		mm := m.maps[name]
 		s := n.newMap(mm.kind, declaredTTL{mm.ttl, mm.declared}, mm.limits)
-		s.declared = mm.hasOptions
+		s.declared, s.encoding = mm.hasOptions, mm.encoding
 		n.table([]byte(name)).setState(s)
 		for _, key := range shuffled(r, mm.entries) {
 			e := mm.entries[key]
-			s.put(nil, []byte(key), []byte(e.value), e.version, e.deadline)
+			s.put(nil, []byte(key), []byte(e.value), header{e.version, e.deadline, e.format, e.birth})
 		}
 	}
 	n.finishMaps()
@@ -442,7 +466,7 @@ func (mm *modelMap) check(table *Table) error {
 	}
 	walked, bytes := map[string]modelEntry{}, int64(0)
 	table.Walk(func(e *Entry, v *Value) bool {
-		walked[e.Key()] = modelEntry{v.Version(), v.Deadline(), string(v.Bytes())}
+		walked[e.Key()] = modelEntry{v.Version(), v.Deadline(), string(v.Bytes()), v.Format(), v.Birth()}
 		bytes += int64(len(e.Key()) + len(v.Bytes()))
 		return true
 	})
@@ -501,7 +525,7 @@ func (r request) bytes() op {
 			dst = command.AppendSetManyIfUnchanged(nil, r.patience, r.target, r.old, r.since, r.ttl, len(r.pairs))
 		}
 		for _, p := range r.pairs {
-			dst = command.AppendPair(dst, p[0], []byte(p[1]))
+			dst = command.AppendPair(dst, p[0], []byte(p[1]), r.pairTTLs[p[0]])
 		}
 		return dst
 	case command.Delete:

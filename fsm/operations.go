@@ -51,6 +51,7 @@ func (m *Machine) perform(op *command.Op) command.Result {
 		return mismatch
 	}
 	s.touch()
+	s.encoding = cmp.Or(op.Format.Encoding(), s.encoding)
 	switch op.Kind {
 	case command.Set, command.SetIfAbsent, command.SetIfVersion:
 		return m.set(s, op)
@@ -121,11 +122,13 @@ func (m *Machine) set(s *mapState, op *command.Op) command.Result {
 	if code := m.reserve(s, g, entryList(e)); code != command.Applied {
 		return command.Result{Code: code}
 	}
-	result, deadline := m.countWrite(), m.deadline(s, op.TTL)
+	result := m.countWrite()
+	h := header{result.Version, m.deadline(s, op.TTL), op.Format, birthAt(m.clock.Load())}
 	if op.TTL.Keep && m.liveValue(e) != nil {
-		deadline = e.value.Load().deadline
+		old := e.value.Load()
+		h.deadline, h.birth = old.deadline, old.Birth()
 	}
-	s.put(e, op.Key, op.Value, result.Version, deadline)
+	s.put(e, op.Key, op.Value, h)
 	return result
 }
 
@@ -135,22 +138,29 @@ func (m *Machine) setMany(s *mapState, op *command.Op) command.Result {
 		return command.Result{Code: code}
 	}
 	result := m.countWrite()
-	deadline := m.deadline(s, op.TTL)
-	put := func(e *Entry, key, value []byte) { s.put(e, key, value, result.Version, deadline) }
+	h := header{version: result.Version, format: op.Format, birth: birthAt(m.clock.Load())}
+	put := func(e *Entry, key, value []byte, ttl command.PairTTL) {
+		h.deadline = m.deadline(s, ttl.Or(op.TTL))
+		s.put(e, key, value, h)
+	}
 	if len(own) > 0 {
 		// Write the shrinking entries first. The reservation counts on the bytes that they free.
-		op.Pairs(func(key, value []byte) {
-			if e := s.find(key); e != nil && s.growthOf(e, key, value).bytes < 0 {
-				put(e, key, value)
+		op.Pairs(func(key, value []byte, ttl command.PairTTL) {
+			if e := s.find(key); e != nil && ttl != command.Remove && s.growthOf(e, key, value).bytes < 0 {
+				put(e, key, value, ttl)
 			}
 		})
 	}
-	op.Pairs(func(key, value []byte) {
+	op.Pairs(func(key, value []byte, ttl command.PairTTL) {
+		if ttl == command.Remove {
+			m.deleteKey(s, key, result.Version)
+			return
+		}
 		e := s.find(key)
 		if len(own) > 0 && m.liveVersion(e) == result.Version && bytes.Equal(e.value.Load().Bytes(), value) {
 			return // watchers must not get the change twice
 		}
-		put(e, key, value)
+		put(e, key, value, ttl)
 	})
 	return result
 }
@@ -173,7 +183,11 @@ func (m *Machine) setManyIfUnchanged(op *command.Op) command.Result {
 // never succeed if it had to.
 func (m *Machine) reserveMany(s *mapState, op *command.Op) ([]*Entry, command.Code) {
 	var all growth
-	op.Pairs(func(key, value []byte) { all.add(s.growthOf(nil, key, value)) })
+	op.Pairs(func(key, value []byte, ttl command.PairTTL) {
+		if ttl != command.Remove {
+			all.add(s.growthOf(nil, key, value))
+		}
+	})
 	if m.hasRoom(s, all) {
 		return nil, m.reserve(s, all, nil)
 	}
@@ -187,8 +201,8 @@ func (m *Machine) reserveMany(s *mapState, op *command.Op) ([]*Entry, command.Co
 // ownEntries returns the entries that a SetMany replaces, and subtracts them from the growth of the
 // map. A key that occurs twice counts twice.
 func (s *mapState) ownEntries(op *command.Op, g growth) (own []*Entry, _ growth) {
-	op.Pairs(func(key, _ []byte) {
-		if e := s.find(key); e != nil {
+	op.Pairs(func(key, _ []byte, ttl command.PairTTL) {
+		if e := s.find(key); e != nil && ttl != command.Remove {
 			own = append(own, e)
 			g.entries--
 		}
@@ -223,14 +237,16 @@ func entryList(e *Entry) []*Entry {
 
 func (m *Machine) deleteKeys(s *mapState, op *command.Op) command.Result {
 	result := m.countWrite()
-	op.Keys(func(key []byte) {
-		m.noteRemoval(s.name, xxhash.Sum64(key), result.Version)
-		if e := s.find(key); e != nil {
-			s.remove(e)
-		}
-	})
+	op.Keys(func(key []byte) { m.deleteKey(s, key, result.Version) })
 	result.Version = 0
 	return result
+}
+
+func (m *Machine) deleteKey(s *mapState, key []byte, version uint64) {
+	m.noteRemoval(s.name, xxhash.Sum64(key), version)
+	if e := s.find(key); e != nil {
+		s.remove(e)
+	}
 }
 
 func (m *Machine) deleteIfVersion(s *mapState, op *command.Op) command.Result {
@@ -248,7 +264,11 @@ func (m *Machine) setTTL(s *mapState, op *command.Op) command.Result {
 	if v == nil {
 		return command.Result{Code: command.ConditionFailed}
 	}
-	s.setExpiry(e, m.deadline(s, op.TTL))
+	birth := v.Birth()
+	if op.TTL.Nanoseconds != 0 {
+		birth = birthAt(m.clock.Load())
+	}
+	s.setExpiry(e, m.deadline(s, op.TTL), birth)
 	return command.Result{Code: command.Applied, Version: v.version}
 }
 
@@ -264,7 +284,7 @@ func (m *Machine) renew(op *command.Op) command.Result {
 	expiry := min(op.Expiry, m.deadline(s, op.TTL))
 	op.Keys(func(key []byte) {
 		if e, v := m.find(s, key); v != nil && v.deadline != 0 && v.deadline < expiry {
-			s.setExpiry(e, expiry)
+			s.setExpiry(e, expiry, v.Birth())
 		}
 	})
 	return command.Result{Code: command.Applied}
@@ -276,6 +296,7 @@ func (m *Machine) clear(table *Table, s *mapState) command.Result {
 	s.clear()
 	empty := m.newMap(s.kind, s.ttl, s.limits)
 	empty.declared = s.declared
+	empty.encoding = s.encoding
 	table.setState(empty)
 	result.Version = 0
 	return result
@@ -330,6 +351,8 @@ func (m *Machine) deadline(s *mapState, ttl command.TTL) int64 {
 	d := ttl.Nanoseconds
 	if !ttl.Explicit && s.ttl.declared {
 		d = s.ttl.nanoseconds
+	} else if ttl.Capped && s.ttl.declared && s.ttl.nanoseconds != 0 {
+		d = min(d, s.ttl.nanoseconds)
 	}
 	if d == 0 {
 		return 0

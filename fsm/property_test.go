@@ -118,6 +118,14 @@ func (h *history) request() request {
 	r.key, r.value, r.ttl = h.key(), h.value(), h.ttl()
 	r.ttl.Keep = h.IntN(4) == 0
 	switch r.kind {
+	case command.Set, command.SetIfAbsent, command.SetIfVersion, command.SetMany, command.SetManyIfUnchanged,
+		command.Increment:
+		r.ttl.Capped = h.IntN(4) == 0
+		if r.target.Format = command.NewFormat(uint8(h.IntN(3))); h.IntN(2) == 0 {
+			r.target.Format = r.target.Format.WithSchema(h.Uint32N(2))
+		}
+	}
+	switch r.kind {
 	case command.SetIfVersion, command.DeleteIfVersion:
 		r.old = h.old(r)
 	case command.SetTTL:
@@ -127,6 +135,7 @@ func (h *history) request() request {
 	case command.SetMany, command.SetManyIfUnchanged:
 		r.since = h.since()
 		r.old = r.since * h.Uint64N(2)
+		r.pairTTLs = map[string]command.PairTTL{h.key(): command.Remove, h.key(): command.PairTTL(h.ttl().Nanoseconds)}
 		for range h.IntN(6) {
 			r.pairs = append(r.pairs, [2]string{h.key(), h.value()})
 		}

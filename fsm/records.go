@@ -11,7 +11,7 @@ import (
 //
 //	head    index clock wall version limit log-checksum target member
 //	map     type flags ttl entries bytes policy name
-//	entry   version deadline key-length key value     of the preceding map
+//	entry   version deadline birth flags schema key-length key value    of the preceding map
 //	origin  id firstPending maxNotAfter row*          row = sequence notAfter code version
 //	removed version*                                  one for each slot of removals
 //
@@ -28,11 +28,14 @@ const (
 const (
 	headRecord    = 1 + 7*8             // plus the member
 	mapRecord     = 1 + 1 + 1 + 3*8 + 1 // plus the name
-	entryRecord   = 1 + 8 + 8 + 4       // plus key and value
+	entryRecord   = 1 + 3*8 + 1 + 4 + 4 // plus key and value
 	originRecord  = 1 + 8 + 8 + 8       // plus the rows
 	rowSize       = 8 + 8 + 1 + 8
 	removalRecord = 1 + 8*(removalSlots+1)
 )
+
+// encodingShift is the position of the encoding in the flags of a map.
+const encodingShift = 2
 
 func appendHead(b []byte, index uint64, clock, wall int64, version uint64, limit int64, logSum uint64,
 	target command.Budget) []byte {
@@ -46,7 +49,7 @@ func appendHead(b []byte, index uint64, clock, wall int64, version uint64, limit
 }
 
 func appendMap(b []byte, s *mapState, name string) []byte {
-	b = append(b, recordMap, byte(s.kind), byte(bit(s.ttl.declared)|bit(s.declared)<<1))
+	b = append(b, recordMap, byte(s.kind), byte(bit(s.ttl.declared)|bit(s.declared)<<1)|s.encoding<<encodingShift)
 	b = binary.BigEndian.AppendUint64(b, uint64(s.ttl.nanoseconds))
 	b = binary.BigEndian.AppendUint64(b, uint64(s.limits.entries))
 	b = binary.BigEndian.AppendUint64(b, uint64(s.limits.bytes))
@@ -57,6 +60,8 @@ func appendMap(b []byte, s *mapState, name string) []byte {
 func appendEntryHead(b []byte, e *Entry, v *Value) []byte {
 	b = binary.BigEndian.AppendUint64(append(b, recordEntry), v.version)
 	b = binary.BigEndian.AppendUint64(b, uint64(v.deadline))
+	b = binary.BigEndian.AppendUint64(b, uint64(v.Birth()))
+	b = binary.BigEndian.AppendUint32(append(b, v.Format().Flags()), v.schema)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(e.Key())))
 	return append(b, e.Key()...)
 }

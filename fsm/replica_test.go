@@ -15,7 +15,7 @@ const (
 )
 
 // sessions is the default map of the tests.
-var sessions = command.Target{Type: command.NewMapType(1, 1), Name: "sessions"}
+var sessions = command.Target{Type: command.NewMapType(1), Name: "sessions"}
 
 // replica is a machine under test with its delivered results. At the end of each test it checks
 // that the indexes and counters match the entries.
@@ -126,13 +126,13 @@ func setIfVersion(key string, old uint64, value string) op {
 
 func setIfUnchanged(key string, old, since uint64, value string) op {
 	dst := command.AppendSetManyIfUnchanged(nil, patience, sessions, old, since, command.TTL{}, 1)
-	return command.AppendPair(dst, key, []byte(value))
+	return command.AppendPair(dst, key, []byte(value), 0)
 }
 
 func setManyIfUnchanged(since uint64, keys ...string) op {
 	dst := command.AppendSetManyIfUnchanged(nil, patience, sessions, since, since, command.TTL{}, len(keys))
 	for _, key := range keys {
-		dst = command.AppendPair(dst, key, []byte("loaded"))
+		dst = command.AppendPair(dst, key, []byte("loaded"), 0)
 	}
 	return dst
 }
@@ -140,7 +140,7 @@ func setManyIfUnchanged(since uint64, keys ...string) op {
 func setMany(ttl command.TTL, keysAndValues ...string) op {
 	dst := command.AppendSetMany(nil, patience, sessions, ttl, len(keysAndValues)/2)
 	for i := 0; i < len(keysAndValues); i += 2 {
-		dst = command.AppendPair(dst, keysAndValues[i], []byte(keysAndValues[i+1]))
+		dst = command.AppendPair(dst, keysAndValues[i], []byte(keysAndValues[i+1]), 0)
 	}
 	return dst
 }
@@ -267,8 +267,8 @@ func (s *mapState) invariants() error {
 			err = fmt.Errorf("%q has number %d after %d", key, e.number(), last)
 		case v == nil:
 			err = fmt.Errorf("%q has no value", key)
-		case v.size != e.size:
-			err = fmt.Errorf("%q has a value of %d bytes but the size %d", key, v.size, e.size)
+		case v.size() != e.size:
+			err = fmt.Errorf("%q has a value of %d bytes but the size %d", key, v.size(), e.size)
 		case e.timed != (v.deadline != 0) || e.timed && e.slotID == 0:
 			err = fmt.Errorf("%q with deadline %d: timed: %v, in a slot: %v", key, v.deadline, e.timed, e.slotID != 0)
 		case e.timed && s.deadlines.table[e.slotID].first.deadline > v.deadline:

@@ -271,7 +271,7 @@ func (t *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 	take := func(e *Entry) (enough bool) {
 		v := t.all.valueOf(e)
 		batch = append(batch, viewEntry{e, v})
-		bytes += int(v.size)
+		bytes += int(v.size())
 		return bytes >= maxReadBytes
 	}
 	if t.reached < t.last {

@@ -193,7 +193,7 @@ func TestViewRetainedBytes(t *testing.T) {
 	e, v := m.Table(sessions.Name).Lookup(sessions.Type, "key3")
 	want := 2*changedCost(v) + removedOverhead + entryBytes(4) // only the value of key1, but all of key2
 	if e == nil || view.RetainedBytes() != want {
-		t.Errorf("the view retains %d bytes for two entries of %d bytes, want %d", view.RetainedBytes(), v.size, want)
+		t.Errorf("the view retains %d bytes for two entries of %d bytes, want %d", view.RetainedBytes(), v.size(), want)
 	}
 	rest := m.Account().Used // plus the new entry, which is small
 	m.do(m.Clock(), clearMap(), set("key1", "x", command.TTL{}))
@@ -209,7 +209,7 @@ func TestViewRetainedBytes(t *testing.T) {
 func TestBuilderRejectsInvalidRecords(t *testing.T) {
 	head := appendHead(nil, 1, 2, 3, 4, 1<<20, 0, command.Budget{Bytes: 1})
 	table := appendMap(nil, &mapState{kind: 1, mapOptions: mapOptions{limits: noLimits}}, "m")
-	entry := appendEntryHead(nil, newEntry("k"), newValue(4, 0, nil))
+	entry := appendEntryHead(nil, newEntry("k"), newValue(header{version: 4}, nil))
 	from := appendOrigin(nil, 1, &origin{
 		firstPending: 1,
 		maxNotAfter:  9,
@@ -238,9 +238,13 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 			appendMap(nil, &mapState{mapOptions: mapOptions{limits: limits{bytes: 1}}}, "m")},
 		"unknown policy": {head,
 			appendMap(nil, &mapState{mapOptions: mapOptions{limits: limits{1, 1, 99}}}, "m")},
-		"truncated origin":                 {head, from[:len(from)-1]},
-		"version above the head's version": {head, table, appendEntryHead(nil, newEntry("k"), newValue(5, 0, nil))},
-		"negative deadline":                {head, table, appendEntryHead(nil, newEntry("k"), newValue(4, -1, nil))},
+		"truncated origin": {head, from[:len(from)-1]},
+		"version above the head's version": {head, table, appendEntryHead(nil, newEntry("k"),
+			newValue(header{version: 5}, nil))},
+		"negative deadline": {head, table, appendEntryHead(nil, newEntry("k"),
+			newValue(header{version: 4, deadline: -1}, nil))},
+		"unknown encoding": {head, table, appendEntryHead(nil, newEntry("k"),
+			newValue(header{version: 4, format: command.NewFormat(3)}, nil))},
 	} {
 		b := NewBuilder()
 		var err error
@@ -259,7 +263,7 @@ func FuzzBuilder(f *testing.F) {
 	f.Add(appendMap(nil, &mapState{
 		kind:       1,
 		mapOptions: mapOptions{limits: noLimits},
-	}, "m"), appendEntryHead(nil, newEntry("k"), newValue(4, 0, nil)))
+	}, "m"), appendEntryHead(nil, newEntry("k"), newValue(header{version: 4}, nil)))
 	f.Add(appendOrigin(nil, 1, &origin{
 		firstPending: 1,
 		maxNotAfter:  9,

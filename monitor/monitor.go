@@ -63,8 +63,8 @@ type Map struct {
 	Name string // empty for the default map
 	// Keys is the key type: "string", "int", "uint" or "[16]byte".
 	Keys string
-	// Values is the value encoding: "raw" for strings and byte slices, and "msgpack" for all
-	// other types.
+	// Values is the value encoding that the application has used last: "raw" for strings and byte
+	// slices, and "msgpack" for all other types. Older entries may have the other one.
 	Values string
 	// Partitioned reports whether the map is partitioned, as opposed to replicated on every node.
 	Partitioned bool

@@ -15,6 +15,7 @@ const PHRASES = {
   drain_expired: 'is in service again, because its process was not ended',
   member_drained: 'is out of service',
   decode_failed: 'has entries that a program cannot read',
+  schema_mismatch: 'has entries of another schema version',
   entry_deleted: d => `: ${d.actor} has deleted ${short(d.key)}`,
   entry_set: d => `: ${d.actor} has set ${short(d.key)}`,
   entry_ttl_changed: d => `: ${d.actor} has changed when ${short(d.key)} expires`,

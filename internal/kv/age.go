@@ -5,26 +5,42 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-// RefreshTTL returns the TTL of a refreshed value. It does not follow an operator's change of the map's
-// TTL, because the age of an entry is inferred from it.
-func (m *Map) RefreshTTL(opts WriteOptions) command.TTL {
-	if opts.TTL.Explicit {
-		return opts.TTL
-	}
-	return command.TTL{Nanoseconds: int64(m.MapTTL), Explicit: true}
-}
-
-// IsDue reports whether an entry should be refreshed. It becomes due in the last tenth of RefreshAfter,
-// so that keys that were loaded together drift apart. All reads and nodes agree on that point.
-func (m *Map) IsDue(h *Hit, opts WriteOptions) bool {
-	lead, window := m.RefreshTTL(opts).Nanoseconds-int64(m.RefreshAfter), int64(m.RefreshAfter/10)
-	if m.RefreshAfter == 0 || opts.Err != nil || lead <= 0 || h.Deadline == 0 ||
-		!m.Store.Node.Passed(h.Deadline-lead-window) {
+// IsDue reports whether an entry should be refreshed: after nine tenths of its own TTL, or at a point in
+// the last tenth of RefreshAfter, so that keys that were loaded together drift apart. All reads and
+// nodes agree on that point.
+func (m *Map) IsDue(h *Hit) bool {
+	if m.RefreshAfter == 0 || !h.Found() || m.IsForeign(h.Format) {
 		return false
 	}
-	jitter, _ := bits.Mul64((xxhash.Sum64String(h.Key)^h.Version)*0x9e3779b97f4a7c15, uint64(window))
-	return m.Store.Node.Passed(h.Deadline - lead - int64(jitter))
+	earliest, latest := m.dueBetween(fsm.Birth(h.Birth), h.Deadline)
+	if !m.Store.Node.Passed(earliest) {
+		return false
+	}
+	jitter, _ := bits.Mul64((xxhash.Sum64String(h.Key)^h.Version)*0x9e3779b97f4a7c15, uint64(latest-earliest))
+	return m.Store.Node.Passed(latest - int64(jitter))
+}
+
+func (m *Map) mayBeDue(key string) bool {
+	defer panics.Catch(m.Store.Fail)
+	_, v := m.local.Table.Lookup(m.Target.Type, key)
+	if v == nil {
+		return false
+	}
+	earliest, _ := m.dueBetween(v.Birth(), v.Deadline())
+	return m.Store.Node.Passed(earliest)
+}
+
+// dueBetween returns the period of cluster time in which an entry becomes due.
+func (m *Map) dueBetween(b fsm.Birth, expiry int64) (earliest, latest int64) {
+	birth, after := b.Time(m.Store.Node.CoarseTime()), min(int64(m.RefreshAfter), command.MaxTime)
+	earliest, latest = birth+after-after/10, birth+after
+	if expiry != 0 {
+		latest = min(latest, expiry-max(expiry-max(birth, 0), 0)/10)
+	}
+	return min(earliest, latest), latest
 }

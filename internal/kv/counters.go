@@ -20,6 +20,9 @@ type Counters struct {
 	Writes       [17]atomic.Uint64     // by command.Kind
 	Times        atomic.Pointer[times] // with which this process has last opened the map; nil: none
 	Loads
+
+	Mismatches   counter                  // values with another schema version that reads and updates have found
+	LastMismatch atomic.Pointer[Mismatch] // updated about once a second
 }
 
 // Loads counts the loads of GetOrLoad.
@@ -124,6 +127,16 @@ const (
 	stripeBits = 5
 	stripes    = 1 << stripeBits
 )
+
+// CountRead counts a lookup of GetOrLoad that has found no usable entry. It is a hit if the node-local
+// cache has the value.
+func (c *Counters) CountRead(hit bool) {
+	if hit {
+		c.Hits.add()
+	} else {
+		c.Misses.add()
+	}
+}
 
 // counter counts events on the hot path.
 type counter [stripes]struct {

@@ -40,6 +40,10 @@ type Schema struct {
 
 	keyKind         value.KeyKind
 	hasPartitionKey bool
+	explicit        bool // SchemaVersion is not derived, so values may have other fields
+	untyped         bool // values pass through in their stored encoding
+	ttlFunc         any  // of type ttlFuncType, or nil
+	ttlFuncType     reflect.Type
 	err             error // values of this type cannot be stored
 }
 
@@ -70,6 +74,7 @@ func (k Key) Check() error {
 type Value struct {
 	Bytes []byte
 	Err   error
+	TTL   command.PairTTL // the result of the map's TTLFunc, if that applies
 }
 
 // newMap validates the arguments of OpenMap and OpenPartitionedMap. The caller sets the router.
@@ -86,7 +91,14 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	if opts.Err != nil {
 		return Map{}, opts.Err
 	}
+	schema, err := schema.apply(opts)
+	if err != nil {
+		return Map{}, err
+	}
 	usage := s.Usages.of(name)
+	if !schema.untyped {
+		s.sharedOf(name).encoding.Store(uint32(schema.Codec.Encoding()))
+	}
 	if opts.times != (times{}) {
 		usage.Times.Store(&opts.times)
 	}
@@ -94,7 +106,8 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 		Store: s,
 		Name:  name,
 		Target: command.Target{
-			Type:     command.NewMapType(uint8(schema.keyKind), uint8(schema.Codec.Encoding())),
+			Type:     command.NewMapType(uint8(schema.keyKind)),
+			Format:   schema.format(),
 			Name:     name,
 			Declared: len(opts.Declare) > 0,
 		},
@@ -114,13 +127,17 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 	if name != "" && (s.Node.Find(name) == nil || command.IsInternal(name)) {
 		return nil, fmt.Errorf("%w: there is no such map", errs.ErrNotFound)
 	}
-	m, err := newMap(s, name, SchemaOf[string, []byte](), MapOptions{})
+	schema := SchemaOf[string, []byte]()
+	schema.untyped, schema.Versioned = true, false
+	m, err := newMap(s, name, schema, MapOptions{})
 	if err != nil {
 		return nil, err
 	}
 	table := s.Node.Table(name)
 	known := table.Opened()
 	m.Target.Type, m.Usage = EntryType(known), new(Counters)
+	info, _ := table.Info()
+	m.Target.Format = command.NewFormat(uint8(s.EncodingOf(name, info.Encoding)))
 	if !IsPartitioned(known) {
 		m.local = newShard(s, table, m.Target, s.Node)
 		m.router = &singleShard{m.local}
@@ -188,20 +205,6 @@ func (m *Map) WriteTTL(opts WriteOptions) (command.TTL, error) {
 	return command.TTL{Nanoseconds: int64(m.Store.Config.DefaultTTL)}, nil
 }
 
-// WarnUnreadable logs, at most once a minute, that the map's value type cannot hold an entry.
-func (m *Map) WarnUnreadable(err error) {
-	if values := m.Schema.ValueType.String(); m.Store.Reminders.Due(m.Name + "\n" + values) {
-		m.Store.Log.Warn("a map has entries of another type, which this node does not find; if the type has changed, "+
-			"GetOrLoad and Set replace them", "event", "decode_failed",
-			"map", m.Name, "type", values, "error", err)
-	}
-}
-
-// unreadable returns the error for an entry that the map's value type cannot hold.
-func (m *Map) unreadable(err error) error {
-	return fmt.Errorf("%w: the value is no %s: %w", errs.ErrMapMismatch, m.Schema.ValueType, err)
-}
-
 // Wrap prefixes err with the operation and the map's name. It returns nil if err is nil.
 func (m *Map) Wrap(op string, err error) error { return errs.Wrap(op, m.Name, err) }
 
@@ -215,12 +218,12 @@ func mismatch(known, wanted command.MapType) error {
 		return fmt.Errorf("%w: it is a replicated map; open it with OpenMap, or use another name", errs.ErrMapMismatch)
 	}
 	describe := func(t command.MapType) string {
-		keys, values := EntryType(t).Split()
-		text := value.KeyKind(keys).String() + " keys and " + value.Encoding(values).String() + " values"
+		text := value.KeyKind(EntryType(t).KeyKind()).String() + " keys"
 		if t&keyedFlag != 0 {
 			text = "PartitionKeyers as " + text
 		}
 		return text
 	}
-	return fmt.Errorf("%w: it has %s, not %s", errs.ErrMapMismatch, describe(known), describe(wanted))
+	return fmt.Errorf("%w: it has %s, not %s; another key type needs another name", errs.ErrMapMismatch,
+		describe(known), describe(wanted))
 }

@@ -16,6 +16,9 @@ type MapOptions struct {
 	Read    node.Guarantee // the default of lookups
 	HasTTL  bool
 	times
+
+	TTLFunc       any     // a func(K, V) time.Duration, or nil
+	SchemaVersion *uint32 // nil: derived from the value type
 }
 
 // times are the options of a map about the age of its entries. 0: the map has no such option.
@@ -39,10 +42,13 @@ func (o *MapOptions) Check() error {
 	if o.Idle != 0 && o.HasTTL {
 		return errIdle
 	}
+	if o.Idle != 0 && o.TTLFunc != nil {
+		return errs.Invalidf("TTLFunc cannot be combined with MaxIdle")
+	}
 	if o.Read.Bounded && o.Read.Staleness < time.Second {
 		return errs.Invalidf("MaxStaleness(%v): the minimum for a map is 1s", o.Read.Staleness)
 	}
-	if o.RefreshAfter != 0 && o.MapTTL <= o.RefreshAfter {
+	if o.RefreshAfter != 0 && o.MapTTL <= o.RefreshAfter && (o.MapTTL != 0 || o.TTLFunc == nil) {
 		return errs.Invalidf("RefreshAfter(%v) with TTL(%v): the map needs a longer TTL", o.RefreshAfter, o.MapTTL)
 	}
 	return nil
@@ -66,5 +72,7 @@ func PolicyName(p command.Policy) string {
 	}
 	return fmt.Sprintf("EvictionPolicy(%d)", uint8(p))
 }
+
+var errUncacheable = errs.Invalidf("TTLFunc returned no positive TTL for the value")
 
 var errIdle = errs.Invalidf("a TTL in a map with MaxIdle: each use sets the deadline of its entries")

@@ -47,6 +47,10 @@ func (m *Partitioned) TTL(ctx context.Context, key Key) (left time.Duration, err
 	defer errs.Catch(m.Store.Fail, &err)
 	h, err := m.read(ctx, key, ReadOptions{})
 	left, ok := m.remaining(&h.Entry)
+	if ok && m.IsForeign(h.Format) {
+		m.noteMismatch(schemaError{h.Format.Schema(), m.Schema.SchemaVersion})
+		left, ok = 0, false
+	}
 	if err == nil && !ok {
 		err = errs.ErrNotFound
 	}
@@ -116,7 +120,9 @@ func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit
 	entries, failed := m.Store.Node.Partitions().Read(ctx, lookup(m.Target, m.guarantee), len(shards), questions)
 	for n, e := range entries {
 		err := decode(asked[n], Hit{shards[questions[n].Partition], e})
-		if errors.Is(err, errs.ErrMapMismatch) {
+		if _, foreign := err.(schemaError); foreign {
+			continue // decode has counted it
+		} else if errors.Is(err, errs.ErrMapMismatch) {
 			m.WarnUnreadable(err)
 		} else if errors.Is(err, errs.ErrTimeout) { // the renewal queue of this partition is full
 			failed = cmp.Or(failed, err)

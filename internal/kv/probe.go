@@ -101,6 +101,17 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	return err == nil
 }
 
+// FindForeign fills in a local map's entry if it has another schema version, and [Typed.Get] would have
+// found it otherwise.
+func (m *Map) FindForeign(h *Hit) {
+	if m.mayLookUp(h.Key) {
+		if e, v := m.local.Table.Lookup(m.Target.Type, h.Key); v != nil && m.IsForeign(v.Format()) &&
+			!m.Store.Node.Passed(v.Deadline()) {
+			h.Entry = group.EntryOf(e, v)
+		}
+	}
+}
+
 // probeLocally reports whether this node's replica can decide a lookup without other nodes.
 func (m *Map) probeLocally(ctx context.Context, h *Hit) bool {
 	switch s := h.Shard; {

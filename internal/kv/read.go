@@ -66,15 +66,13 @@ func staleIfBounded(g node.Guarantee, err error) error {
 	return err
 }
 
-// record counts a read as a hit or a miss, and returns its error. decodeErr is the result of
-// decoding the value. A hit is reported to the eviction policy, and renews the entry under MaxIdle.
+// record returns the error of a read. decodeErr is the result of decoding the value. A hit is
+// counted and reported to the eviction policy, and renews the entry under MaxIdle.
 func (m *Map) record(ctx context.Context, h *Hit, decodeErr error) error {
 	if !h.Found() {
-		m.Usage.Misses.add()
 		return errs.ErrNotFound
 	}
 	if decodeErr != nil {
-		m.Usage.Misses.add()
 		return m.unreadable(decodeErr)
 	}
 	if own, _ := h.Own(); own != nil {

@@ -83,7 +83,7 @@ type partitionRouter struct {
 }
 
 func newPartitionRouter(s *Store, target command.Target, keyed bool, declare []command.Option) *partitionRouter {
-	reserved := command.Target{Type: target.Type | partitionedFlag, Name: target.Name}
+	reserved := command.Target{Type: target.Type | partitionedFlag, Name: target.Name, Format: target.Format}
 	if keyed {
 		reserved.Type |= keyedFlag
 	}
@@ -154,9 +154,11 @@ func (r *partitionRouter) checkType() error { return r.metadata.checkType() }
 // hasName reports whether the name is reserved for this map. Dropping the map releases it.
 func (r *partitionRouter) hasName() bool { return r.metadata.Table.Is(r.metadata.Target.Type) }
 
-// reserveName prevents other processes from using the name for another kind of map.
+// reserveName prevents other processes from using the name for another kind of map. It also tells
+// tools when the application has changed the encoding of its values.
 func (r *partitionRouter) reserveName(ctx context.Context) error {
-	if r.hasName() {
+	info, _ := r.metadata.Table.Info()
+	if f := r.target.Format; r.hasName() && (!f.Versioned() || f.Encoding() == info.Encoding) {
 		return nil
 	}
 	_, err := r.metadata.perform(ctx, 0, func(dst []byte, timeout uint64) []byte {

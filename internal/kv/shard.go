@@ -108,6 +108,8 @@ func (s *Shard) perform(ctx context.Context, size int, encode forward.Encode) (c
 		return command.Result{}, errNotDeclared
 	case command.NoInteger:
 		return command.Result{}, fmt.Errorf("%w: the value is no integer", errs.ErrMapMismatch)
+	case command.OtherSchema:
+		return command.Result{}, schemaError{uint32(outcome.Version), s.Target.Format.Schema()}
 	case command.Overflow:
 		return command.Result{}, errs.Invalidf("the sum does not fit into the type of the map's values")
 	case command.NoRoom:

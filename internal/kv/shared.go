@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 type Shared struct {
 	pending  pendingSet
 	observed atomic.Bool
+	encoding atomic.Uint32 // the value.Encoding with which the map was last opened, or 0
 }
 
 // An Observer learns which keys this node is about to write or invalidate, whatever the outcome.
@@ -54,6 +56,10 @@ func (m *Map) forget(keys ...Key) {
 
 // Lifetime returns the TTL that an entry written with ttl would get, or 0 if it would not expire.
 func (m *Map) Lifetime(ttl command.TTL) time.Duration {
+	if ttl.Capped {
+		own := time.Duration(ttl.Nanoseconds)
+		return min(own, cmp.Or(m.Lifetime(command.TTL{}), own))
+	}
 	if ttl.Explicit {
 		return time.Duration(ttl.Nanoseconds)
 	}

@@ -23,25 +23,34 @@ type partitionKeyer interface{ PartitionKey() string }
 func SchemaOf[K value.Key, V any]() Schema {
 	codec, err := value.NewCodec[V]()
 	_, keyed := any(*new(K)).(partitionKeyer)
-	return Schema{ValueType: reflect.TypeFor[V](), Codec: codec, keyKind: value.KeyKindOf[K](),
-		hasPartitionKey: keyed, err: err}
+	s := Schema{ValueType: reflect.TypeFor[V](), Codec: codec, keyKind: value.KeyKindOf[K](), hasPartitionKey: keyed,
+		ttlFuncType: reflect.TypeFor[func(K, V) time.Duration](), err: err}
+	if s.Versioned = err == nil && s.ValueType.Kind() != reflect.Interface; s.Versioned {
+		s.SchemaVersion = codec.Fingerprint()
+	}
+	return s
 }
 
 // Typed converts between a caller's types and the encoded keys and values of a [Map].
 type Typed[K value.Key, V any] struct {
-	m     *Map
-	codec *value.Codec[V]
+	m       *Map
+	codec   *value.Codec[V]
+	ttlFunc func(K, V) time.Duration // may be nil
+	// CallerCountsMisses is set for GetOrLoad, which may yet find a value in the node-local cache.
+	CallerCountsMisses bool
 	// Copies of m's fields, which save Get two dependent loads.
 	table   *fsm.Table // nil if m is partitioned
 	kind    command.MapType
 	bounded bool
+	format  command.Format
 	pending *pendingSet
 }
 
 // NewTyped returns the typed view of m, which must have been opened with SchemaOf[K, V].
 func NewTyped[K value.Key, V any](m *Map) Typed[K, V] {
 	t := Typed[K, V]{m: m, codec: m.Schema.Codec.(*value.Codec[V]), kind: m.Target.Type,
-		bounded: m.guarantee.Bounded, pending: &m.Shared.pending}
+		bounded: m.guarantee.Bounded, format: m.Target.Format, pending: &m.Shared.pending}
+	t.ttlFunc, _ = m.Schema.ttlFunc.(func(K, V) time.Duration)
 	if m.local != nil {
 		t.table = m.local.Table
 	}
@@ -66,17 +75,28 @@ func (t *Typed[K, V]) Keys(keys []K) []Key {
 	return encoded
 }
 
-// Value encodes a value.
-func (t *Typed[K, V]) Value(v V) Value {
+// Value encodes the value of a write with the given options.
+func (t *Typed[K, V]) Value(key K, v V, opts *WriteOptions) Value {
 	data, err := t.codec.Encode(v)
-	return Value{data, err}
+	return Value{data, err, t.ownTTL(key, v, opts)}
+}
+
+// ownTTL calls the map's TTLFunc, unless the write has a TTL.
+func (t *Typed[K, V]) ownTTL(key K, v V, opts *WriteOptions) command.PairTTL {
+	if t.ttlFunc == nil || opts.TTL.Explicit {
+		return 0
+	}
+	if d := t.ttlFunc(key, v); d > 0 {
+		return command.PairTTL(d)
+	}
+	return command.Remove
 }
 
 // Entries encodes keys and values as they are consumed.
-func (t *Typed[K, V]) Entries(values map[K]V) iter.Seq2[Key, Value] {
+func (t *Typed[K, V]) Entries(values map[K]V, opts WriteOptions) iter.Seq2[Key, Value] {
 	return func(yield func(Key, Value) bool) {
 		for key, v := range values {
-			if !yield(t.Key(key), t.Value(v)) {
+			if !yield(t.Key(key), t.Value(key, v, &opts)) {
 				return
 			}
 		}
@@ -115,7 +135,9 @@ func (t *Typed[K, V]) Get(key K) (V, bool) {
 		}
 		m.WarnUnreadable(err)
 	}
-	m.Usage.Misses.add()
+	if !t.CallerCountsMisses {
+		m.Usage.Misses.add()
+	}
 	var zero V
 	return zero, false
 }
@@ -134,6 +156,12 @@ func (t *Typed[K, V]) GetMany(keys []K) map[K]V {
 // Peek returns the local entry under key in a replicated map, without counting a read.
 func (t *Typed[K, V]) Peek(key K) Hit { return t.m.peek(value.EncodeKeyIn(new([16]byte), key)) }
 
+// MayBeDue reports whether the local entry under key in a replicated map is old enough to need
+// [Map.IsDue]. It is much cheaper than [Typed.Peek].
+func (t *Typed[K, V]) MayBeDue(key K) bool {
+	return t.m.mayBeDue(value.EncodeKeyIn(new([16]byte), key))
+}
+
 // TTL returns the remaining time to live of the local entry under key in a replicated map. It
 // reports false if Get would miss.
 func (t *Typed[K, V]) TTL(key K) (time.Duration, bool) {
@@ -142,7 +170,7 @@ func (t *Typed[K, V]) TTL(key K) (time.Duration, bool) {
 		return 0, false
 	}
 	e, _ := t.m.local.lookup(context.Background(), value.EncodeKey(key), node.Guarantee{}) // a miss on error
-	if e.Found() && t.codec.Encoding() != value.Raw {                                      // else any bytes fit
+	if e.Found() && (t.codec.Encoding() != value.Raw || e.Format != t.format) {            // else any bytes fit
 		if _, err := t.decode(t.m.local, &e); err != nil {
 			t.m.WarnUnreadable(err)
 			return 0, false
@@ -159,6 +187,15 @@ func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h
 	}
 	v, err = t.Take(ctx, &h)
 	return v, h, err
+}
+
+// Find is Read for a caller to whom an entry with another schema version does not exist.
+func (t *Typed[K, V]) Find(ctx context.Context, key K) (V, error) {
+	v, _, err := t.Read(ctx, key, ReadOptions{})
+	if _, foreign := err.(schemaError); foreign {
+		err = errs.ErrNotFound
+	}
+	return v, err
 }
 
 // ReadMany returns the values under keys in a partitioned map. The caller wraps the error.
@@ -183,6 +220,9 @@ func (t *Typed[K, V]) Take(ctx context.Context, h *Hit) (v V, err error) {
 	if h.Found() {
 		v, err = t.decode(h.Shard, &h.Entry)
 	}
+	if (!h.Found() || err != nil) && !t.CallerCountsMisses {
+		t.m.Usage.Misses.add()
+	}
 	return v, t.m.record(ctx, h, err)
 }
 
@@ -192,7 +232,17 @@ func (t *Typed[K, V]) decode(s *Shard, e *group.Entry) (V, error) {
 	if own, v := e.Own(); own != nil && s != nil {
 		return t.decodeShared(s.Table, own, v)
 	}
-	return t.codec.Decode(e.Bytes)
+	return t.decodeFormat(e.Format, e.Bytes)
+}
+
+// decodeFormat decodes a stored value. The result belongs to the caller.
+func (t *Typed[K, V]) decodeFormat(f command.Format, data []byte) (v V, err error) {
+	if f != t.format {
+		if data, err = t.m.Adapt(f, data); err != nil {
+			return v, err
+		}
+	}
+	return t.codec.Decode(data)
 }
 
 // decodedAs is a cached decoded value. Without this wrapper, a reader with V = any would also
@@ -201,7 +251,11 @@ type decodedAs[V any] struct{ value V }
 
 // decodeShared decodes v, or returns the value that an earlier reader with the same V has cached.
 func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value) (V, error) {
-	if t.codec.Encoding() == value.Raw {
+	f := v.Format()
+	if f != t.format && (f.Encoding() != t.format.Encoding() || f.Conflicts(t.format)) {
+		return t.decodeFormat(f, v.Bytes())
+	}
+	if value.Encoding(f.Encoding()) == value.Raw {
 		return t.codec.Decode(v.Bytes())
 	}
 	if d, ok := e.Decoded(v).(*decodedAs[V]); ok {
@@ -247,10 +301,11 @@ func (t *Typed[K, V]) Range(w Walk, yield func(K, V) bool) error {
 // Increment adds delta to the integer under key, and returns the sum.
 func (t *Typed[K, V]) Increment(ctx context.Context, key K, delta V, opts WriteOptions) (sum V, err error) {
 	var bits uint64
+	var ttl command.PairTTL
 	if _, ok := t.codec.Integer(); ok { // else increment fails
-		bits = value.Bits(delta)
+		bits, ttl = value.Bits(delta), t.ownTTL(key, delta, &opts)
 	}
-	if bits, err = t.m.increment(ctx, t.Key(key), bits, opts); err != nil {
+	if bits, err = t.m.increment(ctx, t.Key(key), bits, ttl, opts); err != nil {
 		return sum, err
 	}
 	return value.FromBits[V](bits), nil
@@ -265,7 +320,7 @@ func (t *Typed[K, V]) Update(ctx context.Context, key K, change func(V, bool) (V
 	var result V
 	k := t.Key(key)
 	changeErr, err := t.m.update(ctx, k, opts, func(s *Shard, old content) (next content, err error) {
-		result, next, err = t.change(s, k, old, change)
+		result, next, err = t.change(s, key, old, change, opts)
 		return next, err
 	})
 	if err != nil {
@@ -275,11 +330,11 @@ func (t *Typed[K, V]) Update(ctx context.Context, key K, change func(V, bool) (V
 }
 
 // change runs the caller's function on encoded content.
-func (t *Typed[K, V]) change(s *Shard, key Key, old content,
-	change func(V, bool) (V, error)) (zero V, next content, err error) {
+func (t *Typed[K, V]) change(s *Shard, key K, old content,
+	change func(V, bool) (V, error), opts WriteOptions) (zero V, next content, err error) {
 	var v V
 	if old.found {
-		if v, err = t.codec.Decode(old.bytes); err != nil {
+		if v, err = t.decodeFormat(old.format, old.bytes); err != nil {
 			return zero, old, t.m.Wrap(opUpdate, t.m.unreadable(err))
 		}
 	}
@@ -288,7 +343,11 @@ func (t *Typed[K, V]) change(s *Shard, key Key, old content,
 	} else if err != nil {
 		return v, old, err
 	}
-	if next, err = t.m.newContent(s, key, t.Value(v)); err != nil {
+	updated := t.Value(key, v, &opts)
+	if updated.Err == nil && t.m.mayHaveOtherFields(old) {
+		updated.Bytes, updated.Err = t.codec.Merge(old.bytes, updated.Bytes)
+	}
+	if next, err = t.m.newContent(s, value.EncodeKeyIn(new([16]byte), key), old, updated); err != nil {
 		return zero, old, err
 	}
 	return v, next, nil
@@ -309,6 +368,9 @@ func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 				key, err := value.DecodeKey[K](c.Entry.Key())
 				if err != nil {
 					continue // K cannot hold the key
+				}
+				if !t.m.sees(&c) {
+					continue
 				}
 				v, err := t.decodeShared(t.table, c.Entry, c.Value)
 				if err != nil {

@@ -2,10 +2,12 @@ package kv
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/lease"
 )
 
@@ -54,11 +56,13 @@ func (m *Map) LatestChanges(ctx context.Context, timeout time.Duration, s *Shard
 type Loaded struct {
 	Key   string
 	Bytes []byte
+	TTL   command.PairTTL
 	Old   uint64 // the version of the entry to replace, or 0
 }
 
 // SetIfUnchanged stores the values whose keys have not changed since a version, with as few operations
 // as their size allows. It returns how many it has skipped, and after an error, how many have failed.
+// If a value is too large, it removes the entry that the value would have replaced.
 func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since uint64,
 	ttl command.TTL) (skipped, failed int, err error) {
 	for len(values) > 0 {
@@ -68,17 +72,31 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since uint6
 			if n > 0 && len(pairs)+len(v.Key)+len(v.Bytes)+command.OpOverhead > s.Group.MaxOperation() {
 				break
 			}
-			pairs, n, old = command.AppendPair(pairs, v.Key, v.Bytes), n+1, max(old, v.Old)
+			pairs, n, old = command.AppendPair(pairs, v.Key, v.Bytes, v.TTL), n+1, max(old, v.Old)
 		}
 		r, opErr := s.Do(ctx, command.SetManyIfUnchanged, "storing a loaded value", len(pairs),
 			func(dst []byte, timeout uint64) []byte {
 				return append(command.AppendSetManyIfUnchanged(dst, timeout, s.Target, old, since, ttl, n), pairs...)
 			})
+		if errors.Is(opErr, errs.ErrTooLarge) {
+			_, _, removeErr := s.SetIfUnchanged(ctx, removalsFor(values[:n]), since, ttl)
+			opErr = errors.Join(opErr, removeErr)
+		}
 		if values, skipped = values[n:], skipped+int(r.Version); opErr != nil {
 			failed, err = failed+n, opErr
 		}
 	}
 	return skipped, failed, err
+}
+
+// removalsFor returns the removals of the entries that values would replace.
+func removalsFor(values []Loaded) (removals []Loaded) {
+	for _, v := range values {
+		if v.Old != 0 && v.TTL != command.Remove {
+			removals = append(removals, Loaded{Key: v.Key, TTL: command.Remove, Old: v.Old})
+		}
+	}
+	return removals
 }
 
 // A routed is a value that embeds a [Hit].

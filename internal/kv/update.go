@@ -1,7 +1,9 @@
 package kv
 
 import (
+	"cmp"
 	"context"
+	"errors"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
@@ -22,18 +24,27 @@ func (m *Map) keptTTL(opts WriteOptions) (command.TTL, error) {
 }
 
 // increment adds delta to the integer under key. delta and sum are in two's complement.
-func (m *Map) increment(ctx context.Context, key Key, delta uint64, opts WriteOptions) (sum uint64, err error) {
+func (m *Map) increment(ctx context.Context, key Key, delta uint64, own command.PairTTL,
+	opts WriteOptions) (sum uint64, err error) {
 	integer, ok := m.Schema.Codec.Integer()
 	if !ok {
 		return 0, m.Wrap(opIncrement, errs.Invalidf("%s is not stored as an integer: use Update", m.Schema.ValueType))
 	}
 	ttl, err := m.keptTTL(opts)
+	if ttl = own.Or(ttl); own == command.Remove {
+		err = cmp.Or(err, errUncacheable)
+	}
 	if err != nil {
 		return 0, m.Wrap(opIncrement, err)
 	}
 	r, err := m.do(ctx, opIncrement, command.Increment, key, 0, func(dst []byte, timeout uint64) []byte {
 		return command.AppendIncrement(dst, timeout, m.Target, key.Encoded, ttl, uint8(integer), delta)
 	})
+	if err != nil {
+		if e := (schemaError{}); errors.As(err, &e) {
+			m.noteMismatch(e)
+		}
+	}
 	return r.Version, err
 }
 
@@ -66,17 +77,27 @@ func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 	return u.refusal, nil
 }
 
+// mayHaveOtherFields reports whether old may have been written by a type with other fields. A derived
+// schema version rules that out.
+func (m *Map) mayHaveOtherFields(old content) bool {
+	return old.found && value.Encoding(old.format.Encoding()) == value.Msgpack &&
+		(m.Schema.explicit || !old.format.Versioned())
+}
+
 // newContent validates the value that an update has computed. An oversized value is rejected here,
 // so that it cannot fail the other updates that share the write.
-func (m *Map) newContent(s *Shard, key Key, v Value) (content, error) {
+func (m *Map) newContent(s *Shard, key string, old content, v Value) (content, error) {
+	if v.TTL == command.Remove {
+		return content{}, m.Wrap(opUpdate, errUncacheable)
+	}
 	if err := m.CheckValue(v); err != nil {
 		return content{}, m.Wrap(opUpdate, err)
 	}
-	if size := len(key.Encoded) + len(v.Bytes); size > s.Group.MaxOperation() {
+	if size := len(key) + len(v.Bytes); size > s.Group.MaxOperation() {
 		return content{}, m.Wrap(opUpdate, s.tooMuch(size))
 	}
 	if m.Schema.Codec.Encoding() == value.Raw { // the caller may return before the write
 		v.Bytes = append([]byte{}, v.Bytes...)
 	}
-	return content{v.Bytes, true}, nil
+	return content{v.Bytes, true, m.Target.Format, cmp.Or(v.TTL, old.ttl)}, nil
 }

@@ -33,8 +33,10 @@ type updateKey struct {
 
 // content is the encoded value of a key, if there is one.
 type content struct {
-	bytes []byte
-	found bool
+	bytes  []byte
+	found  bool
+	format command.Format
+	ttl    command.PairTTL // from TTLFunc, if an update has computed the value
 }
 
 // update is one call of Update.
@@ -210,7 +212,7 @@ func (q *updateQueue) attempt(ctx context.Context, some []*update, how node.Guar
 	if err != nil {
 		return q.conclude(some, errs.Wrap(opUpdate, q.shard.Target.Name, err))
 	}
-	next, ttl := content{base.Bytes, base.Found()}, some[0].ttl
+	next, ttl := content{bytes: base.Bytes, found: base.Found(), format: base.Format}, some[0].ttl
 	var writers []*update
 	for _, u := range some {
 		existed := next.found
@@ -230,6 +232,9 @@ func (q *updateQueue) attempt(ctx context.Context, some []*update, how node.Guar
 	}
 	if !writes {
 		return q.conclude(some, nil)
+	}
+	if next.ttl > 0 {
+		ttl = next.ttl.Or(command.TTL{})
 	}
 	applied, err := q.write(ctx, base.Version, next, ttl)
 	switch {

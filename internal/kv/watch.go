@@ -43,6 +43,21 @@ func (m *Map) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) i
 	}
 }
 
+// sees reports whether a change is visible with the map's schema version. It turns a foreign value that
+// displaces a visible one into the deletion of the latter.
+func (m *Map) sees(c *fsm.Change) bool {
+	f := c.Value.Format()
+	if !m.IsForeign(f) {
+		return true
+	}
+	m.noteMismatch(schemaError{f.Schema(), m.Schema.SchemaVersion})
+	if c.Displaced == nil || m.IsForeign(c.Displaced.Format()) {
+		return false
+	}
+	c.Kind, c.Value = fsm.Deleted, c.Displaced
+	return true
+}
+
 // newWatcher starts a watcher. The hub calls deliver after each call of Next, until it returns true.
 func (m *Map) newWatcher(keys []Key, deliver func([]fsm.Change) bool) (w *watch.Watcher, err error) {
 	defer errs.Catch(m.Store.Fail, &err)

@@ -36,8 +36,14 @@ func (m *Map) SetIfVersion(ctx context.Context, key Key, old uint64, v Value,
 func (m *Map) put(ctx context.Context, op string, kind command.Kind, key Key, old uint64, v Value,
 	opts WriteOptions) (version uint64, stored bool, err error) {
 	ttl, err := m.WriteTTL(opts)
-	if err == nil {
-		err = m.checkEntry(key, v)
+	switch {
+	case err != nil:
+	case v.TTL != command.Remove:
+		ttl, err = v.TTL.Or(ttl), m.checkEntry(key, v)
+	case kind == command.Set:
+		return 0, false, m.Delete(ctx, []Key{key})
+	default:
+		err = errUncacheable
 	}
 	if err != nil {
 		m.forget(key)
@@ -215,10 +221,10 @@ func (b batcher) addEntry(ctx context.Context, key Key, v Value) error {
 	if batch == nil {
 		return err
 	}
-	if err := b.m.CheckValue(v); err != nil {
+	if err := b.m.CheckValue(v); err != nil && v.TTL != command.Remove {
 		return err
 	}
-	batch.pairs = command.AppendPair(batch.pairs, key.Encoded, v.Bytes)
+	batch.pairs = command.AppendPair(batch.pairs, key.Encoded, v.Bytes, v.TTL)
 	if len(batch.pairs) > batch.shard.Group.MaxOperation() {
 		return batch.shard.tooMuch(len(batch.pairs))
 	}

@@ -22,5 +22,6 @@
 // A caller that joins a running load confirms with the leader that the key is unchanged. If a call has
 // no result for it, such as another batch's error, it retries once, without waiting for other nodes.
 //
-// During an outage, a call skips the lease and the store, and its value goes to a node-local LRU.
+// During an outage, a call skips the lease and the store, and its value goes to a node-local LRU. So does
+// the value of a key whose entry belongs to another release that is still running: it shadows that entry.
 package loader

@@ -220,6 +220,9 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 		case status == lease.Absent && f.source.isMany() && f.IsEventual(): // a deposed leader may miss a removal
 			f.group.finish(calls[i:i+1], &result{})
 		default:
+			if !f.refresh {
+				c.Version = 0 // the entry that the lookup has found, if any, is gone
+			}
 			load = append(load, c)
 		}
 	}
@@ -230,7 +233,7 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 }
 
 // takeEntries finishes the calls whose keys have a new, readable entry, and returns the others. Before
-// the load, it records an unreadable entry as the one to replace.
+// the load, it records any other entry as the one to replace or shadow.
 func (f *fetch) takeEntries(calls []*call, timeout time.Duration, beforeLoad bool) (left []*call) {
 	hits := make([]kv.Hit, len(calls))
 	for i, c := range calls {
@@ -242,12 +245,17 @@ func (f *fetch) takeEntries(calls []*call, timeout time.Duration, beforeLoad boo
 	f.Probe(f.Store.Background.Closing, time.Now().Add(timeout), hits)
 	for i, h := range hits {
 		if h.Found() && (beforeLoad || h.Version != calls[i].Version) {
-			_, err := f.Schema.Codec.DecodeAny(h.Bytes)
+			data, err := f.Adapt(h.Format, h.Bytes)
 			if err == nil {
-				f.group.finish(calls[i:i+1], &result{found: true, Value: kv.Value{Bytes: h.Bytes}})
+				_, err = f.Schema.Codec.DecodeAny(data)
+			}
+			if err == nil {
+				f.group.finish(calls[i:i+1], &result{found: true, Value: kv.Value{Bytes: data}})
 				continue
 			}
-			f.WarnUnreadable(err)
+			if h.Version != calls[i].Version || !f.IsForeign(h.Format) { // else the lookup has counted it
+				f.WarnUnreadable(err)
+			}
 			if beforeLoad {
 				calls[i].Entry = h.Entry
 			}
@@ -281,11 +289,11 @@ func (f *fetch) load(batches []*batch) bool {
 		})
 	}
 	start, keys := time.Now(), kv.KeysOf(calls)
-	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.ctx, keys, f.Schema.Codec) })
+	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.ctx, keys, f.Map, f.opts) })
 	f.Usage.Loads.Add(start, err)
 	if errors.Is(err, context.Canceled) && f.Store.Background.Closing.Err() != nil {
 		err = f.Wrap(opLoad, fmt.Errorf("%w: %w", errs.ErrClosed, err))
-	} else if err != nil && f.refresh {
+	} else if err != nil && f.refresh && !errors.Is(err, errs.ErrNotFound) {
 		f.refreshFailed(err)
 	}
 	for i, c := range calls {

@@ -43,7 +43,7 @@ const (
 
 // A call is the attempt to get the value of one key.
 type call struct {
-	kv.Hit          // the key, its shard, and the entry to replace, which is due or unreadable
+	kv.Hit          // the key, its shard, and the entry to replace, which is due, foreign or unreadable
 	fetch           *fetch
 	done            chan struct{}
 	cluster, outage uint64        // when the call was created
@@ -93,7 +93,7 @@ func (g *Group) join(r *request, waiters []*waiter, accept func(*waiter) bool) {
 	var own *fetch
 	for _, w := range waiters {
 		k, outage := r.key(w.Key), w.Shard.Outage()
-		if w.cached, w.isCached = g.local.Get(k, r.Schema.ValueType, outage, r.MaxStaleness()); w.isCached {
+		if w.cached, w.isCached = g.local.Get(r.Map, &w.Hit, outage); w.isCached {
 			continue
 		}
 		if w.call = g.find(r.loader, k, outage); w.call == nil || !accept(w) {
@@ -137,7 +137,7 @@ func (g *Group) find(l *loader, k local.Key, outage uint64) *call {
 		mayHang := c.state == loading && time.Since(c.start.At) >= g.store.Config.Timeout
 		stale := c.forgotten || !c.inCluster() || c.outage != 0 && c.outage != outage
 		mayNotLoad := c.fetch.refresh && c.state == acquiring // a refresh gives up without a lease
-		if !abandoned && !mayHang && !stale && !mayNotLoad && c.fetch.Schema.ValueType == l.Schema.ValueType {
+		if !abandoned && !mayHang && !stale && !mayNotLoad && c.fetch.HasSchemaOf(l.Map) {
 			return c
 		}
 	}

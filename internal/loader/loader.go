@@ -27,7 +27,7 @@ func (l *loader) key(key string) local.Key { return local.Key{Map: l.Name, Key: 
 // source is a load function.
 type source interface {
 	// load returns one result per key. After an error, there may be none.
-	load(ctx context.Context, keys []string, codec kv.Codec) ([]result, error)
+	load(ctx context.Context, keys []string, m *kv.Map, opts kv.WriteOptions) ([]result, error)
 	isMany() bool
 	isNil() bool
 }
@@ -36,7 +36,8 @@ type source interface {
 type request struct {
 	*loader
 	source source
-	ttl    command.TTL
+	opts   kv.WriteOptions
+	ttl    command.TTL // of the values that do not choose their own
 
 	ctx      context.Context
 	timeout  time.Duration // for each response from the cluster; 0 once the lookup has timed out
@@ -68,8 +69,9 @@ func (l *loader) getOrLoad(ctx context.Context, keys []kv.Key, from source, opts
 	if deadline, ok := ctx.Deadline(); ok {
 		left = time.Until(deadline)
 	}
-	r := request{loader: l, source: from, ctx: ctx, timeout: l.ResponseTime(left), hedgeAt: time.Now().Add(left / 2)}
-	missing, err := r.lookUp(keys, opts, hit)
+	r := request{loader: l, source: from, opts: opts, ctx: ctx, timeout: l.ResponseTime(left),
+		hedgeAt: time.Now().Add(left / 2)}
+	missing, err := r.lookUp(keys, hit, loaded)
 	if err != nil || len(missing) == 0 {
 		return l.Wrap(opLoad, err)
 	}
@@ -86,8 +88,9 @@ func (l *loader) getOrLoad(ctx context.Context, keys []kv.Key, from source, opts
 	return err
 }
 
-// lookUp returns a waiter for each distinct key that misses.
-func (r *request) lookUp(keys []kv.Key, opts kv.WriteOptions, hit func(int, *kv.Hit) bool) (_ []*waiter, err error) {
+// lookUp returns a waiter for each distinct key that misses, also in the node-local cache.
+func (r *request) lookUp(keys []kv.Key, hit func(int, *kv.Hit) bool,
+	loaded func(int, result)) (_ []*waiter, err error) {
 	defer errs.Catch(r.Store.Fail, &err)
 	deadline := time.Now().Add(r.timeout)
 	hits, err := r.Route(r.ctx, deadline, keys)
@@ -100,22 +103,27 @@ func (r *request) lookUp(keys []kv.Key, opts kv.WriteOptions, hit func(int, *kv.
 	var missing []*waiter
 	seen := make(map[string]bool)
 	for i, h := range hits {
-		if !r.IsLocal() && hit(i, &hits[i]) {
+		if r.IsLocal() {
+			r.FindForeign(&h)
+		} else if hit(i, &hits[i]) {
 			continue
 		}
 		hits[i] = kv.Hit{} // it needs no refresh
-		if !seen[h.Key] {
+		data, cached := r.group.local.Get(r.Map, &h, h.Shard.Outage())
+		if r.Usage.CountRead(cached); cached {
+			loaded(i, result{Value: kv.Value{Bytes: data}})
+		} else if !seen[h.Key] {
 			missing, seen[h.Key] = append(missing, &waiter{Hit: h, index: i}), true
 		}
 	}
-	r.refresh(r.ctx, r.source, opts, hits)
+	r.refresh(r.ctx, r.source, r.opts, hits)
 	if len(missing) == 0 {
 		return nil, nil
 	}
 	if err := r.Store.Usable(r.ctx); err != nil && r.Store.Node.Failure() == nil { // a failed node still loads
 		return nil, err
 	}
-	r.ttl, err = r.WriteTTL(opts)
+	r.ttl, err = r.WriteTTL(r.opts)
 	return missing, errors.Join(err, kv.CheckCount(len(missing)))
 }
 

@@ -29,15 +29,19 @@ func (l *loader) refresh(ctx context.Context, from source, opts kv.WriteOptions,
 	var due []kv.Hit
 	limit := l.Store.Config.Timeout
 	for i := range hits {
-		if h := &hits[i]; len(due) < command.MaxElements && l.IsDue(h, opts) && h.Shard.Outage() == 0 {
+		if h := &hits[i]; len(due) < command.MaxElements && l.IsDue(h) && h.Shard.Outage() == 0 {
 			due, limit = append(due, *h), max(limit, l.Store.Node.Remaining(h.Deadline))
 		}
 	}
 	if len(due) == 0 {
 		return
 	}
+	ttl, err := l.WriteTTL(opts)
+	if err != nil { // a hit ignores invalid options
+		return
+	}
 	l.Shared.Observe()
-	r := request{loader: l, source: from, ttl: l.RefreshTTL(opts), ctx: ctx, timeout: refreshTimeout}
+	r := request{loader: l, source: from, opts: opts, ttl: ttl, ctx: ctx, timeout: refreshTimeout}
 	if f := l.group.newRefresh(&r, due); f != nil {
 		l.Store.Background.Start(func() {
 			defer l.group.finishRefresh(f)

@@ -3,10 +3,11 @@ package loader
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
@@ -27,18 +28,28 @@ func (f *fetch) store(_ int, b *batch) error {
 	g, absent := f.group, make([]bool, len(b.calls))
 	defer g.finish(b.calls, nil)
 	defer b.hold.Release(absent)
-	var calls []*call
+	var calls, shadows []*call
+	outage := b.shard.Outage()
 	for i, c := range b.calls {
-		absent[i] = !c.loaded.found && c.loaded.err == nil
-		if c.loaded.found && c.loaded.err == nil && f.stored(1, f.CheckValue(c.loaded.Value)) {
+		r := &c.loaded
+		absent[i] = !r.found && r.err == nil
+		cacheable := r.found && r.err == nil && r.TTL != command.Remove && f.stored(1, f.CheckValue(r.Value))
+		switch contested := f.IsContested(&c.Entry); {
+		case cacheable && contested && outage == 0:
+			shadows = append(shadows, c)
+		case cacheable:
 			calls = append(calls, c)
+		case c.Found() && !contested && outage == 0 && f.obsoletes(r):
+			r.TTL, calls = command.Remove, append(calls, c)
 		}
 	}
-	if len(calls) == 0 {
+	if f.keepLocally(shadows, 0); len(calls) == 0 {
 		return nil
 	}
-	if outage := b.shard.Outage(); outage != 0 || b.lease == nil {
-		f.keepLocally(calls, outage)
+	if outage != 0 || b.lease == nil {
+		if outage != 0 {
+			f.keepLocally(calls, outage)
+		}
 		f.stored(len(calls), cmp.Or(b.shard.Err, errs.ErrNoLeader))
 		return nil
 	}
@@ -63,20 +74,32 @@ func (f *fetch) store(_ int, b *batch) error {
 	return nil
 }
 
-// keepLocally caches the values of loads that ran within one outage, unless this node has written
-// their keys since.
+// obsoletes reports whether a result that cannot be stored removes the previous entry.
+func (f *fetch) obsoletes(r *result) bool {
+	return r.TTL == command.Remove || f.refresh && (r.err == nil || errors.Is(r.err, errs.ErrNotFound))
+}
+
+// keepLocally caches the values of loads that ran within one outage or, if outage is 0, that shadow
+// another release's entries. It skips the keys that this node has written since.
 func (f *fetch) keepLocally(calls []*call, outage uint64) {
-	e := local.Entry{Type: f.Schema.ValueType, Outage: outage, TTL: f.Lifetime(f.ttl)}
-	calls = slices.DeleteFunc(slices.Clone(calls), func(c *call) bool {
-		_, err := f.Schema.Codec.DecodeAny(c.loaded.Bytes)
-		return err != nil || outage == 0 || c.outage != outage
-	})
-	f.group.mu.Lock()
-	defer f.group.mu.Unlock()
 	for _, c := range calls {
-		if e.Bytes, e.Start = c.loaded.Bytes, c.start; !c.forgotten {
-			f.group.local.Add(f.key(c.Key), e)
+		if _, err := f.Schema.Codec.DecodeAny(c.loaded.Bytes); err != nil || outage != 0 && c.outage != outage {
+			continue
 		}
+		e := local.Entry{Bytes: c.loaded.Bytes, Map: f.Map, TTL: f.Lifetime(c.loaded.TTL.Or(f.ttl)), Outage: outage,
+			Version: c.Version, Schema: c.Format.Schema()}
+		if outage == 0 && f.RefreshAfter != 0 { // only shared entries are refreshed
+			e.TTL = min(cmp.Or(e.TTL, f.RefreshAfter), f.RefreshAfter)
+		}
+		f.group.addLocal(c, e)
+	}
+}
+
+func (g *Group) addLocal(c *call, e local.Entry) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if e.Start = c.start; !c.forgotten {
+		g.local.Add(c.fetch.key(c.Key), e)
 	}
 }
 
@@ -93,12 +116,8 @@ func (f *fetch) storeUnchanged(ctx context.Context, s *kv.Shard, calls []*call) 
 		}
 		var values []kv.Loaded
 		for _, c := range calls {
-			data, ok := c.loaded.Bytes, c.inCluster() && !s.Hides(c.Key)
-			if ok && c.Found() && !f.refresh {
-				data, ok = value.Replace(c.Bytes, data, f.Store.Node.Began())
-			}
-			if ok {
-				values = append(values, kv.Loaded{Key: c.Key, Bytes: data, Old: c.Version})
+			if c.inCluster() && !s.Hides(c.Key) {
+				values = append(values, kv.Loaded{Key: c.Key, Bytes: c.loaded.Bytes, TTL: c.loaded.TTL, Old: c.Version})
 			}
 		}
 		n, failed, err := s.SetIfUnchanged(ctx, values, sinceOf(calls), f.ttl)

@@ -11,13 +11,15 @@ import (
 
 // Typed is GetOrLoad with the caller's types. Like [kv.Typed], it only converts.
 type Typed[K value.Key, V any] struct {
-	m      kv.Typed[K, V]
+	Map    kv.Typed[K, V] // leaves it to Load and LoadMany to count misses
 	loader *loader
 }
 
 // New returns the loader of a map. All maps of a node share the group.
 func New[K value.Key, V any](m *kv.Map, g *Group) Typed[K, V] {
-	return Typed[K, V]{kv.NewTyped[K, V](m), &loader{m, g}}
+	t := Typed[K, V]{kv.NewTyped[K, V](m), &loader{m, g}}
+	t.Map.CallerCountsMisses = true
+	return t
 }
 
 // Load is GetOrLoad. If the map is local, the caller must already have missed the key.
@@ -30,7 +32,9 @@ func (t *Typed[K, V]) Load(ctx context.Context, key K, load func(context.Context
 // Refresh reloads key in the background if its entry in a local map is due.
 func (t *Typed[K, V]) Refresh(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts kv.WriteOptions) {
-	t.loader.refresh(ctx, oneFunc[K, V](load), opts, []kv.Hit{t.m.Peek(key)})
+	if t.Map.MayBeDue(key) {
+		t.loader.refresh(ctx, oneFunc[K, V](load), opts, []kv.Hit{t.Map.Peek(key)})
+	}
 }
 
 // LoadMany is GetOrLoadMany.
@@ -41,10 +45,10 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 		var hits []kv.Hit
 		var missing []K
 		for _, key := range keys {
-			if v, ok := t.m.Get(key); !ok {
+			if v, ok := t.Map.Get(key); !ok {
 				missing = append(missing, key)
 			} else if values[key] = v; t.loader.RefreshAfter != 0 {
-				hits = append(hits, t.m.Peek(key))
+				hits = append(hits, t.Map.Peek(key))
 			}
 		}
 		t.loader.refresh(ctx, manyFunc[K, V](load), opts, hits)
@@ -62,14 +66,14 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 // it owns the value, and gets the same type as later callers.
 func (t *Typed[K, V]) getOrLoad(ctx context.Context, keys []K, from source, opts kv.WriteOptions,
 	yield func(K, V)) error {
-	return t.loader.getOrLoad(ctx, t.m.Keys(keys), from, opts, func(i int, h *kv.Hit) bool {
-		v, err := t.m.Take(ctx, h)
+	return t.loader.getOrLoad(ctx, t.Map.Keys(keys), from, opts, func(i int, h *kv.Hit) bool {
+		v, err := t.Map.Take(ctx, h)
 		if err == nil {
 			yield(keys[i], v)
 		}
 		return err == nil
 	}, func(i int, r result) {
-		v, err := t.m.Decode(r.Bytes)
+		v, err := t.Map.Decode(r.Bytes)
 		if err != nil || r.Err != nil || r.err != nil {
 			v, _ = r.original.(V)
 		}
@@ -78,12 +82,13 @@ func (t *Typed[K, V]) getOrLoad(ctx context.Context, keys []K, from source, opts
 }
 
 // encode returns the result for a loaded value.
-func encode(codec kv.Codec, v any) result {
-	data, err := codec.EncodeAny(v)
-	if codec.Encoding() == value.Raw {
-		data = bytes.Clone(data) // the load function may keep v
+func encode[K value.Key, V any](m *kv.Map, key K, v V, opts *kv.WriteOptions) result {
+	t := kv.NewTyped[K, V](m)
+	r := result{found: true, Value: t.Value(key, v, opts), original: v}
+	if m.Schema.Codec.Encoding() == value.Raw {
+		r.Bytes = bytes.Clone(r.Bytes) // the load function may keep v
 	}
-	return result{found: true, Value: kv.Value{Bytes: data, Err: err}, original: v}
+	return r
 }
 
 // oneFunc is the load function of GetOrLoad, as a [source].
@@ -92,13 +97,13 @@ type oneFunc[K value.Key, V any] func(context.Context, K) (V, error)
 func (f oneFunc[K, V]) isNil() bool  { return f == nil }
 func (f oneFunc[K, V]) isMany() bool { return false }
 
-func (f oneFunc[K, V]) load(ctx context.Context, keys []string, codec kv.Codec) ([]result, error) {
+func (f oneFunc[K, V]) load(ctx context.Context, keys []string, m *kv.Map, opts kv.WriteOptions) ([]result, error) {
 	key, _ := value.DecodeKey[K](keys[0]) // it was encoded from a K
 	v, err := f(ctx, key)
 	if err != nil {
 		return []result{{found: true, original: v}}, err
 	}
-	return []result{encode(codec, v)}, nil
+	return []result{encode(m, key, v, &opts)}, nil
 }
 
 // manyFunc is the load function of GetOrLoadMany, as a [source].
@@ -107,7 +112,7 @@ type manyFunc[K value.Key, V any] func(context.Context, []K) (map[K]V, error)
 func (f manyFunc[K, V]) isNil() bool  { return f == nil }
 func (f manyFunc[K, V]) isMany() bool { return true }
 
-func (f manyFunc[K, V]) load(ctx context.Context, keys []string, codec kv.Codec) ([]result, error) {
+func (f manyFunc[K, V]) load(ctx context.Context, keys []string, m *kv.Map, opts kv.WriteOptions) ([]result, error) {
 	typed := make([]K, len(keys))
 	for i, key := range keys {
 		typed[i], _ = value.DecodeKey[K](key) // it was encoded from a K
@@ -119,7 +124,7 @@ func (f manyFunc[K, V]) load(ctx context.Context, keys []string, codec kv.Codec)
 	results := make([]result, len(keys))
 	for i, key := range typed {
 		if v, ok := values[key]; ok {
-			results[i] = encode(codec, v)
+			results[i] = encode(m, key, v, &opts)
 		}
 	}
 	return results, nil

@@ -119,9 +119,10 @@ func (m *Manager) Configure(ctx context.Context, name string, s kv.MapOptions) (
 	if s.Err != nil {
 		return errs.Wrap(what, name, s.Err)
 	}
-	if s.Read != (node.Guarantee{}) || s.Idle != 0 || s.RefreshAfter != 0 {
-		return errs.Wrap(what, name, errs.Invalidf("a consistency, MaxIdle and RefreshAfter belong to a Map of "+
-			"one process: pass them to OpenMap"))
+	if s.Read != (node.Guarantee{}) || s.Idle != 0 || s.RefreshAfter != 0 || s.TTLFunc != nil ||
+		s.SchemaVersion != nil {
+		return errs.Wrap(what, name, errs.Invalidf("a consistency, MaxIdle, RefreshAfter, TTLFunc and SchemaVersion "+
+			"belong to a Map of one process: pass them to OpenMap"))
 	}
 	return errs.Wrap(what, name, m.store.Configure(forward.WaitForLeader(ctx), name, s.Declare))
 }

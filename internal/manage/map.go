@@ -26,6 +26,7 @@ type Entry struct {
 	// Stored is the value as the cache holds it: the bytes of a string or a []byte, and MessagePack
 	// for all other types.
 	Stored    []byte
+	Raw       bool // Stored holds the bytes of a string or a []byte
 	Version   uint64
 	ExpiresAt time.Time // zero if the entry does not expire
 }
@@ -39,7 +40,8 @@ type Entry struct {
 // A Map reads any value, but writes only strings, numbers, booleans and bytes. For other values it
 // returns ErrInvalid, because JSON does not determine their Go types. It cannot check a value against
 // the application's type either: if that type cannot hold the value, Get misses the entry and
-// GetOrLoad replaces it.
+// GetOrLoad replaces it. It writes in the encoding that the application has used last, and without a
+// schema version.
 type Map struct {
 	kv     *kv.Map
 	typed  kv.Typed[string, []byte]
@@ -54,11 +56,11 @@ func (m *Manager) Map(name string) (opened *Map, err error) {
 	if err != nil {
 		return nil, errs.Wrap("opening without the types", name, err)
 	}
-	keys, values := existing.Target.Type.Split()
+	keys, values := existing.Target.Type.KeyKind(), existing.Target.Format.Encoding()
 	return &Map{existing, kv.NewTyped[string, []byte](existing), value.KeyKind(keys), value.Encoding(values)}, nil
 }
 
-// IsRaw reports whether the values are strings or bytes, which are stored unchanged.
+// IsRaw reports whether m writes strings or bytes, which are stored unchanged.
 func (m *Map) IsRaw() bool { return m.values == value.Raw }
 
 // Read returns the entry under key.
@@ -76,12 +78,14 @@ func (m *Map) Read(ctx context.Context, key string, linearizable bool) (Entry, e
 }
 
 func (m *Map) describe(key string, stored []byte, e *group.Entry) Entry {
-	text, err := value.JSON(m.values, stored)
+	encoding := value.Encoding(e.Format.Encoding())
+	text, err := value.JSON(encoding, stored)
 	if err != nil {
 		text = nil
 	}
 	meta := m.kv.Meta(e)
-	return Entry{Key: key, JSON: text, Stored: stored, Version: meta.Version, ExpiresAt: meta.ExpiresAt}
+	return Entry{Key: key, JSON: text, Stored: stored, Raw: encoding == value.Raw, Version: meta.Version,
+		ExpiresAt: meta.ExpiresAt}
 }
 
 // options returns the options of a write.

@@ -36,15 +36,3 @@ func TestPositionOutlivesTheIncarnation(t *testing.T) {
 		t.Errorf("position %v before the next incarnation began, %v after", before, after)
 	}
 }
-
-// A process replaces values that it cannot read, unless a process that began later has written
-// them. The next cluster has another time. By the time of the former one, every survivor would be
-// the newest.
-func TestNextClusterHasAnotherTime(t *testing.T) {
-	var before int64
-	n := removed(t, func(n *Node) { before = n.Began() })
-	if after := n.Began(); before == 0 || after == before { // 0 until the node knows the time of the next cluster
-		t.Errorf("the process began at %d by the time of the first cluster, and at %d by that of the next one",
-			before, after)
-	}
-}

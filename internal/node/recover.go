@@ -57,7 +57,6 @@ func (n *Node) goOn(m *membership.Member) (next *membership.Member, err error) {
 		return nil, fmt.Errorf("going on without the missing voters: %w", err)
 	}
 	n.home.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, membership.ErrRecover))
-	n.start.time.Store(0)
 	begins := m.Next()
 	id := begins.Identity
 	n.home.State.Lower(begins.Level)

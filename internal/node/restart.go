@@ -119,7 +119,6 @@ func (n *Node) restart(reason error) (*membership.Member, error) {
 	n.parts.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
 	n.home.State.HideOlder()
 	n.home.Reset()
-	n.start.time.Store(0) // the next cluster has another time
 	if n.dir != nil {
 		n.dir.Invalidate(keeps)
 	}

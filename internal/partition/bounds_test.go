@@ -16,7 +16,9 @@ import (
 
 // partOf returns a part of a value, as another node sends it.
 func partOf(version uint64, size uint64, part string) []byte {
-	return codec.AppendBytes(appendNumber(appendNumber(appendNumber(nil, version), 0), size), part)
+	const birth, format = 0, 0
+	head := appendNumber(appendNumber(appendNumber(nil, version), 0), size)
+	return codec.AppendBytes(append(head, birth, format), part)
 }
 
 // Another node may have a fault, and send parts of a value for ever.

@@ -19,7 +19,7 @@ const (
 //
 //	request   linearizable map-type map question*
 //	question  partition key index offset version
-//	answer    code, and unless the node refuses: index, and if there is a value: version deadline size part
+//	answer    code, and unless the node refuses: index, and if there is a value: version deadline size birth format part
 
 func appendNumber(b []byte, n uint64) []byte { return binary.AppendUvarint(b, n) }
 
@@ -64,12 +64,14 @@ func appendValue(b []byte, e *group.Entry, index uint64, q *Question) []byte {
 	}
 	b = appendNumber(append(b, found), index)
 	b = appendNumber(appendNumber(appendNumber(b, e.Version), uint64(e.Deadline)), uint64(len(e.Bytes)))
+	b = command.AppendFormat(appendNumber(b, e.Birth), e.Format)
 	return codec.AppendBytes(b, part[:min(len(part), maxValues)])
 }
 
 // readPart appends the next part of a value, and reports whether it was the last one.
 func readPart(r *codec.Reader, v *group.Entry) (whole bool, err error) {
 	version, deadline, size := r.Uvarint("version"), int64(r.Uvarint("deadline")), r.Uvarint("size")
+	birth, format := r.Uvarint("birth"), command.ReadFormat(r)
 	part := r.Bytes("part", command.MaxOp)
 	if v.Version != version {
 		*v = group.Entry{Version: version}
@@ -78,7 +80,7 @@ func readPart(r *codec.Reader, v *group.Entry) (whole bool, err error) {
 	if r.Err != nil || size > command.MaxOp || got > size || len(part) == 0 && got < size {
 		return false, errMalformed // the other node could send parts without an end
 	}
-	v.Deadline, v.Bytes = deadline, append(v.Bytes, part...)
+	v.Deadline, v.Birth, v.Format, v.Bytes = deadline, birth, format, append(v.Bytes, part...)
 	return got == size, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 )
@@ -49,7 +50,8 @@ func TestGoldenReads(t *testing.T) {
 	if lookup, question := readLookup(r), readQuestion(r); lookup != l || question != q || r.End() != nil {
 		t.Errorf("the question is read as %+v and %+v, with the error %v", lookup, question, r.Err)
 	}
-	e, got := group.Entry{Version: 600, Deadline: 7e9, Bytes: []byte("value")}, group.Entry{}
+	e, got := group.Entry{Version: 600, Deadline: 7e9, Bytes: []byte("value"), Birth: 900,
+		Format: command.NewFormat(2).WithSchema(10)}, group.Entry{}
 	r = &codec.Reader{Rest: golden.Bytes(t, "value", appendValue(nil, &e, 8, &q))}
 	code, index := r.Byte("code"), r.Uvarint("index")
 	if whole, err := readPart(r, &got); code != found || index != 8 || !whole || !reflect.DeepEqual(got, e) {

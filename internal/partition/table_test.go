@@ -34,7 +34,7 @@ func TestNodeKeepsTheLastGoodTable(t *testing.T) {
 				t.Fatal(err)
 			}
 			sequence++
-			target := command.Target{Type: command.NewMapType(uint8(value.String), uint8(value.Raw)), Name: tableName}
+			target := command.Target{Type: command.NewMapType(uint8(value.String)), Name: tableName}
 			home.Replica().Submit(command.Batch{
 				Origin:       5,
 				FirstPending: sequence,

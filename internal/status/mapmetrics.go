@@ -40,6 +40,7 @@ func (g *gatherer) mapMetrics() {
 		name := label(u.Name)
 		counters.add("reads_total", float64(u.Hits.Total()), "map", name, "result", "hit")
 		counters.add("reads_total", float64(u.Misses.Total()), "map", name, "result", "miss")
+		counters.add("schema_mismatches_total", float64(u.Mismatches.Total()), "map", name)
 		for kind, op := range operationNames {
 			if n := u.Writes[kind].Load(); n > 0 && op != "" {
 				counters.add("writes_total", float64(n), "map", name, "op", op)
@@ -65,6 +66,9 @@ func (g *gatherer) mapMetrics() {
 	g.add(monitor.Counter, "expirations_total", "Expired entries removed on this node.",
 		counters.samples("expirations_total")...)
 	g.add(monitor.Counter, "reads_total", "Reads on this node.", counters.samples("reads_total")...)
+	g.add(monitor.Counter, "schema_mismatches_total",
+		"Values with another schema version that calls on this node have found.",
+		counters.samples("schema_mismatches_total")...)
 	g.add(monitor.Counter, "writes_total", "Writes submitted on this node and applied.",
 		counters.samples("writes_total")...)
 	g.add(monitor.Counter, "loads_total",

@@ -31,6 +31,10 @@ const (
 	maxPending = 10 * time.Second
 	// maxFullMaps bounds a node's report: a full memory budget can reject writes to every map.
 	maxFullMaps = 8
+	// recentMismatch is how long a value with another schema version is a problem after it was found.
+	recentMismatch = time.Minute
+	// maxMismatchedMaps bounds a node's report: a release can change the types of all maps.
+	maxMismatchedMaps = 4
 	// recentLoss is how long a partition that has lost its entries is a problem.
 	recentLoss = time.Hour
 )
@@ -131,6 +135,7 @@ func (c *Status) ownProblems() (problems []monitor.Problem) {
 		add("invalidations_pending", "%d invalidations have been waiting for a leader for up to %v, so other members "+
 			"may serve stale values: restore the leader before you stop this member", n, age.Round(time.Second))
 	}
+	problems = append(problems, c.schemaProblems()...)
 	for _, name := range c.fullMaps() {
 		add("writes_rejected", "writes to the map %q return ErrFull, because entries with NoEviction fill it: "+
 			"delete some of them, or raise the memory budget of all nodes or the map's limits", name)
@@ -156,6 +161,21 @@ func (c *Status) ownProblems() (problems []monitor.Problem) {
 	}
 	for _, text := range c.obstacles() {
 		add("handshake_failed", "%s", text)
+	}
+	return problems
+}
+
+// schemaProblems returns a problem for each map in which this node has recently found a value with
+// another schema version.
+func (c *Status) schemaProblems() (problems []monitor.Problem) {
+	for _, u := range c.Usages.All() {
+		m := u.LastMismatch.Load()
+		if m != nil && time.Since(m.At) < recentMismatch && len(problems) < maxMismatchedMaps {
+			problems = append(problems, catalog.New("schema_mismatch", "", fmt.Sprintf(
+				"the map %q has entries with schema version %d, which the type %s with version %d does not read: "+
+					"that is expected during a deployment; if they cannot be reloaded, open the map with "+
+					"SchemaVersion(%[2]d)", u.Name, m.Stored, m.Type, m.Own)))
+		}
 	}
 	return problems
 }

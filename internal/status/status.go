@@ -216,12 +216,11 @@ func (c *Status) Maps() []monitor.Map {
 		if command.IsInternal(m.Name) {
 			continue // it belongs to imdgo itself
 		}
-		keys, values := kv.EntryType(m.Type).Split()
 		sum := view.Maps[m.Name]
 		info := monitor.Map{
 			Name:        m.Name,
-			Keys:        value.KeyKind(keys).String(),
-			Values:      value.Encoding(values).String(),
+			Keys:        value.KeyKind(kv.EntryType(m.Type).KeyKind()).String(),
+			Values:      c.EncodingOf(m.Name, m.Encoding).String(),
 			Partitioned: kv.IsPartitioned(m.Type),
 			Entries:     m.Entries,
 			Bytes:       m.Bytes,

@@ -246,7 +246,7 @@ func (f *faulty) operation() []byte {
 		command.AppendSetTTL(nil, timeout, to, "k", int64(f.number()>>1)),
 		command.AppendChecksum(nil, timeout),
 		command.AppendIncrement(nil, timeout, to, "k", ttl, uint8(f.Uint32()), f.number()),
-		append(command.AppendSetManyIfUnchanged(nil, timeout, to, f.number(), f.number(), ttl, 1), 1, 'k', 0),
+		append(command.AppendSetManyIfUnchanged(nil, timeout, to, f.number(), f.number(), ttl, 1), 1, 'k', 0, 0),
 		command.AppendRenew(nil, timeout, to, int64(f.number()>>1), int64(f.number()>>1), []string{"k", f.text()}),
 		command.AppendRegister(nil, timeout, to, &command.Declaration{Process: process, Options: options}),
 		command.AppendRetire(nil, timeout, []command.Process{process}),
@@ -319,7 +319,8 @@ func (f *faulty) sendState(addr string, entries, size int) error {
 	table := append(append([]byte{2, 0x12, 0}, numbers(0, math.MaxInt64, math.MaxInt64)...), 0, 'm')
 	records := [][]byte{head, table}
 	for i := range entries {
-		records = append(records, slices.Concat([]byte{3}, numbers(1, 0), []byte{0, 0, 0, 8}, numbers(uint64(i))))
+		records = append(records, slices.Concat([]byte{3}, numbers(1, 0, 0), make([]byte, 5), []byte{0, 0, 0, 8},
+			numbers(uint64(i))))
 	}
 	value, payload := make([]byte, size), int64(0)
 	for i, r := range records {

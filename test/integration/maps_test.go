@@ -286,14 +286,20 @@ var errorStatements = []statement{
 		}
 		wants(t, err, imdgo.ErrFull)
 	}},
-	{"a map has one type", func(t *testing.T, s *stage) {
-		texts, numbers := on[string](t, s, "n1"), on[int](t, s, "n2")
-		ok(t, numbers.Set(ctx, "k", 7))
+	{"a map has one key type", func(t *testing.T, s *stage) {
+		texts := on[string](t, s, "n1")
+		if s.partitioned {
+			numbers, err := imdgo.OpenPartitionedMap[int, string](s.Node("n2").Cache, s.name)
+			ok(t, err)
+			ok(t, numbers.Set(ctx, 7, "v"))
+		} else {
+			ok(t, open[int, string](t, s.Node("n2").Cache, s.name).Set(ctx, 7, "v"))
+		}
 		expectErrors(t, everyCall(ctx, texts, "k"), "GetOrLoad", imdgo.ErrMapMismatch)
 		if v, err := texts.GetOrLoad(ctx, "k", loads("v")); v != "v" || err != nil {
 			t.Errorf("GetOrLoad returned %q, %v", v, err)
 		}
-		s.name += ", also if the encoding is the same"
+		s.name += ", and a value has one schema version"
 		ok(t, on[oldRelease](t, s, "n1").Set(ctx, "k", oldRelease{7}))
 		e, err := on[newRelease](t, s, "n1").GetEntry(ctx, "k")
 		if wants(t, err, imdgo.ErrMapMismatch); e.Version == 0 {

@@ -54,7 +54,7 @@ func TestPublicSignaturesHaveNoInternalTypes(t *testing.T) {
 
 // maxNames is the maximum number of exported constants, functions, types and variables in package
 // imdgo. A reader must find New, OpenMap, Get and Set among them.
-const maxNames = 86
+const maxNames = 88
 
 func TestPublicAPIStaysSmall(t *testing.T) {
 	testtier.Standard(t)

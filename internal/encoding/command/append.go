@@ -14,6 +14,8 @@ type Target struct {
 	// more, the result is [NotDeclared]. Otherwise the operation creates a missing map without
 	// options.
 	Declared bool
+	// Format is the format of the values that the caller writes.
+	Format Format
 }
 
 // declaredFlag is set in the byte of the kind if [Target] has Declared.
@@ -65,8 +67,11 @@ func AppendIncrement(dst []byte, timeout uint64, m Target, key string, ttl TTL, 
 }
 
 // AppendPair appends one pair of a SetMany.
-func AppendPair(dst []byte, key string, value []byte) []byte {
-	return codec.AppendBytes(codec.AppendBytes(dst, key), value)
+func AppendPair(dst []byte, key string, value []byte, ttl PairTTL) []byte {
+	if ttl == Remove {
+		value = nil
+	}
+	return binary.AppendVarint(codec.AppendBytes(codec.AppendBytes(dst, key), value), int64(ttl))
 }
 
 // AppendDelete appends a Delete of keys.
@@ -149,13 +154,17 @@ func AppendChecksum(dst []byte, timeout uint64) []byte {
 func AppendNoOp(dst []byte) []byte { return append(dst, byte(NoOp), 0) }
 
 func appendHead(dst []byte, k Kind, timeout uint64, m Target) []byte {
+	kind := byte(k)
 	if m.Declared {
-		k |= declaredFlag
+		kind |= declaredFlag
 	}
-	dst = append(dst, byte(k))
+	dst = append(dst, kind)
 	dst = binary.AppendUvarint(dst, timeout)
 	dst = append(dst, byte(m.Type))
-	return codec.AppendBytes(dst, m.Name)
+	if dst = codec.AppendBytes(dst, m.Name); k.hasFormat() {
+		return AppendFormat(dst, m.Format)
+	}
+	return dst
 }
 
 func appendTTL(dst []byte, ttl TTL) []byte {
@@ -165,6 +174,9 @@ func appendTTL(dst []byte, ttl TTL) []byte {
 	}
 	if ttl.Keep {
 		flags |= keptTTL
+	}
+	if ttl.Capped {
+		flags |= cappedTTL
 	}
 	return binary.AppendUvarint(append(dst, flags), uint64(ttl.Nanoseconds))
 }

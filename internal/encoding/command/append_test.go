@@ -65,7 +65,7 @@ func TestLogNumbersDoNotChange(t *testing.T) {
 		}
 	}
 	for i, c := range []Code{Applied, ConditionFailed, TooLate, MapMismatch, Retry, NoRoom, TooLarge, NotDeclared,
-		NoInteger, Overflow} {
+		NoInteger, Overflow, OtherSchema} {
 		if int(c) != i+1 {
 			t.Errorf("code has the number %d, want %d", c, i+1)
 		}
@@ -189,9 +189,6 @@ func TestNotAfterCountsFromBaseAndDoesNotOverflow(t *testing.T) {
 }
 
 func TestStringMethods(t *testing.T) {
-	if got := NewMapType(3, 2).String(); got != "keys 3, values 2" {
-		t.Errorf("got map type %q", got)
-	}
 	for r, want := range map[Rejection]string{
 		NotLeader: "not the leader", Lost: "leadership lost", Full: "queue full", Invalid: "malformed",
 		Oversized: "too large for the smallest member", 99: "rejection 99",

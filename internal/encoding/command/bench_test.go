@@ -10,7 +10,7 @@ var (
 func BenchmarkEncodeSet(b *testing.B) {
 	b.ReportAllocs()
 	var dst []byte
-	m := Target{Type: NewMapType(0, 1), Name: "sessions"}
+	m := Target{Type: NewMapType(0), Name: "sessions"}
 	for i := range b.N {
 		if i%512 == 0 {
 			dst = dst[:0]
@@ -22,7 +22,7 @@ func BenchmarkEncodeSet(b *testing.B) {
 // BenchmarkDecodeSet decodes batches of 512 sets. The result is the time per set.
 func BenchmarkDecodeSet(b *testing.B) {
 	var ops []byte
-	m := Target{Type: NewMapType(0, 1), Name: "sessions"}
+	m := Target{Type: NewMapType(0), Name: "sessions"}
 	for range 512 {
 		ops = AppendSet(ops, Set, 10_000, m, benchKey, TTL{Nanoseconds: 60e9, Explicit: true}, benchValue)
 	}

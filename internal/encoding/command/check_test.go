@@ -58,7 +58,7 @@ func TestCheckAcceptsBatchWithinLimits(t *testing.T) {
 
 func TestCheckRejectsBatchBeyondLimits(t *testing.T) {
 	head := len(set(1, 0).append(nil)) + 3
-	negative := operation{kind: SetTTL, key: "k", ttl: TTL{-1, true, false}}
+	negative := operation{kind: SetTTL, key: "k", ttl: TTL{-1, true, false, false}}
 	for name, p := range map[string]Batch{
 		"key too long": batchOf(set(MaxKey+1, 1)),
 		"key of SetMany too long": batchOf(operation{
@@ -202,7 +202,7 @@ func TestDecodingDoesNotAllocate(t *testing.T) {
 	p := batchOf(append(of, everyKind()...)...)
 	entry := AppendBatch(AppendBatch(AppendLogEntry(nil, 1e9, 1, &Decisions{Expire: 1}, 2), &p), &p)
 	sum := 0
-	visit := func(key, value []byte) { sum += len(key) + len(value) }
+	visit := func(key, value []byte, _ PairTTL) { sum += len(key) + len(value) }
 	if n := testing.AllocsPerRun(100, func() {
 		b, err := ReadLogEntry(entry)
 		if err != nil {

@@ -13,17 +13,18 @@
 //	batch    = origin firstPending first base count size op*
 //	op       = kind timeout body
 //
-//	set, set-if-absent     map key ttl value
-//	set-if-version         map key old ttl value
+//	set, set-if-absent     map format key ttl value
+//	set-if-version         map format key old ttl value
 //	delete-if-version      map key old
-//	set-many               map ttl count (key value)*
-//	set-many-if-unchanged  map old since ttl count (key value)*
-//	increment              map key ttl integer delta
+//	set-many               map format ttl count pair*
+//	set-many-if-unchanged  map format old since ttl count pair*
+//	increment              map format key ttl integer delta
 //	delete                 map count key*
 //	set-ttl                map key ttl
 //	renew                  map nanoseconds expiry count key*
 //	clear                  map
-//	declare, override      map options
+//	declare                map format options
+//	override               map options
 //	set-options            map cluster index options
 //	register               map process options count schema*
 //	retire                 map count process*         (the map is empty)
@@ -31,6 +32,8 @@
 //
 //	map = type name, key = bytes, value = bytes, name = bytes
 //	ttl = flags nanoseconds, options = count (field value)*, process = member origin
+//	format = flags [schema]                           (four bytes, big endian; see [Format])
+//	pair = key value pairTTL                          (a signed varint; see [PairTTL])
 //
 // level, kind, type, flags and integer take one byte each. origin and cluster take eight bytes,
 // big endian. bytes, such as member, are a length followed by the data. wallTime and delta are

@@ -72,18 +72,15 @@ func Since(k Kind) uint8 {
 	return 0
 }
 
-// MapType combines the key type and the value encoding of a map in one byte. It is part of the
-// replicated state. All handles of a map must have the same MapType.
+// MapType holds the key type of a map, and flags that package kv defines. It is part of the replicated
+// state. All handles of a map must have the same MapType.
 type MapType uint8
 
-// NewMapType combines the numbers of a key type and a value encoding. Both must be below 16.
-func NewMapType(keyKind, encoding uint8) MapType { return MapType(keyKind<<4 | encoding&0xf) }
+// NewMapType returns the type for a value.KeyKind, which must be below 16.
+func NewMapType(keyKind uint8) MapType { return MapType(keyKind << 4) }
 
-// Split returns the two numbers that NewMapType combined.
-func (t MapType) Split() (keyKind, encoding uint8) { return uint8(t >> 4), uint8(t & 0xf) }
-
-// String returns both numbers, for error messages.
-func (t MapType) String() string { return fmt.Sprintf("keys %d, values %d", t>>4, t&0xf) }
+// KeyKind is the inverse of NewMapType.
+func (t MapType) KeyKind() uint8 { return uint8(t >> 4) }
 
 // TTL is the time to live of an entry.
 type TTL struct {
@@ -94,12 +91,30 @@ type TTL struct {
 	Explicit bool
 	// Keep means that an entry which exists keeps its deadline. Operations on many keys ignore it.
 	Keep bool
+	// Capped means that the TTL of the map is an upper bound for an explicit TTL.
+	Capped bool
+}
+
+// PairTTL is the TTL that a value has chosen for itself, in nanoseconds. If it is 0, the TTL of the
+// operation applies.
+type PairTTL int64
+
+// Remove is the PairTTL that removes the key instead of storing a value.
+const Remove PairTTL = -1
+
+// Or returns the TTL of a value in an operation with the given TTL.
+func (p PairTTL) Or(ttl TTL) TTL {
+	if p <= 0 {
+		return ttl
+	}
+	return TTL{Nanoseconds: int64(p), Explicit: true, Keep: ttl.Keep, Capped: true}
 }
 
 // The flags of a TTL in the log.
 const (
 	explicitTTL = 1 << iota
 	keptTTL
+	cappedTTL
 )
 
 // Field is the number of a map option in a Declare operation. Only append new ones.
@@ -167,6 +182,9 @@ const (
 	NoInteger
 	// Overflow means that the sum of an Increment does not fit into its type.
 	Overflow
+	// OtherSchema means that an Increment has found a value with another schema version. The result has
+	// that number in place of a version.
+	OtherSchema
 
 	numCodes
 )

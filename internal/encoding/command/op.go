@@ -14,6 +14,7 @@ type Op struct {
 	Type       MapType
 	Map        []byte
 	Declared   bool // see [Target]
+	Format     Format
 	Key        []byte
 	Value      []byte
 	TTL        TTL
@@ -61,7 +62,9 @@ func readBody(c *codec.Reader, op *Op) {
 		return
 	}
 	op.Type = MapType(c.Byte("map type"))
-	op.Map = c.Bytes("map name", MaxName)
+	if op.Map = c.Bytes("map name", MaxName); op.Kind.hasFormat() {
+		op.Format = ReadFormat(c)
+	}
 	switch op.Kind {
 	case Set, SetIfAbsent:
 		op.Key = c.Bytes("key", MaxKey)
@@ -87,7 +90,7 @@ func readBody(c *codec.Reader, op *Op) {
 			op.OldVersion, op.Since = c.Uvarint("old version"), c.Uvarint("version since when")
 		}
 		op.TTL = readTTL(c)
-		readList(c, op, 2)
+		readList(c, op, 3)
 	case Delete:
 		readList(c, op, 1)
 	case Renew:
@@ -122,8 +125,7 @@ func readList(c *codec.Reader, op *Op, minSize int) {
 	for n := op.Count; n > 0 && c.Err == nil; n-- {
 		switch op.Kind {
 		case SetMany, SetManyIfUnchanged:
-			c.Bytes("key", MaxKey)
-			c.Bytes("value", MaxOp)
+			readPair(c)
 		case Delete, Renew:
 			c.Bytes("key", MaxKey)
 		case Retire:
@@ -146,12 +148,19 @@ func readOption(c *codec.Reader) Option {
 	return Option{f, uint64(v)}
 }
 
+func readPair(c *codec.Reader) (key, value []byte, ttl PairTTL) {
+	key, value, ttl = c.Bytes("key", MaxKey), c.Bytes("value", MaxOp), PairTTL(c.Varint("TTL"))
+	if ttl < Remove {
+		c.Fail("TTL")
+	}
+	return key, value, ttl
+}
+
 // Pairs calls f for each pair of a SetMany.
-func (op *Op) Pairs(f func(key, value []byte)) {
+func (op *Op) Pairs(f func(key, value []byte, ttl PairTTL)) {
 	c := codec.Reader{Rest: op.list}
 	for range op.Count {
-		key := c.Bytes("key", MaxKey)
-		f(key, c.Bytes("value", MaxOp))
+		f(readPair(&c))
 	}
 }
 
@@ -162,9 +171,7 @@ func (op *Op) KeepPairs(keep func(key []byte) bool) {
 	kept, count := op.list[:0:0], 0
 	for i := range op.Count {
 		start := len(op.list) - len(c.Rest)
-		key := c.Bytes("key", MaxKey)
-		c.Bytes("value", MaxOp)
-		if !keep(key) {
+		if key, _, _ := readPair(&c); !keep(key) {
 			continue
 		}
 		if end := len(op.list) - len(c.Rest); count == i {
@@ -196,8 +203,9 @@ func (op *Op) Options(f func(Option)) {
 
 func readTTL(c *codec.Reader) TTL {
 	flags := c.Byte("TTL type")
-	if flags > explicitTTL|keptTTL {
+	if flags > explicitTTL|keptTTL|cappedTTL {
 		c.Fail("TTL type")
 	}
-	return TTL{Nanoseconds: c.Int63("TTL"), Explicit: flags&explicitTTL != 0, Keep: flags&keptTTL != 0}
+	return TTL{Nanoseconds: c.Int63("TTL"), Explicit: flags&explicitTTL != 0, Keep: flags&keptTTL != 0,
+		Capped: flags&cappedTTL != 0}
 }

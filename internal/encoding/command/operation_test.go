@@ -23,6 +23,7 @@ type operation struct {
 	integer     uint8
 	delta       uint64
 	pairs       [][2]string
+	pairTTL     PairTTL
 	keys        []string
 	options     []Option
 	declaration Declaration
@@ -46,7 +47,7 @@ func (o operation) append(dst []byte) []byte {
 			dst = AppendSetManyIfUnchanged(dst, o.timeout, o.target, o.oldVersion, o.since, o.ttl, len(o.pairs))
 		}
 		for _, p := range o.pairs {
-			dst = AppendPair(dst, p[0], []byte(p[1]))
+			dst = AppendPair(dst, p[0], []byte(p[1]), o.pairTTL)
 		}
 		return dst
 	case Delete:
@@ -82,12 +83,14 @@ func (o operation) append(dst []byte) []byte {
 
 // operationOf converts a decoded operation.
 func operationOf(op *Op) operation {
-	o := operation{kind: op.Kind, timeout: op.Timeout, target: Target{op.Type, string(op.Map), op.Declared},
+	o := operation{kind: op.Kind, timeout: op.Timeout, target: Target{op.Type, string(op.Map), op.Declared, op.Format},
 		key: string(op.Key), value: string(op.Value), ttl: op.TTL, oldVersion: op.OldVersion, since: op.Since,
 		expiry: op.Expiry, integer: op.Integer, delta: op.Delta}
 	switch op.Kind {
 	case SetMany, SetManyIfUnchanged:
-		op.Pairs(func(k, v []byte) { o.pairs = append(o.pairs, [2]string{string(k), string(v)}) })
+		op.Pairs(func(k, v []byte, ttl PairTTL) {
+			o.pairs, o.pairTTL = append(o.pairs, [2]string{string(k), string(v)}), ttl
+		})
 	case Delete, Renew:
 		op.Keys(func(k []byte) { o.keys = append(o.keys, string(k)) })
 	case Declare:
@@ -104,9 +107,10 @@ func operationOf(op *Op) operation {
 
 // everyKind returns operations of every kind. They include the smallest and the largest values.
 func everyKind() []operation {
-	m := Target{Type: NewMapType(3, 2), Name: "sessions"}
-	declared := Target{Type: NewMapType(3, 2), Name: "sessions", Declared: true}
-	hour := TTL{3600e9, true, false}
+	m := Target{Type: NewMapType(3), Name: "sessions"}
+	declared := Target{Type: NewMapType(3), Name: "sessions", Declared: true}
+	versioned := Target{Name: "sessions", Format: NewFormat(2).WithSchema(math.MaxUint32)}
+	hour := TTL{3600e9, true, false, false}
 	return []operation{
 		{kind: NoOp},
 		{kind: Set, timeout: 5000, target: m, key: "k", value: "v", ttl: hour},
@@ -115,18 +119,20 @@ func everyKind() []operation {
 			Type: 0xff,
 			Name: strings.Repeat("n", MaxName),
 		},
-			key: strings.Repeat("k", MaxKey), value: "v", ttl: TTL{math.MaxInt64, false, false}},
-		{kind: SetIfAbsent, timeout: 1, target: m, key: "k", value: "v", ttl: TTL{60e9, false, false}},
+			key: strings.Repeat("k", MaxKey), value: "v", ttl: TTL{math.MaxInt64, false, false, false}},
+		{kind: SetIfAbsent, timeout: 1, target: m, key: "k", value: "v", ttl: TTL{60e9, false, false, false}},
 		{kind: SetIfVersion, timeout: 2, target: m, key: "k", oldVersion: math.MaxUint64, value: "w", ttl: hour},
 		{kind: SetMany, timeout: 3, target: m, ttl: hour, pairs: [][2]string{{"a", "1"}, {"", ""}, {"b", "2"}}},
 		{kind: SetMany, target: m},
+		{kind: SetMany, target: versioned, pairs: [][2]string{{"a", "1"}}, pairTTL: math.MaxInt64},
+		{kind: SetManyIfUnchanged, target: versioned, pairs: [][2]string{{"a", ""}}, pairTTL: Remove},
 		{kind: SetManyIfUnchanged, target: m, since: math.MaxUint64, ttl: hour, pairs: [][2]string{{"a", "1"}}},
-		{kind: Increment, target: m, key: "k", ttl: TTL{1, true, true}, integer: 0xc0, delta: 1 << 63},
+		{kind: Increment, target: m, key: "k", ttl: TTL{1, true, true, true}, integer: 0xc0, delta: 1 << 63},
 		{kind: Delete, timeout: 4, target: m, keys: []string{"a", "", "b"}},
 		{kind: Delete, target: m},
 		{kind: DeleteIfVersion, timeout: 5, target: m, key: "k", oldVersion: 7},
 		{kind: SetTTL, timeout: 6, target: m, key: "k", ttl: hour},
-		{kind: SetTTL, target: m, key: "k", ttl: TTL{0, true, false}},
+		{kind: SetTTL, target: m, key: "k", ttl: TTL{0, true, false, false}},
 		{kind: Renew, timeout: 6, target: m, ttl: hour, expiry: math.MaxInt64, keys: []string{"a", "", "b"}},
 		{kind: Clear, timeout: 7, target: m},
 		{kind: Set, timeout: 7, target: declared, key: "k", value: "v"},
@@ -157,7 +163,10 @@ func randomOperation(r *rand.Rand) operation {
 		return o
 	}
 	o.target.Type, o.target.Declared = MapType(r.UintN(256)), !kind.configures() && r.IntN(2) == 0
-	ttl := TTL{int64(randomNumber(r) & math.MaxInt64), r.IntN(2) == 0, r.IntN(2) == 0}
+	if kind.hasFormat() && r.IntN(2) == 0 {
+		o.target.Format = NewFormat(uint8(r.IntN(3))).WithSchema(r.Uint32())
+	}
+	ttl := TTL{int64(randomNumber(r) & math.MaxInt64), r.IntN(2) == 0, r.IntN(2) == 0, r.IntN(2) == 0}
 	switch kind {
 	case Set, SetIfAbsent:
 		o.key, o.value, o.ttl = randomText(r, 100), randomText(r, 1000), ttl
@@ -166,7 +175,7 @@ func randomOperation(r *rand.Rand) operation {
 	case DeleteIfVersion:
 		o.key, o.oldVersion = randomText(r, 100), randomNumber(r)
 	case SetTTL:
-		o.key, o.ttl = randomText(r, 100), TTL{ttl.Nanoseconds, true, false}
+		o.key, o.ttl = randomText(r, 100), TTL{ttl.Nanoseconds, true, false, false}
 	case Increment:
 		o.key, o.ttl, o.integer, o.delta = randomText(r, 100), ttl, uint8(r.Uint32()), randomNumber(r)
 	case SetMany, SetManyIfUnchanged:
@@ -177,7 +186,7 @@ func randomOperation(r *rand.Rand) operation {
 			o.pairs = append(o.pairs, [2]string{randomText(r, 20), randomText(r, 200)})
 		}
 	case Renew:
-		o.ttl, o.expiry = TTL{ttl.Nanoseconds, true, false}, int64(randomNumber(r)&math.MaxInt64)
+		o.ttl, o.expiry = TTL{ttl.Nanoseconds, true, false, false}, int64(randomNumber(r)&math.MaxInt64)
 		fallthrough
 	case Delete:
 		for range r.IntN(5) {

@@ -1,12 +1,14 @@
 package value
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
+	"unicode/utf8"
 	"unsafe"
 )
 
-// Encoding is the encoding of the values of a map. Its numbers are replicated, so they must never
+// Encoding is the encoding of a value. Its numbers are replicated, so they must never
 // change.
 type Encoding uint8
 
@@ -25,6 +27,25 @@ func (e Encoding) String() string {
 		return "msgpack"
 	}
 	return fmt.Sprintf("Encoding(%d)", uint8(e))
+}
+
+// Transcode converts a value to the encoding e from the other one. Only strings and bytes have both.
+// The result may alias b.
+func (e Encoding) Transcode(b []byte) ([]byte, error) {
+	switch {
+	case e == Msgpack && utf8.Valid(b):
+		return Marshal(string(b))
+	case e == Msgpack:
+		return Marshal(b)
+	}
+	if err := Check(b); err != nil {
+		return nil, err
+	}
+	content, ok := text(b)
+	if !ok {
+		return nil, errors.New("value is neither a string nor bytes")
+	}
+	return content, nil
 }
 
 // Codec encodes and decodes values of type V. It is immutable and safe for concurrent use.
@@ -126,7 +147,7 @@ func (c *Codec[V]) DecodeAny(b []byte) (any, error) { return c.Decode(b) }
 
 func (c *Codec[V]) decodeMsgpack(b []byte) (V, error) {
 	var v, zero V
-	if err := decode(withoutHead(b), reflect.ValueOf(&v).Elem(), maxSpare); err != nil {
+	if err := decode(b, reflect.ValueOf(&v).Elem(), maxSpare); err != nil {
 		return zero, fmt.Errorf("decode %s: %w", reflect.TypeFor[V](), err)
 	}
 	return v, nil

@@ -56,18 +56,16 @@ func FromBits[V any](n uint64) (v V) {
 }
 
 // Add adds delta to the encoded integer old, and appends the encoded sum to dst. If old is nil, it
-// counts as 0. delta and sum are in two's complement. The sum keeps the head of a replacement.
+// counts as 0. delta and sum are in two's complement.
 //
 // All replicas run Add, so its result must never depend on a release of msgpack.
 func (t Integer) Add(dst, old []byte, delta uint64) (encoded []byte, sum uint64, err error) {
 	var n number
 	if old != nil {
-		token := withoutHead(old)
-		if !isInteger(token) {
+		if !isInteger(old) {
 			return dst, 0, ErrNoInteger
 		}
-		n, _ = newNumber(token)
-		dst = append(dst, old[:len(old)-len(token)]...)
+		n, _ = newNumber(old)
 	}
 	sum, high := bits.Add64(n.bits, delta, 0) // with 128 bits, because old may be of another type
 	if n.negative {

@@ -79,14 +79,6 @@ func TestAddReadsEveryEncodingOfAnInteger(t *testing.T) {
 	}
 }
 
-func TestSumStaysAReplacement(t *testing.T) {
-	there, _ := Replace([]byte("\xa1x"), []byte{5}, 1000)
-	want, _ := Replace([]byte("\xa1x"), []byte{6}, 1000)
-	if got, _, err := Integer(8).Add(nil, there, 1); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("got %x, %v, want %x", got, err, want)
-	}
-}
-
 func TestTypesThatAreNotStoredAsIntegers(t *testing.T) {
 	for name, is := range map[string]bool{"float64": isStoredAsInteger[float64](), "any": isStoredAsInteger[any](),
 		"*int": isStoredAsInteger[*int](), "slog.Level": isStoredAsInteger[slog.Level]()} {

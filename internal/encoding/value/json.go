@@ -30,7 +30,7 @@ func JSON(e Encoding, stored []byte) ([]byte, error) {
 		}
 		return bytesAsJSON(stored), nil
 	}
-	w := jsonWriter{byteWalk: byteWalk{b: withoutHead(stored)}}
+	w := jsonWriter{byteWalk: byteWalk{b: stored}}
 	if len(w.b) > 0 && msgpcode.IsBin(w.b[0]) && Check(w.b) == nil {
 		content, _ := text(w.b)
 		return bytesAsJSON(content), nil
@@ -125,7 +125,7 @@ func (w *jsonWriter) value() error {
 	case t.container:
 		w.depth++
 		defer func() { w.depth-- }()
-		if msgpcode.IsFixedMap(code) || code == msgpcode.Map16 || code == msgpcode.Map32 {
+		if isMap(code) {
 			return w.object(t.items / 2)
 		}
 		return w.array(t.items)

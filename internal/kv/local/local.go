@@ -1,15 +1,15 @@
-// Package local holds loaded values that are not replicated, so that a node without a leader still
-// protects its source as a local cache would.
+// Package local holds loaded values that are not replicated, so that a node protects its source as a
+// local cache would while it has no leader, or while the shared entry belongs to another release.
 package local
 
 import (
 	"math"
-	"reflect"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
+	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
@@ -17,8 +17,10 @@ import (
 const (
 	// MaxTTL limits how long a value is served without the invalidations of other nodes.
 	MaxTTL = 10 * time.Second
+	// sweepInterval is the interval at which the memory of invalid entries is freed.
+	sweepInterval = MaxTTL
 	// entryCost is the memory of an entry beyond its key and its value.
-	entryCost = 256
+	entryCost = 288
 )
 
 // Key identifies an entry.
@@ -26,13 +28,19 @@ type Key struct {
 	Map, Key string
 }
 
-// Entry is a loaded value.
+// Entry is a loaded value. It is valid either during one outage, or for as long as it shadows a shared
+// entry of another release.
 type Entry struct {
-	Bytes  []byte
-	Type   reflect.Type // only maps with this value type find the entry
-	Outage uint64       // the entry is valid only during this outage
-	Start  node.Moment  // of the load
-	TTL    time.Duration
+	Bytes []byte
+	Map   *kv.Map       // that has loaded the value; only maps with the same schema find it
+	Start node.Moment   // of the load
+	TTL   time.Duration // 0: none
+
+	Outage uint64 // 0 if the entry shadows a shared one
+	// Version and Schema are those of the shared entry before the load started. Every write and
+	// invalidation changes the version, whichever release makes it.
+	Version uint64
+	Schema  uint32
 }
 
 func (e Entry) cost(k Key) int64 { return int64(entryCost + len(k.Key) + cap(e.Bytes)) }
@@ -44,46 +52,77 @@ type Cache struct {
 	mu      sync.Mutex // guards the fields below
 	entries *simplelru.LRU[Key, Entry]
 	bytes   int64
-	purge   *time.Timer // frees the memory once all entries have expired
+	sweeper *time.Timer // runs while there are entries
 }
 
 // New returns an empty cache.
 func New(n *node.Node) *Cache {
 	c := &Cache{node: n}
 	c.reset()
-	c.purge = panics.AfterFunc(n.Fail, MaxTTL, c.reset)
-	c.purge.Stop()
+	c.sweeper = panics.AfterFunc(n.Fail, sweepInterval, c.sweep)
+	c.sweeper.Stop()
 	return c
 }
 
-// reset replaces the LRU, because its map never shrinks.
+// reset replaces an empty LRU, because its map never shrinks.
 func (c *Cache) reset() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.account(-c.bytes)
 	c.entries, _ = simplelru.NewLRU(math.MaxInt, func(k Key, e Entry) { c.account(-e.cost(k)) }) // the size is valid
 }
+
+// sweep removes the entries that have expired, and those that shadow a release that is gone.
+func (c *Cache) sweep() {
+	type release struct {
+		m      *kv.Map
+		schema uint32
+	}
+	running := make(map[release]bool)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, k := range c.entries.Keys() {
+		e, _ := c.entries.Peek(k)
+		r := release{e.Map, e.Schema}
+		if _, ok := running[r]; !ok {
+			running[r] = e.Map.Store.Err() == nil && e.Map.SchemaInUse(e.Schema)
+		}
+		if c.expired(e) || e.Outage == 0 && !running[r] {
+			c.entries.Remove(k)
+		}
+	}
+	if c.entries.Len() == 0 {
+		c.reset()
+	} else {
+		c.sweeper.Reset(sweepInterval)
+	}
+}
+
+func (c *Cache) expired(e Entry) bool { return e.TTL != 0 && c.node.Since(e.Start) >= e.TTL }
 
 func (c *Cache) account(bytes int64) {
 	c.bytes += bytes
 	c.node.ReserveMemory(bytes)
 }
 
-// Get returns the value under k, if it was loaded for this type, during this outage, and less than
-// maxAge ago. The caller must not modify it.
-func (c *Cache) Get(k Key, t reflect.Type, outage uint64, maxAge time.Duration) ([]byte, bool) {
-	if outage == 0 {
+// Get returns m's value for a lookup that has found no usable entry. The caller must not modify it.
+func (c *Cache) Get(m *kv.Map, h *kv.Hit, outage uint64) ([]byte, bool) {
+	contested := m.IsContested(&h.Entry)
+	if outage == 0 && !contested {
 		return nil, false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e, ok := c.entries.Get(k)
-	return e.Bytes, ok && e.Type == t && e.Outage == outage && c.node.Since(e.Start) < min(e.TTL, maxAge)
+	e, ok := c.entries.Get(Key{m.Name, h.Key})
+	switch {
+	case !ok || !e.Map.HasSchemaOf(m) || c.expired(e):
+		return nil, false
+	case e.Outage != 0:
+		return e.Bytes, e.Outage == outage && c.node.Since(e.Start) < m.MaxStaleness()
+	}
+	return e.Bytes, contested && e.Version == h.Version
 }
 
-// Add adds an entry, unless it is larger than the cache. A TTL of 0 means [MaxTTL].
+// Add adds an entry, unless it is larger than the cache. The TTL of an outage's entry is at most [MaxTTL].
 func (c *Cache) Add(k Key, e Entry) {
-	if e.TTL == 0 || e.TTL > MaxTTL {
+	if e.Outage != 0 && (e.TTL == 0 || e.TTL > MaxTTL) {
 		e.TTL = MaxTTL
 	}
 	limit := c.node.MaxReserved() / 4 * 3 // hits in the replica still need their decoded values
@@ -95,9 +134,11 @@ func (c *Cache) Add(k Key, e Entry) {
 	for c.bytes+e.cost(k) > limit {
 		c.entries.RemoveOldest()
 	}
+	if e.Outage != 0 || c.entries.Len() == 0 { // one sweep after an outage frees all of its entries
+		c.sweeper.Reset(sweepInterval)
+	}
 	c.entries.Add(k, e)
 	c.account(e.cost(k))
-	c.purge.Reset(MaxTTL)
 }
 
 // Remove removes the entry under k, if any.

@@ -13,7 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
-var target = command.Target{Type: command.NewMapType(1, 1), Name: "m"}
+var target = command.Target{Type: command.NewMapType(1), Name: "m"}
 
 // rig is a state machine with hubs.
 type rig struct {
@@ -171,7 +171,7 @@ func TestWatchersLearnOfAnEntryThatReturns(t *testing.T) {
 				if len(c.op) > len(many) {
 					op := command.AppendSetMany(nil, 1000, target, command.TTL{Nanoseconds: 200}, len(many))
 					for _, key := range many {
-						op = command.AppendPair(op, key, nil)
+						op = command.AppendPair(op, key, nil, 0)
 					}
 					r.apply(op, 1)
 				}

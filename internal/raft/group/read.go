@@ -16,13 +16,16 @@ type Entry struct {
 	Version  uint64 `msgpack:"version"` // 0: there is no entry
 	Deadline int64  `msgpack:"expiry"`  // by the cluster's time; 0: none
 
+	Format command.Format `msgpack:"format"`
+	Birth  uint64         `msgpack:"birth"` // an [fsm.Birth]
+
 	entry *fsm.Entry
 	value *fsm.Value
 }
 
 // EntryOf returns an entry of this node's state.
 func EntryOf(e *fsm.Entry, v *fsm.Value) Entry {
-	return Entry{e.Key(), v.Bytes(), v.Version(), v.Deadline(), e, v}
+	return Entry{e.Key(), v.Bytes(), v.Version(), v.Deadline(), v.Format(), uint64(v.Birth()), e, v}
 }
 
 // Found reports whether there is an entry.
@@ -117,7 +120,7 @@ const (
 	// fullPage is the size at which a page is full, in bytes.
 	fullPage = 128 << 10
 	// entryHead is the maximum size of an [Entry] in a message, without its key and its value.
-	entryHead = 64
+	entryHead = 96
 )
 
 // Page returns entries of a map from this node's state. If the cursor belongs to a former state,
@@ -128,7 +131,7 @@ func (g *Group) Page(t *fsm.Table, kind command.MapType, want Selection) (p Page
 	if want.From.Resets != p.Next.Resets {
 		want.From.After = 0
 	}
-	keys, _ := kind.Split()
+	keys := kind.KeyKind()
 	size := 0
 	p.Next.After, p.More = t.Page(kind, want.From.After, func(e *fsm.Entry, v *fsm.Value) bool {
 		if size > fullPage || len(p.Entries) >= want.Limit {

@@ -21,7 +21,7 @@ type Record struct {
 
 // Record returns the record with a name. [command.IsInternal] must hold for the name.
 func (g *Group) Record(name string, ttl command.TTL) *Record {
-	kind := command.NewMapType(uint8(value.String), uint8(value.Raw))
+	kind := command.NewMapType(uint8(value.String))
 	return &Record{g, g.State.Table(name), command.Target{Type: kind, Name: name, Declared: true}, ttl}
 }
 

@@ -50,6 +50,7 @@ var Kinds = map[string]Kind{
 
 	"entries_lost":          {Past, "entries", "The cluster has lost its entries"},
 	"invalidations_pending": {Warning, "entries", "Invalidations are waiting on %s"},
+	"schema_mismatch":       {Advisory, "entries", "%s finds entries of another schema version"},
 
 	"partition_unavailable":      {Severe, "partitions", "Reads and writes fail in some partitions"},
 	"placement_rejected":         {Severe, "partitions", "%s cannot use the placement of the partitions"},

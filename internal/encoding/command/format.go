@@ -1,0 +1,80 @@
+package command
+
+import (
+	"encoding/binary"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/codec"
+)
+
+// Format describes a stored value: its encoding, which is a value.Encoding or 0 for imdgo's own records,
+// and its schema version, if it has one. It is a single word, so that a read checks it with one comparison.
+type Format uint64
+
+const (
+	// FormatFlagBits is the number of bits in [Format.Flags].
+	FormatFlagBits = 3
+
+	flagsShift          = 32
+	encodingMask        = 3
+	versioned    Format = 4 << flagsShift
+)
+
+// NewFormat returns the format with an encoding, and without a schema version.
+func NewFormat(encoding uint8) Format { return JoinFormat(encoding&encodingMask, 0) }
+
+// JoinFormat is the inverse of [Format.Flags] and [Format.Schema].
+func JoinFormat(flags uint8, schema uint32) Format { return Format(flags)<<flagsShift | Format(schema) }
+
+// WithSchema returns the format with f's encoding and a schema version.
+func (f Format) WithSchema(version uint32) Format { return JoinFormat(f.Flags(), version) | versioned }
+
+// Flags returns everything but the number of the schema version.
+func (f Format) Flags() uint8 { return uint8(f >> flagsShift) }
+
+// Encoding returns the number of the encoding.
+func (f Format) Encoding() uint8 { return f.Flags() & encodingMask }
+
+// Versioned reports whether the value has a schema version.
+func (f Format) Versioned() bool { return f&versioned != 0 }
+
+// Schema returns the schema version, or 0 if there is none.
+func (f Format) Schema() uint32 { return uint32(f) }
+
+// Conflicts reports whether both formats have a schema version, and these differ.
+func (f Format) Conflicts(other Format) bool {
+	return f.Versioned() && other.Versioned() && f.Schema() != other.Schema()
+}
+
+// Valid reports whether this release knows the format.
+func (f Format) Valid() bool {
+	return f>>(flagsShift+FormatFlagBits) == 0 && f.Encoding() != encodingMask && (f.Versioned() || f.Schema() == 0)
+}
+
+// AppendFormat appends what [ReadFormat] reads.
+func AppendFormat(dst []byte, f Format) []byte {
+	if dst = append(dst, f.Flags()); f.Versioned() {
+		return binary.BigEndian.AppendUint32(dst, f.Schema())
+	}
+	return dst
+}
+
+// ReadFormat reads a valid format.
+func ReadFormat(r *codec.Reader) Format {
+	f := JoinFormat(r.Byte("format"), 0)
+	if f.Versioned() {
+		f |= Format(r.Uint32("schema version"))
+	}
+	if !f.Valid() {
+		r.Fail("format")
+	}
+	return f
+}
+
+// hasFormat reports whether operations of this kind carry the format of their sender's values.
+func (k Kind) hasFormat() bool {
+	switch k {
+	case Set, SetIfAbsent, SetIfVersion, SetMany, SetManyIfUnchanged, Increment, Declare:
+		return true
+	}
+	return false
+}

@@ -1,0 +1,122 @@
+package kv
+
+import (
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+)
+
+// apply returns the schema of a map with the given options.
+func (s Schema) apply(opts MapOptions) (Schema, error) {
+	if t := reflect.TypeOf(opts.TTLFunc); t != nil && t != s.ttlFuncType {
+		return s, errs.Invalidf("TTLFunc has the type %s, but the map needs %s", t, s.ttlFuncType)
+	}
+	s.ttlFunc = opts.TTLFunc
+	if opts.SchemaVersion != nil && s.Versioned {
+		s.SchemaVersion, s.explicit = *opts.SchemaVersion, true
+	}
+	return s, nil
+}
+
+// format returns the format of the values that the map writes.
+func (s Schema) format() command.Format {
+	f := command.NewFormat(uint8(s.Codec.Encoding()))
+	if s.Versioned {
+		return f.WithSchema(s.SchemaVersion)
+	}
+	return f
+}
+
+// EncodingOf returns the encoding in which tools should write to the named map. latest is that of
+// [fsm.MapInfo]. Before the first write, the encoding with which this process has opened the map applies.
+func (s *Store) EncodingOf(name string, latest uint8) value.Encoding {
+	if m, ok := s.shared.Load(name); ok && latest == 0 {
+		latest = uint8(m.(*Shared).encoding.Load())
+	}
+	if value.Encoding(latest) == value.Raw {
+		return value.Raw
+	}
+	return value.Msgpack
+}
+
+// HasSchemaOf reports whether two maps can share loaded values.
+func (m *Map) HasSchemaOf(other *Map) bool {
+	return m.Schema.ValueType == other.Schema.ValueType && m.Target.Format == other.Target.Format
+}
+
+// IsForeign reports whether a value was written with another schema version.
+func (m *Map) IsForeign(f command.Format) bool { return m.Target.Format.Conflicts(f) }
+
+// IsContested reports whether e belongs to another release that is still running. A load must not replace
+// such an entry, or the two releases would keep replacing each other's values.
+func (m *Map) IsContested(e *group.Entry) bool {
+	return e.Found() && m.IsForeign(e.Format) && m.SchemaInUse(e.Format.Schema())
+}
+
+// Adapt returns a stored value in the map's own encoding. It fails for a foreign value.
+func (m *Map) Adapt(f command.Format, data []byte) ([]byte, error) {
+	switch own := m.Target.Format; {
+	case own.Conflicts(f):
+		return nil, schemaError{f.Schema(), own.Schema()}
+	case f.Encoding() == own.Encoding() || m.Schema.untyped:
+		return data, nil
+	}
+	return m.Schema.Codec.Encoding().Transcode(data)
+}
+
+// schemaError reports a value that was written with another schema version.
+type schemaError struct{ stored, own uint32 }
+
+func (e schemaError) Error() string {
+	return fmt.Sprintf("%v: value was written with SchemaVersion(%d), and this map has version %d", errs.ErrMapMismatch,
+		e.stored, e.own)
+}
+
+func (schemaError) Unwrap() error { return errs.ErrMapMismatch }
+
+// Mismatch describes a recent read of a value with another schema version.
+type Mismatch struct {
+	At          time.Time
+	Type        reflect.Type
+	Stored, Own uint32
+}
+
+// noteMismatch counts a value with another schema version, and logs it at most once a minute.
+func (m *Map) noteMismatch(e schemaError) {
+	m.Usage.Mismatches.add()
+	if last := m.Usage.LastMismatch.Load(); last != nil && last.Type == m.Schema.ValueType &&
+		time.Since(last.At) < time.Second {
+		return // during a deployment, most reads may get here
+	}
+	m.Usage.LastMismatch.Store(&Mismatch{time.Now(), m.Schema.ValueType, e.stored, e.own})
+	if values := m.Schema.ValueType.String(); m.Store.Reminders.Due("schema\n" + m.Name + "\n" + values) {
+		m.Store.Log.Warn("ignoring entries that were written with another schema version", "event", "schema_mismatch",
+			"map", m.Name, "type", values, "schema_version", e.own, "stored_version", e.stored)
+	}
+}
+
+// WarnUnreadable records that a read has skipped an entry, because it is foreign or the map's value type
+// cannot hold it. It logs at most once a minute.
+func (m *Map) WarnUnreadable(err error) {
+	if e, ok := err.(schemaError); ok {
+		m.noteMismatch(e)
+	} else if values := m.Schema.ValueType.String(); m.Store.Reminders.Due(m.Name + "\n" + values) {
+		m.Store.Log.Warn("a map has entries of another type, which this node does not find; if the type has changed, "+
+			"GetOrLoad and Set replace them", "event", "decode_failed",
+			"map", m.Name, "type", values, "error", err)
+	}
+}
+
+// unreadable returns the error for an entry that is foreign, or that the map's value type cannot hold.
+func (m *Map) unreadable(err error) error {
+	if e, ok := err.(schemaError); ok {
+		m.noteMismatch(e)
+		return err
+	}
+	return fmt.Errorf("%w: the value is no %s: %w", errs.ErrMapMismatch, m.Schema.ValueType, err)
+}
