@@ -164,6 +164,60 @@ func ExampleRefreshAfter() {
 	// Output: 43 <nil>
 }
 
+// A token is cached for as long as it is valid.
+func ExampleTTLFunc() {
+	cache := newCache()
+	defer cache.Close()
+
+	type token struct {
+		Secret  string
+		Expires time.Time
+	}
+	ctx := context.Background()
+	tokens := openMap[string, token](cache, "tokens", imdgo.TTL(time.Hour), // the upper bound
+		imdgo.TTLFunc(func(_ string, t token) time.Duration { return time.Until(t.Expires) }))
+
+	for _, valid := range []time.Duration{-time.Second, 5 * time.Minute} {
+		_, err := tokens.GetOrLoad(ctx, "billing", func(context.Context, string) (token, error) {
+			return token{"s3cret", time.Now().Add(valid)}, nil
+		})
+		if err != nil {
+			log.Fatal(err)
+		}
+		entry, err := tokens.GetEntry(ctx, "billing", imdgo.Linearizable)
+		if errors.Is(err, imdgo.ErrNotFound) {
+			fmt.Println("not cached")
+		} else {
+			fmt.Println("cached for", time.Until(entry.ExpiresAt).Round(time.Minute))
+		}
+	}
+	// Output:
+	// not cached
+	// cached for 5m0s
+}
+
+// Sessions cannot be reloaded, so they must survive a release that adds a field.
+func ExampleSchemaVersion() {
+	cache := newCache()
+	defer cache.Close()
+
+	type oldSession struct{ User string }
+	type session struct {
+		User string
+		Cart []string
+	}
+	previousRelease := openMap[string, oldSession](cache, "sessions", imdgo.SchemaVersion(1))
+	if err := previousRelease.Set(context.Background(), "7f3a", oldSession{"ada"}); err != nil {
+		log.Fatal(err)
+	}
+
+	fmt.Println(openMap[string, session](cache, "sessions", imdgo.SchemaVersion(1)).Get("7f3a"))
+	fmt.Println(openMap[string, session](cache, "sessions", imdgo.SchemaVersion(2)).Get("7f3a"))
+	// Output:
+	// {ada []} true
+	// { []} false
+}
+
 // A page that lists many products loads all the missing ones with a single query.
 func ExampleMap_GetOrLoadMany() {
 	cache := newCache()

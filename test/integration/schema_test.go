@@ -1,0 +1,398 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// The cached types of two releases.
+type (
+	productV1 struct{ Price int }
+	productV2 struct{ Cents int }
+)
+
+// release reads one row through a map, and counts its queries.
+type release[V comparable] struct {
+	mapOf[V]
+	wrap    func(int) V
+	row     *atomic.Int64
+	queries atomic.Int64
+}
+
+// twoReleases opens the map with one type on n1, and with another on the named node.
+func twoReleases(t *testing.T, s *stage, node string,
+	opts ...imdgo.MapOption) (*release[productV1], *release[productV2]) {
+	row := new(atomic.Int64)
+	old := &release[productV1]{mapOf: on[productV1](t, s, "n1", opts...), row: row,
+		wrap: func(n int) productV1 { return productV1{n} }}
+	next := &release[productV2]{mapOf: on[productV2](t, s, node, opts...), row: row,
+		wrap: func(n int) productV2 { return productV2{n} }}
+	ok(t, old.Delete(ctx, "other"))
+	ok(t, next.Delete(ctx, "other"))
+	s.WaitReady()
+	time.Sleep(time.Second) // both have registered their versions
+	return old, next
+}
+
+// wantQueries checks that several reads return the current row, and cause n queries.
+func (r *release[V]) wantQueries(t *testing.T, n int64) {
+	t.Helper()
+	r.queries.Store(0)
+	for range 3 {
+		settle()
+		wantLoad(t, r.mapOf, "k", func(context.Context, string) (V, error) {
+			r.queries.Add(1)
+			return r.wrap(int(r.row.Load())), nil
+		}, r.wrap(int(r.row.Load())))
+	}
+	if got := r.queries.Load(); got != n {
+		t.Errorf("%T: %d queries, want %d", *new(V), got, n)
+	}
+}
+
+// entryOf describes the latest entry under key.
+func entryOf[V any](m mapOf[V], key string) string {
+	e, err := m.GetEntry(ctx, key, imdgo.Linearizable)
+	return fmt.Sprint(e.Value, " ", err)
+}
+
+// visible returns how many of Get, GetMany, TTL, All and Snapshot find the map's only entry, "k".
+func visible[V any](t *testing.T, m mapOf[V]) (n int) {
+	t.Helper()
+	settle()
+	count := func(found bool) {
+		if found {
+			n++
+		}
+	}
+	var items iter.Seq2[imdgo.Item[string, V], error]
+	switch m := m.(type) {
+	case *imdgo.Map[string, V]:
+		_, found := m.Get("k")
+		_, hasTTL := m.TTL("k")
+		count(found)
+		count(hasTTL)
+		count(len(m.GetMany("k")) > 0)
+		for range m.All() {
+			n++
+		}
+		items = m.Snapshot(ctx)
+	case *imdgo.PartitionedMap[string, V]:
+		_, getErr := m.Get(ctx, "k")
+		_, ttlErr := m.TTL(ctx, "k")
+		for _, err := range []error{getErr, ttlErr} {
+			if count(err == nil); err != nil {
+				wants(t, err, imdgo.ErrNotFound)
+			}
+		}
+		values, err := m.GetMany(ctx, "k")
+		ok(t, err)
+		count(len(values) > 0)
+		items = m.All(ctx)
+	}
+	for _, err := range items {
+		ok(t, err)
+		n++
+	}
+	return n
+}
+
+// holdAll checks statements on one cluster per kind of map. Each has a map of its own.
+func holdAll(t *testing.T, statements []statement, opts ...imdgo.Option) {
+	eachKind(t, "statements", func(t *testing.T, s *stage) {
+		s.start(t, imdgotest.WithCacheOptions(opts...))
+		for _, statement := range statements {
+			s.name = statement.text
+			if statement.check(t, s); t.Failed() {
+				t.Fatalf("it is not true that %s", statement.text)
+			}
+		}
+	})
+}
+
+func wantReload[Old any, New comparable](t *testing.T, s *stage, old Old, want New) {
+	t.Helper()
+	ok(t, on[Old](t, s, "n1").Set(ctx, "k", old))
+	settle()
+	wantLoad(t, on[New](t, s, "n2"), "k", func(context.Context, string) (New, error) { return want, nil }, want)
+}
+
+func TestSchemaVersions(t *testing.T) {
+	t.Parallel()
+	type cart struct{ Items int }
+	type lockedCart struct {
+		Items  int
+		Locked bool
+	}
+	addItem := func(c cart, _ bool) (cart, error) { return cart{c.Items + 1}, nil }
+	holdAll(t, []statement{
+		{"an entry of another version does not exist on any node", func(t *testing.T, s *stage) {
+			ok(t, on[productV1](t, s, "n1").Set(ctx, "k", productV1{9}))
+			for _, node := range three {
+				expectResults(t, result(visible(t, on[productV2](t, s, node))), "0",
+					result(visible(t, on[string](t, s, node))), "0",
+					result(visible(t, on[productV1](t, s, node, imdgo.SchemaVersion(0)))), "0",
+					result(visible(t, on[*struct{ Price uint8 }](t, s, node)) >= 4), "true")
+			}
+		}},
+		{"GetOrLoad loads after any change of the fields", func(t *testing.T, s *stage) {
+			wantReload(t, s, cart{1}, lockedCart{1, true})
+			wantReload(t, s, productV1{9}, productV2{900})
+			wantReload(t, s, "text", productV2{900})
+			wantReload(t, s, productV1{9}, "text")
+		}},
+		{"GetEntry and Update fail, and name the version that rescues the entry", func(t *testing.T, s *stage) {
+			next, old := on[lockedCart](t, s, "n2"), on[cart](t, s, "n1")
+			ok(t, next.Set(ctx, "k", lockedCart{1, true}))
+			_, readErr := old.GetEntry(ctx, "k", imdgo.Linearizable)
+			_, updateErr := old.Update(ctx, "k", addItem)
+			for _, err := range []error{readErr, updateErr} {
+				wants(t, err, imdgo.ErrMapMismatch)
+				number := regexp.MustCompile(`SchemaVersion\((\d+)`).FindStringSubmatch(err.Error())[1]
+				stored, _ := strconv.ParseUint(number, 10, 32)
+				expectResults(t, entryOf(on[cart](t, s, "n3", imdgo.SchemaVersion(stored)), "k"), "{1} <nil>")
+			}
+			expectResults(t, entryOf(next, "k"), "{1 true} <nil>")
+		}},
+		{"Increment checks the version and the encoding", func(t *testing.T, s *stage) {
+			first := on[int](t, s, "n1", imdgo.SchemaVersion(1))
+			ok(t, first.Set(ctx, "k", 5))
+			ok(t, on[string](t, s, "n1", imdgo.SchemaVersion(1)).Set(ctx, "text", "5"))
+			_, err := on[int](t, s, "n2", imdgo.SchemaVersion(2)).Increment(ctx, "k", 1)
+			wants(t, err, imdgo.ErrMapMismatch)
+			expectResults(t, result(strings.Contains(err.Error(), "SchemaVersion(1)")), "true",
+				entryOf(first, "k"), "5 <nil>")
+			_, err = first.Increment(ctx, "text", 1)
+			wants(t, err, imdgo.ErrMapMismatch)
+		}},
+		{"with one explicit version, loads hit and Update keeps unknown fields", func(t *testing.T, s *stage) {
+			next := on[lockedCart](t, s, "n2", imdgo.SchemaVersion(1))
+			old := on[cart](t, s, "n1", imdgo.SchemaVersion(1))
+			ok(t, next.Set(ctx, "k", lockedCart{1, true}))
+			wantLoad(t, old, "k", func(context.Context, string) (cart, error) { return cart{}, nil }, cart{1})
+			_, err := old.Update(ctx, "k", addItem)
+			ok(t, err)
+			expectResults(t, entryOf(next, "k"), "{2 true} <nil>")
+			ok(t, old.Set(ctx, "k", cart{3}))
+			expectResults(t, entryOf(next, "k"), "{3 false} <nil>")
+		}},
+		{"conditional writes and removals act on the key", func(t *testing.T, s *stage) {
+			old, next := on[productV1](t, s, "n1"), on[productV2](t, s, "n2")
+			ok(t, old.SetMany(ctx, map[string]productV1{"k": {1}, "deleted": {1}}))
+			version, stored, err := next.SetIfAbsent(ctx, "k", productV2{2})
+			wantDone(t, "SetIfAbsent", stored, err, false)
+			_, stored, err = next.SetIfVersion(ctx, "k", version, productV2{2})
+			wantDone(t, "SetIfVersion", stored, err, true)
+			ok(t, next.Delete(ctx, "deleted"))
+			_, err = old.GetEntry(ctx, "deleted", imdgo.Linearizable)
+			wants(t, err, imdgo.ErrNotFound)
+		}},
+		{"maps of any ignore versions and write none", func(t *testing.T, s *stage) {
+			untyped := on[any](t, s, "n1", imdgo.SchemaVersion(7))
+			texts, carts := on[string](t, s, "n2"), on[cart](t, s, "n3")
+			ok(t, texts.Set(ctx, "text", "raw"))
+			ok(t, carts.Set(ctx, "cart", cart{1}))
+			expectResults(t, entryOf(untyped, "text"), "raw <nil>", entryOf(untyped, "cart"), "map[Items:1] <nil>")
+			ok(t, untyped.SetMany(ctx, map[string]any{"text": "packed", "cart": lockedCart{2, true}}))
+			_, err := carts.Update(ctx, "cart", addItem)
+			ok(t, err)
+			expectResults(t, entryOf(texts, "text"), "packed <nil>",
+				entryOf(untyped, "cart"), "map[Items:3 Locked:true] <nil>")
+		}},
+		{"the management API follows a change of the encoding", func(t *testing.T, s *stage) {
+			ok(t, on[string](t, s, "n1").Set(ctx, "old", "text"))
+			numbers := on[int](t, s, "n1")
+			ok(t, numbers.Set(ctx, "k", 1))
+			tool := raw(t, s.Node("n1").Cache, s.name)
+			ok(t, tool.Set(ctx, "k", []byte("2"), nil))
+			e, err := tool.Read(ctx, "old", true)
+			ok(t, err)
+			expectResults(t, string(e.JSON), `"text"`, result(e.Raw), "true", entryOf(numbers, "k"), "2 <nil>",
+				entryOf(on[int](t, s, "n2", imdgo.SchemaVersion(1)), "k"), "2 <nil>")
+		}},
+		{"another key type needs another name", func(t *testing.T, s *stage) {
+			ok(t, on[int](t, s, "n1").Set(ctx, "k", 1))
+			_, err := imdgo.OpenMap[int, int](s.Node("n1").Cache, s.name)
+			wants(t, err, imdgo.ErrMapMismatch)
+			expectResults(t, result(strings.Contains(err.Error(), "another name")), "true")
+		}},
+	})
+}
+
+func TestSchemaMismatchesAreReported(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "metric, log and problem", func(t *testing.T, s *stage) {
+		s.start(t)
+		old, next := twoReleases(t, s, "n2")
+		ok(t, old.Set(ctx, "k", productV1{1}))
+		for range 3 {
+			entryOf(next.mapOf, "k")
+			time.Sleep(2 * time.Second)
+		}
+		var total float64
+		for _, m := range s.Node("n2").Cache.Cluster().Metrics() {
+			for _, sample := range m.Samples {
+				if m.Name == "imdgo_schema_mismatches_total" && sample.Labels[0].Value == s.name {
+					total = sample.Value
+				}
+			}
+		}
+		logged := regexp.MustCompile(`event=schema_mismatch .*map=m .*type=integration.productV2`)
+		expectResults(t, result(total), "3", result(len(logged.FindAllString(s.log.String(), -1))), "1",
+			result(len(problemsNamed(s.Node("n3").Cache, "schema_mismatch"))), "1")
+		wantResolved(t, s.Cluster, 65*time.Second, "schema_mismatch")
+	})
+}
+
+func TestWatchSeesOnlyItsSchemaVersion(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 1)
+		old, next := table[productV1](t, c, "n1", "m"), table[productV2](t, c, "n1", "m")
+		ok(t, next.Set(ctx, "foreign", productV2{1}))
+		time.AfterFunc(time.Second, func() {
+			ok(t, next.Set(ctx, "foreign", productV2{2}))
+			ok(t, next.Set(ctx, "k", productV2{3}))
+			ok(t, old.Set(ctx, "k", productV1{4}))
+			ok(t, next.Set(ctx, "k", productV2{5}))
+			ok(t, next.Delete(ctx, "k", "foreign"))
+		})
+		var got []string
+		for batch := range old.Watch(within(2 * time.Second)) {
+			for _, change := range batch {
+				got = append(got, fmt.Sprintf("%v %s %v", change.Kind, change.Key, change.Value))
+			}
+		}
+		expectResults(t, result(got), "[EntrySet k {4} EntryDeleted k {4}]")
+	})
+}
+
+func TestTwoReleasesRunTogether(t *testing.T) {
+	t.Parallel()
+	bothHit := func(node string, opts ...imdgo.MapOption) func(*testing.T, *stage) {
+		return func(t *testing.T, s *stage) {
+			old, next := twoReleases(t, s, node, opts...)
+			removals := []func(context.Context, ...string) error{old.Invalidate, next.Invalidate, old.Delete}
+			for _, invalidate := range removals {
+				old.row.Add(1)
+				ok(t, invalidate(ctx, "k"))
+				old.wantQueries(t, 1)
+				next.wantQueries(t, 1)
+				before := s.Node(node).Cache.Stats()
+				next.wantQueries(t, 0)
+				after := s.Node(node).Cache.Stats()
+				expectResults(t, result(after.Hits-before.Hits, after.Misses-before.Misses), "3 0")
+				old.wantQueries(t, 0)
+			}
+		}
+	}
+	holdAll(t, []statement{
+		{"both get hits, and an invalidation reaches both", bothHit("n2")},
+		{"so do two maps in one process", bothHit("n1")},
+		{"so do linearizable maps", bothHit("n3", imdgo.Linearizable)},
+		{"a shadow outlasts 10 s, but not RefreshAfter", func(t *testing.T, s *stage) {
+			old, next := twoReleases(t, s, "n2", imdgo.TTL(time.Hour), imdgo.RefreshAfter(15*time.Second))
+			old.wantQueries(t, 1)
+			next.wantQueries(t, 1)
+			time.Sleep(12 * time.Second)
+			next.wantQueries(t, 0)
+			time.Sleep(3 * time.Second)
+			next.wantQueries(t, 1)
+		}},
+		{"a shadow expires with its own TTL", func(t *testing.T, s *stage) {
+			old, next := twoReleases(t, s, "n2")
+			next.mapOf = on[productV2](t, s, "n2",
+				imdgo.TTLFunc(func(string, productV2) time.Duration { return time.Second }))
+			old.wantQueries(t, 1)
+			next.wantQueries(t, 1)
+			time.Sleep(time.Second)
+			next.wantQueries(t, 1)
+		}},
+		{"a load that an invalidation overtakes shadows no later entry", func(t *testing.T, s *stage) {
+			old, next := twoReleases(t, s, "n2")
+			old.wantQueries(t, 1)
+			wantLoad(t, next.mapOf, "k", func(context.Context, string) (productV2, error) {
+				old.row.Add(1)
+				ok(t, old.Invalidate(ctx, "k"))
+				old.wantQueries(t, 1)
+				return productV2{0}, nil
+			}, productV2{0})
+			next.wantQueries(t, 1)
+		}},
+		{"one type with two versions shares no load", func(t *testing.T, s *stage) {
+			go on[int](t, s, "n1", imdgo.SchemaVersion(1)).GetOrLoad(ctx, "k", (&rowSource{takes: time.Second}).load)
+			time.Sleep(500 * time.Millisecond)
+			wantLoad(t, on[int](t, s, "n1", imdgo.SchemaVersion(2)), "k",
+				func(context.Context, string) (int, error) { return 7, nil }, 7)
+			time.Sleep(time.Second)
+		}},
+	})
+}
+
+func TestRemainingReleaseTakesOverTheEntries(t *testing.T) {
+	t.Parallel()
+	for name, option := range map[string]imdgo.MapOption{
+		"TTL": imdgo.TTL(time.Hour), "MaxIdle": imdgo.MaxIdle(5 * time.Minute), "MaxEntries": imdgo.MaxEntries(1000),
+	} {
+		eachKind(t, name, func(t *testing.T, s *stage) {
+			s.start(t)
+			s.Start("canary")
+			old, canary := twoReleases(t, s, "canary", option)
+			canary.wantQueries(t, 1)
+			old.wantQueries(t, 1)
+			ok(t, s.Node("canary").Cache.Leave(ctx))
+			s.Stop("canary")
+			time.Sleep(5 * time.Second)
+			old.wantQueries(t, 1)
+			expectResults(t, entryOf(on[productV1](t, s, "n2", option), "k"), "{0} <nil>")
+		})
+	}
+}
+
+func TestShadowsAreFreedWhenTheOtherReleaseIsGone(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const size = 100_000
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, table[int](t, c, "n3", "m").Set(ctx, "k", 1))
+		time.Sleep(time.Second)
+		used := func() int64 { return c.Node("n1").Cache.Stats().UsedBytes }
+		before, page := used(), strings.Repeat("v", size)
+		wantLoad(t, table[string](t, c, "n1", "m"), "k", loadsValue(page, nil), page)
+		time.Sleep(11 * time.Second)
+		held := used() - before
+		ok(t, c.Node("n3").Cache.Leave(ctx))
+		c.Stop("n3")
+		time.Sleep(15 * time.Second)
+		if left := used() - before; held < size || left > size/2 {
+			t.Errorf("a shadow of %d bytes took %d bytes, and %d after the release had left", size, held, left)
+		}
+	})
+}
+
+func TestValueThatIsCachedDuringAnOutageIsAHit(t *testing.T) {
+	t.Parallel()
+	specify(t, "within its own TTL", func(t *testing.T, s *stage, m [3]mapOf[int]) {
+		s.Isolate("n1")
+		time.Sleep(5 * time.Second)
+		var db rowSource
+		before := s.Node("n1").Cache.Stats()
+		for _, want := range []int{1, 1, 1, 2} {
+			wantLoad(t, m[0], "k", db.load, want)
+			time.Sleep(400 * time.Millisecond)
+		}
+		after := s.Node("n1").Cache.Stats()
+		expectResults(t, result(after.Hits-before.Hits, after.Misses-before.Misses), "2 2")
+	}, imdgo.TTLFunc(func(string, int) time.Duration { return time.Second }))
+}
