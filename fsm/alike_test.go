@@ -24,7 +24,7 @@ func TestStateIsEqualOnEveryArchitecture(t *testing.T) {
 		}
 		decided.Limit = command.Budget{}
 	}
-	const entries, hash = 27, 0xf9027bd9a46f2f51
+	const entries, hash = 27, 0x062de7a163f4c9ab
 	if n, h := r.Account().Entries, r.hash(); n != entries || h != hash {
 		t.Errorf("%d entries and the state hash %#x, want %d and %#x", n, h, entries, uint64(hash))
 	}

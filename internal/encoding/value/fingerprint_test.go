@@ -1,0 +1,87 @@
+package value_test
+
+import (
+	"fmt"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+)
+
+type sealed[T any] struct{ v T }
+
+func (sealed[T]) MarshalText() ([]byte, error) { return nil, nil }
+func (*sealed[T]) UnmarshalText([]byte) error  { return nil }
+
+func fingerprint[V any](t *testing.T) uint32 { return mustCodec[V](t).Fingerprint() }
+
+// fingerprintClasses returns the fingerprints of types, grouped by their stored shape.
+func fingerprintClasses(t *testing.T) [][]uint32 {
+	type Base struct{ A int }
+	type Time struct{ Other bool }
+	type tree struct{ Children []*tree }
+	type forest struct{ Children []struct{ Children []forest } }
+	type ab struct {
+		_msgpack struct{} `msgpack:",as_array"`
+		A, B     int
+	}
+	type ba struct {
+		_msgpack struct{} `msgpack:",as_array"`
+		B, A     int
+	}
+	type tagged struct {
+		X       *uint8 `msgpack:"A,omitempty" json:"x"`
+		B       int64
+		Skipped string `msgpack:"-"`
+	}
+	type embedding struct {
+		B int
+		Base
+	}
+	return [][]uint32{
+		{fingerprint[int](t), fingerprint[uint8](t), fingerprint[**int64](t), fingerprint[time.Duration](t)},
+		{fingerprint[float32](t), fingerprint[float64](t)},
+		{fingerprint[string](t), fingerprint[[]byte](t), fingerprint[*string](t), fingerprint[[4]byte](t)},
+		{fingerprint[bool](t)},
+		{fingerprint[[]int](t), fingerprint[[2]*int8](t)},
+		{fingerprint[[]string](t)},
+		{fingerprint[[]any](t)},
+		{fingerprint[map[string]int](t)},
+		{fingerprint[map[int]string](t)},
+		{fingerprint[struct{ A, B int }](t), fingerprint[*struct{ B, A int }](t), fingerprint[tagged](t),
+			fingerprint[embedding](t)},
+		{fingerprint[Base](t)},
+		{fingerprint[struct{ B int }](t)},
+		{fingerprint[struct{ A string }](t)},
+		{fingerprint[struct{ A Base }](t)},
+		{fingerprint[struct{ A struct{ B int } }](t)},
+		{fingerprint[ab](t)},
+		{fingerprint[ba](t)},
+		{fingerprint[tree](t), fingerprint[forest](t)},
+		{fingerprint[time.Time](t)},
+		{fingerprint[net.IP](t)},
+		{fingerprint[sealed[int]](t)},
+		{fingerprint[sealed[map[string]*time.Time]](t), fingerprint[sealed[map[string]*Time]](t)},
+	}
+}
+
+func TestFingerprintDependsOnlyOnTheStoredShape(t *testing.T) {
+	seen := make(map[uint32]int)
+	for i, class := range fingerprintClasses(t) {
+		if other, ok := seen[class[0]]; ok {
+			t.Errorf("classes %d and %d have the same fingerprint", other, i)
+		}
+		seen[class[0]] = i
+		for j, f := range class {
+			if f != class[0] {
+				t.Errorf("type %d of class %d has the fingerprint %d, want %d", j, i, f, class[0])
+			}
+		}
+	}
+}
+
+// A release of imdgo with other fingerprints would turn all entries into misses.
+func TestGoldenFingerprints(t *testing.T) {
+	golden.Bytes(t, "fingerprints", fmt.Appendln(nil, fingerprintClasses(t)))
+}
