@@ -68,16 +68,17 @@ func (c *Cluster) Partitions() []monitor.Partition {
 // keeps its other options. To remove a limit, pass MaxEntries(math.MaxInt) or
 // MaxBytes(math.MaxInt64).
 //
-// An override survives restarts. It lasts until Configure is called without options, which removes
-// all overrides of the map, or until the value that the program declares for that option changes.
+// An override lasts until Configure is called without options, which removes all overrides of the
+// map, or until the declared value of that option changes; see [MapOption]. It survives a restart
+// that leaves the declared value as it is.
 // [Cluster.Maps] reports which options are overridden.
 //
 // Configure returns [ErrNotFound] if there is no such map. It returns [ErrInvalid] for a
-// [Consistency], [MaxStaleness], [MaxIdle] or [RefreshAfter], which each process passes to
-// [OpenMap]. After other errors, the change may have been applied in whole or in part; call
-// Configure again.
+// [Consistency], [MaxStaleness], [MaxIdle], [RefreshAfter], [TTLFunc] or [SchemaVersion], which each
+// process passes to [OpenMap]. After other errors, the change may have been applied in whole or in
+// part; call Configure again.
 func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) error {
-	return c.cache.manager.Configure(ctx, name, mapOptions(opts))
+	return c.cache.manager.Configure(ctx, name, mapOptions(opts), len(opts) == 0)
 }
 
 // Drop removes a map and its overrides from all nodes, and frees its memory. Dropping a missing map

@@ -24,6 +24,10 @@ import (
 // after a member is gone. While members disagree, [Cluster.Problems] reports map_options_mismatch.
 // [Cluster.Configure] overrides the declared values.
 //
+// Two cases take longer. A process that uses the default map without options counts from its first
+// write to it. And when several members restart from their data directories, each one's previous
+// options last until it opens the map again, or has run for about four seconds.
+//
 // The other options apply only to calls through the returned map.
 type MapOption interface{ applyMap(*kv.MapOptions) error }
 

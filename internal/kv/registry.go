@@ -149,8 +149,13 @@ func (o *openMap) settle(ctx context.Context) error {
 	if err := o.register(ctx); err != nil || !o.isStale() {
 		return err
 	}
-	processes := processesOf(o.store.Node.Metadata().Registrations())
-	return o.store.retire(ctx, processes, o.store.Node.Departed())
+	return o.store.retireDeparted(ctx)
+}
+
+// retireDeparted retires the processes that are no longer members.
+func (s *Store) retireDeparted(ctx context.Context) error {
+	processes := processesOf(s.Node.Metadata().Registrations())
+	return s.retire(ctx, processes, s.Node.Departed())
 }
 
 // isStale reports whether registering this process and retiring the departed ones may change the
@@ -241,6 +246,17 @@ func (s *Store) Configure(ctx context.Context, name string, options []command.Op
 			return err
 		}
 	}
+	// A registration or retirement that is already due would change the declared values afterward,
+	// and so end the override.
+	id := fsm.MapID{Name: name, Type: known}
+	if o := s.openMap(id); o.needsRegistration(s.Node.Process()) {
+		if err := o.register(ctx); err != nil {
+			return NotSent(err)
+		}
+	}
+	if err := s.retireDeparted(ctx); err != nil {
+		return NotSent(err)
+	}
 	outcome, err := s.Node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
 		target := command.Target{Type: known, Name: name}
 		return command.AppendOverride(dst, timeout, target, command.OptionSet{}.With(options...))
@@ -252,6 +268,6 @@ func (s *Store) Configure(ctx context.Context, name string, options []command.Op
 		return errMissing
 	}
 	return errors.Join(ForEach(parts, func(_ int, p *partition.Partition) error {
-		return NotSent(s.pushOptions(ctx, fsm.MapID{Name: name, Type: known}, p, len(parts)))
+		return NotSent(s.pushOptions(ctx, id, p, len(parts)))
 	})...)
 }

@@ -131,9 +131,9 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 		opened[i] = newShard(s, part.Table(name), r.target, part)
 		opened[i].position, opened[i].Part = position{i, len(parts)}, part
 		opened[i].Claims = s.Node.Claims.Client(part.Group, name, part.AskLeader)
-		opened[i].opened, opened[i].reserved = r.metadata.opened, r.metadata.Target.Type
+		opened[i].opened, opened[i].metadata = r.metadata.opened, r.metadata
 		if r.metadata.opened == nil { // a tool: the partition rejects its writes if it lacks the options
-			opened[i].prepared.Store(part.Cluster())
+			opened[i].prepared.Store(opened[i].epoch())
 		}
 	}
 	r.shards.Store(&opened)

@@ -30,10 +30,10 @@ type Shard struct {
 
 	pending *pendingSet
 
-	opened    *openMap        // nil for [OpenExisting]
-	reserved  command.MapType // the map's type in the metadata group, if Part is set
-	preparing chan struct{}   // held while a write prepares the options
-	prepared  atomic.Uint64   // the cluster in which they were prepared; 0: none
+	opened    *openMap      // nil for [OpenExisting]
+	metadata  *Shard        // reserves the map's name, if Part is set
+	preparing chan struct{} // held while a write prepares the options
+	prepared  atomic.Uint64 // the epoch in which they were prepared; 0: none
 }
 
 // raftGroup is the home group, or a partition.
@@ -123,8 +123,8 @@ func (s *Shard) perform(ctx context.Context, size int, encode forward.Encode) (c
 
 // prepareAndPerform repeats the operation if the options are lost between the two steps.
 func (s *Shard) prepareAndPerform(ctx context.Context, size int, encode forward.Encode) (command.Result, error) {
-	if !s.Target.Declared && !s.hasOptionsToPrepare() {
-		s.prepared.Store(max(s.Group.Cluster(), 1))
+	if epoch := s.epoch(); !s.Target.Declared && !s.hasOptionsToPrepare() {
+		s.prepared.Store(max(epoch, 1))
 		return s.perform(ctx, size, encode)
 	}
 	ctx, cancel := s.Store.Bound(ctx)
@@ -144,7 +144,7 @@ func (s *Shard) hasOptionsToPrepare() bool {
 	return s.opened != nil && (!s.opened.isSettled() || s.Part != nil && s.opened.registration().HadOptions)
 }
 
-// prepare gives the shard the options of the running processes, once per cluster. Concurrent writers
+// prepare gives the shard the options of the running processes, once per epoch. Concurrent writers
 // wait, because an entry that is written without the map's TTL would never expire. rejected means
 // that the group has just reported the options as missing, whatever the local replica shows.
 func (s *Shard) prepare(ctx context.Context, rejected bool) error {
@@ -157,29 +157,39 @@ func (s *Shard) prepare(ctx context.Context, rejected bool) error {
 	if s.isPrepared() {
 		return nil
 	}
-	cluster := s.Group.Cluster()
+	epoch := s.epoch()
 	if s.opened != nil && (rejected || s.Target.Declared && s.Part == nil || !s.opened.isSettled()) {
 		if err := s.opened.settle(ctx); err != nil {
 			return err
 		}
 	}
 	if s.Part != nil {
-		id := fsm.MapID{Name: s.Target.Name, Type: s.reserved}
+		id := fsm.MapID{Name: s.Target.Name, Type: s.metadata.Target.Type}
 		if err := s.Store.pushOptions(ctx, id, s.Part, s.of); err != nil {
 			return err
 		}
 	}
-	if s.Group.Cluster() == cluster {
-		s.prepared.Store(cluster)
+	if s.epoch() == epoch {
+		s.prepared.Store(epoch)
 	}
 	return nil
 }
 
-// isPrepared reports whether writes can skip prepare. A handle with options prepares them again in a
-// new cluster.
+// isPrepared reports whether writes can skip prepare. Only a replicated map's handle without options
+// never prepares twice, because its group also holds the registry.
 func (s *Shard) isPrepared() bool {
-	cluster := s.prepared.Load()
-	return cluster != 0 && (!s.Target.Declared || cluster == s.Group.Cluster())
+	epoch := s.prepared.Load()
+	return epoch != 0 && (!s.Target.Declared && s.Part == nil || epoch == s.epoch())
+}
+
+// epoch returns a number that changes when the shard may have lost its options: the group has lost
+// its state, or a partitioned map was dropped. It returns 0 if the group's cluster is unknown.
+func (s *Shard) epoch() uint64 {
+	cluster := s.Group.Cluster()
+	if cluster == 0 || s.Part == nil {
+		return cluster
+	}
+	return cluster + uint64(s.metadata.Table.Epoch())
 }
 
 // NotSent returns the error of a write that was not sent because its map's options could not be

@@ -112,15 +112,15 @@ func (m *Manager) steer(ctx context.Context, what, member string,
 	}))
 }
 
-// Configure overrides options of a map on all nodes. Without options, it removes the overrides.
-func (m *Manager) Configure(ctx context.Context, name string, s kv.MapOptions) (err error) {
+// Configure overrides options of a map on all nodes. With reset, it removes the overrides instead.
+func (m *Manager) Configure(ctx context.Context, name string, s kv.MapOptions, reset bool) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
 	const what = "changing the options"
 	if s.Err != nil {
 		return errs.Wrap(what, name, s.Err)
 	}
 	if s.Read != (node.Guarantee{}) || s.Idle != 0 || s.RefreshAfter != 0 || s.TTLFunc != nil ||
-		s.SchemaVersion != nil {
+		s.SchemaVersion != nil || len(s.Declare) == 0 && !reset {
 		return errs.Wrap(what, name, errs.Invalidf("a consistency, MaxIdle, RefreshAfter, TTLFunc and SchemaVersion "+
 			"belong to a Map of one process: pass them to OpenMap"))
 	}

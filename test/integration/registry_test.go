@@ -2,6 +2,7 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -165,6 +166,35 @@ func TestOverrideLastsUntilRemovedOrRedeclared(t *testing.T) {
 		configure()
 		m.wantTTL(2 * time.Hour)
 		wantOverridden(false, false)
+	})
+}
+
+func TestOverrideSurvivesARegistrationThatWasDue(t *testing.T) {
+	t.Parallel()
+	withPages(t, false, func(t *testing.T, c *imdgotest.Cluster, pages pageOpener) {
+		n := c.Node("n1")
+		pages(n, imdgo.TTL(time.Hour)).wantTTL(time.Hour)
+		m := pages(n, imdgo.TTL(2*time.Hour))
+		ok(t, n.Cache.Cluster().Configure(ctx, "pages", imdgo.TTL(time.Minute)))
+		time.Sleep(3 * time.Second)
+		m.wantTTL(time.Minute)
+
+		if err := n.Cache.Cluster().Configure(ctx, "pages", imdgo.Eventual); !errors.Is(err, imdgo.ErrInvalid) {
+			t.Errorf("Configure with a consistency: %v, want ErrInvalid", err)
+		}
+		m.wantTTL(time.Minute)
+	})
+}
+
+func TestHandleWithoutOptionsWritesWithTheDeclaredTTLAfterADrop(t *testing.T) {
+	t.Parallel()
+	withPages(t, false, func(t *testing.T, c *imdgotest.Cluster, pages pageOpener) {
+		pages(c.Node("n1"), imdgo.TTL(time.Hour)).wantTTL(time.Hour)
+		settle()
+		m := pages(c.Node("n2"))
+		m.wantTTL(time.Hour)
+		ok(t, c.Node("n2").Cache.Cluster().Drop(ctx, "pages"))
+		m.wantTTL(time.Hour)
 	})
 }
 
