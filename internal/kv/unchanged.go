@@ -1,8 +1,10 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
@@ -65,6 +67,10 @@ type Loaded struct {
 // If a value is too large, it removes the entry that the value would have replaced.
 func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since uint64,
 	ttl command.TTL) (skipped, failed int, err error) {
+	set := func(values []Loaded) {
+		moreSkipped, moreFailed, setErr := s.SetIfUnchanged(ctx, values, since, ttl)
+		skipped, failed, err = skipped+moreSkipped, failed+moreFailed, cmp.Or(err, setErr)
+	}
 	for len(values) > 0 {
 		var pairs []byte
 		n, old := 0, uint64(0)
@@ -78,26 +84,34 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since uint6
 			func(dst []byte, timeout uint64) []byte {
 				return append(command.AppendSetManyIfUnchanged(dst, timeout, s.Target, old, since, ttl, n), pairs...)
 			})
-		if errors.Is(opErr, errs.ErrTooLarge) {
-			_, _, removeErr := s.SetIfUnchanged(ctx, removalsFor(values[:n]), since, ttl)
+		batch := values[:n]
+		values, skipped = values[n:], skipped+int(r.Version)
+
+		// An operation is atomic, so a rejected one is repeated without the values that may be at fault.
+		var removals []Loaded
+		switch tooLarge := errors.Is(opErr, errs.ErrTooLarge); {
+		case opErr == nil:
+			continue
+		case tooLarge && n > 1:
+			set(batch[:n/2])
+			set(batch[n/2:])
+			continue
+		case tooLarge && old != 0 && !batch[0].isRemoval():
+			_, _, removeErr := s.SetIfUnchanged(ctx, []Loaded{{Key: batch[0].Key, TTL: command.Remove, Old: old}},
+				since, ttl)
 			opErr = errors.Join(opErr, removeErr)
+		case errors.Is(opErr, errs.ErrFull):
+			removals = slices.DeleteFunc(slices.Clone(batch), func(v Loaded) bool { return !v.isRemoval() })
+			if len(removals) < n {
+				set(removals)
+			}
 		}
-		if values, skipped = values[n:], skipped+int(r.Version); opErr != nil {
-			failed, err = failed+n, opErr
-		}
+		failed, err = failed+n-len(removals), opErr
 	}
 	return skipped, failed, err
 }
 
-// removalsFor returns the removals of the entries that values would replace.
-func removalsFor(values []Loaded) (removals []Loaded) {
-	for _, v := range values {
-		if v.Old != 0 && v.TTL != command.Remove {
-			removals = append(removals, Loaded{Key: v.Key, TTL: command.Remove, Old: v.Old})
-		}
-	}
-	return removals
-}
+func (v Loaded) isRemoval() bool { return v.TTL == command.Remove }
 
 // A routed is a value that embeds a [Hit].
 type routed interface{ hit() *Hit }

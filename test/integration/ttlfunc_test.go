@@ -240,6 +240,29 @@ func TestRefreshRemovesWhatTheSourceNoLongerHas(t *testing.T) {
 			refreshed(with(loadsValue(strings.Repeat("v", 200_000), nil)), "missing")},
 		{"a value above MaxBytes removes", refreshed(with(loadsValue(strings.Repeat("v", 90_000), nil)), "missing",
 			imdgo.MaxBytes(80_000))},
+		{"a value above MaxBytes does not affect the others of its batch", func(t *testing.T, s *stage) {
+			m := on[string](t, s, "n1", imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Second), imdgo.MaxBytes(80_000))
+			fresh, keys := map[string]string{"large": strings.Repeat("v", 90_000)}, []string{"large"}
+			for i := range 40 { // so that some share a partition with the large one
+				keys = append(keys, fmt.Sprint("revoked", i), fmt.Sprint("valid", i))
+				fresh[fmt.Sprint("valid", i)] = "new"
+			}
+			for _, key := range keys {
+				ok(t, m.Set(ctx, key, "old"))
+			}
+			time.Sleep(1100 * time.Millisecond)
+			_, err := m.GetOrLoadMany(ctx, keys, func(context.Context, []string) (map[string]string, error) {
+				return fresh, nil
+			})
+			ok(t, err)
+			time.Sleep(500 * time.Millisecond)
+			for _, key := range keys {
+				e, _ := m.GetEntry(ctx, key, imdgo.Linearizable)
+				if valid := strings.HasPrefix(key, "valid"); valid && e.Value != "new" || !valid && e.Value != "" {
+					t.Errorf("%s has the value %q", key, e.Value)
+				}
+			}
+		}},
 		{"a newer value stays", refreshed(func(m mapOf[string]) {
 			_, _ = m.GetOrLoad(ctx, "k", func(context.Context, string) (string, error) {
 				return "", errors.Join(m.Set(ctx, "k", "newer"), imdgo.ErrNotFound)
