@@ -67,9 +67,10 @@ func (t TTL) applyMap(s *kv.MapOptions) error {
 // with a load function. If the map also has a [TTL], that is the upper bound, and applies to writes that
 // do not run f, such as an operator's. [WithDefaultTTL] is not a bound.
 //
-// Update applies f to its new value. Increment calls f(key, delta), and uses the result only for a new
-// entry. For a result of zero or less, unlike TTL(0), Set and SetMany remove the key and return nil;
-// SetIfAbsent, SetIfVersion, Update and Increment return [ErrInvalid] and change nothing.
+// Update applies f to its new value. Increment calls f(key, delta), and an existing entry keeps its
+// expiry. For a result of zero or less, unlike TTL(0), Set and SetMany remove the key and return nil;
+// SetIfAbsent, SetIfVersion, Update and Increment return [ErrInvalid] and change nothing, whether or not
+// the entry exists.
 //
 // Opening the map returns ErrInvalid if f is nil, if K and V are not the map's types, or if the map has
 // [MaxIdle].
@@ -114,10 +115,11 @@ func (o ttlFunc) applyMap(s *kv.MapOptions) error {
 // whatever it holds. The node counts mismatches, and reports the event and the problem schema_mismatch.
 //
 // While a member has the map open with the entry's version, GetOrLoad does not replace the entry. It keeps
-// the loaded value on this node until the entry changes, for at most the value's TTL and [RefreshAfter].
-// Both releases therefore get hits, and an invalidation from either reaches both. When one release is
-// gone, the other replaces its entries as it loads them. Two maps with different versions in one process
-// behave like two releases.
+// the loaded value on this node until the entry changes, for at most the value's TTL. Both releases
+// therefore get hits, and an invalidation from either reaches both. Such a value is not refreshed in the
+// background: it expires after [RefreshAfter], and the next caller waits for the load, or gets its error.
+// When one release is gone, the other replaces its entries as it loads them. Two maps with different
+// versions in one process behave like two releases.
 type SchemaVersion uint32
 
 func (v SchemaVersion) applyMap(s *kv.MapOptions) error {

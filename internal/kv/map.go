@@ -40,7 +40,6 @@ type Schema struct {
 
 	keyKind         value.KeyKind
 	hasPartitionKey bool
-	explicit        bool // SchemaVersion is not derived, so values may have other fields
 	untyped         bool // values pass through in their stored encoding
 	ttlFunc         any  // of type ttlFuncType, or nil
 	ttlFuncType     reflect.Type

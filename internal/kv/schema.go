@@ -18,7 +18,7 @@ func (s Schema) apply(opts MapOptions) (Schema, error) {
 	}
 	s.ttlFunc = opts.TTLFunc
 	if opts.SchemaVersion != nil && s.Versioned {
-		s.SchemaVersion, s.explicit = *opts.SchemaVersion, true
+		s.SchemaVersion = *opts.SchemaVersion
 	}
 	return s, nil
 }

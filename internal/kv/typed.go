@@ -344,7 +344,7 @@ func (t *Typed[K, V]) change(s *Shard, key K, old content,
 		return v, old, err
 	}
 	updated := t.Value(key, v, &opts)
-	if updated.Err == nil && t.m.mayHaveOtherFields(old) {
+	if updated.Err == nil && old.mayHaveOtherFields() {
 		updated.Bytes, updated.Err = t.codec.Merge(old.bytes, updated.Bytes)
 	}
 	if next, err = t.m.newContent(s, value.EncodeKeyIn(new([16]byte), key), old, updated); err != nil {

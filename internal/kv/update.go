@@ -77,11 +77,10 @@ func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 	return u.refusal, nil
 }
 
-// mayHaveOtherFields reports whether old may have been written by a type with other fields. A derived
-// schema version rules that out.
-func (m *Map) mayHaveOtherFields(old content) bool {
-	return old.found && value.Encoding(old.format.Encoding()) == value.Msgpack &&
-		(m.Schema.explicit || !old.format.Versioned())
+// mayHaveOtherFields reports whether c may have been written by a type with other fields. A derived
+// schema version does not rule that out: another release can name it with SchemaVersion.
+func (c content) mayHaveOtherFields() bool {
+	return c.found && value.Encoding(c.format.Encoding()) == value.Msgpack
 }
 
 // newContent validates the value that an update has computed. An oversized value is rejected here,

@@ -187,6 +187,20 @@ func TestSchemaVersions(t *testing.T) {
 			ok(t, old.Set(ctx, "k", cart{3}))
 			expectResults(t, entryOf(next, "k"), "{3 false} <nil>")
 		}},
+		{"Update keeps the fields of a release that names the derived version", func(t *testing.T, s *stage) {
+			old := on[cart](t, s, "n1")
+			ok(t, old.Set(ctx, "k", cart{1}))
+			_, err := on[lockedCart](t, s, "n2").GetEntry(ctx, "k", imdgo.Linearizable)
+			var derived imdgo.SchemaVersion
+			_, named, _ := strings.Cut(fmt.Sprint(err), "SchemaVersion(")
+			_, err = fmt.Sscanf(named, "%v)", &derived)
+			ok(t, err)
+			next := on[lockedCart](t, s, "n3", derived)
+			ok(t, next.Set(ctx, "k", lockedCart{1, true}))
+			_, err = old.Update(ctx, "k", addItem)
+			ok(t, err)
+			expectResults(t, entryOf(next, "k"), "{2 true} <nil>")
+		}},
 		{"conditional writes and removals act on the key", func(t *testing.T, s *stage) {
 			old, next := on[productV1](t, s, "n1"), on[productV2](t, s, "n2")
 			ok(t, old.SetMany(ctx, map[string]productV1{"k": {1}, "deleted": {1}}))
