@@ -198,7 +198,7 @@ func (w *typeWalk) storedFields(t reflect.Type, outer field, names map[string]re
 		inlined := sf.Anonymous && !tag.HasOption("noinline") && sf.Type.Kind() == reflect.Struct &&
 			!encodesItself(sf.Type)
 		if !inlined {
-			w.checkField(f, sf, tag)
+			w.checkField(t, f, sf, tag)
 		}
 		for _, name := range []string{f.name, f.alias} {
 			if names[name] != nil {
@@ -218,10 +218,16 @@ func (w *typeWalk) storedFields(t reflect.Type, outer field, names map[string]re
 	return stored
 }
 
-func (w *typeWalk) checkField(f field, sf reflect.StructField, tag *tagparser.Tag) {
+// protoMessage is implemented by the messages that the protobuf compiler generates.
+var protoMessage = reflect.TypeFor[interface{ ProtoMessage() }]()
+
+func (w *typeWalk) checkField(owner reflect.Type, f field, sf reflect.StructField, tag *tagparser.Tag) {
 	switch {
 	case sf.Anonymous && !tag.HasOption("noinline") && (f.typ.Kind() == reflect.Pointer || tag.HasOption("inline")):
 		w.refuse(f.path, `msgpack cannot inline the type %s; tag the field msgpack:",noinline"`, f.typ)
+	case !sf.IsExported() && reflect.PointerTo(owner).Implements(protoMessage):
+		w.refuse(f.path, "msgpack cannot store a protobuf message; wrap it in a struct{ *%s } whose methods "+
+			"MarshalBinary and UnmarshalBinary call proto.Marshal and proto.Unmarshal", owner)
 	case !sf.IsExported():
 		w.refuse(f.path,
 			`msgpack does not store unexported fields; export the field, or tag it msgpack:"-" to leave it out`)
