@@ -26,15 +26,24 @@ const (
 // file per row, which holds the row's version. Even rows use a replicated map, odd ones a partitioned map.
 type shop struct {
 	database string
-	maps     [2]interface {
-		GetOrLoad(context.Context, int, func(context.Context, int) (int, error), ...imdgo.WriteOption) (int, error)
-		Invalidate(context.Context, ...int) error
-	}
-	stop    context.CancelFunc
-	clients sync.WaitGroup
+	maps     [2]rowMap[int]
+	stop     context.CancelFunc
+	clients  sync.WaitGroup
 
 	mu      sync.Mutex // guards traffic
 	traffic Traffic
+}
+
+// rowMap is a map of either kind.
+type rowMap[V any] interface {
+	GetOrLoad(context.Context, int, func(context.Context, int) (V, error), ...imdgo.WriteOption) (V, error)
+	Invalidate(context.Context, ...int) error
+}
+
+func openRowMaps[V any](cache *imdgo.Cache) ([2]rowMap[V], error) {
+	replicated, err := imdgo.OpenMap[int, V](cache, "even", imdgo.TTL(time.Hour))
+	partitioned, partitionedErr := imdgo.OpenPartitionedMap[int, V](cache, "odd", imdgo.TTL(time.Hour))
+	return [2]rowMap[V]{replicated, partitioned}, errors.Join(err, partitionedErr)
 }
 
 // Traffic is what a shop has seen since its last report.
@@ -48,14 +57,12 @@ type Traffic struct {
 // OpenShop starts a steady load of GetOrLoad and Invalidate. Only the shop that owns the database
 // changes it, because a killed process may lose the invalidation of its last commit.
 func (n *Node) OpenShop(s ShopSettings, _ *int) error {
-	replicated, err := imdgo.OpenMap[int, int](n.cache, "even", imdgo.TTL(time.Hour))
-	partitioned, partitionedErr := imdgo.OpenPartitionedMap[int, int](n.cache, "odd", imdgo.TTL(time.Hour))
-	if err := errors.Join(err, partitionedErr); err != nil {
+	maps, err := openRelease(n.cache, s.Release)
+	if err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	n.shop = &shop{database: s.Database, stop: stop}
-	n.shop.maps[0], n.shop.maps[1] = replicated, partitioned
+	n.shop = &shop{database: s.Database, maps: maps, stop: stop}
 	every := func(interval time.Duration, request func(row int) error) {
 		n.shop.clients.Go(func() {
 			for ; ctx.Err() == nil; time.Sleep(interval) {
@@ -66,14 +73,16 @@ func (n *Node) OpenShop(s ShopSettings, _ *int) error {
 	for range callers {
 		every(10*time.Millisecond, func(row int) error { _, err := n.shop.get(row); return err })
 	}
-	every(100*time.Millisecond, func(row int) error { return n.shop.change(row, s.Owner) })
+	every(100*time.Millisecond, func(row int) error { return n.shop.change(row%(rows-s.StableRows), s.Owner) })
 	return nil
 }
 
 // ShopSettings are the argument of OpenShop.
 type ShopSettings struct {
-	Database string
-	Owner    bool
+	Database   string
+	Owner      bool
+	Release    int // selects the cached type; see openRelease
+	StableRows int // the number of rows that are never invalidated
 }
 
 func (s *shop) record(f func(*Traffic)) {
@@ -177,7 +186,7 @@ func TestSurvivorIsALocalCacheForAMinute(t *testing.T) {
 			c.start(all...)
 			survivor, others := all[0], all[1:]
 			for _, p := range all {
-				p.call("OpenShop", ShopSettings{database, p == survivor}, nil)
+				p.call("OpenShop", ShopSettings{Database: database, Owner: p == survivor}, nil)
 			}
 			report := func() (traffic Traffic) {
 				if survivor.call("Report", 0, &traffic); traffic.Failure != "" {
