@@ -1,4 +1,4 @@
-// Package docs tests the code in the README, docs/tasks.md, docs/production.md and docs/moving.
+// Package docs tests the code in the README, docs/moving, and the pages tasks, deploying and production.
 // The pages are the only home of that code: the tests cut it out, and build a module from it.
 package docs
 
@@ -38,6 +38,8 @@ var imports = map[string]string{
 	"ttlcache":     "github.com/jellydator/ttlcache/v3",
 	"otter":        "github.com/maypok86/otter/v2",
 	"gocache":      "github.com/patrickmn/go-cache",
+	"proto":        "google.golang.org/protobuf/proto",
+	"pb":           "github.com/inelpandzic/imdgo/test/system/docs/pb",
 	"redis":        "github.com/redis/go-redis/v9",
 	"rueidis":      "github.com/redis/rueidis",
 	"singleflight": "golang.org/x/sync/singleflight",
@@ -180,7 +182,8 @@ func guides(t *testing.T) []string {
 
 func TestTheCodeCompilesAndTheServicesWork(t *testing.T) {
 	m := newModule(t)
-	for _, page := range append(guides(t), root+"/README.md", root+"/docs/tasks.md", root+"/docs/production.md") {
+	for _, page := range append(guides(t), root+"/README.md", root+"/docs/tasks.md", root+"/docs/deploying.md",
+		root+"/docs/production.md") {
 		text, before := read(t, page), m.snippets
 		m.add(strings.TrimPrefix(page, root+"/"), text)
 		if m.snippets == before || strings.Contains(page, "moving") && !table.MatchString(text) {
@@ -188,6 +191,8 @@ func TestTheCodeCompilesAndTheServicesWork(t *testing.T) {
 		}
 	}
 	m.write("services_test.go", read(t, "testdata/services_test.go"))
+	m.write("pb/pb.go", read(t, "testdata/pb.go"))
+	m.write("tasks/before/protobuf_test.go", read(t, "testdata/protobuf_test.go"))
 	// Most of the time would go into optimising the generic code of the caches for each package.
 	if out, err := m.run("test", "-vet=off", "-gcflags=-N -l", "./..."); err != nil {
 		t.Errorf("%v\n%s", err, out)
