@@ -19,7 +19,7 @@ func ExampleMap_Update() {
 	cache := newCache()
 	defer cache.Close()
 
-	carts := openMap[string, []string](cache, "carts")
+	carts := openMap[string, []string](cache, "carts", imdgo.SchemaVersion(1))
 	for _, item := range []string{"tea", "milk"} {
 		fmt.Println(carts.Update(context.Background(), "ada", func(cart []string, found bool) ([]string, error) {
 			return append(cart, item), nil
@@ -61,7 +61,8 @@ func ExampleMap_Increment() {
 	defer cache.Close()
 
 	// Without MaxEntries, a flood of users would evict the entries of all other maps.
-	requests := openMap[string, int](cache, "requests", imdgo.NoEviction, imdgo.MaxEntries(100_000))
+	requests := openMap[string, int](cache, "requests", imdgo.NoEviction, imdgo.MaxEntries(100_000),
+		imdgo.SchemaVersion(1))
 	for range 3 {
 		n, err := requests.Increment(context.Background(), "ada", 1, imdgo.TTL(time.Minute))
 		allowed := n <= 2
@@ -107,7 +108,7 @@ func ExampleMap_Watch_keys() {
 	defer cache.Close()
 
 	ctx := context.Background()
-	jobs := openMap[string, string](cache, "jobs")
+	jobs := openMap[string, string](cache, "jobs", imdgo.SchemaVersion(1))
 	for changes, err := range jobs.Watch(ctx, "report") {
 		if err != nil {
 			log.Fatal(err)
@@ -131,7 +132,7 @@ func ExampleMaxIdle() {
 	cache := newCache()
 	defer cache.Close()
 
-	sessions := openMap[string, string](cache, "sessions", imdgo.MaxIdle(30*time.Minute))
+	sessions := openMap[string, string](cache, "sessions", imdgo.MaxIdle(30*time.Minute), imdgo.SchemaVersion(1))
 	if err := sessions.Set(context.Background(), "s-1", "ada"); err != nil {
 		log.Fatal(err)
 	}
@@ -245,7 +246,7 @@ func ExampleMap_SetIfAbsent_once() {
 	cache := newCache()
 	defer cache.Close()
 
-	jobs := openMap[string, bool](cache, "jobs", imdgo.NoEviction)
+	jobs := openMap[string, bool](cache, "jobs", imdgo.NoEviction, imdgo.SchemaVersion(1))
 	for range 3 {
 		_, mine, err := jobs.SetIfAbsent(context.Background(), "report/2026-12-24", true, imdgo.TTL(24*time.Hour))
 		if err != nil {

@@ -20,7 +20,7 @@ func ExampleAfter() {
 		log.Fatal(err)
 	}
 	defer cache.Close()
-	carts, err := imdgo.OpenMap[string, int](cache, "carts")
+	carts, err := imdgo.OpenMap[string, int](cache, "carts", imdgo.SchemaVersion(1))
 	if err != nil {
 		log.Fatal(err)
 	}

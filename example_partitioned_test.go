@@ -26,7 +26,8 @@ func ExampleOpenPartitionedMap() {
 	defer cache.Close()
 
 	type session struct{ User string }
-	sessions, err := imdgo.OpenPartitionedMap[string, session](cache, "sessions", imdgo.TTL(30*time.Minute))
+	sessions, err := imdgo.OpenPartitionedMap[string, session](cache, "sessions", imdgo.TTL(30*time.Minute),
+		imdgo.SchemaVersion(1))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -258,7 +259,7 @@ func ExamplePartitionKeyer() {
 	cache := newCache()
 	defer cache.Close()
 
-	carts, err := imdgo.OpenPartitionedMap[cartKey, int](cache, "carts")
+	carts, err := imdgo.OpenPartitionedMap[cartKey, int](cache, "carts", imdgo.SchemaVersion(1))
 	if err != nil {
 		log.Fatal(err)
 	}

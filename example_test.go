@@ -323,7 +323,8 @@ func ExampleOpenMap() {
 	cache := newCache()
 	defer cache.Close()
 
-	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions", imdgo.TTL(30*time.Minute))
+	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions", imdgo.TTL(30*time.Minute),
+		imdgo.SchemaVersion(1))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -486,7 +487,7 @@ func ExampleMap_SetIfAbsent() {
 	cache := newCache()
 	defer cache.Close()
 
-	locks := openMap[string, string](cache, "locks", imdgo.TTL(30*time.Second))
+	locks := openMap[string, string](cache, "locks", imdgo.TTL(30*time.Second), imdgo.SchemaVersion(1))
 	ctx := context.Background()
 	mine, locked, err := locks.SetIfAbsent(ctx, "nightly-job", "node 1")
 	fmt.Println(locked, err)
@@ -613,7 +614,7 @@ func ExampleMap_Expire() {
 	cache := newCache()
 	defer cache.Close()
 
-	sessions := openMap[string, Session](cache, "sessions")
+	sessions := openMap[string, Session](cache, "sessions", imdgo.SchemaVersion(1))
 	ctx := context.Background()
 	_ = sessions.Set(ctx, "s-1", Session{User: "Ada"}, imdgo.TTL(time.Minute))
 
@@ -629,7 +630,7 @@ func ExampleMap_Persist() {
 	cache := newCache()
 	defer cache.Close()
 
-	sessions := openMap[string, Session](cache, "sessions")
+	sessions := openMap[string, Session](cache, "sessions", imdgo.SchemaVersion(1))
 	ctx := context.Background()
 	_ = sessions.Set(ctx, "s-1", Session{User: "Ada"}, imdgo.TTL(time.Minute))
 
@@ -781,7 +782,7 @@ func ExampleEvictionPolicy() {
 	cache := newCache()
 	defer cache.Close()
 
-	locks := openMap[int, string](cache, "locks", imdgo.NoEviction, imdgo.MaxEntries(2))
+	locks := openMap[int, string](cache, "locks", imdgo.NoEviction, imdgo.MaxEntries(2), imdgo.SchemaVersion(1))
 	ctx := context.Background()
 	fmt.Println(locks.Set(ctx, 1, "node 1"), locks.Set(ctx, 2, "node 1"))
 	fmt.Println(errors.Is(locks.Set(ctx, 3, "node 2"), imdgo.ErrFull))

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -20,12 +19,8 @@ type Product struct {
 	Revision int `json:"revision"`
 }
 
-const (
-	// maxTTL is the TTL of a loaded product, until get shortens it to the product's own.
-	maxTTL = time.Hour
-	// expireTimeout is how long a request waits for that. Without a leader, it must not wait long.
-	expireTimeout = 100 * time.Millisecond
-)
+// maxTTL is the upper bound for the TTL of a product.
+const maxTTL = time.Hour
 
 // errPrice is returned when a change would make a price negative.
 var errPrice = errors.New("a price cannot be negative")
@@ -39,8 +34,12 @@ type catalog struct {
 	store    *store
 }
 
+func productTTL(_ string, p Product) time.Duration {
+	return time.Duration(p.FreshSeconds) * time.Second
+}
+
 func newCatalog(cache *imdgo.Cache, s *store) (*catalog, error) {
-	products, err := imdgo.OpenMap[string, Product](cache, "products", imdgo.TTL(maxTTL))
+	products, err := imdgo.OpenMap[string, Product](cache, "products", imdgo.TTL(maxTTL), imdgo.TTLFunc(productTTL))
 	if err != nil {
 		return nil, err
 	}
@@ -50,25 +49,7 @@ func newCatalog(cache *imdgo.Cache, s *store) (*catalog, error) {
 // get returns a product from this instance's memory. If the product is not cached, one instance
 // reads the store for all waiting requests.
 func (c *catalog) get(ctx context.Context, id string) (Product, error) {
-	p, err := c.products.GetOrLoad(ctx, id, c.store.read)
-	if err == nil {
-		c.shortenTTL(ctx, id, time.Duration(p.FreshSeconds)*time.Second)
-	}
-	return p, err
-}
-
-// shortenTTL applies a product's own TTL, which a load cannot choose. If that fails, the next
-// request tries again.
-func (c *catalog) shortenTTL(ctx context.Context, id string, ttl time.Duration) {
-	// Without the margin, an instance whose clock lags could extend the TTL again and again.
-	if left, ok := c.products.TTL(id); !ok || left-time.Second <= ttl {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, expireTimeout)
-	defer cancel()
-	if _, err := c.products.Expire(ctx, id, ttl); err != nil {
-		slog.Warn("could not shorten the TTL of a product", "id", id, "error", err)
-	}
+	return c.products.GetOrLoad(ctx, id, c.store.read)
 }
 
 // put creates or replaces a product.

@@ -29,7 +29,9 @@ type sessions struct {
 }
 
 func newSessions(cache *imdgo.Cache) (*sessions, error) {
-	byToken, err := imdgo.OpenPartitionedMap[string, Session](cache, "sessions", imdgo.MaxIdle(lifetime))
+	// Keep the version while fields of Session are only added or removed. A new one logs everyone out.
+	byToken, err := imdgo.OpenPartitionedMap[string, Session](cache, "sessions",
+		imdgo.SchemaVersion(1), imdgo.MaxIdle(lifetime))
 	return &sessions{byToken}, err
 }
 

@@ -33,7 +33,8 @@ var _ limiter.Store = (*Store)(nil)
 // Counters are never evicted, so a flood of new keys cannot reset existing limits. Once the map
 // holds maxKeys counters, requests for new keys fail with [imdgo.ErrFull].
 func New(cache *imdgo.Cache, name string, maxKeys int) (*Store, error) {
-	counters, err := imdgo.OpenMap[string, int64](cache, name, imdgo.NoEviction, imdgo.MaxEntries(maxKeys))
+	counters, err := imdgo.OpenMap[string, int64](cache, name,
+		imdgo.SchemaVersion(1), imdgo.NoEviction, imdgo.MaxEntries(maxKeys))
 	if err != nil {
 		return nil, err
 	}

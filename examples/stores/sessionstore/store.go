@@ -35,7 +35,7 @@ func New(cache *imdgo.Cache, maxBytes int64) (*Store, error) {
 	// Linearizable costs a round trip per read. Without it, an instance could miss a login of a
 	// millisecond ago, and an instance that is cut off would accept a session after its logout.
 	sessions, err := imdgo.OpenMap[string, []byte](cache, "sessions",
-		imdgo.Linearizable, imdgo.NoEviction, imdgo.MaxBytes(maxBytes))
+		imdgo.SchemaVersion(1), imdgo.Linearizable, imdgo.NoEviction, imdgo.MaxBytes(maxBytes))
 	if err != nil {
 		return nil, err
 	}
