@@ -19,7 +19,8 @@ const (
 //
 //	request   linearizable map-type map question*
 //	question  partition key index offset version
-//	answer    code, and unless the node refuses: index, and if there is a value: version deadline size birth format part
+//	answer    code, and unless the node refuses: index, and if there is a value:
+//	          version deadline size birth format part
 
 func appendNumber(b []byte, n uint64) []byte { return binary.AppendUvarint(b, n) }
 

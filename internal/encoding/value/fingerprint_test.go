@@ -9,7 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 )
 
-type sealed[T any] struct{ v T }
+type sealed[T any] struct{ _ T }
 
 func (sealed[T]) MarshalText() ([]byte, error) { return nil, nil }
 func (*sealed[T]) UnmarshalText([]byte) error  { return nil }
@@ -23,11 +23,11 @@ func fingerprintClasses(t *testing.T) [][]uint32 {
 	type tree struct{ Children []*tree }
 	type forest struct{ Children []struct{ Children []forest } }
 	type ab struct {
-		_msgpack struct{} `msgpack:",as_array"`
+		_msgpack struct{} `msgpack:",as_array"` //nolint:unused // msgpack reads its tag
 		A, B     int
 	}
 	type ba struct {
-		_msgpack struct{} `msgpack:",as_array"`
+		_msgpack struct{} `msgpack:",as_array"` //nolint:unused // msgpack reads its tag
 		B, A     int
 	}
 	type tagged struct {

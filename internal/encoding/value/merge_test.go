@@ -40,7 +40,7 @@ func TestMergeKeepsUnknownAndEqualFields(t *testing.T) {
 		Old, New int
 	}{1, wide{2, 3}, 4, 5}
 	type narrowTuple struct {
-		_msgpack struct{} `msgpack:",as_array"`
+		_msgpack struct{} `msgpack:",as_array"` //nolint:unused // msgpack reads its tag
 		A, B     narrow
 	}
 	for _, c := range [][2]string{
