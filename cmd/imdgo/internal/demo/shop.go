@@ -98,7 +98,7 @@ type item struct {
 
 // sell reads and writes like a shop until ctx ends. The number of customers rises and falls.
 func sell(ctx context.Context, cache *imdgo.Cache) error {
-	sessions, err := imdgo.OpenMap[string, session](cache, "sessions", imdgo.TTL(2*time.Minute))
+	sessions, err := imdgo.OpenMap[string, session](cache, "sessions", imdgo.TTL(2*time.Minute), imdgo.SchemaVersion(1))
 	if err != nil {
 		return err
 	}
