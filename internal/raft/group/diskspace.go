@@ -46,9 +46,10 @@ const (
 	// maxRetryInterval is the longest time between two attempts to write a snapshot that did not fit.
 	maxRetryInterval = time.Minute
 	// maxTransferWait is how long reclaim delays writes for a snapshot transfer, and transferIdle how
-	// long for one that makes no progress. Both are below the limit of the stall detector.
+	// long for one that makes no progress: its connection takes three round trips, of up to 200 ms
+	// each. Both are below the limit of the stall detector.
 	maxTransferWait = 3 * time.Second
-	transferIdle    = 500 * time.Millisecond
+	transferIdle    = 750 * time.Millisecond
 	// transferWaitInterval is the time after a wait in vain during which reclaim waits for no transfer.
 	// A follower that is too slow would otherwise delay every reclaim.
 	transferWaitInterval = 30 * time.Second
@@ -394,14 +395,13 @@ func (r *Replica) awaitFollowers() {
 	start, sent := time.Now(), r.files.SentBytes()
 	patient := time.Since(r.space.abandoned) >= transferWaitInterval
 	limit := maxHold
-	if _, transferring := r.files.Transferring(0); transferring && patient {
-		limit = transferIdle
-	}
 	for r.followersLag() && time.Since(start) < limit && r.ctx.Err() == nil {
-		wait.Pause(r.ctx, trimPause/10)
-		if now := r.files.SentBytes(); now != sent && patient {
+		// The start of a transfer counts as progress, also if it falls into the wait.
+		_, transferring := r.files.Transferring(0)
+		if now := r.files.SentBytes(); patient && (now != sent || transferring && limit == maxHold) {
 			sent, limit = now, min(time.Since(start)+transferIdle, maxTransferWait)
 		}
+		wait.Pause(r.ctx, trimPause/10)
 	}
 	if limit > maxHold && r.followersLag() {
 		r.space.abandoned = time.Now()
