@@ -36,6 +36,10 @@ func TestEveryMetricArrives(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cache.Close()
+	// A write before the node is ready first registers its map, which the histogram also counts.
+	if err := cache.WaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	for i := range 10 {
 		if err := cache.Set(fmt.Sprint(i), i); err != nil {
 			t.Fatal(err)
