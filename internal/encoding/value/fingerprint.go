@@ -3,7 +3,6 @@ package value
 import (
 	"fmt"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -38,15 +37,27 @@ func (f fingerprints) of(t reflect.Type, depth int) uint64 {
 	return hash
 }
 
-// qualifiers matches the package paths in the name of a type, and the numbers of local types.
-var qualifiers = regexp.MustCompile(`[^\[\](){}*,; ]*\.|·\d+`)
+// unqualified removes the package paths, and the numbers of local types, from the name of a type. A
+// regular expression would link its engine into every program.
+func unqualified(name string) (result string) {
+	for name != "" {
+		end := strings.IndexAny(name, "[](){}*,; ")
+		if end < 0 {
+			end = len(name)
+		}
+		word, _, _ := strings.Cut(name[strings.LastIndexByte(name[:end], '.')+1:end], "·")
+		next := min(end+1, len(name))
+		result, name = result+word+name[end:next], name[next:]
+	}
+	return result
+}
 
 func (f fingerprints) describe(t reflect.Type, depth int) string {
 	switch kind, zero := t.Kind(), reflect.Zero(t); {
 	case kind == reflect.Interface:
 		return "any"
 	case encodesItself(t):
-		return "marshaler " + qualifiers.ReplaceAllString(t.String(), "")
+		return "marshaler " + unqualified(t.String())
 	case kind == reflect.Bool:
 		return "bool"
 	case zero.CanInt(), zero.CanUint():
