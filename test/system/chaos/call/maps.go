@@ -37,9 +37,9 @@ const (
 	refreshedTTL = time.Second
 	// MaxStaleness is the option of the map BoundedRows.
 	MaxStaleness = time.Second
-	// rowRefreshAfter and RowTTL are the options of the map RefreshedRows.
-	rowRefreshAfter = 300 * time.Millisecond
+	// RowTTL and rowRefreshAfter are the options of the map RefreshedRows.
 	RowTTL          = 3 * time.Second
+	rowRefreshAfter = 300 * time.Millisecond
 )
 
 // IsPartitioned reports whether the map with a name is partitioned.
