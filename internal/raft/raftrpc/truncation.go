@@ -51,10 +51,11 @@ func (g *truncationGuard) StoreLogs(logs []*raft.Log) error {
 		return nil
 	}
 	truncated := logs[0].Index <= g.last // never on a leader
-	var end raft.Log
+	var end *raft.Log                    // allocated only after a truncation, because it escapes
 	if truncated {
+		end = new(raft.Log)
 		// If the log is empty now, the position is zero, and Raft uses that of its snapshot.
-		if err := g.GetLog(logs[0].Index-1, &end); err != nil && !errors.Is(err, raft.ErrLogNotFound) {
+		if err := g.GetLog(logs[0].Index-1, end); err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 			return err
 		}
 	}
