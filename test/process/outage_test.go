@@ -92,15 +92,21 @@ func (s *shop) record(f func(*Traffic)) {
 }
 
 func (s *shop) serve(request func(row int) error) {
-	start := time.Now()
 	err := request(rand.N(rows))
 	s.record(func(t *Traffic) {
-		t.Requests, t.Longest = t.Requests+1, max(t.Longest, time.Since(start))
-		if time.Since(start) > maxCacheWait {
-			t.Slow++
-		}
-		if err != nil {
+		if t.Requests++; err != nil {
 			t.Failure = err.Error()
+		}
+	})
+}
+
+// recordWait records the duration of one call of the cache. Commits are left out, because the file
+// system can delay them.
+func (s *shop) recordWait(start time.Time) {
+	wait := time.Since(start)
+	s.record(func(t *Traffic) {
+		if t.Longest = max(t.Longest, wait); wait > maxCacheWait {
+			t.Slow++
 		}
 	})
 }
@@ -115,6 +121,7 @@ func (s *shop) query(row int) (int, error) {
 }
 
 func (s *shop) get(row int) (int, error) {
+	defer s.recordWait(time.Now())
 	return s.maps[row%2].GetOrLoad(context.Background(), row, func(_ context.Context, row int) (int, error) {
 		s.record(func(t *Traffic) { t.Queries[row]++ })
 		return s.query(row)
@@ -130,7 +137,9 @@ func (s *shop) change(row int, owner bool) error {
 			os.Rename(temp, filepath.Join(s.database, strconv.Itoa(row))))
 	}
 	s.record(func(t *Traffic) { t.Invalidations[row]++ })
-	if err := errors.Join(err, s.maps[row%2].Invalidate(context.Background(), row)); err != nil || !owner {
+	start := time.Now()
+	err = errors.Join(err, s.maps[row%2].Invalidate(context.Background(), row))
+	if s.recordWait(start); err != nil || !owner {
 		return err
 	}
 	return s.check(row, version)
