@@ -477,9 +477,8 @@ func TestUnlistedNodeJoinsByItsName(t *testing.T) {
 	joined := startWith(t, imdgo.WithInsecure(), imdgo.WithMembers(listed), imdgo.WithBindAddr(":"+port),
 		imdgo.WithAdvertiseAddr("localhost:"+port))
 	expectReady(t, joined, "localhost:"+port)
-	if members := joined.Cluster().Members(); len(members) != 2 {
-		t.Errorf("the members are %+v, want two", members)
-	}
+	// The list comes from the leader, and may arrive after the node is ready.
+	eventually(t, "there are two members", func() bool { return len(joined.Cluster().Members()) == 2 })
 }
 
 // With port 0, the node listens at a free port, and its node ID has that port.
