@@ -62,18 +62,22 @@ func (l *leading) change(ctx context.Context, next *table, k *look) (changed boo
 			if !l.leaving.begin(following.Voters, r.Voters) {
 				continue
 			}
-			r.Row, changed = following, true
-			delete(l.leaderless, i)
-			delete(l.filling, i)
+			r.Row = following
 		} else if !slices.ContainsFunc(r.Voters, func(v string) bool {
 			return !k.isGone(v) && !reports.has(i, v)
 		}) && leads() {
 			r.Epoch++
 			r.Voters, r.Start, r.Started, r.Retained = k.want[i], emptyAt(r.Epoch), false, false
-			r.LossCount, r.LostAt, changed = r.LossCount+1, time.Now(), true
+			r.LossCount, r.LostAt = r.LossCount+1, time.Now()
 			l.cfg.Log.Warn("a partition has lost too many copies at once, and begins again without entries", "event",
 				"partition_lost", "partition", i)
+		} else {
+			continue
 		}
+		// The new epoch gets the full time for its election.
+		delete(l.leaderless, i)
+		delete(l.filling, i)
+		changed = true
 	}
 	return changed
 }

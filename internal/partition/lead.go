@@ -9,13 +9,14 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 const (
 	// lookPause is the time between two looks of the home leader at the partitions, unless
 	// something has happened.
 	lookPause = time.Second
-	// fillPause is that time while a node receives a partition.
+	// fillPause is that time while a node receives a partition, or a partition has no leader.
 	fillPause = 2 * time.Millisecond
 	// openPause is the time between two requests to create the partitions.
 	openPause = 50 * time.Millisecond
@@ -81,7 +82,8 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	l.decide(ctx, t, look)
 	l.looked.finish(number, look.missing(t))
 	l.leaving.looked(number, look)
-	newLeaders := l.member.Roster.SetPartitions(look.rows(t))
+	rows := look.rows(t)
+	newLeaders := l.member.Roster.SetPartitions(rows)
 	next := &table{ReplicationFactor: t.ReplicationFactor, Rows: slices.Clone(t.Rows)}
 	inherited := l.inherit(next, look)
 	changed := l.change(ctx, next, look) || inherited
@@ -90,7 +92,8 @@ func (l *leading) step(ctx context.Context) time.Duration {
 		return l.store(ctx, version, next)
 	}
 	// The members learn of new leaders with the next request, and count an outage until then.
-	if len(l.filling) > 0 || len(l.leaderless) > 0 || newLeaders {
+	electing := slices.ContainsFunc(rows, func(p monitor.Partition) bool { return p.Leader == "" })
+	if len(l.filling) > 0 || len(l.leaderless) > 0 || electing || newLeaders {
 		return fillPause
 	}
 	return lookPause

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/membership/health"
@@ -19,13 +20,46 @@ import (
 // TestTranscripts runs the work of a home leader against real replicas of one partition. The test
 // plays the roster, and carries the placement table to the nodes.
 func TestTranscripts(t *testing.T) {
-	transcript.Run(t, func(t *testing.T) func(string, []string) []string {
-		w := &world{t: t, nodes: make(map[string]*process), health: make(map[string]health.Health)}
-		w.home = start(t, &w.net, "home:1", "")
-		go w.home.of.cfg.Home.Run(t.Context())
-		w.elect()
-		return w.do
+	transcript.Run(t, func(t *testing.T) func(string, []string) []string { return newWorld(t).do })
+}
+
+// Both replicas are lost after a long silence, and the metadata leader polls again before the new ones
+// have elected a leader. It must neither blame them for the silence nor stop polling.
+func TestRestartedPartitionGetsTimeToElect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.do("start", []string{"a", "b", "c", "d"})
+		w.do("place", []string{"a", "b"})
+		w.do("silent", []string{"a", "b"})
+		time.Sleep(2 * maxLeaderless)
+		w.health["a"], w.health["b"] = health.Gone, health.Gone
+		w.leader.step(t.Context())
+		placed, _, _ := w.home.of.table.load()
+		restarted := placed.Rows[0]
+		if len(restarted.Voters) != 2 || restarted.LossCount != 1 {
+			t.Fatalf("the partition has not restarted: %+v", restarted)
+		}
+
+		w.nodes["c"].begins.Store(time.Now().UnixNano())
+		w.nodes["d"].begins.Store(time.Now().UnixNano())
+		if _, counting := w.leader.leaderless[0]; counting {
+			t.Error("the new epoch has inherited the election timer of the old one")
+		}
+		for range 3 { // the first polls store limits and publish the lost leader
+			w.leader.step(t.Context())
+		}
+		if pause := w.leader.step(t.Context()); pause > fillPause {
+			t.Errorf("while the replicas start, the next poll is in %v", pause)
+		}
 	})
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{t: t, nodes: make(map[string]*process), health: make(map[string]health.Health)}
+	w.home = start(t, &w.net, "home:1", "")
+	go w.home.of.cfg.Home.Run(t.Context())
+	w.elect()
+	return w
 }
 
 // world is a cluster whose nodes are named by one letter. Its home leader holds no copies.
