@@ -601,14 +601,25 @@ func TestThreeCopiesSurviveTwoDeaths(t *testing.T) {
 		for i := range 200 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), i))
 		}
+		partitions := c.Node("n1").Cache.Cluster().Partitions
 		for round := range 3 {
 			c.WaitReady()
+			first := c.Node("n2").Cache.Stats().NodeID
 			c.Kill("n2")
-			time.Sleep(time.Duration(50+rand.IntN(60)) * time.Millisecond) // until the other two go on without it
+			time.Sleep(10 * time.Millisecond)
+			imdgotest.Eventually(t, time.Second, func() error {
+				for _, p := range partitions() {
+					if slices.Contains(p.Replicas, first) {
+						return fmt.Errorf("partition %d still has a replica on n2", p.ID)
+					}
+				}
+				return nil
+			})
+			time.Sleep(time.Duration(1+rand.IntN(60)) * time.Millisecond)
 			c.Kill("n3")
 			for i := range 200 {
 				if n, err := m.Get(ctx, fmt.Sprint(i)); n != i || err != nil {
-					t.Fatalf("after round %d, %d reads %d, %v", round, i, n, err)
+					t.Fatalf("after round %d, %d reads %d, %v; partitions: %+v", round, i, n, err, partitions())
 				}
 			}
 			c.Start("n2")
