@@ -197,6 +197,27 @@ func (q *Queue) Applied(first uint64, results []command.Result, stamp int64) {
 	}
 }
 
+// Withheld reports that the batch that starts at sequence number first was applied, but that this node
+// may not acknowledge it yet. If this node is the leader, no other response will come, so the queue
+// resends the batch, as it does after [Answers.Lost].
+func (q *Queue) Withheld(first uint64) {
+	if c := q.sentLocally(first); c != nil {
+		c.refused(first, command.Lost)
+	}
+}
+
+// sentLocally returns the connection that carries a batch if it leads to this node, and nil otherwise.
+func (q *Queue) sentLocally(first uint64) *leaderConn {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, b := range q.queue {
+		if b.first == first && b.sentBy != nil && b.sentBy.to.stream == nil {
+			return b.sentBy.to
+		}
+	}
+	return nil
+}
+
 // resolve hands the results of a batch to its callers. They may read at once what they have
 // written. So the clock by which reads are judged is set first.
 func (q *Queue) resolve(b *batch, results []command.Result, stamp int64) {

@@ -109,6 +109,41 @@ func TestRefusedBatchIsSentAgain(t *testing.T) {
 	})
 }
 
+// localLeader is a node that leads, and passes its own batches to submit.
+type localLeader struct {
+	Origin
+	submit func(command.Batch)
+}
+
+func (*localLeader) OriginID() uint64                                    { return 1 }
+func (*localLeader) Leads(transport.Incarnation) bool                    { return true }
+func (l *localLeader) Submit(b command.Batch, _ func(command.Rejection)) { l.submit(b) }
+
+// After an outage, a partition elects this node before the metadata group has a leader again. The node
+// applies its own batch, but may not acknowledge it until then.
+func TestWithheldBatchIsResentPromptly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, inContact := newQueueTest(t), time.Now().Add(300*time.Millisecond)
+		self := &localLeader{submit: func(b command.Batch) {
+			if time.Now().Before(inContact) {
+				q.Withheld(b.First)
+			} else {
+				q.apply(b, command.Applied)
+			}
+		}}
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		running.Go(func() { NewSender(q.Queue, func() (Leader, bool) { return Leader{Origin: self}, true }).Run(ctx) })
+		defer running.Wait()
+		defer cancel()
+		q.call(time.Minute, set, func(_ Outcome, err error) { q.checkError(err) })
+		q.calls.Wait()
+		if late := time.Since(inContact); late > maxRetry {
+			t.Errorf("the write returned %v after the node could acknowledge it", late)
+		}
+	})
+}
+
 // The schedule: the leader logs the batch, and the connection breaks. The session sends the batch
 // again. The leader does not lead any more, and refuses the second copy. The operation may be
 // applied all the same.

@@ -305,8 +305,10 @@ func (g *Group) appliedPart(origin, first uint64, results []command.Result, stam
 		g.answers.Applied(origin, first, results, stamp, index)
 	case origin != g.Origin:
 		g.answers.Lost(origin, first)
-	case mayAnswer: // else the batch is sent again
+	case mayAnswer:
 		g.Writes.Applied(first, results, stamp)
+	default:
+		g.Writes.Withheld(first)
 	}
 }
 
