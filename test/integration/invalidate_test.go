@@ -86,14 +86,8 @@ func TestInvalidationSurvivesAnOutage(t *testing.T) {
 			for _, key := range keys {
 				awaitLeader(t, writer, key)
 			}
-			// With partitions, a few runs in a hundred take 2 to 3 s.
-			imdgotest.Eventually(t, 5*time.Second, func() error {
-				if n := pending(node); n > 0 {
-					return fmt.Errorf("%d invalidations are pending", n)
-				}
-				return nil
-			})
-			time.Sleep(time.Second) // for the other replicas to apply them
+			time.Sleep(time.Second)
+			expectResults(t, result(pending(node)), "0")
 			s.WaitReady()
 			for i, key := range keys {
 				expectResults(t, eventual(m[i%3], key), "nothing")
