@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // TestArithmetic holds the replay against published figures: LRU on OLTP, of
@@ -116,6 +118,24 @@ func length(t *testing.T, c cache) (n int) {
 	default:
 		t.Fatalf("how long is a %T?", c)
 		return 0
+	}
+}
+
+// Every scenario gives the same result in each run, and more hits with more memory.
+func TestScenarios(t *testing.T) {
+	tr := newTrace("small", false, zipf(.9, 3_000, 1_000))
+	for _, s := range scenarios {
+		var got []float64
+		for _, entries := range []int{50, 50, 400} {
+			percent, err := s.replay(tr, command.S3FIFO, entries)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, percent)
+		}
+		if got[0] == 0 || got[0] != got[1] || got[2] <= got[0] {
+			t.Errorf("%s: hit ratios %v with 50, 50 and 400 entries", s.name, got)
+		}
 	}
 }
 

@@ -10,6 +10,9 @@
 // asynchronously in such a way that they keep their bound. All have the same
 // number of entries; sizes are parts of the number of different keys of a trace.
 // What a policy could have had is Belady's optimum, which knows the future.
+//
+// With -scenarios, it instead replays the traces through imdgo's state machine, with entries of
+// different sizes and with two maps in one memory budget. README.md has the results.
 package main
 
 import (
@@ -20,6 +23,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 func main() {
@@ -38,6 +43,8 @@ func run() error {
 		"entries with an e behind")
 	jsonFile := flag.String("json", "", "write the results to this `file`")
 	svgFile := flag.String("svg", "", "draw the averages into this `file`")
+	scenarioPolicy := flag.String("scenarios", "", "run the scenarios with sizes and two maps, with this `policy`: "+
+		"S3FIFO or LRU")
 	quiet := flag.Bool("quiet", false, "no progress")
 	flag.Parse()
 	if flag.NArg() > 0 {
@@ -55,6 +62,15 @@ func run() error {
 	wanted, err := parseSizes(*sizes)
 	if err != nil {
 		return err
+	}
+	switch *scenarioPolicy {
+	case "":
+	case "S3FIFO":
+		return printScenarios(os.Stdout, traces, command.S3FIFO, wanted)
+	case "LRU":
+		return printScenarios(os.Stdout, traces, command.LRU, wanted)
+	default:
+		return fmt.Errorf("unknown policy %q: want S3FIFO or LRU", *scenarioPolicy)
 	}
 	r := newReport(kinds, wanted)
 	for _, t := range traces {
