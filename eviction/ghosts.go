@@ -51,6 +51,10 @@ func (g *ghosts) double(now uint32) {
 	g.slots = append(g.slots, g.slots...)
 }
 
+// fingerprint returns bits 40 to 55 of a hash. The low bits select a bucket or a slot, and the high
+// bits select the key's partition, so they are the same for all entries of a policy.
+func fingerprint(hash uint64) uint32 { return uint32(uint16(hash >> 40)) }
+
 func (g *ghosts) bucket(hash uint64) []uint32 {
 	i := int(hash&uint64(len(g.slots)/bucketSize-1)) * bucketSize
 	return g.slots[i : i+bucketSize]
@@ -69,7 +73,7 @@ func (g *ghosts) add(hash uint64, count, now uint32) {
 			oldest = i
 		}
 	}
-	b[oldest] = uint32(hash>>48)<<16 | uint32(uint16(count>>g.shift))
+	b[oldest] = fingerprint(hash)<<16 | uint32(uint16(count>>g.shift))
 }
 
 // take removes the ghost with this hash and returns its age. It returns false if there is none.
@@ -79,7 +83,7 @@ func (g *ghosts) take(hash uint64, now uint32) (age uint32, ok bool) {
 	}
 	b := g.bucket(hash)
 	for i, slot := range b {
-		if slot != 0 && slot>>16 == uint32(hash>>48) {
+		if slot != 0 && slot>>16 == fingerprint(hash) {
 			b[i] = 0
 			age = uint32(uint16(now>>g.shift)-uint16(slot)) << g.shift
 			return age, age <= uint32(len(g.slots))

@@ -86,11 +86,11 @@ func TestGhostsRarelyConfuseEntries(t *testing.T) {
 	var g ghosts
 	g.fit(n, 0)
 	for id := range uint64(2 * n) {
-		g.add(hashOf(id), 1, 1)
+		g.add(partitionHash(id), 1, 1)
 	}
 	known := 0
 	for id := range uint64(n) {
-		if _, ok := g.take(hashOf(1<<40+id), 1); ok {
+		if _, ok := g.take(partitionHash(1<<40+id), 1); ok {
 			known++
 		}
 	}

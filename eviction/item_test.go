@@ -27,6 +27,9 @@ func hashOf(id uint64) uint64 {
 	return xxhash.Sum64(b[:])
 }
 
+// partitionHash returns the hash of a key in one of 256 partitions, whose keys share the high bits.
+func partitionHash(id uint64) uint64 { return 0xa5<<56 | hashOf(id)>>8 }
+
 func newItem(id uint64) *item { return &item{id: id, cost: 1} }
 
 type policy = Policy[*item]

@@ -71,5 +71,5 @@ func (r *RemoteReads) Len() int {
 }
 
 func (r *RemoteReads) slot(hash uint64) (slot *uint8, tag uint8) {
-	return &r.slots[hash&uint64(len(r.slots)-1)], uint8(hash >> 58)
+	return &r.slots[hash&uint64(len(r.slots)-1)], uint8(fingerprint(hash) & 63)
 }

@@ -52,16 +52,16 @@ func TestRemoteReadsCollisions(t *testing.T) {
 	r := &RemoteReads{}
 	r.Fit(n)
 	for id := range uint64(n) {
-		r.Add(hashOf(id), 1)
+		r.Add(partitionHash(id), 1)
 	}
 	wrong, right := 0, 0
 	for id := range uint64(n) {
-		if r.slots[hashOf(n+id)&(n-1)]>>2 == uint8(hashOf(n+id)>>58) && r.slots[hashOf(n+id)&(n-1)] != 0 {
+		if slot, tag := r.slot(partitionHash(n + id)); *slot != 0 && *slot>>2 == tag {
 			wrong++
 		}
 	}
 	for id := range uint64(n) {
-		if r.Take(hashOf(id)) > 0 {
+		if r.Take(partitionHash(id)) > 0 {
 			right++
 		}
 	}
