@@ -2,7 +2,7 @@ package eviction
 
 const (
 	// maxSamples is the number of clock samples that a policy keeps. It takes samplesPerLen
-	// of them while as many entries are added as the policy has.
+	// of them while as many entries are added or reinserted as the policy has.
 	maxSamples    = 64
 	samplesPerLen = 16
 )
@@ -14,6 +14,7 @@ const (
 type samples struct {
 	all [maxSamples]sample // the oldest first
 	n   int
+	due int // additions and reinsertions until the next sample
 }
 
 type sample struct {
@@ -21,17 +22,28 @@ type sample struct {
 	clock uint64
 }
 
-// add takes a sample if enough entries have been added since the last one.
-func (s *samples) add(count uint32, clock uint64, entries int) {
-	if s.n > 0 && count-s.all[s.n-1].count < uint32(max(1, entries/samplesPerLen)) {
-		return
+// add records an addition or a reinsertion, and returns the count that dates it. It takes a sample
+// after enough of them, or after a long pause. Each sample needs its own count, so add advances the
+// count if there was no addition; otherwise time would stand still in a map that is only read.
+func (s *samples) add(count uint32, clock uint64, entries int) uint32 {
+	if s.n > 0 {
+		last := s.all[s.n-1]
+		s.due = max(s.due-1, 0)
+		if clock == last.clock || s.due > 0 && clock-last.clock <= (clock-s.all[0].clock)/samplesPerLen {
+			return count
+		}
+		if count == last.count {
+			count++
+		}
 	}
+	s.due = entries / samplesPerLen
 	if s.n == maxSamples {
 		copy(s.all[:], s.all[1:])
 		s.n--
 	}
 	s.all[s.n] = sample{count, clock}
 	s.n++
+	return count
 }
 
 // at returns the clock's reading of age additions before count.

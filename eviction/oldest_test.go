@@ -50,3 +50,41 @@ func TestOldestWithoutClock(t *testing.T) {
 		}
 	})
 }
+
+// A map that holds all of its keys gets no additions. Its time must advance anyway.
+func TestOldestAdvancesWithoutAdditions(t *testing.T) {
+	eachPolicy(t, func(t *testing.T, build func(Config) policy) {
+		var writes uint64
+		p := build(Config{Clock: func() uint64 { return writes }})
+		all := fill(p, 0, 1000)
+		for range 3 {
+			writes += 1000
+			for _, e := range all {
+				e.hook.MarkRead()
+				e.hook.MarkRead()
+			}
+			at, _ := p.Oldest()
+			for evicted := 0; at < writes; evicted++ {
+				if evicted == len(all)/maxSkips {
+					t.Fatalf("all entries were read at time %d, but Oldest returns %d", writes, at)
+				}
+				victim(p)
+				at, _ = p.Oldest()
+			}
+		}
+	})
+}
+
+// Reinsertions without additions must not make the earlier ones look recent.
+func TestReinsertionKeepsItsTime(t *testing.T) {
+	var writes uint64
+	p := NewLRU[*item](Config{Clock: func() uint64 { return writes }})
+	all := fill(p, 0, 4)
+	for _, e := range all {
+		writes += 100
+		p.reinsert(e)
+	}
+	if at, _ := p.Oldest(); at != 100 {
+		t.Errorf("Oldest returns %d, want 100", at)
+	}
+}

@@ -81,7 +81,7 @@ const (
 type base[E Item[E]] struct {
 	Config
 	victims list[E]
-	added   uint32 // additions so far; it wraps around
+	added   uint32 // additions so far, see samples.add; it wraps around
 	samples samples
 	entries int
 }
@@ -115,7 +115,7 @@ func (b *base[E]) enter(e E) {
 // restart gives an entry the age of a new one, and sets its reads.
 func (b *base[E]) restart(e E, reads uint32) {
 	h := e.Hook()
-	b.samples.add(b.added, b.now(), b.entries)
+	b.added = b.samples.add(b.added, b.now(), b.entries)
 	h.setCount(b.added)
 	h.setReads(reads)
 }

@@ -124,7 +124,8 @@ func (p *S3FIFO[E]) Victims(yield func(e E) bool) {
 }
 
 // Oldest implements [Policy]. The age of an entry that has been read is not meaningful, so Oldest
-// first reinserts a few such entries from the head of the main queue.
+// first reinserts a few such entries from the head of the main queue. The small queue counts only
+// if it would yield the next victim: without additions its entries stay, however old they are.
 func (p *S3FIFO[E]) Oldest() (at uint64, ok bool) {
 	for n := 0; ; n++ {
 		small, anySmall := p.oldest(&p.small)
@@ -132,7 +133,7 @@ func (p *S3FIFO[E]) Oldest() (at uint64, ok bool) {
 		switch {
 		case !anySmall && !anyMain:
 			return p.oldest(&p.victims)
-		case !anyMain || anySmall && main >= small:
+		case !anyMain || p.smallIsFull() && main >= small:
 			return small, true
 		}
 		e := p.main.oldest
