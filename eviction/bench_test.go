@@ -1,7 +1,9 @@
 package eviction
 
 import (
+	"math"
 	"runtime"
+	"slices"
 	"testing"
 )
 
@@ -45,33 +47,52 @@ func BenchmarkChurn(b *testing.B) {
 	}
 }
 
-// BenchmarkBytesPerEntry measures the memory of a policy without the hooks, for a million entries
-// after a million evictions.
+// BenchmarkBytesPerEntry measures the memory of a policy without the hooks, when it has just been
+// filled and after each entry has been replaced three times. Tables grow in powers of two, so it
+// reports the range and the mean over sizes from 2^17 to 2^18 entries.
 func BenchmarkBytesPerEntry(b *testing.B) {
-	const n = 1_000_000
 	for _, name := range []string{"S3FIFO", "LRU"} {
 		b.Run(name, func(b *testing.B) {
+			var all []float64
+			sum := 0.0
 			for b.Loop() {
-				all := make([]item, n)
-				for i := range all {
-					all[i] = item{id: uint64(i), cost: 1}
+				for i := range 8 {
+					filled, replaced := bytesPerEntry(policies[name], int(math.Exp2(17+float64(i)/8)))
+					all = append(all, filled, replaced)
+					sum += filled + replaced
 				}
-				before := live()
-				p := policies[name](Config{})
-				for i := range all {
-					p.Add(&all[i])
-				}
-				for id := range uint64(n) {
-					e := victim(p)
-					e.id = n + id
-					p.Add(e)
-				}
-				b.ReportMetric(float64(live()-before)/n, "bytes/entry")
-				runtime.KeepAlive(all)
-				runtime.KeepAlive(p)
 			}
+			b.ReportMetric(slices.Min(all), "min-B/entry")
+			b.ReportMetric(sum/float64(len(all)), "mean-B/entry")
+			b.ReportMetric(slices.Max(all), "max-B/entry")
 		})
 	}
+}
+
+func bytesPerEntry(build func(Config) policy, n int) (filled, replaced float64) {
+	all := make([]item, 2*n) // a new entry must not have the address of the one that it replaces
+	for i := range all {
+		all[i].cost = 1
+	}
+	before := live()
+	p := build(Config{})
+	for i := range n {
+		all[i].id = uint64(i)
+		p.Add(&all[i])
+	}
+	filled = float64(live()-before) / float64(n)
+	for id, i := n, 0; id < 4*n; i = (i + 1) % len(all) {
+		if e := &all[i]; e.hook.queue() == noQueue {
+			victim(p)
+			e.id = uint64(id)
+			p.Add(e)
+			id++
+		}
+	}
+	replaced = float64(live()-before) / float64(n)
+	runtime.KeepAlive(all)
+	runtime.KeepAlive(p)
+	return filled, replaced
 }
 
 func live() uint64 {
