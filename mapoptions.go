@@ -164,7 +164,12 @@ func (m MaxBytes) applyMap(s *kv.MapOptions) error {
 //
 // The leader selects the victims, using the reads that all nodes report. Expired entries are
 // removed first. When the memory budget is exhausted, each map's policy nominates a candidate, and
-// the least recently written candidate is evicted.
+// the one that has gone unused the longest is evicted.
+//
+// A map whose entries are evicted without being read yields to the other maps: its candidates count
+// as up to 32 times older. That starts once the map has lost about twice as many entries as it
+// holds, so it spares a new map, and ends when its entries are read or loaded again. Replicated maps
+// compete with each other in this way, and so do partitioned maps.
 //
 // Changing the policy of a large map pauses writes once, for a few tenths of a second per million
 // entries.
@@ -179,6 +184,10 @@ const (
 	// more per entry than S3FIFO, outside the memory budget.
 	LRU = EvictionPolicy(command.LRU)
 	// NoEviction never evicts. A write that does not fit returns [ErrFull].
+	//
+	// Use it, with a [TTL], for entries that are rarely read but must stay, such as idempotency keys.
+	// Under the other policies, a map of such entries loses them up to 32 times sooner than other maps
+	// do when memory is short.
 	NoEviction = EvictionPolicy(command.NoEviction)
 )
 

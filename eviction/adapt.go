@@ -49,7 +49,7 @@ func (p *S3FIFO[E]) span(q *list[E]) uint32 {
 }
 
 // addGhost remembers an entry that is about to be evicted.
-func (p *S3FIFO[E]) addGhost(e E) {
+func (p *S3FIFO[E]) addGhost(e E, hash uint64) {
 	h := e.Hook()
 	origin := h.queue()
 	if origin == victimQueue {
@@ -61,11 +61,11 @@ func (p *S3FIFO[E]) addGhost(e E) {
 			p.moveBorder(-stride * decay)
 		}
 		p.smallGhosts.fit(n+n/2, p.added)
-		p.smallGhosts.add(e.Hash(), p.added-p.age(e), p.added)
+		p.smallGhosts.add(hash, p.added-p.age(e), p.added)
 	case mainQueue:
 		p.mainEvicted++
 		p.mainGhosts.fit(int(nearBorder*float64(n)), p.mainEvicted)
-		p.mainGhosts.add(e.Hash(), p.mainEvicted, p.mainEvicted)
+		p.mainGhosts.add(hash, p.mainEvicted, p.mainEvicted)
 	}
 }
 

@@ -29,6 +29,9 @@ func NewLRU[E Item[E]](c Config) *LRU[E] {
 // Add implements [Policy].
 func (p *LRU[E]) Add(e E) {
 	p.enter(e)
+	if p.reuse.probing() {
+		p.reuse.added(e.Hash(), p.added)
+	}
 	p.push(e)
 }
 
@@ -57,7 +60,10 @@ func (p *LRU[E]) Remove(e E) {
 
 // Evict implements [Policy].
 func (p *LRU[E]) Evict(e E) {
-	if e.Hook().queue() == mainQueue {
+	switch e.Hook().queue() {
+	case noQueue:
+		return
+	case mainQueue:
 		for range maxSkips {
 			oldest, _, _ := p.queue.GetOldest()
 			if !p.skipped(oldest, e) {
@@ -67,6 +73,7 @@ func (p *LRU[E]) Evict(e E) {
 			p.reinsert(oldest)
 		}
 	}
+	p.reuse.evicted(e.Hash(), p.entries, p.added)
 	p.Remove(e)
 }
 
@@ -125,6 +132,7 @@ func (p *LRU[E]) next() E {
 
 // reinsert makes an entry the youngest.
 func (p *LRU[E]) reinsert(e E) {
+	p.reuse.read(p.entries)
 	p.restart(e, 0)
 	p.queue.Get(e)
 }

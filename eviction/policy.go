@@ -47,11 +47,16 @@ type Policy[E Item[E]] interface {
 
 	// Oldest returns the time, according to Config.Clock, at which the oldest entry was added or
 	// last reinserted. It returns false if the policy is empty. When several maps compete for
-	// memory, evict from the one with the earliest time, since it retains unread entries longest.
+	// memory, evict from the one whose oldest entry has the highest age, multiplied by Penalty.
 	//
 	// Victims are considered only if no other entries remain, so the time advances as Victims
 	// yields.
 	Oldest() (at uint64, ok bool)
+
+	// Penalty returns the factor, from 1 to 32, by which the policy's entries count as older than
+	// those of other maps. It exceeds 1 only after the policy has evicted more entries than it
+	// holds, and few of them were reused. It keeps a scan of one map from flushing the others.
+	Penalty() float64
 
 	// Len returns the number of entries, including victims.
 	Len() int
@@ -84,7 +89,11 @@ type base[E Item[E]] struct {
 	added   uint32 // additions so far, see samples.add; it wraps around
 	samples samples
 	entries int
+	reuse   reuse
 }
+
+// Penalty implements [Policy].
+func (b *base[E]) Penalty() float64 { return b.reuse.penalty() }
 
 // Len implements [Policy].
 func (b *base[E]) Len() int { return b.entries }
@@ -161,6 +170,7 @@ func (b *base[E]) reclaim(e E) bool {
 		return false
 	}
 	b.victims.remove(e)
+	b.reuse.read(b.entries)
 	b.restart(e, 0)
 	return true
 }

@@ -49,7 +49,11 @@ func NewS3FIFO[E Item[E]](c Config) *S3FIFO[E] {
 // Add implements [Policy].
 func (p *S3FIFO[E]) Add(e E) {
 	p.enter(e)
-	if p.belongsToMain(e.Hash()) {
+	hash := e.Hash()
+	if p.reuse.probing() {
+		p.reuse.added(hash, p.added)
+	}
+	if p.belongsToMain(hash) {
 		p.main.push(e, mainQueue)
 	} else {
 		p.small.push(e, smallQueue)
@@ -90,15 +94,24 @@ func (p *S3FIFO[E]) Remove(e E) {
 // Evict implements [Policy].
 func (p *S3FIFO[E]) Evict(e E) {
 	id := e.Hook().queue()
-	if q := p.list(id); q != nil && id != victimQueue {
+	if id == noQueue {
+		return
+	}
+	if q := p.list(id); id != victimQueue {
 		for n := 0; n < maxSkips && p.skipped(q.oldest, e); n++ {
 			older := q.oldest
 			reads := p.reads(older)
+			p.reuse.read(p.entries)
 			p.reinsert(older, reads)
 			older.Hook().markReadElsewhere(reads == 0)
 		}
+		if e.Hook().Reads() > 0 {
+			p.reuse.read(p.entries)
+		}
 	}
-	p.addGhost(e)
+	hash := e.Hash()
+	p.reuse.evicted(hash, p.entries, p.added)
+	p.addGhost(e, hash)
 	p.Remove(e)
 }
 
@@ -141,6 +154,7 @@ func (p *S3FIFO[E]) Oldest() (at uint64, ok bool) {
 		if n == maxOldestSkips || reads == 0 && !e.Hook().readElsewhere() {
 			return main, true
 		}
+		p.reuse.read(p.entries)
 		p.reinsert(e, reads)
 	}
 }
@@ -189,7 +203,11 @@ func (p *S3FIFO[E]) nextVictim() E {
 			e, enough = p.small.oldest, 2
 		}
 		reads := p.reads(e)
-		if n == maxSkips || reads < enough && !e.Hook().readElsewhere() {
+		elsewhere := e.Hook().readElsewhere()
+		if reads > 0 || elsewhere {
+			p.reuse.read(p.entries)
+		}
+		if n == maxSkips || reads < enough && !elsewhere {
 			return e
 		}
 		p.reinsert(e, reads)

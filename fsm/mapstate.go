@@ -38,16 +38,20 @@ type mapState struct {
 type agenda struct {
 	timetable
 	busy      []*mapState      // the maps that need work after the present log entry
-	evictable queue[*mapState] // the maps with entries that can be evicted, by their oldest entry
+	evictable queue[*mapState] // the maps with entries that can be evicted, by descending age
 	proposing []*mapState      // the maps that propose victims for the next log entry
+	rankedAt  uint64           // the version at which the ages in evictable are compared
 }
 
 // duties are the places of a map in the agenda.
 type duties struct {
 	agenda *agenda
-	busy   bool   // the map is in agenda.busy
-	rank   int32  // the place in agenda.evictable
-	oldest uint64 // of the oldest entry, when the agenda last looked, see eviction.Policy.Oldest
+	busy   bool  // the map is in agenda.busy
+	rank   int32 // the place in agenda.evictable
+
+	// The policy's Oldest and Penalty when the agenda last called them, or 0.
+	oldest  uint64
+	penalty float64
 
 	cleared bool // the map has no duties any more
 }
@@ -113,7 +117,12 @@ func (s *mapState) newPolicy() eviction.Policy[*Entry] {
 }
 
 // before implements queued.
-func (s *mapState) before(other *mapState) bool { return s.oldest < other.oldest }
+func (s *mapState) before(other *mapState) bool { return s.age() > other.age() }
+
+// age returns the age of the map's oldest entry in versions, multiplied by the map's penalty.
+func (s *mapState) age() float64 {
+	return float64(int64(s.agenda.rankedAt-s.oldest)) * max(s.penalty, 1)
+}
 
 // place implements queued.
 func (s *mapState) place() *int32 { return &s.rank }

@@ -27,7 +27,10 @@ func (m *Machine) AddVictims(v *command.Victims, bytes int64) {
 	}
 	limit := v.MaxBytes
 	v.MaxBytes = limit / 2 // leave space for maps that are at their own limits
-	m.addOldest(v, need)
+	if need > 0 {
+		m.rerank(m.version)
+		m.addOldest(v, need)
+	}
 	v.MaxBytes = limit
 	for _, s := range m.busy { // after the others, because victims are evicted in this order
 		s.addForLimits(v, bytes)

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"container/heap"
 	"iter"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -15,8 +16,18 @@ const (
 	maxShrinkEntries = 2048
 )
 
-// oldestMap returns the map with the oldest entry that can be evicted, or nil. It only asks the
-// first maps for the times of their oldest entries. The known times of the others may be too early.
+// rerank orders the evictable maps by their ages at the given version, because a map with a penalty
+// ages faster than the others. It does so at most once in as many writes as there are maps, so the
+// cost per write is constant.
+func (a *agenda) rerank(version uint64) {
+	if version-a.rankedAt >= uint64(len(a.evictable)) {
+		a.rankedAt = version
+		heap.Init(&a.evictable)
+	}
+}
+
+// oldestMap returns the evictable map with the highest age, or nil. It refreshes the ages of the
+// first maps only. Those of the others may be too high.
 func (a *agenda) oldestMap() *mapState {
 	for len(a.evictable) > 0 {
 		s := a.evictable[0]
@@ -25,6 +36,7 @@ func (a *agenda) oldestMap() *mapState {
 			continue
 		}
 		s.oldest, _ = s.policy.Oldest()
+		s.penalty = s.policy.Penalty()
 		if a.evictable.update(s); a.evictable[0] == s {
 			return s
 		}
@@ -33,7 +45,7 @@ func (a *agenda) oldestMap() *mapState {
 }
 
 // addOldest adds victims with a total cost of need. The next victims always come from the map with
-// the oldest entry.
+// the highest age.
 func (a *agenda) addOldest(v *command.Victims, need int64) {
 	for need > 0 && !v.Full() {
 		s := a.oldestMap()

@@ -1,0 +1,72 @@
+package eviction
+
+const (
+	// fullReuse is the number of reuses per eviction below which a policy has a penalty.
+	fullReuse = 1.0 / 8
+	// maxPenalty is the penalty of a policy whose entries are never reused.
+	maxPenalty = 32
+	// minWindow is the minimum number of evictions over which reuse is averaged.
+	minWindow = 64
+	// probeCount is the number of evicted keys that reuse tracks at a time.
+	probeCount = 64
+)
+
+// reuse estimates how often a policy's entries are used again before they are evicted. Only
+// evictions lower the estimate, so the zero value, like a new or restored map, has no penalty.
+//
+// A penalty shortens the life of entries, which could keep them from ever being read and so justify
+// itself. To recover from that, reuse also tracks a sample of the evicted keys for as long as they
+// would have stayed without the penalty. A key that is added again in that time counts as reused.
+type reuse struct {
+	wasted   float64 // 1 minus the moving average of reuses per eviction, at least 0
+	returned float64 // moving average of the fraction of probes that were added again
+	probes   [probeCount]probe
+}
+
+// A probe is an evicted key. Its time is the policy's count of additions.
+type probe struct {
+	tag     uint32 // 0 if the probe is unused
+	expires uint32
+}
+
+// penalty implements [Policy.Penalty].
+func (r *reuse) penalty() float64 {
+	return fullReuse / min(max(1-r.wasted+r.returned, fullReuse/maxPenalty), fullReuse)
+}
+
+// probing reports whether reads alone would result in a penalty.
+func (r *reuse) probing() bool { return r.wasted > 1-fullReuse }
+
+// read records that the policy, which has the given number of entries, found one of them read.
+func (r *reuse) read(entries int) {
+	if r.wasted > 0 {
+		r.wasted = max(r.wasted-1/float64(max(entries, minWindow)), 0)
+	}
+}
+
+// evicted records an eviction.
+func (r *reuse) evicted(hash uint64, entries int, now uint32) {
+	r.wasted += (1 - r.wasted) / float64(max(entries, minWindow))
+	if !r.probing() {
+		return
+	}
+	p := &r.probes[hash%probeCount]
+	if p.tag != 0 {
+		if int32(now-p.expires) <= 0 {
+			return
+		}
+		r.returned -= r.returned / probeCount
+	}
+	*p = probe{probeTag(hash), now + uint32(min(float64(entries)*r.penalty(), countMask))}
+}
+
+// added records an addition.
+func (r *reuse) added(hash uint64, now uint32) {
+	if p := &r.probes[hash%probeCount]; p.tag == probeTag(hash) && int32(now-p.expires) <= 0 {
+		r.returned += (1 - r.returned) / probeCount
+		*p = probe{}
+	}
+}
+
+// probeTag uses the bits between those that select the probe and those that select the partition.
+func probeTag(hash uint64) uint32 { return uint32(hash>>8) | 1 }
