@@ -177,8 +177,9 @@ type EvictionPolicy uint8
 
 // The eviction policies.
 const (
-	// S3FIFO quickly evicts new entries that are not read again, and keeps those that are. See Yang
-	// et al., "FIFO queues are all you need for cache eviction", SOSP 2023.
+	// S3FIFO quickly evicts new entries that are not read again, and keeps those that are. It keeps
+	// small entries longer than large ones. See Yang et al., "FIFO queues are all you need for cache
+	// eviction", SOSP 2023.
 	S3FIFO = EvictionPolicy(command.S3FIFO)
 	// LRU evicts approximately the least recently read or written entry. It needs about 100 bytes
 	// more per entry than S3FIFO, outside the memory budget.

@@ -37,6 +37,9 @@ func (r *reuse) penalty() float64 {
 // probing reports whether reads alone would result in a penalty.
 func (r *reuse) probing() bool { return r.wasted > 1-fullReuse }
 
+// frequent reports whether there is more than one reuse in two evictions.
+func (r *reuse) frequent() bool { return r.wasted < .5 }
+
 // read records that the policy, which has the given number of entries, found one of them read.
 func (r *reuse) read(entries int) {
 	if r.wasted > 0 {

@@ -21,6 +21,7 @@ package eviction
 //     oldest entry there has been queued. Otherwise it reenters the small queue. This rule comes
 //     from LIRS (Jiang and Zhang, SIGMETRICS 2002).
 //   - The size of the small queue adapts to the workload.
+//   - Entries that cost much less than the average get additional passes.
 //
 // Queue sizes are measured in cost rather than entries, so a few large new entries cannot flush the
 // main queue. This yielded 0.5 to 2% more hits on workloads with runs of large entries, and no
@@ -39,7 +40,15 @@ type S3FIFO[E Item[E]] struct {
 	mainGhosts  ghosts // evicted from the main queue, dated by their eviction
 	mainEvicted uint32 // entries evicted from the main queue so far; it wraps around
 	share       float64
+	chance      float64 // accumulated chance of eviction, which spares uses instead of random numbers
 }
+
+const (
+	// smallCost is the fraction of the average cost below which an entry is small.
+	smallCost = .6
+	// minChance is the lowest chance that a small entry is evicted. It bounds the work per victim.
+	minChance = 1.0 / 8
+)
 
 // NewS3FIFO returns an empty S3FIFO policy.
 func NewS3FIFO[E Item[E]](c Config) *S3FIFO[E] {
@@ -207,11 +216,29 @@ func (p *S3FIFO[E]) nextVictim() E {
 		if reads > 0 || elsewhere {
 			p.reuse.read(p.entries)
 		}
-		if n == maxSkips || reads < enough && !elsewhere {
+		if n == maxSkips || reads < enough && !elsewhere && !p.spares(e, reads) {
 			return e
 		}
 		p.reinsert(e, reads)
 	}
+}
+
+// spares reports whether an entry that is due for eviction gets another pass because it is small:
+// evicting it frees little memory, and a miss still costs a load. An entry with a quarter of
+// the average cost is spared three times out of four.
+//
+// A new entry that was never read is spared only while the policy's entries are often reused.
+// Otherwise a scan of small entries would flush the main queue.
+func (p *S3FIFO[E]) spares(e E, reads uint32) bool {
+	scaled, total := float64(e.Cost())*float64(p.entries), float64(p.cost())
+	if scaled >= smallCost*total || reads == 0 && e.Hook().queue() == smallQueue && !p.reuse.frequent() {
+		return false
+	}
+	if p.chance += max(scaled/total, minChance); p.chance < 1 {
+		return true
+	}
+	p.chance--
+	return false
 }
 
 // reinsert makes an entry the youngest of the main queue. An entry of the main queue pays for its

@@ -205,3 +205,50 @@ func TestReadCountsOnce(t *testing.T) {
 		t.Errorf("victims %v, then %v", some, again)
 	}
 }
+
+// requestSized is like node.request for entries of different costs, with a bound on their total.
+func requestSized(n *node, id uint64, cost, bound int64) bool {
+	if n.read(id) {
+		return true
+	}
+	p := n.policy.(*S3FIFO[*item])
+	n.entries[id] = &item{id: id, cost: cost}
+	p.Add(n.entries[id])
+	for p.cost() > bound {
+		delete(n.entries, victim(p).id)
+	}
+	return false
+}
+
+func TestSmallEntriesStayLonger(t *testing.T) {
+	n := newNode(newS3(Config{}))
+	popular := zipf(rand.New(rand.NewPCG(1, 2)), .9, 5000)
+	for range 50_000 {
+		id := popular()
+		requestSized(n, id, 1+int64(id%2)*19, 10_000)
+	}
+	small := 0
+	for _, e := range n.entries {
+		if e.cost == 1 {
+			small++
+		}
+	}
+	if large := len(n.entries) - small; small < large*3/2 {
+		t.Errorf("%d small and %d large entries of the same popularity", small, large)
+	}
+}
+
+func TestScanOfSmallEntriesDoesNotFlushLargeOnes(t *testing.T) {
+	const large, cost = 80, 100
+	n := newNode(newS3(Config{}))
+	hits := 0
+	for i := range uint64(100_000) {
+		requestSized(n, 1000+i, 1, 100*cost)
+		if i%50 == 0 && requestSized(n, i/50%large, cost, 100*cost) && i >= 50_000 {
+			hits++
+		}
+	}
+	if hits < 900 {
+		t.Errorf("%d of 1000 requests for large entries were hits", hits)
+	}
+}
