@@ -20,6 +20,17 @@ const (
 	decay = .01
 )
 
+const (
+	// maxDoubledGhosts is the size of the largest table that has distant ghosts.
+	maxDoubledGhosts = 1 << 14
+	// costPerGhostByte limits such a table to a sixteenth of the entries' cost, the share that recent
+	// ghosts can reach with the smallest entries. The budget counts only an average for ghosts.
+	costPerGhostByte = 16
+	// distantGhostFactor is how many times older than a distant ghost the main queue must be to admit
+	// it. A factor of 1 loses up to 1.1 points of hit ratio on the traces of bench/hitratio.
+	distantGhostFactor = 4
+)
+
 // belongsToMain reports whether a new entry is one that the policy has evicted too early. It also
 // moves the border between the queues.
 func (p *S3FIFO[E]) belongsToMain(hash uint64) bool {
@@ -37,7 +48,24 @@ func (p *S3FIFO[E]) belongsToMain(hash uint64) bool {
 	if away <= p.span(&p.small)+near {
 		p.moveBorder(stride)
 	}
-	return p.main.len == 0 || away < p.span(&p.main)
+	span := p.span(&p.main)
+	if away > uint32(p.recentGhosts()) {
+		span /= distantGhostFactor
+	}
+	return p.main.len == 0 || away < span
+}
+
+// recentGhosts returns the minimum size of the table of the small queue's ghosts.
+func (p *S3FIFO[E]) recentGhosts() int { return slotsFor(p.Len() + p.Len()/2) }
+
+// allGhosts returns the size of that table. It has as many distant ghosts as recent ones if they
+// take little memory, and the policy then recognizes longer loops.
+func (p *S3FIFO[E]) allGhosts() int {
+	n := p.recentGhosts()
+	if 2*n <= maxDoubledGhosts && int64(2*n*ghostBytes) <= p.cost()/costPerGhostByte {
+		return 2 * n
+	}
+	return n
 }
 
 // span returns the age of the oldest entry of a queue, 0 if the queue is empty.
@@ -55,16 +83,16 @@ func (p *S3FIFO[E]) addGhost(e E, hash uint64) {
 	if origin == victimQueue {
 		origin = h.origin()
 	}
-	switch n := p.Len(); origin {
+	switch origin {
 	case smallQueue:
 		if p.share > initialShare {
 			p.moveBorder(-stride * decay)
 		}
-		p.smallGhosts.fit(n+n/2, p.added)
+		p.smallGhosts.fit(p.allGhosts(), p.added)
 		p.smallGhosts.add(hash, p.added-p.age(e), p.added)
 	case mainQueue:
 		p.mainEvicted++
-		p.mainGhosts.fit(int(nearBorder*float64(n)), p.mainEvicted)
+		p.mainGhosts.fit(int(nearBorder*float64(p.Len())), p.mainEvicted)
 		p.mainGhosts.add(hash, p.mainEvicted, p.mainEvicted)
 	}
 }

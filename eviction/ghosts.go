@@ -5,6 +5,8 @@ import "math/bits"
 const (
 	// bucketSize is the number of ghosts in a bucket: half a cache line.
 	bucketSize = 8
+	// ghostBytes is the size of a ghost.
+	ghostBytes = 4
 	// maxAge is the largest age of a ghost, in units of its date. It is a quarter of the range
 	// of 16 bits, because buckets must be overwritten long before a date repeats.
 	maxAge = 1 << 14
@@ -21,10 +23,13 @@ type ghosts struct {
 	shift int      // a date is the count without this number of lower bits
 }
 
+// slotsFor returns the size of the smallest table that holds n ghosts.
+func slotsFor(n int) int { return bucketSize << bits.Len(uint(max(n-1, 0)/bucketSize)) }
+
 // fit makes room for at least minimum ghosts, and for at most twice as many. now is the
 // current count.
 func (g *ghosts) fit(minimum int, now uint32) {
-	want := bucketSize << bits.Len(uint(max(minimum-1, 0)/bucketSize))
+	want := slotsFor(minimum)
 	if len(g.slots) == 0 || len(g.slots) >= 4*want {
 		g.slots, g.shift = make([]uint32, want), 0
 		for want>>g.shift > maxAge {

@@ -2,7 +2,7 @@ package eviction
 
 // S3FIFO is the default [Policy], based on Yang, Zhang, Qiu, Yue and Rashmi, "FIFO queues are all
 // you need for cache eviction", SOSP 2023. It uses 24 bytes per entry, plus 6 to 13 bytes for
-// ghosts (9 with a million entries).
+// ghosts (9 with a million entries), or twice that in a map of a few thousand larger entries.
 //
 // New entries enter a small queue, and most are evicted from it having rarely been read. An entry
 // that is read more than once is promoted to the main queue, where each read earns it another pass,

@@ -252,3 +252,38 @@ func TestScanOfSmallEntriesDoesNotFlushLargeOnes(t *testing.T) {
 		t.Errorf("%d of 1000 requests for large entries were hits", hits)
 	}
 }
+
+// The main queue holds entries that are no longer read, and a loop is four times as long as the cache.
+func TestDistantGhostsRecognizeLongLoop(t *testing.T) {
+	const size, cost, loop = 100, 1000, 400
+	n := newNode(newS3(Config{}))
+	for id := range uint64(size) {
+		requestSized(n, 1<<40+id, cost, size*cost)
+	}
+	hits := 0
+	for i := range uint64(20 * loop) {
+		if requestSized(n, i%loop, cost, size*cost) && i >= 19*loop {
+			hits++
+		}
+	}
+	if hits < size/2 {
+		t.Errorf("%d hits in the last loop, with %d entries", hits, size)
+	}
+}
+
+// The accuracy of the memory budget allows for ghosts of 12 bytes per entry, or a sixteenth of its cost.
+func TestGhostsTakeLittleMemory(t *testing.T) {
+	for _, cost := range []int64{174, 270, 400, 10_000} {
+		for _, size := range []int64{100, 683, 1000, 1366, 5462} {
+			p := newS3(Config{})
+			n := newNode(p)
+			for id := range uint64(2 * size) {
+				requestSized(n, id, cost, size*cost)
+			}
+			bytes := int64(len(p.smallGhosts.slots) * ghostBytes)
+			if bytes > max(12*(size+1), min((size+1)*cost/16, 64<<10)) {
+				t.Errorf("%d entries of %d bytes have %d bytes of ghosts", size, cost, bytes)
+			}
+		}
+	}
+}

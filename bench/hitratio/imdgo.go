@@ -6,6 +6,9 @@ import (
 	"github.com/inelpandzic/imdgo/eviction"
 )
 
+// entryCost is about the cost of an entry with a value of 256 bytes. Smaller entries get fewer ghosts.
+const entryCost = 430
+
 // entry is what stands for a cached value.
 type entry struct {
 	hook eviction.Hook[*entry]
@@ -13,7 +16,7 @@ type entry struct {
 }
 
 func (e *entry) Hook() *eviction.Hook[*entry] { return &e.hook }
-func (e *entry) Cost() int64                  { return 1 }
+func (e *entry) Cost() int64                  { return entryCost }
 func (e *entry) Hash() uint64 {
 	k := e.key
 	return xxhash.Sum64([]byte{byte(k), byte(k >> 8), byte(k >> 16), byte(k >> 24)})
