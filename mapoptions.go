@@ -147,8 +147,8 @@ func (m MaxEntries) applyMap(s *kv.MapOptions) error {
 }
 
 // MaxBytes is a [MapOption] that limits the total size of a map's entries, in bytes. An entry
-// counts as its key, its encoded value, and about 160 bytes of overhead. MaxBytes works like
-// [MaxEntries]; a map stays within both limits, and within the memory budget.
+// counts as its key, its encoded value, and about 160 bytes of overhead, or 256 under [LRU].
+// MaxBytes works like [MaxEntries]; a map stays within both limits, and within the memory budget.
 type MaxBytes int64
 
 func (m MaxBytes) applyMap(s *kv.MapOptions) error {
@@ -181,8 +181,9 @@ const (
 	// small entries longer than large ones. See Yang et al., "FIFO queues are all you need for cache
 	// eviction", SOSP 2023.
 	S3FIFO = EvictionPolicy(command.S3FIFO)
-	// LRU evicts approximately the least recently read or written entry. It needs about 100 bytes
-	// more per entry than S3FIFO, outside the memory budget.
+	// LRU evicts approximately the least recently read or written entry. Each entry counts 96 bytes
+	// more against the memory budget and [MaxBytes] than under the other policies, so changing a map
+	// to LRU can evict entries.
 	LRU = EvictionPolicy(command.LRU)
 	// NoEviction never evicts. A write that does not fit returns [ErrFull].
 	//

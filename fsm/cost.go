@@ -1,6 +1,10 @@
 package fsm
 
-import "sort"
+import (
+	"sort"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
 
 // entryCost is the memory of an entry beside the allocations of the entry, its key and its value.
 // It covers the index, the sequence, the eviction policy and, if the entry has a TTL, the deadline
@@ -21,8 +25,21 @@ import "sort"
 // All nodes must account alike, so another entryCost needs a new level, see surcharge.
 const entryCost = 62
 
+// lruCost is the additional memory of an entry under the LRU policy. BenchmarkBytesPerEntry in
+// package eviction measures 87 to 115 bytes, 99 on average, against an average of 5 for the default
+// policy, which entryCost includes. Like entryCost, it is fixed by the protocol version.
+const lruCost = 96
+
+// policyCost returns the bytes that a policy adds to the [Cost] of each entry.
+func policyCost(p command.Policy) int64 {
+	if p == command.LRU {
+		return lruCost
+	}
+	return 0
+}
+
 // Cost returns the number of bytes that an entry with the given key and value lengths counts
-// against the memory budget.
+// against the memory budget. The LRU policy adds a constant to it.
 func Cost(key, value int) int64 {
 	return entryCost + entryBytes(key) + allocated(valueHeader+value)
 }
@@ -75,6 +92,5 @@ func entryBytes(n int) int64 {
 	return int64(max(n, 1)+79) / 16 * 16 // 80, 96, 112 or 128
 }
 
-// Cost implements [eviction.Item]. It returns the number of bytes that the entry counts against the
-// memory budget.
+// Cost implements [eviction.Item]. It returns the entry's [Cost].
 func (e *Entry) Cost() int64 { return Cost(len(e.Key()), int(e.size)) }

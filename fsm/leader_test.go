@@ -83,9 +83,10 @@ func (l *leader) canFit(target command.Target, pairs map[string]int) bool {
 		return total <= l.limit
 	}
 	added := int64(len(pairs))
+	total += added * policyCost(s.limits.policy)
 	for key := range pairs {
 		if e := s.find([]byte(key)); e != nil {
-			own += e.Cost()
+			own += s.costOf(e)
 			added--
 		}
 	}

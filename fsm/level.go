@@ -46,5 +46,8 @@ func surcharge(l uint8) int64 {
 	return 0
 }
 
-// costOf returns the bytes that the state's level accounts for an entry.
-func (s *mapState) costOf(e *Entry) int64 { return e.Cost() + surcharge(s.memory.level) }
+// overhead returns the bytes that the protocol version and the map's policy add to each [Cost].
+func (s *mapState) overhead() int64 { return surcharge(s.memory.level) + policyCost(s.limits.policy) }
+
+// costOf returns the bytes that an entry of the map counts against the memory budget.
+func (s *mapState) costOf(e *Entry) int64 { return e.Cost() + s.overhead() }

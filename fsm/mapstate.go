@@ -151,13 +151,14 @@ func (s *mapState) finish(scratch *[]*Entry) (more bool) {
 }
 
 // setPolicy changes the eviction policy. The new policy receives all entries in insertion order,
-// as after a restore. With a million entries that takes some tenths of a second.
+// as after a restore. With a million entries that takes some tenths of a second. If the new policy
+// costs more, the map may exceed its own limits and the budget until the leader has evicted the excess.
 func (s *mapState) setPolicy(p command.Policy) {
 	if p == s.limits.policy {
 		return
 	}
-	old, cost := s.policy, s.cost
-	s.addCost(-cost) // from the pinned or the evictable entries
+	old, cost := s.policy, s.cost+s.entries.Load()*(policyCost(p)-policyCost(s.limits.policy))
+	s.addCost(-s.cost) // from the pinned or the evictable entries
 	s.limits.policy = p
 	s.policy = s.newPolicy()
 	s.sequence.each(func(e *Entry) {
@@ -169,6 +170,7 @@ func (s *mapState) setPolicy(p command.Policy) {
 		}
 	})
 	s.addCost(cost)
+	s.memory.limit = max(s.memory.limit, s.memory.used) // until the excess is evicted, see adjustLimit
 }
 
 // overLimits reports whether the map exceeds its own limits. That happens if the limits were
@@ -204,7 +206,7 @@ func (s *mapState) find(key []byte) *Entry {
 // growthOf returns the growth of the map if data is written under key. e is the existing entry, or
 // nil.
 func (s *mapState) growthOf(e *Entry, key, data []byte) growth {
-	whole := Cost(len(key), len(data)) + surcharge(s.memory.level)
+	whole := Cost(len(key), len(data)) + s.overhead()
 	if e == nil {
 		return growth{bytes: whole, entries: 1, total: whole, count: 1}
 	}

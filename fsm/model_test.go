@@ -315,6 +315,8 @@ func (m *model) perform(r request) command.Result {
 		mm.hasOptions = true
 		for _, o := range r.options {
 			mm.declare(o)
+			used, _ := m.used()
+			m.limit = max(m.limit, used) // the new policy may cost more
 		}
 		return command.Result{Code: command.Applied}
 	}

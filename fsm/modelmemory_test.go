@@ -37,11 +37,13 @@ type modelCandidate struct {
 
 func (mm *modelMap) pinned() bool { return mm.limits.policy >= command.NoEviction }
 
-func (e modelEntry) cost(key string) int64 { return Cost(len(key), len(e.value)) }
+func (mm *modelMap) costOf(key, value string) int64 {
+	return Cost(len(key), len(value)) + policyCost(mm.limits.policy)
+}
 
 func (mm *modelMap) cost() (sum int64) {
 	for key, e := range mm.entries {
-		sum += e.cost(key)
+		sum += mm.costOf(key, e.value)
 	}
 	return sum
 }
@@ -129,13 +131,13 @@ func (m *model) reserve(mm *modelMap, pairs ...[2]string) command.Code {
 	var total, replacedCost, added int64 // cost of the new and of the replaced entries; number of missing keys
 	replaced := map[string]bool{}
 	for _, p := range pairs {
-		total += modelEntry{value: p[1]}.cost(p[0])
+		total += mm.costOf(p[0], p[1])
 		e, there := mm.entries[p[0]]
 		if !there {
 			added++
 		} else if !replaced[p[0]] {
 			replaced[p[0]] = true
-			replacedCost += e.cost(p[0])
+			replacedCost += mm.costOf(p[0], e.value)
 		}
 	}
 	grows := total - replacedCost

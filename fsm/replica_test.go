@@ -281,7 +281,7 @@ func (s *mapState) invariants() error {
 		entries++
 		last = e.number()
 		bytes += len(key) + len(v.Bytes())
-		cost += Cost(len(key), len(v.Bytes()))
+		cost += Cost(len(key), len(v.Bytes())) + policyCost(s.limits.policy)
 		if e.slotID != 0 {
 			linked++
 		}

@@ -84,7 +84,7 @@ func TestOldestMapIsEvictedFirst(t *testing.T) {
 	testtier.Standard(t)
 	for policy := command.S3FIFO; policy < command.NoEviction; policy++ {
 		l := newLeader(t, 1)
-		for _, name := range []string{"young", "old"} {
+		for _, name := range []string{"young", "old", "new"} {
 			l.proposeAll(command.AppendDeclare(nil, patience, mapNamed(name),
 				[]command.Option{{Field: command.FieldPolicy, Value: uint64(policy)}}))
 		}
@@ -170,4 +170,40 @@ func TestWriteRemovesOnlyAsManyExpiredEntriesAsItNeeds(t *testing.T) {
 	large := command.AppendSet(nil, command.Set, patience, mapNamed("other"), "k", noTTL, make([]byte, 100_000))
 	one := Cost(len("key10000"), 1)
 	expired("a large value", int((Cost(1, 100_000)+one-1)/one), large)
+}
+
+// The cost of the LRU policy follows a change of policy and a restore. The leader evicts what no
+// longer fits.
+func TestLRUCountsAgainstTheBudget(t *testing.T) {
+	const entries = 300
+	l, one := newLeader(t, 1), Cost(len("key100"), 1)
+	setPolicy := func(p command.Policy) {
+		l.proposeAll(command.AppendDeclare(nil, patience, mapNamed("m"),
+			[]command.Option{{Field: command.FieldPolicy, Value: uint64(p)}}))
+	}
+	want := func(when string, used, pinned int64) {
+		t.Helper()
+		restored, err := machineOf(streamOf(t, l.Machine))
+		must(t, err)
+		for _, a := range []Account{l.Account(), restored.Account()} {
+			if a.Used != used || a.Pinned != pinned || a.Used > a.Limit {
+				t.Errorf("%s: %+v, want %d bytes used and %d pinned", when, a, used, pinned)
+			}
+		}
+	}
+	setPolicy(command.NoEviction)
+	l.fillMaps(entries, "m")
+	l.limitTo(entries * one)
+	setPolicy(command.LRU)
+	want("after the change to LRU", entries*(one+lruCost), 0)
+	if !l.Shrinking() {
+		t.Error("the leader does not evict the excess")
+	}
+	l.batch(command.Decisions{})
+	fit := entries * one / (one + lruCost)
+	want("after the next log entry", fit*(one+lruCost), 0)
+	l.proposeAll(put(mapNamed("m"), "new", 1))
+	want("after a write", fit*(one+lruCost), 0)
+	setPolicy(command.NoEviction)
+	want("after the change back", fit*one, fit*one)
 }

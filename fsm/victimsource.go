@@ -135,7 +135,7 @@ func (s *mapState) addUntil(v *command.Victims, cost, entries int64) {
 func (s *mapState) addVictim(v *command.Victims, e *Entry) {
 	v.Add(s.mapName, e.Key(), e.value.Load().version)
 	s.proposed.count++
-	s.proposed.cost += e.Cost()
+	s.proposed.cost += s.costOf(e)
 }
 
 // endProposals forgets which victims the maps have proposed.

@@ -36,12 +36,14 @@ func TestAccountedBytesMatchTheHeap(t *testing.T) {
 	measuresMemory(t)
 	t.Parallel()
 	table := "heap / accounted: filled, half of it deleted, filled again, evicting\n" +
-		fmt.Sprintf("%9s %26s %26s %26s %26s", "value", "string", "string, TTL", "struct", "struct, TTL")
+		fmt.Sprintf("%9s %26s %26s %26s %26s %26s", "value", "string", "string, TTL", "struct", "struct, TTL",
+			"string, LRU")
 	for i, size := range accountedSizes {
 		table += fmt.Sprintf("\n%7d B", size)
 		for j := range 4 {
 			table += accountedChild(t, 4*i+j)
 		}
+		table += accountedChild(t, 4*len(accountedSizes)+1+i)
 	}
 	accountedChild(t, 4*len(accountedSizes))
 	t.Logf("%s", table)
@@ -75,6 +77,10 @@ func TestAccountedChild(t *testing.T) {
 		t.Skip("only for TestAccountedBytesMatchTheHeap")
 	}
 	i, j := n/4, n%4
+	policy := imdgo.S3FIFO
+	if lru := n - 4*len(accountedSizes) - 1; lru >= 0 {
+		i, j, policy = lru, 0, imdgo.LRU
+	}
 	if i == len(accountedSizes) {
 		for _, size := range accountedSizes {
 			measureLog(t, size)
@@ -86,6 +92,7 @@ func TestAccountedChild(t *testing.T) {
 	w := workload{
 		size:   accountedSizes[i],
 		ttl:    j%2 == 1,
+		policy: policy,
 		budget: budget,
 		random: rand.New(rand.NewPCG(uint64(i), uint64(j))),
 	}
@@ -127,6 +134,7 @@ type record struct {
 type workload struct {
 	size   int
 	ttl    bool
+	policy imdgo.EvictionPolicy
 	budget int64
 	random *rand.Rand
 	cache  *imdgo.Cache
@@ -141,7 +149,7 @@ func churn[V any](t *testing.T, w *workload, value func(string) V) {
 	w.cache, err = imdgo.New(imdgo.WithMemoryBytes(w.budget))
 	ok(t, err)
 	defer w.cache.Close()
-	m, err := imdgo.OpenMap[string, V](w.cache, "m")
+	m, err := imdgo.OpenMap[string, V](w.cache, "m", w.policy)
 	ok(t, err)
 	w.accounted, w.heap = w.measure()
 	n := int(w.budget * 4 / 10 / costOf(t, w, m, value))

@@ -75,7 +75,7 @@ func TestExpiredEntriesMakeRoomFirst(t *testing.T) {
 		"MaxEntries, pinned": {imdgo.MaxEntries(2), imdgo.NoEviction},
 		"MaxBytes":           {imdgo.MaxBytes(500)},
 		"MaxBytes, pinned":   {imdgo.MaxBytes(500), imdgo.NoEviction},
-		"both limits, LRU":   {imdgo.MaxEntries(2), imdgo.MaxBytes(500), imdgo.LRU},
+		"both limits, LRU":   {imdgo.MaxEntries(2), imdgo.MaxBytes(700), imdgo.LRU},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
