@@ -200,6 +200,9 @@ func TestGoldenCosts(t *testing.T) {
 	for size := range command.MaxKey + 1 {
 		d.numbers(uint64(Cost(size, 0)), uint64(Cost(0, size)), uint64(Cost(0, size<<8)))
 	}
+	for p := range command.Essential + 1 {
+		d.numbers(uint64(policyCost(p)))
+	}
 	golden.Bytes(t, "costs", d.Sum(nil))
 }
 
