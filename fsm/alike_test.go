@@ -10,6 +10,12 @@ import (
 // The same log gives the same state on every architecture, because a cluster can have nodes with 32
 // and with 64 bits. Also run this test with GOARCH=386.
 func TestStateIsEqualOnEveryArchitecture(t *testing.T) {
+	wantState(t, command.S3FIFO, 27, 0x062de7a163f4c9ab)
+	wantState(t, command.LRU, 21, 0x12f0ac8d594fa813)
+}
+
+func wantState(t *testing.T, policy command.Policy, entries int, hash uint64) {
+	t.Helper()
 	r := newReplica(t)
 	decided := command.Decisions{Limit: command.Budget{Member: "n1", Bytes: 10_000}}
 	for i := range 200 {
@@ -19,13 +25,17 @@ func TestStateIsEqualOnEveryArchitecture(t *testing.T) {
 		}
 		stamp := int64(i+1) * second
 		part := partOf(1, uint64(i+1), uint64(i+1), stamp, set(fmt.Sprint("key", i), zeros[:i], explicit(hour)))
-		if err := r.Apply(uint64(i+1), entryOf(stamp, stamp, &decided, part)); err != nil {
+		parts := []command.Batch{part}
+		if i == 100 && policy != command.S3FIFO { // the map is full by now
+			parts = append(parts, partOf(2, 1, 1, stamp, command.AppendDeclare(nil, patience, sessions,
+				[]command.Option{{Field: command.FieldPolicy, Value: uint64(policy)}})))
+		}
+		if err := r.Apply(uint64(i+1), entryOf(stamp, stamp, &decided, parts...)); err != nil {
 			t.Fatal(err)
 		}
 		decided.Limit = command.Budget{}
 	}
-	const entries, hash = 27, 0x062de7a163f4c9ab
 	if n, h := r.Account().Entries, r.hash(); n != entries || h != hash {
-		t.Errorf("%d entries and the state hash %#x, want %d and %#x", n, h, entries, uint64(hash))
+		t.Errorf("%d entries and the state hash %#x, want %d and %#x", n, h, entries, hash)
 	}
 }
