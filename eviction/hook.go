@@ -91,7 +91,7 @@ func (h *Hook[E]) Reads() int { return int(h.mark.Load() & readsMask) }
 func (h *Hook[E]) setReads(n uint32) {
 	for {
 		m := h.mark.Load()
-		if h.mark.CompareAndSwap(m, m&^readsMask|n) {
+		if m&readsMask == n || h.mark.CompareAndSwap(m, m&^readsMask|n) {
 			return
 		}
 	}

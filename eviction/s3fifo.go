@@ -92,21 +92,27 @@ func (p *S3FIFO[E]) Resize(e E, by int64) {
 // Remove implements [Policy].
 func (p *S3FIFO[E]) Remove(e E) {
 	if q := p.list(e.Hook().queue()); q != nil {
-		q.remove(e)
-		p.entries--
-		if cost := p.cost(); cost < p.peak/2 {
-			p.peak = cost // new entries fill the cache again
-		}
+		p.removeFrom(q, e)
+	}
+}
+
+func (p *S3FIFO[E]) removeFrom(q *list[E], e E) {
+	q.remove(e)
+	p.entries--
+	if cost := p.cost(); cost < p.peak/2 {
+		p.peak = cost // new entries fill the cache again
 	}
 }
 
 // Evict implements [Policy].
 func (p *S3FIFO[E]) Evict(e E) {
-	id := e.Hook().queue()
+	h := e.Hook()
+	id := h.queue()
 	if id == noQueue {
 		return
 	}
-	if q := p.list(id); id != victimQueue {
+	q := p.list(id)
+	if id != victimQueue {
 		for n := 0; n < maxSkips && p.skipped(q.oldest, e); n++ {
 			older := q.oldest
 			reads := p.reads(older)
@@ -114,14 +120,14 @@ func (p *S3FIFO[E]) Evict(e E) {
 			p.reinsert(older, reads)
 			older.Hook().markReadElsewhere(reads == 0)
 		}
-		if e.Hook().Reads() > 0 {
+		if h.Reads() > 0 {
 			p.reuse.read(p.entries)
 		}
 	}
 	hash := e.Hash()
 	p.reuse.evicted(hash, p.entries, p.added)
 	p.addGhost(e, hash)
-	p.Remove(e)
+	p.removeFrom(q, e)
 }
 
 // Victims implements [Policy].
@@ -230,8 +236,11 @@ func (p *S3FIFO[E]) nextVictim() E {
 // A new entry that was never read is spared only while the policy's entries are often reused.
 // Otherwise a scan of small entries would flush the main queue.
 func (p *S3FIFO[E]) spares(e E, reads uint32) bool {
+	if reads == 0 && e.Hook().queue() == smallQueue && !p.reuse.frequent() {
+		return false
+	}
 	scaled, total := float64(e.Cost())*float64(p.entries), float64(p.cost())
-	if scaled >= smallCost*total || reads == 0 && e.Hook().queue() == smallQueue && !p.reuse.frequent() {
+	if scaled >= smallCost*total {
 		return false
 	}
 	if p.chance += max(scaled/total, minChance); p.chance < 1 {
