@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
+	"strconv"
 	"sync/atomic"
 	"testing"
 
@@ -194,4 +195,44 @@ func BenchmarkKeepDecoded(b *testing.B) {
 			c.put(e, key, benchValue, header{version: m.version})
 		}
 	})
+}
+
+// BenchmarkEvict writes new keys to a full cache, 64 per log entry, and includes the selection of
+// victims. Every second entry is read once.
+func BenchmarkEvict(b *testing.B) {
+	for _, c := range []struct {
+		name      string
+		maps      int
+		doublings int // values have 16 << n bytes, for each n up to this one
+	}{{"one map", 1, 0}, {"two maps", 2, 0}, {"sizes", 1, 8}} {
+		b.Run(c.name, func(b *testing.B) {
+			m, value := New(nil), make([]byte, 16<<c.doublings)
+			limit := &command.Decisions{Limit: command.Budget{Member: "n1", Bytes: 8 << 20}}
+			if err := m.Apply(1, entryOf(1, 0, limit)); err != nil {
+				b.Fatal(err)
+			}
+			names, keys := []string{"a", "b"}[:c.maps], make([]string, 64)
+			var ops, entry []byte
+			for sequence := uint64(1); b.Loop(); sequence += uint64(len(keys)) {
+				ops = ops[:0]
+				for i := range keys {
+					keys[i] = strconv.FormatUint(sequence+uint64(i), 10)
+					ops = command.AppendSet(ops, command.Set, patience, mapNamed(names[i%c.maps]), keys[i], noTTL,
+						value[:16<<(i%(c.doublings+1))])
+				}
+				var d command.Decisions
+				m.AddVictims(&d.Victims, int64(len(ops)))
+				entry = command.AppendBatch(command.AppendLogEntry(entry[:0], 1, 0, &d, 1), &command.Batch{
+					Origin: 1, FirstPending: sequence, First: sequence, Base: 1, Count: len(keys), Ops: ops})
+				if err := m.Apply(m.Index()+1, entry); err != nil {
+					b.Fatal(err)
+				}
+				for i, table := 0, m.Table(names[0]); i < len(keys); i += 2 {
+					if e, v := table.Lookup(0, keys[i]); v != nil {
+						table.MarkRead(e)
+					}
+				}
+			}
+		})
+	}
 }

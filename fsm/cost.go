@@ -1,7 +1,7 @@
 package fsm
 
 import (
-	"sort"
+	"slices"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
@@ -53,15 +53,17 @@ var sizeClasses = [...]uint16{
 	21760, 24576, 27264, 28672, 32768,
 }
 
-// smallClass maps a size in units of 8 bytes to its size class, for sizes up to 1024 bytes.
-var smallClass = func() (classes [1024/8 + 1]uint16) {
-	for i := range classes {
-		at := sort.Search(len(sizeClasses), func(j int) bool { return int(sizeClasses[j]) >= i*8 })
+// smallClass and largeClass map a size to its size class. Their units are 8 bytes, for sizes up to
+// 1024 bytes, and 128 bytes; every class in their ranges is a multiple of the unit.
+var smallClass, largeClass = classTable(8, 1024), classTable(128, 32768)
+
+func classTable(unit, maxSize int) (classes [32768/128 + 1]uint16) {
+	for i := 1; i*unit <= maxSize; i++ {
+		at, _ := slices.BinarySearch(sizeClasses[:], uint16(i*unit))
 		classes[i] = sizeClasses[at]
 	}
-	classes[0] = 0
 	return classes
-}()
+}
 
 const page = 8192
 
@@ -71,8 +73,7 @@ func allocated(n int) int64 {
 	case n <= 1024:
 		return int64(smallClass[(n+7)/8])
 	case n <= 32768:
-		at := sort.Search(len(sizeClasses), func(i int) bool { return int(sizeClasses[i]) >= n })
-		return int64(sizeClasses[at])
+		return int64(largeClass[(n+127)/128])
 	}
 	return (int64(n) + page - 1) / page * page
 }
