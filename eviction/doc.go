@@ -6,6 +6,8 @@
 // Its API may change in any release. To choose a policy, pass an
 // [github.com/inelpandzic/imdgo.EvictionPolicy] when opening a map.
 //
+// When maps compete for memory, the caller compares their [Policy.Oldest] and [Policy.Penalty].
+//
 // # Replication
 //
 // Every replica keeps a policy for each map and notifies it of insertions and removals in log
