@@ -1,7 +1,6 @@
 package forward
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"slices"
@@ -17,6 +16,10 @@ import (
 // is known that needs it.
 const resendAfter = 3 * time.Second
 
+// slowestRate is the rate, in bytes per second, at which a large batch may travel to the leader and
+// on to a quorum without being resent. Resending restarts it from its first byte.
+const slowestRate = 8 << 10
+
 // nextBatch returns the next batch for a leader. It returns nil if there is none, or if the leader
 // has enough of them.
 func (q *Queue) nextBatch(to *leaderConn) *dispatch {
@@ -28,10 +31,12 @@ func (q *Queue) nextBatch(to *leaderConn) *dispatch {
 	if to.stream != nil {
 		q.endOwn()
 	}
-	sent, crowded := 0, false
+	sent, crowded, timeout := 0, false, resendAfter
 	for _, b := range q.queue {
-		// a transfer notices by itself if it is stuck
-		if b.sentBy != nil && b.sentBy.cancel == nil && time.Since(b.sentBy.at) > resendAfter {
+		if len(b.ops) > rpc.MaxBody { // later batches wait behind this one
+			timeout += time.Duration(len(b.ops)/slowestRate) * time.Second
+		}
+		if b.sentBy != nil && time.Since(b.sentBy.at) > timeout {
 			b.forget()
 		}
 		if b.sentBy != nil {
@@ -61,9 +66,6 @@ func (q *Queue) nextBatch(to *leaderConn) *dispatch {
 				Level:        b.level,
 			}}
 		d.request = rpc.Request{Body: d, Done: d.done}
-		if to.stream != nil && batchHead+len(b.ops) > rpc.MaxBody {
-			d.ctx, d.cancel = context.WithCancel(context.Background())
-		}
 		b.sentBy = d
 		b.mayBeLogged = true
 		b.sends++

@@ -1,14 +1,11 @@
 package forward
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -39,9 +36,8 @@ type leaderConn struct {
 	leader Leader
 	epoch  uint64 // of the queue when this way was opened
 
-	stream    *rpc.Stream // nil: this node leads
-	transfers panics.Group
-	broken    atomic.Bool // the leader has another incarnation, or this node's sessions have ended
+	stream *rpc.Stream // nil: this node leads
+	broken atomic.Bool // the leader has another incarnation, or this node's sessions have ended
 
 	refusals atomic.Uint64 // the number of refusals
 	seen     uint64        // the refusals that refusedSince has reported
@@ -49,7 +45,6 @@ type leaderConn struct {
 
 func newLeaderConn(q *Queue, to Leader, epoch uint64) *leaderConn {
 	c := &leaderConn{queue: q, leader: to, epoch: epoch}
-	c.transfers.Fail = q.Fail
 	if !to.Origin.Leads(to.Incarnation) {
 		hub, recipient := to.Origin.Hub(to.Incarnation)
 		c.stream = hub.Stream(to.Addr, recipient)
@@ -60,27 +55,11 @@ func newLeaderConn(q *Queue, to Leader, epoch uint64) *leaderConn {
 // send sends a batch to the leader.
 func (c *leaderConn) send(d *dispatch) {
 	d.Origin = c.leader.Origin.OriginID()
-	switch {
-	case c.stream == nil:
+	if c.stream == nil {
 		first := d.First
 		c.leader.Origin.Submit(d.Batch, func(why command.Rejection) { c.refused(first, why) })
-	case d.cancel != nil:
-		c.transfers.Go(func() { c.transfer(d) })
-	default:
-		if err := c.stream.Send(&d.request, true); err != nil {
-			d.done(nil, err)
-		}
-	}
-}
-
-// transfer sends a batch that is too large for the connection of the session. It returns when the
-// leader has refused the batch, or the queue does not wait for the batch any more.
-func (c *leaderConn) transfer(d *dispatch) {
-	hub, recipient := c.leader.Origin.Hub(c.leader.Incarnation)
-	b := d.AppendTo(nil)
-	answer, err := hub.Transfer(d.ctx, c.leader.Addr, recipient, nil, bytes.NewReader(b), int64(len(b)))
-	if d.ctx.Err() == nil {
-		d.done(answer, err)
+	} else if err := c.stream.Send(&d.request, true); err != nil {
+		d.done(nil, err)
 	}
 }
 
@@ -117,8 +96,6 @@ type dispatch struct {
 	mayBeLogged bool // the batch's mayBeLogged before this attempt, to which a refusal returns
 
 	request rpc.Request
-	ctx     context.Context // of a transfer
-	cancel  context.CancelFunc
 }
 
 // AppendTo implements [rpc.Body].
@@ -157,8 +134,5 @@ func (d *dispatch) done(answer []byte, err error) {
 func (d *dispatch) forget() {
 	if d.to.stream != nil {
 		d.to.stream.Forget(&d.request)
-	}
-	if d.cancel != nil {
-		d.cancel()
 	}
 }

@@ -147,7 +147,6 @@ func (s *Sender) disconnect() {
 	}
 	s.set(nil)
 	s.queue.requeue(c)
-	c.transfers.Wait()
 }
 
 // LeaderChanged wakes the sender and aborts any send that is blocked on a previous leader. Such a

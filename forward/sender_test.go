@@ -30,10 +30,7 @@ type follower struct {
 func newFollower(t *testing.T, refuse func(command.Batch) command.Rejection) *follower {
 	f := &follower{queueTest: newQueueTest(t)}
 	f.own, f.leader = f.Add(t, "a"), f.Add(t, "b")
-	f.leader.Handle(0, Kind, func(q *rpc.Incoming, mayWait bool) bool {
-		if q.Content != nil && !mayWait {
-			return false
-		}
+	f.leader.HandleLarge(0, Kind, func(q *rpc.Incoming, _ bool) bool {
 		Receive(q, func(b command.Batch, refused func(command.Rejection)) {
 			f.mu.Lock()
 			f.got = append(f.got, b)
@@ -43,7 +40,7 @@ func newFollower(t *testing.T, refuse func(command.Batch) command.Rejection) *fo
 			}
 		})
 		return true
-	})
+	}, rpc.LargePolicy{Limit: MaxRequest, Admit: func(*rpc.Incoming, bool) (bool, bool) { return true, false }})
 	ctx, cancel := context.WithCancel(context.Background())
 	sender := NewSender(f.Queue, func() (Leader, bool) {
 		return Leader{Addr: "b", Incarnation: f.leader.Incarnation, Origin: f}, true
@@ -73,7 +70,7 @@ func (f *follower) take() []command.Batch {
 func TestLeaderGetsOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFollower(t, func(command.Batch) command.Rejection { return 0 })
-		// the large one has a connection of its own
+		// the large one is fragmented
 		for _, value := range []string{"small", string(make([]byte, 3<<20))} {
 			f.call(time.Minute, setOf(value), func(_ Outcome, err error) { f.checkError(err) })
 			got := f.take()
@@ -185,6 +182,27 @@ func TestLargeOperationOnASlowLink(t *testing.T) {
 			case <-time.After(10 * time.Millisecond):
 			}
 		}
+	})
+}
+
+// A small batch neither overtakes a large one, nor is it resent while it waits.
+func TestBatchesStayInOrderBehindLargeOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFollower(t, func(command.Batch) command.Rejection { return 0 })
+		f.Rate = 100_000
+		for _, value := range []string{string(make([]byte, 1<<20)), "small"} {
+			f.call(time.Minute, setOf(value), func(_ Outcome, err error) { f.checkError(err) })
+			time.Sleep(time.Second)
+		}
+		time.Sleep(20 * time.Second)
+		got := f.take()
+		if len(got) != 2 || got[0].First > got[1].First {
+			t.Errorf("the leader got %d batches, want two in order", len(got))
+		}
+		for _, b := range got {
+			f.apply(b, command.Applied)
+		}
+		f.calls.Wait()
 	})
 }
 

@@ -12,6 +12,9 @@ import (
 // Kind is the RPC kind of requests that carry a batch of operations.
 const Kind rpc.Kind = 16
 
+// MaxRequest is the maximum size of such a request, in bytes.
+const MaxRequest = batchHead + command.MaxBatch
+
 // A Submit function proposes a batch to Raft. To reject the batch it calls refuse, at most once,
 // possibly later and from any goroutine.
 type Submit func(batch command.Batch, refuse func(command.Rejection))
@@ -28,13 +31,7 @@ func Receive(q *rpc.Incoming, submit Submit) {
 // receive decodes the operations in a request. If they are not valid, receive refuses the request,
 // and returns false.
 func receive(q *rpc.Incoming) (batch command.Batch, ok bool) {
-	body, err := q.Body, error(nil)
-	if q.Content != nil {
-		body, err = q.ReadContent(command.MaxBatch + batchHead)
-	}
-	if err == nil {
-		batch, err = decodeBatch(body)
-	}
+	batch, err := decodeBatch(q.Body)
 	if err == nil && batch.Origin != q.Origin { // else another node's next operations would count as duplicates
 		err = fmt.Errorf("%w: a batch of the origin %x, from the process with the origin %x", errFrame,
 			batch.Origin, q.Origin)

@@ -77,7 +77,7 @@ type Purpose uint8
 // them.
 const (
 	Session  Purpose = 1 // everything that two nodes say to each other
-	Transfer Purpose = 2 // one large message
+	Transfer Purpose = 2 // one snapshot
 )
 
 // String returns the purpose as text.

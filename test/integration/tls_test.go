@@ -33,7 +33,7 @@ func breakConnections(c *imdgotest.Cluster) {
 	}
 }
 
-// The connections of three nodes break all the time. A value of 1 MB has a connection of its own.
+// The connections of three nodes break all the time. A value of 1 MB is fragmented.
 func TestTLSWithBrokenConnections(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()

@@ -32,15 +32,8 @@ var errNoMember = errors.New("only members send operations")
 
 // takeOperations takes the operations of another node. A node that the cluster has removed must
 // send them again as another incarnation.
-func (r *Replica) takeOperations(q *rpc.Incoming, mayWait bool) bool {
-	if q.Content != nil && !mayWait {
-		return false
-	}
-	home := r
-	if !r.IsHome() {
-		home = r.group.cfg.Home.Replica()
-	}
-	if home == nil || !slices.ContainsFunc(home.Servers(), func(s raft.Server) bool { return s.ID == q.ID() }) {
+func (r *Replica) takeOperations(q *rpc.Incoming, _ bool) bool {
+	if !r.isMember(q.Sender) {
 		q.Refuse(rpc.Failed, errNoMember)
 		return true
 	}
@@ -50,4 +43,14 @@ func (r *Replica) takeOperations(q *rpc.Incoming, mayWait bool) bool {
 		r.group.answers.Receive(q, r.Submit)
 	}
 	return true
+}
+
+// isMember reports whether a node is in the configuration of the metadata group.
+func (r *Replica) isMember(node rpc.Sender) bool {
+	metadata := r
+	if !r.IsHome() {
+		metadata = r.group.cfg.Home.Replica()
+	}
+	return metadata != nil &&
+		slices.ContainsFunc(metadata.Servers(), func(s raft.Server) bool { return s.ID == node.ID() })
 }

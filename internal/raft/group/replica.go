@@ -207,7 +207,10 @@ func (r *Replica) Run(m Membership) {
 		Log:           g.cfg.Log,
 	})
 	g.replica.Store(r)
-	r.hub.Handle(g.cfg.Number, forward.Kind, r.takeOperations)
+	r.hub.HandleLarge(g.cfg.Number, forward.Kind, r.takeOperations, rpc.LargePolicy{
+		Limit: forward.MaxRequest,
+		Admit: func(q *rpc.Incoming, _ bool) (admitted, wait bool) { return r.isMember(q.Sender), false },
+	})
 	r.membership.Store(&m)
 	r.tasks.Go(func() { r.watch(m) })
 	if r.disk != nil && r.IsHome() {

@@ -107,7 +107,7 @@ func (r *Replica) sample() leaderSample {
 	}
 	if s.last > s.committed {
 		for _, v := range r.otherVoters() {
-			s.replicated += r.Confirmed(v.ID) + r.rpc.Progress.Streamed(v.Address)
+			s.replicated += r.Confirmed(v.ID) + r.rpc.Streamed(v.Address)
 		}
 	}
 	return s

@@ -60,7 +60,7 @@ func (a *target) end() {
 // send sends a message as the attacker. It returns an error if the target refuses the message.
 func (a *target) send(kind rpc.Kind, body []byte, content []byte) error {
 	to := rpc.Recipient{Incarnation: a.Incarnation, Kind: kind}
-	if kind == kindState || len(body) > rpc.MaxBody {
+	if kind == kindState {
 		_, err := a.attacker.Transfer(a.Context(), "b", to, rpc.Bytes(body), bytes.NewReader(content),
 			int64(len(content)))
 		return err
@@ -129,6 +129,11 @@ func TestMalformedMessagesAreRefused(t *testing.T) {
 	})
 	if _, err := a.attacker.Call(a.Context(), "b", rpc.Recipient{Kind: kindState}, rpc.Bytes(body)); err == nil {
 		t.Error("a state without its content was accepted")
+	}
+	_, body, _ = encoded(appendOf(10))
+	if _, err := a.attacker.Transfer(a.Context(), "b", rpc.Recipient{Kind: kindAppend}, rpc.Bytes(body), nil,
+		0); err == nil {
+		t.Error("an append was accepted as a transfer")
 	}
 	a.checkAnswers()
 	err := raft.ErrNotLeader

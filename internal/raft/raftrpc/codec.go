@@ -40,7 +40,6 @@ const (
 
 const (
 	requestHead = 2 * 8
-	appendHead  = requestHead + 3*8 + 2
 	entryHead   = 1 + 2*8 + 2 + 4
 	answerSize  = 1 + 2*8
 )
@@ -77,15 +76,6 @@ func appendNumbers(b []byte, numbers ...uint64) []byte {
 type appendRequest struct {
 	cluster transport.ClusterID
 	*raft.AppendEntriesRequest
-}
-
-// size returns the size of the encoded request.
-func (q appendRequest) size() int {
-	size := appendHead
-	for _, e := range q.Entries {
-		size += entryHead + len(e.Extensions) + len(e.Data)
-	}
-	return size
 }
 
 // AppendTo implements rpc.Body.

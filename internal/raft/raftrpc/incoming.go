@@ -37,7 +37,8 @@ const ProtocolVersion raft.ProtocolVersion = 3
 
 // Serve begins to take messages from other nodes.
 func (t *Transport) Serve() {
-	for kind := kindAppend; kind <= kindState; kind++ {
+	t.cfg.Hub.HandleLarge(t.cfg.Group, kindAppend, t.handle, rpc.LargePolicy{Limit: maxAppend, Admit: t.admitsLarge})
+	for kind := kindHeartbeat; kind <= kindState; kind++ {
 		t.cfg.Hub.Handle(t.cfg.Group, kind, t.handle)
 	}
 }
@@ -50,26 +51,13 @@ func (t *Transport) handle(q *rpc.Incoming, mayWait bool) bool {
 	if q.Kind != kindAppend && q.Kind != kindHeartbeat && !mayWait {
 		return false
 	}
-	if q.Kind == kindState && q.Content == nil {
-		q.Refuse(rpc.Failed, fmt.Errorf("%w: a state without its content", codec.ErrMalformed))
+	if (q.Kind == kindState) != (q.Content != nil) {
+		q.Refuse(rpc.Failed, fmt.Errorf("%w: snapshots, and only snapshots, are transfers", codec.ErrMalformed))
 		return true
 	}
-	body, err := q.Body, error(nil)
-	if q.Kind == kindAppend && q.Content != nil {
-		cluster := transport.ClusterID((&codec.Reader{Rest: q.Body}).Uint64("cluster"))
-		if admitted, wait := t.admits(cluster, q, mayWait); wait {
-			return false
-		} else if !admitted { // before the content takes memory
-			q.Refuse(rpc.Failed, errForeign)
-			return true
-		}
-		body, err = q.ReadContent(maxAppend)
-	}
-	if err == nil {
-		var wait bool
-		if wait, err = t.take(q, body, mayWait); wait {
-			return false // whatever the error is
-		}
+	wait, err := t.take(q, mayWait)
+	if wait {
+		return false // whatever the error is
 	}
 	if err != nil {
 		q.Refuse(rpc.Failed, err)
@@ -105,17 +93,22 @@ func (t *Transport) admits(cluster transport.ClusterID, q *rpc.Incoming, mayWait
 	return true, false
 }
 
+// admitsLarge applies admits to the start of a large append.
+func (t *Transport) admitsLarge(q *rpc.Incoming, mayWait bool) (admitted, wait bool) {
+	return t.admits(transport.ClusterID((&codec.Reader{Rest: q.Body}).Uint64("cluster")), q, mayWait)
+}
+
 // take decodes a message, and passes it to Raft. It returns true if it would have to wait, and must
 // not.
-func (t *Transport) take(q *rpc.Incoming, body []byte, mayWait bool) (wait bool, err error) {
+func (t *Transport) take(q *rpc.Incoming, mayWait bool) (wait bool, err error) {
 	sender := []byte(transport.Address(q.Addr, q.From))
 	cluster, message, err := decode(q.Kind, raft.RPCHeader{
 		ProtocolVersion: ProtocolVersion,
 		ID:              sender,
 		Addr:            sender,
-	}, body, q.Size)
+	}, q.Body, q.Size)
 	if err == nil {
-		err = errors.Join(validate(message), validateTerm(binary.BigEndian.Uint64(body[8:]), t.cfg.Term()))
+		err = errors.Join(validate(message), validateTerm(binary.BigEndian.Uint64(q.Body[8:]), t.cfg.Term()))
 	}
 	if err != nil {
 		return false, err

@@ -1,8 +1,6 @@
 package raftrpc
 
 import (
-	"bytes"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,8 +20,6 @@ const (
 	// maxUntaken is the maximum number of answers that Raft has not taken yet. Raft takes an answer
 	// within microseconds, unless it has given up the pipeline.
 	maxUntaken = 64
-	// transferRetry is the pause after a follower could not be reached for a large entry.
-	transferRetry = 100 * time.Millisecond
 )
 
 // pipeline is the raft.AppendPipeline to one follower. It carries the entries that a leader appends
@@ -39,7 +35,6 @@ const (
 type pipeline struct {
 	transport *Transport
 	follower  raft.ServerID
-	target    raft.ServerAddress
 	stream    *rpc.Stream
 	stop      func() bool // ends the wait for the end of the incarnation
 
@@ -54,8 +49,8 @@ type pipeline struct {
 	once  sync.Once
 }
 
-func newPipeline(t *Transport, follower raft.ServerID, target raft.ServerAddress, stream *rpc.Stream) *pipeline {
-	p := &pipeline{transport: t, follower: follower, target: target, stream: stream,
+func newPipeline(t *Transport, follower raft.ServerID, stream *rpc.Stream) *pipeline {
+	p := &pipeline{transport: t, follower: follower, stream: stream,
 		open: make(chan struct{}, pipelineDepth), answered: make(chan raft.AppendFuture, maxUntaken),
 		ended: make(chan struct{})}
 	t.Commits.add(p) // before anything can end the pipeline, and so remove it
@@ -97,24 +92,15 @@ func (p *pipeline) send(args, whole *raft.AppendEntriesRequest,
 	}
 	x := &exchange{pipeline: p, at: time.Now(), request: args, whole: whole, response: resp, done: make(chan struct{})}
 	p.expect(x)
-	if err := p.deliver(x); err != nil {
+	q := appendRequest{p.transport.cfg.Cluster(), args}
+	x.sent = rpc.Request{Body: q, Done: x.take}
+	if err := p.stream.Send(&x.sent, true); err != nil {
 		p.end()
 		return nil, err
 	}
 	p.record(args)
 	p.sendCommit() // in case the entry was committed after Raft had made the request
 	return x, nil
-}
-
-// deliver sends a request over the connection that suits its size. Only send may call it, because
-// every request must be followed by the commit notice that had to wait for it.
-func (p *pipeline) deliver(x *exchange) error {
-	q := appendRequest{p.transport.cfg.Cluster(), x.request}
-	if q.size() > rpc.MaxBody {
-		return p.transfer(x, q)
-	}
-	x.sent = rpc.Request{Body: q, Done: x.take}
-	return p.stream.Send(&x.sent, true)
 }
 
 // expect adds a request to those whose answers Raft has not got yet.
@@ -125,7 +111,7 @@ func (p *pipeline) expect(x *exchange) {
 }
 
 // reserve waits until there is room for one more request. It returns false if the pipeline has
-// ended, or the follower has answered nothing for answerTimeout.
+// ended, or if for answerTimeout the follower has neither responded nor received a fragment.
 func (p *pipeline) reserve() bool {
 	if p.over.Load() {
 		return false
@@ -135,43 +121,21 @@ func (p *pipeline) reserve() bool {
 		return true
 	default:
 	}
-	timer := time.NewTimer(answerTimeout)
-	defer timer.Stop()
-	select {
-	case <-p.ended:
-	case <-timer.C:
-	case p.open <- struct{}{}:
-		return true
-	}
-	return false
-}
-
-// transfer sends an entry that is too large for the connection of the session. It first waits for
-// the answers to earlier requests, because the entry would overtake them.
-func (p *pipeline) transfer(x *exchange, q appendRequest) error {
-	for range pipelineDepth - 1 {
-		if !p.reserve() {
-			return raft.ErrPipelineShutdown
+	ticker := time.NewTicker(answerTimeout)
+	defer ticker.Stop()
+	for {
+		progress := p.stream.Progress()
+		select {
+		case <-p.ended:
+			return false
+		case p.open <- struct{}{}:
+			return true
+		case <-ticker.C:
+			if p.stream.Progress() == progress {
+				return false
+			}
 		}
 	}
-	b, goOn := q.AppendTo(nil), true
-	var a []byte
-	var err error
-	for goOn { // as the session does, this waits for an absent follower
-		a, err = p.transport.transfer(p.target, kindAppend, &request{
-			cluster: q.cluster,
-			term:    q.Term,
-		}, bytes.NewReader(b), int64(len(b)))
-		if goOn = errors.Is(err, rpc.ErrUnreachable) && !p.over.Load() &&
-			p.transport.cfg.Replicates(p.follower, q.Term); goOn {
-			wait.Pause(p.transport.ctx, transferRetry)
-		}
-	}
-	for range pipelineDepth - 1 {
-		<-p.open
-	}
-	x.take(a, err)
-	return nil
 }
 
 // end ends the pipeline. It waits for nothing.

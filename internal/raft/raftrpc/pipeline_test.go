@@ -158,8 +158,7 @@ func TestPipelineEndsWithItsTransport(t *testing.T) {
 	})
 }
 
-// A large entry travels on a connection of its own. It must not overtake the requests before it,
-// nor the other way round.
+// A large entry is fragmented. It must not overtake the requests before it, nor the other way round.
 func TestLargeEntryKeepsItsPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, f := pipelineTo(t, new(network), func(q any) (any, error) { time.Sleep(time.Second); return accept(q) })
@@ -179,6 +178,29 @@ func TestLargeEntryKeepsItsPlace(t *testing.T) {
 		}
 		if len(order) != 9 || !slices.IsSorted(order) {
 			t.Errorf("the entries arrived in the order %v", order)
+		}
+	})
+}
+
+// The pipeline is full for several times answerTimeout, but the follower keeps receiving fragments.
+func TestPipelineSurvivesSlowEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		n.Rate = 100_000
+		p, f := pipelineTo(t, n, accept)
+		for i := range pipelineDepth + 1 {
+			q := nth(i)
+			if i == 0 {
+				q.Entries[0].Data = make([]byte, 2<<20)
+			}
+			if _, err := p.AppendEntries(q, new(raft.AppendEntriesResponse)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Second)
+		if got := f.requests(); len(got) != pipelineDepth+1 || p.transport.Streamed(f.LocalAddr()) != 0 {
+			t.Errorf("the follower received %d requests, and Streamed returns %d", len(got),
+				p.transport.Streamed(f.LocalAddr()))
 		}
 	})
 }
@@ -340,7 +362,7 @@ func TestPipelineDividesLargeRequests(t *testing.T) {
 				}
 				next := uint64(3)
 				for _, got := range f.requests() {
-					if appendRequest.size(appendRequest{0, &got}) > rpc.MaxBody || got.PrevLogEntry != next-1 {
+					if len(appendRequest{0, &got}.AppendTo(nil)) > rpc.MaxBody || got.PrevLogEntry != next-1 {
 						t.Errorf("a message with %d entries after entry %d, want the one after entry %d",
 							len(got.Entries), got.PrevLogEntry, next-1)
 					}

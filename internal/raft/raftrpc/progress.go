@@ -18,7 +18,7 @@ const connectedFor = 3 * time.Second
 type Progress struct {
 	mu        sync.Mutex // guards the fields below
 	followers map[raft.ServerID]confirmation
-	streams   map[*countingReader]raft.ServerAddress // snapshots and large entries that are being sent
+	streams   map[*countingReader]raft.ServerAddress // snapshots that are being sent
 }
 
 // confirmation is the last answer of a follower, and the last entry that it has stored.
@@ -109,15 +109,19 @@ func (p *Progress) track(to raft.ServerAddress, content io.Reader) (counted io.R
 	}
 }
 
-// Streamed returns how many bytes of unfinished snapshots and large entries have been sent to a
-// follower.
-func (p *Progress) Streamed(to raft.ServerAddress) (bytes uint64) {
+// Streamed returns a number that changes while a follower receives a snapshot or a large entry, and
+// is 0 otherwise.
+func (t *Transport) Streamed(to raft.ServerAddress) (n uint64) {
+	if stream, err := t.stream(to, kindAppend); err == nil { // nothing is sent to an invalid address
+		n = stream.Progress()
+	}
+	p := t.Progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for r, follower := range p.streams {
 		if follower == to {
-			bytes += uint64(r.read.Load())
+			n += uint64(r.read.Load())
 		}
 	}
-	return bytes
+	return n
 }

@@ -27,6 +27,8 @@ const (
 	wantedPause = time.Second
 	// beginPause is the time between two messages to a replica that has not begun yet.
 	beginPause = 500 * time.Microsecond
+	// transferRetry is the interval between pings to an absent follower that needs a snapshot.
+	transferRetry = 100 * time.Millisecond
 	// headRoom is the part of a message that is no data of entries.
 	headRoom = 16 << 10
 	// never is the value of Transport.lastAppend before the first request.
@@ -142,7 +144,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID,
 	if err != nil {
 		return nil, err
 	}
-	return newPipeline(t, id, target, stream), nil
+	return newPipeline(t, id, stream), nil
 }
 
 func (t *Transport) stream(to raft.ServerAddress, kind rpc.Kind) (*rpc.Stream, error) {
@@ -153,8 +155,8 @@ func (t *Transport) stream(to raft.ServerAddress, kind rpc.Kind) (*rpc.Stream, e
 	return t.cfg.Hub.Stream(addr, rpc.Recipient{Incarnation: incarnation, Group: t.cfg.Group, Kind: kind}), nil
 }
 
-// fitting returns how many of the first entries take no more than limit, and fit into a message of
-// the session. It is at least one, if there is any.
+// fitting returns how many of the first entries take no more than limit, and fit into one frame.
+// It is at least one, if there is any.
 func fitting(entries []*raft.Log, limit int64) int {
 	limit = min(limit, rpc.MaxBody-headRoom)
 	size := int64(0)
@@ -204,7 +206,7 @@ func (t *Transport) appendOnce(id raft.ServerID, target raft.ServerAddress, q *r
 		return err
 	}
 	defer stream.Close()
-	p := &pipeline{transport: t, follower: id, target: target, stream: stream, open: make(chan struct{}, pipelineDepth),
+	p := &pipeline{transport: t, follower: id, stream: stream, open: make(chan struct{}, pipelineDepth),
 		answered: make(chan raft.AppendFuture, 1), ended: make(chan struct{})}
 	p.once.Do(func() {}) // this pipeline of one request ends with this call
 	x, err := p.send(q, q, resp)
@@ -263,9 +265,8 @@ func (t *Transport) call(ctx context.Context, to raft.ServerAddress, kind rpc.Ki
 	return decodeAnswer(b, t.cfg.Term())
 }
 
-// transfer sends a large message on a connection of its own.
-func (t *Transport) transfer(to raft.ServerAddress, kind rpc.Kind, q rpc.Body, content io.Reader,
-	size int64) ([]byte, error) {
+// transfer sends a snapshot on a dedicated connection.
+func (t *Transport) transfer(to raft.ServerAddress, q rpc.Body, content io.Reader, size int64) ([]byte, error) {
 	addr, incarnation, err := transport.SplitAddress(to)
 	if err != nil {
 		return nil, err
@@ -275,7 +276,7 @@ func (t *Transport) transfer(to raft.ServerAddress, kind rpc.Kind, q rpc.Body, c
 	return t.cfg.Hub.Transfer(t.ctx, addr, rpc.Recipient{
 		Incarnation: incarnation,
 		Group:       t.cfg.Group,
-		Kind:        kind,
+		Kind:        kindState,
 	}, q, content, size)
 }
 
@@ -336,7 +337,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	}
 	began, counted := time.Now(), &countingReader{Reader: state}
 	defer func() { t.cfg.Measure.Sent.Add(counted.read.Load(), time.Since(began), err) }()
-	b, err := t.transfer(target, kindState, &request{cluster: t.cfg.Cluster(), term: q.Term,
+	b, err := t.transfer(target, &request{cluster: t.cfg.Cluster(), term: q.Term,
 		numbers: [3]uint64{q.LastLogIndex, q.LastLogTerm, q.ConfigurationIndex}, count: 3, rest: q.Configuration},
 		counted, q.Size)
 	if err != nil {

@@ -4,12 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"math"
 	"reflect"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -291,9 +289,8 @@ func TestFitting(t *testing.T) {
 		if c.q.Entries = c.q.Entries[:fitting(c.q.Entries, c.limit)]; len(c.q.Entries) != c.want {
 			t.Errorf("%s: %d entries fit", name, len(c.q.Entries))
 		}
-		if q := (appendRequest{testCluster, c.q}); len(q.AppendTo(nil)) != q.size() ||
-			len(c.q.Entries) > 1 && q.size() > rpc.MaxBody {
-			t.Errorf("%s: the request has %d bytes, and size returned %d", name, len(q.AppendTo(nil)), q.size())
+		if size := len(appendRequest{testCluster, c.q}.AppendTo(nil)); len(c.q.Entries) > 1 && size > rpc.MaxBody {
+			t.Errorf("%s: the request has %d bytes", name, size)
 		}
 	}
 }
@@ -545,38 +542,37 @@ func TestStateWaitsForFollower(t *testing.T) {
 	})
 }
 
-// dribble returns 64 KiB every nine seconds.
-type dribble struct{}
-
-func (dribble) Read(b []byte) (int, error) {
-	time.Sleep(9 * time.Second)
-	return min(len(b), 64<<10), nil
-}
-
-// Clients that are no members announce large entries, and send them slowly. Heartbeats must find
-// room.
-func TestSlowTransfersKeepNobodyOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := new(network)
-		a, b := n.add(t, "a"), n.add(t, "b")
-		b.answer(t, accept)
-		ctx, cancel := context.WithCancel(t.Context())
-		var clients sync.WaitGroup
-		defer func() { cancel(); clients.Wait() }()
-		for _, body := range []rpc.Body{nil, &request{cluster: testCluster}} { // the second one knows the cluster
-			for i := range 3 {
-				x := n.Add(t, fmt.Sprint("x", i, body == nil))
-				clients.Go(func() {
-					_, _ = x.Transfer(ctx, "b", rpc.Recipient{Kind: kindAppend}, body, dribble{}, maxAppend)
+// A large entry takes seconds on this link. A foreign or unknown sender is rejected at its first frame,
+// before the entry takes memory. A leader that the follower has to look up succeeds with its next attempt.
+func TestLargeEntryNeedsAdmission(t *testing.T) {
+	for name, c := range map[string]struct {
+		cluster transport.ClusterID
+		member  bool
+	}{
+		"another cluster":          {testCluster + 1, true},
+		"no member":                {testCluster, false},
+		"a member after a look-up": {testCluster, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := new(network)
+				n.Rate = 100_000
+				a := n.add(t, "a", func(cfg *Config) { cfg.Cluster = func() transport.ClusterID { return c.cluster } })
+				b := n.add(t, "b", func(cfg *Config) {
+					cfg.Knows = func(_ raft.ServerID, mayAsk bool) bool { return mayAsk && c.member }
 				})
-			}
-		}
-		for range 60 {
-			time.Sleep(time.Second)
-			if err := a.AppendEntries("b", b.LocalAddr(), &raft.AppendEntriesRequest{Term: 7},
-				new(raft.AppendEntriesResponse)); err != nil {
-				t.Fatal(err)
-			}
-		}
-	})
+				b.answer(t, accept)
+				send := func() error {
+					return a.AppendEntries("b", b.LocalAddr(), appendOf(1<<20), new(raft.AppendEntriesResponse))
+				}
+				start := time.Now()
+				if err := send(); err == nil || time.Since(start) > time.Second {
+					t.Errorf("the first attempt returned %v after %v", err, time.Since(start))
+				}
+				if err := send(); (err == nil) != (c.member && c.cluster == testCluster) {
+					t.Errorf("the second attempt returned %v", err)
+				}
+			})
+		})
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,6 +42,7 @@ const (
 var (
 	errReplaced = errors.New("the other node has opened another connection")
 	errSilent   = errors.New("the other node does not answer")
+	errSlow     = errors.New("large request makes too little progress")
 	errIdle     = errors.New("unused")
 	errUnread   = errors.New("the other node reads no answers")
 )
@@ -53,14 +55,15 @@ type conn struct {
 	attempt uint64
 
 	unsent
-	frames    atomic.Uint64 // that have arrived
-	served    atomic.Int32  // requests of the other node that are being handled
-	receiving atomic.Bool   // a request has begun to arrive, and takes memory
-	reader    atomic.Int32  // readerWaits, readerWorks or readerOwes
-	ended     atomic.Bool
-	once      sync.Once
-	reason    error // why the connection has ended
-	checked   checked
+	reassembly reassembly
+	frames     atomic.Uint64 // that have arrived
+	served     atomic.Int32  // requests of the other node that are being handled
+	receiving  atomic.Bool   // a request has begun to arrive, and takes memory
+	reader     atomic.Int32  // readerWaits, readerWorks or readerOwes
+	ended      atomic.Bool
+	once       sync.Once
+	reason     error // why the connection has ended
+	checked    checked
 }
 
 // The states of the goroutine that reads a connection.
@@ -73,6 +76,7 @@ const (
 // unsent has the frames that have not been written. The session's mutex guards it.
 type unsent struct {
 	out, spare []byte
+	large      fragmenter
 	writing    bool          // a goroutine writes
 	writes     atomic.Uint64 // the number of finished writes
 	answers    int64         // bytes of answers that have not been written, and are accounted for
@@ -83,14 +87,17 @@ type checked struct {
 	timer   *time.Timer
 	frames  uint64
 	writes  uint64
-	silent  int // checks since the last frame, while this node waits for one
-	stuck   int // checks since the last write, while there is something to write
-	partial int // checks since a request has begun to arrive
-	idle    int // checks since the connection was used
+	paces   int64 // multiples of minPace that have arrived in fragments
+	slow    int   // checks since paces has changed, while a large request holds memory
+	silent  int   // checks since the last frame, while this node waits for one
+	stuck   int   // checks since the last write, while there is something to write
+	partial int   // checks since a request has begun to arrive
+	idle    int   // checks since the connection was used
 }
 
 func newConn(nc net.Conn, s *session, peer Sender, attempt uint64) *conn {
 	c := &conn{Conn: nc, session: s, peer: peer, attempt: attempt}
+	c.large.window = minWindow
 	c.checked.timer = panics.AfterFunc(s.hub.cfg.Fail, checkPause, c.check)
 	return c
 }
@@ -118,21 +125,35 @@ func (c *conn) request(q *Request) error {
 	} else if q.stream != nil {
 		h.typ = typeOrdered
 	}
-	at := len(c.out)
-	c.out = appendHead(c.out, h)
+	out := &c.out
+	if earlier := c.large.last(topic{h.group, h.kind}); earlier != nil && h.typ != typeCall {
+		out = &earlier.behind
+	}
+	at := len(*out)
+	b := appendHead(*out, h)
 	if q.Body != nil {
-		c.out = q.Body.AppendTo(c.out)
+		b = q.Body.AppendTo(b)
+	}
+	q.copies++
+	if body := b[at+headSize:]; len(body) > MaxBody && h.typ == typeOrdered {
+		if len(b) <= cap(*out) { // the next frame would overwrite it
+			body = slices.Clone(body)
+		}
+		c.large.queue = append(c.large.queue, &largeRequest{head: h, rest: body})
+		return nil
 	}
 	var err error
-	c.out, err = finish(c.out, at)
-	q.copies++
+	*out, err = finish(b, at)
 	return err
 }
+
+// hasOutput reports whether something can be written now. The caller holds the session's mutex.
+func (c *conn) hasOutput() bool { return len(c.out) > 0 || c.large.ready() }
 
 // claim makes the caller the one who writes, if there is something to write and nobody does. The
 // caller holds the session's mutex.
 func (c *conn) claim() bool {
-	if c.writing || len(c.out) == 0 {
+	if c.writing || !c.hasOutput() {
 		return false
 	}
 	c.writing = true
@@ -187,7 +208,10 @@ func (c *conn) next(written []byte, answered int64, mayGoOn bool) (out []byte, a
 	if written != nil && cap(written) <= maxKept {
 		c.spare = written[:0]
 	}
-	if len(c.out) == 0 || c.ended.Load() {
+	if mayGoOn {
+		c.out = c.large.appendNext(c.out, s.open)
+	}
+	if !c.hasOutput() || c.ended.Load() {
 		c.writing = false
 		return nil, 0
 	}
@@ -268,6 +292,7 @@ func (c *conn) Read(b []byte) (int, error) {
 func (c *conn) read() error {
 	defer func() {
 		c.checked.timer.Stop()
+		c.reassembly.cancel()
 		c.session.detach(c)
 	}()
 	r := bufio.NewReaderSize(c, readBuffer)
@@ -294,6 +319,16 @@ func (c *conn) frame(r *bufio.Reader) error {
 	switch h.typ {
 	case typeCall, typeOrdered, typeNotice:
 		return c.serve(r, h)
+	case typeLarge:
+		return c.startLarge(r, h)
+	case typeFragment, typeCancel:
+		return c.continueLarge(r, h)
+	case typeAck:
+		claimed, err := c.acknowledged()
+		if err != nil {
+			return err
+		}
+		c.flush(claimed, false)
 	case typePing:
 		c.reply(head{typ: typePong}, 0, nil, false)
 	case typeAnswer, typeRefusal:
@@ -334,16 +369,20 @@ func (c *conn) answer(r *bufio.Reader, h head) error {
 func (c *conn) check() {
 	s, k := c.session, &c.checked
 	frames := c.frames.Load()
-	waits, unsent := c.expects()
+	waits, unsent, overdue := c.expects()
 	writes := c.writes.Load()
 	quiet := frames == k.frames
 	k.silent, k.stuck = next(k.silent, quiet && waits), next(k.stuck, writes == k.writes && unsent)
 	k.partial = next(k.partial, quiet && c.receiving.Load())
 	k.idle = next(k.idle, quiet && !waits && c.served.Load() == 0)
-	k.frames, k.writes = frames, writes
+	paces := c.reassembly.received.Load() / minPace
+	k.slow = next(k.slow, paces == k.paces && c.reassembly.holdsMemory.Load())
+	k.frames, k.writes, k.paces = frames, writes, paces
 	switch {
 	case k.silent >= maxSilent, k.stuck >= maxSilent, k.partial >= maxPartial:
 		c.close(errSilent)
+	case overdue, k.slow >= int(maxStall/checkPause):
+		c.close(errSlow)
 	case k.idle >= maxIdle && s.hub.dials(s.addr), k.idle >= 2*maxIdle: // the other node should have ended it
 		c.close(errIdle)
 	case c.ended.Load():
@@ -357,12 +396,13 @@ func (c *conn) check() {
 	}
 }
 
-// expects reports whether this node waits for an answer, and whether there is something to write.
-func (c *conn) expects() (waits, unsent bool) {
+// expects reports whether this node awaits a response, whether there is something to write, and
+// whether the acknowledgement of a fragment is overdue.
+func (c *conn) expects() (waits, unsent, overdue bool) {
 	s := c.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.open) > 0, len(c.out) > 0 || c.writing
+	return len(s.open) > 0, len(c.out) > 0 || c.writing, c.large.overdue()
 }
 
 func next(n int, again bool) int {

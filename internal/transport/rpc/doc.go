@@ -1,5 +1,5 @@
 // Package rpc multiplexes the requests and responses between two nodes, for all Raft groups, over
-// one connection. Only bulk transfers use a connection of their own.
+// one connection. Only snapshots use a dedicated connection; see [Hub.Transfer].
 //
 // A [Hub] has the sessions of this node, one for each other node. A [Session] has two verbs.
 // [Session.Call] sends a request and waits for the answer. A [Stream] sends requests that the other
@@ -10,6 +10,12 @@
 // sends all unanswered requests again. So a handler may get a request twice, and a request may
 // arrive after a later one. Raft's messages allow both, and operations are recognised by their
 // sequences.
+//
+// # Large requests
+//
+// A stream's request above [MaxBody] is fragmented, and other frames pass between its fragments,
+// except for later requests of streams with the same group and kind. The receiver must allow such
+// requests with [Hub.HandleLarge].
 //
 // # Who dials
 //

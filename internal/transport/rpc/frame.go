@@ -17,9 +17,9 @@ import (
 //	8  id     8  of a request, which its answer repeats
 const headSize = 16
 
-// MaxBody is the maximum size of a request or of an answer. On a link with 25 Mbit/s, a frame of
-// this size delays the next one by 0.1 s. With 1 MiB, large entries delayed the heartbeats so much
-// that followers deposed their leader.
+// MaxBody is the maximum size of a frame's body, and so of a call, a notice and a response. Larger
+// requests of a [Stream] are fragmented. At 25 Mbit/s, a frame of this size delays the next one by
+// 0.1 s. Frames of 1 MiB delayed the heartbeats so much that followers deposed their leader.
 const MaxBody = 300 << 10
 
 // frameType says what a frame is. The numbers are part of the protocol: append new ones, and never
@@ -35,6 +35,10 @@ const (
 	typePong
 	typeTransfer // the first frame of a transfer; its id is the size of the content
 	typeNotice   // like typeOrdered, but it gets no answer
+	typeLarge    // the start of a typeOrdered request above MaxBody; see fragment.go
+	typeFragment // the next part of that request
+	typeCancel   // the rest of that request will not be sent
+	typeAck      // acknowledges one typeLarge or typeFragment frame
 )
 
 type head struct {
@@ -66,14 +70,14 @@ func finish(b []byte, at int) ([]byte, error) {
 func parseHead(b []byte) (head, error) {
 	h := head{int(binary.BigEndian.Uint32(b)), frameType(b[4]), Kind(b[5]), binary.BigEndian.Uint16(b[6:]),
 		binary.BigEndian.Uint64(b[8:])}
-	if uint(h.size) > MaxBody || h.typ < typeCall || h.typ > typeNotice { // a 32-bit size can be negative
+	if uint(h.size) > MaxBody || h.typ < typeCall || h.typ > typeAck { // a 32-bit size can be negative
 		return h, fmt.Errorf("%w: a frame of type %d with %d bytes", errMalformed, h.typ, h.size)
 	}
 	return h, nil
 }
 
 var (
-	// ErrTooLarge is returned for a request that is larger than MaxBody. It has not been sent.
+	// ErrTooLarge is returned for a call or notice above MaxBody. It has not been sent.
 	ErrTooLarge = errors.New("the request is too large")
 	// ErrClosed is returned when this node closes.
 	ErrClosed = errors.New("this node's sessions are closed")

@@ -72,7 +72,7 @@ type Hub struct {
 	stopped  bool       // no writers start either
 	sessions map[string]*session
 	aliases  map[string]alias // by the address at which a node with another address has answered
-	handlers map[topic]Handler
+	routes   map[topic]route
 	running  panics.Group
 }
 
@@ -83,7 +83,7 @@ func New(cfg Config) *Hub {
 		jobs:     make(chan func()),
 		sessions: make(map[string]*session),
 		aliases:  make(map[string]alias),
-		handlers: make(map[topic]Handler),
+		routes:   make(map[topic]route),
 	}
 	h.running.Fail = cfg.Fail
 	h.ctx, h.stop = context.WithCancel(context.Background())
@@ -109,22 +109,33 @@ type topic struct {
 	kind  Kind
 }
 
+// route is how this node handles the requests of a topic.
+type route struct {
+	handle Handler
+	large  LargePolicy
+}
+
 // Handle sets the handler of the requests of one kind for one group. nil: this node handles them no
 // more.
 func (h *Hub) Handle(group uint16, kind Kind, f Handler) {
+	h.HandleLarge(group, kind, f, LargePolicy{})
+}
+
+// HandleLarge is like Handle, but also accepts the requests above [MaxBody] that policy allows.
+func (h *Hub) HandleLarge(group uint16, kind Kind, f Handler, policy LargePolicy) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if f == nil {
-		delete(h.handlers, topic{group, kind})
+		delete(h.routes, topic{group, kind})
 		return
 	}
-	h.handlers[topic{group, kind}] = f
+	h.routes[topic{group, kind}] = route{f, policy}
 }
 
-func (h *Hub) handler(t topic) Handler {
+func (h *Hub) route(t topic) route {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.handlers[t]
+	return h.routes[t]
 }
 
 // Call sends a request to the node with a name, and waits for the answer. The answer belongs to the

@@ -16,20 +16,18 @@ import (
 // peer is a node that speaks the protocol, and goes wrong at some step.
 type peer struct {
 	net.Conn
-	id uint64 // of its last request
+	id    uint64 // of its last request
+	large uint64 // the ID of its last large request
 }
 
 // step does what two bytes say. It returns false after the last step.
 func (p *peer) step(what, detail byte) bool {
-	frame := func(h head, size int) []byte {
-		b, _ := finish(append(appendHead(nil, h), make([]byte, size)...), 0) // short enough
-		return b
-	}
+	frame := func(h head, size int) []byte { return frameOf(h, make([]byte, size)) }
 	p.id++
 	size := int(detail) * 4100 // up to MaxBody
 	request := head{typ: typeCall, group: uint16(detail % 3), id: p.id}
 	var b []byte
-	switch what % 12 {
+	switch what % 16 {
 	case 0:
 		b = frame(request, size)
 	case 1:
@@ -59,6 +57,15 @@ func (p *peer) step(what, detail byte) bool {
 		return false
 	case 11: // bytes of no meaning
 		b = []byte{detail, what, detail, what, detail, what, detail}
+	case 12: // from sizes that are too small to those that are negative in 32 bits
+		p.large = p.id
+		b = firstFrame(request.group, p.id, uint32(MaxBody-1+int(detail%64)*4100)|uint32(detail>>6)<<30)
+	case 13:
+		b = fragmentFrame(p.large, min(size, MaxBody))
+	case 14:
+		b = frame(head{typ: typeCancel, id: p.large}, int(detail%2))
+	case 15:
+		b = frame(head{typ: typeAck}, int(detail%2))
 	}
 	_, err := p.Write(b)
 	return err == nil
@@ -71,24 +78,26 @@ func FuzzPeer(f *testing.F) {
 	f.Add([]byte{0, 255, 0, 255, 0, 255, 0, 255, 8, 255, 9, 100})
 	f.Add([]byte{1, 3, 1, 4, 2, 0, 7, 9})
 	f.Add([]byte{3, 1, 4, 1, 6, 7, 11, 3})
+	f.Add([]byte{12, 2, 13, 70, 0, 2, 14, 0, 12, 5, 13, 70, 13, 70})
+	f.Add([]byte{15, 0, 15, 0, 12, 130, 13, 1, 14, 0, 12, 4, 9, 255})
 	f.Fuzz(func(t *testing.T, steps []byte) {
 		synctest.Test(t, func(t *testing.T) {
 			const most = 2 * MaxBody
 			n := new(network)
 			good, b := n.add(t, "c"), n.add(t, "b", func(c *Config) { c.MaxMemory = most })
-			b.Handle(1, 0, func(q *Incoming, mayWait bool) bool { // has to wait, and never answers
+			b.HandleLarge(1, 0, func(q *Incoming, mayWait bool) bool { // has to wait, and never answers
 				if mayWait {
 					time.Sleep(time.Minute)
 					q.Release()
 				}
 				return mayWait
-			})
-			b.Handle(2, 0, func(q *Incoming, _ bool) bool {
+			}, admitAll)
+			b.HandleLarge(2, 0, func(q *Incoming, _ bool) bool {
 				if b.memory.Load() > most {
 					t.Errorf("requests take %d bytes", b.memory.Load())
 				}
 				return b.echo(q, true)
-			})
+			}, admitAll)
 			nc, _, err := n.dial(transport.NewIncarnation(), "b", false)
 			if err != nil {
 				t.Fatal(err)
@@ -100,6 +109,7 @@ func FuzzPeer(f *testing.F) {
 			for range 3 { // requests that the peer may answer, or not
 				_ = b.Stream("a", Recipient{}).Send(&Request{Done: func([]byte, error) {}}, false)
 			}
+			sendNumbered(t, b.Stream("a", Recipient{Group: 1}), 1, MaxBody+1) // and fragments to acknowledge
 			p := &peer{Conn: nc}
 			for ; len(steps) >= 2 && len(steps) < 200 && p.step(steps[0], steps[1]); steps = steps[2:] {
 				call(t, good, "b", "still there?")

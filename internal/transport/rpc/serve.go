@@ -116,11 +116,14 @@ var (
 	errNoGroup = errors.New("this node does not handle such a request, or has no part in its group")
 )
 
+func (c *conn) newIncoming(h head) *Incoming {
+	return &Incoming{Sender: c.peer, Group: h.group, Kind: h.kind, Notice: h.typ == typeNotice, conn: c, id: h.id,
+		cost: int64(h.size) + requestCost}
+}
+
 // serve reads a request, and has it handled.
 func (c *conn) serve(r *bufio.Reader, h head) error {
-	hub := c.session.hub
-	q := &Incoming{Sender: c.peer, Group: h.group, Kind: h.kind, conn: c, id: h.id, cost: int64(h.size) + requestCost}
-	q.Notice = h.typ == typeNotice
+	q := c.newIncoming(h)
 	if !q.reserve() {
 		_, err := r.Discard(h.size)
 		q.Refuse(Busy, errBusy)
@@ -134,18 +137,24 @@ func (c *conn) serve(r *bufio.Reader, h head) error {
 		q.Release()
 		return err
 	}
-	handle := hub.handler(topic{h.group, h.kind})
+	c.dispatch(q, h.typ != typeCall)
+	return nil
+}
+
+// dispatch passes a complete request to its handler.
+func (c *conn) dispatch(q *Incoming, ordered bool) {
+	hub := c.session.hub
+	handle := hub.route(topic{q.Group, q.Kind}).handle
 	switch {
 	case handle == nil:
 		q.Refuse(NoGroup, errNoGroup)
-	case h.typ != typeCall:
+	case ordered:
 		c.session.enqueue(handle, q)
 	case !handle(q, false):
 		if !hub.start(func() { handle(q, true) }) {
 			q.Release()
 		}
 	}
-	return nil
 }
 
 // lane has the requests of one stream that wait for their turn.

@@ -351,7 +351,8 @@ type Stream struct {
 }
 
 // Send sends a request, and does not wait for the answer. If mayWait is false, Send does not wait
-// for the network either. After an error, Done is not called.
+// for the network either. After an error, Done is not called. A request above [MaxBody] is
+// fragmented; forgetting it cancels the fragments that have not been sent.
 func (t *Stream) Send(q *Request, mayWait bool) error {
 	q.to, q.stream = t.to, t
 	return t.session.send(q, mayWait)

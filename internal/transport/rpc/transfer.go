@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// maxStall is the maximum time for one write of a transfer, and for the arrival of minPace
-	// bytes.
+	// maxStall is the maximum time for one write of a transfer, for the acknowledgement of a
+	// fragment, and for the arrival of minPace bytes of a transfer or a large request.
 	maxStall = 10 * time.Second
 	minPace  = 64 << 10
 	// maxConclusion is the maximum time between the end of a transfer and its answer.
@@ -25,8 +25,8 @@ const (
 	transferBuffer = 64 << 10
 )
 
-// Transfer sends a request with more content than a frame takes, on a connection of its own. It
-// returns the answer. A transfer that fails is not sent again.
+// Transfer streams content that neither node holds in one buffer, such as a snapshot, on a dedicated
+// connection, and returns the response. A failed transfer is not retried.
 func (h *Hub) Transfer(ctx context.Context, addr string, to Recipient, body Body, content io.Reader,
 	size int64) ([]byte, error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -132,7 +132,7 @@ func (h *Hub) Receive(nc net.Conn, peer transport.Incarnation) {
 	content.left.Store(size)
 	q := &Incoming{Sender: c.peer, Group: f.group, Kind: f.kind, Body: body, Content: content, Size: size,
 		conn: c, cost: int64(f.size) + transferBuffer}
-	handle := h.handler(topic{f.group, f.kind})
+	handle := h.route(topic{f.group, f.kind}).handle
 	switch {
 	case !q.reserve():
 		q.Refuse(Busy, errBusy)
@@ -193,29 +193,4 @@ func (r *paceReader) Read(b []byte) (int, error) {
 		r.arrived, r.left = 0, maxStall
 	}
 	return n, err
-}
-
-// ReadContent returns the whole content of a transfer, if it has no more than maximum bytes. Its
-// memory is accounted for until the request has been answered, and allocated as the content
-// arrives.
-func (q *Incoming) ReadContent(maximum int64) ([]byte, error) {
-	if q.Size > maximum {
-		return nil, fmt.Errorf("%w: %d bytes, the maximum is %d", ErrTooLarge, q.Size, maximum)
-	}
-	q.cost += q.Size
-	if q.conn.session.hub.memory.Add(q.Size) > q.conn.session.hub.cfg.MaxMemory {
-		return nil, errBusy
-	}
-	b := make([]byte, min(q.Size, MaxBody))
-	for have := 0; ; {
-		if _, err := io.ReadFull(q.Content, b[have:]); err != nil {
-			return nil, err
-		}
-		if have = len(b); int64(have) == q.Size {
-			return b, nil
-		}
-		more := make([]byte, min(q.Size, 4*int64(have))) // append would allocate a quarter more
-		copy(more, b)
-		b = more
-	}
 }

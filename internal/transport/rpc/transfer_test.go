@@ -21,7 +21,7 @@ func TestTransfer(t *testing.T) {
 			content[i] = byte(rand.Uint32())
 		}
 		b.Handle(1, 0, func(q *Incoming, _ bool) bool {
-			got, err := q.ReadContent(q.Size)
+			got, err := io.ReadAll(q.Content)
 			if err != nil || string(q.Body) != "head" || !bytes.Equal(got, content) || q.From != a.incarnation {
 				t.Errorf("%d bytes after %q, %v", len(got), q.Body, err)
 			}
@@ -54,10 +54,6 @@ func TestTransferFails(t *testing.T) {
 		"refused": {Recipient{Group: 1}, bytes.NewReader(make([]byte, 10)), 10, 9, func(err error) bool {
 			return errors.As(err, refused) && (*refused).Code == Failed
 		}},
-		"more than the memory": {Recipient{Group: 1}, bytes.NewReader(make([]byte, 10)), 10 << 30, 20 << 30,
-			func(err error) bool {
-				return err != nil
-			}},
 		"unknown group": {Recipient{Group: 2}, bytes.NewReader(nil), 0, 0, func(err error) bool {
 			return errors.As(err, refused) && (*refused).Code == NoGroup
 		}},
@@ -76,7 +72,9 @@ func TestTransferFails(t *testing.T) {
 			inBubble(t, func(t *testing.T, n *network) {
 				a, b := n.add(t, "a"), n.add(t, "b")
 				b.Handle(1, 0, func(q *Incoming, _ bool) bool {
-					if _, err := q.ReadContent(c.maximum); err != nil {
+					if q.Size > c.maximum {
+						q.Refuse(Failed, ErrTooLarge)
+					} else if _, err := io.CopyN(io.Discard, q.Content, q.Size); err != nil {
 						q.Refuse(Failed, err)
 					} else {
 						q.Answer(nil, true)

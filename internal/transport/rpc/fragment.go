@@ -1,0 +1,158 @@
+package rpc
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// A stream's request above MaxBody is a large request. It is sent as a typeLarge frame with its size
+// (4 bytes) and its first prefixSize bytes, followed by typeFragment frames with the rest. A
+// typeCancel frame abandons it. Each direction of a connection carries one large request at a time,
+// and other frames pass between its fragments.
+//
+// A frame that has been written still delays later ones while it waits in the buffers of the kernel
+// and the network. So the receiver acknowledges each typeLarge and typeFragment frame with a
+// typeAck, and the sender limits the unacknowledged bytes to a window.
+const (
+	prefixSize = 60
+	// maxQueueDelay is the time by which a full window should delay a heartbeat.
+	maxQueueDelay = 100 * time.Millisecond
+	// minWindow is also the initial window, because the speed of a new connection is unknown.
+	minWindow = 16 << 10
+	// maxWindow bounds the delay if a fast link suddenly becomes slow.
+	maxWindow          = 512 << 10
+	fragmentsPerWindow = 4
+	// maxGrowth bounds the window as a multiple of the bytes that have been in flight together,
+	// because traffic shapers let short bursts pass at full speed.
+	maxGrowth = 4
+)
+
+// fragmenter sends the large requests of a connection. The session's mutex guards it.
+type fragmenter struct {
+	queue    []*largeRequest // the first one is being sent
+	inFlight []fragment      // oldest first
+	unacked  int             // bytes of inFlight
+	window   int
+	baseRTT  time.Duration // the round-trip time without queued fragments
+	acks     uint64
+}
+
+// largeRequest is a large request that has not been sent completely.
+type largeRequest struct {
+	head
+	rest    []byte // nil: the request is cancelled
+	started bool
+	behind  []byte // later frames of the same topic, which must not overtake it
+}
+
+// fragment is an unacknowledged frame of a large request.
+type fragment struct {
+	size  int
+	ahead int // the unacknowledged bytes when it was sent
+	sent  time.Time
+}
+
+// last returns the last queued request of a topic, or nil.
+func (f *fragmenter) last(t topic) *largeRequest {
+	for _, q := range slices.Backward(f.queue) {
+		if t == (topic{q.group, q.kind}) {
+			return q
+		}
+	}
+	return nil
+}
+
+func (f *fragmenter) fragmentSize() int { return f.window / fragmentsPerWindow }
+
+// ready reports whether a fragment is waiting, and fits into the window.
+func (f *fragmenter) ready() bool { return len(f.queue) > 0 && f.unacked+f.fragmentSize() <= f.window }
+
+// appendNext appends at most one fragment to out. It cancels the requests that are no longer open.
+func (f *fragmenter) appendNext(out []byte, open map[uint64]*Request) []byte {
+	for _, q := range f.queue {
+		if open[q.id] == nil {
+			q.rest = nil
+		}
+	}
+	for sent := false; !sent && f.ready(); {
+		q := f.queue[0]
+		if sent = q.rest != nil; sent {
+			out = f.appendFragment(out, q)
+		} else if q.started {
+			out = appendHead(out, head{typ: typeCancel, id: q.id})
+		}
+		if len(q.rest) == 0 {
+			out = append(out, q.behind...)
+			f.queue = slices.Delete(f.queue, 0, 1)
+		}
+	}
+	return out
+}
+
+func (f *fragmenter) appendFragment(out []byte, q *largeRequest) []byte {
+	at, n := len(out), min(len(q.rest), f.fragmentSize())
+	if q.started {
+		out = appendHead(out, head{typ: typeFragment, id: q.id})
+	} else {
+		n = prefixSize
+		out = appendHead(out, head{typ: typeLarge, kind: q.kind, group: q.group, id: q.id})
+		out = binary.BigEndian.AppendUint32(out, uint32(len(q.rest)))
+	}
+	out, _ = finish(append(out, q.rest[:n]...), at) // a fragment is smaller than MaxBody
+	q.rest, q.started = q.rest[n:], true
+	f.inFlight = append(f.inFlight, fragment{size: n, ahead: f.unacked, sent: time.Now()})
+	f.unacked += n
+	return out
+}
+
+// acknowledge retires the oldest fragment, and adjusts the window to the number of bytes that the
+// link delivers in a round trip plus maxQueueDelay.
+func (f *fragmenter) acknowledge() error {
+	if len(f.inFlight) == 0 {
+		return fmt.Errorf("%w: an acknowledgement without a fragment", errMalformed)
+	}
+	oldest := f.inFlight[0]
+	f.inFlight = slices.Delete(f.inFlight, 0, 1)
+	f.unacked -= oldest.size
+	f.acks++
+	rtt, delivered := max(time.Since(oldest.sent), time.Microsecond), oldest.ahead+oldest.size
+	if rtt < f.baseRTT || delivered == prefixSize { // measured anew, because routes change
+		f.baseRTT = rtt
+	}
+	target := f.baseRTT + maxQueueDelay
+	growth := min(float64(target)/float64(rtt), maxGrowth)
+	estimate := min(max(int(float64(delivered)*growth), minWindow), maxWindow)
+	if rtt > target || estimate > f.window { // a timely acknowledgement only gives a lower bound
+		f.window = estimate
+	}
+	return nil
+}
+
+// overdue reports whether a fragment has been unacknowledged for maxStall.
+func (f *fragmenter) overdue() bool {
+	return len(f.inFlight) > 0 && time.Since(f.inFlight[0].sent) > maxStall
+}
+
+// acknowledged handles a typeAck frame, and reports whether the caller has claimed the connection.
+func (c *conn) acknowledged() (claimed bool, err error) {
+	c.session.mu.Lock()
+	defer c.session.mu.Unlock()
+	if err := c.large.acknowledge(); err != nil {
+		return false, err
+	}
+	return c.claim(), nil
+}
+
+// Progress returns 0 unless a large request of the stream's group and kind is waiting to be sent
+// completely. Until then, the result changes whenever the other node acknowledges a fragment.
+func (t *Stream) Progress() uint64 {
+	s := t.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn == nil || s.conn.large.last(topic{t.to.Group, t.to.Kind}) == nil {
+		return 0
+	}
+	return 1 + s.conn.large.acks
+}

@@ -1,0 +1,134 @@
+package rpc
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+)
+
+// LargePolicy decides which requests above [MaxBody] a handler accepts. It is applied before memory
+// is allocated for them.
+type LargePolicy struct {
+	// Limit is the maximum size of a request, in bytes.
+	Limit int64
+	// Admit reports whether the sender may send a large request. q.Body holds only the first 60
+	// bytes. Like a [Handler], Admit first runs with mayWait false, and may return wait to run again
+	// on another goroutine. The request is then rejected as [Busy], so Admit must remember its
+	// decision for the sender's next attempt.
+	Admit func(q *Incoming, mayWait bool) (admitted, wait bool)
+}
+
+var errNotAdmitted = errors.New("sender may not send large requests")
+
+// reassembly is the large request that a connection is receiving. Only the reader uses it, except
+// for the atomic fields.
+type reassembly struct {
+	id      uint64
+	left    int64     // bytes that have yet to arrive; 0: there is no request
+	request *Incoming // nil: it was rejected, so its fragments are discarded
+
+	holdsMemory atomic.Bool  // request is not nil
+	received    atomic.Int64 // bytes of all fragments on the connection
+}
+
+// take ends the reassembly, and returns its request or nil.
+func (a *reassembly) take() *Incoming {
+	q := a.request
+	a.left, a.request = 0, nil
+	a.holdsMemory.Store(false)
+	return q
+}
+
+// cancel discards an incomplete request.
+func (a *reassembly) cancel() {
+	if q := a.take(); q != nil {
+		q.Release()
+	}
+}
+
+// startLarge handles a typeLarge frame.
+func (c *conn) startLarge(r *bufio.Reader, h head) error {
+	a := &c.reassembly
+	if a.left > 0 || h.size != 4+prefixSize {
+		return fmt.Errorf("%w: a first fragment of %d bytes, with %d bytes outstanding", errMalformed, h.size, a.left)
+	}
+	b := make([]byte, h.size)
+	if _, err := io.ReadFull(r, b); err != nil {
+		return err
+	}
+	size := int64(binary.BigEndian.Uint32(b))
+	if size <= MaxBody {
+		return fmt.Errorf("%w: a large request of %d bytes", errMalformed, size)
+	}
+	a.id, a.left = h.id, size-prefixSize
+	q := c.newIncoming(h)
+	q.Body = b[4:]
+	if q.admitLarge(size) {
+		q.Body = append(make([]byte, 0, size), q.Body...)
+		a.request = q
+		a.holdsMemory.Store(true)
+	}
+	c.reply(head{typ: typeAck}, 0, nil, false)
+	return nil
+}
+
+// admitLarge reserves the memory for a large request. Otherwise it rejects the request, and returns
+// false.
+func (q *Incoming) admitLarge(size int64) bool {
+	hub := q.conn.session.hub
+	policy := hub.route(topic{q.Group, q.Kind}).large
+	switch {
+	case !q.reserve():
+		q.Refuse(Busy, errBusy)
+	case policy.Admit == nil:
+		q.Refuse(NoGroup, errNoGroup)
+	case size > policy.Limit:
+		q.Refuse(Failed, fmt.Errorf("%w: %d bytes, the maximum is %d", ErrTooLarge, size, policy.Limit))
+	default:
+		switch admitted, wait := policy.Admit(q, false); {
+		case wait:
+			q.Go(func() { policy.Admit(q, true); q.Refuse(Busy, errBusy) })
+		case !admitted:
+			q.Refuse(Failed, errNotAdmitted)
+		default:
+			q.cost += size
+			if hub.memory.Add(size) <= hub.cfg.MaxMemory {
+				return true
+			}
+			q.Refuse(Busy, errBusy)
+		}
+	}
+	return false
+}
+
+// continueLarge handles a typeFragment or typeCancel frame.
+func (c *conn) continueLarge(r *bufio.Reader, h head) (err error) {
+	a := &c.reassembly
+	if a.left == 0 || h.id != a.id || int64(h.size) > a.left || (h.size == 0) != (h.typ == typeCancel) {
+		return fmt.Errorf("%w: a frame of type %d with %d bytes of request %d, but %d bytes of %d are outstanding",
+			errMalformed, h.typ, h.size, h.id, a.left, a.id)
+	}
+	if h.typ == typeCancel {
+		a.cancel()
+		return nil
+	}
+	if q := a.request; q != nil {
+		at := len(q.Body)
+		q.Body = q.Body[:at+h.size]
+		_, err = io.ReadFull(r, q.Body[at:])
+	} else {
+		_, err = r.Discard(h.size)
+	}
+	if err != nil {
+		return err
+	}
+	c.reply(head{typ: typeAck}, 0, nil, false)
+	a.received.Add(int64(h.size))
+	if a.left -= int64(h.size); a.left == 0 && a.request != nil {
+		c.dispatch(a.take(), true)
+	}
+	return nil
+}
