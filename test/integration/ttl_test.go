@@ -345,3 +345,39 @@ func TestManyEntriesExpireTogether(t *testing.T) {
 		t.Errorf("a write took %v", slowest)
 	}
 }
+
+// The links are slow, so the leaders take a while to remove the expired entries. Writes that need their
+// memory in the meantime must not evict a live entry, and the rest must still be removed.
+func TestPacedExpiryCostsNoLiveEntry(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	eachKind(t, "full map", func(t *testing.T, s *stage) {
+		const expiring, live = 20_000, 1000
+		s.start(t, imdgotest.WithCacheOptions(imdgo.WithPartitionCount(8), imdgo.WithReplicationFactor(3)))
+		// The margin is for partitions, which divide the limit evenly, but not the keys.
+		m, node := on[int](t, s, "n1", imdgo.MaxEntries((expiring+live)*11/10)), s.Node("n1").Cache
+		entries := func(prefix string, n int) map[string]int {
+			values := make(map[string]int, n)
+			for i := range n {
+				values[fmt.Sprint(prefix, i)] = i
+			}
+			return values
+		}
+		ok(t, m.SetMany(ctx, entries("old", live)))
+		for i := range expiring / 500 { // the entries of one operation expire together
+			ok(t, m.SetMany(ctx, entries(fmt.Sprint(i, "-"), 500), imdgo.TTL(time.Second)))
+		}
+		s.Delay("n1", "n2", 30*time.Millisecond)
+		s.Delay("n1", "n3", 30*time.Millisecond)
+		s.Delay("n2", "n3", 30*time.Millisecond)
+		time.Sleep(1100 * time.Millisecond) // the clocks of the partitions' leaders lag by the delay
+		if removed := node.Stats().Expirations; removed > expiring/2 {
+			t.Fatalf("%d of %d entries are removed, want a backlog", removed, expiring)
+		}
+		ok(t, m.SetMany(ctx, entries("new", expiring*3/4)))
+		time.Sleep(5 * time.Second)
+		if stats := node.Stats(); stats.Evictions != 0 || stats.Expirations != expiring {
+			t.Errorf("%d evictions and %d expirations, want 0 and %d", stats.Evictions, stats.Expirations, expiring)
+		}
+	})
+}

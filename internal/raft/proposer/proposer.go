@@ -37,9 +37,6 @@ const (
 	raftTimeout = time.Second
 	// retryPause is the pause after a leadership could not begin, or Raft has refused a batch.
 	retryPause = 10 * time.Millisecond
-	// maxExpire is about the number of entries that one batch expires. Removing them takes one or
-	// two milliseconds, for which the writes in the batch wait.
-	maxExpire = 2048
 	// stampInterval is the time between two stamps while entries have deadlines and nobody writes.
 	stampInterval = int64(time.Second)
 	// minDuePause is the minimum time between two looks for entries that are due.
@@ -171,6 +168,7 @@ type leadership struct {
 	timer      *time.Timer
 	stamp      int64 // 0: none yet
 	uninformed uninformed
+	expiry     expiryPacer
 	decided    command.Decisions // of the present batch
 }
 
@@ -230,6 +228,7 @@ func (l *leadership) step(ctx context.Context) bool {
 		wait.Pause(ctx, retryPause)
 		return true
 	}
+	l.expiry.applied(began)
 	l.uninformed = followers
 	for _, s := range batch {
 		if s.part.Origin != l.cfg.Origin && !l.cfg.SharesClock { // else the leader answers their callers
@@ -260,10 +259,7 @@ func (l *leadership) decide(batch []submission) {
 	d := &l.decided
 	d.Limit = l.nextLimit()
 	d.FirstVersion = l.cfg.FirstVersion()
-	d.Expire = 0
-	if l.cfg.State.Due(l.cfg.Clock.Now()) {
-		d.Expire = maxExpire
-	}
+	d.Expire = l.expiry.allow(batch, l.cfg.State.Due(l.cfg.Clock.Now()))
 	d.Victims.Reset()
 	d.Victims.MaxBytes = l.cfg.MaxVictims()
 	l.cfg.State.AddVictims(&d.Victims, int64(size(batch)))
@@ -311,9 +307,12 @@ func (l *leadership) idle(ctx context.Context) {
 		l.uninformed = nobody
 		l.cfg.NotifyCommit()
 	}
-	if l.cfg.State.RebuildingIndex() || l.cfg.State.Shrinking() {
+	switch {
+	case l.expiry.delayed:
+		l.sleep(ctx, time.Until(l.expiry.next))
+	case l.cfg.State.RebuildingIndex() || l.cfg.State.Shrinking():
 		l.sleep(ctx, workInterval)
-	} else {
+	default:
 		l.sleep(ctx, l.untilDue())
 	}
 }

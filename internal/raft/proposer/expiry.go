@@ -1,0 +1,48 @@
+package proposer
+
+import "time"
+
+const (
+	// expiryQuota is the number of entries that a batch expires beyond those that it writes.
+	// Removing them takes about a millisecond, for which the writes in the batch wait.
+	expiryQuota = 512
+	// expiryBackoffFactor is the time without a quota after a batch that had one, as a multiple of that
+	// batch's duration. maxExpiryBackoff bounds it, because a slow network or disk lengthens batches
+	// without keeping the replicas busy.
+	expiryBackoffFactor = 2
+	maxExpiryBackoff    = 20 * time.Millisecond
+)
+
+// expiryPacer spreads the removal of many expired entries over time. Followers acknowledge a batch
+// before they apply it, so they would fall behind a leader that expires entries without a break, and
+// their callers would wait for the whole backlog.
+//
+// Pacing never costs a live entry, because an operation that needs memory first removes expired
+// entries itself.
+type expiryPacer struct {
+	next    time.Time // when a batch may have a quota again
+	granted bool      // the current batch has a quota
+	delayed bool      // entries are due, and the current batch has no quota
+}
+
+// allow returns the number of entries that a batch may expire. If any are due, that is at least as
+// many as the batch can add, so expiry keeps up with any rate of writes.
+func (p *expiryPacer) allow(batch []submission, due bool) int {
+	p.granted = due && !time.Now().Before(p.next)
+	p.delayed = due && !p.granted
+	switch {
+	case p.granted:
+		return keys(batch) + expiryQuota
+	case p.delayed:
+		return keys(batch)
+	}
+	return 0
+}
+
+// applied records that the leader has applied the current batch, which it proposed at start.
+func (p *expiryPacer) applied(start time.Time) {
+	if p.granted {
+		now := time.Now()
+		p.next = now.Add(min(expiryBackoffFactor*now.Sub(start), maxExpiryBackoff))
+	}
+}

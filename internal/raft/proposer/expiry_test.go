@@ -1,0 +1,120 @@
+package proposer
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+)
+
+// removalTime is how long a replica of a backlog takes to remove one entry.
+const removalTime = 2 * time.Microsecond
+
+// backlog is a state with expired entries. Every entry that is written expires immediately.
+type backlog struct {
+	expiring
+	expired atomic.Int64
+	busy    atomic.Int64 // nanoseconds spent removing entries
+}
+
+func (b *backlog) Due(int64) bool         { return b.expired.Load() > 0 }
+func (b *backlog) NextDue() (int64, bool) { return 0, b.Due(0) }
+func (*backlog) HasDeadlines() bool       { return false }
+func (*backlog) RebuildingIndex() bool    { return false }
+func (*backlog) Shrinking() bool          { return false }
+
+// lead runs a proposer until the test ends. applied receives a token for each batch with operations.
+func (b *backlog) lead(t *testing.T, commitTime time.Duration) (p *Proposer, applied chan struct{}) {
+	applied = make(chan struct{}, 1)
+	p = New(Config{
+		Measure:       new(metrics.Node),
+		State:         b,
+		Clock:         clock.New(still{}),
+		Wake:          make(chan struct{}, 1),
+		Log:           hclog.NewNullLogger(),
+		Opened:        func() {},
+		CatchUp:       func(context.Context) bool { return true },
+		Begin:         func(context.Context) bool { return true },
+		Gather:        func() bool { return false },
+		MaxEntry:      func() int64 { return 1 }, // no submissions are merged
+		MaxVictims:    func() int { return 0 },
+		FirstVersion:  func() uint64 { return 0 },
+		Reserve:       func(context.Context, int) {},
+		CommitPending: func() bool { return false },
+		NotifyCommit:  func() {},
+		Apply: func(entry []byte, _ time.Duration) error {
+			e, err := command.ReadLogEntry(entry)
+			removed := min(int64(e.Decisions.Expire), b.expired.Load())
+			time.Sleep(commitTime + time.Duration(removed)*removalTime)
+			b.expired.Add(-removed)
+			b.busy.Add(removed * int64(removalTime))
+			for part := new(command.Batch); e.Next(part); applied <- struct{}{} {
+				b.expired.Add(int64(part.Count))
+			}
+			return err
+		},
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	var leader sync.WaitGroup
+	leader.Go(func() { p.leadOnce(ctx) })
+	t.Cleanup(func() { cancel(); leader.Wait() })
+	synctest.Wait()
+	return p, applied
+}
+
+// Followers apply a batch after the leader, so they need as much time again to catch up.
+func TestMassExpiryLeavesReplicasIdleAndFinishes(t *testing.T) {
+	for name, c := range map[string]struct{ commitTime, limit time.Duration }{
+		"fast commits": {100 * time.Microsecond, 250 * time.Millisecond},
+		"slow commits": {50 * time.Millisecond, 4500 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b, start := new(backlog), time.Now()
+				b.expired.Store(30_000)
+				for b.lead(t, c.commitTime); b.Due(0); time.Sleep(time.Millisecond) {
+					if time.Since(start) > c.limit {
+						t.Fatalf("%d entries are left after %v", b.expired.Load(), c.limit)
+					}
+				}
+				if busy := time.Duration(b.busy.Load()); busy > time.Since(start)*2/5 {
+					t.Errorf("the replicas removed entries for %v of %v", busy, time.Since(start))
+				}
+			})
+		})
+	}
+}
+
+// Batches follow each other without a break, and each adds more entries than a quota removes.
+func TestExpiryKeepsUpWithWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const batches, perBatch, initial = 150, 4096, 20_000
+		var ops []byte
+		for range perBatch {
+			ops = command.AppendNoOp(ops)
+		}
+		b := new(backlog)
+		b.expired.Store(initial)
+		p, applied := b.lead(t, 100*time.Microsecond)
+		for range batches {
+			p.Submit(command.Batch{Origin: 1, FirstPending: 1, First: 1, Count: perBatch, Ops: ops},
+				func(why command.Rejection) { t.Errorf("rejected: %v", why) })
+		}
+		for range batches {
+			if <-applied; b.expired.Load() > initial {
+				t.Fatalf("the backlog has grown from %d to %d entries", initial, b.expired.Load())
+			}
+		}
+		if left := b.expired.Load(); left > perBatch {
+			t.Errorf("%d entries are left, want at most those of the last batch", left)
+		}
+	})
+}
