@@ -11,8 +11,8 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/system"
 )
 
-// Fill writes the keys from…to, each once, with a TTL.
-func Fill(ctx context.Context, n system.Node, from, to uint64) error {
+// Fill writes the keys from…to, each once, with the TTL that ttl returns at that moment.
+func Fill(ctx context.Context, n system.Node, from, to uint64, ttl func() time.Duration) error {
 	const callers, batch = 8, 100
 	var next atomic.Uint64
 	next.Store(from)
@@ -28,7 +28,7 @@ func Fill(ctx context.Context, n system.Node, from, to uint64) error {
 				for i := first; i < min(first+batch, to); i++ {
 					keys = append(keys, Key(i))
 				}
-				if err := fillSome(ctx, n, c, keys); err != nil {
+				if err := fillSome(ctx, n, c, keys, ttl); err != nil {
 					return fmt.Errorf("filling, from key %d: %w", first, err)
 				}
 			}
@@ -40,9 +40,9 @@ func Fill(ctx context.Context, n system.Node, from, to uint64) error {
 
 // fillSome tries more than once: that a system is overrun and says so is no
 // reason to give up.
-func fillSome(ctx context.Context, n system.Node, caller int, keys []string) (err error) {
+func fillSome(ctx context.Context, n system.Node, caller int, keys []string, ttl func() time.Duration) (err error) {
 	for range 5 {
-		if err = n.SetMany(ctx, caller, keys, Value, TTL); err == nil {
+		if err = n.SetMany(ctx, caller, keys, Value, ttl()); err == nil {
 			return nil
 		}
 		time.Sleep(100 * time.Millisecond)

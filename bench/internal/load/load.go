@@ -23,6 +23,7 @@ type Spec struct {
 	For     time.Duration
 	Keys    uint64 // drawn uniformly from so many
 	Batch   int    // entries that one OpSetMany writes
+	Size    int    // of the value that OpSet writes, in bytes; 0: that of Value
 }
 
 // TTL is the time to live of writes with one: so long that none ends in a run.
@@ -96,6 +97,7 @@ type caller struct {
 	dice      *rand.Rand
 	latencies handful
 	keys      []string
+	value     []byte // of OpSet
 
 	ops, failed, missed int64
 	err                 error
@@ -108,6 +110,10 @@ func newCaller(n system.Node, spec Spec, index int, all *histogram) *caller {
 		index:     index,
 		dice:      rand.New(rand.NewPCG(uint64(index), 1)),
 		latencies: handful{to: all},
+		value:     Value,
+	}
+	if spec.Size > 0 {
+		c.value = make([]byte, spec.Size)
 	}
 	if spec.Op == system.OpSetMany {
 		c.keys = make([]string, spec.Batch)
@@ -154,7 +160,7 @@ func (c *caller) count(err error) {
 func (c *caller) call(ctx context.Context, op system.Op) error {
 	switch op {
 	case system.OpSet:
-		return c.node.Set(ctx, c.index, c.key(), Value, 0)
+		return c.node.Set(ctx, c.index, c.key(), c.value, 0)
 	case system.OpSetTTL:
 		return c.node.Set(ctx, c.index, c.key(), Value, TTL)
 	case system.OpSetMany:

@@ -42,8 +42,8 @@ func (h *Host) Handlers() map[string]process.Handler {
 		OpFill: process.On(h.fill), OpUsage: process.On(h.usage), OpSeries: process.On(h.series),
 		OpWatch:    process.On(h.watch),
 		OpAttempts: process.On(h.attempts), OpHalt: process.On(h.haltAttempts), OpNewest: process.On(h.newestAttempt),
-		OpProfile: process.On(h.profiling),
-		OpSpin:    process.On(h.spin), OpClose: process.On(h.closeNode), OpServe: process.On(h.serve),
+		OpProfile: process.On(h.profiling), OpExpiry: process.On(h.expiry),
+		OpSpin: process.On(h.spin), OpClose: process.On(h.closeNode), OpServe: process.On(h.serve),
 	}
 }
 
@@ -165,7 +165,7 @@ func (h *Host) fill(args FillArgs) (none process.None, err error) {
 	if err != nil {
 		return none, err
 	}
-	return none, load.Fill(context.Background(), n, args.From, args.To)
+	return none, load.Fill(context.Background(), n, args.From, args.To, func() time.Duration { return load.TTL })
 }
 
 // usage is that of this process and of what its nodes have started.

@@ -26,6 +26,7 @@ const (
 	OpSpin     = "spin"     // int, of how many goroutines → nothing
 	OpClose    = "close"    // int, the node → nothing
 	OpServe    = "serve"    // ServeArgs → string, the address
+	OpExpiry   = "expiry"   // ExpiryArgs → ExpiryResult
 	OpProfile  = "profile"  // ProfileArgs → nothing
 )
 

@@ -36,7 +36,7 @@ func (r *Report) tables() (all []table) {
 		all = append(all, r.loadTable(l.op, l.title, l.told))
 	}
 	all = append(all, r.localTable(), r.zipfTable(), r.heapTable(), r.clusterTable(), r.failoverTable(),
-		r.steadyTable(), r.largeTable(), r.restartTable(), r.serviceTable())
+		r.steadyTable(), r.largeTable(), r.sizeTable(), r.expiryTable(), r.restartTable(), r.serviceTable())
 	all = append(append(all, r.scaleTables()...), r.beforeTable())
 	return slices.DeleteFunc(all, func(t table) bool { return len(t.rows) == 0 })
 }
@@ -239,6 +239,28 @@ func (r *Report) largeTable() table {
 			t.rows = append(t.rows, []string{system, strings.TrimPrefix(name, "large/"),
 				r.spread(name, system, PerSecond), Count(r.find(name, system, PerSecond).mean()),
 				r.words(name, system, Max)})
+		}
+	}
+	return t
+}
+
+func (r *Report) sizeTable() table {
+	t := r.loadTable("size", "Writes of large values", "One caller. Requests above 300 KiB are fragmented.")
+	t.head[1] = "bytes"
+	return t
+}
+
+func (r *Report) expiryTable() table {
+	t := table{
+		title: "Writes during a mass expiry",
+		told:  "300,000 entries expire at once. A write starts every 2 ms, whether or not earlier ones have returned.",
+		head:  []string{"where", "", "quiet p50", "p50", "p99", "removed within"},
+	}
+	for _, where := range []string{"leader", "follower"} {
+		quiet, during := "expiry/"+where+"/quiet", "expiry/"+where+"/during"
+		for _, system := range r.systems(during) {
+			t.rows = append(t.rows, []string{places[where], system, r.words(quiet, system, P50),
+				r.spread(during, system, P50), r.words(during, system, P99), r.words(during, system, Took)})
 		}
 	}
 	return t

@@ -49,6 +49,14 @@ var targets = []target{
 	{"", "aim: 250 B", heapWithoutLog(250)},
 	{"idle processor time, three nodes", "1.7 % of a core", atMost("idle", OfACore, 1.7)},
 	{"", "aim: 1.5 % of a core", atMost("idle", OfACore, 1.5)},
+	{"CPU time of a write of 320 KB on the leader, with a secret", "1.3 times that of 290 KB",
+		caseAtMost("size/leader/320k", "size/leader/290k", "imdgo-secret", CPUPerOp, 1.3)},
+	{"CPU time of a write of 320 KB on another instance, with a secret", "1.3 times that of 290 KB",
+		caseAtMost("size/follower/320k", "size/follower/290k", "imdgo-secret", CPUPerOp, 1.3)},
+	{"writes on the leader during a mass expiry, p50", "20 times that of a quiet cluster",
+		caseAtMost("expiry/leader/during", "expiry/leader/quiet", ours, P50, 20)},
+	{"writes on another instance during a mass expiry, p50", "20 times that of a quiet cluster",
+		caseAtMost("expiry/follower/during", "expiry/follower/quiet", ours, P50, 20)},
 	{"writes with 5 M entries", "50 % of the rate with 10,000", share("large/5M", "large/10k", 0.5)},
 	{"", "aim: 70 %", share("large/5M", "large/10k", 0.7)},
 }
@@ -74,10 +82,15 @@ func timesAtMost(name string, m Metric, who, other string, factor float64) func(
 
 // costsAtMost compares imdgo's processor time per operation in two cases.
 func costsAtMost(name, of string, factor float64) func(*Report) (string, bool, bool) {
+	return caseAtMost(name, of, ours, CPUPerOp, factor)
+}
+
+// caseAtMost compares a metric of one system in two cases.
+func caseAtMost(name, of, who string, m Metric, factor float64) func(*Report) (string, bool, bool) {
 	return func(r *Report) (string, bool, bool) {
-		a, ok := r.Of(name, ours, CPUPerOp)
-		b, okOther := r.Of(of, ours, CPUPerOp)
-		words := fmt.Sprintf("%.2f times (%s to %s)", a/b, CPUPerOp.Words(a), CPUPerOp.Words(b))
+		a, ok := r.Of(name, who, m)
+		b, okOther := r.Of(of, who, m)
+		words := fmt.Sprintf("%.2f times (%s to %s)", a/b, m.Words(a), m.Words(b))
 		return words, a/b <= factor, ok && okOther
 	}
 }

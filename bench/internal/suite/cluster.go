@@ -164,6 +164,15 @@ func (c *cluster) leader(ctx context.Context) (int, error) {
 	}
 }
 
+// find returns the leader if where is onLeader, and otherwise a follower.
+func (c *cluster) find(ctx context.Context, where string) (int, error) {
+	leader, err := c.leader(ctx)
+	if where == onLeader {
+		return leader, err
+	}
+	return (leader + 1) % c.size, err
+}
+
 // usage is that of all its processes.
 func (c *cluster) usage(ctx context.Context, collect bool) (u process.Usage, err error) {
 	each, err := c.usages(ctx, collect)

@@ -14,6 +14,8 @@ const (
 	CaseIdle   = "idle"
 	CaseMemory = "memory"
 	CaseLarge  = "large"
+	CaseSize   = "size"
+	CaseExpiry = "expiry"
 )
 
 // parts is what there is to do, in order.
@@ -44,6 +46,10 @@ func (r *Run) parts() []part {
 			do:   r.large,
 		})
 	}
+	anyImdgo := func(s system.System, _ int) bool { return strings.HasPrefix(s.Name, "imdgo") }
+	add("a lone writer of large values", r.options.Rounds, work{name: CaseSize, can: anyImdgo, do: r.sizes})
+	add("writes while 300,000 entries expire at once", r.options.Rounds,
+		work{name: CaseExpiry, can: anyImdgo, do: r.expiry})
 	takesOver := func(s system.System, round int) bool {
 		return s.Takeover > 0 && (strings.HasPrefix(s.Name, "imdgo") || round < peersFailovers)
 	}

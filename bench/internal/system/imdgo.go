@@ -52,6 +52,9 @@ func (n *imdgoNode) Leads(context.Context) (bool, error) {
 	return n.cache.Stats().Role == monitor.RoleLeader, nil
 }
 
+// Entries returns the number of entries on this node, including expired ones.
+func (n *imdgoNode) Entries() int { return n.cache.Stats().Entries }
+
 // Term returns Raft's term.
 func (n *imdgoNode) Term() uint64 { return n.cache.Stats().Term }
 

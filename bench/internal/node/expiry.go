@@ -1,0 +1,92 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/inelpandzic/imdgo/bench/internal/load"
+	"github.com/inelpandzic/imdgo/bench/internal/system"
+)
+
+// ExpiryArgs describes a mass expiry, and the node whose writes are timed.
+type ExpiryArgs struct {
+	Node    int
+	Entries uint64
+	Quiet   time.Duration // for which writes are timed beforehand
+}
+
+// ExpiryResult holds the latencies of writes in a quiet cluster and during a mass expiry.
+type ExpiryResult struct {
+	Quiet, During []time.Duration
+	Took          time.Duration // from the first removal on the node to the last
+}
+
+const (
+	writeInterval = 2 * time.Millisecond
+	pollInterval  = 10 * time.Millisecond
+	// survivors bounds the entries that do not expire, including imdgo's own.
+	survivors = 100
+)
+
+// expiry times writes before and while many entries expire at once.
+func (h *Host) expiry(args ExpiryArgs) (r ExpiryResult, err error) {
+	n, err := h.node(args.Node)
+	if err != nil {
+		return r, err
+	}
+	counter, ok := n.(interface{ Entries() int })
+	if !ok {
+		return r, system.ErrNotOffered
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), args.Quiet+time.Minute)
+	defer cancel()
+	start := time.Now()
+	if r.Quiet, err = timeWrites(ctx, n, func() bool { return time.Since(start) > args.Quiet }); err != nil {
+		return r, err
+	}
+	// The common expiry must lie after the last write, so a tenth of the entries shows how long that takes.
+	start = time.Now()
+	if err := load.Fill(ctx, n, 0, args.Entries/10, func() time.Duration { return load.TTL }); err != nil {
+		return r, err
+	}
+	expiry := time.Now().Add(15*time.Since(start) + time.Second)
+	if err := load.Fill(ctx, n, 0, args.Entries, func() time.Duration { return time.Until(expiry) }); err != nil {
+		return r, fmt.Errorf("writing the entries before they expire: %w", err)
+	}
+	full := counter.Entries()
+	for time.Sleep(time.Until(expiry)); counter.Entries() >= full && ctx.Err() == nil; {
+		time.Sleep(pollInterval)
+	}
+	start = time.Now()
+	r.During, err = timeWrites(ctx, n, func() bool { return counter.Entries() <= survivors })
+	r.Took = time.Since(start)
+	return r, err
+}
+
+// timeWrites starts writes at a fixed rate until done, and returns their latencies. If each write
+// waited for the previous one, a long stall would count only once.
+func timeWrites(ctx context.Context, n system.Node, done func() bool) (latencies []time.Duration, err error) {
+	var mu sync.Mutex // guards latencies
+	var writes errgroup.Group
+	ticker := time.NewTicker(writeInterval)
+	defer ticker.Stop()
+	for i := 1; ctx.Err() == nil && (i%int(pollInterval/writeInterval) != 0 || !done()); i++ {
+		<-ticker.C
+		writes.Go(func() error {
+			start := time.Now()
+			err := n.Set(ctx, 0, fmt.Sprint("timed", i%16), load.Value, 0)
+			took := time.Since(start)
+			mu.Lock()
+			defer mu.Unlock()
+			latencies = append(latencies, took)
+			return err
+		})
+	}
+	err = errors.Join(writes.Wait(), ctx.Err())
+	return latencies, err
+}
