@@ -22,6 +22,17 @@ func TestGoldenFrames(t *testing.T) {
 		typeTransfer, typeNotice, Failed, Busy, NoGroup, MaxBody))
 }
 
+// The frames of a large request that is cancelled after its first fragment, and an acknowledgement.
+func TestGoldenFragments(t *testing.T) {
+	f := fragmenter{window: 4 * fragmentsPerWindow}
+	f.queue = []*largeRequest{{head: head{kind: 5, group: 6, id: 7}, rest: bytes.Repeat([]byte("body"), MaxBody)}}
+	open := map[uint64]*Request{7: {}}
+	frames := f.appendNext(nil, open)
+	f.unacked = 0
+	frames = f.appendNext(f.appendNext(frames, open), nil)
+	golden.Bytes(t, "fragments", appendHead(frames, head{typ: typeAck}))
+}
+
 func TestGoldenMethod(t *testing.T) {
 	want, got := "request", ""
 	body, err := EncodeRequest(7, &want)
