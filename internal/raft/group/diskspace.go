@@ -128,6 +128,18 @@ func (l *localGroups) add(g *Group) {
 	l.groups = append(l.groups, g)
 }
 
+// partitionReplicas returns the number of partition groups that have a running replica.
+func (l *localGroups) partitionReplicas() (n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, g := range l.groups {
+		if r := g.Replica(); r != nil && !r.IsHome() {
+			n++
+		}
+	}
+	return n
+}
+
 // durable returns the running replicas that have files.
 func (l *localGroups) durable() (replicas []*Replica) {
 	l.mu.Lock()

@@ -181,10 +181,15 @@ func (r *Replica) guard() {
 // Run makes this the group's replica, and starts its tasks.
 func (r *Replica) Run(m Membership) {
 	g := r.group
+	var partitions func() int
+	if !r.IsHome() {
+		partitions = g.local.partitionReplicas
+	}
 	r.proposer = proposer.New(proposer.Config{
 		Origin:        r.OriginID(),
 		State:         g.State,
 		Clock:         g.Clock,
+		Partitions:    partitions,
 		SharesClock:   !r.IsHome(),
 		Apply:         r.apply,
 		CatchUp:       r.catchUp,

@@ -36,13 +36,13 @@ func (p *expiryPacer) allow(batch []submission, due bool) int {
 	case p.delayed:
 		return keys(batch)
 	}
+	p.next = time.Time{} // only a backlog is paced
 	return 0
 }
 
-// applied records that the leader has applied the current batch, which it proposed at start.
-func (p *expiryPacer) applied(start time.Time) {
-	if p.granted {
-		now := time.Now()
-		p.next = now.Add(min(expiryBackoffFactor*now.Sub(start), maxExpiryBackoff))
-	}
+// backOff delays the next quota after a batch with a quota, which was proposed at start and has just
+// been applied. groups is the number of groups that share the pace.
+func (p *expiryPacer) backOff(start time.Time, groups int) {
+	now := time.Now()
+	p.next = now.Add(time.Duration(groups) * min(expiryBackoffFactor*now.Sub(start), maxExpiryBackoff))
 }

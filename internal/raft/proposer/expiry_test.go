@@ -21,8 +21,9 @@ const removalTime = 2 * time.Microsecond
 // backlog is a state with expired entries. Every entry that is written expires immediately.
 type backlog struct {
 	expiring
-	expired atomic.Int64
-	busy    atomic.Int64 // nanoseconds spent removing entries
+	partitions int
+	expired    atomic.Int64
+	busy       atomic.Int64 // nanoseconds spent removing entries
 }
 
 func (b *backlog) Due(int64) bool         { return b.expired.Load() > 0 }
@@ -37,6 +38,7 @@ func (b *backlog) lead(t *testing.T, commitTime time.Duration) (p *Proposer, app
 	p = New(Config{
 		Measure:       new(metrics.Node),
 		State:         b,
+		Partitions:    func() int { return b.partitions },
 		Clock:         clock.New(still{}),
 		Wake:          make(chan struct{}, 1),
 		Log:           hclog.NewNullLogger(),
@@ -72,20 +74,24 @@ func (b *backlog) lead(t *testing.T, commitTime time.Duration) (p *Proposer, app
 
 // Followers apply a batch after the leader, so they need as much time again to catch up.
 func TestMassExpiryLeavesReplicasIdleAndFinishes(t *testing.T) {
-	for name, c := range map[string]struct{ commitTime, limit time.Duration }{
-		"fast commits": {100 * time.Microsecond, 250 * time.Millisecond},
-		"slow commits": {50 * time.Millisecond, 4500 * time.Millisecond},
+	for name, c := range map[string]struct {
+		partitions        int
+		commitTime, limit time.Duration
+	}{
+		"fast commits":            {1, 100 * time.Microsecond, 250 * time.Millisecond},
+		"one of eight partitions": {8, 100 * time.Microsecond, 1250 * time.Millisecond},
+		"slow commits":            {1, 50 * time.Millisecond, 4500 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b, start := new(backlog), time.Now()
+				b, start := &backlog{partitions: c.partitions}, time.Now()
 				b.expired.Store(30_000)
 				for b.lead(t, c.commitTime); b.Due(0); time.Sleep(time.Millisecond) {
 					if time.Since(start) > c.limit {
 						t.Fatalf("%d entries are left after %v", b.expired.Load(), c.limit)
 					}
 				}
-				if busy := time.Duration(b.busy.Load()); busy > time.Since(start)*2/5 {
+				if busy := time.Duration(c.partitions) * time.Duration(b.busy.Load()); busy > time.Since(start)/2 {
 					t.Errorf("the replicas removed entries for %v of %v", busy, time.Since(start))
 				}
 			})

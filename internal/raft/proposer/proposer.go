@@ -74,6 +74,9 @@ type Config struct {
 	Clock *clock.Clock
 	// SharesClock says that the clock follows the stamps of another group.
 	SharesClock bool
+	// Partitions returns the number of partition replicas on this node. Their entries usually expire
+	// together, so they share one pace. It is nil in the metadata group.
+	Partitions func() int
 	// Reserve waits until the log has room for so many bytes.
 	Reserve func(ctx context.Context, bytes int)
 	// MaxEffect returns the highest effect that the disk has space for in a batch of that size, and
@@ -228,7 +231,9 @@ func (l *leadership) step(ctx context.Context) bool {
 		wait.Pause(ctx, retryPause)
 		return true
 	}
-	l.expiry.applied(began)
+	if l.expiry.granted {
+		l.expiry.backOff(began, l.cfg.expiryGroups())
+	}
 	l.uninformed = followers
 	for _, s := range batch {
 		if s.part.Origin != l.cfg.Origin && !l.cfg.SharesClock { // else the leader answers their callers
@@ -243,6 +248,14 @@ func (c *Config) maxEffect(bytes int) command.Effect {
 		return command.Growing
 	}
 	return c.MaxEffect(bytes)
+}
+
+// expiryGroups returns the number of groups that share the pace of expiry.
+func (c *Config) expiryGroups() int {
+	if c.Partitions == nil {
+		return 1
+	}
+	return max(c.Partitions(), 1)
 }
 
 // stamp returns the time of the next batch. If the clock follows another group, it stays as it is.
