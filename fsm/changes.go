@@ -89,13 +89,14 @@ type changeLogs struct {
 // Watch returns a [ChangeLog] that records the map's changes for as long as the map has the given
 // type. For imdgo's internal maps, the log signals that something changed but retains no changes.
 func (t *Table) Watch(kind command.MapType) *ChangeLog {
+	defer t.machine.shrinkReservations()
 	t.machine.mu.Lock()
 	defer t.machine.mu.Unlock()
 	l := &ChangeLog{Changed: make(chan struct{}, 1), table: t, kind: kind, changes: Changes{First: 1}}
 	l.publish()
 	t.machine.logs.all = append(t.machine.logs.all, l)
 	t.logs = append(t.logs, l)
-	t.machine.shareDecoded()
+	t.machine.divideLocal()
 	return l
 }
 
@@ -107,7 +108,7 @@ func (l *ChangeLog) Close() {
 	l.drop(len(l.changes.List))
 	isThis := func(other *ChangeLog) bool { return other == l }
 	m.logs.all, l.table.logs = slices.DeleteFunc(m.logs.all, isThis), slices.DeleteFunc(l.table.logs, isThis)
-	m.shareDecoded()
+	m.divideLocal()
 }
 
 // Latest returns the changes that are still in memory. All of them are already visible to reads.
@@ -145,16 +146,6 @@ func (m *Machine) ResyncWatchers() {
 		l.lose()
 	}
 	m.logs.publish()
-}
-
-// LimitChanges limits the combined size of all change logs to the given number of bytes. The
-// default is 0.
-func (m *Machine) LimitChanges(bytes int64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.logs.limit = bytes
-	m.logs.publish()
-	m.shareDecoded()
 }
 
 // DropChanges frees memory by discarding the older half of the largest [ChangeLog]. It returns

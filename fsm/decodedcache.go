@@ -22,11 +22,12 @@ const (
 // chance. Each map has a queue of its own, and clearing the map drops the whole queue. A value
 // that stayed in a queue would keep all entries of the cleared map in memory.
 type decodedCache struct {
+	// These fields are written with mu held.
+	limit    atomic.Int64
 	maxBytes atomic.Int64 // limit minus reserved; an estimate, as all sizes here are
+	used     atomic.Int64 // never exceeds maxBytes
 
 	mu         sync.Mutex
-	used       int64 // never exceeds maxBytes
-	limit      int64
 	reserved   int64 // lent to other node-local data
 	lastNumber uint64
 	queues     []*decodedQueue // the queues that are not empty
@@ -42,13 +43,10 @@ type decodedQueue struct {
 // add caches the decoded form of v for later readers. If the cache is full, add evicts other
 // values.
 func (c *decodedCache) add(q *decodedQueue, e *Entry, v *Value, value any, cost int64) {
-	if cost > min(c.maxBytes.Load(), math.MaxUint32) {
-		return
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	old := e.decoded.Load()
-	if q.cleared || old != nil && old.source == v {
+	if cost > min(c.maxBytes.Load(), math.MaxUint32) || q.cleared || old != nil && old.source == v {
 		return
 	}
 	if old != nil {
@@ -85,30 +83,43 @@ func (c *decodedCache) transfer(q *decodedQueue, e *Entry, from, to *Value) {
 	}
 }
 
-// clear removes all values of a queue and returns their size. The queue accepts no values after
-// that.
-func (c *decodedCache) clear(q *decodedQueue) (bytes int64) {
+// clear removes all values of a queue, which accepts no values after that. It visits them only if
+// the entries are retained, and would keep them in memory.
+func (c *decodedCache) clear(q *decodedQueue, retained bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	q.cleared = true
-	if q.oldest == nil {
-		return 0
+	for retained && q.oldest != nil {
+		c.remove(q, q.oldest)
 	}
-	c.used -= q.used
-	q.oldest, q.newest = nil, nil
-	c.removeQueue(q)
-	return q.used
+	if q.oldest != nil {
+		c.used.Add(-q.used)
+		q.oldest, q.newest = nil, nil
+		c.removeQueue(q)
+	}
+}
+
+// setLimit evicts the values that exceed a new limit, and reports whether the limit has fallen.
+func (c *decodedCache) setLimit(bytes int64) (fallen bool) {
+	if c.limit.Load() == bytes {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	fallen = c.limit.Swap(bytes) > bytes
+	c.resize()
+	return fallen
 }
 
 // resize evicts values until they fit beside the reserved memory. The caller holds mu.
 func (c *decodedCache) resize() {
-	c.maxBytes.Store(max(c.limit-c.reserved, 0))
+	c.maxBytes.Store(max(c.limit.Load()-c.reserved, 0))
 	c.evictFor(0)
 }
 
 // evictFor evicts values until another value of this cost fits.
 func (c *decodedCache) evictFor(cost int64) {
-	for passed := 0; c.used+cost > c.maxBytes.Load(); {
+	for passed := 0; c.used.Load()+cost > c.maxBytes.Load(); {
 		q := c.oldestQueue()
 		if d := q.oldest; passed < maxSecondChances && d.read.Swap(false) {
 			passed++
@@ -139,7 +150,7 @@ func (c *decodedCache) push(q *decodedQueue, d *decodedValue) {
 	}
 	q.newest = d
 	q.used += int64(d.cost)
-	c.used += int64(d.cost)
+	c.used.Add(int64(d.cost))
 }
 
 // remove removes d from its queue and its entry.
@@ -162,7 +173,7 @@ func (c *decodedCache) unlink(q *decodedQueue, d *decodedValue) {
 	}
 	d.older, d.newer = nil, nil
 	q.used -= int64(d.cost)
-	c.used -= int64(d.cost)
+	c.used.Add(-int64(d.cost))
 	if q.oldest == nil {
 		c.removeQueue(q)
 	}

@@ -40,8 +40,9 @@ func (c *decodedCache) checkCounts(tables map[string]*Table) error {
 			}
 		}
 	}
-	if c.used != used || used > c.maxBytes.Load() {
-		return fmt.Errorf("the cache holds %d bytes, limit %d, its counter says %d", used, c.maxBytes.Load(), c.used)
+	if c.used.Load() != used || used > c.maxBytes.Load() {
+		return fmt.Errorf("the cache holds %d bytes, limit %d, its counter says %d", used, c.maxBytes.Load(),
+			c.used.Load())
 	}
 	return nil
 }

@@ -342,10 +342,11 @@ func (s *mapState) discard(e *Entry, why ChangeKind) {
 }
 
 // clear removes the cost of all entries from the account. The caller then replaces the mapState.
-// An open view retains all entries and their decoded values.
+// An open view retains all entries, but not their decoded values.
 func (s *mapState) clear() {
 	s.table.loseChanges(nil)
-	s.retentions.retainAll(s.cost + s.decodedCache.clear(&s.decodedQueue))
+	s.decodedCache.clear(&s.decodedQueue, len(s.retentions) > 0)
+	s.retentions.retainAll(s.cost)
 	s.addCost(-s.cost)
 	s.memory.entries -= s.entries.Load()
 	s.deadlines.clear()

@@ -185,6 +185,7 @@ func (v *View) Close() {
 	v.machine.mu.Lock()
 	defer v.machine.mu.Unlock()
 	v.release()
+	v.machine.divideLocal()
 }
 
 func (v *View) release() {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -21,8 +22,6 @@ const (
 	maxInvalidateWait = time.Second
 	// removalRetry is the pause after a failed attempt.
 	removalRetry = 50 * time.Millisecond
-	// pendingPart is the part of the memory budget that removals may take once an attempt has failed.
-	pendingPart = 64
 	// maxRemovalKeys limits the keys of one operation, which are copied on every attempt.
 	maxRemovalKeys = 4096
 )
@@ -31,7 +30,7 @@ const (
 type invalidations struct {
 	mu       sync.Mutex
 	queues   map[*removalQueue]struct{}
-	reserved int64         // the memory that failing queues have borrowed from decoded values
+	reserved atomic.Int64  // the memory of the failing queues; written with mu held
 	drained  chan struct{} // set when the cache closes, and closed when no queue is left
 }
 
@@ -88,6 +87,10 @@ type ticket struct {
 
 // add adds keys to the queues of their shards. The caller must await all tickets.
 func (all *invalidations) add(m *Map, batches [][]Key) (tickets []ticket, err error) {
+	outages := make([]bool, len(batches)) // outside the mutex, which the state machine may wait for
+	for i, keys := range batches {
+		outages[i] = len(keys) > 0 && m.outageAt(position{i, len(batches)}) != 0
+	}
 	var overflowed []string
 	defer func() { m.Store.warnOverflow(overflowed) }()
 	all.mu.Lock()
@@ -98,7 +101,7 @@ func (all *invalidations) add(m *Map, batches [][]Key) (tickets []ticket, err er
 	failing := false
 	for i, keys := range batches {
 		if len(keys) > 0 {
-			t, isFailing := all.enqueue(m, position{i, len(batches)}, keys)
+			t, isFailing := all.enqueue(m, position{i, len(batches)}, keys, outages[i])
 			tickets, failing = append(tickets, t), failing || isFailing
 		}
 	}
@@ -108,8 +111,8 @@ func (all *invalidations) add(m *Map, batches [][]Key) (tickets []ticket, err er
 	return tickets, nil
 }
 
-func (all *invalidations) enqueue(m *Map, at position, keys []Key) (t ticket, failing bool) {
-	p, outage := &m.Shared.pending, m.outageAt(at) != 0
+func (all *invalidations) enqueue(m *Map, at position, keys []Key, outage bool) (t ticket, failing bool) {
+	p := &m.Shared.pending
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	i := slices.IndexFunc(p.queues, func(q *removalQueue) bool {
@@ -203,7 +206,7 @@ func (all *invalidations) enforceBound(s *Store) (overflowed []string) {
 			total += q.bytes
 		}
 	}
-	for limit := s.Node.MemoryBudget() / pendingPart; total > limit; {
+	for limit := s.maxPendingBytes(); total > limit; {
 		var largest *pendingSet
 		for p, size := range sizes {
 			if size > sizes[largest] {
@@ -214,9 +217,21 @@ func (all *invalidations) enforceBound(s *Store) (overflowed []string) {
 		delete(sizes, largest)
 		overflowed = append(overflowed, largest.collapse())
 	}
-	s.Node.ReserveMemory(total - all.reserved)
-	all.reserved = total
+	s.Node.Metadata().ReserveDecoded(total - all.reserved.Swap(total))
 	return overflowed
+}
+
+// shrinkPending enforces the bound of the pending removals after it has fallen.
+func (s *Store) shrinkPending() {
+	all := &s.invalidations
+	if all.reserved.Load() <= s.maxPendingBytes() {
+		return
+	}
+	var overflowed []string
+	defer func() { s.warnOverflow(overflowed) }()
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	overflowed = all.enforceBound(s)
 }
 
 func (s *Store) warnOverflow(names []string) {

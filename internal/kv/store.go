@@ -60,10 +60,24 @@ func (s *Store) Start(cfg node.Config) (err error) {
 		}
 		return errs.Wrap("starting imdgo", "", err)
 	}
+	s.Node.Metadata().OnShrink(s.shrinkPending)
 	s.hubs = &watch.Hubs{Closing: s.Background.Closing, Start: s.Background.Start, Readable: s.Node.Readable,
 		Passed: s.Node.Passed, Fail: s.Fail}
 	s.Background.Start(func() { (&reconciler{Store: s}).run(s.Background.Closing) })
 	return nil
+}
+
+// maxPendingBytes returns the memory that removals may take once an attempt has failed: a quarter of
+// the memory for node-local data, and at least 1/64 of the budget, because an overflow clears a map.
+func (s *Store) maxPendingBytes() int64 {
+	return max(s.Node.Metadata().DecodedLimit()/4, s.Node.MemoryBudget()/64)
+}
+
+// MaxLocalBytes returns the memory that the node-local cache of loaded values may currently take.
+// Decoded values get whatever it and the pending removals leave.
+func (s *Store) MaxLocalBytes() int64 {
+	limit := s.Node.Metadata().DecodedLimit()
+	return max(limit-s.maxPendingBytes(), limit/2)
 }
 
 // WaitReady waits until this node can serve reads and writes.

@@ -70,7 +70,7 @@ type result struct {
 
 // NewGroup returns the group of a store that has been started.
 func NewGroup(s *kv.Store) *Group {
-	g := &Group{store: s, local: local.New(s.Node), calls: make(map[local.Key][]*call),
+	g := &Group{store: s, local: local.New(s), calls: make(map[local.Key][]*call),
 		loading: make(map[*fetch]struct{})}
 	panics.AfterEnd(s.Fail, s.Background.Closing, func() {
 		g.mu.Lock()

@@ -174,12 +174,12 @@ func TestKeyAddedDuringARemovalIsRemovedAgain(t *testing.T) {
 func TestOverflowClearsTheLargestMap(t *testing.T) {
 	t.Parallel()
 	eachKind(t, "", func(t *testing.T, s *stage) {
-		const budget = 64 << 20
+		const budget = 4 << 20
 		s.start(t, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
 		large := everywhere(t, s)
 		s.name = "small"
 		small := everywhere(t, s)
-		node, keys := s.Followers()[0], manyKeys("", budget/64/80)
+		node, keys := s.Followers()[0], manyKeys("", budget/4/80)
 		for _, m := range []mapOf[int]{large[0], small[0]} {
 			ok(t, m.SetMany(ctx, map[string]int{"unrelated": 1, "k": 1}))
 		}
@@ -203,6 +203,23 @@ func TestOverflowClearsTheLargestMap(t *testing.T) {
 			newest(small[0], "unrelated"), "1", newest(small[0], "k"), "nothing", result(pending(node)), "0")
 		ok(t, at(large, node).Set(ctx, "k", 2))
 		expectResults(t, eventual(at(large, node), "k"), "2 <nil>")
+	})
+}
+
+func TestPendingInvalidationsUseFreeMemory(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "", func(t *testing.T, s *stage) {
+		const budget = 8 << 20
+		s.start(t, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
+		m := everywhere(t, s)
+		ok(t, m[0].Set(ctx, "unrelated", 1))
+		node := isolate(s)
+		ok(t, at(m, node).Invalidate(ctx, manyKeys("", budget/16/100)...))
+		expectResults(t, result(s.log.count("invalidations_overflowed")), "0")
+		if used := node.Cache.Stats().DecodedBytes; used < budget/20 {
+			t.Errorf("pending invalidations take %d bytes, want more than the share for node-local data", used)
+		}
+		s.Heal()
 	})
 }
 

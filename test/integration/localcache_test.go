@@ -166,7 +166,7 @@ func TestLocalValuesEndWithTheOutage(t *testing.T) {
 	})
 }
 
-func TestLocalValuesStayWithinTheBudget(t *testing.T) {
+func TestLocalValuesUseFreeMemory(t *testing.T) {
 	t.Parallel()
 	eachKind(t, "", func(t *testing.T, s *stage) {
 		const budget = 16 << 20
@@ -180,10 +180,38 @@ func TestLocalValuesStayWithinTheBudget(t *testing.T) {
 			wantLoad(t, m, key, load, value)
 			wantLoad(t, m, "0", fail, value) // recently used
 		}
-		if used := node.Cache.Stats().DecodedBytes; used < budget/10 || used > budget/5 {
+		if used := node.Cache.Stats().DecodedBytes; used < budget/5 || used > budget*3/4 {
 			t.Errorf("local values take %d of %d bytes", used, budget)
 		}
 		time.Sleep(10*time.Second + query)
 		expectResults(t, result(node.Cache.Stats().DecodedBytes), "0")
+	})
+}
+
+// The node catches up before the sweep frees the values of its outage.
+func TestLocalValuesYieldToEntries(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "", func(t *testing.T, s *stage) {
+		const budget = 8 << 20
+		s.start(t, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
+		node := isolate(s)
+		m, value := on[string](t, s, node.Name), strings.Repeat("v", 10_000)
+		keys := manyKeys("", budget/len(value))
+		for _, key := range keys {
+			wantLoad(t, m, key, func(context.Context, string) (string, error) { return value, nil }, value)
+		}
+		borrowed := node.Cache.Stats().DecodedBytes
+		s.Heal()
+		s.WaitReady()
+		entries := open[string, string](t, node.Cache, "entries")
+		for _, key := range keys {
+			ok(t, entries.Set(ctx, key, value))
+			if stats := node.Cache.Stats(); stats.UsedBytes > stats.BudgetBytes {
+				t.Fatalf("the node uses %d of %d bytes", stats.UsedBytes, stats.BudgetBytes)
+			}
+		}
+		if used := node.Cache.Stats().DecodedBytes; used == 0 || used > borrowed/2 {
+			t.Errorf("local values take %d bytes in a full cache, and %d in an empty one", used, borrowed)
+		}
 	})
 }

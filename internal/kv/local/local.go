@@ -5,6 +5,7 @@ package local
 import (
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
@@ -45,28 +46,63 @@ type Entry struct {
 
 func (e Entry) cost(k Key) int64 { return int64(entryCost + len(k.Key) + cap(e.Bytes)) }
 
-// Cache is an LRU that borrows its memory from the node's decoded values. It is safe for concurrent use.
+// Cache is an LRU within [kv.Store.MaxLocalBytes], so it shrinks as the replicated entries grow. It is
+// safe for concurrent use.
 type Cache struct {
-	node *node.Node
+	store *kv.Store
+	node  *node.Node
+	bytes atomic.Int64 // written with mu held
 
 	mu      sync.Mutex // guards the fields below
 	entries *simplelru.LRU[Key, Entry]
-	bytes   int64
+	peak    int         // the largest length of entries
 	sweeper *time.Timer // runs while there are entries
 }
 
 // New returns an empty cache.
-func New(n *node.Node) *Cache {
-	c := &Cache{node: n}
-	c.reset()
-	c.sweeper = panics.AfterFunc(n.Fail, sweepInterval, c.sweep)
+func New(s *kv.Store) *Cache {
+	c := &Cache{store: s, node: s.Node}
+	c.entries = c.newLRU()
+	c.sweeper = panics.AfterFunc(s.Fail, sweepInterval, c.sweep)
 	c.sweeper.Stop()
+	s.Node.Metadata().OnShrink(c.shrink)
 	return c
 }
 
-// reset replaces an empty LRU, because its map never shrinks.
-func (c *Cache) reset() {
-	c.entries, _ = simplelru.NewLRU(math.MaxInt, func(k Key, e Entry) { c.account(-e.cost(k)) }) // the size is valid
+func (c *Cache) newLRU() *simplelru.LRU[Key, Entry] {
+	lru, _ := simplelru.NewLRU(math.MaxInt, func(k Key, e Entry) { c.account(-e.cost(k)) }) // the size is valid
+	return lru
+}
+
+// shrink evicts the entries that exceed a lowered limit.
+func (c *Cache) shrink() {
+	if c.overLimit() { // the state machine must not wait for a sweep needlessly
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.evict()
+	}
+}
+
+func (c *Cache) overLimit() bool { return c.bytes.Load() > c.store.MaxLocalBytes() }
+
+func (c *Cache) evict() {
+	for c.overLimit() {
+		c.entries.RemoveOldest()
+	}
+	c.compact()
+}
+
+// compact replaces an LRU that has lost a quarter of its entries, because its map never shrinks.
+func (c *Cache) compact() {
+	if c.entries.Len() >= c.peak-c.peak/4 {
+		return
+	}
+	old := c.entries
+	c.entries, c.peak = c.newLRU(), old.Len()
+	for _, k := range old.Keys() {
+		e, _ := old.Peek(k)
+		c.entries.Add(k, e)
+	}
 }
 
 // sweep removes the entries that have expired, and those that shadow a release that is gone.
@@ -88,9 +124,7 @@ func (c *Cache) sweep() {
 			c.entries.Remove(k)
 		}
 	}
-	if c.entries.Len() == 0 {
-		c.reset()
-	} else {
+	if c.compact(); c.entries.Len() > 0 {
 		c.sweeper.Reset(sweepInterval)
 	}
 }
@@ -98,8 +132,8 @@ func (c *Cache) sweep() {
 func (c *Cache) expired(e Entry) bool { return e.TTL != 0 && c.node.Since(e.Start) >= e.TTL }
 
 func (c *Cache) account(bytes int64) {
-	c.bytes += bytes
-	c.node.ReserveMemory(bytes)
+	c.bytes.Add(bytes)
+	c.node.Metadata().ReserveDecoded(bytes)
 }
 
 // Get returns m's value for a lookup that has found no usable entry. The caller must not modify it.
@@ -125,20 +159,18 @@ func (c *Cache) Add(k Key, e Entry) {
 	if e.Outage != 0 && (e.TTL == 0 || e.TTL > MaxTTL) {
 		e.TTL = MaxTTL
 	}
-	limit := c.node.MaxReserved() / 4 * 3 // hits in the replica still need their decoded values
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.entries.Remove(k); e.cost(k) > limit {
+	if c.entries.Remove(k); e.cost(k) > c.store.MaxLocalBytes() {
 		return
-	}
-	for c.bytes+e.cost(k) > limit {
-		c.entries.RemoveOldest()
 	}
 	if e.Outage != 0 || c.entries.Len() == 0 { // one sweep after an outage frees all of its entries
 		c.sweeper.Reset(sweepInterval)
 	}
 	c.entries.Add(k, e)
+	c.peak = max(c.peak, c.entries.Len())
 	c.account(e.cost(k))
+	c.evict()
 }
 
 // Remove removes the entry under k, if any.

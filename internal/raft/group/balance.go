@@ -116,7 +116,8 @@ func (g *Group) Budget() Budget { return *g.budget.Load() }
 func (g *Group) SetBudget(b Budget) {
 	previous := g.budget.Swap(&b)
 	g.State.LimitDecoded(b.Decoded)
-	g.State.LimitChanges(min(max(g.cfg.Budget.Total()/changesPart, minChanges), b.Decoded/2))
+	g.State.LendFreeMemory(b.Entries)
+	g.State.LimitChanges(max(g.cfg.Budget.Total()/changesPart, minChanges))
 	if r := g.Replica(); r != nil && r.disk == nil {
 		r.log.(*logstore.Ring).SetLimit(b.LogLimit)
 		r.trim()

@@ -124,6 +124,7 @@ func (in *incoming) Cancel() {
 	defer in.fsm.mu.Unlock()
 	if in.fsm.incoming == in {
 		in.fsm.incoming = nil
+		in.fsm.state.SetIncoming(0)
 		in.fsm.keepWithinBudget() // the limit for entries may be lower again
 	}
 }
@@ -141,6 +142,7 @@ func (m *stateMachine) incomingGrew(in *incoming, account fsm.Account, minimum i
 	}
 	in.account = account
 	m.dropIfNeeded(minimum)
+	m.state.SetIncoming(account.Used)
 	m.keepWithinBudget()
 	return nil
 }

@@ -343,6 +343,23 @@ func TestOldStateIsDroppedOnlyIfNeeded(t *testing.T) {
 	}
 }
 
+func TestIncomingSnapshotTakesFreeMemoryBack(t *testing.T) {
+	b := newInstallation(t, 2_000_000)
+	b.state.LimitDecoded(0)
+	b.state.LendFreeMemory(b.budget().Entries)
+	free := b.state.DecodedLimit()
+	in := b.begin(500, 3)
+	if _, err := in.Write(stateOf(t, 8)); err != nil {
+		t.Fatal(err)
+	}
+	if got := b.state.DecodedLimit(); got > free-800_000 {
+		t.Errorf("node-local data may use %d of %d free bytes beside a snapshot of 800,000", got, free)
+	}
+	if in.Cancel(); b.state.DecodedLimit() != free {
+		t.Errorf("node-local data may use %d bytes after the transfer, want %d", b.state.DecodedLimit(), free)
+	}
+}
+
 // The schedule: Raft agrees to receive a state, and takes an append of another connection first.
 func TestStateIsRefusedIfEntriesArriveFirst(t *testing.T) {
 	for _, older := range []protocol.LogPosition{{Index: 11, Term: 2}, {Index: 500, Term: 1}} {

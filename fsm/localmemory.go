@@ -1,0 +1,105 @@
+package fsm
+
+import (
+	"math"
+	"slices"
+	"sync/atomic"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+// localMemory bounds the data that is not replicated: change logs, reservations and decoded values,
+// in order of priority. Together they may use their own share and the memory that entries leave
+// free. No replicated decision depends on them, so a read never causes an eviction.
+//
+// The machine's mutex guards the fields, except the atomic ones.
+type localMemory struct {
+	share      int64 // see LimitDecoded
+	maxEntries int64 // see LendFreeMemory
+	maxChanges int64 // see LimitChanges
+	incoming   int64 // see SetIncoming
+
+	shrunk   atomic.Bool // the limit has fallen since the owners of reservations were notified
+	onShrink atomic.Pointer[[]func()]
+}
+
+// LimitDecoded sets the share of node-local data in bytes, which is available even if the entries
+// have reached their limit. By default, it is unlimited.
+func (m *Machine) LimitDecoded(bytes int64) { m.setLocal(&m.local.share, bytes) }
+
+// LendFreeMemory lets node-local data also use the memory that entries leave free below their
+// limit, or below maxEntries bytes if that is lower or no limit is known yet. The default is 0.
+func (m *Machine) LendFreeMemory(maxEntries int64) { m.setLocal(&m.local.maxEntries, maxEntries) }
+
+// LimitChanges limits the combined size of all change logs to the given number of bytes, and to half
+// of the memory for node-local data. The default is 0.
+func (m *Machine) LimitChanges(bytes int64) { m.setLocal(&m.local.maxChanges, bytes) }
+
+// SetIncoming deducts the size of a snapshot that is being received, in bytes, from the free memory.
+// [Machine.Adopt] and [Machine.Reset] set it to 0.
+func (m *Machine) SetIncoming(bytes int64) { m.setLocal(&m.local.incoming, bytes) }
+
+func (m *Machine) setLocal(field *int64, bytes int64) {
+	defer m.shrinkReservations()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	*field = bytes
+	m.divideLocal()
+}
+
+// divideLocal divides the memory for node-local data, and drops the changes and decoded values that
+// no longer fit. The caller holds mu, and calls shrinkReservations after releasing it.
+func (m *Machine) divideLocal() {
+	l := &m.local
+	free := max(min(m.target, l.maxEntries)-m.used-m.views.retainedBytes()-l.incoming, 0)
+	bytes := l.share + min(free, math.MaxInt64-l.share)
+	m.logs.limit = min(l.maxChanges, bytes/2)
+	m.logs.publish()
+	if slices.ContainsFunc(m.logs.all, func(l *ChangeLog) bool { return !command.IsInternal(l.table.name) }) {
+		bytes -= m.logs.limit
+	}
+	if m.decodedCache.setLimit(bytes) {
+		l.shrunk.Store(true)
+	}
+}
+
+// DecodedBytes returns the estimated size in bytes of all cached decoded values and reservations.
+func (m *Machine) DecodedBytes() int64 {
+	m.decodedCache.mu.Lock()
+	defer m.decodedCache.mu.Unlock()
+	return m.decodedCache.used.Load() + m.decodedCache.reserved
+}
+
+// DecodedLimit returns the bytes that decoded values and reservations may currently take together.
+func (m *Machine) DecodedLimit() int64 { return m.decodedCache.limit.Load() }
+
+// ReserveDecoded takes bytes from the memory for decoded values, for other data that is local to this
+// node. A negative number returns them. The caller keeps its reservations within a part of
+// [Machine.DecodedLimit]; see [Machine.OnShrink].
+func (m *Machine) ReserveDecoded(bytes int64) {
+	m.decodedCache.mu.Lock()
+	defer m.decodedCache.mu.Unlock()
+	m.decodedCache.reserved += bytes
+	m.decodedCache.resize()
+}
+
+// OnShrink registers f to release reservations after [Machine.DecodedLimit] has fallen. It is called
+// without the machine's mutex, before the call that has lowered the limit returns. That is usually
+// [Machine.Apply], so f must not wait for a log entry.
+func (m *Machine) OnShrink(f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	all := []func(){f}
+	if others := m.local.onShrink.Load(); others != nil {
+		all = append(all, *others...)
+	}
+	m.local.onShrink.Store(&all)
+}
+
+func (m *Machine) shrinkReservations() {
+	if all := m.local.onShrink.Load(); all != nil && m.local.shrunk.Swap(false) {
+		for _, f := range *all {
+			f()
+		}
+	}
+}
