@@ -13,10 +13,16 @@ const (
 	decodedOverhead = 64
 	// maxSecondChances limits the number of values that get a second chance in one eviction.
 	maxSecondChances = 64
+	// decodesPerAdmission is how often an entry is decoded before a full cache admits its value. It
+	// divides 256, at which the counter wraps around.
+	decodesPerAdmission = 16
 )
 
 // decodedCache holds decoded values beside the encoded ones. Each node has its own decoded values.
 // They are not part of the state.
+//
+// While there is free memory, the cache admits every value. A full cache admits only those that are
+// decoded repeatedly: an admission costs more than decoding, and most values would be evicted unread.
 //
 // The cache evicts the oldest value first. A value that was read since it was cached gets a second
 // chance. Each map has a queue of its own, and clearing the map drops the whole queue. A value
@@ -38,12 +44,26 @@ type decodedQueue struct {
 	oldest, newest *decodedValue
 	used           int64
 	cleared        bool
+
+	lastCost atomic.Int64 // of the last added value, as an estimate for the next; read without the mutex
+}
+
+// fits reports whether a value fits without evicting another.
+func (c *decodedCache) fits(cost int64) bool { return c.used.Load()+cost <= c.maxBytes.Load() }
+
+// admits reports whether a reader that is decoding the value of e should add it. It takes no lock.
+func (c *decodedCache) admits(q *decodedQueue, e *Entry) bool {
+	return c.fits(max(q.lastCost.Load(), decodedOverhead)) || e.increment(decodeCounter)%decodesPerAdmission == 0
 }
 
 // add caches the decoded form of v for later readers. If the cache is full, add evicts other
-// values.
+// values, unless it would have to wait for the mutex.
 func (c *decodedCache) add(q *decodedQueue, e *Entry, v *Value, value any, cost int64) {
-	c.mu.Lock()
+	if c.fits(cost) {
+		c.mu.Lock()
+	} else if !c.mu.TryLock() {
+		return
+	}
 	defer c.mu.Unlock()
 	old := e.decoded.Load()
 	if cost > min(c.maxBytes.Load(), math.MaxUint32) || q.cleared || old != nil && old.source == v {
@@ -53,6 +73,7 @@ func (c *decodedCache) add(q *decodedQueue, e *Entry, v *Value, value any, cost 
 		c.remove(q, old)
 	}
 	c.evictFor(cost)
+	q.lastCost.Store(cost)
 	d := &decodedValue{source: v, value: value, cost: uint32(cost), entry: e}
 	c.push(q, d)
 	e.decoded.Store(d)
@@ -72,6 +93,9 @@ func (c *decodedCache) invalidate(q *decodedQueue, e *Entry) {
 	defer c.mu.Unlock()
 	if d := e.decoded.Load(); d != nil {
 		c.remove(q, d)
+		if d.read.Load() { // the key is popular, so admit its next value immediately
+			e.local.Or(math.MaxUint8 << decodeCounter)
+		}
 	}
 }
 
@@ -119,7 +143,7 @@ func (c *decodedCache) resize() {
 
 // evictFor evicts values until another value of this cost fits.
 func (c *decodedCache) evictFor(cost int64) {
-	for passed := 0; c.used.Load()+cost > c.maxBytes.Load(); {
+	for passed := 0; !c.fits(cost); {
 		q := c.oldestQueue()
 		if d := q.oldest; passed < maxSecondChances && d.read.Swap(false) {
 			passed++

@@ -183,3 +183,74 @@ func TestDecodedCacheOfZeroBytesIsEmpty(t *testing.T) {
 		t.Error("a value was cached")
 	}
 }
+
+// newReader returns a function that reads a key as Get does, and reports whether it had to decode.
+func newReader(r *replica) func(key string) bool {
+	table := r.Table(sessions.Name)
+	return func(key string) bool {
+		e, v := table.Lookup(sessions.Type, key)
+		if e.Decoded(v) != nil {
+			return false
+		}
+		if table.AdmitsDecoded(e) {
+			table.KeepDecoded(e, v, key, 100)
+		}
+		return true
+	}
+}
+
+func TestFullDecodedCacheAdmitsOnlyPopularValues(t *testing.T) {
+	const capacity = 10
+	r := newReplica(t)
+	r.LimitDecoded(capacity*(decodedOverhead+100) + 100)
+	decodes := newReader(r)
+	for i := range 10 * capacity {
+		r.do(0, set(fmt.Sprint(i), "v", noTTL))
+		decodes(fmt.Sprint(i))
+	}
+	for i := range capacity {
+		if decodes(fmt.Sprint(i)) {
+			t.Errorf("value %d was not admitted while there was memory, or a scan has evicted it", i)
+		}
+	}
+
+	r.do(0, set("hot", "v", noTTL))
+	n := 0
+	for n <= decodesPerAdmission && decodes("hot") {
+		n++
+	}
+	if n != decodesPerAdmission {
+		t.Errorf("a hot value was decoded %d times, want %d", n, decodesPerAdmission)
+	}
+
+	r.do(0, set("hot", "w", noTTL))
+	decodes("50") // takes the memory of the overwritten value
+	if !decodes("hot") || decodes("hot") {
+		t.Error("the new value of a hot key was not admitted at its first read")
+	}
+}
+
+func TestReaderOfFullDecodedCacheDoesNotWait(t *testing.T) {
+	r := newReplica(t)
+	r.LimitDecoded(decodedOverhead + 100)
+	r.do(0, set("first", "v", noTTL), set("second", "v", noTTL))
+	decodes := newReader(r)
+	decodes("first")
+	r.decodedCache.mu.Lock()
+	defer r.decodedCache.mu.Unlock()
+	for range 2 * decodesPerAdmission {
+		decodes("second")
+	}
+}
+
+func TestCountersOfAnEntryAreIndependent(t *testing.T) {
+	e := newEntry("k")
+	for i := 1; i < 600; i++ {
+		if e.increment(decodeCounter) != uint8(i) || e.TakeRenewalMark() {
+			t.Fatalf("step %d: %#x", i, e.local.Load())
+		}
+		if e.MarkForRenewal(); e.increment(conflictCounter) != uint8(i) || !e.TakeRenewalMark() {
+			t.Fatalf("step %d: %#x", i, e.local.Load())
+		}
+	}
+}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -22,7 +23,7 @@ type Entry struct {
 	decoded atomic.Pointer[decodedValue]
 
 	// The machine's mutex guards the fields below, except the key, which never changes, the read
-	// counter of hook, and renewal.
+	// counter of hook, and local.
 	hook      eviction.Hook[*Entry]
 	slotID    uint32    // its id in the deadline index; 0: none
 	slotIndex uint32    // its index in the slot
@@ -31,8 +32,16 @@ type Entry struct {
 	timed     bool      // the entry has a deadline; a copy, as size is
 	size      uint32    // of the value; reading it from the value would be a cache miss for each write
 
-	renewal atomic.Bool // see MarkForRenewal; fills the padding
+	local atomic.Uint32 // node-local counters and marks; fills the padding
 }
+
+// The fields of Entry.local, as bit offsets. Each entry has its own counters, so that readers of
+// different keys share none, and frequently read keys get their turn first.
+const (
+	decodeCounter   = 0 // reads that found no decoded value and no memory for one
+	conflictCounter = 8 // reads that found their set of the read cache full
+	renewalBit      = 16
+)
 
 const (
 	entrySize = unsafe.Sizeof(Entry{})
@@ -127,10 +136,22 @@ func (e *Entry) Key() string {
 func (e *Entry) Value() *Value { return e.value.Load() }
 
 // MarkForRenewal records that this node has yet to renew the entry. The mark is not replicated.
-func (e *Entry) MarkForRenewal() { e.renewal.Store(true) }
+func (e *Entry) MarkForRenewal() { e.local.Or(1 << renewalBit) }
 
 // TakeRenewalMark clears the mark of [Entry.MarkForRenewal], and reports whether it was set.
-func (e *Entry) TakeRenewalMark() bool { return e.renewal.Load() && e.renewal.Swap(false) }
+func (e *Entry) TakeRenewalMark() bool {
+	const mark = 1 << renewalBit
+	return e.local.Load()&mark != 0 && e.local.And(^uint32(mark))&mark != 0
+}
+
+// increment increments a counter of e.local, which wraps around, and returns its new value.
+// Concurrent increments may count as one.
+func (e *Entry) increment(counter int) uint8 {
+	old := e.local.Load()
+	n := uint8(old>>counter) + 1
+	e.local.CompareAndSwap(old, old&^(math.MaxUint8<<counter)|uint32(n)<<counter)
+	return n
+}
 
 // number returns the entry's number in the sequence. It has 48 bits: enough for one new entry per
 // microsecond for nine years.

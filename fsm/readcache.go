@@ -7,8 +7,8 @@ const (
 	readCacheSets = 1 << 10
 	// A map with fewer than minReadCacheEntries entries has no read cache.
 	minReadCacheEntries = 256
-	// One of conflictsPerReplacement conflicts replaces an entry. If more than two hot keys share
-	// a set and every conflict replaced an entry, the readers would write to the set all the time.
+	// An entry replaces another at every conflictsPerReplacement-th conflict. If more than two hot keys
+	// share a set and every conflict replaced an entry, the readers would write to the set all the time.
 	conflictsPerReplacement = 16
 )
 
@@ -23,10 +23,7 @@ type readCache struct {
 	table atomic.Pointer[readCacheTable]
 }
 
-type readCacheTable struct {
-	conflicts atomic.Uint32 // entries that found their set full
-	sets      [readCacheSets][2]readCacheSlot
-}
+type readCacheTable [readCacheSets][2]readCacheSlot
 
 // readCacheSlot holds an entry and the hash of its key. The two are not written atomically, so a
 // reader also compares the key.
@@ -41,7 +38,7 @@ func (c *readCache) get(hash uint64, key string) (*Entry, *Value) {
 	if t == nil {
 		return nil, nil
 	}
-	set := &t.sets[hash%readCacheSets]
+	set := &t[hash%readCacheSets]
 	for i := range set {
 		if set[i].hash.Load() != hash {
 			continue
@@ -63,15 +60,15 @@ func (c *readCache) add(hash uint64, e *Entry, entries int64) {
 		c.table.CompareAndSwap(nil, new(readCacheTable))
 		t = c.table.Load()
 	}
-	set := &t.sets[hash%readCacheSets]
+	set := &t[hash%readCacheSets]
 	for i := range set {
-		if old := set[i].entry.Load(); old == nil || old.value.Load() == nil {
+		if set[i].entry.Load() == nil || set[i].hash.Load() == hash {
 			set[i].set(hash, e)
 			return
 		}
 	}
-	if n := t.conflicts.Add(1); n%conflictsPerReplacement == 0 {
-		set[n/conflictsPerReplacement%2].set(hash, e)
+	if n := e.increment(conflictCounter); n%conflictsPerReplacement == 0 {
+		set[(hash/readCacheSets+uint64(n/conflictsPerReplacement))%2].set(hash, e)
 	}
 }
 
@@ -87,7 +84,7 @@ func (c *readCache) remove(hash uint64, e *Entry) {
 	if t == nil {
 		return
 	}
-	set := &t.sets[hash%readCacheSets]
+	set := &t[hash%readCacheSets]
 	for i := range set {
 		set[i].entry.CompareAndSwap(e, nil)
 	}

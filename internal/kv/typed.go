@@ -122,6 +122,14 @@ func (t *Typed[K, V]) Get(key K) (V, bool) {
 	if due {
 		v = m.unexpired(e, v)
 	}
+	if v != nil && !due && v.Format() == t.format { // the common case saves a call and a copy of V
+		if d, ok := e.Decoded(v).(*decodedAs[V]); ok {
+			m.Usage.Hits.add()
+			t.table.MarkRead(e)
+			hit = true
+			return d.value, true
+		}
+	}
 	if v != nil {
 		decoded, err := t.decodeShared(t.table, e, v)
 		if err == nil {
@@ -262,15 +270,16 @@ func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value)
 		return d.value, nil
 	}
 	decoded, err := t.codec.Decode(v.Bytes())
-	if err != nil {
+	if err != nil || !table.AdmitsDecoded(e) {
 		return decoded, err
 	}
 	// With V = any, the value can be a []byte. Callers may modify those, so they are not shared.
-	if _, isBytes := any(decoded).([]byte); !isBytes {
-		d := &decodedAs[V]{decoded}
-		keepDecoded(table, e, v, d, &d.value)
+	if _, isBytes := any(decoded).([]byte); isBytes {
+		return decoded, nil
 	}
-	return decoded, nil
+	d := &decodedAs[V]{decoded}
+	keepDecoded(table, e, v, d, &d.value)
+	return d.value, nil
 }
 
 // keepDecoded caches a decodedAs, and charges the memory of the value to which field points. A

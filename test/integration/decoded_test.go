@@ -48,6 +48,9 @@ func checkHeapAfterReads(t *testing.T, value func(key int) any, read func(*imdgo
 	if growth > budget*11/10 {
 		t.Errorf("the heap has grown by %d %% of the budget, want at most 110 %%", growth*100/budget)
 	}
+	for range 16 { // a full cache admits only values that are read repeatedly
+		get(keys - 1)
+	}
 	if allocs := testing.AllocsPerRun(10, func() { get(keys - 1) }); allocs > 1 { // one encodes the integer key
 		t.Errorf("a repeated read allocates %v times, want it to return the cached value", allocs)
 	}
