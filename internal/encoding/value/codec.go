@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"sync"
 	"unicode/utf8"
 	"unsafe"
 )
@@ -48,12 +49,15 @@ func (e Encoding) Transcode(b []byte) ([]byte, error) {
 	return content, nil
 }
 
-// Codec encodes and decodes values of type V. It is immutable and safe for concurrent use.
+// Codec encodes and decodes values of type V. It is safe for concurrent use.
 type Codec[V any] struct {
 	raw         reflect.Kind // String or Slice if the encoding is Raw, else Invalid
 	checkValues bool         // see typeInfo
 	checkNil    bool         // see typeInfo
 	integer     Integer      // 0: V is not stored as an integer
+
+	plan      func() *plan // built at first use, after the program has registered its decoders with msgpack
+	variables sync.Pool    // of zeroed *V to decode into, because reflection moves a variable to the heap
 }
 
 // NewCodec walks V once. If V cannot be stored, the error wraps ErrUnsupported and names the field.
@@ -64,6 +68,7 @@ func NewCodec[V any]() (*Codec[V], error) {
 		return nil, info.err
 	}
 	c := &Codec[V]{checkValues: info.checkValues(), checkNil: info.encodesNil, integer: integerOf(t)}
+	c.plan = sync.OnceValue(func() *plan { return newPlan(shapeOf(t), make(map[*shape]*plan)) })
 	isBytes := t.Kind() == reflect.Slice && t.Elem() == reflect.TypeFor[byte]()
 	if (t.Kind() == reflect.String || isBytes) && !encodesItself(t) {
 		c.raw = t.Kind()
@@ -145,10 +150,22 @@ func (c *Codec[V]) EncodeAny(v any) ([]byte, error) {
 // DecodeAny is Decode for callers that hold a V as any.
 func (c *Codec[V]) DecodeAny(b []byte) (any, error) { return c.Decode(b) }
 
-func (c *Codec[V]) decodeMsgpack(b []byte) (V, error) {
-	var v, zero V
-	if err := decode(b, reflect.ValueOf(&v).Elem(), maxSpare); err != nil {
-		return zero, fmt.Errorf("decode %s: %w", reflect.TypeFor[V](), err)
+func (c *Codec[V]) decodeMsgpack(b []byte) (v V, err error) {
+	p := c.plan()
+	var variable *V
+	if p.relocatable {
+		variable, _ = c.variables.Get().(*V)
 	}
+	if variable == nil {
+		variable = new(V)
+	}
+	if err := p.decode(b, reflect.ValueOf(variable).Elem()); err != nil {
+		return v, fmt.Errorf("decode %s: %w", p.Type, err)
+	}
+	if !p.relocatable {
+		return *variable, nil
+	}
+	v, *variable = *variable, v
+	c.variables.Put(variable)
 	return v, nil
 }

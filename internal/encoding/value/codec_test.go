@@ -14,8 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 )
 
 func mustCodec[V any](t testing.TB) *value.Codec[V] {

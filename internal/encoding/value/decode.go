@@ -12,10 +12,15 @@ import (
 
 var errInExtension = errors.New("msgpack would read the payload of an extension as a value")
 
-// decoder reads bytes that passed checkFor.
+// decoder passes only checked bytes to msgpack's reflection.
 type decoder struct {
 	msgpack *msgpack.Decoder
 	in      reader
+	walk    typedWalk
+	// The whole input is checked before walk.left falls below checkAt; see decoder.mayAllocate.
+	checkAt uint64
+	root    *shape
+	spare   int
 }
 
 var decoderPool = sync.Pool{New: func() any { return &decoder{msgpack: msgpack.NewDecoder(nil)} }}
@@ -34,36 +39,76 @@ func Unmarshal(b []byte, max int, v any) error {
 const spareInMessage = 1 << 20
 
 // decode decodes b into v, which is settable and zero. For spare, see checkFor.
+func decode(b []byte, v reflect.Value, spare int) error {
+	return decodeWith(&plan{shape: shapeOf(v.Type())}, b, v, spare)
+}
+
+// decodeWith is decode with a plan for the type of v.
 //
 // A panic becomes an error, because b can come from another node: msgpack panics, for example, on a
-// nil in place of a time.Time. After an error, decode does not use the decoder again, because
-// msgpack does not reset its state.
-func decode(b []byte, v reflect.Value, spare int) (err error) {
+// nil in place of a time.Time. After an error, the decoder is not used again, because msgpack does
+// not reset its state.
+func decodeWith(p *plan, b []byte, v reflect.Value, spare int) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("msgpack panicked: %v", p)
 		}
 	}()
-	s := shapeOf(v.Type())
-	if err := checkFor(s, b, spare); err != nil {
-		return err
-	}
 	d := decoderPool.Get().(*decoder)
-	d.in = reader{b: b}
+	d.in, d.walk, d.root, d.spare = unguardedReader(b, 0), newTypedWalk(b, spare), p.shape, spare
+	d.checkAt = d.walk.left - maxUnchecked
 	d.msgpack.Reset(&d.in)
 	d.msgpack.SetMapDecoder(decodeMap)
-	if err := d.msgpack.DecodeValue(v); err != nil {
+	if err := d.decode(p, v); err != nil {
 		return err
 	}
-	if unread := len(b) - d.in.off; unread != 0 {
-		return fmt.Errorf("%d bytes were not read", unread)
+	d.walk.off = d.in.off
+	if err := d.walk.end(); err != nil {
+		return err
 	}
-	normalizeIn(v, s)
-	d.in = reader{}
+	d.in.b, d.walk.b = nil, nil
 	if len(b) <= maxPooled { // the decoder keeps a buffer of the size of the longest string
 		decoderPool.Put(d)
 	}
 	return nil
+}
+
+// delegate checks the next value, and lets msgpack decode it by reflection.
+func (d *decoder) delegate(s *shape, v reflect.Value) error {
+	b, start := d.in.b, d.in.off
+	d.walk.off = start
+	if err := d.walk.visit(s); err != nil {
+		return err
+	}
+	end := d.walk.off
+	if end < len(b) {
+		if err := d.mayAllocate(); err != nil {
+			return err
+		}
+	}
+	d.in = reader{b: b[:end], off: start, next: start} // a type's own decoder must not reach unchecked bytes
+	if err := d.msgpack.DecodeValue(v); err != nil {
+		return err
+	}
+	if unread := end - d.in.off; unread != 0 {
+		return fmt.Errorf("%d bytes were not read", unread)
+	}
+	d.in = unguardedReader(b, end)
+	normalizeIn(v, s)
+	return nil
+}
+
+// maxUnchecked is the memory in bytes that a value may take before all of its input is checked.
+const maxUnchecked = 32 << 10
+
+// mayAllocate must be called between accounting for memory and allocating it. It checks the whole
+// input once the value turns out to be large, so that rejecting an input never takes much memory.
+func (d *decoder) mayAllocate() error {
+	if d.walk.left >= d.checkAt {
+		return nil
+	}
+	d.checkAt = 0
+	return checkFor(d.root, d.walk.b, d.spare)
 }
 
 // reader reads bytes that passed Check, and fails if msgpack takes the payload of an extension for
@@ -78,6 +123,11 @@ type reader struct {
 	off  int
 	next int // offset of the next token
 	ext  int // offset of the payload if the current token is an extension, else next
+}
+
+// unguardedReader returns a reader for a plan, which never lets msgpack read an extension.
+func unguardedReader(b []byte, off int) reader {
+	return reader{b: b, off: off, next: len(b), ext: len(b)}
 }
 
 func (r *reader) ReadByte() (byte, error) {

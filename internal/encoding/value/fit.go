@@ -16,7 +16,7 @@ import (
 // takes one byte, and can be decoded as a struct of any size. spare is the memory beyond maxGrowth
 // times the encoding.
 func checkFor(s *shape, b []byte, spare int) error {
-	w := typedWalk{byteWalk: byteWalk{b: b}, left: uint64(spare) + maxGrowth*uint64(len(b))}
+	w := newTypedWalk(b, spare)
 	if err := w.visit(s); err != nil {
 		return err
 	}
@@ -38,6 +38,10 @@ type typedWalk struct {
 	byteWalk
 	inKey bool   // in a map key, where any change could make two keys equal
 	left  uint64 // the memory that the rest of the decoded value may take, in bytes
+}
+
+func newTypedWalk(b []byte, spare int) typedWalk {
+	return typedWalk{byteWalk: byteWalk{b: b}, left: uint64(spare) + maxGrowth*uint64(len(b))}
 }
 
 // take subtracts the memory of n parts of the decoded value from the rest. size is that of one

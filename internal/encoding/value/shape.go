@@ -21,6 +21,7 @@ type shape struct {
 type shapeField struct {
 	*shape
 	index []int
+	name  string
 }
 
 var (
@@ -59,7 +60,7 @@ func newShape(t reflect.Type, known map[reflect.Type]*shape) *shape {
 		s.elem = newShape(t.Elem(), known)
 	case reflect.Struct:
 		for _, f := range info.fields {
-			s.fields = append(s.fields, shapeField{newShape(f.typ, known), f.index})
+			s.fields = append(s.fields, shapeField{newShape(f.typ, known), f.index, f.name})
 		}
 		s.names = make(map[string]*shape, len(info.names))
 		for name, typ := range info.names {

@@ -1,0 +1,9 @@
+package value
+
+import "reflect"
+
+// DecodeUnplanned is [Codec.Decode] without a plan.
+func DecodeUnplanned[V any](b []byte) (v V, err error) {
+	err = decode(b, reflect.ValueOf(&v).Elem(), maxSpare)
+	return v, err
+}
