@@ -13,6 +13,7 @@ import (
 var numbers = []string{
 	"-cases local,heap -rounds 15 -duration 100ms -systems imdgo",
 	"-cases zipf -rounds 5 -duration 2s -systems imdgo",
+	"-cases uniform,capacity -rounds 5 -duration 1s -systems imdgo",
 	"-cases set -callers 1,512 -rounds 7 -duration 400ms " +
 		"-systems imdgo,imdgo-partitioned,redis,redis-wait,redis-pipelined,etcd,nats",
 	"-cases insert,miss -callers 128 -rounds 7 -duration 400ms -systems imdgo",

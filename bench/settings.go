@@ -58,7 +58,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.DurationVar(&o.Duration, "duration", time.Second, "of one load, after at least a quarter of it to warm up")
 	flags.Uint64Var(&o.Keys, "keys", 10_000, "how many keys are written and read")
 	flags.Uint64Var(&o.Entries, "entries", 1_000_000, "entries of which the memory is measured")
-	flags.IntVar(&o.Products, "products", 500_000, "entries in the full cache of the case zipf")
+	flags.IntVar(&o.Products, "products", 500_000, "entries in the cases zipf and uniform")
 	flags.Uint64Var(&o.Large, "large", 5_000_000, "entries in the large map; 0 leaves it out")
 	flags.DurationVar(&o.Idle, "idle", 10*time.Second, "for which an idle cluster is watched")
 	flags.DurationVar(&o.Steady, "steady", time.Minute, "for which elections are counted in a cluster without faults")

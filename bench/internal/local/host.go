@@ -14,10 +14,11 @@ import (
 
 // What a child is asked.
 const (
-	OpOpen  = "local-open"  // string, the kind → nothing
-	OpZipf  = "local-zipf"  // ZipfArgs → nothing
-	OpReads = "local-reads" // ReadsArgs → Reads
-	OpFill  = "local-fill"  // FillArgs → Filled
+	OpOpen     = "local-open"     // string, the kind → nothing
+	OpProducts = "local-products" // ProductArgs → nothing
+	OpCapacity = "local-capacity" // CapacityArgs → Capacity
+	OpReads    = "local-reads"    // ReadsArgs → Reads
+	OpFill     = "local-fill"     // FillArgs → Filled
 )
 
 // hot is how many keys are read.
@@ -63,7 +64,7 @@ type Host struct {
 // Handlers answer what a child is asked. They are not for many at once.
 func (h *Host) Handlers() map[string]process.Handler {
 	return map[string]process.Handler{OpOpen: process.On(h.open), OpReads: process.On(h.reads),
-		OpZipf: process.On(h.openZipf), OpFill: process.On(fill)}
+		OpProducts: process.On(h.openProducts), OpFill: process.On(fill), OpCapacity: process.On(capacity)}
 }
 
 // Close ends the cache.

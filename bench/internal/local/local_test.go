@@ -1,6 +1,7 @@
 package local
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"testing"
@@ -45,30 +46,34 @@ func TestUnknownCacheIsRefused(t *testing.T) {
 	}
 }
 
-func TestZipfWorkloadHitsInEveryCache(t *testing.T) {
-	for kind := range productCaches {
-		t.Run(kind, func(t *testing.T) {
-			h := new(Host)
-			if _, err := h.openZipf(ZipfArgs{Kind: kind, Products: 5000}); err != nil {
-				t.Fatal(err)
-			}
-			if r, err := h.reads(ReadsArgs{Procs: 2, For: 10 * time.Millisecond}); err != nil || r.Nanoseconds <= 0 {
-				t.Errorf("reads: %+v, %v", r, err)
-			}
-			if err := h.Close(); err != nil {
-				t.Error(err)
-			}
-		})
+func TestProductWorkloadsHitInEveryCache(t *testing.T) {
+	for _, kind := range productKinds {
+		for _, args := range []ProductArgs{{}, {Uniform: true, UUID: true, PercentFull: 40}} {
+			args.Kind, args.Products = kind, 5000
+			t.Run(fmt.Sprint(args), func(t *testing.T) {
+				h := new(Host)
+				if _, err := h.openProducts(args); err != nil {
+					t.Fatal(err)
+				}
+				r, err := h.reads(ReadsArgs{Procs: 2, For: 10 * time.Millisecond})
+				if err != nil || r.Nanoseconds <= 0 {
+					t.Errorf("reads: %+v, %v", r, err)
+				}
+				if err := h.Close(); err != nil {
+					t.Error(err)
+				}
+			})
+		}
 	}
 }
 
 func TestFullImdgoHasNoMemoryForATenthMore(t *testing.T) {
 	const n = 60_000
-	c, err := newFullImdgo(n)
+	c, err := newFullImdgo(n, newProduct)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := setProducts(c, n+n/10); err != nil {
+	if err := setProducts(c, n+n/10, newProduct); err != nil {
 		t.Fatal(err)
 	}
 	if stats := c.(*imdgoCache[Product]).cache.Stats(); stats.Evictions == 0 {

@@ -1,21 +1,25 @@
 package local
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/bench/internal/load"
 	"github.com/inelpandzic/imdgo/bench/internal/process"
 )
 
-// Product is the value of the Zipf workload: 14 fields, about 260 bytes as MessagePack.
+// Product is the value of the product workloads: 14 fields, about 260 bytes as MessagePack.
 type Product struct {
 	ID          int64
 	SKU         string
@@ -55,31 +59,66 @@ func newProduct(i int) Product {
 	}
 }
 
-// productCaches maps the kinds that run the Zipf workload to a function that returns a cache
-// holding n products.
-var productCaches = map[string]func(n int) (Cache[Product], error){
-	"imdgo":        newFullImdgo,
-	"otter":        withProducts(newOtter[Product]),
-	"otter coarse": withProducts(newOtterCoarse[Product]),
+// UUIDProduct is a Product with a field that decodes itself.
+type UUIDProduct struct {
+	UUID uuid.UUID
+	Product
 }
 
-// RunsZipf reports whether the named kind of cache runs the Zipf workload.
-func RunsZipf(kind string) bool { return productCaches[kind] != nil }
+func newUUIDProduct(i int) UUIDProduct {
+	p := UUIDProduct{Product: newProduct(i)}
+	binary.BigEndian.PutUint64(p.UUID[8:], uint64(i))
+	return p
+}
 
-func withProducts(open func(capacity int) (Cache[Product], error)) func(int) (Cache[Product], error) {
-	return func(n int) (Cache[Product], error) {
-		c, err := open(n)
-		if err != nil {
+// productKinds are the kinds of caches that run the product workloads.
+var productKinds = []string{"imdgo", "otter", "otter coarse"}
+
+// RunsProducts reports whether the named kind of cache runs the product workloads.
+func RunsProducts(kind string) bool { return slices.Contains(productKinds, kind) }
+
+// openProducts returns a cache that holds args.Products values.
+func openProducts[V any](args ProductArgs, value func(int) V) (c Cache[V], err error) {
+	switch args.Kind {
+	case "imdgo":
+		if c, err = newFullImdgo(args.Products, value); err != nil || args.PercentFull == 0 {
+			return c, err
+		}
+		budget := c.(*imdgoCache[V]).cache.Stats().BudgetBytes * 100 / int64(args.PercentFull)
+		if err := c.Close(); err != nil {
 			return nil, err
 		}
-		return c, setProducts(c, n)
+		c, err = openImdgoByPercent[V](budget)
+	case "otter":
+		c, err = newOtter[V](args.Products)
+	case "otter coarse":
+		c, err = newOtterCoarse[V](args.Products)
+	default:
+		err = fmt.Errorf("cache %q does not run the product workloads", args.Kind)
 	}
+	if err != nil {
+		return nil, err
+	}
+	return c, setProducts(c, args.Products, value)
+}
+
+// openImdgoByPercent returns a cache whose budget is set with WithMemoryPercent.
+func openImdgoByPercent[V any](budget int64) (Cache[V], error) {
+	probe, err := openImdgo[V](imdgo.WithMemoryPercent(10))
+	if err != nil {
+		return nil, err
+	}
+	tenth := probe.cache.Stats().BudgetBytes
+	if err := probe.Close(); err != nil {
+		return nil, err
+	}
+	return openImdgo[V](imdgo.WithMemoryPercent(10 * float64(budget) / float64(tenth)))
 }
 
 // setProducts stores n products. It closes the cache if a write fails.
-func setProducts(c Cache[Product], n int) error {
+func setProducts[V any](c Cache[V], n int, value func(int) V) error {
 	for i := range n {
-		if err := c.Set(load.Key(uint64(i)), newProduct(i)); err != nil {
+		if err := c.Set(load.Key(uint64(i)), value(i)); err != nil {
 			return errors.Join(err, c.Close())
 		}
 	}
@@ -90,15 +129,15 @@ func setProducts(c Cache[Product], n int) error {
 // newFullImdgo returns a cache whose memory budget is just large enough for n products. It starts
 // with too small a budget and scales it by the fraction that was evicted, so the cache is full
 // whatever imdgo charges for an entry.
-func newFullImdgo(n int) (Cache[Product], error) {
-	const attempts, headroom = 10, 1.02
+func newFullImdgo[V any](n int, value func(int) V) (Cache[V], error) {
+	const attempts, headroom = 10, 1.005 // decoded values may use the headroom
 	budget := max(int64(n)*256, 1<<20)
 	for range attempts {
-		c, err := openImdgo[Product](imdgo.WithMemoryBytes(budget))
+		c, err := openImdgo[V](imdgo.WithMemoryBytes(budget))
 		if err != nil {
 			return nil, err
 		}
-		if err := setProducts(c, n); err != nil {
+		if err := setProducts(c, n, value); err != nil {
 			return nil, err
 		}
 		kept := c.entries.Len()
@@ -116,8 +155,7 @@ func newFullImdgo(n int) (Cache[Product], error) {
 // zipfExponent is the skew of the key popularity, the default of YCSB.
 const zipfExponent = 0.99
 
-// zipfKeys returns a sequence of length keys out of n. The keys are adjacent in memory, so that
-// fetching the next one does not add a CPU cache miss to the measurement.
+// zipfKeys returns a sequence of length keys out of n.
 func zipfKeys(n, length int) []string {
 	cumulative, sum := make([]float64, n), 0.0
 	for rank := range cumulative {
@@ -126,9 +164,21 @@ func zipfKeys(n, length int) []string {
 	}
 	random := rand.New(rand.NewPCG(1, 2))
 	byRank := random.Perm(n) // popularity is independent of the insertion order
+	return drawKeys(length, func() int { return byRank[sort.SearchFloat64s(cumulative, random.Float64()*sum)] })
+}
+
+// uniformKeys is zipfKeys for equally popular keys.
+func uniformKeys(n, length int) []string {
+	random := rand.New(rand.NewPCG(1, 2))
+	return drawKeys(length, func() int { return random.IntN(n) })
+}
+
+// drawKeys returns keys that are adjacent in memory, so that fetching the next one does not add a
+// CPU cache miss to the measurement.
+func drawKeys(length int, next func() int) []string {
 	var text strings.Builder
 	for range length {
-		text.WriteString(load.Key(uint64(byRank[sort.SearchFloat64s(cumulative, random.Float64()*sum)])))
+		text.WriteString(load.Key(uint64(next())))
 	}
 	keys, size := make([]string, length), text.Len()/length
 	for i := range keys {
@@ -137,20 +187,28 @@ func zipfKeys(n, length int) []string {
 	return keys
 }
 
-// ZipfArgs selects a cache for the Zipf workload, and the number of its entries.
-type ZipfArgs struct {
-	Kind     string
-	Products int
+// ProductArgs describes a product workload.
+type ProductArgs struct {
+	Kind        string
+	Products    int
+	Uniform     bool // or the keys follow Zipf's law
+	UUID        bool // the values are UUIDProducts
+	PercentFull int  // of imdgo's capacity; 0: full
 }
 
-func (h *Host) openZipf(args ZipfArgs) (none process.None, err error) {
-	open := productCaches[args.Kind]
-	if open == nil {
-		return none, fmt.Errorf("cache %q does not run the Zipf workload", args.Kind)
+func (h *Host) openProducts(args ProductArgs) (none process.None, err error) {
+	var cache reader
+	if args.UUID {
+		cache, err = openProducts(args, newUUIDProduct)
+	} else {
+		cache, err = openProducts(args, newProduct)
 	}
-	cache, err := open(args.Products)
 	if err != nil {
 		return none, err
 	}
-	return none, h.host(args.Kind, cache, zipfKeys(args.Products, 4*args.Products))
+	keys := zipfKeys
+	if args.Uniform {
+		keys = uniformKeys
+	}
+	return none, h.host(args.Kind, cache, keys(args.Products, 4*args.Products))
 }

@@ -35,7 +35,9 @@ func (r *Report) tables() (all []table) {
 	for _, l := range loadTables {
 		all = append(all, r.loadTable(l.op, l.title, l.told))
 	}
-	all = append(all, r.localTable(), r.zipfTable(), r.heapTable(), r.clusterTable(), r.failoverTable(),
+	all = append(all, r.localTable(), r.zipfTable())
+	all = append(all, r.uniformTables()...)
+	all = append(all, r.capacityTable(), r.heapTable(), r.clusterTable(), r.failoverTable(),
 		r.steadyTable(), r.largeTable(), r.sizeTable(), r.expiryTable(), r.restartTable(), r.serviceTable())
 	all = append(append(all, r.scaleTables()...), r.beforeTable())
 	return slices.DeleteFunc(all, func(t table) bool { return len(t.rows) == 0 })
@@ -133,6 +135,31 @@ func (r *Report) zipfTable() table {
 		"Structs of 14 fields and 260 encoded bytes, 500,000 by default (50,000 with -quick); Zipf exponent 0.99; "+
 			"every read is a hit. imdgo's memory budget is just large enough for the entries, so it keeps only some "+
 			"of them decoded. otter stores the structs themselves.")
+}
+
+func (r *Report) uniformTables() []table {
+	return []table{
+		r.readTable("uniform/full", "Uniform reads in a full cache",
+			"The structs and the budget of the Zipf reads, with uniform keys: imdgo decodes nearly every value."),
+		r.readTable("uniform/partial", "Uniform reads in a cache that is 40 % full",
+			"imdgo's budget is set with WithMemoryPercent, and decoded values use the free memory."),
+		r.readTable("uniform/uuid", "Uniform reads of structs with a UUID",
+			"As in the cache that is 40 % full, with a field that decodes itself."),
+	}
+}
+
+func (r *Report) capacityTable() table {
+	t := table{
+		title: "Structs in 256 MiB",
+		told: "The structs of the Zipf reads. imdgo has that budget, and is overfilled and read. otter's entries are " +
+			"scaled to that live heap.",
+		head: []string{"", "entries", "live heap"},
+	}
+	for _, cache := range r.systems("capacity") {
+		t.rows = append(t.rows,
+			[]string{cache, r.words("capacity", cache, Entries), r.words("capacity", cache, LiveHeap)})
+	}
+	return t
 }
 
 func (r *Report) readTable(workload, title, told string) table {

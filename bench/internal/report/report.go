@@ -48,6 +48,8 @@ const (
 	RSSBytes  Metric = "rss bytes per entry"
 	OfACore   Metric = "percent of a core"
 	Elections Metric = "elections"
+	Entries   Metric = "entries"
+	LiveHeap  Metric = "live heap bytes"
 
 	LeaderCPU  Metric = "leader's cpu ns per write"
 	OtherCPU   Metric = "another node's cpu ns per write"

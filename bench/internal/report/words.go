@@ -57,7 +57,7 @@ func (m Metric) Words(v float64) string {
 		return fmt.Sprintf("%.0f B", v)
 	case LeaderSent, IdleSent:
 		return Count(v) + " B"
-	case Resident:
+	case Resident, LiveHeap:
 		return whole(v/(1<<20)) + " MiB"
 	case Collections:
 		return whole(v)

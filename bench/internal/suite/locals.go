@@ -13,11 +13,26 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
-// The read workloads of caches in one process. A case is a workload and a processor count, such as
-// zipf/2.
+// caseLocal reads hot entries in one process. Like each of productCases, it is measured for each
+// processor count, as in local/2.
+const caseLocal = "local"
+
+// productCases are the workloads that read many structs in one process.
+var productCases = []struct {
+	name, title string
+	args        local.ProductArgs
+}{
+	{"zipf", "Zipf reads of structs in a full cache", local.ProductArgs{}},
+	{"uniform/full", "uniform reads of structs in a full cache", local.ProductArgs{Uniform: true}},
+	{"uniform/partial", "uniform reads of structs in a cache that is 40 % full",
+		local.ProductArgs{Uniform: true, PercentFull: 40}},
+	{"uniform/uuid", "the same, with a UUID field", local.ProductArgs{Uniform: true, PercentFull: 40, UUID: true}},
+}
+
+// caseCapacity counts the structs that fit into capacityMemory bytes.
 const (
-	caseLocal = "local"
-	caseZipf  = "zipf"
+	caseCapacity   = "capacity"
+	capacityMemory = 256 << 20
 )
 
 // CaseHeap is what an entry costs in a cache in one process.
@@ -33,8 +48,13 @@ func (r *Run) localParts() (parts []part) {
 		// so that their processes need not start anew.
 		parts = append(parts, part{caseLocal, "reads of 512 hot entries, decoded structs", 1, r.hotReads})
 	}
-	if r.wanted(caseZipf) {
-		parts = append(parts, part{caseZipf, "Zipf reads of structs in a full cache", 1, r.zipfReads})
+	for _, c := range productCases {
+		if r.wanted(c.name) {
+			parts = append(parts, part{c.name, c.title, 1, r.productReads(c.name, c.args)})
+		}
+	}
+	if r.wanted(caseCapacity) {
+		parts = append(parts, part{caseCapacity, "structs that fit into 256 MiB", 1, r.capacity})
 	}
 	if r.wanted(CaseHeap) {
 		parts = append(parts, part{CaseHeap, "memory of an entry of 16 + 100 bytes in one process", 1, r.localHeap})
@@ -52,11 +72,38 @@ func (r *Run) hotReads(ctx context.Context, _ int) error {
 	return r.localReads(ctx, caseLocal, r.options.Caches, local.OpOpen, func(kind string) any { return kind })
 }
 
-func (r *Run) zipfReads(ctx context.Context, _ int) error {
-	kinds := slices.DeleteFunc(slices.Clone(r.options.Caches),
-		func(kind string) bool { return !local.RunsZipf(plain(kind)) })
-	return r.localReads(ctx, caseZipf, kinds, local.OpZipf,
-		func(kind string) any { return local.ZipfArgs{Kind: kind, Products: r.options.Products} })
+// productCaches returns the selected caches that run the product workloads.
+func (r *Run) productCaches() []string {
+	return slices.DeleteFunc(slices.Clone(r.options.Caches),
+		func(kind string) bool { return !local.RunsProducts(plain(kind)) })
+}
+
+func (r *Run) productReads(name string, args local.ProductArgs) func(context.Context, int) error {
+	return func(ctx context.Context, _ int) error {
+		return r.localReads(ctx, name, r.productCaches(), local.OpProducts, func(kind string) any {
+			args.Kind, args.Products = kind, r.options.Products
+			return args
+		})
+	}
+}
+
+// capacity fills each cache in a process that holds nothing else.
+func (r *Run) capacity(ctx context.Context, _ int) error {
+	for _, kind := range r.productCaches() {
+		p, err := r.child(kind, 0, (*exec.Cmd).Start)
+		if err != nil {
+			return err
+		}
+		args := local.CapacityArgs{Kind: plain(kind), Memory: capacityMemory}
+		c, err := process.Ask[local.Capacity](ctx, p, local.OpCapacity, args)
+		if p.Kill(); err != nil {
+			return err
+		}
+		r.report.Add(caseCapacity, kind, report.Entries, float64(c.Entries))
+		r.report.Add(caseCapacity, kind, report.LiveHeap, float64(c.Heap))
+		r.progress("  %-21s %d entries in %d MiB", kind, c.Entries, c.Heap>>20)
+	}
+	return nil
 }
 
 // localReads opens each kind of cache in its own process with the request op, and then measures
@@ -94,7 +141,7 @@ func (r *Run) localReads(ctx context.Context, workload string, kinds []string, o
 
 func (r *Run) localRead(ctx context.Context, workload string, c cacheProcess, n, round int) error {
 	args := local.ReadsArgs{Procs: n, For: r.options.Duration}
-	if workload == caseLocal { // Zipf reads allocate, so their rounds must be long enough to include GC cycles
+	if workload == caseLocal { // reads of products allocate, so their rounds must be long enough to include GC cycles
 		args.For = min(args.For, 300*time.Millisecond)
 	}
 	reads, err := process.Ask[local.Reads](ctx, c.Process, local.OpReads, args)

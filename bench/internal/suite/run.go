@@ -32,7 +32,7 @@ type Options struct {
 	Duration   time.Duration // of one load
 	Keys       uint64        // that are written and read
 	Entries    uint64        // of which the memory is measured
-	Products   int           // entries in the Zipf workload
+	Products   int           // entries in the product workloads
 	Large      uint64        // entries in a large map
 	Idle       time.Duration // for which an idle cluster is watched
 	Steady     time.Duration // for which elections are counted
