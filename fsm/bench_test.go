@@ -173,7 +173,7 @@ func BenchmarkKeepDecoded(b *testing.B) {
 				for pb.Next() {
 					e, v := table.Lookup(sessions.Type, benchKey(random.IntN(c.read)))
 					if e.Decoded(v) == nil {
-						table.KeepDecoded(e, v, v, int64(v.size())*3/2)
+						table.KeepDecoded(e, v, new(DecodedValue), v, int64(v.size())*3/2)
 					}
 				}
 			})
@@ -189,7 +189,7 @@ func BenchmarkKeepDecoded(b *testing.B) {
 			key := []byte(benchKey(random.IntN(1 << 16)))
 			e, v := table.Lookup(sessions.Type, string(key))
 			if e.Decoded(v) == nil {
-				table.KeepDecoded(e, v, v, int64(v.size())*3/2)
+				table.KeepDecoded(e, v, new(DecodedValue), v, int64(v.size())*3/2)
 			}
 			m.version++
 			c.put(e, key, benchValue, header{version: m.version})

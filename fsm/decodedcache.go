@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// decodedOverhead is the size of a decodedValue in bytes.
+	// decodedOverhead is the size of a DecodedValue in bytes.
 	decodedOverhead = 64
 	// maxSecondChances limits the number of values that get a second chance in one eviction.
 	maxSecondChances = 64
@@ -41,7 +41,7 @@ type decodedCache struct {
 
 // decodedQueue holds the decoded values of one map. The mutex of decodedCache guards it.
 type decodedQueue struct {
-	oldest, newest *decodedValue
+	oldest, newest *DecodedValue
 	used           int64
 	cleared        bool
 
@@ -58,15 +58,17 @@ func (c *decodedCache) admits(q *decodedQueue, e *Entry) bool {
 
 // add caches the decoded form of v for later readers. If the cache is full, add evicts other
 // values, unless it would have to wait for the mutex.
-func (c *decodedCache) add(q *decodedQueue, e *Entry, v *Value, value any, cost int64) {
+func (c *decodedCache) add(q *decodedQueue, e *Entry, v *Value, d *DecodedValue, value any, cost int64) {
 	if c.fits(cost) {
 		c.mu.Lock()
-	} else if !c.mu.TryLock() {
+		defer c.mu.Unlock()
+	} else if c.mu.TryLock() {
+		defer c.mu.Unlock()
+	} else {
 		return
 	}
-	defer c.mu.Unlock()
 	old := e.decoded.Load()
-	if cost > min(c.maxBytes.Load(), math.MaxUint32) || q.cleared || old != nil && old.source == v {
+	if cost > min(c.maxBytes.Load(), math.MaxUint32) || q.cleared || old != nil && old.source.Load() == v {
 		return
 	}
 	if old != nil {
@@ -74,7 +76,8 @@ func (c *decodedCache) add(q *decodedQueue, e *Entry, v *Value, value any, cost 
 	}
 	c.evictFor(cost)
 	q.lastCost.Store(cost)
-	d := &decodedValue{source: v, value: value, cost: uint32(cost), entry: e}
+	d.value, d.cost, d.entry = value, uint32(cost), e
+	d.source.Store(v)
 	c.push(q, d)
 	e.decoded.Store(d)
 	if e.value.Load() != v { // the writer may not have seen d, see invalidate
@@ -99,11 +102,10 @@ func (c *decodedCache) invalidate(q *decodedQueue, e *Entry) {
 	}
 }
 
-// transfer moves the decoded form of one value to another value with the same bytes.
-func (c *decodedCache) transfer(q *decodedQueue, e *Entry, from, to *Value) {
-	if d := e.decoded.Load(); d != nil && d.source == from {
-		c.invalidate(q, e)
-		c.add(q, e, to, d.value, int64(d.cost))
+// transferDecoded moves the decoded form of one value to another value with the same bytes.
+func (e *Entry) transferDecoded(from, to *Value) {
+	if d := e.decoded.Load(); d != nil {
+		d.source.CompareAndSwap(from, to)
 	}
 }
 
@@ -163,7 +165,7 @@ func (c *decodedCache) oldestQueue() *decodedQueue {
 }
 
 // push appends d to a queue as its newest value.
-func (c *decodedCache) push(q *decodedQueue, d *decodedValue) {
+func (c *decodedCache) push(q *decodedQueue, d *DecodedValue) {
 	c.lastNumber++
 	d.number, d.older = c.lastNumber, q.newest
 	if q.newest == nil {
@@ -178,13 +180,13 @@ func (c *decodedCache) push(q *decodedQueue, d *decodedValue) {
 }
 
 // remove removes d from its queue and its entry.
-func (c *decodedCache) remove(q *decodedQueue, d *decodedValue) {
+func (c *decodedCache) remove(q *decodedQueue, d *DecodedValue) {
 	c.unlink(q, d)
 	d.entry.decoded.Store(nil)
 }
 
 // unlink removes d from its queue.
-func (c *decodedCache) unlink(q *decodedQueue, d *decodedValue) {
+func (c *decodedCache) unlink(q *decodedQueue, d *DecodedValue) {
 	if d.older == nil {
 		q.oldest = d.newer
 	} else {
@@ -211,7 +213,7 @@ func (c *decodedCache) removeQueue(q *decodedQueue) {
 
 // Decoded returns the decoded form of v cached by [Table.KeepDecoded], or nil if there is none.
 func (e *Entry) Decoded(v *Value) any {
-	if d := e.decoded.Load(); d != nil && d.source == v {
+	if d := e.decoded.Load(); d != nil && d.source.Load() == v {
 		if !d.read.Load() {
 			d.read.Store(true)
 		}

@@ -11,12 +11,12 @@ import (
 func (c *decodedCache) checkCounts(tables map[string]*Table) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	queued, used := map[*decodedValue]bool{}, int64(0)
+	queued, used := map[*DecodedValue]bool{}, int64(0)
 	for _, q := range c.queues {
-		inQueue, newest := int64(0), (*decodedValue)(nil)
+		inQueue, newest := int64(0), (*DecodedValue)(nil)
 		for d := q.oldest; d != nil; newest, d = d, d.newer {
 			if d.older != newest || newest != nil && newest.number >= d.number || d.entry.decoded.Load() != d ||
-				d.entry.value.Load() != d.source {
+				d.entry.value.Load() != d.source.Load() {
 				return fmt.Errorf("%q is in the wrong position or belongs to another value", d.entry.Key())
 			}
 			queued[d] = true
@@ -67,7 +67,7 @@ func TestDecodedCacheStaysWithinLimit(t *testing.T) {
 				}
 				e, v := table.Lookup(sessions.Type, fmt.Sprint(random.IntN(keys)))
 				if v != nil && e.Decoded(v) == nil {
-					table.KeepDecoded(e, v, v.Version(), int64(v.size())*3/2)
+					table.KeepDecoded(e, v, new(DecodedValue), v.Version(), int64(v.size())*3/2)
 				}
 			}
 		})
@@ -110,12 +110,12 @@ func TestDecodedCacheKeepsValuesInUse(t *testing.T) {
 	table := r.Table(sessions.Name)
 	r.do(0, set("hot", "v", noTTL))
 	hot, v := table.Lookup(sessions.Type, "hot")
-	table.KeepDecoded(hot, v, "decoded", 1)
+	table.KeepDecoded(hot, v, new(DecodedValue), "decoded", 1)
 	for i := range 1000 {
 		key := fmt.Sprint(i)
 		r.do(0, set(key, "v", noTTL))
 		if e, v := table.Lookup(sessions.Type, key); e != nil {
-			table.KeepDecoded(e, v, i, 1)
+			table.KeepDecoded(e, v, new(DecodedValue), i, 1)
 		}
 		if hot.Decoded(v) != "decoded" {
 			t.Fatalf("the value was evicted after %d others", i)
@@ -142,7 +142,7 @@ func TestStaleDecodedValueIsNotCached(t *testing.T) {
 			r.do(0, set("k", "v", noTTL), set("l", "v", noTTL))
 			e, v := table.Lookup(sessions.Type, "k")
 			r.do(0, change...)
-			table.KeepDecoded(e, v, "decoded", 1)
+			table.KeepDecoded(e, v, new(DecodedValue), "decoded", 1)
 			if e.Decoded(v) != nil || r.DecodedBytes() != 0 {
 				t.Errorf("the stale value %v is cached, %d bytes", e.Decoded(v), r.DecodedBytes())
 			}
@@ -159,10 +159,10 @@ func TestDecodedCacheEvictsOldestOfAllMaps(t *testing.T) {
 	for i := range 3 * maps * each {
 		r.do(0, put(mapNamed(fmt.Sprint("map", i%maps)), fmt.Sprint(i), 1))
 		e, v := lookup(i)
-		r.Table(fmt.Sprint("map", i%maps)).KeepDecoded(e, v, i, 1)
+		r.Table(fmt.Sprint("map", i%maps)).KeepDecoded(e, v, new(DecodedValue), i, 1)
 		for j := range i + 1 {
 			e, v := lookup(j)
-			if there := e.decoded.Load() != nil && e.decoded.Load().source == v; there != (j > i-maps*each) {
+			if there := e.decoded.Load() != nil && e.decoded.Load().source.Load() == v; there != (j > i-maps*each) {
 				t.Fatalf("after %d values: value %d is cached: %v", i+1, j, there)
 			}
 		}
@@ -178,7 +178,7 @@ func TestDecodedCacheOfZeroBytesIsEmpty(t *testing.T) {
 	table := r.Table(sessions.Name)
 	r.do(0, set("k", "v", noTTL))
 	e, v := table.Lookup(sessions.Type, "k")
-	table.KeepDecoded(e, v, "decoded", 1)
+	table.KeepDecoded(e, v, new(DecodedValue), "decoded", 1)
 	if e.Decoded(v) != nil || r.DecodedBytes() != 0 {
 		t.Error("a value was cached")
 	}
@@ -193,7 +193,7 @@ func newReader(r *replica) func(key string) bool {
 			return false
 		}
 		if table.AdmitsDecoded(e) {
-			table.KeepDecoded(e, v, key, 100)
+			table.KeepDecoded(e, v, new(DecodedValue), key, 100)
 		}
 		return true
 	}

@@ -20,7 +20,7 @@ import (
 // an allocation, 16 bytes, and a cache miss per lookup.
 type Entry struct {
 	value   atomic.Pointer[Value] // nil after the entry has left the map
-	decoded atomic.Pointer[decodedValue]
+	decoded atomic.Pointer[DecodedValue]
 
 	// The machine's mutex guards the fields below, except the key, which never changes, the read
 	// counter of hook, and local.
@@ -169,19 +169,21 @@ func (e *Entry) Hook() *eviction.Hook[*Entry] { return &e.hook }
 // Hash implements [eviction.Item].
 func (e *Entry) Hash() uint64 { return xxhash.Sum64String(e.Key()) }
 
-// decodedValue is the decoded Go value of an entry. It points to its source because of this
-// schedule: a reader loads value 1. A write stores value 2. The reader caches the decoded value 1.
-// The next reader must see that it does not belong to value 2. The version cannot distinguish the
-// two: a SetMany that contains a key twice writes both values under one version.
-type decodedValue struct {
-	source *Value
+// DecodedValue is the cache's record of a decoded Go value. The caller of [Table.KeepDecoded] allocates
+// it together with that value, which saves each read a CPU cache miss.
+//
+// It points to its source because of this interleaving: a reader loads value 1, a write stores value 2,
+// and the reader caches the decoded value 1. The next reader must see that it does not belong to value
+// 2. The version cannot tell: a SetMany that contains a key twice writes both values under one version.
+type DecodedValue struct {
+	source atomic.Pointer[Value]
 	value  any
 	read   atomic.Bool // since the value was cached or last got a second chance
 
 	// The mutex of decodedCache guards the fields below.
 	cost         uint32
 	entry        *Entry
-	older, newer *decodedValue // in the queue
+	older, newer *DecodedValue // in the queue
 	number       uint64        // increases with every push
 }
 

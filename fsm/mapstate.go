@@ -292,7 +292,7 @@ func (s *mapState) setExpiry(e *Entry, expiry int64, birth Birth) {
 	v := newValue(header{old.version, expiry, old.Format(), birth}, old.Bytes())
 	s.retentions.retain(e)
 	e.value.Store(v)
-	s.decodedCache.transfer(&s.decodedQueue, e, old, v)
+	e.transferDecoded(old, v)
 	s.deadlines.schedule(e, expiry, s.memory.appliedTime)
 	if old.deadline != 0 && v.presentAt(old.deadline) {
 		for _, l := range s.table.logs {

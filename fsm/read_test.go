@@ -87,7 +87,7 @@ func readOnce(table *Table, key string, last map[string]uint64) error {
 	}
 	last[key] = v.Version()
 	if d := e.Decoded(v); d == nil {
-		table.KeepDecoded(e, v, v.Version(), 1)
+		table.KeepDecoded(e, v, new(DecodedValue), v.Version(), 1)
 	} else if d != v.Version() {
 		return fmt.Errorf("%s: the decoded form of version %d is %v", key, v.Version(), d)
 	}
@@ -111,7 +111,7 @@ func TestStaleDecodedValueIsNotReturned(t *testing.T) {
 			p.Count = 2
 		}
 		r.apply(0, nil, p)
-		table.KeepDecoded(e, old, "decoded old", 1)
+		table.KeepDecoded(e, old, new(DecodedValue), "decoded old", 1)
 		e2, v := table.Lookup(sessions.Type, "k")
 		if d := e2.Decoded(v); d != nil {
 			t.Errorf("%s: the decoded form of %q is %v", name, v.Bytes(), d)
@@ -132,7 +132,7 @@ func TestDecodedValueIsMatchedByPointerNotVersion(t *testing.T) {
 	e, _ := s.index.get(s.index.hash("k"), "k")
 	first := e.value.Load()
 	s.put(e, []byte("k"), []byte("second"), header{version: 7})
-	s.decodedCache.add(&s.decodedQueue, e, first, "decoded first", decodedOverhead)
+	s.decodedCache.add(&s.decodedQueue, e, first, new(DecodedValue), "decoded first", decodedOverhead)
 	if d := e.Decoded(e.value.Load()); d != nil {
 		t.Errorf("the decoded form of the second value is %v", d)
 	}
@@ -146,7 +146,7 @@ func TestDecodedValueSurvivesSetTTLOnly(t *testing.T) {
 	if e.Decoded(v) != nil {
 		t.Error("an entry has a decoded value before KeepDecoded")
 	}
-	table.KeepDecoded(e, v, "decoded", 1)
+	table.KeepDecoded(e, v, new(DecodedValue), "decoded", 1)
 	r.do(0, setTTL("k", hour))
 	if _, v = table.Lookup(sessions.Type, "k"); e.Decoded(v) != "decoded" {
 		t.Errorf("decoded value after SetTTL: %v", e.Decoded(v))
@@ -156,7 +156,7 @@ func TestDecodedValueSurvivesSetTTLOnly(t *testing.T) {
 		t.Error("the decoded value is still cached after a write")
 	}
 	_, v = table.Lookup(sessions.Type, "k")
-	table.KeepDecoded(e, v, "decoded", 1)
+	table.KeepDecoded(e, v, new(DecodedValue), "decoded", 1)
 	r.do(0, del("k"))
 	if e.decoded.Load() != nil || e.value.Load() != nil {
 		t.Error("the decoded value is still cached after a delete")

@@ -255,7 +255,10 @@ func (t *Typed[K, V]) decodeFormat(f command.Format, data []byte) (v V, err erro
 
 // decodedAs is a cached decoded value. Without this wrapper, a reader with V = any would also
 // receive the values that readers with other types have cached.
-type decodedAs[V any] struct{ value V }
+type decodedAs[V any] struct {
+	record fsm.DecodedValue
+	value  V
+}
 
 // decodeShared decodes v, or returns the value that an earlier reader with the same V has cached.
 func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value) (V, error) {
@@ -277,16 +280,19 @@ func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value)
 	if _, isBytes := any(decoded).([]byte); isBytes {
 		return decoded, nil
 	}
-	d := &decodedAs[V]{decoded}
-	keepDecoded(table, e, v, d, &d.value)
+	d := &decodedAs[V]{value: decoded}
+	keepDecoded(table, e, v, &d.record, d, &d.value)
 	return d.value, nil
 }
 
 // keepDecoded caches a decodedAs, and charges the memory of the value to which field points. A
 // value that cannot be measured is not cached, because it could break the memory budget.
-func keepDecoded(t *fsm.Table, e *fsm.Entry, v *fsm.Value, decoded, field any) {
+func keepDecoded(t *fsm.Table, e *fsm.Entry, v *fsm.Value, record *fsm.DecodedValue, decoded, field any) {
 	if bytes, ok := value.HeapSize(field, v.Bytes(), t.MaxDecoded(), fsm.AllocSize); ok {
-		t.KeepDecoded(e, v, decoded, bytes)
+		// The record and the variable are one allocation, which is rounded up as a whole.
+		whole, variable := int(reflect.TypeOf(decoded).Elem().Size()), int(reflect.TypeOf(field).Elem().Size())
+		rounding := fsm.AllocSize(whole) - int64(whole) - (fsm.AllocSize(variable) - int64(variable))
+		t.KeepDecoded(e, v, record, decoded, bytes+rounding)
 	}
 }
 
