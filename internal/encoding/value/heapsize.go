@@ -13,6 +13,9 @@ import (
 // size exceeds limit, or if the value owns memory that reflection cannot see: a function, a channel,
 // an unsafe.Pointer, or a map from a type's own decoder, whose capacity is unknown.
 //
+// Since the value is about to be shared, HeapSize also clips the spare capacity of its slices, so that
+// one caller's append cannot reach another. Only unexported fields keep theirs.
+//
 // A type that decodes itself may point to memory that it shares with the rest of the program, such
 // as a *time.Location or a registry. That memory costs nothing, and reading it would be a data race.
 // HeapSize therefore decodes such a value a second time, and skips whatever both copies point to.
@@ -44,6 +47,7 @@ type layout struct {
 	flat      bool // the type contains no pointers
 	custom    bool // the type decodes itself
 	guarded   bool // the type contains a lock or an atomic, so other goroutines may modify it
+	hasSlice  bool // the type is or directly contains a slice or an interface
 	key, elem *layout
 	fields    []layoutField // the fields of a struct that are not flat
 }
@@ -70,6 +74,7 @@ func newLayout(t reflect.Type, known map[reflect.Type]*layout) *layout {
 		return l
 	}
 	l := &layout{size: int(t.Size()), flat: isFlat(t), custom: encodesItself(t), guarded: isGuarded(t)}
+	l.hasSlice = containsKind(t, func(k reflect.Kind) bool { return k == reflect.Slice || k == reflect.Interface })
 	known[t] = l
 	switch t.Kind() {
 	case reflect.Map:
@@ -88,18 +93,23 @@ func newLayout(t reflect.Type, known map[reflect.Type]*layout) *layout {
 }
 
 func isFlat(t reflect.Type) bool {
+	return !containsKind(t, func(k reflect.Kind) bool { return k > reflect.Complex128 })
+}
+
+// containsKind reports whether t, or a part of t if it is an array or a struct, has a matching kind.
+func containsKind(t reflect.Type, match func(reflect.Kind) bool) bool {
 	switch t.Kind() {
 	case reflect.Array:
-		return isFlat(t.Elem())
+		return containsKind(t.Elem(), match)
 	case reflect.Struct:
 		for i := range t.NumField() {
-			if !isFlat(t.Field(i).Type) {
-				return false
+			if containsKind(t.Field(i).Type, match) {
+				return true
 			}
 		}
-		return true
+		return false
 	}
-	return t.Kind() <= reflect.Complex128
+	return match(t.Kind())
 }
 
 func isGuarded(t reflect.Type) bool {
@@ -128,6 +138,7 @@ type heapWalk struct {
 	limit     int64
 	bytes     int64
 	depth     int
+	clipped   int         // the number of slices that have lost their spare capacity
 	pending   []reference // set by a type's own decoder, and not followed yet
 	mayAlias  bool        // such a decoder may have kept a copy of its input alive through a part of it
 	opaque    bool        // the value owns memory of unknown size
@@ -211,17 +222,26 @@ func (w *heapWalk) scan(v reflect.Value, l *layout, custom bool) {
 		if v.IsNil() {
 			return
 		}
-		v = v.Elem()
-		l = layoutOf(v.Type())
-		if kind := v.Kind(); kind != reflect.Pointer && kind != reflect.Map {
+		l = layoutOf(v.Elem().Type())
+		if kind := v.Elem().Kind(); kind != reflect.Pointer && kind != reflect.Map {
 			w.charge(l.size, l.flat)
 		}
-		w.scan(v, l, custom)
+		if !custom { // msgpack puts no spare capacity into an interface
+			w.scan(v.Elem(), l, custom)
+		} else if clipped, ok := w.scanCopy(v.Elem(), l, custom); ok && v.CanSet() {
+			v.Set(clipped)
+		}
 	case reflect.Func:
 		w.opaque = w.opaque || !v.IsNil()
 	default:
 		if v.IsNil() {
 			return
+		}
+		if kind == reflect.Slice && v.Len() < v.Cap() && v.CanSet() {
+			whole := v.Slice(0, v.Len()) // a copy of the header, because the memory is still in use
+			v.SetCap(v.Len())
+			v = whole
+			w.clipped++
 		}
 		w.mayAlias = w.mayAlias || custom && kind == reflect.Slice && l.elem.size == 1
 		if custom && (kind != reflect.Slice || !l.elem.flat) {
@@ -230,6 +250,19 @@ func (w *heapWalk) scan(v reflect.Value, l *layout, custom bool) {
 			w.follow(reference{v, l}, custom)
 		}
 	}
+}
+
+// scanCopy is scan for a value that cannot be modified in place. If it has to clip a slice, it returns
+// the value's replacement.
+func (w *heapWalk) scanCopy(v reflect.Value, l *layout, custom bool) (clipped reflect.Value, ok bool) {
+	if l.hasSlice && v.CanInterface() {
+		variable := reflect.New(v.Type()).Elem()
+		variable.Set(v)
+		v = variable
+	}
+	before := w.clipped
+	w.scan(v, l, custom)
+	return v, v.CanSet() && w.clipped > before
 }
 
 // follow adds the target of a reference.
@@ -262,8 +295,14 @@ func (w *heapWalk) follow(r reference, custom bool) {
 			if key := r.layout.key; !key.flat {
 				w.scan(it.Key(), key, custom)
 			}
-			if !elem.flat {
-				w.scan(it.Value(), elem, custom)
+			if elem.flat {
+				continue
+			}
+			if clipped, ok := w.scanCopy(it.Value(), elem, custom); ok {
+				key := it.Key()
+				if w.opaque = w.opaque || !key.Equal(key); !w.opaque { // the element of a NaN cannot be replaced
+					r.SetMapIndex(key, clipped)
+				}
 			}
 		}
 	default:

@@ -4,6 +4,7 @@ import (
 	"container/list"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"math/big"
 	"net/url"
 	"reflect"
@@ -270,5 +271,83 @@ func TestHeapSizeOfAStructDoesNotAllocate(t *testing.T) {
 	decoded, one := decode(), func(int) int64 { return 1 }
 	if allocs := testing.AllocsPerRun(10, func() { HeapSize(decoded, b, noLimit, one) }); allocs > 0 {
 		t.Errorf("HeapSize allocates %v times", allocs)
+	}
+}
+
+// roomy decodes itself into slices with spare capacity.
+type roomy struct {
+	count
+	Rows [][]int
+	Any  any
+	Ptr  *[]string
+}
+
+func (r *roomy) UnmarshalBinary([]byte) error {
+	names := make([]string, 1, 100)
+	r.Rows, r.Any, r.Ptr = append(make([][]int, 0, 100), make([]int, 1, 100)), make([]int, 1, 100), &names
+	return nil
+}
+
+// spareCapacity returns the number of elements that fit into the slices in v.
+func spareCapacity(v reflect.Value) (n int) {
+	switch v.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		return spareCapacity(v.Elem())
+	case reflect.Struct:
+		for i := range v.NumField() {
+			n += spareCapacity(v.Field(i))
+		}
+	case reflect.Map:
+		for _, elem := range v.Seq2() {
+			n += spareCapacity(elem)
+		}
+	case reflect.Slice, reflect.Array:
+		for _, elem := range v.Seq2() {
+			n += spareCapacity(elem)
+		}
+		n += v.Cap() - v.Len()
+	}
+	return n
+}
+
+func TestHeapSizeClipsSlicesAtAnyDepth(t *testing.T) {
+	five := []int64{1, 2, 3, 4, 5} // the size class has room for six
+	type inner struct{ List []int64 }
+	for name, v := range map[string]any{
+		"slice":        five,
+		"nested":       [][]int64{five, five, five, five, five},
+		"field":        struct{ Ptr *inner }{&inner{five}},
+		"array":        [1]inner{{five}},
+		"map":          map[string][]int64{"a": five, "b": five},
+		"map of maps":  map[int]map[int]inner{1: {2: {five}}},
+		"any":          map[string]any{"list": five, "bytes": []byte("12345"), "map": map[int]any{1: five}},
+		"own decoder":  roomy{},
+		"own in a map": map[string]roomy{"k": {}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b, decode := decoderOf(t, v)
+			decoded := decode()
+			if _, ok := HeapSize(decoded, b, noLimit, allocSize); !ok || !reflect.DeepEqual(decoded, decode()) {
+				t.Fatalf("measured: %v, value %v", ok, decoded)
+			}
+			if n := spareCapacity(reflect.ValueOf(decoded)); n != 0 {
+				t.Errorf("%d more elements fit into %v", n, decoded)
+			}
+		})
+	}
+}
+
+func TestHeapSizeChargesClippedCapacity(t *testing.T) {
+	b, decode := decoderOf(t, roomy{})
+	if size, _ := HeapSize(decode(), b, noLimit, allocSize); size < 100*(4+12+4+8) {
+		t.Errorf("HeapSize = %d", size)
+	}
+}
+
+func TestHeapSizeRejectsSliceThatItCannotClip(t *testing.T) {
+	b, decode := decoderOf(t, map[float64][]int64{math.NaN(): {1, 2, 3, 4, 5}})
+	decoded := decode().(*map[float64][]int64)
+	if _, ok := HeapSize(decoded, b, noLimit, allocSize); ok || len(*decoded) != 1 {
+		t.Errorf("measured: %v, value %v", ok, *decoded)
 	}
 }
