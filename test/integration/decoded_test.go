@@ -1,7 +1,9 @@
 package integration
 
 import (
+	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -27,26 +29,39 @@ func (b *bitmap) UnmarshalBinary(data []byte) error {
 	return nil
 }
 
-// checkHeapAfterReads fills a cache, reads every entry, and compares the heap with the budget.
+// checkHeapAfterReads fills a cache in steps, reads every entry after each, and compares the heap with
+// the budget. Decoded values first take the free memory, and then yield it to the entries.
 func checkHeapAfterReads(t *testing.T, value func(key int) any, read func(*imdgo.Cache) func(key int)) {
 	const budget = 8 << 20
 	cache := alone(t, imdgo.WithMemoryBytes(budget))
 	m, get := open[int, any](t, cache, "values"), read(cache)
 	before, keys := heap(), 0
+	var peakHeap, peakDecoded int64
 	for cache.Stats().Evictions == 0 {
-		batch := make(map[int]any)
-		for ; len(batch) < 200; keys++ {
-			batch[keys] = value(keys)
+		for end := keys + max(keys/2, 200); keys < end && cache.Stats().Evictions == 0; {
+			batch := make(map[int]any)
+			for ; len(batch) < 200; keys++ {
+				batch[keys] = value(keys)
+			}
+			ok(t, m.SetMany(ctx, batch))
 		}
-		ok(t, m.SetMany(ctx, batch))
+		peakHeap = max(peakHeap, heap()-before)
+		evictions := cache.Stats().Evictions
+		for key := range keys {
+			get(key)
+		}
+		stats := cache.Stats()
+		if stats.Evictions != evictions {
+			t.Errorf("reads have evicted %d entries", stats.Evictions-evictions)
+		}
+		peakHeap, peakDecoded = max(peakHeap, heap()-before), max(peakDecoded, stats.DecodedBytes)
 	}
-	for key := range keys {
-		get(key)
+	t.Logf("heap up to %d %%, decoded up to %d %%", peakHeap*100/budget, peakDecoded*100/budget)
+	if peakHeap > budget*11/10 {
+		t.Errorf("the heap has grown by %d %% of the budget, want at most 110 %%", peakHeap*100/budget)
 	}
-	growth := heap() - before
-	t.Logf("heap %d %%, decoded %d %%", growth*100/budget, cache.Stats().DecodedBytes*100/budget)
-	if growth > budget*11/10 {
-		t.Errorf("the heap has grown by %d %% of the budget, want at most 110 %%", growth*100/budget)
+	if peakDecoded < budget/4 {
+		t.Errorf("decoded values took at most %d bytes, want them to use the free memory", peakDecoded)
 	}
 	for range 16 { // a full cache admits only values that are read repeatedly
 		get(keys - 1)
@@ -71,6 +86,14 @@ func TestDecodedValuesStayWithinTheBudget(t *testing.T) {
 		return func(key int) { m.Get(key) }
 	}
 	t.Run("document", func(t *testing.T) { checkHeapAfterReads(t, func(int) any { return order }, untyped) })
+	t.Run("struct of strings", func(t *testing.T) {
+		type address struct{ Name, Street, City, Note string }
+		value := address{"Ada Lovelace", "12 St James's Square", "London", text[:300]}
+		checkHeapAfterReads(t, func(int) any { return value }, func(c *imdgo.Cache) func(int) {
+			m := open[int, address](t, c, "values")
+			return func(key int) { m.Get(key) }
+		})
+	})
 	t.Run("varying shapes", func(t *testing.T) {
 		checkHeapAfterReads(t, func(key int) any {
 			if key%4 != 0 {
@@ -96,5 +119,26 @@ func TestDecodedValuesStayWithinTheBudget(t *testing.T) {
 			m := open[int, bitmap](t, c, "values")
 			return func(key int) { m.Get(key) }
 		})
+	})
+}
+
+func TestAppendToSharedValueDoesNotReachOtherCallers(t *testing.T) {
+	t.Parallel()
+	eachKind(t, "", func(t *testing.T, s *stage) {
+		type user struct{ Roles []int64 }
+		s.start(t)
+		for _, node := range s.Nodes() {
+			m := on[user](t, s, node.Name)
+			ok(t, m.Set(ctx, node.Name, user{[]int64{1, 2, 3, 4, 5}}))
+			var appended [3][]int64
+			for i := range appended {
+				u, err := m.GetOrLoad(ctx, node.Name, func(context.Context, string) (user, error) {
+					return user{}, errors.New("not cached")
+				})
+				ok(t, err)
+				appended[i] = append(u.Roles, int64(i))
+			}
+			expectResults(t, fmt.Sprint(appended), "[[1 2 3 4 5 0] [1 2 3 4 5 1] [1 2 3 4 5 2]]")
+		}
 	})
 }
