@@ -4,7 +4,7 @@
 // any and the depth of the value. [Check] checks encoded bytes before the msgpack library decodes
 // them, because the library trusts lengths and recurses without a limit. [Codec.Decode] also
 // refuses a value that does not fit into its type, such as 300 in an int8, because the library
-// would cut it.
+// would cut it. For common types, it checks and decodes in one pass; see plan.
 //
 // # Supported types
 //

@@ -38,6 +38,7 @@ var imports = map[string]string{
 	"ttlcache":     "github.com/jellydator/ttlcache/v3",
 	"otter":        "github.com/maypok86/otter/v2",
 	"gocache":      "github.com/patrickmn/go-cache",
+	"msgpack":      "github.com/vmihailenco/msgpack/v5",
 	"proto":        "google.golang.org/protobuf/proto",
 	"pb":           "github.com/inelpandzic/imdgo/test/system/docs/pb",
 	"redis":        "github.com/redis/go-redis/v9",
@@ -45,7 +46,7 @@ var imports = map[string]string{
 	"singleflight": "golang.org/x/sync/singleflight",
 
 	"context": "context", "errors": "errors", "fmt": "fmt", "maps": "maps", "os": "os", "slices": "slices",
-	"strings": "strings", "sync": "sync", "testing": "testing", "time": "time",
+	"strings": "strings", "sync": "sync", "testing": "testing", "time": "time", "binary": "encoding/binary",
 }
 
 var (
