@@ -32,7 +32,7 @@ func (b *bitmap) UnmarshalBinary(data []byte) error {
 // checkHeapAfterReads fills a cache in steps, reads every entry after each, and compares the heap with
 // the budget. Decoded values first take the free memory, and then yield it to the entries.
 func checkHeapAfterReads(t *testing.T, value func(key int) any, read func(*imdgo.Cache) func(key int)) {
-	const budget = 8 << 20
+	const budget = 20 << 20 // a smaller one reserves more than a tenth for the log
 	cache := alone(t, imdgo.WithMemoryBytes(budget))
 	m, get := open[int, any](t, cache, "values"), read(cache)
 	before, keys := heap(), 0

@@ -206,7 +206,8 @@ func TestOverflowClearsTheLargestMap(t *testing.T) {
 	})
 }
 
-func TestPendingInvalidationsUseFreeMemory(t *testing.T) {
+func TestPendingInvalidationsBorrowFreeMemory(t *testing.T) {
+	testtier.Standard(t)
 	t.Parallel()
 	eachKind(t, "", func(t *testing.T, s *stage) {
 		const budget = 8 << 20
@@ -219,7 +220,22 @@ func TestPendingInvalidationsUseFreeMemory(t *testing.T) {
 		if used := node.Cache.Stats().DecodedBytes; used < budget/20 {
 			t.Errorf("pending invalidations take %d bytes, want more than the share for node-local data", used)
 		}
+		if s.partitioned { // the partitions may apply the removals before the entries below arrive
+			s.Heal()
+			return
+		}
+
+		// The node must apply these entries before its own removals.
+		leader := s.Leader()
+		entries, value := open[int, string](t, leader.Cache, "entries"), strings.Repeat("v", 20_000)
+		for key := 0; leader.Cache.Stats().Evictions == 0; key++ {
+			ok(t, entries.Set(ctx, key, value))
+		}
 		s.Heal()
+		for start := time.Now(); pending(node) > 0 && time.Since(start) < time.Minute; {
+			time.Sleep(100 * time.Millisecond)
+		}
+		expectResults(t, result(s.log.count("invalidations_overflowed")), "1", newest(m[0], "unrelated"), "nothing")
 	})
 }
 

@@ -190,6 +190,7 @@ func TestLocalValuesUseFreeMemory(t *testing.T) {
 
 // The node catches up before the sweep frees the values of its outage.
 func TestLocalValuesYieldToEntries(t *testing.T) {
+	testtier.Standard(t)
 	t.Parallel()
 	eachKind(t, "", func(t *testing.T, s *stage) {
 		const budget = 8 << 20
