@@ -26,9 +26,10 @@ func Check(b []byte) error {
 
 // byteWalk goes through encoded bytes, one token after the other.
 type byteWalk struct {
-	b     []byte
-	off   int // of the next token
-	depth int // of the next token
+	b      []byte
+	off    int  // of the next token
+	depth  int  // of the next token
+	hasExt bool // an extension has been passed
 }
 
 // next returns the next token and goes past it.
@@ -41,6 +42,7 @@ func (w *byteWalk) next() (token, error) {
 		return t, malformed(w.off, reason)
 	}
 	w.off += t.size
+	w.hasExt = w.hasExt || t.ext > 0
 	return t, nil
 }
 

@@ -76,7 +76,7 @@ func decodeWith(p *plan, b []byte, v reflect.Value, spare int) (err error) {
 // delegate checks the next value, and lets msgpack decode it by reflection.
 func (d *decoder) delegate(s *shape, v reflect.Value) error {
 	b, start := d.in.b, d.in.off
-	d.walk.off = start
+	d.walk.off, d.walk.hasExt = start, false
 	if err := d.walk.visit(s); err != nil {
 		return err
 	}
@@ -86,7 +86,10 @@ func (d *decoder) delegate(s *shape, v reflect.Value) error {
 			return err
 		}
 	}
-	d.in = reader{b: b[:end], off: start, next: start} // a type's own decoder must not reach unchecked bytes
+	d.in = unguardedReader(b[:end], start) // a type's own decoder must not reach unchecked bytes
+	if d.walk.hasExt {
+		d.in.next = start
+	}
 	if err := d.msgpack.DecodeValue(v); err != nil {
 		return err
 	}
@@ -125,7 +128,8 @@ type reader struct {
 	ext  int // offset of the payload if the current token is an extension, else next
 }
 
-// unguardedReader returns a reader for a plan, which never lets msgpack read an extension.
+// unguardedReader returns a reader that does not look for extensions. It is for input without any,
+// and for a plan, which never lets msgpack read one.
 func unguardedReader(b []byte, off int) reader {
 	return reader{b: b, off: off, next: len(b), ext: len(b)}
 }
