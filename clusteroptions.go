@@ -371,12 +371,13 @@ func WithPartitionCount(n int) Option {
 	})
 }
 
-// WithPartitionedMemoryPercent sets the percentage of this node's memory budget that is reserved
-// for partitioned maps. It must be greater than 0 and at most 100. The default is 50; at 100,
-// replicated maps still keep 1 MiB.
+// WithPartitionedMemoryPercent sets the percentage of this node's memory budget that partitioned maps
+// get when replicated maps are full too. It must be greater than 0 and at most 100. The default is
+// 50; at 100, replicated maps still keep 1 MiB.
 //
-// The reservation takes effect when the cluster first uses a partitioned map. Replicated maps have
-// the whole budget until then, and may have to evict entries to make room.
+// Each kind of map borrows the memory that the other leaves free, and evicts entries to return it.
+// Entries with [NoEviction] never borrow, and the largest write of each kind follows from its own
+// share. The option has no effect until the cluster first uses a partitioned map.
 func WithPartitionedMemoryPercent(percent float64) Option {
 	return option(func(s *config.Config) error {
 		if !(percent > 0 && percent <= 100) || math.IsNaN(percent) {

@@ -75,15 +75,17 @@ func (c *Config) apply(s *config.Config) error {
 
 // WithMemoryPercent sets the memory budget to a percentage of the application's memory, which is
 // the smallest of GOMEMLIMIT, the cgroup's memory limit, and the machine's memory. It must be
-// greater than 0 and at most 100. The default is 20.
+// greater than 0 and at most 100. The default is 20. The node reads the application's memory again
+// every minute, and the budget follows changes of a tenth or more.
 //
 // The budget covers keys, values, the index, decoded values, and, without a data directory, the
-// Raft log. A write that does not fit evicts other entries, the same ones on all nodes; see
-// [EvictionPolicy].
+// Raft log. Entries get 85 % of it, or less if it is below 20 MiB (40 MiB with partitioned maps). A
+// write that does not fit evicts other entries, the same ones on all nodes; see [EvictionPolicy].
 //
 // All nodes use the smallest budget in the cluster, and [Stats] names the node that has it. The
-// cluster rejects a new node that would more than halve the budget, unless that node uses
-// [WithMemoryBytes].
+// cluster evicts entries before it admits a smaller node, and rejects the node if the entries with
+// [NoEviction] do not fit. A running node whose budget falls below those entries keeps them, and
+// writes that need more memory return [ErrFull].
 //
 // # Garbage collection
 //
@@ -109,7 +111,8 @@ func WithMemoryPercent(percent float64) Option {
 }
 
 // WithMemoryBytes sets the memory budget in bytes, at least 1 MiB. See [WithMemoryPercent] for what
-// the budget covers. New rejects a combination of the two options.
+// the budget covers. It does not follow the application's memory. New rejects a combination of the
+// two options.
 func WithMemoryBytes(bytes int64) Option {
 	return option(func(s *config.Config) error {
 		if bytes < config.MinMemory {

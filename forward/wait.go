@@ -55,7 +55,7 @@ func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outco
 		d.began = time.Now()
 	}
 	defer q.space.Release(weight)
-	for {
+	for backoff := minDeferBackoff; ; {
 		b, i, woken, err := q.add(d, size, encode, t)
 		if err != nil {
 			return Outcome{}, err
@@ -67,14 +67,19 @@ func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outco
 			}
 			continue
 		}
-		if err != nil || outcome.Code != command.TooLate && outcome.Code != command.Retry {
+		if err != nil {
 			return outcome, err
 		}
-		// The operation was not applied: the cluster's clock was further ahead than this node
-		// knew, or more entries had to be evicted than the leader had expected. While there
-		// is time left, the operation is sent anew.
-		if outcome.Code == command.TooLate {
+		// After these outcomes the operation was not applied, and is resent while there is time left.
+		switch outcome.Code {
+		case command.Retry: // more entries had to be evicted than the leader expected
+		case command.TooLate: // the cluster's clock was further ahead than this node knew
 			wait.Pause(d.ctx, latePause)
+		case command.Deferred:
+			wait.Pause(d.ctx, min(backoff, time.Until(d.until)))
+			backoff = min(2*backoff, maxDeferBackoff)
+		default:
+			return outcome, nil
 		}
 		if d.err() != nil {
 			return Outcome{}, d.wrap(errs.ErrTimeout)
@@ -86,6 +91,12 @@ func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outco
 // latePause is the pause after an operation was too late. Until this node knows the time, the next
 // one is too late as well, and without a pause the node would send thousands of them.
 const latePause = time.Millisecond
+
+// The bounds of the backoff after [command.Deferred]. A memory limit usually rises within a few round trips.
+const (
+	minDeferBackoff = 2 * time.Millisecond
+	maxDeferBackoff = 100 * time.Millisecond
+)
 
 // errNoSpace is the outcome of a batch that was rejected with [command.NoSpace].
 var errNoSpace = fmt.Errorf("%w: %v", errs.ErrTimeout, command.NoSpace)

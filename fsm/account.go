@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -19,19 +20,29 @@ type memoryAccount struct {
 	used        int64  // cost of all entries
 	pinned      int64  // part of used: maps without eviction
 	limit       int64  // used never exceeds limit
-	target      int64  // the smallest budget; limit falls to it as entries are evicted
-	budgetOf    string // the member with that budget
+	target      int64  // the limit that budget sets; limit falls to it as entries are evicted
+	budget      command.Budget
 	removals    removals
 }
 
 func newMemoryAccount() *memoryAccount {
-	return &memoryAccount{level: protocol.First, limit: math.MaxInt64, target: math.MaxInt64}
+	a := &memoryAccount{level: protocol.First}
+	a.setBudget(command.Budget{Bytes: math.MaxInt64})
+	return a
 }
 
 // setBudget sets the budget that all members keep to.
 func (a *memoryAccount) setBudget(b command.Budget) {
-	a.budgetOf, a.target = b.Member, b.Bytes
+	a.budget, a.target = b, targetOf(b)
 	a.adjustLimit()
+}
+
+// targetOf returns the limit that a budget sets for all entries.
+func targetOf(b command.Budget) int64 { return min(b.Bytes, cmp.Or(b.Limit, b.Bytes)) }
+
+// share returns the part of the smallest budget that is not borrowed from other groups.
+func (a *memoryAccount) share() int64 {
+	return min(a.budget.Bytes, cmp.Or(a.budget.Share, a.budget.Bytes))
 }
 
 // adjustLimit moves the limit as close to the smallest budget as the current entries allow.
@@ -47,7 +58,7 @@ type Account struct {
 	Changes     int64  // portion of Retained held by change logs
 	Pinned      int64  // portion of Used that cannot be evicted
 	Limit       int64  // current limit on Used; math.MaxInt64 if no budget is known
-	Target      int64  // smallest budget of any member; below Limit while Used exceeds it
+	Target      int64  // limit that the leader logged; below Limit while Used exceeds it
 	BudgetOf    string // member with the smallest budget
 	Decoded     int64  // see [Machine.DecodedBytes]
 	Expirations uint64

@@ -10,8 +10,8 @@ import (
 // The same log gives the same state on every architecture, because a cluster can have nodes with 32
 // and with 64 bits. Also run this test with GOARCH=386.
 func TestStateIsEqualOnEveryArchitecture(t *testing.T) {
-	wantState(t, command.S3FIFO, 27, 0x062de7a163f4c9ab)
-	wantState(t, command.LRU, 21, 0x12f0ac8d594fa813)
+	wantState(t, command.S3FIFO, 27, 0x952764485c9cc434)
+	wantState(t, command.LRU, 21, 0x99606d187ad0f6fb)
 }
 
 func wantState(t *testing.T, policy command.Policy, entries int, hash uint64) {

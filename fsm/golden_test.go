@@ -55,7 +55,7 @@ func TestGoldenLog(t *testing.T) {
 			t.Errorf("history %d: the checksum of the log is %x, and was %x in the first release", history, got, want)
 		}
 	}
-	const want = "[code 1 code 10 code 11 code 2 code 3 code 4 code 5 code 6 code 7 code 8 code 9 declared " +
+	const want = "[code 1 code 10 code 11 code 12 code 2 code 3 code 4 code 5 code 6 code 7 code 8 code 9 declared " +
 		"expire first version kind 0 kind 1 kind 10 kind 11 kind 12 kind 13 kind 14 kind 15 kind 16 kind 17 kind 18 " +
 		"kind 19 kind 2 kind 3 kind 4 kind 5 kind 6 kind 7 kind 8 kind 9 limit option 1 option 2 option 3 " +
 		"option 4 policy 0 policy 1 policy 2 policy 3 sum ttl explicit ttl kept victims]"
@@ -143,7 +143,7 @@ func goldenLog(t *testing.T) (zipped []byte) {
 	for seed := range uint64(12) {
 		h, m := newHistory(seed), newReplica(t)
 		h.t, h.leader = t, m.Machine
-		rare := rareOperations()
+		rare := append(rareOperations(), borrowing(), borrowing())
 		b = binary.AppendUvarint(b, uint64(random+len(rare)))
 		apply := func(entry []byte) {
 			must(t, m.Apply(m.Index()+1, entry))
@@ -156,6 +156,10 @@ func goldenLog(t *testing.T) (zipped []byte) {
 		}
 		for i, ops := range rare {
 			d := &command.Decisions{FirstVersion: 1 << 40}
+			if left := len(rare) - i; left <= 2 { // the same writes with and without a deferral
+				d.Limit = command.Budget{Member: "large", Bytes: 1 << 20, Limit: m.used + 2000, Share: m.pinned + 500}
+				d.Defer = command.Deferral(left-1) * deferAll
+			}
 			if i == 1 { // after the first one has met a full memory
 				d.Limit = command.Budget{Member: "large", Bytes: 1 << 20}
 			}
@@ -218,4 +222,10 @@ func TestLaterVersion(t *testing.T) {
 	if _, err := machineOf(stream); !errors.Is(err, protocol.ErrNewer) || errors.Is(err, snapshot.ErrDamaged) {
 		t.Errorf("the error of a snapshot is %v", err)
 	}
+}
+
+// borrowing returns writes that exceed the limit of a group, and its share.
+func borrowing() []op {
+	return []op{declarePolicy("locks", command.NoEviction), put(mapNamed("locks"), "k", 1000),
+		put(mapNamed("pages"), "k", 3000)}
 }

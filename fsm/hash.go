@@ -37,8 +37,9 @@ func (m *Machine) Checksum() Checksum {
 func (m *Machine) hash() uint64 {
 	d := newDigest()
 	d.numbers(m.version, uint64(m.clock.Load()), uint64(m.wall), uint64(m.limit), uint64(m.level))
-	d.numbers(m.hashTables(), m.hashOrigins(), m.hashRegistry(), uint64(m.target))
-	d.text(m.budgetOf)
+	d.numbers(m.hashTables(), m.hashOrigins(), m.hashRegistry(), uint64(m.budget.Bytes))
+	d.numbers(uint64(m.budget.Limit), uint64(m.budget.Share))
+	d.text(m.budget.Member)
 	_, _ = d.Write(m.removals.record())
 	return d.Sum64()
 }

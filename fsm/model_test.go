@@ -398,7 +398,7 @@ func (m *model) machine(r *rand.Rand) *Machine {
 	n := New(nil)
 	n.version, n.wall, n.removals = m.version, m.wall, removals{slices.Clone(m.removals.slots), m.removals.founded}
 	n.clock.Store(m.clock)
-	n.limit, n.target, n.budgetOf = m.limit, m.budget.Bytes, m.budget.Member
+	n.limit, n.target, n.budget = m.limit, m.budget.Bytes, m.budget
 	for _, name := range shuffled(r, m.maps) {
 		mm := m.maps[name]
 		s := n.newMap(mm.kind, declaredTTL{mm.ttl, mm.declared}, mm.limits)

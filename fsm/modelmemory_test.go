@@ -161,7 +161,8 @@ func (m *model) reserve(mm *modelMap, pairs ...[2]string) command.Code {
 			return m.reserve(mm, pairs...)
 		}
 	}
-	if total > m.limit || total > mm.limits.bytes || int64(len(pairs)) > mm.limits.entries {
+	if total > m.limit && mm.limits.policy != command.Essential ||
+		total > mm.limits.bytes || int64(len(pairs)) > mm.limits.entries {
 		return command.TooLarge
 	}
 	entries, cost := int64(len(mm.entries)), mm.cost()
@@ -227,8 +228,8 @@ func (m *model) checkMemory(n *Machine) error {
 		return fmt.Errorf("account %+v, want %d entries of %d bytes, limit %d, target %d", a, entries, used, m.limit,
 			m.budget.Bytes)
 	}
-	if n.pinned != pinned || n.budgetOf != m.budget.Member {
-		return fmt.Errorf("%d pinned bytes, budget of %v, want %d, %v", n.pinned, n.budgetOf, pinned, m.budget)
+	if n.pinned != pinned || n.budget != m.budget {
+		return fmt.Errorf("%d pinned bytes, budget of %v, want %d, %v", n.pinned, n.budget, pinned, m.budget)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ const (
 )
 
 const (
-	headRecord    = 1 + 7*8             // plus the member
+	headRecord    = 1 + 9*8             // plus the member
 	mapRecord     = 1 + 1 + 1 + 3*8 + 1 // plus the name
 	entryRecord   = 1 + 3*8 + 1 + 4 + 4 // plus key and value
 	originRecord  = 1 + 8 + 8 + 8       // plus the rows
@@ -38,14 +38,16 @@ const (
 const encodingShift = 2
 
 func appendHead(b []byte, index uint64, clock, wall int64, version uint64, limit int64, logSum uint64,
-	target command.Budget) []byte {
+	budget command.Budget) []byte {
 	b = binary.BigEndian.AppendUint64(append(b, recordHead), index)
 	b = binary.BigEndian.AppendUint64(b, uint64(clock))
 	b = binary.BigEndian.AppendUint64(b, uint64(wall))
 	b = binary.BigEndian.AppendUint64(b, version)
 	b = binary.BigEndian.AppendUint64(b, uint64(limit))
 	b = binary.BigEndian.AppendUint64(b, logSum)
-	return append(binary.BigEndian.AppendUint64(b, uint64(target.Bytes)), target.Member...)
+	b = binary.BigEndian.AppendUint64(b, uint64(budget.Bytes))
+	b = binary.BigEndian.AppendUint64(b, uint64(budget.Limit))
+	return append(binary.BigEndian.AppendUint64(b, uint64(budget.Share)), budget.Member...)
 }
 
 func appendMap(b []byte, s *mapState, name string) []byte {

@@ -16,16 +16,21 @@ func (m *Machine) reserve(s *mapState, g growth, own []*Entry) command.Code {
 	if m.hasRoom(s, g) {
 		return command.Applied
 	}
-	if g.total > m.limit || g.total > s.limits.bytes || g.count > s.limits.entries {
+	essential := s.limits.policy == command.Essential
+	if g.total > m.limit && !essential && m.deferral&command.DeferRejection == 0 ||
+		g.total > s.limits.bytes || g.count > s.limits.entries {
 		return command.TooLarge // even if all other entries are removed
 	}
 	entries, bytes := s.entries.Load(), s.cost
 	for !s.fits(g) && (s.policy == nil || !s.replaced(g, entries, bytes)) && m.expireNext(s) > 0 {
 	}
-	for !m.fits(g) && m.expireNext(nil) > 0 {
+	for !(m.fits(g) && m.fitsShare(s, g)) && m.expireNext(nil) > 0 {
+	}
+	if !essential && m.defers(s, g) { // an essential write may be the one that raises the limit
+		return command.Deferred
 	}
 	if m.isFull(s, g) {
-		if s.limits.policy == command.Essential && s.fits(g) {
+		if essential && s.fits(g) {
 			m.limit = m.used + g.bytes // until other entries have gone, see adjustLimit
 			return command.Applied
 		}
@@ -48,12 +53,14 @@ func (m *Machine) reserve(s *mapState, g growth, own []*Entry) command.Code {
 }
 
 // hasRoom reports whether an operation fits without the removal of any entry.
-func (m *Machine) hasRoom(s *mapState, g growth) bool { return s.fits(g) && m.fits(g) }
+func (m *Machine) hasRoom(s *mapState, g growth) bool {
+	return s.fits(g) && m.fits(g) && m.fitsShare(s, g)
+}
 
 // isFull reports whether an operation cannot succeed even if every evictable entry is evicted.
 func (m *Machine) isFull(s *mapState, g growth) bool {
 	if s.policy == nil {
-		return !s.fits(g) || g.bytes > 0 && m.pinned+g.bytes > m.limit
+		return !s.fits(g) || !m.fitsShare(s, g) || g.bytes > 0 && m.pinned+g.bytes > m.limit
 	}
 	return g.bytes > 0 && m.pinned+g.total > m.limit
 }
@@ -82,6 +89,12 @@ func (m *Machine) FullMaps(since int64) (names []string) {
 // fits reports whether the memory budget allows the growth.
 func (m *Machine) fits(g growth) bool {
 	return g.bytes <= 0 || m.used+g.bytes <= m.limit
+}
+
+// fitsShare reports whether the limit for entries that are never evicted allows the growth.
+func (m *Machine) fitsShare(s *mapState, g growth) bool {
+	return g.bytes <= 0 || m.budget.Share == 0 || s.policy != nil || s.limits.policy == command.Essential ||
+		m.pinned+g.bytes <= m.budget.Share
 }
 
 // fits reports whether the map's own limits allow the growth.

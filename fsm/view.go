@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -121,8 +120,7 @@ func (m *Machine) View() (*View, error) {
 	}
 	v := m.newView(math.MaxInt64)
 	clock := v.clock
-	v.head = appendHead(nil, m.index, clock, m.wall, m.version, m.limit, m.logChecksum.sum,
-		command.Budget{Member: m.budgetOf, Bytes: m.target})
+	v.head = appendHead(nil, m.index, clock, m.wall, m.version, m.limit, m.logChecksum.sum, m.budget)
 	v.records = append(v.records, m.removals.record())
 	payload := snapshot.RecordSize(len(v.head)) + snapshot.RecordSize(removalRecord)
 	for name, t := range m.existing {

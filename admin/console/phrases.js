@@ -7,6 +7,7 @@ import { mapTitle } from './state.js'
 const PHRASES = {
   address_unstable: 'can lose its address to another member',
   admin_listening: 'serves the management API',
+  memory_budget_changed: 'has a new memory budget',
   memory_budget_unsafe: 'has a memory budget that does not fit',
   cluster_bootstrapped: 'has founded a new, empty cluster',
   recovery_requested: 'was told to go on without the missing voters',
@@ -37,7 +38,7 @@ const PHRASES = {
   member_unreachable: 'does not answer',
   drain_requested: d => `: ${d.actor} has taken ${nameOf(d.target)} out of service`,
   removal_requested: d => `: ${d.actor} has removed ${nameOf(d.target)}`,
-  partition_memory_reserved: 'gives partitioned maps their part of the memory',
+  partition_memory_reserved: 'shares its memory with partitioned maps',
   placement_rejected: 'cannot use the placement of the partitions',
   port_insecure: 'has a port without protection',
   quorum_lost: 'sees too few voters: writes fail',

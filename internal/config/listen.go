@@ -5,25 +5,27 @@ import (
 	"errors"
 	"net"
 
+	"github.com/inelpandzic/imdgo/internal/config/memlimit"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // Listen finds this node's own address, and opens its port.
 func Listen(s *Config) (node.Config, error) {
-	budget, process, err := s.Memory.budget(s.DataDir != "")
+	budget, err := newBudget(s.Memory, memlimit.System, s.Logger)
 	if err != nil {
 		return node.Config{}, err
 	}
-	if reason := misfit(budget, process); reason != "" {
-		s.Logger.Warn("the memory budget may not hold", "event", "memory_budget_unsafe", "budget_bytes", budget.Total(),
+	if reason := budget.unsafeReason(); reason != "" {
+		s.Logger.Warn("the memory budget may not hold", "event", "memory_budget_unsafe", "budget_bytes", budget.total,
 			"reason", reason)
-		s.Misfit = func() string { return misfit(budget, process) } // the program may still tune the collector
 	}
+	s.Misfit = budget.unsafeReason // the limit and the settings of the collector can change
 	if s.Members != nil && len(s.Members) == 0 {
 		s.Logger.Warn("this node starts alone, because its list of members is empty: check WithMembers", "event",
 			"seeds_empty")
@@ -41,8 +43,9 @@ func Listen(s *Config) (node.Config, error) {
 		ClusterName: s.Cluster,
 		Clock:       s.Clock,
 		Timeout:     s.Timeout,
-		Budget:      budget,
-		Partitions:  s.Partitions.config(budget.Total()),
+		Budget:      group.NewBudget(budget.total, s.DataDir != ""),
+		ReadBudget:  budget.read,
+		Partitions:  s.Partitions,
 		DataDir:     s.DataDir,
 		Logger:      s.Logger,
 		Network:     transport.Network(transport.TCP{}),

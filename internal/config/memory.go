@@ -3,6 +3,9 @@ package config
 import (
 	"cmp"
 	"math"
+	"sync"
+
+	"github.com/hashicorp/go-hclog"
 
 	"github.com/inelpandzic/imdgo/internal/config/memlimit"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -20,45 +23,67 @@ type budgetSettings struct {
 	Bytes   int64   // 0: not set
 }
 
-// budget returns this node's memory budget, and the application's memory. durable is whether the
-// node has a data directory.
-func (b budgetSettings) budget(durable bool) (group.Budget, memlimit.Limit, error) {
-	process, err := memlimit.System.Smallest()
-	if b.Bytes != 0 {
-		return group.NewBudget(b.Bytes, true, durable), process, nil
-	}
-	if err != nil {
-		return group.Budget{}, process, errs.Wrap("finding the application's memory", "", err)
-	}
-	percent := cmp.Or(b.Percent, 20)
-	total := int64(float64(process.Bytes) * percent / 100)
-	if total < MinMemory {
-		return group.Budget{}, process, errs.Invalidf("memory budget of %v %% of %d bytes (%s): that is %d bytes, "+
-			"and the minimum is %d", percent, process.Bytes, process.Source, total, MinMemory)
-	}
-	return group.NewBudget(total, false, durable), process, nil
+func (b budgetSettings) percent() float64 { return cmp.Or(b.Percent, 20) }
+
+// of returns the memory budget for a memory limit.
+func (b budgetSettings) of(process memlimit.Limit) int64 {
+	return cmp.Or(b.Bytes, int64(float64(process.Bytes)*b.percent()/100))
 }
 
-// misfit returns the reason why a budget may not hold in the application's memory, or "".
-func misfit(b group.Budget, process memlimit.Limit) string {
-	if process.Bytes == 0 || process.Bytes == math.MaxInt64 {
+// budget is a memory budget that follows the memory limit of the process. It is safe for concurrent use.
+type budget struct {
+	settings budgetSettings
+	sources  memlimit.Sources
+	log      hclog.Logger
+
+	mu      sync.Mutex // guards the fields below
+	total   int64
+	process memlimit.Limit // zero if it is unknown
+}
+
+func newBudget(settings budgetSettings, sources memlimit.Sources, log hclog.Logger) (*budget, error) {
+	process, err := sources.Smallest()
+	if err != nil && settings.Bytes == 0 {
+		return nil, errs.Wrap("finding the application's memory", "", err)
+	}
+	total := settings.of(process)
+	if total < MinMemory {
+		return nil, errs.Invalidf("memory budget of %v %% of %d bytes (%s): that is %d bytes, "+
+			"and the minimum is %d", settings.percent(), process.Bytes, process.Source, total, MinMemory)
+	}
+	return &budget{settings: settings, sources: sources, log: log, total: total, process: process}, nil
+}
+
+// read reads the memory limit again, and returns the budget. It ignores changes below a tenth.
+func (b *budget) read() int64 {
+	process, err := b.sources.Read()
+	if err != nil {
+		b.log.Debug("reading the memory limit", "error", err)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	// Without the cgroup's limit, the budget would jump to a share of the machine's memory.
+	if err != nil && (process.Bytes == 0 || process.Bytes > b.process.Bytes) {
+		return b.total
+	}
+	b.process = process
+	if total := max(b.settings.of(process), MinMemory); max(total-b.total, b.total-total) >= b.total/10 {
+		b.total = total
+	}
+	return b.total
+}
+
+// unsafeReason returns why the budget may not hold in the application's memory, or "".
+func (b *budget) unsafeReason() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.process.Bytes == 0 || b.process.Bytes == math.MaxInt64 {
 		return ""
 	}
-	return memlimit.ReadGC().Warning(b.Total(), process)
+	return memlimit.ReadGC().Warning(b.total, b.process)
 }
 
 // partitionSettings are the options about partitioned maps.
-type partitionSettings struct {
-	Shape   partition.Shape
-	Percent float64
-	Zone    string
-}
+type partitionSettings = node.PartitionsConfig
 
 var defaultPartitions = partitionSettings{Shape: partition.Shape{Copies: 2}, Percent: 50}
-
-// config returns the settings of a node with a memory budget.
-func (s partitionSettings) config(budget int64) node.PartitionsConfig {
-	// The replicated maps keep a little: they have the table of the partitions.
-	rest := max(int64(float64(budget)*(100-s.Percent)/100), min(budget/2, MinMemory))
-	return node.PartitionsConfig{Shape: s.Shape, Budget: budget - rest, Zone: s.Zone}
-}

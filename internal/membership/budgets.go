@@ -70,9 +70,11 @@ func (b *budgets) set(home *group.Replica, id raft.ServerID, n budget) []command
 		b.nodes = make(map[raft.ServerID]budget)
 	}
 	b.nodes[id] = n
-	all := b.sorted(home.Servers(), home.State().Budget())
+	logged := home.State().Budget()
+	all := b.sorted(home.Servers(), logged)
 	if len(all) > 0 {
-		home.ProposeLimit(all[0])
+		logged.Member, logged.Bytes = all[0].Member, all[0].Bytes
+		home.ProposeLimit(home.Budget().Restrict(logged))
 	}
 	return all
 }
@@ -101,11 +103,16 @@ func (b *budgets) sorted(members []raft.Server, limit command.Budget) (all []com
 func (b *budgets) check(home *group.Replica, log hclog.Logger) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	all := b.set(home, home.ServerID(), budget{bytes: home.Budget().Entries})
+	all := b.set(home, home.ServerID(), budget{bytes: home.Budget().Capacity})
 	if home.IsDurable() || len(all) < 2 {
 		return
 	}
-	node, with, without := all[0].Member, group.MaxOperationFor(all[0].Bytes), group.MaxOperationFor(all[1].Bytes)
+	own := 1.0 // the fraction of a budget that is the replicated maps' share
+	if share := home.Budget().Share; share > 0 {
+		own = min(float64(share)/float64(all[0].Bytes), 1)
+	}
+	maxWrite := func(b command.Budget) int { return group.MaxOperationFor(int64(own * float64(min(b.Bytes, 1<<50)))) }
+	node, with, without := all[0].Member, maxWrite(all[0]), maxWrite(all[1])
 	switch {
 	case 10*with >= 9*without:
 		b.warnedOf, b.small = "", ""
@@ -119,6 +126,14 @@ func (b *budgets) check(home *group.Replica, log hclog.Logger) {
 	}
 }
 
+// ProposeLimit has the limit of the replicated maps logged after this node's budget has changed, if
+// this node leads.
+func (m *Member) ProposeLimit() {
+	if l := m.leading(); l != nil {
+		l.budgets.check(m.home, m.cfg.Log)
+	}
+}
+
 // budgetError is the reason why a node with too little memory cannot join.
 type budgetError string
 
@@ -126,8 +141,8 @@ type budgetError string
 func (e budgetError) Error() string { return string(e) }
 
 // makeRoom lowers the limit for entries to the budget of a node that wants to join, so that all
-// entries fit there when it joins. If the budget is too small in any case, nothing is evicted for
-// the node.
+// entries fit there when it joins. If the entries that are never evicted do not fit, it rejects the
+// node without evicting anything.
 func (b *budgets) makeRoom(ctx context.Context, home *group.Replica, q *JoinRequest) error {
 	if !group.IsPlausible(q.Budget) {
 		return fmt.Errorf("a budget of %d bytes for entries is below the minimum", q.Budget)
@@ -139,10 +154,6 @@ func (b *budgets) makeRoom(ctx context.Context, home *group.Replica, q *JoinRequ
 		settled, account := home.IsLimitSettled(), home.State().Account() // else a larger limit may be in flight
 		switch {
 		case account.BudgetOf == "": // before this leader's first batch
-		case !q.ExplicitBudget && q.Budget < account.Target/2:
-			return budgetError(fmt.Sprintf("its memory leaves %d MiB for entries, less than half of the cluster's %d "+
-				"MiB (set by %s): give this node more memory, or set WithMemoryBytes to shrink the whole cluster",
-				q.Budget>>20, account.Target>>20, account.BudgetOf))
 		case account.Pinned > q.Budget:
 			return budgetError(fmt.Sprintf("its memory leaves %d bytes for entries, and the entries that are never "+
 				"evicted take %d", q.Budget, account.Pinned))

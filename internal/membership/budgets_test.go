@@ -29,21 +29,19 @@ func TestLimitIsTheSmallestBudgetThatCounts(t *testing.T) {
 	} {
 		b := budgets{nodes: c.nodes}
 		all := b.sorted([]raft.Server{{ID: "a"}, {ID: "b"}}, command.Budget{Member: "former", Bytes: 5})
-		if fmt.Sprint(all[0]) != c.want {
+		if fmt.Sprintf("{%s %d}", all[0].Member, all[0].Bytes) != c.want {
 			t.Errorf("%s: %v, want %s first", name, all, c.want)
 		}
 	}
 }
 
-// A request to join with a tiny budget would make the whole cluster evict its entries. A node whose
-// partitioned maps take half of the smallest budget has 205 KiB for entries, and may join.
+// A request to join with a tiny budget would make the whole cluster evict its entries.
 func TestJoinWithImplausibleBudgetIsRefused(t *testing.T) {
 	var a budgets
 	for _, bytes := range []int64{math.MinInt64, -1, 0, 1, 200 << 10} {
 		if err := a.makeRoom(t.Context(), nil, &JoinRequest{
-			Header:         Header{Name: "b:1", Incarnation: 7},
-			Budget:         bytes,
-			ExplicitBudget: true,
+			Header: Header{Name: "b:1", Incarnation: 7},
+			Budget: bytes,
 		}); err == nil || !strings.Contains(err.Error(), fmt.Sprint(bytes)) {
 			t.Errorf("a budget of %d: %v", bytes, err)
 		}

@@ -76,8 +76,10 @@ func (f *fixed) BeginLeadership(context.Context) bool {
 // LimitFixed has the memory budget of a group logged, if this node leads the group. All members
 // have the same one.
 func (m *Member) LimitFixed(r *group.Replica) {
-	if r.IsLeader() && (!r.IsLimitSettled() || r.State().SmallestBudget() != r.Budget().Entries) {
-		r.ProposeLimit(command.Budget{Member: "all", Bytes: r.Budget().Entries})
+	b := r.Budget()
+	limit := b.Restrict(command.Budget{Member: "all", Bytes: b.Entries})
+	if r.IsLeader() && (!r.IsLimitSettled() || r.State().Budget() != limit) {
+		r.ProposeLimit(limit)
 	}
 }
 

@@ -20,7 +20,7 @@ func (s server) status(q *StatusRequest, r *StatusResponse) error {
 	*r = StatusResponse{
 		VoterInfo:    s.voterInfo(),
 		Release:      s.cfg.Release,
-		Budget:       s.home.Budget().Entries,
+		Budget:       s.home.Budget().Capacity,
 		Durable:      s.home.IsDurable(),
 		Voters:       votersOf(s.home),
 		IsLeader:     s.group.IsLeader(),

@@ -37,8 +37,7 @@ func (f *forming) join(ctx context.Context, r StatusResponse) error {
 		if err != nil {
 			return nil
 		}
-		budget := f.home.Budget()
-		q := JoinRequest{Budget: budget.Entries, ExplicitBudget: budget.Explicit, Protocol: protocol.Newest}
+		q := JoinRequest{Budget: f.home.Budget().Capacity, Protocol: protocol.Newest}
 		reply, err := call(ctx, f.peers, leader, methodJoin, q)
 		if err != nil {
 			f.cfg.Log.Debug("asking to join", "error", err)

@@ -158,7 +158,7 @@ func newRoster(m *Member) *health.Roster {
 				Protocol: protocol.Newest,
 				Zone:     m.cfg.Zone,
 				Durable:  m.home.IsDurable(),
-				Budget:   m.home.Budget().Entries,
+				Budget:   m.home.Budget().Capacity,
 				Seeds:    m.list.names(),
 				InSeeds:  m.listed.Load(),
 				CaughtUp: m.following.caughtUp.Load(),

@@ -197,9 +197,8 @@ type ReleaseRequest struct {
 // JoinRequest asks the leader to add the sender as a non-voter.
 type JoinRequest struct {
 	Header
-	Budget         int64 `msgpack:"budget"`         // the memory for entries, in bytes
-	ExplicitBudget bool  `msgpack:"explicitBudget"` // the user has set the budget in bytes
-	Protocol       uint8 `msgpack:"protocol"`       // the highest protocol version that the sender speaks
+	Budget   int64 `msgpack:"budget"`   // the memory for entries, in bytes
+	Protocol uint8 `msgpack:"protocol"` // the highest protocol version that the sender speaks
 }
 
 // JoinResponse is the response to a [JoinRequest]. A follower redirects the sender to the leader.

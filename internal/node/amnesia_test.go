@@ -64,7 +64,7 @@ func withStranger(t *testing.T) (*Node, *rpc.Hub) {
 		Network:  transport.TCP{},
 		Clock:    clock.System{},
 		Timeout:  time.Second,
-		Budget:   group.NewBudget(2<<20, true, false),
+		Budget:   group.NewBudget(2<<20, false),
 		Logger:   hclog.NewNullLogger(),
 	})
 	if err != nil {

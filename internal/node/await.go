@@ -234,4 +234,4 @@ func (f *freshness) age(r *Reads) time.Duration {
 func (r *Reads) Resets() uint64 { return r.home.State.Resets() }
 
 // MaxSnapshot returns how many bytes of old entries a snapshot of one map may retain.
-func (r *Reads) MaxSnapshot() int64 { return r.node.cfg.Budget.Total() / 10 }
+func (r *Reads) MaxSnapshot() int64 { return r.node.MemoryBudget() / 10 }

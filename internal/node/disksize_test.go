@@ -20,7 +20,8 @@ import (
 func TestDirectoryStaysWithinFourBudgetsIfEntriesTake85Percent(t *testing.T) {
 	testtier.Long(t)
 	const total = 10 << 20
-	budget := group.Budget{Entries: total * 85 / 100, Log: total / 10, Decoded: total / 20, Explicit: true}
+	budget := group.Budget{Total: total, Capacity: total * 85 / 100, Entries: total * 85 / 100, Log: total / 10,
+		Decoded: total / 20}
 	budget.LogLimit = budget.Entries
 	// The sizes are just below size classes, so that the snapshots are as large as the entries.
 	for _, size := range []int{32_000, 262_000, 1_040_000, 4_400_000} {

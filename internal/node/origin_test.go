@@ -29,7 +29,7 @@ func alone(t *testing.T, dir string) (*Node, *group.Replica) {
 		Clock:   clock.System{},
 		Timeout: 10 * time.Second,
 		DataDir: dir,
-		Budget:  group.NewBudget(2<<20, true, dir != ""),
+		Budget:  group.NewBudget(2<<20, dir != ""),
 		Logger:  hclog.NewNullLogger(),
 	})
 	if err != nil {

@@ -75,8 +75,8 @@ func (p *partitionsTest) start(i int) *node.Node {
 		Network:    network,
 		Clock:      p.clock.Node(host(i)),
 		Timeout:    10 * time.Second,
-		Budget:     group.NewBudget(64<<20, true, false),
-		Partitions: node.PartitionsConfig{Shape: partition.Shape{Copies: 2}, Budget: 32 << 20},
+		Budget:     group.NewBudget(64<<20, false),
+		Partitions: node.PartitionsConfig{Shape: partition.Shape{Copies: 2}, Percent: 50},
 		Logger:     p.logger(i),
 	})
 	if err != nil {

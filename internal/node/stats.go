@@ -20,7 +20,7 @@ type Stats struct {
 
 // addPartitions adds the copies of partitions on this node.
 func (s *Stats) addPartitions(n *Node) {
-	s.Budget = min(s.Budget+n.cfg.Partitions.Budget, n.cfg.Budget.Total())
+	s.Budget = n.MemoryBudget() // the partitions can use whatever the replicated maps leave
 	for _, p := range n.parts.All() {
 		b := p.Balance()
 		s.Entries += b.Entries

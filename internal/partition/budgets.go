@@ -2,7 +2,7 @@ package partition
 
 import (
 	"context"
-	"errors"
+	"sync"
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
@@ -11,79 +11,124 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// The partitions on a node share its memory. The home leader puts their limits into the table, see
-// [placement.Memory]. If a node is about to receive another partition, its replicas make room
-// first. If a partition reaches its limit while memory is free, its leader waits for a higher one.
+// The partitions on a node and the replicated maps share its memory. The metadata leader puts their
+// limits into the table, see [placement.Memory], and the leader of each group logs them. A write that
+// exceeds a limit that can rise is deferred, and wakes the metadata leader.
 
 const (
-	// maxGrow is how long a batch waits for a higher limit. If none has come, no batch waits for
-	// the time of growPause.
-	maxGrow   = 500 * time.Millisecond
-	growPause = 5 * time.Second
 	// recentEviction is how long a partition counts as full after an eviction.
 	recentEviction = time.Minute
+	// maxLogOnDisk is the maximum size at which a log on disk is compacted.
+	maxLogOnDisk = 64 << 20
 )
 
-// maxLogOnDisk is the maximum size at which a log on disk is trimmed.
-const maxLogOnDisk = 64 << 20
+// memory is what the metadata group's budget derives from.
+type memory struct {
+	total      int64
+	split      bool   // the cluster has partitions, or is creating them
+	replicated limits // zero until there is a table
+}
 
-// awaitMemory delays a batch that may not fit, for as long as the partition can grow.
-func (p *Partition) awaitMemory(ctx context.Context, bytes int, keys func() int) {
-	lacks := func(needed int64) bool {
-		l := p.demand.limits.Load()
-		return l != nil && l.CanGrow && needed > l.Entries
+// guardedMemory serializes changes, so that the metadata group's budget is that of the last one.
+type guardedMemory struct {
+	mu sync.Mutex
+	memory
+}
+
+// changeMemory applies a change to the metadata group's budget.
+func (p *Partitions) changeMemory(change func(*memory)) {
+	before, now := p.storeMemory(change)
+	if m := p.member.Load(); m != nil && now != before {
+		m.ProposeLimit()
 	}
-	// Go rounds allocations up. Keys are only counted near the limit: each takes a byte or more.
-	needed, each, m := p.State.Account().Used+int64(bytes+bytes/4), fsm.Cost(32, 0), p.of.member.Load()
-	if !lacks(needed+each*int64(bytes)) || m == nil || time.Since(time.Unix(0, p.demand.denied.Load())) < growPause {
-		return
-	}
-	if needed += each * int64(keys()); !lacks(needed) {
-		return
-	}
-	p.demand.needed.Store(needed)
-	defer p.demand.needed.Store(0)
-	ctx, cancel := context.WithTimeout(ctx, maxGrow)
-	defer cancel()
-	for ; lacks(needed) && ctx.Err() == nil; wait.Pause(ctx, fillPause) {
-		p.of.askOpen(ctx) // which makes the home leader look
-	}
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		p.demand.denied.Store(time.Now().UnixNano())
+	if now.split && !before.split {
+		partitioned := p.partitionedBytes(now.total)
+		p.cfg.Log.Info("partitioned and replicated maps now share the memory budget", "event",
+			"partition_memory_reserved", "partitioned_bytes", partitioned, "replicated_bytes", now.total-partitioned)
 	}
 }
 
-// share returns the memory for the replicas of this node. While the replicated maps have not made
-// room yet, it is less than the user allows. The log of the replicated maps counts with its whole
-// part: each new table makes the log longer, so its real size would lead to the next table at once.
-func (p *Partitions) share() int64 {
-	home := p.cfg.Home.Budget()
-	used := p.cfg.Home.State.Account().Used + home.Total() - home.Entries
-	return max(min(p.cfg.Budget, p.cfg.Total-used), 0)
+func (p *Partitions) storeMemory(change func(*memory)) (before, now memory) {
+	p.memory.mu.Lock()
+	defer p.memory.mu.Unlock()
+	before = p.memory.memory
+	change(&p.memory.memory)
+	if now = p.memory.memory; now == before {
+		return before, now
+	}
+	b := group.NewBudget(now.total, p.cfg.Dir != "")
+	if now.split {
+		b, _ = p.split(now.total)
+		b.Entries = b.Capacity
+		b.LogFile = group.LogFileFor(now.total - p.diskShare(b, now.replicated))
+	}
+	if l := now.replicated; l.Share > 0 {
+		b.Entries, b.Share, b.CanGrow = l.Entries, l.Share, l.CanGrow
+	}
+	p.cfg.Home.SetBudget(b)
+	return before, now
+}
+
+// Resize replaces the node's memory budget. The limits follow when the metadata leader has its next report.
+func (p *Partitions) Resize(total int64) {
+	p.changeMemory(func(m *memory) { m.total = total })
+	wait.Notify(p.resized)
+}
+
+// partitionedBytes returns the partitions' share of a memory budget. The replicated maps keep a
+// little, because they hold the placement table.
+func (p *Partitions) partitionedBytes(total int64) int64 {
+	return total - max(int64(float64(total)*(100-p.cfg.Percent)/100), min(total/2, group.MinBudget))
+}
+
+func (p *Partitions) split(total int64) (replicated, partitions group.Budget) {
+	return group.SplitBudget(total, p.partitionedBytes(total), p.cfg.Dir != "")
+}
+
+// diskShare returns the part of a memory budget that sizes the partitions' log files. Half of it
+// follows the limits: with a fixed file, a side that has borrowed would write snapshots too often.
+func (p *Partitions) diskShare(b group.Budget, replicated limits) int64 {
+	own := p.partitionedBytes(b.Total)
+	if replicated.Share == 0 {
+		return own
+	}
+	return own/2 + int64(float64(b.Total/2)*max(1-float64(replicated.Entries)/float64(b.Capacity), 0))
+}
+
+// RequestMemory wakes the metadata leader, because a group that this node leads has deferred a write.
+func (p *Partitions) RequestMemory() { wait.Notify(p.requests) }
+
+// sendRequests forwards the calls of RequestMemory until ctx is done.
+func (p *Partitions) sendRequests(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.requests:
+			p.askOpen(ctx) // with an existing table, it only wakes the leader
+			wait.Pause(ctx, fillPause)
+		}
+	}
 }
 
 // limit applies the limits in a table to this node's replicas.
 func (p *Partitions) limit(m *membership.Member, t *table) {
-	all := group.NewBudget(p.cfg.Budget, true, false)
-	self, replicas, free := p.self(m), int64(0), all.Entries
+	_, all := p.split(p.cfg.Home.Budget().Total)
+	self, replicas, free := p.self(m), int64(0), all.Capacity-t.Replicated.Entries
 	for _, r := range t.Rows {
 		if r.isVoter(self) {
 			replicas, free = replicas+1, free-r.Limits.Entries
 		}
 	}
 	for i, q := range p.All() {
-		l := t.Rows[i].Limits
-		b := group.Budget{
-			Entries:  l.Entries,
-			Log:      all.Log,
-			LogLimit: all.LogLimit / max(replicas, 1),
-			Largest:  l.MaxLogEntry,
-			Decoded:  max(all.Decoded+min(free, 0), 0) / max(replicas, 1), // see placement.Reserve
-			Explicit: true,
-		}
-		if p.cfg.Dir != "" { // a snapshot writes the whole state, so the log may grow by as much before
+		l, b := t.Rows[i].Limits, all
+		b.Entries, b.Share, b.CanGrow, b.CanGrowShare = l.Entries, l.Share, l.CanGrow, l.CanGrowShare
+		b.LogLimit, b.Largest = all.LogLimit/max(replicas, 1), l.MaxLogEntry
+		b.Decoded = max(all.Decoded+min(free, 0), 0) / max(replicas, 1) // see placement.Reserve
+		if p.cfg.Dir != "" {
+			// A snapshot writes the whole state, so the log may grow by as much before.
 			b.LogLimit = min(maxLogOnDisk, max(l.Entries, all.Entries/int64(len(t.Rows))))
-			b.LogFile = group.LogFileFor(p.cfg.Budget / max(replicas, 1))
+			b.LogFile = group.LogFileFor(p.diskShare(all, t.Replicated) / max(replicas, 1))
 		}
 		if b != q.Budget() {
 			q.SetBudget(b)
@@ -91,7 +136,6 @@ func (p *Partitions) limit(m *membership.Member, t *table) {
 		if r := q.Replica(); r != nil {
 			m.LimitFixed(r)
 		}
-		q.demand.limits.Store(&l) // last, so that a waiting batch takes the limit along
 	}
 }
 
@@ -118,9 +162,9 @@ func (p *Partition) otherLogs() (bytes int64) {
 }
 
 // maxState returns the size of the largest state of the partition that this node may receive. The
-// states of all partitions share the memory for partitions.
+// states of all groups share the memory budget.
 func (p *Partition) maxState() int64 {
-	left := p.of.cfg.Budget
+	left := p.of.cfg.Home.Budget().Total - p.of.cfg.Home.StateBytes()
 	for _, q := range p.of.All() {
 		if q != p {
 			left -= q.StateBytes()

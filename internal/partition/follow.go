@@ -46,6 +46,9 @@ func (p *Partitions) follow(ctx context.Context, m *membership.Member) {
 				"error", err)
 			refused = text
 		}
+		if t != nil {
+			p.changeMemory(func(m *memory) { m.split, m.replicated = true, t.Replicated })
+		}
 		if t != nil && !m.Home().Clock().Known() {
 			wait.Pause(ctx, behindPause)
 			continue
@@ -71,6 +74,7 @@ func (p *Partitions) follow(ctx context.Context, m *membership.Member) {
 		select {
 		case <-ctx.Done():
 		case <-p.table.changed:
+		case <-p.resized:
 		case <-p.failed:
 			for _, q := range p.All() {
 				following.Go(func() { q.check(m) })
@@ -261,7 +265,6 @@ func (p *Partitions) create(count int) []*Partition {
 	if len(former) == count {
 		return former
 	}
-	p.takeShare()
 	for _, q := range former {
 		q.end()
 		q.removeFiles(0)
@@ -293,27 +296,28 @@ func (p *Partitions) create(count int) []*Partition {
 func newPartition(of *Partitions, place int) *Partition {
 	p := &Partition{of: of, number: uint16(place + 1), turn: make(chan struct{}, 1)}
 	p.askAgain()
-	budget := group.NewBudget(of.cfg.Budget/Fewest, true, false) // until the table says more
+	share := of.partitionedBytes(of.cfg.Home.Budget().Total)
+	budget := group.NewBudget(share/Fewest, false) // until the table says more
 	budget.Largest = budget.LogLimit
 	p.Group = group.New(group.Config{
-		Number:      p.number,
-		Home:        of.cfg.Home,
-		Source:      of.cfg.Source,
-		Timeout:     of.cfg.Timeout,
-		Admit:       func(transport.ClusterID, transport.Incarnation) bool { return false },
-		Knows:       p.knows,
-		MaxState:    p.maxState,
-		MayAnswer:   of.InContact,
-		Leader:      p.leader,
-		Contact:     p.lastContact,
-		Refused:     func(forward.Leader) { p.hint.Add(1) },
-		Budget:      budget,
-		AwaitMemory: p.awaitMemory,
-		OtherLogs:   p.otherLogs,
-		Fail:        func(error) { wait.Notify(of.failed) },
-		Panicked:    of.cfg.Fail,
-		Measure:     of.cfg.Measure,
-		Log:         of.cfg.Log.With("partition", place),
+		Number:        p.number,
+		Home:          of.cfg.Home,
+		Source:        of.cfg.Source,
+		Timeout:       of.cfg.Timeout,
+		Admit:         func(transport.ClusterID, transport.Incarnation) bool { return false },
+		Knows:         p.knows,
+		MaxState:      p.maxState,
+		MayAnswer:     of.InContact,
+		Leader:        p.leader,
+		Contact:       p.lastContact,
+		Refused:       func(forward.Leader) { p.hint.Add(1) },
+		Budget:        budget,
+		RequestMemory: of.RequestMemory,
+		OtherLogs:     p.otherLogs,
+		Fail:          func(error) { wait.Notify(of.failed) },
+		Panicked:      of.cfg.Fail,
+		Measure:       of.cfg.Measure,
+		Log:           of.cfg.Log.With("partition", place),
 	})
 	return p
 }

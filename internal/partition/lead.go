@@ -71,9 +71,6 @@ func (l *leading) step(ctx context.Context) time.Duration {
 		return fillPause
 	}
 	if t == nil {
-		if !l.hasSpace(look) {
-			return fillPause
-		}
 		first := l.firstTable(look.living)
 		l.measure(first, look)
 		look.setLimits(first)
@@ -84,12 +81,15 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	l.leaving.looked(number, look)
 	rows := look.rows(t)
 	newLeaders := l.member.Roster.SetPartitions(rows)
-	next := &table{ReplicationFactor: t.ReplicationFactor, Rows: slices.Clone(t.Rows)}
+	next := &table{ReplicationFactor: t.ReplicationFactor, Replicated: t.Replicated, Rows: slices.Clone(t.Rows)}
 	inherited := l.inherit(next, look)
 	changed := l.change(ctx, next, look) || inherited
 	begun := l.cfg.Dir != "" && look.setBegun(next)
-	if look.setLimits(next) || changed || begun {
+	switch limited := look.setLimits(next); {
+	case changed || begun:
 		return l.store(ctx, version, next)
+	case limited: // the replicas need time to apply new limits
+		return max(l.store(ctx, version, next), fillPause)
 	}
 	// The members learn of new leaders with the next request, and count an outage until then.
 	electing := slices.ContainsFunc(rows, func(p monitor.Partition) bool { return p.Leader == "" })
@@ -136,11 +136,13 @@ func (l *leading) firstTable(living []placement.Member) *table {
 		count = Most
 	}
 	t := &table{ReplicationFactor: min(max(wanted.Copies, 1), MaxCopies), Rows: make([]row, count)}
+	t.Replicated.CanGrow = true
 	want := placement.Assign(make([][]string, count), living, t.ReplicationFactor)
 	spreadLeaders(want, nil)
 	for i := range t.Rows {
 		t.Rows[i].Row = placement.Row{Epoch: 1, Voters: want[i], Start: emptyAt(1)}
 		t.Rows[i].Cluster = l.member.Home().Cluster()
+		t.Rows[i].Limits = limits{CanGrow: true, CanGrowShare: true}
 	}
 	return t
 }

@@ -23,8 +23,6 @@ type leading struct {
 	roster     looker
 	leaderless map[int]time.Time // since when a partition has had no leader
 	filling    map[int]string    // the nodes that are about to receive a partition
-	space      int64             // the memory that the nodes had for partitions before there were any
-	grew       time.Time         // when space last grew
 	usage      []placement.Usage // at the last look
 }
 
@@ -36,7 +34,7 @@ type looker interface {
 
 func newLeading(p *Partitions, m *membership.Member) *leading {
 	return &leading{Partitions: p, member: m, roster: m.Roster, leaderless: make(map[int]time.Time),
-		filling: make(map[int]string), grew: time.Now()}
+		filling: make(map[int]string)}
 }
 
 // tell sends a request to a node. If any member has got worse since the look, tell waits only for

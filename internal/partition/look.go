@@ -18,24 +18,26 @@ type look struct {
 	slow     []string
 	apart    []string                    // the nodes that should not lead, because another node does not reach them
 	nodes    map[string][]health.Replica // the replicas of each living node
-	shares   map[string]int64            // the memory of each living node, in bytes
-	waits    bool                        // a replicated map has not made room for the partitions yet
+	shares   map[string]shares           // the memory of each living node
 	draining []string                    // the living nodes that are about to close
 	want     [][]string                  // the nodes that shall hold each partition
 	change   []int                       // the partitions whose next generation must begin
 
-	memory   *placement.Memory
-	capacity map[string]int64 // the part of each share that is for entries
-	usage    []placement.Usage
-	evicts   []bool     // the partitions with recent evictions
-	voters   [][]string // of each partition
-	fitting  []int      // the number of copies of each partition that fit
+	memory      *placement.Memory
+	pinned      *placement.Memory // for the partitions' entries that are never evicted
+	capacity    map[string]int64  // of each node for those entries
+	usage       []placement.Usage
+	pinnedUsage []placement.Usage
+	replicated  placement.Replicated
+	evicts      []bool     // the partitions with recent evictions
+	voters      [][]string // of each partition
+	fitting     []int      // the number of copies of each partition that fit
 }
 
 // newLook reads the table of the members. needed has the server IDs of the slow members that count
 // as living.
 func newLook(members *health.Table, needed []string) *look {
-	k := &look{members: members, nodes: make(map[string][]health.Replica), shares: make(map[string]int64)}
+	k := &look{members: members, nodes: make(map[string][]health.Replica), shares: make(map[string]shares)}
 	for _, row := range members.Rows {
 		if row.Health > health.Slow || row.Report == nil || row.Report.Partitions.Process == 0 {
 			continue
@@ -54,7 +56,7 @@ func newLook(members *health.Table, needed []string) *look {
 			k.apart = append(k.apart, id)
 		}
 		if row.Fresh {
-			k.nodes[id], k.shares[id], k.waits = h.Replicas, h.Budget, k.waits || h.BudgetPending
+			k.nodes[id], k.shares[id] = h.Replicas, sharesOf(h)
 		}
 	}
 	return k

@@ -155,11 +155,8 @@ func (r *row) voter(m *membership.Member, refusals int) string {
 	return v
 }
 
-// demand is the need of this node's replica for memory. Times are in nanoseconds since 1970.
+// demand tracks the evictions of this node's replica. Times are in nanoseconds since 1970.
 type demand struct {
-	limits    atomic.Pointer[limits] // nil: the table has said nothing yet
-	needed    atomic.Int64           // the limit for which a batch waits; 0: none
-	denied    atomic.Int64           // when a batch last waited in vain
 	evictions atomic.Uint64
 	evicted   atomic.Int64 // when evictions last changed
 

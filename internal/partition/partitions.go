@@ -30,9 +30,8 @@ type Config struct {
 	Source clock.Source
 	// Timeout bounds a call whose context has no deadline.
 	Timeout time.Duration
-	// Total is the memory for the whole cache, in bytes. Budget is the part of it for partitions,
-	// as soon as there are any.
-	Total, Budget int64
+	// Percent is the partitions' share of the memory budget while the replicated maps are full too.
+	Percent float64
 	// Dir is the directory for the files of the replicas. "": everything is in memory.
 	Dir string
 	// Shape counts if this node's user is the first to use a partitioned map.
@@ -54,7 +53,7 @@ type Partitions struct {
 	cfg      Config
 	table    *tableMap
 	leaving  leaving
-	shares   atomic.Bool            // the replicated maps leave a part of the memory to the partitions
+	memory   guardedMemory
 	former   atomic.Pointer[holder] // this process in the last cluster that was replaced; nil: none was
 	followed transport.ClusterID    // whose table this node has followed last; only follow uses it
 	keeps    atomic.Bool            // the copies outlast this incarnation, see Keep
@@ -62,6 +61,8 @@ type Partitions struct {
 	looked   looked
 	woken    chan struct{} // has a token when the home leader may have something to do
 	failed   chan struct{} // has a token when a replica has failed
+	resized  chan struct{} // has a token when the memory budget has changed
+	requests chan struct{} // has a token when a write waits for a higher limit
 	member   atomic.Pointer[membership.Member]
 
 	mu    sync.Mutex             // held while all is set, and guards the next two fields
@@ -184,16 +185,4 @@ func (p *Partitions) process(m *membership.Member) transport.Incarnation {
 		return m.Home().Incarnation
 	}
 	return transport.Incarnation(p.cfg.Home.Origin)
-}
-
-// takeShare leaves the rest of the memory budget to the replicated maps.
-func (p *Partitions) takeShare() {
-	former := p.cfg.Home.Budget()
-	if !p.shares.CompareAndSwap(false, true) {
-		return
-	}
-	rest := group.NewBudget(p.cfg.Total-p.cfg.Budget, former.Explicit, p.cfg.Dir != "")
-	p.cfg.Home.SetBudget(rest)
-	p.cfg.Log.Info("the partitioned maps take their part of the memory budget; replicated maps may evict entries",
-		"event", "partition_memory_reserved", "partitioned_bytes", p.cfg.Budget, "replicated_bytes", rest.Total())
 }

@@ -10,7 +10,9 @@ import (
 // New returns a node's part in the partitions. There are none until the placement table exists.
 func New(cfg Config) *Partitions {
 	p := &Partitions{cfg: cfg, table: newTableMap(cfg.Home),
-		woken: make(chan struct{}, 1), failed: make(chan struct{}, 1), ready: make(chan struct{})}
+		woken: make(chan struct{}, 1), failed: make(chan struct{}, 1), ready: make(chan struct{}),
+		resized: make(chan struct{}, 1), requests: make(chan struct{}, 1)}
+	p.memory.total = cfg.Home.Budget().Total
 	p.tasks.Fail = cfg.Fail
 	if cfg.Dir != "" {
 		p.former.Store(p.readFormer())
@@ -26,6 +28,7 @@ func (p *Partitions) Run(ctx context.Context, m *membership.Member) {
 	m.Hub().Handle(0, ReadKind, p.serveRead)
 	leading := panics.Group{Fail: p.cfg.Fail}
 	leading.Go(func() { p.lead(ctx, m) })
+	leading.Go(func() { p.sendRequests(ctx) })
 	p.follow(ctx, m)
 	leading.Wait()
 	p.member.Store(nil)

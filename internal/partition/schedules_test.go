@@ -55,7 +55,7 @@ func start(t *testing.T, net *rpctest.Net, name, dir string) *process {
 
 func (p *process) begin(dir string) {
 	p.Helper()
-	budget := group.NewBudget(1<<20, true, false)
+	budget := group.NewBudget(2<<20, false)
 	home := group.New(group.Config{
 		Source:  clock.System{},
 		Timeout: time.Second,
@@ -82,7 +82,7 @@ func (p *process) begin(dir string) {
 	if err := p.member.StartAlone(); err != nil {
 		p.Fatal(err)
 	}
-	parts := New(Config{Home: home, Source: clock.System{}, Timeout: time.Second, Total: 2 << 20, Budget: 1 << 20,
+	parts := New(Config{Home: home, Source: clock.System{}, Timeout: time.Second, Percent: 50,
 		Dir: dir, Fail: p.stop, Log: p.log})
 	parts.member.Store(p.member)
 	q := parts.create(1)[0]

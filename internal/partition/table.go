@@ -50,8 +50,9 @@ func emptyAt(generation uint64) protocol.LogPosition {
 
 // table says who holds the partitions.
 type table struct {
-	ReplicationFactor int   `msgpack:"replicationFactor"` // that the user wants of each partition
-	Rows              []row `msgpack:"partitions"`
+	ReplicationFactor int    `msgpack:"replicationFactor"` // that the user wants of each partition
+	Rows              []row  `msgpack:"partitions"`
+	Replicated        limits `msgpack:"replicated"` // of the replicated maps, whose Share is fixed, without MaxLogEntry
 }
 
 // row is the row of one partition.
@@ -171,6 +172,9 @@ func (t *table) check() error {
 	if t.ReplicationFactor < 1 || t.ReplicationFactor > MaxCopies || len(t.Rows) == 0 || len(t.Rows) > Most {
 		return fmt.Errorf("%d partitions with %d copies each", len(t.Rows), t.ReplicationFactor)
 	}
+	if !t.Replicated.isValid() {
+		return fmt.Errorf("limits %v for the replicated maps", t.Replicated)
+	}
 	for i := range t.Rows {
 		if err := t.Rows[i].check(); err != nil {
 			return fmt.Errorf("partition %d: %w", i, err)
@@ -181,8 +185,7 @@ func (t *table) check() error {
 
 func (r *row) check() error {
 	if r.Epoch < 1 || r.Epoch > maxGeneration || r.Start.Term > maxTerm || r.Start.Index > maxIndex ||
-		r.LossCount < 0 || r.Limits.Entries < 0 || r.Limits.Entries > 4*placement.MaxBytes ||
-		r.Limits.MaxLogEntry < 0 || !isDate(r.LostAt) {
+		r.LossCount < 0 || !r.Limits.isValid() || !isDate(r.LostAt) {
 		return fmt.Errorf("generation %d begins at %v, with the limits %v", r.Epoch, r.Start, r.Limits)
 	}
 	if len(r.Voters) == 0 || len(r.Voters) > MaxCopies {
@@ -230,6 +233,13 @@ type limits struct {
 	Entries     int64 `msgpack:"entries"`     // in bytes
 	MaxLogEntry int64 `msgpack:"maxLogEntry"` // the size of the largest log entry
 	CanGrow     bool  `msgpack:"canGrow"`     // the partition can get more for its entries
+	// the same for the entries that are never evicted
+	Share        int64 `msgpack:"share"`
+	CanGrowShare bool  `msgpack:"canGrowShare"`
+}
+
+func (l limits) isValid() bool {
+	return min(l.Entries, l.Share, l.MaxLogEntry) >= 0 && max(l.Entries, l.Share) <= 4*placement.MaxBytes
 }
 
 // isHeldBy reports whether a voter has the server ID of a node.

@@ -213,6 +213,7 @@ func decoded[Req, Resp any](t *testing.T, _ rpc.Method[Req, Resp], payload []byt
 // last.
 func (w *world) follow() {
 	t, _, _ := w.home.of.table.load()
+	w.home.of.changeMemory(func(m *memory) { m.split, m.replicated = true, t.Replicated })
 	r := &t.Rows[0]
 	if r.Epoch != w.followed {
 		w.followed = r.Epoch

@@ -43,19 +43,19 @@ func (k *look) rows(t *table) []monitor.Partition {
 }
 
 // ReplicaStats describes this node's copies to the home leader. If there are no partitions yet, the
-// node makes room for them.
+// node splits its budget for them.
 func (p *Partitions) ReplicaStats() health.ReplicaStats {
 	m := p.member.Load()
 	if m == nil {
 		return health.ReplicaStats{}
 	}
-	p.takeShare()
-	share := p.share()
+	p.changeMemory(func(m *memory) { m.split = true })
+	total := p.cfg.Home.Budget().Total
 	h := health.ReplicaStats{
-		Process:       p.process(m),
-		Budget:        share,
-		BudgetPending: share < p.cfg.Budget,
-		Draining:      m.IsOut(),
+		Process:  p.process(m),
+		Total:    total,
+		Budget:   p.partitionedBytes(total),
+		Draining: m.IsOut(),
 	}
 	for _, part := range p.All() {
 		h.Replicas = append(h.Replicas, part.status())
@@ -74,21 +74,23 @@ func (p *Partition) status() health.Replica {
 		former, kept := p.heritage()
 		return health.Replica{Starting: begins, PreviousID: former, Retained: kept}
 	}
-	account := p.State.Account()
+	account, demand := p.State.Account(), p.Demand()
 	if account.BudgetOf == "" { // no limit has been logged yet
 		account.Limit = 0
 	}
 	return health.Replica{
-		Epoch:    newest.Epoch,
-		Starting: begins,
-		Present:  r != nil || p.holds.Load(),
-		Sealed:   p.ended.Load() == newest.Epoch,
-		IsLeader: r != nil && r.IsLeader(),
-		Entries:  account.Entries,
-		Used:     account.Used,
-		Pinned:   account.Pinned,
-		Needed:   p.demand.needed.Load(),
-		Limit:    max(account.Limit, p.Budget().Entries),
-		Evicting: p.demand.evicts(account),
+		Epoch:       newest.Epoch,
+		Starting:    begins,
+		Present:     r != nil || p.holds.Load(),
+		Sealed:      p.ended.Load() == newest.Epoch,
+		IsLeader:    r != nil && r.IsLeader(),
+		Entries:     account.Entries,
+		Used:        account.Used,
+		Pinned:      account.Pinned,
+		Needed:      demand.Bytes,
+		Limit:       max(account.Limit, p.Budget().Entries),
+		NeededShare: demand.Pinned,
+		Share:       max(p.State.Budget().Share, p.Budget().Share),
+		Evicting:    p.demand.evicts(account),
 	}
 }

@@ -5,9 +5,14 @@ import (
 	"slices"
 )
 
-// Reserve returns by how much the last copies of entries that are never evicted may exceed the
-// capacity of a node. The node keeps fewer decoded values instead.
+// Reserve returns by how much the last replicas of entries that are never evicted may exceed the
+// [PinnedCapacity] of a node.
 func Reserve(capacity int64) int64 { return capacity / 4 }
+
+// PinnedCapacity returns how much of the partitions' share for entries may be filled with entries that
+// are never evicted. Their [Reserve] fits into the rest of that share and the partitions' node-local
+// share, so it borrows nothing from the replicated maps.
+func PinnedCapacity(entries, local int64) int64 { return max(min(entries, (entries+local)/5*4), 0) }
 
 // plan has the nodes that shall hold each partition.
 type plan struct {
@@ -57,19 +62,19 @@ func (f *plan) extend(p, count int, nodes []string, suits func(node string) bool
 // fitsBeside reports whether a node can take a partition without an eviction.
 func (f *plan) fitsBeside(partition int, node string) bool {
 	claim := func(p int) int64 { return max(f.least[p], f.usage[p].claim()) }
-	return f.free(f.holders, node, claim) >= claim(partition)
+	return f.free(f.holders, node, claim) >= claim(partition) && f.spare(node) >= f.least[partition]
 }
 
-// spare returns the free memory of a node after it has evicted all that it may.
+// spare returns the free memory of a node for entries that are never evicted.
 func (f *plan) spare(node string) int64 {
-	return f.free(f.holders, node, func(p int) int64 { return f.least[p] })
+	return f.pinned.free(f.holders, node, func(p int) int64 { return f.least[p] })
 }
 
 // rescue finds a node for the last copy of a partition. The node gives up copies that other nodes
 // have too. rescue returns false if that is not enough.
 func (f *plan) rescue(last int, staying []string) bool {
 	room := func(node string) int64 {
-		return Reserve(f.capacity[node]) + f.free(f.holders, node, func(p int) int64 {
+		return Reserve(f.pinned.capacity[node]) + f.pinned.free(f.holders, node, func(p int) int64 {
 			if len(f.holders[p]) > 1 {
 				return 0
 			}
@@ -111,7 +116,13 @@ func (f *plan) move(want [][]string) [][]string {
 // partition.
 func (m *Memory) HasRoom(holders [][]string, partition int, node string) bool {
 	capacity, known := m.capacity[node]
-	free := m.free(holders, node, func(p int) int64 { return m.usage[p].Used }) - m.usage[partition].Used
+	free := m.free(holders, node, func(p int) int64 {
+		if m.isReplicated(p) {
+			return m.usage[p].Enforced
+		}
+		return m.usage[p].Used
+	}) - m.usage[partition].Used
 	spare := m.free(holders, node, func(p int) int64 { return m.least[p] }) - m.least[partition]
-	return known && free >= max(min(spare, 0), -Reserve(capacity))
+	return known && free >= max(min(spare, 0), -Reserve(capacity)) &&
+		(m.pinned == m || m.pinned.HasRoom(holders, partition, node))
 }

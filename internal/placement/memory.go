@@ -9,7 +9,7 @@ import (
 // MaxBytes bounds each figure of [Memory], so that their sums cannot overflow.
 const MaxBytes = 1 << 50
 
-// Usage describes the memory of a partition, in bytes.
+// Usage describes the memory of a partition or of the replicated maps, in bytes.
 type Usage struct {
 	Used     int64 // by its entries
 	Pinned   int64 // the part of Used that is never evicted
@@ -30,7 +30,7 @@ func (u Usage) claim() int64 {
 	if u.IsFull() {
 		return max(u.Used, u.Limit)
 	}
-	return u.Used
+	return max(u.Used, u.Needed) // memory that was granted to a deferred write is not idle
 }
 
 // demand returns the memory that the partition wants now.
@@ -41,16 +41,28 @@ func (u Usage) demand() int64 {
 	return u.claim()
 }
 
-// Memory is the memory for the entries of all partitions at one moment.
+// Replicated describes the replicated maps, which take the same memory on every node.
+type Replicated struct {
+	Usage
+	Share int64    // what they get if the partitions are full too
+	Max   int64    // the smallest capacity of all members, including those that have not reported
+	Nodes []string // the nodes whose reports a higher limit needs
+}
+
+// Memory is the memory for the entries of all partitions at one moment. After [Memory.With], the
+// replicated maps follow the last partition, as one more that all nodes hold.
 type Memory struct {
-	capacity map[string]int64
-	usage    []Usage
-	least    []int64 // the memory that no other partition can take from a partition
+	capacity   map[string]int64
+	usage      []Usage
+	least      []int64     // the memory that no other partition can take from a partition
+	pinned     *Memory     // bounds the entries that are never evicted
+	replicated *Replicated // nil if the partitions are alone
 }
 
 // NewMemory describes the memory. capacity has the nodes that have reported theirs.
 func NewMemory(capacity map[string]int64, usage []Usage) *Memory {
 	m := &Memory{capacity: capacity, usage: usage}
+	m.pinned = m
 	smallest := int64(0)
 	if len(capacity) > 0 {
 		smallest = slices.Min(slices.Collect(maps.Values(capacity)))
@@ -61,30 +73,78 @@ func NewMemory(capacity map[string]int64, usage []Usage) *Memory {
 	return m
 }
 
+// With returns the memory that the partitions and the replicated maps share, and lend to each other.
+// m describes only the partitions' entries that are never evicted, within the partitions' own share.
+// So everything that is borrowed can be evicted, and each side can always get its share back.
+func (m *Memory) With(r Replicated, capacity map[string]int64, usage []Usage) *Memory {
+	// The headroom absorbs the writes that arrive before a lowered limit applies.
+	wanted := max(r.demand(), r.Used+r.Used/16+r.Share/64)
+	return &Memory{
+		capacity:   capacity,
+		usage:      append(slices.Clip(usage), r.Usage),
+		least:      append(slices.Clip(m.least), max(min(wanted, r.Share, r.Max), r.Pinned, 1)),
+		pinned:     m,
+		replicated: &r,
+	}
+}
+
+func (m *Memory) isReplicated(p int) bool { return m.replicated != nil && p == len(m.usage)-1 }
+
+// nodes returns the nodes that hold a partition.
+func (m *Memory) nodes(holders [][]string, p int) []string {
+	if m.isReplicated(p) {
+		return m.replicated.Nodes
+	}
+	return holders[p]
+}
+
+// ceiling returns the highest useful limit of a partition.
+func (m *Memory) ceiling(p int) int64 {
+	if m.isReplicated(p) {
+		return m.replicated.Max
+	}
+	return MaxBytes
+}
+
+// Next returns the limit that follows a limit of a partition. The replicated maps always reach their share.
+func (m *Memory) Next(p int, limit int64) int64 {
+	next := Usage{Limit: limit}.Next()
+	if m.isReplicated(p) && limit < m.replicated.Share {
+		return min(next, m.replicated.Share)
+	}
+	return next
+}
+
 // free returns the memory that is left on a node if its partitions have these sizes.
 func (m *Memory) free(holders [][]string, node string, size func(p int) int64) int64 {
 	free, known := m.capacity[node]
 	if !known {
 		return MaxBytes
 	}
-	for p, nodes := range holders {
-		if slices.Contains(nodes, node) {
+	for p := range m.usage {
+		if m.isReplicated(p) || slices.Contains(holders[p], node) {
 			free -= size(p)
 		}
 	}
 	return free
 }
 
-// CanGrow reports whether a partition can get a limit: from free memory, or from partitions that
-// have more than that limit.
+// CanGrow reports whether a partition can get a limit: from free memory, from memory that its side has
+// lent, or from partitions that have more than that limit.
 func (m *Memory) CanGrow(holders [][]string, partition int, limit int64) bool {
-	return !slices.ContainsFunc(holders[partition], func(node string) bool {
-		return m.capacity[node] == 0 || m.free(holders, node, func(p int) int64 {
-			if p == partition {
-				return limit
-			}
-			return max(m.least[p], min(limit, m.usage[p].demand()))
-		}) < 0
+	size := func(p int) int64 {
+		switch {
+		case p == partition:
+			return limit
+		case m.isReplicated(p), m.isReplicated(partition) && limit <= m.replicated.Share:
+			return m.least[p]
+		case m.isReplicated(partition):
+			return max(m.least[p], m.usage[p].demand())
+		}
+		return max(m.least[p], min(limit, m.usage[p].demand()))
+	}
+	return limit <= m.ceiling(partition) && !slices.ContainsFunc(m.nodes(holders, partition), func(node string) bool {
+		return m.capacity[node] == 0 || m.free(holders, node, size) < 0
 	})
 }
 
@@ -94,9 +154,10 @@ func (m *Memory) CanGrow(holders [][]string, partition int, limit int64) bool {
 func (m *Memory) Limits(holders [][]string) []int64 {
 	var limits, taken []int64
 	due, grows := false, false
-	for _, u := range m.usage {
+	for p, u := range m.usage {
 		limits, taken = append(limits, u.Limit), append(taken, max(u.Limit, u.Enforced, 1))
 		grows = grows || u.IsFull()
+		due = due || u.Limit > m.ceiling(p) || u.Limit < m.least[p] && !m.isReplicated(p)
 	}
 	for node := range m.capacity {
 		due = due || m.free(holders, node, func(p int) int64 { return limits[p] }) < 0
@@ -104,26 +165,39 @@ func (m *Memory) Limits(holders [][]string) []int64 {
 	if !due && !grows {
 		return limits
 	}
-	// The second round hands out the memory that a partition could not use on its other nodes. The
-	// next ones leave room to grow.
-	fair := m.least
-	for _, factor := range []int64{1, 1, 2} {
-		fair = m.raise(holders, fair, func(p int) int64 { return factor * m.usage[p].demand() })
-	}
-	fair = m.raise(holders, fair, func(int) int64 { return MaxBytes })
+	fair := m.divide(holders)
 	for p, u := range m.usage {
-		due = due || u.IsFull() && fair[p] >= u.Next()
+		due = due || u.IsFull() && fair[p] >= m.Next(p, u.Limit)
 	}
 	if due {
 		isOverfull := func(n string) bool { return m.free(holders, n, func(p int) int64 { return taken[p] }) < 0 }
 		for p, most := range m.raise(holders, taken, func(p int) int64 { return fair[p] }) {
-			if slices.ContainsFunc(holders[p], isOverfull) {
+			if slices.ContainsFunc(m.nodes(holders, p), isOverfull) {
 				most = max(limits[p], 1)
 			}
 			limits[p] = min(fair[p], most)
 		}
 	}
 	return limits
+}
+
+// divide returns the limits that the current demands call for.
+func (m *Memory) divide(holders [][]string) []int64 {
+	// The replicated maps start with as much of their share as they want, and borrow only what the
+	// partitions leave. The second round hands out what a partition could not use on its other nodes.
+	fair := m.least
+	for range 2 {
+		fair = m.raise(holders, fair, func(p int) int64 {
+			if m.isReplicated(p) {
+				return 0
+			}
+			return m.usage[p].demand()
+		})
+	}
+	for _, factor := range []int64{1, 2} { // the remaining rounds leave room to grow
+		fair = m.raise(holders, fair, func(p int) int64 { return min(factor*m.usage[p].demand(), m.ceiling(p)) })
+	}
+	return m.raise(holders, fair, m.ceiling)
 }
 
 // raise moves limits up towards their goals, the lowest first, until a node is full. A partition
@@ -140,9 +214,9 @@ func (m *Memory) raise(holders [][]string, from []int64, goal func(p int) int64)
 		levels[node] = level
 	}
 	limits := make([]int64, len(from))
-	for p, nodes := range holders {
+	for p := range limits {
 		limit := goal(p)
-		for _, node := range nodes {
+		for _, node := range m.nodes(holders, p) {
 			level, known := levels[node]
 			if !known {
 				level = m.usage[p].Limit

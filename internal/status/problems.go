@@ -47,7 +47,7 @@ func (c *Status) Problems() []monitor.Problem {
 		return []monitor.Problem{catalog.New("cache_closed", "", "the cache is closed")}
 	}
 	stats, rows := c.Node.Stats(), c.Node.Members().Rows
-	problems := slices.Concat(quorumProblems(stats, rows, c.Config), memberProblems(rows),
+	problems := slices.Concat(quorumProblems(stats, rows, c.Config), memberProblems(rows), budgetProblems(rows),
 		c.partitionProblems(c.Partitions(), rows, stats.Leader != ""))
 	for _, m := range rows {
 		if m.NodeID == stats.ID {
@@ -151,6 +151,10 @@ func (c *Status) ownProblems() (problems []monitor.Problem) {
 	}
 	if reason := c.Config.Misfit(); reason != "" {
 		add("memory_budget_unsafe", "the memory budget may not hold: %s", reason)
+	}
+	if excess := c.Node.PinnedExcess(); excess > 0 {
+		add("memory_budget_unsafe", "entries with NoEviction exceed the memory budget by %d KiB: delete some of "+
+			"them, or give the member more memory", (excess+1023)>>10)
 	}
 	if c.Config.Exposed {
 		add("port_insecure", "everybody who reaches the port can read and change the cache: set WithSecret "+
@@ -352,6 +356,24 @@ func memberProblems(rows []health.Row) (problems []monitor.Problem) {
 				"; finish the deployment"))
 	}
 	return problems
+}
+
+// budgetProblems returns a problem if one member holds the cluster below half of the other members'
+// budgets. It compares with their median, so that one large member does not make the others look small.
+func budgetProblems(rows []health.Row) []monitor.Problem {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(r health.Row) bool { return r.BudgetBytes == 0 })
+	if len(rows) < 2 {
+		return nil
+	}
+	slices.SortStableFunc(rows, func(a, b health.Row) int { return cmp.Compare(a.BudgetBytes, b.BudgetBytes) })
+	smallest, median := rows[0], rows[len(rows)/2]
+	if smallest.BudgetBytes >= median.BudgetBytes/2 {
+		return nil
+	}
+	return []monitor.Problem{catalog.New("memory_budget_low", smallest.NodeID, fmt.Sprintf(
+		"the member has %.1f MiB for entries and the others have %.1f MiB, so all members evict entries early: "+
+			"give it as much memory as the others", float64(smallest.BudgetBytes)/(1<<20),
+		float64(median.BudgetBytes)/(1<<20)))}
 }
 
 // silence remembers since when partitions have no copy that answers. Every second, ownProblems

@@ -2,7 +2,6 @@ package integration
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"runtime"
@@ -175,27 +174,6 @@ func TestSmallestBudgetAppliesToAllNodes(t *testing.T) {
 		eventually(t, "the budget is 16 MiB again", func() bool {
 			return c.Leader().Cache.Stats().BudgetBytes == 16<<20
 		})
-	})
-}
-
-// The budget of the new node follows from its memory. No option sets it.
-func TestNodeWithFarLessMemoryCannotJoin(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3)
-		small := c.Start("n4", imdgo.WithMemoryPercent(1))
-		short, cancel := context.WithTimeout(ctx, 3*time.Second)
-		defer cancel()
-		err := small.Cache.WaitReady(short)
-		if err == nil || !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("ready: %v", err)
-		}
-		c.Kill("n4")
-		for _, text := range []string{"does not let this node join", "less than half", "WithMemoryBytes"} {
-			if !strings.Contains(err.Error(), text) {
-				t.Errorf("the error %q does not contain %q", err, text)
-			}
-		}
 	})
 }
 

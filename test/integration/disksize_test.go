@@ -114,19 +114,8 @@ func TestDirectoryStaysWithinFourBudgets(t *testing.T) {
 			if size := test.partitioned; size > 0 {
 				m, err := imdgo.OpenPartitionedMap[string, []byte](c, "parts")
 				ok(t, err)
-				// An empty partition's limit can be below one large value. A write waits only half a second
-				// for the leader to raise it, which a busy disk may not allow.
-				set := func(ctx context.Context, key string, value []byte, _ ...imdgo.WriteOption) (err error) {
-					imdgotest.Eventually(t, time.Minute, func() error {
-						if err = m.Set(ctx, key, value); errors.Is(err, imdgo.ErrTooLarge) {
-							return err
-						}
-						return nil
-					})
-					return err
-				}
 				p := pages{keys: budget / size, size: size}
-				ok(t, p.write(set, 4*budget))
+				ok(t, p.write(m.Set, 4*budget))
 			}
 		})
 	}

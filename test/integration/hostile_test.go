@@ -122,7 +122,7 @@ func (f *faulty) join(addr string) {
 		}
 	}
 	learn()
-	call("join", map[string]any{"budget": f.known.Budget, "explicitBudget": true}, &f.joined)
+	call("join", map[string]any{"budget": f.known.Budget}, &f.joined)
 	learn()
 }
 
@@ -315,7 +315,7 @@ func marshalled(m map[string]any) []byte {
 // sendState sends a state of many entries, and says that it fits.
 func (f *faulty) sendState(addr string, entries, size int) error {
 	head := append([]byte{1}, numbers(f.known.Last+1000, uint64(f.known.Time), f.number(), math.MaxInt32,
-		1<<60, 0, 1<<60)...)
+		1<<60, 0, 1<<60, 0, 0)...)
 	table := append(append([]byte{2, 0x12, 0}, numbers(0, math.MaxInt64, math.MaxInt64)...), 0, 'm')
 	records := [][]byte{head, table}
 	for i := range entries {

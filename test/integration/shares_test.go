@@ -34,12 +34,12 @@ func TestAddingANodeEvictsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20), imdgo.WithZone("a")))
 		m := partitioned[[]byte](t, c.Node("n1").Cache, "m")
-		for i := range 2000 {
+		for i := range 3000 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), make([]byte, 4000)))
 		}
 		wantPartitionProblem(t, c, "partition_", false)
 		before, err := m.Len(ctx)
-		if err != nil || before > 1500 {
+		if err != nil || before > 2500 {
 			t.Fatalf("%d entries, so the nodes are not full: %v", before, err)
 		}
 		for i := range 4 {
@@ -104,7 +104,7 @@ type oneTenant int
 
 func (oneTenant) PartitionKey() string { return "tenant" }
 
-// A node has 1.6 MiB for entries, so an equal share of a partition is 48 values.
+// A node has 1.75 MiB for its four replicas without borrowing, so an equal share is about 100 values.
 func TestLargeTenantUsesFreeMemory(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
@@ -123,7 +123,7 @@ func TestLargeTenantUsesFreeMemory(t *testing.T) {
 				c.WaitReady()
 			}
 			wantLen(t, m, 300)
-			for i := range oneTenant(500) {
+			for i := range oneTenant(1000) {
 				if err := m.Set(ctx, i, make([]byte, 4000)); err != nil {
 					wants(t, err, imdgo.ErrFull)
 				}

@@ -48,6 +48,16 @@ func fromMemlimit(bytes uint64, err error) (int64, error) {
 // limits of its cgroup and the parent cgroups, and the machine's memory. If a source fails,
 // Smallest uses the other sources. It returns an error only if no source has a limit.
 func (s Sources) Smallest() (Limit, error) {
+	limit, err := s.Read()
+	if limit.Bytes == 0 {
+		return limit, err
+	}
+	return limit, nil
+}
+
+// Read is like [Sources.Smallest], but also returns an error with a limit if any source has failed.
+// The real limit may then be lower.
+func (s Sources) Read() (Limit, error) {
 	smallest := Limit{Bytes: math.MaxInt64}
 	var failed error
 	for _, source := range []struct {
@@ -65,7 +75,7 @@ func (s Sources) Smallest() (Limit, error) {
 		return Limit{}, errors.Join(errors.New("found no memory limit in GOMEMLIMIT, the cgroup or the machine"),
 			failed)
 	}
-	return smallest, nil
+	return smallest, failed
 }
 
 // GC holds the settings of the garbage collector.

@@ -137,7 +137,9 @@ func randomDecisions(r *rand.Rand) *Decisions {
 	}
 	if r.IntN(3) > 0 {
 		d.Limit = Budget{Member: randomShortText(r), Bytes: int64(randomNumber(r) & math.MaxInt64)}
+		d.Limit.Limit, d.Limit.Share = int64(randomNumber(r)>>1), int64(randomNumber(r)>>1)
 	}
+	d.Defer = Deferral(r.IntN(int(allDeferrals) + 1))
 	for range r.IntN(3) {
 		name := randomShortText(r)
 		for range r.IntN(4) {
@@ -160,6 +162,9 @@ func describe(d *Decisions) (lines []string) {
 	}
 	if b := d.Limit; b.Bytes > 0 {
 		lines = append(lines, fmt.Sprint(b))
+	}
+	if d.Defer != 0 {
+		lines = append(lines, fmt.Sprint("defer ", d.Defer))
 	}
 	if err := d.Victims.Runs(func(name []byte, list VictimList) {
 		for key, version, ok := list.Next(); ok; key, version, ok = list.Next() {

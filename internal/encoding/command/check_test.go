@@ -144,6 +144,7 @@ func TestUnknownFormatIsMalformed(t *testing.T) {
 		"protocol version 0":      append([]byte{protocol.First - 1}, valid[1:]...),
 		"trailing byte":           append(bytes.Clone(valid), 0),
 		"unknown decision":        head(1, 4, 0, 0),
+		"unknown deferral":        head(1, decisionDefer, 8),
 		"truncated victims":       head(1, 3, 9, 0),
 		"two lists of victims":    head(2, 3, 1, 0, 3, 1, 0),
 		"budget beyond int64":     append(binary.AppendUvarint([]byte{protocol.First, 1, 0, 1, 2, 0}, 1<<63), 0),

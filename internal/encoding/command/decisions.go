@@ -25,13 +25,34 @@ type Decisions struct {
 	Limit Budget
 	// Victims are the entries that may be evicted.
 	Victims Victims
+	// Defer selects the operations of this entry that return [Deferred] if they need more memory.
+	Defer Deferral
 }
+
+// A Deferral is a set of outcomes that the leader postpones, because it expects a higher limit.
+type Deferral uint8
+
+const (
+	// DeferRejection applies to operations that evictions cannot fit into [Budget.Limit].
+	DeferRejection Deferral = 1 << iota
+	// DeferEviction applies to operations that would evict entries to fit into [Budget.Limit].
+	DeferEviction
+	// DeferPinned applies to operations that would exceed [Budget.Share].
+	DeferPinned
+
+	allDeferrals = DeferRejection | DeferEviction | DeferPinned
+)
 
 // Budget is the number of bytes that a member can use for entries. The smallest budget is the
 // limit of the group. Member is the server ID, which only serves to explain the limit.
 type Budget struct {
 	Member string
 	Bytes  int64
+	// Limit lowers the limit while the group shares the budget with other groups. 0 means that it does not.
+	Limit int64
+	// Share limits the entries that are never evicted, so that they do not borrow from other groups.
+	// 0 means no separate limit.
+	Share int64
 }
 
 const (
@@ -39,9 +60,10 @@ const (
 	decisionBudget
 	decisionVictims
 	decisionVersion
+	decisionDefer
 )
 
-// Any reports whether there is at least one decision.
+// Any reports whether there is a decision that has an effect without operations.
 func (d *Decisions) Any() bool {
 	return d != nil && (d.Expire > 0 || d.FirstVersion > 0 || d.Limit.Bytes > 0 || !d.Victims.Empty())
 }
@@ -51,7 +73,7 @@ func (d *Decisions) Size() int {
 	if d == nil {
 		return 0
 	}
-	return 64 + len(d.Limit.Member) + len(d.Victims.runs)
+	return 96 + len(d.Limit.Member) + len(d.Victims.runs)
 }
 
 func (d *Decisions) append(dst []byte) []byte {
@@ -72,6 +94,10 @@ func (d *Decisions) append(dst []byte) []byte {
 	}
 	if d.Limit.Bytes > 0 {
 		dst = binary.AppendUvarint(codec.AppendBytes(begin(decisionBudget), d.Limit.Member), uint64(d.Limit.Bytes))
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(d.Limit.Limit)), uint64(d.Limit.Share))
+	}
+	if d.Defer != 0 {
+		dst = append(begin(decisionDefer), byte(d.Defer))
 	}
 	if !d.Victims.Empty() {
 		dst = codec.AppendBytes(begin(decisionVictims), d.Victims.runs)
@@ -91,7 +117,11 @@ func (d *Decisions) read(c *codec.Reader) {
 		case kind == decisionVersion:
 			d.FirstVersion = c.Uvarint("first version")
 		case kind == decisionBudget:
-			d.Limit = Budget{string(c.Bytes("member", MaxName)), c.Int63("budget")}
+			d.Limit = Budget{string(c.Bytes("member", MaxName)), c.Int63("budget"), c.Int63("limit"), c.Int63("share")}
+		case kind == decisionDefer:
+			if d.Defer = Deferral(c.Byte("deferral")); d.Defer == 0 || d.Defer > allDeferrals {
+				c.Fail("deferral")
+			}
 		case kind == decisionVictims && d.Victims.Empty():
 			d.Victims.runs = c.Bytes("victims", math.MaxInt)
 		default:

@@ -8,7 +8,8 @@
 //
 //	entry    = level timestamp wallTime count decision* count batch*
 //	decision = kind count                             (expire)
-//	           kind member bytes                      (limit)
+//	           kind member bytes limit share          (limit)
+//	           kind flags                             (defer)
 //	           kind bytes                             (victims, see [Victims])
 //	batch    = origin firstPending first base count size op*
 //	op       = kind timeout body

@@ -185,6 +185,9 @@ const (
 	// OtherSchema means that an Increment has found a value with another schema version. The result has
 	// that number in place of a version.
 	OtherSchema
+	// Deferred means that the operation needs a higher memory limit, which the leader has requested.
+	// Its origin retries it after a backoff.
+	Deferred
 
 	numCodes
 )

@@ -97,6 +97,7 @@ func boundStruct(v reflect.Value) {
 		}
 	case *ReplicaStats:
 		s.Budget, s.Replicas = max(s.Budget, 0), s.Replicas[:min(len(s.Replicas), MaxPartitions)]
+		s.Total = max(s.Total, s.Budget)
 	case *Replica:
 		s.Used, s.Entries = max(s.Used, 0), max(s.Entries, 0)
 	case *reportRequest:

@@ -17,7 +17,7 @@ import (
 
 // ask gets the report of a member. If the table is due, the member gets it, with the latest events.
 //
-// Here the leader learns how full the member is: MemberInfo.Budget is its memory for replicated maps,
+// Here the leader learns how full the member is: MemberInfo.Budget is its memory for all entries,
 // and ReplicaStats has its memory for partitions with the size of each copy. A new leader inherits no
 // reports, so its first step asks all members.
 func (l *leading) ask(ctx context.Context, m *member, look int64, due bool, table func() *Table) {

@@ -23,7 +23,7 @@ type MemberInfo struct {
 	Protocol uint8    `msgpack:"protocol"` // the highest level that the node reads
 	Zone     string   `msgpack:"zone"`     // the user's WithZone
 	Durable  bool     `msgpack:"durable"`  // the node has a data directory
-	Budget   int64    `msgpack:"budget"`   // the memory for replicated maps, in bytes
+	Budget   int64    `msgpack:"budget"`   // the memory for entries, in bytes
 	Seeds    []string `msgpack:"seeds"`    // the members that the user has given
 	InSeeds  bool     `msgpack:"inSeeds"`  // the node is in that list
 	CaughtUp bool     `msgpack:"caughtUp"` // the node has no vote, and has caught up
@@ -32,11 +32,11 @@ type MemberInfo struct {
 
 // ReplicaStats says which partitions a node holds, and how full the node is.
 type ReplicaStats struct {
-	Process       transport.Incarnation `msgpack:"process"`       // identifies the process in the placement table
-	Budget        int64                 `msgpack:"budget"`        // the memory for all copies, in bytes
-	BudgetPending bool                  `msgpack:"budgetPending"` // reduced until replicated maps have made room
-	Draining      bool                  `msgpack:"draining"`      // the node hands its copies over
-	Replicas      []Replica             `msgpack:"replicas"`      // one for each partition
+	Process  transport.Incarnation `msgpack:"process"`  // identifies the process in the placement table
+	Total    int64                 `msgpack:"total"`    // the node's memory budget, in bytes
+	Budget   int64                 `msgpack:"budget"`   // the partitions' share of Total
+	Draining bool                  `msgpack:"draining"` // the node hands its copies over
+	Replicas []Replica             `msgpack:"replicas"` // one for each partition
 }
 
 // Replica describes a node's replica of a partition.
@@ -55,6 +55,9 @@ type Replica struct {
 	Pinned int64 `msgpack:"pinned"`
 	Needed int64 `msgpack:"needed"`
 	Limit  int64 `msgpack:"limit"`
+	// the same for the entries that are never evicted
+	NeededShare int64 `msgpack:"neededShare"`
+	Share       int64 `msgpack:"share"`
 }
 
 // Stats has the numbers of a node for operators. No decision depends on them.

@@ -55,7 +55,7 @@ type Hub interface {
 type Process interface {
 	// Figures returns the figures for the console, nil if there are none yet.
 	Figures() *Stats
-	// ReplicaStats describes the copies of partitions. The first call makes room for them.
+	// ReplicaStats describes the copies of partitions. The first call splits the budget.
 	ReplicaStats() ReplicaStats
 	// DiskWait returns how long the disk takes for a write at the moment, 0 if the disk is idle,
 	// and how long the last write of the home group took.

@@ -117,7 +117,7 @@ func (g *Group) SetBudget(b Budget) {
 	previous := g.budget.Swap(&b)
 	g.State.LimitDecoded(b.Decoded)
 	g.State.LendFreeMemory(b.Entries)
-	g.State.LimitChanges(max(g.cfg.Budget.Total()/changesPart, minChanges))
+	g.State.LimitChanges(max(b.Total/changesPart, minChanges))
 	if r := g.Replica(); r != nil && r.disk == nil {
 		r.log.(*logstore.Ring).SetLimit(b.LogLimit)
 		r.trim()
@@ -131,7 +131,7 @@ func (g *Group) maxState() int64 {
 	if g.cfg.MaxState != nil {
 		return g.cfg.MaxState()
 	}
-	return g.cfg.Budget.Total()
+	return g.Budget().Total
 }
 
 // StateBytes returns the memory of the entries, and of those that are arriving with another state.

@@ -6,8 +6,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
-// A fifth of a memory budget is for decoded values. An eighth of the rest is for the log, at least
-// 2 MiB. The log is trimmed at a third of its share.
+// A twentieth of a memory budget is for node-local data and a tenth for the log, unless that is below
+// their minimums. The log is compacted at a third of its share.
 func TestBudgetIsDivided(t *testing.T) {
 	const mib = 1 << 20
 	tests := []struct {
@@ -17,26 +17,45 @@ func TestBudgetIsDivided(t *testing.T) {
 		decoded, log, limit int64 // the rest is for entries
 	}{
 		{name: "the minimum", total: 5 * mib / 4, decoded: mib / 4, log: mib / 2, limit: mib / 6},
-		{name: "at least 2 MiB for the log", total: 10 * mib, decoded: 2 * mib, log: 2 * mib, limit: 2 * mib / 3},
-		{name: "an eighth for the log", total: 80 * mib, decoded: 16 * mib, log: 8 * mib, limit: 8 * mib / 3},
-		{name: "much memory", total: 80 << 30, decoded: 16 << 30, log: 8 << 30, limit: 64 * mib},
-		{name: "a log on disk", total: 80 * mib, durable: true, decoded: 16 * mib, log: 8 * mib, limit: 56 * mib},
-		{name: "a large log on disk", total: 800 * mib, durable: true, decoded: 160 * mib, log: 80 * mib,
+		{name: "both minimums", total: 10 * mib, decoded: mib, log: 2 * mib, limit: 2 * mib / 3},
+		{name: "85 % for entries", total: 20 * mib, decoded: mib, log: 2 * mib, limit: 2 * mib / 3},
+		{name: "a tenth for the log", total: 80 * mib, decoded: 4 * mib, log: 8 * mib, limit: 8 * mib / 3},
+		{name: "much memory", total: 80 << 30, decoded: 4 << 30, log: 8 << 30, limit: 64 * mib},
+		{name: "a log on disk", total: 60 * mib, durable: true, decoded: 3 * mib, log: 6 * mib, limit: 51 * mib},
+		{name: "a large log on disk", total: 800 * mib, durable: true, decoded: 40 * mib, log: 80 * mib,
 			limit: 64 * mib},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			got := group.NewBudget(test.total, true, test.durable)
+			got := group.NewBudget(test.total, test.durable)
 			want := group.Budget{
 				Entries:  test.total - test.decoded - test.log,
 				Log:      test.log,
 				LogLimit: test.limit,
 				Decoded:  test.decoded,
-				Explicit: true,
+				Total:    test.total,
+				Capacity: test.total - test.decoded - test.log,
 			}
 			if got != want {
 				t.Errorf("got %+v, want %+v", got, want)
 			}
 		})
+	}
+}
+
+func TestSplitBudgetAddsUp(t *testing.T) {
+	for total := int64(group.MinBudget); total < 1<<40; total += total / 3 {
+		for _, partitioned := range []int64{0, total / 10, total / 2, total - group.MinBudget/2} {
+			r, p := group.SplitBudget(total, partitioned, false)
+			if r.Capacity != r.Entries+p.Entries || r.Capacity+r.Log+p.Log+r.Decoded+p.Decoded != total ||
+				r.Decoded < total/40 || !group.IsPlausible(r.Capacity) {
+				t.Fatalf("%d of %d bytes for partitions: %+v and %+v", partitioned, total, r, p)
+			}
+			// The other members derive the largest write from the share for entries alone.
+			if derived := int64(group.MaxOperationFor(r.Entries)); derived > r.LogLimit ||
+				derived < min(r.LogLimit, 16<<20)*9/10 {
+				t.Fatalf("the largest write has %d bytes with %+v", derived, r)
+			}
+		}
 	}
 }

@@ -64,7 +64,7 @@ func (b Budget) maxLogFile() int64 {
 	if b.LogFile != 0 {
 		return b.LogFile
 	}
-	return LogFileFor(b.Total())
+	return LogFileFor(b.Total)
 }
 
 // The values of diskSpace.state.
@@ -201,7 +201,7 @@ func (r *Replica) freeSpace() (freed bool) {
 // ignores exhausted replicas, for which that space is gone already.
 func (r *Replica) leavesSnapshotSpace(bytes int64) bool {
 	available, known := r.disk.AvailableSpace()
-	if !known || available-bytes >= r.group.home().cfg.Budget.Total() {
+	if !known || available-bytes >= r.group.home().Budget().Total {
 		return true
 	}
 	return !slices.ContainsFunc(r.group.local.durable(), func(other *Replica) bool {
@@ -345,9 +345,12 @@ func (r *Replica) mustReclaim() bool {
 		r.fsm.budgetLowered.Store(true) // the snapshots can only shrink after the evictions
 		return must
 	}
+	// Lent memory returns in small steps, which are not worth a snapshot each. Entries get less than
+	// eight ninths of the budget, so the snapshots still fit into it.
+	maxSize := budget.Entries + budget.Entries/8
 	snapshots, err := r.files.List()
 	return must || err != nil || // reclaim reports what is wrong with the directory
-		slices.ContainsFunc(snapshots, func(s *raft.SnapshotMeta) bool { return s.Size > budget.Entries })
+		slices.ContainsFunc(snapshots, func(s *raft.SnapshotMeta) bool { return s.Size > maxSize })
 }
 
 // reclaim shrinks the files to a current snapshot and a short log.

@@ -66,8 +66,9 @@ type Config struct {
 	// MaxState returns the size of the largest state that this node may receive at this moment, in
 	// bytes. Nil: it is the whole of Budget.
 	MaxState func() int64
-	// AwaitMemory is [proposer.Config.AwaitMemory].
-	AwaitMemory func(ctx context.Context, bytes int, keys func() int)
+	// RequestMemory asks the metadata leader to reconsider the limits, because an operation was
+	// deferred. It must not block. May be nil.
+	RequestMemory func()
 	// OtherLogs returns the size of the logs with which a further group shares the log's part of
 	// the budget. Nil: there are none.
 	OtherLogs func() int64
@@ -109,7 +110,9 @@ type Group struct {
 	seen    atomic.Pointer[seen]    // nil: nothing yet
 	local   *localGroups            // shared with the other groups of the process
 	contact contact
-	further // not used by the home group
+	// requested is the index of the last log entry for which RequestMemory was called.
+	requested atomic.Uint64
+	further   // not used by the home group
 }
 
 // New returns a group without a replica.
@@ -394,7 +397,7 @@ func (g *Group) maxEntry() int64 {
 	if g.cfg.Home != nil {
 		return g.Budget().Largest
 	}
-	return min(g.Budget().LogLimit, logLimitFor(g.State.SmallestBudget()))
+	return min(g.Budget().LogLimit, logLimitFor(g.State.Share()))
 }
 
 // maxVictims returns the maximum size of the list of victims in a batch: an eighth of the share

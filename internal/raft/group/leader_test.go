@@ -74,7 +74,7 @@ func withLeader(t *testing.T, test func(*testing.T, *testLeader)) {
 }
 
 func newTestLeader(t *testing.T, number uint16) *testLeader {
-	cfg := Config{Source: clock.System{}, Timeout: time.Minute, Budget: NewBudget(1<<30, true, false),
+	cfg := Config{Source: clock.System{}, Timeout: time.Minute, Budget: NewBudget(1<<30, false),
 		Log: hclog.NewNullLogger(), Fail: func(err error) { t.Error(err) }}
 	if number != 0 {
 		cfg.Home, cfg.Number = New(cfg), number

@@ -27,7 +27,7 @@ func (s *interrupting) Elapsed() time.Duration {
 // former deadline passes. The lease was held all the time.
 func TestReadFindsAnEntryThatIsRenewedDuringTheRead(t *testing.T) {
 	source := new(interrupting)
-	g := New(Config{Source: source, Budget: NewBudget(1<<30, true, false), Log: hclog.NewNullLogger()})
+	g := New(Config{Source: source, Budget: NewBudget(1<<30, false), Log: hclog.NewNullLogger()})
 	renew := func(index uint64, stamp time.Duration) {
 		ttl := command.TTL{Nanoseconds: int64(time.Minute), Explicit: true}
 		set := command.AppendSet(nil, command.Set, 1000, command.Target{Name: "m"}, "lease", ttl, []byte("v"))

@@ -197,7 +197,7 @@ func (r *Replica) Run(m Membership) {
 		Leads:         r.IsLeader,
 		Begin:         func(ctx context.Context) bool { return r.beginLeadership(ctx, m) },
 		Level:         r.NextLevel,
-		AwaitMemory:   g.cfg.AwaitMemory,
+		Deferral:      g.deferral,
 		Reserve:       r.reserve,
 		MaxEffect:     r.maxEffect,
 		Rejected:      r.rejectedWrite,

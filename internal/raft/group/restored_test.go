@@ -60,7 +60,7 @@ func TestOwnWriteInReceivedStateIsReadable(t *testing.T) {
 		g := New(Config{
 			Source:  still{},
 			Timeout: time.Minute,
-			Budget:  NewBudget(1<<30, true, false),
+			Budget:  NewBudget(1<<30, false),
 			Log:     hclog.NewNullLogger(),
 		})
 		g.Origin = 7

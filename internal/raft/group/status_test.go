@@ -41,7 +41,7 @@ func TestBalanceDescribesOneEntry(t *testing.T) {
 	g := New(Config{
 		Source:  clock.System{},
 		Timeout: time.Minute,
-		Budget:  NewBudget(1<<30, true, false),
+		Budget:  NewBudget(1<<30, false),
 		Log:     hclog.NewNullLogger(),
 	})
 	asked := make(chan Balance, 1)
@@ -90,7 +90,7 @@ func TestRoleOfLeaderNamesItself(t *testing.T) {
 		g := New(Config{
 			Source:  clock.System{},
 			Timeout: time.Minute,
-			Budget:  NewBudget(1<<30, true, false),
+			Budget:  NewBudget(1<<30, false),
 			Log:     hclog.NewNullLogger(),
 			Fail:    func(err error) { t.Error(err) },
 		})

@@ -83,9 +83,9 @@ type Config struct {
 	// Rejected is called after operations above it were rejected. Both may be nil.
 	MaxEffect func(bytes int) command.Effect
 	Rejected  func()
-	// AwaitMemory may wait for a higher memory limit before a batch. It gets the size of the
-	// operations, and a function that counts their keys. May be nil.
-	AwaitMemory func(ctx context.Context, bytes int, keys func() int)
+	// Deferral returns [command.Decisions.Defer] for the next batch. It is also called after each
+	// batch, and must not block. May be nil.
+	Deferral func() command.Deferral
 	// FirstVersion returns a lower bound for the versions of a new cluster, 0 if there are
 	// versions.
 	FirstVersion func() uint64
@@ -191,9 +191,6 @@ func (l *leadership) step(ctx context.Context) bool {
 		runtime.Gosched() // so that the sender submits their operations
 	}
 	batch := l.next()
-	if l.cfg.AwaitMemory != nil {
-		l.cfg.AwaitMemory(ctx, size(batch), func() int { return keys(batch) })
-	}
 	changesLevel := false
 	if l.cfg.Level != nil {
 		l.decided.Level, changesLevel = l.cfg.Level()
@@ -271,6 +268,9 @@ func (c *Config) stamp() int64 {
 func (l *leadership) decide(batch []submission) {
 	d := &l.decided
 	d.Limit = l.nextLimit()
+	if l.cfg.Deferral != nil {
+		d.Defer = l.cfg.Deferral() // after the limit, so that it is at least as recent
+	}
 	d.FirstVersion = l.cfg.FirstVersion()
 	d.Expire = l.expiry.allow(batch, l.cfg.State.Due(l.cfg.Clock.Now()))
 	d.Victims.Reset()

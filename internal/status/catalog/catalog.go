@@ -61,6 +61,7 @@ var Kinds = map[string]Kind{
 	"partition_lost":             {Past, "partitions", "Partitions have lost their entries"},
 
 	"writes_rejected":      {Severe, "memory", "Writes to a full map fail"},
+	"memory_budget_low":    {Warning, "memory", "The memory budget of %s limits the cluster"},
 	"memory_budget_unsafe": {Advisory, "memory", "The memory budget of %s does not fit"},
 
 	"disk_failed":       {Severe, "disk", "%s cannot write to its disk"},

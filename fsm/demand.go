@@ -1,0 +1,63 @@
+package fsm
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+// demandTTL is how long a demand lasts. It must outlast the backoff of a deferred operation, or the
+// memory that was granted for the operation would look idle until the retry arrives.
+const demandTTL = int64(2 * time.Second)
+
+// A Demand describes the limits that recent operations needed while the leader expected higher ones.
+type Demand struct {
+	Bytes    int64  // for all entries
+	Pinned   int64  // for entries that are never evicted
+	Since    int64  // cluster time since which the limit has been too low without rising; 0 if it has risen
+	Deferred uint64 // index of the last log entry with a deferred operation
+
+	index uint64 // of the log entry that Bytes and Pinned describe
+	at    int64  // cluster time of that entry
+}
+
+// Demand returns the demand at cluster time now. It is zero if there has been none for two seconds.
+func (m *Machine) Demand(now int64) Demand {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.demand.current(now)
+}
+
+func (d Demand) current(now int64) Demand {
+	if now-d.at > demandTTL {
+		return Demand{}
+	}
+	return d
+}
+
+// defers reports whether an operation waits for a higher limit, and records its demand. The result
+// depends only on the replicated state and the log entry.
+func (m *Machine) defers(s *mapState, g growth) bool {
+	overLimit := !m.fits(g) && m.deferral&command.DeferRejection != 0
+	overShare := !m.fitsShare(s, g)
+	if !overLimit && !overShare || overShare && m.deferral&command.DeferPinned == 0 || s.policy == nil && !s.fits(g) {
+		return false // no limit that can rise is the obstacle
+	}
+	d := &m.demand
+	if *d = d.current(m.appliedTime); d.index != m.applying {
+		d.Bytes, d.Pinned, d.index, d.at = 0, 0, m.applying, m.appliedTime
+	}
+	if overShare {
+		d.Pinned = max(d.Pinned, m.pinned+g.bytes)
+	}
+	if overLimit {
+		d.Bytes = max(d.Bytes, m.used+g.bytes)
+		d.Since = cmp.Or(d.Since, m.appliedTime)
+	}
+	if !m.isFull(s, g) && m.deferral&command.DeferEviction == 0 {
+		return false
+	}
+	d.Deferred = m.applying
+	return true
+}

@@ -1,0 +1,66 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+const deferAll = command.DeferRejection | command.DeferEviction | command.DeferPinned
+
+func declarePolicy(name string, policy command.Policy) op {
+	return command.AppendDeclare(nil, patience, mapNamed(name),
+		[]command.Option{{Field: command.FieldPolicy, Value: uint64(policy)}})
+}
+
+// The group holds two evictable entries of 1000 bytes. Its limit leaves 500 bytes, and its share is 1000.
+func TestOperationsWaitForALimitThatCanRise(t *testing.T) {
+	const rejection, eviction, pinned = command.DeferRejection, command.DeferEviction, command.DeferPinned
+	tests := []struct {
+		name, table string
+		size        int
+		deferral    command.Deferral
+		want        command.Code
+		evicts      bool
+	}{
+		{"fits", "pages", 10, deferAll, command.Applied, false},
+		{"would evict", "pages", 1000, rejection | eviction, command.Deferred, false},
+		{"has waited long enough", "pages", 1000, rejection, command.Applied, true},
+		{"exceeds the limit", "pages", 5000, rejection, command.Deferred, false},
+		{"exceeds the final limit", "pages", 5000, 0, command.TooLarge, false},
+		{"is pinned and evicts", "locks", 600, 0, command.Applied, true},
+		{"exceeds the share", "locks", 1000, pinned, command.Deferred, false},
+		{"exceeds the final share", "locks", 1000, rejection | eviction, command.NoRoom, false},
+		{"is essential", "table", 5000, deferAll, command.Applied, true},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			l := newLeader(t, 1)
+			l.proposeAll(declarePolicy("locks", command.NoEviction), declarePolicy("table", command.Essential),
+				put(mapNamed("pages"), "a", 1000), put(mapNamed("pages"), "b", 1000))
+			used := l.used
+			limit := command.Budget{Member: "n1", Bytes: 1 << 20, Limit: used + 500, Share: 1000}
+			l.batch(command.Decisions{Limit: limit})
+			write := put(mapNamed(test.table), "k", test.size)
+			got := l.batch(command.Decisions{Defer: test.deferral}, write)[0].Code
+			if got != test.want || l.Evictions() > 0 != test.evicts {
+				t.Fatalf("code %d after %d evictions, want code %d", got, l.Evictions(), test.want)
+			}
+			if got != command.Deferred {
+				return
+			}
+			demand := l.Demand(l.Clock())
+			if want := used + Cost(1, test.size); demand.Deferred != l.Index() ||
+				demand.Bytes != want && demand.Pinned != want-used {
+				t.Errorf("the demand is %+v, want %d bytes", demand, want)
+			}
+			limit.Limit, limit.Share = 10_000, 10_000
+			if got := l.batch(command.Decisions{Limit: limit}, write)[0].Code; got != command.Applied {
+				t.Errorf("code %d with higher limits", got)
+			}
+			if demand := l.Demand(l.Clock()); demand.Since != 0 || l.Demand(l.Clock()+demandTTL+1) != (Demand{}) {
+				t.Errorf("the demand %+v is still unmet, or does not expire", demand)
+			}
+		})
+	}
+}

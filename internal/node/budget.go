@@ -1,0 +1,36 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// budgetInterval is the interval at which the memory budget follows the memory limit of the process.
+const budgetInterval = time.Minute
+
+// followBudget applies changes of the memory budget until ctx is done.
+func (n *Node) followBudget(ctx context.Context) {
+	for wait.Pause(ctx, budgetInterval); ctx.Err() == nil; wait.Pause(ctx, budgetInterval) {
+		if before, now := n.MemoryBudget(), n.cfg.ReadBudget(); now != before {
+			n.parts.Resize(now)
+			n.cfg.Logger.Info("the memory budget has changed with the memory limit", "event", "memory_budget_changed",
+				"budget_bytes", now, "previous_budget_bytes", before)
+		}
+	}
+}
+
+// PinnedExcess returns by how many bytes the entries that are never evicted exceed what this node's
+// memory budget leaves beside the logs, or 0. The budget or its share for entries must have shrunk for that.
+func (n *Node) PinnedExcess() int64 {
+	groups := n.Groups()
+	excess := n.home.Budget().Log - n.MemoryBudget()
+	if len(groups) > 1 {
+		excess += groups[1].Budget().Log // all partitions have one share
+	}
+	for _, g := range groups {
+		excess += g.State.Account().Pinned
+	}
+	return max(excess, 0)
+}

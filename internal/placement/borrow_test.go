@@ -1,0 +1,152 @@
+package placement
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// lending is a cluster whose nodes give half of their memory to the replicated maps if both sides are
+// full. Its last usage is that of the replicated maps.
+type lending struct {
+	*testing.T
+	members []Member
+	holders [][]string
+	usage   []Usage
+}
+
+func newLending(t *testing.T, nodes, copies int) *lending {
+	l := &lending{T: t, members: membersIn(nodes, ""), usage: make([]Usage, 9)}
+	l.holders = Assign(make([][]string, 8), l.members, copies)
+	l.settle()
+	return l
+}
+
+func (l *lending) memory() *Memory {
+	r, own := Replicated{Usage: l.usage[8], Share: nodeBytes / 2, Max: nodeBytes}, capacities(l.members)
+	for _, m := range l.members {
+		r.Nodes, own[m.ID] = append(r.Nodes, m.ID), nodeBytes/2
+	}
+	pinned := make([]Usage, 8)
+	for p := range pinned {
+		pinned[p] = Usage{Used: l.usage[p].Pinned, Pinned: l.usage[p].Pinned}
+	}
+	return NewMemory(own, pinned).With(r, capacities(l.members), l.usage[:8])
+}
+
+// step applies the next limits, which the replicas enforce unless they lag. It reports whether the
+// limits have changed.
+func (l *lending) step(lags func() bool) (changed bool) {
+	m := l.memory()
+	for p, limit := range m.Limits(l.holders) {
+		u := &l.usage[p]
+		changed = changed || limit != u.Limit
+		if u.Limit, u.Enforced = limit, max(limit, u.Enforced); !lags() {
+			u.Enforced, u.Used = limit, min(u.Used, limit)
+		}
+	}
+	for _, n := range l.members {
+		if free := m.free(l.holders, n.ID, func(p int) int64 { return l.usage[p].Enforced }); free < 0 {
+			l.Fatalf("%s lacks %d bytes: %v", n.ID, -free, l.usage)
+		}
+	}
+	return changed
+}
+
+// settle fails unless the limits come to rest while the demands stay as they are.
+func (l *lending) settle() {
+	for range 12 {
+		if !l.step(func() bool { return false }) {
+			return
+		}
+	}
+	l.Fatalf("the limits keep changing: %v", l.usage)
+}
+
+// fill grows some partitions until none of them can grow.
+func (l *lending) fill(partitions ...int) {
+	for grew := true; grew; {
+		grew = false
+		for _, p := range partitions {
+			u := &l.usage[p]
+			u.Used = u.Limit
+			if m := l.memory(); m.CanGrow(l.holders, p, m.Next(p, u.Limit)) {
+				u.Needed, grew = u.Limit+1, true
+				if l.settle(); u.Limit < u.Needed {
+					l.Fatalf("partition %d waits in vain: %v", p, l.usage)
+				}
+				u.Needed = 0
+			}
+		}
+	}
+}
+
+func TestIdleMemoryIsLentAndReturned(t *testing.T) {
+	testtier.Standard(t)
+	partitions, replicated := []int{0, 1, 2, 3, 4, 5, 6, 7}, 8
+	l := newLending(t, 2, 2)
+	want := func(when string, least, most int64) {
+		t.Helper()
+		var sum int64
+		for _, u := range l.usage {
+			sum += u.Used
+		}
+		if got := l.usage[replicated].Used * 100 / nodeBytes; got < least || got > most || sum < nodeBytes*9/10 {
+			t.Fatalf("%s, the replicated maps hold %d %%, want %d to %d: %v", when, got, least, most, l.usage)
+		}
+	}
+	l.fill(replicated)
+	want("alone", 90, 100)
+	l.fill(partitions...)
+	want("after the partitions have filled", 50, 53)
+	l.usage[replicated].Used = 0
+	l.fill(partitions...)
+	want("empty", 0, 0)
+	l.fill(replicated)
+	want("after they have filled again", 50, 50)
+}
+
+// Writes of any size are deferred, maps are cleared, and replicas apply their limits late.
+func TestLimitsSettleWithinTheBudget(t *testing.T) {
+	testtier.Standard(t)
+	r := rand.New(rand.NewPCG(9, 10))
+	for range testtier.Pick(20, 300) {
+		l := newLending(t, 1+r.IntN(5), 1+r.IntN(3))
+		for range 40 {
+			for range 1 + r.IntN(2) {
+				u := &l.usage[min(r.IntN(11), 8)]
+				u.Used = r.Int64N(2) * r.Int64N(u.Limit+1)
+				u.Needed = u.Limit - u.Limit/8 + r.Int64N(nodeBytes>>r.IntN(8))
+			}
+			l.step(func() bool { return r.IntN(2) == 0 })
+			l.step(func() bool { return false })
+			l.settle()
+			m := l.memory()
+			for p := range l.usage {
+				u := &l.usage[p]
+				if u.Needed > u.Limit && m.CanGrow(l.holders, p, m.Next(p, u.Limit)) {
+					t.Fatalf("partition %d waits in vain: %v", p, l.usage)
+				}
+			}
+			for p := range l.usage {
+				u := &l.usage[p]
+				u.Used, u.Needed = max(u.Used, min(u.Needed, u.Limit)), 0
+			}
+			l.usage[r.IntN(9)].Used = 0
+		}
+	}
+}
+
+// The replicated maps are empty, but the only other node's share is full of pinned entries.
+func TestPinnedReplicaDoesNotBorrow(t *testing.T) {
+	l := newLending(t, 2, 1)
+	for p := range 2 {
+		l.usage[p] = Usage{Used: nodeBytes * 2 / 5, Pinned: nodeBytes * 2 / 5, Limit: nodeBytes * 2 / 5}
+	}
+	held := [][]string{{"n0"}, {"n1"}, {"n0"}, {"n1"}, {"n0"}, {"n1"}, {"n0"}, {"n1"}}
+	if want := l.memory().Fit(held, l.members, 2); !slices.EqualFunc(want[:2], held[:2], slices.Equal) {
+		t.Errorf("the partitions go to %v", want)
+	}
+}

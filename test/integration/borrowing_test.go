@@ -1,0 +1,233 @@
+package integration
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+var bothKinds = []string{"replicated", "partitioned"}
+
+// sideValue is the size of the values that a side writes.
+const sideValue = 20_000
+
+// side is a map of either kind.
+type side struct {
+	t       *testing.T
+	set     func(key string, value []byte) error
+	len     func() int
+	clear   func() error
+	written int
+}
+
+func openSide(t *testing.T, c *imdgo.Cache, kind string, opts ...imdgo.MapOption) *side {
+	t.Helper()
+	name := fmt.Sprint(kind, len(opts))
+	if kind == "replicated" {
+		m := open[string, []byte](t, c, name, opts...)
+		set := func(key string, value []byte) error { return m.Set(ctx, key, value) }
+		return &side{t: t, set: set, len: m.Len, clear: func() error { return m.Clear(ctx) }}
+	}
+	m := partitioned[[]byte](t, c, name, opts...)
+	set := func(key string, value []byte) error { return m.Set(ctx, key, value) }
+	return &side{t: t, set: set, clear: func() error { return m.Clear(ctx) }, len: func() int {
+		n, err := m.Len(ctx)
+		ok(t, err)
+		return n
+	}}
+}
+
+func (s *side) add() error {
+	s.written++
+	return s.set(fmt.Sprint(s.written), make([]byte, sideValue))
+}
+
+// write adds entries of about so many bytes, and returns the size of their values.
+func (s *side) write(bytes int) int {
+	s.t.Helper()
+	for range bytes / sideValue {
+		ok(s.t, s.add())
+	}
+	return bytes / sideValue * sideValue
+}
+
+func (s *side) bytes() int { return s.len() * sideValue }
+
+// forEachLender runs a test with each kind of map as the one that lends its memory. Each of the two
+// nodes holds all entries, and has 3.5 MiB for each kind.
+func forEachLender(t *testing.T, test func(t *testing.T, c *imdgotest.Cluster, lender, borrower string)) {
+	testtier.Standard(t)
+	t.Parallel()
+	for i, lender := range bothKinds {
+		t.Run(lender, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 2, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(12<<20)))
+				defer newPressure(t, c).end()
+				ok(t, openSide(t, c.Node("n1").Cache, "partitioned").clear()) // creates the partitions
+				test(t, c, lender, bothKinds[1-i])
+				ok(t, c.Converged(ctx))
+			})
+		})
+	}
+}
+
+const sideShare = 7 << 19
+
+func TestMapsBorrowIdleMemoryAndReturnIt(t *testing.T) {
+	forEachLender(t, func(t *testing.T, c *imdgotest.Cluster, lenderKind, borrowerKind string) {
+		lender, borrower := openSide(t, c.Node("n1").Cache, lenderKind), openSide(t, c.Node("n2").Cache, borrowerKind)
+		want := func(when string, s *side, least, most int) {
+			t.Helper()
+			if got := s.bytes() * 100 / sideShare; got < least || got > most {
+				t.Fatalf("%s holds %d %% of its share, want %d to %d", when, got, least, most)
+			}
+		}
+		borrower.write(3 * sideShare)
+		want("the borrower", borrower, 175, 200)
+		if written := lender.write(sideShare * 6 / 10); lender.bytes() != written {
+			t.Fatalf("the lender has evicted %d bytes within its share", written-lender.bytes())
+		}
+		for range 10 {
+			lender.write(sideShare / 5)
+			borrower.write(sideShare / 5)
+		}
+		want("the full lender", lender, 85, 106)
+		want("the full borrower", borrower, 85, 106)
+		ok(t, borrower.clear())
+		time.Sleep(3 * time.Second)
+		lender.write(2 * sideShare)
+		want("the former lender", lender, 175, 200)
+	})
+}
+
+func TestNoEvictionEntriesGetTheirShareAndNoMore(t *testing.T) {
+	forEachLender(t, func(t *testing.T, c *imdgotest.Cluster, lender, borrower string) {
+		locks := openSide(t, c.Node("n1").Cache, lender, imdgo.NoEviction)
+		fill := func(when string) {
+			for range 2 * sideShare / sideValue {
+				if err := locks.add(); !errors.Is(err, imdgo.ErrFull) {
+					ok(t, err)
+				}
+			}
+			if got := locks.bytes() * 100 / sideShare; got < 75 || got > 100 {
+				t.Fatalf("%s, the map holds %d %% of its share", when, got)
+			}
+		}
+		fill("beside free memory")
+		ok(t, locks.clear())
+		time.Sleep(3 * time.Second)
+		openSide(t, c.Node("n2").Cache, borrower).write(3 * sideShare)
+		fill("beside a borrower")
+	})
+}
+
+// The value is many times the limit of the empty side, and raising the limit takes more than a second.
+func TestLargeWriteWaitsForLentMemory(t *testing.T) {
+	forEachLender(t, func(t *testing.T, c *imdgotest.Cluster, lender, borrower string) {
+		m := openSide(t, c.Node("n1").Cache, lender)
+		openSide(t, c.Node("n2").Cache, borrower).write(3 * sideShare)
+		c.Delay("n1", "n2", 120*time.Millisecond)
+		ok(t, m.set("large", make([]byte, 680_000))) // the largest write has a third of 2 MiB
+		c.Heal()
+	})
+}
+
+func TestCacheOfStringsFillsItsBudget(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const budget = 20 << 20
+		c := imdgotest.NewCluster(t, 1, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget))).Node("n1").Cache
+		m := open[int, string](t, c, "pages")
+		for i := 0; c.Stats().Evictions == 0; i++ {
+			ok(t, m.Set(ctx, i, strings.Repeat("v", 10_000)))
+		}
+		if s := c.Stats(); s.UsedBytes < budget*85/100 || s.UsedBytes-s.LogBytes < budget*849/1000 {
+			t.Errorf("the cache evicts at %d of %d bytes, of which the log takes %d", s.UsedBytes, budget, s.LogBytes)
+		}
+	})
+}
+
+func TestPartitionedMapOnThreeNodesHoldsMoreThanAReplicatedOne(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	const budget = 20 << 20
+	held := make(map[string]int)
+	for _, kind := range bothKinds {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
+			m := openSide(t, c.Node("n1").Cache, kind)
+			m.write(2 * budget)
+			held[kind] = m.len()
+			checkBudgets(t, c)
+		})
+	}
+	if t.Log(held); 100*held["partitioned"] < 125*held["replicated"] {
+		t.Error("want 1.25 times as many entries in the partitioned map")
+	}
+}
+
+// The kinds of maps take the memory from each other, and every value is read, so that it is decoded.
+func TestHeapStaysWithinTheBudgetWhileSharesShift(t *testing.T) {
+	testtier.Long(t)
+	measuresMemory(t)
+	text := strings.Repeat("v", 5000)
+	type numbers struct {
+		Text string
+		IDs  []int64
+	}
+	var lines []any
+	for i := range 10 {
+		lines = append(lines, map[string]any{"sku": fmt.Sprint("A-100", i), "qty": 2, "price": 9.5})
+	}
+	t.Run("string", func(t *testing.T) { shiftShares(t, text) })
+	t.Run("small numbers", func(t *testing.T) { shiftShares(t, numbers{text, make([]int64, 500)}) })
+	t.Run("document", func(t *testing.T) { shiftShares(t, map[string]any{"text": text, "lines": lines}) })
+}
+
+func shiftShares[V any](t *testing.T, value V) {
+	synctest.Test(t, func(t *testing.T) {
+		const budget, batch = 20 << 20, 20
+		c := imdgotest.NewCluster(t, 1, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget))).Node("n1").Cache
+		before, peak, key := heap(), int64(0), 0
+		r, p := open[string, V](t, c, "replicated"), partitioned[V](t, c, "partitioned")
+		fill := func(setMany func(map[string]V) error, get func(string)) {
+			for i := range budget / 5000 / batch {
+				values := make(map[string]V)
+				for range batch {
+					key++
+					values[fmt.Sprint(key)] = value
+				}
+				ok(t, setMany(values))
+				for key := range values {
+					get(key)
+				}
+				if i%20 == 0 {
+					peak = max(peak, heap()-before)
+				}
+			}
+		}
+		fillReplicated := func() {
+			fill(func(v map[string]V) error { return r.SetMany(ctx, v) }, func(key string) { r.Get(key) })
+		}
+		fillPartitioned := func() {
+			fill(func(v map[string]V) error { return p.SetMany(ctx, v) }, func(key string) { _, _ = p.Get(ctx, key) })
+		}
+		fillReplicated()
+		fillPartitioned()
+		ok(t, r.Clear(ctx))
+		time.Sleep(3 * time.Second)
+		fillPartitioned()
+		fillReplicated()
+		if t.Logf("the heap peaks at %d %% of the budget", peak*100/budget); peak > budget*11/10 || peak < budget*7/10 {
+			t.Error("want 70 to 110 %")
+		}
+	})
+}

@@ -1,0 +1,100 @@
+package integration
+
+import (
+	"fmt"
+	"runtime/debug"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// The tests of this file set GOMEMLIMIT, so they do not run in parallel. One percent of it is the budget.
+func setBudgetOfOnePercent(budget int64) (previousLimit int64) {
+	return debug.SetMemoryLimit(100 * budget)
+}
+
+func TestBudgetFollowsTheMemoryLimit(t *testing.T) {
+	testtier.Standard(t)
+	for _, kind := range bothKinds {
+		t.Run(kind, func(t *testing.T) {
+			defer debug.SetMemoryLimit(setBudgetOfOnePercent(10 << 20))
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 2, imdgotest.WithCacheOptions(imdgo.WithMemoryPercent(1)))
+				m := openSide(t, c.Node("n1").Cache, kind)
+				resize := func(budget, want int64) {
+					t.Helper()
+					setBudgetOfOnePercent(budget)
+					time.Sleep(time.Minute + 5*time.Second)
+					for _, n := range c.Nodes() {
+						if s := n.Cache.Stats(); s.BudgetBytes != want || s.UsedBytes > want {
+							t.Fatalf("%s uses %d of %d bytes, want %d", n.Name, s.UsedBytes, s.BudgetBytes, want)
+						}
+					}
+				}
+				m.write(10 << 20)
+				before := m.bytes()
+				resize(9<<20+512<<10, 10<<20)
+				resize(5<<20, 5<<20)
+				resize(20<<20, 20<<20)
+				if m.write(16 << 20); m.bytes() < 2*before {
+					t.Errorf("the map holds %d bytes, and held %d in half of the budget", m.bytes(), before)
+				}
+			})
+		})
+	}
+}
+
+func TestNodeShrinksBelowItsNoEvictionEntries(t *testing.T) {
+	testtier.Standard(t)
+	for _, kind := range bothKinds {
+		t.Run(kind, func(t *testing.T) {
+			defer debug.SetMemoryLimit(setBudgetOfOnePercent(20 << 20))
+			synctest.Test(t, func(t *testing.T) {
+				n := imdgotest.NewCluster(t, 1, imdgotest.WithCacheOptions(imdgo.WithMemoryPercent(1))).Node("n1")
+				locks := openSide(t, n.Cache, kind, imdgo.NoEviction)
+				written := locks.write(5 << 20)
+				setBudgetOfOnePercent(4 << 20)
+				time.Sleep(time.Minute + 5*time.Second)
+				wantProblem(t, n, "memory_budget_unsafe", "NoEviction")
+				if wants(t, locks.set("new", make([]byte, 100)), imdgo.ErrFull); locks.bytes() != written {
+					t.Errorf("%d of %d bytes are left", locks.bytes(), written)
+				}
+			})
+		})
+	}
+}
+
+// A release lowers the memory limit of the pods.
+func TestSmallerNodeJoinsIfNoEvictionEntriesFit(t *testing.T) {
+	testtier.Standard(t)
+	defer debug.SetMemoryLimit(setBudgetOfOnePercent(20 << 20))
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryPercent(1)))
+		n1 := c.Node("n1")
+		pages, locks := openSide(t, n1.Cache, "replicated"), openSide(t, n1.Cache, "replicated", imdgo.NoEviction)
+		written, pinned := pages.write(4<<20), locks.write(2<<20)
+
+		err := c.Start("tiny", imdgo.WithMemoryPercent(0.2)).Cache.WaitReady(ctx)
+		if !strings.Contains(fmt.Sprint(err), "never evicted") || pages.bytes() != written {
+			t.Fatalf("WaitReady returns %v, and %d of %d bytes are left", err, pages.bytes(), written)
+		}
+		c.Kill("tiny")
+
+		small := c.Start("small", imdgo.WithMemoryPercent(0.4))
+		ok(t, small.Cache.WaitReady(ctx))
+		if checkBudgets(t, c); pages.bytes() >= written || locks.bytes() != pinned {
+			t.Errorf("%d evictable and %d pinned bytes are left", pages.bytes(), locks.bytes())
+		}
+		wantProblem(t, n1, "memory_budget_low", "as much memory")
+		if p := problemsNamed(n1.Cache, "memory_budget_low"); p[0].NodeID != small.Cache.Stats().NodeID {
+			t.Errorf("the problem names another node: %+v", p)
+		}
+		c.Leave("small")
+		wantResolved(t, c, 3*time.Second, "memory_budget_low")
+	})
+}
