@@ -70,11 +70,16 @@ func (b *budgets) set(home *group.Replica, id raft.ServerID, n budget) []command
 		b.nodes = make(map[raft.ServerID]budget)
 	}
 	b.nodes[id] = n
-	logged := home.State().Budget()
+	settled, logged := home.IsLimitSettled(), home.State().Budget()
 	all := b.sorted(home.Servers(), logged)
-	if len(all) > 0 {
-		logged.Member, logged.Bytes = all[0].Member, all[0].Bytes
-		home.ProposeLimit(home.Budget().Restrict(logged))
+	if len(all) == 0 {
+		return nil
+	}
+	limit := logged
+	limit.Member, limit.Bytes = all[0].Member, all[0].Bytes
+	// Repeating the logged limit would keep it unsettled on a busy leader, and then no other limit can rise.
+	if limit = home.Budget().Restrict(limit); !settled || limit != logged {
+		home.ProposeLimit(limit)
 	}
 	return all
 }

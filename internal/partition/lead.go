@@ -18,6 +18,8 @@ const (
 	lookPause = time.Second
 	// fillPause is that time while a node receives a partition, or a partition has no leader.
 	fillPause = 2 * time.Millisecond
+	// demandInterval is that time while a write waits for the replicas of a lender to shrink.
+	demandInterval = 20 * time.Millisecond
 	// openPause is the time between two requests to create the partitions.
 	openPause = 50 * time.Millisecond
 )
@@ -95,6 +97,9 @@ func (l *leading) step(ctx context.Context) time.Duration {
 	electing := slices.ContainsFunc(rows, func(p monitor.Partition) bool { return p.Leader == "" })
 	if len(l.filling) > 0 || len(l.leaderless) > 0 || electing || newLeaders {
 		return fillPause
+	}
+	if look.awaitsMemory(next) {
+		return demandInterval
 	}
 	return lookPause
 }

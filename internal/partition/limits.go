@@ -132,6 +132,17 @@ func (k *look) setLimits(next *table) (changed bool) {
 	return changed || now != old
 }
 
+// awaitsMemory reports whether a write needs a limit that can still rise.
+func (k *look) awaitsMemory(t *table) bool {
+	for i, r := range t.Rows {
+		if l := r.Limits; l.CanGrow && k.usage[i].Needed > l.Entries ||
+			l.CanGrowShare && k.pinnedUsage[i].Needed > l.Share {
+			return true
+		}
+	}
+	return t.Replicated.CanGrow && k.replicated.Needed > t.Replicated.Entries
+}
+
 // describeMemory says which partitions are full, and which find no room.
 func (k *look) describeMemory(t *table, rows []monitor.Partition) {
 	roomy, calm := 0, 0 // a partition with free memory may evict because of the limits of a map

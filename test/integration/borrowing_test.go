@@ -68,7 +68,8 @@ func forEachLender(t *testing.T, test func(t *testing.T, c *imdgotest.Cluster, l
 	for i, lender := range bothKinds {
 		t.Run(lender, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 2, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(12<<20)))
+				c := imdgotest.NewCluster(t, 2, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(12<<20),
+					imdgo.WithTimeout(time.Minute)))
 				defer newPressure(t, c).end()
 				ok(t, openSide(t, c.Node("n1").Cache, "partitioned").clear()) // creates the partitions
 				test(t, c, lender, bothKinds[1-i])
