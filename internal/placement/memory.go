@@ -197,6 +197,15 @@ func (m *Memory) divide(holders [][]string) []int64 {
 	for _, factor := range []int64{1, 2} { // the remaining rounds leave room to grow
 		fair = m.raise(holders, fair, func(p int) int64 { return min(factor*m.usage[p].demand(), m.ceiling(p)) })
 	}
+	// Idle memory stays on its own side, where the node-local data of the metadata group can use it.
+	if r := m.replicated; r != nil {
+		fair = m.raise(holders, fair, func(p int) int64 {
+			if m.isReplicated(p) {
+				return min(r.Share, r.Max)
+			}
+			return 0
+		})
+	}
 	return m.raise(holders, fair, m.ceiling)
 }
 
