@@ -67,6 +67,21 @@ func TestProductWorkloadsHitInEveryCache(t *testing.T) {
 	}
 }
 
+func TestBudgetHoldsNineTenthsOfOttersEntries(t *testing.T) {
+	const memory = 32 << 20
+	ours, err := capacity(CapacityArgs{"imdgo", memory})
+	if err != nil {
+		t.Fatal(err)
+	}
+	otter, err := capacity(CapacityArgs{"otter", memory})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if ours.Entries < otter.Entries*9/10 || ours.Heap > memory*11/10 {
+		t.Errorf("imdgo: %+v, otter: %+v", ours, otter)
+	}
+}
+
 func TestFullImdgoHasNoMemoryForATenthMore(t *testing.T) {
 	const n = 60_000
 	c, err := newFullImdgo(n, newProduct)
