@@ -27,6 +27,9 @@ const (
 	// maxGrowth bounds the window as a multiple of the bytes that have been in flight together,
 	// because traffic shapers let short bursts pass at full speed.
 	maxGrowth = 4
+	// bypassPerWindow bounds the other frames of a round trip as a multiple of the window. They have no
+	// window, so on a saturated link they would otherwise shrink it to minWindow, and starve the request.
+	bypassPerWindow = 4
 )
 
 // fragmenter sends the large requests of a connection. The session's mutex guards it.
@@ -37,6 +40,7 @@ type fragmenter struct {
 	window   int
 	baseRTT  time.Duration // the round-trip time without queued fragments
 	acks     uint64
+	bypassed int64 // bytes of the other frames written so far
 }
 
 // largeRequest is a large request that has not been sent completely.
@@ -49,9 +53,10 @@ type largeRequest struct {
 
 // fragment is an unacknowledged frame of a large request.
 type fragment struct {
-	size  int
-	ahead int // the unacknowledged bytes when it was sent
-	sent  time.Time
+	size     int
+	ahead    int   // the unacknowledged bytes when it was sent
+	bypassed int64 // fragmenter.bypassed when it was sent
+	sent     time.Time
 }
 
 // last returns the last queued request of a topic, or nil.
@@ -71,6 +76,7 @@ func (f *fragmenter) ready() bool { return len(f.queue) > 0 && f.unacked+f.fragm
 
 // appendNext appends at most one fragment to out. It cancels the requests that are no longer open.
 func (f *fragmenter) appendNext(out []byte, open map[uint64]*Request) []byte {
+	f.bypassed += int64(len(out))
 	for _, q := range f.queue {
 		if open[q.id] == nil {
 			q.rest = nil
@@ -102,13 +108,13 @@ func (f *fragmenter) appendFragment(out []byte, q *largeRequest) []byte {
 	}
 	out, _ = finish(append(out, q.rest[:n]...), at) // a fragment is smaller than MaxBody
 	q.rest, q.started = q.rest[n:], true
-	f.inFlight = append(f.inFlight, fragment{size: n, ahead: f.unacked, sent: time.Now()})
+	f.inFlight = append(f.inFlight, fragment{size: n, ahead: f.unacked, bypassed: f.bypassed, sent: time.Now()})
 	f.unacked += n
 	return out
 }
 
 // acknowledge retires the oldest fragment, and adjusts the window to the number of bytes that the
-// link delivers in a round trip plus maxQueueDelay.
+// link delivers in a round trip plus maxQueueDelay, or to its share of a saturated link.
 func (f *fragmenter) acknowledge() error {
 	if len(f.inFlight) == 0 {
 		return fmt.Errorf("%w: an acknowledgement without a fragment", errMalformed)
@@ -118,12 +124,13 @@ func (f *fragmenter) acknowledge() error {
 	f.unacked -= oldest.size
 	f.acks++
 	rtt, delivered := max(time.Since(oldest.sent), time.Microsecond), oldest.ahead+oldest.size
-	if rtt < f.baseRTT || delivered == prefixSize { // measured anew, because routes change
+	if rtt < f.baseRTT || delivered == prefixSize { // measured again, because routes change
 		f.baseRTT = rtt
 	}
 	target := f.baseRTT + maxQueueDelay
 	growth := min(float64(target)/float64(rtt), maxGrowth)
-	estimate := min(max(int(float64(delivered)*growth), minWindow), maxWindow)
+	share := (f.bypassed - oldest.bypassed) / bypassPerWindow
+	estimate := int(min(max(int64(float64(delivered)*growth), share, minWindow), maxWindow))
 	if rtt > target || estimate > f.window { // a timely acknowledgement only gives a lower bound
 		f.window = estimate
 	}

@@ -235,6 +235,30 @@ func TestLargeRequestFillsLinkWithoutDelayingCalls(t *testing.T) {
 	}
 }
 
+// Other groups fill the link's buffers with frames that need no window. Their delay is not the large
+// request's, so it must not yield the whole link to them.
+func TestLargeRequestGetsShareOfSaturatedLink(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		const rate, size, competing = 3e6, 1 << 20, 4
+		a, b := n.add(t, "a", newLink(rate, time.Millisecond).carry), n.add(t, "b")
+		newInbox(t, b, admitAll)
+		call(t, a, "b", "connect")
+		start, large := time.Now(), sendNumbered(t, a.Stream("b", Recipient{Group: 1}), 1, size)
+		time.Sleep(5 * time.Millisecond) // its first round trip finds the link idle
+		other := a.Stream("b", Recipient{Group: 2})
+		for open := []*pending(nil); len(large.result) == 0; open = open[1:] {
+			for len(open) < competing {
+				open = append(open, sendNumbered(t, other, 2, 256<<10))
+			}
+			open[0].await(t)
+		}
+		large.await(t)
+		if fair := (competing + 1) * size * time.Second / rate; time.Since(start) > fair*3/2 {
+			t.Errorf("the request took %v, and needs %v with an equal share", time.Since(start), fair)
+		}
+	})
+}
+
 func TestForgottenLargeRequestsAreCancelled(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *network) {
 		a, b := n.add(t, "a", newLink(1e6, time.Millisecond).carry), n.add(t, "b")
