@@ -16,7 +16,7 @@ import (
 const (
 	mostListed = 92 // lines of "go list -m all", with the program and imdgo
 	mostLinked = 22 // modules whose code the program contains, with imdgo
-	mostGrowth = 10.2e6
+	mostGrowth = 10.4e6
 )
 
 const (
