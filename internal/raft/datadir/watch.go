@@ -18,12 +18,8 @@ type usedFile struct {
 	info os.FileInfo
 }
 
-// Watch records the files that an incarnation uses, and looks every half second whether they are
-// still there. It returns the error of [Dir.Check], or nil when ctx ends.
+// Watch calls [Dir.Check] every half second. It returns the first error, or nil when ctx is done.
 func (d *Dir) Watch(ctx context.Context) error {
-	if err := d.record(); err != nil {
-		return err
-	}
 	looks := time.NewTicker(watchPause)
 	defer looks.Stop()
 	for {
@@ -39,7 +35,7 @@ func (d *Dir) Watch(ctx context.Context) error {
 }
 
 // Check returns an error if somebody has deleted, moved or replaced the directory or its files
-// since Watch began. The system lets this process go on writing to such files, and no restart finds
+// since [Dir.Record]. The system lets this process keep writing to such files, and no restart finds
 // what was written.
 func (d *Dir) Check() error {
 	d.mu.Lock()
@@ -81,7 +77,8 @@ func lost(path string) error {
 		"move the data directory back, or remove the rest of it, and restart the node", path)
 }
 
-func (d *Dir) record() error {
+// Record records the files that an incarnation uses, for [Dir.Check].
+func (d *Dir) Record() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.recordLocked()

@@ -130,11 +130,19 @@ func (r *Replica) diskFailed(err error) {
 	r.fail(fmt.Errorf("%w, so this node must not take part any more", err))
 }
 
-// watchDir stops the node if its data directory is lost.
+// watchDir starts a task that stops the node if its data directory is lost. It records the files
+// before it returns, because a write can be acknowledged before the task first runs.
 func (r *Replica) watchDir() {
-	if err := r.group.cfg.Dir.Watch(r.ctx); err != nil {
-		r.group.cfg.Fail(err)
-	}
+	dir := r.group.cfg.Dir
+	err := dir.Record()
+	r.tasks.Go(func() {
+		if err == nil {
+			err = dir.Watch(r.ctx)
+		}
+		if err != nil {
+			r.group.cfg.Fail(err)
+		}
+	})
 }
 
 // waitDisconnected waits until no other node can reach this replica. It returns false while Raft

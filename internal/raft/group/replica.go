@@ -181,6 +181,9 @@ func (r *Replica) guard() {
 // Run makes this the group's replica, and starts its tasks.
 func (r *Replica) Run(m Membership) {
 	g := r.group
+	if r.disk != nil && r.IsHome() {
+		r.watchDir()
+	}
 	var partitions func() int
 	if !r.IsHome() {
 		partitions = g.local.partitionReplicas
@@ -218,9 +221,6 @@ func (r *Replica) Run(m Membership) {
 	})
 	r.membership.Store(&m)
 	r.tasks.Go(func() { r.watch(m) })
-	if r.disk != nil && r.IsHome() {
-		r.tasks.Go(r.watchDir)
-	}
 	if r.resumed && r.disk != nil {
 		r.fitFiles() // the previous process may have had a larger budget
 	}
