@@ -7,13 +7,23 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// budgetInterval is the interval at which the memory budget follows the memory limit of the process.
-const budgetInterval = time.Minute
+const (
+	// budgetInterval is the interval at which the memory budget follows the memory limit of the process.
+	budgetInterval = time.Minute
+	// confirmDelay is how long a lower limit must last. A program may lower GOMEMLIMIT for a moment to
+	// force a collection, and following that would evict the entries of all nodes.
+	confirmDelay = 2 * time.Second
+)
 
 // followBudget applies changes of the memory budget until ctx is done.
 func (n *Node) followBudget(ctx context.Context) {
 	for wait.Pause(ctx, budgetInterval); ctx.Err() == nil; wait.Pause(ctx, budgetInterval) {
-		if before, now := n.MemoryBudget(), n.cfg.ReadBudget(); now != before {
+		before, now := n.MemoryBudget(), n.cfg.ReadBudget()
+		if now < before {
+			wait.Pause(ctx, confirmDelay)
+			now = max(now, n.cfg.ReadBudget())
+		}
+		if now != before && ctx.Err() == nil {
 			n.parts.Resize(now)
 			n.cfg.Logger.Info("the memory budget has changed with the memory limit", "event", "memory_budget_changed",
 				"budget_bytes", now, "previous_budget_bytes", before)

@@ -49,6 +49,25 @@ func TestBudgetFollowsTheMemoryLimit(t *testing.T) {
 	}
 }
 
+func TestMomentaryMemoryLimitEvictsNothing(t *testing.T) {
+	testtier.Standard(t)
+	defer debug.SetMemoryLimit(setBudgetOfOnePercent(20 << 20))
+	synctest.Test(t, func(t *testing.T) {
+		started := time.Now()
+		c := imdgotest.NewCluster(t, 1, imdgotest.WithCacheOptions(imdgo.WithMemoryPercent(1))).Node("n1").Cache
+		m := openSide(t, c, "replicated")
+		written := m.write(3 << 20)
+		time.Sleep(time.Until(started.Add(time.Minute - time.Second/2)))
+		setBudgetOfOnePercent(4 << 20)
+		time.Sleep(time.Second) // the node reads the limit
+		setBudgetOfOnePercent(20 << 20)
+		time.Sleep(10 * time.Second)
+		if budget := c.Stats().BudgetBytes; m.bytes() != written || budget != 20<<20 {
+			t.Errorf("%d of %d bytes are left, and the budget is %d", m.bytes(), written, budget)
+		}
+	})
+}
+
 func TestNodeShrinksBelowItsNoEvictionEntries(t *testing.T) {
 	testtier.Standard(t)
 	for _, kind := range bothKinds {
