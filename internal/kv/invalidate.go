@@ -227,11 +227,12 @@ func (s *Store) shrinkPending() {
 	if all.reserved.Load() <= s.maxPendingBytes() {
 		return
 	}
-	var overflowed []string
-	defer func() { s.warnOverflow(overflowed) }()
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	overflowed = all.enforceBound(s)
+	if overflowed := all.enforceBound(s); len(overflowed) > 0 {
+		// The state machine is waiting, and the user's logger may block or call the cache.
+		s.Background.Start(func() { s.warnOverflow(overflowed) })
+	}
 }
 
 func (s *Store) warnOverflow(names []string) {

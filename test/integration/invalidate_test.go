@@ -235,6 +235,7 @@ func TestPendingInvalidationsBorrowFreeMemory(t *testing.T) {
 		for start := time.Now(); pending(node) > 0 && time.Since(start) < time.Minute; {
 			time.Sleep(100 * time.Millisecond)
 		}
+		synctest.Wait() // for the warning
 		expectResults(t, result(s.log.count("invalidations_overflowed")), "1", newest(m[0], "unrelated"), "nothing")
 	})
 }

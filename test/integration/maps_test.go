@@ -58,8 +58,21 @@ func eachKind(t *testing.T, name string, test func(t *testing.T, s *stage)) {
 }
 
 func (s *stage) start(t *testing.T, opts ...imdgotest.Option) {
-	log := imdgo.WithLogger(slog.New(slog.NewTextHandler(s.log, nil)))
+	log := imdgo.WithLogger(slog.New(slog.NewTextHandler(outsideMachine{t, s.log}, nil)))
 	s.Cluster = imdgotest.NewCluster(t, 3, append(opts, imdgotest.WithCacheOptions(log))...)
+}
+
+// outsideMachine fails the test if the state machine logs, because a logger may block or call the cache.
+type outsideMachine struct {
+	t   *testing.T
+	log *lockedBuffer
+}
+
+func (o outsideMachine) Write(b []byte) (int, error) {
+	if isRunning("fsm.(*Machine)") {
+		o.t.Errorf("the state machine logs %s", b)
+	}
+	return o.log.Write(b)
 }
 
 // on opens the map on a node.
