@@ -73,7 +73,7 @@ func newLayout(t reflect.Type, known map[reflect.Type]*layout) *layout {
 	if l := known[t]; l != nil {
 		return l
 	}
-	l := &layout{size: int(t.Size()), flat: isFlat(t), custom: encodesItself(t), guarded: isGuarded(t)}
+	l := &layout{size: int(t.Size()), flat: isFlat(t), custom: hasOwnDecoder(t), guarded: isGuarded(t)}
 	l.hasSlice = containsKind(t, func(k reflect.Kind) bool { return k == reflect.Slice || k == reflect.Interface })
 	known[t] = l
 	switch t.Kind() {
@@ -90,6 +90,14 @@ func newLayout(t reflect.Type, known map[reflect.Type]*layout) *layout {
 		}
 	}
 	return l
+}
+
+// hasOwnDecoder reports whether code other than msgpack's builds the values of t.
+func hasOwnDecoder(t reflect.Type) bool {
+	if t.Kind() == reflect.Pointer && encodesItself(t.Elem()) {
+		return false // msgpack allocates the target
+	}
+	return encodesItself(t) || hasRegisteredDecoder(t)
 }
 
 func isFlat(t reflect.Type) bool {
@@ -129,7 +137,7 @@ func isGuarded(t reflect.Type) bool {
 	return false
 }
 
-// maxWalkDepth stops a cycle that a decoder from msgpack.Register has built in exported fields.
+// maxWalkDepth stops a cycle in exported fields, built by a decoder that was registered too late.
 const maxWalkDepth = 10_000
 
 // heapWalk adds up the allocations of one value.

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/vmihailenco/msgpack/v5"
 )
 
 const noLimit = 1 << 30
@@ -232,7 +234,30 @@ func TestHeapSizeGivesUp(t *testing.T) {
 	}
 }
 
-// A decoder from msgpack.Register is invisible in the type, and can build any graph.
+// A registered decoder resolves a name to an object of the program, which other goroutines read.
+func TestHeapSizeDoesNotModifyWhatARegisteredDecoderShares(t *testing.T) {
+	type currency struct{ Names []string }
+	type price struct{ Currency *currency }
+	type unit struct{ Of *currency }
+	euro := &currency{make([]string, 1, 1000)}
+	msgpack.Register(euro, func(e *msgpack.Encoder, _ reflect.Value) error { return e.EncodeString("EUR") },
+		func(d *msgpack.Decoder, v reflect.Value) error {
+			v.Set(reflect.ValueOf(euro))
+			return d.Skip()
+		})
+	msgpack.RegisterExtEncoder(77, unit{}, func(*msgpack.Encoder, reflect.Value) ([]byte, error) { return nil, nil })
+	defer msgpack.UnregisterExt(77)
+	msgpack.RegisterExtDecoder(77, unit{}, func(*msgpack.Decoder, reflect.Value, int) error { return nil })
+	if !hasOwnDecoder(reflect.TypeFor[unit]()) {
+		t.Error("the decoder of an extension is not recognized")
+	}
+	b, decode := decoderOf(t, price{euro})
+	if size, ok := HeapSize(decode(), b, noLimit, allocSize); !ok || size > 100 || cap(euro.Names) != 1000 {
+		t.Errorf("HeapSize = %d, %v, and the shared slice has the capacity %d", size, ok, cap(euro.Names))
+	}
+}
+
+// A decoder that is registered after a type's first use is not recognized, and can build any graph.
 func TestHeapSizeGivesUpOnACycleOfExportedFields(t *testing.T) {
 	type node struct{ Left, Right *node }
 	root := new(node)

@@ -95,7 +95,8 @@ func (p *probe) ReadByte() (byte, error) {
 	var stack [32]uintptr
 	frames := runtime.CallersFrames(stack[:runtime.Callers(2, stack[:])])
 	frame, _ := frames.Next()
-	for strings.HasPrefix(frame.Function, reflect.TypeFor[msgpack.Decoder]().PkgPath()+".") {
+	for strings.HasPrefix(frame.Function, reflect.TypeFor[msgpack.Decoder]().PkgPath()+".") &&
+		!strings.Contains(frame.Function, "ExtDecoder") { // msgpack reads the header for a registered extension
 		frame, _ = frames.Next()
 	}
 	p.direct = strings.HasSuffix(frame.Function, ".probeDecoder")
