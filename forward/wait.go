@@ -76,7 +76,7 @@ func (q *Queue) do(ctx context.Context, size int, encode Encode, t terms) (Outco
 		case command.TooLate: // the cluster's clock was further ahead than this node knew
 			wait.Pause(d.ctx, latePause)
 		case command.Deferred:
-			wait.Pause(d.ctx, min(backoff, time.Until(d.until)))
+			wait.Pause(d.ctx, min(deferPause(backoff, size, time.Since(d.began)), time.Until(d.until)))
 			backoff = min(2*backoff, maxDeferBackoff)
 		default:
 			return outcome, nil
@@ -96,7 +96,20 @@ const latePause = time.Millisecond
 const (
 	minDeferBackoff = 2 * time.Millisecond
 	maxDeferBackoff = 100 * time.Millisecond
+	// An operation of minPacedBytes or more may pause for up to maxPacedBackoff.
+	minPacedBytes   = 128 << 10
+	maxPacedBackoff = 2 * time.Second
 )
+
+// deferPause returns the pause after a deferred attempt. A large operation pauses for twice as long as
+// the attempt took. Otherwise its retries saturate a slow link, and delay the heartbeats and the very
+// requests that raise the limit.
+func deferPause(backoff time.Duration, size int, took time.Duration) time.Duration {
+	if size < minPacedBytes {
+		return backoff
+	}
+	return max(backoff, min(2*took, maxPacedBackoff))
+}
 
 // errNoSpace is the outcome of a batch that was rejected with [command.NoSpace].
 var errNoSpace = fmt.Errorf("%w: %v", errs.ErrTimeout, command.NoSpace)

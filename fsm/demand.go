@@ -7,9 +7,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
-// demandTTL is how long a demand lasts. It must outlast the backoff of a deferred operation, or the
-// memory that was granted for the operation would look idle until the retry arrives.
-const demandTTL = int64(2 * time.Second)
+// demandTTL returns how long the demand of an operation of this size lasts. It must outlast the backoff
+// and the transfer of the retry, or the memory that was granted for it would look idle and be lent again.
+func demandTTL(bytes int64) int64 { return (2 + min(bytes>>16, 18)) * int64(time.Second) }
 
 // A Demand describes the limits that recent operations needed while the leader expected higher ones.
 type Demand struct {
@@ -19,10 +19,10 @@ type Demand struct {
 	Deferred uint64 // index of the last log entry with a deferred operation
 
 	index uint64 // of the log entry that Bytes and Pinned describe
-	at    int64  // cluster time of that entry
+	until int64  // cluster time at which the demand expires
 }
 
-// Demand returns the demand at cluster time now. It is zero if there has been none for two seconds.
+// Demand returns the demand at cluster time now. It is zero if there has been none recently.
 func (m *Machine) Demand(now int64) Demand {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -30,7 +30,7 @@ func (m *Machine) Demand(now int64) Demand {
 }
 
 func (d Demand) current(now int64) Demand {
-	if now-d.at > demandTTL {
+	if now > d.until {
 		return Demand{}
 	}
 	return d
@@ -46,8 +46,9 @@ func (m *Machine) defers(s *mapState, g growth) bool {
 	}
 	d := &m.demand
 	if *d = d.current(m.appliedTime); d.index != m.applying {
-		d.Bytes, d.Pinned, d.index, d.at = 0, 0, m.applying, m.appliedTime
+		d.Bytes, d.Pinned, d.index, d.until = 0, 0, m.applying, 0
 	}
+	d.until = max(d.until, m.appliedTime+demandTTL(g.total))
 	if overShare {
 		d.Pinned = max(d.Pinned, m.pinned+g.bytes)
 	}

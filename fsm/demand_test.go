@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"testing"
+	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
@@ -58,9 +59,20 @@ func TestOperationsWaitForALimitThatCanRise(t *testing.T) {
 			if got := l.batch(command.Decisions{Limit: limit}, write)[0].Code; got != command.Applied {
 				t.Errorf("code %d with higher limits", got)
 			}
-			if demand := l.Demand(l.Clock()); demand.Since != 0 || l.Demand(l.Clock()+demandTTL+1) != (Demand{}) {
+			if demand := l.Demand(l.Clock()); demand.Since != 0 || l.Demand(l.Clock()+demandTTL(0)+1) != (Demand{}) {
 				t.Errorf("the demand %+v is still unmet, or does not expire", demand)
 			}
 		})
+	}
+}
+
+// On a slow link, the retry of a large operation arrives several seconds after the previous attempt.
+func TestDemandOfALargeOperationOutlastsItsRetry(t *testing.T) {
+	l := newLeader(t, 1)
+	limit := command.Budget{Member: "n1", Bytes: 1 << 20, Limit: 1000, Share: 1 << 19}
+	l.batch(command.Decisions{Limit: limit, Defer: deferAll}, put(mapNamed("pages"), "k", 300_000))
+	after := func(d time.Duration) int64 { return l.Demand(l.Clock() + int64(d)).Bytes }
+	if soon, late := after(5*time.Second), after(time.Minute); soon < 300_000 || late != 0 {
+		t.Errorf("the demand is %d bytes after five seconds, and %d after a minute", soon, late)
 	}
 }
