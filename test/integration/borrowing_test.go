@@ -129,15 +129,24 @@ func TestNoEvictionEntriesGetTheirShareAndNoMore(t *testing.T) {
 	})
 }
 
-// The value is many times the limit of the empty side, and raising the limit takes more than a second.
+// The values are several times the limit of the empty side.
 func TestLargeWriteWaitsForLentMemory(t *testing.T) {
-	forEachLender(t, func(t *testing.T, c *imdgotest.Cluster, lender, borrower string) {
-		m := openSide(t, c.Node("n1").Cache, lender)
-		openSide(t, c.Node("n2").Cache, borrower).write(3 * sideShare)
-		c.Delay("n1", "n2", 120*time.Millisecond)
-		ok(t, m.set("large", make([]byte, 680_000))) // the largest write has a third of 2 MiB
-		c.Heal()
-	})
+	write := func(size int, delay time.Duration) func(*testing.T) {
+		return func(t *testing.T) {
+			forEachLender(t, func(t *testing.T, c *imdgotest.Cluster, lender, borrower string) {
+				m := openSide(t, c.Node("n1").Cache, lender)
+				openSide(t, c.Node("n2").Cache, borrower).write(3 * sideShare)
+				c.Delay("n1", "n2", delay)
+				ok(t, m.set("large", make([]byte, size)))
+				c.Heal()
+			})
+		}
+	}
+	t.Parallel()
+	t.Run("largest write", write(680_000, time.Millisecond)) // a third of 2 MiB
+	// Raising the limit takes more than a second. The link carries 256 KiB per delay, so a larger value
+	// would hold up the heartbeats, and could cause an election.
+	t.Run("slow link", write(200_000, 120*time.Millisecond))
 }
 
 func TestCacheOfStringsFillsItsBudget(t *testing.T) {
