@@ -7,8 +7,8 @@ require (
 	github.com/Yiling-J/theine-go v0.6.3
 	github.com/cespare/xxhash/v2 v2.3.0
 	github.com/dgraph-io/ristretto/v2 v2.4.2
-	github.com/hashicorp/golang-lru/arc/v2 v2.0.7
 	github.com/google/uuid v1.6.0
+	github.com/hashicorp/golang-lru/arc/v2 v2.0.7
 	github.com/hashicorp/golang-lru/v2 v2.0.7
 	github.com/inelpandzic/imdgo v0.0.0
 	github.com/jellydator/ttlcache/v3 v3.4.1
