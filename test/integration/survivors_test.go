@@ -2,6 +2,7 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -81,9 +82,13 @@ func TestSurvivorsJoinAClusterWithOtherPartitions(t *testing.T) {
 		setNumbers(t, fresh, 100)
 		wantLen(t, old, 100)
 		for _, n := range c.Nodes() {
-			if got, err := partitioned[int](t, n.Cache, "carts").GetMany(ctx, "7", "70"); len(got) != 2 {
-				t.Errorf("%s reads %v: %v", n.Name, got, err)
-			}
+			m := partitioned[int](t, n.Cache, "carts")
+			imdgotest.Eventually(t, time.Second, func() error { // a replica may lag behind the writer
+				if got, err := m.GetMany(ctx, "7", "70"); err != nil || len(got) != 2 {
+					return errors.Join(fmt.Errorf("%s reads %v", n.Name, got), err)
+				}
+				return nil
+			})
 		}
 	})
 }
