@@ -118,8 +118,17 @@ func shift[V any](b *testing.B, value V) {
 	fill(replicated, readReplicated)
 	fill(partitioned, readPartitioned)
 	must(b, replicated.Clear(b.Context()))
-	time.Sleep(2 * time.Second) // the leader notices idle memory within a second
-	fill(partitioned, readPartitioned)
+	entries := func() int {
+		n, err := partitioned.Len(b.Context())
+		must(b, err)
+		return n
+	}
+	for share, deadline := entries(), time.Now().Add(time.Minute); entries() < share*3/2; {
+		if time.Now().After(deadline) {
+			b.Fatalf("no memory was borrowed: %d entries, and %d before", entries(), share)
+		}
+		fill(partitioned, readPartitioned)
+	}
 	fill(replicated, readReplicated)
 	b.ReportMetric(float64(peak)/budget, "heap/budget")
 }
