@@ -33,7 +33,7 @@ const (
 	survivors = 100
 )
 
-// expiry times writes before and while many entries expire at once.
+// expiry times writes before and while many entries expire together.
 func (h *Host) expiry(args ExpiryArgs) (r ExpiryResult, err error) {
 	n, err := h.node(args.Node)
 	if err != nil {

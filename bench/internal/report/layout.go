@@ -280,7 +280,7 @@ func (r *Report) sizeTable() table {
 func (r *Report) expiryTable() table {
 	t := table{
 		title: "Writes during a mass expiry",
-		told:  "300,000 entries expire at once. A write starts every 2 ms, whether or not earlier ones have returned.",
+		told:  "300,000 entries expire together. A write starts every 2 ms, whether or not earlier ones have returned.",
 		head:  []string{"where", "", "quiet p50", "p50", "p99", "removed within"},
 	}
 	for _, where := range []string{"leader", "follower"} {

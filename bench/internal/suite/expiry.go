@@ -9,7 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
-// expiring is the number of entries that expire at once.
+// expiring is the number of entries that expire together.
 const expiring = 300_000
 
 // expiry measures the latency of writes in a quiet cluster and during a mass expiry, on the leader

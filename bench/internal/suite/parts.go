@@ -48,7 +48,7 @@ func (r *Run) parts() []part {
 	}
 	anyImdgo := func(s system.System, _ int) bool { return strings.HasPrefix(s.Name, "imdgo") }
 	add("a lone writer of large values", r.options.Rounds, work{name: CaseSize, can: anyImdgo, do: r.sizes})
-	add("writes while 300,000 entries expire at once", r.options.Rounds,
+	add("writes while 300,000 entries expire together", r.options.Rounds,
 		work{name: CaseExpiry, can: anyImdgo, do: r.expiry})
 	takesOver := func(s system.System, round int) bool {
 		return s.Takeover > 0 && (strings.HasPrefix(s.Name, "imdgo") || round < peersFailovers)

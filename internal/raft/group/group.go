@@ -66,7 +66,7 @@ type Config struct {
 	// MaxState returns the size of the largest state that this node may receive at this moment, in
 	// bytes. Nil: it is the whole of Budget.
 	MaxState func() int64
-	// RequestMemory asks the metadata leader to reconsider the limits, because an operation was
+	// RequestMemory wakes the metadata leader to reconsider the limits, because an operation was
 	// deferred. It must not block. May be nil.
 	RequestMemory func()
 	// OtherLogs returns the size of the logs with which a further group shares the log's part of

@@ -85,7 +85,7 @@ func FuzzPeer(f *testing.F) {
 			const most = 2 * MaxBody
 			n := new(network)
 			good, b := n.add(t, "c"), n.add(t, "b", func(c *Config) { c.MaxMemory = most })
-			b.HandleLarge(1, 0, func(q *Incoming, mayWait bool) bool { // has to wait, and never answers
+			b.HandleLarge(1, 0, func(q *Incoming, mayWait bool) bool { // must wait, and never responds
 				if mayWait {
 					time.Sleep(time.Minute)
 					q.Release()
