@@ -97,6 +97,10 @@ linters:
         membership:
           files: [*engine, *maps, "!**/{node,partition}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/membership$]
+        membership-parts:
+          files: [*engine, *maps, "!**/{node,partition,membership}/*"]
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/membership/failover
         health-and-lease:
           files: [*engine, *maps, "!**/{node,partition,membership}/*"]
           deny:
@@ -105,7 +109,7 @@ linters:
 
         # One Raft group.
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease}/*"]
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,failover}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor

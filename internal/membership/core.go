@@ -22,7 +22,6 @@ type core struct {
 
 	cfg             Config
 	metadata        *group.Replica // this node's replica of the Raft group that spans all members
-	metadataWatch   *watchedGroup  // the failure detector's state for that group
 	seeds           *seedPolicy
 	peers           *peers
 	startTime       time.Time // start of this incarnation

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
@@ -118,7 +121,8 @@ func (s server) recovery(q *RecoverRequest, r *RecoverResponse) error {
 }
 
 func (s server) leaderProbe(q *LeaderProbeRequest, _ *Ack) error {
-	return s.detector.probeLeader(s.metadata.Context(), s.group, q)
+	return s.detector.ProbeLeader(s.metadata.Context(), s.group,
+		failover.Probe{Group: q.Group, Leader: raft.ServerAddress(q.Leader), QuorumCheckOnly: q.QuorumCheckOnly})
 }
 
 func (s server) readIndex(_ *ReadIndexRequest, r *ReadIndexResponse) (err error) {

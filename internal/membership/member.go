@@ -1,9 +1,9 @@
 // Package membership decides which nodes belong to the cluster. It bootstraps or joins a cluster, admits,
-// promotes and removes members, handles leader failover, and recovers from the loss of a quorum.
+// promotes and removes members, and recovers from the loss of a quorum.
 //
 // A [Member] is in one of three states, each implemented by its own type: discoverer (before it joins a
 // cluster), joinedState, and leadership (one value per term). [Member.Run] and [Member.Serve] dispatch on the
-// state. Package health reports whether a member is alive.
+// state. Package health reports whether a member is alive, and package failover replaces a lost leader.
 //
 // An incarnation is one identity of a node in the cluster. A node that drops its Raft state, because its
 // process restarted without a data directory or because its cluster was replaced, rejoins as a new
@@ -25,6 +25,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -139,23 +140,31 @@ type Member struct {
 	discoverer        *discoverer
 	joinedState       *joinedState
 	currentLeadership atomic.Pointer[leadership] // see [Member.leadership]
-	detector          *detector
-	leaderChanged     chan struct{} // signaled when the leader may have changed
-	leaving           atomic.Bool   // Leave was called, so the leader may remove this node
+	detector          *failover.Detector
+	metadataWatch     *failover.Group // the detector's state for the metadata group
+	leaderChanged     chan struct{}   // signaled when the leader may have changed
+	leaving           atomic.Bool     // Leave was called, so the leader may remove this node
 }
 
 // New returns the Member of an incarnation, given its replica of the metadata group.
 func New(cfg Config, metadata *group.Replica) *Member {
 	c := &core{
-		cfg:           cfg,
-		metadata:      metadata,
-		metadataWatch: &watchedGroup{Replica: metadata},
-		startTime:     time.Now(),
-		isSeed:        &cfg.Process.isSeed,
+		cfg:       cfg,
+		metadata:  metadata,
+		startTime: time.Now(),
+		isSeed:    &cfg.Process.isSeed,
 	}
-	m := &Member{core: c, detector: newDetector(c), leaderChanged: make(chan struct{}, 1)}
+	m := &Member{core: c, metadataWatch: &failover.Group{Replica: metadata}, leaderChanged: make(chan struct{}, 1)}
 	m.discoverer = &discoverer{core: c, addressChecked: make(chan struct{})}
 	c.seeds, c.peers = &seedPolicy{c}, &peers{core: c, handle: m.handle}
+	m.detector = failover.New(failover.Config{
+		Metadata:         m.metadataWatch,
+		Peers:            c.peers,
+		Pool:             cfg.Pool,
+		LeaderIneligible: m.isLeaderIneligible,
+		Log:              cfg.Log,
+		Fail:             cfg.Fail,
+	})
 	m.joinedState = &joinedState{core: c, discoverer: m.discoverer, detector: m.detector}
 	m.Operator = &Operator{core: c, member: m, drains: make(chan *drain, 1)}
 	m.bootstrap.promise = cfg.Process.recovery.currentPromise()
@@ -193,7 +202,7 @@ func newHealthTracker(m *Member) *health.Tracker {
 		},
 		OnHealthChange:          m.Disconnected,
 		OnPartitionLeaderChange: m.cfg.PartitionLeadersChanging,
-		Campaign:                func() { m.detector.campaign(m.metadata.Context(), m.metadataWatch) },
+		Campaign:                func() { m.detector.Campaign(m.metadata.Context(), m.metadataWatch) },
 		Now:                     m.cfg.Now,
 		Fail:                    m.cfg.Fail,
 		Log:                     m.cfg.Log,
@@ -207,9 +216,14 @@ func (m *Member) LeaderChanged() {
 }
 
 // RejectedStaleCandidate implements [group.Membership].
-func (m *Member) RejectedStaleCandidate() {
-	m.metadataWatch.rejectedCandidate.Store(true)
-	wait.Notify(m.detector.wake)
+func (m *Member) RejectedStaleCandidate() { m.detector.RejectedStaleCandidate(m.metadataWatch) }
+
+// Disconnected is called when a connection to another node breaks.
+func (m *Member) Disconnected() {
+	m.detector.Wake()
+	if m.cfg.Changed != nil {
+		m.cfg.Changed()
+	}
 }
 
 // chanMutex is a mutex built on a channel. It replaces sync.Mutex because it is held across Raft operations,

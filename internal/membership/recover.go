@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -187,8 +188,8 @@ func (js *joinedState) requestConsent(ctx context.Context, survivors []string,
 	defer cancel()
 	// Check that no leader is reachable. Skip the check if this node leads: it may have lost its majority
 	// without noticing yet.
-	if !js.metadata.IsLeader() && js.detector.probeLeader(ctx, js.metadata, &LeaderProbeRequest{}) != nil {
-		return nil, errHasLeader
+	if !js.metadata.IsLeader() && js.detector.HasLeader(ctx) {
+		return nil, failover.ErrHasLeader
 	}
 	p := js.peers.poll(ctx, js.seeds.allAddresses(ctx))
 	lastLog := js.metadata.LastPosition()
@@ -413,8 +414,8 @@ func (js *joinedState) handleRecover(ctx context.Context, q *RecoverRequest) err
 	isMember := js.IsMember(q.serverID()) || q.Cluster != 0 && q.Cluster == js.metadata.Cluster() && theirs.After(ours)
 	mayObject := js.metadata.HasState() && (suffrage == raft.Voter || q.Mode != recoverClean)
 	switch {
-	case js.detector.probeLeader(ctx, js.metadata, &LeaderProbeRequest{}) != nil:
-		return errHasLeader
+	case js.detector.HasLeader(ctx):
+		return failover.ErrHasLeader
 	case mayObject && ours.After(theirs):
 		return errNewerLog
 	case !isMember:

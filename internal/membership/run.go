@@ -35,7 +35,7 @@ func (m *Member) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	tasks := panics.Group{Fail: m.cfg.Fail}
 	defer func() { cancel(); tasks.Wait() }()
-	tasks.Go(func() { m.detector.watchLeaders(ctx) })
+	tasks.Go(func() { m.detector.Run(ctx) })
 	tasks.Go(func() { m.watchAddress(ctx) })
 	tasks.Go(func() { m.seeds.refreshLoop(ctx) })
 	tasks.Go(func() { m.Operator.runDrains(ctx) })

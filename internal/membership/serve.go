@@ -120,7 +120,7 @@ func (m *Member) serve(from rpc.Sender, number uint8, payload []byte) ([]byte, e
 		return nil, err
 	}
 	q.header().Name, q.header().Incarnation = from.Addr, from.Incarnation
-	g := m.detector.replica(q.group())
+	g := m.detector.Replica(q.group())
 	if g == nil {
 		return nil, fmt.Errorf("%s has no group %d", m.metadata.Name, q.group())
 	}

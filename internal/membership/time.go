@@ -112,7 +112,7 @@ func (l *leadership) initialTime(ctx context.Context) int64 {
 // before it issues its first timestamp, and a network partition isolates this node right afterwards.
 // When the partition heals, the missed log entries arrive. They were all appended after the response, so
 // this node would take their stale timestamps for the current time.
-func (js *joinedState) awaitClock(ctx context.Context, w *watchedGroup, leader string,
+func (js *joinedState) awaitClock(ctx context.Context, w *group.Replica, leader string,
 	incarnation transport.Incarnation) bool {
 	known := w.ClockKnown()
 	if w.Leads(incarnation) { // a leader knows the time from its first batch on
@@ -120,19 +120,19 @@ func (js *joinedState) awaitClock(ctx context.Context, w *watchedGroup, leader s
 	}
 	if known {
 		if w.Clock().MayBeAhead() {
-			js.checkClock(ctx, w.Replica, leader)
+			js.checkClock(ctx, w, leader)
 		}
 		return true
 	}
-	if time.Since(w.lastTimestampRequest) < timestampRequestInterval {
+	if time.Since(js.lastTimestampRequest) < timestampRequestInterval {
 		return false
 	}
-	w.lastTimestampRequest = time.Now()
+	js.lastTimestampRequest = time.Now()
 	r, err := call(ctx, js.peers, leader, methodTimestamp, TimestampRequest{Group: w.Number()})
 	switch {
 	case err != nil || !r.IsLeader:
 	case r.Time == 0:
-		w.lastTimestampRequest = time.Time{} // the leader's first timestamp is imminent
+		js.lastTimestampRequest = time.Time{} // the leader's first timestamp is imminent
 	default:
 		w.LeaderCommitted(r.Term, r.CommitIndex)
 		w.Clock().RaiseFloor(r.Time)

@@ -1,4 +1,4 @@
-package membership
+package failover
 
 import (
 	"context"
@@ -29,6 +29,13 @@ const (
 	objectionTimeout = 100 * time.Millisecond
 )
 
+// A Probe requests that a voter check whether it can reach the leader of a group.
+type Probe struct {
+	Group           uint16
+	Leader          raft.ServerAddress // the unresponsive leader; empty if no leader is known
+	QuorumCheckOnly bool               // the voter responds without contacting the leader
+}
+
 // probeVoters reports whether the group is leaderless: a majority of the voters cannot reach a leader, and
 // no responding voter can. suspect is the leader that this node has lost contact with. rank is the number
 // of responding voters whose ID is smaller than this node's.
@@ -38,15 +45,15 @@ const (
 //
 // quorumCheckOnly is set for a follow-up probe. The voters then respond without contacting the leader, so
 // the result only shows that this node still reaches a quorum.
-func (d *detector) probeVoters(ctx context.Context, r *group.Replica, suspect raft.ServerAddress,
+func (d *Detector) probeVoters(ctx context.Context, r *group.Replica, suspect raft.ServerAddress,
 	quorumCheckOnly bool) (rank int, leaderless bool) {
 	probeCtx, cancel := context.WithTimeout(ctx, probeTimeout)
 	polls := panics.Group{Fail: d.cfg.Fail}
 	defer func() { cancel(); polls.Wait() }()
-	q := LeaderProbeRequest{Group: r.Number(), Leader: string(suspect), QuorumCheckOnly: quorumCheckOnly}
+	q := Probe{Group: r.Number(), Leader: suspect, QuorumCheckOnly: quorumCheckOnly}
 	type result struct {
 		from raft.ServerID
-		err  error // errHasLeader, or the reason why the voter did not respond
+		err  error // ErrHasLeader, or the reason why the voter did not respond
 	}
 	servers := r.Servers()
 	voters, pending, results := 0, 0, make(chan result, len(servers))
@@ -56,7 +63,7 @@ func (d *detector) probeVoters(ctx context.Context, r *group.Replica, suspect ra
 		}
 		if voters++; s.Address != suspect {
 			pending++
-			polls.Go(func() { results <- result{s.ID, d.probeVoter(probeCtx, r, s, &q)} })
+			polls.Go(func() { results <- result{s.ID, d.probeVoter(probeCtx, r, s, q)} })
 		}
 	}
 	deadline := (<-chan time.Time)(nil)
@@ -64,7 +71,7 @@ func (d *detector) probeVoters(ctx context.Context, r *group.Replica, suspect ra
 		select {
 		case res := <-results:
 			switch {
-			case errors.Is(res.err, errHasLeader):
+			case errors.Is(res.err, ErrHasLeader):
 				return rank, false
 			case res.err != nil:
 				continue
@@ -84,40 +91,46 @@ func (d *detector) probeVoters(ctx context.Context, r *group.Replica, suspect ra
 	return rank, leaderless && ctx.Err() == nil
 }
 
-// probeVoter returns nil if voter s cannot reach a leader, and errHasLeader if it can.
-func (d *detector) probeVoter(ctx context.Context, r *group.Replica, s raft.Server, q *LeaderProbeRequest) error {
+// probeVoter returns nil if voter s cannot reach a leader, and ErrHasLeader if it can.
+func (d *Detector) probeVoter(ctx context.Context, r *group.Replica, s raft.Server, q Probe) error {
 	if s.ID == r.ServerID() {
-		return d.probeLeader(ctx, r, q)
+		return d.ProbeLeader(ctx, r, q)
 	}
 	addr, incarnation, err := transport.SplitAddress(s.Address)
 	if err != nil {
 		return err
 	}
-	resp, err := call(ctx, d.peers, addr, methodLeaderProbe, *q)
+	from, leaderless, err := d.cfg.Peers.Probe(ctx, addr, q)
 	switch {
 	case err != nil:
 		return err
-	case resp.Incarnation != incarnation:
+	case from != incarnation:
 		return fmt.Errorf("%s has restarted", addr)
-	case !resp.Granted:
-		return errHasLeader
+	case !leaderless:
+		return ErrHasLeader
 	}
 	return nil
 }
 
-var errHasLeader = errors.New("group has a leader")
+// ErrHasLeader reports that a group has a reachable leader.
+var ErrHasLeader = errors.New("group has a leader")
 
-// probeLeader returns errHasLeader if this node can reach a leader of g, and nil otherwise. It tries the
+// HasLeader reports whether this node leads the metadata group, or can reach its leader.
+func (d *Detector) HasLeader(ctx context.Context) bool {
+	return d.ProbeLeader(ctx, d.cfg.Metadata.Replica, Probe{}) != nil
+}
+
+// ProbeLeader returns ErrHasLeader if this node can reach a leader of g, and nil otherwise. It tries the
 // leader that it knows, or else the one named in q.
-func (d *detector) probeLeader(ctx context.Context, g *group.Replica, q *LeaderProbeRequest) error {
+func (d *Detector) ProbeLeader(ctx context.Context, g *group.Replica, q Probe) error {
 	if g.IsLeader() {
 		g.Announce() // the sender may not know that this node leads
-		return errHasLeader
+		return ErrHasLeader
 	}
 	if q.QuorumCheckOnly {
 		return nil
 	}
-	address := raft.ServerAddress(q.Leader)
+	address := q.Leader
 	if leader, ok := g.Leader(); ok {
 		address = transport.Address(leader.Addr, leader.Incarnation)
 	} else if !slices.ContainsFunc(g.Servers(), func(s raft.Server) bool { return s.Address == address }) {
@@ -131,9 +144,9 @@ func (d *detector) probeLeader(ctx context.Context, g *group.Replica, q *LeaderP
 	defer cancel()
 	for ; ctx.Err() == nil; wait.Sleep(ctx, time.Millisecond) {
 		var rejectedErr *rpc.RejectedError
-		switch r, err := call(ctx, d.peers, addr, methodStatus, StatusRequest{Group: g.Number()}); {
-		case err == nil && r.IsLeader, errors.As(err, &rejectedErr) && rejectedErr.Code == rpc.Busy:
-			return errHasLeader
+		switch isLeader, err := d.cfg.Peers.IsLeader(ctx, addr, g.Number()); {
+		case err == nil && isLeader, errors.As(err, &rejectedErr) && rejectedErr.Code == rpc.Busy:
+			return ErrHasLeader
 		case err == nil, rejectedErr != nil, errors.Is(err, syscall.ECONNREFUSED): // the node is not leading
 			return nil
 		}

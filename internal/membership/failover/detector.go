@@ -1,4 +1,9 @@
-package membership
+// Package failover decides when a Raft group has lost its leader, and which voter campaigns to replace it.
+//
+// Raft's own timers take 1 to 4 s to notice a lost leader. They cannot be shortened, or a busy process would
+// trigger elections. A [Detector] instead probes a silent leader, and starts an election only if a majority of the
+// voters cannot reach it either. In partition groups, it also makes a leader step down that has lost its quorum.
+package failover
 
 import (
 	"context"
@@ -7,12 +12,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -24,61 +31,83 @@ const (
 	minCheckInterval = 50 * time.Millisecond
 )
 
-// detector notices that a group may have lost its leader, and then runs [detector.replaceLeader].
-//
-// Raft's own timers take 1 to 4 s to notice. They cannot be shortened, or a busy process would trigger
-// elections.
-type detector struct {
-	*core
+// Peers sends the detector's requests to other nodes.
+type Peers interface {
+	// Probe sends q to the voter at addr, which passes it to [Detector.ProbeLeader]. It returns the incarnation
+	// that responded, and whether that voter cannot reach a leader either.
+	Probe(ctx context.Context, addr string, q Probe) (from transport.Incarnation, leaderless bool, err error)
+	// IsLeader reports whether the node at addr leads the group with the given number.
+	IsLeader(ctx context.Context, addr string, number uint16) (bool, error)
+	// RequestState requests a snapshot from the leader, if r needs one.
+	RequestState(ctx context.Context, r *group.Replica, leader string)
+}
+
+// Config configures a [Detector].
+type Config struct {
+	// Metadata is the metadata group, which is watched from the start.
+	Metadata *Group
+	Peers    Peers
+	// Pool shows the traffic from other nodes, and pings them.
+	Pool *rpc.Pool
+	// LeaderIneligible reports whether this node must not lead the metadata group.
+	LeaderIneligible func() bool
+	Log              hclog.Logger
+	// Fail is called with the panic of a background goroutine.
+	Fail func(error)
+}
+
+// A Detector notices that a group may have lost its leader, and then starts an election.
+type Detector struct {
+	cfg          Config
 	wake         chan struct{}                        // signaled when there may be work
-	peerActivity map[raft.ServerAddress]*peerActivity // by node; only watchLeaders accesses it
+	peerActivity map[raft.ServerAddress]*peerActivity // by node; only Run accesses it
 	tasks        panics.Group                         // pings and calls of replaceLeader
 
 	mu     sync.Mutex // guards groups
-	groups []*watchedGroup
+	groups []*Group
 }
 
-func newDetector(c *core) *detector {
-	return &detector{
-		core:         c,
+// New returns a Detector. The caller must call [Detector.Run].
+func New(cfg Config) *Detector {
+	return &Detector{
+		cfg:          cfg,
 		wake:         make(chan struct{}, 1),
 		peerActivity: make(map[raft.ServerAddress]*peerActivity),
-		tasks:        panics.Group{Fail: c.cfg.Fail},
-		groups:       []*watchedGroup{c.metadataWatch},
+		tasks:        panics.Group{Fail: cfg.Fail},
+		groups:       []*Group{cfg.Metadata},
 	}
 }
 
-// watchedGroup is a group whose leader the detector watches.
-type watchedGroup struct {
+// A Group is a Raft group whose leader the detector watches.
+type Group struct {
 	*group.Replica
 	rejectedCandidate atomic.Bool // this node rejected a candidate with an older log
 	// replacingLeader is set while replaceLeader runs. During that time, only replaceLeader accesses the next three
-	// fields. At all other times, only watchLeaders does.
+	// fields. At all other times, only Run does.
 	replacingLeader atomic.Bool
 	nextProbe       time.Time     // earliest time of the next leader probe
 	backoff         time.Duration // how long after lastElection a silent leader is not probed
 	lastElection    time.Time     // when replaceLeader last finished an election
 
-	requestingSnapshot   atomic.Bool // requestMissingState is requesting a snapshot
-	lastTimestampRequest time.Time   // only awaitClock accesses it
+	requestingSnapshot atomic.Bool // requestMissingState is requesting a snapshot
 }
 
-// watch adds a group to the detector.
-func (d *detector) watch(w *watchedGroup) {
+// Watch adds a group to the detector.
+func (d *Detector) Watch(w *Group) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.prune()
 	d.groups = append(d.groups, w)
-	wait.Notify(d.wake)
+	d.Wake()
 }
 
 // prune removes stopped replicas. The caller must hold mu.
-func (d *detector) prune() {
-	d.groups = slices.DeleteFunc(d.groups, func(w *watchedGroup) bool { return w.Context().Err() != nil })
+func (d *Detector) prune() {
+	d.groups = slices.DeleteFunc(d.groups, func(w *Group) bool { return w.Context().Err() != nil })
 }
 
-// replica returns this node's replica of a group, or nil if there is none.
-func (d *detector) replica(number uint16) *group.Replica {
+// Replica returns this node's replica of a group, or nil if there is none.
+func (d *Detector) Replica(number uint16) *group.Replica {
 	for _, w := range d.all() {
 		if w.Number() == number {
 			return w.Replica
@@ -87,23 +116,24 @@ func (d *detector) replica(number uint16) *group.Replica {
 	return nil
 }
 
-func (d *detector) all() []*watchedGroup {
+func (d *Detector) all() []*Group {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.prune()
 	return slices.Clone(d.groups)
 }
 
-// Disconnected is called when a connection to another node breaks.
-func (m *Member) Disconnected() {
-	wait.Notify(m.detector.wake)
-	if m.cfg.Changed != nil {
-		m.cfg.Changed()
-	}
+// Wake makes the detector check all groups, because a leader has changed or a connection has broken.
+func (d *Detector) Wake() { wait.Notify(d.wake) }
+
+// RejectedStaleCandidate records that this node denied its vote to a candidate with an older log.
+func (d *Detector) RejectedStaleCandidate(w *Group) {
+	w.rejectedCandidate.Store(true)
+	d.Wake()
 }
 
-// watchLeaders watches the leaders of all groups until ctx is done.
-func (d *detector) watchLeaders(ctx context.Context) {
+// Run watches the leaders of all groups until ctx is done.
+func (d *Detector) Run(ctx context.Context) {
 	defer d.tasks.CatchAndWait()
 	for ctx.Err() == nil {
 		interval := time.Hour
@@ -121,7 +151,7 @@ func (d *detector) watchLeaders(ctx context.Context) {
 }
 
 // checkLeader checks the leader of one group, and returns the time until the next check.
-func (d *detector) checkLeader(ctx context.Context, w *watchedGroup) time.Duration {
+func (d *Detector) checkLeader(ctx context.Context, w *Group) time.Duration {
 	rejected := w.rejectedCandidate.Swap(false) // read first: a new candidate makes Raft forget the leader
 	leader, known := w.Leader()
 	lost := leaderLoss{rejectedCandidate: rejected}
@@ -132,7 +162,7 @@ func (d *detector) checkLeader(ctx context.Context, w *watchedGroup) time.Durati
 		return time.Hour
 	case known:
 		if failpoint.At("leader checked", w.Clock().Source) {
-			d.campaign(ctx, w) // test that an unnecessary election is harmless
+			d.Campaign(ctx, w) // test that an unnecessary election is harmless
 		}
 		d.requestMissingState(ctx, w, leader)
 		lost = leaderLoss{address: transport.Address(leader.Addr, leader.Incarnation)}
@@ -157,7 +187,7 @@ func (d *detector) checkLeader(ctx context.Context, w *watchedGroup) time.Durati
 	d.tasks.Go(func() {
 		d.replaceLeader(ctx, w, lost)
 		w.replacingLeader.Store(false)
-		wait.Notify(d.wake)
+		d.Wake()
 	})
 	return time.Hour
 }

@@ -1,4 +1,4 @@
-package membership
+package failover
 
 import (
 	"context"
@@ -37,7 +37,7 @@ type leaderLoss struct {
 // To avoid split votes, only the preferred candidate, which is the voter with the smallest ID, campaigns
 // immediately. Another voter campaigns if it rejected a candidate with an older log, or if there is
 // still no leader after a delay.
-func (d *detector) replaceLeader(ctx context.Context, w *watchedGroup, lost leaderLoss) {
+func (d *Detector) replaceLeader(ctx context.Context, w *Group, lost leaderLoss) {
 	w.nextProbe = time.Now().Add(leaderSilenceTimeout)
 	if suffrage, ok := w.Suffrage(); !ok || suffrage != raft.Voter {
 		return
@@ -53,7 +53,7 @@ func (d *detector) replaceLeader(ctx context.Context, w *watchedGroup, lost lead
 		d.cfg.Log.Warn("leader is unreachable", "event", "leader_lost", "group", w.Number(), "leader", lost.address)
 	}
 	if d.awaitTurn(ctx, w, rank, lost) {
-		d.campaign(ctx, w)
+		d.Campaign(ctx, w)
 	}
 	w.backoff = min(2*w.backoff, maxElectionBackoff)
 	if lost.address == "" || time.Since(w.lastElection) > 2*w.backoff {
@@ -65,7 +65,7 @@ func (d *detector) replaceLeader(ctx context.Context, w *watchedGroup, lost lead
 // awaitTurn waits until this node may campaign. rank is the number of voters that take precedence over it.
 // awaitTurn returns false if a leader has been elected, or if this node has lost contact with the majority.
 // Campaigning without a majority would only raise its term, which would later depose the elected leader.
-func (d *detector) awaitTurn(ctx context.Context, w *watchedGroup, rank int, lost leaderLoss) bool {
+func (d *Detector) awaitTurn(ctx context.Context, w *Group, rank int, lost leaderLoss) bool {
 	start, delay := time.Now(), time.Duration(0)
 	if rank > 0 {
 		delay = minCampaignDelay + rand.N(minCampaignDelay)
@@ -99,7 +99,7 @@ func (d *detector) awaitTurn(ctx context.Context, w *watchedGroup, rank int, los
 }
 
 // rank returns the number of voters with a smaller ID.
-func (w *watchedGroup) rank() (rank int) {
+func (w *Group) rank() (rank int) {
 	// Unlike the rank that probeVoters returns, this count includes unresponsive voters.
 	for _, s := range w.Servers() {
 		if s.Suffrage == raft.Voter && s.ID < w.ServerID() {
@@ -109,9 +109,9 @@ func (w *watchedGroup) rank() (rank int) {
 	return rank
 }
 
-// campaign starts an election with this node as the candidate.
-func (d *detector) campaign(ctx context.Context, w *watchedGroup) {
-	if w.IsMetadata() && d.isLeaderIneligible() { // a partition group may have no other possible leader
+// Campaign starts an election with this node as the candidate.
+func (d *Detector) Campaign(ctx context.Context, w *Group) {
+	if w.IsMetadata() && d.cfg.LeaderIneligible() { // a partition group may have no other possible leader
 		return
 	}
 	if !w.IsMetadata() && !w.IsFollower() { // a defeated candidate would otherwise wait for Raft's timer
