@@ -101,6 +101,7 @@ linters:
           files: [*engine, *maps, "!**/{node,partition,membership}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/membership/failover
+            - pkg: github.com/inelpandzic/imdgo/internal/membership/operator
         health-and-lease:
           files: [*engine, *maps, "!**/{node,partition,membership}/*"]
           deny:
@@ -109,7 +110,7 @@ linters:
 
         # One Raft group.
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,failover}/*"]
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,failover,operator}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor

@@ -17,7 +17,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
-	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
@@ -99,23 +99,23 @@ func (m *Manager) Recover(ctx context.Context) (err error) {
 
 // TransferLeadership makes another node the leader.
 func (m *Manager) TransferLeadership(ctx context.Context, to string) error {
-	return m.operate(ctx, "transferring leadership", to, (*membership.Operator).TransferLeadership)
+	return m.operate(ctx, "transferring leadership", to, (*operator.Operator).TransferLeadership)
 }
 
 // Drain takes a member out of service before its process exits.
 func (m *Manager) Drain(ctx context.Context, member string) error {
-	return m.operate(ctx, "draining "+member, member, (*membership.Operator).Drain)
+	return m.operate(ctx, "draining "+member, member, (*operator.Operator).Drain)
 }
 
 // Remove removes a member that has stopped permanently.
 func (m *Manager) Remove(ctx context.Context, member string) error {
-	return m.operate(ctx, "removing "+member, member, (*membership.Operator).Remove)
+	return m.operate(ctx, "removing "+member, member, (*operator.Operator).Remove)
 }
 
 func (m *Manager) operate(ctx context.Context, op, member string,
-	do func(s *membership.Operator, ctx context.Context, member string) error) (err error) {
+	do func(s *operator.Operator, ctx context.Context, member string) error) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
-	return errs.Wrap(op, "", m.store.Node.Operate(ctx, func(s *membership.Operator, ctx context.Context) error {
+	return errs.Wrap(op, "", m.store.Node.Operate(ctx, func(s *operator.Operator, ctx context.Context) error {
 		return do(s, ctx, member)
 	}))
 }

@@ -2,8 +2,10 @@ package membership
 
 import (
 	"context"
+	"errors"
 
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
+	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
@@ -26,4 +28,61 @@ func (ps *peers) IsLeader(ctx context.Context, addr string, number uint16) (bool
 // RequestState implements [failover.Peers].
 func (ps *peers) RequestState(ctx context.Context, r *group.Replica, leader string) {
 	ps.ensureState(ctx, r, leader)
+}
+
+// RequestTransfer implements [operator.Peers].
+func (ps *peers) RequestTransfer(ctx context.Context, addr, target string) error {
+	return ps.operate(ctx, addr, uint8(methodTransfer), &TransferRequest{Target: target})
+}
+
+// RequestRemoval implements [operator.Peers].
+func (ps *peers) RequestRemoval(ctx context.Context, addr, target string) error {
+	return ps.operate(ctx, addr, uint8(methodRemove), &RemoveRequest{Target: target})
+}
+
+// RequestDrain implements [operator.Peers].
+func (ps *peers) RequestDrain(ctx context.Context, addr, target string) error {
+	return ps.operate(ctx, addr, uint8(methodDrain), &DrainRequest{Target: target})
+}
+
+// operate sends an operator's request to addr, which may be this node. It returns nil if the request is granted.
+func (ps *peers) operate(ctx context.Context, addr string, method uint8, q request) error {
+	var r Ack
+	if addr == ps.metadata.Name {
+		ps.serveSelf(method, q, &r)
+	} else if err := ps.exchange(ctx, addr, method, q, &r); err != nil {
+		return err
+	}
+	switch {
+	case r.Granted:
+		return nil
+	case r.Permanent:
+		return operator.Rejection(r.Reason)
+	}
+	return errors.New(r.Reason)
+}
+
+// RequestDrainLock implements [operator.Peers].
+func (ps *peers) RequestDrainLock(ctx context.Context, addr string, version uint64) error {
+	_, err := callGranted(ctx, ps, addr, methodDrainLock, DrainLockRequest{Version: version})
+	return err
+}
+
+// Status implements [operator.Peers].
+func (ps *peers) Status(ctx context.Context, addr string) (operator.Status, error) {
+	p := ps.poll(ctx, []string{addr})
+	return operatorStatus(p.responses[addr]), p.errors[addr]
+}
+
+// Statuses implements [operator.Peers].
+func (ps *peers) Statuses(ctx context.Context) (all []operator.Status) {
+	for _, r := range ps.poll(ctx, ps.seeds.allAddresses(ctx)).responses {
+		all = append(all, operatorStatus(r))
+	}
+	return all
+}
+
+func operatorStatus(r StatusResponse) operator.Status {
+	return operator.Status{Incarnation: r.Incarnation, Cluster: r.Cluster, DrainRequested: r.DrainRequested,
+		OutOfService: r.OutOfService}
 }

@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -30,8 +29,7 @@ type core struct {
 	// bootstrapProtocol is the highest protocol version that all initial members support. It is 0 unless this
 	// node bootstrapped the cluster.
 	bootstrapProtocol atomic.Uint32
-	isSeed            *atomic.Bool          // this node is a seed; points into Process
-	drain             atomic.Pointer[drain] // nil unless an operator is draining this node
+	isSeed            *atomic.Bool // this node is a seed; points into Process
 
 	// mustCheckRole is set if [Member.CheckRole] must query the leader even though this node is a voter,
 	// because the node just joined or the last check failed.
@@ -74,25 +72,6 @@ func (c *core) isVoter(id raft.ServerID) bool {
 
 func (c *core) hasNonVoters() bool {
 	return slices.ContainsFunc(c.metadata.Servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
-}
-
-// CheckInService returns an error while an operator keeps this node out of service; see [Operator.Drain].
-func (c *core) CheckInService() error {
-	if d := c.drain.Load(); d != nil && !d.expiry.IsZero() {
-		return fmt.Errorf("node was drained and is out of service until %s UTC",
-			d.expiry.UTC().Format(time.TimeOnly))
-	}
-	return nil
-}
-
-// isLeaderIneligible reports whether this node must not become leader, because it is closing or drained.
-func (c *core) isLeaderIneligible() bool {
-	return c.cfg.Process.replicasTransferred.Load() || c.CheckInService() != nil
-}
-
-// IsOutOfService reports whether this node is out of service, because it is shutting down or drained.
-func (c *core) IsOutOfService() bool {
-	return c.cfg.Process.shutdownStarted.Load() || c.CheckInService() != nil
 }
 
 // HasEntries reports whether this node can serve cache entries: it holds its cluster's state and knows the

@@ -28,7 +28,6 @@ func TestGoldenMessages(t *testing.T) {
 	golden.Method(t, "remove", methodRemove)
 	golden.Method(t, "drain", methodDrain)
 	golden.Method(t, "drain-turn", methodDrainLock)
-	golden.Message[drainRecord](t, "drain-record")
 	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, recoverManual, recoverClean, recoverUnclean))
 	golden.Bytes(t, "reads", command.AppendRead(command.AppendReads(nil, "map", 1), 1<<60, 2))
 }

@@ -37,7 +37,7 @@ func (s server) status(q *StatusRequest, r *StatusResponse) error {
 		Leaving:              s.leaving.Load(),
 		LeaderIneligible:     s.isLeaderIneligible(),
 		OutOfService:         s.IsOutOfService() || !s.HasEntries(),
-		DrainRequested:       s.core.drain.Load() != nil,
+		DrainRequested:       s.Operator.DrainRequested(),
 		CaughtUp:             s.joinedState.caughtUp.Load(),
 		LastLog:              s.metadata.LastPosition(),
 
@@ -173,12 +173,14 @@ func (s server) remove(q *RemoveRequest, _ *Ack) error {
 }
 
 func (s server) drain(q *DrainRequest, _ *Ack) error {
-	return s.Operator.handleDrain(s.metadata.Context(), q.Target)
+	ctx, cancel := context.WithTimeout(s.metadata.Context(), rpcTimeout)
+	defer cancel()
+	return s.Operator.HandleDrain(ctx, q.Target)
 }
 
 func (s server) drainLock(q *DrainLockRequest, _ *Ack) error {
-	return s.asLeaderWithTimeout(func(ctx context.Context, l *leadership) error {
-		return l.handleDrainLock(ctx, q.serverID(), q.Version)
+	return s.asLeaderWithTimeout(func(ctx context.Context, _ *leadership) error {
+		return s.Operator.HandleDrainLock(ctx, q.serverID(), q.Version)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -170,12 +171,12 @@ func (l *leadership) handleTransfer(ctx context.Context, to string) error {
 		return nil
 	}
 	if l.metadata.IsOnlyVoter() {
-		return rejectf("cluster has no other voter")
+		return operator.Rejectf("cluster has no other voter")
 	}
 	successors := l.successors(ctx)
 	if to != "" {
 		if s := l.server(to); s.ID == "" || s.Suffrage != raft.Voter {
-			return rejectf("%q is not a voter", to)
+			return operator.Rejectf("%q is not a voter", to)
 		}
 		successors = slices.DeleteFunc(successors, func(s raft.Server) bool { return string(s.ID) != to })
 	}
@@ -184,7 +185,7 @@ func (l *leadership) handleTransfer(ctx context.Context, to string) error {
 	}
 	err := l.metadata.TransferLeadership(ctx, successors...)
 	if errors.Is(err, group.ErrTransferAttempted) {
-		return rejectf("%v; choose another voter, or drain the leader", err)
+		return operator.Rejectf("%v; choose another voter, or drain the leader", err)
 	}
 	return err
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -135,7 +136,7 @@ func (p *Process) MarkClosing() { p.replicasTransferred.Store(true) }
 type Member struct {
 	*core
 	// Operator handles administrative requests, such as draining a member.
-	Operator *Operator
+	Operator *operator.Operator
 
 	discoverer        *discoverer
 	joinedState       *joinedState
@@ -166,7 +167,15 @@ func New(cfg Config, metadata *group.Replica) *Member {
 		Fail:             cfg.Fail,
 	})
 	m.joinedState = &joinedState{core: c, discoverer: m.discoverer, detector: m.detector}
-	m.Operator = &Operator{core: c, member: m, drains: make(chan *drain, 1)}
+	m.Operator = operator.New(operator.Config{
+		Metadata: metadata,
+		Peers:    c.peers,
+		Pool:     cfg.Pool,
+		Address:  cfg.Address,
+		HandOver: func(ctx context.Context) bool { return cfg.HandOver(ctx, m) },
+		Now:      cfg.Now,
+		Log:      cfg.Log,
+	})
 	m.bootstrap.promise = cfg.Process.recovery.currentPromise()
 	if slices.Contains(cfg.Members, metadata.Name) {
 		m.isSeed.Store(true)
@@ -224,6 +233,19 @@ func (m *Member) Disconnected() {
 	if m.cfg.Changed != nil {
 		m.cfg.Changed()
 	}
+}
+
+// CheckInService returns an error while an operator keeps this node out of service.
+func (m *Member) CheckInService() error { return m.Operator.CheckInService() }
+
+// isLeaderIneligible reports whether this node must not become leader, because it is closing or drained.
+func (m *Member) isLeaderIneligible() bool {
+	return m.cfg.Process.replicasTransferred.Load() || m.CheckInService() != nil
+}
+
+// IsOutOfService reports whether this node is out of service, because it is shutting down or drained.
+func (m *Member) IsOutOfService() bool {
+	return m.cfg.Process.shutdownStarted.Load() || m.CheckInService() != nil
 }
 
 // chanMutex is a mutex built on a channel. It replaces sync.Mutex because it is held across Raft operations,

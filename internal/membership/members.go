@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -259,10 +260,10 @@ func (l *leadership) handleDemote(ctx context.Context, id raft.ServerID) error {
 func (l *leadership) handleRemove(ctx context.Context, id string) error {
 	s := l.server(id)
 	if s.ID == "" {
-		return rejectf("unknown member %q", id)
+		return operator.Rejectf("unknown member %q", id)
 	}
 	if s.ID == l.metadata.ServerID() || l.Health.Probe(ctx, s.ID, identifyTimeout) == nil {
-		return rejectf("member %s is still running: drain it and close it instead", id)
+		return operator.Rejectf("member %s is still running: drain it and close it instead", id)
 	}
 	if s.Suffrage == raft.Voter {
 		if _, err := l.replaceVoter(ctx, s.ID); err != nil {

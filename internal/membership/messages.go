@@ -343,5 +343,5 @@ type DrainRequest struct {
 // time.
 type DrainLockRequest struct {
 	Header
-	Version uint64 `msgpack:"version"` // version of the drainRecord to replace
+	Version uint64 `msgpack:"version"` // version of the drain record to replace
 }

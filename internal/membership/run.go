@@ -38,7 +38,7 @@ func (m *Member) Run(ctx context.Context) error {
 	tasks.Go(func() { m.detector.Run(ctx) })
 	tasks.Go(func() { m.watchAddress(ctx) })
 	tasks.Go(func() { m.seeds.refreshLoop(ctx) })
-	tasks.Go(func() { m.Operator.runDrains(ctx) })
+	tasks.Go(func() { m.Operator.Run(ctx) })
 	if err := m.joinedState.enableVoting(ctx); err != nil {
 		return err
 	}

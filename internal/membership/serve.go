@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -159,7 +160,7 @@ func (m *Member) handle(g *group.Replica, number uint8, q request, r response) {
 	}
 	if err != nil {
 		outcome.Reason = err.Error()
-		outcome.Permanent = errors.As(err, new(budgetError)) || errors.As(err, new(rejection))
+		outcome.Permanent = errors.As(err, new(budgetError)) || errors.As(err, new(operator.Rejection))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/operator"
 )
 
 // transferAll transfers the leadership and all partition replicas to other members. It reports whether it
@@ -32,7 +33,7 @@ func (n *Node) InService() error {
 }
 
 // Operate runs an administrative action, such as draining a member, under the default timeout.
-func (n *Node) Operate(ctx context.Context, action func(*membership.Operator, context.Context) error) error {
+func (n *Node) Operate(ctx context.Context, action func(*operator.Operator, context.Context) error) error {
 	ctx, cancel := n.metadata.Writes.WithTimeout(ctx)
 	defer cancel()
 	m := n.member.Load()

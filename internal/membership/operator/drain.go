@@ -1,10 +1,11 @@
-package membership
+package operator
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -24,6 +25,8 @@ const (
 	// drainLockKey is the key of the drainRecord in the replicated state. The zero byte keeps it apart from
 	// users' names.
 	drainLockKey = "\x00drain"
+	// maxRecordSize is the maximum size of an encoded drainRecord.
+	maxRecordSize = 64 << 10
 )
 
 // drain is the state of a member that an operator is taking out of service.
@@ -43,15 +46,25 @@ type drainRecord struct {
 	Since  time.Time `msgpack:"since"`  // when it acquired the lock
 }
 
-// handleDrain acquires the drain lock and takes this node out of service. It returns an error until the
+// CheckInService returns an error while an operator keeps this node out of service; see [Operator.Drain].
+func (op *Operator) CheckInService() error {
+	if d := op.drain.Load(); d != nil && !d.expiry.IsZero() {
+		return fmt.Errorf("node was drained and is out of service until %s UTC",
+			d.expiry.UTC().Format(time.TimeOnly))
+	}
+	return nil
+}
+
+// DrainRequested reports whether a drain of this node is pending, running or complete.
+func (op *Operator) DrainRequested() bool { return op.drain.Load() != nil }
+
+// HandleDrain acquires the drain lock and takes this node out of service. It returns an error until the
 // node has transferred its leadership and partition replicas, so the caller must retry.
-func (op *Operator) handleDrain(ctx context.Context, target string) error {
+func (op *Operator) HandleDrain(ctx context.Context, target string) error {
 	if target != string(op.metadata.ServerID()) {
-		return rejectf("node %s has exited, and its address now belongs to %s", target,
+		return Rejectf("node %s has exited, and its address now belongs to %s", target,
 			op.metadata.ServerID())
 	}
-	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
-	defer cancel()
 	// Mark the node as draining before acquiring the lock. Otherwise another member could poll it in
 	// between, see that the holder is not draining, and conclude that the lock is free.
 	if op.drain.CompareAndSwap(nil, new(drain)) {
@@ -73,14 +86,14 @@ func (op *Operator) handleDrain(ctx context.Context, target string) error {
 	return nil
 }
 
-// runDrains transfers this node's leadership and partition replicas to other members while it is drained. It
+// Run transfers this node's leadership and partition replicas to other members while it is drained. It
 // does so repeatedly, because the node may be elected again when a leader dies. A drain lasts until ctx is
 // done, or for maxDrainDuration.
 //
 // A drain also stops if another member acquires the drain lock. Scenario: this node is drained, and then
 // isolated by a network partition. The cluster removes it and drains another member. Later, this node
 // rejoins.
-func (op *Operator) runDrains(ctx context.Context) {
+func (op *Operator) Run(ctx context.Context) {
 	elapsed := op.metadata.Clock().Source.Elapsed // includes time in which the process was suspended
 	for {
 		var d *drain
@@ -94,7 +107,7 @@ func (op *Operator) runDrains(ctx context.Context) {
 			if ctx.Err() != nil {
 				return // a closing node does not return to service
 			}
-			d.transferred.Store(op.cfg.HandOver(ctx, op.member))
+			d.transferred.Store(op.cfg.HandOver(ctx))
 		}
 		op.drain.Store(nil)
 		op.cfg.Log.Warn("drain expired; returning to service", "event", "drain_expired")
@@ -107,7 +120,7 @@ func (op *Operator) loadDrainRecord() (t drainRecord, version uint64, err error)
 	if version == 0 {
 		return t, 0, nil
 	}
-	if err := value.Unmarshal(b, maxMessageSize, &t); err != nil {
+	if err := value.Unmarshal(b, maxRecordSize, &t); err != nil {
 		return t, 0, fmt.Errorf("decoding drain record: %w", err)
 	}
 	return t, version, nil
@@ -134,25 +147,24 @@ func (op *Operator) acquireDrainLock(ctx context.Context) error {
 	if err := op.checkOtherInService(ctx); err != nil {
 		return err
 	}
-	if l := op.member.leadership(); l != nil {
-		return l.handleDrainLock(ctx, op.metadata.ServerID(), version)
+	if op.metadata.IsLeader() {
+		return op.HandleDrainLock(ctx, op.metadata.ServerID(), version)
 	}
 	leader, ok := op.metadata.Leader()
 	if !ok {
 		return errs.ErrNoLeader
 	}
-	_, err = callGranted(ctx, op.peers, leader.Addr, methodDrainLock, DrainLockRequest{Version: version})
-	return err
+	return op.cfg.Peers.RequestDrainLock(ctx, leader.Addr, version)
 }
 
-// handleDrainLock grants the drain lock to member, provided that the drainRecord is still at the version
-// that the member read.
-func (l *leadership) handleDrainLock(ctx context.Context, member raft.ServerID, version uint64) error {
-	b, err := value.Marshal(drainRecord{string(member), l.cfg.Now()})
+// HandleDrainLock grants the drain lock to member, provided that the drainRecord is still at the version
+// that the member read. Only the leader may call it.
+func (op *Operator) HandleDrainLock(ctx context.Context, member raft.ServerID, version uint64) error {
+	b, err := value.Marshal(drainRecord{string(member), op.cfg.Now()})
 	if err != nil {
 		return err
 	}
-	switch replaced, err := l.metadata.Record(drainLockKey).Replace(ctx, version, b); {
+	switch replaced, err := op.metadata.Record(drainLockKey).Replace(ctx, version, b); {
 	case err != nil:
 		return fmt.Errorf("updating drain record: %w", err)
 	case !replaced:
@@ -165,14 +177,13 @@ func (l *leadership) handleDrainLock(ctx context.Context, member raft.ServerID, 
 // holder is assumed to be drained until the cluster removes it.
 func (op *Operator) checkDrainLockFree(ctx context.Context, t drainRecord) error {
 	addr, incarnation, err := transport.SplitAddress(raft.ServerAddress(t.Member))
-	if err != nil || addr == op.metadata.Name || !op.IsMember(raft.ServerID(t.Member)) {
+	if err != nil || addr == op.metadata.Name || op.raftAddress(t.Member) == "" {
 		return nil
 	}
-	p := op.peers.poll(ctx, []string{addr})
 	advice := "stop its process first"
-	if r, responded := p.responses[addr]; !responded && !p.connRefused(addr) {
+	if r, err := op.cfg.Peers.Status(ctx, addr); err != nil && !errors.Is(err, syscall.ECONNREFUSED) {
 		advice = "it is unreachable, so remove it if its process has exited"
-	} else if !responded || r.Incarnation != incarnation || !r.DrainRequested {
+	} else if err != nil || r.Incarnation != incarnation || !r.DrainRequested {
 		return nil
 	}
 	return fmt.Errorf("%s has been out of service since %s UTC: %s", t.Member, t.Since.UTC().Format(time.TimeOnly),
@@ -182,8 +193,8 @@ func (op *Operator) checkDrainLockFree(ctx context.Context, t drainRecord) error
 // checkOtherInService returns an error unless another member is in service. The error is permanent only if
 // no other process responds: one that does respond may have just restarted, and will be in service soon.
 func (op *Operator) checkOtherInService(ctx context.Context) error {
-	err := rejectf("no other member is reachable: start one first, or close the node")
-	for _, r := range op.peers.poll(ctx, op.seeds.allAddresses(ctx)).responses {
+	err := Rejectf("no other member is reachable: start one first, or close the node")
+	for _, r := range op.cfg.Peers.Statuses(ctx) {
 		switch {
 		case r.Incarnation == op.metadata.Incarnation:
 		case r.Cluster == op.metadata.Cluster() && !r.OutOfService:

@@ -1,0 +1,195 @@
+// Package operator carries out an operator's requests to transfer the leadership, remove a member or drain one.
+//
+// It decides which member a name refers to, and retries each request until it is granted or permanently rejected.
+// It also decides when this node may drain, which members do one at a time, and when it returns to service.
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// Peers sends an operator's requests to the node at addr. The Request methods return nil if the request is granted.
+// The first three return a [Rejection] if it never will be, and accept this node's own name as addr.
+type Peers interface {
+	// RequestTransfer requests that the leader transfer the leadership to target, or to any voter if it is empty.
+	RequestTransfer(ctx context.Context, addr, target string) error
+	// RequestRemoval requests that the leader remove target.
+	RequestRemoval(ctx context.Context, addr, target string) error
+	// RequestDrain makes a node call [Operator.HandleDrain].
+	RequestDrain(ctx context.Context, addr, target string) error
+	// RequestDrainLock makes the leader call [Operator.HandleDrainLock].
+	RequestDrainLock(ctx context.Context, addr string, version uint64) error
+	// Status returns the status of another node.
+	Status(ctx context.Context, addr string) (Status, error)
+	// Statuses returns the status of each member and seed that responds.
+	Statuses(ctx context.Context) []Status
+}
+
+// Status describes a node.
+type Status struct {
+	Incarnation    transport.Incarnation
+	Cluster        transport.ClusterID
+	DrainRequested bool // see [Operator.DrainRequested]
+	OutOfService   bool // the node has not caught up, is stopping, or is drained
+}
+
+// Config configures an [Operator].
+type Config struct {
+	// Metadata is this node's replica of the metadata group.
+	Metadata *group.Replica
+	Peers    Peers
+	// Pool knows the current addresses of the other members, and Address is this node's.
+	Pool    *rpc.Pool
+	Address string
+	// HandOver transfers the leadership and this node's partition replicas to other members. It reports
+	// whether it transferred everything.
+	HandOver func(context.Context) bool
+	// Now returns the wall clock time.
+	Now func() time.Time
+	Log hclog.Logger
+}
+
+// An Operator handles administrative requests, such as draining or removing a member. It works on any node, and
+// forwards each request to the leader or to the member concerned.
+type Operator struct {
+	cfg      Config
+	metadata *group.Replica
+	drain    atomic.Pointer[drain] // nil unless an operator is draining this node
+	drains   chan *drain           // passes a new drain to Run
+}
+
+// New returns an Operator. The caller must call [Operator.Run].
+func New(cfg Config) *Operator {
+	return &Operator{cfg: cfg, metadata: cfg.Metadata, drains: make(chan *drain, 1)}
+}
+
+// retryInterval is the time between attempts while there is no leader or the action is still in progress.
+const retryInterval = 20 * time.Millisecond
+
+// A Rejection is a permanent error: retrying the operator's request will not help.
+type Rejection string
+
+// Error implements error.
+func (r Rejection) Error() string { return string(r) }
+
+// Rejectf returns a [Rejection] with a formatted reason.
+func Rejectf(format string, args ...any) error { return Rejection(fmt.Sprintf(format, args...)) }
+
+// callUntilGranted sends an operator's request about target until it is granted or permanently rejected, or ctx is
+// done. address returns the current destination.
+func callUntilGranted(ctx context.Context, address func() (string, bool),
+	request func(ctx context.Context, addr, target string) error, target string) error {
+	lastErr := errs.ErrNoLeader
+	for {
+		if addr, ok := address(); ok {
+			switch err := request(ctx, addr, target); {
+			case err == nil:
+				return nil
+			case errors.As(err, new(Rejection)):
+				return fmt.Errorf("%w: %w", errs.ErrRejected, err)
+			default:
+				lastErr = fmt.Errorf("%w: %w", errs.ErrTimeout, err)
+			}
+		}
+		if wait.Sleep(ctx, retryInterval); ctx.Err() != nil {
+			return fmt.Errorf("%w: %w", lastErr, ctx.Err())
+		}
+	}
+}
+
+// resolveName returns the ID of the member that an operator refers to by name.
+func (op *Operator) resolveName(name string) (string, error) {
+	var ids, addresses []string
+	for _, s := range op.metadata.Servers() {
+		addr, _, _ := transport.SplitAddress(s.Address)
+		if addr = op.cfg.Pool.DialAddr(addr); s.ID == op.metadata.ServerID() {
+			addr = op.cfg.Address
+		}
+		ids, addresses = append(ids, string(s.ID)), append(addresses, addr)
+	}
+	switch found := discovery.Find(ids, addresses, name); len(found) {
+	case 0:
+		return name, nil // the leader either knows the member or rejects the request
+	case 1:
+		return found[0], nil
+	default:
+		return "", fmt.Errorf("%w: %q is ambiguous: it matches %s", errs.ErrRejected, name,
+			strings.Join(found, " and "))
+	}
+}
+
+// raftAddress returns the Raft address of the member with the given ID, or "" if there is none.
+func (op *Operator) raftAddress(id string) raft.ServerAddress {
+	for _, s := range op.metadata.Servers() {
+		if string(s.ID) == id {
+			return s.Address
+		}
+	}
+	return ""
+}
+
+func (op *Operator) leaderAddress() (string, bool) {
+	l, ok := op.metadata.Leader()
+	return l.Addr, ok
+}
+
+// TransferLeadership transfers the leadership to the named voter or, if name is empty, to the voter with
+// the longest log. It returns once this node knows the new leader.
+func (op *Operator) TransferLeadership(ctx context.Context, name string) error {
+	to, err := op.resolveName(name)
+	if err != nil {
+		return err
+	}
+	before, _ := op.metadata.Leader()
+	if err := callUntilGranted(ctx, op.leaderAddress, op.cfg.Peers.RequestTransfer, to); err != nil {
+		return err
+	}
+	for {
+		current, ok := op.metadata.Leader()
+		id := group.Server(current.Addr, current.Incarnation).ID
+		if ok && (string(id) == to || to == "" && current != before) {
+			return nil
+		}
+		if wait.Sleep(ctx, retryInterval); ctx.Err() != nil {
+			return fmt.Errorf("%w: new leader is not known yet: %w", errs.ErrTimeout, ctx.Err())
+		}
+	}
+}
+
+// Remove removes an unresponsive member.
+func (op *Operator) Remove(ctx context.Context, name string) error {
+	id, err := op.resolveName(name)
+	if err != nil {
+		return err
+	}
+	return callUntilGranted(ctx, op.leaderAddress, op.cfg.Peers.RequestRemoval, id)
+}
+
+// Drain takes a member out of service, after waiting for any other member's drain to finish. It returns
+// once the member has transferred its leadership and partition replicas.
+func (op *Operator) Drain(ctx context.Context, name string) error {
+	id, err := op.resolveName(name)
+	if err != nil {
+		return err
+	}
+	addr, _, err := transport.SplitAddress(op.raftAddress(id))
+	if err != nil {
+		return fmt.Errorf("%w: unknown member %q", errs.ErrRejected, id)
+	}
+	return callUntilGranted(ctx, func() (string, bool) { return addr, true }, op.cfg.Peers.RequestDrain, id)
+}
