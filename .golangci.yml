@@ -102,6 +102,7 @@ linters:
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/membership/failover
             - pkg: github.com/inelpandzic/imdgo/internal/membership/operator
+            - pkg: github.com/inelpandzic/imdgo/internal/membership/budget
         health-and-lease:
           files: [*engine, *maps, "!**/{node,partition,membership}/*"]
           deny:
@@ -110,7 +111,7 @@ linters:
 
         # One Raft group.
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,failover,operator}/*"]
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,failover,operator,budget}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/membership/budget"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -26,7 +27,7 @@ const leaderTickInterval = health.Interval
 type leadership struct {
 	*core
 	term           uint64
-	budgets        budgets
+	budgets        budget.Tracker
 	lastDowngrade  time.Time     // when this leader last downgraded the protocol; guarded by Process.configLock
 	tableReady     chan struct{} // closed once the health tracker holds a table for this term
 	tableReadyOnce sync.Once     // closes tableReady
@@ -76,7 +77,7 @@ func (m *Member) PrepareLeadership(ctx context.Context) bool {
 	if m.metadata.State().Index() == 0 {
 		m.metadata.ProposeProtocolVersion(uint8(m.bootstrapProtocol.Load()))
 	}
-	l.budgets.reconcile(m.metadata, m.cfg.Log) // proposes the first limit
+	l.budgets.Reconcile(m.metadata, m.cfg.Log) // proposes the first limit
 	m.cfg.Log.Info("became cluster leader", "event", "leader_elected", "term", l.term)
 	return true
 }
@@ -85,6 +86,14 @@ func (m *Member) PrepareLeadership(ctx context.Context) bool {
 func (m *Member) Lead(ctx context.Context) {
 	if l := m.leadership(); l != nil {
 		m.Health.Lead(ctx, l.maintain)
+	}
+}
+
+// ProposeLimit proposes a new limit for the replicated maps after this node's budget changes. It does
+// nothing on a follower.
+func (m *Member) ProposeLimit() {
+	if l := m.leadership(); l != nil {
+		l.budgets.Reconcile(m.metadata, m.cfg.Log)
 	}
 }
 
@@ -113,7 +122,7 @@ func (l *leadership) maintain(ctx context.Context) {
 		l.removeDead(ctx)
 		l.reconcileVoters(ctx)
 		l.reconcileProtocol(ctx)
-		l.budgets.reconcile(l.metadata, l.cfg.Log)
+		l.budgets.Reconcile(l.metadata, l.cfg.Log)
 	})
 }
 

@@ -206,7 +206,7 @@ func newHealthTracker(m *Member) *health.Tracker {
 		},
 		OnReport: func(id raft.ServerID, s health.MemberInfo) {
 			if l := m.leadership(); l != nil {
-				l.budgets.report(m.metadata, id, s.Budget)
+				l.budgets.Report(m.metadata, id, s.Budget)
 			}
 		},
 		OnHealthChange:          m.Disconnected,

@@ -51,7 +51,7 @@ func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest) error {
 	isMember, previous := l.incarnationsOf(ctx, node)
 	previous = slices.DeleteFunc(previous, l.isVoter)
 	if !isMember {
-		if err := l.budgets.shrinkToFit(ctx, l.metadata, q); err != nil {
+		if err := l.budgets.ShrinkToFit(ctx, l.metadata, node.ID, q.Budget); err != nil {
 			return fmt.Errorf("admitting %s: %w", node.ID, err)
 		}
 		if err := l.ensureCompatible(ctx, q); err != nil {
@@ -68,7 +68,7 @@ func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest) error {
 		if err := l.metadata.AddNonvoter(node); err != nil {
 			return err
 		}
-		l.budgets.report(l.metadata, node.ID, q.Budget)
+		l.budgets.Report(l.metadata, node.ID, q.Budget)
 		l.cfg.Log.Info("added member as non-voter", "event", "member_joined", "node", node.ID)
 		failpoint.At("node added", l.metadata.Clock().Source)
 	}

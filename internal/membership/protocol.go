@@ -22,6 +22,13 @@ import (
 // older release may be in a restart loop, and each version change converts the replicated state.
 const upgradeBackoff = time.Minute
 
+const (
+	// downgradeTimeout bounds the downgrade for a joining node. The node retries after a timeout.
+	downgradeTimeout = 2 * time.Second
+	// downgradePollInterval is how often the leader checks whether that downgrade has completed.
+	downgradePollInterval = 5 * time.Millisecond
+)
+
 var (
 	errDowngrading  = errors.New("cluster is still downgrading to the node's protocol version")
 	errNewerRelease = errors.New("data directory was last used by a newer release: run that release on this node")
@@ -115,9 +122,9 @@ func (l *leadership) downgrade(node raft.ServerID, to uint8) {
 // ensureCompatible downgrades the cluster if necessary, and waits until a joining node can decode
 // everything that it will receive.
 func (l *leadership) ensureCompatible(ctx context.Context, q *JoinRequest) error {
-	ctx, cancel := context.WithTimeout(ctx, joinPrepareTimeout)
+	ctx, cancel := context.WithTimeout(ctx, downgradeTimeout)
 	defer cancel()
-	for ; ctx.Err() == nil && !l.isTermOver(); wait.Sleep(ctx, joinPrepareInterval) {
+	for ; ctx.Err() == nil && !l.isTermOver(); wait.Sleep(ctx, downgradePollInterval) {
 		if l.downgrade(q.serverID(), protocol.Common(q.Protocol)); l.metadata.IsProtocolVersionSettled() {
 			return nil
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/inelpandzic/imdgo/internal/membership/budget"
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -160,7 +161,7 @@ func (m *Member) handle(g *group.Replica, number uint8, q request, r response) {
 	}
 	if err != nil {
 		outcome.Reason = err.Error()
-		outcome.Permanent = errors.As(err, new(budgetError)) || errors.As(err, new(operator.Rejection))
+		outcome.Permanent = errors.As(err, new(budget.TooSmallError)) || errors.As(err, new(operator.Rejection))
 	}
 }
 

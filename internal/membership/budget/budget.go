@@ -1,4 +1,6 @@
-package membership
+// Package budget decides the cluster's memory limit, which is the smallest memory budget of any member, and whether
+// a joining node has enough memory. It runs on the leader of the metadata group.
+package budget
 
 import (
 	"cmp"
@@ -17,11 +19,10 @@ import (
 )
 
 const (
-	// joinPrepareTimeout bounds each step that prepares the cluster for a joining node: evicting entries,
-	// and downgrading the protocol version. The node retries after a timeout.
-	joinPrepareTimeout = 2 * time.Second
-	// joinPrepareInterval is how often the leader checks whether such a step has completed.
-	joinPrepareInterval = 5 * time.Millisecond
+	// shrinkTimeout bounds the eviction of entries for a joining node. The node retries after a timeout.
+	shrinkTimeout = 2 * time.Second
+	// shrinkPollInterval is how often the leader checks whether that eviction has completed.
+	shrinkPollInterval = 5 * time.Millisecond
 	// pendingBudgetTTL is how long the memory budget of a joining node restricts the cluster's memory limit
 	// while the node is not a member yet.
 	pendingBudgetTTL = 10 * time.Second
@@ -31,13 +32,13 @@ const (
 	smallBudgetGrace = 5 * time.Second
 )
 
-// budgets holds the memory budgets that nodes reported to this leader. The smallest of them is the
-// cluster's memory limit, and only that limit is replicated.
+// A Tracker holds the memory budgets that nodes reported to the leader during one term. The smallest of them is the
+// cluster's memory limit, and only that limit is replicated. The zero value is ready to use.
 //
 // The limit is computed and proposed with mu held. Otherwise a larger limit, computed earlier, could be
 // proposed after the limit for a joining node, and the cache would grow beyond that node's budget while it
 // joins.
-type budgets struct {
+type Tracker struct {
 	mu    sync.Mutex // guards the fields below
 	nodes map[raft.ServerID]budget
 
@@ -54,12 +55,12 @@ type budget struct {
 	expiry time.Time // until this time, the budget applies even if the node is not a member
 }
 
-// report records a member's budget.
-func (b *budgets) report(metadata *group.Replica, id raft.ServerID, bytes int64) {
+// Report records a member's budget.
+func (b *Tracker) Report(metadata *group.Replica, id raft.ServerID, bytes int64) {
 	b.update(metadata, id, budget{bytes: bytes})
 }
 
-func (b *budgets) update(metadata *group.Replica, id raft.ServerID, n budget) {
+func (b *Tracker) update(metadata *group.Replica, id raft.ServerID, n budget) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.nodes[id] != n && group.IsPlausible(n.bytes) {
@@ -69,7 +70,7 @@ func (b *budgets) update(metadata *group.Replica, id raft.ServerID, n budget) {
 
 // setLocked records a node's budget and proposes the resulting limit. It returns all budgets in ascending order.
 // The caller must hold mu.
-func (b *budgets) setLocked(metadata *group.Replica, id raft.ServerID, n budget) []command.Budget {
+func (b *Tracker) setLocked(metadata *group.Replica, id raft.ServerID, n budget) []command.Budget {
 	if b.nodes == nil {
 		b.nodes = make(map[raft.ServerID]budget)
 	}
@@ -92,7 +93,7 @@ func (b *budgets) setLocked(metadata *group.Replica, id raft.ServerID, n budget)
 // sorted returns the budgets of members and joining nodes in ascending order, and deletes those of all
 // other nodes. If a member has not reported its budget yet, the result includes the current limit in its
 // place, because that member may not have room for more.
-func (b *budgets) sorted(members []raft.Server, limit command.Budget) (all []command.Budget) {
+func (b *Tracker) sorted(members []raft.Server, limit command.Budget) (all []command.Budget) {
 	for _, id := range slices.Sorted(maps.Keys(b.nodes)) {
 		if n := b.nodes[id]; time.Now().Before(n.expiry) ||
 			slices.ContainsFunc(members, func(s raft.Server) bool { return s.ID == id }) {
@@ -108,10 +109,10 @@ func (b *budgets) sorted(members []raft.Server, limit command.Budget) (all []com
 	return all
 }
 
-// reconcile updates the limit to match the current members. It warns once if a single member's budget
+// Reconcile updates the limit to match the current members. It warns once if a single member's budget
 // lowers the maximum write size of the whole cluster. It ignores differences of up to 10 %, because
 // machines of the same type vary slightly in memory.
-func (b *budgets) reconcile(metadata *group.Replica, log hclog.Logger) {
+func (b *Tracker) Reconcile(metadata *group.Replica, log hclog.Logger) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	all := b.setLocked(metadata, metadata.ServerID(), budget{bytes: metadata.Budget().Capacity})
@@ -139,47 +140,39 @@ func (b *budgets) reconcile(metadata *group.Replica, log hclog.Logger) {
 	}
 }
 
-// ProposeLimit proposes a new limit for the replicated maps after this node's budget changes. It does
-// nothing on a follower.
-func (m *Member) ProposeLimit() {
-	if l := m.leadership(); l != nil {
-		l.budgets.reconcile(m.metadata, m.cfg.Log)
-	}
-}
-
-// budgetError reports that a node lacks the memory to join.
-type budgetError string
+// TooSmallError reports that a node lacks the memory to join.
+type TooSmallError string
 
 // Error implements error.
-func (e budgetError) Error() string { return string(e) }
+func (e TooSmallError) Error() string { return string(e) }
 
-// shrinkToFit lowers the memory limit to the budget of a joining node, and waits until the cached data fits
+// ShrinkToFit lowers the memory limit to the budget of a joining node, and waits until the cached data fits
 // in that budget. If the pinned (non-evictable) entries alone do not fit, it rejects the node without
 // evicting anything.
-func (b *budgets) shrinkToFit(ctx context.Context, metadata *group.Replica, q *JoinRequest) error {
-	if !group.IsPlausible(q.Budget) {
-		return fmt.Errorf("memory budget of %d bytes is below the minimum", q.Budget)
+func (b *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id raft.ServerID, bytes int64) error {
+	if !group.IsPlausible(bytes) {
+		return fmt.Errorf("memory budget of %d bytes is below the minimum", bytes)
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinPrepareTimeout)
+	ctx, cancel := context.WithTimeout(ctx, shrinkTimeout)
 	defer cancel()
-	id, proposed := q.serverID(), false
+	proposed := false
 	for {
 		settled, account := metadata.IsLimitSettled(), metadata.State().Account() // a larger limit may be in flight
 		switch {
 		case account.BudgetMember == "": // wait until this leader's first batch has set a limit
-		case account.Pinned > q.Budget:
-			return budgetError(fmt.Sprintf("memory budget of %d bytes is too small for "+
-				"the entries that are never evicted, which use %d", q.Budget, account.Pinned))
+		case account.Pinned > bytes:
+			return TooSmallError(fmt.Sprintf("memory budget of %d bytes is too small for "+
+				"the entries that are never evicted, which use %d", bytes, account.Pinned))
 		case !proposed:
 			proposed = true
-			b.update(metadata, id, budget{q.Budget, time.Now().Add(pendingBudgetTTL)})
-		case settled && account.Limit <= q.Budget && metadata.HasQuorum(ctx): // a deposed leader's limit may be stale
+			b.update(metadata, id, budget{bytes, time.Now().Add(pendingBudgetTTL)})
+		case settled && account.Limit <= bytes && metadata.HasQuorum(ctx): // a deposed leader's limit may be stale
 			return nil
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("entries use %d bytes, more than the node's budget of %d", account.Used, q.Budget)
-		case <-time.After(joinPrepareInterval):
+			return fmt.Errorf("entries use %d bytes, more than the node's budget of %d", account.Used, bytes)
+		case <-time.After(shrinkPollInterval):
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package membership
+package budget
 
 import (
 	"fmt"
@@ -27,7 +27,7 @@ func TestLimitIsSmallestActiveBudget(t *testing.T) {
 		"its join request expired":  {nodes{"a": {bytes: 9}, "b": {bytes: 9}, "c": {1, earlier}}, "{a 9}"},
 		"it joined and went silent": {nodes{"a": {bytes: 9}, "b": {1, earlier}}, "{b 1}"},
 	} {
-		b := budgets{nodes: c.nodes}
+		b := Tracker{nodes: c.nodes}
 		all := b.sorted([]raft.Server{{ID: "a"}, {ID: "b"}}, command.Budget{Member: "logged", Bytes: 5})
 		if fmt.Sprintf("{%s %d}", all[0].Member, all[0].Bytes) != c.want {
 			t.Errorf("%s: sorted() = %v, want %s first", name, all, c.want)
@@ -37,12 +37,10 @@ func TestLimitIsSmallestActiveBudget(t *testing.T) {
 
 // A join request with a tiny budget would make the whole cluster evict its entries.
 func TestJoinWithImplausibleBudgetIsRejected(t *testing.T) {
-	var a budgets
+	var a Tracker
 	for _, bytes := range []int64{math.MinInt64, -1, 0, 1, 200 << 10} {
-		if err := a.shrinkToFit(t.Context(), nil, &JoinRequest{
-			Header: Header{Name: "b:1", Incarnation: 7},
-			Budget: bytes,
-		}); err == nil || !strings.Contains(err.Error(), fmt.Sprint(bytes)) {
+		err := a.ShrinkToFit(t.Context(), nil, "b", bytes)
+		if err == nil || !strings.Contains(err.Error(), fmt.Sprint(bytes)) {
 			t.Errorf("budget %d: got error %v, want one that quotes the budget", bytes, err)
 		}
 	}
