@@ -103,6 +103,7 @@ linters:
             - pkg: github.com/inelpandzic/imdgo/internal/membership/failover
             - pkg: github.com/inelpandzic/imdgo/internal/membership/operator
             - pkg: github.com/inelpandzic/imdgo/internal/membership/budget
+            - pkg: github.com/inelpandzic/imdgo/internal/membership/clocksync
         health-and-lease:
           files: [*engine, *maps, "!**/{node,partition,membership}/*"]
           deny:
@@ -111,7 +112,7 @@ linters:
 
         # One Raft group.
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,failover,operator,budget}/*"]
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,failover,operator,budget,clocksync}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -85,4 +88,29 @@ func (ps *peers) Statuses(ctx context.Context) (all []operator.Status) {
 func operatorStatus(r StatusResponse) operator.Status {
 	return operator.Status{Incarnation: r.Incarnation, Cluster: r.Cluster, DrainRequested: r.DrainRequested,
 		OutOfService: r.OutOfService}
+}
+
+// VoterTimes implements [clocksync.Peers].
+func (ps *peers) VoterTimes(ctx context.Context) (times []int64) {
+	voters := addresses(ps.metadata, func(s raft.Server) bool { return s.Suffrage == raft.Voter })
+	for _, r := range ps.poll(ctx, voters).responses {
+		if r.Cluster == ps.metadata.Cluster() && r.Time > 0 {
+			times = append(times, r.Time)
+		}
+	}
+	return times
+}
+
+// LeaderTime implements [clocksync.Peers].
+func (ps *peers) LeaderTime(ctx context.Context, addr string) int64 {
+	if r, err := call(ctx, ps, addr, methodStatus, StatusRequest{}); err == nil && r.IsLeader {
+		return r.Time
+	}
+	return 0
+}
+
+// RequestTimestamp implements [clocksync.Peers].
+func (ps *peers) RequestTimestamp(ctx context.Context, addr string) (clocksync.Timestamp, bool) {
+	r, err := call(ctx, ps, addr, methodTimestamp, TimestampRequest{})
+	return clocksync.Timestamp{Term: r.Term, CommitIndex: r.CommitIndex, Time: r.Time}, err == nil && r.IsLeader
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -23,6 +24,7 @@ type core struct {
 	metadata        *group.Replica // this node's replica of the Raft group that spans all members
 	seeds           *seedPolicy
 	peers           *peers
+	clock           *clocksync.Syncer
 	startTime       time.Time // start of this incarnation
 	leaderlessSince time.Time // zero while there is a leader; owned by Run
 	bootstrap       bootstrapState
@@ -78,11 +80,6 @@ func (c *core) hasNonVoters() bool {
 // cluster time. The time is learned only from a log entry that was appended after this incarnation started,
 // so a node that knows it has also applied all earlier log entries.
 func (c *core) HasEntries() bool { return c.metadata.HasState() && c.metadata.Clock().Known() }
-
-func (c *core) logClockCorrection(ahead time.Duration) {
-	c.cfg.Log.Warn("local estimate of cluster time was ahead; corrected it", "event", "clock_corrected", "offset",
-		ahead)
-}
 
 // addresses returns the addresses of the servers in r's configuration that satisfy match.
 func addresses(r *group.Replica, match func(raft.Server) bool) []string {

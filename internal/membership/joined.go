@@ -30,11 +30,10 @@ type joinedState struct {
 	recoveryPlan atomic.Pointer[RecoveryPlan] // the cluster that a pending recovery will start, or nil
 
 	// Only Member.Run accesses the remaining fields.
-	quorumLostAt         time.Time // when this node found that no leader can be elected; otherwise zero
-	lastSettingsCheck    time.Time // when this node last compared its settings with the leader's
-	lastTimestampRequest time.Time // see awaitClock
-	lastSelfLookup       time.Time // when findSelf last polled the seeds
-	warnedNoDataDir      string    // the members that compareDurability last warned about
+	quorumLostAt      time.Time // when this node found that no leader can be elected; otherwise zero
+	lastSettingsCheck time.Time // when this node last compared its settings with the leader's
+	lastSelfLookup    time.Time // when findSelf last polled the seeds
+	warnedNoDataDir   string    // the members that compareDurability last warned about
 }
 
 // syncWithLeader obtains the state and the time from the leader, and requests a promotion once this node
@@ -44,7 +43,7 @@ func (js *joinedState) syncWithLeader(ctx context.Context, leader string,
 	if !js.peers.ensureState(ctx, js.metadata, leader) {
 		return jitter(2 * discoverInterval)
 	}
-	clockKnown := js.awaitClock(ctx, js.metadata, leader, incarnation)
+	clockKnown := js.clock.Await(ctx, leader, incarnation)
 	if clockKnown {
 		js.dropNewerData()
 	}

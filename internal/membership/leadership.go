@@ -64,15 +64,8 @@ func (m *Member) PrepareLeadership(ctx context.Context) bool {
 	case <-ctx.Done():
 		return false
 	}
-	switch clock, state := m.metadata.Clock(), m.metadata.State(); {
-	case !clock.Known() && state.Clock() > 0:
-		start := l.initialTime(ctx)
-		if ctx.Err() != nil {
-			return false // the other voters had no time to respond
-		}
-		clock.Start(start)
-	case state.HasExpiringEntries():
-		l.correctLeaderClock(ctx, m.metadata)
+	if !m.clock.PrepareLeadership(ctx) {
+		return false
 	}
 	if m.metadata.State().Index() == 0 {
 		m.metadata.ProposeProtocolVersion(uint8(m.bootstrapProtocol.Load()))

@@ -24,6 +24,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
@@ -158,6 +159,7 @@ func New(cfg Config, metadata *group.Replica) *Member {
 	m := &Member{core: c, metadataWatch: &failover.Group{Replica: metadata}, leaderChanged: make(chan struct{}, 1)}
 	m.discoverer = &discoverer{core: c, addressChecked: make(chan struct{})}
 	c.seeds, c.peers = &seedPolicy{c}, &peers{core: c, handle: m.handle}
+	c.clock = clocksync.New(metadata, c.peers, cfg.Now, cfg.Log)
 	m.detector = failover.New(failover.Config{
 		Metadata:         m.metadataWatch,
 		Peers:            c.peers,

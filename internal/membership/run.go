@@ -16,9 +16,6 @@ const (
 	discoverInterval = 60 * time.Millisecond
 	// maxVoterLag is the maximum replication lag of a node that is promoted: half the election timeout.
 	maxVoterLag = 500 * time.Millisecond
-	// timestampRequestInterval is the minimum time between timestamp requests, each of which makes the
-	// leader append a batch.
-	timestampRequestInterval = 100 * time.Millisecond
 	// stableCheckInterval is how often a node that is not waiting for a promotion checks its state. A leader
 	// change triggers an early check.
 	stableCheckInterval = time.Second
