@@ -104,15 +104,16 @@ linters:
             - pkg: github.com/inelpandzic/imdgo/internal/membership/operator
             - pkg: github.com/inelpandzic/imdgo/internal/membership/budget
             - pkg: github.com/inelpandzic/imdgo/internal/membership/clocksync
+            - pkg: github.com/inelpandzic/imdgo/internal/membership/upgrade
         health-and-lease:
-          files: [*engine, *maps, "!**/{node,partition,membership}/*"]
+          files: [*engine, *maps, "!**/{node,partition,membership}/*", "!**/membership/upgrade/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/lease
             - pkg: github.com/inelpandzic/imdgo/internal/membership/health
 
         # One Raft group.
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,failover,operator,budget,clocksync}/*"]
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,failover,operator,budget,clocksync,upgrade}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor

@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -113,4 +114,18 @@ func (ps *peers) LeaderTime(ctx context.Context, addr string) int64 {
 func (ps *peers) RequestTimestamp(ctx context.Context, addr string) (clocksync.Timestamp, bool) {
 	r, err := call(ctx, ps, addr, methodTimestamp, TimestampRequest{})
 	return clocksync.Timestamp{Term: r.Term, CommitIndex: r.CommitIndex, Time: r.Time}, err == nil && r.IsLeader
+}
+
+// AnnounceUpgrade implements [upgrade.Peers].
+func (ps *peers) AnnounceUpgrade(ctx context.Context, next uint8) bool {
+	var members []candidate
+	for _, s := range ps.metadata.Servers() {
+		if name, incarnation, err := transport.SplitAddress(s.Address); err == nil && s.ID != ps.metadata.ServerID() {
+			members = append(members, candidate{Header: Header{Name: name, Incarnation: incarnation}})
+		}
+	}
+	acks := callAll(ctx, ps, members, methodUpgrade, UpgradeRequest{Protocol: next})
+	return slices.EqualFunc(acks, members, func(r Ack, member candidate) bool {
+		return r.Granted && r.Incarnation == member.Incarnation
+	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
+	"github.com/inelpandzic/imdgo/internal/membership/upgrade"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
@@ -158,7 +159,9 @@ func (s server) reportReads(q *ReportReadsRequest, _ *Ack) error {
 	return s.group.State().AddRemoteReads(q.Reads)
 }
 
-func (s server) upgrade(q *UpgradeRequest, _ *Ack) error { return s.prepareUpgrade(q.Protocol) }
+func (s server) upgrade(q *UpgradeRequest, _ *Ack) error {
+	return upgrade.Prepare(s.cfg.Dir, q.Protocol)
+}
 
 func (s server) transfer(q *TransferRequest, _ *Ack) error {
 	return s.asLeaderWithTimeout(func(ctx context.Context, l *leadership) error {

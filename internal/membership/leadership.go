@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/membership/budget"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
+	"github.com/inelpandzic/imdgo/internal/membership/upgrade"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -28,9 +28,9 @@ type leadership struct {
 	*core
 	term           uint64
 	budgets        budget.Tracker
-	lastDowngrade  time.Time     // when this leader last downgraded the protocol; guarded by Process.configLock
-	tableReady     chan struct{} // closed once the health tracker holds a table for this term
-	tableReadyOnce sync.Once     // closes tableReady
+	upgrader       *upgrade.Upgrader // guarded by Process.configLock
+	tableReady     chan struct{}     // closed once the health tracker holds a table for this term
+	tableReadyOnce sync.Once         // closes tableReady
 }
 
 // leadership returns the state of the current term, or nil if this node is not the leader. Each term starts
@@ -40,7 +40,7 @@ func (m *Member) leadership() *leadership {
 		l := m.currentLeadership.Load()
 		if term := m.metadata.Progress().Term; l == nil || l.term != term {
 			m.currentLeadership.CompareAndSwap(l, &leadership{core: m.core, term: term,
-				tableReady: make(chan struct{})})
+				upgrader: upgrade.New(m.metadata, term, m.peers, m.cfg.Log), tableReady: make(chan struct{})})
 			continue
 		}
 		return l

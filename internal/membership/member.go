@@ -3,7 +3,9 @@
 //
 // A [Member] is in one of three states, each implemented by its own type: discoverer (before it joins a
 // cluster), joinedState, and leadership (one value per term). [Member.Run] and [Member.Serve] dispatch on the
-// state. Package health reports whether a member is alive, and package failover replaces a lost leader.
+// state. Package health reports whether a member is alive.
+//
+// A Member also runs packages failover, operator, budget, clocksync and upgrade, and carries their requests.
 //
 // An incarnation is one identity of a node in the cluster. A node that drops its Raft state, because its
 // process restarted without a data directory or because its cluster was replaced, rejoins as a new

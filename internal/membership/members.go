@@ -54,7 +54,7 @@ func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest) error {
 		if err := l.budgets.ShrinkToFit(ctx, l.metadata, node.ID, q.Budget); err != nil {
 			return fmt.Errorf("admitting %s: %w", node.ID, err)
 		}
-		if err := l.ensureCompatible(ctx, q); err != nil {
+		if err := l.upgrader.EnsureCompatible(ctx, node.ID, q.Protocol); err != nil {
 			return fmt.Errorf("admitting %s: %w", node.ID, err)
 		}
 		// The node may have died during those waits. If it were added anyway, its memory budget would limit

@@ -199,9 +199,9 @@ func TestRollbackOfHalfOfTheVoters(t *testing.T) {
 // reject that entry and all later ones.
 func TestUpgradeWaitsForEveryVoter(t *testing.T) {
 	t.Parallel()
-	const lookup = "member, allReported := oldestMember(l.Health.Table())"
+	const lookup = "member, allReported := oldestMember(members)"
 	trusting := build("trusting", checkout, "-tags", "nextversion",
-		patch(t, "internal/membership/protocol.go", lookup,
+		patch(t, "internal/membership/upgrade/upgrade.go", lookup,
 			lookup+"; member.Protocol, allReported = protocol.Newest, true"))
 	c := newCluster(t, 2, true)
 	c.run(older, c.nodes...)
@@ -215,8 +215,9 @@ func TestUpgradeWaitsForEveryVoter(t *testing.T) {
 // cluster downgrades.
 func TestMemberMissesUpgrade(t *testing.T) {
 	t.Parallel()
-	premature := build("premature", checkout, "-tags", "nextversion", patch(t, "internal/membership/protocol.go",
-		"allReported && time.Since(l.lastDowngrade) > upgradeBackoff &&\n\t\tl.announceUpgrade(ctx, member.Protocol)",
+	premature := build("premature", checkout, "-tags", "nextversion", patch(t, "internal/membership/upgrade/upgrade.go",
+		"allReported && time.Since(u.lastDowngrade) > upgradeBackoff &&\n"+
+			"\t\tu.peers.AnnounceUpgrade(ctx, member.Protocol)",
 		"(allReported || true)"))
 	c := newCluster(t, 3, true)
 	c.run(older, c.nodes...)
