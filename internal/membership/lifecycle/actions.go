@@ -1,0 +1,116 @@
+package lifecycle
+
+import (
+	"errors"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// An Action is an output of [Machine.Step]. The driver performs the actions of a step in order.
+type Action any
+
+// These actions change the local Raft replica.
+type (
+	// Enter records the incarnation's cluster durably. The driver must perform it before the next step. If that
+	// fails, it must drop the step's other actions, and restore the Machine to a copy from before the step.
+	Enter struct{ Cluster transport.ClusterID }
+	// Bootstrap writes the initial configuration. The other members receive it through replication.
+	Bootstrap struct{ Configuration }
+	// EnableVoting lets a replica that has resumed from its log vote and campaign.
+	EnableVoting struct{}
+	// SuspendVoting keeps the replica from voting and campaigning for a while.
+	SuspendVoting struct{ For time.Duration }
+	// Campaign starts an election.
+	Campaign struct{}
+)
+
+// Configuration is the initial configuration of a cluster. The first voter is this node.
+type Configuration struct {
+	Voters, NonVoters []ID
+	// Protocol is the highest protocol version that all of them support. A recovered cluster cannot downgrade
+	// later, because a voter must decode the snapshot before it can acknowledge a log entry.
+	Protocol uint8
+}
+
+// These actions use the network. Each result is documented with its [Event].
+type (
+	// Poll requests the status of the seeds, and of the addresses in Also.
+	Poll struct{ Also []string }
+	// PollMembers is a Poll that also updates the health table, as the leader otherwise does. If a node with another
+	// name has taken over an address, it polls that name too.
+	PollMembers Poll
+	// CheckSeeds checks that no static seed resolves to several nodes, each of which would bootstrap a cluster.
+	CheckSeeds struct{}
+	// RequestPromises requests a promise to form a cluster with this node, and with no other.
+	RequestPromises struct {
+		To      []ID
+		Attempt Attempt
+	}
+	// ReleasePromises announces that an attempt is aborted. It has no result.
+	ReleasePromises RequestPromises
+	// Join requests that the leader add this node as a non-voter. It has no result.
+	Join struct{ Leader ID }
+	// Sync obtains a snapshot and the cluster time from the leader, if the node lacks them.
+	Sync Join
+	// CompareSettings exchanges settings and changed addresses with the leader. It has no result.
+	CompareSettings Join
+	// CatchUp is like CompareSettings, and then waits briefly for the log to reach the leader's commit index. It has
+	// no result if the leader does not respond.
+	CatchUp Join
+	// RequestPromotion requests that the leader make this node a voter.
+	RequestPromotion Join
+	// ProbeRival checks whether the cluster of Member has a quorum.
+	ProbeRival struct{ Member string }
+	// ProbeLeader checks whether this node can reach a leader of its cluster.
+	ProbeLeader struct{}
+	// RequestConsent requests the consent to a recovery from the nodes at the addresses in To.
+	RequestConsent struct {
+		To              []string
+		Mode            RecoveryMode
+		LastLog         protocol.LogPosition
+		NextIncarnation transport.Incarnation // this node's, or 0 if the recipients take no part in the new cluster
+	}
+)
+
+// These actions stop the incarnation.
+type (
+	// Restart drops the node's data, and starts the next incarnation: [Status.Reserved], if that is set.
+	Restart struct{ Reason error }
+	// Recover keeps the node's data, and starts a new cluster from it, as the configuration's first voter.
+	Recover struct {
+		Configuration
+		Cluster   transport.ClusterID
+		Survivors []ID // this node and the members that consented, as they were in the old cluster
+	}
+)
+
+// ErrReplaced is the reason for a [Restart] after another node's recovery.
+var ErrReplaced = errors.New("cluster was replaced by another node's recovery: dropping local data to rejoin")
+
+// A LossError is the reason for a [Restart] that loses cache entries, because no other node will provide them.
+type LossError string
+
+// Error implements error.
+func (e LossError) Error() string { return string(e) }
+
+// These actions only inform.
+type (
+	// Reply is the response to a request. Err is nil if the request is granted.
+	Reply struct {
+		Err      error
+		Reserved transport.Incarnation // after a consent: this node's incarnation in the recovered cluster, or 0
+	}
+	// Transition reports a change of state.
+	Transition struct {
+		From, To State
+		Reason   string
+	}
+	// Searching explains why the node has no cluster yet.
+	Searching struct{ Text string }
+	// Warn reports a condition that may need an operator. It is repeated while the condition lasts.
+	Warn struct{ Event, Text string }
+	// ReportQuorum reports the missing voters, if they prevent an election. [Sync] withdraws the report.
+	ReportQuorum struct{}
+)

@@ -1,0 +1,201 @@
+package lifecycle
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	// contactTimeout is how long a node waits for a cluster that it cannot find to make contact. A leader polls the
+	// seeds that it lacks once a second.
+	contactTimeout = 2500 * time.Millisecond
+	// maxRestartGap is the maximum time that a process takes between two incarnations, unless it writes its data to
+	// disk.
+	maxRestartGap = time.Second
+	// maxYields is the number of attempts that a node aborts in favor of a competing bootstrapper. Without a limit,
+	// two nodes could yield to each other forever.
+	maxYields = 3
+)
+
+// search is the state of a node without a cluster.
+type search struct {
+	poll            *Polled   // held while the seeds are checked
+	ready           bool      // the last poll allowed a bootstrap
+	yields          int       // see maxYields
+	survivorSeen    time.Time // when a poll last showed a viable cluster
+	restartingSince time.Time // since when polls have found a node Restarting; zero if the last one did not
+}
+
+// attempt is this node's attempt to start a cluster, by bootstrap or by recovery.
+type attempt struct {
+	Attempt
+	candidates []Peer // the nodes without a cluster, whose promises it requests
+	recovery
+}
+
+// stepDiscovering is the step function of Discovering and Promised.
+func (m *Machine) stepDiscovering(e Event) {
+	switch e := e.(type) {
+	case Start:
+		if m.cfg.standalone {
+			m.bootstrapAlone()
+		}
+	case Tick:
+		if m.local.AddressTaken {
+			m.emit(Searching{Text: m.addressTaken() + "; waiting until it resolves to this node"})
+		} else if m.local.AddressChecked {
+			m.poll(m.searchTargets()...)
+		}
+	case Polled:
+		m.inSeeds = e.FoundSelf
+		m.emit(Searching{Text: m.describeSearch(&e)})
+		if r, ok := m.find(&e, m.followsOtherLeader); ok {
+			m.join(r)
+			return
+		}
+		m.search.poll = &e
+		m.emit(CheckSeeds{})
+	case SeedsChecked:
+		p := m.search.poll
+		if m.search.poll = nil; e.OK {
+			m.considerBootstrap(p)
+		}
+	}
+}
+
+func (m *Machine) searchTargets() (addrs []string) {
+	for _, c := range m.contacts {
+		if m.since(c.at) <= contactTTL {
+			addrs = append(addrs, c.addr)
+		}
+	}
+	if m.promise.isHeld() {
+		addrs = append(addrs, m.promise.to.Name)
+	}
+	return addrs
+}
+
+func (m *Machine) describeSearch(p *Polled) string {
+	responded := slices.DeleteFunc(slices.Clone(p.Seeds), func(addr string) bool {
+		return p.at(addr).Outcome != Responded && addr != m.cfg.Self.Name
+	})
+	text := fmt.Sprintf("bootstrapping requires %d seeds, but only %q of %q responded", m.cfg.Quorum, responded, p.Seeds)
+	if m.cfg.Dynamic && len(p.Seeds) > 0 && len(p.Seeds) < m.cfg.Quorum {
+		text += "; DNS must return the address of every node, so a Kubernetes service must be headless"
+	}
+	if !m.inSeeds {
+		text += "; this node is not a seed, so it can only join an existing cluster"
+	}
+	return text
+}
+
+// mustAwaitContact reports whether a cluster that this node cannot find may still make contact, so that the node
+// must take no part in starting another. With UncleanRecovery, any member may hold data to recover. A duplicate of
+// this node may be about to leave a running cluster.
+func (m *Machine) mustAwaitContact() bool {
+	return m.since(m.local.DuplicateSeen) < contactTimeout ||
+		m.since(m.started) < contactTimeout && (m.cfg.awaitContact || m.cfg.UncleanRecovery)
+}
+
+// considerBootstrap acts on a poll in which no peer knew a leader.
+func (m *Machine) considerBootstrap(p *Polled) {
+	survivor, hasSurvivor := m.find(p, func(r Peer) bool { return r.Cluster != 0 && m.isViable(p, r) })
+	if hasSurvivor && m.since(m.started) > electionGracePeriod {
+		m.warn("cluster_leaderless", "waiting for the cluster of %s to elect a leader: start its missing members, or "+
+			"call Recover on %[1]s if their machines are permanently lost", survivor.Name)
+	}
+	if !m.inSeeds || m.mustAwaitContact() {
+		return
+	}
+	if err := m.reviewPromise(p); err != nil {
+		m.restart(err)
+		return
+	}
+	candidates := m.peers(p, m.isCandidate)
+	m.search.ready = !m.survivorMayRecover(p, hasSurvivor) && m.local.NewerData == nil &&
+		m.hasQuorum(candidates, candidates)
+	defers := slices.ContainsFunc(candidates, func(r Peer) bool { return r.CanBootstrap && r.Name < m.cfg.Self.Name })
+	if m.search.ready && m.state == Discovering && !defers {
+		m.round++
+		m.attempt = attempt{Attempt: Attempt{Round: m.round}, candidates: candidates}
+		m.become(Bootstrapping, "a quorum of seeds has no cluster")
+		m.emit(RequestPromises{To: idsOf(candidates), Attempt: m.attempt.Attempt})
+	}
+}
+
+// survivorMayRecover reports whether a member of a viable cluster responds, or may be between two incarnations. A
+// recovering node briefly has no cluster and rejects requests, which must not be mistaken for its absence.
+func (m *Machine) survivorMayRecover(p *Polled, responds bool) bool {
+	s := &m.search
+	if responds {
+		s.survivorSeen = m.now
+		return true
+	}
+	if !slices.ContainsFunc(p.Responses, func(r Response) bool { return r.Outcome == Restarting }) {
+		s.restartingSince = time.Time{}
+	} else if !m.hasLasted(&s.restartingSince, recoveryTimeout) && m.since(s.survivorSeen) < maxRestartGap {
+		s.survivorSeen = m.now // it may be writing its data to disk
+	}
+	return m.since(s.restartingSince) < maxRestartGap || m.since(s.survivorSeen) < maxRestartGap
+}
+
+// hasLasted reports whether d has passed since *start, which it first sets to the current time if it is zero.
+func (m *Machine) hasLasted(start *time.Time, d time.Duration) bool {
+	if start.IsZero() {
+		*start = m.now
+	}
+	return m.since(*start) >= d
+}
+
+func (m *Machine) stepBootstrapping(e Event) {
+	promises, ok := e.(Promises)
+	agreed := m.promisedCandidates(promises)
+	switch {
+	case !ok: // a new round has started, so Enter has failed
+		m.abortAttempt(Discovering, "the cluster could not be recorded")
+	case promises.Contested && m.search.yields < maxYields:
+		// Bootstrapping now would leave the competitor out, so the cluster would tolerate fewer failures.
+		m.search.yields++
+		m.abortAttempt(Discovering, "another node is bootstrapping")
+	case !m.hasQuorum(agreed, m.attempt.candidates):
+		m.abortAttempt(Discovering, "too few seeds have promised")
+	default:
+		m.bootstrap(agreed)
+	}
+}
+
+// promisedCandidates returns the nodes that have promised, except those that have restarted since the poll.
+func (m *Machine) promisedCandidates(e Promises) []Peer {
+	requested := idsOf(m.attempt.candidates)
+	return slices.DeleteFunc(slices.Clone(e.Granted), func(p Peer) bool { return !slices.Contains(requested, p.ID) })
+}
+
+// abortAttempt releases every node that the attempt has contacted, because one whose response was lost may have
+// promised too.
+func (m *Machine) abortAttempt(next State, reason string) {
+	a := m.attempt
+	m.attempt = attempt{}
+	m.become(next, reason)
+	if to := idsOf(slices.Concat(a.candidates, a.consented)); len(to) > 0 {
+		m.emit(ReleasePromises{To: to, Attempt: a.Attempt})
+	}
+}
+
+func (m *Machine) bootstrapAlone() {
+	if m.local.NewerData != nil {
+		m.restart(m.local.NewerData)
+	} else {
+		m.bootstrap(nil)
+	}
+}
+
+func (m *Machine) bootstrap(agreed []Peer) {
+	cluster := m.local.NewCluster
+	if !m.cfg.HasSeeds {
+		cluster = cluster.Provisional()
+	}
+	m.attempt = attempt{}
+	m.enter(cluster, "bootstrapped a cluster")
+	m.emit(Bootstrap{Configuration: m.configuration(m.cfg.Self, agreed)}, Campaign{})
+}

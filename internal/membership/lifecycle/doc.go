@@ -1,0 +1,75 @@
+// Package lifecycle decides how a node bootstraps, joins, leaves and recovers a cluster.
+//
+// The package is a pure state machine, in the style of etcd-io/raft: [Machine.Step] consumes an [Event] and
+// returns the [Action] values that a driver must perform. It has no clock, lock, goroutine, network or source
+// of randomness. The transcripts in testdata show each rule at work.
+//
+// # Incarnations
+//
+// A node without a data directory forgets its log and its votes when it restarts, so it must not return as the
+// same voter. Each start is therefore a new incarnation, with a new Raft server ID. An incarnation belongs to at
+// most one cluster: a node leaves a cluster by stopping its incarnation, which drops its data, and starting
+// the next. A Machine lasts for one incarnation.
+//
+// # States
+//
+// An incarnation starts in Resuming if it has a cluster, in Promised if its predecessor consented to a
+// recovery, and otherwise in Discovering.
+//
+//	from           to             when
+//	Discovering    Promised       it grants a promise
+//	Discovering    Bootstrapping  a quorum of seeds has no cluster, and it has the smallest name among them
+//	Discovering    Joining        a peer knows a leader, or the node has no seeds and bootstraps alone
+//	Discovering    Stopped        the seeds ignore it, a cluster awaits its vote, or it cannot read its data
+//	Promised       Discovering    the bootstrapper aborts its attempt
+//	Promised       Joining        the bootstrapper's first Raft message arrives, or a peer knows a leader
+//	Promised       Stopped        the bootstrapper is gone, or as in Discovering
+//	Bootstrapping  Joining        a quorum has promised, and the node writes the initial configuration
+//	Bootstrapping  Discovering    too few have promised, or another bootstrapper competes
+//	Resuming       Joining        no other cluster has replaced its own
+//	Resuming       Stopped        another has
+//	Joining        CatchingUp     it knows a leader
+//	Joining        Leaderless     it is in the configuration, but knows no leader
+//	Joining        Stopped        no leader makes contact, or the bootstrapper is gone
+//	CatchingUp     Active         it has the state and the time, and is a voter or not needed as one
+//	CatchingUp     Leaderless     it loses the leader
+//	CatchingUp     Joining        it loses the leader, and is not in the configuration
+//	CatchingUp     Stopped        an older cluster with the same seeds has a quorum
+//	Active         CatchingUp     it needs a snapshot, or awaits a promotion
+//	Active         Leaderless     as in CatchingUp
+//	Active         Joining        as in CatchingUp
+//	Active         Stopped        as in CatchingUp
+//	Leaderless     CatchingUp     it knows a leader
+//	Leaderless     Joining        it is no longer in the configuration
+//	Leaderless     Recovering     the quorum is lost for good, but the survivors hold every acknowledged write
+//	Leaderless     Stopped        it was removed, its cluster was replaced, or acknowledged writes are lost
+//	Recovering     Leaderless     a peer objects, or too few seeds take part
+//	Recovering     Stopped        all consent; its next incarnation starts a new cluster with its data
+//
+// From Joining, CatchingUp, Active and Leaderless, a node also moves to Recovering at an operator's request,
+// and to Stopped if its address resolves to another process and it has no data directory.
+//
+// # Bootstrap
+//
+// Seeds are the configured addresses through which nodes find each other. A bootstrapper collects promises from
+// a quorum of them, and a node holds one promise at a time, so two bootstrappers cannot both succeed. No node
+// bootstraps while it sees a cluster that may still elect a leader or recover.
+//
+// # Loss of the quorum
+//
+// A voter is lost once another incarnation responds at its address. A silent voter is not, unless
+// [Config.DeadTimeout] has passed and the [Policy] allows it. While the voters that are not lost are a majority,
+// everyone waits for Raft to elect a leader. Otherwise Raft never will, and the survivors choose:
+//
+//   - If exactly half of the voters are lost and the others respond, every majority that acknowledged a write
+//     includes a survivor. The survivor with the newest log recovers: it starts a new cluster with its data.
+//   - If more are lost, or a survivor is silent, an acknowledged write may be missing, and a deleted entry could
+//     return. The survivors abandon the cluster and drop their data, and the seeds bootstrap an empty one.
+//     With [Config.UncleanRecovery], the node with the newest log recovers instead.
+//
+// # Rounds
+//
+// A [Tick] starts a round. At most one of the actions that a step returns has a result, and it comes last.
+// The driver feeds that result back, until a step returns no such action, and then waits for
+// [Status.TickInterval] or a leader change. Requests from peers may arrive at any time, also within a round.
+package lifecycle

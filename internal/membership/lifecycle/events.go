@@ -1,0 +1,146 @@
+package lifecycle
+
+import (
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// An ID identifies one incarnation of a node. The zero ID means none.
+type ID struct {
+	Name        string // the advertised address
+	Incarnation transport.Incarnation
+}
+
+// String returns the Raft server ID.
+func (id ID) String() string { return string(transport.Address(id.Name, id.Incarnation)) }
+
+// A Peer is another node's description of itself. Only a poll fills in the fields after Protocol.
+type Peer struct {
+	ID
+	Cluster  transport.ClusterID   // 0 if it has none
+	Replaced []transport.ClusterID // the clusters that Cluster was recovered from
+	Seeds    []string              // its seed list
+	Quorum   int                   // its bootstrap quorum
+	InSeeds  bool                  // it has found itself among its seeds
+	Zone     string
+	Protocol uint8 // the highest protocol version that it supports
+
+	Status
+	Leader          ID
+	Voters          []ID // from the latest configuration in its log
+	LastLog         protocol.LogPosition
+	KnowsSender     bool // that configuration includes this node
+	Durable         bool // it has a data directory
+	HasNewerData    bool // that directory holds data of a newer release
+	OutOfService    bool // it has not caught up, is stopping, or is drained
+	UncleanRecovery bool // it holds data, and would recover it even if acknowledged writes are lost
+}
+
+// An Event is an input of [Machine.Step]: an observation, the start of a round, the result of an [Action], or
+// a peer's request.
+type Event any
+
+// Observed holds what the node knows without a request. The driver sends it right before every other event,
+// except for a [StatusRequest]. It causes no action.
+type Observed struct {
+	Leader          ID
+	Members, Voters []ID // from the latest configuration in the log
+	LastLog         protocol.LogPosition
+	HasState        bool  // the state machine has not been dropped to make room for a snapshot
+	NewerData       error // not nil if the data directory holds data of a newer release
+
+	Seeds     []string // the seed list, in the form in which nodes compare it
+	SeedAddrs []string // the addresses that it has recently resolved to
+
+	AddressChecked bool      // the node has dialed its own address
+	AddressTaken   bool      // the address is a seed, and resolves to another process
+	DuplicateSeen  time.Time // when the node last met another process with its address
+
+	Replaced   []transport.ClusterID // the clusters that this one was recovered from
+	SplitBrain []transport.ClusterID // the clusters that were recovered from this one, although it kept running
+
+	// Unused random identifiers.
+	NewIncarnation transport.Incarnation
+	NewCluster     transport.ClusterID
+	Successor      transport.ClusterID // see [transport.ClusterID.Successor]
+}
+
+// These events start a round.
+type (
+	// Start is the first round. Its actions do not use the network.
+	Start struct{}
+	// Tick is a periodic round. Rival is a member of an older cluster with the same seeds, if one has made contact.
+	Tick struct{ Rival string }
+	// ForceRecovery is an operator's request to recover without the unreachable voters. The round ends with a
+	// [Recover] or a [Reply].
+	ForceRecovery struct{}
+)
+
+// These events are the results of actions.
+type (
+	// Polled is the result of [Poll] and [PollMembers].
+	Polled struct {
+		Responses []Response
+		Seeds     []string      // the seeds' addresses at the time of the poll
+		FoundSelf bool          // one of them leads to this node
+		Voters    []VoterHealth // set by PollMembers
+
+		presumedLost []ID // see [Machine.presumeLost]
+	}
+	// SeedsChecked is the result of [CheckSeeds].
+	SeedsChecked struct{ OK bool }
+	// Promises is the result of [RequestPromises].
+	Promises struct {
+		Granted   []Peer
+		Contested bool // a recipient is collecting promises itself
+	}
+	// Synced is the result of [Sync].
+	Synced struct{ ClockKnown bool }
+	// CaughtUp is the result of [CatchUp].
+	CaughtUp struct{ OK bool }
+	// Promotion is the result of [RequestPromotion]. If the request is granted, the log will show it.
+	Promotion struct{ VotersFull bool }
+	// RivalProbed is the result of [ProbeRival].
+	RivalProbed struct {
+		Member  string
+		Cluster transport.ClusterID // the member's cluster, or 0 unless that has proved its quorum
+	}
+	// LeaderProbed is the result of [ProbeLeader].
+	LeaderProbed struct{ Reachable bool }
+	// Consents is the result of [RequestConsent].
+	Consents struct {
+		Granted []Peer // NextIncarnation is the incarnation that each has reserved, or 0
+		Err     error  // the objections and failed calls
+	}
+)
+
+// These events are requests from peers.
+type (
+	// StatusRequest reports that a peer has polled this node. The response is [Machine.Status].
+	StatusRequest struct{ From ID }
+	// RaftMessage reports a Raft message from a cluster that this node does not belong to. The driver drops the
+	// message unless the step returns [Enter], because Raft with an empty log votes for any candidate.
+	RaftMessage struct {
+		From    transport.Incarnation
+		Cluster transport.ClusterID
+	}
+	// PromiseRequest is a peer's [RequestPromises]. The step returns a [Reply].
+	PromiseRequest struct {
+		From       Peer
+		Attempt    Attempt
+		Recipients []transport.Incarnation
+	}
+	// ReleaseRequest is a peer's [ReleasePromises].
+	ReleaseRequest struct {
+		From    ID
+		Attempt Attempt
+	}
+	// ConsentRequest is a peer's [RequestConsent]. The step returns a [Reply].
+	ConsentRequest struct {
+		From            Peer // with LastLog and NextIncarnation
+		Mode            RecoveryMode
+		LeaderReachable bool // the result of this node's own leader probe
+	}
+)

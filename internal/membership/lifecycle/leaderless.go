@@ -1,0 +1,157 @@
+package lifecycle
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+)
+
+const (
+	// leaderlessPollDelay is how long a member is without a leader before it polls the others.
+	leaderlessPollDelay = time.Second
+	// electionGracePeriod is how long it leaves an election to Raft before it acts on those polls.
+	electionGracePeriod = 2500 * time.Millisecond
+	// recoveryTimeout is how long it waits, once the quorum is lost, for silent nodes that may know a newer
+	// configuration.
+	recoveryTimeout = 30 * time.Second
+)
+
+func (m *Machine) stepLeaderless(e Event) {
+	switch e := e.(type) {
+	case Tick:
+		if m.followRaft(e) || m.since(m.leaderlessSince) < leaderlessPollDelay {
+			return
+		}
+		also := names(m.local.Members)
+		if m.nextPromise.unconfirmed = false; m.nextPromise.isHeld() {
+			also = append(also, m.nextPromise.to.Name) // it may be neither a member nor a seed
+		}
+		m.emit(PollMembers{Also: also})
+	case Polled:
+		m.inSeeds = m.inSeeds || e.FoundSelf
+		if m.since(m.leaderlessSince) < electionGracePeriod {
+			return
+		}
+		m.emit(ReportQuorum{})
+		switch {
+		case m.wasReplaced(&e):
+			m.restart(ErrReplaced)
+		case m.any(&e, func(r Peer) bool { return r.Cluster == m.cluster && r.Leader == r.ID && !r.KnowsSender }):
+			m.restart(errs.ErrRemoved) // only the leader can tell: a follower may lack the entry that adds this node
+		default:
+			m.judgeQuorum(&e)
+		}
+	}
+}
+
+// judgeQuorum decides whether to wait for an election, to recover, or to abandon the cluster.
+func (m *Machine) judgeQuorum(p *Polled) {
+	voters := m.newestVoters(p)
+	if m.presumeLost(p, true); m.countVoters(p, voters).Decide(true, false) != quorum.Recover {
+		m.presumeLost(p, false)
+	}
+	count := m.countVoters(p, voters)
+	if count.Decide(true, false) != quorum.Wait && m.quorumLostAt.IsZero() {
+		m.quorumLostAt = m.now
+	}
+	doneWaiting := !m.mustAwaitSilent(p) || !m.quorumLostAt.IsZero() && m.since(m.quorumLostAt) > recoveryTimeout
+	rival, hasRival := m.find(p, m.followsOtherLeader)
+	switch decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery); {
+	case decision == quorum.Wait:
+		if hasRival {
+			m.warn("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, which has no leader",
+				rival.Name, rival.Cluster, m.cluster)
+		}
+	case hasRival && rival.Leader == m.nextPromise.to:
+		m.restart(ErrReplaced)
+	case hasRival || decision == quorum.Abandon || !m.local.HasState || m.hasYoungerCluster(p):
+		m.abandon(p, voters)
+	case decision == quorum.RecoverUnclean || !m.isKnownToSurvivor(p, voters):
+		m.considerRecovery(p, voters, RecoverUnclean)
+	case m.isVoter():
+		m.considerRecovery(p, voters, RecoverClean)
+	default: // a surviving voter recovers
+	}
+}
+
+// abandon drops the node's data.
+func (m *Machine) abandon(p *Polled, voters []ID) {
+	// Voters that have abandoned the cluster before this node did are not the cause.
+	crashed := m.countVoters(p, slices.DeleteFunc(slices.Clone(voters), func(id ID) bool {
+		return p.at(id.Name).Abandoned == m.cluster
+	})).Lost
+	m.abandoned = m.cluster
+	m.restart(LossError(fmt.Sprintf("cluster %v has lost its quorum: %d of the %d voters %v restarted without their data",
+		m.cluster, crashed, len(voters), voters)))
+}
+
+// newestVoters returns the voters in the newest log of this node and the responding members. This node's own
+// configuration may lack a promotion that has saved the quorum.
+func (m *Machine) newestVoters(p *Polled) []ID {
+	voters, last := m.local.Voters, m.local.LastLog
+	for _, r := range p.Responses {
+		if r.Cluster == m.cluster && r.LastLog.After(last) && len(r.Voters) > 0 {
+			voters, last = r.Voters, r.LastLog
+		}
+	}
+	return voters
+}
+
+// isKnownToSurvivor reports whether a responding voter holds the newest configuration in its own log. If none does,
+// the writes from before that configuration may survive only on non-voters.
+func (m *Machine) isKnownToSurvivor(p *Polled, voters []ID) bool {
+	knows := func(r Peer) bool { return slices.Contains(voters, r.ID) && slices.Equal(r.Voters, voters) }
+	return knows(Peer{ID: m.cfg.Self, Voters: m.local.Voters}) || m.any(p, knows)
+}
+
+// mustAwaitSilent reports whether a member or a seed has neither responded nor exited, and so may know a newer
+// configuration. There is no point in waiting if a majority already follows another cluster's leader.
+func (m *Machine) mustAwaitSilent(p *Polled) bool {
+	addrs := slices.Compact(slices.Sorted(slices.Values(slices.Concat(names(m.local.Members), p.Seeds))))
+	return len(m.peers(p, m.followsOtherLeader)) < quorum.Majority(len(addrs)) &&
+		slices.ContainsFunc(addrs, func(addr string) bool {
+			o := p.at(addr).Outcome
+			return addr != m.cfg.Self.Name && o != Responded && o != Refused && (o != Taken || m.cfg.Durable)
+		})
+}
+
+// hasYoungerCluster reports whether a younger cluster is viable. It can only have started after this node's had lost
+// its quorum, so its data is more recent.
+func (m *Machine) hasYoungerCluster(p *Polled) bool {
+	return m.any(p, func(r Peer) bool {
+		return r.Cluster > m.cluster && r.Cluster.IsProvisional() == m.cluster.IsProvisional() && len(r.Voters) > 0 &&
+			!slices.Contains(m.local.Replaced, r.Cluster) && m.isViable(p, r)
+	})
+}
+
+// presumeLost marks the voters that count as lost after DeadTimeout, although no successor has responded. Without
+// that, the survivors would wait forever for a voter that never returns to its address.
+//
+// A voter is presumed lost unless it could still be part of a quorum behind a network partition, or return with
+// data that the survivors are about to drop. lossless selects the weaker conditions that suffice if the responding
+// voters hold all acknowledged writes, so that the silent ones are no majority.
+func (m *Machine) presumeLost(p *Polled, lossless bool) {
+	p.presumedLost = nil
+	if m.cfg.DeadTimeout == 0 || m.cfg.Durable && !lossless {
+		return
+	}
+	isSeed := func(v VoterHealth) bool { return slices.Contains(m.local.SeedAddrs, v.Addr) }
+	// While the seeds are being changed, each half of the cluster may be a quorum of its own list.
+	seedsChanging := slices.ContainsFunc(p.Voters, func(v VoterHealth) bool { return !isSeed(v) })
+	for _, v := range p.Voters {
+		r := p.at(v.Addr)
+		refused := r.Outcome == Refused
+		lost := r.Outcome == Taken || r.Incarnation != 0 && r.Incarnation != v.Incarnation
+		if isSeed(v) { // a seed is expected to return
+			lost = lost || lossless && m.cfg.silentSeedsAreLost && (refused || !seedsChanging)
+		} else {
+			lost = lost || lossless || refused || !m.cfg.AnyMayVote
+		}
+		if lost && v.Silence > m.cfg.DeadTimeout {
+			p.presumedLost = append(p.presumedLost, v.ID)
+		}
+	}
+}

@@ -1,0 +1,249 @@
+package lifecycle
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// State is the state of a [Machine]. The package comment lists the transitions.
+type State uint8
+
+// The states. Their numbers are part of the wire format.
+const (
+	Discovering   State = iota + 1 // it has no cluster, and polls the seeds
+	Promised                       // it has no cluster, and waits for the bootstrapper that holds its promise
+	Bootstrapping                  // it has no cluster, and collects promises
+	Resuming                       // it has a cluster from before this start, which may have been replaced
+	Joining                        // it has a cluster, but neither a leader nor a place in the configuration
+	CatchingUp                     // it follows a leader, but lacks the state, the time or its final role
+	Active                         // it leads or follows, as a voter or as a non-voter that is not needed as one
+	Leaderless                     // it is in the configuration, and knows no leader
+	Recovering                     // it collects consent to replace its cluster with a new one
+	Stopped                        // the incarnation is over
+)
+
+var stateNames = [...]string{"unknown", "discovering", "promised", "bootstrapping", "resuming", "joining",
+	"catching up", "active", "leaderless", "recovering", "stopped"}
+
+// String returns the state's name in lower case.
+func (s State) String() string {
+	if int(s) >= len(stateNames) {
+		s = 0
+	}
+	return stateNames[s]
+}
+
+// Config holds what is constant during an incarnation.
+type Config struct {
+	Policy
+	Self    ID
+	Cluster transport.ClusterID // from the data directory or a recovery; otherwise 0
+	HasLog  bool                // the replica has started from an existing log
+	// Address is the node's current address, which names its next incarnation. It differs from Self.Name if the
+	// node has moved with its data directory.
+	Address  string
+	Zone     string
+	Durable  bool // the node has a data directory, so the others should too
+	InSeeds  bool // the seed list contains Self.Name
+	HasSeeds bool // seeds are configured; otherwise the node lists only itself
+	// DeadTimeout is the silence after which a voter may be presumed lost. Zero means never.
+	DeadTimeout time.Duration
+	// UncleanRecovery allows a recovery that may lose acknowledged writes.
+	UncleanRecovery bool
+}
+
+// A Machine is the lifecycle of one incarnation. It is not safe for concurrent use. A copy of a Machine is
+// independent of the original, because no step modifies a slice in place.
+type Machine struct {
+	cfg Config
+	memory
+
+	state   State
+	cluster transport.ClusterID // 0 until the node enters one; never changes afterward
+	local   Observed
+	started time.Time
+	// leaderlessSince is when the node last had a leader, or when it started. It has no meaning while there is one.
+	leaderlessSince time.Time
+
+	promise     promise // this incarnation's
+	nextPromise promise // made for the next incarnation, by consenting to a recovery
+	attempt     attempt // while Bootstrapping or Recovering
+	round       uint64  // the number of bootstrap attempts so far
+	search      search  // while Discovering or Promised
+	role        role    // while Joining, CatchingUp or Active
+	// quorumLostAt is when a poll first showed that no leader can be elected. Later polls do not reset it, because
+	// a lost voter never returns.
+	quorumLostAt time.Time
+
+	// Valid during a step.
+	now     time.Time
+	actions []Action
+}
+
+// memory is what an incarnation inherits from its predecessor in the same process.
+type memory struct {
+	inSeeds     bool                    // cached, because later DNS responses may omit this node
+	contacts    []contact               // see [Machine.addContact]
+	ignored     []transport.Incarnation // see [Machine.updateIgnored]
+	consentedTo transport.Incarnation   // the node to whose recovery this one last consented
+	consentedAt time.Time
+	recoveredAs transport.Incarnation // the incarnation that this node's last recovery started
+	abandoned   transport.ClusterID
+}
+
+// New returns the Machine of an incarnation. previous is that of the process's preceding incarnation, or nil.
+func New(now time.Time, cfg Config, previous *Machine) *Machine {
+	m := &Machine{cfg: cfg, state: Discovering, cluster: cfg.Cluster, started: now, leaderlessSince: now}
+	if previous != nil {
+		m.memory, m.promise = previous.memory, previous.nextPromise
+	}
+	m.inSeeds = m.inSeeds || cfg.InSeeds
+	if m.cluster != 0 {
+		m.state = Resuming
+	} else if m.promise.isHeld() {
+		m.state = Promised
+	}
+	return m
+}
+
+// Step consumes one event at the time now, and returns what the driver must do.
+func (m *Machine) Step(now time.Time, e Event) []Action {
+	m.now = now
+	switch e := e.(type) {
+	case Observed:
+		m.local = e
+	case StatusRequest:
+		m.handleStatus(e)
+	case RaftMessage:
+		m.handleRaftMessage(e)
+	case PromiseRequest:
+		m.emit(Reply{Err: m.handlePromise(e)})
+	case ReleaseRequest:
+		m.handleRelease(e)
+	case ConsentRequest:
+		m.emit(m.handleConsent(e))
+	case ForceRecovery:
+		m.forceRecovery()
+	default:
+		m.stepState(e)
+	}
+	actions := m.actions
+	m.now, m.actions = time.Time{}, nil
+	return actions
+}
+
+// stepState passes an event of a round to the current state. A request may have changed the state since the round
+// started, so each state drops the events that it does not expect.
+func (m *Machine) stepState(e Event) {
+	switch m.state {
+	case Discovering, Promised:
+		m.stepDiscovering(e)
+	case Bootstrapping:
+		m.stepBootstrapping(e)
+	case Resuming:
+		m.stepResuming(e)
+	case Joining:
+		m.stepJoining(e)
+	case CatchingUp, Active:
+		m.stepFollowing(e)
+	case Leaderless:
+		m.stepLeaderless(e)
+	case Recovering:
+		m.stepRecovering(e)
+	case Stopped:
+	}
+}
+
+func (m *Machine) emit(actions ...Action) { m.actions = append(m.actions, actions...) }
+
+func (m *Machine) become(to State, reason string) {
+	if to == m.state {
+		return
+	}
+	if m.state == Resuming || m.state == CatchingUp || m.state == Active {
+		m.leaderlessSince, m.quorumLostAt = m.now, time.Time{}
+	}
+	m.emit(Transition{From: m.state, To: to, Reason: reason})
+	m.state = to
+}
+
+var errStopping = errors.New("node is restarting")
+
+func (m *Machine) restart(reason error) {
+	m.become(Stopped, reason.Error())
+	m.emit(Restart{Reason: reason})
+}
+
+func (m *Machine) warn(event, format string, args ...any) {
+	m.emit(Warn{Event: event, Text: fmt.Sprintf(format, args...)})
+}
+
+// since returns the time since t. For the zero t, it exceeds every timeout.
+func (m *Machine) since(t time.Time) time.Duration { return m.now.Sub(t) }
+
+func (m *Machine) isMember() bool { return slices.Contains(m.local.Members, m.cfg.Self) }
+func (m *Machine) isVoter() bool  { return slices.Contains(m.local.Voters, m.cfg.Self) }
+
+// hasOtherVoters reports whether an election needs any node but this one.
+func (m *Machine) hasOtherVoters() bool {
+	return slices.ContainsFunc(m.local.Voters, func(id ID) bool { return id != m.cfg.Self })
+}
+
+// Status is the part of a Machine that its driver and its peers see.
+type Status struct {
+	State        State
+	CanBootstrap bool                    // it would bootstrap, unless a node with a smaller name does
+	Round        uint64                  // the number of its latest bootstrap attempt
+	Ignored      []transport.Incarnation // the bootstrappers that it ignores; must not be modified
+	Abandoned    transport.ClusterID     // the last cluster that it left because the quorum was lost
+	// NextIncarnation is the incarnation that its own pending recovery will start, or 0.
+	NextIncarnation transport.Incarnation
+
+	// The remaining fields are not used in a [Peer].
+
+	IsSeed     bool
+	CaughtUp   bool                  // it is a non-voter that could be promoted
+	VotersFull bool                  // the leader last responded that it needs no further voter
+	Reserved   transport.Incarnation // the incarnation that it has promised to a recovering node, or 0
+	// TickInterval is the time until the next [Tick]. The driver must randomize an interval below a second, or nodes
+	// that started together would keep aborting each other's attempts.
+	TickInterval time.Duration
+}
+
+// The intervals between ticks.
+const (
+	catchUpInterval    = 25 * time.Millisecond
+	discoverInterval   = 60 * time.Millisecond
+	leaderlessInterval = 2 * discoverInterval
+	activeInterval     = time.Second
+)
+
+// Status returns the current status.
+func (m *Machine) Status() Status {
+	s := Status{
+		State:           m.state,
+		CanBootstrap:    m.search.ready && (m.state == Discovering || m.state == Bootstrapping),
+		Round:           m.round,
+		Ignored:         m.ignored,
+		Abandoned:       m.abandoned,
+		NextIncarnation: m.attempt.NextIncarnation,
+		IsSeed:          m.inSeeds,
+		CaughtUp:        m.role.caughtUp,
+		VotersFull:      m.role.votersFull,
+		Reserved:        m.nextPromise.reserved,
+		TickInterval:    discoverInterval,
+	}
+	switch {
+	case m.state == Active:
+		s.TickInterval = activeInterval
+	case m.state == CatchingUp && m.local.HasState:
+		s.TickInterval = catchUpInterval
+	case m.state == CatchingUp || m.state == Leaderless:
+		s.TickInterval = leaderlessInterval
+	}
+	return s
+}

@@ -1,0 +1,184 @@
+package lifecycle
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	// joinRetryInterval is how long a joining node waits for the leader before it repeats its request. Once it has
+	// had no leader for joinTimeout, it gives up.
+	joinRetryInterval = 300 * time.Millisecond
+	joinTimeout       = 5 * time.Second
+	// settingsInterval is the minimum time between a voter's [CompareSettings] actions.
+	settingsInterval = 3 * activeInterval / 2
+	// selfLookupInterval is how often a member that DNS has not listed yet polls the seeds to find itself.
+	selfLookupInterval = 5 * time.Second
+)
+
+// role is the progress of a node from its join request to its final role.
+type role struct {
+	caughtUp, votersFull bool // see [Status]
+
+	lastJoin, lastSettings, lastSelfLookup time.Time
+}
+
+// stepResuming keeps a node from voting until it knows that its cluster was not replaced. Otherwise a majority of the
+// old cluster that returns together would revive it.
+func (m *Machine) stepResuming(e Event) {
+	switch e := e.(type) {
+	case Start:
+		switch {
+		case !m.cfg.HasLog && m.cfg.standalone: // it crashed during its bootstrap
+			m.bootstrapAlone()
+		case !m.cfg.HasLog || !m.hasOtherVoters() || m.recoveredAs == m.cfg.Self.Incarnation:
+			m.resume()
+			if m.isVoter() {
+				m.emit(Campaign{})
+			}
+		}
+	case Tick:
+		m.poll(names(m.local.Members)...)
+	case Polled:
+		if m.inSeeds = e.FoundSelf; m.wasReplaced(&e) {
+			m.restart(ErrReplaced)
+		} else {
+			m.resume()
+		}
+	}
+}
+
+func (m *Machine) resume() {
+	m.become(Joining, "resumed")
+	m.emit(EnableVoting{})
+}
+
+// followRaft moves a node that has a cluster to the state that Raft implies: Raft learns of leaders and
+// configurations on its own. It reports whether the state has changed, in which case the new state has consumed t.
+func (m *Machine) followRaft(t Tick) bool {
+	before, hasLeader := m.state, m.local.Leader != ID{}
+	switch {
+	case m.local.AddressTaken && !m.cfg.Durable && m.hasOtherVoters():
+		m.restart(errors.New(m.addressTaken()))
+	case m.local.AddressTaken && !m.cfg.Durable:
+		m.restart(LossError(m.addressTaken()))
+	case hasLeader && m.state != Active:
+		m.become(CatchingUp, "the leader is "+m.local.Leader.Name)
+	case !hasLeader && m.isMember():
+		m.become(Leaderless, "no leader is known")
+	case !hasLeader:
+		m.become(Joining, "no leader is known, and the node is not in the configuration")
+	}
+	if m.state == before {
+		return false
+	}
+	m.role.lastSettings = time.Time{} // a new leader knows nothing about this node
+	m.stepState(t)
+	return true
+}
+
+func (m *Machine) addressTaken() string {
+	return fmt.Sprintf("this node's address %s resolves to another process", m.cfg.Address)
+}
+
+// join requests to join the cluster of member. It enters the cluster first, because the leader's first Raft message
+// may arrive before its response.
+func (m *Machine) join(member Peer) {
+	m.promise, m.role.lastJoin = promise{}, m.now
+	m.enter(member.Cluster, member.Name+" knows a leader")
+	m.emit(Join{Leader: member.Leader})
+}
+
+// stepJoining waits for the leader to make contact. The node has either requested to join, or has entered its
+// bootstrapper's cluster, in which case its promise still binds it.
+func (m *Machine) stepJoining(e Event) {
+	switch e := e.(type) {
+	case Tick:
+		if !m.followRaft(e) && min(m.since(m.leaderlessSince), m.since(m.role.lastJoin)) >= joinRetryInterval {
+			m.poll()
+		}
+	case Polled:
+		switch r, ok := m.find(&e, m.followsOwnLeader); {
+		case ok:
+			m.join(r)
+		case m.local.Leader != ID{} || m.isMember(): // Raft has made progress during the poll
+		case m.promise.isHeld():
+			if m.checkPromise(&m.promise, &e) != promiseBinding {
+				m.restart(fmt.Errorf("bootstrapper %s exited or gave up before bootstrap completed", m.promise.to.Name))
+			}
+		case m.since(m.leaderlessSince) > joinTimeout:
+			m.restart(errors.New("timed out joining cluster"))
+		}
+	}
+}
+
+// stepFollowing is the step function of CatchingUp and Active, also on the leader itself.
+func (m *Machine) stepFollowing(e Event) {
+	leader := m.local.Leader
+	if t, ok := e.(Tick); ok && m.followRaft(t) || leader == (ID{}) {
+		return // if the leader was lost during the round, the next tick follows at once
+	}
+	switch e := e.(type) {
+	case Tick:
+		m.nextPromise = promise{} // a cluster with a leader is not recovered
+		if e.Rival != "" {
+			m.emit(ProbeRival{Member: e.Rival})
+		} else {
+			m.emit(Sync{Leader: leader})
+		}
+	case RivalProbed:
+		// A network partition has caused a split brain. IDs start with the time, so both sides agree which is older.
+		if e.Cluster == 0 || e.Cluster >= m.cluster {
+			m.emit(Sync{Leader: leader})
+			return
+		}
+		m.addContact(e.Member)
+		m.restart(LossError(fmt.Sprintf("merging: cluster %v has the same seeds and is older than this node's "+
+			"cluster %v", e.Cluster, m.cluster)))
+	case Synced:
+		m.advanceRole(e.ClockKnown)
+	case Polled:
+		m.inSeeds = m.inSeeds || e.FoundSelf
+		m.emit(CatchUp{Leader: leader})
+	case CaughtUp:
+		if m.role.caughtUp = e.OK; e.OK {
+			m.emit(RequestPromotion{Leader: leader})
+		} else {
+			m.become(CatchingUp, "its log lags behind")
+		}
+	case Promotion:
+		if m.role.votersFull = e.VotersFull; e.VotersFull {
+			m.become(Active, "it is not needed as a voter")
+		} else {
+			m.become(CatchingUp, "it awaits a promotion")
+		}
+	}
+}
+
+// advanceRole takes the next step toward a promotion. A non-voter repeats its request in every round, because a voter
+// may have left.
+func (m *Machine) advanceRole(clockKnown bool) {
+	leader := m.local.Leader
+	switch {
+	case !m.local.HasState || !m.isMember() || !clockKnown:
+		m.become(CatchingUp, "it lacks the state or the time")
+	case m.isVoter():
+		m.role.caughtUp = false // if it is demoted as unresponsive, it must catch up again
+		m.become(Active, "it is a voter")
+		if m.since(m.role.lastSettings) >= settingsInterval {
+			m.role.lastSettings = m.now
+			m.emit(CompareSettings{Leader: leader})
+		}
+	default:
+		// Only seeds vote and count toward a recovery, and DNS may list this node late, or under another name.
+		m.inSeeds = m.inSeeds || slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name)
+		if m.cfg.Dynamic && !m.inSeeds && m.hasLasted(&m.role.lastSelfLookup, selfLookupInterval) {
+			m.role.lastSelfLookup = m.now
+			m.poll()
+		} else {
+			m.emit(CatchUp{Leader: leader})
+		}
+	}
+}

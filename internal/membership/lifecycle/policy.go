@@ -1,0 +1,143 @@
+package lifecycle
+
+import (
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+)
+
+// Seeds describes a seed list.
+type Seeds struct {
+	Len       int  // the number of entries; 0 for a node that does not listen
+	Dynamic   bool // an entry resolves to any number of nodes, through DNS
+	Quorum    int  // the configured bootstrap quorum, or 0
+	MaxVoters int
+	// FixedAddress reports whether other nodes can know this node's address before it starts.
+	FixedAddress bool
+}
+
+// Policy holds the rules that differ between the three kinds of seeds: a short list of one or two addresses, a
+// full list, and DNS.
+type Policy struct {
+	// Quorum is the number of seeds that must take part in a bootstrap.
+	Quorum int
+	// Voters chooses the voters of a running cluster.
+	Voters quorum.VoterPolicy
+	// AnyMayVote is set if the seeds are too few to be the only voters. They then only serve to find the cluster:
+	// a recovery needs no quorum of them, and the voters that are not seeds may be a majority.
+	AnyMayVote bool
+	// Dynamic is set if nodes may become seeds, or cease to be, at any time.
+	Dynamic bool
+
+	standalone bool // the node has no peers
+	// awaitContact is set if a cluster can run without any of the seeds that this node knows. Such a cluster polls the
+	// seeds that it lacks, so the node waits for that before it bootstraps.
+	awaitContact bool
+	// silenceVoidsPromise is set if a second cluster needs so many nodes that a silent bootstrapper is left without
+	// a quorum. Otherwise, witnesses seeds must agree to ignore it; see [Machine.updateIgnored].
+	silenceVoidsPromise bool
+	witnesses           int
+	// silentSeedsAreLost is set if seeds that are cut off cannot be a quorum of their own, once half of the voters
+	// have given up on them.
+	silentSeedsAreLost bool
+}
+
+// NewPolicy returns the policy for a seed list.
+func NewPolicy(s Seeds) Policy {
+	p := Policy{Dynamic: s.Dynamic, standalone: s.Len == 0}
+	if s.Dynamic {
+		p.Quorum = max(s.Quorum, 1)
+		p.Voters = quorum.VoterPolicy{EnoughSeeds: p.Quorum, MinVoters: p.Quorum, Seeds: 2*s.Quorum - 1}
+		p.witnesses = p.Quorum - 1
+	} else {
+		p.Quorum = max(s.Quorum, quorum.BootstrapQuorum(s.Len, s.MaxVoters))
+		p.Voters = quorum.VoterPolicy{EnoughSeeds: quorum.Majority(s.Len), Seeds: s.Len}
+		p.witnesses = s.Len - 2 // all but this node and the bootstrapper
+		p.AnyMayVote = quorum.IsShort(s.Len)
+		p.silentSeedsAreLost = !p.AnyMayVote
+	}
+	p.Voters.MaxVoters = s.MaxVoters
+	p.awaitContact = s.FixedAddress && (p.AnyMayVote || s.Dynamic)
+	p.silenceVoidsPromise = p.Voters.Seeds <= 4
+	return p
+}
+
+// self returns this node as a peer, with the fields that a quorum depends on.
+func (m *Machine) self() Peer {
+	return Peer{ID: m.cfg.Self, Seeds: m.local.Seeds, Quorum: m.cfg.Quorum, InSeeds: m.inSeeds}
+}
+
+func (m *Machine) hasSameSeeds(p Peer) bool {
+	return slices.Equal(p.Seeds, m.local.Seeds) && p.Quorum == m.cfg.Quorum
+}
+
+// seedChangeTimeout is how long after its start a node bootstraps with any node of its deployment.
+const seedChangeTimeout = 30 * time.Second
+
+// hasCompatibleSeeds reports whether this node may form a cluster with p. Their lists differ while the seeds are
+// being changed. Later, they must share a majority of the longer list, or a node that lists many absent seeds would
+// block the others forever; see hasQuorum.
+func (m *Machine) hasCompatibleSeeds(p Peer) bool {
+	own := m.local.Seeds
+	return quorum.SameDeployment(p.Seeds, own) &&
+		(m.since(m.started) < seedChangeTimeout || 2*quorum.Overlap(p.Seeds, own) > max(len(p.Seeds), len(own)))
+}
+
+// countSeeds returns how many of nodes are in the given seed list. A node with that list may say so itself,
+// because only it knows all of its addresses.
+func (m *Machine) countSeeds(seeds []string, nodes ...Peer) (n int) {
+	addrs := seeds
+	if slices.Equal(seeds, m.local.Seeds) {
+		addrs = m.local.SeedAddrs
+	}
+	for _, p := range nodes {
+		if slices.Contains(addrs, p.Name) || p.InSeeds && slices.Equal(p.Seeds, seeds) {
+			n++
+		}
+	}
+	return n
+}
+
+// isSeed reports whether p is in its own seed list or in this node's.
+func (m *Machine) isSeed(p Peer) bool { return p.InSeeds || m.countSeeds(m.local.Seeds, p) > 0 }
+
+// hasQuorum reports whether this node and the agreed nodes may start a cluster, by bootstrap or by recovery. They
+// must be a quorum of every seed list that this node or one of seen uses, because otherwise two lists could each
+// have a quorum while the seeds are being changed.
+func (m *Machine) hasQuorum(agreed, seen []Peer) bool {
+	self := []Peer{m.self()}
+	agreed = slices.Concat(self, agreed)
+	return !slices.ContainsFunc(slices.Concat(self, seen), func(p Peer) bool {
+		return m.countSeeds(p.Seeds, agreed...) < p.Quorum
+	})
+}
+
+// minInitialVoters is the minimum number of initial voters, if that many nodes take part. As the only voter, a
+// bootstrapper could elect itself after the others have given up on it.
+const minInitialVoters = 2
+
+// configuration returns the initial configuration of a cluster of self and others. They all vote, as far as
+// MaxVoters allows, so that they cannot form a second cluster without self's losing its quorum.
+func (m *Machine) configuration(self ID, others []Peer) Configuration {
+	c := Configuration{Voters: []ID{self}, Protocol: protocol.Newest}
+	members := make([]quorum.Member, len(others), len(others)+1)
+	for i, p := range others {
+		members[i] = quorum.Member{ID: p.String(), Zone: p.Zone, MayVote: true, Available: true}
+		c.Protocol = min(c.Protocol, protocol.Common(p.Protocol))
+	}
+	members = append(members, quorum.Member{ID: self.String(), Zone: m.cfg.Zone, IsVoter: true})
+	for range min(max(m.cfg.Voters.MaxVoters, minInitialVoters)-1, len(others)) {
+		next, _ := quorum.VoterPolicy{}.Candidate(members)
+		members[slices.Index(members, next)].IsVoter = true
+	}
+	for i, p := range others {
+		if members[i].IsVoter {
+			c.Voters = append(c.Voters, p.ID)
+		} else {
+			c.NonVoters = append(c.NonVoters, p.ID)
+		}
+	}
+	return c
+}

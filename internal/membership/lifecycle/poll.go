@@ -1,0 +1,196 @@
+package lifecycle
+
+import (
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// Outcome is what a poll found at an address.
+type Outcome uint8
+
+// The outcomes.
+const (
+	Silent     Outcome = iota // nothing is known: the process may run behind a network partition
+	Responded                 // a node of this deployment
+	Refused                   // no process listens
+	Restarting                // a node that rejects requests, as it does between two incarnations
+	Taken                     // a node with another name, where a member was expected
+	Foreign                   // a node of another deployment
+)
+
+// A Response is the result of polling one address. Peer is set if the node Responded, and its incarnation may be
+// if it is Foreign.
+type Response struct {
+	Addr    string
+	Outcome Outcome
+	Peer
+}
+
+// VoterHealth is a voter's row in the health table.
+type VoterHealth struct {
+	ID
+	Addr    string        // differs from Name if the voter has moved with its data directory
+	Silence time.Duration // 0 if it responds
+}
+
+// poll emits a poll of the seeds and of the addresses in also.
+func (m *Machine) poll(also ...string) {
+	m.promise.unconfirmed = false
+	m.emit(Poll{Also: also})
+}
+
+func names(ids []ID) []string {
+	all := make([]string, len(ids))
+	for i, id := range ids {
+		all[i] = id.Name
+	}
+	return all
+}
+
+func idsOf(peers []Peer) []ID {
+	ids := make([]ID, len(peers))
+	for i, p := range peers {
+		ids[i] = p.ID
+	}
+	return ids
+}
+
+func (p *Polled) at(addr string) Response {
+	for i := range p.Responses {
+		if p.Responses[i].Addr == addr {
+			return p.Responses[i]
+		}
+	}
+	return Response{}
+}
+
+// peers returns the other nodes that responded and match, each once.
+func (m *Machine) peers(p *Polled, match func(Peer) bool) (peers []Peer) {
+	for _, r := range p.Responses {
+		if r.Outcome == Responded && r.ID != m.cfg.Self && match(r.Peer) &&
+			!slices.ContainsFunc(peers, func(other Peer) bool { return other.ID == r.ID }) {
+			peers = append(peers, r.Peer)
+		}
+	}
+	return peers
+}
+
+// find returns the first of [Machine.peers].
+func (m *Machine) find(p *Polled, match func(Peer) bool) (Peer, bool) {
+	if peers := m.peers(p, match); len(peers) > 0 {
+		return peers[0], true
+	}
+	return Peer{}, false
+}
+
+func (m *Machine) any(p *Polled, match func(Peer) bool) bool { return len(m.peers(p, match)) > 0 }
+
+func (m *Machine) followsOwnLeader(p Peer) bool { return p.Cluster == m.cluster && p.Leader != ID{} }
+
+func (m *Machine) followsOtherLeader(p Peer) bool {
+	return p.Cluster != 0 && p.Cluster != m.cluster && p.Leader != ID{}
+}
+
+// isCandidate reports whether p could be an initial member of a cluster that this node starts.
+func (m *Machine) isCandidate(p Peer) bool {
+	return p.Cluster == 0 && m.hasCompatibleSeeds(p) && m.isSeed(p) && !slices.Contains(m.ignored, p.Incarnation)
+}
+
+// isViable reports whether the cluster of member may still elect a leader or recover.
+func (m *Machine) isViable(p *Polled, member Peer) bool {
+	return m.countVoters(p, member.Voters).Decide(true, member.UncleanRecovery) != quorum.Abandon
+}
+
+// countVoters classifies voters as lost, unresponsive or alive.
+//
+// A voter that was rolled back to an older release restarts empty, but can return with its data after an upgrade.
+// It counts as unresponsive if counting it as lost would make the others drop their data.
+func (m *Machine) countVoters(p *Polled, voters []ID) quorum.Voters {
+	c, rolledBack := quorum.Voters{All: len(voters)}, 0
+	for _, id := range voters {
+		switch r := p.at(id.Name); {
+		case m.isLost(p, id):
+			if c.Lost++; r.HasNewerData {
+				rolledBack++
+			}
+		case r.Outcome != Responded && id != m.cfg.Self:
+			c.Unresponsive++
+		}
+	}
+	if c.Decide(true, false) == quorum.Abandon {
+		c.Lost, c.Unresponsive = c.Lost-rolledBack, c.Unresponsive+rolledBack
+	}
+	return c
+}
+
+// isLost reports whether a voter will never vote again. With data directories, another node at its address proves
+// nothing, because the voter may have moved.
+func (m *Machine) isLost(p *Polled, voter ID) bool {
+	switch r := p.at(voter.Name); {
+	case slices.Contains(p.presumedLost, voter):
+		return true
+	case voter.Name == m.cfg.Self.Name:
+		return voter != m.cfg.Self
+	case r.Outcome == Foreign:
+		return r.Incarnation != voter.Incarnation && !m.cfg.Durable
+	case r.Outcome != Responded:
+		return false
+	case r.Incarnation != voter.Incarnation:
+		return r.Name == voter.Name || !r.Durable
+	case m.cluster == 0 || r.Cluster == m.cluster:
+		return false
+	default: // it has promised to this node, but has entered another cluster, or never will enter this one
+		return r.Cluster != 0 || slices.Contains(r.Ignored, m.cfg.Self.Incarnation)
+	}
+}
+
+// wasReplaced reports whether another cluster was recovered from this node's, which has had no leader since.
+func (m *Machine) wasReplaced(p *Polled) bool {
+	successor, ok := m.find(p, func(r Peer) bool {
+		return r.Cluster != 0 && r.Cluster != m.cluster && slices.Contains(r.Replaced, m.cluster) &&
+			!slices.Contains(m.local.SplitBrain, r.Cluster)
+	})
+	if ok {
+		m.addContact(successor.Name)
+	}
+	return ok && !m.any(p, m.followsOwnLeader)
+}
+
+// A contact is an address that a node without a cluster polls in addition to its seeds.
+type contact struct {
+	addr string
+	at   time.Time
+}
+
+const (
+	contactTTL  = 2 * contactTimeout
+	maxContacts = 16
+)
+
+// addContact records the address of a node whose cluster may not be reachable through the seeds.
+func (m *Machine) addContact(addr string) {
+	m.contacts = slices.DeleteFunc(slices.Clone(m.contacts), func(c contact) bool {
+		return c.addr == addr || m.since(c.at) > contactTTL
+	})
+	if len(m.contacts) < maxContacts {
+		m.contacts = append(m.contacts, contact{addr, m.now})
+	}
+}
+
+func (m *Machine) handleStatus(q StatusRequest) {
+	if m.cluster == 0 && q.From != m.cfg.Self {
+		m.addContact(q.From.Name)
+	}
+}
+
+// enter records the cluster of this incarnation.
+func (m *Machine) enter(cluster transport.ClusterID, reason string) {
+	if m.cluster == 0 {
+		m.cluster, m.search = cluster, search{}
+		m.emit(Enter{Cluster: cluster})
+	}
+	m.become(Joining, reason)
+}

@@ -1,0 +1,199 @@
+package lifecycle
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+const (
+	// refusedTimeout is how long a bootstrapper's address must refuse connections before it counts as gone.
+	refusedTimeout = time.Second
+	// silenceTimeout is how long a bootstrapper must be silent before it counts as gone, or is ignored.
+	silenceTimeout = 10 * time.Second
+	// maxIgnored bounds the list of ignored bootstrappers, which is part of every status.
+	maxIgnored = 8
+)
+
+// Attempt identifies an attempt to bootstrap or recover a cluster.
+type Attempt struct {
+	Round uint64 // the number of the sender's latest bootstrap attempt
+	// NextIncarnation is the sender's incarnation after its recovery, or 0 if the attempt is a bootstrap.
+	NextIncarnation transport.Incarnation
+}
+
+// bootstrapper returns the incarnation to which the promises of sender's attempt are made.
+func (a Attempt) bootstrapper(sender ID) ID {
+	return ID{sender.Name, cmp.Or(a.NextIncarnation, sender.Incarnation)}
+}
+
+// A promise is a commitment to form a cluster with one node, the bootstrapper, and with no other. It does not simply
+// time out, because the bootstrapper may be running a cluster behind a network partition.
+type promise struct {
+	to          ID
+	round       uint64                  // the bootstrapper's latest attempt
+	recipients  []transport.Incarnation // the nodes whose promises that attempt requested
+	seedsDiffer bool                    // the bootstrapper has other seeds, so this node's policy may not apply to it
+	reserved    transport.Incarnation   // after a consent: the future incarnation that the promise binds
+	// unconfirmed is set if the promise was granted during the current poll, whose responses may predate it.
+	unconfirmed               bool
+	silentSince, refusedSince time.Time
+}
+
+func (p *promise) isHeld() bool { return p.to != ID{} }
+
+func (m *Machine) handlePromise(q PromiseRequest) error {
+	self, bootstrapper := m.cfg.Self.Name, q.Attempt.bootstrapper(q.From.ID)
+	switch {
+	case m.cluster != 0:
+		return fmt.Errorf("%s already belongs to a cluster", self)
+	case m.state == Stopped:
+		return errStopping
+	case m.state == Bootstrapping:
+		return fmt.Errorf("%s is bootstrapping itself", self)
+	case m.state == Promised && m.promise.to != bootstrapper:
+		return fmt.Errorf("%s has already agreed to bootstrap with %s", self, m.promise.to.Name)
+	case !m.hasCompatibleSeeds(q.From):
+		return fmt.Errorf("seed list mismatch: %s has %v, the request has %v", self, m.local.Seeds, q.From.Seeds)
+	case m.mustAwaitContact(): // the bootstrapper's own wait may be over
+		return fmt.Errorf("%s is waiting to rejoin its previous cluster", self)
+	case m.local.NewerData != nil && q.Attempt.NextIncarnation == 0: // a recovering node brings its own data
+		return fmt.Errorf("%s holds data of a newer release", self)
+	case slices.Contains(m.ignored, q.From.Incarnation):
+		return fmt.Errorf("%s excluded unresponsive node %s from bootstrap", self, q.From.Name)
+	}
+	m.promise = promise{
+		to:          bootstrapper,
+		round:       max(m.promise.round, q.Attempt.Round),
+		recipients:  q.Recipients,
+		seedsDiffer: !m.hasSameSeeds(q.From),
+		unconfirmed: true,
+	}
+	m.become(Promised, "promised to "+q.From.Name)
+	return nil
+}
+
+func (m *Machine) handleRelease(q ReleaseRequest) {
+	bootstrapper := q.Attempt.bootstrapper(q.From)
+	if m.nextPromise.to == bootstrapper {
+		m.nextPromise = promise{}
+	}
+	if m.state == Promised && m.promise.to == bootstrapper && q.Attempt.Round >= m.promise.round {
+		m.dropPromise()
+	}
+}
+
+func (m *Machine) dropPromise() {
+	m.become(Discovering, m.promise.to.Name+" has aborted its attempt")
+	m.promise = promise{}
+}
+
+func (m *Machine) handleRaftMessage(q RaftMessage) {
+	if m.state == Promised && q.Cluster != 0 && q.From == m.promise.to.Incarnation &&
+		!slices.Contains(m.ignored, q.From) {
+		m.enter(q.Cluster, m.promise.to.Name+" has started a cluster")
+	}
+}
+
+// promiseStatus is what a poll shows about a promise.
+type promiseStatus uint8
+
+const (
+	promiseBinding  promiseStatus = iota
+	promiseReleased               // the attempt was aborted, and the release was lost
+	promiseVoid                   // the bootstrapper is gone, and may have started a cluster before
+)
+
+// checkPromise returns the status of a held promise, and updates its timers.
+func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
+	r := p.at(held.to.Name)
+	if r.Outcome != Refused {
+		held.refusedSince = time.Time{}
+	}
+	if r.Outcome == Responded {
+		held.silentSince = time.Time{}
+	}
+	switch {
+	case held.unconfirmed || r.NextIncarnation == held.to.Incarnation:
+	case r.Outcome != Responded:
+		if m.hasLasted(&held.silentSince, silenceTimeout) && m.cfg.silenceVoidsPromise && !held.seedsDiffer ||
+			r.Outcome == Refused && m.hasLasted(&held.refusedSince, refusedTimeout) {
+			return promiseVoid
+		}
+	case r.Incarnation != held.to.Incarnation:
+		return promiseVoid
+	case r.Cluster == 0 && (r.Round > held.round || r.Round == held.round && r.State != Bootstrapping):
+		return promiseReleased
+	}
+	return promiseBinding
+}
+
+// reviewPromise drops a promise that is released. It returns an error if a cluster may list this incarnation as a
+// voter, although it will never vote there. The node must then restart, so that the cluster can tell.
+func (m *Machine) reviewPromise(p *Polled) error {
+	if m.state == Promised {
+		switch m.checkPromise(&m.promise, p) {
+		case promiseVoid:
+			return fmt.Errorf("bootstrapper %s exited after this node agreed to bootstrap with it", m.promise.to.Name)
+		case promiseReleased:
+			m.dropPromise()
+		case promiseBinding:
+		}
+	}
+	if r, ok := m.find(p, func(r Peer) bool { return slices.Contains(r.Ignored, m.cfg.Self.Incarnation) }); ok {
+		return fmt.Errorf("%s excluded this node from bootstrap because this node did not respond", r.Name)
+	}
+	if m.updateIgnored(p) {
+		return fmt.Errorf("bootstrapper %s is unresponsive, and all other seeds have excluded it", m.promise.to.Name)
+	}
+	if r, ok := m.find(p, func(r Peer) bool {
+		return r.Cluster != 0 && r.ID != m.promise.to && slices.Contains(r.Voters, m.cfg.Self)
+	}); ok {
+		return fmt.Errorf("%s lists this node as a voter but cannot reach it", r.Name)
+	}
+	return nil
+}
+
+// updateIgnored frees the nodes that have promised to a silent bootstrapper, where silence alone is not safe. It
+// reports whether this node's promise is void.
+//
+// A node ignores a bootstrapper after silenceTimeout if all other seeds report that they have no cluster, or as soon
+// as one of them ignores it. The promise is void once all of them do. That cannot produce two clusters:
+//  1. The bootstrapper's cluster has another voter, so a leader needs a vote.
+//  2. A node starts to ignore only while it has no cluster, and enters no cluster at the request of a bootstrapper
+//     that it ignores. So no node that ignores it has voted there, or ever will.
+//  3. Until a node knows that all others ignore the bootstrapper, it keeps its promise.
+//
+// If a second node falls silent before then, the promises last until one of the two responds.
+func (m *Machine) updateIgnored(p *Polled) (void bool) {
+	to := m.promise.to
+	witnesses := m.peers(p, func(r Peer) bool { return r.Cluster == 0 && r.Name != to.Name && m.hasSameSeeds(r) })
+	for _, r := range witnesses {
+		m.ignore(r.Ignored...)
+	}
+	if m.state != Promised || m.countSeeds(m.local.Seeds, witnesses...) < m.cfg.witnesses {
+		return false
+	}
+	// DNS may list other nodes by now, but only the recipients of the request can be in the bootstrapper's cluster.
+	if m.cfg.Dynamic && slices.ContainsFunc(m.promise.recipients, func(i transport.Incarnation) bool {
+		return i != m.cfg.Self.Incarnation && !slices.ContainsFunc(witnesses, func(r Peer) bool { return r.Incarnation == i })
+	}) {
+		return false
+	}
+	if since := m.promise.silentSince; !since.IsZero() && m.since(since) >= silenceTimeout {
+		m.ignore(to.Incarnation)
+	}
+	return slices.Contains(m.ignored, to.Incarnation) &&
+		!slices.ContainsFunc(witnesses, func(r Peer) bool { return !slices.Contains(r.Ignored, to.Incarnation) })
+}
+
+func (m *Machine) ignore(bootstrappers ...transport.Incarnation) {
+	for _, i := range bootstrappers {
+		if len(m.ignored) < maxIgnored && !slices.Contains(m.ignored, i) {
+			m.ignored = append(slices.Clip(m.ignored), i)
+		}
+	}
+}

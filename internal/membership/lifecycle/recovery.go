@@ -1,0 +1,225 @@
+package lifecycle
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+)
+
+// RecoveryMode is the reason for a recovery.
+type RecoveryMode uint8
+
+// The modes. Their numbers are part of the wire format.
+const (
+	RecoverManual  RecoveryMode = iota // an operator has requested it; the node starts as the only member
+	RecoverClean                       // the surviving voters hold all acknowledged writes
+	RecoverUnclean                     // they may lack some, so the newest log wins, even a non-voter's
+)
+
+// consentTTL is how long a node that takes part in a recovery neither votes nor takes part in another. Otherwise the
+// old cluster could continue with its vote.
+const consentTTL = 10 * time.Second
+
+var (
+	errHasLeader       = errors.New("group has a leader")
+	errNewerLog        = errors.New("peer has a more recent log: call Recover there")
+	errOtherRecovering = errors.New("another node is already recovering")
+)
+
+// recovery is the part of an attempt that only a recovery has.
+type recovery struct {
+	mode      RecoveryMode
+	required  []ID   // the surviving voters, each of which may be the only one to hold a write
+	reachable []Peer // the candidates; their promises are requested once the members have consented
+	consented []Peer
+	yielded   bool // this node has since consented to another's recovery
+}
+
+func (m *Machine) hasConsented() bool { return m.since(m.consentedAt) < consentTTL }
+
+// considerRecovery starts a recovery, unless another is under way or too few seeds respond. In that case, requesting
+// consent would only suspend voting while a missing voter may return.
+func (m *Machine) considerRecovery(p *Polled, voters []ID, mode RecoveryMode) {
+	if m.hasConsented() || !m.cfg.AnyMayVote && !m.hasQuorum(m.peers(p, m.isSeed), nil) ||
+		m.nextPromise.isHeld() && m.checkPromise(&m.nextPromise, p) == promiseBinding {
+		return
+	}
+	required := slices.DeleteFunc(slices.Clone(voters), func(id ID) bool {
+		c := m.countVoters(p, []ID{id})
+		return c.Lost+c.Unresponsive > 0
+	})
+	m.attempt = attempt{
+		Attempt:  Attempt{Round: m.round, NextIncarnation: m.local.NewIncarnation},
+		recovery: recovery{mode: mode, required: required, reachable: m.peers(p, m.isCandidate)},
+	}
+	m.startRecovery("the quorum is lost for good")
+}
+
+func (m *Machine) forceRecovery() {
+	switch {
+	case m.state == Stopped:
+		m.emit(Reply{Err: errStopping})
+	case m.cluster == 0 || !m.local.HasState:
+		m.emit(Reply{Err: errors.New("node holds no cluster data")})
+	case m.hasConsented():
+		m.emit(Reply{Err: errOtherRecovering})
+	default:
+		m.attempt = attempt{recovery: recovery{mode: RecoverManual}}
+		m.startRecovery("an operator has requested it")
+	}
+}
+
+func (m *Machine) startRecovery(reason string) {
+	m.become(Recovering, reason)
+	if m.local.Leader == m.cfg.Self { // it may have lost its quorum without noticing yet
+		m.stepRecovering(LeaderProbed{})
+	} else {
+		m.emit(ProbeLeader{})
+	}
+}
+
+// stepRecovering takes a recovery through its phases: make sure that it is needed, obtain the consent of all members
+// that respond, and obtain promises from the seeds without a cluster.
+func (m *Machine) stepRecovering(e Event) {
+	if m.attempt.yielded {
+		m.abortRecovery(errOtherRecovering)
+		return
+	}
+	var err error
+	switch e := e.(type) {
+	case LeaderProbed:
+		if e.Reachable {
+			err = errHasLeader
+		} else {
+			m.poll(names(m.local.Members)...)
+		}
+	case Polled:
+		err = m.requestConsent(&e)
+	case Consents:
+		err = m.handleConsents(e)
+	case Promises:
+		err = m.finishRecovery(m.promisedCandidates(e))
+	}
+	if err != nil {
+		m.abortRecovery(err)
+	}
+}
+
+func (m *Machine) abortRecovery(err error) {
+	if m.attempt.mode == RecoverManual {
+		m.emit(Reply{Err: err})
+	}
+	m.abortAttempt(Leaderless, err.Error())
+}
+
+// requestConsent requests the consent of every node of the cluster that responds. That includes nodes with a log that
+// this node's configuration does not list, because the configuration may be stale. It fails without a request if the
+// outcome is clear, because a consent suspends voting.
+func (m *Machine) requestConsent(p *Polled) error {
+	alive, to := []ID{m.cfg.Self}, []string(nil)
+	for _, r := range p.Responses {
+		switch {
+		case r.Cluster != m.cluster || slices.Contains(alive, r.ID):
+		case r.LastLog.After(m.local.LastLog) && slices.Contains(r.Voters, r.ID) && !r.OutOfService && r.Leader == ID{}:
+			return fmt.Errorf("%s: %w", r.Name, errNewerLog)
+		case slices.Contains(m.local.Members, r.ID):
+			alive, to = append(alive, r.ID), append(to, r.Name)
+		case len(r.Voters) > 0:
+			alive, to = append(alive, r.ID), append(to, r.Addr)
+		}
+	}
+	isMissing := func(id ID) bool { return !slices.Contains(alive, id) }
+	voters := len(m.local.Voters)
+	if n := len(slices.DeleteFunc(slices.Clone(m.local.Voters), isMissing)); n >= quorum.Majority(voters) {
+		return fmt.Errorf("%d of %d voters are reachable, which is a majority: no recovery is needed", n, voters)
+	}
+	if slices.ContainsFunc(m.attempt.required, isMissing) {
+		return errors.New("cannot recover: a node that holds acknowledged writes is unreachable")
+	}
+	slices.Sort(to) // competing nodes then meet at the same peer first
+	m.emit(SuspendVoting{For: consentTTL},
+		RequestConsent{To: to, Mode: m.attempt.mode, LastLog: m.local.LastLog, NextIncarnation: m.attempt.NextIncarnation})
+	return nil
+}
+
+func (m *Machine) handleConsents(e Consents) error {
+	a := &m.attempt
+	switch a.consented = e.Granted; {
+	case e.Err != nil:
+		return e.Err
+	case a.mode == RecoverManual:
+		a.NextIncarnation = m.local.NewIncarnation
+		m.recover(Recover{Cluster: m.local.NewCluster}, nil)
+	default:
+		a.candidates = a.reachable
+		m.emit(RequestPromises{To: idsOf(a.candidates), Attempt: a.Attempt})
+	}
+	return nil
+}
+
+// finishRecovery recovers if as many seeds take part as in a bootstrap. Otherwise the remaining seeds could bootstrap
+// a second cluster.
+func (m *Machine) finishRecovery(participants []Peer) error {
+	a := &m.attempt
+	for _, r := range a.consented {
+		if m.isSeed(r) && r.NextIncarnation != 0 {
+			r.Incarnation = r.NextIncarnation
+			participants = append(participants, r)
+		}
+	}
+	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.consented, a.candidates)) {
+		return errors.New("too few seeds are reachable for a recovery")
+	}
+	m.recover(Recover{Cluster: m.local.Successor}, participants)
+	return nil
+}
+
+func (m *Machine) recover(r Recover, participants []Peer) {
+	m.recoveredAs, m.nextPromise = m.attempt.NextIncarnation, promise{}
+	r.Configuration = m.configuration(ID{m.cfg.Address, m.recoveredAs}, participants)
+	r.Survivors = append([]ID{m.cfg.Self}, idsOf(m.attempt.consented)...)
+	m.become(Stopped, "recovering as cluster "+r.Cluster.String())
+	m.emit(r)
+}
+
+// handleConsent consents to a peer's recovery, unless the cluster has a leader or this node has more to offer. A
+// consenting node drops its data once the new cluster exists, and takes part in it as its next incarnation.
+func (m *Machine) handleConsent(q ConsentRequest) Reply {
+	ours, theirs := m.local.LastLog, q.From.LastLog
+	mayObject := m.local.HasState && (m.isVoter() || q.Mode != RecoverClean)
+	// This node's log may be too old to list the sender, or empty.
+	isMember := slices.Contains(m.local.Members, q.From.ID) ||
+		m.cluster != 0 && q.From.Cluster == m.cluster && theirs.After(ours)
+	competes := m.state == Recovering && !m.attempt.yielded
+	switch {
+	case m.state == Stopped:
+		return Reply{Err: errStopping}
+	case q.LeaderReachable:
+		return Reply{Err: errHasLeader}
+	case mayObject && ours.After(theirs):
+		return Reply{Err: errNewerLog}
+	case !isMember:
+		return Reply{Err: errors.New("node is not a member")}
+	case competes && mayObject && ours == theirs && m.cfg.Self.Name < q.From.Name,
+		m.hasConsented() && m.consentedTo != q.From.Incarnation:
+		return Reply{Err: errOtherRecovering}
+	}
+	m.attempt.yielded = m.state == Recovering
+	m.consentedTo, m.consentedAt = q.From.Incarnation, m.now
+	m.emit(SuspendVoting{For: consentTTL})
+	if q.From.NextIncarnation == 0 {
+		return Reply{}
+	}
+	m.nextPromise = promise{
+		to:          ID{q.From.Name, q.From.NextIncarnation},
+		seedsDiffer: !m.hasSameSeeds(q.From),
+		unconfirmed: true,
+	}
+	if !m.cfg.Durable { // a data directory chooses its own incarnations
+		m.nextPromise.reserved = m.local.NewIncarnation
+	}
+	return Reply{Reserved: m.nextPromise.reserved}
+}
