@@ -100,6 +100,7 @@ linters:
         membership-parts:
           files: [*engine, *maps, "!**/{node,partition,membership}/*"]
           deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/membership/lifecycle
             - pkg: github.com/inelpandzic/imdgo/internal/membership/failover
             - pkg: github.com/inelpandzic/imdgo/internal/membership/operator
             - pkg: github.com/inelpandzic/imdgo/internal/membership/budget
@@ -113,7 +114,7 @@ linters:
 
         # One Raft group.
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,failover,operator,budget,clocksync,upgrade}/*"]
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,lifecycle,failover,operator,budget,clocksync,upgrade}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor

@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -118,14 +119,14 @@ func (ps *peers) RequestTimestamp(ctx context.Context, addr string) (clocksync.T
 
 // AnnounceUpgrade implements [upgrade.Peers].
 func (ps *peers) AnnounceUpgrade(ctx context.Context, next uint8) bool {
-	var members []candidate
+	var members []lifecycle.ID
 	for _, s := range ps.metadata.Servers() {
-		if name, incarnation, err := transport.SplitAddress(s.Address); err == nil && s.ID != ps.metadata.ServerID() {
-			members = append(members, candidate{Header: Header{Name: name, Incarnation: incarnation}})
+		if s.ID != ps.metadata.ServerID() {
+			members = append(members, parseID(string(s.Address)))
 		}
 	}
 	acks := callAll(ctx, ps, members, methodUpgrade, UpgradeRequest{Protocol: next})
-	return slices.EqualFunc(acks, members, func(r Ack, member candidate) bool {
+	return slices.EqualFunc(acks, members, func(r Ack, member lifecycle.ID) bool {
 		return r.Granted && r.Incarnation == member.Incarnation
 	})
 }

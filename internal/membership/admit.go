@@ -2,26 +2,22 @@ package membership
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// Admit reports whether to accept a Raft message from sender, which belongs to the given cluster.
-//
-// A node that has no cluster yet accepts messages only from its bootstrapper, the node with which it has
-// promised to form a cluster (see [promise]). It enters that node's cluster when the first message arrives.
-// It must reject all other senders, because a Raft node with an empty log votes for any candidate.
+// Admit reports whether to accept a Raft message from sender, which belongs to the given cluster. A node
+// without a cluster enters that of its bootstrapper.
 func (m *Member) Admit(cluster transport.ClusterID, sender transport.Incarnation) bool {
-	state := &m.bootstrap
-	state.mu.Lock()
-	defer state.mu.Unlock()
-	if m.metadata.Cluster() == 0 && cluster != 0 && sender == state.promise.to && sender != m.metadata.Incarnation &&
-		!m.discoverer.ignores(sender) {
-		enterCluster(m.metadata, cluster, m.cfg.Log)
+	_, err := m.driver.round(m.metadata.Context(), lifecycle.RaftMessage{From: sender, Cluster: cluster})
+	if errors.Is(err, errEnter) {
+		m.driver.logEnterFailure(err)
 	}
 	return m.metadata.Cluster() != 0 && m.metadata.Cluster() == cluster
 }

@@ -174,7 +174,10 @@ func (ps *peers) compareClusters(other *Header) []Conflict {
 		return nil
 	}
 	if !slices.Contains(ps.cfg.Process.Replaced(), other.Cluster) && !slices.Contains(other.ReplacedClusters, own) {
-		ps.merge.observe(other.Cluster, own, other.Name)
+		if other.Cluster < own {
+			name := other.Name
+			ps.rival.Store(&name)
+		}
 		return nil
 	}
 	ps.recordSplitBrain(other.Cluster)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -20,23 +21,24 @@ type core struct {
 	// Health tracks the health of all members.
 	Health *health.Tracker
 
-	cfg             Config
-	metadata        *group.Replica // this node's replica of the Raft group that spans all members
-	seeds           *seedPolicy
-	peers           *peers
-	clock           *clocksync.Syncer
-	startTime       time.Time // start of this incarnation
-	leaderlessSince time.Time // zero while there is a leader; owned by Run
-	bootstrap       bootstrapState
+	cfg       Config
+	metadata  *group.Replica // this node's replica of the Raft group that spans all members
+	seeds     *seedPolicy
+	peers     *peers
+	clock     *clocksync.Syncer
+	machine   *machine
+	startTime time.Time // start of this incarnation
 	// bootstrapProtocol is the highest protocol version that all initial members support. It is 0 unless this
 	// node bootstrapped the cluster.
 	bootstrapProtocol atomic.Uint32
-	isSeed            *atomic.Bool // this node is a seed; points into Process
 
 	// mustCheckRole is set if [Member.CheckRole] must query the leader even though this node is a voter,
 	// because the node just joined or the last check failed.
 	mustCheckRole atomic.Bool
 }
+
+// status returns the status of this incarnation's state machine.
+func (c *core) status() *lifecycle.Status { return c.machine.status.Load() }
 
 // Pool returns this incarnation's connection pool.
 func (c *core) Pool() *rpc.Pool { return c.cfg.Pool }

@@ -2,8 +2,6 @@ package membership
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -77,11 +75,12 @@ func (m *Member) watchAddress(ctx context.Context) {
 	if len(m.cfg.Members) > 0 { // otherwise the node does not listen
 		w.check(ctx)
 	}
-	close(m.discoverer.addressChecked)
+	m.driver.addressChecked.Store(true)
+	wait.Notify(m.leaderChanged)
 	_, err := netip.ParseAddrPort(m.cfg.Address)
 	isHostName, duplicates := err != nil, &m.cfg.Process.duplicates
 	for m.cfg.HasSeeds && (isHostName || duplicates.seenWithin(conflictTTL)) {
-		isUrgent, interval := m.seeds.bootstrapQuorum() == 1 || duplicates.seenWithin(conflictTTL), addressCheckInterval
+		isUrgent, interval := m.seeds.Quorum == 1 || duplicates.seenWithin(conflictTTL), addressCheckInterval
 		if isUrgent {
 			interval = leaderTickInterval // a duplicate delays its bootstrap only for contactTimeout
 		}
@@ -156,42 +155,11 @@ func (w *addressWatcher) detectDuplicate(ctx context.Context, other transport.In
 		if err != nil {
 			return other == w.lastResponder
 		}
-		w.lastResponder, w.isDuplicate = other, name == w.metadata.Name || w.seeds.bootstrapQuorum() == 1 &&
+		w.lastResponder, w.isDuplicate = other, name == w.metadata.Name || w.seeds.Quorum == 1 &&
 			w.isSeed(ctx)
 	}
 	if w.isDuplicate {
 		w.ObserveDuplicateAddress()
 	}
 	return w.isDuplicate
-}
-
-// checkAddressOwned returns an error if this node must leave its cluster, because its address resolves to a
-// duplicate.
-func (c *core) checkAddressOwned() error {
-	if !c.cfg.Process.duplicates.addressTaken.Load() || c.metadata.Cluster() == 0 || c.metadata.IsDurable() {
-		return nil
-	}
-	if c.metadata.IsOnlyVoter() {
-		return &lossError{c.addressTakenMessage()}
-	}
-	return errors.New(c.addressTakenMessage())
-}
-
-func (c *core) addressTakenMessage() string {
-	return fmt.Sprintf("this node's address %s resolves to another process", c.cfg.Address)
-}
-
-// ownsAddress reports whether this node may search for a cluster under its address.
-func (d *discoverer) ownsAddress(ctx context.Context) bool {
-	select {
-	case <-d.addressChecked:
-	case <-ctx.Done():
-		return false
-	}
-	if !d.cfg.Process.duplicates.addressTaken.Load() {
-		return true
-	}
-	text := d.addressTakenMessage() + "; waiting until it resolves to this node"
-	d.searchStatus.Store(&text)
-	return false
 }

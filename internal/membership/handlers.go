@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/membership/upgrade"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -20,7 +22,10 @@ type server struct {
 }
 
 func (s server) status(q *StatusRequest, r *StatusResponse) error {
-	progress := s.group.Progress()
+	if _, err := s.driver.step(lifecycle.StatusRequest{From: q.id()}); err != nil {
+		return err
+	}
+	progress, status := s.group.Progress(), s.Member.status()
 	*r = StatusResponse{
 		VoterInfo:            s.voterInfo(),
 		ReleaseVersion:       s.cfg.Release,
@@ -33,13 +38,15 @@ func (s server) status(q *StatusRequest, r *StatusResponse) error {
 		Time:                 s.group.Clock().Now(),
 		Leader:               s.leaderAddress(),
 		KnowsSender:          s.IsMember(q.serverID()),
-		IgnoredBootstrappers: s.cfg.Process.ignoredBootstrappers.all(),
-		CanBootstrap:         s.bootstrap.canBootstrap(s.metadata.Incarnation),
+		IgnoredBootstrappers: status.Ignored,
+		CanBootstrap:         status.CanBootstrap,
+		Round:                status.Round,
+		Bootstrapping:        status.State == lifecycle.Bootstrapping,
 		Leaving:              s.leaving.Load(),
 		LeaderIneligible:     s.isLeaderIneligible(),
 		OutOfService:         s.IsOutOfService() || !s.HasEntries(),
 		DrainRequested:       s.Operator.DrainRequested(),
-		CaughtUp:             s.joinedState.caughtUp.Load(),
+		CaughtUp:             status.CaughtUp,
 		LastLog:              s.metadata.LastPosition(),
 
 		HasNewerReleaseData: s.CheckNewerData() != nil,
@@ -47,12 +54,11 @@ func (s server) status(q *StatusRequest, r *StatusResponse) error {
 		NextIncarnation:     s.joinedState.nextIncarnation(),
 		AbandonedCluster:    transport.ClusterID(s.cfg.Process.abandonedCluster.Load()),
 	}
-	r.Round, r.Bootstrapping = s.bootstrap.attempt()
 	return nil
 }
 
 func (c *core) voterInfo() VoterInfo {
-	return VoterInfo{InSeeds: c.isSeed.Load(), Zone: c.cfg.Zone, Protocol: protocol.Newest}
+	return VoterInfo{InSeeds: c.status().IsSeed, Zone: c.cfg.Zone, Protocol: protocol.Newest}
 }
 
 // leaderAddress returns the Raft address of the leader, or "" if it is unknown.
@@ -65,15 +71,17 @@ func (s server) leaderAddress() string {
 }
 
 func (s server) promise(q *PromiseRequest, r *PromiseResponse) error {
-	err := s.discoverer.grantPromise(q)
-	r.VoterInfo = s.voterInfo()
-	_, r.Bootstrapping = s.bootstrap.attempt()
-	return err
+	reply, err := s.driver.round(s.metadata.Context(), lifecycle.PromiseRequest{
+		From: s.driver.peerOf(&q.Header, VoterInfo{}), Attempt: lifecycle.Attempt(q.Attempt), Recipients: q.Recipients})
+	r.VoterInfo, r.Bootstrapping = s.voterInfo(), s.Member.status().State == lifecycle.Bootstrapping
+	return cmp.Or(err, reply.Err)
 }
 
 func (s server) releasePromise(q *ReleasePromiseRequest, _ *Ack) error {
-	s.discoverer.releasePromise(q)
-	return nil
+	s.cfg.Process.recovery.clearPromise(cmp.Or(q.NextIncarnation, q.Incarnation))
+	_, err := s.driver.round(s.metadata.Context(),
+		lifecycle.ReleaseRequest{From: q.id(), Attempt: lifecycle.Attempt(q.Attempt)})
+	return err
 }
 
 func (s server) join(q *JoinRequest, r *JoinResponse) error {

@@ -1,17 +1,10 @@
-// Package membership decides which nodes belong to the cluster. It bootstraps or joins a cluster, admits,
-// promotes and removes members, and recovers from the loss of a quorum.
+// Package membership decides which nodes belong to the cluster.
 //
-// A [Member] is in one of three states, each implemented by its own type: discoverer (before it joins a
-// cluster), joinedState, and leadership (one value per term). [Member.Run] and [Member.Serve] dispatch on the
-// state. Package health reports whether a member is alive.
+// A [Member] lasts for one incarnation of a node. It drives the state machine of package lifecycle, which
+// bootstraps and joins clusters, and it recovers a cluster that has lost its quorum. On the leader, it admits,
+// promotes and removes members, by the rules of package quorum and the reports of package health.
 //
 // A Member also runs packages failover, operator, budget, clocksync and upgrade, and carries their requests.
-//
-// An incarnation is one identity of a node in the cluster. A node that drops its Raft state, because its
-// process restarted without a data directory or because its cluster was replaced, rejoins as a new
-// incarnation with a new server ID. One process can therefore go through several incarnations. The metadata
-// group is the Raft group that spans all members. Seeds are the configured addresses through which nodes find
-// each other.
 package membership
 
 import (
@@ -30,6 +23,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -104,9 +98,9 @@ type Config struct {
 // Process holds the membership state that all incarnations of a process share. The zero value is ready to
 // use.
 type Process struct {
-	ignoredBootstrappers ignoreList
-	configLock           chanMutex    // held during configuration changes
-	pendingLeaves        atomic.Int32 // leave requests that await a response
+	machine       atomic.Pointer[machine] // of the latest incarnation
+	configLock    chanMutex               // held during configuration changes
+	pendingLeaves atomic.Int32            // leave requests that await a response
 	// shutdownStarted is set when Close or Leave is called. The node may still be transferring its partition
 	// replicas.
 	shutdownStarted atomic.Bool
@@ -114,9 +108,7 @@ type Process struct {
 	replicasTransferred atomic.Bool
 	recovery            recovery
 	conflicts           conflicts
-	contacts            recentContacts
 	duplicates          duplicateState
-	isSeed              atomic.Bool   // cached, because later DNS lookups may omit this node
 	highestVersion      atomic.Uint64 // highest cache entry version that another node reported
 	abandonedCluster    atomic.Uint64 // see StatusResponse.AbandonedCluster
 }
@@ -141,7 +133,7 @@ type Member struct {
 	// Operator handles administrative requests, such as draining a member.
 	Operator *operator.Operator
 
-	discoverer        *discoverer
+	driver            *driver
 	joinedState       *joinedState
 	currentLeadership atomic.Pointer[leadership] // see [Member.leadership]
 	detector          *failover.Detector
@@ -152,15 +144,22 @@ type Member struct {
 
 // New returns the Member of an incarnation, given its replica of the metadata group.
 func New(cfg Config, metadata *group.Replica) *Member {
-	c := &core{
-		cfg:       cfg,
-		metadata:  metadata,
-		startTime: time.Now(),
-		isSeed:    &cfg.Process.isSeed,
-	}
+	policy := cfg.policy(cfg.Members, cfg.BootstrapQuorum)
+	c := &core{cfg: cfg, metadata: metadata, startTime: time.Now(), machine: cfg.Process.newMachine(lifecycle.Config{
+		Policy:          policy,
+		Self:            lifecycle.ID{Name: metadata.Name, Incarnation: metadata.Incarnation},
+		Cluster:         metadata.Cluster(),
+		HasLog:          metadata.Resumed(),
+		Address:         cfg.Address,
+		Zone:            cfg.Zone,
+		Durable:         metadata.IsDurable(),
+		InSeeds:         slices.Contains(cfg.Members, metadata.Name),
+		HasSeeds:        cfg.HasSeeds,
+		DeadTimeout:     cfg.DeadTimeout,
+		UncleanRecovery: cfg.UncleanRecovery,
+	})}
 	m := &Member{core: c, metadataWatch: &failover.Group{Replica: metadata}, leaderChanged: make(chan struct{}, 1)}
-	m.discoverer = &discoverer{core: c, addressChecked: make(chan struct{})}
-	c.seeds, c.peers = &seedPolicy{c}, &peers{core: c, handle: m.handle}
+	c.seeds, c.peers = &seedPolicy{c, policy}, &peers{core: c, handle: m.handle}
 	c.clock = clocksync.New(metadata, c.peers, cfg.Now, cfg.Log)
 	m.detector = failover.New(failover.Config{
 		Metadata:         m.metadataWatch,
@@ -170,7 +169,9 @@ func New(cfg Config, metadata *group.Replica) *Member {
 		Log:              cfg.Log,
 		Fail:             cfg.Fail,
 	})
-	m.joinedState = &joinedState{core: c, discoverer: m.discoverer, detector: m.detector}
+	m.joinedState = &joinedState{core: c, detector: m.detector}
+	m.driver = &driver{core: c, joined: m.joinedState}
+	c.machine.update(cfg.Process.recovery.handOver)
 	m.Operator = operator.New(operator.Config{
 		Metadata: metadata,
 		Peers:    c.peers,
@@ -180,10 +181,6 @@ func New(cfg Config, metadata *group.Replica) *Member {
 		Now:      cfg.Now,
 		Log:      cfg.Log,
 	})
-	m.bootstrap.promise = cfg.Process.recovery.currentPromise()
-	if slices.Contains(cfg.Members, metadata.Name) {
-		m.isSeed.Store(true)
-	}
 	m.Health = newHealthTracker(m)
 	return m
 }
@@ -203,8 +200,8 @@ func newHealthTracker(m *Member) *health.Tracker {
 				Durable:  m.metadata.IsDurable(),
 				Budget:   m.metadata.Budget().Capacity,
 				Seeds:    m.seeds.names(),
-				InSeeds:  m.isSeed.Load(),
-				CaughtUp: m.joinedState.caughtUp.Load(),
+				InSeeds:  m.status().IsSeed,
+				CaughtUp: m.status().CaughtUp,
 				Stopping: m.leaving.Load() || m.isLeaderIneligible(),
 			}
 		},

@@ -1,12 +1,12 @@
 package membership
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -82,6 +82,8 @@ func (h *Header) header() *Header { return h }
 // group returns the metadata group. Requests that can concern a partition group override it.
 func (h *Header) group() uint16 { return 0 }
 
+func (h *Header) id() lifecycle.ID { return lifecycle.ID{Name: h.Name, Incarnation: h.Incarnation} }
+
 // serverID returns the ID under which the sender is, or would be, a member.
 func (h *Header) serverID() raft.ServerID { return group.Server(h.Name, h.Incarnation).ID }
 
@@ -146,7 +148,7 @@ type StatusResponse struct {
 	CanBootstrap         bool                    `msgpack:"canBootstrap"`  // the node is ready to collect promises
 	Round                uint64                  `msgpack:"round"`         // number of its latest bootstrap attempt
 	Bootstrapping        bool                    `msgpack:"bootstrapping"` // that attempt is under way
-	IgnoredBootstrappers []transport.Incarnation `msgpack:"ignored"`       // see ignoreList
+	IgnoredBootstrappers []transport.Incarnation `msgpack:"ignored"`       // see [lifecycle.Status]
 
 	// Recovery.
 
@@ -171,16 +173,11 @@ type StatusResponse struct {
 }
 
 // Attempt identifies an attempt to bootstrap or recover a cluster. In either case, the sender collects a
-// [promise] from each of the other initial members.
+// promise from each of the other initial members.
 type Attempt struct {
 	Round uint64 `msgpack:"round"` // number of the sender's latest bootstrap attempt
 	// NextIncarnation is the sender's incarnation after recovery, or 0 if the attempt is a bootstrap.
 	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
-}
-
-// bootstrapper returns the incarnation to which the promises of this attempt are made.
-func (a Attempt) bootstrapper(sender *Header) transport.Incarnation {
-	return cmp.Or(a.NextIncarnation, sender.Incarnation)
 }
 
 // PromiseRequest asks a node to promise that it will form a cluster with the sender, and with no other

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -20,7 +21,7 @@ import (
 type peers struct {
 	*core
 	handle       func(*group.Replica, uint8, request, response) // Member.handle, for requests to this node
-	merge        mergeState
+	rival        atomic.Pointer[string]                         // see [lifecycle.Tick]
 	observations observations
 	vouchQueries atomic.Int32 // number of running calls of isVouchedFor
 }
@@ -95,7 +96,7 @@ func callGranted[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx cont
 }
 
 // callAll sends a request to several nodes concurrently. A failed call leaves a zero response.
-func callAll[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers, nodes []candidate,
+func callAll[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers, nodes []lifecycle.ID,
 	method rpc.Method[Req, Resp], q Req) []Resp {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()

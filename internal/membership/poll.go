@@ -78,7 +78,7 @@ func (ps *peers) pollGroup(ctx context.Context, g *group.Replica, addrs []string
 	elapsed, arrived := ps.metadata.Clock().Source.Elapsed, make(map[string]time.Duration)
 	var mu sync.Mutex
 	var wg panics.Group
-	for _, addr := range addrs {
+	for _, addr := range slices.Compact(slices.Sorted(slices.Values(addrs))) {
 		if addr == ps.metadata.Name {
 			continue
 		}

@@ -39,14 +39,3 @@ func (c *core) CheckNewerData() error {
 	}
 	return c.cfg.Dir.NewerReleaseError()
 }
-
-// dropNewerData deletes the files that a newer release left in the data directory. It is called once this
-// node has received its cluster's state.
-func (js *joinedState) dropNewerData() {
-	if js.CheckNewerData() == nil {
-		return
-	}
-	if err := js.cfg.Dir.DropNewerRelease(); err != nil {
-		js.cfg.Log.Warn("failed to remove files of a newer release", "event", "cleanup_failed", "error", err)
-	}
-}

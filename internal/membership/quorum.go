@@ -13,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -114,9 +115,6 @@ func (js *joinedState) clearLostQuorum() {
 // checkQuorum polls the other nodes once the cluster has been leaderless for a while, and decides whether
 // to wait, recover or abandon the cluster.
 func (js *joinedState) checkQuorum(ctx context.Context) error {
-	if time.Since(js.leaderlessSince) < health.Interval {
-		return nil
-	}
 	js.findSelf(ctx)
 	addrs := js.seeds.allAddresses(ctx)
 	p := js.peers.poll(ctx, addrs)
@@ -137,13 +135,13 @@ func (js *joinedState) checkQuorum(ctx context.Context) error {
 		}
 		return r.Incarnation, s, nil
 	})
-	if time.Since(js.leaderlessSince) < electionGracePeriod {
+	if time.Since(js.status().LeaderlessSince) < electionGracePeriod {
 		return nil
 	}
 	js.updateLostQuorum()
 	js.peers.pollAdditional(ctx, p, js.cfg.Process.recovery.currentPromise())
 	if js.wasReplaced(p) && !js.hasLeader(p) {
-		return ErrReplaced
+		return lifecycle.ErrReplaced
 	}
 	for _, r := range p.responses {
 		// Only the leader knows for sure that this node is not a member. The log entry that adds this node
@@ -171,12 +169,12 @@ func (js *joinedState) checkQuorum(ctx context.Context) error {
 	switch {
 	case decision == quorum.Wait:
 	case otherHasLeader && strings.HasSuffix(r.Leader, js.cfg.Process.recovery.currentPromise().to.String()):
-		return ErrReplaced // the node that this one agreed to recover with now leads the new cluster
+		return lifecycle.ErrReplaced // the node that this one agreed to recover with now leads the new cluster
 	case otherHasLeader || !js.metadata.HasState() || decision == quorum.Abandon || js.hasYoungerCluster(p):
 		js.cfg.Process.abandonedCluster.Store(uint64(js.metadata.Cluster()))
-		return &lossError{fmt.Sprintf("cluster %v has lost its quorum: %d of the %d voters %v restarted "+
+		return lifecycle.LossError(fmt.Sprintf("cluster %v has lost its quorum: %d of the %d voters %v restarted "+
 			"without their data",
-			js.metadata.Cluster(), p.countCrashed(voters, js.metadata.Identity), voterCounts.All, voters)}
+			js.metadata.Cluster(), p.countCrashed(voters, js.metadata.Identity), voterCounts.All, voters))
 	case decision == quorum.RecoverUnclean || !p.isKnownToSurvivor(voters, js.metadata):
 		return js.tryRecover(ctx, p, recoverUnclean)
 	case suffrage == raft.Voter:
@@ -211,14 +209,6 @@ func (js *joinedState) hasYoungerCluster(p pollResult) bool {
 	}
 	return false
 }
-
-// lossError is an error that makes the node drop its cached data and rejoin, and that counts as data loss.
-type lossError struct{ reason string }
-
-func (e *lossError) Error() string { return e.reason }
-
-// LosesEntries reports whether reason, an error returned by [Member.Run], implies a loss of cache entries.
-func LosesEntries(reason error) bool { return errors.As(reason, new(*lossError)) }
 
 // lostVoters returns the voters that are presumed lost, which requires that they have been unresponsive for
 // longer than DeadTimeout. The survivors can then recover, instead of waiting for a leader forever.

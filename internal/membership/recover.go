@@ -14,6 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -33,9 +34,6 @@ import (
 
 // ErrRecover is returned by [Member.Run] if the node must restart as the first member of a recovered cluster.
 var ErrRecover = errors.New("node is recovering without the missing voters")
-
-// ErrReplaced is returned by [Member.Run] if another node's recovery replaced the cluster.
-var ErrReplaced = errors.New("cluster was replaced by another node's recovery: dropping local data to rejoin")
 
 const (
 	// maxReplaced is the maximum number of replaced clusters that a node remembers.
@@ -248,7 +246,7 @@ func (js *joinedState) tryRecover(ctx context.Context, p pollResult, mode Recove
 	if js.seeds.countSeeds(responded) < js.seeds.bootstrapQuorum() && !js.seeds.hasFewSeeds() {
 		return nil // asking for consent would suspend voting, although a missing voter may return
 	}
-	if heldPromise := r.currentPromise(); heldPromise.to != 0 && !js.discoverer.promiseLapsed(heldPromise, p) ||
+	if heldPromise := r.currentPromise(); heldPromise.to != 0 && !js.promiseLapsed(heldPromise, p) ||
 		r.start() != nil {
 		return nil
 	}
@@ -292,9 +290,8 @@ func (js *joinedState) collectRecoveryQuorum(ctx context.Context, p pollResult, 
 			unclustered = append(unclustered, r.candidate())
 		}
 	}
-	round, _ := js.bootstrap.attempt()
-	attempt := Attempt{Round: round, NextIncarnation: next.Identity.Incarnation}
-	participants, _ := js.discoverer.collectPromises(ctx, unclustered, attempt)
+	attempt := Attempt{Round: js.status().Round, NextIncarnation: next.Identity.Incarnation}
+	participants, _ := js.collectPromises(ctx, unclustered, attempt)
 	for _, r := range agreed {
 		c := candidate{r.Header, r.VoterInfo}
 		members = append(members, c)
@@ -307,11 +304,11 @@ func (js *joinedState) collectRecoveryQuorum(ctx context.Context, p pollResult, 
 	hasQuorum := js.seeds.hasFewSeeds() || js.seeds.hasQuorum(append([]candidate{js.seeds.self()}, participants...),
 		contacted)
 	if !hasQuorum {
-		callAll(ctx, js.peers, contacted, methodReleasePromise, ReleasePromiseRequest{Attempt: attempt})
+		callAll(ctx, js.peers, idsOf(contacted), methodReleasePromise, ReleasePromiseRequest{Attempt: attempt})
 		return nil, errNoRecoveryQuorum
 	}
 	next.Protocol = commonProtocol(participants)
-	return js.discoverer.initialConfiguration(next.Voters[0], participants), nil
+	return js.initialConfiguration(next.Voters[0], participants), nil
 }
 
 // start records that this node is recovering.
@@ -379,13 +376,6 @@ func (p *Process) TakeNextIncarnation() (next transport.Incarnation) {
 	return next
 }
 
-// hasRecoveredAs reports whether this process recovered in the given incarnation.
-func (r *recovery) hasRecoveredAs(incarnation transport.Incarnation) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.recoveredAs == incarnation
-}
-
 func (r *recovery) setRecoveredAs(incarnation transport.Incarnation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -450,29 +440,6 @@ func (r *recovery) consent(q *RecoverRequest, senderWins, seedsDiffer bool) erro
 	return nil
 }
 
-// enableVoting lets this node vote, unless it resumed from its data directory and its cluster was
-// replaced.
-//
-// Scenario: two of three nodes are down, and the third recovers without them. The two return together. They
-// are a majority of the old cluster, and would revive it.
-func (js *joinedState) enableVoting(ctx context.Context) error {
-	if js.cfg.Process.recovery.hasRecoveredAs(js.metadata.Incarnation) && !js.metadata.IsOnlyVoter() {
-		js.metadata.EnableVoting()
-		return js.metadata.Campaign(ctx)
-	}
-	if !js.metadata.Resumed() || js.metadata.IsOnlyVoter() {
-		js.metadata.EnableVoting()
-		return nil
-	}
-	p := js.peers.poll(ctx, js.seeds.allAddresses(ctx))
-	js.isSeed.Store(js.seeds.containsSelf(js.seeds.addresses(ctx), p))
-	if js.wasReplaced(p) && !js.hasLeader(p) {
-		return ErrReplaced
-	}
-	js.metadata.EnableVoting()
-	return nil
-}
-
 // wasReplaced reports whether another cluster replaced this node's cluster. A cluster that kept running
 // alongside the other does not count as replaced. See [Process.AddSplitBrain].
 func (js *joinedState) wasReplaced(p pollResult) bool {
@@ -480,7 +447,8 @@ func (js *joinedState) wasReplaced(p pollResult) bool {
 	for _, r := range p.responses {
 		isOther := r.Cluster != 0 && r.Cluster != js.metadata.Cluster() && !slices.Contains(splitBrain, r.Cluster)
 		if isOther && slices.Contains(r.ReplacedClusters, js.metadata.Cluster()) {
-			js.cfg.Process.contacts.add(r.Name) // the next incarnation may not find that cluster through its seeds
+			// The next incarnation may not find that cluster through its seeds.
+			js.machine.update(func(m *lifecycle.Machine) { m.AddContact(time.Now(), r.Name) })
 			return true
 		}
 	}

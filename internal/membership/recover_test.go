@@ -3,6 +3,7 @@ package membership
 import (
 	"testing"
 
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
@@ -33,8 +34,8 @@ func TestYieldingNodeReportsReservedIncarnation(t *testing.T) {
 // or the two are not a recovery quorum.
 func TestNextIncarnationRemembersBeingASeed(t *testing.T) {
 	a := newTestMember("a:1", 1, "srv:shop")
-	a.isSeed.Store(true)
-	if next := New(a.cfg, a.metadata); !next.isSeed.Load() {
+	a.machine.update((*lifecycle.Machine).MarkSeed)
+	if next := New(a.cfg, a.metadata); !next.status().IsSeed {
 		t.Error("next incarnation does not know that it is a seed")
 	}
 }

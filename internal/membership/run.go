@@ -2,32 +2,22 @@ package membership
 
 import (
 	"context"
-	"math/rand/v2"
-	"time"
+	"errors"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-const (
-	// discoverInterval is how often a node without a cluster polls the seeds. It is jittered, or nodes that
-	// started together would keep aborting each other's bootstrap attempts.
-	discoverInterval = 60 * time.Millisecond
-	// maxVoterLag is the maximum replication lag of a node that is promoted: half the election timeout.
-	maxVoterLag = 500 * time.Millisecond
-	// stableCheckInterval is how often a node that is not waiting for a promotion checks its state. A leader
-	// change triggers an early check.
-	stableCheckInterval = time.Second
-	// settingsCheckInterval is the minimum time between a voter's status requests to the leader. With each request,
-	// both nodes compare their settings, and the voter learns which members changed their addresses.
-	settingsCheckInterval = 3 * stableCheckInterval / 2
-	// selfLookupInterval is how often a node that has not found itself among the seeds resolves them again.
-	selfLookupInterval = 5 * time.Second
-)
+// Start does what needs no other node, such as bootstrapping a single-node cluster. The replica must be running.
+func (m *Member) Start() error {
+	_, err := m.driver.round(m.metadata.Context(), lifecycle.Start{})
+	return err
+}
 
 // Run joins or bootstraps a cluster, and then maintains this node's role in it. It returns nil when ctx is
-// done, or an error if the node must restart as a new incarnation, that is, under a new identity.
+// done, or the reason why this incarnation must stop.
 func (m *Member) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	tasks := panics.Group{Fail: m.cfg.Fail}
@@ -36,79 +26,36 @@ func (m *Member) Run(ctx context.Context) error {
 	tasks.Go(func() { m.watchAddress(ctx) })
 	tasks.Go(func() { m.seeds.refreshLoop(ctx) })
 	tasks.Go(func() { m.Operator.Run(ctx) })
-	if err := m.joinedState.enableVoting(ctx); err != nil {
+	if err := m.driver.run(ctx, m.leaderChanged); ctx.Err() == nil {
 		return err
 	}
-	for {
-		interval, err := m.step(ctx)
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-m.leaderChanged:
-		case <-time.After(interval):
-		}
-	}
+	return nil
 }
 
-// step performs the work for this node's current state, and returns the time until the next step.
-func (m *Member) step(ctx context.Context) (time.Duration, error) {
-	if m.joinedState.recovering.Load() {
-		return 0, ErrRecover
-	}
-	if err := m.checkAddressOwned(); err != nil {
-		return 0, err
-	}
-	if leader, ok := m.metadata.Leader(); ok {
-		if !m.leaderlessSince.IsZero() {
-			m.joinedState.lastSettingsCheck = time.Time{} // the new leader knows nothing about this node
-		}
-		m.leaderlessSince, m.joinedState.quorumLostAt = time.Time{}, time.Time{}
-		m.joinedState.clearLostQuorum()
-		m.cfg.Process.recovery.clearPromise(0)
-		if err := m.joinedState.mergeIntoOlder(ctx); err != nil {
-			return 0, err
-		}
-		return m.joinedState.syncWithLeader(ctx, leader.Addr, leader.Incarnation), nil
-	}
-	if m.leaderlessSince.IsZero() {
-		m.leaderlessSince = time.Now()
-	}
-	if m.metadata.Cluster() == 0 {
-		return jitter(discoverInterval), m.discoverer.discover(ctx)
-	}
-	if _, ok := m.metadata.Suffrage(); ok {
-		return jitter(2 * discoverInterval), m.joinedState.checkQuorum(ctx)
-	}
-	return jitter(discoverInterval), m.discoverer.awaitJoin(ctx)
-}
+// SearchStatus describes the progress of this node's search for a cluster. It returns "" before the first poll.
+func (m *Member) SearchStatus() string { return load(m.driver.searchStatus.Load()) }
 
-// jitter returns a random duration in [d/2, 3d/2).
-func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }
+// Rejection returns the reason why the cluster permanently rejects this node, or "" if it does not.
+func (m *Member) Rejection() string { return load(m.driver.rejection.Load()) }
 
-// StartAlone immediately bootstraps a single-node cluster if this node has no seeds, or campaigns if it has
-// resumed from its data directory as the only voter.
-func (m *Member) StartAlone() error {
-	if m.metadata.Resumed() {
-		if suffrage, ok := m.metadata.Suffrage(); ok && suffrage == raft.Voter && m.metadata.IsOnlyVoter() {
-			return m.metadata.Campaign(m.metadata.Context())
-		}
+var errNotPromoted = errors.New("node has not been promoted to voter yet")
+
+// CheckRole returns nil if this node's role is stable, so that a rolling update may stop the next node. A
+// voter's role is stable, and so is that of a non-voter that is not needed to replace an unresponsive
+// voter. A newly promoted voter also waits until the voter that it replaces is demoted.
+func (m *Member) CheckRole(ctx context.Context) error {
+	suffrage, member := m.metadata.Suffrage()
+	voter := member && suffrage == raft.Voter
+	leader, known := m.metadata.Leader()
+	switch {
+	case voter && !m.mustCheckRole.Load():
 		return nil
+	case !member || !voter && !m.status().VotersFull:
+		return errNotPromoted
+	case !known:
+		return errors.New("leader is unknown")
 	}
-	if len(m.cfg.Members) > 0 {
-		return nil
-	}
-	if err := m.CheckNewerData(); err != nil {
-		return err
-	}
-	id := m.metadata.Cluster()
-	if id == 0 {
-		id = m.discoverer.newClusterID()
-	}
-	return m.discoverer.bootstrapCluster(id, nil)
+	_, err := callGranted(ctx, m.peers, leader.Addr, methodCheckRole, CheckRoleRequest{})
+	m.mustCheckRole.Store(err != nil)
+	return err
 }

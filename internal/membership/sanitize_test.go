@@ -3,16 +3,21 @@ package membership
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"reflect"
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
@@ -92,4 +97,30 @@ func FuzzMessages(f *testing.F) {
 			}
 		}
 	})
+}
+
+// newTestMember returns a member without a cluster.
+func newTestMember(name string, incarnation transport.Incarnation, seeds ...string) *Member {
+	metadata := &group.Replica{Identity: &group.Identity{Name: name, Incarnation: incarnation}}
+	return New(Config{
+		Settings: Settings{Members: seeds, Seeds: discovery.NewSeeds(discovery.Host{}, seeds)},
+		Log:      hclog.NewNullLogger(),
+		Process:  new(Process),
+	}, metadata)
+}
+
+// Only the connection identifies the sender, so no member can lower another's memory budget, drain it, or
+// have it demoted.
+func TestSenderIdentityCannotBeSpoofed(t *testing.T) {
+	for method := range handlers {
+		identity := map[string]any{"Name": "victim:1", "name": "victim:1", "Incarnation": 7, "incarnation": 7}
+		fields := maps.Clone(identity)
+		fields["Header"], fields["cluster"] = identity, 3
+		q, r := decode(t, method, fields)
+		for _, h := range []*Header{q.header(), &r.responseHeader().Header} {
+			if h.Cluster != 3 || h.Name != "" || h.Incarnation != 0 {
+				t.Errorf("method %d: header = %+v, want cluster 3 without a name or incarnation", method, h)
+			}
+		}
+	}
 }

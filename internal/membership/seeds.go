@@ -9,14 +9,67 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// seedPolicy derives the rules for bootstrap and voting from the configured seeds.
-type seedPolicy struct{ *core }
+// policy returns the policy of a node with the given seeds and configured bootstrap quorum.
+func (s *Settings) policy(seeds []string, quorum int) lifecycle.Policy {
+	return lifecycle.NewPolicy(lifecycle.Seeds{Len: len(seeds), Dynamic: slices.ContainsFunc(seeds, discovery.IsDynamic),
+		Quorum: quorum, MaxVoters: s.MaxVoters, FixedAddress: s.FixedAddress})
+}
+
+// seedPolicy applies the policy to the current seeds.
+type seedPolicy struct {
+	*core
+	lifecycle.Policy
+}
+
+// mayVote reports whether the named node is eligible to be a voter. Unless the seed list is short, only seeds are,
+// because no other node is restarted after it dies. claimsSeed is the node's own claim to be a seed, and seeds is its
+// seed list. The claim is trusted if both nodes list the same seeds, because only the node knows all its addresses.
+func (sp *seedPolicy) mayVote(name string, claimsSeed bool, seeds []string) bool {
+	return sp.AnyMayVote || slices.Contains(sp.cfg.Seeds.Known(), name) || claimsSeed &&
+		slices.Equal(seeds, sp.names())
+}
+
+func (sp *seedPolicy) selfMayVote() bool {
+	return sp.mayVote(sp.metadata.Name, sp.status().IsSeed, sp.names())
+}
+
+// names returns the seeds in the form in which nodes compare them. It is empty until they have been
+// resolved.
+func (sp *seedPolicy) names() []string { return sp.cfg.Seeds.Names() }
+
+// refreshLoop periodically resolves dynamic seeds, even while there is a leader. When the leader is lost,
+// this node must already know which voters still exist.
+func (sp *seedPolicy) refreshLoop(ctx context.Context) {
+	for ; sp.Dynamic && ctx.Err() == nil; wait.Sleep(ctx, lookupInterval) {
+		sp.cfg.Seeds.Addresses(ctx, lookupInterval)
+	}
+}
+
+// sameDeployment reports whether another node is configured to be in the same cluster as this one. A node
+// without seeds matches any node that contacts it, because that node may list it under another name. If the
+// cluster is named, every node matches, because nodes with different cluster names cannot connect at all.
+func (sp *seedPolicy) sameDeployment(other *Header) bool {
+	own := sp.metadata.Cluster()
+	isMember := own != 0 && own == other.Cluster
+	return sp.cfg.HasClusterName || isMember || other.NoSeeds || !sp.cfg.HasSeeds ||
+		quorum.SameDeployment(other.Seeds, sp.names())
+}
+
+// nameOf returns the address under which other nodes know a server.
+func nameOf(s raft.Server) string {
+	name, _, _ := transport.SplitAddress(s.Address) // an invalid address yields no name
+	return name
+}
+
+// minLookupInterval is the minimum time between DNS lookups of the seeds while nodes are missing.
+const minLookupInterval = time.Second
 
 // hasDynamicSeed reports whether any seed is dynamic, that is, starts with a dns: or srv: prefix and resolves to an
 // unknown number of nodes.
@@ -60,53 +113,6 @@ func (sp *seedPolicy) containsSelf(addrs []string, p pollResult) bool {
 		isSelf := p.responses[addr].Incarnation == sp.metadata.Incarnation || errors.Is(p.errors[addr], rpc.ErrSelf)
 		return isSelf && sp.cfg.Seeds.IsLocal(addr)
 	})
-}
-
-// mayVote reports whether the named node is eligible to be a voter. Unless the seed list is short, only
-// seeds are. claimsSeed is the node's own claim to be a seed, and seeds is its seed list. The claim is
-// trusted if both nodes list the same seeds, because only the node itself knows all of its addresses.
-//
-// The following could happen if any node could vote: two non-seeds join three seeds, are promoted, and die
-// permanently. Then one of the seeds restarts. Three of five voters are missing, and the two non-seeds will
-// never be restarted.
-func (sp *seedPolicy) mayVote(name string, claimsSeed bool, seeds []string) bool {
-	return sp.hasFewSeeds() || slices.Contains(sp.cfg.Seeds.Known(), name) || claimsSeed &&
-		slices.Equal(seeds, sp.names())
-}
-
-// voterPolicy returns the rules for choosing voters.
-func (sp *seedPolicy) voterPolicy() quorum.VoterPolicy {
-	p := quorum.VoterPolicy{
-		MaxVoters:   sp.cfg.MaxVoters,
-		EnoughSeeds: quorum.Majority(len(sp.cfg.Members)),
-		Seeds:       sp.maxNodes(),
-	}
-	if sp.isDynamic() {
-		p.EnoughSeeds, p.MinVoters = sp.bootstrapQuorum(), sp.bootstrapQuorum()
-	}
-	return p
-}
-
-// names returns the seeds in the form in which nodes compare them. It is empty until they have been
-// resolved.
-func (sp *seedPolicy) names() []string { return sp.cfg.Seeds.Names() }
-
-// refreshLoop periodically resolves dynamic seeds, even while there is a leader. When the leader is lost,
-// this node must already know which voters still exist.
-func (sp *seedPolicy) refreshLoop(ctx context.Context) {
-	for ; sp.isDynamic() && ctx.Err() == nil; wait.Sleep(ctx, lookupInterval) {
-		sp.cfg.Seeds.Addresses(ctx, lookupInterval)
-	}
-}
-
-// sameDeployment reports whether another node is configured to be in the same cluster as this one. A node
-// without seeds matches any node that contacts it, because that node may list it under another name. If the
-// cluster is named, every node matches, because nodes with different cluster names cannot connect at all.
-func (sp *seedPolicy) sameDeployment(other *Header) bool {
-	own := sp.metadata.Cluster()
-	isMember := own != 0 && own == other.Cluster
-	return sp.cfg.HasClusterName || isMember || other.NoSeeds || !sp.cfg.HasSeeds ||
-		quorum.SameDeployment(other.Seeds, sp.names())
 }
 
 // sameSettings reports whether another node uses the same seeds and bootstrap quorum.
@@ -168,15 +174,6 @@ func (sp *seedPolicy) self() candidate {
 	return candidate{sp.header(), sp.voterInfo()}
 }
 
-// nameOf returns the address under which other nodes know a server.
-func nameOf(s raft.Server) string {
-	name, _, _ := transport.SplitAddress(s.Address) // an invalid address yields no name
-	return name
-}
-
-// minLookupInterval is the minimum time between DNS lookups of the seeds while nodes are missing.
-const minLookupInterval = time.Second
-
 func (sp *seedPolicy) addresses(ctx context.Context) []string {
 	return sp.cfg.Seeds.Addresses(ctx, minLookupInterval)
 }
@@ -187,8 +184,4 @@ func (sp *seedPolicy) allAddresses(ctx context.Context) []string {
 		sp.cfg.Seeds.Addresses(ctx, minLookupInterval))
 	slices.Sort(all)
 	return slices.Compact(all)
-}
-
-func (sp *seedPolicy) selfMayVote() bool {
-	return sp.mayVote(sp.metadata.Name, sp.isSeed.Load(), sp.names())
 }

@@ -145,9 +145,6 @@ func (m *Member) handle(g *group.Replica, number uint8, q request, r response) {
 		return
 	}
 	m.peers.compareSettings(sender)
-	if m.metadata.Cluster() == 0 && sender.Incarnation != m.metadata.Incarnation {
-		m.cfg.Process.contacts.add(sender.Name)
-	}
 	err := errNotMember
 	if h.access == anyNode || m.IsMember(sender.serverID()) {
 		err = h.serve(server{m, g}, q, r)

@@ -33,7 +33,7 @@ func (l *leadership) promoteBest(ctx context.Context, node raft.Server) error {
 	if l.countVotersExcept("") >= l.cfg.MaxVoters {
 		return errVotersFull
 	}
-	best, ok := l.seeds.voterPolicy().Candidate(l.polledMembers(ctx, node.ID, ""))
+	best, ok := l.seeds.Voters.Candidate(l.polledMembers(ctx, node.ID, ""))
 	if !ok {
 		return errVotersFull // the node is not a seed
 	}
@@ -125,7 +125,7 @@ func (l *leadership) replaceVoter(ctx context.Context, leaving raft.ServerID) (r
 	}
 	all := l.polledMembers(ctx, "", leaving)
 	for {
-		successor, ok := l.seeds.voterPolicy().Candidate(all)
+		successor, ok := l.seeds.Voters.Candidate(all)
 		if !ok {
 			return false, err
 		}
@@ -138,7 +138,7 @@ func (l *leadership) replaceVoter(ctx context.Context, leaving raft.ServerID) (r
 
 // hasSuccessor reports whether another member can replace this node as a voter.
 func (l *leadership) hasSuccessor(ctx context.Context) bool {
-	_, ok := l.seeds.voterPolicy().Candidate(l.polledMembers(ctx, "", l.metadata.ServerID()))
+	_, ok := l.seeds.Voters.Candidate(l.polledMembers(ctx, "", l.metadata.ServerID()))
 	return ok
 }
 
@@ -153,7 +153,7 @@ func (l *leadership) reconcileVoters(ctx context.Context) {
 	}
 	defer release()
 	for range 2 * l.cfg.MaxVoters {
-		if !l.changeVoter(ctx, l.seeds.voterPolicy().Next(l.reportedMembers())) {
+		if !l.changeVoter(ctx, l.seeds.Voters.Next(l.reportedMembers())) {
 			return
 		}
 	}
@@ -230,7 +230,7 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID) 
 	if err != nil {
 		return err
 	}
-	members, policy := l.reportedMembers(), l.seeds.voterPolicy()
+	members, policy := l.reportedMembers(), l.seeds.Voters
 	release()
 	var others []*quorum.Member
 	for i := range members {

@@ -1,10 +1,11 @@
 package node
 
 import (
+	"errors"
 	"sync"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 )
 
 // Loss describes the last time that this node discarded its cache entries because the cluster had lost
@@ -26,7 +27,7 @@ type lossRecord struct {
 // that the local cache entries are lost, recordLoss records and logs the loss.
 func (n *Node) recordLoss(reason error) {
 	entries := n.Stats().Entries
-	if entries == 0 || !membership.LosesEntries(reason) {
+	if entries == 0 || !errors.As(reason, new(lifecycle.LossError)) {
 		return
 	}
 	n.cfg.Logger.Error("discarding local cache entries, which may be stale after the cluster lost writes; "+

@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -114,7 +115,7 @@ func (n *Node) restart(reason error) (*membership.Member, error) {
 	// Keep the partition replicas if another node has recovered the cluster, because the new cluster can
 	// reuse them. Also keep them if this node has given up on its cluster, because such a recovery may have
 	// happened without this node knowing yet.
-	retain := errors.Is(reason, membership.ErrReplaced) || membership.LosesEntries(reason)
+	retain := errors.Is(reason, lifecycle.ErrReplaced) || errors.As(reason, new(lifecycle.LossError))
 	if m := n.member.Load(); m != nil && retain {
 		n.partitions.RetainReplicas(m, nil)
 	}

@@ -79,7 +79,7 @@ func (p *process) boot(dir string) {
 		Reporter: noReport{},
 	}, replica)
 	replica.Run(p.member)
-	if err := p.member.StartAlone(); err != nil {
+	if err := p.member.Start(); err != nil {
 		p.Fatal(err)
 	}
 	parts := New(Config{Metadata: metadata, Source: clock.System{}, Timeout: time.Second, Percent: 50,

@@ -90,6 +90,11 @@ func eventOf(n ast.Node) (name string, ok bool) {
 			return "", false // a variable
 		}
 		return name, true
+	case "warn": // in package lifecycle; package transport has unrelated methods of that name
+		if len(call.Args) < 2 || stringLiteral(call.Args[0]) == "" {
+			return "", false
+		}
+		return stringLiteral(call.Args[0]), true
 	case "observeLeaderless":
 		return stringLiteral(call.Args[0]), true
 	case "changed", "changedEntry":
@@ -100,16 +105,17 @@ func eventOf(n ast.Node) (name string, ok bool) {
 	return "", false
 }
 
-// problemPattern finds the names of problems. Package membership reports conflicts with
-// observeLeaderless and newConflict.
-var problemPattern = regexp.MustCompile(`(?:catalog\.New|\badd|observeLeaderless|newConflict)\("([a-z_]+)"`)
+// problemPattern finds the names of problems. Package membership reports conflicts with observeLeaderless
+// and newConflict, and package lifecycle with warn.
+var problemPattern = regexp.MustCompile(`(?:catalog\.New|\badd|observeLeaderless|\.warn|newConflict)\("([a-z_]+)"`)
 
 // TestEveryProblemIsExplained checks that the code, the catalog and the monitoring reference name the
 // same problems.
 func TestEveryProblemIsExplained(t *testing.T) {
 	code := readSource(t, filepath.Join(root, "internal/status/problems.go")) +
 		readSource(t, filepath.Join(root, "internal/status/options.go")) +
-		readSource(t, filepath.Join(root, "internal/membership"))
+		readSource(t, filepath.Join(root, "internal/membership")) +
+		readSource(t, filepath.Join(root, "internal/membership/lifecycle"))
 	want := slices.Sorted(maps.Keys(catalog.Kinds))
 	if got := submatches(problemPattern, code); !slices.Equal(got, want) {
 		t.Errorf("the code reports the problems\n%q, and the catalog lists\n%q", got, want)

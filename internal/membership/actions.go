@@ -1,0 +1,251 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+const (
+	// maxRedirects is the maximum number of nodes that one join attempt tries.
+	maxRedirects = 3
+	// maxVoterLag is the maximum replication lag of a node that is promoted: half the election timeout.
+	maxVoterLag = 500 * time.Millisecond
+)
+
+// parseID returns the incarnation with the given Raft address, or the zero ID if the address is invalid.
+func parseID(address string) lifecycle.ID {
+	name, incarnation, _ := transport.SplitAddress(raft.ServerAddress(address))
+	return lifecycle.ID{Name: name, Incarnation: incarnation}
+}
+
+func serversOf(c lifecycle.Configuration) (servers []raft.Server) {
+	for i, id := range slices.Concat(c.Voters, c.NonVoters) {
+		if servers = append(servers, group.Server(id.Name, id.Incarnation)); i >= len(c.Voters) {
+			servers[i].Suffrage = raft.Nonvoter
+		}
+	}
+	return servers
+}
+
+func (d *driver) peerOf(h *Header, v VoterInfo) lifecycle.Peer {
+	return lifecycle.Peer{ID: h.id(), Cluster: h.Cluster, Replaced: h.ReplacedClusters, Seeds: h.Seeds,
+		Quorum:  d.cfg.policy(h.Seeds, h.BootstrapQuorum).Quorum,
+		InSeeds: v.InSeeds, Zone: v.Zone, Protocol: v.Protocol}
+}
+
+func (d *driver) bootstrap(c lifecycle.Configuration) error {
+	d.bootstrapProtocol.Store(uint32(c.Protocol))
+	if err := d.metadata.Bootstrap(serversOf(c)); err != nil {
+		return fmt.Errorf("bootstrapping cluster: %w", err)
+	}
+	members := slices.Concat(c.Voters, c.NonVoters)
+	d.cfg.Log.Info("bootstrapped cluster", "event", "cluster_bootstrapped", "cluster", d.metadata.Cluster().String(),
+		"members", strings.Join(serverIDs(members), " "))
+	if len(members) == 1 && d.cfg.HasSeeds {
+		d.cfg.Log.Warn("bootstrapped a single-node cluster although seeds are configured: check WithMembers",
+			"event", "bootstrapped_alone", "seeds", d.cfg.Members)
+	}
+	return nil
+}
+
+func serverIDs(ids []lifecycle.ID) (all []string) {
+	for _, id := range ids {
+		all = append(all, id.String())
+	}
+	return all
+}
+
+// pollSeeds polls the seeds and the addresses in also. It returns the seeds' addresses too.
+func (d *driver) pollSeeds(ctx context.Context, also []string) ([]string, pollResult) {
+	seeds := d.cfg.Seeds.Addresses(ctx, minLookupInterval)
+	return seeds, d.peers.poll(ctx, slices.Concat(seeds, also))
+}
+
+func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
+	e := lifecycle.Polled{Seeds: seeds, FoundSelf: slices.ContainsFunc(seeds, func(addr string) bool {
+		isAlias := p.responses[addr].Incarnation == d.metadata.Incarnation || errors.Is(p.errors[addr], rpc.ErrSelf)
+		return addr == d.metadata.Name || isAlias && d.cfg.Seeds.IsLocal(addr)
+	})}
+	for addr, r := range p.responses {
+		peer := d.peerOf(&r.Header, r.VoterInfo)
+		peer.Status = lifecycle.Status{CanBootstrap: r.CanBootstrap, Round: r.Round, Ignored: r.IgnoredBootstrappers,
+			Abandoned: r.AbandonedCluster, NextIncarnation: r.NextIncarnation}
+		if r.Bootstrapping {
+			peer.State = lifecycle.Bootstrapping
+		}
+		peer.Leader, peer.LastLog, peer.KnowsSender = parseID(r.Leader), r.LastLog, r.KnowsSender
+		peer.Durable, peer.HasNewerData = r.Durable, r.HasNewerReleaseData
+		peer.OutOfService, peer.UncleanRecovery = r.OutOfService, r.UncleanRecovery
+		for _, v := range r.Voters {
+			peer.Voters = append(peer.Voters, parseID(v))
+		}
+		e.Responses = append(e.Responses, lifecycle.Response{Addr: addr, Outcome: lifecycle.Responded, Peer: peer})
+	}
+	for addr, err := range p.errors {
+		if _, responded := p.responses[addr]; !responded {
+			e.Responses = append(e.Responses, failedResponse(addr, err))
+		}
+	}
+	return e
+}
+
+func failedResponse(addr string, err error) lifecycle.Response {
+	r, foreign, rejected := lifecycle.Response{Addr: addr}, new(foreignNodeError), new(transport.RejectedError)
+	switch isRejected := errors.As(err, &rejected); {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		r.Outcome = lifecycle.Refused
+	case isRejected && rejected.Reason == transport.NotReady, errors.As(err, new(*rpc.RejectedError)):
+		r.Outcome = lifecycle.Restarting
+	case errors.Is(err, rpc.ErrMoved), errors.Is(err, rpc.ErrSelf), errors.Is(err, rpc.ErrDuplicateAddress):
+		r.Outcome = lifecycle.Taken
+	case isRejected && rejected.Reason == transport.WrongClusterName, errors.As(err, &foreign):
+		r.Outcome, r.Incarnation = lifecycle.Foreign, foreign.incarnation
+	}
+	return r
+}
+
+// checkSeeds reports whether each seed without a dns: or srv: prefix is a single node.
+func (d *driver) checkSeeds(ctx context.Context) bool {
+	for _, shared := range d.cfg.Seeds.Shared(ctx, minLookupInterval) {
+		nodes, unresponsive := make(map[transport.Incarnation]bool), 0
+		if shared.Own {
+			nodes[d.metadata.Incarnation] = true
+		}
+		for _, addr := range shared.Others {
+			if node, err := d.peers.identify(ctx, addr); err == nil {
+				nodes[node] = true
+			} else {
+				unresponsive++
+			}
+		}
+		// An unresponsive address may belong to a node that shares this node's name and has not started
+		// yet.
+		if len(nodes) > 1 || nodes[d.metadata.Incarnation] && unresponsive > 0 {
+			d.peers.observeConflicts(whileLeaderless, newConflict("config_mismatch", "seed %q resolves to several "+
+				"nodes, including %s: use %q, and set WithBootstrapQuorum to more than half of the nodes",
+				shared.Seed, strings.Join(shared.Others, ", "), "dns:"+shared.Seed))
+			return false
+		}
+	}
+	return true
+}
+
+func (d *driver) requestPromises(ctx context.Context, a lifecycle.RequestPromises) (e lifecycle.Promises) {
+	q := PromiseRequest{Attempt: Attempt(a.Attempt)}
+	for _, id := range a.To {
+		q.Recipients = append(q.Recipients, id.Incarnation)
+	}
+	for _, r := range callAll(ctx, d.peers, a.To, methodPromise, q) {
+		if r.Granted {
+			e.Granted = append(e.Granted, d.peerOf(&r.Header, r.VoterInfo))
+		} else if r.Reason != "" {
+			e.Contested = e.Contested || r.Bootstrapping
+			d.cfg.Log.Debug("peer rejected bootstrap request", "node", r.Name, "reason", r.Reason)
+		}
+	}
+	return e
+}
+
+func (d *driver) join(ctx context.Context, leader string) {
+	d.mustCheckRole.Store(true)
+	for range maxRedirects {
+		r, err := call(ctx, d.peers, leader, methodJoin,
+			JoinRequest{Budget: d.metadata.Budget().Capacity, Protocol: protocol.Newest})
+		switch {
+		case err != nil:
+			d.cfg.Log.Debug("join request failed", "error", err)
+			return
+		case r.Granted:
+			d.rejection.Store(nil)
+			d.cfg.Log.Info("joining cluster", "event", "join_started", "cluster", d.metadata.Cluster().String(),
+				"leader", leader)
+			return
+		case !r.Permanent:
+			d.cfg.Log.Debug("join request temporarily rejected; will retry", "leader", leader, "reason", r.Reason)
+		case load(d.rejection.Swap(&r.Reason)) != r.Reason:
+			d.cfg.Log.Warn("cluster rejected join request", "event", "join_rejected", "leader", leader, "reason", r.Reason)
+		}
+		if leader = parseID(r.Leader).Name; r.IsLeader || leader == "" || r.Cluster != d.metadata.Cluster() {
+			return
+		}
+	}
+}
+
+// sync reports whether this node has the state and the time. It then no longer needs a newer release's data.
+func (d *driver) sync(ctx context.Context, leader lifecycle.ID) bool {
+	d.joined.leaderFound()
+	if !d.peers.ensureState(ctx, d.metadata, leader.Name) || !d.clock.Await(ctx, leader.Name, leader.Incarnation) {
+		return false
+	}
+	if d.CheckNewerData() != nil {
+		if err := d.cfg.Dir.DropNewerRelease(); err != nil {
+			d.cfg.Log.Warn("failed to remove files of a newer release", "event", "cleanup_failed", "error", err)
+		}
+	}
+	return true
+}
+
+// queryLeader returns the leader's commit index. Like every request, it makes both nodes compare their settings.
+func (d *driver) queryLeader(ctx context.Context, leader string) (commit uint64, ok bool) {
+	if !d.metadata.IsLeader() {
+		r, err := call(ctx, d.peers, leader, methodStatus, StatusRequest{})
+		if commit = r.CommitIndex; err != nil || !r.IsLeader {
+			return 0, false
+		}
+	}
+	without := strings.Join(d.Health.Table().WithoutDataDir(), " ")
+	if without != "" && without != d.warnedNoDataDir { // a node may have been restarted without it by mistake
+		d.cfg.Log.Warn("some members have no data directory, so a full restart can lose entries: "+
+			"set WithDataDir on all nodes or on none", "event", "data_dir_mismatch", "nodes_without_data_dir", without)
+	}
+	d.warnedNoDataDir = without
+	return commit, true
+}
+
+// catchUp is one catch-up round as in section 4.2.1 of Ongaro's thesis (Consensus: Bridging Theory and Practice,
+// 2014). It must wait, because the log of a distant node always trails a busy leader's commit index.
+func (d *driver) catchUp(ctx context.Context, leader string) lifecycle.Event {
+	commit, ok := d.queryLeader(ctx, leader)
+	if !ok {
+		return nil
+	}
+	for start := time.Now(); d.metadata.Progress().Last < commit; wait.Sleep(ctx, maxVoterLag/100) {
+		if ctx.Err() != nil || time.Since(start) > maxVoterLag {
+			return lifecycle.CaughtUp{}
+		}
+	}
+	return lifecycle.CaughtUp{OK: true}
+}
+
+func (d *driver) requestPromotion(ctx context.Context, leader string) lifecycle.Promotion {
+	r, err := callGranted(ctx, d.peers, leader, methodPromote, PromoteRequest{})
+	if err != nil {
+		d.cfg.Log.Debug("promotion denied", "reason", err)
+	}
+	return lifecycle.Promotion{VotersFull: r.VotersFull}
+}
+
+// probeRival returns the cluster of member if a read index proves that it has a quorum, and otherwise 0.
+func (d *driver) probeRival(ctx context.Context, member string) transport.ClusterID {
+	r, err := call(ctx, d.peers, member, methodStatus, StatusRequest{})
+	if leader := parseID(r.Leader).Name; err == nil && leader != "" {
+		if proof, err := callGranted(ctx, d.peers, leader, methodReadIndex, ReadIndexRequest{}); err == nil {
+			return proof.Cluster
+		}
+	}
+	return 0
+}

@@ -1,0 +1,211 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+var errEnter = errors.New("recording the cluster")
+
+// machine guards the state machine of one incarnation.
+type machine struct {
+	mu     sync.Mutex // guards state
+	state  *lifecycle.Machine
+	status atomic.Pointer[lifecycle.Status] // as of the last step
+}
+
+// newMachine returns the machine of the process's next incarnation.
+func (p *Process) newMachine(cfg lifecycle.Config) *machine {
+	previous := cmp.Or(p.machine.Load(), new(machine))
+	previous.mu.Lock()
+	defer previous.mu.Unlock()
+	m := &machine{state: lifecycle.New(time.Now(), cfg, previous.state)}
+	m.publish()
+	p.machine.Store(m)
+	return m
+}
+
+func (m *machine) publish() {
+	status := m.state.Status()
+	m.status.Store(&status)
+}
+
+// driver runs a [lifecycle.Machine]: it turns what happens into events, and performs the actions. It makes no
+// decision of its own.
+type driver struct {
+	*core
+	joined         *joinedState // decides and recovers while the machine is Leaderless
+	addressChecked atomic.Bool  // the first check for a duplicate address has completed
+
+	searchStatus, rejection atomic.Pointer[string] // see [Member.SearchStatus] and [Member.Rejection]
+	warnedNoDataDir         string                 // the members that queryLeader last warned about
+}
+
+// run performs rounds until ctx is done or the incarnation must stop. wake starts a round early.
+func (d *driver) run(ctx context.Context, wake <-chan struct{}) error {
+	for {
+		if d.joined.recovering.Load() {
+			return ErrRecover
+		}
+		_, err := d.round(ctx, lifecycle.Tick{Rival: load(d.peers.rival.Swap(nil))})
+		if errors.Is(err, errEnter) {
+			d.logEnterFailure(err)
+		} else if err != nil {
+			return err
+		}
+		interval := d.status().TickInterval
+		if interval < time.Second {
+			interval = interval/2 + rand.N(interval)
+		} else {
+			interval = wait.UntilNextTick(interval)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-wake:
+		case <-time.After(interval):
+		}
+	}
+}
+
+// round feeds e to the machine, and then the results of its actions, until there is none. It returns the last
+// reply. It feeds no result once ctx is done, because every peer would seem silent.
+func (d *driver) round(ctx context.Context, e lifecycle.Event) (reply lifecycle.Reply, err error) {
+	for e != nil {
+		if err := ctx.Err(); err != nil {
+			return reply, err
+		}
+		actions, err := d.step(d.observe(), e)
+		if err != nil {
+			return reply, err
+		}
+		e = nil
+		for _, a := range actions {
+			if r, ok := a.(lifecycle.Reply); ok {
+				reply = r
+			} else if e, err = d.perform(ctx, a); err != nil {
+				return reply, err
+			}
+		}
+	}
+	return reply, nil
+}
+
+// step feeds events to the machine atomically, and returns the actions of the last.
+func (d *driver) step(events ...lifecycle.Event) (actions []lifecycle.Action, err error) {
+	m := d.machine
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	before, now := *m.state, time.Now()
+	for _, e := range events {
+		actions = m.state.Step(now, e)
+	}
+	for _, a := range actions {
+		if enter, ok := a.(lifecycle.Enter); ok {
+			if err := d.metadata.JoinCluster(enter.Cluster); err != nil {
+				*m.state = before
+				return nil, fmt.Errorf("%w: %w", errEnter, err)
+			}
+		}
+	}
+	m.publish()
+	return actions, nil
+}
+
+func (d *driver) logEnterFailure(err error) {
+	d.cfg.Log.Error("failed to join cluster", "event", "join_rejected", "error", err)
+}
+
+func (d *driver) observe() lifecycle.Observed {
+	leader, _ := d.metadata.Leader()
+	duplicates := &d.cfg.Process.duplicates
+	o := lifecycle.Observed{
+		Leader:         lifecycle.ID{Name: leader.Addr, Incarnation: leader.Incarnation},
+		LastLog:        d.metadata.LastPosition(),
+		HasState:       d.metadata.HasState(),
+		NewerData:      d.CheckNewerData(),
+		Seeds:          d.seeds.names(),
+		SeedAddrs:      d.cfg.Seeds.Known(),
+		AddressChecked: d.addressChecked.Load(),
+		AddressTaken:   duplicates.addressTaken.Load(),
+		DuplicateSeen:  load(duplicates.lastSeen.Load()),
+		Replaced:       d.cfg.Process.Replaced(),
+		SplitBrain:     d.cfg.Process.SplitBrain(),
+		NewIncarnation: transport.NewIncarnation(),
+		NewCluster:     transport.NewClusterID(),
+		Successor:      d.metadata.Cluster().Successor(),
+	}
+	for _, s := range d.metadata.Servers() {
+		id := parseID(string(s.Address))
+		if o.Members = append(o.Members, id); s.Suffrage == raft.Voter {
+			o.Voters = append(o.Voters, id)
+		}
+	}
+	return o
+}
+
+// load returns *p, or the zero value if p is nil.
+func load[T any](p *T) (v T) {
+	if p != nil {
+		v = *p
+	}
+	return v
+}
+
+// perform performs an action, and returns its result if it has one. An error stops the incarnation.
+func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Event, error) {
+	switch a := a.(type) {
+	case lifecycle.Enter: // performed by step
+	case lifecycle.Bootstrap:
+		return nil, d.bootstrap(a.Configuration)
+	case lifecycle.EnableVoting:
+		d.metadata.EnableVoting()
+	case lifecycle.Campaign:
+		return nil, d.metadata.Campaign(ctx)
+	case lifecycle.Poll:
+		return d.polled(d.pollSeeds(ctx, a.Also)), nil
+	case lifecycle.PollMembers:
+		return nil, d.joined.checkQuorum(ctx) // without a result, the machine takes no leaderless decision
+	case lifecycle.CheckSeeds:
+		return lifecycle.SeedsChecked{OK: d.checkSeeds(ctx)}, nil
+	case lifecycle.RequestPromises:
+		return d.requestPromises(ctx, a), nil
+	case lifecycle.ReleasePromises:
+		callAll(ctx, d.peers, a.To, methodReleasePromise, ReleasePromiseRequest{Attempt: Attempt(a.Attempt)})
+	case lifecycle.Join:
+		d.join(ctx, a.Leader.Name)
+	case lifecycle.Sync:
+		return lifecycle.Synced{ClockKnown: d.sync(ctx, a.Leader)}, nil
+	case lifecycle.CompareSettings:
+		d.queryLeader(ctx, a.Leader.Name)
+	case lifecycle.CatchUp:
+		return d.catchUp(ctx, a.Leader.Name), nil
+	case lifecycle.RequestPromotion:
+		return d.requestPromotion(ctx, a.Leader.Name), nil
+	case lifecycle.ProbeRival:
+		return lifecycle.RivalProbed{Member: a.Member, Cluster: d.probeRival(ctx, a.Member)}, nil
+	case lifecycle.Restart:
+		return nil, a.Reason
+	case lifecycle.Transition:
+		d.cfg.Log.Debug("membership state changed", "from", a.From.String(), "to", a.To.String(), "reason", a.Reason)
+	case lifecycle.Searching:
+		d.searchStatus.Store(&a.Text)
+	case lifecycle.Warn:
+		d.peers.observeConflicts(whileLeaderless, Conflict{a.Event, a.Text})
+	default:
+		return nil, fmt.Errorf("unknown action %T", a)
+	}
+	return nil, nil
+}
