@@ -1,9 +1,11 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"syscall"
@@ -12,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -118,6 +121,38 @@ func failedResponse(addr string, err error) lifecycle.Response {
 	return r
 }
 
+var errNewerRelease = errors.New("data directory was last used by a newer release: run that release on this node")
+
+func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polled {
+	seeds, p := d.pollSeeds(ctx, also)
+	d.Health.UpdateLeaderless(func(addr string) (transport.Incarnation, health.MemberInfo, error) {
+		switch r, responded := p.responses[addr]; {
+		case !responded:
+			return 0, health.MemberInfo{}, cmp.Or(p.errors[addr], health.ErrUnresponsive)
+		case r.HasNewerReleaseData:
+			return 0, health.MemberInfo{}, errNewerRelease
+		default:
+			return r.Incarnation, health.MemberInfo{Release: r.ReleaseVersion, Protocol: r.Protocol, Zone: r.Zone,
+				Durable: r.Durable, Budget: r.Budget}, nil
+		}
+	})
+	var found []string
+	for _, err := range p.errors {
+		if moved := new(rpc.MovedError); errors.As(err, &moved) && p.errors[moved.Found] == nil &&
+			p.responses[moved.Found].Name == "" {
+			found = append(found, moved.Found)
+		}
+	}
+	maps.Copy(p.responses, d.peers.poll(ctx, found).responses)
+	e := d.polled(seeds, p)
+	for _, row := range d.Health.Table().Rows {
+		if row.IsVoter() {
+			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: parseID(row.NodeID), Addr: row.Address, Silence: row.Silence})
+		}
+	}
+	return e
+}
+
 // checkSeeds reports whether each seed without a dns: or srv: prefix is a single node.
 func (d *driver) checkSeeds(ctx context.Context) bool {
 	for _, shared := range d.cfg.Seeds.Shared(ctx, minLookupInterval) {
@@ -187,7 +222,7 @@ func (d *driver) join(ctx context.Context, leader string) {
 
 // sync reports whether this node has the state and the time. It then no longer needs a newer release's data.
 func (d *driver) sync(ctx context.Context, leader lifecycle.ID) bool {
-	d.joined.leaderFound()
+	d.clearLostQuorum()
 	if !d.peers.ensureState(ctx, d.metadata, leader.Name) || !d.clock.Await(ctx, leader.Name, leader.Incarnation) {
 		return false
 	}
@@ -248,4 +283,21 @@ func (d *driver) probeRival(ctx context.Context, member string) transport.Cluste
 		}
 	}
 	return 0
+}
+
+func (d *driver) requestConsent(ctx context.Context, a lifecycle.RequestConsent) (e lifecycle.Consents) {
+	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
+	defer cancel()
+	for _, addr := range a.To {
+		r, err := callGranted(ctx, d.peers, addr, methodRecover,
+			RecoverRequest{Mode: a.Mode, LastLog: a.LastLog, NextIncarnation: a.NextIncarnation})
+		if err != nil {
+			e.Err = errors.Join(e.Err, fmt.Errorf("%s: %w", addr, err))
+			continue
+		}
+		peer := d.peerOf(&r.Header, r.VoterInfo)
+		peer.NextIncarnation = r.NextIncarnation
+		e.Granted = append(e.Granted, peer)
+	}
+	return e
 }

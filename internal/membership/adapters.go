@@ -81,7 +81,8 @@ func (ps *peers) Status(ctx context.Context, addr string) (operator.Status, erro
 
 // Statuses implements [operator.Peers].
 func (ps *peers) Statuses(ctx context.Context) (all []operator.Status) {
-	for _, r := range ps.poll(ctx, ps.seeds.allAddresses(ctx)).responses {
+	members := addresses(ps.metadata, func(raft.Server) bool { return true })
+	for _, r := range ps.poll(ctx, append(members, ps.cfg.Seeds.Addresses(ctx, minLookupInterval)...)).responses {
 		all = append(all, operatorStatus(r))
 	}
 	return all

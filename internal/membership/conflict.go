@@ -128,11 +128,6 @@ func (ps *peers) observeConflicts(subject string, found ...Conflict) {
 	}
 }
 
-// observeLeaderless records a conflict that was found while this node knows no leader.
-func (ps *peers) observeLeaderless(event, format string, args ...any) {
-	ps.observeConflicts(whileLeaderless, newConflict(event, format, args...))
-}
-
 // observeForeignNode records that this node exchanged a message with a node that is configured for a
 // different cluster.
 func (ps *peers) observeForeignNode(other *Header) {
@@ -173,7 +168,7 @@ func (ps *peers) compareClusters(other *Header) []Conflict {
 	if !hasLeader || !other.HasLeader || own == 0 || other.Cluster == 0 || own == other.Cluster {
 		return nil
 	}
-	if !slices.Contains(ps.cfg.Process.Replaced(), other.Cluster) && !slices.Contains(other.ReplacedClusters, own) {
+	if !slices.Contains(ps.cfg.Process.Replaced.All(), other.Cluster) && !slices.Contains(other.ReplacedClusters, own) {
 		if other.Cluster < own {
 			name := other.Name
 			ps.rival.Store(&name)
@@ -189,8 +184,8 @@ func (ps *peers) compareClusters(other *Header) []Conflict {
 // recordSplitBrain records clusters that were created to replace this node's cluster, although it kept
 // running. It persists them in the data directory.
 func (ps *peers) recordSplitBrain(clusters ...transport.ClusterID) {
-	if ps.cfg.Process.AddSplitBrain(clusters...) && ps.cfg.Dir != nil {
-		if err := ps.cfg.Dir.SetSplitBrain(ps.cfg.Process.SplitBrain()); err != nil {
+	if ps.cfg.Process.SplitBrain.Add(clusters...) && ps.cfg.Dir != nil {
+		if err := ps.cfg.Dir.SetSplitBrain(ps.cfg.Process.SplitBrain.All()); err != nil {
 			ps.cfg.Log.Warn("failed to persist split brain record", "event", "split_brain_persist_failed",
 				"error", err)
 		}

@@ -3,7 +3,6 @@ package membership
 import (
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -21,13 +20,12 @@ type core struct {
 	// Health tracks the health of all members.
 	Health *health.Tracker
 
-	cfg       Config
-	metadata  *group.Replica // this node's replica of the Raft group that spans all members
-	seeds     *seedPolicy
-	peers     *peers
-	clock     *clocksync.Syncer
-	machine   *machine
-	startTime time.Time // start of this incarnation
+	cfg      Config
+	metadata *group.Replica // this node's replica of the Raft group that spans all members
+	seeds    *seedPolicy
+	peers    *peers
+	clock    *clocksync.Syncer
+	machine  *machine
 	// bootstrapProtocol is the highest protocol version that all initial members support. It is 0 unless this
 	// node bootstrapped the cluster.
 	bootstrapProtocol atomic.Uint32

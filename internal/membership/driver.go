@@ -12,10 +12,15 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
+
+// ErrRecover is returned by [Member.Run] if the node must start a new cluster from its data; see
+// [Member.RecoveryPlan].
+var ErrRecover = errors.New("node is recovering without the missing voters")
 
 var errEnter = errors.New("recording the cluster")
 
@@ -46,19 +51,19 @@ func (m *machine) publish() {
 // decision of its own.
 type driver struct {
 	*core
-	joined         *joinedState // decides and recovers while the machine is Leaderless
-	addressChecked atomic.Bool  // the first check for a duplicate address has completed
+	detector       *failover.Detector
+	forced         chan chan error // passes an operator's recovery to run, which sends back the result
+	addressChecked atomic.Bool     // the first check for a duplicate address has completed
 
 	searchStatus, rejection atomic.Pointer[string] // see [Member.SearchStatus] and [Member.Rejection]
-	warnedNoDataDir         string                 // the members that queryLeader last warned about
+	lostQuorum              atomic.Pointer[LostQuorum]
+	plan                    *RecoveryPlan // set before run returns ErrRecover
+	warnedNoDataDir         string        // the members that queryLeader last warned about
 }
 
 // run performs rounds until ctx is done or the incarnation must stop. wake starts a round early.
 func (d *driver) run(ctx context.Context, wake <-chan struct{}) error {
 	for {
-		if d.joined.recovering.Load() {
-			return ErrRecover
-		}
 		_, err := d.round(ctx, lifecycle.Tick{Rival: load(d.peers.rival.Swap(nil))})
 		if errors.Is(err, errEnter) {
 			d.logEnterFailure(err)
@@ -76,6 +81,11 @@ func (d *driver) run(ctx context.Context, wake <-chan struct{}) error {
 			return ctx.Err()
 		case <-wake:
 		case <-time.After(interval):
+		case result := <-d.forced:
+			reply, err := d.round(ctx, lifecycle.ForceRecovery{})
+			if result <- cmp.Or(err, reply.Err); err != nil {
+				return err
+			}
 		}
 	}
 }
@@ -141,8 +151,8 @@ func (d *driver) observe() lifecycle.Observed {
 		AddressChecked: d.addressChecked.Load(),
 		AddressTaken:   duplicates.addressTaken.Load(),
 		DuplicateSeen:  load(duplicates.lastSeen.Load()),
-		Replaced:       d.cfg.Process.Replaced(),
-		SplitBrain:     d.cfg.Process.SplitBrain(),
+		Replaced:       d.cfg.Process.Replaced.All(),
+		SplitBrain:     d.cfg.Process.SplitBrain.All(),
 		NewIncarnation: transport.NewIncarnation(),
 		NewCluster:     transport.NewClusterID(),
 		Successor:      d.metadata.Cluster().Successor(),
@@ -172,12 +182,14 @@ func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Eve
 		return nil, d.bootstrap(a.Configuration)
 	case lifecycle.EnableVoting:
 		d.metadata.EnableVoting()
+	case lifecycle.SuspendVoting:
+		d.metadata.SuspendVoting(a.For)
 	case lifecycle.Campaign:
 		return nil, d.metadata.Campaign(ctx)
 	case lifecycle.Poll:
 		return d.polled(d.pollSeeds(ctx, a.Also)), nil
 	case lifecycle.PollMembers:
-		return nil, d.joined.checkQuorum(ctx) // without a result, the machine takes no leaderless decision
+		return d.pollMembers(ctx, a.Also), nil
 	case lifecycle.CheckSeeds:
 		return lifecycle.SeedsChecked{OK: d.checkSeeds(ctx)}, nil
 	case lifecycle.RequestPromises:
@@ -196,14 +208,23 @@ func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Eve
 		return d.requestPromotion(ctx, a.Leader.Name), nil
 	case lifecycle.ProbeRival:
 		return lifecycle.RivalProbed{Member: a.Member, Cluster: d.probeRival(ctx, a.Member)}, nil
+	case lifecycle.ProbeLeader:
+		return lifecycle.LeaderProbed{Reachable: d.detector.HasLeader(ctx)}, nil
+	case lifecycle.RequestConsent:
+		return d.requestConsent(ctx, a), nil
 	case lifecycle.Restart:
 		return nil, a.Reason
+	case lifecycle.Recover:
+		d.plan = newRecoveryPlan(a)
+		return nil, ErrRecover
 	case lifecycle.Transition:
 		d.cfg.Log.Debug("membership state changed", "from", a.From.String(), "to", a.To.String(), "reason", a.Reason)
 	case lifecycle.Searching:
 		d.searchStatus.Store(&a.Text)
 	case lifecycle.Warn:
 		d.peers.observeConflicts(whileLeaderless, Conflict{a.Event, a.Text})
+	case lifecycle.ReportQuorum:
+		d.updateLostQuorum()
 	default:
 		return nil, fmt.Errorf("unknown action %T", a)
 	}

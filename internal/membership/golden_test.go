@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 )
 
@@ -28,6 +29,7 @@ func TestGoldenMessages(t *testing.T) {
 	golden.Method(t, "remove", methodRemove)
 	golden.Method(t, "drain", methodDrain)
 	golden.Method(t, "drain-turn", methodDrainLock)
-	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, recoverManual, recoverClean, recoverUnclean))
+	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, lifecycle.RecoverManual, lifecycle.RecoverClean,
+		lifecycle.RecoverUnclean))
 	golden.Bytes(t, "reads", command.AppendRead(command.AppendReads(nil, "map", 1), 1<<60, 2))
 }

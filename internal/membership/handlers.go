@@ -51,8 +51,8 @@ func (s server) status(q *StatusRequest, r *StatusResponse) error {
 
 		HasNewerReleaseData: s.CheckNewerData() != nil,
 		UncleanRecovery:     s.cfg.UncleanRecovery && s.metadata.HasState() && s.metadata.Cluster() != 0,
-		NextIncarnation:     s.joinedState.nextIncarnation(),
-		AbandonedCluster:    transport.ClusterID(s.cfg.Process.abandonedCluster.Load()),
+		NextIncarnation:     status.NextIncarnation,
+		AbandonedCluster:    status.Abandoned,
 	}
 	return nil
 }
@@ -78,7 +78,6 @@ func (s server) promise(q *PromiseRequest, r *PromiseResponse) error {
 }
 
 func (s server) releasePromise(q *ReleasePromiseRequest, _ *Ack) error {
-	s.cfg.Process.recovery.clearPromise(cmp.Or(q.NextIncarnation, q.Incarnation))
 	_, err := s.driver.round(s.metadata.Context(),
 		lifecycle.ReleaseRequest{From: q.id(), Attempt: lifecycle.Attempt(q.Attempt)})
 	return err
@@ -124,9 +123,12 @@ func (s server) checkRole(q *CheckRoleRequest, _ *Ack) error {
 }
 
 func (s server) recovery(q *RecoverRequest, r *RecoverResponse) error {
-	err := s.joinedState.handleRecover(s.metadata.Context(), q)
-	r.VoterInfo, r.NextIncarnation = s.voterInfo(), s.joinedState.incarnationFor(q)
-	return err
+	ctx, from := s.metadata.Context(), s.driver.peerOf(&q.Header, VoterInfo{})
+	from.LastLog, from.NextIncarnation = q.LastLog, q.NextIncarnation
+	reply, err := s.driver.round(ctx,
+		lifecycle.ConsentRequest{From: from, Mode: q.Mode, LeaderReachable: s.detector.HasLeader(ctx)})
+	r.VoterInfo, r.NextIncarnation = s.voterInfo(), reply.Reserved
+	return cmp.Or(err, reply.Err)
 }
 
 func (s server) leaderProbe(q *LeaderProbeRequest, _ *Ack) error {

@@ -1,8 +1,8 @@
 // Package membership decides which nodes belong to the cluster.
 //
 // A [Member] lasts for one incarnation of a node. It drives the state machine of package lifecycle, which
-// bootstraps and joins clusters, and it recovers a cluster that has lost its quorum. On the leader, it admits,
-// promotes and removes members, by the rules of package quorum and the reports of package health.
+// bootstraps, joins and recovers clusters. On the leader, it admits, promotes and removes members, by the rules of
+// package quorum and the reports of package health.
 //
 // A Member also runs packages failover, operator, budget, clocksync and upgrade, and carries their requests.
 package membership
@@ -98,6 +98,10 @@ type Config struct {
 // Process holds the membership state that all incarnations of a process share. The zero value is ready to
 // use.
 type Process struct {
+	// Replaced holds the clusters that the node's cluster was recovered from. SplitBrain holds those that were
+	// recovered from it although it kept running, and which therefore do not replace it.
+	Replaced, SplitBrain ClusterSet
+
 	machine       atomic.Pointer[machine] // of the latest incarnation
 	configLock    chanMutex               // held during configuration changes
 	pendingLeaves atomic.Int32            // leave requests that await a response
@@ -106,11 +110,10 @@ type Process struct {
 	shutdownStarted atomic.Bool
 	// replicasTransferred is set once the node has transferred them. From then on, it must not become leader.
 	replicasTransferred atomic.Bool
-	recovery            recovery
 	conflicts           conflicts
 	duplicates          duplicateState
 	highestVersion      atomic.Uint64 // highest cache entry version that another node reported
-	abandonedCluster    atomic.Uint64 // see StatusResponse.AbandonedCluster
+	minVersion          atomic.Uint64 // lower bound for the next cache entry version; 0 before any recovery
 }
 
 // observeVersion records the highest cache entry version that another node reported.
@@ -134,7 +137,6 @@ type Member struct {
 	Operator *operator.Operator
 
 	driver            *driver
-	joinedState       *joinedState
 	currentLeadership atomic.Pointer[leadership] // see [Member.leadership]
 	detector          *failover.Detector
 	metadataWatch     *failover.Group // the detector's state for the metadata group
@@ -145,7 +147,7 @@ type Member struct {
 // New returns the Member of an incarnation, given its replica of the metadata group.
 func New(cfg Config, metadata *group.Replica) *Member {
 	policy := cfg.policy(cfg.Members, cfg.BootstrapQuorum)
-	c := &core{cfg: cfg, metadata: metadata, startTime: time.Now(), machine: cfg.Process.newMachine(lifecycle.Config{
+	c := &core{cfg: cfg, metadata: metadata, machine: cfg.Process.newMachine(lifecycle.Config{
 		Policy:          policy,
 		Self:            lifecycle.ID{Name: metadata.Name, Incarnation: metadata.Incarnation},
 		Cluster:         metadata.Cluster(),
@@ -169,9 +171,7 @@ func New(cfg Config, metadata *group.Replica) *Member {
 		Log:              cfg.Log,
 		Fail:             cfg.Fail,
 	})
-	m.joinedState = &joinedState{core: c, detector: m.detector}
-	m.driver = &driver{core: c, joined: m.joinedState}
-	c.machine.update(cfg.Process.recovery.handOver)
+	m.driver = &driver{core: c, detector: m.detector, forced: make(chan chan error)}
 	m.Operator = operator.New(operator.Config{
 		Metadata: metadata,
 		Peers:    c.peers,

@@ -238,8 +238,8 @@ type CheckRoleRequest struct{ Header }
 // its own data, without the unreachable voters.
 type RecoverRequest struct {
 	Header
-	Mode    RecoveryMode         `msgpack:"mode"`
-	LastLog protocol.LogPosition `msgpack:"lastLog"` // position of the sender's last log entry
+	Mode    lifecycle.RecoveryMode `msgpack:"mode"`
+	LastLog protocol.LogPosition   `msgpack:"lastLog"` // position of the sender's last log entry
 	// NextIncarnation is the sender's incarnation after recovery, or 0 if an operator requested the
 	// recovery.
 	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`

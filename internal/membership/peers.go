@@ -33,7 +33,7 @@ func (c *core) header() Header {
 		Name:             c.metadata.Name,
 		Incarnation:      c.metadata.Incarnation,
 		Cluster:          c.metadata.Cluster(),
-		ReplacedClusters: c.cfg.Process.Replaced(),
+		ReplacedClusters: c.cfg.Process.Replaced.All(),
 		HasLeader:        hasLeader,
 		Seeds:            c.seeds.names(),
 		NoSeeds:          !c.cfg.HasSeeds,
@@ -120,7 +120,7 @@ func (ps *peers) acceptResponse(addr string, from rpc.Sender, r *ResponseHeader)
 	ps.compareSettings(&r.Header)
 	ps.cfg.Process.observeVersion(r.HighestVersion)
 	if r.Cluster != 0 && r.Cluster == ps.metadata.Cluster() {
-		ps.cfg.Process.AddReplaced(r.ReplacedClusters...)
+		ps.cfg.Process.Replaced.Add(r.ReplacedClusters...)
 		ps.recordSplitBrain(r.SplitBrain...)
 		for name, moved := range r.MovedMembers {
 			if name != ps.metadata.Name {

@@ -2,21 +2,9 @@ package membership
 
 import (
 	"context"
-	"errors"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
-
-var errNewerRelease = errors.New("data directory was last used by a newer release: run that release on this node")
-
-// commonProtocol returns the highest protocol version that this node and all of nodes support.
-func commonProtocol(nodes []candidate) uint8 {
-	lowest := uint8(protocol.Newest)
-	for _, r := range nodes {
-		lowest = min(lowest, protocol.Common(r.Protocol))
-	}
-	return lowest
-}
 
 // reconcileProtocol upgrades or downgrades the protocol version to match the members.
 func (l *leadership) reconcileProtocol(ctx context.Context) {

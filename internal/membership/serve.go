@@ -153,7 +153,7 @@ func (m *Member) handle(g *group.Replica, number uint8, q request, r response) {
 		Header:         m.header(),
 		Granted:        err == nil,
 		HighestVersion: max(m.metadata.State().HighestVersion(), m.cfg.Process.highestVersion.Load()),
-		SplitBrain:     m.cfg.Process.SplitBrain(),
+		SplitBrain:     m.cfg.Process.SplitBrain.All(),
 		MovedMembers:   m.movedMembers(),
 	}
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 // Recover starts a new cluster from this node's state, without the unreachable voters; see
-// [membership.Member.RequestRecovery]. It returns once this node leads the new cluster.
+// [membership.Member.Recover]. It returns once this node leads the new cluster.
 func (n *Node) Recover(ctx context.Context) error {
 	ctx, cancel := n.metadata.Writes.WithTimeout(forward.WaitForLeader(ctx))
 	defer cancel()
@@ -23,22 +23,8 @@ func (n *Node) Recover(ctx context.Context) error {
 	if m == nil {
 		return errors.Join(n.metadata.Writes.Err(), errs.ErrNoLeader)
 	}
-	select {
-	case <-n.recoveryResult: // discard the result of an earlier call that timed out
-	default:
-	}
-	if err := m.RequestRecovery(ctx); err != nil {
-		return fmt.Errorf("%w: %w", errs.ErrRejected, err)
-	}
-	select {
-	case err := <-n.recoveryResult:
-		if err != nil {
-			return err
-		}
-	case <-ctx.Done():
-		return fmt.Errorf("%w: recovery is still in progress: %w", errs.ErrTimeout, ctx.Err())
-	case <-n.tasks.ctx.Done():
-		return errs.ErrClosed
+	if err := m.Recover(ctx); err != nil {
+		return err
 	}
 	return n.Reads.catchUp(ctx)
 }
@@ -47,10 +33,11 @@ func (n *Node) Recover(ctx context.Context) error {
 // state. It returns the member that replaces m.
 func (n *Node) recoverCluster(m *membership.Member) (next *membership.Member, err error) {
 	var writeErr error // if the state cannot be written, the node stays in its previous cluster
-	defer func() { n.finishRecovery(errors.Join(writeErr, err)) }()
+	plan := m.RecoveryPlan()
+	defer func() { plan.Result <- errors.Join(writeErr, err) }()
 	previous := m.Metadata().Cluster()
 	n.member.Store(nil)
-	n.partitions.RetainReplicas(m, m.RecoveryPlan().Survivors)
+	n.partitions.RetainReplicas(m, plan.Survivors)
 	n.partitions.stop()
 	last, err := n.metadata.StopAndKeepState()
 	m.Pool().Close()
@@ -58,19 +45,18 @@ func (n *Node) recoverCluster(m *membership.Member) (next *membership.Member, er
 		return nil, fmt.Errorf("recovering cluster: %w", err)
 	}
 	n.metadata.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, membership.ErrRecover))
-	plan := m.RecoveryPlan()
 	id := plan.Identity
 	n.metadata.State.Downgrade(plan.Protocol)
 	n.cfg.Logger.Warn("recovering as a new cluster without the missing voters", "event", "cluster_recovered",
 		"previous_cluster", previous.String(), "cluster", id.Cluster().String())
 	failpoint.At("cluster stopped", n.cfg.Clock)
 	if n.dir == nil {
-		n.process.Recovered(previous, id.Incarnation, n.cfg.Clock.Now())
+		n.process.Recovered(previous, n.cfg.Clock.Now())
 		return n.startIncarnationAs(id, func(id *group.Identity, pool *rpc.Pool) (*group.Replica, error) {
 			return n.metadata.StartRecovered(id, pool, last, plan.Voters)
 		})
 	}
-	replaced := append(n.process.Replaced(), previous)
+	replaced := append(n.process.Replaced.All(), previous)
 	writeErr = n.dir.Replace(id.Incarnation, id.Cluster(), replaced, func(dir string) error {
 		return n.metadata.WriteSnapshot(dir, id, last, plan.Voters)
 	})
@@ -79,18 +65,7 @@ func (n *Node) recoverCluster(m *membership.Member) (next *membership.Member, er
 		return nil, writeErr
 	}
 	if writeErr == nil {
-		n.process.Recovered(previous, id.Incarnation, n.cfg.Clock.Now())
+		n.process.Recovered(previous, n.cfg.Clock.Now())
 	}
 	return n.startIncarnation()
-}
-
-// finishRecovery delivers the result of a recovery to the caller of Recover, if there is one.
-func (n *Node) finishRecovery(err error) {
-	if !n.process.FinishRecovery() {
-		return
-	}
-	select {
-	case n.recoveryResult <- err:
-	default: // the channel still holds an earlier result, which no caller was waiting for
-	}
 }

@@ -120,7 +120,6 @@ func (n *Node) restart(reason error) (*membership.Member, error) {
 		n.partitions.RetainReplicas(m, nil)
 	}
 	n.stopIncarnation()
-	n.finishRecovery(fmt.Errorf("node restarted during recovery: %w", reason))
 	n.metadata.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
 	n.partitions.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
 	n.metadata.State.HideUntilCaughtUp()

@@ -90,12 +90,7 @@ func eventOf(n ast.Node) (name string, ok bool) {
 			return "", false // a variable
 		}
 		return name, true
-	case "warn": // in package lifecycle; package transport has unrelated methods of that name
-		if len(call.Args) < 2 || stringLiteral(call.Args[0]) == "" {
-			return "", false
-		}
-		return stringLiteral(call.Args[0]), true
-	case "observeLeaderless":
+	case "warnf":
 		return stringLiteral(call.Args[0]), true
 	case "changed", "changedEntry":
 		return stringLiteral(call.Args[1]), stringLiteral(call.Args[1]) != ""
@@ -105,9 +100,9 @@ func eventOf(n ast.Node) (name string, ok bool) {
 	return "", false
 }
 
-// problemPattern finds the names of problems. Package membership reports conflicts with observeLeaderless
-// and newConflict, and package lifecycle with warn.
-var problemPattern = regexp.MustCompile(`(?:catalog\.New|\badd|observeLeaderless|\.warn|newConflict)\("([a-z_]+)"`)
+// problemPattern finds the names of problems. Package membership reports conflicts with newConflict, and
+// package lifecycle with warnf.
+var problemPattern = regexp.MustCompile(`(?:catalog\.New|\badd|warnf|newConflict)\("([a-z_]+)"`)
 
 // TestEveryProblemIsExplained checks that the code, the catalog and the monitoring reference name the
 // same problems.

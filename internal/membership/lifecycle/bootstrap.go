@@ -102,7 +102,7 @@ func (m *Machine) mustAwaitContact() bool {
 func (m *Machine) considerBootstrap(p *Polled) {
 	survivor, hasSurvivor := m.find(p, func(r Peer) bool { return r.Cluster != 0 && m.isViable(p, r) })
 	if hasSurvivor && m.since(m.started) > electionGracePeriod {
-		m.warn("cluster_leaderless", "waiting for the cluster of %s to elect a leader: start its missing members, or "+
+		m.warnf("cluster_leaderless", "waiting for the cluster of %s to elect a leader: start its missing members, or "+
 			"call Recover on %[1]s if their machines are permanently lost", survivor.Name)
 	}
 	if !m.inSeeds || m.mustAwaitContact() {

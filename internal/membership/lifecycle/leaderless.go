@@ -62,7 +62,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	switch decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery); {
 	case decision == quorum.Wait:
 		if hasRival {
-			m.warn("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, which has no leader",
+			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, which has no leader",
 				rival.Name, rival.Cluster, m.cluster)
 		}
 	case hasRival && rival.Leader == m.nextPromise.to:

@@ -178,7 +178,7 @@ func (m *Machine) restart(reason error) {
 	m.emit(Restart{Reason: reason})
 }
 
-func (m *Machine) warn(event, format string, args ...any) {
+func (m *Machine) warnf(event, format string, args ...any) {
 	m.emit(Warn{Event: event, Text: fmt.Sprintf(format, args...)})
 }
 
@@ -209,8 +209,6 @@ type Status struct {
 	CaughtUp   bool                  // it is a non-voter that could be promoted
 	VotersFull bool                  // the leader last responded that it needs no further voter
 	Reserved   transport.Incarnation // the incarnation that it has promised to a recovering node, or 0
-	// LeaderlessSince is when the node last had a leader, or when it started.
-	LeaderlessSince time.Time
 	// TickInterval is the time until the next [Tick]. The driver must randomize an interval below a second, or nodes
 	// that started together would keep aborting each other's attempts.
 	TickInterval time.Duration
@@ -237,7 +235,6 @@ func (m *Machine) Status() Status {
 		CaughtUp:        m.role.caughtUp,
 		VotersFull:      m.role.votersFull,
 		Reserved:        m.nextPromise.reserved,
-		LeaderlessSince: m.leaderlessSince,
 		TickInterval:    discoverInterval,
 	}
 	switch {

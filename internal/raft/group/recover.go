@@ -10,7 +10,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
-	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -126,11 +125,4 @@ func (g *Group) writeState(dir string, id *Identity, last protocol.LogPosition, 
 		return err
 	}
 	return snapshot.Persist(sink, view)
-}
-
-// NewRecoveredIdentity returns a new identity for the first node of a recovered cluster.
-func NewRecoveredIdentity(name string, cluster transport.ClusterID) *Identity {
-	id := &Identity{Name: name, Incarnation: transport.NewIncarnation()}
-	id.SetCluster(cluster)
-	return id
 }

@@ -1,0 +1,93 @@
+package membership
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+)
+
+// LostQuorum describes a cluster that cannot elect a leader because too many voters are missing.
+type LostQuorum struct {
+	Since   time.Time // when this node noticed the loss
+	Voters  int       // total number of voters
+	Missing []MissingVoter
+}
+
+// MissingVoter describes an unresponsive voter.
+type MissingVoter struct {
+	ID      string
+	Since   time.Time // time of the last contact
+	Problem string    // why the voter is considered missing
+}
+
+// IDs returns the server IDs of the missing voters.
+func (l *LostQuorum) IDs() (ids []string) {
+	for _, v := range l.Missing {
+		ids = append(ids, v.ID)
+	}
+	return ids
+}
+
+// String lists the missing voters and advises the operator.
+func (l *LostQuorum) String() string {
+	missing := make([]string, len(l.Missing))
+	for i, v := range l.Missing {
+		missing[i] = fmt.Sprintf("%s since %s (%s)", v.ID, v.Since.Format(time.TimeOnly), v.Problem)
+	}
+	return fmt.Sprintf("the cluster has lost its quorum: %d of %d voters are missing: %s. Restart them. "+
+		"If they cannot be restarted, or to keep this node's data, call Recover on this node first",
+		len(l.Missing), l.Voters, strings.Join(missing, ", "))
+}
+
+// LostQuorum describes the missing voters if the cluster cannot elect a leader without them. Otherwise it
+// returns nil.
+func (m *Member) LostQuorum() *LostQuorum {
+	lost := m.driver.lostQuorum.Load()
+	if lost == nil {
+		return nil
+	}
+	if _, hasLeader := m.metadata.Leader(); hasLeader { // lostQuorum is stale until Run finishes its poll
+		return nil
+	}
+	return lost
+}
+
+// updateLostQuorum records whether too many voters are missing from this node's point of view. It logs each
+// loss once.
+func (d *driver) updateLostQuorum() {
+	l := &LostQuorum{Since: time.Now()}
+	for _, row := range d.Health.Table().Rows {
+		if !row.IsVoter() {
+			continue
+		}
+		l.Voters++
+		if row.Error != "" {
+			l.Missing = append(l.Missing, MissingVoter{row.NodeID, row.LastSeen, row.Error})
+		}
+	}
+	previous := d.lostQuorum.Load()
+	if l.Voters-len(l.Missing) >= quorum.Majority(l.Voters) {
+		d.lostQuorum.Store(nil)
+		return
+	}
+	if previous != nil {
+		l.Since = previous.Since
+	}
+	if d.lostQuorum.Store(l); previous == nil {
+		if d.cfg.Changed != nil {
+			d.cfg.Changed()
+		}
+		d.cfg.Log.Error("the cluster has lost its quorum", "event", "quorum_lost", "voters", l.Voters,
+			"missing", l.IDs(), "detail", l.String())
+	}
+}
+
+// clearLostQuorum records that the cluster has a leader.
+func (d *driver) clearLostQuorum() {
+	if previous := d.lostQuorum.Swap(nil); previous != nil {
+		d.cfg.Log.Info("quorum restored", "event", "quorum_restored", "duration",
+			time.Since(previous.Since))
+	}
+}
