@@ -50,10 +50,10 @@ func (m *Machine) stepLeaderless(e Event) {
 // judgeQuorum decides whether to wait for an election, to recover, or to abandon the cluster.
 func (m *Machine) judgeQuorum(p *Polled) {
 	voters := m.newestVoters(p)
-	if m.presumeLost(p, true); m.countVoters(p, voters).Decide(true, false) != quorum.Recover {
+	if m.presumeLost(p, true); m.countVoters(p, m.cluster, voters).Decide(true, false) != quorum.Recover {
 		m.presumeLost(p, false)
 	}
-	count := m.countVoters(p, voters)
+	count := m.countVoters(p, m.cluster, voters)
 	if count.Decide(true, false) != quorum.Wait && m.quorumLostAt.IsZero() {
 		m.quorumLostAt = m.now
 	}
@@ -80,7 +80,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 // abandon drops the node's data.
 func (m *Machine) abandon(p *Polled, voters []ID) {
 	// Voters that have abandoned the cluster before this node did are not the cause.
-	crashed := m.countVoters(p, slices.DeleteFunc(slices.Clone(voters), func(id ID) bool {
+	crashed := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(voters), func(id ID) bool {
 		return p.at(id.Name).Abandoned == m.cluster
 	})).Lost
 	m.abandoned = m.cluster

@@ -101,18 +101,18 @@ func (m *Machine) isCandidate(p Peer) bool {
 
 // isViable reports whether the cluster of member may still elect a leader or recover.
 func (m *Machine) isViable(p *Polled, member Peer) bool {
-	return m.countVoters(p, member.Voters).Decide(true, member.UncleanRecovery) != quorum.Abandon
+	return m.countVoters(p, member.Cluster, member.Voters).Decide(true, member.UncleanRecovery) != quorum.Abandon
 }
 
-// countVoters classifies voters as lost, unresponsive or alive.
+// countVoters classifies the voters of a cluster as lost, unresponsive or alive.
 //
 // A voter that was rolled back to an older release restarts empty, but can return with its data after an upgrade.
 // It counts as unresponsive if counting it as lost would make the others drop their data.
-func (m *Machine) countVoters(p *Polled, voters []ID) quorum.Voters {
+func (m *Machine) countVoters(p *Polled, cluster transport.ClusterID, voters []ID) quorum.Voters {
 	c, rolledBack := quorum.Voters{All: len(voters)}, 0
 	for _, id := range voters {
 		switch r := p.at(id.Name); {
-		case m.isLost(p, id):
+		case m.isLost(p, cluster, id):
 			if c.Lost++; r.HasNewerData {
 				rolledBack++
 			}
@@ -126,9 +126,9 @@ func (m *Machine) countVoters(p *Polled, voters []ID) quorum.Voters {
 	return c
 }
 
-// isLost reports whether a voter will never vote again. With data directories, another node at its address proves
-// nothing, because the voter may have moved.
-func (m *Machine) isLost(p *Polled, voter ID) bool {
+// isLost reports whether a voter will never vote in the cluster again. With data directories, another node at its
+// address proves nothing, because the voter may have moved.
+func (m *Machine) isLost(p *Polled, cluster transport.ClusterID, voter ID) bool {
 	switch r := p.at(voter.Name); {
 	case slices.Contains(p.presumedLost, voter):
 		return true
@@ -140,10 +140,10 @@ func (m *Machine) isLost(p *Polled, voter ID) bool {
 		return false
 	case r.Incarnation != voter.Incarnation:
 		return r.Name == voter.Name || !r.Durable
-	case m.cluster == 0 || r.Cluster == m.cluster:
+	case m.cluster == 0 || r.Cluster == cluster:
 		return false
-	default: // it has promised to this node, but has entered another cluster, or never will enter this one
-		return r.Cluster != 0 || slices.Contains(r.Ignored, m.cfg.Self.Incarnation)
+	default: // it has promised, but has entered another cluster, or never will enter this node's
+		return r.Cluster != 0 || cluster == m.cluster && slices.Contains(r.Ignored, m.cfg.Self.Incarnation)
 	}
 }
 

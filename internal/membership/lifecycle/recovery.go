@@ -48,7 +48,7 @@ func (m *Machine) considerRecovery(p *Polled, voters []ID, mode RecoveryMode) {
 		return
 	}
 	required := slices.DeleteFunc(slices.Clone(voters), func(id ID) bool {
-		c := m.countVoters(p, []ID{id})
+		c := m.countVoters(p, m.cluster, []ID{id})
 		return c.Lost+c.Unresponsive > 0
 	})
 	m.attempt = attempt{
