@@ -64,6 +64,8 @@ func (m *Machine) forceRecovery() {
 		m.emit(Reply{Err: errStopping})
 	case m.cluster == 0 || !m.local.HasState:
 		m.emit(Reply{Err: errors.New("node holds no cluster data")})
+	case m.state == Resuming: // a failed recovery would leave it in Leaderless, with voting still disabled
+		m.emit(Reply{Err: errors.New("node is still starting")})
 	case m.hasConsented():
 		m.emit(Reply{Err: errOtherRecovering})
 	default:
