@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -31,6 +32,92 @@ func TestStateMachineIsPure(t *testing.T) {
 				}
 				t.Errorf("%s: %s", fset.Position(f.pos), f.text)
 			}
+		}
+	}
+}
+
+// TestLifecycleIsPure checks that package lifecycle leaves time, randomness, concurrency and I/O to its driver. Its
+// transcripts and its model test rely on that.
+func TestLifecycleIsPure(t *testing.T) {
+	const dir = "internal/membership/lifecycle"
+	_, ours := listPackages(t)
+	p, ok := ours[dir]
+	if !ok {
+		t.Fatalf("there is no package %s", dir)
+	}
+	fset, files := parsePackage(t, p)
+	for _, f := range files {
+		for _, f := range findLifecycleImpurities(f) {
+			t.Errorf("%s: %s", fset.Position(f.pos), f.text)
+		}
+	}
+}
+
+// lifecycleImports lists the packages that package lifecycle may import. It may use only the listed names of a package
+// that is not entirely pure.
+var lifecycleImports = map[string][]string{
+	"cmp": nil, "errors": nil, "slices": nil, "strconv": nil, "strings": nil,
+
+	"fmt":  {"Errorf", "Sprint", "Sprintf"},
+	"time": {"Duration", "Time", "Millisecond", "Second", "Minute"},
+
+	module + "/internal/encoding/protocol": nil,
+	module + "/internal/errs":              nil,
+	module + "/internal/membership/quorum": nil,
+	module + "/internal/transport":         {"Address", "ClusterID", "Incarnation"},
+}
+
+// findLifecycleImpurities is stricter than findImpurities: it rejects all that is not known to be pure.
+func findLifecycleImpurities(f *ast.File) (found []finding) {
+	allowed := make(map[string][]string) // by package name
+	for _, spec := range f.Imports {
+		importPath, _ := strconv.Unquote(spec.Path.Value)
+		names, ok := lifecycleImports[importPath]
+		if allowed[path.Base(importPath)] = names; !ok || spec.Name != nil {
+			found = append(found, finding{spec.Pos(), "imports " + importPath})
+		}
+	}
+	ast.Inspect(f, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.GoStmt:
+			found = append(found, finding{n.Pos(), "starts a goroutine"})
+		case *ast.ChanType, *ast.SelectStmt:
+			found = append(found, finding{n.Pos(), "uses a channel"})
+		case *ast.MapType:
+			found = append(found, finding{n.Pos(), "uses a map, whose order is random, and which copies would share"})
+		case *ast.CallExpr:
+			if method, ok := n.Fun.(*ast.SelectorExpr); ok && method.Sel.Name == "Successor" {
+				found = append(found, finding{n.Pos(), "calls Successor, which is random"})
+			}
+		case *ast.SelectorExpr:
+			if x, ok := n.X.(*ast.Ident); ok && allowed[x.Name] != nil && !slices.Contains(allowed[x.Name], n.Sel.Name) {
+				found = append(found, finding{n.Pos(), "uses " + x.Name + "." + n.Sel.Name})
+			}
+		}
+		return true
+	})
+	return found
+}
+
+func TestFindLifecycleImpurities(t *testing.T) {
+	for _, source := range []string{
+		`import "sync"`,
+		`import "math/rand/v2"`,
+		`import clock "time"`,
+		`import "time"; var _ = time.Now`,
+		`import "fmt"; var _ = fmt.Println`,
+		`import "` + module + `/internal/transport"; var _ = transport.NewIncarnation()`,
+		`var _ = c.Successor()`,
+		`var _ chan int`,
+		`var _ map[int]int`,
+		`func f() { go f() }`,
+	} {
+		f, err := parser.ParseFile(token.NewFileSet(), "p.go", "package p; "+source, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if found := findLifecycleImpurities(f); len(found) != 1 {
+			t.Errorf("%s: found %v, want one impurity", source, found)
 		}
 	}
 }
