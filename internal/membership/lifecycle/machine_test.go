@@ -1,0 +1,421 @@
+package lifecycle
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// The tests in this file feed single events to the machine of b, for cases that are too fine for a transcript.
+
+var a1, b1, c1, d1, e1 = ID{"a", 1}, ID{"b", 2}, ID{"c", 3}, ID{"d", 4}, ID{"e", 5}
+
+// restarted returns the next incarnation of id.
+func restarted(id ID) ID { return ID{id.Name, id.Incarnation + 10} }
+
+// A subject is the machine under test, with its clock and its observations.
+type subject struct {
+	*Machine
+	Observed
+	clock time.Time
+}
+
+// newSubject starts b. Its seeds are the given letters. If there are voters, it is a member of their cluster 7, and
+// has had no leader for a while.
+func newSubject(seeds string, voters ...ID) *subject {
+	s := &subject{clock: time.Unix(1e9, 0), Observed: Observed{
+		Seeds: letters(seeds), SeedAddrs: letters(seeds), Members: voters, Voters: voters, HasState: true,
+		AddressChecked: true, NewIncarnation: restarted(b1).Incarnation, NewCluster: 9, Successor: 8,
+	}}
+	cfg := Config{Policy: NewPolicy(Seeds{Len: len(seeds), MaxVoters: 5}), Self: b1, Address: "b", InSeeds: true}
+	if len(voters) > 0 {
+		cfg.Cluster, s.LastLog = 7, protocol.LogPosition{Index: 5, Term: 1}
+	}
+	s.Machine = New(s.clock, cfg, nil)
+	if s.send(Start{}); len(voters) > 0 {
+		s.send(Tick{})
+		s.wait(electionGracePeriod)
+	}
+	return s
+}
+
+func (s *subject) wait(d time.Duration) { s.clock = s.clock.Add(d) }
+
+func (s *subject) send(e Event) []Action {
+	s.Step(s.clock, s.Observed)
+	return s.Step(s.clock, e)
+}
+
+// round runs a round up to the decision that follows its poll.
+func (s *subject) round(responses ...Response) []Action {
+	s.send(Tick{})
+	actions := s.send(Polled{Responses: responses, Seeds: s.SeedAddrs, FoundSelf: true})
+	if has[CheckSeeds](actions) {
+		return s.send(SeedsChecked{OK: true})
+	}
+	return actions
+}
+
+// response returns the response of a node with the subject's seeds. It is p, apart from that.
+func (s *subject) response(id ID, p Peer) Response {
+	p.ID, p.Seeds, p.Quorum, p.InSeeds = id, s.Seeds, s.cfg.Quorum, true
+	return Response{Addr: id.Name, Outcome: Responded, Peer: p}
+}
+
+// grants reports whether the subject grants a promise.
+func (s *subject) grants(from ID, round uint64) bool {
+	q := PromiseRequest{From: s.response(from, Peer{}).Peer, Attempt: Attempt{Round: round}}
+	return first[Reply](s.send(q)).Err == nil
+}
+
+func has[T Action](actions []Action) bool {
+	return slices.ContainsFunc(actions, func(a Action) bool { _, ok := a.(T); return ok })
+}
+
+func first[T Action](actions []Action) (zero T) {
+	for _, a := range actions {
+		if t, ok := a.(T); ok {
+			return t
+		}
+	}
+	return zero
+}
+
+func expect[T any](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func ignoring(ids ...transport.Incarnation) Peer { return Peer{Status: Status{Ignored: ids}} }
+
+func TestPromiseIsExclusive(t *testing.T) {
+	s := newSubject("abcde")
+	others := []Response{s.response(a1, Peer{Status: Status{CanBootstrap: true}}), s.response(c1, Peer{})}
+	s.round(others...)
+	expect(t, "CanBootstrap before a promise", s.Status().CanBootstrap, true)
+	expect(t, "promise to a", s.grants(a1, 1), true)
+	expect(t, "CanBootstrap after it", s.Status().CanBootstrap, false)
+	expect(t, "promise to c", s.grants(c1, 1), false)
+	expect(t, "promise to a's next incarnation", s.grants(restarted(a1), 1), false)
+	expect(t, "own attempt", has[RequestPromises](s.round(s.response(c1, Peer{}), s.response(d1, Peer{}))), false)
+	s.send(ReleaseRequest{From: c1, Attempt: Attempt{Round: 1}})
+	expect(t, "promise to c after c's release", s.grants(c1, 1), false)
+	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Round: 1}})
+	expect(t, "promise to c after a's release", s.grants(c1, 1), true)
+	expect(t, "promise of a member", newSubject("abc", a1, b1).grants(c1, 1), false)
+}
+
+func TestPromiseNeedsCompatibleSeeds(t *testing.T) {
+	for seeds, want := range map[string]bool{"abxyz": false, "abc": true} {
+		q := PromiseRequest{From: Peer{ID: a1, Seeds: letters(seeds)}}
+		expect(t, seeds, first[Reply](newSubject("abcde").send(q)).Err == nil, want)
+	}
+}
+
+func TestLateMessagesKeepLaterPromise(t *testing.T) {
+	s := newSubject("abcde")
+	s.grants(a1, 2)
+	s.grants(a1, 1)
+	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Round: 1}})
+	expect(t, "state after the request and the release of round 1", s.Status().State, Promised)
+}
+
+func TestPollReviewsPromise(t *testing.T) {
+	for name, tt := range map[string]struct {
+		from ID
+		Peer
+		want State
+	}{
+		"attempt in progress":      {a1, Peer{Status: Status{Round: 3, State: Bootstrapping}}, Promised},
+		"bootstrapped":             {a1, Peer{Status: Status{Round: 3}, Cluster: 7, Voters: []ID{a1, b1}}, Promised},
+		"aborted":                  {a1, Peer{Status: Status{Round: 3}}, Discovering},
+		"later attempt":            {a1, Peer{Status: Status{Round: 4, State: Bootstrapping}}, Discovering},
+		"older than the promise":   {a1, Peer{Status: Status{Round: 2}}, Promised},
+		"new incarnation":          {restarted(a1), Peer{}, Stopped},
+		"about to recover as a1":   {restarted(a1), Peer{Status: Status{NextIncarnation: 1}}, Promised},
+		"another member awaits it": {c1, Peer{Cluster: 7, Voters: []ID{a1, b1, c1}}, Stopped},
+	} {
+		s := newSubject("abcde")
+		s.grants(a1, 3)
+		s.round(s.response(tt.from, tt.Peer))
+		expect(t, name, s.Status().State, tt.want)
+	}
+}
+
+// The bootstrapper is gone only after an uninterrupted silence or refusal.
+func TestPromiseTimers(t *testing.T) {
+	silent, refused := Response{Addr: "a"}, Response{Addr: "a", Outcome: Refused}
+	alive := Response{"a", Responded, Peer{ID: a1, Status: Status{Round: 1, State: Bootstrapping}}}
+	for name, tt := range map[string]struct {
+		seeds string
+		polls []Response // 6 s apart
+		want  State
+	}{
+		"silent, four seeds":  {"abcd", []Response{silent, silent, silent}, Stopped},
+		"silent, five seeds":  {"abcde", []Response{silent, silent, silent}, Promised},
+		"refused, five seeds": {"abcde", []Response{refused, refused}, Stopped},
+		"silence interrupted": {"abcd", []Response{silent, alive, silent}, Promised},
+		"refusal interrupted": {"abcde", []Response{refused, silent, refused}, Promised},
+	} {
+		s := newSubject(tt.seeds)
+		s.grants(a1, 1)
+		for _, r := range tt.polls {
+			s.round(r)
+			s.wait(6 * time.Second)
+		}
+		expect(t, name, s.Status().State, tt.want)
+	}
+}
+
+func TestOnlyTheBootstrapperIsAdmitted(t *testing.T) {
+	s := newSubject("abcde")
+	enters := func(from ID, c transport.ClusterID) bool { return has[Enter](s.send(RaftMessage{from.Incarnation, c})) }
+	expect(t, "without a promise", enters(a1, 7), false)
+	s.grants(a1, 1)
+	expect(t, "another node", enters(c1, 7), false)
+	expect(t, "no cluster", enters(a1, 0), false)
+	expect(t, "the bootstrapper", enters(a1, 7), true)
+	expect(t, "a second cluster", enters(a1, 8), false)
+
+	// It may have voted there, so it must never claim to ignore a.
+	s.wait(time.Second)
+	s.round(s.response(c1, ignoring(1)))
+	expect(t, "ignored", len(s.Status().Ignored), 0)
+}
+
+func TestIgnoring(t *testing.T) {
+	r, yes, no := newSubject("abcde").response, ignoring(1), Peer{}
+	alias := r(d1, yes)
+	alias.Addr = "e"
+	otherSeeds := r(e1, yes)
+	otherSeeds.Seeds = letters("abcdef")
+	for name, tt := range map[string]struct {
+		silence       time.Duration
+		poll          []Response
+		ignores, void bool
+	}{
+		"silent for a second":      {time.Second, []Response{r(c1, no), r(d1, no), r(e1, no)}, false, false},
+		"silent for an hour":       {time.Hour, []Response{r(c1, no), r(d1, no), r(e1, no)}, true, false},
+		"a witness is missing":     {time.Hour, []Response{r(c1, no), r(d1, no)}, false, false},
+		"two ignore it":            {time.Second, []Response{r(c1, yes), r(d1, no), r(e1, yes)}, true, false},
+		"all ignore it":            {time.Hour, []Response{r(c1, yes), r(d1, yes), r(e1, yes)}, true, true},
+		"one is silent":            {time.Hour, []Response{r(c1, yes), r(d1, yes)}, true, false},
+		"one has other seeds":      {time.Hour, []Response{r(c1, yes), r(d1, yes), otherSeeds}, true, false},
+		"one responds at two":      {time.Hour, []Response{r(c1, yes), r(d1, yes), alias}, true, false},
+		"one belongs to a cluster": {time.Hour, []Response{r(c1, yes), r(d1, yes), r(e1, Peer{Cluster: 7})}, true, false},
+		"the bootstrapper responds": {time.Hour, []Response{r(a1, Peer{Cluster: 7}), r(c1, no), r(d1, no), r(e1, no)},
+			false, false},
+	} {
+		s := newSubject("abcde")
+		s.grants(a1, 1)
+		s.round()
+		s.wait(tt.silence)
+		expect(t, name+": void", has[Restart](s.round(tt.poll...)), tt.void)
+		expect(t, name+": ignores", slices.Contains(s.Status().Ignored, 1), tt.ignores)
+	}
+}
+
+func TestIgnoredBootstrappersAreBoundedAndInherited(t *testing.T) {
+	s := newSubject("abcde")
+	s.round(s.response(c1, ignoring(1, 21, 22, 23, 24, 25, 26, 27, 28)))
+	expect(t, "number ignored", len(s.Status().Ignored), maxIgnored)
+	s.Machine = New(s.clock, Config{Policy: s.cfg.Policy, Self: restarted(b1)}, s.Machine)
+	expect(t, "IsSeed", s.Status().IsSeed, true) // a later DNS response may omit the node
+	expect(t, "attempt with a", has[RequestPromises](s.round(s.response(a1, Peer{}), s.response(c1, Peer{}))), false)
+	expect(t, "promise to a", s.grants(a1, 2), false)
+	expect(t, "promise to a's next incarnation", s.grants(restarted(a1), 1), true)
+}
+
+func TestContactsAreBoundedAndExpire(t *testing.T) {
+	s := newSubject("abc")
+	for _, name := range letters("ddefghijklmnopqrstuvwxyz") {
+		s.send(StatusRequest{From: ID{name, 1}})
+	}
+	expect(t, "contacts", first[Poll](s.send(Tick{})).Also, letters("defghijklmnopqrs"))
+	s.wait(contactTTL + 1)
+	expect(t, "expired contacts", first[Poll](s.send(Tick{})).Also, nil)
+	s.send(StatusRequest{From: ID{"z", 1}})
+	s.grants(a1, 1)
+	expect(t, "a new contact and the bootstrapper", first[Poll](s.send(Tick{})).Also, letters("za"))
+}
+
+// c has restarted, so the quorum of a, b and c depends on what responds at a's address.
+func TestLostVoter(t *testing.T) {
+	r := newSubject("abc").response
+	for name, tt := range map[string]struct {
+		Response
+		durable, lost bool
+	}{
+		"silent":                      {Response{}, false, false},
+		"refused":                     {Response{Outcome: Refused}, false, false},
+		"restarted":                   {r(restarted(a1), Peer{}), false, true},
+		"restarted, durable":          {r(restarted(a1), Peer{Durable: true}), true, true},
+		"in this cluster":             {r(a1, Peer{Cluster: 7}), false, false},
+		"in another cluster":          {r(a1, Peer{Cluster: 6}), false, true},
+		"in no cluster yet":           {r(a1, Peer{}), false, false},
+		"ignores this node":           {r(a1, ignoring(2)), false, true},
+		"ignores it, in this cluster": {r(a1, Peer{Cluster: 7, Status: ignoring(2).Status}), false, false},
+		"another node":                {r(d1, Peer{}), false, true},
+		"another node, durable":       {r(d1, Peer{Durable: true}), true, false},
+		"foreign":                     {Response{Outcome: Foreign}, false, true},
+		"foreign, durable":            {Response{Outcome: Foreign}, true, false},
+		"foreign, same incarnation":   {Response{Outcome: Foreign, Peer: Peer{ID: a1}}, false, false},
+	} {
+		s := newSubject("abc", a1, b1, c1)
+		s.cfg.Durable, tt.Addr = tt.durable, "a"
+		s.round(tt.Response, r(restarted(c1), Peer{}))
+		s.wait(recoveryTimeout + 1)
+		s.round(tt.Response, r(restarted(c1), Peer{}))
+		expect(t, name, s.Status().State == Stopped, tt.lost)
+	}
+}
+
+func TestMemberWithoutConfigurationPreventsBootstrap(t *testing.T) {
+	s := newSubject("abc")
+	expect(t, "attempt", has[RequestPromises](s.round(s.response(a1, Peer{Cluster: 7}), s.response(c1, Peer{}))), false)
+}
+
+func TestReplacedOnlyWithoutLeader(t *testing.T) {
+	s := newSubject("abc", a1, b1, c1)
+	successor := s.response(ID{"x", 1}, Peer{Cluster: 8, Replaced: []transport.ClusterID{7}})
+	expect(t, "with a leader", has[Restart](s.round(successor, s.response(c1, Peer{Cluster: 7, Leader: a1}))), false)
+	expect(t, "without", first[Restart](s.round(successor)).Reason, ErrReplaced)
+	s.Machine = New(s.clock, Config{Self: restarted(b1)}, s.Machine)
+	expect(t, "the next incarnation polls", first[Poll](s.send(Tick{})).Also, []string{"x"})
+}
+
+func TestConsent(t *testing.T) {
+	older, equal, newer := protocol.LogPosition{Index: 4, Term: 1}, protocol.LogPosition{Index: 5, Term: 1},
+		protocol.LogPosition{Index: 6, Term: 1}
+	request := func(id ID, log protocol.LogPosition, mode RecoveryMode) ConsentRequest {
+		return ConsentRequest{From: Peer{ID: id, Cluster: 7, LastLog: log}, Mode: mode}
+	}
+	nothing := func(*subject) {}
+	nonVoter := func(s *subject) { s.Voters = []ID{a1, c1} }
+	recovering := func(s *subject) { s.send(ForceRecovery{}) }
+	consented := func(s *subject) { s.send(request(a1, equal, RecoverClean)) }
+	for name, tt := range map[string]struct {
+		prepare func(*subject)
+		request ConsentRequest
+		want    error
+	}{
+		"equal log":                     {nothing, request(a1, equal, RecoverClean), nil},
+		"older log":                     {nothing, request(a1, older, RecoverClean), errNewerLog},
+		"older than a non-voter's":      {nonVoter, request(a1, older, RecoverClean), nil},
+		"the same, but unclean":         {nonVoter, request(a1, older, RecoverUnclean), errNewerLog},
+		"older, but this has no state":  {func(s *subject) { s.HasState = false }, request(a1, older, RecoverClean), nil},
+		"unknown node":                  {nothing, request(d1, equal, RecoverClean), errors.New("node is not a member")},
+		"unknown node with a newer log": {nothing, request(d1, newer, RecoverClean), nil},
+		"competitor, smaller name":      {recovering, request(a1, equal, RecoverClean), nil},
+		"competitor, greater name":      {recovering, request(c1, equal, RecoverClean), errOtherRecovering},
+		"competitor, newer log":         {recovering, request(c1, newer, RecoverClean), nil},
+		"repeated request":              {consented, request(a1, equal, RecoverClean), nil},
+		"second recovery":               {consented, request(c1, newer, RecoverClean), errOtherRecovering},
+	} {
+		s := newSubject("abc", a1, b1, c1)
+		tt.prepare(s)
+		actions := s.send(tt.request)
+		expect(t, name, first[Reply](actions).Err, tt.want)
+		expect(t, name+": suspends voting", has[SuspendVoting](actions), tt.want == nil)
+	}
+}
+
+func TestConsentBindsNextIncarnation(t *testing.T) {
+	consent := func() *subject {
+		s := newSubject("abc", a1, b1, c1)
+		s.send(ConsentRequest{From: Peer{ID: ID{"x", 1}, Cluster: 7, LastLog: protocol.LogPosition{Term: 2},
+			Status: Status{NextIncarnation: 11}}})
+		expect(t, "reserved", s.Status().Reserved, s.NewIncarnation)
+		return s
+	}
+	s := consent()
+	expect(t, "polled", first[PollMembers](s.send(Tick{})).Also, letters("abcx"))
+	expect(t, "next state", New(s.clock, Config{Self: restarted(b1)}, s.Machine).Status().State, Promised)
+	s.send(ReleaseRequest{From: ID{"x", 1}, Attempt: Attempt{NextIncarnation: 11}})
+	expect(t, "reserved after a release", s.Status().Reserved, 0)
+
+	s = consent()
+	s.Leader = a1
+	s.send(Tick{})
+	expect(t, "reserved with a leader", s.Status().Reserved, 0)
+
+	s = consent() // the recovered cluster has not told its members yet which one it replaces
+	actions := s.round(s.response(restarted(a1), Peer{Cluster: 8, Leader: ID{"x", 11}}), s.response(restarted(c1), Peer{}))
+	expect(t, "once x leads", first[Restart](actions).Reason, ErrReplaced)
+}
+
+func TestRecoveringNodeSuspendsVoting(t *testing.T) {
+	s := newSubject("abc", a1, b1, c1)
+	s.send(ForceRecovery{})
+	s.send(LeaderProbed{})
+	expect(t, "suspension", first[SuspendVoting](s.send(Polled{})).For, consentTTL)
+}
+
+func TestStoppedNodeRejectsRequests(t *testing.T) {
+	s := newSubject("abc")
+	s.round(s.response(a1, ignoring(2)))
+	for _, e := range []Event{PromiseRequest{}, ConsentRequest{}, ForceRecovery{}} {
+		expect(t, reflect.TypeOf(e).Name(), s.send(e), []Action{Reply{Err: errStopping}})
+	}
+	expect(t, "Tick", s.send(Tick{}), nil)
+}
+
+func TestStandaloneStart(t *testing.T) {
+	for name, tt := range map[string]struct {
+		cluster   transport.ClusterID
+		newerData error
+		want      State
+	}{
+		"crashed during its bootstrap": {7, nil, Joining},
+		"data of a newer release":      {0, errNewerRelease, Stopped},
+	} {
+		s := &subject{Observed: Observed{NewerData: tt.newerData}}
+		s.Machine = New(s.clock, Config{Policy: NewPolicy(Seeds{}), Self: b1, Cluster: tt.cluster}, nil)
+		actions := s.send(Start{})
+		expect(t, name, s.Status().State, tt.want)
+		expect(t, name+": bootstraps", has[Bootstrap](actions), tt.want == Joining)
+		expect(t, name+": enters a new cluster", has[Enter](actions), false)
+	}
+}
+
+func TestInitialConfiguration(t *testing.T) {
+	s := newSubject("abc")
+	s.cfg.Zone, s.cfg.Voters.MaxVoters = "east", 2
+	a, c := s.response(a1, Peer{Zone: "east", Protocol: protocol.Newest}), s.response(c1, Peer{Zone: "west"})
+	s.round(a, c)
+	got := first[Bootstrap](s.send(Promises{Granted: []Peer{a.Peer, c.Peer}})).Configuration
+	expect(t, "configuration", got, Configuration{[]ID{b1, c1}, []ID{a1}, protocol.Common(0)})
+}
+
+func TestFollowerRounds(t *testing.T) {
+	s := newSubject("abc", a1, b1, c1)
+	expect(t, "interval without a leader", s.Status().TickInterval, leaderlessInterval)
+	s.Leader = a1
+	expect(t, "first action", has[Sync](s.send(Tick{})), true)
+	expect(t, "interval while catching up", s.Status().TickInterval, catchUpInterval)
+	compares := func() bool {
+		s.send(Tick{})
+		return has[CompareSettings](s.send(Synced{ClockKnown: true}))
+	}
+	expect(t, "compares settings", compares(), true)
+	expect(t, "interval while active", s.Status().TickInterval, activeInterval)
+	s.wait(time.Second)
+	expect(t, "again after 1 s", compares(), false)
+	s.wait(time.Second)
+	expect(t, "again after 2 s", compares(), true)
+	expect(t, "merges into a younger cluster", has[Restart](s.send(RivalProbed{Member: "x", Cluster: 8})), false)
+	s.Leader = ID{}
+	expect(t, "result after the leader is lost", s.send(Synced{}), nil)
+	s.send(Tick{})
+	s.Leader = c1
+	expect(t, "compares with a new leader", compares(), true)
+}
+
+func TestUnknownStateName(t *testing.T) { expect(t, "name", (Stopped + 1).String(), "unknown") }

@@ -1,0 +1,352 @@
+package lifecycle
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// origins are the states from which the model searches, as transcript commands. They lie just before the decisions
+// that matter, so that a bounded search reaches those. In each, the seeds are a, b and c.
+var origins = []struct {
+	name, commands string
+	quick, long    int // the depth in each tier
+}{
+	{"cold start", "start abc", 4, 7},
+	{"competing bootstrappers", "start abc; step ab; step ab", 4, 7},
+	{"promised", "start abc; step a; step a; step a; step a", 4, 6},
+	{"running", "cluster abc", 3, 6},
+	{"lagging voter", "cluster abc; isolate c; write a; heal", 3, 6},
+	{"rejoining voter", "cluster abc; restart c; round c; raft a; round c", 3, 6},
+	{"one of two voters lost", "cluster ab; start c; restart b; raft a; round a; skip 3s", 4, 7},
+	{"two of four voters lost", "cluster abc; restart c; round c; raft a; round c; cut a b; write a; heal; " +
+		"restart c; raft ab; round ab; skip 3s; step ab; step ab", 4, 7},
+	{"two clusters", "cluster ab; isolate a; restart b; start c; wait 3s; write b", 3, 6},
+	{"two of three voters lost", "cluster abc; restart bc; raft a; round a; skip 3s", 3, 6},
+}
+
+// TestModel checks the invariants after every sequence of moves up to some length, and that the nodes then form one
+// cluster once the faults are healed.
+func TestModel(t *testing.T) {
+	testtier.Standard(t)
+	for _, o := range origins {
+		t.Run(o.name, func(t *testing.T) {
+			depth := testtier.Pick(o.quick, o.long)
+			states, err := explore(t, origin(t, o.commands), depth)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Logf("%d states within a depth of %d", states, depth)
+		})
+	}
+}
+
+// TestModelFindsBugs checks that the search finds the consequences of a wrong policy or a faulty driver.
+func TestModelFindsBugs(t *testing.T) {
+	testtier.Standard(t)
+	for _, tt := range []struct {
+		name, commands, want string
+		bug                  func(*node)
+	}{
+		{"a minority may bootstrap", "start abc", "both accept writes",
+			func(n *node) { n.policy.Quorum, n.machine.cfg.Quorum = 1, 1 }},
+		{"a bootstrap needs an absent seed", "start abc", "no progress",
+			func(n *node) { n.policy.Quorum, n.machine.cfg.Quorum = 4, 4 }},
+		{"a promise is forgotten", "start abc; cut a b; cut b a; step ab; step ab; step a", "two clusters",
+			func(n *node) {
+				if n.machine.state == Promised {
+					n.machine.state, n.machine.promise = Discovering, promise{}
+				}
+			}},
+		{"a voter restarts empty as the same incarnation", "cluster abc; isolate c; write a; heal", "acknowledged",
+			func(n *node) {
+				if n.Name == "b" {
+					n.log, n.leader = log{}, ID{}
+				}
+			}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			w := origin(t, tt.commands)
+			for i := range w.nodes {
+				tt.bug(&w.nodes[i])
+			}
+			if _, err := explore(t, w, 6); err == nil || !strings.Contains(err.Error(), tt.want) {
+				t.Errorf("explore() = %v, want an error that contains %q", err, tt.want)
+			}
+		})
+	}
+}
+
+func origin(t *testing.T, commands string) *world {
+	s := newScript(t)
+	for command := range strings.SplitSeq("new seeds=abc; "+commands, ";") {
+		words := strings.Fields(command)
+		s.do(words[0], words[1:])
+	}
+	return s.world
+}
+
+// A move is one transition of the model. Its name consists of the equivalent transcript commands.
+type move struct {
+	name string
+	cost int // how much it adds to the depth
+	do   func(*world)
+}
+
+// faultCost makes a fault count as two moves. The search then has time for longer interleavings.
+const faultCost = 2
+
+func allMoves() []move {
+	moves := []move{
+		{"heal", 1, func(w *world) { w.cuts = nil }},
+		{"skip 3s", 1, func(w *world) { w.now = w.now.Add(3 * time.Second) }},
+		{"skip 31s", faultCost, func(w *world) { w.now = w.now.Add(forever) }},
+	}
+	for _, name := range letters("abc") {
+		add := func(format string, cost int, do func(*world, *node)) {
+			moves = append(moves, move{strings.ReplaceAll(format, "?", name), cost,
+				func(w *world) { do(w, w.node(name)) }})
+		}
+		add("step ?", 1, (*world).advance)
+		add("round ?", 1, (*world).finishRound)
+		add("raft ?", 1, (*world).runRaft)
+		add("write ?", 1, func(w *world, n *node) {
+			if n.leads() && w.writes < 3 {
+				w.write(n)
+			}
+		})
+		add("restart ?", faultCost, (*world).start)
+		add("isolate ?", faultCost, func(w *world, n *node) { w.partition(n.Name, "") })
+		add("set ? lossy; round ?; unset ? lossy", faultCost, func(w *world, n *node) {
+			n.faults = []fault{lossy}
+			w.finishRound(n)
+			n.faults = nil
+		})
+	}
+	return moves
+}
+
+// explore searches breadth first, and returns the number of states, or a shortest way to a violation.
+func explore(t *testing.T, start *world, depth int) (states int, err error) {
+	type path struct {
+		*world
+		moves string
+	}
+	documented := documentedTransitions(t)
+	start.observer = func(_ *node, event any) {
+		if e, ok := event.(Transition); ok && !documented[transitionName(e.From, e.To)] {
+			t.Fatalf("doc.go does not list %+v", e)
+		}
+	}
+	var h hasher
+	seen, converging := make(map[uint64]bool), make(map[uint64]bool)
+	moves, levels := allMoves(), make([][]path, depth+1)
+	levels[0] = []path{{world: start}}
+	for level := 1; level <= depth; level++ {
+		for _, m := range moves {
+			if m.cost > level {
+				continue
+			}
+			for _, from := range levels[level-m.cost] {
+				w := from.clone()
+				m.do(w)
+				key := h.sum(w)
+				if seen[key] {
+					continue
+				}
+				seen[key] = true
+				p := path{w, from.moves + m.name + "; "}
+				if err := cmp.Or(w.check(), w.clone().converge(&h, converging)); err != nil {
+					return 0, fmt.Errorf("after %s%w", p.moves, err)
+				}
+				if level < depth {
+					levels[level] = append(levels[level], p)
+				}
+			}
+		}
+	}
+	return len(seen), nil
+}
+
+// converge heals the network, and runs a fair schedule until all nodes are active in one cluster. It stops early in
+// a state that is known to lead there.
+func (w *world) converge(h *hasher, known map[uint64]bool) error {
+	w.cuts = nil
+	var visited []uint64
+	for range 2 * time.Minute / time.Second {
+		w.run(time.Second)
+		if err := w.check(); err != nil {
+			return fmt.Errorf("heal; wait: %w", err)
+		}
+		key := h.sum(w)
+		if visited = append(visited, key); known[key] || w.isSettled() {
+			for _, key := range visited {
+				known[key] = true
+			}
+			return nil
+		}
+	}
+	return errors.New("heal; wait 2m: no progress")
+}
+
+func (w *world) isSettled() bool {
+	l := w.node(w.nodes[0].leader.Name)
+	for i := range w.nodes {
+		if n := &w.nodes[i]; !l.leads() || n.machine.Status().State != Active || n.leader != l.ID ||
+			!slices.Contains(l.log.voters, n.ID) {
+			return false
+		}
+	}
+	return true
+}
+
+// history is what the invariants need to know about the past.
+type history struct {
+	writes       int    // the number of writes so far
+	acknowledged uint64 // the committed writes, except those that docs/guarantees.md allows to be lost
+	voters       int    // the number of voters at the last commit or recovery
+	intact       []ID   // those of them that have not crashed
+	founders     []ID   // the nodes that an initial configuration has listed on the strength of a promise
+	violation    error
+}
+
+func (w *world) noteCommit(l *node) {
+	w.acknowledged |= l.log.writes
+	w.noteVoters(l)
+}
+
+// noteVoters records the voters that the acknowledged writes depend on. An initial voter is intact only once it has
+// entered the cluster; see testdata/founders.txt.
+func (w *world) noteVoters(l *node) {
+	w.voters = len(l.log.voters)
+	w.intact = slices.DeleteFunc(slices.Clone(l.log.voters), func(id ID) bool {
+		n := w.node(id.Name)
+		return n.ID != id || n.cluster != l.cluster
+	})
+}
+
+// noteCrash excuses the loss of all writes once a majority of the voters has lost its data.
+func (w *world) noteCrash(n *node) {
+	w.intact = slices.DeleteFunc(slices.Clone(w.intact), func(id ID) bool { return id.Name == n.Name })
+	if w.voters-len(w.intact) >= quorum.Majority(w.voters) {
+		w.acknowledged = 0
+	}
+}
+
+// noteBootstrap excuses it in a split brain: half of the voters have lost their data, and a network partition hides a
+// survivor from the bootstrapper.
+func (w *world) noteBootstrap(n *node) {
+	if n.missedPeer && 2*len(w.intact) <= w.voters {
+		w.acknowledged = 0
+	}
+}
+
+// notePromises checks that no node's promise counts for two clusters. A promise is the only thing that a bootstrapper
+// knows about a founder, so that is the observable meaning of holding one promise at a time.
+func (w *world) notePromises(c Configuration) {
+	for _, id := range slices.Concat(c.Voters, c.NonVoters) {
+		if slices.Contains(w.founders, id) {
+			w.violation = fmt.Errorf("the promise of %v counts for two clusters", id)
+		}
+		w.founders = with(w.founders, id)
+	}
+}
+
+// check returns the first invariant that does not hold. Three seeds allow a split brain only after a member has been
+// removed for good, which no move does.
+func (w *world) check() error {
+	var leader *node
+	for i := range w.nodes {
+		switch n := &w.nodes[i]; {
+		case !n.leads() || !w.hasQuorum(n):
+		case leader != nil && leader.cluster != n.cluster:
+			return fmt.Errorf("the clusters of %v and %v both accept writes", leader.ID, n.ID)
+		case w.acknowledged&^n.log.writes != 0:
+			return fmt.Errorf("%v leads without the acknowledged writes %v", n.ID,
+				writeNumbers(w.acknowledged&^n.log.writes))
+		default:
+			leader = n
+		}
+	}
+	return w.violation
+}
+
+// forever exceeds every timeout, so greater ages are equivalent.
+const forever = 31 * time.Second
+
+// A hasher identifies the state of a world. It uses reflection, so that it cannot miss a new field of Machine.
+type hasher struct {
+	now time.Time
+	buf []byte
+}
+
+var hashSeed = maphash.MakeSeed()
+
+func (h *hasher) sum(w *world) uint64 {
+	h.now, h.buf = w.now, h.buf[:0]
+	h.add(reflect.ValueOf(w).Elem())
+	return maphash.Bytes(hashSeed, h.buf)
+}
+
+func (h *hasher) add(v reflect.Value) {
+	switch v.Kind() {
+	case reflect.Struct:
+		switch v.Type() {
+		case timeType:
+			if t := *(*time.Time)(v.Addr().UnsafePointer()); t.IsZero() {
+				h.buf = append(h.buf, 1)
+			} else {
+				h.buf = binary.AppendVarint(h.buf, int64(min(h.now.Sub(t), forever)))
+			}
+		case observedType, configType: // the former is replaced before every use, and the latter follows from the node
+		default:
+			for i := range v.NumField() {
+				h.add(v.Field(i))
+			}
+		}
+	case reflect.Slice:
+		if v.Type() == contactsType { // all nodes are seeds, so they are polled anyway
+			return
+		}
+		h.buf = append(h.buf, byte(v.Len()))
+		for i := range v.Len() {
+			h.add(v.Index(i))
+		}
+	case reflect.Interface, reflect.Pointer:
+		if v.IsNil() || v.Type() == optionsType {
+			h.buf = append(h.buf, 0)
+		} else {
+			h.buf = append(h.buf, v.Elem().Type().Name()...)
+			h.add(v.Elem())
+		}
+	case reflect.String:
+		h.buf = append(append(h.buf, v.String()...), 0)
+	case reflect.Bool:
+		if h.buf = append(h.buf, 0); v.Bool() {
+			h.buf[len(h.buf)-1] = 1
+		}
+	case reflect.Int, reflect.Int64:
+		h.buf = binary.AppendVarint(h.buf, v.Int())
+	case reflect.Func:
+	default:
+		h.buf = binary.AppendUvarint(h.buf, v.Uint())
+	}
+}
+
+var (
+	timeType     = reflect.TypeFor[time.Time]()
+	observedType = reflect.TypeFor[Observed]()
+	configType   = reflect.TypeFor[Config]()
+	contactsType = reflect.TypeFor[[]contact]()
+	optionsType  = reflect.TypeFor[*options]()
+)
