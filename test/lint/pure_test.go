@@ -90,7 +90,8 @@ func findLifecycleImpurities(f *ast.File) (found []finding) {
 				found = append(found, finding{n.Pos(), "calls Successor, which is random"})
 			}
 		case *ast.SelectorExpr:
-			if x, ok := n.X.(*ast.Ident); ok && allowed[x.Name] != nil && !slices.Contains(allowed[x.Name], n.Sel.Name) {
+			x, ok := n.X.(*ast.Ident)
+			if ok && allowed[x.Name] != nil && !slices.Contains(allowed[x.Name], n.Sel.Name) {
 				found = append(found, finding{n.Pos(), "uses " + x.Name + "." + n.Sel.Name})
 			}
 		}
