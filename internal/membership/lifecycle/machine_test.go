@@ -127,6 +127,55 @@ func TestLateMessagesKeepLaterPromise(t *testing.T) {
 	expect(t, "state after the request and the release of round 1", s.Status().State, Promised)
 }
 
+// The poll shows a before its recovery, so the incarnation that it has since requested a promise for seems gone.
+func TestPollFromBeforePromiseProvesNothing(t *testing.T) {
+	s := newSubject("abc")
+	a := s.response(a1, Peer{Cluster: 7})
+	s.send(Tick{})
+	s.send(PromiseRequest{From: a.Peer, Attempt: Attempt{NextIncarnation: 11}})
+	s.send(Polled{Responses: []Response{a}, FoundSelf: true})
+	s.send(SeedsChecked{OK: true})
+	expect(t, "state", s.Status().State, Promised)
+	expect(t, "restarts after the next poll", has[Restart](s.round(a)), true)
+}
+
+func TestReleasedPromiseIsForgotten(t *testing.T) {
+	s := newSubject("abc")
+	s.grants(a1, 5)
+	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Round: 5}})
+	s.grants(c1, 1)
+	s.send(ReleaseRequest{From: c1, Attempt: Attempt{Round: 1}})
+	expect(t, "state", s.Status().State, Discovering)
+	s.grants(a1, 6)
+	s.send(RaftMessage{From: 1, Cluster: 7})
+	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Round: 6}})
+	expect(t, "state of a member after a release", s.Status().State, Joining)
+}
+
+func TestAttempts(t *testing.T) {
+	s := newSubject("abc")
+	for round := range uint64(2) {
+		got := first[RequestPromises](s.round(s.response(c1, Peer{})))
+		expect(t, "request", got, RequestPromises{To: []ID{c1}, Attempt: Attempt{Round: round + 1}})
+		expect(t, "CanBootstrap", s.Status().CanBootstrap, true)
+		expect(t, "release", first[ReleasePromises](s.send(Promises{})), ReleasePromises(got))
+	}
+	attempts := func(responses ...Response) bool { return has[RequestPromises](s.round(responses...)) }
+	self := s.response(b1, Peer{})
+	self.Addr = "c"
+	expect(t, "with its own alias", attempts(self), false)
+	expect(t, "with a node of another deployment", attempts(Response{"c", Foreign, s.response(c1, Peer{}).Peer}), false)
+	s.NewerData = errNewerRelease
+	expect(t, "with data of a newer release", attempts(s.response(c1, Peer{})), false)
+	s.NewerData = nil
+
+	rejection := Response{Addr: "a", Outcome: Restarting}
+	s.round(rejection)
+	s.wait(time.Minute)
+	s.round()
+	expect(t, "while a restarts again", attempts(rejection, s.response(c1, Peer{})), false)
+}
+
 func TestPollReviewsPromise(t *testing.T) {
 	for name, tt := range map[string]struct {
 		from ID
@@ -196,6 +245,9 @@ func TestIgnoring(t *testing.T) {
 	alias.Addr = "e"
 	otherSeeds := r(e1, yes)
 	otherSeeds.Seeds = letters("abcdef")
+	otherQuorum := r(e1, yes)
+	otherQuorum.Quorum++
+	inCluster := Peer{Cluster: 7, Status: yes.Status}
 	for name, tt := range map[string]struct {
 		silence       time.Duration
 		poll          []Response
@@ -208,10 +260,12 @@ func TestIgnoring(t *testing.T) {
 		"all ignore it":            {time.Hour, []Response{r(c1, yes), r(d1, yes), r(e1, yes)}, true, true},
 		"one is silent":            {time.Hour, []Response{r(c1, yes), r(d1, yes)}, true, false},
 		"one has other seeds":      {time.Hour, []Response{r(c1, yes), r(d1, yes), otherSeeds}, true, false},
+		"one has another quorum":   {time.Hour, []Response{r(c1, yes), r(d1, yes), otherQuorum}, true, false},
 		"one responds at two":      {time.Hour, []Response{r(c1, yes), r(d1, yes), alias}, true, false},
-		"one belongs to a cluster": {time.Hour, []Response{r(c1, yes), r(d1, yes), r(e1, Peer{Cluster: 7})}, true, false},
+		"one belongs to a cluster": {time.Hour, []Response{r(c1, yes), r(d1, yes), r(e1, inCluster)}, true, false},
 		"the bootstrapper responds": {time.Hour, []Response{r(a1, Peer{Cluster: 7}), r(c1, no), r(d1, no), r(e1, no)},
 			false, false},
+		"it is no witness": {time.Hour, []Response{r(a1, yes), r(c1, no), r(d1, no)}, false, false},
 	} {
 		s := newSubject("abcde")
 		s.grants(a1, 1)
@@ -224,8 +278,8 @@ func TestIgnoring(t *testing.T) {
 
 func TestIgnoredBootstrappersAreBoundedAndInherited(t *testing.T) {
 	s := newSubject("abcde")
-	s.round(s.response(c1, ignoring(1, 21, 22, 23, 24, 25, 26, 27, 28)))
-	expect(t, "number ignored", len(s.Status().Ignored), maxIgnored)
+	s.round(s.response(c1, ignoring(1, 1, 21, 22, 23, 24, 25, 26, 27, 28)))
+	expect(t, "ignored", s.Status().Ignored, []transport.Incarnation{1, 21, 22, 23, 24, 25, 26, 27})
 	s.Machine = New(s.clock, Config{Policy: s.cfg.Policy, Self: restarted(b1)}, s.Machine)
 	expect(t, "IsSeed", s.Status().IsSeed, true) // a later DNS response may omit the node
 	expect(t, "attempt with a", has[RequestPromises](s.round(s.response(a1, Peer{}), s.response(c1, Peer{}))), false)
@@ -235,8 +289,8 @@ func TestIgnoredBootstrappersAreBoundedAndInherited(t *testing.T) {
 
 func TestContactsAreBoundedAndExpire(t *testing.T) {
 	s := newSubject("abc")
-	for _, name := range letters("ddefghijklmnopqrstuvwxyz") {
-		s.send(StatusRequest{From: ID{name, 1}})
+	for _, name := range letters("bddefghijklmnopqrstuvwxyz") {
+		s.send(StatusRequest{From: ID{name, b1.Incarnation}})
 	}
 	expect(t, "contacts", first[Poll](s.send(Tick{})).Also, letters("defghijklmnopqrs"))
 	s.wait(contactTTL + 1)
@@ -277,6 +331,118 @@ func TestLostVoter(t *testing.T) {
 	}
 }
 
+// The voter a has been silent for longer than DeadTimeout. With b and a as the voters, b holds all acknowledged writes.
+// With c as a third that has restarted, it does not.
+func TestPresumedLost(t *testing.T) {
+	two, three := []ID{a1, b1}, []ID{a1, b1, c1}
+	replaced := Response{"a", Responded, Peer{ID: d1, Durable: true}}
+	for name, tt := range map[string]struct {
+		seeds  string
+		voters []ID
+		Response
+		durable, lost bool
+	}{
+		"silent non-seed, short list":                 {"b", two, Response{}, false, true},
+		"the same, but writes would be lost":          {"b", three, Response{}, false, false},
+		"the same, but a full list":                   {"bcd", three, Response{}, false, true},
+		"silent non-seed, durable":                    {"b", two, Response{}, true, true},
+		"the same, but it may return with the writes": {"bcd", three, Response{}, true, false},
+		"silent seed, short list":                     {"ab", two, Response{}, true, false},
+		"another node at its address":                 {"ab", two, replaced, true, true},
+		"the same, but a is not a seed":               {"b", three, Response{Outcome: Taken}, false, true},
+	} {
+		s := newSubject(tt.seeds, tt.voters...)
+		s.cfg.DeadTimeout, s.cfg.Durable, tt.Addr = time.Second, tt.durable, "a"
+		p := Polled{
+			Responses: []Response{tt.Response, s.response(restarted(c1), Peer{})},
+			Voters:    []VoterHealth{{ID: a1, Addr: "a", Silence: time.Minute}},
+		}
+		s.send(p)
+		s.wait(recoveryTimeout + 1)
+		s.send(p)
+		expect(t, name, s.Status().State != Leaderless, tt.lost)
+	}
+}
+
+// a has restarted, so b would recover, unless what c reports changes that.
+func TestSurvivorDecision(t *testing.T) {
+	cluster := func(id transport.ClusterID, voters ...ID) Peer { return Peer{Cluster: id, Voters: voters} }
+	for name, tt := range map[string]struct {
+		Peer
+		want State
+	}{
+		"an older cluster":               {cluster(5, c1), Recovering},
+		"an older cluster with a leader": {Peer{Cluster: 5, Leader: c1}, Stopped},
+		"a younger cluster":              {cluster(9, c1), Stopped},
+		"one that has lost its data":     {cluster(9, a1), Recovering},
+		"one without a configuration":    {cluster(9), Recovering},
+		"a provisional one":              {cluster(transport.ClusterID(9).Provisional(), c1), Recovering},
+		"one that this cluster replaced": {cluster(10, c1), Recovering},
+		"a newer log without voters":     {Peer{Cluster: 7, LastLog: protocol.LogPosition{Term: 2}}, Recovering},
+		"a leader that lists this node":  {Peer{Cluster: 7, Leader: c1, KnowsSender: true}, Recovering},
+		"a leader that does not":         {Peer{Cluster: 7, Leader: c1}, Stopped},
+	} {
+		s := newSubject("abc", a1, b1)
+		s.Replaced = []transport.ClusterID{10}
+		actions := s.round(s.response(restarted(a1), Peer{}), s.response(c1, tt.Peer))
+		expect(t, name, s.Status().State, tt.want)
+		expect(t, name+": reports the quorum", has[ReportQuorum](actions), true)
+	}
+}
+
+// That d ignores this node says nothing about d's vote in another node's cluster.
+func TestYoungerClusterCountsItsOwnVoters(t *testing.T) {
+	s := newSubject("abc", a1, b1)
+	s.round(s.response(restarted(a1), Peer{}), s.response(c1, Peer{Cluster: 9, Voters: []ID{c1, d1, a1}}),
+		s.response(d1, ignoring(2)))
+	expect(t, "state", s.Status().State, Stopped)
+}
+
+func TestRecoveryMode(t *testing.T) {
+	for name, tt := range map[string]struct {
+		voters []ID // as c knows them, whose log is newer
+		want   RecoveryMode
+	}{
+		"a survivor knows the newest configuration": {[]ID{a1, b1, c1, d1}, RecoverClean},
+		"only a non-voter does":                     {[]ID{d1, b1}, RecoverUnclean},
+		"a majority is lost":                        {[]ID{a1, c1, d1}, RecoverUnclean},
+		"a survivor is silent":                      {[]ID{a1, c1, d1, e1}, RecoverUnclean},
+	} {
+		s := newSubject("abc", a1, b1)
+		s.cfg.UncleanRecovery = true
+		c := Peer{Cluster: 7, Voters: tt.voters, LastLog: protocol.LogPosition{Term: 2}}
+		s.round(s.response(restarted(a1), Peer{}), s.response(c1, c), s.response(restarted(d1), Peer{}))
+		expect(t, name, s.attempt.mode, tt.want)
+	}
+}
+
+// With data directories, the member whose address another node has taken may run elsewhere, and know more.
+func TestSurvivorAwaitsMovedMember(t *testing.T) {
+	for durable, want := range map[bool]State{false: Recovering, true: Leaderless} {
+		s := newSubject("ab", a1, b1)
+		s.cfg.Durable, s.Members = durable, []ID{a1, b1, c1}
+		s.round(s.response(restarted(a1), Peer{}), Response{Addr: "c", Outcome: Taken})
+		expect(t, "state", s.Status().State, want)
+	}
+}
+
+func TestConsentRecipients(t *testing.T) {
+	s := newSubject("abcde", a1, b1, ID{"x", 1}, ID{"y", 1}, ID{"z", 1})
+	newer := protocol.LogPosition{Term: 2}
+	s.send(ForceRecovery{})
+	s.send(LeaderProbed{})
+	actions := s.send(Polled{Responses: []Response{
+		// These two cannot recover instead, so they get the chance to consent despite their newer logs.
+		s.response(d1, Peer{Cluster: 7, Voters: []ID{d1}, LastLog: newer, OutOfService: true}),
+		s.response(c1, Peer{Cluster: 7, Voters: []ID{c1}, LastLog: newer, Leader: a1}),
+		s.response(a1, Peer{Cluster: 7}), // a member without a log
+		s.response(e1, Peer{Cluster: 6, Voters: []ID{e1}}),
+		s.response(ID{"f", 1}, Peer{Cluster: 7}),
+	}})
+	expect(t, "recipients", first[RequestConsent](actions).To, letters("acd"))
+	expect(t, "suspension of voting", first[SuspendVoting](actions).For, consentTTL)
+}
+
 func TestMemberWithoutConfigurationPreventsBootstrap(t *testing.T) {
 	s := newSubject("abc")
 	expect(t, "attempt", has[RequestPromises](s.round(s.response(a1, Peer{Cluster: 7}), s.response(c1, Peer{}))), false)
@@ -297,9 +463,13 @@ func TestConsent(t *testing.T) {
 	request := func(id ID, log protocol.LogPosition, mode RecoveryMode) ConsentRequest {
 		return ConsentRequest{From: Peer{ID: id, Cluster: 7, LastLog: log}, Mode: mode}
 	}
+	stranger := ConsentRequest{From: Peer{ID: d1, Cluster: 6, LastLog: newer}}
+	notMember := errors.New("node is not a member")
 	nothing := func(*subject) {}
 	nonVoter := func(s *subject) { s.Voters = []ID{a1, c1} }
 	recovering := func(s *subject) { s.send(ForceRecovery{}) }
+	recoveringNonVoter := func(s *subject) { nonVoter(s); recovering(s) }
+	stateless := func(s *subject) { s.HasState = false }
 	consented := func(s *subject) { s.send(request(a1, equal, RecoverClean)) }
 	for name, tt := range map[string]struct {
 		prepare func(*subject)
@@ -310,19 +480,21 @@ func TestConsent(t *testing.T) {
 		"older log":                     {nothing, request(a1, older, RecoverClean), errNewerLog},
 		"older than a non-voter's":      {nonVoter, request(a1, older, RecoverClean), nil},
 		"the same, but unclean":         {nonVoter, request(a1, older, RecoverUnclean), errNewerLog},
-		"older, but this has no state":  {func(s *subject) { s.HasState = false }, request(a1, older, RecoverClean), nil},
-		"unknown node":                  {nothing, request(d1, equal, RecoverClean), errors.New("node is not a member")},
+		"older, but this has no state":  {stateless, request(a1, older, RecoverClean), nil},
+		"unknown node":                  {nothing, request(d1, equal, RecoverClean), notMember},
 		"unknown node with a newer log": {nothing, request(d1, newer, RecoverClean), nil},
 		"competitor, smaller name":      {recovering, request(a1, equal, RecoverClean), nil},
 		"competitor, greater name":      {recovering, request(c1, equal, RecoverClean), errOtherRecovering},
 		"competitor, newer log":         {recovering, request(c1, newer, RecoverClean), nil},
+		"competitor of a non-voter":     {recoveringNonVoter, request(c1, equal, RecoverClean), nil},
+		"node of another cluster":       {nothing, stranger, notMember},
 		"repeated request":              {consented, request(a1, equal, RecoverClean), nil},
 		"second recovery":               {consented, request(c1, newer, RecoverClean), errOtherRecovering},
 	} {
 		s := newSubject("abc", a1, b1, c1)
 		tt.prepare(s)
 		actions := s.send(tt.request)
-		expect(t, name, first[Reply](actions).Err, tt.want)
+		expect(t, name, first[Reply](actions), Reply{Err: tt.want})
 		expect(t, name+": suspends voting", has[SuspendVoting](actions), tt.want == nil)
 	}
 }
@@ -347,15 +519,9 @@ func TestConsentBindsNextIncarnation(t *testing.T) {
 	expect(t, "reserved with a leader", s.Status().Reserved, 0)
 
 	s = consent() // the recovered cluster has not told its members yet which one it replaces
-	actions := s.round(s.response(restarted(a1), Peer{Cluster: 8, Leader: ID{"x", 11}}), s.response(restarted(c1), Peer{}))
+	follower := s.response(restarted(a1), Peer{Cluster: 8, Leader: ID{"x", 11}})
+	actions := s.round(follower, s.response(restarted(c1), Peer{}))
 	expect(t, "once x leads", first[Restart](actions).Reason, ErrReplaced)
-}
-
-func TestRecoveringNodeSuspendsVoting(t *testing.T) {
-	s := newSubject("abc", a1, b1, c1)
-	s.send(ForceRecovery{})
-	s.send(LeaderProbed{})
-	expect(t, "suspension", first[SuspendVoting](s.send(Polled{})).For, consentTTL)
 }
 
 func TestStoppedNodeRejectsRequests(t *testing.T) {
@@ -416,6 +582,110 @@ func TestFollowerRounds(t *testing.T) {
 	s.send(Tick{})
 	s.Leader = c1
 	expect(t, "compares with a new leader", compares(), true)
+}
+
+func TestMergingNodeRemembersRival(t *testing.T) {
+	s := newSubject("b", b1)
+	s.Leader = b1
+	expect(t, "probe", first[ProbeRival](s.send(Tick{Rival: "x"})).Member, "x")
+	s.send(RivalProbed{Member: "x", Cluster: 6})
+	s.Machine = New(s.clock, Config{Self: restarted(b1)}, s.Machine)
+	expect(t, "the next incarnation polls", first[Poll](s.send(Tick{})).Also, []string{"x"})
+}
+
+func TestRole(t *testing.T) {
+	s := newSubject("abc", a1, c1)
+	s.Leader = a1
+	sync := func() []Action {
+		s.send(Tick{})
+		return s.send(Synced{ClockKnown: true})
+	}
+	expect(t, "catches up before it is a member", has[CatchUp](sync()), false)
+	s.Members = []ID{a1, b1, c1}
+	sync()
+	s.send(CaughtUp{OK: true})
+	s.send(Promotion{VotersFull: true})
+	expect(t, "not needed", s.Status(), Status{State: Active, IsSeed: true, CaughtUp: true, VotersFull: true,
+		TickInterval: activeInterval})
+	s.send(Promotion{})
+	expect(t, "needed", s.Status().State, CatchingUp)
+	s.Voters = s.Members
+	sync()
+	expect(t, "promoted", s.Status(), Status{State: Active, IsSeed: true, TickInterval: activeInterval})
+	s.HasState = false
+	sync()
+	expect(t, "needs a snapshot", s.Status(), Status{State: CatchingUp, IsSeed: true, TickInterval: leaderlessInterval})
+}
+
+// DNS may list a node only after it has joined.
+func TestMemberFindsItselfAmongSeeds(t *testing.T) {
+	unlisted := func(leader ID) *subject {
+		s := newSubject("ac", a1, b1)
+		s.cfg.Dynamic, s.inSeeds, s.Voters, s.Leader = true, false, []ID{a1}, leader
+		return s
+	}
+	s := unlisted(a1)
+	polls := func() bool {
+		s.send(Tick{})
+		return has[Poll](s.send(Synced{ClockKnown: true}))
+	}
+	expect(t, "polls immediately", polls(), false)
+	s.wait(selfLookupInterval)
+	expect(t, "polls later", polls(), true)
+	expect(t, "polls again", polls(), false)
+	expect(t, "continues its round", has[CatchUp](s.send(Polled{FoundSelf: true})), true)
+	s.send(Polled{})
+	s.wait(selfLookupInterval)
+	expect(t, "polls once it is a seed", polls(), false)
+
+	s = unlisted(a1)
+	s.SeedAddrs = letters("abc")
+	polls()
+	expect(t, "listed by name", s.Status().IsSeed, true)
+
+	s = unlisted(ID{})
+	s.send(Polled{FoundSelf: true})
+	s.send(Polled{})
+	expect(t, "found without a leader", s.Status().IsSeed, true)
+}
+
+func TestJoiningNodeKeepsProgress(t *testing.T) {
+	for name, progress := range map[string]func(*subject){
+		"a leader":        func(s *subject) { s.Leader = a1 },
+		"a configuration": func(s *subject) { s.Members = []ID{a1, b1} },
+	} {
+		s := newSubject("abc")
+		s.round(s.response(a1, Peer{Cluster: 7, Leader: a1}))
+		s.wait(time.Minute)
+		s.send(Tick{})
+		progress(s)
+		expect(t, name+" arrives during the poll", s.send(Polled{}), nil)
+	}
+}
+
+func TestPollDelays(t *testing.T) {
+	s := newSubject("abc")
+	s.wait(time.Minute)
+	s.round(s.response(a1, Peer{Cluster: 7, Leader: a1}))
+	expect(t, "polls right after a join request", has[Poll](s.send(Tick{})), false)
+
+	s = &subject{Observed: Observed{Members: []ID{a1, b1}, Voters: []ID{a1, b1}}, clock: s.clock}
+	s.Machine = New(s.clock, Config{Self: b1, Cluster: 7, HasLog: true}, nil)
+	s.wait(time.Minute)
+	s.round()
+	expect(t, "polls right after it has resumed", has[PollMembers](s.send(Tick{})), false)
+}
+
+func TestSeedOfAnotherListIsNotCounted(t *testing.T) {
+	s := newSubject("abc")
+	x := s.response(ID{"x", 1}, Peer{})
+	x.Seeds = letters("abx")
+	expect(t, "attempt", has[RequestPromises](s.round(x)), false)
+}
+
+func TestNewPolicy(t *testing.T) {
+	expect(t, "witnesses with DNS", NewPolicy(Seeds{Len: 1, Dynamic: true, Quorum: 3}).witnesses, 2)
+	expect(t, "awaits contact at a random port", NewPolicy(Seeds{Len: 1}).awaitContact, false)
 }
 
 func TestUnknownStateName(t *testing.T) { expect(t, "name", (Stopped + 1).String(), "unknown") }

@@ -22,20 +22,20 @@ var origins = []struct {
 	name, commands string
 	quick, long    int // the depth in each tier
 }{
-	{"cold start", "start abc", 4, 7},
-	{"competing bootstrappers", "start abc; step ab; step ab", 4, 7},
+	{"cold start", "start abc", 4, 6},
+	{"competing bootstrappers", "start abc; step ab; step ab", 4, 6},
 	{"promised", "start abc; step a; step a; step a; step a", 4, 6},
-	{"running", "cluster abc", 3, 6},
-	{"lagging voter", "cluster abc; isolate c; write a; heal", 3, 6},
+	{"running", "cluster abc", 4, 7},
+	{"lagging voter", "cluster abc; isolate c; write a; heal", 4, 7},
 	{"rejoining voter", "cluster abc; restart c; round c; raft a; round c", 3, 6},
-	{"one of two voters lost", "cluster ab; start c; restart b; raft a; round a; skip 3s", 4, 7},
+	{"one of two voters lost", "cluster ab; start c; restart b; raft a; round a; skip 3s", 4, 6},
 	{"two of four voters lost", "cluster abc; restart c; round c; raft a; round c; cut a b; write a; heal; " +
-		"restart c; raft ab; round ab; skip 3s; step ab; step ab", 4, 7},
+		"restart c; raft ab; round ab; skip 3s; step ab; step ab", 4, 6},
 	{"two clusters", "cluster ab; isolate a; restart b; start c; wait 3s; write b", 3, 6},
 	{"two of three voters lost", "cluster abc; restart bc; raft a; round a; skip 3s", 3, 6},
 }
 
-// TestModel checks the invariants after every sequence of moves up to some length, and that the nodes then form one
+// TestModel checks the invariants after every sequence of moves up to some depth, and that the nodes then form one
 // cluster once the faults are healed.
 func TestModel(t *testing.T) {
 	testtier.Standard(t)
@@ -213,10 +213,10 @@ func (w *world) isSettled() bool {
 // history is what the invariants need to know about the past.
 type history struct {
 	writes       int    // the number of writes so far
-	acknowledged uint64 // the committed writes, except those that docs/guarantees.md allows to be lost
+	acknowledged uint64 // the committed writes, except those whose loss is excused
 	voters       int    // the number of voters at the last commit or recovery
 	intact       []ID   // those of them that have not crashed
-	founders     []ID   // the nodes that an initial configuration has listed on the strength of a promise
+	listed       []ID   // the nodes that an initial configuration has listed on the strength of a promise
 	violation    error
 }
 
@@ -226,7 +226,7 @@ func (w *world) noteCommit(l *node) {
 }
 
 // noteVoters records the voters that the acknowledged writes depend on. An initial voter is intact only once it has
-// entered the cluster; see testdata/founders.txt.
+// entered the cluster; see testdata/initial_voters.txt.
 func (w *world) noteVoters(l *node) {
 	w.voters = len(l.log.voters)
 	w.intact = slices.DeleteFunc(slices.Clone(l.log.voters), func(id ID) bool {
@@ -243,27 +243,27 @@ func (w *world) noteCrash(n *node) {
 	}
 }
 
-// noteBootstrap excuses it in a split brain: half of the voters have lost their data, and a network partition hides a
-// survivor from the bootstrapper.
-func (w *world) noteBootstrap(n *node) {
+// noteFreshStart excuses it if half of the voters have lost their data, and a network partition hides a survivor from
+// the node that bootstraps, or that abandons the cluster.
+func (w *world) noteFreshStart(n *node) {
 	if n.missedPeer && 2*len(w.intact) <= w.voters {
 		w.acknowledged = 0
 	}
 }
 
-// notePromises checks that no node's promise counts for two clusters. A promise is the only thing that a bootstrapper
-// knows about a founder, so that is the observable meaning of holding one promise at a time.
+// notePromises checks that a node holds one promise at a time, by its consequence: no incarnation is in two initial
+// configurations.
 func (w *world) notePromises(c Configuration) {
 	for _, id := range slices.Concat(c.Voters, c.NonVoters) {
-		if slices.Contains(w.founders, id) {
+		if slices.Contains(w.listed, id) {
 			w.violation = fmt.Errorf("the promise of %v counts for two clusters", id)
 		}
-		w.founders = with(w.founders, id)
+		w.listed = with(w.listed, id)
 	}
 }
 
 // check returns the first invariant that does not hold. Three seeds allow a split brain only after a member has been
-// removed for good, which no move does.
+// removed permanently, which no move does.
 func (w *world) check() error {
 	var leader *node
 	for i := range w.nodes {

@@ -70,7 +70,7 @@ type fault string
 
 const (
 	paused     fault = "paused"     // it starts no round and no election, but responds
-	lossy      fault = "lossy"      // its releases are lost, and so are the responses to its promise and consent requests
+	lossy      fault = "lossy"      // its releases are lost, as are the responses to its requests, except polls
 	restarting fault = "restarting" // it rejects requests
 	foreign    fault = "foreign"    // it belongs to another deployment
 	badDisk    fault = "bad-disk"   // Enter fails
@@ -236,7 +236,7 @@ func (w *world) perform(n *node, a Action) Event {
 	case Enter:
 		n.cluster = a.Cluster
 	case Bootstrap:
-		w.noteBootstrap(n)
+		w.noteFreshStart(n)
 		w.configure(n, a.Configuration)
 	case EnableVoting:
 		n.votingDisabled = false
@@ -280,6 +280,9 @@ func (w *world) perform(n *node, a Action) Event {
 	case ProbeLeader:
 		return LeaderProbed{Reachable: w.reachesLeader(n)}
 	case Restart:
+		if _, abandons := a.Reason.(LossError); abandons {
+			w.noteFreshStart(n)
+		}
 		n.reincarnate(n.machine.Status().Reserved)
 		w.startMachine(n, &n.machine)
 	case Recover:
@@ -393,7 +396,8 @@ func (w *world) requestConsent(n *node, q RequestConsent, result Consents) Conse
 	n.request = q
 	to, _ := w.dial(n, addr)
 	if to != nil {
-		if r := w.step(to, ConsentRequest{From: from, Mode: q.Mode, LeaderReachable: w.reachesLeader(to)}); !n.has(lossy) {
+		r := w.step(to, ConsentRequest{From: from, Mode: q.Mode, LeaderReachable: w.reachesLeader(to)})
+		if !n.has(lossy) {
 			reply = r
 		}
 	}
