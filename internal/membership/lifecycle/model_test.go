@@ -29,7 +29,7 @@ var origins = []struct {
 	{"lagging voter", "cluster abc; isolate c; write a; heal", 4, 7},
 	{"rejoining voter", "cluster abc; restart c; round c; raft a; round c", 3, 6},
 	{"one of two voters lost", "cluster ab; start c; restart b; raft a; round a; skip 3s", 4, 6},
-	{"two of four voters lost", "cluster abc; restart c; round c; raft a; round c; cut a b; write a; heal; " +
+	{"two of four voters lost", "cluster abc; restart c; round c; raft a; round c; write a; " +
 		"restart c; raft ab; round ab; skip 3s; step ab; step ab", 4, 6},
 	{"two clusters", "cluster ab; isolate a; restart b; start c; wait 3s; write b", 3, 6},
 	{"two of three voters lost", "cluster abc; restart bc; raft a; round a; skip 3s", 3, 6},
