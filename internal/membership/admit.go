@@ -2,7 +2,6 @@ package membership
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -15,8 +14,7 @@ import (
 // Admit reports whether to accept a Raft message from sender, which belongs to the given cluster. A node
 // without a cluster enters that of its bootstrapper.
 func (m *Member) Admit(cluster transport.ClusterID, sender transport.Incarnation) bool {
-	_, err := m.driver.round(m.metadata.Context(), lifecycle.RaftMessage{From: sender, Cluster: cluster})
-	if errors.Is(err, errEnter) {
+	if _, err := m.driver.step(lifecycle.RaftMessage{From: sender, Cluster: cluster}); err != nil {
 		m.driver.logEnterFailure(err)
 	}
 	return m.metadata.Cluster() != 0 && m.metadata.Cluster() == cluster

@@ -113,7 +113,8 @@ func (d *driver) round(ctx context.Context, e lifecycle.Event) (reply lifecycle.
 	return reply, nil
 }
 
-// step feeds events to the machine atomically, and returns the actions of the last.
+// step feeds events to the machine atomically, and returns the actions of the last. It performs those that must
+// precede the next step.
 func (d *driver) step(events ...lifecycle.Event) (actions []lifecycle.Action, err error) {
 	m := d.machine
 	m.mu.Lock()
@@ -123,11 +124,15 @@ func (d *driver) step(events ...lifecycle.Event) (actions []lifecycle.Action, er
 		actions = m.state.Step(now, e)
 	}
 	for _, a := range actions {
-		if enter, ok := a.(lifecycle.Enter); ok {
-			if err := d.metadata.JoinCluster(enter.Cluster); err != nil {
+		switch a := a.(type) {
+		case lifecycle.Enter:
+			if err := d.metadata.JoinCluster(a.Cluster); err != nil {
 				*m.state = before
 				return nil, fmt.Errorf("%w: %w", errEnter, err)
 			}
+		case lifecycle.Transition:
+			d.cfg.Log.Debug("membership state changed", "from", a.From.String(), "to", a.To.String(),
+				"reason", a.Reason)
 		}
 	}
 	m.publish()
@@ -177,7 +182,7 @@ func load[T any](p *T) (v T) {
 // perform performs an action, and returns its result if it has one. An error stops the incarnation.
 func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Event, error) {
 	switch a := a.(type) {
-	case lifecycle.Enter: // performed by step
+	case lifecycle.Enter, lifecycle.Transition: // performed by step
 	case lifecycle.Bootstrap:
 		return nil, d.bootstrap(a.Configuration)
 	case lifecycle.EnableVoting:
@@ -217,8 +222,6 @@ func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Eve
 	case lifecycle.Recover:
 		d.plan = newRecoveryPlan(a)
 		return nil, ErrRecover
-	case lifecycle.Transition:
-		d.cfg.Log.Debug("membership state changed", "from", a.From.String(), "to", a.To.String(), "reason", a.Reason)
 	case lifecycle.Searching:
 		d.searchStatus.Store(&a.Text)
 	case lifecycle.Warn:

@@ -73,7 +73,7 @@ func (s server) leaderAddress() string {
 func (s server) promise(q *PromiseRequest, r *PromiseResponse) error {
 	reply, err := s.driver.round(s.metadata.Context(), lifecycle.PromiseRequest{
 		From: s.driver.peerOf(&q.Header, VoterInfo{}), Attempt: lifecycle.Attempt(q.Attempt), Recipients: q.Recipients})
-	r.VoterInfo, r.Bootstrapping = s.voterInfo(), s.Member.status().State == lifecycle.Bootstrapping
+	r.VoterInfo, r.Bootstrapping = s.voterInfo(), reply.Contested
 	return cmp.Or(err, reply.Err)
 }
 

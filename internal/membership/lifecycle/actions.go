@@ -99,8 +99,9 @@ func (e LossError) Error() string { return string(e) }
 type (
 	// Reply is the response to a request. Err is nil if the request is granted.
 	Reply struct {
-		Err      error
-		Reserved transport.Incarnation // after a consent: this node's incarnation in the recovered cluster, or 0
+		Err       error
+		Contested bool                  // to a PromiseRequest; see [Promises]
+		Reserved  transport.Incarnation // after a consent: this node's incarnation in the recovered cluster, or 0
 	}
 	// Transition reports a change of state.
 	Transition struct {

@@ -166,9 +166,12 @@ func (m *Machine) stepBootstrapping(e Event) {
 }
 
 // promisedCandidates returns the nodes that have promised, except those that have restarted since the poll.
+// A node that has granted two requests, because two addresses lead to it, counts once.
 func (m *Machine) promisedCandidates(e Promises) []Peer {
-	requested := idsOf(m.attempt.candidates)
-	return slices.DeleteFunc(slices.Clone(e.Granted), func(p Peer) bool { return !slices.Contains(requested, p.ID) })
+	granted := idsOf(e.Granted)
+	return slices.DeleteFunc(slices.Clone(m.attempt.candidates), func(p Peer) bool {
+		return !slices.Contains(granted, p.ID)
+	})
 }
 
 // abortAttempt releases every node that the attempt has contacted, because one whose response was lost may have

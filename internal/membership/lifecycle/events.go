@@ -43,7 +43,7 @@ type Peer struct {
 type Event any
 
 // Observed holds what the node knows without a request. The driver sends it right before every other event,
-// except for a [StatusRequest]. It causes no action.
+// except for a [StatusRequest] or a [RaftMessage]. It causes no action.
 type Observed struct {
 	Leader          ID
 	Members, Voters []ID // from the latest configuration in the log
@@ -94,7 +94,7 @@ type (
 	// Promises is the result of [RequestPromises].
 	Promises struct {
 		Granted   []Peer
-		Contested bool // a recipient is collecting promises itself
+		Contested bool // a recipient is collecting promises itself, or has a cluster by now
 	}
 	// Synced is the result of [Sync].
 	Synced struct{ ClockKnown bool }

@@ -65,7 +65,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, which has no leader",
 				rival.Name, rival.Cluster, m.cluster)
 		}
-	case hasRival && rival.Leader == m.nextPromise.to:
+	case hasRival && rival.Leader.Incarnation == m.nextPromise.to.Incarnation:
 		m.restart(ErrReplaced)
 	case hasRival || decision == quorum.Abandon || !m.local.HasState || m.hasYoungerCluster(p):
 		m.abandon(p, voters)

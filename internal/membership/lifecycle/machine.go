@@ -100,6 +100,7 @@ func New(now time.Time, cfg Config, previous *Machine) *Machine {
 	m := &Machine{cfg: cfg, state: Discovering, cluster: cfg.Cluster, started: now, leaderlessSince: now}
 	if previous != nil {
 		m.memory, m.promise = previous.memory, previous.nextPromise
+		m.promise.silentSince, m.promise.refusedSince = time.Time{}, time.Time{}
 	}
 	m.inSeeds = m.inSeeds || cfg.InSeeds
 	if m.cluster != 0 {
@@ -121,7 +122,7 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 	case RaftMessage:
 		m.handleRaftMessage(e)
 	case PromiseRequest:
-		m.emit(Reply{Err: m.handlePromise(e)})
+		m.emit(Reply{Err: m.handlePromise(e), Contested: m.state == Bootstrapping || m.cluster != 0})
 	case ReleaseRequest:
 		m.handleRelease(e)
 	case ConsentRequest:

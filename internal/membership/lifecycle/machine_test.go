@@ -176,6 +176,19 @@ func TestAttempts(t *testing.T) {
 	expect(t, "while a restarts again", attempts(rejection, s.response(c1, Peer{})), false)
 }
 
+func TestPromiseCountsOnce(t *testing.T) {
+	s := newSubject("abcde")
+	c := s.response(c1, Peer{})
+	s.round(c, s.response(d1, Peer{}))
+	expect(t, "bootstraps", has[Bootstrap](s.send(Promises{Granted: []Peer{c.Peer, c.Peer}})), false)
+}
+
+// Without that, a node whose poll predates another's bootstrap would start a second cluster if it has a quorum.
+func TestMemberContestsBootstrap(t *testing.T) {
+	reply := first[Reply](newSubject("abc", a1, b1).send(PromiseRequest{From: Peer{ID: c1}}))
+	expect(t, "contested", reply.Contested, true)
+}
+
 func TestPollReviewsPromise(t *testing.T) {
 	for name, tt := range map[string]struct {
 		from ID

@@ -150,7 +150,7 @@ func (m *Machine) reviewPromise(p *Polled) error {
 		return fmt.Errorf("bootstrapper %s is unresponsive, and all other seeds have excluded it", m.promise.to.Name)
 	}
 	if r, ok := m.find(p, func(r Peer) bool {
-		return r.Cluster != 0 && r.ID != m.promise.to && slices.Contains(r.Voters, m.cfg.Self)
+		return r.Cluster != 0 && r.Incarnation != m.promise.to.Incarnation && slices.Contains(r.Voters, m.cfg.Self)
 	}); ok {
 		return fmt.Errorf("%s lists this node as a voter but cannot reach it", r.Name)
 	}

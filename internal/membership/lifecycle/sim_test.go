@@ -385,7 +385,7 @@ func (w *world) requestPromise(n *node, q RequestPromises, result Promises) Prom
 		if reply.Err == nil {
 			result.Granted = append(slices.Clip(result.Granted), describe(to, n.ID))
 		}
-		result.Contested = result.Contested || to.machine.Status().State == Bootstrapping
+		result.Contested = result.Contested || reply.Contested
 	}
 	return result
 }
