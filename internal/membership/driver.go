@@ -18,10 +18,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// ErrRecover is returned by [Member.Run] if the node must start a new cluster from its data; see
-// [Member.RecoveryPlan].
-var ErrRecover = errors.New("node is recovering without the missing voters")
-
 var errEnter = errors.New("recording the cluster")
 
 // machine guards the state machine of one incarnation.
@@ -57,8 +53,7 @@ type driver struct {
 
 	searchStatus, rejection atomic.Pointer[string] // see [Member.SearchStatus] and [Member.Rejection]
 	lostQuorum              atomic.Pointer[LostQuorum]
-	plan                    *RecoveryPlan // set before run returns ErrRecover
-	warnedNoDataDir         string        // the members that queryLeader last warned about
+	warnedNoDataDir         string // the members that queryLeader last warned about
 }
 
 // run performs rounds until ctx is done or the incarnation must stop. wake starts a round early.
@@ -220,8 +215,7 @@ func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Eve
 	case lifecycle.Restart:
 		return nil, a.Reason
 	case lifecycle.Recover:
-		d.plan = newRecoveryPlan(a)
-		return nil, ErrRecover
+		return nil, newRecovery(a)
 	case lifecycle.Searching:
 		d.searchStatus.Store(&a.Text)
 	case lifecycle.Warn:

@@ -44,28 +44,30 @@ func (s *ClusterSet) Add(ids ...transport.ClusterID) (added bool) {
 	return added
 }
 
-// RecoveryPlan describes the cluster that a recovery starts.
-type RecoveryPlan struct {
+// A Recovery is the error with which [Member.Run] tells the node to start a new cluster from its data.
+type Recovery struct {
 	Identity  *group.Identity
 	Voters    []raft.Server // the initial configuration, including non-voters
 	Survivors []string      // the server IDs of this node and of the members that consented
 	Protocol  uint8         // the version at which the new cluster must start
-	// Result receives the outcome from whoever carries out the plan. It has room for one value.
-	Result chan error
+	Result    chan error    // receives the outcome from the caller of Run; buffered
 }
 
-func newRecoveryPlan(r lifecycle.Recover) *RecoveryPlan {
+func newRecovery(r lifecycle.Recover) *Recovery {
 	id := &group.Identity{Name: r.Voters[0].Name, Incarnation: r.Voters[0].Incarnation}
 	id.SetCluster(r.Cluster)
-	return &RecoveryPlan{id, serversOf(r.Configuration), serverIDs(r.Survivors), r.Protocol, make(chan error, 1)}
+	return &Recovery{id, serversOf(r.Configuration), serverIDs(r.Survivors), r.Protocol, make(chan error, 1)}
 }
 
-// RecoveryPlan returns the cluster that this node starts after [Member.Run] has returned ErrRecover.
-func (m *Member) RecoveryPlan() *RecoveryPlan { return m.driver.plan }
+// Error implements error.
+func (*Recovery) Error() string { return "node is recovering without the missing voters" }
 
 // Recover makes this node recover without the unresponsive voters, unless a member objects. It returns once the
 // new cluster has started. If ctx is done before, the recovery may continue.
 func (m *Member) Recover(ctx context.Context) error {
+	if err := ctx.Err(); err != nil { // the select could choose to recover anyway
+		return fmt.Errorf("%w: %w", errs.ErrTimeout, err)
+	}
 	result := make(chan error, 1)
 	select {
 	case m.driver.forced <- result:
@@ -76,11 +78,12 @@ func (m *Member) Recover(ctx context.Context) error {
 	}
 	select {
 	case err := <-result:
-		if !errors.Is(err, ErrRecover) {
+		recovery := new(Recovery)
+		if !errors.As(err, &recovery) {
 			return fmt.Errorf("%w: %w", errs.ErrRejected, err)
 		}
 		select {
-		case err := <-m.driver.plan.Result:
+		case err := <-recovery.Result:
 			return err
 		case <-ctx.Done():
 		}

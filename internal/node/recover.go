@@ -23,7 +23,12 @@ func (n *Node) Recover(ctx context.Context) error {
 	if m == nil {
 		return errors.Join(n.metadata.Writes.Err(), errs.ErrNoLeader)
 	}
-	if err := m.Recover(ctx); err != nil {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(n.tasks.ctx, stop)()
+	if err := m.Recover(ctx); err != nil && n.tasks.ctx.Err() != nil {
+		return errs.ErrClosed
+	} else if err != nil {
 		return err
 	}
 	return n.Reads.catchUp(ctx)
@@ -31,9 +36,8 @@ func (n *Node) Recover(ctx context.Context) error {
 
 // recoverCluster stops m, the node's member of the old cluster, and starts a new cluster from this node's
 // state. It returns the member that replaces m.
-func (n *Node) recoverCluster(m *membership.Member) (next *membership.Member, err error) {
+func (n *Node) recoverCluster(m *membership.Member, plan *membership.Recovery) (next *membership.Member, err error) {
 	var writeErr error // if the state cannot be written, the node stays in its previous cluster
-	plan := m.RecoveryPlan()
 	defer func() { plan.Result <- errors.Join(writeErr, err) }()
 	previous := m.Metadata().Cluster()
 	n.member.Store(nil)
@@ -44,7 +48,7 @@ func (n *Node) recoverCluster(m *membership.Member) (next *membership.Member, er
 	if err != nil {
 		return nil, fmt.Errorf("recovering cluster: %w", err)
 	}
-	n.metadata.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, membership.ErrRecover))
+	n.metadata.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, plan))
 	id := plan.Identity
 	n.metadata.State.Downgrade(plan.Protocol)
 	n.cfg.Logger.Warn("recovering as a new cluster without the missing voters", "event", "cluster_recovered",

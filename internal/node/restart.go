@@ -31,8 +31,8 @@ func (n *Node) supervise(ctx context.Context, m *membership.Member) {
 		if err == nil || n.failure.Err() != nil {
 			return
 		}
-		if errors.Is(err, membership.ErrRecover) {
-			if m, err = n.recoverCluster(m); err != nil {
+		if recovery := new(membership.Recovery); errors.As(err, &recovery) {
+			if m, err = n.recoverCluster(m, recovery); err != nil {
 				n.fail(err)
 				return
 			}
