@@ -54,6 +54,11 @@ func (m *Machine) stepDiscovering(e Event) {
 			m.join(r)
 			return
 		}
+		// A promised vote may be all that keeps the cluster's writes alive, even if the bootstrapper is gone.
+		if r, ok := m.find(&e, m.awaitsVote); ok && !slices.Contains(m.ignored, m.promise.to.Incarnation) {
+			m.enter(r.Cluster, r.Name+" lists it as a voter")
+			return
+		}
 		m.search.poll = &e
 		m.emit(CheckSeeds{})
 	case SeedsChecked:

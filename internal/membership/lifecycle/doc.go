@@ -20,10 +20,10 @@
 //	Discovering    Promised       it grants a promise
 //	Discovering    Bootstrapping  a quorum of seeds has no cluster, and it has the smallest name among them
 //	Discovering    Joining        a peer knows a leader, or the node has no seeds and bootstraps alone
-//	Discovering    Stopped        the seeds ignore it, a cluster awaits its vote, or it cannot read its data
+//	Discovering    Stopped        the seeds ignore it, or it cannot read its data
 //	Promised       Discovering    the bootstrapper aborts its attempt
-//	Promised       Joining        the bootstrapper's first Raft message arrives, or a peer knows a leader
-//	Promised       Stopped        the bootstrapper is gone, or as in Discovering
+//	Promised       Joining        the bootstrapper's cluster makes contact or lists it, or a peer knows a leader
+//	Promised       Stopped        the bootstrapper is gone or ignored, or as in Discovering
 //	Bootstrapping  Joining        a quorum has promised, and the node writes the initial configuration
 //	Bootstrapping  Discovering    too few have promised, or another bootstrapper competes
 //	Resuming       Joining        no other cluster has replaced its own

@@ -196,13 +196,13 @@ func TestPollReviewsPromise(t *testing.T) {
 		want State
 	}{
 		"attempt in progress":      {a1, Peer{Status: Status{Round: 3, State: Bootstrapping}}, Promised},
-		"bootstrapped":             {a1, Peer{Status: Status{Round: 3}, Cluster: 7, Voters: []ID{a1, b1}}, Promised},
+		"bootstrapped":             {a1, Peer{Status: Status{Round: 3}, Cluster: 7, Voters: []ID{a1, b1}}, Joining},
 		"aborted":                  {a1, Peer{Status: Status{Round: 3}}, Discovering},
 		"later attempt":            {a1, Peer{Status: Status{Round: 4, State: Bootstrapping}}, Discovering},
 		"older than the promise":   {a1, Peer{Status: Status{Round: 2}}, Promised},
 		"new incarnation":          {restarted(a1), Peer{}, Stopped},
 		"about to recover as a1":   {restarted(a1), Peer{Status: Status{NextIncarnation: 1}}, Promised},
-		"another member awaits it": {c1, Peer{Cluster: 7, Voters: []ID{a1, b1, c1}}, Stopped},
+		"another member awaits it": {c1, Peer{Cluster: 7, Voters: []ID{a1, b1, c1}}, Joining},
 	} {
 		s := newSubject("abcde")
 		s.grants(a1, 3)
@@ -286,6 +286,17 @@ func TestIgnoring(t *testing.T) {
 		s.wait(tt.silence)
 		expect(t, name+": void", has[Restart](s.round(tt.poll...)), tt.void)
 		expect(t, name+": ignores", slices.Contains(s.Status().Ignored, 1), tt.ignores)
+	}
+}
+
+// The others may rely on its claim that it will never vote there.
+func TestIgnoringNodeDoesNotEnter(t *testing.T) {
+	for from, want := range map[ID]State{a1: Promised, c1: Stopped} {
+		s := newSubject("abcde")
+		s.grants(a1, 1)
+		s.round(s.response(d1, ignoring(1)))
+		s.round(s.response(from, Peer{Cluster: 7, Voters: []ID{a1, b1, c1}}))
+		expect(t, "listed by "+from.Name, s.Status().State, want)
 	}
 }
 

@@ -104,6 +104,8 @@ func (m *Machine) stepJoining(e Event) {
 		case ok:
 			m.join(r)
 		case m.local.Leader != ID{} || m.isMember(): // Raft has made progress during the poll
+		case m.any(&e, func(r Peer) bool { return r.Cluster == m.cluster && m.awaitsVote(r) && m.isViable(&e, r) }):
+			// A restart would count as the loss of a voter, and could make that member drop its data.
 		case m.promise.isHeld():
 			if m.checkPromise(&m.promise, &e) != promiseBinding {
 				m.restart(fmt.Errorf("bootstrapper %s exited or gave up before bootstrap completed", m.promise.to.Name))

@@ -94,6 +94,8 @@ func (m *Machine) followsOtherLeader(p Peer) bool {
 	return p.Cluster != 0 && p.Cluster != m.cluster && p.Leader != ID{}
 }
 
+func (m *Machine) awaitsVote(p Peer) bool { return slices.Contains(p.Voters, m.cfg.Self) }
+
 // isCandidate reports whether p could be an initial member of a cluster that this node starts.
 func (m *Machine) isCandidate(p Peer) bool {
 	return p.Cluster == 0 && m.hasCompatibleSeeds(p) && m.isSeed(p) && !slices.Contains(m.ignored, p.Incarnation)
@@ -134,6 +136,8 @@ func (m *Machine) isLost(p *Polled, cluster transport.ClusterID, voter ID) bool 
 		return true
 	case voter.Name == m.cfg.Self.Name:
 		return voter != m.cfg.Self
+	case r.Reserved == voter.Incarnation && r.Outcome == Responded: // it has yet to start
+		return false
 	case r.Outcome == Foreign:
 		return r.Incarnation != voter.Incarnation && !m.cfg.Durable
 	case r.Outcome != Responded:

@@ -149,10 +149,8 @@ func (m *Machine) reviewPromise(p *Polled) error {
 	if m.updateIgnored(p) {
 		return fmt.Errorf("bootstrapper %s is unresponsive, and all other seeds have excluded it", m.promise.to.Name)
 	}
-	if r, ok := m.find(p, func(r Peer) bool {
-		return r.Cluster != 0 && r.Incarnation != m.promise.to.Incarnation && slices.Contains(r.Voters, m.cfg.Self)
-	}); ok {
-		return fmt.Errorf("%s lists this node as a voter but cannot reach it", r.Name)
+	if r, ok := m.find(p, m.awaitsVote); ok && r.Incarnation != m.promise.to.Incarnation {
+		return fmt.Errorf("%s lists this node as a voter, but this node has excluded their bootstrapper", r.Name)
 	}
 	return nil
 }
