@@ -44,10 +44,9 @@ func serversOf(c lifecycle.Configuration) (servers []raft.Server) {
 	return servers
 }
 
-func (d *driver) peerOf(h *Header, v VoterInfo) lifecycle.Peer {
+func (d *driver) peerOf(h *Header) lifecycle.Peer {
 	return lifecycle.Peer{ID: h.id(), Cluster: h.Cluster, Replaced: h.ReplacedClusters, Seeds: h.Seeds,
-		Quorum:  d.cfg.policy(h.Seeds, h.BootstrapQuorum).Quorum,
-		InSeeds: v.InSeeds, Zone: v.Zone, Protocol: v.Protocol}
+		Quorum: d.cfg.policy(h.Seeds, h.BootstrapQuorum).Quorum}
 }
 
 func (d *driver) bootstrap(c lifecycle.Configuration) error {
@@ -84,12 +83,8 @@ func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
 		return addr == d.metadata.Name || isAlias && d.cfg.Seeds.IsLocal(addr)
 	})}
 	for addr, r := range p.responses {
-		peer := d.peerOf(&r.Header, r.VoterInfo)
-		peer.Status = lifecycle.Status{CanBootstrap: r.CanBootstrap, Round: r.Round, Ignored: r.IgnoredBootstrappers,
-			Abandoned: r.AbandonedCluster, NextIncarnation: r.NextIncarnation}
-		if r.Bootstrapping {
-			peer.State = lifecycle.Bootstrapping
-		}
+		peer := d.peerOf(&r.Header)
+		peer.Status, peer.Zone, peer.Protocol = r.Status, r.Zone, r.Protocol
 		peer.Leader, peer.LastLog, peer.KnowsSender = parseID(r.Leader), r.LastLog, r.KnowsSender
 		peer.Durable, peer.HasNewerData = r.Durable, r.HasNewerReleaseData
 		peer.OutOfService, peer.UncleanRecovery = r.OutOfService, r.UncleanRecovery
@@ -180,15 +175,15 @@ func (d *driver) checkSeeds(ctx context.Context) bool {
 }
 
 func (d *driver) requestPromises(ctx context.Context, a lifecycle.RequestPromises) (e lifecycle.Promises) {
-	q := PromiseRequest{Attempt: Attempt(a.Attempt)}
+	q := PromiseRequest{Attempt: a.Attempt}
 	for _, id := range a.To {
-		q.Recipients = append(q.Recipients, id.Incarnation)
+		q.Recipients = append(q.Recipients, id.Name)
 	}
 	for _, r := range callAll(ctx, d.peers, a.To, methodPromise, q) {
 		if r.Granted {
-			e.Granted = append(e.Granted, d.peerOf(&r.Header, r.VoterInfo))
+			e.Granted = append(e.Granted, r.id())
 		} else if r.Reason != "" {
-			e.Contested = e.Contested || r.Bootstrapping
+			e.Contested = e.Contested || r.Contested
 			d.cfg.Log.Debug("peer rejected bootstrap request", "node", r.Name, "reason", r.Reason)
 		}
 	}
@@ -288,16 +283,12 @@ func (d *driver) probeRival(ctx context.Context, member string) transport.Cluste
 func (d *driver) requestConsent(ctx context.Context, a lifecycle.RequestConsent) (e lifecycle.Consents) {
 	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
-	for _, addr := range a.To {
-		r, err := callGranted(ctx, d.peers, addr, methodRecover,
+	for _, id := range a.To {
+		r, err := callGranted(ctx, d.peers, id.Name, methodRecover,
 			RecoverRequest{Mode: a.Mode, LastLog: a.LastLog, NextIncarnation: a.NextIncarnation})
-		if err != nil {
-			e.Err = errors.Join(e.Err, fmt.Errorf("%s: %w", addr, err))
-			continue
+		if e.Reserved = append(e.Reserved, r.NextIncarnation); err != nil {
+			e.Err = errors.Join(e.Err, fmt.Errorf("%s: %w", id.Name, err))
 		}
-		peer := d.peerOf(&r.Header, r.VoterInfo)
-		peer.NextIncarnation = r.NextIncarnation
-		e.Granted = append(e.Granted, peer)
 	}
 	return e
 }

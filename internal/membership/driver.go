@@ -195,7 +195,7 @@ func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Eve
 	case lifecycle.RequestPromises:
 		return d.requestPromises(ctx, a), nil
 	case lifecycle.ReleasePromises:
-		callAll(ctx, d.peers, a.To, methodReleasePromise, ReleasePromiseRequest{Attempt: Attempt(a.Attempt)})
+		callAll(ctx, d.peers, a.To, methodReleasePromise, ReleasePromiseRequest{Attempt: a.Attempt})
 	case lifecycle.Join:
 		d.join(ctx, a.Leader.Name)
 	case lifecycle.Sync:

@@ -25,40 +25,31 @@ func (s server) status(q *StatusRequest, r *StatusResponse) error {
 	if _, err := s.driver.step(lifecycle.StatusRequest{From: q.id()}); err != nil {
 		return err
 	}
-	progress, status := s.group.Progress(), s.Member.status()
+	progress := s.group.Progress()
 	*r = StatusResponse{
-		VoterInfo:            s.voterInfo(),
-		ReleaseVersion:       s.cfg.Release,
-		Budget:               s.metadata.Budget().Capacity,
-		Durable:              s.metadata.IsDurable(),
-		Voters:               votersOf(s.metadata),
-		IsLeader:             s.group.IsLeader(),
-		CommitIndex:          progress.Committed,
-		LastIndex:            progress.Last,
-		Time:                 s.group.Clock().Now(),
-		Leader:               s.leaderAddress(),
-		KnowsSender:          s.IsMember(q.serverID()),
-		IgnoredBootstrappers: status.Ignored,
-		CanBootstrap:         status.CanBootstrap,
-		Round:                status.Round,
-		Bootstrapping:        status.State == lifecycle.Bootstrapping,
-		Leaving:              s.leaving.Load(),
-		LeaderIneligible:     s.isLeaderIneligible(),
-		OutOfService:         s.IsOutOfService() || !s.HasEntries(),
-		DrainRequested:       s.Operator.DrainRequested(),
-		CaughtUp:             status.CaughtUp,
-		LastLog:              s.metadata.LastPosition(),
+		Status:           *s.Member.status(),
+		Zone:             s.cfg.Zone,
+		Protocol:         protocol.Newest,
+		ReleaseVersion:   s.cfg.Release,
+		Budget:           s.metadata.Budget().Capacity,
+		Durable:          s.metadata.IsDurable(),
+		Voters:           votersOf(s.metadata),
+		IsLeader:         s.group.IsLeader(),
+		CommitIndex:      progress.Committed,
+		LastIndex:        progress.Last,
+		Time:             s.group.Clock().Now(),
+		Leader:           s.leaderAddress(),
+		KnowsSender:      s.IsMember(q.serverID()),
+		Leaving:          s.leaving.Load(),
+		LeaderIneligible: s.isLeaderIneligible(),
+		OutOfService:     s.IsOutOfService() || !s.HasEntries(),
+		DrainRequested:   s.Operator.DrainRequested(),
+		LastLog:          s.metadata.LastPosition(),
 
 		HasNewerReleaseData: s.CheckNewerData() != nil,
 		UncleanRecovery:     s.cfg.UncleanRecovery && s.metadata.HasState() && s.metadata.Cluster() != 0,
-		NextIncarnation:     status.NextIncarnation,
-		AbandonedCluster:    status.Abandoned,
 	}
 	return nil
-}
-
-func (c *core) voterInfo() VoterInfo {
-	return VoterInfo{InSeeds: c.status().IsSeed, Zone: c.cfg.Zone, Protocol: protocol.Newest}
 }
 
 // leaderAddress returns the Raft address of the leader, or "" if it is unknown.
@@ -72,14 +63,14 @@ func (s server) leaderAddress() string {
 
 func (s server) promise(q *PromiseRequest, r *PromiseResponse) error {
 	reply, err := s.driver.round(s.metadata.Context(), lifecycle.PromiseRequest{
-		From: s.driver.peerOf(&q.Header, VoterInfo{}), Attempt: lifecycle.Attempt(q.Attempt), Recipients: q.Recipients})
-	r.VoterInfo, r.Bootstrapping = s.voterInfo(), reply.Contested
+		From: s.driver.peerOf(&q.Header), Attempt: q.Attempt, Recipients: q.Recipients})
+	r.Contested = reply.Contested
 	return cmp.Or(err, reply.Err)
 }
 
 func (s server) releasePromise(q *ReleasePromiseRequest, _ *Ack) error {
 	_, err := s.driver.round(s.metadata.Context(),
-		lifecycle.ReleaseRequest{From: q.id(), Attempt: lifecycle.Attempt(q.Attempt)})
+		lifecycle.ReleaseRequest{From: q.id(), Attempt: q.Attempt})
 	return err
 }
 
@@ -123,11 +114,11 @@ func (s server) checkRole(q *CheckRoleRequest, _ *Ack) error {
 }
 
 func (s server) recovery(q *RecoverRequest, r *RecoverResponse) error {
-	ctx, from := s.metadata.Context(), s.driver.peerOf(&q.Header, VoterInfo{})
+	ctx, from := s.metadata.Context(), s.driver.peerOf(&q.Header)
 	from.LastLog, from.NextIncarnation = q.LastLog, q.NextIncarnation
 	reply, err := s.driver.round(ctx,
 		lifecycle.ConsentRequest{From: from, Mode: q.Mode, LeaderReachable: s.detector.HasLeader(ctx)})
-	r.VoterInfo, r.NextIncarnation = s.voterInfo(), reply.Reserved
+	r.NextIncarnation = reply.Reserved
 	return cmp.Or(err, reply.Err)
 }
 

@@ -107,14 +107,6 @@ func (h *ResponseHeader) responseHeader() *ResponseHeader { return h }
 // Ack is a response that carries only the outcome.
 type Ack struct{ ResponseHeader }
 
-// VoterInfo holds what a node that bootstraps or recovers a cluster must know about another node to make it a
-// voter.
-type VoterInfo struct {
-	InSeeds  bool   `msgpack:"inSeeds"` // the node found itself among its seeds
-	Zone     string `msgpack:"zone"`
-	Protocol uint8  `msgpack:"protocol"` // the highest protocol version that the node speaks
-}
-
 // StatusRequest requests the status of a node and of its replica of a Raft group.
 type StatusRequest struct {
 	Header
@@ -126,10 +118,12 @@ func (q *StatusRequest) group() uint16 { return q.Group }
 // StatusResponse describes a node.
 type StatusResponse struct {
 	ResponseHeader
-	VoterInfo
-	ReleaseVersion string `msgpack:"release"` // version of imdgo
-	Budget         int64  `msgpack:"budget"`  // memory for cache entries, in bytes
-	Durable        bool   `msgpack:"durable"` // the node uses a data directory
+	lifecycle.Status
+	Zone           string `msgpack:"zone"`
+	Protocol       uint8  `msgpack:"protocol"` // the highest protocol version that the node speaks
+	ReleaseVersion string `msgpack:"release"`  // version of imdgo
+	Budget         int64  `msgpack:"budget"`   // memory for cache entries, in bytes
+	Durable        bool   `msgpack:"durable"`  // the node uses a data directory
 
 	// State of the Raft group named in the request.
 	IsLeader    bool   `msgpack:"isLeader"`
@@ -142,15 +136,6 @@ type StatusResponse struct {
 	Voters      []string             `msgpack:"voters"`      // server IDs, from the node's latest configuration
 	KnowsSender bool                 `msgpack:"knowsSender"` // that configuration includes the requester
 	LastLog     protocol.LogPosition `msgpack:"lastLog"`     // position of the node's last log entry
-	CaughtUp    bool                 `msgpack:"caughtUp"`    // the node is a non-voter that has caught up
-
-	// Bootstrap.
-	CanBootstrap         bool                    `msgpack:"canBootstrap"`  // the node is ready to collect promises
-	Round                uint64                  `msgpack:"round"`         // number of its latest bootstrap attempt
-	Bootstrapping        bool                    `msgpack:"bootstrapping"` // that attempt is under way
-	IgnoredBootstrappers []transport.Incarnation `msgpack:"ignored"`       // see [lifecycle.Status]
-
-	// Recovery.
 
 	// HasNewerReleaseData is set while the node's data directory holds data that a newer release of imdgo
 	// wrote.
@@ -158,12 +143,6 @@ type StatusResponse struct {
 	// UncleanRecovery is set if the node holds cached data, and is configured to recover even if that loses
 	// acknowledged writes.
 	UncleanRecovery bool `msgpack:"uncleanRecovery"`
-	// NextIncarnation is the incarnation that the node will use after its pending recovery, or 0 if no
-	// recovery is pending.
-	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
-	// AbandonedCluster is the last cluster that the node left because the cluster had lost its quorum, or 0
-	// if there is none.
-	AbandonedCluster transport.ClusterID `msgpack:"abandoned"`
 
 	// Shutdown.
 	Leaving          bool `msgpack:"leaving"`      // the node is about to leave its cluster
@@ -172,33 +151,24 @@ type StatusResponse struct {
 	OutOfService     bool `msgpack:"outOfService"` // the node has not caught up, is stopping, or is drained
 }
 
-// Attempt identifies an attempt to bootstrap or recover a cluster. In either case, the sender collects a
-// promise from each of the other initial members.
-type Attempt struct {
-	Round uint64 `msgpack:"round"` // number of the sender's latest bootstrap attempt
-	// NextIncarnation is the sender's incarnation after recovery, or 0 if the attempt is a bootstrap.
-	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
-}
-
 // PromiseRequest asks a node to promise that it will form a cluster with the sender, and with no other
 // node.
 type PromiseRequest struct {
 	Header
-	Attempt
-	Recipients []transport.Incarnation `msgpack:"candidates"` // all nodes that are sent this request
+	lifecycle.Attempt
+	Recipients []string `msgpack:"recipients"` // the names of all nodes that are sent this request
 }
 
 // PromiseResponse is the response to a [PromiseRequest].
 type PromiseResponse struct {
 	ResponseHeader
-	VoterInfo
-	Bootstrapping bool `msgpack:"bootstrapping"` // the node is collecting promises itself
+	Contested bool `msgpack:"contested"` // see [lifecycle.Promises]
 }
 
 // ReleasePromiseRequest releases a node from its promise, because the sender aborted its attempt.
 type ReleasePromiseRequest struct {
 	Header
-	Attempt
+	lifecycle.Attempt
 }
 
 // JoinRequest asks the leader to add the sender as a non-voter.
@@ -248,7 +218,6 @@ type RecoverRequest struct {
 // RecoverResponse is the response to a [RecoverRequest].
 type RecoverResponse struct {
 	ResponseHeader
-	VoterInfo
 	// NextIncarnation is the node's incarnation in the recovered cluster, or 0 if it will not be a voter.
 	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
 }

@@ -27,16 +27,6 @@ func (r *StatusResponse) sanitize() error {
 	return cmp.Or(checkTime(r.Time), r.ResponseHeader.sanitize())
 }
 
-func (r *PromiseResponse) sanitize() error {
-	r.Zone = transport.Sanitize(r.Zone)
-	return r.ResponseHeader.sanitize()
-}
-
-func (r *RecoverResponse) sanitize() error {
-	r.Zone = transport.Sanitize(r.Zone)
-	return r.ResponseHeader.sanitize()
-}
-
 func (r *ReadIndexResponse) sanitize() error {
 	return cmp.Or(checkTime(r.Time), r.ResponseHeader.sanitize())
 }

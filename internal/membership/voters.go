@@ -107,7 +107,7 @@ func (l *leadership) polledMembers(ctx context.Context, requester, leaving raft.
 			m.IsVoter, m.Available = false, false
 		case !m.IsVoter:
 			m.Available = responded && !r.Leaving && !r.LeaderIneligible && (r.CaughtUp || m.ID == string(requester))
-			m.MayVote, m.Zone, m.LastIndex = l.seeds.mayVote(r.Name, r.InSeeds, r.Seeds), r.Zone, r.LastIndex
+			m.MayVote, m.Zone, m.LastIndex = l.seeds.mayVote(r.Name, r.IsSeed, r.Seeds), r.Zone, r.LastIndex
 		}
 	}
 	return all

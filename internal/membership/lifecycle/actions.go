@@ -65,9 +65,9 @@ type (
 	ProbeRival struct{ Member string }
 	// ProbeLeader checks whether this node can reach a leader of its cluster.
 	ProbeLeader struct{}
-	// RequestConsent requests the consent to a recovery from the nodes at the addresses in To.
+	// RequestConsent requests the consent to a recovery from one node after the other.
 	RequestConsent struct {
-		To              []string
+		To              []ID
 		Mode            RecoveryMode
 		LastLog         protocol.LogPosition
 		NextIncarnation transport.Incarnation // this node's, or 0 if the recipients take no part in the new cluster

@@ -173,9 +173,8 @@ func (m *Machine) stepBootstrapping(e Event) {
 // promisedCandidates returns the nodes that have promised, except those that have restarted since the poll.
 // A node that has granted two requests, because two addresses lead to it, counts once.
 func (m *Machine) promisedCandidates(e Promises) []Peer {
-	granted := idsOf(e.Granted)
 	return slices.DeleteFunc(slices.Clone(m.attempt.candidates), func(p Peer) bool {
-		return !slices.Contains(granted, p.ID)
+		return !slices.Contains(e.Granted, p.ID)
 	})
 }
 
@@ -185,7 +184,7 @@ func (m *Machine) abortAttempt(next State, reason string) {
 	a := m.attempt
 	m.attempt = attempt{}
 	m.become(next, reason)
-	if to := idsOf(slices.Concat(a.candidates, a.consented)); len(to) > 0 {
+	if to := idsOf(slices.Concat(a.candidates, a.members)); len(to) > 0 {
 		m.emit(ReleasePromises{To: to, Attempt: a.Attempt})
 	}
 }

@@ -16,18 +16,17 @@ type ID struct {
 // String returns the Raft server ID.
 func (id ID) String() string { return string(transport.Address(id.Name, id.Incarnation)) }
 
-// A Peer is another node's description of itself. Only a poll fills in the fields after Protocol.
+// A Peer is another node's description of itself. A request fills in only the fields up to Quorum.
 type Peer struct {
 	ID
 	Cluster  transport.ClusterID   // 0 if it has none
 	Replaced []transport.ClusterID // the clusters that Cluster was recovered from
 	Seeds    []string              // its seed list
 	Quorum   int                   // its bootstrap quorum
-	InSeeds  bool                  // it has found itself among its seeds
-	Zone     string
-	Protocol uint8 // the highest protocol version that it supports
 
 	Status
+	Zone            string
+	Protocol        uint8 // the highest protocol version that it supports
 	Leader          ID
 	Voters          []ID // from the latest configuration in its log
 	LastLog         protocol.LogPosition
@@ -93,7 +92,7 @@ type (
 	SeedsChecked struct{ OK bool }
 	// Promises is the result of [RequestPromises].
 	Promises struct {
-		Granted   []Peer
+		Granted   []ID
 		Contested bool // a recipient is collecting promises itself, or has a cluster by now
 	}
 	// Synced is the result of [Sync].
@@ -111,8 +110,8 @@ type (
 	LeaderProbed struct{ Reachable bool }
 	// Consents is the result of [RequestConsent].
 	Consents struct {
-		Granted []Peer // NextIncarnation is the incarnation that each has reserved, or 0
-		Err     error  // the objections and failed calls
+		Reserved []transport.Incarnation // for each recipient, the incarnation that it has reserved, or 0
+		Err      error                   // the objections and failed calls
 	}
 )
 
@@ -130,7 +129,7 @@ type (
 	PromiseRequest struct {
 		From       Peer
 		Attempt    Attempt
-		Recipients []transport.Incarnation
+		Recipients []string // the names in RequestPromises.To
 	}
 	// ReleaseRequest is a peer's [ReleasePromises].
 	ReleaseRequest struct {

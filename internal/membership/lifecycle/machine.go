@@ -196,23 +196,21 @@ func (m *Machine) hasOtherVoters() bool {
 
 // Status is the part of a Machine that its driver and its peers see.
 type Status struct {
-	State        State
-	CanBootstrap bool                    // it would bootstrap, unless a node with a smaller name does
-	Round        uint64                  // the number of its latest bootstrap attempt
-	Ignored      []transport.Incarnation // the bootstrappers that it ignores; must not be modified
-	Abandoned    transport.ClusterID     // the last cluster that it left because the quorum was lost
-	// NextIncarnation is the incarnation that its own pending recovery will start, or 0.
-	NextIncarnation transport.Incarnation
+	State        State  `msgpack:"state"`
+	IsSeed       bool   `msgpack:"inSeeds"`      // it has found itself among its seeds
+	CanBootstrap bool   `msgpack:"canBootstrap"` // it would, unless a node with a smaller name does
+	Round        uint64 `msgpack:"round"`        // the number of its latest bootstrap attempt
+	CaughtUp     bool   `msgpack:"caughtUp"`     // it is a non-voter that could be promoted
 
-	// The remaining fields are not used in a [Peer].
+	Ignored         []transport.Incarnation `msgpack:"ignored"`         // bootstrappers; must not be modified
+	Abandoned       transport.ClusterID     `msgpack:"abandoned"`       // the last cluster that it left without a quorum
+	NextIncarnation transport.Incarnation   `msgpack:"nextIncarnation"` // what its own pending recovery will start
+	Reserved        transport.Incarnation   `msgpack:"reserved"`        // what it has promised to another's recovery
 
-	IsSeed     bool
-	CaughtUp   bool                  // it is a non-voter that could be promoted
-	VotersFull bool                  // the leader last responded that it needs no further voter
-	Reserved   transport.Incarnation // the incarnation that it has promised to a recovering node, or 0
+	VotersFull bool `msgpack:"-"` // the leader last responded that it needs no further voter
 	// TickInterval is the time until the next [Tick]. The driver must randomize an interval below a second, or nodes
 	// that started together would keep aborting each other's attempts.
-	TickInterval time.Duration
+	TickInterval time.Duration `msgpack:"-"`
 }
 
 // The intervals between ticks.

@@ -63,7 +63,7 @@ func (s *subject) round(responses ...Response) []Action {
 
 // response returns the response of a node with the subject's seeds. It is p, apart from that.
 func (s *subject) response(id ID, p Peer) Response {
-	p.ID, p.Seeds, p.Quorum, p.InSeeds = id, s.Seeds, s.cfg.Quorum, true
+	p.ID, p.Seeds, p.Quorum, p.IsSeed = id, s.Seeds, s.cfg.Quorum, true
 	return Response{Addr: id.Name, Outcome: Responded, Peer: p}
 }
 
@@ -180,7 +180,7 @@ func TestPromiseCountsOnce(t *testing.T) {
 	s := newSubject("abcde")
 	c := s.response(c1, Peer{})
 	s.round(c, s.response(d1, Peer{}))
-	expect(t, "bootstraps", has[Bootstrap](s.send(Promises{Granted: []Peer{c.Peer, c.Peer}})), false)
+	expect(t, "bootstraps", has[Bootstrap](s.send(Promises{Granted: []ID{c1, c1}})), false)
 }
 
 // Without that, a node whose poll predates another's bootstrap would start a second cluster if it has a quorum.
@@ -463,7 +463,7 @@ func TestConsentRecipients(t *testing.T) {
 		s.response(e1, Peer{Cluster: 6, Voters: []ID{e1}}),
 		s.response(ID{"f", 1}, Peer{Cluster: 7}),
 	}})
-	expect(t, "recipients", first[RequestConsent](actions).To, letters("acd"))
+	expect(t, "recipients", first[RequestConsent](actions).To, []ID{a1, c1, d1})
 	expect(t, "suspension of voting", first[SuspendVoting](actions).For, consentTTL)
 }
 
@@ -580,7 +580,7 @@ func TestInitialConfiguration(t *testing.T) {
 	s.cfg.Zone, s.cfg.Voters.MaxVoters = "east", 2
 	a, c := s.response(a1, Peer{Zone: "east", Protocol: protocol.Newest}), s.response(c1, Peer{Zone: "west"})
 	s.round(a, c)
-	got := first[Bootstrap](s.send(Promises{Granted: []Peer{a.Peer, c.Peer}})).Configuration
+	got := first[Bootstrap](s.send(Promises{Granted: []ID{a1, c1}})).Configuration
 	expect(t, "configuration", got, Configuration{[]ID{b1, c1}, []ID{a1}, protocol.Common(0)})
 }
 

@@ -66,7 +66,7 @@ func NewPolicy(s Seeds) Policy {
 
 // self returns this node as a peer, with the fields that a quorum depends on.
 func (m *Machine) self() Peer {
-	return Peer{ID: m.cfg.Self, Seeds: m.local.Seeds, Quorum: m.cfg.Quorum, InSeeds: m.inSeeds}
+	return Peer{ID: m.cfg.Self, Seeds: m.local.Seeds, Quorum: m.cfg.Quorum, Status: m.Status()}
 }
 
 func (m *Machine) hasSameSeeds(p Peer) bool {
@@ -93,7 +93,7 @@ func (m *Machine) countSeeds(seeds []string, nodes ...Peer) (n int) {
 		addrs = m.local.SeedAddrs
 	}
 	for _, p := range nodes {
-		if slices.Contains(addrs, p.Name) || p.InSeeds && slices.Equal(p.Seeds, seeds) {
+		if slices.Contains(addrs, p.Name) || p.IsSeed && slices.Equal(p.Seeds, seeds) {
 			n++
 		}
 	}
@@ -101,7 +101,7 @@ func (m *Machine) countSeeds(seeds []string, nodes ...Peer) (n int) {
 }
 
 // isSeed reports whether p is in its own seed list or in this node's.
-func (m *Machine) isSeed(p Peer) bool { return p.InSeeds || m.countSeeds(m.local.Seeds, p) > 0 }
+func (m *Machine) isSeed(p Peer) bool { return p.IsSeed || m.countSeeds(m.local.Seeds, p) > 0 }
 
 // hasQuorum reports whether this node and the agreed nodes may start a cluster, by bootstrap or by recovery. They
 // must be a quorum of every seed list that this node or one of seen uses, because otherwise two lists could each

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -20,9 +21,9 @@ const (
 
 // Attempt identifies an attempt to bootstrap or recover a cluster.
 type Attempt struct {
-	Round uint64 // the number of the sender's latest bootstrap attempt
+	Round uint64 `msgpack:"round"` // the number of the sender's latest bootstrap attempt
 	// NextIncarnation is the sender's incarnation after its recovery, or 0 if the attempt is a bootstrap.
-	NextIncarnation transport.Incarnation
+	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
 }
 
 // bootstrapper returns the incarnation to which the promises of sender's attempt are made.
@@ -34,10 +35,10 @@ func (a Attempt) bootstrapper(sender ID) ID {
 // time out, because the bootstrapper may be running a cluster behind a network partition.
 type promise struct {
 	to          ID
-	round       uint64                  // the bootstrapper's latest attempt
-	recipients  []transport.Incarnation // the nodes whose promises that attempt requested
-	seedsDiffer bool                    // the bootstrapper has other seeds, so this node's policy may not apply to it
-	reserved    transport.Incarnation   // after a consent: the future incarnation that the promise binds
+	round       uint64                // the bootstrapper's latest attempt
+	recipients  []string              // the nodes whose promises that attempt requested
+	seedsDiffer bool                  // the bootstrapper has other seeds, so this node's policy may not apply to it
+	reserved    transport.Incarnation // after a consent: the future incarnation that the promise binds
 	// unconfirmed is set if the promise was granted during the current poll, whose responses may predate it.
 	unconfirmed               bool
 	silentSince, refusedSince time.Time
@@ -176,9 +177,8 @@ func (m *Machine) updateIgnored(p *Polled) (void bool) {
 		return false
 	}
 	// DNS may list other nodes by now, but only the recipients of the request can be in the bootstrapper's cluster.
-	if m.cfg.Dynamic && slices.ContainsFunc(m.promise.recipients, func(i transport.Incarnation) bool {
-		return i != m.cfg.Self.Incarnation && !slices.ContainsFunc(witnesses, func(r Peer) bool { return r.Incarnation == i })
-	}) {
+	responded := append(names(idsOf(witnesses)), m.cfg.Self.Name)
+	if m.cfg.Dynamic && quorum.Overlap(m.promise.recipients, responded) < len(m.promise.recipients) {
 		return false
 	}
 	if since := m.promise.silentSince; !since.IsZero() && m.since(since) >= silenceTimeout {

@@ -1,12 +1,14 @@
 package lifecycle
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // RecoveryMode is the reason for a recovery.
@@ -32,10 +34,11 @@ var (
 // recovery is the part of an attempt that only a recovery has.
 type recovery struct {
 	mode      RecoveryMode
-	required  []ID   // the surviving voters, each of which may be the only one to hold a write
-	reachable []Peer // the candidates; their promises are requested once the members have consented
-	consented []Peer
-	yielded   bool // this node has since consented to another's recovery
+	required  []ID                    // the surviving voters, each of which may be the only one to hold a write
+	reachable []Peer                  // the candidates; their promises are requested once the members have consented
+	members   []Peer                  // the nodes whose consent it requests
+	reserved  []transport.Incarnation // see [Consents]
+	yielded   bool                    // this node has since consented to another's recovery
 }
 
 func (m *Machine) hasConsented() bool { return m.since(m.consentedAt) < consentTTL }
@@ -121,19 +124,17 @@ func (m *Machine) abortRecovery(err error) {
 // this node's configuration does not list, because the configuration may be stale. It fails without a request if the
 // outcome is clear, because a consent suspends voting.
 func (m *Machine) requestConsent(p *Polled) error {
-	alive, to := []ID{m.cfg.Self}, []string(nil)
-	for _, r := range p.Responses {
-		switch {
-		case r.Cluster != m.cluster || slices.Contains(alive, r.ID):
-		case r.LastLog.After(m.local.LastLog) && slices.Contains(r.Voters, r.ID) && !r.OutOfService && r.Leader == ID{}:
+	members := m.peers(p, func(r Peer) bool {
+		return r.Cluster == m.cluster && (len(r.Voters) > 0 || slices.Contains(m.local.Members, r.ID))
+	})
+	slices.SortFunc(members, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) }) // so that competitors meet early
+	for _, r := range members {
+		if r.LastLog.After(m.local.LastLog) && slices.Contains(r.Voters, r.ID) && !r.OutOfService && r.Leader == (ID{}) {
 			return fmt.Errorf("%s: %w", r.Name, errNewerLog)
-		case slices.Contains(m.local.Members, r.ID):
-			alive, to = append(alive, r.ID), append(to, r.Name)
-		case len(r.Voters) > 0:
-			alive, to = append(alive, r.ID), append(to, r.Addr)
 		}
 	}
-	isMissing := func(id ID) bool { return !slices.Contains(alive, id) }
+	to := idsOf(members)
+	isMissing := func(id ID) bool { return id != m.cfg.Self && !slices.Contains(to, id) }
 	voters := len(m.local.Voters)
 	if n := len(slices.DeleteFunc(slices.Clone(m.local.Voters), isMissing)); n >= quorum.Majority(voters) {
 		return fmt.Errorf("%d of %d voters are reachable, which is a majority: no recovery is needed", n, voters)
@@ -141,15 +142,14 @@ func (m *Machine) requestConsent(p *Polled) error {
 	if slices.ContainsFunc(m.attempt.required, isMissing) {
 		return errors.New("cannot recover: a node that holds acknowledged writes is unreachable")
 	}
-	slices.Sort(to) // competing nodes then meet at the same peer first
-	m.emit(SuspendVoting{For: consentTTL},
-		RequestConsent{To: to, Mode: m.attempt.mode, LastLog: m.local.LastLog, NextIncarnation: m.attempt.NextIncarnation})
+	m.attempt.members = members
+	m.emit(SuspendVoting{For: consentTTL}, RequestConsent{to, m.attempt.mode, m.local.LastLog, m.attempt.NextIncarnation})
 	return nil
 }
 
 func (m *Machine) handleConsents(e Consents) error {
 	a := &m.attempt
-	switch a.consented = e.Granted; {
+	switch a.reserved = e.Reserved; {
 	case e.Err != nil:
 		return e.Err
 	case a.mode == RecoverManual:
@@ -166,13 +166,12 @@ func (m *Machine) handleConsents(e Consents) error {
 // a second cluster.
 func (m *Machine) finishRecovery(participants []Peer) error {
 	a := &m.attempt
-	for _, r := range a.consented {
-		if m.isSeed(r) && r.NextIncarnation != 0 {
-			r.Incarnation = r.NextIncarnation
+	for i, r := range a.members {
+		if r.Incarnation = a.reserved[i]; m.isSeed(r) && r.Incarnation != 0 {
 			participants = append(participants, r)
 		}
 	}
-	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.consented, a.candidates)) {
+	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.members, a.candidates)) {
 		return errors.New("too few seeds are reachable for a recovery")
 	}
 	m.recover(Recover{Cluster: m.local.Successor}, participants)
@@ -182,7 +181,7 @@ func (m *Machine) finishRecovery(participants []Peer) error {
 func (m *Machine) recover(r Recover, participants []Peer) {
 	m.recoveredAs, m.nextPromise = m.attempt.NextIncarnation, promise{}
 	r.Configuration = m.configuration(ID{m.cfg.Address, m.recoveredAs}, participants)
-	r.Survivors = append([]ID{m.cfg.Self}, idsOf(m.attempt.consented)...)
+	r.Survivors = append([]ID{m.cfg.Self}, idsOf(m.attempt.members)...)
 	m.become(Stopped, "recovering as cluster "+r.Cluster.String())
 	m.emit(r)
 }

@@ -198,7 +198,7 @@ func describe(n *node, from ID) Peer {
 	s := n.machine.Status()
 	return Peer{
 		ID: n.ID, Cluster: n.cluster, Replaced: n.log.replaced, Seeds: n.seeds, Quorum: n.policy.Quorum,
-		InSeeds: s.IsSeed, Protocol: protocol.Newest, Status: s, Leader: n.leader, Voters: n.log.voters,
+		Protocol: protocol.Newest, Status: s, Leader: n.leader, Voters: n.log.voters,
 		LastLog: n.log.last, KnowsSender: slices.Contains(n.log.members, from), Durable: n.durable,
 		HasNewerData: n.has(newerData), OutOfService: n.has(noState), UncleanRecovery: n.unclean && !n.has(noState),
 	}
@@ -377,13 +377,11 @@ func (w *world) requestPromise(n *node, q RequestPromises, result Promises) Prom
 		return result
 	}
 	request := PromiseRequest{From: describe(n, to.ID), Attempt: q.Attempt}
-	for _, p := range n.machine.attempt.candidates {
-		request.Recipients = append(request.Recipients, p.Incarnation)
-	}
+	request.Recipients = names(idsOf(n.machine.attempt.candidates))
 	reply := w.step(to, request)
 	if !n.has(lossy) {
 		if reply.Err == nil {
-			result.Granted = append(slices.Clip(result.Granted), describe(to, n.ID))
+			result.Granted = append(slices.Clip(result.Granted), to.ID)
 		}
 		result.Contested = result.Contested || reply.Contested
 	}
@@ -391,7 +389,7 @@ func (w *world) requestPromise(n *node, q RequestPromises, result Promises) Prom
 }
 
 func (w *world) requestConsent(n *node, q RequestConsent, result Consents) Consents {
-	addr, from, reply := q.To[0], describe(n, ID{}), Reply{Err: errors.New("no response")}
+	addr, from, reply := q.To[0].Name, describe(n, ID{}), Reply{Err: errors.New("no response")}
 	q.To, from.LastLog, from.NextIncarnation = q.To[1:], q.LastLog, q.NextIncarnation
 	n.request = q
 	to, _ := w.dial(n, addr)
@@ -405,9 +403,7 @@ func (w *world) requestConsent(n *node, q RequestConsent, result Consents) Conse
 		result.Err = cmp.Or(result.Err, fmt.Errorf("%s: %w", addr, reply.Err))
 		return result
 	}
-	p := describe(to, n.ID)
-	p.NextIncarnation = reply.Reserved
-	result.Granted = append(slices.Clip(result.Granted), p)
+	result.Reserved = append(slices.Clip(result.Reserved), reply.Reserved)
 	return result
 }
 

@@ -251,7 +251,7 @@ func (s *script) record(n *node, event any) {
 	case RequestConsent:
 		if len(e.To) > 0 {
 			mode := [...]string{"a manual", "a clean", "an unclean"}[e.Mode]
-			s.print(n, fmt.Sprintf("requests the consent of %v to %s recovery", e.To, mode))
+			s.print(n, fmt.Sprintf("requests the consent of %v to %s recovery", names(e.To), mode))
 		}
 	case Reply:
 		if e.Err != nil {
