@@ -46,7 +46,7 @@ func serversOf(c lifecycle.Configuration) (servers []raft.Server) {
 
 func (d *driver) peerOf(h *Header) lifecycle.Peer {
 	return lifecycle.Peer{ID: h.id(), Cluster: h.Cluster, Replaced: h.ReplacedClusters, Seeds: h.Seeds,
-		Quorum: d.cfg.policy(h.Seeds, h.BootstrapQuorum).Quorum}
+		Quorum: d.cfg.policyFor(h.Seeds, h.BootstrapQuorum).Quorum}
 }
 
 func (d *driver) bootstrap(c lifecycle.Configuration) error {
@@ -120,7 +120,7 @@ var errNewerRelease = errors.New("data directory was last used by a newer releas
 
 func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polled {
 	seeds, p := d.pollSeeds(ctx, also)
-	d.Health.UpdateLeaderless(func(addr string) (transport.Incarnation, health.MemberInfo, error) {
+	d.health.UpdateLeaderless(func(addr string) (transport.Incarnation, health.MemberInfo, error) {
 		switch r, responded := p.responses[addr]; {
 		case !responded:
 			return 0, health.MemberInfo{}, cmp.Or(p.errors[addr], health.ErrUnresponsive)
@@ -140,7 +140,7 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 	}
 	maps.Copy(p.responses, d.peers.poll(ctx, found).responses)
 	e := d.polled(seeds, p)
-	for _, row := range d.Health.Table().Rows {
+	for _, row := range d.health.Table().Rows {
 		if row.IsVoter() {
 			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: parseID(row.NodeID), Addr: row.Address, Silence: row.Silence})
 		}
@@ -237,7 +237,7 @@ func (d *driver) queryLeader(ctx context.Context, leader string) (commit uint64,
 			return 0, false
 		}
 	}
-	without := strings.Join(d.Health.Table().WithoutDataDir(), " ")
+	without := strings.Join(d.health.Table().WithoutDataDir(), " ")
 	if without != "" && without != d.warnedNoDataDir { // a node may have been restarted without it by mistake
 		d.cfg.Log.Warn("some members have no data directory, so a full restart can lose entries: "+
 			"set WithDataDir on all nodes or on none", "event", "data_dir_mismatch", "nodes_without_data_dir", without)

@@ -131,11 +131,11 @@ func (ps *peers) observeConflicts(subject string, found ...Conflict) {
 // observeForeignNode records that this node exchanged a message with a node that is configured for a
 // different cluster.
 func (ps *peers) observeForeignNode(other *Header) {
-	if len(other.Seeds) > 0 && len(ps.seeds.names()) > 0 { // otherwise one node has yet to resolve its seeds
+	if len(other.Seeds) > 0 && len(ps.seedNames()) > 0 { // otherwise one node has yet to resolve its seeds
 		ps.observeConflicts(other.Name, newConflict("foreign_cluster",
 			"ignoring %s, whose seed list %q differs from this "+
 				"node's %q: to form one cluster, pass the same seeds to WithMembers on both",
-			other.Name, other.Seeds, ps.seeds.names()))
+			other.Name, other.Seeds, ps.seedNames()))
 	}
 }
 
@@ -148,9 +148,9 @@ func (ps *peers) compareSettings(other *Header) {
 
 func (ps *peers) compareSeeds(other *Header) (found []Conflict) {
 	hasSeeds := ps.cfg.HasSeeds && !slices.Equal(other.Seeds, []string{other.Name}) // a seedless node lists itself
-	if hasSeeds && !slices.Equal(other.Seeds, ps.seeds.names()) {
+	if hasSeeds && !slices.Equal(other.Seeds, ps.seedNames()) {
 		found = append(found, newConflict("config_mismatch", "seed list mismatch: %s has %q, this node has %q: pass "+
-			"the same seeds to WithMembers on all nodes", other.Name, other.Seeds, ps.seeds.names()))
+			"the same seeds to WithMembers on all nodes", other.Name, other.Seeds, ps.seedNames()))
 	}
 	if other.BootstrapQuorum != ps.cfg.BootstrapQuorum {
 		found = append(found, newConflict("config_mismatch", "%s has WithBootstrapQuorum(%d), but this node has "+

@@ -12,7 +12,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -46,10 +48,21 @@ func (m *machine) publish() {
 // driver runs a [lifecycle.Machine]: it turns what happens into events, and performs the actions. It makes no
 // decision of its own.
 type driver struct {
-	*core
-	detector       *failover.Detector
+	*local
+	peers    *peers
+	health   *health.Tracker
+	clock    *clocksync.Syncer
+	detector *failover.Detector
+
 	forced         chan chan error // passes an operator's recovery to run, which sends back the result
 	addressChecked atomic.Bool     // the first check for a duplicate address has completed
+
+	// bootstrapProtocol is the highest protocol version that all initial members support. It is 0 unless this
+	// node bootstrapped the cluster.
+	bootstrapProtocol atomic.Uint32
+	// mustCheckRole is set if [Member.CheckRole] must query the leader even though this node is a voter,
+	// because the node just joined or the last check failed.
+	mustCheckRole atomic.Bool
 
 	searchStatus, rejection atomic.Pointer[string] // see [Member.SearchStatus] and [Member.Rejection]
 	lostQuorum              atomic.Pointer[LostQuorum]
@@ -146,7 +159,7 @@ func (d *driver) observe() lifecycle.Observed {
 		LastLog:        d.metadata.LastPosition(),
 		HasState:       d.metadata.HasState(),
 		NewerData:      d.CheckNewerData(),
-		Seeds:          d.seeds.names(),
+		Seeds:          d.seedNames(),
 		SeedAddrs:      d.cfg.Seeds.Known(),
 		AddressChecked: d.addressChecked.Load(),
 		AddressTaken:   duplicates.addressTaken.Load(),

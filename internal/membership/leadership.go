@@ -25,7 +25,9 @@ const leaderTickInterval = health.Interval
 // leadership is the state of the metadata leader during one term. The leader decides which nodes are
 // members, which members vote, and how much memory the cached data may use.
 type leadership struct {
-	*core
+	*local
+	peers          *peers
+	health         *health.Tracker
 	term           uint64
 	budgets        budget.Tracker
 	upgrader       *upgrade.Upgrader // guarded by Process.configLock
@@ -39,7 +41,7 @@ func (m *Member) leadership() *leadership {
 	for m.metadata.IsLeader() {
 		l := m.currentLeadership.Load()
 		if term := m.metadata.Progress().Term; l == nil || l.term != term {
-			m.currentLeadership.CompareAndSwap(l, &leadership{core: m.core, term: term,
+			m.currentLeadership.CompareAndSwap(l, &leadership{local: m.local, peers: m.peers, health: m.Health, term: term,
 				upgrader: upgrade.New(m.metadata, term, m.peers, m.cfg.Log), tableReady: make(chan struct{})})
 			continue
 		}
@@ -68,7 +70,7 @@ func (m *Member) PrepareLeadership(ctx context.Context) bool {
 		return false
 	}
 	if m.metadata.State().Index() == 0 {
-		m.metadata.ProposeProtocolVersion(uint8(m.bootstrapProtocol.Load()))
+		m.metadata.ProposeProtocolVersion(uint8(m.driver.bootstrapProtocol.Load()))
 	}
 	l.budgets.Reconcile(m.metadata, m.cfg.Log) // proposes the first limit
 	m.cfg.Log.Info("became cluster leader", "event", "leader_elected", "term", l.term)
@@ -124,7 +126,7 @@ func (l *leadership) maintain(ctx context.Context) {
 func (l *leadership) pollUnresponsive(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
-	table := l.Health.Table()
+	table := l.health.Table()
 	l.peers.poll(ctx, addresses(l.metadata, func(s raft.Server) bool { return table.Row(string(s.ID)).Error != "" }))
 }
 
@@ -136,7 +138,7 @@ func (l *leadership) removeDead(ctx context.Context) {
 		return // no longer the leader
 	}
 	defer release()
-	dead, isDead := l.Health.Table().Dead(l.cfg.DeadTimeout)
+	dead, isDead := l.health.Table().Dead(l.cfg.DeadTimeout)
 	if !isDead {
 		return
 	}
@@ -155,7 +157,7 @@ func (l *leadership) pollNonMembers(ctx context.Context) {
 	var nonMembers []string
 	known := addresses(l.metadata, func(raft.Server) bool { return true })
 	maxAge := leaderLookupInterval
-	if !l.seeds.selfMayVote() { // this node is not a seed, so it must contact new seeds within contactTimeout
+	if !l.selfMayVote() { // this node is not a seed, so it must contact new seeds within contactTimeout
 		maxAge = minLookupInterval
 	}
 	// Subtract one tick, so that the DNS result is still younger than maxAge when the next tick runs.

@@ -58,7 +58,7 @@ func (m *Member) LostQuorum() *LostQuorum {
 // loss once.
 func (d *driver) updateLostQuorum() {
 	l := &LostQuorum{Since: time.Now()}
-	for _, row := range d.Health.Table().Rows {
+	for _, row := range d.health.Table().Rows {
 		if !row.IsVoter() {
 			continue
 		}

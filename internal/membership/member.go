@@ -132,10 +132,14 @@ func (p *Process) MarkClosing() { p.replicasTransferred.Store(true) }
 
 // A Member manages a node's cluster membership during one incarnation.
 type Member struct {
-	*core
+	*local
+	// Health tracks the health of all members.
+	Health *health.Tracker
 	// Operator handles administrative requests, such as draining a member.
 	Operator *operator.Operator
 
+	peers             *peers
+	clock             *clocksync.Syncer
 	driver            *driver
 	currentLeadership atomic.Pointer[leadership] // see [Member.leadership]
 	detector          *failover.Detector
@@ -146,8 +150,8 @@ type Member struct {
 
 // New returns the Member of an incarnation, given its replica of the metadata group.
 func New(cfg Config, metadata *group.Replica) *Member {
-	policy := cfg.policy(cfg.Members, cfg.BootstrapQuorum)
-	c := &core{cfg: cfg, metadata: metadata, machine: cfg.Process.newMachine(lifecycle.Config{
+	policy := cfg.policyFor(cfg.Members, cfg.BootstrapQuorum)
+	n := &local{cfg: cfg, policy: policy, metadata: metadata, machine: cfg.Process.newMachine(lifecycle.Config{
 		Policy:          policy,
 		Self:            lifecycle.ID{Name: metadata.Name, Incarnation: metadata.Incarnation},
 		Cluster:         metadata.Cluster(),
@@ -160,21 +164,20 @@ func New(cfg Config, metadata *group.Replica) *Member {
 		DeadTimeout:     cfg.DeadTimeout,
 		UncleanRecovery: cfg.UncleanRecovery,
 	})}
-	m := &Member{core: c, metadataWatch: &failover.Group{Replica: metadata}, leaderChanged: make(chan struct{}, 1)}
-	c.seeds, c.peers = &seedPolicy{c, policy}, &peers{core: c, handle: m.handle}
-	c.clock = clocksync.New(metadata, c.peers, cfg.Now, cfg.Log)
+	m := &Member{local: n, metadataWatch: &failover.Group{Replica: metadata}, leaderChanged: make(chan struct{}, 1)}
+	m.peers = &peers{local: n, handle: m.handle}
+	m.clock = clocksync.New(metadata, m.peers, cfg.Now, cfg.Log)
 	m.detector = failover.New(failover.Config{
 		Metadata:         m.metadataWatch,
-		Peers:            c.peers,
+		Peers:            m.peers,
 		Pool:             cfg.Pool,
 		LeaderIneligible: m.isLeaderIneligible,
 		Log:              cfg.Log,
 		Fail:             cfg.Fail,
 	})
-	m.driver = &driver{core: c, detector: m.detector, forced: make(chan chan error)}
 	m.Operator = operator.New(operator.Config{
 		Metadata: metadata,
-		Peers:    c.peers,
+		Peers:    m.peers,
 		Pool:     cfg.Pool,
 		Address:  cfg.Address,
 		HandOver: func(ctx context.Context) bool { return cfg.HandOver(ctx, m) },
@@ -182,6 +185,8 @@ func New(cfg Config, metadata *group.Replica) *Member {
 		Log:      cfg.Log,
 	})
 	m.Health = newHealthTracker(m)
+	m.driver = &driver{local: n, peers: m.peers, health: m.Health, clock: m.clock, detector: m.detector,
+		forced: make(chan chan error)}
 	return m
 }
 
@@ -199,7 +204,7 @@ func newHealthTracker(m *Member) *health.Tracker {
 				Zone:     m.cfg.Zone,
 				Durable:  m.metadata.IsDurable(),
 				Budget:   m.metadata.Budget().Capacity,
-				Seeds:    m.seeds.names(),
+				Seeds:    m.seedNames(),
 				InSeeds:  m.status().IsSeed,
 				CaughtUp: m.status().CaughtUp,
 				Stopping: m.leaving.Load() || m.isLeaderIneligible(),

@@ -94,7 +94,7 @@ func (l *leadership) removePrevious(previous []raft.ServerID, node raft.Server) 
 // The error is returned to the sender, which may not belong to this cluster. It therefore does not reveal
 // what responded at the address; otherwise the sender could use this node to scan its network.
 func (l *leadership) verifyCaller(ctx context.Context, q *Header) error {
-	err := l.Health.Probe(ctx, q.serverID(), verifyTimeout)
+	err := l.health.Probe(ctx, q.serverID(), verifyTimeout)
 	if err == nil {
 		return nil
 	}
@@ -125,7 +125,7 @@ func (l *leadership) incarnationsOf(ctx context.Context, node raft.Server) (isMe
 			add(s.ID)
 		case !l.metadata.IsDurable() && !l.isConnected(addr, i):
 			probes.Go(func() {
-				if l.Health.Probe(ctx, group.Server(addr, incarnation).ID, identifyTimeout) == nil {
+				if l.health.Probe(ctx, group.Server(addr, incarnation).ID, identifyTimeout) == nil {
 					add(s.ID)
 				}
 			})
@@ -171,7 +171,7 @@ func (l *leadership) handlePromote(ctx context.Context, q *Header) error {
 
 // handleLeave removes the sender from the configuration.
 func (l *leadership) handleLeave(ctx context.Context, q *Header) error {
-	if !l.Health.IsLeading() {
+	if !l.health.IsLeading() {
 		return errNotLeader
 	}
 	if err := l.verifyCaller(ctx, q); err != nil {
@@ -210,7 +210,7 @@ func (l *leadership) handleLeave(ctx context.Context, q *Header) error {
 func (l *leadership) removeUnresponsive(leaving raft.ServerID) error {
 	for {
 		voters, alive, missing := 0, 0, raft.ServerID("")
-		for _, row := range l.Health.Table().Rows {
+		for _, row := range l.health.Table().Rows {
 			switch id := raft.ServerID(row.NodeID); {
 			case !row.IsVoter() || id == leaving:
 				continue
@@ -262,7 +262,7 @@ func (l *leadership) handleRemove(ctx context.Context, id string) error {
 	if s.ID == "" {
 		return operator.Rejectf("unknown member %q", id)
 	}
-	if s.ID == l.metadata.ServerID() || l.Health.Probe(ctx, s.ID, identifyTimeout) == nil {
+	if s.ID == l.metadata.ServerID() || l.health.Probe(ctx, s.ID, identifyTimeout) == nil {
 		return operator.Rejectf("member %s is still running: drain it and close it instead", id)
 	}
 	if s.Suffrage == raft.Voter {

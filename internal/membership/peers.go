@@ -19,7 +19,7 @@ import (
 
 // peers sends requests to other nodes, and compares their settings with this node's.
 type peers struct {
-	*core
+	*local
 	handle       func(*group.Replica, uint8, request, response) // Member.handle, for requests to this node
 	rival        atomic.Pointer[string]                         // see [lifecycle.Tick]
 	observations observations
@@ -27,17 +27,17 @@ type peers struct {
 }
 
 // header returns the Header for this node's messages.
-func (c *core) header() Header {
-	_, hasLeader := c.metadata.Leader()
+func (n *local) header() Header {
+	_, hasLeader := n.metadata.Leader()
 	return Header{
-		Name:             c.metadata.Name,
-		Incarnation:      c.metadata.Incarnation,
-		Cluster:          c.metadata.Cluster(),
-		ReplacedClusters: c.cfg.Process.Replaced.All(),
+		Name:             n.metadata.Name,
+		Incarnation:      n.metadata.Incarnation,
+		Cluster:          n.metadata.Cluster(),
+		ReplacedClusters: n.cfg.Process.Replaced.All(),
 		HasLeader:        hasLeader,
-		Seeds:            c.seeds.names(),
-		NoSeeds:          !c.cfg.HasSeeds,
-		BootstrapQuorum:  c.cfg.BootstrapQuorum,
+		Seeds:            n.seedNames(),
+		NoSeeds:          !n.cfg.HasSeeds,
+		BootstrapQuorum:  n.cfg.BootstrapQuorum,
 	}
 }
 
@@ -113,7 +113,7 @@ func callAll[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.
 // the sender is configured for a different cluster.
 func (ps *peers) acceptResponse(addr string, from rpc.Sender, r *ResponseHeader) error {
 	r.Name, r.Incarnation = from.Addr, from.Incarnation
-	if !ps.seeds.sameDeployment(&r.Header) {
+	if !ps.sameDeployment(&r.Header) {
 		ps.observeForeignNode(&r.Header)
 		return &foreignNodeError{addr, r.Incarnation, r.Seeds}
 	}

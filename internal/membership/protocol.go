@@ -16,14 +16,14 @@ func (l *leadership) reconcileProtocol(ctx context.Context) {
 		return // no longer the leader
 	}
 	defer release()
-	l.upgrader.Reconcile(ctx, l.Health.Table())
+	l.upgrader.Reconcile(ctx, l.health.Table())
 }
 
 // CheckNewerData returns an error if the data directory holds data of a newer release, in which case this node must
 // not bootstrap a cluster.
-func (c *core) CheckNewerData() error {
-	if c.cfg.Dir == nil {
+func (n *local) CheckNewerData() error {
+	if n.cfg.Dir == nil {
 		return nil
 	}
-	return c.cfg.Dir.NewerReleaseError()
+	return n.cfg.Dir.NewerReleaseError()
 }

@@ -24,7 +24,7 @@ func (m *Member) Run(ctx context.Context) error {
 	defer func() { cancel(); tasks.Wait() }()
 	tasks.Go(func() { m.detector.Run(ctx) })
 	tasks.Go(func() { m.watchAddress(ctx) })
-	tasks.Go(func() { m.seeds.refreshLoop(ctx) })
+	tasks.Go(func() { m.refreshSeeds(ctx) })
 	tasks.Go(func() { m.Operator.Run(ctx) })
 	if err := m.driver.run(ctx, m.leaderChanged); ctx.Err() == nil {
 		return err
@@ -48,7 +48,7 @@ func (m *Member) CheckRole(ctx context.Context) error {
 	voter := member && suffrage == raft.Voter
 	leader, known := m.metadata.Leader()
 	switch {
-	case voter && !m.mustCheckRole.Load():
+	case voter && !m.driver.mustCheckRole.Load():
 		return nil
 	case !member || !voter && !m.status().VotersFull:
 		return errNotPromoted
@@ -56,6 +56,6 @@ func (m *Member) CheckRole(ctx context.Context) error {
 		return errors.New("leader is unknown")
 	}
 	_, err := callGranted(ctx, m.peers, leader.Addr, methodCheckRole, CheckRoleRequest{})
-	m.mustCheckRole.Store(err != nil)
+	m.driver.mustCheckRole.Store(err != nil)
 	return err
 }

@@ -14,50 +14,44 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// policy returns the policy of a node with the given seeds and configured bootstrap quorum.
-func (s *Settings) policy(seeds []string, quorum int) lifecycle.Policy {
+// policyFor returns the policy of a node with the given seeds and configured bootstrap quorum.
+func (s *Settings) policyFor(seeds []string, quorum int) lifecycle.Policy {
 	return lifecycle.NewPolicy(lifecycle.Seeds{Len: len(seeds), Dynamic: slices.ContainsFunc(seeds, discovery.IsDynamic),
 		Quorum: quorum, MaxVoters: s.MaxVoters, FixedAddress: s.FixedAddress})
-}
-
-// seedPolicy applies the policy to the current seeds.
-type seedPolicy struct {
-	*core
-	lifecycle.Policy
 }
 
 // mayVote reports whether the named node is eligible to be a voter. Unless the seed list is short, only seeds are,
 // because no other node is restarted after it dies. claimsSeed is the node's own claim to be a seed, and seeds is its
 // seed list. The claim is trusted if both nodes list the same seeds, because only the node knows all its addresses.
-func (sp *seedPolicy) mayVote(name string, claimsSeed bool, seeds []string) bool {
-	return sp.AnyMayVote || slices.Contains(sp.cfg.Seeds.Known(), name) || claimsSeed &&
-		slices.Equal(seeds, sp.names())
+func (n *local) mayVote(name string, claimsSeed bool, seeds []string) bool {
+	return n.policy.AnyMayVote || slices.Contains(n.cfg.Seeds.Known(), name) || claimsSeed &&
+		slices.Equal(seeds, n.seedNames())
 }
 
-func (sp *seedPolicy) selfMayVote() bool {
-	return sp.mayVote(sp.metadata.Name, sp.status().IsSeed, sp.names())
+func (n *local) selfMayVote() bool {
+	return n.mayVote(n.metadata.Name, n.status().IsSeed, n.seedNames())
 }
 
 // names returns the seeds in the form in which nodes compare them. It is empty until they have been
 // resolved.
-func (sp *seedPolicy) names() []string { return sp.cfg.Seeds.Names() }
+func (n *local) seedNames() []string { return n.cfg.Seeds.Names() }
 
-// refreshLoop periodically resolves dynamic seeds, even while there is a leader. When the leader is lost,
+// refreshSeeds periodically resolves dynamic seeds, even while there is a leader. When the leader is lost,
 // this node must already know which voters still exist.
-func (sp *seedPolicy) refreshLoop(ctx context.Context) {
-	for ; sp.Dynamic && ctx.Err() == nil; wait.Sleep(ctx, lookupInterval) {
-		sp.cfg.Seeds.Addresses(ctx, lookupInterval)
+func (n *local) refreshSeeds(ctx context.Context) {
+	for ; n.policy.Dynamic && ctx.Err() == nil; wait.Sleep(ctx, lookupInterval) {
+		n.cfg.Seeds.Addresses(ctx, lookupInterval)
 	}
 }
 
 // sameDeployment reports whether another node is configured to be in the same cluster as this one. A node
 // without seeds matches any node that contacts it, because that node may list it under another name. If the
 // cluster is named, every node matches, because nodes with different cluster names cannot connect at all.
-func (sp *seedPolicy) sameDeployment(other *Header) bool {
-	own := sp.metadata.Cluster()
+func (n *local) sameDeployment(other *Header) bool {
+	own := n.metadata.Cluster()
 	isMember := own != 0 && own == other.Cluster
-	return sp.cfg.HasClusterName || isMember || other.NoSeeds || !sp.cfg.HasSeeds ||
-		quorum.SameDeployment(other.Seeds, sp.names())
+	return n.cfg.HasClusterName || isMember || other.NoSeeds || !n.cfg.HasSeeds ||
+		quorum.SameDeployment(other.Seeds, n.seedNames())
 }
 
 // nameOf returns the address under which other nodes know a server.

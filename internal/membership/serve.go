@@ -133,12 +133,12 @@ func (m *Member) serve(from rpc.Sender, number uint8, payload []byte) ([]byte, e
 // handle serves a request about the group g, and fills in the empty response r.
 func (m *Member) handle(g *group.Replica, number uint8, q request, r response) {
 	h, sender, outcome := handlers[number], q.header(), r.responseHeader()
-	if !m.seeds.sameDeployment(sender) {
+	if !m.sameDeployment(sender) {
 		m.peers.observeForeignNode(sender)
 		outcome.Header = Header{
 			Name:        m.metadata.Name,
 			Incarnation: m.metadata.Incarnation,
-			Seeds:       m.seeds.names(),
+			Seeds:       m.seedNames(),
 			NoSeeds:     !m.cfg.HasSeeds,
 		}
 		outcome.Reason = "node belongs to an unrelated cluster"
@@ -163,13 +163,13 @@ func (m *Member) handle(g *group.Replica, number uint8, q request, r response) {
 }
 
 // movedMembers maps the name of each member that changed its address to its current address.
-func (c *core) movedMembers() (addrs map[string]string) {
-	for _, s := range c.metadata.Servers() {
-		if name, _, err := transport.SplitAddress(s.Address); err == nil && c.cfg.Pool.DialAddr(name) != name {
+func (n *local) movedMembers() (addrs map[string]string) {
+	for _, s := range n.metadata.Servers() {
+		if name, _, err := transport.SplitAddress(s.Address); err == nil && n.cfg.Pool.DialAddr(name) != name {
 			if addrs == nil {
 				addrs = make(map[string]string)
 			}
-			addrs[name] = c.cfg.Pool.DialAddr(name)
+			addrs[name] = n.cfg.Pool.DialAddr(name)
 		}
 	}
 	return addrs

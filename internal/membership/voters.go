@@ -33,7 +33,7 @@ func (l *leadership) promoteBest(ctx context.Context, node raft.Server) error {
 	if l.countVotersExcept("") >= l.cfg.MaxVoters {
 		return errVotersFull
 	}
-	best, ok := l.seeds.Voters.Candidate(l.polledMembers(ctx, node.ID, ""))
+	best, ok := l.policy.Voters.Candidate(l.polledMembers(ctx, node.ID, ""))
 	if !ok {
 		return errVotersFull // the node is not a seed
 	}
@@ -66,14 +66,14 @@ func (l *leadership) promote(ctx context.Context, id string) error {
 
 // reportedMembers describes the members according to their latest health reports.
 func (l *leadership) reportedMembers() (all []quorum.Member) {
-	table := l.Health.Table()
+	table := l.health.Table()
 	for _, s := range l.metadata.Servers() {
 		row := table.Row(string(s.ID))
 		m := quorum.Member{ID: row.NodeID, IsVoter: s.Suffrage == raft.Voter, Zone: row.Zone, LastIndex: row.Index}
 		if r := cmp.Or(row.Report, new(health.Report)); s.ID == l.metadata.ServerID() {
-			m.IsLeader, m.MayVote, m.Available = true, l.seeds.selfMayVote(), true
+			m.IsLeader, m.MayVote, m.Available = true, l.selfMayVote(), true
 		} else {
-			m.MayVote = l.seeds.mayVote(nameOf(s), r.InSeeds, r.Seeds)
+			m.MayVote = l.mayVote(nameOf(s), r.InSeeds, r.Seeds)
 			m.Available = row.Report != nil && row.Error == "" && !r.Stopping && (m.IsVoter || r.CaughtUp)
 			m.Dead = row.IsDown()
 		}
@@ -107,7 +107,7 @@ func (l *leadership) polledMembers(ctx context.Context, requester, leaving raft.
 			m.IsVoter, m.Available = false, false
 		case !m.IsVoter:
 			m.Available = responded && !r.Leaving && !r.LeaderIneligible && (r.CaughtUp || m.ID == string(requester))
-			m.MayVote, m.Zone, m.LastIndex = l.seeds.mayVote(r.Name, r.IsSeed, r.Seeds), r.Zone, r.LastIndex
+			m.MayVote, m.Zone, m.LastIndex = l.mayVote(r.Name, r.IsSeed, r.Seeds), r.Zone, r.LastIndex
 		}
 	}
 	return all
@@ -125,7 +125,7 @@ func (l *leadership) replaceVoter(ctx context.Context, leaving raft.ServerID) (r
 	}
 	all := l.polledMembers(ctx, "", leaving)
 	for {
-		successor, ok := l.seeds.Voters.Candidate(all)
+		successor, ok := l.policy.Voters.Candidate(all)
 		if !ok {
 			return false, err
 		}
@@ -138,7 +138,7 @@ func (l *leadership) replaceVoter(ctx context.Context, leaving raft.ServerID) (r
 
 // hasSuccessor reports whether another member can replace this node as a voter.
 func (l *leadership) hasSuccessor(ctx context.Context) bool {
-	_, ok := l.seeds.Voters.Candidate(l.polledMembers(ctx, "", l.metadata.ServerID()))
+	_, ok := l.policy.Voters.Candidate(l.polledMembers(ctx, "", l.metadata.ServerID()))
 	return ok
 }
 
@@ -153,7 +153,7 @@ func (l *leadership) reconcileVoters(ctx context.Context) {
 	}
 	defer release()
 	for range 2 * l.cfg.MaxVoters {
-		if !l.changeVoter(ctx, l.seeds.Voters.Next(l.reportedMembers())) {
+		if !l.changeVoter(ctx, l.policy.Voters.Next(l.reportedMembers())) {
 			return
 		}
 	}
@@ -184,7 +184,7 @@ func (l *leadership) changeVoter(ctx context.Context, change quorum.Change) bool
 			return false
 		}
 		reason := "it is not a seed, or there are enough voters in its zone or in total"
-		if row := l.Health.Table().Row(change.Demote); row.IsDown() {
+		if row := l.health.Table().Row(change.Demote); row.IsDown() {
 			reason = "it is unreachable, and another member has replaced it"
 		}
 		l.cfg.Log.Info("demoted voter", "event", "member_demoted", "node", change.Demote, "reason", reason)
@@ -200,7 +200,7 @@ func (l *leadership) verifySuccessor(ctx context.Context, id raft.ServerID) erro
 	ctx, cancel := context.WithTimeout(ctx, maxVoterLag)
 	defer cancel()
 	commit := l.metadata.Progress().Committed
-	if !l.Health.Responds(ctx, id) {
+	if !l.health.Responds(ctx, id) {
 		return health.ErrUnresponsive
 	}
 	for l.metadata.MatchIndex(id) < commit {
@@ -218,10 +218,10 @@ func (l *leadership) verifySuccessor(ctx context.Context, id raft.ServerID) erro
 // update, a new pod would otherwise report ready, and the next voter be stopped, before the table shows the
 // previous voter as unresponsive.
 func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID) error {
-	if !l.Health.IsLeading() {
+	if !l.health.IsLeading() {
 		return errNotLeader
 	}
-	if !l.seeds.mayVote(nameOf(l.server(string(sender))), false, nil) {
+	if !l.mayVote(nameOf(l.server(string(sender))), false, nil) {
 		lookup, cancel := context.WithTimeout(ctx, identifyTimeout)
 		l.cfg.Seeds.Addresses(lookup, 0) // a new pod may have appeared in DNS just now
 		cancel()
@@ -230,7 +230,7 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID) 
 	if err != nil {
 		return err
 	}
-	members, policy := l.reportedMembers(), l.seeds.Voters
+	members, policy := l.reportedMembers(), l.policy.Voters
 	release()
 	var others []*quorum.Member
 	for i := range members {
@@ -238,7 +238,7 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID) 
 		case m.ID == string(sender):
 			// The sender has caught up, whatever its last report says. If it has not reported yet, assume
 			// that it may vote.
-			m.Available, m.MayVote = true, m.MayVote || l.Health.Table().Row(m.ID).Report == nil
+			m.Available, m.MayVote = true, m.MayVote || l.health.Table().Row(m.ID).Report == nil
 		case m.IsVoter && !m.IsLeader:
 			m.Dead, others = true, append(others, m)
 		}
@@ -250,7 +250,7 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID) 
 	defer cancel()
 	var probes panics.Group
 	for _, m := range others {
-		probes.Go(func() { m.Dead = !l.Health.Responds(ctx, raft.ServerID(m.ID)) })
+		probes.Go(func() { m.Dead = !l.health.Responds(ctx, raft.ServerID(m.ID)) })
 	}
 	probes.Wait()
 	if policy.Replaces(members, string(sender)) {
