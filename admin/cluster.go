@@ -77,6 +77,7 @@ func (h *handler) members(w http.ResponseWriter, _ *request) error {
 			Name:             name(m.NodeID),
 			Address:          m.Address,
 			Role:             m.Role.String(),
+			State:            m.State,
 			LastSeen:         m.LastSeen.UTC(),
 			LastSeenAge:      max(time.Since(m.LastSeen), 0).Seconds(),
 			LagSeconds:       m.Lag.Seconds(),
@@ -90,7 +91,7 @@ func (h *handler) members(w http.ResponseWriter, _ *request) error {
 			StopBlocker:      m.StopBlocker,
 		})
 	}
-	return writeJSON(w, map[string]any{"members": out})
+	return writeJSON(w, map[string]any{"members": out, "state": h.manager.MembershipState()})
 }
 
 // anyMember replaces the member ID in a leadership transfer request to let the leader choose its successor.

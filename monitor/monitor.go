@@ -20,6 +20,10 @@ type Member struct {
 	Address string // the address that other nodes dial
 	// Role is RoleLeader, RoleFollower or RoleNonVoter.
 	Role Role
+	// State is the member's membership state, such as "catching up", "leaderless" or "recovering". It
+	// is empty if the member is active, which is the normal state, or does not respond. It is meant
+	// for display: later releases may add states.
+	State string
 	// LastSeen is the time of the leader's last contact with the member, on the caller's clock.
 	LastSeen time.Time
 	// Lag is the age of the oldest write that the member has not stored yet, or 0 if the member is

@@ -84,7 +84,7 @@ export function memberTable(actions) {
             !isUnreachable && h('span.label', 'Safe to stop: '),
             actions ? text : text.replace(/[:,] .*, because.*/, ': writes would fail'),
           ),
-          h('td.keep.role.nowrap', { class: isUnreachable && 'bad' }, isUnreachable ? 'unreachable' : m.role),
+          h('td.keep.role.nowrap', { class: isUnreachable && 'bad' }, isUnreachable ? 'unreachable' : m.role, m.state !== '' && h('small.below', m.state)),
           h('td.num.nowrap', { 'data-label': 'Lag' }, m.role === 'leader' || (isUnreachable && m.lag_entries < 100) ? '–' : m.lag_entries < 100 ? '< 100' : int(m.lag_entries)),
           h('td.num.nowrap.keep', { 'data-label': 'Last contact', class: !isUnreachable && 'optional' }, m === self() ? '–' : lastContact(m)),
           actions &&

@@ -83,7 +83,13 @@ func (c *cli) members([]string) error {
 	if err != nil {
 		return err
 	}
-	return c.show(all, func(to printer) { printMembers(to, all.Members) })
+	return c.show(all, func(to printer) {
+		if len(all.Members) == 0 && all.State != "" {
+			to.printf("This node knows no members yet (state: %s).\n", all.State)
+		} else {
+			printMembers(to, all.Members)
+		}
+	})
 }
 
 func printMembers(to printer, all []openapi.Member) {
@@ -101,7 +107,11 @@ func printMembers(to printer, all []openapi.Member) {
 			if m.Error != "" && m.LagEntries == 0 {
 				lag = "-" // unknown
 			}
-			row(m.Name, m.Role, safe, lag, lastContact, formatMiB(m.UsedBytes), m.Version,
+			role := m.Role
+			if m.State != "" {
+				role += " (" + m.State + ")"
+			}
+			row(m.Name, role, safe, lag, lastContact, formatMiB(m.UsedBytes), m.Version,
 				cmp.Or(m.Error, m.StopBlocker))
 		}
 	})

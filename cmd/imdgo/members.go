@@ -14,6 +14,7 @@ import (
 // therefore depend on the whole list.
 type memberList struct {
 	Members []openapi.Member `json:"members"`
+	State   string           `json:"state"` // of the node that responded; empty if it is active
 }
 
 func (c *cli) fetchMembers() (all memberList, err error) {

@@ -229,6 +229,45 @@ func TestAgesComeFromTheServer(t *testing.T) {
 	}
 }
 
+func TestMembersShowsStates(t *testing.T) {
+	testtier.Standard(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithManualStart())
+		api := admin.Handler(c.Start("n1").Cache).ServeHTTP
+		want := func(line, text string, count int) {
+			t.Helper()
+			if code, out := runAgainst(t, api, line); code != exitOK || strings.Count(out, text) != count {
+				t.Errorf("imdgo %s: exit code %d, want 0 and %d times %q in\n%s", line, code, count, text, out)
+			}
+		}
+		want("members", "no members yet (state: discovering)", 1)
+		want("members -json", `"state":"discovering"`, 1)
+
+		for _, name := range []string{"n2", "n3", "n4", "n5"} {
+			c.Start(name)
+		}
+		c.WaitReady()
+		time.Sleep(2 * time.Second)
+		for range 30 { // no state in a healthy cluster: five members, and n1 itself
+			want("members -json", `"state":""`, 6)
+			time.Sleep(100 * time.Millisecond)
+		}
+
+		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4", "n5"})
+		time.Sleep(10 * time.Second)
+		want("members", "follower (leaderless)", 2)
+		want("members -json", `"state":"leaderless"`, 3) // n1 also reports its own
+		c.Isolate("n2")
+		time.Sleep(10 * time.Second)
+		want("members", "follower (leaderless)", 1)
+
+		c.Heal()
+		c.WaitReady()
+		time.Sleep(5 * time.Second)
+		want("members -json", `"state":""`, 6)
+	})
+}
+
 func TestMemberThatHasJustDied(t *testing.T) {
 	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -39,6 +39,12 @@ type Manager struct {
 // New returns the manager of a node.
 func New(store *kv.Store, s *status.Status) *Manager { return &Manager{store, s} }
 
+// MembershipState returns this node's [monitor.Member.State], even if it is not a member yet.
+func (m *Manager) MembershipState() string {
+	defer panics.Catch(m.store.Fail)
+	return m.store.Node.MembershipState()
+}
+
 // AddEvent logs an event, and shares it with the other members. name must consist of lowercase letters and
 // underscores. At most 30 events with the same name are shared per minute; the rest are only logged.
 func (m *Manager) AddEvent(level slog.Level, name, text string, details map[string]string) {

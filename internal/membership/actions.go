@@ -128,7 +128,7 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 			return 0, health.MemberInfo{}, errNewerRelease
 		default:
 			return r.Incarnation, health.MemberInfo{Release: r.ReleaseVersion, Protocol: r.Protocol, Zone: r.Zone,
-				Durable: r.Durable, Budget: r.Budget}, nil
+				Durable: r.Durable, Budget: r.Budget, State: describeState(r.State)}, nil
 		}
 	})
 	var found []string

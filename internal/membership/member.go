@@ -208,6 +208,7 @@ func newHealthTracker(m *Member) *health.Tracker {
 				InSeeds:  m.status().IsSeed,
 				CaughtUp: m.status().CaughtUp,
 				Stopping: m.leaving.Load() || m.isLeaderIneligible(),
+				State:    m.State(),
 			}
 		},
 		OnReport: func(id raft.ServerID, s health.MemberInfo) {

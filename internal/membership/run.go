@@ -32,6 +32,17 @@ func (m *Member) Run(ctx context.Context) error {
 	return nil
 }
 
+// State returns the name of this node's state, or "" if it is active.
+func (m *Member) State() string { return describeState(m.status().State) }
+
+// describeState returns s as users see it: only a state other than the normal one is shown.
+func describeState(s lifecycle.State) string {
+	if s == lifecycle.Active {
+		return ""
+	}
+	return s.String()
+}
+
 // SearchStatus describes the progress of this node's search for a cluster. It returns "" before the first poll.
 func (m *Member) SearchStatus() string { return load(m.driver.searchStatus.Load()) }
 

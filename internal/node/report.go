@@ -32,6 +32,14 @@ func (n *Node) Members() *health.Table {
 	return new(health.Table)
 }
 
+// MembershipState returns the name of this node's membership state, or "" if it is active or has no incarnation.
+func (n *Node) MembershipState() string {
+	if m := n.member.Load(); m != nil {
+		return m.State()
+	}
+	return ""
+}
+
 // Groups returns the groups of which this node holds a replica, starting with the metadata group.
 func (n *Node) Groups() []*group.Group {
 	groups := []*group.Group{n.metadata}

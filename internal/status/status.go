@@ -167,6 +167,9 @@ func (s *Status) Members() []monitor.Member {
 	for i, row := range rows {
 		members[i] = row.Member
 		members[i].StopBlocker = stopBlocker(row, rows, partitions)
+		if row.NodeID == s.Node.ID() && row.Error == "" {
+			members[i].State = s.Node.MembershipState() // the table lags, and is not updated during a recovery
+		}
 	}
 	return members
 }

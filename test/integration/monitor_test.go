@@ -328,6 +328,32 @@ func TestMembersReportStopBlockers(t *testing.T) {
 	}
 }
 
+func TestWaitReadyNamesTheState(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
+		n1 := c.Start("n1").Cache
+		wantState := func(state string) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			if err := n1.WaitReady(ctx); err == nil || strings.Count(err.Error(), "(state: "+state) != 1 {
+				t.Errorf("WaitReady = %v, want an error that names the state %s once", err, state)
+			}
+		}
+		wantState("discovering")
+		if err := n1.Readable(); err == nil || !strings.Contains(err.Error(), "state: discovering") {
+			t.Errorf("Readable = %v, want an error that names the state", err)
+		}
+		c.Start("n2")
+		c.Start("n3")
+		c.WaitReady()
+		c.Isolate("n1")
+		wantState("leaderless")
+		c.Heal()
+	})
+}
+
 var metricName = regexp.MustCompile(`^imdgo_[a-z_]+$`)
 
 func TestMetricsCountEverything(t *testing.T) {

@@ -47,6 +47,7 @@ type Member struct {
 	Name             string    `json:"name"`
 	Address          string    `json:"address"`
 	Role             string    `json:"role"`
+	State            string    `json:"state"` // empty if the member is active or does not respond
 	LastSeen         time.Time `json:"last_seen"`
 	LastSeenAge      float64   `json:"last_seen_age_seconds"` // seconds since LastSeen
 	LagSeconds       float64   `json:"lag_seconds"`

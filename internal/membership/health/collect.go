@@ -48,7 +48,7 @@ func (l *leadership) requestReport(ctx context.Context, m *member, round int64, 
 	defer l.mu.Unlock()
 	wait.Notify(l.wake)
 	if m.reportInFlight, m.round, m.responded = false, round, err == nil; err != nil {
-		m.lastTable = nil
+		m.lastTable, m.State = nil, ""
 		return // ping finds out why the member failed to respond
 	}
 	if sentTable != nil && len(sentTable.Rows) > 0 {
@@ -128,7 +128,7 @@ func (l *leadership) buildTable() *Table {
 			m.Index = last
 		}
 		if m.Error != "" {
-			m.Stats, m.UsedBytes, m.ClockOffset = Stats{}, 0, 0
+			m.State, m.Stats, m.UsedBytes, m.ClockOffset = "", Stats{}, 0, 0
 		}
 		m.Lag, m.LagEntries, m.Fresh = 0, last-min(m.Index, last), m.responded && m.round == l.round.Load()
 		t.Rows = append(t.Rows, m.Row)

@@ -139,7 +139,7 @@ func (l *leadership) syncMembers() {
 // inherit returns the initial state for a member, based on its row in the previous leader's table.
 func (l *leadership) inherit(id raft.ServerID) *member {
 	m := &member{Row: l.previousTable.Row(string(id)), firstSeen: time.Now(), badLinks: make(map[string]time.Time)}
-	m.Health, m.Report = Healthy, nil
+	m.Health, m.State, m.Report = Healthy, "", nil
 	m.frames, _ = l.framesFrom(m) // earlier frames do not prove that the member is alive now
 	switch {
 	case id == l.cfg.Metadata.ServerID():
@@ -228,7 +228,9 @@ func (l *leadership) assess() (changed bool) {
 				l.cfg.Log.Warn("member is slow", "event", "member_slow", "node", m.NodeID, "reason", reason)
 			})
 		}
-		summary = append(summary, memberSummary{m, m.Role, m.Health, m.BadLink, m.Report != nil})
+		// The state of a non-voter waits for the next table: there can be many, and load can make them all lag.
+		summary = append(summary,
+			memberSummary{m, m.Role, m.Health, m.BadLink, m.Report != nil, m.IsVoter() && m.State != ""})
 	}
 	changed, l.summary = !slices.Equal(summary, l.summary), summary
 	return changed
@@ -240,6 +242,7 @@ type memberSummary struct {
 	role              monitor.Role
 	health            Health
 	badLink, reported bool
+	inactiveVoter     bool
 }
 
 // ping measures a member's round-trip time. Without a connection, it first verifies which process is at the

@@ -34,6 +34,7 @@ type memberRecord struct {
 	Address  string `msgpack:"address"`
 	IsVoter  bool   `msgpack:"isVoter"`
 	IsLeader bool   `msgpack:"isLeader"`
+	State    string `msgpack:"state"`
 	Release  string `msgpack:"release"`
 	Protocol uint8  `msgpack:"protocol"`
 	Zone     string `msgpack:"zone"`
@@ -95,6 +96,7 @@ func (r *Row) record() memberRecord {
 		Address:     r.Address,
 		IsVoter:     r.IsVoter(),
 		IsLeader:    r.Role == monitor.RoleLeader,
+		State:       r.State,
 		Release:     r.Version,
 		Protocol:    r.Protocol,
 		Zone:        r.Zone,
@@ -127,6 +129,7 @@ func (m *memberRecord) row() Row {
 			NodeID:      m.ID,
 			Address:     m.Address,
 			Role:        role,
+			State:       m.State,
 			Version:     m.Release,
 			BudgetBytes: m.Budget,
 			UsedBytes:   m.Used,

@@ -28,6 +28,7 @@ type MemberInfo struct {
 	InSeeds  bool     `msgpack:"inSeeds"`  // the node is one of the seeds
 	CaughtUp bool     `msgpack:"caughtUp"` // the node is a non-voter that has caught up
 	Stopping bool     `msgpack:"stopping"` // the node is about to close or leave
+	State    string   `msgpack:"state"`    // see monitor.Member.State; no decision depends on it
 }
 
 // ReplicaStats describes a node's partition replicas and their memory use.

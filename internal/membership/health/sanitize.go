@@ -90,9 +90,10 @@ func sanitizeStruct(v reflect.Value) {
 		s.Checkpoints = s.Checkpoints[:min(len(s.Checkpoints), fsm.MaxCheckpoints)]
 	case *MemberInfo: // these strings end up in logs and on terminals
 		s.Release, s.Zone = transport.Sanitize(s.Release), transport.Sanitize(s.Zone)
+		s.State = transport.Sanitize(s.State)
 	case *memberRecord:
 		s.Mismatches = s.Mismatches[:min(len(s.Mismatches), MaxPartitions+1)]
-		for _, text := range []*string{&s.ID, &s.Address, &s.Error, &s.Release, &s.Zone, &s.SlowReason} {
+		for _, text := range []*string{&s.ID, &s.Address, &s.Error, &s.Release, &s.Zone, &s.State, &s.SlowReason} {
 			*text = transport.Sanitize(*text)
 		}
 	case *ReplicaStats:

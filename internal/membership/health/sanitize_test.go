@@ -3,6 +3,7 @@ package health
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"math"
 	"slices"
 	"strings"
@@ -101,6 +102,47 @@ func TestReplicaStatsAreBounded(t *testing.T) {
 		!slices.Equal(r.Partitions.Replicas, make([]Replica, MaxPartitions)) {
 		t.Errorf("decoded report = %+v, %v; want sanitized zone, budget and replicas", r, err)
 	}
+}
+
+func TestStatesAreSanitized(t *testing.T) {
+	state := "\x1b[2J" + strings.Repeat("x", 1<<16)
+	var r Report
+	var q reportRequest
+	report, _ := msgpack.Marshal(&Report{MemberInfo: MemberInfo{State: state}})
+	request, _ := msgpack.Marshal(&reportRequest{Table: &tableRecord{Members: []memberRecord{{State: state}}}})
+	if err := errors.Join(decode(report, &r), decode(request, &q)); err != nil {
+		t.Fatal(err)
+	}
+	for _, got := range []string{r.State, q.Table.Members[0].State} {
+		if !strings.HasPrefix(got, ".[2J") || len(got) >= 1<<16 {
+			t.Errorf("state = %.10q (%d bytes), want it printable and truncated", got, len(got))
+		}
+	}
+}
+
+// A change of state reaches every table, and the state of a member that stops responding is dropped.
+func TestStatesReachAllTables(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.do("start", []string{"a", "b", "c"})
+		time.Sleep(5*Interval + Interval/2)
+		c := w.nodes["c"]
+		wantState := func(after time.Duration, want string) {
+			t.Helper()
+			time.Sleep(after)
+			for _, name := range []string{"a", "b"} {
+				if got := w.nodes[name].tracker.Table().Row(string(c.ServerID())).State; got != want {
+					t.Errorf("%s shows the state %q for c, want %q", name, got, want)
+				}
+			}
+		}
+		for _, state := range []string{"catching up", "", "leaderless"} {
+			c.state.Store(state)
+			wantState(Interval, state)
+		}
+		w.do("kill", []string{"c"})
+		wantState(2*Interval, "")
+	})
 }
 
 func TestOnlyLeaderRequestsAreApplied(t *testing.T) {

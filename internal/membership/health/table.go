@@ -57,7 +57,7 @@ func (r *Row) IsDown() bool { return r.IsMissing() && r.Health >= Suspect }
 // update copies a member's self-reported state into its row. stats may be nil.
 func (r *Row) update(info MemberInfo, stats *Stats) {
 	r.Version, r.Zone, r.Durable, r.BudgetBytes = info.Release, info.Zone, info.Durable, max(info.Budget, 0)
-	r.Protocol = info.Protocol
+	r.Protocol, r.State = info.Protocol, info.State
 	if stats != nil {
 		r.Stats, r.UsedBytes = *stats, stats.Used
 		r.Stats.Maps, r.Stats.Logs = nil, nil

@@ -248,7 +248,7 @@ func (tr *Tracker) UpdateLeaderless(status func(addr string) (transport.Incarnat
 	for _, s := range tr.cfg.Metadata.Servers() {
 		row := previous.Row(string(s.ID))
 		tr.setAddressAndRole(&row, s)
-		row.Health, row.Error, row.SlowReason, row.Stats = Healthy, "", "", Stats{}
+		row.Health, row.Error, row.SlowReason, row.State, row.Stats = Healthy, "", "", "", Stats{}
 		addr, incarnation, _ := transport.SplitAddress(s.Address)
 		current, info, err := status(addr)
 		switch {

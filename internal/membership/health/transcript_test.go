@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -59,6 +60,7 @@ type node struct {
 	*rpctest.Node
 	w          *world
 	name       string
+	state      atomic.Value // the string for MemberInfo.State
 	tracker    *Tracker
 	events     *eventlog.Log
 	disk, last time.Duration // the results of DiskWait
@@ -206,8 +208,11 @@ func (w *world) do(verb string, args []string) (effects []string) {
 func (w *world) start(name string) {
 	n := &node{Node: w.net.Add(w.t, name+":1"), w: w, name: name, events: eventlog.New(uint64(name[0]))}
 	n.tracker = New(Config{Metadata: n, Pool: n, Reporter: n, Address: name + ":1", Now: time.Now,
-		Log:            hclog.NewNullLogger(),
-		MemberInfo:     func() MemberInfo { return MemberInfo{Budget: 100 * int64(name[0]-'a'+1)} },
+		Log: hclog.NewNullLogger(),
+		MemberInfo: func() MemberInfo {
+			state, _ := n.state.Load().(string)
+			return MemberInfo{Budget: 100 * int64(name[0]-'a'+1), State: state}
+		},
 		OnReport:       func(raft.ServerID, MemberInfo) {},
 		OnHealthChange: func() {},
 		Campaign:       func() { w.locked(func() { w.effects = append(w.effects, name+" campaigns") }) },
