@@ -42,15 +42,28 @@ func (s *Seeds) Addresses(ctx context.Context, maxAge time.Duration) (addrs []st
 
 // Known returns the sorted addresses of the seeds without a lookup. For a dynamic seed, it returns the
 // union of the last minute's DNS responses, so one incomplete response cannot hide a node.
-func (s *Seeds) Known() (addrs []string) {
+func (s *Seeds) Known() []string {
 	if !slices.ContainsFunc(s.seeds, IsDynamic) {
 		return s.seeds
 	}
+	return s.addresses(func(target) bool { return true })
+}
+
+// Recent returns the sorted addresses of the dynamic seeds without a lookup, except those that DNS responses
+// have omitted for window or longer. A failed lookup omits nothing. The result is a subset of [Seeds.Known].
+func (s *Seeds) Recent(window time.Duration) []string {
+	return s.addresses(func(t target) bool {
+		return IsDynamic(t.seed) && (t.missingSince.IsZero() || time.Since(t.missingSince) < window)
+	})
+}
+
+// addresses returns the sorted addresses of the resolved targets that match.
+func (s *Seeds) addresses(match func(target) bool) (addrs []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, res := range s.results {
 		for _, t := range res.targets {
-			if len(t.ips) > 0 {
+			if len(t.ips) > 0 && match(t) {
 				addrs = append(addrs, t.addr)
 			}
 		}

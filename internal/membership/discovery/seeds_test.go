@@ -82,6 +82,33 @@ func TestResponsesWithinAMinuteAreMerged(t *testing.T) {
 	})
 }
 
+func TestRecentAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := &fakeDNS{hosts: map[string]string{"static": "10.0.0.9"}}
+		s := seeds(t, dns, "static", "dns:shop")
+		for _, step := range []struct {
+			after          time.Duration
+			response, want string
+		}{
+			{0, "?", ""},
+			{time.Second, "10.0.0.1 10.0.0.2", "10.0.0.1 10.0.0.2"},
+			{30 * time.Second, "10.0.0.2 10.0.0.3", "10.0.0.1 10.0.0.2 10.0.0.3"}, // one response hides no node
+			{2 * time.Second, "10.0.0.2 10.0.0.3", "10.0.0.1 10.0.0.2 10.0.0.3"},
+			{time.Second, "10.0.0.2 10.0.0.3", "10.0.0.2 10.0.0.3"},
+			{time.Hour, "?", "10.0.0.2 10.0.0.3"},
+			{time.Second, "10.0.0.1 10.0.0.2 10.0.0.3", "10.0.0.1 10.0.0.2 10.0.0.3"},
+		} {
+			time.Sleep(step.after)
+			dns.hosts["shop"] = step.response
+			s.Addresses(t.Context(), 0)
+			got := strings.ReplaceAll(strings.Join(s.Recent(2500*time.Millisecond), " "), ":6701", "")
+			if got != step.want {
+				t.Errorf("after %v, the recent addresses are %q, want %q", time.Since(start), got, step.want)
+			}
+		}
+	})
+}
+
 func TestFailedLookupsKeepAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := &fakeDNS{hosts: map[string]string{"shop": "10.0.0.1 10.0.0.2"}}
