@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -98,7 +99,24 @@ func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
 			e.Responses = append(e.Responses, failedResponse(addr, err))
 		}
 	}
+	e.Listing = d.listing(p)
 	return e
+}
+
+// listing returns the value of [lifecycle.Polled.Listing].
+func (d *driver) listing(p pollResult) quorum.Listing {
+	l := make(quorum.Listing)
+	for _, addr := range d.cfg.Seeds.Recent(lifecycle.ListingWindow) {
+		switch err, moved := p.errors[addr], new(rpc.MovedError); {
+		case addr == d.metadata.Name || errors.Is(err, rpc.ErrSelf):
+			l[addr] = d.metadata.Name
+		case errors.As(err, &moved):
+			l[addr] = moved.Found
+		case failedResponse(addr, err).Outcome != lifecycle.Foreign:
+			l[addr] = p.responses[addr].Name
+		}
+	}
+	return l
 }
 
 func failedResponse(addr string, err error) lifecycle.Response {
@@ -166,7 +184,7 @@ func (d *driver) checkSeeds(ctx context.Context) bool {
 		// yet.
 		if len(nodes) > 1 || nodes[d.metadata.Incarnation] && unresponsive > 0 {
 			d.peers.observeConflicts(whileLeaderless, newConflict("config_mismatch", "seed %q resolves to several "+
-				"nodes, including %s: use %q, and set WithBootstrapQuorum to more than half of the nodes",
+				"nodes, including %s: use %q, and set WithBootstrapQuorum to a majority of the minimum size",
 				shared.Seed, strings.Join(shared.Others, ", "), "dns:"+shared.Seed))
 			return false
 		}

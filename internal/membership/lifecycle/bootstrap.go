@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 )
 
 const (
@@ -30,7 +32,8 @@ type search struct {
 // attempt is this node's attempt to start a cluster, by bootstrap or by recovery.
 type attempt struct {
 	Attempt
-	candidates []Peer // the nodes without a cluster, whose promises it requests
+	candidates []Peer         // the nodes without a cluster, whose promises it requests
+	listing    quorum.Listing // from the poll that started the attempt
 	recovery
 }
 
@@ -82,10 +85,17 @@ func (m *Machine) searchTargets() (addrs []string) {
 }
 
 func (m *Machine) describeSearch(p *Polled) string {
-	responded := slices.DeleteFunc(slices.Clone(p.Seeds), func(addr string) bool {
+	needed, seeds := m.cfg.Quorum, p.Seeds
+	if n := p.Listing.Quorum(); n >= needed {
+		needed, seeds = n, slices.DeleteFunc(slices.Clone(seeds), func(addr string) bool {
+			_, isListed := p.Listing[addr]
+			return !isListed
+		})
+	}
+	responded := slices.DeleteFunc(slices.Clone(seeds), func(addr string) bool {
 		return p.at(addr).Outcome != Responded && addr != m.cfg.Self.Name
 	})
-	text := fmt.Sprintf("bootstrapping requires %d seeds, but only %q of %q responded", m.cfg.Quorum, responded, p.Seeds)
+	text := fmt.Sprintf("bootstrapping requires %d seeds, but only %q of %q responded", needed, responded, seeds)
 	if m.cfg.Dynamic && len(p.Seeds) > 0 && len(p.Seeds) < m.cfg.Quorum {
 		text += "; DNS must return the address of every node, so a Kubernetes service must be headless"
 	}
@@ -119,11 +129,11 @@ func (m *Machine) considerBootstrap(p *Polled) {
 	}
 	candidates := m.peers(p, m.isCandidate)
 	m.search.ready = !m.survivorMayRecover(p, hasSurvivor) && m.local.NewerData == nil &&
-		m.hasQuorum(candidates, candidates)
+		m.hasQuorum(candidates, candidates, p.Listing)
 	defers := slices.ContainsFunc(candidates, func(r Peer) bool { return r.CanBootstrap && r.Name < m.cfg.Self.Name })
 	if m.search.ready && m.state == Discovering && !defers {
 		m.round++
-		m.attempt = attempt{Attempt: Attempt{Round: m.round}, candidates: candidates}
+		m.attempt = attempt{Attempt: Attempt{Round: m.round}, candidates: candidates, listing: p.Listing}
 		m.become(Bootstrapping, "a quorum of seeds has no cluster")
 		m.emit(RequestPromises{To: idsOf(candidates), Attempt: m.attempt.Attempt})
 	}
@@ -163,7 +173,7 @@ func (m *Machine) stepBootstrapping(e Event) {
 		// Bootstrapping now would leave the competitor out, so the cluster would tolerate fewer failures.
 		m.search.yields++
 		m.abortAttempt(Discovering, "another node is bootstrapping")
-	case !m.hasQuorum(agreed, m.attempt.candidates):
+	case !m.hasQuorum(agreed, m.attempt.candidates, m.attempt.listing):
 		m.abortAttempt(Discovering, "too few seeds have promised")
 	default:
 		m.bootstrap(agreed)

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -85,6 +86,8 @@ type (
 		Seeds     []string      // the seeds' addresses at the time of the poll
 		FoundSelf bool          // one of them leads to this node
 		Voters    []VoterHealth // set by PollMembers
+		// Listing holds the addresses that DNS has returned within ListingWindow, except those of Foreign nodes.
+		Listing quorum.Listing
 
 		presumedLost []ID // see [Machine.presumeLost]
 	}

@@ -338,6 +338,10 @@ func (h *hasher) add(v reflect.Value) {
 	case reflect.Int, reflect.Int64:
 		h.buf = binary.AppendVarint(h.buf, v.Int())
 	case reflect.Func:
+	case reflect.Map: // a quorum.Listing
+		if v.Len() > 0 {
+			panic("the model has only static seeds")
+		}
 	default:
 		h.buf = binary.AppendUvarint(h.buf, v.Uint())
 	}

@@ -8,6 +8,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 )
 
+// ListingWindow is how long an address stays in [Polled.Listing] once DNS omits it: as long as a new node waits anyway.
+const ListingWindow = contactTimeout
+
 // Seeds describes a seed list.
 type Seeds struct {
 	Len       int  // the number of entries; 0 for a node that does not listen
@@ -36,7 +39,8 @@ type Policy struct {
 	// seeds that it lacks, so the node waits for that before it bootstraps.
 	awaitContact bool
 	// silenceVoidsPromise is set if a second cluster needs so many nodes that a silent bootstrapper is left without
-	// a quorum. Otherwise, witnesses seeds must agree to ignore it; see [Machine.updateIgnored].
+	// a quorum. Otherwise, witnesses seeds must agree to ignore it; see [Machine.updateIgnored]. An autoscaled
+	// deployment may have more nodes than its Quorum implies, and then accepts that split brain.
 	silenceVoidsPromise bool
 	witnesses           int
 	// silentSeedsAreLost is set if seeds that are cut off cannot be a quorum of their own, once half of the voters
@@ -105,13 +109,14 @@ func (m *Machine) isSeed(p Peer) bool { return p.IsSeed || m.countSeeds(m.local.
 
 // hasQuorum reports whether this node and the agreed nodes may start a cluster, by bootstrap or by recovery. They
 // must be a quorum of every seed list that this node or one of seen uses, because otherwise two lists could each
-// have a quorum while the seeds are being changed.
-func (m *Machine) hasQuorum(agreed, seen []Peer) bool {
+// have a quorum while the seeds are being changed. They must also be a majority of the nodes that DNS lists, because
+// the configured quorum need only be a majority of the smallest deployment.
+func (m *Machine) hasQuorum(agreed, seen []Peer, listing quorum.Listing) bool {
 	self := []Peer{m.self()}
 	agreed = slices.Concat(self, agreed)
 	return !slices.ContainsFunc(slices.Concat(self, seen), func(p Peer) bool {
 		return m.countSeeds(p.Seeds, agreed...) < p.Quorum
-	})
+	}) && listing.HasQuorum(names(idsOf(agreed)))
 }
 
 // minInitialVoters is the minimum number of initial voters, if that many nodes take part. As the only voter, a

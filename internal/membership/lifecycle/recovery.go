@@ -46,7 +46,7 @@ func (m *Machine) hasConsented() bool { return m.since(m.consentedAt) < consentT
 // considerRecovery starts a recovery, unless another is under way or too few seeds respond. In that case, requesting
 // consent would only suspend voting while a missing voter may return.
 func (m *Machine) considerRecovery(p *Polled, voters []ID, mode RecoveryMode) {
-	if m.hasConsented() || !m.cfg.AnyMayVote && !m.hasQuorum(m.peers(p, m.isSeed), nil) ||
+	if m.hasConsented() || !m.cfg.AnyMayVote && !m.hasQuorum(m.peers(p, m.isSeed), nil, p.Listing) ||
 		m.nextPromise.isHeld() && m.checkPromise(&m.nextPromise, p) == promiseBinding {
 		return
 	}
@@ -56,6 +56,7 @@ func (m *Machine) considerRecovery(p *Polled, voters []ID, mode RecoveryMode) {
 	})
 	m.attempt = attempt{
 		Attempt:  Attempt{Round: m.round, NextIncarnation: m.local.NewIncarnation},
+		listing:  p.Listing,
 		recovery: recovery{mode: mode, required: required, reachable: m.peers(p, m.isCandidate)},
 	}
 	m.startRecovery("the quorum is lost for good")
@@ -171,7 +172,7 @@ func (m *Machine) finishRecovery(participants []Peer) error {
 			participants = append(participants, r)
 		}
 	}
-	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.members, a.candidates)) {
+	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.members, a.candidates), a.listing) {
 		return errors.New("too few seeds are reachable for a recovery")
 	}
 	m.recover(Recover{Cluster: m.local.Successor}, participants)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -302,10 +303,18 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 	slices.Sort(addrs)
 	addrs, n.missedPeer = slices.Compact(addrs), false
 	p.Responses = make([]Response, 0, len(addrs))
+	if n.dynamic {
+		p.Listing = make(quorum.Listing)
+	}
 	for i := 0; i < len(addrs); i++ {
 		addr := addrs[i]
 		to, outcome := w.dial(n, addr)
 		r := Response{Addr: addr, Outcome: outcome}
+		if n.dynamic && slices.Contains(p.Seeds, addr) {
+			if p.Listing[addr] = ""; to != nil {
+				p.Listing[addr] = to.Name
+			}
+		}
 		switch {
 		case addr == n.Name || to == n:
 			p.FoundSelf = p.FoundSelf || slices.Contains(p.Seeds, addr)
