@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,14 +14,20 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // failedCloseTimeout is how long Close waits for the goroutines of a failed node. The wait must be bounded,
 // because a goroutine may be blocked forever on another that panicked.
 const failedCloseTimeout = 10 * time.Second
 
-// leaveTimeout bounds how long Close tries to leave the cluster, or to transfer the leadership.
-const leaveTimeout = time.Second
+const (
+	// leaveTimeout bounds how long Close tries to leave the cluster, or to transfer the leadership. It is renewed
+	// while the cluster's configuration changes; see depart.
+	leaveTimeout = time.Second
+	// maxLeaveTimeout bounds those renewals.
+	maxLeaveTimeout = 10 * time.Second
+)
 
 // closeState holds the state of a node's shutdown.
 type closeState struct {
@@ -48,7 +55,7 @@ func (n *Node) Leave(ctx context.Context) error {
 }
 
 // Close stops the node and waits for all its goroutines. A node without a data directory loses its Raft log
-// and cannot resume its membership, so it first tries for up to leaveTimeout to leave the cluster. A node
+// and cannot resume its membership, so it first tries to leave the cluster; see leaveTimeout. A node
 // with a data directory remains a member, and only transfers the leadership.
 func (n *Node) Close() error {
 	n.closing.once.Do(func() {
@@ -79,16 +86,37 @@ func (n *Node) prepareShutdown() (lossErr error) {
 	if err := n.transferReplicas(n.tasks.ctx, false); n.dir == nil && errors.Is(err, partition.ErrLastReplicas) {
 		lossErr = fmt.Errorf("entries are lost: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(n.tasks.ctx, leaveTimeout)
-	defer cancel()
-	depart := (*membership.Member).Leave
-	if n.dir != nil {
-		depart = (*membership.Member).StepDown
-	}
-	if err := n.withMember(depart)(ctx); err != nil {
+	depart := func(m *membership.Member, ctx context.Context) error { return n.depart(ctx, m) }
+	if err := n.withMember(depart)(n.tasks.ctx); err != nil {
 		n.cfg.Logger.Debug("failed to leave cluster before closing", "error", err)
 	}
 	return lossErr
+}
+
+// depart leaves the cluster or, with a data directory, steps down. It gives up once the configuration has not
+// changed for leaveTimeout.
+//
+// A fixed timeout is not enough, because the leader changes one member at a time. Scenario: 27 of 30 nodes close
+// together. The voters among them time out behind the others, and the cluster loses its quorum.
+func (n *Node) depart(ctx context.Context, m *membership.Member) error {
+	ctx, cancel := context.WithTimeout(ctx, maxLeaveTimeout)
+	watchdog := panics.Group{Fail: n.fail}
+	defer func() { cancel(); watchdog.Wait() }()
+	servers := m.Metadata().Servers()
+	watchdog.Go(func() {
+		defer cancel()
+		for ctx.Err() == nil {
+			wait.Sleep(ctx, leaveTimeout)
+			previous := servers
+			if servers = m.Metadata().Servers(); slices.Equal(servers, previous) {
+				return
+			}
+		}
+	})
+	if n.dir != nil {
+		return m.StepDown(ctx)
+	}
+	return m.Leave(ctx)
 }
 
 // runShutdownStep runs one shutdown step and recovers from a panic in it, so that the remaining steps still run.

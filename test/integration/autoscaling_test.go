@@ -84,7 +84,8 @@ func TestPodsThatStartPartitionedFormAtMostOneCluster(t *testing.T) {
 	}
 }
 
-// The pods that close include all voters, and they close at the same time.
+// The pods that close include all voters, and they close at the same time. With a network latency, the leader
+// needs several seconds to remove them.
 func TestScalingFrom3To30AndBackKeepsEntries(t *testing.T) {
 	testtier.Standard(t)
 	t.Parallel()
@@ -116,6 +117,11 @@ func TestScalingFrom3To30AndBackKeepsEntries(t *testing.T) {
 		})
 		a.start(pods(6, 27))
 		a.WaitReady()
+		for i, from := range pods(1, 30) {
+			for _, to := range pods(1, i) {
+				a.Delay(from, to, 15*time.Millisecond)
+			}
+		}
 		time.Sleep(2 * time.Second)
 		var closing sync.WaitGroup
 		for _, name := range pods(1, 27) {
@@ -127,7 +133,7 @@ func TestScalingFrom3To30AndBackKeepsEntries(t *testing.T) {
 		close(done)
 		writing.Wait()
 
-		settle()
+		ok(t, a.Converged(ctx))
 		for i := range written {
 			wantGet(t, fmt.Sprint(i), "v", a.Nodes()...)
 		}
