@@ -24,7 +24,7 @@
 // A history is a simulated run with one or two services. Their nodes crash, change addresses and get new
 // seeds, and DNS is sometimes wrong. Once all faults are repaired, each service must converge to one
 // cluster without an operator. For a violation, the command prints the timeline, and then a timeline that
-// is reduced to the necessary events.
+// is reduced to the necessary events. From seed 113, every tenth history has an autoscaled service.
 //
 // # Extending the harness
 //   - A new guarantee: add a workload and its checker; see package workload.

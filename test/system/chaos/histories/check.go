@@ -109,7 +109,10 @@ func (s *service) probe(ctx context.Context) {
 	for i := 0; ctx.Err() == nil; i++ {
 		var all sync.WaitGroup
 		all.Go(func() { s.writeCanary(s.nodes[i%len(s.nodes)], i) })
-		for _, n := range s.nodes {
+		for j, n := range s.nodes {
+			if s.autoscaled && (i+j)%probeEvery != 0 {
+				continue
+			}
 			all.Go(func() {
 				s.Do(n.name, &call.Call{
 					Kind:    call.Set,
@@ -199,10 +202,10 @@ func (s *service) isSplit() bool {
 }
 
 // wasPartitioned reports whether the service's nodes were partitioned during t or shortly before. If the
-// service has few seeds or a bootstrap quorum of 1, a DNS fault counts as a partition too.
+// service has few seeds or a bootstrap quorum of 1, or is autoscaled, a DNS fault counts as a partition too.
 func (s *service) wasPartitioned(t span) bool {
 	spans := s.partitions
-	if s.fewSeeds || s.bootstrapQuorumOption == 1 {
+	if s.fewSeeds || s.bootstrapQuorumOption == 1 || s.autoscaled {
 		spans = slices.Concat(s.partitions, s.dnsFaults)
 	}
 	return slices.ContainsFunc(spans, func(d span) bool { return d.from <= t.to && t.from <= d.to+maxMerge })

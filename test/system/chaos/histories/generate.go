@@ -12,7 +12,8 @@ func (p *planner) generateWorld() {
 	p.latency = oneOf(p, 0, time.Millisecond, 30*time.Millisecond)
 	p.recoveryDelay = oneOf(p, 0, 500*time.Millisecond)
 	p.dns.port = oneOf[uint16](p, port, 0)
-	if !p.rollingReplacement {
+	special := p.rollingReplacement || p.autoscaled
+	if !special {
 		p.dns.defaultLimit = oneOf(p, 0, 1, 2, 3)
 	}
 	p.logf("links take up to %v, recovery takes %v, and SRV records use port %d", p.latency, p.recoveryDelay,
@@ -20,9 +21,9 @@ func (p *planner) generateWorld() {
 	if p.dns.defaultLimit > 0 {
 		p.logf("DNS never returns more than %d addresses", p.dns.defaultLimit)
 	}
-	p.isolated = !p.rollingReplacement && p.IntN(3) == 0
+	p.isolated = !special && p.IntN(3) == 0
 	p.generateService("shop", "production", 'a')
-	if !p.isolated && !p.rollingReplacement && p.IntN(4) == 0 {
+	if !p.isolated && !special && p.IntN(4) == 0 {
 		p.generateService(oneOf(p, "shop", "orders"), "staging", 'p')
 	}
 	for _, s := range p.services {
@@ -57,8 +58,12 @@ func (p *planner) generateService(name, namespace string, first byte) {
 	if p.rollingReplacement {
 		s.discovery, s.durable, size = oneOf(p, byDNS, byDNS, bySRV), false, oneOf(p, 3, 3, 4, 5, 7)
 	}
+	minimum := size
+	if p.autoscaled {
+		s.discovery, s.durable, size, minimum = oneOf(p, byDNS, byDNS, bySRV), false, p.podTarget(), minPods
+	}
 	if s.discovery != byName {
-		s.bootstrapQuorumOption = size/2 + 1
+		s.bootstrapQuorumOption = minimum/2 + 1
 		// Without a stable host name, a data directory is tied to its address.
 		s.addrsChange = s.discovery == bySRV || !s.durable
 	}
@@ -111,6 +116,9 @@ func (s *service) newMember() *node {
 		zone:    s.zone(s.numMembers),
 	}
 	s.numMembers++
+	if s.autoscaled { // there are not enough letters
+		n.name = fmt.Sprint("p", s.numMembers)
+	}
 	s.nodes = append(s.nodes, n)
 	return n
 }

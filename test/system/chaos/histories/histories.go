@@ -124,6 +124,7 @@ func newWorld(cfg Config) *world {
 		clock:          imdgotest.NewClock(),
 		dns:            &dnsServer{rand: rand.New(rand.NewPCG(cfg.Seed, 4))},
 		seed:           cfg.Seed,
+		autoscaled:     isAutoscaled(cfg.Seed),
 		dir:            cfg.Dir,
 		log:            cfg.Log,
 		start:          time.Now(),
@@ -179,7 +180,7 @@ func (w *world) firstViolation() string {
 		w.logf("everything is repaired, and only the seeds of %s are running: %s", s.title(), namesOf(s.seeds))
 		recovering.Go(func() {
 			if problems[i] = s.awaitRecovery(); problems[i] == "" {
-				problems[i] = cmp.Or(s.checkSplitBrain(), s.checkLostWrites())
+				problems[i] = cmp.Or(s.checkDNSMajority(), s.checkSplitBrain(), s.checkLostWrites())
 			}
 		})
 	}
@@ -197,7 +198,10 @@ func (p *planner) repair() {
 			}
 			if !slices.Contains(s.seeds, n) {
 				n.crash(false)
-			} else if !slices.Equal(n.currentSeeds, s.seeds) || n.isDrained() {
+				if p.autoscaled { // in case the scale-down was skipped; see Config.Only
+					s.unlist([]*node{n})
+				}
+			} else if !p.autoscaled && !slices.Equal(n.currentSeeds, s.seeds) || n.isDrained() {
 				n.stop()
 			}
 		}

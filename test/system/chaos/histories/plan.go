@@ -61,12 +61,23 @@ func (p *planner) plan() {
 	for range 1 + p.IntN(3) {
 		p.pauseKinds = append(p.pauseKinds, pauseKind(p.IntN(int(numPauseKinds))))
 	}
+	limits := []time.Duration{15 * time.Second, 30 * time.Second, time.Minute, 3 * time.Minute}
+	if p.autoscaled {
+		p.kinds = append(p.kinds, slices.Repeat([]kind{scaleUp, scaleDown}, len(p.kinds))...)
+		limits = limits[:2]
+		if p.isLarge() {
+			p.pauseKinds = append(slices.DeleteFunc(p.pauseKinds, func(k pauseKind) bool { return k == late }), slow)
+		}
+		if p.IntN(3) == 0 {
+			p.addFault(p.services[0], []kind{networkPartition}) // before the pods start
+		}
+	}
 	for _, s := range p.services {
 		p.startService(s)
 	}
 	p.pause(oneOf(p, slow, oneOf(p, p.pauseKinds...)))
 	// Limit the total duration: long pauses find few bugs, but take most of the CPU time.
-	limit := p.length + oneOf(p, 15*time.Second, 30*time.Second, time.Minute, 3*time.Minute)
+	limit := p.length + oneOf(p, limits...)
 	for range 4 + p.IntN(12) {
 		if p.length > limit {
 			break

@@ -29,6 +29,7 @@ type world struct {
 	start         time.Time
 	closing       sync.WaitGroup // killed processes that are still closing
 	seed          uint64
+	autoscaled    bool                   // the only service is autoscaled; see isAutoscaled
 	latency       time.Duration          // one-way latency of the slowest link
 	recoveryDelay time.Duration          // how long a recovering node belongs to no cluster
 	stepLogged    chan string            // receives the stepEvents that the nodes log
@@ -80,6 +81,9 @@ type service struct {
 	firstName       byte   // the one-letter name of the first member
 	numMembers      int    // the number of members created
 	losses                 // guarded by mu
+
+	listed     []podCount // the pods in DNS after each change; owned by the goroutine that runs the events
+	bootstraps []podCount // the participants of each bootstrap, if the service is autoscaled; guarded by mu
 }
 
 // discovery is the way in which a service specifies its seeds.
@@ -212,19 +216,30 @@ func (n *node) crash(wholeMachine bool) {
 }
 
 // stop shuts a node down gracefully.
-func (n *node) stop() {
-	cache := n.takeCache()
-	if cache == nil {
+func (n *node) stop() { n.stopAll([]*node{n}) }
+
+// stopAll shuts nodes down gracefully, all at the same time.
+func (s *service) stopAll(nodes []*node) {
+	var stopped []*node
+	var closing sync.WaitGroup
+	for _, n := range nodes {
+		if cache := n.takeCache(); cache != nil {
+			stopped = append(stopped, n)
+			closing.Go(func() {
+				if err := cache.Close(); err != nil {
+					panic(fmt.Sprintf("closing %s: %v", n.name, err))
+				}
+			})
+		}
+	}
+	if len(stopped) == 0 {
 		return
 	}
-	openSpan(&n.voterDrops, n.start)
-	defer closeSpan(n.voterDrops, n.start)
-	if err := cache.Close(); err != nil {
-		panic(fmt.Sprintf("closing %s: %v", n.name, err))
-	}
-	if n.addrsChange {
-		n.addr = netip.Addr{}
-		n.publishDNS()
+	openSpan(&s.voterDrops, s.start)
+	closing.Wait()
+	closeSpan(s.voterDrops, s.start)
+	if s.addrsChange {
+		s.unlist(stopped)
 	}
 }
 
@@ -246,6 +261,10 @@ func (w *world) publishDNS() {
 		}
 	}
 	w.dns.set(records)
+	for _, s := range w.services {
+		name := resolver{w.dns, s.namespace}.qualify(s.name)
+		s.listed = append(s.listed, podCount{time.Since(w.start), len(records[name])})
+	}
 }
 
 // applyCuts applies all link cuts to the network. Call it after each node start, because the node's address
