@@ -102,10 +102,11 @@ func WithAdvertiseAddr(addr string) Option {
 // the default is a majority of the list, or all but two if it contains seven or more addresses. Use the
 // same value on all nodes.
 //
-// Choose more than half of the largest number of nodes that can run before the cluster exists.
-// Otherwise a network partition could let both sides bootstrap, causing a split brain. For three
-// pods in Kubernetes, use 2; if a rolling update can start a fourth pod before the cluster exists,
-// use 3.
+// With DNS discovery, choose a majority of the minimum number of nodes: 2 for an autoscaler with 3
+// to 30 pods. The nodes that agree must also be a majority of those that DNS has returned during
+// the last 2.5 s. docs/guarantees.md lists the cases in which two clusters can still form; they
+// merge when they meet. A value above half of the maximum also protects against incomplete DNS
+// responses, but no cluster forms while fewer than n nodes run.
 //
 // With DNS discovery, voters are chosen from the nodes in the DNS response. Other nodes, such as
 // jobs, are promoted only temporarily, while there are fewer than n voters.

@@ -39,7 +39,7 @@ func (s membershipSettings) validate(seeds []string) error {
 	switch {
 	case s.BootstrapQuorum == 0 && dnsMode:
 		return errs.Invalidf("seeds %q resolve to multiple nodes: set WithBootstrapQuorum to a majority of the "+
-			"initial nodes", seeds)
+			"minimum number of nodes", seeds)
 	case s.BootstrapQuorum == 0 || dnsMode:
 		return nil
 	case s.BootstrapQuorum > len(seeds) || s.BootstrapQuorum <= len(seeds)/2:
