@@ -33,7 +33,11 @@ func TestClosingNodesDoNotTransferLeadershipToEachOther(t *testing.T) {
 	const limit = 150 * time.Millisecond
 	for range 8 {
 		synctest.Test(t, func(t *testing.T) {
-			if took := closeTogether(imdgotest.NewCluster(t, 3), "n1", "n2", "n3"); took > limit {
+			c := imdgotest.NewCluster(t, 3)
+			for _, n := range c.Followers() { // so that each has started to close before the leader polls it
+				c.Delay(c.Leader().Name, n.Name, time.Millisecond)
+			}
+			if took := closeTogether(c, "n1", "n2", "n3"); took > limit {
 				t.Errorf("closing three nodes took %v, want at most %v", took, limit)
 			}
 		})

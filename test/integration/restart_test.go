@@ -225,7 +225,7 @@ func TestInterruptedReplacementLeavesNoDeadVoter(t *testing.T) {
 // promotion.
 func promoteUnknownTo(t *testing.T, c *imdgotest.Cluster, leader, name, late string) {
 	t.Helper()
-	c.Delay(leader, late, 200*time.Millisecond)
+	c.Delay(leader, late, 100*time.Millisecond) // more could cost the leader its lease, if late is the only other voter
 	c.Start(name)
 	eventually(t, "the started node is a voter", func() bool {
 		return c.Node(name).Cache.Stats().Role == monitor.RoleFollower
