@@ -440,6 +440,18 @@ func TestRecoveryMode(t *testing.T) {
 	}
 }
 
+// Only the non-voter c holds the newest configuration, and so perhaps a write. It must get the chance to object.
+func TestRecoveryNeedsNodeWithNewerLog(t *testing.T) {
+	s := newSubject("abc", a1, b1, d1)
+	a := s.response(restarted(a1), Peer{})
+	s.round(a, s.response(c1, Peer{Cluster: 7, Voters: []ID{a1, b1}, LastLog: protocol.LogPosition{Term: 2}}),
+		Response{Addr: "d", Outcome: Refused})
+	expect(t, "state after the first poll", s.Status().State, Recovering)
+	s.send(LeaderProbed{})
+	s.send(Polled{Responses: []Response{a}})
+	expect(t, "state after a poll without c", s.Status().State, Leaderless)
+}
+
 // With data directories, the member whose address another node has taken may run elsewhere, and know more.
 func TestSurvivorAwaitsMovedMember(t *testing.T) {
 	for durable, want := range map[bool]State{false: Recovering, true: Leaderless} {

@@ -34,7 +34,7 @@ var (
 // recovery is the part of an attempt that only a recovery has.
 type recovery struct {
 	mode      RecoveryMode
-	required  []ID                    // the surviving voters, each of which may be the only one to hold a write
+	required  []ID                    // the surviving voters and the nodes with a newer log; each may be alone to hold a write
 	reachable []Peer                  // the candidates; their promises are requested once the members have consented
 	members   []Peer                  // the nodes whose consent it requests
 	reserved  []transport.Incarnation // see [Consents]
@@ -54,6 +54,8 @@ func (m *Machine) considerRecovery(p *Polled, voters []ID, mode RecoveryMode) {
 		c := m.countVoters(p, m.cluster, []ID{id})
 		return c.Lost+c.Unresponsive > 0
 	})
+	newer := m.peers(p, func(r Peer) bool { return r.Cluster == m.cluster && r.LastLog.After(m.local.LastLog) })
+	required = append(required, idsOf(newer)...)
 	m.attempt = attempt{
 		Attempt:  Attempt{Round: m.round, NextIncarnation: m.local.NewIncarnation},
 		listing:  p.Listing,
