@@ -46,6 +46,7 @@ func (m *Machine) stepDiscovering(e Event) {
 		}
 	case Tick:
 		if m.local.AddressTaken {
+			m.search.ready = false
 			m.emit(Searching{Text: m.addressTaken() + "; waiting until it resolves to this node"})
 		} else if m.local.AddressChecked {
 			m.poll(m.searchTargets()...)
@@ -66,7 +67,8 @@ func (m *Machine) stepDiscovering(e Event) {
 		m.emit(CheckSeeds{})
 	case SeedsChecked:
 		p := m.search.poll
-		if m.search.poll = nil; e.OK {
+		m.search.poll, m.search.ready = nil, false
+		if e.OK {
 			m.considerBootstrap(p)
 		}
 	}

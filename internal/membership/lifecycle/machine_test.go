@@ -223,6 +223,8 @@ func TestPromiseTimers(t *testing.T) {
 		"silent, four seeds":  {"abcd", []Response{silent, silent, silent}, Stopped},
 		"silent, five seeds":  {"abcde", []Response{silent, silent, silent}, Promised},
 		"refused, five seeds": {"abcde", []Response{refused, refused}, Stopped},
+		"restarting for 24 s": {"abcd", slices.Repeat([]Response{{Addr: "a", Outcome: Restarting}}, 5), Promised},
+		"restarting for 30 s": {"abcd", slices.Repeat([]Response{{Addr: "a", Outcome: Restarting}}, 6), Stopped},
 		"silence interrupted": {"abcd", []Response{silent, alive, silent}, Promised},
 		"refusal interrupted": {"abcde", []Response{refused, silent, refused}, Promised},
 	} {
@@ -233,6 +235,32 @@ func TestPromiseTimers(t *testing.T) {
 			s.wait(6 * time.Second)
 		}
 		expect(t, name, s.Status().State, tt.want)
+	}
+}
+
+// Otherwise a silent bootstrapper would keep a removed member from giving up on its cluster.
+func TestMembershipFulfillsPromise(t *testing.T) {
+	s := newSubject("abcde")
+	s.grants(a1, 1)
+	s.send(RaftMessage{From: 1, Cluster: 7})
+	s.Members = []ID{a1, b1}
+	s.send(Tick{})
+	s.Members = []ID{a1}
+	s.wait(time.Minute)
+	expect(t, "restarts", has[Restart](s.round()), true)
+}
+
+// Otherwise the nodes with greater names would wait for it forever.
+func TestBlockedNodeCannotBootstrap(t *testing.T) {
+	for name, block := range map[string]func(*subject){
+		"address taken":  func(s *subject) { s.AddressTaken = true; s.send(Tick{}) },
+		"ambiguous seed": func(s *subject) { s.send(Polled{FoundSelf: true}); s.send(SeedsChecked{}) },
+	} {
+		s := newSubject("abc")
+		s.round(s.response(c1, Peer{}))
+		s.send(Promises{})
+		block(s)
+		expect(t, name, s.Status().CanBootstrap, false)
 	}
 }
 

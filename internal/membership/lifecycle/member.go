@@ -58,6 +58,9 @@ func (m *Machine) resume() {
 // followRaft moves a node that has a cluster to the state that Raft implies: Raft learns of leaders and
 // configurations on its own. It reports whether the state has changed, in which case the new state has consumed t.
 func (m *Machine) followRaft(t Tick) bool {
+	if m.isMember() {
+		m.promise = promise{} // it is fulfilled
+	}
 	before, hasLeader := m.state, m.local.Leader != ID{}
 	switch {
 	case m.local.AddressTaken && !m.cfg.Durable && m.hasOtherVoters():

@@ -116,6 +116,8 @@ func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
 	}
 	if r.Outcome == Responded {
 		held.silentSince = time.Time{}
+	} else if r.Outcome == Restarting && held.silentSince.IsZero() { // it may be writing its data to disk
+		held.silentSince = m.now.Add(recoveryTimeout - silenceTimeout)
 	}
 	switch {
 	case held.unconfirmed || r.NextIncarnation == held.to.Incarnation:
