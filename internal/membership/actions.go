@@ -47,7 +47,7 @@ func serversOf(c lifecycle.Configuration) (servers []raft.Server) {
 
 func (d *driver) peerOf(h *Header) lifecycle.Peer {
 	return lifecycle.Peer{ID: h.id(), Cluster: h.Cluster, Replaced: h.ReplacedClusters, Seeds: h.Seeds,
-		Quorum: d.cfg.policyFor(h.Seeds, h.BootstrapQuorum).Quorum}
+		Quorum: d.cfg.policyFor(h.Seeds, h.BootstrapQuorum).BootstrapQuorum}
 }
 
 func (d *driver) bootstrap(c lifecycle.Configuration) error {

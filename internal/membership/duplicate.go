@@ -80,7 +80,7 @@ func (m *Member) watchAddress(ctx context.Context) {
 	_, err := netip.ParseAddrPort(m.cfg.Address)
 	isHostName, duplicates := err != nil, &m.cfg.Process.duplicates
 	for m.cfg.HasSeeds && (isHostName || duplicates.seenWithin(conflictTTL)) {
-		isUrgent, interval := m.policy.Quorum == 1 || duplicates.seenWithin(conflictTTL), addressCheckInterval
+		isUrgent, interval := m.policy.BootstrapQuorum == 1 || duplicates.seenWithin(conflictTTL), addressCheckInterval
 		if isUrgent {
 			interval = leaderTickInterval // a duplicate delays its bootstrap only for contactTimeout
 		}
@@ -155,7 +155,7 @@ func (w *addressWatcher) detectDuplicate(ctx context.Context, other transport.In
 		if err != nil {
 			return other == w.lastResponder
 		}
-		w.lastResponder, w.isDuplicate = other, name == w.metadata.Name || w.policy.Quorum == 1 &&
+		w.lastResponder, w.isDuplicate = other, name == w.metadata.Name || w.policy.BootstrapQuorum == 1 &&
 			w.isSeed(ctx)
 	}
 	if w.isDuplicate {

@@ -30,6 +30,6 @@ func TestGoldenMessages(t *testing.T) {
 	golden.Method(t, "drain", methodDrain)
 	golden.Method(t, "drain-turn", methodDrainLock)
 	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, lifecycle.RecoverManual, lifecycle.RecoverClean,
-		lifecycle.RecoverUnclean))
+		lifecycle.RecoverNewestLog))
 	golden.Bytes(t, "reads", command.AppendRead(command.AppendReads(nil, "map", 1), 1<<60, 2))
 }

@@ -16,7 +16,7 @@ import (
 
 // policyFor returns the policy of a node with the given seeds and configured bootstrap quorum.
 func (s *Settings) policyFor(seeds []string, quorum int) lifecycle.Policy {
-	return lifecycle.NewPolicy(lifecycle.Seeds{Len: len(seeds), Dynamic: slices.ContainsFunc(seeds, discovery.IsDynamic),
+	return lifecycle.NewPolicy(lifecycle.SeedConfig{Len: len(seeds), Dynamic: slices.ContainsFunc(seeds, discovery.IsDynamic),
 		Quorum: quorum, MaxVoters: s.MaxVoters, FixedAddress: s.FixedAddress})
 }
 

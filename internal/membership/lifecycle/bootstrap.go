@@ -87,7 +87,7 @@ func (m *Machine) searchTargets() (addrs []string) {
 }
 
 func (m *Machine) describeSearch(p *Polled) string {
-	needed, seeds := m.cfg.Quorum, p.Seeds
+	needed, seeds := m.cfg.BootstrapQuorum, p.Seeds
 	if n := p.Listing.Quorum(); n >= needed {
 		needed, seeds = n, slices.DeleteFunc(slices.Clone(seeds), func(addr string) bool {
 			_, isListed := p.Listing[addr]
@@ -98,7 +98,7 @@ func (m *Machine) describeSearch(p *Polled) string {
 		return p.at(addr).Outcome != Responded && addr != m.cfg.Self.Name
 	})
 	text := fmt.Sprintf("bootstrapping requires %d seeds, but only %q of %q responded", needed, responded, seeds)
-	if m.cfg.Dynamic && len(p.Seeds) > 0 && len(p.Seeds) < m.cfg.Quorum {
+	if m.cfg.Dynamic && len(p.Seeds) > 0 && len(p.Seeds) < m.cfg.BootstrapQuorum {
 		text += "; DNS must return the address of every node, so a Kubernetes service must be headless"
 	}
 	if !m.inSeeds {
@@ -134,8 +134,8 @@ func (m *Machine) considerBootstrap(p *Polled) {
 		m.hasQuorum(candidates, candidates, p.Listing)
 	defers := slices.ContainsFunc(candidates, func(r Peer) bool { return r.CanBootstrap && r.Name < m.cfg.Self.Name })
 	if m.search.ready && m.state == Discovering && !defers {
-		m.round++
-		m.attempt = attempt{Attempt: Attempt{Round: m.round}, candidates: candidates, listing: p.Listing}
+		m.lastAttempt++
+		m.attempt = attempt{Attempt: Attempt{Number: m.lastAttempt}, candidates: candidates, listing: p.Listing}
 		m.become(Bootstrapping, "a quorum of seeds has no cluster")
 		m.emit(RequestPromises{To: idsOf(candidates), Attempt: m.attempt.Attempt})
 	}
@@ -151,14 +151,14 @@ func (m *Machine) survivorMayRecover(p *Polled, responds bool) bool {
 	}
 	if !slices.ContainsFunc(p.Responses, func(r Response) bool { return r.Outcome == Restarting }) {
 		s.restartingSince = time.Time{}
-	} else if !m.hasLasted(&s.restartingSince, recoveryTimeout) && m.since(s.survivorSeen) < maxRestartGap {
+	} else if !m.runTimer(&s.restartingSince, recoveryTimeout) && m.since(s.survivorSeen) < maxRestartGap {
 		s.survivorSeen = m.now // it may be writing its data to disk
 	}
 	return m.since(s.restartingSince) < maxRestartGap || m.since(s.survivorSeen) < maxRestartGap
 }
 
-// hasLasted reports whether d has passed since *start, which it first sets to the current time if it is zero.
-func (m *Machine) hasLasted(start *time.Time, d time.Duration) bool {
+// runTimer reports whether d has passed since *start, which it first sets to the current time if it is zero.
+func (m *Machine) runTimer(start *time.Time, d time.Duration) bool {
 	if start.IsZero() {
 		*start = m.now
 	}
@@ -196,7 +196,7 @@ func (m *Machine) abortAttempt(next State, reason string) {
 	a := m.attempt
 	m.attempt = attempt{}
 	m.become(next, reason)
-	if to := idsOf(slices.Concat(a.candidates, a.members)); len(to) > 0 {
+	if to := idsOf(slices.Concat(a.candidates, a.consenters)); len(to) > 0 {
 		m.emit(ReleasePromises{To: to, Attempt: a.Attempt})
 	}
 }

@@ -70,7 +70,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	case hasRival || decision == quorum.Abandon || !m.local.HasState || m.hasYoungerCluster(p):
 		m.abandon(p, voters)
 	case decision == quorum.RecoverUnclean || !m.isKnownToSurvivor(p, voters):
-		m.considerRecovery(p, voters, RecoverUnclean)
+		m.considerRecovery(p, voters, RecoverNewestLog)
 	case m.isVoter():
 		m.considerRecovery(p, voters, RecoverClean)
 	default: // a surviving voter recovers

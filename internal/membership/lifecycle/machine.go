@@ -72,7 +72,7 @@ type Machine struct {
 	promise     promise // this incarnation's
 	nextPromise promise // made for the next incarnation, by consenting to a recovery
 	attempt     attempt // while Bootstrapping or Recovering
-	round       uint64  // the number of bootstrap attempts so far
+	lastAttempt uint64  // the number of bootstrap attempts so far
 	search      search  // while Discovering or Promised
 	role        role    // while Joining, CatchingUp or Active
 	// quorumLostAt is when a poll first showed that no leader can be elected. Later polls do not reset it, because
@@ -199,7 +199,7 @@ type Status struct {
 	State        State  `msgpack:"state"`
 	IsSeed       bool   `msgpack:"inSeeds"`      // it has found itself among its seeds
 	CanBootstrap bool   `msgpack:"canBootstrap"` // it would, unless a node with a smaller name does
-	Round        uint64 `msgpack:"round"`        // the number of its latest bootstrap attempt
+	LastAttempt  uint64 `msgpack:"round"`        // the number of its latest bootstrap attempt
 	CaughtUp     bool   `msgpack:"caughtUp"`     // it is a non-voter that could be promoted
 
 	Ignored         []transport.Incarnation `msgpack:"ignored"`         // bootstrappers; must not be modified
@@ -226,7 +226,7 @@ func (m *Machine) Status() Status {
 	s := Status{
 		State:           m.state,
 		CanBootstrap:    m.search.ready && (m.state == Discovering || m.state == Bootstrapping),
-		Round:           m.round,
+		LastAttempt:     m.lastAttempt,
 		Ignored:         m.ignored,
 		Abandoned:       m.abandoned,
 		NextIncarnation: m.attempt.NextIncarnation,

@@ -32,7 +32,7 @@ func newSubject(seeds string, voters ...ID) *subject {
 		Seeds: letters(seeds), SeedAddrs: letters(seeds), Members: voters, Voters: voters, HasState: true,
 		AddressChecked: true, NewIncarnation: restarted(b1).Incarnation, NewCluster: 9, Successor: 8,
 	}}
-	cfg := Config{Policy: NewPolicy(Seeds{Len: len(seeds), MaxVoters: 5}), Self: b1, Address: "b", InSeeds: true}
+	cfg := Config{Policy: NewPolicy(SeedConfig{Len: len(seeds), MaxVoters: 5}), Self: b1, Address: "b", InSeeds: true}
 	if len(voters) > 0 {
 		cfg.Cluster, s.LastLog = 7, protocol.LogPosition{Index: 5, Term: 1}
 	}
@@ -63,13 +63,13 @@ func (s *subject) round(responses ...Response) []Action {
 
 // response returns the response of a node with the subject's seeds. It is p, apart from that.
 func (s *subject) response(id ID, p Peer) Response {
-	p.ID, p.Seeds, p.Quorum, p.IsSeed = id, s.Seeds, s.cfg.Quorum, true
+	p.ID, p.Seeds, p.Quorum, p.IsSeed = id, s.Seeds, s.cfg.BootstrapQuorum, true
 	return Response{Addr: id.Name, Outcome: Responded, Peer: p}
 }
 
 // grants reports whether the subject grants a promise.
 func (s *subject) grants(from ID, round uint64) bool {
-	q := PromiseRequest{From: s.response(from, Peer{}).Peer, Attempt: Attempt{Round: round}}
+	q := PromiseRequest{From: s.response(from, Peer{}).Peer, Attempt: Attempt{Number: round}}
 	return first[Reply](s.send(q)).Err == nil
 }
 
@@ -105,9 +105,9 @@ func TestPromiseIsExclusive(t *testing.T) {
 	expect(t, "promise to c", s.grants(c1, 1), false)
 	expect(t, "promise to a's next incarnation", s.grants(restarted(a1), 1), false)
 	expect(t, "own attempt", has[RequestPromises](s.round(s.response(c1, Peer{}), s.response(d1, Peer{}))), false)
-	s.send(ReleaseRequest{From: c1, Attempt: Attempt{Round: 1}})
+	s.send(ReleaseRequest{From: c1, Attempt: Attempt{Number: 1}})
 	expect(t, "promise to c after c's release", s.grants(c1, 1), false)
-	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Round: 1}})
+	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Number: 1}})
 	expect(t, "promise to c after a's release", s.grants(c1, 1), true)
 	expect(t, "promise of a member", newSubject("abc", a1, b1).grants(c1, 1), false)
 }
@@ -123,7 +123,7 @@ func TestLateMessagesKeepLaterPromise(t *testing.T) {
 	s := newSubject("abcde")
 	s.grants(a1, 2)
 	s.grants(a1, 1)
-	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Round: 1}})
+	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Number: 1}})
 	expect(t, "state after the request and the release of round 1", s.Status().State, Promised)
 }
 
@@ -142,13 +142,13 @@ func TestPollFromBeforePromiseProvesNothing(t *testing.T) {
 func TestReleasedPromiseIsForgotten(t *testing.T) {
 	s := newSubject("abc")
 	s.grants(a1, 5)
-	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Round: 5}})
+	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Number: 5}})
 	s.grants(c1, 1)
-	s.send(ReleaseRequest{From: c1, Attempt: Attempt{Round: 1}})
+	s.send(ReleaseRequest{From: c1, Attempt: Attempt{Number: 1}})
 	expect(t, "state", s.Status().State, Discovering)
 	s.grants(a1, 6)
 	s.send(RaftMessage{From: 1, Cluster: 7})
-	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Round: 6}})
+	s.send(ReleaseRequest{From: a1, Attempt: Attempt{Number: 6}})
 	expect(t, "state of a member after a release", s.Status().State, Joining)
 }
 
@@ -156,7 +156,7 @@ func TestAttempts(t *testing.T) {
 	s := newSubject("abc")
 	for round := range uint64(2) {
 		got := first[RequestPromises](s.round(s.response(c1, Peer{})))
-		expect(t, "request", got, RequestPromises{To: []ID{c1}, Attempt: Attempt{Round: round + 1}})
+		expect(t, "request", got, RequestPromises{To: []ID{c1}, Attempt: Attempt{Number: round + 1}})
 		expect(t, "CanBootstrap", s.Status().CanBootstrap, true)
 		expect(t, "release", first[ReleasePromises](s.send(Promises{})), ReleasePromises(got))
 	}
@@ -195,11 +195,11 @@ func TestPollReviewsPromise(t *testing.T) {
 		Peer
 		want State
 	}{
-		"attempt in progress":      {a1, Peer{Status: Status{Round: 3, State: Bootstrapping}}, Promised},
-		"bootstrapped":             {a1, Peer{Status: Status{Round: 3}, Cluster: 7, Voters: []ID{a1, b1}}, Joining},
-		"aborted":                  {a1, Peer{Status: Status{Round: 3}}, Discovering},
-		"later attempt":            {a1, Peer{Status: Status{Round: 4, State: Bootstrapping}}, Discovering},
-		"older than the promise":   {a1, Peer{Status: Status{Round: 2}}, Promised},
+		"attempt in progress":      {a1, Peer{Status: Status{LastAttempt: 3, State: Bootstrapping}}, Promised},
+		"bootstrapped":             {a1, Peer{Status: Status{LastAttempt: 3}, Cluster: 7, Voters: []ID{a1, b1}}, Joining},
+		"aborted":                  {a1, Peer{Status: Status{LastAttempt: 3}}, Discovering},
+		"later attempt":            {a1, Peer{Status: Status{LastAttempt: 4, State: Bootstrapping}}, Discovering},
+		"older than the promise":   {a1, Peer{Status: Status{LastAttempt: 2}}, Promised},
 		"new incarnation":          {restarted(a1), Peer{}, Stopped},
 		"about to recover as a1":   {restarted(a1), Peer{Status: Status{NextIncarnation: 1}}, Promised},
 		"another member awaits it": {c1, Peer{Cluster: 7, Voters: []ID{a1, b1, c1}}, Joining},
@@ -214,7 +214,7 @@ func TestPollReviewsPromise(t *testing.T) {
 // The bootstrapper is gone only after an uninterrupted silence or refusal.
 func TestPromiseTimers(t *testing.T) {
 	silent, refused := Response{Addr: "a"}, Response{Addr: "a", Outcome: Refused}
-	alive := Response{"a", Responded, Peer{ID: a1, Status: Status{Round: 1, State: Bootstrapping}}}
+	alive := Response{"a", Responded, Peer{ID: a1, Status: Status{LastAttempt: 1, State: Bootstrapping}}}
 	for name, tt := range map[string]struct {
 		seeds string
 		polls []Response // 6 s apart
@@ -456,9 +456,9 @@ func TestRecoveryMode(t *testing.T) {
 		want   RecoveryMode
 	}{
 		"a survivor knows the newest configuration": {[]ID{a1, b1, c1, d1}, RecoverClean},
-		"only a non-voter does":                     {[]ID{d1, b1}, RecoverUnclean},
-		"a majority is lost":                        {[]ID{a1, c1, d1}, RecoverUnclean},
-		"a survivor is silent":                      {[]ID{a1, c1, d1, e1}, RecoverUnclean},
+		"only a non-voter does":                     {[]ID{d1, b1}, RecoverNewestLog},
+		"a majority is lost":                        {[]ID{a1, c1, d1}, RecoverNewestLog},
+		"a survivor is silent":                      {[]ID{a1, c1, d1, e1}, RecoverNewestLog},
 	} {
 		s := newSubject("abc", a1, b1)
 		s.cfg.UncleanRecovery = true
@@ -527,7 +527,7 @@ func TestConsent(t *testing.T) {
 	request := func(id ID, log protocol.LogPosition, mode RecoveryMode) ConsentRequest {
 		return ConsentRequest{From: Peer{ID: id, Cluster: 7, LastLog: log}, Mode: mode}
 	}
-	stranger := ConsentRequest{From: Peer{ID: d1, Cluster: 6, LastLog: newer}}
+	foreign := ConsentRequest{From: Peer{ID: d1, Cluster: 6, LastLog: newer}}
 	notMember := errors.New("node is not a member")
 	nothing := func(*subject) {}
 	nonVoter := func(s *subject) { s.Voters = []ID{a1, c1} }
@@ -543,7 +543,7 @@ func TestConsent(t *testing.T) {
 		"equal log":                     {nothing, request(a1, equal, RecoverClean), nil},
 		"older log":                     {nothing, request(a1, older, RecoverClean), errNewerLog},
 		"older than a non-voter's":      {nonVoter, request(a1, older, RecoverClean), nil},
-		"the same, but unclean":         {nonVoter, request(a1, older, RecoverUnclean), errNewerLog},
+		"the same, but unclean":         {nonVoter, request(a1, older, RecoverNewestLog), errNewerLog},
 		"older, but this has no state":  {stateless, request(a1, older, RecoverClean), nil},
 		"unknown node":                  {nothing, request(d1, equal, RecoverClean), notMember},
 		"unknown node with a newer log": {nothing, request(d1, newer, RecoverClean), nil},
@@ -551,7 +551,7 @@ func TestConsent(t *testing.T) {
 		"competitor, greater name":      {recovering, request(c1, equal, RecoverClean), errOtherRecovering},
 		"competitor, newer log":         {recovering, request(c1, newer, RecoverClean), nil},
 		"competitor of a non-voter":     {recoveringNonVoter, request(c1, equal, RecoverClean), nil},
-		"node of another cluster":       {nothing, stranger, notMember},
+		"node of another cluster":       {nothing, foreign, notMember},
 		"repeated request":              {consented, request(a1, equal, RecoverClean), nil},
 		"second recovery":               {consented, request(c1, newer, RecoverClean), errOtherRecovering},
 	} {
@@ -607,7 +607,7 @@ func TestStandaloneStart(t *testing.T) {
 		"data of a newer release":      {0, errNewerRelease, Stopped},
 	} {
 		s := &subject{Observed: Observed{NewerData: tt.newerData}}
-		s.Machine = New(s.clock, Config{Policy: NewPolicy(Seeds{}), Self: b1, Cluster: tt.cluster}, nil)
+		s.Machine = New(s.clock, Config{Policy: NewPolicy(SeedConfig{}), Self: b1, Cluster: tt.cluster}, nil)
 		actions := s.send(Start{})
 		expect(t, name, s.Status().State, tt.want)
 		expect(t, name+": bootstraps", has[Bootstrap](actions), tt.want == Joining)
@@ -748,8 +748,8 @@ func TestSeedOfAnotherListIsNotCounted(t *testing.T) {
 }
 
 func TestNewPolicy(t *testing.T) {
-	expect(t, "witnesses with DNS", NewPolicy(Seeds{Len: 1, Dynamic: true, Quorum: 3}).witnesses, 2)
-	expect(t, "awaits contact at a random port", NewPolicy(Seeds{Len: 1}).awaitContact, false)
+	expect(t, "witnesses with DNS", NewPolicy(SeedConfig{Len: 1, Dynamic: true, Quorum: 3}).witnesses, 2)
+	expect(t, "awaits contact at a random port", NewPolicy(SeedConfig{Len: 1}).awaitContact, false)
 }
 
 func TestUnknownStateName(t *testing.T) { expect(t, "name", (Stopped + 1).String(), "unknown") }

@@ -179,7 +179,7 @@ func (m *Machine) advanceRole(clockKnown bool) {
 	default:
 		// Only seeds vote and count toward a recovery, and DNS may list this node late, or under another name.
 		m.inSeeds = m.inSeeds || slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name)
-		if m.cfg.Dynamic && !m.inSeeds && m.hasLasted(&m.role.lastSelfLookup, selfLookupInterval) {
+		if m.cfg.Dynamic && !m.inSeeds && m.runTimer(&m.role.lastSelfLookup, selfLookupInterval) {
 			m.role.lastSelfLookup = m.now
 			m.poll()
 		} else {

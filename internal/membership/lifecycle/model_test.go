@@ -59,9 +59,9 @@ func TestModelFindsBugs(t *testing.T) {
 		bug                  func(*node)
 	}{
 		{"a minority may bootstrap", "start abc", "both accept writes",
-			func(n *node) { n.policy.Quorum, n.machine.cfg.Quorum = 1, 1 }},
+			func(n *node) { n.policy.BootstrapQuorum, n.machine.cfg.BootstrapQuorum = 1, 1 }},
 		{"a bootstrap needs an absent seed", "start abc", "no progress",
-			func(n *node) { n.policy.Quorum, n.machine.cfg.Quorum = 4, 4 }},
+			func(n *node) { n.policy.BootstrapQuorum, n.machine.cfg.BootstrapQuorum = 4, 4 }},
 		{"a promise is forgotten", "start abc; cut a b; cut b a; step ab; step ab; step a", "two clusters",
 			func(n *node) {
 				if n.machine.state == Promised {

@@ -11,8 +11,8 @@ import (
 // ListingWindow is how long an address stays in [Polled.Listing] once DNS omits it: as long as a new node waits anyway.
 const ListingWindow = contactTimeout
 
-// Seeds describes a seed list.
-type Seeds struct {
+// SeedConfig describes a seed list.
+type SeedConfig struct {
 	Len       int  // the number of entries; 0 for a node that does not listen
 	Dynamic   bool // an entry resolves to any number of nodes, through DNS
 	Quorum    int  // the configured bootstrap quorum, or 0
@@ -24,8 +24,8 @@ type Seeds struct {
 // Policy holds the rules that differ between the three kinds of seeds: a short list of one or two addresses, a
 // full list, and DNS.
 type Policy struct {
-	// Quorum is the number of seeds that must take part in a bootstrap.
-	Quorum int
+	// BootstrapQuorum is the number of seeds that must take part in a bootstrap.
+	BootstrapQuorum int
 	// Voters chooses the voters of a running cluster.
 	Voters quorum.VoterPolicy
 	// AnyMayVote is set if the seeds are too few to be the only voters. They then only serve to find the cluster:
@@ -49,14 +49,14 @@ type Policy struct {
 }
 
 // NewPolicy returns the policy for a seed list.
-func NewPolicy(s Seeds) Policy {
+func NewPolicy(s SeedConfig) Policy {
 	p := Policy{Dynamic: s.Dynamic, standalone: s.Len == 0}
 	if s.Dynamic {
-		p.Quorum = max(s.Quorum, 1)
-		p.Voters = quorum.VoterPolicy{EnoughSeeds: p.Quorum, MinVoters: p.Quorum, Seeds: 2*s.Quorum - 1}
-		p.witnesses = p.Quorum - 1
+		p.BootstrapQuorum = max(s.Quorum, 1)
+		p.Voters = quorum.VoterPolicy{EnoughSeeds: p.BootstrapQuorum, MinVoters: p.BootstrapQuorum, Seeds: 2*s.Quorum - 1}
+		p.witnesses = p.BootstrapQuorum - 1
 	} else {
-		p.Quorum = max(s.Quorum, quorum.BootstrapQuorum(s.Len, s.MaxVoters))
+		p.BootstrapQuorum = max(s.Quorum, quorum.BootstrapQuorum(s.Len, s.MaxVoters))
 		p.Voters = quorum.VoterPolicy{EnoughSeeds: quorum.Majority(s.Len), Seeds: s.Len}
 		p.witnesses = s.Len - 2 // all but this node and the bootstrapper
 		p.AnyMayVote = quorum.IsShort(s.Len)
@@ -70,11 +70,11 @@ func NewPolicy(s Seeds) Policy {
 
 // self returns this node as a peer, with the fields that a quorum depends on.
 func (m *Machine) self() Peer {
-	return Peer{ID: m.cfg.Self, Seeds: m.local.Seeds, Quorum: m.cfg.Quorum, Status: m.Status()}
+	return Peer{ID: m.cfg.Self, Seeds: m.local.Seeds, Quorum: m.cfg.BootstrapQuorum, Status: m.Status()}
 }
 
 func (m *Machine) hasSameSeeds(p Peer) bool {
-	return slices.Equal(p.Seeds, m.local.Seeds) && p.Quorum == m.cfg.Quorum
+	return slices.Equal(p.Seeds, m.local.Seeds) && p.Quorum == m.cfg.BootstrapQuorum
 }
 
 // seedChangeTimeout is how long after its start a node bootstraps with any node of its deployment.

@@ -21,7 +21,7 @@ const (
 
 // Attempt identifies an attempt to bootstrap or recover a cluster.
 type Attempt struct {
-	Round uint64 `msgpack:"round"` // the number of the sender's latest bootstrap attempt
+	Number uint64 `msgpack:"round"` // the number of the sender's latest bootstrap attempt
 	// NextIncarnation is the sender's incarnation after its recovery, or 0 if the attempt is a bootstrap.
 	NextIncarnation transport.Incarnation `msgpack:"nextIncarnation"`
 }
@@ -35,7 +35,7 @@ func (a Attempt) bootstrapper(sender ID) ID {
 // time out, because the bootstrapper may be running a cluster behind a network partition.
 type promise struct {
 	to          ID
-	round       uint64                // the bootstrapper's latest attempt
+	attempt     uint64                // the bootstrapper's latest attempt
 	recipients  []string              // the nodes whose promises that attempt requested
 	seedsDiffer bool                  // the bootstrapper has other seeds, so this node's policy may not apply to it
 	reserved    transport.Incarnation // after a consent: the future incarnation that the promise binds
@@ -68,7 +68,7 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 	}
 	m.promise = promise{
 		to:          bootstrapper,
-		round:       max(m.promise.round, q.Attempt.Round),
+		attempt:     max(m.promise.attempt, q.Attempt.Number),
 		recipients:  q.Recipients,
 		seedsDiffer: !m.hasSameSeeds(q.From),
 		unconfirmed: true,
@@ -82,7 +82,7 @@ func (m *Machine) handleRelease(q ReleaseRequest) {
 	if m.nextPromise.to == bootstrapper {
 		m.nextPromise = promise{}
 	}
-	if m.state == Promised && m.promise.to == bootstrapper && q.Attempt.Round >= m.promise.round {
+	if m.state == Promised && m.promise.to == bootstrapper && q.Attempt.Number >= m.promise.attempt {
 		m.dropPromise()
 	}
 }
@@ -122,13 +122,13 @@ func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
 	switch {
 	case held.unconfirmed || r.NextIncarnation == held.to.Incarnation:
 	case r.Outcome != Responded:
-		if m.hasLasted(&held.silentSince, silenceTimeout) && m.cfg.silenceVoidsPromise && !held.seedsDiffer ||
-			r.Outcome == Refused && m.hasLasted(&held.refusedSince, refusedTimeout) {
+		if m.runTimer(&held.silentSince, silenceTimeout) && m.cfg.silenceVoidsPromise && !held.seedsDiffer ||
+			r.Outcome == Refused && m.runTimer(&held.refusedSince, refusedTimeout) {
 			return promiseVoid
 		}
 	case r.Incarnation != held.to.Incarnation:
 		return promiseVoid
-	case r.Cluster == 0 && (r.Round > held.round || r.Round == held.round && r.State != Bootstrapping):
+	case r.Cluster == 0 && (r.LastAttempt > held.attempt || r.LastAttempt == held.attempt && r.State != Bootstrapping):
 		return promiseReleased
 	}
 	return promiseBinding

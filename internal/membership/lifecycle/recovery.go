@@ -16,9 +16,9 @@ type RecoveryMode uint8
 
 // The modes. Their numbers are part of the wire format.
 const (
-	RecoverManual  RecoveryMode = iota // an operator has requested it; the node starts as the only member
-	RecoverClean                       // the surviving voters hold all acknowledged writes
-	RecoverUnclean                     // they may lack some, so the newest log wins, even a non-voter's
+	RecoverManual    RecoveryMode = iota // an operator has requested it; the node starts as the only member
+	RecoverClean                         // the surviving voters hold all acknowledged writes
+	RecoverNewestLog                     // they may lack some, so the newest log wins, even a non-voter's
 )
 
 // consentTTL is how long a node that takes part in a recovery neither votes nor takes part in another. Otherwise the
@@ -33,12 +33,12 @@ var (
 
 // recovery is the part of an attempt that only a recovery has.
 type recovery struct {
-	mode      RecoveryMode
-	required  []ID                    // the surviving voters and the nodes with a newer log; each may be alone to hold a write
-	reachable []Peer                  // the candidates; their promises are requested once the members have consented
-	members   []Peer                  // the nodes whose consent it requests
-	reserved  []transport.Incarnation // see [Consents]
-	yielded   bool                    // this node has since consented to another's recovery
+	mode       RecoveryMode
+	required   []ID                    // the surviving voters and the nodes with a newer log; each may be alone to hold a write
+	prospects  []Peer                  // the candidates; their promises are requested once the members have consented
+	consenters []Peer                  // the nodes whose consent it requests
+	reserved   []transport.Incarnation // see [Consents]
+	yielded    bool                    // this node has since consented to another's recovery
 }
 
 func (m *Machine) hasConsented() bool { return m.since(m.consentedAt) < consentTTL }
@@ -57,9 +57,9 @@ func (m *Machine) considerRecovery(p *Polled, voters []ID, mode RecoveryMode) {
 	newer := m.peers(p, func(r Peer) bool { return r.Cluster == m.cluster && r.LastLog.After(m.local.LastLog) })
 	required = append(required, idsOf(newer)...)
 	m.attempt = attempt{
-		Attempt:  Attempt{Round: m.round, NextIncarnation: m.local.NewIncarnation},
+		Attempt:  Attempt{Number: m.lastAttempt, NextIncarnation: m.local.NewIncarnation},
 		listing:  p.Listing,
-		recovery: recovery{mode: mode, required: required, reachable: m.peers(p, m.isCandidate)},
+		recovery: recovery{mode: mode, required: required, prospects: m.peers(p, m.isCandidate)},
 	}
 	m.startRecovery("the quorum is lost for good")
 }
@@ -145,7 +145,7 @@ func (m *Machine) requestConsent(p *Polled) error {
 	if slices.ContainsFunc(m.attempt.required, isMissing) {
 		return errors.New("cannot recover: a node that holds acknowledged writes is unreachable")
 	}
-	m.attempt.members = members
+	m.attempt.consenters = members
 	m.emit(SuspendVoting{For: consentTTL}, RequestConsent{to, m.attempt.mode, m.local.LastLog, m.attempt.NextIncarnation})
 	return nil
 }
@@ -159,7 +159,7 @@ func (m *Machine) handleConsents(e Consents) error {
 		a.NextIncarnation = m.local.NewIncarnation
 		m.recover(Recover{Cluster: m.local.NewCluster}, nil)
 	default:
-		a.candidates = a.reachable
+		a.candidates = a.prospects
 		m.emit(RequestPromises{To: idsOf(a.candidates), Attempt: a.Attempt})
 	}
 	return nil
@@ -169,12 +169,12 @@ func (m *Machine) handleConsents(e Consents) error {
 // a second cluster.
 func (m *Machine) finishRecovery(participants []Peer) error {
 	a := &m.attempt
-	for i, r := range a.members {
+	for i, r := range a.consenters {
 		if r.Incarnation = a.reserved[i]; m.isSeed(r) && r.Incarnation != 0 {
 			participants = append(participants, r)
 		}
 	}
-	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.members, a.candidates), a.listing) {
+	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.consenters, a.candidates), a.listing) {
 		return errors.New("too few seeds are reachable for a recovery")
 	}
 	m.recover(Recover{Cluster: m.local.Successor}, participants)
@@ -184,7 +184,7 @@ func (m *Machine) finishRecovery(participants []Peer) error {
 func (m *Machine) recover(r Recover, participants []Peer) {
 	m.recoveredAs, m.nextPromise = m.attempt.NextIncarnation, promise{}
 	r.Configuration = m.configuration(ID{m.cfg.Address, m.recoveredAs}, participants)
-	r.Survivors = append([]ID{m.cfg.Self}, idsOf(m.attempt.members)...)
+	r.Survivors = append([]ID{m.cfg.Self}, idsOf(m.attempt.consenters)...)
 	m.become(Stopped, "recovering as cluster "+r.Cluster.String())
 	m.emit(r)
 }

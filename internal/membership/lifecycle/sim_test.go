@@ -198,7 +198,7 @@ func (w *world) observe(n *node) Observed {
 func describe(n *node, from ID) Peer {
 	s := n.machine.Status()
 	return Peer{
-		ID: n.ID, Cluster: n.cluster, Replaced: n.log.replaced, Seeds: n.seeds, Quorum: n.policy.Quorum,
+		ID: n.ID, Cluster: n.cluster, Replaced: n.log.replaced, Seeds: n.seeds, Quorum: n.policy.BootstrapQuorum,
 		Protocol: protocol.Newest, Status: s, Leader: n.leader, Voters: n.log.voters,
 		LastLog: n.log.last, KnowsSender: slices.Contains(n.log.members, from), Durable: n.durable,
 		HasNewerData: n.has(newerData), OutOfService: n.has(noState), UncleanRecovery: n.unclean && !n.has(noState),

@@ -199,7 +199,7 @@ func (s *script) duration(text string) time.Duration {
 }
 
 func (s *script) parseOptions(args []string) *options {
-	o, seeds := &options{deadTimeout: 20 * time.Second}, Seeds{MaxVoters: 5, FixedAddress: true}
+	o, seeds := &options{deadTimeout: 20 * time.Second}, SeedConfig{MaxVoters: 5, FixedAddress: true}
 	for _, arg := range args {
 		key, value, _ := strings.Cut(arg, "=")
 		number, _ := strconv.Atoi(value)
