@@ -38,7 +38,8 @@ func parseID(address string) lifecycle.ID {
 
 func serversOf(c lifecycle.Configuration) (servers []raft.Server) {
 	for i, id := range slices.Concat(c.Voters, c.NonVoters) {
-		if servers = append(servers, group.Server(id.Name, id.Incarnation)); i >= len(c.Voters) {
+		servers = append(servers, group.Server(id.Name, id.Incarnation))
+		if i >= len(c.Voters) {
 			servers[i].Suffrage = raft.Nonvoter
 		}
 	}
@@ -160,7 +161,8 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 	e := d.polled(seeds, p)
 	for _, row := range d.health.Table().Rows {
 		if row.IsVoter() {
-			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: parseID(row.NodeID), Addr: row.Address, Silence: row.Silence})
+			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: parseID(row.NodeID), Addr: row.Address,
+				Silence: row.Silence})
 		}
 	}
 	return e
@@ -225,9 +227,11 @@ func (d *driver) join(ctx context.Context, leader string) {
 		case !r.Permanent:
 			d.cfg.Log.Debug("join request temporarily rejected; will retry", "leader", leader, "reason", r.Reason)
 		case load(d.rejection.Swap(&r.Reason)) != r.Reason:
-			d.cfg.Log.Warn("cluster rejected join request", "event", "join_rejected", "leader", leader, "reason", r.Reason)
+			d.cfg.Log.Warn("cluster rejected join request", "event", "join_rejected", "leader", leader,
+				"reason", r.Reason)
 		}
-		if leader = parseID(r.Leader).Name; r.IsLeader || leader == "" || r.Cluster != d.metadata.Cluster() {
+		leader = parseID(r.Leader).Name
+		if r.IsLeader || leader == "" || r.Cluster != d.metadata.Cluster() {
 			return
 		}
 	}
@@ -251,7 +255,8 @@ func (d *driver) sync(ctx context.Context, leader lifecycle.ID) bool {
 func (d *driver) queryLeader(ctx context.Context, leader string) (commit uint64, ok bool) {
 	if !d.metadata.IsLeader() {
 		r, err := call(ctx, d.peers, leader, methodStatus, StatusRequest{})
-		if commit = r.CommitIndex; err != nil || !r.IsLeader {
+		commit = r.CommitIndex
+		if err != nil || !r.IsLeader {
 			return 0, false
 		}
 	}
@@ -304,7 +309,8 @@ func (d *driver) requestConsent(ctx context.Context, a lifecycle.RequestConsent)
 	for _, id := range a.To {
 		r, err := callGranted(ctx, d.peers, id.Name, methodRecover,
 			RecoverRequest{Mode: a.Mode, LastLog: a.LastLog, NextIncarnation: a.NextIncarnation})
-		if e.Reserved = append(e.Reserved, r.NextIncarnation); err != nil {
+		e.Reserved = append(e.Reserved, r.NextIncarnation)
+		if err != nil {
 			e.Err = errors.Join(e.Err, fmt.Errorf("%s: %w", id.Name, err))
 		}
 	}

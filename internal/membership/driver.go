@@ -172,7 +172,8 @@ func (d *driver) observe() lifecycle.Observed {
 	}
 	for _, s := range d.metadata.Servers() {
 		id := parseID(string(s.Address))
-		if o.Members = append(o.Members, id); s.Suffrage == raft.Voter {
+		o.Members = append(o.Members, id)
+		if s.Suffrage == raft.Voter {
 			o.Voters = append(o.Voters, id)
 		}
 	}

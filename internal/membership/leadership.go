@@ -41,8 +41,9 @@ func (m *Member) leadership() *leadership {
 	for m.metadata.IsLeader() {
 		l := m.currentLeadership.Load()
 		if term := m.metadata.Progress().Term; l == nil || l.term != term {
-			m.currentLeadership.CompareAndSwap(l, &leadership{local: m.local, peers: m.peers, health: m.Health, term: term,
-				upgrader: upgrade.New(m.metadata, term, m.peers, m.cfg.Log), tableReady: make(chan struct{})})
+			m.currentLeadership.CompareAndSwap(l, &leadership{local: m.local, peers: m.peers, health: m.Health,
+				term: term, upgrader: upgrade.New(m.metadata, term, m.peers, m.cfg.Log),
+				tableReady: make(chan struct{})})
 			continue
 		}
 		return l

@@ -96,8 +96,8 @@ func callGranted[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx cont
 }
 
 // callAll sends a request to several nodes concurrently. A failed call leaves a zero response.
-func callAll[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers, nodes []lifecycle.ID,
-	method rpc.Method[Req, Resp], q Req) []Resp {
+func callAll[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers,
+	nodes []lifecycle.ID, method rpc.Method[Req, Resp], q Req) []Resp {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	responses := make([]Resp, len(nodes))

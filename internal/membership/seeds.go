@@ -16,8 +16,8 @@ import (
 
 // policyFor returns the policy of a node with the given seeds and configured bootstrap quorum.
 func (s *Settings) policyFor(seeds []string, quorum int) lifecycle.Policy {
-	return lifecycle.NewPolicy(lifecycle.SeedConfig{Len: len(seeds), Dynamic: slices.ContainsFunc(seeds, discovery.IsDynamic),
-		Quorum: quorum, MaxVoters: s.MaxVoters, FixedAddress: s.FixedAddress})
+	return lifecycle.NewPolicy(lifecycle.SeedConfig{Len: len(seeds), Quorum: quorum, MaxVoters: s.MaxVoters,
+		Dynamic: slices.ContainsFunc(seeds, discovery.IsDynamic), FixedAddress: s.FixedAddress})
 }
 
 // mayVote reports whether the named node is eligible to be a voter. Unless the seed list is short, only seeds are,

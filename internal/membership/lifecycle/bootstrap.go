@@ -130,7 +130,8 @@ func (m *Machine) considerBootstrap(p *Polled) {
 		return
 	}
 	candidates := m.peers(p, m.isCandidate)
-	m.search.ready = !m.survivorMayRecover(p, hasSurvivor) && m.local.NewerData == nil &&
+	m.trackSurvivor(p, hasSurvivor)
+	m.search.ready = !m.survivorMayRecover() && m.local.NewerData == nil &&
 		m.hasQuorum(candidates, candidates, p.Listing)
 	defers := slices.ContainsFunc(candidates, func(r Peer) bool { return r.CanBootstrap && r.Name < m.cfg.Self.Name })
 	if m.search.ready && m.state == Discovering && !defers {
@@ -143,18 +144,19 @@ func (m *Machine) considerBootstrap(p *Polled) {
 
 // survivorMayRecover reports whether a member of a viable cluster responds, or may be between two incarnations. A
 // recovering node briefly has no cluster and rejects requests, which must not be mistaken for its absence.
-func (m *Machine) survivorMayRecover(p *Polled, responds bool) bool {
+func (m *Machine) survivorMayRecover() bool {
+	return m.since(m.search.restartingSince) < maxRestartGap || m.since(m.search.survivorSeen) < maxRestartGap
+}
+
+func (m *Machine) trackSurvivor(p *Polled, responds bool) {
 	s := &m.search
 	if responds {
 		s.survivorSeen = m.now
-		return true
-	}
-	if !slices.ContainsFunc(p.Responses, func(r Response) bool { return r.Outcome == Restarting }) {
+	} else if !slices.ContainsFunc(p.Responses, func(r Response) bool { return r.Outcome == Restarting }) {
 		s.restartingSince = time.Time{}
 	} else if !m.runTimer(&s.restartingSince, recoveryTimeout) && m.since(s.survivorSeen) < maxRestartGap {
 		s.survivorSeen = m.now // it may be writing its data to disk
 	}
-	return m.since(s.restartingSince) < maxRestartGap || m.since(s.survivorSeen) < maxRestartGap
 }
 
 // runTimer reports whether d has passed since *start, which it first sets to the current time if it is zero.

@@ -26,7 +26,8 @@ func (m *Machine) stepLeaderless(e Event) {
 			return
 		}
 		also := names(m.local.Members)
-		if m.nextPromise.unconfirmed = false; m.nextPromise.isHeld() {
+		m.nextPromise.unconfirmed = false
+		if m.nextPromise.isHeld() {
 			also = append(also, m.nextPromise.to.Name) // it may be neither a member nor a seed
 		}
 		m.emit(PollMembers{Also: also})
@@ -50,24 +51,25 @@ func (m *Machine) stepLeaderless(e Event) {
 // judgeQuorum decides whether to wait for an election, to recover, or to abandon the cluster.
 func (m *Machine) judgeQuorum(p *Polled) {
 	voters := m.newestVoters(p)
-	if m.presumeLost(p, true); m.countVoters(p, m.cluster, voters).Decide(true, false) != quorum.Recover {
-		m.presumeLost(p, false)
+	p.presumedLost = m.deadVoters(p, keepingData)
+	if safeDecision(m.countVoters(p, m.cluster, voters)) != quorum.Recover {
+		p.presumedLost = m.deadVoters(p, droppingData)
 	}
 	count := m.countVoters(p, m.cluster, voters)
-	if count.Decide(true, false) != quorum.Wait && m.quorumLostAt.IsZero() {
+	if safeDecision(count) != quorum.Wait && m.quorumLostAt.IsZero() {
 		m.quorumLostAt = m.now
 	}
 	doneWaiting := !m.mustAwaitSilent(p) || !m.quorumLostAt.IsZero() && m.since(m.quorumLostAt) > recoveryTimeout
-	rival, hasRival := m.find(p, m.followsOtherLeader)
+	other, hasOther := m.find(p, m.followsOtherLeader)
 	switch decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery); {
 	case decision == quorum.Wait:
-		if hasRival {
-			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, which has no leader",
-				rival.Name, rival.Cluster, m.cluster)
+		if hasOther {
+			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, "+
+				"which has no leader", other.Name, other.Cluster, m.cluster)
 		}
-	case hasRival && rival.Leader.Incarnation == m.nextPromise.to.Incarnation:
+	case hasOther && other.Leader.Incarnation == m.nextPromise.to.Incarnation:
 		m.restart(ErrReplaced)
-	case hasRival || decision == quorum.Abandon || !m.local.HasState || m.hasYoungerCluster(p):
+	case hasOther || decision == quorum.Abandon || !m.local.HasState || m.hasYoungerCluster(p):
 		m.abandon(p, voters)
 	case decision == quorum.RecoverUnclean || !m.isKnownToSurvivor(p, voters):
 		m.considerRecovery(p, voters, RecoverNewestLog)
@@ -84,8 +86,8 @@ func (m *Machine) abandon(p *Polled, voters []ID) {
 		return p.at(id.Name).Abandoned == m.cluster
 	})).Lost
 	m.abandoned = m.cluster
-	m.restart(LossError(fmt.Sprintf("cluster %v has lost its quorum: %d of the %d voters %v restarted without their data",
-		m.cluster, crashed, len(voters), voters)))
+	m.restart(LossError(fmt.Sprintf("cluster %v has lost its quorum: %d of the %d voters %v restarted "+
+		"without their data", m.cluster, crashed, len(voters), voters)))
 }
 
 // newestVoters returns the voters in the newest log of this node and the responding members. This node's own
@@ -127,31 +129,32 @@ func (m *Machine) hasYoungerCluster(p *Polled) bool {
 	})
 }
 
-// presumeLost marks the voters that count as lost after DeadTimeout, although no successor has responded. Without
+const keepingData, droppingData = true, false // the values of lossless
+
+// deadVoters returns the voters that count as lost after DeadTimeout, although no successor has responded. Without
 // that, the survivors would wait forever for a voter that never returns to its address.
 //
 // A voter is presumed lost unless it could still be part of a quorum behind a network partition, or return with
 // data that the survivors are about to drop. lossless selects the weaker conditions that suffice if the responding
 // voters hold all acknowledged writes, so that the silent ones are no majority.
-func (m *Machine) presumeLost(p *Polled, lossless bool) {
-	p.presumedLost = nil
+func (m *Machine) deadVoters(p *Polled, lossless bool) (dead []ID) {
 	if m.cfg.DeadTimeout == 0 || m.cfg.Durable && !lossless {
-		return
+		return nil
 	}
 	isSeed := func(v VoterHealth) bool { return slices.Contains(m.local.SeedAddrs, v.Addr) }
 	// While the seeds are being changed, each half of the cluster may be a quorum of its own list.
 	seedsChanging := slices.ContainsFunc(p.Voters, func(v VoterHealth) bool { return !isSeed(v) })
 	for _, v := range p.Voters {
 		r := p.at(v.Addr)
-		refused := r.Outcome == Refused
-		lost := r.Outcome == Taken || r.Incarnation != 0 && r.Incarnation != v.Incarnation
-		if isSeed(v) { // a seed is expected to return
-			lost = lost || lossless && m.cfg.silentSeedsAreLost && (refused || !seedsChanging)
-		} else {
-			lost = lost || lossless || refused || !m.cfg.AnyMayVote
+		lost := r.Outcome == Taken || r.Incarnation != 0 && r.Incarnation != v.Incarnation // its address was reused
+		if !lost && isSeed(v) {                                                            // a seed is expected to return
+			lost = lossless && m.cfg.silentSeedsAreLost && (r.Outcome == Refused || !seedsChanging)
+		} else if !lost {
+			lost = lossless || r.Outcome == Refused || !m.cfg.AnyMayVote
 		}
 		if lost && v.Silence > m.cfg.DeadTimeout {
-			p.presumedLost = append(p.presumedLost, v.ID)
+			dead = append(dead, v.ID)
 		}
 	}
+	return dead
 }

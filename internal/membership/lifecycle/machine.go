@@ -118,7 +118,9 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 	case Observed:
 		m.local = e
 	case StatusRequest:
-		m.handleStatus(e)
+		if m.cluster == 0 && e.From != m.cfg.Self {
+			m.addContact(e.From.Name)
+		}
 	case RaftMessage:
 		m.handleRaftMessage(e)
 	case PromiseRequest:

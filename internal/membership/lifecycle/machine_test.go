@@ -195,8 +195,9 @@ func TestPollReviewsPromise(t *testing.T) {
 		Peer
 		want State
 	}{
-		"attempt in progress":      {a1, Peer{Status: Status{LastAttempt: 3, State: Bootstrapping}}, Promised},
-		"bootstrapped":             {a1, Peer{Status: Status{LastAttempt: 3}, Cluster: 7, Voters: []ID{a1, b1}}, Joining},
+		"attempt in progress": {a1, Peer{Status: Status{LastAttempt: 3, State: Bootstrapping}}, Promised},
+		"bootstrapped": {a1, Peer{Status: Status{LastAttempt: 3}, Cluster: 7, Voters: []ID{a1, b1}},
+			Joining},
 		"aborted":                  {a1, Peer{Status: Status{LastAttempt: 3}}, Discovering},
 		"later attempt":            {a1, Peer{Status: Status{LastAttempt: 4, State: Bootstrapping}}, Discovering},
 		"older than the promise":   {a1, Peer{Status: Status{LastAttempt: 2}}, Promised},

@@ -42,7 +42,8 @@ func (m *Machine) stepResuming(e Event) {
 	case Tick:
 		m.poll(names(m.local.Members)...)
 	case Polled:
-		if m.inSeeds = e.FoundSelf; m.wasReplaced(&e) {
+		m.inSeeds = e.FoundSelf
+		if m.wasReplaced(&e) {
 			m.restart(ErrReplaced)
 		} else {
 			m.resume()
@@ -148,13 +149,15 @@ func (m *Machine) stepFollowing(e Event) {
 		m.inSeeds = m.inSeeds || e.FoundSelf
 		m.emit(CatchUp{Leader: leader})
 	case CaughtUp:
-		if m.role.caughtUp = e.OK; e.OK {
+		m.role.caughtUp = e.OK
+		if e.OK {
 			m.emit(RequestPromotion{Leader: leader})
 		} else {
 			m.become(CatchingUp, "its log lags behind")
 		}
 	case Promotion:
-		if m.role.votersFull = e.VotersFull; e.VotersFull {
+		m.role.votersFull = e.VotersFull
+		if e.VotersFull {
 			m.become(Active, "it is not needed as a voter")
 		} else {
 			m.become(CatchingUp, "it awaits a promotion")

@@ -53,7 +53,8 @@ func NewPolicy(s SeedConfig) Policy {
 	p := Policy{Dynamic: s.Dynamic, standalone: s.Len == 0}
 	if s.Dynamic {
 		p.BootstrapQuorum = max(s.Quorum, 1)
-		p.Voters = quorum.VoterPolicy{EnoughSeeds: p.BootstrapQuorum, MinVoters: p.BootstrapQuorum, Seeds: 2*s.Quorum - 1}
+		p.Voters = quorum.VoterPolicy{EnoughSeeds: p.BootstrapQuorum, MinVoters: p.BootstrapQuorum,
+			Seeds: 2*s.Quorum - 1}
 		p.witnesses = p.BootstrapQuorum - 1
 	} else {
 		p.BootstrapQuorum = max(s.Quorum, quorum.BootstrapQuorum(s.Len, s.MaxVoters))

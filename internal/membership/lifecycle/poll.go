@@ -101,6 +101,9 @@ func (m *Machine) isCandidate(p Peer) bool {
 	return p.Cluster == 0 && m.hasCompatibleSeeds(p) && m.isSeed(p) && !slices.Contains(m.ignored, p.Incarnation)
 }
 
+// safeDecision is the rule in the package comment, with all waits over: recover only if no acknowledged write is lost.
+func safeDecision(c quorum.Voters) quorum.Decision { return c.Decide(true, false) }
+
 // isViable reports whether the cluster of member may still elect a leader or recover.
 func (m *Machine) isViable(p *Polled, member Peer) bool {
 	return m.countVoters(p, member.Cluster, member.Voters).Decide(true, member.UncleanRecovery) != quorum.Abandon
@@ -115,14 +118,15 @@ func (m *Machine) countVoters(p *Polled, cluster transport.ClusterID, voters []I
 	for _, id := range voters {
 		switch r := p.at(id.Name); {
 		case m.isLost(p, cluster, id):
-			if c.Lost++; r.HasNewerData {
+			c.Lost++
+			if r.HasNewerData {
 				rolledBack++
 			}
 		case r.Outcome != Responded && id != m.cfg.Self:
 			c.Unresponsive++
 		}
 	}
-	if c.Decide(true, false) == quorum.Abandon {
+	if safeDecision(c) == quorum.Abandon {
 		c.Lost, c.Unresponsive = c.Lost-rolledBack, c.Unresponsive+rolledBack
 	}
 	return c
@@ -181,12 +185,6 @@ func (m *Machine) addContact(addr string) {
 	})
 	if len(m.contacts) < maxContacts {
 		m.contacts = append(m.contacts, contact{addr, m.now})
-	}
-}
-
-func (m *Machine) handleStatus(q StatusRequest) {
-	if m.cluster == 0 && q.From != m.cfg.Self {
-		m.addContact(q.From.Name)
 	}
 }
 

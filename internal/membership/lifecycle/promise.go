@@ -121,9 +121,13 @@ func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
 	}
 	switch {
 	case held.unconfirmed || r.NextIncarnation == held.to.Incarnation:
+		return promiseBinding // the poll may predate the promise, or the recovery is still under way
 	case r.Outcome != Responded:
-		if m.runTimer(&held.silentSince, silenceTimeout) && m.cfg.silenceVoidsPromise && !held.seedsDiffer ||
-			r.Outcome == Refused && m.runTimer(&held.refusedSince, refusedTimeout) {
+		gone := m.runTimer(&held.silentSince, silenceTimeout) && m.cfg.silenceVoidsPromise && !held.seedsDiffer
+		if !gone && r.Outcome == Refused {
+			gone = m.runTimer(&held.refusedSince, refusedTimeout)
+		}
+		if gone {
 			return promiseVoid
 		}
 	case r.Incarnation != held.to.Incarnation:

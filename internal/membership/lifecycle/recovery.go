@@ -130,9 +130,10 @@ func (m *Machine) requestConsent(p *Polled) error {
 	members := m.peers(p, func(r Peer) bool {
 		return r.Cluster == m.cluster && (len(r.Voters) > 0 || slices.Contains(m.local.Members, r.ID))
 	})
-	slices.SortFunc(members, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) }) // so that competitors meet early
+	slices.SortFunc(members, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) }) // competitors meet early
 	for _, r := range members {
-		if r.LastLog.After(m.local.LastLog) && slices.Contains(r.Voters, r.ID) && !r.OutOfService && r.Leader == (ID{}) {
+		if r.LastLog.After(m.local.LastLog) && slices.Contains(r.Voters, r.ID) && !r.OutOfService &&
+			r.Leader == (ID{}) {
 			return fmt.Errorf("%s: %w", r.Name, errNewerLog)
 		}
 	}
@@ -146,13 +147,15 @@ func (m *Machine) requestConsent(p *Polled) error {
 		return errors.New("cannot recover: a node that holds acknowledged writes is unreachable")
 	}
 	m.attempt.consenters = members
-	m.emit(SuspendVoting{For: consentTTL}, RequestConsent{to, m.attempt.mode, m.local.LastLog, m.attempt.NextIncarnation})
+	m.emit(SuspendVoting{For: consentTTL},
+		RequestConsent{to, m.attempt.mode, m.local.LastLog, m.attempt.NextIncarnation})
 	return nil
 }
 
 func (m *Machine) handleConsents(e Consents) error {
 	a := &m.attempt
-	switch a.reserved = e.Reserved; {
+	a.reserved = e.Reserved
+	switch {
 	case e.Err != nil:
 		return e.Err
 	case a.mode == RecoverManual:
@@ -170,7 +173,8 @@ func (m *Machine) handleConsents(e Consents) error {
 func (m *Machine) finishRecovery(participants []Peer) error {
 	a := &m.attempt
 	for i, r := range a.consenters {
-		if r.Incarnation = a.reserved[i]; m.isSeed(r) && r.Incarnation != 0 {
+		r.Incarnation = a.reserved[i]
+		if m.isSeed(r) && r.Incarnation != 0 {
 			participants = append(participants, r)
 		}
 	}
