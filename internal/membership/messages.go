@@ -69,7 +69,7 @@ type Header struct {
 	Name        string                `msgpack:"-"`
 	Incarnation transport.Incarnation `msgpack:"-"`
 
-	Cluster          transport.ClusterID   `msgpack:"cluster"`   // 0 if the sender has no cluster
+	Cluster          transport.ClusterID   `msgpack:"cluster"`   // 0 if the sender is in no cluster
 	ReplacedClusters []transport.ClusterID `msgpack:"replaced"`  // earlier clusters that Cluster took over from
 	HasLeader        bool                  `msgpack:"hasLeader"` // the sender knows a leader
 	Seeds            []string              `msgpack:"seeds"`     // sorted
@@ -148,10 +148,10 @@ type StatusResponse struct {
 	Leaving          bool `msgpack:"leaving"`      // the node is about to leave its cluster
 	LeaderIneligible bool `msgpack:"closing"`      // the node is closing or drained
 	DrainRequested   bool `msgpack:"draining"`     // a drain is pending, running or complete
-	OutOfService     bool `msgpack:"outOfService"` // the node has not caught up, is stopping, or is drained
+	OutOfService     bool `msgpack:"outOfService"` // the node lags behind, is stopping, or is drained
 }
 
-// PromiseRequest asks a node to promise that it will form a cluster with the sender, and with no other
+// PromiseRequest requests that a node promise that it will form a cluster with the sender, and with no other
 // node.
 type PromiseRequest struct {
 	Header
@@ -171,7 +171,7 @@ type ReleasePromiseRequest struct {
 	lifecycle.Attempt
 }
 
-// JoinRequest asks the leader to add the sender as a non-voter.
+// JoinRequest requests that the leader add the sender as a non-voter.
 type JoinRequest struct {
 	Header
 	Budget   int64 `msgpack:"budget"`   // memory for cache entries, in bytes
@@ -185,7 +185,7 @@ type JoinResponse struct {
 	Leader   string `msgpack:"leader"` // the leader's Raft address, or "" if unknown
 }
 
-// PromoteRequest asks the leader to promote the sender, which has caught up.
+// PromoteRequest requests that the leader promote the sender, which has caught up.
 type PromoteRequest struct{ Header }
 
 // PromoteResponse is the response to a [PromoteRequest].
@@ -194,10 +194,10 @@ type PromoteResponse struct {
 	VotersFull bool `msgpack:"votersFull"` // the cluster needs no additional voter
 }
 
-// DemoteRequest asks the leader to replace the sender as a voter. The sender is about to close, and may return.
+// DemoteRequest requests that the leader replace the sender as a voter. The sender is about to close, and may return.
 type DemoteRequest struct{ Header }
 
-// LeaveRequest asks the leader to remove the sender.
+// LeaveRequest requests that the leader remove the sender.
 type LeaveRequest struct{ Header }
 
 // CheckRoleRequest asks the leader whether the sender's role, voter or non-voter, is stable. The leader
@@ -280,20 +280,20 @@ type ReportReadsRequest struct {
 
 func (q *ReportReadsRequest) group() uint16 { return q.Group }
 
-// UpgradeRequest asks a member to record a protocol version in its data directory. The leader sends it
+// UpgradeRequest requests that a member record a protocol version in its data directory. The leader sends it
 // before it upgrades the cluster to that version.
 type UpgradeRequest struct {
 	Header
 	Protocol uint8 `msgpack:"protocol"`
 }
 
-// TransferRequest asks the leader to transfer the leadership, on behalf of an operator.
+// TransferRequest requests that the leader transfer the leadership, on behalf of an operator.
 type TransferRequest struct {
 	Header
 	Target string `msgpack:"target"` // server ID of the new leader, or "" for any voter
 }
 
-// RemoveRequest asks the leader to remove a dead member, on behalf of an operator.
+// RemoveRequest requests that the leader remove a dead member, on behalf of an operator.
 type RemoveRequest struct {
 	Header
 	Target string `msgpack:"target"` // server ID of the member to remove

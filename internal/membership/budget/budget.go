@@ -21,7 +21,7 @@ import (
 const (
 	// shrinkTimeout bounds the eviction of entries for a joining node. The node retries after a timeout.
 	shrinkTimeout = 2 * time.Second
-	// shrinkPollInterval is how often the leader checks whether that eviction has completed.
+	// shrinkPollInterval is how often the leader checks whether that eviction is complete.
 	shrinkPollInterval = 5 * time.Millisecond
 	// pendingBudgetTTL is how long the memory budget of a joining node restricts the cluster's memory limit
 	// while the node is not a member yet.
@@ -159,7 +159,7 @@ func (b *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id r
 	for {
 		settled, account := metadata.IsLimitSettled(), metadata.State().Account() // a larger limit may be in flight
 		switch {
-		case account.BudgetMember == "": // wait until this leader's first batch has set a limit
+		case account.BudgetMember == "": // wait until this leader's first batch sets a limit
 		case account.Pinned > bytes:
 			return TooSmallError(fmt.Sprintf("memory budget of %d bytes is too small for "+
 				"the entries that are never evicted, which use %d", bytes, account.Pinned))

@@ -14,7 +14,7 @@ const (
 	// minCampaignDelay is the minimum time that a voter waits for the preferred candidate to win before it
 	// campaigns itself. The actual delay is random, and up to twice as long.
 	minCampaignDelay = 350 * time.Millisecond
-	// leaderPollInterval is how often a waiting voter checks whether a leader has been elected.
+	// leaderPollInterval is how often a waiting voter checks whether a leader was elected.
 	leaderPollInterval = 5 * time.Millisecond
 	// campaignStagger spaces out the campaigns of voters that rejected the same candidate. The voters
 	// campaign in the order of their IDs, this far apart.
@@ -32,7 +32,7 @@ type leaderLoss struct {
 	rejectedCandidate bool               // this node denied its vote to a candidate with an older log
 }
 
-// replaceLeader campaigns if the group has no leader and it is this node's turn.
+// replaceLeader campaigns if the group lacks a leader and it is this node's turn.
 //
 // To avoid split votes, only the preferred candidate, which is the voter with the smallest ID, campaigns
 // immediately. Another voter campaigns if it rejected a candidate with an older log, or if there is
@@ -63,7 +63,7 @@ func (d *Detector) replaceLeader(ctx context.Context, w *Group, lost leaderLoss)
 }
 
 // awaitTurn waits until this node may campaign. rank is the number of voters that take precedence over it.
-// awaitTurn returns false if a leader has been elected, or if this node has lost contact with the majority.
+// awaitTurn returns false if a leader was elected, or if this node lost contact with the majority.
 // Campaigning without a majority would only raise its term, which would later depose the elected leader.
 func (d *Detector) awaitTurn(ctx context.Context, w *Group, rank int, lost leaderLoss) bool {
 	start, delay := time.Now(), time.Duration(0)

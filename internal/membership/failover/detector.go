@@ -123,7 +123,7 @@ func (d *Detector) all() []*Group {
 	return slices.Clone(d.groups)
 }
 
-// Wake makes the detector check all groups, because a leader has changed or a connection has broken.
+// Wake makes the detector check all groups, because a leader changed or a connection broke.
 func (d *Detector) Wake() { wait.Notify(d.wake) }
 
 // RejectedStaleCandidate records that this node denied its vote to a candidate with an older log.

@@ -21,11 +21,11 @@ import (
 const (
 	// leaderResponseTimeout is how long a leader may take to confirm that it leads.
 	leaderResponseTimeout = 400 * time.Millisecond
-	// probeTimeout is how long a voter may take to respond to a leader probe. It may have to wait for the
+	// probeTimeout is how long a voter may take to respond to a leader probe. It may need to wait for the
 	// leader itself.
 	probeTimeout = 2 * leaderResponseTimeout
 	// objectionTimeout is how long the remaining voters may take to report a reachable leader, once a
-	// majority has found none.
+	// majority found none.
 	objectionTimeout = 100 * time.Millisecond
 )
 
@@ -37,7 +37,7 @@ type Probe struct {
 }
 
 // probeVoters reports whether the group is leaderless: a majority of the voters cannot reach a leader, and
-// no responding voter can. suspect is the leader that this node has lost contact with. rank is the number
+// no responding voter can. suspect is the leader that this node lost contact with. rank is the number
 // of responding voters whose ID is smaller than this node's.
 //
 // The other voters are consulted because, if a single node could decide, a broken link between two of three

@@ -18,7 +18,7 @@ type (
 	Enter struct{ Cluster transport.ClusterID }
 	// Bootstrap writes the initial configuration. The other members receive it through replication.
 	Bootstrap struct{ Configuration }
-	// EnableVoting lets a replica that has resumed from its log vote and campaign.
+	// EnableVoting lets a replica that resumed from its log vote and campaign.
 	EnableVoting struct{}
 	// SuspendVoting keeps the replica from voting and campaigning for a while.
 	SuspendVoting struct{ For time.Duration }
@@ -39,7 +39,7 @@ type (
 	// Poll requests the status of the seeds, and of the addresses in Also.
 	Poll struct{ Also []string }
 	// PollMembers is a Poll that also updates the health table, as the leader otherwise does. If a node with another
-	// name has taken over an address, it polls that name too.
+	// name took over an address, it polls that name too.
 	PollMembers Poll
 	// CheckSeeds checks that no static seed resolves to several nodes, each of which would bootstrap a cluster.
 	CheckSeeds struct{}
@@ -48,20 +48,20 @@ type (
 		To      []ID
 		Attempt Attempt
 	}
-	// ReleasePromises announces that an attempt is aborted. It has no result.
+	// ReleasePromises announces that an attempt is aborted. It yields no result.
 	ReleasePromises RequestPromises
-	// Join requests that the leader add this node as a non-voter. It has no result.
+	// Join requests that the leader add this node as a non-voter. It yields no result.
 	Join struct{ Leader ID }
 	// Sync obtains a snapshot and the cluster time from the leader, if the node lacks them.
 	Sync Join
-	// CompareSettings exchanges settings and changed addresses with the leader. It has no result.
+	// CompareSettings exchanges settings and changed addresses with the leader. It yields no result.
 	CompareSettings Join
 	// CatchUp is like CompareSettings, and then waits briefly for the log to reach the leader's commit index. It has
 	// no result if the leader does not respond.
 	CatchUp Join
 	// RequestPromotion requests that the leader make this node a voter.
 	RequestPromotion Join
-	// ProbeRival checks whether the cluster of Member has a quorum.
+	// ProbeRival checks whether the cluster of Member holds a quorum.
 	ProbeRival struct{ Member string }
 	// ProbeLeader checks whether this node can reach a leader of its cluster.
 	ProbeLeader struct{}
@@ -108,7 +108,7 @@ type (
 		From, To State
 		Reason   string
 	}
-	// Searching explains why the node has no cluster yet.
+	// Searching explains why the node is in no cluster yet.
 	Searching struct{ Text string }
 	// Warn reports a condition that may need an operator. It is repeated while the condition lasts.
 	Warn struct{ Event, Text string }

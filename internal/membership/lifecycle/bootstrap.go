@@ -12,8 +12,7 @@ const (
 	// contactTimeout is how long a node waits for a cluster that it cannot find to make contact. A leader polls the
 	// seeds that it lacks once a second.
 	contactTimeout = 2500 * time.Millisecond
-	// maxRestartGap is the maximum time that a process takes between two incarnations, unless it writes its data to
-	// disk.
+	// maxRestartGap is the maximum time between two incarnations, unless the process writes its data to disk.
 	maxRestartGap = time.Second
 	// maxYields is the number of attempts that a node aborts in favor of a competing bootstrapper. Without a limit,
 	// two nodes could yield to each other forever.
@@ -26,7 +25,7 @@ type search struct {
 	ready           bool      // the last poll allowed a bootstrap
 	yields          int       // see maxYields
 	survivorSeen    time.Time // when a poll last showed a viable cluster
-	restartingSince time.Time // since when polls have found a node Restarting; zero if the last one did not
+	restartingSince time.Time // since when polls show a node Restarting; zero if the last one did not
 }
 
 // attempt is this node's attempt to start a cluster, by bootstrap or by recovery.
@@ -143,7 +142,7 @@ func (m *Machine) considerBootstrap(p *Polled) {
 }
 
 // survivorMayRecover reports whether a member of a viable cluster responds, or may be between two incarnations. A
-// recovering node briefly has no cluster and rejects requests, which must not be mistaken for its absence.
+// recovering node briefly is in no cluster and rejects requests, which must not be mistaken for its absence.
 func (m *Machine) survivorMayRecover() bool {
 	return m.since(m.search.restartingSince) < maxRestartGap || m.since(m.search.survivorSeen) < maxRestartGap
 }
@@ -159,7 +158,7 @@ func (m *Machine) trackSurvivor(p *Polled, responds bool) {
 	}
 }
 
-// runTimer reports whether d has passed since *start, which it first sets to the current time if it is zero.
+// runTimer starts the timer *start if it is zero, and reports whether it has run for d.
 func (m *Machine) runTimer(start *time.Time, d time.Duration) bool {
 	if start.IsZero() {
 		*start = m.now
@@ -171,7 +170,7 @@ func (m *Machine) stepBootstrapping(e Event) {
 	promises, ok := e.(Promises)
 	agreed := m.promisedCandidates(promises)
 	switch {
-	case !ok: // a new round has started, so Enter has failed
+	case !ok: // a new round started, so Enter failed
 		m.abortAttempt(Discovering, "the cluster could not be recorded")
 	case promises.Contested && m.search.yields < maxYields:
 		// Bootstrapping now would leave the competitor out, so the cluster would tolerate fewer failures.
@@ -184,15 +183,15 @@ func (m *Machine) stepBootstrapping(e Event) {
 	}
 }
 
-// promisedCandidates returns the nodes that have promised, except those that have restarted since the poll.
-// A node that has granted two requests, because two addresses lead to it, counts once.
+// promisedCandidates returns the nodes that promised, except those that restarted since the poll.
+// A node that granted two requests, because two addresses lead to it, counts once.
 func (m *Machine) promisedCandidates(e Promises) []Peer {
 	return slices.DeleteFunc(slices.Clone(m.attempt.candidates), func(p Peer) bool {
 		return !slices.Contains(e.Granted, p.ID)
 	})
 }
 
-// abortAttempt releases every node that the attempt has contacted, because one whose response was lost may have
+// abortAttempt releases every node that the attempt contacted, because one whose response was lost may have
 // promised too.
 func (m *Machine) abortAttempt(next State, reason string) {
 	a := m.attempt

@@ -1,7 +1,7 @@
 // Package lifecycle decides how a node bootstraps, joins, leaves and recovers a cluster.
 //
 // The package is a pure state machine, in the style of etcd-io/raft: [Machine.Step] consumes an [Event] and
-// returns the [Action] values that a driver must perform. It has no clock, lock, goroutine, network or source
+// returns the [Action] values that a driver must perform. It uses no clock, lock, goroutine, network or source
 // of randomness. The transcripts in testdata show each rule at work.
 //
 // # Incarnations
@@ -11,43 +11,46 @@
 // most one cluster: a node leaves a cluster by stopping its incarnation, which drops its data, and starting
 // the next. A Machine lasts for one incarnation.
 //
+// A promise binds an incarnation to form a cluster with one bootstrapper only. A consent is a member's agreement to a
+// peer's recovery: it suspends voting, and reserves its next incarnation, which starts out promised to that peer.
+//
 // # States
 //
-// An incarnation starts in Resuming if it has a cluster, in Promised if its predecessor consented to a
+// An incarnation starts in Resuming if it is in a cluster, in Promised if its predecessor consented to a
 // recovery, and otherwise in Discovering.
 //
 //	from           to             when
 //	Discovering    Promised       it grants a promise
-//	Discovering    Bootstrapping  a quorum of seeds has no cluster, and it has the smallest name among them
-//	Discovering    Joining        a peer knows a leader, or the node has no seeds and bootstraps alone
+//	Discovering    Bootstrapping  a quorum of seeds is in no cluster, and it bears the smallest name among them
+//	Discovering    Joining        a peer knows a leader, or the node lists no seeds and bootstraps alone
 //	Discovering    Stopped        the seeds ignore it, or it cannot read its data
 //	Promised       Discovering    the bootstrapper aborts its attempt
 //	Promised       Joining        the bootstrapper's cluster makes contact or lists it, or a peer knows a leader
 //	Promised       Stopped        the bootstrapper is gone or ignored, or as in Discovering
-//	Bootstrapping  Joining        a quorum has promised, and the node writes the initial configuration
-//	Bootstrapping  Discovering    too few have promised, or another bootstrapper competes
-//	Resuming       Joining        no other cluster has replaced its own
-//	Resuming       Stopped        another has
+//	Bootstrapping  Joining        a quorum promises, and the node writes the initial configuration
+//	Bootstrapping  Discovering    too few promise, or another bootstrapper competes
+//	Resuming       Joining        no other cluster replaced its own
+//	Resuming       Stopped        another did
 //	Joining        CatchingUp     it knows a leader
 //	Joining        Leaderless     it is in the configuration, but knows no leader
 //	Joining        Stopped        no leader makes contact, or the bootstrapper is gone
-//	CatchingUp     Active         it has the state and the time, and is a voter or not needed as one
+//	CatchingUp     Active         it holds the state and the time, and is a voter or not needed as one
 //	CatchingUp     Leaderless     it loses the leader
 //	CatchingUp     Joining        it loses the leader, and is not in the configuration
-//	CatchingUp     Stopped        an older cluster with the same seeds has a quorum
+//	CatchingUp     Stopped        an older cluster with the same seeds holds a quorum
 //	Active         CatchingUp     it needs a snapshot, or awaits a promotion
 //	Active         Leaderless     as in CatchingUp
 //	Active         Joining        as in CatchingUp
 //	Active         Stopped        as in CatchingUp
 //	Leaderless     CatchingUp     it knows a leader
 //	Leaderless     Joining        it is no longer in the configuration
-//	Leaderless     Recovering     the quorum is lost for good, but the survivors hold every acknowledged write
+//	Leaderless     Recovering     the quorum is permanently lost, but the survivors hold every acknowledged write
 //	Leaderless     Stopped        it was removed, its cluster was replaced, or acknowledged writes are lost
 //	Recovering     Leaderless     a peer objects, or too few seeds take part
 //	Recovering     Stopped        all consent; its next incarnation starts a new cluster with its data
 //
 // From Joining, CatchingUp, Active and Leaderless, a node also moves to Recovering at an operator's request,
-// and to Stopped if its address resolves to another process and it has no data directory.
+// and to Stopped if its address resolves to another process and it uses no data directory.
 //
 // # Bootstrap
 //
@@ -59,7 +62,7 @@
 // # Loss of the quorum
 //
 // A voter is lost once another incarnation responds at its address. A silent voter is not, unless
-// [Config.DeadTimeout] has passed and the [Policy] allows it. While the voters that are not lost are a majority,
+// [Config.DeadTimeout] expires and the [Policy] allows it. While the voters that are not lost are a majority,
 // everyone waits for Raft to elect a leader. Otherwise Raft never will, and the survivors choose:
 //
 //   - If exactly half of the voters are lost and the others respond, every majority that acknowledged a write
@@ -68,9 +71,12 @@
 //     return. The survivors abandon the cluster and drop their data, and the seeds bootstrap an empty one.
 //     With [Config.UncleanRecovery], the node with the newest log recovers instead.
 //
+// A survivor serves its stale entries until it abandons the cluster. Nodes that restart while it still reports a
+// leader first join the dead cluster, and time out after 5 s.
+//
 // # Rounds
 //
-// A [Tick] starts a round. At most one of the actions that a step returns has a result, and it comes last.
+// A [Tick] starts a round. At most one of the actions that a step returns yields a result, and it comes last.
 // The driver feeds that result back, until a step returns no such action, and then waits for
 // [Status.TickInterval] or a leader change. Requests from peers may arrive at any time, also within a round.
 package lifecycle

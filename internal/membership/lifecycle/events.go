@@ -20,7 +20,7 @@ func (id ID) String() string { return string(transport.Address(id.Name, id.Incar
 // A Peer is another node's description of itself. A request fills in only the fields up to Quorum.
 type Peer struct {
 	ID
-	Cluster  transport.ClusterID   // 0 if it has none
+	Cluster  transport.ClusterID   // 0 if it is in none
 	Replaced []transport.ClusterID // the clusters that Cluster was recovered from
 	Seeds    []string              // its seed list
 	Quorum   int                   // its bootstrap quorum
@@ -32,9 +32,9 @@ type Peer struct {
 	Voters          []ID // from the latest configuration in its log
 	LastLog         protocol.LogPosition
 	KnowsSender     bool // that configuration includes this node
-	Durable         bool // it has a data directory
+	Durable         bool // it uses a data directory
 	HasNewerData    bool // that directory holds data of a newer release
-	OutOfService    bool // it has not caught up, is stopping, or is drained
+	OutOfService    bool // it lags behind, is stopping, or is drained
 	UncleanRecovery bool // it holds data, and would recover it even if acknowledged writes are lost
 }
 
@@ -48,13 +48,13 @@ type Observed struct {
 	Leader          ID
 	Members, Voters []ID // from the latest configuration in the log
 	LastLog         protocol.LogPosition
-	HasState        bool  // the state machine has not been dropped to make room for a snapshot
+	HasState        bool  // the state machine was not dropped to make room for a snapshot
 	NewerData       error // not nil if the data directory holds data of a newer release
 
 	Seeds     []string // the seed list, in the form in which nodes compare it
-	SeedAddrs []string // the addresses that it has recently resolved to
+	SeedAddrs []string // the addresses that it recently resolved to
 
-	AddressChecked bool      // the node has dialed its own address
+	AddressChecked bool      // the node dialed its own address
 	AddressTaken   bool      // the address is a seed, and resolves to another process
 	DuplicateSeen  time.Time // when the node last met another process with its address
 
@@ -71,7 +71,7 @@ type Observed struct {
 type (
 	// Start is the first round. Its actions do not use the network.
 	Start struct{}
-	// Tick is a periodic round. Rival is a member of an older cluster with the same seeds, if one has made contact.
+	// Tick is a periodic round. Rival is a member of an older cluster with the same seeds, if one made contact.
 	Tick struct{ Rival string }
 	// ForceRecovery is an operator's request to recover without the unreachable voters. The round ends with a
 	// [Recover] or a [Reply].
@@ -86,7 +86,7 @@ type (
 		Seeds     []string      // the seeds' addresses at the time of the poll
 		FoundSelf bool          // one of them leads to this node
 		Voters    []VoterHealth // set by PollMembers
-		// Listing holds the addresses that DNS has returned within ListingWindow, except those of Foreign nodes.
+		// Listing holds the addresses that DNS returned within ListingWindow, except those of Foreign nodes.
 		Listing quorum.Listing
 
 		presumedLost []ID // see [Machine.presumeLost]
@@ -96,7 +96,7 @@ type (
 	// Promises is the result of [RequestPromises].
 	Promises struct {
 		Granted   []ID
-		Contested bool // a recipient is collecting promises itself, or has a cluster by now
+		Contested bool // a recipient is collecting promises itself, or is in a cluster by now
 	}
 	// Synced is the result of [Sync].
 	Synced struct{ ClockKnown bool }
@@ -107,20 +107,20 @@ type (
 	// RivalProbed is the result of [ProbeRival].
 	RivalProbed struct {
 		Member  string
-		Cluster transport.ClusterID // the member's cluster, or 0 unless that has proved its quorum
+		Cluster transport.ClusterID // the member's cluster, or 0 unless that proved its quorum
 	}
 	// LeaderProbed is the result of [ProbeLeader].
 	LeaderProbed struct{ Reachable bool }
 	// Consents is the result of [RequestConsent].
 	Consents struct {
-		Reserved []transport.Incarnation // for each recipient, the incarnation that it has reserved, or 0
+		Reserved []transport.Incarnation // for each recipient, the incarnation that it reserved, or 0
 		Err      error                   // the objections and failed calls
 	}
 )
 
 // These events are requests from peers.
 type (
-	// StatusRequest reports that a peer has polled this node. The response is [Machine.Status].
+	// StatusRequest reports that a peer polled this node. The response is [Machine.Status].
 	StatusRequest struct{ From ID }
 	// RaftMessage reports a Raft message from a cluster that this node does not belong to. The driver drops the
 	// message unless the step returns [Enter], because Raft with an empty log votes for any candidate.

@@ -10,13 +10,9 @@ import (
 )
 
 const (
-	// leaderlessPollDelay is how long a member is without a leader before it polls the others.
-	leaderlessPollDelay = time.Second
-	// electionGracePeriod is how long it leaves an election to Raft before it acts on those polls.
-	electionGracePeriod = 2500 * time.Millisecond
-	// recoveryTimeout is how long it waits, once the quorum is lost, for silent nodes that may know a newer
-	// configuration.
-	recoveryTimeout = 30 * time.Second
+	leaderlessPollDelay = time.Second             // before a member without a leader polls the others
+	electionGracePeriod = 2500 * time.Millisecond // before it acts on those polls, so that Raft can elect a leader
+	recoveryTimeout     = 30 * time.Second        // its wait for silent nodes that may know a newer configuration
 )
 
 func (m *Machine) stepLeaderless(e Event) {
@@ -81,7 +77,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 
 // abandon drops the node's data.
 func (m *Machine) abandon(p *Polled, voters []ID) {
-	// Voters that have abandoned the cluster before this node did are not the cause.
+	// Voters that abandoned the cluster before this node did are not the cause.
 	crashed := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(voters), func(id ID) bool {
 		return p.at(id.Name).Abandoned == m.cluster
 	})).Lost
@@ -91,7 +87,7 @@ func (m *Machine) abandon(p *Polled, voters []ID) {
 }
 
 // newestVoters returns the voters in the newest log of this node and the responding members. This node's own
-// configuration may lack a promotion that has saved the quorum.
+// configuration may lack a promotion that saved the quorum.
 func (m *Machine) newestVoters(p *Polled) []ID {
 	voters, last := m.local.Voters, m.local.LastLog
 	for _, r := range p.Responses {
@@ -109,7 +105,7 @@ func (m *Machine) isKnownToSurvivor(p *Polled, voters []ID) bool {
 	return knows(Peer{ID: m.cfg.Self, Voters: m.local.Voters}) || m.any(p, knows)
 }
 
-// mustAwaitSilent reports whether a member or a seed has neither responded nor exited, and so may know a newer
+// mustAwaitSilent reports whether a member or a seed neither responded nor exited, and so may know a newer
 // configuration. There is no point in waiting if a majority already follows another cluster's leader.
 func (m *Machine) mustAwaitSilent(p *Polled) bool {
 	addrs := slices.Compact(slices.Sorted(slices.Values(slices.Concat(names(m.local.Members), p.Seeds))))

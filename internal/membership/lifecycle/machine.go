@@ -14,11 +14,11 @@ type State uint8
 
 // The states. Their numbers are part of the wire format.
 const (
-	Discovering   State = iota + 1 // it has no cluster, and polls the seeds
-	Promised                       // it has no cluster, and waits for the bootstrapper that holds its promise
-	Bootstrapping                  // it has no cluster, and collects promises
-	Resuming                       // it has a cluster from before this start, which may have been replaced
-	Joining                        // it has a cluster, but neither a leader nor a place in the configuration
+	Discovering   State = iota + 1 // it is in no cluster, and polls the seeds
+	Promised                       // it is in no cluster, and waits for the bootstrapper that holds its promise
+	Bootstrapping                  // it is in no cluster, and collects promises
+	Resuming                       // it is in a cluster from before this start, which may have been replaced
+	Joining                        // it is in a cluster, but neither a leader nor a place in the configuration
 	CatchingUp                     // it follows a leader, but lacks the state, the time or its final role
 	Active                         // it leads or follows, as a voter or as a non-voter that is not needed as one
 	Leaderless                     // it is in the configuration, and knows no leader
@@ -42,18 +42,16 @@ type Config struct {
 	Policy
 	Self    ID
 	Cluster transport.ClusterID // from the data directory or a recovery; otherwise 0
-	HasLog  bool                // the replica has started from an existing log
+	HasLog  bool                // the replica started from an existing log
 	// Address is the node's current address, which names its next incarnation. It differs from Self.Name if the
-	// node has moved with its data directory.
-	Address  string
-	Zone     string
-	Durable  bool // the node has a data directory, so the others should too
-	InSeeds  bool // the seed list contains Self.Name
-	HasSeeds bool // seeds are configured; otherwise the node lists only itself
-	// DeadTimeout is the silence after which a voter may be presumed lost. Zero means never.
-	DeadTimeout time.Duration
-	// UncleanRecovery allows a recovery that may lose acknowledged writes.
-	UncleanRecovery bool
+	// node moved with its data directory.
+	Address         string
+	Zone            string
+	Durable         bool          // the node uses a data directory, so the others should too
+	InSeeds         bool          // the seed list contains Self.Name
+	HasSeeds        bool          // seeds are configured; otherwise the node lists only itself
+	DeadTimeout     time.Duration // the silence after which a voter may be presumed lost. Zero means never
+	UncleanRecovery bool          // allows a recovery that may lose acknowledged writes
 }
 
 // A Machine is the lifecycle of one incarnation. It is not safe for concurrent use. A copy of a Machine is
@@ -66,7 +64,7 @@ type Machine struct {
 	cluster transport.ClusterID // 0 until the node enters one; never changes afterward
 	local   Observed
 	started time.Time
-	// leaderlessSince is when the node last had a leader, or when it started. It has no meaning while there is one.
+	// leaderlessSince is when the node last had a leader, or when it started. It is meaningless while there is one.
 	leaderlessSince time.Time
 
 	promise     promise // this incarnation's
@@ -86,7 +84,7 @@ type Machine struct {
 
 // memory is what an incarnation inherits from its predecessor in the same process.
 type memory struct {
-	inSeeds     bool                    // cached, because later DNS responses may omit this node
+	inSeeds     bool                    // only a poll in Discovering, Promised or Resuming can reset it
 	contacts    []contact               // see [Machine.addContact]
 	ignored     []transport.Incarnation // see [Machine.updateIgnored]
 	consentedTo transport.Incarnation   // the node to whose recovery this one last consented
@@ -199,15 +197,15 @@ func (m *Machine) hasOtherVoters() bool {
 // Status is the part of a Machine that its driver and its peers see.
 type Status struct {
 	State        State  `msgpack:"state"`
-	IsSeed       bool   `msgpack:"inSeeds"`      // it has found itself among its seeds
+	IsSeed       bool   `msgpack:"inSeeds"`      // it found itself among its seeds
 	CanBootstrap bool   `msgpack:"canBootstrap"` // it would, unless a node with a smaller name does
 	LastAttempt  uint64 `msgpack:"round"`        // the number of its latest bootstrap attempt
 	CaughtUp     bool   `msgpack:"caughtUp"`     // it is a non-voter that could be promoted
 
 	Ignored         []transport.Incarnation `msgpack:"ignored"`         // bootstrappers; must not be modified
-	Abandoned       transport.ClusterID     `msgpack:"abandoned"`       // the last cluster that it left without a quorum
+	Abandoned       transport.ClusterID     `msgpack:"abandoned"`       // the last cluster that it abandoned
 	NextIncarnation transport.Incarnation   `msgpack:"nextIncarnation"` // what its own pending recovery will start
-	Reserved        transport.Incarnation   `msgpack:"reserved"`        // what it has promised to another's recovery
+	Reserved        transport.Incarnation   `msgpack:"reserved"`        // what it promised to another's recovery
 
 	VotersFull bool `msgpack:"-"` // the leader last responded that it needs no further voter
 	// TickInterval is the time until the next [Tick]. The driver must randomize an interval below a second, or nodes

@@ -183,7 +183,7 @@ func TestPromiseCountsOnce(t *testing.T) {
 	expect(t, "bootstraps", has[Bootstrap](s.send(Promises{Granted: []ID{c1, c1}})), false)
 }
 
-// Without that, a node whose poll predates another's bootstrap would start a second cluster if it has a quorum.
+// Without that, a node whose poll predates another's bootstrap would start a second cluster if it holds a quorum.
 func TestMemberContestsBootstrap(t *testing.T) {
 	reply := first[Reply](newSubject("abc", a1, b1).send(PromiseRequest{From: Peer{ID: c1}}))
 	expect(t, "contested", reply.Contested, true)

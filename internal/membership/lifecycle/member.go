@@ -8,14 +8,10 @@ import (
 )
 
 const (
-	// joinRetryInterval is how long a joining node waits for the leader before it repeats its request. Once it has
-	// had no leader for joinTimeout, it gives up.
-	joinRetryInterval = 300 * time.Millisecond
-	joinTimeout       = 5 * time.Second
-	// settingsInterval is the minimum time between a voter's [CompareSettings] actions.
-	settingsInterval = 3 * activeInterval / 2
-	// selfLookupInterval is how often a member that DNS has not listed yet polls the seeds to find itself.
-	selfLookupInterval = 5 * time.Second
+	joinRetryInterval  = 300 * time.Millisecond // between join requests, while no leader makes contact
+	joinTimeout        = 5 * time.Second        // without a leader, before a joining node gives up
+	settingsInterval   = 3 * activeInterval / 2 // the minimum between a voter's [CompareSettings] actions
+	selfLookupInterval = 5 * time.Second        // between the polls of a member that DNS does not list yet
 )
 
 // role is the progress of a node from its join request to its final role.
@@ -25,8 +21,8 @@ type role struct {
 	lastJoin, lastSettings, lastSelfLookup time.Time
 }
 
-// stepResuming keeps a node from voting until it knows that its cluster was not replaced. Otherwise a majority of the
-// old cluster that returns together would revive it.
+// stepResuming keeps a node from voting until one poll, even a silent one, shows no successor of its cluster.
+// Otherwise a majority of the old cluster that returns together would revive it.
 func (m *Machine) stepResuming(e Event) {
 	switch e := e.(type) {
 	case Start:
@@ -56,8 +52,8 @@ func (m *Machine) resume() {
 	m.emit(EnableVoting{})
 }
 
-// followRaft moves a node that has a cluster to the state that Raft implies: Raft learns of leaders and
-// configurations on its own. It reports whether the state has changed, in which case the new state has consumed t.
+// followRaft moves a node that is in a cluster to the state that Raft implies: Raft learns of leaders and
+// configurations on its own. It reports whether the state changed, in which case the new state consumed t.
 func (m *Machine) followRaft(t Tick) bool {
 	if m.isMember() {
 		m.promise = promise{} // it is fulfilled
@@ -95,7 +91,7 @@ func (m *Machine) join(member Peer) {
 	m.emit(Join{Leader: member.Leader})
 }
 
-// stepJoining waits for the leader to make contact. The node has either requested to join, or has entered its
+// stepJoining waits for the leader to make contact. The node either requested to join, or entered its
 // bootstrapper's cluster, in which case its promise still binds it.
 func (m *Machine) stepJoining(e Event) {
 	switch e := e.(type) {
@@ -107,7 +103,7 @@ func (m *Machine) stepJoining(e Event) {
 		switch r, ok := m.find(&e, m.followsOwnLeader); {
 		case ok:
 			m.join(r)
-		case m.local.Leader != ID{} || m.isMember(): // Raft has made progress during the poll
+		case m.local.Leader != ID{} || m.isMember(): // Raft made progress during the poll
 		case m.any(&e, func(r Peer) bool { return r.Cluster == m.cluster && m.awaitsVote(r) && m.isViable(&e, r) }):
 			// A restart would count as the loss of a voter, and could make that member drop its data.
 		case m.promise.isHeld():
@@ -124,7 +120,7 @@ func (m *Machine) stepJoining(e Event) {
 func (m *Machine) stepFollowing(e Event) {
 	leader := m.local.Leader
 	if t, ok := e.(Tick); ok && m.followRaft(t) || leader == (ID{}) {
-		return // if the leader was lost during the round, the next tick follows at once
+		return // if the leader was lost during the round, the next tick follows immediately
 	}
 	switch e := e.(type) {
 	case Tick:
@@ -135,7 +131,7 @@ func (m *Machine) stepFollowing(e Event) {
 			m.emit(Sync{Leader: leader})
 		}
 	case RivalProbed:
-		// A network partition has caused a split brain. IDs start with the time, so both sides agree which is older.
+		// A network partition caused a split brain. IDs start with the time, so both sides agree which is older.
 		if e.Cluster == 0 || e.Cluster >= m.cluster {
 			m.emit(Sync{Leader: leader})
 			return

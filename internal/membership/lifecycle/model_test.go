@@ -308,7 +308,7 @@ func (h *hasher) add(v reflect.Value) {
 			} else {
 				h.buf = binary.AppendVarint(h.buf, int64(min(h.now.Sub(t), forever)))
 			}
-		case observedType, configType: // the former is replaced before every use, and the latter follows from the node
+		case observedType, configType: // one is replaced before every use, and the other follows from the node
 		default:
 			for i := range v.NumField() {
 				h.add(v.Field(i))

@@ -13,38 +13,34 @@ const ListingWindow = contactTimeout
 
 // SeedConfig describes a seed list.
 type SeedConfig struct {
-	Len       int  // the number of entries; 0 for a node that does not listen
-	Dynamic   bool // an entry resolves to any number of nodes, through DNS
-	Quorum    int  // the configured bootstrap quorum, or 0
-	MaxVoters int
-	// FixedAddress reports whether other nodes can know this node's address before it starts.
-	FixedAddress bool
+	Len          int  // the number of entries; 0 for a node that does not listen
+	Dynamic      bool // an entry resolves to any number of nodes, through DNS
+	Quorum       int  // the configured bootstrap quorum, or 0
+	MaxVoters    int
+	FixedAddress bool // other nodes can know this node's address before it starts
 }
 
 // Policy holds the rules that differ between the three kinds of seeds: a short list of one or two addresses, a
 // full list, and DNS.
 type Policy struct {
-	// BootstrapQuorum is the number of seeds that must take part in a bootstrap.
-	BootstrapQuorum int
-	// Voters chooses the voters of a running cluster.
-	Voters quorum.VoterPolicy
+	BootstrapQuorum int                // the number of seeds that must take part in a bootstrap
+	Voters          quorum.VoterPolicy // chooses the voters of a running cluster
 	// AnyMayVote is set if the seeds are too few to be the only voters. They then only serve to find the cluster:
 	// a recovery needs no quorum of them, and the voters that are not seeds may be a majority.
 	AnyMayVote bool
-	// Dynamic is set if nodes may become seeds, or cease to be, at any time.
-	Dynamic bool
+	Dynamic    bool // nodes may become seeds, or cease to be, at any time
 
-	standalone bool // the node has no peers
+	standalone bool // the node runs without peers
 	// awaitContact is set if a cluster can run without any of the seeds that this node knows. Such a cluster polls the
 	// seeds that it lacks, so the node waits for that before it bootstraps.
 	awaitContact bool
 	// silenceVoidsPromise is set if a second cluster needs so many nodes that a silent bootstrapper is left without
 	// a quorum. Otherwise, witnesses seeds must agree to ignore it; see [Machine.updateIgnored]. An autoscaled
-	// deployment may have more nodes than its Quorum implies, and then accepts that split brain.
+	// deployment may run more nodes than its Quorum implies, and then accepts that split brain.
 	silenceVoidsPromise bool
 	witnesses           int
 	// silentSeedsAreLost is set if seeds that are cut off cannot be a quorum of their own, once half of the voters
-	// have given up on them.
+	// give up on them.
 	silentSeedsAreLost bool
 }
 
@@ -65,7 +61,7 @@ func NewPolicy(s SeedConfig) Policy {
 	}
 	p.Voters.MaxVoters = s.MaxVoters
 	p.awaitContact = s.FixedAddress && (p.AnyMayVote || s.Dynamic)
-	p.silenceVoidsPromise = p.Voters.Seeds <= 4
+	p.silenceVoidsPromise = p.Voters.Seeds <= 4 // with more, the rest could be a quorum beside its own two voters
 	return p
 }
 
@@ -110,7 +106,7 @@ func (m *Machine) isSeed(p Peer) bool { return p.IsSeed || m.countSeeds(m.local.
 
 // hasQuorum reports whether this node and the agreed nodes may start a cluster, by bootstrap or by recovery. They
 // must be a quorum of every seed list that this node or one of seen uses, because otherwise two lists could each
-// have a quorum while the seeds are being changed. They must also be a majority of the nodes that DNS lists, because
+// reach a quorum while the seeds are being changed. They must also be a majority of the nodes that DNS lists, because
 // the configured quorum need only be a majority of the smallest deployment.
 func (m *Machine) hasQuorum(agreed, seen []Peer, listing quorum.Listing) bool {
 	self := []Peer{m.self()}
@@ -121,7 +117,7 @@ func (m *Machine) hasQuorum(agreed, seen []Peer, listing quorum.Listing) bool {
 }
 
 // minInitialVoters is the minimum number of initial voters, if that many nodes take part. As the only voter, a
-// bootstrapper could elect itself after the others have given up on it.
+// bootstrapper could elect itself after the others give up on it.
 const minInitialVoters = 2
 
 // configuration returns the initial configuration of a cluster of self and others. They all vote, as far as

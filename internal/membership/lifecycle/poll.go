@@ -32,7 +32,7 @@ type Response struct {
 // VoterHealth is a voter's row in the health table.
 type VoterHealth struct {
 	ID
-	Addr    string        // differs from Name if the voter has moved with its data directory
+	Addr    string        // differs from Name if the voter moved with its data directory
 	Silence time.Duration // 0 if it responds
 }
 
@@ -136,21 +136,21 @@ func (m *Machine) countVoters(p *Polled, cluster transport.ClusterID, voters []I
 // address proves nothing, because the voter may have moved.
 func (m *Machine) isLost(p *Polled, cluster transport.ClusterID, voter ID) bool {
 	switch r := p.at(voter.Name); {
-	case slices.Contains(p.presumedLost, voter):
+	case slices.Contains(p.presumedLost, voter): // DeadTimeout expired
 		return true
-	case voter.Name == m.cfg.Self.Name:
+	case voter.Name == m.cfg.Self.Name: // this node, or its predecessor
 		return voter != m.cfg.Self
-	case r.Reserved == voter.Incarnation && r.Outcome == Responded: // it has yet to start
+	case r.Reserved == voter.Incarnation && r.Outcome == Responded: // it is yet to start
 		return false
-	case r.Outcome == Foreign:
+	case r.Outcome == Foreign: // another deployment took over its address
 		return r.Incarnation != voter.Incarnation && !m.cfg.Durable
-	case r.Outcome != Responded:
+	case r.Outcome != Responded: // it may run behind a network partition
 		return false
-	case r.Incarnation != voter.Incarnation:
+	case r.Incarnation != voter.Incarnation: // it restarted, or another node took over its address
 		return r.Name == voter.Name || !r.Durable
-	case m.cluster == 0 || r.Cluster == cluster:
+	case m.cluster == 0 || r.Cluster == cluster: // it is in the cluster, or this node is in none and cannot judge
 		return false
-	default: // it has promised, but has entered another cluster, or never will enter this node's
+	default: // it promised, but then entered another cluster, or ignores this node and so never will enter its own
 		return r.Cluster != 0 || cluster == m.cluster && slices.Contains(r.Ignored, m.cfg.Self.Incarnation)
 	}
 }

@@ -11,12 +11,9 @@ import (
 )
 
 const (
-	// refusedTimeout is how long a bootstrapper's address must refuse connections before it counts as gone.
-	refusedTimeout = time.Second
-	// silenceTimeout is how long a bootstrapper must be silent before it counts as gone, or is ignored.
-	silenceTimeout = 10 * time.Second
-	// maxIgnored bounds the list of ignored bootstrappers, which is part of every status.
-	maxIgnored = 8
+	refusedTimeout = time.Second      // a bootstrapper that refuses connections for this long is gone
+	silenceTimeout = 10 * time.Second // one that is silent for this long is gone, or is ignored
+	maxIgnored     = 8                // bounds the list of ignored bootstrappers, which is part of every status
 )
 
 // Attempt identifies an attempt to bootstrap or recover a cluster.
@@ -37,7 +34,7 @@ type promise struct {
 	to          ID
 	attempt     uint64                // the bootstrapper's latest attempt
 	recipients  []string              // the nodes whose promises that attempt requested
-	seedsDiffer bool                  // the bootstrapper has other seeds, so this node's policy may not apply to it
+	seedsDiffer bool                  // the bootstrapper lists other seeds, so this node's policy may not apply to it
 	reserved    transport.Incarnation // after a consent: the future incarnation that the promise binds
 	// unconfirmed is set if the promise was granted during the current poll, whose responses may predate it.
 	unconfirmed               bool
@@ -162,13 +159,13 @@ func (m *Machine) reviewPromise(p *Polled) error {
 	return nil
 }
 
-// updateIgnored frees the nodes that have promised to a silent bootstrapper, where silence alone is not safe. It
+// updateIgnored frees the nodes that promised to a silent bootstrapper, where silence alone is not safe. It
 // reports whether this node's promise is void.
 //
-// A node ignores a bootstrapper after silenceTimeout if all other seeds report that they have no cluster, or as soon
+// A node ignores a bootstrapper after silenceTimeout if all other seeds report that they are in no cluster, or as soon
 // as one of them ignores it. The promise is void once all of them do. That cannot produce two clusters:
-//  1. The bootstrapper's cluster has another voter, so a leader needs a vote.
-//  2. A node starts to ignore only while it has no cluster, and enters no cluster at the request of a bootstrapper
+//  1. The bootstrapper's cluster includes another voter, so a leader needs a vote.
+//  2. A node starts to ignore only while it is in no cluster, and enters no cluster at the request of a bootstrapper
 //     that it ignores. So no node that ignores it has voted there, or ever will.
 //  3. Until a node knows that all others ignore the bootstrapper, it keeps its promise.
 //

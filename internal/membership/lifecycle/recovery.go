@@ -16,7 +16,7 @@ type RecoveryMode uint8
 
 // The modes. Their numbers are part of the wire format.
 const (
-	RecoverManual    RecoveryMode = iota // an operator has requested it; the node starts as the only member
+	RecoverManual    RecoveryMode = iota // an operator requested it; the node starts as the only member
 	RecoverClean                         // the surviving voters hold all acknowledged writes
 	RecoverNewestLog                     // they may lack some, so the newest log wins, even a non-voter's
 )
@@ -31,14 +31,14 @@ var (
 	errOtherRecovering = errors.New("another node is already recovering")
 )
 
-// recovery is the part of an attempt that only a recovery has.
+// recovery is the part of an attempt that only a recovery needs.
 type recovery struct {
 	mode       RecoveryMode
-	required   []ID                    // the surviving voters and the nodes with a newer log; each may be alone to hold a write
-	prospects  []Peer                  // the candidates; their promises are requested once the members have consented
-	consenters []Peer                  // the nodes whose consent it requests
+	required   []ID                    // must consent: the surviving voters, and nodes with a newer log
+	prospects  []Peer                  // seeds without a cluster; they become candidates once all consent
+	consenters []Peer                  // the responding members, whose consent it requests
 	reserved   []transport.Incarnation // see [Consents]
-	yielded    bool                    // this node has since consented to another's recovery
+	yielded    bool                    // this node later consented to another's recovery
 }
 
 func (m *Machine) hasConsented() bool { return m.since(m.consentedAt) < consentTTL }
@@ -61,7 +61,7 @@ func (m *Machine) considerRecovery(p *Polled, voters []ID, mode RecoveryMode) {
 		listing:  p.Listing,
 		recovery: recovery{mode: mode, required: required, prospects: m.peers(p, m.isCandidate)},
 	}
-	m.startRecovery("the quorum is lost for good")
+	m.startRecovery("the quorum is permanently lost")
 }
 
 func (m *Machine) forceRecovery() {
@@ -168,8 +168,8 @@ func (m *Machine) handleConsents(e Consents) error {
 	return nil
 }
 
-// finishRecovery recovers if as many seeds take part as in a bootstrap. Otherwise the remaining seeds could bootstrap
-// a second cluster.
+// finishRecovery recovers if the participants, the seeds that promised or consented, are a bootstrap quorum. Otherwise
+// the remaining seeds could bootstrap a second cluster.
 func (m *Machine) finishRecovery(participants []Peer) error {
 	a := &m.attempt
 	for i, r := range a.consenters {

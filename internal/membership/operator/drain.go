@@ -31,7 +31,7 @@ const (
 
 // drain is the state of a member that an operator is taking out of service.
 type drain struct {
-	expiry      time.Time   // when the drain ends; zero while the member waits for the drain lock
+	expiry      time.Time   // when the drain expires; zero while the member waits for the drain lock
 	transferred atomic.Bool // the leadership and all replicas have been transferred
 }
 
