@@ -151,7 +151,7 @@ type StatusResponse struct {
 	OutOfService     bool `msgpack:"outOfService"` // the node lags behind, is stopping, or is drained
 }
 
-// PromiseRequest requests that a node promise that it will form a cluster with the sender, and with no other
+// PromiseRequest calls on a node to promise that it will form a cluster with the sender, and with no other
 // node.
 type PromiseRequest struct {
 	Header
@@ -171,7 +171,7 @@ type ReleasePromiseRequest struct {
 	lifecycle.Attempt
 }
 
-// JoinRequest requests that the leader add the sender as a non-voter.
+// JoinRequest calls on the leader to add the sender as a non-voter.
 type JoinRequest struct {
 	Header
 	Budget   int64 `msgpack:"budget"`   // memory for cache entries, in bytes
@@ -185,7 +185,7 @@ type JoinResponse struct {
 	Leader   string `msgpack:"leader"` // the leader's Raft address, or "" if unknown
 }
 
-// PromoteRequest requests that the leader promote the sender, which has caught up.
+// PromoteRequest calls on the leader to promote the sender, which has caught up.
 type PromoteRequest struct{ Header }
 
 // PromoteResponse is the response to a [PromoteRequest].
@@ -194,10 +194,10 @@ type PromoteResponse struct {
 	VotersFull bool `msgpack:"votersFull"` // the cluster needs no additional voter
 }
 
-// DemoteRequest requests that the leader replace the sender as a voter. The sender is about to close, and may return.
+// DemoteRequest calls on the leader to replace the sender as a voter. The sender is about to close, and may return.
 type DemoteRequest struct{ Header }
 
-// LeaveRequest requests that the leader remove the sender.
+// LeaveRequest calls on the leader to remove the sender.
 type LeaveRequest struct{ Header }
 
 // CheckRoleRequest asks the leader whether the sender's role, voter or non-voter, is stable. The leader
@@ -280,20 +280,20 @@ type ReportReadsRequest struct {
 
 func (q *ReportReadsRequest) group() uint16 { return q.Group }
 
-// UpgradeRequest requests that a member record a protocol version in its data directory. The leader sends it
+// UpgradeRequest calls on a member to record a protocol version in its data directory. The leader sends it
 // before it upgrades the cluster to that version.
 type UpgradeRequest struct {
 	Header
 	Protocol uint8 `msgpack:"protocol"`
 }
 
-// TransferRequest requests that the leader transfer the leadership, on behalf of an operator.
+// TransferRequest calls on the leader to transfer the leadership, on behalf of an operator.
 type TransferRequest struct {
 	Header
 	Target string `msgpack:"target"` // server ID of the new leader, or "" for any voter
 }
 
-// RemoveRequest requests that the leader remove a dead member, on behalf of an operator.
+// RemoveRequest calls on the leader to remove a dead member, on behalf of an operator.
 type RemoveRequest struct {
 	Header
 	Target string `msgpack:"target"` // server ID of the member to remove

@@ -12,8 +12,7 @@ const (
 	// contactTimeout is how long a node waits for a cluster that it cannot find to make contact. A leader polls the
 	// seeds that it lacks once a second.
 	contactTimeout = 2500 * time.Millisecond
-	// maxRestartGap is the maximum time between two incarnations, unless the process writes its data to disk.
-	maxRestartGap = time.Second
+	maxRestartGap  = time.Second // between two incarnations, unless the process writes its data to disk
 	// maxYields is the number of attempts that a node aborts in favor of a competing bootstrapper. Without a limit,
 	// two nodes could yield to each other forever.
 	maxYields = 3

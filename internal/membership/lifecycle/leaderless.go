@@ -142,8 +142,8 @@ func (m *Machine) deadVoters(p *Polled, lossless bool) (dead []ID) {
 	seedsChanging := slices.ContainsFunc(p.Voters, func(v VoterHealth) bool { return !isSeed(v) })
 	for _, v := range p.Voters {
 		r := p.at(v.Addr)
-		lost := r.Outcome == Taken || r.Incarnation != 0 && r.Incarnation != v.Incarnation // its address was reused
-		if !lost && isSeed(v) {                                                            // a seed is expected to return
+		lost := r.Outcome == Taken || r.Incarnation != 0 && r.Incarnation != v.Incarnation
+		if !lost && isSeed(v) { // a seed is expected to return
 			lost = lossless && m.cfg.silentSeedsAreLost && (r.Outcome == Refused || !seedsChanging)
 		} else if !lost {
 			lost = lossless || r.Outcome == Refused || !m.cfg.AnyMayVote

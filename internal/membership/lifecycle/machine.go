@@ -60,12 +60,11 @@ type Machine struct {
 	cfg Config
 	memory
 
-	state   State
-	cluster transport.ClusterID // 0 until the node enters one; never changes afterward
-	local   Observed
-	started time.Time
-	// leaderlessSince is when the node last had a leader, or when it started. It is meaningless while there is one.
-	leaderlessSince time.Time
+	state           State
+	cluster         transport.ClusterID // 0 until the node enters one; never changes afterward
+	local           Observed
+	started         time.Time
+	leaderlessSince time.Time // when the node last knew a leader, or started; meaningless while it knows one
 
 	promise     promise // this incarnation's
 	nextPromise promise // made for the next incarnation, by consenting to a recovery

@@ -61,13 +61,8 @@ func NewPolicy(s SeedConfig) Policy {
 	}
 	p.Voters.MaxVoters = s.MaxVoters
 	p.awaitContact = s.FixedAddress && (p.AnyMayVote || s.Dynamic)
-	p.silenceVoidsPromise = p.Voters.Seeds <= 4 // with more, the rest could be a quorum beside its own two voters
+	p.silenceVoidsPromise = p.Voters.Seeds <= 4 // of five, three could bootstrap while two run the first cluster
 	return p
-}
-
-// self returns this node as a peer, with the fields that a quorum depends on.
-func (m *Machine) self() Peer {
-	return Peer{ID: m.cfg.Self, Seeds: m.local.Seeds, Quorum: m.cfg.BootstrapQuorum, Status: m.Status()}
 }
 
 func (m *Machine) hasSameSeeds(p Peer) bool {
@@ -109,7 +104,7 @@ func (m *Machine) isSeed(p Peer) bool { return p.IsSeed || m.countSeeds(m.local.
 // reach a quorum while the seeds are being changed. They must also be a majority of the nodes that DNS lists, because
 // the configured quorum need only be a majority of the smallest deployment.
 func (m *Machine) hasQuorum(agreed, seen []Peer, listing quorum.Listing) bool {
-	self := []Peer{m.self()}
+	self := []Peer{{ID: m.cfg.Self, Seeds: m.local.Seeds, Quorum: m.cfg.BootstrapQuorum, Status: m.Status()}}
 	agreed = slices.Concat(self, agreed)
 	return !slices.ContainsFunc(slices.Concat(self, seen), func(p Peer) bool {
 		return m.countSeeds(p.Seeds, agreed...) < p.Quorum

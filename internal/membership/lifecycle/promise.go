@@ -36,8 +36,8 @@ type promise struct {
 	recipients  []string              // the nodes whose promises that attempt requested
 	seedsDiffer bool                  // the bootstrapper lists other seeds, so this node's policy may not apply to it
 	reserved    transport.Incarnation // after a consent: the future incarnation that the promise binds
-	// unconfirmed is set if the promise was granted during the current poll, whose responses may predate it.
-	unconfirmed               bool
+	unconfirmed bool                  // granted during the current poll, whose responses may predate it
+
 	silentSince, refusedSince time.Time
 }
 
