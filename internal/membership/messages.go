@@ -148,7 +148,7 @@ type StatusResponse struct {
 	Leaving          bool `msgpack:"leaving"`      // the node is about to leave its cluster
 	LeaderIneligible bool `msgpack:"closing"`      // the node is closing or drained
 	DrainRequested   bool `msgpack:"draining"`     // a drain is pending, running or complete
-	OutOfService     bool `msgpack:"outOfService"` // the node lags behind, is stopping, or is drained
+	OutOfService     bool `msgpack:"outOfService"` // the node is catching up, is stopping, or is drained
 }
 
 // PromiseRequest calls on a node to promise that it will form a cluster with the sender, and with no other

@@ -141,7 +141,7 @@ func (m *Machine) considerBootstrap(p *Polled) {
 }
 
 // survivorMayRecover reports whether a member of a viable cluster responds, or may be between two incarnations. A
-// recovering node briefly is in no cluster and rejects requests, which must not be mistaken for its absence.
+// recovering node is briefly in no cluster and rejects requests, which must not be mistaken for its absence.
 func (m *Machine) survivorMayRecover() bool {
 	return m.since(m.search.restartingSince) < maxRestartGap || m.since(m.search.survivorSeen) < maxRestartGap
 }

@@ -18,7 +18,7 @@ const (
 	Promised                       // it is in no cluster, and waits for the bootstrapper that holds its promise
 	Bootstrapping                  // it is in no cluster, and collects promises
 	Resuming                       // it is in a cluster from before this start, which may have been replaced
-	Joining                        // it is in a cluster, but neither a leader nor a place in the configuration
+	Joining                        // it is in a cluster, but knows no leader and is not in the configuration
 	CatchingUp                     // it follows a leader, but lacks the state, the time or its final role
 	Active                         // it leads or follows, as a voter or as a non-voter that is not needed as one
 	Leaderless                     // it is in the configuration, and knows no leader
@@ -50,7 +50,7 @@ type Config struct {
 	Durable         bool          // the node uses a data directory, so the others should too
 	InSeeds         bool          // the seed list contains Self.Name
 	HasSeeds        bool          // seeds are configured; otherwise the node lists only itself
-	DeadTimeout     time.Duration // the silence after which a voter may be presumed lost. Zero means never
+	DeadTimeout     time.Duration // the silence after which a voter may be presumed lost; 0 means never
 	UncleanRecovery bool          // allows a recovery that may lose acknowledged writes
 }
 

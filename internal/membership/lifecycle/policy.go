@@ -36,7 +36,7 @@ type Policy struct {
 	awaitContact bool
 	// silenceVoidsPromise is set if a second cluster needs so many nodes that a silent bootstrapper is left without
 	// a quorum. Otherwise, witnesses seeds must agree to ignore it; see [Machine.updateIgnored]. An autoscaled
-	// deployment may run more nodes than its Quorum implies, and then accepts that split brain.
+	// deployment may run more nodes than its quorum implies, and then accepts that split brain.
 	silenceVoidsPromise bool
 	witnesses           int
 	// silentSeedsAreLost is set if seeds that are cut off cannot be a quorum of their own, once half of the voters

@@ -140,7 +140,7 @@ func (m *Machine) isLost(p *Polled, cluster transport.ClusterID, voter ID) bool 
 		return true
 	case voter.Name == m.cfg.Self.Name: // this node, or its predecessor
 		return voter != m.cfg.Self
-	case r.Reserved == voter.Incarnation && r.Outcome == Responded: // it is yet to start
+	case r.Reserved == voter.Incarnation && r.Outcome == Responded: // it has yet to start
 		return false
 	case r.Outcome == Foreign: // another deployment took over its address
 		return r.Incarnation != voter.Incarnation && !m.cfg.Durable
