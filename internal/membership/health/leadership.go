@@ -229,8 +229,8 @@ func (l *leadership) assess() (changed bool) {
 			})
 		}
 		// The state of a non-voter waits for the next table: there can be many, and load can make them all lag.
-		summary = append(summary,
-			memberSummary{m, m.Role, m.Health, m.BadLink, m.Report != nil, m.IsVoter() && m.State != ""})
+		inactiveVoter := m.IsVoter() && m.Error == "" && m.State != ""
+		summary = append(summary, memberSummary{m, m.Role, m.Health, m.BadLink, m.Report != nil, inactiveVoter})
 	}
 	changed, l.summary = !slices.Equal(summary, l.summary), summary
 	return changed
