@@ -105,7 +105,7 @@ func (d *driver) round(ctx context.Context, e lifecycle.Event) (reply lifecycle.
 		if err := ctx.Err(); err != nil {
 			return reply, err
 		}
-		actions, err := d.step(d.observe(), e)
+		actions, err := d.step(d.observe(e), e)
 		if err != nil {
 			return reply, err
 		}
@@ -151,12 +151,12 @@ func (d *driver) logEnterFailure(err error) {
 	d.cfg.Log.Error("failed to join cluster", "event", "join_rejected", "error", err)
 }
 
-func (d *driver) observe() lifecycle.Observed {
+// observe returns the event that precedes next.
+func (d *driver) observe(next lifecycle.Event) lifecycle.Observed {
 	leader, _ := d.metadata.Leader()
 	duplicates := &d.cfg.Process.duplicates
 	o := lifecycle.Observed{
 		Leader:         lifecycle.ID{Name: leader.Addr, Incarnation: leader.Incarnation},
-		LastLog:        d.metadata.LastPosition(),
 		HasState:       d.metadata.HasState(),
 		NewerData:      d.CheckNewerData(),
 		Seeds:          d.seedNames(),
@@ -169,6 +169,10 @@ func (d *driver) observe() lifecycle.Observed {
 		NewIncarnation: transport.NewIncarnation(),
 		NewCluster:     transport.NewClusterID(),
 		Successor:      d.metadata.Cluster().Successor(),
+	}
+	switch next.(type) {
+	case lifecycle.Polled, lifecycle.ConsentRequest:
+		o.LastLog = d.metadata.LastPosition()
 	}
 	for _, s := range d.metadata.Servers() {
 		id := parseID(string(s.Address))

@@ -46,10 +46,10 @@ type Event any
 // except for a [StatusRequest] or a [RaftMessage]. It causes no action.
 type Observed struct {
 	Leader          ID
-	Members, Voters []ID // from the latest configuration in the log
-	LastLog         protocol.LogPosition
-	HasState        bool  // the state machine was not dropped to make room for a snapshot
-	NewerData       error // not nil if the data directory holds data of a newer release
+	Members, Voters []ID                 // from the latest configuration in the log
+	LastLog         protocol.LogPosition // only before a Polled or a ConsentRequest, because it takes a disk read
+	HasState        bool                 // the state machine was not dropped to make room for a snapshot
+	NewerData       error                // not nil if the data directory holds data of a newer release
 
 	Seeds     []string // the seed list, in the form in which nodes compare it
 	SeedAddrs []string // the addresses that it recently resolved to

@@ -178,15 +178,19 @@ func (w *world) seedAddrs(n *node) []string {
 
 var errNewerRelease = errors.New("data of a newer release")
 
-func (w *world) observe(n *node) Observed {
+func (w *world) observe(n *node, next Event) Observed {
 	o := Observed{
-		Leader: n.leader, Members: n.log.members, Voters: n.log.voters, LastLog: n.log.last, HasState: !n.has(noState),
+		Leader: n.leader, Members: n.log.members, Voters: n.log.voters, HasState: !n.has(noState),
 		Seeds: n.seeds, SeedAddrs: w.seedAddrs(n), Replaced: n.log.replaced, SplitBrain: n.splitBrain,
 		AddressChecked: !n.has(unchecked), AddressTaken: n.has(taken), DuplicateSeen: n.duplicateSeen,
 		// Clusters are numbered in order. A recovered cluster keeps the first digit of its predecessor.
 		NewIncarnation: n.lastID + 1,
 		NewCluster:     transport.ClusterID(w.clusters+1) << 8,
 		Successor:      n.cluster&^0xff + transport.ClusterID(w.clusters),
+	}
+	switch next.(type) {
+	case Polled, ConsentRequest:
+		o.LastLog = n.log.last
 	}
 	if n.has(newerData) {
 		o.NewerData = errNewerRelease
@@ -207,7 +211,7 @@ func describe(n *node, from ID) Peer {
 
 // step passes an event to a node's machine, and performs the actions as the driver does.
 func (w *world) step(n *node, e Event) (reply Reply) {
-	n.machine.Step(w.now, w.observe(n))
+	n.machine.Step(w.now, w.observe(n, e))
 	before := n.machine
 	actions := n.machine.Step(w.now, e)
 	if n.has(badDisk) && before.cluster != n.machine.cluster {
