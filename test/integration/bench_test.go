@@ -306,6 +306,27 @@ func BenchmarkNew(b *testing.B) {
 	b.ReportMetric(float64(goroutines), "goroutines")
 }
 
+// BenchmarkStartup measures how long three nodes take to become ready, and how long one takes to rejoin.
+func BenchmarkStartup(b *testing.B) {
+	b.Run("bootstrap", func(b *testing.B) {
+		for b.Loop() {
+			c := imdgotest.NewCluster(b, 3)
+			b.StopTimer()
+			for _, n := range c.Nodes() {
+				c.Kill(n.Name)
+			}
+			b.StartTimer()
+		}
+	})
+	b.Run("rejoin", func(b *testing.B) {
+		c := imdgotest.NewCluster(b, 3)
+		for b.Loop() {
+			c.Restart(c.Followers()[0].Name)
+			c.WaitReady()
+		}
+	})
+}
+
 func nodeAddr(c *imdgo.Cache) string {
 	addr, _, _ := strings.Cut(c.Stats().NodeID, "/")
 	return addr
