@@ -49,15 +49,15 @@ var handlers = indexHandlers(
 type handler struct {
 	number uint8 // the method number
 	access access
-	// serve fills in the response, except for its header. If it returns an error, the request is not
-	// granted.
-	serve                     func(server, request, response) error
-	requestType, responseType reflect.Type
+	// serve is a func(server, *Request, *Response) error that fills in the response, except for its header. If it
+	// returns an error, the request is not granted.
+	serve reflect.Value
 }
 
 // decode returns the request in a payload, and an empty response.
 func (h *handler) decode(payload []byte) (request, response, error) {
-	q, r := reflect.New(h.requestType).Interface().(request), reflect.New(h.responseType).Interface().(response)
+	t := h.serve.Type()
+	q, r := reflect.New(t.In(1).Elem()).Interface().(request), reflect.New(t.In(2).Elem()).Interface().(response)
 	return q, r, rpc.Decode(payload, maxMessageSize, q)
 }
 
@@ -73,17 +73,11 @@ type (
 	}
 )
 
-// route returns a handler that serves method by calling serve.
+// route returns a handler that serves method by calling serve. It calls through reflection, because a generic
+// closure for each method would add to every program's size.
 func route[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](method rpc.Method[Req, Resp], a access,
 	serve func(server, Q, R) error) *handler {
-	return &handler{
-		number: uint8(method),
-		access: a,
-		serve:  func(s server, q request, r response) error { return serve(s, q.(Q), r.(R)) },
-
-		requestType:  reflect.TypeFor[Req](),
-		responseType: reflect.TypeFor[Resp](),
-	}
+	return &handler{uint8(method), a, reflect.ValueOf(serve)}
 }
 
 func indexHandlers(all ...*handler) map[uint8]*handler {
@@ -147,7 +141,8 @@ func (m *Member) handle(g *group.Replica, number uint8, q request, r response) {
 	m.peers.compareSettings(sender)
 	err := errNotMember
 	if h.access == anyNode || m.IsMember(sender.serverID()) {
-		err = h.serve(server{m, g}, q, r)
+		args := []reflect.Value{reflect.ValueOf(server{m, g}), reflect.ValueOf(q), reflect.ValueOf(r)}
+		err, _ = h.serve.Call(args)[0].Interface().(error)
 	}
 	*outcome = ResponseHeader{
 		Header:         m.header(),
