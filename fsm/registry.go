@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
-	"strings"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"unsafe"
@@ -210,7 +210,7 @@ func (m *Machine) retire(op *command.Op) command.Result {
 	}
 	// Sort for determinism: maps whose limits are lowered evict entries in the order in which they are
 	// updated here.
-	slices.SortFunc(ids, func(a, b MapID) int { return strings.Compare(a.Name, b.Name) })
+	sort.Slice(ids, func(i, j int) bool { return ids[i].Name < ids[j].Name })
 	for _, id := range ids {
 		r := m.registry.byID[id]
 		r.Registrants = slices.DeleteFunc(slices.Clone(r.Registrants), isRetired)

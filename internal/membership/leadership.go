@@ -1,11 +1,11 @@
 package membership
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -236,6 +236,6 @@ func (l *leadership) successors(ctx context.Context) (successors []raft.Server) 
 			last[to.ID] = r.LastIndex
 		}
 	}
-	slices.SortFunc(successors, func(a, b raft.Server) int { return cmp.Compare(last[b.ID], last[a.ID]) })
+	sort.Slice(successors, func(i, j int) bool { return last[successors[i].ID] > last[successors[j].ID] })
 	return successors
 }

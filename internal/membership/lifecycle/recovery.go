@@ -1,10 +1,10 @@
 package lifecycle
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
@@ -130,7 +130,7 @@ func (m *Machine) requestConsent(p *Polled) error {
 	members := m.peers(p, func(r Peer) bool {
 		return r.Cluster == m.cluster && (len(r.Voters) > 0 || slices.Contains(m.local.Members, r.ID))
 	})
-	slices.SortFunc(members, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) }) // competitors meet early
+	sort.Slice(members, func(i, j int) bool { return members[i].Name < members[j].Name }) // competitors meet early
 	for _, r := range members {
 		if r.LastLog.After(m.local.LastLog) && slices.Contains(r.Voters, r.ID) && !r.OutOfService &&
 			r.Leader == (ID{}) {
