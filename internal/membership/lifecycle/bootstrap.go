@@ -130,7 +130,7 @@ func (m *Machine) considerBootstrap(p *Polled) {
 	candidates := m.peers(p, m.isCandidate)
 	m.trackSurvivor(p, hasSurvivor)
 	m.search.ready = !m.survivorMayRecover() && m.local.NewerData == nil &&
-		m.hasQuorum(candidates, candidates, p.Listing)
+		m.hasQuorum(candidates, candidates) && m.isListedMajority(candidates, p.Listing)
 	defers := slices.ContainsFunc(candidates, func(r Peer) bool { return r.CanBootstrap && r.Name < m.cfg.Self.Name })
 	if m.search.ready && m.state == Discovering && !defers {
 		m.lastAttempt++
@@ -175,7 +175,7 @@ func (m *Machine) stepBootstrapping(e Event) {
 		// Bootstrapping now would leave the competitor out, so the cluster would tolerate fewer failures.
 		m.search.yields++
 		m.abortAttempt(Discovering, "another node is bootstrapping")
-	case !m.hasQuorum(agreed, m.attempt.candidates, m.attempt.listing):
+	case !m.hasQuorum(agreed, m.attempt.candidates) || !m.isListedMajority(agreed, m.attempt.listing):
 		m.abortAttempt(Discovering, "too few seeds have promised")
 	default:
 		m.bootstrap(agreed)

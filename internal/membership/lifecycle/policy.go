@@ -101,14 +101,19 @@ func (m *Machine) isSeed(p Peer) bool { return p.IsSeed || m.countSeeds(m.local.
 
 // hasQuorum reports whether this node and the agreed nodes may start a cluster, by bootstrap or by recovery. They
 // must be a quorum of every seed list that this node or one of seen uses, because otherwise two lists could each
-// reach a quorum while the seeds are being changed. They must also be a majority of the nodes that DNS lists, because
-// the configured quorum need only be a majority of the smallest deployment.
-func (m *Machine) hasQuorum(agreed, seen []Peer, listing quorum.Listing) bool {
+// reach a quorum while the seeds are being changed.
+func (m *Machine) hasQuorum(agreed, seen []Peer) bool {
 	self := []Peer{{ID: m.cfg.Self, Seeds: m.local.Seeds, Quorum: m.cfg.BootstrapQuorum, Status: m.Status()}}
 	agreed = slices.Concat(self, agreed)
 	return !slices.ContainsFunc(slices.Concat(self, seen), func(p Peer) bool {
 		return m.countSeeds(p.Seeds, agreed...) < p.Quorum
-	}) && listing.HasQuorum(names(idsOf(agreed)))
+	})
+}
+
+// isListedMajority reports whether this node and the agreed nodes are a majority of those that DNS lists. A new
+// cluster needs that too, because the bootstrap quorum need only be a majority of the smallest deployment.
+func (m *Machine) isListedMajority(agreed []Peer, listing quorum.Listing) bool {
+	return listing.HasQuorum(append(names(idsOf(agreed)), m.cfg.Self.Name))
 }
 
 // minInitialVoters is the minimum number of initial voters, if that many nodes take part. As the only voter, a

@@ -46,7 +46,12 @@ func (m *Machine) hasConsented() bool { return m.since(m.consentedAt) < consentT
 // considerRecovery starts a recovery, unless another is under way or too few seeds respond. In that case, requesting
 // consent would only suspend voting while a missing voter may return.
 func (m *Machine) considerRecovery(p *Polled, voters []ID, mode RecoveryMode) {
-	if m.hasConsented() || !m.cfg.AnyMayVote && !m.hasQuorum(m.peers(p, m.isSeed), nil, p.Listing) ||
+	seeds := m.peers(p, m.isSeed)
+	if !m.isListedMajority(seeds, p.Listing) {
+		m.warnf("cluster_leaderless", "cannot recover yet: as for a new cluster, %s", m.describeSearch(p))
+		return
+	}
+	if m.hasConsented() || !m.cfg.AnyMayVote && !m.hasQuorum(seeds, nil) ||
 		m.nextPromise.isHeld() && m.checkPromise(&m.nextPromise, p) == promiseBinding {
 		return
 	}
@@ -178,7 +183,9 @@ func (m *Machine) finishRecovery(participants []Peer) error {
 			participants = append(participants, r)
 		}
 	}
-	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.consenters, a.candidates), a.listing) {
+	// A consenter with a data directory joins the new cluster only later, but is listed in DNS too.
+	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.consenters, a.candidates)) ||
+		!m.isListedMajority(slices.Concat(participants, a.consenters), a.listing) {
 		return errors.New("too few seeds are reachable for a recovery")
 	}
 	m.recover(Recover{Cluster: m.local.Successor}, participants)
