@@ -108,12 +108,13 @@ func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
 func (d *driver) listing(p pollResult) quorum.Listing {
 	l := make(quorum.Listing)
 	for _, addr := range d.cfg.Seeds.Recent(lifecycle.ListingWindow) {
-		switch err, moved := p.errors[addr], new(rpc.MovedError); {
+		err, moved := p.errors[addr], new(rpc.MovedError)
+		switch outcome := failedResponse(addr, err).Outcome; {
 		case addr == d.metadata.Name || errors.Is(err, rpc.ErrSelf):
 			l[addr] = d.metadata.Name
 		case errors.As(err, &moved):
 			l[addr] = moved.Found
-		case failedResponse(addr, err).Outcome != lifecycle.Foreign:
+		case outcome != lifecycle.Foreign && outcome != lifecycle.Refused:
 			l[addr] = p.responses[addr].Name
 		}
 	}

@@ -46,6 +46,13 @@ func (a *autoscaled) start(names []string) {
 	}
 }
 
+// silence makes addresses drop all packets, as those of deleted pods do.
+func (a *autoscaled) silence(addrs ...string) {
+	for _, addr := range addrs {
+		a.Net().Isolate(addr)
+	}
+}
+
 func (a *autoscaled) wantBootstraps(t *testing.T, want int) {
 	t.Helper()
 	if got := a.log.count("event=cluster_bootstrapped"); got != want {
@@ -171,12 +178,24 @@ func TestDeletedPodsDelayBootstrapOnlyWhileListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAutoscaled(t)
 		a.list(6)
+		a.silence(pods(4, 6)...)
 		a.start(pods(1, 3))
 		wantNotReady(t, a.Node(pod(1)), "bootstrapping requires 4 seeds")
 		a.list(3)
 		if took := readyTime(t, a.Node(pod(1))); took > 5*time.Second {
 			t.Errorf("bootstrap took %v after DNS dropped the deleted pods", took)
 		}
+	})
+}
+
+// The rollout that adds imdgo to a service keeps the old pods until the new ones are ready.
+func TestPodsWithoutImdgoDoNotCount(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := newAutoscaled(t)
+		a.list(6)
+		a.start(pods(1, 3))
+		wantOneCluster(t, a.Cluster)
 	})
 }
 
@@ -193,6 +212,7 @@ func TestRecoveryNeedsMajorityOfDNS(t *testing.T) {
 		ok(t, a.Leader().Cache.Set("k", "v"))
 		settle()
 		a.list(9)
+		a.silence(pods(5, 9)...)
 		a.Kill(pod(3))
 		a.Kill(pod(4))
 		a.start(pods(3, 4))
@@ -213,8 +233,11 @@ func TestDualStackPodsCountOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAutoscaled(t)
 		a.dns.set("shop", append(pods(1, 5), "fd00::1", "fd00::2", "fd00::3", "fd00::4", "fd00::5")...)
+		a.silence(append(pods(3, 5), "fd00::1", "fd00::2", "fd00::3", "fd00::4", "fd00::5")...)
 		a.start(pods(1, 2))
 		wantNotReady(t, a.Node(pod(1)), "bootstrapping requires 3 seeds")
+		a.Heal()
+		a.silence(append(pods(4, 5), "fd00::1", "fd00::2", "fd00::3", "fd00::4", "fd00::5")...)
 		a.Start(pod(3))
 		wantOneCluster(t, a.Cluster)
 	})

@@ -86,10 +86,11 @@ type (
 		Seeds     []string      // the seeds' addresses at the time of the poll
 		FoundSelf bool          // one of them leads to this node
 		Voters    []VoterHealth // set by PollMembers
-		// Listing holds the addresses that DNS returned within ListingWindow, except those of Foreign nodes.
+		// Listing holds the addresses that DNS returned within ListingWindow, except those that are Foreign or
+		// Refused: no node of this deployment runs there, and perhaps none ever will.
 		Listing quorum.Listing
 
-		presumedLost []ID // see [Machine.presumeLost]
+		presumedLost []ID // see [Machine.deadVoters]
 	}
 	// SeedsChecked is the result of [CheckSeeds].
 	SeedsChecked struct{ OK bool }

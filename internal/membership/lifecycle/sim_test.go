@@ -314,7 +314,7 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 		addr := addrs[i]
 		to, outcome := w.dial(n, addr)
 		r := Response{Addr: addr, Outcome: outcome}
-		if n.dynamic && slices.Contains(p.Seeds, addr) {
+		if n.dynamic && slices.Contains(p.Seeds, addr) && outcome != Refused && outcome != Foreign {
 			if p.Listing[addr] = ""; to != nil {
 				p.Listing[addr] = to.Name
 			}

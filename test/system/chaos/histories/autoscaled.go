@@ -35,12 +35,6 @@ var (
 	scaleDown = kind{"service scales down", (*planner).scaleDown}
 )
 
-// podCount is a number of pods at one time.
-type podCount struct {
-	at    time.Duration
-	count int
-}
-
 // isLarge reports whether the history may reach maxPods. Few do, because CPU time grows with the square of the pods.
 func (p *planner) isLarge() bool { return p.autoscaled && p.seed/autoscaledEvery%largeEvery == 0 }
 
@@ -138,33 +132,38 @@ func (s *service) isSettled(pods []*node) bool {
 	return len(clusters) == 1 && !recentExit && !s.wasPartitioned(span{now, now})
 }
 
-// recordBootstrapSize records how many nodes took part in a bootstrap.
-func (s *service) recordBootstrapSize(nodes int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.bootstraps = append(s.bootstraps, podCount{time.Since(s.start), nodes})
+// pollAge is how old a bootstrapper's view can be: its DNS response, its poll, and its requests for promises.
+const pollAge = 2450 * time.Millisecond
+
+// bootstrap describes the bootstrap of an autoscaled service.
+type bootstrap struct {
+	at                 time.Duration
+	participants, pods int // pods counts those that were running throughout pollAge
 }
 
-// checkDNSMajority returns a violation if a cluster was bootstrapped without a majority of the pods in DNS, although
-// DNS worked. This is the condition that limits split brains during a network partition. A bootstrapper may have
-// seen the records of any moment within maxLag.
+// recordBootstrap records how many nodes took part in a bootstrap.
+func (s *service) recordBootstrap(participants int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	b := bootstrap{at: time.Since(s.start), participants: participants}
+	for _, started := range s.runningPods {
+		if time.Since(started) >= pollAge {
+			b.pods++
+		}
+	}
+	s.bootstraps = append(s.bootstraps, b)
+}
+
+// checkDNSMajority returns a violation if a cluster was bootstrapped without a majority of the running pods, although
+// DNS worked. This is the condition that limits split brains during a network partition.
 func (s *service) checkDNSMajority() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, b := range s.bootstraps {
-		from := b.at - maxLag
-		if slices.ContainsFunc(s.dnsFaults, func(d span) bool { return d.from <= b.at && from <= d.to }) {
-			continue
-		}
-		fewest := maxPods
-		for i, l := range s.listed { // a node repeats its lookup before it acts on records that lasted no time
-			if last := i == len(s.listed)-1; l.at <= b.at && (last || s.listed[i+1].at >= max(from, l.at+1)) {
-				fewest = min(fewest, l.count)
-			}
-		}
-		if 2*b.count <= fewest {
+		dnsFailed := slices.ContainsFunc(s.dnsFaults, func(d span) bool { return d.from <= b.at && b.at-maxLag <= d.to })
+		if 2*b.participants <= b.pods && !dnsFailed {
 			return fmt.Sprintf("no DNS majority in %s: %d of at least %d pods bootstrapped at %.1f s", s.title(),
-				b.count, fewest, b.at.Seconds())
+				b.participants, b.pods, b.at.Seconds())
 		}
 	}
 	return ""

@@ -82,8 +82,9 @@ type service struct {
 	numMembers      int    // the number of members created
 	losses                 // guarded by mu
 
-	listed     []podCount // the pods in DNS after each change; owned by the goroutine that runs the events
-	bootstraps []podCount // the participants of each bootstrap, if the service is autoscaled; guarded by mu
+	// mu guards these fields.
+	runningPods map[*node]time.Time // when each running node in DNS started
+	bootstraps  []bootstrap         // only if the service is autoscaled
 }
 
 // discovery is the way in which a service specifies its seeds.
@@ -174,6 +175,12 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.number++
+	if n.host != "" {
+		if n.runningPods == nil {
+			n.runningPods = make(map[*node]time.Time)
+		}
+		n.runningPods[n] = time.Now()
+	}
 	n.cache, n.caller, n.currentSeeds = cache, call.NewCaller(cache), seeds
 }
 
@@ -196,6 +203,7 @@ func (n *node) takeCache() (cache *imdgo.Cache) {
 	defer n.mu.Unlock()
 	if cache, n.cache = n.cache, nil; cache != nil {
 		n.recordExit()
+		delete(n.runningPods, n)
 	}
 	return cache
 }
@@ -261,10 +269,6 @@ func (w *world) publishDNS() {
 		}
 	}
 	w.dns.set(records)
-	for _, s := range w.services {
-		name := resolver{w.dns, s.namespace}.qualify(s.name)
-		s.listed = append(s.listed, podCount{time.Since(w.start), len(records[name])})
-	}
 }
 
 // applyCuts applies all link cuts to the network. Call it after each node start, because the node's address
