@@ -310,6 +310,9 @@ func (d *driver) requestConsent(ctx context.Context, a lifecycle.RequestConsent)
 	for _, id := range a.To {
 		r, err := callGranted(ctx, d.peers, id.Name, methodRecover,
 			RecoverRequest{Mode: a.Mode, LastLog: a.LastLog, NextIncarnation: a.NextIncarnation})
+		if err == nil && r.id() != id {
+			err = errors.New("node has restarted")
+		}
 		e.Reserved = append(e.Reserved, r.NextIncarnation)
 		if err != nil {
 			e.Err = errors.Join(e.Err, fmt.Errorf("%s: %w", id.Name, err))

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
 )
@@ -32,12 +33,12 @@ func (n *Node) Members() *health.Table {
 	return new(health.Table)
 }
 
-// MembershipState returns the name of this node's membership state, or "" if it is active or has no incarnation.
+// MembershipState returns the name of this node's membership state, or "" if it is active.
 func (n *Node) MembershipState() string {
 	if m := n.member.Load(); m != nil {
 		return m.State()
 	}
-	return ""
+	return lifecycle.Stopped.String()
 }
 
 // Groups returns the groups of which this node holds a replica, starting with the metadata group.

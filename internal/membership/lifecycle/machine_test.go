@@ -203,6 +203,7 @@ func TestPollReviewsPromise(t *testing.T) {
 		"older than the promise":   {a1, Peer{Status: Status{LastAttempt: 2}}, Promised},
 		"new incarnation":          {restarted(a1), Peer{}, Stopped},
 		"about to recover as a1":   {restarted(a1), Peer{Status: Status{NextIncarnation: 1}}, Promised},
+		"voters without a cluster": {c1, Peer{Voters: []ID{a1, b1, c1}}, Promised},
 		"another member awaits it": {c1, Peer{Cluster: 7, Voters: []ID{a1, b1, c1}}, Joining},
 	} {
 		s := newSubject("abcde")

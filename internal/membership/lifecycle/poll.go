@@ -94,7 +94,9 @@ func (m *Machine) followsOtherLeader(p Peer) bool {
 	return p.Cluster != 0 && p.Cluster != m.cluster && p.Leader != ID{}
 }
 
-func (m *Machine) awaitsVote(p Peer) bool { return slices.Contains(p.Voters, m.cfg.Self) }
+func (m *Machine) awaitsVote(p Peer) bool {
+	return p.Cluster != 0 && slices.Contains(p.Voters, m.cfg.Self)
+}
 
 // isCandidate reports whether p could be an initial member of a cluster that this node starts.
 func (m *Machine) isCandidate(p Peer) bool {
