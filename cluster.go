@@ -41,7 +41,8 @@ func (c *Cluster) Problems() []monitor.Problem {
 //
 // A node keeps the cluster's last thousand events in memory, including those of nodes that have
 // died; restarting all nodes discards them. An event from another node arrives within about two
-// seconds. A consumer that falls more than a thousand events behind sees a gap in Seq.
+// seconds. A consumer that falls more than a thousand events behind sees a gap in Seq. Each node
+// records at most 30 events with the same name per minute, and only logs the rest.
 func (c *Cluster) Events(ctx context.Context, after uint64) iter.Seq[monitor.Event] {
 	return c.cache.status.Events(ctx, after)
 }

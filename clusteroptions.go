@@ -98,9 +98,12 @@ func WithAdvertiseAddr(addr string) Option {
 }
 
 // WithBootstrapQuorum sets how many nodes must agree to bootstrap a cluster, or to resume one that
-// has lost its quorum. It is required with DNS discovery; see [WithMembers]. With a static list,
-// the default is a majority of the list, or all but two if it contains seven or more addresses. Use the
-// same value on all nodes.
+// has lost its quorum. It is required with DNS discovery; see [WithMembers]. Use the same value on all
+// nodes.
+//
+// With a static list, n must be more than half of its length, and at most all of it. The option can
+// only raise the default, which intersects every majority of the voters: with the default of
+// [WithMaxVoters], a majority of the list, or all but two of seven or more addresses.
 //
 // With DNS discovery, choose a majority of the minimum number of nodes: 2 for an autoscaler with 3
 // to 30 pods. The nodes that agree must also be a majority of those that DNS has returned during

@@ -64,8 +64,9 @@
 // # Contexts
 //
 // A method that takes a context may contact other nodes. If the context has no deadline,
-// [WithTimeout] applies, except to [Map.Watch] and [Cluster.Events]. A method without a context
-// only reads local memory, except for [Cache.Set], [Cache.Delete] and [Cache.Close].
+// [WithTimeout] applies, though not to the duration of an iteration, such as [Map.Watch] or
+// [Cluster.Events]. A method without a context only reads local memory, except for [Cache.Set],
+// [Cache.Delete] and [Cache.Close].
 //
 // Calls wait for a leader during an election, and until this node has had its first leader. Once the
 // node knows that the quorum is lost, after 3 to 7 s, writes and reads that need a leader fail fast

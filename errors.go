@@ -31,8 +31,9 @@ var (
 	// ErrMapMismatch is returned when a map exists with another kind or key type, or when a stored
 	// value has another [SchemaVersion] or does not fit into the map's value type.
 	ErrMapMismatch = errs.ErrMapMismatch
-	// ErrRemoved is returned when the cluster removed this node during a write, because another
-	// process uses the same address; give each its own. The error also matches ErrUnknownOutcome.
+	// ErrRemoved is returned when the cluster removed this node during a write: it was unreachable
+	// for too long, an operator removed it, or another process uses its address. The node rejoins. The
+	// error also matches ErrUnknownOutcome.
 	ErrRemoved = errs.ErrRemoved
 	// ErrStale is returned when a read with [MaxStaleness] could not confirm in time, with a quorum,
 	// that this node's state is recent enough.

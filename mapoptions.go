@@ -179,8 +179,9 @@ func (m MaxEntries) applyMap(s *kv.MapOptions) error {
 
 // MaxBytes is a [MapOption] that limits the total size of a map's entries, in bytes. An entry
 // counts as its key, its encoded value, and about 160 bytes of overhead, or 256 under [LRU], plus its
-// tags; see [TagsFunc]. MaxBytes works like [MaxEntries]; a map stays within both limits, and within
-// the memory budget.
+// tags; see [TagsFunc]. The limit must hold at least an empty entry; MaxBytes(math.MaxInt64) means no
+// limit. MaxBytes works like [MaxEntries]; a map stays within both limits, and within the memory
+// budget.
 type MaxBytes int64
 
 func (m MaxBytes) applyMap(s *kv.MapOptions) error {
@@ -261,9 +262,9 @@ func (p *EvictionPolicy) UnmarshalText(text []byte) error {
 //
 // Entries are stored with a TTL of 4/3 d. A read that finds less than 7/6 d left renews the entry in
 // the background, so a hot entry costs six renewals per d, and many entries share one write. A
-// renewal is retried until it is committed, but cannot revive an expired entry. It gets at least d/6
-// if the previous use was at most d ago; a later read may still hit, yet come too late to keep the
-// entry. In a large burst, reads of a [PartitionedMap] on a node without a replica may wait for
+// renewal is retried until it is committed, but cannot revive an expired entry. It has at least d/6 to
+// commit if the previous use was at most d ago; a later read may still hit, yet come too late to keep
+// the entry. In a large burst, reads of a [PartitionedMap] on a node without a replica may wait for
 // earlier renewals.
 //
 // MaxIdle excludes [TTL] and [TTLFunc]: Expire, Persist and writes with a TTL return [ErrInvalid], and

@@ -14,8 +14,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 )
 
-// An Option configures a [Cache]. Passing an empty string to an option is the same as omitting the
-// option, so the result of os.Getenv can be passed directly. A [*Config] is also an Option.
+// An Option configures a [Cache]. An empty string selects an option's default, so the result of
+// os.Getenv can be passed directly; only [WithSecret] requires a value if there are members. A
+// [*Config] is also an Option.
 type Option interface{ apply(*config.Config) error }
 
 type option func(*config.Config) error
@@ -195,11 +196,11 @@ func WithMaxValueSize(bytes int) Option {
 // Never restore a backup of the directory while other nodes are running. The cluster could lose
 // acknowledged writes, and imdgo cannot detect that.
 //
-// A running node stops if it detects corruption. Local reads then miss, and methods return
-// [ErrClosed] with the cause. It also stops, within a second, if the directory is deleted, moved or
-// replaced, and Close then returns an error. If only files of partitioned maps are affected, the
-// node keeps running and fetches their entries from other replicas. A partition without another
-// replica restarts empty.
+// A running node stops if it detects corruption. Local reads then miss, GetOrLoad calls its load
+// function, and other methods return [ErrClosed] with the cause. It also stops, within a second, if
+// the directory is deleted, moved or replaced, and Close then returns an error. If only files of
+// partitioned maps are affected, the node keeps running and fetches their entries from other
+// replicas. A partition without another replica restarts empty.
 //
 // # Full disk
 //
@@ -216,8 +217,8 @@ func WithMaxValueSize(bytes int) Option {
 //
 // # Architectures
 //
-// On riscv64, loong64 and mips, New rejects a data directory, because raft-boltdb does not support
-// them.
+// A data directory requires 386, amd64, arm, arm64, ppc64, ppc64le or s390x, the architectures that
+// raft-boltdb supports. On others, New returns [ErrInvalid].
 func WithDataDir(dir string) Option {
 	return option(func(s *config.Config) error {
 		if dir == "" {
