@@ -139,14 +139,14 @@ type Event struct {
 	Seq uint64
 	// NodeID identifies the reporting node.
 	NodeID string
-	// Time is when the event occurred, on the reporting node's wall clock.
+	// Time is when the event occurred, on the reporting node's wall clock, in UTC.
 	Time time.Time
 	// Level is slog.LevelInfo, slog.LevelWarn or slog.LevelError.
 	Level slog.Level
 	// Name identifies the kind of event, for example "member_left".
 	Name string
-	// Text is a human-readable description.
+	// Text is a human-readable description, truncated to about 500 bytes.
 	Text string
-	// Details holds the remaining attributes of the log record.
+	// Details holds up to 12 other attributes of the log record, truncated like Text.
 	Details map[string]string
 }

@@ -21,9 +21,9 @@ const (
 	RoleLeader
 	// RoleNonVoter is a member that replicates the leader's log but does not vote. A new member is a
 	// non-voter until it has caught up. It remains one while the cluster has enough voters (see
-	// WithMaxVoters), or if WithMembers lists three or more nodes and this node is not among them.
+	// WithMaxVoters), or if it is not eligible to vote (see WithMembers and WithBootstrapQuorum).
 	RoleNonVoter
-	// RoleClosed means that the cache is closed.
+	// RoleClosed means that the cache is closed, or its node has stopped after a failure.
 	RoleClosed
 )
 
