@@ -76,9 +76,12 @@ func HideValues() Option { return func(o *options) { o.hideValues = true } }
 //   - write, which can also modify entries and invalidate tags;
 //   - admin, which can also manage maps and members.
 //
-// Changes to the file take effect within a second. While the file is unreadable or malformed, every
-// request that needs a token fails with status 503, and the cache logs an error that names the
-// file.
+// A missing or invalid token yields status 401, or 429 after ten invalid tokens from one address in
+// a second.
+//
+// Changes to the file take effect within a second. While the file is unreadable, malformed, without
+// tokens or larger than 64 KiB, every request that needs a token fails with status 503, and the cache
+// logs an error that names the file.
 func WithTokenFile(file string) Option { return func(o *options) { o.tokens = &tokenFile{path: file} } }
 
 // WithHosts lists the host names, such as "ops.example.org", under which a reverse proxy on the

@@ -63,10 +63,7 @@ func (h *handler) isTrustedHost(host string) bool {
 }
 
 func (h *handler) isAllowedHost(host string) bool {
-	return host != "" && slices.ContainsFunc(h.hosts, func(allowed string) bool {
-		return strings.EqualFold(allowed,
-			host)
-	})
+	return host != "" && slices.ContainsFunc(h.hosts, func(name string) bool { return strings.EqualFold(name, host) })
 }
 
 func isLoopback(a net.Addr) bool {

@@ -18,9 +18,11 @@ import (
 const (
 	// maxHeaderBytes is the maximum size of a request's headers.
 	maxHeaderBytes = 16 << 10
-	// headerTimeout and bodyTimeout are how long a client may take to send a request.
+	// headerTimeout is how long a client may take to send a request's headers. For the body, see readTimeout.
 	headerTimeout = 5 * time.Second
-	bodyTimeout   = 30 * time.Second
+	// connTimeout is the server's ReadTimeout. The handler replaces that deadline, so its main effect is to close
+	// idle connections.
+	connTimeout = 30 * time.Second
 	// maxConns is the maximum number of connections.
 	maxConns = 256
 	// shutdownTimeout is the grace period for active requests at shutdown.
@@ -79,7 +81,7 @@ func serve(ctx context.Context, c *imdgo.Cache, addr string, config *tls.Config,
 		Handler:           h,
 		TLSConfig:         config,
 		ReadHeaderTimeout: headerTimeout,
-		ReadTimeout:       bodyTimeout,
+		ReadTimeout:       connTimeout,
 		MaxHeaderBytes:    maxHeaderBytes - 4096,
 		ConnState:         conns.onStateChange,
 		ErrorLog:          slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
