@@ -11,8 +11,8 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// maxWait bounds every wait of a Cluster: for a leader, readiness, convergence and shutdown. An election
-// takes 1 to 3 s, and longer on a busy machine.
+// maxWait bounds every wait of a Cluster: for a leader, readiness, convergence and shutdown. It is
+// generous, because a cluster outside a synctest bubble may run on a busy machine.
 const maxWait = 30 * time.Second
 
 // An Option configures a [Cluster].
@@ -54,8 +54,8 @@ func WithDataDirs(dir string) Option { return func(s *settings) { s.dataDir = di
 // # Cleanup
 //
 // When the test finishes, the Cluster heals the network, waits for the running nodes to converge,
-// and closes them. The test fails if their entries still differ after 30 seconds. If the test has
-// failed for any reason, the Cluster prints the last 4000 lines of the nodes' logs.
+// and closes them. The test fails if their replicated maps still differ after 30 seconds. If the test
+// has failed for any reason, the Cluster prints the last 4000 lines of the nodes' logs.
 //
 // Nodes cannot converge without a quorum. A test that kills a majority of the nodes must either
 // restart them or stop the remaining ones.

@@ -57,7 +57,8 @@ func (c *Cluster) Kill(name string) {
 }
 
 // Stop shuts the named node down gracefully with [imdgo.Cache.Close]. An error from Close fails the
-// test, except that losing the last replica of a partition is only logged.
+// test, except that a timeout is only logged: it reports lost invalidations, or the loss of a
+// partition's last replica.
 func (c *Cluster) Stop(name string) {
 	c.t.Helper()
 	c.closeNode(c.markStopped(name))

@@ -124,6 +124,7 @@ func stacks() []byte {
 }
 
 // Restart kills the named node if it is running, and then starts it again with [Cluster.Start].
+// Options that were passed to an earlier Start do not apply.
 func (c *Cluster) Restart(name string) *Node {
 	c.t.Helper()
 	if !c.isStopped(c.Node(name)) {

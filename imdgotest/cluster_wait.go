@@ -116,6 +116,8 @@ func (c *Cluster) isCut(a, b *Node) bool {
 // Converged waits until all running nodes report the same log index and hash from
 // [imdgo.Cache.StateHash]. Call it only while no writes are in progress. If ctx is done first,
 // Converged returns an error that lists each node's index and hash.
+//
+// It does not compare the entries of partitioned maps; use [imdgo.Cluster.Verify] for those.
 func (c *Cluster) Converged(ctx context.Context) error { return poll(ctx, c.compareReplicas) }
 
 func (c *Cluster) compareReplicas() error {

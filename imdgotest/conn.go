@@ -27,7 +27,7 @@ type conn struct {
 
 	ctx    context.Context // canceled when the data in out is dropped
 	cancel context.CancelFunc
-	closed chan struct{} // closed after reason is set
+	closed chan struct{} // closed after closeErr is set
 
 	mu             sync.Mutex // guards the fields below, and serializes changes to the stream's deadlines
 	closeErr       error      // why the endpoint was shut down; returned by later calls; nil while open
