@@ -31,12 +31,12 @@ func (s *securitySettings) Choose(option string, tls *transport.TLS) error {
 
 // validate rejects an empty secret on a node with seeds. Otherwise a missing environment variable would
 // leave the port open.
-func (s *securitySettings) validate(members []string) error {
-	if !s.EmptySecret || s.tls != nil || len(members) == 0 {
+func (s *securitySettings) validate(seeds []string) error {
+	if !s.EmptySecret || s.tls != nil || len(seeds) == 0 {
 		return nil
 	}
 	return errs.Invalidf("the secret is empty, but seeds %q are configured: check the value passed to WithSecret; "+
-		"to generate a secret, run: openssl rand -hex 32", members)
+		"to generate a secret, run: openssl rand -hex 32", seeds)
 }
 
 // checkPort returns an error if other machines can reach the port and no security option is set, so that no

@@ -33,21 +33,21 @@ type recorder struct {
 }
 
 // Record records the latency of a call.
-func (h *recorder) Record(latency time.Duration) {
-	h.latencies[h.count] = latency
-	if h.count++; h.count == len(h.latencies) {
-		h.Flush()
+func (r *recorder) Record(latency time.Duration) {
+	r.latencies[r.count] = latency
+	if r.count++; r.count == len(r.latencies) {
+		r.Flush()
 	}
 }
 
 // Flush adds the buffered latencies to the histogram.
-func (h *recorder) Flush() {
-	h.histogram.mu.Lock()
-	defer h.histogram.mu.Unlock()
-	for _, latency := range h.latencies[:h.count] {
-		_ = h.histogram.h.RecordValue(int64(min(latency, maxLatency) / unit)) // the value is in range
+func (r *recorder) Flush() {
+	r.histogram.mu.Lock()
+	defer r.histogram.mu.Unlock()
+	for _, latency := range r.latencies[:r.count] {
+		_ = r.histogram.h.RecordValue(int64(min(latency, maxLatency) / unit)) // the value is in range
 	}
-	h.count = 0
+	r.count = 0
 }
 
 // Latency summarizes a latency distribution.

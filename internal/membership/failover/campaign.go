@@ -37,35 +37,35 @@ type leaderLoss struct {
 // To avoid split votes, only the preferred candidate, which is the voter with the smallest ID, campaigns
 // immediately. Another voter campaigns if it rejected a candidate with an older log, or if there is
 // still no leader after a delay.
-func (d *Detector) replaceLeader(ctx context.Context, w *Group, lost leaderLoss) {
-	w.nextProbe = time.Now().Add(leaderSilenceTimeout)
-	if suffrage, ok := w.Suffrage(); !ok || suffrage != raft.Voter {
+func (d *Detector) replaceLeader(ctx context.Context, g *Group, lost leaderLoss) {
+	g.nextProbe = time.Now().Add(leaderSilenceTimeout)
+	if suffrage, ok := g.Suffrage(); !ok || suffrage != raft.Voter {
 		return
 	}
-	rank, leaderless := w.rank(), true
+	rank, leaderless := g.rank(), true
 	if !lost.rejectedCandidate {
-		rank, leaderless = d.probeVoters(ctx, w.Replica, lost.address, false)
+		rank, leaderless = d.probeVoters(ctx, g.Replica, lost.address, false)
 	}
 	if !leaderless {
 		return
 	}
 	if lost.address != "" {
-		d.cfg.Log.Warn("leader is unreachable", "event", "leader_lost", "group", w.Number(), "leader", lost.address)
+		d.cfg.Log.Warn("leader is unreachable", "event", "leader_lost", "group", g.Number(), "leader", lost.address)
 	}
-	if d.awaitTurn(ctx, w, rank, lost) {
-		d.Campaign(ctx, w)
+	if d.awaitTurn(ctx, g, rank, lost) {
+		d.Campaign(ctx, g)
 	}
-	w.backoff = min(2*w.backoff, maxElectionBackoff)
-	if lost.address == "" || time.Since(w.lastElection) > 2*w.backoff {
-		w.backoff = minElectionBackoff
+	g.backoff = min(2*g.backoff, maxElectionBackoff)
+	if lost.address == "" || time.Since(g.lastElection) > 2*g.backoff {
+		g.backoff = minElectionBackoff
 	}
-	w.lastElection = time.Now()
+	g.lastElection = time.Now()
 }
 
 // awaitTurn waits until this node may campaign. rank is the number of voters that take precedence over it.
 // awaitTurn returns false if a leader was elected, or if this node lost contact with the majority.
 // Campaigning without a majority would only raise its term, which would later depose the elected leader.
-func (d *Detector) awaitTurn(ctx context.Context, w *Group, rank int, lost leaderLoss) bool {
+func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leaderLoss) bool {
 	start, delay := time.Now(), time.Duration(0)
 	if rank > 0 {
 		delay = minCampaignDelay + rand.N(minCampaignDelay)
@@ -73,14 +73,14 @@ func (d *Detector) awaitTurn(ctx context.Context, w *Group, rank int, lost leade
 	quorumReachable := delay == 0 // whether a quorum is known to be reachable; the caller just probed
 	for {
 		waited := time.Since(start)
-		hadContact := w.SinceContact() < waited // a leader made contact, or this node voted
-		_, known := w.Leader()
-		if ctx.Err() != nil || w.IsLeader() || hadContact && known {
+		hadContact := g.SinceContact() < waited // a leader made contact, or this node voted
+		_, known := g.Leader()
+		if ctx.Err() != nil || g.IsLeader() || hadContact && known {
 			return false
 		}
 		// This node rejected a candidate with an older log, so it need not wait for that candidate any
 		// longer. Other voters may have rejected it too, so stagger the campaigns by rank.
-		if w.rejectedCandidate.Swap(false) || lost.rejectedCandidate {
+		if g.rejectedCandidate.Swap(false) || lost.rejectedCandidate {
 			lost.rejectedCandidate, delay = false, min(delay, waited+time.Duration(max(0, rank-1))*campaignStagger)
 		}
 		switch {
@@ -91,7 +91,7 @@ func (d *Detector) awaitTurn(ctx context.Context, w *Group, rank int, lost leade
 		case quorumReachable:
 			return true
 		default:
-			if _, quorumReachable = d.probeVoters(ctx, w.Replica, lost.address, true); !quorumReachable {
+			if _, quorumReachable = d.probeVoters(ctx, g.Replica, lost.address, true); !quorumReachable {
 				return false
 			}
 		}
@@ -99,10 +99,10 @@ func (d *Detector) awaitTurn(ctx context.Context, w *Group, rank int, lost leade
 }
 
 // rank returns the number of voters with a smaller ID.
-func (w *Group) rank() (rank int) {
+func (g *Group) rank() (rank int) {
 	// Unlike the rank that probeVoters returns, this count includes unresponsive voters.
-	for _, s := range w.Servers() {
-		if s.Suffrage == raft.Voter && s.ID < w.ServerID() {
+	for _, s := range g.Servers() {
+		if s.Suffrage == raft.Voter && s.ID < g.ServerID() {
 			rank++
 		}
 	}
@@ -110,14 +110,14 @@ func (w *Group) rank() (rank int) {
 }
 
 // Campaign starts an election with this node as the candidate.
-func (d *Detector) Campaign(ctx context.Context, w *Group) {
-	if w.IsMetadata() && d.cfg.LeaderIneligible() { // a partition group may have no other possible leader
+func (d *Detector) Campaign(ctx context.Context, g *Group) {
+	if g.IsMetadata() && d.cfg.LeaderIneligible() { // a partition group may have no other possible leader
 		return
 	}
-	if !w.IsMetadata() && !w.IsFollower() { // a defeated candidate would otherwise wait for Raft's timer
-		_ = w.StepDown(ctx) // Campaign returns the same error
+	if !g.IsMetadata() && !g.IsFollower() { // a defeated candidate would otherwise wait for Raft's timer
+		_ = g.StepDown(ctx) // Campaign returns the same error
 	}
-	if err := w.Campaign(ctx); err != nil {
-		d.cfg.Log.Debug("failed to campaign", "group", w.Number(), "error", err)
+	if err := g.Campaign(ctx); err != nil {
+		d.cfg.Log.Debug("failed to campaign", "group", g.Number(), "error", err)
 	}
 }

@@ -93,24 +93,24 @@ type Group struct {
 }
 
 // Watch adds a group to the detector.
-func (d *Detector) Watch(w *Group) {
+func (d *Detector) Watch(g *Group) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.prune()
-	d.groups = append(d.groups, w)
+	d.groups = append(d.groups, g)
 	d.Wake()
 }
 
 // prune removes stopped replicas. The caller must hold mu.
 func (d *Detector) prune() {
-	d.groups = slices.DeleteFunc(d.groups, func(w *Group) bool { return w.Context().Err() != nil })
+	d.groups = slices.DeleteFunc(d.groups, func(g *Group) bool { return g.Context().Err() != nil })
 }
 
 // Replica returns this node's replica of a group, or nil if there is none.
 func (d *Detector) Replica(number uint16) *group.Replica {
-	for _, w := range d.all() {
-		if w.Number() == number {
-			return w.Replica
+	for _, g := range d.all() {
+		if g.Number() == number {
+			return g.Replica
 		}
 	}
 	return nil
@@ -127,8 +127,8 @@ func (d *Detector) all() []*Group {
 func (d *Detector) Wake() { wait.Notify(d.wake) }
 
 // RejectedStaleCandidate records that this node denied its vote to a candidate with an older log.
-func (d *Detector) RejectedStaleCandidate(w *Group) {
-	w.rejectedCandidate.Store(true)
+func (d *Detector) RejectedStaleCandidate(g *Group) {
+	g.rejectedCandidate.Store(true)
 	d.Wake()
 }
 
@@ -137,9 +137,9 @@ func (d *Detector) Run(ctx context.Context) {
 	defer d.tasks.CatchAndWait()
 	for ctx.Err() == nil {
 		interval := time.Hour
-		for _, w := range d.all() {
-			if !w.replacingLeader.Load() {
-				interval = min(interval, d.checkLeader(ctx, w))
+		for _, g := range d.all() {
+			if !g.replacingLeader.Load() {
+				interval = min(interval, d.checkLeader(ctx, g))
 			}
 		}
 		select {
@@ -151,42 +151,42 @@ func (d *Detector) Run(ctx context.Context) {
 }
 
 // checkLeader checks the leader of one group, and returns the time until the next check.
-func (d *Detector) checkLeader(ctx context.Context, w *Group) time.Duration {
-	rejected := w.rejectedCandidate.Swap(false) // read first: a new candidate makes Raft forget the leader
-	leader, known := w.Leader()
+func (d *Detector) checkLeader(ctx context.Context, g *Group) time.Duration {
+	rejected := g.rejectedCandidate.Swap(false) // read first: a new candidate makes Raft forget the leader
+	leader, known := g.Leader()
 	lost := leaderLoss{rejectedCandidate: rejected}
 	switch {
-	case known && w.Leads(leader.Incarnation):
-		return d.checkQuorum(ctx, w)
-	case known && !rejected && w.HasState() && w.isTwoVoterPartition():
+	case known && g.Leads(leader.Incarnation):
+		return d.checkQuorum(ctx, g)
+	case known && !rejected && g.HasState() && g.isTwoVoterPartition():
 		return time.Hour
 	case known:
-		if failpoint.At("leader checked", w.Clock().Source) {
-			d.Campaign(ctx, w) // test that an unnecessary election is harmless
+		if failpoint.At("leader checked", g.Clock().Source) {
+			d.Campaign(ctx, g) // test that an unnecessary election is harmless
 		}
-		d.requestMissingState(ctx, w, leader)
+		d.requestMissingState(ctx, g, leader)
 		lost = leaderLoss{address: transport.Address(leader.Addr, leader.Incarnation)}
 		if _, connected := d.cfg.Pool.FramesReceived(leader.Addr); connected == leader.Incarnation {
-			if remaining := max(leaderSilenceTimeout-d.leaderSilence(ctx, w, lost.address),
-				time.Until(w.lastElection.Add(w.backoff))); remaining > 0 {
+			if remaining := max(leaderSilenceTimeout-d.leaderSilence(ctx, g, lost.address),
+				time.Until(g.lastElection.Add(g.backoff))); remaining > 0 {
 				return remaining
 			}
 		}
 	case rejected:
-	case w.IsMetadata():
+	case g.IsMetadata():
 		return time.Hour // Raft's own election timer is short enough in this group
 	default:
-		if remaining := time.Until(w.lastElection.Add(minElectionBackoff)); remaining > 0 {
+		if remaining := time.Until(g.lastElection.Add(minElectionBackoff)); remaining > 0 {
 			return remaining
 		}
 	}
-	if remaining := time.Until(w.nextProbe); remaining > 0 && !rejected {
+	if remaining := time.Until(g.nextProbe); remaining > 0 && !rejected {
 		return remaining
 	}
-	w.replacingLeader.Store(true)
+	g.replacingLeader.Store(true)
 	d.tasks.Go(func() {
-		d.replaceLeader(ctx, w, lost)
-		w.replacingLeader.Store(false)
+		d.replaceLeader(ctx, g, lost)
+		g.replacingLeader.Store(false)
 		d.Wake()
 	})
 	return time.Hour

@@ -34,28 +34,28 @@ func NewPartition(r *group.Replica, firstCandidate bool) *Group {
 	return g
 }
 
-// isTwoVoterPartition reports whether w is a partition group with at most two voters. Neither voter can win an election
+// isTwoVoterPartition reports whether g is a partition group with at most two voters. Neither voter can win an election
 // without the other, so probing a silent leader is pointless. Instead, the metadata leader replaces the
 // group with a new one (the partition's next epoch).
-func (w *Group) isTwoVoterPartition() bool {
+func (g *Group) isTwoVoterPartition() bool {
 	voters := 0
-	for _, s := range w.Servers() {
+	for _, s := range g.Servers() {
 		if s.Suffrage == raft.Voter {
 			voters++
 		}
 	}
-	return !w.IsMetadata() && voters <= 2
+	return !g.IsMetadata() && voters <= 2
 }
 
 // requestMissingState requests a snapshot for a partition replica without state. Package membership does the same
 // for the metadata group.
-func (d *Detector) requestMissingState(ctx context.Context, w *Group, leader forward.Leader) {
-	if w.IsMetadata() || w.HasState() || w.requestingSnapshot.Swap(true) {
+func (d *Detector) requestMissingState(ctx context.Context, g *Group, leader forward.Leader) {
+	if g.IsMetadata() || g.HasState() || g.requestingSnapshot.Swap(true) {
 		return
 	}
 	d.tasks.Go(func() {
-		defer w.requestingSnapshot.Store(false)
-		d.cfg.Peers.RequestState(ctx, w.Replica, leader.Addr)
+		defer g.requestingSnapshot.Store(false)
+		d.cfg.Peers.RequestState(ctx, g.Replica, leader.Addr)
 	})
 }
 
@@ -67,9 +67,9 @@ type peerActivity struct {
 }
 
 // leaderSilence returns how long a group's leader has been silent.
-func (d *Detector) leaderSilence(ctx context.Context, w *Group, leader raft.ServerAddress) time.Duration {
-	if w.IsMetadata() {
-		return w.SinceContact()
+func (d *Detector) leaderSilence(ctx context.Context, g *Group, leader raft.ServerAddress) time.Duration {
+	if g.IsMetadata() {
+		return g.SinceContact()
 	}
 	return d.silence(ctx, leader)
 }
@@ -101,27 +101,27 @@ func (d *Detector) silence(ctx context.Context, address raft.ServerAddress) time
 
 // checkQuorum makes the leader of a partition group step down if it cannot reach a majority, and returns
 // the time until the next check. The metadata group relies on Raft's timers for this.
-func (d *Detector) checkQuorum(ctx context.Context, w *Group) time.Duration {
-	if w.IsMetadata() {
+func (d *Detector) checkQuorum(ctx context.Context, g *Group) time.Duration {
+	if g.IsMetadata() {
 		return time.Hour
 	}
 	interval, limit := pingInterval, quorumLossTimeout
 	// Check two-voter groups less often: there are many, and the metadata leader detects dead nodes anyway.
-	if w.isTwoVoterPartition() {
+	if g.isTwoVoterPartition() {
 		interval, limit = 4*pingInterval, 2*quorumLossTimeout
 	}
 	voters, alive := 0, 0
-	for _, s := range w.Servers() {
+	for _, s := range g.Servers() {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
-		if voters++; s.ID == w.ServerID() || d.silence(ctx, s.Address) < limit {
+		if voters++; s.ID == g.ServerID() || d.silence(ctx, s.Address) < limit {
 			alive++
 		}
 	}
-	if alive < quorum.Majority(voters) && w.StepDown(ctx) == nil {
+	if alive < quorum.Majority(voters) && g.StepDown(ctx) == nil {
 		d.cfg.Log.Warn("stepped down as partition leader after losing the quorum",
-			"event", "leader_stepped_down", "group", w.Number())
+			"event", "leader_stepped_down", "group", g.Number())
 	}
 	return interval
 }

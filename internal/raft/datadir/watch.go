@@ -40,10 +40,10 @@ func (d *Dir) Watch(ctx context.Context) error {
 func (d *Dir) Check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.check()
+	return d.checkLocked()
 }
 
-func (d *Dir) check() error {
+func (d *Dir) checkLocked() error {
 	for _, f := range d.watched {
 		info, err := os.Stat(f.path)
 		if errors.Is(err, fs.ErrNotExist) || err == nil && d.isOpen(f.path) && !os.SameFile(f.info, info) {
@@ -58,7 +58,7 @@ func (d *Dir) check() error {
 func (d *Dir) ReplaceLog(replace func() error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.check(); err != nil {
+	if err := d.checkLocked(); err != nil {
 		return err
 	}
 	if err := replace(); err != nil || d.watched == nil {
