@@ -30,7 +30,7 @@ type MapID struct {
 type Registration struct {
 	Registrants []Registrant
 	// Declared holds the last declared value of each option. It remains in effect after all processes have
-	// been unregistered.
+	// been unregistered, for as long as the map exists.
 	Declared command.OptionSet
 	// Overrides holds the option values that an operator has set. An override is removed when the value of
 	// the same option in Declared changes.
@@ -219,6 +219,7 @@ func (m *Machine) retire(op *command.Op) command.Result {
 	return command.Result{Code: command.Applied}
 }
 
+// override applies an Override operation, which adds to the map's overrides, or removes all if it has no options.
 func (m *Machine) override(op *command.Op) command.Result {
 	id := idOf(op)
 	if m.stateOf(id) == nil {
@@ -234,8 +235,8 @@ func (m *Machine) override(op *command.Op) command.Result {
 	return command.Result{Code: command.Applied}
 }
 
-// setOptions applies a SetOptions operation. It ignores one with an older revision, so that a lagging node
-// cannot reinstate earlier options.
+// setOptions applies a SetOptions operation. It ignores one with an older revision of the same cluster, so
+// that a lagging node cannot reinstate earlier options.
 func (m *Machine) setOptions(op *command.Op) command.Result {
 	id := idOf(op)
 	r := m.registry.byID[id]
@@ -246,8 +247,8 @@ func (m *Machine) setOptions(op *command.Op) command.Result {
 	return command.Result{Code: command.Applied}
 }
 
-// dropRegistrations resets the options and overrides of a dropped map. It keeps the registrants, because
-// those processes still have the map open.
+// dropRegistrations removes the overrides of a dropped map. It keeps the registrants and the options that
+// they declare, because those processes still have the map open.
 func (m *Machine) dropRegistrations(name string) {
 	for kind := range 1 << 8 {
 		id := MapID{name, command.MapType(kind)}

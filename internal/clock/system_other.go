@@ -10,8 +10,8 @@ type System struct{}
 // Now implements [Source].
 func (System) Now() time.Time { return time.Now() }
 
-// Elapsed implements [Source]. On systems other than Linux it excludes time spent suspended, so after a
-// suspension, expired entries remain visible until the next timestamp arrives.
+// Elapsed implements [Source]. On systems other than Linux it may exclude time spent suspended, so after a
+// suspension, expired entries may remain visible until the next timestamp arrives.
 func (System) Elapsed() time.Duration { return time.Since(start) }
 
 var start = time.Now()

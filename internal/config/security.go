@@ -40,7 +40,7 @@ func (s *securitySettings) validate(seeds []string) error {
 }
 
 // checkPort returns an error if other machines can reach the port and no security option is set, so that no
-// cluster starts unprotected by accident.
+// cluster starts unprotected by accident. If Security.Optional is set, it logs a warning and sets Exposed instead.
 func (c *Config) checkPort(port net.Addr) error {
 	if c.Security.tls != nil {
 		c.Logger.Info("peer port requires authentication", "event", "port_secured", "address", port, "option",

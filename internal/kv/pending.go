@@ -35,6 +35,7 @@ type pendingSet struct {
 
 // A remover removes the entries that the keys of a pendingSet refer to. It is a [Map] or the [tagRemover].
 type remover interface {
+	// set returns the set that holds the remover's pending keys.
 	set() *pendingSet
 	// sharesQueue reports whether this remover can also send the keys of other, which uses the same
 	// pendingSet.
@@ -63,7 +64,7 @@ type removalQueue struct {
 	clearRound      uint64    // the round of the pending Clear; 0 if there is none
 	replacedByClear int       // the number of invalidations that the Clear replaced
 	oldestAt        time.Time // lower bound on when the oldest pending removal was added
-	failing         bool      // the last attempt failed, so bytes counts towards Store.maxPendingBytes
+	failing         bool      // after a failed attempt, or in an outage; Store.maxPendingBytes then limits bytes
 
 	round        uint64        // the round that newly added removals get; starts at 1
 	appliedRound uint64        // all removals up to this round have been applied

@@ -8,9 +8,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
-// partitionGroup implements [group.Membership] for the Raft group of one partition (shard) of the partitioned
-// maps. The voters of such a group never change. Its Raft timers are set to one minute, so the
-// [failover.Detector] does their work instead: it starts elections, and checks that a leader still has a quorum.
+// partitionGroup implements [group.Membership] for the Raft group of one epoch of a partition, whose voters never
+// change. Its Raft timers are set to one minute, so the [failover.Detector] does their work instead: it starts
+// elections, and checks that a leader still has a quorum.
 type partitionGroup struct {
 	*failover.Group
 	member *Member
@@ -44,6 +44,7 @@ func (g *partitionGroup) PrepareLeadership(context.Context) bool {
 // all replicas.
 func (m *Member) ProposePartitionLimit(r *group.Replica) {
 	b := r.Budget()
+	// No member's budget determines this limit, but an empty Member would mean that there is no limit yet.
 	limit := b.Restrict(command.Budget{Member: "all", Bytes: b.Entries})
 	if r.IsLeader() && (!r.IsLimitSettled() || r.State().Budget() != limit) {
 		r.ProposeLimit(limit)
@@ -53,7 +54,7 @@ func (m *Member) ProposePartitionLimit(r *group.Replica) {
 // FirstVersion implements [group.Membership].
 func (g *partitionGroup) FirstVersion() uint64 { return g.member.firstVersion(g.State()) }
 
-// Lead implements [group.Membership].
+// Lead implements [group.Membership]. The leader of a partition has no members to manage.
 func (g *partitionGroup) Lead(context.Context) {}
 
 // ReportReads implements [group.Membership].

@@ -47,6 +47,7 @@ type ack struct {
 	Error string `msgpack:"error"` // empty on success
 }
 
+// Header returns the header of the response that embeds a.
 func (a *ack) Header() *ack { return a }
 
 // createRequest tells the metadata leader to create the partitions.

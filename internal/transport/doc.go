@@ -1,4 +1,4 @@
-// Package transport implements a node's single TCP port. No other package of imdgo opens a socket.
+// Package transport implements a node's single TCP port. All traffic between nodes passes through it.
 //
 // A [Port] accepts and dials connections. The dialer starts every connection with a preamble that contains
 // its supported protocol versions, the connection's purpose, its [Incarnation] and its cluster name. The

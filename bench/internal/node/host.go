@@ -197,6 +197,8 @@ func (h *Host) usage(forceGC bool) (u process.Usage, err error) {
 	return u, nil
 }
 
+// controlProfiling starts a CPU profile if args names one. Otherwise it stops that profile, and writes a heap
+// profile if args names one.
 func (h *Host) controlProfiling(args ProfileArgs) (none process.None, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

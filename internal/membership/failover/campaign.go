@@ -70,7 +70,7 @@ func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leade
 	if rank > 0 {
 		delay = minCampaignDelay + rand.N(minCampaignDelay)
 	}
-	quorumReachable := delay == 0 // whether a quorum is known to be reachable; the caller just probed
+	quorumReachable := delay == 0 // the first in line does not probe: the caller did, or a candidate made contact
 	for {
 		waited := time.Since(start)
 		hadContact := g.SinceContact() < waited // a leader made contact, or this node voted
@@ -98,9 +98,8 @@ func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leade
 	}
 }
 
-// rank returns the number of voters with a smaller ID.
+// rank returns the number of voters with a smaller ID. Unlike probeVoters, it also counts unresponsive voters.
 func (g *Group) rank() (rank int) {
-	// Unlike the rank that probeVoters returns, this count includes unresponsive voters.
 	for _, s := range g.Servers() {
 		if s.Suffrage == raft.Voter && s.ID < g.ServerID() {
 			rank++
@@ -109,7 +108,7 @@ func (g *Group) rank() (rank int) {
 	return rank
 }
 
-// Campaign starts an election with this node as the candidate.
+// Campaign starts an election with this node as the candidate, unless it is ineligible to lead the group.
 func (d *Detector) Campaign(ctx context.Context, g *Group) {
 	if g.IsMetadata() && d.cfg.LeaderIneligible() { // a partition group may have no other possible leader
 		return

@@ -29,8 +29,8 @@ type (
 // Configuration is the initial configuration of a cluster. The first voter is this node.
 type Configuration struct {
 	Voters, NonVoters []ID
-	// Protocol is the highest protocol version that all of them support. A recovered cluster cannot downgrade
-	// later, because a voter must decode the snapshot before it can acknowledge a log entry.
+	// Protocol is the highest protocol version that all of them support. A recovery must write its snapshot in
+	// that version: a voter that cannot decode the snapshot could never acknowledge a downgrade through the log.
 	Protocol uint8
 }
 
@@ -65,7 +65,7 @@ type (
 	ProbeRival struct{ Member string }
 	// ProbeLeader checks whether this node can reach a leader of its cluster.
 	ProbeLeader struct{}
-	// RequestConsent requests the consent to a recovery from one node after the other.
+	// RequestConsent requests each recipient's consent to a recovery, one at a time.
 	RequestConsent struct {
 		To              []ID
 		Mode            RecoveryMode

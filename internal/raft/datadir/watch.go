@@ -34,9 +34,9 @@ func (d *Dir) Watch(ctx context.Context) error {
 	}
 }
 
-// Check returns an error if the directory or its files were deleted, moved or replaced since [Dir.RecordFiles].
-// The operating system lets the process keep writing to such files, but the writes would be lost on
-// restart.
+// Check returns an error if the directory or its files were deleted or moved since [Dir.RecordFiles], or if the
+// directory or the log was replaced. The operating system lets the process keep writing to such files, but the
+// writes would be lost on restart.
 func (d *Dir) Check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

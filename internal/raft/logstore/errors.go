@@ -30,6 +30,7 @@ func corruptf(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrCorrupt, fmt.Errorf(format, args...))
 }
 
+// gapError returns the error for deleting entries from the middle of a log that holds first to last.
 func gapError(lowest, highest, first, last uint64) error {
 	return fmt.Errorf("deleting log entries %d to %d would leave a gap between %d and %d", lowest, highest, first, last)
 }

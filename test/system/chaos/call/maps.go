@@ -48,7 +48,7 @@ const (
 // IsPartitioned reports whether the named map is partitioned.
 func IsPartitioned(name string) bool { return strings.HasPrefix(name, Partitioned) }
 
-// hasOwnTTL reports whether the named map's options determine the expiry of its entries.
+// hasOwnTTL reports whether writes to the named map leave the expiry to its options, instead of passing a TTL.
 func hasOwnTTL(name string) bool {
 	return strings.HasSuffix(name, Idle) || strings.HasSuffix(name, Refreshed)
 }
