@@ -11,7 +11,7 @@ import (
 type Role uint8
 
 const (
-	// RoleJoining means that the node has not joined a cluster yet.
+	// RoleJoining means that the node has not joined a cluster yet, or is rejoining one.
 	RoleJoining Role = iota
 	// RoleFollower is a voter that replicates the leader's log.
 	RoleFollower

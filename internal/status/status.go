@@ -120,7 +120,7 @@ func (s *Status) Stats() Stats {
 		stats.QuorumLost = lost.Since
 	}
 	switch {
-	case n.ID == "":
+	case n.ID == "" && s.Err() != nil: // a running node has no ID between two incarnations either
 		stats.Role = monitor.RoleClosed
 	case n.IsLeader():
 		stats.Role = monitor.RoleLeader
