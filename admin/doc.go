@@ -73,7 +73,7 @@
 // # Errors
 //
 // Errors are returned as RFC 9457 problem details. For a failed write, the "applied" field is "no"
-// if the write did not take effect and "unknown" if it may have.
+// if the write did not take effect and "unknown" if it may have, in whole or in part.
 //
 // # Limits
 //

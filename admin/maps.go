@@ -90,7 +90,7 @@ func overriddenOptions(m monitor.Map) (names []string) {
 // removeOverrides discards an operator's overrides, so that the map again uses the options that the program
 // passed when it opened the map.
 func (h *handler) removeOverrides(_ http.ResponseWriter, r *request) error {
-	err := h.cluster.Configure(r.Context(), mapName(r))
+	err := h.override(r)
 	return h.audit(r, err, "map_configured", "operator removed map overrides",
 		map[string]string{"map": mapName(r), "overrides": "removed"})
 }
@@ -142,8 +142,20 @@ func (h *handler) configure(_ http.ResponseWriter, r *request) error {
 	if len(opts) == 0 {
 		return invalid("no option to change: specify at least one of ttl_ms, max_entries, max_bytes and policy")
 	}
-	err = h.cluster.Configure(r.Context(), mapName(r), opts...)
+	err = h.override(r, opts...)
 	return h.audit(r, err, "map_configured", "operator changed map options", details)
+}
+
+// override calls [imdgo.Cluster.Configure] for the request's map. Unless that rejects its arguments, the change
+// may have been applied despite an error.
+func (h *handler) override(r *request, opts ...imdgo.MapOption) error {
+	err := h.cluster.Configure(r.Context(), mapName(r), opts...)
+	if err == nil || errors.Is(err, imdgo.ErrInvalid) || errors.Is(err, imdgo.ErrNotFound) {
+		return err
+	}
+	p := toProblem(err, true)
+	p.Applied = "unknown"
+	return p
 }
 
 // confirmHeader confirms a destructive request by naming its target: a map or a member.

@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/kv"
 )
 
 // problem is an error response in the format of RFC 9457.
@@ -84,7 +85,7 @@ func toProblem(err error, isWrite bool) problem {
 	}
 	if isWrite && p.Applied == "" {
 		p.Applied = "no"
-		if errors.Is(err, imdgo.ErrUnknownOutcome) {
+		if errors.Is(err, imdgo.ErrUnknownOutcome) || errors.As(err, new(*kv.PartialError)) {
 			p.Applied = "unknown"
 		}
 	}
