@@ -31,5 +31,8 @@ func TestGoldenMessages(t *testing.T) {
 	golden.Method(t, "drain-turn", methodDrainLock)
 	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, lifecycle.RecoverManual, lifecycle.RecoverClean,
 		lifecycle.RecoverNewestLog))
+	golden.Bytes(t, "states", fmt.Appendf(nil, "%d\n", []lifecycle.State{lifecycle.Discovering, lifecycle.Promised,
+		lifecycle.Bootstrapping, lifecycle.Resuming, lifecycle.Joining, lifecycle.CatchingUp, lifecycle.Active,
+		lifecycle.Leaderless, lifecycle.Recovering, lifecycle.Stopped}))
 	golden.Bytes(t, "reads", command.AppendRead(command.AppendReads(nil, "map", 1), 1<<60, 2))
 }

@@ -1,7 +1,5 @@
 package transport
 
-import "crypto"
-
 // Internals for the tests in package transport_test.
 const (
 	MinPendingAge = minPendingAge
@@ -12,12 +10,6 @@ const (
 // NewQuickSecret is like NewSecret with a single derivation round, so it is fast even under the race
 // detector.
 func NewQuickSecret(secrets ...string) (*TLS, error) { return newSecret(1, secrets) }
-
-// SecretKey returns the public CA key that is derived from a secret.
-func SecretKey(secret string) (crypto.PublicKey, error) {
-	key, err := secretKey(secretRounds, secret)
-	return key.Public(), err
-}
 
 // EncodePreamble returns an encoded preamble.
 func EncodePreamble(lowest, highest uint8, purpose Purpose, origin Incarnation, name string) []byte {

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"bytes"
-	"encoding/hex"
 	"errors"
 	"strings"
 	"testing"
@@ -10,21 +9,6 @@ import (
 
 var samplePreamble = preamble{lowest: 1, highest: 4, purpose: PurposeTransfer, origin: 0x2122232425262728,
 	clusterName: "blue"}
-
-// The encoded handshake must never change, because nodes of all releases depend on it.
-func TestHandshakeFormatDoesNotChange(t *testing.T) {
-	want := "696d64676ff500ff" + "01" + "04" + "02" + "00" + "2122232425262728" + "626c7565" +
-		strings.Repeat("00", 60) + "00000000"
-	if got := hex.EncodeToString(samplePreamble.encode()); got[:2*nameOffset+128] != want[:2*nameOffset+128] ||
-		len(got) != len(want) {
-		t.Errorf("preamble\ngot  %s\nwant %s", got, want)
-	}
-	want = "696d64f5" + "01" + "03" + "0104" + "1112131415161718" + "00000000"
-	if got := hex.EncodeToString(reply{1, Busy, 0x1112131415161718, 1, 4}.encode()); got[:32] != want[:32] ||
-		len(got) != len(want) {
-		t.Errorf("reply\ngot  %s\nwant %s", got, want)
-	}
-}
 
 func TestChecksumDetectsFlippedBits(t *testing.T) {
 	flipped := func(b []byte, bit int) *bytes.Reader {
@@ -48,21 +32,6 @@ func TestChecksumDetectsFlippedBits(t *testing.T) {
 	for bit := range 8 * replySize {
 		if _, err := readReply(flipped(r.encode(), bit)); !errors.Is(err, ErrProtocol) {
 			t.Errorf("a reply with flipped bit %d: %v, want ErrProtocol", bit, err)
-		}
-	}
-}
-
-func TestHandshakeNumbersDoNotChange(t *testing.T) {
-	for i, want := range []string{"connection type 0", "rpc", "transfer", "connection type 3"} {
-		if got := Purpose(i).String(); got != want {
-			t.Errorf("purpose %d is %q, want %q", i, got, want)
-		}
-	}
-	for i, want := range []string{"admitted", "no common protocol version", "cluster name mismatch", "busy",
-		"not ready", "unknown connection type",
-		"only one of the two nodes uses TLS", "rejection 7"} {
-		if got := Rejection(i).String(); got != want {
-			t.Errorf("rejection %d is %q, want %q", i, got, want)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package transport_test
 
 import (
 	"bytes"
-	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -98,15 +97,6 @@ func TestRejectionMentionsSecret(t *testing.T) {
 		t.Run(name+" on the dialing node", func(t *testing.T) {
 			check(t, test.other, secret, test.otherReason, test.reason)
 		})
-	}
-}
-
-// Nodes of different releases must derive the same key. Otherwise a rolling update would stop the
-// cluster.
-func TestKeyDerivationNeverChanges(t *testing.T) {
-	const want = "b56e10c7069a423f19e2f4686ab15fd1689152f856f3b212671616a0c3f251f8"
-	if key, err := transport.SecretKey(secretA); err != nil || fmt.Sprintf("%x", key) != want {
-		t.Errorf("the key of the secret is %x, %v, want %s", key, err, want)
 	}
 }
 

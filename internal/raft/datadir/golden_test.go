@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -24,4 +25,9 @@ func TestGoldenIdentity(t *testing.T) {
 	if got, err := readIdentity(path); !reflect.DeepEqual(got, want) {
 		t.Errorf("readIdentity = %+v, %v; want %+v", got, err, want)
 	}
+}
+
+// The golden directory of package integration holds none of these subdirectories.
+func TestGoldenSubdirectories(t *testing.T) {
+	golden.Bytes(t, "subdirectories", fmt.Appendln(nil, newerDirName, droppedDirName, new(Dir).stagingPath()))
 }

@@ -2,10 +2,16 @@ package rpc
 
 import (
 	"bytes"
+	"context"
 	"fmt"
+	"io"
+	"net"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 func TestGoldenFrames(t *testing.T) {
@@ -46,4 +52,31 @@ func TestGoldenMethod(t *testing.T) {
 	if number, _ := SplitMethod(nil); number != 0 {
 		t.Errorf("an empty request has the method %d, want 0", number)
 	}
+}
+
+// recordingConn records what is written to it, and reads a fixed response.
+type recordingConn struct {
+	net.Conn
+	response io.Reader
+	written  bytes.Buffer
+}
+
+func (c *recordingConn) Read(b []byte) (int, error)     { return c.response.Read(b) }
+func (c *recordingConn) Write(b []byte) (int, error)    { return c.written.Write(b) }
+func (*recordingConn) SetReadDeadline(time.Time) error  { return nil }
+func (*recordingConn) SetWriteDeadline(time.Time) error { return nil }
+func (*recordingConn) Close() error                     { return nil }
+
+// The bytes of a dedicated connection, which carries a snapshot.
+func TestGoldenTransfer(t *testing.T) {
+	response, _ := finishFrame(append(appendHeader(nil, header{typ: typeResponse}), "done"...), 0) // it is small enough
+	c := &recordingConn{response: bytes.NewReader(response)}
+	p := &Pool{ctx: t.Context(), cfg: Config{Addr: "a:1", Self: 3,
+		Dial: func(context.Context, string, bool) (net.Conn, transport.Incarnation, error) { return c, 4, nil }}}
+	to := Recipient{Kind: 5, Group: 6}
+	got, err := p.Transfer(t.Context(), "b:2", to, Bytes("body"), strings.NewReader("data"), 4)
+	if string(got) != "done" {
+		t.Errorf("Transfer() = %q, %v; want the response", got, err)
+	}
+	golden.Bytes(t, "transfer", c.written.Bytes())
 }
