@@ -3,37 +3,83 @@ package lint
 import (
 	"crypto/sha256"
 	"fmt"
+	"io/fs"
 	"os"
-	"path/filepath"
+	"path"
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 )
 
-// goldenDigests holds the digest of each protocol version's golden files. An entry must never change after
-// its release, because the nodes of that release cannot change.
-var goldenDigests = map[string]string{
-	"v1": "bad02fd8d91924efe6ee04fff5ad5d5ec482e200526c580ca5383cee7e834e06",
+// frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
+// because deployed nodes and their data directories cannot.
+var frozenDigests = map[string]string{
+	"v1": "23d0dce26beb5cd844a5527c0b5e3f3266c39b7ca7f959d3a3d7f42023ebea14",
 }
 
-// TestGoldenFilesDoNotChange checks that no golden file was regenerated to make its test pass.
-func TestGoldenFilesDoNotChange(t *testing.T) {
-	for version, want := range goldenDigests {
-		var files []string
-		for _, packages := range []string{".", "*", "*/*", "*/*/*"} {
-			paths, _ := filepath.Glob(filepath.Join(root, packages, "testdata", version, "*")) // a valid pattern
-			for _, path := range paths {
-				b, err := os.ReadFile(path)
-				if err != nil {
-					t.Fatal(err)
-				}
-				files = append(files, fmt.Sprintf("%s %x\n", filepath.Base(path), b))
-			}
-		}
-		slices.Sort(files) // moving a package must not change the digest
-		if got := fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(files, "")))); got != want {
-			t.Errorf("the golden files of %s have the digest %s: restore them, see docs/design/protocol-versions.md",
+// TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
+func TestGoldenFilesAreFrozen(t *testing.T) {
+	for version, want := range frozenDigests {
+		if got := goldenDigest(t, os.DirFS(root), version); got != want {
+			t.Errorf("the formats of %[1]s are frozen, but a file in a directory testdata/%[1]s was changed, added or "+
+				"removed (digest %s). Undo that instead of updating the digest; see docs/design/protocol-versions.md",
 				version, got)
+		}
+	}
+}
+
+// goldenDigest hashes the names and contents of a version's golden files. Moving a package does not change it.
+func goldenDigest(t *testing.T, tree fs.FS, version string) string {
+	t.Helper()
+	var files []string
+	err := fs.WalkDir(tree, ".", func(file string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if d.IsDir() && file != "." && strings.HasPrefix(d.Name(), ".") {
+			return fs.SkipDir // as the go command does
+		}
+		_, name, isGolden := strings.Cut("/"+file, path.Join("/testdata", version)+"/")
+		if !isGolden || d.IsDir() {
+			return nil
+		}
+		b, err := fs.ReadFile(tree, file)
+		files = append(files, fmt.Sprintf("%s %x\n", name, b))
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	slices.Sort(files)
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(files, ""))))
+}
+
+func TestGoldenDigest(t *testing.T) {
+	const file = "a/testdata/v1/x"
+	digest := func(files map[string]string) string {
+		tree := fstest.MapFS{}
+		for name, data := range files {
+			tree[name] = &fstest.MapFile{Data: []byte(data)}
+		}
+		return goldenDigest(t, tree, "v1")
+	}
+	frozen := digest(map[string]string{file: "1"})
+	for name, test := range map[string]struct {
+		files   map[string]string
+		allowed bool
+	}{
+		"changed":                 {files: map[string]string{file: "2"}},
+		"removed":                 {},
+		"renamed":                 {files: map[string]string{"a/testdata/v1/y": "1"}},
+		"added at the root":       {files: map[string]string{file: "1", "testdata/v1/y": ""}},
+		"added to a deep package": {files: map[string]string{file: "1", "a/b/c/d/e/testdata/v1/y": ""}},
+		"added to a subdirectory": {files: map[string]string{file: "1", "a/testdata/v1/b/y": ""}},
+		"package moved":           {map[string]string{"b/c/testdata/v1/x": "1"}, true},
+		"added to a later set":    {map[string]string{file: "1", "a/testdata/v1.1/y": ""}, true},
+	} {
+		if same := digest(test.files) == frozen; same != test.allowed {
+			t.Errorf("%s: the digest is unchanged = %t, want %t", name, same, test.allowed)
 		}
 	}
 }

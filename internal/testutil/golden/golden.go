@@ -1,5 +1,6 @@
-// Package golden checks encodings against the bytes that the first release wrote. The golden files are in
-// each package's testdata/v1 directory, and never change. To record a missing file:
+// Package golden checks encodings against the bytes that earlier releases wrote. Each package's testdata/v1
+// directory holds those of protocol version 1, and is frozen. To record the file of a new message or format in
+// the next release's directory:
 //
 //	go test ./internal/transport/rpc -run Golden -record-golden
 package golden
@@ -9,7 +10,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -24,22 +24,26 @@ import (
 
 var record = flag.Bool("record-golden", false, "write the golden files that are missing")
 
-const advice = "this breaks compatibility between releases; see docs/design/protocol-versions.md"
+const advice = "the format is frozen, and this breaks compatibility; see docs/design/protocol-versions.md"
 
-// Path returns the path of a golden file of the package in dir.
+// unreleased is the directory in testdata that receives new golden files. See docs/RELEASE.md.
+const unreleased = "v1.1"
+
+// Path returns the path of a golden file of protocol version 1 of the package in dir.
 func Path(dir, name string) string { return filepath.Join(dir, "testdata", "v1", name) }
 
 // File returns the contents of a golden file. With -record-golden, it creates a missing file from the
-// result of write.
+// result of write, and never overwrites one.
 func File(t *testing.T, name string, write func() []byte) []byte {
 	t.Helper()
-	path := Path(".", name)
-	b, err := os.ReadFile(path)
-	if *record && errors.Is(err, fs.ErrNotExist) {
-		b = write()
-		err = errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, b, 0o644))
+	if b, ok := readAll(t, ".")[name]; ok {
+		return b
 	}
-	if err != nil {
+	if !*record {
+		t.Fatalf("the golden file %s is missing: restore it, or record a new one with -record-golden", name)
+	}
+	b, dir := write(), filepath.Join("testdata", unreleased)
+	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, name), b, 0o644)); err != nil {
 		t.Fatal(err)
 	}
 	return b
@@ -143,17 +147,22 @@ func Payloads(f *testing.F) (payloads [][]byte) {
 	return payloads
 }
 
+// readAll returns the golden files of all releases of the package in dir, by name.
 func readAll(t testing.TB, dir string) map[string][]byte {
 	t.Helper()
-	entries, err := os.ReadDir(Path(dir, ""))
-	files := make(map[string][]byte)
-	for _, e := range entries {
-		if err == nil {
-			files[e.Name()], err = os.ReadFile(Path(dir, e.Name()))
-		}
-	}
+	paths, err := filepath.Glob(filepath.Join(dir, "testdata", "v[0-9]*", "*"))
 	if err != nil {
 		t.Fatal(err)
+	}
+	files := make(map[string][]byte)
+	for _, path := range paths {
+		name := filepath.Base(path)
+		if _, ok := files[name]; ok {
+			t.Fatalf("%s has the name of another release's golden file", path)
+		}
+		if files[name], err = os.ReadFile(path); err != nil {
+			t.Fatal(err)
+		}
 	}
 	return files
 }
