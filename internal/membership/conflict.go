@@ -20,12 +20,6 @@ const (
 	observationTTL = 5 * time.Second
 	// maxConflicts is the maximum number of conflicts that a node remembers.
 	maxConflicts = 64
-	// lookupInterval is the maximum time between DNS lookups of the seeds.
-	lookupInterval = 30 * time.Second
-	// leaderLookupInterval replaces lookupInterval on the leader. It is shorter because, if all pods behind a
-	// DNS name are replaced at the same time, the new pods cannot find any member, so the leader must find
-	// them.
-	leaderLookupInterval = 5 * time.Second
 )
 
 // A Conflict is an inconsistency between this node and another, such as different seed lists. Name is the

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/budget"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
@@ -168,6 +169,19 @@ func (l *leadership) pollNonMembers(ctx context.Context) {
 		}
 	}
 	l.peers.poll(ctx, nonMembers)
+}
+
+// reconcileProtocol upgrades or downgrades the protocol version to match the members.
+func (l *leadership) reconcileProtocol(ctx context.Context) {
+	if protocol.Newest == protocol.First {
+		return
+	}
+	release, err := l.cfg.Process.configLock.acquire(ctx)
+	if err != nil {
+		return // no longer the leader
+	}
+	defer release()
+	l.upgrader.Reconcile(ctx, l.health.Table())
 }
 
 // handleTransfer transfers the leadership to the voter with the server ID to, or to any voter if to is empty.

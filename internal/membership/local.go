@@ -65,6 +65,15 @@ func (n *local) hasNonVoters() bool {
 // so a node that knows it has also applied all earlier log entries.
 func (n *local) HasEntries() bool { return n.metadata.HasState() && n.metadata.Clock().Known() }
 
+// CheckNewerData returns an error if the data directory holds data of a newer release, in which case this node must
+// not bootstrap a cluster.
+func (n *local) CheckNewerData() error {
+	if n.cfg.Dir == nil {
+		return nil
+	}
+	return n.cfg.Dir.NewerReleaseError()
+}
+
 // addresses returns the addresses of the servers in r's configuration that satisfy match.
 func addresses(r *group.Replica, match func(raft.Server) bool) []string {
 	var addrs []string

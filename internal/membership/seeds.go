@@ -14,6 +14,17 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
+const (
+	// minLookupInterval is the minimum time between DNS lookups of the seeds while nodes are missing.
+	minLookupInterval = time.Second
+	// lookupInterval is the maximum time between DNS lookups of the seeds.
+	lookupInterval = 30 * time.Second
+	// leaderLookupInterval replaces lookupInterval on the leader. It is shorter because, if all pods behind a
+	// DNS name are replaced at the same time, the new pods cannot find any member, so the leader must find
+	// them.
+	leaderLookupInterval = 5 * time.Second
+)
+
 // policyFor returns the policy of a node with the given seeds and configured bootstrap quorum.
 func (s *Settings) policyFor(seeds []string, quorum int) lifecycle.Policy {
 	return lifecycle.NewPolicy(lifecycle.SeedConfig{Len: len(seeds), Quorum: quorum, MaxVoters: s.MaxVoters,
@@ -59,6 +70,3 @@ func nameOf(s raft.Server) string {
 	name, _, _ := transport.SplitAddress(s.Address) // an invalid address yields no name
 	return name
 }
-
-// minLookupInterval is the minimum time between DNS lookups of the seeds while nodes are missing.
-const minLookupInterval = time.Second
