@@ -82,7 +82,7 @@ func (m *Member) watchAddress(ctx context.Context) {
 	for m.cfg.HasSeeds && (isHostName || duplicates.seenWithin(conflictTTL)) {
 		isUrgent, interval := m.policy.BootstrapQuorum == 1 || duplicates.seenWithin(conflictTTL), addressCheckInterval
 		if isUrgent {
-			interval = leaderTickInterval // a duplicate delays its bootstrap only for contactTimeout
+			interval = leaderTickInterval // a duplicate delays its bootstrap only briefly
 		}
 		if wait.Sleep(ctx, interval); ctx.Err() != nil {
 			return
@@ -143,9 +143,9 @@ func (w *addressWatcher) resolvesToSeveral(ctx context.Context) bool {
 
 // detectDuplicate reports whether the process at this node's address is a duplicate.
 //
-// Querying a duplicate for its name makes it delay its bootstrap by contactTimeout. This node therefore asks
-// each incarnation only once. The exception is a node that is still in a cluster: it keeps asking,
-// precisely to keep the duplicate from bootstrapping.
+// Querying a duplicate for its name makes it delay its bootstrap; see contactTimeout in package lifecycle. This
+// node therefore queries each incarnation only once. The exception is a node that is still in a cluster: it keeps
+// querying, precisely to keep the duplicate from bootstrapping.
 func (w *addressWatcher) detectDuplicate(ctx context.Context, other transport.Incarnation) bool {
 	switch {
 	case other == w.metadata.Incarnation:

@@ -124,7 +124,8 @@ func (l *leadership) maintain(ctx context.Context) {
 }
 
 // pollUnresponsive polls the addresses of unresponsive members. If a new process started at such an
-// address, the poll tells it about this cluster before it bootstraps its own. See contactTimeout.
+// address, the poll tells it about this cluster before it bootstraps its own. See contactTimeout in package
+// lifecycle.
 func (l *leadership) pollUnresponsive(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
@@ -154,12 +155,12 @@ func (l *leadership) removeDead(ctx context.Context) {
 
 // pollNonMembers polls the seeds that are not members. Such a node may belong to another cluster. It may
 // also have restarted and be unable to find this cluster through its own seeds, in which case it waits to
-// be contacted before it bootstraps. See contactTimeout.
+// be contacted before it bootstraps. See contactTimeout in package lifecycle.
 func (l *leadership) pollNonMembers(ctx context.Context) {
 	var nonMembers []string
 	known := addresses(l.metadata, func(raft.Server) bool { return true })
 	maxAge := leaderLookupInterval
-	if !l.selfMayVote() { // this node is not a seed, so it must contact new seeds within contactTimeout
+	if !l.selfMayVote() { // this node is not a seed, so it must contact new seeds before they bootstrap
 		maxAge = minLookupInterval
 	}
 	// Subtract one tick, so that the DNS result is still younger than maxAge when the next tick runs.

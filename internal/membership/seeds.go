@@ -43,8 +43,7 @@ func (n *local) selfMayVote() bool {
 	return n.mayVote(n.metadata.Name, n.status().IsSeed, n.seedNames())
 }
 
-// names returns the seeds in the form in which nodes compare them. It is empty until they have been
-// resolved.
+// seedNames returns the seeds in the form in which nodes compare them. It is empty until they have been resolved.
 func (n *local) seedNames() []string { return n.cfg.Seeds.Names() }
 
 // refreshSeeds periodically resolves dynamic seeds, even while there is a leader. When the leader is lost,

@@ -46,7 +46,7 @@ func (l *leadership) promoteBest(ctx context.Context, node raft.Server) error {
 // promote makes a member a voter, after confirming that a majority of the current voters responds. Without
 // that check, Raft could commit the change with a majority that includes the new voter. An old voter that
 // missed the change could then start a recovery based on the old configuration, without consulting the new
-// voter. See lostVoters.
+// voter. See deadVoters in package lifecycle.
 func (l *leadership) promote(ctx context.Context, id string) error {
 	node := l.server(id)
 	if node.ID == "" {
