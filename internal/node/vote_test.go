@@ -71,7 +71,7 @@ func startWithNonMember(t *testing.T) (*Node, *rpc.Pool) {
 		t.Fatal(err)
 	}
 	self := transport.NewIncarnation()
-	port := transport.Open(transport.Config{Addr: "0.0.0.0:1"})
+	port := transport.Open(transport.Config{})
 	// The node with the smaller address dials.
 	pool := rpc.NewPool(rpc.Config{Addr: "0.0.0.0:1", Self: self, Log: hclog.NewNullLogger(),
 		Dial: func(ctx context.Context, addr string, _ bool) (net.Conn, transport.Incarnation, error) {

@@ -21,8 +21,6 @@ type Config struct {
 	Network Network
 	// Listener accepts inbound connections, and is closed with the Port. If it is nil, the Port only dials.
 	Listener net.Listener
-	// Addr is the host:port that other nodes dial to reach this node.
-	Addr string
 	// ClusterName is the configured cluster name. The Port rejects nodes with a different name. The default
 	// is DefaultClusterName.
 	ClusterName string

@@ -39,9 +39,6 @@ func open(t *testing.T, cfg transport.Config) (*transport.Port, string) {
 		}
 		cfg.Listener = listener
 	}
-	if cfg.Addr == "" {
-		cfg.Addr = cfg.Listener.Addr().String()
-	}
 	if cfg.Identity == nil {
 		cfg.Identity = func() transport.Incarnation { return alice }
 	}
@@ -50,7 +47,7 @@ func open(t *testing.T, cfg transport.Config) (*transport.Port, string) {
 	}
 	p := transport.Open(cfg)
 	t.Cleanup(func() { _ = p.Close() })
-	return p, cfg.Addr
+	return p, cfg.Listener.Addr().String()
 }
 
 // openDialer opens a Port without a listener, for outgoing connections.

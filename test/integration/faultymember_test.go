@@ -74,7 +74,7 @@ func newFaultyMember(t *testing.T, network *imdgotest.Net, name string, seed uin
 	ok(t, value.Unmarshal(b, len(b), &f.reportRequest))
 	l, err := network.Node(name).Listen(f.name)
 	ok(t, err)
-	port := transport.Open(transport.Config{Network: network.Node(name), Listener: l, Addr: f.name,
+	port := transport.Open(transport.Config{Network: network.Node(name), Listener: l,
 		Logger:   hclog.NewNullLogger(),
 		Identity: func() transport.Incarnation { return f.self },
 		Serve: func(g transport.ConnInfo, nc net.Conn) {
