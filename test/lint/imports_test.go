@@ -19,16 +19,14 @@ const root = "../.."
 
 // pkg is a package in the output of `go list`.
 type pkg struct {
-	Dir          string
-	ImportPath   string
-	Name         string
-	Standard     bool
-	Export       string
-	GoFiles      []string
-	TestGoFiles  []string
-	XTestGoFiles []string
-	Imports      []string
-	Deps         []string
+	Dir         string
+	ImportPath  string
+	Standard    bool
+	Export      string
+	GoFiles     []string
+	TestGoFiles []string
+	Imports     []string
+	Deps        []string
 }
 
 // packageDir returns the directory of a package of this module.
@@ -47,7 +45,7 @@ func isLibrary(dir string) bool {
 
 // dependencies lists this module's packages and their transitive imports, once.
 var dependencies = sync.OnceValues(func() (map[string]*pkg, error) {
-	return goList("list", "-deps", "-json=Dir,ImportPath,Name,Standard,GoFiles,TestGoFiles,XTestGoFiles,Imports,Deps",
+	return goList("list", "-deps", "-json=Dir,ImportPath,Standard,GoFiles,TestGoFiles,Imports,Deps",
 		"./...")
 })
 

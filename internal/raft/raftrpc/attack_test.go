@@ -194,7 +194,8 @@ func TestCorruptMessagesDoNotCrash(t *testing.T) {
 				Size:               100,
 			}}
 		kind, body, content := encodeMessage(messages[i%uint64(len(messages))])
-		if changeable := body[requestHeaderSize:]; len(changeable) > 0 { // leave the cluster ID and term intact
+		const headerSize = 2 * 8 // the cluster ID and the term, which stay intact
+		if changeable := body[headerSize:]; len(changeable) > 0 {
 			for range 1 + r.IntN(2) {
 				changeable[r.IntN(len(changeable))] = byte(r.Uint32N(256))
 			}

@@ -39,9 +39,8 @@ const (
 )
 
 const (
-	requestHeaderSize = 2 * 8
-	entryHeaderSize   = 1 + 2*8 + 2 + 4
-	replySize         = 1 + 2*8
+	entryHeaderSize = 1 + 2*8 + 2 + 4
+	replySize       = 1 + 2*8
 )
 
 // Reply flags.
