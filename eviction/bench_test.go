@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 )
 
 func BenchmarkMarkRead(b *testing.B) {
@@ -74,13 +76,13 @@ func bytesPerEntry(build func(Config) policy, n int) (filled, replaced float64) 
 	for i := range all {
 		all[i].cost = 1
 	}
-	before := liveHeap()
+	before := footprint.Heap()
 	p := build(Config{})
 	for i := range n {
 		all[i].id = uint64(i)
 		p.Add(&all[i])
 	}
-	filled = float64(liveHeap()-before) / float64(n)
+	filled = float64(footprint.Heap()-before) / float64(n)
 	for id, i := n, 0; id < 4*n; i = (i + 1) % len(all) {
 		if e := &all[i]; e.hook.queue() == noQueue {
 			evictOne(p)
@@ -89,15 +91,8 @@ func bytesPerEntry(build func(Config) policy, n int) (filled, replaced float64) 
 			id++
 		}
 	}
-	replaced = float64(liveHeap()-before) / float64(n)
+	replaced = float64(footprint.Heap()-before) / float64(n)
 	runtime.KeepAlive(all)
 	runtime.KeepAlive(p)
 	return filled, replaced
-}
-
-func liveHeap() uint64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return m.HeapAlloc
 }

@@ -5,17 +5,9 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
-
-// liveHeap returns the size of the live heap objects of this process.
-func liveHeap() int64 {
-	var s runtime.MemStats
-	runtime.GC()
-	runtime.GC() // the second collection frees the contents of pools
-	runtime.ReadMemStats(&s)
-	return int64(s.HeapAlloc)
-}
 
 // While a view is written, the heap size matches the accounted bytes: the entries, plus the
 // retained entries that were overwritten, deleted or cleared. This holds at every moment, also
@@ -52,7 +44,7 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m, data := New(nil), make([]byte, size)
-			empty := liveHeap()
+			empty := footprint.Heap()
 			s := m.newMap(sessions.Type, declaredTTL{}, noLimits)
 			m.table([]byte(sessions.Name)).setState(s)
 			for i := range n {
@@ -70,7 +62,7 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 				if written += len(b); written >= looked {
 					looked += int(view.Size() / 20)
 					accounted := m.Account().Used + view.RetainedBytes()
-					heap := liveHeap() - empty
+					heap := footprint.Heap() - empty
 					if off := heap - accounted; max(off, -off) > accounted/10 {
 						return 0, fmt.Errorf("after %d of %d bytes: %d bytes are accounted, the heap has %d", written,
 							view.Size(), accounted, heap)

@@ -2,8 +2,6 @@ package node
 
 import (
 	"fmt"
-	"io/fs"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -33,7 +32,7 @@ func TestDirectoryStaysWithinFourBudgetsIfEntriesTake85Percent(t *testing.T) {
 			var peak int64
 			sampler.Go(func() {
 				for ; t.Context().Err() == nil; time.Sleep(time.Millisecond) {
-					peak = max(peak, directorySize(dir))
+					peak = max(peak, footprint.Dir(dir))
 				}
 			})
 			t.Cleanup(func() {
@@ -64,17 +63,4 @@ func TestDirectoryStaysWithinFourBudgetsIfEntriesTake85Percent(t *testing.T) {
 			}
 		})
 	}
-}
-
-func directorySize(dir string) (size int64) {
-	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return nil // an error means that the file was just removed
-		}
-		if info, err := d.Info(); err == nil {
-			size += info.Size()
-		}
-		return nil
-	})
-	return size
 }

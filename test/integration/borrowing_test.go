@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -208,7 +209,7 @@ func shiftShares[V any](t *testing.T, value V) {
 	synctest.Test(t, func(t *testing.T) {
 		const budget, batch = 20 << 20, 20
 		c := imdgotest.NewCluster(t, 1, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget))).Node("n1").Cache
-		before, peak, key := liveHeap(), int64(0), 0
+		before, peak, key := footprint.Heap(), int64(0), 0
 		r, p := open[string, V](t, c, "replicated"), openPartitioned[V](t, c, "partitioned")
 		fill := func(setMany func(map[string]V) error, get func(string)) {
 			for i := range budget / 5000 / batch {
@@ -222,7 +223,7 @@ func shiftShares[V any](t *testing.T, value V) {
 					get(key)
 				}
 				if i%20 == 0 {
-					peak = max(peak, liveHeap()-before)
+					peak = max(peak, footprint.Heap()-before)
 				}
 			}
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -269,21 +270,12 @@ func TestKeyFromAllRetainsNoEntry(t *testing.T) {
 	}
 	ok(t, m.Clear(ctx))
 	ok(t, m.Set(ctx, "other", nil))
-	with := liveHeap()
+	with := footprint.Heap()
 	runtime.KeepAlive(kept)
-	without := liveHeap()
+	without := footprint.Heap()
 	if with > without+1<<20 {
 		t.Errorf("one key retains %d bytes", with-without)
 	}
-}
-
-// liveHeap returns the size of this process's live heap.
-func liveHeap() int64 {
-	var s runtime.MemStats
-	runtime.GC()
-	runtime.GC() // the second cycle empties each sync.Pool
-	runtime.ReadMemStats(&s)
-	return int64(s.HeapAlloc)
 }
 
 func TestHeapStaysWithinTheBudgetWithTags(t *testing.T) {
@@ -297,7 +289,7 @@ func TestHeapStaysWithinTheBudgetWithTags(t *testing.T) {
 			m := open[int, int](t, c, "m", imdgo.TTL(time.Hour), imdgo.TagsFunc(func(key, _ int) []string {
 				return []string{tag(0, key), tag(1, key), tag(2, key), tag(3, key)}
 			}))
-			before, peak := liveHeap(), int64(0)
+			before, peak := footprint.Heap(), int64(0)
 			for first := 0; first < 120*batch; first += batch { // replaces all entries once
 				values := make(map[int]int, batch)
 				for i := range batch {
@@ -306,7 +298,7 @@ func TestHeapStaysWithinTheBudgetWithTags(t *testing.T) {
 				ok(t, m.SetMany(ctx, values))
 				ok(t, c.InvalidateTags(ctx, append(manyKeys("unused", 100), tag(0, first/2))...))
 				if first%(10*batch) == 0 {
-					peak = max(peak, liveHeap()-before)
+					peak = max(peak, footprint.Heap()-before)
 				}
 			}
 			t.Logf("%d entries per tag: the heap is %.2f times the budget", perTag, float64(peak)/budget)
@@ -330,7 +322,7 @@ func TestHeapShrinksWithAccountedBytes(t *testing.T) {
 			}
 			return bytes
 		}
-		before := liveHeap() - usedBytes()
+		before := footprint.Heap() - usedBytes()
 		fill := func() {
 			m := mapOn[record](t, c, c.Leader().Name, "m")
 			for i := range 100 {
@@ -344,7 +336,7 @@ func TestHeapShrinksWithAccountedBytes(t *testing.T) {
 		check := func(when string) {
 			t.Helper()
 			ok(t, c.Converged(ctx))
-			if now, accounted := liveHeap()-before, usedBytes(); now > accounted+accounted/5 {
+			if now, accounted := footprint.Heap()-before, usedBytes(); now > accounted+accounted/5 {
 				t.Errorf("%s: live heap is %d bytes, but only %d are accounted", when, now, accounted)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -35,7 +36,7 @@ func checkHeapAfterReads(t *testing.T, value func(key int) any, read func(*imdgo
 	const budget = 20 << 20 // a smaller budget reserves more than a tenth for the log
 	cache := newSingleNode(t, imdgo.WithMemoryBytes(budget))
 	m, get := open[int, any](t, cache, "values"), read(cache)
-	before, keys := liveHeap(), 0
+	before, keys := footprint.Heap(), 0
 	var peakHeap, peakDecoded int64
 	for cache.Stats().Evictions == 0 {
 		for end := keys + max(keys/2, 200); keys < end && cache.Stats().Evictions == 0; {
@@ -45,7 +46,7 @@ func checkHeapAfterReads(t *testing.T, value func(key int) any, read func(*imdgo
 			}
 			ok(t, m.SetMany(ctx, batch))
 		}
-		peakHeap = max(peakHeap, liveHeap()-before)
+		peakHeap = max(peakHeap, footprint.Heap()-before)
 		evictions := cache.Stats().Evictions
 		for key := range keys {
 			get(key)
@@ -54,7 +55,7 @@ func checkHeapAfterReads(t *testing.T, value func(key int) any, read func(*imdgo
 		if stats.Evictions != evictions {
 			t.Errorf("reads evicted %d entries", stats.Evictions-evictions)
 		}
-		peakHeap, peakDecoded = max(peakHeap, liveHeap()-before), max(peakDecoded, stats.DecodedBytes)
+		peakHeap, peakDecoded = max(peakHeap, footprint.Heap()-before), max(peakDecoded, stats.DecodedBytes)
 	}
 	t.Logf("heap up to %d %%, decoded up to %d %%", peakHeap*100/budget, peakDecoded*100/budget)
 	if peakHeap > budget*11/10 {

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -16,22 +15,9 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
-
-// directorySize returns the total size of the files under dir.
-func directorySize(dir string) (size int64) {
-	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return nil // an error means that the file was just removed
-		}
-		if info, err := d.Info(); err == nil {
-			size += info.Size()
-		}
-		return nil
-	})
-	return size
-}
 
 // limitDirectory fails the test if dir ever exceeds four times the memory budget. It must be called outside
 // a synctest bubble, so that it also samples while a snapshot is being written.
@@ -40,7 +26,7 @@ func limitDirectory(t *testing.T, dir string, budget int64) {
 	var peak int64
 	sampler.Go(func() {
 		for ; t.Context().Err() == nil; time.Sleep(5 * time.Millisecond) {
-			peak = max(peak, directorySize(dir))
+			peak = max(peak, footprint.Dir(dir))
 		}
 	})
 	t.Cleanup(func() {

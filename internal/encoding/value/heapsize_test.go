@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 )
 
 const noLimit = 1 << 30
@@ -138,14 +140,6 @@ func decoderOf(t *testing.T, v any) ([]byte, func() any) {
 	}
 }
 
-func liveHeap() int64 {
-	runtime.GC()
-	runtime.GC()
-	var s runtime.MemStats
-	runtime.ReadMemStats(&s)
-	return int64(s.HeapAlloc)
-}
-
 func mapOf[V any](n int, v V) map[string]V {
 	m := make(map[string]V)
 	for i := range n {
@@ -188,11 +182,11 @@ func TestHeapSizeMatchesTheHeap(t *testing.T) {
 				t.Fatal("the value cannot be measured")
 			}
 			copies := make([]any, 1+(2<<20)/size)
-			before := liveHeap()
+			before := footprint.Heap()
 			for i := range copies {
 				copies[i] = decode()
 			}
-			heap := (liveHeap() - before) / int64(len(copies))
+			heap := (footprint.Heap() - before) / int64(len(copies))
 			runtime.KeepAlive(copies)
 			t.Logf("HeapSize %d, heap %d", size, heap)
 			if size < heap*95/100 || size > heap*21/10 {
