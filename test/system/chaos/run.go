@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -76,15 +75,6 @@ func (p plan) capabilities() (caps faults.Capability) {
 		caps |= faults.Outages
 	}
 	return caps
-}
-
-func (p plan) String() string {
-	disk := "in memory"
-	if p.Durable {
-		disk = "with data directories"
-	}
-	return fmt.Sprintf("%d nodes %s, budget %d MiB, latency %v, faults of %v, workloads: %s", p.Nodes, disk,
-		p.Budget>>20, p.Latency, p.FaultDuration, strings.Join(p.Workloads, ", "))
 }
 
 // report is the result of a run.
