@@ -141,8 +141,8 @@ type bootstrap struct {
 	participants, pods int // pods counts those that were running throughout pollAge
 }
 
-// recordBootstrap records how many nodes took part in a bootstrap.
-func (s *service) recordBootstrap(participants int) {
+// recordBootstrapSize records how many nodes took part in a bootstrap.
+func (s *service) recordBootstrapSize(participants int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b := bootstrap{at: time.Since(s.start), participants: participants}

@@ -60,7 +60,7 @@ func (l logObserver) Handle(ctx context.Context, r slog.Record) error {
 	case event == "cluster_bootstrapped" && l.node.discovery == byName:
 		go l.node.checkBootstrap(strings.Fields(members))
 	case event == "cluster_bootstrapped" && l.node.autoscaled:
-		l.node.recordBootstrap(len(strings.Fields(members)))
+		l.node.recordBootstrapSize(len(strings.Fields(members)))
 	case event == "entries_lost" && strings.Contains(reason, "is older than"):
 		l.node.recordMerge(reason)
 	}
