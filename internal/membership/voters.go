@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -179,18 +180,38 @@ func (l *leadership) changeVoter(ctx context.Context, change quorum.Change) bool
 			}
 		}
 	case change.Demote != "":
+		row := l.health.Table().Row(change.Demote)
+		if !row.IsDown() && !l.votersRespond(ctx) {
+			return false
+		}
 		if err := l.metadata.DemoteVoter(raft.ServerID(change.Demote)); err != nil {
 			l.cfg.Log.Debug("failed to demote voter", "node", change.Demote, "error", err)
 			return false
 		}
 		reason := "it is not a seed, or there are enough voters in its zone or in total"
-		if row := l.health.Table().Row(change.Demote); row.IsDown() {
+		if row.IsDown() {
 			reason = "it is unreachable, and another member has replaced it"
 		}
 		l.cfg.Log.Info("demoted voter", "event", "member_demoted", "node", change.Demote, "reason", reason)
 		return true
 	}
 	return false
+}
+
+// votersRespond reports whether all voters are alive right now. The health table can miss a death for a second, and
+// demoting a live voter in that time would leave the dead one in its place.
+func (l *leadership) votersRespond(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
+	defer cancel()
+	var probes panics.Group
+	var silent atomic.Bool
+	for _, s := range l.metadata.Servers() {
+		if s.Suffrage == raft.Voter && s.ID != l.metadata.ServerID() {
+			probes.Go(func() { silent.CompareAndSwap(false, !l.health.Responds(ctx, s.ID)) })
+		}
+	}
+	probes.Wait()
+	return !silent.Load()
 }
 
 // verifySuccessor checks that a non-voter is alive and caught up right now, because its last report can be a
