@@ -320,3 +320,26 @@ func TestReplacedVotersElectNoLeader(t *testing.T) {
 		}
 	})
 }
+
+// A voter dies, and a pod starts in a new zone before the leader notices. If that pod replaced a live voter and became
+// ready, the rollout would stop the next pod, and lose the quorum. The leader acts once a second, so the test tries
+// each part of that second.
+func TestBetterZoneDoesNotDisplaceLiveVoterAfterDeath(t *testing.T) {
+	t.Parallel()
+	for offset := time.Duration(0); offset < time.Second; offset += 200 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			d, dead := newDeployment(t, 2, imdgo.WithMaxVoters(3), imdgo.WithZone("a")), pod(3)
+			d.dns.set("shop-cache", pods(1, 3)...)
+			d.Start(dead, imdgo.WithZone("b"))
+			time.Sleep(10*time.Second + offset)
+			d.Isolate(dead) // no connection is reset
+			d.dns.set("shop-cache", pod(1), pod(2), pod(4))
+			readyTime(t, d.Start(pod(4), imdgo.WithZone("c")))
+			for _, m := range d.Leader().Cache.Cluster().Members() {
+				if strings.HasPrefix(m.Address, dead+":") && m.Role == monitor.RoleFollower {
+					t.Errorf("offset %v: the new pod is ready, although the dead one still votes", offset)
+				}
+			}
+		})
+	}
+}
