@@ -182,6 +182,7 @@ traced to imdgo gets a fix and a regression test. Some results need qualificatio
 - Three of the four violations at e5d1265 were bugs in the harness.
 - At f40a709, a lock outlived its TTL after a full restart, which 9934fa4 fixes. One history exceeded two minutes
   on busy CPUs, and then passed four times.
+- At 063fdf8e, a rolling update without Close lost the quorum, which 74ca98d3 fixes.
 - Failpoints did not work in real runs up to 309f455.
 
 ## Planted bugs
