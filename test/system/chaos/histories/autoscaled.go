@@ -160,8 +160,8 @@ func (s *service) checkDNSMajority() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, b := range s.bootstraps {
-		dnsFailed := slices.ContainsFunc(s.dnsFaults, func(d span) bool { return d.from <= b.at && b.at-maxLag <= d.to })
-		if 2*b.participants <= b.pods && !dnsFailed {
+		isRecent := func(d span) bool { return d.from <= b.at && b.at-maxLag <= d.to }
+		if 2*b.participants <= b.pods && !slices.ContainsFunc(s.dnsFaults, isRecent) {
 			return fmt.Sprintf("no DNS majority in %s: %d of at least %d pods bootstrapped at %.1f s", s.title(),
 				b.participants, b.pods, b.at.Seconds())
 		}

@@ -60,15 +60,16 @@ func (s *service) intact() *intact {
 }
 
 // dependsOn reports whether the cluster is allowed to lose its quorum if zone fails. That is the case if
-// the only member of another zone is drained, so that the voters cannot be spread more evenly, and the
-// cluster reports this as a problem.
+// a drain keeps the voters from being spread more evenly, and the cluster reports this as a problem. The drained
+// member is then alone in its zone, or a voter, beside which no live voter is demoted.
 func (in *intact) dependsOn(zone string) bool {
 	isReported := func(p monitor.Problem) bool {
 		return p.Name == "quorum_zone_dependent" && strings.Contains(p.Text, strconv.Quote(zone))
 	}
 	for n, cache := range in.processes {
 		isAlone := !slices.ContainsFunc(in.seeds, func(o *node) bool { return o != n && o.zone == n.zone })
-		if n.isDrained() && isAlone && slices.ContainsFunc(cache.Cluster().Problems(), isReported) {
+		blocks := isAlone || cache.Stats().Role == monitor.RoleFollower
+		if n.isDrained() && blocks && slices.ContainsFunc(cache.Cluster().Problems(), isReported) {
 			return true
 		}
 	}
