@@ -97,7 +97,7 @@ func (m *Machine) stepJoining(e Event) {
 	switch e := e.(type) {
 	case Tick:
 		if !m.followRaft(e) && min(m.since(m.leaderlessSince), m.since(m.role.lastJoin)) >= joinRetryInterval {
-			m.poll()
+			m.poll(m.searchTargets()...)
 		}
 	case Polled:
 		switch r, ok := m.find(&e, m.followsOwnLeader); {

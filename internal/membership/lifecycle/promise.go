@@ -120,7 +120,7 @@ func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
 	case held.unconfirmed || r.NextIncarnation == held.to.Incarnation:
 		return promiseBinding // the poll may predate the promise, or the recovery is still under way
 	case r.Outcome != Responded:
-		gone := m.runTimer(&held.silentSince, silenceTimeout) && m.cfg.silenceVoidsPromise && !held.seedsDiffer
+		gone := m.runTimer(&held.silentSince, silenceTimeout) && m.silenceIsConclusive(held)
 		if !gone && r.Outcome == Refused {
 			gone = m.runTimer(&held.refusedSince, refusedTimeout)
 		}
@@ -133,6 +133,14 @@ func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
 		return promiseReleased
 	}
 	return promiseBinding
+}
+
+// silenceIsConclusive reports whether a silent bootstrapper counts as gone. One that is not among this node's seeds
+// may never return, so like a voter, it does after DeadTimeout.
+func (m *Machine) silenceIsConclusive(held *promise) bool {
+	isOverdue := m.cfg.DeadTimeout > 0 && m.since(held.silentSince) > m.cfg.DeadTimeout
+	return m.cfg.silenceVoidsPromise && !held.seedsDiffer ||
+		isOverdue && !slices.Contains(m.local.SeedAddrs, held.to.Name)
 }
 
 // reviewPromise drops a promise that is released. It returns an error if a cluster may list this incarnation as a
