@@ -183,6 +183,8 @@ traced to imdgo gets a fix and a regression test. Some results need qualificatio
 - At f40a709, a lock outlived its TTL after a full restart, which 9934fa4 fixes. One history exceeded two minutes
   on busy CPUs, and then passed four times.
 - At 063fdf8e, a rolling update without Close lost the quorum, which 74ca98d3 fixes.
+- At 74ca98d3, two nodes waited forever for a removed seed, which f09eebda fixes. In the other violation, the harness
+  expected a change of voters during a drain.
 - Failpoints did not work in real runs up to 309f455.
 
 ## Planted bugs
