@@ -590,6 +590,19 @@ func TestConsentBindsNextIncarnation(t *testing.T) {
 	expect(t, "once x leads", first[Restart](actions).Reason, ErrReplaced)
 }
 
+func TestAbortedRecoveryReleasesConsent(t *testing.T) {
+	s := newSubject("abc", a1, b1, c1)
+	consents := func(id ID, next transport.Incarnation) bool {
+		from := Peer{ID: id, Cluster: 7, LastLog: s.LastLog, Status: Status{NextIncarnation: next}}
+		return first[Reply](s.send(ConsentRequest{From: from, Mode: RecoverClean})).Err == nil
+	}
+	expect(t, "consent to a", consents(a1, 12), true)
+	s.send(ReleaseRequest{From: a1, Attempt: Attempt{NextIncarnation: 11}})
+	expect(t, "consent to c after the release of a's earlier attempt", consents(c1, 13), false)
+	s.send(ReleaseRequest{From: a1, Attempt: Attempt{NextIncarnation: 12}})
+	expect(t, "consent to c after the release", consents(c1, 13), true)
+}
+
 func TestStoppedNodeRejectsRequests(t *testing.T) {
 	s := newSubject("abc")
 	s.round(s.response(a1, ignoring(2)))

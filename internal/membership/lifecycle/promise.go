@@ -77,7 +77,8 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 func (m *Machine) handleRelease(q ReleaseRequest) {
 	bootstrapper := q.Attempt.bootstrapper(q.From)
 	if m.nextPromise.to == bootstrapper {
-		m.nextPromise = promise{}
+		// The consent ends too. Otherwise two competitors that each hold some would renew them forever.
+		m.nextPromise, m.consentedAt = promise{}, time.Time{}
 	}
 	if m.state == Promised && m.promise.to == bootstrapper && q.Attempt.Number >= m.promise.attempt {
 		m.dropPromise()
