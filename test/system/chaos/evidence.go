@@ -185,6 +185,7 @@ traced to imdgo gets a fix and a regression test. Some results need qualificatio
 - At 063fdf8e, a rolling update without Close lost the quorum, which 74ca98d3 fixes.
 - At 74ca98d3, two nodes waited forever for a removed seed, which f09eebda fixes. In the other violation, the harness
   expected a change of voters during a drain.
+- At f09eebda, two recoveries blocked each other for a minute, which fba559ea fixes.
 - Failpoints did not work in real runs up to 309f455.
 
 ## Planted bugs
