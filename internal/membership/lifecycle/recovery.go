@@ -21,8 +21,8 @@ const (
 	RecoverNewestLog                     // they may lack some, so the newest log wins, even a non-voter's
 )
 
-// consentTTL is how long a node that takes part in a recovery neither votes nor takes part in another. Otherwise the
-// old cluster could continue with its vote.
+// consentTTL is how long a node that takes part in a recovery does not vote, or the old cluster could continue with
+// its vote. It takes part in no other recovery for as long, unless the first is aborted.
 const consentTTL = 10 * time.Second
 
 var (
