@@ -8,6 +8,7 @@ import (
 	"crypto/subtle"
 	"crypto/x509"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -157,12 +158,17 @@ func (t *tokenFile) load() {
 }
 
 func readTokens(path string) (tokens []token, err error) {
-	b, err := os.ReadFile(path)
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	b, err := io.ReadAll(io.LimitReader(file, maxTokenFileSize+1))
 	if err != nil {
 		return nil, err
 	}
 	if len(b) > maxTokenFileSize {
-		return nil, fmt.Errorf("token file %s is too large: %d bytes (max %d)", path, len(b), maxTokenFileSize)
+		return nil, fmt.Errorf("token file %s is larger than %d bytes", path, maxTokenFileSize)
 	}
 	lines := bufio.NewScanner(bytes.NewReader(b))
 	for n := 1; lines.Scan(); n++ {

@@ -426,10 +426,11 @@ func TestTokenRoles(t *testing.T) {
 	if events, _, _ := manage.Of(cache).Events(0); events[len(events)-1].Details["path"] != file {
 		t.Errorf("the log does not name the file: %+v", events[len(events)-1])
 	}
-	for _, text := range []string{"", "root:0123456789abcdef", "read:0123456789abcd", "read"} {
+	for _, text := range []string{"", "root:0123456789abcdef", "read:0123456789abcd", "read",
+		strings.Repeat("read:0123456789abcdef\n", maxTokenFileSize/20)} {
 		writeTokens(t, file, text)
 		if valid, err := readTokens(file); err == nil {
-			t.Errorf("readTokens of %q returned %d tokens, want an error", text, len(valid))
+			t.Errorf("readTokens of %.40q returned %d tokens, want an error", text, len(valid))
 		}
 	}
 }
