@@ -1,14 +1,17 @@
 package status
 
 import (
+	"maps"
 	"math"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/config"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/status/catalog"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/monitor"
 )
@@ -129,7 +132,40 @@ func (g *gatherer) cluster() {
 		g.gauges.LostEntries)
 	g.gauge("clock_offset_seconds", "How far this node's wall clock is ahead of the leader's.",
 		g.Status.Node.Members().Row(g.stats.NodeID).ClockOffset.Seconds())
-	g.gauge("problems", "Number of problems in the cluster.", float64(len(g.Problems())))
+	g.add(monitor.Gauge, "problems", "Number of problems in the cluster, by name and severity.",
+		problemSamples(g.Problems())...)
+}
+
+// problemSamples counts problems by name and severity. Every kind has a sample even if it is absent, so that
+// a series does not vanish when its problem clears.
+func problemSamples(problems []monitor.Problem) (samples []monitor.Sample) {
+	type count struct{ warning, severe float64 }
+	counts := make(map[string]count)
+	for name := range catalog.Kinds {
+		counts[name] = count{}
+	}
+	for _, p := range problems {
+		if _, known := catalog.Kinds[p.Name]; !known {
+			p.Name = "_other" // from a member with a newer release
+		}
+		c := counts[p.Name]
+		if p.Severe {
+			c.severe++
+		} else {
+			c.warning++
+		}
+		counts[p.Name] = c
+	}
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		c, severe := counts[name], catalog.Kinds[name].Severity == catalog.Severe
+		if severe || c.severe > 0 {
+			samples = append(samples, sample(c.severe, "name", name, "severity", "severe"))
+		}
+		if !severe || c.warning > 0 {
+			samples = append(samples, sample(c.warning, "name", name, "severity", "warning"))
+		}
+	}
+	return samples
 }
 
 func (g *gatherer) memory() {

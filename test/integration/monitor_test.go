@@ -413,7 +413,7 @@ func TestMetricsCountEverything(t *testing.T) {
 			"imdgo_expiry_lag_seconds": 3, "imdgo_loads_total m error": 1, "imdgo_load_duration_seconds m": 1,
 			"imdgo_members voter": 3, "imdgo_unreachable_members": 0,
 			"imdgo_has_leader": 1, "imdgo_readable": 1, "imdgo_role follower": 1, "imdgo_role leader": 0,
-			"imdgo_problems": 0, "imdgo_leader_changes_total": 1, "imdgo_map_entries m": 0,
+			"imdgo_leader_changes_total": 1, "imdgo_map_entries m": 0, "imdgo_problems split_brain severe": 0,
 		} {
 			if got, found := values[name]; got != want || !found {
 				t.Errorf("%s = %v (found: %v), want %v", name, got, found, want)

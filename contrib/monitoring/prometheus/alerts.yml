@@ -18,6 +18,23 @@ groups:
           summary: "{{ $labels.instance }} has had no imdgo leader for a minute. Its writes fail."
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#no_leader
 
+      # Covers every severe problem without an alert of its own, such as replicas_diverged and split_brain.
+      - alert: ImdgoSevereProblem
+        expr: max by (job, name) (imdgo_problems{severity="severe", name!~"quorum_lost|no_leader|not_readable"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The imdgo cluster of {{ $labels.job }} reports {{ $labels.name }}. Reads or writes fail, or return wrong results.
+          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#{{ $labels.name }}
+
+      - alert: ImdgoInvalidationsPending
+        expr: max by (job) (imdgo_problems{name="invalidations_pending"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Invalidations are pending in the imdgo cluster of {{ $labels.job }}, so some members may serve stale values.
+          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#invalidations_pending
+
       - alert: ImdgoNotReadable
         expr: imdgo_readable == 0
         for: 5m

@@ -42,3 +42,27 @@ tests:
             exp_annotations:
               summary: "1 writes per second to the imdgo cluster of shop fail: full."
               runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#failed-writes
+  - name: replicas diverge, and invalidations are pending during an outage
+    interval: 10s
+    input_series:
+      - series: imdgo_problems{job="shop", instance="a", name="replicas_diverged", severity="severe"}
+        values: 0 1x20
+      - series: imdgo_problems{job="shop", instance="a", name="quorum_lost", severity="severe"}
+        values: 0 1x20
+      - series: imdgo_problems{job="shop", instance="a", name="invalidations_pending", severity="warning"}
+        values: 0 1x20
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: ImdgoSevereProblem
+        exp_alerts:
+          - exp_labels: {severity: critical, job: shop, name: replicas_diverged}
+            exp_annotations:
+              summary: The imdgo cluster of shop reports replicas_diverged. Reads or writes fail, or return wrong results.
+              runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#replicas_diverged
+      - eval_time: 2m
+        alertname: ImdgoInvalidationsPending
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop}
+            exp_annotations:
+              summary: Invalidations are pending in the imdgo cluster of shop, so some members may serve stale values.
+              runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#invalidations_pending
