@@ -49,6 +49,28 @@ func TestSurvivorOfTwoNodesIsALocalCache(t *testing.T) {
 	})
 }
 
+func TestNodeThatStartsDuringAnOutageIsALocalCache(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
+		for _, name := range threeNodes {
+			s.Kill(name)
+		}
+		if err := s.Start("n1").Cache.WaitReady(ctx); !errors.Is(err, imdgo.ErrNoLeader) {
+			t.Fatalf("WaitReady without a deadline returned %v, want ErrNoLeader", err)
+		}
+		m, db := openOn[int](t, s, "n1"), new(countingSource)
+		get := func() string { return result(m.GetOrLoad(ctx, "k", db.load)) }
+		wantFasterThan(t, 0, func() {
+			wantResults(t, get(), "1 <nil>", get(), "1 <nil>")
+			ok(t, m.Invalidate(ctx, "k"))
+			wantResults(t, get(), "2 <nil>")
+		})
+		s.Start("n2")
+		s.WaitReady()
+	})
+}
+
 func TestCallersShareALoadDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, s *fixture, all [3]mapOf[int]) {
