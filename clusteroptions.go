@@ -156,8 +156,8 @@ func WithResolver(r Resolver) Option {
 // # Renaming
 //
 // A data directory records its cluster's name, and New rejects any other. Only a cluster with the
-// default name can be renamed, by a rolling restart. Writes pause until a majority of the voters
-// uses the new name, and without data directories, all entries are lost.
+// default name can be renamed: restart its nodes without waiting for [Cache.WaitReady]. Writes pause
+// until a majority of the voters uses the new name, and without data directories, all entries are lost.
 func WithClusterName(name string) Option {
 	return option(func(s *config.Config) error {
 		name = strings.TrimSpace(name)
@@ -344,8 +344,8 @@ func WithInsecure() Option {
 // cluster's lifetime.
 //
 // With two replicas, an acknowledged write survives the loss of any node. With three, it also
-// survives the loss of a second node before the first replica is rebuilt. With one, a node's
-// partitions are lost with it.
+// survives the loss of a second node before the first replica is rebuilt, provided that the leader has
+// reacted to the first, which usually takes about 50 ms. With one, a node's partitions are lost with it.
 func WithReplicationFactor(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 || n > partition.MaxReplicationFactor {

@@ -71,7 +71,7 @@
 // Calls wait for a leader during an election, and until this node has had its first leader. Once the
 // node knows that the quorum is lost, after 3 to 7 s, writes and reads that need a leader fail fast
 // with [ErrNoLeader], and those that are waiting return. [Cache.WaitReady] and the methods of
-// [Cluster] always wait.
+// [Cluster] wait until their deadline.
 //
 // # Expiry
 //

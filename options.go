@@ -91,7 +91,7 @@ func (c *Config) apply(s *config.Config) error {
 // # Garbage collection
 //
 // The garbage collector needs headroom beyond the budget: with the default GOGC, the heap grows to
-// about twice the live data. If the budget exceeds a third of the container's memory, set
+// about twice the live data. If the budget exceeds 20 % of the container's memory, set
 // GOMEMLIMIT to 90 % of the container's limit. New logs a warning if the process could run out of
 // memory before the cache reaches its budget.
 //
