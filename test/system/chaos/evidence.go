@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -83,7 +84,7 @@ func readEvidence() (e evidence, err error) {
 	return e, err
 }
 
-// manualMarker starts the hand-written part of evidencePage, which write preserves.
+// manualMarker starts the hand-written part of a page, which writePage preserves.
 const manualMarker = "\n<!-- The rest of this page is written by hand. -->\n"
 
 // write writes evidenceFile, and regenerates the Markdown pages from it.
@@ -93,18 +94,20 @@ func (e evidence) write() error {
 	if err != nil {
 		return err
 	}
-	page := e.summary()
-	previous, err := os.ReadFile(evidencePage)
+	return errors.Join(os.WriteFile(evidenceFile, append(b, '\n'), 0o644), writePage(evidencePage, e.summary()),
+		writePage(searchesPage, e.searchReport()), writePage(bugsPage, e.bugReport()))
+}
+
+// writePage replaces the generated part of a page.
+func writePage(path, page string) error {
+	previous, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
 	if _, rest, found := strings.Cut(string(previous), manualMarker); found {
 		page += manualMarker + rest
 	}
-	return errors.Join(os.WriteFile(evidenceFile, append(b, '\n'), 0o644),
-		os.WriteFile(evidencePage, []byte(page), 0o644),
-		os.WriteFile(searchesPage, []byte(e.searchReport()), 0o644),
-		os.WriteFile(bugsPage, []byte(e.bugReport()), 0o644))
+	return os.WriteFile(path, []byte(page), 0o644)
 }
 
 // add adds the results of a search to those of the same commit.
@@ -156,8 +159,8 @@ func record(o options, t *totals, took time.Duration, commit string) error {
 const summaryFormat = `# Fault injection results
 
 A [harness](../test/system/chaos) injects crashes, network partitions, clock jumps and disk failures into
-clusters under load, and checks every response against the [guarantees](guarantees.md). So far it has checked
-%s calls under %s simulated and %s real faults. It also generates this summary.
+clusters under load, and checks every response against the [guarantees](guarantees.md). This page shows its
+latest results. Each names the last commit that changed imdgo itself, and is evidence only for that code.
 
     go -C test/system/chaos run . -for 10m   # search for a violation
     go -C test/system/chaos run . -mutants   # search for each planted bug
@@ -168,84 +171,76 @@ clusters under load, and checks every response against the [guarantees](guarante
 in which members join, leave and move, and the cluster must recover without an operator. *Real* clusters are
 processes with separate network stacks.
 
-| Mode | Runs | Calls | Violations | Latest search |
-|---|---|---|---|---|
 %s
-The totals span many commits, and a search is evidence only for the commit that it tested.
-[SEARCHES.md](../test/system/chaos/SEARCHES.md) lists each search and each kind of fault. A violation that is
-traced to imdgo gets a fix and a regression test. Some results need qualification:
-
-- Two violations at fd014bf are **unexplained**: a node on an overloaded machine was not ready within a minute.
-  They did not recur.
-- A lost write at 692b2f0 **could not be reproduced**. The likely cause is a race in the harness, fixed before the
-  search at 8d86c11.
-- Three of the four violations at e5d1265 were bugs in the harness.
-- At f40a709, a lock outlived its TTL after a full restart, which 9934fa4 fixes. One history exceeded two minutes
-  on busy CPUs, and then passed four times.
-- At 063fdf8e, a rolling update without Close lost the quorum, which 74ca98d3 fixes.
-- At 74ca98d3, two nodes waited forever for a removed seed, which f09eebda fixes. In the other violation, the harness
-  expected a change of voters during a drain.
-- At f09eebda, two recoveries blocked each other for a minute, which fba559ea fixes.
-- Failpoints did not work in real runs up to 309f455.
+[SEARCHES.md](../test/system/chaos/SEARCHES.md) counts each kind of fault, and lists the searches of earlier commits
+with the violations that they found. A violation that is traced to imdgo gets a fix and a regression test.
 
 ## Planted bugs
 
-To test the harness itself, known bugs are patched into imdgo. It detected
-[%d of %d](../test/system/chaos/bugs/README.md), the slowest in %.0f s on two shared cores. Some of these searches
-used selected seeds, workloads or faults, so they do not show how quickly a random search would succeed.
+To test the harness itself, known bugs are patched into imdgo. At %s, it detected
+[%d of %d](../test/system/chaos/bugs/README.md). Many of these searches used selected seeds, workloads or faults,
+so they do not show how quickly a random search would succeed.
 `
 
 // summary returns the generated part of evidencePage.
 func (e evidence) summary() string {
-	var rows strings.Builder
-	calls, faults := int64(0), map[string]int64{}
-	for _, place := range []string{simulation, history, "real"} {
-		var total, latest searchResult
-		for _, s := range e.Searches {
-			if s.Place == place {
-				latest = s
-				total.Runs += s.Runs
-				total.Calls += s.Calls
-				total.Violations = append(total.Violations, s.Violations...)
-				faults[s.column()] += s.faultCount()
-			}
-		}
-		calls += total.Calls
-		fmt.Fprintf(&rows, "| %s | %s | %s | %d | %s: %s runs, %d violations |\n", place, thousands(total.Runs),
-			thousands(total.Calls), len(total.Violations), latest.Commit, thousands(latest.Runs),
-			len(latest.Violations))
-	}
-	found, slowest := 0, 0.0
+	found, commits := 0, map[string]bool{}
 	for _, h := range e.Bugs {
+		commits[h.Commit] = true
 		if h.Found != "" {
 			found++
-			slowest = max(slowest, h.Seconds)
 		}
 	}
-	return fmt.Sprintf(summaryFormat, thousands(calls), thousands(faults[simulation]), thousands(faults["real"]),
-		&rows, found, len(bugs.All), slowest)
+	return fmt.Sprintf(summaryFormat, searchTable(e.latest()), strings.Join(slices.Sorted(maps.Keys(commits)), ", "),
+		found, len(bugs.All))
 }
 
-// searchReport returns the content of searchesPage.
-func (e evidence) searchReport() string {
+// latest returns the latest search of each mode.
+func (e evidence) latest() (searches []searchResult) {
+	for _, place := range []string{simulation, history, realProcesses} {
+		for _, s := range slices.Backward(e.Searches) {
+			if s.Place == place {
+				searches = append(searches, s)
+				break
+			}
+		}
+	}
+	return searches
+}
+
+func searchTable(searches []searchResult) string {
 	var b strings.Builder
-	b.WriteString(`# Searches
+	b.WriteString("| Mode | Commit | Date | Runs | Calls | Faults | Time | Violations |\n")
+	b.WriteString("|---|---|---|---|---|---|---|---|\n")
+	for _, s := range searches {
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %.0f min | %d |\n", s.Place, s.Commit, s.LastDay,
+			thousands(s.Runs), thousands(s.Calls), thousands(s.faultCount()), s.Seconds/60, len(s.Violations))
+	}
+	return b.String()
+}
+
+// searchesFormat is the generated part of searchesPage.
+const searchesFormat = `# Searches
 
 The harness generates this page from [EVIDENCE.json](EVIDENCE.json), which also lists the seeds and violations.
-[docs/evidence.md](../../../docs/evidence.md) summarizes the results and their limits.
+[docs/evidence.md](../../../docs/evidence.md) shows the current results.
 
-Each row covers one mode at one commit, the last that changed imdgo itself. The hour at 9934fa4 consists of two
-concurrent searches of half an hour.
+## Faults in the latest searches
 
-| Commit | Mode | Last run | Runs | Calls | Faults | Time | Violations |
-|---|---|---|---|---|---|---|---|
-`)
-	for _, s := range slices.Backward(e.Searches) {
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %v | %d |\n", s.Commit, s.Place, s.LastDay, thousands(s.Runs),
-			thousands(s.Calls), thousands(s.faultCount()), time.Duration(s.Seconds)*time.Second, len(s.Violations))
-	}
-	e.faultTable(&b)
-	return b.String()
+"At" names a failpoint at which the harness breaks a node.
+
+%s
+## All searches
+
+Each row covers one mode at one commit, the last that changed imdgo itself.
+
+%s`
+
+// searchReport returns the generated part of searchesPage.
+func (e evidence) searchReport() string {
+	newestFirst := slices.Clone(e.Searches)
+	slices.Reverse(newestFirst)
+	return fmt.Sprintf(searchesFormat, faultTable(e.latest()), searchTable(newestFirst))
 }
 
 func (s searchResult) faultCount() (total int64) {
@@ -255,36 +250,27 @@ func (s searchResult) faultCount() (total int64) {
 	return total
 }
 
-// column returns the column of the fault table to which s contributes: simulated or real. Histories count as
-// simulated.
-func (s searchResult) column() string {
-	if s.Place == history {
-		return simulation
-	}
-	return s.Place
-}
-
-func (e evidence) faultTable(b *strings.Builder) {
-	all := map[string]map[string]int64{}
-	for _, s := range e.Searches {
+// faultTable counts the faults of the searches by name. Histories count as simulated.
+func faultTable(searches []searchResult) string {
+	type count struct{ simulated, real int64 }
+	counts := map[string]count{}
+	for _, s := range searches {
 		for name, n := range s.Faults {
-			if all[name] == nil {
-				all[name] = map[string]int64{}
+			c := counts[name]
+			if s.Place == realProcesses {
+				c.real += n
+			} else {
+				c.simulated += n
 			}
-			all[name][s.column()] += n
+			counts[name] = c
 		}
 	}
-	names := make([]string, 0, len(all))
-	for name := range all {
-		names = append(names, name)
+	var b strings.Builder
+	b.WriteString("| Fault | Simulated | Real |\n|---|---|---|\n")
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		fmt.Fprintf(&b, "| %s | %s | %s |\n", name, thousands(counts[name].simulated), thousands(counts[name].real))
 	}
-	slices.Sort(names)
-	b.WriteString("\n## Faults\n\n\"At\" names a failpoint at which the harness breaks a node. " +
-		"In real runs up to commit 309f455, failpoints did not work: a node was killed at a random time, and faults " +
-		"that slow it down at a failpoint had no effect.\n\n| Fault | Simulated | Real |\n|---|---|---|\n")
-	for _, name := range names {
-		fmt.Fprintf(b, "| %s | %s | %s |\n", name, thousands(all[name]["simulated"]), thousands(all[name]["real"]))
-	}
+	return b.String()
 }
 
 // bugReport returns the content of bugsPage.
