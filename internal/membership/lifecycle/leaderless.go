@@ -52,10 +52,8 @@ func (m *Machine) judgeQuorum(p *Polled) {
 		p.presumedLost = m.deadVoters(p, droppingData)
 	}
 	count := m.countVoters(p, m.cluster, voters)
-	if safeDecision(count) != quorum.Wait && m.quorumLostAt.IsZero() {
-		m.quorumLostAt = m.now
-	}
-	doneWaiting := !m.mustAwaitSilent(p) || !m.quorumLostAt.IsZero() && m.since(m.quorumLostAt) > recoveryTimeout
+	m.updateWait(p, voters, safeDecision(count) != quorum.Wait)
+	doneWaiting := !m.mustAwaitSilent(p) || !m.wait.since.IsZero() && m.since(m.wait.since) > recoveryTimeout
 	other, hasOther := m.find(p, m.followsOtherLeader)
 	switch decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery); {
 	case decision == quorum.Wait:
@@ -72,6 +70,24 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	case m.isVoter():
 		m.considerRecovery(p, voters, RecoverClean)
 	default: // a surviving voter recovers
+	}
+}
+
+// A silenceWait is a member's wait for silent nodes, once a poll has shown that no leader can be elected.
+type silenceWait struct {
+	since     time.Time
+	survivors []ID // the voters that are not lost, and have not responded since then
+}
+
+// updateWait starts the wait, and restarts it for each survivor that falls silent, because that may hold the only copy
+// of a write. A poll that misses the loss of the quorum does not reset it, because a lost voter never returns.
+func (m *Machine) updateWait(p *Polled, voters []ID, quorumLost bool) {
+	isAccountedFor := func(id ID) bool { return m.countVoters(p, m.cluster, []ID{id}).Unresponsive == 0 }
+	m.wait.survivors = slices.DeleteFunc(slices.Clone(m.wait.survivors), isAccountedFor)
+	silent := slices.DeleteFunc(slices.Clone(voters), isAccountedFor)
+	isNew := func(id ID) bool { return !slices.Contains(m.wait.survivors, id) }
+	if quorumLost && (m.wait.since.IsZero() || slices.ContainsFunc(silent, isNew)) {
+		m.wait = silenceWait{m.now, silent}
 	}
 }
 

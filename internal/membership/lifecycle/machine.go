@@ -66,15 +66,13 @@ type Machine struct {
 	started         time.Time
 	leaderlessSince time.Time // when the node last knew a leader, or started; meaningless while it knows one
 
-	promise     promise // this incarnation's
-	nextPromise promise // made for the next incarnation, by consenting to a recovery
-	attempt     attempt // while Bootstrapping or Recovering
-	lastAttempt uint64  // the number of bootstrap attempts so far
-	search      search  // while Discovering or Promised
-	role        role    // while Joining, CatchingUp or Active
-	// quorumLostAt is when a poll first showed that no leader can be elected. Later polls do not reset it, because
-	// a lost voter never returns.
-	quorumLostAt time.Time
+	promise     promise     // this incarnation's
+	nextPromise promise     // made for the next incarnation, by consenting to a recovery
+	attempt     attempt     // while Bootstrapping or Recovering
+	lastAttempt uint64      // the number of bootstrap attempts so far
+	search      search      // while Discovering or Promised
+	role        role        // while Joining, CatchingUp or Active
+	wait        silenceWait // while Leaderless or Recovering
 
 	// Valid during a step.
 	now     time.Time
@@ -165,7 +163,7 @@ func (m *Machine) become(to State, reason string) {
 		return
 	}
 	if m.state == Resuming || m.state == CatchingUp || m.state == Active {
-		m.leaderlessSince, m.quorumLostAt = m.now, time.Time{}
+		m.leaderlessSince, m.wait = m.now, silenceWait{}
 	}
 	m.emit(Transition{From: m.state, To: to, Reason: reason})
 	m.state = to
