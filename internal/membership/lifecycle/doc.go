@@ -24,7 +24,7 @@
 //	Discovering    Bootstrapping  a quorum of seeds is in no cluster, and it bears the smallest name among them
 //	Discovering    Joining        a peer knows a leader, or the node lists no seeds and bootstraps alone
 //	Discovering    Stopped        the seeds ignore it, or it cannot read its data
-//	Promised       Discovering    the bootstrapper aborts its attempt
+//	Promised       Discovering    the bootstrapper aborts its attempt, or continues without it
 //	Promised       Joining        the bootstrapper's cluster makes contact or lists it, or a peer knows a leader
 //	Promised       Stopped        the bootstrapper is gone or ignored, or as in Discovering
 //	Bootstrapping  Joining        a quorum promises, and the node writes the initial configuration
@@ -33,7 +33,7 @@
 //	Resuming       Stopped        another did
 //	Joining        CatchingUp     it knows a leader
 //	Joining        Leaderless     it is in the configuration, but knows no leader
-//	Joining        Stopped        no leader makes contact, or the bootstrapper is gone
+//	Joining        Stopped        no leader makes contact, or the bootstrapper is gone or has removed it
 //	CatchingUp     Active         it holds the state and the time, and is a voter or not needed as one
 //	CatchingUp     Leaderless     it loses the leader
 //	CatchingUp     Joining        it loses the leader, and is not in the configuration

@@ -325,7 +325,7 @@ func TestIgnoringNodeDoesNotEnter(t *testing.T) {
 		s := newSubject("abcde")
 		s.grants(a1, 1)
 		s.round(s.response(d1, ignoring(1)))
-		s.round(s.response(from, Peer{Cluster: 7, Voters: []ID{a1, b1, c1}}))
+		s.round(s.response(from, Peer{Cluster: 7, Voters: []ID{a1, b1, c1}, KnowsSender: true}))
 		expect(t, "listed by "+from.Name, s.Status().State, want)
 	}
 }

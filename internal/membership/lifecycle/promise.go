@@ -60,7 +60,7 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 		return fmt.Errorf("%s is waiting to rejoin its previous cluster", self)
 	case m.local.NewerData != nil && q.Attempt.NextIncarnation == 0: // a recovering node brings its own data
 		return fmt.Errorf("%s holds data of a newer release", self)
-	case slices.Contains(m.ignored, q.From.Incarnation):
+	case slices.Contains(m.ignored, bootstrapper.Incarnation):
 		return fmt.Errorf("%s excluded unresponsive node %s from bootstrap", self, q.From.Name)
 	}
 	m.promise = promise{
@@ -86,7 +86,7 @@ func (m *Machine) handleRelease(q ReleaseRequest) {
 }
 
 func (m *Machine) dropPromise() {
-	m.become(Discovering, m.promise.to.Name+" has aborted its attempt")
+	m.become(Discovering, m.promise.to.Name+" no longer needs its promise")
 	m.promise = promise{}
 }
 
@@ -102,7 +102,7 @@ type promiseStatus uint8
 
 const (
 	promiseBinding  promiseStatus = iota
-	promiseReleased               // the attempt was aborted, and the release was lost
+	promiseReleased               // the attempt was aborted, or has succeeded without this node
 	promiseVoid                   // the bootstrapper is gone, and may have started a cluster before
 )
 
@@ -131,6 +131,8 @@ func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
 	case r.Incarnation != held.to.Incarnation:
 		return promiseVoid
 	case r.Cluster == 0 && (r.LastAttempt > held.attempt || r.LastAttempt == held.attempt && r.State != Bootstrapping):
+		return promiseReleased
+	case held == &m.promise && len(r.Voters) > 0 && !r.KnowsSender: // its cluster does not count on this node
 		return promiseReleased
 	}
 	return promiseBinding
