@@ -22,7 +22,7 @@ type server struct {
 }
 
 func (s server) status(q *StatusRequest, r *StatusResponse) error {
-	if _, err := s.driver.step(lifecycle.StatusRequest{From: q.id()}); err != nil {
+	if _, err := s.driver.step(lifecycle.StatusRequest{From: q.id(), Cluster: q.Cluster}); err != nil {
 		return err
 	}
 	progress := s.group.Progress()

@@ -72,12 +72,8 @@ func (m *Machine) stepDiscovering(e Event) {
 	}
 }
 
-func (m *Machine) searchTargets() (addrs []string) {
-	for _, c := range m.contacts {
-		if m.since(c.at) <= contactTTL {
-			addrs = append(addrs, c.addr)
-		}
-	}
+func (m *Machine) searchTargets() []string {
+	addrs := m.contactAddrs()
 	if m.promise.isHeld() {
 		addrs = append(addrs, m.promise.to.Name)
 	}

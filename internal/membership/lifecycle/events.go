@@ -122,7 +122,10 @@ type (
 // These events are requests from peers.
 type (
 	// StatusRequest reports that a peer polled this node. The response is [Machine.Status].
-	StatusRequest struct{ From ID }
+	StatusRequest struct {
+		From    ID
+		Cluster transport.ClusterID // the peer's
+	}
 	// RaftMessage reports a Raft message from a cluster that this node does not belong to. The driver drops the
 	// message unless the step returns [Enter], because Raft with an empty log votes for any candidate.
 	RaftMessage struct {

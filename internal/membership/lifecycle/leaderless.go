@@ -21,7 +21,7 @@ func (m *Machine) stepLeaderless(e Event) {
 		if m.followRaft(e) || m.since(m.leaderlessSince) < leaderlessPollDelay {
 			return
 		}
-		also := names(m.local.Members)
+		also := m.memberTargets()
 		m.nextPromise.unconfirmed = false
 		if m.nextPromise.isHeld() {
 			also = append(also, m.nextPromise.to.Name) // it may be neither a member nor a seed
@@ -47,13 +47,17 @@ func (m *Machine) stepLeaderless(e Event) {
 // judgeQuorum decides whether to wait for an election, to recover, or to abandon the cluster.
 func (m *Machine) judgeQuorum(p *Polled) {
 	voters := m.newestVoters(p)
+	for _, id := range voters {
+		if !slices.Contains(m.local.Members, id) {
+			m.addContact(id.Name)
+		}
+	}
 	p.presumedLost = m.deadVoters(p, keepingData)
 	if safeDecision(m.countVoters(p, m.cluster, voters)) != quorum.Recover {
 		p.presumedLost = m.deadVoters(p, droppingData)
 	}
 	count := m.countVoters(p, m.cluster, voters)
-	m.updateWait(p, voters, safeDecision(count) != quorum.Wait)
-	doneWaiting := !m.mustAwaitSilent(p) || !m.wait.since.IsZero() && m.since(m.wait.since) > recoveryTimeout
+	doneWaiting := !m.awaitSilent(p, voters, safeDecision(count) != quorum.Wait)
 	other, hasOther := m.find(p, m.followsOtherLeader)
 	switch decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery); {
 	case decision == quorum.Wait:
@@ -73,22 +77,45 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	}
 }
 
-// A silenceWait is a member's wait for silent nodes, once a poll has shown that no leader can be elected.
-type silenceWait struct {
-	since     time.Time
-	survivors []ID // the voters that are not lost, and have not responded since then
+// A silence is a node's failure to respond since a poll showed that no leader can be elected.
+type silence struct {
+	addr     string
+	survivor bool // the node is a voter that is not lost; if it was presumed lost before, its silence starts anew
+	since    time.Time
 }
 
-// updateWait starts the wait, and restarts it for each survivor that falls silent, because that may hold the only copy
-// of a write. A poll that misses the loss of the quorum does not reset it, because a lost voter never returns.
-func (m *Machine) updateWait(p *Polled, voters []ID, quorumLost bool) {
-	isAccountedFor := func(id ID) bool { return m.countVoters(p, m.cluster, []ID{id}).Unresponsive == 0 }
-	m.wait.survivors = slices.DeleteFunc(slices.Clone(m.wait.survivors), isAccountedFor)
-	silent := slices.DeleteFunc(slices.Clone(voters), isAccountedFor)
-	isNew := func(id ID) bool { return !slices.Contains(m.wait.survivors, id) }
-	if quorumLost && (m.wait.since.IsZero() || slices.ContainsFunc(silent, isNew)) {
-		m.wait = silenceWait{m.now, silent}
+// awaitSilent reports whether to wait for a silent node, which may hold the only copy of a write or know a newer
+// configuration. Each gets the full recoveryTimeout, so that one missed poll drops no data. There is no point in
+// waiting if a majority already follows another cluster's leader.
+func (m *Machine) awaitSilent(p *Polled, voters []ID, quorumLost bool) (wait bool) {
+	addrs := slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.memberTargets(), p.Seeds))))
+	previous := m.silences
+	m.silences = nil
+	for _, addr := range addrs {
+		// With a data directory, a process that has exited may return, or may have moved.
+		o := p.at(addr).Outcome
+		if addr == m.cfg.Self.Name || o == Responded || !m.cfg.Durable && (o == Refused || o == Taken) {
+			continue
+		}
+		s := silence{addr: addr, since: m.now}
+		s.survivor = slices.ContainsFunc(voters, func(id ID) bool {
+			return id.Name == addr && !m.isLost(p, m.cluster, id)
+		})
+		i := slices.IndexFunc(previous, func(t silence) bool { return t.addr == addr && (t.survivor || !s.survivor) })
+		if i >= 0 { // even if this poll misses the loss of the quorum, because a lost voter never returns
+			s = previous[i]
+		}
+		if i >= 0 || quorumLost {
+			m.silences = append(m.silences, s)
+		}
+		wait = wait || m.since(s.since) <= recoveryTimeout
 	}
+	return wait && len(m.peers(p, m.followsOtherLeader)) < quorum.Majority(len(addrs))
+}
+
+// memberTargets returns the addresses of the cluster's nodes. The configuration may be too old to list all of them.
+func (m *Machine) memberTargets() []string {
+	return append(names(m.local.Members), m.contactAddrs()...)
 }
 
 // abandon drops the node's data.
@@ -119,17 +146,6 @@ func (m *Machine) newestVoters(p *Polled) []ID {
 func (m *Machine) isKnownToSurvivor(p *Polled, voters []ID) bool {
 	knows := func(r Peer) bool { return slices.Contains(voters, r.ID) && slices.Equal(r.Voters, voters) }
 	return knows(Peer{ID: m.cfg.Self, Voters: m.local.Voters}) || m.any(p, knows)
-}
-
-// mustAwaitSilent reports whether a member or a seed neither responded nor exited, and so may know a newer
-// configuration. There is no point in waiting if a majority already follows another cluster's leader.
-func (m *Machine) mustAwaitSilent(p *Polled) bool {
-	addrs := slices.Compact(slices.Sorted(slices.Values(slices.Concat(names(m.local.Members), p.Seeds))))
-	return len(m.peers(p, m.followsOtherLeader)) < quorum.Majority(len(addrs)) &&
-		slices.ContainsFunc(addrs, func(addr string) bool {
-			o := p.at(addr).Outcome
-			return addr != m.cfg.Self.Name && o != Responded && o != Refused && (o != Taken || m.cfg.Durable)
-		})
 }
 
 // hasYoungerCluster reports whether a younger cluster is viable. It can only have started after this node's had lost

@@ -66,13 +66,13 @@ type Machine struct {
 	started         time.Time
 	leaderlessSince time.Time // when the node last knew a leader, or started; meaningless while it knows one
 
-	promise     promise     // this incarnation's
-	nextPromise promise     // made for the next incarnation, by consenting to a recovery
-	attempt     attempt     // while Bootstrapping or Recovering
-	lastAttempt uint64      // the number of bootstrap attempts so far
-	search      search      // while Discovering or Promised
-	role        role        // while Joining, CatchingUp or Active
-	wait        silenceWait // while Leaderless or Recovering
+	promise     promise   // this incarnation's
+	nextPromise promise   // made for the next incarnation, by consenting to a recovery
+	attempt     attempt   // while Bootstrapping or Recovering
+	lastAttempt uint64    // the number of bootstrap attempts so far
+	search      search    // while Discovering or Promised
+	role        role      // while Joining, CatchingUp or Active
+	silences    []silence // while Leaderless or Recovering
 
 	// Valid during a step.
 	now     time.Time
@@ -113,7 +113,8 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 	case Observed:
 		m.local = e
 	case StatusRequest:
-		if m.cluster == 0 && e.From != m.cfg.Self {
+		isUnlisted := m.state == Leaderless && e.Cluster == m.cluster && !slices.Contains(m.local.Members, e.From)
+		if e.From != m.cfg.Self && (m.cluster == 0 || isUnlisted) {
 			m.addContact(e.From.Name)
 		}
 	case RaftMessage:
@@ -163,7 +164,7 @@ func (m *Machine) become(to State, reason string) {
 		return
 	}
 	if m.state == Resuming || m.state == CatchingUp || m.state == Active {
-		m.leaderlessSince, m.wait = m.now, silenceWait{}
+		m.leaderlessSince, m.silences = m.now, nil
 	}
 	m.emit(Transition{From: m.state, To: to, Reason: reason})
 	m.state = to

@@ -465,7 +465,12 @@ func TestRecoveryMode(t *testing.T) {
 		s := newSubject("abc", a1, b1)
 		s.cfg.UncleanRecovery = true
 		c := Peer{Cluster: 7, Voters: tt.voters, LastLog: protocol.LogPosition{Term: 2}}
-		s.round(s.response(restarted(a1), Peer{}), s.response(c1, c), s.response(restarted(d1), Peer{}))
+		for range 2 { // the second round follows the wait for a silent survivor
+			s.round(s.response(restarted(a1), Peer{}), s.response(c1, c), s.response(restarted(d1), Peer{}))
+			if s.wait(recoveryTimeout + 1); s.Status().State == Recovering {
+				break
+			}
+		}
 		expect(t, name, s.attempt.mode, tt.want)
 	}
 }

@@ -169,7 +169,7 @@ func (m *Machine) wasReplaced(p *Polled) bool {
 	return ok && !m.any(p, m.followsOwnLeader)
 }
 
-// A contact is an address that a node without a cluster polls in addition to its seeds.
+// A contact is an address that a node without a leader polls in addition to its seeds.
 type contact struct {
 	addr string
 	at   time.Time
@@ -188,6 +188,15 @@ func (m *Machine) addContact(addr string) {
 	if len(m.contacts) < maxContacts {
 		m.contacts = append(m.contacts, contact{addr, m.now})
 	}
+}
+
+func (m *Machine) contactAddrs() (addrs []string) {
+	for _, c := range m.contacts {
+		if m.since(c.at) <= contactTTL {
+			addrs = append(addrs, c.addr)
+		}
+	}
+	return addrs
 }
 
 // enter records the cluster of this incarnation.

@@ -69,7 +69,7 @@ func (w *world) runRaft(n *node) {
 	}
 	for _, addr := range w.seedAddrs(n) {
 		if to, _ := w.dial(n, addr); to != nil {
-			to.machine.Step(w.now, StatusRequest{From: n.ID})
+			to.machine.Step(w.now, StatusRequest{From: n.ID, Cluster: n.cluster})
 		}
 	}
 }

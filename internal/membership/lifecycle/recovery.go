@@ -107,7 +107,7 @@ func (m *Machine) stepRecovering(e Event) {
 		if e.Reachable {
 			err = errHasLeader
 		} else {
-			m.poll(names(m.local.Members)...)
+			m.poll(m.memberTargets()...)
 		}
 	case Polled:
 		err = m.requestConsent(&e)

@@ -330,7 +330,7 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 				addrs = append(addrs, to.Name)
 			}
 		default:
-			to.machine.Step(w.now, StatusRequest{From: n.ID})
+			to.machine.Step(w.now, StatusRequest{From: n.ID, Cluster: n.cluster})
 			r.Peer = describe(to, n.ID)
 		}
 		p.Responses = append(p.Responses, r)
