@@ -106,9 +106,12 @@ func (m *Machine) isCandidate(p Peer) bool {
 // safeDecision is the rule in the package comment, with all waits over: recover only if no acknowledged write is lost.
 func safeDecision(c quorum.Voters) quorum.Decision { return c.Decide(true, false) }
 
-// isViable reports whether the cluster of member may still elect a leader or recover.
+// isViable reports whether the cluster of member may still elect a leader or recover. Only its members give up on a
+// silent voter, because they alone have waited for it.
 func (m *Machine) isViable(p *Polled, member Peer) bool {
-	return m.countVoters(p, member.Cluster, member.Voters).Decide(true, member.UncleanRecovery) != quorum.Abandon
+	c := m.countVoters(p, member.Cluster, member.Voters)
+	c.Unresponsive = 0
+	return c.Decide(true, member.UncleanRecovery) != quorum.Abandon
 }
 
 // countVoters classifies the voters of a cluster as lost, unresponsive or alive.

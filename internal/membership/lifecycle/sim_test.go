@@ -322,7 +322,9 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 		switch {
 		case addr == n.Name || to == n:
 			p.FoundSelf = p.FoundSelf || slices.Contains(p.Seeds, addr)
-			continue
+			if r.Outcome = Taken; addr == n.Name {
+				continue
+			}
 		case to == nil:
 			n.missedPeer = n.missedPeer || outcome == Silent
 		case to.Name != addr && slices.Contains(names(n.log.members), addr):
