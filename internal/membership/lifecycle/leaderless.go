@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 )
@@ -67,8 +68,12 @@ func (m *Machine) judgeQuorum(p *Polled) {
 		}
 	case hasOther && other.Leader.Incarnation == m.nextPromise.to.Incarnation:
 		m.restart(ErrReplaced)
-	case hasOther || decision == quorum.Abandon || !m.local.HasState || m.hasYoungerCluster(p):
+	case hasOther || decision == quorum.Abandon || m.isEmpty(p) || m.hasYoungerCluster(p):
 		m.abandon(p, voters)
+	case !m.local.HasState: // it waits for a voter that can recover, because its restart would count as another loss
+		if !m.any(p, func(r Peer) bool { return m.canRecover(r) && !m.local.LastLog.After(r.LastLog) }) {
+			m.abandon(p, voters)
+		}
 	case decision == quorum.RecoverUnclean || !m.isKnownToSurvivor(p, voters):
 		m.considerRecovery(p, voters, RecoverNewestLog)
 	case m.isVoter():
@@ -148,12 +153,29 @@ func (m *Machine) isKnownToSurvivor(p *Polled, voters []ID) bool {
 	return knows(Peer{ID: m.cfg.Self, Voters: m.local.Voters}) || m.any(p, knows)
 }
 
+// hasHadLeader reports whether a log holds more than the initial configuration.
+func hasHadLeader(last protocol.LogPosition) bool {
+	return last.After(protocol.LogPosition{Index: 1, Term: 1})
+}
+
+// isEmpty reports whether the cluster has never had a leader, as far as this node and the responding members know.
+// Recovering it would save nothing, and could displace a cluster with data.
+func (m *Machine) isEmpty(p *Polled) bool {
+	return !hasHadLeader(m.local.LastLog) &&
+		!m.any(p, func(r Peer) bool { return r.Cluster == m.cluster && hasHadLeader(r.LastLog) })
+}
+
+// canRecover reports whether r is a voter of this node's cluster that holds the state, and knows no leader.
+func (m *Machine) canRecover(r Peer) bool {
+	return r.Cluster == m.cluster && slices.Contains(r.Voters, r.ID) && !r.OutOfService && r.Leader == (ID{})
+}
+
 // hasYoungerCluster reports whether a younger cluster is viable. It can only have started after this node's had lost
 // its quorum, so its data is more recent.
 func (m *Machine) hasYoungerCluster(p *Polled) bool {
 	return m.any(p, func(r Peer) bool {
-		return r.Cluster > m.cluster && r.Cluster.IsProvisional() == m.cluster.IsProvisional() && len(r.Voters) > 0 &&
-			!slices.Contains(m.local.Replaced, r.Cluster) && m.isViable(p, r)
+		return r.Cluster > m.cluster && r.Cluster.IsProvisional() == m.cluster.IsProvisional() &&
+			hasHadLeader(r.LastLog) && !slices.Contains(m.local.Replaced, r.Cluster) && m.isViable(p, r)
 	})
 }
 

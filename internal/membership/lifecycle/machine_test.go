@@ -420,7 +420,9 @@ func TestPresumedLost(t *testing.T) {
 
 // a has restarted, so b would recover, unless what c reports changes that.
 func TestSurvivorDecision(t *testing.T) {
-	cluster := func(id transport.ClusterID, voters ...ID) Peer { return Peer{Cluster: id, Voters: voters} }
+	cluster := func(id transport.ClusterID, voters ...ID) Peer {
+		return Peer{Cluster: id, Voters: voters, LastLog: protocol.LogPosition{Index: 2, Term: 2}}
+	}
 	for name, tt := range map[string]struct {
 		Peer
 		want State
@@ -429,7 +431,7 @@ func TestSurvivorDecision(t *testing.T) {
 		"an older cluster with a leader": {Peer{Cluster: 5, Leader: c1}, Stopped},
 		"a younger cluster":              {cluster(9, c1), Stopped},
 		"one that has lost its data":     {cluster(9, a1), Recovering},
-		"one without a configuration":    {cluster(9), Recovering},
+		"one that never had a leader":    {Peer{Cluster: 9, Voters: []ID{c1}}, Recovering},
 		"a provisional one":              {cluster(transport.ClusterID(9).Provisional(), c1), Recovering},
 		"one that this cluster replaced": {cluster(10, c1), Recovering},
 		"a newer log without voters":     {Peer{Cluster: 7, LastLog: protocol.LogPosition{Term: 2}}, Recovering},
@@ -447,8 +449,8 @@ func TestSurvivorDecision(t *testing.T) {
 // That d ignores this node says nothing about d's vote in another node's cluster.
 func TestYoungerClusterCountsItsOwnVoters(t *testing.T) {
 	s := newSubject("abc", a1, b1)
-	s.round(s.response(restarted(a1), Peer{}), s.response(c1, Peer{Cluster: 9, Voters: []ID{c1, d1, a1}}),
-		s.response(d1, ignoring(2)))
+	younger := Peer{Cluster: 9, Voters: []ID{c1, d1, a1}, LastLog: s.LastLog}
+	s.round(s.response(restarted(a1), Peer{}), s.response(c1, younger), s.response(d1, ignoring(2)))
 	expect(t, "state", s.Status().State, Stopped)
 }
 
@@ -551,7 +553,8 @@ func TestConsent(t *testing.T) {
 		"older log":                     {nothing, request(a1, older, RecoverClean), errNewerLog},
 		"older than a non-voter's":      {nonVoter, request(a1, older, RecoverClean), nil},
 		"the same, but unclean":         {nonVoter, request(a1, older, RecoverNewestLog), errNewerLog},
-		"older, but this has no state":  {stateless, request(a1, older, RecoverClean), nil},
+		"older, but this has no state":  {stateless, request(a1, older, RecoverClean), errNewerLog},
+		"the same, but manual":          {stateless, request(a1, older, RecoverManual), nil},
 		"unknown node":                  {nothing, request(d1, equal, RecoverClean), notMember},
 		"unknown node with a newer log": {nothing, request(d1, newer, RecoverClean), nil},
 		"competitor, smaller name":      {recovering, request(a1, equal, RecoverClean), nil},

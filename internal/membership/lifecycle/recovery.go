@@ -137,8 +137,7 @@ func (m *Machine) requestConsent(p *Polled) error {
 	})
 	sort.Slice(members, func(i, j int) bool { return members[i].Name < members[j].Name }) // competitors meet early
 	for _, r := range members {
-		if r.LastLog.After(m.local.LastLog) && slices.Contains(r.Voters, r.ID) && !r.OutOfService &&
-			r.Leader == (ID{}) {
+		if r.LastLog.After(m.local.LastLog) && m.canRecover(r) {
 			return fmt.Errorf("%s: %w", r.Name, errNewerLog)
 		}
 	}
@@ -204,7 +203,9 @@ func (m *Machine) recover(r Recover, participants []Peer) {
 // consenting node drops its data once the new cluster exists, and takes part in it as its next incarnation.
 func (m *Machine) handleConsent(q ConsentRequest) Reply {
 	ours, theirs := m.local.LastLog, q.From.LastLog
-	mayObject := m.local.HasState && (m.isVoter() || q.Mode != RecoverClean)
+	// Even without the state, a voter's log may prove that the sender lacks an acknowledged write.
+	mayObject := m.local.HasState && (m.isVoter() || q.Mode != RecoverClean) ||
+		m.isVoter() && q.Mode != RecoverManual && !m.cfg.UncleanRecovery
 	// This node's log may be too old to list the sender, or empty.
 	isMember := slices.Contains(m.local.Members, q.From.ID) ||
 		m.cluster != 0 && q.From.Cluster == m.cluster && theirs.After(ours)
