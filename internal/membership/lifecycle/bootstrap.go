@@ -191,6 +191,9 @@ func (m *Machine) promisedCandidates(e Promises) []Peer {
 func (m *Machine) abortAttempt(next State, reason string) {
 	a := m.attempt
 	m.attempt = attempt{}
+	if m.state == Bootstrapping {
+		m.lastAttempt++ // a node that misses the release sees it in the status
+	}
 	m.become(next, reason)
 	if to := idsOf(slices.Concat(a.candidates, a.consenters)); len(to) > 0 {
 		m.emit(ReleasePromises{To: to, Attempt: a.Attempt})

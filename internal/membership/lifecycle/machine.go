@@ -69,7 +69,7 @@ type Machine struct {
 	promise     promise   // this incarnation's
 	nextPromise promise   // made for the next incarnation, by consenting to a recovery
 	attempt     attempt   // while Bootstrapping or Recovering
-	lastAttempt uint64    // the number of bootstrap attempts so far
+	lastAttempt uint64    // increases when a bootstrap attempt starts, and when it is aborted
 	search      search    // while Discovering or Promised
 	role        role      // while Joining, CatchingUp or Active
 	silences    []silence // while Leaderless or Recovering
@@ -197,7 +197,7 @@ type Status struct {
 	State        State  `msgpack:"state"`
 	IsSeed       bool   `msgpack:"inSeeds"`      // it found itself among its seeds
 	CanBootstrap bool   `msgpack:"canBootstrap"` // it would, unless a node with a smaller name does
-	LastAttempt  uint64 `msgpack:"round"`        // the number of its latest bootstrap attempt
+	LastAttempt  uint64 `msgpack:"round"`        // the bootstrap attempts with smaller numbers are aborted
 	CaughtUp     bool   `msgpack:"caughtUp"`     // it is a non-voter that could be promoted
 
 	Ignored         []transport.Incarnation `msgpack:"ignored"`         // bootstrappers; must not be modified

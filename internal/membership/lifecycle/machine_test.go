@@ -156,7 +156,7 @@ func TestAttempts(t *testing.T) {
 	s := newSubject("abc")
 	for round := range uint64(2) {
 		got := first[RequestPromises](s.round(s.response(c1, Peer{})))
-		expect(t, "request", got, RequestPromises{To: []ID{c1}, Attempt: Attempt{Number: round + 1}})
+		expect(t, "request", got, RequestPromises{To: []ID{c1}, Attempt: Attempt{Number: 2*round + 1}})
 		expect(t, "CanBootstrap", s.Status().CanBootstrap, true)
 		expect(t, "release", first[ReleasePromises](s.send(Promises{})), ReleasePromises(got))
 	}
@@ -198,8 +198,8 @@ func TestPollReviewsPromise(t *testing.T) {
 		"attempt in progress": {a1, Peer{Status: Status{LastAttempt: 3, State: Bootstrapping}}, Promised},
 		"bootstrapped": {a1, Peer{Status: Status{LastAttempt: 3}, Cluster: 7, Voters: []ID{a1, b1}},
 			Joining},
-		"aborted":                  {a1, Peer{Status: Status{LastAttempt: 3}}, Discovering},
-		"later attempt":            {a1, Peer{Status: Status{LastAttempt: 4, State: Bootstrapping}}, Discovering},
+		"aborted":                  {a1, Peer{Status: Status{LastAttempt: 4}}, Discovering},
+		"later attempt":            {a1, Peer{Status: Status{LastAttempt: 5, State: Bootstrapping}}, Discovering},
 		"older than the promise":   {a1, Peer{Status: Status{LastAttempt: 2}}, Promised},
 		"new incarnation":          {restarted(a1), Peer{}, Stopped},
 		"about to recover as a1":   {restarted(a1), Peer{Status: Status{NextIncarnation: 1}}, Promised},

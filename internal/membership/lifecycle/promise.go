@@ -102,7 +102,7 @@ type promiseStatus uint8
 
 const (
 	promiseBinding  promiseStatus = iota
-	promiseReleased               // the attempt was aborted, or has succeeded without this node
+	promiseReleased               // the attempt was aborted, or has succeeded without this node's vote
 	promiseVoid                   // the bootstrapper is gone, and may have started a cluster before
 )
 
@@ -112,30 +112,37 @@ func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
 	if r.Outcome != Refused {
 		held.refusedSince = time.Time{}
 	}
-	if r.Outcome == Responded {
+	isRecovering := r.NextIncarnation == held.to.Incarnation
+	if r.Outcome == Responded && (r.Incarnation == held.to.Incarnation || isRecovering) {
 		held.silentSince = time.Time{}
 	} else if r.Outcome == Restarting && held.silentSince.IsZero() { // it may be writing its data to disk
 		held.silentSince = m.now.Add(recoveryTimeout - silenceTimeout)
 	}
 	switch {
-	case held.unconfirmed || r.NextIncarnation == held.to.Incarnation:
+	case held.unconfirmed || isRecovering:
 		return promiseBinding // the poll may predate the promise, or the recovery is still under way
-	case r.Outcome != Responded:
-		gone := m.runTimer(&held.silentSince, silenceTimeout) && m.silenceIsConclusive(held)
-		if !gone && r.Outcome == Refused {
-			gone = m.runTimer(&held.refusedSince, refusedTimeout)
-		}
-		if gone {
+	case r.Outcome != Responded || r.Incarnation != held.to.Incarnation:
+		if m.isGone(held, p) {
 			return promiseVoid
 		}
-	case r.Incarnation != held.to.Incarnation:
-		return promiseVoid
-	case r.Cluster == 0 && (r.LastAttempt > held.attempt || r.LastAttempt == held.attempt && r.State != Bootstrapping):
+	case r.LastAttempt > held.attempt:
 		return promiseReleased
-	case held == &m.promise && len(r.Voters) > 0 && !r.KnowsSender: // its cluster does not count on this node
-		return promiseReleased
+	case held == &m.promise && len(r.Voters) > 0 && !slices.Contains(r.Voters, m.cfg.Self):
+		return promiseReleased // its cluster does not count on this node's vote
 	}
 	return promiseBinding
+}
+
+// isGone reports whether to give up on a bootstrapper that does not respond as itself.
+func (m *Machine) isGone(held *promise, p *Polled) bool {
+	o := p.at(held.to.Name).Outcome
+	hasExited := o == Responded || o == Refused && m.runTimer(&held.refusedSince, refusedTimeout)
+	if m.runTimer(&held.silentSince, silenceTimeout) {
+		return hasExited || m.silenceIsConclusive(held)
+	}
+	// Its cluster may still need this node's vote: on a silent peer, or once it returns with its data directory.
+	return hasExited && (o == Responded || !m.cfg.Durable) &&
+		!slices.ContainsFunc(p.Responses, func(r Response) bool { return r.Outcome == Silent })
 }
 
 // silenceIsConclusive reports whether a silent bootstrapper counts as gone. One that is not among this node's seeds
