@@ -143,13 +143,15 @@ func (m *Machine) survivorMayRecover() bool {
 }
 
 func (m *Machine) trackSurvivor(p *Polled, responds bool) {
-	s := &m.search
+	s, i := &m.search, slices.IndexFunc(p.Responses, func(r Response) bool { return r.Outcome == Restarting })
 	if responds {
 		s.survivorSeen = m.now
-	} else if !slices.ContainsFunc(p.Responses, func(r Response) bool { return r.Outcome == Restarting }) {
+	} else if i < 0 {
 		s.restartingSince = time.Time{}
-	} else if !m.runTimer(&s.restartingSince, recoveryTimeout) && m.since(s.survivorSeen) < maxRestartGap {
+	} else if !m.runTimer(&s.restartingSince, recoveryTimeout) &&
+		(m.cfg.Durable || m.since(s.survivorSeen) < maxRestartGap) {
 		s.survivorSeen = m.now // it may be writing its data to disk
+		m.addContact(p.Responses[i].Addr)
 	}
 }
 

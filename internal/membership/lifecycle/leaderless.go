@@ -30,6 +30,9 @@ func (m *Machine) stepLeaderless(e Event) {
 		m.emit(PollMembers{Also: also})
 	case Polled:
 		m.inSeeds = m.inSeeds || e.FoundSelf
+		if e.at(m.nextPromise.to.Name).Outcome == Restarting && m.since(m.consentedAt) < recoveryTimeout {
+			m.emit(SuspendVoting{For: consentTTL}) // the recovering node is still writing its data to disk
+		}
 		if m.since(m.leaderlessSince) < electionGracePeriod {
 			return
 		}
