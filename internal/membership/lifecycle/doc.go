@@ -32,7 +32,7 @@
 //	Resuming       Joining        no other cluster replaced its own
 //	Resuming       Stopped        another did
 //	Joining        CatchingUp     it knows a leader
-//	Joining        Leaderless     it is in the configuration, but knows no leader
+//	Joining        Leaderless     it knows no leader, and is in the configuration, or was until the last entries
 //	Joining        Stopped        no leader makes contact, or the bootstrapper is gone or has removed it
 //	CatchingUp     Active         it holds the state and the time, and is a voter or not needed as one
 //	CatchingUp     Leaderless     it loses the leader

@@ -64,6 +64,8 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	doneWaiting := !m.awaitSilent(p, voters, safeDecision(count) != quorum.Wait)
 	other, hasOther := m.find(p, m.followsOtherLeader)
 	switch decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery); {
+	case count.Unresponsive == 0 && m.isUncommitted(p, voters): // no surviving voter has received a log
+		m.abandon(p, voters)
 	case decision == quorum.Wait:
 		if hasOther {
 			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, "+
@@ -138,15 +140,28 @@ func (m *Machine) abandon(p *Polled, voters []ID) {
 }
 
 // newestVoters returns the voters in the newest log of this node and the responding members. This node's own
-// configuration may lack a promotion that saved the quorum.
+// configuration may lack a promotion that saved the quorum. An uncommitted one counts only if there is no other.
 func (m *Machine) newestVoters(p *Polled) []ID {
-	voters, last := m.local.Voters, m.local.LastLog
+	voters, last := m.local.Voters, protocol.LogPosition{}
+	consider := func(v []ID, at protocol.LogPosition) {
+		if at.After(last) && len(v) > 0 && !m.isUncommitted(p, v) {
+			voters, last = v, at
+		}
+	}
+	consider(m.local.Voters, m.local.LastLog)
 	for _, r := range p.Responses {
-		if r.Cluster == m.cluster && r.LastLog.After(last) && len(r.Voters) > 0 {
-			voters, last = r.Voters, r.LastLog
+		if r.Cluster == m.cluster {
+			consider(r.Voters, r.LastLog)
 		}
 	}
 	return voters
+}
+
+// isUncommitted reports whether a majority of the voters responds, and none of them holds their configuration. They
+// cannot campaign with it, although they are a quorum.
+func (m *Machine) isUncommitted(p *Polled, voters []ID) bool {
+	c := m.countVoters(p, m.cluster, voters)
+	return c.All-c.Lost-c.Unresponsive >= quorum.Majority(c.All) && !m.isKnownToSurvivor(p, voters)
 }
 
 // isKnownToSurvivor reports whether a responding voter holds the newest configuration in its own log. If none does,

@@ -21,7 +21,7 @@ const (
 	Joining                        // it is in a cluster, but knows no leader and is not in the configuration
 	CatchingUp                     // it follows a leader, but lacks the state, the time or its final role
 	Active                         // it leads or follows, as a voter or as a non-voter that is not needed as one
-	Leaderless                     // it is in the configuration, and knows no leader
+	Leaderless                     // it is in the configuration or has just been removed, and knows no leader
 	Recovering                     // it collects consent to replace its cluster with a new one
 	Stopped                        // the incarnation is over
 )

@@ -17,6 +17,9 @@ const (
 // role is the progress of a node from its join request to its final role.
 type role struct {
 	caughtUp, votersFull bool // see [Status]
+	// awaited is set if the log has removed the node, but a member without that entry counts on its vote. The node
+	// would not grant it to an older log, so it must take part in a recovery.
+	awaited bool
 
 	lastJoin, lastSettings, lastSelfLookup time.Time
 }
@@ -59,6 +62,7 @@ func (m *Machine) followRaft(t Tick) bool {
 		m.promise = promise{} // it is fulfilled
 	}
 	before, hasLeader := m.state, m.local.Leader != ID{}
+	m.role.awaited = m.role.awaited && !hasLeader
 	switch {
 	case m.local.AddressTaken && !m.cfg.Durable && m.hasOtherVoters():
 		m.restart(errors.New(m.addressTaken()))
@@ -66,7 +70,7 @@ func (m *Machine) followRaft(t Tick) bool {
 		m.restart(LossError(m.addressTaken()))
 	case hasLeader && m.state != Active:
 		m.become(CatchingUp, "the leader is "+m.local.Leader.Name)
-	case !hasLeader && m.isMember():
+	case !hasLeader && (m.isMember() || m.role.awaited):
 		m.become(Leaderless, "no leader is known")
 	case !hasLeader:
 		m.become(Joining, "no leader is known, and the node is not in the configuration")
@@ -106,6 +110,7 @@ func (m *Machine) stepJoining(e Event) {
 		case m.local.Leader != ID{} || m.isMember(): // Raft made progress during the poll
 		case m.any(&e, func(r Peer) bool { return r.Cluster == m.cluster && m.awaitsVote(r) && m.isViable(&e, r) }):
 			// A restart would count as the loss of a voter, and could make that member drop its data.
+			m.role.awaited = len(m.local.Voters) > 0
 		case m.promise.isHeld():
 			if m.checkPromise(&m.promise, &e) != promiseBinding {
 				m.restart(fmt.Errorf("bootstrapper %s exited or gave up before bootstrap completed", m.promise.to.Name))
