@@ -173,27 +173,26 @@ func (m *Machine) handleConsents(e Consents) error {
 }
 
 // finishRecovery recovers if the participants, the seeds that promised or consented, are a bootstrap quorum. Otherwise
-// the remaining seeds could bootstrap a second cluster.
-func (m *Machine) finishRecovery(participants []Peer) error {
+// the remaining seeds could bootstrap a second cluster. members are those that promised.
+func (m *Machine) finishRecovery(members []Peer) error {
 	a := &m.attempt
-	for i, r := range a.consenters {
-		r.Incarnation = a.reserved[i]
-		if m.isSeed(r) && r.Incarnation != 0 {
-			participants = append(participants, r)
-		}
-	}
-	// A consenter with a data directory joins the new cluster only later, but is listed in DNS too.
+	participants := slices.Concat(members, a.consenters)
 	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.consenters, a.candidates)) ||
-		!m.isListedMajority(slices.Concat(participants, a.consenters), a.listing) {
+		!m.isListedMajority(participants, a.listing) {
 		return errors.New("too few seeds are reachable for a recovery")
 	}
-	m.recover(Recover{Cluster: m.local.Successor}, participants)
+	for i, r := range a.consenters {
+		if r.Incarnation = a.reserved[i]; m.isSeed(r) && r.Incarnation != 0 { // otherwise it joins later
+			members = append(members, r)
+		}
+	}
+	m.recover(Recover{Cluster: m.local.Successor}, members)
 	return nil
 }
 
-func (m *Machine) recover(r Recover, participants []Peer) {
+func (m *Machine) recover(r Recover, members []Peer) {
 	m.recoveredAs, m.nextPromise = m.attempt.NextIncarnation, promise{}
-	r.Configuration = m.configuration(ID{m.cfg.Address, m.recoveredAs}, participants)
+	r.Configuration = m.configuration(ID{m.cfg.Address, m.recoveredAs}, members)
 	r.Survivors = append([]ID{m.cfg.Self}, idsOf(m.attempt.consenters)...)
 	m.become(Stopped, "recovering as cluster "+r.Cluster.String())
 	m.emit(r)
