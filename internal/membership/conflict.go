@@ -162,14 +162,19 @@ func (ps *peers) compareClusters(other *Header) []Conflict {
 	if !hasLeader || !other.HasLeader || own == 0 || other.Cluster == 0 || own == other.Cluster {
 		return nil
 	}
-	if !slices.Contains(ps.cfg.Process.Replaced.All(), other.Cluster) && !slices.Contains(other.ReplacedClusters, own) {
-		if other.Cluster < own {
-			name := other.Name
-			ps.rival.Store(&name)
-		}
+	replaces := slices.Contains(ps.cfg.Process.Replaced.All(), other.Cluster) ||
+		slices.Contains(other.ReplacedClusters, own)
+	// An operator's recovery gets an unrelated ID. Only the operator can decide which of the two clusters to keep.
+	merges := !replaces || own.Succeeds(other.Cluster) || other.Cluster.Succeeds(own)
+	if merges && other.Cluster < own {
+		name := other.Name
+		ps.rival.Store(&name)
+	} else if replaces {
+		ps.recordSplitBrain(other.Cluster)
+	}
+	if merges {
 		return nil
 	}
-	ps.recordSplitBrain(other.Cluster)
 	return []Conflict{newConflict("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, "+
 		"and the two will not merge: make the nodes of one cluster leave, and restart them",
 		other.Name, other.Cluster, own)}

@@ -68,6 +68,12 @@ func NewClusterID() ClusterID {
 // slightly greater than c, so the recovered cluster keeps c's position in the order of cluster IDs.
 func (c ClusterID) Successor() ClusterID { return c + 1 + ClusterID(randomNonZero()%maxSuccessorStep) }
 
+// Succeeds reports whether c may result from earlier by up to 16 calls of [ClusterID.Successor]. For an ID from
+// [NewClusterID], that is unlikely within the same second, and impossible later.
+func (c ClusterID) Succeeds(earlier ClusterID) bool {
+	return c > earlier && c-earlier <= 16*maxSuccessorStep
+}
+
 // Provisional returns c, marked so that it is greater than all unmarked IDs. When two clusters merge, the one
 // with the smaller ID survives. A node without seeds uses a provisional ID because it bootstraps without
 // consulting any other node, so its cluster must not displace one that several nodes have agreed on.

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -300,6 +301,50 @@ func TestSplitBrainAfterRecoverDoesNotMerge(t *testing.T) {
 		}
 		c.WaitReady()
 		wantGet(t, "k", "many", c.Nodes()...)
+	})
+}
+
+// writerFunc adapts a function to [io.Writer].
+type writerFunc func([]byte)
+
+func (f writerFunc) Write(p []byte) (int, error) { f(p); return len(p), nil }
+
+// Half of the voters give up on the others. The node that recovers is isolated at that moment, so the consent of its
+// peer expires, and the old cluster continues.
+func TestSplitBrainAfterAutomaticRecoveryMerges(t *testing.T) {
+	testtier.Standard(t)
+	forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 0, append(opts,
+			imdgotest.WithCacheOptions(imdgo.WithMembers("n1"), imdgo.WithDeadMemberTimeout(deadMemberTimeout)))...)
+		recovered := make(chan struct{}, 1)
+		for _, name := range []string{"n1", "n2", "n3", "n4"} {
+			c.Start(name, imdgo.WithLogger(slog.New(slog.NewTextHandler(writerFunc(func(line []byte) {
+				if bytes.Contains(line, []byte("event=cluster_recovered")) {
+					c.Heal()
+					c.Isolate(name)
+					recovered <- struct{}{}
+				}
+			}), nil))))
+			c.WaitReady()
+		}
+		c.Isolate("n2")
+		ok(t, c.Node("n1").Cache.Set("k", "v")) // with the newer log, n1 is the one to recover
+		c.Isolate("n1")
+		time.Sleep(5 * time.Second)
+		c.Heal()
+		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4"})
+		select {
+		case <-recovered:
+			time.Sleep(15 * time.Second)
+			ok(t, c.Node("n1").Cache.Set("k", "recovered"))
+		case <-time.After(2 * time.Minute):
+			t.Fatal("no node has recovered")
+		}
+		ok(t, c.Node("n3").Cache.Set("k", "old"))
+		c.Heal()
+		time.Sleep(time.Minute)
+		wantOneCluster(t, c)
+		wantGet(t, "k", "old", c.Nodes()...)
 	})
 }
 

@@ -429,7 +429,8 @@ func (w *world) tick(n *node) (t Tick) {
 		case n.leader == ID{} || other.cluster == 0 || other.cluster == n.cluster || w.reach(n, other.ID) == nil:
 		case slices.Contains(other.log.replaced, n.cluster):
 			n.splitBrain = with(n.splitBrain, other.cluster)
-		case other.cluster < n.cluster && !slices.Contains(n.log.replaced, other.cluster):
+		case other.cluster < n.cluster &&
+			(!slices.Contains(n.log.replaced, other.cluster) || other.cluster>>8 == n.cluster>>8):
 			t.Rival = other.Name
 		}
 	}
