@@ -67,8 +67,8 @@
 //
 //   - If exactly half of the voters are lost and the others respond, every majority that acknowledged a write
 //     includes a survivor. The survivor with the newest log recovers: it starts a new cluster with its data.
-//   - If more are lost, or a survivor is silent, an acknowledged write may be missing, and a deleted entry could
-//     return. The survivors abandon the cluster and drop their data, and the seeds bootstrap an empty one.
+//   - If more are lost, or a survivor is silent for 30 s, an acknowledged write may be missing, and a deleted entry
+//     could return. The survivors abandon the cluster and drop their data, and the seeds bootstrap an empty one.
 //     With [Config.UncleanRecovery], the node with the newest log recovers instead.
 //
 // A survivor serves its stale entries until it abandons the cluster. Nodes that restart while it still reports a
