@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -66,6 +67,8 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	switch decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery); {
 	case count.Unresponsive == 0 && m.isUncommitted(p, voters): // no surviving voter has received a log
 		m.abandon(p, voters)
+	case decision == quorum.Wait && count.Unresponsive == 0 && m.blocksElection(p, voters):
+		m.restart(errors.New("only this node has received its removal from the voters")) // the others can then recover
 	case decision == quorum.Wait:
 		if hasOther {
 			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, "+
@@ -162,6 +165,13 @@ func (m *Machine) newestVoters(p *Polled) []ID {
 func (m *Machine) isUncommitted(p *Polled, voters []ID) bool {
 	c := m.countVoters(p, m.cluster, voters)
 	return c.All-c.Lost-c.Unresponsive >= quorum.Majority(c.All) && !m.isKnownToSurvivor(p, voters)
+}
+
+// blocksElection reports whether the voters count on this node, which can neither campaign nor vote for their older
+// logs.
+func (m *Machine) blocksElection(p *Polled, voters []ID) bool {
+	return !m.isVoter() && slices.Contains(voters, m.cfg.Self) &&
+		!m.any(p, func(r Peer) bool { return slices.Contains(voters, r.ID) && !m.local.LastLog.After(r.LastLog) })
 }
 
 // isKnownToSurvivor reports whether a responding voter holds the newest configuration in its own log. If none does,
