@@ -44,6 +44,15 @@ func (s *ClusterSet) Add(ids ...transport.ClusterID) (added bool) {
 	return added
 }
 
+// Remove removes an ID.
+func (s *ClusterSet) Remove(id transport.ClusterID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i := slices.Index(s.ids, id); i >= 0 {
+		s.ids = slices.Concat(s.ids[:i], s.ids[i+1:])
+	}
+}
+
 // A Recovery is the error with which [Member.Run] tells the node to start a new cluster from its data.
 type Recovery struct {
 	Identity  *group.Identity
