@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -316,35 +317,56 @@ func TestSplitBrainAfterAutomaticRecoveryMerges(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 0, append(opts,
 			imdgotest.WithCacheOptions(imdgo.WithMembers("n1"), imdgo.WithDeadMemberTimeout(deadMemberTimeout)))...)
-		recovered := make(chan struct{}, 1)
-		for _, name := range []string{"n1", "n2", "n3", "n4"} {
-			c.Start(name, imdgo.WithLogger(slog.New(slog.NewTextHandler(writerFunc(func(line []byte) {
-				if bytes.Contains(line, []byte("event=cluster_recovered")) {
-					c.Heal()
-					c.Isolate(name)
-					recovered <- struct{}{}
-				}
-			}), nil))))
-			c.WaitReady()
+		var trigger atomic.Value // the event upon which n1 is isolated
+		trigger.Store("event=cluster_recovered")
+		isolated := make(chan struct{}, 1)
+		awaitIsolation := func() {
+			t.Helper()
+			select {
+			case <-isolated:
+				time.Sleep(15 * time.Second)
+				ok(t, c.Node("n1").Cache.Set("k", "alone"))
+			case <-time.After(2 * time.Minute):
+				t.Fatalf("n1 has not logged %s", trigger.Load())
+			}
 		}
+		c.Start("n1", imdgo.WithLogger(slog.New(slog.NewTextHandler(writerFunc(func(line []byte) {
+			if event := trigger.Load().(string); event != "" && bytes.Contains(line, []byte(event)) {
+				trigger.Store("")
+				c.Heal()
+				c.Isolate("n1")
+				isolated <- struct{}{}
+			}
+		}), nil))))
+		for _, name := range []string{"n2", "n3", "n4"} {
+			c.WaitReady()
+			c.Start(name)
+		}
+		c.WaitReady()
 		c.Isolate("n2")
 		ok(t, c.Node("n1").Cache.Set("k", "v")) // with the newer log, n1 is the one to recover
 		c.Isolate("n1")
 		time.Sleep(5 * time.Second)
 		c.Heal()
 		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4"})
-		select {
-		case <-recovered:
-			time.Sleep(15 * time.Second)
-			ok(t, c.Node("n1").Cache.Set("k", "recovered"))
-		case <-time.After(2 * time.Minute):
-			t.Fatal("no node has recovered")
+		awaitIsolation()
+		wantMerge := func() {
+			t.Helper()
+			ok(t, c.Node("n3").Cache.Set("k", "old"))
+			c.Heal()
+			time.Sleep(time.Minute)
+			wantOneCluster(t, c)
+			wantGet(t, "k", "old", c.Nodes()...)
 		}
-		ok(t, c.Node("n3").Cache.Set("k", "old"))
+		wantMerge()
+
+		// n1 is removed, and bootstraps in isolation. It must not still claim to have replaced the old cluster.
+		c.Isolate("n1")
+		time.Sleep(deadMemberTimeout + 5*time.Second)
+		trigger.Store("event=rejoin_started")
 		c.Heal()
-		time.Sleep(time.Minute)
-		wantOneCluster(t, c)
-		wantGet(t, "k", "old", c.Nodes()...)
+		awaitIsolation()
+		wantMerge()
 	})
 }
 
