@@ -79,7 +79,7 @@ groups:
         expr: max by (job) (increase(imdgo_entries_lost_total[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: The imdgo cluster of {{ $labels.job }} has lost entries, because most voters have restarted without their data.
+          summary: The imdgo cluster of {{ $labels.job }} has lost entries, after a crash of most voters or a split brain.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#entries_lost
 
       - alert: ImdgoPartitionLost
