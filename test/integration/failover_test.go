@@ -194,3 +194,30 @@ func TestFailedDiskDuringAnElection(t *testing.T) {
 		}
 	})
 }
+
+// A lagging voter grants every vote. Each of the other two wins with it, appends an entry, and so rejects the other's
+// next candidacy. If each rejection started an election at once, they would depose each other forever.
+func TestCandidatesDoNotDuel(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	for range 16 { // the duel starts only if Raft's random timer fires first on the voter with the second newest log
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 3)
+			newest, newer, lagging := c.Leader(), c.Followers()[0], c.Followers()[1]
+			c.Isolate(lagging.Name)
+			ok(t, newest.Cache.Set("k", "committed"))
+			c.Isolate(newer.Name)
+			_ = newest.Cache.Set("k", "appended") // it fails without a quorum
+			time.Sleep(10 * time.Second)
+			c.Heal()
+			c.Delay(newest.Name, newer.Name, 10*time.Millisecond)
+			c.Delay(newest.Name, lagging.Name, 10*time.Millisecond)
+			c.Delay(newer.Name, lagging.Name, 9*time.Millisecond)
+			time.Sleep(10 * time.Second)
+			if term := newest.Cache.Stats().Term; term > 10 {
+				t.Fatalf("the cluster has reached term %d", term)
+			}
+			ok(t, newest.Cache.Set("k", "v"))
+		})
+	}
+}

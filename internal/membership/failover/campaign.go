@@ -19,6 +19,9 @@ const (
 	// campaignStagger spaces out the campaigns of voters that rejected the same candidate. The voters
 	// campaign in the order of their IDs, this far apart.
 	campaignStagger = 10 * time.Millisecond
+	// duelWindow is how long after its campaign a voter does not hurry because it rejected a candidate. Two voters
+	// that each win a lagging voter's vote would otherwise reject and depose each other forever.
+	duelWindow = 2 * time.Second
 	// minElectionBackoff and maxElectionBackoff bound the time after an election during which this node
 	// does not probe a silent leader. On an overloaded machine, back-to-back elections would leave no time
 	// for work.
@@ -53,6 +56,7 @@ func (d *Detector) replaceLeader(ctx context.Context, g *Group, lost leaderLoss)
 		d.cfg.Log.Warn("leader is unreachable", "event", "leader_lost", "group", g.Number(), "leader", lost.address)
 	}
 	if d.awaitTurn(ctx, g, rank, lost) {
+		g.lastCampaign = time.Now()
 		d.Campaign(ctx, g)
 	}
 	g.backoff = min(2*g.backoff, maxElectionBackoff)
@@ -67,7 +71,8 @@ func (d *Detector) replaceLeader(ctx context.Context, g *Group, lost leaderLoss)
 // Campaigning without a majority would only raise its term, which would later depose the elected leader.
 func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leaderLoss) bool {
 	start, delay := time.Now(), time.Duration(0)
-	if rank > 0 {
+	mayHurry := time.Since(g.lastCampaign) >= duelWindow
+	if rank > 0 || lost.rejectedCandidate && !mayHurry {
 		delay = minCampaignDelay + rand.N(minCampaignDelay)
 	}
 	quorumReachable := delay == 0 // the first in line does not probe: the caller did, or a candidate made contact
@@ -80,7 +85,7 @@ func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leade
 		}
 		// This node rejected a candidate with an older log, so it need not wait for that candidate any
 		// longer. Other voters may have rejected it too, so stagger the campaigns by rank.
-		if g.rejectedCandidate.Swap(false) || lost.rejectedCandidate {
+		if rejected := g.rejectedCandidate.Swap(false) || lost.rejectedCandidate; rejected && mayHurry {
 			lost.rejectedCandidate, delay = false, min(delay, waited+time.Duration(max(0, rank-1))*campaignStagger)
 		}
 		switch {

@@ -82,12 +82,13 @@ func New(cfg Config) *Detector {
 type Group struct {
 	*group.Replica
 	rejectedCandidate atomic.Bool // this node rejected a candidate with an older log
-	// replacingLeader is set while replaceLeader runs. During that time, only replaceLeader accesses the next three
+	// replacingLeader is set while replaceLeader runs. During that time, only replaceLeader accesses the next four
 	// fields. At all other times, only Run does.
 	replacingLeader atomic.Bool
 	nextProbe       time.Time     // earliest time of the next leader probe
 	backoff         time.Duration // how long after lastElection a silent leader is not probed
 	lastElection    time.Time     // when replaceLeader last finished an election
+	lastCampaign    time.Time     // when it last campaigned
 
 	requestingSnapshot atomic.Bool // requestMissingState is requesting a snapshot
 }
