@@ -199,12 +199,12 @@ func WithMaxVoters(n int) Option {
 //
 // # Without a quorum
 //
-// After the timeout, a cluster without a quorum stops waiting for voters that [WithMembers] or DNS
-// no longer lists. Lists of one or two addresses have stricter rules; see docs/guarantees.md.
+// After the timeout, a cluster without a quorum stops waiting for unreachable voters, unless they
+// could be a quorum behind a network partition, or DNS still lists them; see docs/guarantees.md.
 //
 // The entries survive if at least half of the voters are still running. Otherwise the cluster
-// restarts empty, unless [Cluster.Recover] was called first. With data directories, it never
-// restarts empty on its own, but waits for the voters or for Recover.
+// restarts empty, unless [Cluster.Recover] was called first. With data directories, this timeout
+// never empties it: it waits for the voters or for Recover.
 func WithDeadMemberTimeout(d time.Duration) Option {
 	return option(func(s *config.Config) error {
 		if d < 0 {

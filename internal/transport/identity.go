@@ -69,7 +69,7 @@ func NewClusterID() ClusterID {
 func (c ClusterID) Successor() ClusterID { return c + 1 + ClusterID(randomNonZero()%maxSuccessorStep) }
 
 // Succeeds reports whether c may result from earlier by up to 16 calls of [ClusterID.Successor]. For an ID from
-// [NewClusterID], that is unlikely within the same second, and impossible later.
+// [NewClusterID], that is unlikely within the same second, and negligible later.
 func (c ClusterID) Succeeds(earlier ClusterID) bool {
 	return c > earlier && c-earlier <= 16*maxSuccessorStep
 }

@@ -196,7 +196,7 @@ func TestFailedDiskDuringAnElection(t *testing.T) {
 }
 
 // A lagging voter grants every vote. Each of the other two wins with it, appends an entry, and so rejects the other's
-// next candidacy. If each rejection started an election at once, they would depose each other forever.
+// next candidacy. If each rejection started an election immediately, they would depose each other forever.
 func TestCandidatesDoNotDuel(t *testing.T) {
 	testtier.Standard(t)
 	t.Parallel()

@@ -93,7 +93,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 // A silence is a node's failure to respond since a poll showed that no leader can be elected.
 type silence struct {
 	addr     string
-	survivor bool // the node is a voter that is not lost; if it was presumed lost before, its silence starts anew
+	survivor bool // the node is a voter that is not lost; if it was presumed lost before, its timer restarts
 	since    time.Time
 }
 
