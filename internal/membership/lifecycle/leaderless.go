@@ -58,6 +58,10 @@ func (m *Machine) judgeQuorum(p *Polled) {
 		}
 	}
 	p.presumedLost = m.deadVoters(p, keepingData)
+	if m.blocksElection(p, voters) {
+		m.restart(errors.New("only this node has received its removal from the voters")) // the others can then recover
+		return
+	}
 	if safeDecision(m.countVoters(p, m.cluster, voters)) != quorum.Recover {
 		p.presumedLost = m.deadVoters(p, droppingData)
 	}
@@ -67,8 +71,6 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	switch decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery); {
 	case count.Unresponsive == 0 && m.isUncommitted(p, voters): // no surviving voter has received a log
 		m.abandon(p, voters)
-	case decision == quorum.Wait && count.Unresponsive == 0 && m.blocksElection(p, voters):
-		m.restart(errors.New("only this node has received its removal from the voters")) // the others can then recover
 	case decision == quorum.Wait:
 		if hasOther {
 			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, "+
@@ -167,10 +169,12 @@ func (m *Machine) isUncommitted(p *Polled, voters []ID) bool {
 	return c.All-c.Lost-c.Unresponsive >= quorum.Majority(c.All) && !m.isKnownToSurvivor(p, voters)
 }
 
-// blocksElection reports whether the voters count on this node, which can neither campaign nor vote for their older
-// logs.
+// blocksElection reports whether the voters have no quorum without this node, which can neither campaign nor vote for
+// their older logs.
 func (m *Machine) blocksElection(p *Polled, voters []ID) bool {
-	return !m.isVoter() && slices.Contains(voters, m.cfg.Self) &&
+	c := m.countVoters(p, m.cluster, voters)
+	return c.Unresponsive == 0 && c.All-c.Lost == quorum.Majority(c.All) &&
+		!m.isVoter() && slices.Contains(voters, m.cfg.Self) &&
 		!m.any(p, func(r Peer) bool { return slices.Contains(voters, r.ID) && !m.local.LastLog.After(r.LastLog) })
 }
 
