@@ -121,7 +121,6 @@ func (ps *peers) acceptResponse(addr string, from rpc.Sender, r *ResponseHeader)
 	ps.cfg.Process.observeVersion(r.HighestVersion)
 	if r.Cluster != 0 && r.Cluster == ps.metadata.Cluster() {
 		ps.cfg.Process.Replaced.Add(r.ReplacedClusters...)
-		ps.cfg.Process.Replaced.Remove(r.Cluster) // its successor has merged back into it
 		ps.recordSplitBrain(r.SplitBrain...)
 		for name, moved := range r.MovedMembers {
 			if name != ps.metadata.Name {

@@ -44,13 +44,11 @@ func (s *ClusterSet) Add(ids ...transport.ClusterID) (added bool) {
 	return added
 }
 
-// Remove removes an ID.
-func (s *ClusterSet) Remove(id transport.ClusterID) {
+// Clear removes all IDs.
+func (s *ClusterSet) Clear() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if i := slices.Index(s.ids, id); i >= 0 {
-		s.ids = slices.Concat(s.ids[:i], s.ids[i+1:])
-	}
+	s.ids = nil
 }
 
 // A Recovery is the error with which [Member.Run] tells the node to start a new cluster from its data.

@@ -120,6 +120,7 @@ func (n *Node) restart(reason error) (*membership.Member, error) {
 		n.partitions.RetainReplicas(m, nil)
 	}
 	n.stopIncarnation()
+	n.process.Replaced.Clear() // a cluster that this node bootstraps replaces none, and one that it joins tells it
 	n.metadata.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
 	n.partitions.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
 	n.metadata.State.HideUntilCaughtUp()

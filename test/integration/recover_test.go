@@ -350,23 +350,17 @@ func TestSplitBrainAfterAutomaticRecoveryMerges(t *testing.T) {
 		c.Heal()
 		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4"})
 		awaitIsolation()
-		wantMerge := func() {
-			t.Helper()
-			ok(t, c.Node("n3").Cache.Set("k", "old"))
-			c.Heal()
-			time.Sleep(time.Minute)
-			wantOneCluster(t, c)
-			wantGet(t, "k", "old", c.Nodes()...)
-		}
-		wantMerge()
 
-		// n1 is removed, and bootstraps in isolation. It must not still claim to have replaced the old cluster.
-		c.Isolate("n1")
-		time.Sleep(deadMemberTimeout + 5*time.Second)
+		// n1 is isolated again as it starts to merge, and bootstraps. It must not still claim to have replaced the old
+		// cluster, or the two would never merge.
+		ok(t, c.Node("n3").Cache.Set("k", "old"))
 		trigger.Store("event=rejoin_started")
 		c.Heal()
 		awaitIsolation()
-		wantMerge()
+		c.Heal()
+		time.Sleep(time.Minute)
+		wantOneCluster(t, c)
+		wantGet(t, "k", "old", c.Nodes()...)
 	})
 }
 
