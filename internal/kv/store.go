@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -93,14 +92,13 @@ func (s *Store) WaitReady(ctx context.Context) (err error) {
 	return errs.Wrap("waiting for readiness", "", s.Node.WaitReady(ctx))
 }
 
-// Readable returns nil if this node can serve local reads, which requires the cluster's entries and the
-// cluster time.
+// Readable returns nil if this node can serve local reads; see [node.Node.Serviceable].
 func (s *Store) Readable() (err error) {
 	defer errs.Catch(s.Fail, &err)
 	if err := s.Err(); err != nil {
 		return errs.Wrap("checking local reads", "", err)
 	}
-	return errs.Wrap("checking local reads", "", cmp.Or(s.Node.Readable(), s.Node.InService()))
+	return errs.Wrap("checking local reads", "", s.Node.Serviceable())
 }
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.

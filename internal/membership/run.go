@@ -35,6 +35,9 @@ func (m *Member) Run(ctx context.Context) error {
 // State returns the name of this node's state, or "" if it is active.
 func (m *Member) State() string { return describeState(m.status().State) }
 
+// HasAbandoned reports whether this incarnation stopped because its cluster permanently lost its quorum and its data.
+func (m *Member) HasAbandoned() bool { return m.status().Abandoned == m.metadata.Cluster() }
+
 // describeState returns s as users see it: only a state other than the normal one is shown.
 func describeState(s lifecycle.State) string {
 	if s == lifecycle.Active {

@@ -116,8 +116,12 @@ func (n *Node) restart(reason error) (*membership.Member, error) {
 	// reuse them. Also keep them if this node has given up on its cluster, because such a recovery may have
 	// happened without this node knowing yet.
 	retain := errors.Is(reason, lifecycle.ErrReplaced) || errors.As(reason, new(lifecycle.LossError))
-	if m := n.member.Load(); m != nil && retain {
+	m := n.member.Load()
+	if m != nil && retain {
 		n.partitions.RetainReplicas(m, nil)
+	}
+	if m != nil && m.Metadata().Cluster() != 0 {
+		n.abandoned.Store(m.HasAbandoned())
 	}
 	n.stopIncarnation()
 	n.process.Replaced.Clear() // a cluster that this node bootstraps replaces none, and one that it joins tells it

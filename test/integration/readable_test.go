@@ -153,22 +153,59 @@ func isolateBootstrapMember(t *testing.T, after time.Duration) bool {
 	return true
 }
 
-// Two of three nodes lose their state and bootstrap a new cluster. The third node drops its entries and
-// joins, and must not be readable in between.
+// Two of three pods are deleted, and their replacements cannot be scheduled. If the last pod failed its readiness
+// probe, the outage of the cache would become one of the service.
+func TestLastPodStaysReadableWithoutACluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := newAutoscaled(t)
+		a.list(3)
+		a.start(pods(1, 3))
+		a.WaitReady()
+		last, db := a.Node(pod(1)).Cache, new(countingSource)
+		m, err := imdgo.OpenMap[string, int](last, "m")
+		ok(t, err)
+		get := func() string { return result(m.GetOrLoad(ctx, "k", db.load)) }
+		wantResults(t, get(), "1 <nil>")
+
+		a.Kill(pod(2))
+		a.Kill(pod(3))
+		a.silence(pods(2, 3)...)
+		a.list(1)
+		for range 180 {
+			time.Sleep(time.Second)
+			ok(t, last.Readable())
+		}
+		if a.log.count("event=entries_lost") != 1 {
+			t.Fatal("the last pod has not abandoned its cluster")
+		}
+		wantFasterThan(t, 0, func() { wantResults(t, get(), "2 <nil>", get(), "2 <nil>") })
+		wantNotReady(t, a.Node(pod(1)), "bootstrapping requires 2 seeds")
+
+		a.dns.set("shop", pod(1), pod(4))
+		a.Start(pod(4))
+		a.WaitReady()
+		ok(t, last.Readable())
+	})
+}
+
+// A node that was removed drops its entries, although the cluster still has them.
 func TestRejoiningNodeIsNotReadable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3)
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithDeadMemberTimeout(deadMemberTimeout)))
 		n3 := c.Node("n3")
 		id := n3.Cache.Stats().NodeID
-		c.Kill("n1")
-		c.Kill("n2")
-		time.Sleep(time.Minute)
+		c.Isolate("n3")
+		time.Sleep(deadMemberTimeout + 10*time.Second)
 		ok(t, n3.Cache.Readable()) // even in a minority
-		c.Start("n1")
-		c.Start("n2")
-		for n3.Cache.Readable() == nil {
-			time.Sleep(time.Millisecond)
+		c.Net().Delay("n1", "n3", 10*time.Millisecond)
+		c.Net().Delay("n2", "n3", 10*time.Millisecond)
+		c.Heal()
+		for start := time.Now(); n3.Cache.Readable() == nil; time.Sleep(time.Millisecond) {
+			if time.Since(start) > time.Minute {
+				t.Fatal("n3 stayed readable")
+			}
 		}
 		imdgotest.Eventually(t, 10*time.Second, n3.Cache.Readable)
 		if now := n3.Cache.Stats().NodeID; now == id {
