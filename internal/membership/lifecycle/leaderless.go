@@ -141,7 +141,7 @@ func (m *Machine) abandon(p *Polled, voters []ID) {
 	})).Lost
 	m.abandoned = m.cluster
 	m.restart(LossError(fmt.Sprintf("cluster %v has lost its quorum: %d of the %d voters %v restarted "+
-		"without their data", m.cluster, crashed, len(voters), voters)))
+		"without their data or are presumed dead", m.cluster, crashed, len(voters), voters)))
 }
 
 // newestVoters returns the voters in the newest log of this node and the responding members. This node's own
