@@ -22,6 +22,8 @@ const (
 	// not include all voters, awaitRecovery allows more, because the cluster first waits for voters that
 	// may be dead: for WithDeadMemberTimeout, or for the minute during which DNS responses are remembered.
 	maxRecovery = time.Minute
+	// maxBootstrap is how long running pods may take to find each other in truncated DNS responses.
+	maxBootstrap = 15 * time.Second
 )
 
 // write is an acknowledged write. It proves that the cluster was available at some point between the start and
@@ -209,6 +211,23 @@ func (s *service) wasPartitioned(t span) bool {
 		spans = slices.Concat(s.partitions, s.dnsFaults)
 	}
 	return slices.ContainsFunc(spans, func(d span) bool { return d.from <= t.to && t.from <= d.to+maxMerge })
+}
+
+// awaitBootstrap returns a violation if truncated DNS responses delay the first bootstrap, which has no voters to wait
+// for. After a network partition, promises may delay it.
+func (s *service) awaitBootstrap() (problem string) {
+	if s.discovery != byDNS || s.dns.defaultLimit == 0 || len(s.partitions) > 0 {
+		return ""
+	}
+	for start := time.Now(); time.Since(start) < maxBootstrap; time.Sleep(time.Second) {
+		s.mu.Lock()
+		n := len(s.bootstrappedAt)
+		s.mu.Unlock()
+		if n > 0 {
+			return ""
+		}
+	}
+	return fmt.Sprintf("no bootstrap of %s: all pods have been running for %v", s.title(), maxBootstrap)
 }
 
 // awaitRecovery waits until checkHealth passes. On timeout, it returns the remaining problem.

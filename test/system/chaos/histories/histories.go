@@ -179,7 +179,7 @@ func (w *world) firstViolation() string {
 	for i, s := range w.services {
 		w.logf("everything is repaired, and only the seeds of %s are running: %s", s.title(), namesOf(s.seeds))
 		recovering.Go(func() {
-			if problems[i] = s.awaitRecovery(); problems[i] == "" {
+			if problems[i] = cmp.Or(s.awaitBootstrap(), s.awaitRecovery()); problems[i] == "" {
 				problems[i] = cmp.Or(s.checkDNSMajority(), s.checkSplitBrain(), s.checkLostWrites())
 			}
 		})
