@@ -56,7 +56,7 @@ func (h *handler) checkStarted(ctx context.Context) error {
 }
 
 // checkReadable returns an error if the local replica may be incomplete, so that reads could miss existing
-// keys. It is unaffected by elections and quorum loss.
+// keys. It is unaffected by elections and quorum loss, even if the cluster has lost its entries.
 func (h *handler) checkReadable(context.Context) error { return h.cache.Readable() }
 
 // checkWritable returns an error if writes would fail.

@@ -121,7 +121,7 @@ func (n *Node) restart(reason error) (*membership.Member, error) {
 		n.partitions.RetainReplicas(m, nil)
 	}
 	if m != nil && m.Metadata().Cluster() != 0 {
-		n.abandoned.Store(m.HasAbandoned())
+		n.abandoned.Store(m.HasAbandoned() && m.CheckInService() == nil) // a drained node must receive no traffic
 	}
 	n.stopIncarnation()
 	n.process.Replaced.Clear() // a cluster that this node bootstraps replaces none, and one that it joins tells it

@@ -776,3 +776,13 @@ func TestNewPolicy(t *testing.T) {
 }
 
 func TestUnknownStateName(t *testing.T) { expect(t, "name", (Stopped + 1).String(), "unknown") }
+
+func TestRejoinedClusterIsNoLongerAbandoned(t *testing.T) {
+	for joined, want := range map[transport.ClusterID]transport.ClusterID{7: 0, 8: 7} {
+		s := newSubject("abc")
+		s.abandoned = 7
+		s.round(s.response(a1, Peer{Cluster: joined, Leader: a1}))
+		expect(t, "state", s.Status().State, Joining)
+		expect(t, "abandoned", s.Status().Abandoned, want)
+	}
+}
