@@ -27,6 +27,14 @@ groups:
           summary: The imdgo cluster of {{ $labels.job }} reports {{ $labels.name }}. Reads or writes fail, or return wrong results.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#{{ $labels.name }}
 
+      - alert: ImdgoSeveralLeaders
+        expr: sum by (job) (imdgo_role{role="leader"}) > 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} imdgo leaders, so it is split into several clusters."
+          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#several-leaders
+
       - alert: ImdgoInvalidationsPending
         expr: max by (job) (imdgo_problems{name="invalidations_pending"}) > 0
         for: 1m

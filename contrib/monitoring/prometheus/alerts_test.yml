@@ -29,6 +29,23 @@ tests:
         alertname: ImdgoNoLeader
       - eval_time: 2m
         alertname: ImdgoNoLeader
+  - name: two leaders overlap briefly, and later for minutes
+    interval: 1m
+    input_series:
+      - series: imdgo_role{job="shop", instance="a", role="leader"}
+        values: 1x10
+      - series: imdgo_role{job="shop", instance="b", role="leader"}
+        values: 0 1 0 0 1x6
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: ImdgoSeveralLeaders
+      - eval_time: 7m
+        alertname: ImdgoSeveralLeaders
+        exp_alerts:
+          - exp_labels: {severity: critical, job: shop}
+            exp_annotations:
+              summary: shop has 2 imdgo leaders, so it is split into several clusters.
+              runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#several-leaders
   - name: writes fail
     interval: 30s
     input_series:
