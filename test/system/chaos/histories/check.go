@@ -203,12 +203,15 @@ func (s *service) isSplit() bool {
 	return len(clusters) > 1
 }
 
-// wasPartitioned reports whether the service's nodes were partitioned during t or shortly before. If the
-// service has few seeds or a bootstrap quorum of 1, or is autoscaled, a DNS fault counts as a partition too.
+// wasPartitioned reports whether the service's nodes were partitioned during t or shortly before. A DNS fault
+// counts as a partition too, if two bootstrap quorums need not intersect. So does [service.recordUnlistedCluster].
 func (s *service) wasPartitioned(t span) bool {
 	spans := s.partitions
-	if s.fewSeeds || s.bootstrapQuorumOption == 1 || s.autoscaled {
-		spans = slices.Concat(s.partitions, s.dnsFaults)
+	if s.fewSeeds || s.bootstrapQuorumOption == 1 || s.autoscaled || s.seedsChange {
+		spans = slices.Concat(spans, s.dnsFaults)
+	}
+	if unlisted := s.unlisted.Load(); unlisted != nil {
+		spans = slices.Concat(spans, []span{*unlisted})
 	}
 	return slices.ContainsFunc(spans, func(d span) bool { return d.from <= t.to && t.from <= d.to+maxMerge })
 }

@@ -82,6 +82,8 @@ type service struct {
 	numMembers      int    // the number of members created
 	losses                 // guarded by mu
 
+	unlisted atomic.Pointer[span] // see recordUnlistedCluster
+
 	// mu guards these fields.
 	runningPods map[*node]time.Time // when each running node in DNS started
 	bootstraps  []bootstrap         // only if the service is autoscaled

@@ -115,6 +115,28 @@ func (s *service) checkBootstrap(ids []string) {
 				s.title(), namesOf(bootstrappers), namesOf(rest), n.name)
 		}
 	}
+	s.recordUnlistedCluster(bootstrappers)
+}
+
+// recordUnlistedCluster records whether a cluster runs on a removed seed, which none of the bootstrappers lists, and
+// on none of their seeds. They cannot find that cluster.
+func (s *service) recordUnlistedCluster(bootstrappers []*node) {
+	var listed, others []*node
+	s.mu.Lock()
+	for _, n := range bootstrappers {
+		listed = append(listed, n.currentSeeds...)
+	}
+	for _, n := range s.nodes {
+		if n.cache != nil && slices.Contains(n.currentSeeds, n) && !slices.Contains(bootstrappers, n) &&
+			slices.ContainsFunc(s.writes, func(w write) bool { return w.node == n }) {
+			others = append(others, n)
+		}
+	}
+	s.mu.Unlock()
+	if len(others) > 0 && !slices.ContainsFunc(others, func(n *node) bool { return slices.Contains(listed, n) }) {
+		now := time.Since(s.start)
+		s.unlisted.Store(&span{now, now})
+	}
 }
 
 func (w *world) firstSeen(cluster string) time.Duration {
