@@ -155,7 +155,8 @@ var all = []fault{
 	{"disk slow", 0, func(in *Injector) (func(), bool) { return in.slowDown("entries stored", 100*time.Millisecond) }},
 	{"state machine slow", RealTime, func(in *Injector) (func(), bool) {
 		defer time.Sleep(time.Duration(in.rand.Int64N(int64(2 * time.Second)))) // let the node fall far behind
-		return in.slowDown("entry applied", 20*time.Millisecond)
+		// Clients wait for their writes, so the node lags by only a few entries. Each must take long.
+		return in.slowDown("entry applied", 200*time.Millisecond)
 	}},
 	{"one node applies slowly, another one late", Network | RealTime, func(in *Injector) (func(), bool) {
 		a, b := in.pair()
