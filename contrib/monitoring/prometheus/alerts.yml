@@ -59,6 +59,16 @@ groups:
           summary: "{{ $value }} members of the imdgo cluster of {{ $labels.job }} are unreachable."
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#member_unreachable
 
+      # The leader removes a dead member, which is then no longer unreachable. DNS seeds do not tell how
+      # many members to expect, so two voters count as too few.
+      - alert: ImdgoMembersMissing
+        expr: max by (job) (imdgo_problems{name="members_missing"}) > 0 or max by (job) (imdgo_members{kind="voter"}) == 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The imdgo cluster of {{ $labels.job }} has too few members, so it tolerates fewer failures.
+          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#members_missing
+
       - alert: ImdgoMemberLagging
         expr: imdgo_raft_lag_entries > 10000
         for: 2m

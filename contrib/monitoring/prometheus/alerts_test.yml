@@ -83,3 +83,28 @@ tests:
             exp_annotations:
               summary: Invalidations are pending in the imdgo cluster of shop, so some members may serve stale values.
               runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#invalidations_pending
+  - name: the leader has removed dead members, with DNS seeds and with a list
+    interval: 1m
+    input_series:
+      - series: imdgo_members{job="dns", instance="a", kind="voter"}
+        values: 3 3 2x10
+      - series: imdgo_members{job="list", instance="a", kind="voter"}
+        values: 5 5 3x10
+      - series: imdgo_problems{job="list", instance="a", name="members_missing", severity="warning"}
+        values: 0 0 1x10
+      - series: imdgo_members{job="single", instance="a", kind="voter"}
+        values: 1x12
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ImdgoMembersMissing
+      - eval_time: 8m
+        alertname: ImdgoMembersMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dns}
+            exp_annotations:
+              summary: The imdgo cluster of dns has too few members, so it tolerates fewer failures.
+              runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#members_missing
+          - exp_labels: {severity: warning, job: list}
+            exp_annotations:
+              summary: The imdgo cluster of list has too few members, so it tolerates fewer failures.
+              runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#members_missing
