@@ -56,10 +56,10 @@
 //
 // Each process with a cache is a node, or member, of the cluster. Up to five of them are voters by
 // default, and a majority of the voters is a quorum. A write succeeds once a quorum has stored it,
-// and is applied at most once; only invalidations may be repeated. While the nodes run and can reach
-// each other, only one cluster accepts writes, and it recovers when failed nodes return. If a majority
-// of the voters crashes at the same time, the cluster restarts empty, unless it uses [WithDataDir].
-// See the [guarantees] for details, including the causes of a split brain.
+// and is applied at most once; only invalidations may be repeated. While the nodes run, and can
+// discover and reach each other, only one cluster accepts writes, and it recovers when failed nodes
+// return. If a majority of the voters crashes at the same time, the cluster restarts empty, unless it
+// uses [WithDataDir]. See the [guarantees] for details, including the causes of a split brain.
 //
 // # Contexts
 //
