@@ -58,9 +58,13 @@ func (m *Machine) judgeQuorum(p *Polled) {
 		}
 	}
 	p.presumedLost = m.deadVoters(p, keepingData)
-	if m.blocksElection(p, voters) {
-		m.restart(errors.New("only this node has received its removal from the voters")) // the others can then recover
+	blocking := m.blocksElection(p, voters)
+	if blocking && len(voters)%2 == 0 { // half of the voters remain, and can then recover
+		m.restart(errors.New("only this node has received its removal from the voters"))
 		return
+	}
+	if blocking { // too few would remain, so it judges by the other voters, of which half have survived
+		voters = slices.DeleteFunc(slices.Clone(voters), func(id ID) bool { return id == m.cfg.Self })
 	}
 	if safeDecision(m.countVoters(p, m.cluster, voters)) != quorum.Recover {
 		p.presumedLost = m.deadVoters(p, droppingData)
@@ -84,6 +88,8 @@ func (m *Machine) judgeQuorum(p *Polled) {
 		if !m.any(p, func(r Peer) bool { return m.canRecover(r) && !m.local.LastLog.After(r.LastLog) }) {
 			m.abandon(p, voters)
 		}
+	case blocking: // it has the newest log of a majority, and so every acknowledged write
+		m.considerRecovery(p, voters, RecoverClean)
 	case decision == quorum.RecoverUnclean || !m.isKnownToSurvivor(p, voters):
 		m.considerRecovery(p, voters, RecoverNewestLog)
 	case m.isVoter():

@@ -163,6 +163,8 @@ func (s *script) doNode(verb, name string, args []string) {
 		s.finishRound(n)
 	case "raft":
 		s.runRaft(n)
+	case "campaign":
+		s.campaign(n)
 	case "write":
 		if !s.write(n) {
 			s.record(n, note("fails to commit the write"))
