@@ -120,7 +120,8 @@ func (ps *peers) acceptResponse(addr string, from rpc.Sender, r *ResponseHeader)
 	ps.compareSettings(&r.Header)
 	ps.cfg.Process.observeVersion(r.HighestVersion)
 	if r.Cluster != 0 && r.Cluster == ps.metadata.Cluster() {
-		ps.cfg.Process.Replaced.Add(r.ReplacedClusters...)
+		// A response can arrive after this incarnation has stopped, and must not affect the next one.
+		ps.cfg.Process.Replaced.addUnlessDone(ps.metadata.Context(), r.ReplacedClusters)
 		ps.recordSplitBrain(r.SplitBrain...)
 		for name, moved := range r.MovedMembers {
 			if name != ps.metadata.Name {

@@ -34,8 +34,16 @@ func (s *ClusterSet) All() []transport.ClusterID {
 
 // Add adds IDs, and reports whether any is new.
 func (s *ClusterSet) Add(ids ...transport.ClusterID) (added bool) {
+	return s.addUnlessDone(context.Background(), ids)
+}
+
+// addUnlessDone is like Add, but does nothing if ctx is done. No call outlasts a Clear that follows the cancellation.
+func (s *ClusterSet) addUnlessDone(ctx context.Context, ids []transport.ClusterID) (added bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if ctx.Err() != nil {
+		return false
+	}
 	for _, id := range ids {
 		if !slices.Contains(s.ids, id) {
 			s.ids, added = append(slices.Clip(s.ids[max(0, len(s.ids)+1-maxClusters):]), id), true
