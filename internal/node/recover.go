@@ -40,6 +40,7 @@ func (n *Node) recoverCluster(m *membership.Member, plan *membership.Recovery) (
 	var writeErr error // if the state cannot be written, the node stays in its previous cluster
 	defer func() { plan.Result <- errors.Join(writeErr, err) }()
 	previous := m.Metadata().Cluster()
+	n.abandoned.Store(false) // this cluster's entries survive, so reads would miss them
 	n.member.Store(nil)
 	n.partitions.RetainReplicas(m, plan.Survivors)
 	n.partitions.stop()
