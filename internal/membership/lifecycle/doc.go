@@ -71,6 +71,9 @@
 //     could return. The survivors abandon the cluster and drop their data, and the seeds bootstrap an empty one.
 //     With [Config.UncleanRecovery], the node with the newest log recovers instead.
 //
+// The newest log also recovers if the survivors are a majority, but their logs and configurations differ so that none
+// of them can win an election. That takes a crash during a change of configuration.
+//
 // A survivor serves its stale entries until it abandons the cluster. Nodes that restart while it still reports a
 // leader first join the dead cluster, and time out after 5 s.
 //

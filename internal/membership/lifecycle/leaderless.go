@@ -1,7 +1,6 @@
 package lifecycle
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -58,15 +57,8 @@ func (m *Machine) judgeQuorum(p *Polled) {
 		}
 	}
 	p.presumedLost = m.deadVoters(p, keepingData)
-	blocking := m.blocksElection(p, voters)
-	if blocking && len(voters)%2 == 0 { // half of the voters remain, and can then recover
-		m.restart(errors.New("only this node has received its removal from the voters"))
-		return
-	}
-	if blocking { // too few would remain, so it judges by the other voters, of which half have survived
-		voters = slices.DeleteFunc(slices.Clone(voters), func(id ID) bool { return id == m.cfg.Self })
-	}
-	if safeDecision(m.countVoters(p, m.cluster, voters)) != quorum.Recover {
+	deadlocked := m.isDeadlocked(p, voters)
+	if !deadlocked && safeDecision(m.countVoters(p, m.cluster, voters)) != quorum.Recover {
 		p.presumedLost = m.deadVoters(p, droppingData)
 	}
 	count := m.countVoters(p, m.cluster, voters)
@@ -75,7 +67,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	switch decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery); {
 	case count.Unresponsive == 0 && m.isUncommitted(p, voters): // no surviving voter has received a log
 		m.abandon(p, voters)
-	case decision == quorum.Wait:
+	case decision == quorum.Wait && !deadlocked:
 		if hasOther {
 			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, "+
 				"which has no leader", other.Name, other.Cluster, m.cluster)
@@ -88,9 +80,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 		if !m.any(p, func(r Peer) bool { return m.canRecover(r) && !m.local.LastLog.After(r.LastLog) }) {
 			m.abandon(p, voters)
 		}
-	case blocking: // it has the newest log of a majority, and so every acknowledged write
-		m.considerRecovery(p, voters, RecoverClean)
-	case decision == quorum.RecoverUnclean || !m.isKnownToSurvivor(p, voters):
+	case deadlocked || decision == quorum.RecoverUnclean || !m.isKnownToSurvivor(p, voters):
 		m.considerRecovery(p, voters, RecoverNewestLog)
 	case m.isVoter():
 		m.considerRecovery(p, voters, RecoverClean)
@@ -175,13 +165,26 @@ func (m *Machine) isUncommitted(p *Polled, voters []ID) bool {
 	return c.All-c.Lost-c.Unresponsive >= quorum.Majority(c.All) && !m.isKnownToSurvivor(p, voters)
 }
 
-// blocksElection reports whether the voters have no quorum without this node, which can neither campaign nor vote for
-// their older logs.
-func (m *Machine) blocksElection(p *Polled, voters []ID) bool {
+// isDeadlocked reports whether the surviving voters are a quorum, but cannot elect a leader. An interrupted change of
+// configuration can leave each of them with a log that is too old, or with a configuration in which it has no quorum.
+// As a quorum, they hold every acknowledged write, and so does the newest log.
+func (m *Machine) isDeadlocked(p *Polled, voters []ID) bool {
 	c := m.countVoters(p, m.cluster, voters)
-	return c.Unresponsive == 0 && c.All-c.Lost == quorum.Majority(c.All) &&
-		!m.isVoter() && slices.Contains(voters, m.cfg.Self) &&
-		!m.any(p, func(r Peer) bool { return slices.Contains(voters, r.ID) && !m.local.LastLog.After(r.LastLog) })
+	return c.Unresponsive == 0 && c.All-c.Lost >= quorum.Majority(c.All) && m.isKnownToSurvivor(p, voters) &&
+		!m.canElect(p)
+}
+
+// canElect reports whether this node or a responding member would win an election among the nodes that respond.
+func (m *Machine) canElect(p *Polled) bool {
+	wins := func(r Peer) bool {
+		c := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(r.Voters), func(id ID) bool {
+			return id == m.cfg.Self && m.local.LastLog.After(r.LastLog) || p.at(id.Name).LastLog.After(r.LastLog)
+		}))
+		return r.Cluster == m.cluster && slices.Contains(r.Voters, r.ID) &&
+			c.All-c.Lost-c.Unresponsive >= quorum.Majority(len(r.Voters))
+	}
+	return wins(Peer{ID: m.cfg.Self, Cluster: m.cluster, Voters: m.local.Voters, LastLog: m.local.LastLog}) ||
+		m.any(p, wins)
 }
 
 // isKnownToSurvivor reports whether a responding voter holds the newest configuration in its own log. If none does,

@@ -161,9 +161,13 @@ func (w *world) promote(l, n *node) (votersFull bool) {
 	if !returns && (!mayVote || len(l.log.voters) >= l.policy.Voters.MaxVoters) {
 		return true
 	}
-	l.log.voters = with(l.log.voters, n.ID)
-	l.appendEntry()
+	l.setVoters(with(l.log.voters, n.ID))
 	return false
+}
+
+func (n *node) setVoters(voters []ID) {
+	n.log.voters = voters
+	n.appendEntry()
 }
 
 func (n *node) removeMember(id ID) {

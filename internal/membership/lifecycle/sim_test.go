@@ -147,6 +147,12 @@ func (w *world) start(n *node) {
 	w.startMachine(n, nil)
 }
 
+// wipe restarts a node without its data directory.
+func (w *world) wipe(n *node) {
+	n.reincarnate(0)
+	w.start(n)
+}
+
 func (w *world) kill(n *node) {
 	n.running, n.leader, n.request, n.result = false, ID{}, nil, nil
 	if !n.durable {

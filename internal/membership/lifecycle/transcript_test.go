@@ -149,8 +149,7 @@ func (s *script) doNode(verb, name string, args []string) {
 	case "kill":
 		s.kill(n)
 	case "wipe":
-		n.reincarnate(0)
-		s.start(n)
+		s.wipe(n)
 	case "set":
 		n.faults = with(n.faults, fault(args[0]))
 	case "unset":
