@@ -64,7 +64,11 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	count := m.countVoters(p, m.cluster, voters)
 	doneWaiting := !m.awaitSilent(p, voters, safeDecision(count) != quorum.Wait)
 	other, hasOther := m.find(p, m.followsOtherLeader)
-	switch decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery); {
+	decision, mode := count.Decide(doneWaiting, m.cfg.UncleanRecovery), RecoverClean
+	if deadlocked || decision == quorum.RecoverUnclean || !slices.Equal(m.newestSurvivor(p, voters).Voters, voters) {
+		mode = RecoverNewestLog
+	}
+	switch {
 	case count.Unresponsive == 0 && m.isUncommitted(p, voters): // no surviving voter has received a log
 		m.abandon(p, voters)
 	case decision == quorum.Wait && !deadlocked:
@@ -76,14 +80,12 @@ func (m *Machine) judgeQuorum(p *Polled) {
 		m.restart(ErrReplaced)
 	case hasOther || decision == quorum.Abandon || m.isEmpty(p) || m.hasYoungerCluster(p):
 		m.abandon(p, voters)
-	case !m.local.HasState: // it waits for a voter that can recover, because its restart would count as another loss
-		if !m.any(p, func(r Peer) bool { return m.canRecover(r) && !m.local.LastLog.After(r.LastLog) }) {
+	case !m.local.HasState: // it waits for a node that can recover, because its restart would count as another loss
+		if !m.any(p, func(r Peer) bool { return m.canRecover(r, mode) && !m.local.LastLog.After(r.LastLog) }) {
 			m.abandon(p, voters)
 		}
-	case deadlocked || decision == quorum.RecoverUnclean || !m.isKnownToSurvivor(p, voters):
-		m.considerRecovery(p, voters, RecoverNewestLog)
-	case m.isVoter():
-		m.considerRecovery(p, voters, RecoverClean)
+	case mode == RecoverNewestLog || m.isVoter():
+		m.considerRecovery(p, voters, mode)
 	default: // a surviving voter recovers
 	}
 }
@@ -183,15 +185,29 @@ func (m *Machine) canElect(p *Polled) bool {
 		return r.Cluster == m.cluster && slices.Contains(r.Voters, r.ID) &&
 			c.All-c.Lost-c.Unresponsive >= quorum.Majority(len(r.Voters))
 	}
-	return wins(Peer{ID: m.cfg.Self, Cluster: m.cluster, Voters: m.local.Voters, LastLog: m.local.LastLog}) ||
-		m.any(p, wins)
+	return wins(m.self()) || m.any(p, wins)
 }
 
-// isKnownToSurvivor reports whether a responding voter holds the newest configuration in its own log. If none does,
-// the writes from before that configuration may survive only on non-voters.
+// self describes this node's log as a poll would.
+func (m *Machine) self() Peer {
+	return Peer{ID: m.cfg.Self, Cluster: m.cluster, Voters: m.local.Voters, LastLog: m.local.LastLog}
+}
+
+// newestSurvivor returns the responding voter with the newest log, which may be this node. Unless that log holds the
+// newest configuration, the voter may not know that it must recover, or only a non-voter may have the latest writes.
+func (m *Machine) newestSurvivor(p *Polled, voters []ID) (newest Peer) {
+	for _, r := range append(m.peers(p, func(r Peer) bool { return r.Cluster == m.cluster }), m.self()) {
+		if slices.Contains(voters, r.ID) && !newest.LastLog.After(r.LastLog) {
+			newest = r
+		}
+	}
+	return newest
+}
+
+// isKnownToSurvivor reports whether a responding voter holds their configuration in its own log.
 func (m *Machine) isKnownToSurvivor(p *Polled, voters []ID) bool {
 	knows := func(r Peer) bool { return slices.Contains(voters, r.ID) && slices.Equal(r.Voters, voters) }
-	return knows(Peer{ID: m.cfg.Self, Voters: m.local.Voters}) || m.any(p, knows)
+	return knows(m.self()) || m.any(p, knows)
 }
 
 // hasHadLeader reports whether a log holds more than the initial configuration.
@@ -206,9 +222,10 @@ func (m *Machine) isEmpty(p *Polled) bool {
 		!m.any(p, func(r Peer) bool { return r.Cluster == m.cluster && hasHadLeader(r.LastLog) })
 }
 
-// canRecover reports whether r is a voter of this node's cluster that holds the state, and knows no leader.
-func (m *Machine) canRecover(r Peer) bool {
-	return r.Cluster == m.cluster && slices.Contains(r.Voters, r.ID) && !r.OutOfService && r.Leader == (ID{})
+// canRecover reports whether r holds the state of this node's cluster, knows no leader, and may recover in a mode.
+func (m *Machine) canRecover(r Peer, mode RecoveryMode) bool {
+	return r.Cluster == m.cluster && !r.OutOfService && r.Leader == (ID{}) &&
+		(mode == RecoverNewestLog || slices.Contains(r.Voters, r.ID))
 }
 
 // hasYoungerCluster reports whether a younger cluster is viable. It can only have started after this node's had lost

@@ -136,8 +136,10 @@ func (m *Machine) requestConsent(p *Polled) error {
 		return r.Cluster == m.cluster && (len(r.Voters) > 0 || slices.Contains(m.local.Members, r.ID))
 	})
 	sort.Slice(members, func(i, j int) bool { return members[i].Name < members[j].Name }) // competitors meet early
+	// In this mode, any newer log may hold an acknowledged write, even that of a non-voter without the state.
+	needsNewest := m.attempt.mode == RecoverNewestLog && !m.cfg.UncleanRecovery
 	for _, r := range members {
-		if r.LastLog.After(m.local.LastLog) && m.canRecover(r) {
+		if r.LastLog.After(m.local.LastLog) && (needsNewest || m.canRecover(r, m.attempt.mode)) {
 			return fmt.Errorf("%s: %w", r.Name, errNewerLog)
 		}
 	}
@@ -205,9 +207,9 @@ func (m *Machine) handleConsent(q ConsentRequest) Reply {
 	// Even without the state, a voter's log may prove that the sender lacks an acknowledged write.
 	mayObject := m.local.HasState && (m.isVoter() || q.Mode != RecoverClean) ||
 		m.isVoter() && q.Mode != RecoverManual && !m.cfg.UncleanRecovery
-	// This node's log may be too old to list the sender, or empty.
+	// This node's log may be too old to list the sender, or empty, or end with a removal that was not committed.
 	isMember := slices.Contains(m.local.Members, q.From.ID) ||
-		m.cluster != 0 && q.From.Cluster == m.cluster && theirs.After(ours)
+		m.cluster != 0 && q.From.Cluster == m.cluster && !ours.After(theirs)
 	competes := m.state == Recovering && !m.attempt.yielded
 	switch {
 	case m.state == Stopped:
