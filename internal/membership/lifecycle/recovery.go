@@ -146,7 +146,7 @@ func (m *Machine) requestConsent(p *Polled) error {
 	to := idsOf(members)
 	isMissing := func(id ID) bool { return id != m.cfg.Self && !slices.Contains(to, id) }
 	n, voters := len(slices.DeleteFunc(slices.Clone(m.local.Voters), isMissing)), len(m.local.Voters)
-	if n >= quorum.Majority(voters) && m.canElect(p) {
+	if n >= quorum.Majority(voters) && (m.attempt.mode == RecoverClean || m.canElect(p)) {
 		return fmt.Errorf("%d of %d voters are reachable, which is a majority: no recovery is needed", n, voters)
 	}
 	if slices.ContainsFunc(m.attempt.required, isMissing) {
