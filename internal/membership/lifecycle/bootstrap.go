@@ -23,7 +23,8 @@ type search struct {
 	poll            *Polled   // held while the seeds are checked
 	ready           bool      // the last poll allowed a bootstrap
 	yields          int       // see maxYields
-	survivorSeen    time.Time // when a poll last showed a viable cluster
+	survivor        string    // a member of a viable cluster, if the last poll showed one
+	survivorSeen    time.Time // when a poll last showed one
 	restartingSince time.Time // since when polls show a node Restarting; zero if the last one did not
 }
 
@@ -61,7 +62,8 @@ func (m *Machine) stepDiscovering(e Event) {
 			m.enter(r.Cluster, r.Name+" lists it as a voter")
 			return
 		}
-		m.search.poll = &e
+		survivor, _ := m.find(&e, func(r Peer) bool { return r.Cluster != 0 && m.isViable(&e, r) })
+		m.search.poll, m.search.survivor = &e, survivor.Name
 		m.emit(CheckSeeds{})
 	case SeedsChecked:
 		p := m.search.poll
@@ -111,10 +113,10 @@ func (m *Machine) mustAwaitContact() bool {
 
 // considerBootstrap acts on a poll in which no peer knew a leader.
 func (m *Machine) considerBootstrap(p *Polled) {
-	survivor, hasSurvivor := m.find(p, func(r Peer) bool { return r.Cluster != 0 && m.isViable(p, r) })
+	hasSurvivor := m.search.survivor != ""
 	if hasSurvivor && m.since(m.started) > electionGracePeriod {
 		m.warnf("cluster_leaderless", "waiting for the cluster of %s to elect a leader: start its missing members, or "+
-			"call Recover on %[1]s if their machines are permanently lost", survivor.Name)
+			"call Recover on %[1]s if their machines are permanently lost", m.search.survivor)
 	}
 	if !m.inSeeds || m.mustAwaitContact() {
 		return
