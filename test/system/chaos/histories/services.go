@@ -306,14 +306,25 @@ func (w *world) heal() {
 
 // breakDNS makes DNS responses stale or truncated.
 func (w *world) breakDNS(stale bool, limit int) {
+	w.mu.Lock()
 	openSpan(&w.dnsFaults, w.start)
+	w.mu.Unlock()
 	w.dns.configure(stale, limit)
 }
 
 // repairDNS undoes breakDNS.
 func (w *world) repairDNS() {
+	w.mu.Lock()
 	closeSpan(w.dnsFaults, w.start)
+	w.mu.Unlock()
 	w.dns.configure(false, 0)
+}
+
+// hadRecentDNSFault reports whether a node may still act on a stale or truncated DNS response.
+func (w *world) hadRecentDNSFault() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.ContainsFunc(w.dnsFaults, func(d span) bool { return time.Since(w.start)-maxLag <= d.to })
 }
 
 // openSpan appends a span that starts now, and lasts until closeSpan is called.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -82,8 +83,8 @@ func (s *service) allowsSplitBrain(a, b string, t span) bool {
 	if partitioned := s.wasPartitioned(t); !partitioned || !s.isStatic() {
 		return partitioned
 	}
-	older := min(a, b) // an ID starts with the bootstrap time
-	created, second := s.firstSeen(older), s.firstSeen(max(a, b))
+	older, newer := s.byAge(a, b)
+	created, second := s.firstSeen(older), s.firstSeen(newer)
 	fewest, _ := s.votersIn(older, span{min(second, t.from) - maxLag, t.to + maxLag})
 	_, most := s.votersIn(older, span{0, t.to + maxLag})
 	nearBootstrap := func(d span) bool { return d.from <= created+maxLag && created-maxLag <= d.to }
@@ -92,6 +93,21 @@ func (s *service) allowsSplitBrain(a, b string, t span) bool {
 		fewest = first // a cluster must bootstrap with at least this many voters, so having fewer is no excuse
 	}
 	return fewest == 0 || s.risksSplitBrain(fewest)
+}
+
+// byAge orders two clusters. An ID starts with the bootstrap time in seconds, and the rest of it is random.
+func (w *world) byAge(a, b string) (older, newer string) {
+	const randomBits = 30
+	second := func(cluster string) uint64 {
+		id, _ := strconv.ParseUint(cluster, 16, 64) // a node has formatted it
+		return id >> randomBits
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if cmp.Or(cmp.Compare(second(a), second(b)), cmp.Compare(w.bootstrappedAt[a], w.bootstrappedAt[b])) < 0 {
+		return a, b
+	}
+	return b, a
 }
 
 // checkBootstrap checks that the nodes that did not take part in a bootstrap are too few to bootstrap a
@@ -105,12 +121,14 @@ func (s *service) checkBootstrap(ids []string) {
 	bootstrappers := slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool {
 		return !slices.ContainsFunc(ids, func(id string) bool { return strings.HasPrefix(id, n.host+"."+s.name) })
 	})
+	// Stale DNS can make another process count as a seed, and hides the real one as a network partition would.
+	misled := len(bootstrappers) < len(ids) && s.hadRecentDNSFault()
 	for _, n := range bootstrappers {
 		s.mu.Lock()
 		cache, seeds := n.cache, n.currentSeeds
 		s.mu.Unlock()
 		rest := slices.DeleteFunc(slices.Clone(seeds), func(o *node) bool { return slices.Contains(bootstrappers, o) })
-		if cache != nil && slices.Contains(ids, cache.Stats().NodeID) && 2*len(rest) > len(seeds) {
+		if cache != nil && !misled && slices.Contains(ids, cache.Stats().NodeID) && 2*len(rest) > len(seeds) {
 			s.fail("no bootstrap quorum in %s: %s bootstrapped, although %s are a majority of the seeds of %s",
 				s.title(), namesOf(bootstrappers), namesOf(rest), n.name)
 		}
