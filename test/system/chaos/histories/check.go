@@ -204,14 +204,17 @@ func (s *service) isSplit() bool {
 }
 
 // wasPartitioned reports whether the service's nodes were partitioned during t or shortly before. A DNS fault
-// counts as a partition too, if two bootstrap quorums need not intersect. So does [service.recordUnlistedCluster].
+// counts as a partition too, if two bootstrap quorums need not intersect. So do [service.recordUnlistedCluster] and
+// [service.recordFalseSeed].
 func (s *service) wasPartitioned(t span) bool {
 	spans := s.partitions
 	if s.fewSeeds || s.bootstrapQuorumOption == 1 || s.autoscaled || s.seedsChange {
 		spans = slices.Concat(spans, s.dnsFaults)
 	}
-	if unlisted := s.unlisted.Load(); unlisted != nil {
-		spans = slices.Concat(spans, []span{*unlisted})
+	for _, excuse := range []*span{s.unlisted.Load(), s.falseSeed.Load()} {
+		if excuse != nil {
+			spans = slices.Concat(spans, []span{*excuse})
+		}
 	}
 	return slices.ContainsFunc(spans, func(d span) bool { return d.from <= t.to && t.from <= d.to+maxMerge })
 }

@@ -71,7 +71,7 @@ func (p *planner) join(s *service) bool {
 		return false
 	}
 	p.numExtras++
-	n := &node{service: s, name: fmt.Sprint("x", p.numExtras), zone: s.zone(p.numExtras)}
+	n := &node{service: s, name: fmt.Sprint("x", p.numExtras), zone: s.zone(p.numExtras), extra: true}
 	s.nodes = append(s.nodes, n)
 	p.launch(n, "joins "+s.title(), s.seeds)
 	return true

@@ -57,10 +57,10 @@ func (l logObserver) Handle(ctx context.Context, r slog.Record) error {
 		l.node.fail("replicas diverged: %s", replicas)
 	case event == "member_replaced":
 		go l.node.countVoters() // the node logs while holding locks that countVoters needs
-	case event == "cluster_bootstrapped" && l.node.discovery == byName:
-		go l.node.checkBootstrap(strings.Fields(members))
 	case event == "cluster_bootstrapped" && l.node.autoscaled:
 		l.node.recordBootstrapSize(len(strings.Fields(members)))
+	case event == "cluster_bootstrapped":
+		go l.node.checkBootstrap(strings.Fields(members))
 	case event == "entries_lost" && strings.Contains(reason, "is older than"):
 		l.node.recordMerge(reason)
 	}

@@ -82,7 +82,8 @@ type service struct {
 	numMembers      int    // the number of members created
 	losses                 // guarded by mu
 
-	unlisted atomic.Pointer[span] // see recordUnlistedCluster
+	unlisted  atomic.Pointer[span] // see recordUnlistedCluster
+	falseSeed atomic.Pointer[span] // see recordFalseSeed
 
 	// mu guards these fields.
 	runningPods map[*node]time.Time // when each running node in DNS started
@@ -102,9 +103,10 @@ const (
 // time as a new process.
 type node struct {
 	*service
-	name string // used in the timeline
-	host string // the first label of its DNS name, if it has one
-	zone string
+	name  string // used in the timeline
+	host  string // the first label of its DNS name, if it has one
+	zone  string
+	extra bool // it joins without ever being a seed
 
 	// The planner owns these fields.
 	up           bool // the node is running at the current point of the plan

@@ -114,6 +114,9 @@ func (w *world) byAge(a, b string) (older, newer string) {
 // second cluster, according to each participant's seed list. It checks this condition directly, because
 // random faults would rarely produce the second cluster.
 func (s *service) checkBootstrap(ids []string) {
+	if s.recordFalseSeed(ids) || s.discovery != byName {
+		return
+	}
 	if s.isStatic() && len(ids) < s.bootstrapQuorum() {
 		s.fail("no bootstrap quorum in %s: %d of %d seeds bootstrapped, although the rest could be a majority "+
 			"of the %d voters of another cluster", s.title(), len(ids), len(s.seeds), s.targetVoters())
@@ -121,19 +124,30 @@ func (s *service) checkBootstrap(ids []string) {
 	bootstrappers := slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool {
 		return !slices.ContainsFunc(ids, func(id string) bool { return strings.HasPrefix(id, n.host+"."+s.name) })
 	})
-	// Stale DNS can make another process count as a seed, and hides the real one as a network partition would.
-	misled := len(bootstrappers) < len(ids) && s.hadRecentDNSFault()
 	for _, n := range bootstrappers {
 		s.mu.Lock()
 		cache, seeds := n.cache, n.currentSeeds
 		s.mu.Unlock()
 		rest := slices.DeleteFunc(slices.Clone(seeds), func(o *node) bool { return slices.Contains(bootstrappers, o) })
-		if cache != nil && !misled && slices.Contains(ids, cache.Stats().NodeID) && 2*len(rest) > len(seeds) {
+		if cache != nil && slices.Contains(ids, cache.Stats().NodeID) && 2*len(rest) > len(seeds) {
 			s.fail("no bootstrap quorum in %s: %s bootstrapped, although %s are a majority of the seeds of %s",
 				s.title(), namesOf(bootstrappers), namesOf(rest), n.name)
 		}
 	}
 	s.recordUnlistedCluster(bootstrappers)
+}
+
+// recordFalseSeed records whether an extra process took part in a bootstrap during a DNS fault. It counts as a seed if
+// a stale record points to its address, so two bootstrap quorums need not intersect.
+func (s *service) recordFalseSeed(ids []string) bool {
+	found := s.hadRecentDNSFault() && slices.ContainsFunc(s.nodes, func(n *node) bool {
+		cache := n.process()
+		return n.extra && cache != nil && slices.Contains(ids, cache.Stats().NodeID)
+	})
+	if now := time.Since(s.start); found {
+		s.falseSeed.Store(&span{now, now})
+	}
+	return found
 }
 
 // recordUnlistedCluster records whether a cluster runs on a removed seed, which none of the bootstrappers lists, and
