@@ -114,12 +114,12 @@ func (w *world) byAge(a, b string) (older, newer string) {
 // second cluster, according to each participant's seed list. It checks this condition directly, because
 // random faults would rarely produce the second cluster.
 func (s *service) checkBootstrap(ids []string) {
-	if s.recordFalseSeed(ids) || s.discovery != byName {
-		return
-	}
 	if s.isStatic() && len(ids) < s.bootstrapQuorum() {
 		s.fail("no bootstrap quorum in %s: %d of %d seeds bootstrapped, although the rest could be a majority "+
 			"of the %d voters of another cluster", s.title(), len(ids), len(s.seeds), s.targetVoters())
+	}
+	if s.recordFalseSeed(ids) || s.discovery != byName {
+		return
 	}
 	bootstrappers := slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool {
 		return !slices.ContainsFunc(ids, func(id string) bool { return strings.HasPrefix(id, n.host+"."+s.name) })
