@@ -65,7 +65,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	doneWaiting := !m.awaitSilent(p, voters, safeDecision(count) != quorum.Wait)
 	other, hasOther := m.find(p, m.followsOtherLeader)
 	decision, mode := count.Decide(doneWaiting, m.cfg.UncleanRecovery), RecoverClean
-	if deadlocked || decision == quorum.RecoverUnclean || !slices.Equal(m.newestSurvivor(p, voters).Voters, voters) {
+	if deadlocked || decision == quorum.RecoverUnclean || !m.hasCurrentSurvivor(p, voters) {
 		mode = RecoverNewestLog
 	}
 	switch {
@@ -193,15 +193,19 @@ func (m *Machine) self() Peer {
 	return Peer{ID: m.cfg.Self, Cluster: m.cluster, Voters: m.local.Voters, LastLog: m.local.LastLog}
 }
 
-// newestSurvivor returns the responding voter with the newest log, which may be this node. Unless that log holds the
-// newest configuration, the voter may not know that it must recover, or only a non-voter may have the latest writes.
-func (m *Machine) newestSurvivor(p *Polled, voters []ID) (newest Peer) {
+// hasCurrentSurvivor reports whether the newest log of a responding voter holds the newest configuration. If not, the
+// voter may not know that it must recover, or only a non-voter may have the latest writes. Equal voters alone prove
+// nothing, because a later leader may have repeated an uncommitted change, so that log must also be of the latest term.
+func (m *Machine) hasCurrentSurvivor(p *Polled, voters []ID) bool {
+	var newest Peer
+	var term uint64
 	for _, r := range append(m.peers(p, func(r Peer) bool { return r.Cluster == m.cluster }), m.self()) {
+		term = max(term, r.LastLog.Term)
 		if slices.Contains(voters, r.ID) && !newest.LastLog.After(r.LastLog) {
 			newest = r
 		}
 	}
-	return newest
+	return slices.Equal(newest.Voters, voters) && newest.LastLog.Term == term
 }
 
 // isKnownToSurvivor reports whether a responding voter holds their configuration in its own log.

@@ -17,8 +17,8 @@ const (
 // role is the progress of a node from its join request to its final role.
 type role struct {
 	caughtUp, votersFull bool // see [Status]
-	// awaited is set if the log has removed the node, but a member without that entry counts on its vote. The node
-	// would not grant it to an older log, so it must take part in a recovery.
+	// awaited is set if the log has removed the node, but a member with an older log needs its vote or its writes. The
+	// node would not vote for that log, so it must take part in a recovery.
 	awaited bool
 
 	lastJoin, lastSettings, lastSelfLookup time.Time
@@ -101,14 +101,14 @@ func (m *Machine) stepJoining(e Event) {
 	switch e := e.(type) {
 	case Tick:
 		if !m.followRaft(e) && min(m.since(m.leaderlessSince), m.since(m.role.lastJoin)) >= joinRetryInterval {
-			m.poll(m.searchTargets()...)
+			m.poll(append(m.searchTargets(), names(m.local.Members)...)...)
 		}
 	case Polled:
 		switch r, ok := m.find(&e, m.followsOwnLeader); {
 		case ok:
 			m.join(r)
 		case m.local.Leader != ID{} || m.isMember(): // Raft made progress during the poll
-		case m.any(&e, func(r Peer) bool { return r.Cluster == m.cluster && m.awaitsVote(r) && m.isViable(&e, r) }):
+		case m.any(&e, func(r Peer) bool { return m.isNeededBy(r) && m.isViable(&e, r) }):
 			// A restart would count as the loss of a voter, and could make that member drop its data.
 			m.role.awaited = len(m.local.Voters) > 0
 		case m.promise.isHeld():
@@ -119,6 +119,11 @@ func (m *Machine) stepJoining(e Event) {
 			m.restart(errors.New("timed out joining cluster"))
 		}
 	}
+}
+
+// isNeededBy reports whether r, a member of this node's cluster, counts on its vote, or may lack writes that it holds.
+func (m *Machine) isNeededBy(r Peer) bool {
+	return r.Cluster == m.cluster && (m.awaitsVote(r) || len(r.Voters) > 0 && r.LastLog.Term < m.local.LastLog.Term)
 }
 
 // stepFollowing is the step function of CatchingUp and Active, also on the leader itself.
