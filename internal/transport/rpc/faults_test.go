@@ -201,6 +201,58 @@ func TestInboundConnectionsDoNotLeakPeers(t *testing.T) {
 	})
 }
 
+func TestDepartedPeersArePruned(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a := n.add(t, "a")
+		for i := range 100 {
+			name := fmt.Sprint("pod", i)
+			pod := n.add(t, name)
+			if err := a.Ping(t.Context(), name); err != nil {
+				t.Fatal(err)
+			}
+			pod.Close()
+			time.Sleep(peerTTL / 2)
+		}
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if len(a.peers) > 3 {
+			t.Errorf("the pool holds %d peers, want only those of the last %v", len(a.peers), peerTTL)
+		}
+	})
+}
+
+func TestPruningKeepsPeersInUse(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a := n.add(t, "a")
+		n.add(t, "b")
+		results := make(chan error, 1)
+		send := func(s *Stream) error {
+			return s.Send(&Request{Done: func(_ []byte, err error) { results <- err }}, true)
+		}
+		unused := a.Stream("b", Recipient{})
+		if err := send(a.Stream("late", Recipient{})); err != nil {
+			t.Fatal(err)
+		}
+		a.SuggestDialAddr("moved", "elsewhere")
+		time.Sleep(2 * peerTTL)
+		a.Stream("new", Recipient{})
+
+		n.add(t, "late")
+		if err := <-results; err != nil {
+			t.Errorf("the request that awaited its peer failed: %v", err)
+		}
+		if got := a.DialAddr("moved"); got != "elsewhere" {
+			t.Errorf("the moved peer's dial address is %s, want elsewhere", got)
+		}
+		if err := send(unused); !errors.Is(err, ErrUnreachable) {
+			t.Errorf("Send on an expired stream = %v, want ErrUnreachable", err)
+		}
+		if err := a.Ping(t.Context(), "b"); err != nil {
+			t.Errorf("the pruned peer is unreachable: %v", err)
+		}
+	})
+}
+
 // A client claims the smaller address, which makes it responsible for closing an idle connection, and then
 // stays silent. The node must close the connection anyway.
 func TestSilentInboundConnectionIsClosed(t *testing.T) {

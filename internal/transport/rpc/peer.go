@@ -70,14 +70,16 @@ type peer struct {
 	pool *Pool
 	addr string
 
-	// These fields are guarded by the pool's mutex. The pool deletes a peer that has no references and is
-	// not pinned.
+	// These fields are guarded by the pool's mutex. The pool deletes a peer that has no references:
+	// immediately, or after peerTTL if it is pinned.
 	pinned         bool   // this node has sent requests to the peer, not just accepted its connections
 	dialAddr       string // where to dial the peer if it has moved, otherwise ""
 	failedDialAddr string // the dial address that failed last; cleared when dialing addr fails too
 	isAdvertised   bool   // addr is the peer's advertised address, which identifies it
 	alias          bool   // addr led to a node that advertises another address; see Pool.isAlias
 	refs           int    // number of connections and dialing goroutines
+
+	lastUsed time.Time // when it was last looked up, sent to while disconnected, or released
 
 	mu            sync.Mutex              // guards the fields below, and conn's output
 	conn          *conn                   // nil while disconnected
@@ -123,6 +125,9 @@ func (pr *peer) addRequest(req *Request) (c *conn, isWriter bool, err error) {
 	}
 	if req.canceled || req.Done == nil && req.stream.closed.Load() {
 		return nil, false, nil
+	}
+	if pr.conn == nil && !pr.pool.touch(pr) { // its connection would displace that of its successor
+		return nil, false, fmt.Errorf("%w: the stream to %s has expired", ErrUnreachable, pr.addr)
 	}
 	pr.lastID++
 	req.id = pr.lastID

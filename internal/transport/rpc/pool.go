@@ -24,6 +24,8 @@ const (
 	helloTimeout = time.Second
 	// closeGracePeriod is how long Close waits for responses to be written.
 	closeGracePeriod = 100 * time.Millisecond
+	// peerTTL is how long the pool keeps a peer that is neither connected nor used.
+	peerTTL = 10 * time.Minute
 )
 
 // Config configures a [Pool]. Its functions may be called concurrently.
@@ -178,7 +180,8 @@ func (p *Pool) FramesReceived(addr string) (frames uint64, from transport.Incarn
 	return pr.prevFrames + pr.conn.framesReceived.Load(), pr.conn.remote.Incarnation
 }
 
-// Stream returns a stream to the node named addr.
+// Stream returns a stream to the node named addr. Once that node has been disconnected and unused for [peerTTL], Send
+// may fail with [ErrUnreachable], and the caller needs a new stream.
 func (p *Pool) Stream(addr string, to Recipient) *Stream {
 	return &Stream{peer: p.peer(addr, true), to: to}
 }
@@ -270,10 +273,29 @@ func (p *Pool) peerLocked(addr string, isAdvertised bool) *peer {
 	}
 	pr := p.peers[addr]
 	if pr == nil {
+		p.pruneLocked()
 		pr = newPeer(p, addr)
 		p.peers[addr] = pr
 	}
+	pr.lastUsed = time.Now()
 	return pr
+}
+
+// pruneLocked deletes expired peers and aliases, which would otherwise accumulate while pods come and go. It keeps
+// peers that have moved, because their names do not lead to them. p.mu must be held.
+func (p *Pool) pruneLocked() {
+	maps.DeleteFunc(p.peers, func(_ string, pr *peer) bool {
+		return pr.refs == 0 && pr.dialAddr == "" && time.Since(pr.lastUsed) > peerTTL
+	})
+	maps.DeleteFunc(p.aliases, func(_ string, a alias) bool { return time.Since(a.foundAt) > aliasTTL })
+}
+
+// touch keeps pr from being pruned, and reports false if that has already happened.
+func (p *Pool) touch(pr *peer) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	pr.lastUsed = time.Now()
+	return p.peers[pr.addr] == pr
 }
 
 // DialAddr returns the address at which to dial the node named addr. The two differ if a node with a data

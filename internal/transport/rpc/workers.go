@@ -1,5 +1,7 @@
 package rpc
 
+import "time"
+
 // maxIdleWorkers is the maximum number of goroutines that are kept for reuse.
 const maxIdleWorkers = 4
 
@@ -55,6 +57,7 @@ func (p *Pool) startFor(pr *peer, f func()) bool {
 func (p *Pool) releasePeer(pr *peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	pr.lastUsed = time.Now()
 	if pr.refs--; pr.refs == 0 && !pr.pinned {
 		delete(p.peers, pr.addr)
 	}
