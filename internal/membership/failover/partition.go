@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"maps"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -59,6 +60,9 @@ func (d *Detector) requestMissingState(ctx context.Context, g *Group, leader for
 	})
 }
 
+// peerActivityTTL is how long the activity of a node is kept after its last check.
+const peerActivityTTL = 10 * time.Minute
+
 // peerActivity tracks the traffic from another node.
 type peerActivity struct {
 	frames    uint64    // frames received from the node
@@ -79,6 +83,9 @@ func (d *Detector) leaderSilence(ctx context.Context, g *Group, leader raft.Serv
 func (d *Detector) silence(ctx context.Context, address raft.ServerAddress) time.Duration {
 	p := d.peerActivity[address]
 	if p == nil {
+		maps.DeleteFunc(d.peerActivity, func(_ raft.ServerAddress, p *peerActivity) bool {
+			return time.Since(p.lastCheck) > peerActivityTTL
+		})
 		p = &peerActivity{lastFrame: time.Now()}
 		d.peerActivity[address] = p
 	}
