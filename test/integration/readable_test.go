@@ -1,7 +1,9 @@
 package integration
 
 import (
+	"bytes"
 	"fmt"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -186,6 +188,41 @@ func TestLastPodStaysReadableWithoutACluster(t *testing.T) {
 		a.Start(pod(4))
 		a.WaitReady()
 		ok(t, last.Readable())
+	})
+}
+
+// A node stays readable after abandoning a cluster only because no entries are left to miss. That no longer holds
+// when it later recovers the successor.
+func TestRecoveringNodeIsNotReadable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
+		abandoned, probe := make(chan struct{}, 1), make(chan error, 1)
+		log := writerFunc(func(line []byte) {
+			if bytes.Contains(line, []byte("event=entries_lost")) {
+				abandoned <- struct{}{}
+			} else if bytes.Contains(line, []byte("event=cluster_recovered")) {
+				probe <- c.Node("n1").Cache.Readable()
+			}
+		})
+		n1 := c.Start("n1", imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))).Cache
+		c.Start("n2")
+		c.Start("n3")
+		c.WaitReady()
+		ok(t, n1.Set("k", "v"))
+		c.Kill("n2")
+		c.Restart("n3")
+		c.Start("n2")
+		eventually(t, "n1 abandons the cluster", func() bool { return len(abandoned) > 0 })
+		c.WaitReady()
+
+		c.Kill("n2")
+		c.Kill("n3")
+		time.Sleep(5 * time.Second)
+		ok(t, n1.Cluster().Recover(ctx))
+		if <-probe == nil {
+			t.Error("n1 was readable between two clusters")
+		}
 	})
 }
 
