@@ -23,6 +23,8 @@ jobs:
             command: make race-long
           - name: chaos # root may create the namespaces and disks of the real clusters
             command: sudo env "PATH=$PATH" make chaos CHAOS_TIME=30m CHAOS_SEED="${GITHUB_RUN_NUMBER}00000"
+          - name: soak
+            command: IMDGO_SOAK=1 go test -v -timeout 1h -run '^TestSoak$' ./test/integration
           - name: fuzzing and vulnerabilities
             command: make -k vuln fuzz VULNDB= FUZZ_TIME=1m
           - name: other platforms

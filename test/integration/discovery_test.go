@@ -60,7 +60,7 @@ func (s *fakeResolver) LookupSRV(_ context.Context, _, _, name string) (string, 
 	return name, records, nil
 }
 
-func pod(i int) string { return fmt.Sprintf("10.0.0.%d", i) }
+func pod(i int) string { return fmt.Sprintf("10.0.%d.%d", i/256, i%256) }
 
 // countClusters waits until the nodes are ready and returns how many distinct clusters they belong to.
 func countClusters(t *testing.T, nodes []*imdgotest.Node) int {
