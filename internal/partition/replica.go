@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
@@ -40,7 +41,11 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 	defer wg.CatchAndWait()
 	lastErr := "" // the last logged error
 	for ctx.Err() == nil {
+		caughtUp := m.Metadata().Clock().Known() // read first, or the table could predate it
 		t, _, err := p.table.load()
+		if t != nil {
+			failpoint.At("placement table loaded", p.cfg.Source)
+		}
 		if text := fmt.Sprint(err); err != nil && text != lastErr {
 			p.cfg.Log.Error("rejected placement table", "event", "placement_rejected",
 				"error", err)
@@ -49,7 +54,7 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 		if t != nil {
 			p.changeMemory(func(m *memory) { m.hasPartitions, m.replicated = true, t.Replicated })
 		}
-		if t != nil && !m.Metadata().Clock().Known() {
+		if t != nil && !caughtUp {
 			wait.Sleep(ctx, rowPollInterval)
 			continue
 		}
@@ -88,7 +93,7 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *row) {
 	p.lock()
 	defer p.unlock()
-	if r := p.currentRow.Load(); r != nil && r.Epoch >= next.Epoch {
+	if r := p.currentRow.Load(); r != nil && r.Epoch >= next.Epoch || r == nil && p.hasLaterEpoch(m, next) {
 		return
 	}
 	p.transitionStart.Store(time.Now().UnixNano())
