@@ -39,13 +39,6 @@ func (p *Partition) newestEpochOnDisk() (newest uint64) {
 	return newest
 }
 
-// hasLaterEpoch reports whether this incarnation has written the files of an epoch after r's. If so, r comes from a
-// log that the node is replaying after a restart, and applying it would delete those files.
-func (p *Partition) hasLaterEpoch(m *membership.Member, r *row) bool {
-	newest := p.newestEpochOnDisk()
-	return newest > r.Epoch && group.BelongsTo(p.epochDir(newest), m.Metadata().Incarnation)
-}
-
 // removeEpochDirs removes the directories of all epochs except keep.
 func (p *Partition) removeEpochDirs(keep uint64) {
 	if p.owner.cfg.Dir == "" {

@@ -41,7 +41,9 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 	defer wg.CatchAndWait()
 	lastErr := "" // the last logged error
 	for ctx.Err() == nil {
-		caughtUp := m.Metadata().Clock().Known() // read first, or the table could predate it
+		// Until the clock is known, the node may be replaying old tables, whose rows would delete the files of later
+		// epochs. The clock must be read first, because the replay can finish between the two reads.
+		caughtUp := m.Metadata().Clock().Known()
 		t, _, err := p.table.load()
 		if t != nil {
 			failpoint.At("placement table loaded", p.cfg.Source)
@@ -93,7 +95,7 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *row) {
 	p.lock()
 	defer p.unlock()
-	if r := p.currentRow.Load(); r != nil && r.Epoch >= next.Epoch || r == nil && p.hasLaterEpoch(m, next) {
+	if r := p.currentRow.Load(); r != nil && r.Epoch >= next.Epoch {
 		return
 	}
 	p.transitionStart.Store(time.Now().UnixNano())
