@@ -24,6 +24,8 @@ var actionsByPoint = map[string][]Action{
 	"cluster stopped":     {Halt},
 	"member promoted":     {Halt, Die},
 	"leader checked":      {Halt, Repeat}, // Repeat makes a follower campaign needlessly
+
+	"placement table loaded": {Halt},
 }
 
 // Points returns the sorted names of the failpoints.
