@@ -35,14 +35,10 @@ func TestDirectoryStaysWithinFourBudgetsIfEntriesTake85Percent(t *testing.T) {
 					peak = max(peak, footprint.Dir(dir))
 				}
 			})
-			limit := int64(4 * total)
-			if size > total/3 { // the exception that WithDataDir documents
-				limit += 5 * int64(size)
-			}
 			t.Cleanup(func() {
 				sampler.Wait()
-				if t.Logf("the peak is %d %% of the budget", peak*100/total); peak > limit {
-					t.Errorf("the directory has exceeded %d %% of the budget", limit*100/total)
+				if t.Logf("the peak is %d %% of the budget", peak*100/total); peak > 4*total {
+					t.Error("the directory has exceeded four budgets")
 				}
 			})
 			n, err := New(Config{Name: "a:1", Clock: clock.System{}, Timeout: time.Minute, DataDir: dir,
