@@ -86,8 +86,6 @@ func TestLossCountsTheVotersThatHaveCrashed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5)
-		// A surviving leader can briefly rejoin through the other survivor, which then counts it as crashed.
-		ok(t, c.Node("n1").Cache.Cluster().TransferLeadership(ctx, "n1"))
 		ok(t, c.Node("n5").Cache.Set("k", 1))
 		time.Sleep(maxStatsAge)
 		crashAndRestart(c, "n1", "n2", "n3")
