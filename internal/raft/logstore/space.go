@@ -26,7 +26,7 @@ const (
 	// of consecutive free pages. bbolt reuses those pages first, so a vote can still be stored on a full
 	// disk.
 	reservedPages = 8
-	// rewriteBatchBytes is the number of bytes of entries that Rewrite copies per transaction.
+	// rewriteBatchBytes is the minimum number of bytes of entries that Rewrite copies per transaction.
 	rewriteBatchBytes = 4 << 20
 	// rewriteSuffix is appended to the log's path to name the temporary file that Rewrite writes.
 	rewriteSuffix = ".tmp"
@@ -152,7 +152,8 @@ func (d *Durable) copyTo(path string) (err error) {
 			return fmt.Errorf("reading log entry %d: %w", index, err)
 		}
 		batch, bytes = append(batch, log), bytes+sizeOnDisk(log)
-		if bytes < rewriteBatchBytes && index != tailIndex {
+		// Each transaction copies the last leaf again, which would multiply the size of a few large entries.
+		if (bytes < rewriteBatchBytes || len(batch) <= maxCopiedEntries) && index != tailIndex {
 			continue
 		}
 		if err := dst.StoreLogs(batch); err != nil {

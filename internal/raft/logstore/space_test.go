@@ -85,6 +85,22 @@ func TestRewriteShrinksTheFileAndKeepsItsContents(t *testing.T) {
 	checkContents(t, reopen(t, d, dir), logs)
 }
 
+// The copy exists beside the original, so it counts toward the size of the data directory.
+func TestRewriteWritesLargeEntriesOnce(t *testing.T) {
+	d := open(t, t.TempDir(), true)
+	var logs []*raft.Log
+	for i := range 3 {
+		logs = append(logs, &raft.Log{Index: uint64(i + 1), Data: make([]byte, rewriteBatchBytes)})
+	}
+	must(t, errors.Join(d.StoreLogs(logs), d.SetUint64([]byte(TermKey), 7), d.Set([]byte(voteKey), []byte("n2")),
+		d.DeleteRange(1, 1)))
+	must(t, d.Rewrite(swapNow))
+	if d.FileSize() > d.Bytes()*11/10 {
+		t.Errorf("the file has %d bytes, for %d bytes of entries", d.FileSize(), d.Bytes())
+	}
+	checkContents(t, d, logs[1:])
+}
+
 // The test simulates crashes by copying the directory at each step of Rewrite.
 func TestCrashDuringRewriteLosesNothing(t *testing.T) {
 	dir, before, after := t.TempDir(), t.TempDir(), t.TempDir()
