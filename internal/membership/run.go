@@ -36,7 +36,7 @@ func (m *Member) Run(ctx context.Context) error {
 func (m *Member) State() string { return describeState(m.status().State) }
 
 // HasAbandoned reports whether this incarnation stopped because its cluster permanently lost its quorum and its data.
-func (m *Member) HasAbandoned() bool { return m.status().Abandoned == m.metadata.Cluster() }
+func (m *Member) HasAbandoned() bool { return m.status().HasAbandoned }
 
 // describeState returns s as users see it: only a state other than the normal one is shown.
 func describeState(s lifecycle.State) string {

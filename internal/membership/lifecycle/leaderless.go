@@ -137,7 +137,7 @@ func (m *Machine) abandon(p *Polled, voters []ID) {
 	crashed := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(voters), func(id ID) bool {
 		return p.at(id.Name).Abandoned == m.cluster
 	})).Lost
-	m.abandoned = m.cluster
+	m.abandoned, m.hasAbandoned = m.cluster, true
 	m.restart(LossError(fmt.Sprintf("cluster %v has lost its quorum: %d of the %d voters %v restarted "+
 		"without their data or are presumed dead", m.cluster, crashed, len(voters), voters)))
 }

@@ -65,6 +65,7 @@ type Machine struct {
 	local           Observed
 	started         time.Time
 	leaderlessSince time.Time // when the node last knew a leader, or started; meaningless while it knows one
+	hasAbandoned    bool      // this incarnation stopped by abandoning its cluster
 
 	promise     promise   // this incarnation's
 	nextPromise promise   // made for the next incarnation, by consenting to a recovery
@@ -205,7 +206,8 @@ type Status struct {
 	NextIncarnation transport.Incarnation   `msgpack:"nextIncarnation"` // what its own pending recovery will start
 	Reserved        transport.Incarnation   `msgpack:"reserved"`        // what it promised to another's recovery
 
-	VotersFull bool `msgpack:"-"` // the leader last responded that it needs no further voter
+	VotersFull   bool `msgpack:"-"` // the leader last responded that it needs no further voter
+	HasAbandoned bool `msgpack:"-"` // this incarnation set Abandoned; a later one may rejoin that cluster
 	// TickInterval is the time until the next [Tick]. The driver must randomize an interval below a second, or nodes
 	// that started together would keep aborting each other's attempts.
 	TickInterval time.Duration `msgpack:"-"`
@@ -227,6 +229,7 @@ func (m *Machine) Status() Status {
 		LastAttempt:     m.lastAttempt,
 		Ignored:         m.ignored,
 		Abandoned:       m.abandoned,
+		HasAbandoned:    m.hasAbandoned,
 		NextIncarnation: m.attempt.NextIncarnation,
 		IsSeed:          m.inSeeds,
 		CaughtUp:        m.role.caughtUp,

@@ -778,12 +778,17 @@ func TestNewPolicy(t *testing.T) {
 
 func TestUnknownStateName(t *testing.T) { expect(t, "name", (Stopped + 1).String(), "unknown") }
 
-func TestRejoinedClusterIsNoLongerAbandoned(t *testing.T) {
-	for joined, want := range map[transport.ClusterID]transport.ClusterID{7: 0, 8: 7} {
-		s := newSubject("abc")
-		s.abandoned = 7
-		s.round(s.response(a1, Peer{Cluster: joined, Leader: a1}))
-		expect(t, "state", s.Status().State, Joining)
-		expect(t, "abandoned", s.Status().Abandoned, want)
-	}
+// A survivor that still knows a leader can lead the next incarnation back into the abandoned cluster. That incarnation
+// must not stay ready when it restarts, and the survivor must not count its predecessor as crashed.
+func TestRejoiningAnAbandonedCluster(t *testing.T) {
+	s := newSubject("abc", a1, b1, c1)
+	s.round(s.response(restarted(a1), Peer{}), s.response(restarted(c1), Peer{}))
+	expect(t, "the first incarnation has abandoned", s.Status().HasAbandoned, true)
+
+	next := newSubject("abc")
+	next.Machine = New(next.clock, next.cfg, s.Machine)
+	next.round(next.response(a1, Peer{Cluster: 7, Leader: a1}))
+	expect(t, "state", next.Status().State, Joining)
+	expect(t, "the second incarnation has abandoned", next.Status().HasAbandoned, false)
+	expect(t, "the cluster that peers see as abandoned", next.Status().Abandoned, 7)
 }

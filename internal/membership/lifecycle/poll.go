@@ -208,8 +208,5 @@ func (m *Machine) enter(cluster transport.ClusterID, reason string) {
 		m.cluster, m.search = cluster, search{}
 		m.emit(Enter{Cluster: cluster})
 	}
-	if m.abandoned == m.cluster { // it had survived behind a network partition
-		m.abandoned = 0
-	}
 	m.become(Joining, reason)
 }
