@@ -59,7 +59,8 @@
 // and is applied at most once; only invalidations may be repeated. While the nodes run, and can
 // discover and reach each other, only one cluster accepts writes, and it recovers when failed nodes
 // return. If a majority of the voters crashes at the same time, the cluster restarts empty, unless it
-// uses [WithDataDir]. See the [guarantees] for details, including the causes of a split brain.
+// uses [WithDataDir]. See the [guarantees] for details, including the causes of a split brain, and the
+// case in which a survivor recovers with stale entries instead.
 //
 // # Contexts
 //
