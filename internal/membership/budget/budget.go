@@ -3,11 +3,11 @@
 package budget
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -105,7 +105,7 @@ func (b *Tracker) sorted(members []raft.Server, limit command.Budget) (all []com
 	if slices.ContainsFunc(members, func(s raft.Server) bool { return b.nodes[s.ID].bytes == 0 }) {
 		all = append(all, limit)
 	}
-	slices.SortStableFunc(all, func(x, y command.Budget) int { return cmp.Compare(x.Bytes, y.Bytes) })
+	sort.SliceStable(all, func(i, j int) bool { return all[i].Bytes < all[j].Bytes })
 	return all
 }
 

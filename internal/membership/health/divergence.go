@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sort"
 	"strings"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -110,9 +111,12 @@ func Divergences(rows []Row) (all []Divergence) {
 			sides[c] = append(sides[c], r.NodeID)
 		}
 	}
-	for _, c := range slices.SortedFunc(maps.Keys(sides), func(a, b Checksum) int {
-		return cmp.Or(cmp.Compare(a.Group, b.Group), len(sides[a])-len(sides[b]), slices.Compare(sides[a], sides[b]))
-	}) {
+	sums := slices.Collect(maps.Keys(sides))
+	sort.Slice(sums, func(i, j int) bool {
+		a, b := sides[sums[i]], sides[sums[j]]
+		return cmp.Or(cmp.Compare(sums[i].Group, sums[j].Group), len(a)-len(b), slices.Compare(a, b)) < 0
+	})
+	for _, c := range sums {
 		if len(all) == 0 || all[len(all)-1].Group != c.Group {
 			all = append(all, Divergence{Group: c.Group, Index: c.Index})
 		}

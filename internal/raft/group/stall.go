@@ -1,10 +1,10 @@
 package group
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -128,9 +128,7 @@ func (r *Replica) sample() leaderSample {
 // which needs the main loop, and then tries the next voter.
 func (r *Replica) forceStepDown(ctx context.Context, term uint64) {
 	voters := r.otherVoters()
-	slices.SortStableFunc(voters, func(a, b raft.Server) int {
-		return cmp.Compare(r.MatchIndex(b.ID), r.MatchIndex(a.ID))
-	})
+	sort.SliceStable(voters, func(i, j int) bool { return r.MatchIndex(voters[i].ID) > r.MatchIndex(voters[j].ID) })
 	for _, v := range voters {
 		err := r.nominate(ctx, term, v)
 		if err != nil && ctx.Err() == nil {
