@@ -28,6 +28,9 @@ const (
 	reservedPages = 8
 	// rewriteBatchBytes is the minimum number of bytes of entries that Rewrite copies per transaction.
 	rewriteBatchBytes = 4 << 20
+	// finalBatchEntries is the number of newest entries that Rewrite copies in one transaction, however large
+	// they are. Each transaction writes the last leaf again, which would multiply the size of a short log.
+	finalBatchEntries = 3
 	// rewriteSuffix is appended to the log's path to name the temporary file that Rewrite writes.
 	rewriteSuffix = ".tmp"
 )
@@ -152,8 +155,7 @@ func (d *Durable) copyTo(path string) (err error) {
 			return fmt.Errorf("reading log entry %d: %w", index, err)
 		}
 		batch, bytes = append(batch, log), bytes+sizeOnDisk(log)
-		// Each transaction copies the last leaf again, which would multiply the size of a few large entries.
-		if (bytes < rewriteBatchBytes || len(batch) <= maxCopiedEntries) && index != tailIndex {
+		if index != tailIndex && (bytes < rewriteBatchBytes || last-index < finalBatchEntries) {
 			continue
 		}
 		if err := dst.StoreLogs(batch); err != nil {
