@@ -27,6 +27,8 @@ jobs:
             command: IMDGO_SOAK=1 go test -v -timeout 1h -run '^TestSoak$' ./test/integration
           - name: fuzzing and vulnerabilities
             command: make -k vuln fuzz VULNDB= FUZZ_TIME=1m
+          - name: Go 1.25
+            command: GOTOOLCHAIN=go1.25.14 make test
           - name: other platforms
             command: make cross-vet
     steps:
