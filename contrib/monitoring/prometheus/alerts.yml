@@ -69,12 +69,13 @@ groups:
           summary: The imdgo cluster of {{ $labels.job }} has too few members, so it tolerates fewer failures.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#members_missing
 
+      # The problem measures the lag in time. A limit in log entries would miss it at low write rates.
       - alert: ImdgoMemberLagging
-        expr: imdgo_raft_lag_entries > 10000
+        expr: max by (job) (imdgo_problems{name="member_lagging"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is {{ $value }} log entries behind. Its reads are stale."
+          summary: A member of the imdgo cluster of {{ $labels.job }} is more than 10 s behind. Its reads are stale.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#member_lagging
 
       - alert: ImdgoWriteErrors

@@ -108,3 +108,20 @@ tests:
             exp_annotations:
               summary: The imdgo cluster of list has too few members, so it tolerates fewer failures.
               runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#members_missing
+  - name: a member lags in time, although by few log entries
+    interval: 1m
+    input_series:
+      - series: imdgo_raft_lag_entries{job="shop", instance="a"}
+        values: 0+600x5
+      - series: imdgo_problems{job="shop", instance="b", name="member_lagging", severity="warning"}
+        values: 0 1x4
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: ImdgoMemberLagging
+      - eval_time: 4m
+        alertname: ImdgoMemberLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop}
+            exp_annotations:
+              summary: A member of the imdgo cluster of shop is more than 10 s behind. Its reads are stale.
+              runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#member_lagging
