@@ -172,7 +172,7 @@ func (d *driver) observe(next lifecycle.Event) lifecycle.Observed {
 	}
 	switch next.(type) {
 	case lifecycle.Polled, lifecycle.ConsentRequest:
-		o.LastLog = d.metadata.LastPosition()
+		o.LastLog, o.PendingChange = d.metadata.LastPosition(), d.metadata.PendingChange()
 	}
 	for _, s := range d.metadata.Servers() {
 		id := parseID(string(s.Address))

@@ -541,3 +541,22 @@ func TestJobRecoversIfNoVoterHasLatestConfiguration(t *testing.T) {
 		wantGet(t, "k", "v", c.Nodes()...)
 	})
 }
+
+// Only a member whose removal is uncommitted may hold the newest log, and is worth a wait of 30 s.
+func TestDepartedMemberDoesNotDelayRecovery(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 2)
+		ok(t, c.Start("x").Cache.WaitReady(ctx))
+		ok(t, c.Leader().Cache.Set("k", "v"))
+		c.Stop("x")
+		c.Isolate("x")
+		settle()
+		c.Kill("n1")
+		c.Start("n1")
+		time.Sleep(10 * time.Second)
+		wantOneWritableCluster(t, c)
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}

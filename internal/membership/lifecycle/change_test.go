@@ -104,21 +104,28 @@ func (w *world) survivesCrashes(before, after []ID) error {
 func (w *world) resumes(writes uint64) error {
 	for range 2 * time.Minute / time.Second {
 		w.run(time.Second)
-		if err := w.check(); err != nil {
+		if done, err := w.hasResumed(w.node(w.node("y").leader.Name), writes); done || err != nil {
 			return err
 		}
-		l := w.node(w.node("y").leader.Name)
-		if !l.leads() || slices.ContainsFunc(w.nodes, func(n node) bool {
-			return n.running && (n.leader != l.ID || n.machine.Status().State != Active)
-		}) {
-			continue
-		}
-		if lost := writes &^ l.log.writes; lost != 0 {
-			return fmt.Errorf("the writes %v are lost", writeNumbers(lost))
-		}
-		return nil
 	}
 	return errors.New("no progress")
+}
+
+// hasResumed reports whether all running nodes follow l. It returns an error if l then lacks one of the given writes,
+// or if an invariant does not hold.
+func (w *world) hasResumed(l *node, writes uint64) (bool, error) {
+	if err := w.check(); err != nil {
+		return false, err
+	}
+	if !l.leads() || slices.ContainsFunc(w.nodes, func(n node) bool {
+		return n.running && (n.leader != l.ID || n.machine.Status().State != Active)
+	}) {
+		return false, nil
+	}
+	if lost := writes &^ l.log.writes; lost != 0 {
+		return false, fmt.Errorf("the writes %v are lost", writeNumbers(lost))
+	}
+	return true, nil
 }
 
 // reachingOnly calls send while l can reach only the given nodes.

@@ -48,6 +48,7 @@ type Observed struct {
 	Leader          ID
 	Members, Voters []ID                 // from the latest configuration in the log
 	LastLog         protocol.LogPosition // only before a Polled or a ConsentRequest, because it takes a disk read
+	PendingChange   uint64               // along with LastLog: the index of that configuration, or 0 if it is committed
 	HasState        bool                 // the state machine was not dropped to make room for a snapshot
 	NewerData       error                // not nil if the data directory holds data of a newer release
 

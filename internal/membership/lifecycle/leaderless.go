@@ -105,9 +105,7 @@ func (m *Machine) awaitSilent(p *Polled, voters []ID, quorumLost bool) (wait boo
 	previous := m.silences
 	m.silences = nil
 	for _, addr := range addrs {
-		// With a data directory, a process that has exited may return, or may have moved.
-		o := p.at(addr).Outcome
-		if addr == m.cfg.Self.Name || o == Responded || !m.cfg.Durable && (o == Refused || o == Taken) {
+		if !m.isSilent(p, addr) {
 			continue
 		}
 		s := silence{addr: addr, since: m.now}
@@ -126,9 +124,17 @@ func (m *Machine) awaitSilent(p *Polled, voters []ID, quorumLost bool) (wait boo
 	return wait && len(m.peers(p, m.followsOtherLeader)) < quorum.Majority(len(addrs))
 }
 
-// memberTargets returns the addresses of the cluster's nodes. The configuration may be too old to list all of them.
+// isSilent reports whether addr may belong to a node that holds a log, but did not respond. With a data directory, a
+// process that has exited may return, or may have moved.
+func (m *Machine) isSilent(p *Polled, addr string) bool {
+	o := p.at(addr).Outcome
+	return addr != m.cfg.Self.Name && o != Responded && (m.cfg.Durable || o != Refused && o != Taken)
+}
+
+// memberTargets returns the addresses of the cluster's nodes. The configuration may be too old to list all of them,
+// or uncommitted.
 func (m *Machine) memberTargets() []string {
-	return append(names(m.local.Members), m.contactAddrs()...)
+	return slices.Concat(names(m.local.Members), m.contactAddrs(), m.removed)
 }
 
 // abandon drops the node's data.
@@ -195,7 +201,7 @@ func (m *Machine) self() Peer {
 
 // hasCurrentSurvivor reports whether the newest log of a responding voter holds the newest configuration. If not, the
 // voter may not know that it must recover, or only a non-voter may have the latest writes. Equal voters alone prove
-// nothing, because a later leader may have repeated an uncommitted change, so that log must also be of the latest term.
+// nothing, because a later leader may have repeated an uncommitted change, or two changes may cancel out.
 func (m *Machine) hasCurrentSurvivor(p *Polled, voters []ID) bool {
 	var newest Peer
 	var term uint64
@@ -205,7 +211,13 @@ func (m *Machine) hasCurrentSurvivor(p *Polled, voters []ID) bool {
 			newest = r
 		}
 	}
-	return slices.Equal(newest.Voters, voters) && newest.LastLog.Term == term
+	return slices.Equal(newest.Voters, voters) && newest.LastLog.Term == term && !m.hasChangeAfter(newest.LastLog)
+}
+
+// hasChangeAfter reports whether this node's log holds an uncommitted change of configuration that a log ending at last
+// lacks. Until that change, this node may have been a voter, and acknowledged writes that the other log also lacks.
+func (m *Machine) hasChangeAfter(last protocol.LogPosition) bool {
+	return m.local.LastLog.After(last) && m.local.PendingChange > last.Index
 }
 
 // isKnownToSurvivor reports whether a responding voter holds their configuration in its own log.

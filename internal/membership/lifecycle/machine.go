@@ -74,6 +74,7 @@ type Machine struct {
 	search      search    // while Discovering or Promised
 	role        role      // while Joining, CatchingUp or Active
 	silences    []silence // while Leaderless or Recovering
+	removed     []string  // see [Machine.observe]
 
 	// Valid during a step.
 	now     time.Time
@@ -112,7 +113,7 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 	m.now = now
 	switch e := e.(type) {
 	case Observed:
-		m.local = e
+		m.observe(e)
 	case StatusRequest:
 		isUnlisted := m.state == Leaderless && e.Cluster == m.cluster && !slices.Contains(m.local.Members, e.From)
 		if e.From != m.cfg.Self && (m.cluster == 0 || isUnlisted) {
@@ -134,6 +135,19 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 	actions := m.actions
 	m.now, m.actions = time.Time{}, nil
 	return actions
+}
+
+// observe records o, and tracks the members that an uncommitted change has removed, because they may hold the newest
+// log. That is only needed if any member may vote, because the seeds are polled anyway.
+func (m *Machine) observe(o Observed) {
+	if m.cfg.AnyMayVote && !slices.Equal(o.Members, m.local.Members) {
+		isKept := func(id ID) bool { return slices.Contains(o.Members, id) }
+		m.removed = names(slices.DeleteFunc(slices.Clone(m.local.Members), isKept))
+	}
+	if o.LastLog.Index > 0 && o.PendingChange == 0 {
+		m.removed = nil
+	}
+	m.local = o
 }
 
 // stepState passes an event of a round to the current state. A request may have changed the state since the round

@@ -17,8 +17,8 @@ const (
 // role is the progress of a node from its join request to its final role.
 type role struct {
 	caughtUp, votersFull bool // see [Status]
-	// awaited is set if the log has removed the node, but a member with an older log needs its vote or its writes. The
-	// node would not vote for that log, so it must take part in a recovery.
+	// awaited is set if the log has removed the node, but a member with an older log may need its vote or its writes.
+	// The node would not vote for that log, so it must take part in a recovery.
 	awaited bool
 
 	lastJoin, lastSettings, lastSelfLookup time.Time
@@ -115,7 +115,11 @@ func (m *Machine) stepJoining(e Event) {
 			if m.checkPromise(&m.promise, &e) != promiseBinding {
 				m.restart(fmt.Errorf("bootstrapper %s exited or gave up before bootstrap completed", m.promise.to.Name))
 			}
-		case m.since(m.leaderlessSince) > joinTimeout:
+		case m.since(m.leaderlessSince) <= joinTimeout:
+		case m.local.PendingChange > 0 && !m.any(&e, m.followsOtherLeader) &&
+			slices.ContainsFunc(m.local.Members, func(id ID) bool { return m.isSilent(&e, id.Name) }):
+			m.role.awaited = true // the silent member may lack the removal, and need this node
+		default:
 			m.restart(errors.New("timed out joining cluster"))
 		}
 	}
@@ -123,7 +127,8 @@ func (m *Machine) stepJoining(e Event) {
 
 // isNeededBy reports whether r, a member of this node's cluster, counts on its vote, or may lack writes that it holds.
 func (m *Machine) isNeededBy(r Peer) bool {
-	return r.Cluster == m.cluster && (m.awaitsVote(r) || len(r.Voters) > 0 && r.LastLog.Term < m.local.LastLog.Term)
+	lags := r.LastLog.Term < m.local.LastLog.Term || m.hasChangeAfter(r.LastLog)
+	return r.Cluster == m.cluster && (m.awaitsVote(r) || len(r.Voters) > 0 && lags)
 }
 
 // stepFollowing is the step function of CatchingUp and Active, also on the leader itself.

@@ -23,6 +23,7 @@ type replica struct {
 type log struct {
 	last            protocol.LogPosition
 	members, voters []ID
+	pending         uint64 // see [Observed.PendingChange]
 	writes          uint64 // a set of bits
 	replaced        []transport.ClusterID
 }
@@ -32,11 +33,16 @@ func (n *node) appendEntry() {
 	n.log.last = protocol.LogPosition{Index: n.log.last.Index + 1, Term: n.term}
 }
 
+func (n *node) appendChange() {
+	n.appendEntry()
+	n.log.pending = n.log.last.Index
+}
+
 func (w *world) configure(n *node, c Configuration) {
 	w.clusters++
 	w.notePromises(c)
 	n.log.voters, n.log.members = c.Voters, slices.Concat(c.Voters, c.NonVoters)
-	n.appendEntry()
+	n.appendChange()
 }
 
 // send returns the recipient of a Raft message from n, or nil if it drops the message.
@@ -114,6 +120,7 @@ func (w *world) replicate(l *node) bool {
 		l.leader = ID{}
 		return false
 	}
+	l.log.pending = 0 // the followers learn of the commit in the next round
 	w.noteCommit(l)
 	return true
 }
@@ -148,7 +155,7 @@ func (w *world) write(l *node) bool {
 func (w *world) addMember(l, n *node) {
 	if w.replicate(l) && l.cluster == n.cluster && !slices.Contains(l.log.members, n.ID) {
 		l.log.members = with(l.log.members, n.ID)
-		l.appendEntry()
+		l.appendChange()
 	}
 }
 
@@ -167,10 +174,10 @@ func (w *world) promote(l, n *node) (votersFull bool) {
 
 func (n *node) setVoters(voters []ID) {
 	n.log.voters = voters
-	n.appendEntry()
+	n.appendChange()
 }
 
 func (n *node) removeMember(id ID) {
 	n.log.members, n.log.voters = without(n.log.members, id), without(n.log.voters, id)
-	n.appendEntry()
+	n.appendChange()
 }

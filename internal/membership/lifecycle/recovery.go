@@ -205,7 +205,7 @@ func (m *Machine) recover(r Recover, members []Peer) {
 func (m *Machine) handleConsent(q ConsentRequest) Reply {
 	ours, theirs := m.local.LastLog, q.From.LastLog
 	// Even without the state, a voter's log may prove that the sender lacks an acknowledged write.
-	mayObject := m.local.HasState && (m.isVoter() || q.Mode != RecoverClean) ||
+	mayObject := m.local.HasState && (m.isVoter() || q.Mode != RecoverClean || m.hasChangeAfter(theirs)) ||
 		m.isVoter() && q.Mode != RecoverManual && !m.cfg.UncleanRecovery
 	// This node's log may be too old to list the sender, or empty, or end with a removal that was not committed.
 	isMember := slices.Contains(m.local.Members, q.From.ID) ||

@@ -196,7 +196,7 @@ func (w *world) observe(n *node, next Event) Observed {
 	}
 	switch next.(type) {
 	case Polled, ConsentRequest:
-		o.LastLog = n.log.last
+		o.LastLog, o.PendingChange = n.log.last, n.log.pending
 	}
 	if n.has(newerData) {
 		o.NewerData = errNewerRelease

@@ -171,6 +171,9 @@ func (s *script) doNode(verb, name string, args []string) {
 	case "remove":
 		n.removeMember(s.node(args[0]).ID)
 		s.replicate(n)
+	case "promote":
+		n.setVoters(with(n.log.voters, s.node(args[0]).ID))
+		s.replicate(n)
 	case "demote":
 		n.setVoters(without(n.log.voters, s.node(args[0]).ID))
 		s.replicate(n)

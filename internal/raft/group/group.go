@@ -250,6 +250,7 @@ type Replica struct {
 	gate             logGate // blocks appends during a leadership transfer
 	transferAttempts transferAttempts
 	stalls           stallDetector // used only by watchStalls
+	changeScan       changeScan
 
 	started atomic.Bool           // Raft's goroutines are running
 	failure atomic.Pointer[error] // why the replica failed; nil if it has not
