@@ -140,7 +140,7 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 // observe records o, and tracks the members that an uncommitted change has removed, because they may hold the newest
 // log. That is only needed if any member may vote, because the seeds are polled anyway.
 func (m *Machine) observe(o Observed) {
-	if m.cfg.AnyMayVote && !slices.Equal(o.Members, m.local.Members) {
+	if m.cfg.AnyMayVote && (!slices.Equal(o.Members, m.local.Members) || !slices.Equal(o.Voters, m.local.Voters)) {
 		isKept := func(id ID) bool { return slices.Contains(o.Members, id) }
 		m.removed = names(slices.DeleteFunc(slices.Clone(m.local.Members), isKept))
 	}
