@@ -2,9 +2,12 @@ package integration
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -556,6 +559,39 @@ func TestDepartedMemberDoesNotDelayRecovery(t *testing.T) {
 		c.Kill("n1")
 		c.Start("n1")
 		time.Sleep(10 * time.Second)
+		wantOneWritableCluster(t, c)
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
+// A voter receives its own removal, which is not committed, and restarts. Once the leader has lost its disk, that voter
+// holds the only copy of a write, and the third one is unreachable for longer than a node waits to join.
+func TestInterruptedLeaveKeepsLog(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
+		leader, behind, leaving := c.Leader(), c.Followers()[0], c.Followers()[1]
+		settle()
+		c.Isolate(behind.Name)
+		ok(t, leader.Cache.Set("k", "v"))
+		leaveCtx, cancel := context.WithCancel(ctx)
+		left := make(chan error)
+		go func() { left <- leaving.Cache.Leave(leaveCtx) }()
+		time.Sleep(100 * time.Millisecond) // the removal is appended, and the leader has not stepped down yet
+		c.Kill(leader.Name)
+		cancel()
+		if err := <-left; err == nil {
+			t.Fatal("Leave succeeded without a quorum")
+		}
+		c.Kill(leaving.Name)
+		ok(t, os.RemoveAll(filepath.Join(dir, leader.Name)))
+		c.Start(leader.Name)
+		c.Start(leaving.Name)
+		time.Sleep(15 * time.Second)
+		c.Heal()
+		time.Sleep(healTime)
 		wantOneWritableCluster(t, c)
 		wantGet(t, "k", "v", c.Nodes()...)
 	})
