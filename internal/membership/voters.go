@@ -218,6 +218,9 @@ func (l *leadership) votersRespond(ctx context.Context) bool {
 // second old. Promoting a dead node could block the cluster: if two of five voters are already dead, every
 // commit after the promotion needs the new voter.
 func (l *leadership) verifySuccessor(ctx context.Context, id raft.ServerID) error {
+	if id == l.metadata.ServerID() { // a node that is demoted just as it campaigns can lead as a non-voter
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, maxVoterLag)
 	defer cancel()
 	commit := l.metadata.Progress().Committed
