@@ -40,7 +40,7 @@ var (
 // previous incarnations are removed. A network partition isolates two of the three remaining voters, and
 // the third restarts. The isolated two still have a quorum, while the other five nodes bootstrap a second
 // cluster.
-func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest) error {
+func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest, aliases []raft.ServerID) error {
 	if q.Name == l.metadata.Name && q.Incarnation != l.metadata.Incarnation {
 		return fmt.Errorf("%q is the address of the leader", q.Name)
 	}
@@ -48,7 +48,7 @@ func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest) error {
 		return err
 	}
 	node := group.Server(q.Name, q.Incarnation)
-	isMember, previous := l.incarnationsOf(ctx, node)
+	isMember, previous := l.incarnationsOf(node, aliases)
 	previous = slices.DeleteFunc(previous, l.isVoter)
 	if !isMember {
 		if err := l.budgets.ShrinkToFit(ctx, l.metadata, node.ID, q.Budget); err != nil {
@@ -102,36 +102,47 @@ func (l *leadership) verifyCaller(ctx context.Context, q *Header) error {
 	return fmt.Errorf("%s cannot reach %s at its advertised address", l.metadata.Name, q.serverID())
 }
 
-// incarnationsOf reports whether node is in the configuration. It also returns the previous incarnations of
-// node that are still in the configuration. A previous incarnation may be listed under another name for the
-// same address, such as an IP address. Such aliases are not matched if the members use data directories,
-// because the listed member may be a different node that will resume at another address.
-func (l *leadership) incarnationsOf(ctx context.Context, node raft.Server) (isMember bool, previous []raft.ServerID) {
-	name, incarnation, _ := transport.SplitAddress(node.Address)
-	var mu sync.Mutex // guards previous
-	add := func(id raft.ServerID) {
-		mu.Lock()
-		defer mu.Unlock()
-		previous = append(previous, id)
+// aliasesOf returns the disconnected members at whose address the sender of q responds: previous incarnations under
+// another name, such as an IP address. There are none if the members use data directories, because the listed member
+// may be a different node that will resume at another address.
+//
+// The caller must not hold the configuration lock. A silent member delays every call, so during a scale-up the
+// requests would queue until they time out, and keep that member from being removed.
+func (l *leadership) aliasesOf(ctx context.Context, q *Header) (aliases []raft.ServerID) {
+	if l.metadata.IsDurable() {
+		return nil
 	}
+	var mu sync.Mutex // guards aliases
 	var probes panics.Group
 	for _, s := range l.metadata.Servers() {
 		addr, i, err := transport.SplitAddress(s.Address)
+		if err != nil || addr == q.Name || s.ID == l.metadata.ServerID() || l.isConnected(addr, i) {
+			continue
+		}
+		probes.Go(func() {
+			if l.health.Probe(ctx, group.Server(addr, q.Incarnation).ID, identifyTimeout) == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				aliases = append(aliases, s.ID)
+			}
+		})
+	}
+	probes.Wait()
+	return aliases
+}
+
+// incarnationsOf reports whether node is in the configuration. It also returns the previous incarnations of
+// node that are still in the configuration, under its name or among the aliases.
+func (l *leadership) incarnationsOf(node raft.Server, aliases []raft.ServerID) (isMember bool,
+	previous []raft.ServerID) {
+	for _, s := range l.metadata.Servers() {
 		switch {
 		case s.ID == node.ID:
 			isMember = true
-		case err != nil || s.ID == l.metadata.ServerID():
-		case addr == name:
-			add(s.ID)
-		case !l.metadata.IsDurable() && !l.isConnected(addr, i):
-			probes.Go(func() {
-				if l.health.Probe(ctx, group.Server(addr, incarnation).ID, identifyTimeout) == nil {
-					add(s.ID)
-				}
-			})
+		case s.ID != l.metadata.ServerID() && (nameOf(s) == nameOf(node) || slices.Contains(aliases, s.ID)):
+			previous = append(previous, s.ID)
 		}
 	}
-	probes.Wait()
 	return isMember, previous
 }
 
@@ -154,12 +165,12 @@ func (l *leadership) isConnected(addr string, incarnation transport.Incarnation)
 // Scenario: of A, B and C, C restarts. The leader adds the new C, but loses the leadership before it has
 // removed the old one. If both voted, there would be four voters. One more failure would leave two, which
 // is not a majority, and the cluster would restart empty.
-func (l *leadership) handlePromote(ctx context.Context, q *Header) error {
+func (l *leadership) handlePromote(ctx context.Context, q *Header, aliases []raft.ServerID) error {
 	if err := l.verifyCaller(ctx, q); err != nil {
 		return err
 	}
 	node := group.Server(q.Name, q.Incarnation)
-	isMember, previous := l.incarnationsOf(ctx, node)
+	isMember, previous := l.incarnationsOf(node, aliases)
 	if !isMember {
 		return fmt.Errorf("%s is not in the configuration", node.ID)
 	}

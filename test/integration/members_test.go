@@ -347,3 +347,28 @@ func TestBudgetOfRemovedMemberDoesNotCount(t *testing.T) {
 		}
 	})
 }
+
+// The leader probes a silent member for each request to join, in case the sender has replaced it. Those probes must not
+// queue up, or the requests time out, and the member is never removed.
+func TestSilentMemberDoesNotDelayScaleUp(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, c.Start("lost").Cache.WaitReady(ctx))
+		c.Isolate("lost")
+		c.Kill("lost")
+		time.Sleep(10 * time.Second)
+		var added []*imdgotest.Node
+		for i := range 20 {
+			added = append(added, c.Start(fmt.Sprint("pod", i)))
+		}
+		start := time.Now()
+		for _, n := range added {
+			ok(t, n.Cache.WaitReady(ctx))
+		}
+		if took := time.Since(start); took > 5*time.Second {
+			t.Errorf("the new nodes were ready after %v, want at most 5 s", took)
+		}
+	})
+}
