@@ -349,7 +349,7 @@ func TestBudgetOfRemovedMemberDoesNotCount(t *testing.T) {
 }
 
 // The leader probes a silent member for each request to join, in case the sender has replaced it. Those probes must not
-// queue up, or the requests time out, and the member is never removed.
+// queue up, or the requests time out, and delay the removal of that member.
 func TestSilentMemberDoesNotDelayScaleUp(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
