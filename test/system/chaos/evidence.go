@@ -173,7 +173,8 @@ processes with separate network stacks.
 
 %s
 [SEARCHES.md](../test/system/chaos/SEARCHES.md) counts each kind of fault, and lists the searches of earlier commits
-with the violations that they found. A violation that is traced to imdgo gets a fix and a regression test, or a documented exception.
+with the violations that they found. A violation that is traced to imdgo gets a fix and a regression test,
+or a documented exception.
 
 ## Planted bugs
 
