@@ -83,7 +83,7 @@ test/system/upgrade: TEST_FLAGS := -parallel 4
 
 test/system/chaos: test/slowdisk
 test/slowdisk:
-	go test -tags chaos -run 'SlowDisk|BlockedStateMachine|StalePlacementTable' ./test/integration
+	go test -tags chaos -run 'SlowDisk|BlockedStateMachine|StalePlacementTable|NonVoterLeader' ./test/integration
 
 .PHONY: lint lint/root lint/workflows $(MODULE_NAMES:%=lint/%)
 lint: lint/root lint/workflows $(MODULE_NAMES:%=lint/%) ## Run golangci-lint on all modules, and actionlint

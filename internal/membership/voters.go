@@ -56,6 +56,17 @@ func (l *leadership) promote(ctx context.Context, id string) error {
 	if _, err := l.metadata.ReadIndex(ctx); err != nil {
 		return fmt.Errorf("promoting %s: %w", id, err)
 	}
+	if node.ID == l.metadata.ServerID() {
+		// hashicorp/raft counts a new voter that leads only from the following entry on, so the change may not
+		// commit without one.
+		ctx, cancel := context.WithCancel(ctx)
+		var entries panics.Group
+		entries.Go(func() {
+			wait.Every(ctx, leaderTickInterval, func(context.Context) { l.metadata.RequestTimestamp() })
+		})
+		defer entries.Wait()
+		defer cancel()
+	}
 	if err := l.metadata.AddVoter(node); err != nil {
 		return err
 	}
