@@ -76,8 +76,7 @@ func (s server) releasePromise(q *ReleasePromiseRequest, _ *Ack) error {
 
 func (s server) join(q *JoinRequest, r *JoinResponse) error {
 	err := s.asLeader(func(ctx context.Context, l *leadership) error {
-		aliases := l.aliasesOf(ctx, &q.Header)
-		return l.changeMembers(ctx, func() error { return l.handleJoin(ctx, q, aliases) })
+		return l.admit(ctx, &q.Header, func(aliases []raft.ServerID) error { return l.handleJoin(ctx, q, aliases) })
 	})
 	r.IsLeader, r.Leader = s.metadata.IsLeader(), s.leaderAddress()
 	return s.announceChange(err)
@@ -90,8 +89,9 @@ func (s server) promote(q *PromoteRequest, r *PromoteResponse) error {
 			!l.hasPreviousIncarnation(&q.Header) {
 			return errVotersFull // in a large cluster, most requests return here, without taking the lock
 		}
-		aliases := l.aliasesOf(ctx, &q.Header)
-		return l.changeMembers(ctx, func() error { return l.handlePromote(ctx, &q.Header, aliases) })
+		return l.admit(ctx, &q.Header, func(aliases []raft.ServerID) error {
+			return l.handlePromote(ctx, &q.Header, aliases)
+		})
 	})
 	r.VotersFull = errors.Is(err, errVotersFull)
 	return s.announceChange(err)

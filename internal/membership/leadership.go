@@ -32,6 +32,7 @@ type leadership struct {
 	term           uint64
 	budgets        budget.Tracker
 	upgrader       *upgrade.Upgrader // guarded by Process.configLock
+	admitting      sync.Map          // the set of server IDs with a request in admit
 	tableReady     chan struct{}     // closed once the health tracker holds a table for this term
 	tableReadyOnce sync.Once         // closes tableReady
 }

@@ -28,7 +28,25 @@ var (
 	errNotLeader  = errors.New("node is not the leader")
 	errNotMember  = errors.New("node is not a member")
 	errNotLeaving = errors.New("node is not leaving")
+	errPending    = errors.New("an earlier request of this node is still pending")
 )
+
+// admit serves a request to join or to be promoted: it calls change with the configuration lock held, and with the
+// sender's aliases.
+//
+// Senders retry without limit, so their requests must not pile up at the lock, which the removal of dead members
+// also needs. The probes that can time out therefore run first, and each sender gets one request at a time.
+func (l *leadership) admit(ctx context.Context, q *Header, change func(aliases []raft.ServerID) error) error {
+	if _, pending := l.admitting.LoadOrStore(q.serverID(), nil); pending {
+		return errPending
+	}
+	defer l.admitting.Delete(q.serverID())
+	if err := l.verifyCaller(ctx, q); err != nil {
+		return err
+	}
+	aliases := l.aliasesOf(ctx, q)
+	return l.changeMembers(ctx, func() error { return change(aliases) })
+}
 
 // handleJoin adds the sender as a non-voter. The node requests its promotion once it has caught up. If it
 // were made a voter right away and turned out to be unreachable, the next failure could cost the cluster
@@ -105,9 +123,6 @@ func (l *leadership) verifyCaller(ctx context.Context, q *Header) error {
 // aliasesOf returns the disconnected members at whose address the sender of q responds: previous incarnations under
 // another name, such as an IP address. There are none if the members use data directories, because the listed member
 // may be a different node that will resume at another address.
-//
-// The caller must not hold the configuration lock. A silent member delays every call, so during a scale-up the
-// requests would queue until they time out, and keep that member from being removed.
 func (l *leadership) aliasesOf(ctx context.Context, q *Header) (aliases []raft.ServerID) {
 	if l.metadata.IsDurable() {
 		return nil

@@ -3,14 +3,19 @@ package integration
 import (
 	"context"
 	"fmt"
+	"net"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -369,6 +374,66 @@ func TestSilentMemberDoesNotDelayScaleUp(t *testing.T) {
 		}
 		if took := time.Since(start); took > 5*time.Second {
 			t.Errorf("the new nodes were ready after %v, want at most 5 s", took)
+		}
+	})
+}
+
+// firewall drops the dials to hosts whose names start with "hidden", and counts those in progress.
+type firewall struct {
+	imdgo.Network
+	dials *atomic.Int64
+}
+
+func (f firewall) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if !strings.HasPrefix(addr, "hidden") {
+		return f.Network.Dial(ctx, addr)
+	}
+	f.dials.Add(1)
+	defer f.dials.Add(-1)
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// clusterBehindFirewall starts three nodes that cannot dial the hidden hosts, but accept their connections.
+func clusterBehindFirewall(t *testing.T) (c *imdgotest.Cluster, dials *atomic.Int64) {
+	c, dials = imdgotest.NewCluster(t, 3, imdgotest.WithManualStart()), new(atomic.Int64)
+	for _, name := range threeNodes {
+		c.Start(name, imdgo.WithNetwork(firewall{c.Net().Node(name), dials}))
+	}
+	c.WaitReady()
+	return c, dials
+}
+
+// Nodes that the leader cannot dial request to join forever, and each attempt costs it a timeout.
+func TestUnreachableNodesDoNotDelayOthers(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := clusterBehindFirewall(t)
+		for i := range 5 {
+			defer c.Stop(c.Start(fmt.Sprint("hidden", i)).Name) // they never get a replica to compare
+		}
+		time.Sleep(20 * time.Second)
+		limited, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		ok(t, c.Start("pod").Cache.WaitReady(limited))
+	})
+}
+
+// Each request to join makes the leader dial, so a flood of them must not exhaust its file descriptors.
+func TestLeaderServesOneJoinRequestPerSender(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, dials := clusterBehindFirewall(t)
+		sender, leader := newFaultyMember(t, c.Net(), "hidden", 1), c.Leader().Name+":6701"
+		request := sender.request(membership.Kind, "join", map[string]any{"noSeeds": true})
+		var requests sync.WaitGroup
+		for range 100 {
+			requests.Go(func() { _, _ = sender.call(leader, rpc.Recipient{Kind: membership.Kind}, request) })
+		}
+		requests.Wait()
+		if n := dials.Load(); n != 1 {
+			t.Errorf("the leader has %d dials in progress, want 1", n)
 		}
 	})
 }
