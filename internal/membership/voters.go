@@ -59,12 +59,12 @@ func (l *leadership) promote(ctx context.Context, id string) error {
 	if node.ID == l.metadata.ServerID() {
 		// hashicorp/raft counts a new voter that leads only from the following entry on, so the change may not
 		// commit without one.
-		ctx, cancel := context.WithCancel(ctx)
-		var entries panics.Group
+		ctx, cancel := context.WithCancel(l.metadata.Context()) // AddVoter outlasts the caller's deadline
+		entries := panics.Group{Fail: l.cfg.Fail}
 		entries.Go(func() {
 			wait.Every(ctx, leaderTickInterval, func(context.Context) { l.metadata.RequestTimestamp() })
 		})
-		defer entries.Wait()
+		defer entries.CatchAndWait()
 		defer cancel()
 	}
 	if err := l.metadata.AddVoter(node); err != nil {
