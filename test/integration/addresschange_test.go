@@ -69,3 +69,37 @@ func TestAllNodesRestartAtNewAddresses(t *testing.T) {
 		}
 	})
 }
+
+// A node that moves keeps its old address as its name. If a node of another deployment starts there, the two displace
+// each other's connections until it stops, unless the handshake tells the deployments apart.
+func TestOldAddressOfMovedNodePassesToAnotherDeployment(t *testing.T) {
+	t.Parallel()
+	for name, distinct := range map[string][]imdgo.Option{
+		"other cluster name": {imdgo.WithClusterName("staging")},
+		"other secret":       {imdgo.WithSecret(strings.Repeat("a secret for staging ", 2))},
+		"only other seeds":   nil,
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 2, imdgotest.WithDataDirs(dir))
+				ok(t, c.Leader().Cache.Set("k", "v"))
+				ok(t, c.Leader().Cache.Cluster().TransferLeadership(ctx, c.Node("n2").Cache.Stats().NodeID))
+				c.Delay("n2", "n1", 10*time.Millisecond)
+				c.Delay("n2", "moved", 30*time.Millisecond)
+				c.Kill("n1")
+				_ = c.Node("n2").Cache.Set("uncommitted", "v") // only n2 can win an election now
+				c.Start("n1", append(distinct, imdgo.WithMembers("n1", "y", "z"), imdgo.WithDataDir(t.TempDir()))...)
+				time.Sleep(5 * time.Second)
+				moved := restartAt(c, dir, "n1", "moved")
+				time.Sleep(5 * time.Second)
+				if distinct != nil {
+					wantLinearizable(t, "k", "v", moved)
+				}
+				c.Kill("n1")
+				time.Sleep(5 * time.Second)
+				wantLinearizable(t, "k", "v", moved)
+			})
+		})
+	}
+}
