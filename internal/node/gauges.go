@@ -21,6 +21,9 @@ type Gauges struct {
 	Connections     transport.ConnStats
 	Certificate     time.Time // when the TLS certificate expires; zero without one
 	LostEntries     uint64    // cache entries discarded after the cluster lost data; see [Loss]
+	// Abandoned and Recovered count the times that this node has left its cluster with a loss of writes, and that it
+	// has recovered its cluster without the missing voters.
+	Abandoned, Recovered uint64
 }
 
 // Gauges returns the current values of the node's gauges.
@@ -31,6 +34,8 @@ func (n *Node) Gauges() Gauges {
 		Connections:   n.port.ConnStats(),
 		Certificate:   n.port.CertificateExpiry(),
 		LostEntries:   n.Loss().Total,
+		Abandoned:     n.losses.abandoned.Load(),
+		Recovered:     n.losses.recovered.Load(),
 	}
 	if r := n.metadata.Replica(); r != nil {
 		g.Committed = r.Progress().Committed

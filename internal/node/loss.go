@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
@@ -17,8 +18,11 @@ type Loss struct {
 	Total   uint64 // cache entries discarded in all losses since the process started
 }
 
-// lossRecord holds the latest Loss. It is kept when the node rejoins the cluster.
+// lossRecord holds the latest Loss, and counts the changes of cluster that can lose writes. It is kept when the node
+// rejoins the cluster.
 type lossRecord struct {
+	abandoned, recovered atomic.Uint64
+
 	mu   sync.Mutex // guards last
 	last Loss
 }
@@ -26,12 +30,16 @@ type lossRecord struct {
 // recordLoss is called with the reason why the node is about to rejoin its cluster. If that reason means
 // that the local cache entries are lost, recordLoss records and logs the loss.
 func (n *Node) recordLoss(reason error) {
-	entries := n.Stats().Entries
-	if entries == 0 || !errors.As(reason, new(lifecycle.LossError)) {
+	if !errors.As(reason, new(lifecycle.LossError)) {
 		return
 	}
-	n.cfg.Logger.Error("discarding local cache entries, which may be stale after the cluster lost writes; "+
-		"use WithDataDir or WithUncleanRecovery to keep them",
+	n.losses.abandoned.Add(1) // even a cluster without entries loses its invalidations in a merge
+	entries := n.Stats().Entries
+	if entries == 0 {
+		return
+	}
+	n.cfg.Logger.Error("discarding local cache entries, because the cluster lost writes; "+
+		"after a merge, clear the maps that must not be stale",
 		"event", "entries_lost", "entries", entries, "reason", reason)
 	n.losses.mu.Lock()
 	defer n.losses.mu.Unlock()

@@ -130,6 +130,11 @@ func (g *gatherer) cluster() {
 	g.counter("entries_lost_total",
 		"Total number of cache entries that this node discarded because the cluster lost acknowledged writes.",
 		g.gauges.LostEntries)
+	g.counter("clusters_abandoned_total",
+		"Total number of times that this node left its cluster with a loss of writes, as in a merge.",
+		g.gauges.Abandoned)
+	g.counter("cluster_recoveries_total",
+		"Total number of times that this node recovered its cluster without the missing voters.", g.gauges.Recovered)
 	g.gauge("clock_offset_seconds", "How far this node's wall clock is ahead of the leader's.",
 		g.Status.Node.Members().Row(g.stats.NodeID).ClockOffset.Seconds())
 	g.add(monitor.Gauge, "problems", "Number of problems in the cluster, by name and severity.",

@@ -382,6 +382,42 @@ func TestYoungerClusterMergesIntoOlder(t *testing.T) {
 	})
 }
 
+// The younger cluster holds no entries, but the merge undoes its invalidation. Monitoring must show that.
+func TestMergeWithoutEntriesIsCounted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		time.Sleep(5 * time.Second)
+		c.Stop("n2")
+		c.Stop("n3")
+		ok(t, open[string, int](t, c.Node("n1").Cache, "m").Set(ctx, "k", 1))
+		c.Isolate("n1")
+		c.Start("n2")
+		c.Start("n3")
+		ok(t, c.Node("n2").Cache.WaitReady(ctx))
+		ok(t, open[string, int](t, c.Node("n2").Cache, "m").Invalidate(ctx, "k"))
+		c.Heal()
+		time.Sleep(20 * time.Second)
+		c.WaitReady()
+		const abandoned = "imdgo_clusters_abandoned_total"
+		if older, younger := counter(t, c.Node("n1"), abandoned),
+			counter(t, c.Node("n2"), abandoned)+counter(t, c.Node("n3"), abandoned); older != 0 || younger == 0 {
+			t.Errorf("%s = %v in the older cluster and %v in the younger, want 0 and more", abandoned, older, younger)
+		}
+	})
+}
+
+// counter returns the value of a metric without labels.
+func counter(t *testing.T, n *imdgotest.Node, name string) float64 {
+	t.Helper()
+	metrics := n.Cache.Cluster().Metrics()
+	i := slices.IndexFunc(metrics, func(m monitor.Metric) bool { return m.Name == name })
+	if i < 0 {
+		t.Fatalf("%s has no metric %s", n.Name, name)
+	}
+	return metrics[i].Samples[0].Value
+}
+
 // wantProblem waits until n reports the named problem with a text that contains substring.
 func wantProblem(t *testing.T, n *imdgotest.Node, name, substring string) {
 	t.Helper()
@@ -741,6 +777,9 @@ func TestUncleanRecoveryUsesNonVoterEntries(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		if role := c.Node("n4").Cache.Stats().Role; role != monitor.RoleNonVoter {
 			t.Errorf("n4 is %v, but it is not in the seeds", role)
+		}
+		if n := counter(t, c.Node("n4"), "imdgo_cluster_recoveries_total"); n != 1 {
+			t.Errorf("n4 counts %v recoveries, want 1", n)
 		}
 	})
 }

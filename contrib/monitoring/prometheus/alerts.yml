@@ -94,12 +94,20 @@ groups:
           summary: The p99 write latency of the imdgo cluster of {{ $labels.job }} is {{ $value | humanizeDuration }}.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#slow-writes
 
-      - alert: ImdgoEntriesLost
-        expr: max by (job) (increase(imdgo_entries_lost_total[1h])) > 0
+      # Counts clusters instead of entries, because a merge loses invalidations even if no entry is lost.
+      - alert: ImdgoWritesLost
+        expr: max by (job) (increase(imdgo_clusters_abandoned_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The imdgo cluster of {{ $labels.job }} has lost writes in a crash or a split brain. After a split brain, it may serve stale values.
+          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#entries_lost
+
+      - alert: ImdgoClusterRecovered
+        expr: max by (job) (increase(imdgo_cluster_recoveries_total[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: The imdgo cluster of {{ $labels.job }} has lost entries, after a crash of most voters or a split brain.
-          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#entries_lost
+          summary: The imdgo cluster of {{ $labels.job }} has recovered without some of its voters, and may lack their writes.
+          runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#recovered-cluster
 
       - alert: ImdgoPartitionLost
         expr: max by (job) (increase(imdgo_partitions_lost_total[1h])) > 0

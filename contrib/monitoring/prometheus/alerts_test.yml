@@ -125,3 +125,18 @@ tests:
             exp_annotations:
               summary: A member of the imdgo cluster of shop is more than 10 s behind. Its reads are stale.
               runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#member_lagging
+  - name: a merge loses no entries, but still pages
+    interval: 1m
+    input_series:
+      - series: imdgo_clusters_abandoned_total{job="shop", instance="a"}
+        values: 0 0 0 1x5
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: ImdgoWritesLost
+      - eval_time: 4m
+        alertname: ImdgoWritesLost
+        exp_alerts:
+          - exp_labels: {severity: critical, job: shop}
+            exp_annotations:
+              summary: The imdgo cluster of shop has lost writes in a crash or a split brain. After a split brain, it may serve stale values.
+              runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#entries_lost
