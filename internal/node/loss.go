@@ -33,8 +33,11 @@ func (n *Node) recordLoss(reason error) {
 	if !errors.As(reason, new(lifecycle.LossError)) {
 		return
 	}
-	n.losses.abandoned.Add(1) // even a cluster without entries loses its invalidations in a merge
+	// Even a cluster without entries loses its invalidations in a merge, unless it has never committed anything.
 	entries := n.Stats().Entries
+	if r := n.metadata.Replica(); entries > 0 || r != nil && r.Progress().Committed > 0 {
+		n.losses.abandoned.Add(1)
+	}
 	if entries == 0 {
 		return
 	}

@@ -52,12 +52,12 @@ func (n *Node) recoverCluster(m *membership.Member, plan *membership.Recovery) (
 	n.metadata.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, plan))
 	id := plan.Identity
 	n.metadata.State.Downgrade(plan.Protocol)
-	n.losses.recovered.Add(1)
 	n.cfg.Logger.Warn("recovering as a new cluster without the missing voters", "event", "cluster_recovered",
 		"previous_cluster", previous.String(), "cluster", id.Cluster().String())
 	failpoint.At("cluster stopped", n.cfg.Clock)
 	if n.dir == nil {
 		n.process.Recovered(previous, n.cfg.Clock.Now())
+		n.losses.recovered.Add(1)
 		return n.startIncarnationAs(id, func(id *group.Identity, pool *rpc.Pool) (*group.Replica, error) {
 			return n.metadata.StartRecovered(id, pool, last, plan.Voters)
 		})
@@ -72,6 +72,7 @@ func (n *Node) recoverCluster(m *membership.Member, plan *membership.Recovery) (
 	}
 	if writeErr == nil {
 		n.process.Recovered(previous, n.cfg.Clock.Now())
+		n.losses.recovered.Add(1)
 	}
 	return n.startIncarnation()
 }

@@ -99,7 +99,7 @@ groups:
         expr: max by (job) (increase(imdgo_clusters_abandoned_total[1h])) > 0
         labels: {severity: critical}
         annotations:
-          summary: The imdgo cluster of {{ $labels.job }} has lost writes in a crash or a split brain. After a split brain, it may serve stale values.
+          summary: The imdgo cluster of {{ $labels.job }} may have lost writes in a crash or a split brain. After a split brain, it may serve stale values.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#entries_lost
 
       - alert: ImdgoClusterRecovered
