@@ -935,3 +935,29 @@ func TestQuorumLostProblemGivesAdvice(t *testing.T) {
 		})
 	}
 }
+
+// The peers of n1 crash at various points of the first bootstrap. A cluster that never had a leader has lost nothing.
+func TestInterruptedBootstrapIsNoLoss(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for after := time.Duration(0); after < 400*time.Millisecond; after += 10 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
+			for i, name := range threeNodes {
+				c.Delay(name, threeNodes[(i+1)%3], 10*time.Millisecond)
+				c.Start(name)
+			}
+			time.Sleep(after)
+			c.Kill("n2")
+			c.Kill("n3")
+			time.Sleep(time.Second)
+			committed := counter(t, c.Node("n1"), "imdgo_raft_commit_index") > 0
+			c.Start("n2")
+			c.Start("n3")
+			c.WaitReady()
+			if n := counter(t, c.Node("n1"), "imdgo_clusters_abandoned_total"); n > 0 && !committed {
+				t.Errorf("after a crash at %v, n1 counts %v abandoned clusters, want 0", after, n)
+			}
+		})
+	}
+}
