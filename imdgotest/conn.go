@@ -66,10 +66,14 @@ func (c *conn) Read(p []byte) (int, error) {
 }
 
 func (c *conn) Write(p []byte) (int, error) {
+	// Count first, so that the totals include all data that the peer has read.
+	c.process.nic.writes.Add(1)
+	c.process.nic.bytes.Add(int64(len(p)))
 	n, err := c.out.write(p)
 	if err == nil {
 		return n, nil
 	}
+	c.process.nic.bytes.Add(int64(n - len(p)))
 	if reason := c.closeReason(); reason != nil {
 		err = reason
 	}
@@ -164,6 +168,7 @@ func (c *conn) relay() {
 // sendAll forwards the data in out until c is closed and drained, the data is dropped, or the peer is
 // closed.
 func (c *conn) sendAll() {
+	transmitted := 0 // bytes at the front of out that have had their turn
 	for {
 		next, err := c.out.next()
 		if err != nil {
@@ -172,6 +177,13 @@ func (c *conn) sendAll() {
 		if sleepUntil(c.ctx, next.due) != nil || c.network.topology.waitOpen(c.ctx, c.edge) != nil {
 			break
 		}
+		if transmitted == 0 {
+			transmitted = c.out.dueBytes()
+			if c.awaitBandwidth(transmitted) != nil {
+				break
+			}
+		}
+		transmitted -= len(next.data)
 		if _, err := c.stream.Write(next.data); err != nil {
 			c.out.fail(err)
 			return
@@ -180,6 +192,23 @@ func (c *conn) sendAll() {
 	}
 	<-c.closed
 	_ = sleepUntil(c.ctx, c.closeVisibleAt) // no lock needed: closeVisibleAt is set before c.closed is closed
+}
+
+// awaitBandwidth waits until the interfaces of both nodes have transmitted n bytes, and the link is open.
+func (c *conn) awaitBandwidth(n int) error {
+	if c.edge.from == c.edge.to {
+		return nil
+	}
+	sending := c.process.nic.egress.reserve(n)
+	receiving := c.peer.process.nic.ingress.reserve(n)
+	wait := max(sending, receiving)
+	if wait == 0 {
+		return nil
+	}
+	if err := sleepUntil(c.ctx, time.Now().Add(wait)); err != nil {
+		return err
+	}
+	return c.network.topology.waitOpen(c.ctx, c.edge)
 }
 
 func (c *conn) isDropped() bool {

@@ -60,6 +60,38 @@ func ExampleCluster_Isolate() {
 	// 120 true
 }
 
+// A write is committed only when it has crossed the leader's link.
+func ExampleNet_LimitBandwidth() {
+	t := new(exampleT) // in a real test, use its *testing.T
+	defer t.cleanup()
+
+	c := imdgotest.NewCluster(t, 2)
+	leader := c.Leader()
+	c.Net().LimitBandwidth(leader.Name, 1_000_000, 0)
+	start := time.Now()
+	if err := leader.Cache.Set("image", make([]byte, 50_000)); err != nil {
+		t.Fatal(err)
+	}
+	fmt.Println(time.Since(start) >= 50*time.Millisecond)
+	// Output: true
+}
+
+// The leader sends each value to its follower.
+func ExampleNet_Traffic() {
+	t := new(exampleT) // in a real test, use its *testing.T
+	defer t.cleanup()
+
+	c := imdgotest.NewCluster(t, 2)
+	leader := c.Leader()
+	before := c.Net().Traffic(leader.Name)
+	if err := leader.Cache.Set("image", make([]byte, 50_000)); err != nil {
+		t.Fatal(err)
+	}
+	after := c.Net().Traffic(leader.Name)
+	fmt.Println(after.Bytes-before.Bytes >= 50_000)
+	// Output: true
+}
+
 // Testing TTLs requires only a Clock and a single-node cache.
 func ExampleClock() {
 	clock := imdgotest.NewClock()

@@ -25,6 +25,7 @@ type Net struct {
 
 	mu        sync.Mutex // guards the fields below, and the contents of processes
 	processes map[string]*process
+	nics      map[string]*nic
 	listeners map[string]*listener
 	owners    map[string]string // maps each address to the node that last listened on it
 	lastPort  int               // the last ephemeral port assigned
@@ -33,6 +34,7 @@ type Net struct {
 // process is one run of a node, from its first use of the network until Kill.
 type process struct {
 	name      string
+	nic       *nic
 	ctx       context.Context // canceled by Kill (cause errKilled) or Net.Close (cause net.ErrClosed)
 	cancel    context.CancelCauseFunc
 	conns     map[*conn]bool
@@ -60,6 +62,7 @@ func newNet(t transport) *Net {
 	return &Net{
 		transport: t, topology: newTopology(), ctx: ctx, cancel: cancel,
 		processes: map[string]*process{}, listeners: map[string]*listener{}, owners: map[string]string{},
+		nics:     map[string]*nic{},
 		lastPort: 49151, // just below the ephemeral range
 	}
 }
@@ -68,7 +71,7 @@ func newNet(t transport) *Net {
 func (n *Net) process(name string) *process {
 	p, ok := n.processes[name]
 	if !ok {
-		p = &process{name: name, conns: map[*conn]bool{}, listeners: map[*listener]bool{}}
+		p = &process{name: name, nic: n.nic(name), conns: map[*conn]bool{}, listeners: map[*listener]bool{}}
 		p.ctx, p.cancel = context.WithCancelCause(n.ctx)
 		n.processes[name] = p
 	}

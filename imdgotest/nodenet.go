@@ -27,6 +27,7 @@ func (v *NodeNet) Listen(address string) (net.Listener, error) {
 // error wraps [syscall.ECONNREFUSED]. If the link is severed, Dial blocks until it is healed or ctx
 // is done.
 func (v *NodeNet) Dial(ctx context.Context, address string) (net.Conn, error) {
+	v.process.nic.dials.Add(1)
 	c, err := v.network.dial(ctx, v.process, address)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: addr(address), Err: err}

@@ -114,6 +114,20 @@ func (q *queue) next() (chunk, error) {
 	return q.chunks[0], nil
 }
 
+// dueBytes returns the size of the leading chunks that are due and together fit in maxChunk.
+func (q *queue) dueBytes() (n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := time.Now()
+	for _, c := range q.chunks {
+		if c.due.After(now) || n+len(c.data) > maxChunk {
+			break
+		}
+		n += len(c.data)
+	}
+	return n
+}
+
 func (q *queue) pop() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
