@@ -24,8 +24,7 @@ func TestGoldenBatch(t *testing.T) {
 	}
 	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d\n", Kind,
 		[]command.Rejection{command.NotLeader, command.LeadershipLost,
-			command.QueueFull, command.Invalid, command.Oversized, command.ClockAhead, command.OldMember,
-			command.DiskFull}))
+			command.QueueFull, command.Invalid, command.Oversized, command.ClockAhead, command.OldMember}))
 	golden.Bytes(t, "limits", fmt.Appendln(nil, command.MaxKey, command.MaxName, command.MaxElements, command.MaxOp,
 		command.MaxBatch, command.MaxVictims, command.MaxEntry, command.MaxWindow, command.MaxTimeout, command.MaxTime,
 		uint64(command.MaxVersion)))

@@ -19,7 +19,10 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// limitDirectory fails the test if dir ever exceeds four times the memory budget. It must be called outside
+// diskBudgets is the disk size that the documentation recommends, as a multiple of the memory budget.
+const diskBudgets = 10
+
+// limitDirectory logs the peak size of dir, and fails the test if it exceeds diskBudgets. It must be called outside
 // a synctest bubble, so that it also samples while a snapshot is being written.
 func limitDirectory(t *testing.T, dir string, budget int64) {
 	var sampler sync.WaitGroup
@@ -31,9 +34,7 @@ func limitDirectory(t *testing.T, dir string, budget int64) {
 	})
 	t.Cleanup(func() {
 		sampler.Wait()
-		if t.Logf("the peak is %d %% of the budget", peak*100/budget); peak > 4*budget {
-			t.Errorf("%s exceeded four times the budget", dir)
-		}
+		atMost(t, "peak size in percent of the budget", peak*100/budget, 100*diskBudgets)
 	})
 }
 
@@ -76,7 +77,8 @@ func durableNode(t *testing.T, dir string, budget int64) *imdgo.Cache {
 		imdgo.WithLogger(slog.New(slog.DiscardHandler)))
 }
 
-func TestDirectoryStaysWithinFourBudgets(t *testing.T) {
+// This test measures the sizes in docs/design/snapshots.md.
+func TestPeakDirectorySize(t *testing.T) {
 	testtier.Long(t)
 	const budget = 8 << 20
 	for name, test := range map[string]struct {
@@ -107,9 +109,9 @@ func TestDirectoryStaysWithinFourBudgets(t *testing.T) {
 	}
 }
 
-// Huge values make every node replace its log file repeatedly. A follower that was down catches up during
-// the writes, and all nodes restart from the replaced files.
-func TestClusterKeepsWritesWhileLogFilesAreReplaced(t *testing.T) {
+// Huge values make every node compact its log repeatedly. A follower that was down catches up during
+// the writes, and all nodes restart from their files.
+func TestClusterKeepsWritesAcrossCompactions(t *testing.T) {
 	testtier.Long(t)
 	const budget = 8 << 20
 	dir := t.TempDir()
@@ -145,7 +147,7 @@ func TestClusterKeepsWritesWhileLogFilesAreReplaced(t *testing.T) {
 	})
 }
 
-// Each write makes the leader reclaim space, and the follower's snapshot takes longer than a write.
+// The leader compacts its log after every few writes, and the follower's snapshot takes longer than a write.
 func TestDistantFollowerReceivesASnapshotDuringHugeWrites(t *testing.T) {
 	testtier.Long(t)
 	dir := t.TempDir()
@@ -159,10 +161,11 @@ func TestDistantFollowerReceivesASnapshotDuringHugeWrites(t *testing.T) {
 		ok(t, p.write(set, 4*p.size))
 		c.Heal()
 		c.Delay(leader.Name, follower.Name, 100*time.Millisecond)
-		for range 20 {
+		for i := range 60 {
 			ok(t, p.write(set, 1))
 			time.Sleep(200 * time.Millisecond)
 			if _, found := received.Get("0"); found {
+				t.Logf("the snapshot arrived after %d writes", i+1)
 				return
 			}
 		}
@@ -171,7 +174,7 @@ func TestDistantFollowerReceivesASnapshotDuringHugeWrites(t *testing.T) {
 }
 
 // A fourth node makes partitions move, so their state is written again next to the previous files.
-func TestDirectoriesStayWithinFourBudgetsWhilePartitionsMove(t *testing.T) {
+func TestPeakDirectorySizeWhilePartitionsMove(t *testing.T) {
 	testtier.Long(t)
 	const budget = 32 << 20
 	dir := t.TempDir()

@@ -11,7 +11,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,7 +19,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
@@ -243,192 +241,37 @@ func TestNodeStartsOnAFullDisk(t *testing.T) {
 	}
 }
 
-// Another program fills the disk at different points between two snapshots. The state grows
-// afterwards, so the space of the older snapshot alone is not enough for the next one.
-func TestNodeFreesSpaceOnAFullDisk(t *testing.T) {
+// The disk fills up at different points between two snapshots. Writes fail, and succeed again once there is
+// space. A restart finds all acknowledged writes.
+func TestFullDiskBetweenSnapshotsLosesNoWrites(t *testing.T) {
 	testtier.Long(t)
 	const budget = 8 << 20
-	for _, before := range []int{6 << 20, 12 << 20, 14 << 20} {
+	for _, before := range []int{3 << 20, 6 << 20, 14 << 20} {
 		t.Run(fmt.Sprint(before>>20, " MiB written"), func(t *testing.T) {
 			dir := t.TempDir()
-			mountDisk(t, dir, 4*budget)
+			mountDisk(t, dir, diskBudgets*budget)
 			synctest.Test(t, func(t *testing.T) {
-				c, p := durableNode(t, dir, budget), pageWriter{keys: 20, size: 50_000}
+				c := durableNode(t, dir, budget)
+				p := pageWriter{keys: 20, size: 50_000}
 				set := open[string, []byte](t, c, "pages").Set
 				ok(t, p.write(set, before))
 				synctest.Wait()
 				fillDisk(t, dir)
-				p.size = 80_000
-				ok(t, p.write(set, 2*budget))
-				ok(t, c.Close())
-				p.verify(t, durableNode(t, dir, budget))
-			})
-		})
-	}
-}
-
-// The disk is full, and the files of the replicated maps take up the space that a partition needs.
-func TestPartitionFreesSpaceOfOtherGroupsOnAFullDisk(t *testing.T) {
-	testtier.Long(t)
-	const budget = 16 << 20
-	dir := t.TempDir()
-	mountDisk(t, dir, 4*budget)
-	synctest.Test(t, func(t *testing.T) {
-		c := durableNode(t, dir, budget)
-		m, err := imdgo.OpenPartitionedMap[string, []byte](c, "parts")
-		ok(t, err)
-		parts, p := pageWriter{keys: 50, size: 20_000}, pageWriter{keys: 40, size: 100_000}
-		ok(t, parts.write(m.Set, 1))
-		ok(t, p.write(open[string, []byte](t, c, "pages").Set, budget))
-		synctest.Wait()
-		fillDisk(t, dir)
-		ok(t, parts.write(m.Set, budget))
-	})
-}
-
-// The disk cannot hold two snapshots of a full cache. Writes fail, but Clear succeeds, even after a
-// restart, and the node then accepts writes again.
-func TestClearRecoversADiskThatIsTooSmall(t *testing.T) {
-	testtier.Long(t)
-	const budget = 8 << 20
-	dir := t.TempDir()
-	mountDisk(t, dir, budget*3/4)
-	synctest.Test(t, func(t *testing.T) {
-		c, p := durableNode(t, dir, budget), pageWriter{keys: 40, size: 100_000}
-		set := open[string, []byte](t, c, "pages").Set
-		for range 3 {
-			if p.write(set, 4*budget) == nil {
-				t.Fatal("writes succeeded, want a full disk")
-			}
-		}
-		ok(t, c.Close())
-		c = durableNode(t, dir, budget)
-		p.verify(t, c)
-		m := open[string, []byte](t, c, "pages")
-		ok(t, m.Clear(ctx))
-		p = pageWriter{keys: 5, size: 100_000}
-		imdgotest.Eventually(t, 30*time.Second, func() error { return p.write(m.Set, 1) })
-		ok(t, p.write(m.Set, budget))
-	})
-}
-
-// startWriters runs writers of distinct keys until the returned function is called. They ignore errors.
-func startWriters(t *testing.T, c *imdgo.Cache, writers, size int) (stop func()) {
-	ctx, cancel := context.WithCancel(t.Context())
-	m := open[string, []byte](t, c, "pages")
-	var running sync.WaitGroup
-	for w := range writers {
-		running.Go(func() {
-			for i := 0; ctx.Err() == nil; i++ {
-				limited, cancel := context.WithTimeout(ctx, time.Second)
-				_ = m.Set(limited, fmt.Sprint(w, " ", i), make([]byte, size))
-				cancel()
-				time.Sleep(time.Millisecond)
-			}
-		})
-	}
-	return func() { cancel(); running.Wait() }
-}
-
-// Small writes of any kind must not use up the space that Clear and the next snapshot need.
-func TestClearRecoversADiskAfterSmallWrites(t *testing.T) {
-	testtier.Long(t)
-	const budget = 8 << 20
-	for name, write := range map[string]func(m *imdgo.Map[string, []byte]) error{
-		"Set":    func(m *imdgo.Map[string, []byte]) error { return m.Set(ctx, "small", make([]byte, 100)) },
-		"Delete": func(m *imdgo.Map[string, []byte]) error { return m.Delete(ctx, strings.Repeat("k", 500)) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
-			mountDisk(t, dir, 2<<20)
-			synctest.Test(t, func(t *testing.T) {
-				c, p := durableNode(t, dir, budget), pageWriter{keys: 100, size: 30_000}
-				m := open[string, []byte](t, c, "pages")
-				if p.write(m.Set, budget) == nil {
+				p.size = 150_000 // the next snapshot needs more space than the one that it replaces
+				if p.write(set, 4*budget) == nil {
 					t.Fatal("writes succeeded, want a full disk")
 				}
-				for failures := 0; failures < 5; {
-					if write(m) != nil {
-						failures++
-					}
+				if problems := fmt.Sprint(c.Cluster().Problems()); !strings.Contains(problems, unix.ENOSPC.Error()) {
+					t.Errorf("the problems do not name the full disk: %s", problems)
 				}
 				ok(t, c.Close())
+				freeDisk(t, dir)
 				c = durableNode(t, dir, budget)
 				p.verify(t, c)
-				m = open[string, []byte](t, c, "pages")
-				ok(t, m.Clear(ctx))
-				p = pageWriter{keys: 5, size: 30_000}
-				ok(t, p.write(m.Set, 1<<20))
+				ok(t, p.write(open[string, []byte](t, c, "pages").Set, budget))
 			})
 		})
 	}
-}
-
-// The snapshot of the replicated maps does not fit. Partitions that need little space keep working.
-func TestPartitionsKeepWorkingWhenMetadataGroupIsOutOfSpace(t *testing.T) {
-	testtier.Long(t)
-	const budget = 32 << 20
-	dir := t.TempDir()
-	mountDisk(t, dir, 12<<20)
-	synctest.Test(t, func(t *testing.T) {
-		c := durableNode(t, dir, budget)
-		m, err := imdgo.OpenPartitionedMap[string, []byte](c, "parts")
-		ok(t, err)
-		parts, p := pageWriter{keys: 1, size: 100}, pageWriter{keys: 1000, size: 100_000}
-		ok(t, parts.write(m.Set, 1))
-		if p.write(open[string, []byte](t, c, "pages").Set, budget) == nil {
-			t.Fatal("writes succeeded, want a full disk")
-		}
-		start := time.Now()
-		ok(t, parts.write(m.Set, 200*parts.size))
-		if took := time.Since(start); took > time.Second {
-			t.Errorf("200 writes took %v, as if each had waited for a snapshot", took)
-		}
-	})
-}
-
-// All disks are too small, and the writers do not stop. Their writes share batches with the Clear.
-func TestClearSucceedsWhileWritersContinue(t *testing.T) {
-	testtier.Long(t)
-	dir := smallDisks(t, threeNodes...)
-	synctest.Test(t, func(t *testing.T) {
-		c := durableCluster(t, dir, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(16<<20)))
-		for _, name := range threeNodes {
-			defer startWriters(t, c.Node(name).Cache, 3, 10_000)()
-		}
-		for _, name := range threeNodes {
-			time.Sleep(8 * time.Second)
-			m := open[string, []byte](t, c.Node(name).Cache, "pages")
-			if m.Set(ctx, "probe", nil) == nil {
-				t.Fatal("write succeeded, want full disks")
-			}
-			ok(t, m.Clear(ctx))
-			ok(t, m.Set(ctx, "probe", nil))
-		}
-	})
-}
-
-// The other nodes keep writing long after the follower's snapshot has outgrown its disk.
-func TestClearRecoversAFollowerWhoseDiskIsTooSmall(t *testing.T) {
-	testtier.Long(t)
-	const budget = 8 << 20
-	dir := t.TempDir()
-	ok(t, os.Mkdir(filepath.Join(dir, "n3"), 0o700))
-	mountDisk(t, filepath.Join(dir, "n3"), 2<<20)
-	synctest.Test(t, func(t *testing.T) {
-		c := durableCluster(t, dir, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
-		m, p := open[string, []byte](t, c.Node("n1").Cache, "pages"), pageWriter{keys: 1000, size: 30_000}
-		for range 80 {
-			ok(t, p.write(m.Set, 1))
-			time.Sleep(time.Second)
-		}
-		ok(t, m.Clear(ctx))
-		p = pageWriter{keys: 2, size: 50_000}
-		ok(t, p.write(m.Set, 2*budget)) // until the leader has compacted its log
-		imdgotest.Eventually(t, time.Minute, func() error {
-			return open[string, []byte](t, c.Node("n3").Cache, "pages").Set(ctx, "probe", nil)
-		})
-	})
 }
 
 // noWritesEnv is set in the process that TestNodeStopsIfTheDiskAcceptsNoWrites starts.

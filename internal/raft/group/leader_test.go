@@ -380,9 +380,6 @@ func TestOnlyUsefulProgressPreventsAStall(t *testing.T) {
 		"the state machine is blocked while a voter catches up": {func(i uint64) leaderSample {
 			return leaderSample{last: 99, committed: 99, replicationProgress: i, hasPendingWrites: true}
 		}, true},
-		"writes wait for a snapshot": {func(i uint64) leaderSample {
-			return leaderSample{last: 99, committed: 99, hasPendingWrites: true, snapshotProgress: int64(i)}
-		}, false},
 		"the log only grows": {func(i uint64) leaderSample { return leaderSample{last: 99 + i, committed: 98} }, true},
 	} {
 		var d stallDetector

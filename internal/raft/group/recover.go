@@ -123,7 +123,7 @@ func (g *Group) WriteSnapshot(dir string, id *Identity, last protocol.LogPositio
 }
 
 func (g *Group) writeState(dir string, id *Identity, last protocol.LogPosition, voters raft.Configuration) (err error) {
-	log, err := openLog(logstore.DurableConfig{
+	log, err := logstore.OpenDurable(logstore.DurableConfig{
 		Path:             datadir.LogPathIn(dir),
 		Incarnation:      uint64(id.Incarnation),
 		Create:           true,

@@ -16,6 +16,8 @@ type logStore interface {
 	raft.LogStore
 	// Bytes returns the total size of the entries.
 	Bytes() int64
+	// SetLimit sets the size above which an append requests a compaction.
+	SetLimit(bytes int64)
 	// TailLen returns how many of the newest entries fit in bytes, but at least 1.
 	TailLen(bytes int64) uint64
 	// Pin protects the entries above index from compaction until Unpin is called.
