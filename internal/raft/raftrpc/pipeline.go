@@ -57,25 +57,51 @@ func newPipeline(t *Transport, follower raft.ServerID, stream *rpc.Stream) *pipe
 
 // AppendEntries implements raft.AppendPipeline. It blocks while pipelineDepth requests are in flight.
 //
-// Entries that do not fit in one message are split across several. Transport.AppendEntries truncates the
-// request instead, but in a pipeline, Raft would then not send the remainder until another entry is appended.
-// That can leave a follower behind for a minute after a burst of large writes.
+// If args is full, AppendEntries also sends the rest of the log; see backlog. It then replaces args with the
+// last request that it has sent.
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) (future raft.AppendFuture, err error) {
 	defer panics.CatchError(p.transport.cfg.Fail, &err)
+	b, err := p.transport.backlogOf(p.follower, args)
+	if err != nil {
+		return nil, err
+	}
+	if !b.follows(args) {
+		return p.sendParts(args, resp)
+	}
+	first := *args // a request must not change while it is in flight
+	for q := &first; ; q = requestAfter(q) {
+		if err := b.fill(q); err != nil {
+			return nil, err
+		}
+		if !b.follows(q) {
+			*args = *q
+			return p.sendParts(args, resp)
+		}
+		if _, err := p.sendParts(q, new(raft.AppendEntriesResponse)); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// sendParts sends a request in as many messages as it needs. Transport.AppendEntries truncates the request
+// instead, but in a pipeline, Raft would then not send the remainder until another entry is appended.
+func (p *pipeline) sendParts(args *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	rest := args
 	for {
 		n := countFitting(rest.Entries, p.transport.cfg.MaxRequest())
 		if n == len(rest.Entries) {
 			return p.send(rest, args, resp)
 		}
-		part, next, last := *rest, *rest, rest.Entries[n-1]
+		part := *rest
 		part.Entries = rest.Entries[:n]
 		if _, err := p.send(&part, nil, new(raft.AppendEntriesResponse)); err != nil {
 			return nil, err
 		}
-		next.Entries, next.PrevLogEntry, next.PrevLogTerm = rest.Entries[n:], last.Index, last.Term
-		rest = &next
+		next := requestAfter(&part)
+		next.Entries = rest.Entries[n:]
+		rest = next
 	}
 }
 
@@ -200,7 +226,7 @@ func (f *appendFuture) complete(b []byte, err error) {
 	f.err = err
 	r.toAppendResponse(f.response)
 	if r.success {
-		p.transport.Progress.advance(p.follower, f.request.PrevLogEntry+uint64(len(f.request.Entries)))
+		p.transport.Progress.advance(p.follower, lastIndex(f.request))
 	}
 	f.accepted = r.success && r.term <= f.request.Term
 	close(f.done)

@@ -31,7 +31,9 @@ const (
 	// transferRetryInterval is the time between pings to an unreachable follower that needs a snapshot.
 	transferRetryInterval = 100 * time.Millisecond
 	// messageOverhead is the space reserved in a message for everything but entry data.
-	messageOverhead = 16 << 10
+	messageOverhead = 32 << 10
+	// maxMessageData is the maximum size of the entry data in a message with several entries.
+	maxMessageData = rpc.MaxBody - messageOverhead
 	// noAppendYet is the value of Transport.lastAppend before the first request.
 	noAppendYet = -1
 )
@@ -57,6 +59,8 @@ type Config struct {
 	// Replicates reports whether this node is the leader in term and is still replicating its log to
 	// follower.
 	Replicates func(follower raft.ServerID, term uint64) bool
+	// Log returns the log that Raft replicates.
+	Log func() LogReader
 	// MaxRequest returns the maximum size in bytes of an AppendEntries request with several entries.
 	MaxRequest func() int64
 	// HasLogSpace reports whether the log can store the given number of bytes. If not, it triggers a
@@ -160,7 +164,7 @@ func (t *Transport) stream(to raft.ServerAddress, kind rpc.Kind) (*rpc.Stream, e
 // countFitting returns how many leading entries fit within limit bytes and in one frame. The first entry
 // always counts.
 func countFitting(entries []*raft.Log, limit int64) int {
-	limit = min(limit, rpc.MaxBody-messageOverhead)
+	limit = min(limit, maxMessageData)
 	size := int64(0)
 	for i, e := range entries {
 		if size += int64(len(e.Data)); i > 0 && size > limit {
@@ -190,7 +194,14 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, q
 		}
 		return err
 	}
-	// Truncate the request in place, because Raft inspects it to learn which entries were sent.
+	// Extend or truncate the request in place, because Raft inspects it to learn which entries were sent.
+	b, err := t.backlogOf(id, q)
+	if err != nil {
+		return err
+	}
+	if err := b.fill(q); err != nil {
+		return err
+	}
 	q.Entries = q.Entries[:countFitting(q.Entries, t.cfg.MaxRequest())]
 	for {
 		err := t.appendOnce(id, target, q, resp)

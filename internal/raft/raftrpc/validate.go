@@ -10,9 +10,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
-// Limits on a valid message. Raft stays far below all of them.
+// Limits on a valid message.
 const (
-	maxEntries           = 1024 // per request; Raft sends at most 64
+	maxEntries           = 1024 // per request
 	maxConfigurationSize = 1 << 20
 	maxExtensionsSize    = 1 << 10
 	// maxTerm leaves headroom for elections. A node that adopted the highest possible term could never
