@@ -39,8 +39,9 @@ const (
 )
 
 const (
-	entryHeaderSize = 1 + 2*8 + 2 + 4
-	replySize       = 1 + 2*8
+	appendHeaderSize = 5*8 + 2
+	entryHeaderSize  = 1 + 2*8 + 2 + 4
+	replySize        = 1 + 2*8
 )
 
 // Reply flags.
@@ -77,18 +78,51 @@ type appendRequest struct {
 	*raft.AppendEntriesRequest
 }
 
+var _ rpc.SharedBody = appendRequest{}
+
 // AppendTo implements rpc.Body.
 func (q appendRequest) AppendTo(b []byte) []byte {
-	b = appendUint64s(b, uint64(q.cluster), q.Term, q.PrevLogEntry, q.PrevLogTerm, q.LeaderCommitIndex)
-	b = binary.BigEndian.AppendUint16(b, uint16(len(q.Entries)))
+	b = q.appendHeader(b)
 	for _, e := range q.Entries {
-		b = append(b, byte(e.Type))
-		b = appendUint64s(b, e.Term, uint64(unixNanos(e.AppendedAt)))
-		b = binary.BigEndian.AppendUint16(b, uint16(len(e.Extensions)))
-		b = binary.BigEndian.AppendUint32(b, uint32(len(e.Data)))
-		b = append(append(b, e.Extensions...), e.Data...)
+		b = append(appendEntryHeader(b, e), e.Data...)
 	}
 	return b
+}
+
+// Size implements rpc.SharedBody.
+func (q appendRequest) Size() int {
+	size := appendHeaderSize
+	for _, e := range q.Entries {
+		size += entryHeaderSize + len(e.Extensions) + len(e.Data)
+	}
+	return size
+}
+
+// Parts implements rpc.SharedBody. The requests to all followers share the data of the entries.
+func (q appendRequest) Parts() [][]byte {
+	headers := q.appendHeader(make([]byte, 0, appendHeaderSize+len(q.Entries)*entryHeaderSize))
+	parts := append(make([][]byte, 0, 1+2*len(q.Entries)), headers)
+	for _, e := range q.Entries {
+		start := len(headers)
+		headers = appendEntryHeader(headers, e)
+		parts = append(parts, headers[start:], e.Data)
+	}
+	return parts
+}
+
+// appendHeader appends the fields that precede the entries.
+func (q appendRequest) appendHeader(b []byte) []byte {
+	b = appendUint64s(b, uint64(q.cluster), q.Term, q.PrevLogEntry, q.PrevLogTerm, q.LeaderCommitIndex)
+	return binary.BigEndian.AppendUint16(b, uint16(len(q.Entries)))
+}
+
+// appendEntryHeader appends the fields that precede an entry's data.
+func appendEntryHeader(b []byte, e *raft.Log) []byte {
+	b = append(b, byte(e.Type))
+	b = appendUint64s(b, e.Term, uint64(unixNanos(e.AppendedAt)))
+	b = binary.BigEndian.AppendUint16(b, uint16(len(e.Extensions)))
+	b = binary.BigEndian.AppendUint32(b, uint32(len(e.Data)))
+	return append(b, e.Extensions...)
 }
 
 // unixNanos returns t in Unix nanoseconds, or 0 for the zero time.

@@ -1,6 +1,7 @@
 package raftrpc
 
 import (
+	"bytes"
 	"encoding/binary"
 	"testing"
 
@@ -13,5 +14,15 @@ func TestHugeEntryIsRejectedOn32Bits(t *testing.T) {
 	binary.BigEndian.PutUint32(b[len(b)-4:], 1<<31)
 	if _, message, err := decode(kindAppend, raft.RPCHeader{}, b, 0); err == nil {
 		t.Errorf("decoded %+v, want an error", message)
+	}
+}
+
+func TestAppendRequestPartsMatchItsEncoding(t *testing.T) {
+	for _, sizes := range [][]int{nil, {0}, {100, 0, 7, 50_000}} {
+		q := appendRequest{testCluster, appendOf(sizes...)}
+		want := q.AppendTo(nil)
+		if !bytes.Equal(bytes.Join(q.Parts(), nil), want) || q.Size() != len(want) {
+			t.Errorf("entries of %v bytes: Parts or Size disagrees with AppendTo", sizes)
+		}
 	}
 }

@@ -57,6 +57,10 @@ func TestMessagesArrive(t *testing.T) {
 			r := new(raft.AppendEntriesResponse)
 			return r, a.AppendEntries("b", to, appendOf(100, 0, 7), r)
 		}, appendOf(100, 0, 7), &raft.AppendEntriesResponse{Term: 7, LastLog: 7, Success: true}},
+		"fragmented append": {func(a *node, to raft.ServerAddress) (any, error) {
+			r := new(raft.AppendEntriesResponse)
+			return r, a.AppendEntries("b", to, appendOf(20_000, 0, 7, 9000, 0), r)
+		}, appendOf(20_000, 0, 7, 9000, 0), &raft.AppendEntriesResponse{Term: 7, LastLog: 9, Success: true}},
 		"large append": {func(a *node, to raft.ServerAddress) (any, error) {
 			r := new(raft.AppendEntriesResponse)
 			return r, a.AppendEntries("b", to, appendOf(command.MaxOp), r)

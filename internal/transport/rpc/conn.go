@@ -127,6 +127,11 @@ func (c *conn) bufferRequest(req *Request) error {
 	} else if req.stream != nil {
 		h.typ = typeOrdered
 	}
+	req.sendCount++
+	if body, ok := req.Body.(SharedBody); ok && isFragmented(h, body.Size()) {
+		c.large.add(h, body.Parts()...)
+		return nil
+	}
 	out := &c.out
 	if earlier := c.large.last(topic{h.group, h.kind}); earlier != nil && h.typ != typeCall {
 		out = &earlier.heldFrames
@@ -136,12 +141,11 @@ func (c *conn) bufferRequest(req *Request) error {
 	if req.Body != nil {
 		b = req.Body.AppendTo(b)
 	}
-	req.sendCount++
-	if body := b[offset+headerSize:]; len(body) > MaxBody && h.typ == typeOrdered {
+	if body := b[offset+headerSize:]; isFragmented(h, len(body)) {
 		if len(b) <= cap(*out) { // the next frame would overwrite it
 			body = slices.Clone(body)
 		}
-		c.large.queue = append(c.large.queue, &largeRequest{header: h, unsent: body})
+		c.large.add(h, body)
 		return nil
 	}
 	var err error

@@ -51,9 +51,23 @@ type fragmenter struct {
 // largeRequest is a large request that has not been sent completely.
 type largeRequest struct {
 	header
-	unsent     []byte // the unsent bytes; nil if the request is canceled
-	started    bool   // the typeLarge frame has been sent
-	heldFrames []byte // later frames of the same group and kind, which must not overtake the request
+	unsent     [][]byte // the parts of the body that have yet to be sent
+	remaining  int      // their total size; 0 if the request is canceled
+	started    bool     // the typeLarge frame has been sent
+	heldFrames []byte   // later frames of the same group and kind, which must not overtake the request
+}
+
+// appendUnsent moves the next n bytes of the body to out.
+func (req *largeRequest) appendUnsent(out []byte, n int) []byte {
+	req.remaining -= n
+	for n > len(req.unsent[0]) {
+		out = append(out, req.unsent[0]...)
+		n -= len(req.unsent[0])
+		req.unsent = req.unsent[1:]
+	}
+	out = append(out, req.unsent[0][:n]...)
+	req.unsent[0] = req.unsent[0][n:]
+	return out
 }
 
 // fragment is an unacknowledged frame of a large request.
@@ -62,6 +76,18 @@ type fragment struct {
 	bytesAhead int   // unacknowledged bytes when it was sent
 	bypassed   int64 // fragmenter.bypassed when it was sent
 	sentAt     time.Time
+}
+
+// isFragmented reports whether a request with a body of the given size is sent in fragments.
+func isFragmented(h header, size int) bool { return h.typ == typeOrdered && size > MaxBody }
+
+// add queues a request whose body is the concatenation of parts.
+func (f *fragmenter) add(h header, parts ...[]byte) {
+	req := &largeRequest{header: h, unsent: parts}
+	for _, part := range parts {
+		req.remaining += len(part)
+	}
+	f.queue = append(f.queue, req)
 }
 
 // last returns the last queued request with the group and kind of t, or nil.
@@ -84,17 +110,18 @@ func (f *fragmenter) appendNext(out []byte, outstanding map[uint64]*Request) []b
 	f.bypassed += int64(len(out))
 	for _, req := range f.queue {
 		if outstanding[req.id] == nil {
-			req.unsent = nil
+			req.unsent, req.remaining = nil, 0
 		}
 	}
 	for sent := false; !sent && f.ready(); {
 		req := f.queue[0]
-		if sent = req.unsent != nil; sent {
+		sent = req.remaining > 0
+		if sent {
 			out = f.appendFragment(out, req)
 		} else if req.started {
 			out = appendHeader(out, header{typ: typeCancel, id: req.id})
 		}
-		if len(req.unsent) == 0 {
+		if req.remaining == 0 {
 			out = append(out, req.heldFrames...)
 			f.queue = slices.Delete(f.queue, 0, 1)
 		}
@@ -103,16 +130,16 @@ func (f *fragmenter) appendNext(out []byte, outstanding map[uint64]*Request) []b
 }
 
 func (f *fragmenter) appendFragment(out []byte, req *largeRequest) []byte {
-	offset, n := len(out), min(len(req.unsent), f.fragmentSize())
+	offset, n := len(out), min(req.remaining, f.fragmentSize())
 	if req.started {
 		out = appendHeader(out, header{typ: typeFragment, id: req.id})
 	} else {
 		n = prefixSize
 		out = appendHeader(out, header{typ: typeLarge, kind: req.kind, group: req.group, id: req.id})
-		out = binary.BigEndian.AppendUint32(out, uint32(len(req.unsent)))
+		out = binary.BigEndian.AppendUint32(out, uint32(req.remaining))
 	}
-	out, _ = finishFrame(append(out, req.unsent[:n]...), offset) // a fragment is smaller than MaxBody
-	req.unsent, req.started = req.unsent[n:], true
+	out, _ = finishFrame(req.appendUnsent(out, n), offset) // a fragment is smaller than MaxBody
+	req.started = true
 	f.inFlight = append(f.inFlight, fragment{size: n, bytesAhead: f.unacked, bypassed: f.bypassed, sentAt: time.Now()})
 	f.unacked += n
 	return out

@@ -31,7 +31,7 @@ func TestGoldenFrames(t *testing.T) {
 // The frames of a large request that is canceled after its first fragment, and an acknowledgement.
 func TestGoldenFragments(t *testing.T) {
 	f := fragmenter{window: 4 * fragmentsPerWindow}
-	f.queue = []*largeRequest{{header: header{kind: 5, group: 6, id: 7}, unsent: bytes.Repeat([]byte("body"), MaxBody)}}
+	f.add(header{kind: 5, group: 6, id: 7}, bytes.Repeat([]byte("body"), MaxBody))
 	outstanding := map[uint64]*Request{7: {}}
 	frames := f.appendNext(nil, outstanding)
 	f.unacked = 0

@@ -30,6 +30,16 @@ type Body interface {
 	AppendTo(dst []byte) []byte
 }
 
+// A SharedBody is a Body that refers to immutable data. If it is fragmented, connections send that data without
+// holding a copy each. They may refer to it even after the request is completed or canceled.
+type SharedBody interface {
+	Body
+	// Size returns the size of the encoded content in bytes.
+	Size() int
+	// Parts returns a new list of slices whose concatenation is the encoded content.
+	Parts() [][]byte
+}
+
 // Bytes is a Body that is already encoded.
 type Bytes []byte
 
