@@ -76,7 +76,7 @@ const (
 // output buffers the frames that have not been written yet. It is guarded by peer.mu.
 type output struct {
 	out, spare    []byte        // buffered frames, and an empty buffer to swap in during a write
-	large         fragmenter    // sends the requests above MaxBody
+	large         fragmenter    // sends the requests above maxUnfragmented
 	writing       bool          // a goroutine is flushing the output; only one may do so at a time
 	writes        atomic.Uint64 // completed writes
 	responseBytes int64         // size of unwritten responses, charged to the pool's memory

@@ -11,9 +11,9 @@
 //
 // # Large requests
 //
-// A stream request larger than [MaxBody] is fragmented. Other frames may be interleaved with its fragments,
-// except for later stream requests of the same group and kind. The receiver must opt in with
-// [Pool.HandleLarge].
+// A stream request larger than 16 KiB is fragmented. Other frames may be interleaved with its fragments,
+// except for later stream requests of the same group and kind. Above [MaxBody], the receiver must opt in
+// with [Pool.HandleLarge].
 //
 // # Which side dials
 //

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A stream's request above MaxBody is a large request. It is sent as a typeLarge frame with its size
+// A stream's request above maxUnfragmented is a large request. It is sent as a typeLarge frame with its size
 // (4 bytes) and its first prefixSize bytes, followed by typeFragment frames with the rest. A
 // typeCancel frame abandons it. Each direction of a connection carries one large request at a time,
 // and other frames pass between its fragments.
@@ -16,6 +16,9 @@ import (
 // and the network. So the receiver acknowledges each typeLarge and typeFragment frame with a
 // typeAck, and the sender limits the unacknowledged bytes to a window.
 const (
+	// maxUnfragmented is the size of the largest stream request that bypasses the window. On a link of 1 MB/s,
+	// a request of MaxBody bytes to two followers would delay their heartbeats beyond the leader's lease.
+	maxUnfragmented = 16 << 10
 	// prefixSize is the number of request bytes in the typeLarge frame, which LargePolicy.Admit can inspect.
 	prefixSize = 60
 	// maxQueueDelay is the target for how long a heartbeat waits behind a full window of fragments.
@@ -79,7 +82,7 @@ type fragment struct {
 }
 
 // isFragmented reports whether a request with a body of the given size is sent in fragments.
-func isFragmented(h header, size int) bool { return h.typ == typeOrdered && size > MaxBody }
+func isFragmented(h header, size int) bool { return h.typ == typeOrdered && size > maxUnfragmented }
 
 // add queues a request whose body is the concatenation of parts.
 func (f *fragmenter) add(h header, parts ...[]byte) {

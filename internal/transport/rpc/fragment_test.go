@@ -248,8 +248,8 @@ func TestLargeRequestGetsShareOfSaturatedLink(t *testing.T) {
 		time.Sleep(5 * time.Millisecond) // its first round trip finds the link idle
 		other := a.Stream("b", Recipient{Group: 2})
 		for outstanding := []*pendingRequest(nil); len(large.result) == 0; outstanding = outstanding[1:] {
-			for len(outstanding) < competing {
-				outstanding = append(outstanding, sendNumbered(t, other, 2, 256<<10))
+			for len(outstanding) < competing*(256<<10)/maxUnfragmented {
+				outstanding = append(outstanding, sendNumbered(t, other, 2, maxUnfragmented))
 			}
 			outstanding[0].await(t)
 		}
@@ -373,7 +373,7 @@ func TestMalformedFragmentsCloseConnection(t *testing.T) {
 		"a cancel without a start":    {frameOf(header{typ: typeCancel}, nil)},
 		"an unsolicited ack":          {frameOf(header{typ: typeAck}, nil)},
 		"a short start":               {frameOf(header{typ: typeLarge}, []byte{1})},
-		"a request that is not large": {firstFrame(1, 1, MaxBody)},
+		"a request that is not large": {firstFrame(1, 1, maxUnfragmented)},
 		"two concurrent requests":     {first, firstFrame(1, 2, MaxBody+1)},
 		"another request's fragment":  {first, fragmentFrame(2, 1)},
 		"an empty fragment":           {first, fragmentFrame(1, 0)},

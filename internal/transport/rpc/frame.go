@@ -17,9 +17,9 @@ import (
 //	8  id     8  request ID, echoed in the response
 const headerSize = 16
 
-// MaxBody is the maximum size of a frame's body, and so of a call, a notification or a response. Larger
-// [Stream] requests are fragmented. At 25 Mbit/s, a frame of this size delays the next one by 0.1 s. Frames
-// of 1 MiB would delay heartbeats long enough for followers to depose their leader.
+// MaxBody is the maximum size of a frame's body, and so of a call, a notification or a response. [Stream]
+// requests can be larger, because they are fragmented. At 25 Mbit/s, a frame of this size delays the next one
+// by 0.1 s.
 const MaxBody = 300 << 10
 
 // frameType identifies the type of a frame. The values are part of the wire protocol: append new ones, and
@@ -35,7 +35,7 @@ const (
 	typePong
 	typeTransfer     // the request of a Pool.Transfer; its id holds the content size
 	typeNotification // like typeOrdered, but gets no response
-	typeLarge        // the start of a typeOrdered request above MaxBody; see fragment.go
+	typeLarge        // the start of a typeOrdered request above maxUnfragmented; see fragment.go
 	typeFragment     // the next part of that request
 	typeCancel       // the rest of that request will not be sent
 	typeAck          // acknowledges one typeLarge or typeFragment frame

@@ -61,7 +61,7 @@ func (c *conn) startLarge(r *bufio.Reader, h header) error {
 		return err
 	}
 	size := int64(binary.BigEndian.Uint32(b))
-	if size <= MaxBody {
+	if size <= maxUnfragmented {
 		return fmt.Errorf("%w: fragmented request is too small: %d bytes", errMalformed, size)
 	}
 	a.id, a.remaining = h.id, size-prefixSize
@@ -84,6 +84,8 @@ func (req *Incoming) admitLarge(size int64) bool {
 	switch {
 	case !req.reserve():
 		req.Reject(Busy, errBusy)
+	case size <= MaxBody: // any sender could have sent as much in one frame
+		return req.reserveBody(size)
 	case policy.Admit == nil:
 		req.Reject(NoGroup, errNoGroup)
 	case size > policy.Limit:
@@ -95,14 +97,22 @@ func (req *Incoming) admitLarge(size int64) bool {
 		case !admitted:
 			req.Reject(Failed, errNotAdmitted)
 		default:
-			req.chargedBytes += size
-			if pool.memory.Add(size) <= pool.cfg.MaxMemory {
-				return true
-			}
-			req.Reject(Busy, errBusy)
+			return req.reserveBody(size)
 		}
 	}
 	return false
+}
+
+// reserveBody reserves memory for a body of the given size, or rejects the request and returns false.
+func (req *Incoming) reserveBody(size int64) bool {
+	pool := req.conn.peer.pool
+	size -= 4 + prefixSize // reserved with the first frame
+	req.chargedBytes += size
+	if pool.memory.Add(size) > pool.cfg.MaxMemory {
+		req.Reject(Busy, errBusy)
+		return false
+	}
+	return true
 }
 
 // continueLarge handles a typeFragment or typeCancel frame.
