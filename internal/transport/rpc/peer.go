@@ -133,7 +133,7 @@ func (pr *peer) addRequest(req *Request) (c *conn, isWriter bool, err error) {
 	if pr.pool.ctx.Err() != nil {
 		return nil, false, ErrClosed
 	}
-	if req.canceled || req.Done == nil && req.stream.closed.Load() {
+	if req.canceled || (req.stream != nil && req.stream.closed.Load()) {
 		return nil, false, nil
 	}
 	if pr.conn == nil && !pr.pool.touch(pr) { // its connection would displace that of its successor
@@ -363,7 +363,7 @@ func (pr *peer) removeConn(c *conn) bool {
 type Stream struct {
 	peer   *peer
 	to     Recipient
-	closed atomic.Bool // set by Close; later notifications are discarded, or they would never be freed
+	closed atomic.Bool // set by Close; later requests are discarded, or they would never be freed
 }
 
 // Send sends a request without waiting for the response. If mayBlock is false, it does not block on the
@@ -380,7 +380,7 @@ func (s *Stream) Send(req *Request, mayBlock bool) error {
 func (s *Stream) Notify(body Body) { _ = s.Send(&Request{Body: body}, false) }
 
 // Cancel cancels a request whose response is no longer needed. A later Send of the request does nothing. Once
-// Cancel returns, the stream no longer uses the request's body.
+// Cancel returns, the stream no longer uses the request's body, unless it is a [SharedBody].
 func (s *Stream) Cancel(req *Request) {
 	s.peer.mu.Lock()
 	defer s.peer.mu.Unlock()
@@ -390,7 +390,7 @@ func (s *Stream) Cancel(req *Request) {
 	}
 }
 
-// Close discards all of the stream's requests.
+// Close discards all of the stream's requests, including those sent later.
 func (s *Stream) Close() {
 	s.closed.Store(true)
 	s.peer.cancelRequests(func(req *Request) bool { return req.stream == s })
