@@ -20,7 +20,7 @@ import (
 )
 
 // diskBudgets is the disk size that the documentation recommends, as a multiple of the memory budget.
-const diskBudgets = 10
+const diskBudgets = 8
 
 // limitDirectory logs the peak size of dir, and fails the test if it exceeds diskBudgets. It must be called outside
 // a synctest bubble, so that it also samples while a snapshot is being written.
@@ -195,5 +195,30 @@ func TestPeakDirectorySizeWhilePartitionsMove(t *testing.T) {
 			}
 		}
 		return errors.Join(errors.New("no partition has moved to n4"), p.write(m.Set, 1))
+	})
+}
+
+// The leader keeps the log entries that follow a snapshot while it sends it, but not without limit.
+func TestPeakDirectorySizeDuringSlowTransfer(t *testing.T) {
+	testtier.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		const budget, size = 20 << 20, 200_000
+		f := newFleetOn(t, true, 3, budget)
+		f.fill(2*budget, size)
+		leader := f.leader()
+		slow := f.start(1)
+		f.Net().LimitBandwidth(slow[0].Name, 0, 500_000)
+		var peak, peakLog int64
+		for range 5 * budget / size {
+			f.fill(size, size)
+			peak = max(peak, footprint.Dir(filepath.Join(f.dataDirs, leader.Name)))
+			peakLog = max(peakLog, leader.Cache.Stats().LogBytes)
+		}
+		atMost(t, "peak size in percent of the budget", peak*100/budget, 100*diskBudgets)
+		atMost(t, "peak log in percent of the budget", peakLog*100/budget, 400)
+		if f.abortedTransfers() == 0 {
+			t.Error("the leader has logged no aborted transfer")
+		}
+		atMost(t, "pods that are not ready after the writes", awaitReady(slow, 2*time.Minute).failed, 0)
 	})
 }

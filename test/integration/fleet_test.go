@@ -41,8 +41,19 @@ type instance struct {
 // newFleet starts n pods, at least three, on links without limits; see setLinks.
 func newFleet(t *testing.T, n int, budget int64, opts ...imdgo.Option) *fleet {
 	t.Helper()
+	return newFleetOn(t, false, n, budget, opts...)
+}
+
+// newFleetOn is like newFleet, but gives the pods data directories if disks is set.
+func newFleetOn(t *testing.T, disks bool, n int, budget int64, opts ...imdgo.Option) *fleet {
+	t.Helper()
 	opts = append([]imdgo.Option{imdgo.WithMemoryBytes(budget)}, opts...)
+	dir := ""
+	if disks {
+		dir = t.TempDir() // first, so that it is removed after the pods have stopped
+	}
 	f := &fleet{deployment: newDeployment(t, 0, opts...), t: t}
+	f.dataDirs = dir
 	t.Cleanup(func() { f.setLinks(0, 0) })
 	for _, count := range []int{3, n - 3} {
 		f.start(count)
@@ -212,4 +223,24 @@ func TestLeaderSendsEachWriteOncePerPod(t *testing.T) {
 			t.Errorf("the leader sent %d bytes, want %d plus at most 10%%; writes: %v", sent, want, writes)
 		}
 	})
+}
+
+// fill writes values of the given size that add up to bytes.
+func (f *fleet) fill(bytes, size int) {
+	leader := f.leader()
+	n := max(200_000/size, 1)
+	for ; bytes > 0; bytes -= n * size {
+		ok(f.t, leader.m.SetMany(ctx, f.batch(n, size)))
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// abortedTransfers returns the number of warnings about aborted snapshot transfers that the leader has recorded.
+func (f *fleet) abortedTransfers() (n int) {
+	for _, e := range eventsOf(f.leader().Cache, 0) {
+		if e.Name == "snapshot_transfer_aborted" {
+			n++
+		}
+	}
+	return n
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,9 +23,10 @@ import (
 // service resolves to the running pods.
 type deployment struct {
 	*imdgotest.Cluster
-	dns     fakeResolver
-	pods    []string // the oldest first
-	started int
+	dns      fakeResolver
+	pods     []string // the oldest first
+	started  int
+	dataDirs string // if set, the parent of the data directories of pods that start later
 }
 
 func newDeployment(t *testing.T, pods int, opts ...imdgo.Option) *deployment {
@@ -43,6 +45,9 @@ func (d *deployment) add() *imdgotest.Node {
 	d.started++
 	d.pods = append(d.pods, pod(d.started))
 	d.dns.set("shop-cache", slices.Clone(d.pods)...)
+	if d.dataDirs != "" {
+		return d.Start(pod(d.started), imdgo.WithDataDir(filepath.Join(d.dataDirs, pod(d.started))))
+	}
 	return d.Start(pod(d.started))
 }
 
