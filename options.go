@@ -180,18 +180,16 @@ func WithMaxValueSize(bytes int) Option {
 //
 // # Disk usage
 //
-// The directory needs up to four times the memory budget: two snapshots, and a log of up to twice
-// the budget. Writes are throttled if they outpace snapshots. Small budgets can need more: up to
-// 512 KiB per partition below 32 MiB, and five times the size of any single write that exceeds a
-// third of the budget.
+// Allow eight times the memory budget. That is guidance, not a limit: the directory holds two
+// snapshots and a log, which together peaked at 2 to 5.1 times the budget in our measurements. The log
+// file never shrinks, even if the budget does.
 //
 // # Corruption
 //
 // New verifies the whole directory. If a file is corrupt, missing, or belongs to another node, the
 // error names it. Remove the directory, and the node rejoins and receives all entries from the
 // cluster. If only the newest snapshot is corrupt, New logs a warning and uses the previous one.
-// There is no previous snapshot while a snapshot is being written, or after the node has
-// freed disk space.
+// There is no previous snapshot while a snapshot is being written, or after that has failed.
 //
 // Never restore a backup of the directory while other nodes are running. The cluster could lose
 // acknowledged writes, and imdgo cannot detect that.
@@ -204,16 +202,9 @@ func WithMaxValueSize(bytes int) Option {
 //
 // # Full disk
 //
-// On a full disk, the node frees its older snapshot and its log, and continues. If a new snapshot
-// still does not fit, writes on this node time out until there is space. A leader transfers its
-// leadership, and the other nodes continue. If the disk is too full to start an election or to
-// store a partition replica, the node stops; free some space, and restart it.
-//
-// On Linux, the node keeps some space in reserve, so that entries can still be removed. When only
-// the reserve is left, a leader rejects writes that can grow a map until they time out, but accepts
-// Delete and linearizable reads while half a snapshot's size is free, and Clear until the disk is
-// full. A follower stops appending to its log when less than half a snapshot's size is free. After
-// that, a Clear reaches it only in a snapshot, once the leader has compacted its log.
+// On a full disk, a node rejects writes or stops, and loses no acknowledged write. Free some space,
+// and restart it if it has stopped. [Cluster.Problems] names the cause, and so does the [ErrClosed]
+// of a stopped node. The other nodes continue if they have a quorum. Deleting entries frees no space.
 //
 // # Architectures
 //

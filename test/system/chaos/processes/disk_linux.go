@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// diskSize is the size of a disk. imdgo needs up to four times the memory budget, plus a snapshot.
+// diskSize is the size of a disk. It should be at least eight times the memory budget.
 const diskSize = 256 << 20
 
 // disk is a node's file system, backed by an image file.
