@@ -54,8 +54,8 @@ const DefaultPort = discovery.DefaultPort
 // To change the list of a running cluster, change one address per deployment. See
 // docs/configuration.md, which also describes the migration from a list to DNS discovery.
 func WithMembers(addrs ...string) Option {
+	list, err := discovery.ParseList(addrs)
 	return option(func(s *config.Config) error {
-		list, err := discovery.ParseList(addrs)
 		if err != nil {
 			return errs.Invalidf("%w", err)
 		}
@@ -73,8 +73,9 @@ func WithMembers(addrs ...string) Option {
 // Without WithMembers, the node bootstraps a new cluster, which others join by listing its address.
 // It first waits 2.5 s in case an existing cluster contacts it, unless the port is 0.
 func WithBindAddr(addr string) Option {
+	addr = strings.Clone(strings.TrimSpace(addr))
 	return option(func(s *config.Config) error {
-		s.Bind = cmp.Or(strings.TrimSpace(addr), s.Bind)
+		s.Bind = cmp.Or(addr, s.Bind)
 		return nil
 	})
 }
@@ -83,8 +84,8 @@ func WithBindAddr(addr string) Option {
 // [WithMembers], or else its bind address. If the node is listed in WithMembers, addr must match
 // its entry.
 func WithAdvertiseAddr(addr string) Option {
+	addr = strings.Clone(strings.TrimSpace(addr))
 	return option(func(s *config.Config) error {
-		addr = strings.TrimSpace(addr)
 		if addr == "" {
 			return nil
 		}
@@ -159,8 +160,8 @@ func WithResolver(r Resolver) Option {
 // default name can be renamed: restart its nodes without waiting for [Cache.WaitReady]. Writes pause
 // until a majority of the voters uses the new name, and without data directories, all entries are lost.
 func WithClusterName(name string) Option {
+	name = strings.Clone(strings.TrimSpace(name))
 	return option(func(s *config.Config) error {
-		name = strings.TrimSpace(name)
 		if err := transport.CheckClusterName(name); err != nil {
 			return errs.Invalidf("%w", err)
 		}
@@ -240,6 +241,7 @@ const maxZone = 64
 // balanced. Partitioned maps survive the loss of a zone if all zones contain the same number of nodes,
 // and there are at least as many zones as replicas.
 func WithZone(name string) Option {
+	name = strings.Clone(name)
 	return option(func(s *config.Config) error {
 		if len(name) > maxZone {
 			return errs.Invalidf("WithZone(%q…): name is too long: %d bytes (max %d)", name[:maxZone],
@@ -279,7 +281,7 @@ func WithSecret(secrets ...string) Option {
 	var given []string
 	for _, secret := range secrets {
 		if strings.TrimSpace(secret) != "" {
-			given = append(given, secret)
+			given = append(given, strings.Clone(secret))
 		}
 	}
 	// Deriving a key takes 50 ms of CPU time, so nodes in one process share the result.

@@ -88,9 +88,12 @@
 //
 // The cache stays within a memory budget by evicting entries; see [WithMemoryPercent].
 //
-// Set encodes the value before it returns, and keeps no reference to it. Get decodes a value once
-// per node and, as far as the budget allows, caches the result. Callers therefore share decoded
-// values, and must not modify them. A []byte value is the exception: each caller receives a copy.
+// After a call has returned, imdgo uses no key, value, tag, name or slice of its caller, so strings
+// that alias a request buffer, as Fiber's do, are safe to pass.
+//
+// Get decodes a value once per node and, as far as the budget allows, caches the result. Callers
+// therefore share decoded values, and must not modify them. A []byte value is the exception: each
+// caller receives a copy.
 //
 // # Operation
 //

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -211,6 +212,7 @@ func WithMaxValueSize(bytes int) Option {
 // A data directory requires 386, amd64, arm, arm64, ppc64, ppc64le or s390x, the architectures that
 // raft-boltdb supports. On others, New returns [ErrInvalid].
 func WithDataDir(dir string) Option {
+	dir = strings.Clone(dir)
 	return option(func(s *config.Config) error {
 		if dir == "" {
 			return nil

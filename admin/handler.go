@@ -94,6 +94,7 @@ func WithTokenFile(file string) Option { return func(o *options) { o.tokens = &t
 // If a proxy without TLS rewrites the Host header, the console works only if the proxy's name is
 // listed here, including the port unless it is 80.
 func WithHosts(names ...string) Option {
+	names = slices.Clone(names)
 	return func(o *options) { o.hosts = append(o.hosts, names...) }
 }
 

@@ -3,6 +3,7 @@ package kv
 import (
 	"fmt"
 	"reflect"
+	"strings"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -56,10 +57,20 @@ type Codec interface {
 	DecodeAny(b []byte) (any, error)
 }
 
-// Key is an encoded key.
+// Key is an encoded key. It may alias a buffer that the caller reuses after its call, as the strings of some
+// HTTP servers do, so code that retains a key must clone it.
 type Key struct {
 	Encoded string
 	route   string // hashed to select the partition: the key's PartitionKey if it has one, otherwise Encoded
+}
+
+// clone returns a copy of k that shares no memory with the caller.
+func (k Key) clone() Key {
+	encoded := strings.Clone(k.Encoded)
+	if k.route == k.Encoded {
+		return Key{encoded, encoded}
+	}
+	return Key{encoded, strings.Clone(k.route)}
 }
 
 // Check returns ErrTooLarge if the key cannot be stored.
@@ -99,6 +110,7 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	if err != nil {
 		return Map{}, err
 	}
+	name = strings.Clone(name)
 	counters := s.Counters.getOrCreate(name)
 	if !schema.untyped {
 		s.sharedOf(name).encoding.Store(uint32(schema.Codec.Encoding()))

@@ -157,6 +157,7 @@ func (q *removalQueue) add(key Key) {
 	if _, ok := q.keys[key.Encoded]; !ok {
 		q.account(key, 1)
 	}
+	key = key.clone()
 	q.keys[key.Encoded] = pendingKey{key.route, q.round}
 }
 

@@ -253,7 +253,7 @@ func (s *Store) Configure(ctx context.Context, name string, options []command.Op
 	}
 	// Apply any outstanding registration or retirement first. If it were applied after the override, it
 	// would change the declared values, which cancels the override.
-	id := fsm.MapID{Name: name, Type: known}
+	id := fsm.MapID{Name: table.Name(), Type: known}
 	if o := s.openMap(id); o.needsRegistration(s.Node.Process()) {
 		if err := o.register(ctx); err != nil {
 			return NotSent(err)

@@ -395,6 +395,9 @@ func (t *Typed[K, V]) change(s *Shard, key K, old content,
 func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 	newChange func(kind fsm.ChangeKind, key K, v V, version uint64) C) iter.Seq2[[]C, error] {
 	encoded := t.Keys(keys)
+	for i, key := range encoded {
+		encoded[i] = key.clone()
+	}
 	return func(yield func([]C, error) bool) {
 		var batch []C
 		decode := func(changes []fsm.Change) int {

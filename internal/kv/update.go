@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
@@ -70,7 +71,8 @@ func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 	if err != nil {
 		return nil, m.Wrap(opUpdate, err)
 	}
-	if err := m.Store.updates.do(ctx, updateKey{s, key.Encoded}, u); err != nil {
+	queue := updateKey{s, strings.Clone(key.Encoded)} // the queue can outlive its first caller
+	if err := m.Store.updates.do(ctx, queue, u); err != nil {
 		return nil, err
 	}
 	if u.panic != nil {

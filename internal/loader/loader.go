@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -135,7 +136,9 @@ func (r *request) lookUpLocally(waiters []*waiter, onLoaded func(int, result)) [
 		if r.Counters.CountRead(w.cached.Found); w.cached.Found {
 			onLoaded(w.index, result{Value: kv.Value{Bytes: w.cached.Bytes}})
 		} else if !seen[w.Key] {
-			missing, seen[w.Key] = append(missing, w), true
+			w.Key = strings.Clone(w.Key) // loads and lease requests can outlive the caller
+			seen[w.Key] = true
+			missing = append(missing, w)
 		}
 	}
 	return missing

@@ -2,6 +2,7 @@ package loader
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -67,7 +68,7 @@ func (g *Group) newRefresh(r *request, due []kv.Hit) (f *fetch) {
 			f.isRefresh = true
 			g.numRefreshes++
 		}
-		g.newCall(f, kv.Hit{Shard: h.Shard, Entry: group.Entry{Key: h.Key, Version: h.Version}}, 0)
+		g.newCall(f, kv.Hit{Shard: h.Shard, Entry: group.Entry{Key: strings.Clone(h.Key), Version: h.Version}}, 0)
 	}
 	return f
 }

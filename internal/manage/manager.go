@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
@@ -122,7 +123,7 @@ func (m *Manager) operate(ctx context.Context, op, member string,
 	do func(s *operator.Operator, ctx context.Context, member string) error) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
 	return errs.Wrap(op, "", m.store.Node.Operate(ctx, func(s *operator.Operator, ctx context.Context) error {
-		return do(s, ctx, member)
+		return do(s, ctx, strings.Clone(member))
 	}))
 }
 

@@ -145,7 +145,7 @@ func ParseList(addrs []string) ([]string, error) {
 		if err != nil {
 			return nil, fmt.Errorf("member %d of %q: %w", i+1, addrs, err)
 		}
-		list = append(list, parsed)
+		list = append(list, strings.Clone(parsed))
 	}
 	slices.Sort(list)
 	return slices.Compact(list), nil
