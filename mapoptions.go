@@ -285,6 +285,9 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 // random point in the last tenth of the duration, so that entries that were loaded together drift
 // apart.
 //
+// A refresh runs after its caller has returned, so no load of such a map, not even the first, sees the
+// values of the caller's context. Put whatever the load needs, such as a tenant, into the key.
+//
 // An entry with a short TTL is due earlier, after nine tenths of that TTL. Its age counts from the last
 // write or Expire, except that a write which keeps the expiry time also keeps the age. A refreshed value
 // receives the TTL of any other loaded value. The duration must be positive, and the map must be opened

@@ -15,7 +15,7 @@ import (
 
 // A fetch runs, on one goroutine, all calls that one [request] started.
 type fetch struct {
-	request   // its ctx is passed to the load function
+	request   // its ctx lasts until the fetch is canceled
 	cancel    context.CancelFunc
 	calls     []*call
 	isRefresh bool
@@ -43,8 +43,30 @@ type batch struct {
 
 func (r *request) newFetch() *fetch {
 	f := &fetch{request: *r, nextTimeout: r.timeout}
-	f.ctx, f.cancel = context.WithCancel(context.WithoutCancel(r.ctx))
+	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
+}
+
+// loadContext returns the context for the load function.
+func (f *fetch) loadContext() context.Context {
+	if f.values == nil {
+		return f.ctx
+	}
+	return valuesContext{f.ctx, context.WithoutCancel(f.values)}
+}
+
+// A valuesContext adds the values of another context.
+type valuesContext struct {
+	context.Context
+	values context.Context
+}
+
+// Value implements [context.Context].
+func (c valuesContext) Value(key any) any {
+	if v := c.Context.Value(key); v != nil { // package context finds a parent's cancellation this way
+		return v
+	}
+	return c.values.Value(key)
 }
 
 // run loads the keys as they become ready, until none is left or no caller waits for them.
@@ -296,7 +318,7 @@ func (f *fetch) load(batches []*batch) bool {
 		})
 	}
 	start, keys := time.Now(), kv.KeysOf(calls)
-	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.ctx, keys, f.Map, f.opts) })
+	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.loadContext(), keys, f.Map, f.opts) })
 	f.Counters.Loads.Add(start, err)
 	if errors.Is(err, context.Canceled) && f.Store.Background.Closing.Err() != nil {
 		err = f.Wrap(opLoad, fmt.Errorf("%w: %w", errs.ErrClosed, err))

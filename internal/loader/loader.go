@@ -40,6 +40,11 @@ type request struct {
 	opts   kv.WriteOptions
 	ttl    command.TTL // the TTL for values that get none from TTLFunc
 
+	// values is the caller's context, whose values the load function sees. It is nil in a map with RefreshAfter:
+	// a refresh starts when its caller returns, and a server may then reuse the context for another request. The
+	// first load gets no values either, so that a function that needs them fails on its first use.
+	values context.Context
+
 	ctx       context.Context
 	timeout   time.Duration // how long to wait for each response from the cluster; 0 once the lookup has timed out
 	hedgeAt   time.Time     // when to request a second lease, in case the first load hangs
@@ -73,6 +78,9 @@ func (l *loader) getOrLoad(ctx context.Context, keys []kv.Key, src source, opts 
 	}
 	r := request{loader: l, source: src, opts: opts, ctx: ctx, timeout: l.ResponseTimeout(left),
 		hedgeAt: time.Now().Add(left / 2)}
+	if l.RefreshAfter == 0 {
+		r.values = ctx
+	}
 	missing, err := r.lookUp(keys, onHit, onLoaded)
 	if err != nil || len(missing) == 0 {
 		return l.Wrap(opLoad, err)
@@ -113,7 +121,7 @@ func (r *request) lookUp(keys []kv.Key, onHit func(int, *kv.Hit) bool,
 		waiters = append(waiters, &waiter{Hit: h, index: i})
 	}
 	missing := r.lookUpLocally(waiters, onLoaded)
-	r.refresh(r.ctx, r.source, r.opts, hits)
+	r.refresh(r.source, r.opts, hits)
 	if len(missing) == 0 {
 		return nil, nil
 	}

@@ -1,7 +1,6 @@
 package loader
 
 import (
-	"context"
 	"strings"
 	"time"
 
@@ -24,7 +23,7 @@ const (
 
 // refresh starts reloading the entries that are older than RefreshAfter allows (see [kv.Map.IsDue]) and
 // have no call in flight. It does not wait.
-func (l *loader) refresh(ctx context.Context, src source, opts kv.WriteOptions, hits []kv.Hit) {
+func (l *loader) refresh(src source, opts kv.WriteOptions, hits []kv.Hit) {
 	if l.RefreshAfter == 0 {
 		return
 	}
@@ -44,7 +43,7 @@ func (l *loader) refresh(ctx context.Context, src source, opts kv.WriteOptions, 
 		return
 	}
 	l.Shared.Observe()
-	r := request{loader: l, source: src, opts: opts, ttl: ttl, ctx: ctx, timeout: refreshTimeout}
+	r := request{loader: l, source: src, opts: opts, ttl: ttl, timeout: refreshTimeout}
 	if f := l.group.newRefresh(&r, due); f != nil {
 		l.Store.Background.Start(func() {
 			defer l.group.finishRefresh(f)

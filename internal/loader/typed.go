@@ -32,10 +32,9 @@ func (t *Typed[K, V]) Load(ctx context.Context, key K, load func(context.Context
 
 // Refresh reloads key in the background if its entry is due for a refresh. It may be called only if
 // [kv.Map.IsLocal] is true.
-func (t *Typed[K, V]) Refresh(ctx context.Context, key K, load func(context.Context, K) (V, error),
-	opts kv.WriteOptions) {
+func (t *Typed[K, V]) Refresh(key K, load func(context.Context, K) (V, error), opts kv.WriteOptions) {
 	if t.Map.MayBeDue(key) {
-		t.loader.refresh(ctx, oneFunc[K, V](load), opts, []kv.Hit{t.Map.Peek(key)})
+		t.loader.refresh(oneFunc[K, V](load), opts, []kv.Hit{t.Map.Peek(key)})
 	}
 }
 
@@ -53,7 +52,7 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 				hits = append(hits, t.Map.Peek(key))
 			}
 		}
-		t.loader.refresh(ctx, manyFunc[K, V](load), opts, hits)
+		t.loader.refresh(manyFunc[K, V](load), opts, hits)
 		if keys = missing; len(keys) == 0 {
 			return values, nil
 		}

@@ -68,6 +68,24 @@ var ownershipSpecs = []spec{
 			wantLatest(t, m, "bob", "")
 		}
 	}},
+	{"only a map without RefreshAfter passes context values to its loads", func(t *testing.T, s *fixture) {
+		type tenantKey struct{}
+		request := context.WithValue(ctx, tenantKey{}, "ada")
+		tenants := make(chan any, 3)
+		load := func(ctx context.Context, _ string) (int, error) {
+			tenants <- ctx.Value(tenantKey{})
+			return 1, nil
+		}
+		m := openOn[int](t, s, "n1", imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Second))
+		for range 2 { // a load, and a refresh
+			_, err := m.GetOrLoad(request, "k", load)
+			ok(t, err)
+			time.Sleep(2 * time.Second)
+		}
+		_, err := openOn[int](t, s, "n1").GetOrLoad(request, "other", load)
+		ok(t, err)
+		wantResults(t, result(<-tenants, <-tenants, <-tenants), result(nil, nil, "ada"))
+	}},
 	{"pending invalidations keep their keys and tags", func(t *testing.T, s *fixture) {
 		n := s.Followers()[0]
 		m := openOn[int](t, s, n.Name, imdgo.TagsFunc(func(key string, _ int) []string { return []string{key} }))
