@@ -75,7 +75,7 @@ func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V,
 // holds no replica, and that [MaxStaleness] costs as much as [Linearizable].
 func (m *PartitionedMap[K, V]) GetEntry(ctx context.Context, key K, opts ...ReadOption) (Entry[V], error) {
 	v, hit, err := m.typed.Read(ctx, key, readOptions(opts))
-	return newEntry(v, m.kv.Meta(&hit.Entry)), m.kv.Wrap("reading", err)
+	return newEntry(v, m.kv.Meta(&hit.Entry)), m.kv.Wrap("reading entry", err)
 }
 
 // TTL returns the remaining time to live of the entry under key, or 0 if the entry does not expire.

@@ -45,10 +45,8 @@ func (d deadline) wrap(err error) error {
 // withCause adds cause, the reason why a caller stopped waiting, to err. The cause may be nil.
 func withCause(err, cause error) error {
 	switch {
-	case cause == nil:
-		return err
 	case cause != errFailFast:
-		return fmt.Errorf("%w: %w", err, cause)
+		return errs.WithCause(err, cause)
 	case errors.Is(err, errs.ErrUnknownOutcome): // ErrNoLeader would imply that the write was not sent
 		return fmt.Errorf("%w: %w", err, errs.ErrQuorumLost)
 	}

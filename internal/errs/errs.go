@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
@@ -46,7 +47,7 @@ func Invalidf(format string, args ...any) error {
 }
 
 // Wrap prefixes err with the operation and, if it is not empty, the map name. It returns nil if err
-// is nil.
+// is nil. The map is the object of an operation that has none: `opening map "m"`, but `setting entry in map "m"`.
 func Wrap(operation, mapName string, err error) error {
 	if err == nil {
 		return nil
@@ -54,16 +55,32 @@ func Wrap(operation, mapName string, err error) error {
 	if mapName == "" {
 		return fmt.Errorf("%s: %w", operation, err)
 	}
+	if !strings.Contains(operation, " ") {
+		return fmt.Errorf("%s map %q: %w", operation, mapName, err)
+	}
 	return fmt.Errorf("%s in map %q: %w", operation, mapName, err)
 }
 
-// WithContext returns an error that wraps err and, if ctx is done, the context's error.
-func WithContext(ctx context.Context, err error) error {
-	if cause := ctx.Err(); cause != nil {
-		return fmt.Errorf("%w: %w", err, cause)
+// WithContext is [WithCause] with the error of ctx.
+func WithContext(ctx context.Context, err error) error { return WithCause(err, ctx.Err()) }
+
+// WithCause returns an error that wraps err and cause, the reason why a caller stopped waiting, which may be nil.
+// If err is [ErrTimeout], the text mentions a timeout only if there was one.
+func WithCause(err, cause error) error {
+	switch {
+	case cause == nil:
+		return err
+	case err == ErrTimeout && errors.Is(cause, context.Canceled):
+		return canceledError{cause}
 	}
-	return err
+	return fmt.Errorf("%w: %w", err, cause)
 }
+
+// canceledError is the [ErrTimeout] of a caller whose context was canceled.
+type canceledError struct{ cause error }
+
+func (e canceledError) Error() string   { return "imdgo: " + e.cause.Error() }
+func (e canceledError) Unwrap() []error { return []error{ErrTimeout, e.cause} }
 
 // Catch recovers a panic, stops the node by calling fail, and reports the panic in *err as
 // [ErrClosed]. It is for functions that run on a caller's goroutine, and must be deferred directly.

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	opInvalidate = "invalidating"
+	opInvalidate = "invalidating entries"
 
 	// maxInvalidateWait is how long Invalidate waits for its removals to be applied. It is also the timeout
 	// of a removalQueue's first attempt.

@@ -67,7 +67,7 @@ func (m *Partitioned) Len(ctx context.Context) (n int, err error) {
 		return err
 	})
 	if err := errors.Join(append(results, err)...); err != nil {
-		return 0, m.Wrap("counting", err)
+		return 0, m.Wrap("counting entries", err)
 	}
 	return int(total.Load()), nil
 }

@@ -207,6 +207,8 @@ func NotSent(err error) error {
 		return errs.ErrClosed
 	case errors.Is(err, errs.ErrQuorumLost):
 		return fmt.Errorf("%w: %w", errs.ErrNoLeader, errs.ErrQuorumLost)
+	case errors.Is(err, context.Canceled):
+		return errs.WithCause(errs.ErrTimeout, context.Canceled)
 	}
 	return fmt.Errorf("%w: %v", errs.ErrTimeout, err)
 }

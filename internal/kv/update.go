@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	opIncrement = "incrementing"
-	opUpdate    = "updating"
+	opIncrement = "incrementing entry"
+	opUpdate    = "updating entry"
 )
 
 // keptTTL returns the TTL for a write that preserves the expiry of an existing entry. In a map with

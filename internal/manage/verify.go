@@ -44,8 +44,8 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 			return replicas, errs.Wrap(op, "", checkHashes(replicas))
 		}
 		if wait.Sleep(ctx, verifyPollInterval); ctx.Err() != nil {
-			return replicas, errs.Wrap(op, "", fmt.Errorf("%w: %s has not reported its hash: %w", errs.ErrTimeout,
-				missing, ctx.Err()))
+			return replicas, errs.Wrap(op, "", fmt.Errorf("%w: %s has not reported its hash",
+				errs.WithContext(ctx, errs.ErrTimeout), missing))
 		}
 	}
 }

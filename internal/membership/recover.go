@@ -81,7 +81,7 @@ func (*Recovery) Error() string { return "node is recovering without the missing
 // new cluster has started. If ctx is done before, the recovery may continue.
 func (m *Member) Recover(ctx context.Context) error {
 	if err := ctx.Err(); err != nil { // the select could choose to recover anyway
-		return fmt.Errorf("%w: %w", errs.ErrTimeout, err)
+		return errs.WithCause(errs.ErrTimeout, err)
 	}
 	result := make(chan error, 1)
 	select {
@@ -89,7 +89,7 @@ func (m *Member) Recover(ctx context.Context) error {
 	case <-m.metadata.Context().Done():
 		return fmt.Errorf("%w: node is restarting", errs.ErrRejected)
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", errs.ErrTimeout, ctx.Err())
+		return errs.WithContext(ctx, errs.ErrTimeout)
 	}
 	select {
 	case err := <-result:
@@ -104,7 +104,7 @@ func (m *Member) Recover(ctx context.Context) error {
 		}
 	case <-ctx.Done():
 	}
-	return fmt.Errorf("%w: recovery is still in progress: %w", errs.ErrTimeout, ctx.Err())
+	return fmt.Errorf("%w: recovery is still in progress", errs.WithContext(ctx, errs.ErrTimeout))
 }
 
 // Recovered records that the node is about to start a cluster that replaces its previous one. now is the wall

@@ -45,8 +45,7 @@ func (p *Partitions) WaitReady(ctx context.Context) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("%w: waiting for partition replicas: %w: %w", errs.ErrTimeout,
-				reason, ctx.Err())
+			return fmt.Errorf("%w: waiting for partition replicas: %w", errs.WithContext(ctx, errs.ErrTimeout), reason)
 		}
 		reason = cmp.Or(err, errors.New(r.Missing))
 	}

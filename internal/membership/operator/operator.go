@@ -94,7 +94,7 @@ func Rejectf(format string, args ...any) error { return Rejection(fmt.Sprintf(fo
 // done. address returns the current destination.
 func callUntilGranted(ctx context.Context, address func() (string, bool),
 	request func(ctx context.Context, addr, target string) error, target string) error {
-	lastErr := errs.ErrNoLeader
+	var lastErr error
 	for {
 		if addr, ok := address(); ok {
 			switch err := request(ctx, addr, target); {
@@ -103,12 +103,17 @@ func callUntilGranted(ctx context.Context, address func() (string, bool),
 			case errors.As(err, new(Rejection)):
 				return fmt.Errorf("%w: %w", errs.ErrRejected, err)
 			default:
-				lastErr = fmt.Errorf("%w: %w", errs.ErrTimeout, err)
+				lastErr = err
 			}
 		}
-		if wait.Sleep(ctx, retryInterval); ctx.Err() != nil {
-			return fmt.Errorf("%w: %w", lastErr, ctx.Err())
+		wait.Sleep(ctx, retryInterval)
+		if ctx.Err() == nil {
+			continue
 		}
+		if lastErr == nil {
+			return errs.WithContext(ctx, errs.ErrNoLeader)
+		}
+		return fmt.Errorf("%w: %w", errs.WithContext(ctx, errs.ErrTimeout), lastErr)
 	}
 }
 
@@ -166,7 +171,7 @@ func (op *Operator) TransferLeadership(ctx context.Context, name string) error {
 			return nil
 		}
 		if wait.Sleep(ctx, retryInterval); ctx.Err() != nil {
-			return fmt.Errorf("%w: new leader is not known yet: %w", errs.ErrTimeout, ctx.Err())
+			return fmt.Errorf("%w: new leader is not known yet", errs.WithContext(ctx, errs.ErrTimeout))
 		}
 	}
 }
