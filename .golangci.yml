@@ -142,7 +142,8 @@ linters:
             - github.com/inelpandzic/imdgo/internal/encoding/protocol
             - github.com/inelpandzic/imdgo/internal/errs
             - github.com/inelpandzic/imdgo/internal/failpoint
+            - github.com/inelpandzic/imdgo/internal/guard
             - github.com/inelpandzic/imdgo/internal/panics
         base:
-          files: ["${config-path}/internal/{encoding/codec,encoding/protocol,failpoint,panics}/*"]
+          files: ["${config-path}/internal/{encoding/codec,encoding/protocol,failpoint,guard,panics}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo]

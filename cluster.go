@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 
+	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -44,7 +45,7 @@ func (c *Cluster) Problems() []monitor.Problem {
 // seconds. A consumer that falls more than a thousand events behind sees a gap in Seq. Each node
 // records at most 30 events with the same name per minute, and only logs the rest.
 func (c *Cluster) Events(ctx context.Context, after uint64) iter.Seq[monitor.Event] {
-	return c.cache.status.Events(ctx, after)
+	return c.cache.status.Events(guard.Context(ctx), after)
 }
 
 // Metrics returns all metrics of this node. It holds locks only briefly.
@@ -78,14 +79,14 @@ func (c *Cluster) Partitions() []monitor.Partition {
 // which each process passes to [OpenMap]. After other errors, the change may have been applied in
 // whole or in part; call Configure again.
 func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) error {
-	return c.cache.manager.Configure(ctx, name, mapOptions(opts), len(opts) == 0)
+	return c.cache.manager.Configure(guard.Context(ctx), name, mapOptions(opts), len(opts) == 0)
 }
 
 // Drop removes a map and its overrides from all nodes, and frees its memory. Dropping a missing map
 // is not an error. A later write through an open [Map] recreates the map with the options that the
 // running processes have declared. After an error, the map may be partly dropped; call Drop again.
 func (c *Cluster) Drop(ctx context.Context, name string) error {
-	return c.cache.manager.Drop(ctx, name)
+	return c.cache.manager.Drop(guard.Context(ctx), name)
 }
 
 // TransferLeadership transfers the leadership to the given member, or, if to is empty, to the voter
@@ -96,7 +97,7 @@ func (c *Cluster) Drop(ctx context.Context, name string) error {
 // four seconds. TransferLeadership returns [ErrRejected] if the target is not a voter or an attempt
 // has already failed in this term, and [ErrTimeout] if no target responds and catches up in time.
 func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
-	return c.cache.manager.TransferLeadership(ctx, to)
+	return c.cache.manager.TransferLeadership(guard.Context(ctx), to)
 }
 
 // Drain takes a member out of service before its process exits, and returns when the member has
@@ -113,7 +114,7 @@ func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 // It returns [ErrTimeout] if ctx is done first, naming the node whose drain has blocked the call,
 // if any. The drain may continue after a timeout, and it is safe to call Drain again.
 func (c *Cluster) Drain(ctx context.Context, member string) error {
-	return c.cache.manager.Drain(ctx, member)
+	return c.cache.manager.Drain(guard.Context(ctx), member)
 }
 
 // Remove removes a member that has stopped permanently, without waiting for
@@ -122,7 +123,7 @@ func (c *Cluster) Drain(ctx context.Context, member string) error {
 // Remove requires a quorum; without one, see [Cluster.Recover]. It returns [ErrRejected] if there
 // is no such member, or if the member is still reachable.
 func (c *Cluster) Remove(ctx context.Context, member string) error {
-	return c.cache.manager.Remove(ctx, member)
+	return c.cache.manager.Remove(guard.Context(ctx), member)
 }
 
 // Recover makes this node the leader of a new cluster, with its own data, after the quorum has been
@@ -151,7 +152,7 @@ func (c *Cluster) Remove(ctx context.Context, member string) error {
 // clusters. Both log an error, and they do not merge. Call [Cache.Leave] on every node of one of
 // them, and restart those nodes.
 func (c *Cluster) Recover(ctx context.Context) error {
-	return c.cache.manager.Recover(ctx)
+	return c.cache.manager.Recover(guard.Context(ctx))
 }
 
 // Verify checks that all reachable replicas hold the same entries, and returns their hashes. The
@@ -162,5 +163,5 @@ func (c *Cluster) Recover(ctx context.Context) error {
 // if two replicas differ, which means a bug in imdgo or faulty memory: stop the node that disagrees
 // with the others, delete its data directory, restart it, and report the bug.
 func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, err error) {
-	return c.cache.manager.Verify(ctx)
+	return c.cache.manager.Verify(guard.Context(ctx))
 }

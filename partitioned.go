@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/loader"
 )
@@ -64,7 +65,7 @@ func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
 // missing keys, and values that V cannot hold. It is not a snapshot: it may contain only part of a
 // concurrent SetMany.
 func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
-	values, err := m.typed.ReadMany(ctx, keys)
+	values, err := m.typed.ReadMany(guard.Context(ctx), keys)
 	if err != nil {
 		return nil, m.kv.Wrap("getting entries", err)
 	}
@@ -74,7 +75,7 @@ func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V,
 // GetEntry is like [Map.GetEntry], except that an [Eventual] read contacts another node if this one
 // holds no replica, and that [MaxStaleness] costs as much as [Linearizable].
 func (m *PartitionedMap[K, V]) GetEntry(ctx context.Context, key K, opts ...ReadOption) (Entry[V], error) {
-	v, hit, err := m.typed.Read(ctx, key, readOptions(opts))
+	v, hit, err := m.typed.GetEntry(ctx, key, readOptions(opts))
 	return newEntry(v, m.kv.Meta(&hit.Entry)), m.kv.Wrap("reading entry", err)
 }
 
@@ -82,7 +83,7 @@ func (m *PartitionedMap[K, V]) GetEntry(ctx context.Context, key K, opts ...Read
 // Like Get, it follows the map's consistency, and returns [ErrNotFound] if there is no entry with the
 // map's [SchemaVersion].
 func (m *PartitionedMap[K, V]) TTL(ctx context.Context, key K) (ttl time.Duration, err error) {
-	return m.kv.TTL(ctx, m.typed.Key(key))
+	return m.kv.TTL(guard.Context(ctx), m.typed.Key(key))
 }
 
 // All returns an iterator over the entries, one partition at a time, in no particular order. An
@@ -91,13 +92,13 @@ func (m *PartitionedMap[K, V]) TTL(ctx context.Context, key K) (ttl time.Duratio
 // An entry that exists throughout the iteration is yielded exactly once, with its old or new value.
 // An entry that is added or removed during the iteration may be skipped.
 func (m *PartitionedMap[K, V]) All(ctx context.Context) iter.Seq2[Item[K, V], error] {
-	return items(&m.typed, m.kv.All(ctx))
+	return items(&m.typed, m.kv.All(guard.Context(ctx)))
 }
 
 // Len returns the number of entries, by querying one replica of each partition. An expired entry is
 // counted until it is removed, which takes about a second.
 func (m *PartitionedMap[K, V]) Len(ctx context.Context) (n int, err error) {
-	return m.kv.Len(ctx)
+	return m.kv.Len(guard.Context(ctx))
 }
 
 // Set stores a value under key, replacing the previous value and its TTL. When Set returns nil, a
@@ -105,14 +106,14 @@ func (m *PartitionedMap[K, V]) Len(ctx context.Context) (n int, err error) {
 // caller must not modify the value until Set returns.
 func (m *PartitionedMap[K, V]) Set(ctx context.Context, key K, value V, opts ...WriteOption) error {
 	o := writeOptions(opts)
-	return m.kv.Set(ctx, m.typed.Key(key), m.typed.Value(key, value, &o), o)
+	return m.kv.Set(guard.Context(ctx), m.typed.Key(key), m.typed.Value(key, value, &o), o)
 }
 
 // SetIfAbsent stores a value under key if there is no entry. See [Map.SetIfAbsent].
 func (m *PartitionedMap[K, V]) SetIfAbsent(ctx context.Context, key K, value V,
 	opts ...WriteOption) (now Version, stored bool, err error) {
 	o := writeOptions(opts)
-	v, stored, err := m.kv.SetIfAbsent(ctx, m.typed.Key(key), m.typed.Value(key, value, &o), o)
+	v, stored, err := m.kv.SetIfAbsent(guard.Context(ctx), m.typed.Key(key), m.typed.Value(key, value, &o), o)
 	return Version(v), stored, err
 }
 
@@ -120,7 +121,8 @@ func (m *PartitionedMap[K, V]) SetIfAbsent(ctx context.Context, key K, value V,
 func (m *PartitionedMap[K, V]) SetIfVersion(ctx context.Context, key K, old Version, value V,
 	opts ...WriteOption) (now Version, stored bool, err error) {
 	o := writeOptions(opts)
-	v, stored, err := m.kv.SetIfVersion(ctx, m.typed.Key(key), uint64(old), m.typed.Value(key, value, &o), o)
+	encoded := m.typed.Value(key, value, &o)
+	v, stored, err := m.kv.SetIfVersion(guard.Context(ctx), m.typed.Key(key), uint64(old), encoded, o)
 	return Version(v), stored, err
 }
 
@@ -128,7 +130,7 @@ func (m *PartitionedMap[K, V]) SetIfVersion(ctx context.Context, key K, old Vers
 // partitions fail, the error is a [*PartialError]. The limits are those of [Map.SetMany].
 func (m *PartitionedMap[K, V]) SetMany(ctx context.Context, values map[K]V, opts ...WriteOption) error {
 	o := writeOptions(opts)
-	return partial[K](m.kv.SetMany(ctx, len(values), m.typed.Entries(values, o), o))
+	return partial[K](m.kv.SetMany(guard.Context(ctx), len(values), m.typed.Entries(values, o), o))
 }
 
 // Delete removes the entries under at most 25,000 keys, atomically within each partition. If some
@@ -137,33 +139,33 @@ func (m *PartitionedMap[K, V]) SetMany(ctx context.Context, values map[K]V, opts
 // A Delete that fails is not retried. After changing the source of a cached value, call
 // [PartitionedMap.Invalidate] instead.
 func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
-	return partial[K](m.kv.Delete(ctx, m.typed.Keys(keys)))
+	return partial[K](m.kv.Delete(guard.Context(ctx), m.typed.Keys(keys)))
 }
 
 // Invalidate removes cached copies of data that has changed at its source. See [Map.Invalidate].
 // Partitions retry independently, so one that is unavailable delays only its own keys.
 func (m *PartitionedMap[K, V]) Invalidate(ctx context.Context, keys ...K) error {
-	return m.kv.Invalidate(ctx, m.typed.Keys(keys))
+	return m.kv.Invalidate(guard.Context(ctx), m.typed.Keys(keys))
 }
 
 // DeleteIfVersion removes the entry under key if its version is old, and reports whether it did.
 func (m *PartitionedMap[K, V]) DeleteIfVersion(ctx context.Context, key K, old Version) (deleted bool, err error) {
-	return m.kv.DeleteIfVersion(ctx, m.typed.Key(key), uint64(old))
+	return m.kv.DeleteIfVersion(guard.Context(ctx), m.typed.Key(key), uint64(old))
 }
 
 // Expire sets the entry under key to expire after ttl. See [Map.Expire].
 func (m *PartitionedMap[K, V]) Expire(ctx context.Context, key K, ttl time.Duration) (found bool, err error) {
-	return m.kv.Expire(ctx, m.typed.Key(key), ttl)
+	return m.kv.Expire(guard.Context(ctx), m.typed.Key(key), ttl)
 }
 
 // Persist removes the TTL of the entry under key. See [Map.Persist].
 func (m *PartitionedMap[K, V]) Persist(ctx context.Context, key K) (found bool, err error) {
-	return m.kv.Persist(ctx, m.typed.Key(key))
+	return m.kv.Persist(guard.Context(ctx), m.typed.Key(key))
 }
 
 // Clear removes all entries of the map. If some partitions fail, the error is a [*PartialError].
 func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
-	return partial[K](m.kv.Clear(ctx))
+	return partial[K](m.kv.Clear(guard.Context(ctx)))
 }
 
 // GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls
@@ -187,13 +189,13 @@ func (m *PartitionedMap[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
 // Update atomically replaces the value under key with the result of change. See [Map.Update].
 func (m *PartitionedMap[K, V]) Update(ctx context.Context, key K, change func(old V, found bool) (V, error),
 	opts ...WriteOption) (V, error) {
-	return m.typed.Update(ctx, key, change, writeOptions(opts))
+	return m.typed.Update(guard.Context(ctx), key, change, writeOptions(opts))
 }
 
 // Increment atomically adds delta to the integer under key, and returns the sum. See
 // [Map.Increment].
 func (m *PartitionedMap[K, V]) Increment(ctx context.Context, key K, delta V, opts ...WriteOption) (V, error) {
-	return m.typed.Increment(ctx, key, delta, writeOptions(opts))
+	return m.typed.Increment(guard.Context(ctx), key, delta, writeOptions(opts))
 }
 
 // A PartialError reports that a write failed in some partitions, and may have succeeded in others,

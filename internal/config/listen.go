@@ -55,7 +55,7 @@ func Listen(c *Config) (node.Config, error) {
 		cfg.Network, host = c.Network, discovery.Host{Resolver: c.Resolver}
 	}
 	if c.Resolver != nil {
-		cfg.Network = transport.ResolvingNetwork{Network: cfg.Network, Lookup: c.Resolver.LookupNetIP}
+		cfg.Network = transport.ResolvingNetwork{Network: cfg.Network, Lookup: host.Resolve}
 	}
 	cfg.Seeds = discovery.NewSeeds(host, c.Members)
 	if t := c.Security.tls; t != nil {

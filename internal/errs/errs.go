@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
@@ -70,6 +71,8 @@ func WithCause(err, cause error) error {
 	switch {
 	case cause == nil:
 		return err
+	case errors.Is(cause, guard.ErrBadContext) && !errors.Is(err, ErrUnknownOutcome):
+		return Invalidf("%w", cause)
 	case err == ErrTimeout && errors.Is(cause, context.Canceled):
 		return canceledError{cause}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
@@ -55,6 +56,22 @@ func (m *Map) read(ctx context.Context, key Key, opts ReadOptions) (h Hit, err e
 		h.Entry, err = h.Shard.lookup(ctx, key.Encoded, g)
 	}
 	return h, staleIfBounded(g, err)
+}
+
+// readLocally returns the entry under key if this node holds it, and can provide the map's consistency without
+// waiting.
+func (m *Map) readLocally(key Key) (h Hit) {
+	defer panics.Catch(m.Store.Fail)
+	shards := m.router.current()
+	if shards == nil || m.Store.Err() != nil {
+		return h
+	}
+	h.Shard = shards[partitionOf(key, len(shards))]
+	h.Key = key.Encoded
+	if !h.Shard.Hides(h.Key) {
+		m.probeLocally(context.Background(), &h)
+	}
+	return h
 }
 
 // staleIfBounded wraps a timeout or ErrNoLeader in ErrStale if g specifies bounded staleness. It returns

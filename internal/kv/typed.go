@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"reflect"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -216,9 +216,22 @@ func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h
 	return v, h, err
 }
 
-// Find is like Read, but returns ErrNotFound for an entry with another schema version.
+// GetEntry is Read with the application's context. A local hit does not pay for [guard.Context].
+func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions) (V, Hit, error) {
+	if opts.Explicit || opts.Err != nil || !guard.IsActive(ctx) {
+		return t.Read(guard.Context(ctx), key, opts)
+	}
+	h := t.m.readLocally(t.Key(key))
+	if !h.Found() {
+		return t.Read(guard.Context(ctx), key, opts)
+	}
+	v, err := t.DecodeHit(context.Background(), &h)
+	return v, h, err
+}
+
+// Find is like GetEntry, but returns ErrNotFound for an entry with another schema version.
 func (t *Typed[K, V]) Find(ctx context.Context, key K) (V, error) {
-	v, _, err := t.Read(ctx, key, ReadOptions{})
+	v, _, err := t.GetEntry(ctx, key, ReadOptions{})
 	if _, foreign := err.(schemaError); foreign {
 		err = errs.ErrNotFound
 	}
@@ -375,7 +388,8 @@ func (t *Typed[K, V]) change(s *Shard, key K, old content,
 			return zero, old, t.m.Wrap(opUpdate, t.m.unreadableError(err))
 		}
 	}
-	if v, err = change(v, old.found); errors.Is(err, errs.ErrDeleteEntry) {
+	v, err = change(v, old.found)
+	if guard.Is(err, errs.ErrDeleteEntry) {
 		return v, content{}, nil
 	} else if err != nil {
 		return v, old, err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -143,7 +144,7 @@ func (f *fetch) abort(batches []*batch, reason error, recovered any) {
 			f.refreshFailed(r.panic)
 		} else if !awaited {
 			f.Store.Log.Error("load function panicked after its callers had returned", "event", "load_panicked",
-				"map", f.Name, "panic", r.panic)
+				"map", f.Name, "panic", guard.Error(r.panic))
 		}
 	}
 	for _, b := range batches {
@@ -320,9 +321,9 @@ func (f *fetch) load(batches []*batch) bool {
 	start, keys := time.Now(), kv.KeysOf(calls)
 	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.loadContext(), keys, f.Map, f.opts) })
 	f.Counters.Loads.Add(start, err)
-	if errors.Is(err, context.Canceled) && f.Store.Background.Closing.Err() != nil {
-		err = f.Wrap(opLoad, fmt.Errorf("%w: %w", errs.ErrClosed, err))
-	} else if err != nil && f.isRefresh && !errors.Is(err, errs.ErrNotFound) {
+	if guard.Is(err, context.Canceled) && f.Store.Background.Closing.Err() != nil {
+		err = f.Wrap(opLoad, fmt.Errorf("%w: %w", errs.ErrClosed, guard.Error(err)))
+	} else if err != nil && f.isRefresh && !guard.Is(err, errs.ErrNotFound) {
 		f.refreshFailed(err)
 	}
 	for i, c := range calls {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
 )
@@ -67,11 +68,12 @@ type waiter struct {
 // getOrLoad looks up keys, and calls onHit with each result. It loads the keys for which onHit returns
 // false, and calls onLoaded with their values. If [kv.Map.IsLocal] is true, the caller has already looked
 // up the keys and missed, so onHit is not called.
-func (l *loader) getOrLoad(ctx context.Context, keys []kv.Key, src source, opts kv.WriteOptions,
-	onHit func(i int, h *kv.Hit) bool, onLoaded func(i int, r result)) error {
+func (l *loader) getOrLoad(callerCtx context.Context, keys []kv.Key, src source, opts kv.WriteOptions,
+	onHit func(ctx context.Context, i int, h *kv.Hit) bool, onLoaded func(i int, r result)) error {
 	if src.isNil() {
 		return l.Wrap(opLoad, errs.Invalidf("load function is nil"))
 	}
+	ctx := guard.Context(callerCtx)
 	left := l.Store.Config.Timeout
 	if deadline, ok := ctx.Deadline(); ok {
 		left = time.Until(deadline)
@@ -79,7 +81,7 @@ func (l *loader) getOrLoad(ctx context.Context, keys []kv.Key, src source, opts 
 	r := request{loader: l, source: src, opts: opts, ctx: ctx, timeout: l.ResponseTimeout(left),
 		hedgeAt: time.Now().Add(left / 2)}
 	if l.RefreshAfter == 0 {
-		r.values = ctx
+		r.values = callerCtx
 	}
 	missing, err := r.lookUp(keys, onHit, onLoaded)
 	if err != nil || len(missing) == 0 {
@@ -99,7 +101,7 @@ func (l *loader) getOrLoad(ctx context.Context, keys []kv.Key, src source, opts 
 }
 
 // lookUp returns a waiter for each distinct key that is neither in the map nor in the node-local cache.
-func (r *request) lookUp(keys []kv.Key, onHit func(int, *kv.Hit) bool,
+func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *kv.Hit) bool,
 	onLoaded func(int, result)) (_ []*waiter, err error) {
 	defer errs.Catch(r.Store.Fail, &err)
 	deadline := time.Now().Add(r.timeout)
@@ -114,7 +116,7 @@ func (r *request) lookUp(keys []kv.Key, onHit func(int, *kv.Hit) bool,
 	for i, h := range hits {
 		if r.IsLocal() {
 			r.FindForeign(&h)
-		} else if onHit(i, &hits[i]) {
+		} else if onHit(r.ctx, i, &hits[i]) {
 			continue
 		}
 		hits[i] = kv.Hit{} // the key will be loaded, so exclude it from the refresh below

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -94,6 +95,6 @@ func (g *Group) finishRefresh(f *fetch) {
 func (f *fetch) refreshFailed(err error) {
 	if f.Store.Err() == nil && f.Store.LogLimiter.Allow("refresh\n"+f.Name) {
 		f.Store.Log.Warn("refresh failed; keeping the old value until it expires", "event", "refresh_failed",
-			"map", f.Name, "error", err)
+			"map", f.Name, "error", guard.Error(err))
 	}
 }

@@ -3,13 +3,13 @@ package loader
 import (
 	"cmp"
 	"context"
-	"errors"
 	"math"
 	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -81,7 +81,7 @@ func (f *fetch) store(_ int, b *batch) error {
 // shouldDeleteOld reports whether the key's old entry must be deleted, given that r cannot be stored. That
 // is the case if TTLFunc rejected the value, or if a refresh found no value or an unstorable one.
 func (f *fetch) shouldDeleteOld(r *result) bool {
-	return r.TTL == command.Remove || f.isRefresh && (r.err == nil || errors.Is(r.err, errs.ErrNotFound))
+	return r.TTL == command.Remove || f.isRefresh && (r.err == nil || guard.Is(r.err, errs.ErrNotFound))
 }
 
 // cacheLocally adds loaded values to the node-local cache. If outage is nonzero, it adds only those whose

@@ -67,7 +67,7 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 // it may modify the value, and sees the same dynamic type as callers that later read it from the cache.
 func (t *Typed[K, V]) getOrLoad(ctx context.Context, keys []K, src source, opts kv.WriteOptions,
 	yield func(K, V)) error {
-	return t.loader.getOrLoad(ctx, t.Map.Keys(keys), src, opts, func(i int, h *kv.Hit) bool {
+	return t.loader.getOrLoad(ctx, t.Map.Keys(keys), src, opts, func(ctx context.Context, i int, h *kv.Hit) bool {
 		v, err := t.Map.DecodeHit(ctx, h)
 		if err == nil {
 			yield(keys[i], v)

@@ -83,14 +83,6 @@ func Call[T any](f func() (T, error)) (T, error) {
 	return f()
 }
 
-// CatchCallback recovers a panic in a user-supplied function, such as a resolver, and stores it in *err without
-// stopping the node. It must be deferred directly.
-func CatchCallback(what string, err *error) {
-	if p := recover(); p != nil {
-		*err = fmt.Errorf("%s panicked: %v", what, p)
-	}
-}
-
 // CatchAndExit is like [Catch], but then exits the goroutine. It is for functions that a library calls on its own
 // goroutine, and whose errors would make that library panic.
 func CatchAndExit(fail func(error)) {

@@ -35,7 +35,7 @@ func (p *Port) Dial(parent context.Context, addr string, purpose Purpose,
 }
 
 func (p *Port) connect(ctx context.Context, addr string, info ConnInfo) (*conn, ConnInfo, error) {
-	nc, err := p.cfg.Network.Dial(ctx, addr)
+	nc, err := dialNetwork(ctx, p.cfg.Network, addr)
 	if err != nil {
 		p.recordHandshake(addr, nil) // no process is listening, so there is no handshake failure to report
 		return nil, info, err

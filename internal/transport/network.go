@@ -5,6 +5,8 @@ import (
 	"net"
 	"net/netip"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/guard"
 )
 
 // A Network opens sockets. Tests substitute an in-memory or fault-injecting network. This package uses only
@@ -41,7 +43,7 @@ func (TCP) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // ResolvingNetwork is a Network that resolves host names with Lookup before dialing.
 type ResolvingNetwork struct {
 	Network
-	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
 // Dial connects to the first IP address that accepts the connection.
@@ -50,7 +52,7 @@ func (r ResolvingNetwork) Dial(ctx context.Context, addr string) (nc net.Conn, e
 	if _, parseErr := netip.ParseAddr(host); err != nil || parseErr == nil {
 		return r.Network.Dial(ctx, addr)
 	}
-	ips, err := r.Lookup(ctx, "ip", host)
+	ips, err := r.Lookup(ctx, host)
 	if _, isTCP := r.Network.(TCP); len(ips) == 0 && !isTCP {
 		return r.Network.Dial(ctx, addr) // a test network may resolve the name itself
 	}
@@ -60,4 +62,10 @@ func (r ResolvingNetwork) Dial(ctx context.Context, addr string) (nc net.Conn, e
 		}
 	}
 	return nil, err
+}
+
+// dialNetwork dials addr on n, which may be the application's.
+func dialNetwork(ctx context.Context, n Network, addr string) (_ net.Conn, err error) {
+	defer guard.Catch("the network", &err)
+	return n.Dial(ctx, addr)
 }

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/guard"
 )
 
 // TLS secures all connections of a Port with mutual TLS.
@@ -199,7 +199,7 @@ func (t *TLS) nameOf(addr string) string { return cmp.Or(t.client.ServerName, t.
 // startTLS switches c to t and runs the handshake. The magic argument is the prefix that the remote node
 // sends if it does not use TLS.
 func (c *conn) startTLS(t *tls.Conn, magic string) (err error) {
-	defer panics.CatchCallback("tls.Config callback", &err)
+	defer guard.Catch("tls.Config callback", &err)
 	c.Conn = t
 	err = t.Handshake()
 	var plain tls.RecordHeaderError

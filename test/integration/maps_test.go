@@ -96,7 +96,7 @@ func TestBothKindsOfMaps(t *testing.T) {
 	for name, specs := range map[string][]spec{
 		"methods": methodSpecs, "errors": errorSpecs, "reads": readSpecs, "loads": loadSpecs,
 		"shared loads": sharedLoadSpecs, "refreshes": refreshSpecs, "updates": updateSpecs,
-		"increments": incrementSpecs, "idle": idleSpecs, "ownership": ownershipSpecs,
+		"increments": incrementSpecs, "idle": idleSpecs, "ownership": ownershipSpecs, "mistakes": mistakeSpecs,
 	} {
 		forEachKind(t, name, func(t *testing.T, s *fixture) {
 			s.start(t, imdgotest.WithCacheOptions(imdgo.WithMaxValueSize(1000)))

@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo/internal/guard"
 )
 
 var errInExtension = errors.New("unexpected msgpack extension type")
@@ -55,7 +57,7 @@ func decode(b []byte, v reflect.Value, slack int) error {
 func decodeWith(p *plan, b []byte, v reflect.Value, slack int) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("msgpack panicked: %v", p)
+			err = fmt.Errorf("msgpack panicked: %s", guard.Sprint(p))
 		}
 	}()
 	d := decoderPool.Get().(*decoder)
@@ -64,7 +66,7 @@ func decodeWith(p *plan, b []byte, v reflect.Value, slack int) (err error) {
 	d.msgpack.Reset(&d.in)
 	d.msgpack.SetMapDecoder(decodeMap)
 	if err := d.decode(p, v); err != nil {
-		return err
+		return guard.Error(err)
 	}
 	d.walk.off = d.in.off
 	if err := d.walk.end(); err != nil {

@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo/internal/guard"
 )
 
 // maxPooledBytes is the size of the largest encoder or decoder buffer that is reused.
@@ -28,7 +30,7 @@ func encode(v reflect.Value) ([]byte, error) {
 	e.msgpack.Reset(&e.buf) // every time, because a marshaler can change the options
 	e.msgpack.UseCompactInts(true)
 	e.msgpack.SetSortMapKeys(true)
-	err := e.msgpack.EncodeValue(v)
+	err := guard.Error(e.msgpack.EncodeValue(v))
 	if e.buf.Cap() > maxPooledBytes {
 		return e.buf.Bytes(), err
 	}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/guard"
 )
 
 // resolveTimeout bounds one lookup of all seeds.
@@ -73,18 +73,18 @@ func defaultRouteIPs() (ips []netip.Addr) {
 	return ips
 }
 
-// resolve returns the IP addresses of a host name or address, without IPv6 zones.
-func (h Host) resolve(ctx context.Context, host string) (ips []netip.Addr, err error) {
-	defer panics.CatchCallback("the resolver", &err)
+// Resolve returns the IP addresses of a host name or address, without IPv6 zones.
+func (h Host) Resolve(ctx context.Context, host string) (ips []netip.Addr, err error) {
+	defer guard.Catch("the resolver", &err)
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip.Unmap().WithZone("")}, nil
 	}
 	if h.Resolver == nil {
 		return nil, errNoResolver
 	}
-	ips, err = h.Resolver.LookupNetIP(ctx, "ip", host)
-	for i := range ips {
-		ips[i] = ips[i].Unmap().WithZone("")
+	found, err := h.Resolver.LookupNetIP(ctx, "ip", host)
+	for _, ip := range found {
+		ips = append(ips, ip.Unmap().WithZone(""))
 	}
 	if len(ips) == 0 && err == nil {
 		err = notFound(host)
@@ -99,7 +99,7 @@ func notFound(name string) error {
 
 // lookupSRV returns the fully qualified name of a service, if known, and its targets as host:port.
 func (h Host) lookupSRV(ctx context.Context, name string) (qualified string, targets []string, err error) {
-	defer panics.CatchCallback("the resolver", &err)
+	defer guard.Catch("the resolver", &err)
 	if h.Resolver == nil {
 		return "", nil, errNoResolver
 	}
@@ -121,7 +121,7 @@ func (h Host) lookupSRV(ctx context.Context, name string) (qualified string, tar
 // short name. It returns "" if the qualified name is unknown.
 func (h Host) qualifiedName(ctx context.Context, seed string) string {
 	var err error
-	defer panics.CatchCallback("the resolver", &err) // the qualified name is optional
+	defer guard.Catch("the resolver", &err) // the qualified name is optional
 	addr, isDNS := strings.CutPrefix(seed, dnsPrefix)
 	host, port, _ := net.SplitHostPort(addr)
 	resolver, ok := h.Resolver.(interface {

@@ -159,14 +159,14 @@ func (h Host) lookupOne(ctx context.Context, seed string) (res lookupResult) {
 		}
 		for _, addr := range addrs {
 			host, _, _ := net.SplitHostPort(addr)
-			ips, err := h.resolve(ctx, host)
+			ips, err := h.Resolve(ctx, host)
 			res.targets = append(res.targets, target{seed: seed, addr: addr, name: host, ips: ips, err: err})
 		}
 		return res
 	}
 	addr, isDNS := strings.CutPrefix(seed, dnsPrefix)
 	host, port, _ := net.SplitHostPort(addr)
-	ips, err := h.resolve(ctx, host)
+	ips, err := h.Resolve(ctx, host)
 	if !isDNS || len(ips) == 0 {
 		return lookupResult{targets: []target{{seed: seed, addr: addr, name: host, ips: ips, err: err}}}
 	}

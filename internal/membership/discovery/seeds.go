@@ -141,7 +141,7 @@ func (s *Seeds) Resolve(ctx context.Context, addr string) []netip.Addr {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	host, _, _ := net.SplitHostPort(addr)
-	ips, _ := s.host.resolve(ctx, host)
+	ips, _ := s.host.Resolve(ctx, host)
 	return slices.SortedFunc(slices.Values(ips), netip.Addr.Compare)
 }
 

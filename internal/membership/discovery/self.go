@@ -131,7 +131,7 @@ func nameFor(h Host, seeds []string, listen string) string {
 	host, port, _ := net.SplitHostPort(listen)
 	ctx, cancel := context.WithTimeout(context.Background(), resolveTimeout)
 	defer cancel()
-	ips, err := h.resolve(ctx, host)
+	ips, err := h.Resolve(ctx, host)
 	if err != nil {
 		return listen
 	}
