@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"math"
 	"reflect"
@@ -670,43 +669,6 @@ func FuzzParseBookmark(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		if bookmark, err := imdgo.ParseBookmark(text); err == nil && bookmark.String() != text {
 			t.Errorf("%q was read as %q", text, bookmark)
-		}
-	})
-}
-
-// onEvent is a slog.Handler that calls f whenever the event with the given name is logged.
-type onEvent struct {
-	slog.Handler
-	name string
-	f    func()
-}
-
-func (h onEvent) Enabled(context.Context, slog.Level) bool { return true }
-
-func (h onEvent) Handle(_ context.Context, r slog.Record) error {
-	for a := range r.Attrs {
-		if a.Key == "event" && a.Value.String() == h.name {
-			h.f()
-		}
-	}
-	return nil
-}
-
-// A node logs cluster_recovered after it has stopped one incarnation, and before it starts the next.
-func TestRoleBetweenIncarnationsIsJoining(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
-		role := make(chan monitor.Role, 1)
-		survivor := c.Start("n1", imdgo.WithLogger(slog.New(onEvent{slog.DiscardHandler, "cluster_recovered",
-			func() { role <- c.Node("n1").Cache.Stats().Role }}))).Cache
-		c.Start("n2")
-		c.Start("n3")
-		c.WaitReady()
-		c.Kill("n2")
-		c.Kill("n3")
-		imdgotest.Eventually(t, time.Minute, func() error { return survivor.Cluster().Recover(ctx) })
-		if got := <-role; got != monitor.RoleJoining {
-			t.Errorf("role during the recovery = %v, want joining", got)
 		}
 	})
 }

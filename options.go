@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/config"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
+	"github.com/inelpandzic/imdgo/internal/telemetry/logqueue"
 )
 
 // An Option configures a [Cache]. An empty string selects an option's default, so the result of
@@ -70,7 +71,7 @@ func (c *Config) apply(s *config.Config) error {
 		}
 	}
 	if c.Logger != nil {
-		s.Logger = c.Logger
+		s.LogSink = logqueue.Hclog{Logger: c.Logger}
 	}
 	return nil
 }
@@ -230,12 +231,16 @@ func WithDataDir(dir string) Option {
 // error.
 //
 // Messages of the Raft library are logged at level Debug, except for disk errors.
+//
+// The logger is called from a goroutine of its own, so it cannot delay the cache. If it falls 1,024
+// records behind, further ones are dropped and counted. [New] and [Cache.Close] wait for it to catch
+// up, for at most a second.
 func WithLogger(l *slog.Logger) Option {
 	return option(func(s *config.Config) error {
 		if l == nil {
 			return errs.Invalidf("WithLogger: logger is nil")
 		}
-		s.Logger = config.FromSlog(l)
+		s.LogSink = logqueue.Slog{Logger: l}
 		return nil
 	})
 }

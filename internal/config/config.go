@@ -11,6 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/telemetry/logqueue"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -25,8 +26,8 @@ type Config struct {
 	MaxValue   int
 	Membership membershipSettings
 	DataDir    string
-	LogLevel   hclog.Level // NoLevel unless imdgo.Config.LogLevel is set
-	Logger     hclog.Logger
+	LogLevel   hclog.Level   // NoLevel unless imdgo.Config.LogLevel is set
+	LogSink    logqueue.Sink // nil selects the default
 	Network    transport.Network
 	Resolver   discovery.Resolver
 	Clock      clock.Source
@@ -34,8 +35,10 @@ type Config struct {
 	Memory     budgetSettings
 	Partitions partitionSettings
 
-	UnsafeBudget func() string // explains why the memory budget may exceed the process's limit; "" if it fits
-	Exposed      bool          // the port is unprotected and reachable from other machines
+	LogQueue     *logqueue.Queue // in front of LogSink
+	Logger       hclog.Logger    // appends to LogQueue
+	UnsafeBudget func() string   // explains why the memory budget may exceed the process's limit; "" if it fits
+	Exposed      bool            // the port is unprotected and reachable from other machines
 }
 
 // Default returns the default configuration.
@@ -50,8 +53,7 @@ func Default() *Config {
 	}
 }
 
-// Validate returns an error if the options contradict each other. It also sets the default logger if there
-// is none.
+// Validate returns an error if the options contradict each other. It also creates the logger.
 func (c *Config) Validate() error {
 	if m := c.Memory; m.Percent != 0 && m.Bytes != 0 {
 		return errs.Invalidf("both WithMemoryPercent(%v) and WithMemoryBytes(%d) are set: use one of them",
@@ -63,12 +65,19 @@ func (c *Config) Validate() error {
 	if err := c.Security.validate(c.Members); err != nil {
 		return err
 	}
-	if c.Logger == nil && c.LogLevel == hclog.NoLevel {
-		c.Logger = FromSlog(nil)
-	} else if c.Logger == nil {
-		c.Logger = hclog.New(&hclog.LoggerOptions{Name: "imdgo", Level: c.LogLevel})
-	}
+	c.LogQueue = logqueue.New(c.logSink())
+	c.Logger = c.LogQueue.Logger()
 	return nil
+}
+
+func (c *Config) logSink() logqueue.Sink {
+	switch {
+	case c.LogSink != nil:
+		return c.LogSink
+	case c.LogLevel != hclog.NoLevel:
+		return logqueue.Hclog{Logger: hclog.New(&hclog.LoggerOptions{Name: "imdgo", Level: c.LogLevel})}
+	}
+	return logqueue.Slog{}
 }
 
 const modulePath = "github.com/inelpandzic/imdgo"

@@ -104,8 +104,6 @@ func (all *invalidations) add(s *Store, r remover, batches [][]Key) (tickets []t
 	for i, keys := range batches {
 		outages[i] = len(keys) > 0 && r.outageAt(position{i, len(batches)}) != 0
 	}
-	var overflowed []remover
-	defer func() { s.warnOverflow(overflowed) }()
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.drained != nil {
@@ -119,7 +117,7 @@ func (all *invalidations) add(s *Store, r remover, batches [][]Key) (tickets []t
 		}
 	}
 	if failing {
-		overflowed = all.enforceMemoryLimit(s)
+		s.warnOverflow(all.enforceMemoryLimit(s))
 	}
 	return tickets, nil
 }
@@ -255,11 +253,7 @@ func (s *Store) shrinkPending() {
 	}
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if overflowed := all.enforceMemoryLimit(s); len(overflowed) > 0 {
-		// Log on another goroutine, because the state machine is waiting for this call, and the user's
-		// logger may block or call the cache.
-		s.Background.Start(func() { s.warnOverflow(overflowed) })
-	}
+	s.warnOverflow(all.enforceMemoryLimit(s))
 }
 
 func (s *Store) warnOverflow(overflowed []remover) {
@@ -300,8 +294,6 @@ func (q *removalQueue) run() {
 // update calls f with both mutexes held.
 func (q *removalQueue) update(f func()) {
 	all := &q.store.invalidations
-	var overflowed []remover
-	defer func() { q.store.warnOverflow(overflowed) }()
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	wasFailing := q.failing
@@ -311,7 +303,7 @@ func (q *removalQueue) update(f func()) {
 		f()
 	}()
 	if wasFailing || q.failing {
-		overflowed = all.enforceMemoryLimit(q.store)
+		q.store.warnOverflow(all.enforceMemoryLimit(q.store))
 	}
 }
 

@@ -104,6 +104,8 @@ func (g *gatherer) nodeMetrics() {
 	g.gauge("proposer_pending_operations", "Number of operations waiting for this leader's next proposal.",
 		float64(g.gauges.Queued))
 	g.gauge("raft_log_limit_bytes", "Size at which the Raft log is compacted.", float64(g.gauges.LogLimit))
+	g.counter("log_records_dropped_total", "Total number of log records dropped because the logger was too slow.",
+		g.Config.LogQueue.Dropped())
 }
 
 func (g *gatherer) cluster() {

@@ -189,7 +189,13 @@ func mapOn[V any](t *testing.T, c *imdgotest.Cluster, node, name string) *imdgo.
 	return open[string, V](t, c.Node(node).Cache, name)
 }
 
-// lockedBuffer collects log output. It is safe for concurrent use.
+// lockedBuffer collects log output in a synctest bubble.
 type lockedBuffer struct{ subprocess.Output }
+
+// String returns the output, including the records that were still queued.
+func (l *lockedBuffer) String() string {
+	synctest.Wait()
+	return l.Output.String()
+}
 
 func (l *lockedBuffer) count(text string) int { return strings.Count(l.String(), text) }

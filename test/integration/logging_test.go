@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"context"
 	"log"
 	"log/slog"
 	"strings"
@@ -103,5 +104,30 @@ func TestLogsAndEventsShowTheSameIDs(t *testing.T) {
 				t.Errorf("no event names the %s", key)
 			}
 		}
+	})
+}
+
+// hangingHandler blocks in all its calls until the channel is closed.
+type hangingHandler struct {
+	slog.Handler
+	resumed <-chan struct{}
+}
+
+func (h hangingHandler) Enabled(context.Context, slog.Level) bool {
+	<-h.resumed
+	return true
+}
+
+func TestBlockedLogDoesNotStopTheCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		logger := slog.New(hangingHandler{slog.DiscardHandler, t.Context().Done()})
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithCacheOptions(imdgo.WithLogger(logger)))
+		followers := c.Followers()
+		c.Kill(followers[0].Name)
+		time.Sleep(3 * time.Second)
+		ok(t, followers[1].Cache.Set("k", 1))
+		c.Stop(c.Leader().Name)
+		ok(t, followers[1].Cache.Set("k", 2))
 	})
 }

@@ -58,21 +58,8 @@ func forEachKind(t *testing.T, name string, test func(t *testing.T, s *fixture))
 }
 
 func (s *fixture) start(t *testing.T, opts ...imdgotest.Option) {
-	log := imdgo.WithLogger(slog.New(slog.NewTextHandler(logGuard{t, s.log}, nil)))
+	log := imdgo.WithLogger(slog.New(slog.NewTextHandler(s.log, nil)))
 	s.Cluster = imdgotest.NewCluster(t, 3, append(opts, imdgotest.WithCacheOptions(log))...)
-}
-
-// logGuard fails the test if the state machine logs, because a logger may block or call the cache.
-type logGuard struct {
-	t   *testing.T
-	log *lockedBuffer
-}
-
-func (o logGuard) Write(b []byte) (int, error) {
-	if calledFrom("fsm.(*Machine)") {
-		o.t.Errorf("the state machine logs %s", b)
-	}
-	return o.log.Write(b)
 }
 
 // openOn opens the map under test on the named node.

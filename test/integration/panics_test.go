@@ -74,6 +74,7 @@ func (l *logLines) Write(b []byte) (int, error) {
 
 // count returns the number of lines that contain all of words.
 func (l *logLines) count(words ...string) (n int) {
+	synctest.Wait() // for the queued records
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for line := range strings.Lines(l.text.String()) {

@@ -202,10 +202,13 @@ func TestRecoveringNodeIsNotReadable(t *testing.T) {
 			if bytes.Contains(line, []byte("event=entries_lost")) {
 				abandoned <- struct{}{}
 			} else if bytes.Contains(line, []byte("event=cluster_recovered")) {
+				if role := c.Node("n1").Cache.Stats().Role; role != monitor.RoleJoining {
+					t.Errorf("role during the recovery = %v, want joining", role)
+				}
 				probe <- c.Node("n1").Cache.Readable()
 			}
 		})
-		n1 := c.Start("n1", imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))).Cache
+		n1 := c.Start("n1", pauseInRecovery(c, "n1"), imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))).Cache
 		c.Start("n2")
 		c.Start("n3")
 		c.WaitReady()

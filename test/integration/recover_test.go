@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -308,6 +309,22 @@ func TestSplitBrainAfterRecoverDoesNotMerge(t *testing.T) {
 	})
 }
 
+// pauseInRecovery makes a node pause between the two incarnations of a recovery, so that its logger receives the
+// event cluster_recovered at that point.
+func pauseInRecovery(c *imdgotest.Cluster, node string) imdgo.Option {
+	return imdgo.WithClock(&recoveryClock{c.Clock().Node(node)})
+}
+
+type recoveryClock struct{ imdgo.Clock }
+
+func (c *recoveryClock) Now() time.Time {
+	pc, _, _, _ := runtime.Caller(1)
+	if strings.HasSuffix(runtime.FuncForPC(pc).Name(), ".recoverCluster") {
+		time.Sleep(time.Microsecond)
+	}
+	return c.Clock.Now()
+}
+
 // writerFunc adapts a function to [io.Writer].
 type writerFunc func([]byte)
 
@@ -333,14 +350,15 @@ func TestSplitBrainAfterAutomaticRecoveryMerges(t *testing.T) {
 				t.Fatalf("n1 has not logged %s", trigger.Load())
 			}
 		}
-		c.Start("n1", imdgo.WithLogger(slog.New(slog.NewTextHandler(writerFunc(func(line []byte) {
+		log := writerFunc(func(line []byte) {
 			if event := trigger.Load().(string); event != "" && bytes.Contains(line, []byte(event)) {
 				trigger.Store("")
 				c.Heal()
 				c.Isolate("n1")
 				isolated <- struct{}{}
 			}
-		}), nil))))
+		})
+		c.Start("n1", pauseInRecovery(c, "n1"), imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
 		for _, name := range []string{"n2", "n3", "n4"} {
 			c.WaitReady()
 			c.Start(name)
