@@ -82,7 +82,8 @@
 // later.
 //
 // A node that has just joined or restarted misses entries with a TTL until it has learned the
-// cluster's time. [Cache.WaitReady] waits for that.
+// cluster's time; after a restart from a data directory, it misses all entries. [Cache.WaitReady] waits
+// for that.
 //
 // # Memory
 //

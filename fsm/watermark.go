@@ -27,6 +27,34 @@ func (m *Machine) updateHidden() {
 	if m.belowWatermark = behind; !behind {
 		m.watermark = watermark{}
 	}
+	m.publishHidden()
+}
+
+// HideDuringReplay hides all entries from readers until [Machine.FinishReplay]. Call it before a snapshot and a
+// log are read from disk: the snapshot holds entries that the log, or the cluster, has since deleted.
+func (m *Machine) HideDuringReplay() { m.setReplaying(true) }
+
+// FinishReplay ends [Machine.HideDuringReplay]. Call it on any proof that the state includes all writes that were
+// acknowledged before this process started. Repeated calls take no lock.
+func (m *Machine) FinishReplay() {
+	if !m.replayed.Load() {
+		m.setReplaying(false)
+	}
+}
+
+func (m *Machine) setReplaying(replaying bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.replaying != replaying {
+		m.replaying = replaying
+		m.publishHidden()
+		m.logs.publish()
+	}
+	m.replayed.Store(!replaying)
+}
+
+// publishHidden hides or reveals all tables. The caller holds mu.
+func (m *Machine) publishHidden() {
 	for _, t := range m.tables {
 		t.updateHidden()
 		t.resyncLogs(nil) // watchers may have read a map while it was hidden
@@ -36,5 +64,6 @@ func (m *Machine) updateHidden() {
 // updateHidden copies the machine's hidden state to the table. Each table has its own copy of the flag, so
 // that Get does not have to load a cache line of the Machine, which writes modify.
 func (t *Table) updateHidden() {
-	t.hidden.Store(t.machine.belowWatermark && !command.IsInternal(t.name))
+	behind := t.machine.belowWatermark || t.machine.replaying
+	t.hidden.Store(behind && !command.IsInternal(t.name))
 }

@@ -56,6 +56,12 @@ func (n *local) isVoter(id raft.ServerID) bool {
 	return n.countVotersExcept(id) < n.countVotersExcept("")
 }
 
+// IsOnlyVoter reports whether this node can elect itself without any other.
+func (n *local) IsOnlyVoter() bool {
+	self := n.metadata.ServerID()
+	return n.isVoter(self) && n.countVotersExcept(self) == 0
+}
+
 func (n *local) hasNonVoters() bool {
 	return slices.ContainsFunc(n.metadata.Servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
 }

@@ -125,6 +125,7 @@ func (r *Reads) awaitReadIndex(ctx context.Context) *readIndexRequest {
 	if req.member == nil || req.err != nil || !req.member.Metadata().AwaitApplied(ctx, req.readIndex.Index) {
 		return nil
 	}
+	r.metadata.State.FinishReplay()
 	return req
 }
 

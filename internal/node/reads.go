@@ -145,8 +145,11 @@ func (r *Reads) hasReached(p Position) bool {
 // AwaitTimestamp waits until the leader has appended a new timestamp to the log, and this node has applied
 // it.
 func (r *Reads) AwaitTimestamp(ctx context.Context) error {
-	_, err := r.metadata.Writes.Barrier(ctx)
-	return err
+	if _, err := r.metadata.Writes.Barrier(ctx); err != nil {
+		return err
+	}
+	r.metadata.State.FinishReplay()
+	return nil
 }
 
 // joinPollInterval is how often awaitPosition checks whether this node has joined a cluster.
