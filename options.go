@@ -77,9 +77,10 @@ func (c *Config) apply(s *config.Config) error {
 }
 
 // WithMemoryPercent sets the memory budget to a percentage of the application's memory, which is
-// the smallest of GOMEMLIMIT, the cgroup's memory limit, and the machine's memory. It must be
-// greater than 0 and at most 100. The default is 20. The node reads the application's memory again
-// every minute, and the budget follows changes of a tenth or more.
+// the smallest of GOMEMLIMIT, the cgroup's memory.max and memory.high, and the machine's memory. It
+// must be greater than 0 and at most 100. The default is 20. The node reads the application's memory
+// again every minute, and the budget follows changes of a tenth or more. Each cache has a budget of its
+// own, so create one per process; New warns if several are unsafe together.
 //
 // The budget covers keys, values, the index, decoded values, and, without a data directory, the
 // Raft log. Entries get 85 % of it, or less if it is below 20 MiB (40 MiB with partitioned maps). A

@@ -754,3 +754,24 @@ func certificateFiles() string {
 	testca.New("cluster").WriteFiles(dir, "127.0.0.1")
 	return dir
 }
+
+// A program replaces each of its local caches with a call of New.
+func TestWarningIfCachesAreUnsafeTogether(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(512 << 20))
+	for range 2 { // closed caches no longer count
+		var log bytes.Buffer
+		logger := imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))
+		var caches []*imdgo.Cache
+		for range 5 {
+			c, err := imdgo.New(logger)
+			ok(t, err)
+			caches = append(caches, c)
+		}
+		for _, c := range caches {
+			ok(t, c.Close())
+		}
+		if got := log.String(); strings.Count(got, "memory_budget_unsafe") != 1 || !strings.Contains(got, "caches=5") {
+			t.Errorf("want a warning for the fifth cache only:\n%s", got)
+		}
+	}
+}

@@ -35,21 +35,20 @@ type Config struct {
 	Memory     budgetSettings
 	Partitions partitionSettings
 
-	LogQueue     *logqueue.Queue // in front of LogSink
-	Logger       hclog.Logger    // appends to LogQueue
-	UnsafeBudget func() string   // explains why the memory budget may exceed the process's limit; "" if it fits
-	Exposed      bool            // the port is unprotected and reachable from other machines
+	LogQueue *logqueue.Queue // in front of LogSink
+	Logger   hclog.Logger    // appends to LogQueue
+	Exposed  bool            // the port is unprotected and reachable from other machines
+	budget   *budget         // set by Listen
 }
 
 // Default returns the default configuration.
 func Default() *Config {
 	return &Config{
-		Timeout:      10 * time.Second,
-		MaxValue:     1 << 20,
-		Membership:   defaultMembership,
-		Partitions:   defaultPartitions,
-		Clock:        clock.Default(),
-		UnsafeBudget: func() string { return "" },
+		Timeout:    10 * time.Second,
+		MaxValue:   1 << 20,
+		Membership: defaultMembership,
+		Partitions: defaultPartitions,
+		Clock:      clock.Default(),
 	}
 }
 
@@ -68,6 +67,15 @@ func (c *Config) Validate() error {
 	c.LogQueue = logqueue.New(c.logSink())
 	c.Logger = c.LogQueue.Logger()
 	return nil
+}
+
+// UnsafeBudget explains why the memory budget may now exceed the process's limit, or returns "" if it fits.
+func (c *Config) UnsafeBudget() string { return c.budget.unsafeReason() }
+
+// Close returns the memory budget to the process, and flushes the log.
+func (c *Config) Close() {
+	processBudgets.remove(c.budget)
+	c.LogQueue.Flush()
 }
 
 func (c *Config) logSink() logqueue.Sink {

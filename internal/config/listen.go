@@ -15,17 +15,19 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// Listen determines this node's address, opens its port, and returns the node's configuration.
+// Listen determines this node's address, opens its port, and returns the node's configuration. The caller must
+// call [Config.Close], even after an error.
 func Listen(c *Config) (node.Config, error) {
 	budget, err := newBudget(c.Memory, memlimit.System, c.Logger)
 	if err != nil {
 		return node.Config{}, err
 	}
-	if reason := budget.unsafeReason(); reason != "" {
-		c.Logger.Warn("memory budget may exceed available memory", "event", "memory_budget_unsafe",
-			"budget_bytes", budget.total, "reason", reason)
+	budgets := &processBudgets
+	if c.Network != nil { // the nodes of a test network stand for separate processes
+		budgets = new(budgetSet)
 	}
-	c.UnsafeBudget = budget.unsafeReason // a function, because the limit and the GC settings can change
+	budgets.add(budget)
+	c.budget = budget
 	if c.Members != nil && len(c.Members) == 0 {
 		c.Logger.Warn("starting a single-node cluster because the seed list is empty: check WithMembers", "event",
 			"seeds_empty")

@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"math"
+	"slices"
 	"sync"
 
 	"github.com/hashicorp/go-hclog"
@@ -40,11 +41,12 @@ type budget struct {
 	mu           sync.Mutex     // guards the fields below
 	total        int64          // the current budget, in bytes
 	processLimit memlimit.Limit // the memory limit of the process; zero if unknown
+	unreadable   bool           // the last attempt to read a limit failed
 }
 
 func newBudget(settings budgetSettings, sources memlimit.Sources, log hclog.Logger) (*budget, error) {
-	process, err := sources.Smallest()
-	if err != nil && settings.Bytes == 0 {
+	process, err := sources.Read()
+	if process.Bytes == 0 && settings.Bytes == 0 {
 		return nil, errs.Wrap("determining the memory limit", "", err)
 	}
 	total := settings.forLimit(process)
@@ -52,18 +54,27 @@ func newBudget(settings budgetSettings, sources memlimit.Sources, log hclog.Logg
 		return nil, errs.Invalidf("memory budget is %d bytes (%v%% of %d, %s), below the minimum of %d", total,
 			settings.percent(), process.Bytes, process.Source, MinMemory)
 	}
-	return &budget{settings: settings, sources: sources, log: log, total: total, processLimit: process}, nil
+	b := &budget{settings: settings, sources: sources, log: log, total: total, processLimit: process}
+	b.noteReadError(err)
+	return b, nil
+}
+
+// noteReadError warns when the limit from which the budget derives becomes unreadable. The caller holds mu.
+func (b *budget) noteReadError(err error) {
+	if err != nil && !b.unreadable && b.settings.Bytes == 0 {
+		b.log.Warn("failed to read a memory limit, so the budget may exceed it: set GOMEMLIMIT or WithMemoryBytes",
+			"event", "memory_limit_unreadable", "budget_bytes", b.total, "error", err)
+	}
+	b.unreadable = err != nil
 }
 
 // read rereads the memory limit, and returns the budget in bytes. It keeps the previous budget if the new
 // one differs by less than 10%.
 func (b *budget) read() int64 {
 	process, err := b.sources.Read()
-	if err != nil {
-		b.log.Debug("failed to read memory limit", "error", err)
-	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.noteReadError(err)
 	// If a source such as the cgroup could not be read, never raise the budget. It would otherwise jump to
 	// a share of the whole machine's memory.
 	if err != nil && (process.Bytes == 0 || process.Bytes > b.processLimit.Bytes) {
@@ -77,13 +88,57 @@ func (b *budget) read() int64 {
 }
 
 // unsafeReason explains why the budget may not fit into the process's memory, or returns "".
-func (b *budget) unsafeReason() string {
+func (b *budget) unsafeReason() string { return b.unsafeReasonFor(b.bytes()) }
+
+func (b *budget) bytes() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.total
+}
+
+// unsafeReasonFor explains why a budget of total bytes may not fit into the process's memory, or returns "".
+func (b *budget) unsafeReasonFor(total int64) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.processLimit.Bytes == 0 || b.processLimit.Bytes == math.MaxInt64 {
 		return ""
 	}
-	return memlimit.ReadGC().Warning(b.total, b.processLimit)
+	return memlimit.ReadGC().Warning(total, b.processLimit)
+}
+
+// A budgetSet holds the budgets of caches that share one memory limit.
+type budgetSet struct {
+	mu  sync.Mutex // guards all
+	all []*budget
+}
+
+// processBudgets holds the budgets of this process's open caches.
+var processBudgets budgetSet
+
+// add adds b, and warns if the budgets may not fit into the memory together.
+func (s *budgetSet) add(b *budget) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.all = append(s.all, b)
+	var total int64
+	for _, b := range s.all {
+		total += b.bytes()
+	}
+	switch reason := b.unsafeReasonFor(total); {
+	case reason == "":
+	case len(s.all) == 1:
+		b.log.Warn("memory budget may exceed available memory", "event", "memory_budget_unsafe",
+			"budget_bytes", total, "reason", reason)
+	default:
+		b.log.Warn("combined memory budget may exceed available memory: create one cache, and open several maps",
+			"event", "memory_budget_unsafe", "caches", len(s.all), "budget_bytes", total, "reason", reason)
+	}
+}
+
+func (s *budgetSet) remove(b *budget) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.all = slices.DeleteFunc(s.all, func(other *budget) bool { return other == b })
 }
 
 // partitionSettings holds the options for partitioned maps.

@@ -119,7 +119,7 @@ func (s *Store) Leave(ctx context.Context, stopObservers func()) error {
 }
 
 func (s *Store) shutDown(stopObservers func(), stopNode func() error) error {
-	defer s.Config.LogQueue.Flush()
+	defer s.Config.Close()
 	s.Background.stop()
 	stopObservers()
 	err := stopNode()

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
 	"runtime/metrics"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
@@ -29,8 +30,19 @@ type Sources struct {
 // System reads the limits of this process and this machine.
 var System = Sources{
 	GoMemLimit: func() (int64, error) { return zeroIfUnlimited(ReadGC().MemLimit), nil },
-	Cgroup:     func() (int64, error) { return fromMemlimit(memlimit.FromCgroup()) },
+	Cgroup:     cgroupLimit,
 	Machine:    func() (int64, error) { return fromMemlimit(memlimit.FromSystem()) },
+}
+
+// cgroupLimit returns the lower of the cgroup's hard limit and its memory.high.
+func cgroupLimit() (int64, error) {
+	hard, hardErr := fromMemlimit(memlimit.FromCgroup())
+	high, highErr := memoryHigh(os.DirFS("/"))
+	err := errors.Join(hardErr, highErr)
+	if hard == 0 || high == 0 {
+		return max(hard, high), err
+	}
+	return min(hard, high), err
 }
 
 func fromMemlimit(bytes uint64, err error) (int64, error) {
@@ -44,19 +56,9 @@ func fromMemlimit(bytes uint64, err error) (int64, error) {
 	return int64(min(bytes, math.MaxInt)), nil // a 32-bit process cannot use more
 }
 
-// Smallest returns the memory limit of this process: the smallest of GOMEMLIMIT, the limits of its cgroup
-// and the parent cgroups, and the machine's memory. It ignores a source that fails, and returns an error
-// only if no source reports a limit.
-func (s Sources) Smallest() (Limit, error) {
-	limit, err := s.Read()
-	if limit.Bytes == 0 {
-		return limit, err
-	}
-	return limit, nil
-}
-
-// Read is like [Sources.Smallest], but returns an error along with the limit if any source failed. The real
-// limit may then be lower.
+// Read returns the memory limit of this process: the smallest of GOMEMLIMIT, the limits of its cgroup and the
+// parent cgroups, and the machine's memory. If a source fails, Read returns an error along with the limit of the
+// others, if any. The real limit may then be lower.
 func (s Sources) Read() (Limit, error) {
 	smallest := Limit{Bytes: math.MaxInt64}
 	var readErr error
@@ -67,7 +69,8 @@ func (s Sources) Read() (Limit, error) {
 		bytes, err := source.read()
 		if err != nil {
 			readErr = errors.Join(readErr, fmt.Errorf("reading the memory limit of the %s: %w", source.name, err))
-		} else if bytes > 0 && bytes < smallest.Bytes {
+		}
+		if bytes > 0 && bytes < smallest.Bytes {
 			smallest = Limit{bytes, source.name}
 		}
 	}

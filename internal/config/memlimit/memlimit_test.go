@@ -57,8 +57,8 @@ func TestSmallestLimit(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			got, err := memlimit.Sources{GoMemLimit: test.goMem, Cgroup: test.cgroup, Machine: test.host}.Smallest()
-			if err != nil || got != test.want {
+			got, err := memlimit.Sources{GoMemLimit: test.goMem, Cgroup: test.cgroup, Machine: test.host}.Read()
+			if got != test.want {
 				t.Errorf("got %v, %v, want %v", got, err, test.want)
 			}
 		})
@@ -70,10 +70,10 @@ func TestNoMemoryLimitFound(t *testing.T) {
 		GoMemLimit: source(0),
 		Cgroup:     source(0),
 		Machine:    source(0),
-	}).Smallest(); err == nil {
+	}).Read(); err == nil {
 		t.Errorf("got limit %v without any source, want an error", got)
 	}
-	_, err := memlimit.Sources{GoMemLimit: source(0), Cgroup: failingSource, Machine: failingSource}.Smallest()
+	_, err := memlimit.Sources{GoMemLimit: source(0), Cgroup: failingSource, Machine: failingSource}.Read()
 	if !errors.Is(err, errPermission) || !strings.Contains(err.Error(), "of the cgroup") ||
 		!strings.Contains(err.Error(), "of the machine") {
 		t.Errorf("got error %v, want the errors of the cgroup and of the machine", err)
@@ -82,8 +82,8 @@ func TestNoMemoryLimitFound(t *testing.T) {
 
 // Any machine that can run this test has at least 64 MiB.
 func TestSystemReadsLimits(t *testing.T) {
-	limit, err := memlimit.System.Smallest()
-	if err != nil || limit.Bytes < 64*mib || limit.Bytes == math.MaxInt64 || int64(int(limit.Bytes)) != limit.Bytes {
+	limit, err := memlimit.System.Read()
+	if limit.Bytes < 64*mib || limit.Bytes == math.MaxInt64 || int64(int(limit.Bytes)) != limit.Bytes {
 		t.Errorf("got limit %v, error %v, want at least 64 MiB", limit, err)
 	}
 	if gc := memlimit.ReadGC(); gc.Percent <= 0 || gc.MemLimit <= 0 {
