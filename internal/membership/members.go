@@ -28,6 +28,7 @@ var (
 	errNotLeader  = errors.New("node is not the leader")
 	errNotMember  = errors.New("node is not a member")
 	errNotLeaving = errors.New("node is not leaving")
+	errCannotDial = errors.New("cannot reach the node at its advertised address")
 	errPending    = errors.New("an earlier request of this node is still pending")
 )
 
@@ -117,7 +118,8 @@ func (l *leadership) verifyCaller(ctx context.Context, q *Header) error {
 		return nil
 	}
 	l.cfg.Log.Debug("node is unreachable at its advertised address", "node", q.serverID(), "error", err)
-	return fmt.Errorf("%s cannot reach %s at its advertised address", l.metadata.Name, q.serverID())
+	return fmt.Errorf("%s %w %s: check the firewall, or set WithAdvertiseAddr", l.metadata.Name, errCannotDial,
+		q.Name)
 }
 
 // aliasesOf returns the disconnected members at whose address the sender of q responds: previous incarnations under

@@ -153,7 +153,8 @@ func (m *Member) handle(g *group.Replica, number uint8, q request, r response) {
 	}
 	if err != nil {
 		outcome.Reason = err.Error()
-		outcome.Permanent = errors.As(err, new(budget.TooSmallError)) || errors.As(err, new(operator.Rejection))
+		outcome.Permanent = errors.As(err, new(budget.TooSmallError)) || errors.As(err, new(operator.Rejection)) ||
+			errors.Is(err, errCannotDial)
 	}
 }
 

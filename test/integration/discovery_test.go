@@ -415,3 +415,14 @@ func TestDuplicateAddressIsLoggedOnBothSides(t *testing.T) {
 		c.WaitReady()
 	})
 }
+
+func TestNodeThatTheLeaderCannotDialIsToldWhy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDeployment(t, 3)
+		for i, addr := range []string{"1.0.0.1:6701", "172.18.0.3:6701"} { // the lower address opens the connection
+			wantNotReady(t, d.Start(pod(4+i), imdgo.WithAdvertiseAddr(addr)), addr, "WithAdvertiseAddr")
+			d.Kill(pod(4 + i))
+		}
+	})
+}

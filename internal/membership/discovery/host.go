@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -30,6 +31,9 @@ type Host struct {
 	Name string
 	// Addresses returns the machine's IP addresses. It is nil if they are unknown.
 	Addresses func() ([]netip.Addr, error)
+	// Route returns the source address of the route to an address, or the zero value if there is none. It is nil
+	// if the routes are unknown.
+	Route func(to netip.Addr) netip.Addr
 }
 
 func (h Host) addresses() ([]netip.Addr, error) {
@@ -44,12 +48,17 @@ var errNoResolver = errors.New("resolving names with WithNetwork requires WithRe
 // System returns the machine that the process runs on, with r as its resolver.
 func System(r Resolver) Host {
 	name, _ := os.Hostname() // without a name, the IP addresses alone identify this node
-	return Host{Resolver: r, Name: name, Addresses: func() ([]netip.Addr, error) {
+	return Host{Resolver: r, Name: name, Route: routeSource, Addresses: func() ([]netip.Addr, error) {
 		all, err := net.InterfaceAddrs()
 		if err != nil {
 			return nil, err
 		}
-		ips := defaultRouteIPs()
+		// The default route comes first, because other interfaces, such as container bridges, may be unreachable
+		// from other machines.
+		var ips []netip.Addr
+		if ip := routeSource(netip.MustParseAddr("192.0.2.1")); ip.IsValid() {
+			ips = append(ips, ip)
+		}
 		for _, a := range all {
 			if prefix, err := netip.ParsePrefix(a.String()); err == nil {
 				ips = append(ips, prefix.Addr().Unmap().WithZone(""))
@@ -59,18 +68,14 @@ func System(r Resolver) Host {
 	}}
 }
 
-// defaultRouteIPs returns the source address of the default route, if there is one. Other interfaces, such as
-// container bridges, may be unreachable from other machines.
-func defaultRouteIPs() (ips []netip.Addr) {
-	conn, err := net.Dial("udp4", "192.0.2.1:9") // this sends nothing
+// routeSource implements [Host.Route] with the kernel's routing table.
+func routeSource(to netip.Addr) netip.Addr {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9))) // this sends nothing
 	if err != nil {
-		return nil
+		return netip.Addr{}
 	}
 	defer conn.Close()
-	if addr, err := netip.ParseAddrPort(conn.LocalAddr().String()); err == nil {
-		ips = append(ips, addr.Addr().Unmap())
-	}
-	return ips
+	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone("")
 }
 
 // Resolve returns the IP addresses of a host name or address, without IPv6 zones.
@@ -140,12 +145,38 @@ func (h Host) qualifiedName(ctx context.Context, seed string) string {
 // normalizeName converts a name from a DNS response to a comparable form.
 func normalizeName(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
 
-// preferredIP returns the address at which other machines most likely reach this one.
-func preferredIP(ips []netip.Addr) (best netip.Addr, ok bool) {
-	for _, ip := range ips {
-		if ip.IsGlobalUnicast() && (!ok || ip.Is4() && !best.Is4()) {
-			best, ok = ip, true
+// preferredIP returns the one of this machine's addresses at which its peers most likely reach it: the source of
+// the route to them, or else the one that shares the longest prefix with a peer's. Among equals, IPv4 and then the
+// earlier address wins.
+func (h Host) preferredIP(own, peers []netip.Addr) (netip.Addr, bool) {
+	own, peers = unicastByFamily(own), unicastByFamily(peers)
+	if len(own) == 0 {
+		return netip.Addr{}, false
+	}
+	if h.Route != nil {
+		for _, peer := range peers {
+			if source := h.Route(peer); slices.Contains(own, source) {
+				return source, true
+			}
 		}
 	}
-	return best, ok
+	return slices.MaxFunc(own, func(a, b netip.Addr) int {
+		return cmp.Compare(longestPrefix(a, peers), longestPrefix(b, peers))
+	}), true
+}
+
+// unicastByFamily returns the addresses that are valid beyond their link, IPv4 first.
+func unicastByFamily(ips []netip.Addr) []netip.Addr {
+	ips = slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return !ip.IsGlobalUnicast() })
+	slices.SortStableFunc(ips, func(a, b netip.Addr) int { return cmp.Compare(a.BitLen(), b.BitLen()) })
+	return ips
+}
+
+// longestPrefix returns the number of leading bits that ip shares with any of peers, or -1 if none is of its family.
+func longestPrefix(ip netip.Addr, peers []netip.Addr) int {
+	bits := ip.BitLen()
+	for bits >= 0 && !slices.ContainsFunc(peers, netip.PrefixFrom(ip, bits).Contains) {
+		bits--
+	}
+	return bits
 }

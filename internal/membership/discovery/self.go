@@ -99,7 +99,9 @@ func localEndpoints(h Host, seeds []string, listen, port string) ([]Endpoint, er
 // "cache-1.cache" for "cache-1", that seed is the node's name. Otherwise the node is named by its IP address.
 func fallbackEndpoints(h Host, targets []target, ips []netip.Addr, listen, port string) []Endpoint {
 	var named, unresolved []target
+	var peers []netip.Addr
 	for _, t := range targets {
+		peers = append(peers, t.ips...)
 		if first, _, _ := strings.Cut(t.name, "."); h.Name != "" && first == strings.ToLower(h.Name) &&
 			!IsDynamic(t.seed) {
 			named = append(named, t)
@@ -111,7 +113,7 @@ func fallbackEndpoints(h Host, targets []target, ips []netip.Addr, listen, port 
 	if len(named) == 1 {
 		return []Endpoint{{named[0].addr, cmp.Or(listen, net.JoinHostPort("", named[0].port()))}}
 	}
-	ip, ok := preferredIP(ips)
+	ip, ok := h.preferredIP(ips, peers)
 	if len(unresolved) == 0 || !ok {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,8 +67,9 @@ type Pool struct {
 	stop        context.CancelFunc
 	jobs        chan func() // received by idle workers
 	idleWorkers atomic.Int32
-	memory      atomic.Int64  // bytes charged for inbound requests and unwritten responses
-	lastConnSeq atomic.Uint64 // the last connection sequence number assigned
+	memory      atomic.Int64          // bytes charged for inbound requests and unwritten responses
+	lastConnSeq atomic.Uint64         // the last connection sequence number assigned
+	dialBackErr atomic.Pointer[error] // see DialBackError
 
 	mu         sync.Mutex // guards the fields below
 	closed     bool       // Close has been called; only goroutines that flush output may start
@@ -402,10 +404,23 @@ func (p *Pool) dial(pr *peer) error {
 	}
 	select {
 	case <-pr.attached:
+		p.dialBackErr.Store(nil)
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %s responds, but cannot dial this node at %s", ErrUnreachable, pr.addr, p.cfg.Addr)
+		err := fmt.Errorf("%s responds, but cannot dial this node at %s: check the firewall, or set WithAdvertiseAddr",
+			pr.addr, cmp.Or(p.cfg.DialAddr, p.cfg.Addr))
+		p.dialBackErr.Store(&err)
+		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
+}
+
+// DialBackError returns an error if the last peer that was prompted to dial this node did not. The call that
+// needed the connection has usually timed out before that is known.
+func (p *Pool) DialBackError() error {
+	if err := p.dialBackErr.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // isAlias reports whether the node at pr's address had a different name when it was last dialed.
