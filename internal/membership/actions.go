@@ -212,6 +212,8 @@ func (d *driver) requestPromises(ctx context.Context, a lifecycle.RequestPromise
 }
 
 func (d *driver) join(ctx context.Context, leader string) {
+	now := time.Now()
+	d.joinedAt.Store(&now)
 	d.mustCheckRole.Store(true)
 	for range maxRedirects {
 		r, err := call(ctx, d.peers, leader, methodJoin,

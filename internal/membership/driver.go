@@ -63,6 +63,8 @@ type driver struct {
 	// mustCheckRole is set if [Member.CheckRole] must query the leader even though this node is a voter,
 	// because the node just joined or the last check failed.
 	mustCheckRole atomic.Bool
+	// joinedAt is when this incarnation last requested to join, or nil.
+	joinedAt atomic.Pointer[time.Time]
 
 	searchStatus, rejection atomic.Pointer[string] // see [Member.SearchStatus] and [Member.Rejection]
 	lostQuorum              atomic.Pointer[LostQuorum]

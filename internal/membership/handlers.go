@@ -111,7 +111,7 @@ func (s server) leave(q *LeaveRequest, _ *Ack) error {
 
 func (s server) checkRole(q *CheckRoleRequest, _ *Ack) error {
 	return s.asLeaderWithTimeout(func(ctx context.Context, l *leadership) error {
-		return l.handleCheckRole(ctx, q.serverID())
+		return l.handleCheckRole(ctx, q.serverID(), q.AwaitsListing)
 	})
 }
 

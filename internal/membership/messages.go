@@ -202,7 +202,11 @@ type LeaveRequest struct{ Header }
 
 // CheckRoleRequest asks the leader whether the sender's role, voter or non-voter, is stable. The leader
 // rejects it while the sender is needed to replace an unresponsive voter.
-type CheckRoleRequest struct{ Header }
+type CheckRoleRequest struct {
+	Header
+	// AwaitsListing is set if the sender joined so recently that DNS may yet list it, which would let it vote.
+	AwaitsListing bool `msgpack:"awaitsListing"`
+}
 
 // RecoverRequest requests a member's consent to a recovery, in which the sender starts a new cluster from
 // its own data, without the unreachable voters.

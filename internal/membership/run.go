@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -69,7 +70,9 @@ func (m *Member) CheckRole(ctx context.Context) error {
 	case !known:
 		return errors.New("leader is unknown")
 	}
-	_, err := callGranted(ctx, m.peers, leader.Addr, methodCheckRole, CheckRoleRequest{})
+	isNew := time.Since(load(m.driver.joinedAt.Load())) < maxListingDelay
+	q := CheckRoleRequest{AwaitsListing: m.policy.Dynamic && !voter && isNew}
+	_, err := callGranted(ctx, m.peers, leader.Addr, methodCheckRole, q)
 	m.driver.mustCheckRole.Store(err != nil)
 	return err
 }

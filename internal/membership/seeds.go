@@ -23,6 +23,9 @@ const (
 	// DNS name are replaced at the same time, the new pods cannot find any member, so the leader must find
 	// them.
 	leaderLookupInterval = 5 * time.Second
+	// maxListingDelay is how long after it has joined a node may still appear in DNS, whose responses are often
+	// cached for a minute. Some nodes, such as jobs, never do.
+	maxListingDelay = 90 * time.Second
 )
 
 // policyFor returns the policy of a node with the given seeds and configured bootstrap quorum.

@@ -23,6 +23,8 @@ var (
 	errOtherPromoted = errors.New("another non-voter was promoted instead (preferred by zone or log length)")
 
 	errVoterNotReplaced = errors.New("an unreachable voter has yet to be replaced")
+	errNotListed        = fmt.Errorf("%w, and this node cannot replace it until DNS lists it; it waits for that for "+
+		"at most %.0f s after joining", errVoterNotReplaced, maxListingDelay.Seconds())
 )
 
 // promoteBest handles node's request for promotion. If another non-voter is a better candidate, it promotes
@@ -251,8 +253,9 @@ func (l *leadership) verifySuccessor(ctx context.Context, id raft.ServerID) erro
 //
 // It probes the voters instead of trusting the health table, which can be out of date. In a fast rolling
 // update, a new pod would otherwise report ready, and the next voter be stopped, before the table shows the
-// previous voter as unresponsive.
-func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID) error {
+// previous voter as unresponsive. If awaitsListing is set, the sender counts as eligible, or a rolling update that
+// is faster than DNS would stop all voters.
+func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID, awaitsListing bool) error {
 	if !l.health.IsLeading() {
 		return errNotLeader
 	}
@@ -268,12 +271,17 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID) 
 	members, policy := l.reportedMembers(), l.policy.Voters
 	release()
 	var others []*quorum.Member
+	reason := errVoterNotReplaced
 	for i := range members {
 		switch m := &members[i]; {
 		case m.ID == string(sender):
 			// The sender has caught up, whatever its last report says. If it has not reported yet, assume
 			// that it may vote.
 			m.Available, m.MayVote = true, m.MayVote || l.health.Table().Row(m.ID).Report == nil
+			if awaitsListing && !m.MayVote {
+				m.MayVote = true
+				reason = errNotListed
+			}
 		case m.IsVoter && !m.IsLeader:
 			m.Dead, others = true, append(others, m)
 		}
@@ -289,7 +297,7 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID) 
 	}
 	probes.Wait()
 	if policy.Replaces(members, string(sender)) {
-		return errVoterNotReplaced
+		return reason
 	}
 	return nil
 }

@@ -348,3 +348,36 @@ func TestBetterZoneDoesNotDisplaceLiveVoterAfterDeath(t *testing.T) {
 		})
 	}
 }
+
+// For the first minute, cached DNS responses list only the old pods.
+func TestRolloutFasterThanDNS(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDeployment(t, 3)
+		ok(t, d.Node(pod(1)).Cache.Set("session", "Ada"))
+		defer time.AfterFunc(time.Minute, func() { d.dns.set("shop-cache", pod(4), pod(5), pod(6)) }).Stop()
+		for i := 1; i <= 3; i++ {
+			ok(t, d.Start(pod(i+3)).Cache.WaitReady(within(t, 2*time.Minute)))
+			time.Sleep(10 * time.Second)
+			d.Kill(pod(i))
+		}
+		d.WaitReady()
+		wantGet(t, "session", "Ada", d.Nodes()...)
+	})
+}
+
+func TestUnlistedNodeWaitsForDNSOnlyWhileItIsNeeded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDeployment(t, 3, imdgo.WithDeadMemberTimeout(time.Hour))
+		start := time.Now()
+		job := d.Start(pod(9))
+		ok(t, job.Cache.WaitReady(within(t, 3*time.Second)))
+		d.killOldest()
+		wantNotReady(t, job, "until DNS lists it", "90 s")
+		ok(t, job.Cache.WaitReady(within(t, 2*time.Minute)))
+		if took := time.Since(start); took < 90*time.Second || took > 93*time.Second {
+			t.Errorf("the job was ready after %v, want 90 s", took)
+		}
+	})
+}
