@@ -42,6 +42,24 @@ const changeSize = 32
 type Changes struct {
 	First uint64 // number of List[0]; never 0
 	List  []Change
+	// Borrowing reports whether expirations keep the change logs above their limit; see [ChangeLog.Trim].
+	Borrowing bool
+	limit     int64 // of all change logs, in bytes
+}
+
+// Batch returns up to n changes, starting with the given number. It returns fewer if they exceed the limit of the
+// change logs, because their consumer decodes them all.
+func (c *Changes) Batch(from uint64, n int) []Change {
+	batch := c.List[from-c.First:]
+	batch = batch[:min(len(batch), n)]
+	var bytes int64
+	for i, change := range batch {
+		bytes += int64(change.cost)
+		if i > 0 && bytes > c.limit {
+			return batch[:i]
+		}
+	}
+	return batch
 }
 
 // End returns the number of the next change.
@@ -84,6 +102,15 @@ type changeLogs struct {
 	all          []*ChangeLog
 	modified     []*ChangeLog // change logs that the current Raft log entry has modified
 	bytes, limit int64
+
+	// Any number of entries can expire together, however slowly they were written. So that watchers see them all,
+	// expirations may exceed the limit by borrowing free memory, which is at least what they have just released.
+	expiredBytes, freeBytes int64
+}
+
+// borrowed returns the number of bytes by which expirations rightfully exceed the limit.
+func (logs *changeLogs) borrowed() int64 {
+	return max(min(logs.bytes-logs.limit, logs.expiredBytes, logs.freeBytes), 0)
 }
 
 // Watch returns a [ChangeLog] that records the map's changes for as long as the map has the given
@@ -108,6 +135,20 @@ func (l *ChangeLog) Close() {
 	l.drop(len(l.changes.List))
 	isThis := func(other *ChangeLog) bool { return other == l }
 	m.logs.all, l.table.logs = slices.DeleteFunc(m.logs.all, isThis), slices.DeleteFunc(l.table.logs, isThis)
+	m.rebalanceLocal()
+}
+
+// Trim returns borrowed memory, by dropping changes whose numbers are less than end.
+func (l *ChangeLog) Trim(end uint64) {
+	m := l.table.machine
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n := 0
+	for excess := m.logs.bytes - m.logs.limit; excess > 0 && l.changes.First+uint64(n) < end; n++ {
+		excess -= int64(l.changes.List[n].cost)
+	}
+	l.drop(n)
+	l.publish()
 	m.rebalanceLocal()
 }
 
@@ -174,7 +215,7 @@ func (s *mapState) record(kind ChangeKind, e *Entry, v, displaced *Value) {
 		}
 		l.markModified()
 		l.changes.List = append(l.changes.List, c)
-		l.addBytes(int64(c.cost))
+		l.addBytes(c.Kind, int64(c.cost))
 	}
 }
 
@@ -203,23 +244,29 @@ func (l *ChangeLog) markModified() {
 	}
 }
 
-func (l *ChangeLog) addBytes(bytes int64) {
+func (l *ChangeLog) addBytes(kind ChangeKind, bytes int64) {
 	l.bytes += bytes
 	l.table.machine.logs.bytes += bytes
+	if kind == Expired {
+		l.table.machine.logs.expiredBytes += bytes
+	}
 }
 
 // drop drops the oldest n changes. It copies the rest, because readers may still use the list.
 func (l *ChangeLog) drop(n int) {
 	for _, c := range l.changes.List[:n] {
-		l.addBytes(-int64(c.cost))
+		l.addBytes(c.Kind, -int64(c.cost))
 	}
 	rest := l.changes.List[n:]
-	l.changes = Changes{l.changes.First + uint64(n), append(make([]Change, 0, 2*len(rest)), rest...)}
+	l.changes = Changes{First: l.changes.First + uint64(n), List: append(make([]Change, 0, 2*len(rest)), rest...)}
 	l.olderChanges = max(l.olderChanges-n, 0)
 }
 
 func (l *ChangeLog) publish() {
+	logs := &l.table.machine.logs
 	latest := l.changes
+	latest.Borrowing = len(latest.List) > 0 && logs.borrowed() > 0
+	latest.limit = logs.limit
 	l.published.Store(&latest)
 	wait.Notify(l.Changed)
 }
@@ -235,7 +282,7 @@ func (logs *changeLogs) publish() {
 	}
 	clear(logs.modified)
 	logs.modified = logs.modified[:0]
-	for logs.bytes > logs.limit && logs.shrink() {
+	for logs.bytes > logs.limit+logs.borrowed() && logs.shrink() {
 	}
 }
 

@@ -36,7 +36,7 @@ func (m *Machine) LendFreeMemory(maxEntryBytes int64) {
 }
 
 // LimitChanges limits the combined size of all change logs to the given number of bytes, and to half
-// of the memory for node-local data. The default is 0.
+// of the memory for node-local data. Expirations may also use free memory. The default is 0.
 func (m *Machine) LimitChanges(bytes int64) { m.setLocal(&m.local.maxChangeBytes, bytes) }
 
 // SetIncomingSnapshotBytes deducts the size of a snapshot that is being received, in bytes, from the free memory.
@@ -58,9 +58,10 @@ func (m *Machine) rebalanceLocal() {
 	free := max(min(m.target, l.maxEntryBytes)-m.used-m.views.retainedBytes()-l.incomingBytes, 0)
 	bytes := l.share + min(free, math.MaxInt64-l.share)
 	m.logs.limit = min(l.maxChangeBytes, bytes/2)
+	m.logs.freeBytes = min(free, bytes-m.logs.limit)
 	m.logs.publish()
 	if slices.ContainsFunc(m.logs.all, func(l *ChangeLog) bool { return !command.IsInternal(l.table.name) }) {
-		bytes -= m.logs.limit
+		bytes -= m.logs.limit + m.logs.borrowed()
 	}
 	if m.decodedCache.setLimit(bytes) {
 		l.limitLowered.Store(true)

@@ -403,3 +403,29 @@ func TestReadFindsAnEntryThatIsExtendedDuringTheRead(t *testing.T) {
 		}
 	})
 }
+
+// The entries of a nearly full cache expire together, and far exceed the memory for changes.
+func TestIdleWatcherSeesAllExpirations(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const entries, size = 1100, 10_000
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(16<<20)))
+		follower := c.Followers()[0].Cache
+		m := open[string, string](t, follower, "uploads", imdgo.TTL(5*time.Second))
+		for i := range entries {
+			ok(t, m.Set(ctx, fmt.Sprint(i), strings.Repeat("x", size)))
+		}
+		w := startWatcher(t, m, func(batch []imdgo.Change[string, string]) {
+			if len(batch)*size > 256<<10 {
+				t.Errorf("a batch has %d changes", len(batch))
+			}
+		})
+		time.Sleep(20 * time.Second)
+		if n := strings.Count(w.take(), "Expired"); n != entries {
+			t.Errorf("the watcher saw %d of %d expirations", n, entries)
+		}
+		if s := follower.Stats(); s.UsedBytes-s.LogBytes > 1<<20 {
+			t.Errorf("the empty cache uses %d bytes", s.UsedBytes-s.LogBytes)
+		}
+	})
+}

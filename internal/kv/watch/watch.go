@@ -30,6 +30,8 @@ const (
 	maxWork          = time.Millisecond
 	// readablePollInterval is how often a dispatcher checks whether this node has become readable.
 	readablePollInterval = 10 * time.Millisecond
+	// borrowTime is how long watchers have to read the expirations that exceed the limit of the change logs.
+	borrowTime = 5 * time.Second
 )
 
 // Registry holds the dispatchers of all maps that are watched on this node.
@@ -187,6 +189,8 @@ func (d *dispatcher) schedule(w *Watcher) (ready bool) {
 
 func (d *dispatcher) run(ctx context.Context) {
 	defer close(d.stopped)
+	var trim <-chan time.Time // fires when the changes before trimEnd may be dropped
+	var trimEnd uint64
 	for start, retry := time.Now(), false; ctx.Err() == nil; {
 		t := d.nextDelivery(retry)
 		if retry = false; t.watcher == nil {
@@ -194,7 +198,14 @@ func (d *dispatcher) run(ctx context.Context) {
 			if t.awaitingReadable {
 				later = time.After(readablePollInterval)
 			}
+			if latest := d.log.Latest(); latest.Borrowing && trim == nil {
+				trim = time.After(borrowTime)
+				trimEnd = latest.End()
+			}
 			select {
+			case <-trim:
+				d.log.Trim(trimEnd)
+				trim = nil
 			case <-d.log.Changed:
 			case <-later:
 				retry = true
@@ -324,8 +335,7 @@ func (w *Watcher) read(latest *fsm.Changes) (batch []fsm.Change) {
 		return nil
 	}
 	if len(w.keys) == 0 {
-		batch = latest.List[w.next-latest.First:]
-		batch = batch[:min(len(batch), max(minBatch, maxBatchTotal/w.dispatcher.numWatchers))]
+		batch = latest.Batch(w.next, max(minBatch, maxBatchTotal/w.dispatcher.numWatchers))
 		w.next += uint64(len(batch))
 		return batch
 	}
