@@ -84,6 +84,16 @@ func (o *openMap) declare(options []command.Option, schemas ...uint32) {
 	}
 }
 
+// withOptions returns the target for a write that can create an entry. If any handle of this process declares
+// options, a group that has lost them rejects that write, whichever handle makes it. o may be nil.
+func (o *openMap) withOptions(t command.Target) command.Target {
+	if o != nil && !t.Declared {
+		d := o.declaration.Load()
+		t.Declared = d != nil && !d.Options.IsEmpty()
+	}
+	return t
+}
+
 func sameDeclaration(a, b *command.Declaration) bool {
 	return a.Options == b.Options && slices.Equal(a.Schemas, b.Schemas)
 }

@@ -128,7 +128,9 @@ func (s *Shard) submit(ctx context.Context, size int, encode forward.Encode) (co
 func (s *Shard) prepareAndSubmit(ctx context.Context, size int, encode forward.Encode) (command.Result, error) {
 	if epoch := s.epoch(); !s.Target.Declared && !s.hasOptionsToPrepare() {
 		s.preparedEpoch.Store(max(epoch, 1))
-		return s.submit(ctx, size, encode)
+		if r, err := s.submit(ctx, size, encode); err != errNotDeclared {
+			return r, err
+		}
 	}
 	ctx, cancel := s.Store.WithTimeout(ctx)
 	defer cancel()
@@ -180,11 +182,12 @@ func (s *Shard) prepare(ctx context.Context, rejected bool) error {
 }
 
 // isPrepared reports whether writes can skip prepare. Handles prepare once per epoch; see [Shard.epoch].
-// The exception is a handle without options for a replicated map. It prepares only once, because the
+// The exception is a replicated map for which this process has no options. It prepares only once, because the
 // registry is in the same Raft group as the map.
 func (s *Shard) isPrepared() bool {
 	epoch := s.preparedEpoch.Load()
-	return epoch != 0 && (!s.Target.Declared && s.Part == nil || epoch == s.epoch())
+	onlyOnce := s.Part == nil && !s.opened.withOptions(s.Target).Declared
+	return epoch != 0 && (onlyOnce || epoch == s.epoch())
 }
 
 // epoch returns a number that changes when the shard may have lost its options: the group has lost

@@ -86,7 +86,8 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tags
 		}
 		r, opErr := s.Do(ctx, command.SetManyIfUnchanged, "storing a loaded value", len(pairs),
 			func(dst []byte, timeout uint64) []byte {
-				dst = command.AppendSetManyIfUnchanged(dst, timeout, s.Target, old, since, tagsSince, ttl, n)
+				target := s.opened.withOptions(s.Target)
+				dst = command.AppendSetManyIfUnchanged(dst, timeout, target, old, since, tagsSince, ttl, n)
 				return append(dst, pairs...)
 			})
 		batch := values[:n]

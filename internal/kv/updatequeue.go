@@ -340,7 +340,8 @@ func (q *updateQueue) write(ctx context.Context, old uint64, next content, ttl c
 		if !next.found {
 			return command.AppendDeleteIfVersion(dst, timeout, s.Target, q.key, old)
 		}
-		return command.AppendSetIfVersion(dst, timeout, s.Target, q.key, old, ttl, next.bytes, next.tags)
+		target := s.opened.withOptions(s.Target)
+		return command.AppendSetIfVersion(dst, timeout, target, q.key, old, ttl, next.bytes, next.tags)
 	})
 	return r.Code == command.Applied, err
 }

@@ -51,10 +51,11 @@ func (m *Map) put(ctx context.Context, op string, kind command.Kind, key Key, ol
 	}
 	k, data, tags := key.Encoded, v.Bytes, v.Tags
 	r, err := m.do(ctx, op, kind, key, len(data)+len(tags), func(dst []byte, timeout uint64) []byte {
+		target := m.opened.withOptions(m.Target)
 		if kind == command.SetIfVersion {
-			return command.AppendSetIfVersion(dst, timeout, m.Target, k, old, ttl, data, tags)
+			return command.AppendSetIfVersion(dst, timeout, target, k, old, ttl, data, tags)
 		}
-		return command.AppendSet(dst, kind, timeout, m.Target, k, ttl, data, tags)
+		return command.AppendSet(dst, kind, timeout, target, k, ttl, data, tags)
 	})
 	return r.Version, r.Code == command.Applied, err
 }
@@ -134,9 +135,10 @@ func (m *Map) SetMany(ctx context.Context, n int, entries iter.Seq2[Key, Value],
 	if err != nil {
 		return m.Wrap(op, err)
 	}
+	target := m.opened.withOptions(m.Target)
 	return b.submit(ctx, op, command.SetMany, func(b *shardBatch) (int, forward.Encode) {
 		return len(b.pairs), func(dst []byte, timeout uint64) []byte {
-			return append(command.AppendSetMany(dst, timeout, m.Target, ttl, len(b.keys)), b.pairs...)
+			return append(command.AppendSetMany(dst, timeout, target, ttl, len(b.keys)), b.pairs...)
 		}
 	})
 }

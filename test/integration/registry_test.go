@@ -215,3 +215,22 @@ func TestDefaultMapCountsAsOpenFromItsFirstWrite(t *testing.T) {
 		}
 	})
 }
+
+func TestHandleWithoutOptionsKeepsTheTTLAfterAnEmptyRestart(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
+		plain := openOn[int](t, s, "n1")
+		ok(t, plain.Set(ctx, "tea", 1))
+		openOn[int](t, s, "n1", imdgo.TTL(time.Minute))
+		s.Kill("n2")
+		s.Kill("n3")
+		time.Sleep(10300 * time.Millisecond) // between two ticks of the reconciler
+		s.Start("n2")
+		s.Start("n3")
+		eventually(t, "the cluster has restarted", func() bool { return plain.Set(ctx, "milk", 1) == nil })
+		if e, err := plain.GetEntry(ctx, "milk"); err != nil || e.ExpiresAt.IsZero() {
+			t.Errorf("GetEntry = %+v, %v, want an entry that expires", e, err)
+		}
+	})
+}
