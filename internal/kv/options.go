@@ -2,6 +2,7 @@ package kv
 
 import (
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -72,6 +73,27 @@ func PolicyName(p command.Policy) string {
 		return PolicyNames[p]
 	}
 	return fmt.Sprintf("EvictionPolicy(%d)", uint8(p))
+}
+
+// DescribeOption returns the text for option f. An omitted option has the same text as its default value,
+// so that the two compare as equal.
+func DescribeOption(options command.OptionSet, f command.Field) string {
+	o, name := options[f], "MaxEntries"
+	switch f {
+	case command.FieldPolicy:
+		return PolicyName(command.Policy(o.Value))
+	case command.FieldTTL:
+		if !o.Valid {
+			return "the default TTL"
+		}
+		return fmt.Sprintf("TTL(%v)", time.Duration(o.Value))
+	case command.FieldBytes:
+		name = "MaxBytes"
+	}
+	if !o.Valid || o.Value == math.MaxInt64 {
+		return "no " + name
+	}
+	return fmt.Sprintf("%s(%d)", name, o.Value)
 }
 
 var errUncacheable = errs.Invalidf("TTLFunc returned a non-positive TTL")

@@ -2,13 +2,10 @@ package status
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/status/catalog"
@@ -46,33 +43,12 @@ func disagreements(r fsm.Registration, running map[string]bool) string {
 	slices.SortFunc(members, func(a, b fsm.Registrant) int { return strings.Compare(a.Member, b.Member) })
 	var texts []string
 	for _, o := range r.Declared.List() {
-		value := func(p fsm.Registrant) string { return describeOption(p.Options, o.Field) }
+		value := func(p fsm.Registrant) string { return kv.DescribeOption(p.Options, o.Field) }
 		if i := slices.IndexFunc(members, func(p fsm.Registrant) bool { return value(p) != value(members[0]) }); i > 0 {
 			texts = append(texts, fmt.Sprintf("%s on %s, but %s on %s (in effect: %s)",
 				value(members[0]), members[0].Member, value(members[i]), members[i].Member,
-				describeOption(r.Options(), o.Field)))
+				kv.DescribeOption(r.Options(), o.Field)))
 		}
 	}
 	return strings.Join(texts, ", ")
-}
-
-// describeOption returns the text for option f. An omitted option has the same text as its default value,
-// so that the two compare as equal.
-func describeOption(options command.OptionSet, f command.Field) string {
-	o, name := options[f], "MaxEntries"
-	switch f {
-	case command.FieldPolicy:
-		return kv.PolicyName(command.Policy(o.Value))
-	case command.FieldTTL:
-		if !o.Valid {
-			return "the default TTL"
-		}
-		return fmt.Sprintf("TTL(%v)", time.Duration(o.Value))
-	case command.FieldBytes:
-		name = "MaxBytes"
-	}
-	if !o.Valid || o.Value == math.MaxInt64 {
-		return "no " + name
-	}
-	return fmt.Sprintf("%s(%d)", name, o.Value)
 }
