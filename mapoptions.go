@@ -22,7 +22,8 @@ import (
 // members have the map open and none of them declares the option, it returns to its default; a map that
 // no member has open keeps its options. This holds before a [Map]'s first write, and within seconds
 // after a member is gone. While members disagree, [Cluster.Problems] reports map_options_mismatch.
-// [Cluster.Configure] overrides the declared values.
+// Within one process, the last value wins too, and a warning is logged. [Cluster.Configure] overrides the
+// declared values.
 //
 // Two cases take longer. A process that uses the default map without options counts from its first
 // write to it. And when several members restart from their data directories, each one's previous
@@ -45,6 +46,7 @@ type ReadOption interface{ applyRead(*node.Guarantee) error }
 // existing entries.
 //
 // TTL(0) means that entries do not expire, and overrides all defaults. A negative TTL is invalid.
+// A TTL starts when its write is applied. It needs a unit: TTL(300) is 300 ns, and logs a warning.
 type TTL time.Duration
 
 func (t TTL) applyWrite(s kv.WriteOptions) kv.WriteOptions {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -111,6 +112,9 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 		return Map{}, err
 	}
 	name = strings.Clone(name)
+	s.warnIfUnitless(name, "TTL", opts.MapTTL)
+	s.warnIfUnitless(name, "MaxIdle", opts.Idle)
+	s.warnIfUnitless(name, "RefreshAfter", opts.RefreshAfter)
 	counters := s.Counters.getOrCreate(name)
 	if !schema.untyped {
 		s.sharedOf(name).encoding.Store(uint32(schema.Codec.Encoding()))
@@ -214,6 +218,7 @@ func (m *Map) WriteTTL(opts WriteOptions) (command.TTL, error) {
 	case m.Idle != 0 && opts.TTL.Explicit:
 		return opts.TTL, errTTLWithMaxIdle
 	case opts.Err != nil || opts.TTL.Explicit:
+		m.Store.warnIfUnitless(m.Name, "TTL", time.Duration(opts.TTL.Nanoseconds))
 		return opts.TTL, opts.Err
 	case m.Idle != 0:
 		return command.TTL{Nanoseconds: int64(IdleTTL(m.Idle)), Explicit: true}, nil

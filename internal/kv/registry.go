@@ -70,7 +70,9 @@ func (o *openMap) declare(options []command.Option, schemas ...uint32) {
 	if previous != nil {
 		next = *previous
 	}
-	next.Options = next.Options.With(options...)
+	merged := next.Options.With(options...)
+	o.warnOfConflicts(next.Options, merged)
+	next.Options = merged
 	for _, version := range schemas {
 		if !slices.Contains(next.Schemas, version) {
 			newest := next.Schemas[max(0, len(next.Schemas)+1-command.MaxSchemas):]
@@ -81,6 +83,18 @@ func (o *openMap) declare(options []command.Option, schemas ...uint32) {
 		o.declaration.Store(&next)
 		maps.changed[o] = true
 		wait.Notify(maps.wake)
+	}
+}
+
+// warnOfConflicts logs each option of an earlier handle that a new one replaces.
+func (o *openMap) warnOfConflicts(earlier, merged command.OptionSet) {
+	for _, option := range earlier.List() {
+		f := option.Field
+		if earlier[f] != merged[f] && o.store.LogLimiter.Allow(fmt.Sprintf("option %d\n%s", f, o.id.Name)) {
+			o.store.Log.Warn("this process opens a map with different options; the last ones apply to all its handles",
+				"event", "map_options_conflict", "map", o.id.Name, "option", DescribeOption(merged, f),
+				"previous", DescribeOption(earlier, f))
+		}
 	}
 }
 

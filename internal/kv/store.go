@@ -55,6 +55,7 @@ func NewStore(cfg *config.Config) *Store {
 // Start starts the node. After an error, the listener is closed.
 func (s *Store) Start(cfg node.Config) (err error) {
 	s.Log = cfg.Logger
+	s.warnIfUnitless("", "WithDefaultTTL", s.Config.DefaultTTL)
 	if s.Node, err = node.New(cfg); err != nil {
 		if cfg.Listener != nil {
 			err = errors.Join(err, ignoreClosed(cfg.Listener.Close()))

@@ -101,6 +101,7 @@ func (t *Typed[K, V]) valueTTL(key K, v V, opts *WriteOptions) command.PairTTL {
 		return 0
 	}
 	if d := t.ttlFunc(key, v); d > 0 {
+		t.m.Store.warnIfUnitless(t.m.Name, "TTLFunc", d)
 		return command.PairTTL(d)
 	}
 	return command.Remove

@@ -89,6 +89,7 @@ func (m *Map) Expire(ctx context.Context, key Key, ttl time.Duration) (found boo
 	if ttl <= 0 {
 		return false, m.Wrap(op, errs.Invalidf("TTL %v is not positive", ttl))
 	}
+	m.Store.warnIfUnitless(m.Name, "Expire", ttl)
 	return m.setTTL(ctx, op, key, ttl)
 }
 

@@ -131,3 +131,30 @@ func TestBlockedLogDoesNotStopTheCluster(t *testing.T) {
 		ok(t, followers[1].Cache.Set("k", 2))
 	})
 }
+
+func TestLikelyMistakesInOptionsAreLogged(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var output lockedBuffer
+		c := newSingleNode(t, imdgo.WithDefaultTTL(60), imdgo.WithLogger(slog.New(slog.NewTextHandler(&output, nil))))
+		open[string, int](t, c, "short", imdgo.TTL(300))
+		users := open[string, int](t, c, "users", imdgo.TTL(time.Minute))
+		open[string, int](t, c, "users", imdgo.TTL(time.Minute), imdgo.MaxEntries(10)) // no conflict
+		open[string, int](t, c, "users", imdgo.TTL(time.Hour))
+		for _, ttl := range []imdgo.TTL{0, imdgo.TTL(time.Millisecond), 5, 5} {
+			ok(t, users.Set(ctx, "k", 1, ttl))
+		}
+		for text, want := range map[string]int{
+			"event=duration_too_short":                        3,
+			"option=WithDefaultTTL duration=60ns":             1,
+			"map=short option=TTL duration=300ns":             1,
+			"map=users option=TTL duration=5ns":               1,
+			"event=map_options_conflict":                      1,
+			"map=users option=TTL(1h0m0s) previous=TTL(1m0s)": 1,
+		} {
+			if got := output.count(text); got != want {
+				t.Errorf("%d lines contain %q, want %d:\n%s", got, text, want, &output)
+			}
+		}
+	})
+}
