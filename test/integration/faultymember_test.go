@@ -40,9 +40,10 @@ import (
 type faultyMember struct {
 	*rpc.Pool
 	*rand.Rand
-	t    *testing.T
-	name string
-	self transport.Incarnation
+	t        *testing.T
+	name     string
+	self     transport.Incarnation
+	sequence uint64 // of the last forwarded operation
 	// known is the state of the node under test after the last call of join, and joined is that node's
 	// response to the join request.
 	known  clusterState
@@ -236,6 +237,10 @@ func encodeUint64s(all ...uint64) (b []byte) {
 // operation returns an operation with arbitrary values.
 func (f *faultyMember) operation() []byte {
 	to := command.Target{Type: command.MapType(f.Uint32()), Name: f.text(), Declared: f.IntN(4) == 0}
+	if f.IntN(4) > 0 {
+		to.Type = command.NewMapType(uint8(value.String))
+		to.Format = command.NewFormat(uint8(value.Msgpack))
+	}
 	timeout, ttl := f.number()%(1<<21), command.TTL{Nanoseconds: int64(f.number() >> 1), Explicit: f.IntN(2) == 0}
 	option := command.Option{Field: command.Field(1 + f.IntN(5)), Value: f.number() >> 1}
 	field := min(option.Field, command.FieldPolicy)
@@ -284,11 +289,15 @@ func (f *faultyMember) message(kind rpc.Kind) []byte {
 	case 3, 4: // vote requests
 		return append(head, encodeUint64s(f.near(f.known.Last), f.near(f.known.Term), 1)[:8*(6-int(kind))]...)
 	case 16: // operations
-		b, _ := msgpack.Marshal(f.operation())
+		b := f.operation()
 		frame := []byte{0x97}
-		origin, base := f.near(uint64(f.self)), f.near(uint64(f.known.Time))
-		version := f.number() % (protocol.Newest + 2)
-		for _, n := range []uint64{origin, f.number() % 5, 1 + f.number()%100, base, 1, version} {
+		f.sequence++
+		header := []uint64{uint64(f.self), f.sequence, f.sequence, uint64(f.known.Time), 1, protocol.Newest}
+		if f.IntN(4) == 0 { // most headers are valid, so that the operations reach the state machine
+			i := f.IntN(len(header))
+			header[i] = f.near(header[i])
+		}
+		for _, n := range header {
 			frame = append(append(frame, 0xcf), encodeUint64s(n)...)
 		}
 		return append(binary.BigEndian.AppendUint32(append(frame, 0xc6), uint32(len(b))), b...)
@@ -394,6 +403,7 @@ func inBubble(t *testing.T, forgeRaft bool, f func(*testing.T)) {
 func TestFaultyMemberDoesNotCrashProcess(t *testing.T) {
 	span, _ := time.ParseDuration(os.Getenv("HOSTILE"))
 	served := make(map[rpc.Kind]int)
+	forgedMaps := 0
 	for seed, start := uint64(1), time.Now(); seed <= 4 || time.Since(start) < span; seed++ {
 		forgeRaft := span > 0 && seed%2 == 0
 		inBubble(t, forgeRaft, func(t *testing.T) {
@@ -401,7 +411,7 @@ func TestFaultyMemberDoesNotCrashProcess(t *testing.T) {
 			m, err := imdgo.OpenPartitionedMap[string, string](c, "p")
 			ok(t, err)
 			ok(t, m.Set(ctx, "k", "v"))
-			kinds := []rpc.Kind{16, 17, 18, 19, 20, 21, 22, 23}
+			kinds := []rpc.Kind{16, 16, 16, 17, 18, 19, 20, 21, 22, 23}
 			if forgeRaft {
 				kinds = append(kinds, 1, 2, 3, 4, 5)
 			}
@@ -423,12 +433,20 @@ func TestFaultyMemberDoesNotCrashProcess(t *testing.T) {
 				c.Cluster().Problems()
 				c.Cluster().Metrics()
 			}
+			for _, m := range c.Cluster().Maps() {
+				if m.Name != "p" {
+					forgedMaps++
+				}
+			}
 			if s := c.Stats(); s.UsedBytes > s.BudgetBytes || s.BudgetBytes > 16<<20 {
 				t.Errorf("seed %d: cache uses %d of %d bytes", seed, s.UsedBytes, s.BudgetBytes)
 			}
 		})
 	}
 	t.Log("served requests by kind:", served)
+	if forgedMaps == 0 {
+		t.Error("no forwarded operation has created a map: the messages are outdated")
+	}
 	for _, kind := range []rpc.Kind{membership.Kind, partition.Kind, lease.Kind, 21} {
 		if served[kind] < 20 {
 			t.Errorf("only %d requests of kind %d were served: the messages are outdated", served[kind], kind)
