@@ -69,6 +69,9 @@
 // [Cluster.Events]. A method without a context only reads local memory, except for [Cache.Set],
 // [Cache.Delete] and [Cache.Close].
 //
+// A canceled context fails every write except an invalidation. Clients can cancel their requests, so pass
+// [context.WithoutCancel] to a write that they must not skip, such as a logout or a rate limit's count.
+//
 // Calls wait for a leader during an election, and until this node has had its first leader. Once the
 // node knows that the quorum is lost, after 3 to 7 s, writes and reads that need a leader fail fast
 // with [ErrNoLeader], and those that are waiting return. [Cache.WaitReady] and the methods of

@@ -63,8 +63,10 @@ func ExampleMap_Increment() {
 	// Without MaxEntries, a flood of users would evict the entries of all other maps.
 	requests := openMap[string, int](cache, "requests", imdgo.NoEviction, imdgo.MaxEntries(100_000),
 		imdgo.SchemaVersion(1))
+	request, cancel := context.WithCancel(context.Background())
+	cancel() // a client can cancel its request, and still read the response
 	for range 3 {
-		n, err := requests.Increment(context.Background(), "ada", 1, imdgo.TTL(time.Minute))
+		n, err := requests.Increment(context.WithoutCancel(request), "ada", 1, imdgo.TTL(time.Minute))
 		allowed := n <= 2
 		if err != nil {
 			allowed = !errors.Is(err, imdgo.ErrFull) // fail open only if the cluster is unavailable

@@ -495,6 +495,7 @@ func ExampleMap_SetIfAbsent() {
 	_, locked, err = locks.SetIfAbsent(ctx, "nightly-job", "node 2")
 	fmt.Println(locked, err)
 
+	ctx = context.WithoutCancel(ctx) // release the lock even if the job was canceled
 	released, err := locks.DeleteIfVersion(ctx, "nightly-job", mine)
 	fmt.Println(released, err)
 	// Output:

@@ -63,7 +63,7 @@ func (s *sessions) buy(ctx context.Context, token, item string) (Session, error)
 	})
 }
 
-// logOut deletes a session on all instances.
+// logOut deletes a session on all instances, even if the client has disconnected.
 func (s *sessions) logOut(ctx context.Context, token string) error {
-	return s.byToken.Delete(ctx, token)
+	return s.byToken.Delete(context.WithoutCancel(ctx), token)
 }

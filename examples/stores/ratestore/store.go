@@ -46,9 +46,9 @@ func (s *Store) Get(ctx context.Context, key string, rate limiter.Rate) (limiter
 
 // Increment counts n requests for key and returns the resulting state of its limit. The window is
 // fixed: it starts with the key's first request, and later increments do not extend the counter's
-// TTL.
+// TTL. A canceled request is counted too, or a client could evade the limit by half-closing its connection.
 func (s *Store) Increment(ctx context.Context, key string, n int64, rate limiter.Rate) (limiter.Context, error) {
-	count, err := s.counters.Increment(ctx, key, n, imdgo.TTL(rate.Period))
+	count, err := s.counters.Increment(context.WithoutCancel(ctx), key, n, imdgo.TTL(rate.Period))
 	if err != nil {
 		return limiter.Context{}, err
 	}
@@ -70,7 +70,7 @@ func (s *Store) Peek(ctx context.Context, key string, rate limiter.Rate) (limite
 
 // Reset deletes the counter for key.
 func (s *Store) Reset(ctx context.Context, key string, rate limiter.Rate) (limiter.Context, error) {
-	if err := s.counters.Delete(ctx, key); err != nil {
+	if err := s.counters.Delete(context.WithoutCancel(ctx), key); err != nil {
 		return limiter.Context{}, err
 	}
 	return state(rate, 0, time.Now().Add(rate.Period)), nil

@@ -108,3 +108,14 @@ func TestAFloodOfKeysResetsNoCounter(t *testing.T) {
 		}
 	})
 }
+
+func TestCanceledRequestIsCounted(t *testing.T) {
+	forEachTopology(t, func(t *testing.T, store limiter.Store) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		state, err := store.Get(ctx, "ada", limiter.Rate{Limit: 3, Period: time.Minute})
+		if state.Remaining != 2 || err != nil {
+			t.Errorf("Get = %+v, %v, want 2 remaining", state, err)
+		}
+	})
+}

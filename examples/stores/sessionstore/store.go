@@ -18,6 +18,9 @@ import (
 
 // Store implements [scs.CtxStore] and [scs.IterableCtxStore]. While the cluster has no quorum, its
 // methods return errors, which scs passes to the session manager's ErrorFunc.
+//
+// Calls for one session ignore the cancellation of their request, so that a logout cannot be skipped.
+// imdgo.WithTimeout limits them instead.
 type Store struct {
 	sessions *imdgo.Map[string, []byte]
 }
@@ -45,7 +48,7 @@ func New(cache *imdgo.Cache, maxBytes int64) (*Store, error) {
 // FindCtx returns the data of the session identified by token. If the session does not exist or has
 // expired, found is false and err is nil.
 func (s *Store) FindCtx(ctx context.Context, token string) (data []byte, found bool, err error) {
-	entry, err := s.sessions.GetEntry(ctx, token)
+	entry, err := s.sessions.GetEntry(context.WithoutCancel(ctx), token)
 	if errors.Is(err, imdgo.ErrNotFound) {
 		return nil, false, nil
 	}
@@ -57,14 +60,14 @@ func (s *Store) FindCtx(ctx context.Context, token string) (data []byte, found b
 func (s *Store) CommitCtx(ctx context.Context, token string, data []byte, expiry time.Time) error {
 	ttl := time.Until(expiry)
 	if ttl <= 0 { // imdgo rejects a negative TTL, and 0 means no expiry
-		return s.sessions.Delete(ctx, token)
+		return s.DeleteCtx(ctx, token)
 	}
-	return s.sessions.Set(ctx, token, data, imdgo.TTL(ttl))
+	return s.sessions.Set(context.WithoutCancel(ctx), token, data, imdgo.TTL(ttl))
 }
 
 // DeleteCtx deletes the session, if it exists.
 func (s *Store) DeleteCtx(ctx context.Context, token string) error {
-	return s.sessions.Delete(ctx, token)
+	return s.sessions.Delete(context.WithoutCancel(ctx), token)
 }
 
 // AllCtx returns the data of all sessions, keyed by token.

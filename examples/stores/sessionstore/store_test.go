@@ -1,6 +1,7 @@
 package sessionstore
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -208,6 +209,23 @@ func TestIsolatedInstanceAcceptsNoSession(t *testing.T) {
 		c.Isolate(follower.Name)
 		if _, found, err := s.reader.Find("token"); found || err == nil {
 			t.Errorf("Find on an isolated node: found = %v, error %v; want an error", found, err)
+		}
+	})
+}
+
+func TestCanceledRequestLogsOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, err := New(imdgotest.NewCluster(t, 1).Node("n1").Cache, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		commitErr := store.CommitCtx(ctx, "token", []byte("ada"), time.Now().Add(time.Hour))
+		deleteErr := store.DeleteCtx(ctx, "token")
+		_, found, findErr := store.FindCtx(ctx, "token")
+		if err := errors.Join(commitErr, deleteErr, findErr); found || err != nil {
+			t.Errorf("found = %v, error %v, want no session", found, err)
 		}
 	})
 }

@@ -180,7 +180,9 @@ func (m *module) run(args ...string) (string, error) {
 
 func guides(t *testing.T) []string {
 	pages, err := filepath.Glob(root + "/docs/moving/[a-z]*.md")
-	pages = slices.DeleteFunc(pages, func(page string) bool { return path.Base(page) == "differences.md" })
+	pages = slices.DeleteFunc(pages, func(page string) bool {
+		return path.Base(page) == "audit.md" || path.Base(page) == "differences.md"
+	})
 	if err != nil || len(pages) < 6 {
 		t.Fatalf("found the guides %q, error %v", pages, err)
 	}
@@ -202,6 +204,10 @@ func TestCodeCompilesAndServicesWork(t *testing.T) {
 	m.write("services_test.go", read(t, "testdata/services_test.go"))
 	m.write("pb/pb.go", read(t, "testdata/pb.go"))
 	m.write("tasks/before/protobuf_test.go", read(t, "testdata/protobuf_test.go"))
+	_, recipe, _ := strings.Cut(read(t, root+"/docs/tasks.md"), "\n## Rate limiting\n")
+	m.addFile("ratelimit/allow.go", "func allow(ctx context.Context, cache *imdgo.Cache, user string) bool {\n"+
+		block.FindStringSubmatch(recipe)[1]+"return allowed\n}")
+	m.write("ratelimit/allow_test.go", read(t, "testdata/ratelimit_test.go"))
 	// Most of the time would go into optimising the generic code of the caches for each package.
 	if out, err := m.run("test", "-vet=off", "-gcflags=-N -l", "./..."); err != nil {
 		t.Errorf("%v\n%s", err, out)
