@@ -70,7 +70,7 @@ test/compat/newest:
 
 # The suites of test/system run one at a time, because some of them depend on real time. -count=1 is
 # needed because they read files outside their module, which Go's result cache does not track.
-SUITES := $(addprefix test/system/,alerts chaos console docs upgrade)
+SUITES := $(addprefix test/system/,alerts chaos console docs frameworks upgrade)
 
 .PHONY: $(SUITES) test/slowdisk
 test/system: $(SUITES)
