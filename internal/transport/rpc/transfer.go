@@ -131,7 +131,7 @@ func (p *Pool) ServeTransfer(nc net.Conn, remote transport.Incarnation) {
 		return
 	}
 	c := &conn{Conn: nc, peer: newPeer(p, other.addr), remote: Sender{other.addr, remote, other.origin}}
-	content := &contentReader{r: r}
+	content := &contentReader{r: r, reading: make(chan struct{}, 1)}
 	content.remaining.Store(size)
 	req := &Incoming{Sender: c.remote, Group: f.group, Kind: f.kind, Body: body, Content: content, Size: size,
 		conn: c, chargedBytes: int64(f.size) + transferBufferSize}
@@ -149,8 +149,12 @@ func (p *Pool) ServeTransfer(nc net.Conn, remote transport.Incarnation) {
 	if content.remaining.Load() > 0 {
 		limit = helloTimeout // the handler did not read all of the content, so do not wait long
 	}
-	_ = nc.SetReadDeadline(time.Now().Add(limit))
+	deadline := time.Now().Add(limit)
+	_ = nc.SetReadDeadline(deadline)
+	content.reading <- struct{}{}
+	_ = nc.SetReadDeadline(deadline) // again, because the handler's read may have moved it
 	_, _ = io.CopyN(io.Discard, nc, transferBufferSize)
+	<-content.reading
 	req.Release()
 	c.peer.mu.Lock()
 	defer c.peer.mu.Unlock()
@@ -162,6 +166,9 @@ func (p *Pool) ServeTransfer(nc net.Conn, remote transport.Incarnation) {
 type contentReader struct {
 	r         io.Reader
 	remaining atomic.Int64 // unread bytes of the content
+	// reading is a semaphore for reads from the connection. A second reader of a TLS connection would wait for a
+	// mutex, which stops the clock of a synctest bubble, so that the first one never returns.
+	reading chan struct{}
 }
 
 // Read implements io.Reader.
@@ -170,6 +177,8 @@ func (c *contentReader) Read(b []byte) (int, error) {
 	if left == 0 {
 		return 0, io.EOF
 	}
+	c.reading <- struct{}{}
+	defer func() { <-c.reading }()
 	n, err := c.r.Read(b[:min(int64(len(b)), left)])
 	c.remaining.Add(-int64(n))
 	return n, err
