@@ -143,3 +143,21 @@ func TestWriteOnSlowLinkCausesNoElection(t *testing.T) {
 		})
 	}
 }
+
+// The follower's route becomes longer while fragments are always in flight.
+func TestFollowerKeepsUpAfterItsLatencyRises(t *testing.T) {
+	testtier.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, 3, podBudget)
+		f.setLinks(2*time.Millisecond, gigabit)
+		leader, follower := f.leader(), f.follower()
+		ok(t, follower.m.Set(ctx, -1, "old"))
+		f.Net().LimitBandwidth(follower.Name, gigabit, 300_000)
+		defer f.write(leader, 10, 50_000)()
+		time.Sleep(time.Second)
+		f.Net().LimitBandwidth(follower.Name, gigabit, 0)
+		f.Delay(leader.Name, follower.Name, 80*time.Millisecond)
+		time.Sleep(10 * time.Second)
+		atMost(t, "staleness", f.staleFor(leader, follower, -1), time.Second)
+	})
+}

@@ -38,6 +38,8 @@ const (
 	// saturated link, they would otherwise inflate the round-trip time, shrink the window to minWindow, and
 	// starve the large request.
 	bypassPerWindow = 4
+	// probeInterval is how often the round-trip time is measured again while the window is at its minimum.
+	probeInterval = time.Second
 )
 
 // fragmenter sends a connection's large requests. It is guarded by peer.mu.
@@ -47,6 +49,7 @@ type fragmenter struct {
 	unacked  int             // total size of inFlight
 	window   int             // limit for unacked, in bytes
 	baseRTT  time.Duration   // the round-trip time without queued fragments
+	probedAt time.Time       // when the last probe was sent; see needsProbe
 	acks     uint64          // number of acknowledgements received
 	bypassed int64           // total bytes written in frames other than fragments
 }
@@ -105,8 +108,22 @@ func (f *fragmenter) last(t topic) *largeRequest {
 
 func (f *fragmenter) fragmentSize() int { return f.window / fragmentsPerWindow }
 
+// needsProbe reports whether to drain the window, and measure baseRTT with a fragment of prefixSize bytes. A route
+// that has become longer looks like a full queue, and would keep a busy connection at minWindow forever.
+func (f *fragmenter) needsProbe() bool {
+	return f.window == minWindow && time.Since(f.probedAt) > probeInterval+4*f.baseRTT
+}
+
 // ready reports whether a fragment is waiting, and fits into the window.
-func (f *fragmenter) ready() bool { return len(f.queue) > 0 && f.unacked+f.fragmentSize() <= f.window }
+func (f *fragmenter) ready() bool {
+	if len(f.queue) == 0 {
+		return false
+	}
+	if f.needsProbe() {
+		return f.unacked == 0
+	}
+	return f.unacked+f.fragmentSize() <= f.window
+}
 
 // appendNext appends at most one fragment to out. It cancels requests that are no longer outstanding.
 func (f *fragmenter) appendNext(out []byte, outstanding map[uint64]*Request) []byte {
@@ -134,6 +151,10 @@ func (f *fragmenter) appendNext(out []byte, outstanding map[uint64]*Request) []b
 
 func (f *fragmenter) appendFragment(out []byte, req *largeRequest) []byte {
 	offset, n := len(out), min(req.remaining, f.fragmentSize())
+	if f.unacked == 0 && f.needsProbe() {
+		n = min(n, prefixSize)
+		f.probedAt = time.Now()
+	}
 	if req.started {
 		out = appendHeader(out, header{typ: typeFragment, id: req.id})
 	} else {
