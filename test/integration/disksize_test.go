@@ -17,6 +17,7 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // diskBudgets is the disk size that the documentation recommends, as a multiple of the memory budget.
@@ -156,15 +157,16 @@ func TestDistantFollowerReceivesASnapshotDuringHugeWrites(t *testing.T) {
 			imdgo.WithMaxValueSize(4<<20)))
 		leader, follower := c.Leader(), c.Followers()[0]
 		p, set := pageWriter{keys: 1, size: 2_000_000}, open[string, []byte](t, leader.Cache, "pages").Set
-		received := open[string, []byte](t, follower.Cache, "pages")
+		installed := func(e monitor.Event) bool { return e.Name == "snapshot_installed" }
 		c.Isolate(follower.Name)
-		ok(t, p.write(set, 4*p.size))
+		ok(t, p.write(set, 8*p.size))
+		time.Sleep(6 * time.Second) // the leader abandons the appends in flight
 		c.Heal()
 		c.Delay(leader.Name, follower.Name, 100*time.Millisecond)
 		for i := range 60 {
 			ok(t, p.write(set, 1))
 			time.Sleep(200 * time.Millisecond)
-			if _, found := received.Get("0"); found {
+			if slices.ContainsFunc(eventsOf(follower.Cache, 0), installed) {
 				t.Logf("the snapshot arrived after %d writes", i+1)
 				return
 			}
