@@ -262,8 +262,8 @@ func (mv *mapView) write(w *snapshot.Writer) error {
 	return nil
 }
 
-// read returns the next batch of entries, with the values they had when the view was opened. It reads one
-// segment at a time, and then the removed entries. Once returned, the entries no longer count as retained
+// read returns the next batch of entries, with the values they had when the view was opened. It reads the
+// removed entries first, and then one segment. Once returned, the entries no longer count as retained
 // by the view, but the caller keeps them in memory. A batch is therefore limited to maxReadBytes, which
 // bounds that unaccounted memory during a slow transfer.
 func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
@@ -279,6 +279,16 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 		batch = append(batch, viewEntry{e, v})
 		bytes += v.size().bytes()
 		return bytes >= maxReadBytes
+	}
+	// Eviction often removes the newest entries, which the cursor reaches last. They would otherwise stay in
+	// memory for the whole of a transfer.
+	for len(mv.removed) > 0 {
+		e := mv.removed[0]
+		mv.removed[0], mv.removed = nil, mv.removed[1:]
+		mv.parent.bytes -= removedCost(e)
+		if take(e) {
+			return batch, true, nil
+		}
 	}
 	if mv.cursor < mv.lastNumber {
 		var reached uint64
@@ -296,14 +306,6 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 			return batch, true, nil
 		}
 		mv.cursor = mv.lastNumber
-	}
-	for len(mv.removed) > 0 {
-		e := mv.removed[0]
-		mv.removed[0], mv.removed = nil, mv.removed[1:]
-		mv.parent.bytes -= removedCost(e)
-		if take(e) {
-			return batch, true, nil
-		}
 	}
 	mv.parent.bytes -= mv.clearedBytes
 	mv.close()
