@@ -20,8 +20,10 @@ type Stats struct {
 // addPartitions adds the statistics of the local partition replicas.
 func (s *Stats) addPartitions(n *Node) {
 	s.Budget = n.MemoryBudget() // the partitions can use all memory that the replicated maps do not
+	var reserve int64           // shared by all partitions
 	for _, p := range n.partitions.All() {
 		usage := p.Usage()
+		reserve = max(reserve, usage.Reserve)
 		s.Entries += usage.Entries
 		s.Accounted += usage.Accounted
 		s.Log += usage.Log
@@ -29,6 +31,8 @@ func (s *Stats) addPartitions(n *Node) {
 		s.Evictions += usage.Evictions
 		s.Expirations += usage.Expirations
 	}
+	s.Reserve += reserve
+	s.Extend(s.Reserve)
 }
 
 // IsVoter reports whether the node is a voter.

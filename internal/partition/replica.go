@@ -321,7 +321,7 @@ func newPartition(owner *Partitions, index int) *Partition {
 		OnRejected:      func(forward.Leader) { p.voterHint.Add(1) },
 		Budget:          budget,
 		RequestMemory:   owner.RequestMemory,
-		OtherLogs:       p.otherLogBytes,
+		OtherLogs:       p.otherLogs,
 		Fail:            func(error) { wait.Notify(owner.replicaFailed) },
 		Panicked:        owner.cfg.Fail,
 		Metrics:         owner.cfg.Metrics,

@@ -233,7 +233,7 @@ func TestHungFollowerDoesNotGrowTheLog(t *testing.T) {
 			}
 		}
 		restarted := c.Restart(late)
-		for logBytes() < limit*5/4 { // the leader does not compact while it sends the snapshot
+		for logBytes() < limit*5/4 { // the leader keeps the entries that follow the snapshot
 			write()
 		}
 		if n := restarted.Cache.Stats().Entries; n != 0 {
@@ -261,7 +261,7 @@ func TestHungFollowerDoesNotGrowTheLog(t *testing.T) {
 
 // One follower is isolated for a while. Then a follower and a new node receive snapshots over slow links
 // while the leader writes values up to the maximum size. The log stays within its share of the memory
-// budget, and no write is slow.
+// budget plus its reserve, and no write is slow.
 func TestLogStaysWithinItsShareDuringSnapshotTransfers(t *testing.T) {
 	testtier.Long(t)
 	skipUnderRace(t)
@@ -272,7 +272,7 @@ func TestLogStaysWithinItsShareDuringSnapshotTransfers(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(budget)))
 				p := newPressure(t, c)
-				p.unused.Store(budget / 5) // the share for decoded values
+				p.unused.Store(budget/5 - budget/10) // the share for decoded values, less the log's reserve
 				leader, late := c.Leader(), c.Followers()[0].Name
 				m := mapOn[[]byte](t, c, leader.Name, "large")
 				interval := 5 * time.Millisecond * time.Duration(max(1, size/(64<<10))) // 13 MB/s of large values

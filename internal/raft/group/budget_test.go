@@ -36,6 +36,9 @@ func TestBudgetIsDivided(t *testing.T) {
 				Total:    test.total,
 				Capacity: test.total - test.decoded - test.log,
 			}
+			if !test.durable {
+				want.LogReserve = test.total / 10
+			}
 			if got != want {
 				t.Errorf("got %+v, want %+v", got, want)
 			}

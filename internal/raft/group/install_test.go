@@ -39,6 +39,7 @@ func newInstallFixture(t *testing.T, budget int64) *installFixture {
 		log:                   logstore.NewRing(1<<30, func() {}),
 		ctx:                   t.Context(),
 		term:                  func() uint64 { return 5 },
+		requestCompaction:     func() {},
 		onRestored:            func() {},
 		onReconfigured:        func() {},
 		markSeen:              func(uint64) {},

@@ -76,14 +76,16 @@ func (p *Progress) forget(id raft.ServerID) {
 	delete(p.followers, id)
 }
 
-// MinMatchIndex returns the lowest match index among connected followers, or false if there are none.
-func (p *Progress) MinMatchIndex() (index uint64, ok bool) {
+// MinMatchIndex returns the lowest match index among connected followers, or false if there are none. It
+// ignores those that need a snapshot anyway, because the log now starts at the index first.
+func (p *Progress) MinMatchIndex(first uint64) (index uint64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, c := range p.followers {
 		switch {
 		case time.Since(c.lastContact) > contactTimeout:
 			delete(p.followers, id)
+		case c.matchIndex+1 < first:
 		case !ok || c.matchIndex < index:
 			index, ok = c.matchIndex, true
 		}

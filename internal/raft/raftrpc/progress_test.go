@@ -17,13 +17,14 @@ func TestProgressFollowsTheSlowestConnectedFollower(t *testing.T) {
 		var p Progress
 		want := func(index uint64, ok bool) {
 			t.Helper()
-			if got, gotOK := p.MinMatchIndex(); got != index || gotOK != ok {
+			if got, gotOK := p.MinMatchIndex(11); got != index || gotOK != ok {
 				t.Errorf("the slowest follower is at %d, %v; want %d, %v", got, gotOK, index, ok)
 			}
 		}
 		want(0, false)
 		p.advance("b", 10)
 		p.advance("c", 20)
+		p.advance("e", 9) // the log no longer holds its next entry
 		p.advance("b", 9) // a late response with a lower index is ignored
 		want(10, true)
 		p.recordContact("d") // d has not acknowledged any entry yet
