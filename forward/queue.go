@@ -3,7 +3,6 @@ package forward
 import (
 	"context"
 	"math"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -135,15 +134,17 @@ func (q *Queue) add(d deadline, size int, encode Encode, c constraints) (*batch,
 }
 
 // Gather yields briefly so that callers that have just received an outcome can add their next
-// operation to the batch that is about to be sent or proposed. It takes at most a few microseconds
-// and reports whether it waited.
+// operation to the batch that is about to be sent or proposed. It reports whether it waited.
 //
 // Without it, concurrent callers split into two groups, each of which waits while the other's batch
 // is replicated. With 64 callers, that lowers throughput from 195,000 to 160,000 writes per second.
 func (q *Queue) Gather() (waited bool) {
 	for i := 0; i < maxGatherYields && q.expectedCallers.Load() > 0; i++ {
-		runtime.Gosched()
 		waited = true
+		cheap := wait.Yield()
+		if !cheap {
+			break
+		}
 	}
 	if waited {
 		q.expectedCallers.Store(0)

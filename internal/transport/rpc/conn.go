@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -171,7 +170,7 @@ func (c *conn) claimWriter() bool {
 // goroutines keep adding. The caller must have become the connection's writer through claimWriter.
 func (c *conn) write(maxWrites int) {
 	if c.isBusy() {
-		runtime.Gosched() // let other goroutines add frames, since a system call costs far more than a frame
+		wait.Yield() // let other goroutines add frames, since a system call costs far more than a frame
 	}
 	for out, n := c.nextWrite(nil, 0, maxWrites != 0); len(out) > 0; out, n = c.nextWrite(out, n, maxWrites != 0) {
 		maxWrites--
