@@ -85,8 +85,7 @@ func (s server) join(q *JoinRequest, r *JoinResponse) error {
 func (s server) promote(q *PromoteRequest, r *PromoteResponse) error {
 	err := s.asLeader(func(ctx context.Context, l *leadership) error {
 		id := q.serverID()
-		if l.IsMember(id) && !l.isVoter(id) && l.countVotersExcept("") >= l.cfg.MaxVoters &&
-			!l.hasPreviousIncarnation(&q.Header) {
+		if l.IsMember(id) && !l.isVoter(id) && !l.mayPromote(&q.Header) && !l.hasPreviousIncarnation(&q.Header) {
 			return errVotersFull // in a large cluster, most requests return here, without taking the lock
 		}
 		return l.admit(ctx, &q.Header, func(aliases []raft.ServerID) error {

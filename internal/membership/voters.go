@@ -27,6 +27,20 @@ var (
 		"at most %.0f s after joining", errVoterNotReplaced, maxListingDelay.Seconds())
 )
 
+// mayPromote reports whether the sender of a request for promotion could become a voter. Every non-voter repeats
+// that request each second, so mayPromote uses neither the network nor the configuration lock.
+func (l *leadership) mayPromote(q *Header) bool {
+	voters := l.countVotersExcept("")
+	if voters >= l.cfg.MaxVoters {
+		return false
+	}
+	r := l.health.Table().Row(string(q.serverID())).Report
+	if r == nil || !r.CaughtUp {
+		return true // the node may have found itself among the seeds since it reported
+	}
+	return voters < l.policy.Voters.MinVoters || l.mayVote(q.Name, r.InSeeds, r.Seeds)
+}
+
 // promoteBest handles node's request for promotion. If another non-voter is a better candidate, it promotes
 // that one instead. The caller must hold the configuration lock.
 func (l *leadership) promoteBest(ctx context.Context, node raft.Server) error {
