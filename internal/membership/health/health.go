@@ -70,6 +70,7 @@ type member struct {
 	reportInFlight bool           // a report request is in flight
 	round          int64          // the poll round of the last completed request
 	responded      bool           // that request returned a report
+	lastTableAt    time.Time      // when a table was last due
 	nextTableAt    time.Time      // when the next table should be sent to the member
 	firstSeen      time.Time      // when this leader first saw the member
 	mapStats       map[string]Map // from the last statistics; nil if there were none

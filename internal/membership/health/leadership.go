@@ -23,6 +23,9 @@ const (
 	// often, starting at initialInterval, because it discards tables until it knows who the leader is.
 	Interval        = time.Second
 	initialInterval = 25 * time.Millisecond
+	// tableGapPerRow times the number of rows is the minimum time between a non-voter's last table and one that
+	// is sent early because of a change.
+	tableGapPerRow = 10 * time.Millisecond
 	// tickInterval is how often the leader reassesses the members' health. Once there are partitions, it is also
 	// the ping interval.
 	tickInterval = 250 * time.Millisecond
@@ -173,7 +176,7 @@ func (l *leadership) step(ctx context.Context) time.Duration {
 	delay, table := time.Until(l.nextTick), sync.OnceValue(l.newTable)
 	for _, m := range l.members {
 		if changed {
-			m.nextTableAt = time.Time{}
+			m.expediteTable(len(l.members))
 		}
 		tableDue := time.Until(m.nextTableAt) <= 0
 		sendRequest := !m.reportInFlight && (tableDue || m.round < round)
@@ -183,6 +186,7 @@ func (l *leadership) step(ctx context.Context) time.Duration {
 			l.calls.Go(func() { l.ping(ctx, m) })
 		}
 		if sendRequest && tableDue {
+			m.lastTableAt = time.Now()
 			m.nextTableAt = time.Now().Add(min(max(initialInterval, time.Since(m.firstSeen)),
 				wait.UntilNextTick(Interval)))
 		}
@@ -199,6 +203,19 @@ func (l *leadership) step(ctx context.Context) time.Duration {
 	close(l.stepDone)
 	l.stepDone = make(chan struct{})
 	return delay
+}
+
+// expediteTable schedules the member's next table early, because it has changed. A voter gets it immediately,
+// since it may be the next leader. For the others, changes are coalesced. Otherwise n joining nodes would each
+// cause n tables of n rows.
+func (m *member) expediteTable(rows int) {
+	at := m.lastTableAt
+	if !m.IsVoter() {
+		at = at.Add(time.Duration(rows) * tableGapPerRow)
+	}
+	if at.Before(m.nextTableAt) {
+		m.nextTableAt = at
+	}
 }
 
 // assess updates the health of all members and reports whether anything changed. It discounts time in which
@@ -236,7 +253,7 @@ func (l *leadership) assess() (changed bool) {
 	return changed
 }
 
-// memberSummary is the part of a row whose changes are sent to all members immediately.
+// memberSummary is the part of a row whose changes are sent early; see expediteTable.
 type memberSummary struct {
 	member            *member
 	role              monitor.Role
