@@ -15,7 +15,7 @@
 // fields of [command.Batch]:
 //
 //	[origin uint64, firstPending uint64, first uint64, base uint64, count uint64,
-//	 protocolVersion uint64, operations bin32]
+//	 protocolVersion uint64, optional uint64, operations bin32]
 //
 // A rejection is a single byte, a [command.Rejection].
 package forward

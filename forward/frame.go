@@ -15,19 +15,23 @@ var errMalformedBatch = errors.New("malformed batch")
 
 const (
 	// MessagePack type bytes.
-	array7     = 0x97
+	array8     = 0x98
 	typeUint64 = 0xcf
 	typeBin32  = 0xc6
 
-	intFields       = 6 // integer fields that precede the operations
+	intFields       = 7 // integer fields that precede the operations
 	batchHeaderSize = 1 + intFields*9 + 5
 )
 
 // appendBatch appends the request that carries a batch.
 func appendBatch(dst []byte, b *command.Batch) []byte {
-	dst = append(dst, array7)
+	var optional uint64
+	if b.Optional {
+		optional = 1
+	}
+	dst = append(dst, array8)
 	for _, n := range [intFields]uint64{b.Origin, b.FirstPending, b.First, uint64(b.Base), uint64(b.Count),
-		uint64(b.ProtocolVersion)} {
+		uint64(b.ProtocolVersion), optional} {
 		dst = binary.BigEndian.AppendUint64(append(dst, typeUint64), n)
 	}
 	dst = binary.BigEndian.AppendUint32(append(dst, typeBin32), uint32(len(b.Ops)))
@@ -37,7 +41,7 @@ func appendBatch(dst []byte, b *command.Batch) []byte {
 // decodeBatch decodes a request and validates the batch, so that the leader can log it unchanged. The
 // returned operations alias b.
 func decodeBatch(b []byte) (command.Batch, error) {
-	if len(b) < batchHeaderSize || b[0] != array7 || b[batchHeaderSize-5] != typeBin32 ||
+	if len(b) < batchHeaderSize || b[0] != array8 || b[batchHeaderSize-5] != typeBin32 ||
 		uint64(binary.BigEndian.Uint32(b[batchHeaderSize-4:])) != uint64(len(b)-batchHeaderSize) {
 		return command.Batch{}, fmt.Errorf("%w: %d bytes starting with % x", errMalformedBatch, len(b),
 			b[:min(len(b), batchHeaderSize)])
@@ -54,7 +58,7 @@ func decodeBatch(b []byte) (command.Batch, error) {
 	if err := protocol.Check(version); err != nil { // checked first: a later version may have other limits
 		return command.Batch{}, fmt.Errorf("%w: %w", errMalformedBatch, err)
 	}
-	if n[0] == 0 || n[3] > 1<<62 || n[4] > command.MaxWindow || len(b)-batchHeaderSize > command.MaxBatch {
+	if n[0] == 0 || n[3] > 1<<62 || n[4] > command.MaxWindow || n[6] > 1 || len(b)-batchHeaderSize > command.MaxBatch {
 		return command.Batch{}, fmt.Errorf("%w: header out of range: origin ID %x, %d operations, %d bytes",
 			errMalformedBatch, n[0], n[4], len(b))
 	}
@@ -66,6 +70,7 @@ func decodeBatch(b []byte) (command.Batch, error) {
 		Count:           int(n[4]),
 		Ops:             b[batchHeaderSize:],
 		ProtocolVersion: version,
+		Optional:        n[6] == 1,
 	}
 	if err := batch.Check(); err != nil {
 		return command.Batch{}, fmt.Errorf("%w: %w", errMalformedBatch, err)

@@ -51,7 +51,7 @@ func TestBatchIsMessagePack(t *testing.T) {
 	if err := msgpack.Unmarshal(appendBatch(nil, &p), &got); err != nil {
 		t.Fatal(err)
 	}
-	if want := []any{uint64(0xa11ce), uint64(1), uint64(7), uint64(17e9), uint64(3), uint64(0),
+	if want := []any{uint64(0xa11ce), uint64(1), uint64(7), uint64(17e9), uint64(3), uint64(0), uint64(0),
 		p.Ops}; !reflect.DeepEqual(got, want) {
 		t.Errorf("a batch is %#v, want %#v", got, want)
 	}

@@ -14,6 +14,7 @@ import (
 func TestGoldenBatch(t *testing.T) {
 	want := barrierBatch(7, 2)
 	want.ProtocolVersion = protocol.First
+	want.Optional = true
 	if got, err := decodeBatch(golden.Bytes(t, "batch", appendBatch(nil, &want))); !reflect.DeepEqual(got, want) {
 		t.Errorf("decodeBatch() = %+v, %v; want the encoded batch", got, err)
 	}
@@ -22,9 +23,10 @@ func TestGoldenBatch(t *testing.T) {
 	if !ok || timestamp != 4 || index != 5 || !reflect.DeepEqual(got, results) {
 		t.Errorf("decodeResults() = %+v, timestamp %d, index %d; want the encoded results, 4, 5", got, timestamp, index)
 	}
-	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d\n", Kind,
+	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d %d\n", Kind, OptionalKind,
 		[]command.Rejection{command.NotLeader, command.LeadershipLost,
-			command.QueueFull, command.Invalid, command.Oversized, command.ClockAhead, command.OldMember}))
+			command.QueueFull, command.Invalid, command.Oversized, command.ClockAhead, command.OldMember,
+			command.Skipped}))
 	golden.Bytes(t, "limits", fmt.Appendln(nil, command.MaxKey, command.MaxName, command.MaxElements, command.MaxOp,
 		command.MaxBatch, command.MaxVictims, command.MaxEntry, command.MaxWindow, command.MaxTimeout, command.MaxTime,
 		uint64(command.MaxVersion)))

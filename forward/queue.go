@@ -3,6 +3,7 @@ package forward
 import (
 	"context"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,7 +23,8 @@ const (
 	maxBatchOps   = 4096
 	// maxInFlight is the maximum number of batches in flight to the leader. It is above 1 so that the
 	// leader already has the next batch when it finishes replicating one. The limit also keeps the range of
-	// sequence numbers in use far below command.MaxWindow.
+	// sequence numbers in use far below command.MaxWindow. Optional batches do not count, because the leader
+	// may hold them back.
 	maxInFlight = 4
 	// maxQueueBytes bounds the size of the queued operations, which pile up mostly while there is no
 	// leader. Additional callers block before their operation is encoded.
@@ -58,7 +60,7 @@ type Queue struct {
 	expectedCallers atomic.Int64 // number of callers that just received an outcome and may call again
 
 	mu          sync.Mutex // guards the fields below, and every queued batch
-	batches     []*batch   // in sequence order; only the last may still accept operations
+	batches     []*batch   // in sequence order; see openBatch
 	nextSeq     uint64     // the next sequence number
 	epoch       uint64     // incremented by Restart and Close
 	closeErr    error      // the error passed to Close; nil while open
@@ -100,18 +102,22 @@ func NewQueue(clock *clock.Clock, timeout time.Duration, maxEntrySize func() int
 // A large or constrained operation gets a batch of its own, so that the leader can reject it alone, for
 // example if a member with a smaller memory budget has just joined.
 func (q *Queue) add(d deadline, size int, encode Encode, c constraints) (*batch, int, <-chan struct{}, error) {
+	optional := isOptional(d.ctx)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closeErr != nil {
 		return nil, 0, nil, q.closeErr
 	}
 	maxBytes := int(min(maxBatchBytes, q.maxEntrySize()/2))
-	b := q.openBatch()
-	if b != nil && (size >= maxBytes || c != constraints{}) {
+	b, later := q.openBatch(optional)
+	overflows := optional && b != nil && len(b.ops)+size > command.OptionalBatchSize
+	if b != nil && (size >= maxBytes || overflows || c != constraints{}) {
 		b.sealed, b = true, nil
 	}
 	if b == nil {
 		b = q.newBatch(d.start)
+		b.optional = optional
+		later = nil
 		q.batches = append(q.batches, b)
 		// One signal per batch is enough. If the sender cannot send the batch yet, for example because
 		// there is no leader, it is woken again when that changes.
@@ -126,6 +132,9 @@ func (q *Queue) add(d deadline, size int, encode Encode, c constraints) (*batch,
 	}
 	b.opEnds = append(b.opEnds, len(b.ops))
 	b.waiters++
+	for _, unsent := range later {
+		unsent.first++
+	}
 	q.nextSeq++
 	q.callerReturned()
 	b.constraints = c
@@ -164,12 +173,18 @@ func (q *Queue) callerReturned() {
 	}
 }
 
-// openBatch returns the batch that still accepts operations, or nil.
-func (q *Queue) openBatch() *batch {
-	if n := len(q.batches); n > 0 && !q.batches[n-1].sealed {
-		return q.batches[n-1]
+// openBatch returns the batch of the given class that still accepts operations, or nil, and the batches after it.
+// Batches are sealed and sent in order, so those have never been sent, and their sequence numbers can still change.
+func (q *Queue) openBatch(optional bool) (open *batch, later []*batch) {
+	for i, b := range slices.Backward(q.batches) {
+		if b.optional == optional && !b.sealed {
+			return b, q.batches[i+1:]
+		}
+		if b.optional == optional || b.sendCount > 0 {
+			break
+		}
 	}
-	return nil
+	return nil, nil
 }
 
 // drop removes a batch from the queue.

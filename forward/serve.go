@@ -12,7 +12,11 @@ import (
 // Kind is the RPC kind of requests that carry a batch of operations.
 const Kind rpc.Kind = 16
 
-// MaxRequest is the maximum size of such a request, in bytes.
+// OptionalKind replaces Kind for optional batches. Requests of one kind arrive in order, so other batches could
+// otherwise not pass them on the way to the leader.
+const OptionalKind rpc.Kind = 24
+
+// MaxRequest is the maximum size of a request, in bytes.
 const MaxRequest = batchHeaderSize + command.MaxBatch
 
 // A Submit function proposes a batch to Raft. To reject the batch it calls reject, at most once, possibly

@@ -35,6 +35,9 @@ var (
 // supports. The operation was not applied. No operation of version 1 can return it.
 var ErrOldMember = errors.New("imdgo: a member runs an older release")
 
+// ErrSkipped is returned for an optional write that was given up in favor of others.
+var ErrSkipped = errors.New("skipped, because values are loaded faster than they can be replicated")
+
 // ErrQuorumLost is the cause of a call that failed fast. It is wrapped together with ErrNoLeader, or with
 // ErrUnknownOutcome if the call was sent.
 var ErrQuorumLost = errors.New("the cluster has lost its quorum")

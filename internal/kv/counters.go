@@ -30,6 +30,7 @@ type Loads struct {
 	Loaded, Failed         atomic.Uint64 // calls of a load function that succeeded and that failed, respectively
 	Shared                 atomic.Uint64 // values that callers received from another caller's load, on any node
 	Discarded, StoreErrors atomic.Uint64 // loaded values not stored because the key changed, or because of an error
+	Skipped                atomic.Uint64 // the StoreErrors that yielded to other writes
 	Latency                metrics.Durations
 }
 

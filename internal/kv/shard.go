@@ -77,10 +77,10 @@ func (s *Shard) Do(ctx context.Context, kind command.Kind, op string, size int,
 
 // count counts an operation for the metrics.
 func (s *Shard) count(kind command.Kind, err error) {
-	if err != nil {
-		s.Store.Counters.countFailure(err)
-	} else {
+	if err == nil {
 		s.counters.Writes[kind].Add(1)
+	} else if !errors.Is(err, errs.ErrSkipped) {
+		s.Store.Counters.countFailure(err)
 	}
 }
 
@@ -135,7 +135,7 @@ func (s *Shard) prepareAndSubmit(ctx context.Context, size int, encode forward.E
 	ctx, cancel := s.Store.WithTimeout(ctx)
 	defer cancel()
 	for rejected := false; ; rejected = true {
-		if err := s.prepare(ctx, rejected); err != nil {
+		if err := s.prepare(forward.WithOptional(ctx, false), rejected); err != nil {
 			return command.Result{}, fmt.Errorf("registering the map's options: %w", NotSent(err))
 		}
 		if r, err := s.submit(ctx, size, encode); err != errNotDeclared {

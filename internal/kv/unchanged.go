@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -68,7 +69,8 @@ type Loaded struct {
 // SetIfUnchanged stores the values whose keys have not changed after version since, and whose tags have not
 // been invalidated after version tagsSince. It uses as few operations as their size allows, and returns the
 // number of skipped values and, after an error, the number of failed ones. If a value is too large, it
-// removes the entry that the value would have replaced.
+// removes the entry that the value would have replaced. Operations without a removal are optional; see
+// [forward.WithOptional].
 func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tagsSince uint64,
 	ttl command.TTL) (skipped, failed int, err error) {
 	set := func(values []Loaded) {
@@ -84,7 +86,8 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tags
 			}
 			pairs, n, old = command.AppendPair(pairs, v.Key, v.Bytes, v.TTL, v.Tags), n+1, max(old, v.Old)
 		}
-		r, opErr := s.Do(ctx, command.SetManyIfUnchanged, "storing a loaded value", len(pairs),
+		opCtx := forward.WithOptional(ctx, !slices.ContainsFunc(values[:n], Loaded.isRemoval))
+		r, opErr := s.Do(opCtx, command.SetManyIfUnchanged, "storing a loaded value", len(pairs),
 			func(dst []byte, timeout uint64) []byte {
 				target := s.opened.withOptions(s.Target)
 				dst = command.AppendSetManyIfUnchanged(dst, timeout, target, old, since, tagsSince, ttl, n)

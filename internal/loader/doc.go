@@ -17,7 +17,7 @@
 // any of its callers, it requests a hedge: a second lease, in case that load hangs. While it is loading,
 // it renews its lease. If another node stores a value first, the call returns that value instead. A load
 // keeps running for a while after its callers have given up. Its value is stored only if the key has not
-// changed since the load started.
+// changed since the load started, and if replication has capacity to spare.
 //
 // A caller that joins a running load confirms with the leader that the key is unchanged. If the call's result
 // does not apply to the caller, for example an error from another caller's batch, the caller retries once,

@@ -22,9 +22,11 @@ const maxDetachedLoads = 256
 
 // Group coalesces the loads of all maps on this node. It implements [kv.Observer].
 type Group struct {
-	store            *kv.Store
-	local            *local.Cache
-	backgroundWrites atomic.Int32 // writes still running after maxStoreWait
+	store           *kv.Store
+	local           *local.Cache
+	backgroundBytes atomic.Int64 // memory held by the writes that are still running after maxStoreWait
+
+	replicatedStores, partitionedStores window
 
 	mu                        sync.Mutex            // guards the fields below, and parts of call and fetch
 	calls                     map[local.Key][]*call // the calls for each key, oldest first

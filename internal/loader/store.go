@@ -3,8 +3,10 @@ package loader
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -18,9 +20,12 @@ import (
 const (
 	// maxStoreWait is how long callers wait for a loaded value to be written to the cache.
 	maxStoreWait = 100 * time.Millisecond
-	// maxBackgroundWrites limits the number of writes that keep running after maxStoreWait has elapsed and their
-	// callers have returned. Without a limit, their values could exhaust the memory.
-	maxBackgroundWrites = 64
+	// maxBackgroundBytes limits the memory of the writes that keep waiting after maxStoreWait has elapsed and
+	// their callers have returned. Each counts as its values plus backgroundOverhead, for its goroutine.
+	maxBackgroundBytes = 32 << 20
+	backgroundOverhead = 16 << 10
+	// storeOverhead is added to the size of a write in a [window], which thus also limits their number.
+	storeOverhead = 512
 	// maxStoreAttempts limits the attempts of a conditional write, which can fail spuriously when unrelated
 	// keys are deleted; see storeUnchanged.
 	maxStoreAttempts = 8
@@ -58,24 +63,100 @@ func (f *fetch) store(_ int, b *batch) error {
 	}
 	ctx, cancel := context.WithCancel(context.Background()) // no deadline needed: the write applies the cache's timeout
 	defer cancel()
+	memory := int64(sizeOf(calls...) + backgroundOverhead)
 	late := panics.AfterFunc(f.Store.Fail, maxStoreWait, func() {
 		// Writes may be stuck even though the leader responds to lease requests, so other nodes must not
 		// keep waiting for this value either.
 		panics.AfterFunc(f.Store.Fail, f.MaxResponseTimeout()-maxStoreWait, func() { b.hold.Release(absent) })
 		g.finish(b.calls, nil)
-		if g.backgroundWrites.Add(1) > maxBackgroundWrites {
+		others := g.backgroundBytes.Add(memory) - memory
+		if others > maxBackgroundBytes {
 			cancel()
 		}
 	})
-	if discarded, overwritten := f.storeUnchanged(ctx, b.shard, calls); discarded > 0 {
+	kv.ForEach(splitWrites(calls), func(_ int, calls []*call) error {
+		f.write(ctx, b.shard, calls)
+		return nil
+	})
+	b.hold.Release(absent)
+	if !late.Stop() {
+		g.backgroundBytes.Add(-memory)
+	}
+	return nil
+}
+
+// sizeOf returns the approximate encoded size of the calls' loaded values.
+func sizeOf(calls ...*call) (size int) {
+	const pairOverhead = 16
+	for _, c := range calls {
+		size += len(c.Key) + len(c.loaded.Bytes) + len(c.loaded.Tags) + pairOverhead
+	}
+	return size
+}
+
+// splitWrites divides calls into writes. The removals form one of their own, because they are not optional.
+func splitWrites(calls []*call) (writes [][]*call) {
+	var removals []*call
+	room := 0
+	for _, c := range calls {
+		if c.loaded.TTL == command.Remove {
+			removals = append(removals, c)
+			continue
+		}
+		if sizeOf(c) > room {
+			writes = append(writes, nil)
+			room = command.OptionalBatchSize
+		}
+		room -= sizeOf(c)
+		writes[len(writes)-1] = append(writes[len(writes)-1], c)
+	}
+	if len(removals) > 0 {
+		writes = append(writes, removals)
+	}
+	return writes
+}
+
+// write performs one of the writes of splitWrites.
+func (f *fetch) write(ctx context.Context, s *kv.Shard, calls []*call) {
+	if calls[0].loaded.TTL != command.Remove {
+		release, ok := f.enterWindow(ctx, sizeOf(calls...)+storeOverhead)
+		if !ok {
+			f.recordStoreError(len(calls), errs.ErrSkipped)
+			return
+		}
+		defer release()
+		ctx = context.Background() // canceling would free the window, but not the link
+	}
+	discarded, overwritten := f.storeUnchanged(ctx, s, calls)
+	if discarded > 0 {
 		f.Counters.Discarded.Add(uint64(discarded))
 		f.finishFromCache(overwritten, maxStoreWait, false) // return the newer value that won, if possible
 	}
-	b.hold.Release(absent)
-	if !late.Stop() {
-		g.backgroundWrites.Add(-1)
+}
+
+func (f *fetch) window() *window {
+	if f.IsReplicated() {
+		return &f.group.replicatedStores
 	}
-	return nil
+	return &f.group.partitionedStores
+}
+
+// enterWindow waits until this node may send size more bytes of loaded values; see [window.acquire].
+func (f *fetch) enterWindow(ctx context.Context, size int) (release func(), ok bool) {
+	w := f.window()
+	ok = w.acquire(ctx, size)
+	if !ok {
+		return nil, false
+	}
+	if f.IsReplicated() {
+		return func() { w.release(size) }, true
+	}
+	releaseOnce := sync.OnceFunc(func() { w.release(size) })
+	timer := panics.AfterFunc(f.Store.Fail, maxWindowUse, releaseOnce)
+	return func() {
+		timer.Stop()
+		releaseOnce()
+	}, true
 }
 
 // shouldDeleteOld reports whether the key's old entry must be deleted, given that r cannot be stored. That
@@ -134,7 +215,11 @@ func (f *fetch) storeUnchanged(ctx context.Context, s *kv.Shard, calls []*call) 
 				tagsVersion = min(tagsVersion, c.tagsVersion)
 			}
 		}
+		start := time.Now()
 		conflicts, failed, err := s.SetIfUnchanged(ctx, values, minBaseVersion(calls), tagsVersion, f.ttl)
+		if err == nil && len(values) > 0 {
+			f.window().observe(time.Since(start))
+		}
 		skipped, discarded = conflicts, discarded-len(values)+conflicts
 		if !f.recordStoreError(failed, err) {
 			break
@@ -174,6 +259,9 @@ func minBaseVersion(calls []*call) uint64 {
 // is nil.
 func (f *fetch) recordStoreError(n int, err error) bool {
 	if err != nil && f.Store.Background.Closing.Err() == nil {
+		if errors.Is(err, errs.ErrSkipped) {
+			f.Counters.Skipped.Add(uint64(n))
+		}
 		if total := f.Counters.StoreErrors.Add(uint64(n)); f.Store.LogLimiter.Allow("unstored") {
 			f.Store.Log.Warn("failed to store loaded value", "event", "load_store_failed", "map", f.Name,
 				"error", err, "total", total)

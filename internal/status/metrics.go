@@ -210,6 +210,9 @@ func (g *gatherer) writes() {
 	g.add(monitor.Counter, "write_errors_total", "Total number of failed writes on this node.", failed...)
 	g.counter("load_store_errors_total", "Total number of values that GetOrLoad loaded but could not store.",
 		g.stats.LoadStoreErrors)
+	g.counter("load_stores_skipped_total",
+		"Total number of values that GetOrLoad did not store because replication could not keep up.",
+		g.stats.SkippedStores)
 	g.counter("loads_discarded_total",
 		"Total number of values that GetOrLoad did not store because their key or a tag changed during the load.",
 		g.stats.DiscardedLoads)

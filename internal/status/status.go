@@ -113,6 +113,7 @@ func (s *Status) Stats() Stats {
 	}
 	for _, u := range s.Counters.All() {
 		stats.LoadStoreErrors += u.StoreErrors.Load()
+		stats.SkippedStores += u.Skipped.Load()
 		stats.DiscardedLoads += u.Discarded.Load()
 	}
 	stats.PendingInvalidations, _ = s.PendingInvalidations()
@@ -154,6 +155,7 @@ type Stats struct {
 	Evictions            uint64
 	Expirations          uint64
 	LoadStoreErrors      uint64
+	SkippedStores        uint64
 	DiscardedLoads       uint64
 	PendingInvalidations int
 	RefusedConnections   uint64

@@ -290,9 +290,10 @@ func (f *faultyMember) message(kind rpc.Kind) []byte {
 		return append(head, encodeUint64s(f.near(f.known.Last), f.near(f.known.Term), 1)[:8*(6-int(kind))]...)
 	case 16: // operations
 		b := f.operation()
-		frame := []byte{0x97}
+		frame := []byte{0x98}
 		f.sequence++
-		header := []uint64{uint64(f.self), f.sequence, f.sequence, uint64(f.known.Time), 1, protocol.Newest}
+		header := []uint64{uint64(f.self), f.sequence, f.sequence, uint64(f.known.Time), 1, protocol.Newest,
+			f.number() % 2}
 		if f.IntN(4) == 0 { // most headers are valid, so that the operations reach the state machine
 			i := f.IntN(len(header))
 			header[i] = f.near(header[i])

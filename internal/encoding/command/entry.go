@@ -27,6 +27,9 @@ type Batch struct {
 	// ProtocolVersion is the protocol version that the operations require, or 0 for any. It is not stored
 	// in the log.
 	ProtocolVersion uint8
+	// Optional means that the batch only stores loaded values. Other batches overtake it, and the leader may skip
+	// it. It is not stored in the log.
+	Optional bool
 }
 
 // Check validates a batch from another node. The leader calls it before it proposes the batch,
@@ -79,6 +82,26 @@ const maxBase = 1 << 62
 func (b *Batch) NotAfter(timeout uint64) int64 {
 	const millisecond = 1_000_000
 	return b.Base + int64(min(timeout, maxBase/millisecond))*millisecond
+}
+
+// DropOverdue replaces the operations whose deadline is before now with [Overdue]. The batch must be valid, and
+// must not be logged with a timestamp before now. The array of Ops is not modified.
+func (b *Batch) DropOverdue(now int64) {
+	var replaced []byte // the new form of b.Ops[:done]
+	done := 0
+	ops := ReadOps(b.Ops)
+	var op Op
+	for start := 0; ops.Next(&op); start = len(b.Ops) - len(ops.c.Rest) {
+		hasDeadline := op.Kind != NoOp && op.Kind != Barrier && op.Kind != Checksum && op.Kind != Overdue
+		if hasDeadline && b.NotAfter(op.Timeout) < now {
+			replaced = append(replaced, b.Ops[done:start]...)
+			replaced = append(replaced, byte(Overdue), 0)
+			done = len(b.Ops) - len(ops.c.Rest)
+		}
+	}
+	if done > 0 {
+		b.Ops = append(replaced, b.Ops[done:]...)
+	}
 }
 
 // LogEntry is the decoded header of a log entry. [LogEntry.Next] decodes its batches.

@@ -36,6 +36,9 @@ const (
 	// MaxWindow is the maximum distance between a node's lowest pending sequence number and its highest
 	// one. It thereby bounds the number of that node's results that replicas keep for deduplication.
 	MaxWindow = 1 << 16
+	// OptionalBatchSize is the size in bytes up to which loaded values share an optional [Batch]. It is small,
+	// because the leader cannot divide a batch, and other writes wait while it is replicated.
+	OptionalBatchSize = 30 << 10
 	// MaxTimeout is the maximum timeout of an operation, counted from the base time of its batch.
 	// Nodes keep the result of an operation until its timeout has passed.
 	MaxTimeout = time.Hour

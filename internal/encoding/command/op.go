@@ -118,7 +118,11 @@ func readBody(c *codec.Reader, op *Op) {
 
 // hasMap reports whether operations of this kind name a map.
 func (k Kind) hasMap() bool {
-	return k != NoOp && k != Barrier && k != Checksum && k != Trial && k != DeleteTagged && k != ClearTagged
+	switch k {
+	case NoOp, Barrier, Checksum, Trial, DeleteTagged, ClearTagged, Overdue:
+		return false
+	}
+	return true
 }
 
 // configures reports whether operations of this kind change options instead of entries.

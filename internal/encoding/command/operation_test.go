@@ -77,6 +77,8 @@ func (o operation) append(dst []byte) []byte {
 		return AppendSetOptions(dst, o.timeout, o.target, o.revision, o.set)
 	case DeleteTagged:
 		return AppendDeleteTagged(dst, o.timeout, o.keys)
+	case Overdue:
+		return append(dst, byte(Overdue), 0)
 	case ClearTagged:
 		return AppendClearTagged(dst, o.timeout)
 	case Barrier:
@@ -160,12 +162,13 @@ func everyKind() []operation {
 		{kind: SetManyIfUnchanged, target: m, tagsSince: 7, pairs: [][2]string{{"a", "1"}, {"b", ""}}, tags: tags},
 		{kind: DeleteTagged, timeout: 10, keys: []string{tags[:TagSize], tags[TagSize:]}},
 		{kind: ClearTagged, timeout: 10},
+		{kind: Overdue},
 	}
 }
 
 func randomOperation(r *rand.Rand) operation {
 	kind := Kind(r.IntN(int(numKinds)))
-	if kind == NoOp {
+	if kind == NoOp || kind == Overdue {
 		return operation{}
 	}
 	o := operation{kind: kind, timeout: randomNumber(r) % uint64(MaxTimeout/time.Millisecond+1)}

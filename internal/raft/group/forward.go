@@ -56,3 +56,19 @@ func (r *Replica) isMember(node rpc.Sender) bool {
 	return metadata != nil &&
 		slices.ContainsFunc(metadata.Servers(), func(s raft.Server) bool { return s.ID == node.ID() })
 }
+
+// matchIndexes returns the match index of each connected follower for which it is known.
+func (r *Replica) matchIndexes() map[raft.ServerID]uint64 {
+	indexes := make(map[raft.ServerID]uint64)
+	for _, s := range r.Servers() {
+		index := r.MatchIndex(s.ID)
+		addr, incarnation, err := transport.SplitAddress(s.Address)
+		if index == 0 || err != nil {
+			continue
+		}
+		if _, connected := r.pool.FramesReceived(addr); connected == incarnation {
+			indexes[s.ID] = index
+		}
+	}
+	return indexes
+}

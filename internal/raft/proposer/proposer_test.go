@@ -179,7 +179,7 @@ func TestOperationsQueueWhileNewLeaderCatchesUp(t *testing.T) {
 		FirstVersion:      func() uint64 { return 0 },
 		AwaitLogSpace:     func(context.Context, int) {},
 		Apply: func([]byte, time.Duration) error {
-			if left := p.dequeueBatch(); len(left) > 0 {
+			if left, _ := p.dequeueBatch(); len(left) > 0 {
 				t.Errorf("%d of two submissions are still queued, want both in the first log entry", len(left))
 			}
 			logged = true

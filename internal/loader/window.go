@@ -1,0 +1,106 @@
+package loader
+
+import (
+	"container/list"
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// A window is as large as it must be to carry windowRate bytes per second, but between minWindow and maxWindow
+	// bytes. A store takes up to three round trips, in each of which the leader commits at most 256 KiB.
+	windowRate = 5 << 20
+	minWindow  = 128 << 10
+	maxWindow  = 768 << 10
+	// maxWindowWait is how long a store waits for room in a window before it is skipped.
+	maxWindowWait = 5 * time.Second
+	// maxWindowUse is how long a store to a partition counts against its window. Otherwise one unavailable
+	// partition would block all others until its stores time out.
+	maxWindowUse = 3 * time.Second
+)
+
+// A window limits the loaded values that this node has in flight, so that its other writes do not queue behind them
+// on its own link. Like the leader, it serves the newest store first. The zero value is an empty window.
+type window struct {
+	mu       sync.Mutex
+	inFlight int       // bytes; at least size() while any store waits
+	waiting  list.List // of *windowWaiter, oldest first
+	// latency is the shortest duration of a store since the window was last empty, so it excludes the queues that
+	// the window itself causes. Until measured is set, it is from the time before.
+	latency  time.Duration
+	measured bool
+}
+
+type windowWaiter struct {
+	size     int
+	admitted chan struct{}
+}
+
+func (w *window) size() int {
+	return int(min(max(windowRate*w.latency.Seconds(), minWindow), maxWindow))
+}
+
+// observe records the duration of a successful store.
+func (w *window) observe(took time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.measured || took < w.latency {
+		w.latency = took
+		w.measured = true
+		w.admitWaiting()
+	}
+}
+
+// acquire waits until the window is not full, and adds size bytes to it. It returns false if it must wait for longer
+// than maxWindowWait, or than ctx permits.
+func (w *window) acquire(ctx context.Context, size int) bool {
+	e := w.admitOrEnqueue(size)
+	if e == nil {
+		return true
+	}
+	admitted := e.Value.(*windowWaiter).admitted
+	select {
+	case <-admitted:
+	case <-ctx.Done():
+	case <-time.After(maxWindowWait):
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	select {
+	case <-admitted:
+		return true
+	default:
+		w.waiting.Remove(e)
+		return false
+	}
+}
+
+// admitOrEnqueue returns nil if the window had room.
+func (w *window) admitOrEnqueue(size int) *list.Element {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.inFlight < w.size() {
+		w.inFlight += size
+		return nil
+	}
+	return w.waiting.PushBack(&windowWaiter{size, make(chan struct{})})
+}
+
+func (w *window) release(size int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.inFlight -= size
+	if w.inFlight == 0 && w.waiting.Len() == 0 {
+		w.measured = false
+	}
+	w.admitWaiting()
+}
+
+func (w *window) admitWaiting() {
+	for w.inFlight < w.size() && w.waiting.Len() > 0 {
+		next := w.waiting.Remove(w.waiting.Back()).(*windowWaiter)
+		w.inFlight += next.size
+		close(next.admitted)
+	}
+}
