@@ -82,6 +82,7 @@ type fragment struct {
 	bytesAhead int   // unacknowledged bytes when it was sent
 	bypassed   int64 // fragmenter.bypassed when it was sent
 	sentAt     time.Time
+	aheadSince time.Time // when the first of bytesAhead was sent; sentAt if there were none
 }
 
 // isFragmented reports whether a request with a body of the given size is sent in fragments.
@@ -165,6 +166,7 @@ func (f *fragmenter) appendFragment(out []byte, req *largeRequest) []byte {
 	out, _ = finishFrame(req.appendUnsent(out, n), offset) // a fragment is smaller than MaxBody
 	req.started = true
 	f.inFlight = append(f.inFlight, fragment{size: n, bytesAhead: f.unacked, bypassed: f.bypassed, sentAt: time.Now()})
+	f.inFlight[len(f.inFlight)-1].aheadSince = f.inFlight[0].sentAt
 	f.unacked += n
 	return out
 }
@@ -185,7 +187,10 @@ func (f *fragmenter) acknowledge() error {
 		f.baseRTT = rtt
 	}
 	target := f.baseRTT + maxQueueDelay
-	growth := min(float64(target)/float64(rtt), maxGrowth)
+	// The link needed at most rtt for the delivered bytes. If they were sent together, the latency does not count,
+	// so that the window also opens quickly over a distance.
+	transmission := min(rtt, max(time.Since(oldest.aheadSince)-f.baseRTT, time.Microsecond))
+	growth := min(float64(target)/float64(transmission), maxGrowth)
 	share := (f.bypassed - oldest.bypassed) / bypassPerWindow
 	estimate := int(min(max(int64(float64(delivered)*growth), share, minWindow), maxWindow))
 	if rtt > target || estimate > f.window { // a timely acknowledgement may only grow the window
