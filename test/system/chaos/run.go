@@ -23,6 +23,7 @@ type plan struct {
 	Pace          time.Duration // the mean pause between two calls of a client
 	FaultDuration time.Duration // the mean duration of a fault
 	Latency       time.Duration // one-way network latency
+	Bandwidth     int           // of a simulated node, in bytes per second; 0 is unlimited
 	DiskLatency   time.Duration // how long a disk takes to store entries
 	Jumps         bool          // clocks may jump ahead, which shortens TTLs
 	Length        time.Duration // how long faults are injected
@@ -47,7 +48,16 @@ func newPlan(seed uint64, workloads []string) plan {
 	p.DiskLatency = time.Duration(r.Int64N(int64(4 * time.Millisecond)))
 	p.Jumps = r.IntN(8) == 0
 	p.chooseWorkloads(r, workloads)
+	if !slices.ContainsFunc(p.Workloads, needsFastLinks) && r.IntN(2) == 0 {
+		p.Bandwidth = 2 << 20 << r.IntN(2)
+	}
 	return p
+}
+
+// needsFastLinks reports whether a workload's own writes would fill a limited link, or whether it verifies expiry
+// times.
+func needsFastLinks(name string) bool {
+	return slices.Contains([]string{"replicas", "streams", "watches", "locks", "idle"}, name)
 }
 
 // chooseWorkloads picks up to four workloads. The restarts workload always runs alone, because it loses all entries.

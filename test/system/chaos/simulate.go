@@ -50,13 +50,14 @@ func simulateOnce(t *testing.T, p plan) (r report) {
 	rand.Seed(int64(p.Seed))
 	var log bytes.Buffer
 	cfg := simulated.Config{
-		Nodes:    p.Nodes,
-		Budget:   p.Budget,
-		Latency:  p.Latency,
-		Sync:     p.DiskLatency,
-		Jumps:    p.Jumps,
-		DataLoss: p.DataLoss,
-		Log:      slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}),
+		Nodes:     p.Nodes,
+		Budget:    p.Budget,
+		Latency:   p.Latency,
+		Bandwidth: p.Bandwidth,
+		Sync:      p.DiskLatency,
+		Jumps:     p.Jumps,
+		DataLoss:  p.DataLoss,
+		Log:       slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}),
 	}
 	if p.Durable {
 		var err error

@@ -41,7 +41,7 @@ func (d *database) query(ctx context.Context, req *Call, keys ...string) (Value,
 	d.mu.Unlock()
 	select {
 	case <-time.After(req.Delay):
-		return Value{N: version}, nil
+		return Value{N: version, Padding: make([]byte, req.Size)}, nil
 	case <-ctx.Done():
 		return Value{}, ctx.Err()
 	}

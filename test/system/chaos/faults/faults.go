@@ -17,17 +17,18 @@ type Capability uint16
 
 // The capabilities, with the methods that each provides.
 const (
-	Network    Capability = 1 << iota // CutOneWay, Heal, Delay and Reset
-	Packets                           // Lose
-	Clocks                            // Skew and Drift
-	Jumps                             // Jump
-	Pauses                            // Pause and Resume
-	Disks                             // Fill, Free and CutPower
-	Durable                           // the nodes have data directories
-	DataLoss                          // the workload tolerates the loss of all entries
-	RealTime                          // the cluster runs in real time; fake time stops while a mutex is contended
-	Partitions                        // a workload uses a partitioned map
-	Outages                           // a workload checks what a node does without a leader
+	Network      Capability = 1 << iota // CutOneWay, Heal, Delay and Reset
+	Packets                             // Lose
+	Clocks                              // Skew and Drift
+	Jumps                               // Jump
+	Pauses                              // Pause and Resume
+	Disks                               // Fill, Free and CutPower
+	Durable                             // the nodes have data directories
+	DataLoss                            // the workload tolerates the loss of all entries
+	RealTime                            // the cluster runs in real time; fake time stops while a mutex is contended
+	Partitions                          // a workload uses a partitioned map
+	Outages                             // a workload checks what a node does without a leader
+	LimitedLinks                        // Bandwidth
 )
 
 // DeadTimeout is the clusters' dead member timeout. It is short, so that many runs exercise it.
@@ -43,6 +44,8 @@ type Cluster interface {
 	Heal()
 	// Delay delays all data between two nodes, in addition to the usual latency.
 	Delay(a, b string, d time.Duration)
+	// Bandwidth returns the bytes per second that each node can send, and receive.
+	Bandwidth() int
 	// Reset resets the connections between two nodes.
 	Reset(a, b string)
 	// Kill terminates a node like SIGKILL, and Stop shuts it down gracefully. Leave also removes the node
@@ -78,6 +81,9 @@ type Unsupported struct{}
 
 // Jump implements [Cluster].
 func (Unsupported) Jump(string, time.Duration) {}
+
+// Bandwidth implements [Cluster].
+func (Unsupported) Bandwidth() int { return 0 }
 
 // Lose implements [Cluster].
 func (Unsupported) Lose(string, string, float64) {}

@@ -45,6 +45,7 @@ type Injector struct {
 	extraDead          bool   // extraNode was killed permanently, and may still be a member
 	noActiveFault      bool   // no other fault is active
 	hadGrayFailure     bool   // a gray failure has occurred in this run
+	bursts             int    // the number of bursts of misses in this run
 	hadLaggingTransfer bool   // transferToLaggingVoter has run
 	userSelected       bool   // the user selected the faults; see Only
 	failure            string // the first violation that a fault observed; empty if none

@@ -195,5 +195,6 @@ var all = []fault{
 	{"node killed while keys are watched", Partitions, grayFailure((*Injector).crash)},
 	{"outage of one node behind slow links", Outages | Network, (*Injector).isolateSlowNode},
 	{"outage of all nodes", Outages | Network, (*Injector).isolateAll},
+	{"burst of misses", LimitedLinks, (*Injector).burstOfMisses},
 	{"failpoint", 0, (*Injector).fireFailpoint},
 }

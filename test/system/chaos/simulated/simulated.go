@@ -23,14 +23,15 @@ import (
 
 // Config describes a cluster.
 type Config struct {
-	Nodes    int
-	Budget   int64         // per node, in bytes
-	Latency  time.Duration // one-way network latency
-	Sync     time.Duration // how long a disk takes to store entries
-	Jumps    bool          // clocks may jump
-	Dir      string        // the parent of the data directories; if empty, the nodes have none
-	DataLoss bool          // the workload tolerates the loss of all entries
-	Log      slog.Handler
+	Nodes     int
+	Budget    int64         // per node, in bytes
+	Latency   time.Duration // one-way network latency
+	Bandwidth int           // per node and direction, in bytes per second; 0 is unlimited
+	Sync      time.Duration // how long a disk takes to store entries
+	Jumps     bool          // clocks may jump
+	Dir       string        // the parent of the data directories; if empty, the nodes have none
+	DataLoss  bool          // the workload tolerates the loss of all entries
+	Log       slog.Handler
 }
 
 // Cluster is a cluster in this process. Create and use it in a synctest bubble.
@@ -109,6 +110,7 @@ func (c *Cluster) Start(node string) {
 		opts = append(opts, imdgo.WithDataDir(filepath.Join(c.cfg.Dir, node)))
 	}
 	c.network.Revive(node)
+	c.network.LimitBandwidth(node, c.cfg.Bandwidth, c.cfg.Bandwidth)
 	cache, err := imdgo.New(append(opts, imdgo.WithNetwork(c.network.Node(node)))...)
 	if err != nil {
 		panic(fmt.Sprintf("starting %s: %v", node, err)) // the crash is reported as a violation
@@ -169,6 +171,9 @@ func (c *Cluster) Can(caps faults.Capability) bool {
 	if c.cfg.Dir != "" {
 		supported |= faults.Durable
 	}
+	if c.cfg.Bandwidth > 0 {
+		supported |= faults.LimitedLinks
+	}
 	if c.cfg.Jumps {
 		supported |= faults.Jumps
 	}
@@ -202,6 +207,9 @@ func (c *Cluster) Heal() { c.network.Heal() }
 
 // Delay implements [faults.Cluster].
 func (c *Cluster) Delay(a, b string, d time.Duration) { c.network.Delay(a, b, c.cfg.Latency+d) }
+
+// Bandwidth implements [faults.Cluster].
+func (c *Cluster) Bandwidth() int { return c.cfg.Bandwidth }
 
 // Reset implements [faults.Cluster].
 func (c *Cluster) Reset(a, b string) { c.network.Reset(a, b) }
