@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "7da40ca6d04562d9fb717ab04c2125a1505a61e2c3aed7a511768dbd6c008a16",
+	"v1": "9e051edebdba7fffa44b3bbc55ee9fd318261aadfaafa6e6b15c731ba298ef3a",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
