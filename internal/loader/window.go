@@ -13,8 +13,11 @@ const (
 	windowRate = 5 << 20
 	minWindow  = 128 << 10
 	maxWindow  = 768 << 10
-	// maxWindowWait is how long a store waits for room in a window before it is skipped.
-	maxWindowWait = 5 * time.Second
+	// A store is skipped after it has waited for room for minWindowWait plus windowWaitRounds times the latency,
+	// since a burst takes longer over a distance. It never waits for longer than maxWindowWait.
+	minWindowWait    = 3 * time.Second
+	maxWindowWait    = 15 * time.Second
+	windowWaitRounds = 24
 	// maxWindowUse is how long a store to a partition counts against its window. Otherwise one unavailable
 	// partition would block all others until its stores time out.
 	maxWindowUse = 3 * time.Second
@@ -52,19 +55,30 @@ func (w *window) observe(took time.Duration) {
 	}
 }
 
-// acquire waits until the window is not full, and adds size bytes to it. It returns false if it must wait for longer
-// than maxWindowWait, or than ctx permits.
+// extraWait returns how long a store may wait beyond minWindowWait.
+func (w *window) extraWait() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return min(windowWaitRounds*w.latency, maxWindowWait-minWindowWait)
+}
+
+// acquire waits until the window is not full, and adds size bytes to it. It returns false if that takes too long,
+// or if ctx is done first.
 func (w *window) acquire(ctx context.Context, size int) bool {
 	e := w.admitOrEnqueue(size)
 	if e == nil {
 		return true
 	}
 	admitted := e.Value.(*windowWaiter).admitted
-	select {
-	case <-admitted:
-	case <-ctx.Done():
-	case <-time.After(maxWindowWait):
+	await := func(d time.Duration) {
+		select {
+		case <-admitted:
+		case <-ctx.Done():
+		case <-time.After(d):
+		}
 	}
+	await(minWindowWait)
+	await(w.extraWait()) // the latency may have been unknown at first
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	select {

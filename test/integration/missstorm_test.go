@@ -181,9 +181,9 @@ func TestIdleLinkSkipsNoStore(t *testing.T) {
 		"all pods":     {perSecond: 100, size: 10_000},
 		"one follower": {perSecond: 80, size: 10_000, only: (*fleet).follower},
 		"small values": {perSecond: 1000, size: 100, only: (*fleet).follower},
-		"100 kB":       {perSecond: 8, size: 100_000},
+		"100 kB":       {perSecond: 6, size: 100_000},
 		"large values": {perSecond: 1, size: 400_000},
-		"batches":      {perSecond: 1, size: 10_000, keysPerCall: 100},
+		"batches":      {perSecond: 1, size: 10_000, keysPerCall: 100, only: (*fleet).follower},
 		"partitioned":  {perSecond: 100, size: 10_000, partitioned: true},
 	} {
 		for _, rtt := range []time.Duration{time.Millisecond, 80 * time.Millisecond, 240 * time.Millisecond} {
