@@ -127,7 +127,7 @@ func (c *conn) bufferRequest(req *Request) error {
 		h.typ = typeOrdered
 	}
 	req.sendCount++
-	if body, ok := req.Body.(SharedBody); ok && isFragmented(h, body.Size()) {
+	if body, ok := req.Body.(SharedBody); ok && c.large.isNeeded(h, body.Size()) {
 		c.large.add(h, body.Parts()...)
 		return nil
 	}
@@ -140,13 +140,14 @@ func (c *conn) bufferRequest(req *Request) error {
 	if req.Body != nil {
 		b = req.Body.AppendTo(b)
 	}
-	if body := b[offset+headerSize:]; isFragmented(h, len(body)) {
+	if body := b[offset+headerSize:]; c.large.isNeeded(h, len(body)) {
 		if len(b) <= cap(*out) { // the next frame would overwrite it
 			body = slices.Clone(body)
 		}
 		c.large.add(h, body)
 		return nil
 	}
+	c.large.credit = max(c.large.credit-(len(b)-offset), 0)
 	var err error
 	*out, err = finishFrame(b, offset)
 	return err

@@ -11,7 +11,7 @@
 //
 // # Large requests
 //
-// A stream request larger than 16 KiB is fragmented. Other frames may be interleaved with its fragments,
+// A stream request larger than 16 KiB may be fragmented. Other frames may be interleaved with its fragments,
 // except for later stream requests of the same group and kind. Above [MaxBody], the receiver must opt in
 // with [Pool.HandleLarge].
 //

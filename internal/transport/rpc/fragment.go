@@ -16,7 +16,7 @@ import (
 // and the network. So the receiver acknowledges each typeLarge and typeFragment frame with a
 // typeAck, and the sender limits the unacknowledged bytes to a window.
 const (
-	// maxUnfragmented is the size of the largest stream request that bypasses the window. On a link of 1 MB/s,
+	// maxUnfragmented is the size of the largest stream request that is never fragmented. At 1 MB/s,
 	// a request of MaxBody bytes to two followers would delay their heartbeats beyond the leader's lease.
 	maxUnfragmented = 16 << 10
 	// prefixSize is the number of request bytes in the typeLarge frame, which LargePolicy.Admit can inspect.
@@ -40,6 +40,10 @@ const (
 	bypassPerWindow = 4
 	// probeInterval is how often the round-trip time is measured again while the window is at its minimum.
 	probeInterval = time.Second
+	// A link that has just delivered fastRate bytes per second earns a credit of maxWindow bytes, which expires
+	// after maxQueueDelay. Requests no larger than a full fragment use it to skip fragmentation, whose extra
+	// system calls would lower the write rate.
+	fastRate = 20 << 20
 )
 
 // fragmenter sends a connection's large requests. It is guarded by peer.mu.
@@ -52,6 +56,9 @@ type fragmenter struct {
 	probedAt time.Time       // when the last probe was sent; see needsProbe
 	acks     uint64          // number of acknowledgements received
 	bypassed int64           // total bytes written in frames other than fragments
+
+	credit     int // in bytes; see fastRate
+	creditedAt time.Time
 }
 
 // largeRequest is a large request that has not been sent completely.
@@ -85,8 +92,14 @@ type fragment struct {
 	aheadSince time.Time // when the first of bytesAhead was sent; sentAt if there were none
 }
 
-// isFragmented reports whether a request with a body of the given size is sent in fragments.
-func isFragmented(h header, size int) bool { return h.typ == typeOrdered && size > maxUnfragmented }
+// isNeeded reports whether a request with a body of the given size must be sent in fragments.
+func (f *fragmenter) isNeeded(h header, size int) bool {
+	if h.typ != typeOrdered || size <= maxUnfragmented {
+		return false
+	}
+	hasCredit := size <= f.credit && time.Since(f.creditedAt) < maxQueueDelay
+	return !hasCredit || size > maxWindow/fragmentsPerWindow || len(f.queue) > 0
+}
 
 // add queues a request whose body is the concatenation of parts.
 func (f *fragmenter) add(h header, parts ...[]byte) {
@@ -185,6 +198,10 @@ func (f *fragmenter) acknowledge() error {
 	rtt, delivered := max(time.Since(oldest.sentAt), time.Microsecond), oldest.bytesAhead+oldest.size
 	if rtt < f.baseRTT || delivered == prefixSize { // re-measure with each request's first frame: routes change
 		f.baseRTT = rtt
+	}
+	if delivered > maxUnfragmented && float64(delivered) >= fastRate*rtt.Seconds() {
+		f.credit = maxWindow
+		f.creditedAt = time.Now()
 	}
 	target := f.baseRTT + maxQueueDelay
 	// The link needed at most rtt for the delivered bytes. If they were sent together, the latency does not count,

@@ -477,3 +477,42 @@ func FuzzFragments(f *testing.F) {
 		})
 	})
 }
+
+func TestOnlyRecentlyFastLinkSkipsFragmentation(t *testing.T) {
+	const size = 100 << 10
+	for name, c := range map[string]struct {
+		rate  int64
+		pause time.Duration
+		want  int
+	}{
+		"fast":          {1e9, 0, maxWindow / size},
+		"fast long ago": {1e9, maxQueueDelay, 0},
+		"slow":          {fastRate / 2, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, n *network) {
+				a, b := n.add(t, "a", newLink(c.rate, time.Millisecond).carry), n.add(t, "b")
+				newInbox(t, b, admitAll)
+				s := a.Stream("b", Recipient{Group: 1})
+				sendNumbered(t, s, 1, 1<<20).await(t)
+				time.Sleep(c.pause)
+				acks := func() uint64 {
+					s.peer.mu.Lock()
+					defer s.peer.mu.Unlock()
+					return s.peer.conn.large.acks
+				}
+				before := acks()
+				whole := 0
+				for ; whole <= c.want; whole++ {
+					sendNumbered(t, s, 1, size).await(t)
+					if acks() != before {
+						break
+					}
+				}
+				if whole != c.want {
+					t.Errorf("%d requests were sent whole, want %d", whole, c.want)
+				}
+			})
+		})
+	}
+}

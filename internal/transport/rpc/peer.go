@@ -367,7 +367,7 @@ type Stream struct {
 }
 
 // Send sends a request without waiting for the response. If mayBlock is false, it does not block on the
-// network either. If it returns an error, Done is not called. A request larger than 16 KiB is
+// network either. If it returns an error, Done is not called. A request larger than 16 KiB may be
 // fragmented; canceling it discards the unsent fragments.
 func (s *Stream) Send(req *Request, mayBlock bool) error {
 	req.to, req.stream = s.to, s
