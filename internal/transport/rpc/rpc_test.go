@@ -339,7 +339,8 @@ func TestNodeThatCannotBeDialed(t *testing.T) {
 
 func TestRequestMemoryIsBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *network) {
-		a, b := n.add(t, "a"), n.add(t, "b", func(c *Config) { c.MaxMemory = 3 * MaxBody })
+		const acks = 32 * headerSize // unwritten acknowledgements of fragments count too
+		a, b := n.add(t, "a"), n.add(t, "b", func(c *Config) { c.MaxMemory = 3*MaxBody + acks })
 		var handling []*Incoming
 		b.Handle(1, 0, func(req *Incoming, _ bool) bool { handling = append(handling, req); return true })
 		results := make(chan error, 5)
