@@ -108,7 +108,7 @@ lint/workflows: $(ACTIONLINT)
 # indicate concurrent callers. All other packages, including new ones, run in full.
 RACE_SKIPPED := /cmd/|/examples/|/(codec|command|lint|openapi|placement|quorum)$$
 RACE_SAMPLED := /(eviction|fsm|integration|logstore|value)$$
-RACE_TESTS   := Concurrent|During|While|UnderLoad|Reader|Watch|Delivered|Canceled|(Read|Decoded)Cache|BothKinds|AreReplaced|OnEveryNode|OneNodeLoads|PartialError
+RACE_TESTS   := Concurrent|During|While|UnderLoad|Reader|Watch|Delivered|Canceled|(Read|Decoded)Cache|BothKinds|AreReplaced|OnEveryNode|OneNodeLoads|PartialError|StructKey
 
 .PHONY: race race-long
 race: ## Run the concurrent tests under the race detector
@@ -174,6 +174,7 @@ cross-vet: ## The same with go vet, which compiles everything and takes ten time
 .PHONY: test-386
 test-386: ## Run the tests that need a 32-bit int; needs Linux on x86
 	GOARCH=386 go test -vet=off -run On32Bits ./admin ./internal/encoding/command ./internal/transport/rpc ./internal/raft/raftrpc
+	GOARCH=386 go test -vet=off -gcflags=-d=checkptr -run 'StructKey|FuzzKey' ./internal/encoding/value
 
 LAST_RELEASE = $(shell git tag --merged HEAD --sort=-version:refname | grep -E '^v1\.[0-9]+\.[0-9]+$$' | head -1)
 

@@ -595,6 +595,8 @@ func TestGetAllocatesNothing(t *testing.T) {
 	getAllocatesNothing(t, c, "key")
 	getAllocatesNothing(t, c, int64(-7))
 	getAllocatesNothing(t, c, [16]byte{15: 7})
+	getAllocatesNothing(t, c, struct{ A, B int64 }{1, 2})
+	getAllocatesNothing(t, c, [2]string{"acme", strings.Repeat("k", 120)}) // 128 bytes
 }
 
 func getAllocatesNothing[K imdgo.Key](t *testing.T, c *imdgo.Cache, key K) {
@@ -609,6 +611,17 @@ func getAllocatesNothing[K imdgo.Key](t *testing.T, c *imdgo.Cache, key K) {
 	var got string
 	if n := testing.AllocsPerRun(10_000, func() { got, _ = m.Get(key) }); n != 0 || got != "v" {
 		t.Errorf("Get with a key of type %T returned %q after %v allocations", key, got, n)
+	}
+	load := func(context.Context, K) (string, error) { return "loaded", nil }
+	n := testing.AllocsPerRun(10_000, func() { got, _ = m.GetOrLoad(t.Context(), key, load) })
+	if n != 0 || got != "v" {
+		t.Errorf("GetOrLoad with a key of type %T returned %q after %v allocations", key, got, n)
+	}
+	p, err := imdgo.OpenPartitionedMap[K, string](c, fmt.Sprintf("partitioned %T", key))
+	ok(t, err)
+	ok(t, p.Set(t.Context(), key, "v"))
+	if n := testing.AllocsPerRun(10_000, func() { got, _ = p.Get(t.Context(), key) }); n != 0 || got != "v" {
+		t.Errorf("partitioned Get with a key of type %T returned %q after %v allocations", key, got, n)
 	}
 }
 

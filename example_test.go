@@ -356,6 +356,26 @@ func ExampleOpenMap_invalid() {
 	// Output: true
 }
 
+// A struct of strings, integers and booleans is a key, as in a Go map.
+func ExampleKey() {
+	cache := newCache()
+	defer cache.Close()
+
+	type member struct {
+		org  string
+		user int64
+	}
+	roles := openMap[member, string](cache, "roles")
+	_ = roles.Set(context.Background(), member{"acme", 42}, "admin")
+	fmt.Println(roles.Get(member{"acme", 42}))
+
+	_, err := imdgo.OpenMap[struct{ Lat, Lon float64 }, string](cache, "places")
+	fmt.Println(errors.Is(err, imdgo.ErrInvalid))
+	// Output:
+	// admin true
+	// true
+}
+
 // All nodes must open a map with the same key type. OpenMap returns ErrMapMismatch if this node
 // knows the map with another key type. If this node does not know the map yet, the first write
 // returns that error.

@@ -5,7 +5,6 @@ import (
 	"iter"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/loader"
@@ -30,7 +29,7 @@ type PartitionedMap[K Key, V any] struct {
 
 // PartitionKeyer is an optional interface for key types. Keys with the same PartitionKey are stored
 // in the same partition, so a SetMany of them is atomic. Keep each such group small, because it
-// must fit on one node.
+// must fit on one node. The method needs a value receiver.
 type PartitionKeyer interface{ PartitionKey() string }
 
 // OpenPartitionedMap returns the partitioned map with the given name, which is 1 to 255 bytes long.
@@ -130,7 +129,7 @@ func (m *PartitionedMap[K, V]) SetIfVersion(ctx context.Context, key K, old Vers
 // partitions fail, the error is a [*PartialError]. The limits are those of [Map.SetMany].
 func (m *PartitionedMap[K, V]) SetMany(ctx context.Context, values map[K]V, opts ...WriteOption) error {
 	o := writeOptions(opts)
-	return partial[K](m.kv.SetMany(guard.Context(ctx), len(values), m.typed.Entries(values, o), o))
+	return partial[K](m.kv, m.kv.SetMany(guard.Context(ctx), len(values), m.typed.Entries(values, o), o))
 }
 
 // Delete removes the entries under at most 25,000 keys, atomically within each partition. If some
@@ -139,7 +138,7 @@ func (m *PartitionedMap[K, V]) SetMany(ctx context.Context, values map[K]V, opts
 // A Delete that fails is not retried. After changing the source of a cached value, call
 // [PartitionedMap.Invalidate] instead.
 func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
-	return partial[K](m.kv.Delete(guard.Context(ctx), m.typed.Keys(keys)))
+	return partial[K](m.kv, m.kv.Delete(guard.Context(ctx), m.typed.Keys(keys)))
 }
 
 // Invalidate removes cached copies of data that has changed at its source. See [Map.Invalidate].
@@ -165,7 +164,7 @@ func (m *PartitionedMap[K, V]) Persist(ctx context.Context, key K) (found bool, 
 
 // Clear removes all entries of the map. If some partitions fail, the error is a [*PartialError].
 func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
-	return partial[K](m.kv.Clear(guard.Context(ctx)))
+	return partial[K](m.kv, m.kv.Clear(guard.Context(ctx)))
 }
 
 // GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls
@@ -220,15 +219,14 @@ func (e *PartialError[K]) Unwrap() []error {
 }
 
 // partial converts the engine's PartialError, and returns any other error unchanged.
-func partial[K Key](err error) error {
+func partial[K Key](m *kv.Partitioned, err error) error {
 	p, ok := err.(*kv.PartialError)
 	if !ok {
 		return err
 	}
 	failed := make(map[K]error, len(p.Failed))
 	for encoded, err := range p.Failed {
-		key, _ := value.DecodeKey[K](encoded) // it was encoded from a K
-		failed[key] = err
+		failed[kv.DecodeKey[K](&m.Map, encoded)] = err
 	}
 	return &PartialError[K]{failed, p.Partitions}
 }

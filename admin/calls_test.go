@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 	"github.com/inelpandzic/imdgo/internal/status/catalog"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
@@ -53,6 +54,33 @@ func TestAnyKeyWorksInBody(t *testing.T) {
 	}
 	c.do("PATCH "+path, `{"ttl_ms":1}`, 204)
 	c.do("GET /v1/maps", "", 200)
+}
+
+func TestStructKeys(t *testing.T) {
+	type key struct {
+		tenant string
+		id     int64
+	}
+	cache := newShop(t)
+	m, err := imdgo.OpenPartitionedMap[key, string](cache, "pairs")
+	check(t, err)
+	check(t, m.Set(t.Context(), key{"a", 1<<53 + 1}, "v"))
+	c := newClient(t, Handler(cache))
+	const path = "/v1/maps/pairs/entries"
+	c.do("PUT "+path+"/%5B%22b%22,-1%5D", `"w"`, 204)
+	if got, err := m.Get(t.Context(), key{"b", -1}); got != "w" {
+		t.Errorf("Get = %q, %v; want w", got, err)
+	}
+	var page openapi.Page
+	c.get(path+"?prefix=%5B%22a%22,", &page)
+	if len(page.Entries) != 1 || page.Entries[0].Key != `["a",9007199254740993]` {
+		t.Errorf("the entries of tenant a are %+v, want one", page.Entries)
+	}
+	c.do("POST "+path+":get", `{"key":"[\"a\",9007199254740993]"}`, 200)
+	c.do("POST "+path+":set", `{"key":"[\"a\",\"1\"]","value":"v"}`, 400)
+	if _, body := c.do("GET /v1/maps", "", 200); !strings.Contains(body, `"key_type":"struct"`) {
+		t.Errorf("no map has struct keys: %s", body)
+	}
 }
 
 func TestInvalidCallsChangeNothing(t *testing.T) {

@@ -101,7 +101,7 @@ func (m *Machine) Find(name string) *Table {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	t := m.tables[name]
-	if t == nil || t.state.Load() == nil && t.openedType == 0 {
+	if t == nil || t.state.Load() == nil && !t.opened {
 		return nil
 	}
 	return t
@@ -115,5 +115,5 @@ func (t *Table) OpenedType() command.MapType {
 	}
 	t.machine.mu.Lock()
 	defer t.machine.mu.Unlock()
-	return command.MapType(max(t.openedType-1, 0))
+	return t.openedType
 }

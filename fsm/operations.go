@@ -327,6 +327,7 @@ func (m *Machine) drop(name []byte) command.Result {
 		s.clear()
 		table.setState(nil)
 	}
+	table.opened = false
 	table.openedType = 0
 	return result
 }

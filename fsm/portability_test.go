@@ -10,8 +10,8 @@ import (
 // The same log produces the same state on every architecture, because a cluster can mix 32-bit and 64-bit
 // nodes. Also run this test with GOARCH=386.
 func TestStateIsEqualOnEveryArchitecture(t *testing.T) {
-	wantState(t, command.S3FIFO, 27, 0x952764485c9cc434)
-	wantState(t, command.LRU, 21, 0x99606d187ad0f6fb)
+	wantState(t, command.S3FIFO, 27, 0xb4300058c646f98a)
+	wantState(t, command.LRU, 21, 0x4c594335161d863a)
 }
 
 func wantState(t *testing.T, policy command.Policy, entries int, hash uint64) {

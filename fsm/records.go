@@ -29,7 +29,7 @@ const (
 
 const (
 	headerRecordSize  = 1 + 9*8             // excluding the name of the budget's member
-	mapRecordSize     = 1 + 1 + 1 + 3*8 + 1 // excluding the map's name
+	mapRecordSize     = 1 + 8 + 1 + 3*8 + 1 // excluding the map's name
 	entryRecordSize   = 1 + 3*8 + 1 + 4 + 4 // excluding tags, key and value
 	originRecordSize  = 1 + 8 + 8 + 8       // excluding the rows, of rowSize bytes each
 	rowSize           = 8 + 8 + 1 + 8
@@ -56,8 +56,8 @@ func appendHeader(b []byte, index uint64, clock, wallTime int64, version uint64,
 }
 
 func appendMap(b []byte, s *mapState, name string) []byte {
-	b = append(b, recordMap, byte(s.mapType),
-		byte(boolToBit(s.ttl.declared)|boolToBit(s.declared)<<1)|s.encoding<<encodingShift)
+	b = binary.BigEndian.AppendUint64(append(b, recordMap), uint64(s.mapType))
+	b = append(b, byte(boolToBit(s.ttl.declared)|boolToBit(s.declared)<<1)|s.encoding<<encodingShift)
 	b = binary.BigEndian.AppendUint64(b, uint64(s.ttl.nanoseconds))
 	b = binary.BigEndian.AppendUint64(b, uint64(s.limits.entries))
 	b = binary.BigEndian.AppendUint64(b, uint64(s.limits.bytes))

@@ -250,9 +250,8 @@ func (m *Machine) setOptions(op *command.Op) command.Result {
 // dropRegistrations removes the overrides of a dropped map. It keeps the registrants and the options that
 // they declare, because those processes still have the map open.
 func (m *Machine) dropRegistrations(name string) {
-	for kind := range 1 << 8 {
-		id := MapID{name, command.MapType(kind)}
-		if r, ok := m.registry.byID[id]; ok {
+	for id, r := range m.registry.byID {
+		if id.Name == name { // in any order: at most one of them belongs to an existing map
 			m.storeRegistration(id, Registration{Registrants: r.Registrants})
 		}
 	}
@@ -260,7 +259,8 @@ func (m *Machine) dropRegistrations(name string) {
 
 // appendRegistration appends the snapshot record of a registration.
 func appendRegistration(b []byte, id MapID, r Registration) []byte {
-	b = codec.AppendBytes(append(b, recordRegistration, byte(id.Type), byte(boolToBit(r.HadOptions))), id.Name)
+	b = binary.AppendUvarint(append(b, recordRegistration), uint64(id.Type))
+	b = codec.AppendBytes(append(b, byte(boolToBit(r.HadOptions))), id.Name)
 	b = r.Overrides.Append(r.Declared.Append(r.revision.Append(b)))
 	b = binary.AppendUvarint(b, uint64(len(r.Registrants)))
 	for _, p := range r.Registrants {
@@ -274,7 +274,7 @@ func appendRegistration(b []byte, id MapID, r Registration) []byte {
 
 func (b *Builder) readRegistration(record []byte) error {
 	c := &codec.Reader{Rest: record}
-	kind, flags := c.Byte("map type"), c.Byte("flags")
+	kind, flags := c.Uvarint("map type"), c.Byte("flags")
 	id := MapID{string(c.Bytes("map name", command.MaxName)), command.MapType(kind)}
 	r := Registration{HadOptions: flags == 1, revision: command.ReadRevision(c),
 		Declared: command.ReadOptionSet(c), Overrides: command.ReadOptionSet(c)}

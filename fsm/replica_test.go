@@ -15,7 +15,7 @@ const (
 )
 
 // sessions is the default map of the tests.
-var sessions = command.Target{Type: command.NewMapType(1), Name: "sessions"}
+var sessions = command.Target{Type: command.NewMapType(1<<59 | 1), Name: "sessions"}
 
 // replica is a machine under test with its delivered results. At the end of each test it checks
 // that the indexes and counters match the entries.

@@ -65,7 +65,7 @@ type Problem struct {
 // Map describes a map's options and its cluster-wide statistics.
 type Map struct {
 	Name string // empty for the default map
-	// Keys is the key type: "string", "int", "uint" or "[16]byte".
+	// Keys is the key type: "string", "int", "uint", "[16]byte", or "struct" for structs and other arrays.
 	Keys string
 	// Values is the value encoding that the application used most recently: "raw" for strings and byte
 	// slices, and "msgpack" for all other types. Older entries may use the other one.

@@ -165,6 +165,15 @@ const field = (key, text, oninput) =>
     spellcheck: 'false',
     value: text,
   })
+const keyField = m =>
+  h('input.mono', {
+    id: 'new-key',
+    autocomplete: 'off',
+    spellcheck: 'false',
+    placeholder: m.key_type === 'struct' ? 'A JSON array, such as ["acme",42]' : '',
+    value: '',
+  })
+
 const ttlField = (key, m) =>
   h(
     'div.form',
@@ -268,7 +277,7 @@ function create(m, changed) {
         }
       },
     },
-    h('div.form', h('label', { for: 'new-key' }, 'Key'), h('input.mono', { id: 'new-key', autocomplete: 'off', spellcheck: 'false', value: '' })),
+    h('div.form', h('label', { for: 'new-key' }, 'Key'), keyField(m)),
     field('new', ''),
     ttlField('new ttl', m),
     h('p.faint', 'The value must be a quoted string, a number, true or false.'),

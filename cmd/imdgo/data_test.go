@@ -66,6 +66,22 @@ func TestValuesRoundTrip(t *testing.T) {
 	wantOutput(t, "get a -stored", exitOK, "no text \xff", "")
 }
 
+func TestStructKeys(t *testing.T) {
+	c := newShop(t)
+	serve(t, c)
+	m, err := imdgo.OpenMap[[2]string, string](c, "pairs")
+	check(t, err)
+	check(t, m.Set(t.Context(), [2]string{"a\n", "\xff"}, "v"))
+	const key = `["a\u000a",{"base64":"/w=="}]`
+	wantOutput(t, "keys -m pairs", exitOK, key, "")
+	wantOutput(t, "get -m pairs "+key, exitOK, "v", "")
+	mustRun(t, "", "del", "-m", "pairs", key)
+	mustRun(t, "", "set", "-m", "pairs", `["b", "c"]`, "w")
+	if got, _ := m.Get([2]string{"b", "c"}); got != "w" || m.Len() != 1 {
+		t.Errorf("Get = %q with %d entries, want w and 1", got, m.Len())
+	}
+}
+
 func TestPrintedKeysCanBePassedBack(t *testing.T) {
 	c := newShop(t)
 	serve(t, c)

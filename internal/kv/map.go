@@ -41,6 +41,8 @@ type Schema struct {
 	Versioned     bool
 
 	keyKind         value.KeyKind
+	keyCodec        any   // a value.KeyCodec
+	keyErr          error // set if the key type is not supported
 	hasPartitionKey bool
 	untyped         bool // values pass through in their stored encoding
 	ttlFunc         any  // the map's TTLFunc, of type ttlFuncType; nil if it has none
@@ -101,6 +103,9 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	if err := CheckName(name); err != nil {
 		return Map{}, err
 	}
+	if schema.keyErr != nil {
+		return Map{}, errs.Invalidf("%w", schema.keyErr)
+	}
 	if schema.err != nil {
 		return Map{}, errs.Invalidf("%w", schema.err)
 	}
@@ -126,7 +131,7 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 		Store: s,
 		Name:  name,
 		Target: command.Target{
-			Type:     command.NewMapType(uint8(schema.keyKind)),
+			Type:     command.NewMapType(uint64(schema.keyKind)),
 			Format:   schema.format(),
 			Name:     name,
 			Declared: len(opts.Declare) > 0,
@@ -238,8 +243,13 @@ func mismatchError(known, want command.MapType) error {
 	case !IsPartitioned(known) && IsPartitioned(want):
 		return fmt.Errorf("%w: map is replicated; open it with OpenMap, or use another name", errs.ErrMapMismatch)
 	}
+	kindOf := func(t command.MapType) value.KeyKind { return value.KeyKind(EntryType(t).KeyKind()) }
+	if kindOf(known).IsStruct() && kindOf(want).IsStruct() && kindOf(known) != kindOf(want) {
+		return fmt.Errorf("%w: map has struct keys whose fields differ in name, order or kind; "+
+			"use another name for this key type", errs.ErrMapMismatch)
+	}
 	describe := func(t command.MapType) string {
-		text := value.KeyKind(EntryType(t).KeyKind()).String() + " keys"
+		text := kindOf(t).String() + " keys"
 		if t&keyedFlag != 0 {
 			text += " that implement PartitionKeyer"
 		}

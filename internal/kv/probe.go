@@ -75,7 +75,7 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	var remote []int
 	for i := range hits {
 		h := &hits[i]
-		if h.Shard.Err == nil && !h.Shard.Hides(h.Key) && !m.probeLocally(ctx, h) && h.Shard.Outage() == 0 {
+		if h.Shard.Err == nil && !h.Shard.Hides(h.Key) && !m.probeLocally(ctx, h, h.Key) && h.Shard.Outage() == 0 {
 			remote = append(remote, i)
 		}
 	}
@@ -116,22 +116,35 @@ func (m *Map) FindForeign(h *Hit) {
 	}
 }
 
-// probeLocally tries to serve a lookup from this node's replica, and reports whether it could.
-func (m *Map) probeLocally(ctx context.Context, h *Hit) bool {
+// probeLocally tries to serve a lookup from this node's replica, and reports whether it could. The key is
+// separate from h so that it can stay on the caller's stack.
+func (m *Map) probeLocally(ctx context.Context, h *Hit, key string) bool {
 	switch s := h.Shard; {
 	case s.Part != nil:
 		if !m.IsEventual() {
 			return false
 		}
 		filter := s.newTagFilter()
-		e, err := s.Part.Read(ctx, s.Table, lookupOptions(s.Target, node.Guarantee{}), h.Key, 0)
+		e, err := s.Part.Read(ctx, s.Table, lookupOptions(s.Target, node.Guarantee{}), key, 0)
 		return filter.hides(e.Tags) || h.fill(e, err)
 	case m.guarantee.Linearizable || !m.isCurrent():
 		return false
 	default:
-		h.fill(s.lookup(ctx, h.Key, node.Guarantee{}))
+		h.fill(s.probeReplica(ctx, key))
 		return true
 	}
+}
+
+// probeReplica is an eventual [Shard.lookup] in a replicated map, for a key that is not hidden. Unlike in
+// lookup, which may send the key to another node, key does not escape.
+func (s *Shard) probeReplica(ctx context.Context, key string) (e group.Entry, err error) {
+	defer errs.Catch(s.Store.Fail, &err)
+	filter := s.newTagFilter()
+	e, err = s.lookupInReplica(ctx, key, node.Guarantee{})
+	if filter.hides(e.Tags) {
+		return group.Entry{}, err
+	}
+	return e, err
 }
 
 // fill stores the result of a lookup in h, and reports whether the lookup succeeded.

@@ -67,9 +67,8 @@ func (m *Map) readLocally(key Key) (h Hit) {
 		return h
 	}
 	h.Shard = shards[partitionOf(key, len(shards))]
-	h.Key = key.Encoded
-	if !h.Shard.Hides(h.Key) {
-		m.probeLocally(context.Background(), &h)
+	if !h.Shard.Hides(key.Encoded) {
+		m.probeLocally(context.Background(), &h, key.Encoded)
 	}
 	return h
 }

@@ -48,11 +48,11 @@ func (s *Store) EncodingOf(name string, latest uint8) value.Encoding {
 	return value.Msgpack
 }
 
-// HasSchemaOf reports whether m and other agree on the value type, the format and the use of tags, so that
-// a value loaded for one is valid for the other.
+// HasSchemaOf reports whether m and other agree on the key and value types, the format and the use of tags,
+// so that a value loaded for one is valid for the other.
 func (m *Map) HasSchemaOf(other *Map) bool {
 	return m.Schema.ValueType == other.Schema.ValueType && m.Target.Format == other.Target.Format &&
-		m.HasTags() == other.HasTags()
+		m.Target.Type == other.Target.Type && m.HasTags() == other.HasTags()
 }
 
 // IsForeign reports whether a value was written with another schema version. Such values and their entries

@@ -22,8 +22,10 @@ type partitionKeyer interface{ PartitionKey() string }
 // SchemaOf returns the schema of a map with keys of type K and values of type V.
 func SchemaOf[K value.Key, V any]() Schema {
 	codec, err := value.NewCodec[V]()
+	keys, keyErr := value.NewKeyCodec[K]()
 	_, keyed := any(*new(K)).(partitionKeyer)
-	s := Schema{ValueType: reflect.TypeFor[V](), Codec: codec, keyKind: value.KeyKindOf[K](), hasPartitionKey: keyed,
+	s := Schema{ValueType: reflect.TypeFor[V](), Codec: codec, keyKind: keys.Kind(), hasPartitionKey: keyed,
+		keyCodec: keys, keyErr: keyErr,
 		ttlFuncType:  reflect.TypeFor[func(K, V) time.Duration](),
 		tagsFuncType: reflect.TypeFor[func(K, V) []string](), err: err}
 	if s.Versioned = err == nil && s.ValueType.Kind() != reflect.Interface; s.Versioned {
@@ -48,13 +50,14 @@ type Typed[K value.Key, V any] struct {
 	format      command.Format
 	pending     *pendingSet
 	pendingTags *pendingSet
+	keys        value.KeyCodec[K]
 }
 
 // NewTyped returns the typed view of m, which must have been opened with SchemaOf[K, V].
 func NewTyped[K value.Key, V any](m *Map) Typed[K, V] {
 	t := Typed[K, V]{m: m, codec: m.Schema.Codec.(*value.Codec[V]), kind: m.Target.Type,
 		bounded: m.guarantee.Bounded, format: m.Target.Format, pending: &m.Shared.pending,
-		pendingTags: &m.Store.tags.pending}
+		pendingTags: &m.Store.tags.pending, keys: m.Schema.keyCodec.(value.KeyCodec[K])}
 	t.ttlFunc, _ = m.Schema.ttlFunc.(func(K, V) time.Duration)
 	t.tagsFunc, _ = m.Schema.tagsFunc.(func(K, V) []string)
 	if m.local != nil {
@@ -64,12 +67,21 @@ func NewTyped[K value.Key, V any](m *Map) Typed[K, V] {
 }
 
 // Key encodes a key.
-func (t *Typed[K, V]) Key(key K) Key {
-	k := value.EncodeKey(key)
+func (t *Typed[K, V]) Key(key K) Key { return t.routed(key, t.keys.Encode(key)) }
+
+// routed adds the route to k, which is the encoding of key.
+func (t *Typed[K, V]) routed(key K, k string) Key {
 	if t.table == nil && t.m.Schema.hasPartitionKey {
 		return Key{k, any(key).(partitionKeyer).PartitionKey()}
 	}
 	return Key{k, k}
+}
+
+// DecodeKey returns a copy of the key that [Typed.Key] has encoded for m.
+func DecodeKey[K value.Key](m *Map, encoded string) K {
+	keys := m.Schema.keyCodec.(value.KeyCodec[K])
+	key, _ := keys.Decode(encoded) // cannot fail: the key was encoded from a K
+	return key
 }
 
 // Keys encodes several keys.
@@ -127,7 +139,10 @@ func (t *Typed[K, V]) Get(key K) (V, bool) {
 			m.Store.failOnPanic(recover())
 		}
 	}()
-	k := value.EncodeKeyIn(new([16]byte), key)
+	k, isString := t.keys.AsString(key)
+	if !isString {
+		k = t.keys.EncodeIn(new(value.KeyBuffer), key)
+	}
 	var e *fsm.Entry
 	var v *fsm.Value
 	if !t.bounded && !t.pending.active.Load() || m.mayReadLocally(k) {
@@ -181,12 +196,12 @@ func (t *Typed[K, V]) GetMany(keys []K) map[K]V {
 }
 
 // Peek returns the local entry under key in a replicated map, without counting a read.
-func (t *Typed[K, V]) Peek(key K) Hit { return t.m.peek(value.EncodeKeyIn(new([16]byte), key)) }
+func (t *Typed[K, V]) Peek(key K) Hit { return t.m.peek(t.keys.EncodeIn(new(value.KeyBuffer), key)) }
 
 // MayBeDue reports whether the local entry under key in a replicated map may be due for a refresh. It is a
 // cheap test that lets most reads skip [Typed.Peek] and [Map.IsDue].
 func (t *Typed[K, V]) MayBeDue(key K) bool {
-	return t.m.mayBeDue(value.EncodeKeyIn(new([16]byte), key))
+	return t.m.mayBeDue(t.keys.EncodeIn(new(value.KeyBuffer), key))
 }
 
 // TTL returns the remaining time to live of the local entry under key in a replicated map. It
@@ -196,7 +211,7 @@ func (t *Typed[K, V]) TTL(key K) (time.Duration, bool) {
 	if !t.m.isCurrent() {
 		return 0, false
 	}
-	e, _ := t.m.local.lookup(context.Background(), value.EncodeKey(key), node.Guarantee{}) // errors count as misses
+	e, _ := t.m.local.lookup(context.Background(), t.keys.Encode(key), node.Guarantee{}) // errors count as misses
 	// Check that the value decodes. A raw value in the map's own format always does.
 	if e.Found() && (t.codec.Encoding() != value.Raw || e.Format != t.format) {
 		if _, err := t.decode(t.m.local, &e); err != nil {
@@ -222,7 +237,11 @@ func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions) (V,
 	if opts.Explicit || opts.Err != nil || !guard.IsActive(ctx) {
 		return t.Read(guard.Context(ctx), key, opts)
 	}
-	h := t.m.readLocally(t.Key(key))
+	k, isString := t.keys.AsString(key)
+	if !isString {
+		k = t.keys.EncodeIn(new(value.KeyBuffer), key)
+	}
+	h := t.m.readLocally(t.routed(key, k))
 	if !h.Found() {
 		return t.Read(guard.Context(ctx), key, opts)
 	}
@@ -338,7 +357,7 @@ func (t *Typed[K, V]) Range(w Walk, yield func(K, V) bool) error {
 	var v V
 	return t.m.walk(w, func(e group.Entry) bool {
 		var err error
-		if key, err = value.DecodeKey[K](e.Key); err != nil {
+		if key, err = t.keys.Decode(e.Key); err != nil {
 			return false // for example, K is int32, and the key needs 64 bits
 		}
 		if v, err = t.decode(w.decodeCache, &e); err != nil {
@@ -399,7 +418,7 @@ func (t *Typed[K, V]) change(s *Shard, key K, old content,
 	if updated.Err == nil && old.mayHaveOtherFields() {
 		updated.Bytes, updated.Err = t.codec.Merge(old.bytes, updated.Bytes)
 	}
-	if next, err = t.m.newContent(s, value.EncodeKeyIn(new([16]byte), key), old, updated); err != nil {
+	if next, err = t.m.newContent(s, t.keys.EncodeIn(new(value.KeyBuffer), key), old, updated); err != nil {
 		return zero, old, err
 	}
 	return v, next, nil
@@ -420,7 +439,7 @@ func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 				batch = make([]C, 0, len(changes))
 			}
 			for _, c := range changes {
-				key, err := value.DecodeKey[K](c.Entry.Key())
+				key, err := t.keys.Decode(c.Entry.Key())
 				if err != nil {
 					continue // K cannot hold the key
 				}

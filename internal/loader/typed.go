@@ -99,7 +99,7 @@ func (f oneFunc[K, V]) isNil() bool  { return f == nil }
 func (f oneFunc[K, V]) isMany() bool { return false }
 
 func (f oneFunc[K, V]) load(ctx context.Context, keys []string, m *kv.Map, opts kv.WriteOptions) ([]result, error) {
-	key, _ := value.DecodeKey[K](keys[0]) // cannot fail: the key was encoded from a K
+	key := kv.DecodeKey[K](m, keys[0])
 	v, err := f(ctx, key)
 	if err != nil {
 		return []result{{found: true, original: v}}, err
@@ -116,7 +116,7 @@ func (f manyFunc[K, V]) isMany() bool { return true }
 func (f manyFunc[K, V]) load(ctx context.Context, keys []string, m *kv.Map, opts kv.WriteOptions) ([]result, error) {
 	typed := make([]K, len(keys))
 	for i, key := range keys {
-		typed[i], _ = value.DecodeKey[K](key) // cannot fail: the key was encoded from a K
+		typed[i] = kv.DecodeKey[K](m, key)
 	}
 	values, err := f(ctx, slices.Clone(typed)) // f may modify its argument
 	if err != nil {

@@ -34,8 +34,9 @@ type Entry struct {
 // Map reads and writes a map whose Go types are unknown. Its methods mirror those of imdgo.Map, and are
 // safe for concurrent use. In a write, a nil ttl selects the map's TTL.
 //
-// Keys are passed as text: a string unchanged, an integer in decimal, and a [16]byte as 32 hexadecimal
-// digits. Values are JSON, in which bytes that are not valid UTF-8 appear as {"base64": "…"}.
+// Keys are passed as text: a string unchanged, an integer in decimal, a [16]byte as 32 hexadecimal
+// digits, and a struct or another array as a JSON array. Values are JSON, in which bytes that are not valid
+// UTF-8 appear as {"base64": "…"}.
 //
 // A Map reads any value, but writes only strings, numbers, booleans and bytes. For other values it returns
 // ErrInvalid, because JSON does not determine their Go types. It cannot check a value against the

@@ -31,13 +31,14 @@ func appendReadOptions(b []byte, l group.ReadOptions) []byte {
 	if l.Linearizable {
 		linearizable = 1
 	}
-	return codec.AppendBytes(append(b, linearizable, byte(l.Type)), l.Map)
+	b = appendUvarint(append(b, linearizable), uint64(l.Type))
+	return codec.AppendBytes(b, l.Map)
 }
 
 func decodeReadOptions(r *codec.Reader) group.ReadOptions {
 	return group.ReadOptions{
 		Linearizable: r.Byte("linearizable") != 0,
-		Type:         command.MapType(r.Byte("map type")),
+		Type:         command.MapType(r.Uvarint("map type")),
 		Map:          string(r.Bytes("map", command.MaxName)),
 	}
 }

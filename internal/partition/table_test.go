@@ -34,7 +34,7 @@ func TestNodeKeepsTheLastGoodTable(t *testing.T) {
 				t.Fatal(err)
 			}
 			sequence++
-			target := command.Target{Type: command.NewMapType(uint8(value.String)), Name: tableName}
+			target := command.Target{Type: command.NewMapType(uint64(value.String)), Name: tableName}
 			metadata.Replica().Submit(command.Batch{
 				Origin:       5,
 				FirstPending: sequence,

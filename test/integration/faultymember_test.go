@@ -238,7 +238,7 @@ func encodeUint64s(all ...uint64) (b []byte) {
 func (f *faultyMember) operation() []byte {
 	to := command.Target{Type: command.MapType(f.Uint32()), Name: f.text(), Declared: f.IntN(4) == 0}
 	if f.IntN(4) > 0 {
-		to.Type = command.NewMapType(uint8(value.String))
+		to.Type = command.NewMapType(uint64(value.String))
 		to.Format = command.NewFormat(uint8(value.Msgpack))
 	}
 	timeout, ttl := f.number()%(1<<21), command.TTL{Nanoseconds: int64(f.number() >> 1), Explicit: f.IntN(2) == 0}
@@ -331,7 +331,8 @@ func mustMarshal(m map[string]any) []byte {
 func (f *faultyMember) sendSnapshot(addr string, entries, size int) error {
 	head := append([]byte{1}, encodeUint64s(f.known.Last+1000, uint64(f.known.Time), f.number(), math.MaxInt32,
 		1<<60, 0, 1<<60, 0, 0)...)
-	table := append(append([]byte{2, 0x12, 0}, encodeUint64s(0, math.MaxInt64, math.MaxInt64)...), 0, 'm')
+	table := slices.Concat([]byte{2}, encodeUint64s(0x12), []byte{0}, encodeUint64s(0, math.MaxInt64, math.MaxInt64),
+		[]byte{0, 'm'})
 	records := [][]byte{head, table}
 	for i := range entries {
 		records = append(records, slices.Concat([]byte{3}, encodeUint64s(1, 0, 0), make([]byte, 5), []byte{0, 0, 0, 8},

@@ -174,7 +174,7 @@ func appendHeader(dst []byte, k Kind, timeout uint64, m Target) []byte {
 	}
 	dst = append(dst, kind)
 	dst = binary.AppendUvarint(dst, timeout)
-	dst = append(dst, byte(m.Type))
+	dst = binary.AppendUvarint(dst, uint64(m.Type))
 	if dst = codec.AppendBytes(dst, m.Name); k.hasFormat() {
 		return AppendFormat(dst, m.Format)
 	}

@@ -42,7 +42,7 @@
 //	pair = key value pairTTL tags                     (pairTTL is a signed varint; see [PairTTL])
 //	tags = count hash*                                (one byte, and eight each; see [Tags])
 //
-// protocol, kind, type, flags and integer take one byte each. origin and cluster take eight bytes, big
+// protocol, kind, flags and integer take one byte each. origin and cluster take eight bytes, big
 // endian. Byte strings, such as member, are length-prefixed. wallTime and delta are signed varints; all
 // other numbers are unsigned varints. The protocol version determines how the rest is decoded and applied;
 // see package protocol.

@@ -66,7 +66,7 @@ func readBody(c *codec.Reader, op *Op) {
 	case withoutMap:
 		return
 	}
-	op.Type = MapType(c.Byte("map type"))
+	op.Type = MapType(c.Uvarint("map type"))
 	if op.Map = c.Bytes("map name", MaxName); op.Kind.hasFormat() {
 		op.Format = ReadFormat(c)
 	}

@@ -179,7 +179,7 @@ func randomOperation(r *rand.Rand) operation {
 	if kind == Drop {
 		return o
 	}
-	o.target.Type, o.target.Declared = MapType(r.UintN(256)), !kind.configures() && r.IntN(2) == 0
+	o.target.Type, o.target.Declared = MapType(r.Uint64()>>r.UintN(64)), !kind.configures() && r.IntN(2) == 0
 	if kind.hasFormat() && r.IntN(2) == 0 {
 		o.target.Format = NewFormat(uint8(r.IntN(3))).WithSchema(r.Uint32())
 	}

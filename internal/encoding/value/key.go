@@ -7,12 +7,15 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
-	"unsafe"
 )
 
 // KeyKind identifies how a map's keys are encoded. The constants are stored in the log, so they must never
-// change.
-type KeyKind uint8
+// change. The kind of a struct key also identifies its fields:
+//
+//	bits 0–3    keyStruct
+//	bits 4–19   a hash of the shape, with which [ParseKey] checks its input without the Go type
+//	bits 20–59  a hash of the names, order and kinds of the fields
+type KeyKind uint64
 
 // The kinds of keys.
 const (
@@ -20,7 +23,12 @@ const (
 	Int     KeyKind = 2 // a signed integer of any size: 8 bytes, big endian, with the sign bit flipped
 	Uint    KeyKind = 3 // an unsigned integer of any size: 8 bytes, big endian
 	Bytes16 KeyKind = 4 // the 16 bytes of an array
+
+	keyStruct KeyKind = 5 // any other array, or a struct: a sequence of elements; see keyElement
 )
+
+// IsStruct reports whether the keys are structs, or arrays other than [16]byte.
+func (k KeyKind) IsStruct() bool { return k&0xf == keyStruct }
 
 // String returns the kind's name.
 func (k KeyKind) String() string {
@@ -34,104 +42,127 @@ func (k KeyKind) String() string {
 	case Bytes16:
 		return "[16]byte"
 	}
-	return fmt.Sprintf("KeyKind(%d)", uint8(k))
+	if k.IsStruct() {
+		return "struct"
+	}
+	return fmt.Sprintf("KeyKind(%d)", uint64(k))
 }
 
-// Key lists the supported key types. Within one kind, encoding preserves the order of keys.
-type Key interface {
-	~string | ~int | ~int32 | ~int64 | ~uint | ~uint32 | ~uint64 | ~[16]byte
-}
+// Key is the constraint for key types. [NewKeyCodec] checks the rest.
+type Key interface{ comparable }
 
 const signBit = 1 << 63
 
-// KeyKindOf returns the kind of keys of type K.
-func KeyKindOf[K Key]() KeyKind {
-	switch reflect.TypeFor[K]().Kind() {
-	case reflect.String:
-		return String
-	case reflect.Array:
-		return Bytes16
-	case reflect.Int, reflect.Int32, reflect.Int64:
-		return Int
-	default:
-		return Uint
-	}
+// A KeyCodec encodes and decodes keys of type K. Two keys have the same encoding if and only if they are equal.
+type KeyCodec[K Key] struct{ keyType }
+
+// A KeyBuffer holds the encoding of a short key.
+type KeyBuffer [128]byte
+
+// NewKeyCodec returns the codec for K, or an error if K is not a supported key type.
+func NewKeyCodec[K Key]() (KeyCodec[K], error) {
+	t, err := keyTypeOf(reflect.TypeFor[K]())
+	return KeyCodec[K]{t}, err
 }
 
-// EncodeKey returns the encoding of k. If k is a string, the result aliases it.
-func EncodeKey[K Key](k K) string {
-	if KeyKindOf[K]() == String {
-		return EncodeKeyIn(nil, k)
+// Encode returns the encoding of k. If k is a string, the result aliases it.
+func (c *KeyCodec[K]) Encode(k K) string { return c.encode(keyPointerTo(&k)) }
+
+// EncodeIn is like Encode, but does not allocate if the encoding fits buf. The result may alias buf.
+func (c *KeyCodec[K]) EncodeIn(buf *KeyBuffer, k K) string { return c.encodeIn(buf, keyPointerTo(&k)) }
+
+// AsString returns the encoding of k if K is a string type. It is inlined, and needs no buffer.
+func (c *KeyCodec[K]) AsString(k K) (encoded string, ok bool) {
+	if c.kind != String {
+		return "", false
 	}
-	return EncodeKeyIn(new([16]byte), k)
+	return keyPointerTo(&k).string(), true
 }
 
-// EncodeKeyIn is like EncodeKey, but does not allocate. Unless k is a string, the result aliases buf.
-func EncodeKeyIn[K Key](buf *[16]byte, k K) string {
-	// Only a string has this size and alignment. The condition is resolved at compile time, which saves Get
-	// a call.
-	if unsafe.Sizeof(k) == 16 && unsafe.Alignof(k) == 8 {
-		return *(*string)(unsafe.Pointer(&k))
-	}
-	return encodeByKind(buf, k)
-}
-
-func encodeByKind[K Key](buf *[16]byte, k K) string {
-	// A type switch on any(k) would miss named types and allocate memory.
-	p, u := unsafe.Pointer(&k), uint64(0)
-	switch reflect.TypeFor[K]().Kind() {
-	case reflect.String: // on 32-bit platforms
-		return *(*string)(p)
-	case reflect.Array:
-		*buf = *(*[16]byte)(p)
-		return unsafe.String(&buf[0], 16)
-	case reflect.Int:
-		u = uint64(*(*int)(p)) ^ signBit
-	case reflect.Int32:
-		u = uint64(*(*int32)(p)) ^ signBit
-	case reflect.Int64:
-		u = uint64(*(*int64)(p)) ^ signBit
-	case reflect.Uint:
-		u = uint64(*(*uint)(p))
-	case reflect.Uint32:
-		u = uint64(*(*uint32)(p))
-	default:
-		u = *(*uint64)(p)
-	}
-	binary.BigEndian.PutUint64(buf[:], u)
-	return unsafe.String(&buf[0], 8)
-}
-
-// DecodeKey returns the key whose encoding is s. The key is a copy, because s may alias an entry, which a
+// Decode returns the key whose encoding is s. The key is a copy, because s may alias an entry, which a
 // caller that retains the key would keep alive.
-func DecodeKey[K Key](s string) (K, error) {
-	var k K
-	v := reflect.ValueOf(&k).Elem()
-	switch KeyKindOf[K]() {
-	case String:
-		v.SetString(strings.Clone(s))
-		return k, nil
-	case Bytes16:
-		if len(s) == 16 {
-			copy(v.Bytes(), s)
-			return k, nil
-		}
-	case Int:
-		if n := int64(decodeUint64(s) ^ signBit); len(s) == 8 && !v.OverflowInt(n) {
-			v.SetInt(n)
-			return k, nil
-		}
-	case Uint:
-		if n := decodeUint64(s); len(s) == 8 && !v.OverflowUint(n) {
-			v.SetUint(n)
-			return k, nil
-		}
-	}
-	return k, fmt.Errorf("decoding key: %d bytes are not a valid %T", len(s), k)
+func (c *KeyCodec[K]) Decode(s string) (k K, err error) {
+	err = c.decode(keyPointerTo(&k), s)
+	return k, err
 }
 
-// KeyText formats an encoded key: a string as is, an integer in decimal, and 16 bytes as 32 hexadecimal
-// digits.
+// keyType is a [KeyCodec] without its type parameter, so that its code is compiled only once.
+type keyType struct {
+	kind   KeyKind
+	size   int
+	fields []keyField // for a struct key
+}
+
+func keyTypeOf(t reflect.Type) (keyType, error) {
+	k := keyType{size: int(t.Size())}
+	switch t.Kind() {
+	case reflect.String:
+		k.kind = String
+	case reflect.Int, reflect.Int32, reflect.Int64:
+		k.kind = Int
+	case reflect.Uint, reflect.Uint32, reflect.Uint64:
+		k.kind = Uint
+	case reflect.Struct, reflect.Array:
+		if !keyIsBytes(t) || t.Len() != 16 {
+			return keyTypeOfStruct(t)
+		}
+		k.kind = Bytes16
+	default:
+		return k, fmt.Errorf("unsupported key type %s; use a string, a 32- or 64-bit integer, a struct or an array", t)
+	}
+	return k, nil
+}
+
+// Kind returns the kind of the keys.
+func (t *keyType) Kind() KeyKind { return t.kind }
+
+func (t *keyType) encode(p keyPointer) string {
+	if t.kind == String {
+		return p.string()
+	}
+	return strings.Clone(t.encodeIn(new(KeyBuffer), p))
+}
+
+func (t *keyType) encodeIn(buf *KeyBuffer, p keyPointer) string {
+	b := buf[:0]
+	switch t.kind {
+	case String:
+		return p.string()
+	case Int:
+		b = binary.BigEndian.AppendUint64(b, uint64(p.int(t.size))^signBit)
+	case Uint:
+		b = binary.BigEndian.AppendUint64(b, p.uint(t.size))
+	case Bytes16:
+		b = append(b, p.bytes(16)...)
+	default:
+		b = t.appendFields(b, p)
+	}
+	return keyAlias(b)
+}
+
+func (t *keyType) decode(p keyPointer, s string) error {
+	switch t.kind {
+	case String:
+		p.setString(strings.Clone(s))
+		return nil
+	case Int:
+		p.setUint(t.size, decodeUint64(s)^signBit)
+	case Uint:
+		p.setUint(t.size, decodeUint64(s))
+	case Bytes16:
+		copy(p.bytes(16), s)
+	default:
+		t.setFields(p, s)
+	}
+	// This one check finds wrong lengths and tags, integers that overflow, and varints that are too long.
+	if t.encodeIn(new(KeyBuffer), p) != s {
+		return fmt.Errorf("decoding key: %d bytes are not a valid %v key of this type", len(s), t.kind)
+	}
+	return nil
+}
+
+// KeyText formats an encoded key: a string as is, an integer in decimal, 16 bytes as 32 hexadecimal
+// digits, and a struct as a JSON array.
 func KeyText(kind KeyKind, encoded string) string {
 	switch kind {
 	case Int:
@@ -140,6 +171,9 @@ func KeyText(kind KeyKind, encoded string) string {
 		return strconv.FormatUint(decodeUint64(encoded), 10)
 	case Bytes16:
 		return hex.EncodeToString([]byte(encoded))
+	}
+	if kind.IsStruct() {
+		return keyToJSON(encoded)
 	}
 	return encoded
 }
@@ -152,19 +186,22 @@ func ParseKey(kind KeyKind, text string) (encoded string, err error) {
 		if err != nil {
 			return "", fmt.Errorf("key %q is not an integer", text)
 		}
-		return EncodeKey(n), nil
+		return string(binary.BigEndian.AppendUint64(nil, uint64(n)^signBit)), nil
 	case Uint:
 		n, err := strconv.ParseUint(text, 10, 64)
 		if err != nil {
 			return "", fmt.Errorf("key %q is not an unsigned integer", text)
 		}
-		return EncodeKey(n), nil
+		return string(binary.BigEndian.AppendUint64(nil, n)), nil
 	case Bytes16:
 		b, err := hex.DecodeString(text)
 		if err != nil || len(b) != 16 {
 			return "", fmt.Errorf("key %q is not 32 hexadecimal digits", text)
 		}
 		return string(b), nil
+	}
+	if kind.IsStruct() {
+		return keyFromJSON(kind, text)
 	}
 	return text, nil
 }

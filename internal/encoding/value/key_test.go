@@ -47,10 +47,7 @@ func TestReplicatedNumbersNeverChange(t *testing.T) {
 	}
 }
 
-func roundTripKey[K interface {
-	value.Key
-	comparable
-}](t *testing.T, keys ...K) {
+func roundTripKey[K value.Key](t *testing.T, keys ...K) {
 	t.Helper()
 	for _, k := range keys {
 		got, err := value.DecodeKey[K](value.EncodeKey(k))
@@ -106,7 +103,8 @@ func TestDecodeKeyRejectsBytesOfAnotherType(t *testing.T) {
 
 func TestEncodeKeyDoesNotCopyStrings(t *testing.T) {
 	k := userName(strings.Repeat("k", 100))
-	if n := testing.AllocsPerRun(100, func() { sink = value.EncodeKey(k) }); n != 0 {
+	codec := value.MustKeyCodec[userName]()
+	if n := testing.AllocsPerRun(100, func() { sink = codec.Encode(k) }); n != 0 {
 		t.Errorf("EncodeKey allocates %v times, want 0", n)
 	}
 }
@@ -137,33 +135,19 @@ func stable[K value.Key](t *testing.T, s string) {
 
 var sink string
 
-func BenchmarkEncodeKeyString(b *testing.B) {
-	b.ReportAllocs()
-	for b.Loop() {
-		sink = value.EncodeKey("a key of 16 byte")
-	}
+func BenchmarkEncodeKey(b *testing.B) {
+	b.Run("string", keyBenchmark(userName("a key of 16 byte")))
+	b.Run("int", keyBenchmark(7))
+	b.Run("uuid", keyBenchmark(uuid{1}))
+	b.Run("struct", keyBenchmark(keyPair[string, int64]{"acme", 42}))
 }
 
-func BenchmarkEncodeKeyNamedString(b *testing.B) {
-	b.ReportAllocs()
-	k := userName("a key of 16 byte")
-	for b.Loop() {
-		sink = value.EncodeKey(k)
-	}
-}
-
-func BenchmarkEncodeKeyInt(b *testing.B) {
-	b.ReportAllocs()
-	n := 0
-	for b.Loop() {
-		n++
-		sink = value.EncodeKey(n)
-	}
-}
-
-func BenchmarkEncodeKeyUUID(b *testing.B) {
-	b.ReportAllocs()
-	for b.Loop() {
-		sink = value.EncodeKey(uuid{1})
+func keyBenchmark[K value.Key](k K) func(*testing.B) {
+	return func(b *testing.B) {
+		codec := value.MustKeyCodec[K]()
+		b.ReportAllocs()
+		for b.Loop() {
+			sink = codec.Encode(k)
+		}
 	}
 }

@@ -140,7 +140,8 @@ func (g *Group) Page(t *fsm.Table, kind command.MapType, req PageRequest) (p Pag
 			return false
 		}
 		size++ // count skipped entries too, so the scan ends even if no key matches
-		if !g.Expired(v.Expiry()) && strings.HasPrefix(value.KeyText(value.KeyKind(keys), e.Key()), req.Prefix) {
+		matches := req.Prefix == "" || strings.HasPrefix(value.KeyText(value.KeyKind(keys), e.Key()), req.Prefix)
+		if matches && !g.Expired(v.Expiry()) {
 			p.Entries = append(p.Entries, EntryOf(e, v))
 			size += entryOverhead + len(e.Key()) + len(v.Bytes()) + len(v.Tags())
 		}

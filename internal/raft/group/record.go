@@ -21,7 +21,7 @@ type Record struct {
 
 // Record returns the named record. The name must satisfy [command.IsInternal].
 func (g *Group) Record(name string, ttl command.TTL) *Record {
-	kind := command.NewMapType(uint8(value.String))
+	kind := command.NewMapType(uint64(value.String))
 	return &Record{g, g.State.Table(name), command.Target{Type: kind, Name: name, Declared: true}, ttl}
 }
 
