@@ -45,6 +45,9 @@ func (p *followerPacer) record(bytes int) {
 		p.required = p.lastMark
 		p.lastMark = p.lastIndex()
 	}
+	if bytes > maxBatchBytes { // two large values in flight would delay other writes twice as long
+		p.required = p.lastMark
+	}
 }
 
 // areBehind reports whether optional submissions must wait for a follower.
