@@ -104,6 +104,7 @@ func TestWriteOnSlowLinkCausesNoElection(t *testing.T) {
 			opts: []imdgo.Option{imdgo.WithSecret("0123456789abcdefghijklmnopqrstuvwxyzABCD")}},
 		"many writes":        {long: true, pods: 3, writers: 100, size: 10_000},
 		"on a follower":      {long: true, onFollower: true, pods: 3, writers: 4, size: 290_000},
+		"ten pods, large":    {long: true, pods: 10, writers: 1, size: 290_000},
 		"ten pods":           {long: true, pods: 10, writers: 1, size: 100_000},
 		"partitioned":        {long: true, partitioned: true, pods: 3, writers: 8, size: 100_000},
 		"small, partitioned": {long: true, partitioned: true, pods: 3, writers: 100, size: 10_000},

@@ -40,6 +40,8 @@ const (
 	bypassPerWindow = 4
 	// probeInterval is how often the round-trip time is measured again while the window is at its minimum.
 	probeInterval = time.Second
+	// maxIdleRTTAge is how long the duration of a call serves as an upper bound of the round-trip time.
+	maxIdleRTTAge = 5 * time.Second
 	// A link that has just delivered fastRate bytes per second earns a credit of maxWindow bytes, which expires
 	// after maxQueueDelay. Requests no larger than a full fragment use it to skip fragmentation, whose extra
 	// system calls would lower the write rate.
@@ -59,6 +61,10 @@ type fragmenter struct {
 
 	credit     int // in bytes; see fastRate
 	creditedAt time.Time
+
+	ackedAt time.Time     // when the last acknowledgement arrived
+	idleRTT time.Duration // the duration of the last call, such as a heartbeat, that met no fragments
+	idleAt  time.Time     // when that call was sent
 }
 
 // largeRequest is a large request that has not been sent completely.
@@ -108,6 +114,14 @@ func (f *fragmenter) add(h header, parts ...[]byte) {
 		req.remaining += len(part)
 	}
 	f.queue = append(f.queue, req)
+}
+
+// recordCall records the response to a call that was sent at the given time.
+func (f *fragmenter) recordCall(sentAt time.Time) {
+	if f.unacked == 0 && sentAt.After(f.ackedAt) {
+		f.idleRTT = time.Since(sentAt)
+		f.idleAt = sentAt
+	}
 }
 
 // last returns the last queued request with the group and kind of t, or nil.
@@ -199,6 +213,10 @@ func (f *fragmenter) acknowledge() error {
 	if rtt < f.baseRTT || delivered == prefixSize { // re-measure with each request's first frame: routes change
 		f.baseRTT = rtt
 	}
+	if time.Since(f.idleAt) < maxIdleRTTAge { // a first frame may have waited behind other connections' fragments
+		f.baseRTT = min(f.baseRTT, f.idleRTT)
+	}
+	f.ackedAt = time.Now()
 	if delivered > maxUnfragmented && float64(delivered) >= fastRate*rtt.Seconds() {
 		f.credit = maxWindow
 		f.creditedAt = time.Now()

@@ -63,10 +63,11 @@ type Request struct {
 
 	to        Recipient
 	id        uint64
-	stream    *Stream // nil for a call
-	canceled  bool    // set by Stream.Cancel
-	sendCount int     // number of connections on which the request was sent
-	responder Sender  // the node that responded
+	stream    *Stream   // nil for a call
+	canceled  bool      // set by Stream.Cancel
+	sendCount int       // number of connections on which the request was sent
+	calledAt  time.Time // when a call started; zero for a stream request
+	responder Sender    // the node that responded
 }
 
 // WasResent reports whether the request was sent more than once. If so, the response says nothing about the
@@ -162,7 +163,7 @@ func (pr *peer) call(ctx context.Context, to Recipient, body Body) ([]byte, Send
 		err    error
 	}
 	done := make(chan result, 1)
-	req := &Request{to: to, Body: body}
+	req := &Request{to: to, Body: body, calledAt: time.Now()}
 	req.Done = func(resp []byte, err error) { done <- result{slices.Clone(resp), req.responder, err} }
 	if err := pr.send(req, true); err != nil {
 		return nil, Sender{}, err
@@ -198,6 +199,9 @@ func (pr *peer) take(id uint64) *Request {
 	defer pr.mu.Unlock()
 	req := pr.outstanding[id]
 	delete(pr.outstanding, id)
+	if req != nil && req.stream == nil && pr.conn != nil {
+		pr.conn.large.recordCall(req.calledAt)
+	}
 	return req
 }
 
