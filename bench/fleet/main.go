@@ -79,7 +79,7 @@ func measure(t *testing.T, instances int) (r result) {
 	return r
 }
 
-// startCluster starts all instances at once, and waits until they are ready.
+// startCluster starts all instances together, and waits until they are ready.
 func startCluster(t *testing.T, instances int) *imdgotest.Cluster {
 	c := imdgotest.NewCluster(t, seeds, imdgotest.WithManualStart(),
 		imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(205<<20), imdgo.WithLogger(slog.New(slog.DiscardHandler))))
