@@ -59,6 +59,9 @@ func (w *window) observe(took time.Duration) {
 func (w *window) extraWait() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if !w.measured { // the first large value on a distant link can take seconds
+		return maxWindowWait - minWindowWait
+	}
 	return min(windowWaitRounds*w.latency, maxWindowWait-minWindowWait)
 }
 
