@@ -66,23 +66,23 @@ func NewKeyCodec[K Key]() (KeyCodec[K], error) {
 }
 
 // Encode returns the encoding of k. If k is a string, the result aliases it.
-func (c *KeyCodec[K]) Encode(k K) string { return c.encode(keyPointerTo(&k)) }
+func (c *KeyCodec[K]) Encode(k K) string { return c.encode(pointerTo(&k)) }
 
 // EncodeIn is like Encode, but does not allocate if the encoding fits buf. The result may alias buf.
-func (c *KeyCodec[K]) EncodeIn(buf *KeyBuffer, k K) string { return c.encodeIn(buf, keyPointerTo(&k)) }
+func (c *KeyCodec[K]) EncodeIn(buf *KeyBuffer, k K) string { return c.encodeIn(buf, pointerTo(&k)) }
 
 // AsString returns the encoding of k if K is a string type. It is inlined, and needs no buffer.
 func (c *KeyCodec[K]) AsString(k K) (encoded string, ok bool) {
 	if c.kind != String {
 		return "", false
 	}
-	return keyPointerTo(&k).string(), true
+	return pointerTo(&k).string(), true
 }
 
 // Decode returns the key whose encoding is s. The key is a copy, because s may alias an entry, which a
 // caller that retains the key would keep alive.
 func (c *KeyCodec[K]) Decode(s string) (k K, err error) {
-	err = c.decode(keyPointerTo(&k), s)
+	err = c.decode(pointerTo(&k), s)
 	return k, err
 }
 
@@ -116,14 +116,14 @@ func keyTypeOf(t reflect.Type) (keyType, error) {
 // Kind returns the kind of the keys.
 func (t *keyType) Kind() KeyKind { return t.kind }
 
-func (t *keyType) encode(p keyPointer) string {
+func (t *keyType) encode(p pointer) string {
 	if t.kind == String {
 		return p.string()
 	}
 	return strings.Clone(t.encodeIn(new(KeyBuffer), p))
 }
 
-func (t *keyType) encodeIn(buf *KeyBuffer, p keyPointer) string {
+func (t *keyType) encodeIn(buf *KeyBuffer, p pointer) string {
 	b := buf[:0]
 	switch t.kind {
 	case String:
@@ -137,10 +137,10 @@ func (t *keyType) encodeIn(buf *KeyBuffer, p keyPointer) string {
 	default:
 		b = t.appendFields(b, p)
 	}
-	return keyAlias(b)
+	return sharedString(b)
 }
 
-func (t *keyType) decode(p keyPointer, s string) error {
+func (t *keyType) decode(p pointer, s string) error {
 	switch t.kind {
 	case String:
 		p.setString(strings.Clone(s))

@@ -69,14 +69,14 @@ type keyField struct {
 
 const keyMaxFields = 1024
 
-func (t *keyType) appendFields(b []byte, key keyPointer) []byte {
+func (t *keyType) appendFields(b []byte, key pointer) []byte {
 	for _, f := range t.fields {
 		var e keyElement
 		switch p := key.add(f.offset); {
 		case f.tag == keyString:
 			e = keyElementOfData(keyString, p.string())
 		case f.tag == keyBytes:
-			e = keyElementOfData(keyBytes, keyAlias(p.bytes(f.size)))
+			e = keyElementOfData(keyBytes, sharedString(p.bytes(f.size)))
 		case f.signed:
 			e = keyElementOfInt(p.int(f.size))
 		default:
@@ -88,7 +88,7 @@ func (t *keyType) appendFields(b []byte, key keyPointer) []byte {
 }
 
 // setFields decodes s into key. If s is invalid, the result is a valid key with another encoding.
-func (t *keyType) setFields(key keyPointer, s string) {
+func (t *keyType) setFields(key pointer, s string) {
 	for _, f := range t.fields {
 		var e keyElement
 		e, s = keyCut(s)
