@@ -532,34 +532,26 @@ func TestMapWithNaNKeyIsStoredUnchanged(t *testing.T) {
 	}
 }
 
-// A time keeps its instant and is returned in UTC, wherever it is nested.
-func TestTimesAreReturnedInUTC(t *testing.T) {
+// Midnight in Berlin must not return as the previous day. The untyped default map returns times in UTC.
+func TestTimesKeepTheirOffset(t *testing.T) {
+	type stamp time.Time
 	type event struct {
-		At   time.Time
-		Last *time.Time
+		At      time.Time
+		Created *stamp
 	}
-	type stamp struct{ time.Time }
 	c := singleNode(t)
-	times, events, stamps := open[string, time.Time](t, c, "times"), open[string, event](t, c, "events"),
-		open[string, stamp](t, c, "stamps")
-	utc := time.Date(2024, 5, 6, 7, 8, 9, 10, time.UTC)
-	for _, at := range []time.Time{utc, utc.Local(), utc.In(time.FixedZone("", 7200))} {
-		ok(t, c.Set("k", at))
-		ok(t, c.Set("list", []any{at}))
-		ok(t, times.Set(ctx, "k", at))
-		ok(t, events.Set(ctx, "k", event{at, &at}))
-		ok(t, stamps.Set(ctx, "k", stamp{at}))
-		single, _ := c.Get("k")
-		list, _ := c.Get("list")
-		typed, _ := times.Get("k")
-		e, _ := events.Get("k")
-		s, _ := stamps.Get("k")
-		for where, got := range map[string]any{"Cache.Get": single, "a list": list.([]any)[0], "Map.Get": typed,
-			"a struct": e.At, "a pointer": *e.Last, "an embedded time": s.Time} {
-			if got != utc {
-				t.Errorf("%s: %v was read back as %v in the zone %v", where, at, got, got.(time.Time).Location())
-			}
+	events := open[string, event](t, c, "events")
+	due := time.Date(2027, 1, 1, 0, 0, 0, 0, time.FixedZone("CET", 3600))
+	ok(t, events.Set(ctx, "k", event{due, (*stamp)(&due)}))
+	e, _ := events.Get("k")
+	for _, got := range []time.Time{e.At, time.Time(*e.Created)} {
+		if got.Format(time.RFC3339) != "2027-01-01T00:00:00+01:00" {
+			t.Errorf("%v was read back as %v", due, got)
 		}
+	}
+	ok(t, c.Set("k", due))
+	if got, _ := c.Get("k"); got != due.UTC() {
+		t.Errorf("Cache.Get returned %v, want %v", got, due.UTC())
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 )
 
 const (
@@ -104,10 +106,13 @@ func (c *decodedCache) invalidate(q *decodedQueue, e *Entry) {
 	}
 }
 
-// transferDecoded reassigns the cached decoded form of from, if there is one, to the value to. Both values
-// must contain the same bytes.
-func (e *Entry) transferDecoded(from, to *Value) {
-	if d := e.decoded.Load(); d != nil {
+// transfer reassigns the cached decoded form of from, if there is one, to the value to. Both values
+// must contain the same bytes. A form that may point into from is dropped instead, because it would keep from in
+// memory, outside the budget.
+func (c *decodedCache) transfer(q *decodedQueue, e *Entry, from, to *Value) {
+	if value.MayShare(from.Bytes()) {
+		c.invalidate(q, e)
+	} else if d := e.decoded.Load(); d != nil {
 		d.source.CompareAndSwap(from, to)
 	}
 }

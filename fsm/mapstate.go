@@ -302,7 +302,7 @@ func (s *mapState) setExpiry(e *Entry, expiry int64, birth Birth) {
 	v := newValue(header{old.version, expiry, old.Format(), birth}, old.Bytes(), old.Tags())
 	s.retentions.retain(e)
 	e.value.Store(v)
-	e.transferDecoded(old, v)
+	s.decodedCache.transfer(&s.decodedQueue, e, old, v)
 	s.expiries.schedule(e, expiry, s.memory.appliedTime)
 	if old.expiry != 0 && v.liveAt(old.expiry) {
 		for _, l := range s.table.logs {

@@ -139,10 +139,23 @@ func TestDecodedValueIsMatchedByPointerNotVersion(t *testing.T) {
 	}
 }
 
-func TestDecodedValueSurvivesSetTTLOnly(t *testing.T) {
+// The strings of a small value point into the bytes that SetTTL replaces, and would keep them in memory.
+func TestSmallDecodedValueIsDroppedBySetTTL(t *testing.T) {
 	r := newReplica(t)
 	table := r.Table(sessions.Name)
 	r.do(0, set("k", "v", noTTL))
+	e, v := table.Lookup(sessions.Type, "k")
+	table.CacheDecoded(e, v, new(DecodedValue), "decoded", 1)
+	r.do(0, setTTL("k", hour))
+	if e.decoded.Load() != nil || r.DecodedBytes() != 0 {
+		t.Errorf("%d bytes are still cached after SetTTL, want 0", r.DecodedBytes())
+	}
+}
+
+func TestLargeDecodedValueSurvivesSetTTLOnly(t *testing.T) {
+	r := newReplica(t)
+	table := r.Table(sessions.Name)
+	r.do(0, set("k", string(make([]byte, 5000)), noTTL))
 	e, v := table.Lookup(sessions.Type, "k")
 	if e.Decoded(v) != nil {
 		t.Error("an entry has a decoded value before CacheDecoded")

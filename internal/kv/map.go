@@ -33,7 +33,7 @@ type Map struct {
 // Schema describes the Go types that a map was opened with. See [SchemaOf].
 type Schema struct {
 	ValueType reflect.Type
-	Codec     Codec
+	Plan      *value.Plan // set by apply, because it depends on the map's codecs
 
 	// SchemaVersion is the version of the value type. It is meaningful only if Versioned is set, and is
 	// registered with the cluster when the map is opened; see [Map.SchemaInUse].
@@ -49,15 +49,6 @@ type Schema struct {
 	ttlFuncType     reflect.Type
 	tagsFunc        any // the map's TagsFunc, of type tagsFuncType; nil if it has none
 	tagsFuncType    reflect.Type
-	err             error // set if values of this type cannot be stored
-}
-
-// Codec is a [value.Codec] without its type parameter.
-type Codec interface {
-	Encoding() value.Encoding
-	Integer() (value.Integer, bool)
-	EncodeAny(v any) ([]byte, error)
-	DecodeAny(b []byte) (any, error)
 }
 
 // Key is an encoded key. It may alias a buffer that the caller reuses after its call, as the strings of some
@@ -106,9 +97,6 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	if schema.keyErr != nil {
 		return Map{}, errs.Invalidf("%w", schema.keyErr)
 	}
-	if schema.err != nil {
-		return Map{}, errs.Invalidf("%w", schema.err)
-	}
 	if opts.Err != nil {
 		return Map{}, opts.Err
 	}
@@ -122,7 +110,7 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	s.warnIfUnitless(name, "RefreshAfter", opts.RefreshAfter)
 	counters := s.Counters.getOrCreate(name)
 	if !schema.untyped {
-		s.sharedOf(name).encoding.Store(uint32(schema.Codec.Encoding()))
+		s.sharedOf(name).encoding.Store(uint32(schema.Plan.Encoding()))
 	}
 	if opts.durations != (durations{}) {
 		counters.Durations.Store(&opts.durations)
@@ -153,7 +141,7 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 		return nil, fmt.Errorf("%w: map does not exist", errs.ErrNotFound)
 	}
 	schema := SchemaOf[string, []byte]()
-	schema.untyped, schema.Versioned = true, false
+	schema.untyped = true
 	m, err := newMap(s, name, schema, MapOptions{})
 	if err != nil {
 		return nil, err

@@ -20,15 +20,25 @@ func (s Schema) apply(opts MapOptions) (Schema, error) {
 		return s, errs.Invalidf("TagsFunc has type %s, want %s", t, s.tagsFuncType)
 	}
 	s.ttlFunc, s.tagsFunc = opts.TTLFunc, opts.TagsFunc
-	if opts.SchemaVersion != nil && s.Versioned {
+	plan, err := value.NewPlan(s.ValueType, nil)
+	if err != nil {
+		return s, errs.Invalidf("%w", err)
+	}
+	s.Plan = plan
+	s.Versioned = !s.untyped && !plan.IsUntyped()
+	switch {
+	case !s.Versioned:
+	case opts.SchemaVersion != nil:
 		s.SchemaVersion = *opts.SchemaVersion
+	default:
+		s.SchemaVersion = plan.Fingerprint()
 	}
 	return s, nil
 }
 
 // format returns the format of the values that the map writes.
 func (s Schema) format() command.Format {
-	f := command.NewFormat(uint8(s.Codec.Encoding()))
+	f := command.NewFormat(uint8(s.Plan.Encoding()))
 	if s.Versioned {
 		return f.WithSchema(s.SchemaVersion)
 	}
@@ -74,7 +84,7 @@ func (m *Map) Adapt(f command.Format, data []byte) ([]byte, error) {
 	case f.Encoding() == own.Encoding() || m.Schema.untyped:
 		return data, nil
 	}
-	return m.Schema.Codec.Encoding().Transcode(data)
+	return m.Schema.Plan.Encoding().Transcode(data)
 }
 
 // schemaError reports a value that was written with another schema version.

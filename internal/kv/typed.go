@@ -21,23 +21,18 @@ type partitionKeyer interface{ PartitionKey() string }
 
 // SchemaOf returns the schema of a map with keys of type K and values of type V.
 func SchemaOf[K value.Key, V any]() Schema {
-	codec, err := value.NewCodec[V]()
 	keys, keyErr := value.NewKeyCodec[K]()
 	_, keyed := any(*new(K)).(partitionKeyer)
-	s := Schema{ValueType: reflect.TypeFor[V](), Codec: codec, keyKind: keys.Kind(), hasPartitionKey: keyed,
+	return Schema{ValueType: reflect.TypeFor[V](), keyKind: keys.Kind(), hasPartitionKey: keyed,
 		keyCodec: keys, keyErr: keyErr,
 		ttlFuncType:  reflect.TypeFor[func(K, V) time.Duration](),
-		tagsFuncType: reflect.TypeFor[func(K, V) []string](), err: err}
-	if s.Versioned = err == nil && s.ValueType.Kind() != reflect.Interface; s.Versioned {
-		s.SchemaVersion = codec.Fingerprint()
-	}
-	return s
+		tagsFuncType: reflect.TypeFor[func(K, V) []string]()}
 }
 
 // Typed converts between a caller's types and the encoded keys and values of a [Map].
 type Typed[K value.Key, V any] struct {
 	m        *Map
-	codec    *value.Codec[V]
+	codec    value.Typed[V]
 	ttlFunc  func(K, V) time.Duration // may be nil
 	tagsFunc func(K, V) []string      // may be nil
 	// CallerCountsMisses stops Typed from counting misses. GetOrLoad sets it, because after a miss it may
@@ -55,7 +50,7 @@ type Typed[K value.Key, V any] struct {
 
 // NewTyped returns the typed view of m, which must have been opened with SchemaOf[K, V].
 func NewTyped[K value.Key, V any](m *Map) Typed[K, V] {
-	t := Typed[K, V]{m: m, codec: m.Schema.Codec.(*value.Codec[V]), kind: m.Target.Type,
+	t := Typed[K, V]{m: m, codec: value.As[V](m.Schema.Plan), kind: m.Target.Type,
 		bounded: m.guarantee.Bounded, format: m.Target.Format, pending: &m.Shared.pending,
 		pendingTags: &m.Store.tags.pending, keys: m.Schema.keyCodec.(value.KeyCodec[K])}
 	t.ttlFunc, _ = m.Schema.ttlFunc.(func(K, V) time.Duration)
@@ -333,15 +328,15 @@ func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value)
 		return decoded, nil
 	}
 	d := &decodedAs[V]{value: decoded}
-	cacheDecoded(table, e, v, &d.record, d, &d.value)
+	t.m.cacheDecoded(table, e, v, &d.record, d, &d.value)
 	return d.value, nil
 }
 
 // cacheDecoded caches decoded, which is a *decodedAs, and charges its size to the memory budget. record and
 // field point to its record and value fields. A value whose size cannot be measured is not cached, because
 // it could exceed the budget.
-func cacheDecoded(t *fsm.Table, e *fsm.Entry, v *fsm.Value, record *fsm.DecodedValue, decoded, field any) {
-	if bytes, ok := value.HeapSize(field, v.Bytes(), t.MaxDecoded(), fsm.AllocSize); ok {
+func (m *Map) cacheDecoded(t *fsm.Table, e *fsm.Entry, v *fsm.Value, record *fsm.DecodedValue, decoded, field any) {
+	if bytes, ok := m.Schema.Plan.HeapSize(field, v.Bytes(), t.MaxDecoded(), fsm.AllocSize); ok {
 		// The decodedAs is a single allocation, so charge the size-class rounding of the whole struct
 		// instead of that of its value field.
 		whole, variable := int(reflect.TypeOf(decoded).Elem().Size()), int(reflect.TypeOf(field).Elem().Size())

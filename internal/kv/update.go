@@ -28,7 +28,7 @@ func (m *Map) keptTTL(opts WriteOptions) (command.TTL, error) {
 // TTL and the tags of a new entry.
 func (m *Map) increment(ctx context.Context, key Key, delta uint64, initial Value,
 	opts WriteOptions) (sum uint64, err error) {
-	integer, ok := m.Schema.Codec.Integer()
+	integer, ok := m.Schema.Plan.Integer()
 	if !ok {
 		return 0, m.Wrap(opIncrement, errs.Invalidf("%s is not stored as an integer: use Update", m.Schema.ValueType))
 	}
@@ -101,7 +101,7 @@ func (m *Map) newContent(s *Shard, key string, old content, v Value) (content, e
 	if size := len(key) + len(v.Bytes) + len(v.Tags); size > s.Group.MaxOperation() {
 		return content{}, m.Wrap(opUpdate, s.tooLargeError(size))
 	}
-	if m.Schema.Codec.Encoding() == value.Raw { // Bytes aliases the caller's value, and the write may outlive the call
+	if m.Schema.Plan.Encoding() == value.Raw { // Bytes aliases the caller's value, and the write may outlive the call
 		v.Bytes = append([]byte{}, v.Bytes...)
 	}
 	return content{v.Bytes, true, m.Target.Format, cmp.Or(v.TTL, old.ttl), v.Tags}, nil

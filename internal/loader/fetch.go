@@ -274,7 +274,7 @@ func (f *fetch) finishFromCache(calls []*call, timeout time.Duration, beforeLoad
 		if h.Found() && (beforeLoad || h.Version != calls[i].Version) {
 			data, err := f.Adapt(h.Format, h.Bytes)
 			if err == nil {
-				_, err = f.Schema.Codec.DecodeAny(data)
+				err = f.Schema.Plan.Validate(data)
 			}
 			if err == nil {
 				f.group.finish(calls[i:i+1], &result{found: true, Value: kv.Value{Bytes: data, Tags: h.Tags}})

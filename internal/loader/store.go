@@ -171,7 +171,7 @@ func (f *fetch) shouldDeleteOld(r *result) bool {
 // created.
 func (f *fetch) cacheLocally(calls []*call, outage uint64) {
 	for _, c := range calls {
-		if _, err := f.Schema.Codec.DecodeAny(c.loaded.Bytes); err != nil || outage != 0 && c.outage != outage {
+		if f.Schema.Plan.Validate(c.loaded.Bytes) != nil || outage != 0 && c.outage != outage {
 			continue
 		}
 		e := local.Entry{Bytes: c.loaded.Bytes, Map: f.Map, TTL: f.Lifetime(c.loaded.TTL.Or(f.ttl)), Outage: outage,

@@ -86,7 +86,7 @@ func (t *Typed[K, V]) getOrLoad(ctx context.Context, keys []K, src source, opts 
 func encode[K value.Key, V any](m *kv.Map, key K, v V, opts *kv.WriteOptions) result {
 	t := kv.NewTyped[K, V](m)
 	r := result{found: true, Value: t.Value(key, v, opts), original: v}
-	if m.Schema.Codec.Encoding() == value.Raw {
+	if m.Schema.Plan.Encoding() == value.Raw {
 		r.Bytes = bytes.Clone(r.Bytes) // Bytes aliases v, which the load function may retain
 	}
 	return r

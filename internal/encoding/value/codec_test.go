@@ -2,6 +2,7 @@ package value_test
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -10,6 +11,7 @@ import (
 	"net/netip"
 	"net/url"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -19,19 +21,19 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 )
 
-func mustCodec[V any](t testing.TB) *value.Codec[V] {
+func mustCodec[V any](t testing.TB, codecs ...value.Codec) value.Typed[V] {
 	t.Helper()
-	c, err := value.NewCodec[V]()
+	p, err := value.NewPlan(reflect.TypeFor[V](), codecs)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return c
+	return value.As[V](p)
 }
 
 // roundTrip returns v after encoding and decoding.
-func roundTrip[V any](t *testing.T, v V) V {
+func roundTrip[V any](t *testing.T, v V, codecs ...value.Codec) V {
 	t.Helper()
-	c := mustCodec[V](t)
+	c := mustCodec[V](t, codecs...)
 	b, err := c.Encode(v)
 	if err != nil {
 		t.Fatalf("%T: %v", v, err)
@@ -119,20 +121,157 @@ func TestSelfEncodingTypesRoundTrip(t *testing.T) {
 	checkRoundTrip(t, garbage("\x91\x01"))
 }
 
-func TestTimesKeepTheirInstant(t *testing.T) {
+func TestTimesKeepTheirInstantAndOffset(t *testing.T) {
+	type defined time.Time
+	type row struct {
+		At      time.Time
+		Pointer *time.Time
+		Defined defined
+		Dated   date
+		Stamp   stamp
+		Event   event
+		ByName  map[string]time.Time
+		Any     any
+	}
 	for _, at := range []time.Time{
-		{}, time.Now(), when.UTC(), when.In(time.FixedZone("x", 3600)), time.Unix(0, 0), time.Unix(-1, 999999999),
-		time.Unix(1<<35, 1), time.Unix(1<<34-1, 999999999),
+		{}, time.Now(), when, time.Unix(0, 0), time.Unix(-1, 999999999), time.Unix(1<<35, 1),
+		time.Unix(1<<34-1, 999999999), when.In(time.FixedZone("CET", 3600)), when.In(time.FixedZone("", -12600)),
+		when.In(time.FixedZone("LMT", 3208)), time.Time{}.In(time.FixedZone("", -60)),
 	} {
-		if got := roundTrip(t, at); !got.Equal(at) {
-			t.Errorf("%v round-tripped to %v", at, got)
+		r := roundTrip(t, row{at, &at, defined(at), date(at), stamp{at}, event{at, "x"},
+			map[string]time.Time{"k": at}, []*defined{ptr(defined(at))}})
+		for where, got := range map[string]time.Time{
+			"value": roundTrip(t, at), "field": r.At, "pointer": *r.Pointer, "defined type": time.Time(r.Defined),
+			"type with text methods": time.Time(r.Dated), "only field": r.Stamp.Time, "embedded": r.Event.Time,
+			"map": r.ByName["k"], "any": r.Any.([]any)[0].(time.Time),
+		} {
+			_, offset := got.Zone()
+			if _, want := at.Zone(); !got.Equal(at) || offset != want {
+				t.Errorf("%s: %v round-tripped to %v", where, at, got)
+			}
 		}
-		if got := roundTrip[any](t, at); !got.(time.Time).Equal(at) {
-			t.Errorf("%v round-tripped to %v from an any", at, got)
+		if got := roundTrip[any](t, at); got != at.UTC().Round(0) {
+			t.Errorf("%v round-tripped to %v as an untyped value, want UTC", at, got)
 		}
 	}
-	if got := roundTrip(t, time.Time{}); !got.IsZero() {
-		t.Errorf("the zero time round-tripped to %v", got)
+	checkRoundTrip(t, time.Time{})
+}
+
+// A time in the local zone must keep following its daylight saving rules.
+func TestTimeWithTheLocalOffsetIsLocal(t *testing.T) {
+	defer func(local *time.Location) { time.Local = local }(time.Local)
+	time.Local = time.FixedZone("CET", 3600)
+	if got := roundTrip(t, when.Local()); got != when.Local() {
+		t.Errorf("%v round-tripped to %v", when.Local(), got)
+	}
+}
+
+func TestStructWithTextMethodsIsStoredByItsFields(t *testing.T) {
+	type embedding struct {
+		NullString
+		Age int
+	}
+	empty := NullString{Valid: true}
+	checkRoundTrip(t, empty, NullString{})
+	checkRoundTrip(t, map[NullString][]*NullString{empty: {&empty}})
+	checkRoundTrip(t, struct{ NullString }{empty})
+	checkRoundTrip(t, embedding{empty, 7})
+	checkRoundTrip(t, textTree{Kids: []textTree{{Name: "leaf"}}})
+
+	// These have state that their fields do not return.
+	checkRoundTrip(t, textual[error]{Text: "interface"})
+	checkRoundTrip(t, textual[[]holder]{Text: "any"})
+	checkRoundTrip(t, textual[unexported]{Text: "unexported"})
+	checkRoundTrip(t, textual[*family]{Text: "omitted"})
+	if got := roundTrip(t, textual[any]{"text", 1}); got.Rest != nil {
+		t.Errorf("a struct with an any round-tripped to %v, want its text only", got)
+	}
+
+	// An untyped writer, such as an operator, has only the text.
+	fits(t, NullString{"x", true}, NullString{"x", true})
+}
+
+func TestEmbeddedFieldsRoundTrip(t *testing.T) {
+	type Other struct{ ID, Rank int }
+	type ambiguous struct {
+		Base
+		Other
+	}
+	type nested struct {
+		shadow
+		ID bool
+	}
+	type Parent struct{ Kids []struct{ *Parent } }
+	checkRoundTrip(t, shadow{Base{1}, "a"})
+	checkRoundTrip(t, shadowed{"a", Base{1}})
+	checkRoundTrip(t, ambiguous{Base{1}, Other{2, 3}})
+	checkRoundTrip(t, nested{shadow{Base{1}, "a"}, true})
+	checkRoundTrip(t, sameName{Name{"a"}, 1})
+	checkRoundTrip(t, embedsPtr{}, embedsPtr{&Base{}})
+	checkRoundTrip(t, struct{ *base }{&base{1}})
+	checkRoundTrip(t, struct{ *big.Int }{big.NewInt(5)})
+	checkRoundTrip(t, inlinesText{netip.MustParseAddr("::1"), when})
+	checkRoundTrip(t, event{when, "x"})
+	checkRoundTrip(t, Parent{Kids: []struct{ *Parent }{{&Parent{}}}})
+
+	text, err := value.JSON(value.Msgpack, encoded(t, nested{shadow{Base{1}, "a"}, true})[1:])
+	if want := `{"shadow.Base.ID":1,"shadow.ID":"a","ID":true}`; err != nil || string(text) != want {
+		t.Errorf("stored as %s, %v; want %s", text, err, want)
+	}
+}
+
+func TestMethodsThatCannotRoundTripAreIgnored(t *testing.T) {
+	checkRoundTrip(t, encodeOnly{1})
+	checkRoundTrip(t, []decodeOnly{{1}})
+	checkRoundTrip(t, decodesACopy{1})
+	checkRoundTrip(t, map[named][]named{1: {2}})
+	checkRoundTrip(t, twoWays{7})
+}
+
+func TestValuesInAMapNeedNotBeAddressable(t *testing.T) {
+	checkRoundTrip(t, map[string]big.Int{"k": *big.NewInt(5)})
+	checkRoundTrip(t, map[int]struct{ U url.URL }{1: {url.URL{Scheme: "https", Host: "host"}}})
+	checkRoundTrip(t, map[octets][1]octets{{1}: {{2}}})
+}
+
+func TestOmitemptyOmitsOnlyZeroValues(t *testing.T) {
+	type sparse struct {
+		List []int      `msgpack:",omitempty"`
+		At   *time.Time `msgpack:",omitempty"`
+	}
+	checkRoundTrip(t, sparse{}, sparse{[]int{}, &time.Time{}})
+	checkRoundTrip(t, dropped{}, dropped{netip.MustParseAddr("::1")})
+	checkRoundTrip(t, maybe{}, maybe{int64(0)})
+	if b := encoded(t, allDropped{})[1:]; string(b) != "\x80" {
+		t.Errorf("a zero struct is stored as %x, want an empty map", b)
+	}
+}
+
+func TestLibraryEncodesThePartsThatNeedNothingElse(t *testing.T) {
+	type plain struct {
+		Base
+		Tags  map[string][]string
+		Addr  *netip.Addr
+		Score float64
+	}
+	if !mustCodec[[]*plain](t).IsNative() || mustCodec[[]event](t).IsNative() || mustCodec[list](t).IsNative() {
+		t.Error("want msgpack to encode a plain struct, but neither a time nor a recursive type")
+	}
+}
+
+func TestJSONNumberInAnAnyStaysANumber(t *testing.T) {
+	checkRoundTrip(t, map[string]any{"price": json.Number("12.50"), "none": json.Number(""), "text": "12"})
+	checkRoundTrip(t, holder{map[any]any{json.Number("1"): []any{json.Number("1e400")}, "1": nil}})
+	if got := roundTrip(t, holder{[]json.Number{"1"}}); !same(got.X, []any{json.Number("1")}) {
+		t.Errorf("a list of numbers round-tripped to %#v", got.X)
+	}
+	if got := roundTrip[any](t, json.Number("1")); got != "1" {
+		t.Errorf("an untyped number round-tripped to %#v, want a string", got)
+	}
+	in := holder{[]any{json.Number("12.50"), json.Number("x"), when.In(time.FixedZone("", 3600))}}
+	text, err := value.JSON(value.Msgpack, encoded(t, in)[1:])
+	if want := `{"X":[12.50,"x","2023-11-14T23:13:20.123456789+01:00"]}`; err != nil || string(text) != want {
+		t.Errorf("shown as %s, %v; want %s", text, err, want)
 	}
 }
 
@@ -166,7 +305,13 @@ var untypedCases = []struct{ in, want any }{
 			uint64(math.MaxUint64): int64(4),
 			false:                  int64(5),
 		}},
-	{ptr(5), int64(5)}, {ptr(ptr("x")), "x"},
+	{ptr(5), int64(5)}, {ptr(ptr("x")), "x"}, {ptr(any(1)), int64(1)},
+	{shade(7), []byte{7}}, {octets{1}, []byte{1, 0, 0, 0}},
+}
+
+// untypedStructs holds the cases that only an untyped value accepts.
+var untypedStructs = []struct{ in, want any }{
+	{NullString{"x", true}, []byte("x")}, {date(when), []byte("2023-11-14")},
 	{Base{1}, map[string]any{"ID": int64(1)}}, {&Base{1}, map[string]any{"ID": int64(1)}}, {asArray{
 		A: 1,
 		B: 2,
@@ -177,7 +322,7 @@ var untypedCases = []struct{ in, want any }{
 }
 
 func TestValuesInAnAnyDecodeToBasicTypes(t *testing.T) {
-	for _, c := range untypedCases {
+	for _, c := range slices.Concat(untypedCases, untypedStructs) {
 		if got := roundTrip(t, c.in); !same(got, c.want) {
 			t.Errorf("%T %#v round-tripped to %T %#v, want %T %#v", c.in, c.in, got, got, c.want, c.want)
 		}
@@ -223,15 +368,12 @@ func TestNaNMapKeysRoundTrip(t *testing.T) {
 	}
 }
 
-func TestNilAndOmittedValuesThatChange(t *testing.T) {
+func TestNilValuesThatChange(t *testing.T) {
 	if got := roundTrip(t, []byte(nil)); got == nil || len(got) != 0 {
 		t.Errorf("a nil []byte round-tripped to %#v", got)
 	}
 	if got := roundTrip(t, ptr((*int)(nil))); got != nil {
 		t.Errorf("a pointer to a nil pointer round-tripped to %v", got)
-	}
-	if got := roundTrip(t, maybe{X: 0}); got.X != nil {
-		t.Errorf("an omitted 0 round-tripped to %v", got.X)
 	}
 }
 
@@ -259,7 +401,7 @@ func TestCodecEncoding(t *testing.T) {
 	}
 }
 
-func TestEncodedAndDecodedValuesDoNotShareMemory(t *testing.T) {
+func TestEncodedAndDecodedValuesShareNoMutableMemory(t *testing.T) {
 	c := mustCodec[map[string]any](t)
 	in := []byte("abc")
 	b, _ := c.Encode(map[string]any{"k": in, "s": "text"})
@@ -273,12 +415,32 @@ func TestEncodedAndDecodedValuesDoNotShareMemory(t *testing.T) {
 		t.Error("the decoded slice aliases the encoded bytes")
 	}
 	clear(b)
-	if v["s"] != "text" {
-		t.Error("a decoded string shares the encoded bytes")
-	}
 	again, _ := c.Encode(map[string]any{"other": 1})
 	if len(again) == 0 || b[0] != 0 {
 		t.Error("the next encoding reuses the memory of the last one")
+	}
+}
+
+// A string that a caller keeps must not keep a large value in memory.
+func TestStringsShareOnlySmallEncodings(t *testing.T) {
+	type page struct{ Title, Body string }
+	for size, want := range map[int]string{100: "\x00", 5000: "a"} {
+		b := encoded(t, page{"a", strings.Repeat("x", size)})[1:]
+		got, err := mustCodec[page](t).Decode(b)
+		clear(b)
+		if err != nil || got.Title != want {
+			t.Errorf("with %d bytes, the title is %q, %v after the input was cleared; want %q", size, got.Title, err, want)
+		}
+	}
+}
+
+func TestMessagesDoNotShareTheirInput(t *testing.T) {
+	b, _ := value.Marshal(Name{"a"})
+	var got Name
+	err := value.Unmarshal(b, len(b), &got)
+	clear(b)
+	if err != nil || got.Name != "a" {
+		t.Errorf("got %q, %v after the input was cleared, want a", got.Name, err)
 	}
 }
 

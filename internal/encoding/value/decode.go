@@ -1,110 +1,377 @@
 package value
 
 import (
-	"errors"
+	"encoding/binary"
 	"fmt"
-	"io"
 	"reflect"
-	"sync"
 
-	"github.com/vmihailenco/msgpack/v5"
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
 	"github.com/inelpandzic/imdgo/internal/guard"
 )
 
-var errInExtension = errors.New("unexpected msgpack extension type")
-
-// decoder decodes one value. It validates each part of the input before it lets msgpack decode that part by
-// reflection.
+// A decoder decodes one value in a single pass, and stores each field at its offset.
+//
+// It follows the plan through all containers, and decodes the other values if they are encoded as this package
+// would encode them. It declines the rest, which [decoder.delegate] then checks and hands to msgpack.
 type decoder struct {
-	msgpack *msgpack.Decoder
-	in      reader
-	walk    typedWalk
-	// checkAt is the value of walk.remaining below which the whole input must be checked before more memory
-	// is allocated; see decoder.mayAllocate.
+	typedWalk
+	limits
+	root *Plan
+	// checkAt is the value of remaining below which the whole input must be checked before more memory is
+	// allocated; see decoder.mayAllocate.
 	checkAt uint64
-	root    *shape
-	slack   int
 }
 
-var decoderPool = sync.Pool{New: func() any { return &decoder{msgpack: msgpack.NewDecoder(nil)} }}
-
-// Unmarshal decodes a peer's message of at most limit bytes into v, which must point to a zero value. A
-// malformed message results in an error. It never causes a panic, and takes little more memory than a valid
-// one.
-func Unmarshal(b []byte, limit int, v any) error {
-	if len(b) > limit {
-		return fmt.Errorf("message of %d bytes exceeds the maximum of %d", len(b), limit)
-	}
-	return decode(b, reflect.ValueOf(v).Elem(), messageSlack)
+// limits bounds the memory that a decoded value keeps alive.
+type limits struct {
+	slack int  // the bytes that the value may take beyond maxGrowth times its encoded size
+	share bool // strings may point into the input
 }
+
+func valueLimits(b []byte) limits { return limits{slack: maxSlack, share: MayShare(b)} }
 
 // messageSlack is the memory, in bytes, that a decoded message may take in addition to maxGrowth times its
 // encoded size.
 const messageSlack = 1 << 20
 
-// decode decodes b into v, which is settable and zero. slack is the memory, in bytes, that the result may
-// take beyond maxGrowth times len(b).
-func decode(b []byte, v reflect.Value, slack int) error {
-	return decodeWith(&plan{shape: shapeOf(v.Type())}, b, v, slack)
+// Unmarshal decodes a peer's message of at most limit bytes into v, which must point to a zero value. A
+// malformed message results in an error. It never causes a panic, and takes little more memory than a valid
+// one. The result does not alias b.
+func Unmarshal(b []byte, limit int, v any) error {
+	if len(b) > limit {
+		return fmt.Errorf("message of %d bytes exceeds the maximum of %d", len(b), limit)
+	}
+	variable := reflect.ValueOf(v)
+	return planOf(variable.Type().Elem(), untyped).decode(b, pointerOf(variable), limits{slack: messageSlack})
 }
 
-// decodeWith is like decode, but uses p, the precomputed decoding [plan] for v's type.
-//
-// It converts a panic into an error, because b can come from another node: msgpack panics, for example, on
-// a nil in place of a time.Time. After an error, the decoder is not reused, because msgpack does not reset
-// its state.
-func decodeWith(p *plan, b []byte, v reflect.Value, slack int) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("msgpack panicked: %s", guard.Sprint(p))
-		}
-	}()
-	d := decoderPool.Get().(*decoder)
-	d.in, d.walk, d.root, d.slack = unguardedReader(b, 0), newTypedWalk(b, slack), p.shape, slack
-	d.checkAt = d.walk.remaining - maxUncheckedBytes
-	d.msgpack.Reset(&d.in)
-	d.msgpack.SetMapDecoder(decodeMap)
-	if err := d.decode(p, v); err != nil {
-		return guard.Error(err)
-	}
-	d.walk.off = d.in.off
-	if err := d.walk.end(); err != nil {
-		return err
-	}
-	d.in.b, d.walk.b = nil, nil
-	if len(b) <= maxPooledBytes { // the decoder keeps a buffer as large as the longest string
-		decoderPool.Put(d)
+// decodeValue decodes a stored value into a zero variable.
+func (p *Plan) decodeValue(b []byte, to pointer) error {
+	if err := p.decode(b, to, valueLimits(b)); err != nil {
+		return fmt.Errorf("decoding %s: %w", p.typ, err)
 	}
 	return nil
 }
 
-// delegate checks the next value, and lets msgpack decode it by reflection.
-func (d *decoder) delegate(s *shape, v reflect.Value) error {
-	b, start := d.in.b, d.in.off
-	d.walk.off, d.walk.hasExt = start, false
-	if err := d.walk.visit(s); err != nil {
+// decode decodes b into a zero variable. It converts a panic of msgpack or of the application's code into an
+// error, because b can come from another node.
+func (p *Plan) decode(b []byte, to pointer, l limits) (err error) {
+	defer func() {
+		if recovered := recover(); recovered != nil {
+			err = fmt.Errorf("decoder panicked: %s", guard.Sprint(recovered))
+		}
+	}()
+	d := decoder{typedWalk: newTypedWalk(b, l.slack), limits: l, root: p}
+	d.checkAt = d.remaining - maxUncheckedBytes
+	if err := d.decode(p, to); err != nil {
 		return err
 	}
-	end := d.walk.off
-	if end < len(b) {
-		if err := d.mayAllocate(); err != nil {
+	return d.end()
+}
+
+// decode decodes the next value.
+func (d *decoder) decode(p *Plan, to pointer) error {
+	if d.off == len(d.b) {
+		return d.skip(1) // reports the truncation
+	}
+	accepted := false
+	switch code := d.b[d.off]; p.class {
+	case classString:
+		return d.decodeString(p, to)
+	case classBool:
+		if code == msgpcode.True || code == msgpcode.False {
+			to.setBool(code == msgpcode.True)
+			d.off++
+			return nil
+		}
+	case classInt, classUint:
+		accepted = d.decodeInteger(p, to)
+	case classFloat:
+		accepted = d.decodeFloat(p, to)
+	case classBytes, classByteArray:
+		accepted = d.decodeBytes(p, to)
+	case classTime:
+		accepted = d.decodeTime(to)
+	case classAny:
+		content, err := d.decodeAny(p)
+		to.setAny(content)
+		return err
+	case classPointer:
+		if code != msgpcode.Nil {
+			return d.decodePointer(p, to)
+		}
+	case classSlice, classArray:
+		if isArray(code) {
+			return d.decodeContainer(p, to)
+		}
+	case classMap:
+		if isMap(code) {
+			return d.decodeContainer(p, to)
+		}
+	case classStruct:
+		if isMap(code) || isArray(code) {
+			return d.decodeContainer(p, to)
+		}
+	}
+	switch {
+	case accepted:
+		return nil
+	case d.b[d.off] == msgpcode.Nil: // the variable is zero already
+		return d.visit(p)
+	}
+	return d.delegateAt(p, to)
+}
+
+func (d *decoder) decodeString(p *Plan, to pointer) error {
+	content, ok := d.str()
+	if !ok {
+		return d.delegateAt(p, to)
+	}
+	to.setString(d.string(content))
+	return nil
+}
+
+// The methods that report false have declined the next value, and consumed nothing.
+
+// str consumes a string, and returns its content.
+func (d *decoder) str() (content []byte, ok bool) {
+	rest := d.b[d.off:]
+	if len(rest) == 0 || !msgpcode.IsString(rest[0]) {
+		return nil, false
+	}
+	if size := 1 + int(rest[0]-msgpcode.FixedStrLow); msgpcode.IsFixedString(rest[0]) && size <= len(rest) {
+		d.off += size
+		return rest[1:size], true
+	}
+	t, reason := scan(rest)
+	if reason != "" {
+		return nil, false
+	}
+	d.off += t.size
+	return text(rest[:t.size])
+}
+
+// string converts a part of the input.
+func (d *decoder) string(content []byte) string {
+	if d.share && len(content) > 0 { // an empty one could point past the input, and keep another object alive
+		return sharedString(content)
+	}
+	return string(content)
+}
+
+func (d *decoder) decodeInteger(p *Plan, to pointer) bool {
+	rest := d.b[d.off:]
+	if rest[0] <= msgpcode.PosFixedNumHigh { // fits every type
+		to.setUint(p.size, uint64(rest[0]))
+		d.off++
+		return true
+	}
+	size := integerSize(rest[0])
+	if size == 0 || size > len(rest) {
+		return false
+	}
+	n, _ := newNumber(rest[:size])
+	if !n.fitsInteger(p) {
+		return false
+	}
+	to.setUint(p.size, n.bits)
+	d.off += size
+	return true
+}
+
+func (d *decoder) decodeFloat(p *Plan, to pointer) bool {
+	switch rest := d.b[d.off:]; {
+	case len(rest) <= p.size:
+		return false
+	case rest[0] == msgpcode.Double && p.size == 8:
+		to.setUint(8, binary.BigEndian.Uint64(rest[1:]))
+	case rest[0] == msgpcode.Float && p.size == 4:
+		to.setUint(4, uint64(binary.BigEndian.Uint32(rest[1:])))
+	default:
+		return false
+	}
+	d.off += 1 + p.size
+	return true
+}
+
+func (d *decoder) decodeBytes(p *Plan, to pointer) bool {
+	rest := d.b[d.off:]
+	t, reason := scan(rest)
+	if reason != "" {
+		return false
+	}
+	switch content, ok := text(rest[:t.size]); {
+	case ok && p.class == classBytes:
+		to.setByteSlice(cloneBytes(content))
+	case ok && len(content) == p.size:
+		copy(to.bytes(p.size), content)
+	default:
+		return false
+	}
+	d.off += t.size
+	return true
+}
+
+func (d *decoder) decodeTime(to pointer) bool {
+	rest := d.b[d.off:]
+	t, reason := scan(rest)
+	if reason != "" || t.ext == 0 {
+		return false
+	}
+	at, ok := extensionOf(rest, t).time()
+	if !ok {
+		return false
+	}
+	to.setTime(at)
+	d.off += t.size
+	return true
+}
+
+func (d *decoder) decodePointer(p *Plan, to pointer) error {
+	if err := d.charge(1, p.elem.size); err != nil {
+		return err
+	}
+	if err := d.mayAllocate(); err != nil {
+		return err
+	}
+	target := reflect.New(p.elem.typ)
+	to.setPointer(pointerOf(target))
+	if p.elem.isOpaque() {
+		return d.delegate(p.elem, target.Elem())
+	}
+	return d.decode(p.elem, pointerOf(target))
+}
+
+func (d *decoder) decodeContainer(p *Plan, to pointer) error {
+	start := d.off
+	t, err := d.next()
+	if err != nil {
+		return err
+	}
+	isMap := isMap(d.b[start])
+	if p.class == classSlice || p.class == classMap {
+		if err := d.reserveContainer(p, t.items, isMap); err != nil {
 			return err
 		}
 	}
-	d.in = unguardedReader(b[:end], start) // a type's own decoder must not reach unchecked bytes
-	if d.walk.hasExt {
-		d.in.next = start
+	d.depth++
+	switch {
+	case p.class == classStruct && isMap:
+		err = d.decodeFields(p, to, t.items/2)
+	case p.class == classStruct && t.items == len(p.fields):
+		for i := 0; i < t.items && err == nil; i++ {
+			err = d.decode(p.fields[i].plan, to.add(p.fields[i].offset))
+		}
+	case p.class == classMap:
+		err = d.decodeMap(p, to, t.items/2)
+	case p.class == classSlice:
+		err = d.decodeElements(p.elem, p.makeSlice(to, t.items), t.items)
+	case p.class == classArray && t.items == p.typ.Len():
+		err = d.decodeElements(p.elem, to, t.items)
+	default:
+		err = p.mismatchError(start, fmt.Sprintf("%d values", t.items))
 	}
-	if err := d.msgpack.DecodeValue(v); err != nil {
+	d.depth--
+	return err
+}
+
+// decodeFields decodes a struct that is stored with names. It expects the fields in the order of their
+// declaration, and looks a name up only if that fails. Fields may be missing, and unknown ones are skipped.
+func (d *decoder) decodeFields(p *Plan, to pointer, pairs int) (err error) {
+	next := 0
+	for ; pairs > 0 && err == nil; pairs-- {
+		var f *field
+		if next < len(p.fields) && d.consume(p.fields[next].encodedName) {
+			f = &p.fields[next]
+		} else {
+			f, err = d.fieldByName(p)
+		}
+		if f != nil {
+			next = f.position + 1
+			err = d.decode(f.plan, to.add(f.offset))
+		}
+	}
+	return err
+}
+
+// consume consumes prefix if the input continues with it.
+func (d *decoder) consume(prefix string) bool {
+	end := d.off + len(prefix)
+	if end > len(d.b) || string(d.b[d.off:end]) != prefix {
+		return false
+	}
+	d.off = end
+	return true
+}
+
+// makeSlice sets a slice to n new elements without spare capacity, and returns its array.
+func (p *Plan) makeSlice(to pointer, n int) pointer {
+	if n == 0 || p.elem.class == classString { // an empty slice has no element type
+		return to.makeStrings(n)
+	}
+	slice := to.variable(p.typ)
+	slice.SetZero() // malformed input may repeat a field
+	slice.Grow(n)   // unlike reflect.MakeSlice, it allocates no header
+	slice.SetLen(n)
+	slice.SetCap(n)
+	return pointerOf(slice)
+}
+
+func (d *decoder) decodeElements(elem *Plan, array pointer, n int) (err error) {
+	for i := 0; i < n && err == nil; i++ {
+		err = d.decode(elem, array.add(i*elem.size))
+	}
+	return err
+}
+
+func (d *decoder) decodeMap(p *Plan, to pointer, pairs int) error {
+	if p.key.isPlain(stringType) && p.elem.isPlain(stringType) {
+		return d.decodeStringMap(p.elem, to, pairs)
+	}
+	m := reflect.MakeMapWithSize(p.typ, pairs)
+	to.setPointer(pointerOf(m))
+	key, elem := reflect.New(p.key.typ), reflect.New(p.elem.typ)
+	for range pairs {
+		key.Elem().SetZero()
+		elem.Elem().SetZero()
+		d.inKey = true
+		err := d.decode(p.key, pointerOf(key))
+		d.inKey = false
+		if err != nil {
+			return err
+		}
+		if err := d.decode(p.elem, pointerOf(elem)); err != nil {
+			return err
+		}
+		m.SetMapIndex(key.Elem(), elem.Elem())
+	}
+	return nil
+}
+
+// decodeStringMap is the common case of decodeMap, without its reflection. p is the plan of a string.
+func (d *decoder) decodeStringMap(p *Plan, to pointer, pairs int) error {
+	m := make(map[string]string, pairs)
+	to.setStringMap(m)
+	for range pairs {
+		var key, elem string
+		if err := d.decodeString(p, pointerTo(&key)); err != nil {
+			return err
+		}
+		if err := d.decodeString(p, pointerTo(&elem)); err != nil {
+			return err
+		}
+		m[key] = elem
+	}
+	return nil
+}
+
+// reserveContainer accounts for a container that is about to be allocated.
+func (d *decoder) reserveContainer(p *Plan, items int, isMap bool) error {
+	if err := d.chargeContainer(p, items, isMap); err != nil {
 		return err
 	}
-	if unread := end - d.in.off; unread != 0 {
-		return fmt.Errorf("%d bytes were not read", unread)
-	}
-	d.in = unguardedReader(b, end)
-	normalizeIn(v, s)
-	return nil
+	return d.mayAllocate()
 }
 
 // maxUncheckedBytes is the memory in bytes that a value may take before all of its input is checked.
@@ -113,68 +380,9 @@ const maxUncheckedBytes = 32 << 10
 // mayAllocate must be called between accounting for memory and allocating it. It checks the whole
 // input once the value turns out to be large, so that rejecting an input never takes much memory.
 func (d *decoder) mayAllocate() error {
-	if d.walk.remaining >= d.checkAt {
+	if d.remaining >= d.checkAt {
 		return nil
 	}
 	d.checkAt = 0
-	return checkFor(d.root, d.walk.b, d.slack)
-}
-
-// reader reads input that passed Check, and fails if msgpack mistakes an extension's payload for a value.
-//
-// Check does not inspect the payload of an extension. Where msgpack expects a map, it skips an extension's
-// header and decodes the payload as a map, without checking its size or depth. msgpack reads codes with
-// ReadByte and payloads with Read, so a ReadByte inside a payload reveals the mistake.
-type reader struct {
-	b    []byte
-	off  int
-	next int // offset of the next token
-	ext  int // offset of the current extension's payload; equal to next for other tokens
-}
-
-// unguardedReader returns a reader that does not check for extensions. It is for input that contains none,
-// and for plans, which never let msgpack read one.
-func unguardedReader(b []byte, off int) reader {
-	return reader{b: b, off: off, next: len(b), ext: len(b)}
-}
-
-func (r *reader) ReadByte() (byte, error) {
-	if r.off >= len(r.b) {
-		return 0, io.EOF
-	}
-	for r.next <= r.off {
-		r.advance()
-	}
-	if r.off >= r.ext {
-		return 0, errInExtension
-	}
-	c := r.b[r.off]
-	r.off++
-	return c, nil
-}
-
-func (r *reader) advance() {
-	t, _ := scan(r.b[r.next:])
-	r.ext = r.next + t.size
-	if t.ext > 0 {
-		r.ext = r.next + t.ext
-	}
-	r.next += t.size
-}
-
-func (r *reader) UnreadByte() error {
-	if r.off == 0 {
-		return errors.New("nothing to unread")
-	}
-	r.off--
-	return nil
-}
-
-func (r *reader) Read(p []byte) (int, error) {
-	if r.off >= len(r.b) && len(p) > 0 {
-		return 0, io.EOF
-	}
-	n := copy(p, r.b[r.off:])
-	r.off += n
-	return n, nil
+	return checkFor(d.root, d.b, d.slack)
 }

@@ -2,8 +2,13 @@ package value
 
 import (
 	"bytes"
+	"encoding"
+	"errors"
+	"fmt"
 	"reflect"
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
 
@@ -13,28 +18,260 @@ import (
 // maxPooledBytes is the size of the largest encoder or decoder buffer that is reused.
 const maxPooledBytes = 64 << 10
 
+// An encoder encodes one value. It follows the value's plan down to the native parts, and leaves those to msgpack.
 type encoder struct {
 	msgpack *msgpack.Encoder
 	buf     bytes.Buffer
+	depth   int // the number of enclosing containers
+	checks
 }
 
-var encoderPool = sync.Pool{New: func() any { return &encoder{msgpack: msgpack.NewEncoder(nil)} }}
+// checks says how much of an encoding has to be verified, so that readers will be able to decode it.
+type checks struct {
+	checkFit  bool // a marshaler may have written nil, which would be decoded as the zero value
+	tryDecode bool // a marshaler in an any has written raw msgpack, which only its own type may understand
+}
 
-// Marshal returns the encoding of a message for other nodes, which decode it with Unmarshal.
-func Marshal(v any) ([]byte, error) { return encode(reflect.ValueOf(v)) }
+var encoders = sync.Pool{New: func() any { return &encoder{msgpack: msgpack.NewEncoder(nil)} }}
 
-// encode returns the encoding of v. If a method of v panics, the encoder is not returned to the pool.
-func encode(v reflect.Value) ([]byte, error) {
-	e := encoderPool.Get().(*encoder)
+func newEncoder() *encoder {
+	e := encoders.Get().(*encoder)
 	e.buf.Reset()
+	e.depth, e.checks = 0, checks{}
 	e.msgpack.Reset(&e.buf) // every time, because a marshaler can change the options
 	e.msgpack.UseCompactInts(true)
 	e.msgpack.SetSortMapKeys(true)
-	err := guard.Error(e.msgpack.EncodeValue(v))
+	return e
+}
+
+// finish returns the encoded bytes and err, and releases e. If a marshaler panics, e is never reused.
+func (e *encoder) finish(err error) ([]byte, error) {
 	if e.buf.Cap() > maxPooledBytes {
 		return e.buf.Bytes(), err
 	}
 	b := bytes.Clone(e.buf.Bytes())
-	encoderPool.Put(e)
+	encoders.Put(e)
 	return b, err
+}
+
+// Marshal returns the encoding of a message for other nodes, which decode it with Unmarshal.
+func Marshal(v any) ([]byte, error) {
+	e := newEncoder()
+	return e.finish(e.msgpack.EncodeValue(reflect.ValueOf(v)))
+}
+
+func encodeString(s string) string {
+	b, _ := Marshal(s) // encoding a string cannot fail
+	return string(b)
+}
+
+// largeValueBytes is the encoded size above which a value may exceed the decoder's memory limit.
+const largeValueBytes = 4 << 10
+
+// encodeValue returns the Msgpack encoding of v, which is addressable.
+func (p *Plan) encodeValue(v reflect.Value) ([]byte, error) {
+	e := newEncoder()
+	err := e.encode(p, v)
+	checks := e.checks
+	b, err := e.finish(err)
+	if err != nil {
+		setHolder(err, p.target(), "")
+		return nil, fmt.Errorf("encoding %s: %w", p.typ, err)
+	}
+	if checks.checkFit || len(b) > largeValueBytes {
+		err = checkFor(p, b, maxSlack)
+	} else {
+		err = Check(b)
+	}
+	if err == nil && checks.tryDecode {
+		err = p.decode(b, pointerOf(reflect.New(p.typ)), valueLimits(b))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: the encoded %s cannot be decoded: %w", ErrUnsupported, p.typ, err)
+	}
+	return b, nil
+}
+
+// encode encodes v, which is addressable, or comes from Plan.addressable.
+func (e *encoder) encode(p *Plan, v reflect.Value) error {
+	switch p.class { // these spare msgpack the lookup of the type
+	case classBool:
+		return e.msgpack.EncodeBool(v.Bool())
+	case classInt:
+		return e.msgpack.EncodeInt(v.Int())
+	case classUint:
+		return e.msgpack.EncodeUint(v.Uint())
+	case classString:
+		return e.msgpack.EncodeString(v.String())
+	}
+	if p.native {
+		e.checkFit = e.checkFit || p.hasMarshaler
+		return guard.Error(e.msgpack.EncodeValue(v))
+	}
+	switch p.class {
+	case classFloat:
+		if p.size == 4 {
+			return e.msgpack.EncodeFloat32(float32(v.Float()))
+		}
+		return e.msgpack.EncodeFloat64(v.Float())
+	case classBytes, classByteArray:
+		return e.msgpack.EncodeBytes(v.Bytes())
+	case classTime:
+		return e.encodeTime(timeOf(v), p.mode)
+	case classNumber:
+		return e.encodeExtension(extension{extNumber, sharedBytes(v.String())})
+	case classAny:
+		return e.encodeAny(v.Interface(), p.mode)
+	case classPointer:
+		if v.IsNil() {
+			return e.msgpack.EncodeNil()
+		}
+		return e.encode(p.elem, v.Elem())
+	case classSlice, classArray, classMap, classStruct:
+		return e.encodeContainer(p, v)
+	}
+	return guard.Error(e.encodeOpaque(p, v.Addr().Interface()))
+}
+
+// timeOf returns v, whose class is classTime, as a time.Time.
+func timeOf(v reflect.Value) time.Time {
+	if v.Type() != timeType {
+		v = v.Convert(timeType)
+	}
+	t, _ := reflect.TypeAssert[time.Time](v)
+	return t
+}
+
+func (e *encoder) encodeTime(t time.Time, m mode) error {
+	_, offset := t.Zone()
+	if offset == 0 || m == untyped {
+		return e.msgpack.EncodeTime(t)
+	}
+	var payload [zonedTimeSize]byte
+	return e.encodeExtension(extension{extZonedTime, appendZonedTime(payload[:0], t, offset)})
+}
+
+func (e *encoder) encodeExtension(x extension) error {
+	err := e.msgpack.EncodeExtHeader(x.id, len(x.payload))
+	e.buf.Write(x.payload)
+	return err
+}
+
+// encodeOpaque encodes the target of pointer with the application's code.
+func (e *encoder) encodeOpaque(p *Plan, pointer any) (err error) {
+	e.checkFit = e.checkFit || p.class != classCodec
+	e.tryDecode = e.tryDecode || p.mode != typed && p.class <= classMarshaler
+	var data []byte
+	switch p.class {
+	case classEncoder:
+		return pointer.(msgpack.CustomEncoder).EncodeMsgpack(e.msgpack)
+	case classMarshaler:
+		data, err = pointer.(msgpack.Marshaler).MarshalMsgpack()
+		e.buf.Write(data)
+		return err
+	case classBinary:
+		data, err = pointer.(encoding.BinaryMarshaler).MarshalBinary()
+	case classText:
+		data, err = pointer.(encoding.TextMarshaler).MarshalText()
+	default:
+		data, err = p.codec.Marshal(pointer)
+	}
+	if err != nil {
+		return err
+	}
+	if data == nil && p.class == classCodec { // such as an empty protobuf message, which must not return as a nil pointer
+		data = []byte{}
+	}
+	return e.msgpack.EncodeBytes(data)
+}
+
+var errTooDeep = fmt.Errorf("%w: it contains itself, or nests more than %d levels deep", ErrUnsupported, MaxDepth)
+
+func (e *encoder) encodeContainer(p *Plan, v reflect.Value) (err error) {
+	if (p.class == classSlice || p.class == classMap) && v.IsNil() {
+		return e.msgpack.EncodeNil()
+	}
+	if e.depth == MaxDepth {
+		return errTooDeep
+	}
+	e.depth++
+	switch p.class {
+	case classStruct:
+		err = e.encodeStruct(p, v)
+	case classMap:
+		err = e.encodeMap(p, v)
+	default:
+		err = e.msgpack.EncodeArrayLen(v.Len())
+		for i := 0; i < v.Len() && err == nil; i++ {
+			err = e.encode(p.elem, v.Index(i))
+		}
+	}
+	e.depth--
+	return err
+}
+
+func (e *encoder) encodeStruct(p *Plan, v reflect.Value) error {
+	n := len(p.fields)
+	for i := range p.fields {
+		if p.omits(&p.fields[i], v) {
+			n--
+		}
+	}
+	e.buf.Write(appendContainer(e.buf.AvailableBuffer(), !p.asArray, n))
+	for i := range p.fields {
+		f := &p.fields[i]
+		if p.omits(f, v) {
+			continue
+		}
+		if !p.asArray {
+			e.buf.WriteString(f.encodedName)
+		}
+		if err := e.encode(f.plan, v.FieldByIndex(f.index)); err != nil {
+			setHolder(err, p, "."+f.goName)
+			return err
+		}
+	}
+	return nil
+}
+
+// omits reports whether the field f of the struct v is left out. Only a zero value is, so it returns equal.
+func (p *Plan) omits(f *field, v reflect.Value) bool {
+	return f.omitEmpty && !p.asArray && v.FieldByIndex(f.index).IsZero()
+}
+
+// encodeMap encodes a map. It sorts keys that are strings, so that equal maps have equal encodings.
+func (e *encoder) encodeMap(p *Plan, v reflect.Value) error {
+	if err := e.msgpack.EncodeMapLen(v.Len()); err != nil {
+		return err
+	}
+	if p.key.isPlain(stringType) && p.elem.isPlain(anyType) {
+		return e.encodeAnyPairs(v.Convert(anyMapType).Interface().(map[string]any), p.mode)
+	}
+	if p.key.class == classAny {
+		if err := checkAnyKeys(v.MapKeys(), p.mode); err != nil {
+			return err
+		}
+	}
+	key, elem := reflect.New(p.key.typ).Elem(), reflect.New(p.elem.typ).Elem()
+	var names []string
+	for it := v.MapRange(); it.Next(); {
+		key.SetIterKey(it)
+		if p.key.class == classString {
+			names = append(names, key.String())
+			continue
+		}
+		elem.SetIterValue(it)
+		if err := errors.Join(e.encode(p.key, key), e.encode(p.elem, elem)); err != nil {
+			return err
+		}
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		key.SetString(name)
+		elem.Set(v.MapIndex(key))
+		if err := errors.Join(e.encode(p.key, key), e.encode(p.elem, elem)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -1,9 +1,46 @@
 package value
 
-import "reflect"
+import (
+	"errors"
+	"reflect"
+)
 
-// DecodeUnplanned is [Codec.Decode] without a plan.
-func DecodeUnplanned[V any](b []byte) (v V, err error) {
-	err = decode(b, reflect.ValueOf(&v).Elem(), maxSlack)
+// DecodeWithLibrary checks b, and lets msgpack's reflection decode all of it.
+func (t Typed[V]) DecodeWithLibrary(b []byte) (v V, err error) {
+	defer func() {
+		if recover() != nil {
+			err = errors.New("msgpack panicked")
+		}
+	}()
+	if err := checkFor(t.Plan, b, maxSlack); err != nil {
+		return v, err
+	}
+	err = decodeWithLibrary(t.Plan, b, true, reflect.ValueOf(&v).Elem())
 	return v, err
+}
+
+// IsNative reports whether msgpack's reflection encodes the whole type.
+func (p *Plan) IsNative() bool { return p.native }
+
+// HasQuirk reports whether the well-formed b repeats a key in a map, where msgpack merges the two values, or holds
+// one of this package's extensions, which msgpack does not know.
+func HasQuirk(b []byte) bool { return hasQuirk(&byteWalk{b: b}) }
+
+func hasQuirk(w *byteWalk) (found bool) {
+	b := w.b[w.off:]
+	t, _ := w.next()
+	if t.ext > 0 {
+		id := extensionOf(b, t).id
+		return id == extZonedTime || id == extNumber
+	}
+	keys := make(map[string]bool)
+	for i := range t.items {
+		start := w.off
+		found = hasQuirk(w) || found
+		if name, ok := text(w.b[start:w.off]); ok && isMap(b[0]) && i%2 == 0 {
+			found = found || keys[string(name)]
+			keys[string(name)] = true
+		}
+	}
+	return found
 }

@@ -2,40 +2,93 @@ package value
 
 import (
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/vmihailenco/tagparser/v2"
 )
 
-// Fingerprint returns a hash of the stored shape of V: the names and kinds of its stored fields,
+// Fingerprint returns a hash of the stored shape of the type: the names and kinds of its stored fields,
 // recursively. Fingerprints are stored with values, so they must never change.
-func (c *Codec[V]) Fingerprint() uint32 {
-	return uint32(make(fingerprints).of(reflect.TypeFor[V](), 0))
-}
+func (p *Plan) Fingerprint() uint32 { return uint32(make(fingerprints).of(p, 0)) }
 
-// fingerprints memoizes the hashes of the types that one type contains. A recursive type is expanded up to
+// fingerprints memoizes the hashes of the parts of one type. A recursive type is expanded up to
 // MaxDepth levels. That covers every value that can be stored, and keeps the fingerprint independent of the
 // names of recursive types.
-type fingerprints map[typeAtDepth]uint64
+type fingerprints map[planAtDepth]uint64
 
-type typeAtDepth struct {
-	reflect.Type
+type planAtDepth struct {
+	*Plan
 	depth int
 }
 
-func (f fingerprints) of(t reflect.Type, depth int) uint64 {
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	hash, ok := f[typeAtDepth{t, depth}]
+func (f fingerprints) of(p *Plan, depth int) uint64 {
+	p = p.target()
+	hash, ok := f[planAtDepth{p, depth}]
 	if !ok && depth <= MaxDepth {
-		hash = xxhash.Sum64String(f.describe(t, depth+1))
-		f[typeAtDepth{t, depth}] = hash
+		hash = xxhash.Sum64String(f.describe(p, depth+1))
+		f[planAtDepth{p, depth}] = hash
 	}
 	return hash
+}
+
+func (f fingerprints) describe(p *Plan, depth int) string {
+	switch p.class {
+	case classRejected: // in a part that has a codec
+		return p.typ.Kind().String()
+	case classBool:
+		return "bool"
+	case classInt, classUint:
+		return "integer"
+	case classFloat:
+		return "float"
+	case classString, classBytes, classByteArray:
+		return "bytes"
+	case classTime:
+		return "marshaler Time"
+	case classSlice, classArray:
+		return fmt.Sprintf("list %x", f.of(p.elem, depth))
+	case classMap:
+		return fmt.Sprintf("map %x %x", f.of(p.key, depth), f.of(p.elem, depth))
+	case classStruct:
+		if p.mode == structural {
+			return f.describeExported(p, depth)
+		}
+		return f.describeStruct(p, depth)
+	case classAny:
+		return "any"
+	case classCodec:
+		return "codec " + f.describe(planOf(p.typ, structural).target(), depth)
+	}
+	return "marshaler " + unqualified(p.typ.String())
+}
+
+func (f fingerprints) describeStruct(p *Plan, depth int) string {
+	var fields []string
+	for _, field := range p.fields {
+		fields = append(fields, fmt.Sprintf("%x %x", field.name, f.of(field.plan, depth)))
+	}
+	if p.asArray {
+		return "tuple " + strings.Join(fields, ",")
+	}
+	slices.Sort(fields)
+	return "struct " + strings.Join(fields, ",")
+}
+
+// describeExported describes a struct in a part that has a codec. Tags count, because they may hold the names or
+// numbers under which the codec stores the fields. A struct without exported fields has only its name.
+func (f fingerprints) describeExported(p *Plan, depth int) string {
+	var fields []string
+	for i, m := range p.members {
+		if sf := p.typ.Field(i); sf.IsExported() || sf.Anonymous {
+			fields = append(fields, fmt.Sprintf("%x %x %x", sf.Name, sf.Tag, f.of(m.plan, depth)))
+		}
+	}
+	if len(fields) == 0 {
+		return "opaque " + unqualified(p.typ.Name())
+	}
+	slices.Sort(fields)
+	return "struct " + strings.Join(fields, ",")
 }
 
 // unqualified removes the package paths, and the numbers of local types, from the name of a type. It avoids
@@ -51,44 +104,4 @@ func unqualified(name string) (result string) {
 		result, name = result+word+name[end:next], name[next:]
 	}
 	return result
-}
-
-func (f fingerprints) describe(t reflect.Type, depth int) string {
-	switch kind, zero := t.Kind(), reflect.Zero(t); {
-	case kind == reflect.Interface:
-		return "any"
-	case encodesItself(t):
-		return "marshaler " + unqualified(t.String())
-	case kind == reflect.Bool:
-		return "bool"
-	case zero.CanInt(), zero.CanUint():
-		return "integer"
-	case zero.CanFloat():
-		return "float"
-	case kind == reflect.Struct:
-		return f.describeStruct(t, depth)
-	case kind == reflect.Map:
-		return fmt.Sprintf("map %x %x", f.of(t.Key(), depth), f.of(t.Elem(), depth))
-	case kind == reflect.String, t.Elem().Kind() == reflect.Uint8:
-		return "bytes"
-	}
-	return fmt.Sprintf("list %x", f.of(t.Elem(), depth))
-}
-
-func (f fingerprints) describeStruct(t reflect.Type, depth int) string {
-	var fields []string
-	for _, field := range infoOf(t).fields {
-		fields = append(fields, fmt.Sprintf("%x %x", field.name, f.of(field.typ, depth)))
-	}
-	if isStoredAsArray(t) {
-		return "tuple " + strings.Join(fields, ",")
-	}
-	slices.Sort(fields)
-	return "struct " + strings.Join(fields, ",")
-}
-
-func isStoredAsArray(t reflect.Type) bool {
-	options, ok := t.FieldByName("_msgpack")
-	tag := tagparser.Parse(options.Tag.Get("msgpack"))
-	return ok && len(options.Index) == 1 && (tag.HasOption("as_array") || tag.HasOption("asArray"))
 }

@@ -2,22 +2,23 @@ package value
 
 import (
 	"fmt"
+	"math/bits"
 	"reflect"
 
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
 // checkFor is like Check, but also rejects values that msgpack would silently alter when decoding into the
-// type that s describes: msgpack truncates a number that overflows its type, decodes nil as 0, and pads an
+// type that p describes: msgpack truncates a number that overflows its type, decodes nil as 0, and pads an
 // array that is too short. Such values occur when a map's reader and writer use different types, for
 // example during a rolling update of the application.
 //
 // It also rejects values that would take far more memory than their encoding: an empty map takes one byte,
 // and can be decoded as a struct of any size. slack is the memory allowed beyond maxGrowth times the
 // encoded size.
-func checkFor(s *shape, b []byte, slack int) error {
+func checkFor(p *Plan, b []byte, slack int) error {
 	w := newTypedWalk(b, slack)
-	if err := w.visit(s); err != nil {
+	if err := w.visit(p); err != nil {
 		return err
 	}
 	return w.end()
@@ -31,6 +32,9 @@ const (
 	maxSlack = 32 << 20
 	// emptyMapSize is the heap size of an empty map.
 	emptyMapSize = 48
+
+	anySize      = 2 * bits.UintSize / 8
+	anySliceSize = 3 * bits.UintSize / 8
 )
 
 // typedWalk checks encoded values against the type that they will be decoded into.
@@ -45,16 +49,17 @@ func newTypedWalk(b []byte, slack int) typedWalk {
 }
 
 // charge subtracts n elements of size bytes each from the remaining memory.
-func (w *typedWalk) charge(n int, size uintptr) error {
-	if size > 0 && uint64(n) > w.remaining/uint64(size) {
+func (w *typedWalk) charge(n int, size int) error {
+	overflow, bytes := bits.Mul64(uint64(n), uint64(size))
+	if overflow != 0 || bytes > w.remaining {
 		return malformed(w.off, "decoded size exceeds the limit for an encoding of this length")
 	}
-	w.remaining -= uint64(n) * uint64(size)
+	w.remaining -= bytes
 	return nil
 }
 
-// visit checks the next value against s.
-func (w *typedWalk) visit(s *shape) error {
+// visit checks the next value against p.
+func (w *typedWalk) visit(p *Plan) error {
 	start := w.off
 	t, err := w.next()
 	if err != nil {
@@ -62,76 +67,92 @@ func (w *typedWalk) visit(s *shape) error {
 	}
 	token := w.b[start:w.off]
 	if token[0] == msgpcode.Nil {
-		if !s.acceptsNil() {
-			return s.mismatchError(start, "nil")
+		if !p.acceptsNil() {
+			return p.mismatchError(start, "nil")
 		}
 		return nil
 	}
-	for s.kind == reflect.Pointer {
-		s = s.elem
-		if err := w.charge(1, s.Size()); err != nil {
+	for p.class == classPointer {
+		p = p.elem
+		if err := w.charge(1, p.size); err != nil {
 			return err
 		}
 	}
 	if t.container {
 		w.depth++
-		err := w.visitContainer(s, start, t.items)
+		err := w.visitContainer(p, start, t.items)
 		w.depth--
 		return err
 	}
-	if s.opaque {
+	if p.isOpaque() {
 		return nil
 	}
-	if content, ok := text(token); ok && s.kind == reflect.Array && len(content) != s.Len() {
-		return s.mismatchError(start, fmt.Sprintf("%d bytes", len(content)))
+	if content, ok := text(token); ok && p.class == classByteArray && len(content) != p.typ.Len() {
+		return p.mismatchError(start, fmt.Sprintf("%d bytes", len(content)))
 	}
-	if n, ok := newNumber(token); ok && !n.fits(s.Type, w.inKey) {
-		return s.mismatchError(start, n.String())
+	if n, ok := newNumber(token); ok && !n.fits(p, w.inKey) {
+		return p.mismatchError(start, n.String())
 	}
 	return nil
 }
 
-func (s *shape) mismatchError(off int, value string) error {
-	return fmt.Errorf("at byte %d: cannot decode %s into type %s", off, value, s.Type)
+// acceptsNil reports whether nil is a valid encoding for the type. A marshaler may encode its zero value as
+// nil.
+func (p *Plan) acceptsNil() bool {
+	switch kind := p.typ.Kind(); {
+	case p.class == classCodec:
+		return false
+	case kind == reflect.Pointer, kind == reflect.Interface, kind == reflect.Slice, kind == reflect.Map:
+		return true
+	case !p.isOpaque():
+		return false
+	}
+	e := newEncoder()
+	zero, err := e.finish(e.encode(p, reflect.New(p.typ).Elem()))
+	return err == nil && len(zero) == 1 && zero[0] == msgpcode.Nil
 }
 
-func (w *typedWalk) visitContainer(s *shape, start, items int) error {
+func (p *Plan) mismatchError(off int, value string) error {
+	return fmt.Errorf("at byte %d: cannot decode %s into type %s", off, value, p.typ)
+}
+
+func (w *typedWalk) visitContainer(p *Plan, start, items int) error {
 	isMap := isMap(w.b[start])
-	if err := w.chargeContainer(s, items, isMap); err != nil {
+	if err := w.chargeContainer(p, items, isMap); err != nil {
 		return err
 	}
 	switch {
-	case s.kind == reflect.Interface:
-		return w.visitList(items, func(int) *shape { return anyShape })
-	case s.opaque:
-	case s.kind == reflect.Map && isMap:
-		return w.visitMap(s, items/2)
-	case s.kind == reflect.Struct && isMap:
-		return w.visitFields(s, items/2)
-	case s.kind == reflect.Struct && items != len(s.fields), s.kind == reflect.Array && !isMap && items != s.Len():
-		return s.mismatchError(start, fmt.Sprintf("%d values", items))
-	case s.kind == reflect.Struct:
-		return w.visitList(items, func(i int) *shape { return s.fields[i].shape })
-	case !isMap && (s.kind == reflect.Slice || s.kind == reflect.Array):
-		return w.visitList(items, func(int) *shape { return s.elem })
+	case p.class == classAny:
+		return w.visitList(items, func(int) *Plan { return p })
+	case p.isOpaque():
+	case p.class == classMap && isMap:
+		return w.visitMap(p, items/2)
+	case p.class == classStruct && isMap:
+		return w.visitFields(p, items/2)
+	case p.class == classStruct && items != len(p.fields), p.class == classArray && !isMap && items != p.typ.Len():
+		return p.mismatchError(start, fmt.Sprintf("%d values", items))
+	case p.class == classStruct:
+		return w.visitList(items, func(i int) *Plan { return p.fields[i].plan })
+	case !isMap && (p.class == classSlice || p.class == classArray):
+		return w.visitList(items, func(int) *Plan { return p.elem })
 	}
-	return w.skip(items) // msgpack itself rejects a wrong type
+	return w.skip(items) // the decoder rejects a wrong type
 }
 
 // chargeContainer accounts for the elements of a container. Struct fields and array elements are already
 // included in the size of their parent.
-func (w *typedWalk) chargeContainer(s *shape, items int, isMap bool) error {
-	head, element := uintptr(0), uintptr(0)
+func (w *typedWalk) chargeContainer(p *Plan, items int, isMap bool) error {
+	head, element := 0, 0
 	switch {
-	case s.kind == reflect.Interface && isMap:
-		head, element = emptyMapSize, anyShape.Size()
-	case s.kind == reflect.Interface:
-		head, element = reflect.TypeFor[[]any]().Size(), anyShape.Size()
-	case s.opaque:
-	case s.kind == reflect.Map && isMap:
-		head, element, items = emptyMapSize, s.key.Size()+s.elem.Size(), items/2
-	case s.kind == reflect.Slice && !isMap:
-		element = s.elem.Size()
+	case p.class == classAny && isMap:
+		head, element = emptyMapSize, anySize
+	case p.class == classAny:
+		head, element = anySliceSize, anySize
+	case p.isOpaque():
+	case p.class == classMap && isMap:
+		head, element, items = emptyMapSize, p.key.size+p.elem.size, items/2
+	case p.class == classSlice && !isMap:
+		element = p.elem.size
 	}
 	if err := w.charge(1, head); err != nil {
 		return err
@@ -139,22 +160,22 @@ func (w *typedWalk) chargeContainer(s *shape, items int, isMap bool) error {
 	return w.charge(items, element)
 }
 
-func (w *typedWalk) visitList(n int, shapeOf func(i int) *shape) error {
+func (w *typedWalk) visitList(n int, planAt func(i int) *Plan) error {
 	for i := range n {
-		if err := w.visit(shapeOf(i)); err != nil {
+		if err := w.visit(planAt(i)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *typedWalk) visitMap(s *shape, pairs int) error {
+func (w *typedWalk) visitMap(p *Plan, pairs int) error {
 	for range pairs {
 		w.inKey = true
-		err := w.visit(s.key)
+		err := w.visit(p.key)
 		w.inKey = false
 		if err == nil {
-			err = w.visit(s.elem)
+			err = w.visit(p.elem)
 		}
 		if err != nil {
 			return err
@@ -163,27 +184,34 @@ func (w *typedWalk) visitMap(s *shape, pairs int) error {
 	return nil
 }
 
-// visitFields checks the fields of a struct. msgpack ignores unknown fields.
-func (w *typedWalk) visitFields(s *shape, pairs int) error {
-	for range pairs {
-		start := w.off
-		if err := w.skip(1); err != nil {
-			return err
-		}
-		name, _ := text(w.b[start:w.off])
-		f := s.names[string(name)]
-		if f == nil && w.inKey {
-			return s.mismatchError(start, fmt.Sprintf("the field %q", name))
-		}
-		err := error(nil)
-		if f == nil {
-			err = w.skip(1)
-		} else {
-			err = w.visit(f)
-		}
-		if err != nil {
-			return err
+// visitFields checks the fields of a struct.
+func (w *typedWalk) visitFields(p *Plan, pairs int) (err error) {
+	for ; pairs > 0 && err == nil; pairs-- {
+		var f *field
+		f, err = w.fieldByName(p)
+		if f != nil {
+			err = w.visit(f.plan)
 		}
 	}
-	return nil
+	return err
+}
+
+// fieldByName consumes a name, and returns that field of the struct p. If there is none, it consumes the value
+// too, and returns nil.
+func (w *typedWalk) fieldByName(p *Plan) (*field, error) {
+	start := w.off
+	if err := w.skip(1); err != nil {
+		return nil, err
+	}
+	name, ok := text(w.b[start:w.off])
+	f := p.names[string(name)]
+	switch {
+	case f != nil:
+		return f, nil
+	case !ok:
+		return nil, p.mismatchError(start, "a field without a name")
+	case w.inKey:
+		return nil, p.mismatchError(start, fmt.Sprintf("the field %q", name))
+	}
+	return nil, w.skip(1)
 }

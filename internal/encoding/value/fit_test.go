@@ -149,8 +149,7 @@ func TestEncodeRejectsNilThatCannotBeDecoded(t *testing.T) {
 	type sensor struct{ Level level }
 	checkRoundTrip(t, sensor{5})
 	_, err := mustCodec[sensor](t).Encode(sensor{-1})
-	wantUnsupported(t, err, "the encoded value_test.sensor cannot be decoded: at byte 7: cannot decode nil "+
-		"into type value_test.level")
+	wantUnsupported(t, err, "the encoded sensor cannot be decoded: at byte 7: cannot decode nil into type level")
 }
 
 // msgpack would pad an array, and leave a struct empty.

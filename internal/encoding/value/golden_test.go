@@ -32,10 +32,7 @@ func TestGoldenValues(t *testing.T) {
 
 // encoded returns the Encoding of v as one byte, followed by the encoded value.
 func encoded[V any](t *testing.T, v V) []byte {
-	codec, err := value.NewCodec[V]()
-	if err != nil {
-		t.Fatal(err)
-	}
+	codec := mustCodec[V](t)
 	b, err := codec.Encode(v)
 	if err != nil {
 		t.Fatal(err)

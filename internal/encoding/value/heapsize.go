@@ -3,36 +3,34 @@ package value
 import (
 	"math/bits"
 	"reflect"
-	"sync"
-	"unsafe"
+	"time"
 )
 
-// HeapSize returns the heap memory in bytes that a decoded value keeps alive, including its own
-// variable. decoded points to the value, which must come from [Codec.Decode] of encoded and must not
-// be shared yet. allocSize rounds a size up as Go's allocator does. HeapSize returns false if the
-// size exceeds limit, or if the value owns memory that reflection cannot see: a function, a channel,
-// an unsafe.Pointer, or a map from a type's own decoder, whose capacity is unknown.
+// HeapSize returns the heap memory in bytes that a decoded value keeps alive, including its own variable, but not
+// encoded. decoded points to the value, which must come from [Typed.Decode] of encoded and must not be shared
+// yet. allocSize rounds a size up as Go's allocator does. HeapSize returns false if the size exceeds limit, or if
+// the value owns memory that reflection cannot see: a function, a channel or an unsafe.Pointer. It assumes that a
+// map was not made with more room than it needs.
 //
 // Since the value is about to be shared, HeapSize also clips the spare capacity of its slices, so that
 // one caller's append cannot reach another. Only unexported fields keep theirs.
 //
-// A type that decodes itself may point to memory that it shares with the rest of the program, such
+// An opaque part may point to memory that it shares with the rest of the program, such
 // as a *time.Location or a registry. That memory costs nothing, and reading it would be a data race.
 // HeapSize therefore decodes such a value a second time, and skips whatever both copies point to.
 // That misses shared memory that the copies reach by different paths, so HeapSize also gives up
-// instead of following such a decoder's pointer to anything that contains a lock or an atomic.
-func HeapSize(decoded any, encoded []byte, limit int64, allocSize func(int) int64) (bytes int64, ok bool) {
-	v := reflect.ValueOf(decoded).Elem()
-	l := layoutOf(v.Type())
-	w := heapWalk{allocSize: allocSize, limit: limit}
-	w.charge(l.size, l.flat)
-	w.scan(v, l, false)
+// instead of following such a part's pointer to anything that contains a lock or an atomic.
+func (p *Plan) HeapSize(decoded any, encoded []byte, limit int64, allocSize func(int) int64) (bytes int64, ok bool) {
+	w := heapWalk{allocSize: allocSize, limit: limit, encoded: encoded}
+	w.charge(p.size, p.memory.flat)
+	w.scan(reflect.ValueOf(decoded).Elem(), p, false)
 	if len(w.pending) > 0 && !w.failed() {
-		second, twin := reflect.New(v.Type()).Elem(), heapWalk{allocSize: allocSize, limit: limit}
-		if decode(encoded, second, maxSlack) != nil {
+		second := reflect.New(p.typ)
+		if p.decodeValue(encoded, pointerOf(second)) != nil {
 			return 0, false
 		}
-		twin.scan(second, l, false)
+		twin := heapWalk{allocSize: allocSize, limit: limit, encoded: encoded}
+		twin.scan(second.Elem(), p, false)
 		w.followUnshared(&twin)
 	}
 	if w.mayAlias {
@@ -41,115 +39,50 @@ func HeapSize(decoded any, encoded []byte, limit int64, allocSize func(int) int6
 	return w.bytes, !w.failed()
 }
 
-// layout describes where the values of a type refer to other memory.
-type layout struct {
-	size         int
-	flat         bool // the type contains no pointers
-	custom       bool // the type decodes itself
-	hasSyncState bool // the type contains a lock or an atomic, so other goroutines may modify it
-	hasSlice     bool // the type is or directly contains a slice or an interface
-	key, elem    *layout
-	fields       []layoutField // the fields of a struct that are not flat
+// memoryTraits describes the memory of a type's own variable, whether or not all of it is stored.
+type memoryTraits struct {
+	flat         bool // it contains no pointers
+	hasSyncState bool // it contains a lock or an atomic, so other goroutines may modify it
+	hasSlice     bool // it contains a slice or an interface
 }
 
-type layoutField struct {
-	*layout
-	index  int
-	custom bool // msgpack does not set the field, so a custom decoder did
-}
-
-var layouts sync.Map // reflect.Type → *layout
-
-func layoutOf(t reflect.Type) *layout {
-	l, ok := layouts.Load(t)
-	if !ok {
-		l, _ = layouts.LoadOrStore(t, newLayout(t, make(map[reflect.Type]*layout)))
-	}
-	return l.(*layout)
-}
-
-// newLayout returns the layout of t. known holds the layouts of the types that contain t.
-func newLayout(t reflect.Type, known map[reflect.Type]*layout) *layout {
-	if l := known[t]; l != nil {
-		return l
-	}
-	l := &layout{size: int(t.Size()), flat: isFlat(t), custom: hasOwnDecoder(t), hasSyncState: containsSyncState(t)}
-	l.hasSlice = containsKind(t, func(k reflect.Kind) bool { return k == reflect.Slice || k == reflect.Interface })
-	known[t] = l
-	switch t.Kind() {
-	case reflect.Map:
-		l.key, l.elem = newLayout(t.Key(), known), newLayout(t.Elem(), known)
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		l.elem = newLayout(t.Elem(), known)
-	case reflect.Struct:
-		for i := range t.NumField() {
-			if f := t.Field(i); !isFlat(f.Type) {
-				custom := !f.IsExported() || f.Tag.Get("msgpack") == "-"
-				l.fields = append(l.fields, layoutField{newLayout(f.Type, known), i, custom})
-			}
-		}
-	}
-	return l
-}
-
-// hasOwnDecoder reports whether code other than msgpack's builds the values of t.
-func hasOwnDecoder(t reflect.Type) bool {
-	if t.Kind() == reflect.Pointer && encodesItself(t.Elem()) {
-		return false // msgpack allocates the target
-	}
-	return encodesItself(t) || hasRegisteredDecoder(t)
-}
-
-func isFlat(t reflect.Type) bool {
-	return !containsKind(t, func(k reflect.Kind) bool { return k > reflect.Complex128 })
-}
-
-// containsKind reports whether t, or a part of t if it is an array or a struct, has a matching kind.
-func containsKind(t reflect.Type, match func(reflect.Kind) bool) bool {
-	switch t.Kind() {
+func memoryTraitsOf(t reflect.Type) (traits memoryTraits) {
+	switch kind := t.Kind(); kind {
 	case reflect.Array:
-		return containsKind(t.Elem(), match)
+		traits = memoryTraitsOf(t.Elem())
 	case reflect.Struct:
+		traits.flat = true
 		for i := range t.NumField() {
-			if containsKind(t.Field(i).Type, match) {
-				return true
-			}
+			f := memoryTraitsOf(t.Field(i).Type)
+			traits.flat = traits.flat && f.flat
+			traits.hasSyncState = traits.hasSyncState || f.hasSyncState
+			traits.hasSlice = traits.hasSlice || f.hasSlice
 		}
-		return false
+	default:
+		traits.flat = kind <= reflect.Complex128
+		traits.hasSlice = kind == reflect.Slice || kind == reflect.Interface
 	}
-	return match(t.Kind())
+	if t.Size() == 0 { // a marker, such as noCopy, holds no state
+		return memoryTraits{flat: true}
+	}
+	traits.hasSyncState = traits.hasSyncState || t.PkgPath() == "sync" || t.PkgPath() == "sync/atomic"
+	return traits
 }
 
-func containsSyncState(t reflect.Type) bool {
-	switch {
-	case t.Size() == 0: // a zero-size marker, such as noCopy, holds no state
-	case t.PkgPath() == "sync" || t.PkgPath() == "sync/atomic":
-		return true
-	case t.Kind() == reflect.Array:
-		return containsSyncState(t.Elem())
-	case t.Kind() == reflect.Struct:
-		for i := range t.NumField() {
-			if containsSyncState(t.Field(i).Type) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// maxWalkDepth ends the walk of a value whose exported fields form a cycle. Only a custom decoder can build
-// one, and it goes unnoticed if the decoder was registered with msgpack after the type's layout was cached.
+// maxWalkDepth ends the walk of a value whose planned parts form a cycle. Only a decoder that the application has
+// registered with msgpack can build one.
 const maxWalkDepth = 10_000
 
 // heapWalk adds up the allocations of one value.
 type heapWalk struct {
 	allocSize    func(int) int64
 	limit        int64
+	encoded      []byte // strings that point into it cost nothing
 	bytes        int64
 	depth        int
 	clipped      int         // the number of slices that have lost their spare capacity
-	pending      []reference // references that a type's own decoder created; not followed yet
-	mayAlias     bool        // such a decoder may retain its whole input through a subslice
+	pending      []reference // references in opaque parts; not followed yet
+	mayAlias     bool        // an opaque part may retain its whole input through a subslice
 	unmeasurable bool        // the value owns memory of unknown size
 
 	// countedElements records how many elements have been counted of each array that backs a slice built by a custom
@@ -162,26 +95,26 @@ func (w *heapWalk) failed() bool { return w.unmeasurable || w.bytes > w.limit }
 // reference is a pointer, slice, map or channel that is not nil.
 type reference struct {
 	reflect.Value
-	layout *layout
+	plan *Plan
 }
 
 // address identifies the target of a reference. A struct and its first field differ only in type,
 // and two slices of one array may differ only in capacity.
 type address struct {
-	pointer  unsafe.Pointer
+	pointer  pointer
 	typ      reflect.Type
 	capacity int
 }
 
 func (r reference) address() address {
-	at := address{pointer: r.UnsafePointer(), typ: r.Type()}
+	at := address{pointer: pointerOf(r.Value), typ: r.Type()}
 	if r.Kind() == reflect.Slice {
 		at.capacity = r.Cap()
 	}
 	return at
 }
 
-// Sizes and limits of Go's allocator and map implementation.
+// Sizes and limits of Go's allocator, maps and time zones.
 const (
 	tinyBlock         = 16  // smaller pointer-free objects share a block, which each of them keeps alive
 	maxHeaderlessSize = 512 // larger objects that contain pointers have an objectHeader
@@ -191,6 +124,7 @@ const (
 	groupSlots        = 8  // a group also has one control byte per slot
 	maxTableSlots     = 1024
 	maxInlineSlot     = 128 // larger keys and elements are allocated separately
+	fixedZoneSize     = 176 // a time.Location with one zone and one transition
 )
 
 // charge adds an allocation of the given size to the total. flat reports that it contains no pointers.
@@ -206,84 +140,115 @@ func (w *heapWalk) charge(size int, flat bool) {
 	w.bytes += w.allocSize(size)
 }
 
-// scan adds the memory that v refers to. msgpack builds trees of new objects, which scan follows
+// scan adds the memory that v refers to. The decoder builds trees of new objects, which scan follows
 // directly. If custom is set, other code has built v, so scan leaves its references in pending.
-func (w *heapWalk) scan(v reflect.Value, l *layout, custom bool) {
-	if w.unmeasurable = w.unmeasurable || w.depth > maxWalkDepth; l.flat || w.failed() {
+func (w *heapWalk) scan(v reflect.Value, p *Plan, custom bool) {
+	w.unmeasurable = w.unmeasurable || w.depth > maxWalkDepth
+	if p.memory.flat || w.failed() {
 		return
 	}
 	w.depth++
 	defer func() { w.depth-- }()
-	custom = custom || l.custom
-	switch kind := v.Kind(); kind {
-	case reflect.String:
-		w.charge(v.Len(), true)
-		w.mayAlias = w.mayAlias || custom
-	case reflect.Struct:
-		for _, f := range l.fields {
-			w.scan(v.Field(f.index), f.layout, custom || f.custom)
+	switch kind := v.Kind(); {
+	case p.isOpaque():
+		w.scan(v, planOf(p.typ, structural).Plan, true)
+	case p.class == classTime:
+		w.chargeZone(timeOf(v))
+	case kind == reflect.String:
+		if !pointsInto(v.String(), w.encoded) {
+			w.charge(v.Len(), true)
 		}
-	case reflect.Array:
+		w.mayAlias = w.mayAlias || custom && v.Len() > 0
+	case kind == reflect.Struct:
+		for i := range p.members {
+			m := &p.members[i]
+			w.scan(v.Field(m.index[0]), m.plan, custom)
+		}
+	case kind == reflect.Array:
 		for i := range v.Len() {
-			w.scan(v.Index(i), l.elem, custom)
+			w.scan(v.Index(i), p.elem, custom)
 		}
-	case reflect.Interface:
-		if v.IsNil() {
-			return
-		}
-		l = layoutOf(v.Elem().Type())
-		if kind := v.Elem().Kind(); kind != reflect.Pointer && kind != reflect.Map {
-			w.charge(l.size, l.flat)
-		}
-		if !custom { // msgpack puts no spare capacity into an interface
-			w.scan(v.Elem(), l, custom)
-		} else if clipped, ok := w.scanCopy(v.Elem(), l, custom); ok && v.CanSet() {
-			v.Set(clipped)
-		}
-	case reflect.Func:
-		w.unmeasurable = w.unmeasurable || !v.IsNil()
+	case v.IsNil():
+	case kind == reflect.Func:
+		w.unmeasurable = true
+	case kind == reflect.Interface:
+		w.scanInterface(v, custom)
 	default:
-		if v.IsNil() {
-			return
-		}
-		if kind == reflect.Slice && v.Len() < v.Cap() && v.CanSet() {
-			whole := v.Slice(0, v.Len()) // a copy of the header, because the memory is still in use
-			v.SetCap(v.Len())
-			v = whole
-			w.clipped++
-		}
-		w.mayAlias = w.mayAlias || custom && kind == reflect.Slice && l.elem.size == 1
-		if custom && (kind != reflect.Slice || !l.elem.flat) {
-			w.pending = append(w.pending, reference{v, l})
-		} else {
-			w.follow(reference{v, l}, custom)
-		}
+		w.scanReference(reference{v, p}, custom)
+	}
+}
+
+// chargeZone adds the location of a decoded time. Package time shares the zones whose offset is whole hours.
+func (w *heapWalk) chargeZone(t time.Time) {
+	if t.Location() == time.UTC || t.Location() == time.Local {
+		return
+	}
+	const hour = 60 * 60
+	_, offset := t.Zone()
+	if offset%hour != 0 || offset < -12*hour || offset > 14*hour {
+		w.bytes += fixedZoneSize
+	}
+}
+
+func (w *heapWalk) scanInterface(v reflect.Value, custom bool) {
+	content := v.Elem()
+	m := inAny
+	if custom || content.Kind() == reflect.Pointer || content.Kind() == reflect.Struct && content.Type() != timeType {
+		m, custom = structural, true // the decoder itself puts no such type into an any
+	}
+	p := planOf(content.Type(), m).Plan
+	if content.Kind() != reflect.Pointer && content.Kind() != reflect.Map {
+		w.charge(p.size, p.memory.flat)
+	}
+	if !custom { // the decoder leaves no spare capacity
+		w.scan(content, p, custom)
+		return
+	}
+	clipped, ok := w.scanCopy(content, p, custom)
+	if ok && v.CanSet() {
+		v.Set(clipped)
+	}
+}
+
+func (w *heapWalk) scanReference(r reference, custom bool) {
+	isSlice := r.Kind() == reflect.Slice
+	if isSlice && r.Len() < r.Cap() && r.CanSet() {
+		whole := r.Slice(0, r.Len()) // a copy of the header, because the memory is still in use
+		r.SetCap(r.Len())
+		r.Value = whole
+		w.clipped++
+	}
+	w.mayAlias = w.mayAlias || custom && isSlice && r.plan.elem.size == 1
+	if custom && (!isSlice || !r.plan.elem.memory.flat) {
+		w.pending = append(w.pending, r)
+	} else {
+		w.follow(r, custom)
 	}
 }
 
 // scanCopy is scan for a value that cannot be modified in place. If it has to clip a slice, it returns
 // the value's replacement.
-func (w *heapWalk) scanCopy(v reflect.Value, l *layout, custom bool) (clipped reflect.Value, ok bool) {
-	if l.hasSlice && v.CanInterface() {
+func (w *heapWalk) scanCopy(v reflect.Value, p *Plan, custom bool) (clipped reflect.Value, ok bool) {
+	if p.memory.hasSlice && v.CanInterface() {
 		variable := reflect.New(v.Type()).Elem()
 		variable.Set(v)
 		v = variable
 	}
 	before := w.clipped
-	w.scan(v, l, custom)
+	w.scan(v, p, custom)
 	return v, v.CanSet() && w.clipped > before
 }
 
 // follow adds the target of a reference.
 func (w *heapWalk) follow(r reference, custom bool) {
-	elem := r.layout.elem
-	if custom && (r.Kind() == reflect.Map || elem != nil && elem.hasSyncState) {
+	elem := r.plan.elem
+	if elem == nil || custom && elem.memory.hasSyncState {
 		w.unmeasurable = true
 		return
 	}
 	switch r.Kind() {
 	case reflect.Pointer:
-		w.charge(elem.size, elem.flat)
+		w.charge(elem.size, elem.memory.flat)
 		w.scan(r.Elem(), elem, custom)
 	case reflect.Slice:
 		capacity := r.Cap()
@@ -291,31 +256,37 @@ func (w *heapWalk) follow(r reference, custom bool) {
 			capacity = w.uncounted(r)
 			r.Value = r.Slice(0, capacity) // the spare capacity may hold references, too
 		}
-		w.charge(capacity*elem.size, elem.flat)
-		for i := 0; i < r.Len() && !elem.flat; i++ {
+		w.charge(capacity*elem.size, elem.memory.flat)
+		for i := 0; i < r.Len() && !elem.memory.flat; i++ {
 			w.scan(r.Index(i), elem, custom)
 		}
-	case reflect.Map:
-		w.chargeMap(r)
-		if r.layout.key.flat && elem.flat {
-			return
-		}
-		for it := r.MapRange(); it.Next(); {
-			if key := r.layout.key; !key.flat {
-				w.scan(it.Key(), key, custom)
-			}
-			if elem.flat {
-				continue
-			}
-			if clipped, ok := w.scanCopy(it.Value(), elem, custom); ok {
-				key := it.Key()
-				if w.unmeasurable = w.unmeasurable || !key.Equal(key); !w.unmeasurable { // a NaN key cannot be updated
-					r.SetMapIndex(key, clipped)
-				}
-			}
-		}
 	default:
-		w.unmeasurable = true
+		w.chargeMap(r)
+		w.scanPairs(r, custom)
+	}
+}
+
+func (w *heapWalk) scanPairs(m reference, custom bool) {
+	key, elem := m.plan.key, m.plan.elem
+	if key.memory.flat && elem.memory.flat {
+		return
+	}
+	for it := m.MapRange(); it.Next() && !w.failed(); {
+		if !key.memory.flat {
+			w.scan(it.Key(), key, custom)
+		}
+		if elem.memory.flat {
+			continue
+		}
+		clipped, ok := w.scanCopy(it.Value(), elem, custom)
+		if !ok {
+			continue
+		}
+		if k := it.Key(); k.Equal(k) {
+			m.SetMapIndex(k, clipped)
+		} else { // a NaN key cannot be updated
+			w.unmeasurable = true
+		}
 	}
 }
 
@@ -325,7 +296,7 @@ func (w *heapWalk) uncounted(r reference) int {
 	if w.countedElements == nil {
 		w.countedElements = make(map[uintptr]int)
 	}
-	end := r.Pointer() + uintptr(r.Cap()*r.layout.elem.size)
+	end := r.Pointer() + uintptr(r.Cap()*r.plan.elem.size)
 	n := max(r.Cap()-w.countedElements[end], 0)
 	w.countedElements[end] += n
 	return n
@@ -339,7 +310,7 @@ func (w *heapWalk) chargeMap(m reference) {
 		return
 	}
 	align := max(m.Type().Key().Align(), m.Type().Elem().Align())
-	for _, part := range [...]*layout{m.layout.key, m.layout.elem} {
+	for _, part := range [...]*Plan{m.plan.key, m.plan.elem} {
 		size := max(part.size, 1)
 		if size > maxInlineSlot {
 			w.bytes += int64(n) * w.allocSize(size+objectHeader)

@@ -15,26 +15,21 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vmihailenco/msgpack/v5"
-
 	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 )
-
-const noLimit = 1 << 30
 
 // allocSize returns the size class that the runtime uses for n bytes.
 func allocSize(n int) int64 { return int64(cap(slices.Grow([]byte(nil), n))) }
 
-// count provides MarshalBinary for the types that embed it.
-type count struct{ n uint16 }
-
-func (c count) MarshalBinary() ([]byte, error) { return binary.BigEndian.AppendUint16(nil, c.n), nil }
+func marshalCount(n uint16) ([]byte, error) { return binary.BigEndian.AppendUint16(nil, n), nil }
 
 // expanding decodes two bytes into n words.
 type expanding struct {
-	count
+	n     uint16
 	words []uint64
 }
+
+func (e expanding) MarshalBinary() ([]byte, error) { return marshalCount(e.n) }
 
 func (e *expanding) UnmarshalBinary(b []byte) error {
 	e.words = make([]uint64, binary.BigEndian.Uint16(b))
@@ -43,9 +38,11 @@ func (e *expanding) UnmarshalBinary(b []byte) error {
 
 // cyclic decodes into a ring of n elements.
 type cyclic struct {
-	count
+	n    uint16
 	ring *list.List
 }
+
+func (c cyclic) MarshalBinary() ([]byte, error) { return marshalCount(c.n) }
 
 func (c *cyclic) UnmarshalBinary(b []byte) error {
 	c.ring = list.New()
@@ -57,7 +54,7 @@ func (c *cyclic) UnmarshalBinary(b []byte) error {
 
 // registered points to the registry, which it does not own.
 type registered struct {
-	count
+	n        uint16
 	own      []*sharedRegistry
 	location *time.Location
 }
@@ -68,6 +65,8 @@ type sharedRegistry struct {
 }
 
 var registry = sharedRegistry{names: map[int]string{-1: strings.Repeat("x", 1<<20)}}
+
+func (r registered) MarshalBinary() ([]byte, error) { return marshalCount(r.n) }
 
 func (r *registered) UnmarshalBinary([]byte) error {
 	r.own, r.location = []*sharedRegistry{&registry, &registry}, time.Local
@@ -86,9 +85,11 @@ func (s *substring) UnmarshalText(b []byte) error {
 
 // closure hides its memory from reflection.
 type closure struct {
-	count
+	n   uint16
 	get func() []byte
 }
+
+func (c closure) MarshalBinary() ([]byte, error) { return marshalCount(c.n) }
 
 func (c *closure) UnmarshalBinary(b []byte) error {
 	hidden := make([]byte, binary.BigEndian.Uint16(b))
@@ -98,11 +99,13 @@ func (c *closure) UnmarshalBinary(b []byte) error {
 
 // built is a value whose own decoder calls build.
 type built struct {
-	count
+	n     uint16
 	value any
 }
 
 var build func() any
+
+func (b built) MarshalBinary() ([]byte, error) { return marshalCount(b.n) }
 
 func (b *built) UnmarshalBinary([]byte) error {
 	b.value = build()
@@ -111,9 +114,11 @@ func (b *built) UnmarshalBinary([]byte) error {
 
 // table decodes into rows that share one array.
 type table struct {
-	count
+	n    uint16
 	rows [][]string
 }
+
+func (t table) MarshalBinary() ([]byte, error) { return marshalCount(t.n) }
 
 func (t *table) UnmarshalBinary(b []byte) error {
 	for cells := make([]string, 4*int(binary.BigEndian.Uint16(b))); len(cells) > 0; cells = cells[4:] {
@@ -122,22 +127,52 @@ func (t *table) UnmarshalBinary(b []byte) error {
 	return nil
 }
 
-// decoderOf returns the encoding of v, and a function that decodes it into a new variable.
-func decoderOf(t *testing.T, v any) ([]byte, func() any) {
+// index decodes into a map of n elements.
+type index struct {
+	n       uint16
+	entries map[string]*int
+}
+
+func (x index) MarshalBinary() ([]byte, error) { return marshalCount(x.n) }
+
+func (x *index) UnmarshalBinary(b []byte) error {
+	x.entries = mapOf(int(binary.BigEndian.Uint16(b)), new(int))
+	return nil
+}
+
+// A sample is an encoded value.
+type sample struct {
+	*testing.T
+	plan    *Plan
+	encoded []byte
+}
+
+func sampleOf(t *testing.T, v any) sample {
 	t.Helper()
 	original := reflect.New(reflect.TypeOf(v)).Elem()
 	original.Set(reflect.ValueOf(v))
-	b, err := encode(original)
+	plan, err := NewPlan(original.Type(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return b, func() any {
-		decoded := reflect.New(original.Type())
-		if err := decode(b, decoded.Elem(), maxSlack); err != nil {
-			t.Fatal(err)
-		}
-		return decoded.Interface()
+	b, err := plan.encodeValue(original)
+	if err != nil {
+		t.Fatal(err)
 	}
+	return sample{t, plan, b}
+}
+
+// decode returns a pointer to a new copy of the value.
+func (s sample) decode() any {
+	decoded := reflect.New(s.plan.typ)
+	if err := s.plan.decodeValue(s.encoded, pointerOf(decoded)); err != nil {
+		s.Fatal(err)
+	}
+	return decoded.Interface()
+}
+
+func (s sample) heapSize(decoded any) (int64, bool) {
+	return s.plan.HeapSize(decoded, s.encoded, 1<<20, allocSize)
 }
 
 func mapOf[V any](n int, v V) map[string]V {
@@ -168,23 +203,26 @@ func TestHeapSizeMatchesTheHeap(t *testing.T) {
 		"large map elements":  mapOf(20, [20]int64{}),
 		"document":            []any{line, line, map[any]any{1: []byte("bytes")}},
 		"big integer":         new(big.Int).Lsh(big.NewInt(1), 4000),
-		"expanding marshaler": []expanding{{count: count{10}}, {count: count{1000}}},
-		"cyclic marshaler":    cyclic{count: count{50}},
-		"rows of one array":   table{count: count{1000}},
+		"expanding marshaler": []expanding{{n: 10}, {n: 1000}},
+		"cyclic marshaler":    cyclic{n: 50},
+		"rows of one array":   table{n: 1000},
+		"map of a marshaler":  index{n: 100},
+		"time zones":          slices.Repeat([]time.Time{time.Now().In(time.FixedZone("", 19800))}, 20),
+		"unshared strings":    slices.Repeat([]string{strings.Repeat("x", 100)}, 100),
 		"URL":                 &url.URL{Scheme: "https", Host: "example.com", Path: strings.Repeat("/ü", 100)},
 		"shared memory":       registered{},
 		"substring":           substring{strings.Repeat("x", 5000)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b, decode := decoderOf(t, v)
-			size, ok := HeapSize(decode(), b, noLimit, allocSize)
+			s := sampleOf(t, v)
+			size, ok := s.heapSize(s.decode())
 			if !ok {
 				t.Fatal("the value cannot be measured")
 			}
 			copies := make([]any, 1+(2<<20)/size)
 			before := footprint.Heap()
 			for i := range copies {
-				copies[i] = decode()
+				copies[i] = s.decode()
 			}
 			heap := (footprint.Heap() - before) / int64(len(copies))
 			runtime.KeepAlive(copies)
@@ -197,8 +235,8 @@ func TestHeapSizeMatchesTheHeap(t *testing.T) {
 }
 
 func TestHeapSizeRejectsHiddenMemory(t *testing.T) {
-	b, decode := decoderOf(t, closure{count: count{1000}})
-	if size, ok := HeapSize(decode(), b, noLimit, allocSize); ok {
+	s := sampleOf(t, closure{n: 1000})
+	if size, ok := s.heapSize(s.decode()); ok {
 		t.Errorf("HeapSize of a closure = %d, true; want false", size)
 	}
 }
@@ -208,7 +246,6 @@ func TestHeapSizeGivesUp(t *testing.T) {
 	var registries [2]sharedRegistry
 	calls := 0
 	for name, value := range map[string]func() any{
-		"on a map of unknown capacity": func() any { return make(map[string]string, 64) },
 		"before it enters memory with a lock": func() any {
 			calls++
 			return &registries[calls%2] // shared, although the two copies differ
@@ -221,49 +258,37 @@ func TestHeapSizeGivesUp(t *testing.T) {
 		},
 	} {
 		build = value
-		b, decode := decoderOf(t, built{})
-		if size, ok := HeapSize(decode(), b, 1<<20, allocSize); ok {
+		s := sampleOf(t, built{})
+		if size, ok := s.heapSize(s.decode()); ok {
 			t.Errorf("HeapSize does not give up %s, and returns %d", name, size)
 		}
 	}
 }
 
-// A registered decoder resolves a name to an object of the program, which other goroutines read.
-func TestHeapSizeDoesNotModifyWhatARegisteredDecoderShares(t *testing.T) {
+// A decoder resolves a name to an object of the program, which other goroutines read.
+func TestHeapSizeDoesNotModifyWhatADecoderShares(t *testing.T) {
 	type currency struct{ Names []string }
-	type price struct{ Currency *currency }
-	type unit struct{ Of *currency }
 	euro := &currency{make([]string, 1, 1000)}
-	msgpack.Register(euro, func(e *msgpack.Encoder, _ reflect.Value) error { return e.EncodeString("EUR") },
-		func(d *msgpack.Decoder, v reflect.Value) error {
-			v.Set(reflect.ValueOf(euro))
-			return d.Skip()
-		})
-	msgpack.RegisterExtEncoder(77, unit{}, func(*msgpack.Encoder, reflect.Value) ([]byte, error) { return nil, nil })
-	defer msgpack.UnregisterExt(77)
-	msgpack.RegisterExtDecoder(77, unit{}, func(*msgpack.Decoder, reflect.Value, int) error { return nil })
-	if !hasOwnDecoder(reflect.TypeFor[unit]()) {
-		t.Error("the decoder of an extension is not recognized")
-	}
-	b, decode := decoderOf(t, price{euro})
-	if size, ok := HeapSize(decode(), b, noLimit, allocSize); !ok || size > 100 || cap(euro.Names) != 1000 {
+	build = func() any { return euro }
+	s := sampleOf(t, built{})
+	if size, ok := s.heapSize(s.decode()); !ok || size > 100 || cap(euro.Names) != 1000 {
 		t.Errorf("HeapSize = %d, %v, and the shared slice has the capacity %d", size, ok, cap(euro.Names))
 	}
 }
 
-// A decoder that is registered after a type's first use is not recognized, and can build any graph.
+// A decoder that the application has registered with msgpack can build any graph.
 func TestHeapSizeGivesUpOnACycleOfExportedFields(t *testing.T) {
 	type node struct{ Left, Right *node }
 	root := new(node)
 	root.Left, root.Right = root, root
-	if size, ok := HeapSize(root, nil, noLimit, allocSize); ok {
+	if size, ok := sampleOf(t, node{}).heapSize(root); ok {
 		t.Errorf("HeapSize = %d, true; want false", size)
 	}
 }
 
 // Iterating over a map while another goroutine writes to it would crash the process.
 func TestHeapSizeDuringWritesToSharedMemory(t *testing.T) {
-	b, decode := decoderOf(t, registered{})
+	s := sampleOf(t, registered{})
 	var writer sync.WaitGroup
 	defer writer.Wait()
 	writer.Go(func() {
@@ -274,7 +299,7 @@ func TestHeapSizeDuringWritesToSharedMemory(t *testing.T) {
 		}
 	})
 	for range 100 {
-		if size, ok := HeapSize(decode(), b, noLimit, allocSize); !ok || size > 1000 {
+		if size, ok := s.heapSize(s.decode()); !ok || size > 1000 {
 			t.Fatalf("HeapSize = %d, %v, want less than 1000 bytes", size, ok)
 		}
 	}
@@ -282,24 +307,26 @@ func TestHeapSizeDuringWritesToSharedMemory(t *testing.T) {
 
 // Every read that decodes a value also measures it.
 func TestHeapSizeOfAStructDoesNotAllocate(t *testing.T) {
-	b, decode := decoderOf(t, struct {
+	s := sampleOf(t, struct {
 		Name  string
 		Roles []string
 		At    time.Time
 	}{"Ada", []string{"admin"}, time.Now()})
-	decoded, one := decode(), func(int) int64 { return 1 }
-	if allocs := testing.AllocsPerRun(10, func() { HeapSize(decoded, b, noLimit, one) }); allocs > 0 {
+	decoded, one := s.decode(), func(int) int64 { return 1 }
+	if allocs := testing.AllocsPerRun(10, func() { s.plan.HeapSize(decoded, s.encoded, 1<<20, one) }); allocs > 0 {
 		t.Errorf("HeapSize allocates %v times, want 0", allocs)
 	}
 }
 
 // sparse decodes itself into slices with spare capacity.
 type sparse struct {
-	count
+	n    uint16
 	Rows [][]int
 	Any  any
 	Ptr  *[]string
 }
+
+func (r sparse) MarshalBinary() ([]byte, error) { return marshalCount(r.n) }
 
 func (r *sparse) UnmarshalBinary([]byte) error {
 	names := make([]string, 1, 100)
@@ -344,9 +371,9 @@ func TestHeapSizeClipsSlicesAtAnyDepth(t *testing.T) {
 		"own in a map": map[string]sparse{"k": {}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b, decode := decoderOf(t, v)
-			decoded := decode()
-			if _, ok := HeapSize(decoded, b, noLimit, allocSize); !ok || !reflect.DeepEqual(decoded, decode()) {
+			s := sampleOf(t, v)
+			decoded := s.decode()
+			if _, ok := s.heapSize(decoded); !ok || !reflect.DeepEqual(decoded, s.decode()) {
 				t.Fatalf("HeapSize returned ok = %v and left the value %v; want true and an unchanged value",
 					ok, decoded)
 			}
@@ -358,16 +385,16 @@ func TestHeapSizeClipsSlicesAtAnyDepth(t *testing.T) {
 }
 
 func TestHeapSizeChargesClippedCapacity(t *testing.T) {
-	b, decode := decoderOf(t, sparse{})
-	if size, _ := HeapSize(decode(), b, noLimit, allocSize); size < 100*(4+12+4+8) {
+	s := sampleOf(t, sparse{})
+	if size, _ := s.heapSize(s.decode()); size < 100*(4+12+4+8) {
 		t.Errorf("HeapSize = %d, want at least 2800", size)
 	}
 }
 
 func TestHeapSizeRejectsSliceThatItCannotClip(t *testing.T) {
-	b, decode := decoderOf(t, map[float64][]int64{math.NaN(): {1, 2, 3, 4, 5}})
-	decoded := decode().(*map[float64][]int64)
-	if _, ok := HeapSize(decoded, b, noLimit, allocSize); ok || len(*decoded) != 1 {
+	s := sampleOf(t, map[float64]sparse{math.NaN(): {}})
+	decoded := s.decode().(*map[float64]sparse)
+	if _, ok := s.heapSize(decoded); ok || len(*decoded) != 1 {
 		t.Errorf("HeapSize returned ok = %v and left the value %v; want false and one element", ok, *decoded)
 	}
 }

@@ -22,18 +22,15 @@ var (
 	ErrOverflow   = errors.New("sum overflows the value's type")
 )
 
-// Integer returns the type of V, or false if V is not stored as an integer.
-func (c *Codec[V]) Integer() (Integer, bool) { return c.integer, c.integer != 0 }
-
-func integerOf(t reflect.Type) Integer {
-	switch zero := reflect.Zero(t); {
-	case encodesItself(t):
-	case zero.CanInt():
-		return Integer(t.Bits()) | Signed
-	case zero.CanUint():
-		return Integer(t.Bits())
+// Integer returns the type of the values, or false if they are not stored as integers.
+func (p *Plan) Integer() (Integer, bool) {
+	switch p.class {
+	case classInt:
+		return Integer(8*p.size) | Signed, true
+	case classUint:
+		return Integer(8 * p.size), true
 	}
-	return 0
+	return 0, false
 }
 
 // Bits returns the integer v in two's complement.
@@ -86,14 +83,9 @@ func (t Integer) Add(dst, old []byte, delta uint64) (encoded []byte, sum uint64,
 }
 
 // isInteger reports whether b is exactly one encoded integer.
-func isInteger(b []byte) bool {
-	if len(b) > 0 && b[0] >= msgpcode.Uint8 && b[0] <= msgpcode.Int64 {
-		return len(b) == 1+1<<((b[0]-msgpcode.Uint8)%4)
-	}
-	return len(b) == 1 && msgpcode.IsFixedNum(b[0])
-}
+func isInteger(b []byte) bool { return len(b) > 0 && len(b) == integerSize(b[0]) }
 
-// appendInteger appends the shortest encoding, as [Codec.Encode] does.
+// appendInteger appends the shortest encoding, as [Typed.Encode] does.
 func appendInteger(dst []byte, n uint64, negative bool) []byte {
 	if int64(n) >= -32 && int64(n) <= math.MaxInt8 && negative == (int64(n) < 0) {
 		return append(dst, byte(n))

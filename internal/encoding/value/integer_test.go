@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math"
 	"math/big"
+	"reflect"
 	"testing"
 	"time"
 )
@@ -47,7 +48,7 @@ func toBig[V integer](v V) *big.Int {
 }
 
 func checkAdd[V integer](t *testing.T, stored []byte, old *big.Int, bits uint64) {
-	codec, _ := NewCodec[V]()
+	codec := typedOf[V]()
 	kind, _ := codec.Integer()
 	delta := V(bits)
 	exact := new(big.Int).Add(old, toBig(delta))
@@ -93,7 +94,13 @@ func TestTypesThatAreNotStoredAsIntegers(t *testing.T) {
 }
 
 func isStoredAsInteger[V any]() bool {
-	codec, _ := NewCodec[V]()
+	codec := typedOf[V]()
 	_, ok := codec.Integer()
 	return ok
+}
+
+// typedOf returns the encoder and decoder of a type that can be stored.
+func typedOf[V any]() Typed[V] {
+	p, _ := NewPlan(reflect.TypeFor[V](), nil)
+	return As[V](p)
 }

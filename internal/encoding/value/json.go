@@ -8,13 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"reflect"
 	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
 
-	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
@@ -59,7 +57,7 @@ func FromJSON(e Encoding, text []byte) ([]byte, error) {
 		return nil, fmt.Errorf("the value %.40q: %w", text, err)
 	}
 	if e != Raw {
-		return encode(reflect.ValueOf(v))
+		return Marshal(v)
 	}
 	switch v := v.(type) {
 	case string:
@@ -134,7 +132,7 @@ func (w *jsonWriter) value() error {
 	case code == msgpcode.True, code == msgpcode.False:
 		w.out = strconv.AppendBool(w.out, code == msgpcode.True)
 	case t.ext > 0:
-		w.extension(token, token[t.ext:])
+		w.extension(extensionOf(token, t))
 	default:
 		w.scalar(token)
 	}
@@ -178,13 +176,21 @@ func (w *jsonWriter) object(pairs int) error {
 	return nil
 }
 
-func (w *jsonWriter) extension(token, payload []byte) {
-	var at time.Time
-	if err := msgpack.Unmarshal(token, &at); err == nil {
-		w.out = appendString(w.out, at.UTC().Format(time.RFC3339Nano))
+func (w *jsonWriter) extension(e extension) {
+	if at, ok := e.time(); ok {
+		w.out = appendString(w.out, at.Format(time.RFC3339Nano))
 		return
 	}
-	w.out = appendBase64(w.out, payload)
+	if e.id != extNumber {
+		w.out = appendBase64(w.out, e.payload)
+		return
+	}
+	number, err := json.Marshal(json.Number(e.payload))
+	if err != nil { // a json.Number can hold any string
+		w.out = appendString(w.out, string(e.payload))
+		return
+	}
+	w.out = append(w.out, number...)
 }
 
 func (w *jsonWriter) scalar(token []byte) {

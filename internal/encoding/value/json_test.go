@@ -27,10 +27,7 @@ type account struct {
 // toJSON converts a value to JSON. It checks that encoding/json reads the same value from the JSON.
 func toJSON[V any](t *testing.T, v V) string {
 	t.Helper()
-	c, err := NewCodec[V]()
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := typedOf[V]()
 	stored, err := c.Encode(v)
 	if err != nil {
 		t.Fatal(err)
@@ -86,10 +83,8 @@ func TestJSONFormat(t *testing.T) {
 
 // An operator reads a scalar value, edits it, and writes it back.
 func TestScalarsRoundTripThroughJSON(t *testing.T) {
-	c, err := NewCodec[any]()
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := typedOf[any]()
+	var err error
 	for _, test := range []struct {
 		e    Encoding
 		v    any
@@ -141,7 +136,7 @@ func TestFromJSONRejectsNonScalars(t *testing.T) {
 }
 
 func FuzzJSON(f *testing.F) {
-	c, _ := NewCodec[any]()
+	c := typedOf[any]()
 	b, _ := c.Encode(map[string]any{"a": []any{1, 2.5, "x", nil, true, []byte{1}, time.Unix(1, 0)}})
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, stored []byte) {

@@ -1,89 +1,108 @@
 package value
 
 import (
+	"bytes"
 	"reflect"
 	"slices"
 
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
-// Merge returns updated, an encoded struct, with the stored bytes restored for each top-level field that V
-// does not know or that is unchanged, so that an update by one release preserves the fields of another. If
-// V is not a struct, or either value is nil, Merge returns updated as is.
-func (c *Codec[V]) Merge(stored, updated []byte) ([]byte, error) {
-	return merge(reflect.TypeFor[V](), stored, updated)
-}
-
-func merge(t reflect.Type, stored, updated []byte) ([]byte, error) {
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	if t.Kind() != reflect.Struct || encodesItself(t) || stored[0] == msgpcode.Nil || updated[0] == msgpcode.Nil {
+// Merge returns updated, an encoded struct, with the stored bytes restored for each top-level field that the
+// type does not know or that is unchanged, so that an update by one release preserves the fields of another.
+// Unless both values are structs that are stored by their fields, Merge returns updated as is. stored must have
+// been decoded successfully.
+func (p *Plan) Merge(stored, updated []byte) ([]byte, error) {
+	p = p.target()
+	byName := isMap(stored[0]) && isMap(updated[0])
+	byPosition := isArray(stored[0]) && isArray(updated[0])
+	if p.class != classStruct || !byName && !byPosition {
 		return updated, nil
 	}
-	// The encodings of equal values can differ, in the order of map keys or by unknown fields.
-	before, after := reflect.New(t).Elem(), reflect.New(t).Elem()
-	if err := decode(stored, before, maxSlack); err != nil {
-		return nil, err
-	}
-	if err := decode(updated, after, maxSlack); err != nil {
-		return nil, err
-	}
-	if isMap(stored[0]) != isMap(updated[0]) {
-		return updated, nil
-	}
-	info := infoOf(t)
-	merged := splitFields(updated, info.fields)
-	for _, old := range splitFields(stored, info.fields) {
-		f := old.field
-		if f == nil && info.names[old.name] == nil {
+	merged := p.splitFields(updated)
+	for _, old := range p.splitFields(stored) {
+		if old.field == nil {
 			merged = append(merged, old)
-		} else if f != nil &&
-			reflect.DeepEqual(before.FieldByIndex(f.index).Interface(), after.FieldByIndex(f.index).Interface()) {
-			if i := slices.IndexFunc(merged, func(e encodedField) bool { return e.field == f }); i >= 0 {
-				merged[i] = old
-			} else { // omitempty dropped it
-				merged = append(merged, old)
-			}
+			continue
+		}
+		i := slices.IndexFunc(merged, func(e encodedField) bool { return e.field == old.field })
+		var value []byte // nil if omitempty has dropped the field
+		if i >= 0 {
+			value = merged[i].value
+		}
+		unchanged, err := old.field.plan.decodeEqual(old.value, value)
+		switch {
+		case err != nil:
+			return nil, err
+		case !unchanged || old.field.inlined:
+		case i >= 0:
+			merged[i] = old
+		default:
+			merged = append(merged, old)
 		}
 	}
-	b := appendContainer(make([]byte, 0, len(updated)), isMap(updated[0]), len(merged))
+	b := appendContainer(make([]byte, 0, len(updated)), byName, len(merged))
 	for _, e := range merged {
-		b = append(b, e.bytes...)
+		b = append(b, e.name...)
+		b = append(b, e.value...)
 	}
 	return b, nil
 }
 
-// encodedField is a field of an encoded struct.
-type encodedField struct {
-	name  string
-	field *field // nil if the type has no such field
-	bytes []byte // the name, unless the struct is an array, and the value
+// decodeEqual reports whether two encodings decode to equal values. They can still differ, in the order of map
+// keys or by unknown fields. A nil encoding stands for the zero value.
+func (p *Plan) decodeEqual(a, b []byte) (bool, error) {
+	if bytes.Equal(a, b) {
+		return true, nil
+	}
+	var decoded [2]any
+	for i, encoded := range [][]byte{a, b} {
+		variable := reflect.New(p.typ)
+		decoded[i] = variable.Interface()
+		if encoded == nil {
+			continue
+		}
+		if err := p.decodeValue(encoded, pointerOf(variable)); err != nil {
+			return false, err
+		}
+	}
+	return reflect.DeepEqual(decoded[0], decoded[1]), nil
 }
 
-// splitFields splits an encoded struct, which must have been decoded successfully.
-func splitFields(b []byte, fields []field) (split []encodedField) {
+// encodedField is a field of an encoded struct.
+type encodedField struct {
+	field *field // nil if the type has no such field
+	name  []byte // empty if the struct is an array
+	value []byte
+}
+
+// splitFields splits a well-formed encoded struct.
+func (p *Plan) splitFields(b []byte) (split []encodedField) {
 	w := byteWalk{b: b}
 	_, _ = w.next()
 	for w.off < len(b) {
-		start, i, e := w.off, len(split), encodedField{}
+		var e encodedField
+		start := w.off
 		if isMap(b[0]) {
 			_ = w.skip(1)
-			name, _ := text(b[start:w.off])
-			e.name = string(name)
-			i = slices.IndexFunc(fields, func(f field) bool {
-				return f.name == e.name || f.alias == e.name && f.alias != ""
-			})
+			e.name = b[start:w.off]
+			name, _ := text(e.name)
+			e.field = p.names[string(name)]
+		} else if len(split) < len(p.fields) {
+			e.field = &p.fields[len(split)]
 		}
+		start = w.off
 		if w.skip(1) != nil {
 			break
 		}
-		if e.bytes = b[start:w.off]; i >= 0 && i < len(fields) {
-			e.field = &fields[i]
-		}
+		e.value = b[start:w.off]
 		split = append(split, e)
 	}
 	return split
+}
+
+func isArray(code byte) bool {
+	return msgpcode.IsFixedArray(code) || code == msgpcode.Array16 || code == msgpcode.Array32
 }
 
 func isMap(code byte) bool {

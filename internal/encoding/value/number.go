@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
-	"reflect"
 
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
@@ -50,21 +49,38 @@ func newNumber(token []byte) (n number, ok bool) {
 	return n, true
 }
 
-// fits reports whether type t can hold the number. msgpack itself rejects a number in place of a string,
+// integerSize returns the size of the integer that starts with code, or 0 if code starts no integer.
+func integerSize(code byte) int {
+	switch {
+	case msgpcode.IsFixedNum(code):
+		return 1
+	case code >= msgpcode.Uint8 && code <= msgpcode.Int64:
+		return 1 + 1<<((code-msgpcode.Uint8)%4)
+	}
+	return 0
+}
+
+// fits reports whether the type of p can hold the number. msgpack itself rejects a number in place of a string,
 // and a float in place of an integer, so fits accepts those.
-func (n number) fits(t reflect.Type, inKey bool) bool {
+func (n number) fits(p *Plan, inKey bool) bool {
 	isFloat := n.code == msgpcode.Float || n.code == msgpcode.Double
-	switch t.Kind() {
-	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
-		return n.isInt64() && !t.OverflowInt(int64(n.bits))
-	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
-		return !n.negative && !t.OverflowUint(n.bits)
-	case reflect.Float32:
+	switch {
+	case p.class == classInt, p.class == classUint:
+		return n.fitsInteger(p)
+	case p.class == classFloat && p.size == 4:
 		return isFloat || !inKey && n.isInt64() && n.significantBits() <= 24
-	case reflect.Float64:
+	case p.class == classFloat:
 		return n.code == msgpcode.Double || !inKey && (isFloat || n.isInt64() && n.significantBits() <= 53)
 	}
 	return true
+}
+
+func (n number) fitsInteger(p *Plan) bool {
+	unused := uint(64 - 8*p.size)
+	if p.class == classUint {
+		return !n.negative && n.bits<<unused>>unused == n.bits
+	}
+	return n.isInt64() && int64(n.bits)<<unused>>unused == int64(n.bits)
 }
 
 // isInt64 reports whether an integer fits an int64. msgpack converts integers to floats by way of an int64.

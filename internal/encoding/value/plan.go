@@ -1,275 +1,363 @@
 package value
 
 import (
-	"errors"
-	"io"
+	"encoding/json"
+	"fmt"
 	"reflect"
-	"runtime"
 	"slices"
-	"strings"
 	"sync"
-
-	"github.com/vmihailenco/msgpack/v5"
-	"github.com/vmihailenco/msgpack/v5/msgpcode"
+	"time"
 )
 
-// A plan decodes the values of one type in a single pass, by calling msgpack's Decoder for each token and
-// checking the result. It covers booleans, numbers, strings, pointers, slices and structs, if they are
-// encoded as this package would encode them. Anything else is delegated: [decoder.delegate] validates it
-// and lets msgpack decode it by reflection.
-//
-// A plan never decides that an input is invalid: if it fails, the whole value is delegated.
-type plan struct {
-	*shape
-	step        reflect.Kind // selects how to decode the type; Invalid means by delegation
-	elem        *plan        // plan for the element of a pointer or a slice
-	fields      []*plan      // one plan for each element of shape.fields
-	relocatable bool         // a decoded value may be copied; see isRelocatable
+// A Plan says how the values of one Go type are stored. The type is classified once, and everything that
+// encodes, checks, decodes, merges, measures or fingerprints its values follows the result. A Plan is
+// immutable, and forms a graph with the plans of the type's parts.
+type Plan struct {
+	class class
+	mode  mode
+	size  int
+	typ   reflect.Type
+
+	key, elem *Plan  // of a map; elem also of a pointer, a slice or an array
+	codec     *Codec // for classCodec
+	structFields
+
+	// native is set if msgpack's reflection encodes the type as planned, so that it can be left to do so.
+	native       bool
+	hasMarshaler bool // a part of a native type has its own marshaler
+	memory       memoryTraits
+	oneElement   reflect.Type // [1]T; see Plan.copy
+	rejections   []rejection  // why the type, or a field of it, cannot be stored
 }
 
-var errPlanMismatch = errors.New("value does not match the expected layout of its type")
+// A class is a way to store a type.
+type class uint8
 
-// newPlan returns the plan of a type that NewCodec accepts. known holds the plans built so far.
-func newPlan(s *shape, known map[*shape]*plan) *plan {
-	if p := known[s]; p != nil {
-		return p
-	}
-	p := &plan{shape: s, relocatable: isRelocatable(s)}
-	known[s] = p
-	switch {
-	case s.opaque, s.kind == reflect.Map, s.kind == reflect.Array, hasRegisteredDecoder(s.Type):
-	case s.kind == reflect.Slice && s.elem.kind == reflect.Uint8:
-	case s.kind == reflect.Struct:
-		p.step = s.kind
-		for _, f := range s.fields {
-			p.fields = append(p.fields, newPlan(f.shape, known))
-		}
-	case s.kind == reflect.Pointer, s.kind == reflect.Slice:
-		p.step = s.kind // set before recursing, because the type may contain itself
-		if p.elem = newPlan(s.elem, known); p.elem.step == reflect.Invalid {
-			p.step = reflect.Invalid
-		}
-	default:
-		p.step = s.kind
+const (
+	classRejected class = iota
+	classBool
+	classInt
+	classUint
+	classFloat
+	classString
+	classBytes
+	classByteArray
+	classTime
+	classNumber // a json.Number in an any
+	classPointer
+	classSlice
+	classArray
+	classMap
+	classStruct
+	classAny
+
+	// The remaining classes are opaque: the application's code encodes and decodes their values.
+	classEncoder   // msgpack.CustomEncoder
+	classMarshaler // msgpack.Marshaler
+	classBinary    // encoding.BinaryMarshaler
+	classText      // encoding.TextMarshaler
+	classCodec
+)
+
+func (p *Plan) isOpaque() bool { return p.class >= classEncoder }
+
+// isPlain reports whether the type is t, and has no codec.
+func (p *Plan) isPlain(t reflect.Type) bool { return p.typ == t && p.class != classCodec }
+
+// target returns the plan of what p points to, through any number of pointers.
+func (p *Plan) target() *Plan {
+	for p.class == classPointer {
+		p = p.elem
 	}
 	return p
 }
 
-// isRelocatable reports whether a decoded value can safely be copied out of its variable. A custom decoder
-// may store a pointer to that variable in the value.
-func isRelocatable(s *shape) bool {
+// A mode selects the rules for classifying a type.
+type mode uint8
+
+const (
+	// typed is for values whose readers know the type.
+	typed mode = iota
+	// inAny is for the content of an any in a typed value. It rejects structs, which would return as maps.
+	inAny
+	// untyped is for a Map[K, any] and for messages. It stores what msgpack's reflection would.
+	untyped
+	// structural describes the memory of an opaque type: all fields count, and no method does.
+	structural
+)
+
+// NewPlan returns the plan for values of type t. Each codec applies to the outermost parts that it matches, and
+// the first one wins. If t cannot be stored, the error wraps ErrUnsupported and lists all offending fields.
+func NewPlan(t reflect.Type, codecs []Codec) (*Plan, error) {
+	b := newPlanner(typed, codecs)
+	if len(codecs) == 0 && t.Kind() == reflect.Interface {
+		b.mode = untyped
+	}
+	p := b.build(t)
+	if i := slices.Index(b.matched, false); i >= 0 {
+		return nil, codecs[i].unmatchedError(t)
+	}
+	if b.rejected {
+		return nil, rejectionError(p)
+	}
+	return p, nil
+}
+
+// A sharedPlan is a plan without codecs for a type that is only known at run time.
+type sharedPlan struct {
+	*Plan
+	err error // set if the type cannot be stored
+}
+
+var sharedPlans [structural + 1]sync.Map // for each mode: reflect.Type → *sharedPlan
+
+func planOf(t reflect.Type, m mode) *sharedPlan {
+	if p, ok := sharedPlans[m].Load(t); ok {
+		return p.(*sharedPlan)
+	}
+	b := newPlanner(m, nil)
+	p := &sharedPlan{Plan: b.build(t)}
+	if b.rejected {
+		path, reason := firstRejection(p.Plan, make(map[*Plan]bool))
+		p.err = fmt.Errorf("%s%s: %s", t, path, reason)
+	}
+	sharedPlans[m].Store(t, p)
+	return p
+}
+
+// A planner builds the plans of a type and its parts.
+type planner struct {
+	mode     mode
+	codecs   []Codec
+	matched  []bool // for each codec, whether it has matched a part
+	plans    map[reflect.Type]*Plan
+	finished map[*Plan]bool
+	byFields map[reflect.Type]bool // the results of storesByFields
+
+	rejected bool // a part cannot be stored
+	lossy    bool // a part is an interface, or a field that is not stored
+}
+
+func newPlanner(m mode, codecs []Codec) *planner {
+	return &planner{mode: m, codecs: codecs, matched: make([]bool, len(codecs)), plans: make(map[reflect.Type]*Plan),
+		finished: make(map[*Plan]bool), byFields: make(map[reflect.Type]bool)}
+}
+
+// build takes two passes, because a struct may embed a type that refers back to it.
+func (b *planner) build(t reflect.Type) *Plan {
+	p := b.plan(t)
+	b.finish(p)
+	return p
+}
+
+// plan classifies t and its parts.
+func (b *planner) plan(t reflect.Type) *Plan {
+	if p := b.plans[t]; p != nil {
+		return p
+	}
+	p := &Plan{mode: b.mode, size: int(t.Size()), typ: t, memory: memoryTraitsOf(t)}
+	b.plans[t] = p
+	p.codec = b.matchCodec(t)
+	b.classify(p)
+	switch p.class {
+	case classPointer:
+		p.elem = b.plan(t.Elem())
+	case classSlice, classArray:
+		p.elem = b.plan(t.Elem())
+		if t.Elem().Kind() == reflect.Uint8 && p.elem.class != classCodec {
+			p.class = byteClasses[p.class]
+		}
+	case classMap:
+		p.key = b.plan(t.Key())
+		p.elem = b.plan(t.Elem())
+	case classStruct:
+		b.addMembers(p)
+	case classAny:
+		b.lossy = true
+	}
+	if p.isOpaque() {
+		p.oneElement = reflect.ArrayOf(1, t)
+	}
+	return p
+}
+
+var (
+	byteType   = reflect.TypeFor[byte]()
+	stringType = reflect.TypeFor[string]()
+	timeType   = reflect.TypeFor[time.Time]()
+	numberType = reflect.TypeFor[json.Number]()
+
+	byteClasses = [...]class{classSlice: classBytes, classArray: classByteArray}
+	kindClasses = [reflect.UnsafePointer + 1]class{
+		reflect.Bool: classBool, reflect.String: classString, reflect.Float32: classFloat, reflect.Float64: classFloat,
+		reflect.Int: classInt, reflect.Int8: classInt, reflect.Int16: classInt, reflect.Int32: classInt,
+		reflect.Int64: classInt, reflect.Uint: classUint, reflect.Uint8: classUint, reflect.Uint16: classUint,
+		reflect.Uint32: classUint, reflect.Uint64: classUint, reflect.Pointer: classPointer, reflect.Slice: classSlice,
+		reflect.Array: classArray, reflect.Map: classMap, reflect.Struct: classStruct, reflect.Interface: classAny,
+	}
+)
+
+// classify sets the class of p. The cases are in order of precedence.
+func (b *planner) classify(p *Plan) {
+	t := p.typ
+	marshaler, hasMarshaler := marshalerOf(t, b.mode)
+	isStruct := t.Kind() == reflect.Struct
+	isTime := t == timeType || isStruct && t.ConvertibleTo(timeType) && !(hasMarshaler && b.mode == untyped)
 	switch {
-	case s.kind == reflect.Interface, isFlat(s.Type), isTime(s.Type):
-		return true
-	case s.opaque, hasRegisteredDecoder(s.Type):
+	case pointsToItself(t):
+		b.reject(p, "", "a pointer to itself cannot be encoded")
+	case b.mode == structural:
+		p.class = kindClasses[t.Kind()]
+	case p.codec != nil:
+		p.class = classCodec
+	case isTime:
+		p.class = classTime
+	case b.mode == inAny && isStruct:
+		b.reject(p, "", "a struct would not return as a struct")
+	case b.mode == inAny && t == numberType:
+		p.class = classNumber
+	case marshaler == classText && isStruct && b.storesByFields(t):
+		p.class = classStruct
+	case hasMarshaler && t.PkgPath() == "math/big" && t.Name() == "Float":
+		b.reject(p, "", "the text of a big.Float does not keep its precision")
+	case hasMarshaler:
+		p.class = marshaler
+	case t.Kind() == reflect.Interface && t.NumMethod() > 0:
+		b.reject(p, "", "an interface with methods cannot be decoded")
+	case kindClasses[t.Kind()] == classRejected:
+		b.reject(p, "", fmt.Sprintf("a %s cannot be encoded", t.Kind()))
+	default:
+		p.class = kindClasses[t.Kind()]
+	}
+}
+
+func pointsToItself(t reflect.Type) bool {
+	for range MaxDepth {
+		if t.Kind() != reflect.Pointer {
+			return false
+		}
+		t = t.Elem()
+	}
+	return true
+}
+
+// matchCodec returns the first codec that matches t, or nil.
+func (b *planner) matchCodec(t reflect.Type) (first *Codec) {
+	for i := range slices.Backward(b.codecs) {
+		if b.codecs[i].matches(t) {
+			b.matched[i] = true
+			first = &b.codecs[i]
+		}
+	}
+	return first
+}
+
+// storesByFields reports whether the fields of t, a struct with text methods, hold all of its state. They are
+// then the safer choice: a text is meant for people, and may not tell an empty string from NULL.
+func (b *planner) storesByFields(t reflect.Type) bool {
+	if b.mode != typed {
 		return false
-	case s.kind == reflect.Array:
-		return isRelocatable(s.elem)
 	}
-	return !slices.ContainsFunc(s.fields, func(f shapeField) bool { return !isRelocatable(f.shape) })
+	if result, ok := b.byFields[t]; ok {
+		return result
+	}
+	b.byFields[t] = true // for the trial
+	trial := newPlanner(b.mode, b.codecs)
+	trial.byFields = b.byFields
+	trial.build(t)
+	b.byFields[t] = !trial.rejected && !trial.lossy
+	return b.byFields[t]
 }
 
-var registeredDecoders sync.Map // reflect.Type → bool
-
-// hasRegisteredDecoder reports whether msgpack.Register has replaced the decoder of t.
-func hasRegisteredDecoder(t reflect.Type) bool {
-	registered, ok := registeredDecoders.Load(t)
-	if !ok {
-		registered, _ = registeredDecoders.LoadOrStore(t, probeDecoder(t))
+// finish derives the properties of p that depend on its parts. A recursive type is not native, because it is
+// unfinished when its parts look at it. That is as it must be: msgpack would follow a cycle until the stack
+// overflows.
+func (b *planner) finish(p *Plan) {
+	if b.finished[p] || b.mode == structural {
+		return
 	}
-	return registered.(bool)
+	b.finished[p] = true
+	native := isNative(p)
+	p.hasMarshaler = p.isOpaque()
+	for _, part := range p.parts() {
+		b.finish(part.plan)
+		native = native && part.plan.native
+		p.hasMarshaler = p.hasMarshaler || part.plan.hasMarshaler
+	}
+	switch p.class {
+	case classMap:
+		b.checkKey(p)
+	case classStruct:
+		asMsgpack := b.nameFields(p)
+		native = native && asMsgpack
+	}
+	p.native = native
 }
 
-// probeDecoder reports whether a custom decoder is registered for t. msgpack does not expose its registry,
-// so probeDecoder starts decoding a value of type t and inspects the call stack of the first read. If that
-// is inconclusive, it returns true. Decoding is then delegated to msgpack, which is slower but always
-// correct.
-func probeDecoder(t reflect.Type) (registered bool) {
-	var in probe
-	defer func() { registered = recover() != nil || !in.direct }()
-	_ = msgpack.NewDecoder(&in).DecodeValue(reflect.New(t).Elem()) // the input is empty
-	return
-}
-
-// probe is an empty input. It records whether msgpack read it directly, rather than through a custom
-// decoder.
-type probe struct{ direct bool }
-
-func (p *probe) ReadByte() (byte, error) {
-	var stack [32]uintptr
-	frames := runtime.CallersFrames(stack[:runtime.Callers(2, stack[:])])
-	frame, _ := frames.Next()
-	for strings.HasPrefix(frame.Function, reflect.TypeFor[msgpack.Decoder]().PkgPath()+".") &&
-		!strings.Contains(frame.Function, "ExtDecoder") { // msgpack reads the header for a registered extension
-		frame, _ = frames.Next()
-	}
-	p.direct = strings.HasSuffix(frame.Function, ".probeDecoder")
-	return 0, io.EOF
-}
-
-func (*probe) UnreadByte() error        { return nil }
-func (*probe) Read([]byte) (int, error) { return 0, io.EOF }
-
-// decode decodes b into v, which is settable and zero.
-func (p *plan) decode(b []byte, v reflect.Value) error {
-	err := decodeWith(p, b, v, maxSlack)
-	if err == nil || p.step == reflect.Invalid {
-		return err
-	}
-	v.SetZero()
-	return decode(b, v, maxSlack)
-}
-
-// decode decodes the next value into v, which is settable and zero.
-func (d *decoder) decode(p *plan, v reflect.Value) error {
-	if d.in.off == len(d.in.b) {
-		return d.delegate(p.shape, v)
-	}
-	code := d.in.b[d.in.off]
-	switch p.step {
-	case reflect.Bool:
-		if code == msgpcode.True || code == msgpcode.False {
-			b, err := d.msgpack.DecodeBool()
-			v.SetBool(b)
-			return err
+// isNative reports whether msgpack's reflection encodes the type of p as planned, if it does so for its parts.
+func isNative(p *Plan) bool {
+	switch p.class {
+	case classRejected, classTime, classNumber, classAny, classCodec:
+		return false
+	case classPointer:
+		return true
+	case classEncoder, classMarshaler:
+		// In an any, the encoder has to see these; see encoder.tryDecode.
+		return p.mode == typed && msgpackUses(p.typ, p.class)
+	case classBinary, classText:
+		return msgpackUses(p.typ, p.class)
+	case classByteArray:
+		if p.elem.typ != byteType { // msgpack panics if such an array is in a map
+			return false
 		}
-	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
-		n, err := d.msgpack.DecodeInt64()
-		if code == msgpcode.Nil || code == msgpcode.Uint64 && n < 0 || v.OverflowInt(n) {
-			return errPlanMismatch
-		}
-		v.SetInt(n)
-		return err
-	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
-		n, err := d.msgpack.DecodeUint64()
-		if code == msgpcode.Nil || code != msgpcode.Uint64 && int64(n) < 0 || v.OverflowUint(n) {
-			return errPlanMismatch
-		}
-		v.SetUint(n)
-		return err
-	case reflect.Float32, reflect.Float64:
-		if code == msgpcode.Float || code == msgpcode.Double && p.step == reflect.Float64 {
-			f, err := d.msgpack.DecodeFloat64()
-			v.SetFloat(f)
-			return err
-		}
-	case reflect.String:
-		s, err := d.text()
-		v.SetString(string(s))
-		return err
-	case reflect.Pointer:
-		if code == msgpcode.Nil {
-			return d.msgpack.DecodeNil()
-		}
-		if err := d.reserve(1, p.elem); err != nil {
-			return err
-		}
-		v.Set(reflect.New(p.elem.Type))
-		return d.decode(p.elem, v.Elem())
-	case reflect.Slice, reflect.Struct:
-		return d.decodeContainer(p, v, code)
 	}
-	return d.delegate(p.shape, v)
+	return !hasEncodingMethod(p.typ)
 }
 
-// text returns the content of the next string, which aliases the input.
-func (d *decoder) text() ([]byte, error) {
-	n, err := d.msgpack.DecodeBytesLen()
-	rest := d.in.b[d.in.off:]
-	if err != nil || n < 0 || n > len(rest) {
-		return nil, errPlanMismatch
-	}
-	d.in.off += n
-	return rest[:n], nil
+// A part is a field, a key or an element of a type.
+type part struct {
+	path string // as a suffix of the type's own path
+	plan *Plan
 }
 
-// reserve accounts for n values that are about to be allocated.
-func (d *decoder) reserve(n int, p *plan) error {
-	if err := d.walk.charge(n, p.Size()); err != nil {
-		return err
+func (p *Plan) parts() (parts []part) {
+	switch p.class {
+	case classPointer:
+		return []part{{"", p.elem}}
+	case classSlice, classArray:
+		return []part{{"[]", p.elem}}
+	case classMap:
+		return []part{{"[key]", p.key}, {"[]", p.elem}}
 	}
-	return d.mayAllocate()
+	for _, m := range p.members {
+		parts = append(parts, part{"." + m.goName, m.plan})
+	}
+	return parts
 }
 
-func (d *decoder) decodeContainer(p *plan, v reflect.Value, code byte) (err error) {
-	if code == msgpcode.Nil && p.step == reflect.Slice {
-		return d.msgpack.DecodeNil()
-	}
-	var n int
-	named := p.step == reflect.Struct && isMap(code)
-	if named {
-		n, err = d.msgpack.DecodeMapLen()
-	} else {
-		n, err = d.msgpack.DecodeArrayLen()
-	}
-	if err != nil || n < 0 || n > len(d.in.b)-d.in.off || d.walk.depth == MaxDepth {
-		return errPlanMismatch
-	}
-	d.walk.depth++
+// checkKey rejects a map whose keys would change. Keys of type any are checked for each value.
+func (b *planner) checkKey(p *Plan) {
 	switch {
-	case named:
-		err = d.decodeNamedFields(p, v, n)
-	case p.step == reflect.Slice:
-		err = d.decodeElements(p, v, n)
-	case n != len(p.fields):
-		err = errPlanMismatch
-	default: // the tag option as_array
-		for i := 0; i < n && err == nil; i++ {
-			err = d.decodeField(p, v, i)
-		}
+	case p.key.class == classAny:
+	case !p.key.isStableKey():
+		b.reject(p, "", fmt.Sprintf("a key of type %s would not compare equal after decoding", p.key.typ))
+	case b.mode != typed && !p.key.isScalar():
+		b.reject(p, "", fmt.Sprintf("a key of type %s cannot be decoded without its type", p.key.typ))
 	}
-	d.walk.depth--
-	return err
 }
 
-func (d *decoder) decodeElements(p *plan, v reflect.Value, n int) error {
-	if n == 0 {
-		v.Set(reflect.MakeSlice(p.Type, 0, 0))
-		return nil
-	}
-	if err := d.reserve(n, p.elem); err != nil {
-		return err
-	}
-	v.Grow(n) // unlike MakeSlice, it allocates no header
-	v.SetLen(n)
-	for i := range n {
-		if err := d.decode(p.elem, v.Index(i)); err != nil {
-			return err
-		}
-	}
-	return nil
+// isScalar reports whether the values are booleans, numbers or strings.
+func (p *Plan) isScalar() bool {
+	return p.class >= classBool && p.class <= classString || p.class == classNumber
 }
 
-// decodeNamedFields expects fields in the order of their declaration, so none is decoded twice.
-// Fields may be missing, and unknown ones are skipped.
-func (d *decoder) decodeNamedFields(p *plan, v reflect.Value, n int) error {
-	next := 0
-	for range n {
-		name, err := d.text()
-		if err != nil {
-			return err
-		}
-		i := next
-		for i < len(p.fields) && p.shape.fields[i].name != string(name) {
-			i++
-		}
-		switch {
-		case i < len(p.fields):
-			next, err = i+1, d.decodeField(p, v, i)
-		case p.names[string(name)] != nil:
-			err = errPlanMismatch
-		default:
-			d.walk.off = d.in.off
-			err = d.walk.skip(1)
-			d.in.off = d.walk.off
-		}
-		if err != nil {
-			return err
-		}
+// isStableKey reports whether a map key compares equal to itself after a round trip.
+func (p *Plan) isStableKey() bool {
+	switch p.class {
+	case classPointer, classAny, classTime:
+		return false
+	case classArray:
+		return p.elem.isStableKey()
 	}
-	return nil
-}
-
-func (d *decoder) decodeField(p *plan, v reflect.Value, i int) error {
-	return d.decode(p.fields[i], v.FieldByIndex(p.shape.fields[i].index))
+	return !p.skipsFields && !slices.ContainsFunc(p.members, func(m field) bool { return !m.plan.isStableKey() })
 }

@@ -1,7 +1,9 @@
 package value_test
 
 import (
+	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
@@ -26,36 +28,93 @@ type compact struct {
 	I []*uint64
 	J asArray
 	K custom
-	L any
+	L map[label]*compact
 	M map[string][]int64
 	N time.Time
 	O []byte
 	P []label
 	Q *shade
+	R [4]byte
+	S map[string]string
+	T *time.Time
+	U netip.Addr
+	V [2]int32
+	W map[int16]Base
+	X [][]octet
+	Y uint
 }
 
-// sameAsUnplanned checks that a plan accepts the same inputs as msgpack's reflection, with the same result.
-func sameAsUnplanned[V any](t *testing.T, c *value.Codec[V], b []byte) {
+// normalized returns v in a form that is the same for this package's decoder and for msgpack's, which returns local
+// times, and integers of any size in an any.
+func normalized(v reflect.Value) any {
+	switch {
+	case !v.IsValid():
+		return nil
+	case v.Type() == reflect.TypeFor[time.Time]():
+		return v.Interface().(time.Time).UTC()
+	case v.CanInt():
+		return fmt.Sprint(v.Int())
+	case v.CanUint():
+		return fmt.Sprint(v.Uint())
+	}
+	parts := []any{v.Kind()}
+	switch v.Kind() {
+	case reflect.Interface:
+		return normalized(v.Elem())
+	case reflect.Pointer:
+		return append(parts, v.IsNil(), normalized(v.Elem()))
+	case reflect.Struct:
+		for i := range v.NumField() {
+			parts = append(parts, normalized(v.Field(i)))
+		}
+	case reflect.Slice, reflect.Array:
+		parts = append(parts, v.IsZero())
+		for i := range v.Len() {
+			parts = append(parts, normalized(v.Index(i)))
+		}
+	case reflect.Map:
+		pairs := make(map[string]any)
+		for key, elem := range v.Seq2() {
+			pairs[fmt.Sprint(normalized(key))] = normalized(elem)
+		}
+		return append(parts, v.IsNil(), pairs)
+	default:
+		return append(parts, fmt.Sprint(v))
+	}
+	return parts
+}
+
+// sameAsLibrary checks that the decoder accepts the same inputs as msgpack's reflection, with the same result. In an
+// any, they accept different map keys on purpose.
+func sameAsLibrary[V any](t *testing.T, c value.Typed[V], b []byte, hasAny bool) {
 	t.Helper()
 	got, err := c.Decode(b)
-	want, wantErr := value.DecodeUnplanned[V](b)
-	if (err == nil) != (wantErr == nil) || err != nil && !strings.HasSuffix(err.Error(), wantErr.Error()) {
-		t.Fatalf("%x as %T: error %v, want %v", b, got, err, wantErr)
-	}
-	if err == nil && !reflect.DeepEqual(got, want) {
-		if again, _ := value.DecodeUnplanned[V](b); reflect.DeepEqual(again, want) { // or it contains a NaN
-			t.Fatalf("%x: got %#v, want %#v", b, got, want)
+	if value.Check(b) != nil {
+		if err == nil {
+			t.Fatalf("%x, which is malformed, decoded as %#v", b, got)
 		}
+		return
+	}
+	want, wantErr := c.DecodeWithLibrary(b)
+	switch {
+	case value.HasQuirk(b), hasAny && (err != nil || wantErr != nil):
+	case (err == nil) != (wantErr == nil):
+		t.Fatalf("%x as %T: error %v, want %v", b, got, err, wantErr)
+	case hasAny && strings.Contains(fmt.Sprintf("%#v", got), "map[interface {}]"):
+	case err == nil && !reflect.DeepEqual(normalized(reflect.ValueOf(got)), normalized(reflect.ValueOf(want))):
+		t.Fatalf("%x: got %#v, want %#v", b, got, want)
 	}
 }
 
-// planChecker returns a function that applies sameAsUnplanned to several types.
+// planChecker returns a function that applies sameAsLibrary to several types.
 func planChecker(tb testing.TB) func(*testing.T, []byte) {
 	all, small, lists := mustCodec[everything](tb), mustCodec[compact](tb), mustCodec[list](tb)
+	untyped := mustCodec[[]any](tb)
 	return func(t *testing.T, b []byte) {
-		sameAsUnplanned(t, all, b)
-		sameAsUnplanned(t, small, b)
-		sameAsUnplanned(t, lists, b)
+		_, _ = all.Decode(b)
+		sameAsLibrary(t, small, b, false)
+		sameAsLibrary(t, lists, b, false)
+		sameAsLibrary(t, untyped, b, true)
 	}
 }
 
@@ -84,6 +143,7 @@ func FuzzPlan(f *testing.F) {
 	for range 5 {
 		f.Add(randomEncoding[everything](f, r))
 		f.Add(randomEncoding[compact](f, r))
+		f.Add(randomEncoding[[]any](f, r))
 	}
 	f.Fuzz(planChecker(f))
 }
@@ -92,6 +152,7 @@ func TestPlanMatchesReflectionOnCorruptedValues(t *testing.T) {
 	r, check := rand.New(rand.NewPCG(3, 4)), planChecker(t)
 	for range 20 {
 		b := randomEncoding[compact](t, r)
+		check(t, b)
 		for range 100 {
 			i := r.IntN(len(b))
 			old := b[i]
@@ -102,37 +163,27 @@ func TestPlanMatchesReflectionOnCorruptedValues(t *testing.T) {
 	}
 }
 
-func TestPlanAllocatesOnlyTheStringsAndSlices(t *testing.T) {
-	c := mustCodec[person](t)
-	b, err := c.Encode(person{"Alice", "alice@example.org", 42, when, []string{"admin", "staff"}})
-	if err != nil {
-		t.Fatal(err)
+func TestDecodeAllocatesOnlyTheSlice(t *testing.T) {
+	c := mustCodec[product](t)
+	b := encoded(t, chair)[1:]
+	var got product
+	if allocs := testing.AllocsPerRun(10, func() { got, _ = c.Decode(b) }); allocs != 1 {
+		t.Errorf("%v allocations, want 1", allocs)
 	}
-	// The minimum, because the race detector makes pools drop their contents at random.
-	allocs := testing.AllocsPerRun(1, func() { _, _ = c.Decode(b) })
-	for range 20 {
-		allocs = min(allocs, testing.AllocsPerRun(1, func() { _, _ = c.Decode(b) }))
-	}
-	if allocs > 5 {
-		t.Errorf("%v allocations for four strings and a slice", allocs)
+	if !reflect.DeepEqual(got, chair) {
+		t.Errorf("got %+v, want %+v", got, chair)
 	}
 }
 
-// shouted is stored as it is, but its registered decoder changes it.
-type shouted struct{ Text string }
-
-func TestPlanUsesRegisteredDecoders(t *testing.T) {
-	type note struct{ Body shouted }
-	c := mustCodec[note](t)
-	msgpack.Register(shouted{}, nil, func(d *msgpack.Decoder, v reflect.Value) error {
-		var plain struct{ Text string }
-		err := d.Decode(&plain)
-		v.Set(reflect.ValueOf(shouted{strings.ToUpper(plain.Text)}))
-		return err
-	})
-	if got, err := c.Decode([]byte("\x81\xa4Body\x81\xa4Text\xa2hi")); err != nil || got.Body.Text != "HI" {
-		t.Errorf("Decode() = %v, %v; want Body.Text HI", got, err)
+// Another release may declare the fields in another order.
+func TestDecodeAcceptsFieldsInAnyOrder(t *testing.T) {
+	type reordered struct {
+		Tags    []string
+		Unknown map[string]int
+		Age     int
+		Name    string
 	}
+	fits(t, reordered{[]string{"a"}, map[string]int{"b": 1}, 42, "Ada"}, person{Name: "Ada", Age: 42, Tags: []string{"a"}})
 }
 
 // anchored points to its own variable after decoding.

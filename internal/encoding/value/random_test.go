@@ -169,6 +169,28 @@ type person struct {
 
 var alice = person{"Alice", "alice@example.org", 42, when, []string{"a", "b"}}
 
+// product has the shape of the value in the project's benchmarks.
+type product struct {
+	ID                               int64
+	SKU, Name, Description, Currency string
+	PriceCents                       int64
+	Stock                            int
+	Active                           bool
+	Tags                             []string
+	UpdatedAt                        time.Time
+	Seller                           seller
+}
+
+type seller struct {
+	ID     int64
+	Name   string
+	Rating float64
+}
+
+var chair = product{123456, "SKU-10123456", "Garden chair 10123456",
+	"A folding chair of oiled teak, for the balcony: 10123456", "EUR", 34456, 456, true,
+	[]string{"garden", "furniture", "sale"}, when, seller{23456, "Shop 10123456", 4.5}}
+
 func benchmark[V any](b *testing.B, v V) {
 	c := mustCodec[V](b)
 	encoded, err := c.Encode(v)
@@ -193,7 +215,12 @@ func BenchmarkString(b *testing.B)  { benchmark(b, randomString(rand.New(rand.Ne
 func BenchmarkBytes(b *testing.B)   { benchmark(b, make([]byte, 100)) }
 func BenchmarkStruct(b *testing.B)  { benchmark(b, alice) }
 func BenchmarkPointer(b *testing.B) { benchmark(b, &alice) }
-func BenchmarkAnyInt(b *testing.B)  { benchmark[any](b, 300) }
+func BenchmarkProduct(b *testing.B) { benchmark(b, chair) }
+func BenchmarkSeller(b *testing.B)  { benchmark(b, chair.Seller) }
+func BenchmarkTimes(b *testing.B) {
+	benchmark(b, map[string]kept{"a": {when}, "b": {when}, "c": {when}})
+}
+func BenchmarkAnyInt(b *testing.B) { benchmark[any](b, 300) }
 func BenchmarkAnyStruct(b *testing.B) {
 	benchmark[any](b, alice)
 }

@@ -1,14 +1,14 @@
 package value_test
 
 import (
-	"context"
+	"crypto/x509"
 	"errors"
-	"log/slog"
+	"fmt"
 	"math/big"
+	"net/http"
 	"net/netip"
-	"net/url"
+	"reflect"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 	"unsafe"
@@ -16,102 +16,97 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 )
 
-func rejectType[V any](t *testing.T, want string) {
+// rejectType requires an error with exactly the given lines, apart from the closing advice.
+func rejectType[V any](t *testing.T, want ...string) {
 	t.Helper()
-	_, err := value.NewCodec[V]()
-	wantUnsupported(t, err, want)
+	_, err := value.NewPlan(reflect.TypeFor[V](), nil)
+	text, _, _ := strings.Cut(fmt.Sprint(err), "\n(to leave out")
+	text = strings.ReplaceAll(text, "value_test.", "")
+	if !errors.Is(err, value.ErrUnsupported) || text != "unsupported value: "+strings.Join(want, "\n") {
+		t.Errorf("got  %s\nwant %s", text, strings.Join(want, "\n"))
+	}
 }
 
 func wantUnsupported(t *testing.T, err error, want string) {
 	t.Helper()
-	if !errors.Is(err, value.ErrUnsupported) {
-		t.Errorf("got %v, want ErrUnsupported with %q", err, want)
-	} else if !strings.HasPrefix(err.Error(), "unsupported value: "+want) {
-		t.Errorf("got  %v\nwant %q", err, want)
+	text := strings.ReplaceAll(fmt.Sprint(err), "value_test.", "")
+	if !errors.Is(err, value.ErrUnsupported) || !strings.Contains(text, want) {
+		t.Errorf("got  %s\nwant ErrUnsupported with %q", text, want)
 	}
 }
 
-func TestNewCodecNamesTheFieldThatCannotBeStored(t *testing.T) {
-	rejectType[order](t, "value_test.order.Items[].Done: msgpack cannot encode the type chan int")
-	rejectType[*order](t, "*value_test.order.Items[].Done: msgpack cannot encode")
-	rejectType[[]order](t, "[]value_test.order[].Items[].Done: msgpack cannot encode")
-	rejectType[map[string]*order](t, "map[string]*value_test.order[].Items[].Done: msgpack cannot encode")
-	rejectType[unexported](t,
-		"value_test.unexported.name: msgpack does not store unexported fields; export the field, "+
-			`or tag it msgpack:"-" to leave it out`)
-	rejectType[chan int](t, "chan int: msgpack cannot encode")
-	rejectType[struct{ F func() }](t, "struct { F func() }.F: msgpack cannot encode the type func()")
-	rejectType[struct{ P unsafe.Pointer }](t, "struct { P unsafe.Pointer }.P: msgpack cannot encode")
-	rejectType[[]uintptr](t, "[]uintptr[]: msgpack cannot encode")
-	rejectType[[2]complex64](t, "[2]complex64[]: msgpack cannot encode")
-	rejectType[error](t, "error: msgpack cannot decode the interface error; use any or a concrete type")
-	rejectType[map[string]context.Context](t, "map[string]context.Context[]: msgpack cannot decode")
-	rejectType[struct{ sync.Mutex }](t, "struct { sync.Mutex }.Mutex.mu: msgpack does not store unexported")
-	rejectType[struct{ L *slog.Logger }](t, "struct { L *slog.Logger }.L.handler: msgpack does not store unexported")
-	rejectType[loop](t, "value_test.loop: unsupported recursive pointer type value_test.loop")
+func TestNewPlanNamesTheFieldThatCannotBeStored(t *testing.T) {
+	const done = ".Items[].Done: a chan cannot be encoded; use a Codec[*chan int]"
+	rejectType[order](t, "order"+done)
+	rejectType[*order](t, "*order"+done)
+	rejectType[map[string][]*order](t, "map[string][]*order[][]"+done)
+	rejectType[unexported](t, "unexported.name: the field is unexported; use a Codec[*unexported]")
+	rejectType[embedsNumber](t, "embedsNumber.label: the field is unexported; use a Codec[*embedsNumber]")
+	rejectType[func()](t, "func(): a func cannot be encoded; use a Codec[*func()]")
+	rejectType[unsafe.Pointer](t, "unsafe.Pointer: a unsafe.Pointer cannot be encoded; use a Codec[*unsafe.Pointer]")
+	rejectType[[]uintptr](t, "[]uintptr[]: a uintptr cannot be encoded; use a Codec[*uintptr]")
+	rejectType[[2]complex64](t, "[2]complex64[]: a complex64 cannot be encoded; use a Codec[*complex64]")
+	rejectType[error](t, "error: an interface with methods cannot be decoded; use a Codec[*error]")
+	rejectType[embedsIface](t, "embedsIface.TextMarshaler: an interface with methods cannot be decoded; "+
+		"use a Codec[*encoding.TextMarshaler]")
+	rejectType[loop](t, "loop: a pointer to itself cannot be encoded; use a Codec[*loop]")
+	rejectType[interned](t, "interned.S: the tag option intern is not supported; use a Codec[*interned]")
+	rejectType[clash](t, `clash.B: another field is stored under the name "x"; use a Codec[*clash]`)
+	rejectType[aliasClash](t, `aliasClash.B: another field is stored under the name "B"; use a Codec[*aliasClash]`)
+	rejectType[aliasClash2](t, `aliasClash2.A: another field is stored under the name "B"; use a Codec[*aliasClash2]`)
+	// A precision of 200 bits would come back as 64 bits.
+	rejectType[[]*big.Float](t, "[]*big.Float[]: the text of a big.Float does not keep its precision; "+
+		"use a Codec[*big.Float]")
 }
 
-func TestNewCodecRejectsMapKeysThatChange(t *testing.T) {
-	rejectType[map[*int]int](t, "map[*int]int[key]: map key type *int does not compare equal after a round trip")
-	rejectType[map[time.Time]int](t, "map[time.Time]int[key]: map key type time.Time")
-	rejectType[map[stamp]int](t, "map[value_test.stamp]int[key]: map key type value_test.stamp")
-	rejectType[map[timeKeyed]int](t, "map[value_test.timeKeyed]int[key]: map key type value_test.timeKeyed")
+// generated has the shape of a protobuf message.
+type generated struct {
+	state, sizeCache int
+	Name             string
+}
+
+func (*generated) ProtoMessage() {}
+
+// The user can name the type of a field, but not always the types inside it.
+func TestErrorListsAllFieldsWithACodecForEach(t *testing.T) {
+	type profile struct{ Zones []*time.Location }
+	type account struct {
+		*generated
+		Profile  profile
+		Pool     struct{ Roots *x509.CertPool }
+		Request  http.Client
+		A, B     unexported
+		Messages map[string]*generated
+		internal int
+	}
+	_ = account{internal: generated{state: 1, sizeCache: 1}.state}
+	const proto = ".state: the field is unexported; use Codec(proto.Marshal, proto.Unmarshal) for generated"
+	rejectType[*generated](t, "*generated"+proto)
+	rejectType[account](t,
+		"account.internal: the field is unexported; use a Codec[*account]",
+		"account.generated"+proto,
+		"account.Profile.Zones[].name: the field is unexported; use a Codec[*time.Location]",
+		"account.Pool.Roots.byName: the field is unexported; use a Codec[*x509.CertPool]",
+		"account.Request.Transport: an interface with methods cannot be decoded; use a Codec[*http.Client]",
+		"account.A.name: the field is unexported; use a Codec[*unexported]",
+		"account.B.name: the field is unexported; use a Codec[*unexported]",
+		"account.Messages[]"+proto)
+}
+
+func rejectMapKey[K comparable](t *testing.T) {
+	t.Helper()
+	_, err := value.NewPlan(reflect.TypeFor[map[K]int](), nil)
+	wantUnsupported(t, err, "would not compare equal after decoding; use a Codec[*map[")
+}
+
+func TestNewPlanRejectsMapKeysThatChange(t *testing.T) {
+	rejectMapKey[*int](t)
+	rejectMapKey[time.Time](t)
+	rejectMapKey[stamp](t)
+	rejectMapKey[[1]timeKeyed](t)
 	// Two keys could become one.
-	rejectType[map[partKey]int](t, "map[value_test.partKey]int[key]: map key type value_test.partKey")
-	rejectType[map[textKey]int](t, "map[value_test.textKey]int[key]: map key type value_test.textKey")
-	rejectType[map[chan int]int](t, "map[chan int]int[key]: msgpack cannot encode")
-	rejectType[map[octets]int](t, "map[value_test.octets]int[key]: msgpack cannot encode the type "+
-		"value_test.octets in a map")
-}
-
-func TestNewCodecRejectsEncodingMethodsThatDoNotMatch(t *testing.T) {
-	rejectType[encodeOnly](t, "value_test.encodeOnly: type value_test.encodeOnly must implement a matching")
-	rejectType[struct {
-		X decodeOnly
-	}](t, "struct { X value_test.decodeOnly }.X: type value_test.decodeOnly must implement")
-	rejectType[[]twoWays](t, "[]value_test.twoWays[]: type value_test.twoWays must implement")
-	rejectType[decodesACopy](t, "value_test.decodesACopy: type value_test.decodesACopy must implement")
-	rejectType[embedsIface](t, "value_test.embedsIface: type value_test.embedsIface must implement")
-	rejectType[struct{ *big.Int }](t, "struct { *big.Int }: type struct { *big.Int } must implement")
-}
-
-// msgpack would store only the time of such a struct.
-func TestNewCodecRejectsAnEmbeddedTimeNextToOtherFields(t *testing.T) {
-	rejectType[event](t, "value_test.event.Time: embedded time.Time promotes its marshaler")
-	rejectType[[]*event](t, "[]*value_test.event[].Time: embedded")
-	checkRoundTrip(t, stamp{when.Round(0)})
-}
-
-// A precision of 200 bits would come back as 64 bits.
-func TestNewCodecRejectsBigFloats(t *testing.T) {
-	rejectType[big.Float](t, "big.Float: the encoding of a big.Float does not keep its precision")
-	rejectType[[]*big.Float](t, "[]*big.Float[]: the encoding of a big.Float does not keep its precision")
-}
-
-func TestNewCodecRejectsPointerReceiversInMaps(t *testing.T) {
-	rejectType[map[string]big.Int](t, "map[string]big.Int[]: the encoding method of big.Int has a pointer receiver; "+
-		"store a pointer")
-	rejectType[map[string]struct{ U url.URL }](t, "map[string]struct { U url.URL }[].U: the encoding method of url.URL")
-	rejectType[map[string]octets](t, "map[string]value_test.octets[]: msgpack cannot encode the type "+
-		"value_test.octets in a map")
-	rejectType[map[string][1]octets](t, "map[string][1]value_test.octets[][]: msgpack cannot encode")
-}
-
-func TestNewCodecRejectsFieldsThatWouldBeLost(t *testing.T) {
-	rejectType[embedsPtr](t,
-		`value_test.embedsPtr.Base: msgpack cannot inline the type *value_test.Base; tag the field msgpack:",noinline"`)
-	rejectType[inlinesText](t, "value_test.inlinesText.Text: msgpack cannot inline")
-	rejectType[embedsNumber](t, "value_test.embedsNumber.label: msgpack does not store unexported")
-	rejectType[clash](t, `value_test.clash.B: another field is stored under the name "x"`)
-	rejectType[shadow](t, `value_test.shadow.ID: another field is stored under the name "ID"`)
-	rejectType[shadowed](t, `value_test.shadowed.Base.ID: another field is stored under the name "ID"`)
-	rejectType[sameName](t, `value_test.sameName.Name.Name: another field is stored under the name "Name"`)
-	rejectType[aliasClash](t, `value_test.aliasClash.B: another field is stored under the name "B"`)
-	rejectType[aliasClash2](t, `value_test.aliasClash2.A: another field is stored under the name "B"`)
-	rejectType[dropped](t, "value_test.dropped.A: omitempty would always omit values of type netip.Addr, because "+
-		"the type has no method IsZero")
-	rejectType[allDropped](t, "value_test.allDropped.A: omitempty would always omit values of type netip.Addr")
-	rejectType[interned](t, "value_test.interned.S: the tag option intern is not supported")
+	rejectMapKey[partKey](t)
+	rejectMapKey[textKey](t)
 }
 
 func rejectValue[V any](t *testing.T, v V, want string) {
@@ -121,43 +116,40 @@ func rejectValue[V any](t *testing.T, v V, want string) {
 }
 
 func TestEncodeChecksTheTypesInAnAny(t *testing.T) {
-	rejectValue[any](t, order{}, "value_test.order.Items[].Done: msgpack cannot encode")
-	rejectValue[any](t, &order{}, "*value_test.order.Items[].Done: msgpack cannot encode")
-	rejectValue[any](t, errors.New("x"), "*errors.errorString.s: msgpack does not store unexported")
-	rejectValue(t, holder{make(chan int)}, "chan int: msgpack cannot encode")
-	rejectValue(t, holder{struct {
-		Any  any
-		Done chan int
-	}{}}, "struct { Any interface {}; Done chan int }.Done: msgpack cannot encode")
-	rejectValue(t, holder{order{}}, "value_test.order.Items[].Done: msgpack cannot encode")
-	rejectValue(t, holder{[]any{holder{order{}}}}, "value_test.order.Items[].Done: msgpack cannot encode")
-	rejectValue(t, []any{1, 2i}, "complex128: msgpack cannot encode")
-	rejectValue(t, map[string]any{"k": unexported{}}, "value_test.unexported.name: msgpack does not store unexported")
-	rejectValue[any](t, event{Time: when, What: "x"}, "value_test.event.Time: embedded time.Time")
-	rejectValue[any](t, *big.NewInt(1), "big.Int: the encoding method of big.Int has a pointer receiver; "+
-		"store a pointer")
-	rejectValue[any](t, octets{1}, "value_test.octets: msgpack cannot encode the type value_test.octets in a "+
-		"map or an interface value")
-	rejectValue(t, maybe{netip.Addr{}}, "value_test.maybe.X: omitempty would always omit values of type netip.Addr")
+	rejectValue[any](t, order{}, "order.Items[].Done: a chan cannot be encoded; open a map of that type, with a Codec")
+	rejectValue[any](t, &order{}, "*order.Items[].Done: a chan cannot be encoded")
+	rejectValue[any](t, errors.New("x"), "*errors.errorString.s: the field is unexported")
+	rejectValue[any](t, []any{holder{order{}}}, "order.Items[].Done: a chan cannot be encoded")
+	rejectValue(t, holder{make(chan int)}, "an any in holder.X holds chan int: a chan cannot be encoded")
+	rejectValue(t, []any{1, 2i}, "complex128: a complex128 cannot be encoded")
+}
+
+func TestEncodeRejectsAStructInAnAny(t *testing.T) {
+	const reason = ": a struct would not return as a struct; use a concrete type, or a Codec"
+	rejectValue(t, []*holder{{Base{}}}, "an any in holder.X holds Base"+reason+"[*holder]")
+	rejectValue(t, holder{&Base{}}, "holds *Base"+reason)
+	rejectValue(t, holder{[]any{map[string][]Base{}}}, "holds map[string][]Base[][]"+reason)
+	rejectValue(t, holder{netip.Addr{}}, "holds netip.Addr"+reason)
+	rejectValue(t, map[string]any{"k": stamp{}}, "holds stamp"+reason+"[*map[string]interface {}]")
 }
 
 func TestEncodeRejectsMapKeysInAnAnyThatWouldChange(t *testing.T) {
-	rejectValue[any](t, map[netip.Addr]int{}, "map[netip.Addr]int[key]: a netip.Addr cannot be a map key in an "+
-		"interface value; use a string, a number or a boolean")
-	rejectValue[any](t, map[shade]int{}, "map[value_test.shade]int[key]: a value_test.shade cannot be a map "+
-		"key in an interface value")
-	rejectValue[any](t, map[[2]int]int{}, "map[[2]int]int[key]: a [2]int cannot be")
-	rejectValue[any](t, map[Base]int{}, "map[value_test.Base]int[key]: a value_test.Base cannot be")
+	rejectValue[any](t, map[netip.Addr]int{}, "a key of type netip.Addr cannot be decoded without its type")
+	rejectValue[any](t, map[shade]int{}, "a key of type shade cannot be decoded without its type")
+	rejectValue[any](t, map[[2]int]int{}, "a key of type [2]int cannot be")
+	rejectValue[any](t, map[Base]int{}, "a key of type Base cannot be")
 	rejectValue(t, map[any]int{[1]byte{}: 1}, "a [1]uint8 cannot be a map key in an interface value; use a string, "+
 		"a number or a boolean")
 	rejectValue(t, map[any]int{ptr(1): 1}, "a *int cannot be a map key in an interface value")
 	rejectValue(t, map[any]int{when: 1}, "a time.Time cannot be a map key in an interface value")
-	rejectValue(t, map[any]int{shade(1): 1}, "a value_test.shade cannot be a map key in an interface value")
+	rejectValue(t, map[any]int{shade(1): 1}, "a shade cannot be a map key in an interface value")
 	rejectValue(t, map[any]int{make(chan int): 1}, "a chan int cannot be a map key in an interface value")
 	rejectValue(t, map[any]int{uintptr(1): 1}, "a uintptr cannot be a map key in an interface value")
 	rejectValue(t, map[any]int{1: 1, int8(1): 2}, "two map keys are equal to 1 after decoding")
 	rejectValue(t, map[any]int{"a": 1, label("a"): 2}, "two map keys are equal to a after decoding")
 }
+
+const tooDeep = "it contains itself, or nests more than 32 levels deep"
 
 // Each of these values would crash the process, because msgpack would overflow the stack.
 func TestEncodeRejectsValuesThatContainThemselves(t *testing.T) {
@@ -172,19 +164,20 @@ func TestEncodeRejectsValuesThatContainThemselves(t *testing.T) {
 	self2 := list{nil}
 	self2[0] = self2
 	mapped := tree{}
-	mapped["x"] = mapped
+	mapped["x"], mapped["y"] = mapped, mapped
 	var pointer any
 	pointer = &pointer
-	for _, v := range []*node{self, kids, throughAny} {
-		rejectValue(t, v, "a ")
-		rejectValue(t, *v, "a ")
-		rejectValue[any](t, v, "a ")
+	for _, v := range []*node{self, kids} {
+		rejectValue(t, v, tooDeep)
+		rejectValue(t, *v, tooDeep)
+		rejectValue[any](t, v, tooDeep)
 	}
-	rejectValue(t, slice, "a []interface {} contains itself, or nests more than 32 levels deep")
-	rejectValue[any](t, slice, "a []interface {} contains itself")
-	rejectValue(t, self2, "a value_test.list contains itself")
-	rejectValue(t, mapped, "a value_test.tree contains itself")
-	rejectValue(t, pointer, "a ")
+	rejectValue[any](t, throughAny, tooDeep)
+	rejectValue(t, slice, tooDeep)
+	rejectValue[any](t, slice, tooDeep)
+	rejectValue(t, self2, tooDeep)
+	rejectValue(t, mapped, tooDeep)
+	rejectValue(t, pointer, tooDeep)
 }
 
 func chain(n int) *node {
@@ -197,8 +190,8 @@ func chain(n int) *node {
 
 func TestEncodeLimitsTheDepth(t *testing.T) {
 	checkRoundTrip(t, chain(value.MaxDepth))
-	rejectValue(t, chain(value.MaxDepth+1), "a []*value_test.node contains itself, or nests more than 32 levels deep")
-	rejectValue(t, chain(1000), "a value_test.node contains itself, or nests more than 32 levels deep")
+	rejectValue(t, chain(value.MaxDepth+1), tooDeep)
+	rejectValue(t, chain(1000), tooDeep)
 	deep := any(1)
 	for range value.MaxDepth {
 		deep = &[]any{ptr(deep)}
@@ -206,8 +199,7 @@ func TestEncodeLimitsTheDepth(t *testing.T) {
 	if _, err := mustCodec[any](t).Encode(deep); err != nil {
 		t.Error(err)
 	}
-	rejectValue[any](t, []any{deep}, "the encoded interface {} cannot be decoded: malformed msgpack at byte 32: "+
-		"nested too deeply")
+	rejectValue[any](t, []any{deep}, tooDeep)
 	ints := any([]int{1})
 	for range value.MaxDepth {
 		ints = []any{ints}
@@ -228,12 +220,12 @@ func TestEncodeIgnoresCyclesOutsideTheStoredFields(t *testing.T) {
 
 func TestEncodeRejectsMalformedOutputOfMethods(t *testing.T) {
 	for _, g := range []garbage{"", "\xc1", "\x01\x02", "\xdb\x40\x00\x00\x00", garbage(nested(40))} {
-		rejectValue(t, g, "the encoded value_test.garbage cannot be decoded: malformed msgpack")
-		rejectValue(t, []garbage{g}, "the encoded []value_test.garbage cannot be decoded: malformed msgpack")
+		rejectValue(t, g, "the encoded garbage cannot be decoded: malformed msgpack")
+		rejectValue(t, []garbage{g}, "the encoded []garbage cannot be decoded: malformed msgpack")
 		rejectValue[any](t, g, "the encoded interface {} cannot be decoded: malformed msgpack")
 	}
 	// These are well-formed, but only the type can decode them.
 	rejectValue[any](t, garbage("\xd4\x05\x01"),
 		"the encoded interface {} cannot be decoded: msgpack: unknown ext id=5")
-	rejectValue(t, holder{garbage("\x81\x90\x01")}, "the encoded value_test.holder cannot be decoded: ")
+	rejectValue(t, holder{garbage("\x81\x90\x01")}, "the encoded holder cannot be decoded: ")
 }

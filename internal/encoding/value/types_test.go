@@ -121,13 +121,60 @@ type decodeOnly struct{ A int }
 
 func (*decodeOnly) UnmarshalBinary([]byte) error { return nil }
 
-// twoWays is encoded as text by value and as bytes by pointer, but always decoded as bytes.
-type twoWays struct{ A int }
+// named has a text that cannot be parsed, as many enumerations do.
+type named int
 
-func (twoWays) MarshalText() ([]byte, error)    { return []byte("text"), nil }
-func (*twoWays) UnmarshalText([]byte) error     { return nil }
-func (*twoWays) MarshalBinary() ([]byte, error) { return []byte("binary"), nil }
-func (*twoWays) UnmarshalBinary([]byte) error   { return nil }
+func (named) MarshalText() ([]byte, error) { return []byte("name"), nil }
+
+// NullString has the same text for NULL and for an empty string.
+type NullString struct {
+	String string
+	Valid  bool
+}
+
+func (s NullString) MarshalText() ([]byte, error) { return []byte(s.String), nil }
+func (s *NullString) UnmarshalText(b []byte) error {
+	*s = NullString{string(b), len(b) > 0}
+	return nil
+}
+
+// textual has text methods that drop Rest.
+type textual[T any] struct {
+	Text string
+	Rest T
+}
+
+func (s textual[T]) MarshalText() ([]byte, error)  { return []byte(s.Text), nil }
+func (s *textual[T]) UnmarshalText(b []byte) error { s.Text = string(b); return nil }
+
+// textTree has text methods that drop everything.
+type textTree struct {
+	Name string
+	Kids []textTree
+}
+
+func (textTree) MarshalText() ([]byte, error) { return nil, nil }
+func (*textTree) UnmarshalText([]byte) error  { return nil }
+
+// date has a text without the time of day.
+type date time.Time
+
+func (d date) MarshalText() ([]byte, error) {
+	return time.Time(d).AppendFormat(nil, time.DateOnly), nil
+}
+func (d *date) UnmarshalText(b []byte) error {
+	at, err := time.Parse(time.DateOnly, string(b))
+	*d = date(at)
+	return err
+}
+
+// msgpack would encode a twoWays as text, but decode it as bytes.
+type twoWays struct{ A byte }
+
+func (twoWays) MarshalText() ([]byte, error)      { return []byte("text"), nil }
+func (*twoWays) UnmarshalText([]byte) error       { return nil }
+func (w *twoWays) MarshalBinary() ([]byte, error) { return []byte{w.A}, nil }
+func (w *twoWays) UnmarshalBinary(b []byte) error { w.A = b[0]; return nil }
 
 type decodesACopy struct{ A int }
 

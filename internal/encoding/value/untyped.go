@@ -1,155 +1,230 @@
 package value
 
 import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"reflect"
-	"time"
+	"slices"
 
-	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
-// In an any, msgpack decodes an integer as whichever type its encoding happens to use, and supports only
-// maps with string keys. Its loose decoding does not help, because it turns a []byte into a string and
-// int64(300) into a uint64. Instead, decodeMap decodes the maps, and normalizeIn converts the integers
-// afterwards.
+// This file encodes and decodes the content of an any. Its type is not stored, so it returns as one of a few basic
+// types; see the package comment. msgpack's own decoding does not do: it returns an integer as whichever type its
+// encoding happens to use, and supports only maps with string keys.
 
-// decodeMap decodes the next map into a map[string]any, or into a map[any]any if a key is not a
-// string.
-func decodeMap(d *msgpack.Decoder) (any, error) {
-	n, err := d.DecodeMapLen()
+var (
+	anyType    = reflect.TypeFor[any]()
+	anyMapType = reflect.TypeFor[map[string]any]()
+)
+
+// contentMode returns the mode for the content of an any whose own mode is m.
+func contentMode(m mode) mode { return max(m, inAny) }
+
+// encodeAny encodes the content of an any whose mode is m.
+func (e *encoder) encodeAny(content any, m mode) error {
+	for range MaxDepth {
+		switch content := content.(type) { // the most common types need no plan
+		case nil:
+			return e.msgpack.EncodeNil()
+		case string:
+			return e.msgpack.EncodeString(content)
+		case int:
+			return e.msgpack.EncodeInt(int64(content))
+		case float64:
+			return e.msgpack.EncodeFloat64(content)
+		}
+		v := reflect.ValueOf(content)
+		shared := planOf(v.Type(), contentMode(m))
+		if shared.err != nil {
+			return &contentError{cause: shared.err, mode: m}
+		}
+		p := shared.Plan
+		for p.class == classPointer && !v.IsNil() {
+			p, v = p.elem, v.Elem()
+		}
+		if p.class != classAny {
+			return e.encode(p, p.addressable(v))
+		}
+		content = v.Interface() // a pointer to an any adds no container, so this loop has to end a cycle
+	}
+	return errTooDeep
+}
+
+// addressable returns v, or a copy of it if the encoder may need its address.
+func (p *Plan) addressable(v reflect.Value) reflect.Value {
+	isIndirect := p.class == classSlice || p.class == classMap
+	if v.CanAddr() || p.native || isIndirect || p.class == classTime {
+		return v
+	}
+	variable := reflect.New(p.typ).Elem()
+	variable.Set(v)
+	return variable
+}
+
+// encodeAnyPairs is the common case of encodeMap, without its reflection.
+func (e *encoder) encodeAnyPairs(pairs map[string]any, m mode) error {
+	keys := make([]string, 0, len(pairs))
+	for key := range pairs {
+		keys = append(keys, key)
+	}
+	slices.Sort(keys)
+	for _, key := range keys {
+		if err := e.msgpack.EncodeString(key); err != nil {
+			return err
+		}
+		if err := e.encodeAny(pairs[key], m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A contentError reports that an any holds a type that it cannot return.
+type contentError struct {
+	cause  error
+	mode   mode
+	holder reflect.Type // the innermost struct around the any, or else the whole value
+	path   string       // from holder to the any
+}
+
+// setHolder completes err if it is a contentError without a holder.
+func setHolder(err error, holder *Plan, path string) {
+	var e *contentError
+	if errors.As(err, &e) && e.holder == nil {
+		e.holder, e.path = holder.typ, path
+	}
+}
+
+func (e *contentError) Error() string {
+	if e.mode == untyped {
+		return fmt.Sprintf("%v: %v; open a map of that type, with a Codec", ErrUnsupported, e.cause)
+	}
+	return fmt.Sprintf("%v: an any in %s%s holds %v; use a concrete type, or %s", ErrUnsupported, e.holder, e.path,
+		e.cause, codecFor(e.holder))
+}
+
+func (*contentError) Unwrap() error { return ErrUnsupported }
+
+// checkAnyKeys rejects keys that cannot be decoded without their type, and keys that become equal, such as int(1)
+// and int8(1).
+func checkAnyKeys(keys []reflect.Value, m mode) error {
+	encoded := make(map[string]bool, len(keys))
+	for _, k := range keys {
+		if !k.IsNil() && !planOf(k.Elem().Type(), contentMode(m)).isScalar() {
+			return fmt.Errorf("%w: a %T cannot be a map key in an interface value; use a string, a number or a boolean",
+				ErrUnsupported, k.Interface())
+		}
+		e := newEncoder()
+		b, err := e.finish(e.encodeAny(k.Interface(), m))
+		if err != nil {
+			return err
+		}
+		if encoded[string(b)] && k.Equal(k) { // NaN differs from itself
+			return fmt.Errorf("%w: two map keys are equal to %v after decoding", ErrUnsupported, k)
+		}
+		encoded[string(b)] = true
+	}
+	return nil
+}
+
+// decodeAny decodes the next value as the content of an any, whose plan is p.
+func (d *decoder) decodeAny(p *Plan) (any, error) {
+	start := d.off
+	t, err := d.next()
 	if err != nil {
 		return nil, err
 	}
-	m := make(map[string]any, n)
-	for i := range n {
-		c, err := d.PeekCode()
+	b := d.b[start:d.off]
+	code := b[0]
+	n, isNumber := newNumber(b)
+	content, isText := text(b)
+	switch {
+	case code == msgpcode.Nil:
+		return nil, nil
+	case code == msgpcode.True, code == msgpcode.False:
+		return code == msgpcode.True, nil
+	case code == msgpcode.Float:
+		return math.Float32frombits(binary.BigEndian.Uint32(b[1:])), nil
+	case code == msgpcode.Double:
+		return math.Float64frombits(binary.BigEndian.Uint64(b[1:])), nil
+	case isNumber && n.isInt64():
+		return int64(n.bits), nil
+	case isNumber:
+		return n.bits, nil
+	case isText && !msgpcode.IsBin(code):
+		return d.string(content), nil
+	case t.ext > 0 && extensionOf(b, t).id == extNumber:
+		return json.Number(d.string(b[t.ext:])), nil
+	case d.inKey:
+		return nil, p.mismatchError(start, "a map key that is not a string, a number or a boolean")
+	case isText:
+		return cloneBytes(content), nil
+	case t.container:
+		return d.decodeAnyContainer(p, t.items, isMap(code))
+	}
+	if at, ok := extensionOf(b, t).time(); ok {
+		return at, nil
+	}
+	d.off = start
+	variable := reflect.New(p.typ).Elem()
+	err = d.delegate(p, variable)
+	return variable.Interface(), err
+}
+
+func (d *decoder) decodeAnyContainer(p *Plan, items int, isMap bool) (content any, err error) {
+	if err := d.reserveContainer(p, items, isMap); err != nil {
+		return nil, err
+	}
+	d.depth++
+	defer func() { d.depth-- }()
+	if isMap {
+		return d.decodeAnyMap(p, items/2)
+	}
+	list := make([]any, items)
+	for i := 0; i < items && err == nil; i++ {
+		list[i], err = d.decodeAny(p)
+	}
+	return list, err
+}
+
+// decodeAnyMap returns a map[string]any, or a map[any]any if a key is not a string.
+func (d *decoder) decodeAnyMap(p *Plan, pairs int) (any, error) {
+	byName := make(map[string]any, pairs)
+	for ; pairs > 0; pairs-- {
+		name, ok := d.str()
+		if !ok {
+			return d.decodeAnyKeys(p, byName, pairs)
+		}
+		elem, err := d.decodeAny(p)
 		if err != nil {
 			return nil, err
 		}
-		if !msgpcode.IsString(c) {
-			return decodeAnyKeys(d, m, n-i)
-		}
-		k, err := d.DecodeString()
+		byName[d.string(name)] = elem
+	}
+	return byName, nil
+}
+
+// decodeAnyKeys decodes the last pairs of a map. byName holds the preceding ones.
+func (d *decoder) decodeAnyKeys(p *Plan, byName map[string]any, pairs int) (any, error) {
+	m := make(map[any]any, len(byName)+pairs)
+	for name, elem := range byName {
+		m[name] = elem
+	}
+	for range pairs {
+		d.inKey = true
+		key, err := d.decodeAny(p)
+		d.inKey = false
 		if err != nil {
 			return nil, err
 		}
-		v, err := d.DecodeInterface()
+		m[key], err = d.decodeAny(p)
 		if err != nil {
 			return nil, err
 		}
-		m[k] = normalize(v)
 	}
 	return m, nil
-}
-
-// decodeAnyKeys decodes the last n pairs of a map. m holds the preceding pairs.
-func decodeAnyKeys(d *msgpack.Decoder, m map[string]any, n int) (any, error) {
-	out := make(map[any]any, len(m)+n)
-	for k, v := range m {
-		out[k] = v
-	}
-	for range n {
-		k, err := d.DecodeInterface()
-		if err != nil {
-			return nil, err
-		}
-		if k != nil && !isScalarKey(reflect.TypeOf(k)) {
-			return nil, fmt.Errorf("a %T cannot be a map key in an interface value", k)
-		}
-		v, err := d.DecodeInterface()
-		if err != nil {
-			return nil, err
-		}
-		out[normalize(k)] = normalize(v)
-	}
-	return out, nil
-}
-
-// normalize converts the integers in v to int64, or to uint64 above math.MaxInt64, and the times to
-// UTC. v is the content of a decoded any, so decodeMap has already normalized its maps.
-func normalize(v any) any {
-	switch v := v.(type) {
-	case int8:
-		return int64(v)
-	case int16:
-		return int64(v)
-	case int32:
-		return int64(v)
-	case uint8:
-		return int64(v)
-	case uint16:
-		return int64(v)
-	case uint32:
-		return int64(v)
-	case uint64:
-		if v <= math.MaxInt64 {
-			return int64(v)
-		}
-	case time.Time:
-		return v.UTC()
-	case []any:
-		for i := range v {
-			v[i] = normalize(v[i])
-		}
-	}
-	return v
-}
-
-// normalizeIn normalizes each any and each time in v, which has just been decoded and contains no cycle.
-// msgpack decodes times in the local time zone, so two nodes could otherwise return different values.
-func normalizeIn(v reflect.Value, s *shape) {
-	if !s.needsNormalizing {
-		return
-	}
-	switch s.kind {
-	case reflect.Interface:
-		if !v.IsNil() {
-			v.Set(reflect.ValueOf(normalize(v.Interface())))
-		}
-	case reflect.Pointer:
-		if !v.IsNil() {
-			normalizeIn(v.Elem(), s.elem)
-		}
-	case reflect.Slice, reflect.Array:
-		for i := range v.Len() {
-			normalizeIn(v.Index(i), s.elem)
-		}
-	case reflect.Map:
-		normalizeMap(v, s)
-	case reflect.Struct:
-		if s.opaque {
-			toUTC(v)
-		}
-		for _, f := range s.fields {
-			normalizeIn(v.FieldByIndex(f.index), f.shape)
-		}
-	}
-}
-
-// toUTC converts a time to UTC in place; see isTime.
-func toUTC(v reflect.Value) {
-	for v.NumField() == 1 {
-		v = v.Field(0)
-	}
-	at := v.Addr().Interface().(*time.Time)
-	*at = at.UTC()
-}
-
-// normalizeMap replaces the map in v, because the keys can change too.
-func normalizeMap(v reflect.Value, s *shape) {
-	if v.IsNil() {
-		return
-	}
-	out := reflect.MakeMapWithSize(s.Type, v.Len())
-	for it := v.MapRange(); it.Next(); {
-		k, e := reflect.New(s.key.Type).Elem(), reflect.New(s.elem.Type).Elem()
-		k.Set(it.Key())
-		e.Set(it.Value())
-		normalizeIn(k, s.key)
-		normalizeIn(e, s.elem)
-		out.SetMapIndex(k, e)
-	}
-	v.Set(out)
 }

@@ -1,0 +1,76 @@
+package value
+
+import (
+	"encoding"
+	"reflect"
+	"slices"
+
+	"github.com/vmihailenco/msgpack/v5"
+)
+
+// A methodPair is the interfaces by which a type encodes and decodes itself.
+type methodPair struct {
+	class          class
+	encode, decode reflect.Type
+}
+
+// methodPairs is in msgpack's order of preference.
+var methodPairs = []methodPair{
+	{classEncoder, reflect.TypeFor[msgpack.CustomEncoder](), reflect.TypeFor[msgpack.CustomDecoder]()},
+	{classMarshaler, reflect.TypeFor[msgpack.Marshaler](), reflect.TypeFor[msgpack.Unmarshaler]()},
+	{classBinary, reflect.TypeFor[encoding.BinaryMarshaler](), reflect.TypeFor[encoding.BinaryUnmarshaler]()},
+	{classText, reflect.TypeFor[encoding.TextMarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]()},
+}
+
+// marshalerOf returns the class of the first pair of methods that can round-trip a whole value of type t. Other
+// methods are ignored: a marshaler without its unmarshaler, an unmarshaler that modifies only a copy, and methods
+// that know only one field of a struct.
+func marshalerOf(t reflect.Type, m mode) (class, bool) {
+	ptr := reflect.PointerTo(t)
+	for _, pair := range methodPairs {
+		if !ptr.Implements(pair.encode) || !ptr.Implements(pair.decode) || t.Implements(pair.decode) {
+			continue
+		}
+		if !isPromoted(t, pair.encode) {
+			return pair.class, true
+		}
+		keepsTimeAsField := m != untyped && t.Field(0).Type == timeType
+		if t.NumField() == 1 && !keepsTimeAsField {
+			return pair.class, true
+		}
+	}
+	return classRejected, false
+}
+
+// isPromoted reports whether t is a struct that embeds an implementation of iface. Package reflect cannot tell
+// whether t overrides those methods.
+func isPromoted(t, iface reflect.Type) bool {
+	if t.Kind() != reflect.Struct {
+		return false
+	}
+	for i := range t.NumField() {
+		f := t.Field(i)
+		if f.Anonymous && (f.Type.Implements(iface) || reflect.PointerTo(f.Type).Implements(iface)) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasEncodingMethod reports whether msgpack's reflection would let t encode itself.
+func hasEncodingMethod(t reflect.Type) bool {
+	return slices.ContainsFunc(methodPairs, func(pair methodPair) bool {
+		return reflect.PointerTo(t).Implements(pair.encode)
+	})
+}
+
+// msgpackUses reports whether msgpack's reflection encodes t with the method of class c, even in a map, where it
+// cannot take the address of a value.
+func msgpackUses(t reflect.Type, c class) bool {
+	for _, pair := range methodPairs {
+		if reflect.PointerTo(t).Implements(pair.encode) {
+			return pair.class == c && t.Implements(pair.encode)
+		}
+	}
+	return false
+}

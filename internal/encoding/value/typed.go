@@ -1,0 +1,131 @@
+package value
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"unicode/utf8"
+)
+
+// Encoding identifies how a value is encoded. The constants are stored in the log, so they must never
+// change.
+type Encoding uint8
+
+// The encodings.
+const (
+	Raw     Encoding = 1 // the bytes of a string or []byte, unchanged
+	Msgpack Encoding = 2
+)
+
+// String returns the encoding's name.
+func (e Encoding) String() string {
+	switch e {
+	case Raw:
+		return "raw"
+	case Msgpack:
+		return "msgpack"
+	}
+	return fmt.Sprintf("Encoding(%d)", uint8(e))
+}
+
+// Transcode converts b from the other encoding to e. Only strings and bytes support both. The result may
+// alias b.
+func (e Encoding) Transcode(b []byte) ([]byte, error) {
+	switch {
+	case e == Msgpack && utf8.Valid(b):
+		return Marshal(string(b))
+	case e == Msgpack:
+		return Marshal(b)
+	}
+	if err := Check(b); err != nil {
+		return nil, err
+	}
+	content, ok := text(b)
+	if !ok {
+		return nil, errors.New("value is neither a string nor bytes")
+	}
+	return content, nil
+}
+
+// Encoding returns Raw for a string or []byte without a marshaler or a codec, and Msgpack otherwise.
+func (p *Plan) Encoding() Encoding {
+	if p.class == classString || p.class == classBytes && p.elem.typ == byteType {
+		return Raw
+	}
+	return Msgpack
+}
+
+// IsUntyped reports whether the values are of type any, and have no codec.
+func (p *Plan) IsUntyped() bool { return p.class == classAny }
+
+// Validate returns the error that [Typed.Decode] would return for b.
+func (p *Plan) Validate(b []byte) error {
+	if p.Encoding() == Raw {
+		return nil
+	}
+	return p.decodeValue(b, pointerOf(reflect.New(p.typ)))
+}
+
+// Typed encodes and decodes values of type V. It is safe for concurrent use.
+type Typed[V any] struct {
+	*Plan
+	raw class // classString or classBytes if the encoding is Raw
+}
+
+// As returns the typed view of p. It panics unless p is a plan for V.
+func As[V any](p *Plan) Typed[V] { return Typed[V]{p, p.rawClass(reflect.TypeFor[V]())} }
+
+func (p *Plan) rawClass(t reflect.Type) class {
+	if t != p.typ { // decoding would corrupt memory
+		panic(fmt.Sprintf("value: plan for %s used with %s", p.typ, t))
+	}
+	if p.Encoding() == Raw {
+		return p.class
+	}
+	return classRejected
+}
+
+// Encode returns the encoding of v. A Raw result aliases v. Any other result passes [Check].
+func (t Typed[V]) Encode(v V) ([]byte, error) {
+	switch t.raw {
+	case classString:
+		return sharedBytes(pointerTo(&v).string()), nil
+	case classBytes:
+		return pointerTo(&v).byteSlice(), nil
+	}
+	variable := new(V) // v itself would escape to the heap in the cases above, too
+	*variable = v
+	return t.encodeValue(reflect.ValueOf(variable).Elem())
+}
+
+// Decode decodes b, which must never change, because the strings of the result may share its memory; see
+// [MayShare]. Byte slices are copies. Decode validates b, and never panics.
+func (t Typed[V]) Decode(b []byte) (v V, err error) {
+	switch t.raw {
+	case classString:
+		pointerTo(&v).setString(sharedString(b))
+		return v, nil
+	case classBytes:
+		pointerTo(&v).setByteSlice(cloneBytes(b))
+		return v, nil
+	}
+	err = t.decodeValue(b, pointerTo(&v))
+	if err != nil {
+		var zero V
+		return zero, err
+	}
+	return v, nil
+}
+
+// maxSharedBytes limits the memory that one decoded string can keep alive.
+const maxSharedBytes = 4 << 10
+
+// MayShare reports whether a value that was decoded from the Msgpack encoding b may keep b in memory.
+func MayShare(b []byte) bool { return len(b) <= maxSharedBytes }
+
+// cloneBytes returns a copy of b that is not nil, and has no spare capacity.
+func cloneBytes(b []byte) []byte {
+	clone := make([]byte, len(b))
+	copy(clone, b)
+	return clone
+}
