@@ -66,7 +66,7 @@ $(filter-out test/system,$(MODULE_NAMES:%=test/%)): test/%:
 .PHONY: test/compat/newest
 test/compat: test/compat/newest
 test/compat/newest:
-	go -C test/compat test -modfile=newest.mod ./...
+	go -C test/compat test -modfile=newest.mod .
 
 # The suites of test/system run one at a time, because some of them depend on real time. -count=1 is
 # needed because they read files outside their module, which Go's result cache does not track.

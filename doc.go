@@ -96,8 +96,8 @@
 // that alias a request buffer, as Fiber's do, are safe to pass.
 //
 // Get decodes a value once per node and, as far as the budget allows, caches the result. Callers
-// therefore share decoded values, and must not modify them. A []byte value is the exception: each
-// caller receives a copy.
+// therefore share decoded values, and must not modify them. Each caller receives its own copy of a
+// []byte value, and with [CopyOnRead], of every value.
 //
 // # Operation
 //

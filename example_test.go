@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -340,20 +341,27 @@ func ExampleOpenMap() {
 	// 30m0s
 }
 
-// OpenMap rejects a value type that would not survive encoding and decoding. The error names the
-// offending field.
+// OpenMap rejects a value type that would not survive encoding and decoding. The error lists the
+// offending fields, each with a remedy.
 func ExampleOpenMap_invalid() {
 	cache := newCache()
 	defer cache.Close()
 
 	type account struct {
 		Owner   string
-		balance int // an unexported field would be lost
+		Zone    *time.Location
+		balance int
 	}
 	_ = account{balance: 1}
 	_, err := imdgo.OpenMap[int, account](cache, "accounts")
 	fmt.Println(errors.Is(err, imdgo.ErrInvalid))
-	// Output: true
+	fmt.Println(strings.ReplaceAll(err.Error(), "imdgo_test.", ""))
+	// Output:
+	// true
+	// opening map "accounts": imdgo: invalid: unsupported value:
+	// account.balance: the field is unexported; use a Codec[*account]
+	// account.Zone.name: the field is unexported; use a Codec[*time.Location]
+	// (to leave out a field of your own, tag it msgpack:"-")
 }
 
 // A struct of strings, integers and booleans is a key, as in a Go map.

@@ -2,19 +2,21 @@ package imdgo
 
 import (
 	"math"
+	"reflect"
 	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/node"
 )
 
 // A MapOption configures a map when it is opened. The options are [TTL], [TTLFunc], [TagsFunc],
-// [MaxIdle], [RefreshAfter], [MaxEntries], [MaxBytes], [EvictionPolicy], [SchemaVersion], [Consistency]
-// and [MaxStaleness].
+// [MaxIdle], [RefreshAfter], [MaxEntries], [MaxBytes], [EvictionPolicy], [Codec], [CopyOnRead],
+// [SchemaVersion], [Consistency] and [MaxStaleness].
 //
 // TTL, MaxEntries, MaxBytes and EvictionPolicy are replicated: the cluster keeps one value of each
 // per map, and MaxIdle takes the place of TTL. Opening a map declares them for the life of the
@@ -123,6 +125,63 @@ func (o tagsFunc) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
+// Codec returns a [MapOption] that encodes parts of the map's values with the given functions. Use it for types
+// that [OpenMap] rejects and that you cannot change. Such a part returns as unmarshal decodes it.
+//
+//	imdgo.Codec(proto.Marshal, proto.Unmarshal) // protobuf messages, at any depth
+//	imdgo.Codec(json.Marshal, json.Unmarshal)   // the whole value
+//
+// T is a pointer or an interface. The codec applies to each outermost part of the value whose pointer is
+// assignable to T, but not inside an any. If several codecs match a part, the first one wins. A struct that
+// embeds an implementation of T does not match: the codec applies to the embedded field, and the other fields are
+// kept. Opening the map returns [ErrInvalid] if the codec matches nothing, or if a function is nil.
+//
+// imdgo stores nil pointers itself, and passes unmarshal a pointer to a zero value, and a copy of the bytes that
+// it may keep. Both functions must be safe for concurrent use. If marshal fails, the write returns ErrInvalid. If
+// unmarshal fails or panics, Get misses and GetEntry returns [ErrMapMismatch]. The first read of an entry may call
+// unmarshal twice, to measure the value's memory.
+//
+// encoding/json drops unexported fields and those tagged json:"-", such as password hashes or the extra fields of
+// an oauth2.Token. It returns empty slices and maps with omitempty as nil, replaces invalid UTF-8, and in an any,
+// turns numbers into float64 and structs into maps.
+//
+// The derived [SchemaVersion] records where a codec applies, and follows the exported fields of that part. It
+// cannot tell two codecs apart, so set a new version when you change the encoding.
+func Codec[T any](marshal func(T) ([]byte, error), unmarshal func([]byte, T) error) MapOption {
+	if marshal == nil || unmarshal == nil {
+		return codec{}
+	}
+	return codec{
+		Type:      reflect.TypeFor[T](),
+		Marshal:   func(pointer any) ([]byte, error) { return marshal(pointer.(T)) },
+		Unmarshal: func(data []byte, pointer any) error { return unmarshal(data, pointer.(T)) },
+	}
+}
+
+type codec value.Codec
+
+func (c codec) applyMap(s *kv.MapOptions) error {
+	if c.Type == nil {
+		return errs.Invalidf("Codec: function is nil")
+	}
+	s.Codecs = append(s.Codecs, value.Codec(c))
+	return nil
+}
+
+// CopyOnRead returns a [MapOption] that gives every caller a value of its own, from every read and load, so that
+// it may modify the value. Without it, the callers on a node share decoded values.
+//
+// Each read then decodes the value, and allocates its slices, maps and pointers. If a loaded value cannot be
+// encoded, each caller that was waiting for it runs its own load.
+func CopyOnRead() MapOption { return copyOnRead{} }
+
+type copyOnRead struct{}
+
+func (copyOnRead) applyMap(s *kv.MapOptions) error {
+	s.CopyOnRead = true
+	return nil
+}
+
 // SchemaVersion is a [MapOption] that names the version of a map's value type. A program reads only
 // values that were written with the same version. By default, the version is derived from the type's
 // fields, so any change to them turns old entries into misses. Set it for data that cannot be reloaded,
@@ -135,10 +194,11 @@ func (o tagsFunc) applyMap(s *kv.MapOptions) error {
 // recursively. Their order counts only with as_array. Type names, json tags and pointers do not count.
 // All integer types are one kind, as are both floats, slices and arrays, and strings and bytes. A type
 // with its own marshaler contributes only its name and those of its type arguments, without package
-// paths, so set a version when its encoding changes.
+// paths, so set a version when its encoding changes. A part with a [Codec] contributes the Go names, kinds and
+// tags of its exported fields.
 //
-// Maps of any and the management API ignore versions and write none. Every map tries to decode a value
-// without a version.
+// Maps of any without a codec and the management API ignore versions and write none. Every map tries to
+// decode a value without a version.
 //
 // # Entries with another version
 //

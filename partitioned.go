@@ -50,7 +50,7 @@ func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) 
 // Get returns the value under key, from this node's replica if it holds one, and otherwise from
 // another node. It returns [ErrNotFound] if there is no entry with the map's [SchemaVersion], and
 // [ErrMapMismatch] if V cannot hold the value. Callers on this node may share the value, and must not
-// modify it, unless it is a []byte.
+// modify it, unless it is a []byte or the map has [CopyOnRead].
 //
 // Get follows the map's consistency, as [PartitionedMap.GetEntry] does without options. By default,
 // it may miss another node's write for a few milliseconds. With [Linearizable] or [MaxStaleness] on the

@@ -40,6 +40,8 @@ type Schema struct {
 	SchemaVersion uint32
 	Versioned     bool
 
+	CopyOnRead bool // no two callers get the same decoded value
+
 	keyKind         value.KeyKind
 	keyCodec        any   // a value.KeyCodec
 	keyErr          error // set if the key type is not supported

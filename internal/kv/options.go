@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/node"
 )
@@ -21,6 +22,8 @@ type MapOptions struct {
 	TTLFunc       any     // a func(K, V) time.Duration, or nil
 	TagsFunc      any     // a func(K, V) []string, or nil
 	SchemaVersion *uint32 // nil to derive the version from the value type
+	Codecs        []value.Codec
+	CopyOnRead    bool
 }
 
 // durations holds the map options that concern the age of entries. Zero means that an option is not set.

@@ -20,11 +20,11 @@ func (s Schema) apply(opts MapOptions) (Schema, error) {
 		return s, errs.Invalidf("TagsFunc has type %s, want %s", t, s.tagsFuncType)
 	}
 	s.ttlFunc, s.tagsFunc = opts.TTLFunc, opts.TagsFunc
-	plan, err := value.NewPlan(s.ValueType, nil)
+	plan, err := value.NewPlan(s.ValueType, opts.Codecs)
 	if err != nil {
 		return s, errs.Invalidf("%w", err)
 	}
-	s.Plan = plan
+	s.Plan, s.CopyOnRead = plan, opts.CopyOnRead
 	s.Versioned = !s.untyped && !plan.IsUntyped()
 	switch {
 	case !s.Versioned:

@@ -42,6 +42,7 @@ type Typed[K value.Key, V any] struct {
 	table       *fsm.Table // nil if m is partitioned
 	kind        command.MapType
 	bounded     bool
+	copyOnRead  bool
 	format      command.Format
 	pending     *pendingSet
 	pendingTags *pendingSet
@@ -51,8 +52,8 @@ type Typed[K value.Key, V any] struct {
 // NewTyped returns the typed view of m, which must have been opened with SchemaOf[K, V].
 func NewTyped[K value.Key, V any](m *Map) Typed[K, V] {
 	t := Typed[K, V]{m: m, codec: value.As[V](m.Schema.Plan), kind: m.Target.Type,
-		bounded: m.guarantee.Bounded, format: m.Target.Format, pending: &m.Shared.pending,
-		pendingTags: &m.Store.tags.pending, keys: m.Schema.keyCodec.(value.KeyCodec[K])}
+		bounded: m.guarantee.Bounded, copyOnRead: m.Schema.CopyOnRead, format: m.Target.Format,
+		pending: &m.Shared.pending, pendingTags: &m.Store.tags.pending, keys: m.Schema.keyCodec.(value.KeyCodec[K])}
 	t.ttlFunc, _ = m.Schema.ttlFunc.(func(K, V) time.Duration)
 	t.tagsFunc, _ = m.Schema.tagsFunc.(func(K, V) []string)
 	if m.local != nil {
@@ -151,7 +152,7 @@ func (t *Typed[K, V]) Get(key K) (V, bool) {
 	if due {
 		v = m.unexpired(e, v)
 	}
-	if v != nil && !due && v.Format() == t.format { // fast path: avoids calling decodeShared and copying V
+	if v != nil && !due && v.Format() == t.format && !t.copyOnRead { // avoids calling decodeShared and copying V
 		if d, ok := e.Decoded(v).(*decodedAs[V]); ok {
 			m.Counters.Hits.add()
 			t.table.MarkRead(e)
@@ -307,13 +308,14 @@ type decodedAs[V any] struct {
 	value  V
 }
 
-// decodeShared decodes v, or returns the value that an earlier reader with the same V has cached.
+// decodeShared decodes v, or returns the value that an earlier reader with the same V has cached. With
+// CopyOnRead, it always decodes.
 func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value) (V, error) {
 	f := v.Format()
 	if f != t.format && (f.Encoding() != t.format.Encoding() || f.Conflicts(t.format)) {
 		return t.decodeFormat(f, v.Bytes())
 	}
-	if value.Encoding(f.Encoding()) == value.Raw {
+	if t.copyOnRead || value.Encoding(f.Encoding()) == value.Raw {
 		return t.codec.Decode(v.Bytes())
 	}
 	if d, ok := e.Decoded(v).(*decodedAs[V]); ok {

@@ -46,11 +46,12 @@ type request struct {
 	// first load gets no values either, so that a function that needs them fails on its first use.
 	values context.Context
 
-	ctx       context.Context
-	timeout   time.Duration // how long to wait for each response from the cluster; 0 once the lookup has timed out
-	hedgeAt   time.Time     // when to request a second lease, in case the first load hangs
-	retryHash uint64        // 0 on the first attempt; on the retry, a nonzero hash of the remaining keys
-	sequence  uint64        // Group.sequence when the request first joined or started a call
+	ctx        context.Context
+	timeout    time.Duration // how long to wait for each response from the cluster; 0 once the lookup has timed out
+	hedgeAt    time.Time     // when to request a second lease, in case the first load hangs
+	retryHash  uint64        // 0 on the first attempt; on the retry, a nonzero hash of the remaining keys
+	sequence   uint64        // Group.sequence when the request first joined or started a call
+	loadsAlone bool          // the request joins no call, because it needs values of its own that cannot be copied
 }
 
 // A waiter represents one key that a request is waiting for.
@@ -95,6 +96,9 @@ func (l *loader) getOrLoad(callerCtx context.Context, keys []kv.Key, src source,
 		for _, w := range missing {
 			r.retryHash += xxhash.Sum64String(w.Key) | 1
 		}
+		missing, err = r.await(missing, onLoaded)
+	}
+	if len(missing) > 0 && r.loadsAlone {
 		_, err = r.await(missing, onLoaded)
 	}
 	return err
@@ -178,6 +182,8 @@ func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []
 		// stale one.
 		mayBeStale := !w.startedCall && !w.loadIsFresh && sequence < r.sequence &&
 			(!r.IsEventual() || len(res.Tags) > 0)
+		needsOwnLoad := ok && !w.startedCall && !r.mayShare(f, &res)
+		r.loadsAlone = r.loadsAlone || needsOwnLoad
 		switch {
 		case !ok:
 			return nil, r.Wrap(opLoad, errs.WithContext(r.ctx, errs.ErrTimeout))
@@ -185,7 +191,7 @@ func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []
 			panic(res.panic)
 		case res.err != nil && !sharesError,
 			res.err == nil && !res.found && !r.source.isMany(), // GetOrLoad needs its own function's error
-			mayBeStale:
+			mayBeStale, needsOwnLoad:
 			retry = append(retry, &waiter{Hit: w.Hit, index: w.index})
 			continue
 		case len(res.Tags) > 0 && sequence < r.sequence:
@@ -204,6 +210,16 @@ func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []
 	return append(retry, r.checkJoined(tagged, onLoaded)...), nil
 }
 
+// mayShare reports whether r can use a result of another request's fetch. With CopyOnRead, it needs a copy, so
+// mayShare removes the load function's own value from the result.
+func (r *request) mayShare(f *fetch, res *result) bool {
+	if !r.Schema.CopyOnRead && !f.Schema.CopyOnRead {
+		return true
+	}
+	res.original = nil
+	return !res.found || res.err != nil || res.Err == nil && r.Schema.Plan.Validate(res.Bytes) == nil
+}
+
 // join attaches the waiters to calls whose values will be recent enough.
 //
 // Another node may have removed a key after its load started, without this node knowing yet. Before a
@@ -213,6 +229,9 @@ func (r *request) join(waiters []*waiter) (err error) {
 	defer errs.Catch(r.Store.Fail, &err)
 	var running []*waiter
 	r.group.join(r, waiters, func(w *waiter) bool {
+		if r.loadsAlone {
+			return false
+		}
 		if f := w.call.fetch; r.retryHash != 0 { // requests that retry the same keys share one attempt
 			return f.retryHash == r.retryHash && f.source.isMany() == r.source.isMany() && w.call.sequence > r.sequence
 		}

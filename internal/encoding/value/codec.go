@@ -17,13 +17,11 @@ type Codec struct {
 // An interface matches neither a pointer, nor a struct that may have its methods from an embedded field. The codec
 // then applies to the target or to that field, so that it sees no nil, and the struct keeps its other fields.
 func (c *Codec) matches(t reflect.Type) bool {
-	switch {
-	case !reflect.PointerTo(t).AssignableTo(c.Type):
-		return false
-	case c.Type.Kind() != reflect.Interface:
-		return true
+	if c.Type.Kind() != reflect.Interface {
+		return c.Type == reflect.PointerTo(t)
 	}
-	return t.Kind() != reflect.Pointer && (c.Type.NumMethod() == 0 || !isPromoted(t, c.Type))
+	isPromoted := c.Type.NumMethod() > 0 && isPromoted(t, c.Type)
+	return t.Kind() != reflect.Pointer && !isPromoted && reflect.PointerTo(t).Implements(c.Type)
 }
 
 func (c *Codec) unmatchedError(t reflect.Type) error {

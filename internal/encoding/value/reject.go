@@ -50,7 +50,7 @@ func rejectionError(p *Plan) error {
 	if named.class == classStruct && !isProtobuf(named.typ) {
 		r.lines = append(r.lines, `(to leave out a field of your own, tag it msgpack:"-")`)
 	}
-	return fmt.Errorf("%w: %s", ErrUnsupported, strings.Join(r.lines, "\n"))
+	return fmt.Errorf("%w:\n%s", ErrUnsupported, strings.Join(r.lines, "\n"))
 }
 
 // A report collects the rejections of a type.

@@ -19,6 +19,7 @@ import (
 	// Only the pages import these packages. The blank imports keep them in go.mod.
 	_ "github.com/golang/groupcache"
 	_ "github.com/redis/rueidis"
+	_ "golang.org/x/oauth2"
 	_ "golang.org/x/sync/singleflight"
 )
 
@@ -39,7 +40,7 @@ var imports = map[string]string{
 	"ttlcache":     "github.com/jellydator/ttlcache/v3",
 	"otter":        "github.com/maypok86/otter/v2",
 	"gocache":      "github.com/patrickmn/go-cache",
-	"msgpack":      "github.com/vmihailenco/msgpack/v5",
+	"oauth2":       "golang.org/x/oauth2",
 	"proto":        "google.golang.org/protobuf/proto",
 	"pb":           "github.com/inelpandzic/imdgo/test/system/docs/pb",
 	"redis":        "github.com/redis/go-redis/v9",
@@ -47,7 +48,7 @@ var imports = map[string]string{
 	"singleflight": "golang.org/x/sync/singleflight",
 
 	"context": "context", "errors": "errors", "fmt": "fmt", "maps": "maps", "os": "os", "slices": "slices",
-	"strings": "strings", "sync": "sync", "testing": "testing", "time": "time", "binary": "encoding/binary",
+	"strings": "strings", "sync": "sync", "testing": "testing", "time": "time",
 	"http": "net/http", "tls": "crypto/tls", "x509": "crypto/x509", "slog": "log/slog",
 }
 
@@ -194,7 +195,7 @@ func TestCodeCompilesAndServicesWork(t *testing.T) {
 	for _, page := range append(guides(t), root+"/README.md", root+"/docs/tasks.md", root+"/docs/deploying.md",
 		root+"/docs/getting-started.md", root+"/docs/consistency.md", root+"/docs/configuration.md",
 		root+"/docs/partitioned-maps.md", root+"/docs/production.md", root+"/docs/moving/README.md",
-		root+"/docs/operating.md", root+"/docs/kubernetes.md", root+"/docs/security.md") {
+		root+"/docs/operating.md", root+"/docs/kubernetes.md", root+"/docs/security.md", root+"/docs/types.md") {
 		text, before := read(t, page), m.snippets
 		m.add(strings.TrimPrefix(page, root+"/"), text)
 		if m.snippets == before || slices.Contains(guides(t), page) && !table.MatchString(text) {
@@ -203,7 +204,6 @@ func TestCodeCompilesAndServicesWork(t *testing.T) {
 	}
 	m.write("services_test.go", read(t, "testdata/services_test.go"))
 	m.write("pb/pb.go", read(t, "testdata/pb.go"))
-	m.write("tasks/before/protobuf_test.go", read(t, "testdata/protobuf_test.go"))
 	_, recipe, _ := strings.Cut(read(t, root+"/docs/tasks.md"), "\n## Rate limiting\n")
 	m.addFile("ratelimit/allow.go", "func allow(ctx context.Context, cache *imdgo.Cache, user string) bool {\n"+
 		block.FindStringSubmatch(recipe)[1]+"return allowed\n}")

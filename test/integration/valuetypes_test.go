@@ -1,0 +1,157 @@
+package integration
+
+import (
+	"context"
+	"crypto/rsa"
+	"encoding/json"
+	"reflect"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+)
+
+// flags stands for a library's type, to which a service can add neither tags nor methods.
+type flags struct{ bits int }
+
+var flagsCodec = imdgo.Codec(
+	func(f *flags) ([]byte, error) { return strconv.AppendInt(nil, int64(f.bits), 10), nil },
+	func(data []byte, f *flags) (err error) {
+		f.bits, err = strconv.Atoi(string(data))
+		return err
+	})
+
+// settings stands for a library's type that has only JSON methods.
+type settings struct{ fields map[string]string }
+
+func (s *settings) MarshalJSON() ([]byte, error) { return json.Marshal(s.fields) }
+func (s *settings) UnmarshalJSON(b []byte) error { return json.Unmarshal(b, &s.fields) }
+
+var settingsCodec = imdgo.Codec((*settings).MarshalJSON,
+	func(data []byte, s *settings) error { return s.UnmarshalJSON(data) })
+
+// nullString is a nullable column whose text is empty for both NULL and "".
+type nullString struct {
+	String string
+	Valid  bool
+}
+
+func (s nullString) MarshalText() ([]byte, error) { return []byte(s.String), nil }
+func (s *nullString) UnmarshalText(b []byte) error {
+	*s = nullString{string(b), len(b) > 0}
+	return nil
+}
+
+type baseModel struct {
+	ID     uint
+	Labels map[string]string
+}
+
+// model is a row as an ORM returns it.
+type model struct {
+	baseModel
+	ID         string
+	Due        time.Time
+	Note       nullString
+	Attributes map[string]any
+	Flags      flags
+	Settings   *settings
+}
+
+func newModel() *model {
+	return &model{baseModel{7, map[string]string{"team": "a"}}, "id",
+		time.Date(2027, 1, 1, 0, 0, 0, 0, time.FixedZone("", 20700)), nullString{Valid: true},
+		map[string]any{"price": json.Number("12")}, flags{5}, &settings{map[string]string{"a": "b"}}}
+}
+
+func wantModel(t *testing.T, operation string, got, want *model) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%s returned %+v, want %+v", operation, got, want)
+	}
+}
+
+func TestModelReturnsEqualOnEveryNode(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
+		want := newModel()
+		for _, node := range threeNodes {
+			m := openOn[*model](t, s, node, flagsCodec, settingsCodec, imdgo.Linearizable)
+			got, err := m.GetOrLoad(ctx, "k", func(context.Context, string) (*model, error) { return newModel(), nil })
+			ok(t, err)
+			wantModel(t, "GetOrLoad", got, want)
+
+			_, err = m.Update(ctx, "k", func(old *model, _ bool) (*model, error) {
+				old.Flags.bits++
+				return old, nil
+			})
+			ok(t, err)
+			want.Flags.bits++
+			e, err := m.GetEntry(ctx, "k")
+			ok(t, err)
+			wantModel(t, "GetEntry after Update", e.Value, want)
+		}
+	})
+}
+
+func TestRepeatedHitsOfAModelDoNotDecode(t *testing.T) {
+	t.Parallel()
+	m := open[string, *model](t, newSingleNode(t), "m", flagsCodec, settingsCodec)
+	ok(t, m.Set(ctx, "k", newModel()))
+	first, _ := m.Get("k")
+	if second, _ := m.Get("k"); first == nil || second != first {
+		t.Errorf("two hits returned %p and %p, want the same value", first, second)
+	}
+}
+
+func TestUpdateStoresAValueThatHasACodec(t *testing.T) {
+	t.Parallel()
+	m := open[string, *model](t, newSingleNode(t), "m", imdgo.Codec(json.Marshal, json.Unmarshal))
+	ok(t, m.Set(ctx, "k", &model{ID: "old"}))
+	_, err := m.Update(ctx, "k", func(*model, bool) (*model, error) { return &model{ID: "new"}, nil })
+	ok(t, err)
+	if e, err := m.GetEntry(ctx, "k"); err != nil || e.Value.ID != "new" {
+		t.Errorf("GetEntry after Update = %+v, %v; want the ID new", e.Value, err)
+	}
+}
+
+func TestReleasesWithAndWithoutACodecIgnoreEachOthersEntries(t *testing.T) {
+	t.Parallel()
+	c := newSingleNode(t)
+	plain, coded := open[string, int](t, c, "m"), open[string, int](t, c, "m", imdgo.Codec(json.Marshal, json.Unmarshal))
+	ok(t, plain.Set(ctx, "plain", 1))
+	ok(t, coded.Set(ctx, "coded", 2))
+	wantResults(t, result(plain.Get("coded")), "0 false", result(coded.Get("plain")), "0 false",
+		result(coded.Get("coded")), "2 true")
+}
+
+func TestRejectionsNameARemedy(t *testing.T) {
+	t.Parallel()
+	c := newSingleNode(t)
+	type signer struct {
+		Key   *rsa.PrivateKey
+		Flags []flags
+	}
+	_, foreign := imdgo.OpenMap[string, signer](c, "m")
+	_, whole := imdgo.OpenMap[string, *time.Location](c, "m")
+	_, unused := imdgo.OpenMap[string, int](c, "m", flagsCodec)
+	_, missing := imdgo.OpenMap[string, int](c, "m", imdgo.Codec(json.Marshal, nil))
+	inAny := open[string, *model](t, c, "m", flagsCodec, settingsCodec).
+		Set(ctx, "k", &model{Attributes: map[string]any{"base": baseModel{}}})
+	for want, err := range map[string]error{
+		"use a Codec[*rsa.PrivateKey]":              foreign,
+		"use a Codec[*integration.flags]":           foreign,
+		"use a Codec[*time.Location]":               whole,
+		"Codec[*integration.flags] matches no part": unused,
+		"Codec: function is nil":                    missing,
+		"integration.model.Attributes holds":        inAny,
+	} {
+		wantErr(t, err, imdgo.ErrInvalid)
+		if err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("got %q, want an error with %q", err, want)
+		}
+	}
+}
