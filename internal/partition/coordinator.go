@@ -38,15 +38,23 @@ func newCoordinator(p *Partitions, m *membership.Member) *coordinator {
 		transfers: make(map[int]string)}
 }
 
-// callNode sends a request to node. It fails immediately if node is not healthy and any member's health has
-// worsened since cv was built. That member's partitions can be repaired only in the next round, so the
-// current round must not wait for the request to time out.
+// checkCallable returns an error if node is not healthy and any member's health has worsened since cv was built.
+// That member's partitions can be repaired only in the next round, so the current round must not wait for a
+// request to time out.
+func (c *coordinator) checkCallable(cv *clusterView, node string) error {
+	now := c.health.Table()
+	worsened := func(r health.Row) bool { return r.Health > cv.healthTable.Row(r.NodeID).Health }
+	if now.Row(string(serverOf(node))).Health != health.Healthy && slices.ContainsFunc(now.Rows, worsened) {
+		return fmt.Errorf("skipped request to unhealthy node %s", node)
+	}
+	return nil
+}
+
+// callNode sends a request to node, unless checkCallable rules that out.
 func callNode[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, c *coordinator,
 	cv *clusterView, node string, method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
-	if now := c.health.Table(); now.Row(string(serverOf(node))).Health != health.Healthy &&
-		slices.ContainsFunc(now.Rows,
-			func(r health.Row) bool { return r.Health > cv.healthTable.Row(r.NodeID).Health }) {
-		return none, fmt.Errorf("skipped request to unhealthy node %s", node)
+	if err := c.checkCallable(cv, node); err != nil {
+		return none, err
 	}
 	return call[Req, Resp, Q, R](ctx, c.Partitions, c.member, node, method, q)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sort"
 	"time"
 )
 
@@ -58,7 +59,7 @@ func spreadLeaders(want [][]string, avoid []string) {
 		leads[node] = len(want)
 	}
 	for _, nodes := range want {
-		slices.SortStableFunc(nodes, func(a, b string) int { return leads[a] - leads[b] })
+		sort.SliceStable(nodes, func(i, j int) bool { return leads[nodes[i]] < leads[nodes[j]] })
 		leads[nodes[0]]++
 	}
 }

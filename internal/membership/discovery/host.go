@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -168,7 +169,7 @@ func (h Host) preferredIP(own, peers []netip.Addr) (netip.Addr, bool) {
 // unicastByFamily returns the addresses that are valid beyond their link, IPv4 first.
 func unicastByFamily(ips []netip.Addr) []netip.Addr {
 	ips = slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return !ip.IsGlobalUnicast() })
-	slices.SortStableFunc(ips, func(a, b netip.Addr) int { return cmp.Compare(a.BitLen(), b.BitLen()) })
+	sort.SliceStable(ips, func(i, j int) bool { return ips[i].BitLen() < ips[j].BitLen() })
 	return ips
 }
 

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sort"
 	"strings"
 	"sync"
 	"time"
@@ -142,7 +143,9 @@ func (s *Seeds) Resolve(ctx context.Context, addr string) []netip.Addr {
 	defer cancel()
 	host, _, _ := net.SplitHostPort(addr)
 	ips, _ := s.host.Resolve(ctx, host)
-	return slices.SortedFunc(slices.Values(ips), netip.Addr.Compare)
+	ips = slices.Clone(ips)
+	sort.Slice(ips, func(i, j int) bool { return ips[i].Less(ips[j]) })
+	return ips
 }
 
 // Unresolved returns the errors of the seeds that could not be resolved, or nil if there are none.

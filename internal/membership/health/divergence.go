@@ -65,7 +65,9 @@ func compareLogs(members []*member) {
 			chosen[at.group] = at
 		}
 	}
-	for _, group := range slices.Sorted(maps.Keys(chosen)) {
+	groups := slices.Collect(maps.Keys(chosen))
+	sort.Slice(groups, func(i, j int) bool { return groups[i] < groups[j] })
+	for _, group := range groups {
 		at := chosen[group]
 		for _, r := range replicas[at] {
 			r.Mismatches = append(r.Mismatches, Checksum{Group: group, Index: at.index, Hash: r.sum})

@@ -2,7 +2,7 @@ package raftrpc
 
 import (
 	"io"
-	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -65,7 +65,7 @@ func (p *Progress) QuorumContact(followers []raft.ServerID, n int) time.Time {
 	for i, id := range followers {
 		times[i] = p.followers[id].lastContact
 	}
-	slices.SortFunc(times, time.Time.Compare)
+	sort.Slice(times, func(i, j int) bool { return times[i].Before(times[j]) })
 	return times[len(times)-n]
 }
 
