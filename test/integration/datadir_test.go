@@ -2,6 +2,7 @@ package integration
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -327,9 +328,9 @@ func TestWallClocksSetBackDuringARestartExpireNothing(t *testing.T) {
 	})
 }
 
-// An isolated node does not know the cluster time after a restart, so it returns only entries without a
-// TTL.
-func TestIsolatedNodeAfterRestartReturnsNoEntryWithTTL(t *testing.T) {
+// After a restart, an isolated node knows neither the cluster time nor which entries have been deleted, so all reads
+// miss until it has caught up.
+func TestIsolatedNodeAfterRestartReturnsNoEntry(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
@@ -350,20 +351,24 @@ func TestIsolatedNodeAfterRestartReturnsNoEntryWithTTL(t *testing.T) {
 		c.Isolate("n3")
 		c.Start("n3")
 		m = mapOn[[]byte](t, c, "n3", "m")
-		time.Sleep(5 * time.Second) // long enough for the node to become a candidate
-		if _, ok := m.Get("2"); !ok {
-			t.Error("entry without a TTL is missing")
+		time.Sleep(5 * time.Second)              // long enough for the node to become a candidate
+		for _, key := range []string{"2", "3"} { // without and with a TTL
+			_, found := m.Get(key)
+			_, hasTTL := m.TTL(key)
+			_, err := m.GetEntry(ctx, key)
+			if found || hasTTL || err == nil {
+				t.Errorf("key %s: Get finds it: %v, TTL: %v, GetEntry: %v; want misses", key, found, hasTTL, err)
+			}
 		}
-		if _, ok := m.Get("3"); ok {
-			t.Error("the node returns an entry that may have expired")
+		wantResults(t, result(m.Len(), len(maps.Collect(m.All())), len(m.GetMany("2", "3"))), result(0, 0, 0))
+		for _, err := range m.Snapshot(ctx) {
+			wantErr(t, err, imdgo.ErrAborted)
+		}
+		if c.Node("n3").Cache.Readable() == nil {
+			t.Error("the node claims to be readable")
 		}
 		c.Heal()
 		c.WaitReady()
-		imdgotest.Eventually(t, 5*time.Second, func() error {
-			if _, ok := m.Get("3"); !ok {
-				return fmt.Errorf("the node does not return an entry with a TTL of an hour")
-			}
-			return nil
-		})
+		wantResults(t, result(m.Len(), len(m.GetMany("2", "3"))), result(10, 2))
 	})
 }
