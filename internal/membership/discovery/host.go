@@ -32,8 +32,8 @@ type Host struct {
 	Name string
 	// Addresses returns the machine's IP addresses. It is nil if they are unknown.
 	Addresses func() ([]netip.Addr, error)
-	// Route returns the source address of the route to an address, or the zero value if there is none. It is nil
-	// if the routes are unknown.
+	// Route returns the source address of the route to an address, or the zero value if there is none. If it is
+	// nil, the kernel's routing table applies.
 	Route func(to netip.Addr) netip.Addr
 }
 
@@ -49,7 +49,7 @@ var errNoResolver = errors.New("resolving names with WithNetwork requires WithRe
 // System returns the machine that the process runs on, with r as its resolver.
 func System(r Resolver) Host {
 	name, _ := os.Hostname() // without a name, the IP addresses alone identify this node
-	return Host{Resolver: r, Name: name, Route: routeSource, Addresses: func() ([]netip.Addr, error) {
+	return Host{Resolver: r, Name: name, Addresses: func() ([]netip.Addr, error) {
 		all, err := net.InterfaceAddrs()
 		if err != nil {
 			return nil, err
@@ -69,7 +69,14 @@ func System(r Resolver) Host {
 	}}
 }
 
-// routeSource implements [Host.Route] with the kernel's routing table.
+func (h Host) route(to netip.Addr) netip.Addr {
+	if h.Route != nil {
+		return h.Route(to)
+	}
+	return routeSource(to)
+}
+
+// routeSource is [Host.Route] with the kernel's routing table.
 func routeSource(to netip.Addr) netip.Addr {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9))) // this sends nothing
 	if err != nil {
@@ -154,11 +161,10 @@ func (h Host) preferredIP(own, peers []netip.Addr) (netip.Addr, bool) {
 	if len(own) == 0 {
 		return netip.Addr{}, false
 	}
-	if h.Route != nil {
-		for _, peer := range peers {
-			if source := h.Route(peer); slices.Contains(own, source) {
-				return source, true
-			}
+	for _, peer := range peers {
+		source := h.route(peer)
+		if slices.Contains(own, source) {
+			return source, true
 		}
 	}
 	return slices.MaxFunc(own, func(a, b netip.Addr) int {

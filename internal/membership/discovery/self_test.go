@@ -39,9 +39,8 @@ func TestUnlistedNodeAdvertisesTheNetworkOfItsPeers(t *testing.T) {
 			Resolver:  peerResolver{peers: test.peers},
 			Addresses: func() ([]netip.Addr, error) { return parseIPs(test.machine), nil },
 		}
-		if test.route != "" {
-			host.Route = func(netip.Addr) netip.Addr { return netip.MustParseAddr(test.route) }
-		}
+		source, _ := netip.ParseAddr(test.route) // the zero value if there is no route
+		host.Route = func(netip.Addr) netip.Addr { return source }
 		endpoints, err := Endpoints(host, []string{"dns:shop:6701"}, "", "")
 		if err != nil || endpoints[0].Name != test.want+":6701" {
 			t.Errorf("%s: got %v, %v, want %s", test.name, endpoints, err, test.want)
@@ -49,9 +48,9 @@ func TestUnlistedNodeAdvertisesTheNetworkOfItsPeers(t *testing.T) {
 	}
 }
 
-func TestSystemKnowsRoutes(t *testing.T) {
+func TestRoutesDefaultToTheKernel(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
-	if got := System(nil).Route(loopback); got != loopback {
+	if got := (Host{}).route(loopback); got != loopback {
 		t.Errorf("the route to %v has the source %v", loopback, got)
 	}
 }
