@@ -74,7 +74,10 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 					continue
 				}
 				if r := q.currentRow.Load(); r == nil || r.Epoch < t.Rows[i].Epoch {
-					wg.Go(func() { q.applyRow(ctx, m, &t.Rows[i]) })
+					wg.Go(func() {
+						q.applyRow(ctx, m, &t.Rows[i])
+						q.CatchUp(ctx)
+					})
 				}
 			}
 		}
@@ -129,6 +132,7 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 	var r *group.Replica
 	var err error
 	if isVoter && isOnDisk && !isNew {
+		p.HideUntilCaughtUp()
 		r, err = p.resume(m, next)
 		if r == nil && err == nil && p.newestEpochOnDisk() == next.Epoch {
 			p.sealedEpoch.Store(next.Epoch)

@@ -95,3 +95,55 @@ func TestOnlyVoterHasItsEntriesAfterNew(t *testing.T) {
 		}
 	})
 }
+
+// A node lags when the whole cluster stops, so its own log lacks the removals. A slow link then delays them.
+func TestRestartedNodeHidesWhatItsLogDoesNotDelete(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t, imdgotest.WithDataDirs(t.TempDir()),
+			imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(3), imdgo.WithPartitionCount(8)))
+		lagging := s.Followers()[0].Name
+		writer := openOn[string](t, s, s.Leader().Name)
+		keys := strings.Split("abcdefgh", "")
+		for _, key := range append(keys, "kept") {
+			ok(t, writer.Set(ctx, key, "valid"))
+		}
+		s.WaitReady()
+		s.Isolate(lagging)
+		var deleted []string
+		for _, key := range keys {
+			soon := within(t, 5*time.Millisecond) // the isolated node leads some partitions
+			for range 70 {                        // more than one message holds
+				_ = writer.Set(soon, key, strings.Repeat("x", 5000))
+			}
+			if writer.Delete(soon, key) == nil {
+				deleted = append(deleted, key)
+			}
+		}
+		if len(deleted) == 0 {
+			t.Fatal("no key was deleted")
+		}
+		for _, name := range threeNodes {
+			s.Kill(name)
+		}
+		s.Heal()
+		s.Net().LimitBandwidth(lagging, 0, 2<<20)
+		for _, name := range threeNodes {
+			s.Start(name)
+		}
+		m := openOn[string](t, s, lagging)
+		for range 500 {
+			for _, key := range deleted {
+				_, err := m.GetEntry(within(t, time.Millisecond), key)
+				if err == nil {
+					t.Fatalf("the node returns the deleted entry %q", key)
+				}
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		s.WaitReady()
+		s.Isolate(lagging) // its replicas serve reads again
+		_, err := m.GetEntry(within(t, time.Millisecond), "kept")
+		ok(t, err)
+	})
+}
