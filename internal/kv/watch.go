@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/inelpandzic/imdgo/fsm"
@@ -16,9 +17,9 @@ import (
 // missed.
 func (m *Map) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) int, body func() bool) error {
 	const op = "watching"
-	ctx, stop := context.WithCancel(ctx)
+	// running is not derived from ctx, because a child of a guarded context needs a goroutine, and is canceled late.
+	running, stop := context.WithCancel(m.Store.Background.Closing)
 	defer stop()
-	defer context.AfterFunc(m.Store.Background.Closing, stop)()
 	defer context.AfterFunc(m.Store.Node.Context(), stop)()
 	sizes := make(chan int, 1)
 	w, err := m.newWatcher(keys, func(changes []fsm.Change) bool {
@@ -34,7 +35,7 @@ func (m *Map) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) i
 	}
 	defer w.Close()
 	for {
-		if err := m.nextBatch(ctx, w, sizes); err != nil {
+		if err := m.nextBatch(ctx, running, w, sizes); err != nil {
 			return m.Wrap(op, err)
 		}
 		if !body() {
@@ -76,22 +77,20 @@ func (m *Map) newWatcher(keys []Key, deliver func([]fsm.Change) bool) (w *watch.
 	return m.Store.watchers.Watch(m.local.Table, m.Target.Type, encoded, deliver), nil
 }
 
-// nextBatch waits until the dispatcher delivers a batch.
-func (m *Map) nextBatch(ctx context.Context, w *watch.Watcher, sizes <-chan int) (err error) {
+// nextBatch waits until the dispatcher delivers a batch, or either context is done.
+func (m *Map) nextBatch(ctx, running context.Context, w *watch.Watcher, sizes <-chan int) (err error) {
 	defer errs.Catch(m.Store.Fail, &err)
 	n := 0
-	if ctx.Err() == nil {
+	if ctx.Err() == nil && running.Err() == nil {
 		w.Next()
 		select {
 		case n = <-sizes:
 		case <-ctx.Done():
+		case <-running.Done():
 		}
 	}
-	if err := m.Store.Err(); err != nil {
+	if err := cmp.Or(m.Store.Err(), ctx.Err(), running.Err()); err != nil || n > 0 {
 		return err
-	}
-	if ctx.Err() != nil || n > 0 {
-		return ctx.Err()
 	}
 	return m.local.checkType()
 }

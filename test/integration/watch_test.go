@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"strings"
 	"sync"
@@ -426,6 +427,26 @@ func TestIdleWatcherSeesAllExpirations(t *testing.T) {
 		}
 		if s := follower.Stats(); s.UsedBytes-s.LogBytes > 1<<20 {
 			t.Errorf("the empty cache uses %d bytes", s.UsedBytes-s.LogBytes)
+		}
+	})
+}
+
+func TestWatchYieldsNoChangeAfterItsCancellation(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := open[string, int](t, newSingleNode(t), "m")
+		for i := range 100 {
+			watching, cancel := context.WithCancel(ctx)
+			next, stop := iter.Pull2(m.Watch(watching))
+			_, err, _ := next()
+			ok(t, err)
+			ok(t, m.Set(ctx, "k", i))
+			cancel()
+			changes, err, _ := next()
+			stop()
+			if !errors.Is(err, context.Canceled) {
+				t.Fatalf("Watch yielded %v, %v, want context.Canceled", changes, err)
+			}
 		}
 	})
 }
