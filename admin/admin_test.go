@@ -470,3 +470,26 @@ func withToken(token string) *http.Request {
 	r.Header.Set("Authorization", "Bearer "+token)
 	return r
 }
+
+// faultyContext panics when it is asked for a value that the server has not set.
+type faultyContext struct{ context.Context }
+
+func (faultyContext) Value(key any) any {
+	if key != http.LocalAddrContextKey {
+		panic("unknown key")
+	}
+	return nil
+}
+
+func TestFaultyRequestContextDoesNotStopTheCache(t *testing.T) {
+	cache := newShop(t)
+	r := httptest.NewRequestWithContext(faultyContext{context.Background()}, http.MethodDelete,
+		"http://localhost/v1/maps/~default/entries/greeting", nil)
+	r.RemoteAddr = "127.0.0.1:1"
+	w := httptest.NewRecorder()
+	Handler(cache).ServeHTTP(w, r)
+	if w.Code != http.StatusNoContent {
+		t.Errorf("got status %d, want 204: %s", w.Code, w.Body)
+	}
+	check(t, cache.Set("greeting", "hello"))
+}

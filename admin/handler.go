@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
@@ -285,7 +286,7 @@ func (h *handler) serve(rt route) http.Handler {
 		}
 		if err == nil {
 			in.Body = http.MaxBytesReader(out, in.Body, max(rt.maxBody, maxSmallBody))
-			ctx, cancel := context.WithTimeout(in.Context(), timeout)
+			ctx, cancel := context.WithTimeout(guard.Context(in.Context()), timeout)
 			defer cancel()
 			r.Request = in.WithContext(ctx)
 			err = rt.serve(w, r)
