@@ -50,18 +50,22 @@ func TestSmallestLimit(t *testing.T) {
 			Bytes:  512 * mib,
 			Source: "GOMEMLIMIT",
 		}},
-		{"two sources fail", failingSource, source(512 * mib), failingSource, memlimit.Limit{
-			Bytes:  512 * mib,
-			Source: "cgroup",
-		}},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			got, err := memlimit.Sources{GoMemLimit: test.goMem, Cgroup: test.cgroup, Machine: test.host}.Read()
-			if got != test.want {
+			if err != nil || got != test.want {
 				t.Errorf("got %v, %v, want %v", got, err, test.want)
 			}
 		})
+	}
+}
+
+func TestFailingSourcesLeaveTheOtherLimit(t *testing.T) {
+	got, err := memlimit.Sources{GoMemLimit: failingSource, Cgroup: source(512 * mib), Machine: failingSource}.Read()
+	want := memlimit.Limit{Bytes: 512 * mib, Source: "cgroup"}
+	if got != want || !errors.Is(err, errPermission) {
+		t.Errorf("got %v, %v, want %v and the error of the other sources", got, err, want)
 	}
 }
 
