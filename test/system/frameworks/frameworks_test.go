@@ -131,11 +131,11 @@ func sendRandom(client *http.Client, urls []string) (outcome string) {
 	if rand.N(5) == 0 {
 		method = http.MethodDelete
 	}
-	patience := time.Minute
+	timeout := time.Minute
 	if rand.N(20) == 0 {
-		patience = rand.N(time.Millisecond)
+		timeout = rand.N(time.Millisecond)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	status, body, err := send(ctx, client, method, urls[rand.N(len(urls))]+"/"+name+"/"+user)
 	switch {
