@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // revokeAfterSnapshot leaves two entries in the snapshot on disk that the log deletes and overwrites.
@@ -98,6 +99,7 @@ func TestOnlyVoterHasItsEntriesAfterNew(t *testing.T) {
 
 // A node lags when the whole cluster stops, so its own log lacks the removals. A slow link then delays them.
 func TestRestartedNodeHidesWhatItsLogDoesNotDelete(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.start(t, imdgotest.WithDataDirs(t.TempDir()),
