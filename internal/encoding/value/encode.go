@@ -28,7 +28,7 @@ type encoder struct {
 
 // checks says how much of an encoding has to be verified, so that readers will be able to decode it.
 type checks struct {
-	checkFit  bool // a marshaler may have written nil, which would be decoded as the zero value
+	checkFit  bool // a part may nest too deeply, or its marshaler may have written malformed bytes or nil
 	tryDecode bool // a marshaler in an any has written raw msgpack, which only its own type may understand
 }
 
@@ -80,8 +80,6 @@ func (p *Plan) encodeValue(v reflect.Value) ([]byte, error) {
 	}
 	if checks.checkFit || len(b) > largeValueBytes {
 		err = checkFor(p, b, maxSlack)
-	} else {
-		err = Check(b)
 	}
 	if err == nil && checks.tryDecode {
 		err = p.decode(b, pointerOf(reflect.New(p.typ)), valueLimits(b))
@@ -105,7 +103,7 @@ func (e *encoder) encode(p *Plan, v reflect.Value) error {
 		return e.msgpack.EncodeString(v.String())
 	}
 	if p.native {
-		e.checkFit = e.checkFit || p.hasMarshaler
+		e.checkFit = e.checkFit || p.hasMarshaler || e.depth+p.height > MaxDepth
 		return guard.Error(e.msgpack.EncodeValue(v))
 	}
 	switch p.class {
@@ -213,14 +211,14 @@ func (e *encoder) encodeContainer(p *Plan, v reflect.Value) (err error) {
 func (e *encoder) encodeStruct(p *Plan, v reflect.Value) error {
 	n := len(p.fields)
 	for i := range p.fields {
-		if p.omits(&p.fields[i], v) {
+		if f := &p.fields[i]; f.omitEmpty && p.omits(f, v) {
 			n--
 		}
 	}
 	e.buf.Write(appendContainer(e.buf.AvailableBuffer(), !p.asArray, n))
 	for i := range p.fields {
 		f := &p.fields[i]
-		if p.omits(f, v) {
+		if f.omitEmpty && p.omits(f, v) {
 			continue
 		}
 		if !p.asArray {
@@ -234,9 +232,10 @@ func (e *encoder) encodeStruct(p *Plan, v reflect.Value) error {
 	return nil
 }
 
-// omits reports whether the field f of the struct v is left out. Only a zero value is, so it returns equal.
+// omits reports whether omitempty leaves out the field f of the struct v. It leaves out only a zero value, which
+// therefore returns equal.
 func (p *Plan) omits(f *field, v reflect.Value) bool {
-	return f.omitEmpty && !p.asArray && v.FieldByIndex(f.index).IsZero()
+	return !p.asArray && v.FieldByIndex(f.index).IsZero()
 }
 
 // encodeMap encodes a map. It sorts keys that are strings, so that equal maps have equal encodings.

@@ -25,6 +25,7 @@ type Plan struct {
 	// native is set if msgpack's reflection encodes the type as planned, so that it can be left to do so.
 	native       bool
 	hasMarshaler bool // a part of a native type has its own marshaler
+	height       int  // the longest chain of parts of a native type, which bounds the depth of its encoding
 	memory       memoryTraits
 	oneElement   reflect.Type // [1]T; see Plan.copy
 	rejections   []rejection  // why the type, or a field of it, cannot be stored
@@ -283,6 +284,7 @@ func (b *planner) finish(p *Plan) {
 		b.finish(part.plan)
 		native = native && part.plan.native
 		p.hasMarshaler = p.hasMarshaler || part.plan.hasMarshaler
+		p.height = max(p.height, part.plan.height)
 	}
 	switch p.class {
 	case classMap:
@@ -291,14 +293,17 @@ func (b *planner) finish(p *Plan) {
 		asMsgpack := b.nameFields(p)
 		native = native && asMsgpack
 	}
+	p.height++
 	p.native = native
 }
 
 // isNative reports whether msgpack's reflection encodes the type of p as planned, if it does so for its parts.
 func isNative(p *Plan) bool {
 	switch p.class {
-	case classRejected, classTime, classNumber, classAny, classCodec:
+	case classRejected, classNumber, classAny, classCodec:
 		return false
+	case classTime:
+		return p.mode == untyped && p.typ == timeType
 	case classPointer:
 		return true
 	case classEncoder, classMarshaler:
