@@ -124,6 +124,18 @@ FUZZ_TIME := 1s
 fuzz: ## Run every fuzz target for FUZZ_TIME
 	.ci/fuzz $(FUZZ_TIME)
 
+# Package value stores through unsafe pointers, and a wrong offset would corrupt memory.
+CHECKPTR_INPUTS := 20000
+CHECKPTR_TEST := go test -vet=off -gcflags=-d=checkptr ./internal/encoding/value
+CHECKPTR_ARCHS = $(shell go env GOARCH) $(if $(filter linux/amd64,$(shell go env GOOS)/$(shell go env GOARCH)),386)
+
+.PHONY: checkptr
+checkptr: ## Test and fuzz the decoder with pointer checks, also on 32 bits
+	for arch in $(CHECKPTR_ARCHS); do \
+		GOARCH=$$arch $(CHECKPTR_TEST) && \
+		GOARCH=$$arch $(CHECKPTR_TEST) -run '^$$' -fuzz '^FuzzPlan$$' -fuzztime $(CHECKPTR_INPUTS)x || exit; \
+	done
+
 CHAOS_TIME := 40s
 CHAOS_SEED := 1
 
@@ -174,7 +186,6 @@ cross-vet: ## The same with go vet, which compiles everything and takes ten time
 .PHONY: test-386
 test-386: ## Run the tests that need a 32-bit int; needs Linux on x86
 	GOARCH=386 go test -vet=off -run On32Bits ./admin ./internal/encoding/command ./internal/transport/rpc ./internal/raft/raftrpc
-	GOARCH=386 go test -vet=off -gcflags=-d=checkptr -run 'StructKey|FuzzKey' ./internal/encoding/value
 
 LAST_RELEASE = $(shell git tag --merged HEAD --sort=-version:refname | grep -E '^v1\.[0-9]+\.[0-9]+$$' | head -1)
 

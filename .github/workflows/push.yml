@@ -24,6 +24,7 @@ jobs:
           - test-short test
           - race
           - test-386
+          - checkptr
           - test/otel test/prometheus test/system/docs
     steps:
       - uses: actions/checkout@v5
