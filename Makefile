@@ -108,7 +108,7 @@ lint/workflows: $(ACTIONLINT)
 # indicate concurrent callers. All other packages, including new ones, run in full.
 RACE_SKIPPED := /cmd/|/examples/|/(codec|command|lint|openapi|placement|quorum)$$
 RACE_SAMPLED := /(eviction|fsm|integration|logstore|value)$$
-RACE_TESTS   := Concurrent|During|While|UnderLoad|Reader|Watch|Delivered|Canceled|(Read|Decoded)Cache|BothKinds|AreReplaced|OnEveryNode|OneNodeLoads|PartialError|StructKey
+RACE_TESTS   := Concurrent|During|While|UnderLoad|Reader|Watch|Delivered|Canceled|ReadTable|BothKinds|AreReplaced|OnEveryNode|OneNodeLoads|PartialError|StructKey
 
 .PHONY: race race-long
 race: ## Run the concurrent tests under the race detector
@@ -125,15 +125,16 @@ fuzz: ## Run every fuzz target for FUZZ_TIME
 	.ci/fuzz $(FUZZ_TIME)
 
 # Package value stores through unsafe pointers, and a wrong offset would corrupt memory.
-CHECKPTR_INPUTS := 20000
-CHECKPTR_TEST := go test -vet=off -gcflags=-d=checkptr ./internal/encoding/value
-CHECKPTR_ARCHS = $(shell go env GOARCH) $(if $(filter linux/amd64,$(shell go env GOOS)/$(shell go env GOARCH)),386)
+# As in .ci/fuzz, the binary has no coverage instrumentation, which would recompile everything.
+CHECKPTR_ARCHS  = $(shell go env GOARCH) $(if $(filter linux/amd64,$(shell go env GOOS)/$(shell go env GOARCH)),386)
+CHECKPTR_BINARY := $(CURDIR)/.bin/value.test
 
 .PHONY: checkptr
 checkptr: ## Test and fuzz the decoder with pointer checks, also on 32 bits
-	for arch in $(CHECKPTR_ARCHS); do \
-		GOARCH=$$arch $(CHECKPTR_TEST) && \
-		GOARCH=$$arch $(CHECKPTR_TEST) -run '^$$' -fuzz '^FuzzPlan$$' -fuzztime $(CHECKPTR_INPUTS)x || exit; \
+	cd internal/encoding/value && for arch in $(CHECKPTR_ARCHS); do \
+		GOARCH=$$arch go test -c -vet=off -gcflags=-d=checkptr -o "$(CHECKPTR_BINARY)" && "$(CHECKPTR_BINARY)" && \
+		"$(CHECKPTR_BINARY)" -test.run '^$$' -test.fuzz '^FuzzPlan$$' -test.fuzztime 20000x \
+			-test.fuzzcachedir "$(CURDIR)/.bin/fuzz-cache" || exit; \
 	done
 
 CHAOS_TIME := 40s

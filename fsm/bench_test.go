@@ -30,7 +30,7 @@ func benchKey(i int) string {
 
 // filledMachine returns a machine with n entries of 16 + 100 bytes, whose expiry times are spread over the
 // given interval.
-func filledMachine(b *testing.B, n int, ttl, interval int64) *Machine {
+func filledMachine(b testing.TB, n int, ttl, interval int64) *Machine {
 	b.Helper()
 	m := New(nil)
 	s := m.newMap(sessions.Type, declaredTTL{}, noLimits)
@@ -101,13 +101,20 @@ func BenchmarkCollect(b *testing.B) {
 	runtime.KeepAlive(m)
 }
 
+// BenchmarkLookup compares the read table with concurrent-map alone.
 func BenchmarkLookup(b *testing.B) {
-	for _, keys := range []int{512, 1_000_000} {
-		b.Run(fmt.Sprintf("keys=%d", keys), func(b *testing.B) {
-			table := filledMachine(b, keys, 0, 0).Table(sessions.Name)
-			names := make([]string, min(keys, 1<<16))
+	for _, c := range []struct {
+		keys      int
+		readTable bool
+	}{{512, false}, {512, true}, {1_000_000, false}, {1_000_000, true}} {
+		b.Run(fmt.Sprintf("keys=%d/readTable=%t", c.keys, c.readTable), func(b *testing.B) {
+			table := filledMachine(b, c.keys, 0, 0).Table(sessions.Name)
+			names := make([]string, min(c.keys, 1<<16))
 			for i := range names {
-				names[i] = benchKey(i * 7919 % keys)
+				names[i] = benchKey(i * 7919 % c.keys)
+				if c.readTable {
+					table.Admit(table.Find(sessions.Type, names[i]), 0)
+				}
 			}
 			b.ReportAllocs()
 			b.ResetTimer()
@@ -152,10 +159,10 @@ func BenchmarkExpire(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/keys, "ns/entry")
 }
 
-// BenchmarkCacheDecoded looks up entries of a million in parallel and caches their decoded values.
+// BenchmarkAdmit looks up entries of a million in parallel and caches their decoded values.
 // The cases: the values are already cached; all values fit into the cache; the cache is too small;
 // a writer overwrites the entries.
-func BenchmarkCacheDecoded(b *testing.B) {
+func BenchmarkAdmit(b *testing.B) {
 	const keys = 1_000_000
 	for _, c := range []struct {
 		name  string
@@ -173,8 +180,8 @@ func BenchmarkCacheDecoded(b *testing.B) {
 				random := rand.New(rand.NewPCG(seed.Add(1), 0))
 				for pb.Next() {
 					e, v := table.Lookup(sessions.Type, benchKey(random.IntN(c.read)))
-					if e.Decoded(v) == nil {
-						table.CacheDecoded(e, v, new(DecodedValue), v, int64(v.size())*3/2)
+					if decodedOf(table, e, v) == nil {
+						admit(table, e, v, v, int64(v.size())*3/2)
 					}
 				}
 			})
@@ -189,8 +196,8 @@ func BenchmarkCacheDecoded(b *testing.B) {
 		for b.Loop() {
 			key := []byte(benchKey(random.IntN(1 << 16)))
 			e, v := table.Lookup(sessions.Type, string(key))
-			if e.Decoded(v) == nil {
-				table.CacheDecoded(e, v, new(DecodedValue), v, int64(v.size())*3/2)
+			if decodedOf(table, e, v) == nil {
+				admit(table, e, v, v, int64(v.size())*3/2)
 			}
 			m.version++
 			c.put(e, key, benchValue, nil, header{version: m.version})

@@ -15,7 +15,8 @@
 // # Concurrency
 //
 // A single goroutine applies log entries. Lookups run concurrently with it and do not take the
-// machine's mutex: a reader finds an [Entry] in a concurrent map and loads its immutable [Value].
+// machine's mutex: a reader finds an [Entry] in the map's lock-free read table, or else in a concurrent map, and
+// loads its immutable [Value].
 // Readers check expiry against their own current time, whereas every replicated decision uses the
 // applied clock; see [Machine.Clock].
 //

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -20,8 +19,7 @@ import (
 // Keys of up to 128 bytes are stored directly after the Entry in the same allocation, which saves
 // an allocation, 16 bytes, and a cache miss per lookup.
 type Entry struct {
-	value   atomic.Pointer[Value] // nil once the entry is removed
-	decoded atomic.Pointer[DecodedValue]
+	value atomic.Pointer[Value] // nil once the entry is removed
 
 	// The machine's mutex guards the fields below. The exceptions are the key, which never changes, and
 	// localBits and the read counter in hook, which are atomic.
@@ -33,17 +31,24 @@ type Entry struct {
 	expiring     bool      // whether the value has an expiry; cached for the same reason as size
 	size         valueSize // size of the value; cached to save each write a CPU cache miss
 
-	localBits atomic.Uint32 // node-local counters and flags; see decodeCounter
+	localBits atomic.Uint32 // node-local flags and a counter; see renewalBit
 }
 
-// Bit offsets of the fields in Entry.localBits. The two 8-bit counters decide when a full cache admits an
-// entry. They are per entry, so that readers of different keys do not contend, and frequently read keys are
-// admitted first.
+// The fields of Entry.localBits.
 const (
-	decodeCounter   = 0 // counts reads whose decoded value did not fit in the decoded cache
-	conflictCounter = 8 // counts reads that found no free slot for the entry in the read cache
-	renewalBit      = 16
+	renewalBit = 1 << iota // see MarkForRenewal
+	slotBit                // the entry has a slot in its map's read table
+	decodedBit             // that slot has a decoded value
+
+	// The top 8 bits count the reads without a slot. The counter is per entry, so that readers of different keys
+	// do not contend, and frequently read keys are admitted first.
+	readCounterShift = 24
 )
+
+func (e *Entry) has(bit uint32) bool { return e.localBits.Load()&bit != 0 }
+
+// countRead increments the counter of reads, which wraps around, and returns its new value.
+func (e *Entry) countRead() uint32 { return e.localBits.Add(1<<readCounterShift) >> readCounterShift }
 
 const (
 	entrySize = unsafe.Sizeof(Entry{})
@@ -53,7 +58,7 @@ const (
 	externalKey  = maxInlineKey + 1
 )
 
-// Entries with space for a key. The sizes match size classes of Go's allocator.
+// Entries with space for a key. Each fills most of a size class of Go's allocator.
 type (
 	entry16 struct {
 		Entry
@@ -148,21 +153,11 @@ func (e *Entry) tags() command.Tags {
 
 // MarkForRenewal records that this node has yet to extend the entry's expiry with a [command.Renew]
 // operation. The mark is not replicated.
-func (e *Entry) MarkForRenewal() { e.localBits.Or(1 << renewalBit) }
+func (e *Entry) MarkForRenewal() { e.localBits.Or(renewalBit) }
 
 // TakeRenewalMark clears the mark of [Entry.MarkForRenewal], and reports whether it was set.
 func (e *Entry) TakeRenewalMark() bool {
-	const mark = 1 << renewalBit
-	return e.localBits.Load()&mark != 0 && e.localBits.And(^uint32(mark))&mark != 0
-}
-
-// increment increments the 8-bit counter at the given bit offset of e.localBits, and returns its new value.
-// The counter wraps around, and concurrent increments may count as one.
-func (e *Entry) increment(counter int) uint8 {
-	old := e.localBits.Load()
-	n := uint8(old>>counter) + 1
-	e.localBits.CompareAndSwap(old, old&^(math.MaxUint8<<counter)|uint32(n)<<counter)
-	return n
+	return e.has(renewalBit) && e.localBits.And(^uint32(renewalBit))&renewalBit != 0
 }
 
 // number returns the entry's number, which gives its position in the map's insertion order; see [sequence].
@@ -180,25 +175,6 @@ func (e *Entry) Hook() *eviction.Hook[*Entry] { return &e.hook }
 
 // Hash implements [eviction.Item].
 func (e *Entry) Hash() uint64 { return xxhash.Sum64String(e.Key()) }
-
-// DecodedValue is the cache's record of a decoded Go value. The caller of [Table.CacheDecoded] allocates it
-// together with that value, which saves each read a CPU cache miss.
-//
-// A DecodedValue points to the Value from which it was decoded, because of this interleaving: a reader
-// loads value 1, a write stores value 2, and the reader then caches the decoded form of value 1. The next
-// reader must detect that the cached form is stale. Comparing versions is not enough, because a SetMany
-// that contains a key twice writes both values under one version.
-type DecodedValue struct {
-	source atomic.Pointer[Value]
-	value  any
-	read   atomic.Bool // whether the value was read since it was cached or last requeued
-
-	// The mutex of decodedCache guards the fields below.
-	cost         uint32
-	entry        *Entry
-	older, newer *DecodedValue // neighbors in the decodedQueue
-	number       uint64        // orders the values of all queues; higher is newer
-}
 
 // isIn reports whether e is in the given list, which must be sorted by entry number.
 func (e *Entry) isIn(sorted []*Entry) bool {

@@ -9,7 +9,7 @@ import (
 )
 
 // localMemory limits the memory of node-local data, which is the data that is not replicated. In order of
-// priority, it consists of change logs, memory reserved with [Machine.ReserveDecoded], and decoded values.
+// priority, it consists of change logs, memory reserved with [Machine.ReserveDecoded], and read tables.
 // Together they may use a fixed share of the budget, plus the memory that cache entries leave free. No
 // replicated decision depends on them, so a read never causes an eviction.
 //
@@ -20,7 +20,7 @@ type localMemory struct {
 	maxChangeBytes int64 // limit on the size of all change logs; see LimitChanges
 	incomingBytes  int64 // size of the snapshot being received; see SetIncomingSnapshotBytes
 
-	limitLowered atomic.Bool // the decoded cache's limit has fallen since onShrink was last called
+	limitLowered atomic.Bool // the read tables' limit has fallen since onShrink was last called
 	onShrink     atomic.Pointer[[]func()]
 }
 
@@ -63,30 +63,22 @@ func (m *Machine) rebalanceLocal() {
 	if slices.ContainsFunc(m.logs.all, func(l *ChangeLog) bool { return !command.IsInternal(l.table.name) }) {
 		bytes -= m.logs.limit + m.logs.borrowed()
 	}
-	if m.decodedCache.setLimit(bytes) {
+	if m.readBudget.setLimit(bytes) {
 		l.limitLowered.Store(true)
 	}
 }
 
-// DecodedBytes returns the estimated size in bytes of all cached decoded values and reservations.
-func (m *Machine) DecodedBytes() int64 {
-	m.decodedCache.mu.Lock()
-	defer m.decodedCache.mu.Unlock()
-	return m.decodedCache.used.Load() + m.decodedCache.reserved
-}
+// DecodedBytes returns the estimated size in bytes of all read tables, with their decoded values, and of the
+// reservations.
+func (m *Machine) DecodedBytes() int64 { return m.readBudget.usedAndReserved() }
 
-// DecodedLimit returns the bytes that decoded values and reservations may currently take together.
-func (m *Machine) DecodedLimit() int64 { return m.decodedCache.limit.Load() }
+// DecodedLimit returns the bytes that read tables and reservations may currently take together.
+func (m *Machine) DecodedLimit() int64 { return m.readBudget.limit.Load() }
 
-// ReserveDecoded reserves bytes of the decoded cache's memory for other node-local data. A negative number
+// ReserveDecoded reserves bytes of the read tables' memory for other node-local data. A negative number
 // releases them. The caller must keep its reservations within a fraction of [Machine.DecodedLimit]; see
 // [Machine.OnShrink].
-func (m *Machine) ReserveDecoded(bytes int64) {
-	m.decodedCache.mu.Lock()
-	defer m.decodedCache.mu.Unlock()
-	m.decodedCache.reserved += bytes
-	m.decodedCache.resize()
-}
+func (m *Machine) ReserveDecoded(bytes int64) { m.readBudget.reserve(bytes) }
 
 // OnShrink registers f to release reservations after [Machine.DecodedLimit] has fallen. It is called
 // without the machine's mutex, before the call that lowered the limit returns. That is usually

@@ -29,7 +29,7 @@ func newLender(t *testing.T) *lender {
 	r.fill(lenderLimit / 5)
 	table := r.Table(sessions.Name)
 	table.Walk(func(e *Entry, v *Value) bool {
-		table.CacheDecoded(e, v, new(DecodedValue), "decoded", 1500)
+		admit(table, e, v, "decoded", 1500)
 		return true
 	})
 	r.expectDecoded(lenderShare + lenderLimit - r.Account().Used)
@@ -50,7 +50,7 @@ func (r *lender) fill(bytes int64) {
 // expectDecoded checks that the decoded values fill the given number of bytes.
 func (r *lender) expectDecoded(bytes int64) {
 	r.t.Helper()
-	if got := r.DecodedBytes(); got > bytes || got <= bytes-1500-decodedOverhead {
+	if got := r.DecodedBytes(); got > bytes || got <= bytes-1500-slotCost {
 		r.t.Fatalf("decoded values take %d bytes, want just under %d", got, bytes)
 	}
 }
@@ -90,8 +90,8 @@ func TestDecodedValuesYieldFreeMemory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newLender(t)
 			r.expectDecoded(lenderShare + take(r))
-			if err := r.decodedCache.checkCounts(r.tables); err != nil || r.Evictions() != 0 {
-				t.Errorf("Evictions() = %d, checkCounts() = %v; want 0, nil", r.Evictions(), err)
+			if r.Evictions() != 0 {
+				t.Errorf("Evictions() = %d, want 0", r.Evictions())
 			}
 		})
 	}
@@ -144,7 +144,7 @@ func TestViewOfClearedMapRetainsNoDecodedValues(t *testing.T) {
 	defer table.View(lenderLimit).Close()
 	e, v := table.Lookup(sessions.Type, fmt.Sprint(r.keys-1))
 	r.do(0, clearMap())
-	if retained := r.Account().Retained; retained != used || e.Decoded(v) != nil {
-		t.Errorf("the view retains %d bytes for entries of %d, and the decoded value %v", retained, used, e.Decoded(v))
+	if retained := r.Account().Retained; retained != used || decodedOf(table, e, v) != nil {
+		t.Errorf("the view retains %d bytes for entries of %d, and the decoded value %v", retained, used, decodedOf(table, e, v))
 	}
 }

@@ -12,17 +12,17 @@ import (
 // mapState holds the entries and options of a map. Clear replaces the whole mapState, so that it
 // need not visit any entry.
 type mapState struct {
-	mapType   command.MapType
-	nameHash  uint64 // hash of the map's name
-	index     index
-	readCache readCache
-	entries   atomic.Int64
-	table     *Table
+	mapType    command.MapType
+	nameHash   uint64 // hash of the map's name
+	index      index
+	readTable  readTable
+	readBudget *readBudget
+	entries    atomic.Int64
+	table      *Table
 
 	// The machine's mutex guards the fields below.
 	memory *memoryAccount
 	worklistItem
-	decodedValues
 	mapOptions
 	encoding   uint8 // see MapInfo.Encoding
 	bytes      int64 // total length of all keys, values and tags
@@ -63,12 +63,6 @@ type mapOptions struct {
 	declared bool // options have been declared, so operations with Op.Declared are accepted
 	ttl      declaredTTL
 	limits   limits
-}
-
-// decodedValues links a map to the machine's decoded cache.
-type decodedValues struct {
-	decodedCache *decodedCache
-	decodedQueue decodedQueue // guarded by the mutex of decodedCache
 }
 
 // victimSelection holds a map's eviction state.
@@ -290,7 +284,7 @@ func (s *mapState) replace(e *Entry, v *Value) {
 	e.value.Store(v)
 	e.size = size
 	e.hook.MarkRead()
-	s.decodedCache.invalidate(&s.decodedQueue, e)
+	s.readBudget.entryChanged(&s.readTable, &s.index, e, nil)
 }
 
 // setExpiry changes the expiry of e. It copies the value, so that a reader sees value and expiry
@@ -302,7 +296,7 @@ func (s *mapState) setExpiry(e *Entry, expiry int64, birth Birth) {
 	v := newValue(header{old.version, expiry, old.Format(), birth}, old.Bytes(), old.Tags())
 	s.retentions.retain(e)
 	e.value.Store(v)
-	s.decodedCache.transfer(&s.decodedQueue, e, old, v)
+	s.readBudget.entryChanged(&s.readTable, &s.index, e, old)
 	s.expiries.schedule(e, expiry, s.memory.appliedTime)
 	if old.expiry != 0 && v.liveAt(old.expiry) {
 		for _, l := range s.table.logs {
@@ -339,9 +333,8 @@ func (s *mapState) discard(e *Entry, kind ChangeKind) {
 	s.retentions.retainRemoved(e)
 	s.table.machine.recordRemoval(s.nameHash, e.Hash(), e.value.Load().version)
 	s.tags.remove(e, e.tags())
-	e.value.Store(nil) // must precede the removal from the index; see readCache
+	e.value.Store(nil) // must precede the removal from the index; see readTable
 	hash := s.index.hash(e.Key())
-	s.readCache.remove(hash, e)
 	s.sequence.remove(e)
 	s.expiries.remove(e)
 	s.addEntries(-1)
@@ -350,14 +343,14 @@ func (s *mapState) discard(e *Entry, kind ChangeKind) {
 	}
 	s.bytes -= int64(len(e.Key()) + e.size.bytes())
 	s.addCost(-s.costOf(e))
-	s.decodedCache.invalidate(&s.decodedQueue, e)
+	s.readBudget.entryChanged(&s.readTable, &s.index, e, nil)
 }
 
 // clear subtracts the cost of all entries from the memory account. The caller then replaces the mapState.
 // If a view of the map is open, it keeps all entries in memory, but their decoded values are freed.
 func (s *mapState) clear() {
 	s.table.resyncLogs(nil)
-	s.decodedCache.clear(&s.decodedQueue, len(s.retentions) > 0)
+	s.readBudget.clear(&s.readTable)
 	s.retentions.retainAll(s.cost)
 	s.addCost(-s.cost)
 	s.memory.entries -= s.entries.Load()

@@ -87,8 +87,8 @@ func readOnce(table *Table, key string, last map[string]uint64) error {
 		return fmt.Errorf("%s: version %d after %d", key, v.Version(), last[key])
 	}
 	last[key] = v.Version()
-	if d := e.Decoded(v); d == nil {
-		table.CacheDecoded(e, v, new(DecodedValue), v.Version(), 1)
+	if d := decodedOf(table, e, v); d == nil {
+		admit(table, e, v, v.Version(), 1)
 	} else if d != v.Version() {
 		return fmt.Errorf("%s: the decoded form of version %d is %v", key, v.Version(), d)
 	}
@@ -112,9 +112,9 @@ func TestStaleDecodedValueIsNotReturned(t *testing.T) {
 			p.Count = 2
 		}
 		r.apply(0, nil, p)
-		table.CacheDecoded(e, old, new(DecodedValue), "decoded old", 1)
+		admit(table, e, old, "decoded old", 1)
 		e2, v := table.Lookup(sessions.Type, "k")
-		if d := e2.Decoded(v); d != nil {
+		if d := decodedOf(table, e2, v); d != nil {
 			t.Errorf("%s: the decoded form of %q is %v, want nil", name, v.Bytes(), d)
 		}
 		if string(old.Bytes()) != "old" {
@@ -133,8 +133,10 @@ func TestDecodedValueIsMatchedByPointerNotVersion(t *testing.T) {
 	e, _ := s.index.get(s.index.hash("k"), "k")
 	first := e.value.Load()
 	s.put(e, []byte("k"), []byte("second"), nil, header{version: 7})
-	s.decodedCache.add(&s.decodedQueue, e, first, new(DecodedValue), "decoded first", decodedOverhead)
-	if d := e.Decoded(e.value.Load()); d != nil {
+	stale := &DecodedValue{Value: "decoded first"}
+	stale.setSource(first)
+	s.readBudget.add(&s.readTable, uint32(s.index.hash("k")), Found{e, first, stale})
+	if d := m.Table("").Find(0, "k").Decoded; d != nil {
 		t.Errorf("the decoded form of the second value is %v", d)
 	}
 }
@@ -145,10 +147,10 @@ func TestSmallDecodedValueIsDroppedBySetTTL(t *testing.T) {
 	table := r.Table(sessions.Name)
 	r.do(0, set("k", "v", noTTL))
 	e, v := table.Lookup(sessions.Type, "k")
-	table.CacheDecoded(e, v, new(DecodedValue), "decoded", 1)
+	admit(table, e, v, "decoded", 1)
 	r.do(0, setTTL("k", hour))
-	if e.decoded.Load() != nil || r.DecodedBytes() != 0 {
-		t.Errorf("%d bytes are still cached after SetTTL, want 0", r.DecodedBytes())
+	if r.DecodedBytes() != slotCost {
+		t.Errorf("%d bytes are still cached after SetTTL, want only the slot", r.DecodedBytes())
 	}
 }
 
@@ -157,22 +159,23 @@ func TestLargeDecodedValueSurvivesSetTTLOnly(t *testing.T) {
 	table := r.Table(sessions.Name)
 	r.do(0, set("k", string(make([]byte, 5000)), noTTL))
 	e, v := table.Lookup(sessions.Type, "k")
-	if e.Decoded(v) != nil {
+	if decodedOf(table, e, v) != nil {
 		t.Error("an entry has a decoded value before CacheDecoded")
 	}
-	table.CacheDecoded(e, v, new(DecodedValue), "decoded", 1)
+	admit(table, e, v, "decoded", 1)
 	r.do(0, setTTL("k", hour))
-	if _, v = table.Lookup(sessions.Type, "k"); e.Decoded(v) != "decoded" {
-		t.Errorf("decoded value after SetTTL = %v, want it kept", e.Decoded(v))
+	if found := table.Find(sessions.Type, "k"); found.Decoded == nil || found.Expiry() != hour {
+		t.Errorf("after SetTTL, the decoded value is %v until %d, want it kept for an hour", found.Decoded,
+			found.Expiry())
 	}
 	r.do(0, set("k", "v", noTTL))
-	if e.decoded.Load() != nil {
+	if r.DecodedBytes() != slotCost {
 		t.Error("the decoded value is still cached after a write")
 	}
 	_, v = table.Lookup(sessions.Type, "k")
-	table.CacheDecoded(e, v, new(DecodedValue), "decoded", 1)
+	admit(table, e, v, "decoded", 1)
 	r.do(0, del("k"))
-	if e.decoded.Load() != nil || e.value.Load() != nil {
+	if r.DecodedBytes() != 0 || e.value.Load() != nil {
 		t.Error("the decoded value is still cached after a delete")
 	}
 }

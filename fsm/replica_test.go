@@ -34,7 +34,7 @@ func newReplica(t testing.TB) *replica {
 		}
 	})
 	t.Cleanup(func() {
-		if err := r.invariants(); err != nil {
+		if err := errors.Join(r.invariants(), r.readBudget.checkCounts(r.tables)); err != nil {
 			t.Error(err)
 		}
 	})

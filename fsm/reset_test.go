@@ -96,7 +96,7 @@ func drainReadReport(r *replica) {
 func readAll(table *Table, keys []string) (entries []weak.Pointer[Entry]) {
 	for _, key := range keys {
 		e, v := table.Lookup(sessions.Type, key)
-		table.CacheDecoded(e, v, new(DecodedValue), "decoded", 1)
+		admit(table, e, v, "decoded", 1)
 		table.MarkRead(e)
 		entries = append(entries, weak.Make(e))
 	}

@@ -32,7 +32,7 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 			table := m.Table(sessions.Name)
 			for i := range n {
 				e, v := table.Lookup(sessions.Type, benchKey(i))
-				table.CacheDecoded(e, v, new(DecodedValue), new([size + size/2]byte), AllocSize(size+size/2))
+				admit(table, e, v, new([size + size/2]byte), AllocSize(size+size/2))
 			}
 			m.clear(table, s)
 			m.finishMaps() // as after every log entry

@@ -108,11 +108,12 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 // FindForeign fills in h from the local replica if the entry exists but was written with another schema
 // version, which [Typed.Get] reports as a miss.
 func (m *Map) FindForeign(h *Hit) {
-	if m.mayReadLocally(h.Key) {
-		if e, v := m.local.lookupVisible(h.Key); v != nil && m.IsForeign(v.Format()) &&
-			!m.Store.Node.Expired(v.Expiry()) {
-			h.Entry = group.EntryOf(e, v)
-		}
+	if !m.mayReadLocally(h.Key) {
+		return
+	}
+	found := m.local.findVisible(h.Key)
+	if v := found.Value; v != nil && m.IsForeign(v.Format()) && !m.Store.Node.Expired(v.Expiry()) {
+		h.Entry = group.EntryOf(found.Entry, v)
 	}
 }
 

@@ -249,14 +249,14 @@ func (f tagFilter) hides(tags command.Tags) bool {
 	return false
 }
 
-// lookupVisible is like [fsm.Table.Lookup], but reports an entry as missing if an invalidation of one of
-// its tags is pending.
-func (s *Shard) lookupVisible(key string) (*fsm.Entry, *fsm.Value) {
+// findVisible is like [fsm.Table.Find], but reports an entry as missing if an invalidation of one of its tags is
+// pending.
+func (s *Shard) findVisible(key string) fsm.Found {
 	filter := s.newTagFilter()
-	if e, v := s.Table.Lookup(s.Target.Type, key); v != nil && !filter.hides(v.Tags()) {
-		return e, v
+	if found := s.Table.Find(s.Target.Type, key); found.Value != nil && !filter.hides(found.Value.Tags()) {
+		return found
 	}
-	return nil, nil
+	return fsm.Found{}
 }
 
 // AwaitTagRemovals is like [Shard.AwaitRemovals], but waits for all tag invalidations that are pending in

@@ -31,34 +31,19 @@ func SchemaOf[K value.Key, V any]() Schema {
 
 // Typed converts between a caller's types and the encoded keys and values of a [Map].
 type Typed[K value.Key, V any] struct {
-	m        *Map
 	codec    value.Typed[V]
 	ttlFunc  func(K, V) time.Duration // may be nil
 	tagsFunc func(K, V) []string      // may be nil
-	// CallerCountsMisses stops Typed from counting misses. GetOrLoad sets it, because after a miss it may
-	// still find the value in this node's unreplicated cache of loaded values.
-	CallerCountsMisses bool
-	// The fields below are copied from m, which saves Get two pointer dereferences.
-	table       *fsm.Table // nil if m is partitioned
-	kind        command.MapType
-	bounded     bool
-	copyOnRead  bool
-	format      command.Format
-	pending     *pendingSet
-	pendingTags *pendingSet
-	keys        value.KeyCodec[K]
+	keys     value.KeyCodec[K]
+	reader
 }
 
 // NewTyped returns the typed view of m, which must have been opened with SchemaOf[K, V].
 func NewTyped[K value.Key, V any](m *Map) Typed[K, V] {
-	t := Typed[K, V]{m: m, codec: value.As[V](m.Schema.Plan), kind: m.Target.Type,
-		bounded: m.guarantee.Bounded, copyOnRead: m.Schema.CopyOnRead, format: m.Target.Format,
-		pending: &m.Shared.pending, pendingTags: &m.Store.tags.pending, keys: m.Schema.keyCodec.(value.KeyCodec[K])}
+	t := Typed[K, V]{codec: value.As[V](m.Schema.Plan), keys: m.Schema.keyCodec.(value.KeyCodec[K]),
+		reader: newReader(m)}
 	t.ttlFunc, _ = m.Schema.ttlFunc.(func(K, V) time.Duration)
 	t.tagsFunc, _ = m.Schema.tagsFunc.(func(K, V) []string)
-	if m.local != nil {
-		t.table = m.local.Table
-	}
 	return t
 }
 
@@ -126,58 +111,59 @@ func (t *Typed[K, V]) Entries(values map[K]V, opts WriteOptions) iter.Seq2[Key, 
 	}
 }
 
-// Get returns the local value under key in a replicated map. This is the hot path: it takes one
-// read lock, and does not allocate if the decoded value is cached.
-func (t *Typed[K, V]) Get(key K) (V, bool) {
-	m, hit := t.m, false
+// Get returns the local value under key in a replicated map, in the five steps of ARCHITECTURE.md. This is the hot
+// path: for an entry in the read table, it takes no lock and allocates nothing.
+func (t *Typed[K, V]) Get(key K) (v V, hit bool) {
 	defer func() {
 		if !hit { // skip the cost of recover on a hit
-			m.Store.failOnPanic(recover())
+			t.m.Store.failOnPanic(recover())
 		}
 	}()
 	k, isString := t.keys.AsString(key)
 	if !isString {
 		k = t.keys.EncodeIn(new(value.KeyBuffer), key)
 	}
-	var e *fsm.Entry
-	var v *fsm.Value
-	if !t.bounded && !t.pending.active.Load() || m.mayReadLocally(k) {
-		if t.pendingTags.active.Load() {
-			e, v = m.local.lookupVisible(k)
-		} else {
-			e, v = t.table.Lookup(t.kind, k)
-		}
+
+	// 1. Miss if an invalidation is pending, or the replica is too stale.
+	if t.isRestricted() && !t.m.mayReadLocally(k) {
+		return v, t.miss()
 	}
-	due := v != nil && m.Store.Node.Expired(v.Expiry()-m.renewThreshold) // expired, or due for renewal
+
+	// 2. Look the key up.
+	var found fsm.Found
+	if t.pendingTags.active.Load() {
+		found = t.m.local.findVisible(k)
+	} else {
+		found = t.table.Find(t.kind, k)
+	}
+	if found.Value == nil {
+		return v, t.miss()
+	}
+
+	// 3. Check the expiry. An entry is due if it has expired, or needs a renewal.
+	due := t.node.Expired(found.Expiry() - t.renewThreshold)
 	if due {
-		v = m.unexpired(e, v)
+		found = t.recheckExpiry(found)
 	}
-	if v != nil && !due && v.Format() == t.format && !t.copyOnRead { // avoids calling decodeShared and copying V
-		if d, ok := e.Decoded(v).(*decodedAs[V]); ok {
-			m.Counters.Hits.add()
-			t.table.MarkRead(e)
-			hit = true
-			return d.value, true
-		}
+	if found.Value == nil {
+		return v, t.miss()
 	}
-	if v != nil {
-		decoded, err := t.decodeShared(t.table, e, v)
-		if err == nil {
-			if due {
-				m.renewLocal(m.local, e, v)
-			}
-			m.Counters.Hits.add()
-			t.table.MarkRead(e)
-			hit = true
-			return decoded, true
-		}
-		m.WarnUnreadable(err)
+
+	// 4. Take the value that another reader has decoded, or decode it.
+	if shared, ok := t.sharedValue(found).(*decodedAs[V]); ok {
+		v = shared.value
+	} else if err := t.decodeAndShare(t.table, found, &v); err != nil {
+		t.m.WarnUnreadable(err)
+		return v, t.miss()
 	}
-	if !t.CallerCountsMisses {
-		m.Counters.Misses.add()
+
+	// 5. Record the read.
+	if due {
+		t.m.renewLocal(t.m.local, found.Entry, found.Value)
 	}
-	var zero V
-	return zero, false
+	t.table.MarkRead(found.Entry)
+	t.hits.add()
+	return v, true
 }
 
 // GetMany is [Typed.Get] for several keys.
@@ -276,8 +262,8 @@ func (t *Typed[K, V]) DecodeHit(ctx context.Context, h *Hit) (v V, err error) {
 	if h.Found() {
 		v, err = t.decode(h.Shard, &h.Entry)
 	}
-	if (!h.Found() || err != nil) && !t.CallerCountsMisses {
-		t.m.Counters.Misses.add()
+	if !h.Found() || err != nil {
+		t.miss()
 	}
 	return v, t.m.finishRead(ctx, h, err)
 }
@@ -301,50 +287,46 @@ func (t *Typed[K, V]) decodeFormat(f command.Format, data []byte) (v V, err erro
 	return t.codec.Decode(data)
 }
 
-// decodedAs is a cached decoded value. Without this wrapper, a reader with V = any would also
-// receive the values that readers with other types have cached.
+// decodedAs is a decoded value in a read table. Without this wrapper, a reader with V = any would also receive the
+// values that readers with other types have decoded.
 type decodedAs[V any] struct {
 	record fsm.DecodedValue
 	value  V
 }
 
-// decodeShared decodes v, or returns the value that an earlier reader with the same V has cached. With
-// CopyOnRead, it always decodes.
-func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value) (V, error) {
-	f := v.Format()
-	if f != t.format && (f.Encoding() != t.format.Encoding() || f.Conflicts(t.format)) {
-		return t.decodeFormat(f, v.Bytes())
+// decodeShared returns the value that another reader has decoded from v, the value of e, or decodes it.
+func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value) (decoded V, err error) {
+	found := table.WithDecoded(e, v)
+	if shared, ok := t.sharedValue(found).(*decodedAs[V]); ok {
+		return shared.value, nil
 	}
-	if t.copyOnRead || value.Encoding(f.Encoding()) == value.Raw {
-		return t.codec.Decode(v.Bytes())
-	}
-	if d, ok := e.Decoded(v).(*decodedAs[V]); ok {
-		return d.value, nil
-	}
-	decoded, err := t.codec.Decode(v.Bytes())
-	if err != nil || !table.AdmitsDecoded(e) {
-		return decoded, err
-	}
-	// With V = any, the value can be a []byte. Callers may modify those, so they are not shared.
-	if _, isBytes := any(decoded).([]byte); isBytes {
-		return decoded, nil
-	}
-	d := &decodedAs[V]{value: decoded}
-	t.m.cacheDecoded(table, e, v, &d.record, d, &d.value)
-	return d.value, nil
+	err = t.decodeAndShare(table, found, &decoded)
+	return decoded, err
 }
 
-// cacheDecoded caches decoded, which is a *decodedAs, and charges its size to the memory budget. record and
-// field point to its record and value fields. A value whose size cannot be measured is not cached, because
-// it could exceed the budget.
-func (m *Map) cacheDecoded(t *fsm.Table, e *fsm.Entry, v *fsm.Value, record *fsm.DecodedValue, decoded, field any) {
-	if bytes, ok := m.Schema.Plan.HeapSize(field, v.Bytes(), t.MaxDecoded(), fsm.AllocSize); ok {
-		// The decodedAs is a single allocation, so charge the size-class rounding of the whole struct
-		// instead of that of its value field.
-		whole, variable := int(reflect.TypeOf(decoded).Elem().Size()), int(reflect.TypeOf(field).Elem().Size())
-		rounding := fsm.AllocSize(whole) - int64(whole) - (fsm.AllocSize(variable) - int64(variable))
-		t.CacheDecoded(e, v, record, decoded, bytes+rounding)
+// decodeAndShare decodes found.Value into a zero variable, and offers the entry to the read table.
+func (t *Typed[K, V]) decodeAndShare(table *fsm.Table, found fsm.Found, v *V) (err error) {
+	f, data := found.Value.Format(), found.Value.Bytes()
+	if !t.decodesDirectly(f) {
+		*v, err = t.decodeFormat(f, data)
+		return err
 	}
+	if err := t.codec.DecodeInto(data, v); err != nil {
+		return err
+	}
+	if !table.Admits(found.Entry, t.sharesValues) {
+		return nil
+	}
+	if !t.sharesValues {
+		table.Admit(fsm.Found{Entry: found.Entry, Value: found.Value}, 0)
+		return nil
+	}
+	shared := &decodedAs[V]{value: *v}
+	shared.record.Value = shared
+	found.Decoded = &shared.record
+	t.share(table, found, &shared.value)
+	*v = shared.value // whose slices may have been clipped
+	return nil
 }
 
 // Range calls yield for the entries of w that K and V can hold. It returns nil if yield returns

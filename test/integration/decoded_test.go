@@ -88,8 +88,11 @@ func TestDecodedValuesStayWithinTheBudget(t *testing.T) {
 	}
 	t.Run("document", func(t *testing.T) { checkHeapAfterReads(t, func(int) any { return order }, untyped) })
 	t.Run("struct of strings", func(t *testing.T) {
-		type address struct{ Name, Street, City, Note string }
-		value := address{"Ada Lovelace", "12 St James's Square", "London", text[:300]}
+		type address struct {
+			Name, Street, City, Note string // share the stored bytes, and cost nothing
+			Photo                    []byte
+		}
+		value := address{"Ada Lovelace", "12 St James's Square", "London", text[:300], make([]byte, 400)}
 		checkHeapAfterReads(t, func(int) any { return value }, func(c *imdgo.Cache) func(int) {
 			m := open[int, address](t, c, "values")
 			return func(key int) { m.Get(key) }

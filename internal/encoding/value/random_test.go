@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vmihailenco/msgpack/v5"
+
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -216,7 +218,18 @@ func BenchmarkBytes(b *testing.B)   { benchmark(b, make([]byte, 100)) }
 func BenchmarkStruct(b *testing.B)  { benchmark(b, alice) }
 func BenchmarkPointer(b *testing.B) { benchmark(b, &alice) }
 func BenchmarkProduct(b *testing.B) { benchmark(b, chair) }
-func BenchmarkSeller(b *testing.B)  { benchmark(b, chair.Seller) }
+
+// BenchmarkProductWithLibrary is the baseline for BenchmarkProduct.
+func BenchmarkProductWithLibrary(b *testing.B) {
+	stored, _ := mustCodec[product](b).Encode(chair)
+	b.ReportAllocs()
+	for b.Loop() {
+		var p product
+		_ = msgpack.Unmarshal(stored, &p)
+	}
+}
+
+func BenchmarkSeller(b *testing.B) { benchmark(b, chair.Seller) }
 func BenchmarkTimes(b *testing.B) {
 	benchmark(b, map[string]kept{"a": {when}, "b": {when}, "c": {when}})
 }

@@ -101,20 +101,26 @@ func (t Typed[V]) Encode(v V) ([]byte, error) {
 // Decode decodes b, which must never change, because the strings of the result may share its memory; see
 // [MayShare]. Byte slices are copies. Decode validates b, and never panics.
 func (t Typed[V]) Decode(b []byte) (v V, err error) {
+	err = t.DecodeInto(b, &v)
+	return v, err
+}
+
+// DecodeInto is like Decode, but saves copying the value. *v must be zero, and is so again after an error.
+func (t Typed[V]) DecodeInto(b []byte, v *V) error {
 	switch t.raw {
 	case classString:
-		pointerTo(&v).setString(sharedString(b))
-		return v, nil
+		pointerTo(v).setString(sharedString(b))
+		return nil
 	case classBytes:
-		pointerTo(&v).setByteSlice(cloneBytes(b))
-		return v, nil
+		pointerTo(v).setByteSlice(cloneBytes(b))
+		return nil
 	}
-	err = t.decodeValue(b, pointerTo(&v))
+	err := t.decodeValue(b, pointerTo(v))
 	if err != nil {
 		var zero V
-		return zero, err
+		*v = zero
 	}
-	return v, nil
+	return err
 }
 
 // maxSharedBytes limits the memory that one decoded string can keep alive.

@@ -197,7 +197,7 @@ func panickedInArguments() bool {
 	dir, _, _ := strings.Cut(*function, ":")
 	onCallersPath := []string{"", "internal/errs", "internal/kv", "internal/loader", "internal/encoding/value",
 		"internal/encoding/command"}
-	protected := []string{".decode", ".decodeShared", ".Take", "(*Shard).lookup", ".submit", ".add"}
+	protected := []string{".decode", ".decodeShared", ".decodeAndShare", ".Take", "(*Shard).lookup", ".submit", ".add"}
 	return slices.Contains(onCallersPath, dir) && !slices.ContainsFunc(protected, panics.OnStack)
 }
 

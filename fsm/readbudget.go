@@ -1,0 +1,310 @@
+package fsm
+
+import (
+	"math"
+	"sync"
+	"sync/atomic"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+)
+
+const (
+	// readsPerAdmission is the number of reads after which full read tables admit an entry. It must divide 256,
+	// because the entry's counter has 8 bits and wraps around.
+	readsPerAdmission = 16
+	// maxSecondChances limits the number of recently read entries that one eviction spares.
+	maxSecondChances = 64
+	// slotsPerStep is the number of slots for which a segment gets one step of the hand per round.
+	slotsPerStep = 16
+	// goldenStep is 1<<32 divided by the golden ratio. Steps of this size spread evenly over a segment, whereas a
+	// sequential sweep would leave long probe sequences ahead of it.
+	goldenStep = 0x9e3779b9
+)
+
+// A readBudget keeps the read tables of all maps of a machine within their memory.
+//
+// While there is free memory, it admits every entry that is read. After that, it admits only those that are read
+// repeatedly: an admission costs more than decoding, and most entries would be evicted unread. It evicts by the
+// CLOCK algorithm, with a hand that takes turns among the segments of all tables.
+type readBudget struct {
+	// These fields are written with mu held.
+	limit    atomic.Int64
+	maxBytes atomic.Int64 // limit minus reserved
+	used     atomic.Int64 // never exceeds maxBytes
+
+	mu       sync.Mutex
+	reserved int64 // bytes reserved for other node-local data; see Machine.ReserveDecoded
+	segments []*readSegment
+	turn     int // the index of the segment that the hand is in
+}
+
+// sweepState is a segment's part of the CLOCK algorithm.
+type sweepState struct {
+	position int    // the index in readBudget.segments
+	hand     uint32 // as a fraction of 1<<32
+	credit   int    // the number of slots for which the hand has yet to take steps in this round
+}
+
+// fits reports whether an entry fits without evicting another.
+func (b *readBudget) fits(cost int64) bool { return b.used.Load()+cost <= b.maxBytes.Load() }
+
+// admits reports whether a reader should add e, which has no slot. It takes no lock.
+func (b *readBudget) admits(t *readTable, e *Entry) bool {
+	return b.fits(max(t.lastCost.Load(), slotCost)) || e.countRead()%readsPerAdmission == 0
+}
+
+// add gives f.Entry a slot in t, with the decoded value if there is one. If the tables are full, it evicts other
+// entries, unless it would have to wait for the mutex.
+func (b *readBudget) add(t *readTable, hash uint32, f Found) {
+	e, cost := f.Entry, slotCost+f.Decoded.bytes()
+	if b.fits(cost) {
+		b.mu.Lock()
+	} else if !b.mu.TryLock() {
+		return
+	}
+	defer b.mu.Unlock()
+	if cost > b.maxBytes.Load() || t.cleared || e.has(decodedBit) {
+		return
+	}
+	b.evictFor(cost)
+	t.lastCost.Store(cost)
+	if !e.has(slotBit) {
+		b.addSlot(t, hash, e)
+	}
+	s := t.segmentOf(hash)
+	i := s.find(hash, e)
+	if f.Decoded != nil {
+		s.slots[i].decoded.Store(f.Decoded)
+		b.charge(t, f.Decoded.bytes())
+		e.localBits.Or(decodedBit)
+	}
+	if e.value.Load() != f.Value { // e has changed, and the writer may have missed the bits; see entryChanged
+		b.remove(s, i)
+	}
+}
+
+func (b *readBudget) addSlot(t *readTable, hash uint32, e *Entry) {
+	s := t.segmentOf(hash)
+	if s == nil {
+		s = t.init()
+		b.addSegment(s)
+	}
+	if s.isFull() {
+		b.resize(s, hash)
+		s = t.segmentOf(hash)
+	}
+	slot := &s.slots[s.find(hash, e)]
+	slot.hash.Store(hash)
+	slot.reads.Store(0) // a reader may have counted a read after the slot was freed
+	slot.entry.Store(e)
+	s.count++
+	b.charge(t, slotCost)
+	e.localBits.Or(slotBit)
+}
+
+// remove frees slot i of s.
+func (b *readBudget) remove(s *readSegment, i int) {
+	slot := &s.slots[i]
+	hash := slot.hash.Load()
+	slot.entry.Load().localBits.And(^uint32(slotBit | decodedBit))
+	b.charge(s.table, -slotCost-slot.decoded.Load().bytes())
+	s.free(i)
+	if s.isSparse() {
+		b.resize(s, hash)
+	}
+}
+
+func (b *readBudget) charge(t *readTable, bytes int64) {
+	t.used += bytes
+	b.used.Add(bytes)
+}
+
+// resize replaces old, the segment of hash.
+func (b *readBudget) resize(old *readSegment, hash uint32) {
+	replacements := old.table.resize(old, hash)
+	replacements[0].sweepState = old.sweepState
+	b.segments[old.position] = replacements[0]
+	for _, s := range replacements[1:] {
+		b.addSegment(s)
+	}
+}
+
+func (b *readBudget) addSegment(s *readSegment) {
+	s.position = len(b.segments)
+	b.segments = append(b.segments, s)
+}
+
+// entryChanged frees the decoded value of an entry that was overwritten, and the slot of one that was removed. If
+// only the expiry has changed, old is the previous value, and otherwise nil.
+//
+// The caller must modify the entry first, so that either entryChanged sees what a concurrent reader has added, or
+// that reader sees the modification.
+func (b *readBudget) entryChanged(t *readTable, x *index, e *Entry, old *Value) {
+	v := e.value.Load()
+	needsUpdate := e.has(decodedBit) || v == nil && e.has(slotBit)
+	if !needsUpdate {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if t.cleared || !e.has(slotBit) {
+		return
+	}
+	hash := uint32(x.hash(e.Key()))
+	s := t.segmentOf(hash)
+	i := s.find(hash, e)
+	switch d := s.slots[i].decoded.Load(); {
+	case v == nil:
+		b.remove(s, i)
+	case d == nil:
+	case d.source.Load() == old && !value.MayShare(old.Bytes()): // otherwise d would keep old in memory
+		d.setSource(v)
+	default:
+		s.slots[i].decoded.Store(nil)
+		b.charge(t, -d.bytes())
+		e.localBits.And(^uint32(decodedBit))
+	}
+}
+
+// clear empties t, and makes it reject new entries.
+func (b *readBudget) clear(t *readTable) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t.cleared = true
+	if t.directory.Swap(nil) == nil {
+		return
+	}
+	b.charge(t, -t.used)
+	all := b.segments
+	b.segments = nil
+	for _, s := range all {
+		if s.table != t {
+			b.addSegment(s)
+		}
+	}
+}
+
+// setLimit sets the limit, evicts the entries that exceed it, and reports whether it was lowered.
+func (b *readBudget) setLimit(bytes int64) (lowered bool) {
+	if b.limit.Load() == bytes {
+		return false
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	lowered = b.limit.Swap(bytes) > bytes
+	b.enforceLimit()
+	return lowered
+}
+
+// reserve takes memory from the tables, or returns it if bytes is negative.
+func (b *readBudget) reserve(bytes int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.reserved += bytes
+	b.enforceLimit()
+}
+
+// usedAndReserved returns the memory of the tables and the reservations.
+func (b *readBudget) usedAndReserved() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used.Load() + b.reserved
+}
+
+func (b *readBudget) enforceLimit() {
+	b.maxBytes.Store(max(b.limit.Load()-b.reserved, 0))
+	b.evictFor(0)
+}
+
+// evictFor evicts entries until another one of this cost fits.
+func (b *readBudget) evictFor(cost int64) {
+	for spared := 0; !b.fits(cost); {
+		s, i := b.advanceHand()
+		switch reads := s.slots[i].reads.Load(); {
+		case s.slots[i].entry.Load() == nil:
+		case reads > 0 && spared < maxSecondChances:
+			spared++
+			s.slots[i].reads.Store(reads - 1)
+		default:
+			b.remove(s, i)
+		}
+	}
+}
+
+// advanceHand returns the next slot to examine. A segment gets steps in proportion to its size, so that the hand
+// passes all slots equally often.
+func (b *readBudget) advanceHand() (*readSegment, int) {
+	for {
+		b.turn %= len(b.segments)
+		s := b.segments[b.turn]
+		if s.credit >= slotsPerStep {
+			s.credit -= slotsPerStep
+			s.hand += goldenStep
+			return s, s.at(s.hand)
+		}
+		if s.count > 0 {
+			s.credit += len(s.slots)
+		}
+		b.turn++
+	}
+}
+
+// A DecodedValue is a read table's record of a decoded Go value. The caller of [Table.Admit] allocates it together
+// with that value, which saves each read a CPU cache miss.
+//
+// It points to the Value from which it was decoded, because of this interleaving: a reader loads value 1, a write
+// stores value 2, and the reader then adds the decoded form of value 1. The next reader must detect that this is
+// stale. Comparing versions is not enough, because a SetMany that contains a key twice writes both values under
+// one version.
+type DecodedValue struct {
+	Value  any
+	Schema uint32 // the schema version of the reader that has decoded it
+
+	cost   uint32
+	source atomic.Pointer[Value]
+	expiry atomic.Int64 // that of source, which saves reading it
+}
+
+// setSource sets the expiry first, so that a reader that finds the new source does not see the old expiry.
+func (d *DecodedValue) setSource(v *Value) {
+	d.expiry.Store(v.expiry)
+	d.source.Store(v)
+}
+
+func (d *DecodedValue) bytes() int64 {
+	if d == nil {
+		return 0
+	}
+	return int64(d.cost)
+}
+
+// MaxDecoded returns the size in bytes of the largest decoded value that [Table.Admit] can accept.
+func (t *Table) MaxDecoded() int64 { return min(t.machine.readBudget.maxBytes.Load(), math.MaxInt32) }
+
+// Admits reports whether a reader of e should call [Table.Admit], with a decoded value or without. If the read
+// tables are full, that holds only for an entry that is read repeatedly. It takes no lock.
+func (t *Table) Admits(e *Entry, decoded bool) bool {
+	if e.has(slotBit) {
+		return decoded && !e.has(decodedBit)
+	}
+	s := t.state.Load()
+	return s != nil && s.readBudget.admits(&s.readTable, e)
+}
+
+// Admit adds f.Entry to the map's read table. f.Decoded is nil, or the decoded form of f.Value, and keeps bytes of
+// heap memory alive. Nothing is added if the entry has been overwritten or removed, or the map cleared, since the
+// caller looked it up.
+func (t *Table) Admit(f Found, bytes int64) {
+	s := t.state.Load()
+	if s == nil || f.Entry.value.Load() != f.Value || bytes > math.MaxInt32 {
+		return
+	}
+	if d := f.Decoded; d != nil {
+		d.cost = uint32(bytes)
+		d.setSource(f.Value)
+	}
+	hash := s.index.hash(f.Entry.Key())
+	if current, _ := s.index.get(hash, f.Entry.Key()); current == f.Entry {
+		s.readBudget.add(&s.readTable, uint32(hash), f)
+	}
+}

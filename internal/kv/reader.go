@@ -1,0 +1,97 @@
+package kv
+
+import (
+	"reflect"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/node"
+)
+
+// reader is the part of a local read that does not depend on the types of a map.
+type reader struct {
+	m *Map
+	// CallerCountsMisses stops the reader from counting misses. GetOrLoad sets it, because after a miss it may
+	// still find the value in this node's unreplicated cache of loaded values.
+	CallerCountsMisses bool
+
+	// The fields below are derived from m, which saves a hit several pointer dereferences.
+	table          *fsm.Table // nil if m is partitioned
+	node           *node.Node
+	hits           *counter
+	pending        *pendingSet
+	pendingTags    *pendingSet
+	kind           command.MapType
+	format         command.Format
+	renewThreshold int64
+	bounded        bool
+	sharesValues   bool // decoded values are kept in the read table; raw ones need no decoding
+}
+
+func newReader(m *Map) reader {
+	r := reader{m: m, node: m.Store.Node, hits: &m.Counters.Hits, pending: &m.Shared.pending,
+		pendingTags: &m.Store.tags.pending, kind: m.Target.Type, format: m.Target.Format,
+		renewThreshold: m.renewThreshold, bounded: m.guarantee.Bounded,
+		sharesValues: !m.Schema.CopyOnRead && m.Schema.Plan.Encoding() != value.Raw}
+	if m.local != nil {
+		r.table = m.local.Table
+	}
+	return r
+}
+
+// isRestricted reports whether [Map.mayReadLocally] can be false for any key.
+func (r *reader) isRestricted() bool { return r.bounded || r.pending.active.Load() }
+
+// miss counts a miss, and returns false.
+func (r *reader) miss() bool {
+	if !r.CallerCountsMisses {
+		r.m.Counters.Misses.add()
+	}
+	return false
+}
+
+// recheckExpiry returns found with the result of [Map.unexpired] as its value.
+func (r *reader) recheckExpiry(found fsm.Found) fsm.Found {
+	v := r.m.unexpired(found.Entry, found.Value)
+	if v == found.Value {
+		return found
+	}
+	return fsm.Found{Entry: found.Entry, Value: v}
+}
+
+// decodesDirectly reports whether a value of format f needs no [Map.Adapt].
+func (r *reader) decodesDirectly(f command.Format) bool {
+	return f == r.format || f.Encoding() == r.format.Encoding() && !f.Conflicts(r.format)
+}
+
+// sharedValue returns the *decodedAs in found if this reader may use it, and otherwise nil. The caller checks its
+// type.
+func (r *reader) sharedValue(found fsm.Found) any {
+	if found.Decoded == nil || !r.sharesValues || found.Decoded.Schema != r.format.Schema() {
+		return nil
+	}
+	return found.Decoded.Value
+}
+
+// share measures found.Decoded, and adds it to the read table. variable points to its value field. A value whose
+// size cannot be measured is not added, because it could exceed the budget.
+func (r *reader) share(table *fsm.Table, found fsm.Found, variable any) {
+	if v := reflect.ValueOf(variable).Elem(); v.Kind() == reflect.Interface && holdsBytes(v.Interface()) {
+		return
+	}
+	bytes, ok := r.m.Schema.Plan.HeapSize(variable, found.Value.Bytes(), table.MaxDecoded(), fsm.AllocSize)
+	if !ok {
+		return
+	}
+	// The record and the variable are a single allocation.
+	allocated := func(pointer any) int64 { return fsm.AllocSize(int(reflect.TypeOf(pointer).Elem().Size())) }
+	found.Decoded.Schema = r.format.Schema()
+	table.Admit(found, bytes-allocated(variable)+allocated(found.Decoded.Value))
+}
+
+// holdsBytes reports whether v is a []byte, which callers may modify.
+func holdsBytes(v any) bool {
+	_, ok := v.([]byte)
+	return ok
+}
