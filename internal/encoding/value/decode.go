@@ -1,7 +1,6 @@
 package value
 
 import (
-	"encoding/binary"
 	"fmt"
 	"reflect"
 
@@ -21,6 +20,15 @@ type decoder struct {
 	// checkAt is the value of remaining below which the whole input must be checked before more memory is
 	// allocated; see decoder.mayAllocate.
 	checkAt uint64
+	fetched byte // keeps the compiler from removing the loads of prefetch
+}
+
+// prefetch touches the first cache lines of the input, so that their CPU cache misses overlap.
+func (d *decoder) prefetch() {
+	const cacheLine, maxLines = 64, 8
+	for i := min(len(d.b), maxLines*cacheLine) - 1; i > 0; i -= cacheLine {
+		d.fetched += d.b[i]
+	}
 }
 
 // limits bounds the memory that a decoded value keeps alive.
@@ -64,6 +72,7 @@ func (p *Plan) decode(b []byte, to pointer, l limits) (err error) {
 	}()
 	d := decoder{typedWalk: newTypedWalk(b, l.slack), limits: l, root: p}
 	d.checkAt = d.remaining - maxUncheckedBytes
+	d.prefetch()
 	if err := d.decode(p, to); err != nil {
 		return err
 	}
@@ -72,160 +81,33 @@ func (p *Plan) decode(b []byte, to pointer, l limits) (err error) {
 
 // decode decodes the next value.
 func (d *decoder) decode(p *Plan, to pointer) error {
+	size := p.decodeScalar(d.b[d.off:], to, d.share)
+	d.off += size
+	if size > 0 {
+		return nil
+	}
+	return d.decodeOther(p, to)
+}
+
+// decodeOther decodes the next value, which decodeScalar has declined.
+func (d *decoder) decodeOther(p *Plan, to pointer) error {
 	if d.off == len(d.b) {
 		return d.skip(1) // reports the truncation
 	}
-	accepted := false
-	switch code := d.b[d.off]; p.class {
-	case classString:
-		return d.decodeString(p, to)
-	case classBool:
-		if code == msgpcode.True || code == msgpcode.False {
-			to.setBool(code == msgpcode.True)
-			d.off++
-			return nil
-		}
-	case classInt, classUint:
-		accepted = d.decodeInteger(p, to)
-	case classFloat:
-		accepted = d.decodeFloat(p, to)
-	case classBytes, classByteArray:
-		accepted = d.decodeBytes(p, to)
-	case classTime:
-		accepted = d.decodeTime(to)
-	case classAny:
+	switch code := d.b[d.off]; {
+	case code == msgpcode.Nil: // the variable is zero already
+		return d.visit(p)
+	case isMap(code) && (p.class == classStruct || p.class == classMap),
+		isArray(code) && (p.class == classStruct || p.class == classSlice || p.class == classArray):
+		return d.decodeContainer(p, to)
+	case p.class == classPointer:
+		return d.decodePointer(p, to)
+	case p.class == classAny:
 		content, err := d.decodeAny(p)
 		to.setAny(content)
 		return err
-	case classPointer:
-		if code != msgpcode.Nil {
-			return d.decodePointer(p, to)
-		}
-	case classSlice, classArray:
-		if isArray(code) {
-			return d.decodeContainer(p, to)
-		}
-	case classMap:
-		if isMap(code) {
-			return d.decodeContainer(p, to)
-		}
-	case classStruct:
-		if isMap(code) || isArray(code) {
-			return d.decodeContainer(p, to)
-		}
-	}
-	switch {
-	case accepted:
-		return nil
-	case d.b[d.off] == msgpcode.Nil: // the variable is zero already
-		return d.visit(p)
 	}
 	return d.delegateAt(p, to)
-}
-
-func (d *decoder) decodeString(p *Plan, to pointer) error {
-	content, ok := d.str()
-	if !ok {
-		return d.delegateAt(p, to)
-	}
-	to.setString(d.string(content))
-	return nil
-}
-
-// The methods that report false have declined the next value, and consumed nothing.
-
-// str consumes a string, and returns its content.
-func (d *decoder) str() (content []byte, ok bool) {
-	rest := d.b[d.off:]
-	if len(rest) == 0 || !msgpcode.IsString(rest[0]) {
-		return nil, false
-	}
-	if size := 1 + int(rest[0]-msgpcode.FixedStrLow); msgpcode.IsFixedString(rest[0]) && size <= len(rest) {
-		d.off += size
-		return rest[1:size], true
-	}
-	t, reason := scan(rest)
-	if reason != "" {
-		return nil, false
-	}
-	d.off += t.size
-	return text(rest[:t.size])
-}
-
-// string converts a part of the input.
-func (d *decoder) string(content []byte) string {
-	if d.share && len(content) > 0 { // an empty one could point past the input, and keep another object alive
-		return sharedString(content)
-	}
-	return string(content)
-}
-
-func (d *decoder) decodeInteger(p *Plan, to pointer) bool {
-	rest := d.b[d.off:]
-	if rest[0] <= msgpcode.PosFixedNumHigh { // fits every type
-		to.setUint(p.size, uint64(rest[0]))
-		d.off++
-		return true
-	}
-	size := integerSize(rest[0])
-	if size == 0 || size > len(rest) {
-		return false
-	}
-	n, _ := newNumber(rest[:size])
-	if !n.fitsInteger(p) {
-		return false
-	}
-	to.setUint(p.size, n.bits)
-	d.off += size
-	return true
-}
-
-func (d *decoder) decodeFloat(p *Plan, to pointer) bool {
-	switch rest := d.b[d.off:]; {
-	case len(rest) <= p.size:
-		return false
-	case rest[0] == msgpcode.Double && p.size == 8:
-		to.setUint(8, binary.BigEndian.Uint64(rest[1:]))
-	case rest[0] == msgpcode.Float && p.size == 4:
-		to.setUint(4, uint64(binary.BigEndian.Uint32(rest[1:])))
-	default:
-		return false
-	}
-	d.off += 1 + p.size
-	return true
-}
-
-func (d *decoder) decodeBytes(p *Plan, to pointer) bool {
-	rest := d.b[d.off:]
-	t, reason := scan(rest)
-	if reason != "" {
-		return false
-	}
-	switch content, ok := text(rest[:t.size]); {
-	case ok && p.class == classBytes:
-		to.setByteSlice(cloneBytes(content))
-	case ok && len(content) == p.size:
-		copy(to.bytes(p.size), content)
-	default:
-		return false
-	}
-	d.off += t.size
-	return true
-}
-
-func (d *decoder) decodeTime(to pointer) bool {
-	rest := d.b[d.off:]
-	t, reason := scan(rest)
-	if reason != "" || t.ext == 0 {
-		return false
-	}
-	at, ok := extensionOf(rest, t).time()
-	if !ok {
-		return false
-	}
-	to.setTime(at)
-	d.off += t.size
-	return true
 }
 
 func (d *decoder) decodePointer(p *Plan, to pointer) error {
@@ -282,27 +164,24 @@ func (d *decoder) decodeFields(p *Plan, to pointer, pairs int) (err error) {
 	next := 0
 	for ; pairs > 0 && err == nil; pairs-- {
 		var f *field
-		if next < len(p.fields) && d.consume(p.fields[next].encodedName) {
+		rest := d.b[d.off:]
+		if next < len(p.fields) && p.fields[next].encodedName.starts(rest) {
 			f = &p.fields[next]
+			d.off += len(f.encodedName.text)
 		} else {
 			f, err = d.fieldByName(p)
 		}
-		if f != nil {
-			next = f.position + 1
-			err = d.decode(f.plan, to.add(f.offset))
+		if f == nil {
+			continue
+		}
+		next = f.position + 1
+		size := f.plan.decodeScalar(d.b[d.off:], to.add(f.offset), d.share) // as in decode, without the call
+		d.off += size
+		if size == 0 {
+			err = d.decodeOther(f.plan, to.add(f.offset))
 		}
 	}
 	return err
-}
-
-// consume consumes prefix if the input continues with it.
-func (d *decoder) consume(prefix string) bool {
-	end := d.off + len(prefix)
-	if end > len(d.b) || string(d.b[d.off:end]) != prefix {
-		return false
-	}
-	d.off = end
-	return true
 }
 
 // makeSlice sets a slice to n new elements without spare capacity, and returns its array.
@@ -354,14 +233,18 @@ func (d *decoder) decodeStringMap(p *Plan, to pointer, pairs int) error {
 	m := make(map[string]string, pairs)
 	to.setStringMap(m)
 	for range pairs {
-		var key, elem string
-		if err := d.decodeString(p, pointerTo(&key)); err != nil {
-			return err
+		var pair [2]string
+		for i := range pair {
+			size := p.decodeScalar(d.b[d.off:], pointerTo(&pair[i]), d.share)
+			d.off += size
+			if size > 0 {
+				continue
+			}
+			if err := d.delegateAt(p, pointerTo(&pair[i])); err != nil {
+				return err
+			}
 		}
-		if err := d.decodeString(p, pointerTo(&elem)); err != nil {
-			return err
-		}
-		m[key] = elem
+		m[pair[0]] = pair[1]
 	}
 	return nil
 }

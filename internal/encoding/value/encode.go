@@ -60,11 +60,6 @@ func Marshal(v any) ([]byte, error) {
 	return e.finish(e.msgpack.EncodeValue(reflect.ValueOf(v)))
 }
 
-func encodeString(s string) string {
-	b, _ := Marshal(s) // encoding a string cannot fail
-	return string(b)
-}
-
 // largeValueBytes is the encoded size above which a value may exceed the decoder's memory limit.
 const largeValueBytes = 4 << 10
 
@@ -222,7 +217,7 @@ func (e *encoder) encodeStruct(p *Plan, v reflect.Value) error {
 			continue
 		}
 		if !p.asArray {
-			e.buf.WriteString(f.encodedName)
+			e.buf.WriteString(f.encodedName.text)
 		}
 		if err := e.encode(f.plan, v.FieldByIndex(f.index)); err != nil {
 			setHolder(err, p, "."+f.goName)

@@ -23,8 +23,8 @@ type structFields struct {
 type field struct {
 	plan        *Plan
 	offset      int
-	position    int    // the index in structFields.fields
-	encodedName string // name as a msgpack string
+	position    int // the index in structFields.fields
+	encodedName encodedName
 
 	index     []int
 	goName    string // qualified by the inlined structs, as in "Model.ID"
@@ -119,7 +119,7 @@ func (b *planner) nameFields(p *Plan) (asMsgpack bool) {
 		}
 		if !f.inlined {
 			f.position = len(p.fields)
-			f.encodedName = encodeString(f.name)
+			f.encodedName = newEncodedName(f.name)
 			p.fields = append(p.fields, f)
 		}
 	}

@@ -156,9 +156,9 @@ func (d *decoder) decodeAny(p *Plan) (any, error) {
 	case isNumber:
 		return n.bits, nil
 	case isText && !msgpcode.IsBin(code):
-		return d.string(content), nil
+		return toString(content, d.share), nil
 	case t.ext > 0 && extensionOf(b, t).id == extNumber:
-		return json.Number(d.string(b[t.ext:])), nil
+		return json.Number(toString(b[t.ext:], d.share)), nil
 	case d.inKey:
 		return nil, p.mismatchError(start, "a map key that is not a string, a number or a boolean")
 	case isText:
@@ -195,15 +195,19 @@ func (d *decoder) decodeAnyContainer(p *Plan, items int, isMap bool) (content an
 func (d *decoder) decodeAnyMap(p *Plan, pairs int) (any, error) {
 	byName := make(map[string]any, pairs)
 	for ; pairs > 0; pairs-- {
-		name, ok := d.str()
-		if !ok {
+		if d.off == len(d.b) || !msgpcode.IsString(d.b[d.off]) {
 			return d.decodeAnyKeys(p, byName, pairs)
 		}
+		start := d.off
+		if _, err := d.next(); err != nil {
+			return nil, err
+		}
+		name, _ := text(d.b[start:d.off])
 		elem, err := d.decodeAny(p)
 		if err != nil {
 			return nil, err
 		}
-		byName[d.string(name)] = elem
+		byName[toString(name, d.share)] = elem
 	}
 	return byName, nil
 }
