@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 // Only internal/failpoint can slow down a disk, so this test needs the chaos build tag.
@@ -93,7 +95,7 @@ func TestSlowDiskDeposesOnlyAStalledLeader(t *testing.T) {
 // its disk is idle. The test runs in real time, because goroutines that wait for the state machine's mutex
 // would stop synctest's clock.
 func TestLeaderWithBlockedStateMachineStepsDown(t *testing.T) {
-	var log lockedBuffer
+	var log subprocess.Output
 	c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithTimeout(30*time.Second),
 		imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
 	blocked, follower := c.Leader(), c.Followers()[0].Cache
@@ -109,7 +111,9 @@ func TestLeaderWithBlockedStateMachineStepsDown(t *testing.T) {
 	for range 2 { // the first write may only start the stall
 		ok(t, follower.Set("k", 1))
 	}
-	if got := log.count("event=leader_stalled"); got != 1 {
+	stalls := func() int { return strings.Count(log.String(), "event=leader_stalled") }
+	eventually(t, "the stall is logged", func() bool { return stalls() > 0 })
+	if got := stalls(); got != 1 {
 		t.Errorf("%d stalls were logged, want 1", got)
 	}
 }
