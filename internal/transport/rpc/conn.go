@@ -127,6 +127,7 @@ func (c *conn) bufferRequest(req *Request) error {
 		h.typ = typeOrdered
 	}
 	req.sendCount++
+	req.sentAt = time.Now()
 	if body, ok := req.Body.(SharedBody); ok && c.large.isNeeded(h, body.Size()) {
 		c.large.add(h, body.Parts()...)
 		return nil

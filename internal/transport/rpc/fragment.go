@@ -40,7 +40,7 @@ const (
 	bypassPerWindow = 4
 	// probeInterval is how often the round-trip time is measured again while the window is at its minimum.
 	probeInterval = time.Second
-	// maxIdleRTTAge is how long the duration of a call serves as an upper bound of the round-trip time.
+	// maxIdleRTTAge is how long the duration of a request serves as an upper bound of the round-trip time.
 	maxIdleRTTAge = 5 * time.Second
 	// A link that has just delivered fastRate bytes per second earns a credit of maxWindow bytes, which expires
 	// after maxQueueDelay. Requests no larger than a full fragment use it to skip fragmentation, whose extra
@@ -63,8 +63,8 @@ type fragmenter struct {
 	creditedAt time.Time
 
 	ackedAt time.Time     // when the last acknowledgement arrived
-	idleRTT time.Duration // the duration of the last call, such as a heartbeat, that met no fragments
-	idleAt  time.Time     // when that call was sent
+	idleRTT time.Duration // the duration of the last request, such as a heartbeat, that met no fragments
+	idleAt  time.Time     // when that request was sent
 }
 
 // largeRequest is a large request that has not been sent completely.
@@ -116,9 +116,10 @@ func (f *fragmenter) add(h header, parts ...[]byte) {
 	f.queue = append(f.queue, req)
 }
 
-// recordCall records the response to a call that was sent at the given time.
-func (f *fragmenter) recordCall(sentAt time.Time) {
-	if f.unacked == 0 && sentAt.After(f.ackedAt) {
+// recordResponse records the response to a request that was sent at the given time. Any fragments ahead of that
+// request would have been acknowledged in the meantime.
+func (f *fragmenter) recordResponse(sentAt time.Time) {
+	if sentAt.After(f.ackedAt) {
 		f.idleRTT = time.Since(sentAt)
 		f.idleAt = sentAt
 	}

@@ -478,6 +478,27 @@ func FuzzFragments(f *testing.F) {
 	})
 }
 
+// The response to the small request is the only evidence that the route has become longer, and it arrives while
+// fragments are in flight.
+func TestWindowOpensAfterRouteHasBecomeLonger(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		l := newLink(1e9, time.Millisecond)
+		a, b := n.add(t, "a", l.carry), n.add(t, "b")
+		newInbox(t, b, admitAll)
+		call(t, a, "b", "connect")
+		call(t, a, "b", "heartbeat")
+		synctest.Wait()
+		l.latency = 200 * time.Millisecond
+		s := a.Stream("b", Recipient{Group: 1})
+		start := time.Now()
+		sendNumbered(t, s, 1, 100)
+		sendNumbered(t, s, 2, 1<<20).await(t)
+		if took := time.Since(start); took > 8*l.latency {
+			t.Errorf("the request took %v, want at most 8 round trips of %v", took, l.latency)
+		}
+	})
+}
+
 func TestOnlyRecentlyFastLinkSkipsFragmentation(t *testing.T) {
 	const size = 100 << 10
 	for name, c := range map[string]struct {

@@ -66,7 +66,7 @@ type Request struct {
 	stream    *Stream   // nil for a call
 	canceled  bool      // set by Stream.Cancel
 	sendCount int       // number of connections on which the request was sent
-	calledAt  time.Time // when a call started; zero for a stream request
+	sentAt    time.Time // when it was last buffered on a connection
 	responder Sender    // the node that responded
 }
 
@@ -163,7 +163,7 @@ func (pr *peer) call(ctx context.Context, to Recipient, body Body) ([]byte, Send
 		err    error
 	}
 	done := make(chan result, 1)
-	req := &Request{to: to, Body: body, calledAt: time.Now()}
+	req := &Request{to: to, Body: body}
 	req.Done = func(resp []byte, err error) { done <- result{slices.Clone(resp), req.responder, err} }
 	if err := pr.send(req, true); err != nil {
 		return nil, Sender{}, err
@@ -199,8 +199,8 @@ func (pr *peer) take(id uint64) *Request {
 	defer pr.mu.Unlock()
 	req := pr.outstanding[id]
 	delete(pr.outstanding, id)
-	if req != nil && req.stream == nil && pr.conn != nil {
-		pr.conn.large.recordCall(req.calledAt)
+	if req != nil && pr.conn != nil {
+		pr.conn.large.recordResponse(req.sentAt)
 	}
 	return req
 }
