@@ -184,7 +184,7 @@ func WithMaxValueSize(bytes int) Option {
 // # Disk usage
 //
 // Allow eight times the memory budget. That is guidance, not a limit: the directory holds two
-// snapshots and a log, which together peaked at 2 to 5.1 times the budget in our measurements. The log
+// snapshots and a log, which together peaked at up to 5.2 times the budget in our measurements. The log
 // file never shrinks, even if the budget does.
 //
 // # Corruption
