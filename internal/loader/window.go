@@ -17,14 +17,14 @@ const (
 	// since a burst takes longer over a distance. It never waits for longer than maxWindowWait.
 	minWindowWait    = 3 * time.Second
 	maxWindowWait    = 15 * time.Second
-	windowWaitRounds = 24
+	windowWaitRounds = 64
 	// maxWindowUse is how long a store to a partition counts against its window. Otherwise one unavailable
 	// partition would block all others until its stores time out.
 	maxWindowUse = 3 * time.Second
 )
 
 // A window limits the loaded values that this node has in flight, so that its other writes do not queue behind them
-// on its own link. Like the leader, it serves the newest store first. The zero value is an empty window.
+// on its own link. It serves the newest store first. The zero value is an empty window.
 type window struct {
 	mu       sync.Mutex
 	inFlight int       // bytes; at least size() while any store waits

@@ -181,17 +181,21 @@ func TestIdleLinkSkipsNoStore(t *testing.T) {
 		"all pods":     {perSecond: 100, size: 10_000},
 		"one follower": {perSecond: 80, size: 10_000, only: (*fleet).follower},
 		"small values": {perSecond: 1000, size: 100, only: (*fleet).follower},
-		"100 kB":       {perSecond: 6, size: 100_000},
+		"100 kB":       {perSecond: 8, size: 100_000},
 		"large values": {perSecond: 1, size: 400_000},
-		"batches":      {perSecond: 1, size: 10_000, keysPerCall: 100, only: (*fleet).follower},
+		"batches":      {perSecond: 1, size: 10_000, keysPerCall: 100},
 		"partitioned":  {perSecond: 100, size: 10_000, partitioned: true},
+		// Over a distance, these are more than one batch per round trip.
+		"burst":     {perSecond: 200, size: 10_000},
+		"ten pods":  {perSecond: 280, size: 10_000, pods: 10},
+		"big batch": {perSecond: 1, size: 10_000, keysPerCall: 150, only: (*fleet).follower},
 	} {
 		for _, rtt := range []time.Duration{time.Millisecond, 80 * time.Millisecond, 240 * time.Millisecond} {
 			t.Run(fmt.Sprint(name, "/", rtt), func(t *testing.T) {
 				if name != "all pods" {
 					testtier.Long(t)
 				}
-				s.pods = 3
+				s.pods = max(s.pods, 3)
 				s.egress = gigabit
 				s.rtt = rtt
 				synctest.Test(t, s.checkAllStored)
@@ -207,7 +211,7 @@ func (s storm) checkAllStored(t *testing.T) {
 	stop := s.start(f, maps)
 	time.Sleep(5 * time.Second)
 	stop()
-	time.Sleep(10 * time.Second)
+	time.Sleep(20 * time.Second) // longer than a store may wait
 	stopWrites()
 	f.setLinks(0, 0)
 	skipped, failed := f.unstored()

@@ -30,8 +30,9 @@ const (
 	followerPollInterval = 2 * time.Millisecond
 )
 
-// optionalStack holds the waiting optional submissions. The newest go first: under overload, a queue would delay
-// every value for as long as it may wait, and the popular keys would be loaded again and again in that time.
+// optionalStack holds the waiting optional submissions. On a full link, the newest go first: a queue would delay
+// every value for as long as it may wait, and the popular keys would be loaded again and again in that time. On a
+// link that is merely long, the oldest go first, so that none is skipped.
 //
 // It is safe for concurrent use.
 type optionalStack struct {
@@ -57,15 +58,20 @@ func (o *optionalStack) removeExcess() (removed []submission) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for len(o.waiting) > 1 && o.bytes > maxOptionalBytes {
-		removed = append(removed, o.removeOldest())
+		removed = append(removed, o.removeEnd(0))
 	}
 	return removed
 }
 
-func (o *optionalStack) removeOldest() submission {
-	s := o.waiting[0].submission
-	o.waiting[0] = optionalSubmission{}
-	o.waiting = o.waiting[1:]
+// removeEnd removes and returns o.waiting[i], which must be the first or the last.
+func (o *optionalStack) removeEnd(i int) submission {
+	s := o.waiting[i].submission
+	o.waiting[i] = optionalSubmission{}
+	if i == 0 {
+		o.waiting = o.waiting[1:]
+	} else {
+		o.waiting = o.waiting[:i]
+	}
 	o.bytes -= s.size()
 	return s
 }
@@ -75,25 +81,29 @@ func (o *optionalStack) removeOlder(age time.Duration) (removed []submission) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for len(o.waiting) > 0 && time.Since(o.waiting[0].arrival) >= age {
-		removed = append(removed, o.removeOldest())
+		removed = append(removed, o.removeEnd(0))
 	}
 	return removed
 }
 
-// pop removes the newest submissions that fit in room bytes, and returns them in their order of arrival.
-func (o *optionalStack) pop(room int, atLeastOne bool) (taken []submission) {
+// pop removes the newest or oldest submissions that fit in room bytes, and returns them in their order of arrival.
+func (o *optionalStack) pop(room int, atLeastOne, oldestFirst bool) (taken []submission) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, s := range slices.Backward(o.waiting) {
-		room -= s.size()
+	for len(o.waiting) > 0 {
+		next := len(o.waiting) - 1
+		if oldestFirst {
+			next = 0
+		}
+		room -= o.waiting[next].size()
 		if room < 0 && (len(taken) > 0 || !atLeastOne) {
 			break
 		}
-		taken = append(taken, s.submission)
-		o.bytes -= s.size()
+		taken = append(taken, o.removeEnd(next))
 	}
-	o.waiting = slices.Delete(o.waiting, len(o.waiting)-len(taken), len(o.waiting))
-	slices.Reverse(taken)
+	if !oldestFirst {
+		slices.Reverse(taken)
+	}
 	return taken
 }
 
@@ -130,6 +140,10 @@ func (c *commitTimes) quota() int {
 	return int(min(max(bytes, minQuota), maxBatchBytes))
 }
 
+// isLatencyBound reports whether a commit waits mostly for the distance, not for bandwidth. A large entry can take a
+// second round trip while the connections' windows are opening.
+func (c *commitTimes) isLatencyBound() bool { return c.largeTime < 3*c.roundTrip }
+
 // needsRoundTrip reports whether the quota holds back some of the waiting bytes, perhaps only because the round
 // trip has become longer since it was measured.
 func (c *commitTimes) needsRoundTrip(waiting int) bool {
@@ -140,9 +154,10 @@ func (c *commitTimes) needsRoundTrip(waiting int) bool {
 // leave, up to the quota.
 func (l *leadership) nextBatch() []submission {
 	rejectAll(l.optional.removeOlder(maxOptionalWait+maxOptionalRounds*l.commits.roundTrip), command.Skipped)
+	oldestFirst := l.commits.isLatencyBound()
 	if l.largeIsNext {
 		l.largeIsNext = false
-		if large := l.optional.pop(0, true); len(large) > 0 {
+		if large := l.optional.pop(0, true, oldestFirst); len(large) > 0 {
 			return large
 		}
 	}
@@ -156,7 +171,7 @@ func (l *leadership) nextBatch() []submission {
 		l.timestampRequested.Store(true)
 		return nil
 	}
-	optional := l.optional.pop(min(room, l.commits.quota()), len(batch) == 0)
+	optional := l.optional.pop(min(room, l.commits.quota()), len(batch) == 0, oldestFirst)
 	// A value above the quota gets a batch of its own. Other writes thus wait for at most one such value, and a
 	// trickle of them does not starve it.
 	l.largeIsNext = len(optional) == 0 && batchBytes(batch) < l.commits.quota()
