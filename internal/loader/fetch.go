@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -22,6 +23,8 @@ type fetch struct {
 	isRefresh bool
 
 	waiting, ready []*batch // waiting for a lease or another node's value; ready for the load function
+
+	backgroundBytes atomic.Int64 // its part of Group.backgroundBytes
 
 	// hedgeAt and the fields below are guarded by Group.mu.
 	numWaiters    int

@@ -69,7 +69,8 @@ func (f *fetch) store(_ int, b *batch) error {
 		// keep waiting for this value either.
 		panics.AfterFunc(f.Store.Fail, f.MaxResponseTimeout()-maxStoreWait, func() { b.hold.Release(absent) })
 		g.finish(b.calls, nil)
-		others := g.backgroundBytes.Add(memory) - memory
+		// A fetch holds all of its values until its last write ends, so it gains nothing by canceling some.
+		others := g.backgroundBytes.Add(memory) - f.backgroundBytes.Add(memory)
 		if others > maxBackgroundBytes {
 			cancel()
 		}
@@ -81,6 +82,7 @@ func (f *fetch) store(_ int, b *batch) error {
 	b.hold.Release(absent)
 	if !late.Stop() {
 		g.backgroundBytes.Add(-memory)
+		f.backgroundBytes.Add(-memory)
 	}
 	return nil
 }

@@ -222,6 +222,22 @@ func (s storm) checkAllStored(t *testing.T) {
 	}
 }
 
+// The values exceed the memory for stores that outlast their callers, but one call holds them all anyway.
+func TestIdleLinkStoresAllOfHugeLoad(t *testing.T) {
+	testtier.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		s := storm{pods: 3, egress: gigabit, rtt: time.Millisecond, perSecond: 1, size: 10_000, keysPerCall: 6000,
+			only: (*fleet).follower}
+		f, maps := s.setUp(t)
+		stop := s.start(f, maps)
+		time.Sleep(time.Millisecond)
+		stop()
+		time.Sleep(5 * time.Second)
+		skipped, failed := f.unstored()
+		atMost(t, "values that were not stored", skipped+failed, 0)
+	})
+}
+
 // With a skewed distribution, pods also wait for the leases of values that are then skipped.
 func TestColdStartStoresPopularKeys(t *testing.T) {
 	testtier.Long(t)
