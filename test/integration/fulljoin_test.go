@@ -157,3 +157,21 @@ func TestSlowPodJoinsFullPartitionsDuringWrites(t *testing.T) {
 		t.Log("writes:", writes) // those to a partition pause while its voters change
 	})
 }
+
+// Loads fill the leader's link, so they would also fill its log long before the snapshot arrives.
+func TestPodJoinsFullCacheDuringMissStorm(t *testing.T) {
+	testtier.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFullFleet(t, false)
+		f.setLinks(time.Millisecond, gigabit/20)
+		maps := make(map[*instance]loadingMap)
+		for _, p := range f.instances {
+			maps[p] = p.m
+		}
+		stop := storm{perSecond: 400, size: joinValueSize}.start(f, maps)
+		defer stop()
+		time.Sleep(time.Second)
+		atMost(t, "failed joins", awaitReady(f.start(1), 20*time.Second).failed, 0)
+		atMost(t, "aborted transfers", f.abortedTransfers(), 0)
+	})
+}

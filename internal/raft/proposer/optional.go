@@ -26,6 +26,9 @@ const (
 	smallEntry = 4 << 10
 	// roundTripTTL is how long a measured round trip may be the basis for holding submissions back.
 	roundTripTTL = time.Second
+	// maxTransferWait is how long optional submissions wait for a snapshot transfer. One slow node must not keep the
+	// others from caching.
+	maxTransferWait = 30 * time.Second
 	// followerPollInterval is how often the proposer checks whether lagging followers have caught up.
 	followerPollInterval = 2 * time.Millisecond
 )
@@ -163,7 +166,7 @@ func (l *leadership) nextBatch() []submission {
 	}
 	batch, room := l.dequeueBatch()
 	waiting := l.optional.size()
-	if waiting == 0 || room <= 0 || l.followers.areBehind() {
+	if waiting == 0 || room <= 0 || l.yieldsToTransfer() || l.followers.areBehind() {
 		return batch
 	}
 	if len(batch) == 0 && l.commits.needsRoundTrip(waiting) {
@@ -176,6 +179,19 @@ func (l *leadership) nextBatch() []submission {
 	// trickle of them does not starve it.
 	l.largeIsNext = len(optional) == 0 && batchBytes(batch) < l.commits.quota()
 	return append(batch, optional...)
+}
+
+// yieldsToTransfer reports whether optional submissions must wait, because they would fill the log and so abort a
+// snapshot transfer. No node could join a full cache during a burst of misses otherwise.
+func (l *leadership) yieldsToTransfer() bool {
+	if !l.cfg.IsLogScarce() {
+		l.logScarceSince = time.Time{}
+		return false
+	}
+	if l.logScarceSince.IsZero() {
+		l.logScarceSince = time.Now()
+	}
+	return time.Since(l.logScarceSince) < maxTransferWait
 }
 
 // optionalBytes returns the size of the optional submissions in batch.
