@@ -228,6 +228,19 @@ func TestMethodsThatCannotRoundTripAreIgnored(t *testing.T) {
 	checkRoundTrip(t, twoWays{7})
 }
 
+func TestMethodsThatArePromotedTwiceKeepTheOtherFields(t *testing.T) {
+	type Host struct {
+		netip.Addr
+		Name string
+	}
+	type Server struct{ Host }
+	type Event = event
+	server := Server{Host{netip.MustParseAddr("::1"), "localhost"}}
+	checkRoundTrip(t, server)
+	checkRoundTrip(t, struct{ Server }{server})
+	checkRoundTrip(t, struct{ Event }{event{when, "x"}})
+}
+
 func TestValuesInAMapNeedNotBeAddressable(t *testing.T) {
 	checkRoundTrip(t, map[string]big.Int{"k": *big.NewInt(5)})
 	checkRoundTrip(t, map[int]struct{ U url.URL }{1: {url.URL{Scheme: "https", Host: "host"}}})

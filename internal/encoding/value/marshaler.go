@@ -31,11 +31,12 @@ func marshalerOf(t reflect.Type, m mode) (class, bool) {
 		if !ptr.Implements(pair.encode) || !ptr.Implements(pair.decode) || t.Implements(pair.decode) {
 			continue
 		}
-		if !isPromoted(t, pair.encode) {
-			return pair.class, true
+		owner := t
+		for isPromoted(owner, pair.encode) && owner.NumField() == 1 {
+			owner = owner.Field(0).Type
 		}
-		keepsTimeAsField := m != untyped && t.Field(0).Type == timeType
-		if t.NumField() == 1 && !keepsTimeAsField {
+		keepsTimeAsField := m != untyped && owner == timeType && t != timeType
+		if !isPromoted(owner, pair.encode) && !keepsTimeAsField {
 			return pair.class, true
 		}
 	}
