@@ -219,7 +219,11 @@ func (e *encoder) encodeStruct(p *Plan, v reflect.Value) error {
 		if !p.asArray {
 			e.buf.WriteString(f.encodedName.text)
 		}
-		if err := e.encode(f.plan, v.FieldByIndex(f.index)); err != nil {
+		variable := v.FieldByIndex(f.index)
+		if f.embedded { // reflect does not pass on a field that is named after an unexported type
+			variable = pointerOf(variable.Addr()).variable(f.plan.typ)
+		}
+		if err := e.encode(f.plan, variable); err != nil {
 			setHolder(err, p, "."+f.goName)
 			return err
 		}

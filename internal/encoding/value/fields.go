@@ -66,7 +66,8 @@ func (b *planner) addMembers(p *Plan) {
 	}
 }
 
-// isAccessible reports whether package reflect can read all that is stored of a field.
+// isAccessible reports whether a field is exported, or embeds a type that exposes its state by fields, methods or a
+// codec.
 func (b *planner) isAccessible(sf reflect.StructField) bool {
 	if sf.IsExported() || !sf.Anonymous {
 		return sf.IsExported()
@@ -75,7 +76,8 @@ func (b *planner) isAccessible(sf reflect.StructField) bool {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	return b.plan(t).class == classStruct
+	embedded := b.plan(t)
+	return embedded.class == classStruct || embedded.isOpaque()
 }
 
 // flatten returns the members of p, each followed by its own if it is inlined. outer is the field of type p.

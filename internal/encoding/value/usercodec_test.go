@@ -95,6 +95,28 @@ func TestPromotedMethodsDoNotMakeAStructMatch(t *testing.T) {
 	}{*note("a"), "admin"}, messageCodec)
 }
 
+func TestEmbeddedTypeWithACodecOrAMarshalerNeedNotBeExported(t *testing.T) {
+	type unexported = Note
+	type member struct {
+		*unexported
+		twoWays
+		*shade
+		Role string
+	}
+	want := member{note("a"), twoWays{7}, ptr(shade(1)), "admin"}
+	checkCodec(t, want, messageCodec)
+	checkCodec(t, map[int]member{1: want, 2: {}}, messageCodec)
+
+	c := mustCodec[member](t, messageCodec)
+	b, err := c.Encode(want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, ok := c.HeapSize(&want, b, 1<<20, func(n int) int64 { return int64(n) }); !ok {
+		t.Error("the value cannot be measured")
+	}
+}
+
 // constant returns a codec that decodes every value as v.
 func constant[T any](v T) value.Codec {
 	return codecOf(func(*T) ([]byte, error) { return nil, nil }, func(_ []byte, p *T) error { *p = v; return nil })
