@@ -2,6 +2,7 @@ package value_test
 
 import (
 	"bytes"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -264,7 +265,7 @@ func TestLibraryEncodesThePartsThatNeedNothingElse(t *testing.T) {
 	type plain struct {
 		Base
 		Tags  map[string][]string
-		Addr  *netip.Addr
+		Addr  netip.Addr
 		Score float64
 	}
 	if !mustCodec[[]*plain](t).IsNative() || mustCodec[[]event](t).IsNative() || mustCodec[list](t).IsNative() {
@@ -380,6 +381,19 @@ func TestNaNMapKeysRoundTrip(t *testing.T) {
 		}
 	}
 }
+
+func TestPointerStaysSetIfItsMarshalerReturnsNil(t *testing.T) {
+	checkRoundTrip(t, &url.URL{}, nil)
+	checkRoundTrip(t, []*silent{{}, nil})
+	checkRoundTrip(t, x509.OID{})
+	rejectValue(t, &x509.OID{}, "invalid oid; use a Codec")
+}
+
+// silent has a marshaler that msgpack would find.
+type silent struct{}
+
+func (silent) MarshalBinary() ([]byte, error) { return nil, nil }
+func (*silent) UnmarshalBinary([]byte) error  { return nil }
 
 func TestNilValuesThatChange(t *testing.T) {
 	if got := roundTrip(t, []byte(nil)); got == nil || len(got) != 0 {

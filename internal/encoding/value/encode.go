@@ -29,7 +29,7 @@ type encoder struct {
 // checks says how much of an encoding has to be verified, so that readers will be able to decode it.
 type checks struct {
 	checkFit  bool // a part may nest too deeply, or its marshaler may have written malformed bytes or nil
-	tryDecode bool // a marshaler in an any has written raw msgpack, which only its own type may understand
+	tryDecode bool // a marshaler has written raw msgpack in an any, or no bytes, which it may not accept
 }
 
 var encoders = sync.Pool{New: func() any { return &encoder{msgpack: msgpack.NewEncoder(nil)} }}
@@ -80,7 +80,7 @@ func (p *Plan) encodeValue(v reflect.Value) ([]byte, error) {
 		err = p.decode(b, pointerOf(reflect.New(p.typ)), valueLimits(b))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: the encoded %s cannot be decoded: %w", ErrUnsupported, p.typ, err)
+		return nil, fmt.Errorf("%w: the encoded %s cannot be decoded: %w; use a Codec", ErrUnsupported, p.typ, err)
 	}
 	return b, nil
 }
@@ -119,11 +119,14 @@ func (e *encoder) encode(p *Plan, v reflect.Value) error {
 		if v.IsNil() {
 			return e.msgpack.EncodeNil()
 		}
+		if p.pointsToBytes() {
+			return e.encodeOpaque(p.elem, v.Elem(), false)
+		}
 		return e.encode(p.elem, v.Elem())
 	case classSlice, classArray, classMap, classStruct:
 		return e.encodeContainer(p, v)
 	}
-	return guard.Error(e.encodeOpaque(p, v.Addr().Interface()))
+	return e.encodeOpaque(p, v, p.class != classCodec)
 }
 
 // timeOf returns v, whose class is classTime, as a time.Time.
@@ -150,18 +153,19 @@ func (e *encoder) encodeExtension(x extension) error {
 	return err
 }
 
-// encodeOpaque encodes the target of pointer with the application's code.
-func (e *encoder) encodeOpaque(p *Plan, pointer any) (err error) {
+// encodeOpaque encodes v with the application's code. Unless mayBeNil is set, nil bytes are stored as empty ones.
+func (e *encoder) encodeOpaque(p *Plan, v reflect.Value, mayBeNil bool) (err error) {
+	pointer := v.Addr().Interface()
 	e.checkFit = e.checkFit || p.class != classCodec
 	e.tryDecode = e.tryDecode || p.mode != typed && p.class <= classMarshaler
 	var data []byte
 	switch p.class {
 	case classEncoder:
-		return pointer.(msgpack.CustomEncoder).EncodeMsgpack(e.msgpack)
+		return guard.Error(pointer.(msgpack.CustomEncoder).EncodeMsgpack(e.msgpack))
 	case classMarshaler:
 		data, err = pointer.(msgpack.Marshaler).MarshalMsgpack()
 		e.buf.Write(data)
-		return err
+		return guard.Error(err)
 	case classBinary:
 		data, err = pointer.(encoding.BinaryMarshaler).MarshalBinary()
 	case classText:
@@ -170,10 +174,11 @@ func (e *encoder) encodeOpaque(p *Plan, pointer any) (err error) {
 		data, err = p.codec.Marshal(pointer)
 	}
 	if err != nil {
-		return err
+		return guard.Error(err)
 	}
-	if data == nil && p.class == classCodec { // such as an empty protobuf message, which must not return as a nil pointer
+	if data == nil && !mayBeNil {
 		data = []byte{}
+		e.tryDecode = e.tryDecode || p.class != classCodec
 	}
 	return e.msgpack.EncodeBytes(data)
 }

@@ -62,6 +62,10 @@ const (
 
 func (p *Plan) isOpaque() bool { return p.class >= classEncoder }
 
+// pointsToBytes reports whether the type is a pointer to what the application's code encodes as bytes. If that
+// code returns nil, as it does for an empty URL, msgpack would store a nil pointer.
+func (p *Plan) pointsToBytes() bool { return p.mode == typed && p.elem.class >= classBinary }
+
 // isPlain reports whether the type is t, and has no codec.
 func (p *Plan) isPlain(t reflect.Type) bool { return p.typ == t && p.class != classCodec }
 
@@ -305,7 +309,7 @@ func isNative(p *Plan) bool {
 	case classTime:
 		return p.mode == untyped && p.typ == timeType
 	case classPointer:
-		return true
+		return !p.pointsToBytes()
 	case classEncoder, classMarshaler:
 		// In an any, the encoder has to see these; see encoder.tryDecode.
 		return p.mode == typed && msgpackUses(p.typ, p.class)
