@@ -28,7 +28,7 @@ type encoder struct {
 
 // checks says how much of an encoding has to be verified, so that readers will be able to decode it.
 type checks struct {
-	checkFit  bool // a part may nest too deeply, or its marshaler may have written malformed bytes or nil
+	checkFit  bool // a part may be too deep or too large, or its marshaler may have written malformed bytes or nil
 	tryDecode bool // a marshaler has written raw msgpack in an any, or no bytes, which it may not accept
 }
 
@@ -62,6 +62,9 @@ func Marshal(v any) ([]byte, error) {
 
 // largeValueBytes is the encoded size above which a value may exceed the decoder's memory limit.
 const largeValueBytes = 4 << 10
+
+// largeTypeBytes is the size of a type above which even a smaller encoding may exceed that limit.
+const largeTypeBytes = maxSlack / largeValueBytes
 
 // encodeValue returns the Msgpack encoding of v, which is addressable.
 func (p *Plan) encodeValue(v reflect.Value) ([]byte, error) {
@@ -101,6 +104,7 @@ func (e *encoder) encode(p *Plan, v reflect.Value) error {
 		e.checkFit = e.checkFit || p.hasMarshaler || e.depth+p.height > MaxDepth
 		return guard.Error(e.msgpack.EncodeValue(v))
 	}
+	e.checkFit = e.checkFit || p.size > largeTypeBytes
 	switch p.class {
 	case classFloat:
 		if p.size == 4 {
@@ -156,7 +160,7 @@ func (e *encoder) encodeExtension(x extension) error {
 // encodeOpaque encodes v with the application's code. Unless mayBeNil is set, nil bytes are stored as empty ones.
 func (e *encoder) encodeOpaque(p *Plan, v reflect.Value, mayBeNil bool) (err error) {
 	pointer := v.Addr().Interface()
-	e.checkFit = e.checkFit || p.class != classCodec
+	e.checkFit = e.checkFit || p.class != classCodec || p.size > largeTypeBytes
 	e.tryDecode = e.tryDecode || p.mode != typed && p.class <= classMarshaler
 	var data []byte
 	switch p.class {

@@ -5,6 +5,7 @@ import (
 	"math/big"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -194,6 +195,14 @@ func TestDecodeRejectsValuesThatTakeFarMoreMemory(t *testing.T) {
 		rejectBytes[[]map[string]int](t, list)
 		rejectBytes[struct{ L []wide }](t, field)
 	})
+}
+
+func TestEncodeRejectsAShortEncodingOfLargeElements(t *testing.T) {
+	type buffered struct {
+		Buffer [64 << 10]byte `msgpack:"-"`
+	}
+	checkRoundTrip(t, []*buffered{{}})
+	rejectValue(t, slices.Repeat([]*buffered{{}}, 1000), "decoded size exceeds the limit")
 }
 
 // Every value that can be written must be readable.

@@ -303,6 +303,9 @@ func (b *planner) finish(p *Plan) {
 
 // isNative reports whether msgpack's reflection encodes the type of p as planned, if it does so for its parts.
 func isNative(p *Plan) bool {
+	if p.size > largeTypeBytes { // the encoder has to see it; see checks.checkFit
+		return false
+	}
 	switch p.class {
 	case classRejected, classNumber, classAny, classCodec:
 		return false
