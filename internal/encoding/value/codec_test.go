@@ -273,6 +273,26 @@ func TestLibraryEncodesThePartsThatNeedNothingElse(t *testing.T) {
 	}
 }
 
+func TestEncodingsThatAreRegisteredWithTheLibraryAreIgnored(t *testing.T) {
+	type cents int
+	type money struct{ Currency string }
+	type fragile struct{ N *int }
+	type account struct {
+		Balance cents
+		In      []money
+		Limit   fragile
+	}
+	constant := func(e *msgpack.Encoder, _ reflect.Value) error { return e.EncodeString("registered") }
+	msgpack.Register(cents(0), constant, nil)
+	msgpack.Register(money{}, constant, nil)
+	msgpack.Register(fragile{}, func(e *msgpack.Encoder, v reflect.Value) error {
+		return e.EncodeInt(v.Field(0).Elem().Int())
+	}, nil)
+	checkRoundTrip(t, money{"EUR"})
+	checkRoundTrip(t, []cents{1})
+	checkRoundTrip(t, &account{1, []money{{"EUR"}}, fragile{ptr(2)}})
+}
+
 func TestJSONNumberInAnAnyStaysANumber(t *testing.T) {
 	checkRoundTrip(t, map[string]any{"price": json.Number("12.50"), "none": json.Number(""), "text": "12"})
 	checkRoundTrip(t, holder{map[any]any{json.Number("1"): []any{json.Number("1e400")}, "1": nil}})

@@ -1,6 +1,7 @@
 package value
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"reflect"
@@ -298,7 +299,19 @@ func (b *planner) finish(p *Plan) {
 		native = native && asMsgpack
 	}
 	p.height++
-	p.native = native
+	p.native = native && (b.mode == untyped || p.hasMarshaler || libraryAgrees(p))
+}
+
+// libraryAgrees reports whether msgpack encodes the zero value of p as planned. It does not if the application has
+// passed the type to msgpack.Register for its own purposes, and the decoder would not understand the result.
+func libraryAgrees(p *Plan) (agrees bool) {
+	defer func() { _ = recover() }() // a registered function need not expect a zero value
+	zero := reflect.New(p.typ).Elem()
+	e := newEncoder()
+	planned, _ := e.finish(e.encode(p, zero))
+	e = newEncoder()
+	actual, err := e.finish(e.msgpack.EncodeValue(zero))
+	return err == nil && bytes.Equal(actual, planned)
 }
 
 // isNative reports whether msgpack's reflection encodes the type of p as planned, if it does so for its parts.
