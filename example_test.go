@@ -361,7 +361,7 @@ func ExampleOpenMap_invalid() {
 	// opening map "accounts": imdgo: invalid: unsupported value:
 	// account.balance: the field is unexported; use a Codec[*account]
 	// account.Zone.name: the field is unexported; use a Codec[*time.Location]
-	// (to leave out a field of your own, tag it msgpack:"-")
+	// (to leave out a field of your own, tag it msgpack:"-"; one Codec for the whole value covers all fields)
 }
 
 // A struct of strings, integers and booleans is a key, as in a Go map.

@@ -187,7 +187,8 @@ func (e *encoder) encodeOpaque(p *Plan, v reflect.Value, mayBeNil bool) (err err
 	return e.msgpack.EncodeBytes(data)
 }
 
-var errTooDeep = fmt.Errorf("%w: it contains itself, or nests more than %d levels deep", ErrUnsupported, MaxDepth)
+var errTooDeep = fmt.Errorf("%w: it contains itself, or nests more than %d levels deep; "+
+	`tag a back reference msgpack:"-", or use a Codec`, ErrUnsupported, MaxDepth)
 
 func (e *encoder) encodeContainer(p *Plan, v reflect.Value) (err error) {
 	if (p.class == classSlice || p.class == classMap) && v.IsNil() {

@@ -48,7 +48,8 @@ func rejectionError(p *Plan) error {
 	r := report{ownPackage: named.typ.PkgPath(), visited: make(map[*Plan]bool)}
 	r.visit(p, p.typ.String())
 	if named.class == classStruct && !isProtobuf(named.typ) {
-		r.lines = append(r.lines, `(to leave out a field of your own, tag it msgpack:"-")`)
+		r.lines = append(r.lines, `(to leave out a field of your own, tag it msgpack:"-"; `+
+			"one Codec for the whole value covers all fields)")
 	}
 	return fmt.Errorf("%w:\n%s", ErrUnsupported, strings.Join(r.lines, "\n"))
 }

@@ -149,7 +149,8 @@ func TestEncodeRejectsMapKeysInAnAnyThatWouldChange(t *testing.T) {
 	rejectValue(t, map[any]int{"a": 1, label("a"): 2}, "two map keys are equal to a after decoding")
 }
 
-const tooDeep = "it contains itself, or nests more than 32 levels deep"
+const tooDeep = "it contains itself, or nests more than 32 levels deep; " +
+	`tag a back reference msgpack:"-", or use a Codec`
 
 // Each of these values would crash the process, because msgpack would overflow the stack.
 func TestEncodeRejectsValuesThatContainThemselves(t *testing.T) {
