@@ -261,6 +261,26 @@ func TestOmitemptyOmitsOnlyZeroValues(t *testing.T) {
 	}
 }
 
+func TestOmitemptyInAnUntypedValueFollowsTheLibrary(t *testing.T) {
+	type sparse struct {
+		List   []int     `msgpack:",omitempty"`
+		Count  *int      `msgpack:",omitempty"`
+		At     time.Time `msgpack:",omitempty"`
+		Any    any       `msgpack:",omitempty"`
+		Nested Base      `msgpack:",omitempty"`
+	}
+	for _, v := range []sparse{
+		{}, {Any: sparse{}}, {Any: allDropped{}}, {Any: (*time.Time)(nil)}, {Any: &time.Time{}},
+		{[]int{}, ptr(0), time.Time{}.Local(), "", Base{}}, {[]int{0}, ptr(1), when, "a", Base{1}},
+	} {
+		got, err := mustCodec[any](t).Encode(v)
+		want, wantErr := value.Marshal(v)
+		if err != nil || wantErr != nil || !bytes.Equal(got, want) {
+			t.Errorf("%+v is stored as %q, %v; want %q, %v", v, got, err, want, wantErr)
+		}
+	}
+}
+
 func TestLibraryEncodesThePartsThatNeedNothingElse(t *testing.T) {
 	type plain struct {
 		Base

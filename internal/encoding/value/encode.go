@@ -241,10 +241,38 @@ func (e *encoder) encodeStruct(p *Plan, v reflect.Value) error {
 	return nil
 }
 
-// omits reports whether omitempty leaves out the field f of the struct v. It leaves out only a zero value, which
-// therefore returns equal.
+// omits reports whether omitempty leaves out the field f of the struct v. In a typed value, it leaves out only a
+// zero value, which therefore returns equal.
 func (p *Plan) omits(f *field, v reflect.Value) bool {
-	return !p.asArray && v.FieldByIndex(f.index).IsZero()
+	switch {
+	case p.asArray:
+		return false
+	case p.mode == untyped:
+		return f.plan.isEmpty(v.FieldByIndex(f.index))
+	}
+	return v.FieldByIndex(f.index).IsZero()
+}
+
+// isEmpty reports whether msgpack's omitempty would leave out v.
+func (p *Plan) isEmpty(v reflect.Value) bool {
+	if p.class == classAny && !v.IsNil() {
+		v = v.Elem()
+		p = planOf(v.Type(), untyped).Plan
+	}
+	if v.CanInterface() && (v.Kind() != reflect.Pointer || !v.IsNil()) {
+		if z, ok := v.Interface().(interface{ IsZero() bool }); ok {
+			return z.IsZero()
+		}
+	}
+	switch kind := v.Kind(); {
+	case len(p.rejections) > 0:
+		return false // so that encoding reports it
+	case p.class == classStruct:
+		return !slices.ContainsFunc(p.fields, func(f field) bool { return !f.omitEmpty || !p.omits(&f, v) })
+	case kind == reflect.Array, kind == reflect.Map, kind == reflect.Slice:
+		return v.Len() == 0
+	}
+	return v.IsZero()
 }
 
 // encodeMap encodes a map. It sorts keys that are strings, so that equal maps have equal encodings.
