@@ -43,9 +43,10 @@ func TestCopyOnReadGivesEveryCallerItsOwnValue(t *testing.T) {
 				e, err := m.GetEntry(ctx, node)
 				ok(t, err)
 				takeOwnership(t, "GetEntry", e.Value)
-				many, err := m.GetOrLoadMany(ctx, []string{node}, func(context.Context, []string) (map[string]*model, error) {
+				fail := func(context.Context, []string) (map[string]*model, error) {
 					return nil, errors.New("not cached")
-				})
+				}
+				many, err := m.GetOrLoadMany(ctx, []string{node}, fail)
 				ok(t, err)
 				takeOwnership(t, "GetOrLoadMany", many[node])
 			}

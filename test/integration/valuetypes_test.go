@@ -121,7 +121,8 @@ func TestUpdateStoresAValueThatHasACodec(t *testing.T) {
 func TestReleasesWithAndWithoutACodecIgnoreEachOthersEntries(t *testing.T) {
 	t.Parallel()
 	c := newSingleNode(t)
-	plain, coded := open[string, int](t, c, "m"), open[string, int](t, c, "m", imdgo.Codec(json.Marshal, json.Unmarshal))
+	plain := open[string, int](t, c, "m")
+	coded := open[string, int](t, c, "m", imdgo.Codec(json.Marshal, json.Unmarshal))
 	ok(t, plain.Set(ctx, "plain", 1))
 	ok(t, coded.Set(ctx, "coded", 2))
 	wantResults(t, result(plain.Get("coded")), "0 false", result(coded.Get("plain")), "0 false",

@@ -496,7 +496,8 @@ func TestStringsShareOnlySmallEncodings(t *testing.T) {
 		got, err := mustCodec[page](t).Decode(b)
 		clear(b)
 		if err != nil || got.Title != want {
-			t.Errorf("with %d bytes, the title is %q, %v after the input was cleared; want %q", size, got.Title, err, want)
+			t.Errorf("with %d bytes, the title is %q, %v after the input was cleared; want %q",
+				size, got.Title, err, want)
 		}
 	}
 }

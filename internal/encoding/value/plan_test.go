@@ -183,7 +183,8 @@ func TestDecodeAcceptsFieldsInAnyOrder(t *testing.T) {
 		Age     int
 		Name    string
 	}
-	fits(t, reordered{[]string{"a"}, map[string]int{"b": 1}, 42, "Ada"}, person{Name: "Ada", Age: 42, Tags: []string{"a"}})
+	stored := reordered{[]string{"a"}, map[string]int{"b": 1}, 42, "Ada"}
+	fits(t, stored, person{Name: "Ada", Age: 42, Tags: []string{"a"}})
 }
 
 // anchored points to its own variable after decoding.

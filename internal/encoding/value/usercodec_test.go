@@ -71,7 +71,8 @@ func TestCodecForAnyAppliesToTheWholeValue(t *testing.T) {
 	checkCodec(t, (*holder)(nil), spy)
 	checkCodec(t, "text", spy)
 	checkCodec[any](t, map[string]any{"a": 1.0}, spy)
-	if got, want := strings.Join(seen, ","), "*value_test.holder,*value_test.holder,*string,*interface {}"; got != want {
+	const want = "*value_test.holder,*value_test.holder,*string,*interface {}"
+	if got := strings.Join(seen, ","); got != want {
 		t.Errorf("the codec saw %s, want %s", got, want)
 	}
 	if _, ok := mustCodec[int](t, spy).Integer(); ok || mustCodec[[]byte](t, spy).Encoding() == value.Raw {
