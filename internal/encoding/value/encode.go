@@ -26,10 +26,10 @@ type encoder struct {
 	checks
 }
 
-// checks says how much of an encoding has to be verified, so that readers will be able to decode it.
+// checks says how much of an encoding must be verified, so that readers will be able to decode it.
 type checks struct {
 	checkFit  bool // a part may be too deep or too large, or its marshaler may have written malformed bytes or nil
-	tryDecode bool // a marshaler has written raw msgpack in an any, or no bytes, which it may not accept
+	tryDecode bool // a marshaler wrote raw msgpack in an any, or no bytes, which it may not accept
 }
 
 var encoders = sync.Pool{New: func() any { return &encoder{msgpack: msgpack.NewEncoder(nil)} }}

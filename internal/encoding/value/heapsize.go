@@ -117,11 +117,11 @@ func (r reference) address() address {
 // Sizes and limits of Go's allocator, maps and time zones.
 const (
 	tinyBlock         = 16  // smaller pointer-free objects share a block, which each of them keeps alive
-	maxHeaderlessSize = 512 // larger objects that contain pointers have an objectHeader
+	maxHeaderlessSize = 512 // larger objects that contain pointers start with an objectHeader
 	objectHeader      = 8
 	mapHeader         = 48
 	tableHeader       = 40 // including its pointer in the directory
-	groupSlots        = 8  // a group also has one control byte per slot
+	groupSlots        = 8  // a group also holds one control byte per slot
 	maxTableSlots     = 1024
 	maxInlineSlot     = 128 // larger keys and elements are allocated separately
 	fixedZoneSize     = 176 // a time.Location with one zone and one transition
@@ -226,7 +226,7 @@ func (w *heapWalk) scanReference(r reference, custom bool) {
 	}
 }
 
-// scanCopy is scan for a value that cannot be modified in place. If it has to clip a slice, it returns
+// scanCopy is scan for a value that cannot be modified in place. If it must clip a slice, it returns
 // the value's replacement.
 func (w *heapWalk) scanCopy(v reflect.Value, p *Plan, custom bool) (clipped reflect.Value, ok bool) {
 	if p.memory.hasSlice && v.CanInterface() {

@@ -302,8 +302,8 @@ func (b *planner) finish(p *Plan) {
 	p.native = native && (b.mode == untyped || p.hasMarshaler || libraryAgrees(p))
 }
 
-// libraryAgrees reports whether msgpack encodes the zero value of p as planned. It does not if the application has
-// passed the type to msgpack.Register for its own purposes, and the decoder would not understand the result.
+// libraryAgrees reports whether msgpack encodes the zero value of p as planned. It does not if the application
+// passes the type to msgpack.Register for its own purposes, and the decoder would not understand the result.
 func libraryAgrees(p *Plan) (agrees bool) {
 	defer func() { _ = recover() }() // a registered function need not expect a zero value
 	zero := reflect.New(p.typ).Elem()
@@ -316,7 +316,7 @@ func libraryAgrees(p *Plan) (agrees bool) {
 
 // isNative reports whether msgpack's reflection encodes the type of p as planned, if it does so for its parts.
 func isNative(p *Plan) bool {
-	if p.size > largeTypeBytes { // the encoder has to see it; see checks.checkFit
+	if p.size > largeTypeBytes { // the encoder must see it; see checks.checkFit
 		return false
 	}
 	switch p.class {
@@ -327,7 +327,7 @@ func isNative(p *Plan) bool {
 	case classPointer:
 		return !p.pointsToBytes()
 	case classEncoder, classMarshaler:
-		// In an any, the encoder has to see these; see encoder.tryDecode.
+		// In an any, the encoder must see these; see encoder.tryDecode.
 		return p.mode == typed && msgpackUses(p.typ, p.class)
 	case classBinary, classText:
 		return msgpackUses(p.typ, p.class)

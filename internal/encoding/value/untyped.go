@@ -49,7 +49,7 @@ func (e *encoder) encodeAny(content any, m mode) error {
 		if p.class != classAny {
 			return e.encode(p, p.addressable(v))
 		}
-		content = v.Interface() // a pointer to an any adds no container, so this loop has to end a cycle
+		content = v.Interface() // a pointer to an any adds no container, so this loop must end a cycle
 	}
 	return errTooDeep
 }
