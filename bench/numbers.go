@@ -14,7 +14,7 @@ import (
 // minutes.
 var readmeRuns = []string{
 	"-cases queries -systems imdgo",
-	"-cases zipf -rounds 3 -duration 1500ms -systems imdgo",
+	"-cases zipf/full -rounds 3 -duration 1500ms -systems imdgo",
 	"-cases uniform/full,uniform/partial,heap -rounds 3 -duration 600ms -systems imdgo",
 	"-cases set -callers 1 -rounds 5 -duration 400ms -systems imdgo,redis,redis-wait",
 	"-cases failover/idle,failover/cut -rounds 5 -systems imdgo",

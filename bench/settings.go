@@ -58,7 +58,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.DurationVar(&o.Duration, "duration", time.Second, "duration of each load, excluding the warm-up")
 	flags.Uint64Var(&o.Keys, "keys", 10_000, "number of keys to write and read")
 	flags.Uint64Var(&o.Entries, "entries", 1_000_000, "entries in the memory measurements")
-	flags.IntVar(&o.Products, "products", 500_000, "entries in the cases zipf and uniform")
+	flags.IntVar(&o.Products, "products", 500_000, "entries in the cases zipf and uniform; a small cache has 2 %")
 	flags.Uint64Var(&o.Large, "large", 5_000_000, "entries in the large map; 0 skips it")
 	flags.DurationVar(&o.Idle, "idle", 10*time.Second, "how long to measure an idle cluster")
 	flags.DurationVar(&o.Steady, "steady", time.Minute, "how long to count elections in a healthy cluster")
@@ -87,7 +87,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	case *updateReadmes:
 		err = errors.Join(err, s.planReadmeRuns(*quick, stderr))
 	case *cases == "" && *quick:
-		o.Cases = []string{"set", "get", "read", "local", "zipf", "heap", "lag", "failover"}
+		o.Cases = []string{"set", "get", "read", "local", "zipf/full", "heap", "lag", "failover"}
 	case *cases != "":
 		o.Cases = strings.Split(*cases, ",")
 	}

@@ -25,11 +25,20 @@ type Cache[V any] interface {
 	Set(key string, value V) error
 	// Flush waits until all previous Sets are visible.
 	Flush()
-	// Read performs n lookups, cycling through keys from index from, and returns the number of hits. Each
-	// cache implements the loop itself, so that the measurement includes no interface call.
-	Read(keys []string, from, n int) (found int)
+	// Read looks up the keys, passes each value to use, and returns how many values use has accepted. Each
+	// cache implements the loop itself, so that a lookup is not an interface call.
+	Read(keys []string, use func(V) bool) (found int)
 	// Close releases the cache's resources.
 	Close() error
+}
+
+// A loadingCache also runs the product workloads.
+type loadingCache[V any] interface {
+	Cache[V]
+	// Load is like Read, with a load function that returns loaded at once.
+	Load(keys []string, loaded V, use func(V) bool) (found int)
+	// Write stores value under each key with a separate call, and returns how many calls succeeded.
+	Write(keys []string, value V) (stored int)
 }
 
 // Kind describes a cache implementation.

@@ -4,7 +4,6 @@ import (
 	"errors"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/bench/internal/load"
 )
 
 // CapacityArgs selects a kind of cache and its memory in bytes.
@@ -27,20 +26,20 @@ func capacity(args CapacityArgs) (Capacity, error) {
 	if err != nil {
 		return Capacity{}, err
 	}
-	n := args.Memory / productBytes
+	n := int(args.Memory / productBytes)
 	var c Cache[Product]
-	if args.Kind != "imdgo" {
-		c, err = openProducts(ProductArgs{Kind: args.Kind, Products: int(n)}, newProduct)
-	} else if c, err = openImdgo[Product](imdgo.WithMemoryBytes(args.Memory)); err == nil {
-		err = setProducts(c, int(n), newProduct)
+	if args.Kind == "imdgo" {
+		c, err = openImdgo[Product](imdgo.WithMemoryBytes(args.Memory))
+	} else {
+		c, err = newOtterOfKind[Product](args.Kind, n)
 	}
 	if err != nil {
 		return Capacity{}, err
 	}
-	var found int64
-	for i := range n {
-		found += int64(c.Read([]string{load.Key(uint64(i))}, 0, 1))
+	if err := products.store(c, n); err != nil {
+		return Capacity{}, err
 	}
+	found := int64(products.readAll(c, n))
 	after, err := usageAfterGC()
 	result := Capacity{found, after.Heap - before.Heap}
 	if args.Kind != "imdgo" {

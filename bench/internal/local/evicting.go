@@ -1,6 +1,7 @@
 package local
 
 import (
+	"context"
 	"time"
 
 	"github.com/Yiling-J/theine-go"
@@ -51,13 +52,32 @@ func (c *otterCache[V]) Close() error {
 	return nil
 }
 
-func (c *otterCache[V]) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		if _, ok := c.c.GetIfPresent(keys[i%len(keys)]); ok {
+func (c *otterCache[V]) Read(keys []string, use func(V) bool) (found int) {
+	for _, key := range keys {
+		v, ok := c.c.GetIfPresent(key)
+		if ok && use(v) {
 			found++
 		}
 	}
 	return found
+}
+
+func (c *otterCache[V]) Load(keys []string, loaded V, use func(V) bool) (found int) {
+	loader := otter.LoaderFunc[string, V](func(context.Context, string) (V, error) { return loaded, nil })
+	for _, key := range keys {
+		v, err := c.c.Get(context.Background(), key, loader)
+		if err == nil && use(v) {
+			found++
+		}
+	}
+	return found
+}
+
+func (c *otterCache[V]) Write(keys []string, value V) (stored int) {
+	for _, key := range keys {
+		c.c.Set(key, value)
+	}
+	return len(keys)
 }
 
 type ristrettoCache[V any] struct{ c *ristretto.Cache[string, V] }
@@ -84,9 +104,10 @@ func (c *ristrettoCache[V]) Set(key string, value V) error {
 func (c *ristrettoCache[V]) Flush()       { c.c.Wait() }
 func (c *ristrettoCache[V]) Close() error { c.c.Close(); return nil }
 
-func (c *ristrettoCache[V]) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		if _, ok := c.c.Get(keys[i%len(keys)]); ok {
+func (c *ristrettoCache[V]) Read(keys []string, use func(V) bool) (found int) {
+	for _, key := range keys {
+		v, ok := c.c.Get(key)
+		if ok && use(v) {
 			found++
 		}
 	}
@@ -108,9 +129,10 @@ func (c *theineCache[V]) Set(key string, value V) error {
 func (c *theineCache[V]) Flush()       { c.c.Wait() }
 func (c *theineCache[V]) Close() error { c.c.Close(); return nil }
 
-func (c *theineCache[V]) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		if _, ok := c.c.Get(keys[i%len(keys)]); ok {
+func (c *theineCache[V]) Read(keys []string, use func(V) bool) (found int) {
+	for _, key := range keys {
+		v, ok := c.c.Get(key)
+		if ok && use(v) {
 			found++
 		}
 	}
@@ -128,9 +150,10 @@ func (c *lruCache[V]) Set(key string, value V) error { c.c.Add(key, value); retu
 func (c *lruCache[V]) Flush()                        {}
 func (c *lruCache[V]) Close() error                  { return nil }
 
-func (c *lruCache[V]) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		if _, ok := c.c.Get(keys[i%len(keys)]); ok {
+func (c *lruCache[V]) Read(keys []string, use func(V) bool) (found int) {
+	for _, key := range keys {
+		v, ok := c.c.Get(key)
+		if ok && use(v) {
 			found++
 		}
 	}

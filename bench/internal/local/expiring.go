@@ -16,9 +16,10 @@ func (c *expirableCache[V]) Set(key string, value V) error { c.c.Add(key, value)
 func (c *expirableCache[V]) Flush()                        {}
 func (c *expirableCache[V]) Close() error                  { return nil } // its goroutine cannot be stopped
 
-func (c *expirableCache[V]) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		if _, ok := c.c.Get(keys[i%len(keys)]); ok {
+func (c *expirableCache[V]) Read(keys []string, use func(V) bool) (found int) {
+	for _, key := range keys {
+		v, ok := c.c.Get(key)
+		if ok && use(v) {
 			found++
 		}
 	}
@@ -33,12 +34,11 @@ func (c *goCache[V]) Set(key string, value V) error { c.c.SetDefault(key, value)
 func (c *goCache[V]) Flush()                        {}
 func (c *goCache[V]) Close() error                  { return nil }
 
-func (c *goCache[V]) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		if v, ok := c.c.Get(keys[i%len(keys)]); ok {
-			if _, ok := v.(V); ok {
-				found++
-			}
+func (c *goCache[V]) Read(keys []string, use func(V) bool) (found int) {
+	for _, key := range keys {
+		v, ok := c.c.Get(key)
+		if ok && use(v.(V)) {
+			found++
 		}
 	}
 	return found
@@ -73,10 +73,10 @@ func (c *ttlCache[V]) Close() error {
 	return nil
 }
 
-func (c *ttlCache[V]) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		if item := c.c.Get(keys[i%len(keys)]); item != nil {
-			_ = item.Value()
+func (c *ttlCache[V]) Read(keys []string, use func(V) bool) (found int) {
+	for _, key := range keys {
+		item := c.c.Get(key)
+		if item != nil && use(item.Value()) {
 			found++
 		}
 	}

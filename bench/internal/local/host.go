@@ -3,12 +3,10 @@ package local
 import (
 	"errors"
 	"fmt"
+	"io"
 	"runtime"
-	"sync"
-	"sync/atomic"
-	"time"
+	"runtime/debug"
 
-	"github.com/inelpandzic/imdgo/bench/internal/load"
 	"github.com/inelpandzic/imdgo/bench/internal/process"
 )
 
@@ -24,15 +22,6 @@ const (
 // hotKeys is the number of keys in the hot-read workload.
 const hotKeys = 512
 
-// ReadsArgs describes a measurement of parallel reads.
-type ReadsArgs struct {
-	Procs int           // number of goroutines, and the value of GOMAXPROCS
-	For   time.Duration // duration of the measurement
-}
-
-// Reads holds the wall-clock time and the allocations per read, over all goroutines.
-type Reads struct{ Nanoseconds, Allocations float64 }
-
 // FillArgs requests a new cache of the given kind with the given number of entries.
 type FillArgs struct {
 	Kind    string
@@ -46,20 +35,12 @@ type FillResult struct{ Heap, RSS, Log int64 }
 // logSizer is implemented by caches that have a Raft log.
 type logSizer interface{ LogBytes() int64 }
 
-// reader is the part of a Cache that does not depend on the value type.
-type reader interface {
-	Read(keys []string, from, n int) (found int)
-	Close() error
-}
-
 // A Host runs one cache in a child process.
 type Host struct {
-	kind  string
-	cache reader
-	keys  []string // the keys to read, in order
-	// next is the position in keys. Each round continues where the previous one stopped, so that it does not
-	// reread keys that the previous round has just warmed up.
-	next atomic.Int64
+	cache    io.Closer
+	call     func(keys []string) int // calls the cache once per key, and returns how many calls succeeded
+	next     func() int              // draws the number of the next key
+	baseline int64                   // live heap without the cache
 }
 
 // Handlers returns the request handlers. They are not safe for concurrent use.
@@ -87,65 +68,24 @@ func (h *Host) open(name string) (none process.None, err error) {
 	if !ok {
 		return none, fmt.Errorf("unknown cache %q", name)
 	}
-	cache, err := kind.Sessions(hotKeys)
+	if err := h.prepare(uniform(hotKeys)); err != nil {
+		return none, err
+	}
+	cache, err := sessions.filled(kind.Sessions, hotKeys)
 	if err != nil {
 		return none, err
 	}
-	keys := make([]string, hotKeys)
-	for i := range keys {
-		keys[i] = load.Key(uint64(i))
-		session := Session{User: "Ada", Roles: []string{"reader", "writer"}, Seen: int64(i)}
-		if err := cache.Set(keys[i], session); err != nil {
-			return none, errors.Join(err, cache.Close())
-		}
-	}
-	cache.Flush()
-	return none, h.adopt(name, cache, keys)
+	h.cache = cache
+	h.call = func(keys []string) int { return cache.Read(keys, sessions.use) }
+	return none, nil
 }
 
-// adopt takes ownership of a filled cache, and warms it up with one pass over the keys.
-func (h *Host) adopt(kind string, cache reader, keys []string) error {
-	h.kind, h.cache, h.keys = kind, cache, keys
-	if found := cache.Read(keys, 0, len(keys)); found != len(keys) {
-		return fmt.Errorf("%s: %d of %d reads missed", kind, len(keys)-found, len(keys))
-	}
-	return nil
-}
-
-// reads measures parallel reads for a fixed duration, much like testing.B.RunParallel.
-func (h *Host) reads(args ReadsArgs) (r Reads, err error) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(args.Procs))
-	const chunk = 4096 // reads between two clock checks
-	nextChunk := func() int { return int(h.next.Add(chunk) % int64(len(h.keys))) }
-	for start := time.Now(); time.Since(start) < args.For/4; { // warm up
-		h.cache.Read(h.keys, nextChunk(), chunk)
-	}
-	before, err := process.CurrentUsage()
-	if err != nil {
-		return r, err
-	}
-	var reads, missed atomic.Int64
-	var running sync.WaitGroup
-	start := time.Now()
-	for p := range args.Procs {
-		running.Go(func() {
-			for time.Since(start) < args.For {
-				missed.Add(chunk - int64(h.cache.Read(h.keys, nextChunk()+p*97, chunk)))
-				reads.Add(chunk)
-			}
-		})
-	}
-	running.Wait()
-	elapsed := time.Since(start)
-	after, err := process.CurrentUsage()
-	if err != nil {
-		return r, err
-	}
-	if missed.Load() > 0 {
-		return r, fmt.Errorf("%s: %d of %d reads missed", h.kind, missed.Load(), reads.Load())
-	}
-	n := float64(reads.Load())
-	return Reads{float64(elapsed.Nanoseconds()) / n, float64(after.Mallocs-before.Mallocs) / n}, nil
+// prepare sets the source of the keys, and records the heap that does not belong to the cache.
+func (h *Host) prepare(next func() int) error {
+	h.next = next
+	usage, err := usageAfterGC()
+	h.baseline = usage.Heap
+	return err
 }
 
 // fill measures the memory used by entries with 16-byte keys and 100-byte values.
@@ -154,42 +94,44 @@ func fill(args FillArgs) (f FillResult, err error) {
 	if !ok || kind.Bytes == nil {
 		return f, fmt.Errorf("unknown cache %q", args.Kind)
 	}
-	before, err := usageAfterGC()
+	before, err := usageAfterRelease()
 	if err != nil {
 		return f, err
 	}
-	cache, err := kind.Bytes(args.Entries)
+	var cache Cache[[]byte]
+	if args.Kind == "imdgo" {
+		cache, err = byteSlices.fullImdgo(args.Entries, 0)
+	} else {
+		cache, err = byteSlices.filled(kind.Bytes, args.Entries)
+	}
 	if err != nil {
 		return f, err
 	}
-	for i := range args.Entries {
-		if err := cache.Set(load.Key(uint64(i)), append([]byte(nil), load.Value...)); err != nil {
-			return f, err
-		}
-	}
-	cache.Flush()
-	after, err := usageAfterGC()
+	after, err := usageAfterRelease()
 	if err != nil {
-		return f, err
-	}
-	const samples = 1000
-	var keys []string
-	for i := range samples {
-		keys = append(keys, load.Key(uint64(i*(args.Entries/samples))))
-	}
-	if found := cache.Read(keys, 0, samples); found != samples {
-		return f, fmt.Errorf("%s kept only %d of %d entries", args.Kind, found, samples)
+		return f, errors.Join(err, cache.Close())
 	}
 	f = FillResult{Heap: after.Heap - before.Heap, RSS: after.RSS - before.RSS}
 	if l, ok := cache.(logSizer); ok {
 		f.Log = l.LogBytes()
 	}
-	return f, cache.Close()
+	found := byteSlices.readAll(cache, args.Entries)
+	if found != args.Entries {
+		err = fmt.Errorf("%s kept only %d of %d entries", args.Kind, found, args.Entries)
+	}
+	return f, errors.Join(err, cache.Close())
 }
 
 // usageAfterGC returns the process's usage after a full garbage collection.
 func usageAfterGC() (process.Usage, error) {
 	runtime.GC()
 	runtime.GC()
+	return process.CurrentUsage()
+}
+
+// usageAfterRelease is like usageAfterGC, but also returns the freed memory to the operating system.
+func usageAfterRelease() (process.Usage, error) {
+	runtime.GC()
+	debug.FreeOSMemory()
 	return process.CurrentUsage()
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/inelpandzic/imdgo/bench/internal/load"
 )
 
 func TestEveryCacheIsReadAndFilled(t *testing.T) {
@@ -47,7 +49,10 @@ func TestUnknownCacheIsRejected(t *testing.T) {
 
 func TestProductWorkloadsHitInEveryCache(t *testing.T) {
 	for _, kind := range productKinds {
-		for _, args := range []ProductArgs{{}, {Uniform: true, UUID: true, PercentFull: 40}} {
+		for _, args := range []ProductArgs{
+			{Values: Pointers}, {Values: MappedStructs, Budget: Default}, {Values: Strings, Call: LoadHit},
+			{Values: UUIDStructs, Uniform: true, Budget: Partial}, {Call: LoadMiss}, {Call: Set, Budget: Default},
+		} {
 			args.Kind, args.Products = kind, 5000
 			t.Run(fmt.Sprint(args), func(t *testing.T) {
 				h := new(Host)
@@ -83,14 +88,14 @@ func TestBudgetHoldsNineTenthsOfOttersEntries(t *testing.T) {
 
 func TestFullImdgoEvictsWhenOverfilled(t *testing.T) {
 	const n = 60_000
-	c, err := newFullImdgo(n, newProduct)
+	c, err := products.fullImdgo(n, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := setProducts(c, n+n/10, newProduct); err != nil {
+	if err := products.store(c, n+n/10); err != nil {
 		t.Fatal(err)
 	}
-	if stats := c.(*imdgoCache[Product]).cache.Stats(); stats.Evictions == 0 {
+	if stats := c.cache.Stats(); stats.Evictions == 0 {
 		t.Errorf("got no evictions after writing 10%% more entries: %+v", stats)
 	}
 	if err := c.Close(); err != nil {
@@ -100,7 +105,7 @@ func TestFullImdgoEvictsWhenOverfilled(t *testing.T) {
 
 func TestZipfKeysFollowTheDistribution(t *testing.T) {
 	counts := make(map[string]int)
-	for _, key := range zipfKeys(1000, 100_000) {
+	for _, key := range drawKeys(100_000, load.Zipf(1000, zipfExponent)) {
 		counts[key]++
 	}
 	// The weights of 1,000 ranks sum to 7.73, so the first gets 12.9 % and the tenth 1.32 %.

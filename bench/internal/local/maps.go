@@ -56,13 +56,34 @@ func (c *imdgoCache[V]) Flush() {
 	c.unsent = nil
 }
 
-func (c *imdgoCache[V]) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		if _, ok := c.entries.Get(keys[i%len(keys)]); ok {
+func (c *imdgoCache[V]) Read(keys []string, use func(V) bool) (found int) {
+	for _, key := range keys {
+		v, ok := c.entries.Get(key)
+		if ok && use(v) {
 			found++
 		}
 	}
 	return found
+}
+
+func (c *imdgoCache[V]) Load(keys []string, loaded V, use func(V) bool) (found int) {
+	loader := func(context.Context, string) (V, error) { return loaded, nil }
+	for _, key := range keys {
+		v, err := c.entries.GetOrLoad(context.Background(), key, loader)
+		if err == nil && use(v) {
+			found++
+		}
+	}
+	return found
+}
+
+func (c *imdgoCache[V]) Write(keys []string, value V) (stored int) {
+	for _, key := range keys {
+		if err := c.entries.Set(context.Background(), key, value); err == nil {
+			stored++
+		}
+	}
+	return stored
 }
 
 func (c *imdgoCache[V]) Close() error { return c.cache.Close() }
@@ -78,12 +99,11 @@ func (c *syncMap[V]) Set(key string, value V) error { c.m.Store(key, value); ret
 func (c *syncMap[V]) Flush()                        {}
 func (c *syncMap[V]) Close() error                  { return nil }
 
-func (c *syncMap[V]) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		if v, ok := c.m.Load(keys[i%len(keys)]); ok {
-			if _, ok := v.(V); ok {
-				found++
-			}
+func (c *syncMap[V]) Read(keys []string, use func(V) bool) (found int) {
+	for _, key := range keys {
+		v, ok := c.m.Load(key)
+		if ok && use(v.(V)) {
+			found++
 		}
 	}
 	return found
@@ -97,9 +117,10 @@ func (c *concurrentMap[V]) Set(key string, value V) error { c.m.Set(key, value);
 func (c *concurrentMap[V]) Flush()                        {}
 func (c *concurrentMap[V]) Close() error                  { return nil }
 
-func (c *concurrentMap[V]) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		if _, ok := c.m.Get(keys[i%len(keys)]); ok {
+func (c *concurrentMap[V]) Read(keys []string, use func(V) bool) (found int) {
+	for _, key := range keys {
+		v, ok := c.m.Get(key)
+		if ok && use(v) {
 			found++
 		}
 	}

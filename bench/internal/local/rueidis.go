@@ -47,10 +47,11 @@ func (c *rueidisCache) Set(key string, _ Session) error {
 
 func (c *rueidisCache) Flush() {}
 
-func (c *rueidisCache) Read(keys []string, from, n int) (found int) {
-	for i := from; i < from+n; i++ {
-		get := c.client.B().Get().Key(keys[i%len(keys)]).Cache()
-		if c.client.DoCache(context.Background(), get, TTL).Error() == nil {
+func (c *rueidisCache) Read(keys []string, _ func(Session) bool) (found int) {
+	for _, key := range keys {
+		get := c.client.B().Get().Key(key).Cache()
+		text, err := c.client.DoCache(context.Background(), get, TTL).ToString()
+		if err == nil && useString(text) {
 			found++
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"runtime/pprof"
 	"sync"
 	"sync/atomic"
@@ -181,8 +182,8 @@ func (h *Host) fill(args FillArgs) (none process.None, err error) {
 // usage returns the combined usage of this process and its nodes' subprocesses.
 func (h *Host) usage(forceGC bool) (u process.Usage, err error) {
 	if forceGC {
-		runtime.GC() // twice, because finalizers and sync.Pool delay freeing by a cycle
-		runtime.GC()
+		runtime.GC()         // finalizers and sync.Pool delay freeing by a cycle
+		debug.FreeOSMemory() // garbage must not count as resident
 	}
 	if u, err = process.CurrentUsage(); err != nil {
 		return u, err

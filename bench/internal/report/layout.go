@@ -36,8 +36,7 @@ func (r *Report) tables() (all []table) {
 	for _, l := range loadTables {
 		all = append(all, r.loadTable(l.op, l.title, l.caption))
 	}
-	all = append(all, r.localTable(), r.zipfTable())
-	all = append(all, r.uniformTables()...)
+	all = append(all, r.callTables()...)
 	all = append(all, r.capacityTable(), r.heapTable(), r.clusterTable(), r.failoverTable(),
 		r.steadyTable(), r.largeTable(), r.sizeTable(), r.expiryTable(), r.restartTable(), r.serviceTable())
 	all = append(append(all, r.scaleTables()...), r.baselineTable())
@@ -125,30 +124,6 @@ func (r *Report) formatRange(name, system string, m Metric) string {
 	return fmt.Sprintf("%s (%s – %s)", m.Format(f.Median), m.Format(f.Min), m.Format(f.Max))
 }
 
-func (r *Report) localTable() table {
-	return r.readTable("local", "Reads in one process",
-		"512 hot entries with a TTL where the cache has one, decoded structs; wall-clock time per read, over "+
-			"all goroutines. rueidis reads from the client-side cache of Redis, and does not decode.")
-}
-
-func (r *Report) zipfTable() table {
-	return r.readTable("zipf", "Zipf reads in a full cache",
-		"Structs of 14 fields and 260 encoded bytes, 500,000 by default (50,000 with -quick); Zipf exponent 0.99; "+
-			"every read is a hit. imdgo's memory budget is just large enough for the entries, so it keeps only some "+
-			"of them decoded. otter stores the structs themselves.")
-}
-
-func (r *Report) uniformTables() []table {
-	return []table{
-		r.readTable("uniform/full", "Uniform reads in a full cache",
-			"The structs and the budget of the Zipf reads, with uniform keys: imdgo decodes nearly every value."),
-		r.readTable("uniform/partial", "Uniform reads in a cache that is 40 % full",
-			"imdgo's budget is set with WithMemoryPercent, and decoded values use the free memory."),
-		r.readTable("uniform/uuid", "Uniform reads of structs with a UUID",
-			"As in the cache that is 40 % full, with a field that decodes itself."),
-	}
-}
-
 func (r *Report) capacityTable() table {
 	t := table{
 		title: "Structs in 256 MiB",
@@ -163,23 +138,12 @@ func (r *Report) capacityTable() table {
 	return t
 }
 
-// readTable returns the table of an in-process read workload, measured with one and with two CPUs.
-func (r *Report) readTable(workload, title, caption string) table {
-	t := table{title: title, caption: caption, header: []string{"", "1 CPU", "2 CPUs", "allocations"}}
-	one, two := workload+"/1", workload+"/2"
-	for _, cache := range r.systems(one) {
-		t.rows = append(t.rows,
-			[]string{cache, r.formatRange(one, cache, Time), r.formatRange(two, cache, Time),
-				r.formatMedian(one, cache, Allocs)})
-	}
-	return t
-}
-
 func (r *Report) heapTable() table {
 	t := table{
 		title: "Memory per entry in one process",
 		caption: "16 + 100 bytes; keys and values (168 bytes as Go holds them) included. " +
-			"imdgo's includes Raft's log, whose size is bounded and independent of the number of entries.",
+			"imdgo's budget just holds the entries, and its heap includes Raft's log. Resident memory is measured " +
+			"after the garbage of the fill is released.",
 		header: []string{"", "heap", "of which log", "resident"},
 	}
 	for _, cache := range r.systems("heap") {
@@ -311,7 +275,8 @@ func (r *Report) baselineTable() table {
 	}
 	for _, f := range r.Results {
 		system, isBefore := strings.CutSuffix(f.System, Before)
-		if now, ok := r.Lookup(f.Case, system, f.Metric); ok && isBefore && f.Metric != Max && f.Metric != Allocs {
+		now, ok := r.Lookup(f.Case, system, f.Metric)
+		if ok && isBefore && f.Median > 0 && f.Metric != Max && f.Metric != Allocs && f.Metric != CollectorPerOp {
 			t.rows = append(t.rows, []string{f.Case, system, string(f.Metric), f.Metric.Format(f.Median),
 				f.Metric.Format(now), fmt.Sprintf("%.2f", now/f.Median)})
 		}

@@ -18,8 +18,8 @@ func Summary(r *Report) string {
 			"Redis: " + of(name, "redis", P50) + "; with `WAIT 1`: " + of(name, "redis-wait", P50)}
 	}
 	t := table{header: []string{"Median", "imdgo", "For comparison"}, rows: [][]string{
-		{"Read of a struct from a full cache, Zipf keys", of("zipf/1", imdgoName, Time),
-			"otter: " + of("zipf/1", "otter", Time)},
+		{"Read of a struct from a full cache, Zipf keys", of("zipf/full/1", imdgoName, Time),
+			"otter: " + of("zipf/full/1", "otter", Time)},
 		write("on the leader", "set/leader/1"),
 		write("on a follower", "set/follower/1"),
 		{"Failover after `kill -9` of the leader", of("failover/idle", imdgoName, Time), ""},

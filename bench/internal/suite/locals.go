@@ -17,16 +17,23 @@ import (
 // case name ends with the number of CPUs, as in local/2.
 const caseLocal = "local"
 
-// productCases are the workloads that read many structs in one process.
+// productCases are the workloads that call a cache of many values in one process.
 var productCases = []struct {
-	name, title string
-	args        local.ProductArgs
+	name  string
+	small bool // the cache has a fiftieth of Options.Products
+	args  local.ProductArgs
 }{
-	{"zipf", "Zipf reads of structs in a full cache", local.ProductArgs{}},
-	{"uniform/full", "uniform reads of structs in a full cache", local.ProductArgs{Uniform: true}},
-	{"uniform/partial", "uniform reads of structs in a cache that is 40 % full",
-		local.ProductArgs{Uniform: true, PercentFull: 40}},
-	{"uniform/uuid", "the same, with a UUID field", local.ProductArgs{Uniform: true, PercentFull: 40, UUID: true}},
+	{"zipf/small", true, local.ProductArgs{Budget: local.Default}},
+	{"zipf/load", true, local.ProductArgs{Budget: local.Default, Call: local.LoadHit}},
+	{"zipf/full", false, local.ProductArgs{}},
+	{"zipf/pointers", false, local.ProductArgs{Values: local.Pointers}},
+	{"zipf/map", false, local.ProductArgs{Values: local.MappedStructs}},
+	{"zipf/strings", false, local.ProductArgs{Values: local.Strings}},
+	{"uniform/full", false, local.ProductArgs{Uniform: true}},
+	{"uniform/partial", false, local.ProductArgs{Uniform: true, Budget: local.Partial}},
+	{"uniform/uuid", false, local.ProductArgs{Uniform: true, Budget: local.Partial, Values: local.UUIDStructs}},
+	{"single/set", true, local.ProductArgs{Budget: local.Default, Call: local.Set}},
+	{"single/miss", true, local.ProductArgs{Call: local.LoadMiss}},
 }
 
 // caseCapacity counts the structs that fit into capacityMemory bytes.
@@ -48,8 +55,12 @@ func (r *Run) localStages() (stages []stage) {
 		stages = append(stages, stage{caseLocal, "reads of 512 hot entries, decoded structs", 1, r.hotReads})
 	}
 	for _, c := range productCases {
+		c.args.Products = r.options.Products
+		if c.small {
+			c.args.Products /= 50
+		}
 		if r.selected(c.name) {
-			stages = append(stages, stage{c.name, c.title, 1, r.productReads(c.name, c.args)})
+			stages = append(stages, stage{c.name, report.CallLabels[c.name], 1, r.productReads(c.name, c.args)})
 		}
 	}
 	if r.selected(caseCapacity) {
@@ -80,7 +91,7 @@ func (r *Run) productCaches() []string {
 func (r *Run) productReads(name string, args local.ProductArgs) func(context.Context, int) error {
 	return func(ctx context.Context, _ int) error {
 		return r.localReads(ctx, name, r.productCaches(), local.OpProducts, func(kind string) any {
-			args.Kind, args.Products = kind, r.options.Products
+			args.Kind = kind
 			return args
 		})
 	}
@@ -140,7 +151,7 @@ func (r *Run) localReads(ctx context.Context, workload string, kinds []string, o
 
 func (r *Run) localRead(ctx context.Context, workload string, c cacheProcess, n, round int) error {
 	args := local.ReadsArgs{Procs: n, For: r.options.Duration}
-	if workload == caseLocal { // the product workloads allocate, so only they need rounds that span GC cycles
+	if workload == caseLocal { // many caches take turns, and their times vary little
 		args.For = min(args.For, 300*time.Millisecond)
 	}
 	reads, err := process.Call[local.Reads](ctx, c.Process, local.OpReads, args)
@@ -150,8 +161,10 @@ func (r *Run) localRead(ctx context.Context, workload string, c cacheProcess, n,
 	name := fmt.Sprintf("%s/%d", workload, n)
 	r.report.Add(name, c.kind, report.Time, reads.Nanoseconds)
 	r.report.Add(name, c.kind, report.Allocs, reads.Allocations)
-	r.progress("  %d  %d procs  %-21s %6.1f ns, %.2f allocations", round+1, n, c.kind, reads.Nanoseconds,
-		reads.Allocations)
+	r.report.Add(name, c.kind, report.CollectorPerOp, reads.Collector)
+	r.report.Add(name, c.kind, report.LiveHeap, float64(reads.Heap))
+	r.progress("  %d  %d procs  %-21s %6.1f ns (collector %.1f), %.2f allocations, heap %d MiB", round+1, n, c.kind,
+		reads.Nanoseconds, reads.Collector, reads.Allocations, reads.Heap>>20)
 	return nil
 }
 
