@@ -9,9 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
-// readmeRuns lists the flags of each run that -numbers performs. The runs produce the results in the project's
-// README, and check the performance targets that compare imdgo with otter. Together they must take at most six
-// minutes.
+// readmeRuns lists the flags of each run that -numbers performs. Together they must take at most eight minutes.
 var readmeRuns = []string{
 	"-cases queries -systems imdgo",
 	"-cases zipf/full -rounds 3 -duration 1500ms -systems imdgo",

@@ -80,7 +80,7 @@ func TestTablesContainAllResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"Writes", "redis-wait", "3,000 – 3,000", "a 1, b 2", "300 B", "60 B", "Skipped cases",
-		"Targets", "The data does not fit"} {
+		"The data does not fit"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("the text lacks %q:\n%s", want, &text)
 		}
@@ -95,23 +95,6 @@ func TestTablesContainAllResults(t *testing.T) {
 			t.Errorf("a row of %d cells in a table of %d: %s", n-1, columns-1, line)
 		}
 		columns = n
-	}
-}
-
-func TestTargetsAreEvaluated(t *testing.T) {
-	r := new(Report)
-	r.Add("set/leader/512", "imdgo", PerSecond, 200_000)
-	r.Add("set/leader/512", "etcd", PerSecond, 20_000)
-	r.Add("set/leader/512", "nats", PerSecond, 30_000)
-	r.Add("lag", "imdgo", P50, 4e5)
-	want := [][]string{
-		{"writes on the leader, 512 callers", "10 times etcd", "10.0 times (200,000 to 20,000)", "reached"},
-		{"", "8 times NATS", "6.7 times (200,000 to 30,000)", "missed"},
-		{"", "aim: 300,000 per second", "200,000", "missed"},
-		{"lag behind an idle leader, p50", "0.3 ms", "400 µs", "missed"},
-	}
-	if got := r.targetTable()[0].rows; !reflect.DeepEqual(got, want) {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

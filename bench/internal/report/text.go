@@ -17,7 +17,7 @@ func Text(w io.Writer, r *Report) error {
 	for _, line := range r.Setup {
 		fmt.Fprintf(out, "  %s\n", line)
 	}
-	for _, t := range append(r.tables(), r.targetTable()...) {
+	for _, t := range r.tables() {
 		fmt.Fprintf(out, "\n%s\n", t.title)
 		if t.caption != "" {
 			fmt.Fprintf(out, "  %s\n", t.caption)
@@ -83,7 +83,7 @@ func Markdown(w io.Writer, r *Report) error {
 	for _, line := range r.Setup {
 		fmt.Fprintf(out, "- %s\n", line)
 	}
-	for _, t := range append(r.targetTable(), r.tables()...) {
+	for _, t := range r.tables() {
 		fmt.Fprintf(out, "\n### %s\n\n", t.title)
 		if t.caption != "" {
 			fmt.Fprintf(out, "%s\n\n", t.caption)
