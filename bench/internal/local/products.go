@@ -201,7 +201,7 @@ func (t valueType[V]) fullImdgo(n int, heap int64) (*imdgoCache[V], error) {
 	if err != nil {
 		return nil, err
 	}
-	smallest := max(int64(n)*128, 1<<20) // a lower bound of the budgets that hold all values
+	smallest := max(int64(n)*256, 1<<20) // no smaller budget is tried
 	budget := max(heap, smallest)
 	for attempt := range attempts {
 		c, err := openImdgo[V](imdgo.WithMemoryBytes(budget))
@@ -214,7 +214,11 @@ func (t valueType[V]) fullImdgo(n int, heap int64) (*imdgoCache[V], error) {
 		kept := c.entries.Len()
 		switch {
 		case kept < n:
-			smallest = int64(float64(budget) * margin * float64(n) / float64(max(kept, 1)))
+			growth := margin * float64(n) / float64(max(kept, 1))
+			if growth > 1.2 { // fixed costs would make a long step overshoot
+				growth = min(0.9*growth, 2)
+			}
+			smallest = int64(float64(budget) * growth)
 			budget = smallest
 		case heap == 0:
 			return c, nil
