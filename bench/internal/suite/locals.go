@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/inelpandzic/imdgo/bench/internal/local"
 	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
@@ -127,15 +129,25 @@ func (r *Run) localReads(ctx context.Context, workload string, kinds []string, o
 		}
 	}()
 	for _, kind := range kinds {
-		r.progress("  filling %s", kind)
 		p, err := r.startChild(kind, 0, (*exec.Cmd).Start)
 		if err != nil {
 			return err
 		}
 		children = append(children, cacheProcess{kind, p})
-		if _, err := process.Call[process.None](ctx, p, op, args(baseName(kind))); err != nil {
+	}
+	filling, fillCtx := errgroup.WithContext(ctx) // together, because a fill is not timed
+	for _, c := range children {
+		request := args(baseName(c.kind))
+		filling.Go(func() error {
+			_, err := process.Call[process.None](fillCtx, c.Process, op, request)
 			return err
-		}
+		})
+	}
+	stop := r.keepReporting("  filling")
+	err := filling.Wait()
+	stop()
+	if err != nil {
+		return err
 	}
 	for round := range r.options.Rounds {
 		for _, n := range procs {
@@ -194,10 +206,12 @@ func (r *Run) heapOf(ctx context.Context, kind string) error {
 	if n < 1 {
 		return errors.New("no entries to measure")
 	}
+	stop := r.keepReporting("  filling " + kind)
 	f, err := process.Call[local.FillResult](ctx, p, local.OpFill, local.FillArgs{
 		Kind:    baseName(kind),
 		Entries: int(r.options.Entries),
 	})
+	stop()
 	if err != nil {
 		return err
 	}

@@ -169,6 +169,22 @@ func (r *Run) progress(format string, args ...any) {
 	fmt.Fprintf(r.options.Progress, "%6s  %s\n", at, fmt.Sprintf(format, args...))
 }
 
+// keepReporting prints a progress line every five seconds, until stop is called.
+func (r *Run) keepReporting(text string) (stop func()) {
+	done := make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-done:
+				return
+			case <-time.After(5 * time.Second):
+				r.progress("%s", text)
+			}
+		}
+	}()
+	return func() { done <- struct{}{} }
+}
+
 // note prints a skipped case or a failure, and adds it to the report.
 func (r *Run) note(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
