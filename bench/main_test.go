@@ -159,6 +159,7 @@ func TestQueriesRunInChild(t *testing.T) {
 func TestNumbersUpdatesDocuments(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "bench")
 	r := new(report.Report)
+	r.Add("set/follower/1", "imdgo", report.PerSecond, 1000)
 	r.Add("set/follower/1", "imdgo", report.P50, 777e3)
 	r.Add("queries/expiry/3", "imdgo", report.Queries, 123)
 	err := errors.Join(os.Mkdir(dir, 0o700), writeFile(filepath.Join(dir, numbersJSON), r.JSON))
@@ -177,7 +178,7 @@ func TestNumbersUpdatesDocuments(t *testing.T) {
 		t.Fatalf("exit code %d:\n%s", code, &out)
 	}
 	for path, want := range map[string]string{
-		projectReadme: "| Write on a follower | 777 µs | Redis: (not measured)",
+		projectReadme: "| A lone write on a follower | 777 µs | (not measured)",
 		benchReadme:   "777 µs",
 		numbersSVG:    ">123</text>",
 	} {

@@ -12,10 +12,11 @@ import (
 // readmeRuns lists the flags of each run that -numbers performs. Together they must take at most eight minutes.
 var readmeRuns = []string{
 	"-cases queries -systems imdgo",
-	"-cases zipf/full -rounds 3 -duration 1500ms -systems imdgo",
-	"-cases uniform/full,uniform/partial,heap -rounds 3 -duration 600ms -systems imdgo",
-	"-cases set -callers 1 -rounds 5 -duration 400ms -systems imdgo,redis,redis-wait",
-	"-cases failover/idle,failover/cut -rounds 5 -systems imdgo",
+	"-cases zipf/small,zipf/full -rounds 5 -duration 500ms -systems imdgo",
+	"-cases uniform/full,uniform/partial,single,heap -rounds 3 -duration 300ms -systems imdgo",
+	"-cases get/leader -callers 1 -rounds 3 -duration 400ms -systems redis",
+	"-cases set -callers 1,512 -rounds 3 -duration 700ms -systems imdgo,etcd,nats,redis,redis-wait,redis-pipelined",
+	"-cases failover/idle,failover/cut -rounds 3 -systems imdgo,etcd,nats",
 }
 
 // readmeCaches is the value of -caches in each of readmeRuns.

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -100,6 +101,42 @@ func TestFullImdgoEvictsWhenOverfilled(t *testing.T) {
 	}
 	if err := c.Close(); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestFullImdgoHasOttersHeap(t *testing.T) {
+	heaps := make(map[string]int64)
+	for _, kind := range []string{"imdgo", "otter"} {
+		h := new(Host)
+		if _, err := h.openProducts(ProductArgs{Kind: kind, Products: 30_000, Values: MappedStructs}); err != nil {
+			t.Fatal(err)
+		}
+		r, err := h.reads(ReadsArgs{Procs: 1, For: time.Millisecond})
+		if err := errors.Join(err, h.Close()); err != nil {
+			t.Fatal(err)
+		}
+		heaps[kind] = r.Heap
+	}
+	if ratio := float64(heaps["imdgo"]) / float64(heaps["otter"]); ratio < 0.9 || ratio > 1.1 {
+		t.Errorf("live heaps = %v, want them within 10%% of each other", heaps)
+	}
+}
+
+// The calls allocate, but the collector is off while they run, so its cost can only come from the charge.
+func TestRoundsHaveFreshKeysAndPayForGarbage(t *testing.T) {
+	var last string
+	h := &Host{next: sequence(0), call: func(keys []string) int {
+		if keys[0] <= last {
+			return 0
+		}
+		last = cloned(keys)[len(keys)-1]
+		return len(keys)
+	}}
+	for range 2 {
+		r, err := h.reads(ReadsArgs{Procs: 1, For: time.Millisecond})
+		if err != nil || r.Collector <= 0 || r.Nanoseconds <= r.Collector {
+			t.Errorf("reads() = %+v, %v; want a time that includes a charge for the collector", r, err)
+		}
 	}
 }
 

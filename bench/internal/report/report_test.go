@@ -98,6 +98,17 @@ func TestTablesContainAllResults(t *testing.T) {
 	}
 }
 
+func TestRatioComparesTheSameRound(t *testing.T) {
+	r := new(Report)
+	for _, round := range [][2]float64{{200, 100}, {300, 400}, {1000, 500}} {
+		r.Add("zipf/full/1", imdgoName, Time, round[0])
+		r.Add("zipf/full/1", referenceCache, Time, round[1])
+	}
+	if got := r.formatRatio("zipf/full/1", imdgoName); got != "2.00" {
+		t.Errorf("formatRatio() = %q, want 2.00", got)
+	}
+}
+
 func TestSVGIsWellFormed(t *testing.T) {
 	for name, r := range map[string]*Report{"sample": sample(), "nothing": {}} {
 		var out bytes.Buffer

@@ -8,26 +8,45 @@ import (
 
 const notMeasured = "(not measured)"
 
-// Summary returns the short table for the project's README.
+// Summary returns the short tables for the project's README.
 func Summary(r *Report) string {
 	of := func(name, system string, m Metric) string {
 		return cmp.Or(r.formatMedian(name, system, m), notMeasured)
 	}
-	write := func(where, name string) []string {
-		return []string{"Write " + where, of(name, imdgoName, P50),
-			"Redis: " + of(name, "redis", P50) + "; with `WAIT 1`: " + of(name, "redis-wait", P50)}
+	read := func(label, name string) []string {
+		return []string{label, of(name, imdgoName, Time), of(name, referenceCache, Time),
+			of("get/leader/1", "redis", P50)}
 	}
-	t := table{header: []string{"Median", "imdgo", "For comparison"}, rows: [][]string{
-		{"Read of a struct from a full cache, Zipf keys", of("zipf/full/1", imdgoName, Time),
-			"otter: " + of("zipf/full/1", "otter", Time)},
-		write("on the leader", "set/leader/1"),
-		write("on a follower", "set/follower/1"),
-		{"Failover after `kill -9` of the leader", of("failover/idle", imdgoName, Time), ""},
-		{"Failover after the loss of the leader's host", of("failover/cut", imdgoName, Time), ""},
+	reads := table{header: []string{"Read of a struct, Zipf keys", "imdgo", "otter", "Redis `GET`"}, rows: [][]string{
+		read("Small cache: 10,000 entries", "zipf/small/1"),
+		read("Full cache: 500,000 entries", "zipf/full/1"),
 	}}
+
+	row := func(label, name string, m Metric) []string {
+		return []string{label, of(name, imdgoName, m), of(name, "etcd", m), of(name, "nats", m)}
+	}
+	write := func(label, name string) []string {
+		return append(row(label, name, P50), of(name, "redis", P50), of(name, "redis-wait", P50))
+	}
+	failover := func(label, name string) []string {
+		return append(row(label, name, Time), "", "") // Redis runs without Sentinel
+	}
+	const busy = "set/leader/512"
+	redisRate := of(busy, "redis", PerSecond) + "; pipelined: " + of(busy, "redis-pipelined", PerSecond)
+	header := []string{"Three nodes", "imdgo", "etcd", "NATS KV", "Redis", "Redis, `WAIT 1`"}
+	cluster := table{header: header, rows: [][]string{
+		append(row("Writes per second, 512 callers", busy, PerSecond), redisRate, of(busy, "redis-wait", PerSecond)),
+		write("A lone write on the leader", "set/leader/1"),
+		write("A lone write on a follower", "set/follower/1"),
+		failover("Failover after `kill -9` of the leader", "failover/idle"),
+		failover("Failover after the loss of its host", "failover/cut"),
+	}}
+
 	var b strings.Builder
-	t.markdown(&b)
-	fmt.Fprintf(&b, "\nMeasured on one machine (%s, %d cores) at commit %s.\n", r.Machine.CPU, r.Machine.Cores,
+	reads.markdown(&b)
+	b.WriteString("\n")
+	cluster.markdown(&b)
+	fmt.Fprintf(&b, "\nMedians on one machine (%s, %d cores) at commit %s.\n", r.Machine.CPU, r.Machine.Cores,
 		r.Versions["github.com/inelpandzic/imdgo"])
 	return b.String()
 }
