@@ -95,9 +95,10 @@ func (t valueType[V]) host(h *Host, args ProductArgs) error {
 	}
 	c := opened.(loadingCache[V])
 	h.cache = c
-	// The first pass fills imdgo's memory for decoded values, and the second lets the popular ones take it over.
-	t.readAll(c, args.Products)
-	c.Read(drawKeys(4*args.Products, next), t.use)
+	if args.Budget != Full {
+		t.readAll(c, args.Products) // imdgo has room to keep every value decoded
+	}
+	c.Read(drawKeys(3*args.Products, next), t.use)
 
 	value := t.create(0)
 	switch args.Call {
@@ -223,6 +224,8 @@ func (t valueType[V]) fullImdgo(n int, heap int64) (*imdgoCache[V], error) {
 		case heap == 0:
 			return c, nil
 		default:
+			// Fill the memory for decoded values. Popular keys come first, because imdgo replaces values slowly.
+			c.Read(drawKeys(n, load.Zipf(n, zipfExponent)), t.use)
 			t.readAll(c, n)
 			after, err := usageAfterGC()
 			if err != nil {
