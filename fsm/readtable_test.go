@@ -5,6 +5,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -189,22 +190,25 @@ func TestHitInTheReadTableTakesNoLock(t *testing.T) {
 	})
 }
 
-// BenchmarkReadTableGrowth reports the longest admission while a table grows to two million entries. That is how
-// long a resize can block Apply, unless a garbage collection or the scheduler has interfered.
+// BenchmarkReadTableGrowth times each admission while a table grows to two million entries. About one in 300
+// resizes a segment, so the 99.99th percentile is how long a large resize can block Apply. The longest also
+// includes the pauses of the garbage collector and the scheduler.
 func BenchmarkReadTableGrowth(b *testing.B) {
 	const keys = 2_000_000
 	m := filledMachine(b, keys, 0, 0)
 	table := m.Table(sessions.Name)
-	var longest time.Duration
+	times := make([]time.Duration, 0, keys)
 	for b.Loop() {
 		m.SetLocalShare(0)
 		m.SetLocalShare(math.MaxInt64)
 		table.Walk(func(e *Entry, v *Value) bool {
 			start := time.Now()
 			table.Admit(Found{Entry: e, Value: v}, 0)
-			longest = max(longest, time.Since(start))
+			times = append(times, time.Since(start))
 			return true
 		})
 	}
-	b.ReportMetric(float64(longest.Microseconds()), "µs-longest")
+	slices.Sort(times)
+	b.ReportMetric(float64(times[len(times)-len(times)/10_000].Microseconds()), "µs-p99.99")
+	b.ReportMetric(float64(times[len(times)-1].Microseconds()), "µs-longest")
 }

@@ -111,9 +111,10 @@ func (t *Typed[K, V]) Entries(values map[K]V, opts WriteOptions) iter.Seq2[Key, 
 	}
 }
 
-// Get returns the local value under key in a replicated map, in the five steps of ARCHITECTURE.md. This is the hot
-// path: for an entry in the read table, it takes no lock and allocates nothing.
-func (t *Typed[K, V]) Get(key K) (v V, hit bool) {
+// Get reads the local value under key in a replicated map into *v, which must be zero, in the five steps of
+// ARCHITECTURE.md. This is the hot path: for an entry in the read table, it takes no lock, allocates nothing, and
+// copies the value once.
+func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 	defer func() {
 		if !hit { // skip the cost of recover on a hit
 			t.m.Store.failOnPanic(recover())
@@ -126,7 +127,7 @@ func (t *Typed[K, V]) Get(key K) (v V, hit bool) {
 
 	// 1. Miss if an invalidation is pending, or the replica is too stale.
 	if t.isRestricted() && !t.m.mayReadLocally(k) {
-		return v, t.miss()
+		return t.miss()
 	}
 
 	// 2. Look the key up.
@@ -137,7 +138,7 @@ func (t *Typed[K, V]) Get(key K) (v V, hit bool) {
 		found = t.table.Find(t.kind, k)
 	}
 	if found.Value == nil {
-		return v, t.miss()
+		return t.miss()
 	}
 
 	// 3. Check the expiry. An entry is due if it has expired, or needs a renewal.
@@ -146,15 +147,15 @@ func (t *Typed[K, V]) Get(key K) (v V, hit bool) {
 		found = t.recheckExpiry(found)
 	}
 	if found.Value == nil {
-		return v, t.miss()
+		return t.miss()
 	}
 
 	// 4. Take the value that another reader has decoded, or decode it.
 	if shared, ok := t.sharedValue(found).(*decodedAs[V]); ok {
-		v = shared.value
-	} else if err := t.decodeAndShare(t.table, found, &v); err != nil {
+		*v = shared.value
+	} else if err := t.decodeAndShare(t.table, found, v); err != nil {
 		t.m.WarnUnreadable(err)
-		return v, t.miss()
+		return t.miss()
 	}
 
 	// 5. Record the read.
@@ -163,14 +164,15 @@ func (t *Typed[K, V]) Get(key K) (v V, hit bool) {
 	}
 	t.table.MarkRead(found.Entry)
 	t.hits.add()
-	return v, true
+	return true
 }
 
 // GetMany is [Typed.Get] for several keys.
 func (t *Typed[K, V]) GetMany(keys []K) map[K]V {
 	values := make(map[K]V, len(keys))
 	for _, key := range keys {
-		if v, ok := t.Get(key); ok {
+		var v V
+		if t.Get(key, &v) {
 			values[key] = v
 		}
 	}

@@ -46,9 +46,13 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 		var hits []kv.Hit
 		var missing []K
 		for _, key := range keys {
-			if v, ok := t.Map.Get(key); !ok {
+			var v V
+			if !t.Map.Get(key, &v) {
 				missing = append(missing, key)
-			} else if values[key] = v; t.loader.RefreshAfter != 0 {
+				continue
+			}
+			values[key] = v
+			if t.loader.RefreshAfter != 0 {
 				hits = append(hits, t.Map.Peek(key))
 			}
 		}
