@@ -113,17 +113,3 @@ func TestBufferOfAppliedBatchIsReused(t *testing.T) {
 		b.calls.Wait()
 	})
 }
-
-func TestGatherWaitsOnceForCallersThatDoNotReturn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newQueueTest(t)
-		for range minGatherCallers {
-			b.call(time.Minute, set, ignore)
-		}
-		b.apply(b.takeBatch(), command.Applied)
-		b.calls.Wait()
-		if !b.Gather() || b.Gather() {
-			t.Error("want true and false: Gather must wait once for callers that do not return")
-		}
-	})
-}

@@ -29,11 +29,8 @@ const (
 	// maxQueueBytes bounds the size of the queued operations, which pile up mostly while there is no
 	// leader. Additional callers block before their operation is encoded.
 	maxQueueBytes = 64 << 20
-	// If a batch completes with at least minGatherCallers callers, the next batch is briefly delayed, so
-	// that these callers can add their next operations to it. [Queue.Gather] yields the processor at most
-	// maxGatherYields times while it waits for them.
-	minGatherCallers = 8
-	maxGatherYields  = 16
+	// manyReaders is the number of readers of one barrier from which the next barrier waits for them.
+	manyReaders = 8
 )
 
 // A Queue batches the operations submitted on this node and tracks them until they complete. It
@@ -51,13 +48,12 @@ type Queue struct {
 	// instead of waiting for a leader. It must not block or use the queue.
 	QuorumLost func() bool
 
-	clock           *clock.Clock
-	wake            chan struct{} // signaled when the sender has work
-	queueBytes      *semaphore.Weighted
-	timeout         time.Duration
-	maxEntrySize    func() int64 // returns the maximum size of a log entry
-	leaderKnown     atomic.Bool
-	expectedCallers atomic.Int64 // number of callers that just received an outcome and may call again
+	clock        *clock.Clock
+	wake         chan struct{} // signaled when the sender has work
+	queueBytes   *semaphore.Weighted
+	timeout      time.Duration
+	maxEntrySize func() int64 // returns the maximum size of a log entry
+	leaderKnown  atomic.Bool
 
 	mu          sync.Mutex // guards the fields below, and every queued batch
 	batches     []*batch   // in sequence order; see openBatch
@@ -136,41 +132,9 @@ func (q *Queue) add(d deadline, size int, encode Encode, c constraints) (*batch,
 		unsent.first++
 	}
 	q.nextSeq++
-	q.callerReturned()
 	b.constraints = c
 	b.sealed = len(b.ops) >= maxBytes || len(b.opEnds) >= maxBatchOps || c != constraints{}
 	return b, len(b.opEnds) - 1, q.watch(b, d), nil
-}
-
-// Gather yields briefly so that callers that have just received an outcome can add their next
-// operation to the batch that is about to be sent or proposed. It reports whether it waited.
-//
-// Without it, concurrent callers split into two groups, each of which waits while the other's batch
-// is replicated. With 64 callers, that lowers throughput from 195,000 to 160,000 writes per second.
-func (q *Queue) Gather() (waited bool) {
-	for i := 0; i < maxGatherYields && q.expectedCallers.Load() > 0; i++ {
-		waited = true
-		cheap := wait.Yield()
-		if !cheap {
-			break
-		}
-	}
-	if waited {
-		q.expectedCallers.Store(0)
-	}
-	return waited
-}
-
-// ExpectsCallers reports whether many callers have just received an outcome and are likely to submit again
-// immediately.
-func (q *Queue) ExpectsCallers() bool { return q.expectedCallers.Load() > 0 }
-
-// callerReturned records that a caller has joined a batch, so Gather has one caller fewer to wait for. q.mu
-// must be held.
-func (q *Queue) callerReturned() {
-	if q.expectedCallers.Load() > 0 {
-		q.expectedCallers.Add(-1)
-	}
 }
 
 // openBatch returns the batch of the given class that still accepts operations, or nil, and the batches after it.
@@ -241,9 +205,6 @@ func (q *Queue) resolve(b *batch, results []command.Result, timestamp int64) {
 	q.clock.ObserveOwnWrite(timestamp)
 	b.results, b.timestamp = results, timestamp
 	q.recordLatency(b)
-	if b.waiters >= minGatherCallers {
-		q.expectedCallers.Store(int64(b.waiters))
-	}
 	q.drop(b)
 	b.complete()
 	wait.Notify(q.wake)

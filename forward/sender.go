@@ -93,7 +93,6 @@ func (s *Sender) step() time.Duration {
 
 // sendAll sends batches until nextBatch returns no more. It returns false if the leader has rejected one.
 func (s *Sender) sendAll(c *leaderConn) bool {
-	s.queue.Gather()
 	for {
 		a := s.queue.nextBatch(c)
 		if a == nil {

@@ -147,7 +147,7 @@ func (r *Reads) barrier(ctx context.Context) (readTime int64, err error) {
 	}(time.Now())
 	var requested forward.Moment
 	resets := r.Resets()
-	useReadIndex := r.batcher.waiting.Add(1) <= maxReadIndexReaders && !r.metadata.Writes.ExpectsCallers()
+	useReadIndex := r.batcher.waiting.Add(1) <= maxReadIndexReaders
 	defer r.batcher.waiting.Add(-1)
 	switch {
 	case r.node.dir != nil:

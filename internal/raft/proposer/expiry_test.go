@@ -45,7 +45,6 @@ func (b *backlog) lead(t *testing.T, commitTime time.Duration) (p *Proposer, app
 		OnAccepting:       func() {},
 		CatchUp:           func(context.Context) bool { return true },
 		Prepare:           func(context.Context) bool { return true },
-		AwaitWriters:      func() bool { return false },
 		MaxEntrySize:      func() int64 { return 1 }, // no submissions are merged
 		MaxVictimListSize: func() int { return 0 },
 		FirstVersion:      func() uint64 { return 0 },

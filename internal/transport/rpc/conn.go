@@ -23,9 +23,6 @@ const (
 	// maxUnreadBytes is the size of the unwritten responses above which a connection is closed, if the pool
 	// is also over its memory limit.
 	maxUnreadBytes = 64 << 10
-	// fewRequests is the number of outstanding requests up to which a writer writes immediately. Above it,
-	// the writer first yields, so that other goroutines can add frames to the same write.
-	fewRequests = 8
 	// checkInterval is the time between health checks of a connection.
 	checkInterval = 500 * time.Millisecond
 	// maxSilentChecks is the number of checks after which a connection is closed if responses are
@@ -171,9 +168,6 @@ func (c *conn) claimWriter() bool {
 // output remains, another goroutine continues, so that the caller is not held up by frames that other
 // goroutines keep adding. The caller must have become the connection's writer through claimWriter.
 func (c *conn) write(maxWrites int) {
-	if c.isBusy() {
-		wait.Yield() // let other goroutines add frames, since a system call costs far more than a frame
-	}
 	for out, n := c.nextWrite(nil, 0, maxWrites != 0); len(out) > 0; out, n = c.nextWrite(out, n, maxWrites != 0) {
 		maxWrites--
 		c.writeAll(out)
@@ -198,13 +192,6 @@ func (c *conn) recordWrite(err error) {
 
 // writeAsync flushes the output on another goroutine.
 func (c *conn) writeAsync() { c.peer.pool.startWriter(func() { c.write(-1) }) }
-
-// isBusy reports whether more than fewRequests requests are outstanding.
-func (c *conn) isBusy() bool {
-	c.peer.mu.Lock()
-	defer c.peer.mu.Unlock()
-	return len(c.peer.outstanding)+int(c.inbound.Load()) > fewRequests
-}
 
 // nextWrite recycles the buffer just written, which held releasedBytes bytes of responses. It returns the
 // next buffer to write, and the size of the responses in it. If there is no more output, the caller stops
