@@ -145,6 +145,7 @@ func TestViewOfClearedMapRetainsNoDecodedValues(t *testing.T) {
 	e, v := table.Lookup(sessions.Type, fmt.Sprint(r.keys-1))
 	r.do(0, clearMap())
 	if retained := r.Account().Retained; retained != used || decodedOf(table, e, v) != nil {
-		t.Errorf("the view retains %d bytes for entries of %d, and the decoded value %v", retained, used, decodedOf(table, e, v))
+		t.Errorf("the view retains %d bytes for entries of %d, and the decoded value %v", retained, used,
+			decodedOf(table, e, v))
 	}
 }

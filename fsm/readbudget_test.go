@@ -58,7 +58,8 @@ func (b *readBudget) checkCounts(tables map[string]*Table) error {
 			continue
 		}
 		if s.readTable.used != usedBy[&s.readTable] {
-			return fmt.Errorf("the table of %q holds %d bytes, and says %d", name, usedBy[&s.readTable], s.readTable.used)
+			return fmt.Errorf("the table of %q holds %d bytes, and says %d", name, usedBy[&s.readTable],
+				s.readTable.used)
 		}
 		s.sequence.each(func(e *Entry) {
 			if got := e.localBits.Load() & (slotBit | decodedBit); got != flags[e] {
