@@ -1,10 +1,10 @@
 package fsm
 
 import (
-	"math"
 	"sync"
 	"sync/atomic"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 )
 
@@ -14,6 +14,8 @@ const (
 	readsPerAdmission = 16
 	// maxSecondChances limits the number of recently read entries that one eviction spares.
 	maxSecondChances = 64
+	// evictionStep is the memory in bytes that a reader frees for a large value before it releases the mutex.
+	evictionStep = 64 << 10
 	// slotsPerStep is the number of slots for which a segment gets one step of the hand per round.
 	slotsPerStep = 16
 	// goldenStep is 1<<32 divided by the golden ratio. Steps of this size spread evenly over a segment, whereas a
@@ -63,6 +65,11 @@ func (b *readBudget) add(t *readTable, hash uint32, f Found) {
 		return
 	}
 	defer b.mu.Unlock()
+	for room := int64(evictionStep); room < cost && cost <= b.maxBytes.Load(); room += evictionStep {
+		b.evictFor(room)
+		b.mu.Unlock() // lets Apply in
+		b.mu.Lock()
+	}
 	if cost > b.maxBytes.Load() || t.cleared || e.has(decodedBit) {
 		return
 	}
@@ -134,6 +141,14 @@ func (b *readBudget) addSegment(s *readSegment) {
 	b.segments = append(b.segments, s)
 }
 
+func (b *readBudget) removeSegment(s *readSegment) {
+	last := len(b.segments) - 1
+	b.segments[s.position] = b.segments[last]
+	b.segments[s.position].position = s.position
+	b.segments[last] = nil
+	b.segments = b.segments[:last]
+}
+
 // entryChanged frees the decoded value of an entry that was overwritten, and the slot of one that was removed. If
 // only the expiry has changed, old is the previous value, and otherwise nil.
 //
@@ -171,16 +186,15 @@ func (b *readBudget) clear(t *readTable) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.cleared = true
-	if t.directory.Swap(nil) == nil {
+	d := t.directory.Swap(nil)
+	if d == nil {
 		return
 	}
 	b.charge(t, -t.used)
-	all := b.segments
-	b.segments = nil
-	for _, s := range all {
-		if s.table != t {
-			b.addSegment(s)
-		}
+	for i := 0; i < len(d.segments); {
+		s := d.segments[i].Load()
+		b.removeSegment(s)
+		i += 1 << (d.depth - s.depth)
 	}
 }
 
@@ -226,6 +240,7 @@ func (b *readBudget) evictFor(cost int64) {
 			spared++
 			s.slots[i].reads.Store(reads - 1)
 		default:
+			spared = 0
 			b.remove(s, i)
 		}
 	}
@@ -258,9 +273,9 @@ func (b *readBudget) advanceHand() (*readSegment, int) {
 // one version.
 type DecodedValue struct {
 	Value  any
-	Schema uint32 // the schema version of the reader that has decoded it
+	Format command.Format // that of the reader that has decoded it
 
-	cost   uint32
+	cost   int64
 	source atomic.Pointer[Value]
 	expiry atomic.Int64 // that of source, which saves reading it
 }
@@ -275,11 +290,11 @@ func (d *DecodedValue) bytes() int64 {
 	if d == nil {
 		return 0
 	}
-	return int64(d.cost)
+	return d.cost
 }
 
 // MaxDecoded returns the size in bytes of the largest decoded value that [Table.Admit] can accept.
-func (t *Table) MaxDecoded() int64 { return min(t.machine.readBudget.maxBytes.Load(), math.MaxInt32) }
+func (t *Table) MaxDecoded() int64 { return t.machine.readBudget.maxBytes.Load() }
 
 // Admits reports whether a reader of e should call [Table.Admit], with a decoded value or without. If the read
 // tables are full, that holds only for an entry that is read repeatedly. It takes no lock.
@@ -296,11 +311,11 @@ func (t *Table) Admits(e *Entry, decoded bool) bool {
 // caller looked it up.
 func (t *Table) Admit(f Found, bytes int64) {
 	s := t.state.Load()
-	if s == nil || f.Entry.value.Load() != f.Value || bytes > math.MaxInt32 {
+	if s == nil || f.Entry.value.Load() != f.Value {
 		return
 	}
 	if d := f.Decoded; d != nil {
-		d.cost = uint32(bytes)
+		d.cost = bytes
 		d.setSource(f.Value)
 	}
 	hash := s.index.hash(f.Entry.Key())

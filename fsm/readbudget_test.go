@@ -271,3 +271,20 @@ func TestReadCounterLeavesTheFlagsAlone(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeValueDisplacesManySmallEntries(t *testing.T) {
+	const keys = 10 * evictionStep / slotCost
+	m := filledMachine(t, keys, 0, 0)
+	m.SetLocalShare(keys * slotCost)
+	table := m.Table(sessions.Name)
+	table.Walk(func(e *Entry, v *Value) bool {
+		table.Admit(Found{Entry: e, Value: v}, 0)
+		return true
+	})
+	e, v := table.Lookup(sessions.Type, benchKey(0))
+	admit(table, e, v, "large", 5*evictionStep)
+	if decodedOf(table, e, v) != "large" {
+		t.Error("the large value was not admitted")
+	}
+	must(t, m.readBudget.checkCounts(m.tables))
+}

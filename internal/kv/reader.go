@@ -27,13 +27,15 @@ type reader struct {
 	renewThreshold int64
 	bounded        bool
 	sharesValues   bool // decoded values are kept in the read table; raw ones need no decoding
+	mayBeBytes     bool // a value can be a []byte, which is never shared, because callers may modify it
 }
 
 func newReader(m *Map) reader {
 	r := reader{m: m, node: m.Store.Node, hits: &m.Counters.Hits, pending: &m.Shared.pending,
 		pendingTags: &m.Store.tags.pending, kind: m.Target.Type, format: m.Target.Format,
 		renewThreshold: m.renewThreshold, bounded: m.guarantee.Bounded,
-		sharesValues: !m.Schema.CopyOnRead && m.Schema.Plan.Encoding() != value.Raw}
+		sharesValues: !m.Schema.CopyOnRead && m.Schema.Plan.Encoding() != value.Raw,
+		mayBeBytes:   reflect.TypeFor[[]byte]().AssignableTo(m.Schema.ValueType)}
 	if m.local != nil {
 		r.table = m.local.Table
 	}
@@ -68,7 +70,7 @@ func (r *reader) decodesDirectly(f command.Format) bool {
 // sharedValue returns the *decodedAs in found if this reader may use it, and otherwise nil. The caller checks its
 // type.
 func (r *reader) sharedValue(found fsm.Found) any {
-	if found.Decoded == nil || !r.sharesValues || found.Decoded.Schema != r.format.Schema() {
+	if found.Decoded == nil || !r.sharesValues || found.Decoded.Format != r.format {
 		return nil
 	}
 	return found.Decoded.Value
@@ -77,21 +79,12 @@ func (r *reader) sharedValue(found fsm.Found) any {
 // share measures found.Decoded, and adds it to the read table. variable points to its value field. A value whose
 // size cannot be measured is not added, because it could exceed the budget.
 func (r *reader) share(table *fsm.Table, found fsm.Found, variable any) {
-	if v := reflect.ValueOf(variable).Elem(); v.Kind() == reflect.Interface && holdsBytes(v.Interface()) {
-		return
-	}
 	bytes, ok := r.m.Schema.Plan.HeapSize(variable, found.Value.Bytes(), table.MaxDecoded(), fsm.AllocSize)
 	if !ok {
 		return
 	}
 	// The record and the variable are a single allocation.
 	allocated := func(pointer any) int64 { return fsm.AllocSize(int(reflect.TypeOf(pointer).Elem().Size())) }
-	found.Decoded.Schema = r.format.Schema()
+	found.Decoded.Format = r.format
 	table.Admit(found, bytes-allocated(variable)+allocated(found.Decoded.Value))
-}
-
-// holdsBytes reports whether v is a []byte, which callers may modify.
-func holdsBytes(v any) bool {
-	_, ok := v.([]byte)
-	return ok
 }

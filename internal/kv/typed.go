@@ -112,8 +112,8 @@ func (t *Typed[K, V]) Entries(values map[K]V, opts WriteOptions) iter.Seq2[Key, 
 }
 
 // Get reads the local value under key in a replicated map into *v, which must be zero, in the five steps of
-// ARCHITECTURE.md. This is the hot path: for an entry in the read table, it takes no lock, allocates nothing, and
-// copies the value once.
+// ARCHITECTURE.md. This is the hot path: for an entry in the read table, it takes no lock, and allocates nothing
+// unless it must decode or copy the value.
 func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 	defer func() {
 		if !hit { // skip the cost of recover on a hit
@@ -145,9 +145,9 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 	due := t.node.Expired(found.Expiry() - t.renewThreshold)
 	if due {
 		found = t.recheckExpiry(found)
-	}
-	if found.Value == nil {
-		return t.miss()
+		if found.Value == nil {
+			return t.miss()
+		}
 	}
 
 	// 4. Take the value that another reader has decoded, or decode it.
@@ -316,10 +316,15 @@ func (t *Typed[K, V]) decodeAndShare(table *fsm.Table, found fsm.Found, v *V) (e
 	if err := t.codec.DecodeInto(data, v); err != nil {
 		return err
 	}
-	if !table.Admits(found.Entry, t.sharesValues) {
+	shares := t.sharesValues
+	if t.mayBeBytes {
+		_, isBytes := any(*v).([]byte)
+		shares = shares && !isBytes
+	}
+	if !table.Admits(found.Entry, shares) {
 		return nil
 	}
-	if !t.sharesValues {
+	if !shares {
 		table.Admit(fsm.Found{Entry: found.Entry, Value: found.Value}, 0)
 		return nil
 	}

@@ -156,3 +156,14 @@ func TestRejectionsNameARemedy(t *testing.T) {
 		}
 	}
 }
+
+func TestBytesWithACodecAreNotShared(t *testing.T) {
+	t.Parallel()
+	m := open[string, []byte](t, newSingleNode(t), "m", imdgo.Codec(json.Marshal, json.Unmarshal))
+	ok(t, m.Set(ctx, "k", []byte("stored")))
+	for range 3 {
+		b, _ := m.Get("k")
+		wantResults(t, string(b), "stored")
+		clear(b)
+	}
+}
