@@ -59,16 +59,18 @@ func (b *readBudget) admits(t *readTable, e *Entry) bool {
 // entries, unless it would have to wait for the mutex.
 func (b *readBudget) add(t *readTable, hash uint32, f Found) {
 	e, cost := f.Entry, slotCost+f.Decoded.bytes()
+	for room := int64(evictionStep); room < cost; room += evictionStep {
+		if !b.fits(room) && !b.tryEvictFor(room, cost) {
+			return
+		}
+	}
 	if b.fits(cost) {
 		b.mu.Lock()
-	} else if !b.mu.TryLock() {
+		defer b.mu.Unlock()
+	} else if b.mu.TryLock() {
+		defer b.mu.Unlock()
+	} else {
 		return
-	}
-	defer b.mu.Unlock()
-	for room := int64(evictionStep); room < cost && cost <= b.maxBytes.Load(); room += evictionStep {
-		b.evictFor(room)
-		b.mu.Unlock() // lets Apply in
-		b.mu.Lock()
 	}
 	if cost > b.maxBytes.Load() || t.cleared || e.has(decodedBit) {
 		return
@@ -88,6 +90,20 @@ func (b *readBudget) add(t *readTable, hash uint32, f Found) {
 	if e.value.Load() != f.Value { // e has changed, and the writer may have missed the bits; see entryChanged
 		b.remove(s, i)
 	}
+}
+
+// tryEvictFor frees a part of the room for a large entry, so that Apply can take the mutex between the parts. It
+// reports false if the mutex is taken, or if the entry cannot fit.
+func (b *readBudget) tryEvictFor(room, cost int64) bool {
+	if !b.mu.TryLock() {
+		return false
+	}
+	defer b.mu.Unlock()
+	if cost > b.maxBytes.Load() {
+		return false
+	}
+	b.evictFor(room)
+	return true
 }
 
 func (b *readBudget) addSlot(t *readTable, hash uint32, e *Entry) {
