@@ -92,7 +92,9 @@ func TestValuesAndLimitsOfImdgo(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		node, ctx := imdgotest.NewCluster(t, 1).Leader(), t.Context()
-		users, u := open[*user](t, node, "users"), &user{"secret", 36, struct{ City string }{"London"}}
+		users, u := open[*user](t, node, "users"), &user{"secret", 36, map[string]string{"City": "London"}}
+		verify(t, "a struct in an any is rejected",
+			errors.Is(users.Set(ctx, "ada", &user{Home: struct{ City string }{}}), imdgo.ErrInvalid))
 		verify(t, "a negative TTL is invalid", errors.Is(users.Set(ctx, "ada", u, imdgo.TTL(-1)), imdgo.ErrInvalid))
 		verify(t, "TTL(0) is valid", users.Set(ctx, "ada", u, imdgo.TTL(0)) == nil)
 		u.Password = "changed"
