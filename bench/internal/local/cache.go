@@ -35,7 +35,7 @@ type Cache[V any] interface {
 // A loadingCache also runs the product workloads.
 type loadingCache[V any] interface {
 	Cache[V]
-	// Load is like Read, with a load function that returns loaded at once.
+	// Load is like Read, with a load function that returns loaded immediately.
 	Load(keys []string, loaded V, use func(V) bool) (found int)
 	// Write stores value under each key with a separate call, and returns how many calls succeeded.
 	Write(keys []string, value V) (stored int)
