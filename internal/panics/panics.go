@@ -119,8 +119,8 @@ func AfterDone(fail func(error), ctx context.Context, f func()) (stop func() boo
 	return context.AfterFunc(ctx, func() { defer Catch(fail); f() })
 }
 
-// A Group is like a [sync.WaitGroup] that recovers the panics of its goroutines. The zero value is ready
-// for use.
+// A Group owns goroutines. It is like a [sync.WaitGroup], but recovers their panics, and can be closed. The zero
+// value is ready for use.
 type Group struct {
 	// Fail stops the node if a goroutine panics. If it is nil, Wait re-raises the panic instead. That is
 	// enough if the caller of Go calls Wait right away, and itself runs under [Catch].
@@ -128,10 +128,18 @@ type Group struct {
 
 	running  sync.WaitGroup
 	panicked atomic.Pointer[Error] // the first panic, if Fail is nil
+
+	mu     sync.RWMutex // read-locked while a goroutine is added, so that none is added after Close returns
+	closed bool
 }
 
-// Go calls f in a new goroutine.
-func (g *Group) Go(f func()) {
+// Go calls f in a new goroutine. If the group is closed, it returns false instead.
+func (g *Group) Go(f func()) bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	if g.closed {
+		return false
+	}
 	g.running.Go(func() {
 		if g.Fail != nil {
 			defer Catch(g.Fail)
@@ -140,6 +148,15 @@ func (g *Group) Go(f func()) {
 		}
 		f()
 	})
+	return true
+}
+
+// Close makes later calls of Go return false. It neither stops the running goroutines nor waits for them. An owner
+// whose Go may race with its Wait must call Close first.
+func (g *Group) Close() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.closed = true
 }
 
 // Wait blocks until all of the group's goroutines have returned.

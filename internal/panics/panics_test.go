@@ -3,6 +3,8 @@ package panics_test
 import (
 	"errors"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -43,4 +45,50 @@ func TestDeferredWaitStopsTheNodeFirst(t *testing.T) {
 		g.Go(func() { <-stopped })
 		panic(errPlanted)
 	}()
+}
+
+func TestClosedGroupStartsNothing(t *testing.T) {
+	var g panics.Group
+	release := make(chan struct{})
+	finished := false
+	started := g.Go(func() {
+		<-release
+		finished = true
+	})
+	if !started {
+		t.Fatal("Go returned false before Close")
+	}
+	g.Close() // must not wait for the goroutine
+	if g.Go(func() { t.Error("a goroutine ran after Close") }) {
+		t.Error("Go returned true after Close")
+	}
+	close(release)
+	g.Wait()
+	if !finished {
+		t.Error("Wait returned before the goroutine")
+	}
+}
+
+func TestWaitCoversGoroutinesThatRaceWithClose(t *testing.T) {
+	for range 100 {
+		var (
+			g                 panics.Group
+			callers           sync.WaitGroup
+			started, finished atomic.Int32
+		)
+		for range 4 {
+			callers.Go(func() {
+				if g.Go(func() { finished.Add(1) }) {
+					started.Add(1)
+				}
+			})
+		}
+		g.Close()
+		g.Wait()
+		got := finished.Load()
+		callers.Wait()
+		if want := started.Load(); got != want {
+			t.Fatalf("Wait returned after %d of %d goroutines", got, want)
+		}
+	}
 }
