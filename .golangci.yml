@@ -131,10 +131,14 @@ linters:
             - pkg: github.com/inelpandzic/imdgo/fsm
             - pkg: github.com/inelpandzic/imdgo/internal/raft/datadir
             - pkg: github.com/inelpandzic/imdgo/internal/transport/rpc
+        storage:
+          files: [*engine, *maps, *cluster, *raft, "!**/fsm/*"]
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/memory
 
         # All other packages are leaves. They import only errs and the base, which imports no other package here.
         leaves:
-          files: [*engine, *maps, *cluster, *raft, "!**/{fsm,datadir,rpc}/*"]
+          files: [*engine, *maps, *cluster, *raft, "!**/{fsm,memory,datadir,rpc}/*"]
           list-mode: lax
           deny: [pkg: github.com/inelpandzic/imdgo]
           allow:

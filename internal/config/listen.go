@@ -9,9 +9,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -45,7 +45,7 @@ func Listen(c *Config) (node.Config, error) {
 		ClusterName: c.Cluster,
 		Clock:       c.Clock,
 		Timeout:     c.Timeout,
-		Budget:      group.NewBudget(budget.total, c.DataDir != ""),
+		Budget:      memory.NewBudget(budget.total, c.DataDir != ""),
 		ReadBudget:  budget.read,
 		Partitions:  c.Partitions,
 		DataDir:     c.DataDir,

@@ -10,13 +10,13 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/config/memlimit"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // MinMemory is the smallest allowed memory budget, in bytes.
-const MinMemory = group.MinBudget
+const MinMemory = memory.MinBudget
 
 // budgetSettings holds the memory options.
 type budgetSettings struct {

@@ -15,6 +15,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -29,7 +30,7 @@ func startSingleNode(t *testing.T, dir string) (*Node, *group.Replica) {
 		Clock:   clock.System{},
 		Timeout: 10 * time.Second,
 		DataDir: dir,
-		Budget:  group.NewBudget(2<<20, dir != ""),
+		Budget:  memory.NewBudget(2<<20, dir != ""),
 		Logger:  hclog.NewNullLogger(),
 	})
 	if err != nil {

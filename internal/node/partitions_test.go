@@ -14,9 +14,9 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -75,7 +75,7 @@ func (p *testCluster) start(i int) *node.Node {
 		Network:    network,
 		Clock:      p.clock.Node(host(i)),
 		Timeout:    10 * time.Second,
-		Budget:     group.NewBudget(64<<20, false),
+		Budget:     memory.NewBudget(64<<20, false),
 		Partitions: node.PartitionsConfig{Shape: partition.Shape{ReplicationFactor: 2}, Percent: 50},
 		Logger:     p.logger(i),
 	})

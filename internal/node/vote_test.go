@@ -12,7 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/membership"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -64,7 +64,7 @@ func startWithNonMember(t *testing.T) (*Node, *rpc.Pool) {
 		Network:  transport.TCP{},
 		Clock:    clock.System{},
 		Timeout:  time.Second,
-		Budget:   group.NewBudget(2<<20, false),
+		Budget:   memory.NewBudget(2<<20, false),
 		Logger:   hclog.NewNullLogger(),
 	})
 	if err != nil {

@@ -6,17 +6,17 @@ import (
 	"slices"
 
 	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // shares is a node's memory budget, divided between replicated and partitioned maps in the configured ratio.
 // It ignores the memory that either borrows from the other.
-type shares struct{ replicated, partitions group.Budget }
+type shares struct{ replicated, partitions memory.Budget }
 
 func sharesOf(h *health.ReplicaStats) (s shares) {
-	s.replicated, s.partitions = group.SplitBudget(min(h.Total, placement.MaxBytes), min(h.Budget, placement.MaxBytes),
+	s.replicated, s.partitions = memory.SplitBudget(min(h.Total, placement.MaxBytes), min(h.Budget, placement.MaxBytes),
 		false)
 	return s
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -54,7 +55,7 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 			lastErr = text
 		}
 		if t != nil {
-			p.changeMemory(func(m *memory) { m.hasPartitions, m.replicated = true, t.Replicated })
+			p.changeMemory(func(m *budgetInputs) { m.hasPartitions, m.replicated = true, t.Replicated })
 		}
 		if t != nil && !caughtUp {
 			wait.Sleep(ctx, rowPollInterval)
@@ -309,7 +310,7 @@ func newPartition(owner *Partitions, index int) *Partition {
 	p := &Partition{owner: owner, groupNumber: uint16(index + 1), sem: make(chan struct{}, 1)}
 	p.cancelRequests()
 	share := owner.partitionedBytes(owner.cfg.Metadata.Budget().Total)
-	budget := group.NewBudget(share/MinCount, false) // until the table sets a limit
+	budget := memory.NewBudget(share/MinCount, false) // until the table sets a limit
 	budget.MaxLogEntry = budget.LogLimit
 	p.Group = group.New(group.Config{
 		Number:          p.groupNumber,

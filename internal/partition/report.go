@@ -49,7 +49,7 @@ func (p *Partitions) ReplicaStats() health.ReplicaStats {
 	if m == nil {
 		return health.ReplicaStats{}
 	}
-	p.changeMemory(func(m *memory) { m.hasPartitions = true })
+	p.changeMemory(func(m *budgetInputs) { m.hasPartitions = true })
 	total := p.cfg.Metadata.Budget().Total
 	h := health.ReplicaStats{
 		Process:  p.process(m),

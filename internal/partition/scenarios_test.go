@@ -22,6 +22,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
@@ -55,7 +56,7 @@ func start(t *testing.T, net *rpctest.Net, name, dir string) *process {
 // boot creates the node's metadata group, as a cluster of one, and its partition.
 func (p *process) boot(dir string) {
 	p.Helper()
-	budget := group.NewBudget(2<<20, false)
+	budget := memory.NewBudget(2<<20, false)
 	metadata := group.New(group.Config{
 		Source:  clock.System{},
 		Timeout: time.Second,

@@ -214,7 +214,7 @@ func decodeRequest[Req, Resp any](t *testing.T, _ rpc.Method[Req, Resp], payload
 // last.
 func (c *testCluster) deliver() {
 	t, _, _ := c.metadata.owner.table.load()
-	c.metadata.owner.changeMemory(func(m *memory) { m.hasPartitions, m.replicated = true, t.Replicated })
+	c.metadata.owner.changeMemory(func(m *budgetInputs) { m.hasPartitions, m.replicated = true, t.Replicated })
 	r := &t.Rows[0]
 	if r.Epoch != c.delivered {
 		c.delivered = r.Epoch

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
@@ -63,7 +64,7 @@ func (b *Tracker) Report(metadata *group.Replica, id raft.ServerID, bytes int64)
 func (b *Tracker) update(metadata *group.Replica, id raft.ServerID, n budget) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.nodes[id] != n && group.IsPlausible(n.bytes) {
+	if b.nodes[id] != n && memory.IsPlausible(n.bytes) {
 		b.setLocked(metadata, id, n)
 	}
 }
@@ -124,7 +125,7 @@ func (b *Tracker) Reconcile(metadata *group.Replica, log hclog.Logger) {
 		fraction = min(float64(share)/float64(all[0].Bytes), 1)
 	}
 	maxWrite := func(b command.Budget) int {
-		return group.MaxOperationFor(int64(fraction * float64(min(b.Bytes, 1<<50))))
+		return memory.MaxOperationFor(int64(fraction * float64(min(b.Bytes, 1<<50))))
 	}
 	node, maxWriteWithNode, maxWriteWithoutNode := all[0].Member, maxWrite(all[0]), maxWrite(all[1])
 	switch {
@@ -150,7 +151,7 @@ func (e TooSmallError) Error() string { return string(e) }
 // in that budget. If the pinned (non-evictable) entries alone do not fit, it rejects the node without
 // evicting anything.
 func (b *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id raft.ServerID, bytes int64) error {
-	if !group.IsPlausible(bytes) {
+	if !memory.IsPlausible(bytes) {
 		return fmt.Errorf("memory budget of %d bytes is below the minimum", bytes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, shrinkTimeout)

@@ -9,13 +9,14 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/memory"
 )
 
 // The placement table promises a higher limit that never arrives, for example because a replica of the
 // lending group is stuck.
 func TestEvictionsResumeIfTheLimitDoesNotRise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, requests := NewBudget(1<<20, false), 0
+		b, requests := memory.NewBudget(1<<20, false), 0
 		b.Entries, b.Share, b.CanGrow = 1000, 1000, true
 		g := New(Config{Source: clock.Default(), Budget: b, RequestMemory: func() { requests++ },
 			Log: hclog.NewNullLogger()})

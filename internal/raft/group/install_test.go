@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
@@ -44,7 +45,7 @@ func newInstallFixture(t *testing.T, budget int64) *installFixture {
 		onReconfigured:        func() {},
 		markSeen:              func(uint64) {},
 		onApplyError:          func(err error) { t.Error(err) },
-		budget:                func() Budget { return Budget{Entries: budget} },
+		budget:                func() memory.Budget { return memory.Budget{Entries: budget} },
 		maxSnapshotSize:       func() int64 { return 1 << 40 },
 		logger:                hclog.NewNullLogger(),
 	}}
@@ -249,7 +250,7 @@ func TestAppendDoesNotWaitForApply(t *testing.T) {
 	b := newInstallFixture(t, 1_000_000)
 	r := &Replica{group: new(Group), fsm: b.stateMachine}
 	r.log = b.log
-	r.group.budget.Store(&Budget{Log: 1 << 30})
+	r.group.budget.Store(&memory.Budget{Log: 1 << 30})
 	b.mu.Lock() // as Apply does
 	defer b.mu.Unlock()
 	accepted := make(chan bool, 1)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
 	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -74,7 +75,7 @@ func withLeader(t *testing.T, test func(*testing.T, *testLeader)) {
 }
 
 func newTestLeader(t *testing.T, number uint16) *testLeader {
-	cfg := Config{Source: clock.System{}, Timeout: time.Minute, Budget: NewBudget(1<<30, false),
+	cfg := Config{Source: clock.System{}, Timeout: time.Minute, Budget: memory.NewBudget(1<<30, false),
 		Log: hclog.NewNullLogger(), Fail: func(err error) { t.Error(err) }}
 	if number != 0 {
 		cfg.Metadata, cfg.Number = New(cfg), number

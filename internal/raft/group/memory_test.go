@@ -14,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
@@ -44,7 +45,7 @@ func newFullMachine(t *testing.T) *fullMachine {
 			ctx:                   t.Context(),
 			term:                  func() uint64 { return 1 },
 			onApplyError:          func(err error) { t.Error(err) },
-			budget:                func() Budget { return Budget{Entries: entries, Log: logShare} },
+			budget:                func() memory.Budget { return memory.Budget{Entries: entries, Log: logShare} },
 			maxSnapshotSize:       func() int64 { return 1 << 40 },
 			logger:                hclog.NewNullLogger(),
 		}},

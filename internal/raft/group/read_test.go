@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/memory"
 )
 
 // hookSource is a clock source that calls a hook the next time it is read.
@@ -27,7 +28,7 @@ func (s *hookSource) Elapsed() time.Duration {
 // The lease was held throughout, so the read must return it.
 func TestReadFindsAnEntryThatIsRenewedDuringTheRead(t *testing.T) {
 	source := new(hookSource)
-	g := New(Config{Source: source, Budget: NewBudget(1<<30, false), Log: hclog.NewNullLogger()})
+	g := New(Config{Source: source, Budget: memory.NewBudget(1<<30, false), Log: hclog.NewNullLogger()})
 	renew := func(index uint64, timestamp time.Duration) {
 		ttl := command.TTL{Nanoseconds: int64(time.Minute), Explicit: true}
 		set := command.AppendSet(nil, command.Set, 1000, command.Target{Name: "m"}, "lease", ttl, []byte("v"), nil)

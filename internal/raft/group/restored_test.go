@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -61,7 +62,7 @@ func TestOwnWriteInSnapshotIsReadable(t *testing.T) {
 		g := New(Config{
 			Source:  frozenSource{},
 			Timeout: time.Minute,
-			Budget:  NewBudget(1<<30, false),
+			Budget:  memory.NewBudget(1<<30, false),
 			Log:     hclog.NewNullLogger(),
 		})
 		g.Origin = 7

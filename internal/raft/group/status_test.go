@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -41,7 +42,7 @@ func TestUsageIsConsistentDuringApply(t *testing.T) {
 	g := New(Config{
 		Source:  clock.System{},
 		Timeout: time.Minute,
-		Budget:  NewBudget(1<<30, false),
+		Budget:  memory.NewBudget(1<<30, false),
 		Log:     hclog.NewNullLogger(),
 	})
 	sample := make(chan Usage, 1)
@@ -91,7 +92,7 @@ func TestRoleOfLeaderNamesItself(t *testing.T) {
 		g := New(Config{
 			Source:  clock.System{},
 			Timeout: time.Minute,
-			Budget:  NewBudget(1<<30, false),
+			Budget:  memory.NewBudget(1<<30, false),
 			Log:     hclog.NewNullLogger(),
 			Fail:    func(err error) { t.Error(err) },
 		})

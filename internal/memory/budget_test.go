@@ -1,9 +1,9 @@
-package group_test
+package memory_test
 
 import (
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/memory"
 )
 
 // A twentieth of a memory budget is for node-local data and a tenth for the log, unless that is below
@@ -27,8 +27,8 @@ func TestBudgetIsDivided(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			got := group.NewBudget(test.total, test.durable)
-			want := group.Budget{
+			got := memory.NewBudget(test.total, test.durable)
+			want := memory.Budget{
 				Entries:  test.total - test.decoded - test.log,
 				Log:      test.log,
 				LogLimit: test.limit,
@@ -47,16 +47,16 @@ func TestBudgetIsDivided(t *testing.T) {
 }
 
 func TestSplitBudgetAddsUp(t *testing.T) {
-	for total := int64(group.MinBudget); total < 1<<40; total += total / 3 {
-		for _, partitioned := range []int64{0, total / 10, total / 2, total - group.MinBudget/2} {
-			r, p := group.SplitBudget(total, partitioned, false)
+	for total := int64(memory.MinBudget); total < 1<<40; total += total / 3 {
+		for _, partitioned := range []int64{0, total / 10, total / 2, total - memory.MinBudget/2} {
+			r, p := memory.SplitBudget(total, partitioned, false)
 			if r.Capacity != r.Entries+p.Entries || r.Capacity+r.Log+p.Log+r.Decoded+p.Decoded != total ||
-				r.Decoded < total/40 || !group.IsPlausible(r.Capacity) {
+				r.Decoded < total/40 || !memory.IsPlausible(r.Capacity) {
 				t.Fatalf("invalid split with %d of %d bytes for partitions: replicated %+v, partitions %+v",
 					partitioned, total, r, p)
 			}
 			// The other members derive the largest write from the share for entries alone.
-			if derived := int64(group.MaxOperationFor(r.Entries)); derived > r.LogLimit ||
+			if derived := int64(memory.MaxOperationFor(r.Entries)); derived > r.LogLimit ||
 				derived < min(r.LogLimit, 16<<20)*9/10 {
 				t.Fatalf("maximum write size %d is out of range for budget %+v", derived, r)
 			}

@@ -1,4 +1,5 @@
-package group
+// Package memory divides a node's memory budget among cache entries, Raft logs and node-local data.
+package memory
 
 import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -19,10 +20,10 @@ const (
 	// exceeded before compaction could run.
 	logDivisor   = 10
 	minLogBudget = 2 << 20
-	// logBudgetToLimitRatio is the ratio of [Budget.Log] to [Budget.LogLimit]. The log budget must hold
+	// LogBudgetToLimitRatio is the ratio of [Budget.Log] to [Budget.LogLimit]. The log budget must hold
 	// three things of up to LogLimit each: the last applied log entry, the log entry being replicated, and
 	// the overwritten values that a snapshot transfer still needs.
-	logBudgetToLimitRatio = 3
+	LogBudgetToLimitRatio = 3
 	// Change events for watchers may use 1/changesDivisor of a memory budget, or minChangesBytes if that is
 	// more. They never use more than half of the memory for node-local data.
 	changesDivisor  = 64
@@ -120,12 +121,15 @@ func (b Budget) Restrict(limit command.Budget) command.Budget {
 	return limit
 }
 
-// logLimit returns the compaction threshold of an in-memory log with the given budget.
-func logLimit(logBudget int64) int64 { return min(maxLogLimit, logBudget/logBudgetToLimitRatio) }
+// MaxChanges returns the memory limit for the change events of watchers.
+func (b Budget) MaxChanges() int64 { return max(b.Total/changesDivisor, minChangesBytes) }
 
-// logLimitFor estimates another member's LogLimit from its budget for cache entries, because members report
+// logLimit returns the compaction threshold of an in-memory log with the given budget.
+func logLimit(logBudget int64) int64 { return min(maxLogLimit, logBudget/LogBudgetToLimitRatio) }
+
+// LogLimitFor estimates another member's LogLimit from its budget for cache entries, because members report
 // only that budget to each other.
-func logLimitFor(entries int64) int64 {
+func LogLimitFor(entries int64) int64 {
 	const logParts, entryParts = localDivisor / logDivisor, localDivisor - localDivisor/logDivisor - 1
 	return logLimit(max(entries/entryParts*logParts, min(minLogBudget, entries)))
 }
@@ -135,10 +139,10 @@ func logLimitFor(entries int64) int64 {
 func IsPlausible(entries int64) bool { return entries >= minEntriesBudget }
 
 // MaxOperationFor returns the size in bytes of the largest operation that an in-memory cluster accepts,
-// given the smallest budget for cache entries among its members. See [Group.MaxOperation].
-func MaxOperationFor(entries int64) int { return maxOperation(logLimitFor(entries)) }
+// given the smallest budget for cache entries among its members.
+func MaxOperationFor(entries int64) int { return MaxOperation(LogLimitFor(entries)) }
 
-// maxOperation returns the size of the largest operation that fits in a log entry of maxEntrySize bytes.
-func maxOperation(maxEntrySize int64) int {
+// MaxOperation returns the size of the largest operation that fits in a log entry of maxEntrySize bytes.
+func MaxOperation(maxEntrySize int64) int {
 	return int(min(maxEntrySize, command.MaxOp)) - command.OpOverhead
 }
