@@ -44,7 +44,7 @@ func targetOf(b command.Budget) int64 { return min(b.Bytes, cmp.Or(b.Limit, b.By
 // share returns the bytes that this Raft group's entries may use, on the member with the smallest budget,
 // without borrowing memory from other groups.
 func (a *memoryAccount) share() int64 {
-	return min(a.budget.Bytes, cmp.Or(a.budget.Share, a.budget.Bytes))
+	return min(a.budget.Bytes, cmp.Or(a.budget.PinnedLimit, a.budget.Bytes))
 }
 
 // adjustLimit moves the limit as close to the target as the current usage allows.

@@ -15,7 +15,7 @@ func declarePolicy(name string, policy command.Policy) op {
 }
 
 // The group holds two evictable entries of 1000 bytes. Its memory limit (Budget.Limit) leaves 500 bytes
-// free, and pinned entries may use 1000 bytes (Budget.Share).
+// free, and pinned entries may use 1000 bytes (Budget.PinnedLimit).
 func TestWriteDeferredUntilLimitRaised(t *testing.T) {
 	const rejection, eviction, pinned = command.DeferRejection, command.DeferEviction, command.DeferPinned
 	tests := []struct {
@@ -42,7 +42,7 @@ func TestWriteDeferredUntilLimitRaised(t *testing.T) {
 			l.proposeAll(declarePolicy("locks", command.NoEviction), declarePolicy("essential", command.Essential),
 				put(mapNamed("pages"), "a", 1000), put(mapNamed("pages"), "b", 1000))
 			used := l.used
-			budget := command.Budget{Member: "n1", Bytes: 1 << 20, Limit: used + 500, Share: 1000}
+			budget := command.Budget{Member: "n1", Bytes: 1 << 20, Limit: used + 500, PinnedLimit: 1000}
 			l.propose(command.Decisions{Limit: budget})
 			write := put(mapNamed(test.mapName), "k", test.size)
 			got := l.propose(command.Decisions{Defer: test.deferral}, write)[0].Code
@@ -57,7 +57,7 @@ func TestWriteDeferredUntilLimitRaised(t *testing.T) {
 				demand.Bytes != want && demand.Pinned != want-used {
 				t.Errorf("the demand is %+v, want %d bytes", demand, want)
 			}
-			budget.Limit, budget.Share = 10_000, 10_000
+			budget.Limit, budget.PinnedLimit = 10_000, 10_000
 			if got := l.propose(command.Decisions{Limit: budget}, write)[0].Code; got != command.Applied {
 				t.Errorf("code after raising the limits = %d, want Applied", got)
 			}
@@ -71,7 +71,7 @@ func TestWriteDeferredUntilLimitRaised(t *testing.T) {
 // On a slow link, the retry of a large operation arrives several seconds after the previous attempt.
 func TestDemandPersistsUntilLargeWriteRetries(t *testing.T) {
 	l := newLeader(t, 1)
-	budget := command.Budget{Member: "n1", Bytes: 1 << 20, Limit: 1000, Share: 1 << 19}
+	budget := command.Budget{Member: "n1", Bytes: 1 << 20, Limit: 1000, PinnedLimit: 1 << 19}
 	l.propose(command.Decisions{Limit: budget, Defer: deferAll}, put(mapNamed("pages"), "k", 300_000))
 	after := func(d time.Duration) int64 { return l.Demand(l.Clock() + int64(d)).Bytes }
 	if soon, late := after(5*time.Second), after(time.Minute); soon < 300_000 || late != 0 {

@@ -38,7 +38,7 @@ func (m *Machine) hash() uint64 {
 	d := newDigest()
 	d.writeNumbers(m.version, uint64(m.clock.Load()), uint64(m.wallTime), uint64(m.limit), uint64(m.protocolVersion))
 	d.writeNumbers(m.hashTables(), m.hashOrigins(), m.hashRegistry(), uint64(m.budget.Bytes))
-	d.writeNumbers(uint64(m.budget.Limit), uint64(m.budget.Share))
+	d.writeNumbers(uint64(m.budget.Limit), uint64(m.budget.PinnedLimit))
 	d.writeString(m.budget.Member)
 	_, _ = d.Write(m.removals.record())
 	if m.tagHistory.latest != 0 {

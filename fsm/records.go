@@ -52,7 +52,7 @@ func appendHeader(b []byte, index uint64, clock, wallTime int64, version uint64,
 	b = binary.BigEndian.AppendUint64(b, logSum)
 	b = binary.BigEndian.AppendUint64(b, uint64(budget.Bytes))
 	b = binary.BigEndian.AppendUint64(b, uint64(budget.Limit))
-	return append(binary.BigEndian.AppendUint64(b, uint64(budget.Share)), budget.Member...)
+	return append(binary.BigEndian.AppendUint64(b, uint64(budget.PinnedLimit)), budget.Member...)
 }
 
 func appendMap(b []byte, s *mapState, name string) []byte {

@@ -94,10 +94,10 @@ func (m *Machine) fits(g growth) bool {
 }
 
 // fitsPinnedLimit reports whether the limit on pinned (never evicted) entries allows the growth. That limit
-// is the budget's Share, and does not apply to Essential maps.
+// is the budget's PinnedLimit, and does not apply to Essential maps.
 func (m *Machine) fitsPinnedLimit(s *mapState, g growth) bool {
-	return g.bytes <= 0 || m.budget.Share == 0 || s.policy != nil || s.limits.policy == command.Essential ||
-		m.pinned+g.bytes <= m.budget.Share
+	return g.bytes <= 0 || m.budget.PinnedLimit == 0 || s.policy != nil || s.limits.policy == command.Essential ||
+		m.pinned+g.bytes <= m.budget.PinnedLimit
 }
 
 // fits reports whether the map's own limits allow the growth.

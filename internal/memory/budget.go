@@ -44,13 +44,13 @@ type Budget struct {
 	Total, Capacity int64
 	// Entries is the memory limit for the group's cache entries.
 	Entries int64
-	// Share is the memory limit for the group's pinned (non-evictable) cache entries. It is 0 unless the
+	// PinnedLimit is the memory limit for the group's pinned (non-evictable) cache entries. It is 0 unless the
 	// group's limits are assigned by the placement table, through which the leader of the metadata group
 	// divides memory among the groups.
-	Share int64
-	// CanGrow and CanGrowShare report whether the leader of the metadata group would raise Entries and
-	// Share, respectively, if this group requested more memory.
-	CanGrow, CanGrowShare bool
+	PinnedLimit int64
+	// CanGrow and CanGrowPinned report whether the leader of the metadata group would raise Entries and
+	// PinnedLimit, respectively, if this group requested more memory.
+	CanGrow, CanGrowPinned bool
 	// Log is the log budget: the memory for the in-memory Raft log, and for overwritten values that an open
 	// snapshot still needs.
 	Log int64
@@ -62,8 +62,8 @@ type Budget struct {
 	// MaxLogEntry is the maximum size of a log entry in a partition group. It is derived from the smallest
 	// memory budget in the cluster.
 	MaxLogEntry int64
-	// Decoded is the memory for decoded values and all other node-local (unreplicated) data.
-	Decoded int64
+	// Local is the memory for node-local (unreplicated) data, such as decoded values.
+	Local int64
 }
 
 // NewBudget splits a memory budget of total bytes among cache entries, the Raft log and node-local data.
@@ -80,9 +80,9 @@ func localBudget(total int64) int64 {
 // newBudget sets aside local bytes for node-local data, and splits the rest between the Raft log and the
 // cache entries.
 func newBudget(total, local int64, durable bool) Budget {
-	b := Budget{Total: total, Decoded: local}
-	b.Log = max(total/logDivisor, min(minLogBudget, (total-b.Decoded)/2))
-	b.Entries = total - b.Decoded - b.Log
+	b := Budget{Total: total, Local: local}
+	b.Log = max(total/logDivisor, min(minLogBudget, (total-b.Local)/2))
+	b.Entries = total - b.Local - b.Log
 	b.Capacity, b.LogLimit = b.Entries, logLimit(b.Log)
 	if durable {
 		// Each snapshot writes the whole state to disk, so let the log grow to the size of the state
@@ -101,22 +101,22 @@ func newBudget(total, local int64, durable bool) Budget {
 func SplitBudget(total, partitioned int64, durable bool) (replicated, partitions Budget) {
 	local := localBudget(total)
 	partitions = newBudget(partitioned, int64(float64(local)*float64(partitioned)/float64(max(total, 1))), false)
-	replicated = newBudget(total-partitioned, local-partitions.Decoded, durable)
+	replicated = newBudget(total-partitioned, local-partitions.Local, durable)
 	replicated.Total, partitions.Total = total, total
 	replicated.Capacity += partitions.Capacity
 	partitions.Capacity = replicated.Capacity
 	// The metadata group also holds the loaded values and pending invalidations of partitioned maps, so
 	// give it at least half of the memory for node-local data.
-	moved := max(partitions.Decoded-replicated.Decoded, 0) / 2
-	replicated.Decoded, partitions.Decoded = replicated.Decoded+moved, partitions.Decoded-moved
+	moved := max(partitions.Local-replicated.Local, 0) / 2
+	replicated.Local, partitions.Local = replicated.Local+moved, partitions.Local-moved
 	return replicated, partitions
 }
 
-// Restrict returns limit with its Limit and Share replaced by those that the placement table assigns to
+// Restrict returns limit with its Limit and PinnedLimit replaced by those that the placement table assigns to
 // this group. It returns limit unchanged if the table assigns none.
 func (b Budget) Restrict(limit command.Budget) command.Budget {
-	if b.Share > 0 {
-		limit.Limit, limit.Share = b.Entries, b.Share
+	if b.PinnedLimit > 0 {
+		limit.Limit, limit.PinnedLimit = b.Entries, b.PinnedLimit
 	}
 	return limit
 }

@@ -54,8 +54,8 @@ func (c *coordinator) measureMemory(t *placementTable, cv *clusterView) {
 		// written before there were partitions. If that leaves too little for the partitions' entries,
 		// those take the memory that is otherwise set aside for decoded values.
 		b, pinned := s.partitions, cv.replicated.Pinned
-		capacity[node] = max(b.Capacity, pinned+b.Decoded)
-		local := b.Decoded - (capacity[node] - b.Capacity)
+		capacity[node] = max(b.Capacity, pinned+b.Local)
+		local := b.Local - (capacity[node] - b.Capacity)
 		cv.pinnedCapacity[node] = placement.PinnedCapacity(min(b.Entries, capacity[node]-pinned), local)
 	}
 	cv.pinnedMemory = placement.NewMemory(cv.pinnedCapacity, cv.pinnedUsage)

@@ -90,7 +90,7 @@ func (p *Partition) status() health.Replica {
 		Needed:      demand.Bytes,
 		Limit:       max(account.Limit, p.Budget().Entries),
 		NeededShare: demand.Pinned,
-		Share:       max(p.State.Budget().Share, p.Budget().Share),
+		Share:       max(p.State.Budget().PinnedLimit, p.Budget().PinnedLimit),
 		Evicting:    p.evictions.observe(account),
 	}
 }

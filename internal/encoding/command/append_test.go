@@ -139,7 +139,7 @@ func randomDecisions(r *rand.Rand) *Decisions {
 	}
 	if r.IntN(3) > 0 {
 		d.Limit = Budget{Member: randomShortText(r), Bytes: int64(randomNumber(r) & math.MaxInt64)}
-		d.Limit.Limit, d.Limit.Share = int64(randomNumber(r)>>1), int64(randomNumber(r)>>1)
+		d.Limit.Limit, d.Limit.PinnedLimit = int64(randomNumber(r)>>1), int64(randomNumber(r)>>1)
 	}
 	d.Defer = Deferral(r.IntN(int(allDeferrals) + 1))
 	for range r.IntN(3) {

@@ -39,7 +39,7 @@ const (
 	DeferRejection Deferral = 1 << iota
 	// DeferEviction defers operations that would have to evict entries to fit into [Budget.Limit].
 	DeferEviction
-	// DeferPinned defers operations that would make the non-evictable entries exceed [Budget.Share].
+	// DeferPinned defers operations that would make the non-evictable entries exceed [Budget.PinnedLimit].
 	DeferPinned
 
 	allDeferrals = DeferRejection | DeferEviction | DeferPinned
@@ -53,9 +53,9 @@ type Budget struct {
 	// Limit, if not zero, restricts the group to fewer than Bytes bytes, because other groups use part of
 	// the budget.
 	Limit int64
-	// Share is the limit, in bytes, on cache entries that are never evicted. It keeps them from occupying
+	// PinnedLimit is the limit, in bytes, on cache entries that are never evicted. It keeps them from occupying
 	// memory that is borrowed from other groups. 0 means no separate limit.
-	Share int64
+	PinnedLimit int64
 }
 
 const (
@@ -98,7 +98,7 @@ func (d *Decisions) append(dst []byte) []byte {
 	if d.Limit.Bytes > 0 {
 		dst = codec.AppendBytes(startDecision(decisionBudget), d.Limit.Member)
 		dst = binary.AppendUvarint(dst, uint64(d.Limit.Bytes))
-		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(d.Limit.Limit)), uint64(d.Limit.Share))
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(d.Limit.Limit)), uint64(d.Limit.PinnedLimit))
 	}
 	if d.Defer != 0 {
 		dst = append(startDecision(decisionDefer), byte(d.Defer))

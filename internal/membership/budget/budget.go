@@ -121,7 +121,7 @@ func (b *Tracker) Reconcile(metadata *group.Replica, log hclog.Logger) {
 		return
 	}
 	fraction := 1.0 // the fraction of a budget that is reserved for the replicated maps
-	if share := metadata.Budget().Share; share > 0 {
+	if share := metadata.Budget().PinnedLimit; share > 0 {
 		fraction = min(float64(share)/float64(all[0].Bytes), 1)
 	}
 	maxWrite := func(b command.Budget) int {

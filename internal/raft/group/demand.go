@@ -22,7 +22,7 @@ func (g *Group) Demand() fsm.Demand { return g.State.Demand(g.Clock.Now()) }
 // nextDeferral also requests a higher limit.
 func (g *Group) nextDeferral() (d command.Deferral) {
 	b, committed := g.Budget(), g.State.Budget()
-	if b.Share == 0 && committed.Share == 0 {
+	if b.PinnedLimit == 0 && committed.PinnedLimit == 0 {
 		return 0 // the group does not share memory with other groups
 	}
 	demand := g.Demand()
@@ -31,15 +31,15 @@ func (g *Group) nextDeferral() (d command.Deferral) {
 		g.cfg.RequestMemory()
 	}
 	// The leader of the metadata group assigns the limits through the placement table. Apart from
-	// b.CanGrow, the limit can rise if this node has not read that table yet (b.Share is 0), or if the
+	// b.CanGrow, the limit can rise if this node has not read that table yet (b.PinnedLimit is 0), or if the
 	// table grants a higher limit than the one that was last committed to this group's log.
-	if b.CanGrow || b.Share == 0 || committed.Limit < b.Entries {
+	if b.CanGrow || b.PinnedLimit == 0 || committed.Limit < b.Entries {
 		d = command.DeferRejection
 		if demand.Since == 0 || g.Clock.Now()-demand.Since < int64(maxEvictionDelay) {
 			d |= command.DeferEviction
 		}
 	}
-	if b.CanGrowShare || committed.Share < b.Share {
+	if b.CanGrowPinned || committed.PinnedLimit < b.PinnedLimit {
 		d |= command.DeferPinned
 	}
 	return d

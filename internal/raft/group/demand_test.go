@@ -17,7 +17,7 @@ import (
 func TestEvictionsResumeIfTheLimitDoesNotRise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, requests := memory.NewBudget(1<<20, false), 0
-		b.Entries, b.Share, b.CanGrow = 1000, 1000, true
+		b.Entries, b.PinnedLimit, b.CanGrow = 1000, 1000, true
 		g := New(Config{Source: clock.Default(), Budget: b, RequestMemory: func() { requests++ },
 			Log: hclog.NewNullLogger()})
 		g.Clock.Start(int64(time.Hour))
