@@ -19,6 +19,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/queries"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/bench/internal/suite"
+	"github.com/inelpandzic/imdgo/internal/testutil/markdown"
 )
 
 // childCommand is the hidden subcommand that runs the program as a child process.
@@ -137,6 +138,7 @@ func writeMarkdown(path, text string) error {
 	if path == "" {
 		return nil
 	}
+	text = markdown.Wrap(text)
 	if old, err := os.ReadFile(path); err == nil {
 		text = report.ReplaceResults(string(old), text)
 	} else if !errors.Is(err, os.ErrNotExist) {

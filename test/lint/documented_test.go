@@ -75,7 +75,7 @@ var (
 	genericCallPattern = regexp.MustCompile(`\w\[[^]]*\]\(`)
 	// namedLinkPattern matches a name before a link, as in "`Queue.Do` in
 	// [forward/wait.go](forward/wait.go)".
-	namedLinkPattern = regexp.MustCompile("((?:`[A-Za-z.]+`(?: and )?)+) in\\s+\\[[^]]*\\]\\(([^)]+)\\)")
+	namedLinkPattern = regexp.MustCompile("((?:`[A-Za-z.]+`(?:\\s+and\\s+)?)+)\\s+in\\s+\\[[^]]*\\]\\(([^)]+)\\)")
 )
 
 // TestDocumentLinks checks that all relative links in the documents resolve, and that a name before a link
@@ -96,8 +96,9 @@ func TestDocumentLinks(t *testing.T) {
 		for _, m := range namedLinkPattern.FindAllStringSubmatch(string(text), -1) {
 			code := readSource(t, filepath.Join(filepath.Dir(file), m[2]))
 			for _, name := range regexp.MustCompile("[A-Za-z]+`").FindAllString(m[1], -1) {
-				if name = strings.TrimSuffix(name, "`"); !regexp.MustCompile(`(?m)^(func|type)\b.*\b` + name +
-					`\b`).MatchString(code) {
+				name = strings.TrimSuffix(name, "`")
+				declaration := regexp.MustCompile(`(?m)^((func|type)\b.*\b|var )` + name + `\b`)
+				if !declaration.MatchString(code) {
 					t.Errorf("%s names %s, which is not declared in %s", file, name, m[2])
 				}
 			}

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/testutil/markdown"
 	"github.com/inelpandzic/imdgo/test/system/chaos/bugs"
 )
 
@@ -104,6 +105,7 @@ func writePage(path, page string) error {
 	if err != nil {
 		return err
 	}
+	page = markdown.Wrap(page)
 	if _, rest, found := strings.Cut(string(previous), manualMarker); found {
 		page += manualMarker + rest
 	}
