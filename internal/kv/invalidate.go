@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -374,7 +375,7 @@ func (m *Map) remove(ctx context.Context, at position, keys []Key) (removed []st
 	shards = slices.DeleteFunc(slices.Clone(shards), func(s *Shard) bool {
 		return !at.overlaps(s.position) || len(keys) > 0 && sizes[s.index] == 0
 	})
-	results := ForEach(shards, func(_ int, s *Shard) error {
+	results := panics.ForEach(shards, func(_ int, s *Shard) error {
 		kind := command.Delete
 		if len(keys) == 0 {
 			kind = command.Clear

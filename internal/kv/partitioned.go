@@ -11,6 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
@@ -61,7 +62,7 @@ func (m *Partitioned) Len(ctx context.Context) (n int, err error) {
 	defer errs.Catch(m.Store.Fail, &err)
 	shards, err := m.Shards(ctx)
 	var total atomic.Int64
-	results := ForEach(shards, func(_ int, s *Shard) error {
+	results := panics.ForEach(shards, func(_ int, s *Shard) error {
 		page, err := s.Page(ctx, group.PageRequest{})
 		total.Add(int64(page.Len))
 		return err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -108,7 +109,7 @@ func (r *reconciler) register(ctx context.Context, open []*openMap) error {
 	self := r.Node.Process()
 	open = slices.DeleteFunc(open, func(o *openMap) bool { return !o.needsRegistration(self) })
 	for batch := range slices.Chunk(open, registerBatch) {
-		results := ForEach(batch, func(_ int, o *openMap) error { return o.register(ctx) })
+		results := panics.ForEach(batch, func(_ int, o *openMap) error { return o.register(ctx) })
 		if err := errors.Join(results...); err != nil {
 			return err
 		}
@@ -165,7 +166,7 @@ func (r *reconciler) updatePartitions(ctx context.Context) error {
 		if len(stale) == 0 {
 			continue
 		}
-		results = append(results, ForEach(stale, func(_ int, p *partition.Partition) error {
+		results = append(results, panics.ForEach(stale, func(_ int, p *partition.Partition) error {
 			return r.pushOptions(ctx, id, p, len(parts))
 		})...)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -296,7 +297,7 @@ func (s *Store) Configure(ctx context.Context, name string, options []command.Op
 	if outcome.Code != command.Applied {
 		return errMissing
 	}
-	return errors.Join(ForEach(parts, func(_ int, p *partition.Partition) error {
+	return errors.Join(panics.ForEach(parts, func(_ int, p *partition.Partition) error {
 		return NotSent(s.pushOptions(ctx, id, p, len(parts)))
 	})...)
 }

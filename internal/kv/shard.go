@@ -11,7 +11,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/lease"
-	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
@@ -225,18 +224,4 @@ func (s *Shard) tooLargeError(size int) error {
 	}
 	return fmt.Errorf("%w: operation is at least %d bytes (max %d)%s; split the entries into "+
 		"several calls, or store smaller values", errs.ErrTooLarge, size, limit, reason)
-}
-
-// ForEach calls f concurrently for all elements, and returns the results in the same order.
-func ForEach[P any](all []P, f func(i int, p P) error) []error {
-	if len(all) == 1 {
-		return []error{f(0, all[0])}
-	}
-	results := make([]error, len(all))
-	var running panics.Group
-	for i, p := range all {
-		running.Go(func() { results[i] = f(i, p) })
-	}
-	running.Wait()
-	return results
 }

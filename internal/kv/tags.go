@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 )
 
@@ -287,7 +288,7 @@ func CheckTags(ctx context.Context, timeout time.Duration, checks []*TagCheck) {
 	if len(checks) == 0 {
 		return
 	}
-	ForEach(Split(checks), func(_ int, batch []*TagCheck) error {
+	panics.ForEach(Split(checks), func(_ int, batch []*TagCheck) error {
 		switch s := batch[0].Shard; {
 		case s.Err != nil:
 		case s.Part == nil:

@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
 // Set stores v under key.
@@ -244,7 +245,7 @@ func (b batcher) submit(ctx context.Context, op string, kind command.Kind,
 			return b.m.Wrap(op, err)
 		}
 	}
-	results := ForEach(batches, func(_ int, batch *shardBatch) error {
+	results := panics.ForEach(batches, func(_ int, batch *shardBatch) error {
 		size, encode := operation(batch)
 		_, err := batch.shard.Do(ctx, kind, op, size, encode)
 		return err

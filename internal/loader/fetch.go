@@ -107,9 +107,9 @@ func (f *fetch) run() {
 		loaded := loading
 		loading = nil
 		if len(f.ready)+len(f.waiting) == 0 {
-			kv.ForEach(loaded, f.store)
+			panics.ForEach(loaded, f.store)
 		} else { // a slow store must not delay the other keys
-			stores.Go(func() { kv.ForEach(loaded, f.store) })
+			stores.Go(func() { panics.ForEach(loaded, f.store) })
 		}
 	}
 	reason = errs.ErrClosed // batches remain only if the cache closed, or if no caller is left to see this error
@@ -160,7 +160,7 @@ func (f *fetch) abort(batches []*batch, reason error, recovered any) {
 // acquire sends a lease request for each waiting batch, and moves the calls to load into ready batches.
 func (f *fetch) acquire(send func(*batch) (lease.Response, error)) {
 	ready := make([]*batch, len(f.waiting))
-	kv.ForEach(f.waiting, func(i int, b *batch) error {
+	panics.ForEach(f.waiting, func(i int, b *batch) error {
 		r, err := send(b)
 		ready[i] = &batch{shard: b.shard, lease: b.lease}
 		if err != errInterrupted {

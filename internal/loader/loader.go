@@ -14,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
+	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
 const opLoad = "loading entries"
@@ -243,7 +244,7 @@ func (r *request) join(waiters []*waiter) (err error) {
 	if len(running) == 0 {
 		return nil
 	}
-	kv.ForEach(kv.Split(running), func(_ int, batch []*waiter) error {
+	panics.ForEach(kv.Split(running), func(_ int, batch []*waiter) error {
 		changes, confirmed := r.LatestChanges(r.ctx, r.timeout, batch[0].Shard, kv.KeysOf(batch))
 		for i, w := range batch {
 			changed := changes.Changed != nil && changes.Changed[i] > w.call.baseVersion.Load()

@@ -75,7 +75,7 @@ func (f *fetch) store(_ int, b *batch) error {
 			cancel()
 		}
 	})
-	kv.ForEach(splitWrites(calls), func(_ int, calls []*call) error {
+	panics.ForEach(splitWrites(calls), func(_ int, calls []*call) error {
 		f.write(ctx, b.shard, calls)
 		return nil
 	})

@@ -160,7 +160,7 @@ func (m *Manager) Drop(ctx context.Context, name string) (err error) {
 	ctx = forward.WaitForLeader(ctx)
 	var results []error
 	if m.store.Node.Partitions().All() != nil { // the name may have just been used for a partitioned map
-		results = kv.ForEach(m.store.Node.Partitions().All(), func(_ int, p *partition.Partition) error {
+		results = panics.ForEach(m.store.Node.Partitions().All(), func(_ int, p *partition.Partition) error {
 			_, err := p.Do(ctx, 0, encode)
 			return err
 		})

@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/monitor"
@@ -31,7 +32,7 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 	before := m.store.Node.Members()
 	parts := m.store.Node.Partitions().All()
 	_, err = m.store.Node.Do(ctx, 0, command.AppendChecksum)
-	results := append(kv.ForEach(parts, func(_ int, p *partition.Partition) error {
+	results := append(panics.ForEach(parts, func(_ int, p *partition.Partition) error {
 		_, err := p.Do(ctx, 0, command.AppendChecksum)
 		return err
 	}), err)

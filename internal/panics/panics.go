@@ -178,3 +178,18 @@ func (g *Group) CatchAndWait() {
 	}
 	g.Wait()
 }
+
+// ForEach calls f concurrently for all elements, and returns the results in the same order. It re-raises
+// a panic of f in the caller.
+func ForEach[P any](all []P, f func(i int, p P) error) []error {
+	if len(all) == 1 {
+		return []error{f(0, all[0])}
+	}
+	results := make([]error, len(all))
+	var running Group
+	for i, p := range all {
+		running.Go(func() { results[i] = f(i, p) })
+	}
+	running.Wait()
+	return results
+}
