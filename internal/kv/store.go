@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv/watch"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -30,7 +31,7 @@ type Store struct {
 	updates    updates
 	renewals   renewals
 	watchers   *watch.Registry
-	LogLimiter logLimiter
+	LogLimiter loglimit.Limiter
 
 	Observer      Observer // must be set before the first call of Shared.Observe or InvalidateTags
 	shared        sync.Map // map name → *Shared
@@ -171,26 +172,6 @@ func ignoreClosed(err error) error {
 		return nil
 	}
 	return err
-}
-
-// logLimiter limits recurring warnings to one per minute for each subject.
-type logLimiter struct {
-	mu         sync.Mutex
-	lastLogged map[string]time.Time // when each subject was last logged; guarded by mu
-}
-
-// Allow reports whether a warning about subject may be logged now.
-func (r *logLimiter) Allow(subject string) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if last, logged := r.lastLogged[subject]; logged && time.Since(last) < time.Minute {
-		return false
-	}
-	if r.lastLogged == nil {
-		r.lastLogged = make(map[string]time.Time)
-	}
-	r.lastLogged[subject] = time.Now()
-	return true
 }
 
 // maxCallbackWait is how long Close waits for user callbacks that ignore their context.
