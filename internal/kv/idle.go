@@ -181,7 +181,7 @@ func (r *renewals) queue(m *Map, s *Shard) *renewalQueue {
 	if s.Part != nil {
 		q.limit /= max(len(s.Store.Node.Partitions().All()), 1)
 	}
-	if !s.Store.Background.Start(func() { r.run(id, q) }) {
+	if !s.Store.Go(func() { r.run(id, q) }) {
 		return nil
 	}
 	if r.queues == nil {
@@ -243,7 +243,7 @@ func (r *renewals) sendMarked(q *renewalQueue) {
 // send commits a batch, in several operations if one would be too large. It retries until the new
 // expiry has passed.
 func (r *renewals) send(q *renewalQueue, batch renewalBatch) {
-	s, ctx := q.shard, q.shard.Store.Background.Closing
+	s, ctx := q.shard, q.shard.Store.closing
 	for keys := slices.Collect(maps.Keys(batch.keys)); len(keys) > 0 && ctx.Err() == nil; {
 		n, size := keysThatFit(keys, s.Group.MaxOperation())
 		_, err := s.submit(ctx, size, func(dst []byte, timeout uint64) []byte {

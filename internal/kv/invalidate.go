@@ -134,7 +134,7 @@ func (all *invalidations) enqueue(s *Store, r remover, at position, keys []Key,
 			oldestAt: time.Now(), round: 1, progress: make(chan struct{})}
 		i, p.queues, all.queues[q] = len(p.queues), append(p.queues, q), struct{}{}
 		p.active.Store(true)
-		s.Background.Start(q.run) // cannot fail, because Close drains the queues before it stops Background
+		s.Go(q.run) // cannot fail, because Close drains the queues before it closes the group
 	}
 	q := p.queues[i]
 	q.failing = q.failing || outage
@@ -287,7 +287,7 @@ func (q *removalQueue) run() {
 		err := q.attempt(round, timeout)
 		if more = q.finishAttempt(round, start, err); err != nil && more {
 			timeout = min(2*timeout, max(s.Config.Timeout, maxInvalidateWait)) // the cluster may just be slow
-			wait.Sleep(s.Background.Closing, removalRetryInterval)
+			wait.Sleep(s.closing, removalRetryInterval)
 		}
 	}
 }
@@ -323,7 +323,7 @@ func (q *removalQueue) attempt(round uint64, timeout time.Duration) error {
 		if len(keys) == 0 && !clear {
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(q.store.Background.Closing, timeout)
+		ctx, cancel := context.WithTimeout(q.store.closing, timeout)
 		removed, err := q.remove(ctx, q.position, keys)
 		cancel()
 		q.update(func() {
@@ -418,7 +418,7 @@ func (q *removalQueue) finishAttempt(round uint64, start time.Time, err error) (
 		if more = q.clearRound != 0 || len(q.keys) > 0; !more {
 			q.appliedRound = q.round
 			s.invalidations.retire(q)
-		} else if s.Background.Closing.Err() != nil || s.Node.Failure() != nil {
+		} else if s.closing.Err() != nil || s.Node.Failure() != nil {
 			q.stopped, more = true, false // the removals stay queued, so that Close can report them as lost
 		}
 		q.notify()

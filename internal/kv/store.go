@@ -20,6 +20,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
+// maxCallbackWait is how long Close waits for user callbacks that ignore their context.
+const maxCallbackWait = 5 * time.Second
+
 // Store holds the state that all maps of a node share.
 type Store struct {
 	Node       *node.Node
@@ -27,7 +30,6 @@ type Store struct {
 	Config     *config.Config
 	Counters   CounterSet
 	Closed     atomic.Bool
-	Background *Background
 	updates    updates
 	renewals   renewals
 	watchers   *watch.Registry
@@ -40,6 +42,10 @@ type Store struct {
 	tags          tagRemover
 	flushOnce     sync.Once
 	flushErr      error
+
+	goroutines panics.Group    // loads, updates, renewals, invalidations, the reconciler, and the watch dispatchers
+	closing    context.Context // canceled when the cache closes
+	cancel     context.CancelFunc
 }
 
 // NewStore returns a store without a node. The caller must call Start.
@@ -49,7 +55,8 @@ func NewStore(cfg *config.Config) *Store {
 	s.invalidations.queues = make(map[*removalQueue]struct{})
 	s.openMaps.all, s.openMaps.changed = make(map[fsm.MapID]*openMap), make(map[*openMap]bool)
 	s.openMaps.wake = make(chan struct{}, 1)
-	s.Background = newBackground(s.Fail)
+	s.goroutines.Fail = s.Fail
+	s.closing, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
@@ -64,9 +71,9 @@ func (s *Store) Start(cfg node.Config) (err error) {
 		return errs.Wrap("starting imdgo", "", err)
 	}
 	s.Node.Metadata().OnShrink(s.shrinkPending)
-	s.watchers = &watch.Registry{Closing: s.Background.Closing, Start: s.Background.Start, Readable: s.Node.Readable,
+	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.Node.Readable,
 		IsExpired: s.Node.Expired, Fail: s.Fail}
-	s.Background.Start(func() { (&reconciler{Store: s}).run(s.Background.Closing) })
+	s.Go(func() { (&reconciler{Store: s}).run(s.closing) })
 	return nil
 }
 
@@ -122,15 +129,22 @@ func (s *Store) Leave(ctx context.Context, stopObservers func()) error {
 
 func (s *Store) shutDown(stopObservers func(), stopNode func() error) error {
 	defer s.Config.Close()
-	s.Background.stop()
+	s.goroutines.Close()
+	s.cancel()
 	stopObservers()
 	err := stopNode()
-	if !s.Background.wait() {
+	if !wait.WithTimeout(maxCallbackWait, s.goroutines.Wait) {
 		s.Log.Warn("cache closed while a GetOrLoad or Update callback was still running",
 			"event", "callback_still_running")
 	}
 	return err
 }
+
+// Go calls f in a goroutine that Close waits for. It returns false if the cache is closing.
+func (s *Store) Go(f func()) bool { return s.goroutines.Go(f) }
+
+// Closing returns a context that is canceled when the cache closes.
+func (s *Store) Closing() context.Context { return s.closing }
 
 // Fail stops the node after a panic in this package.
 func (s *Store) Fail(err error) { s.Node.Fail(err) }
@@ -173,43 +187,3 @@ func ignoreClosed(err error) error {
 	}
 	return err
 }
-
-// maxCallbackWait is how long Close waits for user callbacks that ignore their context.
-const maxCallbackWait = 5 * time.Second
-
-// Background owns the background goroutines of a cache's maps: loads, updates, renewals, invalidations, the
-// reconciler, and the watch dispatchers.
-type Background struct {
-	Closing context.Context // canceled when the cache closes
-	cancel  context.CancelFunc
-
-	mu         sync.RWMutex // write-locked while Closing is canceled, so that no goroutine starts afterwards
-	goroutines panics.Group
-}
-
-func newBackground(fail func(error)) *Background {
-	b := &Background{goroutines: panics.Group{Fail: fail}}
-	b.Closing, b.cancel = context.WithCancel(context.Background())
-	return b
-}
-
-// Start calls f in a goroutine. It returns false if the cache is closing.
-func (b *Background) Start(f func()) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if b.Closing.Err() != nil {
-		return false
-	}
-	b.goroutines.Go(f)
-	return true
-}
-
-// stop cancels Closing, and prevents new goroutines from starting.
-func (b *Background) stop() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.cancel()
-}
-
-// wait waits for the goroutines for at most maxCallbackWait, and reports whether all exited.
-func (b *Background) wait() bool { return wait.WithTimeout(maxCallbackWait, b.goroutines.Wait) }

@@ -159,7 +159,7 @@ func (q *updateQueue) handOff() {
 			u.finish(errs.Wrap(opUpdate, q.shard.Target.Name, fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, closed)))
 		}
 	}
-	if len(q.unfinished()) > 0 && s.Err() == nil && s.Background.Start(q.serve) {
+	if len(q.unfinished()) > 0 && s.Err() == nil && s.Go(q.serve) {
 		return
 	}
 	for _, u := range q.waiting {
@@ -180,7 +180,7 @@ func (q *updateQueue) unfinished() []*update {
 // other nodes.
 func (q *updateQueue) serve() {
 	defer q.handOff()
-	closing := q.shard.Store.Background.Closing
+	closing := q.shard.Store.closing
 	lease := q.shard.Leases.Update(q.key)
 	defer lease.Release(closing)
 	for failed := false; ; {

@@ -18,7 +18,7 @@ import (
 func (m *Map) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) int, body func() bool) error {
 	const op = "watching"
 	// running is not derived from ctx, because a child of a guarded context needs a goroutine, and is canceled late.
-	running, stop := context.WithCancel(m.Store.Background.Closing)
+	running, stop := context.WithCancel(m.Store.closing)
 	defer stop()
 	defer context.AfterFunc(m.Store.Node.Context(), stop)()
 	sizes := make(chan int, 1)

@@ -92,13 +92,13 @@ func (f *fetch) run() {
 	}
 	ctx := context.Background()    // each lease request has its own deadline
 	if f.timeout > lease.Timeout { // a joining caller can shorten the timeout only down to lease.Timeout
-		ctx, _ = f.group.startRequest(f.Store.Background.Closing, f, false)
+		ctx, _ = f.group.startRequest(f.Store.Closing(), f, false)
 		defer f.interrupt()
 	}
 	f.acquire(func(b *batch) (lease.Response, error) { return f.requestLeases(ctx, b) })
-	for len(f.ready)+len(f.waiting) > 0 && f.ctx.Err() == nil && f.Store.Background.Closing.Err() == nil {
+	for len(f.ready)+len(f.waiting) > 0 && f.ctx.Err() == nil && f.Store.Closing().Err() == nil {
 		if len(f.ready) == 0 {
-			f.poll(f.Store.Background.Closing)
+			f.poll(f.Store.Closing())
 			continue
 		}
 		if loading, f.ready = f.ready, nil; !f.load(loading) {
@@ -272,7 +272,7 @@ func (f *fetch) finishFromCache(calls []*call, timeout time.Duration, beforeLoad
 	if beforeLoad {
 		f.group.startLookup(calls)
 	}
-	f.Probe(f.Store.Background.Closing, time.Now().Add(timeout), hits)
+	f.Probe(f.Store.Closing(), time.Now().Add(timeout), hits)
 	for i, h := range hits {
 		if h.Found() && (beforeLoad || h.Version != calls[i].Version) {
 			data, err := f.Adapt(h.Format, h.Bytes)
@@ -311,7 +311,7 @@ func (f *fetch) load(batches []*batch) bool {
 			func(r lease.Renewal) { f.onRenewal(b, r) })
 	}
 	if len(f.waiting) > 0 { // keep polling for the other batches, so that their callers need not wait for this load
-		ctx, stop := context.WithCancel(f.Store.Background.Closing)
+		ctx, stop := context.WithCancel(f.Store.Closing())
 		var poller panics.Group
 		defer poller.CatchAndWait()
 		defer stop()
@@ -324,7 +324,7 @@ func (f *fetch) load(batches []*batch) bool {
 	start, keys := time.Now(), kv.KeysOf(calls)
 	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.loadContext(), keys, f.Map, f.opts) })
 	f.Counters.Loads.Add(start, err)
-	if guard.Is(err, context.Canceled) && f.Store.Background.Closing.Err() != nil {
+	if guard.Is(err, context.Canceled) && f.Store.Closing().Err() != nil {
 		err = f.Wrap(opLoad, fmt.Errorf("%w: %w", errs.ErrClosed, guard.Error(err)))
 	} else if err != nil && f.isRefresh && !guard.Is(err, errs.ErrNotFound) {
 		f.refreshFailed(err)

@@ -76,7 +76,7 @@ type result struct {
 func NewGroup(s *kv.Store) *Group {
 	g := &Group{store: s, local: local.New(s), calls: make(map[local.Key][]*call),
 		loading: make(map[*fetch]struct{})}
-	panics.AfterDone(s.Fail, s.Background.Closing, func() {
+	panics.AfterDone(s.Fail, s.Closing(), func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		for f := range g.loading {
@@ -112,7 +112,7 @@ func (g *Group) join(r *request, waiters []*waiter, accept func(*waiter) bool) {
 		f.numWaiters++
 		f.adoptDeadline(r)
 	}
-	if own != nil && !g.store.Background.Start(own.run) {
+	if own != nil && !g.store.Go(own.run) {
 		g.finishLocked(own.calls, &result{err: r.Wrap(opLoad, errs.ErrClosed)})
 	}
 }
@@ -231,7 +231,7 @@ func (g *Group) startLoad(f *fetch, calls []*call) bool {
 	now := g.store.Node.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if f.ctx.Err() != nil || g.store.Background.Closing.Err() != nil {
+	if f.ctx.Err() != nil || g.store.Closing().Err() != nil {
 		return false
 	}
 	f.loadStart, g.loading[f] = now.At, struct{}{}

@@ -46,7 +46,7 @@ func (l *loader) refresh(src source, opts kv.WriteOptions, hits []kv.Hit) {
 	l.Shared.Observe()
 	r := request{loader: l, source: src, opts: opts, ttl: ttl, timeout: refreshTimeout}
 	if f := l.group.newRefresh(&r, due); f != nil {
-		l.Store.Background.Start(func() {
+		l.Store.Go(func() {
 			defer l.group.finishRefresh(f)
 			defer panics.AfterFunc(l.Store.Fail, limit, f.cancel).Stop()
 			f.run()

@@ -260,7 +260,7 @@ func minBaseVersion(calls []*call) uint64 {
 // recordStoreError counts and logs that n values could not be stored, unless err is nil. It reports whether err
 // is nil.
 func (f *fetch) recordStoreError(n int, err error) bool {
-	if err != nil && f.Store.Background.Closing.Err() == nil {
+	if err != nil && f.Store.Closing().Err() == nil {
 		if errors.Is(err, errs.ErrSkipped) {
 			f.Counters.Skipped.Add(uint64(n))
 		}

@@ -33,7 +33,7 @@ func (s *Status) Events(ctx context.Context, after uint64) iter.Seq[monitor.Even
 			case <-changed:
 			case <-ctx.Done():
 				return
-			case <-s.Background.Closing.Done():
+			case <-s.Closing().Done():
 				return
 			}
 		}
