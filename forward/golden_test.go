@@ -9,6 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 func TestGoldenBatch(t *testing.T) {
@@ -23,7 +24,7 @@ func TestGoldenBatch(t *testing.T) {
 	if !ok || timestamp != 4 || index != 5 || !reflect.DeepEqual(got, results) {
 		t.Errorf("decodeResults() = %+v, timestamp %d, index %d; want the encoded results, 4, 5", got, timestamp, index)
 	}
-	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d %d\n", Kind, OptionalKind,
+	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d %d\n", rpc.KindForward, rpc.KindForwardOptional,
 		[]command.Rejection{command.NotLeader, command.LeadershipLost,
 			command.QueueFull, command.Invalid, command.Oversized, command.ClockAhead, command.OldMember,
 			command.Skipped}))

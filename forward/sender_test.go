@@ -30,7 +30,7 @@ type follower struct {
 func newFollower(t *testing.T, decide func(command.Batch) command.Rejection) *follower {
 	f := &follower{queueTest: newQueueTest(t)}
 	f.self, f.leader = f.Add(t, "a"), f.Add(t, "b")
-	f.leader.HandleLarge(0, Kind, func(req *rpc.Incoming, _ bool) bool {
+	f.leader.HandleLarge(0, rpc.KindForward, func(req *rpc.Incoming, _ bool) bool {
 		Receive(req, func(b command.Batch, reject func(command.Rejection)) {
 			f.mu.Lock()
 			f.got = append(f.got, b)
@@ -55,7 +55,7 @@ func (f *follower) OriginID() uint64                              { return uint6
 func (f *follower) Leads(transport.Incarnation) bool              { return false }
 func (f *follower) Submit(command.Batch, func(command.Rejection)) {}
 func (f *follower) Pool(leader transport.Incarnation) (*rpc.Pool, rpc.Recipient) {
-	return f.self.Pool, rpc.Recipient{Incarnation: leader, Kind: Kind}
+	return f.self.Pool, rpc.Recipient{Incarnation: leader, Kind: rpc.KindForward}
 }
 
 // take returns the batches that the leader has received since the last call.
@@ -216,7 +216,8 @@ func TestLeaderRejectsForgedOrigin(t *testing.T) {
 			Count:        1,
 			Ops:          command.AppendNoOp(nil),
 		}
-		_, err := f.self.Call(t.Context(), "b", rpc.Recipient{Kind: Kind}, rpc.Bytes(appendBatch(nil, &batch)))
+		_, err := f.self.Call(t.Context(), "b", rpc.Recipient{Kind: rpc.KindForward},
+			rpc.Bytes(appendBatch(nil, &batch)))
 		if !errors.As(err, new(*rpc.RejectedError)) || len(f.take()) > 0 {
 			t.Errorf("got %v, want a rejection", err)
 		}

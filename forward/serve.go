@@ -9,13 +9,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// Kind is the RPC kind of requests that carry a batch of operations.
-const Kind rpc.Kind = 16
-
-// OptionalKind replaces Kind for optional batches. Requests of one kind arrive in order, so other batches could
-// otherwise not pass them on the way to the leader.
-const OptionalKind rpc.Kind = 24
-
 // MaxRequest is the maximum size of a request, in bytes.
 const MaxRequest = batchHeaderSize + command.MaxBatch
 

@@ -89,7 +89,7 @@ func exchange[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context
 		return err
 	}
 	pool, to := metadata.Pool(leader)
-	to.Kind = Kind
+	to.Kind = rpc.KindLease
 	encoded, err := pool.Call(ctx, addr, to, body)
 	if err == nil {
 		err = rpc.Decode(encoded, rpc.MaxBody, r)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 func TestGoldenMessages(t *testing.T) {
@@ -14,5 +15,5 @@ func TestGoldenMessages(t *testing.T) {
 	golden.Method(t, "acquire-update", methodAcquireUpdate)
 	golden.Method(t, "release-update", methodReleaseUpdate)
 	golden.Method(t, "check-tags", methodCheckTags)
-	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, Denied, Granted, Busy, Found, Absent))
+	golden.Bytes(t, "numbers", fmt.Appendln(nil, rpc.KindLease, Denied, Granted, Busy, Found, Absent))
 }

@@ -16,11 +16,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
-	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
-
-// Kind is the RPC kind of lease requests.
-const Kind rpc.Kind = 23
 
 const (
 	// updateTTL and loadTTL are the lifetimes of leases. Only load leases can be renewed.

@@ -7,6 +7,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 func TestGoldenMessages(t *testing.T) {
@@ -29,7 +30,7 @@ func TestGoldenMessages(t *testing.T) {
 	golden.Method(t, "remove", methodRemove)
 	golden.Method(t, "drain", methodDrain)
 	golden.Method(t, "drain-turn", methodDrainLock)
-	golden.Bytes(t, "numbers", fmt.Appendln(nil, Kind, lifecycle.RecoverManual, lifecycle.RecoverClean,
+	golden.Bytes(t, "numbers", fmt.Appendln(nil, rpc.KindMembership, lifecycle.RecoverManual, lifecycle.RecoverClean,
 		lifecycle.RecoverNewestLog))
 	golden.Bytes(t, "states", fmt.Appendf(nil, "%d\n", []lifecycle.State{lifecycle.Discovering, lifecycle.Promised,
 		lifecycle.Bootstrapping, lifecycle.Resuming, lifecycle.Joining, lifecycle.CatchingUp, lifecycle.Active,

@@ -12,9 +12,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// Kind is the RPC kind of membership requests.
-const Kind rpc.Kind = 17
-
 const (
 	// maxMessageSize is the maximum size of a request or a response.
 	maxMessageSize = 64 << 10

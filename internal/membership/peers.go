@@ -62,7 +62,8 @@ func (ps *peers) exchange(ctx context.Context, addr string, method uint8, q requ
 		return err
 	}
 	// An address that is not a member's name may be an alias in the seeds, so any node may respond there.
-	encoded, from, err := ps.cfg.Pool.RoundTrip(ctx, addr, ps.isMemberName(addr), rpc.Recipient{Kind: Kind}, body)
+	to := rpc.Recipient{Kind: rpc.KindMembership}
+	encoded, from, err := ps.cfg.Pool.RoundTrip(ctx, addr, ps.isMemberName(addr), to, body)
 	if errors.Is(err, rpc.ErrSelf) && (addr == ps.metadata.Name || !ps.isMemberName(addr)) {
 		ps.serveSelf(method, q, r) // the seeds list this node under an alias
 		return nil

@@ -11,7 +11,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -104,7 +103,7 @@ func TestOnlyMembersSendOperations(t *testing.T) {
 	replica := n.metadata.Replica()
 	_, err := pool.Call(t.Context(), replica.Name, rpc.Recipient{
 		Incarnation: replica.Incarnation,
-		Kind:        forward.Kind,
+		Kind:        rpc.KindForward,
 	}, nil)
 	if !errors.As(err, new(*rpc.RejectedError)) || !strings.Contains(err.Error(), "not a cluster member") {
 		t.Errorf("Call() from a non-member = %v, want a rejection with \"not a cluster member\"", err)

@@ -11,6 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 func TestGoldenMessages(t *testing.T) {
@@ -24,7 +25,8 @@ func TestGoldenMessages(t *testing.T) {
 	golden.Method(t, "scan", methodScan)
 	golden.Message[placementTable](t, "table")
 	golden.Bytes(t, "numbers",
-		fmt.Appendln(nil, Kind, ReadKind, resultRejected, resultAbsent, resultFound, emptyStart(3)))
+		fmt.Appendln(nil, rpc.KindPartition, rpc.KindPartitionRead, resultRejected, resultAbsent, resultFound,
+			emptyStart(3)))
 }
 
 // The "previous" file names the process whose replicas a recovery retained.

@@ -11,9 +11,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// ReadKind is the RPC kind of read requests; see internal/transport/rpc.
-const ReadKind rpc.Kind = 19
-
 // maxInlineValue is the size of the largest value that a scan returns inline. The caller fetches larger
 // values by key.
 const maxInlineValue = 32 << 10

@@ -12,9 +12,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
-// Kind is the RPC kind of the methods below; see internal/transport/rpc.
-const Kind rpc.Kind = 18
-
 // callTimeout bounds one RPC.
 const callTimeout = 2 * time.Second
 

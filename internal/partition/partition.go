@@ -122,7 +122,7 @@ func (o origin) Submit(batch command.Batch, reject func(command.Rejection)) {
 
 // Pool implements [forward.Origin].
 func (o origin) Pool(leader transport.Incarnation) (*rpc.Pool, rpc.Recipient) {
-	return o.member.Pool(), rpc.Recipient{Incarnation: leader, Group: o.groupNumber, Kind: forward.Kind}
+	return o.member.Pool(), rpc.Recipient{Incarnation: leader, Group: o.groupNumber, Kind: rpc.KindForward}
 }
 
 // lock waits until no replica is starting or stopping.

@@ -200,7 +200,7 @@ func (p *Partitions) fetchFrom(ctx context.Context, node string, l group.ReadOpt
 		resp = p.lookupKeys(ctx, body)
 	} else if resp, err = m.Pool().Call(ctx, addr, rpc.Recipient{
 		Incarnation: incarnation,
-		Kind:        ReadKind,
+		Kind:        rpc.KindPartitionRead,
 	}, rpc.Bytes(body)); err != nil {
 		p.cfg.Log.Debug("remote read failed", "node", node, "error", err)
 		return append(batch, pending...)

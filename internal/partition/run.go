@@ -5,6 +5,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // New returns a Partitions for one node. It is empty until the placement table exists.
@@ -24,8 +25,8 @@ func New(cfg Config) *Partitions {
 // Run applies the placement table for one incarnation. When ctx is done, it stops all replicas and returns.
 func (p *Partitions) Run(ctx context.Context, member *membership.Member) {
 	p.member.Store(member)
-	member.Pool().Handle(0, Kind, p.serve)
-	member.Pool().Handle(0, ReadKind, p.serveRead)
+	member.Pool().Handle(0, rpc.KindPartition, p.serve)
+	member.Pool().Handle(0, rpc.KindPartitionRead, p.serveRead)
 	wg := panics.Group{Fail: p.cfg.Fail}
 	wg.Go(func() { p.coordinate(ctx, member) })
 	wg.Go(func() { p.sendMemoryRequests(ctx) })

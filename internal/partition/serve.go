@@ -44,7 +44,7 @@ func callRemote(ctx context.Context, m *membership.Member, to string, method uin
 	if err != nil {
 		return err
 	}
-	encoded, err := m.Pool().Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Kind: Kind}, body)
+	encoded, err := m.Pool().Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Kind: rpc.KindPartition}, body)
 	if err == nil {
 		err = rpc.Decode(encoded, maxMessageSize, r)
 	}

@@ -169,7 +169,7 @@ func (c *testCluster) do(verb string, args []string) []string {
 func (c *testCluster) start(name string) {
 	n := start(c.t, &c.net, name+":1", "")
 	c.nodes[name] = n
-	n.node.Handle(0, Kind, func(in *rpc.Incoming, mayBlock bool) bool {
+	n.node.Handle(0, rpc.KindPartition, func(in *rpc.Incoming, mayBlock bool) bool {
 		if !mayBlock {
 			return false
 		}

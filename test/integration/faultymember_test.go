@@ -26,9 +26,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
-	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/membership"
-	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -66,9 +64,9 @@ func newFaultyMember(t *testing.T, network *imdgotest.Net, name string, seed uin
 	f := &faultyMember{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, name: name + ":6701",
 		self: transport.NewIncarnation()}
 	f.requests = map[rpc.Kind]map[string]golden.Request{
-		membership.Kind: golden.Requests(t, "../../internal/membership"),
-		partition.Kind:  golden.Requests(t, "../../internal/partition"),
-		lease.Kind:      golden.Requests(t, "../../internal/lease"),
+		rpc.KindMembership: golden.Requests(t, "../../internal/membership"),
+		rpc.KindPartition:  golden.Requests(t, "../../internal/partition"),
+		rpc.KindLease:      golden.Requests(t, "../../internal/lease"),
 	}
 	b, err := os.ReadFile(golden.Path("../../internal/membership/health", "report-request.bin"))
 	ok(t, err)
@@ -117,7 +115,7 @@ func (f *faultyMember) request(kind rpc.Kind, method string, fields map[string]a
 func (f *faultyMember) join(addr string) {
 	call := func(method string, fields map[string]any, response any) bool {
 		fields["cluster"], fields["noSeeds"] = f.known.Cluster, true
-		b, err := f.call(addr, rpc.Recipient{Kind: membership.Kind}, f.request(membership.Kind, method, fields))
+		b, err := f.call(addr, rpc.Recipient{Kind: rpc.KindMembership}, f.request(rpc.KindMembership, method, fields))
 		return err == nil && msgpack.Unmarshal(b, response) == nil
 	}
 	learn := func() {
@@ -302,12 +300,12 @@ func (f *faultyMember) message(kind rpc.Kind) []byte {
 			frame = append(append(frame, 0xcf), encodeUint64s(n)...)
 		}
 		return append(binary.BigEndian.AppendUint32(append(frame, 0xc6), uint32(len(b))), b...)
-	case membership.Kind:
+	case rpc.KindMembership:
 		return f.mutateRequest(kind, map[string]any{"cluster": f.known.Cluster, "noSeeds": true,
 			"group": f.IntN(2) * f.IntN(20), "budget": f.near(uint64(f.known.Budget))})
-	case partition.Kind:
+	case rpc.KindPartition:
 		return f.mutateRequest(kind, nil)
-	case lease.Kind:
+	case rpc.KindLease:
 		return f.mutateRequest(kind, map[string]any{"group": f.IntN(3), "keys": []string{f.text()}, "index": f.near(0)})
 	case 21: // the leader's request for a report
 		return mustMarshal(f.mutateFields(f.reportRequest))
@@ -449,7 +447,7 @@ func TestFaultyMemberDoesNotCrashProcess(t *testing.T) {
 	if forgedMaps == 0 {
 		t.Error("no forwarded operation has created a map: the messages are outdated")
 	}
-	for _, kind := range []rpc.Kind{membership.Kind, partition.Kind, lease.Kind, 21} {
+	for _, kind := range []rpc.Kind{rpc.KindMembership, rpc.KindPartition, rpc.KindLease, 21} {
 		if served[kind] < 20 {
 			t.Errorf("only %d requests of kind %d were served: the messages are outdated", served[kind], kind)
 		}

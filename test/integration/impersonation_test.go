@@ -12,7 +12,6 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
-	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -51,12 +50,12 @@ func TestNonMemberCannotImpersonateMember(t *testing.T) {
 					"drain":  {"target": to.Cache.Stats().NodeID},
 				} {
 					fields["noSeeds"] = true
-					number := outsider.request(membership.Kind, method, fields)[0]
+					number := outsider.request(rpc.KindMembership, method, fields)[0]
 					claimed := map[string]any{"name": name, "incarnation": uint64(incarnation), "Name": name,
 						"Incarnation": uint64(incarnation), "budget": 256 << 10}
 					maps.Copy(fields, claimed)
 					fields["Header"] = claimed
-					b, err := outsider.call(addr, rpc.Recipient{Kind: membership.Kind},
+					b, err := outsider.call(addr, rpc.Recipient{Kind: rpc.KindMembership},
 						append([]byte{number}, mustMarshal(fields)...))
 					ok(t, err)
 					var r membership.Ack
@@ -79,8 +78,8 @@ func TestNonMemberCannotAcquireLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		outsider := newFaultyMember(t, c.Net(), "stranger", 1)
-		body := outsider.request(lease.Kind, "await-load", map[string]any{"map": "m", "keys": []string{"k"}})
-		_, err := outsider.call(nodeAddr(c.Leader().Cache), rpc.Recipient{Kind: lease.Kind}, body)
+		body := outsider.request(rpc.KindLease, "await-load", map[string]any{"map": "m", "keys": []string{"k"}})
+		_, err := outsider.call(nodeAddr(c.Leader().Cache), rpc.Recipient{Kind: rpc.KindLease}, body)
 		if err == nil || !strings.Contains(err.Error(), "only members") {
 			t.Errorf("got the error %v", err)
 		}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
-	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/monitor"
@@ -426,10 +425,10 @@ func TestLeaderServesOneJoinRequestPerSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, dials := clusterBehindFirewall(t)
 		sender, leader := newFaultyMember(t, c.Net(), "hidden", 1), c.Leader().Name+":6701"
-		request := sender.request(membership.Kind, "join", map[string]any{"noSeeds": true})
+		request := sender.request(rpc.KindMembership, "join", map[string]any{"noSeeds": true})
 		var requests sync.WaitGroup
 		for range 100 {
-			requests.Go(func() { _, _ = sender.call(leader, rpc.Recipient{Kind: membership.Kind}, request) })
+			requests.Go(func() { _, _ = sender.call(leader, rpc.Recipient{Kind: rpc.KindMembership}, request) })
 		}
 		requests.Wait()
 		if n := dials.Load(); n != 1 {

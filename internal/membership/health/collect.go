@@ -98,7 +98,7 @@ func (l *leadership) exchange(ctx context.Context, id raft.ServerID, q *reportRe
 		b, err = value.Marshal(q)
 	}
 	if err == nil {
-		b, err = call(ctx, l.cfg.Pool, id, reportKind, b)
+		b, err = call(ctx, l.cfg.Pool, id, rpc.KindHealthReport, b)
 	}
 	report := new(Report)
 	return report, cmp.Or(err, decode(b, report))

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 func TestGoldenMessages(t *testing.T) {
@@ -12,5 +13,5 @@ func TestGoldenMessages(t *testing.T) {
 	golden.Message[Report](t, "report")
 	golden.Message[pingResponse](t, "ping-response")
 	golden.Bytes(t, "numbers",
-		fmt.Appendf(nil, "%d %d %d %d %d %d\n", reportKind, pingKind, Healthy, Slow, Suspect, Dead))
+		fmt.Appendf(nil, "%d %d %d %d %d %d\n", rpc.KindHealthReport, rpc.KindHealthPing, Healthy, Slow, Suspect, Dead))
 }

@@ -271,7 +271,8 @@ func (l *leadership) ping(ctx context.Context, m *member) {
 	if err == nil {
 		var b []byte
 		// A non-empty body tells the member to ping the other followers; see servePing.
-		b, err = call(ctx, l.cfg.Pool, raft.ServerID(m.NodeID), pingKind, make([]byte, min(l.round.Load(), 1)))
+		b, err = call(ctx, l.cfg.Pool, raft.ServerID(m.NodeID), rpc.KindHealthPing,
+			make([]byte, min(l.round.Load(), 1)))
 		_ = value.Unmarshal(b, rpc.MaxBody, &resp) // on error, the response stays zero
 	}
 	l.mu.Lock()

@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/status/history"
 	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // hostileReports returns reports that no correct node would send.
@@ -151,10 +152,10 @@ func TestOnlyLeaderRequestsAreApplied(t *testing.T) {
 		w.do("start", []string{"a", "b", "c"})
 		c := w.nodes["c"]
 		forged, _ := msgpack.Marshal(&reportRequest{Table: new(tableRecord), TakeOver: true})
-		if _, err := call(t.Context(), w.net.Add(t, "x:1"), c.ServerID(), reportKind, forged); err == nil {
+		if _, err := call(t.Context(), w.net.Add(t, "x:1"), c.ServerID(), rpc.KindHealthReport, forged); err == nil {
 			t.Error("a non-member received a report")
 		}
-		_, err := call(t.Context(), w.nodes["b"], c.ServerID(), reportKind, forged)
+		_, err := call(t.Context(), w.nodes["b"], c.ServerID(), rpc.KindHealthReport, forged)
 		if rows, effects := c.tracker.Table().Rows, w.changes(); err != nil || len(rows) != 3 || len(effects) > 0 {
 			t.Errorf("after a follower's request: %d rows, effects %q, error %v; want 3 rows and no effects", len(rows),
 				effects, err)

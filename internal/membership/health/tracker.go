@@ -23,12 +23,6 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// The RPC kinds of the leader's requests.
-const (
-	reportKind rpc.Kind = 21
-	pingKind   rpc.Kind = 22
-)
-
 // maxEventBytes is the approximate size limit for the events in one message.
 const maxEventBytes = 64 << 10
 
@@ -110,8 +104,8 @@ func New(cfg Config) *Tracker {
 
 // Serve registers the handlers for the leader's requests.
 func (tr *Tracker) Serve(pool *rpc.Pool) {
-	pool.Handle(0, reportKind, tr.serve)
-	pool.Handle(0, pingKind, tr.servePing)
+	pool.Handle(0, rpc.KindHealthReport, tr.serve)
+	pool.Handle(0, rpc.KindHealthPing, tr.servePing)
 }
 
 // Table returns the leader's view of the members, or this node's own view if it knows no leader. The caller

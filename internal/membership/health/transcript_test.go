@@ -124,7 +124,7 @@ func (n *node) Call(ctx context.Context, addr string, to rpc.Recipient, body rpc
 	text := "ping"
 	var q reportRequest
 	var r Report
-	if to.Kind == reportKind && errors.Join(decode(body.AppendTo(nil), &q), decode(b, &r)) == nil {
+	if to.Kind == rpc.KindHealthReport && errors.Join(decode(body.AppendTo(nil), &q), decode(b, &r)) == nil {
 		text = "request" + textIf(q.Table != nil && len(q.Table.Members) > 0, " with table") +
 			"; response: report" + textIf(r.Stats != nil, ", stats") + textIf(r.Partitions.Process != 0, ", replicas")
 	}

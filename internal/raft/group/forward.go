@@ -27,7 +27,7 @@ func (r *Replica) Submit(batch command.Batch, reject func(command.Rejection)) {
 // Pool returns the connection pool and the recipient for forwarding operations to leader. It implements
 // [forward.Origin].
 func (r *Replica) Pool(leader transport.Incarnation) (*rpc.Pool, rpc.Recipient) {
-	return r.pool, rpc.Recipient{Incarnation: leader, Group: r.group.cfg.Number, Kind: forward.Kind}
+	return r.pool, rpc.Recipient{Incarnation: leader, Group: r.group.cfg.Number, Kind: rpc.KindForward}
 }
 
 var errNotMember = errors.New("sender is not a cluster member")

@@ -60,7 +60,7 @@ func (a *target) shutdown() {
 // send sends a message from the attacker. It returns an error if the target rejects it.
 func (a *target) send(kind rpc.Kind, body []byte, content []byte) error {
 	to := rpc.Recipient{Incarnation: a.Incarnation, Kind: kind}
-	if kind == kindSnapshot {
+	if kind == rpc.KindSnapshot {
 		_, err := a.attacker.Transfer(a.Context(), "b", to, rpc.Bytes(body), bytes.NewReader(content),
 			int64(len(content)))
 		return err
@@ -72,7 +72,7 @@ func (a *target) send(kind rpc.Kind, body []byte, content []byte) error {
 // checkResponsive checks that Raft, unless it has shut down, still rejects a candidate of term 0.
 func (a *target) checkResponsive() {
 	a.Helper()
-	b, err := a.attacker.Call(a.Context(), "b", rpc.Recipient{Kind: kindVote}, &request{
+	b, err := a.attacker.Call(a.Context(), "b", rpc.Recipient{Kind: rpc.KindVote}, &request{
 		cluster:   testCluster,
 		numFields: 3,
 	})
@@ -91,19 +91,19 @@ func (emptyFSM) Restore(r io.ReadCloser) error { return r.Close() }
 func encodeMessage(message any) (kind rpc.Kind, body []byte, content []byte) {
 	switch q := message.(type) {
 	case *raft.AppendEntriesRequest:
-		return kindAppend, appendRequest{testCluster, q}.AppendTo(nil), nil
+		return rpc.KindAppend, appendRequest{testCluster, q}.AppendTo(nil), nil
 	case *raft.RequestVoteRequest:
-		return kindVote, (&request{testCluster, q.Term, [3]uint64{q.LastLogIndex, q.LastLogTerm, 1}, 3,
+		return rpc.KindVote, (&request{testCluster, q.Term, [3]uint64{q.LastLogIndex, q.LastLogTerm, 1}, 3,
 			nil}).AppendTo(nil), nil
 	case *raft.RequestPreVoteRequest:
-		return kindPreVote, (&request{testCluster, q.Term, [3]uint64{q.LastLogIndex, q.LastLogTerm}, 2,
+		return rpc.KindPreVote, (&request{testCluster, q.Term, [3]uint64{q.LastLogIndex, q.LastLogTerm}, 2,
 			nil}).AppendTo(nil), nil
 	case *raft.InstallSnapshotRequest:
-		return kindSnapshot, (&request{testCluster, q.Term,
+		return rpc.KindSnapshot, (&request{testCluster, q.Term,
 				[3]uint64{q.LastLogIndex, q.LastLogTerm, q.ConfigurationIndex}, 3, q.Configuration}).AppendTo(nil),
 			make([]byte, max(q.Size, 0))
 	}
-	return kindCampaign, (&request{cluster: testCluster, term: 1}).AppendTo(nil), nil
+	return rpc.KindCampaign, (&request{cluster: testCluster, term: 1}).AppendTo(nil), nil
 }
 
 // A malformed message must neither stop Raft nor crash the process.
@@ -127,11 +127,11 @@ func TestMalformedMessagesAreRejected(t *testing.T) {
 		Configuration:      configuration(),
 		ConfigurationIndex: 7,
 	})
-	if _, err := a.attacker.Call(a.Context(), "b", rpc.Recipient{Kind: kindSnapshot}, rpc.Bytes(body)); err == nil {
+	if _, err := a.attacker.Call(a.Context(), "b", rpc.Recipient{Kind: rpc.KindSnapshot}, rpc.Bytes(body)); err == nil {
 		t.Error("a snapshot without content was accepted")
 	}
 	_, body, _ = encodeMessage(appendOf(10))
-	if _, err := a.attacker.Transfer(a.Context(), "b", rpc.Recipient{Kind: kindAppend}, rpc.Bytes(body), nil,
+	if _, err := a.attacker.Transfer(a.Context(), "b", rpc.Recipient{Kind: rpc.KindAppend}, rpc.Bytes(body), nil,
 		0); err == nil {
 		t.Error("an append was accepted as a transfer")
 	}
@@ -157,7 +157,7 @@ func TestOneWayAppendWithEntriesIsDropped(t *testing.T) {
 			entries <- len(command.(*raft.AppendEntriesRequest).Entries)
 			return accept(command)
 		})
-		stream := attacker.Stream("b", rpc.Recipient{Incarnation: b.Incarnation, Kind: kindAppend})
+		stream := attacker.Stream("b", rpc.Recipient{Incarnation: b.Incarnation, Kind: rpc.KindAppend})
 		defer stream.Close()
 		for _, q := range []*raft.AppendEntriesRequest{appendOf(), appendOf(100)} {
 			stream.Notify(appendRequest{testCluster, q})

@@ -27,17 +27,6 @@ import (
 //
 // Entry indexes are implicit: they count up from previous-index.
 
-// Request kinds. The numbers are part of the protocol: append new ones, and never reorder or reuse them.
-// Other packages use 16 and above.
-const (
-	kindAppend rpc.Kind = iota + 1
-	kindHeartbeat
-	kindVote
-	kindPreVote
-	kindCampaign // Raft's TimeoutNow
-	kindSnapshot
-)
-
 const (
 	appendHeaderSize = 5*8 + 2
 	entryHeaderSize  = 1 + 2*8 + 2 + 4
@@ -134,17 +123,17 @@ func unixNanos(t time.Time) int64 {
 }
 
 // decode returns the sender's cluster and the decoded Raft request. snapshotSize is used only for
-// kindSnapshot. The entries of an AppendEntries request alias b.
+// rpc.KindSnapshot. The entries of an AppendEntries request alias b.
 func decode(kind rpc.Kind, sender raft.RPCHeader, b []byte,
 	snapshotSize int64) (cluster transport.ClusterID, message any, err error) {
 	d := &codec.Reader{Rest: b}
 	cluster, term := transport.ClusterID(d.Uint64("cluster")), d.Uint64("term")
 	switch kind {
-	case kindAppend:
+	case rpc.KindAppend:
 		message = decodeAppend(d, sender, term)
-	case kindHeartbeat:
+	case rpc.KindHeartbeat:
 		message = &raft.AppendEntriesRequest{RPCHeader: sender, Term: term}
-	case kindVote:
+	case rpc.KindVote:
 		message = &raft.RequestVoteRequest{
 			RPCHeader:          sender,
 			Term:               term,
@@ -152,16 +141,16 @@ func decode(kind rpc.Kind, sender raft.RPCHeader, b []byte,
 			LastLogTerm:        d.Uint64("last term"),
 			LeadershipTransfer: d.Uint64("transfer") != 0,
 		}
-	case kindPreVote:
+	case rpc.KindPreVote:
 		message = &raft.RequestPreVoteRequest{
 			RPCHeader:    sender,
 			Term:         term,
 			LastLogIndex: d.Uint64("last index"),
 			LastLogTerm:  d.Uint64("last term"),
 		}
-	case kindCampaign:
+	case rpc.KindCampaign:
 		message = &campaignRequest{raft.TimeoutNowRequest{RPCHeader: sender}, term}
-	case kindSnapshot:
+	case rpc.KindSnapshot:
 		message = &raft.InstallSnapshotRequest{
 			RPCHeader:          sender,
 			SnapshotVersion:    1, // pinned, like ProtocolVersion

@@ -15,7 +15,7 @@ func (t *Transport) ConfirmLeadership(ctx context.Context, voters []raft.ServerA
 	results := make(chan bool, len(voters))
 	q := &request{cluster: t.cfg.Cluster(), term: term}
 	for _, v := range voters {
-		stream, err := t.stream(v, kindHeartbeat)
+		stream, err := t.stream(v, rpc.KindHeartbeat)
 		if err != nil {
 			return false // not a valid imdgo address
 		}

@@ -39,9 +39,9 @@ const ProtocolVersion raft.ProtocolVersion = 3
 
 // Serve starts accepting messages from other nodes.
 func (t *Transport) Serve() {
-	t.cfg.Pool.HandleLarge(t.cfg.Group, kindAppend, t.handle,
+	t.cfg.Pool.HandleLarge(t.cfg.Group, rpc.KindAppend, t.handle,
 		rpc.LargePolicy{Limit: maxAppendSize, Admit: t.admitsLarge})
-	for kind := kindHeartbeat; kind <= kindSnapshot; kind++ {
+	for kind := rpc.KindHeartbeat; kind <= rpc.KindSnapshot; kind++ {
 		t.cfg.Pool.Handle(t.cfg.Group, kind, t.handle)
 	}
 }
@@ -52,10 +52,10 @@ var errNotMember = errors.New("sender is not a cluster member")
 // on the connection's read loop, and handles only the AppendEntries requests and heartbeats that need not
 // block. For all other messages it returns false, and is called again on another goroutine with mayBlock set.
 func (t *Transport) handle(q *rpc.Incoming, mayBlock bool) bool {
-	if q.Kind != kindAppend && q.Kind != kindHeartbeat && !mayBlock {
+	if q.Kind != rpc.KindAppend && q.Kind != rpc.KindHeartbeat && !mayBlock {
 		return false
 	}
-	if (q.Kind == kindSnapshot) != (q.Content != nil) {
+	if (q.Kind == rpc.KindSnapshot) != (q.Content != nil) {
 		q.Reject(rpc.Failed, fmt.Errorf("%w: snapshot request and data stream must be sent together",
 			codec.ErrMalformed))
 		return true
@@ -161,7 +161,7 @@ func (t *Transport) dispatch(q *rpc.Incoming, mayBlock bool) (wouldBlock bool, e
 		if m.Term >= t.cfg.Term() {
 			t.lastAppend.Store(int64(time.Since(t.created)))
 		}
-		if q.Kind == kindHeartbeat {
+		if q.Kind == rpc.KindHeartbeat {
 			response := t.respondToHeartbeat(m)
 			if response == nil {
 				return t.enqueue(q, m, mayBlock), nil
@@ -197,7 +197,7 @@ func (t *Transport) enqueue(q *rpc.Incoming, message any, mayBlock bool) (wouldB
 	respCh := make(chan raft.RPCResponse, 1)
 	call := raft.RPC{Command: message, Reader: q.Content, RespChan: respCh}
 	recordMetrics := func(error) {}
-	if q.Kind == kindSnapshot {
+	if q.Kind == rpc.KindSnapshot {
 		start, counted := time.Now(), &countingReader{Reader: q.Content}
 		call.Reader = counted
 		recordMetrics = func(err error) { t.cfg.Metrics.Received.Add(counted.bytesRead.Load(), time.Since(start), err) }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // contactTimeout is how long a follower counts as connected after its last response. Followers respond to
@@ -113,7 +115,7 @@ func (p *Progress) trackSnapshotSend(to raft.ServerAddress, content io.Reader) (
 // SendProgress returns an opaque counter that advances while a snapshot or a large log entry is being sent
 // to a follower. It is 0 when neither is.
 func (t *Transport) SendProgress(to raft.ServerAddress) (n uint64) {
-	if stream, err := t.stream(to, kindAppend); err == nil { // nothing is sent to an invalid address
+	if stream, err := t.stream(to, rpc.KindAppend); err == nil { // nothing is sent to an invalid address
 		n = stream.Progress()
 	}
 	p := t.Progress

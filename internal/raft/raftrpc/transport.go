@@ -121,7 +121,7 @@ func New(c Config) *Transport {
 // Close cancels all pending requests and rejects new ones.
 func (t *Transport) Close() error {
 	t.cancel()
-	for kind := kindAppend; kind <= kindSnapshot; kind++ {
+	for kind := rpc.KindAppend; kind <= rpc.KindSnapshot; kind++ {
 		t.cfg.Pool.Handle(t.cfg.Group, kind, nil)
 	}
 	return nil
@@ -146,7 +146,7 @@ func (t *Transport) DecodePeer(b []byte) raft.ServerAddress { return raft.Server
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID,
 	target raft.ServerAddress) (p raft.AppendPipeline, err error) {
 	defer panics.CatchError(t.cfg.Fail, &err)
-	stream, err := t.stream(target, kindAppend)
+	stream, err := t.stream(target, rpc.KindAppend)
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, q
 	resp *raft.AppendEntriesResponse) (err error) {
 	defer panics.CatchError(t.cfg.Fail, &err)
 	if isHeartbeat(q) {
-		r, err := t.call(t.ctx, target, kindHeartbeat, &request{cluster: t.cfg.Cluster(), term: q.Term})
+		r, err := t.call(t.ctx, target, rpc.KindHeartbeat, &request{cluster: t.cfg.Cluster(), term: q.Term})
 		if r.toAppendResponse(resp); err == nil {
 			t.Progress.recordContact(id)
 		}
@@ -215,7 +215,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, q
 // appendOnce sends q and waits for the response, for as long as this node replicates to the follower.
 func (t *Transport) appendOnce(id raft.ServerID, target raft.ServerAddress, q *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
-	stream, err := t.stream(target, kindAppend)
+	stream, err := t.stream(target, rpc.KindAppend)
 	if err != nil {
 		return err
 	}
@@ -291,7 +291,7 @@ func (t *Transport) sendSnapshot(to raft.ServerAddress, q rpc.Body, content io.R
 	return t.cfg.Pool.Transfer(t.ctx, addr, rpc.Recipient{
 		Incarnation: incarnation,
 		Group:       t.cfg.Group,
-		Kind:        kindSnapshot,
+		Kind:        rpc.KindSnapshot,
 	}, q, content, size)
 }
 
@@ -306,7 +306,7 @@ func (t *Transport) RequestVote(_ raft.ServerID, target raft.ServerAddress, q *r
 	if q.LeadershipTransfer {
 		transfer = 1
 	}
-	r, err := t.callVoter(target, kindVote, &request{
+	r, err := t.callVoter(target, rpc.KindVote, &request{
 		cluster:   t.cfg.Cluster(),
 		term:      q.Term,
 		fields:    [3]uint64{q.LastLogIndex, q.LastLogTerm, transfer},
@@ -328,7 +328,7 @@ func (t *Transport) RequestPreVote(_ raft.ServerID, target raft.ServerAddress, q
 	if t.suspended() {
 		return errSuspended
 	}
-	r, err := t.call(t.ctx, target, kindPreVote, &request{
+	r, err := t.call(t.ctx, target, rpc.KindPreVote, &request{
 		cluster:   t.cfg.Cluster(),
 		term:      q.Term,
 		fields:    [3]uint64{q.LastLogIndex, q.LastLogTerm},
@@ -414,7 +414,7 @@ func (t *Transport) TimeoutNow(_ raft.ServerID, target raft.ServerAddress, _ *ra
 
 // RequestCampaign makes another node campaign immediately, if that node is still in the given term.
 func (t *Transport) RequestCampaign(ctx context.Context, target raft.ServerAddress, term uint64) error {
-	_, err := t.call(ctx, target, kindCampaign, &request{cluster: t.cfg.Cluster(), term: term})
+	_, err := t.call(ctx, target, rpc.KindCampaign, &request{cluster: t.cfg.Cluster(), term: term})
 	return err
 }
 

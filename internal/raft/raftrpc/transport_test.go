@@ -453,16 +453,16 @@ func TestNonMembersAreRejected(t *testing.T) {
 // FuzzDecode decodes messages of all kinds. A valid append must have consecutive entries and encode to the
 // same bytes.
 func FuzzDecode(f *testing.F) {
-	f.Add(byte(kindAppend), appendRequest{testCluster, appendOf(1, 0, 20)}.AppendTo(nil))
-	f.Add(byte(kindVote), (&request{testCluster, 7, [3]uint64{1, 2, 3}, 3, nil}).AppendTo(nil))
-	f.Add(byte(kindSnapshot), (&request{testCluster, 7, [3]uint64{3, 2, 1}, 3, configuration()}).AppendTo(nil))
+	f.Add(byte(rpc.KindAppend), appendRequest{testCluster, appendOf(1, 0, 20)}.AppendTo(nil))
+	f.Add(byte(rpc.KindVote), (&request{testCluster, 7, [3]uint64{1, 2, 3}, 3, nil}).AppendTo(nil))
+	f.Add(byte(rpc.KindSnapshot), (&request{testCluster, 7, [3]uint64{3, 2, 1}, 3, configuration()}).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, kind byte, b []byte) {
 		cluster, message, err := decode(rpc.Kind(kind), raft.RPCHeader{}, b, 0)
 		if err != nil || validate(message) != nil {
 			return
 		}
 		q, ok := message.(*raft.AppendEntriesRequest)
-		if !ok || rpc.Kind(kind) != kindAppend {
+		if !ok || rpc.Kind(kind) != rpc.KindAppend {
 			return
 		}
 		for i, e := range q.Entries {

@@ -20,9 +20,6 @@ const (
 	maxRedialBackoff = 200 * time.Millisecond
 )
 
-// Kind identifies the type of a request. The packages that send requests agree on the values.
-type Kind uint8
-
 // Body is the payload of a request. It is encoded again for each connection, so it must not change until
 // the request is completed or canceled.
 type Body interface {

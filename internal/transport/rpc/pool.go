@@ -161,9 +161,6 @@ func (p *Pool) RoundTrip(ctx context.Context, addr string, isAdvertised bool, to
 	return resp, sender, err
 }
 
-// KindPing is the kind of the requests sent by [Pool.Ping].
-const KindPing Kind = 0
-
 // Ping returns nil if the node named addr responds.
 func (p *Pool) Ping(ctx context.Context, addr string) error {
 	_, err := p.Call(ctx, addr, Recipient{Kind: KindPing}, nil)
