@@ -6,8 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,24 +13,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
-
-func TestMain(m *testing.M) {
-	if flag.Parse(); testing.Short() {
-		return // the package contains no unit tests
-	}
-	// The tests allocate a lot and retain little, so a higher GOGC saves a third of the CPU time. Child
-	// processes that measure memory set their own GOGC.
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(400)
-	}
-	goleak.VerifyTestMain(m)
-}
 
 var firstSeed = flag.Uint64("seed", 0, "the first `seed` of the tests with random faults")
 

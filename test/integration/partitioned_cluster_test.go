@@ -626,3 +626,109 @@ func TestThreeReplicasSurviveTwoFailures(t *testing.T) {
 		}
 	})
 }
+
+// Some partitions move to a joining node. Their files are written in real time, which synctest would skip.
+// No entry may be missing during the move.
+func TestPartitionsMoveBetweenDisks(t *testing.T) {
+	testtier.Long(t)
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithLoopback(), imdgotest.WithDataDirs(t.TempDir()))
+	m, err := imdgo.OpenPartitionedMap[string, []byte](c.Node("n1").Cache, "m")
+	ok(t, err)
+	for i := range 300 {
+		ok(t, m.Set(t.Context(), fmt.Sprint(i), make([]byte, 32<<10)))
+	}
+	c.WaitReady()
+	joined, err := imdgo.OpenPartitionedMap[string, []byte](c.Start("n4").Cache, "m")
+	ok(t, err)
+	for start := time.Now(); time.Since(start) < time.Second; time.Sleep(time.Millisecond) {
+		if n, err := joined.Len(t.Context()); n != 300 || err != nil {
+			t.Fatalf("%v after joining, Len = %d, %v, want 300", time.Since(start), n, err)
+		}
+	}
+}
+
+// Before a partition moves, its replicas are sealed: each writes a file to record that it has stopped.
+// While a replica cannot write that file, the partition does not move and keeps its entries.
+func TestPartitionStaysWhileItCannotBeSealed(t *testing.T) {
+	testtier.Standard(t)
+	dir := t.TempDir()
+	c := imdgotest.NewCluster(t, 3, imdgotest.WithLoopback(), imdgotest.WithDataDirs(dir),
+		imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
+	m, err := imdgo.OpenPartitionedMap[string, int](c.Node("n1").Cache, "m")
+	ok(t, err)
+	for i := range 200 {
+		ok(t, m.Set(t.Context(), fmt.Sprint(i), i))
+	}
+	c.WaitReady()
+	replicas, err := filepath.Glob(filepath.Join(dir, "*", "partitions", "*"))
+	ok(t, err)
+	if len(replicas) < 8 {
+		t.Fatalf("%d directories of replicas, want one for each partition", len(replicas))
+	}
+	for _, r := range replicas {
+		ok(t, os.Mkdir(filepath.Join(r, "stopped"), 0o700)) // blocks the file of that name
+	}
+	c.Start("n4")
+	time.Sleep(500 * time.Millisecond) // some attempts to move a partition fail
+	for _, r := range replicas {
+		ok(t, os.Remove(filepath.Join(r, "stopped")))
+	}
+	c.WaitReady()
+	if n, err := m.Len(t.Context()); n != 200 || err != nil {
+		t.Errorf("%d of 200 entries are left, %v", n, err)
+	}
+}
+
+// All keys of a partitioned map are written continuously while a node closes or dies and its replicas are
+// rebuilt on the other nodes.
+func TestPartitionWritesStallOnlyBriefly(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	interval := 2 * time.Second / time.Duration(rounds(200)) // between two writes of a key
+	for _, test := range []struct {
+		name   string
+		stop   func(*imdgotest.Cluster, string)
+		victim func(*imdgotest.Cluster) *imdgotest.Node
+	}{
+		{"the leader dies", (*imdgotest.Cluster).Kill, (*imdgotest.Cluster).Leader},
+		{"a follower dies", (*imdgotest.Cluster).Kill, func(c *imdgotest.Cluster) *imdgotest.Node {
+			return c.Followers()[0]
+		}},
+		{"the leader closes", (*imdgotest.Cluster).Stop, (*imdgotest.Cluster).Leader},
+		{"a follower closes", (*imdgotest.Cluster).Stop, func(c *imdgotest.Cluster) *imdgotest.Node {
+			return c.Followers()[0]
+		}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				c.WaitReady()
+				victim := test.victim(c).Name
+				var writer *imdgotest.Node
+				for _, n := range c.Nodes() {
+					if n.Name != victim {
+						writer = n
+					}
+				}
+				m := openPartitioned[int](t, writer.Cache, "m")
+				ok(t, m.Set(ctx, "0", 0))
+				c.WaitReady()
+				var writing sync.WaitGroup
+				for i := range 40 {
+					writing.Go(func() {
+						for from := time.Now(); time.Since(from) < 2*time.Second; time.Sleep(interval) {
+							start := time.Now()
+							ok(t, m.Set(ctx, fmt.Sprint(i), i))
+							if took := time.Since(start); took > 300*time.Millisecond {
+								t.Errorf("write took %v", took)
+							}
+						}
+					})
+				}
+				time.Sleep(500 * time.Millisecond)
+				test.stop(c, victim)
+				writing.Wait()
+			})
+		})
+	}
+}

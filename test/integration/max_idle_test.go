@@ -226,3 +226,76 @@ func TestMaxIdlePartitionWithoutALeaderDelaysNoOther(t *testing.T) {
 		}
 	})
 }
+
+var idleSpecs = []spec{
+	{"used entries survive, and unused ones expire", func(t *testing.T, s *fixture) {
+		const idle = 2 * time.Second
+		values := map[string]int{"unused": 1, "updated": 1, "counted": 1, "loaded": 1, "many": 1}
+		for i := range 600 {
+			values[fmt.Sprint(i)] = 1
+		}
+		ok(t, openOn[int](t, s, "n1", imdgo.MaxIdle(idle)).SetMany(ctx, values))
+		for round := range 6 {
+			time.Sleep(idle)
+			m := openOn[int](t, s, threeNodes[round%3], imdgo.MaxIdle(idle))
+			for i := range 600 {
+				_, err := m.GetEntry(ctx, fmt.Sprint(i))
+				ok(t, err)
+			}
+			wantResults(t, result(m.Update(ctx, "updated", plusOne)), result(round+2, nil),
+				result(m.Increment(ctx, "counted", 1)), result(round+2, nil),
+				result(m.GetOrLoad(ctx, "loaded", loadValue(2))), result(1, nil),
+				result(m.GetOrLoadMany(ctx, []string{"many"}, new(database).loadMany)), "map[many:1] <nil>")
+		}
+		m := openOn[int](t, s, "n1") // without the option, a read does not renew
+		wantResults(t, readLatest(m, "unused"), "nothing")
+		time.Sleep(idle*4/3 + time.Millisecond)
+		for key := range values {
+			wantResults(t, readLatest(m, key), "nothing")
+		}
+	}},
+	{"an entry costs one write per sixth of the idle time", func(t *testing.T, s *fixture) {
+		m := openOn[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))
+		ok(t, m.Set(ctx, "k", 1))
+		for range 45 {
+			time.Sleep(100 * time.Millisecond)
+			_, err := m.GetEntry(ctx, "k")
+			ok(t, err)
+		}
+		wantResults(t, result(counterSum(s, "writes_total", "expire")), "6")
+	}},
+	{"a renewal does not resurrect an entry", func(t *testing.T, s *fixture) {
+		m := openOn[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))
+		ok(t, m.Set(ctx, "k", 1))
+		time.Sleep(2 * time.Second)
+		_, err := m.GetEntry(ctx, "k")
+		ok(t, errors.Join(err, m.Delete(ctx, "k")))
+		settle()
+		wantResults(t, readLatest(m, "k"), "nothing")
+	}},
+	{"a renewal does not resurrect a map", func(t *testing.T, s *fixture) {
+		m := openOn[int](t, s, "n2", imdgo.MaxIdle(4*time.Second))
+		ok(t, m.Set(ctx, "k", 1))
+		time.Sleep(2 * time.Second)
+		_, err := m.GetEntry(ctx, "k")
+		ok(t, errors.Join(err, s.Node("n2").Cache.Cluster().Drop(ctx, s.name)))
+		settle()
+		for _, m := range s.Node("n1").Cache.Cluster().Maps() {
+			wantResults(t, result(m.Name == s.name), "false")
+		}
+	}},
+	{"the option excludes TTLs", func(t *testing.T, s *fixture) {
+		m, c := openOn[int](t, s, "n1", imdgo.MaxIdle(time.Minute)), s.Node("n1").Cache
+		ok(t, m.Set(ctx, "k", 1))
+		_, expire := m.Expire(ctx, "k", time.Hour)
+		_, persist := m.Persist(ctx, "k")
+		_, increment := m.Increment(ctx, "k", 1, imdgo.TTL(0))
+		_, both := imdgo.OpenMap[string, int](c, "other", imdgo.TTL(0), imdgo.MaxIdle(time.Minute))
+		_, zero := imdgo.OpenMap[string, int](c, "other", imdgo.MaxIdle(0))
+		for _, err := range []error{expire, persist, increment, both, zero, m.Set(ctx, "k", 1, imdgo.TTL(time.Hour)),
+			c.Cluster().Configure(ctx, s.name, imdgo.MaxIdle(time.Hour))} {
+			wantErr(t, err, imdgo.ErrInvalid)
+		}
+		wantResults(t, result(mapInfo(s).MaxIdle), "1m0s")
+	}},
+}

@@ -1,0 +1,22 @@
+package integration
+
+import (
+	"flag"
+	"os"
+	"runtime/debug"
+	"testing"
+
+	"go.uber.org/goleak"
+)
+
+func TestMain(m *testing.M) {
+	if flag.Parse(); testing.Short() {
+		return // the package contains no unit tests
+	}
+	// The tests allocate a lot and retain little, so a higher GOGC saves a third of the CPU time. Child
+	// processes that measure memory set their own GOGC.
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400)
+	}
+	goleak.VerifyTestMain(m)
+}
