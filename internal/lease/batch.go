@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // maxBatchDelay is how long a batch waits for the response to the previous one. Without this limit, a
@@ -37,10 +38,9 @@ func (c *Client) submit(keys []string, add func(*batchRequest)) *batch {
 		b := new(batch)
 		add(&b.request)
 		b.request.requestHeader = requestHeader{c.group.Number(), c.seenIndex(r)}
-		b.err = handle(c.manager.ctx, c.manager, c.group.Origin, &b.request, &b.response)
-		if c.group != c.manager.metadata {
-			c.group.MarkSeen(b.response.Index)
-		}
+		local := rpc.Call{Method: uint8(methodBatch), Request: &b.request, Response: &b.response}
+		b.err = c.manager.handle(c.manager.ctx, c.group.Origin, local)
+		c.markSeen(&b.response)
 		return b
 	}
 	size := 0

@@ -55,48 +55,46 @@ func (c *Manager) Client(g *group.Group, name string, route Route) *Client {
 	return &Client{c, g, c.stateOf(g), route, name}
 }
 
-// call sets the request's header, sends the request to the leader, and waits for the response until the
-// timeout.
-func call[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, c *Client, timeout time.Duration,
+// call sends a request to the leader, and waits for the response until the timeout.
+func call[Req, Resp any, Q requestPtr[Req, Resp]](ctx context.Context, c *Client, timeout time.Duration,
 	method rpc.Method[Req, Resp], q Req) (r Resp, err error) {
 	defer errs.Catch(c.manager.fail, &err)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	Q(&q).Header().Group = c.group.Number()
 	err = c.route(ctx, func(ctx context.Context, addr string, leader transport.Incarnation) error {
 		r = *new(Resp)
-		return exchange(ctx, c, addr, leader, method, Q(&q), R(&r))
+		err := c.exchange(ctx, addr, leader, rpc.Call{Method: uint8(method), Request: &q, Response: &r})
+		if err == nil && !Q(&q).Matches(&r) {
+			return errMalformed
+		}
+		return err
 	})
-	if err == nil && c.group != c.manager.metadata {
-		c.group.MarkSeen(R(&r).Header().Index) // so that the next read is at least as recent as the response
+	if err == nil {
+		c.markSeen(any(&r).(response))
 	}
 	return r, err
 }
 
-// exchange sends a request to one node, and fills in the empty response r.
-func exchange[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, c *Client, addr string,
-	leader transport.Incarnation, method rpc.Method[Req, Resp], q Q, r R) error {
+// markSeen makes the next read of a partition at least as recent as the leader's response.
+func (c *Client) markSeen(r response) {
+	if c.group != c.manager.metadata {
+		c.group.MarkSeen(r.Header().Index)
+	}
+}
+
+// exchange sets the request's header, and sends the request to one node, which may be this one.
+func (c *Client) exchange(ctx context.Context, addr string, leader transport.Incarnation, call rpc.Call) error {
 	metadata := c.manager.metadata.Replica()
 	if metadata == nil {
 		return errNotMember
 	}
-	q.Header().Index = c.seenIndex(metadata)
+	*call.Request.(request).Header() = requestHeader{c.group.Number(), c.seenIndex(metadata)}
 	if metadata.Leads(leader) {
-		return handle(ctx, c.manager, c.group.Origin, q, r)
-	}
-	body, err := rpc.EncodeRequest(uint8(method), q)
-	if err != nil {
-		return err
+		return c.manager.handle(ctx, c.group.Origin, call)
 	}
 	pool, to := metadata.Pool(leader)
 	to.Kind = rpc.KindLease
-	encoded, err := pool.Call(ctx, addr, to, body)
-	if err == nil {
-		err = rpc.Decode(encoded, rpc.MaxBody, r)
-	}
-	if err == nil && !q.Matches(r) {
-		err = errMalformed
-	}
+	_, err := pool.Invoke(ctx, addr, true, to, call, rpc.MaxBody)
 	return err
 }
 

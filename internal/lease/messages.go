@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"context"
 	"slices"
 	"time"
 
@@ -20,21 +19,21 @@ const (
 	methodCheckTags     rpc.Method[checkTagsRequest, checkTagsResponse]         = 6
 )
 
-// request is a pointer to a request of type Req, whose response is of type Resp.
-type request[Req, Resp any] interface {
-	*Req
+// request is a pointer to one of the request types.
+type request interface {
 	Header() *requestHeader
 	// IsValid reports whether the request is well formed and within the limits.
 	IsValid() bool
-	// Matches reports whether a response is well formed for the request.
-	Matches(*Resp) bool
-	Serve(context.Context, server, *Resp)
 }
 
-// response is a pointer to a response of type Resp.
-type response[Resp any] interface {
-	*Resp
-	Header() *ack
+// response is a pointer to one of the response types.
+type response interface{ Header() *ack }
+
+// requestPtr is a pointer to a request of type Req, whose response is of type Resp.
+type requestPtr[Req, Resp any] interface {
+	*Req
+	// Matches reports whether a response is well formed for the request.
+	Matches(*Resp) bool
 }
 
 // requestHeader is the header of every request.

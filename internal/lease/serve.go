@@ -27,63 +27,39 @@ var (
 	errMalformed = errors.New("malformed lease message")
 )
 
+// mux holds the handler of each method.
+var mux = rpc.NewMux(rpc.MaxBody,
+	rpc.NewRoute(methodBatch, server.batch),
+	rpc.NewRoute(methodAwaitLoad, server.awaitLoad),
+	rpc.NewRoute(methodRenewLoad, server.renewLoad),
+	rpc.NewRoute(methodAcquireUpdate, server.acquireUpdate),
+	rpc.NewRoute(methodReleaseUpdate, server.releaseUpdate),
+	rpc.NewRoute(methodCheckTags, server.checkTags),
+)
+
 // Serve responds to a request from another node. It implements [rpc.Handler].
-func (c *Manager) Serve(in *rpc.Incoming, mayWait bool) bool {
-	if !mayWait {
+func (c *Manager) Serve(in *rpc.Incoming, mayBlock bool) bool {
+	if !mayBlock {
 		return false
 	}
-	if b, err := c.serve(in); err != nil {
-		in.Reject(rpc.Failed, err)
-	} else {
-		in.Respond(b, true)
-	}
-	return true
-}
-
-func (c *Manager) serve(in *rpc.Incoming) ([]byte, error) {
 	metadata := c.metadata.Replica()
 	isSender := func(s raft.Server) bool { return s.ID == in.ID() }
 	if metadata == nil || !slices.ContainsFunc(metadata.Servers(), isSender) {
-		return nil, errNotMember
+		in.Reject(rpc.Failed, errNotMember)
+		return true
 	}
 	cost := requestCost + 2*int64(len(in.Body))
+	serving := c.servingBytes.Add(cost)
 	defer c.servingBytes.Add(-cost)
-	if c.servingBytes.Add(cost) > maxServingBytes {
-		return nil, errBusy
+	if serving > maxServingBytes {
+		in.Reject(rpc.Failed, errBusy)
+		return true
 	}
-	number, payload := rpc.SplitMethod(in.Body)
-	h := handlers[number]
-	if h == nil {
-		return nil, rpc.UnknownMethod(number)
-	}
-	return h(metadata.Context(), c, in, payload)
-}
-
-// handler decodes the payload of a request, serves it, and encodes the response.
-type handler func(ctx context.Context, c *Manager, in *rpc.Incoming, payload []byte) ([]byte, error)
-
-// handlers holds the handler of each method, by its number.
-var handlers = map[uint8]handler{
-	uint8(methodBatch):         newHandler(methodBatch),
-	uint8(methodAwaitLoad):     newHandler(methodAwaitLoad),
-	uint8(methodRenewLoad):     newHandler(methodRenewLoad),
-	uint8(methodAcquireUpdate): newHandler(methodAcquireUpdate),
-	uint8(methodReleaseUpdate): newHandler(methodReleaseUpdate),
-	uint8(methodCheckTags):     newHandler(methodCheckTags),
-}
-
-func newHandler[Req, Resp any, Q request[Req, Resp], R response[Resp]](method rpc.Method[Req, Resp]) handler {
-	return func(ctx context.Context, c *Manager, in *rpc.Incoming, payload []byte) ([]byte, error) {
-		q, r := method.Messages()
-		if err := rpc.Decode(payload, rpc.MaxBody, q); err != nil {
-			return nil, err
-		}
+	mux.Serve(in, func(call rpc.Call) error {
 		in.Release() // long polls must not block Raft's messages
-		if err := handle(ctx, c, in.Origin, Q(q), R(r)); err != nil {
-			return nil, err
-		}
-		return rpc.EncodeResponse(r)
-	}
+		return c.handle(metadata.Context(), in.Origin, call)
+	})
+	return true
 }
 
 // owner identifies a lease holder, which is either a load or an update queue, and the process that it runs
@@ -96,9 +72,9 @@ type server struct {
 	process uint64
 }
 
-// handle serves a request from process if this node leads the group, and fills in the empty response r.
-func handle[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, c *Manager, process uint64,
-	q Q, r R) error {
+// handle serves a request from process, which may be this one, if this node leads the group.
+func (c *Manager) handle(ctx context.Context, process uint64, call rpc.Call) error {
+	q := call.Request.(request)
 	if !q.IsValid() {
 		return errMalformed
 	}
@@ -106,9 +82,9 @@ func handle[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.C
 	if g == nil || !awaitLeaderApplied(ctx, g, q.Header().Index) {
 		return errNotLeader
 	}
-	q.Serve(ctx, server{c.stateOf(g), process}, r)
-	_, r.Header().Index = g.Seen()
-	return nil
+	err := mux.Dispatch(ctx, server{c.stateOf(g), process}, call)
+	_, call.Response.(response).Header().Index = g.Seen()
+	return err
 }
 
 // awaitLeaderApplied reports whether this node leads g and has applied its log up to index, waiting briefly for the
@@ -127,7 +103,7 @@ func awaitLeaderApplied(ctx context.Context, g *group.Group, index uint64) bool 
 	return replica.AwaitApplied(ctx, index)
 }
 
-func (q *batchRequest) Serve(_ context.Context, s server, r *batchResponse) {
+func (s server) batch(_ context.Context, q *batchRequest, r *batchResponse) error {
 	for i := range q.Releases {
 		s.loads.release(&q.Releases[i], s.process)
 	}
@@ -138,27 +114,31 @@ func (q *batchRequest) Serve(_ context.Context, s server, r *batchResponse) {
 	for i, k := range q.Lookups {
 		r.Lookups[i] = Changes(k.Keys, func(key string) fsm.KeyState { return s.loads.state.Key(k.Map, key) })
 	}
+	return nil
 }
 
-func (q *checkTagsRequest) Serve(_ context.Context, s server, r *checkTagsResponse) {
+func (s server) checkTags(_ context.Context, q *checkTagsRequest, r *checkTagsResponse) error {
 	r.Version, r.First = s.loads.state.Version(), make([]uint64, len(q.Tags))
 	for i, tags := range q.Tags {
 		r.First[i], _ = s.loads.state.FirstInvalidation(tags, q.Since[i])
 	}
+	return nil
 }
 
-func (q *awaitRequest) Serve(ctx context.Context, s server, r *pollResponse) {
+func (s server) awaitLoad(ctx context.Context, q *awaitRequest, r *pollResponse) error {
 	cutoff := time.Now().Add(-q.Waited)
 	r.Result = poll(ctx, q.Timeout, Busy, func(bool) (Result, wakeup) {
 		return s.loads.await(q, s.process, cutoff)
 	})
+	return nil
 }
 
-func (q *renewRequest) Serve(ctx context.Context, s server, r *pollResponse) {
+func (s server) renewLoad(ctx context.Context, q *renewRequest, r *pollResponse) error {
 	r.Result = poll(ctx, PollInterval, Granted, func(first bool) (Result, wakeup) {
 		// Restore missing leases only on the first pass. Later, the load itself may have released them.
 		return s.loads.renew(q, s.process, first)
 	})
+	return nil
 }
 
 // poll calls decide repeatedly, until a key's status differs from pending or the timeout elapses. It
@@ -174,14 +154,16 @@ func poll(ctx context.Context, timeout time.Duration, pending Status, decide fun
 	return r
 }
 
-func (q *acquireUpdateRequest) Serve(ctx context.Context, s server, r *acquireUpdateResponse) {
+func (s server) acquireUpdate(ctx context.Context, q *acquireUpdateRequest, r *acquireUpdateResponse) error {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	r.Status = s.updates.await(ctx, hashOf(q.Map, q.Key), owner{s.process, q.LeaseID})
+	return nil
 }
 
-func (q *releaseUpdateRequest) Serve(_ context.Context, s server, _ *ack) {
+func (s server) releaseUpdate(_ context.Context, q *releaseUpdateRequest, _ *ack) error {
 	s.updates.release(hashOf(q.Map, q.Key), owner{s.process, q.LeaseID})
+	return nil
 }
 
 // signal is a broadcast notification that allocates only if there are waiters. It is guarded by the mutex

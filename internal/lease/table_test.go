@@ -218,10 +218,11 @@ func TestLoadLeasesAreBounded(t *testing.T) {
 }
 
 // rejects reports whether a leader rejects a request as malformed, before it looks for the group.
-func rejects[Req, Resp any, Q request[Req, Resp], R response[Resp]](t *testing.T, _ rpc.Method[Req, Resp], q Req) bool {
+func rejects[Req, Resp any](t *testing.T, method rpc.Method[Req, Resp], q Req) bool {
 	manager := New(nil, func(uint16) *group.Group { return nil }, nil)
 	defer manager.Close()
-	return errors.Is(handle(t.Context(), manager, 1, Q(&q), R(new(Resp))), errMalformed)
+	call := rpc.Call{Method: uint8(method), Request: &q, Response: new(Resp)}
+	return errors.Is(manager.handle(t.Context(), 1, call), errMalformed)
 }
 
 func TestRequestsAreBounded(t *testing.T) {
@@ -259,8 +260,10 @@ func TestRequestsAreBounded(t *testing.T) {
 			t.Errorf("request %+v was accepted, want it rejected", q)
 		}
 	}
-	if handlers[0] != nil || handlers[uint8(methodCheckTags)+1] != nil {
-		t.Error("an unknown method has a handler")
+	for _, unknown := range []uint8{0, uint8(methodCheckTags) + 1} {
+		if call, _ := mux.Decode([]byte{unknown}); call.Request != nil {
+			t.Errorf("unknown method %d has a handler", unknown)
+		}
 	}
 }
 

@@ -15,13 +15,14 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// server holds the context of one membership request. Its methods are the request handlers; see [handlers].
+// server holds the context of one membership request. Its methods are the request handlers; see [mux]. Each
+// fills in the response, except for its header. If it returns an error, the request is not granted.
 type server struct {
 	*Member
 	group *group.Replica // the group that the request concerns
 }
 
-func (s server) status(q *StatusRequest, r *StatusResponse) error {
+func (s server) status(_ context.Context, q *StatusRequest, r *StatusResponse) error {
 	if _, err := s.driver.step(lifecycle.StatusRequest{From: q.id(), Cluster: q.Cluster}); err != nil {
 		return err
 	}
@@ -61,29 +62,28 @@ func (s server) leaderAddress() string {
 	return string(transport.Address(leader.Addr, leader.Incarnation))
 }
 
-func (s server) promise(q *PromiseRequest, r *PromiseResponse) error {
-	reply, err := s.driver.round(s.metadata.Context(), lifecycle.PromiseRequest{
+func (s server) promise(ctx context.Context, q *PromiseRequest, r *PromiseResponse) error {
+	reply, err := s.driver.round(ctx, lifecycle.PromiseRequest{
 		From: s.driver.peerOf(&q.Header), Attempt: q.Attempt, Recipients: q.Recipients})
 	r.Contested = reply.Contested
 	return cmp.Or(err, reply.Err)
 }
 
-func (s server) releasePromise(q *ReleasePromiseRequest, _ *Ack) error {
-	_, err := s.driver.round(s.metadata.Context(),
-		lifecycle.ReleaseRequest{From: q.id(), Attempt: q.Attempt})
+func (s server) releasePromise(ctx context.Context, q *ReleasePromiseRequest, _ *Ack) error {
+	_, err := s.driver.round(ctx, lifecycle.ReleaseRequest{From: q.id(), Attempt: q.Attempt})
 	return err
 }
 
-func (s server) join(q *JoinRequest, r *JoinResponse) error {
-	err := s.asLeader(func(ctx context.Context, l *leadership) error {
+func (s server) join(ctx context.Context, q *JoinRequest, r *JoinResponse) error {
+	err := s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
 		return l.admit(ctx, &q.Header, func(aliases []raft.ServerID) error { return l.handleJoin(ctx, q, aliases) })
 	})
 	r.IsLeader, r.Leader = s.metadata.IsLeader(), s.leaderAddress()
 	return s.announceChange(err)
 }
 
-func (s server) promote(q *PromoteRequest, r *PromoteResponse) error {
-	err := s.asLeader(func(ctx context.Context, l *leadership) error {
+func (s server) promote(ctx context.Context, q *PromoteRequest, r *PromoteResponse) error {
+	err := s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
 		id := q.serverID()
 		if l.IsMember(id) && !l.isVoter(id) && !l.mayPromote(&q.Header) && !l.hasPreviousIncarnation(&q.Header) {
 			return errVotersFull // in a large cluster, most requests return here, without taking the lock
@@ -96,26 +96,26 @@ func (s server) promote(q *PromoteRequest, r *PromoteResponse) error {
 	return s.announceChange(err)
 }
 
-func (s server) demote(q *DemoteRequest, _ *Ack) error {
-	return s.asLeader(func(ctx context.Context, l *leadership) error {
+func (s server) demote(ctx context.Context, q *DemoteRequest, _ *Ack) error {
+	return s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
 		return l.changeMembers(ctx, func() error { return l.handleDemote(ctx, q.serverID()) })
 	})
 }
 
-func (s server) leave(q *LeaveRequest, _ *Ack) error {
-	return s.announceChange(s.asLeader(func(ctx context.Context, l *leadership) error {
+func (s server) leave(ctx context.Context, q *LeaveRequest, _ *Ack) error {
+	return s.announceChange(s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
 		return l.changeMembers(ctx, func() error { return l.handleLeave(ctx, &q.Header) })
 	}))
 }
 
-func (s server) checkRole(q *CheckRoleRequest, _ *Ack) error {
-	return s.asLeaderWithTimeout(func(ctx context.Context, l *leadership) error {
+func (s server) checkRole(ctx context.Context, q *CheckRoleRequest, _ *Ack) error {
+	return s.asLeaderWithTimeout(ctx, func(ctx context.Context, l *leadership) error {
 		return l.handleCheckRole(ctx, q.serverID(), q.AwaitsListing)
 	})
 }
 
-func (s server) recovery(q *RecoverRequest, r *RecoverResponse) error {
-	ctx, from := s.metadata.Context(), s.driver.peerOf(&q.Header)
+func (s server) recovery(ctx context.Context, q *RecoverRequest, r *RecoverResponse) error {
+	from := s.driver.peerOf(&q.Header)
 	from.LastLog, from.NextIncarnation = q.LastLog, q.NextIncarnation
 	reply, err := s.driver.round(ctx,
 		lifecycle.ConsentRequest{From: from, Mode: q.Mode, LeaderReachable: s.detector.HasLeader(ctx)})
@@ -123,19 +123,19 @@ func (s server) recovery(q *RecoverRequest, r *RecoverResponse) error {
 	return cmp.Or(err, reply.Err)
 }
 
-func (s server) leaderProbe(q *LeaderProbeRequest, _ *Ack) error {
-	return s.detector.ProbeLeader(s.metadata.Context(), s.group,
+func (s server) leaderProbe(ctx context.Context, q *LeaderProbeRequest, _ *Ack) error {
+	return s.detector.ProbeLeader(ctx, s.group,
 		failover.Probe{Group: q.Group, Leader: raft.ServerAddress(q.Leader), QuorumCheckOnly: q.QuorumCheckOnly})
 }
 
-func (s server) readIndex(_ *ReadIndexRequest, r *ReadIndexResponse) (err error) {
-	r.ReadIndex, err = s.metadata.ReadIndex(s.metadata.Context())
+func (s server) readIndex(ctx context.Context, _ *ReadIndexRequest, r *ReadIndexResponse) (err error) {
+	r.ReadIndex, err = s.metadata.ReadIndex(ctx)
 	return err
 }
 
 // timestamp handles a TimestampRequest. It appends a timestamp only for a member, but fills in the response
 // for any sender, so that the sender learns a lower bound of the cluster time.
-func (s server) timestamp(q *TimestampRequest, r *TimestampResponse) (err error) {
+func (s server) timestamp(_ context.Context, q *TimestampRequest, r *TimestampResponse) (err error) {
 	if s.IsMember(q.serverID()) {
 		s.group.RequestTimestamp()
 	} else {
@@ -147,61 +147,61 @@ func (s server) timestamp(q *TimestampRequest, r *TimestampResponse) (err error)
 	return err
 }
 
-func (s server) snapshot(q *SnapshotRequest, _ *Ack) error {
+func (s server) snapshot(_ context.Context, q *SnapshotRequest, _ *Ack) error {
 	if !s.group.IsLeader() {
 		return errNotLeader
 	}
 	return s.group.SendSnapshot(q.LastLog)
 }
 
-func (s server) reportReads(q *ReportReadsRequest, _ *Ack) error {
+func (s server) reportReads(_ context.Context, q *ReportReadsRequest, _ *Ack) error {
 	if !s.group.IsLeader() {
 		return errNotLeader
 	}
 	return s.group.State().AddRemoteReads(q.Reads)
 }
 
-func (s server) upgrade(q *UpgradeRequest, _ *Ack) error {
+func (s server) upgrade(_ context.Context, q *UpgradeRequest, _ *Ack) error {
 	return upgrade.Prepare(s.cfg.Dir, q.Protocol)
 }
 
-func (s server) transfer(q *TransferRequest, _ *Ack) error {
-	return s.asLeaderWithTimeout(func(ctx context.Context, l *leadership) error {
+func (s server) transfer(ctx context.Context, q *TransferRequest, _ *Ack) error {
+	return s.asLeaderWithTimeout(ctx, func(ctx context.Context, l *leadership) error {
 		return l.handleTransfer(ctx, q.Target)
 	})
 }
 
-func (s server) remove(q *RemoveRequest, _ *Ack) error {
-	return s.asLeaderWithTimeout(func(ctx context.Context, l *leadership) error {
+func (s server) remove(ctx context.Context, q *RemoveRequest, _ *Ack) error {
+	return s.asLeaderWithTimeout(ctx, func(ctx context.Context, l *leadership) error {
 		return l.changeMembers(ctx, func() error { return l.handleRemove(ctx, q.Target) })
 	})
 }
 
-func (s server) drain(q *DrainRequest, _ *Ack) error {
-	ctx, cancel := context.WithTimeout(s.metadata.Context(), rpcTimeout)
+func (s server) drain(ctx context.Context, q *DrainRequest, _ *Ack) error {
+	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
 	return s.Operator.HandleDrain(ctx, q.Target)
 }
 
-func (s server) drainLock(q *DrainLockRequest, _ *Ack) error {
-	return s.asLeaderWithTimeout(func(ctx context.Context, _ *leadership) error {
+func (s server) drainLock(ctx context.Context, q *DrainLockRequest, _ *Ack) error {
+	return s.asLeaderWithTimeout(ctx, func(ctx context.Context, _ *leadership) error {
 		return s.Operator.HandleDrainLock(ctx, q.serverID(), q.Version)
 	})
 }
 
 // asLeader calls f if this node leads the metadata group.
-func (s server) asLeader(f func(context.Context, *leadership) error) error {
+func (s server) asLeader(ctx context.Context, f func(context.Context, *leadership) error) error {
 	l := s.leadership()
 	if l == nil {
 		return errNotLeader
 	}
-	return f(s.metadata.Context(), l)
+	return f(ctx, l)
 }
 
 // asLeaderWithTimeout is like asLeader, but cancels f when the sender stops waiting, because the sender
 // will retry.
-func (s server) asLeaderWithTimeout(f func(context.Context, *leadership) error) error {
-	return s.asLeader(func(ctx context.Context, l *leadership) error {
+func (s server) asLeaderWithTimeout(ctx context.Context, f func(context.Context, *leadership) error) error {
+	return s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
 		ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 		defer cancel()
 		return f(ctx, l)

@@ -20,8 +20,8 @@ import (
 // peers sends requests to other nodes, and compares their settings with this node's.
 type peers struct {
 	*local
-	handle       func(*group.Replica, uint8, request, response) // Member.handle, for requests to this node
-	rival        atomic.Pointer[string]                         // see [lifecycle.Tick]
+	handle       func(*group.Replica, rpc.Call) // Member.handle, for requests to this node
+	rival        atomic.Pointer[string]         // see [lifecycle.Tick]
 	observations observations
 	vouchQueries atomic.Int32 // number of running calls of isVouchedFor
 }
@@ -41,6 +41,18 @@ func (n *local) header() Header {
 	}
 }
 
+// requestPtr and responsePtr let generic code use the methods of *T.
+type (
+	requestPtr[T any] interface {
+		*T
+		request
+	}
+	responsePtr[T any] interface {
+		*T
+		response
+	}
+)
+
 // call fills in the request's header, sends the request to addr, and returns the response. A request that
 // the receiver does not grant is not an error. On error, the response is the zero value.
 func call[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers, addr string,
@@ -57,19 +69,13 @@ func (ps *peers) exchange(ctx context.Context, addr string, method uint8, q requ
 	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
 	*q.header() = ps.header()
-	body, err := rpc.EncodeRequest(method, q)
-	if err != nil {
-		return err
-	}
+	c := rpc.Call{Method: method, Request: q, Response: r}
 	// An address that is not a member's name may be an alias in the seeds, so any node may respond there.
 	to := rpc.Recipient{Kind: rpc.KindMembership}
-	encoded, from, err := ps.cfg.Pool.RoundTrip(ctx, addr, ps.isMemberName(addr), to, body)
+	from, err := ps.cfg.Pool.Invoke(ctx, addr, ps.isMemberName(addr), to, c, maxMessageSize)
 	if errors.Is(err, rpc.ErrSelf) && (addr == ps.metadata.Name || !ps.isMemberName(addr)) {
 		ps.serveSelf(method, q, r) // the seeds list this node under an alias
 		return nil
-	}
-	if err == nil {
-		err = rpc.Decode(encoded, maxMessageSize, r)
 	}
 	if err == nil {
 		err = r.sanitize()
@@ -83,7 +89,7 @@ func (ps *peers) exchange(ctx context.Context, addr string, method uint8, q requ
 // serveSelf serves a request to this node without the network.
 func (ps *peers) serveSelf(method uint8, q request, r response) {
 	*q.header() = ps.header()
-	ps.handle(ps.metadata, method, q, r)
+	ps.handle(ps.metadata, rpc.Call{Method: method, Request: q, Response: r})
 }
 
 // callGranted is like call, but also returns an error if the receiver does not grant the request.

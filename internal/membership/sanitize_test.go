@@ -18,13 +18,12 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 	"github.com/inelpandzic/imdgo/internal/transport"
-	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // Times and versions from other nodes must be in range, because a new leader initializes its clock from
 // them, and a new cluster its cache entry versions.
 func TestImplausibleResponsesAreRejected(t *testing.T) {
-	for method := range handlers {
+	for _, method := range methods(t) {
 		_, r := decode(t, method, nil)
 		header, timeField := r.responseHeader(), reflect.ValueOf(r).Elem().FieldByName("Time")
 		if header.HighestVersion = math.MaxUint64; r.sanitize() == nil {
@@ -46,7 +45,7 @@ func TestImplausibleResponsesAreRejected(t *testing.T) {
 }
 
 func TestResponseStringsArePrintable(t *testing.T) {
-	for method := range handlers {
+	for _, method := range methods(t) {
 		_, r := decode(t, method, map[string]any{
 			"reason": "a\nb", "zone": "a\nb", "release": "a\nb", "moved": map[string]string{"a:1": "a\nb"},
 		})
@@ -63,20 +62,28 @@ func decode(t *testing.T, number uint8, fields map[string]any) (request, respons
 	if fields != nil {
 		b, _ = msgpack.Marshal(fields) // on error, decoding fails below
 	}
-	q, r, err := handlers[number].decode(b)
-	if err = errors.Join(err, value.Unmarshal(b, maxMessageSize, r)); err != nil {
+	c, err := mux.Decode(append([]byte{number}, b...))
+	if err = errors.Join(err, value.Unmarshal(b, maxMessageSize, c.Response)); err != nil {
 		t.Fatal(err)
 	}
-	return q, r
+	return c.Request.(request), c.Response.(response)
+}
+
+// methods returns the numbers of all methods.
+func methods(t testing.TB) (numbers []uint8) {
+	for _, q := range golden.Requests(t, ".") {
+		numbers = append(numbers, q.Method)
+	}
+	return numbers
 }
 
 func TestEveryMethodHasAHandler(t *testing.T) {
 	for name, q := range golden.Requests(t, ".") {
-		if handlers[q.Method] == nil {
+		if c, _ := mux.Decode([]byte{q.Method}); c.Request == nil {
 			t.Errorf("%s has no handler", name)
 		}
 	}
-	if _, err := newTestMember("a:1", 1).serve(rpc.Sender{}, math.MaxUint8, nil); err == nil {
+	if _, err := mux.Decode([]byte{math.MaxUint8, 0x80}); err == nil {
 		t.Error("unknown method was served")
 	}
 }
@@ -86,9 +93,11 @@ func FuzzMessages(f *testing.F) {
 	for _, seed := range golden.Payloads(f) {
 		f.Add(seed)
 	}
+	numbers := methods(f)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		for _, h := range handlers {
-			_, r, _ := h.decode(b)
+		for _, number := range numbers {
+			c, _ := mux.Decode(append([]byte{number}, b...))
+			r := c.Response.(response)
 			if value.Unmarshal(b, maxMessageSize, r) != nil || r.sanitize() != nil {
 				continue
 			}
@@ -112,7 +121,7 @@ func newTestMember(name string, incarnation transport.Incarnation, seeds ...stri
 // Only the connection identifies the sender, so no member can lower another's memory budget, drain it, or
 // have it demoted.
 func TestSenderIdentityCannotBeSpoofed(t *testing.T) {
-	for method := range handlers {
+	for _, method := range methods(t) {
 		identity := map[string]any{"Name": "victim:1", "name": "victim:1", "Incarnation": 7, "incarnation": 7}
 		fields := maps.Clone(identity)
 		fields["Header"], fields["cluster"] = identity, 3

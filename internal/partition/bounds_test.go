@@ -83,7 +83,8 @@ func TestReadRetriesBackOff(t *testing.T) {
 
 func TestLeaveRejectsOtherSender(t *testing.T) {
 	q := leaveRequest{Node: processID("a:1/0000000000000001", 1)}
-	if err := q.Serve(t.Context(), server{sender: "b:1/0000000000000002"}, nil); !errors.Is(err, errMalformed) {
+	s := server{sender: "b:1/0000000000000002"}
+	if err := s.serveLeave(t.Context(), &q, nil); !errors.Is(err, errMalformed) {
 		t.Errorf("got error %v, want errMalformed", err)
 	}
 }

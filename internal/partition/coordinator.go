@@ -51,10 +51,10 @@ func (c *coordinator) checkCallable(cv *clusterView, node string) error {
 }
 
 // callNode sends a request to node, unless checkCallable rules that out.
-func callNode[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, c *coordinator,
+func callNode[Req, Resp any](ctx context.Context, c *coordinator,
 	cv *clusterView, node string, method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
 	if err := c.checkCallable(cv, node); err != nil {
 		return none, err
 	}
-	return call[Req, Resp, Q, R](ctx, c.Partitions, c.member, node, method, q)
+	return call(ctx, c.Partitions, c.member, node, method, q)
 }

@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -27,25 +26,15 @@ const (
 	methodScan     rpc.Method[scanRequest, scanResponse]         = 8
 )
 
-// request is a pointer to a request of type Req, with a response of type Resp.
-type request[Req, Resp any] interface {
-	*Req
-	Serve(context.Context, server, *Resp) error
-}
-
-// response is a pointer to a response of type Resp.
-type response[Resp any] interface {
-	*Resp
-	Header() *ack
-}
+// response is a pointer to one of the response types.
+type response interface{ header() *ack }
 
 // ack is the header of every response.
 type ack struct {
 	Error string `msgpack:"error"` // empty on success
 }
 
-// Header returns the header of the response that embeds a.
-func (a *ack) Header() *ack { return a }
+func (a *ack) header() *ack { return a }
 
 // createRequest tells the metadata leader to create the partitions.
 type createRequest struct{ Shape }

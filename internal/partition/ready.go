@@ -19,7 +19,7 @@ const readyPollInterval = 10 * time.Millisecond
 var errNoLeader = errors.New("no leader")
 
 // callLeader sends a request to the leader of the metadata group.
-func callLeader[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, p *Partitions,
+func callLeader[Req, Resp any](ctx context.Context, p *Partitions,
 	method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
 	m := p.member.Load()
 	if m == nil {
@@ -29,7 +29,7 @@ func callLeader[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx conte
 	if !ok {
 		return none, errNoLeader
 	}
-	return call[Req, Resp, Q, R](ctx, p, m, string(transport.Address(leader.Addr, leader.Incarnation)), method, q)
+	return call(ctx, p, m, string(transport.Address(leader.Addr, leader.Incarnation)), method, q)
 }
 
 // WaitReady waits until each partition has a leader and all its replicas, or as many as the members have

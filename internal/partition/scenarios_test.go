@@ -125,7 +125,7 @@ func (p *process) id() string { return p.owner.self(p.member) }
 // onSeal, onReceive and onTransfer serve the requests of a metadata leader: to stop a replica permanently,
 // to start a non-voting replica, and to replicate to one.
 func (p *process) onSeal(epoch uint64, followers ...string) sealResult {
-	return p.serveSeal(p.Context(), epoch, followers)
+	return p.sealForPeer(p.Context(), epoch, followers)
 }
 
 func (p *process) onReceive(epoch uint64) { _ = p.startLearner(p.Context(), p.member, epoch) }

@@ -17,38 +17,29 @@ import (
 
 // call sends a request to a member, which may be this node, and returns the response. After an error, the response
 // is empty.
-func call[Req, Resp any, Q request[Req, Resp], R response[Resp]](ctx context.Context, p *Partitions,
-	m *membership.Member, to string, method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
+func call[Req, Resp any](ctx context.Context, p *Partitions, m *membership.Member, to string,
+	method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
 	var r Resp
-	if self := m.Metadata().ServerID(); serverOf(to) == self {
-		if err := Q(&q).Serve(ctx, server{p, m, self}, &r); err != nil {
-			return none, err
-		}
-		return r, nil
-	}
-	if err := callRemote(ctx, m, to, uint8(method), &q, &r, R(&r).Header()); err != nil {
+	if err := p.exchange(ctx, m, to, rpc.Call{Method: uint8(method), Request: &q, Response: &r}); err != nil {
 		return none, err
 	}
 	return r, nil
 }
 
-// callRemote sends the request q to another node, and decodes the response into r. header points into r.
-func callRemote(ctx context.Context, m *membership.Member, to string, method uint8, q, r any, header *ack) error {
+// exchange is the part of call that does not depend on the message types.
+func (p *Partitions) exchange(ctx context.Context, m *membership.Member, to string, c rpc.Call) error {
+	if self := m.Metadata().ServerID(); serverOf(to) == self {
+		return mux.Dispatch(ctx, server{p, m, self}, c)
+	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	addr, incarnation, err := addressOf(to)
 	if err != nil {
 		return err
 	}
-	body, err := rpc.EncodeRequest(method, q)
-	if err != nil {
-		return err
-	}
-	encoded, err := m.Pool().Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Kind: rpc.KindPartition}, body)
-	if err == nil {
-		err = rpc.Decode(encoded, maxMessageSize, r)
-	}
-	if err == nil && header.Error != "" {
+	recipient := rpc.Recipient{Incarnation: incarnation, Kind: rpc.KindPartition}
+	_, err = m.Pool().Invoke(ctx, addr, true, recipient, c, maxMessageSize)
+	if header := c.Response.(response).header(); err == nil && header.Error != "" {
 		err = errors.New(header.Error)
 	}
 	if err != nil {
@@ -64,58 +55,42 @@ type server struct {
 	sender raft.ServerID
 }
 
-// handler decodes the payload of a request, serves it, and encodes the response.
-type handler func(ctx context.Context, s server, payload []byte) ([]byte, error)
+// mux holds the handler of each method.
+var mux = rpc.NewMux(maxMessageSize,
+	rpc.NewRoute(methodCreate, server.serveCreate),
+	rpc.NewRoute(methodReady, server.serveReady),
+	rpc.NewRoute(methodLeave, server.serveLeave),
+	rpc.NewRoute(methodSeal, server.serveSeal),
+	rpc.NewRoute(methodReceive, server.serveReceive),
+	rpc.NewRoute(methodTransfer, server.serveTransfer),
+	rpc.NewRoute(methodAbandon, server.serveAbandon),
+	rpc.NewRoute(methodScan, server.serveScan),
+)
 
-// handlers maps method numbers to their handlers.
-var handlers = map[uint8]handler{
-	uint8(methodCreate):   route(methodCreate),
-	uint8(methodReady):    route(methodReady),
-	uint8(methodLeave):    route(methodLeave),
-	uint8(methodSeal):     route(methodSeal),
-	uint8(methodReceive):  route(methodReceive),
-	uint8(methodTransfer): route(methodTransfer),
-	uint8(methodAbandon):  route(methodAbandon),
-	uint8(methodScan):     route(methodScan),
-}
-
-func route[Req, Resp any, Q request[Req, Resp], R response[Resp]](method rpc.Method[Req, Resp]) handler {
-	return func(ctx context.Context, s server, payload []byte) ([]byte, error) {
-		q, r := method.Messages()
-		if err := rpc.Decode(payload, maxMessageSize, q); err != nil {
-			return nil, err
-		}
-		if err := Q(q).Serve(ctx, s, r); err != nil {
-			R(r).Header().Error = err.Error()
-		}
-		return rpc.EncodeResponse(r)
-	}
-}
+var errNotMember = errors.New("only members can send partition requests")
 
 // serve handles a request from another member.
 func (p *Partitions) serve(in *rpc.Incoming, mayBlock bool) bool {
 	if !mayBlock {
 		return false
 	}
-	if body, err := p.handle(in.ID(), in.Body); err != nil {
-		in.Reject(rpc.Failed, err)
-	} else {
-		in.Respond(body, true)
+	m := p.member.Load()
+	if m == nil || !m.IsMember(in.ID()) {
+		in.Reject(rpc.Failed, errNotMember)
+		return true
 	}
+	server{p, m, in.ID()}.respond(m.Metadata().Context(), in)
 	return true
 }
 
-func (p *Partitions) handle(sender raft.ServerID, body []byte) ([]byte, error) {
-	m := p.member.Load()
-	if m == nil || !m.IsMember(sender) {
-		return nil, errors.New("only members can send partition requests")
-	}
-	number, payload := rpc.SplitMethod(body)
-	h := handlers[number]
-	if h == nil {
-		return nil, rpc.UnknownMethod(number)
-	}
-	return h(m.Metadata().Context(), server{p, m, sender}, payload)
+// respond serves a request from another node. The handler's error goes into the header of the response.
+func (s server) respond(ctx context.Context, in *rpc.Incoming) {
+	mux.Serve(in, func(c rpc.Call) error {
+		if err := mux.Dispatch(ctx, s, c); err != nil {
+			c.Response.(response).header().Error = err.Error()
+		}
+		return nil
+	})
 }
 
 var errNotMetadataLeader = errors.New("not the cluster leader")
@@ -129,7 +104,7 @@ func (s server) partition(number int) (*Partition, error) {
 	return all[number], nil
 }
 
-func (q *createRequest) Serve(_ context.Context, s server, _ *ack) error {
+func (s server) serveCreate(_ context.Context, q *createRequest, _ *ack) error {
 	if !s.member.Metadata().IsLeader() {
 		return errNotMetadataLeader
 	}
@@ -138,7 +113,7 @@ func (q *createRequest) Serve(_ context.Context, s server, _ *ack) error {
 	return nil
 }
 
-func (*readyRequest) Serve(ctx context.Context, s server, r *readyResponse) (err error) {
+func (s server) serveReady(ctx context.Context, _ *readyRequest, r *readyResponse) (err error) {
 	if !s.member.Metadata().IsLeader() {
 		return errNotMetadataLeader
 	}
@@ -146,7 +121,7 @@ func (*readyRequest) Serve(ctx context.Context, s server, r *readyResponse) (err
 	return err
 }
 
-func (q *leaveRequest) Serve(_ context.Context, s server, r *leaveResponse) (err error) {
+func (s server) serveLeave(_ context.Context, q *leaveRequest, r *leaveResponse) (err error) {
 	if serverOf(q.Node) != s.sender { // a node can announce only its own departure
 		return errMalformed
 	}
@@ -158,23 +133,23 @@ func (q *leaveRequest) Serve(_ context.Context, s server, r *leaveResponse) (err
 	return err
 }
 
-func (q *sealRequest) Serve(ctx context.Context, s server, r *sealResponse) error {
+func (s server) serveSeal(ctx context.Context, q *sealRequest, r *sealResponse) error {
 	r.Results = make([]sealResult, len(q.Replicas))
 	var sealing panics.Group
 	for i, target := range q.Replicas {
 		if p, err := s.partition(target.Partition); err != nil {
 			r.Results[i].Error = err.Error()
 		} else {
-			sealing.Go(func() { r.Results[i] = p.serveSeal(ctx, target.Epoch, target.Followers) })
+			sealing.Go(func() { r.Results[i] = p.sealForPeer(ctx, target.Epoch, target.Followers) })
 		}
 	}
 	sealing.Wait()
 	return nil
 }
 
-// serveSeal seals (permanently stops) this node's replica of an epoch, and returns the result in its wire
+// sealForPeer seals (permanently stops) this node's replica of an epoch, and returns the result in its wire
 // form.
-func (p *Partition) serveSeal(ctx context.Context, epoch uint64, followers []string) sealResult {
+func (p *Partition) sealForPeer(ctx context.Context, epoch uint64, followers []string) sealResult {
 	log, err := p.seal(ctx, epoch, followers)
 	if err != nil {
 		return sealResult{Error: err.Error(), Missing: errors.Is(err, group.ErrNoReplica), Log: log}
@@ -182,7 +157,7 @@ func (p *Partition) serveSeal(ctx context.Context, epoch uint64, followers []str
 	return sealResult{Log: log}
 }
 
-func (q *receiveRequest) Serve(ctx context.Context, s server, _ *ack) error {
+func (s server) serveReceive(ctx context.Context, q *receiveRequest, _ *ack) error {
 	p, err := s.partition(q.Partition)
 	if err != nil {
 		return err
@@ -190,7 +165,7 @@ func (q *receiveRequest) Serve(ctx context.Context, s server, _ *ack) error {
 	return p.startLearner(ctx, s.member, q.Epoch)
 }
 
-func (q *transferRequest) Serve(_ context.Context, s server, r *transferResponse) error {
+func (s server) serveTransfer(_ context.Context, q *transferRequest, r *transferResponse) error {
 	p, err := s.partition(q.Partition)
 	if err == nil {
 		r.CaughtUp, err = p.addLearner(q.Epoch, q.Node)
@@ -198,7 +173,7 @@ func (q *transferRequest) Serve(_ context.Context, s server, r *transferResponse
 	return err
 }
 
-func (q *abandonRequest) Serve(ctx context.Context, s server, _ *ack) error {
+func (s server) serveAbandon(ctx context.Context, q *abandonRequest, _ *ack) error {
 	p, err := s.partition(q.Partition)
 	if err != nil {
 		return err
@@ -206,7 +181,7 @@ func (q *abandonRequest) Serve(ctx context.Context, s server, _ *ack) error {
 	return p.abandon(ctx, s.member, q.Epoch, q.Node)
 }
 
-func (q *scanRequest) Serve(_ context.Context, s server, r *scanResponse) error {
+func (s server) serveScan(_ context.Context, q *scanRequest, r *scanResponse) error {
 	p, err := s.partition(q.Partition)
 	if err == nil {
 		r.Page, err = p.page(q)

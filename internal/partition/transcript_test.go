@@ -176,11 +176,7 @@ func (c *testCluster) start(name string) {
 		time.Sleep(time.Duration(name[0]) * time.Microsecond) // make the order of arrival deterministic
 		number, payload := rpc.SplitMethod(in.Body)
 		c.record("-> %s: %s", name, c.describe(number, payload))
-		b, err := handlers[number](c.t.Context(), server{n.owner, n.member, in.ID()}, payload)
-		if err != nil {
-			c.t.Error(err)
-		}
-		in.Respond(b, true)
+		server{n.owner, n.member, in.ID()}.respond(c.t.Context(), in)
 		return true
 	})
 }

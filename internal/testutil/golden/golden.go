@@ -118,7 +118,7 @@ type Request struct {
 }
 
 // Requests returns the golden requests of the package in dir, keyed by method name.
-func Requests(t *testing.T, dir string) map[string]Request {
+func Requests(t testing.TB, dir string) map[string]Request {
 	t.Helper()
 	requests := make(map[string]Request)
 	for file, b := range readAll(t, dir) {
@@ -176,7 +176,7 @@ func marshal(t *testing.T, v any) []byte {
 	return b
 }
 
-func unmarshal(t *testing.T, b []byte, v any) {
+func unmarshal(t testing.TB, b []byte, v any) {
 	t.Helper()
 	if err := value.Unmarshal(b, len(b), v); err != nil {
 		t.Fatalf("%v: %s", err, advice)

@@ -5,6 +5,8 @@
 // pipelines requests, which the peer handles in order, although responses may arrive in any order. A stream
 // can also send notifications, which get no response.
 //
+// Most requests are calls of a [Method], whose messages are structs. [Pool.Invoke] sends them, and a [Mux] serves them.
+//
 // If a connection breaks, the pool redials and resends all outstanding requests. A handler may therefore
 // receive a request twice, or after a later one. Raft's messages tolerate both, and forwarded operations
 // are deduplicated by sequence number.

@@ -22,7 +22,7 @@ const (
 	// batches could otherwise not pass them on the way to the leader.
 	KindForwardOptional Kind = 24
 
-	// The packages membership, partition and lease each have several methods; see [Method].
+	// The packages membership, partition and lease each serve several methods through a [Mux].
 	KindMembership Kind = 17
 	KindPartition  Kind = 18
 	KindLease      Kind = 23

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
@@ -20,6 +21,27 @@ type Method[Req, Resp any] uint8
 // Messages returns an empty request and an empty response.
 func (Method[Req, Resp]) Messages() (*Req, *Resp) { return new(Req), new(Resp) }
 
+// A Call is one call of a [Method], on the caller's node or on the receiver's.
+type Call struct {
+	Method   uint8
+	Request  any // a pointer to the method's request
+	Response any // a pointer to its response, which is empty until the call is served
+}
+
+// Invoke sends c's request as [Pool.RoundTrip] does, and decodes a response of at most maxSize bytes into c.
+func (p *Pool) Invoke(ctx context.Context, addr string, isAdvertised bool, to Recipient, c Call,
+	maxSize int) (Sender, error) {
+	body, err := EncodeRequest(c.Method, c.Request)
+	if err != nil {
+		return Sender{}, err
+	}
+	encoded, from, err := p.RoundTrip(ctx, addr, isAdvertised, to, body)
+	if err != nil {
+		return Sender{}, err
+	}
+	return from, Decode(encoded, maxSize, c.Response)
+}
+
 // SplitMethod returns the method number and the payload of a request. The number is 0 if the request is empty.
 func SplitMethod(body []byte) (number uint8, payload []byte) {
 	if len(body) == 0 {
@@ -27,10 +49,6 @@ func SplitMethod(body []byte) (number uint8, payload []byte) {
 	}
 	return body[0], body[1:]
 }
-
-// UnknownMethod returns the error with which a handler rejects an unknown method number, such as one added in
-// a later release.
-func UnknownMethod(number uint8) error { return fmt.Errorf("unknown request type %d", number) }
 
 // methodBody is a Body that prepends the method number to the payload while the frame is written, which
 // avoids copying the payload.
@@ -50,9 +68,6 @@ func EncodeRequest(number uint8, req any) (Body, error) {
 	}
 	return methodBody{number, payload}, nil
 }
-
-// EncodeResponse returns the body of a method's response.
-func EncodeResponse(r any) ([]byte, error) { return value.Marshal(r) }
 
 // Decode decodes a method's request or response of at most limit bytes. message must point to a zero value.
 func Decode(payload []byte, limit int, message any) error {
