@@ -241,7 +241,7 @@ func (all *invalidations) enforceMemoryLimit(s *Store) (overflowed []remover) {
 		delete(sizes, largest)
 		overflowed = append(overflowed, largest.collapse())
 	}
-	s.Node.Metadata().ReserveDecoded(total - all.reservedBytes.Swap(total))
+	s.Node.MetadataState().ReserveDecoded(total - all.reservedBytes.Swap(total))
 	return overflowed
 }
 

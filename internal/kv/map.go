@@ -158,7 +158,7 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 		m.router = &singleShard{m.local}
 		return &m, nil
 	}
-	m.Target.Declared = s.Node.Metadata().Registration(fsm.MapID{Name: name, Type: known}).HadOptions
+	m.Target.Declared = s.Node.MetadataState().Registration(fsm.MapID{Name: name, Type: known}).HadOptions
 	keyed := known&keyedFlag != 0
 	r := newPartitionRouter(s, m.Target, keyed, nil)
 	r.unroutable = keyed

@@ -78,7 +78,7 @@ func (r *reconciler) reconcile(ctx context.Context) error {
 	if self, cluster := r.Node.Process(), r.Node.Cluster(); self != r.self || cluster != r.cluster {
 		r.self, r.cluster, r.joinedAt, r.scanned = self, cluster, time.Now(), false
 	}
-	if changes := r.Node.Metadata().RegistryChanges(); !r.scanned || changes != r.registryChanges {
+	if changes := r.Node.MetadataState().RegistryChanges(); !r.scanned || changes != r.registryChanges {
 		r.scanned, r.registryChanges = true, changes
 		// Register before retiring, so that a restarted process replaces its predecessor's declarations in
 		// one step.
@@ -118,7 +118,7 @@ func (r *reconciler) register(ctx context.Context, open []*openMap) error {
 }
 
 func (r *reconciler) scan() {
-	all := r.Node.Metadata().Registrations()
+	all := r.Node.MetadataState().Registrations()
 	r.processes, r.partitioned = processesOf(all), nil
 	for id, registration := range all {
 		if IsPartitioned(id.Type) && registration.HadOptions {
@@ -151,7 +151,7 @@ func (r *reconciler) updatePartitions(ctx context.Context) error {
 		if t := r.Node.Find(id.Name); t == nil || !t.Is(id.Type) {
 			continue
 		}
-		want := splitLimits(r.Node.Metadata().Registration(id).Options(), len(parts))
+		want := splitLimits(r.Node.MetadataState().Registration(id).Options(), len(parts))
 		shard := fsm.MapID{Name: id.Name, Type: EntryType(id.Type)}
 		var stale []*partition.Partition
 		for _, p := range parts {

@@ -127,7 +127,9 @@ func (m *Map) SchemaInUse(version uint32) bool {
 	})
 }
 
-func (o *openMap) registration() fsm.Registration { return o.store.Node.Metadata().Registration(o.id) }
+func (o *openMap) registration() fsm.Registration {
+	return o.store.Node.MetadataState().Registration(o.id)
+}
 
 // needsRegistration reports whether the local replica lacks this process's declaration. A declaration
 // without options and schema versions needs to be registered only if the map currently has declared
@@ -182,7 +184,7 @@ func (o *openMap) settle(ctx context.Context) error {
 
 // retireDeparted retires the processes that are no longer members.
 func (s *Store) retireDeparted(ctx context.Context) error {
-	processes := processesOf(s.Node.Metadata().Registrations())
+	processes := processesOf(s.Node.MetadataState().Registrations())
 	return s.retire(ctx, processes, s.Node.Departed())
 }
 
@@ -244,7 +246,7 @@ const maxRetired = 128
 // number of partitions n.
 func (s *Store) pushOptions(ctx context.Context, id fsm.MapID, p *partition.Partition, n int) error {
 	cluster := s.Node.Cluster()
-	options, index := s.Node.Metadata().OptionsAt(id)
+	options, index := s.Node.MetadataState().OptionsAt(id)
 	if cluster == 0 || cluster != s.Node.Cluster() {
 		return fmt.Errorf("%w: node is joining a cluster", errs.ErrNoLeader)
 	}

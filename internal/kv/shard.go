@@ -42,8 +42,8 @@ type raftGroup interface {
 	Page(ctx context.Context, l group.ReadOptions, want group.PageRequest) (group.Page, error)
 	// MaxOperation returns the size in bytes of the largest operation.
 	MaxOperation() int
-	// Cluster returns a number that changes when the group loses all its entries, or 0 if it is unknown.
-	Cluster() uint64
+	// DataID returns a number that changes when the group loses all its entries, or 0 if it is unknown.
+	DataID() uint64
 }
 
 func newShard(s *Store, table *fsm.Table, target command.Target, group raftGroup) *Shard {
@@ -192,7 +192,7 @@ func (s *Shard) isPrepared() bool {
 // epoch returns a number that changes when the shard may have lost its options: the group has lost
 // its state, or a partitioned map was dropped. It returns 0 if the group's cluster is unknown.
 func (s *Shard) epoch() uint64 {
-	cluster := s.Group.Cluster()
+	cluster := s.Group.DataID()
 	if cluster == 0 || s.Part == nil {
 		return cluster
 	}

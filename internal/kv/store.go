@@ -70,7 +70,7 @@ func (s *Store) Start(cfg node.Config) (err error) {
 		}
 		return errs.Wrap("starting imdgo", "", err)
 	}
-	s.Node.Metadata().OnShrink(s.shrinkPending)
+	s.Node.MetadataState().OnShrink(s.shrinkPending)
 	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.Node.Readable,
 		IsExpired: s.Node.Expired, Fail: s.Fail}
 	s.Go(func() { (&reconciler{Store: s}).run(s.closing) })
@@ -81,14 +81,14 @@ func (s *Store) Start(cfg node.Config) (err error) {
 // quarter of the memory that is available for unreplicated data, but at least 1/64 of the memory budget.
 // The floor exists because exceeding the limit is costly: a whole map is cleared.
 func (s *Store) maxPendingBytes() int64 {
-	return max(s.Node.Metadata().DecodedLimit()/4, s.Node.MemoryBudget()/64)
+	return max(s.Node.MetadataState().DecodedLimit()/4, s.Node.MemoryBudget()/64)
 }
 
 // MaxLocalBytes returns the current memory limit of this node's unreplicated cache of loaded values. That
 // cache, the queued invalidations and the cache of decoded values share one budget; decoded values get what
 // the other two leave.
 func (s *Store) MaxLocalBytes() int64 {
-	limit := s.Node.Metadata().DecodedLimit()
+	limit := s.Node.MetadataState().DecodedLimit()
 	return max(limit-s.maxPendingBytes(), limit/2)
 }
 

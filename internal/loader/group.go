@@ -152,7 +152,7 @@ func (g *Group) find(l *loader, k local.Key, outage uint64) *call {
 }
 
 func (g *Group) newCall(f *fetch, h kv.Hit, outage uint64) *call {
-	c := &call{Hit: h, fetch: f, done: make(chan struct{}), cluster: h.Shard.Group.Cluster(), outage: outage}
+	c := &call{Hit: h, fetch: f, done: make(chan struct{}), cluster: h.Shard.Group.DataID(), outage: outage}
 	c.sequence = g.nextSequence()
 	g.calls[f.key(h.Key)], f.calls = append(g.calls[f.key(h.Key)], c), append(f.calls, c)
 	return c
@@ -164,7 +164,7 @@ func (g *Group) nextSequence() uint64 {
 }
 
 // inSameCluster reports whether versions from the start of the call can be compared with current ones.
-func (c *call) inSameCluster() bool { return c.cluster == 0 || c.cluster == c.Shard.Group.Cluster() }
+func (c *call) inSameCluster() bool { return c.cluster == 0 || c.cluster == c.Shard.Group.DataID() }
 
 // leave detaches waiters from their calls. A load that loses its last caller keeps running until the
 // cache's timeout has elapsed since its start. The cache is thus filled even if the data source is slower

@@ -33,7 +33,7 @@ func (f *fetch) recordTagsVersion(calls []*call) {
 	if !f.HasTags() {
 		return
 	}
-	applied := f.Store.Node.Metadata().Version()
+	applied := f.Store.Node.MetadataState().Version()
 	for _, c := range calls {
 		if c.tagsVersion = applied; !f.IsReplicated() {
 			c.tagsVersion = c.baseVersion.Load()

@@ -135,9 +135,9 @@ func (p *Partition) Do(ctx context.Context, size int, encode forward.Encode) (fo
 	return p.Writes.Do(ctx, size, encode)
 }
 
-// Cluster returns an ID for the partition's data, which changes whenever the cluster is replaced or the
+// DataID returns an ID for the partition's data, which changes whenever the cluster is replaced or the
 // partition loses all its data. It returns 0 if the ID is unknown.
-func (p *Partition) Cluster() uint64 {
+func (p *Partition) DataID() uint64 {
 	m, r := p.owner.member.Load(), p.currentRow.Load()
 	if m == nil || r == nil {
 		return 0

@@ -100,7 +100,7 @@ func New(s *kv.Store) *Cache {
 	c.entries = c.newLRU()
 	c.sweeper = panics.AfterFunc(s.Fail, sweepInterval, c.sweep)
 	c.sweeper.Stop()
-	s.Node.Metadata().OnShrink(c.shrink)
+	s.Node.MetadataState().OnShrink(c.shrink)
 	return c
 }
 
@@ -169,7 +169,7 @@ func (c *Cache) expired(e Entry) bool { return e.TTL != 0 && c.node.Since(e.Star
 
 func (c *Cache) account(bytes int64) {
 	c.bytes.Add(bytes)
-	c.node.Metadata().ReserveDecoded(bytes)
+	c.node.MetadataState().ReserveDecoded(bytes)
 }
 
 // Get returns the locally cached value for miss.Key. miss is the result of a lookup in m that found no
