@@ -138,7 +138,7 @@ linters:
 
         # All other packages are leaves. They import only errs and the base, which imports no other package here.
         leaves:
-          files: [*engine, *maps, *cluster, *raft, "!**/{fsm,memory,datadir,rpc}/*"]
+          files: [*engine, *maps, *cluster, *raft, "!**/{fsm,memory,datadir,rpc,discovery,quorum,placement}/*"]
           list-mode: lax
           deny: [pkg: github.com/inelpandzic/imdgo]
           allow:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/status/catalog"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -104,7 +105,7 @@ var dialErrorPrefix = regexp.MustCompile(
 
 // humanize replaces member IDs with display names, and drops repeated addresses from dial errors.
 func humanize(text string, name func(id string) string) string {
-	return dialErrorPrefix.ReplaceAllString(discovery.Rename(text, name), "the node cannot be reached: ")
+	return dialErrorPrefix.ReplaceAllString(transport.ReplaceNodeIDs(text, name), "the node cannot be reached: ")
 }
 
 // sentence capitalizes text and appends a period.

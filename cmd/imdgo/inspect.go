@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
-	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // withCommas formats n with thousands separators.
@@ -200,7 +200,7 @@ func (c *cli) partitions([]string) error {
 			for _, p := range found.Partitions {
 				row(p.ID, withCommas(p.Entries), formatMiB(p.Bytes), all.name(p.Leader),
 					fmt.Sprint(len(p.Replicas), " of ", p.DesiredReplicas),
-					discovery.Rename(strings.Join(p.Replicas, " "), all.name))
+					transport.ReplaceNodeIDs(strings.Join(p.Replicas, " "), all.name))
 			}
 		})
 	})
@@ -238,13 +238,14 @@ func printEvents(to printer, all memberList, events ...openapi.Event) {
 		var details []string
 		for name, value := range e.Details {
 			if name != "key" && name != "map" {
-				value = discovery.Rename(value, all.name)
+				value = transport.ReplaceNodeIDs(value, all.name)
 			}
 			details = append(details, name+"="+value)
 		}
 		slices.Sort(details)
 		to.printf("%s  %-5s  %-12s  %s  %s  %s\n", e.Time.Local().Format(time.DateTime), e.Level,
-			cmp.Or(all.name(e.NodeID), "-"), e.Name, discovery.Rename(e.Text, all.name), strings.Join(details, " "))
+			cmp.Or(all.name(e.NodeID), "-"), e.Name, transport.ReplaceNodeIDs(e.Text, all.name),
+			strings.Join(details, " "))
 	}
 }
 

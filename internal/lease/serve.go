@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -43,8 +41,7 @@ func (c *Manager) Serve(in *rpc.Incoming, mayBlock bool) bool {
 		return false
 	}
 	metadata := c.metadata.Replica()
-	isSender := func(s raft.Server) bool { return s.ID == in.ID() }
-	if metadata == nil || !slices.ContainsFunc(metadata.Servers(), isSender) {
+	if metadata == nil || !metadata.Servers().Contains(in.ID()) {
 		in.Reject(rpc.Failed, errNotMember)
 		return true
 	}

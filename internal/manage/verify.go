@@ -14,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/monitor"
 )
@@ -57,7 +58,8 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 func (m *Manager) collectHashes(partitions int, before *health.Table) (replicas []monitor.ReplicaHash, missing string) {
 	view, placement := m.store.Node.Members(), m.status.Partitions()
 	add := func(group uint16, node string) {
-		current, previous := view.Row(node).Stats, before.Row(node).Stats
+		id := transport.NodeID(node)
+		current, previous := view.Row(id).Stats, before.Row(id).Stats
 		sum := current.Checksum(group)
 		if sum.Index == previous.Checksum(group).Index {
 			missing = node

@@ -11,8 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
@@ -30,20 +28,13 @@ const (
 	maxVoterLag = 500 * time.Millisecond
 )
 
-// parseID returns the incarnation with the given Raft address, or the zero ID if the address is invalid.
-func parseID(address string) lifecycle.ID {
-	name, incarnation, _ := transport.SplitAddress(raft.ServerAddress(address))
-	return lifecycle.ID{Name: name, Incarnation: incarnation}
+// parseID returns the incarnation with the given ID, or the zero ID if id is malformed.
+func parseID(id transport.NodeID) lifecycle.ID {
+	return lifecycle.ID{Name: id.Name(), Incarnation: id.Incarnation()}
 }
 
-func serversOf(c lifecycle.Configuration) (servers []raft.Server) {
-	for i, id := range slices.Concat(c.Voters, c.NonVoters) {
-		servers = append(servers, group.Server(id.Name, id.Incarnation))
-		if i >= len(c.Voters) {
-			servers[i].Suffrage = raft.Nonvoter
-		}
-	}
-	return servers
+func serversOf(c lifecycle.Configuration) group.Servers {
+	return group.NewServers(nodeIDs(c.Voters), nodeIDs(c.NonVoters))
 }
 
 func (d *driver) peerOf(h *Header) lifecycle.Peer {
@@ -58,7 +49,7 @@ func (d *driver) bootstrap(c lifecycle.Configuration) error {
 	}
 	members := slices.Concat(c.Voters, c.NonVoters)
 	d.cfg.Log.Info("bootstrapped cluster", "event", "cluster_bootstrapped", "cluster", d.metadata.Cluster().String(),
-		"members", strings.Join(serverIDs(members), " "))
+		"members", strings.Join(transport.NodeIDStrings(nodeIDs(members)), " "))
 	if len(members) == 1 && d.cfg.HasSeeds {
 		d.cfg.Log.Warn("bootstrapped a single-node cluster although seeds are configured: check WithMembers",
 			"event", "bootstrapped_alone", "seeds", d.cfg.Members)
@@ -66,9 +57,9 @@ func (d *driver) bootstrap(c lifecycle.Configuration) error {
 	return nil
 }
 
-func serverIDs(ids []lifecycle.ID) (all []string) {
+func nodeIDs(ids []lifecycle.ID) (all []transport.NodeID) {
 	for _, id := range ids {
-		all = append(all, id.String())
+		all = append(all, id.NodeID())
 	}
 	return all
 }
@@ -162,7 +153,7 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 	e := d.polled(seeds, p)
 	for _, row := range d.health.Table().Rows {
 		if row.IsVoter() {
-			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: parseID(row.NodeID), Addr: row.Address,
+			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: parseID(row.ID()), Addr: row.Address,
 				Silence: row.Silence})
 		}
 	}

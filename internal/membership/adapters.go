@@ -5,8 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
@@ -20,7 +18,7 @@ import (
 // Probe implements [failover.Peers].
 func (ps *peers) Probe(ctx context.Context, addr string, q failover.Probe) (transport.Incarnation, bool, error) {
 	r, err := call(ctx, ps, addr, methodLeaderProbe,
-		LeaderProbeRequest{Group: q.Group, Leader: string(q.Leader), QuorumCheckOnly: q.QuorumCheckOnly})
+		LeaderProbeRequest{Group: q.Group, Leader: q.Leader, QuorumCheckOnly: q.QuorumCheckOnly})
 	return r.Incarnation, r.Granted, err
 }
 
@@ -36,17 +34,17 @@ func (ps *peers) RequestState(ctx context.Context, r *group.Replica, leader stri
 }
 
 // RequestTransfer implements [operator.Peers].
-func (ps *peers) RequestTransfer(ctx context.Context, addr, target string) error {
+func (ps *peers) RequestTransfer(ctx context.Context, addr string, target transport.NodeID) error {
 	return ps.operate(ctx, addr, uint8(methodTransfer), &TransferRequest{Target: target})
 }
 
 // RequestRemoval implements [operator.Peers].
-func (ps *peers) RequestRemoval(ctx context.Context, addr, target string) error {
+func (ps *peers) RequestRemoval(ctx context.Context, addr string, target transport.NodeID) error {
 	return ps.operate(ctx, addr, uint8(methodRemove), &RemoveRequest{Target: target})
 }
 
 // RequestDrain implements [operator.Peers].
-func (ps *peers) RequestDrain(ctx context.Context, addr, target string) error {
+func (ps *peers) RequestDrain(ctx context.Context, addr string, target transport.NodeID) error {
 	return ps.operate(ctx, addr, uint8(methodDrain), &DrainRequest{Target: target})
 }
 
@@ -81,7 +79,7 @@ func (ps *peers) Status(ctx context.Context, addr string) (operator.Status, erro
 
 // Statuses implements [operator.Peers].
 func (ps *peers) Statuses(ctx context.Context) (all []operator.Status) {
-	members := addresses(ps.metadata, func(raft.Server) bool { return true })
+	members := ps.metadata.Servers().Names()
 	for _, r := range ps.poll(ctx, append(members, ps.cfg.Seeds.Addresses(ctx, minLookupInterval)...)).responses {
 		all = append(all, operatorStatus(r))
 	}
@@ -95,7 +93,7 @@ func operatorStatus(r StatusResponse) operator.Status {
 
 // VoterTimes implements [clocksync.Peers].
 func (ps *peers) VoterTimes(ctx context.Context) (times []int64) {
-	voters := addresses(ps.metadata, func(s raft.Server) bool { return s.Suffrage == raft.Voter })
+	voters := transport.Names(ps.metadata.Servers().Voters())
 	for _, r := range ps.poll(ctx, voters).responses {
 		if r.Cluster == ps.metadata.Cluster() && r.Time > 0 {
 			times = append(times, r.Time)
@@ -121,9 +119,9 @@ func (ps *peers) RequestTimestamp(ctx context.Context, addr string) (clocksync.T
 // AnnounceUpgrade implements [upgrade.Peers].
 func (ps *peers) AnnounceUpgrade(ctx context.Context, next uint8) bool {
 	var members []lifecycle.ID
-	for _, s := range ps.metadata.Servers() {
-		if s.ID != ps.metadata.ServerID() {
-			members = append(members, parseID(string(s.Address)))
+	for _, id := range ps.metadata.Servers().IDs() {
+		if id != ps.metadata.ID() {
+			members = append(members, parseID(id))
 		}
 	}
 	acks := callAll(ctx, ps, members, methodUpgrade, UpgradeRequest{Protocol: next})

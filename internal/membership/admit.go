@@ -4,8 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -27,12 +25,12 @@ func (m *Member) Admit(cluster transport.ClusterID, sender transport.Incarnation
 // Scenario: A, B and C form a cluster, A leads, and C has restarted. The new C is promoted, but A dies
 // before that configuration change reaches B. B must vote for C and then follow it, although C is not in
 // B's configuration.
-func (m *Member) IsKnownServer(ctx context.Context, server raft.ServerID, mayQuery bool) bool {
+func (m *Member) IsKnownServer(ctx context.Context, server transport.NodeID, mayQuery bool) bool {
 	servers := m.metadata.Servers()
 	if len(servers) == 0 || m.IsMember(server) {
 		return true
 	}
-	return mayQuery && m.peers.isVouchedFor(ctx, string(server))
+	return mayQuery && m.peers.isVouchedFor(ctx, server)
 }
 
 // maxVouchQueries limits the concurrent calls of isVouchedFor. Otherwise a node outside the cluster could
@@ -40,13 +38,13 @@ func (m *Member) IsKnownServer(ctx context.Context, server raft.ServerID, mayQue
 const maxVouchQueries = 4
 
 // isVouchedFor reports whether a member or a seed lists server as a voter of this cluster.
-func (ps *peers) isVouchedFor(ctx context.Context, server string) bool {
+func (ps *peers) isVouchedFor(ctx context.Context, server transport.NodeID) bool {
 	if ps.vouchQueries.Add(1) > maxVouchQueries {
 		ps.vouchQueries.Add(-1)
 		return false
 	}
 	defer ps.vouchQueries.Add(-1)
-	addrs := append(addresses(ps.metadata, func(raft.Server) bool { return true }), ps.cfg.Seeds.Known()...)
+	addrs := append(ps.metadata.Servers().Names(), ps.cfg.Seeds.Known()...)
 	slices.Sort(addrs)
 	addrs = slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == ps.metadata.Name })
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)

@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
@@ -176,12 +174,12 @@ func (d *driver) observe(next lifecycle.Event) lifecycle.Observed {
 	case lifecycle.Polled, lifecycle.ConsentRequest:
 		o.LastLog, o.PendingChange = d.metadata.LastPosition(), d.metadata.PendingChange()
 	}
-	for _, s := range d.metadata.Servers() {
-		id := parseID(string(s.Address))
-		o.Members = append(o.Members, id)
-		if s.Suffrage == raft.Voter {
-			o.Voters = append(o.Voters, id)
-		}
+	servers := d.metadata.Servers()
+	for _, id := range servers.IDs() {
+		o.Members = append(o.Members, parseID(id))
+	}
+	for _, id := range servers.Voters() {
+		o.Voters = append(o.Voters, parseID(id))
 	}
 	return o
 }

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
@@ -34,13 +32,13 @@ func (s server) status(_ context.Context, q *StatusRequest, r *StatusResponse) e
 		ReleaseVersion:   s.cfg.Release,
 		Budget:           s.metadata.Budget().Capacity,
 		Durable:          s.metadata.IsDurable(),
-		Voters:           votersOf(s.metadata),
+		Voters:           s.metadata.Servers().Voters(),
 		IsLeader:         s.group.IsLeader(),
 		CommitIndex:      progress.Committed,
 		LastIndex:        progress.Last,
 		Time:             s.group.Clock().Now(),
-		Leader:           s.leaderAddress(),
-		KnowsSender:      s.IsMember(q.serverID()),
+		Leader:           s.leaderID(),
+		KnowsSender:      s.IsMember(q.nodeID()),
 		Leaving:          s.leaving.Load(),
 		LeaderIneligible: s.isLeaderIneligible(),
 		OutOfService:     s.IsOutOfService() || !s.HasEntries(),
@@ -53,13 +51,13 @@ func (s server) status(_ context.Context, q *StatusRequest, r *StatusResponse) e
 	return nil
 }
 
-// leaderAddress returns the Raft address of the leader, or "" if it is unknown.
-func (s server) leaderAddress() string {
+// leaderID returns the ID of the leader, or "" if it is unknown.
+func (s server) leaderID() transport.NodeID {
 	leader, ok := s.metadata.Leader()
 	if !ok {
 		return ""
 	}
-	return string(transport.Address(leader.Addr, leader.Incarnation))
+	return leader.ID()
 }
 
 func (s server) promise(ctx context.Context, q *PromiseRequest, r *PromiseResponse) error {
@@ -76,19 +74,19 @@ func (s server) releasePromise(ctx context.Context, q *ReleasePromiseRequest, _ 
 
 func (s server) join(ctx context.Context, q *JoinRequest, r *JoinResponse) error {
 	err := s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
-		return l.admit(ctx, &q.Header, func(aliases []raft.ServerID) error { return l.handleJoin(ctx, q, aliases) })
+		return l.admit(ctx, &q.Header, func(aliases []transport.NodeID) error { return l.handleJoin(ctx, q, aliases) })
 	})
-	r.IsLeader, r.Leader = s.metadata.IsLeader(), s.leaderAddress()
+	r.IsLeader, r.Leader = s.metadata.IsLeader(), s.leaderID()
 	return s.announceChange(err)
 }
 
 func (s server) promote(ctx context.Context, q *PromoteRequest, r *PromoteResponse) error {
 	err := s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
-		id := q.serverID()
+		id := q.nodeID()
 		if l.IsMember(id) && !l.isVoter(id) && !l.mayPromote(&q.Header) && !l.hasPreviousIncarnation(&q.Header) {
 			return errVotersFull // in a large cluster, most requests return here, without taking the lock
 		}
-		return l.admit(ctx, &q.Header, func(aliases []raft.ServerID) error {
+		return l.admit(ctx, &q.Header, func(aliases []transport.NodeID) error {
 			return l.handlePromote(ctx, &q.Header, aliases)
 		})
 	})
@@ -98,7 +96,7 @@ func (s server) promote(ctx context.Context, q *PromoteRequest, r *PromoteRespon
 
 func (s server) demote(ctx context.Context, q *DemoteRequest, _ *Ack) error {
 	return s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
-		return l.changeMembers(ctx, func() error { return l.handleDemote(ctx, q.serverID()) })
+		return l.changeMembers(ctx, func() error { return l.handleDemote(ctx, q.nodeID()) })
 	})
 }
 
@@ -110,7 +108,7 @@ func (s server) leave(ctx context.Context, q *LeaveRequest, _ *Ack) error {
 
 func (s server) checkRole(ctx context.Context, q *CheckRoleRequest, _ *Ack) error {
 	return s.asLeaderWithTimeout(ctx, func(ctx context.Context, l *leadership) error {
-		return l.handleCheckRole(ctx, q.serverID(), q.AwaitsListing)
+		return l.handleCheckRole(ctx, q.nodeID(), q.AwaitsListing)
 	})
 }
 
@@ -125,7 +123,7 @@ func (s server) recovery(ctx context.Context, q *RecoverRequest, r *RecoverRespo
 
 func (s server) leaderProbe(ctx context.Context, q *LeaderProbeRequest, _ *Ack) error {
 	return s.detector.ProbeLeader(ctx, s.group,
-		failover.Probe{Group: q.Group, Leader: raft.ServerAddress(q.Leader), QuorumCheckOnly: q.QuorumCheckOnly})
+		failover.Probe{Group: q.Group, Leader: q.Leader, QuorumCheckOnly: q.QuorumCheckOnly})
 }
 
 func (s server) readIndex(ctx context.Context, _ *ReadIndexRequest, r *ReadIndexResponse) (err error) {
@@ -136,7 +134,7 @@ func (s server) readIndex(ctx context.Context, _ *ReadIndexRequest, r *ReadIndex
 // timestamp handles a TimestampRequest. It appends a timestamp only for a member, but fills in the response
 // for any sender, so that the sender learns a lower bound of the cluster time.
 func (s server) timestamp(_ context.Context, q *TimestampRequest, r *TimestampResponse) (err error) {
-	if s.IsMember(q.serverID()) {
+	if s.IsMember(q.nodeID()) {
 		s.group.RequestTimestamp()
 	} else {
 		err = errNotMember
@@ -185,7 +183,7 @@ func (s server) drain(ctx context.Context, q *DrainRequest, _ *Ack) error {
 
 func (s server) drainLock(ctx context.Context, q *DrainLockRequest, _ *Ack) error {
 	return s.asLeaderWithTimeout(ctx, func(ctx context.Context, _ *leadership) error {
-		return s.Operator.HandleDrainLock(ctx, q.serverID(), q.Version)
+		return s.Operator.HandleDrainLock(ctx, q.nodeID(), q.Version)
 	})
 }
 

@@ -8,8 +8,6 @@ import (
 	"sort"
 	"sync"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/budget"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
@@ -17,6 +15,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/upgrade"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -32,7 +31,7 @@ type leadership struct {
 	term           uint64
 	budgets        budget.Tracker
 	upgrader       *upgrade.Upgrader // guarded by Process.configLock
-	admitting      sync.Map          // the set of server IDs with a request in admit
+	admitting      sync.Map          // the set of node IDs with a request in admit
 	tableReady     chan struct{}     // closed once the health tracker holds a table for this term
 	tableReadyOnce sync.Once         // closes tableReady
 }
@@ -131,7 +130,9 @@ func (l *leadership) pollUnresponsive(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
 	table := l.health.Table()
-	l.peers.poll(ctx, addresses(l.metadata, func(s raft.Server) bool { return table.Row(string(s.ID)).Error != "" }))
+	responds := func(id transport.NodeID) bool { return table.Row(id).Error == "" }
+	unresponsive := slices.DeleteFunc(l.metadata.Servers().IDs(), responds)
+	l.peers.poll(ctx, transport.Names(unresponsive))
 }
 
 // removeDead removes the member that [health.Table.Dead] returns. It removes one member per tick, because
@@ -146,7 +147,7 @@ func (l *leadership) removeDead(ctx context.Context) {
 	if !isDead {
 		return
 	}
-	if err := l.metadata.RemoveServer(raft.ServerID(dead.NodeID)); err != nil {
+	if err := l.metadata.RemoveServer(dead.ID()); err != nil {
 		l.cfg.Log.Debug("failed to remove unreachable member", "node", dead.NodeID, "error", err)
 		return
 	}
@@ -159,7 +160,7 @@ func (l *leadership) removeDead(ctx context.Context) {
 // be contacted before it bootstraps. See contactTimeout in package lifecycle.
 func (l *leadership) pollNonMembers(ctx context.Context) {
 	var nonMembers []string
-	known := addresses(l.metadata, func(raft.Server) bool { return true })
+	known := l.metadata.Servers().Names()
 	maxAge := leaderLookupInterval
 	if !l.selfMayVote() { // this node is not a seed, so it must contact new seeds before they bootstrap
 		maxAge = minLookupInterval
@@ -186,9 +187,9 @@ func (l *leadership) reconcileProtocol(ctx context.Context) {
 	l.upgrader.Reconcile(ctx, l.health.Table())
 }
 
-// handleTransfer transfers the leadership to the voter with the server ID to, or to any voter if to is empty.
-func (l *leadership) handleTransfer(ctx context.Context, to string) error {
-	if to == string(l.metadata.ServerID()) {
+// handleTransfer transfers the leadership to the voter with the ID to, or to any voter if to is empty.
+func (l *leadership) handleTransfer(ctx context.Context, to transport.NodeID) error {
+	if to == l.metadata.ID() {
 		return nil
 	}
 	if l.metadata.IsOnlyVoter() {
@@ -196,10 +197,10 @@ func (l *leadership) handleTransfer(ctx context.Context, to string) error {
 	}
 	successors := l.successors(ctx)
 	if to != "" {
-		if s := l.server(to); s.ID == "" || s.Suffrage != raft.Voter {
+		if !l.isVoter(to) {
 			return operator.Rejectf("%q is not a voter", to)
 		}
-		successors = slices.DeleteFunc(successors, func(s raft.Server) bool { return string(s.ID) != to })
+		successors = slices.DeleteFunc(successors, func(id transport.NodeID) bool { return id != to })
 	}
 	if len(successors) == 0 {
 		return errors.New("no other voter is reachable and in service")
@@ -225,7 +226,7 @@ func (l *leadership) transferLeadership(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if replaced, _ := l.replaceVoter(ctx, l.metadata.ServerID()); replaced { // on error, there is no successor yet
+		if replaced, _ := l.replaceVoter(ctx, l.metadata.ID()); replaced { // on error, there is no successor yet
 			successors = l.successors(ctx)
 		}
 		release()
@@ -241,17 +242,17 @@ func (l *leadership) transferLeadership(ctx context.Context) error {
 
 // successors returns the other voters that respond and are not closing. The one with the longest log comes
 // first, because it can take over soonest.
-func (l *leadership) successors(ctx context.Context) (successors []raft.Server) {
-	voters := addresses(l.metadata, func(s raft.Server) bool { return s.Suffrage == raft.Voter })
-	last := make(map[raft.ServerID]uint64)
+func (l *leadership) successors(ctx context.Context) (successors []transport.NodeID) {
+	voters := transport.Names(l.metadata.Servers().Voters())
+	last := make(map[transport.NodeID]uint64)
 	for addr, r := range l.peers.poll(ctx, voters).responses {
-		to := group.Server(addr, r.Incarnation)
+		to := transport.NewNodeID(addr, r.Incarnation)
 		// If the node restarted, its new incarnation is not a voter yet.
-		if r.Cluster == l.metadata.Cluster() && !r.LeaderIneligible && slices.Contains(l.metadata.Servers(), to) {
+		if r.Cluster == l.metadata.Cluster() && !r.LeaderIneligible && l.isVoter(to) {
 			successors = append(successors, to)
-			last[to.ID] = r.LastIndex
+			last[to] = r.LastIndex
 		}
 	}
-	sort.Slice(successors, func(i, j int) bool { return last[successors[i].ID] > last[successors[j].ID] })
+	sort.Slice(successors, func(i, j int) bool { return last[successors[i]] > last[successors[j]] })
 	return successors
 }

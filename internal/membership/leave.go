@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -77,7 +75,7 @@ func (m *Member) requestLeave(ctx context.Context, leader string) error {
 // leader commits it and sends nothing to the removed node, which therefore still considers the previous
 // leader current. That leader may have closed since.
 func (m *Member) findLeader(ctx context.Context) (addr string, ok bool) {
-	for addr, r := range m.peers.poll(ctx, addresses(m.metadata, func(raft.Server) bool { return true })).responses {
+	for addr, r := range m.peers.poll(ctx, m.metadata.Servers().Names()).responses {
 		if r.Cluster == m.metadata.Cluster() && r.IsLeader {
 			return addr, true
 		}

@@ -1,10 +1,6 @@
 package membership
 
 import (
-	"slices"
-
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -28,42 +24,33 @@ func (n *local) Pool() *rpc.Pool { return n.cfg.Pool }
 // Metadata returns this node's replica of the metadata group.
 func (n *local) Metadata() *group.Replica { return n.metadata }
 
-// IsMember reports whether a server is in the configuration.
-func (n *local) IsMember(id raft.ServerID) bool {
-	return slices.ContainsFunc(n.metadata.Servers(), func(s raft.Server) bool { return s.ID == id })
-}
+// IsMember reports whether a node is in the configuration.
+func (n *local) IsMember(id transport.NodeID) bool { return n.metadata.Servers().Contains(id) }
 
-// server returns the server with the given ID from the configuration, or the zero value if there is none.
-func (n *local) server(id string) raft.Server {
-	servers := n.metadata.Servers()
-	if i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == id }); i >= 0 {
-		return servers[i]
+// memberName returns the name of a node, or "" if it is not in the configuration.
+func (n *local) memberName(id transport.NodeID) string {
+	if !n.IsMember(id) {
+		return ""
 	}
-	return raft.Server{}
+	return id.Name()
 }
 
-// countVotersExcept returns the number of voters other than except, which may be empty.
-func (n *local) countVotersExcept(except raft.ServerID) (count int) {
-	for _, s := range n.metadata.Servers() {
-		if s.Suffrage == raft.Voter && s.ID != except {
-			count++
-		}
-	}
-	return count
+// countVotersExcept returns the number of voters other than id.
+func (n *local) countVotersExcept(id transport.NodeID) int {
+	return len(n.metadata.Servers().OtherVoters(id))
 }
 
-func (n *local) isVoter(id raft.ServerID) bool {
-	return n.countVotersExcept(id) < n.countVotersExcept("")
-}
+func (n *local) isVoter(id transport.NodeID) bool { return n.metadata.Servers().IsVoter(id) }
 
 // IsOnlyVoter reports whether this node can elect itself without any other.
 func (n *local) IsOnlyVoter() bool {
-	self := n.metadata.ServerID()
+	self := n.metadata.ID()
 	return n.isVoter(self) && n.countVotersExcept(self) == 0
 }
 
 func (n *local) hasNonVoters() bool {
-	return slices.ContainsFunc(n.metadata.Servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+	servers := n.metadata.Servers()
+	return servers.CountVoters() < len(servers)
 }
 
 // HasEntries reports whether this node can serve cache entries: it holds its cluster's state and knows the
@@ -78,15 +65,4 @@ func (n *local) CheckNewerData() error {
 		return nil
 	}
 	return n.cfg.Dir.NewerReleaseError()
-}
-
-// addresses returns the addresses of the servers in r's configuration that satisfy match.
-func addresses(r *group.Replica, match func(raft.Server) bool) []string {
-	var addrs []string
-	for _, s := range r.Servers() {
-		if addr, _, err := transport.SplitAddress(s.Address); err == nil && match(s) {
-			addrs = append(addrs, addr)
-		}
-	}
-	return addrs
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // LostQuorum describes a cluster that cannot elect a leader because too many voters are missing.
@@ -17,15 +18,15 @@ type LostQuorum struct {
 
 // MissingVoter describes an unresponsive voter.
 type MissingVoter struct {
-	ID      string
+	ID      transport.NodeID
 	Since   time.Time // time of the last contact
 	Problem string    // why the voter is considered missing
 }
 
-// IDs returns the server IDs of the missing voters.
+// IDs returns the IDs of the missing voters, as users know them.
 func (l *LostQuorum) IDs() (ids []string) {
 	for _, v := range l.Missing {
-		ids = append(ids, v.ID)
+		ids = append(ids, string(v.ID))
 	}
 	return ids
 }
@@ -64,7 +65,7 @@ func (d *driver) updateLostQuorum() {
 		}
 		l.Voters++
 		if row.Error != "" {
-			l.Missing = append(l.Missing, MissingVoter{row.NodeID, row.LastSeen, row.Error})
+			l.Missing = append(l.Missing, MissingVoter{row.ID(), row.LastSeen, row.Error})
 		}
 	}
 	previous := d.lostQuorum.Load()

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
@@ -27,6 +26,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -211,7 +211,7 @@ func newHealthTracker(m *Member) *health.Tracker {
 				State:    m.State(),
 			}
 		},
-		OnReport: func(id raft.ServerID, s health.MemberInfo) {
+		OnReport: func(id transport.NodeID, s health.MemberInfo) {
 			if l := m.leadership(); l != nil {
 				l.budgets.Report(m.metadata, id, s.Budget)
 			}

@@ -14,7 +14,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -37,11 +36,11 @@ var (
 //
 // Senders retry without limit, so their requests must not pile up at the lock, which the removal of dead members
 // also needs. The probes that can time out therefore run first, and each sender gets one request at a time.
-func (l *leadership) admit(ctx context.Context, q *Header, change func(aliases []raft.ServerID) error) error {
-	if _, pending := l.admitting.LoadOrStore(q.serverID(), nil); pending {
+func (l *leadership) admit(ctx context.Context, q *Header, change func(aliases []transport.NodeID) error) error {
+	if _, pending := l.admitting.LoadOrStore(q.nodeID(), nil); pending {
 		return errPending
 	}
-	defer l.admitting.Delete(q.serverID())
+	defer l.admitting.Delete(q.nodeID())
 	if err := l.verifyCaller(ctx, q); err != nil {
 		return err
 	}
@@ -53,28 +52,28 @@ func (l *leadership) admit(ctx context.Context, q *Header, change func(aliases [
 // were made a voter right away and turned out to be unreachable, the next failure could cost the cluster
 // its quorum.
 //
-// A sender that restarted may still be a voter under its old server ID, as a previous incarnation. That
+// A sender that restarted may still be a voter under its old ID, as a previous incarnation. That
 // incarnation remains a voter until the sender is promoted, although it can never return. Removing it
 // earlier would shrink the quorum. Scenario: five of seven seeds vote. Two voters restart, and their
 // previous incarnations are removed. A network partition isolates two of the three remaining voters, and
 // the third restarts. The isolated two still have a quorum, while the other five nodes bootstrap a second
 // cluster.
-func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest, aliases []raft.ServerID) error {
+func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest, aliases []transport.NodeID) error {
 	if q.Name == l.metadata.Name && q.Incarnation != l.metadata.Incarnation {
 		return fmt.Errorf("%q is the address of the leader", q.Name)
 	}
 	if err := l.verifyCaller(ctx, &q.Header); err != nil {
 		return err
 	}
-	node := group.Server(q.Name, q.Incarnation)
+	node := q.nodeID()
 	isMember, previous := l.incarnationsOf(node, aliases)
 	previous = slices.DeleteFunc(previous, l.isVoter)
 	if !isMember {
-		if err := l.budgets.ShrinkToFit(ctx, l.metadata, node.ID, q.Budget); err != nil {
-			return fmt.Errorf("admitting %s: %w", node.ID, err)
+		if err := l.budgets.ShrinkToFit(ctx, l.metadata, node, q.Budget); err != nil {
+			return fmt.Errorf("admitting %s: %w", node, err)
 		}
-		if err := l.upgrader.EnsureCompatible(ctx, node.ID, q.Protocol); err != nil {
-			return fmt.Errorf("admitting %s: %w", node.ID, err)
+		if err := l.upgrader.EnsureCompatible(ctx, node, q.Protocol); err != nil {
+			return fmt.Errorf("admitting %s: %w", node, err)
 		}
 		// The node may have died during those waits. If it were added anyway, its memory budget would limit
 		// the cluster until it is removed.
@@ -87,21 +86,21 @@ func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest, aliases []r
 		if err := l.metadata.AddNonvoter(node); err != nil {
 			return err
 		}
-		l.budgets.Report(l.metadata, node.ID, q.Budget)
-		l.cfg.Log.Info("added member as non-voter", "event", "member_joined", "node", node.ID)
+		l.budgets.Report(l.metadata, node, q.Budget)
+		l.cfg.Log.Info("added member as non-voter", "event", "member_joined", "node", node)
 		failpoint.At("node added", l.metadata.Clock().Source)
 	}
 	return l.removePrevious(previous, node)
 }
 
 // removePrevious removes the previous incarnations of node from the configuration.
-func (l *leadership) removePrevious(previous []raft.ServerID, node raft.Server) error {
+func (l *leadership) removePrevious(previous []transport.NodeID, node transport.NodeID) error {
 	for _, id := range previous {
 		if err := l.metadata.RemoveServer(id); err != nil {
 			return err
 		}
 		l.cfg.Log.Info("removed previous incarnation of member", "event", "member_replaced",
-			"previous_node", id, "node", node.ID)
+			"previous_node", id, "node", node)
 	}
 	return nil
 }
@@ -113,11 +112,11 @@ func (l *leadership) removePrevious(previous []raft.ServerID, node raft.Server) 
 // The error is returned to the sender, which may not belong to this cluster. It therefore does not reveal
 // what responded at the address; otherwise the sender could use this node to scan its network.
 func (l *leadership) verifyCaller(ctx context.Context, q *Header) error {
-	err := l.health.Probe(ctx, q.serverID(), verifyTimeout)
+	err := l.health.Probe(ctx, q.nodeID(), verifyTimeout)
 	if err == nil {
 		return nil
 	}
-	l.cfg.Log.Debug("node is unreachable at its advertised address", "node", q.serverID(), "error", err)
+	l.cfg.Log.Debug("node is unreachable at its advertised address", "node", q.nodeID(), "error", err)
 	return fmt.Errorf("%s %w %s: check the firewall, or set WithAdvertiseAddr", l.metadata.Name, errCannotDial,
 		q.Name)
 }
@@ -125,22 +124,22 @@ func (l *leadership) verifyCaller(ctx context.Context, q *Header) error {
 // aliasesOf returns the disconnected members at whose address the sender of q responds: previous incarnations under
 // another name, such as an IP address. There are none if the members use data directories, because the listed member
 // may be a different node that will resume at another address.
-func (l *leadership) aliasesOf(ctx context.Context, q *Header) (aliases []raft.ServerID) {
+func (l *leadership) aliasesOf(ctx context.Context, q *Header) (aliases []transport.NodeID) {
 	if l.metadata.IsDurable() {
 		return nil
 	}
 	var mu sync.Mutex // guards aliases
 	var probes panics.Group
-	for _, s := range l.metadata.Servers() {
-		addr, i, err := transport.SplitAddress(s.Address)
-		if err != nil || addr == q.Name || s.ID == l.metadata.ServerID() || l.isConnected(addr, i) {
+	for _, id := range l.metadata.Servers().IDs() {
+		addr, i, err := id.Split()
+		if err != nil || addr == q.Name || id == l.metadata.ID() || l.isConnected(addr, i) {
 			continue
 		}
 		probes.Go(func() {
-			if l.health.Probe(ctx, group.Server(addr, q.Incarnation).ID, identifyTimeout) == nil {
+			if l.health.Probe(ctx, transport.NewNodeID(addr, q.Incarnation), identifyTimeout) == nil {
 				mu.Lock()
 				defer mu.Unlock()
-				aliases = append(aliases, s.ID)
+				aliases = append(aliases, id)
 			}
 		})
 	}
@@ -150,14 +149,14 @@ func (l *leadership) aliasesOf(ctx context.Context, q *Header) (aliases []raft.S
 
 // incarnationsOf reports whether node is in the configuration. It also returns the previous incarnations of
 // node that are still in the configuration, under its name or among the aliases.
-func (l *leadership) incarnationsOf(node raft.Server, aliases []raft.ServerID) (isMember bool,
-	previous []raft.ServerID) {
-	for _, s := range l.metadata.Servers() {
+func (l *leadership) incarnationsOf(node transport.NodeID, aliases []transport.NodeID) (isMember bool,
+	previous []transport.NodeID) {
+	for _, id := range l.metadata.Servers().IDs() {
 		switch {
-		case s.ID == node.ID:
+		case id == node:
 			isMember = true
-		case s.ID != l.metadata.ServerID() && (nameOf(s) == nameOf(node) || slices.Contains(aliases, s.ID)):
-			previous = append(previous, s.ID)
+		case id != l.metadata.ID() && (id.Name() == node.Name() || slices.Contains(aliases, id)):
+			previous = append(previous, id)
 		}
 	}
 	return isMember, previous
@@ -165,8 +164,8 @@ func (l *leadership) incarnationsOf(node raft.Server, aliases []raft.ServerID) (
 
 // hasPreviousIncarnation reports whether the configuration contains a previous incarnation of the sender.
 func (l *leadership) hasPreviousIncarnation(q *Header) bool {
-	return slices.ContainsFunc(l.metadata.Servers(), func(s raft.Server) bool {
-		name, incarnation, err := transport.SplitAddress(s.Address)
+	return slices.ContainsFunc(l.metadata.Servers().IDs(), func(id transport.NodeID) bool {
+		name, incarnation, err := id.Split()
 		return err == nil && name == q.Name && incarnation != q.Incarnation
 	})
 }
@@ -182,14 +181,14 @@ func (l *leadership) isConnected(addr string, incarnation transport.Incarnation)
 // Scenario: of A, B and C, C restarts. The leader adds the new C, but loses the leadership before it has
 // removed the old one. If both voted, there would be four voters. One more failure would leave two, which
 // is not a majority, and the cluster would restart empty.
-func (l *leadership) handlePromote(ctx context.Context, q *Header, aliases []raft.ServerID) error {
+func (l *leadership) handlePromote(ctx context.Context, q *Header, aliases []transport.NodeID) error {
 	if err := l.verifyCaller(ctx, q); err != nil {
 		return err
 	}
-	node := group.Server(q.Name, q.Incarnation)
+	node := q.nodeID()
 	isMember, previous := l.incarnationsOf(node, aliases)
 	if !isMember {
-		return fmt.Errorf("%s is not in the configuration", node.ID)
+		return fmt.Errorf("%s is not in the configuration", node)
 	}
 	if err := l.removePrevious(previous, node); err != nil {
 		return err
@@ -210,22 +209,22 @@ func (l *leadership) handleLeave(ctx context.Context, q *Header) error {
 	if r, err := call(statusCtx, l.peers, q.Name, methodStatus, StatusRequest{}); err != nil || !r.Leaving {
 		return errors.Join(err, errNotLeaving)
 	}
-	node := group.Server(q.Name, q.Incarnation)
-	if !l.IsMember(node.ID) {
+	node := q.nodeID()
+	if !l.IsMember(node) {
 		return nil
 	}
-	if l.isVoter(node.ID) {
-		if _, err := l.replaceVoter(ctx, node.ID); err != nil {
+	if l.isVoter(node) {
+		if _, err := l.replaceVoter(ctx, node); err != nil {
 			return err
 		}
-		if err := l.removeUnresponsive(node.ID); err != nil {
+		if err := l.removeUnresponsive(node); err != nil {
 			return err
 		}
 	}
-	if err := l.metadata.RemoveServer(node.ID); err != nil {
+	if err := l.metadata.RemoveServer(node); err != nil {
 		return err
 	}
-	l.cfg.Log.Info("member left", "event", "member_left", "node", node.ID)
+	l.cfg.Log.Info("member left", "event", "member_left", "node", node)
 	return nil
 }
 
@@ -235,11 +234,12 @@ func (l *leadership) handleLeave(ctx context.Context, q *Header) error {
 //
 // Scenario: one of three machines dies during a rollout, and then a second node leaves. The third would
 // need the dead voter for every write, and could not even add new members.
-func (l *leadership) removeUnresponsive(leaving raft.ServerID) error {
+func (l *leadership) removeUnresponsive(leaving transport.NodeID) error {
 	for {
-		voters, alive, missing := 0, 0, raft.ServerID("")
+		var voters, alive int
+		var missing transport.NodeID
 		for _, row := range l.health.Table().Rows {
-			switch id := raft.ServerID(row.NodeID); {
+			switch id := row.ID(); {
 			case !row.IsVoter() || id == leaving:
 				continue
 			case row.IsMissing():
@@ -266,7 +266,7 @@ func (l *leadership) removeUnresponsive(leaving raft.ServerID) error {
 //
 // Scenario: five of nine nodes vote, and all use data directories. A scale-in stops exactly those five.
 // The other four hold all entries, but could not elect a leader.
-func (l *leadership) handleDemote(ctx context.Context, id raft.ServerID) error {
+func (l *leadership) handleDemote(ctx context.Context, id transport.NodeID) error {
 	if !l.isVoter(id) {
 		return nil
 	}
@@ -285,20 +285,20 @@ func (l *leadership) handleDemote(ctx context.Context, id raft.ServerID) error {
 
 // handleRemove removes a member that exited or is unreachable. If it was a voter, a non-voter is
 // promoted in its place.
-func (l *leadership) handleRemove(ctx context.Context, id string) error {
-	s := l.server(id)
-	if s.ID == "" {
+func (l *leadership) handleRemove(ctx context.Context, id transport.NodeID) error {
+	suffrage, isMember := l.metadata.Servers().Suffrage(id)
+	if !isMember {
 		return operator.Rejectf("unknown member %q", id)
 	}
-	if s.ID == l.metadata.ServerID() || l.health.Probe(ctx, s.ID, identifyTimeout) == nil {
+	if id == l.metadata.ID() || l.health.Probe(ctx, id, identifyTimeout) == nil {
 		return operator.Rejectf("member %s is still running: drain it and close it instead", id)
 	}
-	if s.Suffrage == raft.Voter {
-		if _, err := l.replaceVoter(ctx, s.ID); err != nil {
+	if suffrage == raft.Voter {
+		if _, err := l.replaceVoter(ctx, id); err != nil {
 			return err
 		}
 	}
-	if err := l.metadata.RemoveServer(s.ID); err != nil {
+	if err := l.metadata.RemoveServer(id); err != nil {
 		return err
 	}
 	l.cfg.Log.Warn("removed unreachable member on operator request; it will rejoin if it returns",

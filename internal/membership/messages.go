@@ -3,8 +3,6 @@ package membership
 import (
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -81,8 +79,8 @@ func (h *Header) group() uint16 { return 0 }
 
 func (h *Header) id() lifecycle.ID { return lifecycle.ID{Name: h.Name, Incarnation: h.Incarnation} }
 
-// serverID returns the ID under which the sender is, or would be, a member.
-func (h *Header) serverID() raft.ServerID { return group.Server(h.Name, h.Incarnation).ID }
+// nodeID returns the ID under which the sender is, or would be, a member.
+func (h *Header) nodeID() transport.NodeID { return transport.NewNodeID(h.Name, h.Incarnation) }
 
 // ResponseHeader holds the outcome of a request, and the state that members gossip with every response.
 type ResponseHeader struct {
@@ -129,8 +127,8 @@ type StatusResponse struct {
 	Time        int64  `msgpack:"time"` // cluster time, or 0 if unknown
 
 	// State of the metadata group.
-	Leader      string               `msgpack:"leader"`      // the leader's Raft address, or "" if unknown
-	Voters      []string             `msgpack:"voters"`      // server IDs, from the node's latest configuration
+	Leader      transport.NodeID     `msgpack:"leader"`      // "" if unknown
+	Voters      []transport.NodeID   `msgpack:"voters"`      // from the node's latest configuration
 	KnowsSender bool                 `msgpack:"knowsSender"` // that configuration includes the requester
 	LastLog     protocol.LogPosition `msgpack:"lastLog"`     // position of the node's last log entry
 
@@ -178,8 +176,8 @@ type JoinRequest struct {
 // JoinResponse is the response to a [JoinRequest]. A follower redirects the sender to the leader.
 type JoinResponse struct {
 	ResponseHeader
-	IsLeader bool   `msgpack:"isLeader"`
-	Leader   string `msgpack:"leader"` // the leader's Raft address, or "" if unknown
+	IsLeader bool             `msgpack:"isLeader"`
+	Leader   transport.NodeID `msgpack:"leader"` // "" if unknown
 }
 
 // PromoteRequest calls on the leader to promote the sender, which has caught up.
@@ -227,8 +225,8 @@ type RecoverResponse struct {
 // if so.
 type LeaderProbeRequest struct {
 	Header
-	Group  uint16 `msgpack:"group"`
-	Leader string `msgpack:"leader"` // Raft address of the unresponsive leader, or "" if unknown
+	Group  uint16           `msgpack:"group"`
+	Leader transport.NodeID `msgpack:"leader"` // the unresponsive leader, or "" if unknown
 	// QuorumCheckOnly is set on a follow-up probe, which only checks that the sender can still reach a
 	// quorum.
 	QuorumCheckOnly bool `msgpack:"confirm"`
@@ -291,19 +289,19 @@ type UpgradeRequest struct {
 // TransferRequest calls on the leader to transfer the leadership, on behalf of an operator.
 type TransferRequest struct {
 	Header
-	Target string `msgpack:"target"` // server ID of the new leader, or "" for any voter
+	Target transport.NodeID `msgpack:"target"` // the new leader, or "" for any voter
 }
 
 // RemoveRequest calls on the leader to remove a dead member, on behalf of an operator.
 type RemoveRequest struct {
 	Header
-	Target string `msgpack:"target"` // server ID of the member to remove
+	Target transport.NodeID `msgpack:"target"` // the member to remove
 }
 
 // DrainRequest tells a member to drain, on behalf of an operator.
 type DrainRequest struct {
 	Header
-	Target string `msgpack:"target"` // the server ID of that member
+	Target transport.NodeID `msgpack:"target"` // that member
 }
 
 // DrainLockRequest requests the cluster-wide drain lock, which makes members drain one at a

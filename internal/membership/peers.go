@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
@@ -140,12 +137,7 @@ func (ps *peers) acceptResponse(addr string, from rpc.Sender, r *ResponseHeader)
 }
 
 // isMemberName reports whether addr is the name of a member.
-func (ps *peers) isMemberName(addr string) bool {
-	return slices.ContainsFunc(ps.metadata.Servers(), func(s raft.Server) bool {
-		name, _, err := transport.SplitAddress(s.Address)
-		return err == nil && name == addr
-	})
-}
+func (ps *peers) isMemberName(addr string) bool { return ps.metadata.Servers().ContainsName(addr) }
 
 // identify returns the incarnation of the node that is running at addr.
 func (ps *peers) identify(ctx context.Context, addr string) (transport.Incarnation, error) {

@@ -7,10 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -70,14 +67,4 @@ func (ps *peers) poll(ctx context.Context, addrs []string) pollResult {
 		}
 	}
 	return p
-}
-
-// votersOf returns the server IDs of the voters in this node's configuration.
-func votersOf(metadata *group.Replica) (voters []string) {
-	for _, s := range metadata.Servers() {
-		if s.Suffrage == raft.Voter {
-			voters = append(voters, string(s.ID))
-		}
-	}
-	return voters
 }

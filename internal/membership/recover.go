@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -62,16 +60,16 @@ func (s *ClusterSet) Clear() {
 // A Recovery is the error with which [Member.Run] tells the node to start a new cluster from its data.
 type Recovery struct {
 	Identity  *group.Identity
-	Voters    []raft.Server // the initial configuration, including non-voters
-	Survivors []string      // the server IDs of this node and of the members that consented
-	Protocol  uint8         // the version at which the new cluster must start
-	Result    chan error    // receives the outcome from the caller of Run; buffered
+	Voters    group.Servers      // the initial configuration, including non-voters
+	Survivors []transport.NodeID // this node and the members that consented
+	Protocol  uint8              // the version at which the new cluster must start
+	Result    chan error         // receives the outcome from the caller of Run; buffered
 }
 
 func newRecovery(r lifecycle.Recover) *Recovery {
 	id := &group.Identity{Name: r.Voters[0].Name, Incarnation: r.Voters[0].Incarnation}
 	id.SetCluster(r.Cluster)
-	return &Recovery{id, serversOf(r.Configuration), serverIDs(r.Survivors), r.Protocol, make(chan error, 1)}
+	return &Recovery{id, serversOf(r.Configuration), nodeIDs(r.Survivors), r.Protocol, make(chan error, 1)}
 }
 
 // Error implements error.

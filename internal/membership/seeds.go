@@ -5,12 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
-	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -65,10 +62,4 @@ func (n *local) sameDeployment(other *Header) bool {
 	isMember := own != 0 && own == other.Cluster
 	return n.cfg.HasClusterName || isMember || other.NoSeeds || !n.cfg.HasSeeds ||
 		quorum.SameDeployment(other.Seeds, n.seedNames())
-}
-
-// nameOf returns the address under which other nodes know a server.
-func nameOf(s raft.Server) string {
-	name, _, _ := transport.SplitAddress(s.Address) // an invalid address yields no name
-	return name
 }

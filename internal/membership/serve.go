@@ -89,7 +89,7 @@ func (m *Member) handle(g *group.Replica, c rpc.Call) {
 	}
 	m.peers.compareSettings(sender)
 	err := errNotMember
-	if isOpen(c.Method) || m.IsMember(sender.serverID()) {
+	if isOpen(c.Method) || m.IsMember(sender.nodeID()) {
 		err = mux.Dispatch(m.metadata.Context(), server{m, g}, c)
 	}
 	*outcome = ResponseHeader{
@@ -108,8 +108,8 @@ func (m *Member) handle(g *group.Replica, c rpc.Call) {
 
 // movedMembers maps the name of each member that changed its address to its current address.
 func (n *local) movedMembers() (addrs map[string]string) {
-	for _, s := range n.metadata.Servers() {
-		if name, _, err := transport.SplitAddress(s.Address); err == nil && n.cfg.Pool.DialAddr(name) != name {
+	for _, s := range n.metadata.Servers() { // Servers.Names would allocate for every response
+		if name, _, err := transport.NodeID(s.ID).Split(); err == nil && n.cfg.Pool.DialAddr(name) != name {
 			if addrs == nil {
 				addrs = make(map[string]string)
 			}

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
@@ -30,11 +28,11 @@ var (
 // mayPromote reports whether the sender of a request for promotion could become a voter. Every non-voter repeats
 // that request each second, so mayPromote uses neither the network nor the configuration lock.
 func (l *leadership) mayPromote(q *Header) bool {
-	voters := l.countVotersExcept("")
+	voters := l.metadata.Servers().CountVoters()
 	if voters >= l.cfg.MaxVoters {
 		return false
 	}
-	r := l.health.Table().Row(string(q.serverID())).Report
+	r := l.health.Table().Row(q.nodeID()).Report
 	if r == nil || !r.CaughtUp {
 		return true // the node may have found itself among the seeds since it reported
 	}
@@ -43,18 +41,18 @@ func (l *leadership) mayPromote(q *Header) bool {
 
 // promoteBest handles node's request for promotion. If another non-voter is a better candidate, it promotes
 // that one instead. The caller must hold the configuration lock.
-func (l *leadership) promoteBest(ctx context.Context, node raft.Server) error {
-	if l.isVoter(node.ID) {
+func (l *leadership) promoteBest(ctx context.Context, node transport.NodeID) error {
+	if l.isVoter(node) {
 		return nil
 	}
-	if l.countVotersExcept("") >= l.cfg.MaxVoters {
+	if l.metadata.Servers().CountVoters() >= l.cfg.MaxVoters {
 		return errVotersFull
 	}
-	best, ok := l.policy.Voters.Candidate(l.polledMembers(ctx, node.ID, ""))
+	best, ok := l.policy.Voters.Candidate(l.polledMembers(ctx, node, ""))
 	if !ok {
 		return errVotersFull // the node is not a seed
 	}
-	if err := l.promote(ctx, best.ID); err != nil || best.ID == string(node.ID) {
+	if err := l.promote(ctx, best.ID); err != nil || best.ID == node {
 		return err
 	}
 	return errOtherPromoted
@@ -64,15 +62,14 @@ func (l *leadership) promoteBest(ctx context.Context, node raft.Server) error {
 // that check, Raft could commit the change with a majority that includes the new voter. An old voter that
 // missed the change could then start a recovery based on the old configuration, without consulting the new
 // voter. See deadVoters in package lifecycle.
-func (l *leadership) promote(ctx context.Context, id string) error {
-	node := l.server(id)
-	if node.ID == "" {
+func (l *leadership) promote(ctx context.Context, node transport.NodeID) error {
+	if !l.IsMember(node) {
 		return errNotMember
 	}
 	if _, err := l.metadata.ReadIndex(ctx); err != nil {
-		return fmt.Errorf("promoting %s: %w", id, err)
+		return fmt.Errorf("promoting %s: %w", node, err)
 	}
-	if node.ID == l.metadata.ServerID() {
+	if node == l.metadata.ID() {
 		// hashicorp/raft counts a new voter that leads only from the following entry on, so the change may not
 		// commit without one.
 		ctx, cancel := context.WithCancel(l.metadata.Context()) // AddVoter outlasts the caller's deadline
@@ -88,20 +85,21 @@ func (l *leadership) promote(ctx context.Context, id string) error {
 	}
 	failpoint.At("member promoted", l.metadata.Clock().Source)
 	l.metadata.RequestTimestamp()
-	l.cfg.Log.Info("promoted member to voter", "event", "member_promoted", "node", node.ID)
+	l.cfg.Log.Info("promoted member to voter", "event", "member_promoted", "node", node)
 	return nil
 }
 
 // reportedMembers describes the members according to their latest health reports.
 func (l *leadership) reportedMembers() (all []quorum.Member) {
 	table := l.health.Table()
-	for _, s := range l.metadata.Servers() {
-		row := table.Row(string(s.ID))
-		m := quorum.Member{ID: row.NodeID, IsVoter: s.Suffrage == raft.Voter, Zone: row.Zone, LastIndex: row.Index}
-		if r := cmp.Or(row.Report, new(health.Report)); s.ID == l.metadata.ServerID() {
+	servers := l.metadata.Servers()
+	for _, id := range servers.IDs() {
+		row := table.Row(id)
+		m := quorum.Member{ID: id, IsVoter: servers.IsVoter(id), Zone: row.Zone, LastIndex: row.Index}
+		if r := cmp.Or(row.Report, new(health.Report)); id == l.metadata.ID() {
 			m.IsLeader, m.MayVote, m.Available = true, l.selfMayVote(), true
 		} else {
-			m.MayVote = l.mayVote(nameOf(s), r.InSeeds, r.Seeds)
+			m.MayVote = l.mayVote(id.Name(), r.InSeeds, r.Seeds)
 			m.Available = row.Report != nil && row.Error == "" && !r.Stopping && (m.IsVoter || r.CaughtUp)
 			m.Dead = row.IsDown()
 		}
@@ -113,28 +111,28 @@ func (l *leadership) reportedMembers() (all []quorum.Member) {
 // polledMembers is like reportedMembers, but polls the non-voters for their current status. requester is a
 // member that requested a promotion, and so has caught up. leaving is a member that is about to stop voting.
 // Both may be empty.
-func (l *leadership) polledMembers(ctx context.Context, requester, leaving raft.ServerID) []quorum.Member {
+func (l *leadership) polledMembers(ctx context.Context, requester, leaving transport.NodeID) []quorum.Member {
 	all := l.reportedMembers()
 	var addrs []string
 	for _, m := range all {
 		if !m.IsVoter && !m.Dead { // a demoted dead voter would delay each poll until it is removed
-			addrs = append(addrs, nameOf(l.server(m.ID)))
+			addrs = append(addrs, l.memberName(m.ID))
 		}
 	}
-	responses := make(map[string]StatusResponse)
+	responses := make(map[transport.NodeID]StatusResponse)
 	if len(addrs) > 0 {
 		for _, r := range l.peers.poll(ctx, addrs).responses {
-			responses[string(transport.Address(r.Name, r.Incarnation))] = r
+			responses[r.nodeID()] = r
 		}
 	}
 	for i := range all {
 		m := &all[i]
 		r, responded := responses[m.ID]
 		switch {
-		case m.ID == string(leaving):
+		case m.ID == leaving:
 			m.IsVoter, m.Available = false, false
 		case !m.IsVoter:
-			m.Available = responded && !r.Leaving && !r.LeaderIneligible && (r.CaughtUp || m.ID == string(requester))
+			m.Available = responded && !r.Leaving && !r.LeaderIneligible && (r.CaughtUp || m.ID == requester)
 			m.MayVote, m.Zone, m.LastIndex = l.mayVote(r.Name, r.IsSeed, r.Seeds), r.Zone, r.LastIndex
 		}
 	}
@@ -147,7 +145,7 @@ func (l *leadership) polledMembers(ctx context.Context, requester, leaving raft.
 // The promotion must precede the removal. Scenario: five of nine nodes vote, and those five leave together.
 // Without successors, the cluster would cease with the last of them, and four nodes that hold all entries
 // would bootstrap an empty one.
-func (l *leadership) replaceVoter(ctx context.Context, leaving raft.ServerID) (replaced bool, err error) {
+func (l *leadership) replaceVoter(ctx context.Context, leaving transport.NodeID) (replaced bool, err error) {
 	if l.countVotersExcept(leaving) >= l.cfg.MaxVoters {
 		return false, nil
 	}
@@ -166,7 +164,7 @@ func (l *leadership) replaceVoter(ctx context.Context, leaving raft.ServerID) (r
 
 // hasSuccessor reports whether another member can replace this node as a voter.
 func (l *leadership) hasSuccessor(ctx context.Context) bool {
-	_, ok := l.policy.Voters.Candidate(l.polledMembers(ctx, "", l.metadata.ServerID()))
+	_, ok := l.policy.Voters.Candidate(l.polledMembers(ctx, "", l.metadata.ID()))
 	return ok
 }
 
@@ -192,7 +190,7 @@ func (l *leadership) reconcileVoters(ctx context.Context) {
 func (l *leadership) changeVoter(ctx context.Context, change quorum.Change) bool {
 	switch {
 	case change.Promote != "":
-		err := l.verifySuccessor(ctx, raft.ServerID(change.Promote))
+		err := l.verifySuccessor(ctx, change.Promote)
 		if err == nil {
 			err = l.promote(ctx, change.Promote)
 		}
@@ -200,7 +198,7 @@ func (l *leadership) changeVoter(ctx context.Context, change quorum.Change) bool
 			l.cfg.Log.Debug("failed to promote member", "node", change.Promote, "error", err)
 		}
 		return err == nil
-	case change.Demote == string(l.metadata.ServerID()):
+	case change.Demote == l.metadata.ID():
 		if successors := l.successors(ctx); len(successors) > 0 { // the next leader demotes this node
 			if err := l.metadata.Resign(ctx, successors); err != nil {
 				l.cfg.Log.Debug("failed to transfer leadership", "error", err)
@@ -211,7 +209,7 @@ func (l *leadership) changeVoter(ctx context.Context, change quorum.Change) bool
 		if !row.IsDown() && !l.votersRespond(ctx) {
 			return false
 		}
-		if err := l.metadata.DemoteVoter(raft.ServerID(change.Demote)); err != nil {
+		if err := l.metadata.DemoteVoter(change.Demote); err != nil {
 			l.cfg.Log.Debug("failed to demote voter", "node", change.Demote, "error", err)
 			return false
 		}
@@ -232,10 +230,8 @@ func (l *leadership) votersRespond(ctx context.Context) bool {
 	defer cancel()
 	var probes panics.Group
 	var silent atomic.Bool
-	for _, s := range l.metadata.Servers() {
-		if s.Suffrage == raft.Voter && s.ID != l.metadata.ServerID() {
-			probes.Go(func() { silent.CompareAndSwap(false, !l.health.Responds(ctx, s.ID)) })
-		}
+	for _, id := range l.metadata.Servers().OtherVoters(l.metadata.ID()) {
+		probes.Go(func() { silent.CompareAndSwap(false, !l.health.Responds(ctx, id)) })
 	}
 	probes.Wait()
 	return !silent.Load()
@@ -244,8 +240,8 @@ func (l *leadership) votersRespond(ctx context.Context) bool {
 // verifySuccessor checks that a non-voter is alive and caught up right now, because its last report can be a
 // second old. Promoting a dead node could block the cluster: if two of five voters are already dead, every
 // commit after the promotion needs the new voter.
-func (l *leadership) verifySuccessor(ctx context.Context, id raft.ServerID) error {
-	if id == l.metadata.ServerID() { // a node that is demoted just as it campaigns can lead as a non-voter
+func (l *leadership) verifySuccessor(ctx context.Context, id transport.NodeID) error {
+	if id == l.metadata.ID() { // a node that is demoted just as it campaigns can lead as a non-voter
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxVoterLag)
@@ -269,11 +265,11 @@ func (l *leadership) verifySuccessor(ctx context.Context, id raft.ServerID) erro
 // update, a new pod would otherwise report ready, and the next voter be stopped, before the table shows the
 // previous voter as unresponsive. If awaitsListing is set, the sender counts as eligible, or a rolling update that
 // is faster than DNS would stop all voters.
-func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID, awaitsListing bool) error {
+func (l *leadership) handleCheckRole(ctx context.Context, sender transport.NodeID, awaitsListing bool) error {
 	if !l.health.IsLeading() {
 		return errNotLeader
 	}
-	if !l.mayVote(nameOf(l.server(string(sender))), false, nil) {
+	if !l.mayVote(l.memberName(sender), false, nil) {
 		lookup, cancel := context.WithTimeout(ctx, identifyTimeout)
 		l.cfg.Seeds.Addresses(lookup, 0) // a new pod may have appeared in DNS just now
 		cancel()
@@ -288,7 +284,7 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID, 
 	reason := errVoterNotReplaced
 	for i := range members {
 		switch m := &members[i]; {
-		case m.ID == string(sender):
+		case m.ID == sender:
 			// The sender has caught up, whatever its last report says. If it has not reported yet, assume
 			// that it may vote.
 			m.Available, m.MayVote = true, m.MayVote || l.health.Table().Row(m.ID).Report == nil
@@ -300,17 +296,17 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender raft.ServerID, 
 			m.Dead, others = true, append(others, m)
 		}
 	}
-	if !policy.Replaces(members, string(sender)) {
+	if !policy.Replaces(members, sender) {
 		return nil // the sender is not needed even if all other voters are dead, so skip the probes
 	}
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
 	var probes panics.Group
 	for _, m := range others {
-		probes.Go(func() { m.Dead = !l.health.Responds(ctx, raft.ServerID(m.ID)) })
+		probes.Go(func() { m.Dead = !l.health.Responds(ctx, m.ID) })
 	}
 	probes.Wait()
-	if policy.Replaces(members, string(sender)) {
+	if policy.Replaces(members, sender) {
 		return reason
 	}
 	return nil

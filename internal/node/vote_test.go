@@ -32,7 +32,7 @@ func TestBlankNodeDoesNotVoteForUnknownCandidate(t *testing.T) {
 			candidate := raftrpc.New(raftrpc.Config{Pool: pool, Cluster: func() transport.ClusterID { return 7 },
 				Term: func() uint64 { return 1 }})
 			var response raft.RequestVoteResponse
-			err := candidate.RequestVote("", n.metadata.Replica().Address(), &raft.RequestVoteRequest{
+			err := candidate.RequestVote("", n.metadata.Replica().ID().RaftAddress(), &raft.RequestVoteRequest{
 				Term:               9,
 				LastLogIndex:       1,
 				LastLogTerm:        1,

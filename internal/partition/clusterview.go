@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // clusterView holds what the coordinator observes and decides in one round. Nodes are identified by their
@@ -36,8 +35,8 @@ type clusterView struct {
 }
 
 // newClusterView builds a view from the health table. Slow members count as live only if required lists
-// their server IDs.
-func newClusterView(members *health.Table, required []string) *clusterView {
+// their node IDs.
+func newClusterView(members *health.Table, required []transport.NodeID) *clusterView {
 	cv := &clusterView{healthTable: members, replicas: make(map[string][]health.Replica),
 		shares: make(map[string]shares)}
 	for _, row := range members.Rows {
@@ -45,9 +44,9 @@ func newClusterView(members *health.Table, required []string) *clusterView {
 			continue
 		}
 		h := &row.Report.Partitions
-		id := processID(raft.ServerID(row.NodeID), h.Process)
+		id := processID(row.ID(), h.Process)
 		if row.Health == health.Slow {
-			if cv.slowNodes = append(cv.slowNodes, id); !slices.Contains(required, row.NodeID) {
+			if cv.slowNodes = append(cv.slowNodes, id); !slices.Contains(required, row.ID()) {
 				continue
 			}
 		}
@@ -64,13 +63,13 @@ func newClusterView(members *health.Table, required []string) *clusterView {
 	return cv
 }
 
-// requiredSlowMembers returns the server IDs of the slow members that the coordinator must wait for. t may be nil.
+// requiredSlowMembers returns the node IDs of the slow members that the coordinator must wait for. t may be nil.
 //
 // If a partition can do without its replica on a slow node, the coordinator drops that replica immediately,
 // as if the node had died. That takes priority, so the coordinator waits for no slow member while such a
 // change is pending. Afterwards, it waits for the slow nodes that still hold replicas. Their partitions would
 // lose writes without them, so they must be transferred instead.
-func (cv *clusterView) requiredSlowMembers(t *placementTable) (servers []string) {
+func (cv *clusterView) requiredSlowMembers(t *placementTable) (servers []transport.NodeID) {
 	t, urgent := cmp.Or(t, new(placementTable)), false
 	for i, r := range t.Rows {
 		others := slices.DeleteFunc(slices.Clone(r.Voters), func(v string) bool {
@@ -79,11 +78,11 @@ func (cv *clusterView) requiredSlowMembers(t *placementTable) (servers []string)
 		urgent = urgent || len(others) < len(r.Voters) && placement.Survives(r.Voters, others)
 	}
 	for _, node := range cv.slowNodes {
-		replicas := cv.healthTable.Row(string(serverOf(node))).Report.Partitions.Replicas
+		replicas := cv.healthTable.Row(serverOf(node)).Report.Partitions.Replicas
 		holds := slices.ContainsFunc(t.Rows, func(r row) bool { return r.isVoter(node) }) ||
 			slices.ContainsFunc(replicas, func(c health.Replica) bool { return c.Retained })
 		if holds && !urgent || len(cv.drainingNodes) == len(cv.liveNodes) {
-			servers = append(servers, string(serverOf(node)))
+			servers = append(servers, serverOf(node))
 		}
 	}
 	return servers
@@ -119,7 +118,7 @@ func (cv *clusterView) eligibleNodes() []placement.Member {
 
 // isGone reports whether a process exited and lost its replicas, or its node was removed from the cluster.
 func (cv *clusterView) isGone(process string) bool {
-	row := cv.healthTable.Row(string(serverOf(process)))
+	row := cv.healthTable.Row(serverOf(process))
 	number := cmp.Or(row.Report, new(health.Report)).Partitions.Process
 	return !row.IsMember() || row.Health == health.Dead && !isDurable(process) ||
 		number != 0 && processID(serverOf(process), number) != process

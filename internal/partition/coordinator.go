@@ -9,6 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
@@ -29,7 +30,7 @@ type coordinator struct {
 
 // healthSource reports the members' health; see [health.Tracker].
 type healthSource interface {
-	Poll(ctx context.Context, slow []string) *health.Table
+	Poll(ctx context.Context, slow []transport.NodeID) *health.Table
 	Table() *health.Table
 }
 
@@ -43,8 +44,8 @@ func newCoordinator(p *Partitions, m *membership.Member) *coordinator {
 // request to time out.
 func (c *coordinator) checkCallable(cv *clusterView, node string) error {
 	now := c.health.Table()
-	worsened := func(r health.Row) bool { return r.Health > cv.healthTable.Row(r.NodeID).Health }
-	if now.Row(string(serverOf(node))).Health != health.Healthy && slices.ContainsFunc(now.Rows, worsened) {
+	worsened := func(r health.Row) bool { return r.Health > cv.healthTable.Row(r.ID()).Health }
+	if now.Row(serverOf(node)).Health != health.Healthy && slices.ContainsFunc(now.Rows, worsened) {
 		return fmt.Errorf("skipped request to unhealthy node %s", node)
 	}
 	return nil

@@ -159,7 +159,7 @@ func (c *coordinator) adoptRetained(next *placementTable, cv *clusterView) (chan
 		successors, awaited := make(map[string]string), slices.Clone(r.Voters)
 		if h := c.previousProcess.Load(); h != nil && len(h.survivors) > 0 {
 			awaited = slices.DeleteFunc(awaited, func(v string) bool {
-				return !slices.Contains(h.survivors, string(serverOf(v)))
+				return !slices.Contains(h.survivors, serverOf(v))
 			})
 		}
 		for node, replicas := range cv.replicas {

@@ -11,6 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
@@ -33,7 +34,7 @@ func TestGoldenMessages(t *testing.T) {
 func TestGoldenPreviousProcess(t *testing.T) {
 	p := &Partitions{cfg: Config{Dir: t.TempDir()}}
 	want := &processRef{processID("a:1/0000000000000001", 1), 7,
-		[]string{"a:1/0000000000000001", "b:1/0000000000000002"}}
+		[]transport.NodeID{"a:1/0000000000000001", "b:1/0000000000000002"}}
 	if err := p.savePrevious(want); err != nil {
 		t.Fatal(err)
 	}

@@ -3,7 +3,7 @@ package partition
 import (
 	"time"
 
-	"github.com/hashicorp/raft"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // Outage returns a non-zero ID if this node has been unable to reach a leader of the partition for at least
@@ -24,7 +24,8 @@ func (p *Partition) lastContact() time.Time {
 		return time.Time{}
 	}
 	last := p.owner.cfg.Metadata.UpdateContact()
-	if since, ok := m.Health.UnreachableSince(raft.ServerID(view[p.groupNumber-1].Leader)); ok && since.Before(last) {
+	leader := transport.NodeID(view[p.groupNumber-1].Leader)
+	if since, ok := m.Health.UnreachableSince(leader); ok && since.Before(last) {
 		return since
 	}
 	return last

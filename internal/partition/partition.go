@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/membership"
@@ -71,13 +69,13 @@ func (p *Partitions) isUnreachable(node string) bool {
 	if m == nil {
 		return true
 	}
-	row := m.Health.Table().Row(string(serverOf(node)))
+	row := m.Health.Table().Row(serverOf(node))
 	return row.Error != "" || !row.IsMember()
 }
 
 // isPeer reports whether server is a voter of the current epoch, and so may send this node messages about
 // the partition.
-func (p *Partition) isPeer(_ context.Context, server raft.ServerID, _ bool) bool {
+func (p *Partition) isPeer(_ context.Context, server transport.NodeID, _ bool) bool {
 	r := p.currentRow.Load()
 	return r != nil && r.hasVoterOn(string(server))
 }

@@ -177,7 +177,7 @@ func (p *Partitions) InContact() bool {
 type processRef struct {
 	id        string // see processID
 	cluster   transport.ClusterID
-	survivors []string // the members that move to the next cluster; empty if unknown
+	survivors []transport.NodeID // the members that move to the next cluster; empty if unknown
 }
 
 // isPreviousCluster reports whether h belongs to a cluster that the node has left. h may be nil.
@@ -187,7 +187,7 @@ func (h *processRef) isPreviousCluster(m *membership.Member) bool {
 
 // self returns this process's ID in the placement table.
 func (p *Partitions) self(m *membership.Member) string {
-	return processID(m.Metadata().ServerID(), p.process(m))
+	return processID(m.Metadata().ID(), p.process(m))
 }
 
 // process returns the number that identifies this process in the placement table. Without a data directory,

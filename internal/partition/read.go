@@ -155,7 +155,7 @@ func (p *Partition) retry(ctx context.Context, needsLeader bool,
 // entries.
 func (p *Partition) nodeFor(attempts int) string {
 	if l, ok := p.KnownLeader(); ok && attempts == 0 {
-		return string(transport.Address(l.Addr, l.Incarnation))
+		return string(l.ID())
 	}
 	r := p.currentRow.Load()
 	if r == nil {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -29,7 +28,7 @@ func callLeader[Req, Resp any](ctx context.Context, p *Partitions,
 	if !ok {
 		return none, errNoLeader
 	}
-	return call(ctx, p, m, string(transport.Address(leader.Addr, leader.Incarnation)), method, q)
+	return call(ctx, p, m, string(leader.ID()), method, q)
 }
 
 // WaitReady waits until each partition has a leader and all its replicas, or as many as the members have

@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -107,7 +108,7 @@ func (c *coordinator) reconcile(ctx context.Context) time.Duration {
 
 // observe collects fresh reports from the healthy members and the required slow ones. It returns nil if
 // this node is not the leader.
-func (c *coordinator) observe(ctx context.Context, t *placementTable, required []string) *clusterView {
+func (c *coordinator) observe(ctx context.Context, t *placementTable, required []transport.NodeID) *clusterView {
 	members := c.health.Poll(ctx, required)
 	if members == nil {
 		return nil

@@ -21,9 +21,9 @@ import (
 // the table until its IDs have been replaced.
 
 // RetainReplicas makes this node keep its replicas for the cluster that replaces the current one. survivors
-// lists the server IDs of the members that move to that cluster, if known. It must be called before Run
+// lists the node IDs of the members that move to that cluster, if known. It must be called before Run
 // returns.
-func (p *Partitions) RetainReplicas(m *membership.Member, survivors []string) {
+func (p *Partitions) RetainReplicas(m *membership.Member, survivors []transport.NodeID) {
 	h := &processRef{p.self(m), m.Metadata().Cluster(), survivors}
 	if old := p.previousProcess.Load(); old != nil &&
 		!slices.ContainsFunc(p.All(), func(q *Partition) bool { return q.hasReplica.Load() }) &&
@@ -50,7 +50,7 @@ func (p *Partitions) savePrevious(h *processRef) error {
 		return nil // there are no files
 	}
 	next := p.previousPath() + ".next"
-	text := fmt.Appendln(nil, h.id, h.cluster, strings.Join(h.survivors, " "))
+	text := fmt.Appendln(nil, h.id, h.cluster, strings.Join(transport.NodeIDStrings(h.survivors), " "))
 	err := errors.Join(os.WriteFile(next, text, 0o600), datadir.Sync(next))
 	if err != nil {
 		return err
@@ -74,7 +74,11 @@ func (p *Partitions) loadPrevious() *processRef {
 			"event", "recovery_persist_failed", "path", p.previousPath(), "error", err)
 		return nil
 	}
-	return &processRef{id, transport.ClusterID(number), strings.Fields(string(b))[2:]}
+	h := &processRef{id: id, cluster: transport.ClusterID(number)}
+	for _, survivor := range strings.Fields(string(b))[2:] {
+		h.survivors = append(h.survivors, transport.NodeID(survivor))
+	}
+	return h
 }
 
 // retain seals (permanently stops) this node's replica when its cluster is replaced, and keeps the state and

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
@@ -191,12 +189,8 @@ func (p *Partition) dropReplica(r *row, reason error) bool {
 
 // epochConfig returns the initial state of the epoch in next.
 func (p *Partition) epochConfig(next *row, isNew bool) group.Epoch {
-	from := group.Epoch{LogPosition: next.Start, Empty: isNew,
-		Dir: p.epochDir(next.Epoch)}
-	for _, v := range next.Voters {
-		from.Voters = append(from.Voters, raft.Server{ID: serverOf(v), Address: raft.ServerAddress(serverOf(v))})
-	}
-	return from
+	voters := group.NewServers(nodesOf(next.Voters), nil)
+	return group.Epoch{LogPosition: next.Start, Voters: voters, Empty: isNew, Dir: p.epochDir(next.Epoch)}
 }
 
 // inEpoch calls f with p locked if epoch is the current epoch. If this node is behind, inEpoch waits up to
@@ -219,12 +213,8 @@ func (p *Partition) inEpoch(ctx context.Context, epoch uint64, f func() error) e
 // seal permanently stops this node's replica of an epoch, and describes its log; see [group.Group.Seal].
 func (p *Partition) seal(ctx context.Context, epoch uint64,
 	followers []string) (report placement.Report, err error) {
-	ids := make([]raft.ServerID, len(followers))
-	for i, f := range followers {
-		ids[i] = serverOf(f)
-	}
 	err = p.inEpoch(ctx, epoch, func() (err error) {
-		if report, err = p.Seal(ids); err == nil {
+		if report, err = p.Seal(nodesOf(followers)); err == nil {
 			p.sealedEpoch.Store(epoch)
 		}
 		return err

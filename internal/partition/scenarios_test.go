@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -368,7 +367,7 @@ func TestConcurrentDepartures(t *testing.T) {
 		for i := range table.Rows {
 			table.Rows[i].Epoch = 1
 			for n := range i + 1 {
-				id := processID(raft.ServerID(transport.Address(fmt.Sprintf("n%d%d:1", i+1, n), 1)), 1)
+				id := processID(transport.NewNodeID(fmt.Sprintf("n%d%d:1", i+1, n), 1), 1)
 				table.Rows[i].Voters = append(table.Rows[i].Voters, id)
 			}
 			d.staying = append(d.staying, table.Rows[i].Voters...)

@@ -6,12 +6,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
@@ -28,7 +27,7 @@ func call[Req, Resp any](ctx context.Context, p *Partitions, m *membership.Membe
 
 // exchange is the part of call that does not depend on the message types.
 func (p *Partitions) exchange(ctx context.Context, m *membership.Member, to string, c rpc.Call) error {
-	if self := m.Metadata().ServerID(); serverOf(to) == self {
+	if self := m.Metadata().ID(); serverOf(to) == self {
 		return mux.Dispatch(ctx, server{p, m, self}, c)
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -52,7 +51,7 @@ func (p *Partitions) exchange(ctx context.Context, m *membership.Member, to stri
 type server struct {
 	*Partitions
 	member *membership.Member
-	sender raft.ServerID
+	sender transport.NodeID
 }
 
 // mux holds the handler of each method.
@@ -213,11 +212,7 @@ func (p *Partition) addLearner(epoch uint64, node string) (caughtUp bool, err er
 	if current == nil || current.Epoch != epoch || r == nil || !r.IsLeader() {
 		return false, errNotLeader
 	}
-	return r.AddLearner(raft.Server{
-		Suffrage: raft.Nonvoter,
-		ID:       serverOf(node),
-		Address:  raft.ServerAddress(serverOf(node)),
-	}), nil
+	return r.AddLearner(serverOf(node)), nil
 }
 
 // errNoRound is returned by a new metadata leader whose coordinator has not completed a round, and so does

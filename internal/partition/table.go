@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
@@ -69,9 +67,9 @@ type row struct {
 	LostAt    time.Time           `msgpack:"lostAt"`    // when that last happened
 }
 
-// processID returns a process's ID in the placement table: its server ID and its process number. Replicas
+// processID returns a process's ID in the placement table: its node ID and its process number. Replicas
 // belong to a process, not to a node, because without a data directory they are lost when the process exits.
-func processID(server raft.ServerID, process transport.Incarnation) string {
+func processID(server transport.NodeID, process transport.Incarnation) string {
 	return string(server) + "#" + process.String()
 }
 
@@ -81,15 +79,24 @@ func isDurable(process string) bool {
 	return err == nil && strings.HasSuffix(process, "#"+incarnation.String())
 }
 
-// serverOf returns the server ID of a process.
-func serverOf(process string) raft.ServerID {
+// serverOf returns the node ID of a process.
+func serverOf(process string) transport.NodeID {
 	server, _, _ := strings.Cut(process, "#")
-	return raft.ServerID(server)
+	return transport.NodeID(server)
+}
+
+// nodesOf returns the node IDs of processes.
+func nodesOf(processes []string) []transport.NodeID {
+	ids := make([]transport.NodeID, len(processes))
+	for i, process := range processes {
+		ids[i] = serverOf(process)
+	}
+	return ids
 }
 
 // addressOf returns the address and incarnation of a process.
 func addressOf(process string) (addr string, incarnation transport.Incarnation, err error) {
-	return transport.SplitAddress(raft.ServerAddress(serverOf(process)))
+	return serverOf(process).Split()
 }
 
 // startsEmpty reports whether the epoch starts without entries.
@@ -242,7 +249,7 @@ func (l limits) isValid() bool {
 	return min(l.Entries, l.Share, l.MaxLogEntry) >= 0 && max(l.Entries, l.Share) <= 4*placement.MaxBytes
 }
 
-// hasVoterOn reports whether any voter shares node's server ID.
+// hasVoterOn reports whether any voter shares node's node ID.
 func (r *row) hasVoterOn(node string) bool {
 	return slices.ContainsFunc(r.Voters, func(v string) bool { return serverOf(v) == serverOf(node) })
 }

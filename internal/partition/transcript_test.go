@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
 	"github.com/inelpandzic/imdgo/internal/testutil/transcript"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/monitor"
 )
@@ -93,7 +94,7 @@ func (c *testCluster) elect() {
 	c.leader.health = c
 }
 
-func (c *testCluster) Poll(_ context.Context, slow []string) *health.Table {
+func (c *testCluster) Poll(_ context.Context, slow []transport.NodeID) *health.Table {
 	for _, id := range slow {
 		c.record("the leader waits for the report of %.1s", id)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/status/catalog"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -138,7 +139,7 @@ func (g *gatherer) cluster() {
 	g.counter("cluster_recoveries_total",
 		"Total number of times that this node recovered its cluster without the missing voters.", g.gauges.Recovered)
 	g.gauge("clock_offset_seconds", "How far this node's wall clock is ahead of the leader's.",
-		g.Status.Node.Members().Row(g.stats.NodeID).ClockOffset.Seconds())
+		g.Status.Node.Members().Row(transport.NodeID(g.stats.NodeID)).ClockOffset.Seconds())
 	g.add(monitor.Gauge, "problems", "Number of problems in the cluster, by name and severity.",
 		problemSamples(g.Problems())...)
 }

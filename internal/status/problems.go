@@ -15,6 +15,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/status/catalog"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -225,8 +226,10 @@ const entriesLostFormat = "the cluster lost the %v entries of %s at %s UTC: %s. 
 func (s *Status) pastLosses(reported []monitor.Problem) (problems []monitor.Problem) {
 	events, _, _ := s.EventsAfter(0)
 	for _, e := range events {
-		address, _, _ := strings.Cut(e.NodeID, "/")
-		isSame := func(p monitor.Problem) bool { return p.Name == e.Name && strings.HasPrefix(p.NodeID, address+"/") }
+		address := transport.TrimIncarnation(e.NodeID)
+		isSame := func(p monitor.Problem) bool {
+			return p.Name == e.Name && p.NodeID != "" && transport.TrimIncarnation(p.NodeID) == address
+		}
 		if e.Name == "entries_lost" && s.Config.Clock.Now().Sub(e.Time) < lossWindow &&
 			!slices.ContainsFunc(reported, isSame) {
 			text := fmt.Sprintf(entriesLostFormat, e.Details["entries"], address, e.Time.Format(time.TimeOnly),

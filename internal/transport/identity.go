@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 	"unicode"
-
-	"github.com/hashicorp/raft"
 )
 
 // hexDigits is the length of a formatted Incarnation or ClusterID.
@@ -26,18 +24,14 @@ func NewIncarnation() Incarnation { return Incarnation(randomNonZero()) }
 // ParseIncarnation parses the output of [Incarnation.String]: exactly 16 lower-case hexadecimal digits. It
 // rejects non-canonical forms of the same number, because Raft compares addresses as strings.
 func ParseIncarnation(s string) (Incarnation, error) {
-	var n Incarnation
-	for i := range len(s) {
-		digit := strings.IndexByte("0123456789abcdef", s[i])
-		if digit < 0 {
-			return 0, fmt.Errorf("transport: invalid incarnation %q: want lower-case hexadecimal digits", s)
-		}
-		n = n<<4 | Incarnation(digit)
-	}
-	if len(s) != hexDigits {
+	n, ok := parseHex(s)
+	switch {
+	case !ok:
+		return 0, fmt.Errorf("transport: invalid incarnation %q: want lower-case hexadecimal digits", s)
+	case len(s) != hexDigits:
 		return 0, fmt.Errorf("transport: invalid incarnation %q: want %d digits", s, hexDigits)
 	}
-	return n, nil
+	return Incarnation(n), nil
 }
 
 // String returns the incarnation as 16 hexadecimal digits.
@@ -88,6 +82,21 @@ func (c ClusterID) String() string { return formatHex(uint64(c)) }
 // formatHex avoids package fmt, because an incarnation is formatted for every Raft message.
 func formatHex(n uint64) string { return hex.EncodeToString(binary.BigEndian.AppendUint64(nil, n)) }
 
+// parseHex parses any number of lower-case hexadecimal digits.
+func parseHex(s string) (n uint64, ok bool) {
+	for i := range len(s) {
+		switch c := s[i]; {
+		case '0' <= c && c <= '9':
+			n = n<<4 | uint64(c-'0')
+		case 'a' <= c && c <= 'f':
+			n = n<<4 | uint64(c-'a'+10)
+		default:
+			return 0, false
+		}
+	}
+	return n, true
+}
+
 // randomNonZero returns a random non-zero number. crypto/rand never returns an error; it crashes the process
 // instead.
 func randomNonZero() uint64 {
@@ -98,19 +107,6 @@ func randomNonZero() uint64 {
 			return n
 		}
 	}
-}
-
-// MaxAddress is the maximum length of a node address in bytes. It allows for a 253-character host name with a
-// port, or an IPv6 address with a zone.
-const MaxAddress = 300
-
-// CheckAddress returns an error if addr is not a valid node address. Addresses are embedded in identifiers
-// such as Raft server IDs, so they must not contain the separators / and #.
-func CheckAddress(addr string) error {
-	if addr == "" || len(addr) > MaxAddress || !isVisible(addr) || strings.ContainsAny(addr, "/#") {
-		return fmt.Errorf("invalid node address %.*q", MaxAddress, addr)
-	}
-	return nil
 }
 
 // maxTextLen is the maximum length of a human-readable message from another node.
@@ -125,24 +121,4 @@ func Sanitize(text string) string {
 		}
 		return '.'
 	}, text[:min(len(text), maxTextLen)])
-}
-
-// Address returns an incarnation's address in the Raft configuration, in the form
-// host:port/0123456789abcdef.
-func Address(addr string, inc Incarnation) raft.ServerAddress {
-	return raft.ServerAddress(addr + "/" + inc.String())
-}
-
-// SplitAddress is the inverse of [Address]. It does not validate addr, which is empty for a node that does
-// not listen.
-func SplitAddress(a raft.ServerAddress) (addr string, inc Incarnation, err error) {
-	slash := strings.LastIndexByte(string(a), '/')
-	if slash < 0 {
-		return "", 0, fmt.Errorf("transport: address %q has no incarnation: want host:port/incarnation", string(a))
-	}
-	inc, err = ParseIncarnation(string(a[slash+1:]))
-	if err != nil {
-		return "", 0, fmt.Errorf("transport: address %q: %w", string(a), err)
-	}
-	return string(a[:slash]), inc, nil
 }

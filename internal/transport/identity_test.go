@@ -4,8 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -55,27 +53,5 @@ func TestSucceeds(t *testing.T) {
 	}
 	if later := first + 1<<30; first.Succeeds(first) || later.Succeeds(first) {
 		t.Errorf("neither %v nor %v, which is a second younger, may succeed the former", first, later)
-	}
-}
-
-func TestAddressRoundTrip(t *testing.T) {
-	if got, want := transport.Address("10.0.0.1:6701", 0x0123456789abcdef),
-		"10.0.0.1:6701/0123456789abcdef"; string(got) != want {
-		t.Errorf("Address = %q, want %q", got, want)
-	}
-	for _, addr := range []string{"10.0.0.1:6701", "[::1]:6701", "[fe80::1%eth0]:6701", "host.example:1",
-		"odd/host:1", ""} {
-		got, inc, err := transport.SplitAddress(transport.Address(addr, bob))
-		if err != nil || got != addr || inc != bob {
-			t.Errorf("SplitAddress(Address(%q, bob)) = %q, %v, %v; want %q, %v, nil", addr, got, inc, err, addr, bob)
-		}
-	}
-}
-
-func TestSplitAddressErrorQuotesAddress(t *testing.T) {
-	for _, a := range []raft.ServerAddress{"", "10.0.0.1:6701", "10.0.0.1:6701/", "10.0.0.1:6701/xyz", "/"} {
-		if _, _, err := transport.SplitAddress(a); err == nil || !strings.Contains(err.Error(), string(a)) {
-			t.Errorf("SplitAddress(%q) = %v; want an error containing the input", a, err)
-		}
 	}
 }

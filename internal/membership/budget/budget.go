@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 const (
@@ -41,7 +41,7 @@ const (
 // joins.
 type Tracker struct {
 	mu    sync.Mutex // guards the fields below
-	nodes map[raft.ServerID]budget
+	nodes map[transport.NodeID]budget
 
 	// lastWarnedNode is the member named in the last warning about a small budget. smallNode is the member
 	// whose budget has been much smaller than the others since smallSince. Each is "" if there is no such
@@ -57,11 +57,11 @@ type budget struct {
 }
 
 // Report records a member's budget.
-func (b *Tracker) Report(metadata *group.Replica, id raft.ServerID, bytes int64) {
+func (b *Tracker) Report(metadata *group.Replica, id transport.NodeID, bytes int64) {
 	b.update(metadata, id, budget{bytes: bytes})
 }
 
-func (b *Tracker) update(metadata *group.Replica, id raft.ServerID, n budget) {
+func (b *Tracker) update(metadata *group.Replica, id transport.NodeID, n budget) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.nodes[id] != n && memory.IsPlausible(n.bytes) {
@@ -71,9 +71,9 @@ func (b *Tracker) update(metadata *group.Replica, id raft.ServerID, n budget) {
 
 // setLocked records a node's budget and proposes the resulting limit. It returns all budgets in ascending order.
 // The caller must hold mu.
-func (b *Tracker) setLocked(metadata *group.Replica, id raft.ServerID, n budget) []command.Budget {
+func (b *Tracker) setLocked(metadata *group.Replica, id transport.NodeID, n budget) []command.Budget {
 	if b.nodes == nil {
-		b.nodes = make(map[raft.ServerID]budget)
+		b.nodes = make(map[transport.NodeID]budget)
 	}
 	b.nodes[id] = n
 	settled, committedLimit := metadata.IsLimitSettled(), metadata.State().Budget()
@@ -94,16 +94,15 @@ func (b *Tracker) setLocked(metadata *group.Replica, id raft.ServerID, n budget)
 // sorted returns the budgets of members and joining nodes in ascending order, and deletes those of all
 // other nodes. If a member has not reported its budget yet, the result includes the current limit in its
 // place, because that member may not have room for more.
-func (b *Tracker) sorted(members []raft.Server, limit command.Budget) (all []command.Budget) {
+func (b *Tracker) sorted(members group.Servers, limit command.Budget) (all []command.Budget) {
 	for _, id := range slices.Sorted(maps.Keys(b.nodes)) {
-		if n := b.nodes[id]; time.Now().Before(n.expiry) ||
-			slices.ContainsFunc(members, func(s raft.Server) bool { return s.ID == id }) {
+		if n := b.nodes[id]; time.Now().Before(n.expiry) || members.Contains(id) {
 			all = append(all, command.Budget{Member: string(id), Bytes: n.bytes})
 		} else {
 			delete(b.nodes, id)
 		}
 	}
-	if slices.ContainsFunc(members, func(s raft.Server) bool { return b.nodes[s.ID].bytes == 0 }) {
+	if slices.ContainsFunc(members.IDs(), func(id transport.NodeID) bool { return b.nodes[id].bytes == 0 }) {
 		all = append(all, limit)
 	}
 	sort.SliceStable(all, func(i, j int) bool { return all[i].Bytes < all[j].Bytes })
@@ -116,7 +115,7 @@ func (b *Tracker) sorted(members []raft.Server, limit command.Budget) (all []com
 func (b *Tracker) Reconcile(metadata *group.Replica, log hclog.Logger) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	all := b.setLocked(metadata, metadata.ServerID(), budget{bytes: metadata.Budget().Capacity})
+	all := b.setLocked(metadata, metadata.ID(), budget{bytes: metadata.Budget().Capacity})
 	if metadata.IsDurable() || len(all) < 2 {
 		return
 	}
@@ -150,7 +149,7 @@ func (e TooSmallError) Error() string { return string(e) }
 // ShrinkToFit lowers the memory limit to the budget of a joining node, and waits until the cached data fits
 // in that budget. If the pinned (non-evictable) entries alone do not fit, it rejects the node without
 // evicting anything.
-func (b *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id raft.ServerID, bytes int64) error {
+func (b *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id transport.NodeID, bytes int64) error {
 	if !memory.IsPlausible(bytes) {
 		return fmt.Errorf("memory budget of %d bytes is below the minimum", bytes)
 	}

@@ -10,10 +10,11 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 func TestLimitIsSmallestActiveBudget(t *testing.T) {
-	type nodes = map[raft.ServerID]budget
+	type nodes = map[transport.NodeID]budget
 	later, earlier := time.Now().Add(time.Hour), time.Now().Add(-time.Hour)
 	for name, c := range map[string]struct {
 		nodes nodes

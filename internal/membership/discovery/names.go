@@ -3,9 +3,10 @@ package discovery
 import (
 	"net"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // Names returns a function that shortens a member ID to a display name, such as "cache-1" for
@@ -24,14 +25,6 @@ func Names(ids []string) func(id string) string {
 	}
 }
 
-// idInText matches a member ID: an address, a slash, and 16 hexadecimal digits.
-var idInText = regexp.MustCompile(`(?:\[[\w:.%]+\]|[\w.-]+)(?::\d+)?/[0-9a-f]{16}\b`)
-
-// Rename replaces each member ID in text with name(id).
-func Rename(text string, name func(id string) string) string {
-	return idInText.ReplaceAllStringFunc(text, name)
-}
-
 // Find returns the IDs of the members that match name. ids and addresses are parallel slices. name is
 // compared with the IDs first, then with the display names from [Names], and then with parts of the
 // addresses. Because of that order, a display name always finds the member that it stands for.
@@ -45,7 +38,7 @@ func Find(ids, addresses []string, name string) (found []string) {
 		func(i int) []string { return []string{short(ids[i])} },
 		func(i int) []string {
 			host, _, _ := net.SplitHostPort(addresses[i])
-			address, _, _ := strings.Cut(ids[i], "/")
+			address := transport.TrimIncarnation(ids[i])
 			full, port, _ := net.SplitHostPort(address)
 			label := firstLabel(full)
 			return []string{addresses[i], host, address, addressOf(ids[i]), full, label, label + ":" + port}
@@ -65,8 +58,7 @@ func Find(ids, addresses []string, name string) (found []string) {
 
 // addressOf returns the address part of a member ID, without the default port.
 func addressOf(id string) string {
-	address, _, _ := strings.Cut(id, "/")
-	return strings.TrimSuffix(address, ":"+DefaultPort)
+	return strings.TrimSuffix(transport.TrimIncarnation(id), ":"+DefaultPort)
 }
 
 // firstLabel returns the part of a host name before the first dot. It returns IP addresses unchanged.

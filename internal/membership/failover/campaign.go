@@ -5,8 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/hashicorp/raft"
-
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -31,8 +30,8 @@ const (
 
 // leaderLoss describes why a group needs a new leader.
 type leaderLoss struct {
-	address           raft.ServerAddress // the unresponsive leader; empty if no leader is known
-	rejectedCandidate bool               // this node denied its vote to a candidate with an older log
+	leader            transport.NodeID // the unresponsive leader; empty if no leader is known
+	rejectedCandidate bool             // this node denied its vote to a candidate with an older log
 }
 
 // replaceLeader campaigns if the group lacks a leader and it is this node's turn.
@@ -42,25 +41,25 @@ type leaderLoss struct {
 // still no leader after a delay.
 func (d *Detector) replaceLeader(ctx context.Context, g *Group, lost leaderLoss) {
 	g.nextProbe = time.Now().Add(leaderSilenceTimeout)
-	if suffrage, ok := g.Suffrage(); !ok || suffrage != raft.Voter {
+	if !g.Servers().IsVoter(g.ID()) {
 		return
 	}
 	rank, leaderless := g.rank(), true
 	if !lost.rejectedCandidate {
-		rank, leaderless = d.probeVoters(ctx, g.Replica, lost.address, false)
+		rank, leaderless = d.probeVoters(ctx, g.Replica, lost.leader, false)
 	}
 	if !leaderless {
 		return
 	}
-	if lost.address != "" {
-		d.cfg.Log.Warn("leader is unreachable", "event", "leader_lost", "group", g.Number(), "leader", lost.address)
+	if lost.leader != "" {
+		d.cfg.Log.Warn("leader is unreachable", "event", "leader_lost", "group", g.Number(), "leader", lost.leader)
 	}
 	if d.awaitTurn(ctx, g, rank, lost) {
 		g.lastCampaign = time.Now()
 		d.Campaign(ctx, g)
 	}
 	g.backoff = min(2*g.backoff, maxElectionBackoff)
-	if lost.address == "" || time.Since(g.lastElection) > 2*g.backoff {
+	if lost.leader == "" || time.Since(g.lastElection) > 2*g.backoff {
 		g.backoff = minElectionBackoff
 	}
 	g.lastElection = time.Now()
@@ -96,7 +95,7 @@ func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leade
 		case quorumReachable:
 			return true
 		default:
-			if _, quorumReachable = d.probeVoters(ctx, g.Replica, lost.address, true); !quorumReachable {
+			if _, quorumReachable = d.probeVoters(ctx, g.Replica, lost.leader, true); !quorumReachable {
 				return false
 			}
 		}
@@ -105,8 +104,8 @@ func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leade
 
 // rank returns the number of voters with a smaller ID. Unlike probeVoters, it also counts unresponsive voters.
 func (g *Group) rank() (rank int) {
-	for _, s := range g.Servers() {
-		if s.Suffrage == raft.Voter && s.ID < g.ServerID() {
+	for _, id := range g.Servers().Voters() {
+		if id < g.ID() {
 			rank++
 		}
 	}

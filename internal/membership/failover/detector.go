@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -59,9 +58,9 @@ type Config struct {
 // A Detector notices that a group may have lost its leader, and then starts an election.
 type Detector struct {
 	cfg          Config
-	wake         chan struct{}                        // signaled when there may be work
-	peerActivity map[raft.ServerAddress]*peerActivity // by node; only Run accesses it
-	tasks        panics.Group                         // pings and calls of replaceLeader
+	wake         chan struct{}                      // signaled when there may be work
+	peerActivity map[transport.NodeID]*peerActivity // by node; only Run accesses it
+	tasks        panics.Group                       // pings and calls of replaceLeader
 
 	mu     sync.Mutex // guards groups
 	groups []*Group
@@ -72,7 +71,7 @@ func New(cfg Config) *Detector {
 	return &Detector{
 		cfg:          cfg,
 		wake:         make(chan struct{}, 1),
-		peerActivity: make(map[raft.ServerAddress]*peerActivity),
+		peerActivity: make(map[transport.NodeID]*peerActivity),
 		tasks:        panics.Group{Fail: cfg.Fail},
 		groups:       []*Group{cfg.Metadata},
 	}
@@ -166,9 +165,9 @@ func (d *Detector) checkLeader(ctx context.Context, g *Group) time.Duration {
 			d.Campaign(ctx, g) // test that an unnecessary election is harmless
 		}
 		d.requestMissingState(ctx, g, leader)
-		lost = leaderLoss{address: transport.Address(leader.Addr, leader.Incarnation)}
+		lost = leaderLoss{leader: leader.ID()}
 		if _, connected := d.cfg.Pool.FramesReceived(leader.Addr); connected == leader.Incarnation {
-			if remaining := max(leaderSilenceTimeout-d.leaderSilence(ctx, g, lost.address),
+			if remaining := max(leaderSilenceTimeout-d.leaderSilence(ctx, g, lost.leader),
 				time.Until(g.lastElection.Add(g.backoff))); remaining > 0 {
 				return remaining
 			}

@@ -5,8 +5,6 @@ import (
 	"maps"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -38,15 +36,7 @@ func NewPartition(r *group.Replica, firstCandidate bool) *Group {
 // isTwoVoterPartition reports whether g is a partition group with at most two voters. Neither voter can win an election
 // without the other, so probing a silent leader is pointless. Instead, the metadata leader replaces the
 // group with a new one (the partition's next epoch).
-func (g *Group) isTwoVoterPartition() bool {
-	voters := 0
-	for _, s := range g.Servers() {
-		if s.Suffrage == raft.Voter {
-			voters++
-		}
-	}
-	return !g.IsMetadata() && voters <= 2
-}
+func (g *Group) isTwoVoterPartition() bool { return !g.IsMetadata() && g.Servers().CountVoters() <= 2 }
 
 // requestMissingState requests a snapshot for a partition replica without state. Package membership does the same
 // for the metadata group.
@@ -71,25 +61,25 @@ type peerActivity struct {
 }
 
 // leaderSilence returns how long a group's leader has been silent.
-func (d *Detector) leaderSilence(ctx context.Context, g *Group, leader raft.ServerAddress) time.Duration {
+func (d *Detector) leaderSilence(ctx context.Context, g *Group, leader transport.NodeID) time.Duration {
 	if g.IsMetadata() {
 		return g.SinceContact()
 	}
 	return d.silence(ctx, leader)
 }
 
-// silence returns how long the incarnation at address has been silent. It pings the node if nothing has
+// silence returns how long a node has been silent. It pings the node if nothing has
 // arrived since the previous check.
-func (d *Detector) silence(ctx context.Context, address raft.ServerAddress) time.Duration {
-	p := d.peerActivity[address]
+func (d *Detector) silence(ctx context.Context, id transport.NodeID) time.Duration {
+	p := d.peerActivity[id]
 	if p == nil {
-		maps.DeleteFunc(d.peerActivity, func(_ raft.ServerAddress, p *peerActivity) bool {
+		maps.DeleteFunc(d.peerActivity, func(_ transport.NodeID, p *peerActivity) bool {
 			return time.Since(p.lastCheck) > peerActivityTTL
 		})
 		p = &peerActivity{lastFrame: time.Now()}
-		d.peerActivity[address] = p
+		d.peerActivity[id] = p
 	}
-	addr, incarnation, err := transport.SplitAddress(address)
+	addr, incarnation, err := id.Split()
 	if err != nil || time.Since(p.lastCheck) < pingInterval {
 		return time.Since(p.lastFrame)
 	}
@@ -117,16 +107,14 @@ func (d *Detector) checkQuorum(ctx context.Context, g *Group) time.Duration {
 	if g.isTwoVoterPartition() {
 		interval, limit = 4*pingInterval, 2*quorumLossTimeout
 	}
-	voters, alive := 0, 0
-	for _, s := range g.Servers() {
-		if s.Suffrage != raft.Voter {
-			continue
-		}
-		if voters++; s.ID == g.ServerID() || d.silence(ctx, s.Address) < limit {
+	voters := g.Servers().Voters()
+	alive := 0
+	for _, id := range voters {
+		if id == g.ID() || d.silence(ctx, id) < limit {
 			alive++
 		}
 	}
-	if alive < quorum.Majority(voters) && g.StepDown(ctx) == nil {
+	if alive < quorum.Majority(len(voters)) && g.StepDown(ctx) == nil {
 		d.cfg.Log.Warn("stepped down as partition leader after losing the quorum",
 			"event", "leader_stepped_down", "group", g.Number())
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -32,7 +31,7 @@ func TestActivityOfDepartedPeersIsPruned(t *testing.T) {
 		d.silence(t.Context(), current)
 		time.Sleep(time.Second)
 		d.silence(t.Context(), added)
-		got, want := slices.Sorted(maps.Keys(d.peerActivity)), []raft.ServerAddress{added, current}
+		got, want := slices.Sorted(maps.Keys(d.peerActivity)), []transport.NodeID{added, current}
 		if !slices.Equal(got, want) {
 			t.Errorf("the detector tracks %v, want %v", got, want)
 		}

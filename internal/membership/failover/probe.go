@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"syscall"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -32,8 +29,8 @@ const (
 // A Probe requests that a voter check whether it can reach the leader of a group.
 type Probe struct {
 	Group           uint16
-	Leader          raft.ServerAddress // the unresponsive leader; empty if no leader is known
-	QuorumCheckOnly bool               // the voter responds without contacting the leader
+	Leader          transport.NodeID // the unresponsive leader; empty if no leader is known
+	QuorumCheckOnly bool             // the voter responds without contacting the leader
 }
 
 // probeVoters reports whether the group is leaderless: a majority of the voters cannot reach a leader, and
@@ -45,25 +42,23 @@ type Probe struct {
 //
 // quorumCheckOnly is set for a follow-up probe. The voters then respond without contacting the leader, so
 // the result only shows that this node still reaches a quorum.
-func (d *Detector) probeVoters(ctx context.Context, r *group.Replica, suspect raft.ServerAddress,
+func (d *Detector) probeVoters(ctx context.Context, r *group.Replica, suspect transport.NodeID,
 	quorumCheckOnly bool) (rank int, leaderless bool) {
 	probeCtx, cancel := context.WithTimeout(ctx, probeTimeout)
 	polls := panics.Group{Fail: d.cfg.Fail}
 	defer func() { cancel(); polls.Wait() }()
 	q := Probe{Group: r.Number(), Leader: suspect, QuorumCheckOnly: quorumCheckOnly}
 	type result struct {
-		from raft.ServerID
+		from transport.NodeID
 		err  error // ErrHasLeader, or the reason why the voter did not respond
 	}
-	servers := r.Servers()
-	voters, pending, results := 0, 0, make(chan result, len(servers))
-	for _, s := range servers {
-		if s.Suffrage != raft.Voter {
-			continue
-		}
-		if voters++; s.Address != suspect {
+	voters := r.Servers().Voters()
+	results := make(chan result, len(voters))
+	pending := 0
+	for _, id := range voters {
+		if id != suspect {
 			pending++
-			polls.Go(func() { results <- result{s.ID, d.probeVoter(probeCtx, r, s, q)} })
+			polls.Go(func() { results <- result{id, d.probeVoter(probeCtx, r, id, q)} })
 		}
 	}
 	deadline := (<-chan time.Time)(nil)
@@ -75,10 +70,10 @@ func (d *Detector) probeVoters(ctx context.Context, r *group.Replica, suspect ra
 				return rank, false
 			case res.err != nil:
 				continue
-			case res.from < r.ServerID():
+			case res.from < r.ID():
 				rank++
 			}
-			if agree++; agree == quorum.Majority(voters) {
+			if agree++; agree == quorum.Majority(len(voters)) {
 				if leaderless = true; quorumCheckOnly {
 					return rank, ctx.Err() == nil
 				}
@@ -91,12 +86,12 @@ func (d *Detector) probeVoters(ctx context.Context, r *group.Replica, suspect ra
 	return rank, leaderless && ctx.Err() == nil
 }
 
-// probeVoter returns nil if voter s cannot reach a leader, and ErrHasLeader if it can.
-func (d *Detector) probeVoter(ctx context.Context, r *group.Replica, s raft.Server, q Probe) error {
-	if s.ID == r.ServerID() {
+// probeVoter returns nil if voter cannot reach a leader, and ErrHasLeader if it can.
+func (d *Detector) probeVoter(ctx context.Context, r *group.Replica, voter transport.NodeID, q Probe) error {
+	if voter == r.ID() {
 		return d.ProbeLeader(ctx, r, q)
 	}
-	addr, incarnation, err := transport.SplitAddress(s.Address)
+	addr, incarnation, err := voter.Split()
 	if err != nil {
 		return err
 	}
@@ -130,15 +125,15 @@ func (d *Detector) ProbeLeader(ctx context.Context, g *group.Replica, q Probe) e
 	if q.QuorumCheckOnly {
 		return nil
 	}
-	address := q.Leader
+	id := q.Leader
 	if leader, ok := g.Leader(); ok {
-		address = transport.Address(leader.Addr, leader.Incarnation)
-	} else if !slices.ContainsFunc(g.Servers(), func(s raft.Server) bool { return s.Address == address }) {
+		id = leader.ID()
+	} else if !g.Servers().Contains(id) {
 		return nil // dial only members, or any sender could make this node dial arbitrary addresses
 	}
-	addr, _, err := transport.SplitAddress(address)
+	addr, _, err := id.Split()
 	if err != nil {
-		return nil // not the address of an imdgo node
+		return nil // not the ID of an imdgo node
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderResponseTimeout)
 	defer cancel()

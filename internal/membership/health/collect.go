@@ -7,9 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/monitor"
@@ -22,13 +21,13 @@ import (
 // entries, and ReplicaStats holds its memory for partitions and the size of each replica. A new leader
 // inherits no reports, so it starts by requesting one from every member.
 func (l *leadership) requestReport(ctx context.Context, m *member, round int64, tableDue bool, table func() *Table) {
-	id, events := raft.ServerID(m.NodeID), l.cfg.Reporter.EventLog()
+	id, events := m.ID(), l.cfg.Reporter.EventLog()
 	q := &reportRequest{Partitioned: round > 0, Partitions: convert(l.Partitions(), recordOfPartition)}
 	var sentTable *Table
 	if tableDue {
 		sentTable, q.KnownEvents = table(), events.Known()
-		q.TakeOver = sentTable.Row(string(l.cfg.Metadata.ServerID())).Health == Slow &&
-			sentTable.successor() == m.NodeID
+		q.TakeOver = sentTable.Row(l.cfg.Metadata.ID()).Health == Slow &&
+			sentTable.successor() == id
 		if m.canSkipTable(sentTable) {
 			sentTable = new(Table)
 		}
@@ -76,7 +75,7 @@ const rowsPerInterval = 10
 // received a table recently, and only statistics have changed since. A new member receives every table,
 // because it may have discarded the first ones.
 func (m *member) canSkipTable(t *Table) bool {
-	row := t.Row(m.NodeID)
+	row := t.Row(m.ID())
 	return !row.IsVoter() && m.lastTable != nil && time.Since(m.firstSeen) > 2*Interval &&
 		(m.skippedTables+1)*rowsPerInterval < len(t.Rows) &&
 		slices.EqualFunc(t.Rows, m.lastTable.Rows, func(a, b Row) bool {
@@ -85,8 +84,8 @@ func (m *member) canSkipTable(t *Table) bool {
 }
 
 // exchange sends q to a member, which may be this node, and returns its report.
-func (l *leadership) exchange(ctx context.Context, id raft.ServerID, q *reportRequest) (*Report, error) {
-	if id == l.cfg.Metadata.ServerID() {
+func (l *leadership) exchange(ctx context.Context, id transport.NodeID, q *reportRequest) (*Report, error) {
+	if id == l.cfg.Metadata.ID() {
 		return l.report(q), nil
 	}
 	b, err := value.Marshal(q)
@@ -124,7 +123,7 @@ func (l *leadership) buildTable() *Table {
 	}
 	t, last := &Table{Maps: l.mapTotals}, l.cfg.Metadata.Progress().Last
 	for _, m := range l.members {
-		if m.Index = max(m.Index, l.cfg.Metadata.MatchIndex(raft.ServerID(m.NodeID))); m.Role == monitor.RoleLeader {
+		if m.Index = max(m.Index, l.cfg.Metadata.MatchIndex(m.ID())); m.Role == monitor.RoleLeader {
 			m.Index = last
 		}
 		if m.Error != "" {

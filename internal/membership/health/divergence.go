@@ -101,16 +101,16 @@ func (l *leadership) checkLogs() {
 // Divergence describes replicas of a group that applied different logs.
 type Divergence struct {
 	Group uint16
-	Index uint64     // the logs differ at or before this index
-	Sides [][]string // the IDs of the members, grouped by checksum, smallest side first
+	Index uint64               // the logs differ at or before this index
+	Sides [][]transport.NodeID // the members, grouped by checksum, smallest side first
 }
 
 // Divergences returns the divergences that the leader recorded in rows, ordered by group.
 func Divergences(rows []Row) (all []Divergence) {
-	sides := make(map[Checksum][]string)
+	sides := make(map[Checksum][]transport.NodeID)
 	for _, r := range rows {
 		for _, c := range r.Mismatches {
-			sides[c] = append(sides[c], r.NodeID)
+			sides[c] = append(sides[c], r.ID())
 		}
 	}
 	sums := slices.Collect(maps.Keys(sides))
@@ -138,7 +138,7 @@ func (d Divergence) String() string {
 	}
 	var sides []string
 	for _, ids := range d.Sides {
-		sides = append(sides, strings.Join(ids, " and "))
+		sides = append(sides, strings.Join(transport.NodeIDStrings(ids), " and "))
 	}
 	return data + " on " + strings.Join(sides, " versus ")
 }

@@ -7,8 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft"
-
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -57,15 +56,15 @@ var ErrUnresponsive = errors.New("node is not responding")
 type member struct {
 	Row
 	pinger           pinger
-	lastPing         pingResponse         // response to the last ping
-	pingErr          error                // error of the last ping
-	connected        bool                 // the leader is connected to the member
-	frames           uint64               // frames received from the member
-	observedSilence  time.Duration        // like Row.Silence, but only as observed by this leader
-	lastLateResponse time.Time            // when the member last responded late to this leader
-	lastMarkedSlow   time.Time            // when it was last marked slow, for any reason
-	slowBackoff      time.Duration        // how long it remains slow after lastMarkedSlow
-	badLinks         map[string]time.Time // by peer: when the link to it was last slow
+	lastPing         pingResponse                   // response to the last ping
+	pingErr          error                          // error of the last ping
+	connected        bool                           // the leader is connected to the member
+	frames           uint64                         // frames received from the member
+	observedSilence  time.Duration                  // like Row.Silence, but only as observed by this leader
+	lastLateResponse time.Time                      // when the member last responded late to this leader
+	lastMarkedSlow   time.Time                      // when it was last marked slow, for any reason
+	slowBackoff      time.Duration                  // how long it remains slow after lastMarkedSlow
+	badLinks         map[transport.NodeID]time.Time // by peer: when the link to it was last slow
 
 	reportInFlight bool           // a report request is in flight
 	round          int64          // the poll round of the last completed request
@@ -172,11 +171,13 @@ func markSlowMembers(members []*member) {
 func markBadLinks(responsive []*member, threshold time.Duration) {
 	var links [][2]*member
 	for _, from := range responsive {
-		maps.DeleteFunc(from.badLinks, func(_ string, at time.Time) bool { return time.Since(at) > maxSlowBackoff })
+		maps.DeleteFunc(from.badLinks, func(_ transport.NodeID, at time.Time) bool {
+			return time.Since(at) > maxSlowBackoff
+		})
 		for _, to := range responsive {
-			if from.lastPing.SlowPeers[raft.ServerID(to.NodeID)] > threshold {
+			if from.lastPing.SlowPeers[to.ID()] > threshold {
 				links = append(links, [2]*member{from, to})
-				from.badLinks[to.NodeID], to.badLinks[from.NodeID] = time.Now(), time.Now()
+				from.badLinks[to.ID()], to.badLinks[from.ID()] = time.Now(), time.Now()
 			}
 		}
 	}

@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -89,7 +87,7 @@ func (tr *Tracker) Wake() {
 // Poll requests a fresh report from every member, and enables replica statistics in all future reports. It
 // waits for the healthy members, and for the slow members whose IDs are listed in slow. Each call starts a
 // new poll round. Poll returns nil if this node is not the leader or ctx is done.
-func (tr *Tracker) Poll(ctx context.Context, slow []string) *Table {
+func (tr *Tracker) Poll(ctx context.Context, slow []transport.NodeID) *Table {
 	l := tr.leadership.Load()
 	if l == nil {
 		return nil
@@ -111,11 +109,11 @@ func (tr *Tracker) Poll(ctx context.Context, slow []string) *Table {
 
 // pollPending reports whether the current poll round is still waiting for a member, and returns a channel
 // that is closed after the next step.
-func (l *leadership) pollPending(slow []string) (next <-chan struct{}, pending bool) {
+func (l *leadership) pollPending(slow []transport.NodeID) (next <-chan struct{}, pending bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.stepDone, slices.ContainsFunc(l.members, func(m *member) bool {
-		return m.round < l.round.Load() && (m.Health == Healthy || m.Health == Slow && slices.Contains(slow, m.NodeID))
+		return m.round < l.round.Load() && (m.Health == Healthy || m.Health == Slow && slices.Contains(slow, m.ID()))
 	})
 }
 
@@ -126,13 +124,15 @@ func (l *leadership) pollPending(slow []string) (next <-chan struct{}, pending b
 func (l *leadership) syncMembers() {
 	known := l.members
 	l.members = nil
-	for _, s := range l.cfg.Metadata.Servers() {
-		i := slices.IndexFunc(known, func(m *member) bool { return m.NodeID == string(s.ID) })
+	servers := l.cfg.Metadata.Servers()
+	for _, id := range servers.IDs() {
+		i := slices.IndexFunc(known, func(m *member) bool { return m.ID() == id })
 		if i < 0 {
-			i, known = len(known), append(known, l.inherit(s.ID))
+			i, known = len(known), append(known, l.inherit(id))
 		}
 		m := known[i]
-		if l.setAddressAndRole(&m.Row, s); s.ID == l.cfg.Metadata.ServerID() {
+		l.setAddressAndRole(&m.Row, servers)
+		if id == l.cfg.Metadata.ID() {
 			m.Role = monitor.RoleLeader
 		}
 		l.members = append(l.members, m)
@@ -140,12 +140,12 @@ func (l *leadership) syncMembers() {
 }
 
 // inherit returns the initial state for a member, based on its row in the previous leader's table.
-func (l *leadership) inherit(id raft.ServerID) *member {
-	m := &member{Row: l.previousTable.Row(string(id)), firstSeen: time.Now(), badLinks: make(map[string]time.Time)}
+func (l *leadership) inherit(id transport.NodeID) *member {
+	m := &member{Row: l.previousTable.Row(id), firstSeen: time.Now(), badLinks: make(map[transport.NodeID]time.Time)}
 	m.Health, m.State, m.Report = Healthy, "", nil
 	m.frames, _ = l.framesFrom(m) // earlier frames do not prove that the member is alive now
 	switch {
-	case id == l.cfg.Metadata.ServerID():
+	case id == l.cfg.Metadata.ID():
 		m.Silence, m.Error, m.SlowReason, m.ClockOffset = 0, "", "", 0
 		m.update(l.cfg.MemberInfo(), nil)
 	case m.SlowReason != "":
@@ -155,9 +155,8 @@ func (l *leadership) inherit(id raft.ServerID) *member {
 }
 
 func (l *leadership) framesFrom(m *member) (frames uint64, connected bool) {
-	addr, incarnation, _ := transport.SplitAddress(raft.ServerAddress(m.NodeID))
-	frames, from := l.cfg.Pool.FramesReceived(addr)
-	return frames, from == incarnation
+	frames, from := l.cfg.Pool.FramesReceived(m.ID().Name())
+	return frames, from == m.ID().Incarnation()
 }
 
 // step sends the requests that are due, and returns the time until the next step.
@@ -271,7 +270,7 @@ func (l *leadership) ping(ctx context.Context, m *member) {
 	if err == nil {
 		var b []byte
 		// A non-empty body tells the member to ping the other followers; see servePing.
-		b, err = call(ctx, l.cfg.Pool, raft.ServerID(m.NodeID), rpc.KindHealthPing,
+		b, err = call(ctx, l.cfg.Pool, m.ID(), rpc.KindHealthPing,
 			make([]byte, min(l.round.Load(), 1)))
 		_ = value.Unmarshal(b, rpc.MaxBody, &resp) // on error, the response stays zero
 	}
@@ -285,11 +284,10 @@ func (l *leadership) ping(ctx context.Context, m *member) {
 
 // Probe returns nil if the node with the given ID is running at its address right now. It is for decisions
 // that cannot wait for the table, and for nodes that are not members yet.
-func (tr *Tracker) Probe(ctx context.Context, id raft.ServerID, timeout time.Duration) error {
+func (tr *Tracker) Probe(ctx context.Context, id transport.NodeID, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	addr, incarnation, _ := transport.SplitAddress(raft.ServerAddress(id))
-	if current, err := tr.cfg.Pool.Identify(ctx, addr); err != nil || current != incarnation {
+	if current, err := tr.cfg.Pool.Identify(ctx, id.Name()); err != nil || current != id.Incarnation() {
 		return cmp.Or(err, errRestarted)
 	}
 	return nil
@@ -297,12 +295,11 @@ func (tr *Tracker) Probe(ctx context.Context, id raft.ServerID, timeout time.Dur
 
 // Responds reports whether a member shows a sign of life after the call, and before ctx is done. Any
 // frame counts, so a member on a slow link need not respond to the ping in time.
-func (tr *Tracker) Responds(ctx context.Context, id raft.ServerID) bool {
-	addr, incarnation, _ := transport.SplitAddress(raft.ServerAddress(id))
-	before, _ := tr.cfg.Pool.FramesReceived(addr)
+func (tr *Tracker) Responds(ctx context.Context, id transport.NodeID) bool {
+	before, _ := tr.cfg.Pool.FramesReceived(id.Name())
 	_, err := call(ctx, tr.cfg.Pool, id, rpc.KindPing, nil)
-	after, from := tr.cfg.Pool.FramesReceived(addr)
-	return err == nil || from == incarnation && after != before
+	after, from := tr.cfg.Pool.FramesReceived(id.Name())
+	return err == nil || from == id.Incarnation() && after != before
 }
 
 // identify returns nil if the leader is connected to m, or m's process is still running at its address.
@@ -310,7 +307,7 @@ func (l *leadership) identify(ctx context.Context, m *member) error {
 	if _, connected := l.framesFrom(m); connected {
 		return nil
 	}
-	if err := l.Probe(ctx, raft.ServerID(m.NodeID), identifyTimeout); err != nil {
+	if err := l.Probe(ctx, m.ID(), identifyTimeout); err != nil {
 		return err
 	}
 	l.mu.Lock()

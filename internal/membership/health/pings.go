@@ -9,8 +9,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -35,15 +33,14 @@ type pingResponse struct {
 	DiskWait  time.Duration `msgpack:"disk"`      // age of the running disk write, or 0
 	LastWrite time.Duration `msgpack:"lastWrite"` // duration of the last disk write
 	// SlowPeers holds the round-trip times to other followers that exceed minSlowLatency.
-	SlowPeers map[raft.ServerID]time.Duration `msgpack:"late"`
+	SlowPeers map[transport.NodeID]time.Duration `msgpack:"late"`
 }
 
 // call sends a request to a member.
-func call(ctx context.Context, pool Pool, id raft.ServerID, kind rpc.Kind, body []byte) ([]byte, error) {
+func call(ctx context.Context, pool Pool, id transport.NodeID, kind rpc.Kind, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	addr, incarnation, _ := transport.SplitAddress(raft.ServerAddress(id))
-	return pool.Call(ctx, addr, rpc.Recipient{Incarnation: incarnation, Kind: kind}, rpc.Bytes(body))
+	return pool.Call(ctx, id.Name(), rpc.Recipient{Incarnation: id.Incarnation(), Kind: kind}, rpc.Bytes(body))
 }
 
 // provesExit reports whether err proves that a process has exited: its address belongs to another process,
@@ -83,7 +80,7 @@ func (p *pinger) finish(err error) {
 // UnreachableSince returns the time since which a member has not responded to this node's pings. It reports
 // false if no ping is outstanding. Once there are partitions, all members ping each other every tick,
 // except that followers do not ping the leader.
-func (tr *Tracker) UnreachableSince(id raft.ServerID) (time.Time, bool) {
+func (tr *Tracker) UnreachableSince(id transport.NodeID) (time.Time, bool) {
 	if p := tr.pingerOf(id); p != nil {
 		if since := p.pendingSince.Load(); since != nil {
 			return *since, true
@@ -93,7 +90,7 @@ func (tr *Tracker) UnreachableSince(id raft.ServerID) (time.Time, bool) {
 }
 
 // pingerOf returns the pinger of a member, or nil.
-func (tr *Tracker) pingerOf(id raft.ServerID) *pinger {
+func (tr *Tracker) pingerOf(id transport.NodeID) *pinger {
 	l := tr.leadership.Load()
 	if l == nil {
 		tr.pings.mu.Lock()
@@ -103,7 +100,7 @@ func (tr *Tracker) pingerOf(id raft.ServerID) *pinger {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, m := range l.members {
-		if m.NodeID == string(id) {
+		if m.ID() == id {
 			return &m.pinger
 		}
 	}
@@ -114,18 +111,18 @@ func (tr *Tracker) pingerOf(id raft.ServerID) *pinger {
 type peerPings struct {
 	pool    Pool
 	mu      sync.Mutex // guards pingers
-	pingers map[raft.ServerID]*pinger
+	pingers map[transport.NodeID]*pinger
 }
 
 // update sets the peers to ping, and returns the latencies that exceed minSlowLatency.
-func (p *peerPings) update(servers []raft.Server) map[raft.ServerID]time.Duration {
+func (p *peerPings) update(peers []transport.NodeID) map[transport.NodeID]time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	slowPeers, pingers := make(map[raft.ServerID]time.Duration), make(map[raft.ServerID]*pinger)
-	for _, s := range servers {
-		pingers[s.ID] = cmp.Or(p.pingers[s.ID], new(pinger))
-		if wait := pingers[s.ID].Read(); wait > minSlowLatency {
-			slowPeers[s.ID] = wait
+	slowPeers, pingers := make(map[transport.NodeID]time.Duration), make(map[transport.NodeID]*pinger)
+	for _, id := range peers {
+		pingers[id] = cmp.Or(p.pingers[id], new(pinger))
+		if wait := pingers[id].Read(); wait > minSlowLatency {
+			slowPeers[id] = wait
 		}
 	}
 	p.pingers = pingers

@@ -132,7 +132,7 @@ func TestStatesReachAllTables(t *testing.T) {
 			t.Helper()
 			time.Sleep(after)
 			for _, name := range []string{"a", "b"} {
-				if got := w.nodes[name].tracker.Table().Row(string(c.ServerID())).State; got != want {
+				if got := w.nodes[name].tracker.Table().Row(c.ID()).State; got != want {
 					t.Errorf("%s shows the state %q for c, want %q", name, got, want)
 				}
 			}
@@ -152,10 +152,10 @@ func TestOnlyLeaderRequestsAreApplied(t *testing.T) {
 		w.do("start", []string{"a", "b", "c"})
 		c := w.nodes["c"]
 		forged, _ := msgpack.Marshal(&reportRequest{Table: new(tableRecord), TakeOver: true})
-		if _, err := call(t.Context(), w.net.Add(t, "x:1"), c.ServerID(), rpc.KindHealthReport, forged); err == nil {
+		if _, err := call(t.Context(), w.net.Add(t, "x:1"), c.ID(), rpc.KindHealthReport, forged); err == nil {
 			t.Error("a non-member received a report")
 		}
-		_, err := call(t.Context(), w.nodes["b"], c.ServerID(), rpc.KindHealthReport, forged)
+		_, err := call(t.Context(), w.nodes["b"], c.ID(), rpc.KindHealthReport, forged)
 		if rows, effects := c.tracker.Table().Rows, w.changes(); err != nil || len(rows) != 3 || len(effects) > 0 {
 			t.Errorf("after a follower's request: %d rows, effects %q, error %v; want 3 rows and no effects", len(rows),
 				effects, err)

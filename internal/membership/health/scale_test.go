@@ -44,7 +44,7 @@ func TestNonVoterLearnsChangesInTime(t *testing.T) {
 	testtier.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newLargeWorld(t, 30)
-		rowOfB := func() Row { return w.nodes["z"].tracker.Table().Row(string(w.nodes["b"].ServerID())) }
+		rowOfB := func() Row { return w.nodes["z"].tracker.Table().Row(w.nodes["b"].ID()) }
 		for range 3 * Interval / tickInterval {
 			if w.wait(tickInterval); time.Since(rowOfB().LastSeen) > Interval+tickInterval {
 				t.Errorf("a healthy member was last seen %v ago", time.Since(rowOfB().LastSeen))

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -35,6 +36,9 @@ type Row struct {
 	Report *Report // the latest report, or nil
 	Fresh  bool    // Report answers the latest call of [Tracker.Poll]
 }
+
+// ID returns the member's node ID.
+func (r *Row) ID() transport.NodeID { return transport.NodeID(r.NodeID) }
 
 // IsMember reports whether the row describes a member. It is false for the placeholder that [Table.Row]
 // returns for an unknown ID.
@@ -77,11 +81,11 @@ func (r *Row) stableFields() Row {
 }
 
 // Row returns the row of a member. For an unknown member, only the ID is set.
-func (t *Table) Row(id string) Row {
-	if i := slices.IndexFunc(t.Rows, func(r Row) bool { return r.NodeID == id }); i >= 0 {
+func (t *Table) Row(id transport.NodeID) Row {
+	if i := slices.IndexFunc(t.Rows, func(r Row) bool { return r.ID() == id }); i >= 0 {
 		return t.Rows[i]
 	}
-	return Row{Member: monitor.Member{NodeID: id}}
+	return Row{Member: monitor.Member{NodeID: string(id)}}
 }
 
 // setLastSeen derives each row's LastSeen from the local clock, and returns t.
@@ -121,7 +125,7 @@ func (t *Table) Dead(timeout time.Duration) (dead Row, found bool) {
 // successor returns the ID of the healthy voter with the longest log, which should replace a slow leader. It
 // returns "" unless a majority of the voters is healthy, because the next leader would have to wait for a
 // slow voter anyway.
-func (t *Table) successor() string {
+func (t *Table) successor() transport.NodeID {
 	var best Row
 	for _, r := range t.Rows {
 		if r.IsVoter() && r.Health == Healthy && r.Report != nil && !r.Report.Stopping && r.Index >= best.Index &&
@@ -129,7 +133,7 @@ func (t *Table) successor() string {
 			best = r
 		}
 	}
-	return best.NodeID
+	return best.ID()
 }
 
 // WithoutDataDir returns the sorted IDs of the members without a data directory, provided that some other

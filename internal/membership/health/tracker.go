@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
@@ -29,11 +28,11 @@ const maxEventBytes = 64 << 10
 // MetadataGroup is this node's replica of the metadata group. [group.Replica] implements it.
 type MetadataGroup interface {
 	Context() context.Context
-	ServerID() raft.ServerID
-	Servers() []raft.Server
+	ID() transport.NodeID
+	Servers() group.Servers
 	Leader() (forward.Leader, bool)
 	Progress() group.Progress
-	MatchIndex(raft.ServerID) uint64
+	MatchIndex(transport.NodeID) uint64
 	Age(index uint64) time.Duration
 }
 
@@ -68,7 +67,7 @@ type Config struct {
 	// MemberInfo describes this node as a member.
 	MemberInfo func() MemberInfo
 	// OnReport is called on the leader for each report that it receives.
-	OnReport func(raft.ServerID, MemberInfo)
+	OnReport func(transport.NodeID, MemberInfo)
 	// OnHealthChange is called on the leader when the members or their health change.
 	OnHealthChange func()
 	// OnPartitionLeaderChange is called just before the leaders in [Tracker.Partitions] change. It may be
@@ -115,7 +114,7 @@ func (tr *Tracker) Table() *Table {
 		return l.newTable()
 	}
 	t, servers := tr.table.Load(), tr.cfg.Metadata.Servers()
-	if len(t.Rows) == 0 && len(servers) == 1 && servers[0].ID == tr.cfg.Metadata.ServerID() {
+	if len(t.Rows) == 0 && len(servers) == 1 && servers.Contains(tr.cfg.Metadata.ID()) {
 		return (&leadership{Tracker: tr, previousTable: t}).newTable() // a single node is ready before Lead starts
 	}
 	return t
@@ -123,9 +122,9 @@ func (tr *Tracker) Table() *Table {
 
 // Avoids reports whether this node should avoid its link to member id: this node is marked slow, and that
 // member is at the other end of a bad link.
-func (tr *Tracker) Avoids(id raft.ServerID) bool {
+func (tr *Tracker) Avoids(id transport.NodeID) bool {
 	t := tr.table.Load()
-	return !tr.IsLeading() && t.Row(string(id)).BadLink && t.Row(string(tr.cfg.Metadata.ServerID())).Health == Slow
+	return !tr.IsLeading() && t.Row(id).BadLink && t.Row(tr.cfg.Metadata.ID()).Health == Slow
 }
 
 // Partitions returns the leader's latest view of the partitions.
@@ -164,7 +163,7 @@ func (tr *Tracker) serve(in *rpc.Incoming, mayWait bool) bool {
 		return true
 	case tr.isFromLeader(in.Sender):
 		tr.apply(&q)
-	case !slices.ContainsFunc(tr.cfg.Metadata.Servers(), func(s raft.Server) bool { return s.ID == in.ID() }):
+	case !tr.cfg.Metadata.Servers().Contains(in.ID()):
 		in.Reject(rpc.Failed, errors.New("only members may request a health report"))
 		return true
 	}
@@ -223,10 +222,10 @@ func (tr *Tracker) servePing(in *rpc.Incoming, mayWait bool) bool {
 		reply(in, &pingResponse{DiskWait: diskWait, LastWrite: lastWrite})
 		return true
 	}
-	var others []raft.Server
+	var others []transport.NodeID
 	if len(in.Body) > 0 {
-		others = slices.DeleteFunc(slices.Clone(tr.cfg.Metadata.Servers()), func(s raft.Server) bool {
-			return s.ID == in.ID() || s.ID == tr.cfg.Metadata.ServerID()
+		others = slices.DeleteFunc(tr.cfg.Metadata.Servers().IDs(), func(id transport.NodeID) bool {
+			return id == in.ID() || id == tr.cfg.Metadata.ID()
 		})
 	}
 	reply(in, &pingResponse{DiskWait: diskWait, LastWrite: lastWrite, SlowPeers: tr.pings.update(others)})
@@ -239,17 +238,17 @@ func (tr *Tracker) servePing(in *rpc.Incoming, mayWait bool) bool {
 func (tr *Tracker) UpdateLeaderless(status func(addr string) (transport.Incarnation, MemberInfo, error)) {
 	previous := tr.table.Load()
 	t := &Table{Maps: previous.Maps}
-	for _, s := range tr.cfg.Metadata.Servers() {
-		row := previous.Row(string(s.ID))
-		tr.setAddressAndRole(&row, s)
+	servers := tr.cfg.Metadata.Servers()
+	for _, id := range servers.IDs() {
+		row := previous.Row(id)
+		tr.setAddressAndRole(&row, servers)
 		row.Health, row.Error, row.SlowReason, row.State, row.Stats = Healthy, "", "", "", Stats{}
-		addr, incarnation, _ := transport.SplitAddress(s.Address)
-		current, info, err := status(addr)
+		current, info, err := status(id.Name())
 		switch {
-		case s.ID == tr.cfg.Metadata.ServerID():
+		case id == tr.cfg.Metadata.ID():
 			row.Silence = 0
 			row.update(tr.cfg.MemberInfo(), tr.cfg.Reporter.Stats())
-		case err == nil && current == incarnation:
+		case err == nil && current == id.Incarnation():
 			row.Silence = 0
 			row.update(info, nil)
 		default:
@@ -261,14 +260,14 @@ func (tr *Tracker) UpdateLeaderless(status func(addr string) (transport.Incarnat
 	tr.table.Store(t.setLastSeen())
 }
 
-// setAddressAndRole copies a server's address and role into its row.
-func (tr *Tracker) setAddressAndRole(row *Row, s raft.Server) {
-	addr, _, _ := transport.SplitAddress(s.Address)
-	row.Address, row.Role = tr.cfg.Pool.DialAddr(addr), monitor.RoleNonVoter
-	if s.ID == tr.cfg.Metadata.ServerID() {
+// setAddressAndRole sets the address and the role in a member's row.
+func (tr *Tracker) setAddressAndRole(row *Row, servers group.Servers) {
+	id := row.ID()
+	row.Address, row.Role = tr.cfg.Pool.DialAddr(id.Name()), monitor.RoleNonVoter
+	if id == tr.cfg.Metadata.ID() {
 		row.Address = tr.cfg.Address
 	}
-	if s.Suffrage == raft.Voter {
+	if servers.IsVoter(id) {
 		row.Role = monitor.RoleFollower
 	}
 }

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -44,7 +43,7 @@ type world struct {
 	t          *testing.T
 	net        rpctest.Net
 	nodes      map[string]*node
-	servers    []raft.Server
+	servers    group.Servers
 	depose     func()            // ends the current leader's term
 	lastStatus map[string]string // the last status printed for each member
 
@@ -70,15 +69,15 @@ type node struct {
 // never is the delay of a broken link.
 const never = time.Hour
 
-func (n *node) Context() context.Context           { return n.w.t.Context() }
-func (n *node) ServerID() raft.ServerID            { return group.Server(n.name+":1", n.Incarnation).ID }
-func (n *node) Servers() []raft.Server             { return n.w.servers }
-func (n *node) Progress() group.Progress           { return group.Progress{} }
-func (n *node) MatchIndex(id raft.ServerID) uint64 { return uint64('z' - id[0]) }
-func (n *node) Age(uint64) time.Duration           { return 0 }
-func (n *node) Stats() *Stats                      { return &Stats{Maps: map[string]Map{"m": {Hits: 10}}} }
-func (n *node) ReplicaStats() ReplicaStats         { return ReplicaStats{Process: 1} }
-func (n *node) EventLog() *eventlog.Log            { return n.events }
+func (n *node) Context() context.Context              { return n.w.t.Context() }
+func (n *node) ID() transport.NodeID                  { return transport.NewNodeID(n.name+":1", n.Incarnation) }
+func (n *node) Servers() group.Servers                { return n.w.servers }
+func (n *node) Progress() group.Progress              { return group.Progress{} }
+func (n *node) MatchIndex(id transport.NodeID) uint64 { return uint64('z' - id[0]) }
+func (n *node) Age(uint64) time.Duration              { return 0 }
+func (n *node) Stats() *Stats                         { return &Stats{Maps: map[string]Map{"m": {Hits: 10}}} }
+func (n *node) ReplicaStats() ReplicaStats            { return ReplicaStats{Process: 1} }
+func (n *node) EventLog() *eventlog.Log               { return n.events }
 
 func (n *node) DiskWait() (wait, last time.Duration) {
 	n.w.locked(func() { wait, last = n.disk, n.last })
@@ -213,13 +212,13 @@ func (w *world) start(name string) {
 			state, _ := n.state.Load().(string)
 			return MemberInfo{Budget: 100 * int64(name[0]-'a'+1), State: state}
 		},
-		OnReport:       func(raft.ServerID, MemberInfo) {},
+		OnReport:       func(transport.NodeID, MemberInfo) {},
 		OnHealthChange: func() {},
 		Campaign:       func() { w.locked(func() { w.effects = append(w.effects, name+" campaigns") }) },
 	})
 	n.tracker.Serve(n.Pool)
 	w.nodes[name], w.lastStatus[name] = n, "healthy"
-	w.servers = append(w.servers, group.Server(name+":1", n.Incarnation))
+	w.servers = append(w.servers, group.NewServers([]transport.NodeID{n.ID()}, nil)...)
 	w.t.Cleanup(func() { time.Sleep(time.Second) }) // lets pending calls finish
 }
 

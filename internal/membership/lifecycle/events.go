@@ -14,8 +14,11 @@ type ID struct {
 	Incarnation transport.Incarnation
 }
 
+// NodeID returns the ID as text.
+func (id ID) NodeID() transport.NodeID { return transport.NewNodeID(id.Name, id.Incarnation) }
+
 // String returns the Raft server ID.
-func (id ID) String() string { return string(transport.Address(id.Name, id.Incarnation)) }
+func (id ID) String() string { return string(id.NodeID()) }
 
 // A Peer is another node's description of itself. A request fills in only the fields up to Quorum.
 type Peer struct {

@@ -126,10 +126,10 @@ func (m *Machine) configuration(self ID, others []Peer) Configuration {
 	c := Configuration{Voters: []ID{self}, Protocol: protocol.Newest}
 	members := make([]quorum.Member, len(others), len(others)+1)
 	for i, p := range others {
-		members[i] = quorum.Member{ID: p.String(), Zone: p.Zone, MayVote: true, Available: true}
+		members[i] = quorum.Member{ID: p.NodeID(), Zone: p.Zone, MayVote: true, Available: true}
 		c.Protocol = min(c.Protocol, protocol.Common(p.Protocol))
 	}
-	members = append(members, quorum.Member{ID: self.String(), Zone: m.cfg.Zone, IsVoter: true})
+	members = append(members, quorum.Member{ID: self.NodeID(), Zone: m.cfg.Zone, IsVoter: true})
 	for range min(max(m.cfg.Voters.MaxVoters, minInitialVoters)-1, len(others)) {
 		next, _ := quorum.VoterPolicy{}.Candidate(members)
 		members[slices.Index(members, next)].IsVoter = true

@@ -8,8 +8,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -42,8 +40,8 @@ type drain struct {
 // The lock is free as soon as its holder is no longer drained. It therefore never needs to be released,
 // whether the holder closes, crashes, restarts or keeps running.
 type drainRecord struct {
-	Member string    `msgpack:"member"` // the server ID
-	Since  time.Time `msgpack:"since"`  // when it acquired the lock
+	Member transport.NodeID `msgpack:"member"`
+	Since  time.Time        `msgpack:"since"` // when it acquired the lock
 }
 
 // CheckInService returns an error while an operator keeps this node out of service; see [Operator.Drain].
@@ -60,10 +58,9 @@ func (op *Operator) DrainRequested() bool { return op.drain.Load() != nil }
 
 // HandleDrain acquires the drain lock and takes this node out of service. It returns an error until the
 // node has transferred its leadership and partition replicas, so the caller must retry.
-func (op *Operator) HandleDrain(ctx context.Context, target string) error {
-	if target != string(op.metadata.ServerID()) {
-		return Rejectf("node %s has exited, and its address now belongs to %s", target,
-			op.metadata.ServerID())
+func (op *Operator) HandleDrain(ctx context.Context, target transport.NodeID) error {
+	if target != op.metadata.ID() {
+		return Rejectf("node %s has exited, and its address now belongs to %s", target, op.metadata.ID())
 	}
 	// Mark the node as draining before acquiring the lock. Otherwise another member could poll it in
 	// between, see that the holder is not draining, and conclude that the lock is free.
@@ -130,7 +127,7 @@ func (op *Operator) loadDrainRecord() (t drainRecord, version uint64, err error)
 // acquired it since.
 func (op *Operator) holdsDrainLock() bool {
 	t, version, _ := op.loadDrainRecord()
-	return version == 0 || t.Member == string(op.metadata.ServerID())
+	return version == 0 || t.Member == op.metadata.ID()
 }
 
 // acquireDrainLock tries to acquire the drain lock. It returns nil if this node may drain now.
@@ -148,7 +145,7 @@ func (op *Operator) acquireDrainLock(ctx context.Context) error {
 		return err
 	}
 	if op.metadata.IsLeader() {
-		return op.HandleDrainLock(ctx, op.metadata.ServerID(), version)
+		return op.HandleDrainLock(ctx, op.metadata.ID(), version)
 	}
 	leader, ok := op.metadata.Leader()
 	if !ok {
@@ -159,8 +156,8 @@ func (op *Operator) acquireDrainLock(ctx context.Context) error {
 
 // HandleDrainLock grants the drain lock to member, provided that the drainRecord is still at the version
 // that the member read. Only the leader may call it.
-func (op *Operator) HandleDrainLock(ctx context.Context, member raft.ServerID, version uint64) error {
-	b, err := value.Marshal(drainRecord{string(member), op.cfg.Now()})
+func (op *Operator) HandleDrainLock(ctx context.Context, member transport.NodeID, version uint64) error {
+	b, err := value.Marshal(drainRecord{member, op.cfg.Now()})
 	if err != nil {
 		return err
 	}
@@ -176,8 +173,8 @@ func (op *Operator) HandleDrainLock(ctx context.Context, member raft.ServerID, v
 // checkDrainLockFree returns an error if the member named in t still holds the drain lock. An unresponsive
 // holder is assumed to be drained until the cluster removes it.
 func (op *Operator) checkDrainLockFree(ctx context.Context, t drainRecord) error {
-	addr, incarnation, err := transport.SplitAddress(raft.ServerAddress(t.Member))
-	if err != nil || addr == op.metadata.Name || op.raftAddress(t.Member) == "" {
+	addr, incarnation, err := t.Member.Split()
+	if err != nil || addr == op.metadata.Name || !op.metadata.Servers().Contains(t.Member) {
 		return nil
 	}
 	advice := "stop its process first"

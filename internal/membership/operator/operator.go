@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
@@ -27,11 +26,11 @@ import (
 // The first three return a [Rejection] if it never will be, and accept this node's own name as addr.
 type Peers interface {
 	// RequestTransfer requests that the leader transfer the leadership to target, or to any voter if it is empty.
-	RequestTransfer(ctx context.Context, addr, target string) error
+	RequestTransfer(ctx context.Context, addr string, target transport.NodeID) error
 	// RequestRemoval requests that the leader remove target.
-	RequestRemoval(ctx context.Context, addr, target string) error
+	RequestRemoval(ctx context.Context, addr string, target transport.NodeID) error
 	// RequestDrain makes a node call [Operator.HandleDrain].
-	RequestDrain(ctx context.Context, addr, target string) error
+	RequestDrain(ctx context.Context, addr string, target transport.NodeID) error
 	// RequestDrainLock makes the leader call [Operator.HandleDrainLock].
 	RequestDrainLock(ctx context.Context, addr string, version uint64) error
 	// Status returns the status of another node.
@@ -93,7 +92,7 @@ func Rejectf(format string, args ...any) error { return Rejection(fmt.Sprintf(fo
 // callUntilGranted sends an operator's request about target until it is granted or permanently rejected, or ctx is
 // done. address returns the current destination.
 func callUntilGranted(ctx context.Context, address func() (string, bool),
-	request func(ctx context.Context, addr, target string) error, target string) error {
+	request func(ctx context.Context, addr string, target transport.NodeID) error, target transport.NodeID) error {
 	var lastErr error
 	for {
 		if addr, ok := address(); ok {
@@ -118,34 +117,24 @@ func callUntilGranted(ctx context.Context, address func() (string, bool),
 }
 
 // resolveName returns the ID of the member that an operator refers to by name.
-func (op *Operator) resolveName(name string) (string, error) {
+func (op *Operator) resolveName(name string) (transport.NodeID, error) {
 	var ids, addresses []string
-	for _, s := range op.metadata.Servers() {
-		addr, _, _ := transport.SplitAddress(s.Address)
-		if addr = op.cfg.Pool.DialAddr(addr); s.ID == op.metadata.ServerID() {
+	for _, id := range op.metadata.Servers().IDs() {
+		addr := op.cfg.Pool.DialAddr(id.Name())
+		if id == op.metadata.ID() {
 			addr = op.cfg.Address
 		}
-		ids, addresses = append(ids, string(s.ID)), append(addresses, addr)
+		ids, addresses = append(ids, string(id)), append(addresses, addr)
 	}
 	switch found := discovery.Find(ids, addresses, name); len(found) {
 	case 0:
-		return name, nil // the leader either knows the member or rejects the request
+		return transport.NodeID(name), nil // the leader either knows the member or rejects the request
 	case 1:
-		return found[0], nil
+		return transport.NodeID(found[0]), nil
 	default:
 		return "", fmt.Errorf("%w: %q is ambiguous: it matches %s", errs.ErrRejected, name,
 			strings.Join(found, " and "))
 	}
-}
-
-// raftAddress returns the Raft address of the member with the given ID, or "" if there is none.
-func (op *Operator) raftAddress(id string) raft.ServerAddress {
-	for _, s := range op.metadata.Servers() {
-		if string(s.ID) == id {
-			return s.Address
-		}
-	}
-	return ""
 }
 
 func (op *Operator) leaderAddress() (string, bool) {
@@ -166,8 +155,7 @@ func (op *Operator) TransferLeadership(ctx context.Context, name string) error {
 	}
 	for {
 		current, ok := op.metadata.Leader()
-		id := group.Server(current.Addr, current.Incarnation).ID
-		if ok && (string(id) == to || to == "" && current != before) {
+		if ok && (current.ID() == to || to == "" && current != before) {
 			return nil
 		}
 		if wait.Sleep(ctx, retryInterval); ctx.Err() != nil {
@@ -192,8 +180,8 @@ func (op *Operator) Drain(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	addr, _, err := transport.SplitAddress(op.raftAddress(id))
-	if err != nil {
+	addr, _, err := id.Split()
+	if err != nil || !op.metadata.Servers().Contains(id) {
 		return fmt.Errorf("%w: unknown member %q", errs.ErrRejected, id)
 	}
 	return callUntilGranted(ctx, func() (string, bool) { return addr, true }, op.cfg.Peers.RequestDrain, id)

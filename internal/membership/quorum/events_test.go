@@ -3,6 +3,8 @@ package quorum
 import (
 	"cmp"
 	"strings"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // An event is a transition of the model. A and B in text are placeholders for the node sets a and b.
@@ -237,7 +239,7 @@ func (m *model) lead(s *state, leader int, emit emit) {
 // assumes the most favorable case: the leader sees no other candidate, and may not have noticed the deaths
 // of other voters yet.
 func (m *model) canChoose(s *state, leader, chosen int) bool {
-	const ids = "0123456"
+	const ids transport.NodeID = "0123456"
 	c := &s.clusters[s.nodeStates[leader].cluster]
 	members := make([]Member, 0, maxNodes)
 	for n := range m.nodes() {

@@ -3,11 +3,13 @@ package quorum
 import (
 	"cmp"
 	"slices"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // Member holds the properties of a member that affect the choice of voters.
 type Member struct {
-	ID       string
+	ID       transport.NodeID
 	Zone     string // empty if unknown
 	IsVoter  bool
 	IsLeader bool
@@ -36,8 +38,8 @@ type VoterPolicy struct {
 
 // A Change is a promotion or a demotion. At most one of its fields is set.
 type Change struct {
-	Promote string // ID of the member to promote
-	Demote  string // ID of the member to demote; a leader first transfers the leadership
+	Promote transport.NodeID // the member to promote
+	Demote  transport.NodeID // the member to demote; a leader first transfers the leadership
 }
 
 // Next returns the next change that improves the set of voters, or the zero Change if there is none.
@@ -128,7 +130,7 @@ func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
 
 // Replaces reports whether the member id is involved in an unfinished replacement of a dead voter. A
 // non-voter is involved if it could be promoted. A voter is involved if a dead voter is ready to be demoted.
-func (p VoterPolicy) Replaces(members []Member, id string) bool {
+func (p VoterPolicy) Replaces(members []Member, id transport.NodeID) bool {
 	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == id })
 	if i < 0 || !slices.ContainsFunc(members, Member.isDeadVoter) {
 		return false

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // settle applies changes until there are none. It returns them as "+promoted" and "-demoted".
@@ -22,9 +24,9 @@ func settle(t *testing.T, policy VoterPolicy, members []Member) (changes []strin
 		}
 		members[i].IsVoter = c.Promote != ""
 		if members[i].IsVoter {
-			changes = append(changes, "+"+c.Promote)
+			changes = append(changes, "+"+string(c.Promote))
 		} else {
-			changes = append(changes, "-"+c.Demote)
+			changes = append(changes, "-"+string(c.Demote))
 		}
 	}
 	t.Fatalf("voters never converge: %+v", members)
@@ -34,7 +36,7 @@ func settle(t *testing.T, policy VoterPolicy, members []Member) (changes []strin
 func voters(members []Member) (ids []string) {
 	for _, m := range members {
 		if m.IsVoter {
-			ids = append(ids, m.ID)
+			ids = append(ids, string(m.ID))
 		}
 	}
 	return ids
@@ -44,7 +46,7 @@ func voters(members []Member) (ids []string) {
 func TestVotersSpanAllZones(t *testing.T) {
 	var members []Member
 	for _, id := range []string{"a1", "a2", "a3", "b1", "b2", "c1", "c2"} {
-		members = append(members, Member{ID: id, Zone: id[:1], MayVote: true, Available: true})
+		members = append(members, Member{ID: transport.NodeID(id), Zone: id[:1], MayVote: true, Available: true})
 		settle(t, VoterPolicy{MaxVoters: 5, EnoughSeeds: 4}, members)
 	}
 	if zones := votersByZone(members); zones["a"] > 2 || zones["b"] > 2 || zones["c"] > 2 || len(voters(members)) != 5 {
@@ -132,7 +134,8 @@ func parseMembers(words string) (members []Member) {
 	for word := range strings.FieldsSeq(words) {
 		has := func(flags string) bool { return strings.ContainsAny(word, flags) }
 		members = append(members,
-			Member{ID: word[:1], IsVoter: has("V"), Dead: has("D"), Available: !has("DS"), MayVote: !has("U")})
+			Member{ID: transport.NodeID(word[:1]), IsVoter: has("V"), Dead: has("D"),
+				Available: !has("DS"), MayVote: !has("U")})
 	}
 	return members
 }
@@ -164,7 +167,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 			var replacing []string
 			for _, m := range members {
 				if policy.Replaces(members, m.ID) {
-					replacing = append(replacing, m.ID)
+					replacing = append(replacing, string(m.ID))
 				}
 			}
 			if got := strings.Join(replacing, " "); got != test.replacing {
@@ -201,7 +204,7 @@ func TestVotersConverge(t *testing.T) {
 		seeds, zones := 0, make(map[string]int)
 		for i := range 1 + r.IntN(9) {
 			m := Member{
-				ID:        fmt.Sprint(i),
+				ID:        transport.NodeID(fmt.Sprint(i)),
 				Zone:      string(rune('a' + r.IntN(4))),
 				IsVoter:   r.IntN(2) == 0,
 				IsLeader:  i == 0,

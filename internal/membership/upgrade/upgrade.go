@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -73,7 +73,7 @@ func (u *Upgrader) Reconcile(ctx context.Context, members *health.Table) {
 	member, allReported := oldestMember(members)
 	current, _ := u.metadata.NextProtocolVersion()
 	if member.Protocol < current {
-		u.downgrade(raft.ServerID(member.NodeID), member.Protocol)
+		u.downgrade(member.ID(), member.Protocol)
 	} else if member.Protocol > current && allReported && time.Since(u.lastDowngrade) > upgradeBackoff &&
 		u.peers.AnnounceUpgrade(ctx, member.Protocol) {
 		u.log.Info("upgrading protocol version",
@@ -96,7 +96,7 @@ func Prepare(dir *datadir.Dir, next uint8) error {
 }
 
 // downgrade lowers the cluster's protocol version to that of node, if it is higher.
-func (u *Upgrader) downgrade(node raft.ServerID, to uint8) {
+func (u *Upgrader) downgrade(node transport.NodeID, to uint8) {
 	if current, _ := u.metadata.NextProtocolVersion(); to < current {
 		u.log.Warn("downgrading protocol version for a node with an older release",
 			"event", "protocol_downgraded", "node", node, "from", current, "to", to)
@@ -107,7 +107,7 @@ func (u *Upgrader) downgrade(node raft.ServerID, to uint8) {
 
 // EnsureCompatible downgrades the cluster if necessary, and waits until a joining node can decode
 // everything that it will receive. newest is the highest version that the node supports.
-func (u *Upgrader) EnsureCompatible(ctx context.Context, node raft.ServerID, newest uint8) error {
+func (u *Upgrader) EnsureCompatible(ctx context.Context, node transport.NodeID, newest uint8) error {
 	ctx, cancel := context.WithTimeout(ctx, downgradeTimeout)
 	defer cancel()
 	for ; ctx.Err() == nil && u.metadata.Progress().Term == u.term; wait.Sleep(ctx, downgradePollInterval) {

@@ -3,7 +3,6 @@ package group
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -18,7 +17,7 @@ import (
 const configChangeTimeout = 2 * time.Second
 
 // Servers returns the latest configuration known to this node. The caller must not modify it.
-func (r *Replica) Servers() []raft.Server {
+func (r *Replica) Servers() Servers {
 	f := r.raft.GetConfiguration()
 	if f.Error() != nil {
 		return nil // cannot happen: GetConfiguration never fails
@@ -29,21 +28,12 @@ func (r *Replica) Servers() []raft.Server {
 // isKnownServer reports whether sender belongs to the cluster. The local configuration may be stale, so a
 // sender that is missing from it is checked with [Config.IsMember], which may query other nodes if mayQuery
 // is set.
-func (r *Replica) isKnownServer(sender raft.ServerID, mayQuery bool) bool {
-	return slices.ContainsFunc(r.Servers(), func(s raft.Server) bool { return s.ID == sender }) ||
-		r.group.cfg.IsMember == nil || r.group.cfg.IsMember(r.ctx, sender, mayQuery)
+func (r *Replica) isKnownServer(sender transport.NodeID, mayQuery bool) bool {
+	return r.Servers().Contains(sender) || r.group.cfg.IsMember == nil || r.group.cfg.IsMember(r.ctx, sender, mayQuery)
 }
 
 // Suffrage returns this node's suffrage, or false if it is not in the configuration.
-func (r *Replica) Suffrage() (raft.ServerSuffrage, bool) {
-	id := r.ServerID()
-	for _, s := range r.Servers() {
-		if s.ID == id {
-			return s.Suffrage, true
-		}
-	}
-	return 0, false
-}
+func (r *Replica) Suffrage() (raft.ServerSuffrage, bool) { return r.Servers().Suffrage(r.ID()) }
 
 // bypassVoterCheck rewrites a vote request so that Raft judges the candidate by its log alone, as the Raft
 // paper specifies. hashicorp/raft also rejects a candidate that is not a voter in the local configuration,
@@ -110,17 +100,10 @@ func (r *Replica) onVoteRejected(req *raft.RequestVoteRequest) {
 }
 
 // IsOnlyVoter reports whether no other node is a voter.
-func (r *Replica) IsOnlyVoter() bool {
-	for _, s := range r.Servers() {
-		if s.ID != r.ServerID() && s.Suffrage == raft.Voter {
-			return false
-		}
-	}
-	return true
-}
+func (r *Replica) IsOnlyVoter() bool { return len(r.Servers().OtherVoters(r.ID())) == 0 }
 
 // Bootstrap writes a new cluster's initial configuration to the local log.
-func (r *Replica) Bootstrap(servers []raft.Server) error {
+func (r *Replica) Bootstrap(servers Servers) error {
 	return r.raft.BootstrapCluster(raft.Configuration{Servers: servers}).Error()
 }
 
@@ -145,27 +128,31 @@ func (r *Replica) reconfigure(change func() raft.Future) error {
 	}
 }
 
-// AddNonvoter adds s to the configuration as a non-voter.
-func (r *Replica) AddNonvoter(s raft.Server) error {
-	err := r.reconfigure(func() raft.Future { return r.raft.AddNonvoter(s.ID, s.Address, 0, configChangeTimeout) })
+// AddNonvoter adds a node to the configuration as a non-voter.
+func (r *Replica) AddNonvoter(id transport.NodeID) error {
+	err := r.reconfigure(func() raft.Future {
+		return r.raft.AddNonvoter(id.RaftID(), id.RaftAddress(), 0, configChangeTimeout)
+	})
 	if err != nil {
-		return fmt.Errorf("adding %s: %w", s.ID, err)
+		return fmt.Errorf("adding %s: %w", id, err)
 	}
 	return nil
 }
 
-// AddVoter promotes s to voter.
-func (r *Replica) AddVoter(s raft.Server) error {
-	err := r.reconfigure(func() raft.Future { return r.raft.AddVoter(s.ID, s.Address, 0, configChangeTimeout) })
+// AddVoter promotes a member to voter.
+func (r *Replica) AddVoter(id transport.NodeID) error {
+	err := r.reconfigure(func() raft.Future {
+		return r.raft.AddVoter(id.RaftID(), id.RaftAddress(), 0, configChangeTimeout)
+	})
 	if err != nil {
-		return fmt.Errorf("promoting %s: %w", s.ID, err)
+		return fmt.Errorf("promoting %s: %w", id, err)
 	}
 	return nil
 }
 
 // DemoteVoter demotes a voter to non-voter.
-func (r *Replica) DemoteVoter(id raft.ServerID) error {
-	err := r.reconfigure(func() raft.Future { return r.raft.DemoteVoter(id, 0, configChangeTimeout) })
+func (r *Replica) DemoteVoter(id transport.NodeID) error {
+	err := r.reconfigure(func() raft.Future { return r.raft.DemoteVoter(id.RaftID(), 0, configChangeTimeout) })
 	if err != nil {
 		return fmt.Errorf("demoting %s: %w", id, err)
 	}
@@ -173,8 +160,8 @@ func (r *Replica) DemoteVoter(id raft.ServerID) error {
 }
 
 // RemoveServer removes a server from the configuration.
-func (r *Replica) RemoveServer(id raft.ServerID) error {
-	err := r.reconfigure(func() raft.Future { return r.raft.RemoveServer(id, 0, configChangeTimeout) })
+func (r *Replica) RemoveServer(id transport.NodeID) error {
+	err := r.reconfigure(func() raft.Future { return r.raft.RemoveServer(id.RaftID(), 0, configChangeTimeout) })
 	if err != nil {
 		return fmt.Errorf("removing %s: %w", id, err)
 	}
@@ -182,9 +169,8 @@ func (r *Replica) RemoveServer(id raft.ServerID) error {
 }
 
 // isReplicatingTo reports whether this node is the leader of term, and follower is in its configuration.
-func (r *Replica) isReplicatingTo(follower raft.ServerID, term uint64) bool {
-	return r.isLeaderOf(term) &&
-		slices.ContainsFunc(r.Servers(), func(s raft.Server) bool { return s.ID == follower })
+func (r *Replica) isReplicatingTo(follower transport.NodeID, term uint64) bool {
+	return r.isLeaderOf(term) && r.Servers().Contains(follower)
 }
 
 // Progress holds a replica's current term, last log index and commit index.
@@ -197,7 +183,9 @@ func (r *Replica) Progress() Progress {
 
 // MatchIndex returns the index of the last entry that member has acknowledged to this leader, or 0 if it is
 // unknown.
-func (r *Replica) MatchIndex(member raft.ServerID) uint64 { return r.rpc.Progress.MatchIndex(member) }
+func (r *Replica) MatchIndex(member transport.NodeID) uint64 {
+	return r.rpc.Progress.MatchIndex(member)
+}
 
 // maxSkippedEntries is how many consecutive non-command log entries [Replica.Age] skips before it gives up.
 const maxSkippedEntries = 16

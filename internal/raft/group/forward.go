@@ -2,9 +2,6 @@ package group
 
 import (
 	"errors"
-	"slices"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -53,21 +50,21 @@ func (r *Replica) isMember(node rpc.Sender) bool {
 	if !r.IsMetadata() {
 		metadata = r.group.cfg.Metadata.Replica()
 	}
-	return metadata != nil &&
-		slices.ContainsFunc(metadata.Servers(), func(s raft.Server) bool { return s.ID == node.ID() })
+	return metadata != nil && metadata.Servers().Contains(node.ID())
 }
 
 // matchIndexes returns the match index of each connected follower for which it is known.
-func (r *Replica) matchIndexes() map[raft.ServerID]uint64 {
-	indexes := make(map[raft.ServerID]uint64)
+func (r *Replica) matchIndexes() map[transport.NodeID]uint64 {
+	indexes := make(map[transport.NodeID]uint64)
 	for _, s := range r.Servers() {
-		index := r.MatchIndex(s.ID)
-		addr, incarnation, err := transport.SplitAddress(s.Address)
+		id := transport.NodeID(s.ID)
+		index := r.MatchIndex(id)
+		addr, incarnation, err := id.Split()
 		if index == 0 || err != nil {
 			continue
 		}
 		if _, connected := r.pool.FramesReceived(addr); connected == incarnation {
-			indexes[s.ID] = index
+			indexes[id] = index
 		}
 	}
 	return indexes

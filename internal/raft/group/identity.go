@@ -3,8 +3,6 @@ package group
 import (
 	"sync/atomic"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
@@ -15,8 +13,7 @@ import (
 // Raft identifies a voter by its address, but a process that restarts without its log has forgotten its
 // votes, and grants its vote to any candidate. In one experiment, that lost 10 of 10 acknowledged writes.
 // To prevent this, each start without a data directory creates a new incarnation, identified by a random
-// number that is part of the node's ServerID and ServerAddress. To the other members it is a new node,
-// which must join the cluster.
+// number that is part of the node's ID. To the other members it is a new node, which must join the cluster.
 type Identity struct {
 	// Name is the node's advertised address when the incarnation was created. A node with a data directory
 	// keeps its Name even if it restarts at another address.
@@ -47,14 +44,5 @@ func (id *Identity) Cluster() transport.ClusterID { return transport.ClusterID(i
 // SetCluster assigns this incarnation to a cluster. It must not already belong to a different one.
 func (id *Identity) SetCluster(cluster transport.ClusterID) { id.cluster.Store(uint64(cluster)) }
 
-// Address returns the node's address in the Raft configuration.
-func (id *Identity) Address() raft.ServerAddress { return transport.Address(id.Name, id.Incarnation) }
-
-// ServerID returns the node's ID in the Raft configuration, which equals its address.
-func (id *Identity) ServerID() raft.ServerID { return raft.ServerID(id.Address()) }
-
-// Server returns the Raft configuration entry for an incarnation, as a voter.
-func Server(name string, incarnation transport.Incarnation) raft.Server {
-	address := transport.Address(name, incarnation)
-	return raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(address), Address: address}
-}
+// ID returns the node ID of this incarnation.
+func (id *Identity) ID() transport.NodeID { return transport.NewNodeID(id.Name, id.Incarnation) }

@@ -17,12 +17,13 @@ import (
 	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
 	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // fakeVoter grants every vote and acknowledges every entry. It never campaigns.
 type fakeVoter struct {
-	raft.Server
+	ID          transport.NodeID
 	appendDelay atomic.Int64 // in nanoseconds; heartbeats are not delayed
 	nominations atomic.Int32 // TimeoutNow requests
 }
@@ -97,7 +98,7 @@ func newTestLeader(t *testing.T, number uint16) *testLeader {
 	l.b, l.c = l.addVoter(network, "b:1"), l.addVoter(network, "c:1")
 	t.Cleanup(g.Stop)
 	l.Run(hangingMembership{hung: &l.hung})
-	if err := l.Bootstrap([]raft.Server{Server("a:1", id.Incarnation), l.b.Server, l.c.Server}); err != nil {
+	if err := l.Bootstrap(NewServers([]transport.NodeID{id.ID(), l.b.ID, l.c.ID}, nil)); err != nil {
 		t.Fatal(err)
 	}
 	l.elect()
@@ -106,8 +107,8 @@ func newTestLeader(t *testing.T, number uint16) *testLeader {
 
 func (l *testLeader) addVoter(network *rpctest.Net, addr string) *fakeVoter {
 	node := network.Add(l.t, addr)
-	v, ctx := &fakeVoter{Server: Server(addr, node.Incarnation)}, l.t.Context()
-	rpc := raftrpc.New(raftrpc.Config{Pool: node.Pool, Group: l.Number(), Self: v.Address, Cluster: l.Cluster,
+	v, ctx := &fakeVoter{ID: transport.NewNodeID(addr, node.Incarnation)}, l.t.Context()
+	rpc := raftrpc.New(raftrpc.Config{Pool: node.Pool, Group: l.Number(), Self: v.ID, Cluster: l.Cluster,
 		Term: l.currentTerm, MaxRequest: func() int64 { return math.MaxInt64 },
 		HasLogSpace: func(int64) bool { return true }, OnStart: func() {},
 		Intercept: func(any) (raft.RPCResponse, bool) { return raft.RPCResponse{}, false }})
@@ -154,14 +155,14 @@ func TestWritesContinueWhileTransferTargetLags(t *testing.T) {
 		l.mustCommit()
 		for range 3 {
 			result := make(chan error)
-			go func() { result <- l.TransferLeadership(t.Context(), l.b.Server) }()
+			go func() { result <- l.TransferLeadership(t.Context(), l.b.ID) }()
 			time.Sleep(transferStepTimeout / 2)
 			l.mustCommit()
 			if err := <-result; !errors.Is(err, errVotersLagging) {
 				t.Errorf("got %v, want %v", err, errVotersLagging)
 			}
 		}
-		_ = l.TransferLeadership(t.Context(), l.b.Server, l.c.Server) // fails, because c does not campaign
+		_ = l.TransferLeadership(t.Context(), l.b.ID, l.c.ID) // fails, because c does not campaign
 		if b, c := l.b.nominations.Load(), l.c.nominations.Load(); b != 0 || c != 1 {
 			t.Errorf("nominated the lagging voter %d times and the other one %d times, want 0 and 1", b, c)
 		}
@@ -172,7 +173,7 @@ func TestTransferIsAttemptedOncePerVoterAndTerm(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *testLeader) {
 		for term := range int32(2) {
 			for _, want := range []error{errStepTimeout, ErrTransferAttempted} {
-				if err := l.TransferLeadership(t.Context(), l.b.Server); !errors.Is(err, want) {
+				if err := l.TransferLeadership(t.Context(), l.b.ID); !errors.Is(err, want) {
 					t.Errorf("got %v, want %v", err, want)
 				}
 				l.mustCommit()
@@ -192,7 +193,7 @@ func TestTransferIsAttemptedOncePerVoterAndTerm(t *testing.T) {
 func TestLogDoesNotGrowDuringTransfer(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *testLeader) {
 		result := make(chan error)
-		go func() { result <- l.TransferLeadership(t.Context(), l.b.Server) }()
+		go func() { result <- l.TransferLeadership(t.Context(), l.b.ID) }()
 		synctest.Wait()
 		for _, err := range []error{l.apply(nil, time.Second), l.DemoteVoter(l.c.ID)} {
 			if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
@@ -211,7 +212,7 @@ func TestDemotedVoterIsNotNominated(t *testing.T) {
 		if err := l.DemoteVoter(l.b.ID); err != nil {
 			t.Fatal(err)
 		}
-		if err := l.TransferLeadership(t.Context(), l.b.Server); err == nil || l.b.nominations.Load() != 0 {
+		if err := l.TransferLeadership(t.Context(), l.b.ID); err == nil || l.b.nominations.Load() != 0 {
 			t.Errorf("error %v, %d nominations; want an error and none", err, l.b.nominations.Load())
 		}
 	})
@@ -219,7 +220,7 @@ func TestDemotedVoterIsNotNominated(t *testing.T) {
 
 func TestResignStepsDownAfterAllTransfersFailed(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *testLeader) {
-		voters := []raft.Server{l.b.Server, l.c.Server}
+		voters := []transport.NodeID{l.b.ID, l.c.ID}
 		for range voters {
 			if err := l.Resign(t.Context(), voters); !errors.Is(err, errStepTimeout) {
 				t.Errorf("got %v, want %v", err, errStepTimeout)
@@ -236,7 +237,7 @@ func TestResignStepsDownIfOnlyALaggingVoterIsUntried(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *testLeader) {
 		l.c.appendDelay.Store(int64(time.Hour))
 		l.mustCommit()
-		voters := []raft.Server{l.b.Server, l.c.Server}
+		voters := []transport.NodeID{l.b.ID, l.c.ID}
 		if err := l.Resign(t.Context(), voters); !errors.Is(err, errStepTimeout) {
 			t.Errorf("got %v, want %v", err, errStepTimeout)
 		}
@@ -306,7 +307,7 @@ func TestBlockedLeaderNominatesASuccessor(t *testing.T) {
 			}
 			return false
 		}))
-		go func() { _ = l.AddNonvoter(Server("d:1", 1)) }() // blocks the main loop in the observer
+		go func() { _ = l.AddNonvoter(transport.NewNodeID("d:1", 1)) }() // blocks the main loop in the observer
 		for start := time.Now(); l.c.nominations.Load() == 0; time.Sleep(100 * time.Millisecond) {
 			if time.Since(start) > 8*time.Second {
 				t.Fatal("no voter was nominated within 8 s")
@@ -320,10 +321,10 @@ func TestBlockedLeaderNominatesASuccessor(t *testing.T) {
 
 func TestSuccessorsAreTriedRoundRobin(t *testing.T) {
 	servers := []raft.Server{{ID: "a"}, {ID: "b"}, {ID: "x", Suffrage: raft.Nonvoter}, {ID: "c"}}
-	for self, want := range map[raft.ServerID]raft.ServerID{"a": "bc", "b": "ca", "c": "ab", "removed": "abc"} {
-		var got raft.ServerID
-		for _, s := range votersAfter(self, servers) {
-			got += s.ID
+	for self, want := range map[transport.NodeID]transport.NodeID{"a": "bc", "b": "ca", "c": "ab", "removed": "abc"} {
+		var got transport.NodeID
+		for _, id := range votersAfter(self, servers) {
+			got += id
 		}
 		if got != want {
 			t.Errorf("%s tries %s, want %s", self, got, want)

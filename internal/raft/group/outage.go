@@ -3,8 +3,6 @@ package group
 import (
 	"sync/atomic"
 	"time"
-
-	"github.com/hashicorp/raft"
 )
 
 // minOutage is how long a node must be without a reachable leader before that counts as an outage. It is
@@ -57,15 +55,9 @@ func (g *Group) UpdateContact() time.Time {
 // quorumContact returns the last time at which a quorum responded to this node as the leader, or the zero
 // time if there is none.
 func (r *Replica) quorumContact() time.Time {
-	var voters int
-	var others []raft.ServerID
-	for _, s := range r.Servers() {
-		if s.Suffrage == raft.Voter {
-			if voters++; s.ID != r.ServerID() {
-				others = append(others, s.ID)
-			}
-		}
-	}
+	servers := r.Servers()
+	voters := servers.CountVoters()
+	others := servers.OtherVoters(r.ID())
 	if needed := voters/2 + 1 - (voters - len(others)); needed > 0 {
 		return r.rpc.Progress.QuorumContact(others, needed)
 	}

@@ -78,19 +78,10 @@ func lastCommand(log raft.LogStore, entry raft.Log, lastApplied func() uint64) u
 // confirmTerm reports whether a quorum of voters is still in the given term. This node must be the leader
 // of that term.
 func (r *Replica) confirmTerm(ctx context.Context, term uint64) bool {
-	var others []raft.ServerAddress
-	voters, confirmed := 0, 0
-	for _, s := range r.Servers() {
-		switch {
-		case s.Suffrage != raft.Voter:
-			continue
-		case s.ID == r.ServerID():
-			confirmed++
-		default:
-			others = append(others, s.Address)
-		}
-		voters++
-	}
+	servers := r.Servers()
+	voters := servers.CountVoters()
+	others := servers.OtherVoters(r.ID())
+	confirmed := voters - len(others) // this node, if it is a voter
 	needed := voters/2 + 1 - confirmed
 	return r.rpc.ConfirmLeadership(ctx, others, term, needed)
 }

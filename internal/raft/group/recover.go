@@ -118,7 +118,7 @@ func (r *Replica) initFromState(epoch *Epoch) error {
 
 // WriteSnapshot writes the group's state to an empty directory, as the initial snapshot of a cluster with the
 // given members. from is the last position in the old log.
-func (g *Group) WriteSnapshot(dir string, id *Identity, last protocol.LogPosition, members []raft.Server) error {
+func (g *Group) WriteSnapshot(dir string, id *Identity, last protocol.LogPosition, members Servers) error {
 	return g.writeState(dir, id, last, raft.Configuration{Servers: members})
 }
 

@@ -24,7 +24,7 @@ func (g *Group) Role() Role {
 	if r == nil {
 		return Role{}
 	}
-	role := Role{ID: string(r.ServerID()), Term: r.currentTerm(), State: r.raft.State()}
+	role := Role{ID: string(r.ID()), Term: r.currentTerm(), State: r.raft.State()}
 	leader, _ := r.raft.LeaderWithID()
 	role.Leader = string(leader)
 	role.Suffrage, role.Member = r.Suffrage()

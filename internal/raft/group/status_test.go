@@ -123,7 +123,7 @@ func TestRoleOfLeaderNamesItself(t *testing.T) {
 		})
 		r.raft.RegisterObserver(observer)
 		defer r.raft.DeregisterObserver(observer)
-		if err := r.Bootstrap([]raft.Server{Server("a:1", id.Incarnation)}); err != nil {
+		if err := r.Bootstrap(NewServers([]transport.NodeID{id.ID()}, nil)); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
@@ -140,7 +140,7 @@ func TestRoleOfLeaderNamesItself(t *testing.T) {
 		})
 		defer other.Close()
 		candidate := raftrpc.New(raftrpc.Config{Pool: other, Cluster: id.Cluster, Term: r.currentTerm})
-		if err := candidate.RequestVote("", r.Address(), &raft.RequestVoteRequest{
+		if err := candidate.RequestVote("", r.ID().RaftAddress(), &raft.RequestVoteRequest{
 			Term:               r.currentTerm() + 1,
 			LeadershipTransfer: true,
 		}, new(raft.RequestVoteResponse)); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -62,20 +63,20 @@ func (g *logGate) submit(request func() raft.Future) error {
 type transferAttempts struct {
 	mu      sync.Mutex // guards the fields below
 	term    uint64
-	targets []raft.ServerID
+	targets []transport.NodeID
 }
 
 // untried returns the voters to which no leadership transfer was attempted in term.
-func (a *transferAttempts) untried(term uint64, voters []raft.Server) []raft.Server {
+func (a *transferAttempts) untried(term uint64, voters []transport.NodeID) []transport.NodeID {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool {
-		return a.term == term && slices.Contains(a.targets, s.ID)
+	return slices.DeleteFunc(slices.Clone(voters), func(id transport.NodeID) bool {
+		return a.term == term && slices.Contains(a.targets, id)
 	})
 }
 
 // add records an attempt. It returns false if one was already recorded for this target and term.
-func (a *transferAttempts) add(term uint64, target raft.ServerID) bool {
+func (a *transferAttempts) add(term uint64, target transport.NodeID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.term != term {
@@ -92,7 +93,7 @@ func (a *transferAttempts) add(term uint64, target raft.ServerID) bool {
 // when this node no longer leads. Writes continue while it waits for such a voter, but pause during the
 // transfer itself. To limit those pauses, each voter is tried only once per term; once all have been tried,
 // the error is [ErrTransferAttempted]. An attempt that has started continues if ctx expires.
-func (r *Replica) TransferLeadership(ctx context.Context, voters ...raft.Server) error {
+func (r *Replica) TransferLeadership(ctx context.Context, voters ...transport.NodeID) error {
 	term, last := r.currentTerm(), r.raft.LastIndex()
 	if voters = r.transferAttempts.untried(term, voters); len(voters) == 0 {
 		if r.gate.closed.Load() {
@@ -102,7 +103,7 @@ func (r *Replica) TransferLeadership(ctx context.Context, voters ...raft.Server)
 	}
 	var i int
 	if err := r.awaitStep(ctx, term, transferStepTimeout, func() bool {
-		i = slices.IndexFunc(voters, func(s raft.Server) bool { return r.MatchIndex(s.ID) >= last })
+		i = slices.IndexFunc(voters, func(id transport.NodeID) bool { return r.MatchIndex(id) >= last })
 		return i >= 0
 	}); errors.Is(err, errStepTimeout) {
 		return errVotersLagging
@@ -124,10 +125,10 @@ func (r *Replica) TransferLeadership(ctx context.Context, voters ...raft.Server)
 // Resign is like [Replica.TransferLeadership], for a node that must stop leading. The caller retries after
 // an error. If a leadership transfer has already failed for every voter that has caught up, Resign steps
 // down, so that a regular election chooses the next leader.
-func (r *Replica) Resign(ctx context.Context, voters []raft.Server) error {
+func (r *Replica) Resign(ctx context.Context, voters []transport.NodeID) error {
 	last := r.raft.LastIndex()
 	err := r.TransferLeadership(ctx, voters...)
-	caughtUp := slices.ContainsFunc(voters, func(s raft.Server) bool { return r.MatchIndex(s.ID) >= last })
+	caughtUp := slices.ContainsFunc(voters, func(id transport.NodeID) bool { return r.MatchIndex(id) >= last })
 	switch {
 	case !r.IsLeader():
 		return nil
@@ -138,35 +139,35 @@ func (r *Replica) Resign(ctx context.Context, voters []raft.Server) error {
 }
 
 // transfer pauses writes, waits until the target holds the complete log, and tells it to campaign.
-func (r *Replica) transfer(term uint64, to raft.Server) error {
+func (r *Replica) transfer(term uint64, to transport.NodeID) error {
 	if !r.gate.closed.CompareAndSwap(false, true) {
 		return raft.ErrLeadershipTransferInProgress
 	}
 	defer r.gate.closed.Store(false)
-	if !r.transferAttempts.add(term, to.ID) {
+	if !r.transferAttempts.add(term, to) {
 		return ErrTransferAttempted
 	}
 	if err := r.awaitStep(r.ctx, term, transferFlushTimeout, func() bool {
-		return r.gate.inFlight.Load() == 0 && r.MatchIndex(to.ID) >= r.raft.LastIndex()
+		return r.gate.inFlight.Load() == 0 && r.MatchIndex(to) >= r.raft.LastIndex()
 	}); err != nil {
-		return fmt.Errorf("replicating the last entries to %s: %w", to.ID, err)
+		return fmt.Errorf("replicating the last entries to %s: %w", to, err)
 	}
-	if !slices.Contains(r.Servers(), to) { // Raft would let a removed or demoted target campaign
-		return fmt.Errorf("%s is no longer a voter", to.ID)
+	if !r.Servers().IsVoter(to) { // Raft would let a removed or demoted target campaign
+		return fmt.Errorf("%s is no longer a voter", to)
 	}
 	return r.nominate(r.ctx, term, to)
 }
 
 // nominate tells voter to campaign immediately, and waits until this node is no longer the leader of term.
-func (r *Replica) nominate(ctx context.Context, term uint64, voter raft.Server) error {
-	err := r.rpc.RequestCampaign(ctx, voter.Address, term)
+func (r *Replica) nominate(ctx context.Context, term uint64, voter transport.NodeID) error {
+	err := r.rpc.RequestCampaign(ctx, voter, term)
 	if err == nil {
 		err = r.awaitStep(ctx, term, transferStepTimeout, func() bool { return false })
 	}
 	if !r.isLeaderOf(term) {
 		return nil
 	}
-	return fmt.Errorf("starting an election on %s: %w", voter.ID, err)
+	return fmt.Errorf("starting an election on %s: %w", voter, err)
 }
 
 // awaitStep waits until done returns true. It fails after timeout, or once this node is no longer the

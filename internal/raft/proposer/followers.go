@@ -3,7 +3,7 @@ package proposer
 import (
 	"time"
 
-	"github.com/hashicorp/raft"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 const (
@@ -22,12 +22,12 @@ const (
 // It marks a log index after every markSpacing optional bytes. All followers must have the mark before the last.
 type followerPacer struct {
 	lastIndex    func() uint64
-	matchIndexes func() map[raft.ServerID]uint64
+	matchIndexes func() map[transport.NodeID]uint64
 
 	unmarked int    // optional bytes since lastMark
 	lastMark uint64 // a log index
 	required uint64 // the mark before it; 0 once all followers have it
-	lagging  map[raft.ServerID]laggingFollower
+	lagging  map[transport.NodeID]laggingFollower
 }
 
 type laggingFollower struct {
@@ -56,7 +56,7 @@ func (p *followerPacer) areBehind() (behind bool) {
 		return false
 	}
 	now := time.Now()
-	lagging := make(map[raft.ServerID]laggingFollower)
+	lagging := make(map[transport.NodeID]laggingFollower)
 	for id, index := range p.matchIndexes() {
 		if index >= p.required {
 			continue

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 func TestWaitForFollowerIsBounded(t *testing.T) {
@@ -22,8 +22,9 @@ func TestWaitForFollowerIsBounded(t *testing.T) {
 				start := time.Now()
 				p := followerPacer{
 					lastIndex: func() uint64 { return 101 },
-					matchIndexes: func() map[raft.ServerID]uint64 {
-						return map[raft.ServerID]uint64{"fast": 101, "slow": 1 + uint64(time.Since(start)/tt.perEntry)}
+					matchIndexes: func() map[transport.NodeID]uint64 {
+						slow := 1 + uint64(time.Since(start)/tt.perEntry)
+						return map[transport.NodeID]uint64{"fast": 101, "slow": slow}
 					},
 				}
 				const step = 10 * time.Millisecond

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // MaxAppendEntries is the value for raft.Config.MaxAppendEntries. It is small, because Raft reads that many
@@ -23,12 +25,12 @@ type LogReader interface {
 // remaining entries itself. Raft continues after them, because it inspects a request once it has been sent.
 type backlog struct {
 	cfg      *Config
-	follower raft.ServerID
+	follower transport.NodeID
 	last     uint64 // the end of the log when Raft sent the request; later entries cause another request
 }
 
 // backlogOf returns the backlog that follows q. It is empty unless q is full.
-func (t *Transport) backlogOf(follower raft.ServerID, q *raft.AppendEntriesRequest) (b backlog, err error) {
+func (t *Transport) backlogOf(follower transport.NodeID, q *raft.AppendEntriesRequest) (b backlog, err error) {
 	b = backlog{cfg: &t.cfg, follower: follower}
 	if len(q.Entries) == MaxAppendEntries && t.cfg.Replicates(follower, q.Term) {
 		b.last, err = t.cfg.Log().LastIndex()

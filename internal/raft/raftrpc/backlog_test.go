@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // logFunc is a log of backlogLength entries. It calls the function before each read.
@@ -45,7 +47,7 @@ func TestPipelineSendsBacklog(t *testing.T) {
 					return nil
 				})
 				p.transport.cfg.Log = func() LogReader { return log }
-				p.transport.cfg.Replicates = func(raft.ServerID, uint64) bool { return !deposed }
+				p.transport.cfg.Replicates = func(transport.NodeID, uint64) bool { return !deposed }
 				q := &raft.AppendEntriesRequest{Term: 7}
 				for i := range uint64(MaxAppendEntries) {
 					q.Entries = append(q.Entries, &raft.Log{Index: i + 1, Term: 7, Type: raft.LogNoop})

@@ -92,7 +92,7 @@ func (t *Transport) admits(cluster transport.ClusterID, q *rpc.Incoming, mayBloc
 		time.Now().Before(k.expires) {
 		return true, false
 	}
-	if !t.cfg.IsMember(raft.ServerID(transport.Address(q.Addr, q.Incarnation)), mayBlock) {
+	if !t.cfg.IsMember(q.ID(), mayBlock) {
 		return false, !mayBlock
 	}
 	t.lastSender.Store(&knownSender{q.Addr, q.Incarnation, time.Now().Add(knownSenderTTL)})
@@ -107,7 +107,7 @@ func (t *Transport) admitsLarge(q *rpc.Incoming, mayBlock bool) (admitted, would
 
 // parse decodes and validates a message, and returns the cluster that it claims to come from.
 func (t *Transport) parse(q *rpc.Incoming) (cluster transport.ClusterID, message any, err error) {
-	sender := []byte(transport.Address(q.Addr, q.Incarnation))
+	sender := []byte(q.ID())
 	cluster, message, err = decode(q.Kind, raft.RPCHeader{
 		ProtocolVersion: ProtocolVersion,
 		ID:              sender,

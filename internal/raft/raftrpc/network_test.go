@@ -26,12 +26,13 @@ type node struct {
 // add starts a transport that serves at addr.
 func (n *network) add(t testing.TB, addr string, changes ...func(*Config)) *node {
 	x := &node{Node: n.Add(t, addr), term: 7}
-	cfg := Config{Pool: x.Pool, Self: transport.Address(addr, x.Incarnation), Cluster: func() transport.ClusterID {
+	cfg := Config{Pool: x.Pool, Self: transport.NewNodeID(addr, x.Incarnation), Cluster: func() transport.ClusterID {
 		return testCluster
 	},
-		Admit:      func(transport.ClusterID, transport.Incarnation) bool { return false },
-		Term:       func() uint64 { return x.term },
-		Replicates: func(raft.ServerID, uint64) bool { return true }, MaxRequest: func() int64 { return math.MaxInt64 },
+		Admit:       func(transport.ClusterID, transport.Incarnation) bool { return false },
+		Term:        func() uint64 { return x.term },
+		Replicates:  func(transport.NodeID, uint64) bool { return true },
+		MaxRequest:  func() int64 { return math.MaxInt64 },
 		HasLogSpace: func(int64) bool { return true }, Intercept: func(any) (raft.RPCResponse, bool) {
 			return raft.RPCResponse{}, false
 		},

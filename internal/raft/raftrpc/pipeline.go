@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -31,7 +32,7 @@ const (
 // receive no more entries, and Shutdown would never return.
 type pipeline struct {
 	transport          *Transport
-	follower           raft.ServerID
+	follower           transport.NodeID
 	stream             *rpc.Stream
 	cancelAutoShutdown func() bool // cancels the shutdown that closing the transport would trigger
 
@@ -46,7 +47,7 @@ type pipeline struct {
 	once   sync.Once
 }
 
-func newPipeline(t *Transport, follower raft.ServerID, stream *rpc.Stream) *pipeline {
+func newPipeline(t *Transport, follower transport.NodeID, stream *rpc.Stream) *pipeline {
 	p := &pipeline{transport: t, follower: follower, stream: stream,
 		inflight: make(chan struct{}, pipelineDepth), completed: make(chan raft.AppendFuture, maxUnconsumed),
 		done: make(chan struct{})}

@@ -201,9 +201,9 @@ func TestPipelineSurvivesSlowEntry(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		if got := f.requests(); len(got) != pipelineDepth+1 || p.transport.SendProgress(f.LocalAddr()) != 0 {
+		if got := f.requests(); len(got) != pipelineDepth+1 || p.transport.SendProgress(f.cfg.Self) != 0 {
 			t.Errorf("got %d requests, SendProgress() = %d; want pipelineDepth+1 and 0", len(got),
-				p.transport.SendProgress(f.LocalAddr()))
+				p.transport.SendProgress(f.cfg.Self))
 		}
 	})
 }

@@ -6,8 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
@@ -19,8 +18,8 @@ const contactTimeout = 3 * time.Second
 // can retain the entries that followers still need.
 type Progress struct {
 	mu            sync.Mutex // guards the fields below
-	followers     map[raft.ServerID]followerProgress
-	snapshotSends map[*countingReader]raft.ServerAddress // the recipient of each snapshot being sent
+	followers     map[transport.NodeID]followerProgress
+	snapshotSends map[*countingReader]transport.NodeID // the recipient of each snapshot being sent
 }
 
 // followerProgress holds a follower's last contact and match index.
@@ -30,17 +29,17 @@ type followerProgress struct {
 }
 
 // advance records that a follower has stored the log up to index.
-func (p *Progress) advance(id raft.ServerID, index uint64) {
+func (p *Progress) advance(id transport.NodeID, index uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.followers == nil {
-		p.followers = make(map[raft.ServerID]followerProgress)
+		p.followers = make(map[transport.NodeID]followerProgress)
 	}
 	p.followers[id] = followerProgress{time.Now(), max(index, p.followers[id].matchIndex)}
 }
 
 // recordContact records that a follower responded to a heartbeat.
-func (p *Progress) recordContact(id raft.ServerID) {
+func (p *Progress) recordContact(id transport.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c, ok := p.followers[id]; ok {
@@ -49,7 +48,7 @@ func (p *Progress) recordContact(id raft.ServerID) {
 }
 
 // MatchIndex returns a follower's match index, or 0 if it is unknown.
-func (p *Progress) MatchIndex(id raft.ServerID) uint64 {
+func (p *Progress) MatchIndex(id transport.NodeID) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.followers[id].matchIndex
@@ -57,7 +56,7 @@ func (p *Progress) MatchIndex(id raft.ServerID) uint64 {
 
 // QuorumContact returns the n-th most recent last-contact time among followers, or the zero time if fewer
 // than n have responded. n must be positive.
-func (p *Progress) QuorumContact(followers []raft.ServerID, n int) time.Time {
+func (p *Progress) QuorumContact(followers []transport.NodeID, n int) time.Time {
 	if n > len(followers) {
 		return time.Time{}
 	}
@@ -72,7 +71,7 @@ func (p *Progress) QuorumContact(followers []raft.ServerID, n int) time.Time {
 }
 
 // forget discards a follower's match index after it rejects an append.
-func (p *Progress) forget(id raft.ServerID) {
+func (p *Progress) forget(id transport.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.followers, id)
@@ -97,12 +96,12 @@ func (p *Progress) MinMatchIndex(first uint64) (index uint64, ok bool) {
 
 // trackSnapshotSend wraps content, a snapshot being sent to a follower, so that SendProgress counts the bytes
 // read from it. The caller must call done when the transfer ends.
-func (p *Progress) trackSnapshotSend(to raft.ServerAddress, content io.Reader) (counted io.Reader, done func()) {
+func (p *Progress) trackSnapshotSend(to transport.NodeID, content io.Reader) (counted io.Reader, done func()) {
 	r := &countingReader{Reader: content}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.snapshotSends == nil {
-		p.snapshotSends = make(map[*countingReader]raft.ServerAddress)
+		p.snapshotSends = make(map[*countingReader]transport.NodeID)
 	}
 	p.snapshotSends[r] = to
 	return r, func() {
@@ -114,8 +113,8 @@ func (p *Progress) trackSnapshotSend(to raft.ServerAddress, content io.Reader) (
 
 // SendProgress returns an opaque counter that advances while a snapshot or a large log entry is being sent
 // to a follower. It is 0 when neither is.
-func (t *Transport) SendProgress(to raft.ServerAddress) (n uint64) {
-	if stream, err := t.stream(to, rpc.KindAppend); err == nil { // nothing is sent to an invalid address
+func (t *Transport) SendProgress(to transport.NodeID) (n uint64) {
+	if stream, err := t.stream(to, rpc.KindAppend); err == nil { // nothing is sent to a malformed ID
 		n = stream.Progress()
 	}
 	p := t.Progress

@@ -44,8 +44,8 @@ type Config struct {
 	Pool *rpc.Pool
 	// Group is the ID of the Raft group.
 	Group uint16
-	// Self is this node's Raft address, which includes its incarnation; see [transport.Address].
-	Self raft.ServerAddress
+	// Self is this node's ID.
+	Self transport.NodeID
 	// Cluster returns the ID of this node's cluster, or 0 if it has not joined one.
 	Cluster func() transport.ClusterID
 	// Admit reports whether to accept a message from sender. It is called only if the message is from another
@@ -53,12 +53,12 @@ type Config struct {
 	Admit func(cluster transport.ClusterID, sender transport.Incarnation) bool
 	// IsMember reports whether sender is a cluster member. If mayBlock is false, it must not wait for other
 	// nodes. If it is nil, all senders are accepted.
-	IsMember func(sender raft.ServerID, mayBlock bool) bool
+	IsMember func(sender transport.NodeID, mayBlock bool) bool
 	// Term returns Raft's current term.
 	Term func() uint64
 	// Replicates reports whether this node is the leader in term and is still replicating its log to
 	// follower.
-	Replicates func(follower raft.ServerID, term uint64) bool
+	Replicates func(follower transport.NodeID, term uint64) bool
 	// Log returns the log that Raft replicates.
 	Log func() LogReader
 	// MaxRequest returns the maximum size in bytes of an AppendEntries request with several entries.
@@ -131,7 +131,7 @@ func (t *Transport) Close() error {
 func (t *Transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // LocalAddr implements raft.Transport.
-func (t *Transport) LocalAddr() raft.ServerAddress { return t.cfg.Self }
+func (t *Transport) LocalAddr() raft.ServerAddress { return t.cfg.Self.RaftAddress() }
 
 // EncodePeer implements raft.Transport.
 func (t *Transport) EncodePeer(_ raft.ServerID, a raft.ServerAddress) []byte {
@@ -146,15 +146,15 @@ func (t *Transport) DecodePeer(b []byte) raft.ServerAddress { return raft.Server
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID,
 	target raft.ServerAddress) (p raft.AppendPipeline, err error) {
 	defer panics.CatchError(t.cfg.Fail, &err)
-	stream, err := t.stream(target, rpc.KindAppend)
+	stream, err := t.stream(transport.NodeID(target), rpc.KindAppend)
 	if err != nil {
 		return nil, err
 	}
-	return newPipeline(t, id, stream), nil
+	return newPipeline(t, transport.NodeID(id), stream), nil
 }
 
-func (t *Transport) stream(to raft.ServerAddress, kind rpc.Kind) (*rpc.Stream, error) {
-	addr, incarnation, err := transport.SplitAddress(to)
+func (t *Transport) stream(to transport.NodeID, kind rpc.Kind) (*rpc.Stream, error) {
+	addr, incarnation, err := to.Split()
 	if err != nil {
 		return nil, err
 	}
@@ -184,9 +184,10 @@ func isHeartbeat(q *raft.AppendEntriesRequest) bool {
 // If the follower is unreachable, AppendEntries waits for as long as this node is the leader and the
 // follower is a member. Returning an error would make Raft back off for up to 10 s, even if the follower
 // returned sooner.
-func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, q *raft.AppendEntriesRequest,
+func (t *Transport) AppendEntries(server raft.ServerID, address raft.ServerAddress, q *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) (err error) {
 	defer panics.CatchError(t.cfg.Fail, &err)
+	id, target := transport.NodeID(server), transport.NodeID(address)
 	if isHeartbeat(q) {
 		r, err := t.call(t.ctx, target, rpc.KindHeartbeat, &request{cluster: t.cfg.Cluster(), term: q.Term})
 		if r.toAppendResponse(resp); err == nil {
@@ -213,7 +214,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, q
 }
 
 // appendOnce sends q and waits for the response, for as long as this node replicates to the follower.
-func (t *Transport) appendOnce(id raft.ServerID, target raft.ServerAddress, q *raft.AppendEntriesRequest,
+func (t *Transport) appendOnce(id, target transport.NodeID, q *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
 	stream, err := t.stream(target, rpc.KindAppend)
 	if err != nil {
@@ -256,7 +257,7 @@ func (t *Transport) mayBeStarting(err error) bool {
 }
 
 // callVoter is like call, but retries for up to callTimeout while the recipient may be starting its replica.
-func (t *Transport) callVoter(to raft.ServerAddress, kind rpc.Kind, q *request) (reply, error) {
+func (t *Transport) callVoter(to transport.NodeID, kind rpc.Kind, q *request) (reply, error) {
 	for start := time.Now(); ; wait.Sleep(t.ctx, startRetryInterval) {
 		r, err := t.call(t.ctx, to, kind, q)
 		if !t.mayBeStarting(err) || time.Since(start) > callTimeout {
@@ -266,8 +267,8 @@ func (t *Transport) callVoter(to raft.ServerAddress, kind rpc.Kind, q *request) 
 }
 
 // call sends a request without entries and waits for the response.
-func (t *Transport) call(ctx context.Context, to raft.ServerAddress, kind rpc.Kind, q *request) (reply, error) {
-	addr, incarnation, err := transport.SplitAddress(to)
+func (t *Transport) call(ctx context.Context, to transport.NodeID, kind rpc.Kind, q *request) (reply, error) {
+	addr, incarnation, err := to.Split()
 	if err != nil {
 		return reply{}, err
 	}
@@ -281,8 +282,8 @@ func (t *Transport) call(ctx context.Context, to raft.ServerAddress, kind rpc.Ki
 }
 
 // sendSnapshot sends a snapshot on a dedicated connection.
-func (t *Transport) sendSnapshot(to raft.ServerAddress, q rpc.Body, content io.Reader, size int64) ([]byte, error) {
-	addr, incarnation, err := transport.SplitAddress(to)
+func (t *Transport) sendSnapshot(to transport.NodeID, q rpc.Body, content io.Reader, size int64) ([]byte, error) {
+	addr, incarnation, err := to.Split()
 	if err != nil {
 		return nil, err
 	}
@@ -306,7 +307,7 @@ func (t *Transport) RequestVote(_ raft.ServerID, target raft.ServerAddress, q *r
 	if q.LeadershipTransfer {
 		transfer = 1
 	}
-	r, err := t.callVoter(target, rpc.KindVote, &request{
+	r, err := t.callVoter(transport.NodeID(target), rpc.KindVote, &request{
 		cluster:   t.cfg.Cluster(),
 		term:      q.Term,
 		fields:    [3]uint64{q.LastLogIndex, q.LastLogTerm, transfer},
@@ -328,7 +329,7 @@ func (t *Transport) RequestPreVote(_ raft.ServerID, target raft.ServerAddress, q
 	if t.suspended() {
 		return errSuspended
 	}
-	r, err := t.call(t.ctx, target, rpc.KindPreVote, &request{
+	r, err := t.call(t.ctx, transport.NodeID(target), rpc.KindPreVote, &request{
 		cluster:   t.cfg.Cluster(),
 		term:      q.Term,
 		fields:    [3]uint64{q.LastLogIndex, q.LastLogTerm},
@@ -343,10 +344,10 @@ func (t *Transport) RequestPreVote(_ raft.ServerID, target raft.ServerAddress, q
 // If the follower is unreachable, InstallSnapshot waits for it as [Transport.AppendEntries] does, but first
 // closes the snapshot to release its memory. When the follower returns, InstallSnapshot fails, and Raft
 // immediately retries with a fresh snapshot.
-func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, q *raft.InstallSnapshotRequest,
-	resp *raft.InstallSnapshotResponse,
-	snapshot io.Reader) (err error) {
+func (t *Transport) InstallSnapshot(server raft.ServerID, address raft.ServerAddress, q *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse, snapshot io.Reader) (err error) {
 	defer panics.CatchError(t.cfg.Fail, &err)
+	id, target := transport.NodeID(server), transport.NodeID(address)
 	if err := t.awaitFollower(id, target, q.Term, snapshot); err != nil {
 		return err
 	}
@@ -380,8 +381,8 @@ func (r *countingReader) Read(b []byte) (int, error) {
 
 // awaitFollower returns nil if the follower is reachable. Otherwise it closes the snapshot, waits for the
 // follower, and returns an error.
-func (t *Transport) awaitFollower(id raft.ServerID, target raft.ServerAddress, term uint64, snapshot io.Reader) error {
-	addr, _, err := transport.SplitAddress(target)
+func (t *Transport) awaitFollower(id, target transport.NodeID, term uint64, snapshot io.Reader) error {
+	addr, _, err := target.Split()
 	if err != nil {
 		return err
 	}
@@ -406,14 +407,14 @@ func (t *Transport) awaitFollower(id raft.ServerID, target raft.ServerAddress, t
 func (t *Transport) TimeoutNow(_ raft.ServerID, target raft.ServerAddress, _ *raft.TimeoutNowRequest,
 	_ *raft.TimeoutNowResponse) (err error) {
 	defer panics.CatchError(t.cfg.Fail, &err)
-	if target == t.cfg.Self {
+	if target == t.LocalAddr() {
 		return t.Campaign(t.ctx)
 	}
-	return t.RequestCampaign(t.ctx, target, t.cfg.Term())
+	return t.RequestCampaign(t.ctx, transport.NodeID(target), t.cfg.Term())
 }
 
 // RequestCampaign makes another node campaign immediately, if that node is still in the given term.
-func (t *Transport) RequestCampaign(ctx context.Context, target raft.ServerAddress, term uint64) error {
+func (t *Transport) RequestCampaign(ctx context.Context, target transport.NodeID, term uint64) error {
 	_, err := t.call(ctx, target, rpc.KindCampaign, &request{cluster: t.cfg.Cluster(), term: term})
 	return err
 }

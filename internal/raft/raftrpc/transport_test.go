@@ -169,7 +169,9 @@ func TestAppendWaitsForFollower(t *testing.T) {
 	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		n, replicating := new(network), true
-		a := n.add(t, "a", func(c *Config) { c.Replicates = func(raft.ServerID, uint64) bool { return replicating } })
+		a := n.add(t, "a", func(c *Config) {
+			c.Replicates = func(transport.NodeID, uint64) bool { return replicating }
+		})
 		b := n.add(t, "b")
 		b.fakeRaft(t, accept)
 		n.SetDown("b", true)
@@ -422,8 +424,8 @@ func TestNonMembersAreRejected(t *testing.T) {
 		n := new(network)
 		a, x := n.add(t, "a"), n.add(t, "x")
 		b := n.add(t, "b", func(c *Config) {
-			c.IsMember = func(sender raft.ServerID, mayBlock bool) bool {
-				return mayBlock && sender == raft.ServerID(a.LocalAddr())
+			c.IsMember = func(sender transport.NodeID, mayBlock bool) bool {
+				return mayBlock && sender == a.cfg.Self
 			}
 		})
 		b.fakeRaft(t, accept)
@@ -495,7 +497,7 @@ func TestConfirmReturnsAfterLastResponse(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if a.ConfirmLeadership(ctx, []raft.ServerAddress{b.LocalAddr(), c.LocalAddr()}, 7, 1) || ctx.Err() != nil {
+		if a.ConfirmLeadership(ctx, []transport.NodeID{b.cfg.Self, c.cfg.Self}, 7, 1) || ctx.Err() != nil {
 			t.Errorf("ConfirmLeadership succeeded or timed out (%v), want it to fail immediately", ctx.Err())
 		}
 	})
@@ -564,7 +566,7 @@ func TestLargeEntryNeedsAdmission(t *testing.T) {
 				n.Rate = 100_000
 				a := n.add(t, "a", func(cfg *Config) { cfg.Cluster = func() transport.ClusterID { return c.cluster } })
 				b := n.add(t, "b", func(cfg *Config) {
-					cfg.IsMember = func(_ raft.ServerID, mayBlock bool) bool { return mayBlock && c.member }
+					cfg.IsMember = func(_ transport.NodeID, mayBlock bool) bool { return mayBlock && c.member }
 				})
 				b.fakeRaft(t, accept)
 				send := func() error {

@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -36,8 +34,8 @@ type Sender struct {
 	Origin      uint64 // the node's Config.Origin
 }
 
-// ID returns the node's Raft server ID. The node need not be in any Raft configuration.
-func (s Sender) ID() raft.ServerID { return raft.ServerID(transport.Address(s.Addr, s.Incarnation)) }
+// ID returns the node's ID. The node need not be a member of any cluster.
+func (s Sender) ID() transport.NodeID { return transport.NewNodeID(s.Addr, s.Incarnation) }
 
 // Incoming is a request from a peer. The handler must call [Incoming.Respond] or [Incoming.Reject] once,
 // possibly after it has returned. If the sender will cancel the request instead of waiting for a response,
