@@ -8,7 +8,7 @@ import (
 )
 
 // To fail fast, as in gRPC, means to return an error instead of waiting for a leader that cannot be
-// elected. Calls fail fast while Queue.QuorumLost reports true. [Queue.Do] and [Queue.Barrier] check that
+// elected. Calls fail fast while Config.QuorumLost reports true. [Queue.Do] and [Queue.Barrier] check that
 // themselves. Other code that waits for a leader must use [Queue.FailFast] or [Queue.UntilQuorumLost].
 
 type waitForLeaderKey struct{}
@@ -28,7 +28,7 @@ var errFailFast = fmt.Errorf("%w: %w", errs.ErrNoLeader, errs.ErrQuorumLost)
 // FailFast returns an error that wraps [errs.ErrNoLeader] if a call with this context must not wait
 // for a leader. Otherwise it returns nil.
 func (q *Queue) FailFast(ctx context.Context) error {
-	if q.QuorumLost != nil && q.QuorumLost() && !waitsForLeader(ctx) {
+	if q.cfg.QuorumLost != nil && q.cfg.QuorumLost() && !waitsForLeader(ctx) {
 		return errFailFast
 	}
 	return nil

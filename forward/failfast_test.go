@@ -15,7 +15,7 @@ import (
 // newFailFastTest returns a queue, and the flag that marks its quorum as lost.
 func newFailFastTest(t *testing.T) (*queueTest, *atomic.Bool) {
 	b, lost := newQueueTest(t), new(atomic.Bool)
-	b.QuorumLost = lost.Load
+	b.cfg.QuorumLost = lost.Load
 	b.leaderKnown.Store(true) // in a partition, a leader can be known although the quorum is lost
 	return b, lost
 }
@@ -92,7 +92,7 @@ func TestOnlyExemptCallsWaitWhileTheQuorumIsLost(t *testing.T) {
 func TestCallThatMissesTheInterruptFailsFast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, lost := newFailFastTest(t)
-		b.QuorumLost = func() bool { return lost.Swap(true) }
+		b.cfg.QuorumLost = func() bool { return lost.Swap(true) }
 		start := time.Now()
 		_, err := b.Do(t.Context(), 10, set)
 		b.checkFailedFast(err, start, errs.ErrNoLeader)

@@ -33,27 +33,34 @@ const (
 	manyReaders = 8
 )
 
-// A Queue batches the operations submitted on this node and tracks them until they complete. It
-// keeps each batch until the batch is applied or all of its callers have given up. It is safe for
-// concurrent use.
-type Queue struct {
+// Config configures a [Queue].
+type Config struct {
+	// Clock tracks the cluster time.
+	Clock *clock.Clock
+	// Timeout applies to calls whose context has no deadline.
+	Timeout time.Duration
+	// MaxEntrySize returns the maximum size of a log entry in bytes. If it is nil, there is no limit.
+	MaxEntrySize func() int64
 	// OnRemoteApply is called with the log index at which another node applied one of the queue's batches. It
 	// may be nil if this node applies all of them itself.
 	OnRemoteApply func(index uint64)
+	// QuorumLost, if not nil, reports whether the cluster has lost its quorum, in which case calls fail
+	// instead of waiting for a leader. It must not block or use the queue.
+	QuorumLost func() bool
 	// Metrics, if not nil, records the latency of operations.
 	Metrics *metrics.Node
 	// Fail is called to stop the node after a panic.
 	Fail func(error)
-	// QuorumLost, if not nil, reports whether the cluster has lost its quorum, in which case calls fail
-	// instead of waiting for a leader. It must not block or use the queue.
-	QuorumLost func() bool
+}
 
-	clock        *clock.Clock
-	wake         chan struct{} // signaled when the sender has work
-	queueBytes   *semaphore.Weighted
-	timeout      time.Duration
-	maxEntrySize func() int64 // returns the maximum size of a log entry
-	leaderKnown  atomic.Bool
+// A Queue batches the operations submitted on this node and tracks them until they complete. It
+// keeps each batch until the batch is applied or all of its callers have given up. It is safe for
+// concurrent use.
+type Queue struct {
+	cfg         Config
+	wake        chan struct{} // signaled when the sender has work
+	queueBytes  *semaphore.Weighted
+	leaderKnown atomic.Bool
 
 	mu          sync.Mutex // guards the fields below, and every queued batch
 	batches     []*batch   // in sequence order; see openBatch
@@ -68,26 +75,22 @@ type Queue struct {
 	sweepAt time.Time   // when sweeper fires; zero if it is stopped
 }
 
-// NewQueue returns an empty Queue. The timeout applies to calls whose context has no deadline. The
-// maxEntrySize function returns the maximum size of a log entry in bytes; if it is nil, there is no
-// limit.
-func NewQueue(clock *clock.Clock, timeout time.Duration, maxEntrySize func() int64) *Queue {
-	if maxEntrySize == nil {
-		maxEntrySize = func() int64 { return math.MaxInt64 }
+// NewQueue returns an empty Queue.
+func NewQueue(cfg Config) *Queue {
+	if cfg.MaxEntrySize == nil {
+		cfg.MaxEntrySize = func() int64 { return math.MaxInt64 }
 	}
 	q := &Queue{
-		clock:           clock,
+		cfg:             cfg,
 		wake:            make(chan struct{}, 1),
 		queueBytes:      semaphore.NewWeighted(maxQueueBytes),
-		timeout:         timeout,
-		maxEntrySize:    maxEntrySize,
 		nextSeq:         1,
 		failFastCancels: make(map[context.Context]context.CancelCauseFunc),
 	}
-	if clock.OnKnown == nil { // otherwise the sender polls the clock
-		clock.OnKnown = func() { wait.Notify(q.wake) }
+	if cfg.Clock.OnKnown == nil { // otherwise the sender polls the clock
+		cfg.Clock.OnKnown = func() { wait.Notify(q.wake) }
 	}
-	q.sweeper = panics.AfterFunc(func(err error) { q.Fail(err) }, time.Hour, q.sweep)
+	q.sweeper = panics.AfterFunc(cfg.Fail, time.Hour, q.sweep)
 	q.sweeper.Stop()
 	return q
 }
@@ -104,7 +107,7 @@ func (q *Queue) add(d deadline, size int, encode Encode, c constraints) (*batch,
 	if q.closeErr != nil {
 		return nil, 0, nil, q.closeErr
 	}
-	maxBytes := int(min(maxBatchBytes, q.maxEntrySize()/2))
+	maxBytes := int(min(maxBatchBytes, q.cfg.MaxEntrySize()/2))
 	b, later := q.openBatch(optional)
 	overflows := optional && b != nil && len(b.ops)+size > command.OptionalBatchSize
 	if b != nil && (size >= maxBytes || overflows || c != constraints{}) {
@@ -202,7 +205,7 @@ func (q *Queue) sentLocally(first uint64) *leaderConn {
 // resolve delivers a batch's results to its callers. A caller may immediately read what it wrote, so
 // resolve first advances the clock against which reads check expiry to the batch's timestamp.
 func (q *Queue) resolve(b *batch, results []command.Result, timestamp int64) {
-	q.clock.ObserveOwnWrite(timestamp)
+	q.cfg.Clock.ObserveOwnWrite(timestamp)
 	b.results, b.timestamp = results, timestamp
 	q.recordLatency(b)
 	q.drop(b)
@@ -217,11 +220,11 @@ func (q *Queue) recordLatency(b *batch) {
 		n--
 	}
 	switch {
-	case q.Metrics == nil || n == 0:
+	case q.cfg.Metrics == nil || n == 0:
 	case b.inFlight != nil && b.inFlight.conn.stream == nil:
-		q.Metrics.LeaderWrites.Add(time.Since(b.At), n)
+		q.cfg.Metrics.LeaderWrites.Add(time.Since(b.At), n)
 	default:
-		q.Metrics.FollowerWrites.Add(time.Since(b.At), n)
+		q.cfg.Metrics.FollowerWrites.Add(time.Since(b.At), n)
 	}
 }
 
@@ -246,7 +249,7 @@ func (q *Queue) firstPending() uint64 {
 func (q *Queue) newBatch(now time.Time) *batch {
 	b := &batch{
 		first:        q.nextSeq,
-		startTime:    startTime{Moment: Moment{At: now, Elapsed: q.clock.Source.Elapsed()}},
+		startTime:    startTime{Moment: Moment{At: now, Elapsed: q.cfg.Clock.Source.Elapsed()}},
 		barrierIndex: -1,
 		woken:        make(chan struct{}),
 	}

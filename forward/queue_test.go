@@ -24,7 +24,7 @@ type queueTest struct {
 func newQueueTest(t *testing.T) *queueTest {
 	clock := clock.New(bubbleClock{time.Now()})
 	clock.Start(int64(time.Hour))
-	return &queueTest{T: t, Queue: NewQueue(clock, time.Minute, nil), conn: new(leaderConn)}
+	return &queueTest{T: t, Queue: NewQueue(Config{Clock: clock, Timeout: time.Minute}), conn: new(leaderConn)}
 }
 
 // bubbleClock is the clock of a synctest bubble.
@@ -366,7 +366,7 @@ func TestClosedQueueRejectsOperations(t *testing.T) {
 func TestTimeoutCountsFromTheBatchBase(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newQueueTest(t)
-		start := b.clock.Now()
+		start := b.cfg.Clock.Now()
 		b.call(10*time.Second, set, ignore)
 		time.Sleep(3 * time.Second)
 		b.call(10*time.Second, set, ignore)

@@ -21,11 +21,9 @@ const (
 // A Sender sends the batches of a [Queue] to the leader. After a leader change, it resends the
 // outstanding batches to the new leader.
 type Sender struct {
-	// OnRejected, if not nil, is called when a leader rejects a batch or is unreachable.
-	OnRejected func(Leader)
-
-	queue  *Queue
-	leader func() (Leader, bool)
+	queue      *Queue
+	leader     func() (Leader, bool)
+	onRejected func(Leader)
 
 	backoff    time.Duration // the current backoff
 	retryAt    time.Time     // when the backoff expires
@@ -36,9 +34,9 @@ type Sender struct {
 }
 
 // NewSender returns a Sender for queue. The leader function returns the current leader, or false if
-// none is known.
-func NewSender(queue *Queue, leader func() (Leader, bool)) *Sender {
-	return &Sender{queue: queue, leader: leader}
+// none is known. onRejected, if not nil, is called when a leader rejects a batch or is unreachable.
+func NewSender(queue *Queue, leader func() (Leader, bool), onRejected func(Leader)) *Sender {
+	return &Sender{queue: queue, leader: leader, onRejected: onRejected}
 }
 
 // Run sends batches until ctx is done.
@@ -74,7 +72,7 @@ func (s *Sender) step() time.Duration {
 	if !ok {
 		return maxBackoff
 	}
-	if _, ok := s.queue.clock.LowerBound(); !ok {
+	if _, ok := s.queue.cfg.Clock.LowerBound(); !ok {
 		return minBackoff
 	}
 	if left := time.Until(s.retryAt); left > 0 && slices.Contains(s.rejectedBy, leader) {
@@ -98,7 +96,7 @@ func (s *Sender) sendAll(c *leaderConn) bool {
 		if a == nil {
 			return !c.newlyRejected()
 		}
-		if c.send(a); failpoint.At("operations sent", s.queue.clock.Source) {
+		if c.send(a); failpoint.At("operations sent", s.queue.cfg.Clock.Source) {
 			s.disconnect()
 			return false
 		}
@@ -111,8 +109,8 @@ func (s *Sender) sendAll(c *leaderConn) bool {
 // backOff returns the delay after a rejection. It doubles while the same leader keeps rejecting, and does
 // not apply to a new leader.
 func (s *Sender) backOff(from Leader) time.Duration {
-	if s.OnRejected != nil {
-		s.OnRejected(from)
+	if s.onRejected != nil {
+		s.onRejected(from)
 	}
 	if time.Since(s.retryAt) > maxBackoff {
 		s.rejectedBy = nil

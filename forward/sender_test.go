@@ -44,7 +44,7 @@ func newFollower(t *testing.T, decide func(command.Batch) command.Rejection) *fo
 	ctx, cancel := context.WithCancel(context.Background())
 	sender := NewSender(f.Queue, func() (Leader, bool) {
 		return Leader{Addr: "b", Incarnation: f.leader.Incarnation, Origin: f}, true
-	})
+	}, nil)
 	var running sync.WaitGroup
 	running.Go(func() { sender.Run(ctx) })
 	t.Cleanup(func() { cancel(); running.Wait() })
@@ -130,7 +130,8 @@ func TestWithheldBatchIsResentPromptly(t *testing.T) {
 		}}
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
-		running.Go(func() { NewSender(q.Queue, func() (Leader, bool) { return Leader{Origin: self}, true }).Run(ctx) })
+		sender := NewSender(q.Queue, func() (Leader, bool) { return Leader{Origin: self}, true }, nil)
+		running.Go(func() { sender.Run(ctx) })
 		defer running.Wait()
 		defer cancel()
 		q.call(time.Minute, set, func(_ Outcome, err error) { q.checkError(err) })

@@ -71,7 +71,7 @@ func TestOwnWriteInSnapshotIsReadable(t *testing.T) {
 		leader := recordingLeader{batches: make(chan command.Batch, 1)}
 		sender := forward.NewSender(g.Writes, func() (forward.Leader, bool) {
 			return forward.Leader{Origin: leader}, true
-		})
+		}, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { sender.Run(ctx) })
