@@ -28,8 +28,8 @@ type fixture struct {
 
 // fixtureValues are the stable store values in a fixture.
 var fixtureValues = map[string]string{
-	voteTermKey: "\x00\x00\x00\x00\x00\x00\x00\x09",
-	voteKey:     "node-one",
+	VoteTermKey: "\x00\x00\x00\x00\x00\x00\x00\x09",
+	VoteKey:     "node-one",
 	TermKey:     "\x00\x00\x00\x00\x00\x00\x00\x09",
 }
 
@@ -248,9 +248,9 @@ func TestOpenRejectsStaleVote(t *testing.T) {
 	dir := t.TempDir()
 	s := newFixture(t, dir)
 	stored := func(vote string) []byte {
-		return binary.BigEndian.AppendUint32([]byte(vote), valueChecksum([]byte(voteKey), []byte(vote)))
+		return binary.BigEndian.AppendUint32([]byte(vote), valueChecksum([]byte(VoteKey), []byte(vote)))
 	}
-	file := bytes.ReplaceAll(s.file, stored(fixtureValues[voteKey]), stored("node-two"))
+	file := bytes.ReplaceAll(s.file, stored(fixtureValues[VoteKey]), stored("node-two"))
 	if outcome := s.open(t, dir, "an old vote", file); outcome != "rejected" {
 		t.Errorf("file with an old vote was %s, want rejected", outcome)
 	}
@@ -339,7 +339,7 @@ func TestCorruptionWhileOpen(t *testing.T) {
 			if len(failed) == 0 || !strings.Contains(failed[0].Error(), path) {
 				t.Errorf("OnFailure got %v, want an error that names the file", failed)
 			}
-			if err := d.Set([]byte(voteKey), []byte("x")); err == nil {
+			if err := d.Set([]byte(VoteKey), []byte("x")); err == nil {
 				t.Error("stored a vote in a corrupt file")
 			}
 			if err := d.SetUint64([]byte(TermKey), 10); err != nil {

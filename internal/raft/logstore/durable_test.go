@@ -243,7 +243,7 @@ func TestVoteDoesNotWaitForReadersOfCorruptFile(t *testing.T) {
 	reader.Go(func() { _ = d.GetLog(1, new(raft.Log)) })
 	<-s.reading
 	failed := make(chan error, 1)
-	go func() { failed <- d.Set([]byte(voteKey), nil) }()
+	go func() { failed <- d.Set([]byte(VoteKey), nil) }()
 	select {
 	case err = <-failed:
 	case <-time.After(10 * time.Second):
@@ -281,17 +281,17 @@ func TestOnFullIsCalledAboveLimit(t *testing.T) {
 func TestValues(t *testing.T) {
 	dir := t.TempDir()
 	d := open(t, dir, true)
-	if err := errors.Join(d.SetUint64([]byte(TermKey), 7), d.Set([]byte(voteKey), []byte("node-one"))); err != nil {
+	if err := errors.Join(d.SetUint64([]byte(TermKey), 7), d.Set([]byte(VoteKey), []byte("node-one"))); err != nil {
 		t.Fatal(err)
 	}
 	d = reopen(t, d, dir)
 	if term, err := d.GetUint64([]byte(TermKey)); err != nil || term != 7 {
 		t.Errorf("stored term = %d, %v; want 7", term, err)
 	}
-	if vote, err := d.Get([]byte(voteKey)); err != nil || string(vote) != "node-one" {
+	if vote, err := d.Get([]byte(VoteKey)); err != nil || string(vote) != "node-one" {
 		t.Errorf("stored vote = %q, %v; want node-one", vote, err)
 	}
-	if term, err := d.GetUint64([]byte(voteTermKey)); err != nil || term != 0 {
+	if term, err := d.GetUint64([]byte(VoteTermKey)); err != nil || term != 0 {
 		t.Errorf("vote term before any vote = %d, %v; want 0", term, err)
 	}
 	if _, err := d.GetUint64([]byte("other")); err == nil || err.Error() != "not found" {
@@ -314,7 +314,7 @@ func TestFailedTermWriteStopsNode(t *testing.T) {
 	if err := d.SetUint64([]byte(TermKey), 1); err != nil || failed == nil {
 		t.Errorf("SetUint64() = %v, OnFailure got %v; want nil and a reported failure", err, failed)
 	}
-	if err := d.Set([]byte(voteKey), nil); err == nil {
+	if err := d.Set([]byte(VoteKey), nil); err == nil {
 		t.Error("no error for a vote that was not written")
 	}
 }
@@ -329,10 +329,10 @@ func TestCorruptVoteStopsNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.Close()
-	if err := d.store.Set([]byte(voteKey), []byte("a vote without a checksum")); err != nil {
+	if err := d.store.Set([]byte(VoteKey), []byte("a vote without a checksum")); err != nil {
 		t.Fatal(err)
 	}
-	if vote, err := d.Get([]byte(voteKey)); !errors.Is(err, ErrCorrupt) || failed == nil {
+	if vote, err := d.Get([]byte(VoteKey)); !errors.Is(err, ErrCorrupt) || failed == nil {
 		t.Errorf("Get() = %q, %v, OnFailure got %v; want ErrCorrupt and a reported failure", vote, err, failed)
 	}
 }

@@ -68,8 +68,8 @@ func TestOpenRejectsCorruptPages(t *testing.T) {
 			"out of range"},
 		{"a key is misplaced", pages(leafPage, func(p []byte) { p[headerSize+4]++ }), "invalid offset"},
 		{"the term's key is corrupt", replace(TermKey, "CurrentTesm"), TermKey},
-		{"the vote term's key is corrupt", replace(voteTermKey, "LastVoteTesm"), voteTermKey},
-		{"the vote's key is corrupt", replace(voteKey, "LastVoteCane"), voteKey},
+		{"the vote term's key is corrupt", replace(VoteTermKey, "LastVoteTesm"), VoteTermKey},
+		{"the vote's key is corrupt", replace(VoteKey, "LastVoteCane"), VoteKey},
 		{"the log bucket's name is corrupt", replace("logs", "logt"), "tail record"},
 		{"the first meta page is stale", func(file []byte) []byte {
 			return append(bytes.Clone(s.old[:os.Getpagesize()]), file[os.Getpagesize():]...)

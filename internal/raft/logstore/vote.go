@@ -17,7 +17,7 @@ type orderedVotes struct {
 
 // SetUint64 implements raft.StableStore. It holds back the term of a vote until Set has stored the candidate.
 func (s *orderedVotes) SetUint64(key []byte, n uint64) error {
-	if string(key) != voteTermKey {
+	if string(key) != VoteTermKey {
 		return s.StableStore.SetUint64(key, n)
 	}
 	s.term = n
@@ -26,8 +26,8 @@ func (s *orderedVotes) SetUint64(key []byte, n uint64) error {
 
 // Set implements raft.StableStore. After the candidate of a vote, it stores the vote's term.
 func (s *orderedVotes) Set(key, value []byte) error {
-	if err := s.StableStore.Set(key, value); err != nil || string(key) != voteKey {
+	if err := s.StableStore.Set(key, value); err != nil || string(key) != VoteKey {
 		return err
 	}
-	return s.StableStore.SetUint64([]byte(voteTermKey), s.term)
+	return s.StableStore.SetUint64([]byte(VoteTermKey), s.term)
 }
