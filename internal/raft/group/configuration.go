@@ -35,26 +35,6 @@ func (r *Replica) isKnownServer(sender transport.NodeID, mayQuery bool) bool {
 // Suffrage returns this node's suffrage, or false if it is not in the configuration.
 func (r *Replica) Suffrage() (raft.ServerSuffrage, bool) { return r.Servers().Suffrage(r.ID()) }
 
-// bypassVoterCheck rewrites a vote request so that Raft judges the candidate by its log alone, as the Raft
-// paper specifies. hashicorp/raft also rejects a candidate that is not a voter in the local configuration,
-// which may be stale.
-//
-// Suppose that A leads A, B and C, and promotes C after C has restarted. The promotion commits on A and C,
-// and A crashes before B receives it. B's log is too short to win C's vote, so if B rejected C, there would
-// be no leader until A returned. If A returned without its data, everything would be lost.
-func (r *Replica) bypassVoterCheck(message any) {
-	switch req := message.(type) {
-	case *raft.RequestVoteRequest:
-		req.ID = nil // Raft then skips the check
-	case *raft.RequestPreVoteRequest:
-		for _, s := range r.Servers() {
-			if s.Suffrage == raft.Voter {
-				req.ID = []byte(s.ID) // claim the ID of any voter to pass the check; Raft otherwise uses the address
-			}
-		}
-	}
-}
-
 // EnableVoting allows a replica that resumed from its data directory to vote and campaign. Until then, it
 // does neither.
 func (r *Replica) EnableVoting() { r.mayVote.Store(true) }

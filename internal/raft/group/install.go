@@ -224,7 +224,7 @@ func (m *stateMachine) intercept(message any) (raft.RPCResponse, bool) {
 				NoRetryBackoff: req.PrevLogEntry > 0,
 			}}, true
 		}
-		m.normalizeAppend(req)
+		raftrpc.NormalizeAppend(req, m.log, m.applied)
 	}
 	return raft.RPCResponse{}, false
 }
@@ -250,32 +250,6 @@ func (m *stateMachine) checkSnapshot(req *raft.InstallSnapshotRequest) (included
 	}
 	m.snapshotTooOld = !matches && req.LastLogIndex <= m.lastPosition().Index
 	return false, m.snapshotTooOld
-}
-
-// normalizeAppend rewrites an append so that Raft handles it as section 5.3 of the Raft paper requires.
-//
-//   - An append says nothing about the entries after its last one, which may come from a previous leader.
-//     Raft would consider them committed if the leader's commit index is high enough.
-//   - Everything before the first entry of the log is committed. If the append starts earlier, Raft would
-//     fail to find those entries and reject it. The leader would then back up until it sends a snapshot,
-//     over and over.
-func (m *stateMachine) normalizeAppend(req *raft.AppendEntriesRequest) {
-	req.LeaderCommitIndex = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
-	skip := func(end uint64) { req.Entries = req.Entries[min(end-req.PrevLogEntry, uint64(len(req.Entries))):] }
-	first, err := m.log.FirstIndex()
-	switch {
-	case err != nil:
-	case first > req.PrevLogEntry:
-		skip(first - 1)
-		req.PrevLogEntry, req.PrevLogTerm = 0, 0
-	case first == 0:
-		// Call applied only if the log is empty. It waits for a running Apply, which would block this
-		// connection and the leader's heartbeats on it.
-		if applied := m.applied(); applied.Index > req.PrevLogEntry {
-			skip(applied.Index)
-			req.PrevLogEntry, req.PrevLogTerm = applied.Index, applied.Term
-		}
-	}
 }
 
 // needsSnapshot reports whether this node must request a snapshot: its state was dropped or the last

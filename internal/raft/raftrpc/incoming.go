@@ -270,18 +270,6 @@ func (t *Transport) callLocal(ctx context.Context, message any, content io.Reade
 	}
 }
 
-// announceLeader makes Raft become a follower of a snapshot's sender before the snapshot is received.
-//
-// This works around a bug in raft 1.7 and 1.8. Suppose a partitioned node has become a candidate, and the
-// first message from its term's leader is a snapshot. Raft records the leader but remains a candidate. If
-// the transfer then fails and the leader dies, the node rejects every vote request, because it believes
-// that there is a leader, and only a follower ever times out on its leader. A three-node cluster then never
-// elects a leader again.
-func (t *Transport) announceLeader(q *raft.InstallSnapshotRequest) error {
-	_, err := t.callLocal(t.ctx, &raft.AppendEntriesRequest{RPCHeader: q.RPCHeader, Term: q.Term}, nil)
-	return err
-}
-
 // awaitLogSpace waits up to maxSpaceWait until the log can hold the entries of q. It returns true if that
 // requires blocking and mayBlock is false. Raft stores entries immediately and compacts later, so without
 // this wait, the log would exceed its memory limit whenever compaction is delayed by as little as 25 ms.

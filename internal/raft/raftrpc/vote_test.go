@@ -1,4 +1,4 @@
-package logstore
+package raftrpc
 
 import (
 	"errors"
@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 )
 
 // crashingStore simulates a crash: after a given number of successful writes, all writes fail.
@@ -26,7 +28,7 @@ func (s *crashingStore) Set(key, value []byte) error {
 }
 
 func (s *crashingStore) SetUint64(key []byte, n uint64) error {
-	if string(key) != TermKey { // Raft panics if that write fails
+	if string(key) != logstore.TermKey { // Raft panics if that write fails
 		if s.writes--; s.writes < 0 {
 			return errCrashed
 		}
