@@ -81,7 +81,7 @@ linters:
           files: [*engine, "!**/{manage,status}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/loader]
         kv:
-          files: [*engine, "!**/{manage,status,loader,local}/*"]
+          files: [*engine, "!**/{manage,status,loader}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/kv$]
         config:
           files: [*engine, "!**/{manage,status,loader,kv}/*"]

@@ -8,21 +8,22 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // IsDue reports whether an entry is due for a refresh. An entry becomes due at a pseudorandom point in the
 // last tenth of RefreshAfter, and at the latest when nine tenths of its TTL have elapsed. The randomness
 // spreads out the refreshes of keys that were loaded together. The point depends on the entry's key and
 // version, so all nodes agree on it.
-func (m *Map) IsDue(h *Hit) bool {
-	if m.RefreshAfter == 0 || !h.Found() || m.IsForeign(h.Format) {
+func (m *Map) IsDue(e group.Entry) bool {
+	if m.RefreshAfter == 0 || !e.Found() || m.IsForeign(e.Format) {
 		return false
 	}
-	earliest, latest := m.dueBetween(fsm.Birth(h.Birth), h.Expiry)
+	earliest, latest := m.dueBetween(fsm.Birth(e.Birth), e.Expiry)
 	if !m.Store.Node.Expired(earliest) {
 		return false
 	}
-	jitter, _ := bits.Mul64((xxhash.Sum64String(h.Key)^h.Version)*0x9e3779b97f4a7c15, uint64(latest-earliest))
+	jitter, _ := bits.Mul64((xxhash.Sum64String(e.Key)^e.Version)*0x9e3779b97f4a7c15, uint64(latest-earliest))
 	return m.Store.Node.Expired(latest - int64(jitter))
 }
 

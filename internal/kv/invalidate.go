@@ -78,7 +78,7 @@ func (m *Map) checkRemovals(keys []Key) ([][]Key, error) {
 		if err := key.Check(); err != nil {
 			return nil, err
 		}
-		i := partitionOf(key, len(batches))
+		i := key.ShardIndex(len(batches))
 		batches[i], sizes[i] = append(batches[i], key), sizes[i]+keySize(key.Encoded)
 		if len(shards) == len(batches) && sizes[i] > shards[i].Group.MaxOperation() {
 			return nil, shards[i].tooLargeError(sizes[i])
@@ -367,7 +367,7 @@ func (m *Map) remove(ctx context.Context, at position, keys []Key) (removed []st
 	}
 	batches, sizes := make([][]string, len(shards)), make([]int, len(shards))
 	for _, key := range keys {
-		i, size := partitionOf(key, len(shards)), keySize(key.Encoded)
+		i, size := key.ShardIndex(len(shards)), keySize(key.Encoded)
 		if sizes[i] == 0 || sizes[i]+size <= shards[i].Group.MaxOperation() { // keys that do not fit stay queued
 			batches[i], sizes[i] = append(batches[i], key.Encoded), sizes[i]+size
 		}

@@ -2,9 +2,12 @@ package kv
 
 import (
 	"fmt"
+	"math/bits"
 	"reflect"
 	"strings"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -67,6 +70,12 @@ func (k Key) clone() Key {
 		return Key{encoded, encoded}
 	}
 	return Key{encoded, strings.Clone(k.route)}
+}
+
+// ShardIndex returns the index of the key's shard among n.
+func (k Key) ShardIndex(n int) int {
+	i, _ := bits.Mul64(xxhash.Sum64String(k.route), uint64(n))
+	return int(i)
 }
 
 // Check returns ErrTooLarge if the key cannot be stored.

@@ -3,11 +3,9 @@ package kv
 import (
 	"context"
 	"errors"
-	"math"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -15,33 +13,9 @@ import (
 
 // This file implements the lookups of GetOrLoad, which treat an unresponsive cluster as a miss.
 
-// partitionTimeout is the maximum time that a lookup in a partitioned map waits for a response. It is long
-// enough for a partition to elect a new leader, because every lookup that times out causes a load.
-const partitionTimeout = time.Second
-
-// MaxResponseTimeout returns the maximum time that GetOrLoad waits for a response from the cluster.
-func (m *Map) MaxResponseTimeout() time.Duration {
-	if m.IsReplicated() || m.guarantee.Linearizable {
-		return lease.Timeout
-	}
-	return partitionTimeout
-}
-
-// ResponseTimeout returns how long GetOrLoad waits for a response from the cluster. left is the time until
-// the caller's deadline, most of which is reserved for the load function.
-func (m *Map) ResponseTimeout(left time.Duration) time.Duration {
-	if m.IsLocal() {
-		return min(lease.Timeout, left/4)
-	}
-	// A timeout turns a hit into a load, so even a caller with a short deadline spends up to half of it
-	// here.
-	return min(m.MaxResponseTimeout(), max(left/4, min(left/2, lease.Timeout)))
-}
-
-// Route returns one Hit per key, with only the key and its shard set. If the shards cannot be opened by the
-// deadline, each Hit refers to a placeholder shard whose Err is set. Route fails only for invalid
-// arguments.
-func (m *Map) Route(ctx context.Context, deadline time.Time, keys []Key) ([]Hit, error) {
+// Route returns the map's shards; see [Key.ShardIndex]. If they cannot be opened by the deadline, it returns a
+// single placeholder whose Err is set. Route fails only if the map's options are invalid.
+func (m *Map) Route(ctx context.Context, deadline time.Time) ([]*Shard, error) {
 	shards, err := m.router.current(), m.Store.Err()
 	if shards == nil && err == nil {
 		if err = errs.ErrNoLeader; m.Store.Node.Outage() == 0 {
@@ -57,17 +31,10 @@ func (m *Map) Route(ctx context.Context, deadline time.Time, keys []Key) ([]Hit,
 		shards = []*Shard{newShard(m.Store, nil, m.Target, m.Store.Node)}
 		shards[0].Err = err
 	}
-	hits := make([]Hit, len(keys))
-	for i, key := range keys {
-		if err := key.Check(); err != nil {
-			return nil, err
-		}
-		hits[i] = Hit{shards[partitionOf(key, len(shards))], group.Entry{Key: key.Encoded}}
-	}
-	return hits, nil
+	return shards, nil
 }
 
-// Probe looks up the hits that [Map.Route] returned, with the map's consistency, and fills in the entries
+// Probe looks up the key of each hit in its shard, with the map's consistency, and fills in the entries
 // that it finds. It does not update the hit and miss counters. It waits for other nodes until the deadline,
 // and reports false if they have not responded by then. It skips remote lookups in shards that have an
 // outage.
@@ -105,16 +72,17 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	return err == nil
 }
 
-// FindForeign fills in h from the local replica if the entry exists but was written with another schema
-// version, which [Typed.Get] reports as a miss.
-func (m *Map) FindForeign(h *Hit) {
-	if !m.mayReadLocally(h.Key) {
-		return
+// FindForeign returns the entry under key in the local replica if it was written with another schema version,
+// which [Typed.Get] reports as a miss.
+func (m *Map) FindForeign(key string) (e group.Entry, ok bool) {
+	if !m.mayReadLocally(key) {
+		return e, false
 	}
-	found := m.local.findVisible(h.Key)
-	if v := found.Value; v != nil && m.IsForeign(v.Format()) && !m.Store.Node.Expired(v.Expiry()) {
-		h.Entry = group.EntryOf(found.Entry, v)
+	found := m.local.findVisible(key)
+	if v := found.Value; v == nil || !m.IsForeign(v.Format()) || m.Store.Node.Expired(v.Expiry()) {
+		return e, false
 	}
+	return group.EntryOf(found.Entry, found.Value), true
 }
 
 // probeLocally tries to serve a lookup from this node's replica, and reports whether it could. The key is
@@ -122,7 +90,7 @@ func (m *Map) FindForeign(h *Hit) {
 func (m *Map) probeLocally(ctx context.Context, h *Hit, key string) bool {
 	switch s := h.Shard; {
 	case s.Part != nil:
-		if !m.IsEventual() {
+		if !m.isEventual() {
 			return false
 		}
 		filter := s.newTagFilter()
@@ -163,19 +131,11 @@ func (m *Map) IsReplicated() bool { return m.local != nil }
 // use [Typed.Get] for its lookup.
 func (m *Map) IsLocal() bool { return m.local != nil && !m.guarantee.Linearizable }
 
-// MaxStaleness returns how stale the result of GetOrLoad may be.
-func (m *Map) MaxStaleness() time.Duration {
-	switch {
-	case m.guarantee.Linearizable:
-		return 0
-	case m.guarantee.Bounded:
-		return m.guarantee.Staleness
-	}
-	return math.MaxInt64
-}
+// Guarantee returns the default consistency of the map's reads.
+func (m *Map) Guarantee() node.Guarantee { return m.guarantee }
 
-// IsEventual reports whether the map's lookups may be arbitrarily stale.
-func (m *Map) IsEventual() bool { return !m.guarantee.Linearizable && !m.guarantee.Bounded }
+// isEventual reports whether the map's lookups may be arbitrarily stale.
+func (m *Map) isEventual() bool { return !m.guarantee.Linearizable && !m.guarantee.Bounded }
 
 // isCurrent reports whether the local replica of a replicated map is recent enough for the map's
 // MaxStaleness.

@@ -66,7 +66,7 @@ func (m *Map) readLocally(key Key) (h Hit) {
 	if shards == nil || m.Store.Err() != nil {
 		return h
 	}
-	h.Shard = shards[partitionOf(key, len(shards))]
+	h.Shard = shards[key.ShardIndex(len(shards))]
 	if !h.Shard.Hides(key.Encoded) {
 		m.probeLocally(context.Background(), &h, key.Encoded)
 	}

@@ -4,11 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"math/bits"
 	"slices"
 	"sync/atomic"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -181,7 +178,7 @@ func (r *partitionRouter) locate(ctx context.Context, key Key, parts int) (int, 
 		return 0, err
 	}
 	if !r.unroutable {
-		return partitionOf(key, parts), nil
+		return key.ShardIndex(parts), nil
 	}
 	reads := make([]partition.KeyRead, parts)
 	for i := range reads {
@@ -198,12 +195,6 @@ func (r *partitionRouter) locate(ctx context.Context, key Key, parts int) (int, 
 			"not available", errs.ErrNotFound)
 	}
 	return i, nil
-}
-
-// partitionOf returns the index of a key's shard among n.
-func partitionOf(key Key, n int) int {
-	i, _ := bits.Mul64(xxhash.Sum64String(key.route), uint64(n))
-	return int(i)
 }
 
 // limits are the options that are divided among the partitions, with the minimum for each partition.

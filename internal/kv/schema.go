@@ -58,11 +58,18 @@ func (s *Store) EncodingOf(name string, latest uint8) value.Encoding {
 	return value.Msgpack
 }
 
-// HasSchemaOf reports whether m and other agree on the key and value types, the format and the use of tags,
-// so that a value loaded for one is valid for the other.
-func (m *Map) HasSchemaOf(other *Map) bool {
-	return m.Schema.ValueType == other.Schema.ValueType && m.Target.Format == other.Target.Format &&
-		m.Target.Type == other.Target.Type && m.HasTags() == other.HasTags()
+// A Signature identifies the key and value types of a map, its format and its use of tags. A value that was loaded
+// for one map is valid for another with an equal signature.
+type Signature struct {
+	valueType reflect.Type
+	format    command.Format
+	kind      command.MapType
+	hasTags   bool
+}
+
+// Signature returns the map's signature.
+func (m *Map) Signature() Signature {
+	return Signature{m.Schema.ValueType, m.Target.Format, m.Target.Type, m.HasTags()}
 }
 
 // IsForeign reports whether a value was written with another schema version. Such values and their entries
@@ -72,7 +79,7 @@ func (m *Map) IsForeign(f command.Format) bool { return m.Target.Format.Conflict
 // IsContested reports whether e is foreign, and a running process still uses its schema version, as during
 // a rolling upgrade. A load must not replace such an entry, or the old and new releases of the application
 // would keep replacing each other's values.
-func (m *Map) IsContested(e *group.Entry) bool {
+func (m *Map) IsContested(e group.Entry) bool {
 	return e.Found() && m.IsForeign(e.Format) && m.SchemaInUse(e.Format.Schema())
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 )
 
@@ -264,49 +263,4 @@ func (s *Shard) findVisible(key string) fsm.Found {
 // the shard's group.
 func (s *Shard) AwaitTagRemovals(ctx context.Context, deadline time.Time) bool {
 	return s.awaitPending(ctx, deadline, s.Store.tags.pending.tickets(s.tagPosition()))
-}
-
-// A TagCheck determines whether any tag of a loaded value has been invalidated since the load started.
-type TagCheck struct {
-	Hit          // only Shard and Tags are set
-	Since uint64 // the version of the shard's group when the load started
-
-	First uint64 // the version of the first invalidation after Since; 0 if there was none, 1 if the check failed
-	Now   uint64 // the version of the shard's group at the time of the check
-}
-
-// NewTagCheck returns a check for [CheckTags].
-func NewTagCheck(s *Shard, tags command.Tags, since uint64) *TagCheck {
-	c := &TagCheck{Since: since, First: 1}
-	c.Shard, c.Tags = s, tags
-	return c
-}
-
-// CheckTags fills in First and Now of each check. For a replicated map, it consults the local replica. For
-// a partitioned map, it asks the partition's leader.
-func CheckTags(ctx context.Context, timeout time.Duration, checks []*TagCheck) {
-	if len(checks) == 0 {
-		return
-	}
-	panics.ForEach(Split(checks), func(_ int, batch []*TagCheck) error {
-		switch s := batch[0].Shard; {
-		case s.Err != nil:
-		case s.Part == nil:
-			for _, c := range batch {
-				c.First, c.Now = s.Table.FirstInvalidation(c.Tags, c.Since)
-			}
-		case timeout > 0 && s.Outage() == 0:
-			// The leader would reject a value with more than MaxTags tags, so leave its check as failed.
-			batch = slices.DeleteFunc(batch, func(c *TagCheck) bool { return !c.Tags.Valid() })
-			tags, since := make([]command.Tags, len(batch)), make([]uint64, len(batch))
-			for i, c := range batch {
-				tags[i], since[i] = c.Tags, c.Since
-			}
-			first, now := s.Leases.FirstInvalidations(ctx, timeout, tags, since)
-			for i, version := range first {
-				batch[i].First, batch[i].Now = version, now
-			}
-		}
-		return nil
-	})
 }

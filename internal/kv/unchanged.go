@@ -40,8 +40,10 @@ func (s *Shard) Changes(ctx context.Context, timeout time.Duration, keys []strin
 }
 
 // LatestChanges is like [Shard.Changes], but includes all changes that were acknowledged before the call.
-// It reports false if it cannot confirm that within the timeout.
-func (m *Map) LatestChanges(ctx context.Context, timeout time.Duration, s *Shard, keys []string) (lease.Result, bool) {
+// It reports false if it cannot confirm that within the timeout. If eventual is set, the response of a partition's
+// leader suffices even if that leader may have been deposed.
+func (s *Shard) LatestChanges(ctx context.Context, timeout time.Duration, keys []string,
+	eventual bool) (lease.Result, bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var err error
@@ -49,8 +51,8 @@ func (m *Map) LatestChanges(ctx context.Context, timeout time.Duration, s *Shard
 	case s.Err != nil || timeout <= 0 || s.Outage() != 0:
 		return s.Changes(ctx, 0, keys), false
 	case s.Part == nil:
-		err = m.Store.Node.Reads.Barrier(ctx)
-	case !m.IsEventual(): // under Eventual consistency, a possibly deposed leader's response suffices
+		err = s.Store.Node.Reads.Barrier(ctx)
+	case !eventual:
 		_, err = s.Part.Writes.Barrier(ctx)
 	}
 	r := s.Changes(ctx, timeout, keys)
@@ -123,32 +125,35 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tags
 
 func (v Loaded) isRemoval() bool { return v.TTL == command.Remove }
 
-// routed is implemented by types that embed a [Hit].
-type routed interface{ hit() *Hit }
+// A TagCheck determines whether any tag of a loaded value has been invalidated since the load started.
+type TagCheck struct {
+	Tags  command.Tags
+	Since uint64 // the version of the shard's group when the load started
 
-func (h *Hit) hit() *Hit { return h }
-
-// Split groups keys by shard, in batches that fit into one lease request.
-func Split[T routed](all []T) (batches [][]T) {
-	var sizes []int // sizes[i] is the size of the keys and tags in batches[i], in bytes
-	for _, item := range all {
-		h, i := item.hit(), len(batches)-1
-		for i >= 0 && batches[i][0].hit().Shard != h.Shard {
-			i--
-		}
-		if i < 0 || len(batches[i]) == lease.MaxKeys || sizes[i] >= lease.MaxBytes {
-			i, batches, sizes = len(batches), append(batches, nil), append(sizes, 0)
-		}
-		batches[i], sizes[i] = append(batches[i], item), sizes[i]+len(h.Key)+len(h.Tags)
-	}
-	return batches
+	First uint64 // the version of the first invalidation after Since; 0 if there was none
+	Now   uint64 // the version of the shard's group at the time of the check
 }
 
-// KeysOf returns the encoded keys of a batch.
-func KeysOf[T routed](batch []T) []string {
-	keys := make([]string, len(batch))
-	for i, item := range batch {
-		keys[i] = item.hit().Key
+// CheckTags fills in First and Now of the checks, which must fit into one lease request. For a replicated map, it
+// consults the local replica. For a partitioned map, it asks the partition's leader. It leaves a check that it
+// cannot make unchanged.
+func (s *Shard) CheckTags(ctx context.Context, timeout time.Duration, checks []*TagCheck) {
+	switch {
+	case s.Err != nil:
+	case s.Part == nil:
+		for _, c := range checks {
+			c.First, c.Now = s.Table.FirstInvalidation(c.Tags, c.Since)
+		}
+	case timeout > 0 && s.Outage() == 0:
+		// The leader would reject a value with more than MaxTags tags.
+		checks = slices.DeleteFunc(checks, func(c *TagCheck) bool { return !c.Tags.Valid() })
+		tags, since := make([]command.Tags, len(checks)), make([]uint64, len(checks))
+		for i, c := range checks {
+			tags[i], since[i] = c.Tags, c.Since
+		}
+		first, now := s.Leases.FirstInvalidations(ctx, timeout, tags, since)
+		for i, version := range first {
+			checks[i].First, checks[i].Now = version, now
+		}
 	}
-	return keys
 }

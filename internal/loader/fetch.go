@@ -35,16 +35,6 @@ type fetch struct {
 	nextTimeout   time.Duration      // the timeout of the next lease request; waiters may shorten it
 }
 
-// A batch holds as many calls of one shard as fit into a lease request.
-type batch struct {
-	shard *kv.Shard
-	calls []*call
-	lease *lease.Load // nil if the shard is unavailable or has no leader
-	hold  *lease.Hold // renews the leases while the calls are loading or storing
-
-	awaitedTags bool // awaitHidden has already waited for pending tag invalidations
-}
-
 func (r *request) newFetch() *fetch {
 	f := &fetch{request: *r, nextTimeout: r.timeout}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
@@ -87,18 +77,18 @@ func (f *fetch) run() {
 			c.tracking.Stop()
 		}
 	}()
-	for _, calls := range kv.Split(f.calls) {
-		f.waiting = append(f.waiting, &batch{shard: calls[0].Shard, calls: calls})
+	for _, calls := range split(f.calls) {
+		f.waiting = append(f.waiting, &batch{shard: calls[0].shard, calls: calls})
 	}
 	ctx := context.Background()    // each lease request has its own deadline
 	if f.timeout > lease.Timeout { // a joining caller can shorten the timeout only down to lease.Timeout
-		ctx, _ = f.group.startRequest(f.Store.Closing(), f, false)
+		ctx, _ = f.group.startRequest(f.group.store.Closing(), f, false)
 		defer f.interrupt()
 	}
 	f.acquire(func(b *batch) (lease.Response, error) { return f.requestLeases(ctx, b) })
-	for len(f.ready)+len(f.waiting) > 0 && f.ctx.Err() == nil && f.Store.Closing().Err() == nil {
+	for len(f.ready)+len(f.waiting) > 0 && f.ctx.Err() == nil && f.group.store.Closing().Err() == nil {
 		if len(f.ready) == 0 {
-			f.poll(f.Store.Closing())
+			f.poll(f.group.store.Closing())
 			continue
 		}
 		if loading, f.ready = f.ready, nil; !f.load(loading) {
@@ -124,35 +114,35 @@ func growStack(i int) byte {
 	return frame[i]
 }
 
-func isEmpty(b *batch) bool { return len(b.calls) == 0 }
-
 // abort fails the batches that are left when a fetch exits. A panic in imdgo stops the node.
 func (f *fetch) abort(batches []*batch, reason error, recovered any) {
 	if len(batches) == 0 && recovered == nil {
 		return
 	}
-	r := result{err: f.Wrap(opLoad, reason)}
+	r := result{err: f.wrap(reason)}
 	if recovered != nil {
 		if p := panics.New(recovered); p.InCallback {
 			r = result{err: p, panic: p}
 		} else {
-			f.Store.Fail(p)
-			r.err = f.Wrap(opLoad, f.Store.Node.Failure())
+			f.group.store.Fail(p)
+			r.err = f.wrap(f.group.host.Failure())
 			f.group.finish(f.calls, &r)
 		}
 	}
 	if awaited := f.group.finishLoad(f, nil); r.panic != nil {
-		f.Counters.Failed.Add(1)
+		f.counters.Failed.Add(1)
 		if f.isRefresh {
 			f.refreshFailed(r.panic)
 		} else if !awaited {
-			f.Store.Log.Error("load function panicked after its callers had returned", "event", "load_panicked",
-				"map", f.Name, "panic", guard.Error(r.panic))
+			f.group.log.Error("load function panicked after its callers had returned", "event", "load_panicked",
+				"map", f.name, "panic", guard.Error(r.panic))
 		}
 	}
 	for _, b := range batches {
-		b.hold.Release(nil)
-		b.lease.Release(kv.KeysOf(b.calls), nil)
+		b.releaseHold(nil)
+		if b.lease != nil {
+			b.lease.Release(keysOf(b.calls), nil)
+		}
 		f.group.finish(b.calls, &r)
 	}
 }
@@ -177,7 +167,7 @@ func (f *fetch) poll(ctx context.Context) {
 	ctx, hedgeAt := f.group.startRequest(ctx, f, true)
 	defer f.interrupt()
 	f.acquire(func(b *batch) (lease.Response, error) {
-		r, err := b.lease.Await(ctx, f.timeout, kv.KeysOf(b.calls), hedgeAt)
+		r, err := b.lease.Await(ctx, f.timeout, keysOf(b.calls), hedgeAt)
 		if err != nil && ctx.Err() != nil {
 			err = errInterrupted
 		}
@@ -192,8 +182,8 @@ var (
 
 // requestLeases sends the first lease request of a batch.
 func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, error) {
-	if b.shard.Err != nil {
-		return lease.Response{}, b.shard.Err
+	if err := b.shard.Err(); err != nil {
+		return lease.Response{}, err
 	}
 	var old []uint64
 	for _, c := range b.calls {
@@ -207,13 +197,13 @@ func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, er
 	if b.calls[0].outage != 0 {
 		return lease.Response{}, errs.ErrNoLeader
 	}
-	b.lease = b.shard.Leases.Load(f.Store.Config.Timeout)
-	deadline, keys := time.Now().Add(f.timeout), kv.KeysOf(b.calls)
+	b.lease = b.shard.NewLeases(f.group.timeout)
+	deadline, keys := time.Now().Add(f.timeout), keysOf(b.calls)
 	// Until the leader has applied an invalidation, it would let the call wait for an older load.
 	if f.timeout == 0 || !b.shard.AwaitRemovals(ctx, deadline, keys) {
 		return lease.Response{}, errs.ErrTimeout
 	}
-	return b.lease.Acquire(ctx, deadline, keys, old, f.RefreshAfter)
+	return b.lease.Acquire(ctx, deadline, keys, old, f.refreshAfter)
 }
 
 // advance records that the load reflects all changes up to a version.
@@ -245,7 +235,7 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 			b.calls = append(b.calls, c)
 		case status == lease.Found:
 			found = append(found, c)
-		case status == lease.Absent && f.source.isMany() && f.IsEventual():
+		case status == lease.Absent && f.source.isMany() && f.isEventual():
 			// Share another node's "not found" result only under Eventual consistency, because a deposed
 			// leader may report it although the key has since been invalidated.
 			f.group.finish(calls[i:i+1], &result{})
@@ -256,7 +246,7 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 			load = append(load, c)
 		}
 	}
-	if len(found) > 0 && b.shard.Leases.CatchUp(f.ctx, f.timeout, r.Index) {
+	if len(found) > 0 && b.shard.CatchUp(f.ctx, f.timeout, r.Index) {
 		found = f.awaitHidden(b, f.finishFromCache(found, f.timeout, true))
 	}
 	return append(load, found...)
@@ -265,27 +255,27 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 // finishFromCache finishes the calls whose keys have a new, readable entry, and returns the others. If
 // beforeLoad is set, it records an unreadable entry as the one to replace or shadow.
 func (f *fetch) finishFromCache(calls []*call, timeout time.Duration, beforeLoad bool) (left []*call) {
-	hits := make([]kv.Hit, len(calls))
+	hits := make([]hit, len(calls))
 	for i, c := range calls {
-		hits[i].Shard, hits[i].Key = c.Shard, c.Key
+		hits[i].shard, hits[i].Key = c.shard, c.Key
 	}
 	if beforeLoad {
 		f.group.startLookup(calls)
 	}
-	f.Probe(f.Store.Closing(), time.Now().Add(timeout), hits)
+	f.table.Probe(f.group.store.Closing(), time.Now().Add(timeout), hits)
 	for i, h := range hits {
 		if h.Found() && (beforeLoad || h.Version != calls[i].Version) {
-			data, err := f.Adapt(h.Format, h.Bytes)
+			data, err := f.schema.Adapt(h.Format, h.Bytes)
 			if err == nil {
-				err = f.Schema.Plan.Validate(data)
+				err = f.plan.Validate(data)
 			}
 			if err == nil {
 				f.group.finish(calls[i:i+1], &result{found: true, Value: kv.Value{Bytes: data, Tags: h.Tags}})
 				continue
 			}
 			// Skip a schema mismatch that the initial lookup has already counted.
-			if h.Version != calls[i].Version || !f.IsForeign(h.Format) {
-				f.WarnUnreadable(err)
+			if h.Version != calls[i].Version || !f.schema.IsForeign(h.Format) {
+				f.schema.WarnUnreadable(err)
 			}
 			if beforeLoad {
 				calls[i].Entry = h.Entry
@@ -307,11 +297,13 @@ func (f *fetch) load(batches []*batch) bool {
 		return false
 	}
 	for _, b := range batches {
-		b.hold = b.lease.Hold(f.ctx, kv.KeysOf(b.calls), minBaseVersion(b.calls),
-			func(r lease.Renewal) { f.onRenewal(b, r) })
+		if b.lease != nil {
+			b.hold = b.lease.Hold(f.ctx, keysOf(b.calls), minBaseVersion(b.calls),
+				func(r lease.Renewal) { f.onRenewal(b, r) })
+		}
 	}
 	if len(f.waiting) > 0 { // keep polling for the other batches, so that their callers need not wait for this load
-		ctx, stop := context.WithCancel(f.Store.Closing())
+		ctx, stop := context.WithCancel(f.group.store.Closing())
 		var poller panics.Group
 		defer poller.CatchAndWait()
 		defer stop()
@@ -321,11 +313,13 @@ func (f *fetch) load(batches []*batch) bool {
 			}
 		})
 	}
-	start, keys := time.Now(), kv.KeysOf(calls)
-	results, err := panics.Call(func() ([]result, error) { return f.source.load(f.loadContext(), keys, f.Map, f.opts) })
-	f.Counters.Loads.Add(start, err)
-	if guard.Is(err, context.Canceled) && f.Store.Closing().Err() != nil {
-		err = f.Wrap(opLoad, fmt.Errorf("%w: %w", errs.ErrClosed, guard.Error(err)))
+	start, keys := time.Now(), keysOf(calls)
+	results, err := panics.Call(func() ([]result, error) {
+		return f.source.load(f.loadContext(), keys, f.table, f.opts)
+	})
+	f.counters.Loads.Add(start, err)
+	if guard.Is(err, context.Canceled) && f.group.store.Closing().Err() != nil {
+		err = f.wrap(fmt.Errorf("%w: %w", errs.ErrClosed, guard.Error(err)))
 	} else if err != nil && f.isRefresh && !guard.Is(err, errs.ErrNotFound) {
 		f.refreshFailed(err)
 	}
@@ -349,7 +343,7 @@ func (f *fetch) onRenewal(b *batch, r lease.Renewal) {
 	for _, i := range r.Found {
 		found = append(found, b.calls[i])
 	}
-	if len(found) > 0 && b.shard.Leases.CatchUp(f.ctx, f.MaxResponseTimeout(), r.Index) {
-		f.finishFromCache(found, f.MaxResponseTimeout(), false)
+	if len(found) > 0 && b.shard.CatchUp(f.ctx, f.maxResponseTimeout(), r.Index) {
+		f.finishFromCache(found, f.maxResponseTimeout(), false)
 	}
 }

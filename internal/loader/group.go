@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
@@ -14,16 +16,27 @@ import (
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
 )
 
 // maxDetachedLoads is the maximum number of detached loads, which keep running after all their callers have
 // left.
 const maxDetachedLoads = 256
 
+// environment is what the loads of all maps on a node depend on.
+type environment struct {
+	store      store
+	host       host
+	replica    replica
+	local      *local.Cache
+	timeout    time.Duration // the cache's timeout
+	log        hclog.Logger
+	logLimiter *loglimit.Limiter
+}
+
 // Group coalesces the loads of all maps on this node. It implements [kv.Observer].
 type Group struct {
-	store           *kv.Store
-	local           *local.Cache
+	environment
 	backgroundBytes atomic.Int64 // memory held by the writes that are still running after maxStoreWait
 
 	replicatedStores, partitionedStores window
@@ -46,7 +59,7 @@ const (
 
 // A call is an attempt to get the value of one key.
 type call struct {
-	kv.Hit          // the key, its shard, and any entry to replace (due for refresh, or unreadable)
+	hit             // the key, its shard, and any entry to replace (due for refresh, or unreadable)
 	fetch           *fetch
 	done            chan struct{}
 	cluster, outage uint64        // the shard's cluster ID and outage number when the call was created
@@ -72,18 +85,15 @@ type result struct {
 	panic    *panics.Error
 }
 
-// NewGroup returns the group of a store that has been started.
-func NewGroup(s *kv.Store) *Group {
-	g := &Group{store: s, local: local.New(s), calls: make(map[local.Key][]*call),
-		loading: make(map[*fetch]struct{})}
-	panics.AfterDone(s.Fail, s.Closing(), func() {
+func newGroup(env environment) *Group {
+	g := &Group{environment: env, calls: make(map[local.Key][]*call), loading: make(map[*fetch]struct{})}
+	panics.AfterDone(g.store.Fail, g.store.Closing(), func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		for f := range g.loading {
 			f.cancel()
 		}
 	})
-	s.Observer = g
 	return g
 }
 
@@ -96,8 +106,8 @@ func (g *Group) join(r *request, waiters []*waiter, accept func(*waiter) bool) {
 	}
 	var own *fetch
 	for _, w := range waiters {
-		k, outage := r.key(w.Key), w.Shard.Outage()
-		if v := g.local.Get(r.Map, &w.Hit, outage); v.Found && v.Unchecked == nil {
+		k, outage := r.key(w.Key), w.shard.Outage()
+		if v := r.findLocal(&w.hit, outage); v.Found && v.Unchecked == nil {
 			w.cached = v
 			continue
 		}
@@ -105,7 +115,7 @@ func (g *Group) join(r *request, waiters []*waiter, accept func(*waiter) bool) {
 			if own == nil {
 				own = r.newFetch()
 			}
-			w.startedCall, w.call = true, g.newCall(own, w.Hit, outage)
+			w.startedCall, w.call = true, g.newCall(own, w.hit, outage)
 		}
 		f := w.call.fetch
 		g.reattach(f)
@@ -113,7 +123,7 @@ func (g *Group) join(r *request, waiters []*waiter, accept func(*waiter) bool) {
 		f.adoptDeadline(r)
 	}
 	if own != nil && !g.store.Go(own.run) {
-		g.finishLocked(own.calls, &result{err: r.Wrap(opLoad, errs.ErrClosed)})
+		g.finishLocked(own.calls, &result{err: r.wrap(errs.ErrClosed)})
 	}
 }
 
@@ -132,7 +142,7 @@ func (f *fetch) adoptDeadline(r *request) {
 	if timeout := max(r.timeout, lease.Timeout); timeout < f.nextTimeout {
 		f.nextTimeout = timeout
 		if f.interrupt != nil {
-			panics.AfterFunc(f.Store.Fail, timeout, f.interrupt)
+			panics.AfterFunc(f.group.store.Fail, timeout, f.interrupt)
 		}
 	}
 }
@@ -141,18 +151,18 @@ func (f *fetch) adoptDeadline(r *request) {
 func (g *Group) find(l *loader, k local.Key, outage uint64) *call {
 	for _, c := range slices.Backward(g.calls[k]) {
 		abandoned := c.state == done || c.state < storing && c.fetch.ctx.Err() != nil
-		mayHang := c.state == loading && time.Since(c.start.At) >= g.store.Config.Timeout
+		mayHang := c.state == loading && time.Since(c.start.At) >= g.timeout
 		stale := c.superseded || !c.inSameCluster() || c.outage != 0 && c.outage != outage
 		mayNotLoad := c.fetch.isRefresh && c.state == acquiring // a refresh that gets no lease loads nothing
-		if !abandoned && !mayHang && !stale && !mayNotLoad && c.fetch.HasSchemaOf(l.Map) {
+		if !abandoned && !mayHang && !stale && !mayNotLoad && c.fetch.signature == l.signature {
 			return c
 		}
 	}
 	return nil
 }
 
-func (g *Group) newCall(f *fetch, h kv.Hit, outage uint64) *call {
-	c := &call{Hit: h, fetch: f, done: make(chan struct{}), cluster: h.Shard.Group.DataID(), outage: outage}
+func (g *Group) newCall(f *fetch, h hit, outage uint64) *call {
+	c := &call{hit: h, fetch: f, done: make(chan struct{}), cluster: h.shard.DataID(), outage: outage}
 	c.sequence = g.nextSequence()
 	g.calls[f.key(h.Key)], f.calls = append(g.calls[f.key(h.Key)], c), append(f.calls, c)
 	return c
@@ -164,7 +174,7 @@ func (g *Group) nextSequence() uint64 {
 }
 
 // inSameCluster reports whether versions from the start of the call can be compared with current ones.
-func (c *call) inSameCluster() bool { return c.cluster == 0 || c.cluster == c.Shard.Group.DataID() }
+func (c *call) inSameCluster() bool { return c.cluster == 0 || c.cluster == c.shard.DataID() }
 
 // leave detaches waiters from their calls. A load that loses its last caller keeps running until the
 // cache's timeout has elapsed since its start. The cache is thus filled even if the data source is slower
@@ -184,7 +194,7 @@ func (g *Group) leave(waiters []*waiter) {
 			f.cancel()
 		default:
 			g.numDetached++
-			f.detachedTimer = panics.AfterFunc(g.store.Fail, g.store.Config.Timeout-time.Since(f.loadStart), func() {
+			f.detachedTimer = panics.AfterFunc(g.store.Fail, g.timeout-time.Since(f.loadStart), func() {
 				g.mu.Lock()
 				defer g.mu.Unlock()
 				g.reattach(f)
@@ -228,7 +238,7 @@ func (g *Group) startLookup(calls []*call) {
 
 // startLoad moves calls to loading. It returns false if the fetch was canceled.
 func (g *Group) startLoad(f *fetch, calls []*call) bool {
-	now := g.store.Node.Now()
+	now := g.host.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if f.ctx.Err() != nil || g.store.Closing().Err() != nil {

@@ -3,6 +3,7 @@ package loader
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -10,27 +11,101 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
+	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-const opLoad = "loading entries"
+// partitionTimeout is the maximum time that a lookup in a partitioned map waits for a response. It is long
+// enough for a partition to elect a new leader, because every lookup that times out causes a load.
+const partitionTimeout = time.Second
+
+// settings describes one map.
+type settings struct {
+	name         string
+	signature    any // comparable; see [kv.Signature]
+	counters     *kv.Counters
+	plan         *value.Plan    // of the value type
+	guarantee    node.Guarantee // the consistency of lookups
+	refreshAfter time.Duration
+	replicated   bool // every node holds all entries
+	hasTags      bool // the map has a TagsFunc
+	copyOnRead   bool // no two callers get the same decoded value
+}
+
+// isLocal reports whether lookups are served from the local replica alone; see [kv.Map.IsLocal].
+func (s *settings) isLocal() bool { return s.replicated && !s.guarantee.Linearizable }
+
+// isEventual reports whether lookups may be arbitrarily stale.
+func (s *settings) isEventual() bool { return !s.guarantee.Linearizable && !s.guarantee.Bounded }
+
+// maxStaleness returns how stale the result of GetOrLoad may be.
+func (s *settings) maxStaleness() time.Duration {
+	switch {
+	case s.guarantee.Linearizable:
+		return 0
+	case s.guarantee.Bounded:
+		return s.guarantee.Staleness
+	}
+	return math.MaxInt64
+}
+
+// maxResponseTimeout returns the maximum time that GetOrLoad waits for a response from the cluster.
+func (s *settings) maxResponseTimeout() time.Duration {
+	if s.replicated || s.guarantee.Linearizable {
+		return lease.Timeout
+	}
+	return partitionTimeout
+}
+
+// responseTimeout returns how long GetOrLoad waits for a response from the cluster. left is the time until
+// the caller's deadline, most of which is reserved for the load function.
+func (s *settings) responseTimeout(left time.Duration) time.Duration {
+	if s.isLocal() {
+		return min(lease.Timeout, left/4)
+	}
+	// A timeout turns a hit into a load, so even a caller with a short deadline spends up to half of it
+	// here.
+	return min(s.maxResponseTimeout(), max(left/4, min(left/2, lease.Timeout)))
+}
 
 // loader loads the missing values of one map.
 type loader struct {
-	*kv.Map
-	group *Group
+	settings
+	group    *Group
+	table    table
+	schema   schema
+	localMap local.Map
 }
 
-func (l *loader) key(key string) local.Key { return local.Key{Map: l.Name, Key: key} }
+func newLoader(g *Group, t table, schema schema, s settings) *loader {
+	m := local.Map{Name: s.name, Signature: s.signature, MaxStaleness: s.maxStaleness(), Schemas: schema}
+	return &loader{settings: s, group: g, table: t, schema: schema, localMap: m}
+}
+
+func (l *loader) key(key string) local.Key { return local.Key{Map: l.name, Key: key} }
+
+// wrap prefixes err with the operation and the map's name. It returns nil if err is nil.
+func (l *loader) wrap(err error) error { return errs.Wrap("loading entries", l.name, err) }
+
+// findLocal returns the value in the node-local cache for a lookup that found no usable entry.
+func (l *loader) findLocal(miss *hit, outage uint64) local.Value {
+	var contested uint64
+	if l.schema.IsContested(miss.Entry) {
+		contested = miss.Version
+	}
+	return l.group.local.Get(&l.localMap, miss.Key, contested, outage)
+}
 
 // source is a load function.
 type source interface {
 	// load returns one result per key. After an error, there may be none.
-	load(ctx context.Context, keys []string, m *kv.Map, opts kv.WriteOptions) ([]result, error)
+	load(ctx context.Context, keys []string, t table, opts kv.WriteOptions) ([]result, error)
 	isMany() bool
 	isNil() bool
 }
@@ -57,7 +132,7 @@ type request struct {
 
 // A waiter represents one key that a request is waiting for.
 type waiter struct {
-	kv.Hit
+	hit
 	index int // the key's index in the caller's slice
 
 	cached      local.Value
@@ -68,31 +143,31 @@ type waiter struct {
 }
 
 // getOrLoad looks up keys, and calls onHit with each result. It loads the keys for which onHit returns
-// false, and calls onLoaded with their values. If [kv.Map.IsLocal] is true, the caller has already looked
+// false, and calls onLoaded with their values. If isLocal is true, the caller has already looked
 // up the keys and missed, so onHit is not called.
 func (l *loader) getOrLoad(callerCtx context.Context, keys []kv.Key, src source, opts kv.WriteOptions,
-	onHit func(ctx context.Context, i int, h *kv.Hit) bool, onLoaded func(i int, r result)) error {
+	onHit func(ctx context.Context, i int, h *hit) bool, onLoaded func(i int, r result)) error {
 	if src.isNil() {
-		return l.Wrap(opLoad, errs.Invalidf("load function is nil"))
+		return l.wrap(errs.Invalidf("load function is nil"))
 	}
 	ctx := guard.Context(callerCtx)
-	left := l.Store.Config.Timeout
+	left := l.group.timeout
 	if deadline, ok := ctx.Deadline(); ok {
 		left = time.Until(deadline)
 	}
-	r := request{loader: l, source: src, opts: opts, ctx: ctx, timeout: l.ResponseTimeout(left),
+	r := request{loader: l, source: src, opts: opts, ctx: ctx, timeout: l.responseTimeout(left),
 		hedgeAt: time.Now().Add(left / 2)}
-	if l.RefreshAfter == 0 {
+	if l.refreshAfter == 0 {
 		r.values = callerCtx
 	}
 	missing, err := r.lookUp(keys, onHit, onLoaded)
 	if err != nil || len(missing) == 0 {
-		return l.Wrap(opLoad, err)
+		return l.wrap(err)
 	}
 	var cancel context.CancelFunc
-	r.ctx, cancel = l.Store.WithTimeout(ctx)
+	r.ctx, cancel = l.group.store.WithTimeout(ctx)
 	defer cancel()
-	l.Shared.Observe()
+	l.table.Observe()
 	if missing, err = r.await(missing, onLoaded); len(missing) > 0 {
 		for _, w := range missing {
 			r.retryHash += xxhash.Sum64String(w.Key) | 1
@@ -106,36 +181,39 @@ func (l *loader) getOrLoad(callerCtx context.Context, keys []kv.Key, src source,
 }
 
 // lookUp returns a waiter for each distinct key that is neither in the map nor in the node-local cache.
-func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *kv.Hit) bool,
+func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *hit) bool,
 	onLoaded func(int, result)) (_ []*waiter, err error) {
-	defer errs.Catch(r.Store.Fail, &err)
+	defer errs.Catch(r.group.store.Fail, &err)
 	deadline := time.Now().Add(r.timeout)
-	hits, err := r.Route(r.ctx, deadline, keys)
+	hits, err := r.table.Route(r.ctx, deadline, keys)
 	if err != nil {
 		return nil, err
 	}
-	if !r.IsLocal() && !r.Probe(r.ctx, deadline, hits) {
+	if !r.isLocal() && !r.table.Probe(r.ctx, deadline, hits) {
 		r.timeout = 0
 	}
 	var waiters []*waiter
 	for i, h := range hits {
-		if r.IsLocal() {
-			r.FindForeign(&h)
+		if r.isLocal() {
+			if e, ok := r.table.FindForeign(h.Key); ok {
+				h.Entry = e
+			}
 		} else if onHit(r.ctx, i, &hits[i]) {
 			continue
 		}
-		hits[i] = kv.Hit{} // the key will be loaded, so exclude it from the refresh below
-		waiters = append(waiters, &waiter{Hit: h, index: i})
+		hits[i] = hit{} // the key will be loaded, so exclude it from the refresh below
+		waiters = append(waiters, &waiter{hit: h, index: i})
 	}
 	missing := r.lookUpLocally(waiters, onLoaded)
 	r.refresh(r.source, r.opts, hits)
 	if len(missing) == 0 {
 		return nil, nil
 	}
-	if err := r.Store.CheckUsable(r.ctx); err != nil && r.Store.Node.Failure() == nil { // a failed node still loads
+	// A failed node still loads.
+	if err := r.group.store.CheckUsable(r.ctx); err != nil && r.group.host.Failure() == nil {
 		return nil, err
 	}
-	r.ttl, err = r.WriteTTL(r.opts)
+	r.ttl, err = r.table.WriteTTL(r.opts)
 	return missing, errors.Join(err, kv.CheckCount(len(missing)))
 }
 
@@ -143,12 +221,12 @@ func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *kv.Hit
 // waiters, without duplicate keys.
 func (r *request) lookUpLocally(waiters []*waiter, onLoaded func(int, result)) []*waiter {
 	for _, w := range waiters {
-		w.cached = r.group.local.Get(r.Map, &w.Hit, w.Shard.Outage())
+		w.cached = r.findLocal(&w.hit, w.shard.Outage())
 	}
 	r.checkShadows(waiters)
 	missing, seen := waiters[:0], make(map[string]bool)
 	for _, w := range waiters {
-		if r.Counters.CountRead(w.cached.Found); w.cached.Found {
+		if r.counters.CountRead(w.cached.Found); w.cached.Found {
 			onLoaded(w.index, result{Value: kv.Value{Bytes: w.cached.Bytes}})
 		} else if !seen[w.Key] {
 			w.Key = strings.Clone(w.Key) // loads and lease requests can outlive the caller
@@ -163,13 +241,13 @@ func (r *request) lookUpLocally(waiters []*waiter, onLoaded func(int, result)) [
 // be retried, because the result of their call does not apply to this request.
 func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []*waiter, err error) {
 	if err := r.join(waiters); err != nil {
-		return nil, r.Wrap(opLoad, err)
+		return nil, r.wrap(err)
 	}
 	defer r.group.leave(waiters)
 	var tagged []joinedResult
 	for _, w := range waiters {
 		if w.cached.Found {
-			r.Counters.Shared.Add(1)
+			r.counters.Shared.Add(1)
 			onLoaded(w.index, result{Value: kv.Value{Bytes: w.cached.Bytes}})
 			continue
 		}
@@ -182,18 +260,18 @@ func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []
 		// function that started after the tags were invalidated, and would then derive its value from a
 		// stale one.
 		mayBeStale := !w.startedCall && !w.loadIsFresh && sequence < r.sequence &&
-			(!r.IsEventual() || len(res.Tags) > 0)
+			(!r.isEventual() || len(res.Tags) > 0)
 		needsOwnLoad := ok && !w.startedCall && !r.mayShare(f, &res)
 		r.loadsAlone = r.loadsAlone || needsOwnLoad
 		switch {
 		case !ok:
-			return nil, r.Wrap(opLoad, errs.WithContext(r.ctx, errs.ErrTimeout))
+			return nil, r.wrap(errs.WithContext(r.ctx, errs.ErrTimeout))
 		case res.panic != nil && !f.isRefresh:
 			panic(res.panic)
 		case res.err != nil && !sharesError,
 			res.err == nil && !res.found && !r.source.isMany(), // GetOrLoad needs its own function's error
 			mayBeStale, needsOwnLoad:
-			retry = append(retry, &waiter{Hit: w.Hit, index: w.index})
+			retry = append(retry, &waiter{hit: w.hit, index: w.index})
 			continue
 		case len(res.Tags) > 0 && sequence < r.sequence:
 			tagged = append(tagged, joinedResult{w, res, sequence})
@@ -205,7 +283,7 @@ func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []
 			return nil, res.err
 		}
 		if !w.startedCall || w.call.start.At.IsZero() {
-			r.Counters.Shared.Add(1)
+			r.counters.Shared.Add(1)
 		}
 	}
 	return append(retry, r.checkJoined(tagged, onLoaded)...), nil
@@ -214,11 +292,11 @@ func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []
 // mayShare reports whether r can use a result of another request's fetch. With CopyOnRead, it needs a copy, so
 // mayShare removes the load function's own value from the result.
 func (r *request) mayShare(f *fetch, res *result) bool {
-	if !r.Schema.CopyOnRead && !f.Schema.CopyOnRead {
+	if !r.copyOnRead && !f.copyOnRead {
 		return true
 	}
 	res.original = nil
-	return !res.found || res.err != nil || res.Err == nil && r.Schema.Plan.Validate(res.Bytes) == nil
+	return !res.found || res.err != nil || res.Err == nil && r.plan.Validate(res.Bytes) == nil
 }
 
 // join attaches the waiters to calls whose values will be recent enough.
@@ -227,7 +305,7 @@ func (r *request) mayShare(f *fetch, res *result) bool {
 // request uses a running load, it therefore asks the leader whether the key has changed. If the leader does
 // not respond, the request uses the load only if it started within the map's MaxStaleness.
 func (r *request) join(waiters []*waiter) (err error) {
-	defer errs.Catch(r.Store.Fail, &err)
+	defer errs.Catch(r.group.store.Fail, &err)
 	var running []*waiter
 	r.group.join(r, waiters, func(w *waiter) bool {
 		if r.loadsAlone {
@@ -244,12 +322,12 @@ func (r *request) join(waiters []*waiter) (err error) {
 	if len(running) == 0 {
 		return nil
 	}
-	panics.ForEach(kv.Split(running), func(_ int, batch []*waiter) error {
-		changes, confirmed := r.LatestChanges(r.ctx, r.timeout, batch[0].Shard, kv.KeysOf(batch))
+	panics.ForEach(split(running), func(_ int, batch []*waiter) error {
+		changes, confirmed := batch[0].shard.LatestChanges(r.ctx, r.timeout, keysOf(batch), r.isEventual())
 		for i, w := range batch {
 			changed := changes.Changed != nil && changes.Changed[i] > w.call.baseVersion.Load()
 			w.version = changes.Version
-			w.loadIsFresh = !changed && (confirmed || r.Store.Node.Since(w.call.start) < r.MaxStaleness())
+			w.loadIsFresh = !changed && (confirmed || r.group.host.Since(w.call.start) < r.maxStaleness())
 		}
 		return nil
 	})

@@ -22,33 +22,33 @@ const (
 	refreshCooldown = time.Second
 )
 
-// refresh starts reloading the entries that are older than RefreshAfter allows (see [kv.Map.IsDue]) and
+// refresh starts reloading the entries that are older than RefreshAfter allows (see [table.IsDue]) and
 // have no call in flight. It does not wait.
-func (l *loader) refresh(src source, opts kv.WriteOptions, hits []kv.Hit) {
-	if l.RefreshAfter == 0 {
+func (l *loader) refresh(src source, opts kv.WriteOptions, hits []hit) {
+	if l.refreshAfter == 0 {
 		return
 	}
-	defer panics.Catch(l.Store.Fail)
-	var due []kv.Hit
-	limit := l.Store.Config.Timeout
+	defer panics.Catch(l.group.store.Fail)
+	var due []hit
+	limit := l.group.timeout
 	for i := range hits {
-		if h := &hits[i]; len(due) < command.MaxElements && l.IsDue(h) && h.Shard.Outage() == 0 {
-			due, limit = append(due, *h), max(limit, l.Store.Node.Remaining(h.Expiry))
+		if h := &hits[i]; len(due) < command.MaxElements && l.table.IsDue(h.Entry) && h.shard.Outage() == 0 {
+			due, limit = append(due, *h), max(limit, l.group.host.Remaining(h.Expiry))
 		}
 	}
 	if len(due) == 0 {
 		return
 	}
-	ttl, err := l.WriteTTL(opts)
+	ttl, err := l.table.WriteTTL(opts)
 	if err != nil { // the read was a hit, so invalid write options are not reported
 		return
 	}
-	l.Shared.Observe()
+	l.table.Observe()
 	r := request{loader: l, source: src, opts: opts, ttl: ttl, timeout: refreshTimeout}
 	if f := l.group.newRefresh(&r, due); f != nil {
-		l.Store.Go(func() {
+		l.group.store.Go(func() {
 			defer l.group.finishRefresh(f)
-			defer panics.AfterFunc(l.Store.Fail, limit, f.cancel).Stop()
+			defer panics.AfterFunc(l.group.store.Fail, limit, f.cancel).Stop()
 			f.run()
 		})
 	}
@@ -56,7 +56,7 @@ func (l *loader) refresh(src source, opts kv.WriteOptions, hits []kv.Hit) {
 
 // newRefresh returns a fetch for the entries in due that have no call in flight. It returns nil if there
 // are none, or if maxRefreshes are already running.
-func (g *Group) newRefresh(r *request, due []kv.Hit) (f *fetch) {
+func (g *Group) newRefresh(r *request, due []hit) (f *fetch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, h := range due {
@@ -68,7 +68,7 @@ func (g *Group) newRefresh(r *request, due []kv.Hit) (f *fetch) {
 			f.isRefresh = true
 			g.numRefreshes++
 		}
-		g.newCall(f, kv.Hit{Shard: h.Shard, Entry: group.Entry{Key: strings.Clone(h.Key), Version: h.Version}}, 0)
+		g.newCall(f, hit{shard: h.shard, Entry: group.Entry{Key: strings.Clone(h.Key), Version: h.Version}}, 0)
 	}
 	return f
 }
@@ -83,7 +83,7 @@ func (g *Group) finishRefresh(f *fetch) {
 			c.result = result{}
 		}
 	}
-	panics.AfterFunc(g.store.Fail, min(refreshCooldown, f.RefreshAfter/2), func() {
+	panics.AfterFunc(g.store.Fail, min(refreshCooldown, f.refreshAfter/2), func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		for _, c := range f.calls {
@@ -93,8 +93,8 @@ func (g *Group) finishRefresh(f *fetch) {
 }
 
 func (f *fetch) refreshFailed(err error) {
-	if f.Store.Err() == nil && f.Store.LogLimiter.Allow("refresh\n"+f.Name) {
-		f.Store.Log.Warn("refresh failed; keeping the old value until it expires", "event", "refresh_failed",
-			"map", f.Name, "error", guard.Error(err))
+	if f.group.store.Err() == nil && f.group.logLimiter.Allow("refresh\n"+f.name) {
+		f.group.log.Warn("refresh failed; keeping the old value until it expires", "event", "refresh_failed",
+			"map", f.name, "error", guard.Error(err))
 	}
 }

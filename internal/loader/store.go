@@ -35,14 +35,15 @@ const (
 func (f *fetch) store(_ int, b *batch) error {
 	g, absent := f.group, make([]bool, len(b.calls))
 	defer g.finish(b.calls, nil)
-	defer b.hold.Release(absent)
+	defer b.releaseHold(absent)
 	var calls, shadows []*call
 	outage := b.shard.Outage()
 	for i, c := range b.calls {
 		r := &c.loaded
 		absent[i] = !r.found && r.err == nil
-		cacheable := r.found && r.err == nil && r.TTL != command.Remove && f.recordStoreError(1, f.CheckValue(r.Value))
-		switch otherSchemaLive := f.IsContested(&c.Entry); {
+		cacheable := r.found && r.err == nil && r.TTL != command.Remove &&
+			f.recordStoreError(1, f.table.CheckValue(r.Value))
+		switch otherSchemaLive := f.schema.IsContested(c.Entry); {
 		case cacheable && otherSchemaLive && outage == 0:
 			shadows = append(shadows, c)
 		case cacheable:
@@ -58,16 +59,16 @@ func (f *fetch) store(_ int, b *batch) error {
 		if outage != 0 {
 			f.cacheLocally(calls, outage)
 		}
-		f.recordStoreError(len(calls), cmp.Or(b.shard.Err, errs.ErrNoLeader))
+		f.recordStoreError(len(calls), cmp.Or(b.shard.Err(), errs.ErrNoLeader))
 		return nil
 	}
 	ctx, cancel := context.WithCancel(context.Background()) // no deadline needed: the write applies the cache's timeout
 	defer cancel()
 	memory := int64(sizeOf(calls...) + backgroundOverhead)
-	late := panics.AfterFunc(f.Store.Fail, maxStoreWait, func() {
+	late := panics.AfterFunc(f.group.store.Fail, maxStoreWait, func() {
 		// Writes may be stuck even though the leader responds to lease requests, so other nodes must not
 		// keep waiting for this value either.
-		panics.AfterFunc(f.Store.Fail, f.MaxResponseTimeout()-maxStoreWait, func() { b.hold.Release(absent) })
+		panics.AfterFunc(f.group.store.Fail, f.maxResponseTimeout()-maxStoreWait, func() { b.releaseHold(absent) })
 		g.finish(b.calls, nil)
 		// A fetch holds all of its values until its last write ends, so it gains nothing by canceling some.
 		others := g.backgroundBytes.Add(memory) - f.backgroundBytes.Add(memory)
@@ -79,7 +80,7 @@ func (f *fetch) store(_ int, b *batch) error {
 		f.write(ctx, b.shard, calls)
 		return nil
 	})
-	b.hold.Release(absent)
+	b.releaseHold(absent)
 	if !late.Stop() {
 		g.backgroundBytes.Add(-memory)
 		f.backgroundBytes.Add(-memory)
@@ -119,7 +120,7 @@ func splitWrites(calls []*call) (writes [][]*call) {
 }
 
 // write performs one of the writes of splitWrites.
-func (f *fetch) write(ctx context.Context, s *kv.Shard, calls []*call) {
+func (f *fetch) write(ctx context.Context, s shard, calls []*call) {
 	if calls[0].loaded.TTL != command.Remove {
 		release, ok := f.enterWindow(ctx, sizeOf(calls...)+storeOverhead)
 		if !ok {
@@ -131,13 +132,13 @@ func (f *fetch) write(ctx context.Context, s *kv.Shard, calls []*call) {
 	}
 	discarded, overwritten := f.storeUnchanged(ctx, s, calls)
 	if discarded > 0 {
-		f.Counters.Discarded.Add(uint64(discarded))
+		f.counters.Discarded.Add(uint64(discarded))
 		f.finishFromCache(overwritten, maxStoreWait, false) // return the newer value that won, if possible
 	}
 }
 
 func (f *fetch) window() *window {
-	if f.IsReplicated() {
+	if f.replicated {
 		return &f.group.replicatedStores
 	}
 	return &f.group.partitionedStores
@@ -150,11 +151,11 @@ func (f *fetch) enterWindow(ctx context.Context, size int) (release func(), ok b
 	if !ok {
 		return nil, false
 	}
-	if f.IsReplicated() {
+	if f.replicated {
 		return func() { w.release(size) }, true
 	}
 	releaseOnce := sync.OnceFunc(func() { w.release(size) })
-	timer := panics.AfterFunc(f.Store.Fail, maxWindowUse, releaseOnce)
+	timer := panics.AfterFunc(f.group.store.Fail, maxWindowUse, releaseOnce)
 	return func() {
 		timer.Stop()
 		releaseOnce()
@@ -173,13 +174,13 @@ func (f *fetch) shouldDeleteOld(r *result) bool {
 // created.
 func (f *fetch) cacheLocally(calls []*call, outage uint64) {
 	for _, c := range calls {
-		if f.Schema.Plan.Validate(c.loaded.Bytes) != nil || outage != 0 && c.outage != outage {
+		if f.plan.Validate(c.loaded.Bytes) != nil || outage != 0 && c.outage != outage {
 			continue
 		}
-		e := local.Entry{Bytes: c.loaded.Bytes, Map: f.Map, TTL: f.Lifetime(c.loaded.TTL.Or(f.ttl)), Outage: outage,
-			Version: c.Version, Schema: c.Format.Schema()}
-		if outage == 0 && f.RefreshAfter != 0 { // local values are never refreshed, so expire them instead
-			e.TTL = min(cmp.Or(e.TTL, f.RefreshAfter), f.RefreshAfter)
+		e := local.Entry{Bytes: c.loaded.Bytes, Map: &f.localMap, TTL: f.table.Lifetime(c.loaded.TTL.Or(f.ttl)),
+			Outage: outage, Version: c.Version, Schema: c.Format.Schema()}
+		if outage == 0 && f.refreshAfter != 0 { // local values are never refreshed, so expire them instead
+			e.TTL = min(cmp.Or(e.TTL, f.refreshAfter), f.refreshAfter)
 		}
 		f.group.addLocal(c, e)
 	}
@@ -203,10 +204,10 @@ func (g *Group) addLocal(c *call, e local.Entry) {
 //
 // The conditional write can fail spuriously after other keys were removed; see fsm.Machine.Track. It is
 // therefore retried with the latest version at which the keys are known to be unchanged.
-func (f *fetch) storeUnchanged(ctx context.Context, s *kv.Shard, calls []*call) (discarded int, overwritten []*call) {
+func (f *fetch) storeUnchanged(ctx context.Context, s shard, calls []*call) (discarded int, overwritten []*call) {
 	discarded = len(calls)
 	for attempt, skipped := 0, 1; attempt < maxStoreAttempts && skipped > 0; attempt++ {
-		if attempt > 0 || f.IsReplicated() {
+		if attempt > 0 || f.replicated {
 			calls = f.withValidTags(ctx, f.filterUnchanged(ctx, s, calls, &overwritten))
 		}
 		var values []kv.Loaded
@@ -232,9 +233,9 @@ func (f *fetch) storeUnchanged(ctx context.Context, s *kv.Shard, calls []*call) 
 
 // filterUnchanged returns the calls whose keys have not changed, and advances them to the current version.
 // It appends to *overwritten the calls whose keys were written but not removed.
-func (f *fetch) filterUnchanged(ctx context.Context, s *kv.Shard, calls []*call,
+func (f *fetch) filterUnchanged(ctx context.Context, s shard, calls []*call,
 	overwritten *[]*call) (unchanged []*call) {
-	r := s.Changes(ctx, f.MaxResponseTimeout(), kv.KeysOf(calls))
+	r := s.Changes(ctx, f.maxResponseTimeout(), keysOf(calls))
 	for i, changed := range r.Changed {
 		if c := calls[i]; changed <= c.baseVersion.Load() {
 			c.advance(r.Version)
@@ -260,12 +261,12 @@ func minBaseVersion(calls []*call) uint64 {
 // recordStoreError counts and logs that n values could not be stored, unless err is nil. It reports whether err
 // is nil.
 func (f *fetch) recordStoreError(n int, err error) bool {
-	if err != nil && f.Store.Closing().Err() == nil {
+	if err != nil && f.group.store.Closing().Err() == nil {
 		if errors.Is(err, errs.ErrSkipped) {
-			f.Counters.Skipped.Add(uint64(n))
+			f.counters.Skipped.Add(uint64(n))
 		}
-		if total := f.Counters.StoreErrors.Add(uint64(n)); f.Store.LogLimiter.Allow("unstored") {
-			f.Store.Log.Warn("failed to store loaded value", "event", "load_store_failed", "map", f.Name,
+		if total := f.counters.StoreErrors.Add(uint64(n)); f.group.logLimiter.Allow("unstored") {
+			f.group.log.Warn("failed to store loaded value", "event", "load_store_failed", "map", f.name,
 				"error", err, "total", total)
 		}
 	}

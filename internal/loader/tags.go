@@ -8,6 +8,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // A load learns its tags only when it returns, so an invalidation cannot identify and stop the affected
@@ -16,6 +18,32 @@ import (
 // found in the node-local cache. Each Raft group records the invalidations that it applies, by version.
 // This node also records those that it issues, by sequence number, because the groups may not have applied
 // them yet.
+
+// A tagCheck is a [kv.TagCheck] with its shard.
+type tagCheck struct {
+	hit // only the shard and the tags are set
+	kv.TagCheck
+}
+
+// newTagCheck returns a check for checkTags. Until it has been made, it reports an invalidation at version 1.
+func newTagCheck(s shard, tags command.Tags, since uint64) *tagCheck {
+	return &tagCheck{hit{s, group.Entry{Tags: tags}}, kv.TagCheck{Tags: tags, Since: since, First: 1}}
+}
+
+// checkTags makes the checks of all shards concurrently.
+func checkTags(ctx context.Context, timeout time.Duration, all []*tagCheck) {
+	if len(all) == 0 {
+		return
+	}
+	panics.ForEach(split(all), func(_ int, batch []*tagCheck) error {
+		checks := make([]*kv.TagCheck, len(batch))
+		for i, c := range batch {
+			checks[i] = &c.TagCheck
+		}
+		batch[0].shard.CheckTags(ctx, timeout, checks)
+		return nil
+	})
+}
 
 // ForgetTags hides from later callers the values that carry one of the tags and whose load has already
 // started.
@@ -30,12 +58,12 @@ func (g *Group) ForgetTags(tags command.Tags) {
 // In a replicated map, that is the version of this node's replica, even if the leader reported a later
 // one: the load function may read other maps, and find entries that the leader has already removed.
 func (f *fetch) recordTagsVersion(calls []*call) {
-	if !f.HasTags() {
+	if !f.hasTags {
 		return
 	}
-	applied := f.Store.Node.MetadataState().Version()
+	applied := f.group.replica.Version()
 	for _, c := range calls {
-		if c.tagsVersion = applied; !f.IsReplicated() {
+		if c.tagsVersion = applied; !f.replicated {
 			c.tagsVersion = c.baseVersion.Load()
 		}
 	}
@@ -48,7 +76,7 @@ func (f *fetch) recordTagsVersion(calls []*call) {
 // another lease request.
 func (f *fetch) awaitHidden(b *batch, calls []*call) []*call {
 	isHidden := func(c *call) bool { return !c.Found() }
-	if b.awaitedTags || !f.HasTags() || !slices.ContainsFunc(calls, isHidden) {
+	if b.awaitedTags || !f.hasTags || !slices.ContainsFunc(calls, isHidden) {
 		return calls
 	}
 	if b.awaitedTags = true; !b.shard.AwaitTagRemovals(f.ctx, time.Now().Add(f.timeout)) {
@@ -60,14 +88,14 @@ func (f *fetch) awaitHidden(b *batch, calls []*call) []*call {
 
 // withValidTags returns the calls whose loaded values were not invalidated by tag.
 func (f *fetch) withValidTags(ctx context.Context, calls []*call) []*call {
-	if !f.HasTags() {
+	if !f.hasTags {
 		return calls
 	}
-	checks := make([]*kv.TagCheck, len(calls))
+	checks := make([]*tagCheck, len(calls))
 	for i, c := range calls {
-		checks[i] = kv.NewTagCheck(c.Shard, c.loaded.Tags, c.tagsVersion)
+		checks[i] = newTagCheck(c.shard, c.loaded.Tags, c.tagsVersion)
 	}
-	kv.CheckTags(ctx, f.MaxResponseTimeout(), checks)
+	checkTags(ctx, f.maxResponseTimeout(), checks)
 	var valid []*call
 	for i, c := range calls {
 		if checks[i].First == 0 {
@@ -92,21 +120,21 @@ func (r *request) checkJoined(all []joinedResult, onLoaded func(int, result)) (r
 	if len(all) == 0 {
 		return nil
 	}
-	checks := make(map[*waiter]*kv.TagCheck)
-	var needed []*kv.TagCheck
+	checks := make(map[*waiter]*tagCheck)
+	var needed []*tagCheck
 	for _, j := range all {
 		if j.version != 0 && j.version != j.call.tagsVersion { // equal versions: nothing was invalidated
-			checks[j.waiter] = kv.NewTagCheck(j.Shard, j.result.Tags, j.call.tagsVersion)
+			checks[j.waiter] = newTagCheck(j.shard, j.result.Tags, j.call.tagsVersion)
 			needed = append(needed, checks[j.waiter])
 		}
 	}
-	kv.CheckTags(r.ctx, r.timeout, needed)
+	checkTags(r.ctx, r.timeout, needed)
 	for _, j := range all {
 		c, issued := checks[j.waiter], r.group.local.FirstInvalidation(j.result.Tags, j.sequence)
 		if c != nil && c.First != 0 && c.First <= j.version || issued != 0 && issued <= r.sequence {
-			retry = append(retry, &waiter{Hit: j.Hit, index: j.index})
+			retry = append(retry, &waiter{hit: j.hit, index: j.index})
 		} else {
-			r.Counters.Shared.Add(1)
+			r.counters.Shared.Add(1)
 			onLoaded(j.index, j.result)
 		}
 	}
@@ -118,13 +146,13 @@ func (r *request) checkJoined(all []joinedResult, onLoaded func(int, result)) (r
 // tags and survive the invalidation, so checking its version is not enough.
 func (r *request) checkShadows(waiters []*waiter) {
 	var shadows []*waiter
-	var checks []*kv.TagCheck
+	var checks []*tagCheck
 	for _, w := range waiters {
 		if t := w.cached.Unchecked; t != nil {
-			shadows, checks = append(shadows, w), append(checks, kv.NewTagCheck(w.Shard, t.Tags, t.Version.Load()))
+			shadows, checks = append(shadows, w), append(checks, newTagCheck(w.shard, t.Tags, t.Version.Load()))
 		}
 	}
-	kv.CheckTags(r.ctx, r.timeout, checks)
+	checkTags(r.ctx, r.timeout, checks)
 	for i, w := range shadows {
 		if checks[i].First == 0 {
 			w.cached.Unchecked.Version.Store(checks[i].Now) // an old version would drop out of the bounded history

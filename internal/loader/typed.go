@@ -17,7 +17,7 @@ type Typed[K value.Key, V any] struct {
 
 // New returns the loader of a map. All maps of a node share the group.
 func New[K value.Key, V any](m *kv.Map, g *Group) Typed[K, V] {
-	t := Typed[K, V]{kv.NewTyped[K, V](m), &loader{m, g}}
+	t := Typed[K, V]{kv.NewTyped[K, V](m), bind(m, g)}
 	t.Map.CallerCountsMisses = true
 	return t
 }
@@ -34,7 +34,7 @@ func (t *Typed[K, V]) Load(ctx context.Context, key K, load func(context.Context
 // [kv.Map.IsLocal] is true.
 func (t *Typed[K, V]) Refresh(key K, load func(context.Context, K) (V, error), opts kv.WriteOptions) {
 	if t.Map.MayBeDue(key) {
-		t.loader.refresh(oneFunc[K, V](load), opts, []kv.Hit{t.Map.Peek(key)})
+		t.loader.refresh(oneFunc[K, V](load), opts, []hit{fromKV(t.Map.Peek(key))})
 	}
 }
 
@@ -42,8 +42,8 @@ func (t *Typed[K, V]) Refresh(key K, load func(context.Context, K) (V, error), o
 func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.Context, []K) (map[K]V, error),
 	opts kv.WriteOptions) (map[K]V, error) {
 	values := make(map[K]V, len(keys))
-	if t.loader.IsLocal() && load != nil {
-		var hits []kv.Hit
+	if t.loader.isLocal() && load != nil {
+		var hits []hit
 		var missing []K
 		for _, key := range keys {
 			var v V
@@ -52,8 +52,8 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 				continue
 			}
 			values[key] = v
-			if t.loader.RefreshAfter != 0 {
-				hits = append(hits, t.Map.Peek(key))
+			if t.loader.refreshAfter != 0 {
+				hits = append(hits, fromKV(t.Map.Peek(key)))
 			}
 		}
 		t.loader.refresh(manyFunc[K, V](load), opts, hits)
@@ -71,8 +71,9 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 // it may modify the value, and sees the same dynamic type as callers that later read it from the cache.
 func (t *Typed[K, V]) getOrLoad(ctx context.Context, keys []K, src source, opts kv.WriteOptions,
 	yield func(K, V)) error {
-	return t.loader.getOrLoad(ctx, t.Map.Keys(keys), src, opts, func(ctx context.Context, i int, h *kv.Hit) bool {
-		v, err := t.Map.DecodeHit(ctx, h)
+	return t.loader.getOrLoad(ctx, t.Map.Keys(keys), src, opts, func(ctx context.Context, i int, h *hit) bool {
+		found := toKV(h)
+		v, err := t.Map.DecodeHit(ctx, &found)
 		if err == nil {
 			yield(keys[i], v)
 		}
@@ -102,7 +103,8 @@ type oneFunc[K value.Key, V any] func(context.Context, K) (V, error)
 func (f oneFunc[K, V]) isNil() bool  { return f == nil }
 func (f oneFunc[K, V]) isMany() bool { return false }
 
-func (f oneFunc[K, V]) load(ctx context.Context, keys []string, m *kv.Map, opts kv.WriteOptions) ([]result, error) {
+func (f oneFunc[K, V]) load(ctx context.Context, keys []string, t table, opts kv.WriteOptions) ([]result, error) {
+	m := t.(kvTable).Map
 	key := kv.DecodeKey[K](m, keys[0])
 	v, err := f(ctx, key)
 	if err != nil {
@@ -117,7 +119,8 @@ type manyFunc[K value.Key, V any] func(context.Context, []K) (map[K]V, error)
 func (f manyFunc[K, V]) isNil() bool  { return f == nil }
 func (f manyFunc[K, V]) isMany() bool { return true }
 
-func (f manyFunc[K, V]) load(ctx context.Context, keys []string, m *kv.Map, opts kv.WriteOptions) ([]result, error) {
+func (f manyFunc[K, V]) load(ctx context.Context, keys []string, t table, opts kv.WriteOptions) ([]result, error) {
+	m := t.(kvTable).Map
 	typed := make([]K, len(keys))
 	for i, key := range keys {
 		typed[i] = kv.DecodeKey[K](m, key)

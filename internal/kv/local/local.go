@@ -2,7 +2,7 @@
 // from repeated loads in the two cases in which a loaded value cannot be stored in the cluster:
 //   - During an outage, that is, while the node has no leader.
 //   - During a rolling upgrade, if another version of the application is still running and wrote the key's
-//     replicated entry with a different schema (see [kv.Map.IsContested]). The local value shadows that entry.
+//     replicated entry with a different schema. The local value shadows that entry.
 package local
 
 import (
@@ -15,7 +15,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
@@ -37,15 +36,29 @@ type Key struct {
 	Map, Key string
 }
 
+// Map describes the map that loads or reads a value.
+type Map struct {
+	Name         string
+	Signature    any // comparable; a map finds only the values of maps with an equal one
+	MaxStaleness time.Duration
+	Schemas      Schemas
+}
+
+// Schemas knows which releases of the application are running.
+type Schemas interface {
+	// SchemaInUse reports whether a running process has the map open with a schema version.
+	SchemaInUse(version uint32) bool
+}
+
 // Entry is a loaded value. It is valid either during one outage, or for as long as the replicated entry
 // that it shadows is unchanged.
 type Entry struct {
 	Bytes []byte
-	Map   *kv.Map       // the map that loaded the value; only maps with the same schema find it
+	Map   *Map          // the map that loaded the value
 	Start node.Moment   // when the load started
 	TTL   time.Duration // 0 if the entry does not expire
 
-	Outage uint64 // ID of the outage during which the value is valid (see [kv.Shard.Outage]); 0 for a shadow
+	Outage uint64 // ID of the outage during which the value is valid; 0 for a shadow
 	// Version and Schema are those of the shadowed entry before the load started. Every write and
 	// invalidation changes the version, whichever release makes it.
 	Version uint64
@@ -78,12 +91,39 @@ func (e Entry) cost(k Key) int64 {
 	return int64(bytes)
 }
 
-// Cache is an LRU cache whose size is limited to [kv.Store.MaxLocalBytes]. That limit shrinks as the
+// Store is the owner of a Cache.
+type Store interface {
+	// MaxLocalBytes returns the cache's current memory limit.
+	MaxLocalBytes() int64
+	// Err returns an error if the node has stopped.
+	Err() error
+	// Fail stops the node after a panic.
+	Fail(error)
+}
+
+// Node is the node that a Cache runs on.
+type Node interface {
+	// Since returns the time since a moment, including any time for which the machine was suspended.
+	Since(node.Moment) time.Duration
+	// MemoryBudget returns the node's whole memory budget in bytes.
+	MemoryBudget() int64
+}
+
+// Memory accounts for the node's unreplicated data.
+type Memory interface {
+	// ReserveDecoded adds bytes, which may be negative, to the account.
+	ReserveDecoded(bytes int64)
+	// OnShrink registers a function that is called when the limit may have been lowered.
+	OnShrink(func())
+}
+
+// Cache is an LRU cache whose size is limited to [Store.MaxLocalBytes]. That limit shrinks as the
 // replicated entries grow. A Cache is safe for concurrent use.
 type Cache struct {
-	store *kv.Store
-	node  *node.Node
-	bytes atomic.Int64 // memory used by the entries; written with mu held
+	store  Store
+	node   Node
+	memory Memory
+	bytes  atomic.Int64 // memory used by the entries; written with mu held
 
 	mu      sync.Mutex // guards the fields below
 	entries *simplelru.LRU[Key, Entry]
@@ -95,12 +135,12 @@ type Cache struct {
 }
 
 // New returns an empty cache.
-func New(s *kv.Store) *Cache {
-	c := &Cache{store: s, node: s.Node}
+func New(s Store, n Node, m Memory) *Cache {
+	c := &Cache{store: s, node: n, memory: m}
 	c.entries = c.newLRU()
 	c.sweeper = panics.AfterFunc(s.Fail, sweepInterval, c.sweep)
 	c.sweeper.Stop()
-	s.Node.MetadataState().OnShrink(c.shrink)
+	m.OnShrink(c.shrink)
 	return c
 }
 
@@ -144,7 +184,7 @@ func (c *Cache) compact() {
 // runs.
 func (c *Cache) sweep() {
 	type mapSchema struct {
-		m      *kv.Map
+		m      *Map
 		schema uint32
 	}
 	running := make(map[mapSchema]bool)
@@ -154,7 +194,7 @@ func (c *Cache) sweep() {
 		e, _ := c.entries.Peek(k)
 		r := mapSchema{e.Map, e.Schema}
 		if _, ok := running[r]; !ok {
-			running[r] = e.Map.Store.Err() == nil && e.Map.SchemaInUse(e.Schema)
+			running[r] = c.store.Err() == nil && e.Map.Schemas.SchemaInUse(e.Schema)
 		}
 		if c.expired(e) || e.Outage == 0 && !running[r] {
 			c.entries.Remove(k)
@@ -169,25 +209,25 @@ func (c *Cache) expired(e Entry) bool { return e.TTL != 0 && c.node.Since(e.Star
 
 func (c *Cache) account(bytes int64) {
 	c.bytes.Add(bytes)
-	c.node.MetadataState().ReserveDecoded(bytes)
+	c.memory.ReserveDecoded(bytes)
 }
 
-// Get returns the locally cached value for miss.Key. miss is the result of a lookup in m that found no
-// usable entry. outage is the current result of [kv.Shard.Outage] for the key's shard.
-func (c *Cache) Get(m *kv.Map, miss *kv.Hit, outage uint64) Value {
-	otherSchemaLive := m.IsContested(&miss.Entry)
-	if outage == 0 && !otherSchemaLive {
+// Get returns the locally cached value for a key for which a lookup in m found no usable entry. contested is the
+// version of the key's entry if another release that is still running wrote it, and otherwise 0. outage is the ID of
+// the current outage of the key's Raft group, or 0 if there is none.
+func (c *Cache) Get(m *Map, key string, contested, outage uint64) Value {
+	if outage == 0 && contested == 0 {
 		return Value{}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e, ok := c.entries.Get(Key{m.Name, miss.Key})
+	e, ok := c.entries.Get(Key{m.Name, key})
 	switch {
-	case !ok || !e.Map.HasSchemaOf(m) || c.expired(e) || c.isInvalidated(e.Tagged):
+	case !ok || e.Map.Signature != m.Signature || c.expired(e) || c.isInvalidated(e.Tagged):
 		return Value{}
 	case e.Outage != 0:
-		return Value{e.Outage == outage && c.node.Since(e.Start) < m.MaxStaleness(), e.Bytes, nil}
-	case otherSchemaLive && e.Version == miss.Version:
+		return Value{e.Outage == outage && c.node.Since(e.Start) < m.MaxStaleness, e.Bytes, nil}
+	case contested != 0 && e.Version == contested:
 		return Value{true, e.Bytes, e.Tagged}
 	}
 	return Value{}

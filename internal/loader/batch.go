@@ -1,0 +1,52 @@
+package loader
+
+import "github.com/inelpandzic/imdgo/internal/lease"
+
+// A batch holds as many calls of one shard as fit into a lease request.
+type batch struct {
+	shard shard
+	calls []*call
+	lease leases // nil if the shard is unavailable or has no leader
+	hold  hold   // renews the leases while the calls are loading or storing; nil before, and if lease is
+
+	awaitedTags bool // awaitHidden has already waited for pending tag invalidations
+}
+
+func isEmpty(b *batch) bool { return len(b.calls) == 0 }
+
+// releaseHold releases the leases of a batch whose load has started; see [hold].
+func (b *batch) releaseHold(absent []bool) {
+	if b.hold != nil {
+		b.hold.Release(absent)
+	}
+}
+
+// routed is implemented by the types that embed a [hit].
+type routed interface{ route() *hit }
+
+func (h *hit) route() *hit { return h }
+
+// split groups keys by shard, in batches that fit into one lease request.
+func split[T routed](all []T) (batches [][]T) {
+	var sizes []int // sizes[i] is the size of the keys and tags in batches[i], in bytes
+	for _, item := range all {
+		h, i := item.route(), len(batches)-1
+		for i >= 0 && batches[i][0].route().shard != h.shard {
+			i--
+		}
+		if i < 0 || len(batches[i]) == lease.MaxKeys || sizes[i] >= lease.MaxBytes {
+			i, batches, sizes = len(batches), append(batches, nil), append(sizes, 0)
+		}
+		batches[i], sizes[i] = append(batches[i], item), sizes[i]+len(h.Key)+len(h.Tags)
+	}
+	return batches
+}
+
+// keysOf returns the encoded keys of a batch.
+func keysOf[T routed](batch []T) []string {
+	keys := make([]string, len(batch))
+	for i, item := range batch {
+		keys[i] = item.route().Key
+	}
+	return keys
+}
