@@ -87,7 +87,7 @@ type Bookmark struct{ at node.Position }
 // not contact other nodes.
 func (c *Cache) Bookmark() Bookmark {
 	defer panics.Catch(c.store.Fail)
-	return Bookmark{c.store.Node.Reads.Seen()}
+	return Bookmark{c.node.Reads.Seen()}
 }
 
 // String encodes the bookmark for [ParseBookmark]. The result consists of letters, digits, hyphens

@@ -20,11 +20,11 @@ func (m *Map) IsDue(e group.Entry) bool {
 		return false
 	}
 	earliest, latest := m.dueBetween(fsm.Birth(e.Birth), e.Expiry)
-	if !m.Store.Node.Expired(earliest) {
+	if !m.Store.node.Expired(earliest) {
 		return false
 	}
 	jitter, _ := bits.Mul64((xxhash.Sum64String(e.Key)^e.Version)*0x9e3779b97f4a7c15, uint64(latest-earliest))
-	return m.Store.Node.Expired(latest - int64(jitter))
+	return m.Store.node.Expired(latest - int64(jitter))
 }
 
 func (m *Map) mayBeDue(key string) bool {
@@ -34,13 +34,13 @@ func (m *Map) mayBeDue(key string) bool {
 		return false
 	}
 	earliest, _ := m.dueBetween(v.Birth(), v.Expiry())
-	return m.Store.Node.Expired(earliest)
+	return m.Store.node.Expired(earliest)
 }
 
 // dueBetween returns the interval of cluster time in which an entry that was written at b becomes due for a
 // refresh. expiry is 0 if the entry does not expire.
 func (m *Map) dueBetween(b fsm.Birth, expiry int64) (earliest, latest int64) {
-	birth, after := b.Time(m.Store.Node.CoarseTime()), min(int64(m.RefreshAfter), command.MaxTime)
+	birth, after := b.Time(m.Store.node.CoarseTime()), min(int64(m.RefreshAfter), command.MaxTime)
 	earliest, latest = birth+after-after/10, birth+after
 	if expiry != 0 {
 		latest = min(latest, expiry-max(expiry-max(birth, 0), 0)/10)

@@ -49,12 +49,12 @@ func renewThreshold(idle time.Duration) int64 {
 
 // needsRenewal reports whether a read must renew an entry with the given expiry.
 func (m *Map) needsRenewal(expiry int64) bool {
-	return m.Idle != 0 && expiry != 0 && m.Store.Node.Expired(expiry-m.renewThreshold)
+	return m.Idle != 0 && expiry != 0 && m.Store.node.Expired(expiry-m.renewThreshold)
 }
 
 // renewedExpiry returns the new expiry for an entry that is being read now.
 func (m *Map) renewedExpiry() int64 {
-	now, _ := m.Store.Node.Time()
+	now, _ := m.Store.node.Time()
 	return now + min(int64(IdleTTL(m.Idle)), math.MaxInt64-now)
 }
 
@@ -179,7 +179,7 @@ func (r *renewals) queue(m *Map, s *Shard) *renewalQueue {
 	}
 	q := &renewalQueue{m: m, shard: s, limit: maxRenewalBytes, lastProgress: time.Now()}
 	if s.Part != nil {
-		q.limit /= max(len(s.Store.Node.Partitions().All()), 1)
+		q.limit /= max(len(s.Store.node.Partitions().All()), 1)
 	}
 	if !s.Store.Go(func() { r.run(id, q) }) {
 		return nil
@@ -255,7 +255,7 @@ func (r *renewals) send(q *renewalQueue, batch renewalBatch) {
 			keys = keys[n:]
 			r.noteProgress(q)
 		case errors.Is(err, errs.ErrMapMismatch), errors.Is(err, errs.ErrClosed),
-			s.Store.Node.Remaining(batch.expiry) <= 0:
+			s.Store.node.Remaining(batch.expiry) <= 0:
 			s.count(command.Renew, err)
 			return
 		default:

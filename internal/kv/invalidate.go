@@ -155,10 +155,10 @@ func (m *Map) sharesQueue(other remover) bool {
 }
 
 func (m *Map) outageAt(p position) uint64 {
-	if parts := m.Store.Node.Partitions().All(); !m.IsReplicated() && len(parts) == p.total {
+	if parts := m.Store.node.Partitions().All(); !m.IsReplicated() && len(parts) == p.total {
 		return parts[p.index].Outage()
 	}
-	return m.Store.Node.Outage()
+	return m.Store.node.Outage()
 }
 
 // await waits until the removals are applied or ctx is done. If the shard's group has an outage (it has no
@@ -241,7 +241,7 @@ func (all *invalidations) enforceMemoryLimit(s *Store) (overflowed []remover) {
 		delete(sizes, largest)
 		overflowed = append(overflowed, largest.collapse())
 	}
-	s.Node.MetadataState().ReserveDecoded(total - all.reservedBytes.Swap(total))
+	s.node.MetadataState().ReserveDecoded(total - all.reservedBytes.Swap(total))
 	return overflowed
 }
 
@@ -418,7 +418,7 @@ func (q *removalQueue) finishAttempt(round uint64, start time.Time, err error) (
 		if more = q.clearRound != 0 || len(q.keys) > 0; !more {
 			q.appliedRound = q.round
 			s.invalidations.retire(q)
-		} else if s.closing.Err() != nil || s.Node.Failure() != nil {
+		} else if s.closing.Err() != nil || s.node.Failure() != nil {
 			q.stopped, more = true, false // the removals stay queued, so that Close can report them as lost
 		}
 		q.notify()
@@ -484,11 +484,11 @@ func (s *Store) FlushInvalidations(ctx context.Context) error {
 		select {
 		case <-s.invalidations.close():
 		case <-ctx.Done():
-		case <-s.Node.Context().Done():
+		case <-s.node.Context().Done():
 		}
 		if n, _ := s.PendingInvalidations(); n > 0 {
 			s.flushErr = fmt.Errorf("%d invalidations are lost, so other nodes may serve stale values: %w", n,
-				cmp.Or(s.Node.Failure(), errs.WithContext(ctx, errs.ErrTimeout)))
+				cmp.Or(s.node.Failure(), errs.WithContext(ctx, errs.ErrTimeout)))
 		}
 	})
 	return s.flushErr

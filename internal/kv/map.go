@@ -148,7 +148,7 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 // do not know its Go types. Keys and values pass through in their encoded form. Reads do not count towards
 // the map's hit ratio.
 func OpenExisting(s *Store, name string) (*Map, error) {
-	if name != "" && (s.Node.Find(name) == nil || command.IsInternal(name)) {
+	if name != "" && (s.node.Find(name) == nil || command.IsInternal(name)) {
 		return nil, fmt.Errorf("%w: map does not exist", errs.ErrNotFound)
 	}
 	schema := SchemaOf[string, []byte]()
@@ -157,17 +157,17 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 	if err != nil {
 		return nil, err
 	}
-	table := s.Node.Table(name)
+	table := s.node.Table(name)
 	known := table.OpenedType()
 	m.Target.Type, m.Counters = EntryType(known), new(Counters)
 	info, _ := table.Info()
 	m.Target.Format = command.NewFormat(uint8(s.EncodingOf(name, info.Encoding)))
 	if !IsPartitioned(known) {
-		m.local = newShard(s, table, m.Target, s.Node)
+		m.local = newShard(s, table, m.Target, s.node)
 		m.router = &singleShard{m.local}
 		return &m, nil
 	}
-	m.Target.Declared = s.Node.MetadataState().Registration(fsm.MapID{Name: name, Type: known}).HadOptions
+	m.Target.Declared = s.node.MetadataState().Registration(fsm.MapID{Name: name, Type: known}).HadOptions
 	keyed := known&keyedFlag != 0
 	r := newPartitionRouter(s, m.Target, keyed, nil)
 	r.unroutable = keyed

@@ -84,7 +84,7 @@ func (m *Partitioned) All(ctx context.Context) Walk {
 					return err
 				}
 				for _, e := range page.Entries {
-					if hash := xxhash.Sum64String(e.Key); !seen[hash] && !s.Store.Node.Expired(e.Expiry) {
+					if hash := xxhash.Sum64String(e.Key); !seen[hash] && !s.Store.node.Expired(e.Expiry) {
 						if seen[hash] = true; !visit(e) {
 							return nil
 						}
@@ -106,7 +106,7 @@ func (m *Map) readPartitions(ctx context.Context, count int, reads []partition.K
 			filters = append(filters, shardOf(n).newTagFilter())
 		}
 	}
-	entries, err := m.Store.Node.Partitions().Read(ctx, lookupOptions(m.Target, m.guarantee), count, reads)
+	entries, err := m.Store.node.Partitions().Read(ctx, lookupOptions(m.Target, m.guarantee), count, reads)
 	for n := range min(len(filters), len(entries)) {
 		if filters[n].hides(entries[n].Tags) {
 			entries[n] = group.Entry{}

@@ -18,7 +18,7 @@ import (
 func (m *Map) Route(ctx context.Context, deadline time.Time) ([]*Shard, error) {
 	shards, err := m.router.current(), m.Store.Err()
 	if shards == nil && err == nil {
-		if err = errs.ErrNoLeader; m.Store.Node.Outage() == 0 {
+		if err = errs.ErrNoLeader; m.Store.node.Outage() == 0 {
 			ctx, cancel := context.WithDeadline(ctx, deadline)
 			defer cancel()
 			shards, err = m.Shards(ctx)
@@ -28,7 +28,7 @@ func (m *Map) Route(ctx context.Context, deadline time.Time) ([]*Shard, error) {
 		return nil, err
 	}
 	if err != nil {
-		shards = []*Shard{newShard(m.Store, nil, m.Target, m.Store.Node)}
+		shards = []*Shard{newShard(m.Store, nil, m.Target, m.Store.node)}
 		shards[0].Err = err
 	}
 	return shards, nil
@@ -52,7 +52,7 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if m.IsReplicated() {
-		if _, err := m.Store.Node.Reads.Await(ctx, m.guarantee); err != nil {
+		if _, err := m.Store.node.Reads.Await(ctx, m.guarantee); err != nil {
 			return false
 		}
 		for _, i := range remote {
@@ -79,7 +79,7 @@ func (m *Map) FindForeign(key string) (e group.Entry, ok bool) {
 		return e, false
 	}
 	found := m.local.findVisible(key)
-	if v := found.Value; v == nil || !m.IsForeign(v.Format()) || m.Store.Node.Expired(v.Expiry()) {
+	if v := found.Value; v == nil || !m.IsForeign(v.Format()) || m.Store.node.Expired(v.Expiry()) {
 		return e, false
 	}
 	return group.EntryOf(found.Entry, found.Value), true
@@ -140,7 +140,7 @@ func (m *Map) isEventual() bool { return !m.guarantee.Linearizable && !m.guarant
 // isCurrent reports whether the local replica of a replicated map is recent enough for the map's
 // MaxStaleness.
 func (m *Map) isCurrent() bool {
-	return !m.guarantee.Bounded || m.Store.Node.Reads.IsCurrent(m.guarantee.Staleness)
+	return !m.guarantee.Bounded || m.Store.node.Reads.IsCurrent(m.guarantee.Staleness)
 }
 
 // Outage returns a nonzero number that identifies the current outage of the shard's Raft group, or 0 if the
@@ -149,5 +149,5 @@ func (s *Shard) Outage() uint64 {
 	if s.Part != nil {
 		return s.Part.Outage()
 	}
-	return s.Store.Node.Outage()
+	return s.Store.node.Outage()
 }

@@ -32,7 +32,7 @@ func (m *Map) Meta(e *group.Entry) Meta {
 	if !e.Found() || e.Expiry == 0 {
 		return Meta{Version: e.Version}
 	}
-	return Meta{e.Version, m.Store.Node.Wall(e.Expiry)}
+	return Meta{e.Version, m.Store.node.Wall(e.Expiry)}
 }
 
 // guaranteeOf returns the consistency that opts select.
@@ -110,7 +110,7 @@ func (m *Map) remaining(e *group.Entry) (time.Duration, bool) {
 	if e.Expiry == 0 {
 		return 0, e.Found()
 	}
-	left := m.Store.Node.Remaining(e.Expiry)
+	left := m.Store.node.Remaining(e.Expiry)
 	return max(left, 0), left > 0
 }
 
@@ -162,7 +162,7 @@ func (s *Shard) lookup(ctx context.Context, key string, g node.Guarantee) (e gro
 }
 
 func (s *Shard) lookupInReplica(ctx context.Context, key string, g node.Guarantee) (e group.Entry, err error) {
-	if e, err = s.Store.Node.Reads.Read(ctx, s.Table, s.Target.Type, key, g); err != nil || e.Found() {
+	if e, err = s.Store.node.Reads.Read(ctx, s.Table, s.Target.Type, key, g); err != nil || e.Found() {
 		return e, err
 	}
 	if err := s.Store.Err(); err != nil { // a closing node drops its entries
@@ -173,9 +173,9 @@ func (s *Shard) lookupInReplica(ctx context.Context, key string, g node.Guarante
 
 func (s *Shard) lookupInPartition(ctx context.Context, key string, g node.Guarantee) (e group.Entry, err error) {
 	// The log indexes in g.After are meaningless in another cluster.
-	if id := g.After.Cluster; id != 0 && id != s.Store.Node.Cluster() {
+	if id := g.After.Cluster; id != 0 && id != s.Store.node.Cluster() {
 		sameCluster := node.Guarantee{After: node.Position{Cluster: id}}
-		if _, err := s.Store.Node.Reads.Await(ctx, sameCluster); err != nil {
+		if _, err := s.Store.node.Reads.Await(ctx, sameCluster); err != nil {
 			return e, err
 		}
 	}

@@ -31,7 +31,7 @@ type reader struct {
 }
 
 func newReader(m *Map) reader {
-	r := reader{m: m, node: m.Store.Node, hits: &m.Counters.Hits, pending: &m.Shared.pending,
+	r := reader{m: m, node: m.Store.node, hits: &m.Counters.Hits, pending: &m.Shared.pending,
 		pendingTags: &m.Store.tags.pending, kind: m.Target.Type, format: m.Target.Format,
 		renewThreshold: m.renewThreshold, bounded: m.guarantee.Bounded,
 		sharesValues: !m.Schema.CopyOnRead && m.Schema.Plan.Encoding() != value.Raw,

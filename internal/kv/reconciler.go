@@ -66,7 +66,7 @@ func (r *reconciler) run(ctx context.Context) {
 // attempt runs step, unless the node has an outage or cannot serve local reads. If step is skipped or
 // fails, the next tick rescans the registry.
 func (r *reconciler) attempt(ctx context.Context, step func(context.Context) error) {
-	if r.Node.Outage() != 0 || r.Node.Readable() != nil {
+	if r.node.Outage() != 0 || r.node.Readable() != nil {
 		r.scanned = false
 	} else if err := step(ctx); err != nil {
 		r.scanned = false
@@ -75,10 +75,10 @@ func (r *reconciler) attempt(ctx context.Context, step func(context.Context) err
 }
 
 func (r *reconciler) reconcile(ctx context.Context) error {
-	if self, cluster := r.Node.Process(), r.Node.Cluster(); self != r.self || cluster != r.cluster {
+	if self, cluster := r.node.Process(), r.node.Cluster(); self != r.self || cluster != r.cluster {
 		r.self, r.cluster, r.joinedAt, r.scanned = self, cluster, time.Now(), false
 	}
-	if changes := r.Node.MetadataState().RegistryChanges(); !r.scanned || changes != r.registryChanges {
+	if changes := r.node.MetadataState().RegistryChanges(); !r.scanned || changes != r.registryChanges {
 		r.scanned, r.registryChanges = true, changes
 		// Register before retiring, so that a restarted process replaces its predecessor's declarations in
 		// one step.
@@ -106,7 +106,7 @@ func (r *reconciler) takeAll() []*openMap {
 }
 
 func (r *reconciler) register(ctx context.Context, open []*openMap) error {
-	self := r.Node.Process()
+	self := r.node.Process()
 	open = slices.DeleteFunc(open, func(o *openMap) bool { return !o.needsRegistration(self) })
 	for batch := range slices.Chunk(open, registerBatch) {
 		results := panics.ForEach(batch, func(_ int, o *openMap) error { return o.register(ctx) })
@@ -118,7 +118,7 @@ func (r *reconciler) register(ctx context.Context, open []*openMap) error {
 }
 
 func (r *reconciler) scan() {
-	all := r.Node.MetadataState().Registrations()
+	all := r.node.MetadataState().Registrations()
 	r.processes, r.partitioned = processesOf(all), nil
 	for id, registration := range all {
 		if IsPartitioned(id.Type) && registration.HadOptions {
@@ -134,24 +134,24 @@ func (r *reconciler) retireObsolete(ctx context.Context) error {
 		return nil
 	}
 	departed := func(command.Process) bool { return false }
-	if r.Node.IsLeader() {
-		departed = r.Node.Departed()
+	if r.node.IsLeader() {
+		departed = r.node.Departed()
 	}
 	return r.retire(ctx, r.processes, func(p command.Process) bool { return departed(p) || isRestartOf(r.self, p) })
 }
 
 // updatePartitions corrects the options of the partitions that this node leads.
 func (r *reconciler) updatePartitions(ctx context.Context) error {
-	parts := r.Node.Partitions().All()
+	parts := r.node.Partitions().All()
 	if len(parts) == 0 {
 		return nil
 	}
 	var results []error
 	for _, id := range r.partitioned {
-		if t := r.Node.Find(id.Name); t == nil || !t.Is(id.Type) {
+		if t := r.node.Find(id.Name); t == nil || !t.Is(id.Type) {
 			continue
 		}
-		want := splitLimits(r.Node.MetadataState().Registration(id).Options(), len(parts))
+		want := splitLimits(r.node.MetadataState().Registration(id).Options(), len(parts))
 		shard := fsm.MapID{Name: id.Name, Type: EntryType(id.Type)}
 		var stale []*partition.Partition
 		for _, p := range parts {

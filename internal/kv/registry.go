@@ -128,7 +128,7 @@ func (m *Map) SchemaInUse(version uint32) bool {
 }
 
 func (o *openMap) registration() fsm.Registration {
-	return o.store.Node.MetadataState().Registration(o.id)
+	return o.store.node.MetadataState().Registration(o.id)
 }
 
 // needsRegistration reports whether the local replica lacks this process's declaration. A declaration
@@ -146,7 +146,7 @@ func (o *openMap) needsRegistration(self command.Process) bool {
 
 // register submits the declaration, and waits until this node has applied it.
 func (o *openMap) register(ctx context.Context) error {
-	for n := o.store.Node; ; {
+	for n := o.store.node; ; {
 		self := n.Process()
 		outcome, err := n.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
 			d := *o.declaration.Load() // loaded only when the operation is queued, so that the newest one wins
@@ -170,7 +170,7 @@ func (o *openMap) isSettled() bool {
 	if o.declaration.Load() == nil {
 		o.declare(nil)
 	}
-	return o.store.Node.Readable() == nil && !o.isStale()
+	return o.store.node.Readable() == nil && !o.isStale()
 }
 
 // settle updates the map's options in the metadata group to those of the running processes. Registering
@@ -184,21 +184,21 @@ func (o *openMap) settle(ctx context.Context) error {
 
 // retireDeparted retires the processes that are no longer members.
 func (s *Store) retireDeparted(ctx context.Context) error {
-	processes := processesOf(s.Node.MetadataState().Registrations())
-	return s.retire(ctx, processes, s.Node.Departed())
+	processes := processesOf(s.node.MetadataState().Registrations())
+	return s.retire(ctx, processes, s.node.Departed())
 }
 
 // isStale reports whether the map's options may be out of date: they could change if this process were
 // registered, and the processes that have left the cluster were removed.
 func (o *openMap) isStale() bool {
-	r, self := o.registration(), o.store.Node.Process()
+	r, self := o.registration(), o.store.node.Process()
 	if !o.declaration.Load().Options.IsEmpty() && o.needsRegistration(self) {
 		return true
 	}
 	if r.Declared.IsEmpty() {
 		return false
 	}
-	departed := o.store.Node.Departed()
+	departed := o.store.node.Departed()
 	return r.Declared != r.DeclaredBy(func(p command.Process) bool { return !departed(p) && !isRestartOf(self, p) })
 }
 
@@ -232,7 +232,7 @@ func (s *Store) retire(ctx context.Context, processes []command.Process, isDepar
 	if len(departed) == 0 {
 		return nil
 	}
-	_, err := s.Node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+	_, err := s.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
 		return command.AppendRetire(dst, timeout, departed)
 	})
 	return err
@@ -245,9 +245,9 @@ const maxRetired = 128
 // pushOptions sends a partitioned map's effective options to partition p, with the limits divided by the
 // number of partitions n.
 func (s *Store) pushOptions(ctx context.Context, id fsm.MapID, p *partition.Partition, n int) error {
-	cluster := s.Node.Cluster()
-	options, index := s.Node.MetadataState().OptionsAt(id)
-	if cluster == 0 || cluster != s.Node.Cluster() {
+	cluster := s.node.Cluster()
+	options, index := s.node.MetadataState().OptionsAt(id)
+	if cluster == 0 || cluster != s.node.Cluster() {
 		return fmt.Errorf("%w: node is joining a cluster", errs.ErrNoLeader)
 	}
 	target := command.Target{Type: EntryType(id.Type), Name: id.Name}
@@ -261,7 +261,7 @@ func (s *Store) pushOptions(ctx context.Context, id fsm.MapID, p *partition.Part
 // Configure overrides options of an existing map. Without options, it removes all overrides.
 func (s *Store) Configure(ctx context.Context, name string, options []command.Option) (err error) {
 	errMissing := fmt.Errorf("%w: map does not exist", errs.ErrNotFound)
-	table := s.Node.Find(name)
+	table := s.node.Find(name)
 	if table == nil || command.IsInternal(name) {
 		return errMissing
 	}
@@ -271,7 +271,7 @@ func (s *Store) Configure(ctx context.Context, name string, options []command.Op
 	}
 	var parts []*partition.Partition
 	if IsPartitioned(known) {
-		if parts, err = s.Node.Partitions().Open(ctx); err != nil {
+		if parts, err = s.node.Partitions().Open(ctx); err != nil {
 			return err
 		}
 		if err := checkLimits(options, len(parts)); err != nil {
@@ -281,7 +281,7 @@ func (s *Store) Configure(ctx context.Context, name string, options []command.Op
 	// Apply any outstanding registration or retirement first. If it were applied after the override, it
 	// would change the declared values, which cancels the override.
 	id := fsm.MapID{Name: table.Name(), Type: known}
-	if o := s.openMap(id); o.needsRegistration(s.Node.Process()) {
+	if o := s.openMap(id); o.needsRegistration(s.node.Process()) {
 		if err := o.register(ctx); err != nil {
 			return NotSent(err)
 		}
@@ -289,7 +289,7 @@ func (s *Store) Configure(ctx context.Context, name string, options []command.Op
 	if err := s.retireDeparted(ctx); err != nil {
 		return NotSent(err)
 	}
-	outcome, err := s.Node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+	outcome, err := s.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
 		target := command.Target{Type: known, Name: name}
 		return command.AppendOverride(dst, timeout, target, command.OptionSet{}.With(options...))
 	})

@@ -19,15 +19,15 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 	if err != nil {
 		return nil, errs.Wrap("opening", name, err)
 	}
-	table := s.Node.Table(name)
+	table := s.node.Table(name)
 	if known, ok := table.Open(m.Target.Type); !ok {
 		return nil, m.Wrap("opening", mismatchError(known, m.Target.Type))
 	}
-	m.local = newShard(s, table, m.Target, s.Node)
+	m.local = newShard(s, table, m.Target, s.node)
 	m.local.opened = m.open(m.Target.Type, opts.Declare)
 	m.router = &singleShard{m.local}
 	if m.guarantee.Bounded {
-		s.Node.Reads.KeepCurrent(m.guarantee.Staleness)
+		s.node.Reads.KeepCurrent(m.guarantee.Staleness)
 	}
 	return &Replicated{m}, nil
 }
@@ -69,7 +69,7 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 	if err := m.Store.Err(); err != nil {
 		return err
 	}
-	n, g := m.Store.Node, m.guaranteeOf(opts)
+	n, g := m.Store.node, m.guaranteeOf(opts)
 	at, err := n.Reads.Await(ctx, g)
 	if err == nil && at != 0 { // the view's expiry checks need a current cluster time
 		err = n.Reads.AwaitTimestamp(ctx)
@@ -109,7 +109,7 @@ func (m *Replicated) snapshotErr(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case m.Store.Closed.Load():
+	case m.Store.closed.Load():
 		return errs.ErrClosed
 	}
 	return fmt.Errorf("%w: %w", errs.ErrAborted, err)
@@ -132,7 +132,7 @@ func (m *Map) peek(key string) (h Hit) {
 // replaced v in the meantime, unexpired checks the new value instead. Reporting a miss would be wrong in
 // that case: the entry was never absent, so watchers get no event that would correct the miss.
 func (m *Map) unexpired(e *fsm.Entry, v *fsm.Value) *fsm.Value {
-	for v != nil && m.Store.Node.Expired(v.Expiry()) {
+	for v != nil && m.Store.node.Expired(v.Expiry()) {
 		current := e.Value()
 		if current == v {
 			return nil

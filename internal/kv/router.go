@@ -89,7 +89,7 @@ func newPartitionRouter(s *Store, target command.Target, keyed bool, declare []c
 	return &partitionRouter{
 		target:   target,
 		declare:  declare,
-		metadata: newShard(s, s.Node.Table(target.Name), reserved, s.Node),
+		metadata: newShard(s, s.node.Table(target.Name), reserved, s.node),
 		opening:  make(chan struct{}, 1),
 	}
 }
@@ -115,7 +115,7 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	if shards := r.current(); shards != nil {
 		return shards, nil
 	}
-	parts, err := s.Node.Partitions().Open(ctx)
+	parts, err := s.node.Partitions().Open(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	for i, part := range parts {
 		opened[i] = newShard(s, part.Table(name), r.target, part)
 		opened[i].position, opened[i].Part = position{i, len(parts)}, part
-		opened[i].Leases = s.Node.Leases.Client(part.Group, name, part.CallLeader)
+		opened[i].Leases = s.node.Leases.Client(part.Group, name, part.CallLeader)
 		opened[i].opened, opened[i].metadata = r.metadata.opened, r.metadata
 		// A handle from OpenExisting has no options to register. If the partition lacks the map's options, it
 		// rejects the write.
@@ -149,7 +149,7 @@ func (r *partitionRouter) current() []*Shard {
 	return nil
 }
 
-func (r *partitionRouter) count() int       { return len(r.metadata.Store.Node.Partitions().All()) }
+func (r *partitionRouter) count() int       { return len(r.metadata.Store.node.Partitions().All()) }
 func (r *partitionRouter) checkType() error { return r.metadata.checkType() }
 
 // isNameReserved reports whether the name is reserved for this map. Dropping the map releases it.
@@ -185,7 +185,7 @@ func (r *partitionRouter) locate(ctx context.Context, key Key, parts int) (int, 
 		reads[i] = partition.KeyRead{Partition: i, Key: key.Encoded}
 	}
 	l := lookupOptions(r.target, node.Guarantee{Linearizable: true})
-	entries, err := r.metadata.Store.Node.Partitions().Read(ctx, l, parts, reads)
+	entries, err := r.metadata.Store.node.Partitions().Read(ctx, l, parts, reads)
 	if err != nil {
 		return 0, err
 	}

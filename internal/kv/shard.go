@@ -55,7 +55,7 @@ func newShard(s *Store, table *fsm.Table, target command.Target, group raftGroup
 		Group:     group,
 		position:  position{0, 1},
 		pending:   &s.sharedOf(target.Name).pending,
-		Leases:    s.Node.Leases.MetadataClient(target.Name),
+		Leases:    s.node.Leases.MetadataClient(target.Name),
 		preparing: make(chan struct{}, 1),
 	}
 }
@@ -220,7 +220,7 @@ func (s *Shard) tooLargeError(size int) error {
 	limit, reason := s.Group.MaxOperation(), ""
 	if limit < command.MaxContent {
 		reason = fmt.Sprintf(", a limit set by the memory budget of member %q",
-			s.Store.Node.Stats().BudgetMember)
+			s.Store.node.Stats().BudgetMember)
 	}
 	return fmt.Errorf("%w: operation is at least %d bytes (max %d)%s; split the entries into "+
 		"several calls, or store smaller values", errs.ErrTooLarge, size, limit, reason)

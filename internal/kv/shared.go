@@ -65,7 +65,7 @@ func (m *Map) Lifetime(ttl command.TTL) time.Duration {
 	if ttl.Explicit {
 		return time.Duration(ttl.Nanoseconds)
 	}
-	info, _ := m.Store.Node.Table(m.Name).Info()
+	info, _ := m.Store.node.Table(m.Name).Info()
 	switch declared := time.Duration(info.TTL); {
 	case m.MapTTL != 0 && (declared == 0 || m.MapTTL < declared): // the handle's TTL may not be registered yet
 		return m.MapTTL

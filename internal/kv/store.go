@@ -25,11 +25,10 @@ const maxCallbackWait = 5 * time.Second
 
 // Store holds the state that all maps of a node share.
 type Store struct {
-	Node       *node.Node
 	Log        hclog.Logger
 	Config     *config.Config
 	Counters   CounterSet
-	Closed     atomic.Bool
+	node       *node.Node
 	updates    updates
 	renewals   renewals
 	watchers   *watch.Registry
@@ -43,6 +42,7 @@ type Store struct {
 	flushOnce     sync.Once
 	flushErr      error
 
+	closed     atomic.Bool
 	goroutines panics.Group    // loads, updates, renewals, invalidations, the reconciler, and the watch dispatchers
 	closing    context.Context // canceled when the cache closes
 	cancel     context.CancelFunc
@@ -60,45 +60,46 @@ func NewStore(cfg *config.Config) *Store {
 	return s
 }
 
-// Start starts the node. After an error, the listener is closed.
-func (s *Store) Start(cfg node.Config) (err error) {
+// Start starts the node, which the store stops when it is closed. After an error, the listener is closed.
+func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 	s.Log = cfg.Logger
 	s.warnIfUnitless("", "WithDefaultTTL", s.Config.DefaultTTL)
-	if s.Node, err = node.New(cfg); err != nil {
+	n, err := node.New(cfg)
+	if err != nil {
 		if cfg.Listener != nil {
 			err = errors.Join(err, ignoreClosed(cfg.Listener.Close()))
 		}
-		return errs.Wrap("starting imdgo", "", err)
+		return nil, errs.Wrap("starting imdgo", "", err)
 	}
-	s.Node.MetadataState().OnShrink(s.shrinkPending)
-	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.Node.Readable,
-		IsExpired: s.Node.Expired, Fail: s.Fail}
+	s.node.MetadataState().OnShrink(s.shrinkPending)
+	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.node.Readable,
+		IsExpired: s.node.Expired, Fail: s.Fail}
 	s.Go(func() { (&reconciler{Store: s}).run(s.closing) })
-	return nil
+	return n, nil
 }
 
 // maxPendingBytes returns the memory limit for queued invalidations whose last attempt failed. It is a
 // quarter of the memory that is available for unreplicated data, but at least 1/64 of the memory budget.
 // The floor exists because exceeding the limit is costly: a whole map is cleared.
 func (s *Store) maxPendingBytes() int64 {
-	return max(s.Node.MetadataState().DecodedLimit()/4, s.Node.MemoryBudget()/64)
+	return max(s.node.MetadataState().DecodedLimit()/4, s.node.MemoryBudget()/64)
 }
 
 // MaxLocalBytes returns the current memory limit of this node's unreplicated cache of loaded values. That
 // cache, the queued invalidations and the cache of decoded values share one budget; decoded values get what
 // the other two leave.
 func (s *Store) MaxLocalBytes() int64 {
-	limit := s.Node.MetadataState().DecodedLimit()
+	limit := s.node.MetadataState().DecodedLimit()
 	return max(limit-s.maxPendingBytes(), limit/2)
 }
 
 // WaitReady waits until this node can serve reads and writes.
 func (s *Store) WaitReady(ctx context.Context) (err error) {
 	defer errs.Catch(s.Fail, &err)
-	if err := s.Node.InService(); err != nil && !s.Closed.Load() {
+	if err := s.node.InService(); err != nil && !s.closed.Load() {
 		return errs.Wrap("waiting for readiness", "", err)
 	}
-	return errs.Wrap("waiting for readiness", "", s.Node.WaitReady(ctx))
+	return errs.Wrap("waiting for readiness", "", s.node.WaitReady(ctx))
 }
 
 // Readable returns nil if this node can serve local reads; see [node.Node.Serviceable].
@@ -107,23 +108,23 @@ func (s *Store) Readable() (err error) {
 	if err := s.Err(); err != nil {
 		return errs.Wrap("checking local reads", "", err)
 	}
-	return errs.Wrap("checking local reads", "", s.Node.Serviceable())
+	return errs.Wrap("checking local reads", "", s.node.Serviceable())
 }
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.
 func (s *Store) Close(stopObservers func()) error {
 	lost := s.FlushInvalidations(context.Background())
-	s.Closed.Store(true)
-	return errs.Wrap("closing", "", errors.Join(lost, s.shutDown(stopObservers, s.Node.Close)))
+	s.closed.Store(true)
+	return errs.Wrap("closing", "", errors.Join(lost, s.shutDown(stopObservers, s.node.Close)))
 }
 
 // Leave is like Close, but also removes the node from its cluster.
 func (s *Store) Leave(ctx context.Context, stopObservers func()) error {
 	lost := s.FlushInvalidations(ctx)
-	if s.Closed.Swap(true) {
+	if s.closed.Swap(true) {
 		return errs.Wrap("leaving", "", errs.ErrClosed)
 	}
-	err := s.shutDown(stopObservers, func() error { return s.Node.Leave(ctx) })
+	err := s.shutDown(stopObservers, func() error { return s.node.Leave(ctx) })
 	return errs.Wrap("leaving", "", errors.Join(lost, err))
 }
 
@@ -147,14 +148,17 @@ func (s *Store) Go(f func()) bool { return s.goroutines.Go(f) }
 func (s *Store) Closing() context.Context { return s.closing }
 
 // Fail stops the node after a panic in this package.
-func (s *Store) Fail(err error) { s.Node.Fail(err) }
+func (s *Store) Fail(err error) { s.node.Fail(err) }
+
+// IsClosed reports whether the cache is closed.
+func (s *Store) IsClosed() bool { return s.closed.Load() }
 
 // Err returns an error if the cache is closed or the node failed.
 func (s *Store) Err() error {
-	if s.Closed.Load() {
+	if s.closed.Load() {
 		return errs.ErrClosed
 	}
-	return s.Node.Failure()
+	return s.node.Failure()
 }
 
 // failOnPanic stops the node if recovered, the result of recover, is not nil. It reports whether it did.

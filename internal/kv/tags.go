@@ -89,7 +89,7 @@ func (s *Store) InvalidateTags(ctx context.Context, names []string) (applied boo
 	return applied, errs.Wrap(opInvalidateTags, "", err)
 }
 
-func (s *Store) groupCount() int { return 1 + len(s.Node.Partitions().All()) }
+func (s *Store) groupCount() int { return 1 + len(s.node.Partitions().All()) }
 
 func (r *tagRemover) set() *pendingSet               { return &r.pending }
 func (r *tagRemover) sharesQueue(other remover) bool { return other == r }
@@ -97,10 +97,10 @@ func (r *tagRemover) sharesQueue(other remover) bool { return other == r }
 func (r *tagRemover) logField() (key, value string) { return "tags", "all" }
 
 func (r *tagRemover) outageAt(p position) uint64 {
-	if parts := r.store.Node.Partitions().All(); p.index > 0 && p.total == 1+len(parts) {
+	if parts := r.store.node.Partitions().All(); p.index > 0 && p.total == 1+len(parts) {
 		return parts[p.index-1].Outage()
 	}
-	return r.store.Node.Outage()
+	return r.store.node.Outage()
 }
 
 var errPartitionsUnknown = errors.New("partitions are not known yet")
@@ -110,7 +110,7 @@ var errPartitionsUnknown = errors.New("partitions are not known yet")
 // group's log. In that case, remove sends them to the metadata group, and then adds them to the queue of
 // each partition.
 func (r *tagRemover) remove(ctx context.Context, at position, keys []Key) (removed []string, err error) {
-	n := r.store.Node
+	n := r.store.node
 	keys = keys[:min(len(keys), maxInvalidateTags)]
 	for _, key := range keys {
 		removed = append(removed, key.Encoded)

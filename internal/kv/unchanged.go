@@ -51,7 +51,7 @@ func (s *Shard) LatestChanges(ctx context.Context, timeout time.Duration, keys [
 	case s.Err != nil || timeout <= 0 || s.Outage() != 0:
 		return s.Changes(ctx, 0, keys), false
 	case s.Part == nil:
-		err = s.Store.Node.Reads.Barrier(ctx)
+		err = s.Store.node.Reads.Barrier(ctx)
 	case !eventual:
 		_, err = s.Part.Writes.Barrier(ctx)
 	}

@@ -20,7 +20,7 @@ func (m *Map) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) i
 	// running is not derived from ctx, because a child of a guarded context needs a goroutine, and is canceled late.
 	running, stop := context.WithCancel(m.Store.closing)
 	defer stop()
-	defer context.AfterFunc(m.Store.Node.Context(), stop)()
+	defer context.AfterFunc(m.Store.node.Context(), stop)()
 	sizes := make(chan int, 1)
 	w, err := m.newWatcher(keys, func(changes []fsm.Change) bool {
 		n := decode(changes)

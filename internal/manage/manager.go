@@ -33,17 +33,18 @@ var Of func(cache any) *Manager
 
 // Manager performs administrative operations through one node.
 type Manager struct {
+	node   *node.Node
 	store  *kv.Store
 	status *status.Status
 }
 
 // New returns the manager of a node.
-func New(store *kv.Store, s *status.Status) *Manager { return &Manager{store, s} }
+func New(n *node.Node, store *kv.Store, s *status.Status) *Manager { return &Manager{n, store, s} }
 
 // MembershipState returns this node's [monitor.Member.State], even if it is not a member yet.
 func (m *Manager) MembershipState() string {
 	defer panics.Catch(m.store.Fail)
-	return m.store.Node.MembershipState()
+	return m.node.MembershipState()
 }
 
 // AddEvent logs an event, and shares it with the other members. name must consist of lowercase letters and
@@ -82,7 +83,7 @@ func (m *Manager) Now() time.Time {
 // promoted to a voter.
 func (m *Manager) WaitWritable(ctx context.Context) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
-	return errs.Wrap("checking writes", "", m.store.Node.WaitWritable(ctx))
+	return errs.Wrap("checking writes", "", m.node.WaitWritable(ctx))
 }
 
 // InvalidateTags removes the entries with any of the tags, and reports whether the removal has been applied.
@@ -101,7 +102,7 @@ func (m *Manager) History(from, to time.Time, step time.Duration) []history.Seri
 // Recover forms a new cluster from the reachable members after a loss of quorum.
 func (m *Manager) Recover(ctx context.Context) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
-	return errs.Wrap("recovering the cluster", "", m.store.Node.Recover(ctx))
+	return errs.Wrap("recovering the cluster", "", m.node.Recover(ctx))
 }
 
 // TransferLeadership makes another node the leader.
@@ -122,7 +123,7 @@ func (m *Manager) Remove(ctx context.Context, member string) error {
 func (m *Manager) operate(ctx context.Context, op, member string,
 	do func(s *operator.Operator, ctx context.Context, member string) error) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
-	return errs.Wrap(op, "", m.store.Node.Operate(ctx, func(s *operator.Operator, ctx context.Context) error {
+	return errs.Wrap(op, "", m.node.Operate(ctx, func(s *operator.Operator, ctx context.Context) error {
 		return do(s, ctx, strings.Clone(member))
 	}))
 }
@@ -159,14 +160,14 @@ func (m *Manager) Drop(ctx context.Context, name string) (err error) {
 	encode := func(dst []byte, timeout uint64) []byte { return command.AppendDrop(dst, timeout, name) }
 	ctx = forward.WaitForLeader(ctx)
 	var results []error
-	if m.store.Node.Partitions().All() != nil { // the name may have just been used for a partitioned map
-		results = panics.ForEach(m.store.Node.Partitions().All(), func(_ int, p *partition.Partition) error {
+	if m.node.Partitions().All() != nil { // the name may have just been used for a partitioned map
+		results = panics.ForEach(m.node.Partitions().All(), func(_ int, p *partition.Partition) error {
 			_, err := p.Do(ctx, 0, encode)
 			return err
 		})
 	}
 	if errors.Join(results...) == nil { // release the name last, so that a failed Drop can be retried
-		_, err = m.store.Node.Do(ctx, 0, encode)
+		_, err = m.node.Do(ctx, 0, encode)
 		results = append(results, err)
 	}
 	return errs.Wrap("dropping", name, errors.Join(results...))

@@ -33,7 +33,7 @@ func (s *Status) Events(ctx context.Context, after uint64) iter.Seq[monitor.Even
 			case <-changed:
 			case <-ctx.Done():
 				return
-			case <-s.Closing().Done():
+			case <-s.store.Closing().Done():
 				return
 			}
 		}
@@ -43,7 +43,7 @@ func (s *Status) Events(ctx context.Context, after uint64) iter.Seq[monitor.Even
 // EventsAfter returns the events whose Seq is greater than after, and the newest Seq. changed is closed
 // when the next event arrives.
 func (s *Status) EventsAfter(after uint64) (events []monitor.Event, newest uint64, changed <-chan struct{}) {
-	defer panics.Catch(s.Fail)
+	defer panics.Catch(s.store.Fail)
 	found, newest, changed := s.eventLog.Since(after)
 	for i, e := range found {
 		details := make(map[string]string, len(e.Details)/2)

@@ -38,7 +38,7 @@ func (g *gatherer) mapMetrics() {
 		counters.add("evictions_total", float64(m.Limited), "map", label(m.Name), "reason", "map_limit")
 		counters.add("expirations_total", float64(m.Expired), "map", label(m.Name))
 	}
-	for _, u := range g.Counters.All() {
+	for _, u := range g.counters.All() {
 		name := label(u.Name)
 		counters.add("reads_total", float64(u.Hits.Total()), "map", name, "result", "hit")
 		counters.add("reads_total", float64(u.Misses.Total()), "map", name, "result", "miss")
@@ -98,7 +98,7 @@ var operationNames = []string{
 // localMaps returns the statistics of all maps on this node, sorted by name.
 func (g *gatherer) localMaps() (local []fsm.MapInfo) {
 	byName := make(map[string]fsm.MapInfo)
-	for _, group := range g.Status.Node.Groups() {
+	for _, group := range g.Status.node.Groups() {
 		for _, m := range group.State.Maps() {
 			if command.IsInternal(m.Name) {
 				continue

@@ -19,8 +19,8 @@ import (
 
 // Metrics returns all metrics of this node.
 func (s *Status) Metrics() []monitor.Metric {
-	defer panics.Catch(s.Fail)
-	g := &gatherer{Status: s, stats: s.Stats(), gauges: s.Node.Gauges()}
+	defer panics.Catch(s.store.Fail)
+	g := &gatherer{Status: s, stats: s.Stats(), gauges: s.node.Gauges()}
 	g.nodeMetrics()
 	g.cluster()
 	g.memory()
@@ -88,7 +88,7 @@ func boolValue(b bool) float64 {
 func (g *gatherer) nodeMetrics() {
 	g.add(monitor.Gauge, "build_info", "imdgo and Go versions. The value is always 1.",
 		sample(1, "go_version", runtime.Version(), "version", config.Release()))
-	g.gauge("readable", "1 if this node can serve local reads, otherwise 0.", boolValue(g.Readable() == nil))
+	g.gauge("readable", "1 if this node can serve local reads, otherwise 0.", boolValue(g.store.Readable() == nil))
 	var roles []monitor.Sample
 	for r := monitor.RoleJoining; r <= monitor.RoleClosed; r++ {
 		roles = append(roles, sample(boolValue(g.stats.Role == r), "role", r.String()))
@@ -106,11 +106,11 @@ func (g *gatherer) nodeMetrics() {
 		float64(g.gauges.Queued))
 	g.gauge("raft_log_limit_bytes", "Size at which the Raft log is compacted.", float64(g.gauges.LogLimit))
 	g.counter("log_records_dropped_total", "Total number of log records dropped because the logger was too slow.",
-		g.Config.LogQueue.Dropped())
+		g.config.LogQueue.Dropped())
 }
 
 func (g *gatherer) cluster() {
-	rows := g.Status.Node.Members().Rows
+	rows := g.Status.node.Members().Rows
 	voters, _ := countVoters(rows)
 	unreachable, lag := 0, uint64(0)
 	for _, row := range rows {
@@ -139,7 +139,7 @@ func (g *gatherer) cluster() {
 	g.counter("cluster_recoveries_total",
 		"Total number of times that this node recovered its cluster without the missing voters.", g.gauges.Recovered)
 	g.gauge("clock_offset_seconds", "How far this node's wall clock is ahead of the leader's.",
-		g.Status.Node.Members().Row(transport.NodeID(g.stats.NodeID)).ClockOffset.Seconds())
+		g.Status.node.Members().Row(transport.NodeID(g.stats.NodeID)).ClockOffset.Seconds())
 	g.add(monitor.Gauge, "problems", "Number of problems in the cluster, by name and severity.",
 		problemSamples(g.Problems())...)
 }
@@ -206,7 +206,7 @@ func (g *gatherer) writes() {
 	}
 	var failed []monitor.Sample
 	for i, reason := range reasons {
-		failed = append(failed, sample(float64(g.Counters.Failed[i].Load()), "reason", reason))
+		failed = append(failed, sample(float64(g.counters.Failed[i].Load()), "reason", reason))
 	}
 	g.add(monitor.Counter, "write_errors_total", "Total number of failed writes on this node.", failed...)
 	g.counter("load_store_errors_total", "Total number of values that GetOrLoad loaded but could not store.",
@@ -240,7 +240,7 @@ func (g *gatherer) writes() {
 		"Time that writes spent waiting for log space or for a snapshot to reach the disk.",
 		sample(time.Duration(m.LogWait.Load()).Seconds(), "reason", "log"),
 		sample(time.Duration(m.SnapshotWait.Load()).Seconds(), "reason", "snapshot"))
-	if g.Config.DataDir != "" {
+	if g.config.DataDir != "" {
 		g.add(monitor.Histogram, "disk_sync_duration_seconds", "Latency of writing log entries to disk.",
 			distribution(m.Syncs.Read()))
 	}

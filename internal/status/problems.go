@@ -45,12 +45,12 @@ const (
 // Problems returns the cluster's current problems: first the severe ones, then the warnings, and last the
 // losses of the past hour, which are also warnings.
 func (s *Status) Problems() []monitor.Problem {
-	defer panics.Catch(s.Fail)
-	if s.Closed.Load() {
+	defer panics.Catch(s.store.Fail)
+	if s.store.IsClosed() {
 		return []monitor.Problem{catalog.New("cache_closed", "", "the cache is closed")}
 	}
-	stats, rows := s.Node.Stats(), s.Node.Members().Rows
-	problems := slices.Concat(quorumProblems(stats, rows, s.Config), memberProblems(rows), budgetProblems(rows),
+	stats, rows := s.node.Stats(), s.node.Members().Rows
+	problems := slices.Concat(quorumProblems(stats, rows, s.config), memberProblems(rows), budgetProblems(rows),
 		s.partitionProblems(s.Partitions(), rows, stats.Leader != ""))
 	for _, m := range rows {
 		if m.NodeID == stats.ID {
@@ -116,26 +116,26 @@ func (s *Status) localProblems() (problems []monitor.Problem) {
 	add := func(name, format string, args ...any) {
 		problems = append(problems, catalog.New(name, "", fmt.Sprintf(format, args...)))
 	}
-	if s.Closed.Load() {
+	if s.store.IsClosed() {
 		return nil
 	}
 	s.unavailable.update(s.Partitions())
-	if err := s.Node.InService(); err != nil {
+	if err := s.node.InService(); err != nil {
 		add("member_drained", "%v: stop its process before then, or the member returns to service", err)
-	} else if err := s.Node.Readable(); err != nil {
+	} else if err := s.node.Readable(); err != nil {
 		add("not_readable", "local reads may miss entries: %v", err)
 	}
-	if l := s.Node.Loss(); !l.At.IsZero() && time.Since(l.At) < lossWindow {
+	if l := s.node.Loss(); !l.At.IsZero() && time.Since(l.At) < lossWindow {
 		add("entries_lost", entriesLostFormat, l.Entries, "this member", l.At.UTC().Format(time.TimeOnly), l.Reason)
 	}
-	if err := s.Node.DiskError(); err != nil {
+	if err := s.node.DiskError(); err != nil {
 		add("disk_failed", "writes on the member are timing out, because the Raft log cannot be written: %v; free "+
 			"disk space for the data directory", err)
 	}
-	if err := s.Node.Partitions().TableError(); err != nil {
+	if err := s.node.Partitions().TableError(); err != nil {
 		add("placement_rejected", "partitioned maps may fail on the member: %v", err)
 	}
-	if n, age := s.PendingInvalidations(); age >= maxPendingAge {
+	if n, age := s.store.PendingInvalidations(); age >= maxPendingAge {
 		add("invalidations_pending", "%d invalidations have been waiting for a leader for up to %v, so other members "+
 			"may serve stale values: restore the leader before you stop this member", n, age.Round(time.Second))
 	}
@@ -144,7 +144,7 @@ func (s *Status) localProblems() (problems []monitor.Problem) {
 		add("writes_rejected", "writes to the map %q return ErrFull, because it is full of NoEviction entries: "+
 			"delete some of them, or raise the memory budget of all members or the map's limits", name)
 	}
-	if expires := s.Node.Gauges().Certificate; !expires.IsZero() && time.Until(expires) < certWarningPeriod {
+	if expires := s.node.Gauges().Certificate; !expires.IsZero() && time.Until(expires) < certWarningPeriod {
 		expired, state := time.Until(expires) < 0, "expires at"
 		if expired {
 			state = "expired at"
@@ -154,18 +154,18 @@ func (s *Status) localProblems() (problems []monitor.Problem) {
 			state, expires.UTC().Format(time.DateTime))
 		problems[len(problems)-1].Severe = expired
 	}
-	if reason := s.Config.UnsafeBudget(); reason != "" {
+	if reason := s.config.UnsafeBudget(); reason != "" {
 		add("memory_budget_unsafe", "the memory budget may exceed available memory: %s", reason)
 	}
-	if excess := s.Node.PinnedExcess(); excess > 0 {
+	if excess := s.node.PinnedExcess(); excess > 0 {
 		add("memory_budget_unsafe", "entries with NoEviction exceed the memory budget by %d KiB: delete some of "+
 			"them, or give the member more memory", (excess+1023)>>10)
 	}
-	if s.Config.Exposed {
+	if s.config.Exposed {
 		add("port_insecure", "anyone who can reach the port can read and modify the cache: set WithSecret "+
 			"on all members")
 	}
-	for _, conflict := range s.Node.Conflicts() {
+	for _, conflict := range s.node.Conflicts() {
 		add(conflict.Name, "%s", conflict.Text)
 	}
 	for _, text := range s.handshakeFailures() {
@@ -177,7 +177,7 @@ func (s *Status) localProblems() (problems []monitor.Problem) {
 // schemaProblems returns a problem for each map in which this node recently found a value with another
 // schema version.
 func (s *Status) schemaProblems() (problems []monitor.Problem) {
-	for _, u := range s.Counters.All() {
+	for _, u := range s.counters.All() {
 		m := u.LastMismatch.Load()
 		if m != nil && time.Since(m.At) < schemaMismatchWindow && len(problems) < maxMismatchedMaps {
 			problems = append(problems, catalog.New("schema_mismatch", "", fmt.Sprintf(
@@ -191,7 +191,7 @@ func (s *Status) schemaProblems() (problems []monitor.Problem) {
 
 // fullMaps returns the maps whose local replicas recently rejected a write and are still full.
 func (s *Status) fullMaps() (names []string) {
-	for _, g := range s.Node.Groups() {
+	for _, g := range s.node.Groups() {
 		names = append(names, g.State.FullMaps(g.Clock.Now()-int64(rejectedWriteWindow))...)
 	}
 	slices.Sort(names)
@@ -202,12 +202,12 @@ func (s *Status) fullMaps() (names []string) {
 // handshakeFailures describes the failed handshakes with other nodes. A follower whose leader is reachable
 // returns nothing, and leaves it to the leader to report them.
 func (s *Status) handshakeFailures() []string {
-	texts := s.Node.HandshakeFailures()
+	texts := s.node.HandshakeFailures()
 	if len(texts) == 0 {
 		return nil
 	}
 	for _, m := range s.Members() {
-		if m.Error == "" && m.Role == monitor.RoleLeader && m.NodeID != s.Node.ID() {
+		if m.Error == "" && m.Role == monitor.RoleLeader && m.NodeID != s.node.ID() {
 			return nil
 		} else if m.Error == "" {
 			delete(texts, m.Address) // the member is reachable, so the failure is outdated
@@ -230,7 +230,7 @@ func (s *Status) pastLosses(reported []monitor.Problem) (problems []monitor.Prob
 		isSame := func(p monitor.Problem) bool {
 			return p.Name == e.Name && p.NodeID != "" && transport.TrimIncarnation(p.NodeID) == address
 		}
-		if e.Name == "entries_lost" && s.Config.Clock.Now().Sub(e.Time) < lossWindow &&
+		if e.Name == "entries_lost" && s.config.Clock.Now().Sub(e.Time) < lossWindow &&
 			!slices.ContainsFunc(reported, isSame) {
 			text := fmt.Sprintf(entriesLostFormat, e.Details["entries"], address, e.Time.Format(time.TimeOnly),
 				e.Details["reason"])

@@ -4,6 +4,7 @@ package status
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/config"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/kv"
@@ -25,20 +27,47 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
+// Store is the part of a [kv.Store] that a Status reports on.
+type Store interface {
+	// PendingInvalidations returns the number of invalidations that are not yet applied, and the age of the oldest.
+	PendingInvalidations() (n int, age time.Duration)
+	// EncodingOf returns the encoding of a map's values, given the one in its [fsm.MapInfo].
+	EncodingOf(name string, latest uint8) value.Encoding
+	// Readable returns nil if the node can serve local reads.
+	Readable() error
+	// IsClosed reports whether the cache is closed.
+	IsClosed() bool
+	// Closing returns a context that is canceled when the cache closes.
+	Closing() context.Context
+	// Err returns an error if the cache is closed or the node failed.
+	Err() error
+	// Fail stops the node after a panic.
+	Fail(error)
+}
+
 // Status collects the statistics, metrics, events and problems of a node.
 type Status struct {
-	*kv.Store
 	Sampler     *sampler.Sampler // samples this node's statistics, and keeps the history
+	config      *config.Config
+	store       Store
+	counters    *kv.CounterSet
+	node        *node.Node // set by Run
 	eventLog    *eventlog.Log
 	metrics     *metrics.Node
-	startedNode atomic.Pointer[node.Node]
+	startedNode atomic.Pointer[node.Node] // node, for the logger, which is in use before Run
 	mapLabels   mapLabels
 	unavailable unavailability
 }
 
-// New returns the Status of a store. It wraps the store's logger to record events.
-func New(store *kv.Store) *Status {
-	st, cfg := &Status{Store: store, eventLog: eventlog.New(rand.Uint64()), metrics: new(metrics.Node)}, store.Config
+// New returns the Status of a store with the given counters. It wraps cfg.Logger to record events.
+func New(cfg *config.Config, store Store, counters *kv.CounterSet) *Status {
+	st := &Status{
+		config:   cfg,
+		store:    store,
+		counters: counters,
+		eventLog: eventlog.New(rand.Uint64()),
+		metrics:  new(metrics.Node),
+	}
 	cfg.Logger = recorder{Logger: cfg.Logger, events: st.eventLog, now: cfg.Clock.Now, nodeID: func() string {
 		if n := st.startedNode.Load(); n != nil {
 			return n.ID()
@@ -50,7 +79,7 @@ func New(store *kv.Store) *Status {
 		Usage:    st.mapUsage,
 		Problems: st.localProblems,
 		Clock:    cfg.Clock,
-		Fail:     st.Fail,
+		Fail:     store.Fail,
 	})
 	return st
 }
@@ -58,7 +87,7 @@ func New(store *kv.Store) *Status {
 // mapUsage returns the counters of all maps, for this node's report to the leader.
 func (s *Status) mapUsage() []sampler.Usage {
 	var all []sampler.Usage
-	for _, m := range s.Counters.All() {
+	for _, m := range s.counters.All() {
 		u := sampler.Usage{Map: m.Name, Hits: m.Hits.Total(), Misses: m.Misses.Total()}
 		for i := range m.Writes {
 			u.Writes += m.Writes[i].Load()
@@ -77,11 +106,12 @@ func (s *Status) Instrument(cfg node.Config) node.Config {
 	return cfg
 }
 
-// Run starts sampling. The node must have started.
-func (s *Status) Run() {
-	s.startedNode.Store(s.Node)
-	s.eventLog.SetNode(s.Node.ID())
-	s.Sampler.Run(s.Node)
+// Run starts sampling a node that was started with the result of Instrument.
+func (s *Status) Run(n *node.Node) {
+	s.node = n
+	s.startedNode.Store(n)
+	s.eventLog.SetNode(n.ID())
+	s.Sampler.Run(n)
 }
 
 // Stop stops sampling.
@@ -89,11 +119,11 @@ func (s *Status) Stop() { s.Sampler.Close() }
 
 // Stats returns the current statistics.
 func (s *Status) Stats() Stats {
-	defer panics.Catch(s.Fail)
-	n := s.Node.Stats()
-	hits, misses := s.Counters.Reads()
+	defer panics.Catch(s.store.Fail)
+	n := s.node.Stats()
+	hits, misses := s.counters.Reads()
 	stats := Stats{
-		ClusterName:  cmp.Or(s.Config.Cluster, transport.DefaultClusterName),
+		ClusterName:  cmp.Or(s.config.Cluster, transport.DefaultClusterName),
 		NodeID:       n.ID,
 		Leader:       n.Leader,
 		Term:         n.Term,
@@ -111,17 +141,17 @@ func (s *Status) Stats() Stats {
 
 		RefusedConnections: n.TLSRejections,
 	}
-	for _, u := range s.Counters.All() {
+	for _, u := range s.counters.All() {
 		stats.LoadStoreErrors += u.StoreErrors.Load()
 		stats.SkippedStores += u.Skipped.Load()
 		stats.DiscardedLoads += u.Discarded.Load()
 	}
-	stats.PendingInvalidations, _ = s.PendingInvalidations()
+	stats.PendingInvalidations, _ = s.store.PendingInvalidations()
 	if lost := n.LostQuorum; lost != nil {
 		stats.QuorumLost = lost.Since
 	}
 	switch {
-	case n.ID == "" && s.Err() != nil: // a running node has no ID between two incarnations either
+	case n.ID == "" && s.store.Err() != nil: // a running node has no ID between two incarnations either
 		stats.Role = monitor.RoleClosed
 	case n.IsLeader():
 		stats.Role = monitor.RoleLeader
@@ -163,14 +193,14 @@ type Stats struct {
 
 // Members returns all members of the cluster, including unreachable ones.
 func (s *Status) Members() []monitor.Member {
-	defer panics.Catch(s.Fail)
-	rows, partitions := s.Node.Members().Rows, s.Partitions()
+	defer panics.Catch(s.store.Fail)
+	rows, partitions := s.node.Members().Rows, s.Partitions()
 	members := make([]monitor.Member, len(rows))
 	for i, row := range rows {
 		members[i] = row.Member
 		members[i].StopBlocker = stopBlocker(row, rows, partitions)
-		if row.NodeID == s.Node.ID() && row.Error == "" {
-			members[i].State = s.Node.MembershipState() // the table lags, and is not updated during a recovery
+		if row.NodeID == s.node.ID() && row.Error == "" {
+			members[i].State = s.node.MembershipState() // the table lags, and is not updated during a recovery
 		}
 	}
 	return members
@@ -205,8 +235,8 @@ func stopBlocker(row health.Row, rows []health.Row, partitions []monitor.Partiti
 
 // Partitions returns the partitions of the partitioned maps.
 func (s *Status) Partitions() []monitor.Partition {
-	defer panics.Catch(s.Fail)
-	partitions := slices.Clone(s.Node.Partitions().View())
+	defer panics.Catch(s.store.Fail)
+	partitions := slices.Clone(s.node.Partitions().View())
 	for i := range partitions {
 		partitions[i].Replicas = slices.Clone(partitions[i].Replicas) // the view is shared with other callers
 	}
@@ -215,10 +245,10 @@ func (s *Status) Partitions() []monitor.Partition {
 
 // Maps returns all maps, sorted by name.
 func (s *Status) Maps() []monitor.Map {
-	defer panics.Catch(s.Fail)
-	view := s.Node.Members()
+	defer panics.Catch(s.store.Fail)
+	view := s.node.Members()
 	var all []monitor.Map
-	for _, m := range s.Node.Maps() {
+	for _, m := range s.node.Maps() {
 		if command.IsInternal(m.Name) {
 			continue
 		}
@@ -226,7 +256,7 @@ func (s *Status) Maps() []monitor.Map {
 		info := monitor.Map{
 			Name:        m.Name,
 			Keys:        value.KeyKind(kv.EntryType(m.Type).KeyKind()).String(),
-			Values:      s.EncodingOf(m.Name, m.Encoding).String(),
+			Values:      s.store.EncodingOf(m.Name, m.Encoding).String(),
 			Partitioned: kv.IsPartitioned(m.Type),
 			Entries:     m.Entries,
 			Bytes:       m.Bytes,
@@ -237,7 +267,7 @@ func (s *Status) Maps() []monitor.Map {
 			Evictions:   m.Evicted,
 			Expirations: m.Expired,
 		}
-		overrides := s.Node.MetadataState().Registration(fsm.MapID{Name: m.Name, Type: m.Type}).Overrides
+		overrides := s.node.MetadataState().Registration(fsm.MapID{Name: m.Name, Type: m.Type}).Overrides
 		info.Overridden.TTL = overrides[command.FieldTTL].Valid
 		info.Overridden.MaxEntries = overrides[command.FieldEntries].Valid
 		info.Overridden.MaxBytes = overrides[command.FieldBytes].Valid
@@ -247,7 +277,7 @@ func (s *Status) Maps() []monitor.Map {
 				sum.Expired
 		}
 		info.Hits, info.Misses, info.MaxIdle = sum.Hits, sum.Misses, sum.MaxIdle
-		if local := s.Counters.Find(m.Name); local != nil { // the counts in view may lag behind the local ones
+		if local := s.counters.Find(m.Name); local != nil { // the counts in view may lag behind the local ones
 			info.Hits, info.Misses = max(sum.Hits, local.Hits.Total()), max(sum.Misses, local.Misses.Total())
 			if t := local.Durations.Load(); t != nil {
 				info.MaxIdle, info.RefreshAfter = t.Idle, t.RefreshAfter
