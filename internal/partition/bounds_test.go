@@ -10,6 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/codec"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 )
@@ -82,7 +83,7 @@ func TestReadRetriesBackOff(t *testing.T) {
 }
 
 func TestLeaveRejectsOtherSender(t *testing.T) {
-	q := leaveRequest{Node: processID("a:1/0000000000000001", 1)}
+	q := leaveRequest{Node: placement.NewProcessID("a:1/0000000000000001", 1)}
 	s := server{sender: "b:1/0000000000000002"}
 	if err := s.serveLeave(t.Context(), &q, nil); !errors.Is(err, errMalformed) {
 		t.Errorf("got error %v, want errMalformed", err)

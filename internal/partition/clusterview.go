@@ -14,37 +14,37 @@ import (
 // [processID]. An epoch is one Raft group for a partition, with a fixed set of voters.
 type clusterView struct {
 	healthTable   *health.Table
-	liveNodes     []placement.Member          // healthy nodes, plus the slow ones that requiredSlowMembers returns
-	slowNodes     []string                    // nodes that the health table marks as slow
-	badLinkNodes  []string                    // nodes that should not lead, because a peer cannot reach them
-	replicas      map[string][]health.Replica // the replicas of each live node
-	shares        map[string]shares           // the memory budget of each live node
-	drainingNodes []string                    // live nodes that are shutting down
-	wantNodes     [][]string                  // by partition: the nodes that should hold it
-	needNewEpoch  []int                       // the partitions that need a new epoch
+	liveNodes     []placement.Member             // healthy nodes, plus the slow ones that requiredSlowMembers returns
+	slowNodes     []processID                    // nodes that the health table marks as slow
+	badLinkNodes  []processID                    // nodes that should not lead, because a peer cannot reach them
+	replicas      map[processID][]health.Replica // the replicas of each live node
+	shares        map[processID]shares           // the memory budget of each live node
+	drainingNodes []processID                    // live nodes that are shutting down
+	wantNodes     [][]processID                  // by partition: the nodes that should hold it
+	needNewEpoch  []int                          // the partitions that need a new epoch
 
 	memory          *placement.Memory    // allocates memory for all cache entries
 	pinnedMemory    *placement.Memory    // allocates memory for pinned (non-evictable) cache entries
-	pinnedCapacity  map[string]int64     // each node's capacity for pinned entries
+	pinnedCapacity  map[processID]int64  // each node's capacity for pinned entries
 	usage           []placement.Usage    // by partition
 	pinnedUsage     []placement.Usage    // by partition, for pinned entries only
 	replicated      placement.Replicated // memory usage of the replicated maps
 	evicting        []bool               // by partition: whether it evicted recently
-	voters          [][]string           // by partition
+	voters          [][]processID        // by partition
 	replicasThatFit []int                // by partition: how many replicas fit into memory
 }
 
 // newClusterView builds a view from the health table. Slow members count as live only if required lists
 // their node IDs.
 func newClusterView(members *health.Table, required []transport.NodeID) *clusterView {
-	cv := &clusterView{healthTable: members, replicas: make(map[string][]health.Replica),
-		shares: make(map[string]shares)}
+	cv := &clusterView{healthTable: members, replicas: make(map[processID][]health.Replica),
+		shares: make(map[processID]shares)}
 	for _, row := range members.Rows {
 		if row.Health > health.Slow || row.Report == nil || row.Report.Partitions.Process == 0 {
 			continue
 		}
 		h := &row.Report.Partitions
-		id := processID(row.ID(), h.Process)
+		id := placement.NewProcessID(row.ID(), h.Process)
 		if row.Health == health.Slow {
 			if cv.slowNodes = append(cv.slowNodes, id); !slices.Contains(required, row.ID()) {
 				continue
@@ -72,17 +72,17 @@ func newClusterView(members *health.Table, required []transport.NodeID) *cluster
 func (cv *clusterView) requiredSlowMembers(t *placementTable) (servers []transport.NodeID) {
 	t, urgent := cmp.Or(t, new(placementTable)), false
 	for i, r := range t.Rows {
-		others := slices.DeleteFunc(slices.Clone(r.Voters), func(v string) bool {
+		others := slices.DeleteFunc(slices.Clone(r.Voters), func(v processID) bool {
 			return i >= len(cv.replicas[v]) || cv.replicas[v][i].Epoch == r.Epoch && !cv.replicas[v][i].Present
 		})
 		urgent = urgent || len(others) < len(r.Voters) && placement.Survives(r.Voters, others)
 	}
 	for _, node := range cv.slowNodes {
-		replicas := cv.healthTable.Row(serverOf(node)).Report.Partitions.Replicas
+		replicas := cv.healthTable.Row(node.Node()).Report.Partitions.Replicas
 		holds := slices.ContainsFunc(t.Rows, func(r row) bool { return r.isVoter(node) }) ||
 			slices.ContainsFunc(replicas, func(c health.Replica) bool { return c.Retained })
 		if holds && !urgent || len(cv.drainingNodes) == len(cv.liveNodes) {
-			servers = append(servers, serverOf(node))
+			servers = append(servers, node.Node())
 		}
 	}
 	return servers
@@ -93,7 +93,7 @@ func (cv *clusterView) requiredSlowMembers(t *placementTable) (servers []transpo
 // partition over that link.
 func (cv *clusterView) avoidBadLinks(t *placementTable) {
 	for i, r := range t.Rows {
-		isCutOff := func(n string) bool { return slices.Contains(cv.badLinkNodes, n) && !r.isVoter(n) }
+		isCutOff := func(n processID) bool { return slices.Contains(cv.badLinkNodes, n) && !r.isVoter(n) }
 		for _, m := range cv.eligibleNodes() {
 			at := slices.IndexFunc(cv.wantNodes[i], isCutOff)
 			if at >= 0 && slices.Contains(cv.slowNodes, cv.leader(i, r.Epoch)) &&
@@ -107,7 +107,7 @@ func (cv *clusterView) avoidBadLinks(t *placementTable) {
 // eligibleNodes returns the nodes that should hold replicas: the live nodes that are neither slow nor draining.
 // If there are none, it includes slow nodes, and then draining ones.
 func (cv *clusterView) eligibleNodes() []placement.Member {
-	for _, out := range [][]string{slices.Concat(cv.drainingNodes, cv.slowNodes), cv.drainingNodes} {
+	for _, out := range [][]processID{slices.Concat(cv.drainingNodes, cv.slowNodes), cv.drainingNodes} {
 		isOut := func(m placement.Member) bool { return slices.Contains(out, m.ID) }
 		if staying := slices.DeleteFunc(slices.Clone(cv.liveNodes), isOut); len(staying) > 0 {
 			return staying
@@ -117,19 +117,19 @@ func (cv *clusterView) eligibleNodes() []placement.Member {
 }
 
 // isGone reports whether a process exited and lost its replicas, or its node was removed from the cluster.
-func (cv *clusterView) isGone(process string) bool {
-	row := cv.healthTable.Row(serverOf(process))
+func (cv *clusterView) isGone(process processID) bool {
+	row := cv.healthTable.Row(process.Node())
 	number := cmp.Or(row.Report, new(health.Report)).Partitions.Process
-	return !row.IsMember() || row.Health == health.Dead && !isDurable(process) ||
-		number != 0 && processID(serverOf(process), number) != process
+	return !row.IsMember() || row.Health == health.Dead && !process.IsDurable() ||
+		number != 0 && placement.NewProcessID(process.Node(), number) != process
 }
 
-func (cv *clusterView) isLive(node string) bool {
+func (cv *clusterView) isLive(node processID) bool {
 	return slices.ContainsFunc(cv.liveNodes, func(m placement.Member) bool { return m.ID == node })
 }
 
 // leader returns the node that leads an epoch of a partition, or "".
-func (cv *clusterView) leader(partition int, epoch uint64) string {
+func (cv *clusterView) leader(partition int, epoch uint64) processID {
 	for node, replicas := range cv.replicas {
 		if partition < len(replicas) && replicas[partition].IsLeader && replicas[partition].Epoch == epoch {
 			return node
@@ -143,7 +143,7 @@ func (cv *clusterView) describeMissing(t *placementTable) string {
 	for i, r := range t.Rows {
 		switch {
 		case len(r.Voters) < len(cv.wantNodes[i]) ||
-			slices.ContainsFunc(r.Voters, func(v string) bool { return !cv.hasReplica(v, i, r.Epoch) }):
+			slices.ContainsFunc(r.Voters, func(v processID) bool { return !cv.hasReplica(v, i, r.Epoch) }):
 			return fmt.Sprintf("partition %d has fewer than %d replicas", i, len(cv.wantNodes[i]))
 		case cv.leader(i, r.Epoch) == "":
 			return fmt.Sprintf("partition %d has no leader", i)
@@ -152,7 +152,7 @@ func (cv *clusterView) describeMissing(t *placementTable) string {
 	return ""
 }
 
-func (cv *clusterView) hasReplica(node string, partition int, epoch uint64) bool {
+func (cv *clusterView) hasReplica(node processID, partition int, epoch uint64) bool {
 	replicas := cv.replicas[node]
 	return partition < len(replicas) && replicas[partition].Present && replicas[partition].Epoch == epoch
 }

@@ -24,7 +24,7 @@ type coordinator struct {
 	member          *membership.Member
 	health          healthSource
 	leaderlessSince map[int]time.Time // by partition: when it was first seen without a leader
-	transfers       map[int]string    // by partition: the node to which it is being copied
+	transfers       map[int]processID // by partition: the node to which it is being copied
 	usage           []placement.Usage // memory usage by partition, as of the last round
 }
 
@@ -36,16 +36,16 @@ type healthSource interface {
 
 func newCoordinator(p *Partitions, m *membership.Member) *coordinator {
 	return &coordinator{Partitions: p, member: m, health: m.Health, leaderlessSince: make(map[int]time.Time),
-		transfers: make(map[int]string)}
+		transfers: make(map[int]processID)}
 }
 
 // checkCallable returns an error if node is not healthy and any member's health has worsened since cv was built.
 // That member's partitions can be repaired only in the next round, so the current round must not wait for a
 // request to time out.
-func (c *coordinator) checkCallable(cv *clusterView, node string) error {
+func (c *coordinator) checkCallable(cv *clusterView, node processID) error {
 	now := c.health.Table()
 	worsened := func(r health.Row) bool { return r.Health > cv.healthTable.Row(r.ID()).Health }
-	if now.Row(serverOf(node)).Health != health.Healthy && slices.ContainsFunc(now.Rows, worsened) {
+	if now.Row(node.Node()).Health != health.Healthy && slices.ContainsFunc(now.Rows, worsened) {
 		return fmt.Errorf("skipped request to unhealthy node %s", node)
 	}
 	return nil
@@ -53,7 +53,7 @@ func (c *coordinator) checkCallable(cv *clusterView, node string) error {
 
 // callNode sends a request to node, unless checkCallable rules that out.
 func callNode[Req, Resp any](ctx context.Context, c *coordinator,
-	cv *clusterView, node string, method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
+	cv *clusterView, node processID, method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
 	if err := c.checkCallable(cv, node); err != nil {
 		return none, err
 	}

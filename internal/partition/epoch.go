@@ -37,7 +37,7 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 		} else if time.Since(since) > leaderlessTimeout {
 			cv.replicas = nil // stop waiting for unresponsive nodes
 		}
-		if slices.ContainsFunc(r.Voters, func(v string) bool {
+		if slices.ContainsFunc(r.Voters, func(v processID) bool {
 			return cv.isLive(v) && cv.replicas != nil && !reports.has(i, v)
 		}) {
 			continue // wait for the live voter: without it, one more failure could lose the partition
@@ -47,7 +47,7 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 				continue
 			}
 			r.Row = successor
-		} else if !slices.ContainsFunc(r.Voters, func(v string) bool {
+		} else if !slices.ContainsFunc(r.Voters, func(v processID) bool {
 			return !cv.isGone(v) && !reports.has(i, v)
 		}) && hasQuorum() {
 			r.Epoch++
@@ -68,7 +68,7 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 
 // sealReplicas seals the live replicas of the partitions that need a new epoch, and returns their reports.
 func (c *coordinator) sealReplicas(ctx context.Context, t *placementTable, cv *clusterView) *sealReports {
-	leaders, others := make(map[string][]sealTarget), make(map[string][]sealTarget)
+	leaders, others := make(map[processID][]sealTarget), make(map[processID][]sealTarget)
 	for _, i := range cv.needNewEpoch {
 		r := &t.Rows[i]
 		leader := cv.leader(i, r.Epoch)
@@ -78,7 +78,7 @@ func (c *coordinator) sealReplicas(ctx context.Context, t *placementTable, cv *c
 			case node == leader:
 				leaders[node] = append(leaders[node],
 					sealTarget{epochID{i, r.Epoch}, slices.DeleteFunc(slices.Clone(cv.wantNodes[i]),
-						func(n string) bool {
+						func(n processID) bool {
 							return !cv.hasReplica(n, i, r.Epoch)
 						})})
 			default:
@@ -95,28 +95,29 @@ func (c *coordinator) sealReplicas(ctx context.Context, t *placementTable, cv *c
 // nextVoters returns the desired voters of the next epoch. If nodes use data directories and a partition's
 // only replica moves, the old node remains a voter for one more epoch, because the new node has received the
 // partition only in memory, and may crash before it writes its files.
-func (c *coordinator) nextVoters(want []string, r *row) []string {
+func (c *coordinator) nextVoters(want []processID, r *row) []processID {
 	if c.cfg.Dir == "" || len(want) != 1 || len(r.Voters) != 1 || r.isVoter(want[0]) {
 		return want
 	}
-	return []string{want[0], r.Voters[0]}
+	return []processID{want[0], r.Voters[0]}
 }
 
 // sealReports collects the responses to seal requests.
 type sealReports struct {
 	mu      sync.Mutex                 // guards the fields below
 	logs    map[int][]placement.Report // by partition
-	missing map[int][]string           // nodes that should hold a replica but do not
+	missing map[int][]processID        // nodes that should hold a replica but do not
 }
 
 // has reports whether node responded about partition.
-func (s *sealReports) has(partition int, node string) bool {
+func (s *sealReports) has(partition int, node processID) bool {
 	return slices.Contains(s.missing[partition], node) ||
 		slices.ContainsFunc(s.logs[partition], func(p placement.Report) bool { return p.Node == node })
 }
 
 // seal seals replicas on several nodes in parallel, and adds the responses to reports.
-func (c *coordinator) seal(ctx context.Context, cv *clusterView, nodes map[string][]sealTarget, reports *sealReports) {
+func (c *coordinator) seal(ctx context.Context, cv *clusterView, nodes map[processID][]sealTarget,
+	reports *sealReports) {
 	var wg panics.Group
 	for node, items := range nodes {
 		wg.Go(func() {
@@ -129,7 +130,7 @@ func (c *coordinator) seal(ctx context.Context, cv *clusterView, nodes map[strin
 			reports.mu.Lock()
 			defer reports.mu.Unlock()
 			if reports.logs == nil {
-				reports.logs, reports.missing = make(map[int][]placement.Report), make(map[int][]string)
+				reports.logs, reports.missing = make(map[int][]placement.Report), make(map[int][]processID)
 			}
 			for i, a := range r.Results[:min(len(r.Results), len(items))] {
 				switch partition := items[i].Partition; {
@@ -156,15 +157,15 @@ func (c *coordinator) adoptRetained(next *placementTable, cv *clusterView) (chan
 		if !r.isPreviousCluster(c.member) {
 			continue
 		}
-		successors, awaited := make(map[string]string), slices.Clone(r.Voters)
+		successors, awaited := make(map[processID]processID), slices.Clone(r.Voters)
 		if h := c.previousProcess.Load(); h != nil && len(h.survivors) > 0 {
-			awaited = slices.DeleteFunc(awaited, func(v string) bool {
-				return !slices.Contains(h.survivors, serverOf(v))
+			awaited = slices.DeleteFunc(awaited, func(v processID) bool {
+				return !slices.Contains(h.survivors, v.Node())
 			})
 		}
 		for node, replicas := range cv.replicas {
 			if i < len(replicas) {
-				awaited = slices.DeleteFunc(awaited, func(v string) bool { return v == replicas[i].PreviousID })
+				awaited = slices.DeleteFunc(awaited, func(v processID) bool { return v == replicas[i].PreviousID })
 				if replicas[i].Retained {
 					successors[replicas[i].PreviousID] = node
 				}

@@ -97,7 +97,7 @@ func (p *Partition) previousIdentity(m *membership.Member, epoch uint64) *group.
 	if !h.isPreviousCluster(m) {
 		return nil
 	}
-	_, incarnation, err := addressOf(h.id)
+	_, incarnation, err := h.id.Node().Split()
 	if err != nil || !group.BelongsTo(p.epochDir(epoch), incarnation) {
 		return nil
 	}

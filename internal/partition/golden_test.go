@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/codec"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -33,7 +34,7 @@ func TestGoldenMessages(t *testing.T) {
 // The "previous" file names the process whose replicas a recovery retained.
 func TestGoldenPreviousProcess(t *testing.T) {
 	p := &Partitions{cfg: Config{Dir: t.TempDir()}}
-	want := &processRef{processID("a:1/0000000000000001", 1), 7,
+	want := &processRef{placement.NewProcessID("a:1/0000000000000001", 1), 7,
 		[]transport.NodeID{"a:1/0000000000000001", "b:1/0000000000000002"}}
 	if err := p.savePrevious(want); err != nil {
 		t.Fatal(err)

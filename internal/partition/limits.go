@@ -47,8 +47,8 @@ func (c *coordinator) measureMemory(t *placementTable, cv *clusterView) {
 		}
 		pinned.Used, pinned.Pinned, pinned.Limit = u.Pinned, u.Pinned, r.Limits.Share
 	}
-	capacity := make(map[string]int64)
-	cv.pinnedCapacity = make(map[string]int64)
+	capacity := make(map[processID]int64)
+	cv.pinnedCapacity = make(map[processID]int64)
 	for node, s := range cv.shares {
 		// The pinned (non-evictable) entries of the replicated maps may exceed their share, if they were
 		// written before there were partitions. If that leaves too little for the partitions' entries,
@@ -103,8 +103,8 @@ func (cv *clusterView) setLimits(next *placementTable) (changed bool) {
 	}
 	// If one of the nodes has not reported its memory, it is unknown whether the limit can be raised. canGrow
 	// then returns fallback, because false would fail the writes that are waiting for a higher limit.
-	canGrow := func(m *placement.Memory, i int, nodes []string, limit int64, fallback bool) bool {
-		if slices.ContainsFunc(nodes, func(n string) bool { _, ok := cv.shares[n]; return !ok }) {
+	canGrow := func(m *placement.Memory, i int, nodes []processID, limit int64, fallback bool) bool {
+		if slices.ContainsFunc(nodes, func(n processID) bool { _, ok := cv.shares[n]; return !ok }) {
 			return fallback
 		}
 		return m.CanGrow(replicaNodes, i, m.Next(i, limit))

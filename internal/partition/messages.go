@@ -49,7 +49,7 @@ type readyResponse struct {
 
 // leaveRequest tells the metadata leader that the sender is about to close; see [Partitions.leave].
 type leaveRequest struct {
-	Node string `msgpack:"node"` // the sender's ID in the placement table
+	Node processID `msgpack:"node"` // the sender's ID in the placement table
 }
 
 type leaveResponse struct {
@@ -73,7 +73,7 @@ type sealRequest struct {
 // sealTarget names one replica to seal.
 type sealTarget struct {
 	epochID
-	Followers []string `msgpack:"followers"` // the leader lets these nodes catch up before it seals
+	Followers []processID `msgpack:"followers"` // the leader lets these nodes catch up before it seals
 }
 
 type sealResponse struct {
@@ -93,7 +93,7 @@ type receiveRequest struct{ epochID }
 // transferRequest tells a partition's leader to send a snapshot and its log to a node.
 type transferRequest struct {
 	epochID
-	Node string `msgpack:"node"` // the node that receives the partition
+	Node processID `msgpack:"node"` // the node that receives the partition
 }
 
 type transferResponse struct {
@@ -104,7 +104,7 @@ type transferResponse struct {
 // abandonRequest cancels the transfer of a partition to a node. It goes to that node and to the partition's leader.
 type abandonRequest struct {
 	epochID
-	Node string `msgpack:"node"` // the node that was receiving the partition
+	Node processID `msgpack:"node"` // the node that was receiving the partition
 }
 
 // scanRequest requests one page of a replica's cache entries.

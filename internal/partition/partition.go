@@ -51,11 +51,12 @@ func (p *Partition) cancelRequests() {
 }
 
 // requestContext returns the context for a request to node. It is canceled when the epoch changes.
-func (p *Partition) requestContext(ctx context.Context, node string, timeout time.Duration) (context.Context, func()) {
+func (p *Partition) requestContext(ctx context.Context, node processID,
+	timeout time.Duration) (context.Context, func()) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	stop := panics.AfterDone(p.owner.cfg.Fail, p.requests.Load().Context, cancel)
-	if r := p.currentRow.Load(); r != nil && !r.hasVoterOn(node) { // the epoch changed after the caller chose the node
-		cancel()
+	if r := p.currentRow.Load(); r != nil && !r.hasVoterOn(node.Node()) {
+		cancel() // the epoch changed after the caller chose the node
 	}
 	if p.Writes.FailFast(ctx) != nil && p.owner.isUnreachable(node) {
 		cancel()
@@ -64,12 +65,12 @@ func (p *Partition) requestContext(ctx context.Context, node string, timeout tim
 }
 
 // isUnreachable reports whether the health table considers a node dead or unreachable.
-func (p *Partitions) isUnreachable(node string) bool {
+func (p *Partitions) isUnreachable(node processID) bool {
 	m := p.member.Load()
 	if m == nil {
 		return true
 	}
-	row := m.Health.Table().Row(serverOf(node))
+	row := m.Health.Table().Row(node.Node())
 	return row.Error != "" || !row.IsMember()
 }
 
@@ -77,7 +78,7 @@ func (p *Partitions) isUnreachable(node string) bool {
 // the partition.
 func (p *Partition) isPeer(_ context.Context, server transport.NodeID, _ bool) bool {
 	r := p.currentRow.Load()
-	return r != nil && r.hasVoterOn(string(server))
+	return r != nil && r.hasVoterOn(server)
 }
 
 // leader returns the node that probably leads the partition.
@@ -90,7 +91,8 @@ func (p *Partition) leader() (forward.Leader, bool) {
 	if l, ok := p.KnownLeader(); ok {
 		return forward.Leader{Addr: l.Addr, Incarnation: l.Incarnation, Origin: from}, true
 	}
-	addr, incarnation, err := addressOf(r.voter(m, int(p.voterHint.Load())))
+	voter := r.voter(m, int(p.voterHint.Load()))
+	addr, incarnation, err := voter.Node().Split()
 	return forward.Leader{Addr: addr, Incarnation: incarnation, Origin: from}, err == nil
 }
 
@@ -149,9 +151,9 @@ func (p *Partition) HasReplica() bool { return p.hasReplica.Load() }
 // voter returns the voter to try after the given number of rejections. It skips a voter that this node
 // cannot reach, since the request would hang instead of being rejected. If that voter is the leader, the
 // coordinator moves the leadership elsewhere; see [clusterView.badLinkNodes].
-func (r *row) voter(m *membership.Member, rejections int) string {
+func (r *row) voter(m *membership.Member, rejections int) processID {
 	first, v := r.Voters[0], r.Voters[rejections%len(r.Voters)]
-	if v != first && m != nil && m.Health.Avoids(serverOf(v)) && !m.Health.Avoids(serverOf(first)) {
+	if v != first && m != nil && m.Health.Avoids(v.Node()) && !m.Health.Avoids(first.Node()) {
 		return first
 	}
 	return v

@@ -17,6 +17,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -175,7 +176,7 @@ func (p *Partitions) InContact() bool {
 
 // processRef identifies a process in one cluster's placement table.
 type processRef struct {
-	id        string // see processID
+	id        processID
 	cluster   transport.ClusterID
 	survivors []transport.NodeID // the members that move to the next cluster; empty if unknown
 }
@@ -186,8 +187,8 @@ func (h *processRef) isPreviousCluster(m *membership.Member) bool {
 }
 
 // self returns this process's ID in the placement table.
-func (p *Partitions) self(m *membership.Member) string {
-	return processID(m.Metadata().ID(), p.process(m))
+func (p *Partitions) self(m *membership.Member) processID {
+	return placement.NewProcessID(m.Metadata().ID(), p.process(m))
 }
 
 // process returns the number that identifies this process in the placement table. Without a data directory,

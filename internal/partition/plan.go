@@ -14,9 +14,9 @@ const maxTransfers = 4
 // plan decides which nodes should hold each partition, and which partitions need a new epoch (a new Raft
 // group with other voters) now. It cancels obsolete transfers and advances the others.
 func (c *coordinator) plan(ctx context.Context, t *placementTable, cv *clusterView) {
-	held, receiving := make([][]string, len(t.Rows)), make([][]string, len(t.Rows))
+	held, receiving := make([][]processID, len(t.Rows)), make([][]processID, len(t.Rows))
 	for i, r := range t.Rows {
-		held[i] = slices.DeleteFunc(slices.Clone(r.Voters), func(v string) bool { return !cv.isLive(v) })
+		held[i] = slices.DeleteFunc(slices.Clone(r.Voters), func(v processID) bool { return !cv.isLive(v) })
 		for node := range cv.replicas { // includes transfers that a previous coordinator started
 			if !r.isVoter(node) && cv.hasReplica(node, i, r.Epoch) {
 				receiving[i] = append(receiving[i], node)
@@ -32,7 +32,7 @@ func (c *coordinator) plan(ctx context.Context, t *placementTable, cv *clusterVi
 		cv.avoidBadLinks(t)
 	}
 	spreadLeaders(cv.wantNodes, cv.badLinkNodes)
-	maps.DeleteFunc(c.transfers, func(i int, node string) bool {
+	maps.DeleteFunc(c.transfers, func(i int, node processID) bool {
 		return !cv.isLive(node) || !slices.Contains(cv.wantNodes[i], node) || t.Rows[i].isVoter(node)
 	})
 	for i, nodes := range receiving {
@@ -53,8 +53,8 @@ func (c *coordinator) plan(ctx context.Context, t *placementTable, cv *clusterVi
 
 // spreadLeaders orders each partition's nodes so that the first ones, the preferred leaders, are spread
 // evenly. Nodes in avoid lead only where no other node can.
-func spreadLeaders(want [][]string, avoid []string) {
-	leads := make(map[string]int)
+func spreadLeaders(want [][]processID, avoid []processID) {
+	leads := make(map[processID]int)
 	for _, node := range avoid {
 		leads[node] = len(want)
 	}
@@ -67,10 +67,10 @@ func spreadLeaders(want [][]string, avoid []string) {
 // needsNewEpoch reports whether partition i must start a new epoch now. If a replica is to move, it first
 // transfers the partition to the new node.
 func (c *coordinator) needsNewEpoch(ctx context.Context, cv *clusterView, i int, r *row) bool {
-	if cv.isSealed(i, r.Epoch) || slices.ContainsFunc(r.Voters, func(v string) bool { return !cv.isLive(v) }) {
+	if cv.isSealed(i, r.Epoch) || slices.ContainsFunc(r.Voters, func(v processID) bool { return !cv.isLive(v) }) {
 		return true
 	}
-	isStarting := func(v string) bool { return i < len(cv.replicas[v]) && cv.replicas[v][i].Starting }
+	isStarting := func(v processID) bool { return i < len(cv.replicas[v]) && cv.replicas[v][i].Starting }
 	if slices.ContainsFunc(r.Voters, isStarting) {
 		delete(c.leaderlessSince, i)
 		return false
@@ -91,7 +91,7 @@ func (c *coordinator) needsNewEpoch(ctx context.Context, cv *clusterView, i int,
 	}
 	node, started := c.transfers[i]
 	if !started {
-		next := slices.IndexFunc(cv.wantNodes[i], func(n string) bool { return !r.isVoter(n) })
+		next := slices.IndexFunc(cv.wantNodes[i], func(n processID) bool { return !r.isVoter(n) })
 		if next < 0 {
 			return len(cv.wantNodes[i]) < len(r.Voters) ||
 				slices.Contains(cv.badLinkNodes, leader) && !slices.Contains(cv.badLinkNodes, cv.wantNodes[i][0])
@@ -107,9 +107,9 @@ func (c *coordinator) needsNewEpoch(ctx context.Context, cv *clusterView, i int,
 }
 
 // abandon cancels the transfer of a partition to a node that should no longer hold it.
-func (c *coordinator) abandon(ctx context.Context, cv *clusterView, partition int, epoch uint64, node string) {
+func (c *coordinator) abandon(ctx context.Context, cv *clusterView, partition int, epoch uint64, node processID) {
 	q := abandonRequest{epochID{partition, epoch}, node}
-	for _, to := range []string{cv.leader(partition, epoch), node} {
+	for _, to := range []processID{cv.leader(partition, epoch), node} {
 		if to == "" {
 			continue
 		}
@@ -122,7 +122,7 @@ func (c *coordinator) abandon(ctx context.Context, cv *clusterView, partition in
 
 // transfer starts or continues the transfer of a partition from leader to node, and reports whether node
 // has caught up.
-func (c *coordinator) transfer(ctx context.Context, cv *clusterView, leader, node string, partition int,
+func (c *coordinator) transfer(ctx context.Context, cv *clusterView, leader, node processID, partition int,
 	epoch uint64) bool {
 	id := epochID{partition, epoch}
 	var r transferResponse

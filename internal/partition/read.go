@@ -8,6 +8,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/codec"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -67,7 +68,7 @@ func (p *Partitions) fetch(ctx context.Context, l group.ReadOptions, reads []Key
 			}
 			return err
 		}
-		nodes := make(map[string][]int) // indexes into reads, by node
+		nodes := make(map[processID][]int) // indexes into reads, by node
 		for _, i := range pending {
 			q := &reads[i]
 			node := q.partition.nodeFor(q.attempts)
@@ -153,9 +154,9 @@ func (p *Partition) retry(ctx context.Context, needsLeader bool,
 
 // nodeFor returns the node for the next attempt. The leader is first, since it usually holds the newest
 // entries.
-func (p *Partition) nodeFor(attempts int) string {
+func (p *Partition) nodeFor(attempts int) processID {
 	if l, ok := p.KnownLeader(); ok && attempts == 0 {
-		return string(l.ID())
+		return placement.AnyProcess(l.ID())
 	}
 	r := p.currentRow.Load()
 	if r == nil {
@@ -166,7 +167,7 @@ func (p *Partition) nodeFor(attempts int) string {
 
 // fetchFrom reads the keys at the indexes in batch from one node. It returns the indexes that are still
 // pending.
-func (p *Partitions) fetchFrom(ctx context.Context, node string, l group.ReadOptions, reads []KeyRead, batch []int,
+func (p *Partitions) fetchFrom(ctx context.Context, node processID, l group.ReadOptions, reads []KeyRead, batch []int,
 	values []group.Entry) (pending []int) {
 	defer func() {
 		for _, i := range pending {
@@ -174,7 +175,7 @@ func (p *Partitions) fetchFrom(ctx context.Context, node string, l group.ReadOpt
 		}
 	}()
 	m := p.member.Load()
-	addr, incarnation, err := addressOf(node)
+	addr, incarnation, err := node.Node().Split()
 	if m == nil || err != nil {
 		wait.Sleep(ctx, rowPollInterval) // this node is between incarnations
 		return batch
@@ -256,7 +257,7 @@ func (p *Partition) CallLeader(ctx context.Context,
 		node := p.nodeFor(attempts)
 		ctx, cancel := p.requestContext(ctx, node, callTimeout)
 		defer cancel()
-		addr, incarnation, err := addressOf(node)
+		addr, incarnation, err := node.Node().Split()
 		return err == nil && send(ctx, addr, incarnation) == nil
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -28,7 +29,7 @@ func callLeader[Req, Resp any](ctx context.Context, p *Partitions,
 	if !ok {
 		return none, errNoLeader
 	}
-	return call(ctx, p, m, string(leader.ID()), method, q)
+	return call(ctx, p, m, placement.AnyProcess(leader.ID()), method, q)
 }
 
 // WaitReady waits until each partition has a leader and all its replicas, or as many as the members have

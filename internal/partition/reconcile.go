@@ -147,7 +147,7 @@ func (c *coordinator) initialTable(live []placement.Member) *placementTable {
 	t := &placementTable{ReplicationFactor: min(max(wanted.ReplicationFactor, 1), MaxReplicationFactor),
 		Rows: make([]row, count)}
 	t.Replicated.CanGrow = true
-	want := placement.Assign(make([][]string, count), live, t.ReplicationFactor)
+	want := placement.Assign(make([][]processID, count), live, t.ReplicationFactor)
 	spreadLeaders(want, nil)
 	for i := range t.Rows {
 		t.Rows[i].Row = placement.Row{Epoch: 1, Voters: want[i], Start: emptyStart(1)}

@@ -74,7 +74,7 @@ func (p *Partitions) loadPrevious() *processRef {
 			"event", "recovery_persist_failed", "path", p.previousPath(), "error", err)
 		return nil
 	}
-	h := &processRef{id: id, cluster: transport.ClusterID(number)}
+	h := &processRef{id: processID(id), cluster: transport.ClusterID(number)}
 	for _, survivor := range strings.Fields(string(b))[2:] {
 		h.survivors = append(h.survivors, transport.NodeID(survivor))
 	}
@@ -99,7 +99,7 @@ func (p *Partition) retain() bool {
 
 // retainedReplica reports whether this node retains a replica of a previous cluster, in memory or on disk,
 // and returns its process ID in that cluster.
-func (p *Partition) retainedReplica() (previous string, retained bool) {
+func (p *Partition) retainedReplica() (previous processID, retained bool) {
 	if h := p.owner.previousProcess.Load(); h != nil {
 		return h.id, p.retainedEpoch.Load() > 0 || p.newestEpochOnDisk() > 0
 	}

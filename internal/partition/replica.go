@@ -189,7 +189,7 @@ func (p *Partition) dropReplica(r *row, reason error) bool {
 
 // epochConfig returns the initial state of the epoch in next.
 func (p *Partition) epochConfig(next *row, isNew bool) group.Epoch {
-	voters := group.NewServers(nodesOf(next.Voters), nil)
+	voters := group.NewServers(placement.NodesOf(next.Voters), nil)
 	return group.Epoch{LogPosition: next.Start, Voters: voters, Empty: isNew, Dir: p.epochDir(next.Epoch)}
 }
 
@@ -212,9 +212,9 @@ func (p *Partition) inEpoch(ctx context.Context, epoch uint64, f func() error) e
 
 // seal permanently stops this node's replica of an epoch, and describes its log; see [group.Group.Seal].
 func (p *Partition) seal(ctx context.Context, epoch uint64,
-	followers []string) (report placement.Report, err error) {
+	followers []processID) (report placement.Report, err error) {
 	err = p.inEpoch(ctx, epoch, func() (err error) {
-		if report, err = p.Seal(nodesOf(followers)); err == nil {
+		if report, err = p.Seal(placement.NodesOf(followers)); err == nil {
 			p.sealedEpoch.Store(epoch)
 		}
 		return err

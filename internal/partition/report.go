@@ -22,19 +22,18 @@ func (cv *clusterView) describe(t *placementTable) []monitor.Partition {
 	for i, r := range t.Rows {
 		rows[i] = monitor.Partition{
 			ID:              i,
-			Leader:          cv.leader(i, r.Epoch),
 			DesiredReplicas: min(t.ReplicationFactor, len(cv.eligibleNodes())),
 			Lost:            r.LossCount,
 			LostAt:          r.LostAt,
 		}
 		for _, v := range r.Voters {
 			if cv.hasReplica(v, i, r.Epoch) {
-				rows[i].Replicas = append(rows[i].Replicas, string(serverOf(v)))
+				rows[i].Replicas = append(rows[i].Replicas, string(v.Node()))
 			}
 		}
-		if rows[i].Leader != "" {
-			a := cv.replicas[rows[i].Leader][i]
-			rows[i].Leader = string(serverOf(rows[i].Leader))
+		if leader := cv.leader(i, r.Epoch); leader != "" {
+			a := cv.replicas[leader][i]
+			rows[i].Leader = string(leader.Node())
 			rows[i].Entries, rows[i].Bytes = a.Entries, a.Used
 		}
 	}

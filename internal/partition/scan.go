@@ -21,10 +21,12 @@ func (p *Partition) Page(ctx context.Context, l group.ReadOptions, want group.Pa
 		// A cursor is valid only on the node that issued it, so retry that node a few times before
 		// restarting the scan elsewhere. If a single late response restarted it, a scan over a busy network
 		// might never finish.
-		if r := p.currentRow.Load(); r == nil || !r.hasVoterOn(want.From.Node) || want.From.After == 0 || attempts > 2 {
-			want.From = group.Cursor{Node: p.nodeFor(attempts)}
+		node := processID(want.From.Node)
+		if r := p.currentRow.Load(); r == nil || !r.hasVoterOn(node.Node()) || want.From.After == 0 || attempts > 2 {
+			node = p.nodeFor(attempts)
+			want.From = group.Cursor{Node: string(node)}
 		}
-		found := p.scan(ctx, want.From.Node, scanRequest{int(p.groupNumber - 1), l, index, want})
+		found := p.scan(ctx, node, scanRequest{int(p.groupNumber - 1), l, index, want})
 		if found == nil {
 			return false
 		}
@@ -48,7 +50,7 @@ func (p *Partition) Page(ctx context.Context, l group.ReadOptions, want group.Pa
 }
 
 // scan requests a page from a node. It returns nil if the request fails.
-func (p *Partition) scan(ctx context.Context, node string, q scanRequest) *group.Page {
+func (p *Partition) scan(ctx context.Context, node processID, q scanRequest) *group.Page {
 	m := p.owner.member.Load()
 	if m == nil || node == "" {
 		return nil

@@ -119,17 +119,17 @@ func (p *process) wantFailure(reason string) {
 	}
 }
 
-func (p *process) id() string { return p.owner.self(p.member) }
+func (p *process) id() processID { return p.owner.self(p.member) }
 
 // onSeal, onReceive and onTransfer serve the requests of a metadata leader: to stop a replica permanently,
 // to start a non-voting replica, and to replicate to one.
-func (p *process) onSeal(epoch uint64, followers ...string) sealResult {
+func (p *process) onSeal(epoch uint64, followers ...processID) sealResult {
 	return p.sealForPeer(p.Context(), epoch, followers)
 }
 
 func (p *process) onReceive(epoch uint64) { _ = p.startLearner(p.Context(), p.member, epoch) }
 
-func (p *process) onTransfer(epoch uint64, node string) (caughtUp bool) {
+func (p *process) onTransfer(epoch uint64, node processID) (caughtUp bool) {
 	caughtUp, _ = p.addLearner(epoch, node)
 	return caughtUp
 }
@@ -170,8 +170,8 @@ func move(a, b *process, r placement.Row) placement.Row {
 		time.Sleep(time.Millisecond)
 	}
 	reports := []placement.Report{a.onSeal(r.Epoch, b.id()).Log, b.onSeal(r.Epoch).Log}
-	next, ok := r.Next([]string{b.id()}, reports)
-	if !ok || !slices.Equal(next.Voters, []string{b.id()}) {
+	next, ok := r.Next([]processID{b.id()}, reports)
+	if !ok || !slices.Equal(next.Voters, []processID{b.id()}) {
 		a.Fatalf("Next() = %+v, %v; want the new node as the only voter", next, ok)
 	}
 	return next
@@ -207,13 +207,13 @@ func TestSealedReplicaSurvivesStaleTransfer(t *testing.T) {
 // A coordinator moves the partition from a to c. It seals c's replica, but cannot reach a. The next
 // coordinator must not wait for c to catch up, because c is sealed for this epoch.
 func TestOneSealedReplicaForcesNewEpoch(t *testing.T) {
-	c := &coordinator{leaderlessSince: make(map[int]time.Time), transfers: map[int]string{0: "c"}}
-	cv := &clusterView{liveNodes: []placement.Member{{ID: "a"}, {ID: "c"}}, wantNodes: [][]string{{"c"}}}
-	cv.replicas = map[string][]health.Replica{
+	c := &coordinator{leaderlessSince: make(map[int]time.Time), transfers: map[int]processID{0: "c"}}
+	cv := &clusterView{liveNodes: []placement.Member{{ID: "a"}, {ID: "c"}}, wantNodes: [][]processID{{"c"}}}
+	cv.replicas = map[processID][]health.Replica{
 		"a": {{Epoch: 3, Present: true, IsLeader: true, Used: 1}}, // too large for c
 		"c": {{Epoch: 3, Sealed: true}},
 	}
-	if !c.needsNewEpoch(t.Context(), cv, 0, &row{Row: placement.Row{Epoch: 3, Voters: []string{"a"}}}) {
+	if !c.needsNewEpoch(t.Context(), cv, 0, &row{Row: placement.Row{Epoch: 3, Voters: []processID{"a"}}}) {
 		t.Error("needsNewEpoch = false, want true")
 	}
 }
@@ -303,11 +303,11 @@ func (p *process) listFiles(epoch uint64) (files []string) {
 // nodes closed, and that log could lack acknowledged writes.
 func TestSoleReplicaMovesInTwoSteps(t *testing.T) {
 	c := &coordinator{Partitions: &Partitions{cfg: Config{Dir: "data"}}}
-	for _, step := range []struct{ previous, want, next []string }{
-		{[]string{"a"}, []string{"b"}, []string{"b", "a"}},
-		{[]string{"b", "a"}, []string{"b"}, []string{"b"}},
-		{[]string{"b", "a"}, []string{"c"}, []string{"c"}},
-		{[]string{"a", "b"}, []string{"c", "d"}, []string{"c", "d"}},
+	for _, step := range []struct{ previous, want, next []processID }{
+		{[]processID{"a"}, []processID{"b"}, []processID{"b", "a"}},
+		{[]processID{"b", "a"}, []processID{"b"}, []processID{"b"}},
+		{[]processID{"b", "a"}, []processID{"c"}, []processID{"c"}},
+		{[]processID{"a", "b"}, []processID{"c", "d"}, []processID{"c", "d"}},
 	} {
 		if next := c.nextVoters(step.want, &row{Row: placement.Row{Voters: step.previous}}); !slices.Equal(next,
 			step.next) {
@@ -363,11 +363,11 @@ func TestConcurrentDepartures(t *testing.T) {
 		table := &placementTable{ReplicationFactor: MaxReplicationFactor, Rows: make([]row, MaxReplicationFactor)}
 		d := &a.owner.departures
 		d.reset()
-		d.staying = []string{"other"}
+		d.staying = []processID{"other"}
 		for i := range table.Rows {
 			table.Rows[i].Epoch = 1
 			for n := range i + 1 {
-				id := processID(transport.NewNodeID(fmt.Sprintf("n%d%d:1", i+1, n), 1), 1)
+				id := placement.NewProcessID(transport.NewNodeID(fmt.Sprintf("n%d%d:1", i+1, n), 1), 1)
 				table.Rows[i].Voters = append(table.Rows[i].Voters, id)
 			}
 			d.staying = append(d.staying, table.Rows[i].Voters...)
@@ -411,8 +411,9 @@ func TestFailoverComesBeforeSlowNode(t *testing.T) {
 		members.Rows = append(members.Rows, r)
 	}
 	table := &placementTable{Rows: make([]row, 2)}
-	table.Rows[0].Voters = []string{processID("slow", 1)}
-	for want, voters := range [][]string{{processID("healthy", 1), "dead"}, {processID("healthy", 1)}} {
+	table.Rows[0].Voters = []processID{placement.NewProcessID("slow", 1)}
+	healthy := placement.NewProcessID("healthy", 1)
+	for want, voters := range [][]processID{{healthy, "dead"}, {healthy}} {
 		table.Rows[1].Voters = voters
 		if needed := newClusterView(members, nil).requiredSlowMembers(table); len(needed) != want {
 			t.Errorf("with voters %v, requiredSlowMembers() = %v, want %d members", voters, needed, want)

@@ -16,7 +16,7 @@ import (
 
 // call sends a request to a member, which may be this node, and returns the response. After an error, the response
 // is empty.
-func call[Req, Resp any](ctx context.Context, p *Partitions, m *membership.Member, to string,
+func call[Req, Resp any](ctx context.Context, p *Partitions, m *membership.Member, to processID,
 	method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
 	var r Resp
 	if err := p.exchange(ctx, m, to, rpc.Call{Method: uint8(method), Request: &q, Response: &r}); err != nil {
@@ -26,13 +26,13 @@ func call[Req, Resp any](ctx context.Context, p *Partitions, m *membership.Membe
 }
 
 // exchange is the part of call that does not depend on the message types.
-func (p *Partitions) exchange(ctx context.Context, m *membership.Member, to string, c rpc.Call) error {
-	if self := m.Metadata().ID(); serverOf(to) == self {
+func (p *Partitions) exchange(ctx context.Context, m *membership.Member, to processID, c rpc.Call) error {
+	if self := m.Metadata().ID(); to.Node() == self {
 		return mux.Dispatch(ctx, server{p, m, self}, c)
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	addr, incarnation, err := addressOf(to)
+	addr, incarnation, err := to.Node().Split()
 	if err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (s server) serveReady(ctx context.Context, _ *readyRequest, r *readyRespons
 }
 
 func (s server) serveLeave(_ context.Context, q *leaveRequest, r *leaveResponse) (err error) {
-	if serverOf(q.Node) != s.sender { // a node can announce only its own departure
+	if q.Node.Node() != s.sender { // a node can announce only its own departure
 		return errMalformed
 	}
 	if !s.member.Metadata().IsLeader() {
@@ -148,7 +148,7 @@ func (s server) serveSeal(ctx context.Context, q *sealRequest, r *sealResponse) 
 
 // sealForPeer seals (permanently stops) this node's replica of an epoch, and returns the result in its wire
 // form.
-func (p *Partition) sealForPeer(ctx context.Context, epoch uint64, followers []string) sealResult {
+func (p *Partition) sealForPeer(ctx context.Context, epoch uint64, followers []processID) sealResult {
 	log, err := p.seal(ctx, epoch, followers)
 	if err != nil {
 		return sealResult{Error: err.Error(), Missing: errors.Is(err, group.ErrNoReplica), Log: log}
@@ -190,9 +190,9 @@ func (s server) serveScan(_ context.Context, q *scanRequest, r *scanResponse) er
 
 // abandon cancels the transfer of the partition to node. It runs on that node and on the partition's
 // leader.
-func (p *Partition) abandon(ctx context.Context, m *membership.Member, epoch uint64, node string) error {
+func (p *Partition) abandon(ctx context.Context, m *membership.Member, epoch uint64, node processID) error {
 	if r := p.Replica(); r != nil && r.IsLeader() {
-		r.RemoveLearner(serverOf(node))
+		r.RemoveLearner(node.Node())
 		return nil
 	}
 	return p.inEpoch(ctx, epoch, func() error {
@@ -207,12 +207,12 @@ func (p *Partition) abandon(ctx context.Context, m *membership.Member, epoch uin
 
 // addLearner starts or continues replicating to node, and reports whether node has caught up, except for
 // the latest log entries.
-func (p *Partition) addLearner(epoch uint64, node string) (caughtUp bool, err error) {
+func (p *Partition) addLearner(epoch uint64, node processID) (caughtUp bool, err error) {
 	current, r := p.currentRow.Load(), p.Replica()
 	if current == nil || current.Epoch != epoch || r == nil || !r.IsLeader() {
 		return false, errNotLeader
 	}
-	return r.AddLearner(serverOf(node)), nil
+	return r.AddLearner(node.Node()), nil
 }
 
 // errNoRound is returned by a new metadata leader whose coordinator has not completed a round, and so does
@@ -220,7 +220,7 @@ func (p *Partition) addLearner(epoch uint64, node string) (caughtUp bool, err er
 var errNoRound = errors.New("leader has not reconciled the partitions yet")
 
 // leave records that node is about to close, and counts the partitions that could not continue without it.
-func (p *Partitions) leave(node string) (leaveResponse, error) {
+func (p *Partitions) leave(node processID) (leaveResponse, error) {
 	d := &p.departures
 	number := p.rounds.lastStarted()
 	d.mu.Lock()
@@ -230,7 +230,7 @@ func (p *Partitions) leave(node string) (leaveResponse, error) {
 		return leaveResponse{}, errNoRound
 	}
 	d.leaving[node] = number
-	d.staying = slices.DeleteFunc(d.staying, func(n string) bool { return n == node })
+	d.staying = slices.DeleteFunc(d.staying, func(n processID) bool { return n == node })
 	r := leaveResponse{AllLeaving: len(d.staying) == 0 && !d.hasSpareNode}
 	all := slices.Clone(d.pendingVoters)
 	for i := range t.Rows {

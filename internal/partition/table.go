@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -46,6 +45,10 @@ func emptyStart(epoch uint64) protocol.LogPosition {
 	return protocol.LogPosition{Term: 1, Index: epoch << 40}
 }
 
+// processID identifies a node's process in the placement table, and wherever this package refers to a holder of
+// replicas.
+type processID = placement.ProcessID
+
 // placementTable assigns the partitions to nodes.
 type placementTable struct {
 	ReplicationFactor int   `msgpack:"replicationFactor"` // as configured
@@ -65,38 +68,6 @@ type row struct {
 	Started   bool                `msgpack:"started"`   // the epoch has had a leader; see markStarted
 	LossCount int                 `msgpack:"lossCount"` // how often the partition lost its data and was reset
 	LostAt    time.Time           `msgpack:"lostAt"`    // when that last happened
-}
-
-// processID returns a process's ID in the placement table: its node ID and its process number. Replicas
-// belong to a process, not to a node, because without a data directory they are lost when the process exits.
-func processID(server transport.NodeID, process transport.Incarnation) string {
-	return string(server) + "#" + process.String()
-}
-
-// isDurable reports whether a process uses a data directory, so that its replicas survive a restart.
-func isDurable(process string) bool {
-	_, incarnation, err := addressOf(process)
-	return err == nil && strings.HasSuffix(process, "#"+incarnation.String())
-}
-
-// serverOf returns the node ID of a process.
-func serverOf(process string) transport.NodeID {
-	server, _, _ := strings.Cut(process, "#")
-	return transport.NodeID(server)
-}
-
-// nodesOf returns the node IDs of processes.
-func nodesOf(processes []string) []transport.NodeID {
-	ids := make([]transport.NodeID, len(processes))
-	for i, process := range processes {
-		ids[i] = serverOf(process)
-	}
-	return ids
-}
-
-// addressOf returns the address and incarnation of a process.
-func addressOf(process string) (addr string, incarnation transport.Incarnation, err error) {
-	return serverOf(process).Split()
 }
 
 // startsEmpty reports whether the epoch starts without entries.
@@ -199,7 +170,7 @@ func (r *row) validate() error {
 		return fmt.Errorf("invalid number of voters: %d", len(r.Voters))
 	}
 	for i, v := range r.Voters {
-		addr, _, err := addressOf(v)
+		addr, _, err := v.Node().Split()
 		if err == nil && addr != "" { // empty for a node without a port
 			err = transport.CheckAddress(addr)
 		}
@@ -249,13 +220,13 @@ func (l limits) isValid() bool {
 	return min(l.Entries, l.Share, l.MaxLogEntry) >= 0 && max(l.Entries, l.Share) <= 4*placement.MaxBytes
 }
 
-// hasVoterOn reports whether any voter shares node's node ID.
-func (r *row) hasVoterOn(node string) bool {
-	return slices.ContainsFunc(r.Voters, func(v string) bool { return serverOf(v) == serverOf(node) })
+// hasVoterOn reports whether any voter runs on node.
+func (r *row) hasVoterOn(node transport.NodeID) bool {
+	return slices.ContainsFunc(r.Voters, func(v processID) bool { return v.Node() == node })
 }
 
 // isVoter reports whether node is a voter in this epoch.
-func (r *row) isVoter(node string) bool { return slices.Contains(r.Voters, node) }
+func (r *row) isVoter(node processID) bool { return slices.Contains(r.Voters, node) }
 
 // isPreviousCluster reports whether the row's voters belong to a previous cluster.
 func (r *row) isPreviousCluster(m *membership.Member) bool {
@@ -264,7 +235,7 @@ func (r *row) isPreviousCluster(m *membership.Member) bool {
 
 // replicaNodes returns, for each partition, its voters followed by its desired nodes from want. want may be
 // nil.
-func (t *placementTable) replicaNodes(want [][]string) (replicaNodes [][]string) {
+func (t *placementTable) replicaNodes(want [][]processID) (replicaNodes [][]processID) {
 	for i, r := range t.Rows {
 		if replicaNodes = append(replicaNodes, r.Voters); want != nil {
 			replicaNodes[i] = slices.Concat(r.Voters, want[i])

@@ -25,7 +25,7 @@ func TestNodeKeepsTheLastGoodTable(t *testing.T) {
 		write := func(corrupt func(*placementTable)) {
 			next := placementTable{ReplicationFactor: 1, Rows: make([]row, MinCount)}
 			for i := range next.Rows {
-				next.Rows[i].Row = placement.Row{Epoch: 1, Voters: []string{node.id()}, Start: emptyStart(1)}
+				next.Rows[i].Row = placement.Row{Epoch: 1, Voters: []processID{node.id()}, Start: emptyStart(1)}
 				next.Rows[i].LostAt = time.Unix(0, 0)
 			}
 			corrupt(&next)
@@ -46,7 +46,7 @@ func TestNodeKeepsTheLastGoodTable(t *testing.T) {
 			synctest.Wait()
 		}
 		isGood := func(r *placementTable) bool {
-			return r != nil && len(r.Rows) == MinCount && slices.Equal(r.Rows[3].Voters, []string{node.id()})
+			return r != nil && len(r.Rows) == MinCount && slices.Equal(r.Rows[3].Voters, []processID{node.id()})
 		}
 		time.Sleep(time.Second) // let the node elect itself
 		write(func(*placementTable) {})
@@ -58,11 +58,11 @@ func TestNodeKeepsTheLastGoodTable(t *testing.T) {
 			"no replicas":          func(t *placementTable) { t.ReplicationFactor = 0 },
 			"twice the partitions": func(t *placementTable) { t.Rows = append(t.Rows, t.Rows...) },
 			"no voters":            func(t *placementTable) { t.Rows[3].Voters = nil },
-			"empty voter ID":       func(t *placementTable) { t.Rows[3].Voters = []string{""} },
+			"empty voter ID":       func(t *placementTable) { t.Rows[3].Voters = []processID{""} },
 			"invalid voter address": func(t *placementTable) {
-				t.Rows[3].Voters = []string{"a\nb:1/0000000000000001#0000000000000001"}
+				t.Rows[3].Voters = []processID{"a\nb:1/0000000000000001#0000000000000001"}
 			},
-			"duplicate voter": func(t *placementTable) { t.Rows[3].Voters = []string{node.id(), node.id()} },
+			"duplicate voter": func(t *placementTable) { t.Rows[3].Voters = []processID{node.id(), node.id()} },
 			"epoch overflow":  func(t *placementTable) { t.Rows[3].Epoch = math.MaxUint64 },
 			"index overflow":  func(t *placementTable) { t.Rows[3].Start.Index = math.MaxUint64 },
 			"negative limits": func(t *placementTable) { t.Rows[3].Limits.MaxLogEntry = -1 },

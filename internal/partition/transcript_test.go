@@ -109,7 +109,7 @@ func (c *testCluster) Table() *health.Table {
 		n := c.nodes[name]
 		row := health.Row{Health: c.health[name], BadLink: name == c.badLink, Fresh: true,
 			Report: &health.Report{Partitions: n.owner.ReplicaStats()}}
-		row.NodeID, row.Role = string(serverOf(n.id())), monitor.RoleFollower
+		row.NodeID, row.Role = string(n.id().Node()), monitor.RoleFollower
 		row.Report.Partitions.Draining = name == c.draining
 		t.Rows = append(t.Rows, row)
 	}
@@ -140,10 +140,10 @@ func (c *testCluster) do(verb string, args []string) []string {
 	case verb == "write":
 		c.written++
 		t, _, _ := c.metadata.owner.table.load()
-		c.nodes[t.Rows[0].Voters[0][:1]].set(fmt.Sprint(c.written))
+		c.nodes[string(t.Rows[0].Voters[0][:1])].set(fmt.Sprint(c.written))
 		time.Sleep(10 * time.Millisecond)
 		for _, v := range t.Rows[0].Voters {
-			c.record("entries on %.1s: %d", v, c.nodes[v[:1]].State.Account().Entries)
+			c.record("entries on %.1s: %d", v, c.nodes[string(v[:1])].State.Account().Entries)
 		}
 		return c.effects
 	case verb == "slow-after-poll":

@@ -8,7 +8,7 @@ import (
 
 // Member is a node that can hold partitions.
 type Member struct {
-	ID   string
+	ID   ProcessID
 	Zone string // a partition's replicas are spread over zones, as far as balance allows
 }
 
@@ -19,7 +19,7 @@ type Member struct {
 // equal number of replicas on all nodes, because the node with the most replicas limits the size of all
 // partitions on it. The second goal is zone diversity, and the third is to move as few replicas as
 // possible.
-func Assign(held [][]string, members []Member, factor int) [][]string {
+func Assign(held [][]ProcessID, members []Member, factor int) [][]ProcessID {
 	a := assignment{members: members, replicaCounts: make([]int, len(members)), replicas: make([][]int, len(held))}
 	for p, ids := range held {
 		for _, id := range ids {
@@ -42,7 +42,7 @@ func Assign(held [][]string, members []Member, factor int) [][]string {
 	}
 	for a.rebalance(0) || a.rebalance(factor) || a.spreadOverZones() {
 	}
-	assigned := make([][]string, len(held))
+	assigned := make([][]ProcessID, len(held))
 	for p, nodes := range a.replicas {
 		for _, n := range nodes {
 			assigned[p] = append(assigned[p], members[n].ID)

@@ -11,7 +11,7 @@ import (
 )
 
 // loads returns the number of replicas on each member, and the number of replicas that moved.
-func loads(held, assigned [][]string, members []Member) (loads []int, moves int) {
+func loads(held, assigned [][]ProcessID, members []Member) (loads []int, moves int) {
 	loads = make([]int, len(members))
 	for p, ids := range assigned {
 		for _, id := range ids {
@@ -28,7 +28,7 @@ func loads(held, assigned [][]string, members []Member) (loads []int, moves int)
 func membersIn(n int, zones ...string) []Member {
 	members := make([]Member, n)
 	for i := range members {
-		members[i] = Member{ID: fmt.Sprint("n", i), Zone: zones[i%len(zones)]}
+		members[i] = Member{ID: ProcessID(fmt.Sprint("n", i)), Zone: zones[i%len(zones)]}
 	}
 	return members
 }
@@ -38,11 +38,11 @@ func TestAssignBalancesWithFewMoves(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		factor, members := 1+r.IntN(3), membersIn(1+r.IntN(9), "")
-		held := make([][]string, 16)
+		held := make([][]ProcessID, 16)
 		for range 20 {
 			before := slices.Clone(members)
 			if joins := r.IntN(2) == 0; joins || len(members) == 1 {
-				members = append(members, Member{ID: fmt.Sprint("new", r.Uint32())})
+				members = append(members, Member{ID: ProcessID(fmt.Sprint("new", r.Uint32()))})
 			} else {
 				gone := r.IntN(len(members))
 				members = slices.Delete(slices.Clone(members), gone, gone+1)
@@ -87,7 +87,7 @@ func TestAssignSpreadsOverZones(t *testing.T) {
 		{membersIn(7, "a", "a", "a", "b", "b", "c", "c"), 2, 5},
 		{membersIn(5, "a", "a", "b", "c", "c"), 2, 7},
 	} {
-		held, zoneOf := make([][]string, 16), make(map[string]string)
+		held, zoneOf := make([][]ProcessID, 16), make(map[ProcessID]string)
 		for i, m := range test.members { // the nodes join one at a time
 			zoneOf[m.ID] = m.Zone
 			held = Assign(held, test.members[:i+1], test.factor)
@@ -112,14 +112,14 @@ func TestAssignSpreadsOverZones(t *testing.T) {
 func TestAssignPrefersBalanceToZones(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range testtier.Pick(6, 60) {
-		held, factor, zones := make([][]string, 16<<r.IntN(2)), 2+r.IntN(2), 2+r.IntN(2)
+		held, factor, zones := make([][]ProcessID, 16<<r.IntN(2)), 2+r.IntN(2), 2+r.IntN(2)
 		var members []Member
-		zoneOf, size := make(map[string]string), make(map[string]int)
+		zoneOf, size := make(map[ProcessID]string), make(map[string]int)
 		for i := range 9 {
-			m := Member{fmt.Sprint("n", i), fmt.Sprint(r.IntN(zones))}
+			m := Member{ProcessID(fmt.Sprint("n", i)), fmt.Sprint(r.IntN(zones))}
 			members, zoneOf[m.ID] = append(members, m), m.Zone
 			size[m.Zone]++
-			settle(t, r, held, func() [][]string { return Assign(held, members, factor) })
+			settle(t, r, held, func() [][]ProcessID { return Assign(held, members, factor) })
 			if now, _ := loads(held, held, members); slices.Max(now)-slices.Min(now) > 1 {
 				t.Fatalf("%v hold %v replicas, want counts that differ by at most 1", members, now)
 			}
@@ -127,7 +127,7 @@ func TestAssignPrefersBalanceToZones(t *testing.T) {
 			others := n - slices.Max(slices.Collect(maps.Values(size)))
 			inOne, want := 0, max(0, len(held)-others*(all/n)-min(others, all%n))
 			for _, ids := range held {
-				if !slices.ContainsFunc(ids, func(id string) bool { return zoneOf[id] != zoneOf[ids[0]] }) {
+				if !slices.ContainsFunc(ids, func(id ProcessID) bool { return zoneOf[id] != zoneOf[ids[0]] }) {
 					inOne++
 				}
 			}
@@ -139,7 +139,7 @@ func TestAssignPrefersBalanceToZones(t *testing.T) {
 }
 
 // settle moves one replica at a time until held matches the result of decide.
-func settle(t *testing.T, r *rand.Rand, held [][]string, decide func() [][]string) {
+func settle(t *testing.T, r *rand.Rand, held [][]ProcessID, decide func() [][]ProcessID) {
 	t.Helper()
 	for range 200 {
 		want, order := decide(), r.Perm(len(held))
@@ -151,7 +151,7 @@ func settle(t *testing.T, r *rand.Rand, held [][]string, decide func() [][]strin
 		}
 		p := order[i]
 		var reports []Report
-		added := slices.IndexFunc(want[p], func(n string) bool { return !slices.Contains(held[p], n) })
+		added := slices.IndexFunc(want[p], func(n ProcessID) bool { return !slices.Contains(held[p], n) })
 		for _, n := range slices.Concat(held[p], want[p][max(added, 0):added+1]) {
 			reports = append(reports, Report{Node: n})
 		}

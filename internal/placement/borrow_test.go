@@ -13,13 +13,13 @@ import (
 type lendingCluster struct {
 	*testing.T
 	members  []Member
-	replicas [][]string
+	replicas [][]ProcessID
 	usage    []Usage
 }
 
 func newLendingCluster(t *testing.T, nodes, factor int) *lendingCluster {
 	l := &lendingCluster{T: t, members: membersIn(nodes, ""), usage: make([]Usage, 9)}
-	l.replicas = Assign(make([][]string, 8), l.members, factor)
+	l.replicas = Assign(make([][]ProcessID, 8), l.members, factor)
 	l.settle()
 	return l
 }
@@ -147,7 +147,7 @@ func TestPinnedReplicaDoesNotBorrow(t *testing.T) {
 	for p := range 2 {
 		l.usage[p] = Usage{Used: nodeBytes * 2 / 5, Pinned: nodeBytes * 2 / 5, Limit: nodeBytes * 2 / 5}
 	}
-	held := [][]string{{"n0"}, {"n1"}, {"n0"}, {"n1"}, {"n0"}, {"n1"}, {"n0"}, {"n1"}}
+	held := [][]ProcessID{{"n0"}, {"n1"}, {"n0"}, {"n1"}, {"n0"}, {"n1"}, {"n0"}, {"n1"}}
 	if want := l.memory().Fit(held, l.members, 2); !slices.EqualFunc(want[:2], held[:2], slices.Equal) {
 		t.Errorf("Fit() returned unexpected placement %v", want)
 	}

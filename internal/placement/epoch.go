@@ -28,7 +28,7 @@ func minComplete(voters, remaining int) int { return remaining - (voters-1)/2 }
 
 // Survives reports whether a partition keeps every acknowledged write if all nodes except those in
 // remaining are lost.
-func Survives(voters, remaining []string) bool {
+func Survives(voters, remaining []ProcessID) bool {
 	n := 0
 	for _, v := range voters {
 		if slices.Contains(remaining, v) {
@@ -71,7 +71,7 @@ func (r Row) nextStart(reports []Report) (protocol.LogPosition, bool) {
 // takes its place.
 //
 // Next returns false if the voters that responded may lack acknowledged writes.
-func (r Row) Next(want []string, reports []Report) (Row, bool) {
+func (r Row) Next(want []ProcessID, reports []Report) (Row, bool) {
 	start, known := r.nextStart(reports)
 	if !known {
 		return Row{}, false
@@ -92,8 +92,8 @@ func (r Row) Next(want []string, reports []Report) (Row, bool) {
 // successors maps the old IDs of the voters that retained their replicas to their new IDs. complete reports
 // whether these replicas are guaranteed to contain every acknowledged write. If they are not, the first of
 // these nodes becomes the only voter.
-func (r Row) Inherit(successors map[string]string) (voters []string, complete bool) {
-	var remaining []string
+func (r Row) Inherit(successors map[ProcessID]ProcessID) (voters []ProcessID, complete bool) {
+	var remaining []ProcessID
 	for _, v := range r.Voters {
 		if successor, ok := successors[v]; ok && !slices.Contains(r.Voters, successor) {
 			v, remaining = successor, append(remaining, successor)

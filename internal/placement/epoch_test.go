@@ -37,23 +37,25 @@ func (s nodes) size() int      { return bits.OnesCount8(uint8(s)) }
 // isMajority reports whether these nodes include a majority of the voters.
 func (s nodes) isMajority(voters nodes) bool { return (s & voters).size() > voters.size()/2 }
 
-func (s nodes) names() []string { return slices.Clip(names[s]) }
+func (s nodes) names() []ProcessID { return slices.Clip(names[s]) }
 
 // names lists the node names of each set.
-var names = func() (names [1 << maxNodes][]string) {
+var names = func() (names [1 << maxNodes][]ProcessID) {
 	for s := range names {
 		for n := range maxNodes {
 			if nodes(s).has(n) {
-				names[s] = append(names[s], string(rune('A'+n)))
+				names[s] = append(names[s], ProcessID(rune('A'+n)))
 			}
 		}
 	}
 	return names
 }()
 
-func (s nodes) String() string { return strings.Join(s.names(), "+") }
+func (s nodes) String() string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(s.names()), "[]"), " ", "+")
+}
 
-func setOf(names []string) (s nodes) {
+func setOf(names []ProcessID) (s nodes) {
 	for _, name := range names {
 		s |= 1 << (name[0] - 'A')
 	}
@@ -128,7 +130,7 @@ type decision struct {
 // model searches all states.
 type model struct {
 	scope
-	next func(r Row, want []string, reports []Report) (Row, bool)
+	next func(r Row, want []ProcessID, reports []Report) (Row, bool)
 
 	states  []state
 	parent  []int32 // the predecessor of each state
@@ -273,21 +275,21 @@ func TestModelFindsBugs(t *testing.T) {
 	}, scope{nodes: 3, replicas: 3, writes: 1, elections: 2, epochs: 2, failures: 1}
 	for name, test := range map[string]struct {
 		scope
-		next func(r Row, want []string, reports []Report) (Row, bool)
+		next func(r Row, want []ProcessID, reports []Report) (Row, bool)
 	}{
-		"a live voter is ignored": {small, func(r Row, want []string, reports []Report) (Row, bool) {
+		"a live voter is ignored": {small, func(r Row, want []ProcessID, reports []Report) (Row, bool) {
 			return r.Next(want, reports[:1])
 		}},
-		"only one of three voters is sealed": {three, func(r Row, want []string, reports []Report) (Row, bool) {
-			return Row{r.Epoch, []string{reports[0].Node}, r.Start}.Next(want, reports[:1])
+		"only one of three voters is sealed": {three, func(r Row, want []ProcessID, reports []Report) (Row, bool) {
+			return Row{r.Epoch, []ProcessID{reports[0].Node}, r.Start}.Next(want, reports[:1])
 		}},
-		"the older log is chosen": {three, func(r Row, want []string, reports []Report) (Row, bool) {
+		"the older log is chosen": {three, func(r Row, want []ProcessID, reports []Report) (Row, bool) {
 			newest := slices.MaxFunc(reports, func(p, q Report) int { return p.End().Compare(q.End()) })
 			older := slices.DeleteFunc(slices.Clone(reports), func(p Report) bool { return p.End() == newest.End() })
 			if len(older) == 0 || len(reports) == 3 {
 				return r.Next(want, reports)
 			}
-			return Row{r.Epoch, []string{older[0].Node}, r.Start}.Next(want, older)
+			return Row{r.Epoch, []ProcessID{older[0].Node}, r.Start}.Next(want, older)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -303,8 +305,8 @@ func TestModelFindsBugs(t *testing.T) {
 
 // A node with an incomplete log would drop its replica, and the partition would be lost.
 func TestPreviousVoterStaysIfNewNodeLags(t *testing.T) {
-	r := Row{Epoch: 1, Voters: []string{"a"}}
-	next, ok := r.Next([]string{"b"}, []Report{
+	r := Row{Epoch: 1, Voters: []ProcessID{"a"}}
+	next, ok := r.Next([]ProcessID{"b"}, []Report{
 		{Node: "a", Committed: protocol.LogPosition{Index: 5, Term: 1}},
 		{Node: "b", Committed: protocol.LogPosition{Index: 4, Term: 1}},
 	})

@@ -18,32 +18,33 @@ func PinnedCapacity(entries, local int64) int64 { return max(min(entries, (entri
 // plan is Fit's working state.
 type plan struct {
 	*Memory
-	replicas [][]string   // by partition: the nodes chosen so far
-	settled  map[int]bool // partitions that get no more replicas in this call
+	replicas [][]ProcessID // by partition: the nodes chosen so far
+	settled  map[int]bool  // partitions that get no more replicas in this call
 }
 
 // Fit is like [Assign], but respects the nodes' memory. held lists the live nodes of each partition.
 //   - A partition's last replica has priority: redundant replicas of other partitions are dropped for it.
 //   - A missing replica is placed even if that evicts entries. It stays missing if eviction is not enough.
 //   - A replica that merely moves evicts nothing. It stays until the target node has enough free memory.
-func (m *Memory) Fit(held [][]string, members []Member, factor int) [][]string {
+func (m *Memory) Fit(held [][]ProcessID, members []Member, factor int) [][]ProcessID {
 	want := Assign(held, members, factor)
-	f := plan{m, make([][]string, len(held)), make(map[int]bool)}
-	var staying []string
+	f := plan{m, make([][]ProcessID, len(held)), make(map[int]bool)}
+	var staying []ProcessID
 	for _, member := range members {
 		staying = append(staying, member.ID)
 	}
 	for p := range held {
 		f.settled[p] = len(held[p]) == 0 // do not free memory for a partition without a live replica
-		f.extend(p, factor, slices.Concat(want[p], staying), func(n string) bool { return slices.Contains(held[p], n) })
+		holds := func(n ProcessID) bool { return slices.Contains(held[p], n) }
+		f.extend(p, factor, slices.Concat(want[p], staying), holds)
 	}
 	for count := 1; count <= factor; count++ {
 		for p := range held {
 			nodes := slices.Concat(want[p], staying)
-			f.extend(p, count, nodes, func(n string) bool { return f.fitsWithoutEviction(p, n) })
-			f.extend(p, count, nodes, func(n string) bool { return f.freePinned(n) >= m.guaranteed[p] })
+			f.extend(p, count, nodes, func(n ProcessID) bool { return f.fitsWithoutEviction(p, n) })
+			f.extend(p, count, nodes, func(n ProcessID) bool { return f.freePinned(n) >= m.guaranteed[p] })
 			if len(f.replicas[p]) == 0 && !f.settled[p] && !f.placeLastReplica(p, staying) {
-				f.extend(p, 1, held[p], func(string) bool { return true })
+				f.extend(p, 1, held[p], func(ProcessID) bool { return true })
 			}
 		}
 	}
@@ -51,7 +52,7 @@ func (m *Memory) Fit(held [][]string, members []Member, factor int) [][]string {
 }
 
 // extend adds acceptable nodes to partition p until it has count replicas.
-func (f *plan) extend(p, count int, nodes []string, accept func(node string) bool) {
+func (f *plan) extend(p, count int, nodes []ProcessID, accept func(node ProcessID) bool) {
 	for _, n := range nodes {
 		if len(f.replicas[p]) < count && !f.settled[p] && !slices.Contains(f.replicas[p], n) && accept(n) {
 			f.replicas[p] = append(f.replicas[p], n)
@@ -60,20 +61,20 @@ func (f *plan) extend(p, count int, nodes []string, accept func(node string) boo
 }
 
 // fitsWithoutEviction reports whether node can take a partition without evicting entries.
-func (f *plan) fitsWithoutEviction(partition int, node string) bool {
+func (f *plan) fitsWithoutEviction(partition int, node ProcessID) bool {
 	size := func(p int) int64 { return max(f.guaranteed[p], f.usage[p].occupied()) }
 	return f.free(f.replicas, node, size) >= size(partition) && f.freePinned(node) >= f.guaranteed[partition]
 }
 
 // freePinned returns a node's free memory for pinned entries.
-func (f *plan) freePinned(node string) int64 {
+func (f *plan) freePinned(node ProcessID) int64 {
 	return f.pinned.free(f.replicas, node, func(p int) int64 { return f.guaranteed[p] })
 }
 
 // placeLastReplica finds a node for a partition's last replica, and drops that node's redundant replicas as needed.
 // It returns false if that does not free enough memory.
-func (f *plan) placeLastReplica(last int, staying []string) bool {
-	available := func(node string) int64 {
+func (f *plan) placeLastReplica(last int, staying []ProcessID) bool {
+	available := func(node ProcessID) int64 {
 		return Reserve(f.pinned.capacity[node]) + f.pinned.free(f.replicas, node, func(p int) int64 {
 			if len(f.replicas[p]) > 1 {
 				return 0
@@ -81,11 +82,11 @@ func (f *plan) placeLastReplica(last int, staying []string) bool {
 			return f.guaranteed[p]
 		})
 	}
-	node := slices.MaxFunc(staying, func(a, b string) int { return cmp.Compare(available(a), available(b)) })
+	node := slices.MaxFunc(staying, func(a, b ProcessID) int { return cmp.Compare(available(a), available(b)) })
 	if available(node) < f.guaranteed[last] {
 		return false
 	}
-	f.replicas[last] = []string{node}
+	f.replicas[last] = []ProcessID{node}
 	for p, nodes := range f.replicas {
 		if i := slices.Index(nodes, node); i >= 0 && len(nodes) > 1 && f.freePinned(node) < 0 {
 			f.replicas[p], f.settled[p] = slices.Delete(nodes, i, i+1), true
@@ -96,14 +97,14 @@ func (f *plan) placeLastReplica(last int, staying []string) bool {
 
 // move moves replicas to the wanted nodes with enough free memory. A replica occupies both nodes until
 // its transfer completes.
-func (f *plan) move(want [][]string) [][]string {
-	moved := make([][]string, len(want))
+func (f *plan) move(want [][]ProcessID) [][]ProcessID {
+	moved := make([][]ProcessID, len(want))
 	for p := range want {
 		if moved[p] = slices.Clone(f.replicas[p]); len(moved[p]) == 0 {
 			moved[p] = want[p]
 		}
 		for _, to := range want[p] {
-			from := slices.IndexFunc(moved[p], func(n string) bool { return !slices.Contains(want[p], n) })
+			from := slices.IndexFunc(moved[p], func(n ProcessID) bool { return !slices.Contains(want[p], n) })
 			if from >= 0 && !slices.Contains(moved[p], to) && f.fitsWithoutEviction(p, to) {
 				moved[p][from], f.replicas[p] = to, append(f.replicas[p], to)
 			}
@@ -114,7 +115,7 @@ func (f *plan) move(want [][]string) [][]string {
 
 // CanReceive reports whether node has enough free memory to receive a partition now. replicas lists each
 // partition's nodes.
-func (m *Memory) CanReceive(replicas [][]string, partition int, node string) bool {
+func (m *Memory) CanReceive(replicas [][]ProcessID, partition int, node ProcessID) bool {
 	capacity, known := m.capacity[node]
 	free := m.free(replicas, node, func(p int) int64 {
 		if m.isReplicated(p) {

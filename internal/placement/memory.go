@@ -46,24 +46,24 @@ func (u Usage) demand() int64 {
 // Replicated describes the replicated maps, which take the same memory on every node.
 type Replicated struct {
 	Usage
-	Share int64    // bytes guaranteed to them; they can borrow more from the partitions
-	Max   int64    // the smallest capacity of all members, including those that have not reported
-	Nodes []string // the nodes that must report before the limit can rise
+	Share int64       // bytes guaranteed to them; they can borrow more from the partitions
+	Max   int64       // the smallest capacity of all members, including those that have not reported
+	Nodes []ProcessID // the nodes that must report before the limit can rise
 }
 
 // Memory divides the memory for entries among the partitions. After [Memory.With], it treats the replicated
 // maps as one more partition, the last, which all nodes hold.
 type Memory struct {
-	capacity   map[string]int64 // by node: its memory for cache entries, in bytes
-	usage      []Usage          // by partition
-	guaranteed []int64          // by partition: memory that no other partition can take
-	pinned     *Memory          // for non-evictable entries only; m itself before With
-	replicated *Replicated      // nil before With
+	capacity   map[ProcessID]int64 // by node: its memory for cache entries, in bytes
+	usage      []Usage             // by partition
+	guaranteed []int64             // by partition: memory that no other partition can take
+	pinned     *Memory             // for non-evictable entries only; m itself before With
+	replicated *Replicated         // nil before With
 }
 
 // NewMemory returns a Memory for the partitions alone. capacity covers only the nodes that have reported
 // theirs.
-func NewMemory(capacity map[string]int64, usage []Usage) *Memory {
+func NewMemory(capacity map[ProcessID]int64, usage []Usage) *Memory {
 	m := &Memory{capacity: capacity, usage: usage}
 	m.pinned = m
 	smallest := int64(0)
@@ -80,7 +80,7 @@ func NewMemory(capacity map[string]int64, usage []Usage) *Memory {
 // each other. The receiver must describe only the partitions' pinned (non-evictable) entries, and its
 // capacities must lie within the partitions' own share. Borrowed memory then holds only evictable entries, so
 // the lender can always reclaim it.
-func (m *Memory) With(r Replicated, capacity map[string]int64, usage []Usage) *Memory {
+func (m *Memory) With(r Replicated, capacity map[ProcessID]int64, usage []Usage) *Memory {
 	// The headroom absorbs the writes that arrive before a lowered limit applies.
 	wanted := max(r.demand(), r.Used+r.Used/16+r.Share/64)
 	return &Memory{
@@ -95,7 +95,7 @@ func (m *Memory) With(r Replicated, capacity map[string]int64, usage []Usage) *M
 func (m *Memory) isReplicated(p int) bool { return m.replicated != nil && p == len(m.usage)-1 }
 
 // nodes returns the nodes that hold a partition.
-func (m *Memory) nodes(replicas [][]string, p int) []string {
+func (m *Memory) nodes(replicas [][]ProcessID, p int) []ProcessID {
 	if m.isReplicated(p) {
 		return m.replicated.Nodes
 	}
@@ -121,7 +121,7 @@ func (m *Memory) Next(p int, limit int64) int64 {
 }
 
 // free returns the memory left on node for the given partition sizes.
-func (m *Memory) free(replicas [][]string, node string, size func(p int) int64) int64 {
+func (m *Memory) free(replicas [][]ProcessID, node ProcessID, size func(p int) int64) int64 {
 	free, known := m.capacity[node]
 	if !known {
 		return MaxBytes
@@ -137,7 +137,7 @@ func (m *Memory) free(replicas [][]string, node string, size func(p int) int64) 
 // CanGrow reports whether a partition's limit can be raised to limit. It counts free memory, memory that the
 // partitions and the replicated maps lend to each other, and memory that other partitions hold in excess
 // of limit.
-func (m *Memory) CanGrow(replicas [][]string, partition int, limit int64) bool {
+func (m *Memory) CanGrow(replicas [][]ProcessID, partition int, limit int64) bool {
 	size := func(p int) int64 {
 		switch {
 		case p == partition:
@@ -149,15 +149,14 @@ func (m *Memory) CanGrow(replicas [][]string, partition int, limit int64) bool {
 		}
 		return max(m.guaranteed[p], min(limit, m.usage[p].demand()))
 	}
-	return limit <= m.ceiling(partition) && !slices.ContainsFunc(m.nodes(replicas, partition), func(node string) bool {
-		return m.capacity[node] == 0 || m.free(replicas, node, size) < 0
-	})
+	lacksMemory := func(node ProcessID) bool { return m.capacity[node] == 0 || m.free(replicas, node, size) < 0 }
+	return limit <= m.ceiling(partition) && !slices.ContainsFunc(m.nodes(replicas, partition), lacksMemory)
 }
 
 // Limits returns the next limit of each partition. The limits change only if they exceed a node's capacity,
 // or if a full partition can get more. Memory that is taken from one partition is given to another only
 // after all replicas enforce the lower limit, so a change may take two calls.
-func (m *Memory) Limits(replicas [][]string) []int64 {
+func (m *Memory) Limits(replicas [][]ProcessID) []int64 {
 	var limits, reserved []int64
 	needsUpdate, anyFull := false, false
 	for p, u := range m.usage {
@@ -176,7 +175,9 @@ func (m *Memory) Limits(replicas [][]string) []int64 {
 		needsUpdate = needsUpdate || u.IsFull() && fair[p] >= m.Next(p, u.Limit)
 	}
 	if needsUpdate {
-		isOverfull := func(n string) bool { return m.free(replicas, n, func(p int) int64 { return reserved[p] }) < 0 }
+		isOverfull := func(n ProcessID) bool {
+			return m.free(replicas, n, func(p int) int64 { return reserved[p] }) < 0
+		}
 		for p, allowed := range m.raise(replicas, reserved, func(p int) int64 { return fair[p] }) {
 			if slices.ContainsFunc(m.nodes(replicas, p), isOverfull) {
 				allowed = max(limits[p], 1)
@@ -188,7 +189,7 @@ func (m *Memory) Limits(replicas [][]string) []int64 {
 }
 
 // fairLimits returns the limits that current demand calls for.
-func (m *Memory) fairLimits(replicas [][]string) []int64 {
+func (m *Memory) fairLimits(replicas [][]ProcessID) []int64 {
 	// The replicated maps start with as much of their share as they need, and borrow only what the
 	// partitions leave unused. The loop runs twice: a partition that is capped by one of its nodes leaves
 	// memory unused on its other nodes, and the second pass gives that to other partitions.
@@ -220,8 +221,8 @@ func (m *Memory) fairLimits(replicas [][]string) []int64 {
 // raise returns new limits, which start at from and rise toward goal until a node's memory is used up. The
 // lowest limits rise first (max-min fairness). A partition's limit does not rise while one of its nodes has
 // not reported its capacity.
-func (m *Memory) raise(replicas [][]string, from []int64, goal func(p int) int64) []int64 {
-	levels := make(map[string]int64)
+func (m *Memory) raise(replicas [][]ProcessID, from []int64, goal func(p int) int64) []int64 {
+	levels := make(map[ProcessID]int64)
 	for node := range m.capacity {
 		level := int64(0)
 		for step := int64(1) << bits.Len64(uint64(m.capacity[node])); step > 0; step /= 2 {

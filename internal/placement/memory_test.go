@@ -10,8 +10,8 @@ import (
 
 const nodeBytes = 1 << 20
 
-func capacities(members []Member) map[string]int64 {
-	capacity := make(map[string]int64)
+func capacities(members []Member) map[ProcessID]int64 {
+	capacity := make(map[ProcessID]int64)
 	for _, m := range members {
 		capacity[m.ID] = nodeBytes
 	}
@@ -24,7 +24,7 @@ func TestLimitsNeverExceedNodeCapacity(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 20 {
 		members, usage := membersIn(1+r.IntN(6), ""), make([]Usage, 16)
-		replicas := Assign(make([][]string, 16), members, 1+r.IntN(3))
+		replicas := Assign(make([][]ProcessID, 16), members, 1+r.IntN(3))
 		reconcile := func(late bool) {
 			m := NewMemory(capacities(members), usage)
 			for p, limit := range m.Limits(replicas) {
@@ -62,7 +62,7 @@ func TestLastReplicasFit(t *testing.T) {
 	for range testtier.Pick(20, 200) {
 		factor := 2 + r.IntN(2)
 		members, usage := membersIn(factor*(1+r.IntN(3)), ""), make([]Usage, 16)
-		held, capacity := Assign(make([][]string, 16), members, factor), capacities(members)
+		held, capacity := Assign(make([][]ProcessID, 16), members, factor), capacities(members)
 		for range 1000 {
 			p := r.IntN(16)
 			if size := usage[p].Used + nodeBytes/128; NewMemory(capacity, usage).CanGrow(held, p, size) {
@@ -71,10 +71,10 @@ func TestLastReplicasFit(t *testing.T) {
 		}
 		m := NewMemory(capacity, usage)
 		for n := len(members) - 1; n >= len(members)/factor; n-- {
-			settle(t, r, held, func() [][]string {
+			settle(t, r, held, func() [][]ProcessID {
 				want := m.Fit(held, members[:n], factor)
 				for p := range want {
-					i := slices.IndexFunc(want[p], func(n string) bool { return !slices.Contains(held[p], n) })
+					i := slices.IndexFunc(want[p], func(n ProcessID) bool { return !slices.Contains(held[p], n) })
 					if i >= 0 && !m.CanReceive(held, p, want[p][i]) {
 						want[p] = held[p]
 					}
@@ -95,22 +95,22 @@ func TestLastReplicasFit(t *testing.T) {
 func TestMissingReplicaAvoidsEviction(t *testing.T) {
 	members, large := membersIn(4, ""), Usage{Used: nodeBytes * 2 / 3}
 	m := NewMemory(capacities(members), []Usage{large, large, {}, {}})
-	want := m.Fit([][]string{{"n0"}, {"n1", "n2"}, {"n3", "n0"}, {"n3", "n2"}}, members, 2)
-	if !slices.Equal(want[0], []string{"n0", "n3"}) {
+	want := m.Fit([][]ProcessID{{"n0"}, {"n1", "n2"}, {"n3", "n0"}, {"n3", "n2"}}, members, 2)
+	if !slices.Equal(want[0], []ProcessID{"n0", "n3"}) {
 		t.Errorf("Fit() returned unexpected placement %v", want)
 	}
 }
 
 func TestBogusUsageCannotExceedCapacity(t *testing.T) {
 	m := NewMemory(capacities(membersIn(1, "")), []Usage{{MaxBytes, MaxBytes, MaxBytes, MaxBytes, 1}})
-	if limit := m.Limits([][]string{{"n0"}})[0]; limit > nodeBytes {
+	if limit := m.Limits([][]ProcessID{{"n0"}})[0]; limit > nodeBytes {
 		t.Errorf("the limit is %d, want at most nodeBytes", limit)
 	}
 }
 
 func TestLostPartitionDisplacesNoReplica(t *testing.T) {
 	members, large := membersIn(2, ""), Usage{Used: nodeBytes, Pinned: nodeBytes}
-	want := NewMemory(capacities(members), []Usage{large, large}).Fit([][]string{nil, {"n0", "n1"}}, members, 2)
+	want := NewMemory(capacities(members), []Usage{large, large}).Fit([][]ProcessID{nil, {"n0", "n1"}}, members, 2)
 	if len(want[0]) == 0 || len(want[1]) != 2 {
 		t.Errorf("Fit() returned unexpected placement %v", want)
 	}

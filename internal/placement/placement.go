@@ -12,14 +12,14 @@ import "github.com/inelpandzic/imdgo/internal/encoding/protocol"
 // Row describes one epoch of a partition. A row is only ever replaced by that of the next epoch.
 type Row struct {
 	Epoch  uint64               `msgpack:"epoch"`  // starts at 1
-	Voters []string             `msgpack:"voters"` // the IDs of the nodes that hold the partition
+	Voters []ProcessID          `msgpack:"voters"` // the processes that hold the partition
 	Start  protocol.LogPosition `msgpack:"start"`  // the epoch inherits the log up to here
 }
 
 // Report describes the log of a sealed replica: one that is permanently stopped, so that its log never
 // changes again.
 type Report struct {
-	Node string `msgpack:"-"` // set by the receiver, so that no node can report for another
+	Node ProcessID `msgpack:"-"` // set by the receiver, so that no node can report for another
 	// Committed is the last entry that the node knows to be committed.
 	Committed protocol.LogPosition `msgpack:"committed"`
 	// Terms lists the terms of the entries after Committed.

@@ -3,6 +3,7 @@ package health
 import (
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
@@ -44,15 +45,16 @@ type ReplicaStats struct {
 // fixed set of voters. To move the partition, the leader seals (permanently stops) the epoch and starts the
 // next.
 type Replica struct {
-	Epoch      uint64 `msgpack:"epoch"`      // 0 if the node has applied no epoch yet
-	Present    bool   `msgpack:"present"`    // the node holds a replica of Epoch
-	Sealed     bool   `msgpack:"sealed"`     // Epoch is sealed, and the next has not started
-	Starting   bool   `msgpack:"starting"`   // the node is starting an epoch
-	PreviousID string `msgpack:"previousId"` // the node's ID in the cluster that a recovery replaced
-	Retained   bool   `msgpack:"retained"`   // the node retains its replica from that cluster
-	IsLeader   bool   `msgpack:"isLeader"`
-	Entries    int    `msgpack:"entries"`  // number of cache entries
-	Evicting   bool   `msgpack:"evicting"` // the replica evicted entries within the last minute
+	Epoch    uint64 `msgpack:"epoch"`    // 0 if the node has applied no epoch yet
+	Present  bool   `msgpack:"present"`  // the node holds a replica of Epoch
+	Sealed   bool   `msgpack:"sealed"`   // Epoch is sealed, and the next has not started
+	Starting bool   `msgpack:"starting"` // the node is starting an epoch
+	// PreviousID is the process's ID in the cluster that a recovery replaced.
+	PreviousID placement.ProcessID `msgpack:"previousId"`
+	Retained   bool                `msgpack:"retained"` // the node retains its replica from that cluster
+	IsLeader   bool                `msgpack:"isLeader"`
+	Entries    int                 `msgpack:"entries"`  // number of cache entries
+	Evicting   bool                `msgpack:"evicting"` // the replica evicted entries within the last minute
 	// Sizes in bytes; see placement.Usage.
 	Used   int64 `msgpack:"used"`   // size of the cache entries
 	Pinned int64 `msgpack:"pinned"` // the part of Used that is never evicted
