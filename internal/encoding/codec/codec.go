@@ -83,8 +83,16 @@ func (r *Reader) Uint64(field string) uint64 {
 	return 0
 }
 
+// continuationBit is set in every byte of a varint except the last.
+const continuationBit = 0x80
+
 // Uvarint reads an unsigned varint.
 func (r *Reader) Uvarint(field string) uint64 {
+	// Most fields fit in one byte, and every replica decodes several for each write.
+	if rest := r.Rest; len(rest) > 0 && rest[0] < continuationBit {
+		r.Rest = rest[1:]
+		return uint64(rest[0])
+	}
 	v, n := binary.Uvarint(r.Rest)
 	if n <= 0 {
 		r.Fail(field)
