@@ -62,7 +62,7 @@ type Account struct {
 	Limit        int64  // current limit on Used; math.MaxInt64 if no budget is known
 	Target       int64  // limit that the leader has set; Limit falls to it as entries are evicted
 	BudgetMember string // member with the smallest budget
-	Decoded      int64  // see [Machine.DecodedBytes]
+	Decoded      int64  // read tables and reservations; see [Machine.Local]
 	Expirations  uint64
 	Evictions    uint64
 }

@@ -116,7 +116,7 @@ func (logs *changeLogs) borrowed() int64 {
 // Watch returns a [ChangeLog] that records the map's changes for as long as the map has the given
 // type. For imdgo's internal maps, the log signals that something changed but retains no changes.
 func (t *Table) Watch(kind command.MapType) *ChangeLog {
-	defer t.machine.shrinkReservations()
+	defer t.machine.Local.Shrink()
 	t.machine.mu.Lock()
 	defer t.machine.mu.Unlock()
 	l := &ChangeLog{Changed: make(chan struct{}, 1), table: t, mapType: kind, changes: Changes{First: 1}}

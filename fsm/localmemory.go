@@ -3,25 +3,21 @@ package fsm
 import (
 	"math"
 	"slices"
-	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
 // localMemory limits the memory of node-local data, which is the data that is not replicated. In order of
-// priority, it consists of change logs, memory reserved with [Machine.ReserveDecoded], and read tables.
+// priority, it consists of change logs, memory reserved with [memory.Local.Reserve], and read tables.
 // Together they may use a fixed share of the budget, plus the memory that cache entries leave free. No
 // replicated decision depends on them, so a read never causes an eviction.
 //
-// The machine's mutex guards the fields, except the atomic ones.
+// The machine's mutex guards the fields.
 type localMemory struct {
 	share          int64 // bytes that are always available; see SetLocalShare
 	maxEntryBytes  int64 // caps the cache entries' limit when free memory is computed; see LendFreeMemory
 	maxChangeBytes int64 // limit on the size of all change logs; see LimitChanges
 	incomingBytes  int64 // size of the snapshot being received; see SetIncomingSnapshotBytes
-
-	limitLowered atomic.Bool // the read tables' limit has fallen since onShrink was last called
-	onShrink     atomic.Pointer[[]func()]
 }
 
 // SetLocalShare sets the number of bytes that node-local data may use even if the cache entries have reached
@@ -44,7 +40,7 @@ func (m *Machine) LimitChanges(bytes int64) { m.setLocal(&m.local.maxChangeBytes
 func (m *Machine) SetIncomingSnapshotBytes(bytes int64) { m.setLocal(&m.local.incomingBytes, bytes) }
 
 func (m *Machine) setLocal(field *int64, bytes int64) {
-	defer m.shrinkReservations()
+	defer m.Local.Shrink()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	*field = bytes
@@ -52,7 +48,7 @@ func (m *Machine) setLocal(field *int64, bytes int64) {
 }
 
 // rebalanceLocal divides the memory for node-local data, and drops the changes and decoded values that no
-// longer fit. The caller holds mu, and calls shrinkReservations after releasing it.
+// longer fit. The caller holds mu, and calls Local.Shrink after releasing it.
 func (m *Machine) rebalanceLocal() {
 	l := &m.local
 	free := max(min(m.target, l.maxEntryBytes)-m.used-m.views.retainedBytes()-l.incomingBytes, 0)
@@ -63,40 +59,5 @@ func (m *Machine) rebalanceLocal() {
 	if slices.ContainsFunc(m.logs.all, func(l *ChangeLog) bool { return !command.IsInternal(l.table.name) }) {
 		bytes -= m.logs.limit + m.logs.borrowed()
 	}
-	if m.readBudget.setLimit(bytes) {
-		l.limitLowered.Store(true)
-	}
-}
-
-// DecodedBytes returns the estimated size in bytes of all read tables, with their decoded values, and of the
-// reservations.
-func (m *Machine) DecodedBytes() int64 { return m.readBudget.usedAndReserved() }
-
-// DecodedLimit returns the bytes that read tables and reservations may currently take together.
-func (m *Machine) DecodedLimit() int64 { return m.readBudget.limit.Load() }
-
-// ReserveDecoded reserves bytes of the read tables' memory for other node-local data. A negative number
-// releases them. The caller must keep its reservations within a fraction of [Machine.DecodedLimit]; see
-// [Machine.OnShrink].
-func (m *Machine) ReserveDecoded(bytes int64) { m.readBudget.reserve(bytes) }
-
-// OnShrink registers f to release reservations after [Machine.DecodedLimit] has fallen. It is called
-// without the machine's mutex, before the call that lowered the limit returns. That is usually
-// [Machine.Apply], so f must not wait for a log entry.
-func (m *Machine) OnShrink(f func()) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	all := []func(){f}
-	if others := m.local.onShrink.Load(); others != nil {
-		all = append(all, *others...)
-	}
-	m.local.onShrink.Store(&all)
-}
-
-func (m *Machine) shrinkReservations() {
-	if all := m.local.onShrink.Load(); all != nil && m.local.limitLowered.Swap(false) {
-		for _, f := range *all {
-			f()
-		}
-	}
+	m.Local.SetLimit(bytes)
 }

@@ -50,7 +50,7 @@ func (r *lender) fill(bytes int64) {
 // expectDecoded checks that the decoded values fill the given number of bytes.
 func (r *lender) expectDecoded(bytes int64) {
 	r.t.Helper()
-	if got := r.DecodedBytes(); got > bytes || got <= bytes-1500-slotCost {
+	if got := r.Local.Used(); got > bytes || got <= bytes-1500-slotCost {
 		r.t.Fatalf("decoded values take %d bytes, want just under %d", got, bytes)
 	}
 }
@@ -99,12 +99,12 @@ func TestDecodedValuesYieldFreeMemory(t *testing.T) {
 
 func TestReservationsShrinkBeforeApplyReturns(t *testing.T) {
 	r := newLender(t)
-	reserved := r.DecodedLimit()
-	r.ReserveDecoded(reserved)
-	r.OnShrink(func() {
+	reserved := r.Local.Limit()
+	r.Local.Reserve(reserved)
+	r.Local.OnShrink(func() {
 		r.Account() // would deadlock if the machine were locked
-		r.ReserveDecoded(r.DecodedLimit() - reserved)
-		reserved = r.DecodedLimit()
+		r.Local.Reserve(r.Local.Limit() - reserved)
+		reserved = r.Local.Limit()
 	})
 	for bytes := r.Account().Used; bytes <= lenderLimit; bytes += Cost(4, 100) {
 		r.fill(bytes)
@@ -119,8 +119,8 @@ func TestReservationsShrinkBeforeApplyReturns(t *testing.T) {
 func TestFreeMemoryIsLentWithoutALimit(t *testing.T) {
 	r := newLender(t)
 	r.SetIncomingSnapshotBytes(1000)
-	if r.Reset(); r.DecodedLimit() != lenderShare+2*lenderLimit {
-		t.Errorf("node-local data may use %d bytes", r.DecodedLimit())
+	if r.Reset(); r.Local.Limit() != lenderShare+2*lenderLimit {
+		t.Errorf("node-local data may use %d bytes", r.Local.Limit())
 	}
 }
 

@@ -149,8 +149,8 @@ func TestSmallDecodedValueIsDroppedBySetTTL(t *testing.T) {
 	e, v := table.Lookup(sessions.Type, "k")
 	admit(table, e, v, "decoded", 1)
 	r.do(0, setTTL("k", hour))
-	if r.DecodedBytes() != slotCost {
-		t.Errorf("%d bytes are still cached after SetTTL, want only the slot", r.DecodedBytes())
+	if r.Local.Used() != slotCost {
+		t.Errorf("%d bytes are still cached after SetTTL, want only the slot", r.Local.Used())
 	}
 }
 
@@ -169,13 +169,13 @@ func TestLargeDecodedValueSurvivesSetTTLOnly(t *testing.T) {
 			found.Expiry())
 	}
 	r.do(0, set("k", "v", noTTL))
-	if r.DecodedBytes() != slotCost {
+	if r.Local.Used() != slotCost {
 		t.Error("the decoded value is still cached after a write")
 	}
 	_, v = table.Lookup(sessions.Type, "k")
 	admit(table, e, v, "decoded", 1)
 	r.do(0, del("k"))
-	if r.DecodedBytes() != 0 || e.value.Load() != nil {
+	if r.Local.Used() != 0 || e.value.Load() != nil {
 		t.Error("the decoded value is still cached after a delete")
 	}
 }

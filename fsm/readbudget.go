@@ -30,12 +30,10 @@ const (
 // CLOCK algorithm, with a hand that takes turns among the segments of all tables.
 type readBudget struct {
 	// These fields are written with mu held.
-	limit    atomic.Int64
-	maxBytes atomic.Int64 // limit minus reserved
-	used     atomic.Int64 // never exceeds maxBytes
+	limit atomic.Int64
+	used  atomic.Int64 // never exceeds limit
 
 	mu       sync.Mutex
-	reserved int64 // bytes reserved for other node-local data; see Machine.ReserveDecoded
 	segments []*readSegment
 	turn     int // the index of the segment that the hand is in
 }
@@ -48,7 +46,7 @@ type sweepState struct {
 }
 
 // fits reports whether an entry fits without evicting another.
-func (b *readBudget) fits(cost int64) bool { return b.used.Load()+cost <= b.maxBytes.Load() }
+func (b *readBudget) fits(cost int64) bool { return b.used.Load()+cost <= b.limit.Load() }
 
 // admits reports whether a reader should add e, which has no slot. It takes no lock.
 func (b *readBudget) admits(t *readTable, e *Entry) bool {
@@ -72,7 +70,7 @@ func (b *readBudget) add(t *readTable, hash uint32, f Found) {
 	} else {
 		return
 	}
-	if cost > b.maxBytes.Load() || t.cleared || e.has(decodedBit) {
+	if cost > b.limit.Load() || t.cleared || e.has(decodedBit) {
 		return
 	}
 	b.evictFor(cost)
@@ -99,7 +97,7 @@ func (b *readBudget) tryEvictFor(room, cost int64) bool {
 		return false
 	}
 	defer b.mu.Unlock()
-	if cost > b.maxBytes.Load() {
+	if cost > b.limit.Load() {
 		return false
 	}
 	b.evictFor(room)
@@ -214,36 +212,19 @@ func (b *readBudget) clear(t *readTable) {
 	}
 }
 
-// setLimit sets the limit, evicts the entries that exceed it, and reports whether it was lowered.
-func (b *readBudget) setLimit(bytes int64) (lowered bool) {
-	if b.limit.Load() == bytes {
-		return false
-	}
+// SetLimit sets the limit in bytes, and evicts the entries that exceed it.
+func (b *readBudget) SetLimit(bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	lowered = b.limit.Swap(bytes) > bytes
-	b.enforceLimit()
-	return lowered
-}
-
-// reserve takes memory from the tables, or returns it if bytes is negative.
-func (b *readBudget) reserve(bytes int64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.reserved += bytes
-	b.enforceLimit()
-}
-
-// usedAndReserved returns the memory of the tables and the reservations.
-func (b *readBudget) usedAndReserved() int64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.used.Load() + b.reserved
-}
-
-func (b *readBudget) enforceLimit() {
-	b.maxBytes.Store(max(b.limit.Load()-b.reserved, 0))
+	b.limit.Store(bytes)
 	b.evictFor(0)
+}
+
+// Used returns the estimated size of the read tables in bytes, with their decoded values.
+func (b *readBudget) Used() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used.Load()
 }
 
 // evictFor evicts entries until another one of this cost fits.
@@ -310,7 +291,7 @@ func (d *DecodedValue) bytes() int64 {
 }
 
 // MaxDecoded returns the size in bytes of the largest decoded value that [Table.Admit] can accept.
-func (t *Table) MaxDecoded() int64 { return t.machine.readBudget.maxBytes.Load() }
+func (t *Table) MaxDecoded() int64 { return t.machine.readBudget.limit.Load() }
 
 // Admits reports whether a reader of e should call [Table.Admit], with a decoded value or without. If the read
 // tables are full, that holds only for an entry that is read repeatedly. It takes no lock.

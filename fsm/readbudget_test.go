@@ -67,8 +67,8 @@ func (b *readBudget) checkCounts(tables map[string]*Table) error {
 			}
 		})
 	}
-	if b.used.Load() != used || used > b.maxBytes.Load() {
-		return fmt.Errorf("the tables hold %d bytes, limit %d, and say %d", used, b.maxBytes.Load(), b.used.Load())
+	if b.used.Load() != used || used > b.limit.Load() {
+		return fmt.Errorf("the tables hold %d bytes, limit %d, and say %d", used, b.limit.Load(), b.used.Load())
 	}
 	return err
 }
@@ -99,7 +99,7 @@ func TestReadTablesStayWithinTheirLimit(t *testing.T) {
 		})
 	}
 	reading.Go(func() {
-		for used := int64(0); used <= limit; used = r.DecodedBytes() {
+		for used := int64(0); used <= limit; used = r.Local.Used() {
 			select {
 			case <-stop:
 				return
@@ -144,8 +144,8 @@ func TestReadTableKeepsValuesInUse(t *testing.T) {
 			t.Fatalf("the value was evicted after %d others", i)
 		}
 	}
-	if used := r.DecodedBytes(); used == 0 || used > 10*(slotCost+1) {
-		t.Errorf("DecodedBytes() = %d, want 1 to 10 values' worth", used)
+	if used := r.Local.Used(); used == 0 || used > 10*(slotCost+1) {
+		t.Errorf("Local.Used() = %d, want 1 to 10 values' worth", used)
 	}
 }
 
@@ -166,8 +166,8 @@ func TestStaleDecodedValueIsNotCached(t *testing.T) {
 			e, v := table.Lookup(sessions.Type, "k")
 			r.do(0, change...)
 			admit(table, e, v, "decoded", 1)
-			if decodedOf(table, e, v) != nil || r.DecodedBytes() != 0 {
-				t.Errorf("the stale value %v is cached, %d bytes", decodedOf(table, e, v), r.DecodedBytes())
+			if decodedOf(table, e, v) != nil || r.Local.Used() != 0 {
+				t.Errorf("the stale value %v is cached, %d bytes", decodedOf(table, e, v), r.Local.Used())
 			}
 		})
 	}
@@ -197,7 +197,7 @@ func TestReadTableOfZeroBytesIsEmpty(t *testing.T) {
 	r.do(0, set("k", "v", noTTL))
 	e, v := table.Lookup(sessions.Type, "k")
 	admit(table, e, v, "decoded", 1)
-	if decodedOf(table, e, v) != nil || r.DecodedBytes() != 0 {
+	if decodedOf(table, e, v) != nil || r.Local.Used() != 0 {
 		t.Error("a value was cached")
 	}
 }

@@ -67,8 +67,8 @@ func TestRemovedEntriesAreGarbageCollected(t *testing.T) {
 			r.ReportReads(true)
 			entries := readAll(table, keys)
 			remove(r, keys)
-			if a := r.Account(); a.Entries != 0 || a.Used != 0 || r.DecodedBytes() != 0 {
-				t.Errorf("the account is not empty: %+v, %d decoded bytes", a, r.DecodedBytes())
+			if a := r.Account(); a.Entries != 0 || a.Used != 0 || r.Local.Used() != 0 {
+				t.Errorf("the account is not empty: %+v, %d decoded bytes", a, r.Local.Used())
 			}
 			runtime.GC()
 			left := 0

@@ -241,7 +241,7 @@ func (all *invalidations) enforceMemoryLimit(s *Store) (overflowed []remover) {
 		delete(sizes, largest)
 		overflowed = append(overflowed, largest.collapse())
 	}
-	s.node.MetadataState().ReserveDecoded(total - all.reservedBytes.Swap(total))
+	s.node.MetadataState().Local.Reserve(total - all.reservedBytes.Swap(total))
 	return overflowed
 }
 

@@ -71,7 +71,7 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 		}
 		return nil, errs.Wrap("starting imdgo", "", err)
 	}
-	s.node.MetadataState().OnShrink(s.shrinkPending)
+	s.node.MetadataState().Local.OnShrink(s.shrinkPending)
 	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.node.Readable,
 		IsExpired: s.node.Expired, Fail: s.Fail}
 	s.Go(func() { (&reconciler{Store: s}).run(s.closing) })
@@ -82,14 +82,14 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 // quarter of the memory that is available for unreplicated data, but at least 1/64 of the memory budget.
 // The floor exists because exceeding the limit is costly: a whole map is cleared.
 func (s *Store) maxPendingBytes() int64 {
-	return max(s.node.MetadataState().DecodedLimit()/4, s.node.MemoryBudget()/64)
+	return max(s.node.MetadataState().Local.Limit()/4, s.node.MemoryBudget()/64)
 }
 
 // MaxLocalBytes returns the current memory limit of this node's unreplicated cache of loaded values. That
 // cache, the queued invalidations and the cache of decoded values share one budget; decoded values get what
 // the other two leave.
 func (s *Store) MaxLocalBytes() int64 {
-	limit := s.node.MetadataState().DecodedLimit()
+	limit := s.node.MetadataState().Local.Limit()
 	return max(limit-s.maxPendingBytes(), limit/2)
 }
 

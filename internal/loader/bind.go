@@ -19,7 +19,7 @@ func NewGroup(s *kv.Store, n *node.Node) *Group {
 		store:      s,
 		host:       n,
 		replica:    n.MetadataState(),
-		local:      local.New(s, n, n.MetadataState()),
+		local:      local.New(s, n, n.MetadataState().Local),
 		timeout:    s.Config.Timeout,
 		log:        s.Log,
 		logLimiter: &s.LogLimiter,

@@ -111,8 +111,8 @@ type Node interface {
 
 // Memory accounts for the node's unreplicated data.
 type Memory interface {
-	// ReserveDecoded adds bytes, which may be negative, to the account.
-	ReserveDecoded(bytes int64)
+	// Reserve adds bytes, which may be negative, to the account.
+	Reserve(bytes int64)
 	// OnShrink registers a function that is called when the limit may have been lowered.
 	OnShrink(func())
 }
@@ -209,7 +209,7 @@ func (c *Cache) expired(e Entry) bool { return e.TTL != 0 && c.node.Since(e.Star
 
 func (c *Cache) account(bytes int64) {
 	c.bytes.Add(bytes)
-	c.memory.ReserveDecoded(bytes)
+	c.memory.Reserve(bytes)
 }
 
 // Get returns the locally cached value for a key for which a lookup in m found no usable entry. contested is the

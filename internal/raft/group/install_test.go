@@ -379,16 +379,16 @@ func TestIncomingSnapshotTakesFreeMemoryBack(t *testing.T) {
 	b := newInstallFixture(t, 2_000_000)
 	b.state.SetLocalShare(0)
 	b.state.LendFreeMemory(b.budget().Entries)
-	free := b.state.DecodedLimit()
+	free := b.state.Local.Limit()
 	in := b.startSnapshot(500, 3)
 	if _, err := in.Write(snapshotOf(t, 8)); err != nil {
 		t.Fatal(err)
 	}
-	if got := b.state.DecodedLimit(); got > free-800_000 {
-		t.Errorf("DecodedLimit() = %d with %d bytes free, want 800,000 left for the snapshot", got, free)
+	if got := b.state.Local.Limit(); got > free-800_000 {
+		t.Errorf("Local.Limit() = %d with %d bytes free, want 800,000 left for the snapshot", got, free)
 	}
-	if in.Cancel(); b.state.DecodedLimit() != free {
-		t.Errorf("node-local data may use %d bytes after the transfer, want %d", b.state.DecodedLimit(), free)
+	if in.Cancel(); b.state.Local.Limit() != free {
+		t.Errorf("node-local data may use %d bytes after the transfer, want %d", b.state.Local.Limit(), free)
 	}
 }
 
