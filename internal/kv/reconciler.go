@@ -66,7 +66,7 @@ func (r *reconciler) run(ctx context.Context) {
 // attempt runs step, unless the node has an outage or cannot serve local reads. If step is skipped or
 // fails, the next tick rescans the registry.
 func (r *reconciler) attempt(ctx context.Context, step func(context.Context) error) {
-	if r.node.Outage() != 0 || r.node.Readable() != nil {
+	if r.node.Outage() != 0 || r.node.Readiness.Readable() != nil {
 		r.scanned = false
 	} else if err := step(ctx); err != nil {
 		r.scanned = false

@@ -170,7 +170,7 @@ func (o *openMap) isSettled() bool {
 	if o.declaration.Load() == nil {
 		o.declare(nil)
 	}
-	return o.store.node.Readable() == nil && !o.isStale()
+	return o.store.node.Readiness.Readable() == nil && !o.isStale()
 }
 
 // settle updates the map's options in the metadata group to those of the running processes. Registering

@@ -78,7 +78,7 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 		return err
 	}
 	resets := n.Reads.Resets()
-	if err := n.Readable(); err != nil {
+	if err := n.Readiness.Readable(); err != nil {
 		return fmt.Errorf("%w: %w", errs.ErrAborted, err)
 	}
 	now, _ := n.Time() // must precede View, which does not see expiries that are extended later

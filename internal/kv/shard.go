@@ -220,7 +220,7 @@ func (s *Shard) tooLargeError(size int) error {
 	limit, reason := s.Group.MaxOperation(), ""
 	if limit < command.MaxContent {
 		reason = fmt.Sprintf(", a limit set by the memory budget of member %q",
-			s.Store.node.Stats().BudgetMember)
+			s.Store.node.Monitor.Stats().BudgetMember)
 	}
 	return fmt.Errorf("%w: operation is at least %d bytes (max %d)%s; split the entries into "+
 		"several calls, or store smaller values", errs.ErrTooLarge, size, limit, reason)

@@ -72,7 +72,7 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 		return nil, errs.Wrap("starting imdgo", "", err)
 	}
 	s.node.MetadataState().Local.OnShrink(s.shrinkPending)
-	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.node.Readable,
+	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.node.Readiness.Readable,
 		IsExpired: s.node.Expired, Fail: s.Fail}
 	s.Go(func() { (&reconciler{Store: s}).run(s.closing) })
 	return n, nil
@@ -96,19 +96,19 @@ func (s *Store) MaxLocalBytes() int64 {
 // WaitReady waits until this node can serve reads and writes.
 func (s *Store) WaitReady(ctx context.Context) (err error) {
 	defer errs.Catch(s.Fail, &err)
-	if err := s.node.InService(); err != nil && !s.closed.Load() {
+	if err := s.node.Readiness.InService(); err != nil && !s.closed.Load() {
 		return errs.Wrap("waiting for readiness", "", err)
 	}
-	return errs.Wrap("waiting for readiness", "", s.node.WaitReady(ctx))
+	return errs.Wrap("waiting for readiness", "", s.node.Readiness.WaitReady(ctx))
 }
 
-// Readable returns nil if this node can serve local reads; see [node.Node.Serviceable].
+// Readable returns nil if this node can serve local reads; see [node.Readiness.Serviceable].
 func (s *Store) Readable() (err error) {
 	defer errs.Catch(s.Fail, &err)
 	if err := s.Err(); err != nil {
 		return errs.Wrap("checking local reads", "", err)
 	}
-	return errs.Wrap("checking local reads", "", s.node.Serviceable())
+	return errs.Wrap("checking local reads", "", s.node.Readiness.Serviceable())
 }
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.

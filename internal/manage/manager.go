@@ -44,7 +44,7 @@ func New(n *node.Node, store *kv.Store, s *status.Status) *Manager { return &Man
 // MembershipState returns this node's [monitor.Member.State], even if it is not a member yet.
 func (m *Manager) MembershipState() string {
 	defer panics.Catch(m.store.Fail)
-	return m.node.MembershipState()
+	return m.node.Monitor.MembershipState()
 }
 
 // AddEvent logs an event, and shares it with the other members. name must consist of lowercase letters and
@@ -83,7 +83,7 @@ func (m *Manager) Now() time.Time {
 // promoted to a voter.
 func (m *Manager) WaitWritable(ctx context.Context) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
-	return errs.Wrap("checking writes", "", m.node.WaitWritable(ctx))
+	return errs.Wrap("checking writes", "", m.node.Readiness.WaitWritable(ctx))
 }
 
 // InvalidateTags removes the entries with any of the tags, and reports whether the removal has been applied.

@@ -30,7 +30,7 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 	const op = "verifying replicas"
 	ctx, cancel := m.store.WithTimeout(forward.WaitForLeader(ctx))
 	defer cancel()
-	before := m.node.Members()
+	before := m.node.Monitor.Members()
 	parts := m.node.Partitions().All()
 	_, err = m.node.Do(ctx, 0, command.AppendChecksum)
 	results := append(panics.ForEach(parts, func(_ int, p *partition.Partition) error {
@@ -56,7 +56,7 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 // yet, or "" if all have. before holds the members' reports from before Verify started, which tells old
 // hashes from new ones.
 func (m *Manager) collectHashes(partitions int, before *health.Table) (replicas []monitor.ReplicaHash, missing string) {
-	view, placement := m.node.Members(), m.status.Partitions()
+	view, placement := m.node.Monitor.Members(), m.status.Partitions()
 	add := func(group uint16, node string) {
 		id := transport.NodeID(node)
 		current, previous := view.Row(id).Stats, before.Row(id).Stats

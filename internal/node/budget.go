@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -18,32 +20,17 @@ const (
 )
 
 // watchMemoryLimit adjusts the memory budget to the memory limit of the process until ctx is done.
-func (n *Node) watchMemoryLimit(ctx context.Context) {
+func watchMemoryLimit(ctx context.Context, gs groups, readBudget func() int64, log hclog.Logger) {
 	for wait.Sleep(ctx, budgetCheckInterval); ctx.Err() == nil; wait.Sleep(ctx, budgetCheckInterval) {
-		oldBudget, newBudget := n.MemoryBudget(), n.cfg.ReadBudget()
+		oldBudget, newBudget := gs.metadata.Budget().Total, readBudget()
 		if newBudget < oldBudget {
 			wait.Sleep(ctx, budgetDecreaseDelay)
-			newBudget = max(newBudget, n.cfg.ReadBudget())
+			newBudget = max(newBudget, readBudget())
 		}
 		if newBudget != oldBudget && ctx.Err() == nil {
-			n.partitions.Resize(newBudget)
-			n.cfg.Logger.Info("adjusted memory budget to new memory limit", "event", "memory_budget_changed",
+			gs.partitions.Resize(newBudget)
+			log.Info("adjusted memory budget to new memory limit", "event", "memory_budget_changed",
 				"budget_bytes", newBudget, "previous_budget_bytes", oldBudget)
 		}
 	}
-}
-
-// PinnedExcess returns the number of bytes by which the pinned (non-evictable) cache entries exceed the
-// memory available to them: this node's budget minus the memory reserved for Raft logs. It is 0 unless that
-// memory has shrunk since the entries were written.
-func (n *Node) PinnedExcess() int64 {
-	groups := n.Groups()
-	excess := n.metadata.Budget().Log - n.MemoryBudget()
-	if len(groups) > 1 {
-		excess += groups[1].Budget().Log // all partitions share one log budget
-	}
-	for _, g := range groups {
-		excess += g.State.Account().Pinned
-	}
-	return max(excess, 0)
 }

@@ -116,7 +116,7 @@ func TestNoWriteIsLostDuringChurn(t *testing.T) {
 				p.net.Heal()
 			}
 			for i := range nodes { // so that only one node is down at a time
-				if err := p.node(i).WaitReady(t.Context()); err != nil {
+				if err := p.node(i).Readiness.WaitReady(t.Context()); err != nil {
 					t.Error(err)
 				}
 			}

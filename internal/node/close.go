@@ -82,15 +82,13 @@ func (n *Node) Close() error {
 
 // prepareShutdown leaves the cluster, or transfers the leadership. It returns an error if the last replica
 // of a partition is lost with this node.
-func (n *Node) prepareShutdown() (lossErr error) {
-	if err := n.transferReplicas(n.tasks.ctx, false); n.dir == nil && errors.Is(err, partition.ErrLastReplicas) {
-		lossErr = fmt.Errorf("entries are lost: %w", err)
-	}
+func (n *Node) prepareShutdown() error {
+	transferErr := n.transferReplicas(n.tasks.ctx, false)
 	depart := func(m *membership.Member, ctx context.Context) error { return n.depart(ctx, m) }
 	if err := n.withMember(depart)(n.tasks.ctx); err != nil {
 		n.cfg.Logger.Debug("failed to leave cluster before closing", "error", err)
 	}
-	return lossErr
+	return n.storage.lossError(transferErr)
 }
 
 // depart leaves the cluster or, with a data directory, steps down. It gives up once the configuration has not
@@ -113,10 +111,7 @@ func (n *Node) depart(ctx context.Context, m *membership.Member) error {
 			}
 		}
 	})
-	if n.dir != nil {
-		return m.StepDown(ctx)
-	}
-	return m.Leave(ctx)
+	return n.storage.depart(ctx, m)
 }
 
 // runShutdownStep runs one shutdown step and recovers from a panic in it, so that the remaining steps still run.
@@ -161,19 +156,6 @@ func (n *Node) withMember(f func(*membership.Member, context.Context) error) fun
 	}
 }
 
-// closeDir releases the data directory for other processes. If the node left its cluster, closeDir first
-// empties the directory, unless the files in it are no longer the ones that this node wrote.
-func (n *Node) closeDir() error {
-	if n.dir == nil {
-		return nil
-	}
-	err := n.dir.Check()
-	if err == nil && n.closing.leftCluster.Load() {
-		err = n.dir.Clear()
-	}
-	return errors.Join(err, n.dir.Close())
-}
-
 // shutdown fails all pending writes, stops all goroutines, and releases the port and the data directory.
 func (n *Node) shutdown() (err error) {
 	closedErr := cmp.Or(n.Failure(), errs.ErrClosed)
@@ -193,6 +175,6 @@ func (n *Node) shutdown() (err error) {
 	}
 	n.runShutdownStep(func() { err = n.port.Close() })
 	n.runShutdownStep(n.metadata.Reset)
-	n.runShutdownStep(func() { err = errors.Join(err, n.closeDir()) })
+	n.runShutdownStep(func() { err = errors.Join(err, n.storage.close(n.closing.leftCluster.Load())) })
 	return err
 }

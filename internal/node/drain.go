@@ -24,14 +24,6 @@ func (n *Node) transferAll(ctx context.Context, m *membership.Member) bool {
 	return err == nil && !m.Metadata().IsLeader()
 }
 
-// InService returns an error if an administrator has drained this node, that is, taken it out of service.
-func (n *Node) InService() error {
-	if m := n.member.Load(); m != nil {
-		return m.CheckInService()
-	}
-	return nil
-}
-
 // Operate runs an administrative action, such as draining a member, under the default timeout.
 func (n *Node) Operate(ctx context.Context, action func(*operator.Operator, context.Context) error) error {
 	ctx, cancel := n.metadata.Writes.WithTimeout(ctx)

@@ -54,7 +54,7 @@ func (p *testCluster) signals(at int) []func() uint64 {
 
 // find returns the first node whose statistics match.
 func (p *testCluster) find(match func(node.Stats) bool) int {
-	return slices.IndexFunc(p.nodes, func(n *node.Node) bool { return match(n.Stats()) })
+	return slices.IndexFunc(p.nodes, func(n *node.Node) bool { return match(n.Monitor.Stats()) })
 }
 
 func isFollower(s node.Stats) bool { return !s.IsLeader() }
@@ -141,7 +141,7 @@ func TestOutageBeforeTheFirstLeader(t *testing.T) {
 		wantNoOutage(t, time.Second, p.nodes[0].Outage)
 		wantOneOutage(t, 3*time.Second, p.nodes[0].Outage)
 		p.nodes = append(p.nodes, p.start(1))
-		if err := p.nodes[0].WaitReady(t.Context()); err != nil {
+		if err := p.nodes[0].Readiness.WaitReady(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		wantNoOutage(t, time.Second, p.nodes[0].Outage)

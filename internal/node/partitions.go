@@ -6,7 +6,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // partitionRunner runs the node's partitions in the background. It is started and stopped with each
@@ -31,25 +30,5 @@ func (p *partitionRunner) stop() {
 	}
 }
 
-// partitionsPath returns the directory for partition files, or "" without a data directory.
-func (n *Node) partitionsPath() string {
-	if n.dir == nil {
-		return ""
-	}
-	return n.dir.PartitionsPath()
-}
-
 // Partitions returns the node's partitions.
 func (n *Node) Partitions() *partition.Partitions { return n.partitions.Partitions }
-
-// group returns the Raft group with the given number, or nil if there is none. Group 0 is the metadata
-// group, and group i+1 holds partition i.
-func (n *Node) group(number uint16) *group.Group {
-	if number == 0 {
-		return n.metadata
-	}
-	if all := n.partitions.All(); int(number) <= len(all) {
-		return all[number-1].Group
-	}
-	return nil
-}

@@ -52,7 +52,7 @@ func newTestCluster(t *testing.T, nodes int) *testCluster {
 		p.nodes[i] = p.start(i)
 	}
 	for _, n := range p.nodes {
-		if err := n.WaitReady(t.Context()); err != nil {
+		if err := n.Readiness.WaitReady(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}

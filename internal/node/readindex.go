@@ -80,7 +80,7 @@ func (r *Reads) readIndexLoop(ctx context.Context) {
 		if req == nil {
 			continue
 		}
-		if req.member = r.node.member.Load(); req.member != nil {
+		if req.member = r.member.Load(); req.member != nil {
 			reqCtx, cancel := context.WithTimeout(ctx, readIndexTimeout)
 			req.readIndex, req.err = req.member.ReadIndex(reqCtx)
 			cancel()
@@ -114,12 +114,12 @@ func (r *Reads) tryReadIndex(ctx context.Context) *readIndexRequest {
 // awaitReadIndex requests a read index, and waits until this node has applied the log up to it. It returns
 // nil on failure.
 func (r *Reads) awaitReadIndex(ctx context.Context) *readIndexRequest {
-	req := r.batcher.join(r.node.cfg.Clock)
+	req := r.batcher.join(r.clock)
 	select {
 	case <-req.done:
 	case <-ctx.Done():
 		return nil
-	case <-r.node.tasks.ctx.Done():
+	case <-r.stopped:
 		return nil
 	}
 	if req.member == nil || req.err != nil || !req.member.Metadata().AwaitApplied(ctx, req.readIndex.Index) {
@@ -140,9 +140,9 @@ func (r *Reads) Barrier(ctx context.Context) error {
 func (r *Reads) barrier(ctx context.Context) (readTime int64, err error) {
 	defer func(start time.Time) {
 		if err == nil {
-			r.node.cfg.Metrics.ReadBarriers.Add(time.Since(start), 1)
+			r.metrics.ReadBarriers.Add(time.Since(start), 1)
 		} else {
-			r.node.cfg.Metrics.FailedReadBarriers.Add(1)
+			r.metrics.FailedReadBarriers.Add(1)
 		}
 	}(time.Now())
 	var requested forward.Moment
@@ -150,7 +150,7 @@ func (r *Reads) barrier(ctx context.Context) (readTime int64, err error) {
 	useReadIndex := r.batcher.waiting.Add(1) <= maxReadIndexReaders
 	defer r.batcher.waiting.Add(-1)
 	switch {
-	case r.node.dir != nil:
+	case !r.usesBarriers:
 		readTime, requested, err = r.retryReadIndex(ctx)
 	case useReadIndex:
 		if req := r.tryReadIndex(ctx); req != nil {

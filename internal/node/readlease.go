@@ -28,18 +28,6 @@ type readLease struct {
 	changed      chan struct{} // signaled when minStaleness is lowered or first set
 }
 
-// A Moment is an instant, recorded by both Go's monotonic clock and the node's [clock.Source].
-type Moment = forward.Moment
-
-// Now returns the current moment.
-func (n *Node) Now() Moment { return currentMoment(n.cfg.Clock) }
-
-// Since returns the time since m. Go's monotonic clock stops while the machine is suspended, and the node's
-// clock source may be wrong in other ways, so Since returns the larger of the two durations.
-func (n *Node) Since(m Moment) time.Duration {
-	return max(time.Since(m.At), n.cfg.Clock.Elapsed()-m.Elapsed)
-}
-
 // KeepCurrent makes this node renew its read lease often enough that IsCurrent(d) stays true while the node
 // can reach a quorum.
 func (r *Reads) KeepCurrent(d time.Duration) {
@@ -63,7 +51,7 @@ func (r *Reads) IsCurrent(d time.Duration) bool {
 		return false
 	}
 	now, ok := r.metadata.Clock.CoarseElapsed()
-	return ok && now-f.Elapsed < d-coarseClockMargin || r.node.Since(f.Moment) <= d
+	return ok && now-f.Elapsed < d-coarseClockMargin || since(r.clock, f.Moment) <= d
 }
 
 // renewLeaseLoop renews the read lease periodically until ctx is done.
@@ -107,7 +95,7 @@ func (r *Reads) write(ctx context.Context, size int, encode forward.Encode) (for
 	if d := time.Duration(r.lease.minStaleness.Load()); d == 0 || r.IsCurrent(d/2) {
 		return r.metadata.Writes.Do(ctx, size, encode)
 	}
-	start, resets := r.node.Now(), r.Resets()
+	start, resets := currentMoment(r.clock), r.Resets()
 	outcome, err := r.metadata.Writes.Do(ctx, size, encode)
 	if err == nil && outcome.Timestamp != 0 { // otherwise the leader rejected it without appending it
 		r.freshness.advance(start, resets)

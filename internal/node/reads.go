@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -59,8 +60,13 @@ func (p PartitionIndexes) at(number int) uint64 {
 
 // Reads serves reads of replicated maps, after waiting until the local state is recent enough.
 type Reads struct {
-	node      *Node
-	metadata  *group.Group
+	groups
+	member       *currentMember
+	clock        clock.Source
+	metrics      *metrics.Node
+	stopped      <-chan struct{} // closed when the node shuts down
+	usesBarriers bool            // a barrier may replace a read index; see maxReadIndexReaders
+
 	freshness freshness
 	lease     readLease
 	batcher   readIndexBatcher
@@ -84,7 +90,7 @@ func (r *Reads) Read(ctx context.Context, t *fsm.Table, kind command.MapType, ke
 		func() (int64, error) {
 			at, err := r.Await(ctx, g)
 			if err == nil {
-				failpoint.At("read confirmed", r.node.cfg.Clock)
+				failpoint.At("read confirmed", r.clock)
 			}
 			return at, err
 		})
@@ -137,7 +143,7 @@ func (r *Reads) catchUp(ctx context.Context) error {
 // hasReached reports whether this replica has reached p and knows the cluster time. Until the time is
 // known, reads miss all entries with an expiry.
 func (r *Reads) hasReached(p Position) bool {
-	m := r.node.member.Load()
+	m := r.member.Load()
 	return p == (Position{}) || clusterOf(m) == p.Cluster && m != nil &&
 		m.Metadata().HasApplied(p.Index) && r.metadata.Clock.Known()
 }
@@ -165,7 +171,7 @@ func (r *Reads) awaitPosition(ctx context.Context, p Position) error {
 	confirmedCluster := uint64(0) // ID of the cluster in which a barrier has succeeded; 0 before that
 	for !r.hasReached(p) {
 		var err error
-		m := r.node.member.Load()
+		m := r.member.Load()
 		switch cluster := clusterOf(m); {
 		case ctx.Err() != nil:
 			err = r.metadata.Writes.NotSentError(ctx)
@@ -191,7 +197,7 @@ func (r *Reads) Seen() Position {
 	cluster, index := r.metadata.Seen()
 	p := Position{Cluster: uint64(cluster), Index: index}
 	var indexes []byte
-	for _, part := range r.node.partitions.All() {
+	for _, part := range r.partitions.All() {
 		_, index := part.Seen()
 		indexes = binary.BigEndian.AppendUint64(indexes, index)
 	}
@@ -206,11 +212,6 @@ type freshness struct{ latest atomic.Pointer[freshPoint] }
 type freshPoint struct {
 	forward.Moment
 	resets uint64 // the value of [Reads.Resets] at that moment; a reset invalidates the point
-}
-
-// currentMoment returns the current time according to both Go's monotonic clock and c.
-func currentMoment(c clock.Source) forward.Moment {
-	return forward.Moment{At: time.Now(), Elapsed: c.Elapsed()}
 }
 
 // advance records that this replica holds every write that was acknowledged before m. resets is the value
@@ -232,7 +233,7 @@ func (f *freshness) age(r *Reads) time.Duration {
 	if m == nil || m.resets != r.Resets() {
 		return 1<<63 - 1
 	}
-	return r.node.Since(m.Moment)
+	return since(r.clock, m.Moment)
 }
 
 // Resets returns how many times the local state has been reset, for example to make room for a snapshot.
@@ -242,4 +243,4 @@ func (r *Reads) Resets() uint64 { return r.metadata.State.Resets() }
 
 // MaxSnapshot returns how many bytes of overwritten or deleted cache entries a point-in-time view of one
 // map may keep alive.
-func (r *Reads) MaxSnapshot() int64 { return r.node.MemoryBudget() / 10 }
+func (r *Reads) MaxSnapshot() int64 { return r.metadata.Budget().Total / 10 }

@@ -10,8 +10,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
-	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // Recover starts a new cluster from this node's state, without the unreachable voters; see
@@ -40,7 +38,7 @@ func (n *Node) recoverCluster(m *membership.Member, plan *membership.Recovery) (
 	var writeErr error // if the state cannot be written, the node stays in its previous cluster
 	defer func() { plan.Result <- errors.Join(writeErr, err) }()
 	previous := m.Metadata().Cluster()
-	n.abandoned.Store(false) // this cluster's entries survive, so reads would miss them
+	n.Readiness.abandoned.Store(false) // this cluster's entries survive, so reads would miss them
 	n.member.Store(nil)
 	n.partitions.RetainReplicas(m, plan.Survivors)
 	n.partitions.stop()
@@ -55,24 +53,18 @@ func (n *Node) recoverCluster(m *membership.Member, plan *membership.Recovery) (
 	n.cfg.Logger.Warn("recovering as a new cluster without the missing voters", "event", "cluster_recovered",
 		"previous_cluster", previous.String(), "cluster", id.Cluster().String())
 	failpoint.At("cluster stopped", n.cfg.Clock)
-	if n.dir == nil {
-		n.process.Recovered(previous, n.cfg.Clock.Now())
-		n.losses.recovered.Add(1)
-		return n.startIncarnationAs(id, func(id *group.Identity, pool *rpc.Pool) (*group.Replica, error) {
-			return n.metadata.StartRecovered(id, pool, last, plan.Voters)
-		})
-	}
-	replaced := append(n.process.Replaced.All(), previous)
-	writeErr = n.dir.Replace(id.Incarnation, id.Cluster(), replaced, func(dir string) error {
-		return n.metadata.WriteSnapshot(dir, id, last, plan.Voters)
-	})
-	n.metadata.Reset() // the next replica reads the state from the directory
+	r := recovery{Recovery: plan, previous: previous, last: last}
+	writeErr = n.storage.saveRecovery(r, n.metadata)
 	if errors.Is(writeErr, datadir.ErrUnfinished) {
 		return nil, writeErr
 	}
 	if writeErr == nil {
 		n.process.Recovered(previous, n.cfg.Clock.Now())
-		n.losses.recovered.Add(1)
+		n.Monitor.losses.recovered.Add(1)
 	}
-	return n.startIncarnation()
+	recovered, err := n.storage.afterRecovery(r, n.metadata)
+	if err != nil {
+		return nil, err
+	}
+	return n.startIncarnationAs(recovered)
 }

@@ -98,7 +98,7 @@ var operationNames = []string{
 // localMaps returns the statistics of all maps on this node, sorted by name.
 func (g *gatherer) localMaps() (local []fsm.MapInfo) {
 	byName := make(map[string]fsm.MapInfo)
-	for _, group := range g.Status.node.Groups() {
+	for _, group := range g.Status.node.Monitor.Groups() {
 		for _, m := range group.State.Maps() {
 			if command.IsInternal(m.Name) {
 				continue

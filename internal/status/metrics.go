@@ -20,7 +20,7 @@ import (
 // Metrics returns all metrics of this node.
 func (s *Status) Metrics() []monitor.Metric {
 	defer panics.Catch(s.store.Fail)
-	g := &gatherer{Status: s, stats: s.Stats(), gauges: s.node.Gauges()}
+	g := &gatherer{Status: s, stats: s.Stats(), gauges: s.node.Monitor.Gauges()}
 	g.nodeMetrics()
 	g.cluster()
 	g.memory()
@@ -110,7 +110,7 @@ func (g *gatherer) nodeMetrics() {
 }
 
 func (g *gatherer) cluster() {
-	rows := g.Status.node.Members().Rows
+	rows := g.Status.node.Monitor.Members().Rows
 	voters, _ := countVoters(rows)
 	unreachable, lag := 0, uint64(0)
 	for _, row := range rows {
@@ -139,7 +139,7 @@ func (g *gatherer) cluster() {
 	g.counter("cluster_recoveries_total",
 		"Total number of times that this node recovered its cluster without the missing voters.", g.gauges.Recovered)
 	g.gauge("clock_offset_seconds", "How far this node's wall clock is ahead of the leader's.",
-		g.Status.node.Members().Row(transport.NodeID(g.stats.NodeID)).ClockOffset.Seconds())
+		g.Status.node.Monitor.Members().Row(transport.NodeID(g.stats.NodeID)).ClockOffset.Seconds())
 	g.add(monitor.Gauge, "problems", "Number of problems in the cluster, by name and severity.",
 		problemSamples(g.Problems())...)
 }

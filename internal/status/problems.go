@@ -49,7 +49,7 @@ func (s *Status) Problems() []monitor.Problem {
 	if s.store.IsClosed() {
 		return []monitor.Problem{catalog.New("cache_closed", "", "the cache is closed")}
 	}
-	stats, rows := s.node.Stats(), s.node.Members().Rows
+	stats, rows := s.node.Monitor.Stats(), s.node.Monitor.Members().Rows
 	problems := slices.Concat(quorumProblems(stats, rows, s.config), memberProblems(rows), budgetProblems(rows),
 		s.partitionProblems(s.Partitions(), rows, stats.Leader != ""))
 	for _, m := range rows {
@@ -120,15 +120,15 @@ func (s *Status) localProblems() (problems []monitor.Problem) {
 		return nil
 	}
 	s.unavailable.update(s.Partitions())
-	if err := s.node.InService(); err != nil {
+	if err := s.node.Readiness.InService(); err != nil {
 		add("member_drained", "%v: stop its process before then, or the member returns to service", err)
-	} else if err := s.node.Readable(); err != nil {
+	} else if err := s.node.Readiness.Readable(); err != nil {
 		add("not_readable", "local reads may miss entries: %v", err)
 	}
-	if l := s.node.Loss(); !l.At.IsZero() && time.Since(l.At) < lossWindow {
+	if l := s.node.Monitor.Loss(); !l.At.IsZero() && time.Since(l.At) < lossWindow {
 		add("entries_lost", entriesLostFormat, l.Entries, "this member", l.At.UTC().Format(time.TimeOnly), l.Reason)
 	}
-	if err := s.node.DiskError(); err != nil {
+	if err := s.node.Monitor.DiskError(); err != nil {
 		add("disk_failed", "writes on the member are timing out, because the Raft log cannot be written: %v; free "+
 			"disk space for the data directory", err)
 	}
@@ -144,7 +144,7 @@ func (s *Status) localProblems() (problems []monitor.Problem) {
 		add("writes_rejected", "writes to the map %q return ErrFull, because it is full of NoEviction entries: "+
 			"delete some of them, or raise the memory budget of all members or the map's limits", name)
 	}
-	if expires := s.node.Gauges().Certificate; !expires.IsZero() && time.Until(expires) < certWarningPeriod {
+	if expires := s.node.Monitor.Gauges().Certificate; !expires.IsZero() && time.Until(expires) < certWarningPeriod {
 		expired, state := time.Until(expires) < 0, "expires at"
 		if expired {
 			state = "expired at"
@@ -157,7 +157,7 @@ func (s *Status) localProblems() (problems []monitor.Problem) {
 	if reason := s.config.UnsafeBudget(); reason != "" {
 		add("memory_budget_unsafe", "the memory budget may exceed available memory: %s", reason)
 	}
-	if excess := s.node.PinnedExcess(); excess > 0 {
+	if excess := s.node.Monitor.PinnedExcess(); excess > 0 {
 		add("memory_budget_unsafe", "entries with NoEviction exceed the memory budget by %d KiB: delete some of "+
 			"them, or give the member more memory", (excess+1023)>>10)
 	}
@@ -165,7 +165,7 @@ func (s *Status) localProblems() (problems []monitor.Problem) {
 		add("port_insecure", "anyone who can reach the port can read and modify the cache: set WithSecret "+
 			"on all members")
 	}
-	for _, conflict := range s.node.Conflicts() {
+	for _, conflict := range s.node.Monitor.Conflicts() {
 		add(conflict.Name, "%s", conflict.Text)
 	}
 	for _, text := range s.handshakeFailures() {
@@ -191,7 +191,7 @@ func (s *Status) schemaProblems() (problems []monitor.Problem) {
 
 // fullMaps returns the maps whose local replicas recently rejected a write and are still full.
 func (s *Status) fullMaps() (names []string) {
-	for _, g := range s.node.Groups() {
+	for _, g := range s.node.Monitor.Groups() {
 		names = append(names, g.State.FullMaps(g.Clock.Now()-int64(rejectedWriteWindow))...)
 	}
 	slices.Sort(names)
@@ -202,7 +202,7 @@ func (s *Status) fullMaps() (names []string) {
 // handshakeFailures describes the failed handshakes with other nodes. A follower whose leader is reachable
 // returns nothing, and leaves it to the leader to report them.
 func (s *Status) handshakeFailures() []string {
-	texts := s.node.HandshakeFailures()
+	texts := s.node.Monitor.HandshakeFailures()
 	if len(texts) == 0 {
 		return nil
 	}

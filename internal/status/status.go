@@ -120,7 +120,7 @@ func (s *Status) Stop() { s.Sampler.Close() }
 // Stats returns the current statistics.
 func (s *Status) Stats() Stats {
 	defer panics.Catch(s.store.Fail)
-	n := s.node.Stats()
+	n := s.node.Monitor.Stats()
 	hits, misses := s.counters.Reads()
 	stats := Stats{
 		ClusterName:  cmp.Or(s.config.Cluster, transport.DefaultClusterName),
@@ -194,13 +194,13 @@ type Stats struct {
 // Members returns all members of the cluster, including unreachable ones.
 func (s *Status) Members() []monitor.Member {
 	defer panics.Catch(s.store.Fail)
-	rows, partitions := s.node.Members().Rows, s.Partitions()
+	rows, partitions := s.node.Monitor.Members().Rows, s.Partitions()
 	members := make([]monitor.Member, len(rows))
 	for i, row := range rows {
 		members[i] = row.Member
 		members[i].StopBlocker = stopBlocker(row, rows, partitions)
 		if row.NodeID == s.node.ID() && row.Error == "" {
-			members[i].State = s.node.MembershipState() // the table lags, and is not updated during a recovery
+			members[i].State = s.node.Monitor.MembershipState() // the table lags, and is not updated during a recovery
 		}
 	}
 	return members
@@ -246,7 +246,7 @@ func (s *Status) Partitions() []monitor.Partition {
 // Maps returns all maps, sorted by name.
 func (s *Status) Maps() []monitor.Map {
 	defer panics.Catch(s.store.Fail)
-	view := s.node.Members()
+	view := s.node.Monitor.Members()
 	var all []monitor.Map
 	for _, m := range s.node.Maps() {
 		if command.IsInternal(m.Name) {

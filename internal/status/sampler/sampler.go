@@ -75,7 +75,7 @@ func (s *Sampler) Run(n *node.Node) {
 			case <-ctx.Done():
 				return
 			case <-ticker.C:
-				s.History.Add(s.cfg.Clock.Now(), s.sample(n.Members()))
+				s.History.Add(s.cfg.Clock.Now(), s.sample(n.Monitor.Members()))
 			}
 		}
 	})

@@ -30,7 +30,7 @@ func (s *Sampler) readCounters() counters {
 	for _, u := range s.cfg.Usage() {
 		c.usage[u.Map] = u
 	}
-	for i, g := range s.node.Groups() {
+	for i, g := range s.node.Monitor.Groups() {
 		r := g.Replica()
 		if r == nil || !r.IsLeader() {
 			continue
@@ -58,7 +58,7 @@ func addGroup(m health.Map, info fsm.MapInfo, isMetadata bool) health.Map {
 
 // measure returns this node's statistics, with rates since the last call. The caller holds mu.
 func (s *Sampler) measure() *health.Stats {
-	previous, now, stats := s.previous, s.readCounters(), s.node.Stats()
+	previous, now, stats := s.previous, s.readCounters(), s.node.Monitor.Stats()
 	s.previous = now
 	seconds := max(now.at.Sub(previous.at).Seconds(), 1e-3)
 	// Clamp at 0, because a counter decreases when this node stops leading a group.
@@ -69,7 +69,7 @@ func (s *Sampler) measure() *health.Stats {
 		Budget: stats.Budget,
 	}
 	r.SetProblems(s.cfg.Problems())
-	for _, g := range s.node.Groups() {
+	for _, g := range s.node.Monitor.Groups() {
 		if c := g.State.Checksum(); c.Index > 0 {
 			r.Checksums = append(r.Checksums, health.Checksum{Group: g.Number(), Index: c.Index, Hash: c.Hash})
 		}

@@ -1,0 +1,73 @@
+package node
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// currentMember holds the member of the node's current incarnation, and passes on the calls of the layers that outlive
+// incarnations. It holds nil between incarnations, and after Close.
+type currentMember struct {
+	atomic.Pointer[membership.Member]
+}
+
+// clusterOf returns the cluster ID of m, or 0 if m is nil or has not joined a cluster.
+func clusterOf(m *membership.Member) uint64 {
+	if m == nil {
+		return 0
+	}
+	return uint64(m.Metadata().Cluster())
+}
+
+// incarnation returns the node's current incarnation (see [group.Identity]), or 0 if there is none.
+func (c *currentMember) incarnation() transport.Incarnation {
+	if m := c.Load(); m != nil {
+		return m.Metadata().Incarnation
+	}
+	return 0
+}
+
+// serve handles a connection from another node. Each connection is bound to one incarnation of this node,
+// and is closed if that is no longer the current one.
+func (c *currentMember) serve(info transport.ConnInfo, conn net.Conn) {
+	m := c.Load()
+	switch {
+	case m == nil || m.Metadata().Incarnation != info.Self:
+		return // the peer sees the connection close
+	case info.Purpose == transport.PurposeTransfer:
+		m.Pool().ServeTransfer(conn, info.Peer)
+	default:
+		m.Pool().Serve(conn, info.Peer)
+	}
+}
+
+// admit reports whether to accept a Raft message from outside this node's cluster; see
+// [group.Config.Admit].
+func (c *currentMember) admit(id transport.ClusterID, sender transport.Incarnation) bool {
+	m := c.Load()
+	return m != nil && m.Admit(id, sender)
+}
+
+// isKnownServer reports whether server belongs to the cluster; see [group.Config.IsMember].
+func (c *currentMember) isKnownServer(ctx context.Context, server transport.NodeID, mayQuery bool) bool {
+	m := c.Load()
+	return m != nil && m.IsKnownServer(ctx, server, mayQuery)
+}
+
+// disconnected reports a broken connection; see [rpc.Config.OnDisconnect].
+func (c *currentMember) disconnected() {
+	if m := c.Load(); m != nil {
+		m.Disconnected()
+	}
+}
+
+// observeDuplicateAddress reports another process with this node's address; see [rpc.Config.OnDuplicateAddress].
+func (c *currentMember) observeDuplicateAddress() {
+	if m := c.Load(); m != nil {
+		m.ObserveDuplicateAddress()
+	}
+}

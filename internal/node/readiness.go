@@ -1,0 +1,186 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// Readiness decides whether a node can serve reads and writes, waits until it can, and explains why it cannot.
+type Readiness struct {
+	groups
+	reads     *Reads
+	member    *currentMember
+	port      *transport.Port
+	seeds     *discovery.Seeds
+	failure   context.Context // canceled when the node fails
+	log       hclog.Logger
+	abandoned atomic.Bool // the node left its last cluster because that had lost its data
+}
+
+// A waiting caller checks whether the node is ready after a fiftieth of the time that it has waited, within these
+// bounds. A check can cost the leader a DNS lookup.
+const (
+	minReadyPollInterval = 25 * time.Millisecond
+	maxReadyPollInterval = time.Second
+)
+
+// Reasons why local reads may miss entries that exist in the cluster.
+var (
+	errJoining    = errors.New("node has not joined a cluster yet")
+	errCatchingUp = errors.New("node is still catching up")
+)
+
+// Readable returns nil if this node holds its cluster's state and knows the cluster time.
+func (r *Readiness) Readable() error {
+	if err := cmp.Or(failureOf(r.failure), r.metadata.Writes.Err()); err != nil {
+		return err
+	}
+	m := r.member.Load()
+	if m == nil || m.Metadata().Cluster() == 0 {
+		return r.explainNotReady(errJoining)
+	}
+	if !m.HasEntries() {
+		return r.explainNotReady(errCatchingUp)
+	}
+	return nil
+}
+
+// InService returns an error if an administrator has drained this node, that is, taken it out of service.
+func (r *Readiness) InService() error {
+	if m := r.member.Load(); m != nil {
+		return m.CheckInService()
+	}
+	return nil
+}
+
+// Serviceable returns nil if this node should receive its service's traffic. Unlike [Readiness.Readable], it succeeds
+// while the node waits for the successor of an abandoned cluster: there are no entries to miss, and the wait can be
+// long and affects every node.
+func (r *Readiness) Serviceable() error {
+	if err := r.Readable(); err != nil && (!r.abandoned.Load() || !errors.Is(err, errJoining)) {
+		return err
+	}
+	return r.InService()
+}
+
+// WaitReady waits until there is a leader, this replica has applied every write acknowledged before the
+// call, the cluster time is known, and the node either is a voter or is not needed as one.
+func (r *Readiness) WaitReady(ctx context.Context) error {
+	return r.awaitReady(ctx, (*membership.Member).CheckRole)
+}
+
+// WaitWritable is like [Readiness.WaitReady], but does not wait for the node's promotion to voter, which matters
+// for fault tolerance but not for writes.
+func (r *Readiness) WaitWritable(ctx context.Context) error {
+	return r.awaitReady(ctx, func(*membership.Member, context.Context) error { return nil })
+}
+
+// awaitReady waits until this node has caught up with the leader, check returns nil, and the partitions are
+// ready.
+func (r *Readiness) awaitReady(ctx context.Context, check func(*membership.Member, context.Context) error) error {
+	ctx, cancel := r.metadata.Writes.WithTimeout(forward.WaitForLeader(ctx))
+	defer cancel()
+	start := time.Now()
+	for reason := errCatchingUp; ; {
+		err := r.reads.catchUp(ctx)
+		if errors.Is(err, errs.ErrTimeout) && reason != errCatchingUp {
+			err = fmt.Errorf("%w: %v", err, reason)
+		}
+		if err != nil {
+			return r.explainNotReady(err)
+		}
+		if m := r.member.Load(); m != nil && r.Readable() == nil { // otherwise a new incarnation is about to start
+			if err = check(m, ctx); err == nil {
+				return r.partitions.WaitReady(ctx)
+			}
+			if ctx.Err() == nil { // keep the previous reason if the check failed only because ctx is done
+				reason = err
+			}
+		}
+		interval := min(max(time.Since(start)/50, minReadyPollInterval), maxReadyPollInterval)
+		select {
+		case <-ctx.Done():
+			return r.explainNotReady(fmt.Errorf("%w: %v", errs.WithContext(ctx, errs.ErrTimeout), reason))
+		case <-time.After(interval):
+		}
+	}
+}
+
+// replayTimeout bounds how long New waits for the replay of the data directory.
+const replayTimeout = 30 * time.Second
+
+// awaitReplay waits until the cluster's only voter serves the entries in its data directory. A program that uses
+// the directory as its cache between runs would otherwise always miss.
+func (r *Readiness) awaitReplay(m *membership.Member) {
+	ctx, cancel := context.WithTimeout(r.failure, replayTimeout)
+	defer cancel()
+	err := r.reads.catchUp(forward.WaitForLeader(ctx))
+	if err == nil && len(m.Metadata().Servers()) == 1 { // otherwise the partitions may need other members
+		err = r.partitions.WaitReady(ctx)
+	}
+	if err != nil && failureOf(r.failure) == nil { // a failure is logged already
+		r.log.Warn("data directory is still being replayed; reads miss until then", "event", "replay_slow",
+			"error", err)
+	}
+}
+
+// explainNotReady annotates err with every known reason why the node is not ready.
+func (r *Readiness) explainNotReady(err error) error {
+	m := r.member.Load()
+	if m == nil || errors.Is(err, errs.ErrClosed) {
+		return err
+	}
+	var reasons []string
+	if state := m.State(); state != "" && !strings.Contains(err.Error(), state) {
+		reasons = append(reasons, "state: "+state)
+	}
+	if lost := m.LostQuorum(); lost != nil {
+		reasons = append(reasons, lost.String())
+	}
+	if reason := m.Rejection(); reason != "" {
+		reasons = append(reasons, "join rejected: "+reason)
+	}
+	if err := m.Pool().DialBackError(); err != nil {
+		reasons = append(reasons, err.Error())
+	}
+	if reason := r.port.ForeignCluster(); reason != "" {
+		reasons = append(reasons, reason)
+	}
+	for _, c := range m.Conflicts() {
+		reasons = append(reasons, c.Text)
+	}
+	if m.Metadata().Cluster() == 0 {
+		if err := m.CheckNewerData(); err != nil {
+			reasons = append(reasons, err.Error())
+		}
+		if err := r.seeds.Unresolved(); err != nil {
+			reasons = append(reasons, err.Error())
+		}
+		if search := m.SearchStatus(); search != "" {
+			reasons = append(reasons, search)
+		}
+	}
+	if _, reason := r.port.TLSRejections(); reason != nil {
+		reasons = append(reasons, reason.Error())
+	}
+	if reason := r.port.VersionMismatch(); reason != nil {
+		reasons = append(reasons, reason.Error())
+	}
+	if len(reasons) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w (%s)", err, strings.Join(reasons, "; "))
+}
