@@ -148,5 +148,6 @@ func (r *Reader) Count(field string, minSize int) int {
 
 // AppendBytes appends b with a length prefix, as [Reader.Bytes] expects.
 func AppendBytes[B ~string | ~[]byte](dst []byte, b B) []byte {
-	return append(binary.AppendUvarint(dst, uint64(len(b))), b...)
+	dst = binary.AppendUvarint(dst, uint64(len(b)))
+	return append(dst, b...)
 }

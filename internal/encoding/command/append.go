@@ -28,7 +28,8 @@ func AppendSet(dst []byte, k Kind, timeout uint64, m Target, key string, ttl TTL
 	dst = appendHeader(dst, k, timeout, m)
 	dst = codec.AppendBytes(dst, key)
 	dst = appendTTL(dst, ttl)
-	return AppendTags(codec.AppendBytes(dst, value), tags)
+	dst = codec.AppendBytes(dst, value)
+	return AppendTags(dst, tags)
 }
 
 // AppendSetIfVersion appends a SetIfVersion. An old version of 0 means that the entry must be
@@ -39,7 +40,8 @@ func AppendSetIfVersion(dst []byte, timeout uint64, m Target, key string, old ui
 	dst = codec.AppendBytes(dst, key)
 	dst = binary.AppendUvarint(dst, old)
 	dst = appendTTL(dst, ttl)
-	return AppendTags(codec.AppendBytes(dst, value), tags)
+	dst = codec.AppendBytes(dst, value)
+	return AppendTags(dst, tags)
 }
 
 // AppendSetMany appends the header of a SetMany with n pairs. It must be followed by exactly n calls to
@@ -65,32 +67,42 @@ func AppendSetManyIfUnchanged(dst []byte, timeout uint64, m Target, old, since, 
 func AppendIncrement(dst []byte, timeout uint64, m Target, key string, ttl TTL, integer uint8, delta uint64,
 	tags Tags) []byte {
 	dst = appendHeader(dst, Increment, timeout, m)
-	dst = appendTTL(codec.AppendBytes(dst, key), ttl)
-	return AppendTags(binary.AppendVarint(append(dst, integer), int64(delta)), tags)
+	dst = codec.AppendBytes(dst, key)
+	dst = appendTTL(dst, ttl)
+	dst = append(dst, integer)
+	dst = binary.AppendVarint(dst, int64(delta))
+	return AppendTags(dst, tags)
 }
 
 // AppendPair appends one pair of a SetMany.
 func AppendPair(dst []byte, key string, value []byte, ttl PairTTL, tags Tags) []byte {
 	if ttl == Remove {
-		value, tags = nil, nil
+		value = nil
+		tags = nil
 	}
-	dst = codec.AppendBytes(codec.AppendBytes(dst, key), value)
-	return AppendTags(binary.AppendVarint(dst, int64(ttl)), tags)
+	dst = codec.AppendBytes(dst, key)
+	dst = codec.AppendBytes(dst, value)
+	dst = binary.AppendVarint(dst, int64(ttl))
+	return AppendTags(dst, tags)
 }
 
 // AppendDelete appends a Delete of keys.
 func AppendDelete(dst []byte, timeout uint64, m Target, keys []string) []byte {
-	return appendKeys(appendHeader(dst, Delete, timeout, m), keys)
+	dst = appendHeader(dst, Delete, timeout, m)
+	return appendKeys(dst, keys)
 }
 
 // AppendDeleteTagged appends a DeleteTagged. Each tag is one of [Tags.Keys].
 func AppendDeleteTagged(dst []byte, timeout uint64, tags []string) []byte {
-	return appendKeys(binary.AppendUvarint(append(dst, byte(DeleteTagged)), timeout), tags)
+	dst = append(dst, byte(DeleteTagged))
+	dst = binary.AppendUvarint(dst, timeout)
+	return appendKeys(dst, tags)
 }
 
 // AppendClearTagged appends a ClearTagged.
 func AppendClearTagged(dst []byte, timeout uint64) []byte {
-	return binary.AppendUvarint(append(dst, byte(ClearTagged)), timeout)
+	dst = append(dst, byte(ClearTagged))
+	return binary.AppendUvarint(dst, timeout)
 }
 
 // AppendRenew appends a Renew of keys. expiry is in cluster time.
@@ -137,7 +149,8 @@ type Option struct {
 // AppendDeclare appends a Declare with these options.
 func AppendDeclare(dst []byte, timeout uint64, m Target, options []Option) []byte {
 	m.Declared = false
-	return appendOptions(appendHeader(dst, Declare, timeout, m), options)
+	dst = appendHeader(dst, Declare, timeout, m)
+	return appendOptions(dst, options)
 }
 
 func appendOptions(dst []byte, options []Option) []byte {
@@ -156,12 +169,14 @@ func AppendDrop(dst []byte, timeout uint64, name string) []byte {
 
 // AppendBarrier appends a Barrier.
 func AppendBarrier(dst []byte, timeout uint64) []byte {
-	return binary.AppendUvarint(append(dst, byte(Barrier)), timeout)
+	dst = append(dst, byte(Barrier))
+	return binary.AppendUvarint(dst, timeout)
 }
 
 // AppendChecksum appends a Checksum.
 func AppendChecksum(dst []byte, timeout uint64) []byte {
-	return binary.AppendUvarint(append(dst, byte(Checksum)), timeout)
+	dst = append(dst, byte(Checksum))
+	return binary.AppendUvarint(dst, timeout)
 }
 
 // AppendNoOp appends a NoOp.
@@ -175,7 +190,8 @@ func appendHeader(dst []byte, k Kind, timeout uint64, m Target) []byte {
 	dst = append(dst, kind)
 	dst = binary.AppendUvarint(dst, timeout)
 	dst = binary.AppendUvarint(dst, uint64(m.Type))
-	if dst = codec.AppendBytes(dst, m.Name); k.hasFormat() {
+	dst = codec.AppendBytes(dst, m.Name)
+	if k.hasFormat() {
 		return AppendFormat(dst, m.Format)
 	}
 	return dst
@@ -192,5 +208,6 @@ func appendTTL(dst []byte, ttl TTL) []byte {
 	if ttl.Capped {
 		flags |= cappedTTL
 	}
-	return binary.AppendUvarint(append(dst, flags), uint64(ttl.Nanoseconds))
+	dst = append(dst, flags)
+	return binary.AppendUvarint(dst, uint64(ttl.Nanoseconds))
 }

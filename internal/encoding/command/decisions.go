@@ -68,7 +68,10 @@ const (
 
 // Any reports whether d has an effect even in a log entry without operations.
 func (d *Decisions) Any() bool {
-	return d != nil && (d.Expire > 0 || d.FirstVersion > 0 || d.Limit.Bytes > 0 || !d.Victims.Empty())
+	if d == nil {
+		return false
+	}
+	return d.Expire > 0 || d.FirstVersion > 0 || d.Limit.Bytes > 0 || !d.Victims.Empty()
 }
 
 // Size returns the approximate size of the encoded decisions, in bytes.
@@ -98,7 +101,8 @@ func (d *Decisions) append(dst []byte) []byte {
 	if d.Limit.Bytes > 0 {
 		dst = codec.AppendBytes(startDecision(decisionBudget), d.Limit.Member)
 		dst = binary.AppendUvarint(dst, uint64(d.Limit.Bytes))
-		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(d.Limit.Limit)), uint64(d.Limit.PinnedLimit))
+		dst = binary.AppendUvarint(dst, uint64(d.Limit.Limit))
+		dst = binary.AppendUvarint(dst, uint64(d.Limit.PinnedLimit))
 	}
 	if d.Defer != 0 {
 		dst = append(startDecision(decisionDefer), byte(d.Defer))
@@ -111,7 +115,8 @@ func (d *Decisions) append(dst []byte) []byte {
 
 func (d *Decisions) read(c *codec.Reader) {
 	for n := c.Count("number of decisions", 1); n > 0 && c.Err == nil; n-- {
-		switch kind := c.Byte("decision kind"); {
+		kind := c.Byte("decision kind")
+		switch {
 		case kind == decisionExpire && d.Expire == 0:
 			n := c.Uvarint("number of expired entries")
 			if n == 0 || n > math.MaxInt32 {
@@ -121,9 +126,13 @@ func (d *Decisions) read(c *codec.Reader) {
 		case kind == decisionVersion:
 			d.FirstVersion = c.Uvarint("first version")
 		case kind == decisionBudget:
-			d.Limit = Budget{string(c.Bytes("member", MaxName)), c.Int63("budget"), c.Int63("limit"), c.Int63("share")}
+			d.Limit.Member = string(c.Bytes("member", MaxName))
+			d.Limit.Bytes = c.Int63("budget")
+			d.Limit.Limit = c.Int63("limit")
+			d.Limit.PinnedLimit = c.Int63("share")
 		case kind == decisionDefer:
-			if d.Defer = Deferral(c.Byte("deferral")); d.Defer == 0 || d.Defer > allDeferrals {
+			d.Defer = Deferral(c.Byte("deferral"))
+			if d.Defer == 0 || d.Defer > allDeferrals {
 				c.Fail("deferral")
 			}
 		case kind == decisionVictims && d.Victims.Empty():

@@ -41,7 +41,9 @@ func (b *Batch) Check() error {
 	if len(b.Ops) > MaxBatch {
 		return fmt.Errorf("%w: batch is too large: %d bytes (max %d)", ErrMalformed, len(b.Ops), MaxBatch)
 	}
-	ops, op, n := ReadOps(b.Ops), Op{}, 0
+	ops := ReadOps(b.Ops)
+	var op Op
+	n := 0
 	for ops.Next(&op) {
 		n++
 		if op.Timeout > uint64(MaxTimeout/time.Millisecond) {
@@ -66,9 +68,13 @@ func (b *Batch) Check() error {
 
 // CheckWindow validates the sequence numbers and the base time, but not the operations.
 func (b *Batch) CheckWindow() error {
-	if b.First == 0 || b.FirstPending > b.First || b.First-b.FirstPending > MaxWindow ||
-		b.Count < 0 || b.Count > MaxWindow || b.First-b.FirstPending+uint64(b.Count) > MaxWindow ||
-		b.First+uint64(b.Count) < b.First || b.Base < 0 || b.Base > maxBase {
+	pending := b.First - b.FirstPending
+	count := uint64(b.Count)
+	validFirst := b.First > 0 && b.FirstPending <= b.First && pending <= MaxWindow
+	fitsWindow := b.Count >= 0 && b.Count <= MaxWindow && pending+count <= MaxWindow
+	validCount := fitsWindow && b.First+count >= b.First // the sequence numbers do not overflow
+	validBase := b.Base >= 0 && b.Base <= maxBase
+	if !validFirst || !validCount || !validBase {
 		return fmt.Errorf("%w: invalid batch header: %d operations, first %d, first pending %d, base time %d",
 			ErrMalformed, b.Count, b.First, b.FirstPending, b.Base)
 	}
@@ -121,7 +127,8 @@ type LogEntry struct {
 // AppendLogEntry appends the header of an entry. It must be followed by exactly batches calls to
 // [AppendBatch].
 func AppendLogEntry(dst []byte, timestamp, wallTime int64, decisions *Decisions, batches int) []byte {
-	if dst = append(dst, protocol.First); decisions != nil && decisions.ProtocolVersion != 0 {
+	dst = append(dst, protocol.First)
+	if decisions != nil && decisions.ProtocolVersion != 0 {
 		dst[len(dst)-1] = decisions.ProtocolVersion
 	}
 	dst = binary.AppendUvarint(dst, uint64(timestamp))
@@ -187,11 +194,16 @@ func (e *LogEntry) Next(b *Batch) bool {
 		return false
 	}
 	e.remainingBatches--
-	*b = Batch{Origin: c.Uint64("origin"), FirstPending: c.Uvarint("first pending sequence number"),
-		First: c.Uvarint("first sequence number"), Base: c.Int63("base time"),
-		Count: int(min(c.Uvarint("number of operations"), math.MaxInt32)), Ops: c.Bytes("operations", MaxBatch)}
-	if err := b.CheckWindow(); c.Err == nil && err != nil {
-		c.Err = err
+	*b = Batch{
+		Origin:       c.Uint64("origin"),
+		FirstPending: c.Uvarint("first pending sequence number"),
+		First:        c.Uvarint("first sequence number"),
+		Base:         c.Int63("base time"),
+		Count:        int(min(c.Uvarint("number of operations"), math.MaxInt32)),
+		Ops:          c.Bytes("operations", MaxBatch),
+	}
+	if c.Err == nil {
+		c.Err = b.CheckWindow()
 	}
 	return c.Err == nil
 }

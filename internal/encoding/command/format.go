@@ -52,7 +52,8 @@ func (f Format) Valid() bool {
 
 // AppendFormat appends the encoding of f.
 func AppendFormat(dst []byte, f Format) []byte {
-	if dst = append(dst, f.Flags()); f.Versioned() {
+	dst = append(dst, f.Flags())
+	if f.Versioned() {
 		return binary.BigEndian.AppendUint32(dst, f.Schema())
 	}
 	return dst

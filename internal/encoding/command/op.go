@@ -56,30 +56,35 @@ func (r *Ops) Next(op *Op) bool {
 func (r *Ops) Err() error { return r.c.Err }
 
 func readBody(c *codec.Reader, op *Op) {
-	switch withoutMap := !op.Kind.hasMap(); {
-	case IntroducedIn(op.Kind) == 0 || op.Declared && (withoutMap || op.Kind == Drop || op.Kind.configures()):
+	hasMap := op.Kind.hasMap()
+	mayBeDeclared := hasMap && op.Kind != Drop && !op.Kind.configures()
+	switch {
+	case IntroducedIn(op.Kind) == 0, op.Declared && !mayBeDeclared:
 		c.Fail(fmt.Sprintf("kind %d", op.Kind))
 		return
 	case op.Kind == DeleteTagged:
 		readList(c, op, 1+TagSize)
 		return
-	case withoutMap:
+	case !hasMap:
 		return
 	}
 	op.Type = MapType(c.Uvarint("map type"))
-	if op.Map = c.Bytes("map name", MaxName); op.Kind.hasFormat() {
+	op.Map = c.Bytes("map name", MaxName)
+	if op.Kind.hasFormat() {
 		op.Format = ReadFormat(c)
 	}
 	switch op.Kind {
 	case Set, SetIfAbsent:
 		op.Key = c.Bytes("key", MaxKey)
 		op.TTL = readTTL(c)
-		op.Value, op.Tags = c.Bytes("value", MaxOp), ReadTags(c)
+		op.Value = c.Bytes("value", MaxOp)
+		op.Tags = ReadTags(c)
 	case SetIfVersion:
 		op.Key = c.Bytes("key", MaxKey)
 		op.OldVersion = c.Uvarint("old version")
 		op.TTL = readTTL(c)
-		op.Value, op.Tags = c.Bytes("value", MaxOp), ReadTags(c)
+		op.Value = c.Bytes("value", MaxOp)
+		op.Tags = ReadTags(c)
 	case DeleteIfVersion:
 		op.Key = c.Bytes("key", MaxKey)
 		op.OldVersion = c.Uvarint("old version")
@@ -89,11 +94,13 @@ func readBody(c *codec.Reader, op *Op) {
 	case Increment:
 		op.Key = c.Bytes("key", MaxKey)
 		op.TTL = readTTL(c)
-		op.Integer, op.Delta = c.Byte("integer type"), uint64(c.Varint("delta"))
+		op.Integer = c.Byte("integer type")
+		op.Delta = uint64(c.Varint("delta"))
 		op.Tags = ReadTags(c)
 	case SetMany, SetManyIfUnchanged:
 		if op.Kind == SetManyIfUnchanged {
-			op.OldVersion, op.Since = c.Uvarint("old version"), c.Uvarint("base version")
+			op.OldVersion = c.Uvarint("old version")
+			op.Since = c.Uvarint("base version")
 			op.TagsSince = c.Uvarint("base version for tags")
 		}
 		op.TTL = readTTL(c)
@@ -101,7 +108,8 @@ func readBody(c *codec.Reader, op *Op) {
 	case Delete:
 		readList(c, op, 1)
 	case Renew:
-		op.TTL, op.Expiry = TTL{Nanoseconds: c.Int63("TTL"), Explicit: true}, c.Int63("expiry")
+		op.TTL = TTL{Nanoseconds: c.Int63("TTL"), Explicit: true}
+		op.Expiry = c.Int63("expiry")
 		readList(c, op, 1)
 	case Declare, Retire:
 		readList(c, op, 2)
@@ -109,7 +117,8 @@ func readBody(c *codec.Reader, op *Op) {
 		op.list = c.Rest
 		skipDeclaration(c)
 	case Override, SetOptions:
-		if op.list = c.Rest; op.Kind == SetOptions {
+		op.list = c.Rest
+		if op.Kind == SetOptions {
 			ReadRevision(c)
 		}
 		ReadOptionSet(c)
@@ -127,14 +136,19 @@ func (k Kind) hasMap() bool {
 
 // configures reports whether operations of this kind change options instead of entries.
 func (k Kind) configures() bool {
-	return k == Declare || k == Register || k == Retire || k == Override || k == SetOptions
+	switch k {
+	case Declare, Register, Retire, Override, SetOptions:
+		return true
+	}
+	return false
 }
 
 // readList validates the whole list and stores its start in op, so that applying the operation cannot fail
 // halfway. It selects the element decoder with a switch, because a function parameter would make the reader
 // escape to the heap.
 func readList(c *codec.Reader, op *Op, minSize int) {
-	if op.Count = c.Count("number of elements", minSize); op.Count > MaxElements {
+	op.Count = c.Count("number of elements", minSize)
+	if op.Count > MaxElements {
 		c.Fail("number of elements")
 	}
 	op.list = c.Rest
@@ -145,7 +159,8 @@ func readList(c *codec.Reader, op *Op, minSize int) {
 		case Delete, Renew:
 			c.Bytes("key", MaxKey)
 		case DeleteTagged:
-			if len(c.Bytes("tag", TagSize)) != TagSize {
+			tag := c.Bytes("tag", TagSize)
+			if len(tag) != TagSize {
 				c.Fail("tag")
 			}
 		case Retire:
@@ -169,7 +184,9 @@ func readOption(c *codec.Reader) Option {
 }
 
 func readPair(c *codec.Reader) (key, value []byte, ttl PairTTL, tags Tags) {
-	key, value, ttl = c.Bytes("key", MaxKey), c.Bytes("value", MaxOp), PairTTL(c.Varint("TTL"))
+	key = c.Bytes("key", MaxKey)
+	value = c.Bytes("value", MaxOp)
+	ttl = PairTTL(c.Varint("TTL"))
 	if ttl < Remove {
 		c.Fail("TTL")
 	}
@@ -188,20 +205,24 @@ func (op *Op) Pairs(f func(key, value []byte, ttl PairTTL, tags Tags)) {
 // only if a pair that it keeps follows one that it removes.
 func (op *Op) KeepPairs(keep func(key []byte, tags Tags) bool) {
 	c := codec.Reader{Rest: op.list}
-	kept, count := op.list[:0:0], 0
+	kept := op.list[:0:0]
+	count := 0
 	for i := range op.Count {
 		start := len(op.list) - len(c.Rest)
-		if key, _, _, tags := readPair(&c); !keep(key, tags) {
+		key, _, _, tags := readPair(&c)
+		if !keep(key, tags) {
 			continue
 		}
-		if end := len(op.list) - len(c.Rest); count == i {
+		end := len(op.list) - len(c.Rest)
+		if count == i {
 			kept = op.list[:end:end] // without spare capacity, so that append copies
 		} else {
 			kept = append(kept, op.list[start:end]...)
 		}
 		count++
 	}
-	op.list, op.Count = kept, count
+	op.list = kept
+	op.Count = count
 }
 
 // Keys calls f for each key of a Delete, a DeleteTagged or a Renew.

@@ -18,12 +18,14 @@ const readSize = 8 + 1
 //
 //	reads = (name n (hash count)*)*
 func AppendReads(dst []byte, name string, n int) []byte {
-	return binary.AppendUvarint(codec.AppendBytes(dst, name), uint64(n))
+	dst = codec.AppendBytes(dst, name)
+	return binary.AppendUvarint(dst, uint64(n))
 }
 
 // AppendRead appends the hash of an entry's key and the number of reads of the entry.
 func AppendRead(dst []byte, hash uint64, count uint8) []byte {
-	return append(binary.BigEndian.AppendUint64(dst, hash), count)
+	dst = binary.BigEndian.AppendUint64(dst, hash)
+	return append(dst, count)
 }
 
 // DecodeReadReport calls f for each entry of a read report. name points into the report.

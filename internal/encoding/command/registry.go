@@ -25,7 +25,8 @@ type OptionSet [numFields]struct {
 // With returns the set with the given options added or replaced.
 func (s OptionSet) With(options ...Option) OptionSet {
 	for _, o := range options {
-		s[o.Field].Value, s[o.Field].Valid = o.Value, true
+		s[o.Field].Value = o.Value
+		s[o.Field].Valid = true
 	}
 	return s
 }
@@ -67,7 +68,8 @@ type Process struct {
 }
 
 func (p Process) append(dst []byte) []byte {
-	return binary.BigEndian.AppendUint64(codec.AppendBytes(dst, p.Member), p.Origin)
+	dst = codec.AppendBytes(dst, p.Member)
+	return binary.BigEndian.AppendUint64(dst, p.Origin)
 }
 
 func readProcess(c *codec.Reader) (member []byte, origin uint64) {
@@ -107,7 +109,8 @@ func skipDeclaration(c *codec.Reader) {
 }
 
 func readSchemas(c *codec.Reader) (schemas [MaxSchemas]uint32, n int) {
-	if n = c.Count("number of schema versions", 1); n > MaxSchemas {
+	n = c.Count("number of schema versions", 1)
+	if n > MaxSchemas {
 		c.Fail("number of schema versions")
 		return schemas, 0
 	}
@@ -126,7 +129,8 @@ type Revision struct{ Cluster, Index uint64 }
 
 // Append appends the encoding of the revision.
 func (r Revision) Append(dst []byte) []byte {
-	return binary.AppendUvarint(binary.BigEndian.AppendUint64(dst, r.Cluster), r.Index)
+	dst = binary.BigEndian.AppendUint64(dst, r.Cluster)
+	return binary.AppendUvarint(dst, r.Index)
 }
 
 // ReadRevision decodes the result of [Revision.Append].
@@ -135,12 +139,14 @@ func ReadRevision(c *codec.Reader) Revision { return Revision{c.Uint64("cluster"
 // AppendRegister appends a Register.
 func AppendRegister(dst []byte, timeout uint64, m Target, d *Declaration) []byte {
 	m.Declared = false
-	return d.Append(appendHeader(dst, Register, timeout, m))
+	dst = appendHeader(dst, Register, timeout, m)
+	return d.Append(dst)
 }
 
 // AppendRetire appends a Retire of at most [MaxElements] processes.
 func AppendRetire(dst []byte, timeout uint64, processes []Process) []byte {
-	dst = binary.AppendUvarint(appendHeader(dst, Retire, timeout, Target{}), uint64(len(processes)))
+	dst = appendHeader(dst, Retire, timeout, Target{})
+	dst = binary.AppendUvarint(dst, uint64(len(processes)))
 	for _, p := range processes {
 		dst = p.append(dst)
 	}
@@ -150,13 +156,16 @@ func AppendRetire(dst []byte, timeout uint64, processes []Process) []byte {
 // AppendOverride appends an Override.
 func AppendOverride(dst []byte, timeout uint64, m Target, options OptionSet) []byte {
 	m.Declared = false
-	return options.Append(appendHeader(dst, Override, timeout, m))
+	dst = appendHeader(dst, Override, timeout, m)
+	return options.Append(dst)
 }
 
 // AppendSetOptions appends a SetOptions.
 func AppendSetOptions(dst []byte, timeout uint64, m Target, at Revision, options OptionSet) []byte {
 	m.Declared = false
-	return options.Append(at.Append(appendHeader(dst, SetOptions, timeout, m)))
+	dst = appendHeader(dst, SetOptions, timeout, m)
+	dst = at.Append(dst)
+	return options.Append(dst)
 }
 
 // Declaration returns the declaration of a Register.
@@ -164,11 +173,13 @@ func (op *Op) Declaration() Declaration { return ReadDeclaration(&codec.Reader{R
 
 // Processes returns the processes of a Retire.
 func (op *Op) Processes() iter.Seq[Process] {
-	list, n := op.list, op.Count
+	list := op.list
+	n := op.Count
 	return func(yield func(Process) bool) {
 		c := codec.Reader{Rest: list}
 		for range n {
-			if member, origin := readProcess(&c); !yield(Process{string(member), origin}) {
+			member, origin := readProcess(&c)
+			if !yield(Process{string(member), origin}) {
 				return
 			}
 		}

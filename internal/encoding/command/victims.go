@@ -41,7 +41,8 @@ func (v *Victims) Full() bool { return v.MaxBytes > 0 && v.Len() >= v.MaxBytes }
 func (v *Victims) Add(name, key string, version uint64) {
 	if name != v.mapName || len(v.run) == 0 {
 		v.Done()
-		v.mapName, v.lastVersion = name, 0
+		v.mapName = name
+		v.lastVersion = 0
 	}
 	v.run = binary.AppendVarint(codec.AppendBytes(v.run, key), int64(version-v.lastVersion))
 	v.lastVersion = version
@@ -56,13 +57,17 @@ func (v *Victims) Done() {
 }
 
 // Reset empties the list. It keeps the allocated memory and MaxBytes.
-func (v *Victims) Reset() { v.runs, v.run = v.runs[:0], v.run[:0] }
+func (v *Victims) Reset() {
+	v.runs = v.runs[:0]
+	v.run = v.run[:0]
+}
 
 // Runs calls f for each run of victims. name and list point into the log entry.
 func (v *Victims) Runs(f func(name []byte, list VictimList)) error {
 	c := codec.Reader{Rest: v.runs}
 	for len(c.Rest) > 0 && c.Err == nil {
-		name, list := c.Bytes("map name", MaxName), c.Bytes("victims", len(c.Rest))
+		name := c.Bytes("map name", MaxName)
+		list := c.Bytes("victims", len(c.Rest))
 		if c.Err == nil {
 			f(name, VictimList{c: codec.Reader{Rest: list}})
 		}

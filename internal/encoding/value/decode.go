@@ -94,11 +94,11 @@ func (d *decoder) decodeOther(p *Plan, to pointer) error {
 	if d.off == len(d.b) {
 		return d.skip(1) // reports the truncation
 	}
-	switch code := d.b[d.off]; {
+	code := d.b[d.off]
+	switch {
 	case code == msgpcode.Nil: // the variable is zero already
 		return d.visit(p)
-	case isMap(code) && (p.class == classStruct || p.class == classMap),
-		isArray(code) && (p.class == classStruct || p.class == classSlice || p.class == classArray):
+	case isMap(code) && p.acceptsMap(), isArray(code) && p.acceptsArray():
 		return d.decodeContainer(p, to)
 	case p.class == classPointer:
 		return d.decodePointer(p, to)
@@ -108,6 +108,14 @@ func (d *decoder) decodeOther(p *Plan, to pointer) error {
 		return err
 	}
 	return d.delegateAt(p, to)
+}
+
+// acceptsMap reports whether an encoded map can fill the type's fields or elements.
+func (p *Plan) acceptsMap() bool { return p.class == classStruct || p.class == classMap }
+
+// acceptsArray reports whether an encoded array can fill the type's fields or elements.
+func (p *Plan) acceptsArray() bool {
+	return p.class == classStruct || p.class == classSlice || p.class == classArray
 }
 
 func (d *decoder) decodePointer(p *Plan, to pointer) error {
@@ -210,7 +218,8 @@ func (d *decoder) decodeMap(p *Plan, to pointer, pairs int) error {
 	}
 	m := reflect.MakeMapWithSize(p.typ, pairs)
 	to.setPointer(pointerOf(m))
-	key, elem := reflect.New(p.key.typ), reflect.New(p.elem.typ)
+	key := reflect.New(p.key.typ)
+	elem := reflect.New(p.elem.typ)
 	for range pairs {
 		key.Elem().SetZero()
 		elem.Elem().SetZero()

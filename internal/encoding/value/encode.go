@@ -37,7 +37,8 @@ var encoders = sync.Pool{New: func() any { return &encoder{msgpack: msgpack.NewE
 func newEncoder() *encoder {
 	e := encoders.Get().(*encoder)
 	e.buf.Reset()
-	e.depth, e.checks = 0, checks{}
+	e.depth = 0
+	e.checks = checks{}
 	e.msgpack.Reset(&e.buf) // every time, because a marshaler can change the options
 	e.msgpack.UseCompactInts(true)
 	e.msgpack.SetSortMapKeys(true)
@@ -161,7 +162,7 @@ func (e *encoder) encodeExtension(x extension) error {
 func (e *encoder) encodeOpaque(p *Plan, v reflect.Value, mayBeNil bool) (err error) {
 	pointer := v.Addr().Interface()
 	e.checkFit = e.checkFit || p.class != classCodec || p.size > largeTypeBytes
-	e.tryDecode = e.tryDecode || p.mode != typed && p.class <= classMarshaler
+	e.tryDecode = e.tryDecode || (p.mode != typed && p.class <= classMarshaler)
 	var data []byte
 	switch p.class {
 	case classEncoder:
@@ -288,7 +289,8 @@ func (e *encoder) encodeMap(p *Plan, v reflect.Value) error {
 			return err
 		}
 	}
-	key, elem := reflect.New(p.key.typ).Elem(), reflect.New(p.elem.typ).Elem()
+	key := reflect.New(p.key.typ).Elem()
+	elem := reflect.New(p.elem.typ).Elem()
 	var names []string
 	for it := v.MapRange(); it.Next(); {
 		key.SetIterKey(it)

@@ -44,7 +44,8 @@ func (e extension) time() (time.Time, bool) {
 	case e.id == extTimestamp && len(b) == 12:
 		return localTime(b).UTC(), true
 	case e.id == extZonedTime && len(b) == zonedTimeSize:
-		t, offset := localTime(b), int(int32(binary.BigEndian.Uint32(b[12:])))
+		t := localTime(b)
+		offset := int(int32(binary.BigEndian.Uint32(b[12:])))
 		if _, localOffset := t.Zone(); offset == localOffset {
 			return t, true
 		}

@@ -106,18 +106,22 @@ func (b *planner) nameFields(p *Plan) (asMsgpack bool) {
 	for _, f := range all {
 		shadowed := false
 		for _, other := range all {
-			if other.goName == f.goName || other.name != f.name && other.alias != f.name {
+			hasSameName := other.name == f.name || other.alias == f.name
+			if !hasSameName || other.goName == f.goName {
 				continue
 			}
 			asMsgpack = false
-			shadowed = shadowed || !other.inlined && len(f.index) > 1 && len(other.index) <= len(f.index)
+			if !other.inlined && len(f.index) > 1 && len(other.index) <= len(f.index) {
+				shadowed = true
+			}
 		}
 		// msgpack inlines pointers, and omits more than zero values.
-		if f.embedded && !f.inlined || f.omitEmpty {
+		if (f.embedded && !f.inlined) || f.omitEmpty {
 			asMsgpack = false
 		}
 		if shadowed {
-			f.name, f.alias = f.goName, ""
+			f.name = f.goName
+			f.alias = ""
 		}
 		if !f.inlined {
 			f.position = len(p.fields)

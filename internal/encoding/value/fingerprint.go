@@ -99,9 +99,11 @@ func unqualified(name string) (result string) {
 		if end < 0 {
 			end = len(name)
 		}
-		word, _, _ := strings.Cut(name[strings.LastIndexByte(name[:end], '.')+1:end], "·")
+		start := strings.LastIndexByte(name[:end], '.') + 1
+		word, _, _ := strings.Cut(name[start:end], "·")
 		next := min(end+1, len(name))
-		result, name = result+word+name[end:next], name[next:]
+		result += word + name[end:next]
+		name = name[next:]
 	}
 	return result
 }

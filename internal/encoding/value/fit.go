@@ -142,15 +142,19 @@ func (w *typedWalk) visitContainer(p *Plan, start, items int) error {
 // chargeContainer accounts for the elements of a container. Struct fields and array elements are already
 // included in the size of their parent.
 func (w *typedWalk) chargeContainer(p *Plan, items int, isMap bool) error {
-	head, element := 0, 0
+	var head, element int
 	switch {
 	case p.class == classAny && isMap:
-		head, element = emptyMapSize, anySize
+		head = emptyMapSize
+		element = anySize
 	case p.class == classAny:
-		head, element = anySliceSize, anySize
+		head = anySliceSize
+		element = anySize
 	case p.isOpaque():
 	case p.class == classMap && isMap:
-		head, element, items = emptyMapSize, p.key.size+p.elem.size, items/2
+		head = emptyMapSize
+		element = p.key.size + p.elem.size
+		items /= 2
 	case p.class == classSlice && !isMap:
 		element = p.elem.size
 	}

@@ -26,7 +26,7 @@ func (p *Plan) HeapSize(decoded any, encoded []byte, limit int64, allocSize func
 	w.scan(reflect.ValueOf(decoded).Elem(), p, false)
 	if len(w.pending) > 0 && !w.failed() {
 		second := reflect.New(p.typ)
-		if p.decodeValue(encoded, pointerOf(second)) != nil {
+		if err := p.decodeValue(encoded, pointerOf(second)); err != nil {
 			return 0, false
 		}
 		twin := heapWalk{allocSize: allocSize, limit: limit, encoded: encoded}
@@ -158,7 +158,7 @@ func (w *heapWalk) scan(v reflect.Value, p *Plan, custom bool) {
 		if !pointsInto(v.String(), w.encoded) {
 			w.charge(v.Len(), true)
 		}
-		w.mayAlias = w.mayAlias || custom && v.Len() > 0
+		w.mayAlias = w.mayAlias || (custom && v.Len() > 0)
 	case kind == reflect.Struct:
 		for i := range p.members {
 			m := &p.members[i]
@@ -193,8 +193,10 @@ func (w *heapWalk) chargeZone(t time.Time) {
 func (w *heapWalk) scanInterface(v reflect.Value, custom bool) {
 	content := v.Elem()
 	m := inAny
-	if custom || content.Kind() == reflect.Pointer || content.Kind() == reflect.Struct && content.Type() != timeType {
-		m, custom = structural, true // the decoder itself puts no such type into an any
+	isStruct := content.Kind() == reflect.Struct && content.Type() != timeType
+	if custom || isStruct || content.Kind() == reflect.Pointer { // the decoder itself puts neither into an any
+		m = structural
+		custom = true
 	}
 	p := planOf(content.Type(), m).Plan
 	if content.Kind() != reflect.Pointer && content.Kind() != reflect.Map {
@@ -218,7 +220,7 @@ func (w *heapWalk) scanReference(r reference, custom bool) {
 		r.Value = whole
 		w.clipped++
 	}
-	w.mayAlias = w.mayAlias || custom && isSlice && r.plan.elem.size == 1
+	w.mayAlias = w.mayAlias || (custom && isSlice && r.plan.elem.size == 1)
 	if custom && (!isSlice || !r.plan.elem.memory.flat) {
 		w.pending = append(w.pending, r)
 	} else {
@@ -242,7 +244,7 @@ func (w *heapWalk) scanCopy(v reflect.Value, p *Plan, custom bool) (clipped refl
 // follow adds the target of a reference.
 func (w *heapWalk) follow(r reference, custom bool) {
 	elem := r.plan.elem
-	if elem == nil || custom && elem.memory.hasSyncState {
+	if elem == nil || (custom && elem.memory.hasSyncState) {
 		w.unmeasurable = true
 		return
 	}
@@ -305,16 +307,18 @@ func (w *heapWalk) uncounted(r reference) int {
 // chargeMap adds the tables of a map, which Go fills to seven eighths before it doubles them.
 func (w *heapWalk) chargeMap(m reference) {
 	w.charge(mapHeader, false)
-	n, slot := m.Len(), 0
+	n := m.Len()
 	if n == 0 {
 		return
 	}
+	slot := 0
 	align := max(m.Type().Key().Align(), m.Type().Elem().Align())
 	for _, part := range [...]*Plan{m.plan.key, m.plan.elem} {
 		size := max(part.size, 1)
 		if size > maxInlineSlot {
 			w.bytes += int64(n) * w.allocSize(size+objectHeader)
-			size, align = bits.UintSize/8, max(align, bits.UintSize/8)
+			size = bits.UintSize / 8
+			align = max(align, bits.UintSize/8)
 		}
 		slot += (size + align - 1) / align * align
 	}
@@ -338,9 +342,11 @@ func (w *heapWalk) chargeMap(m reference) {
 // the rest of the program. The walks advance in lockstep, one pointer at a time, so that neither reads
 // shared memory that both reach at the same depth. Each target counts once, which also breaks cycles.
 func (w *heapWalk) followUnshared(twin *heapWalk) {
-	own, other := make(map[address]bool), make(map[address]bool)
+	own := make(map[address]bool)
+	other := make(map[address]bool)
 	for len(w.pending) > 0 && !w.failed() {
-		ownNext, otherNext := w.takeUnseen(own), twin.takeUnseen(other)
+		ownNext := w.takeUnseen(own)
+		otherNext := twin.takeUnseen(other)
 		w.followExcept(ownNext, other)
 		twin.followExcept(otherNext, own)
 		w.unmeasurable = w.unmeasurable || twin.failed() // a failed twin cannot tell which memory is shared

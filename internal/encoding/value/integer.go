@@ -72,14 +72,22 @@ func (t Integer) Add(dst, old []byte, delta uint64) (encoded []byte, sum uint64,
 		high--
 	}
 	negative := high == math.MaxUint64
-	switch width := uint(t &^ Signed); {
-	case t&Signed == 0 && high == 0 && sum>>width == 0:
-	case t&Signed != 0 && high == 0 && int64(sum) >= 0 && sum>>(width-1) == 0:
-	case t&Signed != 0 && negative && int64(sum) < 0 && ^sum>>(width-1) == 0:
-	default:
+	if (high != 0 && !negative) || !t.holds(sum, negative) {
 		return dst, 0, ErrOverflow
 	}
 	return appendInteger(dst, sum, negative), sum, nil
+}
+
+// holds reports whether the type can represent the integer with the given sign whose low 64 bits are n.
+func (t Integer) holds(n uint64, negative bool) bool {
+	width := uint(t &^ Signed)
+	if t&Signed == 0 {
+		return !negative && n>>width == 0
+	}
+	if negative {
+		n = ^n
+	}
+	return int64(n) >= 0 && n>>(width-1) == 0
 }
 
 // isInteger reports whether b is exactly one encoded integer.
@@ -87,12 +95,16 @@ func isInteger(b []byte) bool { return len(b) > 0 && len(b) == integerSize(b[0])
 
 // appendInteger appends the shortest encoding, as [Typed.Encode] does.
 func appendInteger(dst []byte, n uint64, negative bool) []byte {
-	if int64(n) >= -32 && int64(n) <= math.MaxInt8 && negative == (int64(n) < 0) {
+	signed := int64(n)
+	isFixedNum := signed >= -32 && signed <= math.MaxInt8
+	if isFixedNum && negative == (signed < 0) {
 		return append(dst, byte(n))
 	}
-	code, length := msgpcode.Uint8, bits.Len64(n)
+	code := msgpcode.Uint8
+	length := bits.Len64(n)
 	if negative {
-		code, length = msgpcode.Int8, bits.Len64(^n)+1
+		code = msgpcode.Int8
+		length = bits.Len64(^n) + 1
 	}
 	size := slices.IndexFunc([]int{8, 16, 32, 64}, func(width int) bool { return length <= width })
 	dst = append(dst, code+byte(size))

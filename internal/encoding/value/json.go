@@ -42,7 +42,10 @@ func JSON(e Encoding, stored []byte) ([]byte, error) {
 	return w.out, w.end()
 }
 
-func bytesAsJSON(b []byte) []byte { return append(appendBase64([]byte(`{"base64":`), b), '}') }
+func bytesAsJSON(b []byte) []byte {
+	out := appendBase64([]byte(`{"base64":`), b)
+	return append(out, '}')
+}
 
 // errNotScalar is returned for a value that only a program that knows the Go type can write.
 var errNotScalar = errors.New(`only strings, numbers, booleans and {"base64": "…"} can be written: ` +
@@ -71,12 +74,16 @@ func FromJSON(e Encoding, text []byte) ([]byte, error) {
 // parseScalar decodes a JSON scalar. It rejects an array or object before decoding it, because the result
 // could take many times the memory of the input.
 func parseScalar(text []byte) (any, error) {
-	switch name, isObject := bytes.CutPrefix(text, []byte("{")); {
+	name, isObject := bytes.CutPrefix(text, []byte("{"))
+	switch {
 	case isObject && bytes.HasPrefix(bytes.TrimSpace(name), []byte(`"base64"`)):
 		var v struct{ Base64 *[]byte }
 		in := json.NewDecoder(bytes.NewReader(text))
 		in.DisallowUnknownFields()
-		if !json.Valid(text) || in.Decode(&v) != nil || v.Base64 == nil {
+		if !json.Valid(text) {
+			return nil, errNotScalar
+		}
+		if err := in.Decode(&v); err != nil || v.Base64 == nil {
 			return nil, errNotScalar
 		}
 		return *v.Base64, nil
@@ -203,10 +210,11 @@ func (w *jsonWriter) scalar(token []byte) {
 		}
 		return
 	}
-	switch n, _ := newNumber(token); {
-	case n.code == msgpcode.Float:
+	n, _ := newNumber(token)
+	switch n.code {
+	case msgpcode.Float:
 		w.out = appendFloat(w.out, float64(math.Float32frombits(binary.BigEndian.Uint32(token[1:]))), 32)
-	case n.code == msgpcode.Double:
+	case msgpcode.Double:
 		w.out = appendFloat(w.out, math.Float64frombits(binary.BigEndian.Uint64(token[1:])), 64)
 	default:
 		w.out = append(w.out, n.String()...)
@@ -218,14 +226,17 @@ func appendFloat(b []byte, f float64, bits int) []byte {
 		return appendString(b, strconv.FormatFloat(f, 'g', -1, bits))
 	}
 	at := len(b)
-	if b = strconv.AppendFloat(b, f, 'g', -1, bits); !bytes.ContainsAny(b[at:], ".e") {
+	b = strconv.AppendFloat(b, f, 'g', -1, bits)
+	if !bytes.ContainsAny(b[at:], ".e") {
 		b = append(b, ".0"...)
 	}
 	return b
 }
 
 func appendBase64(b, content []byte) []byte {
-	return append(base64.StdEncoding.AppendEncode(append(b, '"'), content), '"')
+	b = append(b, '"')
+	b = base64.StdEncoding.AppendEncode(b, content)
+	return append(b, '"')
 }
 
 func appendString(b []byte, s string) []byte {

@@ -16,7 +16,7 @@ func (p *Plan) Merge(stored, updated []byte) ([]byte, error) {
 	p = p.target()
 	byName := isMap(stored[0]) && isMap(updated[0])
 	byPosition := isArray(stored[0]) && isArray(updated[0])
-	if p.class != classStruct || !byName && !byPosition {
+	if p.class != classStruct || (!byName && !byPosition) {
 		return updated, nil
 	}
 	merged := p.splitFields(updated)
@@ -92,7 +92,7 @@ func (p *Plan) splitFields(b []byte) (split []encodedField) {
 			e.field = &p.fields[len(split)]
 		}
 		start = w.off
-		if w.skip(1) != nil {
+		if err := w.skip(1); err != nil {
 			break
 		}
 		e.value = b[start:w.off]

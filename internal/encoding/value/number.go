@@ -63,16 +63,19 @@ func integerSize(code byte) int {
 // fits reports whether the type of p can hold the number. msgpack itself rejects a number in place of a string,
 // and a float in place of an integer, so fits accepts those.
 func (n number) fits(p *Plan, inKey bool) bool {
-	isFloat := n.code == msgpcode.Float || n.code == msgpcode.Double
 	switch {
 	case p.class == classInt, p.class == classUint:
 		return n.fitsInteger(p)
-	case p.class == classFloat && p.size == 4:
-		return isFloat || !inKey && n.isInt64() && n.significantBits() <= 24
-	case p.class == classFloat:
-		return n.code == msgpcode.Double || !inKey && (isFloat || n.isInt64() && n.significantBits() <= 53)
+	case p.class != classFloat, n.code == msgpcode.Double:
+		return true
+	case n.code == msgpcode.Float:
+		return p.size == 4 || !inKey
+	case inKey || !n.isInt64():
+		return false
+	case p.size == 4:
+		return n.significantBits() <= 24
 	}
-	return true
+	return n.significantBits() <= 53
 }
 
 func (n number) fitsInteger(p *Plan) bool {

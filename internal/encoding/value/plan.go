@@ -208,7 +208,8 @@ func (b *planner) classify(p *Plan) {
 	t := p.typ
 	marshaler, hasMarshaler := marshalerOf(t, b.mode)
 	isStruct := t.Kind() == reflect.Struct
-	isTime := t == timeType || isStruct && t.ConvertibleTo(timeType) && !(hasMarshaler && b.mode == untyped)
+	isLikeTime := isStruct && t.ConvertibleTo(timeType)
+	prefersMarshaler := hasMarshaler && b.mode == untyped
 	switch {
 	case pointsToItself(t):
 		b.reject(p, "", "a pointer to itself cannot be encoded")
@@ -216,7 +217,7 @@ func (b *planner) classify(p *Plan) {
 		p.class = kindClasses[t.Kind()]
 	case p.codec != nil:
 		p.class = classCodec
-	case isTime:
+	case t == timeType, isLikeTime && !prefersMarshaler:
 		p.class = classTime
 	case b.mode == inAny && isStruct:
 		b.reject(p, "", "a struct would not return as a struct")
@@ -373,7 +374,7 @@ func (b *planner) checkKey(p *Plan) {
 
 // isScalar reports whether the values are booleans, numbers or strings.
 func (p *Plan) isScalar() bool {
-	return p.class >= classBool && p.class <= classString || p.class == classNumber
+	return (p.class >= classBool && p.class <= classString) || p.class == classNumber
 }
 
 // isStableKey reports whether a map key compares equal to itself after a round trip.

@@ -66,7 +66,8 @@ type report struct {
 
 func (r *report) visit(p *Plan, path string) {
 	pkg := p.typ.PkgPath()
-	if pkg != "" && pkg != r.ownPackage || isProtobuf(p.typ) {
+	isForeign := pkg != "" && pkg != r.ownPackage
+	if isForeign || isProtobuf(p.typ) {
 		inner, reason := firstRejection(p, make(map[*Plan]bool))
 		if reason != "" {
 			r.add(path+inner, reason, p.typ)

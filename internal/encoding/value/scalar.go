@@ -14,7 +14,8 @@ func (p *Plan) decodeScalar(b []byte, to pointer, share bool) (size int) {
 	if len(b) == 0 {
 		return 0
 	}
-	switch code := b[0]; p.class {
+	code := b[0]
+	switch p.class {
 	case classString:
 		start, end := stringBounds(b)
 		if start == 0 || end > len(b) {
@@ -26,11 +27,14 @@ func (p *Plan) decodeScalar(b []byte, to pointer, share bool) (size int) {
 		var n uint64
 		switch {
 		case code <= msgpcode.PosFixedNumHigh:
-			n, size = uint64(code), 1
+			n = uint64(code)
+			size = 1
 		case code == msgpcode.Uint16 && len(b) >= 3 && p.size > 2:
-			n, size = uint64(binary.BigEndian.Uint16(b[1:])), 3
+			n = uint64(binary.BigEndian.Uint16(b[1:]))
+			size = 3
 		case code == msgpcode.Uint32 && len(b) >= 5 && p.size > 4:
-			n, size = uint64(binary.BigEndian.Uint32(b[1:])), 5
+			n = uint64(binary.BigEndian.Uint32(b[1:]))
+			size = 5
 		default:
 			return p.decodeInteger(b, to)
 		}
@@ -143,6 +147,7 @@ func (n *encodedName) starts(b []byte) bool {
 	if len(b) < 16 || len(n.text) > 16 {
 		return len(b) >= len(n.text) && string(b[:len(n.text)]) == n.text
 	}
-	first, second := binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:])
+	first := binary.LittleEndian.Uint64(b)
+	second := binary.LittleEndian.Uint64(b[8:])
 	return first&n.mask[0] == n.words[0] && second&n.mask[1] == n.words[1]
 }

@@ -49,7 +49,7 @@ func (e Encoding) Transcode(b []byte) ([]byte, error) {
 
 // Encoding returns Raw for a string or []byte without a marshaler or a codec, and Msgpack otherwise.
 func (p *Plan) Encoding() Encoding {
-	if p.class == classString || p.class == classBytes && p.elem.typ == byteType {
+	if p.class == classString || (p.class == classBytes && p.elem.typ == byteType) {
 		return Raw
 	}
 	return Msgpack

@@ -44,7 +44,8 @@ func (e *encoder) encodeAny(content any, m mode) error {
 		}
 		p := shared.Plan
 		for p.class == classPointer && !v.IsNil() {
-			p, v = p.elem, v.Elem()
+			p = p.elem
+			v = v.Elem()
 		}
 		if p.class != classAny {
 			return e.encode(p, p.addressable(v))
@@ -57,7 +58,8 @@ func (e *encoder) encodeAny(content any, m mode) error {
 // addressable returns v, or a copy of it if the encoder may need its address.
 func (p *Plan) addressable(v reflect.Value) reflect.Value {
 	isIndirect := p.class == classSlice || p.class == classMap
-	if v.CanAddr() || p.native || isIndirect || p.class == classTime {
+	needsAddress := !p.native && !isIndirect && p.class != classTime
+	if !needsAddress || v.CanAddr() {
 		return v
 	}
 	variable := reflect.New(p.typ).Elem()
@@ -95,7 +97,8 @@ type contentError struct {
 func setHolder(err error, holder *Plan, path string) {
 	var e *contentError
 	if errors.As(err, &e) && e.holder == nil {
-		e.holder, e.path = holder.typ, path
+		e.holder = holder.typ
+		e.path = path
 	}
 }
 
