@@ -54,14 +54,16 @@ func Listen(c *Config) (node.Config, error) {
 	}
 	host := discovery.System(cmp.Or[discovery.Resolver](c.Resolver, net.DefaultResolver))
 	if c.Network != nil { // a custom network's host names are unknown to the system resolver
-		cfg.Network, host = c.Network, discovery.Host{Resolver: c.Resolver}
+		cfg.Network = c.Network
+		host = discovery.Host{Resolver: c.Resolver}
 	}
 	if c.Resolver != nil {
 		cfg.Network = transport.ResolvingNetwork{Network: cfg.Network, Lookup: host.Resolve}
 	}
 	cfg.Seeds = discovery.NewSeeds(host, c.Members)
 	if t := c.Security.tls; t != nil {
-		t.ServerName, cfg.TLS = cfg.Seeds.ServerName, t
+		t.ServerName = cfg.Seeds.ServerName
+		cfg.TLS = t
 	}
 	if len(c.Members) == 0 && c.Bind == "" && c.Advertise == "" {
 		cfg.Name = datadir.NoPort + discovery.DefaultPort

@@ -81,7 +81,9 @@ func (b *budget) read() int64 {
 		return b.total
 	}
 	b.processLimit = process
-	if total := max(b.settings.forLimit(process), MinMemory); max(total-b.total, b.total-total) >= b.total/10 {
+	total := max(b.settings.forLimit(process), MinMemory)
+	change := max(total-b.total, b.total-total)
+	if change >= b.total/10 {
 		b.total = total
 	}
 	return b.total

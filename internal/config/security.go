@@ -25,7 +25,8 @@ func (s *securitySettings) Choose(option string, tls *transport.TLS) error {
 	if s.option != "" && s.option != option {
 		return errs.Invalidf("both %s and %s are set: use one of them", s.option, option)
 	}
-	s.option, s.tls = option, tls
+	s.option = option
+	s.tls = tls
 	return nil
 }
 

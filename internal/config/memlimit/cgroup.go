@@ -60,7 +60,8 @@ func cgroupDirs(root fs.FS) (dirs []string, err error) {
 		if len(fields) < 5 || !strings.Contains(line, " - cgroup2 ") {
 			continue
 		}
-		mounted, mountPoint := unescape(fields[3]), unescape(fields[4])
+		mounted := unescape(fields[3])
+		mountPoint := unescape(fields[4])
 		below, ok := strings.CutPrefix(cgroup+"/", strings.TrimSuffix(mounted, "/")+"/")
 		if !ok || strings.HasPrefix(below, "../") {
 			continue
