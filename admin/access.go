@@ -40,7 +40,8 @@ var roleNames = []string{reader: "read", writer: "write", administrator: "admin"
 // authorize returns the client's identity and role, or an error if it lacks the required role.
 func (h *handler) authorize(r *http.Request, required role) (actor string, granted role, err error) {
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
-	if h.tokens == nil || h.verifiesClients && r.Header.Get("Authorization") == "" && hasCertificate(r) {
+	usesCertificate := h.verifiesClients && r.Header.Get("Authorization") == "" && hasCertificate(r)
+	if h.tokens == nil || usesCertificate {
 		if hasCertificate(r) {
 			return certificateName(r.TLS.VerifiedChains[0][0]) + " at " + host, administrator, nil
 		}
@@ -63,8 +64,8 @@ func (h *handler) authorize(r *http.Request, required role) (actor string, grant
 
 // certificateName returns the client name in a certificate.
 func certificateName(c *x509.Certificate) string {
-	names := append([]string{c.Subject.CommonName}, append(c.EmailAddresses, c.DNSNames...)...)
-	return cmp.Or(append(names, "unnamed client")...)
+	names := slices.Concat([]string{c.Subject.CommonName}, c.EmailAddresses, c.DNSNames, []string{"unnamed client"})
+	return cmp.Or(names...)
 }
 
 func hasCertificate(r *http.Request) bool { return r.TLS != nil && len(r.TLS.VerifiedChains) > 0 }
@@ -92,7 +93,8 @@ type token struct {
 func (t *tokenFile) check(r *http.Request, host string) (role, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.load(); t.err != nil {
+	t.load()
+	if t.err != nil {
 		return 0, problem{
 			Status: http.StatusServiceUnavailable,
 			Type:   "imdgo:token-file-unreadable",
@@ -101,32 +103,37 @@ func (t *tokenFile) check(r *http.Request, host string) (role, error) {
 		}
 	}
 	given, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	hash, granted := sha256.Sum256([]byte(given)), role(0)
+	hash := sha256.Sum256([]byte(given))
+	granted := role(0)
 	for _, known := range t.tokens {
 		if subtle.ConstantTimeCompare(hash[:], known.hash[:]) == 1 {
 			granted = max(granted, known.role)
 		}
 	}
-	if granted == 0 {
-		if given != "" && t.countFailure(host) > maxFailures { // a request without a token is not a guess
+	if granted != 0 {
+		return granted, nil
+	}
+	if given != "" { // a request without a token is not a guess
+		failures := t.countFailure(host)
+		if failures > maxFailures {
 			return 0, problem{Status: http.StatusTooManyRequests, Type: "imdgo:unauthorized",
 				Detail: "too many invalid tokens from this address: retry in a second", retry: true}
 		}
-		return 0, problem{
-			Status: http.StatusUnauthorized,
-			Type:   "imdgo:unauthorized",
-			Detail: "missing or invalid token: send Authorization: Bearer <token>; for the imdgo command, set " +
-				"IMDGO_TOKEN_FILE",
-		}
 	}
-	return granted, nil
+	return 0, problem{
+		Status: http.StatusUnauthorized,
+		Type:   "imdgo:unauthorized",
+		Detail: "missing or invalid token: send Authorization: Bearer <token>; for the imdgo command, set " +
+			"IMDGO_TOKEN_FILE",
+	}
 }
 
 // countFailure records an invalid token, and returns the host's count in the current one-second window. The
 // caller holds mu.
 func (t *tokenFile) countFailure(host string) int {
 	if t.failures == nil || time.Since(t.windowStart) > time.Second {
-		t.windowStart, t.failures = time.Now(), make(map[string]int)
+		t.windowStart = time.Now()
+		t.failures = make(map[string]int)
 	}
 	if _, known := t.failures[host]; known || len(t.failures) < maxClients {
 		t.failures[host]++
@@ -141,8 +148,8 @@ func (t *tokenFile) load() {
 	}
 	t.lastPoll = time.Now()
 	file, err := os.Stat(t.path)
-	if err == nil && t.fileInfo != nil && t.err == nil && os.SameFile(file, t.fileInfo) &&
-		file.ModTime().Equal(t.fileInfo.ModTime()) && file.Size() == t.fileInfo.Size() {
+	isLoaded := t.fileInfo != nil && t.err == nil
+	if err == nil && isLoaded && isUnchanged(t.fileInfo, file) {
 		return
 	}
 	var tokens []token
@@ -154,7 +161,13 @@ func (t *tokenFile) load() {
 			"failed to read token file; rejecting management API requests",
 			map[string]string{"path": t.path, "error": err.Error()})
 	}
-	t.fileInfo, t.tokens, t.err = file, tokens, err
+	t.fileInfo = file
+	t.tokens = tokens
+	t.err = err
+}
+
+func isUnchanged(before, after os.FileInfo) bool {
+	return os.SameFile(before, after) && before.ModTime().Equal(after.ModTime()) && before.Size() == after.Size()
 }
 
 func readTokens(path string) (tokens []token, err error) {
@@ -178,7 +191,8 @@ func readTokens(path string) (tokens []token, err error) {
 		}
 		name, secret, _ := strings.Cut(line, ":")
 		granted := role(slices.Index(roleNames, strings.TrimSpace(name)))
-		if secret = strings.TrimSpace(secret); granted < reader || len(secret) < minTokenLength {
+		secret = strings.TrimSpace(secret)
+		if granted < reader || len(secret) < minTokenLength {
 			return nil, fmt.Errorf("%s, line %d: want role:token, where role is read, write or admin, "+
 				"and token has at least %d characters", path, n, minTokenLength)
 		}

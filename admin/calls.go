@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -63,10 +64,12 @@ func postHandler[R any](h *handler, do func(*call) (R, error)) func(http.Respons
 func (c *call) resolve() (err error) {
 	keys := 0
 	if c.Key != nil {
-		keys, c.key = keys+1, *c.Key
+		keys++
+		c.key = *c.Key
 	}
 	if c.KeyEscaped != nil {
-		keys, c.key = keys+1, openapi.Unescape(*c.KeyEscaped)
+		keys++
+		c.key = openapi.Unescape(*c.KeyEscaped)
 	}
 	if c.KeyBase64 != nil {
 		keys++
@@ -77,7 +80,7 @@ func (c *call) resolve() (err error) {
 		return err
 	case keys > 1, keys == 0 && !strings.HasSuffix(c.r.Pattern, ":list"):
 		return invalid("exactly one of key, key_base64 and key_escaped is required")
-	case c.Format != "" && c.Format != "json" && c.Format != "stored" && c.Format != "none":
+	case !slices.Contains([]string{"", "json", "stored", "none"}, c.Format):
 		return invalid("invalid format %.40q: must be json, stored or none", c.Format)
 	case c.TTL != nil && (*c.TTL < 0 || *c.TTL > maxTTL):
 		return invalid("invalid ttl_ms %d: must be between 0 (no expiry) and %d", *c.TTL, maxTTL)
@@ -131,10 +134,12 @@ func (c *call) list() (openapi.Page, error) {
 	if err != nil {
 		return openapi.Page{}, err
 	}
-	page, total := openapi.Page{Entries: []openapi.Entry{}, Cursor: next, Done: next == ""}, 0
+	page := openapi.Page{Entries: []openapi.Entry{}, Cursor: next, Done: next == ""}
+	total := 0
 	for _, e := range found {
 		out, size := c.toAPIEntry(e, cmp.Or(c.Format, "none"))
-		page.Entries, total = append(page.Entries, out), total+size
+		page.Entries = append(page.Entries, out)
+		total += size
 	}
 	return page, c.reserveMore(c.r, total)
 }

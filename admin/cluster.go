@@ -20,7 +20,9 @@ import (
 )
 
 func (h *handler) status(w http.ResponseWriter, r *request) error {
-	s, members, problems := h.cache.Stats(), h.cluster.Members(), h.cluster.Problems()
+	s := h.cache.Stats()
+	members := h.cluster.Members()
+	problems := h.cluster.Problems()
 	out := openapi.Status{
 		ClusterName:  s.ClusterName,
 		NodeID:       s.NodeID,
@@ -38,7 +40,8 @@ func (h *handler) status(w http.ResponseWriter, r *request) error {
 		ReadOnly:     h.readOnly,
 		ValuesHidden: h.hideValues,
 	}
-	if out.Access = roleNames[r.role]; h.readOnly {
+	out.Access = roleNames[r.role]
+	if h.readOnly {
 		out.Access = roleNames[reader]
 	}
 	for _, m := range members {
@@ -69,7 +72,8 @@ func (h *handler) status(w http.ResponseWriter, r *request) error {
 }
 
 func (h *handler) members(w http.ResponseWriter, _ *request) error {
-	out, members := []openapi.Member{}, h.cluster.Members()
+	out := []openapi.Member{}
+	members := h.cluster.Members()
 	name := displayNames(members)
 	for _, m := range members {
 		out = append(out, openapi.Member{
@@ -101,7 +105,8 @@ const anyMember = "~any"
 func (h *handler) memberAction(_ http.ResponseWriter, r *request) error {
 	path := r.PathValue("id")
 	at := strings.LastIndexByte(path, ':')
-	id, action := path[:max(at, 0)], path[at+1:]
+	id := path[:max(at, 0)]
+	action := path[at+1:]
 	var do func(context.Context, string) error
 	switch {
 	case action == "transfer" && id != "":
@@ -124,11 +129,12 @@ func (h *handler) memberAction(_ http.ResponseWriter, r *request) error {
 			Detail: "member " + id + " is unreachable: if its process will not return, remove it",
 		}
 	}
-	ctx, cancel := r.Context(), func() {}
+	ctx := r.Context()
 	if action == "transfer" {
+		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, callTimeout)
+		defer cancel()
 	}
-	defer cancel()
 	err := timeoutAsUnknown(do(ctx, id))
 	if action == "transfer" {
 		err = h.audit(r, err, "leadership_transferred", "operator transferred leadership",
@@ -159,7 +165,8 @@ func (h *handler) isUnreachable(name string) bool {
 	members := h.cluster.Members()
 	var ids, addresses []string
 	for _, m := range members {
-		ids, addresses = append(ids, m.NodeID), append(addresses, m.Address)
+		ids = append(ids, m.NodeID)
+		addresses = append(addresses, m.Address)
 	}
 	found := discovery.Find(ids, addresses, name)
 	return slices.ContainsFunc(members, func(m monitor.Member) bool {
@@ -169,7 +176,8 @@ func (h *handler) isUnreachable(name string) bool {
 
 func (h *handler) remove(_ http.ResponseWriter, r *request) error {
 	id := r.PathValue("id")
-	return h.audit(r, timeoutAsUnknown(h.cluster.Remove(r.Context(), id)), "removal_requested",
+	err := h.cluster.Remove(r.Context(), id)
+	return h.audit(r, timeoutAsUnknown(err), "removal_requested",
 		"operator removed unreachable member", map[string]string{"target": id})
 }
 
@@ -185,7 +193,8 @@ func (h *handler) recover(_ http.ResponseWriter, r *request) error {
 				confirmHeader, id),
 		}
 	}
-	return h.audit(r, timeoutAsUnknown(h.cluster.Recover(r.Context())), "recovery_requested",
+	err := h.cluster.Recover(r.Context())
+	return h.audit(r, timeoutAsUnknown(err), "recovery_requested",
 		"operator requested recovery without the missing voters", map[string]string{"target": id})
 }
 
@@ -211,7 +220,8 @@ func (h *handler) partitions(w http.ResponseWriter, _ *request) error {
 }
 
 func (h *handler) problems(w http.ResponseWriter, _ *request) error {
-	all, name := []openapi.Problem{}, displayNames(h.cluster.Members())
+	all := []openapi.Problem{}
+	name := displayNames(h.cluster.Members())
 	for _, p := range h.cluster.Problems() {
 		all = append(all, openapi.Problem{
 			Name:    p.Name,

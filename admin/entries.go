@@ -55,13 +55,15 @@ func hasCondition(r *request) bool {
 // so it is rejected instead of making the write unconditional.
 func (c *call) readCondition() error {
 	if noneMatch := c.r.Header.Values("If-None-Match"); noneMatch != nil {
-		if c.IfAbsent = true; noneMatch[0] != "*" {
+		c.IfAbsent = true
+		if noneMatch[0] != "*" {
 			return invalid("invalid If-None-Match %.40q: only * is supported", noneMatch[0])
 		}
 	}
 	if match := c.r.Header.Values("If-Match"); match != nil {
 		version, _ := strconv.ParseUint(strings.Trim(match[0], `W/"`), 10, 64)
-		if c.IfVersion = &version; !matchesETag(match[0], version) {
+		c.IfVersion = &version
+		if !matchesETag(match[0], version) {
 			return invalid("invalid If-Match %.40q: must be a quoted version, as in an entry's ETag", match[0])
 		}
 	}
@@ -83,7 +85,12 @@ func (h *handler) listEntries(w http.ResponseWriter, r *request) error {
 	if err := cmp.Or(err, limitErr, valuesErr); err != nil {
 		return err
 	}
-	c.Cursor, c.Limit, c.Format = r.query.Get("cursor"), int(limit), []string{"none", "json"}[values]
+	c.Cursor = r.query.Get("cursor")
+	c.Limit = int(limit)
+	c.Format = "none"
+	if values == 1 {
+		c.Format = "json"
+	}
 	page, err := c.list()
 	if err != nil {
 		return err
@@ -97,7 +104,8 @@ func (h *handler) getEntry(w http.ResponseWriter, r *request) error {
 		return err
 	}
 	consistency := cmp.Or(r.query.Get("consistency"), "eventual")
-	if c.Linearizable = consistency == "linearizable"; !c.Linearizable && consistency != "eventual" {
+	c.Linearizable = consistency == "linearizable"
+	if !c.Linearizable && consistency != "eventual" {
 		return invalid("invalid consistency %.40q: must be eventual or linearizable", consistency)
 	}
 	if h.hideValues && r.Method == http.MethodHead {
@@ -118,9 +126,11 @@ func (h *handler) getEntry(w http.ResponseWriter, r *request) error {
 		w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
-	body, contentType := []byte(e.Value), "application/json"
+	body := []byte(e.Value)
+	contentType := "application/json"
 	if e.Stored != nil {
-		body, contentType = e.Stored, "application/octet-stream"
+		body = e.Stored
+		contentType = "application/octet-stream"
 	}
 	header.Set("Content-Type", contentType)
 	if body != nil {
@@ -142,7 +152,8 @@ func (h *handler) setEntry(w http.ResponseWriter, r *request) error {
 	if r.query.Has("ttl_ms") {
 		c.TTL = &ttl
 	}
-	if c.Value, err = io.ReadAll(r.Body); err != nil {
+	c.Value, err = io.ReadAll(r.Body)
+	if err != nil {
 		return err
 	}
 	out, err := c.set()
@@ -173,7 +184,8 @@ func (h *handler) expireEntry(_ http.ResponseWriter, r *request) error {
 		TTL json.RawMessage `json:"ttl_ms"`
 	}
 	c, err := h.newCall(r, key)
-	if err := cmp.Or(err, readJSON(r, &body)); err != nil {
+	bodyErr := readJSON(r, &body)
+	if err := cmp.Or(err, bodyErr); err != nil {
 		return err
 	}
 	ttl, _ := strconv.ParseInt(string(body.TTL), 10, 64)

@@ -186,7 +186,8 @@ func (h *handler) recoverPanic(w http.ResponseWriter) {
 func hasUncleanSegment(path string) bool {
 	parts := strings.Split(strings.TrimPrefix(path, "/"), "/")
 	for i, part := range parts {
-		if part == "." || part == ".." || part == "" && i < len(parts)-1 {
+		isEmpty := part == "" && i < len(parts)-1 // a trailing slash is clean
+		if isEmpty || part == "." || part == ".." {
 			return true
 		}
 	}
@@ -307,7 +308,8 @@ func (h *handler) check(rt route, r *request) (err error) {
 		if err := h.checkOrigin(r); err != nil {
 			return err
 		}
-		if r.actor, r.role, err = h.authorize(r.Request, rt.role); err != nil {
+		r.actor, r.role, err = h.authorize(r.Request, rt.role)
+		if err != nil {
 			return err
 		}
 	}
@@ -317,7 +319,8 @@ func (h *handler) check(rt route, r *request) (err error) {
 	if rt.timeout > 0 && r.ContentLength != 0 {
 		return invalid("this endpoint does not accept a request body")
 	}
-	if r.query, err = url.ParseQuery(r.URL.RawQuery); err != nil {
+	r.query, err = url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
 		return invalid("parsing query %.80q: %v", r.URL.RawQuery, err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.query)) {
@@ -344,7 +347,7 @@ func (h *handler) reserve(r *request, weight int64) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 	defer cancel()
-	if h.inFlight.Acquire(ctx, weight) != nil {
+	if err := h.inFlight.Acquire(ctx, weight); err != nil {
 		return problem{
 			Status: http.StatusServiceUnavailable,
 			Detail: "too many large requests in flight: retry later",

@@ -27,7 +27,8 @@ func problemTitle(p monitor.Problem, name func(id string) string) string {
 func (h *handler) headline(leader string, members []monitor.Member,
 	problems []monitor.Problem) (health, text, advice string) {
 	name := displayNames(members)
-	voters, unreachable := 0, []string{}
+	voters := 0
+	unreachable := []string{}
 	for _, m := range members {
 		if m.Role != monitor.RoleNonVoter {
 			voters++
@@ -41,7 +42,9 @@ func (h *handler) headline(leader string, members []monitor.Member,
 		if catalog.SeverityOf(p) == catalog.Advisory {
 			continue
 		}
-		health, text, advice = "warning", problemTitle(p, name), sentence(humanize(p.Text, name))
+		health = "warning"
+		text = problemTitle(p, name)
+		advice = sentence(humanize(p.Text, name))
 		if p.Severe {
 			health = "critical"
 		}

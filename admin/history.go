@@ -83,7 +83,11 @@ func (h *handler) streamEvents(w http.ResponseWriter, r *request, after uint64) 
 		}
 		_ = control.SetWriteDeadline(time.Now().Add(responseTimeout)) // disconnects slow clients
 		found, next, changed := h.manager.Events(after)
-		if err := h.writeEvents(w, found, next); err != nil || control.Flush() != nil {
+		err := h.writeEvents(w, found, next)
+		if err == nil {
+			err = control.Flush()
+		}
+		if err != nil {
 			return nil // the client has disconnected
 		}
 		after = next
@@ -159,15 +163,20 @@ func (h *handler) series(w http.ResponseWriter, r *request) error {
 		return invalid("invalid range [%d, %d] with step %ds: start must not be after end, and at most %d steps are "+
 			"allowed", from, to, step, maxPoints)
 	}
-	all, scope := []openapi.Series{}, openapi.Unescape(r.query.Get("scope"))
+	all := []openapi.Series{}
+	scope := openapi.Unescape(r.query.Get("scope"))
 	for _, s := range h.manager.History(time.Unix(from, 0), time.Unix(to, 0), time.Duration(step)*time.Second) {
-		if r.query.Has("name") && r.query.Get("name") != s.Stat || r.query.Has("scope") && scope != s.Scope {
+		matchesName := !r.query.Has("name") || r.query.Get("name") == s.Stat
+		matchesScope := !r.query.Has("scope") || scope == s.Scope
+		if !matchesName || !matchesScope {
 			continue
 		}
 		out := openapi.Series{Name: s.Stat, Scope: openapi.Escape(s.Scope)}
 		for _, p := range s.Points {
 			out.Timestamps = append(out.Timestamps, p.At.Unix())
-			out.Min, out.Mean, out.Max = append(out.Min, p.Min), append(out.Mean, p.Mean), append(out.Max, p.Max)
+			out.Min = append(out.Min, p.Min)
+			out.Mean = append(out.Mean, p.Mean)
+			out.Max = append(out.Max, p.Max)
 		}
 		all = append(all, out)
 	}

@@ -124,11 +124,11 @@ func (h *handler) configure(_ http.ResponseWriter, r *request) error {
 		details["ttl_ms"] = fmt.Sprint(*o.TTL)
 		opts = append(opts, imdgo.TTL(time.Duration(*o.TTL)*time.Millisecond))
 	}
-	err := errors.Join(limit("max_entries", o.MaxEntries, math.MaxInt, func(n int64) imdgo.MapOption {
-		return imdgo.MaxEntries(n)
-	}),
-		limit("max_bytes", o.MaxBytes, math.MaxInt64, func(n int64) imdgo.MapOption { return imdgo.MaxBytes(n) }))
-	if err != nil {
+	maxEntries := func(n int64) imdgo.MapOption { return imdgo.MaxEntries(n) }
+	maxBytes := func(n int64) imdgo.MapOption { return imdgo.MaxBytes(n) }
+	entriesErr := limit("max_entries", o.MaxEntries, math.MaxInt, maxEntries)
+	bytesErr := limit("max_bytes", o.MaxBytes, math.MaxInt64, maxBytes)
+	if err := errors.Join(entriesErr, bytesErr); err != nil {
 		return err
 	}
 	if o.Policy != nil {
@@ -142,7 +142,7 @@ func (h *handler) configure(_ http.ResponseWriter, r *request) error {
 	if len(opts) == 0 {
 		return invalid("no option to change: specify at least one of ttl_ms, max_entries, max_bytes and policy")
 	}
-	err = h.override(r, opts...)
+	err := h.override(r, opts...)
 	return h.audit(r, err, "map_configured", "operator changed map options", details)
 }
 
@@ -162,9 +162,12 @@ func (h *handler) override(r *request, opts ...imdgo.MapOption) error {
 const confirmHeader = "X-Imdgo-Confirm"
 
 func (h *handler) clear(_ http.ResponseWriter, r *request) error {
-	confirmed, name := r.Header.Get(confirmHeader), r.PathValue("map")
+	confirmed := r.Header.Get(confirmHeader)
+	name := r.PathValue("map")
 	// Browsers must percent-encode some names to send them in a header.
-	if unescaped, err := url.PathUnescape(confirmed); confirmed != name && (err != nil || unescaped != name) {
+	unescaped, err := url.PathUnescape(confirmed)
+	isConfirmed := confirmed == name || (err == nil && unescaped == name)
+	if !isConfirmed {
 		return problem{
 			Status: http.StatusBadRequest,
 			Type:   "imdgo:confirmation-required",

@@ -24,8 +24,8 @@ func (h *handler) metrics(w http.ResponseWriter, _ *request) error {
 
 // appendMetric appends a metric. See https://prometheus.io/docs/instrumenting/exposition_formats.
 func appendMetric(b []byte, m monitor.Metric) []byte {
-	b = append(b, "# HELP "+m.Name+" "+strings.NewReplacer(`\`, `\\`, "\n", `\n`).Replace(m.Help)+"\n# TYPE "+m.Name+
-		" "+m.Type.String()+"\n"...)
+	b = append(b, "# HELP "+m.Name+" "+helpEscaper.Replace(m.Help)+"\n"...)
+	b = append(b, "# TYPE "+m.Name+" "+m.Type.String()+"\n"...)
 	for _, s := range m.Samples {
 		if m.Type != monitor.Histogram {
 			b = appendSample(b, m.Name, s.Labels, "", s.Value)
@@ -41,6 +41,9 @@ func appendMetric(b []byte, m monitor.Metric) []byte {
 	}
 	return b
 }
+
+// helpEscaper escapes help texts.
+var helpEscaper = strings.NewReplacer(`\`, `\\`, "\n", `\n`)
 
 // labelEscaper escapes label values.
 var labelEscaper = strings.NewReplacer(`\`, `\\`, "\n", `\n`, `"`, `\"`)
@@ -82,7 +85,8 @@ type statusWriter struct {
 
 // WriteHeader implements http.ResponseWriter.
 func (w *statusWriter) WriteHeader(status int) {
-	w.status, w.written = status, true
+	w.status = status
+	w.written = true
 	w.ResponseWriter.WriteHeader(status)
 }
 

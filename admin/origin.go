@@ -22,15 +22,17 @@ func (h *handler) checkOrigin(r *request) error {
 	// WithHosts.
 	_, origin, _ := strings.Cut(r.Header.Get("Origin"), "://")
 	isProxied := site == "" && h.isAllowedHost(origin)
-	if site == "cross-site" || r.isWrite && !isProxied && crossOriginProtection.Check(r.Request) != nil {
+	isForgedWrite := r.isWrite && !isProxied && crossOriginProtection.Check(r.Request) != nil
+	if site == "cross-site" || isForgedWrite {
 		return problem{
 			Status: http.StatusForbidden,
 			Detail: "cross-site request rejected: if a proxy serves the console, make it " +
 				"forward the Host header, or add the host to WithHosts",
 		}
 	}
-	if h.tokens == nil && !hasCertificate(r.Request) && arrivedOnLoopback(r.Request) && !h.isTrustedHost(r.Host) &&
-		!h.isAllowedHost(r.Host) {
+	isUnauthenticated := h.tokens == nil && !hasCertificate(r.Request)
+	isKnownHost := h.isTrustedHost(r.Host) || h.isAllowedHost(r.Host)
+	if isUnauthenticated && arrivedOnLoopback(r.Request) && !isKnownHost {
 		return problem{
 			Status: http.StatusForbidden,
 			Detail: fmt.Sprintf("host %.80q is not allowed without authentication: if a proxy "+

@@ -20,9 +20,11 @@ func (h *handler) probe(check func(context.Context) error) func(http.ResponseWri
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), probeTimeout)
 		defer cancel()
-		status, reason := http.StatusOK, ""
+		status := http.StatusOK
+		reason := ""
 		if err := check(ctx); err != nil {
-			status, reason = http.StatusServiceUnavailable, err.Error()
+			status = http.StatusServiceUnavailable
+			reason = err.Error()
 		}
 		if format == "json" {
 			w.Header().Set("Content-Type", "application/json")

@@ -72,12 +72,14 @@ func toProblem(err error, isWrite bool) problem {
 	p := problem{Status: http.StatusInternalServerError, Type: "about:blank", Detail: err.Error()}
 	var tooLarge *http.MaxBytesError
 	if errors.As(err, &tooLarge) {
-		p.Status, p.Type, p.Detail = http.StatusRequestEntityTooLarge, "imdgo:too-large",
-			fmt.Sprintf("request body exceeds %d bytes", tooLarge.Limit)
+		p.Status = http.StatusRequestEntityTooLarge
+		p.Type = "imdgo:too-large"
+		p.Detail = fmt.Sprintf("request body exceeds %d bytes", tooLarge.Limit)
 	} else if !errors.As(err, &p) {
 		for _, k := range errorStatuses {
 			if errors.Is(err, k.err) {
-				p.Status, p.Type = k.status, "imdgo:"+k.name
+				p.Status = k.status
+				p.Type = "imdgo:" + k.name
 				break
 			}
 		}

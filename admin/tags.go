@@ -32,7 +32,8 @@ func (h *handler) postTags(w http.ResponseWriter, r *request) error {
 	if len(tags) == 0 {
 		return invalid("tags and tags_base64 are both empty")
 	}
-	if applied, err := h.invalidateTags(w, r, tags); !applied {
+	applied, err := h.invalidateTags(w, r, tags)
+	if !applied {
 		return err
 	}
 	return writeJSON(w, openapi.Outcome{Applied: "yes"})
@@ -53,8 +54,11 @@ func (h *handler) invalidateTags(w http.ResponseWriter, r *request, tags []strin
 	if !applied {
 		details["outcome"] = "pending"
 	}
-	if err := h.audit(r, err, "tags_invalidated", "invalidated tags", details); err != nil || applied {
-		return err == nil, err
+	if err := h.audit(r, err, "tags_invalidated", "invalidated tags", details); err != nil {
+		return false, err
+	}
+	if applied {
+		return true, nil
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusAccepted)

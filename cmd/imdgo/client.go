@@ -91,7 +91,8 @@ func (c *cli) defineFlags(f *flag.FlagSet, name string) {
 func (c *cli) parseTTL(s string) error {
 	d, _ := time.ParseDuration(s)
 	ms := d.Milliseconds()
-	if c.entry.TTL = &ms; ms < 1 && s != "none" {
+	c.entry.TTL = &ms
+	if ms < 1 && s != "none" {
 		return fmt.Errorf("invalid TTL %q: use a duration such as 90s or 5m, or none", s)
 	}
 	return nil
@@ -169,7 +170,8 @@ func (c *cli) baseURL() string {
 	}
 	host, port, err := net.SplitHostPort(c.addr)
 	if err != nil {
-		host, port = strings.Trim(c.addr, "[]"), "6801"
+		host = strings.Trim(c.addr, "[]")
+		port = "6801"
 	}
 	scheme := "http://"
 	if os.Getenv("IMDGO_CA") != "" || os.Getenv("IMDGO_CERT") != "" {
@@ -209,7 +211,8 @@ func (c *cli) send(r request) (*http.Response, error) {
 		out.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	}
 	client := *c.http
-	if client.Timeout = readTimeout; r.isWrite {
+	client.Timeout = readTimeout
+	if r.isWrite {
 		client.Timeout = writeTimeout
 	}
 	if r.stream {
@@ -225,7 +228,8 @@ func (c *cli) send(r request) (*http.Response, error) {
 	defer resp.Body.Close()
 	p := &problem{Status: resp.StatusCode}
 	err = json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(p)
-	if err != nil || p.Detail == "" || r.isWrite && p.Applied == "" {
+	isComplete := p.Detail != "" && (!r.isWrite || p.Applied != "")
+	if err != nil || !isComplete {
 		return nil, c.proxyError(r, resp)
 	}
 	return nil, p
@@ -273,7 +277,8 @@ func newClient() (*http.Client, error) {
 		if err != nil {
 			return nil, fmt.Errorf("reading IMDGO_CA: %w", err)
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, fmt.Errorf("IMDGO_CA: %s contains no certificate", file)
 		}
 	}
@@ -309,12 +314,18 @@ func (c *cli) do(r request, result any) error {
 		return c.unreachableError(r, err, true)
 	}
 	var fields map[string]json.RawMessage
-	if json.Unmarshal(b, &fields) != nil || fields[r.wantField] == nil {
+	if err := json.Unmarshal(b, &fields); err != nil || fields[r.wantField] == nil {
 		return c.proxyError(r, resp)
 	}
 	applied := string(fields[r.wantField])
-	acknowledged := applied == `"yes"` || r.mayBePending && applied == `"pending"`
-	if r.isWrite && !acknowledged || result != nil && json.Unmarshal(b, result) != nil {
+	acknowledged := applied == `"yes"` || (r.mayBePending && applied == `"pending"`)
+	if r.isWrite && !acknowledged {
+		return c.proxyError(r, resp)
+	}
+	if result == nil {
+		return nil
+	}
+	if err := json.Unmarshal(b, result); err != nil {
 		return c.proxyError(r, resp)
 	}
 	return nil

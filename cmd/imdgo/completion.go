@@ -13,7 +13,8 @@ func (c *cli) completion(args []string) error {
 		fish = append(fish, fmt.Sprintf("complete -c imdgo -n __fish_use_subcommand -f -a %s -d '%s'", v.name,
 			strings.ReplaceAll(v.help, "'", `\'`)))
 	}
-	all, script := strings.Join(names, " "), ""
+	all := strings.Join(names, " ")
+	script := ""
 	switch args[0] {
 	case "bash":
 		script = fmt.Sprintf("# In ~/.bashrc: source <(imdgo completion bash)\n_imdgo() { [ \"$COMP_CWORD\" = 1 ] && "+

@@ -25,8 +25,10 @@ func mapSegment(name string) string {
 // call sends an entry request with the command's flags. key is in the escaped form that the user typed.
 // result must be nil for a write.
 func (c *cli) call(action, key string, result any) error {
-	call, encoded := c.entry, base64.RawURLEncoding.EncodeToString([]byte(openapi.Unescape(key)))
-	call.KeyBase64, call.Search = &encoded, true
+	call := c.entry
+	encoded := base64.RawURLEncoding.EncodeToString([]byte(openapi.Unescape(key)))
+	call.KeyBase64 = &encoded
+	call.Search = true
 	body, err := json.Marshal(call)
 	if err != nil {
 		return err
@@ -55,6 +57,7 @@ func (c *cli) get(args []string) error {
 	return c.show(e, func(to printer) {
 		var text string
 		var binary struct{ Base64 []byte }
+		isText := json.Unmarshal(e.Value, &text) == nil
 		_ = json.Unmarshal(e.Value, &binary)
 		reencoded, _ := json.Marshal(map[string][]byte{"base64": binary.Base64})
 		switch {
@@ -62,7 +65,7 @@ func (c *cli) get(args []string) error {
 			to.write(e.Stored)
 		case !to.isTerminal && bytes.Equal(reencoded, e.Value) && !utf8.Valid(binary.Base64):
 			to.write(binary.Base64)
-		case !to.isTerminal && e.Raw && json.Unmarshal(e.Value, &text) == nil:
+		case !to.isTerminal && e.Raw && isText:
 			to.write([]byte(text))
 		default:
 			to.printf("%s\n", []byte(e.Value))
@@ -89,13 +92,25 @@ func (c *cli) readStdin() ([]byte, error) {
 	}
 }
 
-func (c *cli) set(args []string) (err error) {
+// input returns the value of "imdgo set KEY [VALUE]".
+func (c *cli) input(args []string) ([]byte, error) {
 	if len(args) == 2 && args[1] != "-" {
-		c.entry.Input = []byte(args[1])
-	} else if c.entry.Input, err = c.readStdin(); err != nil {
-		return fmt.Errorf("reading the value from standard input: %w", err)
-	} else if len(c.entry.Input) == 0 { // the previous command in the pipeline may have failed
-		return usageError{errors.New(`standard input is empty; for an empty value, pass ""`)}
+		return []byte(args[1]), nil
+	}
+	value, err := c.readStdin()
+	if err != nil {
+		return nil, fmt.Errorf("reading the value from standard input: %w", err)
+	}
+	if len(value) == 0 { // the previous command in the pipeline may have failed
+		return nil, usageError{errors.New(`standard input is empty; for an empty value, pass ""`)}
+	}
+	return value, nil
+}
+
+func (c *cli) set(args []string) (err error) {
+	c.entry.Input, err = c.input(args)
+	if err != nil {
+		return err
 	}
 	if c.text && utf8.Valid(c.entry.Input) {
 		c.entry.Value, _ = json.Marshal(string(c.entry.Input)) // marshaling a string cannot fail
@@ -112,7 +127,8 @@ func (c *cli) del(keys []string) (result error) {
 	}
 	for i, key := range keys {
 		var p *problem
-		switch err := c.call("delete", key, nil); {
+		err := c.call("delete", key, nil)
+		switch {
 		case errors.As(err, &p) && p.exitCode() == exitNotFound:
 			result = exitError(c.report("del", err))
 		case err != nil && i > 0:
@@ -158,7 +174,8 @@ func (c *cli) invalidate(tags []string) error {
 // clear deletes all entries of a map. Unlike other commands, it does not treat an empty name as the default
 // map, because the name may come from an unset shell variable.
 func (c *cli) clear(args []string) error {
-	names := slices.Compact(slices.DeleteFunc(append(args, c.mapName), func(name string) bool { return name == "" }))
+	names := slices.DeleteFunc(append(args, c.mapName), func(name string) bool { return name == "" })
+	names = slices.Compact(names)
 	if c.defaultMap {
 		names = append(names, "")
 	}
@@ -201,7 +218,8 @@ func (c *cli) keys([]string) error {
 		return usageError{fmt.Errorf("-limit %d: must be at least 1", c.limit)}
 	}
 	for found := 0; c.all || found < c.limit; {
-		if c.entry.Limit = manage.MaxScan; !c.all {
+		c.entry.Limit = manage.MaxScan
+		if !c.all {
 			c.entry.Limit = min(c.limit-found, manage.MaxScan)
 		}
 		var page openapi.Page
@@ -209,14 +227,13 @@ func (c *cli) keys([]string) error {
 			return err
 		}
 		for _, e := range page.Entries {
-			if err := c.show(e, func(to printer) {
-				to.writeKey(cmp.Or(e.KeyEscaped, e.Key),
-					c.nulTerminated)
-			}); err != nil {
+			key := cmp.Or(e.KeyEscaped, e.Key)
+			if err := c.show(e, func(to printer) { to.writeKey(key, c.nulTerminated) }); err != nil {
 				return err
 			}
 		}
-		if found += len(page.Entries); page.Done {
+		found += len(page.Entries)
+		if page.Done {
 			if found == 0 && c.mapName == "" {
 				c.stderr.printf("No matching keys in the default map. Use -m for another map; see imdgo maps.\n")
 			}

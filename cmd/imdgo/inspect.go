@@ -44,7 +44,8 @@ func printTable(to printer, head string, rows func(row func(cells ...any))) {
 
 // fetchCluster returns the cluster's status and members.
 func (c *cli) fetchCluster() (s openapi.Status, all memberList, err error) {
-	if err = c.fetch("/v1/status", "headline", &s); err == nil {
+	err = c.fetch("/v1/status", "headline", &s)
+	if err == nil {
 		all, err = c.fetchMembers()
 	}
 	return s, all, err
@@ -140,7 +141,8 @@ func printMaps(to printer, all []openapi.Map) {
 	printTable(to, "MAP|KEY TYPE|ENTRIES|SIZE|EXPIRY|LIMIT|WHEN FULL|HIT RATIO|EVICTED|EXPIRED",
 		func(row func(...any)) {
 			for _, m := range all {
-				name, ratio := cmp.Or(m.NameEscaped, m.Name, "(default)"), "-"
+				name := cmp.Or(m.NameEscaped, m.Name, "(default)")
+				ratio := "-"
 				if m.Partitioned {
 					name += " (partitioned)"
 				}
@@ -218,7 +220,8 @@ func (c *cli) events([]string) error {
 	if err != nil {
 		return err
 	}
-	recent.Events = slices.DeleteFunc(recent.Events[max(0, len(recent.Events)-max(c.limit, 0)):],
+	first := max(0, len(recent.Events)-max(c.limit, 0))
+	recent.Events = slices.DeleteFunc(recent.Events[first:],
 		func(e openapi.Event) bool { return c.since != 0 && s.Time.Sub(e.Time) > c.since })
 	if !c.follow {
 		return c.show(recent, func(to printer) { printEvents(to, all, recent.Events...) })
@@ -262,13 +265,20 @@ func (c *cli) followEvents(after *string, show func(openapi.Event) error) error 
 	if !strings.HasPrefix(resp.Header.Get("Content-Type"), r.header["Accept"]) {
 		return c.proxyError(r, resp)
 	}
-	lines, received := bufio.NewScanner(resp.Body), false
+	lines := bufio.NewScanner(resp.Body)
 	lines.Buffer(nil, 1<<20)
-	for ; lines.Scan(); received = true {
-		var e openapi.Event
-		if field, data, _ := strings.Cut(lines.Text(), ": "); field == "id" {
+	received := false
+	for lines.Scan() {
+		received = true
+		field, data, _ := strings.Cut(lines.Text(), ": ")
+		switch field {
+		case "id":
 			*after = data
-		} else if field == "data" && json.Unmarshal([]byte(data), &e) == nil {
+		case "data":
+			var e openapi.Event
+			if err := json.Unmarshal([]byte(data), &e); err != nil {
+				continue
+			}
 			if err := show(e); err != nil {
 				return err
 			}

@@ -35,7 +35,9 @@ func (r memberList) name(id string) string {
 func (r memberList) find(name string) (string, error) {
 	var ids, addresses, names []string
 	for _, m := range r.Members {
-		ids, addresses, names = append(ids, m.NodeID), append(addresses, m.Address), append(names, m.Name)
+		ids = append(ids, m.NodeID)
+		addresses = append(addresses, m.Address)
+		names = append(names, m.Name)
 	}
 	found := discovery.Find(ids, addresses, name)
 	if len(found) != 1 {

@@ -70,9 +70,12 @@ func (p printer) write(data []byte) error {
 // mistaken for an escaped key or contain control characters (with zero, only NUL): a newline would split
 // the key, and the output of a pipeline often ends up on a terminal.
 func (p printer) writeKey(shown string, zero bool) {
-	key, end, isUnsafe := openapi.Unescape(shown), "\n", unicode.IsControl
+	key := openapi.Unescape(shown)
+	end := "\n"
+	isUnsafe := unicode.IsControl
 	if zero {
-		end, isUnsafe = "\x00", func(r rune) bool { return r == 0 }
+		end = "\x00"
+		isUnsafe = func(r rune) bool { return r == 0 }
 	}
 	if p.isTerminal || strings.ContainsFunc(key, isUnsafe) || openapi.Unescape(key) != key {
 		key = shown
@@ -85,12 +88,14 @@ func (p printer) writeKey(shown string, zero bool) {
 func (c *cli) show(result any, text func(to printer)) error {
 	var b bytes.Buffer
 	to := printer{&b, c.stdout.isTerminal}
-	if !c.json {
-		text(to)
-	} else if line, err := json.Marshal(result); err != nil {
-		return err
-	} else {
+	if c.json {
+		line, err := json.Marshal(result)
+		if err != nil {
+			return err
+		}
 		to.printf("%s\n", line)
+	} else {
+		text(to)
 	}
 	_, err := b.WriteTo(c.stdout.out)
 	return err

@@ -27,7 +27,8 @@ func (c *cli) top([]string) error {
 	}
 	for n := 1; ; n++ {
 		p, err := c.fetchFrame()
-		if err != nil && (n == 1 || n == c.frames || c.ctx.Err() != nil) {
+		mayRetry := n > 1 && n != c.frames && c.ctx.Err() == nil
+		if err != nil && !mayRetry {
 			return err
 		}
 		if c.stdout.isTerminal {
@@ -55,10 +56,12 @@ type frame struct {
 }
 
 func (c *cli) fetchFrame() (p frame, err error) {
-	if p.Status, p.memberList, err = c.fetchCluster(); err == nil {
+	p.Status, p.memberList, err = c.fetchCluster()
+	if err == nil {
 		p.mapList, err = c.largestMaps()
 	}
-	if now := p.Status.Time; err == nil {
+	if err == nil {
+		now := p.Status.Time
 		path := fmt.Sprintf("/v1/series?from=%d&to=%d&step=1&scope=", now.Add(-topWindow).Unix(), now.Unix())
 		err = c.fetch(path, "series", &p)
 	}

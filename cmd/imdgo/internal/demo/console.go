@@ -80,14 +80,17 @@ func supervise(ctx context.Context, out io.Writer, args []string) {
 	var err error
 	for err == nil {
 		var cmd *exec.Cmd
-		if cmd, err = childCommand(args); err != nil {
+		cmd, err = childCommand(args)
+		if err != nil {
 			break
 		}
 		var in io.WriteCloser
-		if in, err = cmd.StdinPipe(); err != nil {
+		in, err = cmd.StdinPipe()
+		if err != nil {
 			break
 		}
-		if err = cmd.Start(); err != nil {
+		err = cmd.Start()
+		if err != nil {
 			break
 		}
 		fmt.Fprintf(out, "%s is process %d, with a console at http://%s\n", args[1], cmd.Process.Pid, args[2])
@@ -96,8 +99,9 @@ func supervise(ctx context.Context, out io.Writer, args []string) {
 		select {
 		case <-ctx.Done():
 			_ = in.Close() // makes the process exit
-			defer time.AfterFunc(stopTimeout, func() { _ = cmd.Process.Kill() }).Stop()
+			kill := time.AfterFunc(stopTimeout, func() { _ = cmd.Process.Kill() })
 			<-done
+			kill.Stop()
 			return
 		case reason := <-done:
 			fmt.Fprintf(out, "%s exited (%v). It restarts in %v.\n", args[1], reason, restartDelay)

@@ -55,7 +55,8 @@ func Run() {
 func (d *demo) check(ok bool, format string, args ...any) {
 	mark := "✓"
 	if !ok {
-		mark, d.failed = "✗ FALSE:", true
+		mark = "✗ FALSE:"
+		d.failed = true
 	}
 	fmt.Fprintf(d.out, " %s %s\n", mark, fmt.Sprintf(format, args...))
 }
@@ -82,7 +83,10 @@ func (d *demo) call(p *process, method string, args, result any) {
 func (d *demo) draw(label string, sample func() float64, work func()) {
 	const width = 55
 	done := make(chan struct{})
-	go func() { defer close(done); work() }()
+	go func() {
+		defer close(done)
+		work()
+	}()
 	ticker := time.NewTicker(100 * time.Millisecond)
 	defer ticker.Stop()
 	fmt.Fprintf(d.out, "   %-15s ", label)
@@ -121,7 +125,8 @@ func newProgressWriter(out io.Writer) *progressWriter {
 func (s *progressWriter) dot() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.dots++; s.dots == 1 {
+	s.dots++
+	if s.dots == 1 {
 		fmt.Fprint(s.out, "   ")
 	}
 	fmt.Fprint(s.out, ".")

@@ -16,7 +16,8 @@ func (d *demo) partition() {
 		keys[i] = fmt.Sprint("partitioned ", i)
 	}
 	fmt.Fprintf(d.out, "\n6. %d entries are partitioned across the nodes, with two replicas each.\n", count)
-	writer, victim := d.nodes[0], d.nodes[1]
+	writer := d.nodes[0]
+	victim := d.nodes[1]
 	d.call(writer, "SetPartitioned", keys[:count], new(time.Duration))
 	d.waitReady()
 	d.drawReplicas(writer)
@@ -36,13 +37,16 @@ func (d *demo) partition() {
 func (d *demo) drawReplicas(p *process) {
 	var partitions []monitor.Partition
 	incomplete := func(q monitor.Partition) bool { return len(q.Replicas) < 2 }
-	for start := time.Now(); len(partitions) == 0 || slices.ContainsFunc(partitions, incomplete) &&
-		time.Since(start) < checkTimeout; time.Sleep(pollInterval) {
+	start := time.Now()
+	for len(partitions) == 0 || (slices.ContainsFunc(partitions, incomplete) && time.Since(start) < checkTimeout) {
 		partitions = nil
 		d.call(p, "Partitions", 0, &partitions)
+		time.Sleep(pollInterval)
 	}
 	for _, n := range d.nodes {
-		id, held, row := d.stats(n).NodeID, 0, ""
+		id := d.stats(n).NodeID
+		held := 0
+		row := ""
 		for _, q := range partitions {
 			if slices.Contains(q.Replicas, id) {
 				held++

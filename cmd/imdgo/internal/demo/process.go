@@ -34,7 +34,8 @@ func childCommand(args []string) (*exec.Cmd, error) {
 }
 
 func (p *process) start() (err error) {
-	if p.cmd, err = childCommand(p.args); err != nil {
+	p.cmd, err = childCommand(p.args)
+	if err != nil {
 		return err
 	}
 	p.cmd.Stderr = &p.log
@@ -54,7 +55,8 @@ func freeAddrs(n int) (addrs []string, err error) {
 	for tries := 100; len(addrs) < n && tries > 0; tries-- {
 		addr := fmt.Sprintf("127.0.0.1:%d", 15_000+random.IntN(15_000))
 		var listener net.Listener
-		if listener, err = net.Listen("tcp", addr); err == nil {
+		listener, err = net.Listen("tcp", addr)
+		if err == nil {
 			defer listener.Close()
 			addrs = append(addrs, addr)
 		}

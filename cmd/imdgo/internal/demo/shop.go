@@ -114,13 +114,14 @@ func runWorkload(ctx context.Context, cache *imdgo.Cache) error {
 	if err != nil {
 		return err
 	}
-	users, page := []string{"Ada Okafor", "Bob Lindqvist", "Chiara Moretti", "Dev Raman", "Eun-ji Park"},
-		strings.Repeat("<li>Kettle</li>", 150)
+	users := []string{"Ada Okafor", "Bob Lindqvist", "Chiara Moretti", "Dev Raman", "Eun-ji Park"}
+	page := strings.Repeat("<li>Kettle</li>", 150)
 	const step = 20 * time.Millisecond
-	for tick := time.NewTicker(step); ; {
+	tick := time.NewTicker(step)
+	defer tick.Stop()
+	for {
 		select {
 		case <-ctx.Done():
-			tick.Stop()
 			return nil
 		case <-tick.C:
 		}

@@ -53,7 +53,7 @@ func (d *demo) waitReady() {
 
 // leader waits until the nodes agree that one of them is the leader, and returns it.
 func (d *demo) leader(nodes []*process) *process {
-	for ; ; time.Sleep(pollInterval) {
+	for {
 		var leader *process
 		reportedLeaders := make(map[string]bool)
 		for _, p := range nodes {
@@ -66,6 +66,7 @@ func (d *demo) leader(nodes []*process) *process {
 		if leader != nil && len(reportedLeaders) == 1 {
 			return leader
 		}
+		time.Sleep(pollInterval)
 	}
 }
 
@@ -111,7 +112,9 @@ func (d *demo) verify() (readLatency time.Duration) {
 		keys[i] = keyOf(int64(i + 1))
 	}
 	d.waitReady()
-	minCorrect, first, last := len(keys), imdgo.Version(math.MaxUint64), imdgo.Version(0)
+	minCorrect := len(keys)
+	first := imdgo.Version(math.MaxUint64)
+	last := imdgo.Version(0)
 	for _, p := range d.nodes {
 		var found ReadResult
 		d.call(p, "Read", keys, &found)
@@ -121,7 +124,8 @@ func (d *demo) verify() (readLatency time.Duration) {
 			if e.Value == valueOf(key) {
 				correct++
 			}
-			first, last = min(first, e.Version), max(last, e.Version)
+			first = min(first, e.Version)
+			last = max(last, e.Version)
 		}
 		minCorrect = min(minCorrect, correct)
 	}
@@ -143,12 +147,14 @@ func (d *demo) failOver() {
 	var writers sync.WaitGroup
 	for _, p := range others {
 		writers.Go(func() {
-			for ; !stop.Load(); time.Sleep(5 * time.Millisecond) {
+			for !stop.Load() {
 				d.write(p)
+				time.Sleep(5 * time.Millisecond)
 			}
 		})
 	}
-	before, peak := d.acked.Load(), int64(1)
+	before := d.acked.Load()
+	peak := int64(1)
 	rate := func() float64 { // writes since the last column, relative to the peak
 		n := d.acked.Load() - before
 		before += n
@@ -158,7 +164,8 @@ func (d *demo) failOver() {
 
 	d.draw("writes", rate, func() { time.Sleep(phase) })
 	victim.kill()
-	start, outage := time.Now(), time.Duration(0)
+	start := time.Now()
+	var outage time.Duration
 	d.draw(victim.name+" is dead", rate, func() {
 		d.write(others[0])
 		outage = time.Since(start)
@@ -206,8 +213,9 @@ func (d *demo) expire() {
 	var nodesWithKey atomic.Int64
 	nodesWithKey.Store(int64(len(d.nodes)))
 	d.draw("nodes with key", func() float64 { return float64(nodesWithKey.Load()) / float64(len(d.nodes)) }, func() {
-		for ; nodesWithKey.Load() > 0 && time.Since(start) < checkTimeout; time.Sleep(pollInterval) {
+		for nodesWithKey.Load() > 0 && time.Since(start) < checkTimeout {
 			nodesWithKey.Store(int64(countHits()))
+			time.Sleep(pollInterval)
 		}
 	})
 	d.check(nodesWithKey.Load() == 0, "%v after the write, no node returns the entry.",
@@ -222,7 +230,8 @@ func (d *demo) fill() {
 		memoryBudget>>20)
 	var next, used atomic.Int64
 	var mu sync.Mutex // guards overBudget and peak
-	overBudget, peak := 0, int64(0)
+	overBudget := 0
+	peak := int64(0)
 	write := func(p *process, number int64) {
 		d.call(p, "Set", Write{Key: fmt.Sprint("large ", number), Value: strings.Repeat("x", size)}, new(time.Duration))
 		s := d.stats(p)
@@ -253,15 +262,19 @@ func (d *demo) fill() {
 // compare compares the nodes' state hashes. written is the number of entries written so far.
 func (d *demo) compare(written int) {
 	d.waitReady()
-	indexes, hashes := make(map[uint64]bool), make(map[uint64]bool)
-	for start := time.Now(); len(indexes) != 1 && time.Since(start) < checkTimeout; time.Sleep(pollInterval) {
+	indexes := make(map[uint64]bool)
+	hashes := make(map[uint64]bool)
+	start := time.Now()
+	for len(indexes) != 1 && time.Since(start) < checkTimeout {
 		clear(indexes)
 		clear(hashes)
 		for _, p := range d.nodes {
 			var s State
 			d.call(p, "StateHash", 0, &s)
-			indexes[s.Index], hashes[s.Hash] = true, true
+			indexes[s.Index] = true
+			hashes[s.Hash] = true
 		}
+		time.Sleep(pollInterval)
 	}
 	remaining := d.stats(d.nodes[0]).Entries
 	d.check(len(indexes) == 1 && len(hashes) == 1, "All nodes evicted %d entries and kept the same %d: their "+
