@@ -75,7 +75,9 @@ func (c *Clock) Drift(node string, rate float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	now := c.elapsed()
-	n.base, n.rateSetAt, n.rate = n.at(now), now, rate
+	n.base = n.at(now)
+	n.rateSetAt = now
+	n.rate = rate
 }
 
 // elapsed returns the true time since NewClock.

@@ -58,7 +58,8 @@ func (c *Cluster) waitLeader() (leader *Node, followers []*Node) {
 	// Start with a short timeout, because the leader may change, and raise it in case the links are slow.
 	timeout := time.Second
 	Eventually(c.t, maxWait, func() (err error) {
-		if leader, followers, err = c.findLeader(); err != nil {
+		leader, followers, err = c.findLeader()
+		if err != nil {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -129,7 +130,8 @@ func (c *Cluster) compareReplicas() error {
 	for i, n := range nodes {
 		index, hash := n.Cache.StateHash()
 		if i == 0 {
-			firstIndex, firstHash = index, hash
+			firstIndex = index
+			firstHash = hash
 		}
 		same = same && index == firstIndex && hash == firstHash
 		all += fmt.Sprintf("\n  %s at index %d: %016x", n.Name, index, hash)

@@ -37,7 +37,8 @@ func (n *Net) listen(p *process, address string) (*listener, error) {
 	}
 	l := &listener{network: n, process: p, address: address,
 		backlog: make(chan *conn, maxBacklog), done: make(chan struct{})}
-	n.listeners[address], n.owners[address] = l, p.name
+	n.listeners[address] = l
+	n.owners[address] = p.name
 	p.listeners[l] = true
 	return l, nil
 }

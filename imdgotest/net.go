@@ -85,7 +85,7 @@ func resolve(node, address string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host = node
 	}
 	return net.JoinHostPort(host, port), nil

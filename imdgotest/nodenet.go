@@ -110,7 +110,8 @@ func (n *Net) register(from *process, l *listener, dialing, accepting stream) (*
 	case n.listeners[l.address] != l, l.process.ctx.Err() != nil, len(l.backlog) == cap(l.backlog):
 		return nil, errRefused
 	}
-	local, remote := addr(n.newAddress(from.name)), addr(l.address)
+	local := addr(n.newAddress(from.name))
+	remote := addr(l.address)
 	c := newConn(n, from, dialing, forward, local, remote)
 	c.peer = newConn(n, l.process, accepting, forward.reverse(), remote, local)
 	c.peer.peer = c

@@ -49,7 +49,8 @@ func (q *queue) wait(d *deadline, ready func() (bool, error)) error {
 		if d.passed {
 			return os.ErrDeadlineExceeded
 		}
-		if ok, err := ready(); ok || err != nil {
+		ok, err := ready()
+		if ok || err != nil {
 			return err
 		}
 		q.changed.Wait()
@@ -172,7 +173,8 @@ func (q *queue) fail(err error) {
 	if q.failErr == nil {
 		q.failErr = err
 	}
-	q.chunks, q.size = nil, 0
+	q.chunks = nil
+	q.size = 0
 	q.readDeadline.stop()
 	q.writeDeadline.stop()
 	q.changed.Broadcast()

@@ -29,7 +29,9 @@ func newTopology() *topology {
 
 // heal removes all cuts, but keeps the delays.
 func (t *topology) heal() {
-	t.cuts, t.isolated, t.groups = map[edge]bool{}, map[string]bool{}, nil
+	t.cuts = map[edge]bool{}
+	t.isolated = map[string]bool{}
+	t.groups = nil
 }
 
 // update runs f under the lock, and wakes all goroutines that are waiting for a link.

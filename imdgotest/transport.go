@@ -31,7 +31,8 @@ const streamBuffer = 64 << 10
 type memory struct{}
 
 func (memory) pair() (stream, stream, error) {
-	toAcceptor, toDialer := newQueue(streamBuffer, nil), newQueue(streamBuffer, nil)
+	toAcceptor := newQueue(streamBuffer, nil)
+	toDialer := newQueue(streamBuffer, nil)
 	return &memoryStream{in: toDialer, out: toAcceptor}, &memoryStream{in: toAcceptor, out: toDialer}, nil
 }
 

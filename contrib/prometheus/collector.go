@@ -45,7 +45,8 @@ func convert(m monitor.Metric, s monitor.Sample) prometheus.Metric {
 	var out prometheus.Metric
 	var err error
 	if m.Type == monitor.Histogram {
-		buckets, last := make(map[float64]uint64, len(s.Buckets)), len(s.Buckets)-1
+		buckets := make(map[float64]uint64, len(s.Buckets))
+		last := len(s.Buckets) - 1
 		for _, b := range s.Buckets[:last] { // the last bucket is +Inf
 			buckets[b.UpperBound] = b.Count
 		}

@@ -107,7 +107,8 @@ type stats struct {
 func (h *handler) stats(w http.ResponseWriter, _ *http.Request) {
 	s := stats{Stats: h.cache.Stats(), StoreReads: h.store.reads.Load()}
 	index, hash := h.cache.StateHash()
-	s.StateIndex, s.StateHash = index, fmt.Sprintf("%016x", hash)
+	s.StateIndex = index
+	s.StateHash = fmt.Sprintf("%016x", hash)
 	respond(w, s, nil)
 }
 

@@ -80,7 +80,8 @@ func (s *store) changePrice(ctx context.Context, id string, delta int) (Product,
 		if p.Revision == 0 {
 			return Product{}, errNoProduct
 		}
-		if p.Cents += delta; p.Cents < 0 {
+		p.Cents += delta
+		if p.Cents < 0 {
 			return Product{}, errNegativePrice
 		}
 		p.Revision++
@@ -101,7 +102,8 @@ func (s *store) transact(ctx context.Context, id string, change func(Product) (P
 		if err != nil {
 			return Product{}, err
 		}
-		if p, err = change(p); err != nil {
+		p, err = change(p)
+		if err != nil {
 			return Product{}, err
 		}
 		if err := s.commit(id, changes+1, p); !errors.Is(err, fs.ErrExist) {
