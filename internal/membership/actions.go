@@ -28,13 +28,12 @@ const (
 	maxVoterLag = 500 * time.Millisecond
 )
 
-// parseID returns the incarnation with the given ID, or the zero ID if id is malformed.
-func parseID(id transport.NodeID) lifecycle.ID {
-	return lifecycle.ID{Name: id.Name(), Incarnation: id.Incarnation()}
-}
-
-func serversOf(c lifecycle.Configuration) group.Servers {
-	return group.NewServers(nodeIDs(c.Voters), nodeIDs(c.NonVoters))
+// validOrNone returns id, or "" if it is malformed. The state machine accepts only valid IDs.
+func validOrNone(id transport.NodeID) transport.NodeID {
+	if !id.IsValid() {
+		return ""
+	}
+	return id
 }
 
 func (d *driver) peerOf(h *Header) lifecycle.Peer {
@@ -44,24 +43,17 @@ func (d *driver) peerOf(h *Header) lifecycle.Peer {
 
 func (d *driver) bootstrap(c lifecycle.Configuration) error {
 	d.bootstrapProtocol.Store(uint32(c.Protocol))
-	if err := d.metadata.Bootstrap(serversOf(c)); err != nil {
+	if err := d.metadata.Bootstrap(group.NewServers(c.Voters, c.NonVoters)); err != nil {
 		return fmt.Errorf("bootstrapping cluster: %w", err)
 	}
 	members := slices.Concat(c.Voters, c.NonVoters)
 	d.cfg.Log.Info("bootstrapped cluster", "event", "cluster_bootstrapped", "cluster", d.metadata.Cluster().String(),
-		"members", strings.Join(transport.NodeIDStrings(nodeIDs(members)), " "))
+		"members", strings.Join(transport.NodeIDStrings(members), " "))
 	if len(members) == 1 && d.cfg.HasSeeds {
 		d.cfg.Log.Warn("bootstrapped a single-node cluster although seeds are configured: check WithMembers",
 			"event", "bootstrapped_alone", "seeds", d.cfg.Members)
 	}
 	return nil
-}
-
-func nodeIDs(ids []lifecycle.ID) (all []transport.NodeID) {
-	for _, id := range ids {
-		all = append(all, id.NodeID())
-	}
-	return all
 }
 
 // pollSeeds polls the seeds and the addresses in also. It returns the seeds' addresses too.
@@ -78,11 +70,11 @@ func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
 	for addr, r := range p.responses {
 		peer := d.peerOf(&r.Header)
 		peer.Status, peer.Zone, peer.Protocol = r.Status, r.Zone, r.Protocol
-		peer.Leader, peer.LastLog, peer.KnowsSender = parseID(r.Leader), r.LastLog, r.KnowsSender
+		peer.Leader, peer.LastLog, peer.KnowsSender = validOrNone(r.Leader), r.LastLog, r.KnowsSender
 		peer.Durable, peer.HasNewerData = r.Durable, r.HasNewerReleaseData
 		peer.OutOfService, peer.UncleanRecovery = r.OutOfService, r.UncleanRecovery
 		for _, v := range r.Voters {
-			peer.Voters = append(peer.Voters, parseID(v))
+			peer.Voters = append(peer.Voters, validOrNone(v))
 		}
 		e.Responses = append(e.Responses, lifecycle.Response{Addr: addr, Outcome: lifecycle.Responded, Peer: peer})
 	}
@@ -122,7 +114,7 @@ func failedResponse(addr string, err error) lifecycle.Response {
 	case errors.Is(err, rpc.ErrMoved), errors.Is(err, rpc.ErrSelf), errors.Is(err, rpc.ErrDuplicateAddress):
 		r.Outcome = lifecycle.Taken
 	case isRejected && rejected.Reason == transport.WrongClusterName, errors.As(err, &foreign):
-		r.Outcome, r.Incarnation = lifecycle.Foreign, foreign.incarnation
+		r.Outcome, r.ID = lifecycle.Foreign, foreign.id
 	}
 	return r
 }
@@ -153,7 +145,7 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 	e := d.polled(seeds, p)
 	for _, row := range d.health.Table().Rows {
 		if row.IsVoter() {
-			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: parseID(row.ID()), Addr: row.Address,
+			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: validOrNone(row.ID()), Addr: row.Address,
 				Silence: row.Silence})
 		}
 	}
@@ -189,7 +181,7 @@ func (d *driver) checkSeeds(ctx context.Context) bool {
 func (d *driver) requestPromises(ctx context.Context, a lifecycle.RequestPromises) (e lifecycle.Promises) {
 	q := PromiseRequest{Attempt: a.Attempt}
 	for _, id := range a.To {
-		q.Recipients = append(q.Recipients, id.Name)
+		q.Recipients = append(q.Recipients, id.Name())
 	}
 	for _, r := range callAll(ctx, d.peers, a.To, methodPromise, q) {
 		if r.Granted {
@@ -224,7 +216,7 @@ func (d *driver) join(ctx context.Context, leader string) {
 			d.cfg.Log.Warn("cluster rejected join request", "event", "join_rejected", "leader", leader,
 				"reason", r.Reason)
 		}
-		leader = parseID(r.Leader).Name
+		leader = r.Leader.Name()
 		if r.IsLeader || leader == "" || r.Cluster != d.metadata.Cluster() {
 			return
 		}
@@ -232,9 +224,9 @@ func (d *driver) join(ctx context.Context, leader string) {
 }
 
 // sync reports whether this node has the state and the time. It then no longer needs a newer release's data.
-func (d *driver) sync(ctx context.Context, leader lifecycle.ID) bool {
+func (d *driver) sync(ctx context.Context, leader transport.NodeID) bool {
 	d.clearLostQuorum()
-	if !d.peers.ensureState(ctx, d.metadata, leader.Name) || !d.clock.Await(ctx, leader.Name, leader.Incarnation) {
+	if !d.peers.ensureState(ctx, d.metadata, leader.Name()) || !d.clock.Await(ctx, leader) {
 		return false
 	}
 	if d.CheckNewerData() != nil {
@@ -289,7 +281,7 @@ func (d *driver) requestPromotion(ctx context.Context, leader string) lifecycle.
 // probeRival returns the cluster of member if a read index proves that it has a quorum, and otherwise 0.
 func (d *driver) probeRival(ctx context.Context, member string) transport.ClusterID {
 	r, err := call(ctx, d.peers, member, methodStatus, StatusRequest{})
-	if leader := parseID(r.Leader).Name; err == nil && leader != "" {
+	if leader := r.Leader.Name(); err == nil && leader != "" {
 		if proof, err := callGranted(ctx, d.peers, leader, methodReadIndex, ReadIndexRequest{}); err == nil {
 			return proof.Cluster
 		}
@@ -301,14 +293,14 @@ func (d *driver) requestConsent(ctx context.Context, a lifecycle.RequestConsent)
 	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
 	for _, id := range a.To {
-		r, err := callGranted(ctx, d.peers, id.Name, methodRecover,
+		r, err := callGranted(ctx, d.peers, id.Name(), methodRecover,
 			RecoverRequest{Mode: a.Mode, LastLog: a.LastLog, NextIncarnation: a.NextIncarnation})
 		if err == nil && r.id() != id {
 			err = errors.New("node has restarted")
 		}
 		e.Reserved = append(e.Reserved, r.NextIncarnation)
 		if err != nil {
-			e.Err = errors.Join(e.Err, fmt.Errorf("%s: %w", id.Name, err))
+			e.Err = errors.Join(e.Err, fmt.Errorf("%s: %w", id.Name(), err))
 		}
 	}
 	return e

@@ -7,7 +7,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
-	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -118,14 +117,14 @@ func (ps *peers) RequestTimestamp(ctx context.Context, addr string) (clocksync.T
 
 // AnnounceUpgrade implements [upgrade.Peers].
 func (ps *peers) AnnounceUpgrade(ctx context.Context, next uint8) bool {
-	var members []lifecycle.ID
+	var members []transport.NodeID
 	for _, id := range ps.metadata.Servers().IDs() {
 		if id != ps.metadata.ID() {
-			members = append(members, parseID(id))
+			members = append(members, id)
 		}
 	}
 	acks := callAll(ctx, ps, members, methodUpgrade, UpgradeRequest{Protocol: next})
-	return slices.EqualFunc(acks, members, func(r Ack, member lifecycle.ID) bool {
-		return r.Granted && r.Incarnation == member.Incarnation
+	return slices.EqualFunc(acks, members, func(r Ack, member transport.NodeID) bool {
+		return r.Granted && r.Incarnation == member.Incarnation()
 	})
 }

@@ -153,10 +153,9 @@ func (d *driver) logEnterFailure(err error) {
 
 // observe returns the event that precedes next.
 func (d *driver) observe(next lifecycle.Event) lifecycle.Observed {
-	leader, _ := d.metadata.Leader()
 	duplicates := &d.cfg.Process.duplicates
 	o := lifecycle.Observed{
-		Leader:         lifecycle.ID{Name: leader.Addr, Incarnation: leader.Incarnation},
+		Leader:         leaderID(d.metadata),
 		HasState:       d.metadata.HasState(),
 		NewerData:      d.CheckNewerData(),
 		Seeds:          d.seedNames(),
@@ -176,10 +175,10 @@ func (d *driver) observe(next lifecycle.Event) lifecycle.Observed {
 	}
 	servers := d.metadata.Servers()
 	for _, id := range servers.IDs() {
-		o.Members = append(o.Members, parseID(id))
+		o.Members = append(o.Members, validOrNone(id))
 	}
 	for _, id := range servers.Voters() {
-		o.Voters = append(o.Voters, parseID(id))
+		o.Voters = append(o.Voters, validOrNone(id))
 	}
 	return o
 }
@@ -215,15 +214,15 @@ func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Eve
 	case lifecycle.ReleasePromises:
 		callAll(ctx, d.peers, a.To, methodReleasePromise, ReleasePromiseRequest{Attempt: a.Attempt})
 	case lifecycle.Join:
-		d.join(ctx, a.Leader.Name)
+		d.join(ctx, a.Leader.Name())
 	case lifecycle.Sync:
 		return lifecycle.Synced{ClockKnown: d.sync(ctx, a.Leader)}, nil
 	case lifecycle.CompareSettings:
-		d.queryLeader(ctx, a.Leader.Name)
+		d.queryLeader(ctx, a.Leader.Name())
 	case lifecycle.CatchUp:
-		return d.catchUp(ctx, a.Leader.Name), nil
+		return d.catchUp(ctx, a.Leader.Name()), nil
 	case lifecycle.RequestPromotion:
-		return d.requestPromotion(ctx, a.Leader.Name), nil
+		return d.requestPromotion(ctx, a.Leader.Name()), nil
 	case lifecycle.ProbeRival:
 		return lifecycle.RivalProbed{Member: a.Member, Cluster: d.probeRival(ctx, a.Member)}, nil
 	case lifecycle.ProbeLeader:

@@ -37,8 +37,8 @@ func (s server) status(_ context.Context, q *StatusRequest, r *StatusResponse) e
 		CommitIndex:      progress.Committed,
 		LastIndex:        progress.Last,
 		Time:             s.group.Clock().Now(),
-		Leader:           s.leaderID(),
-		KnowsSender:      s.IsMember(q.nodeID()),
+		Leader:           leaderID(s.metadata),
+		KnowsSender:      s.IsMember(q.id()),
 		Leaving:          s.leaving.Load(),
 		LeaderIneligible: s.isLeaderIneligible(),
 		OutOfService:     s.IsOutOfService() || !s.HasEntries(),
@@ -49,15 +49,6 @@ func (s server) status(_ context.Context, q *StatusRequest, r *StatusResponse) e
 		UncleanRecovery:     s.cfg.UncleanRecovery && s.metadata.HasState() && s.metadata.Cluster() != 0,
 	}
 	return nil
-}
-
-// leaderID returns the ID of the leader, or "" if it is unknown.
-func (s server) leaderID() transport.NodeID {
-	leader, ok := s.metadata.Leader()
-	if !ok {
-		return ""
-	}
-	return leader.ID()
 }
 
 func (s server) promise(ctx context.Context, q *PromiseRequest, r *PromiseResponse) error {
@@ -76,13 +67,13 @@ func (s server) join(ctx context.Context, q *JoinRequest, r *JoinResponse) error
 	err := s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
 		return l.admit(ctx, &q.Header, func(aliases []transport.NodeID) error { return l.handleJoin(ctx, q, aliases) })
 	})
-	r.IsLeader, r.Leader = s.metadata.IsLeader(), s.leaderID()
+	r.IsLeader, r.Leader = s.metadata.IsLeader(), leaderID(s.metadata)
 	return s.announceChange(err)
 }
 
 func (s server) promote(ctx context.Context, q *PromoteRequest, r *PromoteResponse) error {
 	err := s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
-		id := q.nodeID()
+		id := q.id()
 		if l.IsMember(id) && !l.isVoter(id) && !l.mayPromote(&q.Header) && !l.hasPreviousIncarnation(&q.Header) {
 			return errVotersFull // in a large cluster, most requests return here, without taking the lock
 		}
@@ -96,7 +87,7 @@ func (s server) promote(ctx context.Context, q *PromoteRequest, r *PromoteRespon
 
 func (s server) demote(ctx context.Context, q *DemoteRequest, _ *Ack) error {
 	return s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
-		return l.changeMembers(ctx, func() error { return l.handleDemote(ctx, q.nodeID()) })
+		return l.changeMembers(ctx, func() error { return l.handleDemote(ctx, q.id()) })
 	})
 }
 
@@ -108,7 +99,7 @@ func (s server) leave(ctx context.Context, q *LeaveRequest, _ *Ack) error {
 
 func (s server) checkRole(ctx context.Context, q *CheckRoleRequest, _ *Ack) error {
 	return s.asLeaderWithTimeout(ctx, func(ctx context.Context, l *leadership) error {
-		return l.handleCheckRole(ctx, q.nodeID(), q.AwaitsListing)
+		return l.handleCheckRole(ctx, q.id(), q.AwaitsListing)
 	})
 }
 
@@ -134,7 +125,7 @@ func (s server) readIndex(ctx context.Context, _ *ReadIndexRequest, r *ReadIndex
 // timestamp handles a TimestampRequest. It appends a timestamp only for a member, but fills in the response
 // for any sender, so that the sender learns a lower bound of the cluster time.
 func (s server) timestamp(_ context.Context, q *TimestampRequest, r *TimestampResponse) (err error) {
-	if s.IsMember(q.nodeID()) {
+	if s.IsMember(q.id()) {
 		s.group.RequestTimestamp()
 	} else {
 		err = errNotMember
@@ -183,7 +174,7 @@ func (s server) drain(ctx context.Context, q *DrainRequest, _ *Ack) error {
 
 func (s server) drainLock(ctx context.Context, q *DrainLockRequest, _ *Ack) error {
 	return s.asLeaderWithTimeout(ctx, func(ctx context.Context, _ *leadership) error {
-		return s.Operator.HandleDrainLock(ctx, q.nodeID(), q.Version)
+		return s.Operator.HandleDrainLock(ctx, q.id(), q.Version)
 	})
 }
 

@@ -66,3 +66,12 @@ func (n *local) CheckNewerData() error {
 	}
 	return n.cfg.Dir.NewerReleaseError()
 }
+
+// leaderID returns the ID of the leader of r's group, or "" if it is unknown.
+func leaderID(r *group.Replica) transport.NodeID {
+	leader, ok := r.Leader()
+	if !ok {
+		return ""
+	}
+	return leader.ID()
+}

@@ -153,7 +153,7 @@ func New(cfg Config, metadata *group.Replica) *Member {
 	policy := cfg.policyFor(cfg.Members, cfg.BootstrapQuorum)
 	n := &local{cfg: cfg, policy: policy, metadata: metadata, machine: cfg.Process.newMachine(lifecycle.Config{
 		Policy:          policy,
-		Self:            lifecycle.ID{Name: metadata.Name, Incarnation: metadata.Incarnation},
+		Self:            metadata.ID(),
 		Cluster:         metadata.Cluster(),
 		HasLog:          metadata.Resumed(),
 		Address:         cfg.Address,

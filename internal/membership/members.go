@@ -37,10 +37,10 @@ var (
 // Senders retry without limit, so their requests must not pile up at the lock, which the removal of dead members
 // also needs. The probes that can time out therefore run first, and each sender gets one request at a time.
 func (l *leadership) admit(ctx context.Context, q *Header, change func(aliases []transport.NodeID) error) error {
-	if _, pending := l.admitting.LoadOrStore(q.nodeID(), nil); pending {
+	if _, pending := l.admitting.LoadOrStore(q.id(), nil); pending {
 		return errPending
 	}
-	defer l.admitting.Delete(q.nodeID())
+	defer l.admitting.Delete(q.id())
 	if err := l.verifyCaller(ctx, q); err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest, aliases []t
 	if err := l.verifyCaller(ctx, &q.Header); err != nil {
 		return err
 	}
-	node := q.nodeID()
+	node := q.id()
 	isMember, previous := l.incarnationsOf(node, aliases)
 	previous = slices.DeleteFunc(previous, l.isVoter)
 	if !isMember {
@@ -112,11 +112,11 @@ func (l *leadership) removePrevious(previous []transport.NodeID, node transport.
 // The error is returned to the sender, which may not belong to this cluster. It therefore does not reveal
 // what responded at the address; otherwise the sender could use this node to scan its network.
 func (l *leadership) verifyCaller(ctx context.Context, q *Header) error {
-	err := l.health.Probe(ctx, q.nodeID(), verifyTimeout)
+	err := l.health.Probe(ctx, q.id(), verifyTimeout)
 	if err == nil {
 		return nil
 	}
-	l.cfg.Log.Debug("node is unreachable at its advertised address", "node", q.nodeID(), "error", err)
+	l.cfg.Log.Debug("node is unreachable at its advertised address", "node", q.id(), "error", err)
 	return fmt.Errorf("%s %w %s: check the firewall, or set WithAdvertiseAddr", l.metadata.Name, errCannotDial,
 		q.Name)
 }
@@ -185,7 +185,7 @@ func (l *leadership) handlePromote(ctx context.Context, q *Header, aliases []tra
 	if err := l.verifyCaller(ctx, q); err != nil {
 		return err
 	}
-	node := q.nodeID()
+	node := q.id()
 	isMember, previous := l.incarnationsOf(node, aliases)
 	if !isMember {
 		return fmt.Errorf("%s is not in the configuration", node)
@@ -209,7 +209,7 @@ func (l *leadership) handleLeave(ctx context.Context, q *Header) error {
 	if r, err := call(statusCtx, l.peers, q.Name, methodStatus, StatusRequest{}); err != nil || !r.Leaving {
 		return errors.Join(err, errNotLeaving)
 	}
-	node := q.nodeID()
+	node := q.id()
 	if !l.IsMember(node) {
 		return nil
 	}

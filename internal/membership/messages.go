@@ -77,10 +77,8 @@ func (h *Header) header() *Header { return h }
 // group returns the metadata group. Requests that can concern a partition group override it.
 func (h *Header) group() uint16 { return 0 }
 
-func (h *Header) id() lifecycle.ID { return lifecycle.ID{Name: h.Name, Incarnation: h.Incarnation} }
-
-// nodeID returns the ID under which the sender is, or would be, a member.
-func (h *Header) nodeID() transport.NodeID { return transport.NewNodeID(h.Name, h.Incarnation) }
+// id returns the ID under which the sender is, or would be, a member.
+func (h *Header) id() transport.NodeID { return transport.NewNodeID(h.Name, h.Incarnation) }
 
 // ResponseHeader holds the outcome of a request, and the state that members gossip with every response.
 type ResponseHeader struct {

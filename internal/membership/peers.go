@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -101,13 +100,13 @@ func callGranted[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx cont
 
 // callAll sends a request to several nodes concurrently. A failed call leaves a zero response.
 func callAll[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers,
-	nodes []lifecycle.ID, method rpc.Method[Req, Resp], q Req) []Resp {
+	nodes []transport.NodeID, method rpc.Method[Req, Resp], q Req) []Resp {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	responses := make([]Resp, len(nodes))
 	var wg panics.Group
 	for i, node := range nodes {
-		wg.Go(func() { responses[i], _ = call[Req, Resp, Q, R](ctx, ps, node.Name, method, q) })
+		wg.Go(func() { responses[i], _ = call[Req, Resp, Q, R](ctx, ps, node.Name(), method, q) })
 	}
 	wg.Wait()
 	return responses
@@ -119,7 +118,7 @@ func (ps *peers) acceptResponse(addr string, from rpc.Sender, r *ResponseHeader)
 	r.Name, r.Incarnation = from.Addr, from.Incarnation
 	if !ps.sameDeployment(&r.Header) {
 		ps.observeForeignNode(&r.Header)
-		return &foreignNodeError{addr, r.Incarnation, r.Seeds}
+		return &foreignNodeError{addr, r.id(), r.Seeds}
 	}
 	ps.compareSettings(&r.Header)
 	ps.cfg.Process.observeVersion(r.HighestVersion)

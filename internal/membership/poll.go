@@ -22,9 +22,9 @@ type pollResult struct {
 
 // foreignNodeError reports that the responding node is configured for a different cluster.
 type foreignNodeError struct {
-	addr        string
-	incarnation transport.Incarnation
-	seeds       []string
+	addr  string
+	id    transport.NodeID
+	seeds []string
 }
 
 func (e *foreignNodeError) Error() string {

@@ -67,9 +67,15 @@ type Recovery struct {
 }
 
 func newRecovery(r lifecycle.Recover) *Recovery {
-	id := &group.Identity{Name: r.Voters[0].Name, Incarnation: r.Voters[0].Incarnation}
+	id := &group.Identity{Name: r.Voters[0].Name(), Incarnation: r.Voters[0].Incarnation()}
 	id.SetCluster(r.Cluster)
-	return &Recovery{id, serversOf(r.Configuration), nodeIDs(r.Survivors), r.Protocol, make(chan error, 1)}
+	return &Recovery{
+		Identity:  id,
+		Voters:    group.NewServers(r.Voters, r.NonVoters),
+		Survivors: r.Survivors,
+		Protocol:  r.Protocol,
+		Result:    make(chan error, 1),
+	}
 }
 
 // Error implements error.

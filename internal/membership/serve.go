@@ -89,7 +89,7 @@ func (m *Member) handle(g *group.Replica, c rpc.Call) {
 	}
 	m.peers.compareSettings(sender)
 	err := errNotMember
-	if isOpen(c.Method) || m.IsMember(sender.nodeID()) {
+	if isOpen(c.Method) || m.IsMember(sender.id()) {
 		err = mux.Dispatch(m.metadata.Context(), server{m, g}, c)
 	}
 	*outcome = ResponseHeader{

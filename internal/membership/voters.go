@@ -32,7 +32,7 @@ func (l *leadership) mayPromote(q *Header) bool {
 	if voters >= l.cfg.MaxVoters {
 		return false
 	}
-	r := l.health.Table().Row(q.nodeID()).Report
+	r := l.health.Table().Row(q.id()).Report
 	if r == nil || !r.CaughtUp {
 		return true // the node may have found itself among the seeds since it reported
 	}
@@ -122,7 +122,7 @@ func (l *leadership) polledMembers(ctx context.Context, requester, leaving trans
 	responses := make(map[transport.NodeID]StatusResponse)
 	if len(addrs) > 0 {
 		for _, r := range l.peers.poll(ctx, addrs).responses {
-			responses[r.nodeID()] = r
+			responses[r.id()] = r
 		}
 	}
 	for i := range all {

@@ -139,14 +139,14 @@ func (s *Syncer) initialTime(ctx context.Context) int64 {
 // this node would take their stale timestamps for the current time.
 //
 // Await must not be called concurrently.
-func (s *Syncer) Await(ctx context.Context, leader string, incarnation transport.Incarnation) bool {
+func (s *Syncer) Await(ctx context.Context, leader transport.NodeID) bool {
 	known := s.metadata.ClockKnown()
-	if s.metadata.Leads(incarnation) { // a leader knows the time from its first batch on
+	if s.metadata.Leads(leader.Incarnation()) { // a leader knows the time from its first batch on
 		return known
 	}
 	if known {
 		if s.metadata.Clock().MayBeAhead() {
-			s.checkClock(ctx, leader)
+			s.checkClock(ctx, leader.Name())
 		}
 		return true
 	}
@@ -154,7 +154,7 @@ func (s *Syncer) Await(ctx context.Context, leader string, incarnation transport
 		return false
 	}
 	s.lastTimestampRequest = time.Now()
-	r, ok := s.peers.RequestTimestamp(ctx, leader)
+	r, ok := s.peers.RequestTimestamp(ctx, leader.Name())
 	switch {
 	case !ok:
 	case r.Time == 0:

@@ -28,7 +28,7 @@ type (
 
 // Configuration is the initial configuration of a cluster. The first voter is this node.
 type Configuration struct {
-	Voters, NonVoters []ID
+	Voters, NonVoters []transport.NodeID
 	// Protocol is the highest protocol version that all of them support. A recovery must write its snapshot in
 	// that version: a voter that cannot decode the snapshot could never acknowledge a downgrade through the log.
 	Protocol uint8
@@ -45,13 +45,13 @@ type (
 	CheckSeeds struct{}
 	// RequestPromises requests a promise to form a cluster with this node, and with no other.
 	RequestPromises struct {
-		To      []ID
+		To      []transport.NodeID
 		Attempt Attempt
 	}
 	// ReleasePromises announces that an attempt is aborted. It yields no result.
 	ReleasePromises RequestPromises
 	// Join requests that the leader add this node as a non-voter. It yields no result.
-	Join struct{ Leader ID }
+	Join struct{ Leader transport.NodeID }
 	// Sync obtains a snapshot and the cluster time from the leader, if the node lacks them.
 	Sync Join
 	// CompareSettings exchanges settings and changed addresses with the leader. It yields no result.
@@ -67,7 +67,7 @@ type (
 	ProbeLeader struct{}
 	// RequestConsent requests each recipient's consent to a recovery, one at a time.
 	RequestConsent struct {
-		To              []ID
+		To              []transport.NodeID
 		Mode            RecoveryMode
 		LastLog         protocol.LogPosition
 		NextIncarnation transport.Incarnation // this node's, or 0 if the recipients take no part in the new cluster
@@ -82,7 +82,7 @@ type (
 	Recover struct {
 		Configuration
 		Cluster   transport.ClusterID
-		Survivors []ID // this node and the members that consented, as they were in the old cluster
+		Survivors []transport.NodeID // this node and the members that consented, as they were in the old cluster
 	}
 )
 

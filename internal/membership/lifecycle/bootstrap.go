@@ -58,12 +58,12 @@ func (m *Machine) stepDiscovering(e Event) {
 			return
 		}
 		// A promised vote may be all that keeps the cluster's writes alive, even if the bootstrapper is gone.
-		if r, ok := m.find(&e, m.awaitsVote); ok && !slices.Contains(m.ignored, m.promise.to.Incarnation) {
-			m.enter(r.Cluster, r.Name+" lists it as a voter")
+		if r, ok := m.find(&e, m.awaitsVote); ok && !slices.Contains(m.ignored, m.promise.to.Incarnation()) {
+			m.enter(r.Cluster, r.ID.Name()+" lists it as a voter")
 			return
 		}
 		survivor, _ := m.find(&e, func(r Peer) bool { return r.Cluster != 0 && m.isViable(&e, r) })
-		m.search.poll, m.search.survivor = &e, survivor.Name
+		m.search.poll, m.search.survivor = &e, survivor.ID.Name()
 		m.emit(CheckSeeds{})
 	case SeedsChecked:
 		p := m.search.poll
@@ -77,7 +77,7 @@ func (m *Machine) stepDiscovering(e Event) {
 func (m *Machine) searchTargets() []string {
 	addrs := m.contactAddrs()
 	if m.promise.isHeld() {
-		addrs = append(addrs, m.promise.to.Name)
+		addrs = append(addrs, m.promise.to.Name())
 	}
 	return addrs
 }
@@ -91,7 +91,7 @@ func (m *Machine) describeSearch(p *Polled) string {
 		})
 	}
 	responded := slices.DeleteFunc(slices.Clone(seeds), func(addr string) bool {
-		return p.at(addr).Outcome != Responded && addr != m.cfg.Self.Name
+		return p.at(addr).Outcome != Responded && addr != m.cfg.Self.Name()
 	})
 	text := fmt.Sprintf("bootstrapping requires %d seeds, but only %q of %q responded", needed, responded, seeds)
 	if m.cfg.Dynamic && len(p.Seeds) > 0 && len(p.Seeds) < m.cfg.BootstrapQuorum {
@@ -129,7 +129,9 @@ func (m *Machine) considerBootstrap(p *Polled) {
 	m.trackSurvivor(p, hasSurvivor)
 	m.search.ready = !m.survivorMayRecover() && m.local.NewerData == nil &&
 		m.hasQuorum(candidates, candidates) && m.isListedMajority(candidates, p.Listing)
-	defers := slices.ContainsFunc(candidates, func(r Peer) bool { return r.CanBootstrap && r.Name < m.cfg.Self.Name })
+	defers := slices.ContainsFunc(candidates, func(r Peer) bool {
+		return r.CanBootstrap && r.ID.Name() < m.cfg.Self.Name()
+	})
 	if m.search.ready && m.state == Discovering && !defers {
 		m.lastAttempt++
 		m.attempt = attempt{Attempt: Attempt{Number: m.lastAttempt}, candidates: candidates, listing: p.Listing}

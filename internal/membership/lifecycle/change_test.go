@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // TestInterruptedChange covers what three nodes cannot reach in [TestModel]. The leader a changes the configuration,
@@ -50,7 +51,7 @@ func interruptions(start *world, voters string, change func(*world, *node)) map[
 		w.reachingOnly(a, "a"+first, w.replicate)
 		for i := range w.nodes {
 			n := &w.nodes[i]
-			if n.leader = (ID{}); strings.Contains(first, n.Name) {
+			if n.leader = ""; strings.Contains(first, n.ID.Name()) {
 				n.log = a.log // Raft also sends a removed member its removal
 			}
 		}
@@ -71,9 +72,9 @@ func interruptions(start *world, voters string, change func(*world, *node)) map[
 }
 
 // survivesCrashes tries every set of nodes that includes at most half of the voters before and after a change.
-func (w *world) survivesCrashes(before, after []ID) error {
+func (w *world) survivesCrashes(before, after []transport.NodeID) error {
 	for _, crashed := range subsets(strings.Join(names(before), "") + "x") {
-		excess := func(voters []ID) int { // twice the number by which the crashed voters exceed half
+		excess := func(voters []transport.NodeID) int { // twice the number by which the crashed voters exceed half
 			survives := func(name string) bool { return !strings.Contains(crashed, name) }
 			return 2*len(slices.DeleteFunc(names(voters), survives)) - len(voters)
 		}
@@ -104,7 +105,7 @@ func (w *world) survivesCrashes(before, after []ID) error {
 func (w *world) resumes(writes uint64) error {
 	for range 2 * time.Minute / time.Second {
 		w.run(time.Second)
-		if done, err := w.hasResumed(w.node(w.node("y").leader.Name), writes); done || err != nil {
+		if done, err := w.hasResumed(w.node(w.node("y").leader.Name()), writes); done || err != nil {
 			return err
 		}
 	}
@@ -131,8 +132,8 @@ func (w *world) hasResumed(l *node, writes uint64) (bool, error) {
 // reachingOnly calls send while l can reach only the given nodes.
 func (w *world) reachingOnly(l *node, to string, send func(*node) bool) {
 	for _, n := range w.nodes {
-		if !strings.Contains(to, n.Name) {
-			w.cuts = with(w.cuts, cut{l.Name, n.Name})
+		if !strings.Contains(to, n.ID.Name()) {
+			w.cuts = with(w.cuts, cut{l.ID.Name(), n.ID.Name()})
 		}
 	}
 	send(l)

@@ -7,7 +7,7 @@
 // # Incarnations
 //
 // A node without a data directory forgets its log and its votes when it restarts, so it must not return as the
-// same voter. Each start is therefore a new incarnation, with a new Raft server ID. An incarnation belongs to at
+// same voter. Each start is therefore a new incarnation, with a new node ID. An incarnation belongs to at
 // most one cluster: a node leaves a cluster by stopping its incarnation, which drops its data, and starting
 // the next. A Machine lasts for one incarnation.
 //

@@ -8,21 +8,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// An ID identifies one incarnation of a node. The zero ID means none.
-type ID struct {
-	Name        string // the advertised address
-	Incarnation transport.Incarnation
-}
-
-// NodeID returns the ID as text.
-func (id ID) NodeID() transport.NodeID { return transport.NewNodeID(id.Name, id.Incarnation) }
-
-// String returns the Raft server ID.
-func (id ID) String() string { return string(id.NodeID()) }
-
 // A Peer is another node's description of itself. A request fills in only the fields up to Quorum.
 type Peer struct {
-	ID
+	ID       transport.NodeID
 	Cluster  transport.ClusterID   // 0 if it is in none
 	Replaced []transport.ClusterID // the clusters that Cluster was recovered from
 	Seeds    []string              // its seed list
@@ -31,8 +19,8 @@ type Peer struct {
 	Status
 	Zone            string
 	Protocol        uint8 // the highest protocol version that it supports
-	Leader          ID
-	Voters          []ID // from the latest configuration in its log
+	Leader          transport.NodeID
+	Voters          []transport.NodeID // from the latest configuration in its log
 	LastLog         protocol.LogPosition
 	KnowsSender     bool // that configuration includes this node
 	Durable         bool // it uses a data directory
@@ -48,8 +36,8 @@ type Event any
 // Observed holds what the node knows without a request. The driver sends it right before every other event,
 // except for a [StatusRequest] or a [RaftMessage]. It causes no action.
 type Observed struct {
-	Leader          ID
-	Members, Voters []ID                 // from the latest configuration in the log
+	Leader          transport.NodeID
+	Members, Voters []transport.NodeID   // from the latest configuration in the log
 	LastLog         protocol.LogPosition // only before a Polled or a ConsentRequest, because it takes a disk read
 	PendingChange   uint64               // along with LastLog: the index of that configuration, or 0 if it is committed
 	HasState        bool                 // the state machine was not dropped to make room for a snapshot
@@ -94,13 +82,13 @@ type (
 		// Refused: no node of this deployment runs there, and perhaps none ever will.
 		Listing quorum.Listing
 
-		presumedLost []ID // see [Machine.deadVoters]
+		presumedLost []transport.NodeID // see [Machine.deadVoters]
 	}
 	// SeedsChecked is the result of [CheckSeeds].
 	SeedsChecked struct{ OK bool }
 	// Promises is the result of [RequestPromises].
 	Promises struct {
-		Granted   []ID
+		Granted   []transport.NodeID
 		Contested bool // a recipient is collecting promises itself, or is in a cluster by now
 	}
 	// Synced is the result of [Sync].
@@ -127,7 +115,7 @@ type (
 type (
 	// StatusRequest reports that a peer polled this node. The response is [Machine.Status].
 	StatusRequest struct {
-		From    ID
+		From    transport.NodeID
 		Cluster transport.ClusterID // the peer's
 	}
 	// RaftMessage reports a Raft message from a cluster that this node does not belong to. The driver drops the
@@ -144,7 +132,7 @@ type (
 	}
 	// ReleaseRequest is a peer's [ReleasePromises].
 	ReleaseRequest struct {
-		From    ID
+		From    transport.NodeID
 		Attempt Attempt
 	}
 	// ConsentRequest is a peer's [RequestConsent]. The step returns a [Reply].

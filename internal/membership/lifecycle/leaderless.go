@@ -8,6 +8,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 const (
@@ -25,12 +26,12 @@ func (m *Machine) stepLeaderless(e Event) {
 		also := m.memberTargets()
 		m.nextPromise.unconfirmed = false
 		if m.nextPromise.isHeld() {
-			also = append(also, m.nextPromise.to.Name) // it may be neither a member nor a seed
+			also = append(also, m.nextPromise.to.Name()) // it may be neither a member nor a seed
 		}
 		m.emit(PollMembers{Also: also})
 	case Polled:
 		m.inSeeds = m.inSeeds || e.FoundSelf
-		if e.at(m.nextPromise.to.Name).Outcome == Restarting && m.since(m.consentedAt) < recoveryTimeout {
+		if e.at(m.nextPromise.to.Name()).Outcome == Restarting && m.since(m.consentedAt) < recoveryTimeout {
 			m.emit(SuspendVoting{For: consentTTL}) // the recovering node is still writing its data to disk
 		}
 		if m.since(m.leaderlessSince) < electionGracePeriod {
@@ -53,7 +54,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	voters := m.newestVoters(p)
 	for _, id := range voters {
 		if !slices.Contains(m.local.Members, id) {
-			m.addContact(id.Name)
+			m.addContact(id.Name())
 		}
 	}
 	p.presumedLost = m.deadVoters(p, keepingData)
@@ -74,9 +75,9 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	case decision == quorum.Wait && !deadlocked:
 		if hasOther {
 			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, "+
-				"which has no leader", other.Name, other.Cluster, m.cluster)
+				"which has no leader", other.ID.Name(), other.Cluster, m.cluster)
 		}
-	case hasOther && other.Leader.Incarnation == m.nextPromise.to.Incarnation:
+	case hasOther && other.Leader.Incarnation() == m.nextPromise.to.Incarnation():
 		m.restart(ErrReplaced)
 	case hasOther || decision == quorum.Abandon || m.isEmpty(p) || m.hasYoungerCluster(p):
 		m.abandon(p, voters)
@@ -100,7 +101,7 @@ type silence struct {
 // awaitSilent reports whether to wait for a silent node, which may hold the only copy of a write or know a newer
 // configuration. Each gets the full recoveryTimeout, so that one missed poll drops no data. There is no point in
 // waiting if a majority already follows another cluster's leader.
-func (m *Machine) awaitSilent(p *Polled, voters []ID, quorumLost bool) (wait bool) {
+func (m *Machine) awaitSilent(p *Polled, voters []transport.NodeID, quorumLost bool) (wait bool) {
 	addrs := slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.memberTargets(), p.Seeds))))
 	previous := m.silences
 	m.silences = nil
@@ -109,8 +110,8 @@ func (m *Machine) awaitSilent(p *Polled, voters []ID, quorumLost bool) (wait boo
 			continue
 		}
 		s := silence{addr: addr, since: m.now}
-		s.survivor = slices.ContainsFunc(voters, func(id ID) bool {
-			return id.Name == addr && !m.isLost(p, m.cluster, id)
+		s.survivor = slices.ContainsFunc(voters, func(id transport.NodeID) bool {
+			return id.Name() == addr && !m.isLost(p, m.cluster, id)
 		})
 		i := slices.IndexFunc(previous, func(t silence) bool { return t.addr == addr && (t.survivor || !s.survivor) })
 		if i >= 0 { // even if this poll misses the loss of the quorum, because a lost voter never returns
@@ -128,7 +129,7 @@ func (m *Machine) awaitSilent(p *Polled, voters []ID, quorumLost bool) (wait boo
 // process that has exited may return, or may have moved.
 func (m *Machine) isSilent(p *Polled, addr string) bool {
 	o := p.at(addr).Outcome
-	return addr != m.cfg.Self.Name && o != Responded && (m.cfg.Durable || o != Refused && o != Taken)
+	return addr != m.cfg.Self.Name() && o != Responded && (m.cfg.Durable || o != Refused && o != Taken)
 }
 
 // memberTargets returns the addresses of the cluster's nodes. The configuration may be too old to list all of them,
@@ -138,10 +139,10 @@ func (m *Machine) memberTargets() []string {
 }
 
 // abandon drops the node's data.
-func (m *Machine) abandon(p *Polled, voters []ID) {
+func (m *Machine) abandon(p *Polled, voters []transport.NodeID) {
 	// Voters that abandoned the cluster before this node did are not the cause.
-	crashed := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(voters), func(id ID) bool {
-		return p.at(id.Name).Abandoned == m.cluster
+	crashed := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(voters), func(id transport.NodeID) bool {
+		return p.at(id.Name()).Abandoned == m.cluster
 	})).Lost
 	m.abandoned, m.hasAbandoned = m.cluster, true
 	m.restart(LossError(fmt.Sprintf("cluster %v has lost its quorum: %d of the %d voters %v restarted "+
@@ -150,9 +151,9 @@ func (m *Machine) abandon(p *Polled, voters []ID) {
 
 // newestVoters returns the voters in the newest log of this node and the responding members. This node's own
 // configuration may lack a promotion that saved the quorum. An uncommitted one counts only if there is no other.
-func (m *Machine) newestVoters(p *Polled) []ID {
+func (m *Machine) newestVoters(p *Polled) []transport.NodeID {
 	voters, last := m.local.Voters, protocol.LogPosition{}
-	consider := func(v []ID, at protocol.LogPosition) {
+	consider := func(v []transport.NodeID, at protocol.LogPosition) {
 		if at.After(last) && len(v) > 0 && !m.isUncommitted(p, v) {
 			voters, last = v, at
 		}
@@ -168,7 +169,7 @@ func (m *Machine) newestVoters(p *Polled) []ID {
 
 // isUncommitted reports whether a majority of the voters responds, and none of them holds their configuration. They
 // cannot campaign with it, although they are a quorum.
-func (m *Machine) isUncommitted(p *Polled, voters []ID) bool {
+func (m *Machine) isUncommitted(p *Polled, voters []transport.NodeID) bool {
 	c := m.countVoters(p, m.cluster, voters)
 	return c.All-c.Lost-c.Unresponsive >= quorum.Majority(c.All) && !m.isKnownToSurvivor(p, voters)
 }
@@ -176,7 +177,7 @@ func (m *Machine) isUncommitted(p *Polled, voters []ID) bool {
 // isDeadlocked reports whether the surviving voters are a quorum, but cannot elect a leader. An interrupted change of
 // configuration can leave each of them with a log that is too old, or with a configuration in which it has no quorum.
 // As a quorum, they hold every acknowledged write, and so does the newest log.
-func (m *Machine) isDeadlocked(p *Polled, voters []ID) bool {
+func (m *Machine) isDeadlocked(p *Polled, voters []transport.NodeID) bool {
 	c := m.countVoters(p, m.cluster, voters)
 	return c.Unresponsive == 0 && c.All-c.Lost >= quorum.Majority(c.All) && m.isKnownToSurvivor(p, voters) &&
 		!m.canElect(p)
@@ -185,8 +186,8 @@ func (m *Machine) isDeadlocked(p *Polled, voters []ID) bool {
 // canElect reports whether this node or a responding member would win an election among the nodes that respond.
 func (m *Machine) canElect(p *Polled) bool {
 	wins := func(r Peer) bool {
-		c := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(r.Voters), func(id ID) bool {
-			return id == m.cfg.Self && m.local.LastLog.After(r.LastLog) || p.at(id.Name).LastLog.After(r.LastLog)
+		c := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(r.Voters), func(id transport.NodeID) bool {
+			return id == m.cfg.Self && m.local.LastLog.After(r.LastLog) || p.at(id.Name()).LastLog.After(r.LastLog)
 		}))
 		return r.Cluster == m.cluster && slices.Contains(r.Voters, r.ID) &&
 			c.All-c.Lost-c.Unresponsive >= quorum.Majority(len(r.Voters))
@@ -202,7 +203,7 @@ func (m *Machine) self() Peer {
 // hasCurrentSurvivor reports whether the newest log of a responding voter holds the newest configuration. If not, the
 // voter may not know that it must recover, or only a non-voter may have the latest writes. Equal voters alone prove
 // nothing, because a later leader may have repeated an uncommitted change, or two changes may cancel out.
-func (m *Machine) hasCurrentSurvivor(p *Polled, voters []ID) bool {
+func (m *Machine) hasCurrentSurvivor(p *Polled, voters []transport.NodeID) bool {
 	var newest Peer
 	var term uint64
 	for _, r := range append(m.peers(p, func(r Peer) bool { return r.Cluster == m.cluster }), m.self()) {
@@ -221,7 +222,7 @@ func (m *Machine) hasChangeAfter(last protocol.LogPosition) bool {
 }
 
 // isKnownToSurvivor reports whether a responding voter holds their configuration in its own log.
-func (m *Machine) isKnownToSurvivor(p *Polled, voters []ID) bool {
+func (m *Machine) isKnownToSurvivor(p *Polled, voters []transport.NodeID) bool {
 	knows := func(r Peer) bool { return slices.Contains(voters, r.ID) && slices.Equal(r.Voters, voters) }
 	return knows(m.self()) || m.any(p, knows)
 }
@@ -240,7 +241,7 @@ func (m *Machine) isEmpty(p *Polled) bool {
 
 // canRecover reports whether r holds the state of this node's cluster, knows no leader, and may recover in a mode.
 func (m *Machine) canRecover(r Peer, mode RecoveryMode) bool {
-	return r.Cluster == m.cluster && !r.OutOfService && r.Leader == (ID{}) &&
+	return r.Cluster == m.cluster && !r.OutOfService && r.Leader == "" &&
 		(mode == RecoverNewestLog || slices.Contains(r.Voters, r.ID))
 }
 
@@ -261,7 +262,7 @@ const keepingData, droppingData = true, false // the values of lossless
 // A voter is presumed lost unless it could still be part of a quorum behind a network partition, or return with
 // data that the survivors are about to drop. lossless selects the weaker conditions that suffice if the responding
 // voters hold all acknowledged writes, so that the silent ones are no majority.
-func (m *Machine) deadVoters(p *Polled, lossless bool) (dead []ID) {
+func (m *Machine) deadVoters(p *Polled, lossless bool) (dead []transport.NodeID) {
 	if m.cfg.DeadTimeout == 0 || m.cfg.Durable && !lossless {
 		return nil
 	}
@@ -270,7 +271,7 @@ func (m *Machine) deadVoters(p *Polled, lossless bool) (dead []ID) {
 	seedsChanging := slices.ContainsFunc(p.Voters, func(v VoterHealth) bool { return !isSeed(v) })
 	for _, v := range p.Voters {
 		r := p.at(v.Addr)
-		lost := r.Outcome == Taken || r.Incarnation != 0 && r.Incarnation != v.Incarnation
+		lost := r.Outcome == Taken || r.ID.Incarnation() != 0 && r.ID.Incarnation() != v.ID.Incarnation()
 		if !lost && isSeed(v) { // a seed is expected to return
 			lost = lossless && m.cfg.silentSeedsAreLost && (r.Outcome == Refused || !seedsChanging)
 		} else if !lost {

@@ -40,7 +40,7 @@ func (s State) String() string {
 // Config holds what is constant during an incarnation.
 type Config struct {
 	Policy
-	Self    ID
+	Self    transport.NodeID
 	Cluster transport.ClusterID // from the data directory or a recovery; otherwise 0
 	HasLog  bool                // the replica started from an existing log
 	// Address is the node's current address, which names its next incarnation. It differs from Self.Name if the
@@ -117,7 +117,7 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 	case StatusRequest:
 		isUnlisted := m.state == Leaderless && e.Cluster == m.cluster && !slices.Contains(m.local.Members, e.From)
 		if e.From != m.cfg.Self && (m.cluster == 0 || isUnlisted) {
-			m.addContact(e.From.Name)
+			m.addContact(e.From.Name())
 		}
 	case RaftMessage:
 		m.handleRaftMessage(e)
@@ -141,7 +141,7 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 // log. That is only needed if any member may vote, because the seeds are polled anyway.
 func (m *Machine) observe(o Observed) {
 	if m.cfg.AnyMayVote && (!slices.Equal(o.Members, m.local.Members) || !slices.Equal(o.Voters, m.local.Voters)) {
-		isKept := func(id ID) bool { return slices.Contains(o.Members, id) }
+		isKept := func(id transport.NodeID) bool { return slices.Contains(o.Members, id) }
 		m.removed = names(slices.DeleteFunc(slices.Clone(m.local.Members), isKept))
 	}
 	if o.LastLog.Index > 0 && o.PendingChange == 0 {
@@ -204,7 +204,7 @@ func (m *Machine) isVoter() bool  { return slices.Contains(m.local.Voters, m.cfg
 
 // hasOtherVoters reports whether an election needs any node but this one.
 func (m *Machine) hasOtherVoters() bool {
-	return slices.ContainsFunc(m.local.Voters, func(id ID) bool { return id != m.cfg.Self })
+	return slices.ContainsFunc(m.local.Voters, func(id transport.NodeID) bool { return id != m.cfg.Self })
 }
 
 // Status is the part of a Machine that its driver and its peers see.

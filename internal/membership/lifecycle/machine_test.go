@@ -13,10 +13,12 @@ import (
 
 // The tests in this file feed single events to the machine of b, for cases that are too fine for a transcript.
 
-var a1, b1, c1, d1, e1 = ID{"a", 1}, ID{"b", 2}, ID{"c", 3}, ID{"d", 4}, ID{"e", 5}
+var newID = transport.NewNodeID
+
+var a1, b1, c1, d1, e1 = newID("a", 1), newID("b", 2), newID("c", 3), newID("d", 4), newID("e", 5)
 
 // restarted returns the next incarnation of id.
-func restarted(id ID) ID { return ID{id.Name, id.Incarnation + 10} }
+func restarted(id transport.NodeID) transport.NodeID { return newID(id.Name(), id.Incarnation()+10) }
 
 // A subject is the machine under test, with its clock and its observations.
 type subject struct {
@@ -27,10 +29,10 @@ type subject struct {
 
 // newSubject starts b. Its seeds are the given letters. If there are voters, it is a member of their cluster 7, and
 // has had no leader for a while.
-func newSubject(seeds string, voters ...ID) *subject {
+func newSubject(seeds string, voters ...transport.NodeID) *subject {
 	s := &subject{clock: time.Unix(1e9, 0), Observed: Observed{
 		Seeds: letters(seeds), SeedAddrs: letters(seeds), Members: voters, Voters: voters, HasState: true,
-		AddressChecked: true, NewIncarnation: restarted(b1).Incarnation, NewCluster: 9, Successor: 8,
+		AddressChecked: true, NewIncarnation: restarted(b1).Incarnation(), NewCluster: 9, Successor: 8,
 	}}
 	cfg := Config{Policy: NewPolicy(SeedConfig{Len: len(seeds), MaxVoters: 5}), Self: b1, Address: "b", InSeeds: true}
 	if len(voters) > 0 {
@@ -62,13 +64,13 @@ func (s *subject) round(responses ...Response) []Action {
 }
 
 // response returns the response of a node with the subject's seeds. It is p, apart from that.
-func (s *subject) response(id ID, p Peer) Response {
+func (s *subject) response(id transport.NodeID, p Peer) Response {
 	p.ID, p.Seeds, p.Quorum, p.IsSeed = id, s.Seeds, s.cfg.BootstrapQuorum, true
-	return Response{Addr: id.Name, Outcome: Responded, Peer: p}
+	return Response{Addr: id.Name(), Outcome: Responded, Peer: p}
 }
 
 // grants reports whether the subject grants a promise.
-func (s *subject) grants(from ID, round uint64) bool {
+func (s *subject) grants(from transport.NodeID, round uint64) bool {
 	q := PromiseRequest{From: s.response(from, Peer{}).Peer, Attempt: Attempt{Number: round}}
 	return first[Reply](s.send(q)).Err == nil
 }
@@ -156,7 +158,7 @@ func TestAttempts(t *testing.T) {
 	s := newSubject("abc")
 	for round := range uint64(2) {
 		got := first[RequestPromises](s.round(s.response(c1, Peer{})))
-		expect(t, "request", got, RequestPromises{To: []ID{c1}, Attempt: Attempt{Number: 2*round + 1}})
+		expect(t, "request", got, RequestPromises{To: []transport.NodeID{c1}, Attempt: Attempt{Number: 2*round + 1}})
 		expect(t, "CanBootstrap", s.Status().CanBootstrap, true)
 		expect(t, "release", first[ReleasePromises](s.send(Promises{})), ReleasePromises(got))
 	}
@@ -180,7 +182,7 @@ func TestPromiseCountsOnce(t *testing.T) {
 	s := newSubject("abcde")
 	c := s.response(c1, Peer{})
 	s.round(c, s.response(d1, Peer{}))
-	expect(t, "bootstraps", has[Bootstrap](s.send(Promises{Granted: []ID{c1, c1}})), false)
+	expect(t, "bootstraps", has[Bootstrap](s.send(Promises{Granted: []transport.NodeID{c1, c1}})), false)
 }
 
 // Without that, a node whose poll predates another's bootstrap would start a second cluster if it holds a quorum.
@@ -191,20 +193,20 @@ func TestMemberContestsBootstrap(t *testing.T) {
 
 func TestPollReviewsPromise(t *testing.T) {
 	for name, tt := range map[string]struct {
-		from ID
+		from transport.NodeID
 		Peer
 		want State
 	}{
 		"attempt in progress": {a1, Peer{Status: Status{LastAttempt: 3, State: Bootstrapping}}, Promised},
-		"bootstrapped": {a1, Peer{Status: Status{LastAttempt: 3}, Cluster: 7, Voters: []ID{a1, b1}},
+		"bootstrapped": {a1, Peer{Status: Status{LastAttempt: 3}, Cluster: 7, Voters: []transport.NodeID{a1, b1}},
 			Joining},
 		"aborted":                  {a1, Peer{Status: Status{LastAttempt: 4}}, Discovering},
 		"later attempt":            {a1, Peer{Status: Status{LastAttempt: 5, State: Bootstrapping}}, Discovering},
 		"older than the promise":   {a1, Peer{Status: Status{LastAttempt: 2}}, Promised},
 		"new incarnation":          {restarted(a1), Peer{}, Stopped},
 		"about to recover as a1":   {restarted(a1), Peer{Status: Status{NextIncarnation: 1}}, Promised},
-		"voters without a cluster": {c1, Peer{Voters: []ID{a1, b1, c1}}, Promised},
-		"another member awaits it": {c1, Peer{Cluster: 7, Voters: []ID{a1, b1, c1}}, Joining},
+		"voters without a cluster": {c1, Peer{Voters: []transport.NodeID{a1, b1, c1}}, Promised},
+		"another member awaits it": {c1, Peer{Cluster: 7, Voters: []transport.NodeID{a1, b1, c1}}, Joining},
 	} {
 		s := newSubject("abcde")
 		s.grants(a1, 3)
@@ -245,9 +247,9 @@ func TestMembershipFulfillsPromise(t *testing.T) {
 	s := newSubject("abcde")
 	s.grants(a1, 1)
 	s.send(RaftMessage{From: 1, Cluster: 7})
-	s.Members = []ID{a1, b1}
+	s.Members = []transport.NodeID{a1, b1}
 	s.send(Tick{})
-	s.Members = []ID{a1}
+	s.Members = []transport.NodeID{a1}
 	s.wait(time.Minute)
 	expect(t, "restarts", has[Restart](s.round()), true)
 }
@@ -268,7 +270,9 @@ func TestBlockedNodeCannotBootstrap(t *testing.T) {
 
 func TestOnlyTheBootstrapperIsAdmitted(t *testing.T) {
 	s := newSubject("abcde")
-	enters := func(from ID, c transport.ClusterID) bool { return has[Enter](s.send(RaftMessage{from.Incarnation, c})) }
+	enters := func(from transport.NodeID, c transport.ClusterID) bool {
+		return has[Enter](s.send(RaftMessage{from.Incarnation(), c}))
+	}
 	expect(t, "without a promise", enters(a1, 7), false)
 	s.grants(a1, 1)
 	expect(t, "another node", enters(c1, 7), false)
@@ -321,12 +325,12 @@ func TestIgnoring(t *testing.T) {
 
 // The others may rely on its claim that it will never vote there.
 func TestIgnoringNodeDoesNotEnter(t *testing.T) {
-	for from, want := range map[ID]State{a1: Promised, c1: Stopped} {
+	for from, want := range map[transport.NodeID]State{a1: Promised, c1: Stopped} {
 		s := newSubject("abcde")
 		s.grants(a1, 1)
 		s.round(s.response(d1, ignoring(1)))
-		s.round(s.response(from, Peer{Cluster: 7, Voters: []ID{a1, b1, c1}, KnowsSender: true}))
-		expect(t, "listed by "+from.Name, s.Status().State, want)
+		s.round(s.response(from, Peer{Cluster: 7, Voters: []transport.NodeID{a1, b1, c1}, KnowsSender: true}))
+		expect(t, "listed by "+from.Name(), s.Status().State, want)
 	}
 }
 
@@ -344,12 +348,12 @@ func TestIgnoredBootstrappersAreBoundedAndInherited(t *testing.T) {
 func TestContactsAreBoundedAndExpire(t *testing.T) {
 	s := newSubject("abc")
 	for _, name := range letters("bddefghijklmnopqrstuvwxyz") {
-		s.send(StatusRequest{From: ID{name, b1.Incarnation}})
+		s.send(StatusRequest{From: newID(name, b1.Incarnation())})
 	}
 	expect(t, "contacts", first[Poll](s.send(Tick{})).Also, letters("defghijklmnopqrs"))
 	s.wait(contactTTL + 1)
 	expect(t, "expired contacts", first[Poll](s.send(Tick{})).Also, nil)
-	s.send(StatusRequest{From: ID{"z", 1}})
+	s.send(StatusRequest{From: newID("z", 1)})
 	s.grants(a1, 1)
 	expect(t, "a new contact and the bootstrapper", first[Poll](s.send(Tick{})).Also, letters("za"))
 }
@@ -388,11 +392,11 @@ func TestLostVoter(t *testing.T) {
 // The voter a has been silent for longer than DeadTimeout. With b and a as the voters, b holds all acknowledged writes.
 // With c as a third that has restarted, it does not.
 func TestPresumedLost(t *testing.T) {
-	two, three := []ID{a1, b1}, []ID{a1, b1, c1}
+	two, three := []transport.NodeID{a1, b1}, []transport.NodeID{a1, b1, c1}
 	replaced := Response{"a", Responded, Peer{ID: d1, Durable: true}}
 	for name, tt := range map[string]struct {
 		seeds  string
-		voters []ID
+		voters []transport.NodeID
 		Response
 		durable, lost bool
 	}{
@@ -420,7 +424,7 @@ func TestPresumedLost(t *testing.T) {
 
 // a has restarted, so b would recover, unless what c reports changes that.
 func TestSurvivorDecision(t *testing.T) {
-	cluster := func(id transport.ClusterID, voters ...ID) Peer {
+	cluster := func(id transport.ClusterID, voters ...transport.NodeID) Peer {
 		return Peer{Cluster: id, Voters: voters, LastLog: protocol.LogPosition{Index: 2, Term: 2}}
 	}
 	for name, tt := range map[string]struct {
@@ -431,7 +435,7 @@ func TestSurvivorDecision(t *testing.T) {
 		"an older cluster with a leader": {Peer{Cluster: 5, Leader: c1}, Stopped},
 		"a younger cluster":              {cluster(9, c1), Stopped},
 		"one that has lost its data":     {cluster(9, a1), Recovering},
-		"one that never had a leader":    {Peer{Cluster: 9, Voters: []ID{c1}}, Recovering},
+		"one that never had a leader":    {Peer{Cluster: 9, Voters: []transport.NodeID{c1}}, Recovering},
 		"a provisional one":              {cluster(transport.ClusterID(9).Provisional(), c1), Recovering},
 		"one that this cluster replaced": {cluster(10, c1), Recovering},
 		"a newer log without voters":     {Peer{Cluster: 7, LastLog: protocol.LogPosition{Term: 2}}, Recovering},
@@ -449,20 +453,20 @@ func TestSurvivorDecision(t *testing.T) {
 // That d ignores this node says nothing about d's vote in another node's cluster.
 func TestYoungerClusterCountsItsOwnVoters(t *testing.T) {
 	s := newSubject("abc", a1, b1)
-	younger := Peer{Cluster: 9, Voters: []ID{c1, d1, a1}, LastLog: s.LastLog}
+	younger := Peer{Cluster: 9, Voters: []transport.NodeID{c1, d1, a1}, LastLog: s.LastLog}
 	s.round(s.response(restarted(a1), Peer{}), s.response(c1, younger), s.response(d1, ignoring(2)))
 	expect(t, "state", s.Status().State, Stopped)
 }
 
 func TestRecoveryMode(t *testing.T) {
 	for name, tt := range map[string]struct {
-		voters []ID // as c knows them, whose log is newer
+		voters []transport.NodeID // as c knows them, whose log is newer
 		want   RecoveryMode
 	}{
-		"a survivor knows the newest configuration": {[]ID{a1, b1, c1, d1}, RecoverClean},
-		"only a non-voter does":                     {[]ID{d1, b1}, RecoverNewestLog},
-		"a majority is lost":                        {[]ID{a1, c1, d1}, RecoverNewestLog},
-		"a survivor is silent":                      {[]ID{a1, c1, d1, e1}, RecoverNewestLog},
+		"a survivor knows the newest configuration": {[]transport.NodeID{a1, b1, c1, d1}, RecoverClean},
+		"only a non-voter does":                     {[]transport.NodeID{d1, b1}, RecoverNewestLog},
+		"a majority is lost":                        {[]transport.NodeID{a1, c1, d1}, RecoverNewestLog},
+		"a survivor is silent":                      {[]transport.NodeID{a1, c1, d1, e1}, RecoverNewestLog},
 	} {
 		s := newSubject("abc", a1, b1)
 		s.cfg.UncleanRecovery = true
@@ -481,7 +485,8 @@ func TestRecoveryMode(t *testing.T) {
 func TestRecoveryNeedsNodeWithNewerLog(t *testing.T) {
 	s := newSubject("abc", a1, b1, d1)
 	a := s.response(restarted(a1), Peer{})
-	s.round(a, s.response(c1, Peer{Cluster: 7, Voters: []ID{a1, b1}, LastLog: protocol.LogPosition{Term: 2}}),
+	s.round(a, s.response(c1, Peer{Cluster: 7, Voters: []transport.NodeID{a1, b1},
+		LastLog: protocol.LogPosition{Term: 2}}),
 		Response{Addr: "d", Outcome: Refused})
 	expect(t, "state after the first poll", s.Status().State, Recovering)
 	s.send(LeaderProbed{})
@@ -493,26 +498,26 @@ func TestRecoveryNeedsNodeWithNewerLog(t *testing.T) {
 func TestSurvivorAwaitsMovedMember(t *testing.T) {
 	for durable, want := range map[bool]State{false: Recovering, true: Leaderless} {
 		s := newSubject("ab", a1, b1)
-		s.cfg.Durable, s.Members = durable, []ID{a1, b1, c1}
+		s.cfg.Durable, s.Members = durable, []transport.NodeID{a1, b1, c1}
 		s.round(s.response(restarted(a1), Peer{}), Response{Addr: "c", Outcome: Taken})
 		expect(t, "state", s.Status().State, want)
 	}
 }
 
 func TestConsentRecipients(t *testing.T) {
-	s := newSubject("abcde", a1, b1, ID{"x", 1}, ID{"y", 1}, ID{"z", 1})
+	s := newSubject("abcde", a1, b1, newID("x", 1), newID("y", 1), newID("z", 1))
 	newer := protocol.LogPosition{Term: 2}
 	s.send(ForceRecovery{})
 	s.send(LeaderProbed{})
 	actions := s.send(Polled{Responses: []Response{
 		// These two cannot recover instead, so they get the chance to consent despite their newer logs.
-		s.response(d1, Peer{Cluster: 7, Voters: []ID{d1}, LastLog: newer, OutOfService: true}),
-		s.response(c1, Peer{Cluster: 7, Voters: []ID{c1}, LastLog: newer, Leader: a1}),
+		s.response(d1, Peer{Cluster: 7, Voters: []transport.NodeID{d1}, LastLog: newer, OutOfService: true}),
+		s.response(c1, Peer{Cluster: 7, Voters: []transport.NodeID{c1}, LastLog: newer, Leader: a1}),
 		s.response(a1, Peer{Cluster: 7}), // a member without a log
-		s.response(e1, Peer{Cluster: 6, Voters: []ID{e1}}),
-		s.response(ID{"f", 1}, Peer{Cluster: 7}),
+		s.response(e1, Peer{Cluster: 6, Voters: []transport.NodeID{e1}}),
+		s.response(newID("f", 1), Peer{Cluster: 7}),
 	}})
-	expect(t, "recipients", first[RequestConsent](actions).To, []ID{a1, c1, d1})
+	expect(t, "recipients", first[RequestConsent](actions).To, []transport.NodeID{a1, c1, d1})
 	expect(t, "suspension of voting", first[SuspendVoting](actions).For, consentTTL)
 }
 
@@ -523,7 +528,7 @@ func TestMemberWithoutConfigurationPreventsBootstrap(t *testing.T) {
 
 func TestReplacedOnlyWithoutLeader(t *testing.T) {
 	s := newSubject("abc", a1, b1, c1)
-	successor := s.response(ID{"x", 1}, Peer{Cluster: 8, Replaced: []transport.ClusterID{7}})
+	successor := s.response(newID("x", 1), Peer{Cluster: 8, Replaced: []transport.ClusterID{7}})
 	expect(t, "with a leader", has[Restart](s.round(successor, s.response(c1, Peer{Cluster: 7, Leader: a1}))), false)
 	expect(t, "without", first[Restart](s.round(successor)).Reason, ErrReplaced)
 	s.Machine = New(s.clock, Config{Self: restarted(b1)}, s.Machine)
@@ -533,13 +538,13 @@ func TestReplacedOnlyWithoutLeader(t *testing.T) {
 func TestConsent(t *testing.T) {
 	older, equal, newer := protocol.LogPosition{Index: 4, Term: 1}, protocol.LogPosition{Index: 5, Term: 1},
 		protocol.LogPosition{Index: 6, Term: 1}
-	request := func(id ID, log protocol.LogPosition, mode RecoveryMode) ConsentRequest {
+	request := func(id transport.NodeID, log protocol.LogPosition, mode RecoveryMode) ConsentRequest {
 		return ConsentRequest{From: Peer{ID: id, Cluster: 7, LastLog: log}, Mode: mode}
 	}
 	foreign := ConsentRequest{From: Peer{ID: d1, Cluster: 6, LastLog: newer}}
 	notMember := errors.New("node is not a member")
 	nothing := func(*subject) {}
-	nonVoter := func(s *subject) { s.Voters = []ID{a1, c1} }
+	nonVoter := func(s *subject) { s.Voters = []transport.NodeID{a1, c1} }
 	recovering := func(s *subject) { s.send(ForceRecovery{}) }
 	recoveringNonVoter := func(s *subject) { nonVoter(s); recovering(s) }
 	stateless := func(s *subject) { s.HasState = false }
@@ -577,7 +582,7 @@ func TestConsent(t *testing.T) {
 func TestConsentBindsNextIncarnation(t *testing.T) {
 	consent := func() *subject {
 		s := newSubject("abc", a1, b1, c1)
-		s.send(ConsentRequest{From: Peer{ID: ID{"x", 1}, Cluster: 7, LastLog: protocol.LogPosition{Term: 2},
+		s.send(ConsentRequest{From: Peer{ID: newID("x", 1), Cluster: 7, LastLog: protocol.LogPosition{Term: 2},
 			Status: Status{NextIncarnation: 11}}})
 		expect(t, "reserved", s.Status().Reserved, s.NewIncarnation)
 		return s
@@ -585,7 +590,7 @@ func TestConsentBindsNextIncarnation(t *testing.T) {
 	s := consent()
 	expect(t, "polled", first[PollMembers](s.send(Tick{})).Also, letters("abcx"))
 	expect(t, "next state", New(s.clock, Config{Self: restarted(b1)}, s.Machine).Status().State, Promised)
-	s.send(ReleaseRequest{From: ID{"x", 1}, Attempt: Attempt{NextIncarnation: 11}})
+	s.send(ReleaseRequest{From: newID("x", 1), Attempt: Attempt{NextIncarnation: 11}})
 	expect(t, "reserved after a release", s.Status().Reserved, 0)
 
 	s = consent()
@@ -594,14 +599,14 @@ func TestConsentBindsNextIncarnation(t *testing.T) {
 	expect(t, "reserved with a leader", s.Status().Reserved, 0)
 
 	s = consent() // the recovered cluster has not told its members yet which one it replaces
-	follower := s.response(restarted(a1), Peer{Cluster: 8, Leader: ID{"x", 11}})
+	follower := s.response(restarted(a1), Peer{Cluster: 8, Leader: newID("x", 11)})
 	actions := s.round(follower, s.response(restarted(c1), Peer{}))
 	expect(t, "once x leads", first[Restart](actions).Reason, ErrReplaced)
 }
 
 func TestAbortedRecoveryReleasesConsent(t *testing.T) {
 	s := newSubject("abc", a1, b1, c1)
-	consents := func(id ID, next transport.Incarnation) bool {
+	consents := func(id transport.NodeID, next transport.Incarnation) bool {
 		from := Peer{ID: id, Cluster: 7, LastLog: s.LastLog, Status: Status{NextIncarnation: next}}
 		return first[Reply](s.send(ConsentRequest{From: from, Mode: RecoverClean})).Err == nil
 	}
@@ -644,8 +649,9 @@ func TestInitialConfiguration(t *testing.T) {
 	s.cfg.Zone, s.cfg.Voters.MaxVoters = "east", 2
 	a, c := s.response(a1, Peer{Zone: "east", Protocol: protocol.Newest}), s.response(c1, Peer{Zone: "west"})
 	s.round(a, c)
-	got := first[Bootstrap](s.send(Promises{Granted: []ID{a1, c1}})).Configuration
-	expect(t, "configuration", got, Configuration{[]ID{b1, c1}, []ID{a1}, protocol.Common(0)})
+	got := first[Bootstrap](s.send(Promises{Granted: []transport.NodeID{a1, c1}})).Configuration
+	expect(t, "configuration", got,
+		Configuration{[]transport.NodeID{b1, c1}, []transport.NodeID{a1}, protocol.Common(0)})
 }
 
 func TestFollowerRounds(t *testing.T) {
@@ -665,7 +671,7 @@ func TestFollowerRounds(t *testing.T) {
 	s.wait(time.Second)
 	expect(t, "again after 2 s", compares(), true)
 	expect(t, "merges into a younger cluster", has[Restart](s.send(RivalProbed{Member: "x", Cluster: 8})), false)
-	s.Leader = ID{}
+	s.Leader = ""
 	expect(t, "result after the leader is lost", s.send(Synced{}), nil)
 	s.send(Tick{})
 	s.Leader = c1
@@ -689,7 +695,7 @@ func TestRole(t *testing.T) {
 		return s.send(Synced{ClockKnown: true})
 	}
 	expect(t, "catches up before it is a member", has[CatchUp](sync()), false)
-	s.Members = []ID{a1, b1, c1}
+	s.Members = []transport.NodeID{a1, b1, c1}
 	sync()
 	s.send(CaughtUp{OK: true})
 	s.send(Promotion{VotersFull: true})
@@ -707,9 +713,9 @@ func TestRole(t *testing.T) {
 
 // DNS may list a node only after it has joined.
 func TestMemberFindsItselfAmongSeeds(t *testing.T) {
-	unlisted := func(leader ID) *subject {
+	unlisted := func(leader transport.NodeID) *subject {
 		s := newSubject("ac", a1, b1)
-		s.cfg.Dynamic, s.inSeeds, s.Voters, s.Leader = true, false, []ID{a1}, leader
+		s.cfg.Dynamic, s.inSeeds, s.Voters, s.Leader = true, false, []transport.NodeID{a1}, leader
 		return s
 	}
 	s := unlisted(a1)
@@ -731,7 +737,7 @@ func TestMemberFindsItselfAmongSeeds(t *testing.T) {
 	polls()
 	expect(t, "listed by name", s.Status().IsSeed, true)
 
-	s = unlisted(ID{})
+	s = unlisted("")
 	s.send(Polled{FoundSelf: true})
 	s.send(Polled{})
 	expect(t, "found without a leader", s.Status().IsSeed, true)
@@ -740,7 +746,7 @@ func TestMemberFindsItselfAmongSeeds(t *testing.T) {
 func TestJoiningNodeKeepsProgress(t *testing.T) {
 	for name, progress := range map[string]func(*subject){
 		"a leader":        func(s *subject) { s.Leader = a1 },
-		"a configuration": func(s *subject) { s.Members = []ID{a1, b1} },
+		"a configuration": func(s *subject) { s.Members = []transport.NodeID{a1, b1} },
 	} {
 		s := newSubject("abc")
 		s.round(s.response(a1, Peer{Cluster: 7, Leader: a1}))
@@ -757,7 +763,8 @@ func TestPollDelays(t *testing.T) {
 	s.round(s.response(a1, Peer{Cluster: 7, Leader: a1}))
 	expect(t, "polls right after a join request", has[Poll](s.send(Tick{})), false)
 
-	s = &subject{Observed: Observed{Members: []ID{a1, b1}, Voters: []ID{a1, b1}}, clock: s.clock}
+	s = &subject{Observed: Observed{Members: []transport.NodeID{a1, b1}, Voters: []transport.NodeID{a1, b1}},
+		clock: s.clock}
 	s.Machine = New(s.clock, Config{Self: b1, Cluster: 7, HasLog: true}, nil)
 	s.wait(time.Minute)
 	s.round()
@@ -766,7 +773,7 @@ func TestPollDelays(t *testing.T) {
 
 func TestSeedOfAnotherListIsNotCounted(t *testing.T) {
 	s := newSubject("abc")
-	x := s.response(ID{"x", 1}, Peer{})
+	x := s.response(newID("x", 1), Peer{})
 	x.Seeds = letters("abx")
 	expect(t, "attempt", has[RequestPromises](s.round(x)), false)
 }

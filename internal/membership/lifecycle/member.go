@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 const (
@@ -32,7 +34,7 @@ func (m *Machine) stepResuming(e Event) {
 		switch {
 		case !m.cfg.HasLog && m.cfg.standalone: // it crashed during its bootstrap
 			m.bootstrapAlone()
-		case !m.cfg.HasLog || !m.hasOtherVoters() || m.recoveredAs == m.cfg.Self.Incarnation:
+		case !m.cfg.HasLog || !m.hasOtherVoters() || m.recoveredAs == m.cfg.Self.Incarnation():
 			m.resume()
 			if m.isVoter() {
 				m.emit(Campaign{})
@@ -61,7 +63,7 @@ func (m *Machine) followRaft(t Tick) bool {
 	if m.isMember() {
 		m.promise = promise{} // it is fulfilled
 	}
-	before, hasLeader := m.state, m.local.Leader != ID{}
+	before, hasLeader := m.state, m.local.Leader != ""
 	m.role.awaited = m.role.awaited && !hasLeader
 	switch {
 	case m.local.AddressTaken && !m.cfg.Durable && m.hasOtherVoters():
@@ -69,7 +71,7 @@ func (m *Machine) followRaft(t Tick) bool {
 	case m.local.AddressTaken && !m.cfg.Durable:
 		m.restart(LossError(m.addressTaken()))
 	case hasLeader && m.state != Active:
-		m.become(CatchingUp, "the leader is "+m.local.Leader.Name)
+		m.become(CatchingUp, "the leader is "+m.local.Leader.Name())
 	case !hasLeader && (m.isMember() || m.role.awaited):
 		m.become(Leaderless, "no leader is known")
 	case !hasLeader:
@@ -91,7 +93,7 @@ func (m *Machine) addressTaken() string {
 // may arrive before its response.
 func (m *Machine) join(member Peer) {
 	m.promise, m.role.lastJoin = promise{}, m.now
-	m.enter(member.Cluster, member.Name+" knows a leader")
+	m.enter(member.Cluster, member.ID.Name()+" knows a leader")
 	m.emit(Join{Leader: member.Leader})
 }
 
@@ -107,17 +109,18 @@ func (m *Machine) stepJoining(e Event) {
 		switch r, ok := m.find(&e, m.followsOwnLeader); {
 		case ok:
 			m.join(r)
-		case m.local.Leader != ID{} || m.isMember(): // Raft made progress during the poll
+		case m.local.Leader != "" || m.isMember(): // Raft made progress during the poll
 		case m.any(&e, func(r Peer) bool { return m.isNeededBy(r) && m.isViable(&e, r) }):
 			// A restart would count as the loss of a voter, and could make that member drop its data.
 			m.role.awaited = len(m.local.Voters) > 0
 		case m.promise.isHeld():
 			if m.checkPromise(&m.promise, &e) != promiseBinding {
-				m.restart(fmt.Errorf("bootstrapper %s exited or gave up before bootstrap completed", m.promise.to.Name))
+				m.restart(fmt.Errorf("bootstrapper %s exited or gave up before bootstrap completed",
+					m.promise.to.Name()))
 			}
 		case m.since(m.leaderlessSince) <= joinTimeout:
 		case m.local.PendingChange > 0 && !m.any(&e, m.followsOtherLeader) &&
-			slices.ContainsFunc(m.local.Members, func(id ID) bool { return m.isSilent(&e, id.Name) }):
+			slices.ContainsFunc(m.local.Members, func(id transport.NodeID) bool { return m.isSilent(&e, id.Name()) }):
 			m.role.awaited = true // the silent member may lack the removal, and need this node
 		default:
 			m.restart(errors.New("timed out joining cluster"))
@@ -134,7 +137,7 @@ func (m *Machine) isNeededBy(r Peer) bool {
 // stepFollowing is the step function of CatchingUp and Active, also on the leader itself.
 func (m *Machine) stepFollowing(e Event) {
 	leader := m.local.Leader
-	if t, ok := e.(Tick); ok && m.followRaft(t) || leader == (ID{}) {
+	if t, ok := e.(Tick); ok && m.followRaft(t) || leader == "" {
 		return // if the leader was lost during the round, the next tick follows immediately
 	}
 	switch e := e.(type) {
@@ -192,7 +195,7 @@ func (m *Machine) advanceRole(clockKnown bool) {
 		}
 	default:
 		// Only seeds vote and count toward a recovery, and DNS may list this node late, or under another name.
-		m.inSeeds = m.inSeeds || slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name)
+		m.inSeeds = m.inSeeds || slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name())
 		if m.cfg.Dynamic && !m.inSeeds && m.runTimer(&m.role.lastSelfLookup, selfLookupInterval) {
 			m.role.lastSelfLookup = m.now
 			m.poll()

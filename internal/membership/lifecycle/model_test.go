@@ -14,6 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // origins are the states from which the model searches, as transcript commands. They lie just before the decisions
@@ -70,8 +71,8 @@ func TestModelFindsBugs(t *testing.T) {
 			}},
 		{"a voter restarts empty as the same incarnation", "cluster abc; isolate c; write a; heal", "acknowledged",
 			func(n *node) {
-				if n.Name == "b" {
-					n.log, n.leader = log{}, ID{}
+				if n.ID.Name() == "b" {
+					n.log, n.leader = log{}, ""
 				}
 			}},
 	} {
@@ -126,7 +127,7 @@ func allMoves() []move {
 			}
 		})
 		add("restart ?", faultCost, (*world).start)
-		add("isolate ?", faultCost, func(w *world, n *node) { w.partition(n.Name, "") })
+		add("isolate ?", faultCost, func(w *world, n *node) { w.partition(n.ID.Name(), "") })
 		add("set ? lossy; round ?; unset ? lossy", faultCost, func(w *world, n *node) {
 			n.faults = []fault{lossy}
 			w.finishRound(n)
@@ -200,7 +201,7 @@ func (w *world) converge(h *hasher, known map[uint64]bool) error {
 }
 
 func (w *world) isSettled() bool {
-	l := w.node(w.nodes[0].leader.Name)
+	l := w.node(w.nodes[0].leader.Name())
 	for i := range w.nodes {
 		if n := &w.nodes[i]; !l.leads() || n.machine.Status().State != Active || n.leader != l.ID ||
 			!slices.Contains(l.log.voters, n.ID) {
@@ -212,11 +213,11 @@ func (w *world) isSettled() bool {
 
 // history is what the invariants need to know about the past.
 type history struct {
-	writes       int    // the number of writes so far
-	acknowledged uint64 // the committed writes, except those whose loss is excused
-	voters       int    // the number of voters at the last commit or recovery
-	intact       []ID   // those of them that have not crashed
-	listed       []ID   // the nodes that an initial configuration has listed on the strength of a promise
+	writes       int                // the number of writes so far
+	acknowledged uint64             // the committed writes, except those whose loss is excused
+	voters       int                // the number of voters at the last commit or recovery
+	intact       []transport.NodeID // those of them that have not crashed
+	listed       []transport.NodeID // the nodes that an initial configuration has listed on the strength of a promise
 	violation    error
 }
 
@@ -229,15 +230,17 @@ func (w *world) noteCommit(l *node) {
 // entered the cluster; see testdata/initial_voters.txt.
 func (w *world) noteVoters(l *node) {
 	w.voters = len(l.log.voters)
-	w.intact = slices.DeleteFunc(slices.Clone(l.log.voters), func(id ID) bool {
-		n := w.node(id.Name)
+	w.intact = slices.DeleteFunc(slices.Clone(l.log.voters), func(id transport.NodeID) bool {
+		n := w.node(id.Name())
 		return n.ID != id || n.cluster != l.cluster
 	})
 }
 
 // noteCrash excuses the loss of all writes once a majority of the voters has lost its data.
 func (w *world) noteCrash(n *node) {
-	w.intact = slices.DeleteFunc(slices.Clone(w.intact), func(id ID) bool { return id.Name == n.Name })
+	w.intact = slices.DeleteFunc(slices.Clone(w.intact), func(id transport.NodeID) bool {
+		return id.Name() == n.ID.Name()
+	})
 	if w.voters-len(w.intact) >= quorum.Majority(w.voters) {
 		w.acknowledged = 0
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // ListingWindow is how long an address stays in [Polled.Listing] once DNS omits it: as long as a new node waits anyway.
@@ -89,7 +90,7 @@ func (m *Machine) countSeeds(seeds []string, nodes ...Peer) (n int) {
 		addrs = m.local.SeedAddrs
 	}
 	for _, p := range nodes {
-		if slices.Contains(addrs, p.Name) || p.IsSeed && slices.Equal(p.Seeds, seeds) {
+		if slices.Contains(addrs, p.ID.Name()) || p.IsSeed && slices.Equal(p.Seeds, seeds) {
 			n++
 		}
 	}
@@ -113,7 +114,7 @@ func (m *Machine) hasQuorum(agreed, seen []Peer) bool {
 // isListedMajority reports whether this node and the agreed nodes are a majority of those that DNS lists. A new
 // cluster needs that too, because the bootstrap quorum need only be a majority of the smallest deployment.
 func (m *Machine) isListedMajority(agreed []Peer, listing quorum.Listing) bool {
-	return listing.HasQuorum(append(names(idsOf(agreed)), m.cfg.Self.Name))
+	return listing.HasQuorum(append(names(idsOf(agreed)), m.cfg.Self.Name()))
 }
 
 // minInitialVoters is the minimum number of initial voters, if that many nodes take part. As the only voter, a
@@ -122,14 +123,14 @@ const minInitialVoters = 2
 
 // configuration returns the initial configuration of a cluster of self and others. They all vote, as far as
 // MaxVoters allows, so that they cannot form a second cluster without self's losing its quorum.
-func (m *Machine) configuration(self ID, others []Peer) Configuration {
-	c := Configuration{Voters: []ID{self}, Protocol: protocol.Newest}
+func (m *Machine) configuration(self transport.NodeID, others []Peer) Configuration {
+	c := Configuration{Voters: []transport.NodeID{self}, Protocol: protocol.Newest}
 	members := make([]quorum.Member, len(others), len(others)+1)
 	for i, p := range others {
-		members[i] = quorum.Member{ID: p.NodeID(), Zone: p.Zone, MayVote: true, Available: true}
+		members[i] = quorum.Member{ID: p.ID, Zone: p.Zone, MayVote: true, Available: true}
 		c.Protocol = min(c.Protocol, protocol.Common(p.Protocol))
 	}
-	members = append(members, quorum.Member{ID: self.NodeID(), Zone: m.cfg.Zone, IsVoter: true})
+	members = append(members, quorum.Member{ID: self, Zone: m.cfg.Zone, IsVoter: true})
 	for range min(max(m.cfg.Voters.MaxVoters, minInitialVoters)-1, len(others)) {
 		next, _ := quorum.VoterPolicy{}.Candidate(members)
 		members[slices.Index(members, next)].IsVoter = true

@@ -31,7 +31,7 @@ type Response struct {
 
 // VoterHealth is a voter's row in the health table.
 type VoterHealth struct {
-	ID
+	ID      transport.NodeID
 	Addr    string        // differs from Name if the voter moved with its data directory
 	Silence time.Duration // 0 if it responds
 }
@@ -42,16 +42,16 @@ func (m *Machine) poll(also ...string) {
 	m.emit(Poll{Also: also})
 }
 
-func names(ids []ID) []string {
+func names(ids []transport.NodeID) []string {
 	all := make([]string, len(ids))
 	for i, id := range ids {
-		all[i] = id.Name
+		all[i] = id.Name()
 	}
 	return all
 }
 
-func idsOf(peers []Peer) []ID {
-	ids := make([]ID, len(peers))
+func idsOf(peers []Peer) []transport.NodeID {
+	ids := make([]transport.NodeID, len(peers))
 	for i, p := range peers {
 		ids[i] = p.ID
 	}
@@ -88,10 +88,10 @@ func (m *Machine) find(p *Polled, match func(Peer) bool) (Peer, bool) {
 
 func (m *Machine) any(p *Polled, match func(Peer) bool) bool { return len(m.peers(p, match)) > 0 }
 
-func (m *Machine) followsOwnLeader(p Peer) bool { return p.Cluster == m.cluster && p.Leader != ID{} }
+func (m *Machine) followsOwnLeader(p Peer) bool { return p.Cluster == m.cluster && p.Leader != "" }
 
 func (m *Machine) followsOtherLeader(p Peer) bool {
-	return p.Cluster != 0 && p.Cluster != m.cluster && p.Leader != ID{}
+	return p.Cluster != 0 && p.Cluster != m.cluster && p.Leader != ""
 }
 
 func (m *Machine) awaitsVote(p Peer) bool {
@@ -100,7 +100,7 @@ func (m *Machine) awaitsVote(p Peer) bool {
 
 // isCandidate reports whether p could be an initial member of a cluster that this node starts.
 func (m *Machine) isCandidate(p Peer) bool {
-	return p.Cluster == 0 && m.hasCompatibleSeeds(p) && m.isSeed(p) && !slices.Contains(m.ignored, p.Incarnation)
+	return p.Cluster == 0 && m.hasCompatibleSeeds(p) && m.isSeed(p) && !slices.Contains(m.ignored, p.ID.Incarnation())
 }
 
 // safeDecision is the rule in the package comment, with all waits over: recover only if no acknowledged write is lost.
@@ -118,10 +118,10 @@ func (m *Machine) isViable(p *Polled, member Peer) bool {
 //
 // A voter that was rolled back to an older release restarts empty, but can return with its data after an upgrade.
 // It counts as unresponsive if counting it as lost would make the others drop their data.
-func (m *Machine) countVoters(p *Polled, cluster transport.ClusterID, voters []ID) quorum.Voters {
+func (m *Machine) countVoters(p *Polled, cluster transport.ClusterID, voters []transport.NodeID) quorum.Voters {
 	c, rolledBack := quorum.Voters{All: len(voters)}, 0
 	for _, id := range voters {
-		switch r := p.at(id.Name); {
+		switch r := p.at(id.Name()); {
 		case m.isLost(p, cluster, id):
 			c.Lost++
 			if r.HasNewerData {
@@ -139,24 +139,24 @@ func (m *Machine) countVoters(p *Polled, cluster transport.ClusterID, voters []I
 
 // isLost reports whether a voter will never vote in the cluster again. With data directories, another node at its
 // address proves nothing, because the voter may have moved.
-func (m *Machine) isLost(p *Polled, cluster transport.ClusterID, voter ID) bool {
-	switch r := p.at(voter.Name); {
+func (m *Machine) isLost(p *Polled, cluster transport.ClusterID, voter transport.NodeID) bool {
+	switch r := p.at(voter.Name()); {
 	case slices.Contains(p.presumedLost, voter): // DeadTimeout expired
 		return true
-	case voter.Name == m.cfg.Self.Name: // this node, or its predecessor
+	case voter.Name() == m.cfg.Self.Name(): // this node, or its predecessor
 		return voter != m.cfg.Self
-	case r.Reserved == voter.Incarnation && r.Outcome == Responded: // it has yet to start
+	case r.Reserved == voter.Incarnation() && r.Outcome == Responded: // it has yet to start
 		return false
 	case r.Outcome == Foreign: // another deployment took over its address
-		return r.Incarnation != voter.Incarnation && !m.cfg.Durable
+		return r.ID.Incarnation() != voter.Incarnation() && !m.cfg.Durable
 	case r.Outcome != Responded: // it may run behind a network partition
 		return false
-	case r.Incarnation != voter.Incarnation: // it restarted, or another node took over its address
-		return r.Name == voter.Name || !r.Durable
+	case r.ID.Incarnation() != voter.Incarnation(): // it restarted, or another node took over its address
+		return r.ID.Name() == voter.Name() || !r.Durable
 	case m.cluster == 0 || r.Cluster == cluster: // it is in the cluster, or this node is in none and cannot judge
 		return false
 	default: // it promised, but then entered another cluster, or ignores this node and so never will enter its own
-		return r.Cluster != 0 || cluster == m.cluster && slices.Contains(r.Ignored, m.cfg.Self.Incarnation)
+		return r.Cluster != 0 || cluster == m.cluster && slices.Contains(r.Ignored, m.cfg.Self.Incarnation())
 	}
 }
 
@@ -167,7 +167,7 @@ func (m *Machine) wasReplaced(p *Polled) bool {
 			!slices.Contains(m.local.SplitBrain, r.Cluster)
 	})
 	if ok {
-		m.addContact(successor.Name)
+		m.addContact(successor.ID.Name())
 	}
 	return ok && !m.any(p, m.followsOwnLeader)
 }

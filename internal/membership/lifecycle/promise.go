@@ -24,14 +24,14 @@ type Attempt struct {
 }
 
 // bootstrapper returns the incarnation to which the promises of sender's attempt are made.
-func (a Attempt) bootstrapper(sender ID) ID {
-	return ID{sender.Name, cmp.Or(a.NextIncarnation, sender.Incarnation)}
+func (a Attempt) bootstrapper(sender transport.NodeID) transport.NodeID {
+	return transport.NewNodeID(sender.Name(), cmp.Or(a.NextIncarnation, sender.Incarnation()))
 }
 
 // A promise is a commitment to form a cluster with one node, the bootstrapper, and with no other. It does not simply
 // time out, because the bootstrapper may be running a cluster behind a network partition.
 type promise struct {
-	to          ID
+	to          transport.NodeID
 	attempt     uint64                // the bootstrapper's latest attempt
 	recipients  []string              // the nodes whose promises that attempt requested
 	seedsDiffer bool                  // the bootstrapper lists other seeds, so this node's policy may not apply to it
@@ -41,10 +41,10 @@ type promise struct {
 	silentSince, refusedSince time.Time
 }
 
-func (p *promise) isHeld() bool { return p.to != ID{} }
+func (p *promise) isHeld() bool { return p.to != "" }
 
 func (m *Machine) handlePromise(q PromiseRequest) error {
-	self, bootstrapper := m.cfg.Self.Name, q.Attempt.bootstrapper(q.From.ID)
+	self, bootstrapper := m.cfg.Self.Name(), q.Attempt.bootstrapper(q.From.ID)
 	switch {
 	case m.cluster != 0:
 		return fmt.Errorf("%s already belongs to a cluster", self)
@@ -53,7 +53,7 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 	case m.state == Bootstrapping:
 		return fmt.Errorf("%s is bootstrapping itself", self)
 	case m.state == Promised && m.promise.to != bootstrapper:
-		return fmt.Errorf("%s has already agreed to bootstrap with %s", self, m.promise.to.Name)
+		return fmt.Errorf("%s has already agreed to bootstrap with %s", self, m.promise.to.Name())
 	case !m.hasCompatibleSeeds(q.From):
 		return fmt.Errorf("seed list mismatch: %s has %v, the request has %v", self, m.local.Seeds, q.From.Seeds)
 	case m.mustAwaitContact(): // the bootstrapper's own wait may be over
@@ -62,8 +62,8 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 		return fmt.Errorf("%s holds data of a newer release", self)
 	case m.search.survivor != "" && q.Attempt.NextIncarnation == 0: // the bootstrapper may be unable to reach it
 		return fmt.Errorf("%s is waiting for the cluster of %s", self, m.search.survivor)
-	case slices.Contains(m.ignored, bootstrapper.Incarnation):
-		return fmt.Errorf("%s excluded unresponsive node %s from bootstrap", self, q.From.Name)
+	case slices.Contains(m.ignored, bootstrapper.Incarnation()):
+		return fmt.Errorf("%s excluded unresponsive node %s from bootstrap", self, q.From.ID.Name())
 	}
 	m.promise = promise{
 		to:          bootstrapper,
@@ -72,7 +72,7 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 		seedsDiffer: !m.hasSameSeeds(q.From),
 		unconfirmed: true,
 	}
-	m.become(Promised, "promised to "+q.From.Name)
+	m.become(Promised, "promised to "+q.From.ID.Name())
 	return nil
 }
 
@@ -88,14 +88,14 @@ func (m *Machine) handleRelease(q ReleaseRequest) {
 }
 
 func (m *Machine) dropPromise() {
-	m.become(Discovering, m.promise.to.Name+" no longer needs its promise")
+	m.become(Discovering, m.promise.to.Name()+" no longer needs its promise")
 	m.promise = promise{}
 }
 
 func (m *Machine) handleRaftMessage(q RaftMessage) {
-	if m.state == Promised && q.Cluster != 0 && q.From == m.promise.to.Incarnation &&
+	if m.state == Promised && q.Cluster != 0 && q.From == m.promise.to.Incarnation() &&
 		!slices.Contains(m.ignored, q.From) {
-		m.enter(q.Cluster, m.promise.to.Name+" has started a cluster")
+		m.enter(q.Cluster, m.promise.to.Name()+" has started a cluster")
 	}
 }
 
@@ -110,12 +110,12 @@ const (
 
 // checkPromise returns the status of a held promise, and updates its timers.
 func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
-	r := p.at(held.to.Name)
+	r := p.at(held.to.Name())
 	if r.Outcome != Refused {
 		held.refusedSince = time.Time{}
 	}
-	isRecovering := r.NextIncarnation == held.to.Incarnation
-	if r.Outcome == Responded && (r.Incarnation == held.to.Incarnation || isRecovering) {
+	isRecovering := r.NextIncarnation == held.to.Incarnation()
+	if r.Outcome == Responded && (r.ID.Incarnation() == held.to.Incarnation() || isRecovering) {
 		held.silentSince = time.Time{}
 	} else if r.Outcome == Restarting && held.silentSince.IsZero() { // it may be writing its data to disk
 		held.silentSince = m.now.Add(recoveryTimeout - silenceTimeout)
@@ -123,7 +123,7 @@ func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
 	switch {
 	case held.unconfirmed || isRecovering:
 		return promiseBinding // the poll may predate the promise, or the recovery is still under way
-	case r.Outcome != Responded || r.Incarnation != held.to.Incarnation:
+	case r.Outcome != Responded || r.ID.Incarnation() != held.to.Incarnation():
 		if m.isGone(held, p) {
 			return promiseVoid
 		}
@@ -137,7 +137,7 @@ func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
 
 // isGone reports whether to give up on a bootstrapper that does not respond as itself.
 func (m *Machine) isGone(held *promise, p *Polled) bool {
-	o := p.at(held.to.Name).Outcome
+	o := p.at(held.to.Name()).Outcome
 	hasExited := o == Responded || o == Refused && m.runTimer(&held.refusedSince, refusedTimeout)
 	if m.runTimer(&held.silentSince, silenceTimeout) {
 		return hasExited || m.silenceIsConclusive(held)
@@ -152,7 +152,7 @@ func (m *Machine) isGone(held *promise, p *Polled) bool {
 func (m *Machine) silenceIsConclusive(held *promise) bool {
 	isOverdue := m.cfg.DeadTimeout > 0 && m.since(held.silentSince) > m.cfg.DeadTimeout
 	return m.cfg.silenceVoidsPromise && !held.seedsDiffer ||
-		isOverdue && !slices.Contains(m.local.SeedAddrs, held.to.Name)
+		isOverdue && !slices.Contains(m.local.SeedAddrs, held.to.Name())
 }
 
 // reviewPromise drops a promise that is released. It returns an error if a cluster may list this incarnation as a
@@ -161,20 +161,20 @@ func (m *Machine) reviewPromise(p *Polled) error {
 	if m.state == Promised {
 		switch m.checkPromise(&m.promise, p) {
 		case promiseVoid:
-			return fmt.Errorf("bootstrapper %s exited after this node agreed to bootstrap with it", m.promise.to.Name)
+			return fmt.Errorf("bootstrapper %s exited after this node agreed to bootstrap with it", m.promise.to.Name())
 		case promiseReleased:
 			m.dropPromise()
 		case promiseBinding:
 		}
 	}
-	if r, ok := m.find(p, func(r Peer) bool { return slices.Contains(r.Ignored, m.cfg.Self.Incarnation) }); ok {
-		return fmt.Errorf("%s excluded this node from bootstrap because this node did not respond", r.Name)
+	if r, ok := m.find(p, func(r Peer) bool { return slices.Contains(r.Ignored, m.cfg.Self.Incarnation()) }); ok {
+		return fmt.Errorf("%s excluded this node from bootstrap because this node did not respond", r.ID.Name())
 	}
 	if m.updateIgnored(p) {
-		return fmt.Errorf("bootstrapper %s is unresponsive, and all other seeds have excluded it", m.promise.to.Name)
+		return fmt.Errorf("bootstrapper %s is unresponsive, and all other seeds have excluded it", m.promise.to.Name())
 	}
-	if r, ok := m.find(p, m.awaitsVote); ok && r.Incarnation != m.promise.to.Incarnation {
-		return fmt.Errorf("%s lists this node as a voter, but this node has excluded their bootstrapper", r.Name)
+	if r, ok := m.find(p, m.awaitsVote); ok && r.ID.Incarnation() != m.promise.to.Incarnation() {
+		return fmt.Errorf("%s lists this node as a voter, but this node has excluded their bootstrapper", r.ID.Name())
 	}
 	return nil
 }
@@ -192,7 +192,9 @@ func (m *Machine) reviewPromise(p *Polled) error {
 // If a second node falls silent before then, the promises last until one of the two responds.
 func (m *Machine) updateIgnored(p *Polled) (void bool) {
 	to := m.promise.to
-	witnesses := m.peers(p, func(r Peer) bool { return r.Cluster == 0 && r.Name != to.Name && m.hasSameSeeds(r) })
+	witnesses := m.peers(p, func(r Peer) bool {
+		return r.Cluster == 0 && r.ID.Name() != to.Name() && m.hasSameSeeds(r)
+	})
 	for _, r := range witnesses {
 		m.ignore(r.Ignored...)
 	}
@@ -200,15 +202,15 @@ func (m *Machine) updateIgnored(p *Polled) (void bool) {
 		return false
 	}
 	// DNS may list other nodes by now, but only the recipients of the request can be in the bootstrapper's cluster.
-	responded := append(names(idsOf(witnesses)), m.cfg.Self.Name)
+	responded := append(names(idsOf(witnesses)), m.cfg.Self.Name())
 	if m.cfg.Dynamic && quorum.Overlap(m.promise.recipients, responded) < len(m.promise.recipients) {
 		return false
 	}
 	if since := m.promise.silentSince; !since.IsZero() && m.since(since) >= silenceTimeout {
-		m.ignore(to.Incarnation)
+		m.ignore(to.Incarnation())
 	}
-	return slices.Contains(m.ignored, to.Incarnation) &&
-		!slices.ContainsFunc(witnesses, func(r Peer) bool { return !slices.Contains(r.Ignored, to.Incarnation) })
+	return slices.Contains(m.ignored, to.Incarnation()) &&
+		!slices.ContainsFunc(witnesses, func(r Peer) bool { return !slices.Contains(r.Ignored, to.Incarnation()) })
 }
 
 func (m *Machine) ignore(bootstrappers ...transport.Incarnation) {

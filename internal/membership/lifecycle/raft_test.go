@@ -14,7 +14,7 @@ type replica struct {
 	cluster        transport.ClusterID
 	log            log
 	term           uint64
-	leader         ID
+	leader         transport.NodeID
 	votingDisabled bool
 	suspendedUntil time.Time
 }
@@ -22,7 +22,7 @@ type replica struct {
 // A log is represented by its last position, and by the state that its entries add up to.
 type log struct {
 	last            protocol.LogPosition
-	members, voters []ID
+	members, voters []transport.NodeID
 	pending         uint64 // see [Observed.PendingChange]
 	writes          uint64 // a set of bits
 	replaced        []transport.ClusterID
@@ -46,10 +46,10 @@ func (w *world) configure(n *node, c Configuration) {
 }
 
 // send returns the recipient of a Raft message from n, or nil if it drops the message.
-func (w *world) send(n *node, id ID) *node {
+func (w *world) send(n *node, id transport.NodeID) *node {
 	to := w.reach(n, id)
 	if to != nil && to.cluster != n.cluster {
-		w.step(to, RaftMessage{From: n.Incarnation, Cluster: n.cluster})
+		w.step(to, RaftMessage{From: n.ID.Incarnation(), Cluster: n.cluster})
 	}
 	if to == nil || to.cluster != n.cluster {
 		return nil
@@ -60,7 +60,7 @@ func (w *world) send(n *node, id ID) *node {
 // runRaft gives a node's replica one turn: it leads, follows or campaigns.
 func (w *world) runRaft(n *node) {
 	if !n.leads() && !w.reach(n, n.leader).leads() {
-		if n.leader = (ID{}); n.running && !n.has(paused) {
+		if n.leader = ""; n.running && !n.has(paused) {
 			w.campaign(n)
 		}
 	}
@@ -68,7 +68,7 @@ func (w *world) runRaft(n *node) {
 		return
 	}
 	for i, id := range n.log.voters { // an incarnation is removed once its successor votes
-		if slices.Contains(names(n.log.voters[i+1:]), id.Name) {
+		if slices.Contains(names(n.log.voters[i+1:]), id.Name()) {
 			n.removeMember(id)
 			break
 		}
@@ -117,7 +117,7 @@ func (w *world) replicate(l *node) bool {
 		}
 	}
 	if acks < quorum.Majority(len(l.log.voters)) {
-		l.leader = ID{}
+		l.leader = ""
 		return false
 	}
 	l.log.pending = 0 // the followers learn of the commit in the next round
@@ -164,7 +164,7 @@ func (w *world) promote(l, n *node) (votersFull bool) {
 		return false
 	}
 	mayVote := l.policy.AnyMayVote || n.machine.Status().IsSeed
-	returns := slices.Contains(names(l.log.voters), n.Name)
+	returns := slices.Contains(names(l.log.voters), n.ID.Name())
 	if !returns && (!mayVote || len(l.log.voters) >= l.policy.Voters.MaxVoters) {
 		return true
 	}
@@ -172,12 +172,12 @@ func (w *world) promote(l, n *node) (votersFull bool) {
 	return false
 }
 
-func (n *node) setVoters(voters []ID) {
+func (n *node) setVoters(voters []transport.NodeID) {
 	n.log.voters = voters
 	n.appendChange()
 }
 
-func (n *node) removeMember(id ID) {
+func (n *node) removeMember(id transport.NodeID) {
 	n.log.members, n.log.voters = without(n.log.members, id), without(n.log.voters, id)
 	n.appendChange()
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 var histories = flag.Int("histories", 0, "the number of histories per setup in TestRandomChanges")
@@ -53,16 +54,16 @@ func TestRandomChanges(t *testing.T) {
 type randomHistory struct {
 	*world
 	rand           *rand.Rand
-	configurations [][]ID // the voters of each, committed or not
+	configurations [][]transport.NodeID // the voters of each, committed or not
 	steps          []string
 }
 
 func (h *randomHistory) play() error {
-	h.configurations = [][]ID{h.nodes[0].log.voters}
+	h.configurations = [][]transport.NodeID{h.nodes[0].log.voters}
 	for range 1 + h.rand.IntN(7) {
 		if l := h.leader(); l != nil {
-			to := l.Name + h.subset(0.6)
-			h.logf("a write of %s reaches %s", l.Name, to)
+			to := l.ID.Name() + h.subset(0.6)
+			h.logf("a write of %s reaches %s", l.ID.Name(), to)
 			if h.reachingOnly(l, to, h.write); l.leads() && h.rand.IntN(4) > 0 {
 				h.change(l, to)
 			}
@@ -84,7 +85,7 @@ func (h *randomHistory) logf(format string, args ...any) {
 func (h *randomHistory) subset(p float64) (names string) {
 	for i := range h.nodes {
 		if h.rand.Float64() < p {
-			names += h.nodes[i].Name
+			names += h.nodes[i].ID.Name()
 		}
 	}
 	return names
@@ -94,7 +95,7 @@ func (h *randomHistory) pick() *node { return &h.nodes[h.rand.IntN(len(h.nodes))
 
 func (h *randomHistory) deposeLeader() {
 	for i := range h.nodes {
-		h.nodes[i].leader = ID{}
+		h.nodes[i].leader = ""
 	}
 }
 
@@ -106,9 +107,9 @@ func (h *randomHistory) leader() *node {
 	h.deposeLeader()
 	for range 4 {
 		n := h.pick()
-		to := n.Name + h.subset(0.7)
+		to := n.ID.Name() + h.subset(0.7)
 		if h.reachingOnly(n, to, func(n *node) bool { h.campaign(n); return true }); n.leads() {
-			h.logf("%s elect %s", to, n.Name)
+			h.logf("%s elect %s", to, n.ID.Name())
 			return n
 		}
 	}
@@ -126,9 +127,10 @@ func (h *randomHistory) change(l *node, to string) {
 	case slices.Contains(l.log.voters, n.ID):
 		verb = "demotion"
 		l.setVoters(without(l.log.voters, n.ID))
-	case n.log.last == l.log.last && n.Name != "x": // x is not a seed
+	case n.log.last == l.log.last && n.ID.Name() != "x": // x is not a seed
 		verb = "promotion"
-		l.setVoters(slices.DeleteFunc(slices.Clone(l.log.members), func(id ID) bool { // Raft keeps their order
+		// Raft keeps their order.
+		l.setVoters(slices.DeleteFunc(slices.Clone(l.log.members), func(id transport.NodeID) bool {
 			return id != n.ID && !slices.Contains(l.log.voters, id)
 		}))
 	default:
@@ -136,11 +138,11 @@ func (h *randomHistory) change(l *node, to string) {
 	}
 	h.configurations = append(h.configurations, l.log.voters)
 	if h.rand.IntN(2) == 0 {
-		to = l.Name + h.subset(0.4)
+		to = l.ID.Name() + h.subset(0.4)
 	}
-	h.logf("the %s of %s reaches %s", verb, n.Name, to)
-	if verb == "removal" && strings.Contains(to, n.Name) && n.term <= l.term { // Raft also sends it to n
-		n.log, n.term, n.leader = l.log, l.term, ID{}
+	h.logf("the %s of %s reaches %s", verb, n.ID.Name(), to)
+	if verb == "removal" && strings.Contains(to, n.ID.Name()) && n.term <= l.term { // Raft also sends it to n
+		n.log, n.term, n.leader = l.log, l.term, ""
 	}
 	h.reachingOnly(l, to, h.replicate)
 	for i := range h.nodes { // a driver looks at the configuration in every round
@@ -151,7 +153,7 @@ func (h *randomHistory) change(l *node, to string) {
 
 // crash restarts some nodes without their data, and returns their names and the writes that must survive.
 func (h *randomHistory) crash() (crashed string, writes uint64) {
-	hasMajority := func(voters []ID) bool {
+	hasMajority := func(voters []transport.NodeID) bool {
 		survives := func(name string) bool { return !strings.Contains(crashed, name) }
 		return 2*len(slices.DeleteFunc(names(voters), survives)) > len(voters)
 	}
@@ -169,7 +171,7 @@ func (h *randomHistory) crash() (crashed string, writes uint64) {
 func (h *randomHistory) partitionSurvivors(crashed string) {
 	var sides [2]string
 	for i := range h.nodes {
-		if name := h.nodes[i].Name; !strings.Contains(crashed, name) {
+		if name := h.nodes[i].ID.Name(); !strings.Contains(crashed, name) {
 			sides[h.rand.IntN(2)] += name
 		}
 	}
@@ -202,7 +204,7 @@ func (h *randomHistory) turn() {
 func (h *randomHistory) converge(writes uint64) error {
 	for range 2 * time.Minute / randomTurn {
 		h.turn()
-		if done, err := h.hasResumed(h.node(h.nodes[0].leader.Name), writes); done || err != nil {
+		if done, err := h.hasResumed(h.node(h.nodes[0].leader.Name()), writes); done || err != nil {
 			return err
 		}
 	}

@@ -34,7 +34,7 @@ var (
 // recovery is the part of an attempt that only a recovery needs.
 type recovery struct {
 	mode       RecoveryMode
-	required   []ID                    // must consent: the surviving voters, and nodes with a newer log
+	required   []transport.NodeID      // must consent: the surviving voters, and nodes with a newer log
 	prospects  []Peer                  // seeds without a cluster; they become candidates once all consent
 	consenters []Peer                  // the responding members, whose consent it requests
 	reserved   []transport.Incarnation // see [Consents]
@@ -45,7 +45,7 @@ func (m *Machine) hasConsented() bool { return m.since(m.consentedAt) < consentT
 
 // considerRecovery starts a recovery, unless another is under way or too few seeds respond. In that case, requesting
 // consent would only suspend voting while a missing voter may return.
-func (m *Machine) considerRecovery(p *Polled, voters []ID, mode RecoveryMode) {
+func (m *Machine) considerRecovery(p *Polled, voters []transport.NodeID, mode RecoveryMode) {
 	seeds := m.peers(p, m.isSeed)
 	if !m.isListedMajority(seeds, p.Listing) {
 		m.warnf("cluster_leaderless", "cannot recover yet: as for a new cluster, %s", m.describeSearch(p))
@@ -55,8 +55,8 @@ func (m *Machine) considerRecovery(p *Polled, voters []ID, mode RecoveryMode) {
 		m.nextPromise.isHeld() && m.checkPromise(&m.nextPromise, p) == promiseBinding {
 		return
 	}
-	required := slices.DeleteFunc(slices.Clone(voters), func(id ID) bool {
-		c := m.countVoters(p, m.cluster, []ID{id})
+	required := slices.DeleteFunc(slices.Clone(voters), func(id transport.NodeID) bool {
+		c := m.countVoters(p, m.cluster, []transport.NodeID{id})
 		return c.Lost+c.Unresponsive > 0
 	})
 	newer := m.peers(p, func(r Peer) bool { return r.Cluster == m.cluster && r.LastLog.After(m.local.LastLog) })
@@ -135,16 +135,17 @@ func (m *Machine) requestConsent(p *Polled) error {
 	members := m.peers(p, func(r Peer) bool {
 		return r.Cluster == m.cluster && (len(r.Voters) > 0 || slices.Contains(m.local.Members, r.ID))
 	})
-	sort.Slice(members, func(i, j int) bool { return members[i].Name < members[j].Name }) // competitors meet early
+	// With a common order, competitors meet early.
+	sort.Slice(members, func(i, j int) bool { return members[i].ID.Name() < members[j].ID.Name() })
 	// In this mode, any newer log may hold an acknowledged write, even that of a non-voter without the state.
 	needsNewest := m.attempt.mode == RecoverNewestLog && !m.cfg.UncleanRecovery
 	for _, r := range members {
 		if r.LastLog.After(m.local.LastLog) && (needsNewest || m.canRecover(r, m.attempt.mode)) {
-			return fmt.Errorf("%s: %w", r.Name, errNewerLog)
+			return fmt.Errorf("%s: %w", r.ID.Name(), errNewerLog)
 		}
 	}
 	to := idsOf(members)
-	isMissing := func(id ID) bool { return id != m.cfg.Self && !slices.Contains(to, id) }
+	isMissing := func(id transport.NodeID) bool { return id != m.cfg.Self && !slices.Contains(to, id) }
 	n, voters := len(slices.DeleteFunc(slices.Clone(m.local.Voters), isMissing)), len(m.local.Voters)
 	if n >= quorum.Majority(voters) && (m.attempt.mode == RecoverClean || m.canElect(p)) {
 		return fmt.Errorf("%d of %d voters are reachable, which is a majority: no recovery is needed", n, voters)
@@ -184,7 +185,8 @@ func (m *Machine) finishRecovery(members []Peer) error {
 		return errors.New("too few seeds are reachable for a recovery")
 	}
 	for i, r := range a.consenters {
-		if r.Incarnation = a.reserved[i]; m.isSeed(r) && r.Incarnation != 0 { // otherwise it joins later
+		if next := a.reserved[i]; next != 0 && m.isSeed(r) { // otherwise it joins later
+			r.ID = transport.NewNodeID(r.ID.Name(), next)
 			members = append(members, r)
 		}
 	}
@@ -194,8 +196,8 @@ func (m *Machine) finishRecovery(members []Peer) error {
 
 func (m *Machine) recover(r Recover, members []Peer) {
 	m.recoveredAs, m.nextPromise = m.attempt.NextIncarnation, promise{}
-	r.Configuration = m.configuration(ID{m.cfg.Address, m.recoveredAs}, members)
-	r.Survivors = append([]ID{m.cfg.Self}, idsOf(m.attempt.consenters)...)
+	r.Configuration = m.configuration(transport.NewNodeID(m.cfg.Address, m.recoveredAs), members)
+	r.Survivors = append([]transport.NodeID{m.cfg.Self}, idsOf(m.attempt.consenters)...)
 	m.become(Stopped, "recovering as cluster "+r.Cluster.String())
 	m.emit(r)
 }
@@ -220,18 +222,18 @@ func (m *Machine) handleConsent(q ConsentRequest) Reply {
 		return Reply{Err: errNewerLog}
 	case !isMember:
 		return Reply{Err: errors.New("node is not a member")}
-	case competes && mayObject && ours == theirs && m.cfg.Self.Name < q.From.Name,
-		m.hasConsented() && m.consentedTo != q.From.Incarnation:
+	case competes && mayObject && ours == theirs && m.cfg.Self.Name() < q.From.ID.Name(),
+		m.hasConsented() && m.consentedTo != q.From.ID.Incarnation():
 		return Reply{Err: errOtherRecovering}
 	}
 	m.attempt.yielded = m.state == Recovering
-	m.consentedTo, m.consentedAt = q.From.Incarnation, m.now
+	m.consentedTo, m.consentedAt = q.From.ID.Incarnation(), m.now
 	m.emit(SuspendVoting{For: consentTTL})
 	if q.From.NextIncarnation == 0 {
 		return Reply{}
 	}
 	m.nextPromise = promise{
-		to:          ID{q.From.Name, q.From.NextIncarnation},
+		to:          transport.NewNodeID(q.From.ID.Name(), q.From.NextIncarnation),
 		seedsDiffer: !m.hasSameSeeds(q.From),
 		unconfirmed: true,
 	}

@@ -50,7 +50,7 @@ type options struct {
 // A node is one process, and its current incarnation.
 type node struct {
 	*options
-	ID
+	ID transport.NodeID
 	replica
 	machine Machine
 	running bool
@@ -100,7 +100,7 @@ func (w *world) clone() *world {
 
 func (w *world) node(name string) *node {
 	for i := range w.nodes {
-		if w.nodes[i].Name == name {
+		if w.nodes[i].ID.Name() == name {
 			return &w.nodes[i]
 		}
 	}
@@ -116,7 +116,7 @@ func (w *world) dial(n *node, addr string) (*node, Outcome) {
 		}
 	}
 	switch to := w.node(addr); {
-	case addr != n.Name && slices.ContainsFunc(w.cuts, func(c cut) bool { return c.blocks(n.Name, addr) }):
+	case addr != n.ID.Name() && slices.ContainsFunc(w.cuts, func(c cut) bool { return c.blocks(n.ID.Name(), addr) }):
 		return nil, Silent
 	case to == nil || !to.running:
 		return nil, Refused
@@ -130,8 +130,8 @@ func (w *world) dial(n *node, addr string) (*node, Outcome) {
 }
 
 // reach returns the node with the given ID, if n can reach it.
-func (w *world) reach(n *node, id ID) *node {
-	if to, _ := w.dial(n, id.Name); to != nil && to.ID == id {
+func (w *world) reach(n *node, id transport.NodeID) *node {
+	if to, _ := w.dial(n, id.Name()); to != nil && to.ID == id {
 		return to
 	}
 	return nil
@@ -140,7 +140,7 @@ func (w *world) reach(n *node, id ID) *node {
 // start starts a new process. Only a data directory survives from the previous one.
 func (w *world) start(n *node) {
 	w.kill(n)
-	if n.running = true; !n.durable || n.Incarnation == 0 {
+	if n.running = true; !n.durable || n.ID.Incarnation() == 0 {
 		n.reincarnate(0)
 	}
 	n.splitBrain, n.duplicateSeen, n.votingDisabled = nil, time.Time{}, n.log.last.Index > 0
@@ -154,7 +154,7 @@ func (w *world) wipe(n *node) {
 }
 
 func (w *world) kill(n *node) {
-	n.running, n.leader, n.request, n.result = false, ID{}, nil, nil
+	n.running, n.leader, n.request, n.result = false, "", nil, nil
 	if !n.durable {
 		w.noteCrash(n)
 	}
@@ -162,14 +162,14 @@ func (w *world) kill(n *node) {
 
 // reincarnate drops the node's data, and gives it the reserved incarnation or a new one.
 func (n *node) reincarnate(reserved transport.Incarnation) {
-	n.Incarnation, n.replica = cmp.Or(reserved, n.lastID+1), replica{}
-	n.lastID = max(n.lastID, n.Incarnation)
+	n.ID, n.replica = transport.NewNodeID(n.ID.Name(), cmp.Or(reserved, n.lastID+1)), replica{}
+	n.lastID = max(n.lastID, n.ID.Incarnation())
 }
 
 func (w *world) startMachine(n *node, previous *Machine) {
 	n.machine = *New(w.now, Config{
-		Policy: n.policy, Self: n.ID, Address: n.Name, Cluster: n.cluster, HasLog: n.log.last.Index > 0,
-		InSeeds: slices.Contains(n.seeds, n.Name), HasSeeds: len(n.seeds) > 0,
+		Policy: n.policy, Self: n.ID, Address: n.ID.Name(), Cluster: n.cluster, HasLog: n.log.last.Index > 0,
+		InSeeds: slices.Contains(n.seeds, n.ID.Name()), HasSeeds: len(n.seeds) > 0,
 		Durable: n.durable, DeadTimeout: n.deadTimeout, UncleanRecovery: n.unclean,
 	}, previous)
 	w.step(n, Start{})
@@ -205,7 +205,7 @@ func (w *world) observe(n *node, next Event) Observed {
 }
 
 // describe returns n's description of itself to the node from.
-func describe(n *node, from ID) Peer {
+func describe(n *node, from transport.NodeID) Peer {
 	s := n.machine.Status()
 	return Peer{
 		ID: n.ID, Cluster: n.cluster, Replaced: n.log.replaced, Seeds: n.seeds, Quorum: n.policy.BootstrapQuorum,
@@ -269,7 +269,7 @@ func (w *world) perform(n *node, a Action) Event {
 		return Consents{}
 	case ReleasePromises:
 		for _, id := range a.To {
-			if to, _ := w.dial(n, id.Name); to != nil && !n.has(lossy) {
+			if to, _ := w.dial(n, id.Name()); to != nil && !n.has(lossy) {
 				w.step(to, ReleaseRequest{From: n.ID, Attempt: a.Attempt})
 			}
 		}
@@ -298,7 +298,7 @@ func (w *world) perform(n *node, a Action) Event {
 		w.startMachine(n, &n.machine)
 	case Recover:
 		data := log{last: n.log.last, writes: n.log.writes, replaced: with(n.log.replaced, n.cluster)}
-		n.reincarnate(a.Voters[0].Incarnation)
+		n.reincarnate(a.Voters[0].Incarnation())
 		n.cluster, n.log, n.term, n.votingDisabled = a.Cluster, data, data.last.Term, true
 		w.configure(n, a.Configuration)
 		w.noteVoters(n)
@@ -322,20 +322,20 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 		r := Response{Addr: addr, Outcome: outcome}
 		if n.dynamic && slices.Contains(p.Seeds, addr) && outcome != Refused && outcome != Foreign {
 			if p.Listing[addr] = ""; to != nil {
-				p.Listing[addr] = to.Name
+				p.Listing[addr] = to.ID.Name()
 			}
 		}
 		switch {
-		case addr == n.Name || to == n:
+		case addr == n.ID.Name() || to == n:
 			p.FoundSelf = p.FoundSelf || slices.Contains(p.Seeds, addr)
-			if r.Outcome = Taken; addr == n.Name {
+			if r.Outcome = Taken; addr == n.ID.Name() {
 				continue
 			}
 		case to == nil:
 			n.missedPeer = n.missedPeer || outcome == Silent
-		case to.Name != addr && slices.Contains(names(n.log.members), addr):
-			if r.Outcome = Taken; members && !slices.Contains(addrs, to.Name) {
-				addrs = append(addrs, to.Name)
+		case to.ID.Name() != addr && slices.Contains(names(n.log.members), addr):
+			if r.Outcome = Taken; members && !slices.Contains(addrs, to.ID.Name()) {
+				addrs = append(addrs, to.ID.Name())
 			}
 		default:
 			to.machine.Step(w.now, StatusRequest{From: n.ID, Cluster: n.cluster})
@@ -344,8 +344,8 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 		p.Responses = append(p.Responses, r)
 	}
 	for _, id := range n.log.voters {
-		if v := (VoterHealth{ID: id, Addr: id.Name}); members {
-			if id != n.ID && p.at(id.Name).ID != id {
+		if v := (VoterHealth{ID: id, Addr: id.Name()}); members {
+			if id != n.ID && p.at(id.Name()).ID != id {
 				v.Silence = w.now.Sub(n.machine.leaderlessSince)
 			}
 			p.Voters = append(p.Voters, v)
@@ -393,7 +393,7 @@ func (w *world) finishRound(n *node) {
 
 func (w *world) requestPromise(n *node, q RequestPromises, result Promises) Promises {
 	n.request = RequestPromises{To: q.To[1:], Attempt: q.Attempt}
-	to, _ := w.dial(n, q.To[0].Name)
+	to, _ := w.dial(n, q.To[0].Name())
 	if to == nil {
 		return result
 	}
@@ -410,7 +410,7 @@ func (w *world) requestPromise(n *node, q RequestPromises, result Promises) Prom
 }
 
 func (w *world) requestConsent(n *node, q RequestConsent, result Consents) Consents {
-	addr, from, reply := q.To[0].Name, describe(n, ID{}), Reply{Err: errors.New("no response")}
+	addr, from, reply := q.To[0].Name(), describe(n, ""), Reply{Err: errors.New("no response")}
 	q.To, from.LastLog, from.NextIncarnation = q.To[1:], q.LastLog, q.NextIncarnation
 	n.request = q
 	to, _ := w.dial(n, addr)
@@ -432,12 +432,12 @@ func (w *world) requestConsent(n *node, q RequestConsent, result Consents) Conse
 func (w *world) tick(n *node) (t Tick) {
 	for i := range w.nodes {
 		switch other := &w.nodes[i]; {
-		case n.leader == ID{} || other.cluster == 0 || other.cluster == n.cluster || w.reach(n, other.ID) == nil:
+		case n.leader == "" || other.cluster == 0 || other.cluster == n.cluster || w.reach(n, other.ID) == nil:
 		case slices.Contains(other.log.replaced, n.cluster):
 			n.splitBrain = with(n.splitBrain, other.cluster)
 		case other.cluster < n.cluster &&
 			(!slices.Contains(n.log.replaced, other.cluster) || other.cluster>>8 == n.cluster>>8):
-			t.Rival = other.Name
+			t.Rival = other.ID.Name()
 		}
 	}
 	return t

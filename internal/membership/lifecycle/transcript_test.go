@@ -123,7 +123,7 @@ func (s *script) do(verb string, args []string) []string {
 		for range 5 * time.Second / turn {
 			s.run(turn)
 		}
-		s.write(s.node(s.node(names[0]).leader.Name))
+		s.write(s.node(s.node(names[0]).leader.Name()))
 		s.effects = nil
 		s.summarize()
 	default:
@@ -136,7 +136,7 @@ func (s *script) do(verb string, args []string) []string {
 
 func (s *script) doNode(verb, name string, args []string) {
 	if s.node(name) == nil {
-		s.nodes = append(s.nodes, node{ID: ID{Name: name}, lastID: transport.Incarnation(name[0]) << 8})
+		s.nodes = append(s.nodes, node{ID: transport.NewNodeID(name, 0), lastID: transport.Incarnation(name[0]) << 8})
 	}
 	switch n := s.node(name); verb {
 	case "start", "restart":
@@ -182,7 +182,7 @@ func (s *script) doNode(verb, name string, args []string) {
 			n.removeMember(s.node(name).ID)
 		}
 		for _, name := range letters(args[0]) {
-			s.node(name).log, s.node(name).leader = n.log, ID{}
+			s.node(name).log, s.node(name).leader = n.log, ""
 		}
 	case "recover":
 		if s.step(n, ForceRecovery{}); n.result != nil {
@@ -267,11 +267,11 @@ func (s *script) record(n *node, event any) {
 	case Warn:
 		s.print(n, "warns: "+e.Event)
 	case Searching:
-		s.searching[n.Name] = e.Text
+		s.searching[n.ID.Name()] = e.Text
 	}
 }
 
-func members(voters, nonVoters []ID) string {
+func members(voters, nonVoters []transport.NodeID) string {
 	if len(nonVoters) == 0 {
 		return fmt.Sprint("voters ", voters)
 	}
@@ -283,7 +283,7 @@ var padding = regexp.MustCompile(`/0{12}\w\w0?|\b0{13}`)
 
 // print adds an effect, unless the command has had the same one before.
 func (s *script) print(n *node, text string) {
-	text = padding.ReplaceAllString(n.ID.String()+" "+text, "")
+	text = padding.ReplaceAllString(string(n.ID)+" "+text, "")
 	if slices.ContainsFunc(s.effects, func(e string) bool { return strings.HasSuffix(e, text) }) {
 		return
 	}
@@ -296,7 +296,7 @@ func (s *script) print(n *node, text string) {
 // summarize adds one line for each group of running nodes that are in the same condition.
 func (s *script) summarize() {
 	var conditions []string
-	groups := make(map[string][]ID)
+	groups := make(map[string][]transport.NodeID)
 	for _, n := range s.nodes {
 		c := n.machine.Status().State.String()
 		if n.cluster != 0 {
