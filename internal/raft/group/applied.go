@@ -2,70 +2,44 @@ package group
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// applyNotifier wakes the goroutines that wait for a log entry to be applied. Without waiters, it costs one
-// atomic load per entry.
-type applyNotifier struct {
-	waiters atomic.Int32
-
-	mu      sync.Mutex // guards changed
-	changed chan struct{}
-}
-
-// next returns a channel that is closed when the next entry is applied.
-func (a *applyNotifier) next() <-chan struct{} {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.changed == nil {
-		a.changed = make(chan struct{})
-	}
-	return a.changed
-}
-
-// notify wakes all waiters.
-func (a *applyNotifier) notify() {
-	if a.waiters.Load() == 0 {
-		return
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.changed != nil {
-		close(a.changed)
-		a.changed = nil
-	}
-}
-
 // HasApplied reports whether this replica has applied the command at index. For Raft's internal entries,
 // such as barriers, it returns false until a later command is applied. It takes no lock, so it does not
 // wait for an apply in progress.
-func (r *Replica) HasApplied(index uint64) bool {
-	return r.HasState() && r.fsm.lastApplied.Load() >= index
-}
+func (r *Replica) HasApplied(index uint64) bool { return r.fsm.hasApplied(index) }
 
 // AwaitApplied waits until this replica has applied the command at index. It returns false if ctx is done
 // or the replica stops first.
 func (r *Replica) AwaitApplied(ctx context.Context, index uint64) bool {
-	a := &r.fsm.notifier
-	a.waiters.Add(1) // before the check, so that no notification is missed
-	defer a.waiters.Add(-1)
-	for {
-		changed := a.next()
-		if r.HasApplied(index) {
-			return true
+	return r.fsm.awaitApplied(ctx, index)
+}
+
+// hasApplied reports whether the state includes the command at index. It takes no lock.
+func (m *stateMachine) hasApplied(index uint64) bool {
+	return !m.stateDropped.Load() && m.lastApplied.Load() >= index
+}
+
+// awaitApplied waits until the state includes the command at index. It returns false if ctx is done or the replica
+// stops first.
+func (m *stateMachine) awaitApplied(ctx context.Context, index uint64) bool {
+	for !m.hasApplied(index) {
+		advanced := m.advanced.Next()
+		if m.hasApplied(index) {
+			break
 		}
 		select {
-		case <-changed:
+		case <-advanced:
 		case <-ctx.Done():
 			return false
-		case <-r.ctx.Done():
+		case <-m.life.ctx.Done():
 			return false
 		}
 	}
+	return true
 }
 
 // seenIndex is the highest log index whose effects local readers may have seen. It is kept in the Group and

@@ -29,7 +29,7 @@ func (r *Replica) Servers() Servers {
 // sender that is missing from it is checked with [Config.IsMember], which may query other nodes if mayQuery
 // is set.
 func (r *Replica) isKnownServer(sender transport.NodeID, mayQuery bool) bool {
-	return r.Servers().Contains(sender) || r.group.cfg.IsMember == nil || r.group.cfg.IsMember(r.ctx, sender, mayQuery)
+	return r.Servers().Contains(sender) || r.group.cfg.IsMember == nil || r.group.cfg.IsMember(r.life.ctx, sender, mayQuery)
 }
 
 // Suffrage returns this node's suffrage, or false if it is not in the configuration.
@@ -99,12 +99,12 @@ func (r *Replica) StepDown(ctx context.Context) error { return r.rpc.StepDown(ct
 // change.
 func (r *Replica) reconfigure(change func() raft.Future) error {
 	result := make(chan error, 1)
-	r.backgroundCalls.run(func() { result <- r.gate.submit(change) })
+	r.life.calls.Go(func() { result <- r.gate.submit(change) })
 	select {
 	case err := <-result:
 		return err
-	case <-r.ctx.Done():
-		return fmt.Errorf("replica is stopping: %w", r.ctx.Err())
+	case <-r.life.ctx.Done():
+		return fmt.Errorf("replica is stopping: %w", r.life.ctx.Err())
 	}
 }
 

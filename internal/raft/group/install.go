@@ -138,7 +138,7 @@ func (in *incomingSnapshot) Cancel() {
 func (m *stateMachine) accountIncoming(in *incomingSnapshot, account fsm.Account, minSize int64) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ctx.Err(); err != nil {
+	if err := m.life.ctx.Err(); err != nil {
 		return err // the replica is stopping, and must leave the state intact for its successor
 	}
 	// Log entries may have been appended since checkSnapshot accepted the snapshot, so check again. Skip

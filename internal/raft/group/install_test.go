@@ -38,7 +38,7 @@ func newInstallFixture(t *testing.T, budget int64) *installFixture {
 		state:                 fsm.New(nil),
 		clock:                 clock.New(clock.System{}),
 		log:                   logstore.NewRing(1<<30, func() {}),
-		ctx:                   t.Context(),
+		life:                  newLifetime(nil, nil),
 		term:                  func() uint64 { return 5 },
 		requestCompaction:     func() {},
 		onRestored:            func() {},

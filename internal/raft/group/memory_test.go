@@ -42,7 +42,7 @@ func newFullMachine(t *testing.T) *fullMachine {
 			log:                   logstore.NewRing(1<<30, func() {}),
 			durable:               true,
 			markSeen:              func(uint64) {},
-			ctx:                   t.Context(),
+			life:                  newLifetime(nil, nil),
 			term:                  func() uint64 { return 1 },
 			onApplyError:          func(err error) { t.Error(err) },
 			budget:                func() memory.Budget { return memory.Budget{Entries: entries, Log: logShare} },

@@ -51,7 +51,7 @@ type storage struct {
 type stableStore struct {
 	raft.StableStore
 	term    atomic.Uint64
-	onPanic func(error) // called with a recovered panic; nil until Raft starts
+	onPanic func(error) // called with a recovered panic
 }
 
 // Set implements raft.StableStore.

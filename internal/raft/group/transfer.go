@@ -111,14 +111,14 @@ func (r *Replica) TransferLeadership(ctx context.Context, voters ...transport.No
 		return err
 	}
 	result := make(chan error, 1)
-	r.backgroundCalls.run(func() { result <- r.transfer(term, voters[i]) })
+	r.life.calls.Go(func() { result <- r.transfer(term, voters[i]) })
 	select {
 	case err := <-result:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-r.ctx.Done():
-		return r.ctx.Err()
+	case <-r.life.ctx.Done():
+		return r.life.ctx.Err()
 	}
 }
 
@@ -147,7 +147,7 @@ func (r *Replica) transfer(term uint64, to transport.NodeID) error {
 	if !r.transferAttempts.add(term, to) {
 		return ErrTransferAttempted
 	}
-	if err := r.awaitStep(r.ctx, term, transferFlushTimeout, func() bool {
+	if err := r.awaitStep(r.life.ctx, term, transferFlushTimeout, func() bool {
 		return r.gate.inFlight.Load() == 0 && r.MatchIndex(to) >= r.raft.LastIndex()
 	}); err != nil {
 		return fmt.Errorf("replicating the last entries to %s: %w", to, err)
@@ -155,7 +155,7 @@ func (r *Replica) transfer(term uint64, to transport.NodeID) error {
 	if !r.Servers().IsVoter(to) { // Raft would let a removed or demoted target campaign
 		return fmt.Errorf("%s is no longer a voter", to)
 	}
-	return r.nominate(r.ctx, term, to)
+	return r.nominate(r.life.ctx, term, to)
 }
 
 // nominate tells voter to campaign immediately, and waits until this node is no longer the leader of term.

@@ -63,7 +63,7 @@ func (r *Replica) IsProtocolVersionSettled() bool {
 // onProtocolVersionChange is called after the entry at index changed the state's protocol version.
 func (m *stateMachine) onProtocolVersionChange(index uint64, oldVersion uint8) {
 	if m.version.since.Store(m.state.Clock()); m.state.ProtocolVersion() < oldVersion {
-		if m.version.downgradeIndex.Store(index); m.ctx.Err() == nil { // a stopped replica may have no Raft instance
+		if m.version.downgradeIndex.Store(index); m.life.ctx.Err() == nil { // a stopped replica may have no Raft instance
 			m.requestCompaction()
 		}
 	}
