@@ -40,7 +40,7 @@ func (b *backlog) lead(t *testing.T, commitTime time.Duration) (p *Proposer, app
 		State:             b,
 		CountPartitions:   func() int { return b.partitions },
 		Clock:             clock.New(frozenSource{}),
-		Wake:              make(chan struct{}, 1),
+		Trigger:           NewTrigger(),
 		Logger:            hclog.NewNullLogger(),
 		OnAccepting:       func() {},
 		CatchUp:           func(context.Context) bool { return true },
@@ -49,7 +49,6 @@ func (b *backlog) lead(t *testing.T, commitTime time.Duration) (p *Proposer, app
 		MaxVictimListSize: func() int { return 0 },
 		FirstVersion:      func() uint64 { return 0 },
 		AwaitLogSpace:     func(context.Context, int) {},
-		CommitPending:     func() bool { return false },
 		NotifyCommit:      func() {},
 		Apply: func(entry []byte, _ time.Duration) error {
 			e, err := command.ReadLogEntry(entry)

@@ -61,7 +61,7 @@ func TestLimitFromEarlierTermIsDropped(t *testing.T) {
 	prepared := false
 	p = New(Config{
 		Metrics:     new(metrics.Node),
-		Wake:        make(chan struct{}, 1),
+		Trigger:     NewTrigger(),
 		Clock:       clock.New(frozenSource{}),
 		OnAccepting: func() {},
 		CatchUp:     func(context.Context) bool { return true },
@@ -88,6 +88,7 @@ func TestUnpreparedLeaderAssignsNoTimestamp(t *testing.T) {
 	clock := clock.New(frozenSource{})
 	New(Config{
 		Metrics:           new(metrics.Node),
+		Trigger:           NewTrigger(),
 		State:             expiredState{},
 		Clock:             clock,
 		Logger:            hclog.NewNullLogger(),
@@ -123,7 +124,7 @@ func TestLeaderBacksOffAfterRejectedBatch(t *testing.T) {
 			Metrics:           new(metrics.Node),
 			State:             expiredState{},
 			Clock:             clock.New(frozenSource{}),
-			Wake:              make(chan struct{}, 1),
+			Trigger:           NewTrigger(),
 			Logger:            hclog.NewNullLogger(),
 			OnAccepting:       func() {},
 			CatchUp:           func(context.Context) bool { return true },
@@ -166,7 +167,7 @@ func TestOperationsQueueWhileNewLeaderCatchesUp(t *testing.T) {
 		Metrics:           new(metrics.Node),
 		State:             idleState{},
 		Clock:             clock.New(frozenSource{}),
-		Wake:              make(chan struct{}, 1),
+		Trigger:           NewTrigger(),
 		Logger:            hclog.NewNullLogger(),
 		OnAccepting:       submit,
 		CatchUp:           func(context.Context) bool { submit(); return true },
@@ -202,7 +203,7 @@ func TestNegativeBudgetIsNotLogged(t *testing.T) {
 // tries to join. The node must wait until the small limit is restored.
 func TestLimitIsProposedUntilApplied(t *testing.T) {
 	state := fsm.New(nil)
-	p := New(Config{Wake: make(chan struct{}, 1), State: state})
+	p := New(Config{Trigger: NewTrigger(), State: state})
 	apply := func(limit command.Budget) {
 		if err := state.Apply(state.Index()+1, encode(nil, 1, 1, &command.Decisions{Limit: limit})); err != nil {
 			t.Fatal(err)

@@ -2,7 +2,6 @@ package raftrpc
 
 import (
 	"sync"
-	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -18,11 +17,6 @@ import (
 // already have advanced that index to cover the new leader's entries, while its pipelines still send requests
 // with its old term.
 type Commits struct {
-	// Wake wakes the proposer, the leader's goroutine that submits writes to Raft and calls Notify.
-	Wake chan struct{}
-	// Pending tells the proposer that followers must be notified of a committed entry that it did not submit
-	// itself, such as a configuration change.
-	Pending atomic.Bool
 	// Changed is signaled when a pipeline opens or closes.
 	Changed chan struct{}
 
@@ -32,7 +26,6 @@ type Commits struct {
 
 func newCommits() *Commits {
 	return &Commits{
-		Wake:      make(chan struct{}, 1),
 		Changed:   make(chan struct{}, 1),
 		pipelines: make(map[*pipeline]struct{}),
 	}
@@ -50,12 +43,6 @@ func (c *Commits) remove(p *pipeline) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.pipelines, p)
-}
-
-// NotifyConfiguration wakes the proposer to notify followers of a committed configuration change.
-func (c *Commits) NotifyConfiguration() {
-	c.Pending.Store(true)
-	wait.Notify(c.Wake)
 }
 
 // Notify tells every follower that the entry at the given position is committed. It does not block. If the
