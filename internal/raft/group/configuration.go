@@ -1,7 +1,6 @@
 package group
 
 import (
-	"context"
 	"fmt"
 	"time"
 
@@ -16,24 +15,12 @@ import (
 // configChangeTimeout bounds one Raft configuration change.
 const configChangeTimeout = 2 * time.Second
 
-// Servers returns the latest configuration known to this node. The caller must not modify it.
-func (r *Replica) Servers() Servers {
-	f := r.raft.GetConfiguration()
-	if f.Error() != nil {
-		return nil // cannot happen: GetConfiguration never fails
-	}
-	return f.Configuration().Servers
-}
-
 // isKnownServer reports whether sender belongs to the cluster. The local configuration may be stale, so a
 // sender that is missing from it is checked with [Config.IsMember], which may query other nodes if mayQuery
 // is set.
 func (r *Replica) isKnownServer(sender transport.NodeID, mayQuery bool) bool {
 	return r.Servers().Contains(sender) || r.group.cfg.IsMember == nil || r.group.cfg.IsMember(r.life.ctx, sender, mayQuery)
 }
-
-// Suffrage returns this node's suffrage, or false if it is not in the configuration.
-func (r *Replica) Suffrage() (raft.ServerSuffrage, bool) { return r.Servers().Suffrage(r.ID()) }
 
 // EnableVoting allows a replica that resumed from its data directory to vote and campaign. Until then, it
 // does neither.
@@ -78,21 +65,6 @@ func (r *Replica) onVoteRejected(req *raft.RequestVoteRequest) {
 		(*m).RejectedStaleCandidate()
 	}
 }
-
-// IsOnlyVoter reports whether no other node is a voter.
-func (r *Replica) IsOnlyVoter() bool { return len(r.Servers().OtherVoters(r.ID())) == 0 }
-
-// Bootstrap writes a new cluster's initial configuration to the local log.
-func (r *Replica) Bootstrap(servers Servers) error {
-	return r.raft.BootstrapCluster(raft.Configuration{Servers: servers}).Error()
-}
-
-// Campaign starts an election immediately, instead of waiting for Raft's heartbeat timeout.
-func (r *Replica) Campaign(ctx context.Context) error { return r.rpc.Campaign(ctx) }
-
-// StepDown turns a leader or candidate into a follower. Partition groups depend on it, because their Raft
-// timeouts are a minute long.
-func (r *Replica) StepDown(ctx context.Context) error { return r.rpc.StepDown(ctx) }
 
 // reconfigure submits a configuration change, and waits until it completes or the replica stops. It cannot
 // simply wait on the future, which never resolves if Raft shuts down between committing and applying the
@@ -148,25 +120,6 @@ func (r *Replica) RemoveServer(id transport.NodeID) error {
 	return nil
 }
 
-// isReplicatingTo reports whether this node is the leader of term, and follower is in its configuration.
-func (r *Replica) isReplicatingTo(follower transport.NodeID, term uint64) bool {
-	return r.isLeaderOf(term) && r.Servers().Contains(follower)
-}
-
-// Progress holds a replica's current term, last log index and commit index.
-type Progress struct{ Term, Last, Committed uint64 }
-
-// Progress returns the replica's current progress.
-func (r *Replica) Progress() Progress {
-	return Progress{r.currentTerm(), r.raft.LastIndex(), r.raft.CommitIndex()}
-}
-
-// MatchIndex returns the index of the last entry that member has acknowledged to this leader, or 0 if it is
-// unknown.
-func (r *Replica) MatchIndex(member transport.NodeID) uint64 {
-	return r.rpc.Progress.MatchIndex(member)
-}
-
 // maxSkippedEntries is how many consecutive non-command log entries [Replica.Age] skips before it gives up.
 const maxSkippedEntries = 16
 
@@ -187,12 +140,6 @@ func (r *Replica) Age(index uint64) time.Duration {
 		}
 	}
 	return 0
-}
-
-// SinceContact returns the time since this node last heard from a leader, granted a vote, or was the leader
-// itself.
-func (r *Replica) SinceContact() time.Duration {
-	return min(time.Since(r.raft.LastContact()), time.Since(r.rpc.LastHeartbeat()))
 }
 
 // ProposeLimit makes this leader propose a new memory limit for cache entries with its next batch.

@@ -51,18 +51,3 @@ func (g *Group) UpdateContact() time.Time {
 	}
 	return g.contact.time()
 }
-
-// quorumContact returns the last time at which a quorum responded to this node as the leader, or the zero
-// time if there is none.
-func (r *Replica) quorumContact() time.Time {
-	servers := r.Servers()
-	voters := servers.CountVoters()
-	others := servers.OtherVoters(r.ID())
-	if needed := voters/2 + 1 - (voters - len(others)); needed > 0 {
-		return r.rpc.Progress.QuorumContact(others, needed)
-	}
-	if r.IsLeader() {
-		return time.Now()
-	}
-	return time.Time{}
-}

@@ -74,14 +74,3 @@ func lastCommand(log raft.LogStore, entry raft.Log, lastApplied func() uint64) u
 	}
 	return index
 }
-
-// confirmTerm reports whether a quorum of voters is still in the given term. This node must be the leader
-// of that term.
-func (r *Replica) confirmTerm(ctx context.Context, term uint64) bool {
-	servers := r.Servers()
-	voters := servers.CountVoters()
-	others := servers.OtherVoters(r.ID())
-	confirmed := voters - len(others) // this node, if it is a voter
-	needed := voters/2 + 1 - confirmed
-	return r.rpc.ConfirmLeadership(ctx, others, term, needed)
-}

@@ -1,8 +1,6 @@
 package group
 
 import (
-	"sync/atomic"
-
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -47,10 +45,10 @@ type storage struct {
 	memSnapshots  *snapshot.MemoryStore // nil with a data directory
 }
 
-// stableStore wraps a raft.StableStore to track the current term, which raft 1.7 does not expose.
+// stableStore wraps a raft.StableStore to recover panics, and to track the current term.
 type stableStore struct {
 	raft.StableStore
-	term    atomic.Uint64
+	node    *raftNode
 	onPanic func(error) // called with a recovered panic
 }
 
@@ -77,7 +75,7 @@ func (s *stableStore) SetUint64(key []byte, n uint64) error {
 	defer panics.CatchAndExit(s.onPanic) // Raft panics if it cannot store its term
 	err := s.StableStore.SetUint64(key, n)
 	if err == nil && string(key) == logstore.TermKey {
-		s.term.Store(n)
+		s.node.term.Store(n)
 	}
 	return err
 }

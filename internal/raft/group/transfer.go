@@ -186,6 +186,3 @@ func (r *Replica) awaitStep(ctx context.Context, term uint64, timeout time.Durat
 		}
 	}
 }
-
-// isLeaderOf reports whether this node is the leader of term.
-func (r *Replica) isLeaderOf(term uint64) bool { return r.IsLeader() && r.currentTerm() == term }
