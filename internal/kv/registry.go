@@ -33,6 +33,7 @@ type openMap struct {
 	// declaration holds the options and schema versions of all handles. It is nil until the map counts as
 	// open. Its Process field is not set; register fills that in. Writers hold openMaps.mu.
 	declaration atomic.Pointer[command.Declaration]
+	hasOptions  atomic.Bool // whether declaration has any options, which every write needs to know
 }
 
 // open adds the handle's options and schema version to this process's declaration for the map. kind is the
@@ -82,6 +83,7 @@ func (o *openMap) declare(options []command.Option, schemas ...uint32) {
 	}
 	if previous == nil || !sameDeclaration(previous, &next) {
 		o.declaration.Store(&next)
+		o.hasOptions.Store(!next.Options.IsEmpty())
 		maps.changed[o] = true
 		wait.Notify(maps.wake)
 	}
@@ -102,9 +104,8 @@ func (o *openMap) warnOfConflicts(earlier, merged command.OptionSet) {
 // withOptions returns the target for a write that can create an entry. If any handle of this process declares
 // options, a group that has lost them rejects that write, whichever handle makes it. o may be nil.
 func (o *openMap) withOptions(t command.Target) command.Target {
-	if o != nil && !t.Declared {
-		d := o.declaration.Load()
-		t.Declared = d != nil && !d.Options.IsEmpty()
+	if o != nil && o.hasOptions.Load() {
+		t.Declared = true
 	}
 	return t
 }
