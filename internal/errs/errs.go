@@ -101,3 +101,19 @@ func Catch(fail func(error), err *error) {
 		*err = fmt.Errorf("%w: %w", ErrClosed, e)
 	}
 }
+
+// NotSent converts an error from a preliminary step, such as applying a map's options, into the error of the write
+// that was waiting for it. The outcome of that step may be unknown, but the write was definitely not sent.
+func NotSent(err error) error {
+	switch {
+	case !errors.Is(err, ErrUnknownOutcome):
+		return err
+	case errors.Is(err, ErrClosed):
+		return ErrClosed
+	case errors.Is(err, ErrQuorumLost):
+		return fmt.Errorf("%w: %w", ErrNoLeader, ErrQuorumLost)
+	case errors.Is(err, context.Canceled):
+		return WithCause(ErrTimeout, context.Canceled)
+	}
+	return fmt.Errorf("%w: %v", ErrTimeout, err)
+}

@@ -284,23 +284,23 @@ func (s *Store) Configure(ctx context.Context, name string, options []command.Op
 	id := fsm.MapID{Name: table.Name(), Type: known}
 	if o := s.openMap(id); o.needsRegistration(s.node.Process()) {
 		if err := o.register(ctx); err != nil {
-			return NotSent(err)
+			return errs.NotSent(err)
 		}
 	}
 	if err := s.retireDeparted(ctx); err != nil {
-		return NotSent(err)
+		return errs.NotSent(err)
 	}
 	outcome, err := s.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
 		target := command.Target{Type: known, Name: name}
 		return command.AppendOverride(dst, timeout, target, command.OptionSet{}.With(options...))
 	})
 	if err != nil {
-		return NotSent(err)
+		return errs.NotSent(err)
 	}
 	if outcome.Code != command.Applied {
 		return errMissing
 	}
 	return errors.Join(panics.ForEach(parts, func(_ int, p *partition.Partition) error {
-		return NotSent(s.pushOptions(ctx, id, p, len(parts)))
+		return errs.NotSent(s.pushOptions(ctx, id, p, len(parts)))
 	})...)
 }

@@ -166,7 +166,7 @@ func (r *partitionRouter) reserveName(ctx context.Context) error {
 		return command.AppendDeclare(dst, timeout, r.metadata.Target, nil)
 	})
 	if err != nil {
-		return fmt.Errorf("reserving the map's name: %w", NotSent(err))
+		return fmt.Errorf("reserving the map's name: %w", errs.NotSent(err))
 	}
 	return nil
 }

@@ -135,7 +135,7 @@ func (s *Shard) prepareAndSubmit(ctx context.Context, size int, encode forward.E
 	defer cancel()
 	for rejected := false; ; rejected = true {
 		if err := s.prepare(forward.WithOptional(ctx, false), rejected); err != nil {
-			return command.Result{}, fmt.Errorf("registering the map's options: %w", NotSent(err))
+			return command.Result{}, fmt.Errorf("registering the map's options: %w", errs.NotSent(err))
 		}
 		if r, err := s.submit(ctx, size, encode); err != errNotDeclared {
 			return r, err
@@ -197,22 +197,6 @@ func (s *Shard) epoch() uint64 {
 		return cluster
 	}
 	return cluster + uint64(s.metadata.Table.Epoch())
-}
-
-// NotSent converts an error from applying a map's options into the error of the write that was waiting for
-// them. The outcome of the options may be unknown, but the write was definitely not sent.
-func NotSent(err error) error {
-	switch {
-	case !errors.Is(err, errs.ErrUnknownOutcome):
-		return err
-	case errors.Is(err, errs.ErrClosed):
-		return errs.ErrClosed
-	case errors.Is(err, errs.ErrQuorumLost):
-		return fmt.Errorf("%w: %w", errs.ErrNoLeader, errs.ErrQuorumLost)
-	case errors.Is(err, context.Canceled):
-		return errs.WithCause(errs.ErrTimeout, context.Canceled)
-	}
-	return fmt.Errorf("%w: %v", errs.ErrTimeout, err)
 }
 
 // tooLargeError returns the error for an operation that exceeds the group's maximum size.

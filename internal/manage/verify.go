@@ -10,7 +10,6 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
@@ -38,7 +37,7 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 		return err
 	}), err)
 	if err := errors.Join(results...); err != nil {
-		return nil, errs.Wrap(op, "", kv.NotSent(err))
+		return nil, errs.Wrap(op, "", errs.NotSent(err))
 	}
 	for {
 		replicas, missing := m.collectHashes(len(parts), before)
