@@ -159,16 +159,16 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 	}
 	table := s.node.Table(name)
 	known := table.OpenedType()
-	m.Target.Type, m.Counters = EntryType(known), new(Counters)
+	m.Target.Type, m.Counters = known.EntryType(), new(Counters)
 	info, _ := table.Info()
 	m.Target.Format = command.NewFormat(uint8(s.EncodingOf(name, info.Encoding)))
-	if !IsPartitioned(known) {
+	if !known.IsPartitioned() {
 		m.local = newShard(s, table, m.Target, s.node)
 		m.router = &singleShard{m.local}
 		return &m, nil
 	}
 	m.Target.Declared = s.node.MetadataState().Registration(fsm.MapID{Name: name, Type: known}).HadOptions
-	keyed := known&keyedFlag != 0
+	keyed := known&command.KeyedFlag != 0
 	r := newPartitionRouter(s, m.Target, keyed, nil)
 	r.unroutable = keyed
 	m.router = r
@@ -236,20 +236,20 @@ func (m *Map) Wrap(op string, err error) error { return errs.Wrap(op, m.Name, er
 // mismatchError returns the error for a map that exists with another type.
 func mismatchError(known, want command.MapType) error {
 	switch {
-	case IsPartitioned(known) && !IsPartitioned(want):
+	case known.IsPartitioned() && !want.IsPartitioned():
 		return fmt.Errorf("%w: map is partitioned; open it with OpenPartitionedMap, or use another name",
 			errs.ErrMapMismatch)
-	case !IsPartitioned(known) && IsPartitioned(want):
+	case !known.IsPartitioned() && want.IsPartitioned():
 		return fmt.Errorf("%w: map is replicated; open it with OpenMap, or use another name", errs.ErrMapMismatch)
 	}
-	kindOf := func(t command.MapType) value.KeyKind { return value.KeyKind(EntryType(t).KeyKind()) }
+	kindOf := func(t command.MapType) value.KeyKind { return value.KeyKind(t.EntryType().KeyKind()) }
 	if kindOf(known).IsStruct() && kindOf(want).IsStruct() && kindOf(known) != kindOf(want) {
 		return fmt.Errorf("%w: map has struct keys whose fields differ in name, order or kind; "+
 			"use another name for this key type", errs.ErrMapMismatch)
 	}
 	describe := func(t command.MapType) string {
 		text := kindOf(t).String() + " keys"
-		if t&keyedFlag != 0 {
+		if t&command.KeyedFlag != 0 {
 			text += " that implement PartitionKeyer"
 		}
 		return text

@@ -121,7 +121,7 @@ func (r *reconciler) scan() {
 	all := r.node.MetadataState().Registrations()
 	r.processes, r.partitioned = processesOf(all), nil
 	for id, registration := range all {
-		if IsPartitioned(id.Type) && registration.HadOptions {
+		if id.Type.IsPartitioned() && registration.HadOptions {
 			r.partitioned = append(r.partitioned, id)
 		}
 	}
@@ -152,7 +152,7 @@ func (r *reconciler) updatePartitions(ctx context.Context) error {
 			continue
 		}
 		want := splitLimits(r.node.MetadataState().Registration(id).Options(), len(parts))
-		shard := fsm.MapID{Name: id.Name, Type: EntryType(id.Type)}
+		shard := fsm.MapID{Name: id.Name, Type: id.Type.EntryType()}
 		var stale []*partition.Partition
 		for _, p := range parts {
 			if replica := p.Replica(); replica == nil || !replica.IsLeader() {

@@ -251,7 +251,7 @@ func (s *Store) pushOptions(ctx context.Context, id fsm.MapID, p *partition.Part
 	if cluster == 0 || cluster != s.node.Cluster() {
 		return fmt.Errorf("%w: node is joining a cluster", errs.ErrNoLeader)
 	}
-	target := command.Target{Type: EntryType(id.Type), Name: id.Name}
+	target := command.Target{Type: id.Type.EntryType(), Name: id.Name}
 	at := command.Revision{Cluster: cluster, Index: index}
 	_, err := p.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
 		return command.AppendSetOptions(dst, timeout, target, at, splitLimits(options, n))
@@ -271,7 +271,7 @@ func (s *Store) Configure(ctx context.Context, name string, options []command.Op
 		return fmt.Errorf("%w: map does not exist yet: it is created by its first write", errs.ErrNotFound)
 	}
 	var parts []*partition.Partition
-	if IsPartitioned(known) {
+	if known.IsPartitioned() {
 		if parts, err = s.node.Partitions().Open(ctx); err != nil {
 			return err
 		}

@@ -55,19 +55,6 @@ func (s *singleShard) count() int                                    { return 1 
 func (s *singleShard) checkType() error                              { return s[0].checkType() }
 func (s *singleShard) locate(context.Context, Key, int) (int, error) { return 0, nil }
 
-// A partitioned map reserves its name, and stores its options, with an empty map in the metadata
-// group. These flags mark the type of that map.
-const (
-	partitionedFlag command.MapType = 0x80
-	keyedFlag       command.MapType = 0x08 // the keys implement PartitionKey
-)
-
-// IsPartitioned reports whether a map of type t in the metadata group represents a partitioned map.
-func IsPartitioned(t command.MapType) bool { return t&partitionedFlag != 0 }
-
-// EntryType returns t without the flags of a partitioned map.
-func EntryType(t command.MapType) command.MapType { return t &^ (partitionedFlag | keyedFlag) }
-
 // partitionRouter is the router of a partitioned map.
 type partitionRouter struct {
 	target   command.Target
@@ -82,9 +69,9 @@ type partitionRouter struct {
 }
 
 func newPartitionRouter(s *Store, target command.Target, keyed bool, declare []command.Option) *partitionRouter {
-	reserved := command.Target{Type: target.Type | partitionedFlag, Name: target.Name, Format: target.Format}
+	reserved := command.Target{Type: target.Type | command.PartitionedFlag, Name: target.Name, Format: target.Format}
 	if keyed {
-		reserved.Type |= keyedFlag
+		reserved.Type |= command.KeyedFlag
 	}
 	return &partitionRouter{
 		target:   target,

@@ -255,9 +255,9 @@ func (s *Status) Maps() []monitor.Map {
 		sum := view.Maps[m.Name]
 		info := monitor.Map{
 			Name:        m.Name,
-			Keys:        value.KeyKind(kv.EntryType(m.Type).KeyKind()).String(),
+			Keys:        value.KeyKind(m.Type.EntryType().KeyKind()).String(),
 			Values:      s.store.EncodingOf(m.Name, m.Encoding).String(),
-			Partitioned: kv.IsPartitioned(m.Type),
+			Partitioned: m.Type.IsPartitioned(),
 			Entries:     m.Entries,
 			Bytes:       m.Bytes,
 			TTL:         time.Duration(m.TTL),
