@@ -83,6 +83,11 @@ linters:
         kv:
           files: [*engine, "!**/{manage,status,loader}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/kv$]
+        kv-parts:
+          files: [*engine, "!**/{manage,status,loader,kv}/*"]
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/kv/local
+            - pkg: github.com/inelpandzic/imdgo/internal/kv/registry
         config:
           files: [*engine, "!**/{manage,status,loader,kv}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/config$]
@@ -114,7 +119,7 @@ linters:
 
         # One Raft group.
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,lifecycle,failover,operator,budget,clocksync,upgrade}/*"]
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,lifecycle,failover,operator,budget,clocksync,upgrade,registry}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor

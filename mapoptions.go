@@ -11,6 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/node"
 )
 
@@ -289,7 +290,7 @@ const (
 )
 
 func (p EvictionPolicy) applyMap(s *kv.MapOptions) error {
-	if int(p) >= len(kv.PolicyNames) {
+	if int(p) >= len(registry.PolicyNames) {
 		return errs.Invalidf("EvictionPolicy(%d): unknown policy", uint8(p))
 	}
 	s.Declare = append(s.Declare, command.Option{Field: command.FieldPolicy, Value: uint64(p)})
@@ -298,7 +299,7 @@ func (p EvictionPolicy) applyMap(s *kv.MapOptions) error {
 
 // String returns the name of the policy.
 func (p EvictionPolicy) String() string {
-	return kv.PolicyName(command.Policy(p))
+	return registry.PolicyName(command.Policy(p))
 }
 
 // MarshalText implements [encoding.TextMarshaler], and returns the name of the policy.
@@ -306,9 +307,9 @@ func (p EvictionPolicy) MarshalText() ([]byte, error) { return []byte(p.String()
 
 // UnmarshalText implements [encoding.TextUnmarshaler]. It returns [ErrInvalid] for an unknown name.
 func (p *EvictionPolicy) UnmarshalText(text []byte) error {
-	i := slices.Index(kv.PolicyNames, string(text))
+	i := slices.Index(registry.PolicyNames, string(text))
 	if i < 0 {
-		return errs.Invalidf("eviction policy %q: must be one of %q", text, kv.PolicyNames)
+		return errs.Invalidf("eviction policy %q: must be one of %q", text, registry.PolicyNames)
 	}
 	*p = EvictionPolicy(i)
 	return nil

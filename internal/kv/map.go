@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/node"
 )
 
@@ -29,8 +30,8 @@ type Map struct {
 	guarantee      node.Guarantee // the default consistency of reads
 	renewThreshold int64          // a read renews an entry whose TTL is below this many nanoseconds; 0 without MaxIdle
 	router         router
-	opened         *openMap // this process's registration of the map; nil if opened with [OpenExisting]
-	local          *Shard   // the only shard of a replicated map; nil if the map is partitioned
+	opened         *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
+	local          *Shard        // the only shard of a replicated map; nil if the map is partitioned
 }
 
 // Schema describes the Go types that a map was opened with. See [SchemaOf].
@@ -144,6 +145,16 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	}, nil
 }
 
+// register adds the handle's options and schema version to this process's declaration for the map. kind is the
+// map's type in the metadata group.
+func (m *Map) register(kind command.MapType, options []command.Option) {
+	var schemas []uint32
+	if m.Schema.Versioned {
+		schemas = []uint32{m.Schema.SchemaVersion}
+	}
+	m.opened = m.Store.registry.Open(fsm.MapID{Name: m.Name, Type: kind}, options, schemas...)
+}
+
 // OpenExisting opens a map with the type and options that the cluster has recorded for it, for tools that
 // do not know its Go types. Keys and values pass through in their encoded form. Reads do not count towards
 // the map's hit ratio.
@@ -163,7 +174,7 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 	info, _ := table.Info()
 	m.Target.Format = command.NewFormat(uint8(s.EncodingOf(name, info.Encoding)))
 	if !known.IsPartitioned() {
-		m.local = newShard(s, table, m.Target, s.node)
+		m.local = newReplicatedShard(s, table, m.Target, nil)
 		m.router = &singleShard{m.local}
 		return &m, nil
 	}

@@ -1,8 +1,6 @@
 package kv
 
 import (
-	"fmt"
-	"math"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -73,38 +71,6 @@ func (s *Store) warnIfUnitless(mapName, option string, d time.Duration) {
 		s.Log.Warn("duration is less than a millisecond: multiply it by a unit, such as time.Second",
 			"event", "duration_too_short", "map", mapName, "option", option, "duration", d)
 	}
-}
-
-// PolicyNames lists the names of the eviction policies.
-var PolicyNames = []string{command.S3FIFO: "S3FIFO", command.LRU: "LRU", command.NoEviction: "NoEviction"}
-
-// PolicyName returns the name of a policy.
-func PolicyName(p command.Policy) string {
-	if int(p) < len(PolicyNames) {
-		return PolicyNames[p]
-	}
-	return fmt.Sprintf("EvictionPolicy(%d)", uint8(p))
-}
-
-// DescribeOption returns the text for option f. An omitted option has the same text as its default value,
-// so that the two compare as equal.
-func DescribeOption(options command.OptionSet, f command.Field) string {
-	o, name := options[f], "MaxEntries"
-	switch f {
-	case command.FieldPolicy:
-		return PolicyName(command.Policy(o.Value))
-	case command.FieldTTL:
-		if !o.Valid {
-			return "the default TTL"
-		}
-		return fmt.Sprintf("TTL(%v)", time.Duration(o.Value))
-	case command.FieldBytes:
-		name = "MaxBytes"
-	}
-	if !o.Valid || o.Value == math.MaxInt64 {
-		return "no " + name
-	}
-	return fmt.Sprintf("%s(%d)", name, o.Value)
 }
 
 var errUncacheable = errs.Invalidf("TTLFunc returned a non-positive TTL")

@@ -11,6 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -33,10 +34,11 @@ func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Pa
 	if err := r.metadata.checkType(); err != nil {
 		return nil, m.Wrap(op, err)
 	}
-	if err := checkLimits(opts.Declare, max(r.count(), partition.MinCount)); err != nil {
+	if err := registry.CheckLimits(opts.Declare, max(r.count(), partition.MinCount)); err != nil {
 		return nil, m.Wrap(op, err)
 	}
-	r.metadata.opened = m.open(r.metadata.Target.Type, opts.Declare)
+	m.register(r.metadata.Target.Type, opts.Declare)
+	r.opened = m.opened
 	m.router = r
 	return &Partitioned{m}, nil
 }

@@ -28,7 +28,7 @@ func (m *Map) Route(ctx context.Context, deadline time.Time) ([]*Shard, error) {
 		return nil, err
 	}
 	if err != nil {
-		shards = []*Shard{newShard(m.Store, nil, m.Target, m.Store.node)}
+		shards = []*Shard{newReplicatedShard(m.Store, nil, m.Target, nil)}
 		shards[0].Err = err
 	}
 	return shards, nil

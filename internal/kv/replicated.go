@@ -23,8 +23,8 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 	if known, ok := table.Open(m.Target.Type); !ok {
 		return nil, m.Wrap("opening", mismatchError(known, m.Target.Type))
 	}
-	m.local = newShard(s, table, m.Target, s.node)
-	m.local.opened = m.open(m.Target.Type, opts.Declare)
+	m.register(m.Target.Type, opts.Declare)
+	m.local = newReplicatedShard(s, table, m.Target, m.opened)
 	m.router = &singleShard{m.local}
 	if m.guarantee.Bounded {
 		s.node.Reads.KeepCurrent(m.guarantee.Staleness)

@@ -3,13 +3,13 @@ package kv
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -59,6 +59,7 @@ func (s *singleShard) locate(context.Context, Key, int) (int, error) { return 0,
 type partitionRouter struct {
 	target   command.Target
 	declare  []command.Option
+	opened   *registry.Map            // nil if the map was opened with [OpenExisting]
 	metadata *Shard                   // the empty map in the metadata group that reserves the name
 	shards   atomic.Pointer[[]*Shard] // nil until open first succeeds
 	opening  chan struct{}            // a semaphore, held while a call opens the partitions
@@ -76,14 +77,14 @@ func newPartitionRouter(s *Store, target command.Target, keyed bool, declare []c
 	return &partitionRouter{
 		target:   target,
 		declare:  declare,
-		metadata: newShard(s, s.node.Table(target.Name), reserved, s.node),
+		metadata: newReplicatedShard(s, s.node.Table(target.Name), reserved, nil),
 		opening:  make(chan struct{}, 1),
 	}
 }
 
 // open waits, on the first call, until the partitions exist and the name is reserved.
 func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error) {
-	s, name := r.metadata.Store, r.target.Name
+	s := r.metadata.Store
 	defer errs.Catch(s.Fail, &err)
 	if err := s.Err(); err != nil {
 		return nil, err
@@ -106,7 +107,7 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkLimits(r.declare, len(parts)); err != nil {
+	if err := registry.CheckLimits(r.declare, len(parts)); err != nil {
 		return nil, err
 	}
 	if err := r.reserveName(ctx); err != nil {
@@ -114,18 +115,27 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	}
 	opened := make([]*Shard, len(parts))
 	for i, part := range parts {
-		opened[i] = newShard(s, part.Table(name), r.target, part)
-		opened[i].position, opened[i].Part = position{i, len(parts)}, part
-		opened[i].Leases = s.node.Leases.Client(part.Group, name, part.CallLeader)
-		opened[i].opened, opened[i].metadata = r.metadata.opened, r.metadata
-		// A handle from OpenExisting has no options to register. If the partition lacks the map's options, it
-		// rejects the write.
-		if r.metadata.opened == nil {
-			opened[i].preparedEpoch.Store(opened[i].epoch())
-		}
+		opened[i] = r.newShard(part, position{i, len(parts)})
 	}
 	r.shards.Store(&opened)
 	return opened, nil
+}
+
+// newShard returns the map's shard in a partition.
+func (r *partitionRouter) newShard(part *partition.Partition, at position) *Shard {
+	store, name := r.metadata.Store, r.target.Name
+	s := newShard(store, part.Table(name), r.target, r.opened)
+	s.Group = part
+	s.position = at
+	s.Part = part
+	s.Leases = store.node.Leases.Client(part.Group, name, part.CallLeader)
+	s.preparer = store.registry.NewPartitionPreparer(r.opened, r.target.Declared, part, registry.PartitionCopy{
+		ID:          fsm.MapID{Name: name, Type: r.metadata.Target.Type},
+		Reservation: r.metadata.Table,
+		Partition:   registryPartition{part},
+		Count:       at.total,
+	})
+	return s
 }
 
 // current also checks that the shards are still valid, because a new cluster may use other partitions.
@@ -182,34 +192,4 @@ func (r *partitionRouter) locate(ctx context.Context, key Key, parts int) (int, 
 			"not available", errs.ErrNotFound)
 	}
 	return i, nil
-}
-
-// limits are the options that are divided among the partitions, with the minimum for each partition.
-var limits = []struct {
-	field command.Field
-	name  string
-	least uint64
-}{{command.FieldEntries, "MaxEntries", 1}, {command.FieldBytes, "MaxBytes", uint64(fsm.Cost(0, 0))}}
-
-// checkLimits returns ErrInvalid unless the options allow one entry in each of n partitions.
-func checkLimits(options []command.Option, n int) error {
-	set := command.OptionSet{}.With(options...)
-	for _, l := range limits {
-		if o := set[l.field]; o.Valid && o.Value/uint64(n) < l.least {
-			return errs.Invalidf("%s(%d): must be at least %d, so that each of the %d partitions can hold an entry",
-				l.name, o.Value, l.least*uint64(n), n)
-		}
-	}
-	return nil
-}
-
-// splitLimits returns the options for each of n partitions. It raises a limit that is too low for one entry
-// per partition. Such a limit is possible because a process may register its options before it knows n.
-func splitLimits(options command.OptionSet, n int) command.OptionSet {
-	for _, l := range limits {
-		if o := &options[l.field]; o.Valid && o.Value != math.MaxInt64 {
-			o.Value = max(o.Value/uint64(n), l.least)
-		}
-	}
-	return options
 }

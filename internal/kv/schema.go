@@ -76,6 +76,9 @@ func (m *Map) Signature() Signature {
 // are called foreign.
 func (m *Map) IsForeign(f command.Format) bool { return m.Target.Format.Conflicts(f) }
 
+// SchemaInUse reports whether a running process has the map open with this schema version.
+func (m *Map) SchemaInUse(version uint32) bool { return m.opened.SchemaInUse(version) }
+
 // IsContested reports whether e is foreign, and a running process still uses its schema version, as during
 // a rolling upgrade. A load must not replace such an entry, or the old and new releases of the application
 // would keep replacing each other's values.

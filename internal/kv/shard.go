@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -30,10 +30,8 @@ type Shard struct {
 
 	pending *pendingSet
 
-	opened        *openMap      // this process's registration of the map; nil if opened with [OpenExisting]
-	metadata      *Shard        // the empty map in the metadata group that reserves the name; nil in a replicated map
-	preparing     chan struct{} // a semaphore, held while a write runs prepare
-	preparedEpoch atomic.Uint64 // the value of epoch() when prepare last succeeded; 0 if it must run again
+	opened   *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
+	preparer *registry.Preparer
 }
 
 // raftGroup is the metadata group or a partition.
@@ -46,18 +44,26 @@ type raftGroup interface {
 	DataID() uint64
 }
 
-func newShard(s *Store, table *fsm.Table, target command.Target, group raftGroup) *Shard {
+// newShard returns a shard without the fields that depend on its Raft group.
+func newShard(store *Store, table *fsm.Table, target command.Target, opened *registry.Map) *Shard {
 	return &Shard{
-		Store:     s,
-		counters:  s.Counters.getOrCreate(target.Name),
-		Table:     table,
-		Target:    target,
-		Group:     group,
-		position:  position{0, 1},
-		pending:   &s.sharedOf(target.Name).pending,
-		Leases:    s.node.Leases.MetadataClient(target.Name),
-		preparing: make(chan struct{}, 1),
+		Store:    store,
+		counters: store.Counters.getOrCreate(target.Name),
+		Table:    table,
+		Target:   target,
+		pending:  &store.sharedOf(target.Name).pending,
+		opened:   opened,
 	}
+}
+
+// newReplicatedShard returns a shard in the metadata group.
+func newReplicatedShard(store *Store, table *fsm.Table, target command.Target, opened *registry.Map) *Shard {
+	s := newShard(store, table, target, opened)
+	s.Group = store.node
+	s.position = position{0, 1}
+	s.Leases = store.node.Leases.MetadataClient(target.Name)
+	s.preparer = store.registry.NewPreparer(opened, target.Declared, store.node)
+	return s
 }
 
 // errNotDeclared means that the group lacks the options that the handle has declared, because the map
@@ -65,7 +71,8 @@ func newShard(s *Store, table *fsm.Table, target command.Target, group raftGroup
 var errNotDeclared = errors.New("map options are not registered")
 
 // Do submits an operation and waits for its result. op names the operation in errors. The first operation
-// through a handle (an open [Map]) also waits until the map's options have been applied; see prepare.
+// through a handle (an open [Map]) also waits until the map's options have been applied; see
+// [registry.Preparer].
 func (s *Shard) Do(ctx context.Context, kind command.Kind, op string, size int,
 	encode forward.Encode) (r command.Result, err error) {
 	defer errs.Catch(s.Store.Fail, &err)
@@ -87,7 +94,7 @@ func (s *Shard) submitDeclared(ctx context.Context, size int, encode forward.Enc
 	if size > s.Group.MaxOperation() {
 		return command.Result{}, s.tooLargeError(size)
 	}
-	if s.isPrepared() {
+	if s.preparer.IsPrepared() {
 		if r, err := s.submit(ctx, size, encode); err != errNotDeclared {
 			return r, err
 		}
@@ -105,7 +112,7 @@ func (s *Shard) submit(ctx context.Context, size int, encode forward.Encode) (co
 		known, _ := s.Table.Kind()
 		return command.Result{}, mismatchError(known, s.Target.Type)
 	case command.NotDeclared:
-		s.preparedEpoch.Store(0)
+		s.preparer.Reset()
 		return command.Result{}, errNotDeclared
 	case command.NotInteger:
 		return command.Result{}, fmt.Errorf("%w: value is not an integer", errs.ErrMapMismatch)
@@ -125,8 +132,7 @@ func (s *Shard) submit(ctx context.Context, size int, encode forward.Encode) (co
 // prepareAndSubmit prepares the options and submits the operation. It retries if the options are lost
 // between the two steps.
 func (s *Shard) prepareAndSubmit(ctx context.Context, size int, encode forward.Encode) (command.Result, error) {
-	if epoch := s.epoch(); !s.Target.Declared && !s.hasOptionsToPrepare() {
-		s.preparedEpoch.Store(max(epoch, 1))
+	if s.preparer.TryPrepare() {
 		if r, err := s.submit(ctx, size, encode); err != errNotDeclared {
 			return r, err
 		}
@@ -134,69 +140,13 @@ func (s *Shard) prepareAndSubmit(ctx context.Context, size int, encode forward.E
 	ctx, cancel := s.Store.WithTimeout(ctx)
 	defer cancel()
 	for rejected := false; ; rejected = true {
-		if err := s.prepare(forward.WithOptional(ctx, false), rejected); err != nil {
+		if err := s.preparer.Prepare(forward.WithOptional(ctx, false), rejected); err != nil {
 			return command.Result{}, fmt.Errorf("registering the map's options: %w", errs.NotSent(err))
 		}
 		if r, err := s.submit(ctx, size, encode); err != errNotDeclared {
 			return r, err
 		}
 	}
-}
-
-// hasOptionsToPrepare reports whether a handle that sets no options must still call prepare, because other
-// handles have set some.
-func (s *Shard) hasOptionsToPrepare() bool {
-	return s.opened != nil && (!s.opened.isSettled() || s.Part != nil && s.opened.registration().HadOptions)
-}
-
-// prepare applies the options of the running processes to the shard, once per epoch. Concurrent writers
-// wait, because an entry that is written without the map's TTL would never expire. rejected means that the
-// group has just reported the options as missing, regardless of what the local replica shows.
-func (s *Shard) prepare(ctx context.Context, rejected bool) error {
-	select {
-	case s.preparing <- struct{}{}:
-		defer func() { <-s.preparing }()
-	case <-ctx.Done():
-		return errs.WithContext(ctx, errs.ErrTimeout)
-	}
-	if s.isPrepared() {
-		return nil
-	}
-	epoch := s.epoch()
-	if s.opened != nil && (rejected || s.Target.Declared && s.Part == nil || !s.opened.isSettled()) {
-		if err := s.opened.settle(ctx); err != nil {
-			return err
-		}
-	}
-	if s.Part != nil {
-		id := fsm.MapID{Name: s.Target.Name, Type: s.metadata.Target.Type}
-		if err := s.Store.pushOptions(ctx, id, s.Part, s.total); err != nil {
-			return err
-		}
-	}
-	if s.epoch() == epoch {
-		s.preparedEpoch.Store(epoch)
-	}
-	return nil
-}
-
-// isPrepared reports whether writes can skip prepare. Handles prepare once per epoch; see [Shard.epoch].
-// The exception is a replicated map for which this process has no options. It prepares only once, because the
-// registry is in the same Raft group as the map.
-func (s *Shard) isPrepared() bool {
-	epoch := s.preparedEpoch.Load()
-	onlyOnce := s.Part == nil && !s.opened.withOptions(s.Target).Declared
-	return epoch != 0 && (onlyOnce || epoch == s.epoch())
-}
-
-// epoch returns a number that changes when the shard may have lost its options: the group has lost
-// its state, or a partitioned map was dropped. It returns 0 if the group's cluster is unknown.
-func (s *Shard) epoch() uint64 {
-	cluster := s.Group.DataID()
-	if cluster == 0 || s.Part == nil {
-		return cluster
-	}
-	return cluster + uint64(s.metadata.Table.Epoch())
 }
 
 // tooLargeError returns the error for an operation that exceeds the group's maximum size.

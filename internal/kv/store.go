@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -12,10 +13,13 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/config"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/kv/watch"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
@@ -36,7 +40,7 @@ type Store struct {
 
 	Observer      Observer // must be set before the first call of Shared.Observe or InvalidateTags
 	shared        sync.Map // map name → *Shared
-	openMaps      openMaps
+	registry      *registry.Client
 	invalidations invalidations
 	tags          tagRemover
 	flushOnce     sync.Once
@@ -53,8 +57,6 @@ func NewStore(cfg *config.Config) *Store {
 	s := &Store{Config: cfg}
 	s.tags.store = s
 	s.invalidations.queues = make(map[*removalQueue]struct{})
-	s.openMaps.all, s.openMaps.changed = make(map[fsm.MapID]*openMap), make(map[*openMap]bool)
-	s.openMaps.wake = make(chan struct{}, 1)
 	s.goroutines.Fail = s.Fail
 	s.closing, s.cancel = context.WithCancel(context.Background())
 	return s
@@ -74,7 +76,8 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 	s.node.MetadataState().Local.OnShrink(s.shrinkPending)
 	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.node.Readiness.Readable,
 		IsExpired: s.node.Expired, Fail: s.Fail}
-	s.Go(func() { (&reconciler{Store: s}).run(s.closing) })
+	s.registry = registry.NewClient(registryNode{n}, n.MetadataState(), s.Log, &s.LogLimiter)
+	s.Go(func() { s.registry.Run(s.closing) })
 	return n, nil
 }
 
@@ -190,4 +193,27 @@ func ignoreClosed(err error) error {
 		return nil
 	}
 	return err
+}
+
+// Configure overrides options of an existing map. Without options, it removes all overrides.
+func (s *Store) Configure(ctx context.Context, name string, options []command.Option) (err error) {
+	table := s.node.Find(name)
+	if table == nil || command.IsInternal(name) {
+		return fmt.Errorf("%w: map does not exist", errs.ErrNotFound)
+	}
+	known, ok := table.Kind()
+	if !ok {
+		return fmt.Errorf("%w: map does not exist yet: it is created by its first write", errs.ErrNotFound)
+	}
+	var parts []*partition.Partition
+	if known.IsPartitioned() {
+		parts, err = s.node.Partitions().Open(ctx)
+		if err != nil {
+			return err
+		}
+		if err := registry.CheckLimits(options, len(parts)); err != nil {
+			return err
+		}
+	}
+	return s.registry.Override(ctx, fsm.MapID{Name: table.Name(), Type: known}, options, registryPartitions(parts))
 }

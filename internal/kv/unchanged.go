@@ -91,7 +91,7 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tags
 		opCtx := forward.WithOptional(ctx, !slices.ContainsFunc(values[:n], Loaded.isRemoval))
 		r, opErr := s.Do(opCtx, command.SetManyIfUnchanged, "storing a loaded value", len(pairs),
 			func(dst []byte, timeout uint64) []byte {
-				target := s.opened.withOptions(s.Target)
+				target := s.opened.WithOptions(s.Target)
 				dst = command.AppendSetManyIfUnchanged(dst, timeout, target, old, since, tagsSince, ttl, n)
 				return append(dst, pairs...)
 			})

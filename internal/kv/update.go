@@ -41,7 +41,7 @@ func (m *Map) increment(ctx context.Context, key Key, delta uint64, initial Valu
 	}
 	tags := initial.Tags
 	r, err := m.do(ctx, opIncrement, command.Increment, key, len(tags), func(dst []byte, timeout uint64) []byte {
-		target := m.opened.withOptions(m.Target)
+		target := m.opened.WithOptions(m.Target)
 		return command.AppendIncrement(dst, timeout, target, key.Encoded, ttl, uint8(integer), delta, tags)
 	})
 	if err != nil {

@@ -340,7 +340,7 @@ func (q *updateQueue) write(ctx context.Context, old uint64, next content, ttl c
 		if !next.found {
 			return command.AppendDeleteIfVersion(dst, timeout, s.Target, q.key, old)
 		}
-		target := s.opened.withOptions(s.Target)
+		target := s.opened.WithOptions(s.Target)
 		return command.AppendSetIfVersion(dst, timeout, target, q.key, old, ttl, next.bytes, next.tags)
 	})
 	return r.Code == command.Applied, err

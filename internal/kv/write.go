@@ -52,7 +52,7 @@ func (m *Map) put(ctx context.Context, op string, kind command.Kind, key Key, ol
 	}
 	k, data, tags := key.Encoded, v.Bytes, v.Tags
 	r, err := m.do(ctx, op, kind, key, len(data)+len(tags), func(dst []byte, timeout uint64) []byte {
-		target := m.opened.withOptions(m.Target)
+		target := m.opened.WithOptions(m.Target)
 		if kind == command.SetIfVersion {
 			return command.AppendSetIfVersion(dst, timeout, target, k, old, ttl, data, tags)
 		}
@@ -137,7 +137,7 @@ func (m *Map) SetMany(ctx context.Context, n int, entries iter.Seq2[Key, Value],
 	if err != nil {
 		return m.Wrap(op, err)
 	}
-	target := m.opened.withOptions(m.Target)
+	target := m.opened.WithOptions(m.Target)
 	return b.submit(ctx, op, command.SetMany, func(b *shardBatch) (int, forward.Encode) {
 		return len(b.pairs), func(dst []byte, timeout uint64) []byte {
 			return append(command.AppendSetMany(dst, timeout, target, ttl, len(b.keys)), b.pairs...)

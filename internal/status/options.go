@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/status/catalog"
 	"github.com/inelpandzic/imdgo/monitor"
@@ -43,11 +43,11 @@ func disagreements(r fsm.Registration, running map[string]bool) string {
 	slices.SortFunc(members, func(a, b fsm.Registrant) int { return strings.Compare(a.Member, b.Member) })
 	var texts []string
 	for _, o := range r.Declared.List() {
-		value := func(p fsm.Registrant) string { return kv.DescribeOption(p.Options, o.Field) }
+		value := func(p fsm.Registrant) string { return registry.DescribeOption(p.Options, o.Field) }
 		if i := slices.IndexFunc(members, func(p fsm.Registrant) bool { return value(p) != value(members[0]) }); i > 0 {
 			texts = append(texts, fmt.Sprintf("%s on %s, but %s on %s (in effect: %s)",
 				value(members[0]), members[0].Member, value(members[i]), members[i].Member,
-				kv.DescribeOption(r.Options(), o.Field)))
+				registry.DescribeOption(r.Options(), o.Field)))
 		}
 	}
 	return strings.Join(texts, ", ")

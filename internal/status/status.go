@@ -17,6 +17,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -263,7 +264,7 @@ func (s *Status) Maps() []monitor.Map {
 			TTL:         time.Duration(m.TTL),
 			MaxEntries:  int(min(m.MaxEntries, math.MaxInt)), // may overflow int if a 64-bit node set it
 			MaxBytes:    m.MaxBytes,
-			Policy:      kv.PolicyName(m.Policy),
+			Policy:      registry.PolicyName(m.Policy),
 			Evictions:   m.Evicted,
 			Expirations: m.Expired,
 		}

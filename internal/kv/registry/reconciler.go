@@ -1,16 +1,16 @@
-package kv
+package registry
 
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -32,7 +32,10 @@ const (
 // and propagates the resulting options to the partitions that this node leads. It acts only on differences,
 // so every step is idempotent.
 type reconciler struct {
-	*Store
+	metadata *metadataGroup
+	maps     *openMaps
+	log      hclog.Logger
+
 	self     command.Process
 	cluster  uint64
 	joinedAt time.Time // when self or cluster last changed
@@ -53,9 +56,9 @@ func (r *reconciler) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-r.openMaps.wake:
+		case <-r.maps.wake:
 			wait.Sleep(ctx, registerDelay)
-			r.attempt(ctx, func(ctx context.Context) error { return r.register(ctx, r.takeChanged()) })
+			r.attempt(ctx, func(ctx context.Context) error { return r.register(ctx, r.maps.takeChanged()) })
 		case <-tick.C:
 			r.attempt(ctx, r.reconcile)
 			tick.Reset(wait.UntilNextTick(reconcileInterval))
@@ -66,23 +69,23 @@ func (r *reconciler) run(ctx context.Context) {
 // attempt runs step, unless the node has an outage or cannot serve local reads. If step is skipped or
 // fails, the next tick rescans the registry.
 func (r *reconciler) attempt(ctx context.Context, step func(context.Context) error) {
-	if r.node.Outage() != 0 || r.node.Readiness.Readable() != nil {
+	if r.metadata.Outage() != 0 || r.metadata.Readable() != nil {
 		r.scanned = false
 	} else if err := step(ctx); err != nil {
 		r.scanned = false
-		r.Log.Debug("failed to reconcile map options; retrying", "error", err)
+		r.log.Debug("failed to reconcile map options; retrying", "error", err)
 	}
 }
 
 func (r *reconciler) reconcile(ctx context.Context) error {
-	if self, cluster := r.node.Process(), r.node.Cluster(); self != r.self || cluster != r.cluster {
+	if self, cluster := r.metadata.Process(), r.metadata.Cluster(); self != r.self || cluster != r.cluster {
 		r.self, r.cluster, r.joinedAt, r.scanned = self, cluster, time.Now(), false
 	}
-	if changes := r.node.MetadataState().RegistryChanges(); !r.scanned || changes != r.registryChanges {
+	if changes := r.metadata.RegistryChanges(); !r.scanned || changes != r.registryChanges {
 		r.scanned, r.registryChanges = true, changes
 		// Register before retiring, so that a restarted process replaces its predecessor's declarations in
 		// one step.
-		if err := r.register(ctx, r.takeAll()); err != nil {
+		if err := r.register(ctx, r.maps.takeAll()); err != nil {
 			return err
 		}
 		r.scan()
@@ -90,26 +93,11 @@ func (r *reconciler) reconcile(ctx context.Context) error {
 	return errors.Join(r.retireObsolete(ctx), r.updatePartitions(ctx))
 }
 
-func (r *reconciler) takeChanged() []*openMap {
-	r.openMaps.mu.Lock()
-	defer r.openMaps.mu.Unlock()
-	changed := slices.Collect(maps.Keys(r.openMaps.changed))
-	clear(r.openMaps.changed)
-	return changed
-}
-
-func (r *reconciler) takeAll() []*openMap {
-	r.openMaps.mu.Lock()
-	defer r.openMaps.mu.Unlock()
-	clear(r.openMaps.changed)
-	return slices.Collect(maps.Values(r.openMaps.all))
-}
-
-func (r *reconciler) register(ctx context.Context, open []*openMap) error {
-	self := r.node.Process()
-	open = slices.DeleteFunc(open, func(o *openMap) bool { return !o.needsRegistration(self) })
+func (r *reconciler) register(ctx context.Context, open []*Map) error {
+	self := r.metadata.Process()
+	open = slices.DeleteFunc(open, func(m *Map) bool { return !m.needsRegistration(self) })
 	for batch := range slices.Chunk(open, registerBatch) {
-		results := panics.ForEach(batch, func(_ int, o *openMap) error { return o.register(ctx) })
+		results := panics.ForEach(batch, func(_ int, m *Map) error { return m.register(ctx) })
 		if err := errors.Join(results...); err != nil {
 			return err
 		}
@@ -118,7 +106,7 @@ func (r *reconciler) register(ctx context.Context, open []*openMap) error {
 }
 
 func (r *reconciler) scan() {
-	all := r.node.MetadataState().Registrations()
+	all := r.metadata.Registrations()
 	r.processes, r.partitioned = processesOf(all), nil
 	for id, registration := range all {
 		if id.Type.IsPartitioned() && registration.HadOptions {
@@ -134,40 +122,43 @@ func (r *reconciler) retireObsolete(ctx context.Context) error {
 		return nil
 	}
 	departed := func(command.Process) bool { return false }
-	if r.node.IsLeader() {
-		departed = r.node.Departed()
+	if r.metadata.IsLeader() {
+		departed = r.metadata.Departed()
 	}
-	return r.retire(ctx, r.processes, func(p command.Process) bool { return departed(p) || isRestartOf(r.self, p) })
+	isObsolete := func(p command.Process) bool { return departed(p) || isRestartOf(r.self, p) }
+	return r.metadata.retire(ctx, r.processes, isObsolete)
 }
 
 // updatePartitions corrects the options of the partitions that this node leads.
 func (r *reconciler) updatePartitions(ctx context.Context) error {
-	parts := r.node.Partitions().All()
+	if len(r.partitioned) == 0 {
+		return nil
+	}
+	parts := r.metadata.Partitions()
 	if len(parts) == 0 {
 		return nil
 	}
 	var results []error
 	for _, id := range r.partitioned {
-		if t := r.node.Find(id.Name); t == nil || !t.Is(id.Type) {
+		if !r.metadata.HasMap(id) {
 			continue
 		}
-		want := splitLimits(r.node.MetadataState().Registration(id).Options(), len(parts))
+		want := splitLimits(r.metadata.Registration(id).Options(), len(parts))
 		shard := fsm.MapID{Name: id.Name, Type: id.Type.EntryType()}
-		var stale []*partition.Partition
+		var stale []Partition
 		for _, p := range parts {
-			if replica := p.Replica(); replica == nil || !replica.IsLeader() {
+			if !p.IsLeader() {
 				continue
 			}
-			t := p.State.Find(id.Name)
-			if t != nil && t.Is(shard.Type) && p.State.Registration(shard).Declared != want {
+			if options, exists := p.Options(shard); exists && options != want {
 				stale = append(stale, p)
 			}
 		}
 		if len(stale) == 0 {
 			continue
 		}
-		results = append(results, panics.ForEach(stale, func(_ int, p *partition.Partition) error {
-			return r.pushOptions(ctx, id, p, len(parts))
+		results = append(results, panics.ForEach(stale, func(_ int, p Partition) error {
+			return r.metadata.pushOptions(ctx, id, p, len(parts))
 		})...)
 	}
 	return errors.Join(results...)

@@ -1,0 +1,137 @@
+// Package registry keeps the options of maps up to date in the cluster.
+//
+// The registry is replicated state of the metadata group; see [fsm.Registration]. It records which processes have each
+// map open, with their options and schema versions, and derives the map's options from those. This package is one
+// process's side of it:
+//   - A [Map] combines the process's handles of one map into one declaration.
+//   - The reconciler, which [Client.Run] runs, registers the declarations in the background, retires the processes
+//     that have exited, and copies the options to the partitions.
+//   - A [Preparer] does the same ahead of a write, which must not overtake its map's options.
+package registry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
+)
+
+// Node is this process's member of the metadata group.
+type Node interface {
+	// Do submits an operation to the metadata group, and waits until this node has applied it.
+	Do(ctx context.Context, size int, encode forward.Encode) (forward.Outcome, error)
+	// Process returns the identity of this process, which changes when the node rejoins its cluster.
+	Process() command.Process
+	// Cluster returns the ID of the node's cluster, or 0 if it has not joined one.
+	Cluster() uint64
+	// IsLeader reports whether the node leads the metadata group.
+	IsLeader() bool
+	// Departed returns a function that reports whether a process had left the cluster at the time of this call.
+	Departed() func(command.Process) bool
+	// Outage returns a nonzero number while the metadata group has no reachable leader.
+	Outage() uint64
+	// Readable returns nil if the node holds its cluster's state.
+	Readable() error
+	// HasMap reports whether a map exists in the metadata group.
+	HasMap(fsm.MapID) bool
+	// Partitions returns all partitions, or nil if the node knows of none.
+	Partitions() []Partition
+}
+
+// State is the local replica of the registry.
+type State interface {
+	// Registration returns the record of one map, and Registrations those of all maps.
+	Registration(fsm.MapID) fsm.Registration
+	Registrations() map[fsm.MapID]fsm.Registration
+	// RegistryChanges returns a number that changes whenever a record does.
+	RegistryChanges() uint64
+	// OptionsAt returns the effective options of a map, and the log index at which they were read.
+	OptionsAt(fsm.MapID) (options command.OptionSet, index uint64)
+}
+
+// A Partition is a Raft group that needs a copy of the options of each partitioned map.
+type Partition interface {
+	// Do submits an operation to the partition, and waits for its outcome.
+	Do(ctx context.Context, size int, encode forward.Encode) (forward.Outcome, error)
+	// IsLeader reports whether this node leads the partition.
+	IsLeader() bool
+	// Options returns the options of a map in the local replica. It reports false if the map does not exist there.
+	Options(fsm.MapID) (command.OptionSet, bool)
+}
+
+// A Client is one process's access to the registry.
+type Client struct {
+	metadata *metadataGroup
+	maps     *openMaps
+}
+
+// NewClient returns a client. The caller must call Run.
+func NewClient(n Node, state State, log hclog.Logger, logLimiter *loglimit.Limiter) *Client {
+	return &Client{
+		metadata: &metadataGroup{n, state},
+		maps: &openMaps{
+			log:        log,
+			logLimiter: logLimiter,
+			wake:       make(chan struct{}, 1),
+			all:        make(map[fsm.MapID]*Map),
+			changed:    make(map[*Map]bool),
+		},
+	}
+}
+
+// Run runs the reconciler until ctx is done.
+func (c *Client) Run(ctx context.Context) {
+	r := reconciler{metadata: c.metadata, maps: c.maps, log: c.maps.log}
+	r.run(ctx)
+}
+
+// Open adds the options and schema versions of a new handle to this process's declaration for a map. id identifies
+// the map in the metadata group.
+func (c *Client) Open(id fsm.MapID, options []command.Option, schemas ...uint32) *Map {
+	m := c.maps.get(id, c.metadata)
+	// Every process opens the default map before the program can set its options. Registering that first
+	// handle, which has no options, would reset the map's options during a restart. It therefore counts as
+	// open only from its first write.
+	if id.Name != "" || len(options) > 0 || len(schemas) > 0 {
+		m.declare(options, schemas...)
+	}
+	return m
+}
+
+// Override overrides options of an existing map. Without options, it removes all overrides. parts are all partitions
+// if the map is partitioned, and otherwise nil.
+func (c *Client) Override(ctx context.Context, id fsm.MapID, options []command.Option, parts []Partition) error {
+	// Apply any outstanding registration or retirement first. If it were applied after the override, it
+	// would change the declared values, which cancels the override.
+	m := c.maps.get(id, c.metadata)
+	if m.needsRegistration(c.metadata.Process()) {
+		if err := m.register(ctx); err != nil {
+			return errs.NotSent(err)
+		}
+	}
+	if err := c.metadata.retireDeparted(ctx); err != nil {
+		return errs.NotSent(err)
+	}
+	outcome, err := c.metadata.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+		target := command.Target{Type: id.Type, Name: id.Name}
+		return command.AppendOverride(dst, timeout, target, command.OptionSet{}.With(options...))
+	})
+	if err != nil {
+		return errs.NotSent(err)
+	}
+	if outcome.Code != command.Applied {
+		return fmt.Errorf("%w: map does not exist", errs.ErrNotFound)
+	}
+	results := panics.ForEach(parts, func(_ int, p Partition) error {
+		return errs.NotSent(c.metadata.pushOptions(ctx, id, p, len(parts)))
+	})
+	return errors.Join(results...)
+}
