@@ -7,7 +7,7 @@ type batch struct {
 	shard shard
 	calls []*call
 	lease leases // nil if the shard is unavailable or has no leader
-	hold  hold   // renews the leases while the calls are loading or storing; nil before, and if lease is
+	hold  hold   // renews the leases while the calls are loading or storing; nil before that, or without lease
 
 	awaitedTags bool // awaitHidden has already waited for pending tag invalidations
 }
@@ -30,14 +30,18 @@ func (h *hit) route() *hit { return h }
 func split[T routed](all []T) (batches [][]T) {
 	var sizes []int // sizes[i] is the size of the keys and tags in batches[i], in bytes
 	for _, item := range all {
-		h, i := item.route(), len(batches)-1
+		h := item.route()
+		i := len(batches) - 1
 		for i >= 0 && batches[i][0].route().shard != h.shard {
 			i--
 		}
 		if i < 0 || len(batches[i]) == lease.MaxKeys || sizes[i] >= lease.MaxBytes {
-			i, batches, sizes = len(batches), append(batches, nil), append(sizes, 0)
+			i = len(batches)
+			batches = append(batches, nil)
+			sizes = append(sizes, 0)
 		}
-		batches[i], sizes[i] = append(batches[i], item), sizes[i]+len(h.Key)+len(h.Tags)
+		batches[i] = append(batches[i], item)
+		sizes[i] += len(h.Key) + len(h.Tags)
 	}
 	return batches
 }

@@ -91,7 +91,10 @@ func (f *fetch) run() {
 			f.poll(f.group.store.Closing())
 			continue
 		}
-		if loading, f.ready = f.ready, nil; !f.load(loading) {
+		loading = f.ready
+		f.ready = nil
+		started := f.load(loading)
+		if !started {
 			break
 		}
 		loaded := loading
@@ -129,7 +132,8 @@ func (f *fetch) abort(batches []*batch, reason error, recovered any) {
 			f.group.finish(f.calls, &r)
 		}
 	}
-	if awaited := f.group.finishLoad(f, nil); r.panic != nil {
+	awaited := f.group.finishLoad(f, nil)
+	if r.panic != nil {
 		f.counters.Failed.Add(1)
 		if f.isRefresh {
 			f.refreshFailed(r.panic)
@@ -158,7 +162,9 @@ func (f *fetch) acquire(send func(*batch) (lease.Response, error)) {
 		}
 		return nil
 	})
-	f.waiting, f.ready = slices.DeleteFunc(f.waiting, isEmpty), append(f.ready, slices.DeleteFunc(ready, isEmpty)...)
+	f.waiting = slices.DeleteFunc(f.waiting, isEmpty)
+	ready = slices.DeleteFunc(ready, isEmpty)
+	f.ready = append(f.ready, ready...)
 }
 
 // poll waits for the loads of other nodes. It is not canceled when the callers leave. Otherwise the leader
@@ -198,7 +204,8 @@ func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, er
 		return lease.Response{}, errs.ErrNoLeader
 	}
 	b.lease = b.shard.NewLeases(f.group.timeout)
-	deadline, keys := time.Now().Add(f.timeout), keysOf(b.calls)
+	deadline := time.Now().Add(f.timeout)
+	keys := keysOf(b.calls)
 	// Until the leader has applied an invalidation, it would let the call wait for an older load.
 	if f.timeout == 0 || !b.shard.AwaitRemovals(ctx, deadline, keys) {
 		return lease.Response{}, errs.ErrTimeout
@@ -222,7 +229,8 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 		f.refreshFailed(err)
 		f.group.finish(calls, &result{err: err})
 		return nil
-	} else if err != nil { // check the cache once more, since an earlier call may have just stored the values
+	}
+	if err != nil { // check the cache once more, since an earlier call may have just stored the values
 		return f.finishFromCache(calls, 0, true)
 	}
 	var found []*call
@@ -247,7 +255,8 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 		}
 	}
 	if len(found) > 0 && b.shard.CatchUp(f.ctx, f.timeout, r.Index) {
-		found = f.awaitHidden(b, f.finishFromCache(found, f.timeout, true))
+		found = f.finishFromCache(found, f.timeout, true)
+		found = f.awaitHidden(b, found)
 	}
 	return append(load, found...)
 }
@@ -257,7 +266,8 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 func (f *fetch) finishFromCache(calls []*call, timeout time.Duration, beforeLoad bool) (left []*call) {
 	hits := make([]hit, len(calls))
 	for i, c := range calls {
-		hits[i].shard, hits[i].Key = c.shard, c.Key
+		hits[i].shard = c.shard
+		hits[i].Key = c.Key
 	}
 	if beforeLoad {
 		f.group.startLookup(calls)
@@ -293,7 +303,8 @@ func (f *fetch) load(batches []*batch) bool {
 		calls = append(calls, b.calls...)
 	}
 	f.recordTagsVersion(calls)
-	if !f.group.startLoad(f, calls) {
+	started := f.group.startLoad(f, calls)
+	if !started {
 		return false
 	}
 	for _, b := range batches {
@@ -313,7 +324,8 @@ func (f *fetch) load(batches []*batch) bool {
 			}
 		})
 	}
-	start, keys := time.Now(), keysOf(calls)
+	start := time.Now()
+	keys := keysOf(calls)
 	results, err := panics.Call(func() ([]result, error) {
 		return f.source.load(f.loadContext(), keys, f.table, f.opts)
 	})

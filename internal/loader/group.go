@@ -106,23 +106,30 @@ func (g *Group) join(r *request, waiters []*waiter, accept func(*waiter) bool) {
 	}
 	var own *fetch
 	for _, w := range waiters {
-		k, outage := r.key(w.Key), w.shard.Outage()
+		k := r.key(w.Key)
+		outage := w.shard.Outage()
 		if v := r.findLocal(&w.hit, outage); v.Found && v.Unchecked == nil {
 			w.cached = v
 			continue
 		}
-		if w.call = g.find(r.loader, k, outage); w.call == nil || !accept(w) {
+		w.call = g.find(r.loader, k, outage)
+		if w.call == nil || !accept(w) {
 			if own == nil {
 				own = r.newFetch()
 			}
-			w.startedCall, w.call = true, g.newCall(own, w.hit, outage)
+			w.call = g.newCall(own, w.hit, outage)
+			w.startedCall = true
 		}
 		f := w.call.fetch
 		g.reattach(f)
 		f.numWaiters++
 		f.adoptDeadline(r)
 	}
-	if own != nil && !g.store.Go(own.run) {
+	if own == nil {
+		return
+	}
+	started := g.store.Go(own.run)
+	if !started {
 		g.finishLocked(own.calls, &result{err: r.wrap(errs.ErrClosed)})
 	}
 }
@@ -150,21 +157,30 @@ func (f *fetch) adoptDeadline(r *request) {
 // find returns the newest call that a caller of l may join, or nil.
 func (g *Group) find(l *loader, k local.Key, outage uint64) *call {
 	for _, c := range slices.Backward(g.calls[k]) {
-		abandoned := c.state == done || c.state < storing && c.fetch.ctx.Err() != nil
-		mayHang := c.state == loading && time.Since(c.start.At) >= g.timeout
-		stale := c.superseded || !c.inSameCluster() || c.outage != 0 && c.outage != outage
-		mayNotLoad := c.fetch.isRefresh && c.state == acquiring // a refresh that gets no lease loads nothing
-		if !abandoned && !mayHang && !stale && !mayNotLoad && c.fetch.signature == l.signature {
+		if c.fetch.signature == l.signature && g.isJoinable(c, outage) {
 			return c
 		}
 	}
 	return nil
 }
 
+// isJoinable reports whether c can be expected to yield a current value.
+func (g *Group) isJoinable(c *call, outage uint64) bool {
+	abandoned := c.state == done || (c.state < storing && c.fetch.ctx.Err() != nil)
+	mayHang := c.state == loading && time.Since(c.start.At) >= g.timeout
+	outageEnded := c.outage != 0 && c.outage != outage
+	stale := c.superseded || !c.inSameCluster() || outageEnded
+	mayNotLoad := c.fetch.isRefresh && c.state == acquiring // a refresh that gets no lease loads nothing
+	isUnreliable := abandoned || mayHang || mayNotLoad
+	return !isUnreliable && !stale
+}
+
 func (g *Group) newCall(f *fetch, h hit, outage uint64) *call {
 	c := &call{hit: h, fetch: f, done: make(chan struct{}), cluster: h.shard.DataID(), outage: outage}
 	c.sequence = g.nextSequence()
-	g.calls[f.key(h.Key)], f.calls = append(g.calls[f.key(h.Key)], c), append(f.calls, c)
+	k := f.key(h.Key)
+	g.calls[k] = append(g.calls[k], c)
+	f.calls = append(f.calls, c)
 	return c
 }
 
@@ -220,7 +236,8 @@ func (g *Group) reattach(f *fetch) {
 func (g *Group) startRequest(ctx context.Context, f *fetch, polling bool) (_ context.Context, hedgeAt time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	f.polling, f.timeout = polling, f.nextTimeout
+	f.polling = polling
+	f.timeout = f.nextTimeout
 	ctx, f.interrupt = context.WithCancel(ctx)
 	if !f.loadStart.IsZero() { // a fetch runs one load at a time, so it cannot hedge
 		return ctx, time.Now().Add(time.Hour)
@@ -244,9 +261,12 @@ func (g *Group) startLoad(f *fetch, calls []*call) bool {
 	if f.ctx.Err() != nil || g.store.Closing().Err() != nil {
 		return false
 	}
-	f.loadStart, g.loading[f] = now.At, struct{}{}
+	f.loadStart = now.At
+	g.loading[f] = struct{}{}
 	for _, c := range calls {
-		c.state, c.sequence, c.start = loading, g.nextSequence(), now
+		c.state = loading
+		c.sequence = g.nextSequence()
+		c.start = now
 	}
 	return true
 }
@@ -264,7 +284,8 @@ func (g *Group) finishLoad(f *fetch, calls []*call) (awaited bool) {
 	}
 	for _, c := range calls {
 		if c.state < storing {
-			c.state, c.result = storing, c.loaded
+			c.state = storing
+			c.result = c.loaded
 		}
 	}
 	return f.numWaiters > 0
@@ -295,7 +316,8 @@ func (g *Group) finishLocked(calls []*call, r *result) {
 
 func (g *Group) remove(c *call) {
 	k := c.fetch.key(c.Key)
-	if g.calls[k] = slices.DeleteFunc(g.calls[k], func(o *call) bool { return o == c }); len(g.calls[k]) == 0 {
+	g.calls[k] = slices.DeleteFunc(g.calls[k], func(o *call) bool { return o == c })
+	if len(g.calls[k]) == 0 {
 		delete(g.calls, k)
 	}
 }

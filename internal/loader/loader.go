@@ -168,7 +168,8 @@ func (l *loader) getOrLoad(callerCtx context.Context, keys []kv.Key, src source,
 	r.ctx, cancel = l.group.store.WithTimeout(ctx)
 	defer cancel()
 	l.table.Observe()
-	if missing, err = r.await(missing, onLoaded); len(missing) > 0 {
+	missing, err = r.await(missing, onLoaded)
+	if len(missing) > 0 {
 		for _, w := range missing {
 			r.retryHash += xxhash.Sum64String(w.Key) | 1
 		}
@@ -189,8 +190,11 @@ func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *hit) b
 	if err != nil {
 		return nil, err
 	}
-	if !r.isLocal() && !r.table.Probe(r.ctx, deadline, hits) {
-		r.timeout = 0
+	if !r.isLocal() {
+		responded := r.table.Probe(r.ctx, deadline, hits)
+		if !responded {
+			r.timeout = 0
+		}
 	}
 	var waiters []*waiter
 	for i, h := range hits {
@@ -224,9 +228,11 @@ func (r *request) lookUpLocally(waiters []*waiter, onLoaded func(int, result)) [
 		w.cached = r.findLocal(&w.hit, w.shard.Outage())
 	}
 	r.checkShadows(waiters)
-	missing, seen := waiters[:0], make(map[string]bool)
+	missing := waiters[:0]
+	seen := make(map[string]bool)
 	for _, w := range waiters {
-		if r.counters.CountRead(w.cached.Found); w.cached.Found {
+		r.counters.CountRead(w.cached.Found)
+		if w.cached.Found {
 			onLoaded(w.index, result{Value: kv.Value{Bytes: w.cached.Bytes}})
 		} else if !seen[w.Key] {
 			w.Key = strings.Clone(w.Key) // loads and lease requests can outlive the caller
@@ -254,23 +260,28 @@ func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []
 		res, sequence, ok := r.group.wait(r.ctx, w.call)
 		f := w.call.fetch
 		// If the call belongs to another caller's batch, its error may have been caused by a different key.
-		sharesError := w.startedCall || r.retryHash != 0 || !r.source.isMany() && !f.source.isMany() && !f.isRefresh
+		bothSingle := !r.source.isMany() && !f.source.isMany() && !f.isRefresh
+		sharesError := w.startedCall || r.retryHash != 0 || bothSingle
 		// A call that started before this request may have found an entry just before its removal. That is
 		// acceptable under Eventual consistency, unless the entry is tagged: the caller may be a load
 		// function that started after the tags were invalidated, and would then derive its value from a
 		// stale one.
-		mayBeStale := !w.startedCall && !w.loadIsFresh && sequence < r.sequence &&
-			(!r.isEventual() || len(res.Tags) > 0)
-		needsOwnLoad := ok && !w.startedCall && !r.mayShare(f, &res)
+		predatesRequest := !w.startedCall && !w.loadIsFresh && sequence < r.sequence
+		mayBeStale := predatesRequest && (!r.isEventual() || len(res.Tags) > 0)
+		needsOwnError := res.err == nil && !res.found && !r.source.isMany() // GetOrLoad returns its function's error
+		needsCopy := !w.startedCall && (r.copyOnRead || f.copyOnRead)
+		needsOwnLoad := false
+		if ok && needsCopy {
+			res.original = nil // only the request that started the call may get the load function's own value
+			needsOwnLoad = !r.canCopy(&res)
+		}
 		r.loadsAlone = r.loadsAlone || needsOwnLoad
 		switch {
 		case !ok:
 			return nil, r.wrap(errs.WithContext(r.ctx, errs.ErrTimeout))
 		case res.panic != nil && !f.isRefresh:
 			panic(res.panic)
-		case res.err != nil && !sharesError,
-			res.err == nil && !res.found && !r.source.isMany(), // GetOrLoad needs its own function's error
-			mayBeStale, needsOwnLoad:
+		case res.err != nil && !sharesError, needsOwnError, mayBeStale, needsOwnLoad:
 			retry = append(retry, &waiter{hit: w.hit, index: w.index})
 			continue
 		case len(res.Tags) > 0 && sequence < r.sequence:
@@ -286,17 +297,16 @@ func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []
 			r.counters.Shared.Add(1)
 		}
 	}
-	return append(retry, r.checkJoined(tagged, onLoaded)...), nil
+	invalidated := r.checkJoined(tagged, onLoaded)
+	return append(retry, invalidated...), nil
 }
 
-// mayShare reports whether r can use a result of another request's fetch. With CopyOnRead, it needs a copy, so
-// mayShare removes the load function's own value from the result.
-func (r *request) mayShare(f *fetch, res *result) bool {
-	if !r.copyOnRead && !f.copyOnRead {
+// canCopy reports whether r can decode its own copy of the value in res, if there is one.
+func (r *request) canCopy(res *result) bool {
+	if !res.found || res.err != nil {
 		return true
 	}
-	res.original = nil
-	return !res.found || res.err != nil || res.Err == nil && r.plan.Validate(res.Bytes) == nil
+	return res.Err == nil && r.plan.Validate(res.Bytes) == nil
 }
 
 // join attaches the waiters to calls whose values will be recent enough.
@@ -311,7 +321,8 @@ func (r *request) join(waiters []*waiter) (err error) {
 		if r.loadsAlone {
 			return false
 		}
-		if f := w.call.fetch; r.retryHash != 0 { // requests that retry the same keys share one attempt
+		if r.retryHash != 0 { // requests that retry the same keys share one attempt
+			f := w.call.fetch
 			return f.retryHash == r.retryHash && f.source.isMany() == r.source.isMany() && w.call.sequence > r.sequence
 		}
 		if w.call.state >= loading {

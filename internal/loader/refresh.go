@@ -32,8 +32,10 @@ func (l *loader) refresh(src source, opts kv.WriteOptions, hits []hit) {
 	var due []hit
 	limit := l.group.timeout
 	for i := range hits {
-		if h := &hits[i]; len(due) < command.MaxElements && l.table.IsDue(h.Entry) && h.shard.Outage() == 0 {
-			due, limit = append(due, *h), max(limit, l.group.host.Remaining(h.Expiry))
+		h := &hits[i]
+		if len(due) < command.MaxElements && l.table.IsDue(h.Entry) && h.shard.Outage() == 0 {
+			due = append(due, *h)
+			limit = max(limit, l.group.host.Remaining(h.Expiry))
 		}
 	}
 	if len(due) == 0 {
@@ -45,13 +47,16 @@ func (l *loader) refresh(src source, opts kv.WriteOptions, hits []hit) {
 	}
 	l.table.Observe()
 	r := request{loader: l, source: src, opts: opts, ttl: ttl, timeout: refreshTimeout}
-	if f := l.group.newRefresh(&r, due); f != nil {
-		l.group.store.Go(func() {
-			defer l.group.finishRefresh(f)
-			defer panics.AfterFunc(l.group.store.Fail, limit, f.cancel).Stop()
-			f.run()
-		})
+	f := l.group.newRefresh(&r, due)
+	if f == nil {
+		return
 	}
+	l.group.store.Go(func() {
+		defer l.group.finishRefresh(f)
+		timeout := panics.AfterFunc(l.group.store.Fail, limit, f.cancel)
+		defer timeout.Stop()
+		f.run()
+	})
 }
 
 // newRefresh returns a fetch for the entries in due that have no call in flight. It returns nil if there
@@ -60,7 +65,7 @@ func (g *Group) newRefresh(r *request, due []hit) (f *fetch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, h := range due {
-		if len(g.calls[r.key(h.Key)]) > 0 || f == nil && g.numRefreshes == maxRefreshes {
+		if len(g.calls[r.key(h.Key)]) > 0 || (f == nil && g.numRefreshes == maxRefreshes) {
 			continue
 		}
 		if f == nil {
@@ -79,7 +84,8 @@ func (g *Group) finishRefresh(f *fetch) {
 	defer g.mu.Unlock()
 	g.numRefreshes--
 	for _, c := range f.calls {
-		if c.loaded = (result{}); f.numWaiters == 0 {
+		c.loaded = result{}
+		if f.numWaiters == 0 {
 			c.result = result{}
 		}
 	}

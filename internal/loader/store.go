@@ -33,7 +33,8 @@ const (
 
 // store stores the loaded values of a batch, releases its leases, and wakes its callers.
 func (f *fetch) store(_ int, b *batch) error {
-	g, absent := f.group, make([]bool, len(b.calls))
+	g := f.group
+	absent := make([]bool, len(b.calls))
 	defer g.finish(b.calls, nil)
 	defer b.releaseHold(absent)
 	var calls, shadows []*call
@@ -41,18 +42,27 @@ func (f *fetch) store(_ int, b *batch) error {
 	for i, c := range b.calls {
 		r := &c.loaded
 		absent[i] = !r.found && r.err == nil
-		cacheable := r.found && r.err == nil && r.TTL != command.Remove &&
-			f.recordStoreError(1, f.table.CheckValue(r.Value))
-		switch otherSchemaLive := f.schema.IsContested(c.Entry); {
+		cacheable := r.found && r.err == nil && r.TTL != command.Remove
+		if cacheable {
+			err := f.table.CheckValue(r.Value)
+			f.recordStoreError(1, err)
+			cacheable = err == nil
+		}
+		otherSchemaLive := f.schema.IsContested(c.Entry)
+		mayDeleteOld := c.Found() && !otherSchemaLive && outage == 0
+		switch {
 		case cacheable && otherSchemaLive && outage == 0:
 			shadows = append(shadows, c)
 		case cacheable:
 			calls = append(calls, c)
-		case c.Found() && !otherSchemaLive && outage == 0 && f.shouldDeleteOld(r):
-			r.TTL, r.Tags, calls = command.Remove, nil, append(calls, c)
+		case mayDeleteOld && f.shouldDeleteOld(r):
+			r.TTL = command.Remove
+			r.Tags = nil
+			calls = append(calls, c)
 		}
 	}
-	if f.cacheLocally(shadows, 0); len(calls) == 0 {
+	f.cacheLocally(shadows, 0)
+	if len(calls) == 0 {
 		return nil
 	}
 	if outage != 0 || b.lease == nil {
@@ -71,8 +81,9 @@ func (f *fetch) store(_ int, b *batch) error {
 		panics.AfterFunc(f.group.store.Fail, f.maxResponseTimeout()-maxStoreWait, func() { b.releaseHold(absent) })
 		g.finish(b.calls, nil)
 		// A fetch holds all of its values until its last write ends, so it gains nothing by canceling some.
-		others := g.backgroundBytes.Add(memory) - f.backgroundBytes.Add(memory)
-		if others > maxBackgroundBytes {
+		total := g.backgroundBytes.Add(memory)
+		own := f.backgroundBytes.Add(memory)
+		if total-own > maxBackgroundBytes {
 			cancel()
 		}
 	})
@@ -165,7 +176,10 @@ func (f *fetch) enterWindow(ctx context.Context, size int) (release func(), ok b
 // shouldDeleteOld reports whether the key's old entry must be deleted, given that r cannot be stored. That
 // is the case if TTLFunc rejected the value, or if a refresh found no value or an unstorable one.
 func (f *fetch) shouldDeleteOld(r *result) bool {
-	return r.TTL == command.Remove || f.isRefresh && (r.err == nil || guard.Is(r.err, errs.ErrNotFound))
+	if r.TTL == command.Remove {
+		return true
+	}
+	return f.isRefresh && (r.err == nil || guard.Is(r.err, errs.ErrNotFound))
 }
 
 // cacheLocally adds loaded values to the node-local cache. If outage is nonzero, it adds only those whose
@@ -174,7 +188,7 @@ func (f *fetch) shouldDeleteOld(r *result) bool {
 // created.
 func (f *fetch) cacheLocally(calls []*call, outage uint64) {
 	for _, c := range calls {
-		if f.plan.Validate(c.loaded.Bytes) != nil || outage != 0 && c.outage != outage {
+		if f.plan.Validate(c.loaded.Bytes) != nil || (outage != 0 && c.outage != outage) {
 			continue
 		}
 		e := local.Entry{Bytes: c.loaded.Bytes, Map: &f.localMap, TTL: f.table.Lifetime(c.loaded.TTL.Or(f.ttl)),
@@ -193,7 +207,8 @@ func (g *Group) addLocal(c *call, e local.Entry) {
 		e.Tagged = &local.Tagged{Tags: c.loaded.Tags, Sequence: c.sequence}
 		e.Tagged.Version.Store(c.tagsVersion)
 	}
-	if e.Start = c.start; !c.superseded {
+	e.Start = c.start
+	if !c.superseded {
 		g.local.Add(c.fetch.key(c.Key), e)
 	}
 }
@@ -206,14 +221,16 @@ func (g *Group) addLocal(c *call, e local.Entry) {
 // therefore retried with the latest version at which the keys are known to be unchanged.
 func (f *fetch) storeUnchanged(ctx context.Context, s shard, calls []*call) (discarded int, overwritten []*call) {
 	discarded = len(calls)
-	for attempt, skipped := 0, 1; attempt < maxStoreAttempts && skipped > 0; attempt++ {
+	for attempt := range maxStoreAttempts {
 		if attempt > 0 || f.replicated {
-			calls = f.withValidTags(ctx, f.filterUnchanged(ctx, s, calls, &overwritten))
+			calls = f.filterUnchanged(ctx, s, calls, &overwritten)
+			calls = f.withValidTags(ctx, calls)
 		}
 		var values []kv.Loaded
 		tagsVersion := uint64(math.MaxUint64)
 		for _, c := range calls {
-			if v := &c.loaded; c.inSameCluster() && !s.Hides(c.Key) && !s.HidesTags(v.Tags) {
+			v := &c.loaded
+			if c.inSameCluster() && !s.Hides(c.Key) && !s.HidesTags(v.Tags) {
 				values = append(values, kv.Loaded{Key: c.Key, Bytes: v.Bytes, TTL: v.TTL, Tags: v.Tags, Old: c.Version})
 				tagsVersion = min(tagsVersion, c.tagsVersion)
 			}
@@ -223,8 +240,9 @@ func (f *fetch) storeUnchanged(ctx context.Context, s shard, calls []*call) (dis
 		if err == nil && len(values) > 0 {
 			f.window().observe(time.Since(start))
 		}
-		skipped, discarded = conflicts, discarded-len(values)+conflicts
-		if !f.recordStoreError(failed, err) {
+		discarded -= len(values) - conflicts
+		f.recordStoreError(failed, err)
+		if err != nil || conflicts == 0 {
 			break
 		}
 	}
@@ -237,7 +255,8 @@ func (f *fetch) filterUnchanged(ctx context.Context, s shard, calls []*call,
 	overwritten *[]*call) (unchanged []*call) {
 	r := s.Changes(ctx, f.maxResponseTimeout(), keysOf(calls))
 	for i, changed := range r.Changed {
-		if c := calls[i]; changed <= c.baseVersion.Load() {
+		c := calls[i]
+		if changed <= c.baseVersion.Load() {
 			c.advance(r.Version)
 			unchanged = append(unchanged, c)
 		} else if r.Removed[i] <= c.baseVersion.Load() {
@@ -258,17 +277,17 @@ func minBaseVersion(calls []*call) uint64 {
 	return oldest.baseVersion.Load()
 }
 
-// recordStoreError counts and logs that n values could not be stored, unless err is nil. It reports whether err
-// is nil.
-func (f *fetch) recordStoreError(n int, err error) bool {
-	if err != nil && f.group.store.Closing().Err() == nil {
-		if errors.Is(err, errs.ErrSkipped) {
-			f.counters.Skipped.Add(uint64(n))
-		}
-		if total := f.counters.StoreErrors.Add(uint64(n)); f.group.logLimiter.Allow("unstored") {
-			f.group.log.Warn("failed to store loaded value", "event", "load_store_failed", "map", f.name,
-				"error", err, "total", total)
-		}
+// recordStoreError counts and logs that n values could not be stored, unless err is nil.
+func (f *fetch) recordStoreError(n int, err error) {
+	if err == nil || f.group.store.Closing().Err() != nil {
+		return
 	}
-	return err == nil
+	if errors.Is(err, errs.ErrSkipped) {
+		f.counters.Skipped.Add(uint64(n))
+	}
+	total := f.counters.StoreErrors.Add(uint64(n))
+	if f.group.logLimiter.Allow("unstored") {
+		f.group.log.Warn("failed to store loaded value", "event", "load_store_failed", "map", f.name,
+			"error", err, "total", total)
+	}
 }

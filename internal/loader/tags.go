@@ -63,7 +63,8 @@ func (f *fetch) recordTagsVersion(calls []*call) {
 	}
 	applied := f.group.replica.Version()
 	for _, c := range calls {
-		if c.tagsVersion = applied; !f.replicated {
+		c.tagsVersion = applied
+		if !f.replicated {
 			c.tagsVersion = c.baseVersion.Load()
 		}
 	}
@@ -79,7 +80,8 @@ func (f *fetch) awaitHidden(b *batch, calls []*call) []*call {
 	if b.awaitedTags || !f.hasTags || !slices.ContainsFunc(calls, isHidden) {
 		return calls
 	}
-	if b.awaitedTags = true; !b.shard.AwaitTagRemovals(f.ctx, time.Now().Add(f.timeout)) {
+	b.awaitedTags = true
+	if !b.shard.AwaitTagRemovals(f.ctx, time.Now().Add(f.timeout)) {
 		return calls
 	}
 	b.calls = append(b.calls, calls...)
@@ -130,8 +132,11 @@ func (r *request) checkJoined(all []joinedResult, onLoaded func(int, result)) (r
 	}
 	checkTags(r.ctx, r.timeout, needed)
 	for _, j := range all {
-		c, issued := checks[j.waiter], r.group.local.FirstInvalidation(j.result.Tags, j.sequence)
-		if c != nil && c.First != 0 && c.First <= j.version || issued != 0 && issued <= r.sequence {
+		c := checks[j.waiter]
+		issued := r.group.local.FirstInvalidation(j.result.Tags, j.sequence)
+		appliedBefore := c != nil && c.First != 0 && c.First <= j.version
+		issuedBefore := issued != 0 && issued <= r.sequence
+		if appliedBefore || issuedBefore {
 			retry = append(retry, &waiter{hit: j.hit, index: j.index})
 		} else {
 			r.counters.Shared.Add(1)
@@ -149,7 +154,8 @@ func (r *request) checkShadows(waiters []*waiter) {
 	var checks []*tagCheck
 	for _, w := range waiters {
 		if t := w.cached.Unchecked; t != nil {
-			shadows, checks = append(shadows, w), append(checks, newTagCheck(w.shard, t.Tags, t.Version.Load()))
+			shadows = append(shadows, w)
+			checks = append(checks, newTagCheck(w.shard, t.Tags, t.Version.Load()))
 		}
 	}
 	checkTags(r.ctx, r.timeout, checks)

@@ -47,7 +47,8 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 		var missing []K
 		for _, key := range keys {
 			var v V
-			if !t.Map.Get(key, &v) {
+			found := t.Map.Get(key, &v)
+			if !found {
 				missing = append(missing, key)
 				continue
 			}
@@ -57,11 +58,13 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 			}
 		}
 		t.loader.refresh(manyFunc[K, V](load), opts, hits)
-		if keys = missing; len(keys) == 0 {
+		keys = missing
+		if len(keys) == 0 {
 			return values, nil
 		}
 	}
-	if err := t.getOrLoad(ctx, keys, manyFunc[K, V](load), opts, func(key K, v V) { values[key] = v }); err != nil {
+	err := t.getOrLoad(ctx, keys, manyFunc[K, V](load), opts, func(key K, v V) { values[key] = v })
+	if err != nil {
 		return nil, err
 	}
 	return values, nil
