@@ -135,8 +135,10 @@ func (m *Manager) Configure(ctx context.Context, name string, opts kv.MapOptions
 	if opts.Err != nil {
 		return errs.Wrap(op, name, opts.Err)
 	}
-	if opts.Read != (node.Guarantee{}) || opts.Idle != 0 || opts.RefreshAfter != 0 || opts.TTLFunc != nil ||
-		opts.TagsFunc != nil || opts.SchemaVersion != nil || len(opts.Declare) == 0 && !reset {
+	affectsReads := opts.Read != (node.Guarantee{}) || opts.Idle != 0 || opts.RefreshAfter != 0
+	affectsWrites := opts.TTLFunc != nil || opts.TagsFunc != nil || opts.SchemaVersion != nil
+	changesNothing := len(opts.Declare) == 0 && !reset
+	if affectsReads || affectsWrites || changesNothing {
 		return errs.Wrap(op, name, errs.Invalidf("consistency options, MaxIdle, RefreshAfter, TTLFunc, TagsFunc "+
 			"and SchemaVersion are per-process options and can only be set with OpenMap"))
 	}

@@ -57,7 +57,8 @@ func (m *Manager) Map(name string) (opened *Map, err error) {
 	if err != nil {
 		return nil, errs.Wrap("opening", name, err)
 	}
-	keys, values := existing.Target.Type.KeyKind(), existing.Target.Format.Encoding()
+	keys := existing.Target.Type.KeyKind()
+	values := existing.Target.Format.Encoding()
 	return &Map{existing, kv.NewTyped[string, []byte](existing), value.KeyKind(keys), value.Encoding(values)}, nil
 }
 
@@ -92,7 +93,8 @@ func (m *Map) newEntry(key string, stored []byte, e *group.Entry) Entry {
 // options returns the options of a write.
 func (m *Map) options(ttl *time.Duration) (opts kv.WriteOptions) {
 	if ttl != nil {
-		opts.TTL, opts.Err = command.TTL{Nanoseconds: int64(*ttl), Explicit: true}, kv.CheckTTL(*ttl)
+		opts.TTL = command.TTL{Nanoseconds: int64(*ttl), Explicit: true}
+		opts.Err = kv.CheckTTL(*ttl)
 	}
 	return opts
 }
@@ -121,7 +123,8 @@ func (m *Map) Delete(ctx context.Context, keys ...string) error {
 	encoded := make([]kv.Key, len(keys))
 	for i, key := range keys {
 		var err error
-		if encoded[i], err = m.parseKey(key); err != nil {
+		encoded[i], err = m.parseKey(key)
+		if err != nil {
 			return m.kv.Wrap("deleting entries", err)
 		}
 	}
@@ -167,10 +170,12 @@ func (m *Map) parseKey(key string) (kv.Key, error) {
 }
 
 func (m *Map) parse(key string, text []byte) (k kv.Key, v kv.Value, err error) {
-	if k, err = m.parseKey(key); err != nil {
+	k, err = m.parseKey(key)
+	if err != nil {
 		return k, v, err
 	}
-	if v.Bytes, err = value.FromJSON(m.valueEncoding, text); err != nil {
+	v.Bytes, err = value.FromJSON(m.valueEncoding, text)
+	if err != nil {
 		return k, v, errs.Invalidf("%w", err)
 	}
 	return k, v, nil
@@ -225,7 +230,8 @@ func (m *Map) scan(ctx context.Context, prefix, cursor string,
 			size += len(got.Key) + len(got.Stored) + len(got.JSON)
 			found = append(found, got)
 		}
-		if at.Cursor = page.Next; !page.More {
+		at.Cursor = page.Next
+		if !page.More {
 			at = scanCursor{partition: at.partition + 1}
 		}
 	}

@@ -44,7 +44,8 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 		if missing == "" {
 			return replicas, errs.Wrap(op, "", checkHashes(replicas))
 		}
-		if wait.Sleep(ctx, verifyPollInterval); ctx.Err() != nil {
+		wait.Sleep(ctx, verifyPollInterval)
+		if ctx.Err() != nil {
 			return replicas, errs.Wrap(op, "", fmt.Errorf("%w: %s has not reported its hash",
 				errs.WithContext(ctx, errs.ErrTimeout), missing))
 		}
@@ -55,10 +56,12 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 // yet, or "" if all have. before holds the members' reports from before Verify started, which tells old
 // hashes from new ones.
 func (m *Manager) collectHashes(partitions int, before *health.Table) (replicas []monitor.ReplicaHash, missing string) {
-	view, placement := m.node.Monitor.Members(), m.status.Partitions()
+	view := m.node.Monitor.Members()
+	placement := m.status.Partitions()
 	add := func(group uint16, node string) {
 		id := transport.NodeID(node)
-		current, previous := view.Row(id).Stats, before.Row(id).Stats
+		current := view.Row(id).Stats
+		previous := before.Row(id).Stats
 		sum := current.Checksum(group)
 		if sum.Index == previous.Checksum(group).Index {
 			missing = node

@@ -19,14 +19,16 @@ import (
 // node.
 func (s *Status) Events(ctx context.Context, after uint64) iter.Seq[monitor.Event] {
 	return func(yield func(monitor.Event) bool) {
-		for next := after; ; {
+		next := after
+		for {
 			events, newest, changed := s.EventsAfter(next)
 			for _, e := range events {
 				if !yield(e) {
 					return
 				}
 			}
-			if next = newest; ctx.Err() != nil {
+			next = newest
+			if ctx.Err() != nil {
 				return
 			}
 			select {
@@ -98,7 +100,8 @@ func (r recorder) Named(name string) hclog.Logger {
 
 // With implements hclog.Logger.
 func (r recorder) With(args ...any) hclog.Logger {
-	r.Logger, r.impliedArgs = r.Logger.With(args...), slices.Concat(r.impliedArgs, args)
+	r.Logger = r.Logger.With(args...)
+	r.impliedArgs = slices.Concat(r.impliedArgs, args)
 	return r
 }
 

@@ -30,7 +30,9 @@ func (g *gatherer) mapMetrics() {
 	local := g.localMaps()
 	labels.assign(local)
 	label := labels.label
-	gauges, counters, histograms := new(sums), new(sums), new(sums)
+	gauges := new(sums)
+	counters := new(sums)
+	histograms := new(sums)
 	for _, m := range local {
 		gauges.add("map_entries", float64(m.Entries), "map", label(m.Name))
 		gauges.add("map_bytes", float64(m.Bytes), "map", label(m.Name))
@@ -139,7 +141,8 @@ type monotonicCounter struct{ value, sum float64 }
 // assign gives the largest maps their own labels, up to maxLabeledMaps.
 func (l *mapLabels) assign(all []fsm.MapInfo) {
 	if l.labeled == nil {
-		l.labeled, l.counters = make(map[string]bool), make(map[string]monotonicCounter)
+		l.labeled = make(map[string]bool)
+		l.counters = make(map[string]monotonicCounter)
 	}
 	for _, name := range largestMaps(all) {
 		l.label(name)
@@ -158,7 +161,8 @@ func (l *mapLabels) label(name string) string {
 
 func (l *mapLabels) accumulate(key string, value float64) float64 {
 	r := l.counters[key]
-	r.sum, r.value = r.sum+max(value-r.value, 0), value
+	r.sum += max(value-r.value, 0)
+	r.value = value
 	l.counters[key] = r
 	return r.sum
 }

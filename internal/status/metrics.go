@@ -66,7 +66,8 @@ func makeLabels(pairs []string) (labels []monitor.Label) {
 }
 
 func distribution(d metrics.Distribution, labels ...string) monitor.Sample {
-	s, count := monitor.Sample{Value: d.Sum, Labels: makeLabels(labels)}, uint64(0)
+	s := monitor.Sample{Value: d.Sum, Labels: makeLabels(labels)}
+	count := uint64(0)
 	for i, n := range d.Counts {
 		count += n
 		bound := math.Inf(1)
@@ -112,7 +113,8 @@ func (g *gatherer) nodeMetrics() {
 func (g *gatherer) cluster() {
 	rows := g.Status.node.Monitor.Members().Rows
 	voters, _ := countVoters(rows)
-	unreachable, lag := 0, uint64(0)
+	unreachable := 0
+	lag := uint64(0)
 	for _, row := range rows {
 		if row.Error != "" {
 			unreachable++
@@ -165,7 +167,8 @@ func problemSamples(problems []monitor.Problem) (samples []monitor.Sample) {
 		counts[p.Name] = c
 	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
-		c, severe := counts[name], catalog.Kinds[name].Severity == catalog.Severe
+		c := counts[name]
+		severe := catalog.Kinds[name].Severity == catalog.Severe
 		if severe || c.severe > 0 {
 			samples = append(samples, sample(c.severe, "name", name, "severity", "severe"))
 		}
@@ -247,7 +250,8 @@ func (g *gatherer) writes() {
 }
 
 func (g *gatherer) network() {
-	sent, received := &g.metrics.Sent, &g.metrics.Received
+	sent := &g.metrics.Sent
+	received := &g.metrics.Received
 	g.add(monitor.Counter, "snapshot_transfers_total", "Total number of snapshots sent and received.",
 		sample(float64(received.Finished.Load()), "direction", "in", "result", "ok"),
 		sample(float64(received.Failed.Load()), "direction", "in", "result", "error"),
@@ -281,7 +285,8 @@ func (g *gatherer) partitions() {
 	if len(all) == 0 {
 		return
 	}
-	incomplete, lost := 0, 0
+	incomplete := 0
+	lost := 0
 	for _, p := range all {
 		lost += p.Lost
 		if len(p.Replicas) < p.DesiredReplicas {

@@ -49,7 +49,8 @@ func (s *Status) Problems() []monitor.Problem {
 	if s.store.IsClosed() {
 		return []monitor.Problem{catalog.New("cache_closed", "", "the cache is closed")}
 	}
-	stats, rows := s.node.Monitor.Stats(), s.node.Monitor.Members().Rows
+	stats := s.node.Monitor.Stats()
+	rows := s.node.Monitor.Members().Rows
 	problems := slices.Concat(quorumProblems(stats, rows, s.config), memberProblems(rows), budgetProblems(rows),
 		s.partitionProblems(s.Partitions(), rows, stats.Leader != ""))
 	for _, m := range rows {
@@ -145,7 +146,8 @@ func (s *Status) localProblems() (problems []monitor.Problem) {
 			"delete some of them, or raise the memory budget of all members or the map's limits", name)
 	}
 	if expires := s.node.Monitor.Gauges().Certificate; !expires.IsZero() && time.Until(expires) < certWarningPeriod {
-		expired, state := time.Until(expires) < 0, "expires at"
+		expired := time.Until(expires) < 0
+		state := "expires at"
 		if expired {
 			state = "expired at"
 		}
@@ -266,11 +268,14 @@ func quorumProblems(stats node.Stats, rows []health.Row, cfg *config.Config) []m
 // missing machines are permanently gone.
 func quorumLossAdvice(rows []health.Row, uncleanRecovery bool) string {
 	voters, missing := countVoters(rows)
-	result, condition := "nothing is lost", "their machines are permanently lost"
+	result := "nothing is lost"
+	condition := "their machines are permanently lost"
 	inMemory := func(r health.Row) bool { return r.IsVoter() && r.Error != "" && !r.Durable }
 	if 2*missing > voters && slices.ContainsFunc(rows, inMemory) {
-		if result = "the cache continues with the newest remaining entries"; !uncleanRecovery {
-			result, condition = "the cache restarts empty", condition+" or you need to keep the entries"
+		result = "the cache continues with the newest remaining entries"
+		if !uncleanRecovery {
+			result = "the cache restarts empty"
+			condition += " or you need to keep the entries"
 		}
 	}
 	text := fmt.Sprintf("if the missing processes are running, repair the network and do not restart them. If they "+
@@ -377,7 +382,8 @@ func budgetProblems(rows []health.Row) []monitor.Problem {
 		return nil
 	}
 	slices.SortStableFunc(rows, func(a, b health.Row) int { return cmp.Compare(a.BudgetBytes, b.BudgetBytes) })
-	smallest, median := rows[0], rows[len(rows)/2]
+	smallest := rows[0]
+	median := rows[len(rows)/2]
 	if smallest.BudgetBytes >= median.BudgetBytes/2 {
 		return nil
 	}
@@ -464,14 +470,18 @@ func (s *Status) partitionProblems(partitions []monitor.Partition, rows []health
 // dependsOnOneZone reports whether losing one zone would lose the partition: one of several zones holds all
 // its replicas, or one of three or more zones holds a majority of them.
 func dependsOnOneZone(p monitor.Partition, rows []health.Row) bool {
-	replicas, largest := make(map[string]int), 0
+	replicas := make(map[string]int)
+	largest := 0
 	for _, row := range rows {
-		if replicas[row.Zone] += 0; slices.Contains(p.Replicas, row.NodeID) {
-			replicas[row.Zone]++
+		n := replicas[row.Zone]
+		if slices.Contains(p.Replicas, row.NodeID) {
+			n++
 		}
-		largest = max(largest, replicas[row.Zone])
+		replicas[row.Zone] = n // a zone without replicas counts too
+		largest = max(largest, n)
 	}
 	delete(replicas, "")
-	return largest > 1 && len(replicas) > 1 &&
-		(largest == len(p.Replicas) || len(replicas) > 2 && 2*largest > len(p.Replicas))
+	holdsAll := len(replicas) > 1 && largest == len(p.Replicas)
+	holdsMajority := len(replicas) > 2 && 2*largest > len(p.Replicas)
+	return largest > 1 && (holdsAll || holdsMajority)
 }

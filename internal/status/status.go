@@ -103,7 +103,9 @@ func (s *Status) mapUsage() []sampler.Usage {
 
 // Instrument returns cfg with the hooks through which a node reports to s.
 func (s *Status) Instrument(cfg node.Config) node.Config {
-	cfg.Metrics, cfg.Stats, cfg.EventLog = s.metrics, s.Sampler.Stats, s.eventLog
+	cfg.Metrics = s.metrics
+	cfg.Stats = s.Sampler.Stats
+	cfg.EventLog = s.eventLog
 	return cfg
 }
 
@@ -195,7 +197,8 @@ type Stats struct {
 // Members returns all members of the cluster, including unreachable ones.
 func (s *Status) Members() []monitor.Member {
 	defer panics.Catch(s.store.Fail)
-	rows, partitions := s.node.Monitor.Members().Rows, s.Partitions()
+	rows := s.node.Monitor.Members().Rows
+	partitions := s.Partitions()
 	members := make([]monitor.Member, len(rows))
 	for i, row := range rows {
 		members[i] = row.Member
@@ -210,13 +213,15 @@ func (s *Status) Members() []monitor.Member {
 // stopBlocker returns the reason why it is unsafe to stop a member now, or "".
 func stopBlocker(row health.Row, rows []health.Row, partitions []monitor.Partition) string {
 	voters, missing := countVoters(rows)
+	losesQuorum := row.IsVoter() && voters-missing-1 < voters/2+1
+	// Without a data directory, one of two voters may stop, because Close removes it from the cluster.
+	leavesOnClose := voters == 2 && missing == 0 && !row.Durable
 	switch {
 	case row.Error != "":
 		return "" // an unreachable member may have stopped already
 	case len(rows) == 1:
 		return "it is the only member"
-	case row.IsVoter() && voters-missing-1 < voters/2+1 && !(voters == 2 && missing == 0 && !row.Durable):
-		// Without a data directory, one of two voters may stop, because Close removes it from the cluster.
+	case losesQuorum && !leavesOnClose:
 		if missing == 0 {
 			return fmt.Sprintf("writes would wait until it is back, because they need all %d voters", voters)
 		}
@@ -274,14 +279,20 @@ func (s *Status) Maps() []monitor.Map {
 		info.Overridden.MaxBytes = overrides[command.FieldBytes].Valid
 		info.Overridden.Policy = overrides[command.FieldPolicy].Valid
 		if info.Partitioned {
-			info.Entries, info.Bytes, info.Evictions, info.Expirations = sum.Entries, sum.Bytes, sum.Evicted,
-				sum.Expired
+			info.Entries = sum.Entries
+			info.Bytes = sum.Bytes
+			info.Evictions = sum.Evicted
+			info.Expirations = sum.Expired
 		}
-		info.Hits, info.Misses, info.MaxIdle = sum.Hits, sum.Misses, sum.MaxIdle
+		info.Hits = sum.Hits
+		info.Misses = sum.Misses
+		info.MaxIdle = sum.MaxIdle
 		if local := s.counters.Find(m.Name); local != nil { // the counts in view may lag behind the local ones
-			info.Hits, info.Misses = max(sum.Hits, local.Hits.Total()), max(sum.Misses, local.Misses.Total())
+			info.Hits = max(sum.Hits, local.Hits.Total())
+			info.Misses = max(sum.Misses, local.Misses.Total())
 			if t := local.Durations.Load(); t != nil {
-				info.MaxIdle, info.RefreshAfter = t.Idle, t.RefreshAfter
+				info.MaxIdle = t.Idle
+				info.RefreshAfter = t.RefreshAfter
 			}
 		}
 		if info.TTL == kv.IdleTTL(info.MaxIdle) {

@@ -22,7 +22,9 @@ func Escape(text string) string {
 	}
 	out := []byte(escapePrefix)
 	for _, b := range []byte(text) {
-		if 'a' <= b|0x20 && b|0x20 <= 'z' || '-' <= b && b <= ':' || b == '_' {
+		isLetter := 'a' <= b|0x20 && b|0x20 <= 'z'
+		isDigit := '0' <= b && b <= '9'
+		if isLetter || isDigit || strings.IndexByte("-./:_", b) >= 0 {
 			out = append(out, b)
 		} else {
 			out = fmt.Appendf(out, "%%%02X", b)

@@ -76,10 +76,12 @@ func (h *History) Add(at time.Time, values []Value) {
 // evict removes the series whose last sample is oldest. It returns false if all series are up to date. The
 // caller holds mu.
 func (h *History) evict(second int64) bool {
-	oldest, last := Name{}, second-1 // keep series that may still get a sample for this second
+	var oldest Name
+	last := second - 1 // keep series that may still get a sample for this second
 	for name, s := range h.series {
 		if s.last < last {
-			oldest, last = name, s.last
+			oldest = name
+			last = s.last
 		}
 	}
 	if last < second-1 {
@@ -158,10 +160,13 @@ func (h *History) Read(from, to time.Time, step time.Duration) []Series {
 
 // summary summarizes the samples of the seconds in [from, to).
 func (s *series) summary(from, to int64) (Point, bool) {
-	p, n := Point{At: time.Unix(from, 0).UTC(), Min: math.Inf(1), Max: math.Inf(-1)}, 0
+	p := Point{At: time.Unix(from, 0).UTC(), Min: math.Inf(1), Max: math.Inf(-1)}
+	n := 0
 	for second := max(from, s.first, s.last-maxSamples+1); second < min(to, s.last+1); second++ {
 		if v := s.at(second); !math.IsNaN(v) {
-			p.Min, p.Max, p.Mean = min(p.Min, v), max(p.Max, v), p.Mean+v
+			p.Min = min(p.Min, v)
+			p.Max = max(p.Max, v)
+			p.Mean += v
 			n++
 		}
 	}

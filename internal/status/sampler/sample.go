@@ -22,13 +22,16 @@ func (s *Sampler) sample(table *health.Table) []history.Value {
 	}
 	var all health.Rates
 	var durations metrics.Durations
-	latency, used, budget := durations.Read(), int64(0), int64(0)
+	latency := durations.Read()
+	used := int64(0)
+	budget := int64(0)
 	for _, row := range table.Rows {
 		add("lag_entries", row.NodeID, float64(row.LagEntries))
 		if row.Error != "" {
 			continue // leave a gap while the member is unreachable
 		}
-		member, isLeader := row.Stats, 0.0
+		member := row.Stats
+		isLeader := 0.0
 		if row.Role == monitor.RoleLeader {
 			isLeader = 1
 		}
@@ -37,7 +40,8 @@ func (s *Sampler) sample(table *health.Table) []history.Value {
 		if len(member.Latency) == len(latency.Counts) {
 			latency.Merge(metrics.Distribution{Counts: member.Latency})
 		}
-		used, budget = max(used, member.Used), max(budget, member.Budget)
+		used = max(used, member.Used)
+		budget = max(budget, member.Budget)
 		add("used_bytes", row.NodeID, float64(member.Used))
 	}
 	add("hits", "", all.Hits)

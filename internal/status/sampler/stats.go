@@ -58,7 +58,9 @@ func addGroup(m health.Map, info fsm.MapInfo, isMetadata bool) health.Map {
 
 // measure returns this node's statistics, with rates since the last call. The caller holds mu.
 func (s *Sampler) measure() *health.Stats {
-	previous, now, stats := s.previous, s.readCounters(), s.node.Monitor.Stats()
+	previous := s.previous
+	now := s.readCounters()
+	stats := s.node.Monitor.Stats()
 	s.previous = now
 	seconds := max(now.at.Sub(previous.at).Seconds(), 1e-3)
 	// Clamp at 0, because a counter decreases when this node stops leading a group.
@@ -83,7 +85,8 @@ func (s *Sampler) measure() *health.Stats {
 		}
 	}
 	latency := now.writes.Since(previous.writes)
-	if r.Rates.Writes = float64(latency.Count()) / seconds; r.Rates.Writes > 0 {
+	r.Rates.Writes = float64(latency.Count()) / seconds
+	if r.Rates.Writes > 0 {
 		r.Latency = latency.Counts
 	}
 	exists := make(map[string]bool)
@@ -95,13 +98,17 @@ func (s *Sampler) measure() *health.Stats {
 		names[name] = true
 	}
 	for name := range names {
-		u, before := now.usage[name], previous.usage[name]
+		u := now.usage[name]
+		before := previous.usage[name]
 		shard := now.maps[name]
 		previousShard, wasLeader := previous.maps[name]
 		if !wasLeader {
 			previousShard = shard
 		}
-		shard.Hits, shard.Misses, shard.Writes, shard.MaxIdle = u.Hits, u.Misses, u.Writes, u.MaxIdle
+		shard.Hits = u.Hits
+		shard.Misses = u.Misses
+		shard.Writes = u.Writes
+		shard.MaxIdle = u.MaxIdle
 		shard.Rates = health.Rates{
 			Hits:        rate(u.Hits, before.Hits),
 			Misses:      rate(u.Misses, before.Misses),
