@@ -141,7 +141,7 @@ linters:
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/memory
 
-        # All other packages are leaves. They import only errs and the base, which imports no other package here.
+        # All other packages are leaves. They import only errs, wait and the base, which imports no other package here.
         leaves:
           files: [*engine, *maps, *cluster, *raft, "!**/{fsm,memory,datadir,rpc,discovery,quorum,placement}/*"]
           list-mode: lax
@@ -153,6 +153,7 @@ linters:
             - github.com/inelpandzic/imdgo/internal/failpoint
             - github.com/inelpandzic/imdgo/internal/guard
             - github.com/inelpandzic/imdgo/internal/panics
+            - github.com/inelpandzic/imdgo/internal/wait
         base:
           files: ["${config-path}/internal/{encoding/codec,encoding/protocol,failpoint,guard,panics}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo]

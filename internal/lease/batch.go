@@ -55,7 +55,7 @@ func (c *Client) submit(keys []string, add func(*batchRequest)) *batch {
 	b := batches.last
 	if b == nil || b.sealed || b.keys+len(keys) > MaxKeys || b.bytes+size > MaxBytes {
 		previous, next := b, &batch{done: make(chan struct{})}
-		c.manager.start(func() { c.send(next, previous) })
+		c.manager.senders.Go(func() { c.send(next, previous) })
 		b, batches.last = next, next
 	}
 	b.keys, b.bytes = b.keys+len(keys), b.bytes+size

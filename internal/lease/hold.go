@@ -38,7 +38,9 @@ func (l *Load) Hold(ctx context.Context, keys []string, since uint64, onRenewal 
 		delay = 0
 	}
 	h, c := &Hold{load: l, keys: keys}, l.client.manager
-	h.timer = panics.AfterFunc(c.fail, delay, func() { c.start(func() { h.renew(ctx, start, since, onRenewal) }) })
+	h.timer = panics.AfterFunc(c.fail, delay, func() {
+		c.senders.Go(func() { h.renew(ctx, start, since, onRenewal) })
+	})
 	return h
 }
 

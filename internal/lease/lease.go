@@ -65,8 +65,7 @@ type Manager struct {
 	servingBytes atomic.Int64  // memory used by the requests that are being served for other nodes
 	lastID       atomic.Uint64 // the last lease ID that this process assigned
 
-	mu      sync.RWMutex // write-locked while ctx is canceled, so that no sender starts afterwards
-	ctx     context.Context
+	ctx     context.Context // canceled by Close
 	cancel  context.CancelFunc
 	senders panics.Group
 }
@@ -89,18 +88,8 @@ func New(metadata *group.Group, find func(number uint16) *group.Group, fail func
 // Close aborts the batches in flight, and waits for their goroutines.
 func (c *Manager) Close() {
 	defer c.senders.CatchAndWait()
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.senders.Close()
 	c.cancel()
-}
-
-// start calls f in a goroutine, unless c is closed.
-func (c *Manager) start(f func()) {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	if c.ctx.Err() == nil {
-		c.senders.Go(f)
-	}
 }
 
 func (c *Manager) stateOf(g *group.Group) *groupState {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 const (
@@ -40,7 +41,7 @@ type loadLease struct {
 	promotedAt     time.Time // when a hedge last replaced the primary load
 	lastAbsentLoad holder    // the latest load if it found no value, kept for waiters that poll after it finished
 	tracking       fsm.Tracking
-	released       signal
+	released       wait.Signal
 }
 
 type holder struct {
@@ -98,7 +99,7 @@ func (t *loadTable) decide(k *keySet, process uint64, beforeLoad bool, apply rul
 		}
 		var h *holder
 		if r.Statuses[i], h = apply(i, s); h != nil && next.signal == nil {
-			next = wakeup{s.released.channel(), h.expires}
+			next = wakeup{s.released.Next(), h.expires}
 		}
 		if len(t.leases) > t.limit && r.Statuses[i] == Granted { // over the limit: undo the lease just granted
 			s.holders, r.Statuses[i] = nil, Denied
@@ -156,7 +157,7 @@ func (l *loadLease) revoke(match func(holder) bool) {
 			l.promotedAt = time.Now()
 		}
 		l.holders = slices.DeleteFunc(l.holders, match)
-		l.released.notify()
+		l.released.Broadcast()
 	}
 }
 

@@ -163,24 +163,6 @@ func (s server) releaseUpdate(_ context.Context, q *releaseUpdateRequest, _ *ack
 	return nil
 }
 
-// signal is a broadcast notification that allocates only if there are waiters. It is guarded by the mutex
-// of the loadTable or updateTable that contains it.
-type signal struct{ c chan struct{} }
-
-func (s *signal) channel() <-chan struct{} {
-	if s.c == nil {
-		s.c = make(chan struct{})
-	}
-	return s.c
-}
-
-func (s *signal) notify() {
-	if s.c != nil {
-		close(s.c)
-		s.c = nil
-	}
-}
-
 // wakeup tells a waiting request when a lease may have become available.
 type wakeup struct {
 	signal  <-chan struct{}

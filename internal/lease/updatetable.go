@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // updateTable holds the update leases of one group, by key hash.
@@ -22,7 +24,7 @@ type updateLease struct {
 	holder  owner
 	expires time.Time
 	queue   []owner
-	changed signal
+	changed wait.Signal
 }
 
 func newUpdateTable(limit int) *updateTable {
@@ -69,14 +71,14 @@ func (t *updateTable) acquire(hash uint64, by owner) (Status, wakeup) {
 		l.queue = append(l.queue, by)
 	}
 	if l.isHeld() {
-		return Busy, wakeup{l.changed.channel(), l.expires}
+		return Busy, wakeup{l.changed.Next(), l.expires}
 	}
 	if l.queue[0] != by {
-		return Busy, wakeup{signal: l.changed.channel()}
+		return Busy, wakeup{signal: l.changed.Next()}
 	}
 	l.queue = slices.Delete(l.queue, 0, 1)
 	l.holder, l.expires = by, time.Now().Add(updateTTL)
-	l.changed.notify() // wake the other waiters, so that they wait for the new expiry
+	l.changed.Broadcast() // wake the other waiters, so that they wait for the new expiry
 	return Granted, wakeup{}
 }
 
@@ -92,7 +94,7 @@ func (t *updateTable) release(hash uint64, by owner) {
 		l.holder, l.expires = owner{}, time.Time{}
 	}
 	l.queue = slices.DeleteFunc(l.queue, func(o owner) bool { return o == by })
-	if l.changed.notify(); l.isUnused() {
+	if l.changed.Broadcast(); l.isUnused() {
 		delete(t.leases, hash)
 	}
 }

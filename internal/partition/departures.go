@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/inelpandzic/imdgo/internal/placement"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // departures tracks, on the metadata leader, the nodes that are shutting down. Without it, all nodes that
@@ -65,11 +66,11 @@ func (d *departures) reset() {
 
 // roundTracker numbers the coordinator's rounds, and holds the last result.
 type roundTracker struct {
-	mu        sync.Mutex    // guards the fields below
-	started   int           // the last round that started
-	finished  int           // the last round that finished
-	missing   string        // the last round's missing replica or leader, or ""
-	roundDone chan struct{} // closed when the next round finishes; nil without waiters
+	mu        sync.Mutex  // guards the fields below
+	started   int         // the last round that started
+	finished  int         // the last round that finished
+	missing   string      // the last round's missing replica or leader, or ""
+	roundDone wait.Signal // broadcast when a round finishes
 }
 
 // start returns the number of a new round.
@@ -85,10 +86,7 @@ func (t *roundTracker) finish(number int, missing string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.finished, t.missing = number, missing
-	if t.roundDone != nil {
-		close(t.roundDone)
-		t.roundDone = nil
-	}
+	t.roundDone.Broadcast()
 }
 
 // resultAfter returns the result of a round later than number. If there is none yet, it returns a channel that is
@@ -99,10 +97,7 @@ func (t *roundTracker) resultAfter(number int) (missing string, next <-chan stru
 	if t.finished > number {
 		return t.missing, nil
 	}
-	if t.roundDone == nil {
-		t.roundDone = make(chan struct{})
-	}
-	return "", t.roundDone
+	return "", t.roundDone.Next()
 }
 
 // lastStarted returns the number of the last round that started.

@@ -46,7 +46,7 @@ type leadership struct {
 	members           []*member
 	mapTotals         map[string]Map  // nil after a member sends new statistics
 	hasNewCheckpoints bool            // a member has reported checkpoints since checkLogs
-	stepDone          chan struct{}   // closed after the next step
+	stepDone          wait.Signal     // broadcast after each step
 	lastStep          time.Time       // when the last step ran
 	lastStall         time.Time       // when this process last appeared to be suspended
 	nextTick          time.Time       // when the next tick is due
@@ -57,7 +57,7 @@ type leadership struct {
 // available.
 func (tr *Tracker) Lead(ctx context.Context, maintain func(context.Context)) {
 	l := &leadership{Tracker: tr, previousTable: tr.table.Load(), startTime: time.Now(), lastStep: time.Now(),
-		wake: make(chan struct{}, 1), stepDone: make(chan struct{}), done: ctx.Done()}
+		wake: make(chan struct{}, 1), done: ctx.Done()}
 	l.calls.Fail = tr.cfg.Fail
 	tr.pings.update(nil) // discard pings sent as a follower, or a lost one would later count as a delay
 	tr.leadership.Store(l)
@@ -112,7 +112,7 @@ func (tr *Tracker) Poll(ctx context.Context, slow []transport.NodeID) *Table {
 func (l *leadership) pollPending(slow []transport.NodeID) (next <-chan struct{}, pending bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.stepDone, slices.ContainsFunc(l.members, func(m *member) bool {
+	return l.stepDone.Next(), slices.ContainsFunc(l.members, func(m *member) bool {
 		return m.round < l.round.Load() && (m.Health == Healthy || m.Health == Slow && slices.Contains(slow, m.ID()))
 	})
 }
@@ -199,8 +199,7 @@ func (l *leadership) step(ctx context.Context) time.Duration {
 	if changed {
 		l.calls.Go(l.cfg.OnHealthChange)
 	}
-	close(l.stepDone)
-	l.stepDone = make(chan struct{})
+	l.stepDone.Broadcast()
 	return delay
 }
 

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 	"unicode/utf8"
+
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 const (
@@ -54,7 +56,7 @@ type Log struct {
 	known       Known
 	windowStart time.Time      // start of the rate limit's window
 	counts      map[string]int // this process's events in the window, by name
-	changed     chan struct{}  // closed when the next event arrives; nil if no caller waits
+	changed     wait.Signal    // broadcast when an event arrives
 }
 
 // New returns an empty log. origin identifies this process.
@@ -106,10 +108,7 @@ func (l *Log) append(e Event) {
 	l.events = append(l.events, e)
 	l.arrivals++
 	l.markKnown(e)
-	if l.changed != nil {
-		close(l.changed)
-		l.changed = nil
-	}
+	l.changed.Broadcast()
 }
 
 // markKnown records that e has been seen. The caller holds mu.
@@ -197,9 +196,6 @@ func (l *Log) Merge(events []Event) {
 func (l *Log) Since(skip uint64) (events []Event, total uint64, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.changed == nil {
-		l.changed = make(chan struct{})
-	}
 	n := min(uint64(len(l.events)), l.arrivals-min(skip, l.arrivals))
-	return slices.Clone(l.events[uint64(len(l.events))-n:]), l.arrivals, l.changed
+	return slices.Clone(l.events[uint64(len(l.events))-n:]), l.arrivals, l.changed.Next()
 }

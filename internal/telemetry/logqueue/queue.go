@@ -17,6 +17,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 const (
@@ -45,7 +46,8 @@ type Queue struct {
 
 	mu       sync.Mutex // guards the fields below
 	records  []Record
-	drained  chan struct{} // closed when the goroutine exits; nil while none runs
+	writing  bool        // the goroutine runs
+	drained  wait.Signal // broadcast when it exits
 	disabled map[hclog.Level]bool
 	dropped  uint64
 	reported uint64 // the part of dropped that has been logged
@@ -80,8 +82,8 @@ func (q *Queue) Accept(name string, level hclog.Level, msg string, args ...any) 
 	default:
 		q.records = append(q.records, r)
 	}
-	if q.drained == nil {
-		q.drained = make(chan struct{})
+	if !q.writing {
+		q.writing = true
 		q.writer.Go(q.drain)
 	}
 }
@@ -139,8 +141,8 @@ func (q *Queue) next() (Record, bool) {
 			Message: "dropped log records because the logger was too slow",
 			Args:    []any{"event", "log_records_dropped", "count", n}}, true
 	}
-	close(q.drained)
-	q.drained = nil
+	q.writing = false
+	q.drained.Broadcast()
 	q.records = nil
 	return Record{}, false
 }
@@ -163,10 +165,14 @@ func (q *Queue) Flush() {
 	}
 }
 
+// whenDrained returns a channel that is closed when the goroutine exits, or nil if none runs.
 func (q *Queue) whenDrained() <-chan struct{} {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.drained
+	if !q.writing {
+		return nil
+	}
+	return q.drained.Next()
 }
 
 // Dropped returns the number of records that did not fit into the queue.

@@ -104,6 +104,7 @@ func (c *conn) close(reason error) {
 	c.once.Do(func() {
 		c.closeReason = reason
 		c.closed.Store(true)
+		c.peer.pool.flushed.Broadcast()
 		_ = c.Conn.Close() // outstanding requests are resent on the next connection
 	})
 }
@@ -209,6 +210,7 @@ func (c *conn) nextWrite(written []byte, releasedBytes int64, mayContinue bool) 
 	}
 	if !c.hasOutput() || c.closed.Load() {
 		c.writing = false
+		pr.pool.flushed.Broadcast()
 		return nil, 0
 	}
 	if !mayContinue {

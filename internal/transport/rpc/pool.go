@@ -65,32 +65,33 @@ type Pool struct {
 	cfg         Config
 	ctx         context.Context // canceled by Close
 	stop        context.CancelFunc
-	jobs        chan func() // received by idle workers
-	idleWorkers atomic.Int32
 	memory      atomic.Int64          // bytes charged for inbound requests and unwritten responses
 	lastConnSeq atomic.Uint64         // the last connection sequence number assigned
 	dialBackErr atomic.Pointer[error] // see DialBackError
 
-	mu         sync.Mutex // guards the fields below
-	closed     bool       // Close has been called; only goroutines that flush output may start
-	stopped    bool       // Close's grace period is over; no goroutines may start
-	peers      map[string]*peer
-	aliases    map[string]alias // keyed by dialed address
-	routes     map[topic]route
-	goroutines panics.Group
+	workers workers
+	tasks   panics.Group // handlers, readers and dialers; closed when Close is called
+	writers panics.Group // goroutines that flush output; closed after Close's grace period
+	flushed wait.Signal  // broadcast when a connection runs out of output, or is closed
+
+	mu      sync.Mutex // guards the fields below
+	peers   map[string]*peer
+	aliases map[string]alias // keyed by dialed address
+	routes  map[topic]route
 }
 
 // NewPool returns a pool with no connections.
 func NewPool(cfg Config) *Pool {
 	p := &Pool{
 		cfg:     cfg,
-		jobs:    make(chan func()),
 		peers:   make(map[string]*peer),
 		aliases: make(map[string]alias),
 		routes:  make(map[topic]route),
 	}
-	p.goroutines.Fail = cfg.Fail
+	p.tasks.Fail = cfg.Fail
+	p.writers.Fail = cfg.Fail
 	p.ctx, p.stop = context.WithCancel(context.Background())
+	p.workers = workers{jobs: make(chan func()), stopped: p.ctx.Done()}
 	// Start at the current time, so that sequence numbers keep increasing if the process restarts with the
 	// same incarnation.
 	p.lastConnSeq.Store(uint64(time.Now().UnixNano()))
@@ -222,34 +223,27 @@ func (p *Pool) NameAt(ctx context.Context, addr string, want transport.Incarnati
 // Close closes all connections, after a short grace period for unwritten responses. Outstanding requests
 // fail with [ErrClosed]. Close waits for all goroutines, including handlers.
 func (p *Pool) Close() {
-	peers := p.markClosed()
-	for start := time.Now(); slices.ContainsFunc(peers, (*peer).isFlushing) && time.Since(start) < closeGracePeriod; {
-		wait.Sleep(p.ctx, time.Millisecond)
-	}
-	p.markStopped()
+	p.tasks.Close()
+	peers := p.allPeers()
+	grace, cancel := context.WithTimeout(p.ctx, closeGracePeriod)
+	defer cancel()
+	p.flushed.Await(grace, func() bool { return !slices.ContainsFunc(peers, (*peer).isFlushing) })
+	p.writers.Close()
+	p.stop()
 	for _, pr := range peers {
 		if c, _ := pr.connection(); c != nil {
 			c.close(ErrClosed)
 		}
 		pr.fail(ErrClosed, func(*Request) bool { return true })
 	}
-	p.goroutines.Wait()
+	p.tasks.Wait()
+	p.writers.Wait()
 }
 
-// markClosed stops the pool from starting new work, and returns all peers.
-func (p *Pool) markClosed() []*peer {
+func (p *Pool) allPeers() []*peer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.closed = true
 	return slices.Collect(maps.Values(p.peers))
-}
-
-// markStopped ends the grace period for unwritten responses.
-func (p *Pool) markStopped() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.stopped = true
-	p.stop()
 }
 
 // peer returns the peer for addr. If isAdvertised is true, addr is a node's name (see Config.Addr). Otherwise
@@ -519,5 +513,35 @@ func (p *Pool) read(c *conn) {
 	err := c.readLoop()
 	if p.ctx.Err() == nil {
 		p.cfg.Log.Debug("connection closed", "node", c.peer.addr, "error", err)
+	}
+}
+
+// start runs f on a goroutine that Close waits for. It returns false if the pool is closed.
+func (p *Pool) start(f func()) bool { return p.workers.run(&p.tasks, f) }
+
+// startWriter is like start, but also works while Close waits for unwritten responses.
+func (p *Pool) startWriter(f func()) { p.workers.run(&p.writers, f) }
+
+// startFor is like start, but holds a reference to pr while f runs.
+func (p *Pool) startFor(pr *peer, f func()) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	started := p.tasks.Go(func() {
+		defer p.releasePeer(pr)
+		f()
+	})
+	if started {
+		pr.refs++ // releasePeer waits for the mutex
+	}
+	return started
+}
+
+// releasePeer drops a reference to pr, and removes pr from the pool if it is no longer needed.
+func (p *Pool) releasePeer(pr *peer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	pr.lastUsed = time.Now()
+	if pr.refs--; pr.refs == 0 && !pr.pinned {
+		delete(p.peers, pr.addr)
 	}
 }

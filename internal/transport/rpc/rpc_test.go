@@ -462,7 +462,7 @@ func TestResponseIsWrittenDuringClose(t *testing.T) {
 		req := <-requests
 		synctest.Wait()
 
-		b.markClosed()
+		b.tasks.Close()
 		for b.start(func() { <-b.ctx.Done() }) { // occupy the idle workers
 		}
 		req.Respond(nil, false)
