@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // Partition is this node's handle to one partition, whether or not the node holds a replica. It outlives the
@@ -22,6 +23,7 @@ type Partition struct {
 	owner       *Partitions
 	groupNumber uint16              // the Raft group number: partition index + 1, since the metadata group is 0
 	currentRow  atomic.Pointer[row] // the last applied row of the placement table, or nil
+	rowApplied  wait.Signal         // broadcast when currentRow advances
 	voterHint   atomic.Uint32       // rejections in this epoch; selects the voter to try next
 	requests    atomic.Pointer[requestScope]
 	evictions   evictionTracker

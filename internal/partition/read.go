@@ -108,7 +108,8 @@ const (
 	// readTimeout bounds the first attempt of a non-linearizable read. Each retry goes to another node and
 	// doubles the timeout, because all nodes may be slow.
 	readTimeout = 200 * time.Millisecond
-	// maxBackoff is the longest delay between attempts.
+	// minBackoff and maxBackoff bound the delay between attempts.
+	minBackoff = 200 * time.Microsecond
 	maxBackoff = 100 * time.Millisecond
 )
 
@@ -117,7 +118,7 @@ const (
 // token), which an application's clients can forge.
 func backOff(ctx context.Context, attempts int) {
 	if attempts > maxVoters {
-		wait.Sleep(ctx, min(rowPollInterval<<min(attempts-maxVoters-1, 16), maxBackoff))
+		wait.Sleep(ctx, min(minBackoff<<min(attempts-maxVoters-1, 16), maxBackoff))
 	}
 }
 
@@ -177,7 +178,7 @@ func (p *Partitions) fetchFrom(ctx context.Context, node processID, l group.Read
 	m := p.member.Load()
 	addr, incarnation, err := node.Node().Split()
 	if m == nil || err != nil {
-		wait.Sleep(ctx, rowPollInterval) // this node is between incarnations
+		wait.Sleep(ctx, minBackoff) // this node is between incarnations
 		return batch
 	}
 	body := appendReadOptions(nil, l)

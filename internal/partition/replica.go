@@ -25,8 +25,6 @@ const (
 	// rowTimeout is how long a request for a newer epoch waits for this node to apply that epoch's row of
 	// the placement table.
 	rowTimeout = time.Second
-	// rowPollInterval is the polling interval during that wait.
-	rowPollInterval = 200 * time.Microsecond
 	// stopPollInterval is how often a node checks whether its previous replica has stopped.
 	stopPollInterval = 10 * time.Millisecond
 )
@@ -42,7 +40,9 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 	for ctx.Err() == nil {
 		// Until the clock is known, the node may be replaying old tables, whose rows would delete the files of later
 		// epochs. The clock must be read first, because the replay can finish between the two reads.
-		caughtUp := m.Metadata().Clock().Known()
+		clock := m.Metadata().Clock()
+		becameKnown := clock.NextKnown()
+		caughtUp := clock.Known()
 		t, _, err := p.table.load()
 		if t != nil {
 			failpoint.At("placement table loaded", p.cfg.Source)
@@ -56,7 +56,11 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 			p.changeMemory(func(m *budgetInputs) { m.hasPartitions, m.replicated = true, t.Replicated })
 		}
 		if t != nil && !caughtUp {
-			wait.Sleep(ctx, rowPollInterval)
+			select {
+			case <-ctx.Done():
+			case <-becameKnown:
+			case <-p.table.changed:
+			}
 			continue
 		}
 		if t != nil {
@@ -139,6 +143,7 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 	}
 	p.hasReplica.Store(isVoter && err == nil)
 	p.currentRow.Store(next)
+	p.rowApplied.Broadcast()
 	p.voterHint.Store(0)
 	p.cancelRequests()
 	if isVoter && r == nil && err == nil && p.sealedEpoch.Load() != next.Epoch {
@@ -196,18 +201,18 @@ func (p *Partition) epochConfig(next *row, isNew bool) group.Epoch {
 // inEpoch calls f with p locked if epoch is the current epoch. If this node is behind, inEpoch waits up to
 // rowTimeout for the epoch's row.
 func (p *Partition) inEpoch(ctx context.Context, epoch uint64, f func() error) error {
-	for start := time.Now(); ; wait.Sleep(ctx, rowPollInterval) {
-		p.lock()
+	ctx, cancel := context.WithTimeout(ctx, rowTimeout)
+	defer cancel()
+	p.rowApplied.Await(ctx, func() bool {
 		r := p.currentRow.Load()
-		if r != nil && r.Epoch == epoch {
-			defer p.unlock()
-			return f()
-		}
-		p.unlock()
-		if r != nil && r.Epoch > epoch || ctx.Err() != nil || time.Since(start) > rowTimeout {
-			return errWrongEpoch
-		}
+		return r != nil && r.Epoch >= epoch
+	})
+	p.lock()
+	defer p.unlock()
+	if r := p.currentRow.Load(); r == nil || r.Epoch != epoch {
+		return errWrongEpoch
 	}
+	return f()
 }
 
 // seal permanently stops this node's replica of an epoch, and describes its log; see [group.Group.Seal].
