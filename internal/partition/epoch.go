@@ -96,7 +96,7 @@ func (c *coordinator) sealReplicas(ctx context.Context, t *placementTable, cv *c
 // only replica moves, the old node remains a voter for one more epoch, because the new node has received the
 // partition only in memory, and may crash before it writes its files.
 func (c *coordinator) nextVoters(want []processID, r *row) []processID {
-	if c.cfg.Dir == "" || len(want) != 1 || len(r.Voters) != 1 || r.isVoter(want[0]) {
+	if !c.storage.isDurable() || len(want) != 1 || len(r.Voters) != 1 || r.isVoter(want[0]) {
 		return want
 	}
 	return []processID{want[0], r.Voters[0]}

@@ -2,10 +2,7 @@ package partition
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -14,45 +11,17 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// With a data directory, each replica uses its own subdirectory, named after the partition and the epoch (the
-// partition's current Raft group). A new epoch persists its state there before it starts, and then removes
-// the directories of previous epochs.
-
 // epochDir returns the directory of an epoch, or "" without a data directory.
-func (p *Partition) epochDir(epoch uint64) string {
-	if p.owner.cfg.Dir == "" {
-		return ""
-	}
-	return filepath.Join(p.owner.cfg.Dir, fmt.Sprintf("%02d-%d", p.groupNumber-1, epoch))
-}
+func (p *Partition) epochDir(epoch uint64) string { return p.owner.storage.epochDir(p.index(), epoch) }
 
 // newestEpochOnDisk returns the newest epoch with a directory, or 0.
-func (p *Partition) newestEpochOnDisk() (newest uint64) {
-	entries, _ := os.ReadDir(p.owner.cfg.Dir) // a missing directory holds no epochs
-	for _, e := range entries {
-		var partition, epoch uint64
-		if n, _ := fmt.Sscanf(e.Name(), "%02d-%d", &partition, &epoch); n == 2 &&
-			p.epochDir(epoch) == filepath.Join(p.owner.cfg.Dir, e.Name()) && partition == uint64(p.groupNumber-1) {
-			newest = max(newest, epoch)
-		}
-	}
-	return newest
-}
+func (p *Partition) newestEpochOnDisk() uint64 { return p.owner.storage.newestEpoch(p.index()) }
 
 // removeEpochDirs removes the directories of all epochs except keep.
 func (p *Partition) removeEpochDirs(keep uint64) {
-	if p.owner.cfg.Dir == "" {
-		return
-	}
-	old, err := filepath.Glob(filepath.Join(p.owner.cfg.Dir, fmt.Sprintf("%02d-*", p.groupNumber-1)))
-	for _, path := range old {
-		if path != p.epochDir(keep) {
-			err = errors.Join(err, os.RemoveAll(path))
-		}
-	}
-	if err != nil {
+	if err := p.owner.storage.removeEpochs(p.index(), keep); err != nil {
 		p.owner.cfg.Log.Warn("failed to remove files of previous epoch", "event", "cleanup_failed", "partition",
-			p.groupNumber-1, "error", err)
+			p.index(), "error", err)
 	}
 }
 

@@ -33,18 +33,18 @@ func TestGoldenMessages(t *testing.T) {
 
 // The "previous" file names the process whose replicas a recovery retained.
 func TestGoldenPreviousProcess(t *testing.T) {
-	p := &Partitions{cfg: Config{Dir: t.TempDir()}}
+	s := diskStorage{dir: t.TempDir()}
 	want := &processRef{placement.NewProcessID("a:1/0000000000000001", 1), 7,
 		[]transport.NodeID{"a:1/0000000000000001", "b:1/0000000000000002"}}
-	if err := p.savePrevious(want); err != nil {
+	if err := s.savePrevious(want); err != nil {
 		t.Fatal(err)
 	}
-	b, err := os.ReadFile(filepath.Join(p.cfg.Dir, "previous"))
+	b, err := os.ReadFile(filepath.Join(s.dir, "previous"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	golden.Bytes(t, "previous", b)
-	if got := p.loadPrevious(); !reflect.DeepEqual(got, want) {
+	if got := s.loadPrevious(); !reflect.DeepEqual(got, want) {
 		t.Errorf("loadPrevious() = %+v, want the saved process", got)
 	}
 }

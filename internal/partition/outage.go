@@ -20,11 +20,11 @@ func (p *Partition) lastContact() time.Time {
 		return time.Time{}
 	}
 	view := m.Health.Partitions()
-	if int(p.groupNumber) > len(view) || view[p.groupNumber-1].Leader == "" {
+	if int(p.groupNumber) > len(view) || view[p.index()].Leader == "" {
 		return time.Time{}
 	}
 	last := p.owner.cfg.Metadata.UpdateContact()
-	leader := transport.NodeID(view[p.groupNumber-1].Leader)
+	leader := transport.NodeID(view[p.index()].Leader)
 	if since, ok := m.Health.UnreachableSince(leader); ok && since.Before(last) {
 		return since
 	}

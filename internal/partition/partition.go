@@ -127,6 +127,9 @@ func (o origin) Pool(leader transport.Incarnation) (*rpc.Pool, rpc.Recipient) {
 	return o.member.Pool(), rpc.Recipient{Incarnation: leader, Group: o.groupNumber, Kind: rpc.KindForward}
 }
 
+// index returns the number of the partition.
+func (p *Partition) index() int { return int(p.groupNumber) - 1 }
+
 // lock waits until no replica is starting or stopping.
 func (p *Partition) lock() { p.sem <- struct{}{} }
 

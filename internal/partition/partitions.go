@@ -55,6 +55,7 @@ type Shape struct {
 // rejoins its cluster under a new identity.
 type Partitions struct {
 	cfg             Config
+	storage         storage
 	table           *tableStore
 	departures      departures
 	memory          guardedMemory
@@ -188,15 +189,5 @@ func (h *processRef) isPreviousCluster(m *membership.Member) bool {
 
 // self returns this process's ID in the placement table.
 func (p *Partitions) self(m *membership.Member) processID {
-	return placement.NewProcessID(m.Metadata().ID(), p.process(m))
-}
-
-// process returns the number that identifies this process in the placement table. Without a data directory,
-// each process uses its own number. With one, a restarted process takes over the replicas and needs the same
-// number, so it uses the node's incarnation, which is stored in the directory.
-func (p *Partitions) process(m *membership.Member) transport.Incarnation {
-	if p.cfg.Dir != "" {
-		return m.Metadata().Incarnation
-	}
-	return transport.Incarnation(p.cfg.Metadata.Origin)
+	return placement.NewProcessID(m.Metadata().ID(), p.storage.process(m))
 }

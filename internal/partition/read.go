@@ -19,7 +19,7 @@ import (
 func (p *Partition) Fetch(ctx context.Context, l group.ReadOptions, key string, index uint64) (group.Entry, error) {
 	_, seen := p.Seen()
 	found := make([]group.Entry, 1)
-	q := KeyRead{Partition: int(p.groupNumber - 1), Key: key, partition: p, index: max(index, seen)}
+	q := KeyRead{Partition: p.index(), Key: key, partition: p, index: max(index, seen)}
 	if err := p.owner.fetch(ctx, l, []KeyRead{q}, []int{0}, found); err != nil {
 		return group.Entry{}, err
 	}

@@ -87,7 +87,7 @@ func (c *coordinator) reconcile(ctx context.Context) time.Duration {
 		Rows: slices.Clone(t.Rows)}
 	adopted := c.adoptRetained(next, cv)
 	changed := c.advanceEpochs(ctx, next, cv) || adopted
-	started := c.cfg.Dir != "" && cv.markStarted(next)
+	started := c.storage.isDurable() && cv.markStarted(next)
 	switch limitsChanged := cv.setLimits(next); {
 	case changed || started:
 		return c.store(ctx, version, next)

@@ -2,15 +2,9 @@ package partition
 
 import (
 	"errors"
-	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/inelpandzic/imdgo/internal/membership"
-	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
@@ -32,53 +26,11 @@ func (p *Partitions) RetainReplicas(m *membership.Member, survivors []transport.
 	}
 	p.previousProcess.Store(h)
 	p.retainOnStop.Store(true)
-	if err := p.savePrevious(h); err != nil {
+	if err := p.storage.savePrevious(h); err != nil {
 		p.cfg.Log.Error("failed to persist the list of retained replicas; they will be lost if the node restarts "+
 			"within a few seconds",
 			"event", "recovery_persist_failed", "error", err)
 	}
-}
-
-// previousPath returns the path of the file that records this process's identity in the previous cluster.
-// The replicas' files belong to that cluster until the next epoch starts, so the identity is needed to read
-// them if the node restarts before then.
-
-func (p *Partitions) previousPath() string { return filepath.Join(p.cfg.Dir, "previous") }
-
-func (p *Partitions) savePrevious(h *processRef) error {
-	if _, err := os.Stat(p.cfg.Dir); errors.Is(err, fs.ErrNotExist) {
-		return nil // there are no files
-	}
-	next := p.previousPath() + ".next"
-	text := fmt.Appendln(nil, h.id, h.cluster, strings.Join(transport.NodeIDStrings(h.survivors), " "))
-	err := errors.Join(os.WriteFile(next, text, 0o600), datadir.Sync(next))
-	if err != nil {
-		return err
-	}
-	return errors.Join(os.Rename(next, p.previousPath()), datadir.Sync(p.cfg.Dir))
-}
-
-// loadPrevious returns the process that savePrevious recorded, or nil.
-func (p *Partitions) loadPrevious() *processRef {
-	b, err := os.ReadFile(p.previousPath())
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	var id, text string
-	if err == nil {
-		_, err = fmt.Sscan(string(b), &id, &text)
-	}
-	number, numberErr := transport.ParseIncarnation(text) // cluster IDs use the same format
-	if err = errors.Join(err, numberErr); err != nil {
-		p.cfg.Log.Error("failed to read previous cluster ID; partition replicas from before the last Recover are lost",
-			"event", "recovery_persist_failed", "path", p.previousPath(), "error", err)
-		return nil
-	}
-	h := &processRef{id: processID(id), cluster: transport.ClusterID(number)}
-	for _, survivor := range strings.Fields(string(b))[2:] {
-		h.survivors = append(h.survivors, transport.NodeID(survivor))
-	}
-	return h
 }
 
 // retain seals (permanently stops) this node's replica when its cluster is replaced, and keeps the state and

@@ -108,7 +108,7 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 	defer p.transitionStart.Store(0)
 	if p.Replica() != nil {
 		if _, err := p.Seal(nil); err != nil {
-			p.owner.cfg.Log.Debug("failed to stop replica", "partition", p.groupNumber-1, "error", err)
+			p.owner.cfg.Log.Debug("failed to stop replica", "partition", p.index(), "error", err)
 		}
 	}
 	start := time.Now()
@@ -126,7 +126,7 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 	if isVoter && retained >= next.Epoch {
 		p.sealedEpoch.Store(next.Epoch)
 	}
-	isOnDisk := isFirst && retained == 0 && p.owner.cfg.Dir != "" // a previous process may have left files
+	isOnDisk := isFirst && retained == 0 && p.owner.storage.isDurable() // a previous process may have left files
 	isNew := next.startsEmpty() && !next.Retained && retained != next.Epoch &&
 		!(isOnDisk && (next.Started || p.newestEpochOnDisk() == next.Epoch))
 	if !isVoter || isNew {
@@ -177,13 +177,13 @@ func (p *Partition) checkFailure(m *membership.Member) {
 func (p *Partition) dropReplica(r *row, reason error) bool {
 	if !group.IsIncomplete(reason) {
 		p.currentRow.Store(nil) // keeps the coordinator from declaring the replica lost before the node stops
-		p.owner.cfg.Fail(fmt.Errorf("partition %d: %w", p.groupNumber-1, reason))
+		p.owner.cfg.Fail(fmt.Errorf("partition %d: %w", p.index(), reason))
 		return false
 	}
 	p.owner.cfg.Log.Warn("lost partition replica",
-		"event", "replica_lost", "partition", p.groupNumber-1, "error", reason)
+		"event", "replica_lost", "partition", p.index(), "error", reason)
 	if _, err := p.Seal(nil); err != nil {
-		p.owner.cfg.Log.Debug("failed to stop corrupt replica", "partition", p.groupNumber-1, "error", err)
+		p.owner.cfg.Log.Debug("failed to stop corrupt replica", "partition", p.index(), "error", err)
 	}
 	p.Discard()
 	p.hasReplica.Store(false)

@@ -51,7 +51,7 @@ func (p *Partitions) ReplicaStats() health.ReplicaStats {
 	p.changeMemory(func(m *budgetInputs) { m.hasPartitions = true })
 	total := p.cfg.Metadata.Budget().Total
 	h := health.ReplicaStats{
-		Process:  p.process(m),
+		Process:  p.storage.process(m),
 		Total:    total,
 		Budget:   p.partitionedBytes(total),
 		Draining: m.IsOutOfService(),

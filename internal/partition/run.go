@@ -10,14 +10,12 @@ import (
 
 // New returns a Partitions for one node. It is empty until the placement table exists.
 func New(cfg Config) *Partitions {
-	p := &Partitions{cfg: cfg, table: newTableStore(cfg.Metadata),
+	p := &Partitions{cfg: cfg, storage: newStorage(&cfg), table: newTableStore(cfg.Metadata),
 		wakeup: make(chan struct{}, 1), replicaFailed: make(chan struct{}, 1), ready: make(chan struct{}),
 		budgetChanged: make(chan struct{}, 1), memoryRequests: make(chan struct{}, 1)}
 	p.memory.total = cfg.Metadata.Budget().Total
 	p.tasks.Fail = cfg.Fail
-	if cfg.Dir != "" {
-		p.previousProcess.Store(p.loadPrevious())
-	}
+	p.previousProcess.Store(p.storage.loadPrevious())
 	p.queueCtx, p.stopQueues = context.WithCancel(context.Background())
 	return p
 }

@@ -26,7 +26,7 @@ func (p *Partition) Page(ctx context.Context, l group.ReadOptions, want group.Pa
 			node = p.nodeFor(attempts)
 			want.From = group.Cursor{Node: string(node)}
 		}
-		found := p.scan(ctx, node, scanRequest{int(p.groupNumber - 1), l, index, want})
+		found := p.scan(ctx, node, scanRequest{p.index(), l, index, want})
 		if found == nil {
 			return false
 		}
