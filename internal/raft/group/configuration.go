@@ -35,7 +35,7 @@ func (r *Replica) SuspendVoting(d time.Duration) {
 // isVotingSuspended reports whether this node must currently neither vote nor campaign.
 func (r *Replica) isVotingSuspended() bool {
 	until := r.suspendedUntil.Load()
-	return r.resumed && !r.mayVote.Load() || until != nil && time.Now().Before(*until)
+	return r.storage.resumed && !r.mayVote.Load() || until != nil && time.Now().Before(*until)
 }
 
 // interceptVote denies vote and pre-vote requests while voting is suspended.
@@ -57,7 +57,7 @@ func (r *Replica) interceptVote(message any) (raft.RPCResponse, bool) {
 // than the local one, it calls [Membership.RejectedStaleCandidate].
 func (r *Replica) onVoteRejected(req *raft.RequestVoteRequest) {
 	var last raft.Log
-	if err := r.log.GetLog(r.raft.LastIndex(), &last); err != nil {
+	if err := r.storage.log.GetLog(r.raft.LastIndex(), &last); err != nil {
 		return // the log is being compacted; leave the election to Raft's timeouts
 	}
 	if m := r.membership.Load(); m != nil && (last.Term > req.LastLogTerm ||
@@ -126,12 +126,12 @@ const maxSkippedEntries = 16
 // Age returns the time since the first command after index was proposed, or 0 if there is no such command.
 // If the log entry at index has been compacted, Age uses the oldest command in the log.
 func (r *Replica) Age(index uint64) time.Duration {
-	first, err := r.log.FirstIndex()
+	first, err := r.storage.log.FirstIndex()
 	if err != nil {
 		return 0
 	}
 	var entry raft.Log
-	for i := max(index+1, first); i <= max(index, first)+maxSkippedEntries && r.log.GetLog(i, &entry) == nil; i++ {
+	for i := max(index+1, first); i <= max(index, first)+maxSkippedEntries && r.storage.log.GetLog(i, &entry) == nil; i++ {
 		if entry.Type != raft.LogCommand {
 			continue
 		}
@@ -153,7 +153,7 @@ func (r *Replica) IsLimitSettled() bool { return r.proposer.IsLimitSettled() }
 func (r *Replica) RequestTimestamp() { r.proposer.RequestTimestamp() }
 
 // Resumed reports whether the replica started from existing state instead of an empty log.
-func (r *Replica) Resumed() bool { return r.resumed }
+func (r *Replica) Resumed() bool { return r.storage.resumed }
 
 // ClockKnown reports whether the applied entries are recent enough to establish the cluster time.
 func (r *Replica) ClockKnown() bool { return r.fsm.clockKnown() }
@@ -177,10 +177,10 @@ func (r *Replica) NeedsSnapshot() (last protocol.LogPosition, needs bool) {
 // first: from then on, the cluster's members may send Raft messages to this node, and it must not forget
 // its votes.
 func (r *Replica) JoinCluster(cluster transport.ClusterID) error {
-	if r.diskLog != nil {
-		if err := r.diskLog.SetCluster(uint64(cluster)); err != nil {
-			return err
-		}
+	if err := r.storage.setCluster(cluster); err != nil {
+		return err
+	}
+	if r.group.cfg.Dir != nil {
 		if err := r.group.cfg.Dir.Join(r.Incarnation, cluster); err != nil {
 			return err
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
-	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -173,7 +172,7 @@ func (m *stateMachine) accountIncoming(in *incomingSnapshot, account fsm.Account
 //     up to date as the local log, in which case 3 holds for it too. Raft deletes the log after restoring a
 //     snapshot, and that must not lose any acknowledged entry.
 //
-// The leader tries to send a snapshot that is well ahead of the log; see [Replica.snapshotView]. It cannot
+// The leader tries to send a snapshot that is well ahead of the log; see [memoryStorage.snapshotView]. It cannot
 // if nothing commits without this node, or if this node's log ends with entries that never reached a
 // quorum. The new state is then built alongside the old one, however large they are.
 //
@@ -264,8 +263,7 @@ func (m *stateMachine) needsSnapshot() (last protocol.LogPosition, needs bool) {
 	return m.lastPosition(), true
 }
 
-// raftLogStore wraps the log for Raft. It recovers panics, limits compaction, and rejects changes while the
-// state is dropped.
+// raftLogStore wraps the log for Raft. It recovers panics, and rejects changes while the state is dropped.
 //
 // Rejecting appends in intercept is not enough. An append can pass that check and then wait while Raft
 // receives a snapshot. If the state is dropped and the transfer fails, Raft processes the append
@@ -273,16 +271,13 @@ func (m *stateMachine) needsSnapshot() (last protocol.LogPosition, needs bool) {
 type raftLogStore struct {
 	logStore
 	fsm                 *stateMachine
-	diskTimer           *metrics.Stopwatch
-	firstRetained       func() (first uint64, lagging bool) // first index that compaction must keep; nil on disk
-	shouldWithholdEntry func(*raft.Log) bool                // if true, GetLog reports the entry as missing
+	shouldWithholdEntry func(*raft.Log) bool // if true, GetLog reports the entry as missing
 }
 
 // IsMonotonic implements raft.MonotonicLogStore.
 func (l raftLogStore) IsMonotonic() bool {
 	defer panics.Catch(l.fsm.onPanic)
-	m, ok := l.logStore.(raft.MonotonicLogStore)
-	return ok && m.IsMonotonic()
+	return l.logStore.IsMonotonic()
 }
 
 // GetLog implements raft.LogStore.
@@ -319,13 +314,8 @@ func (l raftLogStore) StoreLogs(logs []*raft.Log) (err error) {
 			return err
 		}
 	}
-	if l.fsm.durable {
-		l.diskTimer.Start()
-		defer func() {
-			l.fsm.metrics.Syncs.Add(l.diskTimer.Stop(), 1)
-			l.fsm.metrics.Disk.Set(err)
-		}()
-	}
+	l.fsm.storage.beginAppend()
+	defer func() { l.fsm.storage.endAppend(err) }()
 	err = l.logStore.StoreLogs(logs)
 	failpoint.At("entries stored", l.fsm.clock.Source)
 	return err
@@ -337,23 +327,5 @@ func (l raftLogStore) DeleteRange(lowest, highest uint64) (err error) {
 	if l.fsm.stateDropped.Load() {
 		return errStateDropped
 	}
-	if l.firstRetained != nil && l.isCompaction(lowest, highest) {
-		keep, _ := l.firstRetained()
-		if keep <= lowest {
-			return nil
-		}
-		highest = min(highest, keep-1)
-	}
 	return l.logStore.DeleteRange(lowest, highest)
-}
-
-// isCompaction reports whether a DeleteRange removes the oldest entries and keeps the rest. Raft also
-// deletes the newest entries after a conflict, and all entries after restoring a snapshot.
-func (l raftLogStore) isCompaction(lowest, highest uint64) bool {
-	first, err := l.FirstIndex()
-	if err != nil || lowest > first {
-		return false
-	}
-	last, err := l.LastIndex()
-	return err == nil && highest < last
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/memory"
-	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/snapshot"
@@ -32,24 +31,25 @@ type installFixture struct {
 }
 
 func newInstallFixture(t *testing.T, budget int64) *installFixture {
+	limits := memory.Budget{Entries: budget, Log: 1 << 30, LogLimit: 1 << 30}
 	r := &stateMachine{fsmConfig: fsmConfig{
 		recordProtocolVersion: new(Group).recordProtocolVersion,
 		metrics:               new(metrics.Node),
 		state:                 fsm.New(nil),
 		clock:                 clock.New(clock.System{}),
-		log:                   logstore.NewRing(1<<30, func() {}),
 		life:                  newLifetime(nil, nil),
 		term:                  func() uint64 { return 5 },
-		requestCompaction:     func() {},
 		onRestored:            func() {},
 		onReconfigured:        func() {},
 		markSeen:              func(uint64) {},
 		onApplyError:          func(err error) { t.Error(err) },
-		budget:                func() memory.Budget { return memory.Budget{Entries: budget} },
+		budget:                func() memory.Budget { return limits },
 		maxSnapshotSize:       func() int64 { return 1 << 40 },
 		logger:                hclog.NewNullLogger(),
 	}}
-	b := &installFixture{t, r, raftLogStore{logStore: r.log, fsm: r,
+	r.attach(newMemoryStorage(storageConfigOf(r)))
+	ring := r.log.(retainingLog).Ring
+	b := &installFixture{t, r, raftLogStore{logStore: ring, fsm: r,
 		shouldWithholdEntry: func(*raft.Log) bool { return false }}}
 	for i := range uint64(10) {
 		if err := b.raft.StoreLog(entryAt(i + 1)); err != nil {
@@ -60,6 +60,19 @@ func newInstallFixture(t *testing.T, budget int64) *installFixture {
 		b.Apply(entryAt(i + 1))
 	}
 	return b
+}
+
+// storageConfigOf returns the configuration of a storage for m. The storage never compacts its log.
+func storageConfigOf(m *stateMachine) storageConfig {
+	m.life.calls.Close()
+	return storageConfig{
+		life:      m.life,
+		fsm:       m,
+		budget:    m.budget,
+		otherLogs: func() (int64, bool) { return 0, false },
+		metrics:   m.metrics,
+		logger:    m.logger,
+	}
 }
 
 func entryAt(index uint64) *raft.Log {
@@ -148,7 +161,7 @@ func TestEntriesAreIgnoredWhileStateIsDropped(t *testing.T) {
 	if err := in.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b.snapshots = receivedStore{in: in}
+	b.storage.snapshots = receivedStore{in: in}
 	var seenIndex uint64
 	b.markSeen = func(index uint64) { seenIndex = index }
 	if err := b.Restore(io.NopCloser(nil)); err != nil {
@@ -248,16 +261,13 @@ func TestAppendsAreRejectedWhileStateIsDropped(t *testing.T) {
 // a large tag, the leader's heartbeats would queue up behind it, and the followers would start an election.
 func TestAppendDoesNotWaitForApply(t *testing.T) {
 	b := newInstallFixture(t, 1_000_000)
-	r := &Replica{group: new(Group), fsm: b.stateMachine}
-	r.log = b.log
-	r.group.budget.Store(&memory.Budget{Log: 1 << 30})
 	b.mu.Lock() // as Apply does
 	defer b.mu.Unlock()
 	accepted := make(chan bool, 1)
 	go func() {
 		_, handled := b.intercept(&raft.AppendEntriesRequest{Term: 5, PrevLogEntry: 10,
 			Entries: []*raft.Log{entryAt(11)}})
-		accepted <- !handled && r.canAppend(100)
+		accepted <- !handled && b.storage.canAppend(100)
 	}()
 	select {
 	case ok := <-accepted:

@@ -31,12 +31,8 @@ func (l *localGroups) diskLogForTransfers() (bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, g := range l.groups {
-		r := g.Replica()
-		if r == nil || r.diskLog == nil {
-			continue
-		}
-		if index, ok := r.fileSnapshots.Transferring(transferGracePeriod); ok {
-			bytes += r.diskLog.BytesAfter(index)
+		if r := g.Replica(); r != nil {
+			bytes += r.storage.diskBytesForTransfers()
 		}
 	}
 	return bytes

@@ -39,8 +39,6 @@ func newFullMachine(t *testing.T) *fullMachine {
 			metrics:               new(metrics.Node),
 			state:                 fsm.New(nil),
 			clock:                 clock.New(clock.Default()),
-			log:                   logstore.NewRing(1<<30, func() {}),
-			durable:               true,
 			markSeen:              func(uint64) {},
 			life:                  newLifetime(nil, nil),
 			term:                  func() uint64 { return 1 },
@@ -50,6 +48,10 @@ func newFullMachine(t *testing.T) *fullMachine {
 			logger:                hclog.NewNullLogger(),
 		}},
 	}
+	m.attach(&storage{
+		medium: &diskStorage{storageConfig: storageConfigOf(m.stateMachine)},
+		log:    logstore.NewRing(1<<30, func() {}),
+	})
 	for m.state.Account().Used < entries-2*fsm.Cost(4, 1000) {
 		m.apply(m.set(m.keys))
 		m.keys++

@@ -42,10 +42,10 @@ func (r *Replica) ReadIndex(ctx context.Context) (ReadIndex, error) {
 		return ReadIndex{}, errNotConfirmed // the cluster time is unknown
 	}
 	var entry raft.Log
-	if err := r.log.GetLog(committed, &entry); err != nil || entry.Term != term {
+	if err := r.storage.log.GetLog(committed, &entry); err != nil || entry.Term != term {
 		return ReadIndex{}, errors.Join(errNotConfirmed, err)
 	}
-	p.Index = lastCommand(r.log, entry, r.fsm.lastApplied.Load)
+	p.Index = lastCommand(r.storage.log, entry, r.fsm.lastApplied.Load)
 	failpoint.At("read index taken", r.group.Clock.Source)
 	if !r.confirmTerm(ctx, term) {
 		return ReadIndex{}, errNotConfirmed

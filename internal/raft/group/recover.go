@@ -28,7 +28,7 @@ func (r *Replica) LastPosition() protocol.LogPosition {
 
 // PendingChange returns the index of the latest configuration entry, or 0 if that is known to be committed.
 func (r *Replica) PendingChange() uint64 {
-	return r.changeScan.find(r.log, r.raft.CommitIndex(), r.LastPosition())
+	return r.changeScan.find(r.storage.log, r.raft.CommitIndex(), r.LastPosition())
 }
 
 // A changeScan searches the uncommitted end of a log for a configuration entry. It caches the result, because after a
@@ -75,7 +75,7 @@ func (g *Group) StopAndKeepState() (last protocol.LogPosition, err error) {
 	finished := make(chan result, 1)
 	r.stop(func() {
 		last := r.LastPosition()
-		finished <- result{last, errors.Join(r.applyUpTo(last.Index), r.removeOlderSnapshot())}
+		finished <- result{last, errors.Join(r.applyUpTo(last.Index), r.storage.removeOlderSnapshot())}
 	}, false)
 	select {
 	case f := <-finished:
@@ -92,7 +92,7 @@ func (r *Replica) applyUpTo(last uint64) error {
 	}
 	for index := r.fsm.applied().Index + 1; index <= last; index++ {
 		var entry raft.Log
-		if err := r.log.GetLog(index, &entry); err != nil {
+		if err := r.storage.log.GetLog(index, &entry); err != nil {
 			return fmt.Errorf("reading log entry %d: %w", index, err)
 		}
 		if entry.Type == raft.LogCommand {
@@ -106,14 +106,14 @@ func (r *Replica) applyUpTo(last uint64) error {
 // with the voters that epoch specifies.
 func (r *Replica) initFromState(epoch *Epoch) error {
 	voters := raft.Configuration{Servers: epoch.Voters}
-	sink, err := r.snapshots.Create(1, epoch.Index, epoch.Term, voters, epoch.Index, nil)
+	sink, err := r.storage.snapshots.Create(1, epoch.Index, epoch.Term, voters, epoch.Index, nil)
 	if err != nil {
 		return err
 	}
 	r.fsm.meta = stateMeta{LogPosition: epoch.LogPosition, configuration: voters, configurationIndex: epoch.Index}
 	r.fsm.lastApplied.Store(r.State().Account().Index)
-	r.resumed = r.IsMetadata()
-	return errors.Join(snapshot.Persist(sink, nil), r.stable.SetUint64([]byte(logstore.TermKey), epoch.Term))
+	r.storage.resumed = r.IsMetadata()
+	return errors.Join(snapshot.Persist(sink, nil), r.storage.stable.SetUint64([]byte(logstore.TermKey), epoch.Term))
 }
 
 // WriteSnapshot writes the group's state to an empty directory, as the initial snapshot of a cluster with the

@@ -67,7 +67,11 @@ func TestOwnWriteInSnapshotIsReadable(t *testing.T) {
 		})
 		g.Origin = 7
 		g.Clock.RaiseFloor(timestamp - 1) // from an earlier snapshot
-		g.replica.Store(&Replica{Identity: new(Identity), group: g, fsm: new(stateMachine)})
+		r, err := g.newReplica(new(Identity), nil, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.replica.Store(r)
 		leader := recordingLeader{batches: make(chan command.Batch, 1)}
 		sender := forward.NewSender(g.Writes, func() (forward.Leader, bool) {
 			return forward.Leader{Origin: leader}, true

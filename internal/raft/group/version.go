@@ -57,14 +57,14 @@ func (r *Replica) wakeForVersionChange() {
 // because it will receive no data in a higher version.
 func (r *Replica) IsProtocolVersionSettled() bool {
 	_, changes := r.NextProtocolVersion()
-	return !changes && !r.snapshotPredatesDowngrade()
+	return !changes && !r.fsm.snapshotPredatesDowngrade()
 }
 
 // onProtocolVersionChange is called after the entry at index changed the state's protocol version.
 func (m *stateMachine) onProtocolVersionChange(index uint64, oldVersion uint8) {
 	if m.version.since.Store(m.state.Clock()); m.state.ProtocolVersion() < oldVersion {
 		if m.version.downgradeIndex.Store(index); m.life.ctx.Err() == nil { // a stopped replica may have no Raft instance
-			m.requestCompaction()
+			m.storage.compactor.request()
 		}
 	}
 }
@@ -72,9 +72,9 @@ func (m *stateMachine) onProtocolVersionChange(index uint64, oldVersion uint8) {
 // snapshotPredatesDowngrade reports whether the protocol version was downgraded after the newest snapshot
 // was taken. A node that runs an older release could not read that snapshot, so a new one is needed. That
 // applies to followers too, because any of them may become the leader.
-func (r *Replica) snapshotPredatesDowngrade() bool {
-	index := r.fsm.version.downgradeIndex.Load()
-	return index > 0 && r.snapshots.Newest().Index < index
+func (m *stateMachine) snapshotPredatesDowngrade() bool {
+	index := m.version.downgradeIndex.Load()
+	return index > 0 && m.storage.snapshots.Newest().Index < index
 }
 
 // shouldWithholdEntry reports whether this leader must not send entry to followers, because the entry is in

@@ -28,7 +28,7 @@ func TestCompactionKeepsRetainedEntries(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			log := raftLogStore{logStore: ring, fsm: new(stateMachine), firstRetained: func() (uint64, bool) {
+			log := retainingLog{Ring: ring, firstRetained: func() (uint64, bool) {
 				return 7, false
 			}}
 			if err := log.DeleteRange(c.lowest, c.highest); err != nil {

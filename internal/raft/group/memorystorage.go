@@ -1,0 +1,218 @@
+package group
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/raft/logstore"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/wait"
+	"github.com/inelpandzic/imdgo/snapshot"
+)
+
+const (
+	// emptyBatchInterval is the delay between iterations of the wait loops in snapshotView.
+	emptyBatchInterval = time.Millisecond
+)
+
+// memoryStorage is the [medium] of a replica that keeps nothing on disk.
+//
+// Its log is compacted as soon as it exceeds [memory.Budget.LogLimit], or a batch is waiting for memory. That is
+// cheap, because the snapshot that Raft takes for it is only a placeholder; see [snapshot.MemoryStore]. A follower
+// that needs a snapshot is sent a view of the live state instead.
+type memoryStorage struct {
+	storageConfig
+	log       *logstore.Ring
+	snapshots *snapshot.MemoryStore
+	compactor *compactor
+	space     *logSpace
+}
+
+// newMemoryStorage returns an empty storage in memory.
+func newMemoryStorage(cfg storageConfig) *storage {
+	s := &memoryStorage{storageConfig: cfg}
+	s.compactor = newCompactor(cfg, s.compact)
+	s.space = newLogSpace(cfg, s.compactor)
+	s.log = logstore.NewRing(cfg.budget().LogLimit, s.compactor.request)
+	s.snapshots = snapshot.NewMemoryStore(s.snapshotView, cfg.fsm.newSnapshotBuilder, snapshotStallTimeout)
+	s.snapshots.Fail = cfg.life.handlePanic
+	return &storage{
+		medium:    s,
+		log:       retainingLog{Ring: s.log, firstRetained: s.firstRetained},
+		stable:    newStableStore(cfg, raft.NewInmemStore()),
+		snapshots: s.snapshots,
+		compactor: s.compactor,
+		space:     s.space,
+	}
+}
+
+// compact is one attempt of the [compactor].
+func (s *memoryStorage) compact() (again bool) {
+	done := s.shrink()
+	if done {
+		s.fsm.releaseLogReserve()
+		return false
+	}
+	wait.Sleep(s.life.ctx, compactRetryInterval)
+	return true // the log may still exceed its limit, even if nothing is appended
+}
+
+// shrink compacts the log if that is needed, and aborts a snapshot transfer that prevents it. It returns false if
+// another attempt is needed.
+func (s *memoryStorage) shrink() (done bool) {
+	// A batch can be short of memory even with a small log, if a snapshot transfer retains too many overwritten
+	// values. That transfer must then be aborted.
+	needsMemory := s.log.Bytes() > s.budget().LogLimit || s.space.free() < s.space.neededBytes.Load()
+	needsSnapshot := s.compactor.isUrgent()
+	if !needsMemory && !needsSnapshot {
+		return true
+	}
+	if s.snapshots.Receiving() {
+		return false
+	}
+	if view := s.fsm.currentTransfer(); view != nil {
+		// Compact the entries that the snapshot includes, because the next transfer may follow without a pause.
+		if first, _ := s.log.FirstIndex(); first < view.meta.Index { // never fails in memory
+			s.tryCompaction()
+		}
+		if !s.space.isExhausted() || s.fsm.currentTransfer() != view {
+			return false
+		}
+		s.fsm.logAbortedTransfer(s.fsm.logBytes())
+		view.Abort(errTransferTooSlow)
+	}
+	compacted := s.tryCompaction()
+	_, lagging := s.firstRetained()
+	return compacted && (!lagging || s.log.Bytes() <= s.budget().LogLimit)
+}
+
+// tryCompaction compacts an in-memory log, and reports whether it succeeded. Failures are transient, for example
+// during a change of the configuration.
+func (s *memoryStorage) tryCompaction() bool {
+	err := s.compactor.compactNow(s.log, s.budget().LogLimit)
+	if err != nil {
+		s.logger.Debug("failed to compact log", "bytes", s.log.Bytes(), "error", err)
+	}
+	return err == nil
+}
+
+// firstRetained returns the first index that compaction of an in-memory log must keep, and whether it is
+// kept for a lagging follower.
+//   - The last applied entry is always kept. A snapshot ends with that entry, and Raft looks it up to
+//     resume replication. Raft's internal entries, such as barriers, never count as applied. If a barrier
+//     were the only entry left, Raft would fail to find its predecessor and resend the same snapshot forever.
+//   - A leader keeps the entries that a connected follower has not acknowledged, as long as an eighth of
+//     the log budget is free. Otherwise, a follower that is descheduled for ten milliseconds and falls one
+//     batch behind would need a full snapshot.
+func (s *memoryStorage) firstRetained() (first uint64, lagging bool) {
+	applied := s.fsm.applied().Index
+	if !s.node.IsLeader() || s.space.isExhausted() {
+		return applied, false
+	}
+	first, _ = s.log.FirstIndex() // never fails in memory
+	slowest, ok := s.node.rpc.Progress.MinMatchIndex(first)
+	if !ok || slowest >= applied {
+		return applied, false
+	}
+	return slowest, true
+}
+
+// snapshotView returns a view of the state, to be sent to a follower that needs log entries that this node
+// has compacted.
+//
+// If the follower cannot hold both its old state and the snapshot, it must drop the old state. It may do so
+// only if the snapshot is at least minSnapshotLead entries ahead of its log; see
+// [stateMachine.dropStateIfNeeded]. To ensure that distance, the leader first appends empty batches. If
+// they do not commit within maxBatchDelay, because the quorum needs that follower, the view is taken
+// anyway.
+func (s *memoryStorage) snapshotView() (snapshot.View, error) {
+	first, err := s.log.FirstIndex()
+	if err != nil {
+		return nil, fmt.Errorf("reading first log index: %w", err)
+	}
+	for start := time.Now(); s.fsm.applied().Index+1 < first+minSnapshotLead && time.Since(start) < maxBatchDelay &&
+		s.life.ctx.Err() == nil; {
+		s.trigger.RequestTimestamp()
+		wait.Sleep(s.life.ctx, emptyBatchInterval)
+	}
+	// Before the view existed, a batch needed memory only for its log entry. Now it needs the same amount
+	// again, because the view retains the values that the batch overwrites. Such a batch may already be in
+	// flight, so close and reopen the view until that much memory is free.
+	for start := time.Now(); ; {
+		v, err := s.fsm.view()
+		if err != nil || s.space.free() >= s.space.lastBatchBytes.Load() ||
+			time.Since(start) > maxBatchDelay || s.life.ctx.Err() != nil {
+			return v, err
+		}
+		v.Close()
+		s.compactor.request()
+		wait.Sleep(s.life.ctx, emptyBatchInterval)
+	}
+}
+
+func (s *memoryStorage) canAppend(bytes int64) bool {
+	if s.space.free() >= bytes {
+		return true
+	}
+	s.compactor.request()
+	return false
+}
+
+// observeOldTimestamp uses the timestamp as a lower bound of the cluster time.
+func (s *memoryStorage) observeOldTimestamp(timestamp int64) { s.fsm.clock.RaiseFloor(timestamp) }
+
+func (*memoryStorage) isDurable() bool                         { return false }
+func (*memoryStorage) logMemory(logBytes int64) int64          { return logBytes }
+func (*memoryStorage) takeSnapshot() (raft.FSMSnapshot, error) { return placeholderSnapshot{}, nil }
+
+// The remaining methods concern files, and so have nothing to do.
+
+func (*memoryStorage) beginAppend()                               {}
+func (*memoryStorage) endAppend(error)                            {}
+func (*memoryStorage) awaitApplyMemory(int)                       {}
+func (*memoryStorage) isSnapshotBehind(protocol.LogPosition) bool { return false }
+func (*memoryStorage) diskBytesForTransfers() int64               { return 0 }
+func (*memoryStorage) removeOlderSnapshot() error                 { return nil }
+func (*memoryStorage) setCluster(transport.ClusterID) error       { return nil }
+func (*memoryStorage) markSealed() error                          { return nil }
+
+// retainingLog is an in-memory log whose compaction keeps the entries that are still needed.
+type retainingLog struct {
+	*logstore.Ring
+	firstRetained func() (first uint64, lagging bool)
+}
+
+// DeleteRange implements raft.LogStore.
+func (l retainingLog) DeleteRange(lowest, highest uint64) error {
+	if l.isCompaction(lowest, highest) {
+		keep, _ := l.firstRetained()
+		if keep <= lowest {
+			return nil
+		}
+		highest = min(highest, keep-1)
+	}
+	return l.Ring.DeleteRange(lowest, highest)
+}
+
+// isCompaction reports whether a DeleteRange removes the oldest entries and keeps the rest. Raft also
+// deletes the newest entries after a conflict, and all entries after restoring a snapshot.
+func (l retainingLog) isCompaction(lowest, highest uint64) bool {
+	first, err := l.FirstIndex()
+	if err != nil || lowest > first {
+		return false
+	}
+	last, err := l.LastIndex()
+	return err == nil && highest < last
+}
+
+// placeholderSnapshot is a snapshot without data.
+type placeholderSnapshot struct{}
+
+// Persist implements raft.FSMSnapshot.
+func (placeholderSnapshot) Persist(sink raft.SnapshotSink) error { return snapshot.Persist(sink, nil) }
+
+// Release implements raft.FSMSnapshot.
+func (placeholderSnapshot) Release() {}
