@@ -117,29 +117,24 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 			return
 		}
 	}
-	self := p.owner.self(m)
-	isVoter, isFirst := next.isVoter(self), p.currentRow.Load() == nil
-	retained := uint64(0)
-	if isFirst {
-		retained = p.takeRetained(m, isVoter && next.Retained)
-	}
-	if isVoter && retained >= next.Epoch {
+	local := p.takeLocalState(m, next)
+	isVoter := local.isVoter
+	if isVoter && local.retained >= next.Epoch {
 		p.sealedEpoch.Store(next.Epoch)
-	}
-	isOnDisk := isFirst && retained == 0 && p.owner.storage.isDurable() // a previous process may have left files
-	isNew := next.startsEmpty() && !next.Retained && retained != next.Epoch &&
-		!(isOnDisk && (next.Started || p.newestEpochOnDisk() == next.Epoch))
-	if !isVoter || isNew {
-		p.Discard()
 	}
 	var r *group.Replica
 	var err error
-	if isVoter && isOnDisk && !isNew {
+	action := chooseTransition(next, local)
+	switch action {
+	case dropState, startEmpty:
+		p.Discard()
+	case resumeFiles:
 		p.HideUntilCaughtUp()
 		r, err = p.resume(m, next)
 		if r == nil && err == nil && p.newestEpochOnDisk() == next.Epoch {
 			p.sealedEpoch.Store(next.Epoch)
 		}
+	case keepState:
 	}
 	p.hasReplica.Store(isVoter && err == nil)
 	p.currentRow.Store(next)
@@ -147,16 +142,31 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 	p.voterHint.Store(0)
 	p.cancelRequests()
 	if isVoter && r == nil && err == nil && p.sealedEpoch.Load() != next.Epoch {
-		r, err = p.StartEpoch(p.identity(m, next.Epoch), m.Pool(), p.epochConfig(next, isNew))
+		r, err = p.StartEpoch(p.identity(m, next.Epoch), m.Pool(), p.epochConfig(next, action == startEmpty))
 	}
 	if err != nil && !p.dropReplica(next, fmt.Errorf("starting epoch %d: %w", next.Epoch, err)) {
 		return
 	}
 	if r != nil {
-		m.RunPartition(r, next.Voters[0] == self)
+		m.RunPartition(r, next.Voters[0] == p.owner.self(m))
 	}
 	p.removeEpochDirs(next.Epoch)
 	p.LeaderChanged()
+}
+
+// takeLocalState describes what this node has of the partition. If next is the first row that it applies in this
+// cluster, that includes a retained replica; see takeRetained.
+func (p *Partition) takeLocalState(m *membership.Member, next *row) localState {
+	local := localState{isVoter: next.isVoter(p.owner.self(m))}
+	if p.currentRow.Load() != nil {
+		return local
+	}
+	local.retained = p.takeRetained(m, local.isVoter && next.Retained)
+	if local.retained == 0 && p.owner.storage.isDurable() {
+		local.mayHaveFiles = true
+		local.newestOnDisk = p.newestEpochOnDisk()
+	}
+	return local
 }
 
 // checkFailure drops this node's replica if it failed.
