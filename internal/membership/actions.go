@@ -65,14 +65,20 @@ func (d *driver) pollSeeds(ctx context.Context, also []string) ([]string, pollRe
 func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
 	e := lifecycle.Polled{Seeds: seeds, FoundSelf: slices.ContainsFunc(seeds, func(addr string) bool {
 		isAlias := p.responses[addr].Incarnation == d.metadata.Incarnation || errors.Is(p.errors[addr], rpc.ErrSelf)
-		return addr == d.metadata.Name || isAlias && d.cfg.Seeds.IsLocal(addr)
+		return addr == d.metadata.Name || (isAlias && d.cfg.Seeds.IsLocal(addr))
 	})}
 	for addr, r := range p.responses {
 		peer := d.peerOf(&r.Header)
-		peer.Status, peer.Zone, peer.Protocol = r.Status, r.Zone, r.Protocol
-		peer.Leader, peer.LastLog, peer.KnowsSender = validOrNone(r.Leader), r.LastLog, r.KnowsSender
-		peer.Durable, peer.HasNewerData = r.Durable, r.HasNewerReleaseData
-		peer.OutOfService, peer.UncleanRecovery = r.OutOfService, r.UncleanRecovery
+		peer.Status = r.Status
+		peer.Zone = r.Zone
+		peer.Protocol = r.Protocol
+		peer.Leader = validOrNone(r.Leader)
+		peer.LastLog = r.LastLog
+		peer.KnowsSender = r.KnowsSender
+		peer.Durable = r.Durable
+		peer.HasNewerData = r.HasNewerReleaseData
+		peer.OutOfService = r.OutOfService
+		peer.UncleanRecovery = r.UncleanRecovery
 		for _, v := range r.Voters {
 			peer.Voters = append(peer.Voters, validOrNone(v))
 		}
@@ -91,7 +97,8 @@ func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
 func (d *driver) listing(p pollResult) quorum.Listing {
 	l := make(quorum.Listing)
 	for _, addr := range d.cfg.Seeds.Recent(lifecycle.ListingWindow) {
-		err, moved := p.errors[addr], new(rpc.MovedError)
+		err := p.errors[addr]
+		moved := new(rpc.MovedError)
 		switch outcome := failedResponse(addr, err).Outcome; {
 		case addr == d.metadata.Name || errors.Is(err, rpc.ErrSelf):
 			l[addr] = d.metadata.Name
@@ -105,7 +112,9 @@ func (d *driver) listing(p pollResult) quorum.Listing {
 }
 
 func failedResponse(addr string, err error) lifecycle.Response {
-	r, foreign, rejected := lifecycle.Response{Addr: addr}, new(foreignNodeError), new(transport.RejectedError)
+	r := lifecycle.Response{Addr: addr}
+	foreign := new(foreignNodeError)
+	rejected := new(transport.RejectedError)
 	switch isRejected := errors.As(err, &rejected); {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		r.Outcome = lifecycle.Refused
@@ -114,7 +123,8 @@ func failedResponse(addr string, err error) lifecycle.Response {
 	case errors.Is(err, rpc.ErrMoved), errors.Is(err, rpc.ErrSelf), errors.Is(err, rpc.ErrDuplicateAddress):
 		r.Outcome = lifecycle.Taken
 	case isRejected && rejected.Reason == transport.WrongClusterName, errors.As(err, &foreign):
-		r.Outcome, r.ID = lifecycle.Foreign, foreign.id
+		r.Outcome = lifecycle.Foreign
+		r.ID = foreign.id
 	}
 	return r
 }
@@ -136,8 +146,8 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 	})
 	var found []string
 	for _, err := range p.errors {
-		if moved := new(rpc.MovedError); errors.As(err, &moved) && p.errors[moved.Found] == nil &&
-			p.responses[moved.Found].Name == "" {
+		var moved *rpc.MovedError
+		if errors.As(err, &moved) && p.errors[moved.Found] == nil && p.responses[moved.Found].Name == "" {
 			found = append(found, moved.Found)
 		}
 	}
@@ -155,7 +165,8 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 // checkSeeds reports whether each seed without a dns: or srv: prefix is a single node.
 func (d *driver) checkSeeds(ctx context.Context) bool {
 	for _, shared := range d.cfg.Seeds.Shared(ctx, minLookupInterval) {
-		nodes, unresponsive := make(map[transport.Incarnation]bool), 0
+		nodes := make(map[transport.Incarnation]bool)
+		unresponsive := 0
 		if shared.Own {
 			nodes[d.metadata.Incarnation] = true
 		}
@@ -168,7 +179,7 @@ func (d *driver) checkSeeds(ctx context.Context) bool {
 		}
 		// An unresponsive address may belong to a node that shares this node's name and has not started
 		// yet.
-		if len(nodes) > 1 || nodes[d.metadata.Incarnation] && unresponsive > 0 {
+		if len(nodes) > 1 || (nodes[d.metadata.Incarnation] && unresponsive > 0) {
 			d.peers.observeConflicts(whileLeaderless, newConflict("config_mismatch", "seed %q resolves to several "+
 				"nodes, including %s: use %q, and set WithBootstrapQuorum to a majority of the minimum size",
 				shared.Seed, strings.Join(shared.Others, ", "), "dns:"+shared.Seed))
@@ -262,10 +273,12 @@ func (d *driver) catchUp(ctx context.Context, leader string) lifecycle.Event {
 	if !ok {
 		return nil
 	}
-	for start := time.Now(); d.metadata.Progress().Last < commit; wait.Sleep(ctx, maxVoterLag/100) {
+	start := time.Now()
+	for d.metadata.Progress().Last < commit {
 		if ctx.Err() != nil || time.Since(start) > maxVoterLag {
 			return lifecycle.CaughtUp{}
 		}
+		wait.Sleep(ctx, maxVoterLag/100)
 	}
 	return lifecycle.CaughtUp{OK: true}
 }

@@ -159,7 +159,9 @@ func (ps *peers) compareSeeds(other *Header) (found []Conflict) {
 func (ps *peers) compareClusters(other *Header) []Conflict {
 	own := ps.metadata.Cluster()
 	_, hasLeader := ps.metadata.Leader()
-	if !hasLeader || !other.HasLeader || own == 0 || other.Cluster == 0 || own == other.Cluster {
+	bothHaveLeaders := hasLeader && other.HasLeader
+	clustersDiffer := own != 0 && other.Cluster != 0 && own != other.Cluster
+	if !bothHaveLeaders || !clustersDiffer {
 		return nil
 	}
 	replaces := slices.Contains(ps.cfg.Process.Replaced.All(), other.Cluster) ||

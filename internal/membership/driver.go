@@ -91,7 +91,8 @@ func (d *driver) run(ctx context.Context, wake <-chan struct{}) error {
 		case <-time.After(interval):
 		case result := <-d.forced:
 			reply, err := d.round(ctx, lifecycle.ForceRecovery{})
-			if result <- cmp.Or(err, reply.Err); err != nil {
+			result <- cmp.Or(err, reply.Err)
+			if err != nil {
 				return err
 			}
 		}
@@ -113,7 +114,10 @@ func (d *driver) round(ctx context.Context, e lifecycle.Event) (reply lifecycle.
 		for _, a := range actions {
 			if r, ok := a.(lifecycle.Reply); ok {
 				reply = r
-			} else if e, err = d.perform(ctx, a); err != nil {
+				continue
+			}
+			e, err = d.perform(ctx, a)
+			if err != nil {
 				return reply, err
 			}
 		}
@@ -127,7 +131,8 @@ func (d *driver) step(events ...lifecycle.Event) (actions []lifecycle.Action, er
 	m := d.machine
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	before, now := *m.state, time.Now()
+	before := *m.state
+	now := time.Now()
 	for _, e := range events {
 		actions = m.state.Step(now, e)
 	}
@@ -171,7 +176,8 @@ func (d *driver) observe(next lifecycle.Event) lifecycle.Observed {
 	}
 	switch next.(type) {
 	case lifecycle.Polled, lifecycle.ConsentRequest:
-		o.LastLog, o.PendingChange = d.metadata.LastPosition(), d.metadata.PendingChange()
+		o.LastLog = d.metadata.LastPosition()
+		o.PendingChange = d.metadata.PendingChange()
 	}
 	servers := d.metadata.Servers()
 	for _, id := range servers.IDs() {

@@ -48,7 +48,9 @@ func (m *Member) ObserveDuplicateAddress() {
 	now := time.Now()
 	m.cfg.Process.duplicates.lastSeen.Store(&now)
 	m.cfg.Process.duplicates.addressReleased.Store(false)
-	if c := m.duplicateAddress(); m.cfg.Process.conflicts.add(c) {
+	c := m.duplicateAddress()
+	isNew := m.cfg.Process.conflicts.add(c)
+	if isNew {
 		m.cfg.Log.Warn(c.Text, "event", c.Name)
 	}
 }
@@ -78,13 +80,16 @@ func (m *Member) watchAddress(ctx context.Context) {
 	m.driver.addressChecked.Store(true)
 	wait.Notify(m.leaderChanged)
 	_, err := netip.ParseAddrPort(m.cfg.Address)
-	isHostName, duplicates := err != nil, &m.cfg.Process.duplicates
+	isHostName := err != nil
+	duplicates := &m.cfg.Process.duplicates
 	for m.cfg.HasSeeds && (isHostName || duplicates.seenWithin(conflictTTL)) {
-		isUrgent, interval := m.policy.BootstrapQuorum == 1 || duplicates.seenWithin(conflictTTL), addressCheckInterval
+		isUrgent := m.policy.BootstrapQuorum == 1 || duplicates.seenWithin(conflictTTL)
+		interval := addressCheckInterval
 		if isUrgent {
 			interval = leaderTickInterval // a duplicate delays its bootstrap only briefly
 		}
-		if wait.Sleep(ctx, interval); ctx.Err() != nil {
+		wait.Sleep(ctx, interval)
+		if ctx.Err() != nil {
 			return
 		}
 		if !w.isSeed(ctx) {
@@ -104,7 +109,9 @@ func (w *addressWatcher) isSeed(ctx context.Context) bool {
 func (w *addressWatcher) mayResolveElsewhere(ctx context.Context) bool {
 	ips := w.cfg.Seeds.Resolve(ctx, w.cfg.Address)
 	if len(ips) > 0 && !slices.Equal(ips, w.ips) {
-		w.ips, w.lastResponder, w.isDuplicate = ips, 0, false
+		w.ips = ips
+		w.lastResponder = 0
+		w.isDuplicate = false
 	}
 	return len(ips) > 0 && w.lastResponder != w.metadata.Incarnation
 }
@@ -120,9 +127,12 @@ func (w *addressWatcher) check(ctx context.Context) {
 	other, err := w.cfg.Pool.IdentifyAt(dialCtx, w.cfg.Address)
 	isOther := err == nil && other != w.metadata.Incarnation && w.isSeed(ctx) && !w.resolvesToSeveral(ctx)
 	isTaken := err == nil && w.detectDuplicate(dialCtx, other) && isOther
-	if ctx.Err() == nil && w.cfg.Process.duplicates.addressTaken.Swap(isTaken) != isTaken {
-		w.cfg.Process.duplicates.addressReleased.Store(!isTaken)
-		wait.Notify(w.leaderChanged)
+	if ctx.Err() == nil {
+		wasTaken := w.cfg.Process.duplicates.addressTaken.Swap(isTaken)
+		if wasTaken != isTaken {
+			w.cfg.Process.duplicates.addressReleased.Store(!isTaken)
+			wait.Notify(w.leaderChanged)
+		}
 	}
 	if l := w.leadership(); l != nil && isOther {
 		transferCtx, cancel := context.WithTimeout(ctx, rpcTimeout)
@@ -149,14 +159,15 @@ func (w *addressWatcher) resolvesToSeveral(ctx context.Context) bool {
 func (w *addressWatcher) detectDuplicate(ctx context.Context, other transport.Incarnation) bool {
 	switch {
 	case other == w.metadata.Incarnation:
-		w.lastResponder, w.isDuplicate = other, false
-	case other != w.lastResponder || w.isDuplicate && w.metadata.Cluster() != 0:
+		w.lastResponder = other
+		w.isDuplicate = false
+	case other != w.lastResponder || (w.isDuplicate && w.metadata.Cluster() != 0):
 		name, err := w.cfg.Pool.NameAt(ctx, w.cfg.Address, other)
 		if err != nil {
 			return other == w.lastResponder
 		}
-		w.lastResponder, w.isDuplicate = other, name == w.metadata.Name || w.policy.BootstrapQuorum == 1 &&
-			w.isSeed(ctx)
+		w.lastResponder = other
+		w.isDuplicate = name == w.metadata.Name || (w.policy.BootstrapQuorum == 1 && w.isSeed(ctx))
 	}
 	if w.isDuplicate {
 		w.ObserveDuplicateAddress()

@@ -67,14 +67,16 @@ func (s server) join(ctx context.Context, q *JoinRequest, r *JoinResponse) error
 	err := s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
 		return l.admit(ctx, &q.Header, func(aliases []transport.NodeID) error { return l.handleJoin(ctx, q, aliases) })
 	})
-	r.IsLeader, r.Leader = s.metadata.IsLeader(), leaderID(s.metadata)
+	r.IsLeader = s.metadata.IsLeader()
+	r.Leader = leaderID(s.metadata)
 	return s.announceChange(err)
 }
 
 func (s server) promote(ctx context.Context, q *PromoteRequest, r *PromoteResponse) error {
 	err := s.asLeader(ctx, func(ctx context.Context, l *leadership) error {
 		id := q.id()
-		if l.IsMember(id) && !l.isVoter(id) && !l.mayPromote(&q.Header) && !l.hasPreviousIncarnation(&q.Header) {
+		isNonVoter := l.IsMember(id) && !l.isVoter(id)
+		if isNonVoter && !l.mayPromote(&q.Header) && !l.hasPreviousIncarnation(&q.Header) {
 			return errVotersFull // in a large cluster, most requests return here, without taking the lock
 		}
 		return l.admit(ctx, &q.Header, func(aliases []transport.NodeID) error {
@@ -105,7 +107,8 @@ func (s server) checkRole(ctx context.Context, q *CheckRoleRequest, _ *Ack) erro
 
 func (s server) recovery(ctx context.Context, q *RecoverRequest, r *RecoverResponse) error {
 	from := s.driver.peerOf(&q.Header)
-	from.LastLog, from.NextIncarnation = q.LastLog, q.NextIncarnation
+	from.LastLog = q.LastLog
+	from.NextIncarnation = q.NextIncarnation
 	reply, err := s.driver.round(ctx,
 		lifecycle.ConsentRequest{From: from, Mode: q.Mode, LeaderReachable: s.detector.HasLeader(ctx)})
 	r.NextIncarnation = reply.Reserved
@@ -131,8 +134,10 @@ func (s server) timestamp(_ context.Context, q *TimestampRequest, r *TimestampRe
 		err = errNotMember
 	}
 	progress := s.group.Progress()
-	r.Term, r.CommitIndex = progress.Term, progress.Committed
-	r.IsLeader, r.Time = s.group.IsLeader(), s.group.Clock().Now()
+	r.Term = progress.Term
+	r.CommitIndex = progress.Committed
+	r.IsLeader = s.group.IsLeader()
+	r.Time = s.group.Clock().Now()
 	return err
 }
 

@@ -226,7 +226,8 @@ func (l *leadership) transferLeadership(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if replaced, _ := l.replaceVoter(ctx, l.metadata.ID()); replaced { // on error, there is no successor yet
+		replaced, _ := l.replaceVoter(ctx, l.metadata.ID()) // on error, there is no successor yet
+		if replaced {
 			successors = l.successors(ctx)
 		}
 		release()

@@ -76,7 +76,8 @@ func (d *driver) updateLostQuorum() {
 	if previous != nil {
 		l.Since = previous.Since
 	}
-	if d.lostQuorum.Store(l); previous == nil {
+	d.lostQuorum.Store(l)
+	if previous == nil {
 		if d.cfg.Changed != nil {
 			d.cfg.Changed()
 		}
@@ -87,7 +88,8 @@ func (d *driver) updateLostQuorum() {
 
 // clearLostQuorum records that the cluster has a leader.
 func (d *driver) clearLostQuorum() {
-	if previous := d.lostQuorum.Swap(nil); previous != nil {
+	previous := d.lostQuorum.Swap(nil)
+	if previous != nil {
 		d.cfg.Log.Info("quorum restored", "event", "quorum_restored", "duration",
 			time.Since(previous.Since))
 	}

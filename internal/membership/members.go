@@ -37,7 +37,8 @@ var (
 // Senders retry without limit, so their requests must not pile up at the lock, which the removal of dead members
 // also needs. The probes that can time out therefore run first, and each sender gets one request at a time.
 func (l *leadership) admit(ctx context.Context, q *Header, change func(aliases []transport.NodeID) error) error {
-	if _, pending := l.admitting.LoadOrStore(q.id(), nil); pending {
+	_, pending := l.admitting.LoadOrStore(q.id(), nil)
+	if pending {
 		return errPending
 	}
 	defer l.admitting.Delete(q.id())
@@ -132,7 +133,8 @@ func (l *leadership) aliasesOf(ctx context.Context, q *Header) (aliases []transp
 	var probes panics.Group
 	for _, id := range l.metadata.Servers().IDs() {
 		addr, i, err := id.Split()
-		if err != nil || addr == q.Name || id == l.metadata.ID() || l.isConnected(addr, i) {
+		hasOtherName := err == nil && addr != q.Name
+		if !hasOtherName || id == l.metadata.ID() || l.isConnected(addr, i) {
 			continue
 		}
 		probes.Go(func() {
@@ -273,7 +275,8 @@ func (l *leadership) handleDemote(ctx context.Context, id transport.NodeID) erro
 	enough := l.countVotersExcept(id) >= l.cfg.MaxVoters // the sender may have promoted a successor while it led
 	if !enough {
 		var err error
-		if enough, err = l.replaceVoter(ctx, id); err != nil {
+		enough, err = l.replaceVoter(ctx, id)
+		if err != nil {
 			return err
 		}
 	}

@@ -115,7 +115,8 @@ func callAll[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.
 // acceptResponse records the sender of a response and merges the state gossiped in its header. It returns an error if
 // the sender is configured for a different cluster.
 func (ps *peers) acceptResponse(addr string, from rpc.Sender, r *ResponseHeader) error {
-	r.Name, r.Incarnation = from.Addr, from.Incarnation
+	r.Name = from.Addr
+	r.Incarnation = from.Incarnation
 	if !ps.sameDeployment(&r.Header) {
 		ps.observeForeignNode(&r.Header)
 		return &foreignNodeError{addr, r.id(), r.Seeds}

@@ -36,7 +36,8 @@ func (ps *peers) poll(ctx context.Context, addrs []string) pollResult {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	p := pollResult{make(map[string]StatusResponse), make(map[string]error)}
-	elapsed, arrived := ps.metadata.Clock().Source.Elapsed, make(map[string]time.Duration)
+	elapsed := ps.metadata.Clock().Source.Elapsed
+	arrived := make(map[string]time.Duration)
 	var mu sync.Mutex
 	var wg panics.Group
 	for _, addr := range slices.Compact(slices.Sorted(slices.Values(addrs))) {
@@ -48,7 +49,8 @@ func (ps *peers) poll(ctx context.Context, addrs []string) pollResult {
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {
-				p.responses[addr], arrived[addr] = r, elapsed()
+				p.responses[addr] = r
+				arrived[addr] = elapsed()
 			} else {
 				p.errors[addr] = err
 			}
@@ -57,7 +59,8 @@ func (ps *peers) poll(ctx context.Context, addrs []string) pollResult {
 	wg.Wait()
 	for _, r := range p.responses { // a member may have responded only under an alias
 		if _, ok := p.responses[r.Name]; !ok && ps.isMemberName(r.Name) {
-			p.responses[r.Name], arrived[r.Name] = r, elapsed()
+			p.responses[r.Name] = r
+			arrived[r.Name] = elapsed()
 		}
 	}
 	for addr, r := range p.responses {

@@ -44,7 +44,8 @@ func (s *ClusterSet) addUnlessDone(ctx context.Context, ids []transport.ClusterI
 	}
 	for _, id := range ids {
 		if !slices.Contains(s.ids, id) {
-			s.ids, added = append(slices.Clip(s.ids[max(0, len(s.ids)+1-maxClusters):]), id), true
+			s.ids = append(slices.Clip(s.ids[max(0, len(s.ids)+1-maxClusters):]), id)
+			added = true
 		}
 	}
 	return added

@@ -22,15 +22,17 @@ func (m *Member) Start() error {
 func (m *Member) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	tasks := panics.Group{Fail: m.cfg.Fail}
-	defer func() { cancel(); tasks.Wait() }()
+	defer tasks.Wait()
+	defer cancel()
 	tasks.Go(func() { m.detector.Run(ctx) })
 	tasks.Go(func() { m.watchAddress(ctx) })
 	tasks.Go(func() { m.refreshSeeds(ctx) })
 	tasks.Go(func() { m.Operator.Run(ctx) })
-	if err := m.driver.run(ctx, m.leaderChanged); ctx.Err() == nil {
-		return err
+	err := m.driver.run(ctx, m.leaderChanged)
+	if ctx.Err() != nil {
+		return nil
 	}
-	return nil
+	return err
 }
 
 // State returns the name of this node's state, or "" if it is active.
@@ -65,7 +67,7 @@ func (m *Member) CheckRole(ctx context.Context) error {
 	switch {
 	case voter && !m.driver.mustCheckRole.Load():
 		return nil
-	case !member || !voter && !m.status().VotersFull:
+	case !member || (!voter && !m.status().VotersFull):
 		return errNotPromoted
 	case !known:
 		return errors.New("leader is unknown")

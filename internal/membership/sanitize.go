@@ -23,7 +23,8 @@ func (h *ResponseHeader) sanitize() error {
 }
 
 func (r *StatusResponse) sanitize() error {
-	r.ReleaseVersion, r.Zone = transport.Sanitize(r.ReleaseVersion), transport.Sanitize(r.Zone)
+	r.ReleaseVersion = transport.Sanitize(r.ReleaseVersion)
+	r.Zone = transport.Sanitize(r.Zone)
 	return cmp.Or(checkTime(r.Time), r.ResponseHeader.sanitize())
 }
 

@@ -35,8 +35,8 @@ func (s *Settings) policyFor(seeds []string, quorum int) lifecycle.Policy {
 // because no other node is restarted after it dies. claimsSeed is the node's own claim to be a seed, and seeds is its
 // seed list. The claim is trusted if both nodes list the same seeds, because only the node knows all its addresses.
 func (n *local) mayVote(name string, claimsSeed bool, seeds []string) bool {
-	return n.policy.AnyMayVote || slices.Contains(n.cfg.Seeds.Known(), name) || claimsSeed &&
-		slices.Equal(seeds, n.seedNames())
+	return n.policy.AnyMayVote || slices.Contains(n.cfg.Seeds.Known(), name) ||
+		(claimsSeed && slices.Equal(seeds, n.seedNames()))
 }
 
 func (n *local) selfMayVote() bool {
@@ -49,8 +49,9 @@ func (n *local) seedNames() []string { return n.cfg.Seeds.Names() }
 // refreshSeeds periodically resolves dynamic seeds, even while there is a leader. When the leader is lost,
 // this node must already know which voters still exist.
 func (n *local) refreshSeeds(ctx context.Context) {
-	for ; n.policy.Dynamic && ctx.Err() == nil; wait.Sleep(ctx, lookupInterval) {
+	for n.policy.Dynamic && ctx.Err() == nil {
 		n.cfg.Seeds.Addresses(ctx, lookupInterval)
+		wait.Sleep(ctx, lookupInterval)
 	}
 }
 
@@ -60,6 +61,9 @@ func (n *local) refreshSeeds(ctx context.Context) {
 func (n *local) sameDeployment(other *Header) bool {
 	own := n.metadata.Cluster()
 	isMember := own != 0 && own == other.Cluster
-	return n.cfg.HasClusterName || isMember || other.NoSeeds || !n.cfg.HasSeeds ||
-		quorum.SameDeployment(other.Seeds, n.seedNames())
+	eitherLacksSeeds := other.NoSeeds || !n.cfg.HasSeeds
+	if n.cfg.HasClusterName || isMember || eitherLacksSeeds {
+		return true
+	}
+	return quorum.SameDeployment(other.Seeds, n.seedNames())
 }

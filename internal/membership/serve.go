@@ -63,7 +63,8 @@ func (m *Member) Serve(in *rpc.Incoming, mayBlock bool) bool {
 // serve serves a request from another node.
 func (m *Member) serve(from rpc.Sender, c rpc.Call) error {
 	q := c.Request.(request)
-	q.header().Name, q.header().Incarnation = from.Addr, from.Incarnation
+	q.header().Name = from.Addr
+	q.header().Incarnation = from.Incarnation
 	g := m.detector.Replica(q.group())
 	if g == nil {
 		return fmt.Errorf("%s has no group %d", m.metadata.Name, q.group())

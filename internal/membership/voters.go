@@ -96,11 +96,15 @@ func (l *leadership) reportedMembers() (all []quorum.Member) {
 	for _, id := range servers.IDs() {
 		row := table.Row(id)
 		m := quorum.Member{ID: id, IsVoter: servers.IsVoter(id), Zone: row.Zone, LastIndex: row.Index}
-		if r := cmp.Or(row.Report, new(health.Report)); id == l.metadata.ID() {
-			m.IsLeader, m.MayVote, m.Available = true, l.selfMayVote(), true
+		if id == l.metadata.ID() {
+			m.IsLeader = true
+			m.MayVote = l.selfMayVote()
+			m.Available = true
 		} else {
+			r := cmp.Or(row.Report, new(health.Report))
+			isInService := row.Report != nil && row.Error == "" && !r.Stopping
 			m.MayVote = l.mayVote(id.Name(), r.InSeeds, r.Seeds)
-			m.Available = row.Report != nil && row.Error == "" && !r.Stopping && (m.IsVoter || r.CaughtUp)
+			m.Available = isInService && (m.IsVoter || r.CaughtUp)
 			m.Dead = row.IsDown()
 		}
 		all = append(all, m)
@@ -130,10 +134,14 @@ func (l *leadership) polledMembers(ctx context.Context, requester, leaving trans
 		r, responded := responses[m.ID]
 		switch {
 		case m.ID == leaving:
-			m.IsVoter, m.Available = false, false
+			m.IsVoter = false
+			m.Available = false
 		case !m.IsVoter:
-			m.Available = responded && !r.Leaving && !r.LeaderIneligible && (r.CaughtUp || m.ID == requester)
-			m.MayVote, m.Zone, m.LastIndex = l.mayVote(r.Name, r.IsSeed, r.Seeds), r.Zone, r.LastIndex
+			isInService := responded && !r.Leaving && !r.LeaderIneligible
+			m.Available = isInService && (r.CaughtUp || m.ID == requester)
+			m.MayVote = l.mayVote(r.Name, r.IsSeed, r.Seeds)
+			m.Zone = r.Zone
+			m.LastIndex = r.LastIndex
 		}
 	}
 	return all
@@ -278,7 +286,8 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender transport.NodeI
 	if err != nil {
 		return err
 	}
-	members, policy := l.reportedMembers(), l.policy.Voters
+	members := l.reportedMembers()
+	policy := l.policy.Voters
 	release()
 	var others []*quorum.Member
 	reason := errVoterNotReplaced
@@ -287,13 +296,15 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender transport.NodeI
 		case m.ID == sender:
 			// The sender has caught up, whatever its last report says. If it has not reported yet, assume
 			// that it may vote.
-			m.Available, m.MayVote = true, m.MayVote || l.health.Table().Row(m.ID).Report == nil
+			m.Available = true
+			m.MayVote = m.MayVote || l.health.Table().Row(m.ID).Report == nil
 			if awaitsListing && !m.MayVote {
 				m.MayVote = true
 				reason = errNotListed
 			}
 		case m.IsVoter && !m.IsLeader:
-			m.Dead, others = true, append(others, m)
+			m.Dead = true
+			others = append(others, m)
 		}
 	}
 	if !policy.Replaces(members, sender) {

@@ -129,7 +129,8 @@ func (a *assignment) spreadOverZones() bool {
 			for _, nodes := range a.replicas {
 				b.replicas = append(b.replicas, slices.Clone(nodes))
 			}
-			for b.replace(p, from, to); b.rebalance(0) || b.rebalance(m.gain-1); {
+			b.replace(p, from, to)
+			for b.rebalance(0) || b.rebalance(m.gain-1) {
 			}
 			if slices.Max(b.replicaCounts)-slices.Min(b.replicaCounts) < 2 && b.zonePairs() < a.zonePairs() {
 				*a = b
@@ -203,8 +204,8 @@ func (a *assignment) rebalance(maxLoss int) bool {
 func (a *assignment) bestPartitionToMove(from, to int) int {
 	best := -1
 	for p, replicas := range a.replicas {
-		if slices.Contains(replicas, from) && !slices.Contains(replicas, to) &&
-			(best < 0 || a.zoneGain(p, from, to) > a.zoneGain(best, from, to)) {
+		canMove := slices.Contains(replicas, from) && !slices.Contains(replicas, to)
+		if canMove && (best < 0 || a.zoneGain(p, from, to) > a.zoneGain(best, from, to)) {
 			best = p
 		}
 	}

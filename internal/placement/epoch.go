@@ -96,11 +96,13 @@ func (r Row) Inherit(successors map[ProcessID]ProcessID) (voters []ProcessID, co
 	var remaining []ProcessID
 	for _, v := range r.Voters {
 		if successor, ok := successors[v]; ok && !slices.Contains(r.Voters, successor) {
-			v, remaining = successor, append(remaining, successor)
+			v = successor
+			remaining = append(remaining, successor)
 		}
 		voters = append(voters, v)
 	}
-	if complete = Survives(voters, remaining); complete || len(remaining) == 0 {
+	complete = Survives(voters, remaining)
+	if complete || len(remaining) == 0 {
 		return voters, complete
 	}
 	return remaining[:1], false

@@ -54,7 +54,8 @@ func (m *Memory) Fit(held [][]ProcessID, members []Member, factor int) [][]Proce
 // extend adds acceptable nodes to partition p until it has count replicas.
 func (f *plan) extend(p, count int, nodes []ProcessID, accept func(node ProcessID) bool) {
 	for _, n := range nodes {
-		if len(f.replicas[p]) < count && !f.settled[p] && !slices.Contains(f.replicas[p], n) && accept(n) {
+		needsReplica := len(f.replicas[p]) < count && !f.settled[p]
+		if needsReplica && !slices.Contains(f.replicas[p], n) && accept(n) {
 			f.replicas[p] = append(f.replicas[p], n)
 		}
 	}
@@ -89,7 +90,8 @@ func (f *plan) placeLastReplica(last int, staying []ProcessID) bool {
 	f.replicas[last] = []ProcessID{node}
 	for p, nodes := range f.replicas {
 		if i := slices.Index(nodes, node); i >= 0 && len(nodes) > 1 && f.freePinned(node) < 0 {
-			f.replicas[p], f.settled[p] = slices.Delete(nodes, i, i+1), true
+			f.replicas[p] = slices.Delete(nodes, i, i+1)
+			f.settled[p] = true
 		}
 	}
 	return true
@@ -100,13 +102,15 @@ func (f *plan) placeLastReplica(last int, staying []ProcessID) bool {
 func (f *plan) move(want [][]ProcessID) [][]ProcessID {
 	moved := make([][]ProcessID, len(want))
 	for p := range want {
-		if moved[p] = slices.Clone(f.replicas[p]); len(moved[p]) == 0 {
+		moved[p] = slices.Clone(f.replicas[p])
+		if len(moved[p]) == 0 {
 			moved[p] = want[p]
 		}
 		for _, to := range want[p] {
 			from := slices.IndexFunc(moved[p], func(n ProcessID) bool { return !slices.Contains(want[p], n) })
 			if from >= 0 && !slices.Contains(moved[p], to) && f.fitsWithoutEviction(p, to) {
-				moved[p][from], f.replicas[p] = to, append(f.replicas[p], to)
+				moved[p][from] = to
+				f.replicas[p] = append(f.replicas[p], to)
 			}
 		}
 	}

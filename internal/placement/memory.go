@@ -158,11 +158,13 @@ func (m *Memory) CanGrow(replicas [][]ProcessID, partition int, limit int64) boo
 // after all replicas enforce the lower limit, so a change may take two calls.
 func (m *Memory) Limits(replicas [][]ProcessID) []int64 {
 	var limits, reserved []int64
-	needsUpdate, anyFull := false, false
+	needsUpdate := false
+	anyFull := false
 	for p, u := range m.usage {
-		limits, reserved = append(limits, u.Limit), append(reserved, max(u.Limit, u.Enforced, 1))
+		limits = append(limits, u.Limit)
+		reserved = append(reserved, max(u.Limit, u.Enforced, 1))
 		anyFull = anyFull || u.IsFull()
-		needsUpdate = needsUpdate || u.Limit > m.ceiling(p) || u.Limit < m.guaranteed[p] && !m.isReplicated(p)
+		needsUpdate = needsUpdate || u.Limit > m.ceiling(p) || (u.Limit < m.guaranteed[p] && !m.isReplicated(p))
 	}
 	for node := range m.capacity {
 		needsUpdate = needsUpdate || m.free(replicas, node, func(p int) int64 { return limits[p] }) < 0
@@ -172,7 +174,7 @@ func (m *Memory) Limits(replicas [][]ProcessID) []int64 {
 	}
 	fair := m.fairLimits(replicas)
 	for p, u := range m.usage {
-		needsUpdate = needsUpdate || u.IsFull() && fair[p] >= m.Next(p, u.Limit)
+		needsUpdate = needsUpdate || (u.IsFull() && fair[p] >= m.Next(p, u.Limit))
 	}
 	if needsUpdate {
 		isOverfull := func(n ProcessID) bool {

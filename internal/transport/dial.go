@@ -45,7 +45,8 @@ func (p *Port) connect(ctx context.Context, addr string, info ConnInfo) (*conn, 
 		return nil, info, net.ErrClosed
 	}
 	err = p.dialHandshake(ctx, c, addr, &info)
-	if p.recordHandshake(addr, err); err != nil {
+	p.recordHandshake(addr, err)
+	if err != nil {
 		_ = c.Close()
 		return nil, info, err
 	}
@@ -82,7 +83,8 @@ func (p *Port) dialHandshake(ctx context.Context, c *conn, addr string, info *Co
 		return &RejectedError{Addr: addr, Reason: r.status, cluster: clusterName}
 	}
 	p.pending.markKnown(c.RemoteAddr())
-	info.Version, info.Peer = r.version, r.incarnation
+	info.Version = r.version
+	info.Peer = r.incarnation
 	return c.SetDeadline(time.Time{})
 }
 
@@ -91,11 +93,13 @@ func (p *Port) dialHandshake(ctx context.Context, c *conn, addr string, info *Co
 func exchange(c *conn, pre preamble) (r reply, clusterName string, err error) {
 	// If the write fails because the remote node rejected our certificate, the read returns the reason.
 	_, _ = c.Write(pre.encode())
-	if r, err = readReply(c); err != nil || r.status != WrongClusterName {
+	r, err = readReply(c)
+	if err != nil || r.status != WrongClusterName {
 		return r, "", err
 	}
 	b := make([]byte, MaxClusterName)
-	if _, err = io.ReadFull(c, b); err == nil {
+	_, err = io.ReadFull(c, b)
+	if err == nil {
 		clusterName, err = parseClusterName(b)
 	}
 	return r, clusterName, err

@@ -53,11 +53,12 @@ func (p *Port) recordHandshake(addr string, err error) {
 		text = fmt.Sprintf("belongs to cluster %q, not %q: give each cluster its own addresses, "+
 			"or correct WithMembers or WithClusterName", rejected.cluster, p.clusterMismatches.localName)
 	}
-	f, now := &p.failures, time.Now()
+	f := &p.failures
+	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	maps.DeleteFunc(f.byAddr, func(a string, old handshakeFailure) bool {
-		return a == addr && text == "" || now.Sub(old.last) > failureTTL
+		return (a == addr && text == "") || now.Sub(old.last) > failureTTL
 	})
 	if old, known := f.byAddr[addr]; known {
 		f.byAddr[addr] = handshakeFailure{text, old.first, now}

@@ -57,7 +57,8 @@ func (r ResolvingNetwork) Dial(ctx context.Context, addr string) (nc net.Conn, e
 		return r.Network.Dial(ctx, addr) // a test network may resolve the name itself
 	}
 	for _, ip := range ips {
-		if nc, err = r.Network.Dial(ctx, net.JoinHostPort(ip.String(), port)); err == nil {
+		nc, err = r.Network.Dial(ctx, net.JoinHostPort(ip.String(), port))
+		if err == nil {
 			return nc, nil
 		}
 	}

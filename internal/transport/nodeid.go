@@ -115,7 +115,8 @@ const MaxAddress = 300
 // CheckAddress returns an error if addr is not a valid node address. An address becomes part of node IDs and
 // of the process IDs of package placement, so it must not contain their separators, / and #.
 func CheckAddress(addr string) error {
-	if addr == "" || len(addr) > MaxAddress || !isVisible(addr) || strings.ContainsAny(addr, "/#") {
+	hasValidLength := addr != "" && len(addr) <= MaxAddress
+	if !hasValidLength || !isVisible(addr) || strings.ContainsAny(addr, "/#") {
 		return fmt.Errorf("invalid node address %.*q", MaxAddress, addr)
 	}
 	return nil

@@ -137,7 +137,8 @@ func (q *pendingHandshakes) victim() (victim *handshake) {
 			n = 0
 		}
 		if n > highest {
-			victim, highest = h, n
+			victim = h
+			highest = n
 		}
 	}
 	return victim
@@ -161,7 +162,8 @@ func (q *pendingHandshakes) finish(h *handshake) bool {
 func (q *pendingHandshakes) remove(h *handshake) {
 	q.queue.Remove(h.element)
 	h.removed = true
-	if q.perSource[h.source]--; q.perSource[h.source] == 0 {
+	q.perSource[h.source]--
+	if q.perSource[h.source] == 0 {
 		delete(q.perSource, h.source)
 	}
 }

@@ -143,7 +143,8 @@ func (p *Port) add(c *conn) bool {
 func (p *Port) untrack(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if delete(p.conns, c); c.accepted {
+	delete(p.conns, c)
+	if c.accepted {
 		p.inbound--
 	}
 }

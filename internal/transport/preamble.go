@@ -102,7 +102,9 @@ type preamble struct {
 func (p preamble) encode() []byte {
 	b := make([]byte, preambleSize)
 	copy(b, preambleMagic)
-	b[8], b[9], b[10] = p.lowest, p.highest, byte(p.purpose)
+	b[8] = p.lowest
+	b[9] = p.highest
+	b[10] = byte(p.purpose)
 	binary.BigEndian.PutUint64(b[12:], uint64(p.origin))
 	copy(b[nameOffset:], padClusterName(p.clusterName))
 	return addChecksum(b)
@@ -158,7 +160,10 @@ type reply struct {
 func (r reply) encode() []byte {
 	b := make([]byte, replySize)
 	copy(b, replyMagic)
-	b[4], b[5], b[6], b[7] = r.version, byte(r.status), r.lowest, r.highest
+	b[4] = r.version
+	b[5] = byte(r.status)
+	b[6] = r.lowest
+	b[7] = r.highest
 	binary.BigEndian.PutUint64(b[8:], uint64(r.incarnation))
 	return addChecksum(b)
 }

@@ -64,7 +64,8 @@ func (r *rejectionLog) add(address string, err error) {
 	defer r.mu.Unlock()
 	now := time.Now()
 	r.count++
-	r.latest, r.latestAt = err, now
+	r.latest = err
+	r.latestAt = now
 	maps.DeleteFunc(r.warned, func(_ string, at time.Time) bool { return now.Sub(at) >= warningInterval })
 	if _, ok := r.warned[address]; ok || len(r.warned) >= maxTrackedAddrs {
 		return

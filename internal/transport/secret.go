@@ -51,7 +51,8 @@ func newSecret(rounds int, secrets []string) (*TLS, error) {
 		return nil, err
 	}
 	issuer := &x509.Certificate{Subject: pkix.Name{CommonName: "imdgo process"}, IsCA: true}
-	trusted, chain := x509.NewCertPool(), [][]byte{nil} // chain[0] is reserved for the leaf
+	trusted := x509.NewCertPool()
+	chain := [][]byte{nil} // chain[0] is reserved for the leaf
 	for _, secret := range secrets {
 		caKey, err := secretKey(rounds, strings.TrimSpace(secret)) // secret files usually end in a newline
 		if err != nil {
@@ -102,7 +103,8 @@ func (t *TLS) Clone() *TLS {
 // secretKey derives the CA key from a secret. Its errors do not quote the secret, because they may be
 // logged.
 func secretKey(rounds int, secret string) (ed25519.PrivateKey, error) {
-	length, distinct := utf8.RuneCountInString(secret), make(map[rune]bool)
+	length := utf8.RuneCountInString(secret)
+	distinct := make(map[rune]bool)
 	for _, r := range secret {
 		distinct[r] = true
 	}
@@ -129,8 +131,10 @@ func newKey() (ed25519.PrivateKey, error) {
 // valid from 1970 to 9999, so a wrong clock cannot lock a node out.
 func sign(c *x509.Certificate, key ed25519.PrivateKey, parent *x509.Certificate, parentKey ed25519.PrivateKey) (
 	*x509.Certificate, error) {
-	c.SerialNumber, c.BasicConstraintsValid = big.NewInt(1), true
-	c.NotBefore, c.NotAfter = time.Unix(0, 0), time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
+	c.SerialNumber = big.NewInt(1)
+	c.BasicConstraintsValid = true
+	c.NotBefore = time.Unix(0, 0)
+	c.NotAfter = time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 	c.KeyUsage = x509.KeyUsageDigitalSignature
 	if c.IsCA {
 		c.KeyUsage = x509.KeyUsageCertSign

@@ -46,8 +46,10 @@ func NewTLS(c *tls.Config) (*TLS, error) {
 	}
 	t := &TLS{ServerName: hostOf, client: c.Clone()}
 	t.server = t.forServer(c, nil)
-	t.client.MinVersion, t.client.MaxVersion = tls.VersionTLS13, tls.VersionTLS13
-	t.client.RootCAs, t.client.ClientSessionCache = cmp.Or(c.RootCAs, c.ClientCAs), nil
+	t.client.MinVersion = tls.VersionTLS13
+	t.client.MaxVersion = tls.VersionTLS13
+	t.client.RootCAs = cmp.Or(c.RootCAs, c.ClientCAs)
+	t.client.ClientSessionCache = nil
 	t.skipNameCheck = !t.client.RootCAs.Equal(t.server.ClientCAs)
 	if c.GetClientCertificate == nil {
 		// By default, crypto/tls sends no certificate if the server does not know its CA, and the server
@@ -75,11 +77,14 @@ func NewTLS(c *tls.Config) (*TLS, error) {
 // defaultCAs.
 func (t *TLS) forServer(c *tls.Config, defaultCAs *x509.CertPool) *tls.Config {
 	c = c.Clone()
-	c.MinVersion, c.MaxVersion = tls.VersionTLS13, tls.VersionTLS13
-	c.ClientAuth, c.ClientCAs = tls.RequireAndVerifyClientCert, cmp.Or(c.ClientCAs, c.RootCAs, defaultCAs)
+	c.MinVersion = tls.VersionTLS13
+	c.MaxVersion = tls.VersionTLS13
+	c.ClientAuth = tls.RequireAndVerifyClientCert
+	c.ClientCAs = cmp.Or(c.ClientCAs, c.RootCAs, defaultCAs)
 	c.SessionTicketsDisabled = true // a resumed session would skip verification against the current CAs
-	if get, fixed := c.GetCertificate, c.Certificates; get != nil && len(fixed) > 0 {
+	if get := c.GetCertificate; get != nil && len(c.Certificates) > 0 {
 		// If both are set, crypto/tls skips GetCertificate for clients that dial an IP address.
+		fixed := c.Certificates
 		c.Certificates = nil
 		c.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			certificate, err := get(hello)
@@ -109,7 +114,8 @@ func (t *TLS) recordExpiry(c *tls.Certificate) {
 	leaf := c.Leaf
 	if leaf == nil {
 		var err error
-		if leaf, err = x509.ParseCertificate(c.Certificate[0]); err != nil {
+		leaf, err = x509.ParseCertificate(c.Certificate[0])
+		if err != nil {
 			return // the handshake will fail, and the remote node reports why
 		}
 	}

@@ -76,16 +76,19 @@ func (b *Tracker) setLocked(metadata *group.Replica, id transport.NodeID, n budg
 		b.nodes = make(map[transport.NodeID]budget)
 	}
 	b.nodes[id] = n
-	settled, committedLimit := metadata.IsLimitSettled(), metadata.State().Budget()
+	settled := metadata.IsLimitSettled()
+	committedLimit := metadata.State().Budget()
 	all := b.sorted(metadata.Servers(), committedLimit)
 	if len(all) == 0 {
 		return nil
 	}
 	limit := committedLimit
-	limit.Member, limit.Bytes = all[0].Member, all[0].Bytes
+	limit.Member = all[0].Member
+	limit.Bytes = all[0].Bytes
 	// Do not propose an unchanged limit. On a busy leader, a proposal would then always be in flight, and the
 	// limits of the partitions cannot be raised while it is.
-	if limit = metadata.Budget().Restrict(limit); !settled || limit != committedLimit {
+	limit = metadata.Budget().Restrict(limit)
+	if !settled || limit != committedLimit {
 		metadata.ProposeLimit(limit)
 	}
 	return all
@@ -126,12 +129,16 @@ func (b *Tracker) Reconcile(metadata *group.Replica, log hclog.Logger) {
 	maxWrite := func(b command.Budget) int {
 		return memory.MaxOperationFor(int64(fraction * float64(min(b.Bytes, 1<<50))))
 	}
-	node, maxWriteWithNode, maxWriteWithoutNode := all[0].Member, maxWrite(all[0]), maxWrite(all[1])
+	node := all[0].Member
+	maxWriteWithNode := maxWrite(all[0])
+	maxWriteWithoutNode := maxWrite(all[1])
 	switch {
 	case 10*maxWriteWithNode >= 9*maxWriteWithoutNode:
-		b.lastWarnedNode, b.smallNode = "", ""
+		b.lastWarnedNode = ""
+		b.smallNode = ""
 	case b.smallNode != node:
-		b.smallNode, b.smallSince = node, time.Now()
+		b.smallNode = node
+		b.smallSince = time.Now()
 	case b.lastWarnedNode != node && time.Since(b.smallSince) >= smallBudgetGrace:
 		b.lastWarnedNode = node
 		log.Warn("small memory budget limits the cluster's maximum write size",
@@ -157,7 +164,8 @@ func (b *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id t
 	defer cancel()
 	proposed := false
 	for {
-		settled, account := metadata.IsLimitSettled(), metadata.State().Account() // a larger limit may be in flight
+		settled := metadata.IsLimitSettled() // a larger limit may be in flight
+		account := metadata.State().Account()
 		switch {
 		case account.BudgetMember == "": // wait until this leader's first batch sets a limit
 		case account.Pinned > bytes:

@@ -61,7 +61,9 @@ func New(metadata *group.Replica, peers Peers, now func() time.Time, log hclog.L
 // PrepareLeadership starts or corrects the clock of a new leader, before it issues its first timestamp. It returns
 // false if ctx was done before the clock could be started.
 func (s *Syncer) PrepareLeadership(ctx context.Context) bool {
-	switch clock, state := s.metadata.Clock(), s.metadata.State(); {
+	clock := s.metadata.Clock()
+	state := s.metadata.State()
+	switch {
 	case !clock.Known() && state.Clock() > 0:
 		start := s.initialTime(ctx)
 		if ctx.Err() != nil {
@@ -87,7 +89,8 @@ func (s *Syncer) PrepareLeadership(ctx context.Context) bool {
 // election.
 func (s *Syncer) correctLeaderClock(ctx context.Context) {
 	r := s.metadata
-	own, applied := r.Clock().Now(), r.State().Clock()
+	own := r.Clock().Now()
+	applied := r.State().Clock()
 	if time.Duration(own-applied)-2*maxClockAhead < r.SinceContact() { // timestamps are up to 1 s apart
 		return
 	}
@@ -176,7 +179,8 @@ func (s *Syncer) checkClock(ctx context.Context, leader string) {
 		clock.SetMayBeAhead(true) // retry until a leader responds
 		return
 	}
-	if ahead := clock.CompareWithLeader(sentAt, leaderTime); ahead > 0 {
+	ahead := clock.CompareWithLeader(sentAt, leaderTime)
+	if ahead > 0 {
 		s.logCorrection(ahead)
 	}
 }

@@ -24,8 +24,10 @@ func Parse(addr string) (string, error) {
 		return "", fmt.Errorf("address %q: %w", addr, err)
 	}
 	if isIP(host) {
-		host = netip.MustParseAddr(host).Unmap().String()
-	} else if host = strings.ToLower(host); !isHostName(host) {
+		return net.JoinHostPort(netip.MustParseAddr(host).Unmap().String(), port), nil
+	}
+	host = strings.ToLower(host)
+	if !isHostName(host) {
 		return "", fmt.Errorf("address %q: %q is neither an IP address nor a host name", addr, host)
 	}
 	return net.JoinHostPort(host, port), nil
@@ -63,7 +65,8 @@ func checkHost(addr, parsed string) error {
 func split(addr string) (host, port string, err error) {
 	bare := addr
 	if inner, ok := strings.CutPrefix(addr, "["); ok {
-		if inner, ok = strings.CutSuffix(inner, "]"); ok {
+		inner, ok = strings.CutSuffix(inner, "]")
+		if ok {
 			bare = inner
 		}
 	}
@@ -108,7 +111,10 @@ func isHostName(host string) bool {
 			return false
 		}
 		for _, r := range label {
-			if !(r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '-' || r == '_') {
+			isLetter := r >= 'a' && r <= 'z'
+			isDigit := r >= '0' && r <= '9'
+			isPunctuation := r == '-' || r == '_'
+			if !isLetter && !isDigit && !isPunctuation {
 				return false
 			}
 		}
@@ -119,7 +125,8 @@ func isHostName(host string) bool {
 // parseSeed parses a dialable address, dns:host:port, or srv:name.
 func parseSeed(seed string) (string, error) {
 	if name, ok := strings.CutPrefix(seed, srvPrefix); ok {
-		if name = strings.ToLower(name); !isHostName(name) {
+		name = strings.ToLower(name)
+		if !isHostName(name) {
 			return "", fmt.Errorf("member %q: %q is not a service name such as _imdgo._tcp.example.com",
 				seed, name)
 		}
@@ -138,7 +145,8 @@ func parseSeed(seed string) (string, error) {
 func ParseList(addrs []string) ([]string, error) {
 	list := make([]string, 0, len(addrs))
 	for i, addr := range addrs {
-		if addr = strings.TrimSpace(addr); addr == "" {
+		addr = strings.TrimSpace(addr)
+		if addr == "" {
 			continue
 		}
 		parsed, err := parseSeed(addr)

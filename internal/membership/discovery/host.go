@@ -144,7 +144,8 @@ func (h Host) qualifiedName(ctx context.Context, seed string) string {
 		return ""
 	}
 	cname, err := resolver.LookupCNAME(ctx, host)
-	if cname = normalizeName(cname); err != nil || !isHostName(cname) {
+	cname = normalizeName(cname)
+	if err != nil || !isHostName(cname) {
 		return ""
 	}
 	return dnsPrefix + net.JoinHostPort(cname, port)
@@ -157,7 +158,8 @@ func normalizeName(name string) string { return strings.ToLower(strings.TrimSuff
 // the route to them, or else the one that shares the longest prefix with a peer's. Among equals, IPv4 and then the
 // earlier address wins.
 func (h Host) preferredIP(own, peers []netip.Addr) (netip.Addr, bool) {
-	own, peers = unicastByFamily(own), unicastByFamily(peers)
+	own = unicastByFamily(own)
+	peers = unicastByFamily(peers)
 	if len(own) == 0 {
 		return netip.Addr{}, false
 	}

@@ -66,7 +66,8 @@ func (r lookupResult) hasAddress() bool {
 func (r lookupResult) merge(next lookupResult, now time.Time) lookupResult {
 	next.qualified = cmp.Or(next.qualified, r.qualified)
 	if !next.hasAddress() && r.hasAddress() {
-		next.targets, next.resolvedAt = r.targets, r.resolvedAt
+		next.targets = r.targets
+		next.resolvedAt = r.resolvedAt
 		return next
 	}
 	next.resolvedAt = now
@@ -87,11 +88,12 @@ func (r *lookupResult) retain(previous lookupResult, now time.Time) {
 	var kept []target
 	for _, t := range previous.targets {
 		same := current[t.addr]
-		if len(t.ips) == 0 || same != nil && len(same.ips) > 0 {
+		if len(t.ips) == 0 || (same != nil && len(same.ips) > 0) {
 			continue
 		}
 		if same != nil && !isNotFound(same.err) { // the DNS server did not respond for this host
-			same.ips, same.err = t.ips, nil
+			same.ips = t.ips
+			same.err = nil
 			continue
 		}
 		// Start the retention period now if the address was not missing before. Restart it if DNS has not

@@ -17,7 +17,8 @@ func Names(ids []string) func(id string) string {
 		address := addressOf(id)
 		label := firstLabel(address)
 		for _, other := range ids {
-			if other = addressOf(other); other != address && firstLabel(other) == label {
+			other = addressOf(other)
+			if other != address && firstLabel(other) == label {
 				return address
 			}
 		}

@@ -131,7 +131,8 @@ func (s *Seeds) finishLookup(done chan struct{}, all []lookupResult) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer close(done)
-	s.lastLookup, s.lookupDone = time.Now(), nil
+	s.lastLookup = time.Now()
+	s.lookupDone = nil
 	for i, res := range all {
 		s.results[s.seeds[i]] = s.results[s.seeds[i]].merge(res, s.lastLookup)
 	}
@@ -172,8 +173,8 @@ func (s *Seeds) ServerName(addr string) string {
 	defer s.mu.Unlock()
 	for _, seed := range s.seeds {
 		for _, t := range s.results[seed].targets {
-			if t.addr == addr || err == nil && IsDynamic(seed) && t.port() == port &&
-				slices.Contains(t.ips, ip) {
+			resolvesToAddr := err == nil && t.port() == port && slices.Contains(t.ips, ip)
+			if t.addr == addr || (resolvesToAddr && IsDynamic(seed)) {
 				return t.name
 			}
 			if dnsName == "" && strings.HasPrefix(seed, dnsPrefix) {

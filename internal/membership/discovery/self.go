@@ -37,7 +37,8 @@ func Endpoints(h Host, seeds []string, bind, advertise string) ([]Endpoint, erro
 	if allInterfaces && bind != "" {
 		listen = net.JoinHostPort(host, port)
 	} else if bind != "" {
-		if listen, err = Parse(bind); err == nil {
+		listen, err = Parse(bind)
+		if err == nil {
 			err = checkHost(bind, listen)
 		}
 		if err != nil {
@@ -68,13 +69,15 @@ func localEndpoints(h Host, seeds []string, listen, port string) ([]Endpoint, er
 		if t.err != nil {
 			err = errors.Join(err, fmt.Errorf("member %q: %w", t.seed, t.err))
 		}
-		if listen != "" && t.port() != port || !t.hasLoopback() && !t.hasAny(ips) {
+		isOtherPort := listen != "" && t.port() != port
+		isThisMachine := t.hasLoopback() || t.hasAny(ips)
+		if isOtherPort || !isThisMachine {
 			continue
 		}
 		for _, other := range found {
 			// A node that is listed twice would count twice toward a quorum.
-			if t.port() == other.port() && (listen != "" || t.hasAny(other.ips)) && !IsDynamic(t.seed) &&
-				!IsDynamic(other.seed) {
+			isSameNode := t.port() == other.port() && (listen != "" || t.hasAny(other.ips))
+			if isSameNode && !IsDynamic(t.seed) && !IsDynamic(other.seed) {
 				return nil, fmt.Errorf("seeds %q and %q are the same node: remove one of them", other.addr, t.addr)
 			}
 		}
@@ -168,8 +171,9 @@ func (t target) hasLoopback() bool { return slices.ContainsFunc(t.ips, netip.Add
 // resolves to several addresses or to a loopback address. /etc/hosts often maps a machine's own name to a
 // loopback address, which other machines cannot reach.
 func (t target) listenAddr() string {
-	if _, err := netip.ParseAddr(t.name); err != nil && !IsDynamic(t.seed) && t.name != "localhost" &&
-		(t.hasLoopback() || hasMultiplePerFamily(t.ips)) {
+	_, err := netip.ParseAddr(t.name)
+	isMachineName := err != nil && !IsDynamic(t.seed) && t.name != "localhost"
+	if isMachineName && (t.hasLoopback() || hasMultiplePerFamily(t.ips)) {
 		return net.JoinHostPort("", t.port())
 	}
 	return t.addr

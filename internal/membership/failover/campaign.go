@@ -44,7 +44,8 @@ func (d *Detector) replaceLeader(ctx context.Context, g *Group, lost leaderLoss)
 	if !g.Servers().IsVoter(g.ID()) {
 		return
 	}
-	rank, leaderless := g.rank(), true
+	rank := g.rank()
+	leaderless := true
 	if !lost.rejectedCandidate {
 		rank, leaderless = d.probeVoters(ctx, g.Replica, lost.leader, false)
 	}
@@ -69,9 +70,10 @@ func (d *Detector) replaceLeader(ctx context.Context, g *Group, lost leaderLoss)
 // awaitTurn returns false if a leader was elected, or if this node lost contact with the majority.
 // Campaigning without a majority would only raise its term, which would later depose the elected leader.
 func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leaderLoss) bool {
-	start, delay := time.Now(), time.Duration(0)
+	start := time.Now()
+	delay := time.Duration(0)
 	mayHurry := time.Since(g.lastCampaign) >= duelWindow
-	if rank > 0 || lost.rejectedCandidate && !mayHurry {
+	if rank > 0 || (lost.rejectedCandidate && !mayHurry) {
 		delay = minCampaignDelay + rand.N(minCampaignDelay)
 	}
 	quorumReachable := delay == 0 // the first in line does not probe: the caller did, or a candidate made contact
@@ -79,23 +81,29 @@ func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leade
 		waited := time.Since(start)
 		hadContact := g.SinceContact() < waited // a leader made contact, or this node voted
 		_, known := g.Leader()
-		if ctx.Err() != nil || g.IsLeader() || hadContact && known {
+		hasLeader := g.IsLeader() || (hadContact && known)
+		if ctx.Err() != nil || hasLeader {
 			return false
 		}
 		// This node rejected a candidate with an older log, so it need not wait for that candidate any
 		// longer. Other voters may have rejected it too, so stagger the campaigns by rank.
-		if rejected := g.rejectedCandidate.Swap(false) || lost.rejectedCandidate; rejected && mayHurry {
-			lost.rejectedCandidate, delay = false, min(delay, waited+time.Duration(max(0, rank-1))*campaignStagger)
+		rejected := g.rejectedCandidate.Swap(false) || lost.rejectedCandidate
+		if rejected && mayHurry {
+			lost.rejectedCandidate = false
+			delay = min(delay, waited+time.Duration(max(0, rank-1))*campaignStagger)
 		}
 		switch {
 		case waited < delay:
 			wait.Sleep(ctx, min(leaderPollInterval, delay-waited))
 		case hadContact: // give the other candidate time
-			start, delay, quorumReachable = time.Now(), minCampaignDelay+rand.N(minCampaignDelay), false
+			start = time.Now()
+			delay = minCampaignDelay + rand.N(minCampaignDelay)
+			quorumReachable = false
 		case quorumReachable:
 			return true
 		default:
-			if _, quorumReachable = d.probeVoters(ctx, g.Replica, lost.leader, true); !quorumReachable {
+			_, quorumReachable = d.probeVoters(ctx, g.Replica, lost.leader, true)
+			if !quorumReachable {
 				return false
 			}
 		}

@@ -155,10 +155,11 @@ func (d *Detector) checkLeader(ctx context.Context, g *Group) time.Duration {
 	rejected := g.rejectedCandidate.Swap(false) // read first: a new candidate makes Raft forget the leader
 	leader, known := g.Leader()
 	lost := leaderLoss{rejectedCandidate: rejected}
+	isUndisputed := known && !rejected
 	switch {
 	case known && g.Leads(leader.Incarnation):
 		return d.checkQuorum(ctx, g)
-	case known && !rejected && g.HasState() && g.isTwoVoterPartition():
+	case isUndisputed && g.HasState() && g.isTwoVoterPartition():
 		return time.Hour
 	case known:
 		if failpoint.At("leader checked", g.Clock().Source) {
@@ -167,8 +168,9 @@ func (d *Detector) checkLeader(ctx context.Context, g *Group) time.Duration {
 		d.requestMissingState(ctx, g, leader)
 		lost = leaderLoss{leader: leader.ID()}
 		if _, connected := d.cfg.Pool.FramesReceived(leader.Addr); connected == leader.Incarnation {
-			if remaining := max(leaderSilenceTimeout-d.leaderSilence(ctx, g, lost.leader),
-				time.Until(g.lastElection.Add(g.backoff))); remaining > 0 {
+			silence := d.leaderSilence(ctx, g, lost.leader)
+			remaining := max(leaderSilenceTimeout-silence, time.Until(g.lastElection.Add(g.backoff)))
+			if remaining > 0 {
 				return remaining
 			}
 		}

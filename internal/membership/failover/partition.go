@@ -85,7 +85,8 @@ func (d *Detector) silence(ctx context.Context, id transport.NodeID) time.Durati
 	}
 	p.lastCheck = time.Now()
 	if frames, from := d.cfg.Pool.FramesReceived(addr); frames != p.frames && from == incarnation {
-		p.frames, p.lastFrame = frames, time.Now()
+		p.frames = frames
+		p.lastFrame = time.Now()
 	} else {
 		d.tasks.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, pingInterval)
@@ -102,10 +103,12 @@ func (d *Detector) checkQuorum(ctx context.Context, g *Group) time.Duration {
 	if g.IsMetadata() {
 		return time.Hour
 	}
-	interval, limit := pingInterval, quorumLossTimeout
+	interval := pingInterval
+	limit := quorumLossTimeout
 	// Check two-voter groups less often: there are many, and the metadata leader detects dead nodes anyway.
 	if g.isTwoVoterPartition() {
-		interval, limit = 4*pingInterval, 2*quorumLossTimeout
+		interval = 4 * pingInterval
+		limit = 2 * quorumLossTimeout
 	}
 	voters := g.Servers().Voters()
 	alive := 0

@@ -46,7 +46,8 @@ func (d *Detector) probeVoters(ctx context.Context, r *group.Replica, suspect tr
 	quorumCheckOnly bool) (rank int, leaderless bool) {
 	probeCtx, cancel := context.WithTimeout(ctx, probeTimeout)
 	polls := panics.Group{Fail: d.cfg.Fail}
-	defer func() { cancel(); polls.Wait() }()
+	defer polls.Wait()
+	defer cancel()
 	q := Probe{Group: r.Number(), Leader: suspect, QuorumCheckOnly: quorumCheckOnly}
 	type result struct {
 		from transport.NodeID
@@ -61,8 +62,9 @@ func (d *Detector) probeVoters(ctx context.Context, r *group.Replica, suspect tr
 			polls.Go(func() { results <- result{id, d.probeVoter(probeCtx, r, id, q)} })
 		}
 	}
-	deadline := (<-chan time.Time)(nil)
-	for agree := 0; pending > 0; pending-- {
+	var deadline <-chan time.Time
+	agree := 0
+	for ; pending > 0; pending-- {
 		select {
 		case res := <-results:
 			switch {
@@ -73,8 +75,10 @@ func (d *Detector) probeVoters(ctx context.Context, r *group.Replica, suspect tr
 			case res.from < r.ID():
 				rank++
 			}
-			if agree++; agree == quorum.Majority(len(voters)) {
-				if leaderless = true; quorumCheckOnly {
+			agree++
+			if agree == quorum.Majority(len(voters)) {
+				leaderless = true
+				if quorumCheckOnly {
 					return rank, ctx.Err() == nil
 				}
 				deadline = time.After(objectionTimeout)
@@ -137,7 +141,7 @@ func (d *Detector) ProbeLeader(ctx context.Context, g *group.Replica, q Probe) e
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderResponseTimeout)
 	defer cancel()
-	for ; ctx.Err() == nil; wait.Sleep(ctx, time.Millisecond) {
+	for ctx.Err() == nil {
 		var rejectedErr *rpc.RejectedError
 		switch isLeader, err := d.cfg.Peers.IsLeader(ctx, addr, g.Number()); {
 		case err == nil && isLeader, errors.As(err, &rejectedErr) && rejectedErr.Code == rpc.Busy:
@@ -145,6 +149,7 @@ func (d *Detector) ProbeLeader(ctx context.Context, g *group.Replica, q Probe) e
 		case err == nil, rejectedErr != nil, errors.Is(err, syscall.ECONNREFUSED): // the node is not leading
 			return nil
 		}
+		wait.Sleep(ctx, time.Millisecond)
 	}
 	return nil
 }

@@ -21,11 +21,13 @@ import (
 // entries, and ReplicaStats holds its memory for partitions and the size of each replica. A new leader
 // inherits no reports, so it starts by requesting one from every member.
 func (l *leadership) requestReport(ctx context.Context, m *member, round int64, tableDue bool, table func() *Table) {
-	id, events := m.ID(), l.cfg.Reporter.EventLog()
+	id := m.ID()
+	events := l.cfg.Reporter.EventLog()
 	q := &reportRequest{Partitioned: round > 0, Partitions: convert(l.Partitions(), recordOfPartition)}
 	var sentTable *Table
 	if tableDue {
-		sentTable, q.KnownEvents = table(), events.Known()
+		sentTable = table()
+		q.KnownEvents = events.Known()
 		q.TakeOver = sentTable.Row(l.cfg.Metadata.ID()).Health == Slow &&
 			sentTable.successor() == id
 		if m.canSkipTable(sentTable) {
@@ -36,7 +38,8 @@ func (l *leadership) requestReport(ctx context.Context, m *member, round int64, 
 			q.Events = events.Missing(m.Report.KnownEvents, maxEventBytes)
 		}
 	}
-	start, wall := time.Now(), l.cfg.Now()
+	start := time.Now()
+	wall := l.cfg.Now()
 	report, err := l.exchange(ctx, id, q)
 	took := time.Since(start)
 	if err == nil {
@@ -46,12 +49,17 @@ func (l *leadership) requestReport(ctx context.Context, m *member, round int64, 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wait.Notify(l.wake)
-	if m.reportInFlight, m.round, m.responded = false, round, err == nil; err != nil {
-		m.lastTable, m.State = nil, ""
+	m.reportInFlight = false
+	m.round = round
+	m.responded = err == nil
+	if err != nil {
+		m.lastTable = nil
+		m.State = ""
 		return // ping finds out why the member failed to respond
 	}
 	if sentTable != nil && len(sentTable.Rows) > 0 {
-		m.lastTable, m.skippedTables = sentTable, 0
+		m.lastTable = sentTable
+		m.skippedTables = 0
 	} else if sentTable != nil {
 		m.skippedTables++
 	}
@@ -61,8 +69,10 @@ func (l *leadership) requestReport(ctx context.Context, m *member, round int64, 
 		m.ClockOffset = time.Unix(0, report.WallClock).Sub(wall.Add(took / 2))
 	}
 	if report.Stats != nil {
-		m.mapStats, l.mapTotals = report.Stats.Maps, nil
-		m.logs, l.hasNewCheckpoints = report.Stats.Logs, true
+		m.mapStats = report.Stats.Maps
+		l.mapTotals = nil
+		m.logs = report.Stats.Logs
+		l.hasNewCheckpoints = true
 	}
 }
 
@@ -76,11 +86,14 @@ const rowsPerInterval = 10
 // because it may have discarded the first ones.
 func (m *member) canSkipTable(t *Table) bool {
 	row := t.Row(m.ID())
-	return !row.IsVoter() && m.lastTable != nil && time.Since(m.firstSeen) > 2*Interval &&
-		(m.skippedTables+1)*rowsPerInterval < len(t.Rows) &&
-		slices.EqualFunc(t.Rows, m.lastTable.Rows, func(a, b Row) bool {
-			return reflect.DeepEqual(a.stableFields(), b.stableFields())
-		})
+	isNew := m.lastTable == nil || time.Since(m.firstSeen) <= 2*Interval
+	isDue := (m.skippedTables+1)*rowsPerInterval >= len(t.Rows)
+	if row.IsVoter() || isNew || isDue {
+		return false
+	}
+	return slices.EqualFunc(t.Rows, m.lastTable.Rows, func(a, b Row) bool {
+		return reflect.DeepEqual(a.stableFields(), b.stableFields())
+	})
 }
 
 // exchange sends q to a member, which may be this node, and returns its report.
@@ -121,15 +134,22 @@ func (l *leadership) buildTable() *Table {
 	if l.mapTotals == nil {
 		l.mapTotals = l.sumMaps()
 	}
-	t, last := &Table{Maps: l.mapTotals}, l.cfg.Metadata.Progress().Last
+	t := &Table{Maps: l.mapTotals}
+	last := l.cfg.Metadata.Progress().Last
 	for _, m := range l.members {
-		if m.Index = max(m.Index, l.cfg.Metadata.MatchIndex(m.ID())); m.Role == monitor.RoleLeader {
+		m.Index = max(m.Index, l.cfg.Metadata.MatchIndex(m.ID()))
+		if m.Role == monitor.RoleLeader {
 			m.Index = last
 		}
 		if m.Error != "" {
-			m.State, m.Stats, m.UsedBytes, m.ClockOffset = "", Stats{}, 0, 0
+			m.State = ""
+			m.Stats = Stats{}
+			m.UsedBytes = 0
+			m.ClockOffset = 0
 		}
-		m.Lag, m.LagEntries, m.Fresh = 0, last-min(m.Index, last), m.responded && m.round == l.round.Load()
+		m.Lag = 0
+		m.LagEntries = last - min(m.Index, last)
+		m.Fresh = m.responded && m.round == l.round.Load()
 		t.Rows = append(t.Rows, m.Row)
 	}
 	return t
@@ -141,7 +161,9 @@ func (l *leadership) sumMaps() map[string]Map {
 	for _, m := range l.members {
 		for name, part := range m.mapStats {
 			if m.Error != "" { // the partitions of an unresponsive member are counted by their new leaders
-				part.Rates, part.Entries, part.Bytes = Rates{}, 0, 0
+				part.Rates = Rates{}
+				part.Entries = 0
+				part.Bytes = 0
 			}
 			part.add(sums[name])
 			sums[name] = part
@@ -152,9 +174,12 @@ func (l *leadership) sumMaps() map[string]Map {
 	}
 	for name, m := range l.previousTable.Maps { // do not let the totals drop while a new leader is missing reports
 		sum := sums[name]
-		sum.Hits, sum.Misses, sum.Writes = max(sum.Hits, m.Hits), max(sum.Misses, m.Misses), max(sum.Writes, m.Writes)
+		sum.Hits = max(sum.Hits, m.Hits)
+		sum.Misses = max(sum.Misses, m.Misses)
+		sum.Writes = max(sum.Writes, m.Writes)
 		if time.Since(l.startTime) < 3*Interval {
-			sum.Entries, sum.Bytes = max(sum.Entries, m.Entries), max(sum.Bytes, m.Bytes)
+			sum.Entries = max(sum.Entries, m.Entries)
+			sum.Bytes = max(sum.Bytes, m.Bytes)
 		}
 		sums[name] = sum
 	}

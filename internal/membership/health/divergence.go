@@ -46,7 +46,8 @@ func compareLogs(members []*member) {
 	}
 	replicas := make(map[logPosition][]replica)
 	for _, m := range members {
-		if m.Mismatches = nil; m.Error != "" {
+		m.Mismatches = nil
+		if m.Error != "" {
 			continue
 		}
 		for _, log := range m.logs {

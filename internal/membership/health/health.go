@@ -81,12 +81,19 @@ type member struct {
 // observeTraffic updates the member's silence from its frame count. elapsed is the time since the previous
 // call.
 func (m *member) observeTraffic(frames uint64, connected bool, elapsed time.Duration) {
-	if m.connected = connected; connected && frames != m.frames {
-		m.frames, m.Silence, m.observedSilence, m.pingErr, m.Error = frames, 0, 0, nil, ""
+	m.connected = connected
+	if connected && frames != m.frames {
+		m.frames = frames
+		m.Silence = 0
+		m.observedSilence = 0
+		m.pingErr = nil
+		m.Error = ""
 		return
 	}
-	m.Silence, m.observedSilence = m.Silence+elapsed, m.observedSilence+elapsed
-	if m.hasExited() || m.Silence >= suspectTimeout && (m.Error == "" || m.pingErr != nil) {
+	m.Silence += elapsed
+	m.observedSilence += elapsed
+	needsError := m.Error == "" || m.pingErr != nil // an error is replaced only by that of a failed ping
+	if m.hasExited() || (m.Silence >= suspectTimeout && needsError) {
 		m.Error = cmp.Or(m.pingErr, ErrUnresponsive).Error()
 	}
 }
@@ -119,7 +126,8 @@ func (m *member) markSlow(reason string) {
 	} else if m.SlowReason == "" {
 		m.slowBackoff = min(2*m.slowBackoff, maxSlowBackoff)
 	}
-	m.SlowReason, m.lastMarkedSlow = cmp.Or(m.SlowReason, reason), time.Now()
+	m.SlowReason = cmp.Or(m.SlowReason, reason)
+	m.lastMarkedSlow = time.Now()
 }
 
 // slowThreshold returns the latency above which a member is slow. It is relative to the median, so neither
@@ -144,13 +152,15 @@ func markSlowMembers(members []*member) {
 			rtts = append(rtts, m.pinger.Read())
 		}
 	}
-	maxRTT, maxDisk := slowThreshold(rtts), slowThreshold(disks)
+	maxRTT := slowThreshold(rtts)
+	maxDisk := slowThreshold(disks)
 	var responsive []*member
 	for _, m := range members {
-		switch m.BadLink = false; {
+		m.BadLink = false
+		switch {
 		// A single late response is enough to keep a slow member marked, because even an overloaded node
 		// responds promptly to some pings.
-		case m.pinger.Read() > maxRTT || m.SlowReason != "" && m.pinger.Last() > maxRTT:
+		case m.pinger.Read() > maxRTT || (m.SlowReason != "" && m.pinger.Last() > maxRTT):
 			m.lastLateResponse = time.Now()
 			m.markSlow("it responds much more slowly than the other members")
 		case m.lastPing.DiskWait > maxDisk:
@@ -177,7 +187,8 @@ func markBadLinks(responsive []*member, threshold time.Duration) {
 		for _, to := range responsive {
 			if from.lastPing.SlowPeers[to.ID()] > threshold {
 				links = append(links, [2]*member{from, to})
-				from.badLinks[to.ID()], to.badLinks[from.ID()] = time.Now(), time.Now()
+				from.badLinks[to.ID()] = time.Now()
+				to.badLinks[from.ID()] = time.Now()
 			}
 		}
 	}

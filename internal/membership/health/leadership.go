@@ -113,7 +113,7 @@ func (l *leadership) pollPending(slow []transport.NodeID) (next <-chan struct{},
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.stepDone.Next(), slices.ContainsFunc(l.members, func(m *member) bool {
-		return m.round < l.round.Load() && (m.Health == Healthy || m.Health == Slow && slices.Contains(slow, m.ID()))
+		return m.round < l.round.Load() && (m.Health == Healthy || (m.Health == Slow && slices.Contains(slow, m.ID())))
 	})
 }
 
@@ -128,7 +128,8 @@ func (l *leadership) syncMembers() {
 	for _, id := range servers.IDs() {
 		i := slices.IndexFunc(known, func(m *member) bool { return m.ID() == id })
 		if i < 0 {
-			i, known = len(known), append(known, l.inherit(id))
+			i = len(known)
+			known = append(known, l.inherit(id))
 		}
 		m := known[i]
 		l.setAddressAndRole(&m.Row, servers)
@@ -142,11 +143,16 @@ func (l *leadership) syncMembers() {
 // inherit returns the initial state for a member, based on its row in the previous leader's table.
 func (l *leadership) inherit(id transport.NodeID) *member {
 	m := &member{Row: l.previousTable.Row(id), firstSeen: time.Now(), badLinks: make(map[transport.NodeID]time.Time)}
-	m.Health, m.State, m.Report = Healthy, "", nil
+	m.Health = Healthy
+	m.State = ""
+	m.Report = nil
 	m.frames, _ = l.framesFrom(m) // earlier frames do not prove that the member is alive now
 	switch {
 	case id == l.cfg.Metadata.ID():
-		m.Silence, m.Error, m.SlowReason, m.ClockOffset = 0, "", "", 0
+		m.Silence = 0
+		m.Error = ""
+		m.SlowReason = ""
+		m.ClockOffset = 0
 		m.update(l.cfg.MemberInfo(), nil)
 	case m.SlowReason != "":
 		m.markSlow(m.SlowReason)
@@ -164,7 +170,9 @@ func (l *leadership) step(ctx context.Context) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.syncMembers()
-	changed, round, tickDue := l.assess(), l.round.Load(), time.Until(l.nextTick) <= 0
+	changed := l.assess()
+	round := l.round.Load()
+	tickDue := time.Until(l.nextTick) <= 0
 	if tickDue {
 		l.nextTick = time.Now().Add(wait.UntilNextTick(tickInterval))
 	}
@@ -172,15 +180,17 @@ func (l *leadership) step(ctx context.Context) time.Duration {
 		l.hasNewCheckpoints = false
 		l.checkLogs()
 	}
-	delay, table := time.Until(l.nextTick), sync.OnceValue(l.newTable)
+	delay := time.Until(l.nextTick)
+	table := sync.OnceValue(l.newTable)
 	for _, m := range l.members {
 		if changed {
 			m.expediteTable(len(l.members))
 		}
 		tableDue := time.Until(m.nextTableAt) <= 0
 		sendRequest := !m.reportInFlight && (tableDue || m.round < round)
-		sendPing := tickDue && (round > 0 || tableDue || m.pinger.Read() > minSlowLatency/slowFactor) ||
-			sendRequest && (tableDue || !m.connected)
+		pingOnTick := round > 0 || tableDue || m.pinger.Read() > minSlowLatency/slowFactor
+		pingWithRequest := tableDue || !m.connected
+		sendPing := (tickDue && pingOnTick) || (sendRequest && pingWithRequest)
 		if sendPing && m.Role != monitor.RoleLeader && !m.pinger.inFlight.Swap(true) {
 			l.calls.Go(func() { l.ping(ctx, m) })
 		}
@@ -220,8 +230,10 @@ func (m *member) expediteTable(rows int) {
 // this process was suspended: the members were not observed then, and the measured latencies are too high.
 func (l *leadership) assess() (changed bool) {
 	elapsed := time.Since(l.lastStep)
-	if l.lastStep = time.Now(); elapsed > 2*tickInterval {
-		elapsed, l.lastStall = 2*tickInterval, time.Now()
+	l.lastStep = time.Now()
+	if elapsed > 2*tickInterval {
+		elapsed = 2 * tickInterval
+		l.lastStall = time.Now()
 	}
 	for _, m := range l.members {
 		if m.Role == monitor.RoleLeader {
@@ -237,7 +249,8 @@ func (l *leadership) assess() (changed bool) {
 	var summary []memberSummary
 	for _, m := range l.members {
 		previous := m.Health
-		if m.Health = m.health(); m.Health == Slow && previous == Healthy {
+		m.Health = m.health()
+		if m.Health == Slow && previous == Healthy {
 			reason := m.SlowReason
 			l.calls.Go(func() { // the logger is user code, so mu must not be held
 				l.cfg.Log.Warn("member is slow", "event", "member_slow", "node", m.NodeID, "reason", reason)
@@ -247,7 +260,8 @@ func (l *leadership) assess() (changed bool) {
 		inactiveVoter := m.IsVoter() && m.Error == "" && m.State != ""
 		summary = append(summary, memberSummary{m, m.Role, m.Health, m.BadLink, m.Report != nil, inactiveVoter})
 	}
-	changed, l.summary = !slices.Equal(summary, l.summary), summary
+	changed = !slices.Equal(summary, l.summary)
+	l.summary = summary
 	return changed
 }
 
@@ -275,8 +289,10 @@ func (l *leadership) ping(ctx context.Context, m *member) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m.lastPing, m.pingErr = resp, err
-	if m.pinger.finish(err); err != nil {
+	m.lastPing = resp
+	m.pingErr = err
+	m.pinger.finish(err)
+	if err != nil {
 		wait.Notify(l.wake)
 	}
 }
@@ -298,7 +314,7 @@ func (tr *Tracker) Responds(ctx context.Context, id transport.NodeID) bool {
 	before, _ := tr.cfg.Pool.FramesReceived(id.Name())
 	_, err := call(ctx, tr.cfg.Pool, id, rpc.KindPing, nil)
 	after, from := tr.cfg.Pool.FramesReceived(id.Name())
-	return err == nil || from == id.Incarnation() && after != before
+	return err == nil || (from == id.Incarnation() && after != before)
 }
 
 // identify returns nil if the leader is connected to m, or m's process is still running at its address.
@@ -311,6 +327,7 @@ func (l *leadership) identify(ctx context.Context, m *member) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m.observedSilence, m.pingErr = 0, nil
+	m.observedSilence = 0
+	m.pingErr = nil
 	return nil
 }

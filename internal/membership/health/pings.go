@@ -118,7 +118,8 @@ type peerPings struct {
 func (p *peerPings) update(peers []transport.NodeID) map[transport.NodeID]time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	slowPeers, pingers := make(map[transport.NodeID]time.Duration), make(map[transport.NodeID]*pinger)
+	slowPeers := make(map[transport.NodeID]time.Duration)
+	pingers := make(map[transport.NodeID]*pinger)
 	for _, id := range peers {
 		pingers[id] = cmp.Or(p.pingers[id], new(pinger))
 		if wait := pingers[id].Read(); wait > minSlowLatency {

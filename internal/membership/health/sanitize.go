@@ -89,7 +89,8 @@ func sanitizeStruct(v reflect.Value) {
 	case *AppliedLog:
 		s.Checkpoints = s.Checkpoints[:min(len(s.Checkpoints), fsm.MaxCheckpoints)]
 	case *MemberInfo: // these strings end up in logs and on terminals
-		s.Release, s.Zone = transport.Sanitize(s.Release), transport.Sanitize(s.Zone)
+		s.Release = transport.Sanitize(s.Release)
+		s.Zone = transport.Sanitize(s.Zone)
 		s.State = transport.Sanitize(s.State)
 	case *memberRecord:
 		s.Mismatches = s.Mismatches[:min(len(s.Mismatches), MaxPartitions+1)]
@@ -97,10 +98,12 @@ func sanitizeStruct(v reflect.Value) {
 			*text = transport.Sanitize(*text)
 		}
 	case *ReplicaStats:
-		s.Budget, s.Replicas = max(s.Budget, 0), s.Replicas[:min(len(s.Replicas), MaxPartitions)]
+		s.Budget = max(s.Budget, 0)
+		s.Replicas = s.Replicas[:min(len(s.Replicas), MaxPartitions)]
 		s.Total = max(s.Total, s.Budget)
 	case *Replica:
-		s.Used, s.Entries = max(s.Used, 0), max(s.Entries, 0)
+		s.Used = max(s.Used, 0)
+		s.Entries = max(s.Entries, 0)
 	case *reportRequest:
 		s.Partitions = s.Partitions[:min(len(s.Partitions), MaxPartitions)]
 	}
@@ -114,7 +117,8 @@ func sanitizeStruct(v reflect.Value) {
 func (s *Stats) TruncateMaps() {
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(s.Maps)) {
-		if size += bytesPerMap + len(name); size >= maxMapBytes {
+		size += bytesPerMap + len(name)
+		if size >= maxMapBytes {
 			delete(s.Maps, name)
 		}
 	}
@@ -126,7 +130,8 @@ func sanitizeMap(v reflect.Value) {
 		return
 	}
 	sanitized := reflect.MakeMapWithSize(v.Type(), v.Len())
-	key, element := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+	key := reflect.New(v.Type().Key()).Elem()
+	element := reflect.New(v.Type().Elem()).Elem()
 	for pair := v.MapRange(); pair.Next(); {
 		key.Set(pair.Key())
 		element.Set(pair.Value())

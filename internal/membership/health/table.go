@@ -60,19 +60,31 @@ func (r *Row) IsDown() bool { return r.IsMissing() && r.Health >= Suspect }
 
 // update copies a member's self-reported state into its row. stats may be nil.
 func (r *Row) update(info MemberInfo, stats *Stats) {
-	r.Version, r.Zone, r.Durable, r.BudgetBytes = info.Release, info.Zone, info.Durable, max(info.Budget, 0)
-	r.Protocol, r.State = info.Protocol, info.State
+	r.Version = info.Release
+	r.Zone = info.Zone
+	r.Durable = info.Durable
+	r.BudgetBytes = max(info.Budget, 0)
+	r.Protocol = info.Protocol
+	r.State = info.State
 	if stats != nil {
-		r.Stats, r.UsedBytes = *stats, stats.Used
-		r.Stats.Maps, r.Stats.Logs = nil, nil
+		r.Stats = *stats
+		r.UsedBytes = stats.Used
+		r.Stats.Maps = nil
+		r.Stats.Logs = nil
 	}
 }
 
 // stableFields returns a copy of the row without the values that change constantly.
 func (r *Row) stableFields() Row {
 	n := *r
-	n.LastSeen, n.Lag, n.LagEntries, n.UsedBytes, n.ClockOffset = time.Time{}, 0, 0, 0, 0
-	n.Index, n.Report, n.Fresh = 0, nil, false
+	n.LastSeen = time.Time{}
+	n.Lag = 0
+	n.LagEntries = 0
+	n.UsedBytes = 0
+	n.ClockOffset = 0
+	n.Index = 0
+	n.Report = nil
+	n.Fresh = false
 	n.Stats = Stats{Problems: r.Stats.Problems, Checksums: r.Stats.Checksums}
 	if n.Error == "" {
 		n.Silence = 0
@@ -116,7 +128,8 @@ func (t *Table) majorityOfVoters(match func(*Row) bool) bool {
 func (t *Table) Dead(timeout time.Duration) (dead Row, found bool) {
 	for _, r := range t.Rows {
 		if r.IsDown() && r.Silence >= max(timeout, dead.Silence) {
-			dead, found = r, true
+			dead = r
+			found = true
 		}
 	}
 	return dead, found && timeout > 0 && t.majorityOfVoters(func(r *Row) bool { return !r.IsMissing() })
@@ -126,10 +139,13 @@ func (t *Table) Dead(timeout time.Duration) (dead Row, found bool) {
 // returns "" unless a majority of the voters is healthy, because the next leader would have to wait for a
 // slow voter anyway.
 func (t *Table) successor() transport.NodeID {
+	if !t.majorityOfVoters(func(r *Row) bool { return r.Health == Healthy }) {
+		return ""
+	}
 	var best Row
 	for _, r := range t.Rows {
-		if r.IsVoter() && r.Health == Healthy && r.Report != nil && !r.Report.Stopping && r.Index >= best.Index &&
-			t.majorityOfVoters(func(r *Row) bool { return r.Health == Healthy }) {
+		isAvailable := r.Health == Healthy && r.Report != nil && !r.Report.Stopping
+		if r.IsVoter() && isAvailable && r.Index >= best.Index {
 			best = r
 		}
 	}

@@ -113,7 +113,8 @@ func (tr *Tracker) Table() *Table {
 	if l := tr.leadership.Load(); l != nil {
 		return l.newTable()
 	}
-	t, servers := tr.table.Load(), tr.cfg.Metadata.Servers()
+	t := tr.table.Load()
+	servers := tr.cfg.Metadata.Servers()
 	if len(t.Rows) == 0 && len(servers) == 1 && servers.Contains(tr.cfg.Metadata.ID()) {
 		return (&leadership{Tracker: tr, previousTable: t}).newTable() // a single node is ready before Lead starts
 	}
@@ -180,7 +181,8 @@ func reply[T any](in *rpc.Incoming, message *T) {
 func (tr *Tracker) apply(q *reportRequest) {
 	if q.Table != nil {
 		t := q.Table.table()
-		if last := tr.table.Load(); len(t.Rows) == 0 {
+		if len(t.Rows) == 0 {
+			last := tr.table.Load()
 			t = &Table{Rows: slices.Clone(last.Rows), Maps: last.Maps}
 		}
 		tr.table.Store(t.setLastSeen())
@@ -202,7 +204,8 @@ func (tr *Tracker) report(q *reportRequest) *Report {
 		report.Partitions = p.ReplicaStats()
 	}
 	if q.Table != nil {
-		report.Stats, report.Events = p.Stats(), p.EventLog().Missing(q.KnownEvents, maxEventBytes)
+		report.Stats = p.Stats()
+		report.Events = p.EventLog().Missing(q.KnownEvents, maxEventBytes)
 	}
 	report.MemberInfo = tr.cfg.MemberInfo() // after ReplicaStats, which can lower the budget
 	return report
@@ -242,7 +245,11 @@ func (tr *Tracker) UpdateLeaderless(status func(addr string) (transport.Incarnat
 	for _, id := range servers.IDs() {
 		row := previous.Row(id)
 		tr.setAddressAndRole(&row, servers)
-		row.Health, row.Error, row.SlowReason, row.State, row.Stats = Healthy, "", "", "", Stats{}
+		row.Health = Healthy
+		row.Error = ""
+		row.SlowReason = ""
+		row.State = ""
+		row.Stats = Stats{}
 		current, info, err := status(id.Name())
 		switch {
 		case id == tr.cfg.Metadata.ID():
@@ -252,8 +259,10 @@ func (tr *Tracker) UpdateLeaderless(status func(addr string) (transport.Incarnat
 			row.Silence = 0
 			row.update(info, nil)
 		default:
-			row.Health, row.Error = Suspect, cmp.Or(err, errRestarted).Error()
-			row.Silence, row.Mismatches = time.Since(cmp.Or(row.LastSeen, time.Now())), nil
+			row.Health = Suspect
+			row.Error = cmp.Or(err, errRestarted).Error()
+			row.Silence = time.Since(cmp.Or(row.LastSeen, time.Now()))
+			row.Mismatches = nil
 		}
 		t.Rows = append(t.Rows, row)
 	}
@@ -263,7 +272,8 @@ func (tr *Tracker) UpdateLeaderless(status func(addr string) (transport.Incarnat
 // setAddressAndRole sets the address and the role in a member's row.
 func (tr *Tracker) setAddressAndRole(row *Row, servers group.Servers) {
 	id := row.ID()
-	row.Address, row.Role = tr.cfg.Pool.DialAddr(id.Name()), monitor.RoleNonVoter
+	row.Address = tr.cfg.Pool.DialAddr(id.Name())
+	row.Role = monitor.RoleNonVoter
 	if id == tr.cfg.Metadata.ID() {
 		row.Address = tr.cfg.Address
 	}

@@ -63,11 +63,13 @@ func (m *Machine) stepDiscovering(e Event) {
 			return
 		}
 		survivor, _ := m.find(&e, func(r Peer) bool { return r.Cluster != 0 && m.isViable(&e, r) })
-		m.search.poll, m.search.survivor = &e, survivor.ID.Name()
+		m.search.poll = &e
+		m.search.survivor = survivor.ID.Name()
 		m.emit(CheckSeeds{})
 	case SeedsChecked:
 		p := m.search.poll
-		m.search.poll, m.search.ready = nil, false
+		m.search.poll = nil
+		m.search.ready = false
 		if e.OK {
 			m.considerBootstrap(p)
 		}
@@ -83,9 +85,11 @@ func (m *Machine) searchTargets() []string {
 }
 
 func (m *Machine) describeSearch(p *Polled) string {
-	needed, seeds := m.cfg.BootstrapQuorum, p.Seeds
+	needed := m.cfg.BootstrapQuorum
+	seeds := p.Seeds
 	if n := p.Listing.Quorum(); n >= needed {
-		needed, seeds = n, slices.DeleteFunc(slices.Clone(seeds), func(addr string) bool {
+		needed = n
+		seeds = slices.DeleteFunc(slices.Clone(seeds), func(addr string) bool {
 			_, isListed := p.Listing[addr]
 			return !isListed
 		})
@@ -108,7 +112,7 @@ func (m *Machine) describeSearch(p *Polled) string {
 // this node may be about to leave a running cluster.
 func (m *Machine) mustAwaitContact() bool {
 	return m.since(m.local.DuplicateSeen) < contactTimeout ||
-		m.since(m.started) < contactTimeout && (m.cfg.awaitContact || m.cfg.UncleanRecovery)
+		(m.since(m.started) < contactTimeout && (m.cfg.awaitContact || m.cfg.UncleanRecovery))
 }
 
 // considerBootstrap acts on a poll in which no peer knew a leader.
@@ -147,7 +151,8 @@ func (m *Machine) survivorMayRecover() bool {
 }
 
 func (m *Machine) trackSurvivor(p *Polled, responds bool) {
-	s, i := &m.search, slices.IndexFunc(p.Responses, func(r Response) bool { return r.Outcome == Restarting })
+	s := &m.search
+	i := slices.IndexFunc(p.Responses, func(r Response) bool { return r.Outcome == Restarting })
 	if responds {
 		s.survivorSeen = m.now
 	} else if i < 0 {

@@ -65,7 +65,8 @@ func (m *Machine) judgeQuorum(p *Polled) {
 	count := m.countVoters(p, m.cluster, voters)
 	doneWaiting := !m.awaitSilent(p, voters, safeDecision(count) != quorum.Wait)
 	other, hasOther := m.find(p, m.followsOtherLeader)
-	decision, mode := count.Decide(doneWaiting, m.cfg.UncleanRecovery), RecoverClean
+	decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery)
+	mode := RecoverClean
 	if deadlocked || decision == quorum.RecoverUnclean || !m.hasCurrentSurvivor(p, voters) {
 		mode = RecoverNewestLog
 	}
@@ -79,7 +80,7 @@ func (m *Machine) judgeQuorum(p *Polled) {
 		}
 	case hasOther && other.Leader.Incarnation() == m.nextPromise.to.Incarnation():
 		m.restart(ErrReplaced)
-	case hasOther || decision == quorum.Abandon || m.isEmpty(p) || m.hasYoungerCluster(p):
+	case hasOther, decision == quorum.Abandon, m.isEmpty(p), m.hasYoungerCluster(p):
 		m.abandon(p, voters)
 	case !m.local.HasState: // it waits for a node that can recover, because its restart would count as another loss
 		if !m.any(p, func(r Peer) bool { return m.canRecover(r, mode) && !m.local.LastLog.After(r.LastLog) }) {
@@ -129,7 +130,9 @@ func (m *Machine) awaitSilent(p *Polled, voters []transport.NodeID, quorumLost b
 // process that has exited may return, or may have moved.
 func (m *Machine) isSilent(p *Polled, addr string) bool {
 	o := p.at(addr).Outcome
-	return addr != m.cfg.Self.Name() && o != Responded && (m.cfg.Durable || o != Refused && o != Taken)
+	hasExited := o == Refused || o == Taken
+	mayHoldLog := m.cfg.Durable || !hasExited
+	return addr != m.cfg.Self.Name() && o != Responded && mayHoldLog
 }
 
 // memberTargets returns the addresses of the cluster's nodes. The configuration may be too old to list all of them,
@@ -144,7 +147,8 @@ func (m *Machine) abandon(p *Polled, voters []transport.NodeID) {
 	crashed := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(voters), func(id transport.NodeID) bool {
 		return p.at(id.Name()).Abandoned == m.cluster
 	})).Lost
-	m.abandoned, m.hasAbandoned = m.cluster, true
+	m.abandoned = m.cluster
+	m.hasAbandoned = true
 	m.restart(LossError(fmt.Sprintf("cluster %v has lost its quorum: %d of the %d voters %v restarted "+
 		"without their data or are presumed dead", m.cluster, crashed, len(voters), voters)))
 }
@@ -152,10 +156,12 @@ func (m *Machine) abandon(p *Polled, voters []transport.NodeID) {
 // newestVoters returns the voters in the newest log of this node and the responding members. This node's own
 // configuration may lack a promotion that saved the quorum. An uncommitted one counts only if there is no other.
 func (m *Machine) newestVoters(p *Polled) []transport.NodeID {
-	voters, last := m.local.Voters, protocol.LogPosition{}
+	voters := m.local.Voters
+	last := protocol.LogPosition{}
 	consider := func(v []transport.NodeID, at protocol.LogPosition) {
 		if at.After(last) && len(v) > 0 && !m.isUncommitted(p, v) {
-			voters, last = v, at
+			voters = v
+			last = at
 		}
 	}
 	consider(m.local.Voters, m.local.LastLog)
@@ -187,7 +193,7 @@ func (m *Machine) isDeadlocked(p *Polled, voters []transport.NodeID) bool {
 func (m *Machine) canElect(p *Polled) bool {
 	wins := func(r Peer) bool {
 		c := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(r.Voters), func(id transport.NodeID) bool {
-			return id == m.cfg.Self && m.local.LastLog.After(r.LastLog) || p.at(id.Name()).LastLog.After(r.LastLog)
+			return (id == m.cfg.Self && m.local.LastLog.After(r.LastLog)) || p.at(id.Name()).LastLog.After(r.LastLog)
 		}))
 		return r.Cluster == m.cluster && slices.Contains(r.Voters, r.ID) &&
 			c.All-c.Lost-c.Unresponsive >= quorum.Majority(len(r.Voters))
@@ -241,16 +247,18 @@ func (m *Machine) isEmpty(p *Polled) bool {
 
 // canRecover reports whether r holds the state of this node's cluster, knows no leader, and may recover in a mode.
 func (m *Machine) canRecover(r Peer, mode RecoveryMode) bool {
-	return r.Cluster == m.cluster && !r.OutOfService && r.Leader == "" &&
-		(mode == RecoverNewestLog || slices.Contains(r.Voters, r.ID))
+	holdsState := r.Cluster == m.cluster && !r.OutOfService
+	isEligible := mode == RecoverNewestLog || slices.Contains(r.Voters, r.ID)
+	return holdsState && r.Leader == "" && isEligible
 }
 
 // hasYoungerCluster reports whether a younger cluster is viable. It can only have started after this node's had lost
 // its quorum, so its data is more recent.
 func (m *Machine) hasYoungerCluster(p *Polled) bool {
 	return m.any(p, func(r Peer) bool {
-		return r.Cluster > m.cluster && r.Cluster.IsProvisional() == m.cluster.IsProvisional() &&
-			hasHadLeader(r.LastLog) && !slices.Contains(m.local.Replaced, r.Cluster) && m.isViable(p, r)
+		isYounger := r.Cluster > m.cluster && r.Cluster.IsProvisional() == m.cluster.IsProvisional() &&
+			!slices.Contains(m.local.Replaced, r.Cluster)
+		return isYounger && hasHadLeader(r.LastLog) && m.isViable(p, r)
 	})
 }
 
@@ -263,7 +271,7 @@ const keepingData, droppingData = true, false // the values of lossless
 // data that the survivors are about to drop. lossless selects the weaker conditions that suffice if the responding
 // voters hold all acknowledged writes, so that the silent ones are no majority.
 func (m *Machine) deadVoters(p *Polled, lossless bool) (dead []transport.NodeID) {
-	if m.cfg.DeadTimeout == 0 || m.cfg.Durable && !lossless {
+	if m.cfg.DeadTimeout == 0 || (m.cfg.Durable && !lossless) {
 		return nil
 	}
 	isSeed := func(v VoterHealth) bool { return slices.Contains(m.local.SeedAddrs, v.Addr) }
@@ -271,7 +279,7 @@ func (m *Machine) deadVoters(p *Polled, lossless bool) (dead []transport.NodeID)
 	seedsChanging := slices.ContainsFunc(p.Voters, func(v VoterHealth) bool { return !isSeed(v) })
 	for _, v := range p.Voters {
 		r := p.at(v.Addr)
-		lost := r.Outcome == Taken || r.ID.Incarnation() != 0 && r.ID.Incarnation() != v.ID.Incarnation()
+		lost := r.Outcome == Taken || (r.ID.Incarnation() != 0 && r.ID.Incarnation() != v.ID.Incarnation())
 		if !lost && isSeed(v) { // a seed is expected to return
 			lost = lossless && m.cfg.silentSeedsAreLost && (r.Outcome == Refused || !seedsChanging)
 		} else if !lost {

@@ -96,8 +96,10 @@ type memory struct {
 func New(now time.Time, cfg Config, previous *Machine) *Machine {
 	m := &Machine{cfg: cfg, state: Discovering, cluster: cfg.Cluster, started: now, leaderlessSince: now}
 	if previous != nil {
-		m.memory, m.promise = previous.memory, previous.nextPromise
-		m.promise.silentSince, m.promise.refusedSince = time.Time{}, time.Time{}
+		m.memory = previous.memory
+		m.promise = previous.nextPromise
+		m.promise.silentSince = time.Time{}
+		m.promise.refusedSince = time.Time{}
 	}
 	m.inSeeds = m.inSeeds || cfg.InSeeds
 	if m.cluster != 0 {
@@ -133,7 +135,8 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 		m.stepState(e)
 	}
 	actions := m.actions
-	m.now, m.actions = time.Time{}, nil
+	m.now = time.Time{}
+	m.actions = nil
 	return actions
 }
 
@@ -179,7 +182,8 @@ func (m *Machine) become(to State, reason string) {
 		return
 	}
 	if m.state == Resuming || m.state == CatchingUp || m.state == Active {
-		m.leaderlessSince, m.silences = m.now, nil
+		m.leaderlessSince = m.now
+		m.silences = nil
 	}
 	m.emit(Transition{From: m.state, To: to, Reason: reason})
 	m.state = to

@@ -63,7 +63,8 @@ func (m *Machine) followRaft(t Tick) bool {
 	if m.isMember() {
 		m.promise = promise{} // it is fulfilled
 	}
-	before, hasLeader := m.state, m.local.Leader != ""
+	before := m.state
+	hasLeader := m.local.Leader != ""
 	m.role.awaited = m.role.awaited && !hasLeader
 	switch {
 	case m.local.AddressTaken && !m.cfg.Durable && m.hasOtherVoters():
@@ -92,7 +93,8 @@ func (m *Machine) addressTaken() string {
 // join requests to join the cluster of member. It enters the cluster first, because the leader's first Raft message
 // may arrive before its response.
 func (m *Machine) join(member Peer) {
-	m.promise, m.role.lastJoin = promise{}, m.now
+	m.promise = promise{}
+	m.role.lastJoin = m.now
 	m.enter(member.Cluster, member.ID.Name()+" knows a leader")
 	m.emit(Join{Leader: member.Leader})
 }
@@ -131,13 +133,16 @@ func (m *Machine) stepJoining(e Event) {
 // isNeededBy reports whether r, a member of this node's cluster, counts on its vote, or may lack writes that it holds.
 func (m *Machine) isNeededBy(r Peer) bool {
 	lags := r.LastLog.Term < m.local.LastLog.Term || m.hasChangeAfter(r.LastLog)
-	return r.Cluster == m.cluster && (m.awaitsVote(r) || len(r.Voters) > 0 && lags)
+	return r.Cluster == m.cluster && (m.awaitsVote(r) || (len(r.Voters) > 0 && lags))
 }
 
 // stepFollowing is the step function of CatchingUp and Active, also on the leader itself.
 func (m *Machine) stepFollowing(e Event) {
 	leader := m.local.Leader
-	if t, ok := e.(Tick); ok && m.followRaft(t) || leader == "" {
+	if t, ok := e.(Tick); ok && m.followRaft(t) {
+		return
+	}
+	if leader == "" {
 		return // if the leader was lost during the round, the next tick follows immediately
 	}
 	switch e := e.(type) {

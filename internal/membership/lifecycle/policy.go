@@ -90,7 +90,7 @@ func (m *Machine) countSeeds(seeds []string, nodes ...Peer) (n int) {
 		addrs = m.local.SeedAddrs
 	}
 	for _, p := range nodes {
-		if slices.Contains(addrs, p.ID.Name()) || p.IsSeed && slices.Equal(p.Seeds, seeds) {
+		if slices.Contains(addrs, p.ID.Name()) || (p.IsSeed && slices.Equal(p.Seeds, seeds)) {
 			n++
 		}
 	}

@@ -70,8 +70,8 @@ func (p *Polled) at(addr string) Response {
 // peers returns the other nodes that responded and match, each once.
 func (m *Machine) peers(p *Polled, match func(Peer) bool) (peers []Peer) {
 	for _, r := range p.Responses {
-		if r.Outcome == Responded && r.ID != m.cfg.Self && match(r.Peer) &&
-			!slices.ContainsFunc(peers, func(other Peer) bool { return other.ID == r.ID }) {
+		isPeer := r.Outcome == Responded && r.ID != m.cfg.Self
+		if isPeer && match(r.Peer) && !slices.ContainsFunc(peers, func(other Peer) bool { return other.ID == r.ID }) {
 			peers = append(peers, r.Peer)
 		}
 	}
@@ -119,7 +119,8 @@ func (m *Machine) isViable(p *Polled, member Peer) bool {
 // A voter that was rolled back to an older release restarts empty, but can return with its data after an upgrade.
 // It counts as unresponsive if counting it as lost would make the others drop their data.
 func (m *Machine) countVoters(p *Polled, cluster transport.ClusterID, voters []transport.NodeID) quorum.Voters {
-	c, rolledBack := quorum.Voters{All: len(voters)}, 0
+	c := quorum.Voters{All: len(voters)}
+	rolledBack := 0
 	for _, id := range voters {
 		switch r := p.at(id.Name()); {
 		case m.isLost(p, cluster, id):
@@ -132,7 +133,8 @@ func (m *Machine) countVoters(p *Polled, cluster transport.ClusterID, voters []t
 		}
 	}
 	if safeDecision(c) == quorum.Abandon {
-		c.Lost, c.Unresponsive = c.Lost-rolledBack, c.Unresponsive+rolledBack
+		c.Lost -= rolledBack
+		c.Unresponsive += rolledBack
 	}
 	return c
 }
@@ -156,7 +158,7 @@ func (m *Machine) isLost(p *Polled, cluster transport.ClusterID, voter transport
 	case m.cluster == 0 || r.Cluster == cluster: // it is in the cluster, or this node is in none and cannot judge
 		return false
 	default: // it promised, but then entered another cluster, or ignores this node and so never will enter its own
-		return r.Cluster != 0 || cluster == m.cluster && slices.Contains(r.Ignored, m.cfg.Self.Incarnation())
+		return r.Cluster != 0 || (cluster == m.cluster && slices.Contains(r.Ignored, m.cfg.Self.Incarnation()))
 	}
 }
 
@@ -205,7 +207,8 @@ func (m *Machine) contactAddrs() (addrs []string) {
 // enter records the cluster of this incarnation.
 func (m *Machine) enter(cluster transport.ClusterID, reason string) {
 	if m.cluster == 0 {
-		m.cluster, m.search = cluster, search{}
+		m.cluster = cluster
+		m.search = search{}
 		m.emit(Enter{Cluster: cluster})
 	}
 	m.become(Joining, reason)

@@ -44,7 +44,8 @@ type promise struct {
 func (p *promise) isHeld() bool { return p.to != "" }
 
 func (m *Machine) handlePromise(q PromiseRequest) error {
-	self, bootstrapper := m.cfg.Self.Name(), q.Attempt.bootstrapper(q.From.ID)
+	self := m.cfg.Self.Name()
+	bootstrapper := q.Attempt.bootstrapper(q.From.ID)
 	switch {
 	case m.cluster != 0:
 		return fmt.Errorf("%s already belongs to a cluster", self)
@@ -80,7 +81,8 @@ func (m *Machine) handleRelease(q ReleaseRequest) {
 	bootstrapper := q.Attempt.bootstrapper(q.From)
 	if m.nextPromise.to == bootstrapper {
 		// The consent ends too. Otherwise two competitors that each hold some would renew them forever.
-		m.nextPromise, m.consentedAt = promise{}, time.Time{}
+		m.nextPromise = promise{}
+		m.consentedAt = time.Time{}
 	}
 	if m.state == Promised && m.promise.to == bootstrapper && q.Attempt.Number >= m.promise.attempt {
 		m.dropPromise()
@@ -93,8 +95,8 @@ func (m *Machine) dropPromise() {
 }
 
 func (m *Machine) handleRaftMessage(q RaftMessage) {
-	if m.state == Promised && q.Cluster != 0 && q.From == m.promise.to.Incarnation() &&
-		!slices.Contains(m.ignored, q.From) {
+	isFromBootstrapper := m.state == Promised && q.From == m.promise.to.Incarnation()
+	if isFromBootstrapper && q.Cluster != 0 && !slices.Contains(m.ignored, q.From) {
 		m.enter(q.Cluster, m.promise.to.Name()+" has started a cluster")
 	}
 }
@@ -138,7 +140,7 @@ func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
 // isGone reports whether to give up on a bootstrapper that does not respond as itself.
 func (m *Machine) isGone(held *promise, p *Polled) bool {
 	o := p.at(held.to.Name()).Outcome
-	hasExited := o == Responded || o == Refused && m.runTimer(&held.refusedSince, refusedTimeout)
+	hasExited := o == Responded || (o == Refused && m.runTimer(&held.refusedSince, refusedTimeout))
 	if m.runTimer(&held.silentSince, silenceTimeout) {
 		return hasExited || m.silenceIsConclusive(held)
 	}
@@ -151,8 +153,8 @@ func (m *Machine) isGone(held *promise, p *Polled) bool {
 // may never return, so like a voter, it does after DeadTimeout.
 func (m *Machine) silenceIsConclusive(held *promise) bool {
 	isOverdue := m.cfg.DeadTimeout > 0 && m.since(held.silentSince) > m.cfg.DeadTimeout
-	return m.cfg.silenceVoidsPromise && !held.seedsDiffer ||
-		isOverdue && !slices.Contains(m.local.SeedAddrs, held.to.Name())
+	return (m.cfg.silenceVoidsPromise && !held.seedsDiffer) ||
+		(isOverdue && !slices.Contains(m.local.SeedAddrs, held.to.Name()))
 }
 
 // reviewPromise drops a promise that is released. It returns an error if a cluster may list this incarnation as a

@@ -51,8 +51,10 @@ func (m *Machine) considerRecovery(p *Polled, voters []transport.NodeID, mode Re
 		m.warnf("cluster_leaderless", "cannot recover yet: as for a new cluster, %s", m.describeSearch(p))
 		return
 	}
-	if m.hasConsented() || !m.cfg.AnyMayVote && !m.hasQuorum(seeds, nil) ||
-		m.nextPromise.isHeld() && m.checkPromise(&m.nextPromise, p) == promiseBinding {
+	if m.hasConsented() || (!m.cfg.AnyMayVote && !m.hasQuorum(seeds, nil)) {
+		return
+	}
+	if m.nextPromise.isHeld() && m.checkPromise(&m.nextPromise, p) == promiseBinding {
 		return
 	}
 	required := slices.DeleteFunc(slices.Clone(voters), func(id transport.NodeID) bool {
@@ -146,7 +148,8 @@ func (m *Machine) requestConsent(p *Polled) error {
 	}
 	to := idsOf(members)
 	isMissing := func(id transport.NodeID) bool { return id != m.cfg.Self && !slices.Contains(to, id) }
-	n, voters := len(slices.DeleteFunc(slices.Clone(m.local.Voters), isMissing)), len(m.local.Voters)
+	n := len(slices.DeleteFunc(slices.Clone(m.local.Voters), isMissing))
+	voters := len(m.local.Voters)
 	if n >= quorum.Majority(voters) && (m.attempt.mode == RecoverClean || m.canElect(p)) {
 		return fmt.Errorf("%d of %d voters are reachable, which is a majority: no recovery is needed", n, voters)
 	}
@@ -180,7 +183,7 @@ func (m *Machine) handleConsents(e Consents) error {
 func (m *Machine) finishRecovery(members []Peer) error {
 	a := &m.attempt
 	participants := slices.Concat(members, a.consenters)
-	if !m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.consenters, a.candidates)) ||
+	if (!m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.consenters, a.candidates))) ||
 		!m.isListedMajority(participants, a.listing) {
 		return errors.New("too few seeds are reachable for a recovery")
 	}
@@ -195,7 +198,8 @@ func (m *Machine) finishRecovery(members []Peer) error {
 }
 
 func (m *Machine) recover(r Recover, members []Peer) {
-	m.recoveredAs, m.nextPromise = m.attempt.NextIncarnation, promise{}
+	m.recoveredAs = m.attempt.NextIncarnation
+	m.nextPromise = promise{}
 	r.Configuration = m.configuration(transport.NewNodeID(m.cfg.Address, m.recoveredAs), members)
 	r.Survivors = append([]transport.NodeID{m.cfg.Self}, idsOf(m.attempt.consenters)...)
 	m.become(Stopped, "recovering as cluster "+r.Cluster.String())
@@ -206,13 +210,15 @@ func (m *Machine) recover(r Recover, members []Peer) {
 // consenting node drops its data once the new cluster exists, and takes part in it as its next incarnation.
 func (m *Machine) handleConsent(q ConsentRequest) Reply {
 	ours, theirs := m.local.LastLog, q.From.LastLog
+	logCounts := m.isVoter() || q.Mode != RecoverClean || m.hasChangeAfter(theirs)
 	// Even without the state, a voter's log may prove that the sender lacks an acknowledged write.
-	mayObject := m.local.HasState && (m.isVoter() || q.Mode != RecoverClean || m.hasChangeAfter(theirs)) ||
-		m.isVoter() && q.Mode != RecoverManual && !m.cfg.UncleanRecovery
+	guardsWrites := m.isVoter() && q.Mode != RecoverManual && !m.cfg.UncleanRecovery
+	mayObject := (m.local.HasState && logCounts) || guardsWrites
 	// This node's log may be too old to list the sender, or empty, or end with a removal that was not committed.
 	isMember := slices.Contains(m.local.Members, q.From.ID) ||
-		m.cluster != 0 && q.From.Cluster == m.cluster && !ours.After(theirs)
+		(m.cluster != 0 && q.From.Cluster == m.cluster && !ours.After(theirs))
 	competes := m.state == Recovering && !m.attempt.yielded
+	winsTie := ours == theirs && m.cfg.Self.Name() < q.From.ID.Name()
 	switch {
 	case m.state == Stopped:
 		return Reply{Err: errStopping}
@@ -222,12 +228,12 @@ func (m *Machine) handleConsent(q ConsentRequest) Reply {
 		return Reply{Err: errNewerLog}
 	case !isMember:
 		return Reply{Err: errors.New("node is not a member")}
-	case competes && mayObject && ours == theirs && m.cfg.Self.Name() < q.From.ID.Name(),
-		m.hasConsented() && m.consentedTo != q.From.ID.Incarnation():
+	case competes && mayObject && winsTie, m.hasConsented() && m.consentedTo != q.From.ID.Incarnation():
 		return Reply{Err: errOtherRecovering}
 	}
 	m.attempt.yielded = m.state == Recovering
-	m.consentedTo, m.consentedAt = q.From.ID.Incarnation(), m.now
+	m.consentedTo = q.From.ID.Incarnation()
+	m.consentedAt = m.now
 	m.emit(SuspendVoting{For: consentTTL})
 	if q.From.NextIncarnation == 0 {
 		return Reply{}

@@ -99,12 +99,13 @@ func (op *Operator) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for start := elapsed(); elapsed()-start < maxDrainDuration &&
-			op.holdsDrainLock(); wait.Sleep(ctx, drainInterval) {
+		start := elapsed()
+		for elapsed()-start < maxDrainDuration && op.holdsDrainLock() {
 			if ctx.Err() != nil {
 				return // a closing node does not return to service
 			}
 			d.transferred.Store(op.cfg.HandOver(ctx))
+			wait.Sleep(ctx, drainInterval)
 		}
 		op.drain.Store(nil)
 		op.cfg.Log.Warn("drain expired; returning to service", "event", "drain_expired")
@@ -161,7 +162,8 @@ func (op *Operator) HandleDrainLock(ctx context.Context, member transport.NodeID
 	if err != nil {
 		return err
 	}
-	switch replaced, err := op.metadata.Record(drainLockKey).Replace(ctx, version, b); {
+	replaced, err := op.metadata.Record(drainLockKey).Replace(ctx, version, b)
+	switch {
 	case err != nil:
 		return fmt.Errorf("updating drain record: %w", err)
 	case !replaced:

@@ -124,7 +124,8 @@ func (op *Operator) resolveName(name string) (transport.NodeID, error) {
 		if id == op.metadata.ID() {
 			addr = op.cfg.Address
 		}
-		ids, addresses = append(ids, string(id)), append(addresses, addr)
+		ids = append(ids, string(id))
+		addresses = append(addresses, addr)
 	}
 	switch found := discovery.Find(ids, addresses, name); len(found) {
 	case 0:
@@ -155,10 +156,12 @@ func (op *Operator) TransferLeadership(ctx context.Context, name string) error {
 	}
 	for {
 		current, ok := op.metadata.Leader()
-		if ok && (current.ID() == to || to == "" && current != before) {
+		isTarget := current.ID() == to || (to == "" && current != before)
+		if ok && isTarget {
 			return nil
 		}
-		if wait.Sleep(ctx, retryInterval); ctx.Err() != nil {
+		wait.Sleep(ctx, retryInterval)
+		if ctx.Err() != nil {
 			return fmt.Errorf("%w: new leader is not known yet", errs.WithContext(ctx, errs.ErrTimeout))
 		}
 	}

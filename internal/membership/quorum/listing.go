@@ -21,7 +21,9 @@ func (l Listing) Quorum() int {
 		form       int // the length of the IP address in bits, or 0 for a host name
 		name, addr string
 	}
-	seen, byForm, nodes := make(map[node]bool), make(map[int]int), 0
+	seen := make(map[node]bool)
+	byForm := make(map[int]int)
+	nodes := 0
 	for addr, name := range l {
 		ip, _ := netip.ParseAddrPort(addr) // a host name yields the zero value
 		n := node{form: ip.Addr().BitLen(), name: name}

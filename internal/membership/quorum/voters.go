@@ -54,7 +54,8 @@ func (p VoterPolicy) Next(members []Member) Change {
 	if slices.ContainsFunc(members, Member.isDeadVoter) {
 		return p.replaceDeadVoter(members)
 	}
-	voters, seeds, unresponsive := 0, 0, false
+	var voters, seeds int
+	unresponsive := false
 	for _, m := range members {
 		if m.IsVoter {
 			voters++
@@ -64,9 +65,11 @@ func (p VoterPolicy) Next(members []Member) Change {
 			}
 		}
 	}
-	if candidate, ok := p.Candidate(members); ok &&
-		(voters < p.MaxVoters || voters == p.MaxVoters && !unresponsive && p.improves(members, candidate)) {
-		return Change{Promote: candidate.ID}
+	if candidate, ok := p.Candidate(members); ok {
+		replacesVoter := voters == p.MaxVoters && !unresponsive && p.improves(members, candidate)
+		if voters < p.MaxVoters || replacesVoter {
+			return Change{Promote: candidate.ID}
+		}
 	}
 	if unresponsive {
 		return Change{}
@@ -75,7 +78,8 @@ func (p VoterPolicy) Next(members []Member) Change {
 	var worst *Member
 	zones := votersByZone(members)
 	for i, m := range members {
-		if !m.IsVoter || m.MayVote && !surplus || !m.MayVote && !surplus && seeds < p.EnoughSeeds {
+		isDispensable := surplus || (!m.MayVote && seeds >= p.EnoughSeeds)
+		if !m.IsVoter || !isDispensable {
 			continue
 		}
 		if worst == nil || demoteBefore(&m, worst, zones) {
@@ -113,10 +117,13 @@ func (p VoterPolicy) replaceDeadVoter(members []Member) Change {
 // other voters include at least p.Seeds seeds. The latter happens in a rolling update of three pods: four
 // voters, one of them dead, tolerate no further failure, whereas the three live ones alone tolerate one.
 func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
-	voters, seeds := countVoters(members), 0
+	voters := countVoters(members)
+	seeds := 0
 	for _, m := range members {
-		if m.isDeadVoter() && (!ok || dead.MayVote && !m.MayVote) {
-			dead, ok = m, true
+		goesFirst := !ok || (dead.MayVote && !m.MayVote)
+		if m.isDeadVoter() && goesFirst {
+			dead = m
+			ok = true
 		}
 		if m.IsVoter && m.MayVote {
 			seeds++
@@ -125,7 +132,7 @@ func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
 	if dead.MayVote {
 		seeds--
 	}
-	return dead, ok && (voters > p.MaxVoters || voters%2 == 0 && seeds >= max(p.Seeds, minVotingSeeds))
+	return dead, ok && (voters > p.MaxVoters || (voters%2 == 0 && seeds >= max(p.Seeds, minVotingSeeds)))
 }
 
 // Replaces reports whether the member id is involved in an unfinished replacement of a dead voter. A
@@ -225,14 +232,17 @@ func votersByZone(members []Member) map[string]int {
 // Dominant returns the zone whose loss would cost the quorum, and its number of voters. It returns "" if
 // there is no such zone or the zones are unknown.
 func Dominant(members []Member) (zone string, voters int) {
-	all, zones := 0, votersByZone(members)
+	all := 0
+	zones := votersByZone(members)
 	for _, n := range zones {
 		all += n
 	}
 	for z, n := range zones {
 		// Break ties by name, because two zones can each hold half of the voters.
-		if z != "" && all-n < Majority(all) && (n > voters || n == voters && z < zone) {
-			zone, voters = z, n
+		isLargest := n > voters || (n == voters && z < zone)
+		if z != "" && all-n < Majority(all) && isLargest {
+			zone = z
+			voters = n
 		}
 	}
 	return zone, voters

@@ -54,10 +54,12 @@ func New(metadata *group.Replica, term uint64, peers Peers, log hclog.Logger) *U
 // oldestMember returns the member with the lowest protocol version among those that reported to this leader.
 // allReported is true if all members have reported and are still responsive.
 func oldestMember(t *health.Table) (oldest health.Row, allReported bool) {
-	oldest.Protocol, allReported = protocol.Newest, len(t.Rows) > 0
+	oldest.Protocol = protocol.Newest
+	allReported = len(t.Rows) > 0
 	for _, r := range t.Rows {
 		allReported = allReported && r.Report != nil && r.Error == ""
-		if r.Protocol = protocol.Common(r.Protocol); r.Report != nil && r.Protocol < oldest.Protocol {
+		r.Protocol = protocol.Common(r.Protocol)
+		if r.Report != nil && r.Protocol < oldest.Protocol {
 			oldest = r
 		}
 	}
@@ -74,8 +76,13 @@ func (u *Upgrader) Reconcile(ctx context.Context, members *health.Table) {
 	current, _ := u.metadata.NextProtocolVersion()
 	if member.Protocol < current {
 		u.downgrade(member.ID(), member.Protocol)
-	} else if member.Protocol > current && allReported && time.Since(u.lastDowngrade) > upgradeBackoff &&
-		u.peers.AnnounceUpgrade(ctx, member.Protocol) {
+		return
+	}
+	mayUpgrade := member.Protocol > current && allReported && time.Since(u.lastDowngrade) > upgradeBackoff
+	if !mayUpgrade {
+		return
+	}
+	if u.peers.AnnounceUpgrade(ctx, member.Protocol) {
 		u.log.Info("upgrading protocol version",
 			"event", "protocol_upgraded", "from", current, "to", member.Protocol)
 		u.metadata.ProposeProtocolVersion(member.Protocol)
@@ -110,10 +117,12 @@ func (u *Upgrader) downgrade(node transport.NodeID, to uint8) {
 func (u *Upgrader) EnsureCompatible(ctx context.Context, node transport.NodeID, newest uint8) error {
 	ctx, cancel := context.WithTimeout(ctx, downgradeTimeout)
 	defer cancel()
-	for ; ctx.Err() == nil && u.metadata.Progress().Term == u.term; wait.Sleep(ctx, downgradePollInterval) {
-		if u.downgrade(node, protocol.Common(newest)); u.metadata.IsProtocolVersionSettled() {
+	for ctx.Err() == nil && u.metadata.Progress().Term == u.term {
+		u.downgrade(node, protocol.Common(newest))
+		if u.metadata.IsProtocolVersionSettled() {
 			return nil
 		}
+		wait.Sleep(ctx, downgradePollInterval)
 	}
 	return errDowngrading
 }
