@@ -41,7 +41,7 @@ func filledMachine(b testing.TB, n int, ttl, interval int64) *Machine {
 		if ttl > 0 {
 			expiry = ttl + interval/int64(n)*int64(i)
 		}
-		s.put(nil, []byte(benchKey(i)), benchValue, nil, header{version: m.version, expiry: expiry})
+		s.put(nil, []byte(benchKey(i)), benchValue, nil, Header{Version: m.version, Expiry: expiry})
 	}
 	return m
 }
@@ -200,7 +200,7 @@ func BenchmarkAdmit(b *testing.B) {
 				admit(table, e, v, v, int64(v.size())*3/2)
 			}
 			m.version++
-			c.put(e, key, benchValue, nil, header{version: m.version})
+			c.put(e, key, benchValue, nil, Header{Version: m.version})
 		}
 	})
 }

@@ -203,14 +203,14 @@ func (s *mapState) record(kind ChangeKind, e *Entry, v, displaced *Value) {
 		if l.mapType != s.mapType {
 			continue
 		}
-		c := Change{Entry: e, Value: v, Kind: kind, cost: uint32(changeSize + v.allocated())}
+		c := Change{Entry: e, Value: v, Kind: kind, cost: uint32(changeSize + v.HeapBytes())}
 		if c.Displaced = displaced; displaced != nil {
-			c.cost += uint32(displaced.allocated())
+			c.cost += uint32(displaced.HeapBytes())
 		}
 		if kind != Stored {
 			c.cost += uint32(entryBytes(len(e.Key())))
 		}
-		if kind != Stored && !v.liveAt(s.memory.appliedTime) {
+		if kind != Stored && !v.LiveAt(s.memory.appliedTime) {
 			c.Kind = Expired
 		}
 		l.markModified()

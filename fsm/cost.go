@@ -42,7 +42,7 @@ func policyCost(p command.Policy) int64 {
 // Cost returns the number of bytes that an entry with the given key and value lengths counts
 // against the memory budget. Tags and the LRU policy add to it.
 func Cost(keyLen, valueLen int) int64 {
-	return entryCost + entryBytes(keyLen) + allocSize(valueHeaderSize+valueLen)
+	return entryCost + entryBytes(keyLen) + AllocSize(valueHeaderSize+valueLen)
 }
 
 // sizeClasses are the sizes to which Go's allocator rounds allocations up. The list is a fixed copy,
@@ -69,8 +69,8 @@ func classTable(unit, maxSize int) (classes [32768/128 + 1]uint16) {
 
 const pageSize = 8192
 
-// allocSize returns the heap bytes that an allocation of n bytes occupies.
-func allocSize(n int) int64 {
+// AllocSize returns the heap bytes that an allocation of n bytes occupies after rounding by Go's allocator.
+func AllocSize(n int) int64 {
 	switch {
 	case n <= 1024:
 		return int64(smallClass[(n+7)/8])
@@ -80,15 +80,11 @@ func allocSize(n int) int64 {
 	return (int64(n) + pageSize - 1) / pageSize * pageSize
 }
 
-// AllocSize returns the number of heap bytes that an allocation of n bytes occupies after rounding
-// by Go's allocator.
-func AllocSize(n int) int64 { return allocSize(n) }
-
 // entryBytes returns the heap bytes of an [Entry] with an n-byte key.
 func entryBytes(n int) int64 {
 	switch {
 	case n > maxInlineKey:
-		return 80 + allocSize(n)
+		return 80 + AllocSize(n)
 	case n > 64:
 		return int64(n+95) / 32 * 32 // 160 or 192
 	}

@@ -26,7 +26,7 @@ type Entry struct {
 	hook         eviction.Hook[*Entry]
 	slotID       uint32    // ID of the entry's slot in the expiry index; 0 if none
 	slotIndex    uint32    // position of the entry within that slot
-	packedNumber [3]uint16 // 48-bit integer; see Entry.number
+	packedNumber [3]uint16 // 48-bit integer; see Entry.Number
 	keyLength    uint8     // length of the inline key, or externalKey if it is stored separately
 	expiring     bool      // whether the value has an expiry; cached for the same reason as size
 	size         valueSize // size of the value; cached to save each write a CPU cache miss
@@ -142,9 +142,9 @@ func (e *Entry) Key() string {
 // Value returns the current value, or nil if the entry has been removed.
 func (e *Entry) Value() *Value { return e.value.Load() }
 
-// tags returns the tags of the current value. For an untagged entry, it avoids the CPU cache miss of
+// Tags returns the tags of the current value. For an untagged entry, it avoids the CPU cache miss of
 // reading that value. The caller holds the machine's mutex.
-func (e *Entry) tags() command.Tags {
+func (e *Entry) Tags() command.Tags {
 	if e.size.tags() == 0 {
 		return nil
 	}
@@ -160,9 +160,9 @@ func (e *Entry) TakeRenewalMark() bool {
 	return e.has(renewalBit) && e.localBits.And(^uint32(renewalBit))&renewalBit != 0
 }
 
-// number returns the entry's number, which gives its position in the map's insertion order; see [sequence].
+// Number returns the entry's number, which gives its position in the map's insertion order; see [sequence].
 // Its 48 bits are enough for one new entry per microsecond for nine years.
-func (e *Entry) number() uint64 {
+func (e *Entry) Number() uint64 {
 	return uint64(e.packedNumber[0]) | uint64(e.packedNumber[1])<<16 | uint64(e.packedNumber[2])<<32
 }
 
@@ -176,10 +176,10 @@ func (e *Entry) Hook() *eviction.Hook[*Entry] { return &e.hook }
 // Hash implements [eviction.Item].
 func (e *Entry) Hash() uint64 { return xxhash.Sum64String(e.Key()) }
 
-// isIn reports whether e is in the given list, which must be sorted by entry number.
-func (e *Entry) isIn(sorted []*Entry) bool {
-	at, found := slices.BinarySearchFunc(sorted, e.number(), func(o *Entry, number uint64) int {
-		return cmp.Compare(o.number(), number)
+// IsIn reports whether e is in the given list, which must be sorted by entry number.
+func (e *Entry) IsIn(sorted []*Entry) bool {
+	at, found := slices.BinarySearchFunc(sorted, e.Number(), func(o *Entry, number uint64) int {
+		return cmp.Compare(o.Number(), number)
 	})
 	return found && sorted[at] == e
 }

@@ -28,14 +28,14 @@ func TestEntryKeyAndCost(t *testing.T) {
 		if want := strings.Repeat(string(rune('a'+n%26)), n); e.Key() != want {
 			t.Fatalf("the key is %q, want %q", e.Key(), want)
 		}
-		room := unsafe.Sizeof(entryExternal{}) + uintptr(allocSize(n))
+		room := unsafe.Sizeof(entryExternal{}) + uintptr(AllocSize(n))
 		if n <= maxInlineKey {
 			_, behind := allocateEntry(n)
 			room = entrySize + uintptr(len(behind))
 		}
-		want := allocSize(int(room))
+		want := AllocSize(int(room))
 		if n > maxInlineKey {
-			want = 80 + allocSize(n)
+			want = 80 + AllocSize(n)
 		}
 		// Entries are smaller on 32-bit machines, but all replicas must account for the same size.
 		if got := entryBytes(n); got < want || got > want && strconv.IntSize == 64 {

@@ -55,32 +55,32 @@ func endOfTick(expiry int64) int64 {
 // The slot layout differs between nodes and is not part of the replicated state. It does not affect the
 // order in which entries expire.
 type expiryIndex struct {
-	queue    *expiryQueue
+	queue    *ExpiryQueue
 	onExpire func(*Entry) // removes an expired entry from the map
 
 	unsorted   map[int64]*slot // unsorted slots, by start time
-	slots      queue[*slot]    // all slots, earliest expiry first
+	slots      Heap[*slot]     // all slots, earliest expiry first
 	slotsByID  []*slot         // all slots; ID 0 is unused
 	freeIDs    []uint32        // IDs of dropped slots, for reuse
 	entryCount int             // number of entries in slots
 	expiring   int             // number of those entries that still have an expiry
 
 	next    expiryKey // lower bound of the earliest expiry, as of the last requeue
-	heapPos int32     // 1-based position in the expiryQueue; 0 if not queued
+	heapPos int32     // 1-based position in the ExpiryQueue; 0 if not queued
 }
 
-// expiryQueue orders the expiry indexes of all maps by their next expiry. Maps without expiring entries are
+// An ExpiryQueue orders the expiry indexes of all maps by their next expiry. Maps without expiring entries are
 // not in it, so they cost nothing when the machine checks for expired entries.
-type expiryQueue struct {
-	maps     queue[*expiryIndex]
+type ExpiryQueue struct {
+	maps     Heap[*expiryIndex]
 	expiring int // number of entries with an expiry, in all maps
 }
 
-// before implements queued.
-func (x *expiryIndex) before(other *expiryIndex) bool { return x.next.before(other.next) }
+// Before implements [HeapItem].
+func (x *expiryIndex) Before(other *expiryIndex) bool { return x.next.before(other.next) }
 
-// heapIndex implements queued.
-func (x *expiryIndex) heapIndex() *int32 { return &x.heapPos }
+// HeapIndex implements [HeapItem].
+func (x *expiryIndex) HeapIndex() *int32 { return &x.heapPos }
 
 // schedule records the new expiry of e, where 0 means none. now only determines the width of a new slot, so
 // it may be approximate.
@@ -117,21 +117,21 @@ func (x *expiryIndex) insert(e *Entry, expiry, now int64) {
 	x.entryCount++
 	if first := (expiryKey{expiry: expiry}); s.size() == 1 || first.before(s.first) {
 		s.first = first
-		x.slots.update(s)
+		x.slots.Update(s)
 	}
 	if x.heapPos == 0 || x.slots[0].first.before(x.next) {
 		x.requeue()
 	}
 }
 
-// requeue updates the map's position in the expiryQueue.
+// requeue updates the map's position in the ExpiryQueue.
 func (x *expiryIndex) requeue() {
 	if len(x.slots) == 0 {
-		x.queue.maps.remove(x)
+		x.queue.maps.Remove(x)
 		return
 	}
 	x.next = x.slots[0].first
-	x.queue.maps.update(x)
+	x.queue.maps.Update(x)
 }
 
 // slotFor returns the slot for an expiry time. The caller must add an entry to it, because it may be new.
@@ -181,7 +181,7 @@ func (x *expiryIndex) newSlot() *slot {
 }
 
 func (x *expiryIndex) dropSlot(s *slot) {
-	x.slots.remove(s)
+	x.slots.Remove(s)
 	if !s.sorted {
 		delete(x.unsorted, s.start)
 	}
@@ -207,13 +207,13 @@ func (x *expiryIndex) unlink(e *Entry) {
 		x.dropSlot(s)
 	} else if s.sorted {
 		s.first = s.last().expiryKey()
-		x.slots.update(s)
+		x.slots.Update(s)
 	}
 }
 
-// clear detaches the index from the expiryQueue when the map is cleared.
+// clear detaches the index from the ExpiryQueue when the map is cleared.
 func (x *expiryIndex) clear() {
-	x.queue.maps.remove(x)
+	x.queue.maps.Remove(x)
 	x.queue.expiring -= x.expiring
 }
 
@@ -248,7 +248,7 @@ func (x *expiryIndex) sort(s *slot, now int64) {
 	}
 	sorted.sorted, sorted.first = true, items[len(items)-1].expiryKey
 	x.entryCount += len(items)
-	x.slots.update(sorted)
+	x.slots.Update(sorted)
 }
 
 // hasExpired reports whether the map's earliest entry has expired. If so, that entry is x.slots[0].last().
@@ -282,7 +282,7 @@ func (x *expiryIndex) expireNext(now int64) (n int) {
 
 // next returns the expiry index that holds the earliest expired entry, or nil if there is none. It also
 // returns nil if finding that entry would require sorting more than about quota entries.
-func (q *expiryQueue) next(now int64, quota int) *expiryIndex {
+func (q *ExpiryQueue) next(now int64, quota int) *expiryIndex {
 	for len(q.maps) > 0 && q.maps[0].next.expiry <= now {
 		d := q.maps[0]
 		expired := d.hasExpired(now, &quota)
@@ -297,7 +297,7 @@ func (q *expiryQueue) next(now int64, quota int) *expiryIndex {
 }
 
 // expireNext is [expiryIndex.expireNext] for all maps.
-func (q *expiryQueue) expireNext(now int64) int {
+func (q *ExpiryQueue) expireNext(now int64) int {
 	if d := q.next(now, math.MaxInt); d != nil {
 		return d.expireNext(now)
 	}

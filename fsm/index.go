@@ -33,7 +33,7 @@ type index struct {
 	collisions      collisions
 	ignoredHashBits uint64 // hash bits to clear; tests use it to force collisions
 	peakEntries     int64  // largest number of entries in the current map
-	cursor          uint64 // during a rebuild, the Entry.number up to which entries have been moved
+	cursor          uint64 // during a rebuild, the Entry.Number up to which entries have been moved
 }
 
 type indexMaps struct {

@@ -16,7 +16,7 @@ type mapState struct {
 	nameHash   uint64 // hash of the map's name
 	index      index
 	readTable  readTable
-	readBudget *readBudget
+	readBudget *ReadBudget
 	entries    atomic.Int64
 	table      *Table
 
@@ -38,11 +38,11 @@ type mapState struct {
 // worklist tracks the maps that need maintenance, so that idle maps add no cost to a log entry. The
 // machine's mutex guards it.
 type worklist struct {
-	expiryQueue
-	busy      []*mapState      // maps that need maintenance after the current log entry
-	evictable queue[*mapState] // maps with evictable entries, by descending age
-	proposing []*mapState      // maps that are proposing victims for the next log entry
-	rankedAt  uint64           // state version at which the ages in evictable are computed
+	expiryQueue ExpiryQueue
+	busy        []*mapState     // maps that need maintenance after the current log entry
+	evictable   Heap[*mapState] // maps with evictable entries, by descending age
+	proposing   []*mapState     // maps that are proposing victims for the next log entry
+	rankedAt    uint64          // state version at which the ages in evictable are computed
 }
 
 // worklistItem holds the fields that the [worklist] needs in each map.
@@ -113,8 +113,8 @@ func (s *mapState) newPolicy() eviction.Policy[*Entry] {
 	}
 }
 
-// before implements queued.
-func (s *mapState) before(other *mapState) bool { return s.age() > other.age() }
+// Before implements [HeapItem].
+func (s *mapState) Before(other *mapState) bool { return s.age() > other.age() }
 
 // age returns the number of versions by which the map's oldest entry precedes worklist.rankedAt, multiplied
 // by the map's eviction penalty. The map with the highest age is evicted from first.
@@ -122,8 +122,8 @@ func (s *mapState) age() float64 {
 	return float64(int64(s.worklist.rankedAt-s.oldest)) * max(s.penalty, 1)
 }
 
-// heapIndex implements queued.
-func (s *mapState) heapIndex() *int32 { return &s.heapPos }
+// HeapIndex implements [HeapItem].
+func (s *mapState) HeapIndex() *int32 { return &s.heapPos }
 
 // markBusy schedules the map for maintenance after the current log entry.
 func (s *mapState) markBusy() {
@@ -143,7 +143,7 @@ func (s *mapState) finish(scratch *[]*Entry) (more bool) {
 	s.entryGrowth.update()
 	*scratch = s.index.rebuild(&s.sequence, *scratch)
 	if s.policy != nil && s.policy.Len() > 0 && s.heapPos == 0 {
-		s.worklist.evictable.update(s)
+		s.worklist.evictable.Update(s)
 	}
 	return s.index.rebuilding() || s.needsShrinking() || !s.limits.unlimited() && !s.byteGrowth.idle()
 }
@@ -213,8 +213,8 @@ func (s *mapState) growthOf(e *Entry, key []byte, size valueSize) growth {
 
 // put writes an entry. If e is nil, put creates the entry. It copies key, data and tags. The caller
 // must reserve the memory.
-func (s *mapState) put(e *Entry, key, data []byte, tags command.Tags, h header) {
-	v := newValue(h, data, tags)
+func (s *mapState) put(e *Entry, key, data []byte, tags command.Tags, h Header) {
+	v := NewValue(h, data, tags)
 	if e == nil {
 		s.record(Stored, s.insert(alias(key), v), v, nil)
 		return
@@ -222,13 +222,13 @@ func (s *mapState) put(e *Entry, key, data []byte, tags command.Tags, h header) 
 	var displaced *Value
 	switch old := e.value.Load(); {
 	case len(s.table.logs) == 0: // no watchers: skip reading old, which would be a CPU cache miss
-	case !old.liveAt(s.memory.appliedTime):
+	case !old.LiveAt(s.memory.appliedTime):
 		s.record(Expired, e, old, nil)
-	case old.Format() != h.format:
+	case old.Format() != h.Format:
 		displaced = old
 	}
 	s.replace(e, v)
-	s.expiries.schedule(e, h.expiry, s.memory.appliedTime)
+	s.expiries.schedule(e, h.Expiry, s.memory.appliedTime)
 	s.record(Stored, e, v, displaced)
 }
 
@@ -269,7 +269,7 @@ func (s *mapState) create(key string, v *Value) *Entry {
 // replace replaces the value of e. The eviction policy counts a write as a read.
 func (s *mapState) replace(e *Entry, v *Value) {
 	s.retentions.retain(e)
-	if old, tags := e.tags(), v.Tags(); !bytes.Equal(old, tags) {
+	if old, tags := e.Tags(), v.Tags(); !bytes.Equal(old, tags) {
 		s.tags.remove(e, old)
 		s.tags.add(e, tags)
 	}
@@ -293,12 +293,12 @@ func (s *mapState) replace(e *Entry, v *Value) {
 // the new expiry.
 func (s *mapState) setExpiry(e *Entry, expiry int64, birth Birth) {
 	old := e.value.Load()
-	v := newValue(header{old.version, expiry, old.Format(), birth}, old.Bytes(), old.Tags())
+	v := NewValue(Header{old.version, expiry, old.Format(), birth}, old.Bytes(), old.Tags())
 	s.retentions.retain(e)
 	e.value.Store(v)
 	s.readBudget.entryChanged(&s.readTable, &s.index, e, old)
 	s.expiries.schedule(e, expiry, s.memory.appliedTime)
-	if old.expiry != 0 && v.liveAt(old.expiry) {
+	if old.expiry != 0 && v.LiveAt(old.expiry) {
 		for _, l := range s.table.logs {
 			if l.mapType == s.mapType {
 				l.addExtension(e, old.expiry)
@@ -320,7 +320,7 @@ func (s *mapState) remove(e *Entry) {
 // overwritten, the entries that the current operation replaces.
 func (s *mapState) evict(key []byte, version uint64, overwritten []*Entry) bool {
 	e := s.find(key)
-	if e == nil || s.cleared || s.policy == nil || e.value.Load().version != version || e.isIn(overwritten) {
+	if e == nil || s.cleared || s.policy == nil || e.value.Load().version != version || e.IsIn(overwritten) {
 		return false
 	}
 	s.policy.Evict(e)
@@ -332,7 +332,7 @@ func (s *mapState) discard(e *Entry, kind ChangeKind) {
 	s.record(kind, e, e.value.Load(), nil)
 	s.retentions.retainRemoved(e)
 	s.table.machine.recordRemoval(s.nameHash, e.Hash(), e.value.Load().version)
-	s.tags.remove(e, e.tags())
+	s.tags.remove(e, e.Tags())
 	e.value.Store(nil) // must precede the removal from the index; see readTable
 	hash := s.index.hash(e.Key())
 	s.sequence.remove(e)
@@ -355,7 +355,7 @@ func (s *mapState) clear() {
 	s.addCost(-s.cost)
 	s.memory.entries -= s.entries.Load()
 	s.expiries.clear()
-	s.worklist.evictable.remove(s)
+	s.worklist.evictable.Remove(s)
 	s.cleared = true
 }
 

@@ -229,7 +229,7 @@ func (m *model) applyOp(r request) command.Result {
 	if exists {
 		version = e.version
 	}
-	expiry, birth := m.expiryFor(mm, r.ttl), birthAt(m.clock)
+	expiry, birth := m.expiryFor(mm, r.ttl), BirthAt(m.clock)
 	if encoding := r.target.Format.Encoding(); encoding != 0 {
 		mm.encoding = encoding
 	}
@@ -406,7 +406,7 @@ func (m *model) buildMachine(r *rand.Rand) *Machine {
 		n.table([]byte(name)).setState(s)
 		for _, key := range shuffledKeys(r, mm.entries) {
 			e := mm.entries[key]
-			s.put(nil, []byte(key), []byte(e.value), nil, header{e.version, e.expiry, e.format, e.birth})
+			s.put(nil, []byte(key), []byte(e.value), nil, Header{e.version, e.expiry, e.format, e.birth})
 		}
 	}
 	n.finishMaps()

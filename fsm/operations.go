@@ -98,7 +98,7 @@ func (m *Machine) liveValue(e *Entry) *Value {
 	if e == nil {
 		return nil
 	}
-	if v := e.value.Load(); v.liveAt(m.clock.Load()) {
+	if v := e.value.Load(); v.LiveAt(m.clock.Load()) {
 		return v
 	}
 	return nil
@@ -129,10 +129,10 @@ func (m *Machine) set(s *mapState, op *command.Op) command.Result {
 		return command.Result{Code: code}
 	}
 	result := m.nextVersion()
-	h := header{result.Version, m.expiryFor(s, op.TTL), op.Format, birthAt(m.clock.Load())}
+	h := Header{result.Version, m.expiryFor(s, op.TTL), op.Format, BirthAt(m.clock.Load())}
 	if op.TTL.Keep && m.liveValue(e) != nil {
 		old := e.value.Load()
-		h.expiry, h.birth = old.expiry, old.Birth()
+		h.Expiry, h.Birth = old.expiry, old.Birth()
 	}
 	s.put(e, op.Key, op.Value, op.Tags, h)
 	return result
@@ -144,9 +144,9 @@ func (m *Machine) setMany(s *mapState, op *command.Op) command.Result {
 		return command.Result{Code: code}
 	}
 	result := m.nextVersion()
-	h := header{version: result.Version, format: op.Format, birth: birthAt(m.clock.Load())}
+	h := Header{Version: result.Version, Format: op.Format, Birth: BirthAt(m.clock.Load())}
 	put := func(e *Entry, key, value []byte, ttl command.PairTTL, tags command.Tags) {
-		h.expiry = m.expiryFor(s, ttl.Or(op.TTL))
+		h.Expiry = m.expiryFor(s, ttl.Or(op.TTL))
 		s.put(e, key, value, tags, h)
 	}
 	if len(overwritten) > 0 {
@@ -166,7 +166,7 @@ func (m *Machine) setMany(s *mapState, op *command.Op) command.Result {
 		}
 		e := s.find(key)
 		if len(overwritten) > 0 && m.liveVersion(e) == result.Version && bytes.Equal(e.value.Load().Bytes(), value) &&
-			bytes.Equal(e.tags(), tags) {
+			bytes.Equal(e.Tags(), tags) {
 			return // already written above; watchers must not see the change twice
 		}
 		put(e, key, value, ttl, tags)
@@ -218,7 +218,7 @@ func (s *mapState) overwrittenEntries(op *command.Op, g growth) (overwritten []*
 			g.entries--
 		}
 	})
-	slices.SortFunc(overwritten, func(a, b *Entry) int { return cmp.Compare(a.number(), b.number()) })
+	slices.SortFunc(overwritten, func(a, b *Entry) int { return cmp.Compare(a.Number(), b.Number()) })
 	overwritten = slices.Compact(overwritten)
 	for _, e := range overwritten {
 		g.bytes -= s.costOf(e)
@@ -277,7 +277,7 @@ func (m *Machine) setTTL(s *mapState, op *command.Op) command.Result {
 	}
 	birth := v.Birth()
 	if op.TTL.Nanoseconds != 0 {
-		birth = birthAt(m.clock.Load())
+		birth = BirthAt(m.clock.Load())
 	}
 	s.setExpiry(e, m.expiryFor(s, op.TTL), birth)
 	return command.Result{Code: command.Applied, Version: v.version}

@@ -129,10 +129,10 @@ func TestDecodedValueIsMatchedByPointerNotVersion(t *testing.T) {
 	m := New(nil)
 	s := m.newMap(0, declaredTTL{}, noLimits)
 	m.Table("").setState(s)
-	s.put(nil, []byte("k"), []byte("first"), nil, header{version: 7})
+	s.put(nil, []byte("k"), []byte("first"), nil, Header{Version: 7})
 	e, _ := s.index.get(s.index.hash("k"), "k")
 	first := e.value.Load()
-	s.put(e, []byte("k"), []byte("second"), nil, header{version: 7})
+	s.put(e, []byte("k"), []byte("second"), nil, Header{Version: 7})
 	stale := &DecodedValue{Value: "decoded first"}
 	stale.setSource(first)
 	s.readBudget.add(&s.readTable, uint32(s.index.hash("k")), Found{e, first, stale})
@@ -185,7 +185,7 @@ func TestLargeDecodedValueSurvivesSetTTLOnly(t *testing.T) {
 func TestEmptyValuesSurviveTheGarbageCollector(t *testing.T) {
 	var values [][]byte
 	for range 20_000 {
-		values = append(values, newValue(header{version: 1, expiry: 2}, nil, nil).Bytes())
+		values = append(values, NewValue(Header{Version: 1, Expiry: 2}, nil, nil).Bytes())
 	}
 	runtime.GC()
 	runtime.GC()
@@ -199,7 +199,7 @@ func TestEmptyValuesSurviveTheGarbageCollector(t *testing.T) {
 func TestValuesOfEveryLength(t *testing.T) {
 	for n := range 300 {
 		data := strings.Repeat("x", n)
-		v := newValue(header{version: 1, expiry: 2}, []byte(data), nil)
+		v := NewValue(Header{Version: 1, Expiry: 2}, []byte(data), nil)
 		if string(v.Bytes()) != data || cap(v.Bytes()) != n || v.Version() != 1 || v.Expiry() != 2 {
 			t.Fatalf("value of %d bytes does not round-trip: got %q with capacity %d", n, v.Bytes(), cap(v.Bytes()))
 		}

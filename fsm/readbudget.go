@@ -23,12 +23,12 @@ const (
 	goldenStep = 0x9e3779b9
 )
 
-// A readBudget keeps the read tables of all maps of a machine within their memory.
+// A ReadBudget keeps the read tables of all maps of a machine within their memory.
 //
 // While there is free memory, it admits every entry that is read. After that, it admits only those that are read
 // repeatedly: an admission costs more than decoding, and most entries would be evicted unread. It evicts by the
 // CLOCK algorithm, with a hand that takes turns among the segments of all tables.
-type readBudget struct {
+type ReadBudget struct {
 	// These fields are written with mu held.
 	limit atomic.Int64
 	used  atomic.Int64 // never exceeds limit
@@ -40,22 +40,22 @@ type readBudget struct {
 
 // sweepState is a segment's part of the CLOCK algorithm.
 type sweepState struct {
-	position int    // the index in readBudget.segments
+	position int    // the index in ReadBudget.segments
 	hand     uint32 // as a fraction of 1<<32
 	credit   int    // the number of slots for which the hand has yet to take steps in this round
 }
 
 // fits reports whether an entry fits without evicting another.
-func (b *readBudget) fits(cost int64) bool { return b.used.Load()+cost <= b.limit.Load() }
+func (b *ReadBudget) fits(cost int64) bool { return b.used.Load()+cost <= b.limit.Load() }
 
 // admits reports whether a reader should add e, which has no slot. It takes no lock.
-func (b *readBudget) admits(t *readTable, e *Entry) bool {
+func (b *ReadBudget) admits(t *readTable, e *Entry) bool {
 	return b.fits(max(t.lastCost.Load(), slotCost)) || e.countRead()%readsPerAdmission == 0
 }
 
 // add gives f.Entry a slot in t, with the decoded value if there is one. If the tables are full, it evicts other
 // entries, unless it would have to wait for the mutex.
-func (b *readBudget) add(t *readTable, hash uint32, f Found) {
+func (b *ReadBudget) add(t *readTable, hash uint32, f Found) {
 	e, cost := f.Entry, slotCost+f.Decoded.bytes()
 	for room := int64(evictionStep); room < cost; room += evictionStep {
 		if !b.fits(room) && !b.tryEvictFor(room, cost) {
@@ -92,7 +92,7 @@ func (b *readBudget) add(t *readTable, hash uint32, f Found) {
 
 // tryEvictFor frees a part of the room for a large entry, so that Apply can take the mutex between the parts. It
 // reports false if the mutex is taken, or if the entry cannot fit.
-func (b *readBudget) tryEvictFor(room, cost int64) bool {
+func (b *ReadBudget) tryEvictFor(room, cost int64) bool {
 	if !b.mu.TryLock() {
 		return false
 	}
@@ -104,7 +104,7 @@ func (b *readBudget) tryEvictFor(room, cost int64) bool {
 	return true
 }
 
-func (b *readBudget) addSlot(t *readTable, hash uint32, e *Entry) {
+func (b *ReadBudget) addSlot(t *readTable, hash uint32, e *Entry) {
 	s := t.segmentOf(hash)
 	if s == nil {
 		s = t.init()
@@ -124,7 +124,7 @@ func (b *readBudget) addSlot(t *readTable, hash uint32, e *Entry) {
 }
 
 // remove frees slot i of s.
-func (b *readBudget) remove(s *readSegment, i int) {
+func (b *ReadBudget) remove(s *readSegment, i int) {
 	slot := &s.slots[i]
 	hash := slot.hash.Load()
 	slot.entry.Load().localBits.And(^uint32(slotBit | decodedBit))
@@ -135,13 +135,13 @@ func (b *readBudget) remove(s *readSegment, i int) {
 	}
 }
 
-func (b *readBudget) charge(t *readTable, bytes int64) {
+func (b *ReadBudget) charge(t *readTable, bytes int64) {
 	t.used += bytes
 	b.used.Add(bytes)
 }
 
 // resize replaces old, the segment of hash.
-func (b *readBudget) resize(old *readSegment, hash uint32) {
+func (b *ReadBudget) resize(old *readSegment, hash uint32) {
 	replacements := old.table.resize(old, hash)
 	replacements[0].sweepState = old.sweepState
 	b.segments[old.position] = replacements[0]
@@ -150,12 +150,12 @@ func (b *readBudget) resize(old *readSegment, hash uint32) {
 	}
 }
 
-func (b *readBudget) addSegment(s *readSegment) {
+func (b *ReadBudget) addSegment(s *readSegment) {
 	s.position = len(b.segments)
 	b.segments = append(b.segments, s)
 }
 
-func (b *readBudget) removeSegment(s *readSegment) {
+func (b *ReadBudget) removeSegment(s *readSegment) {
 	last := len(b.segments) - 1
 	b.segments[s.position] = b.segments[last]
 	b.segments[s.position].position = s.position
@@ -168,7 +168,7 @@ func (b *readBudget) removeSegment(s *readSegment) {
 //
 // The caller must modify the entry first, so that either entryChanged sees what a concurrent reader has added, or
 // that reader sees the modification.
-func (b *readBudget) entryChanged(t *readTable, x *index, e *Entry, old *Value) {
+func (b *ReadBudget) entryChanged(t *readTable, x *index, e *Entry, old *Value) {
 	v := e.value.Load()
 	needsUpdate := e.has(decodedBit) || v == nil && e.has(slotBit)
 	if !needsUpdate {
@@ -196,7 +196,7 @@ func (b *readBudget) entryChanged(t *readTable, x *index, e *Entry, old *Value) 
 }
 
 // clear empties t, and makes it reject new entries.
-func (b *readBudget) clear(t *readTable) {
+func (b *ReadBudget) clear(t *readTable) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.cleared = true
@@ -213,7 +213,7 @@ func (b *readBudget) clear(t *readTable) {
 }
 
 // SetLimit sets the limit in bytes, and evicts the entries that exceed it.
-func (b *readBudget) SetLimit(bytes int64) {
+func (b *ReadBudget) SetLimit(bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.limit.Store(bytes)
@@ -221,14 +221,14 @@ func (b *readBudget) SetLimit(bytes int64) {
 }
 
 // Used returns the estimated size of the read tables in bytes, with their decoded values.
-func (b *readBudget) Used() int64 {
+func (b *ReadBudget) Used() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.used.Load()
 }
 
 // evictFor evicts entries until another one of this cost fits.
-func (b *readBudget) evictFor(cost int64) {
+func (b *ReadBudget) evictFor(cost int64) {
 	for spared := 0; !b.fits(cost); {
 		s, i := b.advanceHand()
 		switch reads := s.slots[i].reads.Load(); {
@@ -245,7 +245,7 @@ func (b *readBudget) evictFor(cost int64) {
 
 // advanceHand returns the next slot to examine. A segment gets steps in proportion to its size, so that the hand
 // passes all slots equally often.
-func (b *readBudget) advanceHand() (*readSegment, int) {
+func (b *ReadBudget) advanceHand() (*readSegment, int) {
 	for {
 		b.turn %= len(b.segments)
 		s := b.segments[b.turn]

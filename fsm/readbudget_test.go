@@ -21,7 +21,7 @@ func decodedOf(table *Table, e *Entry, v *Value) any {
 }
 
 // checkCounts compares the counters and the flags of the entries with the contents of the read tables.
-func (b *readBudget) checkCounts(tables map[string]*Table) error {
+func (b *ReadBudget) checkCounts(tables map[string]*Table) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	flags, usedBy, used := map[*Entry]uint32{}, map[*readTable]int64{}, int64(0)

@@ -5,13 +5,13 @@ import "sync/atomic"
 // maxReportedReads is the maximum number of entries of one map in one report.
 const maxReportedReads = 2048
 
-// readReport collects the entries of a map that this node has read, to report them to the leader. It is
+// A ReadReport collects the entries of a map that this node has read, to report them to the leader. It is
 // lossy: once the list is full, reads are ignored until the next drain. An entry that a slow reader adds to
 // a list being drained appears in a later report.
 //
 // An entry is added once per report, however often it is read, so reads of a hot key do not write to the
 // report; see [eviction.Hook.Flag].
-type readReport struct {
+type ReadReport struct {
 	lists   [2]readList
 	current atomic.Uint32
 }
@@ -21,7 +21,8 @@ type readList struct {
 	entries [maxReportedReads]atomic.Pointer[Entry]
 }
 
-func (r *readReport) add(e *Entry) {
+// Add records a read of e. It takes no lock.
+func (r *ReadReport) Add(e *Entry) {
 	l := &r.lists[r.current.Load()]
 	if l.n.Load() >= maxReportedReads || !e.hook.Flag() {
 		return
@@ -33,9 +34,9 @@ func (r *readReport) add(e *Entry) {
 	}
 }
 
-// drain calls f for every collected entry and empties the report. Only one goroutine at a time may
-// call drain.
-func (r *readReport) drain(f func(*Entry)) {
+// Drain calls f for every collected entry and empties the report. Only one goroutine at a time may
+// call Drain.
+func (r *ReadReport) Drain(f func(*Entry)) {
 	old := r.current.Load()
 	r.current.Store(1 - old)
 	l := &r.lists[old]

@@ -12,7 +12,7 @@ import (
 func (t *Table) MarkRead(e *Entry) {
 	e.hook.MarkRead()
 	if reads := t.readReport.Load(); reads != nil {
-		reads.add(e)
+		reads.Add(e)
 	}
 }
 
@@ -26,9 +26,9 @@ func (m *Machine) ReportReads(on bool) {
 		s := t.state.Load()
 		wanted := on && s != nil && s.policy != nil && (nearLimit || s.nearLimits())
 		if active := t.readReport.Load() != nil; wanted && !active {
-			t.readReport.Store(new(readReport))
+			t.readReport.Store(new(ReadReport))
 		} else if active && !wanted {
-			t.readReport.Load().drain(func(*Entry) {})
+			t.readReport.Load().Drain(func(*Entry) {})
 			t.readReport.Store(nil)
 		}
 	}
@@ -58,7 +58,7 @@ func (m *Machine) ReadReport(maxBytes int) []byte {
 			continue
 		}
 		entries = entries[:0]
-		reads.drain(func(e *Entry) { entries = append(entries, e) })
+		reads.Drain(func(e *Entry) { entries = append(entries, e) })
 		left := maxBytes - len(report) - len(t.name) - 16
 		entries = entries[:max(0, min(len(entries), left/9))]
 		if len(entries) == 0 {

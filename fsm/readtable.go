@@ -8,7 +8,7 @@ const (
 	// slotCost is the memory that a readTable takes per entry, in bytes: slots of 24 bytes, about half of them used.
 	slotCost = 48
 	// A segment that has to grow beyond maxSegmentEntries is split instead. That bounds the time for which a resize
-	// holds the mutex of the readBudget, which Apply may need.
+	// holds the mutex of the ReadBudget, which Apply may need.
 	maxSegmentEntries = 1024
 	// maxDepth limits the directory to 512 KiB, which is enough for 50 million entries.
 	maxDepth = 16
@@ -17,7 +17,7 @@ const (
 )
 
 // A readTable holds the popular entries of one map with their decoded values, in front of the map's index. It is
-// local to a node, and a [readBudget] decides what it holds.
+// local to a node, and a [ReadBudget] decides what it holds.
 //
 // It uses extendible hashing (Fagin et al., 1979): the first bits of a key's hash select a segment, which is a
 // small hash table with linear probing.
@@ -33,7 +33,7 @@ type readTable struct {
 	directory atomic.Pointer[directory] // nil until the first entry is added
 	lastCost  atomic.Int64              // cost of the last added entry, which predicts the next
 
-	// The mutex of the readBudget guards the fields below, and all changes of the directory and its segments.
+	// The mutex of the ReadBudget guards the fields below, and all changes of the directory and its segments.
 	used    int64 // bytes
 	cleared bool
 }

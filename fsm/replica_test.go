@@ -224,10 +224,10 @@ func (w *worklist) invariants(tables map[string]*Table) error {
 			return fmt.Errorf("map %q: evictable: %v, busy: %v", name, s.heapPos > 0, s.busy)
 		}
 	}
-	if w.expiring != timed || len(w.expiryQueue.maps) != timetabled || len(w.evictable) != evictable {
+	if w.expiryQueue.expiring != timed || len(w.expiryQueue.maps) != timetabled || len(w.evictable) != evictable {
 		return fmt.Errorf("%d expiring entries, %d maps in the expiry queue and %d evictable ones, want "+
 			"%d, %d and %d",
-			w.expiring, len(w.expiryQueue.maps), len(w.evictable), timed, timetabled, evictable)
+			w.expiryQueue.expiring, len(w.expiryQueue.maps), len(w.evictable), timed, timetabled, evictable)
 	}
 	return nil
 }
@@ -264,8 +264,8 @@ func (s *mapState) invariants() error {
 		switch {
 		case indexed != e:
 			err = fmt.Errorf("the index returns another entry for %q", key)
-		case e.number() <= last:
-			err = fmt.Errorf("%q has number %d after %d", key, e.number(), last)
+		case e.Number() <= last:
+			err = fmt.Errorf("%q has number %d after %d", key, e.Number(), last)
 		case v == nil:
 			err = fmt.Errorf("%q has no value", key)
 		case v.size() != e.size:
@@ -280,7 +280,7 @@ func (s *mapState) invariants() error {
 			return
 		}
 		entries++
-		last = e.number()
+		last = e.Number()
 		stored := len(v.Bytes()) + len(v.Tags()) + min(len(v.Tags()), 1)
 		bytes += len(key) + stored
 		cost += Cost(len(key), stored) + int64(v.Tags().Len())*postingCost + policyCost(s.limits.policy)

@@ -19,13 +19,13 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 		"overwritten": func(m *Machine, s *mapState, data []byte) {
 			for i := range n / 2 {
 				key := []byte(benchKey(2 * i))
-				s.put(s.find(key), key, data, nil, header{version: 1})
+				s.put(s.find(key), key, data, nil, Header{Version: 1})
 			}
 		},
 		"removed": func(m *Machine, s *mapState, data []byte) {
 			for i := range n / 2 {
 				s.remove(s.find([]byte(benchKey(2 * i))))
-				s.put(nil, []byte(benchKey(n+i)), data, nil, header{version: 1})
+				s.put(nil, []byte(benchKey(n+i)), data, nil, Header{Version: 1})
 			}
 		},
 		"cleared": func(m *Machine, s *mapState, data []byte) {
@@ -38,7 +38,7 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 			m.finishMaps() // as after every log entry
 			s = table.state.Load()
 			for i := range n / 2 {
-				s.put(nil, []byte(benchKey(i)), data, nil, header{version: 1})
+				s.put(nil, []byte(benchKey(i)), data, nil, Header{Version: 1})
 			}
 		},
 	} {
@@ -48,7 +48,7 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 			s := m.newMap(sessions.Type, declaredTTL{}, noLimits)
 			m.table([]byte(sessions.Name)).setState(s)
 			for i := range n {
-				s.put(nil, []byte(benchKey(i)), data, nil, header{version: 1})
+				s.put(nil, []byte(benchKey(i)), data, nil, Header{Version: 1})
 			}
 			view, err := m.View()
 			if err != nil {

@@ -43,8 +43,8 @@ func (all retentions) retainAll(cost int64) {
 // mapRetention is the part of a retention that covers one map.
 type mapRetention struct {
 	parent       *retention
-	lastNumber   uint64   // highest Entry.number when the view was opened
-	cursor       uint64   // the view has read the entries up to this Entry.number
+	lastNumber   uint64   // highest Entry.Number when the view was opened
+	cursor       uint64   // the view has read the entries up to this Entry.Number
 	removed      []*Entry // entries that were removed before the view read them
 	clearedBytes int64    // the cost of all entries, if the map was cleared
 }
@@ -58,7 +58,7 @@ const (
 )
 
 // changedCost returns the memory of a retained value.
-func changedCost(v *Value) int64 { return changedOverhead + v.allocated() }
+func changedCost(v *Value) int64 { return changedOverhead + v.HeapBytes() }
 
 // removedCost returns the memory of a removed entry without its value.
 func removedCost(e *Entry) int64 { return removedOverhead + entryBytes(len(e.Key())) }
@@ -77,7 +77,7 @@ func (r *retention) takeValue(e *Entry) *Value {
 // retain saves the value of e. It returns false if the view has already read e, if e was added after the
 // view was opened, or if saving it aborted the view.
 func (r *mapRetention) retain(e *Entry) bool {
-	if e.number() > r.lastNumber || e.number() <= r.cursor || e.number() == 0 {
+	if e.Number() > r.lastNumber || e.Number() <= r.cursor || e.Number() == 0 {
 		return false
 	}
 	if _, kept := r.parent.changed[e]; !kept {

@@ -9,7 +9,7 @@ import (
 const segmentSize = 512
 
 // sequence holds the entries of a map in insertion order, and gives them increasing numbers (see
-// Entry.number). Snapshots, Table.Walk and newly created eviction policies visit entries in this order. It
+// Entry.Number). Snapshots, Table.Walk and newly created eviction policies visit entries in this order. It
 // takes 16 bytes per entry: the number in the entry, and a pointer in a segment.
 //
 // The machine's mutex guards the sequence. A walk takes the mutex for one segment at a time and remembers
@@ -34,18 +34,18 @@ func (s *sequence) add(e *Entry) {
 	e.setNumber(s.last)
 	last := len(s.segments) - 1
 	if last < 0 || len(s.segments[last].entries) == segmentSize {
-		s.segments = append(s.segments, &segment{first: e.number(), entries: make([]*Entry, 0, segmentSize)})
+		s.segments = append(s.segments, &segment{first: e.Number(), entries: make([]*Entry, 0, segmentSize)})
 		last++
 	}
 	g := s.segments[last]
 	g.entries = append(g.entries, e)
-	g.last = e.number()
+	g.last = e.Number()
 	g.entryCount++
 }
 
 // remove removes e, and merges sparse segments to free memory.
 func (s *sequence) remove(e *Entry) {
-	at := s.segmentOf(e.number())
+	at := s.segmentOf(e.Number())
 	g := s.segments[at]
 	g.entries[g.indexOf(e)] = nil
 	if g.entryCount--; g.entryCount > segmentSize/4 {
@@ -70,7 +70,7 @@ func (s *sequence) segmentOf(number uint64) int {
 // indexOf returns the index of e in g.entries. The index follows from the entry's number, unless a merge
 // has compacted the segment.
 func (g *segment) indexOf(e *Entry) int {
-	if i := int(e.number() - g.first); i < len(g.entries) && g.entries[i] == e {
+	if i := int(e.Number() - g.first); i < len(g.entries) && g.entries[i] == e {
 		return i
 	}
 	return slices.Index(g.entries, e)
@@ -107,7 +107,7 @@ func (s *sequence) after(number uint64, dst []*Entry) (entries []*Entry, reached
 	for at := s.segmentOf(number + 1); at < len(s.segments); at++ {
 		g := s.segments[at]
 		for _, e := range g.entries {
-			if e != nil && e.number() > number {
+			if e != nil && e.Number() > number {
 				dst = append(dst, e)
 			}
 		}

@@ -27,11 +27,11 @@ type slot struct {
 	tail       []*Entry // the last chunk, which follows fullChunks; may be empty (see pop)
 }
 
-// before implements queued.
-func (s *slot) before(other *slot) bool { return s.first.before(other.first) }
+// Before implements [HeapItem].
+func (s *slot) Before(other *slot) bool { return s.first.before(other.first) }
 
-// heapIndex implements queued.
-func (s *slot) heapIndex() *int32 { return &s.heapPos }
+// HeapIndex implements [HeapItem].
+func (s *slot) HeapIndex() *int32 { return &s.heapPos }
 
 func (s *slot) size() int { return len(s.fullChunks)*chunkSize + len(s.tail) }
 

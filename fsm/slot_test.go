@@ -8,7 +8,7 @@ import (
 // expiringEntry returns an entry that belongs to no map.
 func expiringEntry(expiry int64) *Entry {
 	e := new(Entry)
-	e.value.Store(newValue(header{version: 1, expiry: expiry}, nil, nil))
+	e.value.Store(NewValue(Header{Version: 1, Expiry: expiry}, nil, nil))
 	return e
 }
 
@@ -16,7 +16,7 @@ func expiringEntry(expiry int64) *Entry {
 // correct index.
 func TestSlotAddAndRemoveInAnyOrder(t *testing.T) {
 	random := rand.New(rand.NewPCG(7, 8))
-	d := expiryIndex{queue: new(expiryQueue)}
+	d := expiryIndex{queue: new(ExpiryQueue)}
 	present := make(map[*Entry]bool)
 	var entries []*Entry
 	check := func() {
@@ -45,7 +45,7 @@ func TestSlotAddAndRemoveInAnyOrder(t *testing.T) {
 
 // Slot IDs are reused, so short-lived slots do not grow the table.
 func TestSlotIDsAreReused(t *testing.T) {
-	d := expiryIndex{queue: new(expiryQueue)}
+	d := expiryIndex{queue: new(ExpiryQueue)}
 	var window [10]*Entry
 	for i := range int64(1000) {
 		if old := window[i%10]; old != nil {
@@ -64,7 +64,7 @@ func TestSlotIDsAreReused(t *testing.T) {
 
 // A full chunk is never copied, however many entries are added and removed after it.
 func TestFullChunkIsNotCopied(t *testing.T) {
-	d := expiryIndex{queue: new(expiryQueue)}
+	d := expiryIndex{queue: new(ExpiryQueue)}
 	entries := make([]Entry, 10*chunkSize)
 	for i := range entries {
 		d.schedule(&entries[i], hour, 0)

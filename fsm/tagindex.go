@@ -35,7 +35,7 @@ type posting struct {
 // search returns the position of the first posting that is not before the given tag and entry number.
 // If there is none, it returns the end of the last block. The index must not be empty.
 func (x *tagIndex) search(tag, number uint64) (block, i int) {
-	reached := func(p posting) bool { return p.tag > tag || p.tag == tag && p.entry.number() >= number }
+	reached := func(p posting) bool { return p.tag > tag || p.tag == tag && p.entry.Number() >= number }
 	block = sort.Search(len(x.blocks)-1, func(b int) bool { return reached(x.blocks[b][len(x.blocks[b])-1]) })
 	postings := x.blocks[block]
 	return block, sort.Search(len(postings), func(i int) bool { return reached(postings[i]) })
@@ -62,7 +62,7 @@ func (x *tagIndex) add(e *Entry, tags command.Tags) {
 // remove undoes add. The entry must still be in its map's sequence.
 func (x *tagIndex) remove(e *Entry, tags command.Tags) {
 	for t := range tags.Len() {
-		b, i := x.search(tags.Hash(t), e.number())
+		b, i := x.search(tags.Hash(t), e.Number())
 		if x.blocks[b] = slices.Delete(x.blocks[b], i, i+1); len(x.blocks[b]) == 0 {
 			x.deleteBlock(b)
 		}
@@ -76,7 +76,7 @@ func (x *tagIndex) insert(p posting) {
 		x.blocks = [][]posting{newBlock(p)}
 		return
 	}
-	b, i := x.search(p.tag, p.entry.number())
+	b, i := x.search(p.tag, p.entry.Number())
 	if x.blocks[b] = slices.Insert(x.blocks[b], i, p); len(x.blocks[b]) < maxPostings {
 		return
 	}

@@ -44,7 +44,8 @@ const (
 // millisecond, and wraps around after 13 months.
 type Birth uint64
 
-func birthAt(now int64) Birth { return Birth((now+1<<birthUnitBits-1)>>birthUnitBits) & birthMask }
+// BirthAt returns the Birth of an entry that is written at cluster time now.
+func BirthAt(now int64) Birth { return Birth((now+1<<birthUnitBits-1)>>birthUnitBits) & birthMask }
 
 // Time returns b in nanoseconds of cluster time. Because a Birth wraps around, Time needs the current
 // cluster time, now. The result is correct if b lies between one year before now and seven weeks after it.
@@ -53,20 +54,21 @@ func (b Birth) Time(now int64) int64 {
 	return (latest - (latest-int64(b))&birthMask) << birthUnitBits
 }
 
-// header holds the metadata of a [Value].
-type header struct {
-	version uint64
-	expiry  int64
-	format  command.Format
-	birth   Birth
+// A Header holds the metadata of a [Value].
+type Header struct {
+	Version uint64
+	Expiry  int64
+	Format  command.Format
+	Birth   Birth
 }
 
-// newValue copies data and tags. They usually point into a log entry, which must not stay in memory.
-func newValue(h header, data []byte, tags command.Tags) *Value {
+// NewValue returns a Value with a copy of data and tags. They usually point into a log entry, which must not stay
+// in memory.
+func NewValue(h Header, data []byte, tags command.Tags) *Value {
 	words := make([]uint64, (valueHeaderSize+sizeOf(data, tags).bytes()+7)/8)
 	v := (*Value)(unsafe.Pointer(unsafe.SliceData(words)))
-	v.version, v.expiry, v.schema = h.version, h.expiry, h.format.Schema()
-	v.packed = uint64(len(data)) | uint64(h.format.Flags())<<sizeBits | uint64(h.birth)<<birthShift
+	v.version, v.expiry, v.schema = h.Version, h.Expiry, h.Format.Schema()
+	v.packed = uint64(len(data)) | uint64(h.Format.Flags())<<sizeBits | uint64(h.Birth)<<birthShift
 	copy(v.Bytes(), data)
 	if len(tags) > 0 {
 		v.packed |= taggedBit
@@ -91,8 +93,8 @@ func (s valueSize) bytes() int {
 
 func (v *Value) size() valueSize { return sizeOf(v.Bytes(), v.Tags()) }
 
-// allocated returns the heap bytes that the value occupies.
-func (v *Value) allocated() int64 { return allocSize(valueHeaderSize + v.size().bytes()) }
+// HeapBytes returns the heap bytes that the value occupies.
+func (v *Value) HeapBytes() int64 { return AllocSize(valueHeaderSize + v.size().bytes()) }
 
 // length returns the length of the encoded value.
 func (v *Value) length() int { return int(v.packed & (1<<sizeBits - 1)) }
@@ -135,7 +137,7 @@ func (v *Value) Bytes() []byte {
 	return whole[valueHeaderSize:]
 }
 
-// liveAt reports whether v is non-nil and has not expired at time now.
-func (v *Value) liveAt(now int64) bool {
+// LiveAt reports whether v is non-nil and has not expired at time now.
+func (v *Value) LiveAt(now int64) bool {
 	return v != nil && (v.expiry == 0 || now < v.expiry)
 }

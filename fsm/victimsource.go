@@ -32,12 +32,12 @@ func (w *worklist) oldestMap() *mapState {
 	for len(w.evictable) > 0 {
 		s := w.evictable[0]
 		if s.policy == nil || s.policy.Len() == 0 {
-			w.evictable.remove(s)
+			w.evictable.Remove(s)
 			continue
 		}
 		s.oldest, _ = s.policy.Oldest()
 		s.penalty = s.policy.Penalty()
-		if w.evictable.update(s); w.evictable[0] == s {
+		if w.evictable.Update(s); w.evictable[0] == s {
 			return s
 		}
 	}
@@ -57,7 +57,7 @@ func (w *worklist) addOldestVictims(v *command.Victims, need int64) {
 		}
 		before := s.proposed.cost
 		if !s.addTurn(v, need) {
-			w.evictable.remove(s) // it has no victims left; resetProposals adds it back
+			w.evictable.Remove(s) // it has no victims left; resetProposals adds it back
 		}
 		need -= s.proposed.cost - before
 	}
@@ -144,7 +144,7 @@ func (w *worklist) resetProposals() {
 			s.proposed.stop()
 		}
 		s.proposed = proposal{}
-		w.evictable.update(s)
+		w.evictable.Update(s)
 	}
 	clear(w.proposing)
 	w.proposing = w.proposing[:0]

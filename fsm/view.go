@@ -295,10 +295,10 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 		m.scratch, reached, more = mv.state.sequence.after(mv.cursor, m.scratch[:0])
 		defer func() { clear(m.scratch) }()
 		for _, e := range m.scratch {
-			if e.number() > mv.lastNumber {
+			if e.Number() > mv.lastNumber {
 				break
 			}
-			if mv.cursor = e.number(); take(e) {
+			if mv.cursor = e.Number(); take(e) {
 				return batch, true, nil
 			}
 		}
