@@ -208,7 +208,7 @@ func (s *mapState) record(kind ChangeKind, e *Entry, v, displaced *Value) {
 			c.cost += uint32(displaced.HeapBytes())
 		}
 		if kind != Stored {
-			c.cost += uint32(entryBytes(len(e.Key())))
+			c.cost += uint32(e.HeapBytes())
 		}
 		if kind != Stored && !v.LiveAt(s.memory.appliedTime) {
 			c.Kind = Expired

@@ -221,7 +221,7 @@ func TestIndexHashDoesNotChangeState(t *testing.T) {
 	machines := []*replica{newReplica(t), newReplica(t), newReplica(t)}
 	for i, bits := range []int{64, 5, 0} {
 		machines[i].do(1, clearMap())
-		machines[i].Table(sessions.Name).state.Load().index.init(weakHash(bits))
+		machines[i].Table(sessions.Name).state.Load().entries.index.init(weakHash(bits))
 	}
 	for now := second; now < 60*second; now += second {
 		var ops []op

@@ -26,24 +26,14 @@ import (
 // surcharge.
 const entryCost = 62
 
-// lruCost is the additional memory of an entry under the LRU policy, in bytes. BenchmarkBytesPerEntry in
-// package eviction measures 87 to 115 bytes for LRU, 99 on average. The default policy averages 5 bytes,
-// which entryCost already includes. Like entryCost, lruCost must not change within a protocol version.
-const lruCost = 96
-
-// policyCost returns the bytes that a policy adds to the [Cost] of each entry.
-func policyCost(p command.Policy) int64 {
-	if p == command.LRU {
-		return lruCost
-	}
-	return 0
-}
-
 // Cost returns the number of bytes that an entry with the given key and value lengths counts
 // against the memory budget. Tags and the LRU policy add to it.
 func Cost(keyLen, valueLen int) int64 {
 	return entryCost + entryBytes(keyLen) + AllocSize(valueHeaderSize+valueLen)
 }
+
+// TaggedCost is like [Cost], but includes the cost of tags.
+func TaggedCost(key, data []byte, tags command.Tags) int64 { return sizeOf(data, tags).cost(len(key)) }
 
 // sizeClasses are the sizes to which Go's allocator rounds allocations up. The list is a fixed copy,
 // because nodes built with different Go releases must agree on it.
@@ -91,8 +81,10 @@ func entryBytes(n int) int64 {
 	return int64(max(n, 1)+79) / 16 * 16 // 80, 96, 112 or 128
 }
 
-// Cost implements [eviction.Item]. It returns the result of the function [Cost] for the entry's key and
-// value, plus the cost of its tags.
+// HeapBytes returns the heap bytes that the entry occupies with its key, but without its value.
+func (e *Entry) HeapBytes() int64 { return entryBytes(len(e.Key())) }
+
+// Cost implements [eviction.Item]. It returns the [TaggedCost] of the entry.
 func (e *Entry) Cost() int64 { return e.size.cost(len(e.Key())) }
 
 // cost returns the cost of an entry with a value of size s and the given key length.

@@ -70,7 +70,7 @@ type expiryIndex struct {
 }
 
 // An ExpiryQueue orders the expiry indexes of all maps by their next expiry. Maps without expiring entries are
-// not in it, so they cost nothing when the machine checks for expired entries.
+// not in it, so they cost nothing in a check for expired entries.
 type ExpiryQueue struct {
 	maps     Heap[*expiryIndex]
 	expiring int // number of entries with an expiry, in all maps
@@ -296,8 +296,32 @@ func (q *ExpiryQueue) next(now int64, quota int) *expiryIndex {
 	return nil
 }
 
-// expireNext is [expiryIndex.expireNext] for all maps.
-func (q *ExpiryQueue) expireNext(now int64) int {
+// Len returns the number of entries that have an expiry.
+func (q *ExpiryQueue) Len() int { return q.expiring }
+
+// Due reports whether expired entries should be removed at time now. Removal is batched in ticks of 250 ms: an entry
+// is due at the end of the tick in which it expires. Due sorts a bounded number of entries, and reports false if that
+// is not enough to tell.
+func (q *ExpiryQueue) Due(now int64) bool {
+	x := q.next(now, maxSortedPerLogEntry)
+	return x != nil && endOfTick(x.next.expiry) <= now
+}
+
+// NextDue returns the earliest time at which [ExpiryQueue.Due] can report true, unless a map changes. It returns
+// false if no entry has an expiry.
+func (q *ExpiryQueue) NextDue() (at int64, ok bool) {
+	if q.expiring == 0 {
+		return 0, false
+	}
+	return endOfTick(q.maps[0].next.expiry), true
+}
+
+// Sort sorts a bounded number of the entries that may have expired at time now, to spare later calls that work.
+func (q *ExpiryQueue) Sort(now int64) { q.next(now, maxSortedPerLogEntry) }
+
+// ExpireNext removes the earliest entry of all maps if it has expired, along with those of the same map that have
+// the same expiry and version. It returns the number removed.
+func (q *ExpiryQueue) ExpireNext(now int64) int {
 	if d := q.next(now, math.MaxInt); d != nil {
 		return d.expireNext(now)
 	}

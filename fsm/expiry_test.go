@@ -143,7 +143,7 @@ func TestDueReschedulesExtendedEntries(t *testing.T) {
 	if r.Due(100 * second) {
 		t.Error("Due found an expired entry, want none")
 	}
-	if slots := len(r.Table(sessions.Name).state.Load().expiries.slots); slots != 1 {
+	if slots := len(r.Table(sessions.Name).state.Load().entries.expiries.slots); slots != 1 {
 		t.Errorf("got %d slots for a single expiry time, want 1", slots)
 	}
 	if rounds := expireDue(r, 2*hour); len(rounds) != 1 || rounds[0] != 100 {
@@ -192,7 +192,7 @@ func TestNothingIsDueBeforeNextDue(t *testing.T) {
 // index when its slot becomes due.
 func TestEntryWithRemovedExpiryNeverExpires(t *testing.T) {
 	r, follower := newReplica(t), newReplica(t)
-	index := func(r *replica) *expiryIndex { return &r.Table(sessions.Name).state.Load().expiries }
+	index := func(r *replica) *expiryIndex { return &r.Table(sessions.Name).state.Load().entries.expiries }
 	for _, m := range []*replica{r, follower} {
 		fill(m, 100, func(i int) int64 { return 1 + int64(i)*tick })
 		fill(m, 100, func(int) int64 { return 0 })
@@ -241,7 +241,7 @@ func TestIndexReschedulesBoundedNumber(t *testing.T) {
 	fill(r, entries, func(i int) int64 { return second + int64(i) })
 	fill(r, entries, func(i int) int64 { return int64(i%2) * hour })
 	r.do(0, set("last", "v", explicitTTL(2*second)))
-	index := &r.Table(sessions.Name).state.Load().expiries
+	index := &r.Table(sessions.Name).state.Load().entries.expiries
 	pending := func() (n int) {
 		for _, s := range index.slots {
 			if s.first.expiry < 2*second {
@@ -284,7 +284,7 @@ func TestEarliestEntryOfAllMapsExpiresFirst(t *testing.T) {
 // TTLs of a year that are overwritten, deleted or cleared leave no slots behind.
 func TestExpirySlotsAreFreed(t *testing.T) {
 	r := newReplica(t)
-	index := func() *expiryIndex { return &r.Table(sessions.Name).state.Load().expiries }
+	index := func() *expiryIndex { return &r.Table(sessions.Name).state.Load().entries.expiries }
 	for i := range int64(2000) {
 		year := (8760*hour - i*second) // earlier each time, so that the entry must change slots immediately
 		switch i % 4 {
@@ -326,7 +326,8 @@ func TestDistantExpiriesShareSlots(t *testing.T) {
 	const entries, week = 20_000, 7 * 24 * hour
 	r := newReplica(t)
 	fill(r, entries, func(i int) int64 { return second + int64(i)*(week/entries) })
-	if n := len(r.Table(sessions.Name).state.Load().expiries.slots); n > entries/entriesPerExactSlot+24<<octaveBits {
+	n := len(r.Table(sessions.Name).state.Load().entries.expiries.slots)
+	if n > entries/entriesPerExactSlot+24<<octaveBits {
 		t.Errorf("too many slots: %d for %d entries", n, entries)
 	}
 	for now := int64(0); now < week+hour; now += hour {
@@ -377,8 +378,8 @@ func TestExpiryDoesNotDependOnSlotLayout(t *testing.T) {
 	}
 	restored := newReplica(t)
 	restored.Machine = history.buildMachine(random)
-	veteranIndex := &veteran.Table(sessions.Name).state.Load().expiries
-	restoredIndex := &restored.Table(sessions.Name).state.Load().expiries
+	veteranIndex := &veteran.Table(sessions.Name).state.Load().entries.expiries
+	restoredIndex := &restored.Table(sessions.Name).state.Load().entries.expiries
 	if len(veteranIndex.slots) == len(restoredIndex.slots) {
 		t.Error("both indexes have the same number of slots: this test needs different layouts")
 	}

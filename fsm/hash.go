@@ -65,10 +65,10 @@ func (m *Machine) hashTables() (sum uint64) {
 
 func (s *mapState) hash() (sum uint64) {
 	d := newDigest()
-	s.sequence.each(func(e *Entry) {
-		v := e.value.Load()
+	s.entries.Each(func(e *Entry) {
+		v := e.Value()
 		d.Reset()
-		d.writeNumbers(v.version, uint64(v.expiry), uint64(v.Format()), uint64(v.Birth()))
+		d.writeNumbers(v.Version(), uint64(v.Expiry()), uint64(v.Format()), uint64(v.Birth()))
 		d.writeString(e.Key())
 		_, _ = d.Write(v.Bytes()) // a Digest never fails
 		_, _ = d.Write(v.Tags())

@@ -92,7 +92,7 @@ func (l *leader) canFit(target command.Target, pairs map[string]int) bool {
 	}
 	inMap, inAll := total, l.pinned+total
 	if s.policy == nil {
-		existing = s.entries.Load()
+		existing = s.entries.Len()
 		inMap, inAll = s.cost-own+total, l.pinned-own+total
 		if grows := total - own; grows <= 0 && added <= 0 {
 			return true

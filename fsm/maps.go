@@ -19,7 +19,7 @@ type removalCounters struct {
 // expire removes an expired entry.
 func (s *mapState) expire(e *Entry) {
 	s.table.removalCounts.expired.Add(1)
-	s.table.removalCounts.expiryLag.Add(time.Duration(s.memory.appliedTime-e.value.Load().expiry), 1)
+	s.table.removalCounts.expiryLag.Add(time.Duration(s.memory.appliedTime-e.Value().Expiry()), 1)
 	s.remove(e)
 }
 
@@ -72,7 +72,7 @@ func (t *Table) info() MapInfo {
 		Name:       t.name,
 		Type:       s.mapType,
 		Encoding:   s.encoding,
-		Entries:    int(s.entries.Load()),
+		Entries:    int(s.entries.Len()),
 		Bytes:      s.cost,
 		TTL:        s.ttl.nanoseconds,
 		HasTTL:     s.ttl.declared,

@@ -1,9 +1,7 @@
 package fsm
 
 import (
-	"bytes"
 	"math"
-	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -12,24 +10,17 @@ import (
 // mapState holds the entries and options of a map. Clear replaces the whole mapState, so that it
 // need not visit any entry.
 type mapState struct {
-	mapType    command.MapType
-	nameHash   uint64 // hash of the map's name
-	index      index
-	readTable  readTable
-	readBudget *ReadBudget
-	entries    atomic.Int64
-	table      *Table
+	mapType  command.MapType
+	nameHash uint64 // hash of the map's name
+	table    *Table
+	entries  Map
 
 	// The machine's mutex guards the fields below.
 	memory *memoryAccount
 	worklistItem
 	mapOptions
-	encoding   uint8 // see MapInfo.Encoding
-	bytes      int64 // total length of all keys, values and tags
-	cost       int64 // bytes that the entries count against the memory budget
-	sequence   sequence
-	expiries   expiryIndex
-	tags       tagIndex
+	encoding   uint8      // see MapInfo.Encoding
+	cost       int64      // bytes that the entries count against the memory budget
 	retentions retentions // old values kept for each open view of the map
 	victimSelection
 	rejected rejectedWrite
@@ -141,11 +132,11 @@ func (s *mapState) finish(scratch *[]*Entry) (more bool) {
 	}
 	s.byteGrowth.update()
 	s.entryGrowth.update()
-	*scratch = s.index.rebuild(&s.sequence, *scratch)
+	*scratch = s.entries.Rebuild(*scratch)
 	if s.policy != nil && s.policy.Len() > 0 && s.heapPos == 0 {
 		s.worklist.evictable.Update(s)
 	}
-	return s.index.rebuilding() || s.needsShrinking() || !s.limits.unlimited() && !s.byteGrowth.idle()
+	return s.entries.Rebuilding() || s.needsShrinking() || !s.limits.unlimited() && !s.byteGrowth.idle()
 }
 
 // setPolicy changes the eviction policy. The new policy receives all entries in insertion order, as after a
@@ -155,11 +146,11 @@ func (s *mapState) setPolicy(p command.Policy) {
 	if p == s.limits.policy {
 		return
 	}
-	old, cost := s.policy, s.cost+s.entries.Load()*(policyCost(p)-policyCost(s.limits.policy))
+	old, cost := s.policy, s.cost+s.entries.Len()*(policyCost(p)-policyCost(s.limits.policy))
 	s.addCost(-s.cost) // subtract and re-add the cost, since the entries may become pinned or evictable
 	s.limits.policy = p
 	s.policy = s.newPolicy()
-	s.sequence.each(func(e *Entry) {
+	s.entries.Each(func(e *Entry) {
 		if old != nil {
 			old.Remove(e)
 		}
@@ -174,7 +165,7 @@ func (s *mapState) setPolicy(p command.Policy) {
 // overLimits reports whether the map exceeds its own limits. That happens if the limits were
 // declared when the map was already larger.
 func (s *mapState) overLimits() bool {
-	return s.entries.Load() > s.limits.entries || s.cost > s.limits.bytes
+	return s.entries.Len() > s.limits.entries || s.cost > s.limits.bytes
 }
 
 // needsShrinking reports whether entries must be evicted because one of the map's limits was lowered.
@@ -189,22 +180,13 @@ func (s *mapState) addCost(cost int64) {
 	}
 }
 
-// addEntries adjusts the entry counts of the map and the memory account.
-func (s *mapState) addEntries(delta int64) {
-	s.entries.Add(delta)
-	s.memory.entries += delta
-}
-
 // find returns the entry of key, or nil.
-func (s *mapState) find(key []byte) *Entry {
-	e, _ := s.index.get(s.index.hash(alias(key)), alias(key))
-	return e
-}
+func (s *mapState) find(key []byte) *Entry { return s.entries.Get(alias(key)) }
 
-// growthOf returns the growth of the map if a value of the given size is written under key. e is the
+// growthOf returns the growth of the map if an entry of the given [TaggedCost] is written. e is the
 // existing entry, or nil.
-func (s *mapState) growthOf(e *Entry, key []byte, size valueSize) growth {
-	cost := size.cost(len(key)) + s.overhead()
+func (s *mapState) growthOf(e *Entry, cost int64) growth {
+	cost += s.overhead()
 	if e == nil {
 		return growth{bytes: cost, entries: 1, writtenBytes: cost, writtenEntries: 1}
 	}
@@ -220,15 +202,21 @@ func (s *mapState) put(e *Entry, key, data []byte, tags command.Tags, h Header) 
 		return
 	}
 	var displaced *Value
-	switch old := e.value.Load(); {
+	switch old := e.Value(); {
 	case len(s.table.logs) == 0: // no watchers: skip reading old, which would be a CPU cache miss
 	case !old.LiveAt(s.memory.appliedTime):
 		s.record(Expired, e, old, nil)
 	case old.Format() != h.Format:
 		displaced = old
 	}
-	s.replace(e, v)
-	s.expiries.schedule(e, h.Expiry, s.memory.appliedTime)
+	s.retentions.retain(e)
+	if delta := TaggedCost(key, data, tags) - e.Cost(); delta != 0 {
+		s.addCost(delta)
+		if s.policy != nil {
+			s.policy.Resize(e, delta)
+		}
+	}
+	s.entries.Replace(e, v, s.memory.appliedTime)
 	s.record(Stored, e, v, displaced)
 }
 
@@ -251,57 +239,23 @@ func (s *mapState) restore(key string, v *Value) bool {
 }
 
 func (s *mapState) create(key string, v *Value) *Entry {
-	e := newEntry(key)
-	e.value.Store(v)
-	e.size = v.size()
-	if !s.index.add(s.index.hash(key), e, s.entries.Load()+1) {
-		return nil
+	e := s.entries.Insert(key, v, s.memory.appliedTime)
+	if e != nil {
+		s.memory.entries++
+		s.addCost(s.costOf(e))
 	}
-	s.sequence.add(e)
-	s.tags.add(e, v.Tags())
-	s.expiries.schedule(e, v.expiry, s.memory.appliedTime)
-	s.addEntries(1)
-	s.bytes += int64(len(key) + e.size.bytes())
-	s.addCost(s.costOf(e))
 	return e
 }
 
-// replace replaces the value of e. The eviction policy counts a write as a read.
-func (s *mapState) replace(e *Entry, v *Value) {
-	s.retentions.retain(e)
-	if old, tags := e.Tags(), v.Tags(); !bytes.Equal(old, tags) {
-		s.tags.remove(e, old)
-		s.tags.add(e, tags)
-	}
-	size := v.size()
-	if delta := size.cost(len(e.Key())) - e.Cost(); delta != 0 {
-		s.addCost(delta)
-		if s.policy != nil {
-			s.policy.Resize(e, delta)
-		}
-	}
-	s.bytes += int64(size.bytes() - e.size.bytes())
-	e.value.Store(v)
-	e.size = size
-	e.hook.MarkRead()
-	s.readBudget.entryChanged(&s.readTable, &s.index, e, nil)
-}
-
-// setExpiry changes the expiry of e. It copies the value, so that a reader sees value and expiry
-// change together. If the expiry were a separate field, an expired value could reappear: a write
-// replaces an expired entry and stores the expiry first, and a reader then finds the old value with
-// the new expiry.
+// setExpiry changes the expiry of e.
 func (s *mapState) setExpiry(e *Entry, expiry int64, birth Birth) {
-	old := e.value.Load()
-	v := NewValue(Header{old.version, expiry, old.Format(), birth}, old.Bytes(), old.Tags())
+	previous := e.Value().Expiry()
 	s.retentions.retain(e)
-	e.value.Store(v)
-	s.readBudget.entryChanged(&s.readTable, &s.index, e, old)
-	s.expiries.schedule(e, expiry, s.memory.appliedTime)
-	if old.expiry != 0 && v.LiveAt(old.expiry) {
+	s.entries.SetExpiry(e, expiry, birth, s.memory.appliedTime)
+	if previous != 0 && e.Value().LiveAt(previous) {
 		for _, l := range s.table.logs {
 			if l.mapType == s.mapType {
-				l.addExtension(e, old.expiry)
+				l.addExtension(e, previous)
 			}
 		}
 	}
@@ -320,7 +274,7 @@ func (s *mapState) remove(e *Entry) {
 // overwritten, the entries that the current operation replaces.
 func (s *mapState) evict(key []byte, version uint64, overwritten []*Entry) bool {
 	e := s.find(key)
-	if e == nil || s.cleared || s.policy == nil || e.value.Load().version != version || e.IsIn(overwritten) {
+	if e == nil || s.cleared || s.policy == nil || e.Value().Version() != version || e.IsIn(overwritten) {
 		return false
 	}
 	s.policy.Evict(e)
@@ -329,32 +283,25 @@ func (s *mapState) evict(key []byte, version uint64, overwritten []*Entry) bool 
 }
 
 func (s *mapState) discard(e *Entry, kind ChangeKind) {
-	s.record(kind, e, e.value.Load(), nil)
+	s.record(kind, e, e.Value(), nil)
 	s.retentions.retainRemoved(e)
-	s.table.machine.recordRemoval(s.nameHash, e.Hash(), e.value.Load().version)
-	s.tags.remove(e, e.Tags())
-	e.value.Store(nil) // must precede the removal from the index; see readTable
-	hash := s.index.hash(e.Key())
-	s.sequence.remove(e)
-	s.expiries.remove(e)
-	s.addEntries(-1)
-	if s.index.remove(hash, e, s.entries.Load()) {
-		s.markBusy() // an index rebuild has started
+	s.table.machine.recordRemoval(s.nameHash, e.Hash(), e.Value().Version())
+	startedRebuild := s.entries.Remove(e)
+	if startedRebuild {
+		s.markBusy()
 	}
-	s.bytes -= int64(len(e.Key()) + e.size.bytes())
+	s.memory.entries--
 	s.addCost(-s.costOf(e))
-	s.readBudget.entryChanged(&s.readTable, &s.index, e, nil)
 }
 
 // clear subtracts the cost of all entries from the memory account. The caller then replaces the mapState.
 // If a view of the map is open, it keeps all entries in memory, but their decoded values are freed.
 func (s *mapState) clear() {
 	s.table.resyncLogs(nil)
-	s.readBudget.clear(&s.readTable)
+	s.entries.Close()
 	s.retentions.retainAll(s.cost)
 	s.addCost(-s.cost)
-	s.memory.entries -= s.entries.Load()
-	s.expiries.clear()
+	s.memory.entries -= s.entries.Len()
 	s.worklist.evictable.Remove(s)
 	s.cleared = true
 }

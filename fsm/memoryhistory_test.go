@@ -106,9 +106,9 @@ func (h *history) perturbPolicies(m *Machine) {
 		if s == nil || s.policy == nil {
 			continue
 		}
-		s.sequence.each(func(e *Entry) {
+		s.entries.Each(func(e *Entry) {
 			for range h.IntN(3) {
-				e.hook.MarkRead()
+				e.Hook().MarkRead()
 			}
 			if h.IntN(9) == 0 {
 				s.remoteReads.Add(e.Hash(), 2)
@@ -121,7 +121,7 @@ func (h *history) perturbPolicies(m *Machine) {
 		s.limits.policy = command.Policy(h.IntN(int(command.NoEviction)))
 		s.policy = checkedPolicy{s.newPolicy(), s.memory, h.t}
 		s.limits.policy = declared
-		s.sequence.each(func(e *Entry) {
+		s.entries.Each(func(e *Entry) {
 			old.Remove(e)
 			s.policy.Restore(e)
 		})

@@ -406,7 +406,8 @@ func (m *model) buildMachine(r *rand.Rand) *Machine {
 		n.table([]byte(name)).setState(s)
 		for _, key := range shuffledKeys(r, mm.entries) {
 			e := mm.entries[key]
-			s.put(nil, []byte(key), []byte(e.value), nil, Header{e.version, e.expiry, e.format, e.birth})
+			h := Header{Version: e.version, Expiry: e.expiry, Format: e.format, Birth: e.birth}
+			s.put(nil, []byte(key), []byte(e.value), nil, h)
 		}
 	}
 	n.finishMaps()
@@ -475,10 +476,10 @@ func (mm *modelMap) check(table *Table) error {
 	if !maps.Equal(walked, mm.entries) {
 		return fmt.Errorf("entries\n%+v, want\n%+v", walked, mm.entries)
 	}
-	if s := table.state.Load(); table.Len() != len(walked) || s.bytes != bytes || s.cost != mm.cost() {
+	if s := table.state.Load(); table.Len() != len(walked) || s.entries.Bytes() != bytes || s.cost != mm.cost() {
 		return fmt.Errorf("the counters say %d entries of %d bytes with cost %d, want %d entries of %d bytes "+
 			"with cost %d",
-			table.Len(), s.bytes, s.cost, len(walked), bytes, mm.cost())
+			table.Len(), s.entries.Bytes(), s.cost, len(walked), bytes, mm.cost())
 	}
 	for key, want := range mm.entries {
 		if _, v := table.Lookup(mm.kind, key); v == nil || v.Version() != want.version {

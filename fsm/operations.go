@@ -98,7 +98,7 @@ func (m *Machine) liveValue(e *Entry) *Value {
 	if e == nil {
 		return nil
 	}
-	if v := e.value.Load(); v.LiveAt(m.clock.Load()) {
+	if v := e.Value(); v.LiveAt(m.clock.Load()) {
 		return v
 	}
 	return nil
@@ -107,7 +107,7 @@ func (m *Machine) liveValue(e *Entry) *Value {
 // liveVersion returns the version of an entry, or 0 if the entry is missing or expired.
 func (m *Machine) liveVersion(e *Entry) uint64 {
 	if v := m.liveValue(e); v != nil {
-		return v.version
+		return v.Version()
 	}
 	return 0
 }
@@ -120,19 +120,20 @@ func (m *Machine) set(s *mapState, op *command.Op) command.Result {
 			return command.Result{Code: command.ConditionFailed, Version: version}
 		}
 	}
-	size := sizeOf(op.Value, op.Tags)
-	g := s.growthOf(e, op.Key, size)
+	cost := TaggedCost(op.Key, op.Value, op.Tags)
+	g := s.growthOf(e, cost)
 	if !m.fitsAllLimits(s, g) && m.removeExpired(s, entryList(e)) {
-		e, g = nil, s.growthOf(nil, op.Key, size)
+		e, g = nil, s.growthOf(nil, cost)
 	}
 	if code := m.reserve(s, g, entryList(e)); code != command.Applied {
 		return command.Result{Code: code}
 	}
 	result := m.nextVersion()
-	h := Header{result.Version, m.expiryFor(s, op.TTL), op.Format, BirthAt(m.clock.Load())}
+	h := Header{Version: result.Version, Format: op.Format}
+	h.Expiry, h.Birth = m.expiryFor(s, op.TTL), BirthAt(m.clock.Load())
 	if op.TTL.Keep && m.liveValue(e) != nil {
-		old := e.value.Load()
-		h.Expiry, h.Birth = old.expiry, old.Birth()
+		old := e.Value()
+		h.Expiry, h.Birth = old.Expiry(), old.Birth()
 	}
 	s.put(e, op.Key, op.Value, op.Tags, h)
 	return result
@@ -154,7 +155,7 @@ func (m *Machine) setMany(s *mapState, op *command.Op) command.Result {
 		// assumes that their memory has been freed.
 		op.Pairs(func(key, value []byte, ttl command.PairTTL, tags command.Tags) {
 			e := s.find(key)
-			if e != nil && ttl != command.Remove && s.growthOf(e, key, sizeOf(value, tags)).bytes < 0 {
+			if e != nil && ttl != command.Remove && s.growthOf(e, TaggedCost(key, value, tags)).bytes < 0 {
 				put(e, key, value, ttl, tags)
 			}
 		})
@@ -165,7 +166,7 @@ func (m *Machine) setMany(s *mapState, op *command.Op) command.Result {
 			return
 		}
 		e := s.find(key)
-		if len(overwritten) > 0 && m.liveVersion(e) == result.Version && bytes.Equal(e.value.Load().Bytes(), value) &&
+		if len(overwritten) > 0 && m.liveVersion(e) == result.Version && bytes.Equal(e.Value().Bytes(), value) &&
 			bytes.Equal(e.Tags(), tags) {
 			return // already written above; watchers must not see the change twice
 		}
@@ -196,7 +197,7 @@ func (m *Machine) reserveMany(s *mapState, op *command.Op) ([]*Entry, command.Co
 	var maxGrowth growth
 	op.Pairs(func(key, value []byte, ttl command.PairTTL, tags command.Tags) {
 		if ttl != command.Remove {
-			maxGrowth.add(s.growthOf(nil, key, sizeOf(value, tags)))
+			maxGrowth.add(s.growthOf(nil, TaggedCost(key, value, tags)))
 		}
 	})
 	if m.fitsAllLimits(s, maxGrowth) {
@@ -262,7 +263,7 @@ func (m *Machine) deleteKey(s *mapState, key []byte, version uint64) {
 
 func (m *Machine) deleteIfVersion(s *mapState, op *command.Op) command.Result {
 	e, v := m.find(s, op.Key)
-	if v == nil || v.version != op.OldVersion {
+	if v == nil || v.Version() != op.OldVersion {
 		return command.Result{Code: command.ConditionFailed, Version: m.liveVersion(e)}
 	}
 	m.recordRemoval(s.nameHash, e.Hash(), m.nextVersion().Version)
@@ -280,7 +281,7 @@ func (m *Machine) setTTL(s *mapState, op *command.Op) command.Result {
 		birth = BirthAt(m.clock.Load())
 	}
 	s.setExpiry(e, m.expiryFor(s, op.TTL), birth)
-	return command.Result{Code: command.Applied, Version: v.version}
+	return command.Result{Code: command.Applied, Version: v.Version()}
 }
 
 func (m *Machine) renew(op *command.Op) command.Result {
@@ -294,7 +295,7 @@ func (m *Machine) renew(op *command.Op) command.Result {
 	}
 	expiry := min(op.Expiry, m.expiryFor(s, op.TTL))
 	op.Keys(func(key []byte) {
-		if e, v := m.find(s, key); v != nil && v.expiry != 0 && v.expiry < expiry {
+		if e, v := m.find(s, key); v != nil && v.Expiry() != 0 && v.Expiry() < expiry {
 			s.setExpiry(e, expiry, v.Birth())
 		}
 	})

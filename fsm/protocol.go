@@ -1,6 +1,9 @@
 package fsm
 
-import "github.com/inelpandzic/imdgo/internal/encoding/protocol"
+import (
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+)
 
 // ProtocolVersion returns the protocol version of the last applied log entry. It takes no lock.
 func (m *Machine) ProtocolVersion() uint8 { return uint8(m.publishedProtocol.Load()) }
@@ -29,7 +32,7 @@ func (m *Machine) setProtocolVersion(to uint8) {
 	}
 	for _, t := range m.existingTables {
 		if s := t.state.Load(); s != nil {
-			s.addCost(s.entries.Load() * (surcharge(to) - surcharge(m.protocolVersion)))
+			s.addCost(s.entries.Len() * (surcharge(to) - surcharge(m.protocolVersion)))
 			s.markBusy() // the new cost may put the map over its own limits
 		}
 	}
@@ -53,3 +56,16 @@ func (s *mapState) overhead() int64 {
 
 // costOf returns the bytes that an entry of the map counts against the memory budget.
 func (s *mapState) costOf(e *Entry) int64 { return e.Cost() + s.overhead() }
+
+// lruCost is the additional memory of an entry under the LRU policy, in bytes. BenchmarkBytesPerEntry in
+// package eviction measures 87 to 115 bytes for LRU, 99 on average. The default policy averages 5 bytes,
+// which [Cost] already includes. Like that cost, lruCost must not change within a protocol version.
+const lruCost = 96
+
+// policyCost returns the bytes that a policy adds to the [Cost] of each entry.
+func policyCost(p command.Policy) int64 {
+	if p == command.LRU {
+		return lruCost
+	}
+	return 0
+}

@@ -130,12 +130,12 @@ func TestDecodedValueIsMatchedByPointerNotVersion(t *testing.T) {
 	s := m.newMap(0, declaredTTL{}, noLimits)
 	m.Table("").setState(s)
 	s.put(nil, []byte("k"), []byte("first"), nil, Header{Version: 7})
-	e, _ := s.index.get(s.index.hash("k"), "k")
-	first := e.value.Load()
+	e, _ := s.entries.index.get(s.entries.index.hash("k"), "k")
+	first := e.Value()
 	s.put(e, []byte("k"), []byte("second"), nil, Header{Version: 7})
 	stale := &DecodedValue{Value: "decoded first"}
 	stale.setSource(first)
-	s.readBudget.add(&s.readTable, uint32(s.index.hash("k")), Found{e, first, stale})
+	s.entries.readBudget.add(&s.entries.readTable, uint32(s.entries.index.hash("k")), Found{e, first, stale})
 	if d := m.Table("").Find(0, "k").Decoded; d != nil {
 		t.Errorf("the decoded form of the second value is %v", d)
 	}
@@ -175,7 +175,7 @@ func TestLargeDecodedValueSurvivesSetTTLOnly(t *testing.T) {
 	_, v = table.Lookup(sessions.Type, "k")
 	admit(table, e, v, "decoded", 1)
 	r.do(0, del("k"))
-	if r.Local.Used() != 0 || e.value.Load() != nil {
+	if r.Local.Used() != 0 || e.Value() != nil {
 		t.Error("the decoded value is still cached after a delete")
 	}
 }

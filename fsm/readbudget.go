@@ -23,7 +23,7 @@ const (
 	goldenStep = 0x9e3779b9
 )
 
-// A ReadBudget keeps the read tables of all maps of a machine within their memory.
+// A ReadBudget keeps the read tables of several maps within their memory.
 //
 // While there is free memory, it admits every entry that is read. After that, it admits only those that are read
 // repeatedly: an admission costs more than decoding, and most entries would be evicted unread. It evicts by the
@@ -212,6 +212,9 @@ func (b *ReadBudget) clear(t *readTable) {
 	}
 }
 
+// Limit returns the limit in bytes. It takes no lock.
+func (b *ReadBudget) Limit() int64 { return b.limit.Load() }
+
 // SetLimit sets the limit in bytes, and evicts the entries that exceed it.
 func (b *ReadBudget) SetLimit(bytes int64) {
 	b.mu.Lock()
@@ -261,7 +264,7 @@ func (b *ReadBudget) advanceHand() (*readSegment, int) {
 	}
 }
 
-// A DecodedValue is a read table's record of a decoded Go value. The caller of [Table.Admit] allocates it together
+// A DecodedValue is a read table's record of a decoded Go value. The caller of [Map.Admit] allocates it together
 // with that value, which saves each read a CPU cache miss.
 //
 // It points to the Value from which it was decoded, because of this interleaving: a reader loads value 1, a write
@@ -288,35 +291,4 @@ func (d *DecodedValue) bytes() int64 {
 		return 0
 	}
 	return d.cost
-}
-
-// MaxDecoded returns the size in bytes of the largest decoded value that [Table.Admit] can accept.
-func (t *Table) MaxDecoded() int64 { return t.machine.readBudget.limit.Load() }
-
-// Admits reports whether a reader of e should call [Table.Admit], with a decoded value or without. If the read
-// tables are full, that holds only for an entry that is read repeatedly. It takes no lock.
-func (t *Table) Admits(e *Entry, decoded bool) bool {
-	if e.has(slotBit) {
-		return decoded && !e.has(decodedBit)
-	}
-	s := t.state.Load()
-	return s != nil && s.readBudget.admits(&s.readTable, e)
-}
-
-// Admit adds f.Entry to the map's read table. f.Decoded is nil, or the decoded form of f.Value, and keeps bytes of
-// heap memory alive. Nothing is added if the entry has been overwritten or removed, or the map cleared, since the
-// caller looked it up.
-func (t *Table) Admit(f Found, bytes int64) {
-	s := t.state.Load()
-	if s == nil || f.Entry.value.Load() != f.Value {
-		return
-	}
-	if d := f.Decoded; d != nil {
-		d.cost = bytes
-		d.setSource(f.Value)
-	}
-	hash := s.index.hash(f.Entry.Key())
-	if current, _ := s.index.get(hash, f.Entry.Key()); current == f.Entry {
-		s.readBudget.add(&s.readTable, uint32(hash), f)
-	}
 }

@@ -57,11 +57,11 @@ func (b *ReadBudget) checkCounts(tables map[string]*Table) error {
 		if s == nil {
 			continue
 		}
-		if s.readTable.used != usedBy[&s.readTable] {
-			return fmt.Errorf("the table of %q holds %d bytes, and says %d", name, usedBy[&s.readTable],
-				s.readTable.used)
+		if s.entries.readTable.used != usedBy[&s.entries.readTable] {
+			return fmt.Errorf("the table of %q holds %d bytes, and says %d", name, usedBy[&s.entries.readTable],
+				s.entries.readTable.used)
 		}
-		s.sequence.each(func(e *Entry) {
+		s.entries.Each(func(e *Entry) {
 			if got := e.localBits.Load() & (slotBit | decodedBit); got != flags[e] {
 				err = fmt.Errorf("%q has the flags %b, want %b", e.Key(), got, flags[e])
 			}
@@ -184,7 +184,7 @@ func TestReadTablesShareTheirMemory(t *testing.T) {
 		e, v := r.Table(target.Name).Lookup(0, fmt.Sprint(i))
 		admit(r.Table(target.Name), e, v, i, 1)
 	}
-	used := func(name string) int64 { return r.Table(name).state.Load().readTable.used / (slotCost + 1) }
+	used := func(name string) int64 { return r.Table(name).state.Load().entries.readTable.used / (slotCost + 1) }
 	if first, last := used("map0"), used("map4"); first > each/20 || last < each/2 {
 		t.Errorf("the first map has %d values left and the last one %d, of %d", first, last, each)
 	}

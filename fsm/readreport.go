@@ -10,7 +10,7 @@ import (
 // MarkRead records a read of e, an entry of this map, for the local eviction policy and for the next
 // [Machine.ReadReport].
 func (t *Table) MarkRead(e *Entry) {
-	e.hook.MarkRead()
+	e.Hook().MarkRead()
 	if reads := t.readReport.Load(); reads != nil {
 		reads.Add(e)
 	}
@@ -37,7 +37,7 @@ func (m *Machine) ReportReads(on bool) {
 // nearLimits reports whether the map uses more than half of one of its own limits. Such a map could fill
 // up, and start evicting, before the next call of ReportReads.
 func (s *mapState) nearLimits() bool {
-	return s.entries.Load() > s.limits.entries/2 || s.cost > s.limits.bytes/2
+	return s.entries.Len() > s.limits.entries/2 || s.cost > s.limits.bytes/2
 }
 
 func (m *Machine) listExistingTables() []*Table {
@@ -66,7 +66,7 @@ func (m *Machine) ReadReport(maxBytes int) []byte {
 		}
 		report = command.AppendReads(report, t.name, len(entries))
 		for _, e := range entries {
-			report = command.AppendRead(report, e.Hash(), uint8(e.hook.Reads()))
+			report = command.AppendRead(report, e.Hash(), uint8(e.Hook().Reads()))
 		}
 	}
 	return report
@@ -80,7 +80,7 @@ func (m *Machine) AddRemoteReads(report []byte) error {
 	return command.DecodeReadReport(report, func(name []byte, hash uint64, count uint8) {
 		if t := m.tables[string(name)]; t != nil {
 			if s := t.state.Load(); s != nil && s.policy != nil {
-				s.remoteReads.Fit(int(s.entries.Load()))
+				s.remoteReads.Fit(int(s.entries.Len()))
 				s.remoteReads.Add(hash, count)
 			}
 		}

@@ -79,33 +79,42 @@ func (t *readTable) segmentOf(hash uint32) *readSegment {
 	return d.segments[d.index(hash)].Load()
 }
 
-// get returns what the table holds of key. It takes no lock.
-func (t *readTable) get(hash uint32, key string) Found {
-	s := t.segmentOf(hash)
-	if s == nil {
+// find looks key up in the table, which takes no lock, and otherwise in x, the index of the table's map. It does both
+// so that a hit costs a single call.
+func (t *readTable) find(key string, x *index) Found {
+	hash := x.hash(key)
+	if s := t.segmentOf(uint32(hash)); s != nil {
+		for i := s.home(uint32(hash)); ; i = s.next(i) {
+			slot := &s.slots[i]
+			e := slot.entry.Load()
+			if e == nil {
+				break
+			}
+			if slot.hash.Load() != uint32(hash) {
+				continue
+			}
+			d, v := slot.decoded.Load(), e.value.Load()
+			// This precedes the comparison of keys, so that both are fetched together.
+			if d != nil && d.source.Load() != v {
+				d = nil
+			}
+			if e.Key() != key {
+				continue
+			}
+			if n := slot.reads.Load(); n < maxSlotReads {
+				slot.reads.Store(n + 1)
+			}
+			if v == nil {
+				break
+			}
+			return Found{e, v, d}
+		}
+	}
+	e, ok := x.get(hash, key)
+	if !ok {
 		return Found{}
 	}
-	for i := s.home(hash); ; i = s.next(i) {
-		slot := &s.slots[i]
-		e := slot.entry.Load()
-		if e == nil {
-			return Found{}
-		}
-		if slot.hash.Load() != hash {
-			continue
-		}
-		d, v := slot.decoded.Load(), e.value.Load()
-		if d != nil && d.source.Load() != v { // precedes the comparison of keys, so that both are fetched together
-			d = nil
-		}
-		if e.Key() != key {
-			continue
-		}
-		if n := slot.reads.Load(); n < maxSlotReads {
-			slot.reads.Store(n + 1)
-		}
-		return Found{e, v, d}
-	}
+	return Found{Entry: e, Value: e.value.Load()}
 }
 
 // at maps a fraction of 1<<32 to a slot.

@@ -92,7 +92,7 @@ func runRace(t *testing.T, ignoredHashBits uint64, keys int) {
 	}
 	r.table = r.Table(sessions.Name)
 	r.applyOps(0, clearMap())
-	r.table.state.Load().index.init(ignoredHashBits)
+	r.table.state.Load().entries.index.init(ignoredHashBits)
 	const hotKeys = 20
 	var stopped atomic.Bool
 	var readers sync.WaitGroup
@@ -182,7 +182,8 @@ func TestHitInTheReadTableTakesNoLock(t *testing.T) {
 	defer r.mu.Unlock()
 	r.readBudget.mu.Lock()
 	defer r.readBudget.mu.Unlock()
-	s.index.maps.Load().current.RemoveCb(s.index.hash("k"), func(uint64, *Entry, bool) bool { // holds the shard's lock
+	x := &s.entries.index
+	x.maps.Load().current.RemoveCb(x.hash("k"), func(uint64, *Entry, bool) bool { // holds the shard's lock
 		if read(table, "k").Decoded == nil {
 			t.Error("the read has no decoded value")
 		}

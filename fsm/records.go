@@ -65,17 +65,18 @@ func appendMap(b []byte, s *mapState, name string) []byte {
 }
 
 // appendEntryHeader appends an entry's record, except for the value.
-func appendEntryHeader(b []byte, e *Entry, v *Value) []byte {
-	b = binary.BigEndian.AppendUint64(append(b, recordEntry), v.version)
-	b = binary.BigEndian.AppendUint64(b, uint64(v.expiry))
+func appendEntryHeader(b []byte, key string, v *Value) []byte {
+	b = binary.BigEndian.AppendUint64(append(b, recordEntry), v.Version())
+	b = binary.BigEndian.AppendUint64(b, uint64(v.Expiry()))
 	b = binary.BigEndian.AppendUint64(b, uint64(v.Birth()))
 	tags := v.Tags()
-	b = binary.BigEndian.AppendUint32(append(b, v.Format().Flags()|byte(boolToBit(tags != nil))*taggedFlag), v.schema)
-	b = binary.BigEndian.AppendUint32(b, uint32(len(e.Key())))
+	b = append(b, v.Format().Flags()|byte(boolToBit(tags != nil))*taggedFlag)
+	b = binary.BigEndian.AppendUint32(b, v.Format().Schema())
+	b = binary.BigEndian.AppendUint32(b, uint32(len(key)))
 	if tags != nil {
 		b = command.AppendTags(b, tags)
 	}
-	return append(b, e.Key()...)
+	return append(b, key...)
 }
 
 func appendOrigin(b []byte, id uint64, o *origin, clock int64) []byte {

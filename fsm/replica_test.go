@@ -207,7 +207,7 @@ func (w *worklist) invariants(tables map[string]*Table) error {
 		if s == nil {
 			continue
 		}
-		d := &s.expiries
+		d := &s.entries.expiries
 		timed += d.expiring
 		if len(d.slots) > 0 && (d.heapPos == 0 || d.slots[0].first.before(d.next)) {
 			return fmt.Errorf("map %q: an entry expires at %v, the expiry queue has %v (%d)", name, d.slots[0].first,
@@ -220,7 +220,7 @@ func (w *worklist) invariants(tables map[string]*Table) error {
 			evictable++
 		}
 		if s.policy != nil && s.policy.Len() > 0 && s.heapPos == 0 ||
-			(s.needsShrinking() || s.index.rebuilding()) && !s.busy {
+			(s.needsShrinking() || s.entries.Rebuilding()) && !s.busy {
 			return fmt.Errorf("map %q: evictable: %v, busy: %v", name, s.heapPos > 0, s.busy)
 		}
 	}
@@ -237,7 +237,7 @@ func (a *memoryAccount) invariants(tables map[string]*Table) error {
 	for _, table := range tables {
 		if s := table.state.Load(); s != nil {
 			used += s.cost
-			entries += s.entries.Load()
+			entries += s.entries.Len()
 			if s.policy == nil {
 				pinned += s.cost
 			}
@@ -258,9 +258,9 @@ func (s *mapState) invariants() error {
 	entries, bytes, linked, timed, cost := 0, 0, 0, 0, int64(0)
 	var err error
 	last := uint64(0)
-	s.sequence.each(func(e *Entry) {
-		key, v := e.Key(), e.value.Load()
-		indexed, _ := s.index.get(s.index.hash(key), key)
+	s.entries.Each(func(e *Entry) {
+		key, v := e.Key(), e.Value()
+		indexed, _ := s.entries.index.get(s.entries.index.hash(key), key)
 		switch {
 		case indexed != e:
 			err = fmt.Errorf("the index returns another entry for %q", key)
@@ -272,9 +272,9 @@ func (s *mapState) invariants() error {
 			err = fmt.Errorf("%q has a value of %d bytes but the size %d", key, v.size(), e.size)
 		case e.expiring != (v.expiry != 0) || e.expiring && e.slotID == 0:
 			err = fmt.Errorf("%q with expiry %d: expiring: %v, in a slot: %v", key, v.expiry, e.expiring, e.slotID != 0)
-		case e.expiring && s.expiries.slotsByID[e.slotID].first.expiry > v.expiry:
+		case e.expiring && s.entries.expiries.slotsByID[e.slotID].first.expiry > v.expiry:
 			err = fmt.Errorf("%q with expiry %d is in a slot that starts at %d", key, v.expiry,
-				s.expiries.slotsByID[e.slotID].first.expiry)
+				s.entries.expiries.slotsByID[e.slotID].first.expiry)
 		}
 		if err != nil {
 			return
@@ -294,23 +294,23 @@ func (s *mapState) invariants() error {
 	if err := errors.Join(err, s.tagInvariants()); err != nil {
 		return err
 	}
-	if s.entries.Load() != int64(entries) || s.bytes != int64(bytes) || s.cost != cost {
+	if s.entries.Len() != int64(entries) || s.entries.bytes != int64(bytes) || s.cost != cost {
 		return fmt.Errorf("the counters say %d entries of %d bytes with cost %d, want %d entries of %d bytes "+
 			"with cost %d",
-			s.entries.Load(), s.bytes, s.cost, entries, bytes, cost)
+			s.entries.Len(), s.entries.bytes, s.cost, entries, bytes, cost)
 	}
 	if s.policy != nil && s.policy.Len() != entries {
 		return fmt.Errorf("the eviction policy has %d entries, want %d", s.policy.Len(), entries)
 	}
-	if n := s.index.maps.Load().current.Count() + len(s.index.collisions.byKey); n > entries ||
-		n < entries && !s.index.rebuilding() {
+	if n := s.entries.index.maps.Load().current.Count() + len(s.entries.index.collisions.byKey); n > entries ||
+		n < entries && !s.entries.Rebuilding() {
 		return fmt.Errorf("the index has %d entries, want %d", n, entries)
 	}
-	if s.expiries.expiring != timed {
-		return fmt.Errorf("%d expiring entries are counted, want %d", s.expiries.expiring, timed)
+	if s.entries.expiries.expiring != timed {
+		return fmt.Errorf("%d expiring entries are counted, want %d", s.entries.expiries.expiring, timed)
 	}
-	return s.expiries.invariants(linked, func(e *Entry) bool {
-		indexed, _ := s.index.get(s.index.hash(e.Key()), e.Key())
+	return s.entries.expiries.invariants(linked, func(e *Entry) bool {
+		indexed, _ := s.entries.index.get(s.entries.index.hash(e.Key()), e.Key())
 		return indexed == e
 	})
 }

@@ -23,7 +23,7 @@ func (m *Machine) reserve(s *mapState, g growth, overwritten []*Entry) command.C
 		g.writtenBytes > s.limits.bytes || g.writtenEntries > s.limits.entries {
 		return command.TooLarge // it would not fit even if all other entries were removed
 	}
-	entries, bytes := s.entries.Load(), s.cost
+	entries, bytes := s.entries.Len(), s.cost
 	for !s.fits(g) && (s.policy == nil || !s.hasShrunkBy(g, entries, bytes)) && m.expireNext(s) > 0 {
 	}
 	for !(m.fits(g) && m.fitsPinnedLimit(s, g)) && m.expireNext(nil) > 0 {
@@ -103,14 +103,14 @@ func (m *Machine) fitsPinnedLimit(s *mapState, g growth) bool {
 // fits reports whether the map's own limits allow the growth.
 func (s *mapState) fits(g growth) bool {
 	return (g.bytes <= 0 || s.cost+g.bytes <= s.limits.bytes) &&
-		(g.entries <= 0 || s.entries.Load()+g.entries <= s.limits.entries)
+		(g.entries <= 0 || s.entries.Len()+g.entries <= s.limits.entries)
 }
 
 // hasShrunkBy reports whether the map, which held the given entries and bytes before the operation, has
 // since shrunk by at least g. If so, the operation may proceed even though the map still exceeds a recently
 // lowered limit. Each log entry evicts part of that excess, so no single write has to wait for all of it.
 func (s *mapState) hasShrunkBy(g growth, entries, bytes int64) bool {
-	return s.entries.Load()+g.entries <= entries && s.cost+g.bytes <= bytes
+	return s.entries.Len()+g.entries <= entries && s.cost+g.bytes <= bytes
 }
 
 // read decodes the victims that a log entry lists. The decoded lists point into the log entry's buffer.
@@ -175,9 +175,9 @@ func (r *victimRun) evictNext(m *Machine, overwritten []*Entry) bool {
 // removed, which is 0 if none has expired.
 func (m *Machine) expireNext(s *mapState) (n int) {
 	if s == nil {
-		n = m.expiryQueue.expireNext(m.appliedTime)
+		n = m.expiryQueue.ExpireNext(m.appliedTime)
 	} else {
-		n = s.expiries.expireNext(m.appliedTime)
+		n = s.entries.ExpireNext(m.appliedTime)
 	}
 	m.expirations.Add(uint64(n))
 	return n

@@ -61,13 +61,13 @@ const (
 func changedCost(v *Value) int64 { return changedOverhead + v.HeapBytes() }
 
 // removedCost returns the memory of a removed entry without its value.
-func removedCost(e *Entry) int64 { return removedOverhead + entryBytes(len(e.Key())) }
+func removedCost(e *Entry) int64 { return removedOverhead + e.HeapBytes() }
 
 // takeValue returns the value that e had when the view was opened, and stops retaining it.
 func (r *retention) takeValue(e *Entry) *Value {
 	value, changed := r.changed[e]
 	if !changed {
-		return e.value.Load()
+		return e.Value()
 	}
 	delete(r.changed, e)
 	r.bytes -= changedCost(value)
@@ -81,7 +81,7 @@ func (r *mapRetention) retain(e *Entry) bool {
 		return false
 	}
 	if _, kept := r.parent.changed[e]; !kept {
-		v := e.value.Load()
+		v := e.Value()
 		r.parent.changed[e] = v
 		r.parent.add(changedCost(v))
 	}

@@ -11,10 +11,10 @@ func (m *Machine) deleteTagged(op *command.Op) command.Result {
 	version := m.nextVersion().Version
 	op.Keys(func(tag []byte) { m.tagHistory.Add(version, binary.BigEndian.Uint64(tag), m.target) })
 	for _, t := range m.existingTables {
-		if s := t.state.Load(); len(s.tags.blocks) > 0 {
+		if s := t.state.Load(); s.entries.FirstTagged() != nil {
 			op.Keys(func(key []byte) {
 				tag := binary.BigEndian.Uint64(key)
-				for e := s.tags.first(tag); e != nil; e = s.tags.first(tag) {
+				for e := s.entries.FirstWithTag(tag); e != nil; e = s.entries.FirstWithTag(tag) {
 					m.invalidate(s, e, version)
 				}
 			})
@@ -28,8 +28,8 @@ func (m *Machine) clearTagged() command.Result {
 	version := m.nextVersion().Version
 	m.tagHistory.addAll(version)
 	for _, t := range m.existingTables {
-		for s := t.state.Load(); len(s.tags.blocks) > 0; {
-			m.invalidate(s, s.tags.blocks[0][0].entry, version)
+		for s := t.state.Load(); s.entries.FirstTagged() != nil; {
+			m.invalidate(s, s.entries.FirstTagged(), version)
 		}
 	}
 	return command.Result{Code: command.Applied}

@@ -41,19 +41,19 @@ func clearTagged() op { return command.AppendClearTagged(nil, timeout) }
 // tagInvariants checks that the tag index holds exactly the tags of the entries, within its memory.
 func (s *mapState) tagInvariants() error {
 	var want []posting
-	s.sequence.each(func(e *Entry) {
-		for tags, i := e.value.Load().Tags(), 0; i < tags.Len(); i++ {
+	s.entries.Each(func(e *Entry) {
+		for tags, i := e.Value().Tags(), 0; i < tags.Len(); i++ {
 			want = append(want, posting{tags.Hash(i), e})
 		}
 	})
 	slices.SortStableFunc(want, func(a, b posting) int {
 		return int(boolToBit(a.tag > b.tag)) - int(boolToBit(a.tag < b.tag))
 	})
-	if got := slices.Concat(s.tags.blocks...); !slices.Equal(got, want) {
+	if got := slices.Concat(s.entries.tags.blocks...); !slices.Equal(got, want) {
 		return fmt.Errorf("the tag index holds %d postings, want %d others", len(got), len(want))
 	}
-	for i, b := range s.tags.blocks {
-		if len(b) == 0 || cap(b) != maxPostings || i > 0 && len(s.tags.blocks[i-1])+len(b) <= mergePostings {
+	for i, b := range s.entries.tags.blocks {
+		if len(b) == 0 || cap(b) != maxPostings || i > 0 && len(s.entries.tags.blocks[i-1])+len(b) <= mergePostings {
 			return fmt.Errorf("block %d of the tag index has length %d and capacity %d", i, len(b), cap(b))
 		}
 	}
@@ -143,7 +143,7 @@ func TestTagsMatchModel(t *testing.T) {
 		if entries := r.Account().Entries; entries != len(model) {
 			t.Fatalf("step %d: %d entries, want %d", now, entries, len(model))
 		}
-		if blocks = max(blocks, len(r.stateOf("a").tags.blocks)); now%20 != 0 {
+		if blocks = max(blocks, len(r.stateOf("a").entries.tags.blocks)); now%20 != 0 {
 			continue
 		}
 		must(t, r.invariants())

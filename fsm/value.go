@@ -47,6 +47,9 @@ type Birth uint64
 // BirthAt returns the Birth of an entry that is written at cluster time now.
 func BirthAt(now int64) Birth { return Birth((now+1<<birthUnitBits-1)>>birthUnitBits) & birthMask }
 
+// Valid reports whether b is within the range of a Birth.
+func (b Birth) Valid() bool { return b <= birthMask }
+
 // Time returns b in nanoseconds of cluster time. Because a Birth wraps around, Time needs the current
 // cluster time, now. The result is correct if b lies between one year before now and seven weeks after it.
 func (b Birth) Time(now int64) int64 {
@@ -93,8 +96,11 @@ func (s valueSize) bytes() int {
 
 func (v *Value) size() valueSize { return sizeOf(v.Bytes(), v.Tags()) }
 
+// StoredBytes returns the number of bytes that the encoded value and its tags take.
+func (v *Value) StoredBytes() int { return v.size().bytes() }
+
 // HeapBytes returns the heap bytes that the value occupies.
-func (v *Value) HeapBytes() int64 { return AllocSize(valueHeaderSize + v.size().bytes()) }
+func (v *Value) HeapBytes() int64 { return AllocSize(valueHeaderSize + v.StoredBytes()) }
 
 // length returns the length of the encoded value.
 func (v *Value) length() int { return int(v.packed & (1<<sizeBits - 1)) }

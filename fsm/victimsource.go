@@ -90,9 +90,9 @@ func (s *mapState) addVictimsForLimits(v *command.Victims, bytes int64) {
 	if s.limits.unlimited() || s.policy == nil || s.policy.Len() == 0 {
 		return
 	}
-	entries, cost := s.entries.Load()-s.limits.entries, s.cost-s.limits.bytes
+	entries, cost := s.entries.Len()-s.limits.entries, s.cost-s.limits.bytes
 	if s.overLimits() {
-		avgCost := s.cost/s.entries.Load() + 1
+		avgCost := s.cost/s.entries.Len() + 1
 		entries, cost = min(entries, maxShrinkEntries), min(cost, maxShrinkEntries*avgCost)
 	}
 	if newEntries, newBytes := s.entryGrowth.estimate(bytes), s.byteGrowth.estimate(bytes); bytes > 0 &&
@@ -132,7 +132,7 @@ func (s *mapState) addVictimsUntil(v *command.Victims, cost, entries int64) {
 }
 
 func (s *mapState) addVictim(v *command.Victims, e *Entry) {
-	v.Add(s.mapName, e.Key(), e.value.Load().version)
+	v.Add(s.mapName, e.Key(), e.Value().Version())
 	s.proposed.count++
 	s.proposed.cost += s.costOf(e)
 }

@@ -70,7 +70,7 @@ func (v *View) add(state *mapState, record []byte) {
 		view:         v,
 		state:        state,
 		record:       record,
-		mapRetention: mapRetention{parent: &v.retained, lastNumber: state.sequence.last},
+		mapRetention: mapRetention{parent: &v.retained, lastNumber: state.entries.LastNumber()},
 	}
 	state.retentions = append(state.retentions, &mv.mapRetention)
 	v.maps = append(v.maps, mv)
@@ -137,8 +137,8 @@ func (m *Machine) View() (*View, error) {
 		}
 		record := appendMap(nil, state, name)
 		v.add(state, record)
-		payload += snapshot.RecordSize(len(record)) + state.bytes +
-			state.entries.Load()*snapshot.RecordSize(entryRecordSize)
+		payload += snapshot.RecordSize(len(record)) + state.entries.Bytes() +
+			state.entries.Len()*snapshot.RecordSize(entryRecordSize)
 	}
 	for id, o := range m.origins {
 		if !o.expired(clock) {
@@ -252,7 +252,7 @@ func (mv *mapView) write(w *snapshot.Writer) error {
 			return err
 		}
 		for _, h := range batch {
-			scratch = appendEntryHeader(scratch[:0], h.entry, h.value)
+			scratch = appendEntryHeader(scratch[:0], h.entry.Key(), h.value)
 			if err := w.Record(scratch, h.value.Bytes()); err != nil {
 				return err
 			}
@@ -277,7 +277,7 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 	take := func(e *Entry) (enough bool) {
 		v := mv.parent.takeValue(e)
 		batch = append(batch, viewEntry{e, v})
-		bytes += v.size().bytes()
+		bytes += v.StoredBytes()
 		return bytes >= maxReadBytes
 	}
 	// Eviction often removes the newest entries, which the cursor reaches last. They would otherwise stay in
@@ -292,7 +292,7 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 	}
 	if mv.cursor < mv.lastNumber {
 		var reached uint64
-		m.scratch, reached, more = mv.state.sequence.after(mv.cursor, m.scratch[:0])
+		m.scratch, reached, more = mv.state.entries.After(mv.cursor, m.scratch)
 		defer func() { clear(m.scratch) }()
 		for _, e := range m.scratch {
 			if e.Number() > mv.lastNumber {

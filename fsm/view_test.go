@@ -209,7 +209,7 @@ func TestViewRetainedBytes(t *testing.T) {
 func TestBuilderRejectsInvalidRecords(t *testing.T) {
 	head := appendHeader(nil, 1, 2, 3, 4, 1<<20, 0, command.Budget{Bytes: 1})
 	table := appendMap(nil, &mapState{mapType: 1, mapOptions: mapOptions{limits: noLimits}}, "m")
-	entry := appendEntryHeader(nil, newEntry("k"), NewValue(Header{Version: 4}, nil, nil))
+	entry := appendEntryHeader(nil, "k", NewValue(Header{Version: 4}, nil, nil))
 	from := appendOrigin(nil, 1, &origin{
 		firstPending: 1,
 		maxNotAfter:  9,
@@ -239,11 +239,11 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 		"unknown policy": {head,
 			appendMap(nil, &mapState{mapOptions: mapOptions{limits: limits{1, 1, 99}}}, "m")},
 		"truncated origin": {head, from[:len(from)-1]},
-		"version above the header's version": {head, table, appendEntryHeader(nil, newEntry("k"),
+		"version above the header's version": {head, table, appendEntryHeader(nil, "k",
 			NewValue(Header{Version: 5}, nil, nil))},
-		"negative deadline": {head, table, appendEntryHeader(nil, newEntry("k"),
+		"negative deadline": {head, table, appendEntryHeader(nil, "k",
 			NewValue(Header{Version: 4, Expiry: -1}, nil, nil))},
-		"unknown encoding": {head, table, appendEntryHeader(nil, newEntry("k"),
+		"unknown encoding": {head, table, appendEntryHeader(nil, "k",
 			NewValue(Header{Version: 4, Format: command.NewFormat(3)}, nil, nil))},
 	} {
 		b := NewBuilder()
@@ -263,7 +263,7 @@ func FuzzBuilder(f *testing.F) {
 	f.Add(appendMap(nil, &mapState{
 		mapType:    1,
 		mapOptions: mapOptions{limits: noLimits},
-	}, "m"), appendEntryHeader(nil, newEntry("k"), NewValue(Header{Version: 4}, nil, nil)))
+	}, "m"), appendEntryHeader(nil, "k", NewValue(Header{Version: 4}, nil, nil)))
 	f.Add(appendOrigin(nil, 1, &origin{
 		firstPending: 1,
 		maxNotAfter:  9,
