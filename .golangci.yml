@@ -140,10 +140,11 @@ linters:
           files: [*engine, *maps, *cluster, *raft, "!**/fsm/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/memory
+            - pkg: github.com/inelpandzic/imdgo/internal/store
 
         # All other packages are leaves. They import only errs, wait and the base, which imports no other package here.
         leaves:
-          files: [*engine, *maps, *cluster, *raft, "!**/{fsm,memory,datadir,rpc,discovery,quorum,placement}/*"]
+          files: [*engine, *maps, *cluster, *raft, "!**/{fsm,memory,store,datadir,rpc,discovery,quorum,placement}/*"]
           list-mode: lax
           deny: [pkg: github.com/inelpandzic/imdgo]
           allow:

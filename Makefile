@@ -107,7 +107,7 @@ lint/workflows: $(ACTIONLINT)
 # sequential packages. In the expensive, mostly sequential ones, it runs the tests whose names
 # indicate concurrent callers. All other packages, including new ones, run in full.
 RACE_SKIPPED := /cmd/|/examples/|/(codec|command|lint|openapi|placement|quorum)$$
-RACE_SAMPLED := /(eviction|fsm|integration|logstore|value)$$
+RACE_SAMPLED := /(eviction|fsm|integration|logstore|store|value)$$
 RACE_TESTS   := Concurrent|During|While|UnderLoad|Reader|Watch|Delivered|Canceled|ReadTable|BothKinds|AreReplaced|OnEveryNode|OneNodeLoads|PartialError|StructKey
 
 .PHONY: race race-long

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // A MapOption configures a map when it is opened. The options are [TTL], [TTLFunc], [TagsFunc],
@@ -248,7 +248,7 @@ func (m MaxEntries) applyMap(s *kv.MapOptions) error {
 type MaxBytes int64
 
 func (m MaxBytes) applyMap(s *kv.MapOptions) error {
-	if minCost := fsm.Cost(0, 0); int64(m) < minCost {
+	if minCost := store.Cost(0, 0); int64(m) < minCost {
 		return errs.Invalidf("MaxBytes(%d): must be at least %d, the size of an empty entry", int64(m), minCost)
 	}
 	s.Declare = append(s.Declare, command.Option{Field: command.FieldBytes, Value: uint64(m)})

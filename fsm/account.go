@@ -55,7 +55,7 @@ func (a *memoryAccount) adjustLimit() { a.limit = max(a.target, min(a.limit, a.u
 type Account struct {
 	Index        uint64 // index of the last applied log entry
 	Entries      int
-	Used         int64  // total [Cost] of all entries
+	Used         int64  // total [store.Cost] of all entries
 	Retained     int64  // held by change logs and open views, in addition to Used
 	Changes      int64  // portion of Retained held by change logs
 	Pinned       int64  // portion of Used that cannot be evicted

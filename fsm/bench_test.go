@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 const (
@@ -41,7 +42,7 @@ func filledMachine(b testing.TB, n int, ttl, interval int64) *Machine {
 		if ttl > 0 {
 			expiry = ttl + interval/int64(n)*int64(i)
 		}
-		s.put(nil, []byte(benchKey(i)), benchValue, nil, Header{Version: m.version, Expiry: expiry})
+		s.put(nil, []byte(benchKey(i)), benchValue, nil, store.Header{Version: m.version, Expiry: expiry})
 	}
 	return m
 }
@@ -181,7 +182,7 @@ func BenchmarkAdmit(b *testing.B) {
 				for pb.Next() {
 					e, v := table.Lookup(sessions.Type, benchKey(random.IntN(c.read)))
 					if decodedOf(table, e, v) == nil {
-						admit(table, e, v, v, int64(v.size())*3/2)
+						admit(table, e, v, v, int64(len(v.Bytes()))*3/2)
 					}
 				}
 			})
@@ -197,10 +198,10 @@ func BenchmarkAdmit(b *testing.B) {
 			key := []byte(benchKey(random.IntN(1 << 16)))
 			e, v := table.Lookup(sessions.Type, string(key))
 			if decodedOf(table, e, v) == nil {
-				admit(table, e, v, v, int64(v.size())*3/2)
+				admit(table, e, v, v, int64(len(v.Bytes()))*3/2)
 			}
 			m.version++
-			c.put(e, key, benchValue, nil, Header{Version: m.version})
+			c.put(e, key, benchValue, nil, store.Header{Version: m.version})
 		}
 	})
 }

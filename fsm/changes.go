@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -23,10 +24,10 @@ const (
 
 // A Change describes a write to an entry or its removal.
 type Change struct {
-	Entry *Entry
-	Value *Value // the new value, or the last value of a removed entry
+	Entry *store.Entry
+	Value *store.Value // the new value, or the last value of a removed entry
 	// Displaced is the overwritten value if its format differs from that of the new one, and nil otherwise.
-	Displaced *Value
+	Displaced *store.Value
 	Kind      ChangeKind
 	cost      uint32 // memory that the change retains, in bytes; cached to avoid reading the value
 }
@@ -69,8 +70,8 @@ func (c *Changes) End() uint64 { return c.First + uint64(len(c.List)) }
 // the previous expiry had already passed on this node, reads may have reported the entry as missing, and
 // will now find it again. To detect that case, the caller must compare Previous with its own clock.
 type Extension struct {
-	Entry    *Entry // nil stands for all extensions that did not fit; see maxExtensions
-	Previous int64  // the expiry before the extension; if Entry is nil, the earliest such expiry
+	Entry    *store.Entry // nil stands for all extensions that did not fit; see maxExtensions
+	Previous int64        // the expiry before the extension; if Entry is nil, the earliest such expiry
 }
 
 // maxExtensions is the number of extensions that a change log keeps individually. Extensions are stored
@@ -165,7 +166,7 @@ func (l *ChangeLog) TakeExtensions() []Extension {
 	return taken
 }
 
-func (l *ChangeLog) addExtension(e *Entry, previous int64) {
+func (l *ChangeLog) addExtension(e *store.Entry, previous int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if n := len(l.extensions); n == maxExtensions {
@@ -198,7 +199,7 @@ func (m *Machine) DropChanges() bool {
 }
 
 // record appends a change to the map's change logs, if there are any.
-func (s *mapState) record(kind ChangeKind, e *Entry, v, displaced *Value) {
+func (s *mapState) record(kind ChangeKind, e *store.Entry, v, displaced *store.Value) {
 	for _, l := range s.table.logs {
 		if l.mapType != s.mapType {
 			continue

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 const deferAll = command.DeferRejection | command.DeferEviction | command.DeferPinned
@@ -53,7 +54,7 @@ func TestWriteDeferredUntilLimitRaised(t *testing.T) {
 				return
 			}
 			demand := l.Demand(l.Clock())
-			if want := used + Cost(1, test.size); demand.Deferred != l.Index() ||
+			if want := used + store.Cost(1, test.size); demand.Deferred != l.Index() ||
 				demand.Bytes != want && demand.Pinned != want-used {
 				t.Errorf("the demand is %+v, want %d bytes", demand, want)
 			}

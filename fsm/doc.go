@@ -15,8 +15,8 @@
 // # Concurrency
 //
 // A single goroutine applies log entries. Lookups run concurrently with it and do not take the
-// machine's mutex: a reader finds an [Entry] in the map's lock-free read table, or else in a concurrent map, and
-// loads its immutable [Value].
+// machine's mutex: a reader finds an [store.Entry] in the map's lock-free read table, or else in a concurrent map, and
+// loads its immutable [store.Value].
 // Readers check expiry against their own current time, whereas every replicated decision uses the
 // applied clock; see [Machine.Clock].
 //

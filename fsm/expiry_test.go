@@ -3,7 +3,6 @@ package fsm
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -94,32 +93,6 @@ func TestExpiryRemovesLimitedNumber(t *testing.T) {
 	}
 }
 
-func TestEarliestEntriesExpireFirst(t *testing.T) {
-	testtier.Standard(t)
-	const entries = 3 * maxSlotEntries
-	for limit := range 7 {
-		r, random := newReplica(t), rand.New(rand.NewPCG(7, uint64(limit)))
-		fill(r, entries, func(int) int64 { return 1 + random.Int64N(entries/2) })
-		var expiries []expiryKey
-		r.Table(sessions.Name).Walk(func(e *Entry, _ *Value) bool {
-			expiries = append(expiries, e.expiryKey())
-			return true
-		})
-		slices.SortFunc(expiries, expiryKey.compare)
-		r.apply(second, &command.Decisions{Expire: limit})
-		expiries = expiries[limit:]
-		if n := r.Account().Entries; n != len(expiries) {
-			t.Fatalf("%d entries are left, want %d", n, len(expiries))
-		}
-		r.Table(sessions.Name).Walk(func(e *Entry, _ *Value) bool {
-			if e.expiryKey().before(expiries[0]) {
-				t.Errorf("entry with key %v remains, although the later %v was removed", e.expiryKey(), expiries[0])
-			}
-			return true
-		})
-	}
-}
-
 func TestDueWaitsUntilTickHasPassed(t *testing.T) {
 	r := newReplica(t)
 	r.do(0, set("k", "v", explicitTTL(1)))
@@ -131,23 +104,6 @@ func TestDueWaitsUntilTickHasPassed(t *testing.T) {
 	}
 	if !r.Due(tick - 1) {
 		t.Error("not due after its tick")
-	}
-}
-
-// An entry whose expiry was extended is rescheduled when its old slot becomes due, and Due does not report
-// it.
-func TestDueReschedulesExtendedEntries(t *testing.T) {
-	r := newReplica(t)
-	fill(r, 100, func(i int) int64 { return 1 + int64(i)*tick })
-	fill(r, 100, func(int) int64 { return hour })
-	if r.Due(100 * second) {
-		t.Error("Due found an expired entry, want none")
-	}
-	if slots := len(r.Table(sessions.Name).state.Load().entries.expiries.slots); slots != 1 {
-		t.Errorf("got %d slots for a single expiry time, want 1", slots)
-	}
-	if rounds := expireDue(r, 2*hour); len(rounds) != 1 || rounds[0] != 100 {
-		t.Errorf("entries removed per round = %v, want [100]", rounds)
 	}
 }
 
@@ -188,21 +144,18 @@ func TestNothingIsDueBeforeNextDue(t *testing.T) {
 	}
 }
 
-// An entry whose expiry was removed no longer counts as expiring, and never expires. It leaves the expiry
-// index when its slot becomes due.
+// An entry whose expiry was removed no longer counts as expiring, and never expires.
 func TestEntryWithRemovedExpiryNeverExpires(t *testing.T) {
 	r, follower := newReplica(t), newReplica(t)
-	index := func(r *replica) *expiryIndex { return &r.Table(sessions.Name).state.Load().entries.expiries }
 	for _, m := range []*replica{r, follower} {
 		fill(m, 100, func(i int) int64 { return 1 + int64(i)*tick })
 		fill(m, 100, func(int) int64 { return 0 })
-		if m.HasExpiringEntries() || index(m).entryCount != 100 {
-			t.Errorf("HasExpiringEntries: %v; %d entries in slots, want 100", m.HasExpiringEntries(),
-				index(m).entryCount)
+		if m.HasExpiringEntries() {
+			t.Error("HasExpiringEntries returned true")
 		}
 	}
-	if r.Due(100*second) || len(index(r).slots) != 0 {
-		t.Errorf("an entry is due, or some of %d slots are left", len(index(r).slots))
+	if r.Due(100 * second) {
+		t.Error("an entry is due")
 	}
 	// Three entries get an expiry again, in a new slot or in the one that they still occupy.
 	for _, m := range []*replica{r, follower} {
@@ -224,46 +177,11 @@ func TestEntryWithRemovedExpiryNeverExpires(t *testing.T) {
 		}
 	}
 	m := follower // the follower has not called Due, so its index still has the old slots
-	if rounds := expireDue(m, 2*hour); len(rounds) != 1 || m.HasExpiringEntries() || index(m).entryCount != 0 {
-		t.Errorf("rounds = %v, HasExpiringEntries() = %v, %d entries in slots; want 1 round, false, 0",
-			rounds, m.HasExpiringEntries(), index(m).entryCount)
+	if rounds := expireDue(m, 2*hour); len(rounds) != 1 || m.HasExpiringEntries() {
+		t.Errorf("rounds = %v, HasExpiringEntries() = %v; want 1 round, false", rounds, m.HasExpiringEntries())
 	}
 	m.expectEntry("key51", "nothing")
 	m.expectEntry("key52", "v@204 until 0")
-}
-
-// Between two log entries, the index reschedules a bounded number of entries, so that it does not block
-// writes for long. The next call continues the work, on the leader as on followers.
-func TestIndexReschedulesBoundedNumber(t *testing.T) {
-	testtier.Standard(t)
-	const entries = 5 * maxSortedPerLogEntry
-	r := newReplica(t)
-	fill(r, entries, func(i int) int64 { return second + int64(i) })
-	fill(r, entries, func(i int) int64 { return int64(i%2) * hour })
-	r.do(0, set("last", "v", explicitTTL(2*second)))
-	index := &r.Table(sessions.Name).state.Load().entries.expiries
-	pending := func() (n int) {
-		for _, s := range index.slots {
-			if s.first.expiry < 2*second {
-				n += s.size()
-			}
-		}
-		return n
-	}
-	for n := 1; pending() > 0; n++ {
-		before := pending()
-		if n%2 == 0 {
-			r.apply(10*second, nil)
-		} else if r.Due(10*second) && pending() > 0 {
-			t.Fatal("Due found the last entry before it had moved the others")
-		}
-		if moved := before - pending(); moved == 0 || moved > maxSortedPerLogEntry+maxSlotEntries {
-			t.Fatalf("step %d moved %d entries, want 1 to %d", n, moved, maxSortedPerLogEntry+maxSlotEntries)
-		}
-	}
-	if !r.Due(10 * second) {
-		t.Fatal("Due did not find the last entry")
-	}
 }
 
 func TestEarliestEntryOfAllMapsExpiresFirst(t *testing.T) {
@@ -278,73 +196,6 @@ func TestEarliestEntryOfAllMapsExpiresFirst(t *testing.T) {
 	}
 	if n := r.Account().Entries; n != 4 {
 		t.Errorf("%d entries are left, want 4", n)
-	}
-}
-
-// TTLs of a year that are overwritten, deleted or cleared leave no slots behind.
-func TestExpirySlotsAreFreed(t *testing.T) {
-	r := newReplica(t)
-	index := func() *expiryIndex { return &r.Table(sessions.Name).state.Load().entries.expiries }
-	for i := range int64(2000) {
-		year := (8760*hour - i*second) // earlier each time, so that the entry must change slots immediately
-		switch i % 4 {
-		case 0:
-			r.do(i, set("a", "v", explicitTTL(year)))
-		case 1:
-			r.do(i, setMany(explicitTTL(year), "a", "1", "b", "2"))
-		case 2:
-			r.do(i, setTTL("a", year), del("b"))
-		case 3:
-			r.do(i, set("b", "v", noTTL))
-		}
-		if n := len(index().slots); n > 2 {
-			t.Fatalf("got %d slots for two keys, want at most 2", n)
-		}
-	}
-	r.do(3000, setMany(explicitTTL(hour), "a", "1", "b", "2", "c", "3"), set("a", "v", noTTL),
-		deleteIfVersion("b", 2001), del("c"))
-	if err := r.invariants(); err != nil {
-		t.Fatal(err)
-	}
-	r.do(3000, del("b"))
-	if r.HasExpiringEntries() || len(index().slots) > 1 {
-		t.Error("the index contains more than one leftover slot")
-	}
-	r.do(3000, del("a"))
-	if len(index().slots) != 0 {
-		t.Error("the expiry index is not empty")
-	}
-	r.do(3000, set("k", "v", explicitTTL(hour)), clearMap())
-	if r.HasExpiringEntries() {
-		t.Error("a cleared map has expiring entries")
-	}
-}
-
-// Expiry times that are spread over a week share slots. Entries in a shared slot do not expire early.
-func TestDistantExpiriesShareSlots(t *testing.T) {
-	testtier.Long(t)
-	const entries, week = 20_000, 7 * 24 * hour
-	r := newReplica(t)
-	fill(r, entries, func(i int) int64 { return second + int64(i)*(week/entries) })
-	n := len(r.Table(sessions.Name).state.Load().entries.expiries.slots)
-	if n > entries/entriesPerExactSlot+24<<octaveBits {
-		t.Errorf("too many slots: %d for %d entries", n, entries)
-	}
-	for now := int64(0); now < week+hour; now += hour {
-		expireDue(r, now)
-		left := 0
-		for i := range int64(entries) {
-			if second+i*(week/entries) > now {
-				left = int(entries - i)
-				break
-			}
-		}
-		if n := r.Account().Entries; n < left || n > left+1 {
-			t.Fatalf("%d entries are left after %d hours, want %d", n, now/hour, left)
-		}
-		if err := r.invariants(); err != nil {
-			t.Fatal(err)
-		}
 	}
 }
 
@@ -378,11 +229,6 @@ func TestExpiryDoesNotDependOnSlotLayout(t *testing.T) {
 	}
 	restored := newReplica(t)
 	restored.Machine = history.buildMachine(random)
-	veteranIndex := &veteran.Table(sessions.Name).state.Load().entries.expiries
-	restoredIndex := &restored.Table(sessions.Name).state.Load().entries.expiries
-	if len(veteranIndex.slots) == len(restoredIndex.slots) {
-		t.Error("both indexes have the same number of slots: this test needs different layouts")
-	}
 	for now := int64(0); veteran.Account().Entries > 0; now += second / 2 {
 		apply(modelLogEntry{timestamp: now, expire: 20}, veteran, restored)
 		for name, m := range map[string]*replica{"veteran": veteran, "restored": restored} {
@@ -412,4 +258,23 @@ func TestExtendedDeadlineSurvivesPendingExpire(t *testing.T) {
 	r.expectEntry("a", "v@1 until 3600500000000")
 	r.expectEntry("b", "nothing")
 	r.expectEntry("c", "v@3 until 0")
+}
+
+// Each log entry sorts a part of the expiry index, so that a follower that becomes the leader has little left to do.
+func TestLogEntriesSortTheExpiryIndex(t *testing.T) {
+	testtier.Standard(t)
+	const entries = 10 * maxExpired
+	r := newReplica(t)
+	fill(r, entries, func(i int) int64 { return second + int64(i) })
+	fill(r, entries, func(int) int64 { return hour })
+	r.do(0, set("last", "v", explicitTTL(2*second)))
+	if r.Due(10 * second) {
+		t.Fatal("Due found the last entry before it had moved the others")
+	}
+	for range entries / maxExpired {
+		r.apply(10*second, nil)
+	}
+	if !r.Due(10 * second) {
+		t.Error("Due did not find the last entry")
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/codec"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -206,7 +207,7 @@ func rareOperations() [][]op {
 func TestGoldenCosts(t *testing.T) {
 	d := newDigest()
 	for size := range command.MaxKey + 1 {
-		d.writeNumbers(uint64(Cost(size, 0)), uint64(Cost(0, size)), uint64(Cost(0, size<<8)))
+		d.writeNumbers(uint64(store.Cost(size, 0)), uint64(store.Cost(0, size)), uint64(store.Cost(0, size<<8)))
 	}
 	for p := range command.Essential + 1 {
 		d.writeNumbers(uint64(policyCost(p)))

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // Hash returns the last applied log index and a hash of the entire state. Replicas at the same
@@ -65,7 +67,7 @@ func (m *Machine) hashTables() (sum uint64) {
 
 func (s *mapState) hash() (sum uint64) {
 	d := newDigest()
-	s.entries.Each(func(e *Entry) {
+	s.entries.Each(func(e *store.Entry) {
 		v := e.Value()
 		d.Reset()
 		d.writeNumbers(v.Version(), uint64(v.Expiry()), uint64(v.Format()), uint64(v.Birth()))

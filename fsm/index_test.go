@@ -11,6 +11,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
+// rebuiltEntries is the size from which a key index is rebuilt when it shrinks.
+const rebuiltEntries = 1 << 16
+
 // deleteAllButEveryNth deletes the keys in [start, end) that fill wrote, except for multiples of stride.
 func (r *replica) deleteAllButEveryNth(start, end, stride int) {
 	var keys []string
@@ -30,7 +33,7 @@ func (r *replica) deleteAllButEveryNth(start, end, stride int) {
 // during the rebuild.
 func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
 	testtier.Standard(t)
-	const n, keep = minShrinkEntries + 1000, 10
+	const n, keep = rebuiltEntries + 1000, 10
 	m := newReplica(t)
 	fill(m, n, func(int) int64 { return 0 })
 	m.deleteAllButEveryNth(0, n, keep)
@@ -65,7 +68,7 @@ func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
 		if after := m.Table(sessions.Name).Len(); after != before && i > 0 {
 			t.Fatalf("%d entries, want %d", after, before)
 		}
-		if i > n/rebuildStep+1 {
+		if i > n/4096+1 {
 			t.Fatal("the rebuild does not finish")
 		}
 	}
@@ -81,7 +84,7 @@ func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
 // After most entries are deleted, the index frees its memory.
 func TestIndexFreesMemoryAfterShrinking(t *testing.T) {
 	testtier.Long(t)
-	const n = 4 * minShrinkEntries
+	const n = 4 * rebuiltEntries
 	m := newReplica(t)
 	live := func() int64 {
 		runtime.GC()

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -76,7 +77,7 @@ func (l *leader) proposeAll(ops ...op) (codes map[command.Code]int) {
 func (l *leader) canFit(target command.Target, pairs map[string]int) bool {
 	own, total, existing := int64(0), int64(0), int64(0)
 	for key, size := range pairs {
-		total += Cost(len(key), size)
+		total += store.Cost(len(key), size)
 	}
 	s := l.Table(target.Name).state.Load()
 	if s == nil {

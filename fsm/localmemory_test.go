@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 const (
-	lenderShare = 10_000
-	lenderLimit = 200_000
+	lenderShare  = 10_000
+	lenderLimit  = 200_000
+	readSlotCost = 48 // what a read table adds to the size of a decoded value
 )
 
 // lender is a replica that lends its free memory to node-local data.
@@ -28,7 +30,7 @@ func newLender(t *testing.T) *lender {
 	r.setLimit(lenderLimit)
 	r.fill(lenderLimit / 5)
 	table := r.Table(sessions.Name)
-	table.Walk(func(e *Entry, v *Value) bool {
+	table.Walk(func(e *store.Entry, v *store.Value) bool {
 		admit(table, e, v, "decoded", 1500)
 		return true
 	})
@@ -42,7 +44,7 @@ func (r *lender) setLimit(bytes int64) {
 
 // fill adds entries until they take nearly the given number of bytes.
 func (r *lender) fill(bytes int64) {
-	for ; r.Account().Used+Cost(4, 100) <= bytes; r.keys++ {
+	for ; r.Account().Used+store.Cost(4, 100) <= bytes; r.keys++ {
 		r.do(0, set(fmt.Sprint(r.keys), strings.Repeat("v", 100), noTTL))
 	}
 }
@@ -50,7 +52,7 @@ func (r *lender) fill(bytes int64) {
 // expectDecoded checks that the decoded values fill the given number of bytes.
 func (r *lender) expectDecoded(bytes int64) {
 	r.t.Helper()
-	if got := r.Local.Used(); got > bytes || got <= bytes-1500-slotCost {
+	if got := r.Local.Used(); got > bytes || got <= bytes-1500-readSlotCost {
 		r.t.Fatalf("decoded values take %d bytes, want just under %d", got, bytes)
 	}
 }
@@ -106,7 +108,7 @@ func TestReservationsShrinkBeforeApplyReturns(t *testing.T) {
 		r.Local.Reserve(r.Local.Limit() - reserved)
 		reserved = r.Local.Limit()
 	})
-	for bytes := r.Account().Used; bytes <= lenderLimit; bytes += Cost(4, 100) {
+	for bytes := r.Account().Used; bytes <= lenderLimit; bytes += store.Cost(4, 100) {
 		r.fill(bytes)
 		if a := r.Account(); a.Used+a.Decoded != lenderLimit+lenderShare {
 			t.Fatalf("entries take %d bytes and reservations %d, want %d in total",

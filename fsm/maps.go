@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 )
 
@@ -17,7 +18,7 @@ type removalCounters struct {
 }
 
 // expire removes an expired entry.
-func (s *mapState) expire(e *Entry) {
+func (s *mapState) expire(e *store.Entry) {
 	s.table.removalCounts.expired.Add(1)
 	s.table.removalCounts.expiryLag.Add(time.Duration(s.memory.appliedTime-e.Value().Expiry()), 1)
 	s.remove(e)
@@ -28,7 +29,7 @@ type MapInfo struct {
 	Name    string
 	Type    command.MapType
 	Entries int
-	Bytes   int64 // total [Cost] of the entries
+	Bytes   int64 // total [store.Cost] of the entries
 	// Encoding is the value.Encoding of the latest write or Declare operation. It is a hint for tools that
 	// do not know the map's Go type; individual values may have a different encoding.
 	Encoding uint8

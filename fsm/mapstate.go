@@ -5,6 +5,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // mapState holds the entries and options of a map. Clear replaces the whole mapState, so that it
@@ -13,7 +14,7 @@ type mapState struct {
 	mapType  command.MapType
 	nameHash uint64 // hash of the map's name
 	table    *Table
-	entries  Map
+	entries  store.Map
 
 	// The machine's mutex guards the fields below.
 	memory *memoryAccount
@@ -29,11 +30,11 @@ type mapState struct {
 // worklist tracks the maps that need maintenance, so that idle maps add no cost to a log entry. The
 // machine's mutex guards it.
 type worklist struct {
-	expiryQueue ExpiryQueue
-	busy        []*mapState     // maps that need maintenance after the current log entry
-	evictable   Heap[*mapState] // maps with evictable entries, by descending age
-	proposing   []*mapState     // maps that are proposing victims for the next log entry
-	rankedAt    uint64          // state version at which the ages in evictable are computed
+	expiryQueue store.ExpiryQueue
+	busy        []*mapState           // maps that need maintenance after the current log entry
+	evictable   store.Heap[*mapState] // maps with evictable entries, by descending age
+	proposing   []*mapState           // maps that are proposing victims for the next log entry
+	rankedAt    uint64                // state version at which the ages in evictable are computed
 }
 
 // worklistItem holds the fields that the [worklist] needs in each map.
@@ -59,7 +60,7 @@ type mapOptions struct {
 // victimSelection holds a map's eviction state.
 type victimSelection struct {
 	mapName     string
-	policy      eviction.Policy[*Entry] // nil if entries are never evicted
+	policy      eviction.Policy[*store.Entry] // nil if entries are never evicted
 	remoteReads eviction.RemoteReads
 	victimRuns  runRange
 	proposed    proposal
@@ -71,7 +72,7 @@ type victimSelection struct {
 // proposal tracks the victims (entries to evict) that the leader proposes from one map for the next log
 // entry.
 type proposal struct {
-	next        func() (*Entry, bool) // pulls the next victim; nil if the policy is iterated directly
+	next        func() (*store.Entry, bool) // pulls the next victim; nil if the policy is iterated directly
 	stop        func()
 	count, cost int64
 }
@@ -92,19 +93,19 @@ func (l limits) unlimited() bool { return l.entries == math.MaxInt64 && l.bytes 
 
 var noLimits = limits{entries: math.MaxInt64, bytes: math.MaxInt64}
 
-func (s *mapState) newPolicy() eviction.Policy[*Entry] {
+func (s *mapState) newPolicy() eviction.Policy[*store.Entry] {
 	config := eviction.Config{Clock: func() uint64 { return s.memory.version }, Remote: &s.remoteReads}
 	switch s.limits.policy {
 	case command.NoEviction, command.Essential:
 		return nil
 	case command.LRU:
-		return eviction.NewLRU[*Entry](config)
+		return eviction.NewLRU[*store.Entry](config)
 	default:
-		return eviction.NewS3FIFO[*Entry](config)
+		return eviction.NewS3FIFO[*store.Entry](config)
 	}
 }
 
-// Before implements [HeapItem].
+// Before implements [store.HeapItem].
 func (s *mapState) Before(other *mapState) bool { return s.age() > other.age() }
 
 // age returns the number of versions by which the map's oldest entry precedes worklist.rankedAt, multiplied
@@ -113,7 +114,7 @@ func (s *mapState) age() float64 {
 	return float64(int64(s.worklist.rankedAt-s.oldest)) * max(s.penalty, 1)
 }
 
-// HeapIndex implements [HeapItem].
+// HeapIndex implements [store.HeapItem].
 func (s *mapState) HeapIndex() *int32 { return &s.heapPos }
 
 // markBusy schedules the map for maintenance after the current log entry.
@@ -126,7 +127,7 @@ func (s *mapState) markBusy() {
 
 // finish does the maintenance that follows a log entry. It reports whether the map needs more after the
 // next log entry, even if it is not written.
-func (s *mapState) finish(scratch *[]*Entry) (more bool) {
+func (s *mapState) finish(scratch *[]*store.Entry) (more bool) {
 	if s.cleared {
 		return false
 	}
@@ -150,7 +151,7 @@ func (s *mapState) setPolicy(p command.Policy) {
 	s.addCost(-s.cost) // subtract and re-add the cost, since the entries may become pinned or evictable
 	s.limits.policy = p
 	s.policy = s.newPolicy()
-	s.entries.Each(func(e *Entry) {
+	s.entries.Each(func(e *store.Entry) {
 		if old != nil {
 			old.Remove(e)
 		}
@@ -181,11 +182,11 @@ func (s *mapState) addCost(cost int64) {
 }
 
 // find returns the entry of key, or nil.
-func (s *mapState) find(key []byte) *Entry { return s.entries.Get(alias(key)) }
+func (s *mapState) find(key []byte) *store.Entry { return s.entries.Get(alias(key)) }
 
-// growthOf returns the growth of the map if an entry of the given [TaggedCost] is written. e is the
+// growthOf returns the growth of the map if an entry of the given [store.TaggedCost] is written. e is the
 // existing entry, or nil.
-func (s *mapState) growthOf(e *Entry, cost int64) growth {
+func (s *mapState) growthOf(e *store.Entry, cost int64) growth {
 	cost += s.overhead()
 	if e == nil {
 		return growth{bytes: cost, entries: 1, writtenBytes: cost, writtenEntries: 1}
@@ -195,13 +196,13 @@ func (s *mapState) growthOf(e *Entry, cost int64) growth {
 
 // put writes an entry. If e is nil, put creates the entry. It copies key, data and tags. The caller
 // must reserve the memory.
-func (s *mapState) put(e *Entry, key, data []byte, tags command.Tags, h Header) {
-	v := NewValue(h, data, tags)
+func (s *mapState) put(e *store.Entry, key, data []byte, tags command.Tags, h store.Header) {
+	v := store.NewValue(h, data, tags)
 	if e == nil {
 		s.record(Stored, s.insert(alias(key), v), v, nil)
 		return
 	}
-	var displaced *Value
+	var displaced *store.Value
 	switch old := e.Value(); {
 	case len(s.table.logs) == 0: // no watchers: skip reading old, which would be a CPU cache miss
 	case !old.LiveAt(s.memory.appliedTime):
@@ -210,7 +211,7 @@ func (s *mapState) put(e *Entry, key, data []byte, tags command.Tags, h Header) 
 		displaced = old
 	}
 	s.retentions.retain(e)
-	if delta := TaggedCost(key, data, tags) - e.Cost(); delta != 0 {
+	if delta := store.TaggedCost(key, data, tags) - e.Cost(); delta != 0 {
 		s.addCost(delta)
 		if s.policy != nil {
 			s.policy.Resize(e, delta)
@@ -221,7 +222,7 @@ func (s *mapState) put(e *Entry, key, data []byte, tags command.Tags, h Header) 
 }
 
 // insert adds an entry. The key must not exist.
-func (s *mapState) insert(key string, v *Value) *Entry {
+func (s *mapState) insert(key string, v *store.Value) *store.Entry {
 	e := s.create(key, v)
 	if e != nil && s.policy != nil {
 		s.policy.Add(e)
@@ -230,7 +231,7 @@ func (s *mapState) insert(key string, v *Value) *Entry {
 }
 
 // restore adds an entry from a snapshot. If the key exists, it changes nothing and returns false.
-func (s *mapState) restore(key string, v *Value) bool {
+func (s *mapState) restore(key string, v *store.Value) bool {
 	e := s.create(key, v)
 	if e != nil && s.policy != nil {
 		s.policy.Restore(e)
@@ -238,7 +239,7 @@ func (s *mapState) restore(key string, v *Value) bool {
 	return e != nil
 }
 
-func (s *mapState) create(key string, v *Value) *Entry {
+func (s *mapState) create(key string, v *store.Value) *store.Entry {
 	e := s.entries.Insert(key, v, s.memory.appliedTime)
 	if e != nil {
 		s.memory.entries++
@@ -248,7 +249,7 @@ func (s *mapState) create(key string, v *Value) *Entry {
 }
 
 // setExpiry changes the expiry of e.
-func (s *mapState) setExpiry(e *Entry, expiry int64, birth Birth) {
+func (s *mapState) setExpiry(e *store.Entry, expiry int64, birth store.Birth) {
 	previous := e.Value().Expiry()
 	s.retentions.retain(e)
 	s.entries.SetExpiry(e, expiry, birth, s.memory.appliedTime)
@@ -262,7 +263,7 @@ func (s *mapState) setExpiry(e *Entry, expiry int64, birth Birth) {
 }
 
 // remove removes e. A reader that still holds e finds no value in it.
-func (s *mapState) remove(e *Entry) {
+func (s *mapState) remove(e *store.Entry) {
 	if s.policy != nil {
 		s.policy.Remove(e)
 	}
@@ -272,7 +273,7 @@ func (s *mapState) remove(e *Entry) {
 // evict evicts the entry for key and reports whether it did. version is the version that the entry had when
 // the leader chose it as a victim. The entry is spared if it has been written since, or if it is in
 // overwritten, the entries that the current operation replaces.
-func (s *mapState) evict(key []byte, version uint64, overwritten []*Entry) bool {
+func (s *mapState) evict(key []byte, version uint64, overwritten []*store.Entry) bool {
 	e := s.find(key)
 	if e == nil || s.cleared || s.policy == nil || e.Value().Version() != version || e.IsIn(overwritten) {
 		return false
@@ -282,7 +283,7 @@ func (s *mapState) evict(key []byte, version uint64, overwritten []*Entry) bool 
 	return true
 }
 
-func (s *mapState) discard(e *Entry, kind ChangeKind) {
+func (s *mapState) discard(e *store.Entry, kind ChangeKind) {
 	s.record(kind, e, e.Value(), nil)
 	s.retentions.retainRemoved(e)
 	s.table.machine.recordRemoval(s.nameHash, e.Hash(), e.Value().Version())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // This file adds budgets, limits and victims to the random histories. The machine under test
@@ -106,7 +107,7 @@ func (h *history) perturbPolicies(m *Machine) {
 		if s == nil || s.policy == nil {
 			continue
 		}
-		s.entries.Each(func(e *Entry) {
+		s.entries.Each(func(e *store.Entry) {
 			for range h.IntN(3) {
 				e.Hook().MarkRead()
 			}
@@ -121,7 +122,7 @@ func (h *history) perturbPolicies(m *Machine) {
 		s.limits.policy = command.Policy(h.IntN(int(command.NoEviction)))
 		s.policy = checkedPolicy{s.newPolicy(), s.memory, h.t}
 		s.limits.policy = declared
-		s.entries.Each(func(e *Entry) {
+		s.entries.Each(func(e *store.Entry) {
 			old.Remove(e)
 			s.policy.Restore(e)
 		})
@@ -132,17 +133,17 @@ func (h *history) perturbPolicies(m *Machine) {
 // checkedPolicy checks that memory usage is within the limit whenever an entry changes, even in the middle
 // of an operation.
 type checkedPolicy struct {
-	eviction.Policy[*Entry]
+	eviction.Policy[*store.Entry]
 	memory *memoryAccount
 	t      testing.TB
 }
 
-func (w checkedPolicy) Add(e *Entry) {
+func (w checkedPolicy) Add(e *store.Entry) {
 	w.check()
 	w.Policy.Add(e)
 }
 
-func (w checkedPolicy) Resize(e *Entry, delta int64) {
+func (w checkedPolicy) Resize(e *store.Entry, delta int64) {
 	w.check()
 	w.Policy.Resize(e, delta)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // model is a simple, slow specification of Machine. It uses plain maps and spells out each rule where it
@@ -42,7 +43,7 @@ type modelEntry struct {
 	expiry  int64
 	value   string
 	format  command.Format
-	birth   Birth
+	birth   store.Birth
 }
 
 type modelOrigin struct {
@@ -229,7 +230,7 @@ func (m *model) applyOp(r request) command.Result {
 	if exists {
 		version = e.version
 	}
-	expiry, birth := m.expiryFor(mm, r.ttl), BirthAt(m.clock)
+	expiry, birth := m.expiryFor(mm, r.ttl), store.BirthAt(m.clock)
 	if encoding := r.target.Format.Encoding(); encoding != 0 {
 		mm.encoding = encoding
 	}
@@ -406,7 +407,7 @@ func (m *model) buildMachine(r *rand.Rand) *Machine {
 		n.table([]byte(name)).setState(s)
 		for _, key := range shuffledKeys(r, mm.entries) {
 			e := mm.entries[key]
-			h := Header{Version: e.version, Expiry: e.expiry, Format: e.format, Birth: e.birth}
+			h := store.Header{Version: e.version, Expiry: e.expiry, Format: e.format, Birth: e.birth}
 			s.put(nil, []byte(key), []byte(e.value), nil, h)
 		}
 	}
@@ -468,7 +469,7 @@ func (mm *modelMap) check(table *Table) error {
 		return fmt.Errorf("options %+v, %+v, want %+v", s.ttl, s.limits, mm)
 	}
 	walked, bytes := map[string]modelEntry{}, int64(0)
-	table.Walk(func(e *Entry, v *Value) bool {
+	table.Walk(func(e *store.Entry, v *store.Value) bool {
 		walked[e.Key()] = modelEntry{v.Version(), v.Expiry(), string(v.Bytes()), v.Format(), v.Birth()}
 		bytes += int64(len(e.Key()) + len(v.Bytes()))
 		return true

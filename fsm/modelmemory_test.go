@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // modelMemory is the part of the model that covers memory limits and evictions.
@@ -38,7 +39,7 @@ type modelCandidate struct {
 func (mm *modelMap) isPinned() bool { return mm.limits.policy >= command.NoEviction }
 
 func (mm *modelMap) costOf(key, value string) int64 {
-	return Cost(len(key), len(value)) + policyCost(mm.limits.policy)
+	return store.Cost(len(key), len(value)) + policyCost(mm.limits.policy)
 }
 
 func (mm *modelMap) cost() (sum int64) {

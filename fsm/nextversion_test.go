@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // The protocol version changes at random during a random history. A replica that is repeatedly restored
@@ -40,10 +41,10 @@ func TestNextVersionHasItsOwnRules(t *testing.T) {
 	trial := batchOf(2, 1, 1, 1, binary.AppendUvarint([]byte{byte(command.Trial)}, timeout))
 	must(t, m.Apply(1, entryOf(1, 0, nil, batchOf(1, 1, 1, 1, set("a", "b", command.TTL{})))))
 	must(t, m.Apply(2, entryOf(1, 0, raised, trial)))
-	if used := m.Account().Used; used <= Cost(1, 1) || m.Version() != 2 {
+	if used := m.Account().Used; used <= store.Cost(1, 1) || m.Version() != 2 {
 		t.Errorf("the entry costs %d bytes, and the version is %d", used, m.Version())
 	}
-	if m.Downgrade(protocol.First); m.Account().Used != Cost(1, 1) {
+	if m.Downgrade(protocol.First); m.Account().Used != store.Cost(1, 1) {
 		t.Errorf("after the downgrade, the entry costs %d bytes", m.Account().Used)
 	}
 	if err := m.Apply(3, entryOf(1, 0, nil, trial)); !errors.Is(err, command.ErrMalformed) {

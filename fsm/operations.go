@@ -9,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 var mapMismatch = command.Result{Code: command.MapMismatch}
@@ -85,7 +86,7 @@ func (m *Machine) nextVersion() command.Result {
 
 // find returns the entry of key, unless the entry has expired at the applied clock. An expired
 // entry is absent to every operation, even while it is still in memory.
-func (m *Machine) find(s *mapState, key []byte) (*Entry, *Value) {
+func (m *Machine) find(s *mapState, key []byte) (*store.Entry, *store.Value) {
 	e := s.find(key)
 	if v := m.liveValue(e); v != nil {
 		return e, v
@@ -94,7 +95,7 @@ func (m *Machine) find(s *mapState, key []byte) (*Entry, *Value) {
 }
 
 // liveValue returns the value of an entry, or nil if the entry is missing or expired.
-func (m *Machine) liveValue(e *Entry) *Value {
+func (m *Machine) liveValue(e *store.Entry) *store.Value {
 	if e == nil {
 		return nil
 	}
@@ -105,7 +106,7 @@ func (m *Machine) liveValue(e *Entry) *Value {
 }
 
 // liveVersion returns the version of an entry, or 0 if the entry is missing or expired.
-func (m *Machine) liveVersion(e *Entry) uint64 {
+func (m *Machine) liveVersion(e *store.Entry) uint64 {
 	if v := m.liveValue(e); v != nil {
 		return v.Version()
 	}
@@ -120,7 +121,7 @@ func (m *Machine) set(s *mapState, op *command.Op) command.Result {
 			return command.Result{Code: command.ConditionFailed, Version: version}
 		}
 	}
-	cost := TaggedCost(op.Key, op.Value, op.Tags)
+	cost := store.TaggedCost(op.Key, op.Value, op.Tags)
 	g := s.growthOf(e, cost)
 	if !m.fitsAllLimits(s, g) && m.removeExpired(s, entryList(e)) {
 		e, g = nil, s.growthOf(nil, cost)
@@ -129,8 +130,8 @@ func (m *Machine) set(s *mapState, op *command.Op) command.Result {
 		return command.Result{Code: code}
 	}
 	result := m.nextVersion()
-	h := Header{Version: result.Version, Format: op.Format}
-	h.Expiry, h.Birth = m.expiryFor(s, op.TTL), BirthAt(m.clock.Load())
+	h := store.Header{Version: result.Version, Format: op.Format}
+	h.Expiry, h.Birth = m.expiryFor(s, op.TTL), store.BirthAt(m.clock.Load())
 	if op.TTL.Keep && m.liveValue(e) != nil {
 		old := e.Value()
 		h.Expiry, h.Birth = old.Expiry(), old.Birth()
@@ -145,8 +146,8 @@ func (m *Machine) setMany(s *mapState, op *command.Op) command.Result {
 		return command.Result{Code: code}
 	}
 	result := m.nextVersion()
-	h := Header{Version: result.Version, Format: op.Format, Birth: BirthAt(m.clock.Load())}
-	put := func(e *Entry, key, value []byte, ttl command.PairTTL, tags command.Tags) {
+	h := store.Header{Version: result.Version, Format: op.Format, Birth: store.BirthAt(m.clock.Load())}
+	put := func(e *store.Entry, key, value []byte, ttl command.PairTTL, tags command.Tags) {
 		h.Expiry = m.expiryFor(s, ttl.Or(op.TTL))
 		s.put(e, key, value, tags, h)
 	}
@@ -155,7 +156,7 @@ func (m *Machine) setMany(s *mapState, op *command.Op) command.Result {
 		// assumes that their memory has been freed.
 		op.Pairs(func(key, value []byte, ttl command.PairTTL, tags command.Tags) {
 			e := s.find(key)
-			if e != nil && ttl != command.Remove && s.growthOf(e, TaggedCost(key, value, tags)).bytes < 0 {
+			if e != nil && ttl != command.Remove && s.growthOf(e, store.TaggedCost(key, value, tags)).bytes < 0 {
 				put(e, key, value, ttl, tags)
 			}
 		})
@@ -193,11 +194,11 @@ func (m *Machine) setManyIfUnchanged(op *command.Op) command.Result {
 // reserveMany reserves memory for a SetMany. If memory is short, it looks up and returns the entries that
 // the operation overwrites. Those entries must not be evicted to make room for the operation, or it could
 // never succeed.
-func (m *Machine) reserveMany(s *mapState, op *command.Op) ([]*Entry, command.Code) {
+func (m *Machine) reserveMany(s *mapState, op *command.Op) ([]*store.Entry, command.Code) {
 	var maxGrowth growth
 	op.Pairs(func(key, value []byte, ttl command.PairTTL, tags command.Tags) {
 		if ttl != command.Remove {
-			maxGrowth.add(s.growthOf(nil, TaggedCost(key, value, tags)))
+			maxGrowth.add(s.growthOf(nil, store.TaggedCost(key, value, tags)))
 		}
 	})
 	if m.fitsAllLimits(s, maxGrowth) {
@@ -212,14 +213,14 @@ func (m *Machine) reserveMany(s *mapState, op *command.Op) ([]*Entry, command.Co
 
 // overwrittenEntries returns the entries that a SetMany replaces, sorted by entry number, and g reduced by
 // their count and cost. If a key occurs twice in the operation, its entry is returned once.
-func (s *mapState) overwrittenEntries(op *command.Op, g growth) (overwritten []*Entry, _ growth) {
+func (s *mapState) overwrittenEntries(op *command.Op, g growth) (overwritten []*store.Entry, _ growth) {
 	op.Pairs(func(key, _ []byte, ttl command.PairTTL, _ command.Tags) {
 		if e := s.find(key); e != nil && ttl != command.Remove {
 			overwritten = append(overwritten, e)
 			g.entries--
 		}
 	})
-	slices.SortFunc(overwritten, func(a, b *Entry) int { return cmp.Compare(a.Number(), b.Number()) })
+	slices.SortFunc(overwritten, func(a, b *store.Entry) int { return cmp.Compare(a.Number(), b.Number()) })
 	overwritten = slices.Compact(overwritten)
 	for _, e := range overwritten {
 		g.bytes -= s.costOf(e)
@@ -229,7 +230,7 @@ func (s *mapState) overwrittenEntries(op *command.Op, g growth) (overwritten []*
 
 // removeExpired removes those of the given entries that have expired, which frees their memory like that of
 // any other expired entry. It reports whether there were any.
-func (m *Machine) removeExpired(s *mapState, entries []*Entry) (removed bool) {
+func (m *Machine) removeExpired(s *mapState, entries []*store.Entry) (removed bool) {
 	for _, e := range entries {
 		if m.liveValue(e) == nil {
 			s.remove(e)
@@ -240,11 +241,11 @@ func (m *Machine) removeExpired(s *mapState, entries []*Entry) (removed bool) {
 }
 
 // entryList returns a slice containing e, or nil if e is nil.
-func entryList(e *Entry) []*Entry {
+func entryList(e *store.Entry) []*store.Entry {
 	if e == nil {
 		return nil
 	}
-	return []*Entry{e}
+	return []*store.Entry{e}
 }
 
 func (m *Machine) deleteKeys(s *mapState, op *command.Op) command.Result {
@@ -278,7 +279,7 @@ func (m *Machine) setTTL(s *mapState, op *command.Op) command.Result {
 	}
 	birth := v.Birth()
 	if op.TTL.Nanoseconds != 0 {
-		birth = BirthAt(m.clock.Load())
+		birth = store.BirthAt(m.clock.Load())
 	}
 	s.setExpiry(e, m.expiryFor(s, op.TTL), birth)
 	return command.Result{Code: command.Applied, Version: v.Version()}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -101,7 +102,7 @@ func TestSetManyIsOneWrite(t *testing.T) {
 	expect(t, "SetMany", r.do(0, setMany(explicitTTL(5), "a", "1", "b", "2", "a", "3")), command.Applied, 1)
 	r.expectEntry("a", "3@1 until 5")
 	r.expectEntry("b", "2@1 until 5")
-	if table := r.Table(sessions.Name); table.Len() != 2 || r.Account().Used != 2*Cost(1, 1) {
+	if table := r.Table(sessions.Name); table.Len() != 2 || r.Account().Used != 2*store.Cost(1, 1) {
 		t.Errorf("Len() = %d, Account() = %+v; want 2 entries and their cost", table.Len(), r.Account())
 	}
 }
@@ -188,7 +189,7 @@ func TestClearEmptiesOneMap(t *testing.T) {
 	r.do(0, setMany(explicitTTL(5), "a", "1", "b", "2"), command.AppendSet(nil, command.Set, timeout, other, "k", noTTL,
 		[]byte("v"), nil))
 	expect(t, "Clear", r.do(0, clearMap()), command.Applied, 0)
-	if a := r.Account(); a.Entries != 1 || a.Used != Cost(1, 1) {
+	if a := r.Account(); a.Entries != 1 || a.Used != store.Cost(1, 1) {
 		t.Errorf("Account() after Clear = %+v, want 1 entry and its cost", a)
 	}
 	if r.HasExpiringEntries() {
@@ -208,7 +209,7 @@ func TestTableExistsBeforeItsMap(t *testing.T) {
 	if e, v := table.Lookup(sessions.Type, "k"); e != nil || v != nil {
 		t.Error("the missing map has an entry")
 	}
-	table.Walk(func(*Entry, *Value) bool { t.Error("the missing map has an entry"); return true })
+	table.Walk(func(*store.Entry, *store.Value) bool { t.Error("the missing map has an entry"); return true })
 	if r.hash() != before {
 		t.Error("the lookup changed the state")
 	}
@@ -225,7 +226,7 @@ func TestWalkStopsWhenYieldReturnsFalse(t *testing.T) {
 	r := newReplica(t)
 	r.do(0, setMany(noTTL, "a", "1", "b", "2", "c", "3"))
 	n := 0
-	r.Table(sessions.Name).Walk(func(*Entry, *Value) bool { n++; return n < 2 })
+	r.Table(sessions.Name).Walk(func(*store.Entry, *store.Value) bool { n++; return n < 2 })
 	if n != 2 {
 		t.Errorf("Walk yielded %d entries, want 2", n)
 	}
@@ -265,7 +266,7 @@ func TestWalkYieldsNoKeyTwice(t *testing.T) {
 		r := newReplica(t)
 		fill(r, entries, func(int) int64 { return 0 })
 		yielded := make(map[string]int)
-		r.Table(sessions.Name).Walk(func(e *Entry, _ *Value) bool {
+		r.Table(sessions.Name).Walk(func(e *store.Entry, _ *store.Value) bool {
 			yielded[e.Key()]++
 			for _, o := range again(e.Key()) {
 				r.do(r.Clock()+1, o)

@@ -272,7 +272,7 @@ func checkDue(t *testing.T, h *history, m *replica) {
 	}
 	for _, mm := range h.model.maps {
 		for _, e := range mm.entries {
-			want = want || e.expiry != 0 && endOfTick(e.expiry) <= now
+			want = want || e.expiry != 0 && (e.expiry-e.expiry%tick <= now-(tick-1) || now == math.MaxInt64)
 		}
 	}
 	if got != want {

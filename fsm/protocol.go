@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // ProtocolVersion returns the protocol version of the last applied log entry. It takes no lock.
@@ -41,7 +42,7 @@ func (m *Machine) setProtocolVersion(to uint8) {
 	m.publishedProtocol.Store(uint32(to))
 }
 
-// surcharge returns the bytes that a protocol version adds to the [Cost] of each entry.
+// surcharge returns the bytes that a protocol version adds to the [store.Cost] of each entry.
 func surcharge(version uint8) int64 {
 	if protocol.Newest == protocol.Trial && version == protocol.Trial {
 		return 16
@@ -49,20 +50,20 @@ func surcharge(version uint8) int64 {
 	return 0
 }
 
-// overhead returns the bytes that the protocol version and the map's policy add to each [Cost].
+// overhead returns the bytes that the protocol version and the map's policy add to each [store.Cost].
 func (s *mapState) overhead() int64 {
 	return surcharge(s.memory.protocolVersion) + policyCost(s.limits.policy)
 }
 
 // costOf returns the bytes that an entry of the map counts against the memory budget.
-func (s *mapState) costOf(e *Entry) int64 { return e.Cost() + s.overhead() }
+func (s *mapState) costOf(e *store.Entry) int64 { return e.Cost() + s.overhead() }
 
 // lruCost is the additional memory of an entry under the LRU policy, in bytes. BenchmarkBytesPerEntry in
 // package eviction measures 87 to 115 bytes for LRU, 99 on average. The default policy averages 5 bytes,
-// which [Cost] already includes. Like that cost, lruCost must not change within a protocol version.
+// which [store.Cost] already includes. Like that cost, lruCost must not change within a protocol version.
 const lruCost = 96
 
-// policyCost returns the bytes that a policy adds to the [Cost] of each entry.
+// policyCost returns the bytes that a policy adds to the [store.Cost] of each entry.
 func policyCost(p command.Policy) int64 {
 	if p == command.LRU {
 		return lruCost

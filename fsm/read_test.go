@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -39,7 +40,7 @@ func TestConcurrentReaders(t *testing.T) {
 						return
 					}
 				}
-				table.Walk(func(e *Entry, v *Value) bool {
+				table.Walk(func(e *store.Entry, v *store.Value) bool {
 					if string(v.Bytes()) != valueForVersion(v.Version()) {
 						t.Errorf("Walk yielded version %d with the value of another version, %q",
 							v.Version(), v.Bytes())
@@ -119,89 +120,6 @@ func TestStaleDecodedValueIsNotReturned(t *testing.T) {
 		}
 		if string(old.Bytes()) != "old" {
 			t.Errorf("%s: the old value changed to %q", name, old.Bytes())
-		}
-	}
-}
-
-// A SetMany that contains a key twice writes two values with the same version. A decoded value
-// belongs to only one of them.
-func TestDecodedValueIsMatchedByPointerNotVersion(t *testing.T) {
-	m := New(nil)
-	s := m.newMap(0, declaredTTL{}, noLimits)
-	m.Table("").setState(s)
-	s.put(nil, []byte("k"), []byte("first"), nil, Header{Version: 7})
-	e, _ := s.entries.index.get(s.entries.index.hash("k"), "k")
-	first := e.Value()
-	s.put(e, []byte("k"), []byte("second"), nil, Header{Version: 7})
-	stale := &DecodedValue{Value: "decoded first"}
-	stale.setSource(first)
-	s.entries.readBudget.add(&s.entries.readTable, uint32(s.entries.index.hash("k")), Found{e, first, stale})
-	if d := m.Table("").Find(0, "k").Decoded; d != nil {
-		t.Errorf("the decoded form of the second value is %v", d)
-	}
-}
-
-// The strings of a small value point into the bytes that SetTTL replaces, and would keep them in memory.
-func TestSmallDecodedValueIsDroppedBySetTTL(t *testing.T) {
-	r := newReplica(t)
-	table := r.Table(sessions.Name)
-	r.do(0, set("k", "v", noTTL))
-	e, v := table.Lookup(sessions.Type, "k")
-	admit(table, e, v, "decoded", 1)
-	r.do(0, setTTL("k", hour))
-	if r.Local.Used() != slotCost {
-		t.Errorf("%d bytes are still cached after SetTTL, want only the slot", r.Local.Used())
-	}
-}
-
-func TestLargeDecodedValueSurvivesSetTTLOnly(t *testing.T) {
-	r := newReplica(t)
-	table := r.Table(sessions.Name)
-	r.do(0, set("k", string(make([]byte, 5000)), noTTL))
-	e, v := table.Lookup(sessions.Type, "k")
-	if decodedOf(table, e, v) != nil {
-		t.Error("an entry has a decoded value before CacheDecoded")
-	}
-	admit(table, e, v, "decoded", 1)
-	r.do(0, setTTL("k", hour))
-	if found := table.Find(sessions.Type, "k"); found.Decoded == nil || found.Expiry() != hour {
-		t.Errorf("after SetTTL, the decoded value is %v until %d, want it kept for an hour", found.Decoded,
-			found.Expiry())
-	}
-	r.do(0, set("k", "v", noTTL))
-	if r.Local.Used() != slotCost {
-		t.Error("the decoded value is still cached after a write")
-	}
-	_, v = table.Lookup(sessions.Type, "k")
-	admit(table, e, v, "decoded", 1)
-	r.do(0, del("k"))
-	if r.Local.Used() != 0 || e.Value() != nil {
-		t.Error("the decoded value is still cached after a delete")
-	}
-}
-
-// The bytes of an empty value must point into their allocation. If they pointed past it, the garbage
-// collector would report a bad pointer and crash the process.
-func TestEmptyValuesSurviveTheGarbageCollector(t *testing.T) {
-	var values [][]byte
-	for range 20_000 {
-		values = append(values, NewValue(Header{Version: 1, Expiry: 2}, nil, nil).Bytes())
-	}
-	runtime.GC()
-	runtime.GC()
-	for _, b := range values {
-		if len(b) != 0 {
-			t.Fatalf("got bytes %q, want none", b)
-		}
-	}
-}
-
-func TestValuesOfEveryLength(t *testing.T) {
-	for n := range 300 {
-		data := strings.Repeat("x", n)
-		v := NewValue(Header{Version: 1, Expiry: 2}, []byte(data), nil)
-		if string(v.Bytes()) != data || cap(v.Bytes()) != n || v.Version() != 1 || v.Expiry() != 2 {
-			t.Fatalf("value of %d bytes does not round-trip: got %q with capacity %d", n, v.Bytes(), cap(v.Bytes()))
 		}
 	}
 }

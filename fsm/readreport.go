@@ -5,11 +5,12 @@ import (
 	"slices"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // MarkRead records a read of e, an entry of this map, for the local eviction policy and for the next
 // [Machine.ReadReport].
-func (t *Table) MarkRead(e *Entry) {
+func (t *Table) MarkRead(e *store.Entry) {
 	e.Hook().MarkRead()
 	if reads := t.readReport.Load(); reads != nil {
 		reads.Add(e)
@@ -26,9 +27,9 @@ func (m *Machine) ReportReads(on bool) {
 		s := t.state.Load()
 		wanted := on && s != nil && s.policy != nil && (nearLimit || s.nearLimits())
 		if active := t.readReport.Load() != nil; wanted && !active {
-			t.readReport.Store(new(ReadReport))
+			t.readReport.Store(new(store.ReadReport))
 		} else if active && !wanted {
-			t.readReport.Load().Drain(func(*Entry) {})
+			t.readReport.Load().Drain(func(*store.Entry) {})
 			t.readReport.Store(nil)
 		}
 	}
@@ -51,14 +52,14 @@ func (m *Machine) listExistingTables() []*Table {
 func (m *Machine) ReadReport(maxBytes int) []byte {
 	tables := m.listExistingTables()
 	var report []byte
-	var entries []*Entry
+	var entries []*store.Entry
 	for _, t := range tables {
 		reads := t.readReport.Load()
 		if reads == nil {
 			continue
 		}
 		entries = entries[:0]
-		reads.Drain(func(e *Entry) { entries = append(entries, e) })
+		reads.Drain(func(e *store.Entry) { entries = append(entries, e) })
 		left := maxBytes - len(report) - len(t.name) - 16
 		entries = entries[:max(0, min(len(entries), left/9))]
 		if len(entries) == 0 {

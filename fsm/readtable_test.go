@@ -5,18 +5,17 @@ import (
 	"math"
 	"math/rand/v2"
 	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // read reads a key as Get does, with the version of its value as the decoded form.
-func read(table *Table, key string) Found {
+func read(table *Table, key string) store.Found {
 	found := table.Find(sessions.Type, key)
 	if found.Value != nil && found.Decoded == nil && table.Admits(found.Entry, true) {
 		admit(table, found.Entry, found.Value, found.Value.Version(), 1)
@@ -80,19 +79,13 @@ func (r *race) fill(now int64) {
 // or older value after the machine has applied the change.
 func TestReadTableWithConcurrentChanges(t *testing.T) {
 	testtier.Standard(t)
-	for bits, keys := range map[int]int{64: 3 * maxSegmentEntries, 9: 1000, 0: 100} {
-		t.Run(fmt.Sprint("hashes of ", bits, " bits"), func(t *testing.T) { runRace(t, weakHash(bits), keys) })
-	}
-}
-
-func runRace(t *testing.T, ignoredHashBits uint64, keys int) {
+	const keys = 3000 // enough for several segments
 	r := &race{replica: newReplica(t), floors: make([]atomic.Uint64, keys)}
 	for i := range keys {
 		r.keys = append(r.keys, fmt.Sprint(i))
 	}
 	r.table = r.Table(sessions.Name)
 	r.applyOps(0, clearMap())
-	r.table.state.Load().entries.index.init(ignoredHashBits)
 	const hotKeys = 20
 	var stopped atomic.Bool
 	var readers sync.WaitGroup
@@ -117,7 +110,7 @@ func runRace(t *testing.T, ignoredHashBits uint64, keys int) {
 
 	random, now := rand.New(rand.NewPCG(9, 9)), int64(0)
 	for _, change := range []func(){
-		func() { r.SetLocalShare(int64(keys) * slotCost / 10) },
+		func() { r.SetLocalShare(keys * readSlotCost / 10) },
 		func() {
 			r.SetLocalShare(math.MaxInt64)
 			now += 2 * second
@@ -149,67 +142,14 @@ func runRace(t *testing.T, ignoredHashBits uint64, keys int) {
 	}
 }
 
-// A resize holds a mutex that Apply may need, so it must never move more than one small segment.
-func TestReadTableGrowsAndShrinksInSmallSegments(t *testing.T) {
-	const keys = 20 * maxSegmentEntries
-	m := filledMachine(t, keys, 0, 0)
-	table := m.Table(sessions.Name)
-	for i := range keys {
-		read(table, benchKey(i))
-	}
-	must(t, m.readBudget.checkCounts(m.tables))
-	for _, s := range m.readBudget.segments {
-		if s.count > maxSegmentEntries*maxLoad/targetLoad+2 {
-			t.Fatalf("a segment has %d entries", s.count)
-		}
-	}
-	for i := range keys {
-		if read(table, benchKey(i)).Decoded == nil {
-			t.Fatalf("key %d is not in the read table", i)
-		}
-	}
-	m.SetLocalShare(100 * slotCost)
-	must(t, m.readBudget.checkCounts(m.tables)) // includes the sizes of the segments
-}
-
-func TestHitInTheReadTableTakesNoLock(t *testing.T) {
+func TestReadDoesNotLockTheMachine(t *testing.T) {
 	r := newReplica(t)
 	r.do(0, set("k", "v", noTTL))
 	table := r.Table(sessions.Name)
-	read(table, "k")
-	s := table.state.Load()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.readBudget.mu.Lock()
-	defer r.readBudget.mu.Unlock()
-	x := &s.entries.index
-	x.maps.Load().current.RemoveCb(x.hash("k"), func(uint64, *Entry, bool) bool { // holds the shard's lock
-		if read(table, "k").Decoded == nil {
-			t.Error("the read has no decoded value")
-		}
-		return false
-	})
-}
-
-// BenchmarkReadTableGrowth times each admission while a table grows to two million entries. About one in 300
-// resizes a segment, so the 99.99th percentile is how long a large resize can block Apply. The longest also
-// includes the pauses of the garbage collector and the scheduler.
-func BenchmarkReadTableGrowth(b *testing.B) {
-	const keys = 2_000_000
-	m := filledMachine(b, keys, 0, 0)
-	table := m.Table(sessions.Name)
-	times := make([]time.Duration, 0, keys)
-	for b.Loop() {
-		m.SetLocalShare(0)
-		m.SetLocalShare(math.MaxInt64)
-		table.Walk(func(e *Entry, v *Value) bool {
-			start := time.Now()
-			table.Admit(Found{Entry: e, Value: v}, 0)
-			times = append(times, time.Since(start))
-			return true
-		})
+	read(table, "k")
+	if read(table, "k").Decoded == nil {
+		t.Error("the second read has no decoded value")
 	}
-	slices.Sort(times)
-	b.ReportMetric(float64(times[len(times)-len(times)/10_000].Microseconds()), "µs-p99.99")
-	b.ReportMetric(float64(times[len(times)-1].Microseconds()), "µs-longest")
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // Snapshot record types. The first byte of a record is its type. Numbers are big-endian and fixed-size, so
@@ -65,7 +66,7 @@ func appendMap(b []byte, s *mapState, name string) []byte {
 }
 
 // appendEntryHeader appends an entry's record, except for the value.
-func appendEntryHeader(b []byte, key string, v *Value) []byte {
+func appendEntryHeader(b []byte, key string, v *store.Value) []byte {
 	b = binary.BigEndian.AppendUint64(append(b, recordEntry), v.Version())
 	b = binary.BigEndian.AppendUint64(b, uint64(v.Expiry()))
 	b = binary.BigEndian.AppendUint64(b, uint64(v.Birth()))

@@ -3,22 +3,23 @@ package fsm
 import (
 	"errors"
 	"fmt"
-	"math"
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 const (
 	second = int64(1e9)
 	hour   = 3600 * second
+	tick   = second / 4 // the interval in which expired entries are removed
 )
 
 // sessions is the default map of the tests.
 var sessions = command.Target{Type: command.NewMapType(1<<59 | 1), Name: "sessions"}
 
 // replica is a machine under test with its delivered results. At the end of each test it checks
-// that the indexes and counters match the entries.
+// that the counters match the entries.
 type replica struct {
 	*Machine
 	t         testing.TB
@@ -34,7 +35,7 @@ func newReplica(t testing.TB) *replica {
 		}
 	})
 	t.Cleanup(func() {
-		if err := errors.Join(r.invariants(), r.readBudget.checkCounts(r.tables)); err != nil {
+		if err := r.invariants(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -168,7 +169,7 @@ func declareTTL(ns int64) op {
 
 func barrier() op { return command.AppendBarrier(nil, timeout) }
 
-// invariants compares all indexes and counters with the entries.
+// invariants compares all counters with the entries.
 func (m *Machine) invariants() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -201,21 +202,13 @@ func (m *Machine) invariants() error {
 
 // invariants checks that the worklist contains every map that needs maintenance, and no cleared map.
 func (w *worklist) invariants(tables map[string]*Table) error {
-	timed, timetabled, evictable := 0, 0, 0
+	expiring, evictable := 0, 0
 	for name, table := range tables {
 		s := table.state.Load()
 		if s == nil {
 			continue
 		}
-		d := &s.entries.expiries
-		timed += d.expiring
-		if len(d.slots) > 0 && (d.heapPos == 0 || d.slots[0].first.before(d.next)) {
-			return fmt.Errorf("map %q: an entry expires at %v, the expiry queue has %v (%d)", name, d.slots[0].first,
-				d.next, d.heapPos)
-		}
-		if d.heapPos > 0 {
-			timetabled++
-		}
+		s.entries.Each(func(e *store.Entry) { expiring += int(boolToBit(e.Value().Expiry() != 0)) })
 		if s.heapPos > 0 {
 			evictable++
 		}
@@ -224,10 +217,9 @@ func (w *worklist) invariants(tables map[string]*Table) error {
 			return fmt.Errorf("map %q: evictable: %v, busy: %v", name, s.heapPos > 0, s.busy)
 		}
 	}
-	if w.expiryQueue.expiring != timed || len(w.expiryQueue.maps) != timetabled || len(w.evictable) != evictable {
-		return fmt.Errorf("%d expiring entries, %d maps in the expiry queue and %d evictable ones, want "+
-			"%d, %d and %d",
-			w.expiryQueue.expiring, len(w.expiryQueue.maps), len(w.evictable), timed, timetabled, evictable)
+	if w.expiryQueue.Len() != expiring || len(w.evictable) != evictable {
+		return fmt.Errorf("%d expiring entries and %d evictable maps, want %d and %d",
+			w.expiryQueue.Len(), len(w.evictable), expiring, evictable)
 	}
 	return nil
 }
@@ -255,157 +247,17 @@ func (a *memoryAccount) invariants(tables map[string]*Table) error {
 }
 
 func (s *mapState) invariants() error {
-	entries, bytes, linked, timed, cost := 0, 0, 0, 0, int64(0)
-	var err error
-	last := uint64(0)
-	s.entries.Each(func(e *Entry) {
-		key, v := e.Key(), e.Value()
-		indexed, _ := s.entries.index.get(s.entries.index.hash(key), key)
-		switch {
-		case indexed != e:
-			err = fmt.Errorf("the index returns another entry for %q", key)
-		case e.Number() <= last:
-			err = fmt.Errorf("%q has number %d after %d", key, e.Number(), last)
-		case v == nil:
-			err = fmt.Errorf("%q has no value", key)
-		case v.size() != e.size:
-			err = fmt.Errorf("%q has a value of %d bytes but the size %d", key, v.size(), e.size)
-		case e.expiring != (v.expiry != 0) || e.expiring && e.slotID == 0:
-			err = fmt.Errorf("%q with expiry %d: expiring: %v, in a slot: %v", key, v.expiry, e.expiring, e.slotID != 0)
-		case e.expiring && s.entries.expiries.slotsByID[e.slotID].first.expiry > v.expiry:
-			err = fmt.Errorf("%q with expiry %d is in a slot that starts at %d", key, v.expiry,
-				s.entries.expiries.slotsByID[e.slotID].first.expiry)
-		}
-		if err != nil {
-			return
-		}
+	var entries, cost int64
+	s.entries.Each(func(e *store.Entry) {
 		entries++
-		last = e.Number()
-		stored := len(v.Bytes()) + len(v.Tags()) + min(len(v.Tags()), 1)
-		bytes += len(key) + stored
-		cost += Cost(len(key), stored) + int64(v.Tags().Len())*postingCost + policyCost(s.limits.policy)
-		if e.slotID != 0 {
-			linked++
-		}
-		if e.expiring {
-			timed++
-		}
+		cost += store.TaggedCost([]byte(e.Key()), e.Value().Bytes(), e.Value().Tags()) + policyCost(s.limits.policy)
 	})
-	if err := errors.Join(err, s.tagInvariants()); err != nil {
-		return err
+	if s.entries.Len() != entries || s.cost != cost {
+		return fmt.Errorf("the counters say %d entries with cost %d, want %d entries with cost %d",
+			s.entries.Len(), s.cost, entries, cost)
 	}
-	if s.entries.Len() != int64(entries) || s.entries.bytes != int64(bytes) || s.cost != cost {
-		return fmt.Errorf("the counters say %d entries of %d bytes with cost %d, want %d entries of %d bytes "+
-			"with cost %d",
-			s.entries.Len(), s.entries.bytes, s.cost, entries, bytes, cost)
-	}
-	if s.policy != nil && s.policy.Len() != entries {
+	if s.policy != nil && int64(s.policy.Len()) != entries {
 		return fmt.Errorf("the eviction policy has %d entries, want %d", s.policy.Len(), entries)
-	}
-	if n := s.entries.index.maps.Load().current.Count() + len(s.entries.index.collisions.byKey); n > entries ||
-		n < entries && !s.entries.Rebuilding() {
-		return fmt.Errorf("the index has %d entries, want %d", n, entries)
-	}
-	if s.entries.expiries.expiring != timed {
-		return fmt.Errorf("%d expiring entries are counted, want %d", s.entries.expiries.expiring, timed)
-	}
-	return s.entries.expiries.invariants(linked, func(e *Entry) bool {
-		indexed, _ := s.entries.index.get(s.entries.index.hash(e.Key()), e.Key())
-		return indexed == e
-	})
-}
-
-func (x *expiryIndex) invariants(linked int, indexed func(*Entry) bool) error {
-	if err := x.tableInvariants(); err != nil {
-		return err
-	}
-	seen, open := make(map[*Entry]bool), 0
-	for i, s := range x.slots {
-		if !s.sorted {
-			open++
-		}
-		if int(s.heapPos) != i+1 || s.size() == 0 || !s.sorted && x.unsorted[s.start] != s {
-			return fmt.Errorf("slot %d at %d: heap position %d, %d entries, sorted: %v",
-				s.start, i, s.heapPos, s.size(), s.sorted)
-		}
-		if i > 0 && s.first.before(x.slots[(i-1)/2].first) {
-			return fmt.Errorf("slot %d is above the earlier slot %d in the heap", x.slots[(i-1)/2].start, s.start)
-		}
-		if err := s.invariants(); err != nil {
-			return err
-		}
-		for at := range s.size() {
-			e := *s.at(at)
-			if e == nil {
-				continue
-			}
-			if seen[e] || !indexed(e) {
-				return fmt.Errorf("slot %d: %q occurs twice: %v, is in the map: %v", s.start, e.Key(), seen[e],
-					indexed(e))
-			}
-			seen[e] = true
-		}
-	}
-	if len(seen) != linked || x.entryCount != linked || len(x.unsorted) != open {
-		return fmt.Errorf(
-			"%d entries are in slots, the counter says %d, the entries say %d; %d slots are open, want %d",
-			len(seen), x.entryCount, linked, len(x.unsorted), open)
-	}
-	return nil
-}
-
-// tableInvariants checks that every id belongs to a slot or is free.
-func (x *expiryIndex) tableInvariants() error {
-	if len(x.slotsByID) > 0 && len(x.slotsByID) != 1+len(x.slots)+len(x.freeIDs) {
-		return fmt.Errorf("%d used and %d free ids, want %d in total", len(x.slots), len(x.freeIDs), len(x.slotsByID)-1)
-	}
-	for _, s := range x.slots {
-		if s.id == 0 || x.slotsByID[s.id] != s {
-			return fmt.Errorf("slot %d is not in the table under its id %d", s.start, s.id)
-		}
-	}
-	free := make(map[uint32]bool)
-	for _, id := range x.freeIDs {
-		if id == 0 || free[id] || x.slotsByID[id] != nil {
-			return fmt.Errorf("free id %d: occurs twice: %v, in use: %v", id, free[id], x.slotsByID[id] != nil)
-		}
-		free[id] = true
-	}
-	return nil
-}
-
-// invariants checks that every entry stores its index, that none expires before s.first, that the slot
-// holds no removed entries, and that a small slot has little spare capacity.
-func (s *slot) invariants() error {
-	later := expiryKey{math.MaxInt64, math.MaxUint64}
-	for i := range s.size() {
-		e := *s.at(i)
-		if e == nil && s.sorted {
-			continue
-		}
-		if e.slotID != s.id || int(e.slotIndex) != i {
-			return fmt.Errorf("slot %d: %q is at index %d of id %d but stores index %d of id %d", s.start, e.Key(), i,
-				s.id, e.slotIndex, e.slotID)
-		}
-		if at := e.expiryKey(); e.expiring && at.before(s.first) || s.sorted && later.before(at) {
-			return fmt.Errorf("slot %d from %v, sorted: %v: %q with %v is at index %d, after %v", s.start, s.first,
-				s.sorted, e.Key(), at, i, later)
-		} else if s.sorted {
-			later = at
-		}
-	}
-	if s.sorted && s.last().expiryKey() != s.first {
-		return fmt.Errorf("the last entry of a sorted slot has %v, the first is %v", s.last().expiryKey(), s.first)
-	}
-	room := s.tail[:cap(s.tail)]
-	for i := len(s.tail); i < len(room); i++ {
-		if room[i] != nil {
-			return fmt.Errorf("slot %d still holds the removed entry %q", s.start, room[i].Key())
-		}
-	}
-	if len(room) > chunkSize || len(s.fullChunks) == 0 && len(room) >= len(s.tail)+2*chunkStep {
-		return fmt.Errorf("slot %d: the last chunk has capacity %d, the slot has %d entries", s.start,
-			len(room), s.size())
 	}
 	return nil
 }

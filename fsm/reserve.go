@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // reserve frees enough memory for an operation. It first removes expired entries, earliest first, and then
@@ -11,7 +12,7 @@ import (
 //
 // The result depends only on the state and the log. If it is not command.Applied, the operation must not be
 // performed, but removed entries stay removed.
-func (m *Machine) reserve(s *mapState, g growth, overwritten []*Entry) command.Code {
+func (m *Machine) reserve(s *mapState, g growth, overwritten []*store.Entry) command.Code {
 	m.byteGrowth.actualGrowth += max(g.bytes, 0)
 	s.byteGrowth.actualGrowth += max(g.bytes, 0)
 	s.entryGrowth.actualGrowth += g.entries
@@ -137,7 +138,7 @@ func (v *victims) read(m *Machine, encoded *command.Victims) error {
 
 // evictNext evicts the next victim of a map, or of any map if s is nil. It returns false if there
 // is none.
-func (v *victims) evictNext(m *Machine, s *mapState, overwritten []*Entry) bool {
+func (v *victims) evictNext(m *Machine, s *mapState, overwritten []*store.Entry) bool {
 	if s == nil {
 		for ; v.next < len(v.runs); v.next++ {
 			if v.runs[v.next].evictNext(m, overwritten) {
@@ -157,7 +158,7 @@ func (v *victims) evictNext(m *Machine, s *mapState, overwritten []*Entry) bool 
 	return false
 }
 
-func (r *victimRun) evictNext(m *Machine, overwritten []*Entry) bool {
+func (r *victimRun) evictNext(m *Machine, overwritten []*store.Entry) bool {
 	for {
 		key, version, ok := r.list.Next()
 		if !ok {

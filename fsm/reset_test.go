@@ -8,6 +8,7 @@ import (
 	"weak"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -93,7 +94,7 @@ func drainReadReport(r *replica) {
 }
 
 // readAll reads and decodes the entries of the keys.
-func readAll(table *Table, keys []string) (entries []weak.Pointer[Entry]) {
+func readAll(table *Table, keys []string) (entries []weak.Pointer[store.Entry]) {
 	for _, key := range keys {
 		e, v := table.Lookup(sessions.Type, key)
 		admit(table, e, v, "decoded", 1)

@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
@@ -19,26 +20,26 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 		"overwritten": func(m *Machine, s *mapState, data []byte) {
 			for i := range n / 2 {
 				key := []byte(benchKey(2 * i))
-				s.put(s.find(key), key, data, nil, Header{Version: 1})
+				s.put(s.find(key), key, data, nil, store.Header{Version: 1})
 			}
 		},
 		"removed": func(m *Machine, s *mapState, data []byte) {
 			for i := range n / 2 {
 				s.remove(s.find([]byte(benchKey(2 * i))))
-				s.put(nil, []byte(benchKey(n+i)), data, nil, Header{Version: 1})
+				s.put(nil, []byte(benchKey(n+i)), data, nil, store.Header{Version: 1})
 			}
 		},
 		"cleared": func(m *Machine, s *mapState, data []byte) {
 			table := m.Table(sessions.Name)
 			for i := range n {
 				e, v := table.Lookup(sessions.Type, benchKey(i))
-				admit(table, e, v, new([size + size/2]byte), AllocSize(size+size/2))
+				admit(table, e, v, new([size + size/2]byte), store.AllocSize(size+size/2))
 			}
 			m.clear(table, s)
 			m.finishMaps() // as after every log entry
 			s = table.state.Load()
 			for i := range n / 2 {
-				s.put(nil, []byte(benchKey(i)), data, nil, Header{Version: 1})
+				s.put(nil, []byte(benchKey(i)), data, nil, store.Header{Version: 1})
 			}
 		},
 	} {
@@ -48,7 +49,7 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 			s := m.newMap(sessions.Type, declaredTTL{}, noLimits)
 			m.table([]byte(sessions.Name)).setState(s)
 			for i := range n {
-				s.put(nil, []byte(benchKey(i)), data, nil, Header{Version: 1})
+				s.put(nil, []byte(benchKey(i)), data, nil, store.Header{Version: 1})
 			}
 			view, err := m.View()
 			if err != nil {

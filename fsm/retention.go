@@ -1,11 +1,13 @@
 package fsm
 
+import "github.com/inelpandzic/imdgo/internal/store"
+
 // retention holds the old values that an open view keeps in memory. The machine's mutex guards it.
 type retention struct {
-	changed    map[*Entry]*Value // values as of the view's opening; nil once the view is released
-	bytes      int64             // memory retained for changed, removed and cleared entries
-	limit      int64             // maximum for bytes
-	onExceeded func()            // called when bytes exceeds limit; aborts the view
+	changed    map[*store.Entry]*store.Value // values as of the view's opening; nil once the view is released
+	bytes      int64                         // memory retained for changed, removed and cleared entries
+	limit      int64                         // maximum for bytes
+	onExceeded func()                        // called when bytes exceeds limit; aborts the view
 }
 
 func (r *retention) add(bytes int64) {
@@ -19,14 +21,14 @@ func (r *retention) add(bytes int64) {
 type retentions []*mapRetention
 
 // retain saves the value of an entry that is about to change.
-func (all retentions) retain(e *Entry) {
+func (all retentions) retain(e *store.Entry) {
 	for i := len(all) - 1; i >= 0; i-- {
 		all[i].retain(e)
 	}
 }
 
 // retainRemoved saves an entry that is about to be removed.
-func (all retentions) retainRemoved(e *Entry) {
+func (all retentions) retainRemoved(e *store.Entry) {
 	for i := len(all) - 1; i >= 0; i-- {
 		all[i].retainRemoved(e)
 	}
@@ -43,10 +45,10 @@ func (all retentions) retainAll(cost int64) {
 // mapRetention is the part of a retention that covers one map.
 type mapRetention struct {
 	parent       *retention
-	lastNumber   uint64   // highest Entry.Number when the view was opened
-	cursor       uint64   // the view has read the entries up to this Entry.Number
-	removed      []*Entry // entries that were removed before the view read them
-	clearedBytes int64    // the cost of all entries, if the map was cleared
+	lastNumber   uint64         // highest Entry.Number when the view was opened
+	cursor       uint64         // the view has read the entries up to this Entry.Number
+	removed      []*store.Entry // entries that were removed before the view read them
+	clearedBytes int64          // the cost of all entries, if the map was cleared
 }
 
 // A retained value takes one element of retention.changed, which is 22 to 31 bytes. A removed entry also
@@ -58,13 +60,13 @@ const (
 )
 
 // changedCost returns the memory of a retained value.
-func changedCost(v *Value) int64 { return changedOverhead + v.HeapBytes() }
+func changedCost(v *store.Value) int64 { return changedOverhead + v.HeapBytes() }
 
 // removedCost returns the memory of a removed entry without its value.
-func removedCost(e *Entry) int64 { return removedOverhead + e.HeapBytes() }
+func removedCost(e *store.Entry) int64 { return removedOverhead + e.HeapBytes() }
 
 // takeValue returns the value that e had when the view was opened, and stops retaining it.
-func (r *retention) takeValue(e *Entry) *Value {
+func (r *retention) takeValue(e *store.Entry) *store.Value {
 	value, changed := r.changed[e]
 	if !changed {
 		return e.Value()
@@ -76,7 +78,7 @@ func (r *retention) takeValue(e *Entry) *Value {
 
 // retain saves the value of e. It returns false if the view has already read e, if e was added after the
 // view was opened, or if saving it aborted the view.
-func (r *mapRetention) retain(e *Entry) bool {
+func (r *mapRetention) retain(e *store.Entry) bool {
 	if e.Number() > r.lastNumber || e.Number() <= r.cursor || e.Number() == 0 {
 		return false
 	}
@@ -88,7 +90,7 @@ func (r *mapRetention) retain(e *Entry) bool {
 	return r.parent.changed != nil
 }
 
-func (r *mapRetention) retainRemoved(e *Entry) {
+func (r *mapRetention) retainRemoved(e *store.Entry) {
 	if r.retain(e) {
 		r.removed = append(r.removed, e)
 		r.parent.add(removedCost(e))

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // deleteTagged removes every entry, in any map, that carries one of the operation's tags.
@@ -37,7 +38,7 @@ func (m *Machine) clearTagged() command.Result {
 
 // invalidate removes an entry and records the removal as a Delete of its key would, so that a reload of the
 // key that is already running cannot store the entry again.
-func (m *Machine) invalidate(s *mapState, e *Entry, version uint64) {
+func (m *Machine) invalidate(s *mapState, e *store.Entry, version uint64) {
 	m.recordRemoval(s.nameHash, e.Hash(), version)
 	s.remove(e)
 	m.invalidations.Add(1)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 func tagsOf(names ...string) command.Tags { return command.NewTags(names) }
@@ -37,28 +38,6 @@ func deleteTagged(tags ...string) op {
 }
 
 func clearTagged() op { return command.AppendClearTagged(nil, timeout) }
-
-// tagInvariants checks that the tag index holds exactly the tags of the entries, within its memory.
-func (s *mapState) tagInvariants() error {
-	var want []posting
-	s.entries.Each(func(e *Entry) {
-		for tags, i := e.Value().Tags(), 0; i < tags.Len(); i++ {
-			want = append(want, posting{tags.Hash(i), e})
-		}
-	})
-	slices.SortStableFunc(want, func(a, b posting) int {
-		return int(boolToBit(a.tag > b.tag)) - int(boolToBit(a.tag < b.tag))
-	})
-	if got := slices.Concat(s.entries.tags.blocks...); !slices.Equal(got, want) {
-		return fmt.Errorf("the tag index holds %d postings, want %d others", len(got), len(want))
-	}
-	for i, b := range s.entries.tags.blocks {
-		if len(b) == 0 || cap(b) != maxPostings || i > 0 && len(s.entries.tags.blocks[i-1])+len(b) <= mergePostings {
-			return fmt.Errorf("block %d of the tag index has length %d and capacity %d", i, len(b), cap(b))
-		}
-	}
-	return nil
-}
 
 // tagModel maps "map/key" to the tags of each entry that may exist.
 type tagModel map[string][]string
@@ -130,11 +109,10 @@ func TestTagsMatchModel(t *testing.T) {
 	t.Parallel()
 	r, random, model := newReplica(t), rand.New(rand.NewPCG(1, 2)), tagModel{}
 	r.do(0, command.AppendClear(nil, timeout, mapNamed("a")), command.AppendClear(nil, timeout, mapNamed("b")))
-	valueOf := func(id string) *Value {
+	valueOf := func(id string) *store.Value {
 		_, v := r.Table(id[:1]).Lookup(0, id[2:])
 		return v
 	}
-	blocks := 0
 	for now := range int64(10_000) {
 		r.apply(now, nil)
 		if model.step(r, random, now) {
@@ -143,7 +121,7 @@ func TestTagsMatchModel(t *testing.T) {
 		if entries := r.Account().Entries; entries != len(model) {
 			t.Fatalf("step %d: %d entries, want %d", now, entries, len(model))
 		}
-		if blocks = max(blocks, len(r.stateOf("a").entries.tags.blocks)); now%20 != 0 {
+		if now%20 != 0 {
 			continue
 		}
 		must(t, r.invariants())
@@ -153,9 +131,8 @@ func TestTagsMatchModel(t *testing.T) {
 			}
 		}
 	}
-	if blocks < 4 || r.Evictions() == 0 || r.Expirations() == 0 {
-		t.Errorf("the run reached only %d blocks, %d evictions and %d expirations", blocks, r.Evictions(),
-			r.Expirations())
+	if r.Evictions() == 0 || r.Expirations() == 0 {
+		t.Errorf("the run reached only %d evictions and %d expirations", r.Evictions(), r.Expirations())
 	}
 }
 

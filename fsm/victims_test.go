@@ -6,6 +6,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -33,12 +34,12 @@ func (l *leader) fillMaps(n int, names ...string) {
 
 // countingPolicy counts the victims that the policy yields.
 type countingPolicy struct {
-	eviction.Policy[*Entry]
+	eviction.Policy[*store.Entry]
 	yielded *int
 }
 
-func (c countingPolicy) Victims(yield func(*Entry) bool) {
-	c.Policy.Victims(func(e *Entry) bool {
+func (c countingPolicy) Victims(yield func(*store.Entry) bool) {
+	c.Policy.Victims(func(e *store.Entry) bool {
 		*c.yielded++
 		return yield(e)
 	})
@@ -69,7 +70,7 @@ func TestLargeValueEvictsManySmallOnes(t *testing.T) {
 			t.Fatalf("%d maps: result codes = %v, want one Applied", maps, codes)
 		}
 		evicted := int(l.Evictions() - before)
-		if necessary := size / int(Cost(8, 1)); evicted < necessary || evicted > necessary*11/10 {
+		if necessary := size / int(store.Cost(8, 1)); evicted < necessary || evicted > necessary*11/10 {
 			t.Errorf("%d maps: %d evictions were necessary, %d happened", maps, necessary, evicted)
 		}
 		if yielded > 2*evicted {
@@ -168,15 +169,15 @@ func TestWriteRemovesOnlyAsManyExpiredEntriesAsItNeeds(t *testing.T) {
 	expired("a SetMany with two new keys", 2, setMany(noTTL, "new", "x", "new2", "x", "new3", "x"))
 	r.setBudget(command.Budget{Member: "n1", Bytes: r.used})
 	large := command.AppendSet(nil, command.Set, timeout, mapNamed("other"), "k", noTTL, make([]byte, 100_000), nil)
-	one := Cost(len("key10000"), 1)
-	expired("a large value", int((Cost(1, 100_000)+one-1)/one), large)
+	one := store.Cost(len("key10000"), 1)
+	expired("a large value", int((store.Cost(1, 100_000)+one-1)/one), large)
 }
 
 // The cost of the LRU policy is accounted after a policy change and after a restore. The leader evicts what
 // no longer fits.
 func TestLRUCountsAgainstTheBudget(t *testing.T) {
 	const entries = 300
-	l, one := newLeader(t, 1), Cost(len("key100"), 1)
+	l, one := newLeader(t, 1), store.Cost(len("key100"), 1)
 	setPolicy := func(p command.Policy) {
 		l.proposeAll(command.AppendDeclare(nil, timeout, mapNamed("m"),
 			[]command.Option{{Field: command.FieldPolicy, Value: uint64(p)}}))

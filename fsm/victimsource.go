@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 const (
@@ -113,7 +114,7 @@ func (s *mapState) addVictimsUntil(v *command.Victims, cost, entries int64) {
 	for needMore() {
 		if p.next == nil {
 			s.worklist.proposing = append(s.worklist.proposing, s)
-			s.policy.Victims(func(e *Entry) bool {
+			s.policy.Victims(func(e *store.Entry) bool {
 				if skip > 0 { // already added
 					skip--
 					return true
@@ -131,7 +132,7 @@ func (s *mapState) addVictimsUntil(v *command.Victims, cost, entries int64) {
 	}
 }
 
-func (s *mapState) addVictim(v *command.Victims, e *Entry) {
+func (s *mapState) addVictim(v *command.Victims, e *store.Entry) {
 	v.Add(s.mapName, e.Key(), e.Value().Version())
 	s.proposed.count++
 	s.proposed.cost += s.costOf(e)

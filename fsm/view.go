@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
@@ -56,7 +57,7 @@ type mapView struct {
 func (m *Machine) newView(maxRetained int64) *View {
 	v := &View{machine: m, index: m.index, clock: m.clock.Load(), protocolVersion: m.protocolVersion}
 	v.retained = retention{
-		changed:    make(map[*Entry]*Value),
+		changed:    make(map[*store.Entry]*store.Value),
 		limit:      maxRetained,
 		onExceeded: func() { v.abort(ErrRetentionLimit) },
 	}
@@ -90,7 +91,7 @@ func (t *Table) View(maxRetained int64) *View {
 
 // Walk calls yield for each entry of a single-map view until yield returns false. If the view is
 // aborted, Walk returns the cause.
-func (v *View) Walk(yield func(*Entry, *Value) bool) error {
+func (v *View) Walk(yield func(*store.Entry, *store.Value) bool) error {
 	var batch []viewEntry
 	for _, t := range v.maps {
 		for more := true; more; {
@@ -163,7 +164,7 @@ func (v *View) Index() uint64 { return v.index }
 func (v *View) Size() int64 { return snapshot.Size(v.size) }
 
 // RetainedBytes returns the size of the overwritten and removed entries that the view keeps in
-// memory. It is computed like [Cost], and is not included in the Used field of the machine's
+// memory. It is computed like [store.Cost], and is not included in the Used field of the machine's
 // [Account].
 func (v *View) RetainedBytes() int64 {
 	v.machine.mu.Lock()
@@ -236,8 +237,8 @@ func (c *countingWriter) Write(b []byte) (int, error) {
 
 // viewEntry is an entry with its value at the time of the view.
 type viewEntry struct {
-	entry *Entry
-	value *Value
+	entry *store.Entry
+	value *store.Value
 }
 
 func (mv *mapView) write(w *snapshot.Writer) error {
@@ -274,7 +275,7 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 		return nil, false, mv.view.err
 	}
 	bytes := 0
-	take := func(e *Entry) (enough bool) {
+	take := func(e *store.Entry) (enough bool) {
 		v := mv.parent.takeValue(e)
 		batch = append(batch, viewEntry{e, v})
 		bytes += v.StoredBytes()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -115,8 +116,10 @@ func TestRestoredReplicaMatchesOthers(t *testing.T) {
 	}
 }
 
-// manyEntries fill several segments.
-const manyEntries = 5 * segmentSize
+const (
+	segmentSize = 512 // the number of entries that a walk copies at a time
+	manyEntries = 5 * segmentSize
+)
 
 func TestViewOfManySegments(t *testing.T) {
 	m, random := newReplica(t), rand.New(rand.NewPCG(1, 2))
@@ -191,9 +194,9 @@ func TestViewRetainedBytes(t *testing.T) {
 	m.do(m.Clock(), set("key1", "x", command.TTL{}), set("key1", "y", command.TTL{}), del("key2"),
 		set("new", "z", command.TTL{}))
 	e, v := m.Table(sessions.Name).Lookup(sessions.Type, "key3")
-	want := 2*changedCost(v) + removedOverhead + entryBytes(4) // only the value of key1, but all of key2
+	want := 2*changedCost(v) + removedCost(e) // only the value of key1, but all of key2
 	if e == nil || view.RetainedBytes() != want {
-		t.Errorf("the view retains %d bytes for two entries of %d bytes, want %d", view.RetainedBytes(), v.size(), want)
+		t.Errorf("the view retains %d bytes for two entries, want %d", view.RetainedBytes(), want)
 	}
 	rest := m.Account().Used // plus the new entry, which is small
 	m.do(m.Clock(), clearMap(), set("key1", "x", command.TTL{}))
@@ -209,7 +212,7 @@ func TestViewRetainedBytes(t *testing.T) {
 func TestBuilderRejectsInvalidRecords(t *testing.T) {
 	head := appendHeader(nil, 1, 2, 3, 4, 1<<20, 0, command.Budget{Bytes: 1})
 	table := appendMap(nil, &mapState{mapType: 1, mapOptions: mapOptions{limits: noLimits}}, "m")
-	entry := appendEntryHeader(nil, "k", NewValue(Header{Version: 4}, nil, nil))
+	entry := appendEntryHeader(nil, "k", store.NewValue(store.Header{Version: 4}, nil, nil))
 	from := appendOrigin(nil, 1, &origin{
 		firstPending: 1,
 		maxNotAfter:  9,
@@ -229,8 +232,8 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 		"repeated origin":          {head, from, from},
 		"budget of 0 bytes":        {appendHeader(nil, 1, 2, 3, 4, 5, 0, command.Budget{})},
 		"long name of a member":    {append(slices.Clone(head), make([]byte, command.MaxName+1)...)},
-		"entries above the limit": {appendHeader(nil, 1, 2, 3, 4, Cost(1, 0)-1, 0, command.Budget{Bytes: 1}), table,
-			entry},
+		"entries above the limit": {appendHeader(nil, 1, 2, 3, 4, store.Cost(1, 0)-1, 0, command.Budget{Bytes: 1}),
+			table, entry},
 		"time after 292 years": {appendHeader(nil, 1, math.MaxInt64, 3, 4, 5, 0, command.Budget{Bytes: 1})},
 		"maximum version":      {appendHeader(nil, 1, 2, 3, math.MaxUint64, 5, 0, command.Budget{Bytes: 1})},
 		"limit of 0 bytes":     {appendHeader(nil, 1, 2, 3, 4, 0, 0, command.Budget{Bytes: 1})},
@@ -240,11 +243,11 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 			appendMap(nil, &mapState{mapOptions: mapOptions{limits: limits{1, 1, 99}}}, "m")},
 		"truncated origin": {head, from[:len(from)-1]},
 		"version above the header's version": {head, table, appendEntryHeader(nil, "k",
-			NewValue(Header{Version: 5}, nil, nil))},
+			store.NewValue(store.Header{Version: 5}, nil, nil))},
 		"negative deadline": {head, table, appendEntryHeader(nil, "k",
-			NewValue(Header{Version: 4, Expiry: -1}, nil, nil))},
+			store.NewValue(store.Header{Version: 4, Expiry: -1}, nil, nil))},
 		"unknown encoding": {head, table, appendEntryHeader(nil, "k",
-			NewValue(Header{Version: 4, Format: command.NewFormat(3)}, nil, nil))},
+			store.NewValue(store.Header{Version: 4, Format: command.NewFormat(3)}, nil, nil))},
 	} {
 		b := NewBuilder()
 		var err error
@@ -263,7 +266,7 @@ func FuzzBuilder(f *testing.F) {
 	f.Add(appendMap(nil, &mapState{
 		mapType:    1,
 		mapOptions: mapOptions{limits: noLimits},
-	}, "m"), appendEntryHeader(nil, "k", NewValue(Header{Version: 4}, nil, nil)))
+	}, "m"), appendEntryHeader(nil, "k", store.NewValue(store.Header{Version: 4}, nil, nil)))
 	f.Add(appendOrigin(nil, 1, &origin{
 		firstPending: 1,
 		maxNotAfter:  9,
@@ -292,46 +295,6 @@ func TestRetainedResults(t *testing.T) {
 	for _, c := range [][3]uint64{{5, 1, 3}, {5, 3, 1}, {6, 1, 1}} {
 		if _, ok := m.RetainedResults(c[0], c[1], int(c[2])); ok {
 			t.Errorf("RetainedResults(%v) returned results, want none", c)
-		}
-	}
-}
-
-// sequence behaves like a list.
-func TestSequenceMatchesList(t *testing.T) {
-	testtier.Standard(t)
-	for seed := range uint64(20) {
-		random := rand.New(rand.NewPCG(seed, 0))
-		var s sequence
-		var list []*Entry
-		for range 6000 {
-			grow := random.IntN(10) < 6
-			if len(list) == 0 || grow {
-				e := new(Entry)
-				s.add(e)
-				list = append(list, e)
-				continue
-			}
-			for range min(len(list), 1+random.IntN(8)) {
-				i := random.IntN(len(list))
-				s.remove(list[i])
-				list = slices.Delete(list, i, i+1)
-			}
-		}
-		var got, some []*Entry
-		for number, more := uint64(0), true; more; {
-			some, number, more = s.after(number, some[:0])
-			got = append(got, some...)
-		}
-		if !slices.Equal(got, list) {
-			t.Fatalf("seed %d: %d entries, want %d", seed, len(got), len(list))
-		}
-		elements := 0
-		for _, g := range s.segments {
-			elements += len(g.entries)
-		}
-		if limit := 8*len(list) + 2*segmentSize; elements > limit {
-			t.Errorf("seed %d: sequence holds %d elements for %d entries, want at most %d",
-				seed, elements, len(list), limit)
 		}
 	}
 }

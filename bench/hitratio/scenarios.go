@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // A scenario replays a trace through imdgo's state machine, where entries have sizes and maps
@@ -56,7 +57,7 @@ func mixedSize(key uint32) int {
 func (s scenario) replay(t *trace, policy command.Policy, entries int) (float64, error) {
 	var total int64
 	for key := range uint32(t.distinctKeys) {
-		total += fsm.Cost(len(keyOf(key)), s.valueSize(key))
+		total += store.Cost(len(keyOf(key)), s.valueSize(key))
 	}
 	n := newNode(policy, total*int64(entries)/int64(t.distinctKeys))
 	for i, key := range t.keys {

@@ -5,10 +5,10 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // IsDue reports whether an entry is due for a refresh. An entry becomes due at a pseudorandom point in the
@@ -19,7 +19,7 @@ func (m *Map) IsDue(e group.Entry) bool {
 	if m.RefreshAfter == 0 || !e.Found() || m.IsForeign(e.Format) {
 		return false
 	}
-	earliest, latest := m.dueBetween(fsm.Birth(e.Birth), e.Expiry)
+	earliest, latest := m.dueBetween(store.Birth(e.Birth), e.Expiry)
 	if !m.Store.node.Expired(earliest) {
 		return false
 	}
@@ -39,7 +39,7 @@ func (m *Map) mayBeDue(key string) bool {
 
 // dueBetween returns the interval of cluster time in which an entry that was written at b becomes due for a
 // refresh. expiry is 0 if the entry does not expire.
-func (m *Map) dueBetween(b fsm.Birth, expiry int64) (earliest, latest int64) {
+func (m *Map) dueBetween(b store.Birth, expiry int64) (earliest, latest int64) {
 	birth, after := b.Time(m.Store.node.CoarseTime()), min(int64(m.RefreshAfter), command.MaxTime)
 	earliest, latest = birth+after-after/10, birth+after
 	if expiry != 0 {

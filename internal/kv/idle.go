@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -59,7 +60,7 @@ func (m *Map) renewedExpiry() int64 {
 }
 
 // renewLocal renews an entry of the local replica if necessary. It does not wait.
-func (m *Map) renewLocal(s *Shard, e *fsm.Entry, v *fsm.Value) {
+func (m *Map) renewLocal(s *Shard, e *store.Entry, v *store.Value) {
 	if m.needsRenewal(v.Expiry()) {
 		m.Store.renewals.add(m, s, e.Key(), e)
 	}
@@ -146,7 +147,7 @@ func (b *renewalBatch) add(key string, expiry int64, limit int) bool {
 // add queues the renewal of key. e is the key's entry in the local replica, or nil if it was read from
 // another node. A non-nil drained means that the queue is full: the caller must call add again once drained
 // is closed or the timeout has elapsed.
-func (r *renewals) add(m *Map, s *Shard, key string, e *fsm.Entry) (drained <-chan struct{}, timeout time.Duration) {
+func (r *renewals) add(m *Map, s *Shard, key string, e *store.Entry) (drained <-chan struct{}, timeout time.Duration) {
 	expiry := m.renewedExpiry()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -225,7 +226,7 @@ func (r *renewals) take(id renewalQueueID, q *renewalQueue) (batch renewalBatch,
 func (r *renewals) sendMarked(q *renewalQueue) {
 	m := q.m
 	var batch renewalBatch
-	q.shard.Table.Walk(func(e *fsm.Entry, v *fsm.Value) bool {
+	q.shard.Table.Walk(func(e *store.Entry, v *store.Value) bool {
 		// Skip expired entries. Otherwise, after an outage, this node would renew entries that it read long
 		// ago.
 		if !e.TakeRenewalMark() || !m.needsRenewal(v.Expiry()) || m.unexpired(e, v) == nil {

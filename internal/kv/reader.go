@@ -7,6 +7,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // reader is the part of a local read that does not depend on the types of a map.
@@ -54,12 +55,12 @@ func (r *reader) miss() bool {
 }
 
 // recheckExpiry returns found with the result of [Map.unexpired] as its value.
-func (r *reader) recheckExpiry(found fsm.Found) fsm.Found {
+func (r *reader) recheckExpiry(found store.Found) store.Found {
 	v := r.m.unexpired(found.Entry, found.Value)
 	if v == found.Value {
 		return found
 	}
-	return fsm.Found{Entry: found.Entry, Value: v}
+	return store.Found{Entry: found.Entry, Value: v}
 }
 
 // decodesDirectly reports whether a value of format f needs no [Map.Adapt].
@@ -69,7 +70,7 @@ func (r *reader) decodesDirectly(f command.Format) bool {
 
 // sharedValue returns the *decodedAs in found if this reader may use it, and otherwise nil. The caller checks its
 // type.
-func (r *reader) sharedValue(found fsm.Found) any {
+func (r *reader) sharedValue(found store.Found) any {
 	if found.Decoded == nil || !r.sharesValues || found.Decoded.Format != r.format {
 		return nil
 	}
@@ -78,13 +79,13 @@ func (r *reader) sharedValue(found fsm.Found) any {
 
 // share measures found.Decoded, and adds it to the read table. variable points to its value field. A value whose
 // size cannot be measured is not added, because it could exceed the budget.
-func (r *reader) share(table *fsm.Table, found fsm.Found, variable any) {
-	bytes, ok := r.m.Schema.Plan.HeapSize(variable, found.Value.Bytes(), table.MaxDecoded(), fsm.AllocSize)
+func (r *reader) share(table *fsm.Table, found store.Found, variable any) {
+	bytes, ok := r.m.Schema.Plan.HeapSize(variable, found.Value.Bytes(), table.MaxDecoded(), store.AllocSize)
 	if !ok {
 		return
 	}
 	// The record and the variable are a single allocation.
-	allocated := func(pointer any) int64 { return fsm.AllocSize(int(reflect.TypeOf(pointer).Elem().Size())) }
+	allocated := func(pointer any) int64 { return store.AllocSize(int(reflect.TypeOf(pointer).Elem().Size())) }
 	found.Decoded.Format = r.format
 	table.Admit(found, bytes-allocated(variable)+allocated(found.Decoded.Value))
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // Replicated is a map whose entries are held by every node.
@@ -46,7 +47,7 @@ func (m *Replicated) All() Walk {
 	return Walk{"reading all entries", m.local, func(visit func(group.Entry) bool) error {
 		if m.local.Table.Is(m.Target.Type) {
 			hides := m.local.Hider()
-			m.local.Table.Walk(func(e *fsm.Entry, v *fsm.Value) bool {
+			m.local.Table.Walk(func(e *store.Entry, v *store.Value) bool {
 				v = m.unexpired(e, v)
 				return v == nil || hides(e.Key(), v.Tags()) || visit(group.EntryOf(e, v))
 			})
@@ -94,7 +95,7 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 	if g.Linearizable {
 		now = view.Clock()
 	}
-	err = view.Walk(func(e *fsm.Entry, v *fsm.Value) bool {
+	err = view.Walk(func(e *store.Entry, v *store.Value) bool {
 		expired := v.Expiry() != 0 && v.Expiry() <= now
 		return ctx.Err() == nil && (expired || hides(e.Key(), v.Tags()) || visit(group.EntryOf(e, v)))
 	})
@@ -131,7 +132,7 @@ func (m *Map) peek(key string) (h Hit) {
 // unexpired returns v, the value that a reader loaded from e, or nil if v has expired. If a write has
 // replaced v in the meantime, unexpired checks the new value instead. Reporting a miss would be wrong in
 // that case: the entry was never absent, so watchers get no event that would correct the miss.
-func (m *Map) unexpired(e *fsm.Entry, v *fsm.Value) *fsm.Value {
+func (m *Map) unexpired(e *store.Entry, v *store.Value) *store.Value {
 	for v != nil && m.Store.node.Expired(v.Expiry()) {
 		current := e.Value()
 		if current == v {

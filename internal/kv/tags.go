@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 const (
@@ -251,12 +251,12 @@ func (f tagFilter) hides(tags command.Tags) bool {
 
 // findVisible is like [fsm.Table.Find], but reports an entry as missing if an invalidation of one of its tags is
 // pending.
-func (s *Shard) findVisible(key string) fsm.Found {
+func (s *Shard) findVisible(key string) store.Found {
 	filter := s.newTagFilter()
 	if found := s.Table.Find(s.Target.Type, key); found.Value != nil && !filter.hides(found.Value.Tags()) {
 		return found
 	}
-	return fsm.Found{}
+	return store.Found{}
 }
 
 // AwaitTagRemovals is like [Shard.AwaitRemovals], but waits for all tag invalidations that are pending in

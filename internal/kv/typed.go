@@ -14,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // partitionKeyer mirrors imdgo.PartitionKeyer, which this package cannot import.
@@ -131,7 +132,7 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 	}
 
 	// 2. Look the key up.
-	var found fsm.Found
+	var found store.Found
 	if t.pendingTags.active.Load() {
 		found = t.m.local.findVisible(k)
 	} else {
@@ -292,12 +293,12 @@ func (t *Typed[K, V]) decodeFormat(f command.Format, data []byte) (v V, err erro
 // decodedAs is a decoded value in a read table. Without this wrapper, a reader with V = any would also receive the
 // values that readers with other types have decoded.
 type decodedAs[V any] struct {
-	record fsm.DecodedValue
+	record store.DecodedValue
 	value  V
 }
 
 // decodeShared returns the value that another reader has decoded from v, the value of e, or decodes it.
-func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value) (decoded V, err error) {
+func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *store.Entry, v *store.Value) (decoded V, err error) {
 	found := table.WithDecoded(e, v)
 	if shared, ok := t.sharedValue(found).(*decodedAs[V]); ok {
 		return shared.value, nil
@@ -307,7 +308,7 @@ func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *fsm.Entry, v *fsm.Value)
 }
 
 // decodeAndShare decodes found.Value into a zero variable, and offers the entry to the read table.
-func (t *Typed[K, V]) decodeAndShare(table *fsm.Table, found fsm.Found, v *V) (err error) {
+func (t *Typed[K, V]) decodeAndShare(table *fsm.Table, found store.Found, v *V) (err error) {
 	f, data := found.Value.Format(), found.Value.Bytes()
 	if !t.decodesDirectly(f) {
 		*v, err = t.decodeFormat(f, data)
@@ -325,7 +326,7 @@ func (t *Typed[K, V]) decodeAndShare(table *fsm.Table, found fsm.Found, v *V) (e
 		return nil
 	}
 	if !shares {
-		table.Admit(fsm.Found{Entry: found.Entry, Value: found.Value}, 0)
+		table.Admit(store.Found{Entry: found.Entry, Value: found.Value}, 0)
 		return nil
 	}
 	shared := &decodedAs[V]{value: *v}

@@ -30,7 +30,7 @@ func TestErrorsNameThePackage(t *testing.T) {
 // TestPublicSignaturesHaveNoInternalTypes checks that users can name every type in the API.
 func TestPublicSignaturesHaveNoInternalTypes(t *testing.T) {
 	testtier.Standard(t)
-	internals := []string{"command.", "node.", "transport.", "fsm.", "forward.", "value.", "manage."}
+	internals := []string{"command.", "node.", "transport.", "fsm.", "store.", "forward.", "value.", "manage."}
 	for dir, known := range map[string]string{".": "\nfunc New(", "./monitor": "\ntype Member struct"} {
 		cmd := exec.Command("go", "doc", "-all", dir)
 		cmd.Dir = root

@@ -16,10 +16,10 @@ import (
 // because the same log must produce the same state on every node. One file may use a random seed: the hash
 // of a node's index is not part of the state, and the seed defends against deliberate key collisions.
 func TestStateMachineIsPure(t *testing.T) {
-	const seeded, seed = "fsm/keyhash.go", "imports hash/maphash"
+	const seeded, seed = "internal/store/index.go", "imports hash/maphash"
 	_, ours := listPackages(t)
 	allowed := []string{"time.Duration"}
-	for _, dir := range []string{"fsm", "internal/encoding/command", "eviction"} {
+	for _, dir := range []string{"fsm", "internal/store", "internal/encoding/command", "eviction"} {
 		p, ok := ours[dir]
 		if !ok {
 			t.Fatalf("there is no package %s", dir)

@@ -5,9 +5,9 @@ import (
 	"math"
 	"time"
 
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // PolicyNames lists the names of the eviction policies.
@@ -47,7 +47,7 @@ var limits = []struct {
 	field command.Field
 	name  string
 	least uint64
-}{{command.FieldEntries, "MaxEntries", 1}, {command.FieldBytes, "MaxBytes", uint64(fsm.Cost(0, 0))}}
+}{{command.FieldEntries, "MaxEntries", 1}, {command.FieldBytes, "MaxBytes", uint64(store.Cost(0, 0))}}
 
 // CheckLimits returns ErrInvalid unless the options allow one entry in each of n partitions.
 func CheckLimits(options []command.Option, n int) error {

@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
@@ -52,7 +53,7 @@ func newFullMachine(t *testing.T) *fullMachine {
 		medium: &diskStorage{storageConfig: storageConfigOf(m.stateMachine)},
 		log:    logstore.NewRing(1<<30, func() {}),
 	})
-	for m.state.Account().Used < entries-2*fsm.Cost(4, 1000) {
+	for m.state.Account().Used < entries-2*store.Cost(4, 1000) {
 		m.apply(m.set(m.keys))
 		m.keys++
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // An Entry is a cache entry as returned by a read, from this node or another. Callers must not modify
@@ -18,15 +19,15 @@ type Entry struct {
 	Expiry  int64  `msgpack:"expiry"`  // in cluster time; 0 if the entry does not expire
 
 	Format command.Format `msgpack:"format"`
-	Birth  uint64         `msgpack:"birth"` // cluster time from which the entry's age counts; an [fsm.Birth]
+	Birth  uint64         `msgpack:"birth"` // cluster time from which the entry's age counts; an [store.Birth]
 	Tags   command.Tags   `msgpack:"tags"`
 
-	entry *fsm.Entry
-	value *fsm.Value
+	entry *store.Entry
+	value *store.Value
 }
 
 // EntryOf returns the Entry for a value in the local state.
-func EntryOf(e *fsm.Entry, v *fsm.Value) Entry {
+func EntryOf(e *store.Entry, v *store.Value) Entry {
 	return Entry{e.Key(), v.Bytes(), v.Version(), v.Expiry(), v.Format(), uint64(v.Birth()), v.Tags(), e, v}
 }
 
@@ -34,7 +35,7 @@ func EntryOf(e *fsm.Entry, v *fsm.Value) Entry {
 func (e *Entry) Found() bool { return e.Version != 0 }
 
 // Local returns the underlying entry in the local state, or nil if e came from another node.
-func (e *Entry) Local() (*fsm.Entry, *fsm.Value) { return e.entry, e.value }
+func (e *Entry) Local() (*store.Entry, *store.Value) { return e.entry, e.value }
 
 // ReadOptions identifies the map to read, and the required consistency.
 type ReadOptions struct {
@@ -135,7 +136,7 @@ func (g *Group) Page(t *fsm.Table, kind command.MapType, req PageRequest) (p Pag
 	}
 	keys := kind.KeyKind()
 	size := 0
-	p.Next.After, p.More = t.Page(kind, req.From.After, func(e *fsm.Entry, v *fsm.Value) bool {
+	p.Next.After, p.More = t.Page(kind, req.From.After, func(e *store.Entry, v *store.Value) bool {
 		if size > maxPageBytes || len(p.Entries) >= req.Limit {
 			return false
 		}

@@ -268,7 +268,7 @@ func TestProtocolMismatch(t *testing.T) {
 // cluster of two releases must reveal it.
 func TestChangedEntryCostIsDetected(t *testing.T) {
 	t.Parallel()
-	bug := patch(t, "fsm/cost.go", "const entryCost = 62", "const entryCost = 70")
+	bug := patch(t, "internal/store/cost.go", "const entryCost = 62", "const entryCost = 70")
 	out, err := run(root, "go", "test", bug, "-vet=off", "-run", "^TestGoldenLog$", "./fsm")
 	if !strings.Contains(out, "nodes of both releases would have different entries") {
 		t.Errorf("the golden log did not detect the bug: %v", err)

@@ -1,4 +1,4 @@
-package fsm
+package store
 
 import (
 	"runtime"
@@ -40,6 +40,16 @@ func TestEntryKeyAndCost(t *testing.T) {
 		// Entries are smaller on 32-bit machines, but all replicas must account for the same size.
 		if got := entryBytes(n); got < want || got > want && strconv.IntSize == 64 {
 			t.Fatalf("a key of %d bytes: the entry is accounted as %d bytes but takes %d", n, got, room)
+		}
+	}
+}
+
+func TestReadCounterLeavesTheFlagsAlone(t *testing.T) {
+	e := newEntry("k")
+	for i := range uint32(600) {
+		e.MarkForRenewal()
+		if e.countRead() != (i+1)%256 || !e.TakeRenewalMark() || e.has(renewalBit|slotBit|decodedBit) {
+			t.Fatalf("step %d: wrong counter or flags in %#x", i, e.localBits.Load())
 		}
 	}
 }

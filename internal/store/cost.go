@@ -1,4 +1,4 @@
-package fsm
+package store
 
 import (
 	"slices"
@@ -23,7 +23,7 @@ import (
 // rewritten.
 //
 // All nodes must compute the same costs, so changing entryCost requires a new protocol version; see
-// surcharge.
+// surcharge in package fsm.
 const entryCost = 62
 
 // Cost returns the number of bytes that an entry with the given key and value lengths counts

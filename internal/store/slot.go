@@ -1,4 +1,4 @@
-package fsm
+package store
 
 const (
 	// chunkSize is the number of entries in a full chunk, which then takes 512 bytes. A larger chunk would

@@ -1,4 +1,4 @@
-package fsm
+package store
 
 import (
 	"cmp"
@@ -21,7 +21,7 @@ import (
 type Entry struct {
 	value atomic.Pointer[Value] // nil once the entry is removed
 
-	// The machine's mutex guards the fields below. The exceptions are the key, which never changes, and
+	// Only the writer of the map uses the fields below. The exceptions are the key, which never changes, and
 	// localBits and the read counter in hook, which are atomic.
 	hook         eviction.Hook[*Entry]
 	slotID       uint32    // ID of the entry's slot in the expiry index; 0 if none
@@ -143,7 +143,7 @@ func (e *Entry) Key() string {
 func (e *Entry) Value() *Value { return e.value.Load() }
 
 // Tags returns the tags of the current value. For an untagged entry, it avoids the CPU cache miss of
-// reading that value. The caller holds the machine's mutex.
+// reading that value. Only the writer of the map may call it.
 func (e *Entry) Tags() command.Tags {
 	if e.size.tags() == 0 {
 		return nil

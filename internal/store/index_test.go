@@ -1,4 +1,4 @@
-package fsm
+package store
 
 import (
 	"fmt"
@@ -6,7 +6,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	cmap "github.com/orcaman/concurrent-map/v2"
+
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -214,37 +215,26 @@ func readersFindCollidingKeys(t *testing.T, bits, rest int) {
 	}
 }
 
-// Machines whose indexes use different hash functions have the same state.
-func TestIndexHashDoesNotChangeState(t *testing.T) {
+// The shards have increasing sizes, so they double one after the other. The last shard is nearly
+// twice as large as the first.
+func TestShardsAreOfDifferentSizes(t *testing.T) {
 	testtier.Standard(t)
-	random := rand.New(rand.NewPCG(3, 3))
-	machines := []*replica{newReplica(t), newReplica(t), newReplica(t)}
-	for i, bits := range []int{64, 5, 0} {
-		machines[i].do(1, clearMap())
-		machines[i].Table(sessions.Name).state.Load().entries.index.init(weakHash(bits))
+	if cmap.SHARD_COUNT != shards {
+		t.Fatalf("cmap.SHARD_COUNT = %d, want %d", cmap.SHARD_COUNT, shards)
 	}
-	for now := second; now < 60*second; now += second {
-		var ops []op
-		for range 50 {
-			key := fmt.Sprint(random.IntN(500))
-			switch random.IntN(5) {
-			case 0:
-				ops = append(ops, del(key))
-			case 1:
-				ops = append(ops, set(key, "v", noTTL))
-			default:
-				ops = append(ops, setIfAbsent(key, "w"), set(key, "x", explicitTTL(1+random.Int64N(30*second))))
-			}
-		}
-		for _, m := range machines {
-			m.do(now, ops...)
-			m.apply(now, &command.Decisions{Expire: 20})
-			if m.hash() != machines[0].hash() {
-				t.Fatalf("the states differ after %d s", now/second)
-			}
+	const keys = 1 << 20
+	var count [shards]int
+	for i := range keys {
+		count[sharding(hashOf(fmt.Sprint("key", i)))]++
+	}
+	smallest, largest := keys, 0
+	for i, n := range count {
+		smallest, largest = min(smallest, n), max(largest, n)
+		if n < keys/shards/2 || n > keys/shards*2 {
+			t.Errorf("shard %d has %d of %d keys, want half to twice the average", i, n, keys)
 		}
 	}
-	if n := machines[0].Account().Entries; n < 100 || machines[0].Expirations() < 100 {
-		t.Errorf("%d entries, %d expirations: too few for this test", n, machines[0].Expirations())
+	if ratio := float64(largest) / float64(smallest); ratio < 1.8 || ratio > 2.2 {
+		t.Errorf("shards hold %d to %d keys, want a ratio of about 2", smallest, largest)
 	}
 }

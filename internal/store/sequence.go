@@ -1,4 +1,4 @@
-package fsm
+package store
 
 import (
 	"slices"
@@ -9,11 +9,11 @@ import (
 const segmentSize = 512
 
 // sequence holds the entries of a map in insertion order, and gives them increasing numbers (see
-// Entry.Number). Snapshots, Table.Walk and newly created eviction policies visit entries in this order. It
+// Entry.Number). Snapshots, walks and newly created eviction policies visit entries in this order. It
 // takes 16 bytes per entry: the number in the entry, and a pointer in a segment.
 //
-// The machine's mutex guards the sequence. A walk takes the mutex for one segment at a time and remembers
-// the last number that it saw. Numbers are never reused, so a walk yields no entry twice, even if segments
+// A walk excludes the writer for one segment at a time, and remembers the last number that it saw.
+// Numbers are never reused, so a walk yields no entry twice, even if segments
 // are merged.
 type sequence struct {
 	segments []*segment // sorted by number, none empty

@@ -1,6 +1,9 @@
-package fsm
+package store
 
 import (
+	"hash/maphash"
+	"math"
+	"sync"
 	"sync/atomic"
 
 	cmap "github.com/orcaman/concurrent-map/v2"
@@ -136,4 +139,81 @@ func (x *index) move(m *indexMaps, e *Entry) {
 		return
 	}
 	x.put(m, hash, e)
+}
+
+// seed is per process and not part of the replicated state. It affects only where the index and the read
+// table store an entry.
+var seed = maphash.MakeSeed()
+
+// hashOf returns the hash of a key in this process. The seed is random, so an attacker cannot
+// choose keys with equal hashes.
+func hashOf(key string) uint64 { return maphash.String(seed, key) }
+
+// shards is the number of shards of a concurrent map.
+const shards = 32
+
+// shardOf maps the top ten bits of a hash to a shard. The shards deliberately differ in size, the largest
+// being nearly twice the smallest. A Go map doubles its memory when it is full, so equal shards would all
+// double at about the same time, whereas unequal ones double in turn. The index therefore needs about the
+// same memory per entry at any size, which the memory accounting relies on.
+var shardOf = func() (shard [1 << 10]uint8) {
+	for i := range shard {
+		shard[i] = uint8(shards * math.Log2(1+float64(i)/float64(len(shard))))
+	}
+	return shard
+}()
+
+// sharding is the sharding function of the index.
+func sharding(hash uint64) uint32 { return uint32(shardOf[hash>>54]) }
+
+// collisions holds the entries that the index cannot store in its hash map, because another key has the
+// same hash. With 64-bit hashes this is very rare: among maps with a hundred million keys, one in four
+// thousand has a collision. The set is therefore usually empty, which a lookup detects with one atomic
+// load.
+//
+// An entry stays here until it is removed, even if the entry that it collided with is removed first. If it
+// moved to the hash map, a reader that had already searched the hash map but not yet the collisions would
+// miss it.
+type collisions struct {
+	count atomic.Int64
+	mu    sync.RWMutex
+	byKey map[string]*Entry // the key string points into the entry
+}
+
+func (c *collisions) empty() bool { return c.count.Load() == 0 }
+
+func (c *collisions) get(key string) (*Entry, bool) {
+	if c.empty() {
+		return nil, false
+	}
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	e, ok := c.byKey[key]
+	return e, ok
+}
+
+func (c *collisions) has(e *Entry) bool {
+	existing, _ := c.get(e.Key())
+	return existing == e
+}
+
+func (c *collisions) add(e *Entry) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byKey == nil {
+		c.byKey = make(map[string]*Entry)
+	}
+	c.byKey[e.Key()] = e
+	c.count.Store(int64(len(c.byKey)))
+}
+
+// remove removes e if it is in collisions.
+func (c *collisions) remove(e *Entry) {
+	if !c.has(e) {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.byKey, e.Key())
+	c.count.Store(int64(len(c.byKey)))
 }

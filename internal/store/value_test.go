@@ -1,0 +1,47 @@
+package store
+
+import (
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+func TestBirthIsReconstructedAcrossWraparounds(t *testing.T) {
+	const day = 24 * hour
+	for _, born := range []int64{0, 1, hour, 1<<55 - 1, 1 << 55, command.MaxTime} {
+		for _, age := range []int64{-49 * day, 0, 364 * day} {
+			if late := time.Duration(BirthAt(born).Time(born+age) - born); late < 0 || late >= 1<<birthUnitBits {
+				t.Errorf("born at %d, at the age of %v: the birth is %v late", born, time.Duration(age), late)
+			}
+		}
+	}
+}
+
+// The bytes of an empty value must point into their allocation. If they pointed past it, the garbage
+// collector would report a bad pointer and crash the process.
+func TestEmptyValuesSurviveTheGarbageCollector(t *testing.T) {
+	var values [][]byte
+	for range 20_000 {
+		values = append(values, NewValue(Header{Version: 1, Expiry: 2}, nil, nil).Bytes())
+	}
+	runtime.GC()
+	runtime.GC()
+	for _, b := range values {
+		if len(b) != 0 {
+			t.Fatalf("got bytes %q, want none", b)
+		}
+	}
+}
+
+func TestValuesOfEveryLength(t *testing.T) {
+	for n := range 300 {
+		data := strings.Repeat("x", n)
+		v := NewValue(Header{Version: 1, Expiry: 2}, []byte(data), nil)
+		if string(v.Bytes()) != data || cap(v.Bytes()) != n || v.Version() != 1 || v.Expiry() != 2 {
+			t.Fatalf("value of %d bytes does not round-trip: got %q with capacity %d", n, v.Bytes(), cap(v.Bytes()))
+		}
+	}
+}
