@@ -18,7 +18,7 @@ import (
 //   - The heartbeat handler races with the main loop (hashicorp/raft#695); see heartbeat.go.
 //   - A pipeline deadlocks after a rejection (#611, #612); see pipeline.go.
 //   - A pipeline does not send a lagging follower's backlog; see backlog.go.
-//   - A leadership transfer can block writes forever (#696); see group/transfer.go.
+//   - A leadership transfer can block writes forever (#696); see group/leadership.go.
 //   - A snapshot is installed even if it is older than the log (#697); see checkSnapshot in group/install.go.
 
 // NormalizeAppend rewrites an append so that Raft handles it as section 5.3 of the Raft paper requires. lastApplied
