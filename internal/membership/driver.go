@@ -177,7 +177,7 @@ func (d *driver) observe(next lifecycle.Event) lifecycle.Observed {
 	switch next.(type) {
 	case lifecycle.Polled, lifecycle.ConsentRequest:
 		o.LastLog = d.metadata.LastPosition()
-		o.PendingChange = d.metadata.PendingChange()
+		o.PendingChange = d.metadata.Configuration.PendingChange()
 	}
 	servers := d.metadata.Servers()
 	for _, id := range servers.IDs() {
@@ -204,9 +204,9 @@ func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Eve
 	case lifecycle.Bootstrap:
 		return nil, d.bootstrap(a.Configuration)
 	case lifecycle.EnableVoting:
-		d.metadata.EnableVoting()
+		d.metadata.Voting.Enable()
 	case lifecycle.SuspendVoting:
-		d.metadata.SuspendVoting(a.For)
+		d.metadata.Voting.Suspend(a.For)
 	case lifecycle.Campaign:
 		return nil, d.metadata.Campaign(ctx)
 	case lifecycle.Poll:

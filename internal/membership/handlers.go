@@ -129,7 +129,7 @@ func (s server) readIndex(ctx context.Context, _ *ReadIndexRequest, r *ReadIndex
 // for any sender, so that the sender learns a lower bound of the cluster time.
 func (s server) timestamp(_ context.Context, q *TimestampRequest, r *TimestampResponse) (err error) {
 	if s.IsMember(q.id()) {
-		s.group.RequestTimestamp()
+		s.group.Proposer.RequestTimestamp()
 	} else {
 		err = errNotMember
 	}

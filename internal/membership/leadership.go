@@ -147,7 +147,7 @@ func (l *leadership) removeDead(ctx context.Context) {
 	if !isDead {
 		return
 	}
-	if err := l.metadata.RemoveServer(dead.ID()); err != nil {
+	if err := l.metadata.Configuration.RemoveServer(dead.ID()); err != nil {
 		l.cfg.Log.Debug("failed to remove unreachable member", "node", dead.NodeID, "error", err)
 		return
 	}
@@ -205,7 +205,7 @@ func (l *leadership) handleTransfer(ctx context.Context, to transport.NodeID) er
 	if len(successors) == 0 {
 		return errors.New("no other voter is reachable and in service")
 	}
-	err := l.metadata.TransferLeadership(ctx, successors...)
+	err := l.metadata.Leadership.Transfer(ctx, successors...)
 	if errors.Is(err, group.ErrTransferAttempted) {
 		return operator.Rejectf("%v; choose another voter, or drain the leader", err)
 	}
@@ -235,7 +235,7 @@ func (l *leadership) transferLeadership(ctx context.Context) error {
 	if len(successors) == 0 {
 		return errNoSuccessor
 	}
-	if err := l.metadata.Resign(ctx, successors); err != nil {
+	if err := l.metadata.Leadership.Resign(ctx, successors); err != nil {
 		return fmt.Errorf("transferring leadership: %w", err)
 	}
 	return errTransferred

@@ -84,7 +84,7 @@ func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest, aliases []t
 		if l.isTermOver() { // a later term may have raised the limit again
 			return errNotLeader
 		}
-		if err := l.metadata.AddNonvoter(node); err != nil {
+		if err := l.metadata.Configuration.AddNonvoter(node); err != nil {
 			return err
 		}
 		l.budgets.Report(l.metadata, node, q.Budget)
@@ -97,7 +97,7 @@ func (l *leadership) handleJoin(ctx context.Context, q *JoinRequest, aliases []t
 // removePrevious removes the previous incarnations of node from the configuration.
 func (l *leadership) removePrevious(previous []transport.NodeID, node transport.NodeID) error {
 	for _, id := range previous {
-		if err := l.metadata.RemoveServer(id); err != nil {
+		if err := l.metadata.Configuration.RemoveServer(id); err != nil {
 			return err
 		}
 		l.cfg.Log.Info("removed previous incarnation of member", "event", "member_replaced",
@@ -223,7 +223,7 @@ func (l *leadership) handleLeave(ctx context.Context, q *Header) error {
 			return err
 		}
 	}
-	if err := l.metadata.RemoveServer(node); err != nil {
+	if err := l.metadata.Configuration.RemoveServer(node); err != nil {
 		return err
 	}
 	l.cfg.Log.Info("member left", "event", "member_left", "node", node)
@@ -254,7 +254,7 @@ func (l *leadership) removeUnresponsive(leaving transport.NodeID) error {
 		if missing == "" || alive >= quorum.Majority(voters) {
 			return nil
 		}
-		if err := l.metadata.RemoveServer(missing); err != nil {
+		if err := l.metadata.Configuration.RemoveServer(missing); err != nil {
 			return err
 		}
 		l.cfg.Log.Warn("removed unreachable voter to keep the quorum while a member leaves; "+
@@ -283,7 +283,7 @@ func (l *leadership) handleDemote(ctx context.Context, id transport.NodeID) erro
 	if !enough {
 		return nil
 	}
-	return l.metadata.DemoteVoter(id)
+	return l.metadata.Configuration.DemoteVoter(id)
 }
 
 // handleRemove removes a member that exited or is unreachable. If it was a voter, a non-voter is
@@ -301,7 +301,7 @@ func (l *leadership) handleRemove(ctx context.Context, id transport.NodeID) erro
 			return err
 		}
 	}
-	if err := l.metadata.RemoveServer(id); err != nil {
+	if err := l.metadata.Configuration.RemoveServer(id); err != nil {
 		return err
 	}
 	l.cfg.Log.Warn("removed unreachable member on operator request; it will rejoin if it returns",

@@ -46,8 +46,8 @@ func (m *Member) ProposePartitionLimit(r *group.Replica) {
 	b := r.Budget()
 	// No member's budget determines this limit, but an empty Member would mean that there is no limit yet.
 	limit := b.Restrict(command.Budget{Member: "all", Bytes: b.Entries})
-	if r.IsLeader() && (!r.IsLimitSettled() || r.State().Budget() != limit) {
-		r.ProposeLimit(limit)
+	if r.IsLeader() && (!r.Proposer.IsLimitSettled() || r.State().Budget() != limit) {
+		r.Proposer.ProposeLimit(limit)
 	}
 }
 

@@ -75,16 +75,16 @@ func (l *leadership) promote(ctx context.Context, node transport.NodeID) error {
 		ctx, cancel := context.WithCancel(l.metadata.Context()) // AddVoter outlasts the caller's deadline
 		entries := panics.Group{Fail: l.cfg.Fail}
 		entries.Go(func() {
-			wait.Every(ctx, leaderTickInterval, func(context.Context) { l.metadata.RequestTimestamp() })
+			wait.Every(ctx, leaderTickInterval, func(context.Context) { l.metadata.Proposer.RequestTimestamp() })
 		})
 		defer entries.CatchAndWait()
 		defer cancel()
 	}
-	if err := l.metadata.AddVoter(node); err != nil {
+	if err := l.metadata.Configuration.AddVoter(node); err != nil {
 		return err
 	}
 	failpoint.At("member promoted", l.metadata.Clock().Source)
-	l.metadata.RequestTimestamp()
+	l.metadata.Proposer.RequestTimestamp()
 	l.cfg.Log.Info("promoted member to voter", "event", "member_promoted", "node", node)
 	return nil
 }
@@ -208,7 +208,7 @@ func (l *leadership) changeVoter(ctx context.Context, change quorum.Change) bool
 		return err == nil
 	case change.Demote == l.metadata.ID():
 		if successors := l.successors(ctx); len(successors) > 0 { // the next leader demotes this node
-			if err := l.metadata.Resign(ctx, successors); err != nil {
+			if err := l.metadata.Leadership.Resign(ctx, successors); err != nil {
 				l.cfg.Log.Debug("failed to transfer leadership", "error", err)
 			}
 		}
@@ -217,7 +217,7 @@ func (l *leadership) changeVoter(ctx context.Context, change quorum.Change) bool
 		if !row.IsDown() && !l.votersRespond(ctx) {
 			return false
 		}
-		if err := l.metadata.DemoteVoter(change.Demote); err != nil {
+		if err := l.metadata.Configuration.DemoteVoter(change.Demote); err != nil {
 			l.cfg.Log.Debug("failed to demote voter", "node", change.Demote, "error", err)
 			return false
 		}

@@ -123,7 +123,7 @@ func (m *Monitor) Gauges() Gauges {
 	}
 	for _, local := range m.local() {
 		if r := local.Replica(); r != nil {
-			g.Queued += r.Queued()
+			g.Queued += r.Proposer.Queued()
 		}
 	}
 	g.Waiting = m.metadata.Writes.Waiting()

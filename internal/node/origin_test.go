@@ -116,7 +116,7 @@ func TestLeaderCorrectsTheLimit(t *testing.T) {
 		n, replica := startSingleNode(t, "")
 		time.Sleep(10*time.Second + time.Second/2) // between two of the leader's checks
 		correct, wrong := n.metadata.State.Budget(), command.Budget{Member: "non-member", Bytes: 1000}
-		replica.ProposeLimit(wrong)
+		replica.Proposer.ProposeLimit(wrong)
 		synctest.Wait()
 		if now := n.metadata.State.Budget(); now != wrong {
 			t.Fatalf("limit = %v after ProposeLimit, want %v", now, wrong)

@@ -70,7 +70,7 @@ func (c *coordinator) measureReplicated(t *placementTable, cv *clusterView) plac
 	// A new limit is first set in the local budget, then proposed, and then applied to the state. Read the
 	// three stages in that order, so that a limit that advances concurrently is not missed.
 	granted := metadata.Budget().Entries
-	settled := c.member.Metadata().IsLimitSettled()
+	settled := c.member.Metadata().Proposer.IsLimitSettled()
 	account := metadata.State.Account()
 	r := placement.Replicated{Max: min(metadata.State.Budget().Bytes, placement.MaxBytes)}
 	r.Used, r.Pinned, r.Needed = account.Used, account.Pinned, metadata.Demand().Bytes

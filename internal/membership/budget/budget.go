@@ -76,7 +76,7 @@ func (b *Tracker) setLocked(metadata *group.Replica, id transport.NodeID, n budg
 		b.nodes = make(map[transport.NodeID]budget)
 	}
 	b.nodes[id] = n
-	settled := metadata.IsLimitSettled()
+	settled := metadata.Proposer.IsLimitSettled()
 	committedLimit := metadata.State().Budget()
 	all := b.sorted(metadata.Servers(), committedLimit)
 	if len(all) == 0 {
@@ -89,7 +89,7 @@ func (b *Tracker) setLocked(metadata *group.Replica, id transport.NodeID, n budg
 	// limits of the partitions cannot be raised while it is.
 	limit = metadata.Budget().Restrict(limit)
 	if !settled || limit != committedLimit {
-		metadata.ProposeLimit(limit)
+		metadata.Proposer.ProposeLimit(limit)
 	}
 	return all
 }
@@ -164,7 +164,7 @@ func (b *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id t
 	defer cancel()
 	proposed := false
 	for {
-		settled := metadata.IsLimitSettled() // a larger limit may be in flight
+		settled := metadata.Proposer.IsLimitSettled() // a larger limit may be in flight
 		account := metadata.State().Account()
 		switch {
 		case account.BudgetMember == "": // wait until this leader's first batch sets a limit

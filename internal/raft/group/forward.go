@@ -18,7 +18,7 @@ func (r *Replica) Leads(leader transport.Incarnation) bool { return leader == r.
 
 // Submit passes batch to the local proposer. It implements [forward.Origin].
 func (r *Replica) Submit(batch command.Batch, reject func(command.Rejection)) {
-	r.proposer.Submit(batch, reject)
+	r.Proposer.Submit(batch, reject)
 }
 
 // Pool returns the connection pool and the recipient for forwarding operations to leader. It implements

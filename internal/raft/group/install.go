@@ -142,7 +142,7 @@ func (m *stateMachine) accountIncoming(in *incomingSnapshot, account fsm.Account
 	}
 	// Log entries may have been appended since checkSnapshot accepted the snapshot, so check again. Skip
 	// the check at startup, when the snapshot is loaded from disk and is expected to be older than the log.
-	if m.meta.Index > 0 && in.meta.Before(m.lastPosition()) {
+	if m.meta.Index > 0 && in.meta.Before(m.lastPositionLocked()) {
 		return fmt.Errorf("%w: index %d in term %d", errSnapshotTooOld, in.meta.Index, in.meta.Term)
 	}
 	in.account = account
@@ -186,7 +186,7 @@ func (m *stateMachine) dropStateIfNeeded(minSize int64) {
 	if used == 0 || used+max(minSize, m.incoming.account.Used) <= m.budget().Entries {
 		return
 	}
-	last, snapshotEnd := m.lastPosition(), m.incoming.meta.LogPosition
+	last, snapshotEnd := m.lastPositionLocked(), m.incoming.meta.LogPosition
 	if !last.Before(snapshotEnd) || last.Index+minSnapshotLead > snapshotEnd.Index {
 		return
 	}
@@ -247,7 +247,7 @@ func (m *stateMachine) checkSnapshot(req *raft.InstallSnapshotRequest) (included
 	if !m.stateDropped.Load() && (matches || req.LastLogIndex <= m.meta.Index) {
 		return true, true
 	}
-	m.snapshotTooOld = !matches && req.LastLogIndex <= m.lastPosition().Index
+	m.snapshotTooOld = !matches && req.LastLogIndex <= m.lastPositionLocked().Index
 	return false, m.snapshotTooOld
 }
 
@@ -260,7 +260,7 @@ func (m *stateMachine) needsSnapshot() (last protocol.LogPosition, needs bool) {
 	if !m.stateDropped.Load() && !m.snapshotTooOld || m.incoming != nil {
 		return protocol.LogPosition{}, false
 	}
-	return m.lastPosition(), true
+	return m.lastPositionLocked(), true
 }
 
 // raftLogStore wraps the log for Raft. It recovers panics, and rejects changes while the state is dropped.

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -20,6 +21,8 @@ import (
 // finished, and that goroutine can block forever if the target lags (hashicorp/raft#696).
 
 const (
+	// barrierTimeout is how long Raft may take to accept a barrier.
+	barrierTimeout = time.Second
 	// transferStepTimeout bounds each of two steps of a leadership transfer: waiting for a voter to catch
 	// up, and waiting for that voter to be elected.
 	transferStepTimeout = time.Second
@@ -39,6 +42,20 @@ var (
 	errStepTimeout   = errors.New("leadership transfer timed out")
 )
 
+// Leadership controls the appends to a leader's log, and ends the leadership: by a transfer on request, or when the
+// leader has stalled; see stall.go.
+type Leadership struct {
+	node   *raftNode
+	life   *lifetime
+	fsm    *stateMachine
+	group  uint16 // the group's number, for the log
+	logger hclog.Logger
+
+	gate     logGate
+	attempts transferAttempts
+	stalls   stallDetector // used only by watchStalls
+}
+
 // A logGate can block appends to the leader's log. Every request that would append an entry passes through
 // it. A leadership transfer closes the gate, because the target can win the election only if its log is
 // complete.
@@ -49,14 +66,24 @@ type logGate struct {
 }
 
 // submit passes a request to Raft and waits for the result, unless the gate is closed.
-func (g *logGate) submit(request func() raft.Future) error {
-	g.requests.Add(1)
-	g.inFlight.Add(1) // before checking closed, so that a transfer cannot overlook this request
-	defer g.inFlight.Add(-1)
-	if g.closed.Load() {
+func (l *Leadership) submit(request func() raft.Future) error {
+	l.gate.requests.Add(1)
+	l.gate.inFlight.Add(1) // before checking closed, so that a transfer cannot overlook this request
+	defer l.gate.inFlight.Add(-1)
+	if l.gate.closed.Load() {
 		return raft.ErrLeadershipTransferInProgress
 	}
 	return request().Error()
+}
+
+// triggerReplication appends a barrier in the background, which makes Raft replicate immediately. That is needed when a
+// replication pipeline to a follower opens, to learn the follower's match index. It is also needed when a
+// pipeline closes, because Raft does not resend in-flight requests until the next append or a timeout, and
+// a batch may be waiting for them.
+func (l *Leadership) triggerReplication() {
+	l.life.calls.Go(func() {
+		_ = l.submit(func() raft.Future { return l.node.raft.Barrier(barrierTimeout) }) // the result is irrelevant
+	})
 }
 
 // transferAttempts records the targets of the leadership transfers of one term.
@@ -89,21 +116,21 @@ func (a *transferAttempts) add(term uint64, target transport.NodeID) bool {
 	return true
 }
 
-// TransferLeadership transfers the leadership to the first of the voters that has caught up, and returns
+// Transfer transfers the leadership to the first of the voters that has caught up, and returns
 // when this node no longer leads. Writes continue while it waits for such a voter, but pause during the
 // transfer itself. To limit those pauses, each voter is tried only once per term; once all have been tried,
 // the error is [ErrTransferAttempted]. An attempt that has started continues if ctx expires.
-func (r *Replica) TransferLeadership(ctx context.Context, voters ...transport.NodeID) error {
-	term, last := r.currentTerm(), r.raft.LastIndex()
-	if voters = r.transferAttempts.untried(term, voters); len(voters) == 0 {
-		if r.gate.closed.Load() {
+func (l *Leadership) Transfer(ctx context.Context, voters ...transport.NodeID) error {
+	term, last := l.node.currentTerm(), l.node.raft.LastIndex()
+	if voters = l.attempts.untried(term, voters); len(voters) == 0 {
+		if l.gate.closed.Load() {
 			return raft.ErrLeadershipTransferInProgress
 		}
 		return ErrTransferAttempted
 	}
 	var i int
-	if err := r.awaitStep(ctx, term, transferStepTimeout, func() bool {
-		i = slices.IndexFunc(voters, func(id transport.NodeID) bool { return r.MatchIndex(id) >= last })
+	if err := l.awaitStep(ctx, term, transferStepTimeout, func() bool {
+		i = slices.IndexFunc(voters, func(id transport.NodeID) bool { return l.node.MatchIndex(id) >= last })
 		return i >= 0
 	}); errors.Is(err, errStepTimeout) {
 		return errVotersLagging
@@ -111,60 +138,60 @@ func (r *Replica) TransferLeadership(ctx context.Context, voters ...transport.No
 		return err
 	}
 	result := make(chan error, 1)
-	r.life.calls.Go(func() { result <- r.transfer(term, voters[i]) })
+	l.life.calls.Go(func() { result <- l.transfer(term, voters[i]) })
 	select {
 	case err := <-result:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-r.life.ctx.Done():
-		return r.life.ctx.Err()
+	case <-l.life.ctx.Done():
+		return l.life.ctx.Err()
 	}
 }
 
-// Resign is like [Replica.TransferLeadership], for a node that must stop leading. The caller retries after
+// Resign is like [Leadership.Transfer], for a node that must stop leading. The caller retries after
 // an error. If a leadership transfer has already failed for every voter that has caught up, Resign steps
 // down, so that a regular election chooses the next leader.
-func (r *Replica) Resign(ctx context.Context, voters []transport.NodeID) error {
-	last := r.raft.LastIndex()
-	err := r.TransferLeadership(ctx, voters...)
-	caughtUp := slices.ContainsFunc(voters, func(id transport.NodeID) bool { return r.MatchIndex(id) >= last })
+func (l *Leadership) Resign(ctx context.Context, voters []transport.NodeID) error {
+	last := l.node.raft.LastIndex()
+	err := l.Transfer(ctx, voters...)
+	caughtUp := slices.ContainsFunc(voters, func(id transport.NodeID) bool { return l.node.MatchIndex(id) >= last })
 	switch {
-	case !r.IsLeader():
+	case !l.node.IsLeader():
 		return nil
 	case errors.Is(err, ErrTransferAttempted), errors.Is(err, errVotersLagging) && caughtUp:
-		return r.StepDown(ctx)
+		return l.node.StepDown(ctx)
 	}
 	return err
 }
 
 // transfer pauses writes, waits until the target holds the complete log, and tells it to campaign.
-func (r *Replica) transfer(term uint64, to transport.NodeID) error {
-	if !r.gate.closed.CompareAndSwap(false, true) {
+func (l *Leadership) transfer(term uint64, to transport.NodeID) error {
+	if !l.gate.closed.CompareAndSwap(false, true) {
 		return raft.ErrLeadershipTransferInProgress
 	}
-	defer r.gate.closed.Store(false)
-	if !r.transferAttempts.add(term, to) {
+	defer l.gate.closed.Store(false)
+	if !l.attempts.add(term, to) {
 		return ErrTransferAttempted
 	}
-	if err := r.awaitStep(r.life.ctx, term, transferFlushTimeout, func() bool {
-		return r.gate.inFlight.Load() == 0 && r.MatchIndex(to) >= r.raft.LastIndex()
+	if err := l.awaitStep(l.life.ctx, term, transferFlushTimeout, func() bool {
+		return l.gate.inFlight.Load() == 0 && l.node.MatchIndex(to) >= l.node.raft.LastIndex()
 	}); err != nil {
 		return fmt.Errorf("replicating the last entries to %s: %w", to, err)
 	}
-	if !r.Servers().IsVoter(to) { // Raft would let a removed or demoted target campaign
+	if !l.node.Servers().IsVoter(to) { // Raft would let a removed or demoted target campaign
 		return fmt.Errorf("%s is no longer a voter", to)
 	}
-	return r.nominate(r.life.ctx, term, to)
+	return l.nominate(l.life.ctx, term, to)
 }
 
 // nominate tells voter to campaign immediately, and waits until this node is no longer the leader of term.
-func (r *Replica) nominate(ctx context.Context, term uint64, voter transport.NodeID) error {
-	err := r.rpc.RequestCampaign(ctx, voter, term)
+func (l *Leadership) nominate(ctx context.Context, term uint64, voter transport.NodeID) error {
+	err := l.node.rpc.RequestCampaign(ctx, voter, term)
 	if err == nil {
-		err = r.awaitStep(ctx, term, transferStepTimeout, func() bool { return false })
+		err = l.awaitStep(ctx, term, transferStepTimeout, func() bool { return false })
 	}
-	if !r.isLeaderOf(term) {
+	if !l.node.isLeaderOf(term) {
 		return nil
 	}
 	return fmt.Errorf("starting an election on %s: %w", voter, err)
@@ -172,10 +199,10 @@ func (r *Replica) nominate(ctx context.Context, term uint64, voter transport.Nod
 
 // awaitStep waits until done returns true. It fails after timeout, or once this node is no longer the
 // leader of term.
-func (r *Replica) awaitStep(ctx context.Context, term uint64, timeout time.Duration, done func() bool) error {
+func (l *Leadership) awaitStep(ctx context.Context, term uint64, timeout time.Duration, done func() bool) error {
 	for start := time.Now(); ; wait.Sleep(ctx, transferPollInterval) {
 		switch {
-		case !r.isLeaderOf(term):
+		case !l.node.isLeaderOf(term):
 			return raft.ErrNotLeader
 		case done():
 			return nil

@@ -138,7 +138,7 @@ func (l *testLeader) elect() {
 }
 
 func (l *testLeader) commit() error {
-	return l.gate.submit(func() raft.Future { return l.raft.Barrier(time.Second) })
+	return l.Leadership.submit(func() raft.Future { return l.raft.Barrier(time.Second) })
 }
 
 func (l *testLeader) mustCommit() {
@@ -155,14 +155,14 @@ func TestWritesContinueWhileTransferTargetLags(t *testing.T) {
 		l.mustCommit()
 		for range 3 {
 			result := make(chan error)
-			go func() { result <- l.TransferLeadership(t.Context(), l.b.ID) }()
+			go func() { result <- l.Leadership.Transfer(t.Context(), l.b.ID) }()
 			time.Sleep(transferStepTimeout / 2)
 			l.mustCommit()
 			if err := <-result; !errors.Is(err, errVotersLagging) {
 				t.Errorf("got %v, want %v", err, errVotersLagging)
 			}
 		}
-		_ = l.TransferLeadership(t.Context(), l.b.ID, l.c.ID) // fails, because c does not campaign
+		_ = l.Leadership.Transfer(t.Context(), l.b.ID, l.c.ID) // fails, because c does not campaign
 		if b, c := l.b.nominations.Load(), l.c.nominations.Load(); b != 0 || c != 1 {
 			t.Errorf("nominated the lagging voter %d times and the other one %d times, want 0 and 1", b, c)
 		}
@@ -173,7 +173,7 @@ func TestTransferIsAttemptedOncePerVoterAndTerm(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *testLeader) {
 		for term := range int32(2) {
 			for _, want := range []error{errStepTimeout, ErrTransferAttempted} {
-				if err := l.TransferLeadership(t.Context(), l.b.ID); !errors.Is(err, want) {
+				if err := l.Leadership.Transfer(t.Context(), l.b.ID); !errors.Is(err, want) {
 					t.Errorf("got %v, want %v", err, want)
 				}
 				l.mustCommit()
@@ -193,9 +193,9 @@ func TestTransferIsAttemptedOncePerVoterAndTerm(t *testing.T) {
 func TestLogDoesNotGrowDuringTransfer(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *testLeader) {
 		result := make(chan error)
-		go func() { result <- l.TransferLeadership(t.Context(), l.b.ID) }()
+		go func() { result <- l.Leadership.Transfer(t.Context(), l.b.ID) }()
 		synctest.Wait()
-		for _, err := range []error{l.apply(nil, time.Second), l.DemoteVoter(l.c.ID)} {
+		for _, err := range []error{l.apply(nil, time.Second), l.Configuration.DemoteVoter(l.c.ID)} {
 			if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 				t.Errorf("got %v, want %v", err, raft.ErrLeadershipTransferInProgress)
 			}
@@ -209,10 +209,10 @@ func TestLogDoesNotGrowDuringTransfer(t *testing.T) {
 
 func TestDemotedVoterIsNotNominated(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *testLeader) {
-		if err := l.DemoteVoter(l.b.ID); err != nil {
+		if err := l.Configuration.DemoteVoter(l.b.ID); err != nil {
 			t.Fatal(err)
 		}
-		if err := l.TransferLeadership(t.Context(), l.b.ID); err == nil || l.b.nominations.Load() != 0 {
+		if err := l.Leadership.Transfer(t.Context(), l.b.ID); err == nil || l.b.nominations.Load() != 0 {
 			t.Errorf("error %v, %d nominations; want an error and none", err, l.b.nominations.Load())
 		}
 	})
@@ -222,11 +222,11 @@ func TestResignStepsDownAfterAllTransfersFailed(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *testLeader) {
 		voters := []transport.NodeID{l.b.ID, l.c.ID}
 		for range voters {
-			if err := l.Resign(t.Context(), voters); !errors.Is(err, errStepTimeout) {
+			if err := l.Leadership.Resign(t.Context(), voters); !errors.Is(err, errStepTimeout) {
 				t.Errorf("got %v, want %v", err, errStepTimeout)
 			}
 		}
-		err := l.Resign(t.Context(), voters)
+		err := l.Leadership.Resign(t.Context(), voters)
 		if b, c := l.b.nominations.Load(), l.c.nominations.Load(); err != nil || l.IsLeader() || b != 1 || c != 1 {
 			t.Errorf("error %v, leader %v, nominations %d and %d; want nil, false, 1 and 1", err, l.IsLeader(), b, c)
 		}
@@ -238,10 +238,10 @@ func TestResignStepsDownIfOnlyALaggingVoterIsUntried(t *testing.T) {
 		l.c.appendDelay.Store(int64(time.Hour))
 		l.mustCommit()
 		voters := []transport.NodeID{l.b.ID, l.c.ID}
-		if err := l.Resign(t.Context(), voters); !errors.Is(err, errStepTimeout) {
+		if err := l.Leadership.Resign(t.Context(), voters); !errors.Is(err, errStepTimeout) {
 			t.Errorf("got %v, want %v", err, errStepTimeout)
 		}
-		if err := l.Resign(t.Context(), voters); err != nil || l.IsLeader() {
+		if err := l.Leadership.Resign(t.Context(), voters); err != nil || l.IsLeader() {
 			t.Errorf("error %v, leader %v; want nil and false", err, l.IsLeader())
 		}
 	})
@@ -257,14 +257,14 @@ func TestStalledLeaderStepsDown(t *testing.T) {
 			l.b.appendDelay.Store(delay)
 			l.c.appendDelay.Store(delay)
 		},
-		"every entry is rejected": func(l *testLeader, on bool) { l.gate.closed.Store(on) },
+		"every entry is rejected": func(l *testLeader, on bool) { l.Leadership.gate.closed.Store(on) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withLeader(t, func(t *testing.T, l *testLeader) {
 				stall(l, true)
 				start := time.Now()
 				for term := l.currentTerm(); l.isLeaderOf(term) && time.Since(start) < time.Minute; {
-					l.RequestTimestamp()
+					l.Proposer.RequestTimestamp()
 					time.Sleep(100 * time.Millisecond)
 				}
 				if took := time.Since(start); took < 4*time.Second || took > 8*time.Second {
@@ -285,7 +285,7 @@ func TestLeaderStepsDownWhileTasksOfItsPreviousTermHang(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.elect()
-		l.gate.closed.Store(true)
+		l.Leadership.gate.closed.Store(true)
 		for start := time.Now(); l.IsLeader(); time.Sleep(100 * time.Millisecond) {
 			if _ = l.commit(); time.Since(start) > 8*time.Second {
 				t.Fatal("the leader has rejected every entry for 8 s")
@@ -307,7 +307,7 @@ func TestBlockedLeaderNominatesASuccessor(t *testing.T) {
 			}
 			return false
 		}))
-		go func() { _ = l.AddNonvoter(transport.NewNodeID("d:1", 1)) }() // blocks the main loop in the observer
+		go func() { _ = l.Configuration.AddNonvoter(transport.NewNodeID("d:1", 1)) }() // blocks the main loop in the observer
 		for start := time.Now(); l.c.nominations.Load() == 0; time.Sleep(100 * time.Millisecond) {
 			if time.Since(start) > 8*time.Second {
 				t.Fatal("no voter was nominated within 8 s")

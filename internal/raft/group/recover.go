@@ -3,7 +3,6 @@ package group
 import (
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/hashicorp/raft"
 
@@ -20,46 +19,7 @@ import (
 
 // LastPosition returns the position of the last log entry, or that of the last applied entry if it is
 // later, as it is after a snapshot is installed.
-func (r *Replica) LastPosition() protocol.LogPosition {
-	r.fsm.mu.Lock()
-	defer r.fsm.mu.Unlock()
-	return r.fsm.lastPosition()
-}
-
-// PendingChange returns the index of the latest configuration entry, or 0 if that is known to be committed.
-func (r *Replica) PendingChange() uint64 {
-	return r.changeScan.find(r.storage.log, r.raft.CommitIndex(), r.LastPosition())
-}
-
-// A changeScan searches the uncommitted end of a log for a configuration entry. It caches the result, because after a
-// restart no entry is known to be committed until there is a leader.
-type changeScan struct {
-	mu    sync.Mutex
-	last  protocol.LogPosition
-	found uint64
-}
-
-func (s *changeScan) find(log raft.LogStore, committed uint64, last protocol.LogPosition) uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.last != last {
-		s.last, s.found = last, 0
-		for index := last.Index; index > committed && s.found == 0; index-- {
-			var entry raft.Log
-			err := log.GetLog(index, &entry)
-			if errors.Is(err, raft.ErrLogNotFound) { // the rest is in a snapshot
-				break
-			}
-			if err != nil || entry.Type == raft.LogConfiguration { // an unreadable entry may be one
-				s.found = index
-			}
-		}
-	}
-	if s.found <= committed {
-		return 0
-	}
-	return s.found
-}
+func (r *Replica) LastPosition() protocol.LogPosition { return r.fsm.lastPosition() }
 
 // StopAndKeepState stops the replica and applies the rest of its log, because any of those entries may have
 // been acknowledged. It returns the last log position.
@@ -112,7 +72,7 @@ func (r *Replica) initFromState(epoch *Epoch) error {
 	}
 	r.fsm.meta = stateMeta{LogPosition: epoch.LogPosition, configuration: voters, configurationIndex: epoch.Index}
 	r.fsm.lastApplied.Store(r.State().Account().Index)
-	r.storage.resumed = r.IsMetadata()
+	r.Voting.resumed = r.IsMetadata()
 	return errors.Join(snapshot.Persist(sink, nil), r.storage.stable.SetUint64([]byte(logstore.TermKey), epoch.Term))
 }
 

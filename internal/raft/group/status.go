@@ -51,9 +51,6 @@ func (g *Group) Checkpoints() (transport.ClusterID, []fsm.Checkpoint) {
 	return cluster, checkpoints
 }
 
-// Queued returns the number of operations that are waiting for this leader to propose them.
-func (r *Replica) Queued() int { return r.proposer.Queued() }
-
 // Usage returns the group's current memory usage. While no replica is running, the log counts as empty.
 func (g *Group) Usage() Usage {
 	r := g.Replica()

@@ -48,7 +48,7 @@ func (r *Replica) NextProtocolVersion() (version uint8, changes bool) {
 // wakeForVersionChange wakes an idle leader if its next entry would change the protocol version.
 func (r *Replica) wakeForVersionChange() {
 	if _, changes := r.NextProtocolVersion(); changes && r.IsLeader() {
-		r.proposer.RequestTimestamp()
+		r.Proposer.RequestTimestamp()
 	}
 }
 
