@@ -13,7 +13,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
-	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // This file implements leadership transfer (Raft thesis, section 3.10) without using hashicorp/raft's
@@ -29,8 +28,6 @@ const (
 	// transferFlushTimeout bounds how long a leadership transfer, after pausing writes, waits for the log
 	// entries still in flight. On a slow disk, storing them can take several consecutive disk writes.
 	transferFlushTimeout = 2 * time.Second
-	// transferPollInterval is how often a leadership transfer checks whether a step is complete.
-	transferPollInterval = time.Millisecond
 )
 
 var (
@@ -69,6 +66,7 @@ type logGate struct {
 func (l *Leadership) submit(request func() raft.Future) error {
 	l.gate.requests.Add(1)
 	l.gate.inFlight.Add(1) // before checking closed, so that a transfer cannot overlook this request
+	defer l.node.changed.Broadcast()
 	defer l.gate.inFlight.Add(-1)
 	if l.gate.closed.Load() {
 		return raft.ErrLeadershipTransferInProgress
@@ -198,9 +196,12 @@ func (l *Leadership) nominate(ctx context.Context, term uint64, voter transport.
 }
 
 // awaitStep waits until done returns true. It fails after timeout, or once this node is no longer the
-// leader of term.
+// leader of term. done may depend only on what [raftNode.changed] announces.
 func (l *Leadership) awaitStep(ctx context.Context, term uint64, timeout time.Duration, done func() bool) error {
-	for start := time.Now(); ; wait.Sleep(ctx, transferPollInterval) {
+	stepCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for {
+		changed := l.node.changed.Next()
 		switch {
 		case !l.node.isLeaderOf(term):
 			return raft.ErrNotLeader
@@ -208,8 +209,12 @@ func (l *Leadership) awaitStep(ctx context.Context, term uint64, timeout time.Du
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case time.Since(start) >= timeout:
+		case stepCtx.Err() != nil:
 			return errStepTimeout
+		}
+		select {
+		case <-changed:
+		case <-stepCtx.Done():
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -13,10 +14,8 @@ import (
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
-const (
-	// emptyBatchInterval is the delay between iterations of the wait loops in snapshotView.
-	emptyBatchInterval = time.Millisecond
-)
+// viewRetryInterval is the delay before snapshotView opens another view.
+const viewRetryInterval = time.Millisecond
 
 // memoryStorage is the [medium] of a replica that keeps nothing on disk.
 //
@@ -133,11 +132,7 @@ func (s *memoryStorage) snapshotView() (snapshot.View, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading first log index: %w", err)
 	}
-	for start := time.Now(); s.fsm.applied().Index+1 < first+minSnapshotLead && time.Since(start) < maxBatchDelay &&
-		s.life.ctx.Err() == nil; {
-		s.trigger.RequestTimestamp()
-		wait.Sleep(s.life.ctx, emptyBatchInterval)
-	}
+	s.advanceTo(first + minSnapshotLead - 1)
 	// Before the view existed, a batch needed memory only for its log entry. Now it needs the same amount
 	// again, because the view retains the values that the batch overwrites. Such a batch may already be in
 	// flight, so close and reopen the view until that much memory is free.
@@ -149,7 +144,21 @@ func (s *memoryStorage) snapshotView() (snapshot.View, error) {
 		}
 		v.Close()
 		s.compactor.request()
-		wait.Sleep(s.life.ctx, emptyBatchInterval)
+		wait.Sleep(s.life.ctx, viewRetryInterval)
+	}
+}
+
+// advanceTo appends empty batches until the entry at index is applied, for at most maxBatchDelay.
+func (s *memoryStorage) advanceTo(index uint64) {
+	ctx, cancel := context.WithTimeout(s.life.ctx, maxBatchDelay)
+	defer cancel()
+	for ctx.Err() == nil {
+		applied := s.fsm.applied().Index
+		if applied >= index {
+			return
+		}
+		s.trigger.RequestTimestamp()
+		s.fsm.awaitApplied(ctx, applied+1)
 	}
 }
 

@@ -7,8 +7,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
 	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // A raftNode is a raft.Raft together with its transport. It answers the questions that need both: who leads, in which
@@ -21,6 +23,24 @@ type raftNode struct {
 	raft *raft.Raft
 	rpc  *raftrpc.Transport
 	term atomic.Uint64 // written by stableStore, because raft 1.7.1 does not expose it
+	// changed is broadcast when this node's term or Raft state changes, when a follower acknowledges entries, and
+	// when a request leaves the [logGate].
+	changed wait.Signal
+}
+
+// start starts Raft on the transport in n.rpc.
+func (n *raftNode) start(config *raft.Config, m *stateMachine, log raft.LogStore) (err error) {
+	n.raft, err = raft.NewRaft(config, m, log, m.storage.stable, m.storage.snapshots, n.rpc)
+	if err != nil {
+		return err
+	}
+	// Raft calls the filter right after each change of its state, whereas it may drop what it sends to a channel.
+	n.raft.RegisterObserver(raft.NewObserver(nil, false, func(*raft.Observation) bool {
+		defer panics.Catch(m.onPanic)
+		n.changed.Broadcast()
+		return false
+	}))
+	return nil
 }
 
 // currentTerm returns the term that Raft has last stored.
@@ -116,6 +136,16 @@ func (n *raftNode) confirmTerm(ctx context.Context, term uint64) bool {
 	confirmed := voters - len(others) // this node, if it is a voter
 	needed := voters/2 + 1 - confirmed
 	return n.rpc.ConfirmLeadership(ctx, others, term, needed)
+}
+
+// awaitReplication waits until the given followers have acknowledged the whole log, this node no longer leads, or ctx
+// is done.
+func (n *raftNode) awaitReplication(ctx context.Context, followers []transport.NodeID) {
+	for _, id := range followers {
+		if id != n.self.ID() {
+			n.changed.Await(ctx, func() bool { return !n.IsLeader() || n.MatchIndex(id) >= n.raft.LastIndex() })
+		}
+	}
 }
 
 // Bootstrap writes a new cluster's initial configuration to the local log.

@@ -236,6 +236,7 @@ func (s *stableStore) SetUint64(key []byte, n uint64) error {
 	err := s.StableStore.SetUint64(key, n)
 	if err == nil && string(key) == logstore.TermKey {
 		s.node.term.Store(n)
+		s.node.changed.Broadcast()
 	}
 	return err
 }

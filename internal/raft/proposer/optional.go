@@ -29,7 +29,8 @@ const (
 	// maxTransferWait is how long optional submissions wait for a snapshot transfer. One slow node must not keep the
 	// others from caching.
 	maxTransferWait = 30 * time.Second
-	// followerPollInterval is how often the proposer checks whether lagging followers have caught up.
+	// followerPollInterval is how often the proposer checks whether lagging followers have caught up. It polls,
+	// because the wait also ends when the log has space again, or after one of several timeouts.
 	followerPollInterval = 2 * time.Millisecond
 )
 

@@ -62,6 +62,7 @@ func (t *Transport) respondToHeartbeat(q *raft.AppendEntriesRequest) *raft.Appen
 	term := t.cfg.Term()
 	if q.Term > term {
 		t.heartbeats.laterTerm.Store(q.Term)
+		t.cfg.Changed.Broadcast()
 		return nil
 	}
 	if q.Term == term {

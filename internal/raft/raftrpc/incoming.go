@@ -29,7 +29,8 @@ const (
 	// stores the entries even though the log then exceeds its memory limit. The wait never depends on another
 	// node.
 	maxSpaceWait = time.Second
-	// spacePollInterval is how often the follower checks for log space.
+	// spacePollInterval is how often the follower checks for log space. It polls, because the logs of other groups
+	// free memory too, and each check repeats the request for a compaction.
 	spacePollInterval = 2 * time.Millisecond
 )
 

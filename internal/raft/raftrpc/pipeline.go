@@ -227,7 +227,7 @@ func (f *appendFuture) complete(b []byte, err error) {
 	f.err = err
 	r.toAppendResponse(f.response)
 	if r.success {
-		p.transport.Progress.advance(p.follower, lastIndex(f.request))
+		p.transport.recordMatch(p.follower, lastIndex(f.request))
 	}
 	f.accepted = r.success && r.term <= f.request.Term
 	close(f.done)

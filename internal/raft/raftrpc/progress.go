@@ -38,6 +38,12 @@ func (p *Progress) advance(id transport.NodeID, index uint64) {
 	p.followers[id] = followerProgress{time.Now(), max(index, p.followers[id].matchIndex)}
 }
 
+// recordMatch is like [Progress.advance], and also wakes the goroutines that wait for the follower.
+func (t *Transport) recordMatch(id transport.NodeID, index uint64) {
+	t.Progress.advance(id, index)
+	t.cfg.Changed.Broadcast()
+}
+
 // recordContact records that a follower responded to a heartbeat.
 func (p *Progress) recordContact(id transport.NodeID) {
 	p.mu.Lock()

@@ -74,6 +74,8 @@ type Config struct {
 	Suspended func() bool
 	// OnVoteRejected is called when Raft rejects a vote request.
 	OnVoteRejected func(*raft.RequestVoteRequest)
+	// Changed, if not nil, is broadcast when a match index advances, or [Transport.Superseded] becomes true.
+	Changed *wait.Signal
 	// Metrics records snapshot transfers.
 	Metrics *metrics.Node
 	// Fail is called after a panic, and must stop the node.
@@ -110,6 +112,9 @@ var (
 func New(c Config) *Transport {
 	if c.Metrics == nil {
 		c.Metrics = new(metrics.Node)
+	}
+	if c.Changed == nil {
+		c.Changed = new(wait.Signal)
 	}
 	t := &Transport{Commits: newCommits(), Progress: new(Progress), cfg: c, rpcs: make(chan raft.RPC, maxQueued),
 		heartbeats: newHeartbeats(), created: time.Now()}
@@ -361,7 +366,7 @@ func (t *Transport) InstallSnapshot(server raft.ServerID, address raft.ServerAdd
 	}
 	r, err := decodeReply(b, t.cfg.Term())
 	if resp.Term, resp.Success = r.term, r.success; r.success {
-		t.Progress.advance(id, q.LastLogIndex)
+		t.recordMatch(id, q.LastLogIndex)
 	}
 	return err
 }
