@@ -111,9 +111,9 @@ type renewalQueue struct {
 	limit int // maximum size of a batch, in bytes
 
 	pending, inflight renewalBatch
-	hasMarkedEntries  bool          // entries have been marked for renewal since the last scan started
-	drained           chan struct{} // closed when the pending batch is dequeued; nil unless a read is waiting
-	lastProgress      time.Time     // when the queue was created or last committed a renewal
+	hasMarkedEntries  bool        // entries have been marked for renewal since the last scan started
+	drained           wait.Signal // broadcast when the pending batch is dequeued
+	lastProgress      time.Time   // when the queue was created or last committed a renewal
 }
 
 // renewalBatch is a set of keys and the expiry to extend them to. The expiry is computed at the latest
@@ -163,10 +163,7 @@ func (r *renewals) add(m *Map, s *Shard, key string, e *store.Entry) (drained <-
 		if timeout = renewalStallTimeout - time.Since(q.lastProgress); timeout <= 0 {
 			break
 		}
-		if q.drained == nil {
-			q.drained = make(chan struct{})
-		}
-		return q.drained, timeout
+		return q.drained.Next(), timeout
 	}
 	return nil, 0
 }
@@ -212,10 +209,7 @@ func (r *renewals) take(id renewalQueueID, q *renewalQueue) (batch renewalBatch,
 	defer r.mu.Unlock()
 	batch, marked = q.pending, q.hasMarkedEntries
 	q.inflight, q.pending, q.hasMarkedEntries = batch, renewalBatch{}, false
-	if q.drained != nil {
-		close(q.drained)
-		q.drained = nil
-	}
+	q.drained.Broadcast()
 	if batch.keys == nil {
 		delete(r.queues, id)
 	}

@@ -131,7 +131,7 @@ func (all *invalidations) enqueue(s *Store, r remover, at position, keys []Key,
 	i := slices.IndexFunc(p.queues, func(q *removalQueue) bool { return q.position == at && q.sharesQueue(r) })
 	if i < 0 {
 		q := &removalQueue{store: s, remover: r, position: at, keys: make(map[string]pendingKey, len(keys)),
-			oldestAt: time.Now(), round: 1, progress: make(chan struct{})}
+			oldestAt: time.Now(), round: 1}
 		i, p.queues, all.queues[q] = len(p.queues), append(p.queues, q), struct{}{}
 		p.active.Store(true)
 		s.Go(q.run) // cannot fail, because Close drains the queues before it closes the group
@@ -184,7 +184,7 @@ func (t ticket) poll(waiting bool) (progress <-chan struct{}, applied bool, err 
 	defer t.set().mu.Unlock()
 	applied = t.appliedRound >= t.round
 	if waiting && !applied && t.err == nil && !t.stopped {
-		return t.progress, false, nil
+		return t.progress.Next(), false, nil
 	}
 	if t.countedAsWaiter {
 		t.waiters--
@@ -421,7 +421,7 @@ func (q *removalQueue) finishAttempt(round uint64, start time.Time, err error) (
 		} else if s.closing.Err() != nil || s.node.Failure() != nil {
 			q.stopped, more = true, false // the removals stay queued, so that Close can report them as lost
 		}
-		q.notify()
+		q.progress.Broadcast()
 	})
 	if errors.Is(err, errs.ErrTooLarge) {
 		s.warnOverflow([]remover{q.remover})

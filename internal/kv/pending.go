@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // pendingKeyCost is the memory that a pending key uses in addition to its own length, in bytes.
@@ -66,12 +67,12 @@ type removalQueue struct {
 	oldestAt        time.Time // lower bound on when the oldest pending removal was added
 	failing         bool      // after a failed attempt, or in an outage; Store.maxPendingBytes then limits bytes
 
-	round        uint64        // the round that newly added removals get; starts at 1
-	appliedRound uint64        // all removals up to this round have been applied
-	err          error         // set if the cluster rejected the removals permanently, and they were dropped
-	stopped      bool          // the node stopped, so there will be no more attempts
-	waiters      int           // the number of waiting callers that would report err; if 0, it is logged instead
-	progress     chan struct{} // closed and replaced after each attempt
+	round        uint64      // the round that newly added removals get; starts at 1
+	appliedRound uint64      // all removals up to this round have been applied
+	err          error       // set if the cluster rejected the removals permanently, and they were dropped
+	stopped      bool        // the node stopped, so there will be no more attempts
+	waiters      int         // the number of waiting callers that would report err; if 0, it is logged instead
+	progress     wait.Signal // broadcast after each attempt
 }
 
 type pendingKey struct {
@@ -200,9 +201,4 @@ func (q *removalQueue) setClear(round uint64) {
 		q.replacedByClear = 0
 	}
 	q.clearRound = round
-}
-
-func (q *removalQueue) notify() {
-	close(q.progress)
-	q.progress = make(chan struct{})
 }
