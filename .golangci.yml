@@ -86,6 +86,7 @@ linters:
         kv-parts:
           files: [*engine, "!**/{manage,status,loader,kv}/*"]
           deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/kv/invalidation
             - pkg: github.com/inelpandzic/imdgo/internal/kv/local
             - pkg: github.com/inelpandzic/imdgo/internal/kv/registry
         config:
@@ -119,7 +120,7 @@ linters:
 
         # One Raft group.
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,lifecycle,failover,operator,budget,clocksync,upgrade,registry}/*"]
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,lifecycle,failover,operator,budget,clocksync,upgrade,registry,invalidation}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor

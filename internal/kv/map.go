@@ -30,6 +30,7 @@ type Map struct {
 	guarantee      node.Guarantee // the default consistency of reads
 	renewThreshold int64          // a read renews an entry whose TTL is below this many nanoseconds; 0 without MaxIdle
 	router         router
+	remover        keyRemover
 	opened         *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
 	local          *Shard        // the only shard of a replicated map; nil if the map is partitioned
 }
@@ -74,8 +75,10 @@ func (k Key) clone() Key {
 }
 
 // ShardIndex returns the index of the key's shard among n.
-func (k Key) ShardIndex(n int) int {
-	i, _ := bits.Mul64(xxhash.Sum64String(k.route), uint64(n))
+func (k Key) ShardIndex(n int) int { return shardIndex(k.route, n) }
+
+func shardIndex(route string, n int) int {
+	i, _ := bits.Mul64(xxhash.Sum64String(route), uint64(n))
 	return int(i)
 }
 
@@ -98,7 +101,7 @@ type Value struct {
 	TagsErr error // set if the map's TagsFunc returned invalid tags
 }
 
-// newMap validates the arguments of OpenMap and OpenPartitionedMap. The caller sets the router.
+// newMap validates the arguments of OpenMap and OpenPartitionedMap. The caller must call setRouter.
 func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) {
 	if s == nil {
 		return Map{}, errs.Invalidf("cache is nil")
@@ -145,6 +148,12 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	}, nil
 }
 
+// setRouter completes the map. The caller has set local and opened.
+func (m *Map) setRouter(r router) {
+	m.router = r
+	m.remover = keyRemover{router: r, target: m.Target, replicated: m.IsReplicated(), pending: &m.Shared.pending}
+}
+
 // register adds the handle's options and schema version to this process's declaration for the map. kind is the
 // map's type in the metadata group.
 func (m *Map) register(kind command.MapType, options []command.Option) {
@@ -175,14 +184,14 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 	m.Target.Format = command.NewFormat(uint8(s.EncodingOf(name, info.Encoding)))
 	if !known.IsPartitioned() {
 		m.local = newReplicatedShard(s, table, m.Target, nil)
-		m.router = &singleShard{m.local}
+		m.setRouter(&singleShard{m.local})
 		return &m, nil
 	}
 	m.Target.Declared = s.node.MetadataState().Registration(fsm.MapID{Name: name, Type: known}).HadOptions
 	keyed := known&command.KeyedFlag != 0
 	r := newPartitionRouter(s, m.Target, keyed, nil)
 	r.unroutable = keyed
-	m.router = r
+	m.setRouter(r)
 	return &m, nil
 }
 

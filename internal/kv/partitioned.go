@@ -39,7 +39,7 @@ func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Pa
 	}
 	m.register(r.metadata.Target.Type, opts.Declare)
 	r.opened = m.opened
-	m.router = r
+	m.setRouter(r)
 	return &Partitioned{m}, nil
 }
 
@@ -103,7 +103,7 @@ func (m *Partitioned) All(ctx context.Context) Walk {
 func (m *Map) readPartitions(ctx context.Context, count int, reads []partition.KeyRead,
 	shardOf func(n int) *Shard) ([]group.Entry, error) {
 	var filters []tagFilter
-	if m.Store.tags.pending.active.Load() {
+	if m.Store.tags.pending.IsActive() {
 		for n := range reads {
 			filters = append(filters, shardOf(n).newTagFilter())
 		}

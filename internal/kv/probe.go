@@ -62,9 +62,9 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	}
 	reads := make([]partition.KeyRead, len(remote))
 	for n, i := range remote {
-		reads[n] = partition.KeyRead{Partition: hits[i].Shard.index, Key: hits[i].Key}
+		reads[n] = partition.KeyRead{Partition: hits[i].Shard.at.Index, Key: hits[i].Key}
 	}
-	count := hits[remote[0]].Shard.total
+	count := hits[remote[0]].Shard.at.Total
 	entries, err := m.readPartitions(ctx, count, reads, func(n int) *Shard { return hits[remote[n]].Shard })
 	for n, e := range entries {
 		hits[remote[n]].fill(e, nil)

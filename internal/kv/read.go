@@ -179,7 +179,7 @@ func (s *Shard) lookupInPartition(ctx context.Context, key string, g node.Guaran
 			return e, err
 		}
 	}
-	l, index := lookupOptions(s.Target, g), g.After.Partition(s.index)
+	l, index := lookupOptions(s.Target, g), g.After.Partition(s.at.Index)
 	if !l.Linearizable {
 		if e, err = s.Part.Read(ctx, s.Table, l, key, index); err != partition.ErrNoReplica {
 			return e, err
@@ -192,7 +192,7 @@ func (s *Shard) lookupInPartition(ctx context.Context, key string, g node.Guaran
 func (s *Shard) Page(ctx context.Context, want group.PageRequest) (group.Page, error) {
 	hides := func(string, command.Tags) bool { return false }
 	if want.Limit > 0 {
-		hides = s.Hider()
+		hides = s.hider()
 	}
 	page, err := s.Group.Page(ctx, lookupOptions(s.Target, node.Guarantee{}), want)
 	page.Entries = slices.DeleteFunc(page.Entries, func(e group.Entry) bool { return hides(e.Key, e.Tags) })

@@ -6,6 +6,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/store"
 )
@@ -21,8 +22,8 @@ type reader struct {
 	table          *fsm.Table // nil if m is partitioned
 	node           *node.Node
 	hits           *counter
-	pending        *pendingSet
-	pendingTags    *pendingSet
+	pending        *invalidation.Set
+	pendingTags    *invalidation.Set
 	kind           command.MapType
 	format         command.Format
 	renewThreshold int64
@@ -44,7 +45,7 @@ func newReader(m *Map) reader {
 }
 
 // isRestricted reports whether [Map.mayReadLocally] can be false for any key.
-func (r *reader) isRestricted() bool { return r.bounded || r.pending.active.Load() }
+func (r *reader) isRestricted() bool { return r.bounded || r.pending.IsActive() }
 
 // miss counts a miss, and returns false.
 func (r *reader) miss() bool {

@@ -26,7 +26,7 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 	}
 	m.register(m.Target.Type, opts.Declare)
 	m.local = newReplicatedShard(s, table, m.Target, m.opened)
-	m.router = &singleShard{m.local}
+	m.setRouter(&singleShard{m.local})
 	if m.guarantee.Bounded {
 		s.node.Reads.KeepCurrent(m.guarantee.Staleness)
 	}
@@ -46,7 +46,7 @@ func (m *Replicated) Len() int {
 func (m *Replicated) All() Walk {
 	return Walk{"reading all entries", m.local, func(visit func(group.Entry) bool) error {
 		if m.local.Table.Is(m.Target.Type) {
-			hides := m.local.Hider()
+			hides := m.local.hider()
 			m.local.Table.Walk(func(e *store.Entry, v *store.Value) bool {
 				v = m.unexpired(e, v)
 				return v == nil || hides(e.Key(), v.Tags()) || visit(group.EntryOf(e, v))
@@ -83,7 +83,7 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 		return fmt.Errorf("%w: %w", errs.ErrAborted, err)
 	}
 	now, _ := n.Time() // must precede View, which does not see expiries that are extended later
-	hides := m.local.Hider()
+	hides := m.local.hider()
 	view := m.local.Table.View(n.Reads.MaxSnapshot())
 	defer view.Close()
 	if n.Reads.Resets() != resets {

@@ -9,6 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
@@ -25,6 +26,8 @@ type router interface {
 	count() int
 	// checkType returns ErrMapMismatch if the local replica shows that the map exists with another type.
 	checkType() error
+	// outage returns [Shard.Outage] for the shard at a position, which need not be open.
+	outage(invalidation.Position) uint64
 	// locate returns the index of the key's shard. It returns ErrNotFound if the shard cannot be derived
 	// from the key, and no shard holds an entry for it.
 	locate(ctx context.Context, key Key, shards int) (int, error)
@@ -53,6 +56,7 @@ func (s *singleShard) open(context.Context) ([]*Shard, error)        { return s[
 func (s *singleShard) current() []*Shard                             { return s[:] }
 func (s *singleShard) count() int                                    { return 1 }
 func (s *singleShard) checkType() error                              { return s[0].checkType() }
+func (s *singleShard) outage(invalidation.Position) uint64           { return s[0].Outage() }
 func (s *singleShard) locate(context.Context, Key, int) (int, error) { return 0, nil }
 
 // partitionRouter is the router of a partitioned map.
@@ -115,25 +119,25 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	}
 	opened := make([]*Shard, len(parts))
 	for i, part := range parts {
-		opened[i] = r.newShard(part, position{i, len(parts)})
+		opened[i] = r.newShard(part, invalidation.Position{Index: i, Total: len(parts)})
 	}
 	r.shards.Store(&opened)
 	return opened, nil
 }
 
 // newShard returns the map's shard in a partition.
-func (r *partitionRouter) newShard(part *partition.Partition, at position) *Shard {
+func (r *partitionRouter) newShard(part *partition.Partition, at invalidation.Position) *Shard {
 	store, name := r.metadata.Store, r.target.Name
 	s := newShard(store, part.Table(name), r.target, r.opened)
 	s.Group = part
-	s.position = at
+	s.at = at
 	s.Part = part
 	s.Leases = store.node.Leases.Client(part.Group, name, part.CallLeader)
 	s.preparer = store.registry.NewPartitionPreparer(r.opened, r.target.Declared, part, registry.PartitionCopy{
 		ID:          fsm.MapID{Name: name, Type: r.metadata.Target.Type},
 		Reservation: r.metadata.Table,
 		Partition:   registryPartition{part},
-		Count:       at.total,
+		Count:       at.Total,
 	})
 	return s
 }
@@ -148,6 +152,14 @@ func (r *partitionRouter) current() []*Shard {
 
 func (r *partitionRouter) count() int       { return len(r.metadata.Store.node.Partitions().All()) }
 func (r *partitionRouter) checkType() error { return r.metadata.checkType() }
+
+func (r *partitionRouter) outage(at invalidation.Position) uint64 {
+	n := r.metadata.Store.node
+	if parts := n.Partitions().All(); len(parts) == at.Total {
+		return parts[at.Index].Outage()
+	}
+	return n.Outage()
+}
 
 // isNameReserved reports whether the name is reserved for this map. Dropping the map releases it.
 func (r *partitionRouter) isNameReserved() bool { return r.metadata.Table.Is(r.metadata.Target.Type) }

@@ -9,6 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/partition"
@@ -23,12 +24,12 @@ type Shard struct {
 	Table    *fsm.Table
 	Target   command.Target
 	Group    raftGroup
-	position
-	Part   *partition.Partition // nil in a replicated map
-	Leases *lease.Client
-	Err    error // set in a placeholder for an unavailable shard; see [Map.Route]
+	at       invalidation.Position
+	Part     *partition.Partition // nil in a replicated map
+	Leases   *lease.Client
+	Err      error // set in a placeholder for an unavailable shard; see [Map.Route]
 
-	pending *pendingSet
+	pending *invalidation.Set
 
 	opened   *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
 	preparer *registry.Preparer
@@ -60,7 +61,7 @@ func newShard(store *Store, table *fsm.Table, target command.Target, opened *reg
 func newReplicatedShard(store *Store, table *fsm.Table, target command.Target, opened *registry.Map) *Shard {
 	s := newShard(store, table, target, opened)
 	s.Group = store.node
-	s.position = position{0, 1}
+	s.at = invalidation.Position{Index: 0, Total: 1}
 	s.Leases = store.node.Leases.MetadataClient(target.Name)
 	s.preparer = store.registry.NewPreparer(opened, target.Declared, store.node)
 	return s

@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 )
 
 // Shared is the node-local state that all handles of a map share.
 type Shared struct {
-	pending  pendingSet
+	pending  invalidation.Set
 	observed atomic.Bool   // writes are reported to the Observer; see Observe
 	encoding atomic.Uint32 // the value.Encoding with which the map was last opened, or 0
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/config"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/kv/watch"
 	"github.com/inelpandzic/imdgo/internal/node"
@@ -41,10 +42,8 @@ type Store struct {
 	Observer      Observer // must be set before the first call of Shared.Observe or InvalidateTags
 	shared        sync.Map // map name → *Shared
 	registry      *registry.Client
-	invalidations invalidations
+	invalidations *invalidation.Manager
 	tags          tagRemover
-	flushOnce     sync.Once
-	flushErr      error
 
 	closed     atomic.Bool
 	goroutines panics.Group    // loads, updates, renewals, invalidations, the reconciler, and the watch dispatchers
@@ -55,8 +54,7 @@ type Store struct {
 // NewStore returns a store without a node. The caller must call Start.
 func NewStore(cfg *config.Config) *Store {
 	s := &Store{Config: cfg}
-	s.tags.store = s
-	s.invalidations.queues = make(map[*removalQueue]struct{})
+	s.tags.pending.AllShards = true
 	s.goroutines.Fail = s.Fail
 	s.closing, s.cancel = context.WithCancel(context.Background())
 	return s
@@ -73,7 +71,18 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 		}
 		return nil, errs.Wrap("starting imdgo", "", err)
 	}
-	s.node.MetadataState().Local.OnShrink(s.shrinkPending)
+	s.invalidations = invalidation.NewManager(invalidation.Config{
+		Node:       n,
+		Memory:     pendingMemory{n},
+		Goroutines: &s.goroutines,
+		Closing:    s.closing,
+		Timeout:    s.Config.Timeout,
+		Log:        s.Log,
+		LogLimiter: &s.LogLimiter,
+	})
+	s.tags.node = n
+	s.tags.queues = s.invalidations
+	s.node.MetadataState().Local.OnShrink(s.invalidations.Shrink)
 	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.node.Readiness.Readable,
 		IsExpired: s.node.Expired, Fail: s.Fail}
 	s.registry = registry.NewClient(registryNode{n}, n.MetadataState(), s.Log, &s.LogLimiter)
@@ -81,19 +90,12 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 	return n, nil
 }
 
-// maxPendingBytes returns the memory limit for queued invalidations whose last attempt failed. It is a
-// quarter of the memory that is available for unreplicated data, but at least 1/64 of the memory budget.
-// The floor exists because exceeding the limit is costly: a whole map is cleared.
-func (s *Store) maxPendingBytes() int64 {
-	return max(s.node.MetadataState().Local.Limit()/4, s.node.MemoryBudget()/64)
-}
-
 // MaxLocalBytes returns the current memory limit of this node's unreplicated cache of loaded values. That
 // cache, the queued invalidations and the cache of decoded values share one budget; decoded values get what
 // the other two leave.
 func (s *Store) MaxLocalBytes() int64 {
 	limit := s.node.MetadataState().Local.Limit()
-	return max(limit-s.maxPendingBytes(), limit/2)
+	return max(limit-pendingMemory{s.node}.Limit(), limit/2)
 }
 
 // WaitReady waits until this node can serve reads and writes.
@@ -113,6 +115,14 @@ func (s *Store) Readable() (err error) {
 	}
 	return errs.Wrap("checking local reads", "", s.node.Readiness.Serviceable())
 }
+
+// PendingInvalidations returns the number of this node's invalidations that it has not yet seen applied,
+// and the age of the oldest.
+func (s *Store) PendingInvalidations() (n int, age time.Duration) { return s.invalidations.Pending() }
+
+// FlushInvalidations makes Invalidate fail from now on, and waits until the pending removals are
+// applied; see [invalidation.Manager.Flush].
+func (s *Store) FlushInvalidations(ctx context.Context) error { return s.invalidations.Flush(ctx) }
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.
 func (s *Store) Close(stopObservers func()) error {

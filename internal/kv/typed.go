@@ -133,7 +133,7 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 
 	// 2. Look the key up.
 	var found store.Found
-	if t.pendingTags.active.Load() {
+	if t.pendingTags.IsActive() {
 		found = t.m.local.findVisible(k)
 	} else {
 		found = t.table.Find(t.kind, k)

@@ -259,7 +259,7 @@ func (b batcher) submit(ctx context.Context, op string, kind command.Kind,
 		if err == nil {
 			continue
 		}
-		partial.Partitions[batches[i].shard.index] = err
+		partial.Partitions[batches[i].shard.at.Index] = err
 		for _, key := range batches[i].keys {
 			partial.Failed[key] = err
 		}
@@ -290,3 +290,6 @@ func (e *PartialError) Unwrap() []error {
 	}
 	return all
 }
+
+// keySize returns the maximum size of a key in an operation's key list, including its length prefix.
+func keySize(key string) int { return len(key) + 3 }

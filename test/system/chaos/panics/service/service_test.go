@@ -196,8 +196,9 @@ func (in *instance) use(t *testing.T, key string) {
 func panickedInArguments() bool {
 	dir, _, _ := strings.Cut(*function, ":")
 	onCallersPath := []string{"", "internal/errs", "internal/kv", "internal/loader", "internal/encoding/value",
-		"internal/encoding/command"}
-	protected := []string{".decode", ".decodeShared", ".decodeAndShare", ".Take", "(*Shard).lookup", ".submit", ".add"}
+		"internal/encoding/command", "internal/kv/invalidation", "internal/kv/registry", "internal/telemetry/loglimit"}
+	protected := []string{".decode", ".decodeShared", ".decodeAndShare", ".Take", "(*Shard).lookup", ".submit", ".add",
+		"(*Manager).Add"}
 	return slices.Contains(onCallersPath, dir) && !slices.ContainsFunc(protected, panics.OnStack)
 }
 
