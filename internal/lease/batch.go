@@ -32,6 +32,11 @@ type batch struct {
 	err      error
 }
 
+// accepts reports whether a request with the given number of keys and bytes may join the batch.
+func (b *batch) accepts(keys, bytes int) bool {
+	return !b.sealed && b.keys+keys <= MaxKeys && b.bytes+bytes <= MaxBytes
+}
+
 // submit calls add to append a request for keys to the current batch, and returns that batch.
 func (c *Client) submit(keys []string, add func(*batchRequest)) *batch {
 	if r := c.group.Replica(); r != nil && r.IsLeader() { // a local call gains nothing from batching
@@ -53,12 +58,15 @@ func (c *Client) submit(keys []string, add func(*batchRequest)) *batch {
 	batches.mu.Lock()
 	defer batches.mu.Unlock()
 	b := batches.last
-	if b == nil || b.sealed || b.keys+len(keys) > MaxKeys || b.bytes+size > MaxBytes {
-		previous, next := b, &batch{done: make(chan struct{})}
+	if b == nil || !b.accepts(len(keys), size) {
+		previous := b
+		next := &batch{done: make(chan struct{})}
 		c.manager.senders.Go(func() { c.send(next, previous) })
-		b, batches.last = next, next
+		b = next
+		batches.last = next
 	}
-	b.keys, b.bytes = b.keys+len(keys), b.bytes+size
+	b.keys += len(keys)
+	b.bytes += size
 	add(&b.request)
 	return b
 }

@@ -128,8 +128,10 @@ type Response struct {
 func (c *Client) Lookup(ctx context.Context, deadline time.Time, keys []string) (Result, error) {
 	var set, at int
 	b := c.submit(keys, func(q *batchRequest) {
-		if set = len(q.Lookups) - 1; set < 0 || q.Lookups[set].Map != c.mapName {
-			set, q.Lookups = set+1, append(q.Lookups, keySet{Map: c.mapName})
+		set = len(q.Lookups) - 1
+		if set < 0 || q.Lookups[set].Map != c.mapName {
+			set++
+			q.Lookups = append(q.Lookups, keySet{Map: c.mapName})
 		}
 		at = q.Lookups[set].add(keys, 0)
 	})
@@ -184,9 +186,10 @@ func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, o
 	var set, at int
 	b := l.client.submit(keys, func(q *batchRequest) {
 		set = len(q.Acquires) - 1
-		if set < 0 || q.Acquires[set].Map != l.client.mapName || old != nil || q.Acquires[set].Old != nil {
-			set, q.Acquires = set+1, append(q.Acquires,
-				acquire{keySet{Map: l.client.mapName}, l.maxAge, old, maxBackoff})
+		sameMap := set >= 0 && q.Acquires[set].Map == l.client.mapName
+		if !sameMap || old != nil || q.Acquires[set].Old != nil {
+			set++
+			q.Acquires = append(q.Acquires, acquire{keySet{Map: l.client.mapName}, l.maxAge, old, maxBackoff})
 		}
 		at = q.Acquires[set].add(keys, l.id)
 	})
@@ -213,7 +216,7 @@ func (l *Load) Await(ctx context.Context, timeout time.Duration, keys []string, 
 		}
 	}
 	r, err := call(ctx, l.client, q.Timeout+timeout, methodAwaitLoad, q)
-	l.hedged = l.hedged || q.Hedge && err == nil
+	l.hedged = l.hedged || (q.Hedge && err == nil)
 	return Response{r.Result, r.Index}, err
 }
 
@@ -232,8 +235,10 @@ func (l *Load) Release(keys []string, absent []bool) {
 	}
 	b := l.client.submit(keys, func(q *batchRequest) {
 		set := len(q.Releases) - 1
-		if set < 0 || q.Releases[set].Map != l.client.mapName || absent != nil || q.Releases[set].Absent != nil {
-			set, q.Releases = set+1, append(q.Releases, release{keySet{Map: l.client.mapName}, absent})
+		sameMap := set >= 0 && q.Releases[set].Map == l.client.mapName
+		if !sameMap || absent != nil || q.Releases[set].Absent != nil {
+			set++
+			q.Releases = append(q.Releases, release{keySet{Map: l.client.mapName}, absent})
 		}
 		q.Releases[set].add(keys, l.id)
 	})

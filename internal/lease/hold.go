@@ -33,11 +33,13 @@ func (l *Load) Hold(ctx context.Context, keys []string, since uint64, onRenewal 
 	if l == nil {
 		return nil
 	}
-	start, delay := time.Now(), PollInterval
+	start := time.Now()
+	delay := PollInterval
 	if l.waited { // this may be a backup load, which must learn promptly if the original load stores a value
 		delay = 0
 	}
-	h, c := &Hold{load: l, keys: keys}, l.client.manager
+	h := &Hold{load: l, keys: keys}
+	c := l.client.manager
 	h.timer = panics.AfterFunc(c.fail, delay, func() {
 		c.senders.Go(func() { h.renew(ctx, start, since, onRenewal) })
 	})
@@ -50,7 +52,8 @@ func (h *Hold) renew(ctx context.Context, start time.Time, since uint64, onRenew
 	for i := range held {
 		held[i] = i
 	}
-	keys, c := h.keys, h.load.client
+	keys := h.keys
+	c := h.load.client
 	for len(keys) > 0 && !h.released.Load() && ctx.Err() == nil {
 		q := renewRequest{keySet: h.load.keySet(keys), Since: since, Age: time.Since(start)}
 		r, err := call(c.manager.ctx, c, loadTTL, methodRenewLoad, q)
@@ -62,14 +65,17 @@ func (h *Hold) renew(ctx context.Context, start time.Time, since uint64, onRenew
 		keys = nil
 		for n, i := range held {
 			if r.Statuses[n] == Granted {
-				renewal.Unchanged, keys = append(renewal.Unchanged, i), append(keys, h.keys[i])
+				renewal.Unchanged = append(renewal.Unchanged, i)
+				keys = append(keys, h.keys[i])
 			} else if r.Statuses[n] == Found {
 				renewal.Found = append(renewal.Found, i)
 			}
 		}
 		// Advance since, because a newly elected leader can confirm that a key is unchanged only relative
 		// to a recent version.
-		if held, since = renewal.Unchanged, max(since, r.Version); !h.released.Load() {
+		held = renewal.Unchanged
+		since = max(since, r.Version)
+		if !h.released.Load() {
 			onRenewal(renewal)
 		}
 	}

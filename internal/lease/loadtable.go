@@ -98,11 +98,13 @@ func (t *loadTable) decide(k *keySet, process uint64, beforeLoad bool, apply rul
 			r.Version = s.groupVersion
 		}
 		var h *holder
-		if r.Statuses[i], h = apply(i, s); h != nil && next.signal == nil {
+		r.Statuses[i], h = apply(i, s)
+		if h != nil && next.signal == nil {
 			next = wakeup{s.released.Next(), h.expires}
 		}
 		if len(t.leases) > t.limit && r.Statuses[i] == Granted { // over the limit: undo the lease just granted
-			s.holders, r.Statuses[i] = nil, Denied
+			s.holders = nil
+			r.Statuses[i] = Denied
 		}
 		t.dropIfUnused(s.hash, s.loadLease, now)
 	}
@@ -113,14 +115,17 @@ func (t *loadTable) decide(k *keySet, process uint64, beforeLoad bool, apply rul
 func (t *loadTable) view(name, key string, now time.Time) keyView {
 	s := keyView{hash: hashOf(name, key), now: now}
 	var state fsm.KeyState
-	if s.loadLease = t.leases[s.hash]; s.loadLease == nil {
+	s.loadLease = t.leases[s.hash]
+	if s.loadLease == nil {
 		s.loadLease = new(loadLease)
 		s.tracking, state = t.state.Track(name, key)
 		t.leases[s.hash] = s.loadLease
 	} else {
 		state = t.state.Key(name, key)
 	}
-	s.changedVersion, s.removedVersion, s.groupVersion = state.Changed, state.Removed, state.Now
+	s.changedVersion = state.Changed
+	s.removedVersion = state.Removed
+	s.groupVersion = state.Now
 	if state.Value != nil && !t.isExpired(state.Value.Expiry()) {
 		s.entryVersion = state.Value.Version()
 	}
@@ -179,7 +184,11 @@ func (s keyView) grant() *holder {
 func (t *loadTable) acquire(q *acquire, process uint64) Result {
 	refresh := len(q.Old) > 0
 	r, _ := t.decide(&q.keySet, process, true, func(i int, s keyView) (Status, *holder) {
-		if refresh && s.entryVersion != q.Old[i] || !refresh && s.entryVersion != 0 {
+		var expected uint64 // the version that the load is to replace
+		if refresh {
+			expected = q.Old[i]
+		}
+		if s.entryVersion != expected {
 			return Found, nil
 		}
 		s.revoke(func(h holder) bool { return s.now.Sub(h.start) >= q.MaxAge })
@@ -187,10 +196,14 @@ func (t *loadTable) acquire(q *acquire, process uint64) Result {
 		// lease, either it has abandoned the previous load, or this request overtook that load's release
 		// request.
 		if h := s.find(s.requester); h != nil {
-			h.owner, h.expires = s.requester, s.now.Add(loadTTL)
+			h.owner = s.requester
+			h.expires = s.now.Add(loadTTL)
 			return Granted, nil
 		}
-		if len(s.holders) > 0 || refresh && !t.admitRefresh(s, q.MaxBackoff) {
+		if len(s.holders) > 0 {
+			return Busy, nil
+		}
+		if refresh && !t.admitRefresh(s, q.MaxBackoff) {
 			return Busy, nil
 		}
 		s.grant()
@@ -281,7 +294,8 @@ func (t *loadTable) release(q *release, process uint64) {
 	defer t.mu.Unlock()
 	now := time.Now()
 	for i, key := range q.Keys {
-		hash, by := hashOf(q.Map, key), owner{process, q.IDs[i]}
+		hash := hashOf(q.Map, key)
+		by := owner{process, q.IDs[i]}
 		if b, ok := t.backoffs[hash]; ok && t.state.Key(q.Map, key).Changed > b.version {
 			delete(t.backoffs, hash) // the refresh succeeded
 		}
@@ -289,8 +303,10 @@ func (t *loadTable) release(q *release, process uint64) {
 		if l == nil {
 			continue
 		}
-		if h := l.find(by); h != nil && h.owner == by && len(q.Absent) > 0 && q.Absent[i] {
-			l.lastAbsentLoad, l.lastAbsentLoad.expires = *h, now.Add(loadTTL)
+		isAbsent := len(q.Absent) > 0 && q.Absent[i]
+		if h := l.find(by); h != nil && h.owner == by && isAbsent {
+			l.lastAbsentLoad = *h
+			l.lastAbsentLoad.expires = now.Add(loadTTL)
 		}
 		l.revoke(func(h holder) bool { return h.owner == by })
 		t.dropIfUnused(hash, l, now)
@@ -299,10 +315,13 @@ func (t *loadTable) release(q *release, process uint64) {
 
 // Changes returns when keys last changed, according to lookup.
 func Changes(keys []string, lookup func(key string) fsm.KeyState) (r Result) {
-	r.Changed, r.Removed = make([]uint64, len(keys)), make([]uint64, len(keys))
+	r.Changed = make([]uint64, len(keys))
+	r.Removed = make([]uint64, len(keys))
 	for i, key := range keys {
 		state := lookup(key)
-		if r.Changed[i], r.Removed[i] = state.Changed, state.Removed; i == 0 {
+		r.Changed[i] = state.Changed
+		r.Removed[i] = state.Removed
+		if i == 0 {
 			r.Version = state.Now
 		}
 	}

@@ -69,9 +69,9 @@ func (k *keySet) add(keys []string, id uint64) int {
 }
 
 func (k *keySet) IsValid() bool {
-	return len(k.Map) <= command.MaxName && len(k.Keys) > 0 && len(k.Keys) <= MaxKeys &&
-		len(k.IDs) == len(k.Keys) &&
-		!slices.ContainsFunc(k.Keys, func(key string) bool { return len(key) > command.MaxKey })
+	validCount := len(k.Keys) > 0 && len(k.Keys) <= MaxKeys && len(k.IDs) == len(k.Keys)
+	isTooLong := func(key string) bool { return len(key) > command.MaxKey }
+	return validCount && len(k.Map) <= command.MaxName && !slices.ContainsFunc(k.Keys, isTooLong)
 }
 
 // Result is the leader's response for a key set. Its slices hold one element per key.
@@ -117,9 +117,11 @@ type release struct {
 }
 
 func (q *batchRequest) IsValid() bool {
-	valid, keys := true, 0
+	valid := true
+	keys := 0
 	check := func(k *keySet, optional int) {
-		valid, keys = valid && k.IsValid() && (optional == 0 || optional == len(k.Keys)), keys+len(k.Keys)
+		valid = valid && k.IsValid() && (optional == 0 || optional == len(k.Keys))
+		keys += len(k.Keys)
 	}
 	for i := range q.Releases {
 		check(&q.Releases[i].keySet, len(q.Releases[i].Absent))

@@ -104,7 +104,8 @@ func (s server) batch(_ context.Context, q *batchRequest, r *batchResponse) erro
 	for i := range q.Releases {
 		s.loads.release(&q.Releases[i], s.process)
 	}
-	r.Acquires, r.Lookups = make([]Result, len(q.Acquires)), make([]Result, len(q.Lookups))
+	r.Acquires = make([]Result, len(q.Acquires))
+	r.Lookups = make([]Result, len(q.Lookups))
 	for i := range q.Acquires {
 		r.Acquires[i] = s.loads.acquire(&q.Acquires[i], s.process)
 	}
@@ -115,7 +116,8 @@ func (s server) batch(_ context.Context, q *batchRequest, r *batchResponse) erro
 }
 
 func (s server) checkTags(_ context.Context, q *checkTagsRequest, r *checkTagsResponse) error {
-	r.Version, r.First = s.loads.state.Version(), make([]uint64, len(q.Tags))
+	r.Version = s.loads.state.Version()
+	r.First = make([]uint64, len(q.Tags))
 	for i, tags := range q.Tags {
 		r.First[i], _ = s.loads.state.FirstInvalidation(tags, q.Since[i])
 	}
@@ -144,7 +146,9 @@ func poll(ctx context.Context, timeout time.Duration, pending Status, decide fun
 	ctx, cancel := context.WithTimeout(ctx, min(timeout, PollInterval))
 	defer cancel()
 	r, next := decide(true)
-	for waiting := true; waiting && !slices.ContainsFunc(r.Statuses, func(s Status) bool { return s != pending }); {
+	isDecided := func(s Status) bool { return s != pending }
+	waiting := true
+	for waiting && !slices.ContainsFunc(r.Statuses, isDecided) {
 		waiting = next.await(ctx)
 		r, next = decide(false)
 	}

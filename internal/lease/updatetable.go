@@ -77,7 +77,8 @@ func (t *updateTable) acquire(hash uint64, by owner) (Status, wakeup) {
 		return Busy, wakeup{signal: l.changed.Next()}
 	}
 	l.queue = slices.Delete(l.queue, 0, 1)
-	l.holder, l.expires = by, time.Now().Add(updateTTL)
+	l.holder = by
+	l.expires = time.Now().Add(updateTTL)
 	l.changed.Broadcast() // wake the other waiters, so that they wait for the new expiry
 	return Granted, wakeup{}
 }
@@ -87,14 +88,16 @@ func (t *updateTable) release(hash uint64, by owner) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l := t.leases[hash]
-	if l == nil || l.holder != by && !slices.Contains(l.queue, by) {
+	if l == nil || (l.holder != by && !slices.Contains(l.queue, by)) {
 		return
 	}
 	if l.holder == by {
-		l.holder, l.expires = owner{}, time.Time{}
+		l.holder = owner{}
+		l.expires = time.Time{}
 	}
 	l.queue = slices.DeleteFunc(l.queue, func(o owner) bool { return o == by })
-	if l.changed.Broadcast(); l.isUnused() {
+	l.changed.Broadcast()
+	if l.isUnused() {
 		delete(t.leases, hash)
 	}
 }

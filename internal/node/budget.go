@@ -21,8 +21,13 @@ const (
 
 // watchMemoryLimit adjusts the memory budget to the memory limit of the process until ctx is done.
 func watchMemoryLimit(ctx context.Context, gs groups, readBudget func() int64, log hclog.Logger) {
-	for wait.Sleep(ctx, budgetCheckInterval); ctx.Err() == nil; wait.Sleep(ctx, budgetCheckInterval) {
-		oldBudget, newBudget := gs.metadata.Budget().Total, readBudget()
+	for {
+		wait.Sleep(ctx, budgetCheckInterval)
+		if ctx.Err() != nil {
+			return
+		}
+		oldBudget := gs.metadata.Budget().Total
+		newBudget := readBudget()
 		if newBudget < oldBudget {
 			wait.Sleep(ctx, budgetDecreaseDelay)
 			newBudget = max(newBudget, readBudget())

@@ -99,14 +99,18 @@ func (n *Node) prepareShutdown() error {
 func (n *Node) depart(ctx context.Context, m *membership.Member) error {
 	ctx, cancel := context.WithTimeout(ctx, maxLeaveTimeout)
 	watchdog := panics.Group{Fail: n.fail}
-	defer func() { cancel(); watchdog.Wait() }()
+	defer func() {
+		cancel()
+		watchdog.Wait()
+	}()
 	servers := m.Metadata().Servers()
 	watchdog.Go(func() {
 		defer cancel()
 		for ctx.Err() == nil {
 			wait.Sleep(ctx, leaveTimeout)
 			previous := servers
-			if servers = m.Metadata().Servers(); slices.Equal(servers, previous) {
+			servers = m.Metadata().Servers()
+			if slices.Equal(servers, previous) {
 				return
 			}
 		}

@@ -207,7 +207,7 @@ func (m *Monitor) recordLoss(reason error) {
 	}
 	// Even a cluster without entries loses its invalidations in a merge, unless it has never committed anything.
 	entries := m.Stats().Entries
-	if r := m.metadata.Replica(); entries > 0 || r != nil && r.Progress().Committed > 0 {
+	if r := m.metadata.Replica(); entries > 0 || (r != nil && r.Progress().Committed > 0) {
 		m.losses.abandoned.Add(1)
 	}
 	if entries == 0 {

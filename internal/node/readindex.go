@@ -80,7 +80,8 @@ func (r *Reads) readIndexLoop(ctx context.Context) {
 		if req == nil {
 			continue
 		}
-		if req.member = r.member.Load(); req.member != nil {
+		req.member = r.member.Load()
+		if req.member != nil {
 			reqCtx, cancel := context.WithTimeout(ctx, readIndexTimeout)
 			req.readIndex, req.err = req.member.ReadIndex(reqCtx)
 			cancel()
@@ -147,14 +148,15 @@ func (r *Reads) barrier(ctx context.Context) (readTime int64, err error) {
 	}(time.Now())
 	var requested forward.Moment
 	resets := r.Resets()
-	useReadIndex := r.batcher.waiting.Add(1) <= maxReadIndexReaders
+	readers := r.batcher.waiting.Add(1)
 	defer r.batcher.waiting.Add(-1)
 	switch {
 	case !r.usesBarriers:
 		readTime, requested, err = r.retryReadIndex(ctx)
-	case useReadIndex:
+	case readers <= maxReadIndexReaders:
 		if req := r.tryReadIndex(ctx); req != nil {
-			readTime, requested = req.readIndex.Time, req.start
+			readTime = req.readIndex.Time
+			requested = req.start
 			break
 		}
 		fallthrough

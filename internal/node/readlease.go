@@ -51,7 +51,7 @@ func (r *Reads) IsCurrent(d time.Duration) bool {
 		return false
 	}
 	now, ok := r.metadata.Clock.CoarseElapsed()
-	return ok && now-f.Elapsed < d-coarseClockMargin || since(r.clock, f.Moment) <= d
+	return (ok && now-f.Elapsed < d-coarseClockMargin) || since(r.clock, f.Moment) <= d
 }
 
 // renewLeaseLoop renews the read lease periodically until ctx is done.
@@ -95,7 +95,8 @@ func (r *Reads) write(ctx context.Context, size int, encode forward.Encode) (for
 	if d := time.Duration(r.lease.minStaleness.Load()); d == 0 || r.IsCurrent(d/2) {
 		return r.metadata.Writes.Do(ctx, size, encode)
 	}
-	start, resets := currentMoment(r.clock), r.Resets()
+	start := currentMoment(r.clock)
+	resets := r.Resets()
 	outcome, err := r.metadata.Writes.Do(ctx, size, encode)
 	if err == nil && outcome.Timestamp != 0 { // otherwise the leader rejected it without appending it
 		r.freshness.advance(start, resets)

@@ -128,7 +128,7 @@ func (r *Reads) Await(ctx context.Context, g Guarantee) (readTime int64, err err
 
 // isRecent reports whether this replica satisfies g without waiting. It ignores g.After.
 func (r *Reads) isRecent(g Guarantee) bool {
-	return !g.Linearizable && (!g.Bounded || r.freshness.age(r) <= g.Staleness && r.metadata.Clock.Known())
+	return !g.Linearizable && (!g.Bounded || (r.freshness.age(r) <= g.Staleness && r.metadata.Clock.Known()))
 }
 
 // catchUp is like [Reads.Barrier], but also ensures that the cluster time is known, which reads need to
@@ -143,9 +143,12 @@ func (r *Reads) catchUp(ctx context.Context) error {
 // hasReached reports whether this replica has reached p and knows the cluster time. Until the time is
 // known, reads miss all entries with an expiry.
 func (r *Reads) hasReached(p Position) bool {
+	if p == (Position{}) {
+		return true
+	}
 	m := r.member.Load()
-	return p == (Position{}) || clusterOf(m) == p.Cluster && m != nil &&
-		m.Metadata().HasApplied(p.Index) && r.metadata.Clock.Known()
+	inCluster := m != nil && clusterOf(m) == p.Cluster
+	return inCluster && m.Metadata().HasApplied(p.Index) && r.metadata.Clock.Known()
 }
 
 // AwaitTimestamp waits until the leader has appended a new timestamp to the log, and this node has applied
@@ -181,9 +184,13 @@ func (r *Reads) awaitPosition(ctx context.Context, p Position) error {
 		case cluster != p.Cluster && cluster == confirmedCluster:
 			err = fmt.Errorf("%w: %w", errs.ErrInvalid, ErrOtherCluster)
 		case cluster != p.Cluster:
-			err, confirmedCluster = r.Barrier(ctx), cluster
-		case m.Metadata().AwaitApplied(ctx, p.Index) && !r.metadata.Clock.Known():
-			err = r.catchUp(ctx)
+			err = r.Barrier(ctx)
+			confirmedCluster = cluster
+		default:
+			applied := m.Metadata().AwaitApplied(ctx, p.Index)
+			if applied && !r.metadata.Clock.Known() {
+				err = r.catchUp(ctx)
+			}
 		}
 		if err != nil {
 			return err

@@ -32,7 +32,8 @@ func (n *Node) supervise(ctx context.Context, m *membership.Member) {
 			return
 		}
 		if plan := new(membership.Recovery); errors.As(err, &plan) {
-			if m, err = n.recoverCluster(m, plan); err != nil {
+			m, err = n.recoverCluster(m, plan)
+			if err != nil {
 				n.fail(err)
 				return
 			}
@@ -41,7 +42,8 @@ func (n *Node) supervise(ctx context.Context, m *membership.Member) {
 		n.cfg.Logger.Warn("rejoining as a new incarnation", "event", "rejoin_started", "incarnation",
 			m.Metadata().Incarnation.String(), "reason", err)
 		wait.Sleep(ctx, min(maxRestartBackoff, minRestartBackoff<<min(restarts, 10)))
-		if m, err = n.restart(err); err != nil {
+		m, err = n.restart(err)
+		if err != nil {
 			n.fail(err)
 			return
 		}

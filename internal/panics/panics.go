@@ -111,12 +111,18 @@ func OnStack(suffix string) bool {
 
 // AfterFunc is like [time.AfterFunc], but passes a panic in f to fail.
 func AfterFunc(fail func(error), d time.Duration, f func()) *time.Timer {
-	return time.AfterFunc(d, func() { defer Catch(fail); f() })
+	return time.AfterFunc(d, func() {
+		defer Catch(fail)
+		f()
+	})
 }
 
 // AfterDone is like [context.AfterFunc], but passes a panic in f to fail.
 func AfterDone(fail func(error), ctx context.Context, f func()) (stop func() bool) {
-	return context.AfterFunc(ctx, func() { defer Catch(fail); f() })
+	return context.AfterFunc(ctx, func() {
+		defer Catch(fail)
+		f()
+	})
 }
 
 // A Group owns goroutines. It is like a [sync.WaitGroup], but recovers their panics, and can be closed. The zero

@@ -46,18 +46,21 @@ func newClusterView(members *health.Table, required []transport.NodeID) *cluster
 		h := &row.Report.Partitions
 		id := placement.NewProcessID(row.ID(), h.Process)
 		if row.Health == health.Slow {
-			if cv.slowNodes = append(cv.slowNodes, id); !slices.Contains(required, row.ID()) {
+			cv.slowNodes = append(cv.slowNodes, id)
+			if !slices.Contains(required, row.ID()) {
 				continue
 			}
 		}
-		if cv.liveNodes = append(cv.liveNodes, placement.Member{ID: id, Zone: row.Zone}); h.Draining {
+		cv.liveNodes = append(cv.liveNodes, placement.Member{ID: id, Zone: row.Zone})
+		if h.Draining {
 			cv.drainingNodes = append(cv.drainingNodes, id)
 		}
 		if row.BadLink {
 			cv.badLinkNodes = append(cv.badLinkNodes, id)
 		}
 		if row.Fresh {
-			cv.replicas[id], cv.shares[id] = h.Replicas, sharesOf(h)
+			cv.replicas[id] = h.Replicas
+			cv.shares[id] = sharesOf(h)
 		}
 	}
 	return cv
@@ -70,18 +73,19 @@ func newClusterView(members *health.Table, required []transport.NodeID) *cluster
 // change is pending. Afterwards, it waits for the slow nodes that still hold replicas. Their partitions would
 // lose writes without them, so they must be transferred instead.
 func (cv *clusterView) requiredSlowMembers(t *placementTable) (servers []transport.NodeID) {
-	t, urgent := cmp.Or(t, new(placementTable)), false
+	t = cmp.Or(t, new(placementTable))
+	urgent := false
 	for i, r := range t.Rows {
 		others := slices.DeleteFunc(slices.Clone(r.Voters), func(v processID) bool {
-			return i >= len(cv.replicas[v]) || cv.replicas[v][i].Epoch == r.Epoch && !cv.replicas[v][i].Present
+			return i >= len(cv.replicas[v]) || (cv.replicas[v][i].Epoch == r.Epoch && !cv.replicas[v][i].Present)
 		})
-		urgent = urgent || len(others) < len(r.Voters) && placement.Survives(r.Voters, others)
+		urgent = urgent || (len(others) < len(r.Voters) && placement.Survives(r.Voters, others))
 	}
 	for _, node := range cv.slowNodes {
 		replicas := cv.healthTable.Row(node.Node()).Report.Partitions.Replicas
 		holds := slices.ContainsFunc(t.Rows, func(r row) bool { return r.isVoter(node) }) ||
 			slices.ContainsFunc(replicas, func(c health.Replica) bool { return c.Retained })
-		if holds && !urgent || len(cv.drainingNodes) == len(cv.liveNodes) {
+		if (holds && !urgent) || len(cv.drainingNodes) == len(cv.liveNodes) {
 			servers = append(servers, node.Node())
 		}
 	}
@@ -120,8 +124,9 @@ func (cv *clusterView) eligibleNodes() []placement.Member {
 func (cv *clusterView) isGone(process processID) bool {
 	row := cv.healthTable.Row(process.Node())
 	number := cmp.Or(row.Report, new(health.Report)).Partitions.Process
-	return !row.IsMember() || row.Health == health.Dead && !process.IsDurable() ||
-		number != 0 && placement.NewProcessID(process.Node(), number) != process
+	diedWithoutFiles := row.Health == health.Dead && !process.IsDurable()
+	isReplaced := number != 0 && placement.NewProcessID(process.Node(), number) != process
+	return !row.IsMember() || diedWithoutFiles || isReplaced
 }
 
 func (cv *clusterView) isLive(node processID) bool {
@@ -167,7 +172,8 @@ func (cv *clusterView) markStarted(next *placementTable) (changed bool) {
 	for i := range next.Rows {
 		r := &next.Rows[i]
 		if r.startsEmpty() && !r.Started && cv.leader(i, r.Epoch) != "" {
-			r.Started, changed = true, true
+			r.Started = true
+			changed = true
 		}
 	}
 	return changed

@@ -76,17 +76,26 @@ func appendValue(b []byte, e *group.Entry, index uint64, q *KeyRead) []byte {
 
 // readChunk appends the next chunk of a value to v, and reports whether the value is complete.
 func readChunk(r *codec.Reader, v *group.Entry) (complete bool, err error) {
-	version, expiry, size := r.Uvarint("version"), int64(r.Uvarint("deadline")), r.Uvarint("size")
-	birth, format, tags := r.Uvarint("birth"), command.ReadFormat(r), command.ReadTags(r)
+	version := r.Uvarint("version")
+	expiry := int64(r.Uvarint("deadline"))
+	size := r.Uvarint("size")
+	birth := r.Uvarint("birth")
+	format := command.ReadFormat(r)
+	tags := command.ReadTags(r)
 	chunk := r.Bytes("part", command.MaxOp)
 	if v.Version != version {
 		*v = group.Entry{Version: version, Tags: slices.Clone(tags)}
 	}
 	got := uint64(len(v.Bytes) + len(chunk))
-	if r.Err != nil || size > command.MaxOp || got > size || len(chunk) == 0 && got < size {
-		return false, errMalformed // the peer could otherwise send chunks forever
+	tooLarge := size > command.MaxOp || got > size
+	stalls := len(chunk) == 0 && got < size // the peer could send such chunks forever
+	if r.Err != nil || tooLarge || stalls {
+		return false, errMalformed
 	}
-	v.Expiry, v.Birth, v.Format, v.Bytes = expiry, birth, format, append(v.Bytes, chunk...)
+	v.Expiry = expiry
+	v.Birth = birth
+	v.Format = format
+	v.Bytes = append(v.Bytes, chunk...)
 	return got == size, nil
 }
 

@@ -30,8 +30,8 @@ func (d *departures) admitEpoch(voters, previous []processID) bool {
 	mayClose := func(v processID) bool {
 		return !slices.Contains(previous, v) && !slices.Contains(d.staying, v)
 	}
-	if len(d.staying) > 0 && !placement.Survives(voters, d.staying) &&
-		(slices.ContainsFunc(voters, mayClose) || placement.Survives(previous, d.staying)) {
+	atRisk := len(d.staying) > 0 && !placement.Survives(voters, d.staying)
+	if atRisk && (slices.ContainsFunc(voters, mayClose) || placement.Survives(previous, d.staying)) {
 		return false
 	}
 	d.pendingVoters = append(d.pendingVoters, voters)
@@ -43,7 +43,8 @@ func (d *departures) admitEpoch(voters, previous []processID) bool {
 func (d *departures) update(round int, cv *clusterView) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.staying, d.pendingVoters = []processID{}, nil
+	d.staying = []processID{}
+	d.pendingVoters = nil
 	d.hasSpareNode = slices.ContainsFunc(cv.slowNodes, func(node processID) bool { return !cv.isLive(node) })
 	for _, m := range cv.liveNodes {
 		if _, responded := cv.replicas[m.ID]; !responded || slices.Contains(cv.drainingNodes, m.ID) {
@@ -61,7 +62,8 @@ func (d *departures) update(round int, cv *clusterView) {
 func (d *departures) reset() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.leaving, d.staying = make(map[processID]int), nil
+	d.leaving = make(map[processID]int)
+	d.staying = nil
 }
 
 // roundTracker numbers the coordinator's rounds, and holds the last result.
@@ -85,7 +87,8 @@ func (t *roundTracker) start() int {
 func (t *roundTracker) finish(number int, missing string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.finished, t.missing = number, missing
+	t.finished = number
+	t.missing = missing
 	t.roundDone.Broadcast()
 }
 

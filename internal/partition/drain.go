@@ -34,12 +34,15 @@ func (p *Partitions) Drain(ctx context.Context, waitForAll bool) error {
 	if m == nil {
 		return nil
 	}
-	for start, maxHeld := time.Now(), 0; ; wait.Sleep(ctx, drainPollInterval) {
+	start := time.Now()
+	maxHeld := 0
+	for {
 		t, _, err := p.table.load()
 		if t == nil {
 			return err
 		}
-		held, soleReplicas := 0, 0
+		held := 0
+		soleReplicas := 0
 		for i := range t.Rows {
 			if r := &t.Rows[i]; r.isVoter(p.self(m)) {
 				held++
@@ -52,11 +55,14 @@ func (p *Partitions) Drain(ctx context.Context, waitForAll bool) error {
 			return nil
 		}
 		r, err := callLeader(ctx, p, methodLeave, leaveRequest{Node: p.self(m)})
-		switch maxHeld = max(maxHeld, held); {
-		case err == nil && (r.AllLeaving || r.AtRisk == 0 && (!waitForAll || held == 0)):
-			// Even with held == 0, the leader may be about to assign this node a partition.
+		maxHeld = max(maxHeld, held)
+		// Even with held == 0, the leader may be about to assign this node a partition.
+		isDrained := r.AtRisk == 0 && (!waitForAll || held == 0)
+		needsLeader := soleReplicas > 0 || waitForAll
+		switch {
+		case err == nil && (r.AllLeaving || isDrained):
 			return nil
-		case err != nil && soleReplicas == 0 && !waitForAll && time.Since(start) > drainLeaderTimeout:
+		case err != nil && !needsLeader && time.Since(start) > drainLeaderTimeout:
 			return nil
 		case ctx.Err() != nil && held < maxHeld:
 			return fmt.Errorf("transferring %d partitions: %w; %w", held, ctx.Err(), ErrPartialTransfer)
@@ -65,5 +71,6 @@ func (p *Partitions) Drain(ctx context.Context, waitForAll bool) error {
 		case ctx.Err() != nil:
 			return fmt.Errorf("transferring %d partitions: %w", held, ctx.Err())
 		}
+		wait.Sleep(ctx, drainPollInterval)
 	}
 }

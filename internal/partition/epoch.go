@@ -37,9 +37,9 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 		} else if time.Since(since) > leaderlessTimeout {
 			cv.replicas = nil // stop waiting for unresponsive nodes
 		}
-		if slices.ContainsFunc(r.Voters, func(v processID) bool {
-			return cv.isLive(v) && cv.replicas != nil && !reports.has(i, v)
-		}) {
+		isAwaited := func(v processID) bool { return cv.isLive(v) && cv.replicas != nil && !reports.has(i, v) }
+		mayReturn := func(v processID) bool { return !cv.isGone(v) && !reports.has(i, v) }
+		if slices.ContainsFunc(r.Voters, isAwaited) {
 			continue // wait for the live voter: without it, one more failure could lose the partition
 		}
 		if successor, ok := r.Next(c.nextVoters(cv.wantNodes[i], r), reports.logs[i]); ok {
@@ -47,12 +47,14 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 				continue
 			}
 			r.Row = successor
-		} else if !slices.ContainsFunc(r.Voters, func(v processID) bool {
-			return !cv.isGone(v) && !reports.has(i, v)
-		}) && hasQuorum() {
+		} else if !slices.ContainsFunc(r.Voters, mayReturn) && hasQuorum() {
 			r.Epoch++
-			r.Voters, r.Start, r.Started, r.Retained = cv.wantNodes[i], emptyStart(r.Epoch), false, false
-			r.LossCount, r.LostAt = r.LossCount+1, time.Now()
+			r.Voters = cv.wantNodes[i]
+			r.Start = emptyStart(r.Epoch)
+			r.Started = false
+			r.Retained = false
+			r.LossCount++
+			r.LostAt = time.Now()
 			c.cfg.Log.Warn("partition lost too many replicas and was reset; its data is lost", "event",
 				"partition_lost", "partition", i)
 		} else {
@@ -68,19 +70,18 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 
 // sealReplicas seals the live replicas of the partitions that need a new epoch, and returns their reports.
 func (c *coordinator) sealReplicas(ctx context.Context, t *placementTable, cv *clusterView) *sealReports {
-	leaders, others := make(map[processID][]sealTarget), make(map[processID][]sealTarget)
+	leaders := make(map[processID][]sealTarget)
+	others := make(map[processID][]sealTarget)
 	for _, i := range cv.needNewEpoch {
 		r := &t.Rows[i]
 		leader := cv.leader(i, r.Epoch)
 		for _, node := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Voters, cv.wantNodes[i])))) {
 			switch {
-			case !cv.isLive(node) || !r.isVoter(node) && !cv.hasReplica(node, i, r.Epoch):
+			case !cv.isLive(node) || (!r.isVoter(node) && !cv.hasReplica(node, i, r.Epoch)):
 			case node == leader:
-				leaders[node] = append(leaders[node],
-					sealTarget{epochID{i, r.Epoch}, slices.DeleteFunc(slices.Clone(cv.wantNodes[i]),
-						func(n processID) bool {
-							return !cv.hasReplica(n, i, r.Epoch)
-						})})
+				lacksReplica := func(n processID) bool { return !cv.hasReplica(n, i, r.Epoch) }
+				followers := slices.DeleteFunc(slices.Clone(cv.wantNodes[i]), lacksReplica)
+				leaders[node] = append(leaders[node], sealTarget{epochID{i, r.Epoch}, followers})
 			default:
 				others[node] = append(others[node], sealTarget{epochID: epochID{i, r.Epoch}})
 			}
@@ -96,7 +97,8 @@ func (c *coordinator) sealReplicas(ctx context.Context, t *placementTable, cv *c
 // only replica moves, the old node remains a voter for one more epoch, because the new node has received the
 // partition only in memory, and may crash before it writes its files.
 func (c *coordinator) nextVoters(want []processID, r *row) []processID {
-	if !c.storage.isDurable() || len(want) != 1 || len(r.Voters) != 1 || r.isVoter(want[0]) {
+	soleReplicaMoves := len(want) == 1 && len(r.Voters) == 1 && !r.isVoter(want[0])
+	if !soleReplicaMoves || !c.storage.isDurable() {
 		return want
 	}
 	return []processID{want[0], r.Voters[0]}
@@ -130,7 +132,8 @@ func (c *coordinator) seal(ctx context.Context, cv *clusterView, nodes map[proce
 			reports.mu.Lock()
 			defer reports.mu.Unlock()
 			if reports.logs == nil {
-				reports.logs, reports.missing = make(map[int][]placement.Report), make(map[int][]processID)
+				reports.logs = make(map[int][]placement.Report)
+				reports.missing = make(map[int][]processID)
 			}
 			for i, a := range r.Results[:min(len(r.Results), len(items))] {
 				switch partition := items[i].Partition; {
@@ -157,7 +160,8 @@ func (c *coordinator) adoptRetained(next *placementTable, cv *clusterView) (chan
 		if !r.isPreviousCluster(c.member) {
 			continue
 		}
-		successors, awaited := make(map[processID]processID), slices.Clone(r.Voters)
+		successors := make(map[processID]processID)
+		awaited := slices.Clone(r.Voters)
 		if h := c.previousProcess.Load(); h != nil && len(h.survivors) > 0 {
 			awaited = slices.DeleteFunc(awaited, func(v processID) bool {
 				return !slices.Contains(h.survivors, v.Node())
@@ -172,10 +176,20 @@ func (c *coordinator) adoptRetained(next *placementTable, cv *clusterView) (chan
 			}
 		}
 		voters, complete := r.Inherit(successors)
-		if since, ok := c.leaderlessSince[i]; !ok {
+		since, ok := c.leaderlessSince[i]
+		if !ok {
 			c.leaderlessSince[i] = time.Now()
-		} else if d := time.Since(since); len(awaited) == 0 || d > survivorTimeout || complete && d > survivorGrace {
-			r.Voters, r.Cluster, r.Retained, changed = voters, c.member.Metadata().Cluster(), true, true
+			continue
+		}
+		timeout := survivorTimeout
+		if complete {
+			timeout = survivorGrace
+		}
+		if len(awaited) == 0 || time.Since(since) > timeout {
+			r.Voters = voters
+			r.Cluster = c.member.Metadata().Cluster()
+			r.Retained = true
+			changed = true
 			delete(c.leaderlessSince, i)
 		}
 	}

@@ -33,7 +33,8 @@ func (p *Partition) resume(m *membership.Member, next *row) (*group.Replica, err
 	if newest == 0 {
 		return nil, fmt.Errorf("%w: its files are missing", group.ErrNoReplica)
 	}
-	files, id := p.epochDir(newest), p.previousIdentity(m, newest)
+	files := p.epochDir(newest)
+	id := p.previousIdentity(m, newest)
 	if id == nil && newest == next.Epoch && !group.IsSealed(files) {
 		return p.Resume(p.identity(m, newest), m.Pool(), files)
 	}

@@ -24,13 +24,19 @@ func sharesOf(h *health.ReplicaStats) (s shares) {
 // measureMemory fills in the fields of cv that describe the memory usage of nodes and partitions.
 func (c *coordinator) measureMemory(t *placementTable, cv *clusterView) {
 	cv.replicated = c.measureReplicated(t, cv)
-	cv.usage, cv.pinnedUsage = make([]placement.Usage, len(t.Rows)), make([]placement.Usage, len(t.Rows))
-	cv.evicting, cv.voters = make([]bool, len(t.Rows)), t.replicaNodes(nil)
+	cv.usage = make([]placement.Usage, len(t.Rows))
+	cv.pinnedUsage = make([]placement.Usage, len(t.Rows))
+	cv.evicting = make([]bool, len(t.Rows))
+	cv.voters = t.replicaNodes(nil)
 	raise := func(to *int64, reported int64) { *to = max(*to, min(reported, placement.MaxBytes)) }
 	for i, r := range t.Rows {
-		u, pinned := &cv.usage[i], &cv.pinnedUsage[i]
-		if u.Limit = r.Limits.Entries; i < len(c.usage) && cv.leader(i, r.Epoch) == "" {
-			u.Used, u.Pinned = c.usage[i].Used, c.usage[i].Pinned // the replicas may still be loading from disk
+		u := &cv.usage[i]
+		pinned := &cv.pinnedUsage[i]
+		u.Limit = r.Limits.Entries
+		if i < len(c.usage) && cv.leader(i, r.Epoch) == "" {
+			// The replicas may still be loading from disk.
+			u.Used = c.usage[i].Used
+			u.Pinned = c.usage[i].Pinned
 		} else if cv.leader(i, r.Epoch) == "" {
 			raise(&u.Used, r.Used)
 		}
@@ -45,7 +51,9 @@ func (c *coordinator) measureMemory(t *placementTable, cv *clusterView) {
 				cv.evicting[i] = cv.evicting[i] || replicas[i].Evicting
 			}
 		}
-		pinned.Used, pinned.Pinned, pinned.Limit = u.Pinned, u.Pinned, r.Limits.Share
+		pinned.Used = u.Pinned
+		pinned.Pinned = u.Pinned
+		pinned.Limit = r.Limits.Share
 	}
 	capacity := make(map[processID]int64)
 	cv.pinnedCapacity = make(map[processID]int64)
@@ -53,13 +61,15 @@ func (c *coordinator) measureMemory(t *placementTable, cv *clusterView) {
 		// The pinned (non-evictable) entries of the replicated maps may exceed their share, if they were
 		// written before there were partitions. If that leaves too little for the partitions' entries,
 		// those take the memory that is otherwise set aside for decoded values.
-		b, pinned := s.partitions, cv.replicated.Pinned
+		b := s.partitions
+		pinned := cv.replicated.Pinned
 		capacity[node] = max(b.Capacity, pinned+b.Local)
 		local := b.Local - (capacity[node] - b.Capacity)
 		cv.pinnedCapacity[node] = placement.PinnedCapacity(min(b.Entries, capacity[node]-pinned), local)
 	}
 	cv.pinnedMemory = placement.NewMemory(cv.pinnedCapacity, cv.pinnedUsage)
-	c.usage, cv.memory = cv.usage, cv.pinnedMemory.With(cv.replicated, capacity, cv.usage)
+	c.usage = cv.usage
+	cv.memory = cv.pinnedMemory.With(cv.replicated, capacity, cv.usage)
 }
 
 // measureReplicated returns the memory usage of the replicated maps. It reads only the local replica. That is
@@ -73,8 +83,12 @@ func (c *coordinator) measureReplicated(t *placementTable, cv *clusterView) plac
 	settled := c.member.Metadata().Proposer.IsLimitSettled()
 	account := metadata.State.Account()
 	r := placement.Replicated{Max: min(metadata.State.Budget().Bytes, placement.MaxBytes)}
-	r.Used, r.Pinned, r.Needed = account.Used, account.Pinned, metadata.Demand().Bytes
-	r.Limit, r.Enforced, r.Share = cmp.Or(t.Replicated.Entries, r.Max), granted, r.Max
+	r.Used = account.Used
+	r.Pinned = account.Pinned
+	r.Needed = metadata.Demand().Bytes
+	r.Limit = cmp.Or(t.Replicated.Entries, r.Max)
+	r.Enforced = granted
+	r.Share = r.Max
 	if account.BudgetMember != "" {
 		r.Enforced = max(granted, min(account.Limit, placement.MaxBytes))
 	}
@@ -104,12 +118,15 @@ func (cv *clusterView) setLimits(next *placementTable) (changed bool) {
 	// If one of the nodes has not reported its memory, it is unknown whether the limit can be raised. canGrow
 	// then returns fallback, because false would fail the writes that are waiting for a higher limit.
 	canGrow := func(m *placement.Memory, i int, nodes []processID, limit int64, fallback bool) bool {
-		if slices.ContainsFunc(nodes, func(n processID) bool { _, ok := cv.shares[n]; return !ok }) {
-			return fallback
+		for _, node := range nodes {
+			if _, reported := cv.shares[node]; !reported {
+				return fallback
+			}
 		}
 		return m.CanGrow(replicaNodes, i, m.Next(i, limit))
 	}
-	entries, pinned := cv.memory.Limits(replicaNodes), cv.pinnedMemory.Limits(replicaNodes)
+	entries := cv.memory.Limits(replicaNodes)
+	pinned := cv.pinnedMemory.Limits(replicaNodes)
 	for i, nodes := range replicaNodes {
 		old := next.Rows[i].Limits
 		updated := limits{Entries: entries[i], Share: pinned[i], MaxLogEntry: math.MaxInt64}
@@ -128,11 +145,14 @@ func (cv *clusterView) setLimits(next *placementTable) (changed bool) {
 			updated.MaxLogEntry = min(updated.MaxLogEntry, old.MaxLogEntry)
 		}
 		if used := cv.usage[i].Used; max(used-next.Rows[i].Used, next.Rows[i].Used-used) > updated.Entries/8 {
-			next.Rows[i].Used, changed = used, true
+			next.Rows[i].Used = used
+			changed = true
 		}
-		next.Rows[i].Limits, changed = updated, changed || updated != old
+		next.Rows[i].Limits = updated
+		changed = changed || updated != old
 	}
-	last, old := len(replicaNodes), next.Replicated
+	last := len(replicaNodes)
+	old := next.Replicated
 	updated := limits{Entries: entries[last], Share: cv.replicated.Share}
 	updated.CanGrow = canGrow(cv.memory, last, cv.replicated.Nodes, updated.Entries, old.CanGrow ||
 		updated.Entries < old.Entries)
@@ -143,8 +163,9 @@ func (cv *clusterView) setLimits(next *placementTable) (changed bool) {
 // awaitsMemory reports whether a deferred write is waiting for a memory limit that can still be raised.
 func (cv *clusterView) awaitsMemory(t *placementTable) bool {
 	for i, r := range t.Rows {
-		if l := r.Limits; l.CanGrow && cv.usage[i].Needed > l.Entries ||
-			l.CanGrowShare && cv.pinnedUsage[i].Needed > l.Share {
+		entriesWait := r.Limits.CanGrow && cv.usage[i].Needed > r.Limits.Entries
+		pinnedWait := r.Limits.CanGrowShare && cv.pinnedUsage[i].Needed > r.Limits.Share
+		if entriesWait || pinnedWait {
 			return true
 		}
 	}
@@ -154,19 +175,23 @@ func (cv *clusterView) awaitsMemory(t *placementTable) bool {
 // describeMemory sets Full and OutOfMemory in rows. A partition is out of memory if too few nodes have room
 // for its replicas.
 func (cv *clusterView) describeMemory(t *placementTable, rows []monitor.Partition) {
-	withSpace, notEvicting := 0, 0 // a partition with free memory may still evict, because of a map's limits
+	withSpace := 0
+	notEvicting := 0 // a partition with free memory may still evict, because of a map's limits
 	for i, u := range cv.usage {
 		if cv.memory.CanGrow(cv.voters, i, 2*u.Used) && cv.pinnedMemory.CanGrow(cv.voters, i, 2*u.Pinned) {
-			if withSpace++; !cv.evicting[i] {
+			withSpace++
+			if !cv.evicting[i] {
 				notEvicting++
 			}
 		}
 	}
 	for i, r := range t.Rows {
 		u := cv.usage[i]
-		atLimit := u.Used > 0 && u.IsFull() && !r.Limits.CanGrow ||
-			u.Pinned > 0 && cv.pinnedUsage[i].IsFull() && !r.Limits.CanGrowShare
-		rows[i].Full = 2*notEvicting >= len(rows) && cv.evicting[i] || 2*withSpace >= len(rows) && atLimit
+		entriesAtLimit := u.Used > 0 && u.IsFull() && !r.Limits.CanGrow
+		pinnedAtLimit := u.Pinned > 0 && cv.pinnedUsage[i].IsFull() && !r.Limits.CanGrowShare
+		evictsUnlikeMost := 2*notEvicting >= len(rows) && cv.evicting[i]
+		isFullUnlikeMost := 2*withSpace >= len(rows) && (entriesAtLimit || pinnedAtLimit)
+		rows[i].Full = evictsUnlikeMost || isFullUnlikeMost
 		rows[i].OutOfMemory = cv.replicasThatFit[i] < rows[i].DesiredReplicas
 		if n := r.Voters[0]; t.ReplicationFactor == 1 && u.Pinned > cv.pinnedCapacity[n]/64 {
 			others := slices.DeleteFunc(slices.Clone(cv.eligibleNodes()),

@@ -76,7 +76,8 @@ func (p *Partitions) serveRead(in *rpc.Incoming, mayBlock bool) bool {
 // keys once the response is full.
 func (p *Partitions) lookupKeys(ctx context.Context, body []byte) (resp []byte) {
 	r := codec.Reader{Rest: body}
-	l, all := decodeReadOptions(&r), p.All()
+	l := decodeReadOptions(&r)
+	all := p.All()
 	for len(r.Rest) > 0 && len(resp) < maxReadResponse {
 		q := decodeKeyRead(&r)
 		if r.Err != nil || q.Partition >= len(all) {

@@ -63,7 +63,10 @@ func (p *Partition) requestContext(ctx context.Context, node processID,
 	if p.Writes.FailFast(ctx) != nil && p.owner.isUnreachable(node) {
 		cancel()
 	}
-	return ctx, func() { stop(); cancel() }
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 // isUnreachable reports whether the health table considers a node dead or unreachable.
@@ -85,7 +88,8 @@ func (p *Partition) isPeer(_ context.Context, server transport.NodeID, _ bool) b
 
 // leader returns the node that probably leads the partition.
 func (p *Partition) leader() (forward.Leader, bool) {
-	m, r := p.owner.member.Load(), p.currentRow.Load()
+	m := p.owner.member.Load()
+	r := p.currentRow.Load()
 	if m == nil || r == nil {
 		return forward.Leader{}, false
 	}
@@ -143,7 +147,8 @@ func (p *Partition) Do(ctx context.Context, size int, encode forward.Encode) (fo
 // DataID returns an ID for the partition's data, which changes whenever the cluster is replaced or the
 // partition loses all its data. It returns 0 if the ID is unknown.
 func (p *Partition) DataID() uint64 {
-	m, r := p.owner.member.Load(), p.currentRow.Load()
+	m := p.owner.member.Load()
+	r := p.currentRow.Load()
 	if m == nil || r == nil {
 		return 0
 	}
@@ -157,8 +162,12 @@ func (p *Partition) HasReplica() bool { return p.hasReplica.Load() }
 // cannot reach, since the request would hang instead of being rejected. If that voter is the leader, the
 // coordinator moves the leadership elsewhere; see [clusterView.badLinkNodes].
 func (r *row) voter(m *membership.Member, rejections int) processID {
-	first, v := r.Voters[0], r.Voters[rejections%len(r.Voters)]
-	if v != first && m != nil && m.Health.Avoids(v.Node()) && !m.Health.Avoids(first.Node()) {
+	first := r.Voters[0]
+	v := r.Voters[rejections%len(r.Voters)]
+	if v == first || m == nil {
+		return v
+	}
+	if m.Health.Avoids(v.Node()) && !m.Health.Avoids(first.Node()) {
 		return first
 	}
 	return v

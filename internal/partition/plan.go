@@ -14,7 +14,8 @@ const maxTransfers = 4
 // plan decides which nodes should hold each partition, and which partitions need a new epoch (a new Raft
 // group with other voters) now. It cancels obsolete transfers and advances the others.
 func (c *coordinator) plan(ctx context.Context, t *placementTable, cv *clusterView) {
-	held, receiving := make([][]processID, len(t.Rows)), make([][]processID, len(t.Rows))
+	held := make([][]processID, len(t.Rows))
+	receiving := make([][]processID, len(t.Rows))
 	for i, r := range t.Rows {
 		held[i] = slices.DeleteFunc(slices.Clone(r.Voters), func(v processID) bool { return !cv.isLive(v) })
 		for node := range cv.replicas { // includes transfers that a previous coordinator started
@@ -94,7 +95,7 @@ func (c *coordinator) needsNewEpoch(ctx context.Context, cv *clusterView, i int,
 		next := slices.IndexFunc(cv.wantNodes[i], func(n processID) bool { return !r.isVoter(n) })
 		if next < 0 {
 			return len(cv.wantNodes[i]) < len(r.Voters) ||
-				slices.Contains(cv.badLinkNodes, leader) && !slices.Contains(cv.badLinkNodes, cv.wantNodes[i][0])
+				(slices.Contains(cv.badLinkNodes, leader) && !slices.Contains(cv.badLinkNodes, cv.wantNodes[i][0]))
 		}
 		node = cv.wantNodes[i][next]
 		// Transfer one partition at a time to each node, which may have to free memory for it.

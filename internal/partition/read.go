@@ -47,7 +47,8 @@ func (p *Partitions) read(ctx context.Context, l group.ReadOptions, reads []KeyR
 	found = make([]group.Entry, len(reads))
 	var pending []int
 	for i, q := range reads {
-		if found[i], err = q.partition.Read(ctx, q.partition.Table(l.Map), l, q.Key, 0); err != nil {
+		found[i], err = q.partition.Read(ctx, q.partition.Table(l.Map), l, q.Key, 0)
+		if err != nil {
 			_, reads[i].index = q.partition.Seen()
 			pending = append(pending, i)
 		}
@@ -75,7 +76,8 @@ func (p *Partitions) fetch(ctx context.Context, l group.ReadOptions, reads []Key
 			nodes[node] = append(nodes[node], i)
 		}
 		var mu sync.Mutex // guards pending
-		requested, received := len(pending), bytesReceived(reads)
+		requested := len(pending)
+		received := bytesReceived(reads)
 		pending = nil
 		var wg panics.Group
 		for node, batch := range nodes {
@@ -131,7 +133,8 @@ func (p *Partition) awaitAttempt(ctx context.Context, attempts int, needsLeader 
 		ctx, stop = p.Writes.UntilQuorumLost(ctx)
 		defer stop()
 	}
-	if backOff(ctx, attempts); ctx.Err() != nil {
+	backOff(ctx, attempts)
+	if ctx.Err() != nil {
 		return p.owner.cfg.Metadata.Writes.NotSentError(ctx)
 	}
 	if err := p.Writes.Err(); err != nil || !needsLeader {
@@ -200,10 +203,11 @@ func (p *Partitions) fetchFrom(ctx context.Context, node processID, l group.Read
 	var resp []byte
 	if incarnation == m.Metadata().Incarnation {
 		resp = p.lookupKeys(ctx, body)
-	} else if resp, err = m.Pool().Call(ctx, addr, rpc.Recipient{
-		Incarnation: incarnation,
-		Kind:        rpc.KindPartitionRead,
-	}, rpc.Bytes(body)); err != nil {
+	} else {
+		to := rpc.Recipient{Incarnation: incarnation, Kind: rpc.KindPartitionRead}
+		resp, err = m.Pool().Call(ctx, addr, to, rpc.Bytes(body))
+	}
+	if err != nil {
 		p.cfg.Log.Debug("remote read failed", "node", node, "error", err)
 		return append(batch, pending...)
 	}
@@ -234,12 +238,15 @@ func (p *Partitions) fetchFrom(ctx context.Context, node processID, l group.Read
 // an error if the result is malformed.
 func (p *Partitions) decodeResult(r *codec.Reader, code byte, q *KeyRead, v *group.Entry) (complete bool, err error) {
 	index := r.Uvarint("index")
-	if code == resultAbsent {
-		*v = group.Entry{}
-	} else if complete, err = readChunk(r, v); err != nil {
+	if code != resultAbsent {
+		complete, err = readChunk(r, v)
+	}
+	if code == resultAbsent || err != nil {
 		*v = group.Entry{}
 	}
-	v.Key, q.offset, q.version = q.Key, len(v.Bytes), v.Version
+	v.Key = q.Key
+	q.offset = len(v.Bytes)
+	q.version = v.Version
 	if r.Err != nil {
 		return false, r.Err
 	}

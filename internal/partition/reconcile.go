@@ -86,10 +86,11 @@ func (c *coordinator) reconcile(ctx context.Context) time.Duration {
 	next := &placementTable{ReplicationFactor: t.ReplicationFactor, Replicated: t.Replicated,
 		Rows: slices.Clone(t.Rows)}
 	adopted := c.adoptRetained(next, cv)
-	changed := c.advanceEpochs(ctx, next, cv) || adopted
+	advanced := c.advanceEpochs(ctx, next, cv)
 	started := c.storage.isDurable() && cv.markStarted(next)
-	switch limitsChanged := cv.setLimits(next); {
-	case changed || started:
+	limitsChanged := cv.setLimits(next)
+	switch {
+	case adopted || advanced || started:
 		return c.store(ctx, version, next)
 	case limitsChanged: // the replicas need time to apply new limits
 		return max(c.store(ctx, version, next), busyInterval)
@@ -97,7 +98,8 @@ func (c *coordinator) reconcile(ctx context.Context) time.Duration {
 	// Poll again soon during and after elections. Members learn of a partition's new leader only from the
 	// next health request, and consider the partition unavailable until then.
 	electing := slices.ContainsFunc(rows, func(p monitor.Partition) bool { return p.Leader == "" })
-	if len(c.transfers) > 0 || len(c.leaderlessSince) > 0 || electing || newLeaders {
+	changing := len(c.transfers) > 0 || len(c.leaderlessSince) > 0
+	if changing || electing || newLeaders {
 		return busyInterval
 	}
 	if cv.awaitsMemory(next) {
@@ -135,7 +137,8 @@ func (c *coordinator) store(ctx context.Context, old uint64, next *placementTabl
 
 // initialTable returns the first placement table, which spreads the partitions over the live nodes.
 func (c *coordinator) initialTable(live []placement.Member) *placementTable {
-	wanted, count := c.requestedShape.Load(), MinCount
+	wanted := c.requestedShape.Load()
+	count := MinCount
 	switch all := c.All(); {
 	case all != nil: // the cluster lost all its state, and the other nodes are about to join
 		count = len(all)

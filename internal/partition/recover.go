@@ -62,7 +62,8 @@ func (p *Partition) retainedReplica() (previous processID, retained bool) {
 // reports whether the new cluster's placement table assigns the retained replica to this node. If it does
 // not, takeRetained deletes the replica and its files.
 func (p *Partition) takeRetained(m *membership.Member, adopted bool) uint64 {
-	if retained := p.retainedEpoch.Swap(0); adopted || !p.owner.previousProcess.Load().isPreviousCluster(m) {
+	retained := p.retainedEpoch.Swap(0)
+	if adopted || !p.owner.previousProcess.Load().isPreviousCluster(m) {
 		return retained
 	}
 	p.Discard()

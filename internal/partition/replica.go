@@ -53,7 +53,10 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 			lastErr = text
 		}
 		if t != nil {
-			p.changeMemory(func(m *budgetInputs) { m.hasPartitions, m.replicated = true, t.Replicated })
+			p.changeMemory(func(m *budgetInputs) {
+				m.hasPartitions = true
+				m.replicated = t.Replicated
+			})
 		}
 		if t != nil && !caughtUp {
 			select {
@@ -141,7 +144,8 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 	p.rowApplied.Broadcast()
 	p.voterHint.Store(0)
 	p.cancelRequests()
-	if isVoter && r == nil && err == nil && p.sealedEpoch.Load() != next.Epoch {
+	needsReplica := isVoter && r == nil && err == nil
+	if needsReplica && p.sealedEpoch.Load() != next.Epoch {
 		r, err = p.StartEpoch(p.identity(m, next.Epoch), m.Pool(), p.epochConfig(next, action == startEmpty))
 	}
 	if err != nil && !p.dropReplica(next, fmt.Errorf("starting epoch %d: %w", next.Epoch, err)) {
@@ -173,7 +177,8 @@ func (p *Partition) takeLocalState(m *membership.Member, next *row) localState {
 func (p *Partition) checkFailure(m *membership.Member) {
 	p.lock()
 	defer p.unlock()
-	if r, err := p.currentRow.Load(), p.Failure(); r != nil && err != nil {
+	r := p.currentRow.Load()
+	if err := p.Failure(); err != nil && r != nil {
 		p.dropReplica(r, err)
 	}
 }
@@ -229,7 +234,8 @@ func (p *Partition) inEpoch(ctx context.Context, epoch uint64, f func() error) e
 func (p *Partition) seal(ctx context.Context, epoch uint64,
 	followers []processID) (report placement.Report, err error) {
 	err = p.inEpoch(ctx, epoch, func() (err error) {
-		if report, err = p.Seal(placement.NodesOf(followers)); err == nil {
+		report, err = p.Seal(placement.NodesOf(followers))
+		if err == nil {
 			p.sealedEpoch.Store(epoch)
 		}
 		return err
@@ -305,7 +311,8 @@ func (p *Partitions) ensurePartitions(count int) []*Partition {
 			q.Writes.Reopen()
 		}
 	}
-	if p.byCount[count] = all; p.all.Swap(&all) == nil {
+	p.byCount[count] = all
+	if p.all.Swap(&all) == nil {
 		close(p.ready)
 	}
 	return all

@@ -34,7 +34,8 @@ func (cv *clusterView) describe(t *placementTable) []monitor.Partition {
 		if leader := cv.leader(i, r.Epoch); leader != "" {
 			a := cv.replicas[leader][i]
 			rows[i].Leader = string(leader.Node())
-			rows[i].Entries, rows[i].Bytes = a.Entries, a.Used
+			rows[i].Entries = a.Entries
+			rows[i].Bytes = a.Used
 		}
 	}
 	cv.describeMemory(t, rows)
@@ -67,13 +68,16 @@ func (p *Partitions) ReplicaStats() health.ReplicaStats {
 
 // status describes this node's replica.
 func (p *Partition) status() health.Replica {
-	since, current, r := p.transitionStart.Load(), p.currentRow.Load(), p.Replica()
+	since := p.transitionStart.Load()
+	current := p.currentRow.Load()
+	r := p.Replica()
 	starting := since != 0 && time.Since(time.Unix(0, since)) < transitionTimeout
 	if current == nil {
 		previous, retained := p.retainedReplica()
 		return health.Replica{Starting: starting, PreviousID: previous, Retained: retained}
 	}
-	account, demand := p.State.Account(), p.Demand()
+	account := p.State.Account()
+	demand := p.Demand()
 	if account.BudgetMember == "" { // no limit has been applied from the log yet
 		account.Limit = 0
 	}

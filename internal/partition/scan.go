@@ -22,7 +22,9 @@ func (p *Partition) Page(ctx context.Context, l group.ReadOptions, want group.Pa
 		// restarting the scan elsewhere. If a single late response restarted it, a scan over a busy network
 		// might never finish.
 		node := processID(want.From.Node)
-		if r := p.currentRow.Load(); r == nil || !r.hasVoterOn(node.Node()) || want.From.After == 0 || attempts > 2 {
+		r := p.currentRow.Load()
+		canContinue := want.From.After != 0 && r != nil && r.hasVoterOn(node.Node())
+		if !canContinue || attempts > 2 {
 			node = p.nodeFor(attempts)
 			want.From = group.Cursor{Node: string(node)}
 		}
@@ -40,7 +42,8 @@ func (p *Partition) Page(ctx context.Context, l group.ReadOptions, want group.Pa
 	// Large values are not returned inline, so fetch them by key.
 	for i, e := range page.Entries {
 		if !e.Found() {
-			if page.Entries[i], err = p.Fetch(ctx, l, e.Key, index); err != nil {
+			page.Entries[i], err = p.Fetch(ctx, l, e.Key, index)
+			if err != nil {
 				return group.Page{}, err
 			}
 		}
@@ -64,6 +67,7 @@ func (p *Partition) scan(ctx context.Context, node processID, q scanRequest) *gr
 // isValidPage reports whether p is a valid response to want. In particular, the cursor must advance, or the
 // scan would never finish.
 func isValidPage(p *group.Page, want group.PageRequest) bool {
-	return uint(p.Len) <= math.MaxInt32 && len(p.Entries) <= want.Limit &&
-		(!p.More || want.Limit == 0 || p.Next.Resets != want.From.Resets || p.Next.After > want.From.After)
+	inRange := uint(p.Len) <= math.MaxInt32 && len(p.Entries) <= want.Limit
+	mustAdvance := p.More && want.Limit != 0 && p.Next.Resets == want.From.Resets
+	return inRange && (!mustAdvance || p.Next.After > want.From.After)
 }

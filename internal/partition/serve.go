@@ -208,8 +208,10 @@ func (p *Partition) abandon(ctx context.Context, m *membership.Member, epoch uin
 // addLearner starts or continues replicating to node, and reports whether node has caught up, except for
 // the latest log entries.
 func (p *Partition) addLearner(epoch uint64, node processID) (caughtUp bool, err error) {
-	current, r := p.currentRow.Load(), p.Replica()
-	if current == nil || current.Epoch != epoch || r == nil || !r.IsLeader() {
+	current := p.currentRow.Load()
+	r := p.Replica()
+	isCurrent := current != nil && current.Epoch == epoch
+	if !isCurrent || r == nil || !r.IsLeader() {
 		return false, errNotLeader
 	}
 	return r.AddLearner(node.Node()), nil

@@ -111,14 +111,16 @@ func (s *tableStore) load() (*placementTable, uint64, error) {
 		s.lastErr.Store(nil)
 		return nil, 0, nil
 	}
-	last, t := s.last.Load(), new(placementTable)
+	last := s.last.Load()
+	sameCluster := last != nil && last.cluster == cluster
+	t := new(placementTable)
 	err := value.Unmarshal(b, maxMessageSize, t)
 	if err == nil {
 		err = t.validate()
 	}
 	// Reject a change of the partition count within a cluster: this process would route keys differently from
 	// the other nodes.
-	if err == nil && last != nil && last.cluster == cluster && len(last.Rows) != len(t.Rows) {
+	if err == nil && sameCluster && len(last.Rows) != len(t.Rows) {
 		err = fmt.Errorf("partition count is %d, but this process uses %d: restart the process", len(t.Rows),
 			len(last.Rows))
 	}
@@ -129,7 +131,7 @@ func (s *tableStore) load() (*placementTable, uint64, error) {
 	}
 	err = fmt.Errorf("invalid placement table: %w", err)
 	s.lastErr.Store(&err)
-	if last != nil && last.cluster == cluster {
+	if sameCluster {
 		return last.placementTable, version, err
 	}
 	return nil, version, err
@@ -146,8 +148,9 @@ const (
 
 // validate returns an error if the table is unusable.
 func (t *placementTable) validate() error {
-	if t.ReplicationFactor < 1 || t.ReplicationFactor > MaxReplicationFactor || len(t.Rows) == 0 ||
-		len(t.Rows) > MaxCount {
+	validFactor := t.ReplicationFactor >= 1 && t.ReplicationFactor <= MaxReplicationFactor
+	validCount := len(t.Rows) >= 1 && len(t.Rows) <= MaxCount
+	if !validFactor || !validCount {
 		return fmt.Errorf("partition count %d or replication factor %d out of range", len(t.Rows), t.ReplicationFactor)
 	}
 	if !t.Replicated.isValid() {
@@ -162,8 +165,10 @@ func (t *placementTable) validate() error {
 }
 
 func (r *row) validate() error {
-	if r.Epoch < 1 || r.Epoch > maxEpoch || r.Start.Term > maxTerm || r.Start.Index > maxIndex ||
-		r.LossCount < 0 || !r.Limits.isValid() || !isValidTime(r.LostAt) {
+	validEpoch := r.Epoch >= 1 && r.Epoch <= maxEpoch
+	validPosition := validEpoch && r.Start.Term <= maxTerm && r.Start.Index <= maxIndex
+	validLoss := r.LossCount >= 0 && isValidTime(r.LostAt)
+	if !validPosition || !validLoss || !r.Limits.isValid() {
 		return fmt.Errorf("field out of range in epoch %d (start %v, limits %v)", r.Epoch, r.Start, r.Limits)
 	}
 	if len(r.Voters) == 0 || len(r.Voters) > MaxReplicationFactor {
@@ -237,7 +242,8 @@ func (r *row) isPreviousCluster(m *membership.Member) bool {
 // nil.
 func (t *placementTable) replicaNodes(want [][]processID) (replicaNodes [][]processID) {
 	for i, r := range t.Rows {
-		if replicaNodes = append(replicaNodes, r.Voters); want != nil {
+		replicaNodes = append(replicaNodes, r.Voters)
+		if want != nil {
 			replicaNodes[i] = slices.Concat(r.Voters, want[i])
 		}
 	}

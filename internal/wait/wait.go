@@ -47,7 +47,10 @@ func Every(ctx context.Context, period time.Duration, do func(context.Context)) 
 func WithTimeout(d time.Duration, f func()) bool {
 	done := make(chan struct{})
 	var running panics.Group
-	running.Go(func() { defer close(done); f() })
+	running.Go(func() {
+		defer close(done)
+		f()
+	})
 	select {
 	case <-done:
 		running.Wait()

@@ -69,19 +69,24 @@ func (l *Log) Add(e Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if e.At.Sub(l.windowStart).Abs() >= time.Minute {
-		l.windowStart, l.counts = e.At, make(map[string]int)
+		l.windowStart = e.At
+		l.counts = make(map[string]int)
 	}
-	if l.counts[e.Name]++; l.counts[e.Name] > MaxPerMinute {
+	l.counts[e.Name]++
+	if l.counts[e.Name] > MaxPerMinute {
 		return
 	}
 	l.lastSeq++
-	e.Origin, e.Seq = l.origin, l.lastSeq
+	e.Origin = l.origin
+	e.Seq = l.lastSeq
 	l.append(e.truncated())
 }
 
 // truncated returns e with its strings and details cut to their limits.
 func (e Event) truncated() Event {
-	e.Node, e.Name, e.Text = truncate(e.Node), truncate(e.Name), truncate(e.Text)
+	e.Node = truncate(e.Node)
+	e.Name = truncate(e.Name)
+	e.Text = truncate(e.Text)
 	e.Details = slices.Clone(e.Details[:min(len(e.Details), 2*maxDetails)&^1])
 	for i := range e.Details {
 		e.Details[i] = truncate(e.Details[i])
@@ -151,7 +156,8 @@ func (l *Log) Missing(known Known, maxBytes int) (missing []Event) {
 		if e.Seq <= known[e.Origin] || known.isTooFarAhead(e) {
 			continue
 		}
-		if maxBytes -= e.size(); maxBytes < 0 && len(missing) > 0 {
+		maxBytes -= e.size()
+		if maxBytes < 0 && len(missing) > 0 {
 			break
 		}
 		missing = append(missing, e)

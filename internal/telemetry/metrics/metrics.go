@@ -160,7 +160,8 @@ func (d *Distribution) Count() (n uint64) {
 // Merge adds the counts of another distribution with the same bounds.
 func (d *Distribution) Merge(other Distribution) {
 	if d.Counts == nil {
-		d.Bounds, d.Counts = other.Bounds, make([]uint64, len(other.Counts))
+		d.Bounds = other.Bounds
+		d.Counts = make([]uint64, len(other.Counts))
 	}
 	for i, c := range other.Counts[:min(len(other.Counts), len(d.Counts))] {
 		d.Counts[i] += c
@@ -184,13 +185,15 @@ func (d *Distribution) Quantile(q float64) float64 {
 	if rank == 0 {
 		return 0
 	}
-	lower, below := 0.0, 0.0
+	lower := 0.0
+	below := 0.0
 	for i, upper := range d.Bounds {
 		n := float64(d.Counts[i])
 		if n > 0 && below+n >= rank {
 			return lower + (upper-lower)*(rank-below)/n
 		}
-		lower, below = upper, below+n
+		lower = upper
+		below += n
 	}
 	return lower
 }

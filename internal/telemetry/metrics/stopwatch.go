@@ -30,7 +30,10 @@ func (s *Stopwatch) Start() {
 func (s *Stopwatch) Stop() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.previous, s.last, s.start, s.end = s.last, time.Since(s.start), time.Time{}, time.Now()
+	s.previous = s.last
+	s.last = time.Since(s.start)
+	s.start = time.Time{}
+	s.end = time.Now()
 	return s.last
 }
 
@@ -38,7 +41,9 @@ func (s *Stopwatch) Stop() time.Duration {
 func (s *Stopwatch) Reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.previous, s.last, s.start = 0, 0, time.Time{}
+	s.previous = 0
+	s.last = 0
+	s.start = time.Time{}
 }
 
 // Read estimates how long a wait currently takes, from the last two waits and the one in progress. A single
@@ -49,7 +54,8 @@ func (s *Stopwatch) Read() (wait time.Duration) {
 	if time.Since(s.end) < readingTTL {
 		wait = max(min(s.previous, s.last), s.last/2)
 	}
-	if elapsed := time.Since(s.start); !s.start.IsZero() {
+	if !s.start.IsZero() {
+		elapsed := time.Since(s.start)
 		wait = max(wait, min(s.last, elapsed), elapsed/2)
 	}
 	return wait

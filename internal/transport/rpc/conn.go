@@ -169,9 +169,11 @@ func (c *conn) claimWriter() bool {
 // output remains, another goroutine continues, so that the caller is not held up by frames that other
 // goroutines keep adding. The caller must have become the connection's writer through claimWriter.
 func (c *conn) write(maxWrites int) {
-	for out, n := c.nextWrite(nil, 0, maxWrites != 0); len(out) > 0; out, n = c.nextWrite(out, n, maxWrites != 0) {
+	out, responseBytes := c.nextWrite(nil, 0, maxWrites != 0)
+	for len(out) > 0 {
 		maxWrites--
 		c.writeAll(out)
+		out, responseBytes = c.nextWrite(out, responseBytes, maxWrites != 0)
 	}
 }
 
@@ -217,8 +219,10 @@ func (c *conn) nextWrite(written []byte, releasedBytes int64, mayContinue bool) 
 		c.writeAsync()
 		return nil, 0
 	}
-	out, responseBytes = c.out, c.responseBytes
-	c.out, c.spare = c.spare, nil
+	out = c.out
+	responseBytes = c.responseBytes
+	c.out = c.spare
+	c.spare = nil
 	return out, responseBytes
 }
 
@@ -367,7 +371,8 @@ func (c *conn) handleResponse(r *bufio.Reader, h header) error {
 // make no progress, or if the connection is unused. TCP alone is too slow: a network that drops packets does
 // not break a connection, and after the network heals, TCP may wait for seconds before it retransmits.
 func (c *conn) check() {
-	pr, st := c.peer, &c.checks
+	pr := c.peer
+	st := &c.checks
 	frames := c.framesReceived.Load()
 	awaiting, pending, overdue := c.backlog()
 	writes := c.writes.Load()
@@ -378,7 +383,9 @@ func (c *conn) check() {
 	st.idle = incrementOrReset(st.idle, quiet && !awaiting && c.inbound.Load() == 0)
 	progress := c.reassembly.received.Load() / minProgress
 	st.slow = incrementOrReset(st.slow, progress == st.progress && c.reassembly.holdsMemory.Load())
-	st.frames, st.writes, st.progress = frames, writes, progress
+	st.frames = frames
+	st.writes = writes
+	st.progress = progress
 	switch {
 	case st.silent >= maxSilentChecks, st.stuck >= maxSilentChecks, st.partial >= maxPartialChecks:
 		c.close(errPeerNotResponding)

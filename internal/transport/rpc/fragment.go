@@ -159,7 +159,8 @@ func (f *fragmenter) appendNext(out []byte, outstanding map[uint64]*Request) []b
 	f.bypassed += int64(len(out))
 	for _, req := range f.queue {
 		if outstanding[req.id] == nil {
-			req.unsent, req.remaining = nil, 0
+			req.unsent = nil
+			req.remaining = 0
 		}
 	}
 	for sent := false; !sent && f.ready(); {
@@ -179,7 +180,8 @@ func (f *fragmenter) appendNext(out []byte, outstanding map[uint64]*Request) []b
 }
 
 func (f *fragmenter) appendFragment(out []byte, req *largeRequest) []byte {
-	offset, n := len(out), min(req.remaining, f.fragmentSize())
+	offset := len(out)
+	n := min(req.remaining, f.fragmentSize())
 	if f.unacked == 0 && f.needsProbe() {
 		n = min(n, prefixSize)
 		f.probedAt = time.Now()
@@ -210,7 +212,8 @@ func (f *fragmenter) acknowledge() error {
 	f.inFlight = slices.Delete(f.inFlight, 0, 1)
 	f.unacked -= oldest.size
 	f.acks++
-	rtt, delivered := max(time.Since(oldest.sentAt), time.Microsecond), oldest.bytesAhead+oldest.size
+	rtt := max(time.Since(oldest.sentAt), time.Microsecond)
+	delivered := oldest.bytesAhead + oldest.size
 	if rtt < f.baseRTT || delivered == prefixSize { // re-measure with each request's first frame: routes change
 		f.baseRTT = rtt
 	}

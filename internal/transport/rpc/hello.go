@@ -40,7 +40,8 @@ func exchangeHellos(nc net.Conn, local hello) (other hello, err error) {
 	if _, err := nc.Write(local.appendTo(nil)); err != nil {
 		return other, err
 	}
-	if other, err = readHello(nc); err != nil {
+	other, err = readHello(nc)
+	if err != nil {
 		return other, err
 	}
 	_ = nc.SetDeadline(time.Time{}) // fails if the peer has hung up in order to dial back
@@ -49,7 +50,8 @@ func exchangeHellos(nc net.Conn, local hello) (other hello, err error) {
 
 // acceptHello reads the hello on an inbound connection and verifies its addresses. r must read from nc.
 func (p *Pool) acceptHello(nc net.Conn, r io.Reader) (other hello, err error) {
-	if other, err = readHello(r); err == nil {
+	other, err = readHello(r)
+	if err == nil {
 		err = p.verify(nc, other.addr, other.dialAddr)
 	}
 	return other, err
@@ -85,7 +87,8 @@ func readHello(r io.Reader) (h hello, err error) {
 	}
 	fields := codec.Reader{Rest: b[:]}
 	h = hello{connSeq: fields.Uint64("attempt"), prevConnSeq: fields.Uint64("lost"), origin: fields.Uint64("origin")}
-	addr, dialAddr := fields.Uint16("address"), fields.Uint16("dial address")
+	addr := fields.Uint16("address")
+	dialAddr := fields.Uint16("dial address")
 	if addr > transport.MaxAddress || dialAddr > transport.MaxAddress {
 		return h, fmt.Errorf("%w: address too long (%d and %d bytes)", errMalformed, addr, dialAddr)
 	}
@@ -93,7 +96,8 @@ func readHello(r io.Reader) (h hello, err error) {
 	if _, err := io.ReadFull(r, names); err != nil {
 		return h, err
 	}
-	h.addr, h.dialAddr = string(names[:addr]), string(names[addr:])
+	h.addr = string(names[:addr])
+	h.dialAddr = string(names[addr:])
 	if err := errors.Join(transport.CheckAddress(h.addr), transport.CheckAddress(h.dialAddr)); err != nil {
 		return hello{}, fmt.Errorf("%w: %w", errMalformed, err)
 	}

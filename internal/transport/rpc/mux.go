@@ -79,7 +79,8 @@ func (m *Mux[S]) Decode(body []byte) (Call, error) {
 	if !ok { // such as a method of a later release
 		return Call{}, fmt.Errorf("unknown request type %d", number)
 	}
-	q, r := reflect.New(route.request).Interface(), reflect.New(route.response).Interface()
+	q := reflect.New(route.request).Interface()
+	r := reflect.New(route.response).Interface()
 	return Call{Method: number, Request: q, Response: r}, Decode(payload, m.maxSize, q)
 }
 

@@ -312,15 +312,16 @@ func (pr *peer) swapConn(nc net.Conn, remote Sender,
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	prev = pr.conn
-	if pr.pool.ctx.Err() != nil || prev != nil && prev.remote.Incarnation == remote.Incarnation &&
-		connSeq < prev.connSeq {
+	isOutdated := prev != nil && prev.remote.Incarnation == remote.Incarnation && connSeq < prev.connSeq
+	if isOutdated || pr.pool.ctx.Err() != nil {
 		return nil, nil, false, nil
 	}
 	c = newConn(nc, pr, remote, connSeq)
 	if prev != nil {
 		pr.prevFrames += prev.framesReceived.Load()
 	}
-	pr.conn, pr.connSeq = c, connSeq
+	pr.conn = c
+	pr.connSeq = connSeq
 	failed = make(map[*Request]error)
 	for _, id := range slices.Sorted(maps.Keys(pr.outstanding)) {
 		if err := c.bufferRequest(pr.outstanding[id]); err != nil {
@@ -351,10 +352,11 @@ func (pr *peer) removeConn(c *conn) bool {
 	}
 	pr.conn = nil
 	pr.prevFrames += c.framesReceived.Load()
-	if pr.failures++; c.framesReceived.Load() > 0 {
+	pr.failures++
+	if c.framesReceived.Load() > 0 {
 		pr.failures = 0
 	}
-	if len(pr.outstanding) > 0 || pr.pool.isDialer(pr.addr) && !c.closedIdle() {
+	if len(pr.outstanding) > 0 || (pr.pool.isDialer(pr.addr) && !c.closedIdle()) {
 		pr.connect()
 	}
 	return true
@@ -371,7 +373,8 @@ type Stream struct {
 // network either. If it returns an error, Done is not called. A request larger than 16 KiB may be
 // fragmented; canceling it discards the unsent fragments.
 func (s *Stream) Send(req *Request, mayBlock bool) error {
-	req.to, req.stream = s.to, s
+	req.to = s.to
+	req.stream = s
 	return s.peer.send(req, mayBlock)
 }
 

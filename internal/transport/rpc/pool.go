@@ -95,7 +95,10 @@ func NewPool(cfg Config) *Pool {
 	// Start at the current time, so that sequence numbers keep increasing if the process restarts with the
 	// same incarnation.
 	p.lastConnSeq.Store(uint64(time.Now().UnixNano()))
-	p.Handle(0, KindPing, func(req *Incoming, mayBlock bool) bool { req.Respond(nil, mayBlock); return true })
+	p.Handle(0, KindPing, func(req *Incoming, mayBlock bool) bool {
+		req.Respond(nil, mayBlock)
+		return true
+	})
 	return p
 }
 
@@ -255,7 +258,8 @@ func (p *Pool) peer(addr string, isAdvertised bool) *peer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pr := p.peerLocked(addr, isAdvertised)
-	pr.pinned, pr.isAdvertised = true, pr.isAdvertised || isAdvertised
+	pr.pinned = true
+	pr.isAdvertised = pr.isAdvertised || isAdvertised
 	return pr
 }
 
@@ -311,7 +315,9 @@ func (p *Pool) SuggestDialAddr(addr, dialAddr string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if pr := p.peerLocked(addr, true); pr.dialAddr == "" && pr.failedDialAddr != dialAddr {
-		pr.pinned, pr.isAdvertised, pr.dialAddr = true, true, dialAddr
+		pr.pinned = true
+		pr.isAdvertised = true
+		pr.dialAddr = dialAddr
 	}
 }
 
@@ -357,7 +363,8 @@ func (p *Pool) dial(pr *peer) error {
 	if !stop() {
 		err = ctx.Err()
 	}
-	if err != nil || addr != pr.addr || !p.isDialer(addr) || connSeq == 0 {
+	isShared := addr == pr.addr && p.isDialer(addr) && connSeq != 0
+	if err != nil || !isShared {
 		_ = nc.Close()
 	}
 	if err == nil {
@@ -376,7 +383,9 @@ func (p *Pool) dial(pr *peer) error {
 		defer p.mu.Unlock()
 		if pr.pinned { // an unpinned peer's address came from an inbound hello, and is not trusted
 			found := p.peerLocked(addr, true)
-			found.pinned, found.isAdvertised, found.dialAddr = true, true, other.dialAddr
+			found.pinned = true
+			found.isAdvertised = true
+			found.dialAddr = other.dialAddr
 			p.aliases[pr.addr] = alias{addr, time.Now()}
 		}
 		if pr.isAdvertised {
@@ -387,8 +396,8 @@ func (p *Pool) dial(pr *peer) error {
 	case p.isDialer(addr) && connSeq == 0:
 		return p.dial(pr)
 	case p.isDialer(addr):
-		if c := pr.attach(nc, Sender{addr, remote, other.origin}, connSeq); c == nil ||
-			!p.startFor(pr, func() { p.read(c) }) {
+		c := pr.attach(nc, Sender{addr, remote, other.origin}, connSeq)
+		if c == nil || !p.startFor(pr, func() { p.read(c) }) {
 			_ = nc.Close()
 		}
 		return nil
@@ -460,7 +469,8 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 		_, err = nc.Write(p.hello(0, 0).appendTo(nil))
 	}
 	addr := other.addr
-	if err == nil && addr == p.cfg.Addr && remote != p.cfg.Self && p.cfg.OnDuplicateAddress != nil {
+	isDuplicate := err == nil && addr == p.cfg.Addr && remote != p.cfg.Self
+	if isDuplicate && p.cfg.OnDuplicateAddress != nil {
 		p.cfg.OnDuplicateAddress()
 	}
 	if err != nil || addr == p.cfg.Addr {
@@ -487,7 +497,8 @@ func (p *Pool) acquirePeer(addr, dialAddr string) *peer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pr := p.peerLocked(addr, true)
-	pr.isAdvertised, pr.dialAddr = true, dialAddr
+	pr.isAdvertised = true
+	pr.dialAddr = dialAddr
 	pr.refs++
 	return pr
 }
@@ -541,7 +552,8 @@ func (p *Pool) releasePeer(pr *peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pr.lastUsed = time.Now()
-	if pr.refs--; pr.refs == 0 && !pr.pinned {
+	pr.refs--
+	if pr.refs == 0 && !pr.pinned {
 		delete(p.peers, pr.addr)
 	}
 }

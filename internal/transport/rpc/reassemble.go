@@ -37,7 +37,8 @@ type reassembly struct {
 // take resets the reassembly, and returns its request or nil.
 func (a *reassembly) take() *Incoming {
 	req := a.request
-	a.remaining, a.request = 0, nil
+	a.remaining = 0
+	a.request = nil
 	a.holdsMemory.Store(false)
 	return req
 }
@@ -64,7 +65,8 @@ func (c *conn) startLarge(r *bufio.Reader, h header) error {
 	if size <= maxUnfragmented {
 		return fmt.Errorf("%w: fragmented request is too small: %d bytes", errMalformed, size)
 	}
-	a.id, a.remaining = h.id, size-prefixSize
+	a.id = h.id
+	a.remaining = size - prefixSize
 	req := c.newIncoming(h)
 	req.Body = b[4:]
 	if req.admitLarge(size) {
@@ -93,7 +95,10 @@ func (req *Incoming) admitLarge(size int64) bool {
 	default:
 		switch admitted, wouldBlock := policy.Admit(req, false); {
 		case wouldBlock:
-			req.Go(func() { policy.Admit(req, true); req.Reject(Busy, errBusy) })
+			req.Go(func() {
+				policy.Admit(req, true)
+				req.Reject(Busy, errBusy)
+			})
 		case !admitted:
 			req.Reject(Failed, errNotAdmitted)
 		default:
@@ -118,7 +123,9 @@ func (req *Incoming) reserveBody(size int64) bool {
 // continueLarge handles a typeFragment or typeCancel frame.
 func (c *conn) continueLarge(r *bufio.Reader, h header) (err error) {
 	a := &c.reassembly
-	if a.remaining == 0 || h.id != a.id || int64(h.size) > a.remaining || (h.size == 0) != (h.typ == typeCancel) {
+	isExpected := a.remaining != 0 && h.id == a.id
+	validSize := int64(h.size) <= a.remaining && (h.size == 0) == (h.typ == typeCancel)
+	if !isExpected || !validSize {
 		return fmt.Errorf("%w: unexpected fragment (type %d, %d bytes, request %d); want up to %d bytes of request %d",
 			errMalformed, h.typ, h.size, h.id, a.remaining, a.id)
 	}
@@ -138,7 +145,8 @@ func (c *conn) continueLarge(r *bufio.Reader, h header) (err error) {
 	}
 	c.reply(header{typ: typeAck}, 0, nil, false)
 	a.received.Add(int64(h.size))
-	if a.remaining -= int64(h.size); a.remaining == 0 && a.request != nil {
+	a.remaining -= int64(h.size)
+	if a.remaining == 0 && a.request != nil {
 		c.dispatch(a.take(), true)
 	}
 	return nil

@@ -95,7 +95,9 @@ func (req *Incoming) Go(f func()) {
 // exceeded. Release must be called either way.
 func (req *Incoming) reserve() bool {
 	pool := req.conn.peer.pool
-	inbound, memory, limit := req.conn.inbound.Add(1), pool.memory.Add(req.chargedBytes), pool.cfg.MaxMemory
+	inbound := req.conn.inbound.Add(1)
+	memory := pool.memory.Add(req.chargedBytes)
+	limit := pool.cfg.MaxMemory
 	if req.chargedBytes <= 2*requestOverhead {
 		limit += smallRequestReserve
 	}
@@ -210,7 +212,8 @@ func (pr *peer) releaseQueue(q *orderedQueue, req *Incoming, handled bool) bool 
 func (pr *peer) dequeue(q *orderedQueue) *Incoming {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
-	if q.busy = len(q.waiting) > 0; !q.busy {
+	q.busy = len(q.waiting) > 0
+	if !q.busy {
 		return nil
 	}
 	req := q.waiting[0]

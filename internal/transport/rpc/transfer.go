@@ -38,7 +38,8 @@ func (p *Pool) Transfer(ctx context.Context, addr string, to Recipient, body Bod
 	// is generous, because a slow node must still be able to transfer its replicas to other nodes.
 	dialCtx, stop := context.WithTimeout(ctx, 4*helloTimeout)
 	nc, remote, err := p.cfg.Dial(dialCtx, p.DialAddr(addr), true)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	defer nc.Close()
@@ -51,11 +52,13 @@ func (p *Pool) Transfer(ctx context.Context, addr string, to Recipient, body Bod
 	if body != nil {
 		request = body.AppendTo(request)
 	}
-	if request, err = finishFrame(request, len(hello)); err != nil {
+	request, err = finishFrame(request, len(hello))
+	if err != nil {
 		return nil, err
 	}
 	w := bufio.NewWriterSize(stallWriter{nc}, transferBufferSize)
-	if _, err = w.Write(request); err == nil {
+	_, err = w.Write(request)
+	if err == nil {
 		_, err = io.CopyN(w, content, size)
 	}
 	var resp []byte
@@ -200,8 +203,10 @@ func (r *progressReader) Read(b []byte) (int, error) {
 	}
 	n, err := r.Conn.Read(b)
 	r.timeLeft -= time.Since(start)
-	if r.received += n; r.received >= minProgress {
-		r.received, r.timeLeft = 0, stallTimeout
+	r.received += n
+	if r.received >= minProgress {
+		r.received = 0
+		r.timeLeft = stallTimeout
 	}
 	return n, err
 }
