@@ -52,53 +52,54 @@ func (m *Machine) stepDiscovering(e Event) {
 		}
 	case Polled:
 		m.inSeeds = e.FoundSelf
-		m.emit(Searching{Text: m.describeSearch(&e)})
-		if r, ok := m.find(&e, m.followsOtherLeader); ok {
+		s := m.survey(&e)
+		m.emit(Searching{Text: m.describeSearch(s)})
+		if r, ok := s.find(s.followsOtherLeader); ok {
 			m.join(r)
 			return
 		}
 		// A promised vote may be all that keeps the cluster's writes alive, even if the bootstrapper is gone.
-		if r, ok := m.find(&e, m.awaitsVote); ok && !slices.Contains(m.ignored, m.promise.to.Incarnation()) {
+		if r, ok := s.find(s.awaitsVote); ok && !slices.Contains(m.ignored, m.promise.to.Incarnation()) {
 			m.enter(r.Cluster, r.ID.Name()+" lists it as a voter")
 			return
 		}
-		survivor, _ := m.find(&e, func(r Peer) bool { return r.Cluster != 0 && m.isViable(&e, r) })
+		survivor, _ := s.find(func(r Peer) bool { return r.Cluster != 0 && s.isViable(r) })
 		m.search.poll = &e
 		m.search.survivor = survivor.ID.Name()
 		m.emit(CheckSeeds{})
 	case SeedsChecked:
-		p := m.search.poll
+		poll := m.search.poll
 		m.search.poll = nil
 		m.search.ready = false
 		if e.OK {
-			m.considerBootstrap(p)
+			m.considerBootstrap(m.survey(poll))
 		}
 	}
 }
 
 func (m *Machine) searchTargets() []string {
-	addrs := m.contactAddrs()
+	addrs := m.contacts.addrs(m.now)
 	if m.promise.isHeld() {
 		addrs = append(addrs, m.promise.to.Name())
 	}
 	return addrs
 }
 
-func (m *Machine) describeSearch(p *Polled) string {
+func (m *Machine) describeSearch(s *survey) string {
 	needed := m.cfg.BootstrapQuorum
-	seeds := p.Seeds
-	if n := p.Listing.Quorum(); n >= needed {
+	seeds := s.Seeds
+	if n := s.Listing.Quorum(); n >= needed {
 		needed = n
 		seeds = slices.DeleteFunc(slices.Clone(seeds), func(addr string) bool {
-			_, isListed := p.Listing[addr]
+			_, isListed := s.Listing[addr]
 			return !isListed
 		})
 	}
 	responded := slices.DeleteFunc(slices.Clone(seeds), func(addr string) bool {
-		return p.at(addr).Outcome != Responded && addr != m.cfg.Self.Name()
+		return s.at(addr).Outcome != Responded && addr != m.cfg.Self.Name()
 	})
 	text := fmt.Sprintf("bootstrapping requires %d seeds, but only %q of %q responded", needed, responded, seeds)
-	if m.cfg.Dynamic && len(p.Seeds) > 0 && len(p.Seeds) < m.cfg.BootstrapQuorum {
+	if m.cfg.Dynamic && len(s.Seeds) > 0 && len(s.Seeds) < m.cfg.BootstrapQuorum {
 		text += "; DNS must return the address of every node, so a Kubernetes service must be headless"
 	}
 	if !m.inSeeds {
@@ -116,7 +117,7 @@ func (m *Machine) mustAwaitContact() bool {
 }
 
 // considerBootstrap acts on a poll in which no peer knew a leader.
-func (m *Machine) considerBootstrap(p *Polled) {
+func (m *Machine) considerBootstrap(s *survey) {
 	hasSurvivor := m.search.survivor != ""
 	if hasSurvivor && m.since(m.started) > electionGracePeriod {
 		m.warnf("cluster_leaderless", "waiting for the cluster of %s to elect a leader: start its missing members, or "+
@@ -125,20 +126,20 @@ func (m *Machine) considerBootstrap(p *Polled) {
 	if !m.inSeeds || m.mustAwaitContact() {
 		return
 	}
-	if err := m.reviewPromise(p); err != nil {
+	if err := m.reviewPromise(s); err != nil {
 		m.restart(err)
 		return
 	}
-	candidates := m.peers(p, m.isCandidate)
-	m.trackSurvivor(p, hasSurvivor)
-	m.search.ready = !m.survivorMayRecover() && m.local.NewerData == nil &&
-		m.hasQuorum(candidates, candidates) && m.isListedMajority(candidates, p.Listing)
+	candidates := s.peers(m.isCandidate)
+	m.trackSurvivor(s, hasSurvivor)
+	m.search.ready = !m.search.survivorMayRecover(m.now) && m.local.NewerData == nil &&
+		m.seeds().hasQuorum(candidates, candidates) && m.seeds().isListedMajority(candidates, s.Listing)
 	defers := slices.ContainsFunc(candidates, func(r Peer) bool {
 		return r.CanBootstrap && r.ID.Name() < m.cfg.Self.Name()
 	})
 	if m.search.ready && m.state == Discovering && !defers {
 		m.lastAttempt++
-		m.attempt = attempt{Attempt: Attempt{Number: m.lastAttempt}, candidates: candidates, listing: p.Listing}
+		m.attempt = attempt{Attempt: Attempt{Number: m.lastAttempt}, candidates: candidates, listing: s.Listing}
 		m.become(Bootstrapping, "a quorum of seeds has no cluster")
 		m.emit(RequestPromises{To: idsOf(candidates), Attempt: m.attempt.Attempt})
 	}
@@ -146,30 +147,29 @@ func (m *Machine) considerBootstrap(p *Polled) {
 
 // survivorMayRecover reports whether a member of a viable cluster responds, or may be between two incarnations. A
 // recovering node is briefly in no cluster and rejects requests, which must not be mistaken for its absence.
-func (m *Machine) survivorMayRecover() bool {
-	return m.since(m.search.restartingSince) < maxRestartGap || m.since(m.search.survivorSeen) < maxRestartGap
+func (s *search) survivorMayRecover(now time.Time) bool {
+	return now.Sub(s.restartingSince) < maxRestartGap || now.Sub(s.survivorSeen) < maxRestartGap
 }
 
-func (m *Machine) trackSurvivor(p *Polled, responds bool) {
-	s := &m.search
-	i := slices.IndexFunc(p.Responses, func(r Response) bool { return r.Outcome == Restarting })
+func (m *Machine) trackSurvivor(s *survey, responds bool) {
+	i := slices.IndexFunc(s.Responses, func(r Response) bool { return r.Outcome == Restarting })
 	if responds {
-		s.survivorSeen = m.now
+		m.search.survivorSeen = m.now
 	} else if i < 0 {
-		s.restartingSince = time.Time{}
-	} else if !m.runTimer(&s.restartingSince, recoveryTimeout) &&
-		(m.cfg.Durable || m.since(s.survivorSeen) < maxRestartGap) {
-		s.survivorSeen = m.now // it may be writing its data to disk
-		m.addContact(p.Responses[i].Addr)
+		m.search.restartingSince = time.Time{}
+	} else if !runTimer(m.now, &m.search.restartingSince, recoveryTimeout) &&
+		(m.cfg.Durable || m.since(m.search.survivorSeen) < maxRestartGap) {
+		m.search.survivorSeen = m.now // it may be writing its data to disk
+		m.contacts.add(m.now, s.Responses[i].Addr)
 	}
 }
 
 // runTimer starts the timer *start if it is zero, and reports whether it has run for d.
-func (m *Machine) runTimer(start *time.Time, d time.Duration) bool {
+func runTimer(now time.Time, start *time.Time, d time.Duration) bool {
 	if start.IsZero() {
-		*start = m.now
+		*start = now
 	}
-	return m.since(*start) >= d
+	return now.Sub(*start) >= d
 }
 
 func (m *Machine) stepBootstrapping(e Event) {
@@ -182,7 +182,7 @@ func (m *Machine) stepBootstrapping(e Event) {
 		// Bootstrapping now would leave the competitor out, so the cluster would tolerate fewer failures.
 		m.search.yields++
 		m.abortAttempt(Discovering, "another node is bootstrapping")
-	case !m.hasQuorum(agreed, m.attempt.candidates) || !m.isListedMajority(agreed, m.attempt.listing):
+	case !m.seeds().hasQuorum(agreed, m.attempt.candidates) || !m.seeds().isListedMajority(agreed, m.attempt.listing):
 		m.abortAttempt(Discovering, "too few seeds have promised")
 	default:
 		m.bootstrap(agreed)
@@ -226,5 +226,5 @@ func (m *Machine) bootstrap(agreed []Peer) {
 	}
 	m.attempt = attempt{}
 	m.enter(cluster, "bootstrapped a cluster")
-	m.emit(Bootstrap{Configuration: m.configuration(m.cfg.Self, agreed)}, Campaign{})
+	m.emit(Bootstrap{Configuration: m.cfg.initialConfiguration(m.cfg.Self, agreed)}, Campaign{})
 }

@@ -81,8 +81,6 @@ type (
 		// Listing holds the addresses that DNS returned within ListingWindow, except those that are Foreign or
 		// Refused: no node of this deployment runs there, and perhaps none ever will.
 		Listing quorum.Listing
-
-		presumedLost []transport.NodeID // see [Machine.deadVoters]
 	}
 	// SeedsChecked is the result of [CheckSeeds].
 	SeedsChecked struct{ OK bool }

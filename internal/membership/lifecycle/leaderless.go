@@ -38,41 +38,42 @@ func (m *Machine) stepLeaderless(e Event) {
 			return
 		}
 		m.emit(ReportQuorum{})
+		s := m.survey(&e)
 		switch {
-		case m.wasReplaced(&e):
+		case m.wasReplaced(s):
 			m.restart(ErrReplaced)
-		case m.any(&e, func(r Peer) bool { return r.Cluster == m.cluster && r.Leader == r.ID && !r.KnowsSender }):
+		case s.any(func(r Peer) bool { return r.Cluster == m.cluster && r.Leader == r.ID && !r.KnowsSender }):
 			m.restart(errs.ErrRemoved) // only the leader can tell: a follower may lack the entry that adds this node
 		default:
-			m.judgeQuorum(&e)
+			m.judgeQuorum(s)
 		}
 	}
 }
 
 // judgeQuorum decides whether to wait for an election, to recover, or to abandon the cluster.
-func (m *Machine) judgeQuorum(p *Polled) {
-	voters := m.newestVoters(p)
+func (m *Machine) judgeQuorum(s *survey) {
+	voters := s.newestVoters()
 	for _, id := range voters {
 		if !slices.Contains(m.local.Members, id) {
-			m.addContact(id.Name())
+			m.contacts.add(m.now, id.Name())
 		}
 	}
-	p.presumedLost = m.deadVoters(p, keepingData)
-	deadlocked := m.isDeadlocked(p, voters)
-	if !deadlocked && safeDecision(m.countVoters(p, m.cluster, voters)) != quorum.Recover {
-		p.presumedLost = m.deadVoters(p, droppingData)
+	s.presumedLost = s.deadVoters(keepingData)
+	deadlocked := s.isDeadlocked(voters)
+	if !deadlocked && safeDecision(s.countVoters(m.cluster, voters)) != quorum.Recover {
+		s.presumedLost = s.deadVoters(droppingData)
 	}
-	count := m.countVoters(p, m.cluster, voters)
-	doneWaiting := !m.awaitSilent(p, voters, safeDecision(count) != quorum.Wait)
-	other, hasOther := m.find(p, m.followsOtherLeader)
+	count := s.countVoters(m.cluster, voters)
+	doneWaiting := !m.awaitSilent(s, voters, safeDecision(count) != quorum.Wait)
+	other, hasOther := s.find(s.followsOtherLeader)
 	decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery)
 	mode := RecoverClean
-	if deadlocked || decision == quorum.RecoverUnclean || !m.hasCurrentSurvivor(p, voters) {
+	if deadlocked || decision == quorum.RecoverUnclean || !s.hasCurrentSurvivor(voters) {
 		mode = RecoverNewestLog
 	}
 	switch {
-	case count.Unresponsive == 0 && m.isUncommitted(p, voters): // no surviving voter has received a log
-		m.abandon(p, voters)
+	case count.Unresponsive == 0 && s.isUncommitted(voters): // no surviving voter has received a log
+		m.abandon(s, voters)
 	case decision == quorum.Wait && !deadlocked:
 		if hasOther {
 			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, "+
@@ -80,14 +81,14 @@ func (m *Machine) judgeQuorum(p *Polled) {
 		}
 	case hasOther && other.Leader.Incarnation() == m.nextPromise.to.Incarnation():
 		m.restart(ErrReplaced)
-	case hasOther, decision == quorum.Abandon, m.isEmpty(p), m.hasYoungerCluster(p):
-		m.abandon(p, voters)
+	case hasOther, decision == quorum.Abandon, s.isEmpty(), s.hasYoungerCluster():
+		m.abandon(s, voters)
 	case !m.local.HasState: // it waits for a node that can recover, because its restart would count as another loss
-		if !m.any(p, func(r Peer) bool { return m.canRecover(r, mode) && !m.local.LastLog.After(r.LastLog) }) {
-			m.abandon(p, voters)
+		if !s.any(func(r Peer) bool { return s.canRecover(r, mode) && !m.local.LastLog.After(r.LastLog) }) {
+			m.abandon(s, voters)
 		}
 	case mode == RecoverNewestLog || m.isVoter():
-		m.considerRecovery(p, voters, mode)
+		m.considerRecovery(s, voters, mode)
 	default: // a surviving voter recovers
 	}
 }
@@ -102,50 +103,52 @@ type silence struct {
 // awaitSilent reports whether to wait for a silent node, which may hold the only copy of a write or know a newer
 // configuration. Each gets the full recoveryTimeout, so that one missed poll drops no data. There is no point in
 // waiting if a majority already follows another cluster's leader.
-func (m *Machine) awaitSilent(p *Polled, voters []transport.NodeID, quorumLost bool) (wait bool) {
-	addrs := slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.memberTargets(), p.Seeds))))
+func (m *Machine) awaitSilent(s *survey, voters []transport.NodeID, quorumLost bool) (wait bool) {
+	addrs := slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.memberTargets(), s.Seeds))))
 	previous := m.silences
 	m.silences = nil
 	for _, addr := range addrs {
-		if !m.isSilent(p, addr) {
+		if !s.isSilent(addr) {
 			continue
 		}
-		s := silence{addr: addr, since: m.now}
-		s.survivor = slices.ContainsFunc(voters, func(id transport.NodeID) bool {
-			return id.Name() == addr && !m.isLost(p, m.cluster, id)
+		current := silence{addr: addr, since: m.now}
+		current.survivor = slices.ContainsFunc(voters, func(id transport.NodeID) bool {
+			return id.Name() == addr && !s.isLost(m.cluster, id)
 		})
-		i := slices.IndexFunc(previous, func(t silence) bool { return t.addr == addr && (t.survivor || !s.survivor) })
+		i := slices.IndexFunc(previous, func(t silence) bool {
+			return t.addr == addr && (t.survivor || !current.survivor)
+		})
 		if i >= 0 { // even if this poll misses the loss of the quorum, because a lost voter never returns
-			s = previous[i]
+			current = previous[i]
 		}
 		if i >= 0 || quorumLost {
-			m.silences = append(m.silences, s)
+			m.silences = append(m.silences, current)
 		}
-		wait = wait || m.since(s.since) <= recoveryTimeout
+		wait = wait || m.since(current.since) <= recoveryTimeout
 	}
-	return wait && len(m.peers(p, m.followsOtherLeader)) < quorum.Majority(len(addrs))
+	return wait && len(s.peers(s.followsOtherLeader)) < quorum.Majority(len(addrs))
 }
 
 // isSilent reports whether addr may belong to a node that holds a log, but did not respond. With a data directory, a
 // process that has exited may return, or may have moved.
-func (m *Machine) isSilent(p *Polled, addr string) bool {
-	o := p.at(addr).Outcome
+func (s *survey) isSilent(addr string) bool {
+	o := s.at(addr).Outcome
 	hasExited := o == Refused || o == Taken
-	mayHoldLog := m.cfg.Durable || !hasExited
-	return addr != m.cfg.Self.Name() && o != Responded && mayHoldLog
+	mayHoldLog := s.cfg.Durable || !hasExited
+	return addr != s.cfg.Self.Name() && o != Responded && mayHoldLog
 }
 
 // memberTargets returns the addresses of the cluster's nodes. The configuration may be too old to list all of them,
 // or uncommitted.
 func (m *Machine) memberTargets() []string {
-	return slices.Concat(names(m.local.Members), m.contactAddrs(), m.removed)
+	return slices.Concat(names(m.local.Members), m.contacts.addrs(m.now), m.removed)
 }
 
 // abandon drops the node's data.
-func (m *Machine) abandon(p *Polled, voters []transport.NodeID) {
+func (m *Machine) abandon(s *survey, voters []transport.NodeID) {
 	// Voters that abandoned the cluster before this node did are not the cause.
-	crashed := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(voters), func(id transport.NodeID) bool {
-		return p.at(id.Name()).Abandoned == m.cluster
+	crashed := s.countVoters(m.cluster, slices.DeleteFunc(slices.Clone(voters), func(id transport.NodeID) bool {
+		return s.at(id.Name()).Abandoned == m.cluster
 	})).Lost
 	m.abandoned = m.cluster
 	m.hasAbandoned = true
@@ -155,18 +158,18 @@ func (m *Machine) abandon(p *Polled, voters []transport.NodeID) {
 
 // newestVoters returns the voters in the newest log of this node and the responding members. This node's own
 // configuration may lack a promotion that saved the quorum. An uncommitted one counts only if there is no other.
-func (m *Machine) newestVoters(p *Polled) []transport.NodeID {
-	voters := m.local.Voters
+func (s *survey) newestVoters() []transport.NodeID {
+	voters := s.local.Voters
 	last := protocol.LogPosition{}
 	consider := func(v []transport.NodeID, at protocol.LogPosition) {
-		if at.After(last) && len(v) > 0 && !m.isUncommitted(p, v) {
+		if at.After(last) && len(v) > 0 && !s.isUncommitted(v) {
 			voters = v
 			last = at
 		}
 	}
-	consider(m.local.Voters, m.local.LastLog)
-	for _, r := range p.Responses {
-		if r.Cluster == m.cluster {
+	consider(s.local.Voters, s.local.LastLog)
+	for _, r := range s.Responses {
+		if r.Cluster == s.cluster {
 			consider(r.Voters, r.LastLog)
 		}
 	}
@@ -175,62 +178,62 @@ func (m *Machine) newestVoters(p *Polled) []transport.NodeID {
 
 // isUncommitted reports whether a majority of the voters responds, and none of them holds their configuration. They
 // cannot campaign with it, although they are a quorum.
-func (m *Machine) isUncommitted(p *Polled, voters []transport.NodeID) bool {
-	c := m.countVoters(p, m.cluster, voters)
-	return c.All-c.Lost-c.Unresponsive >= quorum.Majority(c.All) && !m.isKnownToSurvivor(p, voters)
+func (s *survey) isUncommitted(voters []transport.NodeID) bool {
+	c := s.countVoters(s.cluster, voters)
+	return c.All-c.Lost-c.Unresponsive >= quorum.Majority(c.All) && !s.isKnownToSurvivor(voters)
 }
 
 // isDeadlocked reports whether the surviving voters are a quorum, but cannot elect a leader. An interrupted change of
 // configuration can leave each of them with a log that is too old, or with a configuration in which it has no quorum.
 // As a quorum, they hold every acknowledged write, and so does the newest log.
-func (m *Machine) isDeadlocked(p *Polled, voters []transport.NodeID) bool {
-	c := m.countVoters(p, m.cluster, voters)
-	return c.Unresponsive == 0 && c.All-c.Lost >= quorum.Majority(c.All) && m.isKnownToSurvivor(p, voters) &&
-		!m.canElect(p)
+func (s *survey) isDeadlocked(voters []transport.NodeID) bool {
+	c := s.countVoters(s.cluster, voters)
+	return c.Unresponsive == 0 && c.All-c.Lost >= quorum.Majority(c.All) && s.isKnownToSurvivor(voters) &&
+		!s.canElect()
 }
 
 // canElect reports whether this node or a responding member would win an election among the nodes that respond.
-func (m *Machine) canElect(p *Polled) bool {
+func (s *survey) canElect() bool {
 	wins := func(r Peer) bool {
-		c := m.countVoters(p, m.cluster, slices.DeleteFunc(slices.Clone(r.Voters), func(id transport.NodeID) bool {
-			return (id == m.cfg.Self && m.local.LastLog.After(r.LastLog)) || p.at(id.Name()).LastLog.After(r.LastLog)
+		c := s.countVoters(s.cluster, slices.DeleteFunc(slices.Clone(r.Voters), func(id transport.NodeID) bool {
+			return (id == s.cfg.Self && s.local.LastLog.After(r.LastLog)) || s.at(id.Name()).LastLog.After(r.LastLog)
 		}))
-		return r.Cluster == m.cluster && slices.Contains(r.Voters, r.ID) &&
+		return r.Cluster == s.cluster && slices.Contains(r.Voters, r.ID) &&
 			c.All-c.Lost-c.Unresponsive >= quorum.Majority(len(r.Voters))
 	}
-	return wins(m.self()) || m.any(p, wins)
+	return wins(s.self()) || s.any(wins)
 }
 
 // self describes this node's log as a poll would.
-func (m *Machine) self() Peer {
-	return Peer{ID: m.cfg.Self, Cluster: m.cluster, Voters: m.local.Voters, LastLog: m.local.LastLog}
+func (s *survey) self() Peer {
+	return Peer{ID: s.cfg.Self, Cluster: s.cluster, Voters: s.local.Voters, LastLog: s.local.LastLog}
 }
 
 // hasCurrentSurvivor reports whether the newest log of a responding voter holds the newest configuration. If not, the
 // voter may not know that it must recover, or only a non-voter may have the latest writes. Equal voters alone prove
 // nothing, because a later leader may have repeated an uncommitted change, or two changes may cancel out.
-func (m *Machine) hasCurrentSurvivor(p *Polled, voters []transport.NodeID) bool {
+func (s *survey) hasCurrentSurvivor(voters []transport.NodeID) bool {
 	var newest Peer
 	var term uint64
-	for _, r := range append(m.peers(p, func(r Peer) bool { return r.Cluster == m.cluster }), m.self()) {
+	for _, r := range append(s.peers(func(r Peer) bool { return r.Cluster == s.cluster }), s.self()) {
 		term = max(term, r.LastLog.Term)
 		if slices.Contains(voters, r.ID) && !newest.LastLog.After(r.LastLog) {
 			newest = r
 		}
 	}
-	return slices.Equal(newest.Voters, voters) && newest.LastLog.Term == term && !m.hasChangeAfter(newest.LastLog)
+	return slices.Equal(newest.Voters, voters) && newest.LastLog.Term == term && !s.local.hasChangeAfter(newest.LastLog)
 }
 
 // hasChangeAfter reports whether this node's log holds an uncommitted change of configuration that a log ending at last
 // lacks. Until that change, this node may have been a voter, and acknowledged writes that the other log also lacks.
-func (m *Machine) hasChangeAfter(last protocol.LogPosition) bool {
-	return m.local.LastLog.After(last) && m.local.PendingChange > last.Index
+func (o *Observed) hasChangeAfter(last protocol.LogPosition) bool {
+	return o.LastLog.After(last) && o.PendingChange > last.Index
 }
 
 // isKnownToSurvivor reports whether a responding voter holds their configuration in its own log.
-func (m *Machine) isKnownToSurvivor(p *Polled, voters []transport.NodeID) bool {
+func (s *survey) isKnownToSurvivor(voters []transport.NodeID) bool {
 	knows := func(r Peer) bool { return slices.Contains(voters, r.ID) && slices.Equal(r.Voters, voters) }
-	return knows(m.self()) || m.any(p, knows)
+	return knows(s.self()) || s.any(knows)
 }
 
 // hasHadLeader reports whether a log holds more than the initial configuration.
@@ -240,25 +243,25 @@ func hasHadLeader(last protocol.LogPosition) bool {
 
 // isEmpty reports whether the cluster has never had a leader, as far as this node and the responding members know.
 // Recovering it would save nothing, and could displace a cluster with data.
-func (m *Machine) isEmpty(p *Polled) bool {
-	return !hasHadLeader(m.local.LastLog) &&
-		!m.any(p, func(r Peer) bool { return r.Cluster == m.cluster && hasHadLeader(r.LastLog) })
+func (s *survey) isEmpty() bool {
+	return !hasHadLeader(s.local.LastLog) &&
+		!s.any(func(r Peer) bool { return r.Cluster == s.cluster && hasHadLeader(r.LastLog) })
 }
 
 // canRecover reports whether r holds the state of this node's cluster, knows no leader, and may recover in a mode.
-func (m *Machine) canRecover(r Peer, mode RecoveryMode) bool {
-	holdsState := r.Cluster == m.cluster && !r.OutOfService
+func (s *survey) canRecover(r Peer, mode RecoveryMode) bool {
+	holdsState := r.Cluster == s.cluster && !r.OutOfService
 	isEligible := mode == RecoverNewestLog || slices.Contains(r.Voters, r.ID)
 	return holdsState && r.Leader == "" && isEligible
 }
 
 // hasYoungerCluster reports whether a younger cluster is viable. It can only have started after this node's had lost
 // its quorum, so its data is more recent.
-func (m *Machine) hasYoungerCluster(p *Polled) bool {
-	return m.any(p, func(r Peer) bool {
-		isYounger := r.Cluster > m.cluster && r.Cluster.IsProvisional() == m.cluster.IsProvisional() &&
-			!slices.Contains(m.local.Replaced, r.Cluster)
-		return isYounger && hasHadLeader(r.LastLog) && m.isViable(p, r)
+func (s *survey) hasYoungerCluster() bool {
+	return s.any(func(r Peer) bool {
+		isYounger := r.Cluster > s.cluster && r.Cluster.IsProvisional() == s.cluster.IsProvisional() &&
+			!slices.Contains(s.local.Replaced, r.Cluster)
+		return isYounger && hasHadLeader(r.LastLog) && s.isViable(r)
 	})
 }
 
@@ -270,22 +273,22 @@ const keepingData, droppingData = true, false // the values of lossless
 // A voter is presumed lost unless it could still be part of a quorum behind a network partition, or return with
 // data that the survivors are about to drop. lossless selects the weaker conditions that suffice if the responding
 // voters hold all acknowledged writes, so that the silent ones are no majority.
-func (m *Machine) deadVoters(p *Polled, lossless bool) (dead []transport.NodeID) {
-	if m.cfg.DeadTimeout == 0 || (m.cfg.Durable && !lossless) {
+func (s *survey) deadVoters(lossless bool) (dead []transport.NodeID) {
+	if s.cfg.DeadTimeout == 0 || (s.cfg.Durable && !lossless) {
 		return nil
 	}
-	isSeed := func(v VoterHealth) bool { return slices.Contains(m.local.SeedAddrs, v.Addr) }
+	isSeed := func(v VoterHealth) bool { return slices.Contains(s.local.SeedAddrs, v.Addr) }
 	// While the seeds are being changed, each half of the cluster may be a quorum of its own list.
-	seedsChanging := slices.ContainsFunc(p.Voters, func(v VoterHealth) bool { return !isSeed(v) })
-	for _, v := range p.Voters {
-		r := p.at(v.Addr)
+	seedsChanging := slices.ContainsFunc(s.Voters, func(v VoterHealth) bool { return !isSeed(v) })
+	for _, v := range s.Voters {
+		r := s.at(v.Addr)
 		lost := r.Outcome == Taken || (r.ID.Incarnation() != 0 && r.ID.Incarnation() != v.ID.Incarnation())
 		if !lost && isSeed(v) { // a seed is expected to return
-			lost = lossless && m.cfg.silentSeedsAreLost && (r.Outcome == Refused || !seedsChanging)
+			lost = lossless && s.cfg.silentSeedsAreLost && (r.Outcome == Refused || !seedsChanging)
 		} else if !lost {
-			lost = lossless || r.Outcome == Refused || !m.cfg.AnyMayVote
+			lost = lossless || r.Outcome == Refused || !s.cfg.AnyMayVote
 		}
-		if lost && v.Silence > m.cfg.DeadTimeout {
+		if lost && v.Silence > s.cfg.DeadTimeout {
 			dead = append(dead, v.ID)
 		}
 	}

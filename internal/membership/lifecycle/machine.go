@@ -83,8 +83,8 @@ type Machine struct {
 
 // memory is what an incarnation inherits from its predecessor in the same process.
 type memory struct {
-	inSeeds     bool                    // only a poll in Discovering, Promised or Resuming can reset it
-	contacts    []contact               // see [Machine.addContact]
+	inSeeds     bool // only a poll in Discovering, Promised or Resuming can reset it
+	contacts    contacts
 	ignored     []transport.Incarnation // see [Machine.updateIgnored]
 	consentedTo transport.Incarnation   // the node to whose recovery this one last consented
 	consentedAt time.Time
@@ -119,7 +119,7 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 	case StatusRequest:
 		isUnlisted := m.state == Leaderless && e.Cluster == m.cluster && !slices.Contains(m.local.Members, e.From)
 		if e.From != m.cfg.Self && (m.cluster == 0 || isUnlisted) {
-			m.addContact(e.From.Name())
+			m.contacts.add(m.now, e.From.Name())
 		}
 	case RaftMessage:
 		m.handleRaftMessage(e)

@@ -44,7 +44,7 @@ func (m *Machine) stepResuming(e Event) {
 		m.poll(names(m.local.Members)...)
 	case Polled:
 		m.inSeeds = e.FoundSelf
-		if m.wasReplaced(&e) {
+		if m.wasReplaced(m.survey(&e)) {
 			m.restart(ErrReplaced)
 		} else {
 			m.resume()
@@ -108,21 +108,22 @@ func (m *Machine) stepJoining(e Event) {
 			m.poll(append(m.searchTargets(), names(m.local.Members)...)...)
 		}
 	case Polled:
-		switch r, ok := m.find(&e, m.followsOwnLeader); {
+		s := m.survey(&e)
+		switch r, ok := s.find(s.followsOwnLeader); {
 		case ok:
 			m.join(r)
 		case m.local.Leader != "" || m.isMember(): // Raft made progress during the poll
-		case m.any(&e, func(r Peer) bool { return m.isNeededBy(r) && m.isViable(&e, r) }):
+		case s.any(func(r Peer) bool { return s.isNeededBy(r) && s.isViable(r) }):
 			// A restart would count as the loss of a voter, and could make that member drop its data.
 			m.role.awaited = len(m.local.Voters) > 0
 		case m.promise.isHeld():
-			if m.checkPromise(&m.promise, &e) != promiseBinding {
+			if m.promise.check(s, thisIncarnation) != promiseBinding {
 				m.restart(fmt.Errorf("bootstrapper %s exited or gave up before bootstrap completed",
 					m.promise.to.Name()))
 			}
 		case m.since(m.leaderlessSince) <= joinTimeout:
-		case m.local.PendingChange > 0 && !m.any(&e, m.followsOtherLeader) &&
-			slices.ContainsFunc(m.local.Members, func(id transport.NodeID) bool { return m.isSilent(&e, id.Name()) }):
+		case m.local.PendingChange > 0 && !s.any(s.followsOtherLeader) &&
+			slices.ContainsFunc(m.local.Members, func(id transport.NodeID) bool { return s.isSilent(id.Name()) }):
 			m.role.awaited = true // the silent member may lack the removal, and need this node
 		default:
 			m.restart(errors.New("timed out joining cluster"))
@@ -131,9 +132,9 @@ func (m *Machine) stepJoining(e Event) {
 }
 
 // isNeededBy reports whether r, a member of this node's cluster, counts on its vote, or may lack writes that it holds.
-func (m *Machine) isNeededBy(r Peer) bool {
-	lags := r.LastLog.Term < m.local.LastLog.Term || m.hasChangeAfter(r.LastLog)
-	return r.Cluster == m.cluster && (m.awaitsVote(r) || (len(r.Voters) > 0 && lags))
+func (s *survey) isNeededBy(r Peer) bool {
+	lags := r.LastLog.Term < s.local.LastLog.Term || s.local.hasChangeAfter(r.LastLog)
+	return r.Cluster == s.cluster && (s.awaitsVote(r) || (len(r.Voters) > 0 && lags))
 }
 
 // stepFollowing is the step function of CatchingUp and Active, also on the leader itself.
@@ -159,7 +160,7 @@ func (m *Machine) stepFollowing(e Event) {
 			m.emit(Sync{Leader: leader})
 			return
 		}
-		m.addContact(e.Member)
+		m.contacts.add(m.now, e.Member)
 		m.restart(LossError(fmt.Sprintf("merging: cluster %v has the same seeds and is older than this node's "+
 			"cluster %v", e.Cluster, m.cluster)))
 	case Synced:
@@ -201,7 +202,7 @@ func (m *Machine) advanceRole(clockKnown bool) {
 	default:
 		// Only seeds vote and count toward a recovery, and DNS may list this node late, or under another name.
 		m.inSeeds = m.inSeeds || slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name())
-		if m.cfg.Dynamic && !m.inSeeds && m.runTimer(&m.role.lastSelfLookup, selfLookupInterval) {
+		if m.cfg.Dynamic && !m.inSeeds && runTimer(m.now, &m.role.lastSelfLookup, selfLookupInterval) {
 			m.role.lastSelfLookup = m.now
 			m.poll()
 		} else {

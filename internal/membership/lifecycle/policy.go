@@ -66,8 +66,30 @@ func NewPolicy(s SeedConfig) Policy {
 	return p
 }
 
-func (m *Machine) hasSameSeeds(p Peer) bool {
-	return slices.Equal(p.Seeds, m.local.Seeds) && p.Quorum == m.cfg.BootstrapQuorum
+// A seedList is this node's seed list at one moment. It tells which nodes are seeds, and which of them may start a
+// cluster together.
+type seedList struct {
+	self    transport.NodeID
+	hasSelf bool     // this node found itself among the seeds
+	names   []string // see [Observed.Seeds]
+	addrs   []string // see [Observed.SeedAddrs]
+	quorum  int      // the bootstrap quorum
+	isNew   bool     // this node started within seedChangeTimeout
+}
+
+func (m *Machine) seeds() seedList {
+	return seedList{
+		self:    m.cfg.Self,
+		hasSelf: m.inSeeds,
+		names:   m.local.Seeds,
+		addrs:   m.local.SeedAddrs,
+		quorum:  m.cfg.BootstrapQuorum,
+		isNew:   m.since(m.started) < seedChangeTimeout,
+	}
+}
+
+func (l seedList) hasSameSeeds(p Peer) bool {
+	return slices.Equal(p.Seeds, l.names) && p.Quorum == l.quorum
 }
 
 // seedChangeTimeout is how long after its start a node bootstraps with any node of its deployment.
@@ -76,18 +98,17 @@ const seedChangeTimeout = 30 * time.Second
 // hasCompatibleSeeds reports whether this node may form a cluster with p. Their lists differ while the seeds are
 // being changed. Later, they must share a majority of the longer list, or a node that lists many absent seeds would
 // block the others forever; see hasQuorum.
-func (m *Machine) hasCompatibleSeeds(p Peer) bool {
-	own := m.local.Seeds
-	return quorum.SameDeployment(p.Seeds, own) &&
-		(m.since(m.started) < seedChangeTimeout || 2*quorum.Overlap(p.Seeds, own) > max(len(p.Seeds), len(own)))
+func (l seedList) hasCompatibleSeeds(p Peer) bool {
+	return quorum.SameDeployment(p.Seeds, l.names) &&
+		(l.isNew || 2*quorum.Overlap(p.Seeds, l.names) > max(len(p.Seeds), len(l.names)))
 }
 
 // countSeeds returns how many of nodes are in the given seed list. A node with that list may say so itself,
 // because only it knows all of its addresses.
-func (m *Machine) countSeeds(seeds []string, nodes ...Peer) (n int) {
+func (l seedList) countSeeds(seeds []string, nodes ...Peer) (n int) {
 	addrs := seeds
-	if slices.Equal(seeds, m.local.Seeds) {
-		addrs = m.local.SeedAddrs
+	if slices.Equal(seeds, l.names) {
+		addrs = l.addrs
 	}
 	for _, p := range nodes {
 		if slices.Contains(addrs, p.ID.Name()) || (p.IsSeed && slices.Equal(p.Seeds, seeds)) {
@@ -98,40 +119,40 @@ func (m *Machine) countSeeds(seeds []string, nodes ...Peer) (n int) {
 }
 
 // isSeed reports whether p is in its own seed list or in this node's.
-func (m *Machine) isSeed(p Peer) bool { return p.IsSeed || m.countSeeds(m.local.Seeds, p) > 0 }
+func (l seedList) isSeed(p Peer) bool { return p.IsSeed || l.countSeeds(l.names, p) > 0 }
 
 // hasQuorum reports whether this node and the agreed nodes may start a cluster, by bootstrap or by recovery. They
 // must be a quorum of every seed list that this node or one of seen uses, because otherwise two lists could each
 // reach a quorum while the seeds are being changed.
-func (m *Machine) hasQuorum(agreed, seen []Peer) bool {
-	self := []Peer{{ID: m.cfg.Self, Seeds: m.local.Seeds, Quorum: m.cfg.BootstrapQuorum, Status: m.Status()}}
+func (l seedList) hasQuorum(agreed, seen []Peer) bool {
+	self := []Peer{{ID: l.self, Seeds: l.names, Quorum: l.quorum, Status: Status{IsSeed: l.hasSelf}}}
 	agreed = slices.Concat(self, agreed)
 	return !slices.ContainsFunc(slices.Concat(self, seen), func(p Peer) bool {
-		return m.countSeeds(p.Seeds, agreed...) < p.Quorum
+		return l.countSeeds(p.Seeds, agreed...) < p.Quorum
 	})
 }
 
 // isListedMajority reports whether this node and the agreed nodes are a majority of those that DNS lists. A new
 // cluster needs that too, because the bootstrap quorum need only be a majority of the smallest deployment.
-func (m *Machine) isListedMajority(agreed []Peer, listing quorum.Listing) bool {
-	return listing.HasQuorum(append(names(idsOf(agreed)), m.cfg.Self.Name()))
+func (l seedList) isListedMajority(agreed []Peer, listing quorum.Listing) bool {
+	return listing.HasQuorum(append(names(idsOf(agreed)), l.self.Name()))
 }
 
 // minInitialVoters is the minimum number of initial voters, if that many nodes take part. As the only voter, a
 // bootstrapper could elect itself after the others give up on it.
 const minInitialVoters = 2
 
-// configuration returns the initial configuration of a cluster of self and others. They all vote, as far as
+// initialConfiguration returns the initial configuration of a cluster of self and others. They all vote, as far as
 // MaxVoters allows, so that they cannot form a second cluster without self's losing its quorum.
-func (m *Machine) configuration(self transport.NodeID, others []Peer) Configuration {
+func (cfg *Config) initialConfiguration(self transport.NodeID, others []Peer) Configuration {
 	c := Configuration{Voters: []transport.NodeID{self}, Protocol: protocol.Newest}
 	members := make([]quorum.Member, len(others), len(others)+1)
 	for i, p := range others {
 		members[i] = quorum.Member{ID: p.ID, Zone: p.Zone, MayVote: true, Available: true}
 		c.Protocol = min(c.Protocol, protocol.Common(p.Protocol))
 	}
-	members = append(members, quorum.Member{ID: self, Zone: m.cfg.Zone, IsVoter: true})
-	for range min(max(m.cfg.Voters.MaxVoters, minInitialVoters)-1, len(others)) {
+	members = append(members, quorum.Member{ID: self, Zone: cfg.Zone, IsVoter: true})
+	for range min(max(cfg.Voters.MaxVoters, minInitialVoters)-1, len(others)) {
 		next, _ := quorum.VoterPolicy{}.Candidate(members)
 		members[slices.Index(members, next)].IsVoter = true
 	}

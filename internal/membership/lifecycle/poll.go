@@ -67,10 +67,26 @@ func (p *Polled) at(addr string) Response {
 	return Response{}
 }
 
+// A survey is the result of a poll, together with what this node knows at that moment. It tells which voters are
+// lost, and whether the others can elect a leader or recover. It lasts for one step.
+type survey struct {
+	*Polled
+	now     time.Time
+	cfg     Config
+	cluster transport.ClusterID // this node's, or 0
+	local   Observed
+
+	presumedLost []transport.NodeID // see [survey.deadVoters]
+}
+
+func (m *Machine) survey(p *Polled) *survey {
+	return &survey{Polled: p, now: m.now, cfg: m.cfg, cluster: m.cluster, local: m.local}
+}
+
 // peers returns the other nodes that responded and match, each once.
-func (m *Machine) peers(p *Polled, match func(Peer) bool) (peers []Peer) {
-	for _, r := range p.Responses {
-		isPeer := r.Outcome == Responded && r.ID != m.cfg.Self
+func (s *survey) peers(match func(Peer) bool) (peers []Peer) {
+	for _, r := range s.Responses {
+		isPeer := r.Outcome == Responded && r.ID != s.cfg.Self
 		if isPeer && match(r.Peer) && !slices.ContainsFunc(peers, func(other Peer) bool { return other.ID == r.ID }) {
 			peers = append(peers, r.Peer)
 		}
@@ -78,29 +94,31 @@ func (m *Machine) peers(p *Polled, match func(Peer) bool) (peers []Peer) {
 	return peers
 }
 
-// find returns the first of [Machine.peers].
-func (m *Machine) find(p *Polled, match func(Peer) bool) (Peer, bool) {
-	if peers := m.peers(p, match); len(peers) > 0 {
+// find returns the first of [survey.peers].
+func (s *survey) find(match func(Peer) bool) (Peer, bool) {
+	if peers := s.peers(match); len(peers) > 0 {
 		return peers[0], true
 	}
 	return Peer{}, false
 }
 
-func (m *Machine) any(p *Polled, match func(Peer) bool) bool { return len(m.peers(p, match)) > 0 }
+func (s *survey) any(match func(Peer) bool) bool { return len(s.peers(match)) > 0 }
 
-func (m *Machine) followsOwnLeader(p Peer) bool { return p.Cluster == m.cluster && p.Leader != "" }
+func (s *survey) followsOwnLeader(r Peer) bool { return r.Cluster == s.cluster && r.Leader != "" }
 
-func (m *Machine) followsOtherLeader(p Peer) bool {
-	return p.Cluster != 0 && p.Cluster != m.cluster && p.Leader != ""
+func (s *survey) followsOtherLeader(r Peer) bool {
+	return r.Cluster != 0 && r.Cluster != s.cluster && r.Leader != ""
 }
 
-func (m *Machine) awaitsVote(p Peer) bool {
-	return p.Cluster != 0 && slices.Contains(p.Voters, m.cfg.Self)
+func (s *survey) awaitsVote(r Peer) bool {
+	return r.Cluster != 0 && slices.Contains(r.Voters, s.cfg.Self)
 }
 
-// isCandidate reports whether p could be an initial member of a cluster that this node starts.
-func (m *Machine) isCandidate(p Peer) bool {
-	return p.Cluster == 0 && m.hasCompatibleSeeds(p) && m.isSeed(p) && !slices.Contains(m.ignored, p.ID.Incarnation())
+// isCandidate reports whether r could be an initial member of a cluster that this node starts.
+func (m *Machine) isCandidate(r Peer) bool {
+	seeds := m.seeds()
+	isEligible := r.Cluster == 0 && seeds.hasCompatibleSeeds(r) && seeds.isSeed(r)
+	return isEligible && !slices.Contains(m.ignored, r.ID.Incarnation())
 }
 
 // safeDecision is the rule in the package comment, with all waits over: recover only if no acknowledged write is lost.
@@ -108,8 +126,8 @@ func safeDecision(c quorum.Voters) quorum.Decision { return c.Decide(true, false
 
 // isViable reports whether the cluster of member may still elect a leader or recover. Only its members give up on a
 // silent voter, because they alone have waited for it.
-func (m *Machine) isViable(p *Polled, member Peer) bool {
-	c := m.countVoters(p, member.Cluster, member.Voters)
+func (s *survey) isViable(member Peer) bool {
+	c := s.countVoters(member.Cluster, member.Voters)
 	c.Unresponsive = 0
 	return c.Decide(true, member.UncleanRecovery) != quorum.Abandon
 }
@@ -118,17 +136,17 @@ func (m *Machine) isViable(p *Polled, member Peer) bool {
 //
 // A voter that was rolled back to an older release restarts empty, but can return with its data after an upgrade.
 // It counts as unresponsive if counting it as lost would make the others drop their data.
-func (m *Machine) countVoters(p *Polled, cluster transport.ClusterID, voters []transport.NodeID) quorum.Voters {
+func (s *survey) countVoters(cluster transport.ClusterID, voters []transport.NodeID) quorum.Voters {
 	c := quorum.Voters{All: len(voters)}
 	rolledBack := 0
 	for _, id := range voters {
-		switch r := p.at(id.Name()); {
-		case m.isLost(p, cluster, id):
+		switch r := s.at(id.Name()); {
+		case s.isLost(cluster, id):
 			c.Lost++
 			if r.HasNewerData {
 				rolledBack++
 			}
-		case r.Outcome != Responded && id != m.cfg.Self:
+		case r.Outcome != Responded && id != s.cfg.Self:
 			c.Unresponsive++
 		}
 	}
@@ -141,40 +159,43 @@ func (m *Machine) countVoters(p *Polled, cluster transport.ClusterID, voters []t
 
 // isLost reports whether a voter will never vote in the cluster again. With data directories, another node at its
 // address proves nothing, because the voter may have moved.
-func (m *Machine) isLost(p *Polled, cluster transport.ClusterID, voter transport.NodeID) bool {
-	switch r := p.at(voter.Name()); {
-	case slices.Contains(p.presumedLost, voter): // DeadTimeout expired
+func (s *survey) isLost(cluster transport.ClusterID, voter transport.NodeID) bool {
+	switch r := s.at(voter.Name()); {
+	case slices.Contains(s.presumedLost, voter): // DeadTimeout expired
 		return true
-	case voter.Name() == m.cfg.Self.Name(): // this node, or its predecessor
-		return voter != m.cfg.Self
+	case voter.Name() == s.cfg.Self.Name(): // this node, or its predecessor
+		return voter != s.cfg.Self
 	case r.Reserved == voter.Incarnation() && r.Outcome == Responded: // it has yet to start
 		return false
 	case r.Outcome == Foreign: // another deployment took over its address
-		return r.ID.Incarnation() != voter.Incarnation() && !m.cfg.Durable
+		return r.ID.Incarnation() != voter.Incarnation() && !s.cfg.Durable
 	case r.Outcome != Responded: // it may run behind a network partition
 		return false
 	case r.ID.Incarnation() != voter.Incarnation(): // it restarted, or another node took over its address
 		return r.ID.Name() == voter.Name() || !r.Durable
-	case m.cluster == 0 || r.Cluster == cluster: // it is in the cluster, or this node is in none and cannot judge
+	case s.cluster == 0 || r.Cluster == cluster: // it is in the cluster, or this node is in none and cannot judge
 		return false
 	default: // it promised, but then entered another cluster, or ignores this node and so never will enter its own
-		return r.Cluster != 0 || (cluster == m.cluster && slices.Contains(r.Ignored, m.cfg.Self.Incarnation()))
+		return r.Cluster != 0 || (cluster == s.cluster && slices.Contains(r.Ignored, s.cfg.Self.Incarnation()))
 	}
 }
 
 // wasReplaced reports whether another cluster was recovered from this node's, which has had no leader since.
-func (m *Machine) wasReplaced(p *Polled) bool {
-	successor, ok := m.find(p, func(r Peer) bool {
+func (m *Machine) wasReplaced(s *survey) bool {
+	successor, ok := s.find(func(r Peer) bool {
 		return r.Cluster != 0 && r.Cluster != m.cluster && slices.Contains(r.Replaced, m.cluster) &&
 			!slices.Contains(m.local.SplitBrain, r.Cluster)
 	})
 	if ok {
-		m.addContact(successor.ID.Name())
+		m.contacts.add(m.now, successor.ID.Name())
 	}
-	return ok && !m.any(p, m.followsOwnLeader)
+	return ok && !s.any(s.followsOwnLeader)
 }
 
-// A contact is an address that a node without a leader polls in addition to its seeds.
+// contacts holds the addresses that a node without a leader polls in addition to its seeds: those of nodes whose
+// cluster may not be reachable through the seeds.
+type contacts []contact
+
 type contact struct {
 	addr string
 	at   time.Time
@@ -185,19 +206,20 @@ const (
 	maxContacts = 16
 )
 
-// addContact records the address of a node whose cluster may not be reachable through the seeds.
-func (m *Machine) addContact(addr string) {
-	m.contacts = slices.DeleteFunc(slices.Clone(m.contacts), func(c contact) bool {
-		return c.addr == addr || m.since(c.at) > contactTTL
+// add records an address, or renews it. It copies the list, because copies of a [Machine] share it.
+func (cs *contacts) add(now time.Time, addr string) {
+	*cs = slices.DeleteFunc(slices.Clone(*cs), func(c contact) bool {
+		return c.addr == addr || now.Sub(c.at) > contactTTL
 	})
-	if len(m.contacts) < maxContacts {
-		m.contacts = append(m.contacts, contact{addr, m.now})
+	if len(*cs) < maxContacts {
+		*cs = append(*cs, contact{addr, now})
 	}
 }
 
-func (m *Machine) contactAddrs() (addrs []string) {
-	for _, c := range m.contacts {
-		if m.since(c.at) <= contactTTL {
+// addrs returns the addresses that have not expired.
+func (cs *contacts) addrs(now time.Time) (addrs []string) {
+	for _, c := range *cs {
+		if now.Sub(c.at) <= contactTTL {
 			addrs = append(addrs, c.addr)
 		}
 	}

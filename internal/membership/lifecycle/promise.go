@@ -55,7 +55,7 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 		return fmt.Errorf("%s is bootstrapping itself", self)
 	case m.state == Promised && m.promise.to != bootstrapper:
 		return fmt.Errorf("%s has already agreed to bootstrap with %s", self, m.promise.to.Name())
-	case !m.hasCompatibleSeeds(q.From):
+	case !m.seeds().hasCompatibleSeeds(q.From):
 		return fmt.Errorf("seed list mismatch: %s has %v, the request has %v", self, m.local.Seeds, q.From.Seeds)
 	case m.mustAwaitContact(): // the bootstrapper's own wait may be over
 		return fmt.Errorf("%s is waiting to rejoin its previous cluster", self)
@@ -70,7 +70,7 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 		to:          bootstrapper,
 		attempt:     max(m.promise.attempt, q.Attempt.Number),
 		recipients:  q.Recipients,
-		seedsDiffer: !m.hasSameSeeds(q.From),
+		seedsDiffer: !m.seeds().hasSameSeeds(q.From),
 		unconfirmed: true,
 	}
 	m.become(Promised, "promised to "+q.From.ID.Name())
@@ -110,58 +110,60 @@ const (
 	promiseVoid                   // the bootstrapper is gone, and may have started a cluster before
 )
 
-// checkPromise returns the status of a held promise, and updates its timers.
-func (m *Machine) checkPromise(held *promise, p *Polled) promiseStatus {
-	r := p.at(held.to.Name())
+const thisIncarnation, nextIncarnation = true, false // the values of bindsThisIncarnation
+
+// check returns the status of a held promise, and updates its timers.
+func (p *promise) check(s *survey, bindsThisIncarnation bool) promiseStatus {
+	r := s.at(p.to.Name())
 	if r.Outcome != Refused {
-		held.refusedSince = time.Time{}
+		p.refusedSince = time.Time{}
 	}
-	isRecovering := r.NextIncarnation == held.to.Incarnation()
-	if r.Outcome == Responded && (r.ID.Incarnation() == held.to.Incarnation() || isRecovering) {
-		held.silentSince = time.Time{}
-	} else if r.Outcome == Restarting && held.silentSince.IsZero() { // it may be writing its data to disk
-		held.silentSince = m.now.Add(recoveryTimeout - silenceTimeout)
+	isRecovering := r.NextIncarnation == p.to.Incarnation()
+	if r.Outcome == Responded && (r.ID.Incarnation() == p.to.Incarnation() || isRecovering) {
+		p.silentSince = time.Time{}
+	} else if r.Outcome == Restarting && p.silentSince.IsZero() { // it may be writing its data to disk
+		p.silentSince = s.now.Add(recoveryTimeout - silenceTimeout)
 	}
 	switch {
-	case held.unconfirmed || isRecovering:
+	case p.unconfirmed || isRecovering:
 		return promiseBinding // the poll may predate the promise, or the recovery is still under way
-	case r.Outcome != Responded || r.ID.Incarnation() != held.to.Incarnation():
-		if m.isGone(held, p) {
+	case r.Outcome != Responded || r.ID.Incarnation() != p.to.Incarnation():
+		if p.isBootstrapperGone(s) {
 			return promiseVoid
 		}
-	case r.LastAttempt > held.attempt:
+	case r.LastAttempt > p.attempt:
 		return promiseReleased
-	case held == &m.promise && len(r.Voters) > 0 && !slices.Contains(r.Voters, m.cfg.Self):
+	case bindsThisIncarnation && len(r.Voters) > 0 && !slices.Contains(r.Voters, s.cfg.Self):
 		return promiseReleased // its cluster does not count on this node's vote
 	}
 	return promiseBinding
 }
 
-// isGone reports whether to give up on a bootstrapper that does not respond as itself.
-func (m *Machine) isGone(held *promise, p *Polled) bool {
-	o := p.at(held.to.Name()).Outcome
-	hasExited := o == Responded || (o == Refused && m.runTimer(&held.refusedSince, refusedTimeout))
-	if m.runTimer(&held.silentSince, silenceTimeout) {
-		return hasExited || m.silenceIsConclusive(held)
+// isBootstrapperGone reports whether to give up on a bootstrapper that does not respond as itself.
+func (p *promise) isBootstrapperGone(s *survey) bool {
+	o := s.at(p.to.Name()).Outcome
+	hasExited := o == Responded || (o == Refused && runTimer(s.now, &p.refusedSince, refusedTimeout))
+	if runTimer(s.now, &p.silentSince, silenceTimeout) {
+		return hasExited || p.silenceIsConclusive(s)
 	}
 	// Its cluster may still need this node's vote: on a silent peer, or once it returns with its data directory.
-	return hasExited && (o == Responded || !m.cfg.Durable) &&
-		!slices.ContainsFunc(p.Responses, func(r Response) bool { return r.Outcome == Silent })
+	return hasExited && (o == Responded || !s.cfg.Durable) &&
+		!slices.ContainsFunc(s.Responses, func(r Response) bool { return r.Outcome == Silent })
 }
 
 // silenceIsConclusive reports whether a silent bootstrapper counts as gone. One that is not among this node's seeds
 // may never return, so like a voter, it does after DeadTimeout.
-func (m *Machine) silenceIsConclusive(held *promise) bool {
-	isOverdue := m.cfg.DeadTimeout > 0 && m.since(held.silentSince) > m.cfg.DeadTimeout
-	return (m.cfg.silenceVoidsPromise && !held.seedsDiffer) ||
-		(isOverdue && !slices.Contains(m.local.SeedAddrs, held.to.Name()))
+func (p *promise) silenceIsConclusive(s *survey) bool {
+	isOverdue := s.cfg.DeadTimeout > 0 && s.now.Sub(p.silentSince) > s.cfg.DeadTimeout
+	return (s.cfg.silenceVoidsPromise && !p.seedsDiffer) ||
+		(isOverdue && !slices.Contains(s.local.SeedAddrs, p.to.Name()))
 }
 
 // reviewPromise drops a promise that is released. It returns an error if a cluster may list this incarnation as a
 // voter, although it will never vote there. The node must then restart, so that the cluster can tell.
-func (m *Machine) reviewPromise(p *Polled) error {
+func (m *Machine) reviewPromise(s *survey) error {
 	if m.state == Promised {
-		switch m.checkPromise(&m.promise, p) {
+		switch m.promise.check(s, thisIncarnation) {
 		case promiseVoid:
 			return fmt.Errorf("bootstrapper %s exited after this node agreed to bootstrap with it", m.promise.to.Name())
 		case promiseReleased:
@@ -169,13 +171,13 @@ func (m *Machine) reviewPromise(p *Polled) error {
 		case promiseBinding:
 		}
 	}
-	if r, ok := m.find(p, func(r Peer) bool { return slices.Contains(r.Ignored, m.cfg.Self.Incarnation()) }); ok {
+	if r, ok := s.find(func(r Peer) bool { return slices.Contains(r.Ignored, m.cfg.Self.Incarnation()) }); ok {
 		return fmt.Errorf("%s excluded this node from bootstrap because this node did not respond", r.ID.Name())
 	}
-	if m.updateIgnored(p) {
+	if m.updateIgnored(s) {
 		return fmt.Errorf("bootstrapper %s is unresponsive, and all other seeds have excluded it", m.promise.to.Name())
 	}
-	if r, ok := m.find(p, m.awaitsVote); ok && r.ID.Incarnation() != m.promise.to.Incarnation() {
+	if r, ok := s.find(s.awaitsVote); ok && r.ID.Incarnation() != m.promise.to.Incarnation() {
 		return fmt.Errorf("%s lists this node as a voter, but this node has excluded their bootstrapper", r.ID.Name())
 	}
 	return nil
@@ -192,15 +194,15 @@ func (m *Machine) reviewPromise(p *Polled) error {
 //  3. Until a node knows that all others ignore the bootstrapper, it keeps its promise.
 //
 // If a second node falls silent before then, the promises last until one of the two responds.
-func (m *Machine) updateIgnored(p *Polled) (void bool) {
+func (m *Machine) updateIgnored(s *survey) (void bool) {
 	to := m.promise.to
-	witnesses := m.peers(p, func(r Peer) bool {
-		return r.Cluster == 0 && r.ID.Name() != to.Name() && m.hasSameSeeds(r)
+	witnesses := s.peers(func(r Peer) bool {
+		return r.Cluster == 0 && r.ID.Name() != to.Name() && m.seeds().hasSameSeeds(r)
 	})
 	for _, r := range witnesses {
 		m.ignore(r.Ignored...)
 	}
-	if m.state != Promised || m.countSeeds(m.local.Seeds, witnesses...) < m.cfg.witnesses {
+	if m.state != Promised || m.seeds().countSeeds(m.local.Seeds, witnesses...) < m.cfg.witnesses {
 		return false
 	}
 	// DNS may list other nodes by now, but only the recipients of the request can be in the bootstrapper's cluster.

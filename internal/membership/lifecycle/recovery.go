@@ -45,28 +45,28 @@ func (m *Machine) hasConsented() bool { return m.since(m.consentedAt) < consentT
 
 // considerRecovery starts a recovery, unless another is under way or too few seeds respond. In that case, requesting
 // consent would only suspend voting while a missing voter may return.
-func (m *Machine) considerRecovery(p *Polled, voters []transport.NodeID, mode RecoveryMode) {
-	seeds := m.peers(p, m.isSeed)
-	if !m.isListedMajority(seeds, p.Listing) {
-		m.warnf("cluster_leaderless", "cannot recover yet: as for a new cluster, %s", m.describeSearch(p))
+func (m *Machine) considerRecovery(s *survey, voters []transport.NodeID, mode RecoveryMode) {
+	seeds := s.peers(m.seeds().isSeed)
+	if !m.seeds().isListedMajority(seeds, s.Listing) {
+		m.warnf("cluster_leaderless", "cannot recover yet: as for a new cluster, %s", m.describeSearch(s))
 		return
 	}
-	if m.hasConsented() || (!m.cfg.AnyMayVote && !m.hasQuorum(seeds, nil)) {
+	if m.hasConsented() || (!m.cfg.AnyMayVote && !m.seeds().hasQuorum(seeds, nil)) {
 		return
 	}
-	if m.nextPromise.isHeld() && m.checkPromise(&m.nextPromise, p) == promiseBinding {
+	if m.nextPromise.isHeld() && m.nextPromise.check(s, nextIncarnation) == promiseBinding {
 		return
 	}
 	required := slices.DeleteFunc(slices.Clone(voters), func(id transport.NodeID) bool {
-		c := m.countVoters(p, m.cluster, []transport.NodeID{id})
+		c := s.countVoters(m.cluster, []transport.NodeID{id})
 		return c.Lost+c.Unresponsive > 0
 	})
-	newer := m.peers(p, func(r Peer) bool { return r.Cluster == m.cluster && r.LastLog.After(m.local.LastLog) })
+	newer := s.peers(func(r Peer) bool { return r.Cluster == m.cluster && r.LastLog.After(m.local.LastLog) })
 	required = append(required, idsOf(newer)...)
 	m.attempt = attempt{
 		Attempt:  Attempt{Number: m.lastAttempt, NextIncarnation: m.local.NewIncarnation},
-		listing:  p.Listing,
-		recovery: recovery{mode: mode, required: required, prospects: m.peers(p, m.isCandidate)},
+		listing:  s.Listing,
+		recovery: recovery{mode: mode, required: required, prospects: s.peers(m.isCandidate)},
 	}
 	m.startRecovery("the quorum is permanently lost")
 }
@@ -112,7 +112,7 @@ func (m *Machine) stepRecovering(e Event) {
 			m.poll(m.memberTargets()...)
 		}
 	case Polled:
-		err = m.requestConsent(&e)
+		err = m.requestConsent(m.survey(&e))
 	case Consents:
 		err = m.handleConsents(e)
 	case Promises:
@@ -133,8 +133,8 @@ func (m *Machine) abortRecovery(err error) {
 // requestConsent requests the consent of every node of the cluster that responds. That includes nodes with a log that
 // this node's configuration does not list, because the configuration may be stale. It fails without a request if the
 // outcome is clear, because a consent suspends voting.
-func (m *Machine) requestConsent(p *Polled) error {
-	members := m.peers(p, func(r Peer) bool {
+func (m *Machine) requestConsent(s *survey) error {
+	members := s.peers(func(r Peer) bool {
 		return r.Cluster == m.cluster && (len(r.Voters) > 0 || slices.Contains(m.local.Members, r.ID))
 	})
 	// With a common order, competitors meet early.
@@ -142,7 +142,7 @@ func (m *Machine) requestConsent(p *Polled) error {
 	// In this mode, any newer log may hold an acknowledged write, even that of a non-voter without the state.
 	needsNewest := m.attempt.mode == RecoverNewestLog && !m.cfg.UncleanRecovery
 	for _, r := range members {
-		if r.LastLog.After(m.local.LastLog) && (needsNewest || m.canRecover(r, m.attempt.mode)) {
+		if r.LastLog.After(m.local.LastLog) && (needsNewest || s.canRecover(r, m.attempt.mode)) {
 			return fmt.Errorf("%s: %w", r.ID.Name(), errNewerLog)
 		}
 	}
@@ -150,7 +150,7 @@ func (m *Machine) requestConsent(p *Polled) error {
 	isMissing := func(id transport.NodeID) bool { return id != m.cfg.Self && !slices.Contains(to, id) }
 	n := len(slices.DeleteFunc(slices.Clone(m.local.Voters), isMissing))
 	voters := len(m.local.Voters)
-	if n >= quorum.Majority(voters) && (m.attempt.mode == RecoverClean || m.canElect(p)) {
+	if n >= quorum.Majority(voters) && (m.attempt.mode == RecoverClean || s.canElect()) {
 		return fmt.Errorf("%d of %d voters are reachable, which is a majority: no recovery is needed", n, voters)
 	}
 	if slices.ContainsFunc(m.attempt.required, isMissing) {
@@ -183,12 +183,12 @@ func (m *Machine) handleConsents(e Consents) error {
 func (m *Machine) finishRecovery(members []Peer) error {
 	a := &m.attempt
 	participants := slices.Concat(members, a.consenters)
-	if (!m.cfg.AnyMayVote && !m.hasQuorum(participants, slices.Concat(a.consenters, a.candidates))) ||
-		!m.isListedMajority(participants, a.listing) {
+	if (!m.cfg.AnyMayVote && !m.seeds().hasQuorum(participants, slices.Concat(a.consenters, a.candidates))) ||
+		!m.seeds().isListedMajority(participants, a.listing) {
 		return errors.New("too few seeds are reachable for a recovery")
 	}
 	for i, r := range a.consenters {
-		if next := a.reserved[i]; next != 0 && m.isSeed(r) { // otherwise it joins later
+		if next := a.reserved[i]; next != 0 && m.seeds().isSeed(r) { // otherwise it joins later
 			r.ID = transport.NewNodeID(r.ID.Name(), next)
 			members = append(members, r)
 		}
@@ -200,7 +200,7 @@ func (m *Machine) finishRecovery(members []Peer) error {
 func (m *Machine) recover(r Recover, members []Peer) {
 	m.recoveredAs = m.attempt.NextIncarnation
 	m.nextPromise = promise{}
-	r.Configuration = m.configuration(transport.NewNodeID(m.cfg.Address, m.recoveredAs), members)
+	r.Configuration = m.cfg.initialConfiguration(transport.NewNodeID(m.cfg.Address, m.recoveredAs), members)
 	r.Survivors = append([]transport.NodeID{m.cfg.Self}, idsOf(m.attempt.consenters)...)
 	m.become(Stopped, "recovering as cluster "+r.Cluster.String())
 	m.emit(r)
@@ -210,7 +210,7 @@ func (m *Machine) recover(r Recover, members []Peer) {
 // consenting node drops its data once the new cluster exists, and takes part in it as its next incarnation.
 func (m *Machine) handleConsent(q ConsentRequest) Reply {
 	ours, theirs := m.local.LastLog, q.From.LastLog
-	logCounts := m.isVoter() || q.Mode != RecoverClean || m.hasChangeAfter(theirs)
+	logCounts := m.isVoter() || q.Mode != RecoverClean || m.local.hasChangeAfter(theirs)
 	// Even without the state, a voter's log may prove that the sender lacks an acknowledged write.
 	guardsWrites := m.isVoter() && q.Mode != RecoverManual && !m.cfg.UncleanRecovery
 	mayObject := (m.local.HasState && logCounts) || guardsWrites
@@ -240,7 +240,7 @@ func (m *Machine) handleConsent(q ConsentRequest) Reply {
 	}
 	m.nextPromise = promise{
 		to:          transport.NewNodeID(q.From.ID.Name(), q.From.NextIncarnation),
-		seedsDiffer: !m.hasSameSeeds(q.From),
+		seedsDiffer: !m.seeds().hasSameSeeds(q.From),
 		unconfirmed: true,
 	}
 	if !m.cfg.Durable { // a data directory chooses its own incarnations
