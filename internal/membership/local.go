@@ -75,3 +75,31 @@ func leaderID(r *group.Replica) transport.NodeID {
 	}
 	return leader.ID()
 }
+
+// header returns the Header for this node's messages.
+func (n *local) header() Header {
+	_, hasLeader := n.metadata.Leader()
+	return Header{
+		Name:             n.metadata.Name,
+		Incarnation:      n.metadata.Incarnation,
+		Cluster:          n.metadata.Cluster(),
+		ReplacedClusters: n.cfg.Process.Replaced.All(),
+		HasLeader:        hasLeader,
+		Seeds:            n.seedNames(),
+		NoSeeds:          !n.cfg.HasSeeds,
+		BootstrapQuorum:  n.cfg.BootstrapQuorum,
+	}
+}
+
+// movedMembers maps the name of each member that changed its address to its current address.
+func (n *local) movedMembers() (addrs map[string]string) {
+	for _, s := range n.metadata.Servers() { // Servers.Names would allocate for every response
+		if name, _, err := transport.NodeID(s.ID).Split(); err == nil && n.cfg.Pool.DialAddr(name) != name {
+			if addrs == nil {
+				addrs = make(map[string]string)
+			}
+			addrs[name] = n.cfg.Pool.DialAddr(name)
+		}
+	}
+	return addrs
+}

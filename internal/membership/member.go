@@ -9,21 +9,23 @@ package membership
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/clocksync"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/membership/failover"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -94,41 +96,6 @@ type Config struct {
 	// Process holds the state that outlives an incarnation.
 	Process *Process
 }
-
-// Process holds the membership state that all incarnations of a process share. The zero value is ready to
-// use.
-type Process struct {
-	// Replaced holds the clusters that the node's cluster was recovered from. SplitBrain holds those that were
-	// recovered from it although it kept running, and which therefore do not replace it.
-	Replaced, SplitBrain ClusterSet
-
-	machine       atomic.Pointer[machine] // of the latest incarnation
-	configLock    chanMutex               // held during configuration changes
-	pendingLeaves atomic.Int32            // leave requests that await a response
-	// shutdownStarted is set when Close or Leave is called. The node may still be transferring its partition
-	// replicas.
-	shutdownStarted atomic.Bool
-	// replicasTransferred is set once the node has transferred them. From then on, it must not become leader.
-	replicasTransferred atomic.Bool
-	conflicts           conflicts
-	duplicates          duplicateState
-	highestVersion      atomic.Uint64 // highest cache entry version that another node reported
-	minVersion          atomic.Uint64 // lower bound for the next cache entry version; 0 before any recovery
-}
-
-// observeVersion records the highest cache entry version that another node reported.
-func (p *Process) observeVersion(v uint64) {
-	for known := p.highestVersion.Load(); v > known && !p.highestVersion.CompareAndSwap(known, v); {
-		known = p.highestVersion.Load()
-	}
-}
-
-// MarkStopping records that Close or Leave has started.
-func (p *Process) MarkStopping() { p.shutdownStarted.Store(true) }
-
-// MarkClosing records that the node has transferred its partition replicas and must no longer become
-// leader.
-func (p *Process) MarkClosing() { p.replicasTransferred.Store(true) }
 
 // A Member manages a node's cluster membership during one incarnation.
 type Member struct {
@@ -255,20 +222,88 @@ func (m *Member) IsOutOfService() bool {
 	return m.cfg.Process.shutdownStarted.Load() || m.CheckInService() != nil
 }
 
-// chanMutex is a mutex built on a channel. It replaces sync.Mutex because it is held across Raft operations,
-// and waiting on a sync.Mutex keeps synctest's clock from advancing.
-type chanMutex struct {
-	once  sync.Once
-	token chan struct{}
+// Start does what needs no other node, such as bootstrapping a single-node cluster. The replica must be running.
+func (m *Member) Start() error {
+	_, err := m.driver.round(m.metadata.Context(), lifecycle.Start{})
+	return err
 }
 
-// acquire waits for the lock or for ctx to be done. The returned function releases the lock.
-func (l *chanMutex) acquire(ctx context.Context) (release func(), err error) {
-	l.once.Do(func() { l.token = make(chan struct{}, 1) })
-	select {
-	case l.token <- struct{}{}:
-		return func() { <-l.token }, nil
-	case <-ctx.Done():
-		return nil, fmt.Errorf("waiting for another configuration change: %w", ctx.Err())
+// Run joins or bootstraps a cluster, and then maintains this node's role in it. It returns nil when ctx is
+// done, or the reason why this incarnation must stop.
+func (m *Member) Run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	tasks := panics.Group{Fail: m.cfg.Fail}
+	defer tasks.Wait()
+	defer cancel()
+	tasks.Go(func() { m.detector.Run(ctx) })
+	tasks.Go(func() { m.watchAddress(ctx) })
+	tasks.Go(func() { m.refreshSeeds(ctx) })
+	tasks.Go(func() { m.Operator.Run(ctx) })
+	err := m.driver.run(ctx, m.leaderChanged)
+	if ctx.Err() != nil {
+		return nil
 	}
+	return err
+}
+
+// State returns the name of this node's state, or "" if it is active.
+func (m *Member) State() string { return describeState(m.status().State) }
+
+// HasAbandoned reports whether this incarnation stopped because its cluster permanently lost its quorum and its data.
+func (m *Member) HasAbandoned() bool { return m.status().HasAbandoned }
+
+// describeState returns s as users see it: only a state other than the normal one is shown.
+func describeState(s lifecycle.State) string {
+	if s == lifecycle.Active {
+		return ""
+	}
+	return s.String()
+}
+
+// SearchStatus describes the progress of this node's search for a cluster. It returns "" before the first poll.
+func (m *Member) SearchStatus() string { return load(m.driver.searchStatus.Load()) }
+
+// Rejection returns the reason why the cluster permanently rejects this node, or "" if it does not.
+func (m *Member) Rejection() string { return load(m.driver.rejection.Load()) }
+
+var errNotPromoted = errors.New("node has not been promoted to voter yet")
+
+// CheckRole returns nil if this node's role is stable, so that a rolling update may stop the next node. A
+// voter's role is stable, and so is that of a non-voter that is not needed to replace an unresponsive
+// voter. A newly promoted voter also waits until the voter that it replaces is demoted.
+func (m *Member) CheckRole(ctx context.Context) error {
+	suffrage, member := m.metadata.Suffrage()
+	voter := member && suffrage == raft.Voter
+	leader, known := m.metadata.Leader()
+	switch {
+	case voter && !m.driver.mustCheckRole.Load():
+		return nil
+	case !member || (!voter && !m.status().VotersFull):
+		return errNotPromoted
+	case !known:
+		return errors.New("leader is unknown")
+	}
+	isNew := time.Since(load(m.driver.joinedAt.Load())) < maxListingDelay
+	q := CheckRoleRequest{AwaitsListing: m.policy.Dynamic && !voter && isNew}
+	_, err := callGranted(ctx, m.peers, leader.Addr, methodCheckRole, q)
+	m.driver.mustCheckRole.Store(err != nil)
+	return err
+}
+
+// ReportReads implements [group.Membership].
+func (m *Member) ReportReads(ctx context.Context, reads []byte) {
+	m.peers.reportReads(ctx, m.metadata, reads)
+}
+
+// ReadIndex obtains a read index from the leader. See [group.Replica.ReadIndex].
+func (m *Member) ReadIndex(ctx context.Context) (group.ReadIndex, error) {
+	if m.metadata.IsLeader() {
+		return m.metadata.ReadIndex(ctx)
+	}
+	leader, ok := m.metadata.Leader()
+	if !ok {
+		return group.ReadIndex{}, errs.ErrNoLeader
+	}
+	r, err := callGranted(ctx, m.peers, leader.Addr, methodReadIndex, ReadIndexRequest{})
+	return r.ReadIndex, err
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -20,21 +19,6 @@ type peers struct {
 	rival        atomic.Pointer[string]         // see [lifecycle.Tick]
 	observations observations
 	vouchQueries atomic.Int32 // number of running calls of isVouchedFor
-}
-
-// header returns the Header for this node's messages.
-func (n *local) header() Header {
-	_, hasLeader := n.metadata.Leader()
-	return Header{
-		Name:             n.metadata.Name,
-		Incarnation:      n.metadata.Incarnation,
-		Cluster:          n.metadata.Cluster(),
-		ReplacedClusters: n.cfg.Process.Replaced.All(),
-		HasLeader:        hasLeader,
-		Seeds:            n.seedNames(),
-		NoSeeds:          !n.cfg.HasSeeds,
-		BootstrapQuorum:  n.cfg.BootstrapQuorum,
-	}
 }
 
 // requestPtr and responsePtr let generic code use the methods of *T.
@@ -158,11 +142,6 @@ func (ps *peers) ensureState(ctx context.Context, g *group.Replica, leader strin
 	return g.HasState()
 }
 
-// ReportReads implements [group.Membership].
-func (m *Member) ReportReads(ctx context.Context, reads []byte) {
-	m.peers.reportReads(ctx, m.metadata, reads)
-}
-
 func (ps *peers) reportReads(ctx context.Context, r *group.Replica, reads []byte) {
 	leader, ok := r.Leader()
 	if !ok {
@@ -172,17 +151,4 @@ func (ps *peers) reportReads(ctx context.Context, r *group.Replica, reads []byte
 	if _, err := call(ctx, ps, leader.Addr, methodReportReads, q); err != nil {
 		ps.cfg.Log.Debug("failed to report reads to leader", "error", err)
 	}
-}
-
-// ReadIndex obtains a read index from the leader. See [group.Replica.ReadIndex].
-func (m *Member) ReadIndex(ctx context.Context) (group.ReadIndex, error) {
-	if m.metadata.IsLeader() {
-		return m.metadata.ReadIndex(ctx)
-	}
-	leader, ok := m.metadata.Leader()
-	if !ok {
-		return group.ReadIndex{}, errs.ErrNoLeader
-	}
-	r, err := callGranted(ctx, m.peers, leader.Addr, methodReadIndex, ReadIndexRequest{})
-	return r.ReadIndex, err
 }

@@ -4,59 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"sync"
-	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
-
-// maxClusters is the maximum number of IDs in a ClusterSet.
-const maxClusters = 16
-
-// A ClusterSet holds the most recently added cluster IDs. The zero value is empty.
-type ClusterSet struct {
-	mu  sync.Mutex            // guards ids
-	ids []transport.ClusterID // never modified in place
-}
-
-// All returns the IDs, oldest first. The caller must not modify them.
-func (s *ClusterSet) All() []transport.ClusterID {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clip(s.ids)
-}
-
-// Add adds IDs, and reports whether any is new.
-func (s *ClusterSet) Add(ids ...transport.ClusterID) (added bool) {
-	return s.addUnlessDone(context.Background(), ids)
-}
-
-// addUnlessDone is like Add, but does nothing if ctx is done. No call outlasts a Clear that follows the cancellation.
-func (s *ClusterSet) addUnlessDone(ctx context.Context, ids []transport.ClusterID) (added bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if ctx.Err() != nil {
-		return false
-	}
-	for _, id := range ids {
-		if !slices.Contains(s.ids, id) {
-			s.ids = append(slices.Clip(s.ids[max(0, len(s.ids)+1-maxClusters):]), id)
-			added = true
-		}
-	}
-	return added
-}
-
-// Clear removes all IDs.
-func (s *ClusterSet) Clear() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.ids = nil
-}
 
 // A Recovery is the error with which [Member.Run] tells the node to start a new cluster from its data.
 type Recovery struct {
@@ -110,20 +63,4 @@ func (m *Member) Recover(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	return fmt.Errorf("%w: recovery is still in progress", errs.WithContext(ctx, errs.ErrTimeout))
-}
-
-// Recovered records that the node is about to start a cluster that replaces its previous one. now is the wall
-// clock time. The new cluster starts its cache entry versions above that time, because the lost writes, which
-// only the missing voters stored, had versions that must not be reused.
-func (p *Process) Recovered(previous transport.ClusterID, now time.Time) {
-	p.Replaced.Add(previous)
-	p.minVersion.Store(uint64(max(0, now.UnixMicro())) + 1)
-}
-
-// NextIncarnation returns the incarnation that this node has promised to a recovering node, or 0 if there is none.
-func (p *Process) NextIncarnation() transport.Incarnation {
-	if m := p.machine.Load(); m != nil {
-		return m.status.Load().Reserved
-	}
-	return 0
 }

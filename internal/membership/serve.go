@@ -7,7 +7,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/budget"
 	"github.com/inelpandzic/imdgo/internal/membership/operator"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
-	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
@@ -105,17 +104,4 @@ func (m *Member) handle(g *group.Replica, c rpc.Call) {
 		outcome.Permanent = errors.As(err, new(budget.TooSmallError)) || errors.As(err, new(operator.Rejection)) ||
 			errors.Is(err, errCannotDial)
 	}
-}
-
-// movedMembers maps the name of each member that changed its address to its current address.
-func (n *local) movedMembers() (addrs map[string]string) {
-	for _, s := range n.metadata.Servers() { // Servers.Names would allocate for every response
-		if name, _, err := transport.NodeID(s.ID).Split(); err == nil && n.cfg.Pool.DialAddr(name) != name {
-			if addrs == nil {
-				addrs = make(map[string]string)
-			}
-			addrs[name] = n.cfg.Pool.DialAddr(name)
-		}
-	}
-	return addrs
 }

@@ -164,14 +164,6 @@ func (m *Machine) trackSurvivor(s *survey, responds bool) {
 	}
 }
 
-// runTimer starts the timer *start if it is zero, and reports whether it has run for d.
-func runTimer(now time.Time, start *time.Time, d time.Duration) bool {
-	if start.IsZero() {
-		*start = now
-	}
-	return now.Sub(*start) >= d
-}
-
 func (m *Machine) stepBootstrapping(e Event) {
 	promises, ok := e.(Promises)
 	agreed := m.promisedCandidates(promises)
@@ -227,4 +219,11 @@ func (m *Machine) bootstrap(agreed []Peer) {
 	m.attempt = attempt{}
 	m.enter(cluster, "bootstrapped a cluster")
 	m.emit(Bootstrap{Configuration: m.cfg.initialConfiguration(m.cfg.Self, agreed)}, Campaign{})
+}
+
+// isCandidate reports whether r could be an initial member of a cluster that this node starts.
+func (m *Machine) isCandidate(r Peer) bool {
+	seeds := m.seeds()
+	isEligible := r.Cluster == 0 && seeds.hasCompatibleSeeds(r) && seeds.isSeed(r)
+	return isEligible && !slices.Contains(m.ignored, r.ID.Incarnation())
 }

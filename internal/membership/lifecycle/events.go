@@ -140,3 +140,9 @@ type (
 		LeaderReachable bool // the result of this node's own leader probe
 	}
 )
+
+// hasChangeAfter reports whether this node's log holds an uncommitted change of configuration that a log ending at last
+// lacks. Until that change, this node may have been a voter, and acknowledged writes that the other log also lacks.
+func (o *Observed) hasChangeAfter(last protocol.LogPosition) bool {
+	return o.LastLog.After(last) && o.PendingChange > last.Index
+}

@@ -265,3 +265,42 @@ func (m *Machine) Status() Status {
 	}
 	return s
 }
+
+// poll emits a poll of the seeds and of the addresses in also.
+func (m *Machine) poll(also ...string) {
+	m.promise.unconfirmed = false
+	m.emit(Poll{Also: also})
+}
+
+// enter records the cluster of this incarnation.
+func (m *Machine) enter(cluster transport.ClusterID, reason string) {
+	if m.cluster == 0 {
+		m.cluster = cluster
+		m.search = search{}
+		m.emit(Enter{Cluster: cluster})
+	}
+	m.become(Joining, reason)
+}
+
+// runTimer starts the timer *start if it is zero, and reports whether it has run for d.
+func runTimer(now time.Time, start *time.Time, d time.Duration) bool {
+	if start.IsZero() {
+		*start = now
+	}
+	return now.Sub(*start) >= d
+}
+
+func (m *Machine) survey(p *Polled) *survey {
+	return &survey{Polled: p, now: m.now, cfg: m.cfg, cluster: m.cluster, local: m.local}
+}
+
+func (m *Machine) seeds() seedList {
+	return seedList{
+		self:    m.cfg.Self,
+		hasSelf: m.inSeeds,
+		names:   m.local.Seeds,
+		addrs:   m.local.SeedAddrs,
+		quorum:  m.cfg.BootstrapQuorum,
+		isNew:   m.since(m.started) < seedChangeTimeout,
+	}
+}

@@ -131,12 +131,6 @@ func (m *Machine) stepJoining(e Event) {
 	}
 }
 
-// isNeededBy reports whether r, a member of this node's cluster, counts on its vote, or may lack writes that it holds.
-func (s *survey) isNeededBy(r Peer) bool {
-	lags := r.LastLog.Term < s.local.LastLog.Term || s.local.hasChangeAfter(r.LastLog)
-	return r.Cluster == s.cluster && (s.awaitsVote(r) || (len(r.Voters) > 0 && lags))
-}
-
 // stepFollowing is the step function of CatchingUp and Active, also on the leader itself.
 func (m *Machine) stepFollowing(e Event) {
 	leader := m.local.Leader

@@ -1,0 +1,70 @@
+package lifecycle
+
+import (
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// A seedList is this node's seed list at one moment. It tells which nodes are seeds, and which of them may start a
+// cluster together.
+type seedList struct {
+	self    transport.NodeID
+	hasSelf bool     // this node found itself among the seeds
+	names   []string // see [Observed.Seeds]
+	addrs   []string // see [Observed.SeedAddrs]
+	quorum  int      // the bootstrap quorum
+	isNew   bool     // this node started within seedChangeTimeout
+}
+
+func (l seedList) hasSameSeeds(p Peer) bool {
+	return slices.Equal(p.Seeds, l.names) && p.Quorum == l.quorum
+}
+
+// seedChangeTimeout is how long after its start a node bootstraps with any node of its deployment.
+const seedChangeTimeout = 30 * time.Second
+
+// hasCompatibleSeeds reports whether this node may form a cluster with p. Their lists differ while the seeds are
+// being changed. Later, they must share a majority of the longer list, or a node that lists many absent seeds would
+// block the others forever; see hasQuorum.
+func (l seedList) hasCompatibleSeeds(p Peer) bool {
+	return quorum.SameDeployment(p.Seeds, l.names) &&
+		(l.isNew || 2*quorum.Overlap(p.Seeds, l.names) > max(len(p.Seeds), len(l.names)))
+}
+
+// countSeeds returns how many of nodes are in the given seed list. A node with that list may say so itself,
+// because only it knows all of its addresses.
+func (l seedList) countSeeds(seeds []string, nodes ...Peer) (n int) {
+	addrs := seeds
+	if slices.Equal(seeds, l.names) {
+		addrs = l.addrs
+	}
+	for _, p := range nodes {
+		if slices.Contains(addrs, p.ID.Name()) || (p.IsSeed && slices.Equal(p.Seeds, seeds)) {
+			n++
+		}
+	}
+	return n
+}
+
+// isSeed reports whether p is in its own seed list or in this node's.
+func (l seedList) isSeed(p Peer) bool { return p.IsSeed || l.countSeeds(l.names, p) > 0 }
+
+// hasQuorum reports whether this node and the agreed nodes may start a cluster, by bootstrap or by recovery. They
+// must be a quorum of every seed list that this node or one of seen uses, because otherwise two lists could each
+// reach a quorum while the seeds are being changed.
+func (l seedList) hasQuorum(agreed, seen []Peer) bool {
+	self := []Peer{{ID: l.self, Seeds: l.names, Quorum: l.quorum, Status: Status{IsSeed: l.hasSelf}}}
+	agreed = slices.Concat(self, agreed)
+	return !slices.ContainsFunc(slices.Concat(self, seen), func(p Peer) bool {
+		return l.countSeeds(p.Seeds, agreed...) < p.Quorum
+	})
+}
+
+// isListedMajority reports whether this node and the agreed nodes are a majority of those that DNS lists. A new
+// cluster needs that too, because the bootstrap quorum need only be a majority of the smallest deployment.
+func (l seedList) isListedMajority(agreed []Peer, listing quorum.Listing) bool {
+	return listing.HasQuorum(append(names(idsOf(agreed)), l.self.Name()))
+}

@@ -1,0 +1,260 @@
+package lifecycle
+
+import (
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+// A survey is the result of a poll, together with what this node knows at that moment. It tells which voters are
+// lost, and whether the others can elect a leader or recover. It lasts for one step.
+type survey struct {
+	*Polled
+	now     time.Time
+	cfg     Config
+	cluster transport.ClusterID // this node's, or 0
+	local   Observed
+
+	presumedLost []transport.NodeID // see [survey.deadVoters]
+}
+
+// peers returns the other nodes that responded and match, each once.
+func (s *survey) peers(match func(Peer) bool) (peers []Peer) {
+	for _, r := range s.Responses {
+		isPeer := r.Outcome == Responded && r.ID != s.cfg.Self
+		if isPeer && match(r.Peer) && !slices.ContainsFunc(peers, func(other Peer) bool { return other.ID == r.ID }) {
+			peers = append(peers, r.Peer)
+		}
+	}
+	return peers
+}
+
+// find returns the first of [survey.peers].
+func (s *survey) find(match func(Peer) bool) (Peer, bool) {
+	if peers := s.peers(match); len(peers) > 0 {
+		return peers[0], true
+	}
+	return Peer{}, false
+}
+
+func (s *survey) any(match func(Peer) bool) bool { return len(s.peers(match)) > 0 }
+
+func (s *survey) followsOwnLeader(r Peer) bool { return r.Cluster == s.cluster && r.Leader != "" }
+
+func (s *survey) followsOtherLeader(r Peer) bool {
+	return r.Cluster != 0 && r.Cluster != s.cluster && r.Leader != ""
+}
+
+func (s *survey) awaitsVote(r Peer) bool {
+	return r.Cluster != 0 && slices.Contains(r.Voters, s.cfg.Self)
+}
+
+// safeDecision is the rule in the package comment, with all waits over: recover only if no acknowledged write is lost.
+func safeDecision(c quorum.Voters) quorum.Decision { return c.Decide(true, false) }
+
+// isViable reports whether the cluster of member may still elect a leader or recover. Only its members give up on a
+// silent voter, because they alone have waited for it.
+func (s *survey) isViable(member Peer) bool {
+	c := s.countVoters(member.Cluster, member.Voters)
+	c.Unresponsive = 0
+	return c.Decide(true, member.UncleanRecovery) != quorum.Abandon
+}
+
+// countVoters classifies the voters of a cluster as lost, unresponsive or alive.
+//
+// A voter that was rolled back to an older release restarts empty, but can return with its data after an upgrade.
+// It counts as unresponsive if counting it as lost would make the others drop their data.
+func (s *survey) countVoters(cluster transport.ClusterID, voters []transport.NodeID) quorum.Voters {
+	c := quorum.Voters{All: len(voters)}
+	rolledBack := 0
+	for _, id := range voters {
+		switch r := s.at(id.Name()); {
+		case s.isLost(cluster, id):
+			c.Lost++
+			if r.HasNewerData {
+				rolledBack++
+			}
+		case r.Outcome != Responded && id != s.cfg.Self:
+			c.Unresponsive++
+		}
+	}
+	if safeDecision(c) == quorum.Abandon {
+		c.Lost -= rolledBack
+		c.Unresponsive += rolledBack
+	}
+	return c
+}
+
+// isLost reports whether a voter will never vote in the cluster again. With data directories, another node at its
+// address proves nothing, because the voter may have moved.
+func (s *survey) isLost(cluster transport.ClusterID, voter transport.NodeID) bool {
+	switch r := s.at(voter.Name()); {
+	case slices.Contains(s.presumedLost, voter): // DeadTimeout expired
+		return true
+	case voter.Name() == s.cfg.Self.Name(): // this node, or its predecessor
+		return voter != s.cfg.Self
+	case r.Reserved == voter.Incarnation() && r.Outcome == Responded: // it has yet to start
+		return false
+	case r.Outcome == Foreign: // another deployment took over its address
+		return r.ID.Incarnation() != voter.Incarnation() && !s.cfg.Durable
+	case r.Outcome != Responded: // it may run behind a network partition
+		return false
+	case r.ID.Incarnation() != voter.Incarnation(): // it restarted, or another node took over its address
+		return r.ID.Name() == voter.Name() || !r.Durable
+	case s.cluster == 0 || r.Cluster == cluster: // it is in the cluster, or this node is in none and cannot judge
+		return false
+	default: // it promised, but then entered another cluster, or ignores this node and so never will enter its own
+		return r.Cluster != 0 || (cluster == s.cluster && slices.Contains(r.Ignored, s.cfg.Self.Incarnation()))
+	}
+}
+
+// isSilent reports whether addr may belong to a node that holds a log, but did not respond. With a data directory, a
+// process that has exited may return, or may have moved.
+func (s *survey) isSilent(addr string) bool {
+	o := s.at(addr).Outcome
+	hasExited := o == Refused || o == Taken
+	mayHoldLog := s.cfg.Durable || !hasExited
+	return addr != s.cfg.Self.Name() && o != Responded && mayHoldLog
+}
+
+// newestVoters returns the voters in the newest log of this node and the responding members. This node's own
+// configuration may lack a promotion that saved the quorum. An uncommitted one counts only if there is no other.
+func (s *survey) newestVoters() []transport.NodeID {
+	voters := s.local.Voters
+	last := protocol.LogPosition{}
+	consider := func(v []transport.NodeID, at protocol.LogPosition) {
+		if at.After(last) && len(v) > 0 && !s.isUncommitted(v) {
+			voters = v
+			last = at
+		}
+	}
+	consider(s.local.Voters, s.local.LastLog)
+	for _, r := range s.Responses {
+		if r.Cluster == s.cluster {
+			consider(r.Voters, r.LastLog)
+		}
+	}
+	return voters
+}
+
+// isUncommitted reports whether a majority of the voters responds, and none of them holds their configuration. They
+// cannot campaign with it, although they are a quorum.
+func (s *survey) isUncommitted(voters []transport.NodeID) bool {
+	c := s.countVoters(s.cluster, voters)
+	return c.All-c.Lost-c.Unresponsive >= quorum.Majority(c.All) && !s.isKnownToSurvivor(voters)
+}
+
+// isDeadlocked reports whether the surviving voters are a quorum, but cannot elect a leader. An interrupted change of
+// configuration can leave each of them with a log that is too old, or with a configuration in which it has no quorum.
+// As a quorum, they hold every acknowledged write, and so does the newest log.
+func (s *survey) isDeadlocked(voters []transport.NodeID) bool {
+	c := s.countVoters(s.cluster, voters)
+	return c.Unresponsive == 0 && c.All-c.Lost >= quorum.Majority(c.All) && s.isKnownToSurvivor(voters) &&
+		!s.canElect()
+}
+
+// canElect reports whether this node or a responding member would win an election among the nodes that respond.
+func (s *survey) canElect() bool {
+	wins := func(r Peer) bool {
+		c := s.countVoters(s.cluster, slices.DeleteFunc(slices.Clone(r.Voters), func(id transport.NodeID) bool {
+			return (id == s.cfg.Self && s.local.LastLog.After(r.LastLog)) || s.at(id.Name()).LastLog.After(r.LastLog)
+		}))
+		return r.Cluster == s.cluster && slices.Contains(r.Voters, r.ID) &&
+			c.All-c.Lost-c.Unresponsive >= quorum.Majority(len(r.Voters))
+	}
+	return wins(s.self()) || s.any(wins)
+}
+
+// self describes this node's log as a poll would.
+func (s *survey) self() Peer {
+	return Peer{ID: s.cfg.Self, Cluster: s.cluster, Voters: s.local.Voters, LastLog: s.local.LastLog}
+}
+
+// hasCurrentSurvivor reports whether the newest log of a responding voter holds the newest configuration. If not, the
+// voter may not know that it must recover, or only a non-voter may have the latest writes. Equal voters alone prove
+// nothing, because a later leader may have repeated an uncommitted change, or two changes may cancel out.
+func (s *survey) hasCurrentSurvivor(voters []transport.NodeID) bool {
+	var newest Peer
+	var term uint64
+	for _, r := range append(s.peers(func(r Peer) bool { return r.Cluster == s.cluster }), s.self()) {
+		term = max(term, r.LastLog.Term)
+		if slices.Contains(voters, r.ID) && !newest.LastLog.After(r.LastLog) {
+			newest = r
+		}
+	}
+	return slices.Equal(newest.Voters, voters) && newest.LastLog.Term == term && !s.local.hasChangeAfter(newest.LastLog)
+}
+
+// isKnownToSurvivor reports whether a responding voter holds their configuration in its own log.
+func (s *survey) isKnownToSurvivor(voters []transport.NodeID) bool {
+	knows := func(r Peer) bool { return slices.Contains(voters, r.ID) && slices.Equal(r.Voters, voters) }
+	return knows(s.self()) || s.any(knows)
+}
+
+// hasHadLeader reports whether a log holds more than the initial configuration.
+func hasHadLeader(last protocol.LogPosition) bool {
+	return last.After(protocol.LogPosition{Index: 1, Term: 1})
+}
+
+// isEmpty reports whether the cluster has never had a leader, as far as this node and the responding members know.
+// Recovering it would save nothing, and could displace a cluster with data.
+func (s *survey) isEmpty() bool {
+	return !hasHadLeader(s.local.LastLog) &&
+		!s.any(func(r Peer) bool { return r.Cluster == s.cluster && hasHadLeader(r.LastLog) })
+}
+
+// canRecover reports whether r holds the state of this node's cluster, knows no leader, and may recover in a mode.
+func (s *survey) canRecover(r Peer, mode RecoveryMode) bool {
+	holdsState := r.Cluster == s.cluster && !r.OutOfService
+	isEligible := mode == RecoverNewestLog || slices.Contains(r.Voters, r.ID)
+	return holdsState && r.Leader == "" && isEligible
+}
+
+// hasYoungerCluster reports whether a younger cluster is viable. It can only have started after this node's had lost
+// its quorum, so its data is more recent.
+func (s *survey) hasYoungerCluster() bool {
+	return s.any(func(r Peer) bool {
+		isYounger := r.Cluster > s.cluster && r.Cluster.IsProvisional() == s.cluster.IsProvisional() &&
+			!slices.Contains(s.local.Replaced, r.Cluster)
+		return isYounger && hasHadLeader(r.LastLog) && s.isViable(r)
+	})
+}
+
+const keepingData, droppingData = true, false // the values of lossless
+
+// deadVoters returns the voters that count as lost after DeadTimeout, although no successor has responded. Without
+// that, the survivors would wait forever for a voter that never returns to its address.
+//
+// A voter is presumed lost unless it could still be part of a quorum behind a network partition, or return with
+// data that the survivors are about to drop. lossless selects the weaker conditions that suffice if the responding
+// voters hold all acknowledged writes, so that the silent ones are no majority.
+func (s *survey) deadVoters(lossless bool) (dead []transport.NodeID) {
+	if s.cfg.DeadTimeout == 0 || (s.cfg.Durable && !lossless) {
+		return nil
+	}
+	isSeed := func(v VoterHealth) bool { return slices.Contains(s.local.SeedAddrs, v.Addr) }
+	// While the seeds are being changed, each half of the cluster may be a quorum of its own list.
+	seedsChanging := slices.ContainsFunc(s.Voters, func(v VoterHealth) bool { return !isSeed(v) })
+	for _, v := range s.Voters {
+		r := s.at(v.Addr)
+		lost := r.Outcome == Taken || (r.ID.Incarnation() != 0 && r.ID.Incarnation() != v.ID.Incarnation())
+		if !lost && isSeed(v) { // a seed is expected to return
+			lost = lossless && s.cfg.silentSeedsAreLost && (r.Outcome == Refused || !seedsChanging)
+		} else if !lost {
+			lost = lossless || r.Outcome == Refused || !s.cfg.AnyMayVote
+		}
+		if lost && v.Silence > s.cfg.DeadTimeout {
+			dead = append(dead, v.ID)
+		}
+	}
+	return dead
+}
+
+// isNeededBy reports whether r, a member of this node's cluster, counts on its vote, or may lack writes that it holds.
+func (s *survey) isNeededBy(r Peer) bool {
+	lags := r.LastLog.Term < s.local.LastLog.Term || s.local.hasChangeAfter(r.LastLog)
+	return r.Cluster == s.cluster && (s.awaitsVote(r) || (len(r.Voters) > 0 && lags))
+}
