@@ -21,7 +21,7 @@ func (s *Shard) HidesTags(tags command.Tags) bool {
 	if len(tags) == 0 || !pending.IsActive() {
 		return false
 	}
-	at := s.tagPosition()
+	at := s.backend.tagPosition()
 	for tag := range tags.Keys() {
 		if pending.Hides(at, string(tag)) {
 			return true
@@ -34,7 +34,7 @@ func (s *Shard) HidesTags(tags command.Tags) bool {
 // checks them. The returned function also hides the keys and tags that were pending when hider was called.
 func (s *Shard) hider() func(key string, tags command.Tags) bool {
 	keysBefore := s.pending.Snapshot(s.at)
-	tagsBefore := s.Store.tags.pending.Snapshot(s.tagPosition())
+	tagsBefore := s.Store.tags.pending.Snapshot(s.backend.tagPosition())
 	return func(key string, tags command.Tags) bool {
 		for tag := range tags.Keys() {
 			if tagsBefore.Hides(string(tag)) {
@@ -60,7 +60,7 @@ func (s *Shard) newTagFilter() tagFilter {
 	if !s.Store.tags.pending.IsActive() {
 		return tagFilter{}
 	}
-	return tagFilter{s, s.Store.tags.tail(s.tagPosition().Index)}
+	return tagFilter{s, s.Store.tags.tail(s.backend.tagPosition().Index)}
 }
 
 func (f tagFilter) hides(tags command.Tags) bool {
@@ -71,7 +71,7 @@ func (f tagFilter) hides(tags command.Tags) bool {
 	if f.shard.HidesTags(tags) {
 		return true
 	}
-	for a, tail := f.from, f.shard.Store.tags.tail(f.shard.tagPosition().Index); a != tail; a = a.next {
+	for a, tail := f.from, f.shard.Store.tags.tail(f.shard.backend.tagPosition().Index); a != tail; a = a.next {
 		for tag := range tags.Keys() {
 			if len(a.tags) == 0 || slices.Contains(a.tags, string(tag)) {
 				return true
@@ -100,7 +100,7 @@ func (s *Shard) AwaitRemovals(ctx context.Context, deadline time.Time, keys []st
 // AwaitTagRemovals is like [Shard.AwaitRemovals], but waits for all tag invalidations that are pending in
 // the shard's group.
 func (s *Shard) AwaitTagRemovals(ctx context.Context, deadline time.Time) bool {
-	return s.awaitTickets(ctx, deadline, s.Store.tags.pending.Tickets(s.tagPosition()))
+	return s.awaitTickets(ctx, deadline, s.Store.tags.pending.Tickets(s.backend.tagPosition()))
 }
 
 func (s *Shard) awaitTickets(ctx context.Context, deadline time.Time, tickets []invalidation.Ticket) bool {

@@ -175,10 +175,7 @@ func (r *renewals) queue(m *Map, s *Shard) *renewalQueue {
 	if q := r.queues[id]; q != nil {
 		return q
 	}
-	q := &renewalQueue{m: m, shard: s, limit: maxRenewalBytes, lastProgress: time.Now()}
-	if s.Part != nil {
-		q.limit /= max(len(s.Store.node.Partitions().All()), 1)
-	}
+	q := &renewalQueue{m: m, shard: s, limit: maxRenewalBytes / s.at.Total, lastProgress: time.Now()}
 	if !s.Store.Go(func() { r.run(id, q) }) {
 		return nil
 	}

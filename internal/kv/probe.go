@@ -85,31 +85,33 @@ func (m *Map) FindForeign(key string) (e group.Entry, ok bool) {
 	return group.EntryOf(found.Entry, found.Value), true
 }
 
-// probeLocally tries to serve a lookup from this node's replica, and reports whether it could. The key is
-// separate from h so that it can stay on the caller's stack.
+// probeLocally tries to serve a lookup from this node's replica, and reports whether it could.
+//
+// The key can stay on the caller's stack. That is why it is separate from h, and why the backend is not called
+// through its interface.
 func (m *Map) probeLocally(ctx context.Context, h *Hit, key string) bool {
-	switch s := h.Shard; {
-	case s.Part != nil:
-		if !m.isEventual() {
-			return false
+	switch b := h.Shard.backend.(type) {
+	case *replicatedBackend:
+		if !m.guarantee.Linearizable && m.isCurrent() {
+			h.fill(h.Shard.probeReplica(ctx, b, key))
+			return true
 		}
-		filter := s.newTagFilter()
-		e, err := s.Part.Read(ctx, s.Table, lookupOptions(s.Target, node.Guarantee{}), key, 0)
-		return filter.hides(e.Tags) || h.fill(e, err)
-	case m.guarantee.Linearizable || !m.isCurrent():
-		return false
-	default:
-		h.fill(s.probeReplica(ctx, key))
-		return true
+	case *partitionBackend:
+		if m.isEventual() {
+			filter := h.Shard.newTagFilter()
+			e, err := b.lookupLocally(ctx, key)
+			return filter.hides(e.Tags) || h.fill(e, err)
+		}
 	}
+	return false
 }
 
 // probeReplica is an eventual [Shard.lookup] in a replicated map, for a key that is not hidden. Unlike in
 // lookup, which may send the key to another node, key does not escape.
-func (s *Shard) probeReplica(ctx context.Context, key string) (e group.Entry, err error) {
+func (s *Shard) probeReplica(ctx context.Context, b *replicatedBackend, key string) (e group.Entry, err error) {
 	defer errs.Catch(s.Store.Fail, &err)
 	filter := s.newTagFilter()
-	e, err = s.lookupInReplica(ctx, key, node.Guarantee{})
+	e, err = b.lookup(ctx, key, node.Guarantee{})
 	if filter.hides(e.Tags) {
 		return group.Entry{}, err
 	}
@@ -145,9 +147,4 @@ func (m *Map) isCurrent() bool {
 
 // Outage returns a nonzero number that identifies the current outage of the shard's Raft group, or 0 if the
 // group is available. See [node.Node.Outage].
-func (s *Shard) Outage() uint64 {
-	if s.Part != nil {
-		return s.Part.Outage()
-	}
-	return s.Store.node.Outage()
-}
+func (s *Shard) Outage() uint64 { return s.Group.Outage() }

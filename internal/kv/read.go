@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
@@ -150,42 +150,11 @@ func (s *Shard) lookup(ctx context.Context, key string, g node.Guarantee) (e gro
 		return e, s.Store.Err()
 	}
 	filter := s.newTagFilter()
-	if s.Part != nil {
-		e, err = s.lookupInPartition(ctx, key, g)
-	} else {
-		e, err = s.lookupInReplica(ctx, key, g)
-	}
+	e, err = s.backend.lookup(ctx, key, g)
 	if filter.hides(e.Tags) {
 		return group.Entry{}, err
 	}
 	return e, err
-}
-
-func (s *Shard) lookupInReplica(ctx context.Context, key string, g node.Guarantee) (e group.Entry, err error) {
-	if e, err = s.Store.node.Reads.Read(ctx, s.Table, s.Target.Type, key, g); err != nil || e.Found() {
-		return e, err
-	}
-	if err := s.Store.Err(); err != nil { // a closing node drops its entries
-		return e, err
-	}
-	return e, s.checkType()
-}
-
-func (s *Shard) lookupInPartition(ctx context.Context, key string, g node.Guarantee) (e group.Entry, err error) {
-	// The log indexes in g.After are meaningless in another cluster.
-	if id := g.After.Cluster; id != 0 && id != s.Store.node.Cluster() {
-		sameCluster := node.Guarantee{After: node.Position{Cluster: id}}
-		if _, err := s.Store.node.Reads.Await(ctx, sameCluster); err != nil {
-			return e, err
-		}
-	}
-	l, index := lookupOptions(s.Target, g), g.After.Partition(s.at.Index)
-	if !l.Linearizable {
-		if e, err = s.Part.Read(ctx, s.Table, l, key, index); err != partition.ErrNoReplica {
-			return e, err
-		}
-	}
-	return s.Part.Fetch(ctx, l, key, index)
 }
 
 // Page returns the selected entries of the shard, except those with a pending invalidation.
@@ -200,9 +169,11 @@ func (s *Shard) Page(ctx context.Context, want group.PageRequest) (group.Page, e
 }
 
 // checkType returns ErrMapMismatch if the map exists with another type.
-func (s *Shard) checkType() error {
-	if kind, ok := s.Table.Kind(); ok && kind != s.Target.Type {
-		return mismatchError(kind, s.Target.Type)
+func (s *Shard) checkType() error { return checkType(s.Table, s.Target.Type) }
+
+func checkType(table *fsm.Table, want command.MapType) error {
+	if kind, ok := table.Kind(); ok && kind != want {
+		return mismatchError(kind, want)
 	}
 	return nil
 }

@@ -131,8 +131,8 @@ func (r *partitionRouter) newShard(part *partition.Partition, at invalidation.Po
 	s := newShard(store, part.Table(name), r.target, r.opened)
 	s.Group = part
 	s.at = at
-	s.Part = part
 	s.Leases = store.node.Leases.Client(part.Group, name, part.CallLeader)
+	s.backend = &partitionBackend{store.node, part, at, s.Table, r.target, s.Leases}
 	s.preparer = store.registry.NewPartitionPreparer(r.opened, r.target.Declared, part, registry.PartitionCopy{
 		ID:          fsm.MapID{Name: name, Type: r.metadata.Target.Type},
 		Reservation: r.metadata.Table,

@@ -12,8 +12,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/lease"
-	"github.com/inelpandzic/imdgo/internal/partition"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // Shard is the part of a map in one Raft group: a whole replicated map, or one partition of a partitioned
@@ -24,8 +22,8 @@ type Shard struct {
 	Table    *fsm.Table
 	Target   command.Target
 	Group    raftGroup
+	backend  backend
 	at       invalidation.Position
-	Part     *partition.Partition // nil in a replicated map
 	Leases   *lease.Client
 	Err      error // set in a placeholder for an unavailable shard; see [Map.Route]
 
@@ -33,16 +31,6 @@ type Shard struct {
 
 	opened   *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
 	preparer *registry.Preparer
-}
-
-// raftGroup is the metadata group or a partition.
-type raftGroup interface {
-	Do(ctx context.Context, size int, encode forward.Encode) (forward.Outcome, error)
-	Page(ctx context.Context, l group.ReadOptions, want group.PageRequest) (group.Page, error)
-	// MaxOperation returns the size in bytes of the largest operation.
-	MaxOperation() int
-	// DataID returns a number that changes when the group loses all its entries, or 0 if it is unknown.
-	DataID() uint64
 }
 
 // newShard returns a shard without the fields that depend on its Raft group.
@@ -61,6 +49,7 @@ func newShard(store *Store, table *fsm.Table, target command.Target, opened *reg
 func newReplicatedShard(store *Store, table *fsm.Table, target command.Target, opened *registry.Map) *Shard {
 	s := newShard(store, table, target, opened)
 	s.Group = store.node
+	s.backend = &replicatedBackend{store, table, target.Type}
 	s.at = invalidation.Position{Index: 0, Total: 1}
 	s.Leases = store.node.Leases.MetadataClient(target.Name)
 	s.preparer = store.registry.NewPreparer(opened, target.Declared, store.node)

@@ -183,11 +183,3 @@ func (r *tagRemover) tail(i int) *appliedTags {
 	}
 	return r.applied[i].Load()
 }
-
-// tagPosition returns the position of the shard's group for the tagRemover.
-func (s *Shard) tagPosition() invalidation.Position {
-	if s.Part != nil {
-		return invalidation.Position{Index: 1 + s.at.Index, Total: 1 + s.at.Total}
-	}
-	return invalidation.Position{Index: 0, Total: groupCount(s.Store.node)}
-}

@@ -15,28 +15,16 @@ import (
 )
 
 // Track starts recording changes to key, and returns the version that this node has applied. For an
-// untracked key, [Shard.Changes] returns only an upper bound on the version of its last change. In a
-// partition, the returned Tracking is empty, because the leader tracks the keys that it has leased.
-func (s *Shard) Track(key string) (fsm.Tracking, uint64) {
-	if s.Part != nil {
-		// Return at least 1, because version 0 would be valid in any cluster.
-		return fsm.Tracking{}, max(s.Table.Key(key).Now, 1)
-	}
-	tracking, state := s.Table.Track(key)
-	return tracking, state.Now
-}
+// untracked key, [Shard.Changes] returns only an upper bound on the version of its last change.
+func (s *Shard) Track(key string) (fsm.Tracking, uint64) { return s.backend.track(key) }
 
 // Changes returns when keys last changed, according to this node's replica or the partition's leader.
 // The result is empty if the leader does not respond in time.
-func (s *Shard) Changes(ctx context.Context, timeout time.Duration, keys []string) (r lease.Result) {
-	switch {
-	case s.Err != nil:
-	case s.Part == nil:
-		r = lease.Changes(keys, s.Table.Key)
-	case timeout > 0 && s.Outage() == 0:
-		r, _ = s.Leases.Lookup(ctx, time.Now().Add(timeout), keys)
+func (s *Shard) Changes(ctx context.Context, timeout time.Duration, keys []string) lease.Result {
+	if s.Err != nil {
+		return lease.Result{}
 	}
-	return r
+	return s.backend.changes(ctx, timeout, keys)
 }
 
 // LatestChanges is like [Shard.Changes], but includes all changes that were acknowledged before the call.
@@ -46,15 +34,10 @@ func (s *Shard) LatestChanges(ctx context.Context, timeout time.Duration, keys [
 	eventual bool) (lease.Result, bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var err error
-	switch {
-	case s.Err != nil || timeout <= 0 || s.Outage() != 0:
+	if s.Err != nil || timeout <= 0 || s.Outage() != 0 {
 		return s.Changes(ctx, 0, keys), false
-	case s.Part == nil:
-		err = s.Store.node.Reads.Barrier(ctx)
-	case !eventual:
-		_, err = s.Part.Writes.Barrier(ctx)
 	}
+	err := s.backend.barrier(ctx, eventual)
 	r := s.Changes(ctx, timeout, keys)
 	return r, err == nil && r.Changed != nil
 }
@@ -138,22 +121,7 @@ type TagCheck struct {
 // consults the local replica. For a partitioned map, it asks the partition's leader. It leaves a check that it
 // cannot make unchanged.
 func (s *Shard) CheckTags(ctx context.Context, timeout time.Duration, checks []*TagCheck) {
-	switch {
-	case s.Err != nil:
-	case s.Part == nil:
-		for _, c := range checks {
-			c.First, c.Now = s.Table.FirstInvalidation(c.Tags, c.Since)
-		}
-	case timeout > 0 && s.Outage() == 0:
-		// The leader would reject a value with more than MaxTags tags.
-		checks = slices.DeleteFunc(checks, func(c *TagCheck) bool { return !c.Tags.Valid() })
-		tags, since := make([]command.Tags, len(checks)), make([]uint64, len(checks))
-		for i, c := range checks {
-			tags[i], since[i] = c.Tags, c.Since
-		}
-		first, now := s.Leases.FirstInvalidations(ctx, timeout, tags, since)
-		for i, version := range first {
-			checks[i].First, checks[i].Now = version, now
-		}
+	if s.Err == nil {
+		s.backend.checkTags(ctx, timeout, checks)
 	}
 }

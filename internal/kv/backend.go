@@ -1,0 +1,162 @@
+package kv
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
+	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/partition"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+)
+
+// raftGroup is the metadata group or a partition.
+type raftGroup interface {
+	Do(ctx context.Context, size int, encode forward.Encode) (forward.Outcome, error)
+	Page(ctx context.Context, l group.ReadOptions, want group.PageRequest) (group.Page, error)
+	// MaxOperation returns the size in bytes of the largest operation.
+	MaxOperation() int
+	// DataID returns a number that changes when the group loses all its entries, or 0 if it is unknown.
+	DataID() uint64
+	// Outage returns a nonzero number that identifies the group's current outage, or 0; see [node.Node.Outage].
+	Outage() uint64
+}
+
+// A backend reads the state of one shard. In the metadata group, this node always holds that state. In a partition,
+// it may have to ask another node. A backend disregards pending invalidations, which the [Shard] applies.
+type backend interface {
+	// lookup returns the entry under key, with the consistency g.
+	lookup(ctx context.Context, key string, g node.Guarantee) (group.Entry, error)
+	// track implements [Shard.Track].
+	track(key string) (fsm.Tracking, uint64)
+	// changes implements [Shard.Changes].
+	changes(ctx context.Context, timeout time.Duration, keys []string) lease.Result
+	// barrier waits until changes includes all acknowledged writes; see [Shard.LatestChanges].
+	barrier(ctx context.Context, eventual bool) error
+	// checkTags implements [Shard.CheckTags].
+	checkTags(ctx context.Context, timeout time.Duration, checks []*TagCheck)
+	// tagPosition returns the position of the shard's group for the [tagRemover].
+	tagPosition() invalidation.Position
+}
+
+// replicatedBackend reads a shard in the metadata group.
+type replicatedBackend struct {
+	store *Store
+	table *fsm.Table
+	kind  command.MapType
+}
+
+func (b *replicatedBackend) lookup(ctx context.Context, key string, g node.Guarantee) (group.Entry, error) {
+	e, err := b.store.node.Reads.Read(ctx, b.table, b.kind, key, g)
+	if err != nil || e.Found() {
+		return e, err
+	}
+	if err := b.store.Err(); err != nil { // a closing node drops its entries
+		return e, err
+	}
+	return e, checkType(b.table, b.kind)
+}
+
+func (b *replicatedBackend) track(key string) (fsm.Tracking, uint64) {
+	tracking, state := b.table.Track(key)
+	return tracking, state.Now
+}
+
+func (b *replicatedBackend) changes(_ context.Context, _ time.Duration, keys []string) lease.Result {
+	return lease.Changes(keys, b.table.Key)
+}
+
+func (b *replicatedBackend) barrier(ctx context.Context, _ bool) error {
+	return b.store.node.Reads.Barrier(ctx)
+}
+
+func (b *replicatedBackend) checkTags(_ context.Context, _ time.Duration, checks []*TagCheck) {
+	for _, c := range checks {
+		c.First, c.Now = b.table.FirstInvalidation(c.Tags, c.Since)
+	}
+}
+
+func (b *replicatedBackend) tagPosition() invalidation.Position {
+	return invalidation.Position{Index: 0, Total: groupCount(b.store.node)}
+}
+
+// partitionBackend reads a shard in a partition.
+type partitionBackend struct {
+	node   *node.Node
+	part   *partition.Partition
+	at     invalidation.Position
+	table  *fsm.Table // empty unless this node holds a replica
+	target command.Target
+	leases *lease.Client
+}
+
+func (b *partitionBackend) lookup(ctx context.Context, key string, g node.Guarantee) (group.Entry, error) {
+	// The log indexes in g.After are meaningless in another cluster.
+	if id := g.After.Cluster; id != 0 && id != b.node.Cluster() {
+		sameCluster := node.Guarantee{After: node.Position{Cluster: id}}
+		if _, err := b.node.Reads.Await(ctx, sameCluster); err != nil {
+			return group.Entry{}, err
+		}
+	}
+	opts := lookupOptions(b.target, g)
+	index := g.After.Partition(b.at.Index)
+	if !opts.Linearizable {
+		if e, err := b.part.Read(ctx, b.table, opts, key, index); err != partition.ErrNoReplica {
+			return e, err
+		}
+	}
+	return b.part.Fetch(ctx, opts, key, index)
+}
+
+// lookupLocally is an eventual lookup that fails if this node holds no replica.
+func (b *partitionBackend) lookupLocally(ctx context.Context, key string) (group.Entry, error) {
+	return b.part.Read(ctx, b.table, lookupOptions(b.target, node.Guarantee{}), key, 0)
+}
+
+// track returns an empty Tracking, because the leader tracks the keys that it has leased.
+func (b *partitionBackend) track(key string) (fsm.Tracking, uint64) {
+	return fsm.Tracking{}, max(b.table.Key(key).Now, 1) // version 0 would be valid in any cluster
+}
+
+func (b *partitionBackend) changes(ctx context.Context, timeout time.Duration, keys []string) (r lease.Result) {
+	if timeout > 0 && b.part.Outage() == 0 {
+		r, _ = b.leases.Lookup(ctx, time.Now().Add(timeout), keys)
+	}
+	return r
+}
+
+func (b *partitionBackend) barrier(ctx context.Context, eventual bool) error {
+	if eventual { // a possibly deposed leader's response suffices
+		return nil
+	}
+	_, err := b.part.Writes.Barrier(ctx)
+	return err
+}
+
+func (b *partitionBackend) checkTags(ctx context.Context, timeout time.Duration, checks []*TagCheck) {
+	if timeout <= 0 || b.part.Outage() != 0 {
+		return
+	}
+	// The leader would reject a value with more than MaxTags tags.
+	checks = slices.DeleteFunc(checks, func(c *TagCheck) bool { return !c.Tags.Valid() })
+	tags := make([]command.Tags, len(checks))
+	since := make([]uint64, len(checks))
+	for i, c := range checks {
+		tags[i] = c.Tags
+		since[i] = c.Since
+	}
+	first, now := b.leases.FirstInvalidations(ctx, timeout, tags, since)
+	for i, version := range first {
+		checks[i].First = version
+		checks[i].Now = now
+	}
+}
+
+func (b *partitionBackend) tagPosition() invalidation.Position {
+	return invalidation.Position{Index: 1 + b.at.Index, Total: 1 + b.at.Total}
+}
