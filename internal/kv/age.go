@@ -16,7 +16,7 @@ import (
 // spreads out the refreshes of keys that were loaded together. The point depends on the entry's key and
 // version, so all nodes agree on it.
 func (m *Map) IsDue(e group.Entry) bool {
-	if m.RefreshAfter == 0 || !e.Found() || m.IsForeign(e.Format) {
+	if m.RefreshAfter == 0 || !e.Found() || m.Checker.IsForeign(e.Format) {
 		return false
 	}
 	earliest, latest := m.dueBetween(store.Birth(e.Birth), e.Expiry)

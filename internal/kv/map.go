@@ -23,6 +23,7 @@ type Map struct {
 	Name     string
 	Target   command.Target
 	Schema   Schema
+	Checker  SchemaChecker
 	Counters *Counters
 	Shared   *Shared
 	durations
@@ -41,7 +42,7 @@ type Schema struct {
 	Plan      *value.Plan // set by apply, because it depends on the map's codecs
 
 	// SchemaVersion is the version of the value type. It is meaningful only if Versioned is set, and is
-	// registered with the cluster when the map is opened; see [Map.SchemaInUse].
+	// registered with the cluster when the map is opened; see [SchemaChecker.SchemaInUse].
 	SchemaVersion uint32
 	Versioned     bool
 
@@ -101,7 +102,7 @@ type Value struct {
 	TagsErr error // set if the map's TagsFunc returned invalid tags
 }
 
-// newMap validates the arguments of OpenMap and OpenPartitionedMap. The caller must call setRouter.
+// newMap validates the arguments of OpenMap and OpenPartitionedMap. The caller must call finishOpen.
 func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) {
 	if s == nil {
 		return Map{}, errs.Invalidf("cache is nil")
@@ -148,9 +149,20 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	}, nil
 }
 
-// setRouter completes the map. The caller has set local and opened.
-func (m *Map) setRouter(r router) {
+// finishOpen sets the router, and builds the parts that depend on the map's other fields.
+func (m *Map) finishOpen(r router) {
 	m.router = r
+	m.Checker = SchemaChecker{
+		name:       m.Name,
+		format:     m.Target.Format,
+		encoding:   m.Schema.Plan.Encoding(),
+		valueType:  m.Schema.ValueType,
+		untyped:    m.Schema.untyped,
+		opened:     m.opened,
+		counters:   m.Counters,
+		log:        m.Store.Log,
+		logLimiter: &m.Store.LogLimiter,
+	}
 	m.remover = keyRemover{router: r, target: m.Target, replicated: m.IsReplicated(), pending: &m.Shared.pending}
 }
 
@@ -184,14 +196,14 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 	m.Target.Format = command.NewFormat(uint8(s.EncodingOf(name, info.Encoding)))
 	if !known.IsPartitioned() {
 		m.local = newReplicatedShard(s, table, m.Target, nil)
-		m.setRouter(&singleShard{m.local})
+		m.finishOpen(&singleShard{m.local})
 		return &m, nil
 	}
 	m.Target.Declared = s.node.MetadataState().Registration(fsm.MapID{Name: name, Type: known}).HadOptions
 	keyed := known&command.KeyedFlag != 0
 	r := newPartitionRouter(s, m.Target, keyed, nil)
 	r.unroutable = keyed
-	m.setRouter(r)
+	m.finishOpen(r)
 	return &m, nil
 }
 

@@ -39,7 +39,7 @@ func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Pa
 	}
 	m.register(r.metadata.Target.Type, opts.Declare)
 	r.opened = m.opened
-	m.setRouter(r)
+	m.finishOpen(r)
 	return &Partitioned{m}, nil
 }
 
@@ -49,8 +49,8 @@ func (m *Partitioned) TTL(ctx context.Context, key Key) (left time.Duration, err
 	defer errs.Catch(m.Store.Fail, &err)
 	h, err := m.read(ctx, key, ReadOptions{})
 	left, ok := m.remaining(&h.Entry)
-	if ok && m.IsForeign(h.Format) {
-		m.noteMismatch(schemaError{h.Format.Schema(), m.Schema.SchemaVersion})
+	if ok && m.Checker.IsForeign(h.Format) {
+		m.Checker.noteForeign(h.Format)
 		left, ok = 0, false
 	}
 	if err == nil && !ok {
@@ -145,7 +145,7 @@ func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit
 		if _, foreign := err.(schemaError); foreign {
 			continue // treated as a miss; decode has already counted the mismatch
 		} else if errors.Is(err, errs.ErrMapMismatch) {
-			m.WarnUnreadable(err)
+			m.Checker.WarnUnreadable(err)
 		} else if errors.Is(err, errs.ErrTimeout) { // the renewal queue of this partition is full
 			failed = cmp.Or(failed, err)
 		} else if err != nil && err != errs.ErrNotFound {

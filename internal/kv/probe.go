@@ -79,7 +79,7 @@ func (m *Map) FindForeign(key string) (e group.Entry, ok bool) {
 		return e, false
 	}
 	found := m.local.findVisible(key)
-	if v := found.Value; v == nil || !m.IsForeign(v.Format()) || m.Store.node.Expired(v.Expiry()) {
+	if v := found.Value; v == nil || !m.Checker.IsForeign(v.Format()) || m.Store.node.Expired(v.Expiry()) {
 		return e, false
 	}
 	return group.EntryOf(found.Entry, found.Value), true

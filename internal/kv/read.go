@@ -90,7 +90,7 @@ func (m *Map) finishRead(ctx context.Context, h *Hit, decodeErr error) error {
 		return errs.ErrNotFound
 	}
 	if decodeErr != nil {
-		return m.unreadableError(decodeErr)
+		return m.Checker.unreadableError(decodeErr)
 	}
 	if local, _ := h.Local(); local != nil {
 		h.Shard.Table.MarkRead(local)

@@ -64,7 +64,7 @@ func (r *reader) recheckExpiry(found store.Found) store.Found {
 	return store.Found{Entry: found.Entry, Value: v}
 }
 
-// decodesDirectly reports whether a value of format f needs no [Map.Adapt].
+// decodesDirectly reports whether a value of format f needs no [SchemaChecker.Adapt].
 func (r *reader) decodesDirectly(f command.Format) bool {
 	return f == r.format || f.Encoding() == r.format.Encoding() && !f.Conflicts(r.format)
 }

@@ -26,7 +26,7 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 	}
 	m.register(m.Target.Type, opts.Declare)
 	m.local = newReplicatedShard(s, table, m.Target, m.opened)
-	m.setRouter(&singleShard{m.local})
+	m.finishOpen(&singleShard{m.local})
 	if m.guarantee.Bounded {
 		s.node.Reads.KeepCurrent(m.guarantee.Staleness)
 	}

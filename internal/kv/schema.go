@@ -5,10 +5,15 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
 )
 
 // apply returns s with the map's options applied.
@@ -72,29 +77,44 @@ func (m *Map) Signature() Signature {
 	return Signature{m.Schema.ValueType, m.Target.Format, m.Target.Type, m.HasTags()}
 }
 
+// A SchemaChecker compares stored values with the schema of one handle, and counts and logs those that the handle
+// cannot read.
+type SchemaChecker struct {
+	name      string
+	format    command.Format // of the values that the handle writes
+	encoding  value.Encoding // of its value type
+	valueType reflect.Type
+	untyped   bool          // values pass through in their stored encoding
+	opened    *registry.Map // nil if the map was opened with [OpenExisting]
+
+	counters   *Counters
+	log        hclog.Logger
+	logLimiter *loglimit.Limiter
+}
+
 // IsForeign reports whether a value was written with another schema version. Such values and their entries
 // are called foreign.
-func (m *Map) IsForeign(f command.Format) bool { return m.Target.Format.Conflicts(f) }
+func (c *SchemaChecker) IsForeign(f command.Format) bool { return c.format.Conflicts(f) }
 
 // SchemaInUse reports whether a running process has the map open with this schema version.
-func (m *Map) SchemaInUse(version uint32) bool { return m.opened.SchemaInUse(version) }
+func (c *SchemaChecker) SchemaInUse(version uint32) bool { return c.opened.SchemaInUse(version) }
 
 // IsContested reports whether e is foreign, and a running process still uses its schema version, as during
 // a rolling upgrade. A load must not replace such an entry, or the old and new releases of the application
 // would keep replacing each other's values.
-func (m *Map) IsContested(e group.Entry) bool {
-	return e.Found() && m.IsForeign(e.Format) && m.SchemaInUse(e.Format.Schema())
+func (c *SchemaChecker) IsContested(e group.Entry) bool {
+	return e.Found() && c.IsForeign(e.Format) && c.SchemaInUse(e.Format.Schema())
 }
 
 // Adapt returns a stored value in the map's own encoding. It fails for a foreign value.
-func (m *Map) Adapt(f command.Format, data []byte) ([]byte, error) {
-	switch own := m.Target.Format; {
+func (c *SchemaChecker) Adapt(f command.Format, data []byte) ([]byte, error) {
+	switch own := c.format; {
 	case own.Conflicts(f):
 		return nil, schemaError{f.Schema(), own.Schema()}
-	case f.Encoding() == own.Encoding() || m.Schema.untyped:
+	case f.Encoding() == own.Encoding() || c.untyped:
 		return data, nil
 	}
-	return m.Schema.Plan.Encoding().Transcode(data)
+	return c.encoding.Transcode(data)
 }
 
 // schemaError reports a value that was written with another schema version.
@@ -114,37 +134,58 @@ type Mismatch struct {
 	Stored, Own uint32
 }
 
+// noteForeign is noteMismatch for a foreign value of format f.
+func (c *SchemaChecker) noteForeign(f command.Format) {
+	c.noteMismatch(schemaError{f.Schema(), c.format.Schema()})
+}
+
 // noteMismatch counts a value with another schema version, and logs it at most once a minute.
-func (m *Map) noteMismatch(e schemaError) {
-	m.Counters.Mismatches.add()
-	if last := m.Counters.LastMismatch.Load(); last != nil && last.Type == m.Schema.ValueType &&
+func (c *SchemaChecker) noteMismatch(e schemaError) {
+	c.counters.Mismatches.add()
+	if last := c.counters.LastMismatch.Load(); last != nil && last.Type == c.valueType &&
 		time.Since(last.At) < time.Second {
 		return // keep this cheap: during a rolling upgrade, most reads may find a mismatch
 	}
-	m.Counters.LastMismatch.Store(&Mismatch{time.Now(), m.Schema.ValueType, e.stored, e.own})
-	if values := m.Schema.ValueType.String(); m.Store.LogLimiter.Allow("schema\n" + m.Name + "\n" + values) {
-		m.Store.Log.Warn("ignoring entries that were written with another schema version", "event", "schema_mismatch",
-			"map", m.Name, "type", values, "schema_version", e.own, "stored_version", e.stored)
+	c.counters.LastMismatch.Store(&Mismatch{time.Now(), c.valueType, e.stored, e.own})
+	if values := c.valueType.String(); c.logLimiter.Allow("schema\n" + c.name + "\n" + values) {
+		c.log.Warn("ignoring entries that were written with another schema version", "event", "schema_mismatch",
+			"map", c.name, "type", values, "schema_version", e.own, "stored_version", e.stored)
 	}
 }
 
 // WarnUnreadable records that a read skipped an entry, because the entry is foreign or does not decode into
 // the map's value type. It logs at most once a minute.
-func (m *Map) WarnUnreadable(err error) {
+func (c *SchemaChecker) WarnUnreadable(err error) {
 	if e, ok := err.(schemaError); ok {
-		m.noteMismatch(e)
-	} else if values := m.Schema.ValueType.String(); m.Store.LogLimiter.Allow(m.Name + "\n" + values) {
-		m.Store.Log.Warn("ignoring entries that do not decode into the map's value type", "event", "decode_failed",
-			"map", m.Name, "type", values, "error", err)
+		c.noteMismatch(e)
+	} else if values := c.valueType.String(); c.logLimiter.Allow(c.name + "\n" + values) {
+		c.log.Warn("ignoring entries that do not decode into the map's value type", "event", "decode_failed",
+			"map", c.name, "type", values, "error", err)
 	}
 }
 
 // unreadableError returns the error for an entry that is foreign or does not decode into the map's value
 // type.
-func (m *Map) unreadableError(err error) error {
+func (c *SchemaChecker) unreadableError(err error) error {
 	if e, ok := err.(schemaError); ok {
-		m.noteMismatch(e)
+		c.noteMismatch(e)
 		return err
 	}
-	return fmt.Errorf("%w: value is not a valid %s: %w", errs.ErrMapMismatch, m.Schema.ValueType, err)
+	return fmt.Errorf("%w: value is not a valid %s: %w", errs.ErrMapMismatch, c.valueType, err)
+}
+
+// isVisible reports whether watchers should see a change. They do not see foreign values, which were
+// written with another schema version. If a foreign value replaces a visible one, isVisible rewrites the
+// change into a deletion and reports true.
+func (c *SchemaChecker) isVisible(change *fsm.Change) bool {
+	f := change.Value.Format()
+	if !c.IsForeign(f) {
+		return true
+	}
+	c.noteForeign(f)
+	if change.Displaced == nil || c.IsForeign(change.Displaced.Format()) {
+		return false
+	}
+	change.Kind, change.Value = fsm.Deleted, change.Displaced
+	return true
 }

@@ -155,7 +155,7 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 	if shared, ok := t.sharedValue(found).(*decodedAs[V]); ok {
 		*v = shared.value
 	} else if err := t.decodeAndShare(t.table, found, v); err != nil {
-		t.m.WarnUnreadable(err)
+		t.m.Checker.WarnUnreadable(err)
 		return t.miss()
 	}
 
@@ -200,7 +200,7 @@ func (t *Typed[K, V]) TTL(key K) (time.Duration, bool) {
 	// Check that the value decodes. A raw value in the map's own format always does.
 	if e.Found() && (t.codec.Encoding() != value.Raw || e.Format != t.format) {
 		if _, err := t.decode(t.m.local, &e); err != nil {
-			t.m.WarnUnreadable(err)
+			t.m.Checker.WarnUnreadable(err)
 			return 0, false
 		}
 	}
@@ -283,7 +283,7 @@ func (t *Typed[K, V]) decode(s *Shard, e *group.Entry) (V, error) {
 // decodeFormat decodes a stored value. The result belongs to the caller.
 func (t *Typed[K, V]) decodeFormat(f command.Format, data []byte) (v V, err error) {
 	if f != t.format {
-		if data, err = t.m.Adapt(f, data); err != nil {
+		if data, err = t.m.Checker.Adapt(f, data); err != nil {
 			return v, err
 		}
 	}
@@ -348,7 +348,7 @@ func (t *Typed[K, V]) Range(w Walk, yield func(K, V) bool) error {
 			return false // for example, K is int32, and the key needs 64 bits
 		}
 		if v, err = t.decode(w.decodeCache, &e); err != nil {
-			t.m.WarnUnreadable(err)
+			t.m.Checker.WarnUnreadable(err)
 		}
 		return err == nil
 	}, func() bool { return yield(key, v) })
@@ -392,7 +392,7 @@ func (t *Typed[K, V]) change(s *Shard, key K, old content,
 	var v V
 	if old.found {
 		if v, err = t.decodeFormat(old.format, old.bytes); err != nil {
-			return zero, old, t.m.Wrap(opUpdate, t.m.unreadableError(err))
+			return zero, old, t.m.Wrap(opUpdate, t.m.Checker.unreadableError(err))
 		}
 	}
 	v, err = change(v, old.found)
@@ -430,12 +430,12 @@ func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 				if err != nil {
 					continue // K cannot hold the key
 				}
-				if !t.m.isVisible(&c) {
+				if !t.m.Checker.isVisible(&c) {
 					continue
 				}
 				v, err := t.decodeShared(t.table, c.Entry, c.Value)
 				if err != nil {
-					if t.m.WarnUnreadable(err); c.Kind == fsm.Stored {
+					if t.m.Checker.WarnUnreadable(err); c.Kind == fsm.Stored {
 						c.Kind = fsm.Deleted // Get misses the entry
 					}
 				}

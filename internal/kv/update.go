@@ -46,7 +46,7 @@ func (m *Map) increment(ctx context.Context, key Key, delta uint64, initial Valu
 	})
 	if err != nil {
 		if e := (schemaError{}); errors.As(err, &e) {
-			m.noteMismatch(e)
+			m.Checker.noteMismatch(e)
 		}
 	}
 	return r.Version, err

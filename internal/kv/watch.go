@@ -44,22 +44,6 @@ func (m *Map) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) i
 	}
 }
 
-// isVisible reports whether watchers should see a change. They do not see foreign values, which were
-// written with another schema version. If a foreign value replaces a visible one, isVisible rewrites the
-// change into a deletion and reports true.
-func (m *Map) isVisible(c *fsm.Change) bool {
-	f := c.Value.Format()
-	if !m.IsForeign(f) {
-		return true
-	}
-	m.noteMismatch(schemaError{f.Schema(), m.Schema.SchemaVersion})
-	if c.Displaced == nil || m.IsForeign(c.Displaced.Format()) {
-		return false
-	}
-	c.Kind, c.Value = fsm.Deleted, c.Displaced
-	return true
-}
-
 // newWatcher starts a watcher. After each call of Next, the dispatcher calls deliver until that returns
 // true.
 func (m *Map) newWatcher(keys []Key, deliver func([]fsm.Change) bool) (w *watch.Watcher, err error) {

@@ -30,7 +30,7 @@ func NewGroup(s *kv.Store, n *node.Node) *Group {
 
 // bind returns the loader of m.
 func bind(m *kv.Map, g *Group) *loader {
-	return newLoader(g, kvTable{m}, m, settings{
+	return newLoader(g, kvTable{m}, &m.Checker, settings{
 		name:         m.Name,
 		signature:    m.Signature(),
 		counters:     m.Counters,
