@@ -48,38 +48,45 @@ func renewThreshold(idle time.Duration) int64 {
 	return d + d/6
 }
 
+// A renewer implements MaxIdle for one handle: it renews the entries that the handle reads.
+type renewer struct {
+	store     *Store
+	idle      time.Duration // 0 if the map has no MaxIdle
+	threshold int64         // a read renews an entry whose TTL is below this many nanoseconds; 0 without MaxIdle
+}
+
 // needsRenewal reports whether a read must renew an entry with the given expiry.
-func (m *Map) needsRenewal(expiry int64) bool {
-	return m.Idle != 0 && expiry != 0 && m.Store.node.Expired(expiry-m.renewThreshold)
+func (r *renewer) needsRenewal(expiry int64) bool {
+	return r.idle != 0 && expiry != 0 && r.store.node.Expired(expiry-r.threshold)
 }
 
 // renewedExpiry returns the new expiry for an entry that is being read now.
-func (m *Map) renewedExpiry() int64 {
-	now, _ := m.Store.node.Time()
-	return now + min(int64(IdleTTL(m.Idle)), math.MaxInt64-now)
+func (r *renewer) renewedExpiry() int64 {
+	now, _ := r.store.node.Time()
+	return now + min(int64(IdleTTL(r.idle)), math.MaxInt64-now)
 }
 
 // renewLocal renews an entry of the local replica if necessary. It does not wait.
-func (m *Map) renewLocal(s *Shard, e *store.Entry, v *store.Value) {
-	if m.needsRenewal(v.Expiry()) {
-		m.Store.renewals.add(m, s, e.Key(), e)
+func (r *renewer) renewLocal(s *Shard, e *store.Entry, v *store.Value) {
+	if r.needsRenewal(v.Expiry()) {
+		r.store.renewals.add(r, s, e.Key(), e)
 	}
 }
 
 // renew renews the entry that a read returned, if necessary. It fails if ctx is done while it waits
 // for space in the queue.
-func (m *Map) renew(ctx context.Context, h *Hit) error {
+func (r *renewer) renew(ctx context.Context, h *Hit) error {
 	if e, v := h.Local(); e != nil {
-		m.renewLocal(h.Shard, e, v)
+		r.renewLocal(h.Shard, e, v)
 		return nil
 	}
-	if !m.needsRenewal(h.Expiry) {
+	if !r.needsRenewal(h.Expiry) {
 		return nil
 	}
-	ctx, cancel := m.Store.WithTimeout(ctx)
+	ctx, cancel := r.store.WithTimeout(ctx)
 	defer cancel()
 	for {
-		drained, timeout := m.Store.renewals.add(m, h.Shard, h.Key, nil)
+		drained, timeout := r.store.renewals.add(r, h.Shard, h.Key, nil)
 		if drained == nil {
 			return nil
 		}
@@ -106,9 +113,9 @@ type renewalQueueID struct {
 }
 
 type renewalQueue struct {
-	m     *Map
-	shard *Shard
-	limit int // maximum size of a batch, in bytes
+	renewer *renewer
+	shard   *Shard
+	limit   int // maximum size of a batch, in bytes
 
 	pending, inflight renewalBatch
 	hasMarkedEntries  bool        // entries have been marked for renewal since the last scan started
@@ -147,14 +154,14 @@ func (b *renewalBatch) add(key string, expiry int64, limit int) bool {
 // add queues the renewal of key. e is the key's entry in the local replica, or nil if it was read from
 // another node. A non-nil drained means that the queue is full: the caller must call add again once drained
 // is closed or the timeout has elapsed.
-func (r *renewals) add(m *Map, s *Shard, key string, e *store.Entry) (drained <-chan struct{}, timeout time.Duration) {
-	expiry := m.renewedExpiry()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	q := r.queue(m, s)
+func (all *renewals) add(r *renewer, s *Shard, key string, e *store.Entry) (drained <-chan struct{}, timeout time.Duration) {
+	expiry := r.renewedExpiry()
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	q := all.queue(r, s)
 	switch {
 	case q == nil:
-	case q.inflight.contains(key) && !m.needsRenewal(q.inflight.expiry):
+	case q.inflight.contains(key) && !r.needsRenewal(q.inflight.expiry):
 	case q.pending.add(key, expiry, q.limit):
 	case e != nil:
 		e.MarkForRenewal()
@@ -169,83 +176,83 @@ func (r *renewals) add(m *Map, s *Shard, key string, e *store.Entry) (drained <-
 }
 
 // queue returns the queue of s, and starts it if necessary. It returns nil if the cache is closing.
-// The caller holds r.mu.
-func (r *renewals) queue(m *Map, s *Shard) *renewalQueue {
-	id := renewalQueueID{s.Table, s.Target.Type, m.Idle}
-	if q := r.queues[id]; q != nil {
+// The caller holds all.mu.
+func (all *renewals) queue(r *renewer, s *Shard) *renewalQueue {
+	id := renewalQueueID{s.Table, s.Target.Type, r.idle}
+	if q := all.queues[id]; q != nil {
 		return q
 	}
-	q := &renewalQueue{m: m, shard: s, limit: maxRenewalBytes / s.at.Total, lastProgress: time.Now()}
-	if !s.Store.Go(func() { r.run(id, q) }) {
+	q := &renewalQueue{renewer: r, shard: s, limit: maxRenewalBytes / s.at.Total, lastProgress: time.Now()}
+	if !s.Store.Go(func() { all.run(id, q) }) {
 		return nil
 	}
-	if r.queues == nil {
-		r.queues = make(map[renewalQueueID]*renewalQueue)
+	if all.queues == nil {
+		all.queues = make(map[renewalQueueID]*renewalQueue)
 	}
-	r.queues[id] = q
+	all.queues[id] = q
 	return q
 }
 
-func (r *renewals) run(id renewalQueueID, q *renewalQueue) {
+func (all *renewals) run(id renewalQueueID, q *renewalQueue) {
 	for {
-		batch, marked := r.take(id, q)
+		batch, marked := all.take(id, q)
 		if batch.keys == nil {
 			return
 		}
-		r.send(q, batch)
+		all.send(q, batch)
 		if marked {
-			r.sendMarked(q)
+			all.sendMarked(q)
 		}
 	}
 }
 
 // take removes and returns the pending batch. It also reports whether any entries are marked for renewal,
 // which happens only if the batch is full. If the batch is empty, take removes the queue.
-func (r *renewals) take(id renewalQueueID, q *renewalQueue) (batch renewalBatch, marked bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (all *renewals) take(id renewalQueueID, q *renewalQueue) (batch renewalBatch, marked bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
 	batch, marked = q.pending, q.hasMarkedEntries
 	q.inflight, q.pending, q.hasMarkedEntries = batch, renewalBatch{}, false
 	q.drained.Broadcast()
 	if batch.keys == nil {
-		delete(r.queues, id)
+		delete(all.queues, id)
 	}
 	return batch, marked
 }
 
 // sendMarked renews the marked entries of the local replica.
-func (r *renewals) sendMarked(q *renewalQueue) {
-	m := q.m
+func (all *renewals) sendMarked(q *renewalQueue) {
+	r := q.renewer
 	var batch renewalBatch
 	q.shard.Table.Walk(func(e *store.Entry, v *store.Value) bool {
 		// Skip expired entries. Otherwise, after an outage, this node would renew entries that it read long
 		// ago.
-		if !e.TakeRenewalMark() || !m.needsRenewal(v.Expiry()) || m.unexpired(e, v) == nil {
+		if !e.TakeRenewalMark() || !r.needsRenewal(v.Expiry()) || unexpired(r.store.node, e, v) == nil {
 			return true
 		}
-		for !batch.add(e.Key(), m.renewedExpiry(), q.limit) {
-			r.send(q, batch)
+		for !batch.add(e.Key(), r.renewedExpiry(), q.limit) {
+			all.send(q, batch)
 			batch = renewalBatch{}
 		}
-		return m.Store.Err() == nil
+		return r.store.Err() == nil
 	})
-	r.send(q, batch)
+	all.send(q, batch)
 }
 
 // send commits a batch, in several operations if one would be too large. It retries until the new
 // expiry has passed.
-func (r *renewals) send(q *renewalQueue, batch renewalBatch) {
+func (all *renewals) send(q *renewalQueue, batch renewalBatch) {
 	s, ctx := q.shard, q.shard.Store.closing
 	for keys := slices.Collect(maps.Keys(batch.keys)); len(keys) > 0 && ctx.Err() == nil; {
 		n, size := keysThatFit(keys, s.Group.MaxOperation())
 		_, err := s.submit(ctx, size, func(dst []byte, timeout uint64) []byte {
-			return command.AppendRenew(dst, timeout, s.Target, int64(IdleTTL(q.m.Idle)), batch.expiry, keys[:n])
+			return command.AppendRenew(dst, timeout, s.Target, int64(IdleTTL(q.renewer.idle)), batch.expiry, keys[:n])
 		})
 		switch {
 		case err == nil:
 			s.count(command.Renew, nil)
 			keys = keys[n:]
-			r.noteProgress(q)
+			all.noteProgress(q)
 		case errors.Is(err, errs.ErrMapMismatch), errors.Is(err, errs.ErrClosed),
 			s.Store.node.Remaining(batch.expiry) <= 0:
 			s.count(command.Renew, err)
@@ -256,9 +263,9 @@ func (r *renewals) send(q *renewalQueue, batch renewalBatch) {
 	}
 }
 
-func (r *renewals) noteProgress(q *renewalQueue) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (all *renewals) noteProgress(q *renewalQueue) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
 	q.lastProgress = time.Now()
 }
 

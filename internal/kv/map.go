@@ -28,12 +28,12 @@ type Map struct {
 	Shared   *Shared
 	durations
 
-	guarantee      node.Guarantee // the default consistency of reads
-	renewThreshold int64          // a read renews an entry whose TTL is below this many nanoseconds; 0 without MaxIdle
-	router         router
-	remover        keyRemover
-	opened         *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
-	local          *Shard        // the only shard of a replicated map; nil if the map is partitioned
+	guarantee node.Guarantee // the default consistency of reads
+	router    router
+	remover   keyRemover
+	renewer   renewer
+	opened    *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
+	local     *Shard        // the only shard of a replicated map; nil if the map is partitioned
 }
 
 // Schema describes the Go types that a map was opened with. See [SchemaOf].
@@ -140,12 +140,12 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 			Name:     name,
 			Declared: len(opts.Declare) > 0,
 		},
-		Schema:         schema,
-		Counters:       counters,
-		Shared:         s.sharedOf(name),
-		durations:      opts.durations,
-		guarantee:      opts.Read,
-		renewThreshold: renewThreshold(opts.Idle),
+		Schema:    schema,
+		Counters:  counters,
+		Shared:    s.sharedOf(name),
+		durations: opts.durations,
+		guarantee: opts.Read,
+		renewer:   renewer{s, opts.Idle, renewThreshold(opts.Idle)},
 	}, nil
 }
 

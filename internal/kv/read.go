@@ -96,7 +96,7 @@ func (m *Map) finishRead(ctx context.Context, h *Hit, decodeErr error) error {
 		h.Shard.Table.MarkRead(local)
 	}
 	if m.Idle != 0 {
-		if err := m.renew(ctx, h); err != nil {
+		if err := m.renewer.renew(ctx, h); err != nil {
 			return err
 		}
 	}

@@ -35,7 +35,7 @@ type reader struct {
 func newReader(m *Map) reader {
 	r := reader{m: m, node: m.Store.node, hits: &m.Counters.Hits, pending: &m.Shared.pending,
 		pendingTags: &m.Store.tags.pending, kind: m.Target.Type, format: m.Target.Format,
-		renewThreshold: m.renewThreshold, bounded: m.guarantee.Bounded,
+		renewThreshold: m.renewer.threshold, bounded: m.guarantee.Bounded,
 		sharesValues: !m.Schema.CopyOnRead && m.Schema.Plan.Encoding() != value.Raw,
 		mayBeBytes:   reflect.TypeFor[[]byte]().AssignableTo(m.Schema.ValueType)}
 	if m.local != nil {
@@ -55,9 +55,9 @@ func (r *reader) miss() bool {
 	return false
 }
 
-// recheckExpiry returns found with the result of [Map.unexpired] as its value.
+// recheckExpiry returns found with the result of [unexpired] as its value.
 func (r *reader) recheckExpiry(found store.Found) store.Found {
-	v := r.m.unexpired(found.Entry, found.Value)
+	v := unexpired(r.node, found.Entry, found.Value)
 	if v == found.Value {
 		return found
 	}

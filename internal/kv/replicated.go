@@ -6,6 +6,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/store"
@@ -48,7 +49,7 @@ func (m *Replicated) All() Walk {
 		if m.local.Table.Is(m.Target.Type) {
 			hides := m.local.hider()
 			m.local.Table.Walk(func(e *store.Entry, v *store.Value) bool {
-				v = m.unexpired(e, v)
+				v = unexpired(m.Store.node, e, v)
 				return v == nil || hides(e.Key(), v.Tags()) || visit(group.EntryOf(e, v))
 			})
 		}
@@ -132,8 +133,8 @@ func (m *Map) peek(key string) (h Hit) {
 // unexpired returns v, the value that a reader loaded from e, or nil if v has expired. If a write has
 // replaced v in the meantime, unexpired checks the new value instead. Reporting a miss would be wrong in
 // that case: the entry was never absent, so watchers get no event that would correct the miss.
-func (m *Map) unexpired(e *store.Entry, v *store.Value) *store.Value {
-	for v != nil && m.Store.node.Expired(v.Expiry()) {
+func unexpired(n *node.Node, e *store.Entry, v *store.Value) *store.Value {
+	for v != nil && n.Expired(v.Expiry()) {
 		current := e.Value()
 		if current == v {
 			return nil

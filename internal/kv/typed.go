@@ -161,7 +161,7 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 
 	// 5. Record the read.
 	if due {
-		t.m.renewLocal(t.m.local, found.Entry, found.Value)
+		t.m.renewer.renewLocal(t.m.local, found.Entry, found.Value)
 	}
 	t.table.MarkRead(found.Entry)
 	t.hits.add()
