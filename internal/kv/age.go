@@ -2,45 +2,56 @@ package kv
 
 import (
 	"math/bits"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/store"
 )
 
+// A RefreshSchedule decides when the entries of a map with RefreshAfter are due for a refresh.
+type RefreshSchedule struct {
+	node   *node.Node
+	after  time.Duration  // RefreshAfter, or 0
+	format command.Format // entries that conflict with it are never due
+}
+
 // IsDue reports whether an entry is due for a refresh. An entry becomes due at a pseudorandom point in the
 // last tenth of RefreshAfter, and at the latest when nine tenths of its TTL have elapsed. The randomness
 // spreads out the refreshes of keys that were loaded together. The point depends on the entry's key and
 // version, so all nodes agree on it.
-func (m *Map) IsDue(e group.Entry) bool {
-	if m.RefreshAfter == 0 || !e.Found() || m.Checker.IsForeign(e.Format) {
+func (s *RefreshSchedule) IsDue(e group.Entry) bool {
+	if s.after == 0 || !e.Found() || s.format.Conflicts(e.Format) {
 		return false
 	}
-	earliest, latest := m.dueBetween(store.Birth(e.Birth), e.Expiry)
-	if !m.Store.node.Expired(earliest) {
+	earliest, latest := s.dueBetween(store.Birth(e.Birth), e.Expiry)
+	if !s.node.Expired(earliest) {
 		return false
 	}
 	jitter, _ := bits.Mul64((xxhash.Sum64String(e.Key)^e.Version)*0x9e3779b97f4a7c15, uint64(latest-earliest))
-	return m.Store.node.Expired(latest - int64(jitter))
+	return s.node.Expired(latest - int64(jitter))
 }
 
-func (m *Map) mayBeDue(key string) bool {
-	defer panics.Catch(m.Store.Fail)
-	_, v := m.local.Table.Lookup(m.Target.Type, key)
+// mayBeDue is a cheap test for the entry under key in a local table. If it is false, so is IsDue.
+func (s *RefreshSchedule) mayBeDue(table *fsm.Table, kind command.MapType, key string) bool {
+	defer panics.Catch(s.node.Fail)
+	_, v := table.Lookup(kind, key)
 	if v == nil {
 		return false
 	}
-	earliest, _ := m.dueBetween(v.Birth(), v.Expiry())
-	return m.Store.node.Expired(earliest)
+	earliest, _ := s.dueBetween(v.Birth(), v.Expiry())
+	return s.node.Expired(earliest)
 }
 
 // dueBetween returns the interval of cluster time in which an entry that was written at b becomes due for a
 // refresh. expiry is 0 if the entry does not expire.
-func (m *Map) dueBetween(b store.Birth, expiry int64) (earliest, latest int64) {
-	birth, after := b.Time(m.Store.node.CoarseTime()), min(int64(m.RefreshAfter), command.MaxTime)
+func (s *RefreshSchedule) dueBetween(b store.Birth, expiry int64) (earliest, latest int64) {
+	birth, after := b.Time(s.node.CoarseTime()), min(int64(s.after), command.MaxTime)
 	earliest, latest = birth+after-after/10, birth+after
 	if expiry != 0 {
 		latest = min(latest, expiry-max(expiry-max(birth, 0), 0)/10)

@@ -24,6 +24,7 @@ type Map struct {
 	Target   command.Target
 	Schema   Schema
 	Checker  SchemaChecker
+	Refresh  RefreshSchedule
 	Counters *Counters
 	Shared   *Shared
 	durations
@@ -163,6 +164,7 @@ func (m *Map) finishOpen(r router) {
 		log:        m.Store.Log,
 		logLimiter: &m.Store.LogLimiter,
 	}
+	m.Refresh = RefreshSchedule{m.Store.node, m.RefreshAfter, m.Target.Format}
 	m.remover = keyRemover{router: r, target: m.Target, replicated: m.IsReplicated(), pending: &m.Shared.pending}
 }
 

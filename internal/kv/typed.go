@@ -184,9 +184,9 @@ func (t *Typed[K, V]) GetMany(keys []K) map[K]V {
 func (t *Typed[K, V]) Peek(key K) Hit { return t.m.peek(t.keys.EncodeIn(new(value.KeyBuffer), key)) }
 
 // MayBeDue reports whether the local entry under key in a replicated map may be due for a refresh. It is a
-// cheap test that lets most reads skip [Typed.Peek] and [Map.IsDue].
+// cheap test that lets most reads skip [Typed.Peek] and [RefreshSchedule.IsDue].
 func (t *Typed[K, V]) MayBeDue(key K) bool {
-	return t.m.mayBeDue(t.keys.EncodeIn(new(value.KeyBuffer), key))
+	return t.m.Refresh.mayBeDue(t.table, t.kind, t.keys.EncodeIn(new(value.KeyBuffer), key))
 }
 
 // TTL returns the remaining time to live of the local entry under key in a replicated map. It

@@ -46,7 +46,8 @@ func bind(m *kv.Map, g *Group) *loader {
 // kvTable is a [kv.Map] as a [table].
 type kvTable struct{ *kv.Map }
 
-func (t kvTable) Observe() { t.Shared.Observe() }
+func (t kvTable) IsDue(e group.Entry) bool { return t.Refresh.IsDue(e) }
+func (t kvTable) Observe()                 { t.Shared.Observe() }
 
 func (t kvTable) Route(ctx context.Context, deadline time.Time, keys []kv.Key) ([]hit, error) {
 	shards, err := t.Map.Route(ctx, deadline)
