@@ -90,7 +90,7 @@ type partitionBackend struct {
 	node   *node.Node
 	part   *partition.Partition
 	at     invalidation.Position
-	table  *fsm.Table // empty unless this node holds a replica
+	table  *fsm.Table
 	target command.Target
 	leases *lease.Client
 }

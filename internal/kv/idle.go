@@ -154,7 +154,8 @@ func (b *renewalBatch) add(key string, expiry int64, limit int) bool {
 // add queues the renewal of key. e is the key's entry in the local replica, or nil if it was read from
 // another node. A non-nil drained means that the queue is full: the caller must call add again once drained
 // is closed or the timeout has elapsed.
-func (all *renewals) add(r *renewer, s *Shard, key string, e *store.Entry) (drained <-chan struct{}, timeout time.Duration) {
+func (all *renewals) add(r *renewer, s *Shard, key string,
+	e *store.Entry) (drained <-chan struct{}, timeout time.Duration) {
 	expiry := r.renewedExpiry()
 	all.mu.Lock()
 	defer all.mu.Unlock()

@@ -448,7 +448,8 @@ func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 			batch = nil // an idle watcher must not retain values
 			return yield(changes, nil)
 		}
-		if err := t.m.watch(ctx, encoded, decode, body); err != nil {
+		feed := changeFeed{t.m.Store, t.table, &t.m.Target}
+		if err := feed.watch(ctx, encoded, decode, body); err != nil {
 			yield(nil, err)
 		}
 	}

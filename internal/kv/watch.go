@@ -5,9 +5,17 @@ import (
 	"context"
 
 	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/watch"
 )
+
+// A changeFeed delivers the changes of a replicated map to the iterators of [Watch].
+type changeFeed struct {
+	store  *Store
+	table  *fsm.Table
+	target *command.Target
+}
 
 // watch calls body once per batch of changes to keys, or to any key if keys is empty. If body returns
 // false, watch stops and returns nil.
@@ -15,14 +23,14 @@ import (
 // Before each call of body, the map's dispatcher calls decode on its own goroutine. decode prepares the
 // batch, and returns the number of changes that it kept. An empty batch means that changes may have been
 // missed.
-func (m *Map) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) int, body func() bool) error {
+func (f changeFeed) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) int, body func() bool) error {
 	const op = "watching"
 	// running is not derived from ctx, because a child of a guarded context needs a goroutine, and is canceled late.
-	running, stop := context.WithCancel(m.Store.closing)
+	running, stop := context.WithCancel(f.store.closing)
 	defer stop()
-	defer context.AfterFunc(m.Store.node.Context(), stop)()
+	defer context.AfterFunc(f.store.node.Context(), stop)()
 	sizes := make(chan int, 1)
-	w, err := m.newWatcher(keys, func(changes []fsm.Change) bool {
+	w, err := f.newWatcher(keys, func(changes []fsm.Change) bool {
 		n := decode(changes)
 		if n == 0 && len(changes) > 0 {
 			return false
@@ -31,12 +39,12 @@ func (m *Map) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) i
 		return true
 	})
 	if err != nil {
-		return m.Wrap(op, err)
+		return errs.Wrap(op, f.target.Name, err)
 	}
 	defer w.Close()
 	for {
-		if err := m.nextBatch(ctx, running, w, sizes); err != nil {
-			return m.Wrap(op, err)
+		if err := f.nextBatch(ctx, running, w, sizes); err != nil {
+			return errs.Wrap(op, f.target.Name, err)
 		}
 		if !body() {
 			return nil
@@ -46,8 +54,8 @@ func (m *Map) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) i
 
 // newWatcher starts a watcher. After each call of Next, the dispatcher calls deliver until that returns
 // true.
-func (m *Map) newWatcher(keys []Key, deliver func([]fsm.Change) bool) (w *watch.Watcher, err error) {
-	defer errs.Catch(m.Store.Fail, &err)
+func (f changeFeed) newWatcher(keys []Key, deliver func([]fsm.Change) bool) (w *watch.Watcher, err error) {
+	defer errs.Catch(f.store.Fail, &err)
 	if err := CheckCount(len(keys)); err != nil {
 		return nil, err
 	}
@@ -58,12 +66,12 @@ func (m *Map) newWatcher(keys []Key, deliver func([]fsm.Change) bool) (w *watch.
 		}
 		encoded[i] = key.Encoded
 	}
-	return m.Store.watchers.Watch(m.local.Table, m.Target.Type, encoded, deliver), nil
+	return f.store.watchers.Watch(f.table, f.target.Type, encoded, deliver), nil
 }
 
 // nextBatch waits until the dispatcher delivers a batch, or either context is done.
-func (m *Map) nextBatch(ctx, running context.Context, w *watch.Watcher, sizes <-chan int) (err error) {
-	defer errs.Catch(m.Store.Fail, &err)
+func (f changeFeed) nextBatch(ctx, running context.Context, w *watch.Watcher, sizes <-chan int) (err error) {
+	defer errs.Catch(f.store.Fail, &err)
 	n := 0
 	if ctx.Err() == nil && running.Err() == nil {
 		w.Next()
@@ -73,8 +81,8 @@ func (m *Map) nextBatch(ctx, running context.Context, w *watch.Watcher, sizes <-
 		case <-running.Done():
 		}
 	}
-	if err := cmp.Or(m.Store.Err(), ctx.Err(), running.Err()); err != nil || n > 0 {
+	if err := cmp.Or(f.store.Err(), ctx.Err(), running.Err()); err != nil || n > 0 {
 		return err
 	}
-	return m.local.checkType()
+	return checkType(f.table, f.target.Type)
 }
