@@ -160,3 +160,8 @@ func (b *partitionBackend) checkTags(ctx context.Context, timeout time.Duration,
 func (b *partitionBackend) tagPosition() invalidation.Position {
 	return invalidation.Position{Index: 1 + b.at.Index, Total: 1 + b.at.Total}
 }
+
+// lookupOptions returns the options for reading a map from the nodes that hold its entries.
+func lookupOptions(target command.Target, g node.Guarantee) group.ReadOptions {
+	return group.ReadOptions{Type: target.Type, Map: target.Name, Linearizable: g.Linearizable || g.Bounded}
+}

@@ -7,34 +7,12 @@ import (
 	"slices"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
 // This file connects the invalidation of keys to package invalidation. tags.go does the same for tags.
-
-// Invalidate makes reads on this node miss keys immediately, and queues their removal from the cluster. The
-// removal is retried, so it may be applied more than once.
-func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
-	const op = "invalidating entries"
-	defer errs.Catch(m.Store.Fail, &err)
-	if err := m.Store.Err(); err != nil {
-		return m.Wrap(op, err)
-	}
-	batches, err := m.remover.split(keys)
-	if err != nil {
-		return m.Wrap(op, err)
-	}
-	tickets, err := m.Store.invalidations.Add(&m.remover, batches)
-	if err != nil {
-		return m.Wrap(op, err)
-	}
-	m.forget(keys...) // must follow Add, so that a load that starts later sees the keys as pending
-	_, err = invalidation.AwaitAll(ctx, tickets)
-	return m.Wrap(op, err)
-}
 
 // keyRemover is the [invalidation.Remover] for the keys of one map.
 type keyRemover struct {

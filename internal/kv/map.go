@@ -1,13 +1,12 @@
 package kv
 
 import (
+	"cmp"
+	"context"
 	"fmt"
-	"math/bits"
 	"reflect"
 	"strings"
 	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -35,72 +34,6 @@ type Map struct {
 	renewer   renewer
 	opened    *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
 	local     *Shard        // the only shard of a replicated map; nil if the map is partitioned
-}
-
-// Schema describes the Go types that a map was opened with. See [SchemaOf].
-type Schema struct {
-	ValueType reflect.Type
-	Plan      *value.Plan // set by apply, because it depends on the map's codecs
-
-	// SchemaVersion is the version of the value type. It is meaningful only if Versioned is set, and is
-	// registered with the cluster when the map is opened; see [SchemaChecker.SchemaInUse].
-	SchemaVersion uint32
-	Versioned     bool
-
-	CopyOnRead bool // no two callers get the same decoded value
-
-	keyKind         value.KeyKind
-	keyCodec        any   // a value.KeyCodec
-	keyErr          error // set if the key type is not supported
-	hasPartitionKey bool
-	untyped         bool // values pass through in their stored encoding
-	ttlFunc         any  // the map's TTLFunc, of type ttlFuncType; nil if it has none
-	ttlFuncType     reflect.Type
-	tagsFunc        any // the map's TagsFunc, of type tagsFuncType; nil if it has none
-	tagsFuncType    reflect.Type
-}
-
-// Key is an encoded key. It may alias a buffer that the caller reuses after its call, as the strings of some
-// HTTP servers do, so code that retains a key must clone it.
-type Key struct {
-	Encoded string
-	route   string // hashed to select the partition: the key's PartitionKey if it has one, otherwise Encoded
-}
-
-// clone returns a copy of k that shares no memory with the caller.
-func (k Key) clone() Key {
-	encoded := strings.Clone(k.Encoded)
-	if k.route == k.Encoded {
-		return Key{encoded, encoded}
-	}
-	return Key{encoded, strings.Clone(k.route)}
-}
-
-// ShardIndex returns the index of the key's shard among n.
-func (k Key) ShardIndex(n int) int { return shardIndex(k.route, n) }
-
-func shardIndex(route string, n int) int {
-	i, _ := bits.Mul64(xxhash.Sum64String(route), uint64(n))
-	return int(i)
-}
-
-// Check returns ErrTooLarge if the key cannot be stored.
-func (k Key) Check() error {
-	if len(k.Encoded) > command.MaxKey {
-		return fmt.Errorf("%w: key is %d bytes (max %d)", errs.ErrTooLarge, len(k.Encoded), command.MaxKey)
-	}
-	return nil
-}
-
-// Value is the result of encoding a value. Bytes may alias the caller's value, so it must not be retained
-// after the write that it was encoded for returns.
-type Value struct {
-	Bytes []byte
-	Err   error
-	TTL   command.PairTTL // the result of the map's TTLFunc; 0 if there is none or the write sets its own TTL
-
-	Tags    command.Tags
-	TagsErr error // set if the map's TagsFunc returned invalid tags
 }
 
 // newMap validates the arguments of OpenMap and OpenPartitionedMap. The caller must call finishOpen.
@@ -220,13 +153,50 @@ func CheckName(name string) error {
 	return nil
 }
 
-// CheckCount returns ErrTooLarge if one operation cannot hold n entries.
-func CheckCount(n int) error {
-	if n <= command.MaxElements {
-		return nil
+// Shards returns the map's shards. The first call for a partitioned map waits until they exist.
+func (m *Map) Shards(ctx context.Context) ([]*Shard, error) { return m.router.open(ctx) }
+
+// shardOf returns the shard that is responsible for key.
+func (m *Map) shardOf(ctx context.Context, key Key) (*Shard, error) {
+	shards, err := m.Shards(ctx)
+	if err != nil {
+		return nil, err
 	}
-	return fmt.Errorf("%w: operation has %d entries (max %d); split the entries into several calls",
-		errs.ErrTooLarge, n, command.MaxElements)
+	i, err := m.router.locate(ctx, key, len(shards))
+	if err != nil {
+		return nil, err
+	}
+	return shards[i], nil
+}
+
+// IsReplicated reports whether every node holds all entries of the map.
+func (m *Map) IsReplicated() bool { return m.local != nil }
+
+// IsLocal reports whether the map's reads are served from the local replica alone, so that GetOrLoad can
+// use [Typed.Get] for its lookup.
+func (m *Map) IsLocal() bool { return m.local != nil && !m.guarantee.Linearizable }
+
+// Guarantee returns the default consistency of the map's reads.
+func (m *Map) Guarantee() node.Guarantee { return m.guarantee }
+
+// isEventual reports whether the map's lookups may be arbitrarily stale.
+func (m *Map) isEventual() bool { return !m.guarantee.Linearizable && !m.guarantee.Bounded }
+
+// HasTags reports whether the map was opened with a TagsFunc.
+func (m *Map) HasTags() bool { return m.Schema.tagsFunc != nil }
+
+// A Signature identifies the key and value types of a map, its format and its use of tags. A value that was loaded
+// for one map is valid for another with an equal signature.
+type Signature struct {
+	valueType reflect.Type
+	format    command.Format
+	kind      command.MapType
+	hasTags   bool
+}
+
+// Signature returns the map's signature.
+func (m *Map) Signature() Signature {
+	return Signature{m.Schema.ValueType, m.Target.Format, m.Target.Type, m.HasTags()}
 }
 
 // CheckValue returns an error if v could not be encoded, carries invalid tags, or exceeds the maximum size.
@@ -262,6 +232,33 @@ func (m *Map) WriteTTL(opts WriteOptions) (command.TTL, error) {
 		return command.TTL{Nanoseconds: int64(IdleTTL(m.Idle)), Explicit: true}, nil
 	}
 	return command.TTL{Nanoseconds: int64(m.Store.Config.DefaultTTL)}, nil
+}
+
+// keptTTL returns the TTL for a write that preserves the expiry of an existing entry. In a map with
+// MaxIdle, the write resets the expiry instead.
+func (m *Map) keptTTL(opts WriteOptions) (command.TTL, error) {
+	ttl, err := m.WriteTTL(opts)
+	ttl.Keep = m.Idle == 0
+	return ttl, err
+}
+
+// Lifetime returns the TTL that an entry written with ttl would get, or 0 if it would not expire.
+func (m *Map) Lifetime(ttl command.TTL) time.Duration {
+	if ttl.Capped {
+		own := time.Duration(ttl.Nanoseconds)
+		return min(own, cmp.Or(m.Lifetime(command.TTL{}), own))
+	}
+	if ttl.Explicit {
+		return time.Duration(ttl.Nanoseconds)
+	}
+	info, _ := m.Store.node.Table(m.Name).Info()
+	switch declared := time.Duration(info.TTL); {
+	case m.MapTTL != 0 && (declared == 0 || m.MapTTL < declared): // the handle's TTL may not be registered yet
+		return m.MapTTL
+	case info.HasTTL:
+		return declared
+	}
+	return time.Duration(ttl.Nanoseconds)
 }
 
 // Wrap prefixes err with the operation and the map's name. It returns nil if err is nil.

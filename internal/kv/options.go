@@ -65,14 +65,6 @@ func CheckTTL(d time.Duration) error {
 	return nil
 }
 
-// warnIfUnitless logs a duration that is so short that it was probably written without a unit, as in TTL(300).
-func (s *Store) warnIfUnitless(mapName, option string, d time.Duration) {
-	if 0 < d && d < time.Millisecond && s.LogLimiter.Allow("unit "+option+"\n"+mapName) {
-		s.Log.Warn("duration is less than a millisecond: multiply it by a unit, such as time.Second",
-			"event", "duration_too_short", "map", mapName, "option", option, "duration", d)
-	}
-}
-
 var errUncacheable = errs.Invalidf("TTLFunc returned a non-positive TTL")
 
 var errTTLWithMaxIdle = errs.Invalidf("TTL cannot be combined with MaxIdle")

@@ -106,18 +106,6 @@ func (m *Map) probeLocally(ctx context.Context, h *Hit, key string) bool {
 	return false
 }
 
-// probeReplica is an eventual [Shard.lookup] in a replicated map, for a key that is not hidden. Unlike in
-// lookup, which may send the key to another node, key does not escape.
-func (s *Shard) probeReplica(ctx context.Context, b *replicatedBackend, key string) (e group.Entry, err error) {
-	defer errs.Catch(s.Store.Fail, &err)
-	filter := s.newTagFilter()
-	e, err = b.lookup(ctx, key, node.Guarantee{})
-	if filter.hides(e.Tags) {
-		return group.Entry{}, err
-	}
-	return e, err
-}
-
 // fill stores the result of a lookup in h, and reports whether the lookup succeeded.
 func (h *Hit) fill(e group.Entry, err error) bool {
 	if err == nil && e.Found() {
@@ -125,26 +113,3 @@ func (h *Hit) fill(e group.Entry, err error) bool {
 	}
 	return err == nil
 }
-
-// IsReplicated reports whether every node holds all entries of the map.
-func (m *Map) IsReplicated() bool { return m.local != nil }
-
-// IsLocal reports whether the map's reads are served from the local replica alone, so that GetOrLoad can
-// use [Typed.Get] for its lookup.
-func (m *Map) IsLocal() bool { return m.local != nil && !m.guarantee.Linearizable }
-
-// Guarantee returns the default consistency of the map's reads.
-func (m *Map) Guarantee() node.Guarantee { return m.guarantee }
-
-// isEventual reports whether the map's lookups may be arbitrarily stale.
-func (m *Map) isEventual() bool { return !m.guarantee.Linearizable && !m.guarantee.Bounded }
-
-// isCurrent reports whether the local replica of a replicated map is recent enough for the map's
-// MaxStaleness.
-func (m *Map) isCurrent() bool {
-	return !m.guarantee.Bounded || m.Store.node.Reads.IsCurrent(m.guarantee.Staleness)
-}
-
-// Outage returns a nonzero number that identifies the current outage of the shard's Raft group, or 0 if the
-// group is available. See [node.Node.Outage].
-func (s *Shard) Outage() uint64 { return s.Group.Outage() }

@@ -1,18 +1,18 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
-	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // Hit is the result of a lookup: an entry, which may be missing, and the shard that was read.
@@ -114,6 +114,96 @@ func (m *Map) remaining(e *group.Entry) (time.Duration, bool) {
 	return max(left, 0), left > 0
 }
 
+// mayReadLocally reports whether a local read may return the entry under key.
+func (m *Map) mayReadLocally(key string) bool { return m.isCurrent() && !m.local.Hides(key) }
+
+// isCurrent reports whether the local replica of a replicated map is recent enough for the map's
+// MaxStaleness.
+func (m *Map) isCurrent() bool {
+	return !m.guarantee.Bounded || m.Store.node.Reads.IsCurrent(m.guarantee.Staleness)
+}
+
+// peek returns the local entry under key, even if it expired.
+func (m *Map) peek(key string) (h Hit) {
+	defer panics.Catch(m.Store.Fail)
+	h.Shard = m.local
+	if e, v := m.local.Table.Lookup(m.Target.Type, key); v != nil {
+		h.Entry = group.EntryOf(e, v)
+	}
+	return h
+}
+
+// unexpired returns v, the value that a reader loaded from e, or nil if v has expired. If a write has
+// replaced v in the meantime, unexpired checks the new value instead. Reporting a miss would be wrong in
+// that case: the entry was never absent, so watchers get no event that would correct the miss.
+func unexpired(n *node.Node, e *store.Entry, v *store.Value) *store.Value {
+	for v != nil && n.Expired(v.Expiry()) {
+		current := e.Value()
+		if current == v {
+			return nil
+		}
+		v = current
+	}
+	return v
+}
+
+// readPartitions is like [partition.Partitions.Read], but reports an entry as missing if an invalidation of
+// one of its tags is pending. shardOf returns the shard of reads[n].
+func (m *Map) readPartitions(ctx context.Context, count int, reads []partition.KeyRead,
+	shardOf func(n int) *Shard) ([]group.Entry, error) {
+	var filters []tagFilter
+	if m.Store.tags.pending.IsActive() {
+		for n := range reads {
+			filters = append(filters, shardOf(n).newTagFilter())
+		}
+	}
+	entries, err := m.Store.node.Partitions().Read(ctx, lookupOptions(m.Target, m.guarantee), count, reads)
+	for n := range min(len(filters), len(entries)) {
+		if filters[n].hides(entries[n].Tags) {
+			entries[n] = group.Entry{}
+		}
+	}
+	return entries, err
+}
+
+// readMany looks up keys in a partitioned map, with one request per node, and calls decode with the result
+// for keys[i]. Missing and unreadable entries are not errors. If some requests fail, it still decodes the
+// other responses.
+func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit) error) error {
+	shards, err := m.Shards(ctx)
+	if err != nil {
+		return staleIfBounded(m.guarantee, err)
+	}
+	var reads []partition.KeyRead
+	var indexes []int // indexes[n] is the index in keys of reads[n]
+	for i, key := range keys {
+		at, err := m.router.locate(ctx, key, len(shards))
+		if err != nil {
+			return err
+		}
+		if shards[at].Hides(key.Encoded) {
+			m.Counters.Misses.add()
+		} else {
+			reads, indexes = append(reads, partition.KeyRead{Partition: at, Key: key.Encoded}), append(indexes, i)
+		}
+	}
+	entries, failed := m.readPartitions(ctx, len(shards), reads,
+		func(n int) *Shard { return shards[reads[n].Partition] })
+	for n, e := range entries {
+		err := decode(indexes[n], Hit{shards[reads[n].Partition], e})
+		if _, foreign := err.(schemaError); foreign {
+			continue // treated as a miss; decode has already counted the mismatch
+		} else if errors.Is(err, errs.ErrMapMismatch) {
+			m.Checker.WarnUnreadable(err)
+		} else if errors.Is(err, errs.ErrTimeout) { // the renewal queue of this partition is full
+			failed = cmp.Or(failed, err)
+		} else if err != nil && err != errs.ErrNotFound {
+			return err
+		}
+	}
+	return staleIfBounded(m.guarantee, failed)
+}
+
 // A Walk is an iteration over encoded entries. Pass it to [Typed.Range].
 type Walk struct {
 	op          string
@@ -140,45 +230,4 @@ func (m *Map) walk(w Walk, decode func(group.Entry) bool, body func() bool) (err
 		inBody = !body()
 		return !inBody
 	}))
-}
-
-// lookup returns the entry under key, from the local replica if that satisfies g, and otherwise
-// from another node.
-func (s *Shard) lookup(ctx context.Context, key string, g node.Guarantee) (e group.Entry, err error) {
-	defer errs.Catch(s.Store.Fail, &err)
-	if s.Hides(key) {
-		return e, s.Store.Err()
-	}
-	filter := s.newTagFilter()
-	e, err = s.backend.lookup(ctx, key, g)
-	if filter.hides(e.Tags) {
-		return group.Entry{}, err
-	}
-	return e, err
-}
-
-// Page returns the selected entries of the shard, except those with a pending invalidation.
-func (s *Shard) Page(ctx context.Context, want group.PageRequest) (group.Page, error) {
-	hides := func(string, command.Tags) bool { return false }
-	if want.Limit > 0 {
-		hides = s.hider()
-	}
-	page, err := s.Group.Page(ctx, lookupOptions(s.Target, node.Guarantee{}), want)
-	page.Entries = slices.DeleteFunc(page.Entries, func(e group.Entry) bool { return hides(e.Key, e.Tags) })
-	return page, err
-}
-
-// checkType returns ErrMapMismatch if the map exists with another type.
-func (s *Shard) checkType() error { return checkType(s.Table, s.Target.Type) }
-
-func checkType(table *fsm.Table, want command.MapType) error {
-	if kind, ok := table.Kind(); ok && kind != want {
-		return mismatchError(kind, want)
-	}
-	return nil
-}
-
-// lookupOptions returns the options for reading a map from the nodes that hold its entries.
-func lookupOptions(target command.Target, g node.Guarantee) group.ReadOptions {
-	return group.ReadOptions{Type: target.Type, Map: target.Name, Linearizable: g.Linearizable || g.Bounded}
 }

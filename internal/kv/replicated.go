@@ -6,7 +6,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/store"
@@ -115,31 +114,4 @@ func (m *Replicated) snapshotErr(err error) error {
 		return errs.ErrClosed
 	}
 	return fmt.Errorf("%w: %w", errs.ErrAborted, err)
-}
-
-// mayReadLocally reports whether a local read may return the entry under key.
-func (m *Map) mayReadLocally(key string) bool { return m.isCurrent() && !m.local.Hides(key) }
-
-// peek returns the local entry under key, even if it expired.
-func (m *Map) peek(key string) (h Hit) {
-	defer panics.Catch(m.Store.Fail)
-	h.Shard = m.local
-	if e, v := m.local.Table.Lookup(m.Target.Type, key); v != nil {
-		h.Entry = group.EntryOf(e, v)
-	}
-	return h
-}
-
-// unexpired returns v, the value that a reader loaded from e, or nil if v has expired. If a write has
-// replaced v in the meantime, unexpired checks the new value instead. Reporting a miss would be wrong in
-// that case: the entry was never absent, so watchers get no event that would correct the miss.
-func unexpired(n *node.Node, e *store.Entry, v *store.Value) *store.Value {
-	for v != nil && n.Expired(v.Expiry()) {
-		current := e.Value()
-		if current == v {
-			return nil
-		}
-		v = current
-	}
-	return v
 }

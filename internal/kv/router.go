@@ -33,22 +33,6 @@ type router interface {
 	locate(ctx context.Context, key Key, shards int) (int, error)
 }
 
-// Shards returns the map's shards. The first call for a partitioned map waits until they exist.
-func (m *Map) Shards(ctx context.Context) ([]*Shard, error) { return m.router.open(ctx) }
-
-// shardOf returns the shard that is responsible for key.
-func (m *Map) shardOf(ctx context.Context, key Key) (*Shard, error) {
-	shards, err := m.Shards(ctx)
-	if err != nil {
-		return nil, err
-	}
-	i, err := m.router.locate(ctx, key, len(shards))
-	if err != nil {
-		return nil, err
-	}
-	return shards[i], nil
-}
-
 // singleShard is the router of a replicated map.
 type singleShard [1]*Shard
 

@@ -16,6 +16,29 @@ import (
 	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
 )
 
+// Schema describes the Go types that a map was opened with. See [SchemaOf].
+type Schema struct {
+	ValueType reflect.Type
+	Plan      *value.Plan // set by apply, because it depends on the map's codecs
+
+	// SchemaVersion is the version of the value type. It is meaningful only if Versioned is set, and is
+	// registered with the cluster when the map is opened; see [SchemaChecker.SchemaInUse].
+	SchemaVersion uint32
+	Versioned     bool
+
+	CopyOnRead bool // no two callers get the same decoded value
+
+	keyKind         value.KeyKind
+	keyCodec        any   // a value.KeyCodec
+	keyErr          error // set if the key type is not supported
+	hasPartitionKey bool
+	untyped         bool // values pass through in their stored encoding
+	ttlFunc         any  // the map's TTLFunc, of type ttlFuncType; nil if it has none
+	ttlFuncType     reflect.Type
+	tagsFunc        any // the map's TagsFunc, of type tagsFuncType; nil if it has none
+	tagsFuncType    reflect.Type
+}
+
 // apply returns s with the map's options applied.
 func (s Schema) apply(opts MapOptions) (Schema, error) {
 	if t := reflect.TypeOf(opts.TTLFunc); t != nil && t != s.ttlFuncType {
@@ -48,33 +71,6 @@ func (s Schema) format() command.Format {
 		return f.WithSchema(s.SchemaVersion)
 	}
 	return f
-}
-
-// EncodingOf returns the encoding that administrative tools should use for writes to the named map. latest
-// is the encoding recorded in [fsm.MapInfo], which is 0 before the map's first write. In that case, the
-// encoding with which this process opened the map is used.
-func (s *Store) EncodingOf(name string, latest uint8) value.Encoding {
-	if m, ok := s.shared.Load(name); ok && latest == 0 {
-		latest = uint8(m.(*Shared).encoding.Load())
-	}
-	if value.Encoding(latest) == value.Raw {
-		return value.Raw
-	}
-	return value.Msgpack
-}
-
-// A Signature identifies the key and value types of a map, its format and its use of tags. A value that was loaded
-// for one map is valid for another with an equal signature.
-type Signature struct {
-	valueType reflect.Type
-	format    command.Format
-	kind      command.MapType
-	hasTags   bool
-}
-
-// Signature returns the map's signature.
-func (m *Map) Signature() Signature {
-	return Signature{m.Schema.ValueType, m.Target.Format, m.Target.Type, m.HasTags()}
 }
 
 // A SchemaChecker compares stored values with the schema of one handle, and counts and logs those that the handle

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
@@ -12,6 +13,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // Shard is the part of a map in one Raft group: a whole replicated map, or one partition of a partitioned
@@ -149,3 +152,55 @@ func (s *Shard) tooLargeError(size int) error {
 	return fmt.Errorf("%w: operation is at least %d bytes (max %d)%s; split the entries into "+
 		"several calls, or store smaller values", errs.ErrTooLarge, size, limit, reason)
 }
+
+// lookup returns the entry under key, from the local replica if that satisfies g, and otherwise
+// from another node.
+func (s *Shard) lookup(ctx context.Context, key string, g node.Guarantee) (e group.Entry, err error) {
+	defer errs.Catch(s.Store.Fail, &err)
+	if s.Hides(key) {
+		return e, s.Store.Err()
+	}
+	filter := s.newTagFilter()
+	e, err = s.backend.lookup(ctx, key, g)
+	if filter.hides(e.Tags) {
+		return group.Entry{}, err
+	}
+	return e, err
+}
+
+// probeReplica is an eventual [Shard.lookup] in a replicated map, for a key that is not hidden. Unlike in
+// lookup, which may send the key to another node, key does not escape.
+func (s *Shard) probeReplica(ctx context.Context, b *replicatedBackend, key string) (e group.Entry, err error) {
+	defer errs.Catch(s.Store.Fail, &err)
+	filter := s.newTagFilter()
+	e, err = b.lookup(ctx, key, node.Guarantee{})
+	if filter.hides(e.Tags) {
+		return group.Entry{}, err
+	}
+	return e, err
+}
+
+// Page returns the selected entries of the shard, except those with a pending invalidation.
+func (s *Shard) Page(ctx context.Context, want group.PageRequest) (group.Page, error) {
+	hides := func(string, command.Tags) bool { return false }
+	if want.Limit > 0 {
+		hides = s.hider()
+	}
+	page, err := s.Group.Page(ctx, lookupOptions(s.Target, node.Guarantee{}), want)
+	page.Entries = slices.DeleteFunc(page.Entries, func(e group.Entry) bool { return hides(e.Key, e.Tags) })
+	return page, err
+}
+
+// checkType returns ErrMapMismatch if the map exists with another type.
+func (s *Shard) checkType() error { return checkType(s.Table, s.Target.Type) }
+
+func checkType(table *fsm.Table, want command.MapType) error {
+	if kind, ok := table.Kind(); ok && kind != want {
+		return mismatchError(kind, want)
+	}
+	return nil
+}
+
+// Outage returns a nonzero number that identifies the current outage of the shard's Raft group, or 0 if the
+// group is available. See [node.Node.Outage].
+func (s *Shard) Outage() uint64 { return s.Group.Outage() }

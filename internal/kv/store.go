@@ -14,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/config"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
@@ -226,4 +227,41 @@ func (s *Store) Configure(ctx context.Context, name string, options []command.Op
 		}
 	}
 	return s.registry.Override(ctx, fsm.MapID{Name: table.Name(), Type: known}, options, registryPartitions(parts))
+}
+
+// sharedOf returns the shared state of the named map.
+func (s *Store) sharedOf(name string) *Shared {
+	m, ok := s.shared.Load(name)
+	if !ok {
+		m, _ = s.shared.LoadOrStore(name, new(Shared))
+	}
+	return m.(*Shared)
+}
+
+// ForgetAll tells the observer that this node is about to remove all entries of the named map.
+func (s *Store) ForgetAll(name string) {
+	if m, ok := s.shared.Load(name); ok && m.(*Shared).observed.Load() {
+		s.Observer.ForgetAll(name)
+	}
+}
+
+// EncodingOf returns the encoding that administrative tools should use for writes to the named map. latest
+// is the encoding recorded in [fsm.MapInfo], which is 0 before the map's first write. In that case, the
+// encoding with which this process opened the map is used.
+func (s *Store) EncodingOf(name string, latest uint8) value.Encoding {
+	if m, ok := s.shared.Load(name); ok && latest == 0 {
+		latest = uint8(m.(*Shared).encoding.Load())
+	}
+	if value.Encoding(latest) == value.Raw {
+		return value.Raw
+	}
+	return value.Msgpack
+}
+
+// warnIfUnitless logs a duration that is so short that it was probably written without a unit, as in TTL(300).
+func (s *Store) warnIfUnitless(mapName, option string, d time.Duration) {
+	if 0 < d && d < time.Millisecond && s.LogLimiter.Allow("unit "+option+"\n"+mapName) {
+		s.Log.Warn("duration is less than a millisecond: multiply it by a unit, such as time.Second",
+			"event", "duration_too_short", "map", mapName, "option", option, "duration", d)
+	}
 }

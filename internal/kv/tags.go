@@ -42,9 +42,6 @@ func encodeTags(names []string, limit int) (command.Tags, error) {
 	return tags, nil
 }
 
-// HasTags reports whether the map was opened with a TagsFunc.
-func (m *Map) HasTags() bool { return m.Schema.tagsFunc != nil }
-
 // tagRemover is the [invalidation.Remover] for tags. It reuses the queues for key invalidations, with tags
 // as keys and Raft groups as shards. Unlike a key, a tag is queued for every shard. Shard 0 is the metadata
 // group, and shard i+1 is partition i.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -38,6 +39,13 @@ type content struct {
 	format command.Format
 	ttl    command.PairTTL // the result of TTLFunc; set only if an update computed the value
 	tags   command.Tags    // the result of TagsFunc; set only if an update computed the value
+}
+
+// mayHaveOtherFields reports whether c may contain struct fields that this process's value type lacks, and
+// that an update must preserve. A matching schema version does not rule that out, because another release
+// of the application can set the same number explicitly with SchemaVersion.
+func (c content) mayHaveOtherFields() bool {
+	return c.found && value.Encoding(c.format.Encoding()) == value.Msgpack
 }
 
 // update is one call of Update.

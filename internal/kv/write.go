@@ -1,18 +1,18 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"iter"
-	"maps"
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 )
 
 // Set stores v under key.
@@ -109,11 +109,13 @@ func (m *Map) setTTL(ctx context.Context, op string, key Key, ttl time.Duration)
 	return r.Code == command.Applied, err
 }
 
-// shardBatch is the part of a multi-key write that belongs to one shard.
-type shardBatch struct {
-	shard *Shard
-	keys  []string
-	pairs []byte // the encoded keys and values; used only by SetMany
+// newBatcher returns a batcher for a write of n keys.
+func (m *Map) newBatcher(ctx context.Context, n int) (batcher, error) {
+	if err := CheckCount(n); err != nil {
+		return batcher{}, err
+	}
+	shards, err := m.Shards(ctx)
+	return batcher{m, shards, make([]*shardBatch, len(shards))}, err
 }
 
 // SetMany stores n entries, atomically within each shard. It stops collecting entries as soon as a
@@ -184,112 +186,113 @@ func (m *Map) Clear(ctx context.Context) error {
 	})
 }
 
-// batcher groups the keys of a write by shard.
-type batcher struct {
-	m       *Map
-	shards  []*Shard
-	batches []*shardBatch // indexed like shards; nil for a shard without keys
-}
+const (
+	opIncrement = "incrementing entry"
+	opUpdate    = "updating entry"
+)
 
-// newBatcher returns a batcher for a write of n keys.
-func (m *Map) newBatcher(ctx context.Context, n int) (batcher, error) {
-	if err := CheckCount(n); err != nil {
-		return batcher{}, err
+// increment adds delta to the integer under key. delta and sum are in two's complement. initial holds the
+// TTL and the tags of a new entry.
+func (m *Map) increment(ctx context.Context, key Key, delta uint64, initial Value,
+	opts WriteOptions) (sum uint64, err error) {
+	integer, ok := m.Schema.Plan.Integer()
+	if !ok {
+		return 0, m.Wrap(opIncrement, errs.Invalidf("%s is not stored as an integer: use Update", m.Schema.ValueType))
 	}
-	shards, err := m.Shards(ctx)
-	return batcher{m, shards, make([]*shardBatch, len(shards))}, err
-}
-
-// addKey adds key to the batch of its shard, and returns that batch. It returns nil if router.locate cannot
-// determine the key's shard.
-func (b batcher) addKey(ctx context.Context, key Key) (*shardBatch, error) {
-	if err := key.Check(); err != nil {
-		return nil, err
+	ttl, err := m.keptTTL(opts)
+	if ttl = initial.TTL.Or(ttl); initial.TTL == command.Remove {
+		err = cmp.Or(err, errUncacheable)
 	}
-	i, err := b.m.router.locate(ctx, key, len(b.shards))
-	if errors.Is(err, errs.ErrNotFound) {
-		return nil, nil
+	if err := cmp.Or(err, initial.TagsErr); err != nil {
+		return 0, m.Wrap(opIncrement, err)
 	}
-	if err != nil {
-		return nil, err
-	}
-	if b.batches[i] == nil {
-		b.batches[i] = &shardBatch{shard: b.shards[i]}
-	}
-	b.batches[i].keys = append(b.batches[i].keys, key.Encoded)
-	return b.batches[i], nil
-}
-
-func (b batcher) addEntry(ctx context.Context, key Key, v Value) error {
-	batch, err := b.addKey(ctx, key)
-	if batch == nil {
-		return err
-	}
-	if err := b.m.CheckValue(v); err != nil && v.TTL != command.Remove {
-		return err
-	}
-	batch.pairs = command.AppendPair(batch.pairs, key.Encoded, v.Bytes, v.TTL, v.Tags)
-	if len(batch.pairs) > batch.shard.Group.MaxOperation() {
-		return batch.shard.tooLargeError(len(batch.pairs))
-	}
-	return nil
-}
-
-// submit submits one operation per batch, concurrently. It returns a *PartialError if some shards have
-// applied their operation, or still may, and others have not.
-func (b batcher) submit(ctx context.Context, op string, kind command.Kind,
-	operation func(*shardBatch) (size int, encode forward.Encode)) error {
-	batches := slices.DeleteFunc(b.batches, func(batch *shardBatch) bool { return batch == nil })
-	if len(batches) != 1 { // for a single batch, Shard.Do performs these checks
-		if err := b.m.Store.CheckUsable(ctx); err != nil {
-			return b.m.Wrap(op, err)
-		}
-	}
-	results := panics.ForEach(batches, func(_ int, batch *shardBatch) error {
-		size, encode := operation(batch)
-		_, err := batch.shard.Do(ctx, kind, op, size, encode)
-		return err
+	tags := initial.Tags
+	r, err := m.do(ctx, opIncrement, command.Increment, key, len(tags), func(dst []byte, timeout uint64) []byte {
+		target := m.opened.WithOptions(m.Target)
+		return command.AppendIncrement(dst, timeout, target, key.Encoded, ttl, uint8(integer), delta, tags)
 	})
-	joined := errors.Join(results...)
-	if joined == nil || len(batches) == 1 {
-		return joined
-	}
-	partial := &PartialError{make(map[string]error), make(map[int]error)}
-	for i, err := range results {
-		if err == nil {
-			continue
-		}
-		partial.Partitions[batches[i].shard.at.Index] = err
-		for _, key := range batches[i].keys {
-			partial.Failed[key] = err
+	if err != nil {
+		if e := (schemaError{}); errors.As(err, &e) {
+			m.Checker.noteMismatch(e)
 		}
 	}
-	if len(partial.Partitions) == len(batches) && !errors.Is(joined, errs.ErrUnknownOutcome) {
-		return joined
+	return r.Version, err
+}
+
+// update replaces the value under key with the result of change, which is called again after each conflict.
+// If err is nil, the last call of change is the one that counts, and changeErr is the error that it
+// returned. If that call panicked, so does update.
+func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
+	change func(s *Shard, old content) (content, error)) (changeErr, err error) {
+	u := &update{change: change}
+	if u.ttl, err = m.keptTTL(opts); err != nil {
+		return nil, m.Wrap(opUpdate, err)
 	}
-	return partial
-}
-
-// PartialError is imdgo.PartialError with encoded keys.
-type PartialError struct {
-	Failed     map[string]error
-	Partitions map[int]error
-}
-
-// Error implements error.
-func (e *PartialError) Error() string {
-	return fmt.Sprintf("%d partitions did not acknowledge the write: %v", len(e.Partitions),
-		errors.Join(e.Unwrap()...))
-}
-
-// Unwrap returns the errors of the failed partitions, ordered by partition.
-func (e *PartialError) Unwrap() []error {
-	var all []error
-	for _, id := range slices.Sorted(maps.Keys(e.Partitions)) {
-		all = append(all, e.Partitions[id])
+	if err := key.Check(); err != nil {
+		return nil, m.Wrap(opUpdate, err)
 	}
-	return all
+	m.forget(key)
+	if err := m.Store.CheckUsable(ctx); err != nil {
+		return nil, m.Wrap(opUpdate, err)
+	}
+	s, err := m.shardOf(ctx, key)
+	if err != nil {
+		return nil, m.Wrap(opUpdate, err)
+	}
+	queue := updateKey{s, strings.Clone(key.Encoded)} // the queue can outlive its first caller
+	if err := m.Store.updates.do(ctx, queue, u); err != nil {
+		return nil, err
+	}
+	if u.panic != nil {
+		panic(u.panic)
+	}
+	return u.changeErr, nil
 }
 
-// keySize returns the maximum size of a key in an operation's key list, including its length prefix.
-func keySize(key string) int { return len(key) + 3 }
+// newContent validates the value that an update has computed. An oversized value is rejected here,
+// so that it cannot fail the other updates that share the write.
+func (m *Map) newContent(s *Shard, key string, old content, v Value) (content, error) {
+	if v.TTL == command.Remove {
+		return content{}, m.Wrap(opUpdate, errUncacheable)
+	}
+	if err := m.CheckValue(v); err != nil {
+		return content{}, m.Wrap(opUpdate, err)
+	}
+	if size := len(key) + len(v.Bytes) + len(v.Tags); size > s.Group.MaxOperation() {
+		return content{}, m.Wrap(opUpdate, s.tooLargeError(size))
+	}
+	if m.Schema.Plan.Encoding() == value.Raw { // Bytes aliases the caller's value, and the write may outlive the call
+		v.Bytes = append([]byte{}, v.Bytes...)
+	}
+	return content{v.Bytes, true, m.Target.Format, cmp.Or(v.TTL, old.ttl), v.Tags}, nil
+}
+
+// Invalidate makes reads on this node miss keys immediately, and queues their removal from the cluster. The
+// removal is retried, so it may be applied more than once.
+func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
+	const op = "invalidating entries"
+	defer errs.Catch(m.Store.Fail, &err)
+	if err := m.Store.Err(); err != nil {
+		return m.Wrap(op, err)
+	}
+	batches, err := m.remover.split(keys)
+	if err != nil {
+		return m.Wrap(op, err)
+	}
+	tickets, err := m.Store.invalidations.Add(&m.remover, batches)
+	if err != nil {
+		return m.Wrap(op, err)
+	}
+	m.forget(keys...) // must follow Add, so that a load that starts later sees the keys as pending
+	_, err = invalidation.AwaitAll(ctx, tickets)
+	return m.Wrap(op, err)
+}
+
+// forget tells the observer that this node is about to write or remove keys.
+func (m *Map) forget(keys ...Key) {
+	if m.Shared.observed.Load() {
+		for _, key := range keys {
+			m.Store.Observer.Forget(m.Name, key.Encoded)
+		}
+	}
+}
