@@ -85,17 +85,17 @@ func (c *Client) send(b, previous *batch) {
 	c.state.batches.forget(b)
 }
 
-func (r *batcher) seal(b *batch) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	b.sealed = true
+func (b *batcher) seal(sent *batch) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	sent.sealed = true
 }
 
-func (r *batcher) forget(b *batch) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.last == b {
-		r.last = nil
+func (b *batcher) forget(sent *batch) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.last == sent {
+		b.last = nil
 	}
 }
 

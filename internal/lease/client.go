@@ -31,9 +31,9 @@ type Client struct {
 
 // MetadataClient returns the client for a replicated map. It contacts only the known leader, and does not wait for an
 // election.
-func (c *Manager) MetadataClient(name string) *Client {
-	return c.Client(c.metadata, name, func(ctx context.Context, send SendFunc) error {
-		leader, ok := c.metadata.KnownLeader()
+func (m *Manager) MetadataClient(name string) *Client {
+	return m.Client(m.metadata, name, func(ctx context.Context, send SendFunc) error {
+		leader, ok := m.metadata.KnownLeader()
 		if !ok {
 			return errs.ErrNoLeader
 		}
@@ -51,8 +51,8 @@ func isConnected(pool *rpc.Pool, to forward.Leader) bool {
 }
 
 // Client returns the client for a map in a group.
-func (c *Manager) Client(g *group.Group, name string, route Route) *Client {
-	return &Client{c, g, c.stateOf(g), route, name}
+func (m *Manager) Client(g *group.Group, name string, route Route) *Client {
+	return &Client{m, g, m.stateOf(g), route, name}
 }
 
 // call sends a request to the leader, and waits for the response until the timeout.
@@ -268,12 +268,12 @@ func (c *Client) Update(key string) *Update {
 // Reacquire releases the lease if it is held, and waits to acquire it again. If it returns true, reads on this
 // node see the writes of the previous holders. Otherwise the node may lack the lease, or hold stale
 // entries.
-func (t *Update) Reacquire(ctx context.Context) bool {
-	r, err := call(ctx, t.Client, Timeout, methodAcquireUpdate, acquireUpdateRequest{updateKey: t.key})
-	return err == nil && r.Status == Granted && t.CatchUp(ctx, Timeout, r.Index)
+func (u *Update) Reacquire(ctx context.Context) bool {
+	r, err := call(ctx, u.Client, Timeout, methodAcquireUpdate, acquireUpdateRequest{updateKey: u.key})
+	return err == nil && r.Status == Granted && u.CatchUp(ctx, Timeout, r.Index)
 }
 
 // Release releases the lease. If the request fails, the lease expires.
-func (t *Update) Release(ctx context.Context) {
-	_, _ = call(ctx, t.Client, updateTTL, methodReleaseUpdate, releaseUpdateRequest{updateKey: t.key})
+func (u *Update) Release(ctx context.Context) {
+	_, _ = call(ctx, u.Client, updateTTL, methodReleaseUpdate, releaseUpdateRequest{updateKey: u.key})
 }

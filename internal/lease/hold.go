@@ -39,9 +39,9 @@ func (l *Load) Hold(ctx context.Context, keys []string, since uint64, onRenewal 
 		delay = 0
 	}
 	h := &Hold{load: l, keys: keys}
-	c := l.client.manager
-	h.timer = panics.AfterFunc(c.fail, delay, func() {
-		c.senders.Go(func() { h.renew(ctx, start, since, onRenewal) })
+	m := l.client.manager
+	h.timer = panics.AfterFunc(m.fail, delay, func() {
+		m.senders.Go(func() { h.renew(ctx, start, since, onRenewal) })
 	})
 	return h
 }

@@ -80,27 +80,27 @@ type groupState struct {
 // New returns a node's lease manager. find returns the group with a given number, or nil. fail stops the
 // node.
 func New(metadata *group.Group, find func(number uint16) *group.Group, fail func(error)) *Manager {
-	c := &Manager{metadata: metadata, findGroup: find, fail: fail, senders: panics.Group{Fail: fail}}
-	c.ctx, c.cancel = context.WithCancel(context.Background())
-	return c
+	m := &Manager{metadata: metadata, findGroup: find, fail: fail, senders: panics.Group{Fail: fail}}
+	m.ctx, m.cancel = context.WithCancel(context.Background())
+	return m
 }
 
 // Close aborts the batches in flight, and waits for their goroutines.
-func (c *Manager) Close() {
-	defer c.senders.CatchAndWait()
-	c.senders.Close()
-	c.cancel()
+func (m *Manager) Close() {
+	defer m.senders.CatchAndWait()
+	m.senders.Close()
+	m.cancel()
 }
 
-func (c *Manager) stateOf(g *group.Group) *groupState {
-	s, ok := c.groups.Load(g)
+func (m *Manager) stateOf(g *group.Group) *groupState {
+	s, ok := m.groups.Load(g)
 	if !ok {
 		limit := maxLeases
-		if g != c.metadata {
+		if g != m.metadata {
 			limit /= 8
 		}
 		loads := newLoadTable(g.State, g.Expired, limit)
-		s, _ = c.groups.LoadOrStore(g, &groupState{loads: loads, updates: newUpdateTable(limit)})
+		s, _ = m.groups.LoadOrStore(g, &groupState{loads: loads, updates: newUpdateTable(limit)})
 	}
 	return s.(*groupState)
 }

@@ -77,7 +77,7 @@ type keyView struct {
 }
 
 // A rule decides the status of one key. If the status may change, it also returns the holder to wait for.
-type rule func(i int, s keyView) (Status, *holder)
+type rule func(i int, v keyView) (Status, *holder)
 
 // decide applies a rule to each key. It also returns the event after which a waiting request should decide
 // again.
@@ -92,45 +92,45 @@ func (t *loadTable) decide(k *keySet, process uint64, beforeLoad bool, apply rul
 	t.sweep(now)
 	r.Statuses = make([]Status, len(k.Keys))
 	for i, key := range k.Keys {
-		s := t.view(k.Map, key, now)
-		s.requester = owner{process, k.IDs[i]}
+		v := t.view(k.Map, key, now)
+		v.requester = owner{process, k.IDs[i]}
 		if i == 0 || beforeLoad {
-			r.Version = s.groupVersion
+			r.Version = v.groupVersion
 		}
 		var h *holder
-		r.Statuses[i], h = apply(i, s)
+		r.Statuses[i], h = apply(i, v)
 		if h != nil && next.signal == nil {
-			next = wakeup{s.released.Next(), h.expires}
+			next = wakeup{v.released.Next(), h.expires}
 		}
 		if len(t.leases) > t.limit && r.Statuses[i] == Granted { // over the limit: undo the lease just granted
-			s.holders = nil
+			v.holders = nil
 			r.Statuses[i] = Denied
 		}
-		t.dropIfUnused(s.hash, s.loadLease, now)
+		t.dropIfUnused(v.hash, v.loadLease, now)
 	}
 	return r, next
 }
 
 // view returns the state of a key, after revoking the holders that expired or whose value is stale.
 func (t *loadTable) view(name, key string, now time.Time) keyView {
-	s := keyView{hash: hashOf(name, key), now: now}
+	v := keyView{hash: hashOf(name, key), now: now}
 	var state fsm.KeyState
-	s.loadLease = t.leases[s.hash]
-	if s.loadLease == nil {
-		s.loadLease = new(loadLease)
-		s.tracking, state = t.state.Track(name, key)
-		t.leases[s.hash] = s.loadLease
+	v.loadLease = t.leases[v.hash]
+	if v.loadLease == nil {
+		v.loadLease = new(loadLease)
+		v.tracking, state = t.state.Track(name, key)
+		t.leases[v.hash] = v.loadLease
 	} else {
 		state = t.state.Key(name, key)
 	}
-	s.changedVersion = state.Changed
-	s.removedVersion = state.Removed
-	s.groupVersion = state.Now
+	v.changedVersion = state.Changed
+	v.removedVersion = state.Removed
+	v.groupVersion = state.Now
 	if state.Value != nil && !t.isExpired(state.Value.Expiry()) {
-		s.entryVersion = state.Value.Version()
+		v.entryVersion = state.Value.Version()
 	}
-	s.revoke(func(h holder) bool { return !now.Before(h.expires) || h.since < s.changedVersion })
-	return s
+	v.revoke(func(h holder) bool { return !now.Before(h.expires) || h.since < v.changedVersion })
+	return v
 }
 
 func (t *loadTable) dropIfUnused(hash uint64, l *loadLease, now time.Time) {
@@ -174,39 +174,39 @@ func (l *loadLease) find(o owner) *holder {
 	return nil
 }
 
-func (s keyView) grant() *holder {
-	s.holders = append(s.holders, holder{s.requester, s.groupVersion, s.now, s.now.Add(loadTTL)})
-	s.lastAbsentLoad = holder{}
-	return &s.holders[len(s.holders)-1]
+func (v keyView) grant() *holder {
+	v.holders = append(v.holders, holder{v.requester, v.groupVersion, v.now, v.now.Add(loadTTL)})
+	v.lastAbsentLoad = holder{}
+	return &v.holders[len(v.holders)-1]
 }
 
 // acquire serves the first request of a load.
 func (t *loadTable) acquire(q *acquire, process uint64) Result {
 	refresh := len(q.Old) > 0
-	r, _ := t.decide(&q.keySet, process, true, func(i int, s keyView) (Status, *holder) {
+	r, _ := t.decide(&q.keySet, process, true, func(i int, v keyView) (Status, *holder) {
 		var expected uint64 // the version that the load is to replace
 		if refresh {
 			expected = q.Old[i]
 		}
-		if s.entryVersion != expected {
+		if v.entryVersion != expected {
 			return Found, nil
 		}
-		s.revoke(func(h holder) bool { return s.now.Sub(h.start) >= q.MaxAge })
+		v.revoke(func(h holder) bool { return v.now.Sub(h.start) >= q.MaxAge })
 		// A process never waits for its own lease. It runs one load per key, so if it still holds the
 		// lease, either it has abandoned the previous load, or this request overtook that load's release
 		// request.
-		if h := s.find(s.requester); h != nil {
-			h.owner = s.requester
-			h.expires = s.now.Add(loadTTL)
+		if h := v.find(v.requester); h != nil {
+			h.owner = v.requester
+			h.expires = v.now.Add(loadTTL)
 			return Granted, nil
 		}
-		if len(s.holders) > 0 {
+		if len(v.holders) > 0 {
 			return Busy, nil
 		}
-		if refresh && !t.admitRefresh(s, q.MaxBackoff) {
+		if refresh && !t.admitRefresh(v, q.MaxBackoff) {
 			return Busy, nil
 		}
-		s.grant()
+		v.grant()
 		return Granted, nil
 	})
 	return r
@@ -214,24 +214,24 @@ func (t *loadTable) acquire(q *acquire, process uint64) Result {
 
 // admitRefresh reports whether an entry may be refreshed now. It doubles the backoff in advance, so that
 // the backoff applies even if the node dies before it can report a failure.
-func (t *loadTable) admitRefresh(s keyView, maxBackoff time.Duration) bool {
-	b, known := t.backoffs[s.hash]
+func (t *loadTable) admitRefresh(v keyView, maxBackoff time.Duration) bool {
+	b, known := t.backoffs[v.hash]
 	if !known && len(t.backoffs) >= backoffsPerLease*t.limit {
 		for hash := range t.backoffs { // evicts a random one
 			delete(t.backoffs, hash)
 			break
 		}
 	}
-	if b.version != s.entryVersion {
-		b = backoff{version: s.entryVersion, delay: minBackoff / 2}
-	} else if s.now.UnixNano() < b.next {
+	if b.version != v.entryVersion {
+		b = backoff{version: v.entryVersion, delay: minBackoff / 2}
+	} else if v.now.UnixNano() < b.next {
 		return false
 	}
 	const year = 365 * 24 * time.Hour // keeps the sums below from overflowing
 	b.delay = max(min(2*b.delay, maxBackoff, year), 1)
-	b.next = s.now.Add(b.delay - rand.N(b.delay)/2).UnixNano()
-	b.expires = s.now.Add(2*b.delay + time.Minute).UnixNano()
-	t.backoffs[s.hash] = b
+	b.next = v.now.Add(b.delay - rand.N(b.delay)/2).UnixNano()
+	b.expires = v.now.Add(2*b.delay + time.Minute).UnixNano()
+	t.backoffs[v.hash] = b
 	return true
 }
 
@@ -239,30 +239,30 @@ func (t *loadTable) admitRefresh(s keyView, maxBackoff time.Duration) bool {
 // started to wait. It does not wait for loads that started after cutoff. Otherwise it could wait forever
 // for a key that is invalidated more often than a load can complete.
 func (t *loadTable) await(q *awaitRequest, process uint64, cutoff time.Time) (Result, wakeup) {
-	return t.decide(&q.keySet, process, true, func(_ int, s keyView) (Status, *holder) {
-		switch h := s.find(s.requester); {
-		case s.entryVersion != 0:
+	return t.decide(&q.keySet, process, true, func(_ int, v keyView) (Status, *holder) {
+		switch h := v.find(v.requester); {
+		case v.entryVersion != 0:
 			return Found, nil
-		case h != nil && h.owner == s.requester: // the previous response was lost
+		case h != nil && h.owner == v.requester: // the previous response was lost
 			return Granted, nil
-		case !s.lastAbsentLoad.expires.Before(cutoff.Add(loadTTL)) && s.lastAbsentLoad.since >= s.changedVersion:
+		case !v.lastAbsentLoad.expires.Before(cutoff.Add(loadTTL)) && v.lastAbsentLoad.since >= v.changedVersion:
 			// A load that found no value finished after cutoff, and the key has not changed since it started.
 			return Absent, nil
-		case len(s.holders) == 0:
-			s.grant()
+		case len(v.holders) == 0:
+			v.grant()
 			return Granted, nil
-		case s.holders[0].start.After(cutoff) || s.promotedAt.After(cutoff):
+		case v.holders[0].start.After(cutoff) || v.promotedAt.After(cutoff):
 			return Denied, nil
 		case !q.Hedge || h != nil:
-		case len(s.holders) == 1:
-			s.grant()
+		case len(v.holders) == 1:
+			v.grant()
 			return Granted, nil
-		case s.now.Sub(s.holders[1].start) >= q.MaxAge: // both loads may hang
-			s.holders = s.holders[:1]
-			s.grant()
+		case v.now.Sub(v.holders[1].start) >= q.MaxAge: // both loads may hang
+			v.holders = v.holders[:1]
+			v.grant()
 			return Granted, nil
 		}
-		return Busy, &s.holders[0]
+		return Busy, &v.holders[0]
 	})
 }
 
@@ -270,20 +270,20 @@ func (t *loadTable) await(q *awaitRequest, process uint64, cutoff time.Time) (Re
 // example after a leader change. A restored lease keeps the age that the sender reports. Otherwise a
 // hanging load would block its key for another MaxAge.
 func (t *loadTable) renew(q *renewRequest, process uint64, restore bool) (Result, wakeup) {
-	return t.decide(&q.keySet, process, false, func(_ int, s keyView) (Status, *holder) {
-		h := s.find(s.requester)
+	return t.decide(&q.keySet, process, false, func(_ int, v keyView) (Status, *holder) {
+		h := v.find(v.requester)
 		switch {
-		case s.entryVersion > q.Since && s.removedVersion <= q.Since:
+		case v.entryVersion > q.Since && v.removedVersion <= q.Since:
 			return Found, nil
-		case s.changedVersion > q.Since:
+		case v.changedVersion > q.Since:
 			return Denied, nil
-		case h == nil && restore && len(s.holders) < 2:
-			h = s.grant()
-			h.start = s.now.Add(-q.Age)
-		case h == nil || h.owner != s.requester:
+		case h == nil && restore && len(v.holders) < 2:
+			h = v.grant()
+			h.start = v.now.Add(-q.Age)
+		case h == nil || h.owner != v.requester:
 			return Denied, nil
 		}
-		h.expires = s.now.Add(loadTTL)
+		h.expires = v.now.Add(loadTTL)
 		return Granted, h
 	})
 }

@@ -36,25 +36,25 @@ var mux = rpc.NewMux(rpc.MaxBody,
 )
 
 // Serve responds to a request from another node. It implements [rpc.Handler].
-func (c *Manager) Serve(in *rpc.Incoming, mayBlock bool) bool {
+func (m *Manager) Serve(in *rpc.Incoming, mayBlock bool) bool {
 	if !mayBlock {
 		return false
 	}
-	metadata := c.metadata.Replica()
+	metadata := m.metadata.Replica()
 	if metadata == nil || !metadata.Servers().Contains(in.ID()) {
 		in.Reject(rpc.Failed, errNotMember)
 		return true
 	}
 	cost := requestCost + 2*int64(len(in.Body))
-	serving := c.servingBytes.Add(cost)
-	defer c.servingBytes.Add(-cost)
+	serving := m.servingBytes.Add(cost)
+	defer m.servingBytes.Add(-cost)
 	if serving > maxServingBytes {
 		in.Reject(rpc.Failed, errBusy)
 		return true
 	}
 	mux.Serve(in, func(call rpc.Call) error {
 		in.Release() // long polls must not block Raft's messages
-		return c.handle(metadata.Context(), in.Origin, call)
+		return m.handle(metadata.Context(), in.Origin, call)
 	})
 	return true
 }
@@ -70,16 +70,16 @@ type server struct {
 }
 
 // handle serves a request from process, which may be this one, if this node leads the group.
-func (c *Manager) handle(ctx context.Context, process uint64, call rpc.Call) error {
+func (m *Manager) handle(ctx context.Context, process uint64, call rpc.Call) error {
 	q := call.Request.(request)
 	if !q.IsValid() {
 		return errMalformed
 	}
-	g := c.findGroup(q.Header().Group)
+	g := m.findGroup(q.Header().Group)
 	if g == nil || !awaitLeaderApplied(ctx, g, q.Header().Index) {
 		return errNotLeader
 	}
-	err := mux.Dispatch(ctx, server{c.stateOf(g), process}, call)
+	err := mux.Dispatch(ctx, server{m.stateOf(g), process}, call)
 	_, call.Response.(response).Header().Index = g.Seen()
 	return err
 }

@@ -60,26 +60,26 @@ func (c *chain) write(p *testCluster, at int) error {
 }
 
 // node returns node i, or nil while it is down.
-func (p *testCluster) node(i int) *node.Node {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.nodes[i]
+func (c *testCluster) node(i int) *node.Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.nodes[i]
 }
 
 // restart kills a node, and starts one without data in its place.
-func (p *testCluster) restart(i int, down time.Duration) {
-	p.Helper()
-	p.net.Kill(host(i))
-	p.mu.Lock()
-	old := p.nodes[i]
-	p.nodes[i] = nil
-	p.mu.Unlock()
+func (c *testCluster) restart(i int, down time.Duration) {
+	c.Helper()
+	c.net.Kill(host(i))
+	c.mu.Lock()
+	old := c.nodes[i]
+	c.nodes[i] = nil
+	c.mu.Unlock()
 	time.Sleep(down)
-	p.net.Revive(host(i))
-	next := p.start(i)
-	p.mu.Lock()
-	p.nodes[i] = next
-	p.mu.Unlock()
+	c.net.Revive(host(i))
+	next := c.start(i)
+	c.mu.Lock()
+	c.nodes[i] = next
+	c.mu.Unlock()
 	_ = old.Close() // fails, because the killed node cannot reach the others
 }
 

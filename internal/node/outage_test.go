@@ -44,17 +44,17 @@ func wantOneOutage(t *testing.T, d time.Duration, signals ...func() uint64) (all
 }
 
 // signals returns the outage signals of a node: that of the metadata group, and those of the partitions.
-func (p *testCluster) signals(at int) []func() uint64 {
-	signals := []func() uint64{p.nodes[at].Outage}
-	for _, part := range p.open(at) {
+func (c *testCluster) signals(at int) []func() uint64 {
+	signals := []func() uint64{c.nodes[at].Outage}
+	for _, part := range c.open(at) {
 		signals = append(signals, part.Outage)
 	}
 	return signals
 }
 
 // find returns the first node whose statistics match.
-func (p *testCluster) find(match func(node.Stats) bool) int {
-	return slices.IndexFunc(p.nodes, func(n *node.Node) bool { return match(n.Monitor.Stats()) })
+func (c *testCluster) find(match func(node.Stats) bool) int {
+	return slices.IndexFunc(c.nodes, func(n *node.Node) bool { return match(n.Monitor.Stats()) })
 }
 
 func isFollower(s node.Stats) bool { return !s.IsLeader() }

@@ -61,52 +61,52 @@ func newTestCluster(t *testing.T, nodes int) *testCluster {
 
 func host(i int) string { return fmt.Sprintf("n%d", i+1) }
 
-func (p *testCluster) start(i int) *node.Node {
-	p.Helper()
-	network := p.net.Node(host(i))
-	l, err := network.Listen(p.names[i])
+func (c *testCluster) start(i int) *node.Node {
+	c.Helper()
+	network := c.net.Node(host(i))
+	l, err := network.Listen(c.names[i])
 	if err != nil {
-		p.Fatal(err)
+		c.Fatal(err)
 	}
 	n, err := node.New(node.Config{
-		Settings:   membership.Settings{Members: p.names, MaxVoters: 5},
-		Name:       p.names[i],
+		Settings:   membership.Settings{Members: c.names, MaxVoters: 5},
+		Name:       c.names[i],
 		Listener:   l,
 		Network:    network,
-		Clock:      p.clock.Node(host(i)),
+		Clock:      c.clock.Node(host(i)),
 		Timeout:    10 * time.Second,
 		Budget:     memory.NewBudget(64<<20, false),
 		Partitions: node.PartitionsConfig{Shape: partition.Shape{ReplicationFactor: 2}, Percent: 50},
-		Logger:     p.logger(i),
+		Logger:     c.logger(i),
 	})
 	if err != nil {
-		p.Fatal(err)
+		c.Fatal(err)
 	}
 	return n
 }
 
-func (p *testCluster) logger(i int) hclog.Logger {
+func (c *testCluster) logger(i int) hclog.Logger {
 	if !testing.Verbose() {
 		return hclog.NewNullLogger()
 	}
-	return hclog.New(&hclog.LoggerOptions{Name: host(i), Level: hclog.Debug, Output: p.Output()})
+	return hclog.New(&hclog.LoggerOptions{Name: host(i), Level: hclog.Debug, Output: c.Output()})
 }
 
 // open returns the partitions as the given node sees them.
-func (p *testCluster) open(at int) []*partition.Partition {
-	p.Helper()
-	all, err := p.nodes[at].Partitions().Open(p.Context())
+func (c *testCluster) open(at int) []*partition.Partition {
+	c.Helper()
+	all, err := c.nodes[at].Partitions().Open(c.Context())
 	if err != nil {
-		p.Fatal(err)
+		c.Fatal(err)
 	}
 	return all
 }
 
 // set writes key to one partition through the given node.
-func (p *testCluster) set(at, number int, key string) error {
+func (c *testCluster) set(at, number int, key string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	outcome, err := p.open(at)[number].Writes.Do(ctx, 10, func(dst []byte, timeout uint64) []byte {
+	outcome, err := c.open(at)[number].Writes.Do(ctx, 10, func(dst []byte, timeout uint64) []byte {
 		return command.AppendSet(dst, command.Set, timeout, command.Target{Name: "m"}, key, command.TTL{}, []byte("v"),
 			nil)
 	})
@@ -116,13 +116,13 @@ func (p *testCluster) set(at, number int, key string) error {
 	return err
 }
 
-func (p *testCluster) setAll(at int, key string) {
-	p.Helper()
+func (c *testCluster) setAll(at int, key string) {
+	c.Helper()
 	var writing sync.WaitGroup
-	for number := range p.open(at) {
+	for number := range c.open(at) {
 		writing.Go(func() {
-			if err := p.set(at, number, key); err != nil {
-				p.Errorf("writing to partition %d on node %d: %v", number, at+1, err)
+			if err := c.set(at, number, key); err != nil {
+				c.Errorf("writing to partition %d on node %d: %v", number, at+1, err)
 			}
 		})
 	}
@@ -130,11 +130,11 @@ func (p *testCluster) setAll(at int, key string) {
 }
 
 // replicaSizes returns the number of entries in each replica of each partition.
-func (p *testCluster) replicaSizes() [][]int {
-	p.Helper()
+func (c *testCluster) replicaSizes() [][]int {
+	c.Helper()
 	sizes := make([][]int, partition.MinCount)
-	for i := range p.nodes {
-		n := p.node(i)
+	for i := range c.nodes {
+		n := c.node(i)
 		if n == nil {
 			continue
 		}
@@ -148,15 +148,15 @@ func (p *testCluster) replicaSizes() [][]int {
 }
 
 // wantReplicas waits until every partition has two replicas with the given number of entries.
-func (p *testCluster) wantReplicas(entries int) {
-	p.Helper()
+func (c *testCluster) wantReplicas(entries int) {
+	c.Helper()
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		sizes := p.replicaSizes()
+		sizes := c.replicaSizes()
 		if !slices.ContainsFunc(sizes, func(h []int) bool { return !slices.Equal(h, []int{entries, entries}) }) {
 			return
 		}
 		if time.Since(start) > 10*time.Second {
-			p.Fatalf("entries per replica: %v, want two replicas with %d each", sizes, entries)
+			c.Fatalf("entries per replica: %v, want two replicas with %d each", sizes, entries)
 		}
 	}
 }

@@ -48,22 +48,22 @@ type readIndexRequest struct {
 
 // join returns the next request to be sent, and creates it if necessary. A read must not use a request that
 // was sent before the read started.
-func (s *readIndexBatcher) join(c clock.Source) *readIndexRequest {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.next == nil {
-		s.next = &readIndexRequest{start: currentMoment(c), done: make(chan struct{})}
-		wait.Notify(s.wake)
+func (b *readIndexBatcher) join(c clock.Source) *readIndexRequest {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.next == nil {
+		b.next = &readIndexRequest{start: currentMoment(c), done: make(chan struct{})}
+		wait.Notify(b.wake)
 	}
-	return s.next
+	return b.next
 }
 
 // take removes and returns the unsent request, or nil if there is none.
-func (s *readIndexBatcher) take() *readIndexRequest {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	req := s.next
-	s.next = nil
+func (b *readIndexBatcher) take() *readIndexRequest {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	req := b.next
+	b.next = nil
 	return req
 }
 

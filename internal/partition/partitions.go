@@ -183,8 +183,8 @@ type processRef struct {
 }
 
 // isPreviousCluster reports whether h belongs to a cluster that the node has left. h may be nil.
-func (h *processRef) isPreviousCluster(m *membership.Member) bool {
-	return h != nil && h.cluster != m.Metadata().Cluster()
+func (r *processRef) isPreviousCluster(m *membership.Member) bool {
+	return r != nil && r.cluster != m.Metadata().Cluster()
 }
 
 // self returns this process's ID in the placement table.

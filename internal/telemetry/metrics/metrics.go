@@ -49,18 +49,18 @@ type timedError struct {
 const failureTTL = 30 * time.Second
 
 // Set records the result of an attempt.
-func (f *LastError) Set(err error) {
+func (e *LastError) Set(err error) {
 	switch {
 	case err != nil:
-		f.last.Store(&timedError{err, time.Now()})
-	case f.last.Load() != nil:
-		f.last.Store(nil)
+		e.last.Store(&timedError{err, time.Now()})
+	case e.last.Load() != nil:
+		e.last.Store(nil)
 	}
 }
 
 // Err returns the error of the last attempt, or nil if that succeeded or is older than failureTTL.
-func (f *LastError) Err() error {
-	if l := f.last.Load(); l != nil && time.Since(l.at) < failureTTL {
+func (e *LastError) Err() error {
+	if l := e.last.Load(); l != nil && time.Since(l.at) < failureTTL {
 		return l.err
 	}
 	return nil

@@ -74,19 +74,19 @@ type Pool struct {
 	writers panics.Group // goroutines that flush output; closed after Close's grace period
 	flushed wait.Signal  // broadcast when a connection runs out of output, or is closed
 
-	mu      sync.Mutex // guards the fields below
-	peers   map[string]*peer
-	aliases map[string]alias // keyed by dialed address
-	routes  map[topic]route
+	mu            sync.Mutex // guards the fields below
+	peers         map[string]*peer
+	aliases       map[string]alias // keyed by dialed address
+	registrations map[topic]registration
 }
 
 // NewPool returns a pool with no connections.
 func NewPool(cfg Config) *Pool {
 	p := &Pool{
-		cfg:     cfg,
-		peers:   make(map[string]*peer),
-		aliases: make(map[string]alias),
-		routes:  make(map[topic]route),
+		cfg:           cfg,
+		peers:         make(map[string]*peer),
+		aliases:       make(map[string]alias),
+		registrations: make(map[topic]registration),
 	}
 	p.tasks.Fail = cfg.Fail
 	p.writers.Fail = cfg.Fail
@@ -118,8 +118,8 @@ type topic struct {
 	kind  Kind
 }
 
-// A route holds the handler and the size policy of a topic.
-type route struct {
+// A registration holds the handler and the size policy of a topic.
+type registration struct {
 	handle Handler
 	large  LargePolicy
 }
@@ -135,16 +135,16 @@ func (p *Pool) HandleLarge(group uint16, kind Kind, f Handler, policy LargePolic
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if f == nil {
-		delete(p.routes, topic{group, kind})
+		delete(p.registrations, topic{group, kind})
 		return
 	}
-	p.routes[topic{group, kind}] = route{f, policy}
+	p.registrations[topic{group, kind}] = registration{f, policy}
 }
 
-func (p *Pool) route(t topic) route {
+func (p *Pool) registration(t topic) registration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.routes[t]
+	return p.registrations[t]
 }
 
 // Call sends a request to the node named addr and waits for the response, which the caller may keep. If the

@@ -35,17 +35,17 @@ type reassembly struct {
 }
 
 // take resets the reassembly, and returns its request or nil.
-func (a *reassembly) take() *Incoming {
-	req := a.request
-	a.remaining = 0
-	a.request = nil
-	a.holdsMemory.Store(false)
+func (r *reassembly) take() *Incoming {
+	req := r.request
+	r.remaining = 0
+	r.request = nil
+	r.holdsMemory.Store(false)
 	return req
 }
 
 // cancel discards an incomplete request.
-func (a *reassembly) cancel() {
-	if req := a.take(); req != nil {
+func (r *reassembly) cancel() {
+	if req := r.take(); req != nil {
 		req.Release()
 	}
 }
@@ -80,41 +80,41 @@ func (c *conn) startLarge(r *bufio.Reader, h header) error {
 
 // admitLarge reserves size bytes of memory for a large request. If the request is not allowed or does not
 // fit, admitLarge rejects it and returns false.
-func (req *Incoming) admitLarge(size int64) bool {
-	pool := req.conn.peer.pool
-	policy := pool.route(topic{req.Group, req.Kind}).large
+func (in *Incoming) admitLarge(size int64) bool {
+	pool := in.conn.peer.pool
+	policy := pool.registration(topic{in.Group, in.Kind}).large
 	switch {
-	case !req.reserve():
-		req.Reject(Busy, errBusy)
+	case !in.reserve():
+		in.Reject(Busy, errBusy)
 	case size <= MaxBody: // any sender could have sent as much in one frame
-		return req.reserveBody(size)
+		return in.reserveBody(size)
 	case policy.Admit == nil:
-		req.Reject(NoGroup, errNoGroup)
+		in.Reject(NoGroup, errNoGroup)
 	case size > policy.Limit:
-		req.Reject(Failed, fmt.Errorf("%w: %d bytes (max %d)", ErrTooLarge, size, policy.Limit))
+		in.Reject(Failed, fmt.Errorf("%w: %d bytes (max %d)", ErrTooLarge, size, policy.Limit))
 	default:
-		switch admitted, wouldBlock := policy.Admit(req, false); {
+		switch admitted, wouldBlock := policy.Admit(in, false); {
 		case wouldBlock:
-			req.Go(func() {
-				policy.Admit(req, true)
-				req.Reject(Busy, errBusy)
+			in.Go(func() {
+				policy.Admit(in, true)
+				in.Reject(Busy, errBusy)
 			})
 		case !admitted:
-			req.Reject(Failed, errNotAdmitted)
+			in.Reject(Failed, errNotAdmitted)
 		default:
-			return req.reserveBody(size)
+			return in.reserveBody(size)
 		}
 	}
 	return false
 }
 
 // reserveBody reserves memory for a body of the given size, or rejects the request and returns false.
-func (req *Incoming) reserveBody(size int64) bool {
-	pool := req.conn.peer.pool
+func (in *Incoming) reserveBody(size int64) bool {
+	pool := in.conn.peer.pool
 	size -= 4 + prefixSize // reserved with the first frame
-	req.chargedBytes += size
+	in.chargedBytes += size
 	if pool.memory.Add(size) > pool.cfg.MaxMemory {
-		req.Reject(Busy, errBusy)
+		in.Reject(Busy, errBusy)
 		return false
 	}
 	return true

@@ -62,43 +62,43 @@ type Incoming struct {
 }
 
 // Respond sends the response. If mayBlock is false, it does not block.
-func (req *Incoming) Respond(resp []byte, mayBlock bool) {
-	req.reply(header{typ: typeResponse, id: req.id}, 0, resp, mayBlock)
+func (in *Incoming) Respond(resp []byte, mayBlock bool) {
+	in.reply(header{typ: typeResponse, id: in.id}, 0, resp, mayBlock)
 }
 
 // Reject responds with an error. It does not block, unless the request came from [Pool.Transfer].
-func (req *Incoming) Reject(code Code, err error) {
-	req.reply(header{typ: typeRejection, id: req.id}, code, []byte(err.Error()), false)
+func (in *Incoming) Reject(code Code, err error) {
+	in.reply(header{typ: typeRejection, id: in.id}, code, []byte(err.Error()), false)
 }
 
-func (req *Incoming) reply(h header, code Code, body []byte, mayBlock bool) {
-	req.Release()
-	if req.responded.Swap(true) || req.IsNotification {
+func (in *Incoming) reply(h header, code Code, body []byte, mayBlock bool) {
+	in.Release()
+	if in.responded.Swap(true) || in.IsNotification {
 		return
 	}
-	if req.Content != nil { // write synchronously: the connection closes after the handler returns
-		_ = req.conn.SetWriteDeadline(time.Now().Add(helloTimeout))
+	if in.Content != nil { // write synchronously: the connection closes after the handler returns
+		_ = in.conn.SetWriteDeadline(time.Now().Add(helloTimeout))
 		mayBlock = true
 	}
-	req.conn.reply(h, code, body, mayBlock)
+	in.conn.reply(h, code, body, mayBlock)
 }
 
 // Go runs f on a goroutine that [Pool.Close] waits for. If the pool is closed, it releases the request
 // instead.
-func (req *Incoming) Go(f func()) {
-	if !req.conn.peer.pool.start(f) {
-		req.Release()
+func (in *Incoming) Go(f func()) {
+	if !in.conn.peer.pool.start(f) {
+		in.Release()
 	}
 }
 
 // reserve counts the request against maxInbound and Config.MaxMemory, and returns false if either is
 // exceeded. Release must be called either way.
-func (req *Incoming) reserve() bool {
-	pool := req.conn.peer.pool
-	inbound := req.conn.inbound.Add(1)
-	memory := pool.memory.Add(req.chargedBytes)
+func (in *Incoming) reserve() bool {
+	pool := in.conn.peer.pool
+	inbound := in.conn.inbound.Add(1)
+	memory := pool.memory.Add(in.chargedBytes)
 	limit := pool.cfg.MaxMemory
-	if req.chargedBytes <= 2*requestOverhead {
+	if in.chargedBytes <= 2*requestOverhead {
 		limit += smallRequestReserve
 	}
 	return inbound <= maxInbound && memory <= limit
@@ -106,10 +106,10 @@ func (req *Incoming) reserve() bool {
 
 // Release stops counting the request against the pool's limits on concurrent requests and memory, for example
 // because the handler accounts for it elsewhere. The handler may still respond.
-func (req *Incoming) Release() {
-	if !req.released.Swap(true) {
-		req.conn.inbound.Add(-1)
-		req.conn.peer.pool.memory.Add(-req.chargedBytes)
+func (in *Incoming) Release() {
+	if !in.released.Swap(true) {
+		in.conn.inbound.Add(-1)
+		in.conn.peer.pool.memory.Add(-in.chargedBytes)
 	}
 }
 
@@ -146,7 +146,7 @@ func (c *conn) handleRequest(r *bufio.Reader, h header) error {
 // dispatch passes a complete request to its handler.
 func (c *conn) dispatch(req *Incoming, ordered bool) {
 	pool := c.peer.pool
-	handle := pool.route(topic{req.Group, req.Kind}).handle
+	handle := pool.registration(topic{req.Group, req.Kind}).handle
 	switch {
 	case handle == nil:
 		req.Reject(NoGroup, errNoGroup)

@@ -138,7 +138,7 @@ func (p *Pool) ServeTransfer(nc net.Conn, remote transport.Incarnation) {
 	content.remaining.Store(size)
 	req := &Incoming{Sender: c.remote, Group: f.group, Kind: f.kind, Body: body, Content: content, Size: size,
 		conn: c, chargedBytes: int64(f.size) + transferBufferSize}
-	handle := p.route(topic{f.group, f.kind}).handle
+	handle := p.registration(topic{f.group, f.kind}).handle
 	switch {
 	case !req.reserve():
 		req.Reject(Busy, errBusy)
