@@ -13,7 +13,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -57,30 +56,6 @@ func (c *chain) write(p *testCluster, at int) error {
 			c.partition, c.key, c.writes, c.version, outcome)
 	}
 	return nil
-}
-
-// node returns node i, or nil while it is down.
-func (c *testCluster) node(i int) *node.Node {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.nodes[i]
-}
-
-// restart kills a node, and starts one without data in its place.
-func (c *testCluster) restart(i int, down time.Duration) {
-	c.Helper()
-	c.net.Kill(host(i))
-	c.mu.Lock()
-	old := c.nodes[i]
-	c.nodes[i] = nil
-	c.mu.Unlock()
-	time.Sleep(down)
-	c.net.Revive(host(i))
-	next := c.start(i)
-	c.mu.Lock()
-	c.nodes[i] = next
-	c.mu.Unlock()
-	_ = old.Close() // fails, because the killed node cannot reach the others
 }
 
 // Nodes crash and restart without their data, and others are isolated for a while.

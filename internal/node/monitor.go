@@ -227,3 +227,25 @@ func (m *Monitor) Loss() Loss {
 	defer m.losses.mu.Unlock()
 	return m.losses.last
 }
+
+// leaderCounter counts the leader changes in the metadata group.
+type leaderCounter struct {
+	mu    sync.Mutex            // guards the fields below
+	last  transport.Incarnation // the most recently observed leader
+	count uint64
+}
+
+func (l *leaderCounter) observe(leader transport.Incarnation) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if leader != l.last {
+		l.last = leader
+		l.count++
+	}
+}
+
+func (l *leaderCounter) total() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.count
+}

@@ -8,6 +8,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // clusterView holds what the coordinator observes and decides in one round. Nodes are identified by their
@@ -188,4 +189,30 @@ func (cv *clusterView) isSealed(partition int, epoch uint64) bool {
 		}
 	}
 	return false
+}
+
+// describe returns the state of each partition, for monitoring.
+func (cv *clusterView) describe(t *placementTable) []monitor.Partition {
+	rows := make([]monitor.Partition, len(t.Rows))
+	for i, r := range t.Rows {
+		rows[i] = monitor.Partition{
+			ID:              i,
+			DesiredReplicas: min(t.ReplicationFactor, len(cv.eligibleNodes())),
+			Lost:            r.LossCount,
+			LostAt:          r.LostAt,
+		}
+		for _, v := range r.Voters {
+			if cv.hasReplica(v, i, r.Epoch) {
+				rows[i].Replicas = append(rows[i].Replicas, string(v.Node()))
+			}
+		}
+		if leader := cv.leader(i, r.Epoch); leader != "" {
+			a := cv.replicas[leader][i]
+			rows[i].Leader = string(leader.Node())
+			rows[i].Entries = a.Entries
+			rows[i].Bytes = a.Used
+		}
+	}
+	cv.describeMemory(t, rows)
+	return rows
 }

@@ -2,6 +2,7 @@ package partition
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // leaderlessTimeout is how long a partition may lack a leader before its Raft group is replaced by a new one
@@ -58,4 +60,151 @@ func callNode[Req, Resp any](ctx context.Context, c *coordinator,
 		return none, err
 	}
 	return call(ctx, c.Partitions, c.member, node, method, q)
+}
+
+const (
+	// reconcileInterval is the time between rounds when nothing is changing.
+	reconcileInterval = time.Second
+	// busyInterval applies while a partition is being transferred or has no leader.
+	busyInterval = 2 * time.Millisecond
+	// demandInterval applies while a write is waiting for other groups to evict entries and free memory.
+	demandInterval = 20 * time.Millisecond
+	// createRetryInterval is the time between requests to create the partitions.
+	createRetryInterval = 50 * time.Millisecond
+)
+
+// coordinate runs a coordinator whenever this node leads the metadata group, until ctx is done.
+func (p *Partitions) coordinate(ctx context.Context, m *membership.Member) {
+	var c *coordinator
+	for ctx.Err() == nil {
+		delay := time.Hour
+		if p.All() != nil { // a cluster that lost all its state restarts without a table
+			p.requestedShape.CompareAndSwap(nil, &p.cfg.Shape)
+		}
+		switch {
+		case !m.Metadata().IsLeader():
+			c = nil
+			p.departures.reset()
+			if t, _, err := p.table.load(); t == nil && err == nil && p.requestedShape.Load() != nil {
+				p.requestCreate(ctx)
+				delay = createRetryInterval
+			}
+		case c == nil:
+			p.departures.reset() // also needed if this node leads from the start
+			c = newCoordinator(p, m)
+			fallthrough
+		default:
+			delay = c.reconcile(ctx)
+		}
+		select {
+		case <-ctx.Done():
+		case <-p.wakeup:
+		case <-time.After(delay):
+		}
+	}
+}
+
+// reconcile runs one round over all partitions, and returns the delay until the next.
+func (c *coordinator) reconcile(ctx context.Context) time.Duration {
+	t, version, err := c.table.load()
+	switch {
+	case err != nil && t == nil:
+		return reconcileInterval // no usable table; a process that can read it must coordinate
+	case err != nil:
+		return c.store(ctx, version, t)
+	}
+	if t == nil && c.requestedShape.Load() == nil {
+		return time.Hour
+	}
+	number := c.rounds.start()
+	cv := c.observe(ctx, t, nil)
+	if cv == nil || len(cv.liveNodes) == 0 {
+		return busyInterval
+	}
+	if t == nil {
+		first := c.initialTable(cv.liveNodes)
+		c.measureMemory(first, cv)
+		cv.setLimits(first)
+		return c.store(ctx, 0, first)
+	}
+	c.plan(ctx, t, cv)
+	c.rounds.finish(number, cv.describeMissing(t))
+	c.departures.update(number, cv)
+	rows := cv.describe(t)
+	newLeaders := c.member.Health.SetPartitions(rows)
+	next := &placementTable{ReplicationFactor: t.ReplicationFactor, Replicated: t.Replicated,
+		Rows: slices.Clone(t.Rows)}
+	adopted := c.adoptRetained(next, cv)
+	advanced := c.advanceEpochs(ctx, next, cv)
+	started := c.storage.isDurable() && cv.markStarted(next)
+	limitsChanged := cv.setLimits(next)
+	switch {
+	case adopted || advanced || started:
+		return c.store(ctx, version, next)
+	case limitsChanged: // the replicas need time to apply new limits
+		return max(c.store(ctx, version, next), busyInterval)
+	}
+	// Poll again soon during and after elections. Members learn of a partition's new leader only from the
+	// next health request, and consider the partition unavailable until then.
+	electing := slices.ContainsFunc(rows, func(p monitor.Partition) bool { return p.Leader == "" })
+	changing := len(c.transfers) > 0 || len(c.leaderlessSince) > 0
+	if changing || electing || newLeaders {
+		return busyInterval
+	}
+	if cv.awaitsMemory(next) {
+		return demandInterval
+	}
+	return reconcileInterval
+}
+
+// observe collects fresh reports from the healthy members and the required slow ones. It returns nil if
+// this node is not the leader.
+func (c *coordinator) observe(ctx context.Context, t *placementTable, required []transport.NodeID) *clusterView {
+	members := c.health.Poll(ctx, required)
+	if members == nil {
+		return nil
+	}
+	cv := newClusterView(members, nil)
+	switch slow := cv.requiredSlowMembers(t); {
+	case slow == nil: // no slow member is needed, or one has died while Poll waited
+		return cv
+	case required == nil:
+		return c.observe(ctx, t, slow)
+	}
+	return newClusterView(members, required)
+}
+
+// store writes the next table if the current one is still at version old. It returns the delay until the next
+// round, which is zero unless the write failed.
+func (c *coordinator) store(ctx context.Context, old uint64, next *placementTable) time.Duration {
+	if err := c.table.store(ctx, old, next); err != nil && !errors.Is(err, errTableChanged) {
+		c.cfg.Log.Debug("failed to store placement table", "error", err)
+		return busyInterval
+	}
+	return 0
+}
+
+// initialTable returns the first placement table, which spreads the partitions over the live nodes.
+func (c *coordinator) initialTable(live []placement.Member) *placementTable {
+	wanted := c.requestedShape.Load()
+	count := MinCount
+	switch all := c.All(); {
+	case all != nil: // the cluster lost all its state, and the other nodes are about to join
+		count = len(all)
+	case wanted.Count != 0:
+		count = min(max(wanted.Count, MinCount), MaxCount)
+	case len(live) > maxSmallCluster:
+		count = MaxCount
+	}
+	t := &placementTable{ReplicationFactor: min(max(wanted.ReplicationFactor, 1), MaxReplicationFactor),
+		Rows: make([]row, count)}
+	t.Replicated.CanGrow = true
+	want := placement.Assign(make([][]processID, count), live, t.ReplicationFactor)
+	spreadLeaders(want, nil)
+	for i := range t.Rows {
+		t.Rows[i].Row = placement.Row{Epoch: 1, Voters: want[i], Start: emptyStart(1)}
+		t.Rows[i].Cluster = c.member.Metadata().Cluster()
+		t.Rows[i].Limits = limits{CanGrow: true, CanGrowShare: true}
+	}
+	return t
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/health"
+	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -35,6 +37,35 @@ type Partition struct {
 	sealedEpoch     atomic.Uint64 // the last epoch whose replica was permanently stopped
 	retainedEpoch   atomic.Uint64 // epoch of the replica kept from before a recovery, or 0
 	sem             chan struct{} // held while a replica starts or stops; unlike a mutex, it works with synctest
+}
+
+func newPartition(owner *Partitions, index int) *Partition {
+	p := &Partition{owner: owner, groupNumber: uint16(index + 1), sem: make(chan struct{}, 1)}
+	p.cancelRequests()
+	share := owner.partitionedBytes(owner.cfg.Metadata.Budget().Total)
+	budget := memory.NewBudget(share/MinCount, false) // until the table sets a limit
+	budget.MaxLogEntry = budget.LogLimit
+	p.Group = group.New(group.Config{
+		Number:          p.groupNumber,
+		Metadata:        owner.cfg.Metadata,
+		Source:          owner.cfg.Source,
+		Timeout:         owner.cfg.Timeout,
+		Admit:           func(transport.ClusterID, transport.Incarnation) bool { return false },
+		IsMember:        p.isPeer,
+		MaxSnapshotSize: p.maxSnapshotSize,
+		MayRespond:      owner.InContact,
+		Leader:          p.leader,
+		Contact:         p.lastContact,
+		OnRejected:      func(forward.Leader) { p.voterHint.Add(1) },
+		Budget:          budget,
+		RequestMemory:   owner.RequestMemory,
+		OtherLogs:       p.otherLogs,
+		Fail:            func(error) { wait.Notify(owner.replicaFailed) },
+		Panicked:        owner.cfg.Fail,
+		Metrics:         owner.cfg.Metrics,
+		Log:             owner.cfg.Log.With("partition", index),
+	})
+	return p
 }
 
 // requestScope bounds the requests to the voters of one epoch.
@@ -67,16 +98,6 @@ func (p *Partition) requestContext(ctx context.Context, node processID,
 		stop()
 		cancel()
 	}
-}
-
-// isUnreachable reports whether the health table considers a node dead or unreachable.
-func (p *Partitions) isUnreachable(node processID) bool {
-	m := p.member.Load()
-	if m == nil {
-		return true
-	}
-	row := m.Health.Table().Row(node.Node())
-	return row.Error != "" || !row.IsMember()
 }
 
 // isPeer reports whether server is a voter of the current epoch, and so may send this node messages about
@@ -158,30 +179,6 @@ func (p *Partition) DataID() uint64 {
 // HasReplica reports whether this node holds a replica of the partition.
 func (p *Partition) HasReplica() bool { return p.hasReplica.Load() }
 
-// voter returns the voter to try after the given number of rejections. It skips a voter that this node
-// cannot reach, since the request would hang instead of being rejected. If that voter is the leader, the
-// coordinator moves the leadership elsewhere; see [clusterView.badLinkNodes].
-func (r *row) voter(m *membership.Member, rejections int) processID {
-	first := r.Voters[0]
-	v := r.Voters[rejections%len(r.Voters)]
-	if v == first || m == nil {
-		return v
-	}
-	if m.Health.Avoids(v.Node()) && !m.Health.Avoids(first.Node()) {
-		return first
-	}
-	return v
-}
-
-// evictionTracker detects whether this node's replica is evicting entries.
-type evictionTracker struct {
-	count        atomic.Uint64 // total number of evictions at the last report
-	lastEviction atomic.Int64  // when count last increased, in Unix nanoseconds
-
-	usedWhenFull atomic.Int64 // the replica's size at that time, in bytes
-	used         atomic.Int64 // its size at the last report
-}
-
 // leaveCluster forgets the partition's current epoch, because the node left its cluster. retained is the
 // epoch of the replica that the node keeps for the next cluster, or 0.
 func (p *Partition) leaveCluster(retained uint64) {
@@ -190,4 +187,85 @@ func (p *Partition) leaveCluster(retained uint64) {
 	p.sealedEpoch.Store(0)
 	p.currentRow.Store(nil)
 	p.LeaderChanged()
+}
+
+// Outage returns a non-zero ID if this node has been unable to reach a leader of the partition for at least
+// a second, and 0 otherwise. The ID is constant during an outage, and differs from those of all earlier
+// outages. An outage of the metadata group affects all partitions; see [Partitions.InContact].
+func (p *Partition) Outage() uint64 { return p.Group.Outage() }
+
+// lastContact returns when this node last knew the partition's leader to be reachable, or the zero time if
+// there is no leader. Partitions send no heartbeats, so it relies on the metadata leader to report the
+// partition's leader, and on the pings between all members.
+func (p *Partition) lastContact() time.Time {
+	m := p.owner.member.Load()
+	if m == nil {
+		return time.Time{}
+	}
+	view := m.Health.Partitions()
+	if int(p.groupNumber) > len(view) || view[p.index()].Leader == "" {
+		return time.Time{}
+	}
+	last := p.owner.cfg.Metadata.UpdateContact()
+	leader := transport.NodeID(view[p.index()].Leader)
+	if since, ok := m.Health.UnreachableSince(leader); ok && since.Before(last) {
+		return since
+	}
+	return last
+}
+
+// otherLogs implements [group.Config.OtherLogs].
+func (p *Partition) otherLogs() (bytes int64, useReserve bool) {
+	for _, q := range p.owner.All() {
+		if q != p {
+			size, usesReserve := q.LogUsage()
+			bytes += size
+			useReserve = useReserve || usesReserve
+		}
+	}
+	return bytes, useReserve
+}
+
+// maxSnapshotSize returns the size of the largest snapshot of this partition that the node may receive: the
+// node's memory budget minus the state of all other groups.
+func (p *Partition) maxSnapshotSize() int64 {
+	left := p.owner.cfg.Metadata.Budget().Total - p.owner.cfg.Metadata.StateBytes()
+	for _, q := range p.owner.All() {
+		if q != p {
+			left -= q.StateBytes()
+		}
+	}
+	return left
+}
+
+// status describes this node's replica.
+func (p *Partition) status() health.Replica {
+	since := p.transitionStart.Load()
+	current := p.currentRow.Load()
+	r := p.Replica()
+	starting := since != 0 && time.Since(time.Unix(0, since)) < transitionTimeout
+	if current == nil {
+		previous, retained := p.retainedReplica()
+		return health.Replica{Starting: starting, PreviousID: previous, Retained: retained}
+	}
+	account := p.State.Account()
+	demand := p.Demand()
+	if account.BudgetMember == "" { // no limit has been applied from the log yet
+		account.Limit = 0
+	}
+	return health.Replica{
+		Epoch:       current.Epoch,
+		Starting:    starting,
+		Present:     r != nil || p.hasReplica.Load(),
+		Sealed:      p.sealedEpoch.Load() == current.Epoch,
+		IsLeader:    r != nil && r.IsLeader(),
+		Entries:     account.Entries,
+		Used:        account.Used,
+		Pinned:      account.Pinned,
+		Needed:      demand.Bytes,
+		Limit:       max(account.Limit, p.Budget().Entries),
+		NeededShare: demand.Pinned,
+		Share:       max(p.State.Budget().PinnedLimit, p.Budget().PinnedLimit),
+		Evicting:    p.evictions.observe(account),
+	}
 }

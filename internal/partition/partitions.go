@@ -14,6 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -21,7 +22,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/internal/wait"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // Config configures a node's partitions.
@@ -79,6 +82,41 @@ type Partitions struct {
 	queueCtx   context.Context // bounds the write queues
 	stopQueues context.CancelFunc
 	tasks      panics.Group
+}
+
+// New returns a Partitions for one node. It is empty until the placement table exists.
+func New(cfg Config) *Partitions {
+	p := &Partitions{cfg: cfg, storage: newStorage(&cfg), table: newTableStore(cfg.Metadata),
+		wakeup: make(chan struct{}, 1), replicaFailed: make(chan struct{}, 1), ready: make(chan struct{}),
+		budgetChanged: make(chan struct{}, 1), memoryRequests: make(chan struct{}, 1)}
+	p.memory.total = cfg.Metadata.Budget().Total
+	p.tasks.Fail = cfg.Fail
+	p.previousProcess.Store(p.storage.loadPrevious())
+	p.queueCtx, p.stopQueues = context.WithCancel(context.Background())
+	return p
+}
+
+// Run applies the placement table for one incarnation. When ctx is done, it stops all replicas and returns.
+func (p *Partitions) Run(ctx context.Context, member *membership.Member) {
+	p.member.Store(member)
+	member.Pool().Handle(0, rpc.KindPartition, p.serve)
+	member.Pool().Handle(0, rpc.KindPartitionRead, p.serveRead)
+	wg := panics.Group{Fail: p.cfg.Fail}
+	wg.Go(func() { p.coordinate(ctx, member) })
+	wg.Go(func() { p.sendMemoryRequests(ctx) })
+	p.watchTable(ctx, member)
+	wg.Wait()
+	p.member.Store(nil)
+	retaining := p.retainOnStop.Swap(false)
+	var stopping panics.Group
+	for _, q := range p.All() {
+		stopping.Go(func() {
+			if !retaining || !q.retain() {
+				q.discard()
+			}
+		})
+	}
+	stopping.Wait()
 }
 
 // Wake tells the coordinator that the leader or a connection may have changed.
@@ -175,19 +213,163 @@ func (p *Partitions) InContact() bool {
 	return m != nil && (m.Metadata().IsLeader() || m.Metadata().SinceContact() < health.MaxContact)
 }
 
-// processRef identifies a process in one cluster's placement table.
-type processRef struct {
-	id        processID
-	cluster   transport.ClusterID
-	survivors []transport.NodeID // the members that move to the next cluster; empty if unknown
-}
-
-// isPreviousCluster reports whether h belongs to a cluster that the node has left. h may be nil.
-func (r *processRef) isPreviousCluster(m *membership.Member) bool {
-	return r != nil && r.cluster != m.Metadata().Cluster()
-}
-
 // self returns this process's ID in the placement table.
 func (p *Partitions) self(m *membership.Member) processID {
 	return placement.NewProcessID(m.Metadata().ID(), p.storage.process(m))
+}
+
+// watchTable applies changes of the placement table to this node's replicas until ctx is done.
+func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
+	wg := panics.Group{Fail: p.cfg.Fail} // partitions do not wait for each other
+	defer wg.CatchAndWait()
+	lastErr := "" // the last logged error
+	for ctx.Err() == nil {
+		// Until the clock is known, the node may be replaying old tables, whose rows would delete the files of later
+		// epochs. The clock must be read first, because the replay can finish between the two reads.
+		clock := m.Metadata().Clock()
+		becameKnown := clock.NextKnown()
+		caughtUp := clock.Known()
+		t, _, err := p.table.load()
+		if t != nil {
+			failpoint.At("placement table loaded", p.cfg.Source)
+		}
+		if text := fmt.Sprint(err); err != nil && text != lastErr {
+			p.cfg.Log.Error("rejected placement table", "event", "placement_rejected",
+				"error", err)
+			lastErr = text
+		}
+		if t != nil {
+			p.changeMemory(func(m *budgetInputs) {
+				m.hasPartitions = true
+				m.replicated = t.Replicated
+			})
+		}
+		if t != nil && !caughtUp {
+			select {
+			case <-ctx.Done():
+			case <-becameKnown:
+			case <-p.table.changed:
+			}
+			continue
+		}
+		if t != nil {
+			all := p.ensurePartitions(len(t.Rows))
+			p.applyLimits(m, t)
+			if cluster := m.Metadata().Cluster(); cluster != p.tableCluster {
+				for _, q := range all { // indexes restart in a new cluster
+					q.ResetSeen()
+				}
+				p.tableCluster = cluster
+			}
+			for i, q := range all {
+				if t.Rows[i].isPreviousCluster(m) {
+					continue
+				}
+				if r := q.currentRow.Load(); r == nil || r.Epoch < t.Rows[i].Epoch {
+					wg.Go(func() {
+						q.applyRow(ctx, m, &t.Rows[i])
+						q.CatchUp(ctx)
+					})
+				}
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-p.table.changed:
+		case <-p.budgetChanged:
+		case <-p.replicaFailed:
+			for _, q := range p.All() {
+				wg.Go(func() { q.checkFailure(m) })
+			}
+		}
+	}
+}
+
+// ensurePartitions returns count partitions, creating them if necessary. The count changes only when the
+// cluster is replaced. Keys then map to other partitions, so ensurePartitions fails the pending calls of the
+// previous partitions.
+func (p *Partitions) ensurePartitions(count int) []*Partition {
+	previous := p.All()
+	if len(previous) == count {
+		return previous
+	}
+	for _, q := range previous {
+		q.discard()
+		q.removeEpochDirs(0)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, q := range previous {
+		q.Writes.Close(errCountChanged, errs.ErrUnknownOutcome)
+	}
+	all := p.byCount[count] // reused, so that write sequence numbers continue if this count returns
+	for i := len(all); i < count; i++ {
+		q := newPartition(p, i)
+		p.tasks.Go(func() { q.Run(p.queueCtx) })
+		all = append(all, q)
+	}
+	for _, q := range all {
+		if p.closed != nil {
+			q.Writes.Close(p.closed.err, p.closed.unknownErr)
+		} else {
+			q.Writes.Reopen()
+		}
+	}
+	p.byCount[count] = all
+	if p.all.Swap(&all) == nil {
+		close(p.ready)
+	}
+	return all
+}
+
+// isUnreachable reports whether the health table considers a node dead or unreachable.
+func (p *Partitions) isUnreachable(node processID) bool {
+	m := p.member.Load()
+	if m == nil {
+		return true
+	}
+	row := m.Health.Table().Row(node.Node())
+	return row.Error != "" || !row.IsMember()
+}
+
+// UpdateContacts records, for each partition, when this node last had contact with its leader. It must be
+// called before the leaders in [Partitions.View] change, because the contact time can be computed only for
+// the current leader.
+func (p *Partitions) UpdateContacts() {
+	for _, q := range p.All() {
+		q.UpdateContact()
+	}
+}
+
+// View returns the state of the partitions, as last sent by the metadata leader. It is at most two seconds
+// old, unless there is no metadata leader.
+func (p *Partitions) View() []monitor.Partition {
+	if m := p.member.Load(); m != nil {
+		return m.Health.Partitions()
+	}
+	return nil
+}
+
+// ReplicaStats describes this node's replicas for the metadata leader. As a side effect, it reserves the
+// partitions' share of the node's memory budget, even if the partitions do not exist yet.
+func (p *Partitions) ReplicaStats() health.ReplicaStats {
+	m := p.member.Load()
+	if m == nil {
+		return health.ReplicaStats{}
+	}
+	p.changeMemory(func(m *budgetInputs) { m.hasPartitions = true })
+	total := p.cfg.Metadata.Budget().Total
+	h := health.ReplicaStats{
+		Process:  p.storage.process(m),
+		Total:    total,
+		Budget:   p.partitionedBytes(total),
+		Draining: m.IsOutOfService(),
+	}
+	for _, part := range p.All() {
+		h.Replicas = append(h.Replicas, part.status())
+		if replica := part.Replica(); replica != nil {
+			m.ProposePartitionLimit(replica) // repeated, because a new leader may have missed it
+		}
+	}
+	return h
 }

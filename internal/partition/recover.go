@@ -72,3 +72,15 @@ func (p *Partition) takeRetained(m *membership.Member, adopted bool) uint64 {
 	}
 	return 0
 }
+
+// processRef identifies a process in one cluster's placement table.
+type processRef struct {
+	id        processID
+	cluster   transport.ClusterID
+	survivors []transport.NodeID // the members that move to the next cluster; empty if unknown
+}
+
+// isPreviousCluster reports whether h belongs to a cluster that the node has left. h may be nil.
+func (r *processRef) isPreviousCluster(m *membership.Member) bool {
+	return r != nil && r.cluster != m.Metadata().Cluster()
+}

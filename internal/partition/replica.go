@@ -2,16 +2,14 @@ package partition
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
 
-	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/inelpandzic/imdgo/internal/membership"
-	"github.com/inelpandzic/imdgo/internal/memory"
-	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -31,73 +29,6 @@ const (
 
 // errWrongEpoch is returned for a request about an epoch other than the current one.
 var errWrongEpoch = errors.New("partition epoch mismatch: its Raft group has been replaced")
-
-// watchTable applies changes of the placement table to this node's replicas until ctx is done.
-func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
-	wg := panics.Group{Fail: p.cfg.Fail} // partitions do not wait for each other
-	defer wg.CatchAndWait()
-	lastErr := "" // the last logged error
-	for ctx.Err() == nil {
-		// Until the clock is known, the node may be replaying old tables, whose rows would delete the files of later
-		// epochs. The clock must be read first, because the replay can finish between the two reads.
-		clock := m.Metadata().Clock()
-		becameKnown := clock.NextKnown()
-		caughtUp := clock.Known()
-		t, _, err := p.table.load()
-		if t != nil {
-			failpoint.At("placement table loaded", p.cfg.Source)
-		}
-		if text := fmt.Sprint(err); err != nil && text != lastErr {
-			p.cfg.Log.Error("rejected placement table", "event", "placement_rejected",
-				"error", err)
-			lastErr = text
-		}
-		if t != nil {
-			p.changeMemory(func(m *budgetInputs) {
-				m.hasPartitions = true
-				m.replicated = t.Replicated
-			})
-		}
-		if t != nil && !caughtUp {
-			select {
-			case <-ctx.Done():
-			case <-becameKnown:
-			case <-p.table.changed:
-			}
-			continue
-		}
-		if t != nil {
-			all := p.ensurePartitions(len(t.Rows))
-			p.applyLimits(m, t)
-			if cluster := m.Metadata().Cluster(); cluster != p.tableCluster {
-				for _, q := range all { // indexes restart in a new cluster
-					q.ResetSeen()
-				}
-				p.tableCluster = cluster
-			}
-			for i, q := range all {
-				if t.Rows[i].isPreviousCluster(m) {
-					continue
-				}
-				if r := q.currentRow.Load(); r == nil || r.Epoch < t.Rows[i].Epoch {
-					wg.Go(func() {
-						q.applyRow(ctx, m, &t.Rows[i])
-						q.CatchUp(ctx)
-					})
-				}
-			}
-		}
-		select {
-		case <-ctx.Done():
-		case <-p.table.changed:
-		case <-p.budgetChanged:
-		case <-p.replicaFailed:
-			for _, q := range p.All() {
-				wg.Go(func() { q.checkFailure(m) })
-			}
-		}
-	}
-}
 
 // applyRow applies the partition's next row of the placement table: it stops the previous epoch's replica,
 // and starts the next epoch's if this node is a voter.
@@ -281,68 +212,104 @@ func (p *Partition) discard() {
 	p.leaveCluster(0)
 }
 
-// ensurePartitions returns count partitions, creating them if necessary. The count changes only when the
-// cluster is replaced. Keys then map to other partitions, so ensurePartitions fails the pending calls of the
-// previous partitions.
-func (p *Partitions) ensurePartitions(count int) []*Partition {
-	previous := p.All()
-	if len(previous) == count {
-		return previous
+// sealForPeer seals (permanently stops) this node's replica of an epoch, and returns the result in its wire
+// form.
+func (p *Partition) sealForPeer(ctx context.Context, epoch uint64, followers []processID) sealResult {
+	log, err := p.seal(ctx, epoch, followers)
+	if err != nil {
+		return sealResult{Error: err.Error(), Missing: errors.Is(err, group.ErrNoReplica), Log: log}
 	}
-	for _, q := range previous {
-		q.discard()
-		q.removeEpochDirs(0)
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, q := range previous {
-		q.Writes.Close(errCountChanged, errs.ErrUnknownOutcome)
-	}
-	all := p.byCount[count] // reused, so that write sequence numbers continue if this count returns
-	for i := len(all); i < count; i++ {
-		q := newPartition(p, i)
-		p.tasks.Go(func() { q.Run(p.queueCtx) })
-		all = append(all, q)
-	}
-	for _, q := range all {
-		if p.closed != nil {
-			q.Writes.Close(p.closed.err, p.closed.unknownErr)
-		} else {
-			q.Writes.Reopen()
-		}
-	}
-	p.byCount[count] = all
-	if p.all.Swap(&all) == nil {
-		close(p.ready)
-	}
-	return all
+	return sealResult{Log: log}
 }
 
-func newPartition(owner *Partitions, index int) *Partition {
-	p := &Partition{owner: owner, groupNumber: uint16(index + 1), sem: make(chan struct{}, 1)}
-	p.cancelRequests()
-	share := owner.partitionedBytes(owner.cfg.Metadata.Budget().Total)
-	budget := memory.NewBudget(share/MinCount, false) // until the table sets a limit
-	budget.MaxLogEntry = budget.LogLimit
-	p.Group = group.New(group.Config{
-		Number:          p.groupNumber,
-		Metadata:        owner.cfg.Metadata,
-		Source:          owner.cfg.Source,
-		Timeout:         owner.cfg.Timeout,
-		Admit:           func(transport.ClusterID, transport.Incarnation) bool { return false },
-		IsMember:        p.isPeer,
-		MaxSnapshotSize: p.maxSnapshotSize,
-		MayRespond:      owner.InContact,
-		Leader:          p.leader,
-		Contact:         p.lastContact,
-		OnRejected:      func(forward.Leader) { p.voterHint.Add(1) },
-		Budget:          budget,
-		RequestMemory:   owner.RequestMemory,
-		OtherLogs:       p.otherLogs,
-		Fail:            func(error) { wait.Notify(owner.replicaFailed) },
-		Panicked:        owner.cfg.Fail,
-		Metrics:         owner.cfg.Metrics,
-		Log:             owner.cfg.Log.With("partition", index),
+// abandon cancels the transfer of the partition to node. It runs on that node and on the partition's
+// leader.
+func (p *Partition) abandon(ctx context.Context, m *membership.Member, epoch uint64, node processID) error {
+	if r := p.Replica(); r != nil && r.IsLeader() {
+		r.RemoveLearner(node.Node())
+		return nil
+	}
+	return p.inEpoch(ctx, epoch, func() error {
+		if self := p.owner.self(m); node != self || p.currentRow.Load().isVoter(self) || p.Replica() == nil {
+			return nil
+		}
+		_, err := p.Seal(nil)
+		p.Discard()
+		return err
 	})
-	return p
+}
+
+// addLearner starts or continues replicating to node, and reports whether node has caught up, except for
+// the latest log entries.
+func (p *Partition) addLearner(epoch uint64, node processID) (caughtUp bool, err error) {
+	current := p.currentRow.Load()
+	r := p.Replica()
+	isCurrent := current != nil && current.Epoch == epoch
+	if !isCurrent || r == nil || !r.IsLeader() {
+		return false, errNotLeader
+	}
+	return r.AddLearner(node.Node()), nil
+}
+
+// epochDir returns the directory of an epoch, or "" without a data directory.
+func (p *Partition) epochDir(epoch uint64) string { return p.owner.storage.epochDir(p.index(), epoch) }
+
+// newestEpochOnDisk returns the newest epoch with a directory, or 0.
+func (p *Partition) newestEpochOnDisk() uint64 { return p.owner.storage.newestEpoch(p.index()) }
+
+// removeEpochDirs removes the directories of all epochs except keep.
+func (p *Partition) removeEpochDirs(keep uint64) {
+	if err := p.owner.storage.removeEpochs(p.index(), keep); err != nil {
+		p.owner.cfg.Log.Warn("failed to remove files of previous epoch", "event", "cleanup_failed", "partition",
+			p.index(), "error", err)
+	}
+}
+
+// resume restarts the replica from a previous process's files. If the replica was sealed (permanently
+// stopped), or the files belong to an earlier epoch or cluster, it loads the files without starting Raft, and
+// returns nil, nil.
+func (p *Partition) resume(m *membership.Member, next *row) (*group.Replica, error) {
+	newest := p.newestEpochOnDisk()
+	if newest == 0 {
+		return nil, fmt.Errorf("%w: its files are missing", group.ErrNoReplica)
+	}
+	files := p.epochDir(newest)
+	id := p.previousIdentity(m, newest)
+	if id == nil && newest == next.Epoch && !group.IsSealed(files) {
+		return p.Resume(p.identity(m, newest), m.Pool(), files)
+	}
+	if id == nil {
+		id = p.identity(m, newest)
+	}
+	return nil, p.LoadSealed(id, m.Pool(), files)
+}
+
+// identity returns the identity of this node's replica in an epoch. Each epoch gets its own cluster ID, so
+// its replicas reject messages from other epochs.
+func (p *Partition) identity(m *membership.Member, epoch uint64) *group.Identity {
+	return p.identityIn(m, m.Metadata().Cluster(), m.Metadata().Incarnation, epoch)
+}
+
+// identityIn is like identity, but for the given cluster and incarnation instead of the current ones.
+func (p *Partition) identityIn(m *membership.Member, cluster transport.ClusterID, incarnation transport.Incarnation,
+	epoch uint64) *group.Identity {
+	b := binary.BigEndian.AppendUint64(nil, uint64(cluster))
+	b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(b, p.groupNumber), epoch)
+	id := &group.Identity{Name: m.Metadata().Name, Incarnation: incarnation}
+	id.SetCluster(transport.ClusterID(xxhash.Sum64(b) | 1))
+	return id
+}
+
+// previousIdentity returns the identity under which an epoch's files were written in the cluster that a
+// recovery has since replaced. It returns nil if the files do not date from that cluster.
+func (p *Partition) previousIdentity(m *membership.Member, epoch uint64) *group.Identity {
+	h := p.owner.previousProcess.Load()
+	if !h.isPreviousCluster(m) {
+		return nil
+	}
+	_, incarnation, err := h.id.Node().Split()
+	if err != nil || !group.BelongsTo(p.epochDir(epoch), incarnation) {
+		return nil
+	}
+	return p.identityIn(m, h.cluster, incarnation, epoch)
 }

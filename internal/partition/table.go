@@ -249,3 +249,18 @@ func (t *placementTable) replicaNodes(want [][]processID) (replicaNodes [][]proc
 	}
 	return replicaNodes
 }
+
+// voter returns the voter to try after the given number of rejections. It skips a voter that this node
+// cannot reach, since the request would hang instead of being rejected. If that voter is the leader, the
+// coordinator moves the leadership elsewhere; see [clusterView.badLinkNodes].
+func (r *row) voter(m *membership.Member, rejections int) processID {
+	first := r.Voters[0]
+	v := r.Voters[rejections%len(r.Voters)]
+	if v == first || m == nil {
+		return v
+	}
+	if m.Health.Avoids(v.Node()) && !m.Health.Avoids(first.Node()) {
+		return first
+	}
+	return v
+}

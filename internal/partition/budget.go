@@ -3,6 +3,7 @@ package partition
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
@@ -139,6 +140,15 @@ func (p *Partitions) applyLimits(m *membership.Member, t *placementTable) {
 	}
 }
 
+// evictionTracker detects whether this node's replica is evicting entries.
+type evictionTracker struct {
+	count        atomic.Uint64 // total number of evictions at the last report
+	lastEviction atomic.Int64  // when count last increased, in Unix nanoseconds
+
+	usedWhenFull atomic.Int64 // the replica's size at that time, in bytes
+	used         atomic.Int64 // its size at the last report
+}
+
 // observe records the replica's current memory usage. It reports whether the replica is full: it has evicted
 // cache entries recently, and has not shrunk much since.
 func (e *evictionTracker) observe(a fsm.Account) bool {
@@ -151,28 +161,4 @@ func (e *evictionTracker) observe(a fsm.Account) bool {
 	// entries.
 	full := e.usedWhenFull.Load()
 	return time.Since(time.Unix(0, e.lastEviction.Load())) < evictionWindow && a.Used > full-full/4
-}
-
-// otherLogs implements [group.Config.OtherLogs].
-func (p *Partition) otherLogs() (bytes int64, useReserve bool) {
-	for _, q := range p.owner.All() {
-		if q != p {
-			size, usesReserve := q.LogUsage()
-			bytes += size
-			useReserve = useReserve || usesReserve
-		}
-	}
-	return bytes, useReserve
-}
-
-// maxSnapshotSize returns the size of the largest snapshot of this partition that the node may receive: the
-// node's memory budget minus the state of all other groups.
-func (p *Partition) maxSnapshotSize() int64 {
-	left := p.owner.cfg.Metadata.Budget().Total - p.owner.cfg.Metadata.StateBytes()
-	for _, q := range p.owner.All() {
-		if q != p {
-			left -= q.StateBytes()
-		}
-	}
-	return left
 }

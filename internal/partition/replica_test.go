@@ -27,7 +27,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
 	"github.com/inelpandzic/imdgo/internal/testutil/rpctest"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
-	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // process is a node with one partition. The test plays the coordinator: it sends the requests, and delivers
@@ -297,25 +296,6 @@ func (p *process) listFiles(epoch uint64) (files []string) {
 	return files
 }
 
-// The only replica moves from a to b, and b crashes before writing its files, so a must still hold its own.
-//
-// Two replicas do not get a third. With a third voter, only one log of three would remain if the two new
-// nodes closed, and that log could lack acknowledged writes.
-func TestSoleReplicaMovesInTwoSteps(t *testing.T) {
-	c := &coordinator{Partitions: &Partitions{storage: diskStorage{dir: "data"}}}
-	for _, step := range []struct{ previous, want, next []processID }{
-		{[]processID{"a"}, []processID{"b"}, []processID{"b", "a"}},
-		{[]processID{"b", "a"}, []processID{"b"}, []processID{"b"}},
-		{[]processID{"b", "a"}, []processID{"c"}, []processID{"c"}},
-		{[]processID{"a", "b"}, []processID{"c", "d"}, []processID{"c", "d"}},
-	} {
-		if next := c.nextVoters(step.want, &row{Row: placement.Row{Voters: step.previous}}); !slices.Equal(next,
-			step.next) {
-			t.Errorf("after %v, the voters are %v, want %v", step.previous, next, step.next)
-		}
-	}
-}
-
 // stuckLogger blocks Raft when it steps down, as a stalled disk would.
 type stuckLogger struct {
 	hclog.Logger
@@ -355,43 +335,6 @@ func TestReplicaStopsLate(t *testing.T) {
 	})
 }
 
-// All replica nodes of a partition close at the same time, while other nodes stay. One replica of three may
-// lack acknowledged writes, so only one of the three nodes may close immediately.
-func TestConcurrentDepartures(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a := start(t, new(rpctest.Net), "a:1", "")
-		table := &placementTable{ReplicationFactor: MaxReplicationFactor, Rows: make([]row, MaxReplicationFactor)}
-		d := &a.owner.departures
-		d.reset()
-		d.staying = []processID{"other"}
-		for i := range table.Rows {
-			table.Rows[i].Epoch = 1
-			for n := range i + 1 {
-				id := placement.NewProcessID(transport.NewNodeID(fmt.Sprintf("n%d%d:1", i+1, n), 1), 1)
-				table.Rows[i].Voters = append(table.Rows[i].Voters, id)
-			}
-			d.staying = append(d.staying, table.Rows[i].Voters...)
-		}
-		go a.owner.cfg.Metadata.Run(t.Context())
-		if err := a.owner.table.store(t.Context(), 0, table); err != nil {
-			t.Fatal(err)
-		}
-		for i, want := range []int{0, 1, 1, 2, 2} {
-			closed := 0
-			for _, v := range table.Rows[i].Voters {
-				if r, err := a.owner.leave(v); err != nil {
-					t.Fatal(err)
-				} else if r.AtRisk == 0 {
-					closed++
-				}
-			}
-			if closed != want {
-				t.Errorf("%d of %d nodes with a partition may close immediately, want %d", closed, i+1, want)
-			}
-		}
-	})
-}
-
 // noReport is a reporter that returns empty reports.
 type noReport struct{}
 
@@ -399,24 +342,3 @@ func (noReport) Stats() *health.Stats              { return nil }
 func (noReport) ReplicaStats() health.ReplicaStats { return health.ReplicaStats{} }
 func (noReport) DiskWait() (_, _ time.Duration)    { return 0, 0 }
 func (noReport) EventLog() *eventlog.Log           { return eventlog.New(0) }
-
-// A slow node holds the last replica of one partition, and a replica of another partition dies. The second
-// partition must not wait for the slow node.
-func TestFailoverComesBeforeSlowNode(t *testing.T) {
-	members := new(health.Table)
-	for id, state := range map[string]health.Health{"slow": health.Slow, "healthy": health.Healthy} {
-		r := health.Row{Health: state, Fresh: true, Report: new(health.Report)}
-		r.NodeID = id
-		r.Report.Partitions = health.ReplicaStats{Process: 1, Replicas: []health.Replica{{}, {Present: true}}}
-		members.Rows = append(members.Rows, r)
-	}
-	table := &placementTable{Rows: make([]row, 2)}
-	table.Rows[0].Voters = []processID{placement.NewProcessID("slow", 1)}
-	healthy := placement.NewProcessID("healthy", 1)
-	for want, voters := range [][]processID{{healthy, "dead"}, {healthy}} {
-		table.Rows[1].Voters = voters
-		if needed := newClusterView(members, nil).requiredSlowMembers(table); len(needed) != want {
-			t.Errorf("with voters %v, requiredSlowMembers() = %v, want %d members", voters, needed, want)
-		}
-	}
-}

@@ -3,49 +3,14 @@ package partition
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
-
-// call sends a request to a member, which may be this node, and returns the response. After an error, the response
-// is empty.
-func call[Req, Resp any](ctx context.Context, p *Partitions, m *membership.Member, to processID,
-	method rpc.Method[Req, Resp], q Req) (none Resp, err error) {
-	var r Resp
-	if err := p.exchange(ctx, m, to, rpc.Call{Method: uint8(method), Request: &q, Response: &r}); err != nil {
-		return none, err
-	}
-	return r, nil
-}
-
-// exchange is the part of call that does not depend on the message types.
-func (p *Partitions) exchange(ctx context.Context, m *membership.Member, to processID, c rpc.Call) error {
-	if self := m.Metadata().ID(); to.Node() == self {
-		return mux.Dispatch(ctx, server{p, m, self}, c)
-	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	addr, incarnation, err := to.Node().Split()
-	if err != nil {
-		return err
-	}
-	recipient := rpc.Recipient{Incarnation: incarnation, Kind: rpc.KindPartition}
-	_, err = m.Pool().Invoke(ctx, addr, true, recipient, c, maxMessageSize)
-	if header := c.Response.(response).header(); err == nil && header.Error != "" {
-		err = errors.New(header.Error)
-	}
-	if err != nil {
-		return fmt.Errorf("partition request to %s: %w", to, err)
-	}
-	return nil
-}
 
 // server holds the context in which one request is served.
 type server struct {
@@ -146,16 +111,6 @@ func (s server) serveSeal(ctx context.Context, q *sealRequest, r *sealResponse) 
 	return nil
 }
 
-// sealForPeer seals (permanently stops) this node's replica of an epoch, and returns the result in its wire
-// form.
-func (p *Partition) sealForPeer(ctx context.Context, epoch uint64, followers []processID) sealResult {
-	log, err := p.seal(ctx, epoch, followers)
-	if err != nil {
-		return sealResult{Error: err.Error(), Missing: errors.Is(err, group.ErrNoReplica), Log: log}
-	}
-	return sealResult{Log: log}
-}
-
 func (s server) serveReceive(ctx context.Context, q *receiveRequest, _ *ack) error {
 	p, err := s.partition(q.Partition)
 	if err != nil {
@@ -186,35 +141,6 @@ func (s server) serveScan(_ context.Context, q *scanRequest, r *scanResponse) er
 		r.Page, err = p.page(q)
 	}
 	return err
-}
-
-// abandon cancels the transfer of the partition to node. It runs on that node and on the partition's
-// leader.
-func (p *Partition) abandon(ctx context.Context, m *membership.Member, epoch uint64, node processID) error {
-	if r := p.Replica(); r != nil && r.IsLeader() {
-		r.RemoveLearner(node.Node())
-		return nil
-	}
-	return p.inEpoch(ctx, epoch, func() error {
-		if self := p.owner.self(m); node != self || p.currentRow.Load().isVoter(self) || p.Replica() == nil {
-			return nil
-		}
-		_, err := p.Seal(nil)
-		p.Discard()
-		return err
-	})
-}
-
-// addLearner starts or continues replicating to node, and reports whether node has caught up, except for
-// the latest log entries.
-func (p *Partition) addLearner(epoch uint64, node processID) (caughtUp bool, err error) {
-	current := p.currentRow.Load()
-	r := p.Replica()
-	isCurrent := current != nil && current.Epoch == epoch
-	if !isCurrent || r == nil || !r.IsLeader() {
-		return false, errNotLeader
-	}
-	return r.AddLearner(node.Node()), nil
 }
 
 // errNoRound is returned by a new metadata leader whose coordinator has not completed a round, and so does

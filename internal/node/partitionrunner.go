@@ -29,6 +29,3 @@ func (p *partitionRunner) stop() {
 		p.cancel = nil
 	}
 }
-
-// Partitions returns the node's partitions.
-func (n *Node) Partitions() *partition.Partitions { return n.partitions.Partitions }
