@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -44,9 +45,21 @@ func (m *Member) Leave(ctx context.Context) error {
 // Scenario: all nodes close at the same time. The leader removes the last other node, and is then free to
 // close. Without a response, that node would retry until it times out.
 func (m *Member) awaitLeaveResponses(ctx context.Context) {
-	for m.cfg.Process.pendingLeaves.Load() > 0 && ctx.Err() == nil {
-		wait.Sleep(ctx, time.Millisecond)
-	}
+	leaves := &m.cfg.Process.pendingLeaves
+	leaves.responded.Await(ctx, func() bool { return leaves.count.Load() == 0 })
+}
+
+// pendingLeaves counts the leave requests that await a response.
+type pendingLeaves struct {
+	count     atomic.Int32
+	responded wait.Signal
+}
+
+func (p *pendingLeaves) add() { p.count.Add(1) }
+
+func (p *pendingLeaves) done() {
+	p.count.Add(-1)
+	p.responded.Broadcast()
 }
 
 func (m *Member) tryLeave(ctx context.Context) error {

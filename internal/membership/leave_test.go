@@ -10,8 +10,8 @@ import (
 func TestLeaveWaitsForPendingLeaveResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newTestMember("a:1", 1)
-		m.cfg.Process.pendingLeaves.Add(1)
-		time.AfterFunc(50*time.Millisecond, func() { m.cfg.Process.pendingLeaves.Add(-1) })
+		m.cfg.Process.pendingLeaves.add()
+		time.AfterFunc(50*time.Millisecond, m.cfg.Process.pendingLeaves.done)
 		start := time.Now()
 		if err := m.Leave(t.Context()); err != nil || time.Since(start) < 50*time.Millisecond {
 			t.Errorf("Leave returned %v after %v, want nil after the response", err, time.Since(start))

@@ -19,7 +19,7 @@ type Process struct {
 
 	machine       atomic.Pointer[machine] // of the latest incarnation
 	configLock    chanMutex               // held during configuration changes
-	pendingLeaves atomic.Int32            // leave requests that await a response
+	pendingLeaves pendingLeaves
 	// shutdownStarted is set when Close or Leave is called. The node may still be transferring its partition
 	// replicas.
 	shutdownStarted atomic.Bool

@@ -52,8 +52,8 @@ func (m *Member) Serve(in *rpc.Incoming, mayBlock bool) bool {
 		return false
 	}
 	if number, _ := rpc.SplitMethod(in.Body); number == uint8(methodLeave) {
-		m.cfg.Process.pendingLeaves.Add(1)
-		defer m.cfg.Process.pendingLeaves.Add(-1)
+		m.cfg.Process.pendingLeaves.add()
+		defer m.cfg.Process.pendingLeaves.done()
 	}
 	mux.Serve(in, func(c rpc.Call) error { return m.serve(in.Sender, c) })
 	return true

@@ -97,10 +97,11 @@ func (r *Reads) retryReadIndex(ctx context.Context) (int64, forward.Moment, erro
 	defer cancel()
 	ctx, stop := r.metadata.Writes.UntilQuorumLost(ctx)
 	defer stop()
-	for ; ctx.Err() == nil && r.metadata.Writes.Err() == nil; wait.Sleep(ctx, readIndexRetryInterval) {
+	for ctx.Err() == nil && r.metadata.Writes.Err() == nil {
 		if req := r.awaitReadIndex(ctx); req != nil {
 			return req.readIndex.Time, req.start, nil
 		}
+		wait.Sleep(ctx, readIndexRetryInterval)
 	}
 	return 0, forward.Moment{}, r.metadata.Writes.NotSentError(ctx)
 }

@@ -81,7 +81,7 @@ func (p *Partitions) WaitReady(ctx context.Context) error {
 		return err
 	}
 	reason := errNoLeader
-	for ; ; wait.Sleep(ctx, readyPollInterval) {
+	for {
 		r, err := callLeader(ctx, p, methodReady, readyRequest{})
 		if err == nil && r.Missing == "" {
 			return nil
@@ -90,6 +90,7 @@ func (p *Partitions) WaitReady(ctx context.Context) error {
 			return fmt.Errorf("%w: waiting for partition replicas: %w", errs.WithContext(ctx, errs.ErrTimeout), reason)
 		}
 		reason = cmp.Or(err, errors.New(r.Missing))
+		wait.Sleep(ctx, readyPollInterval)
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 const (
@@ -26,20 +28,11 @@ func (p *Port) accept() {
 		if err != nil {
 			backoff = min(max(2*backoff, minAcceptBackoff), maxAcceptBackoff)
 			p.cfg.Logger.Debug("failed to accept connection", "error", err, "retry_in", backoff)
-			p.sleep(backoff)
+			wait.Sleep(p.ctx, backoff)
 			continue
 		}
 		backoff = 0
 		p.startHandshake(nc)
-	}
-}
-
-func (p *Port) sleep(d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-p.ctx.Done():
 	}
 }
 
