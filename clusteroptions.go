@@ -287,7 +287,8 @@ func WithSecret(secrets ...string) Option {
 	// Deriving a key takes 50 ms of CPU time, so nodes in one process share the result.
 	derived := sync.OnceValues(func() (*transport.TLS, error) { return transport.NewSecret(given...) })
 	return option(func(s *config.Config) error {
-		if s.Security.EmptySecret = len(given) == 0; s.Security.EmptySecret {
+		s.Security.EmptySecret = len(given) == 0
+		if s.Security.EmptySecret {
 			return nil
 		}
 		secure, err := derived()

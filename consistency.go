@@ -68,7 +68,8 @@ func (m MaxStaleness) applyRead(s *node.Guarantee) error {
 		return errs.Invalidf("MaxStaleness(%v): must not be negative", time.Duration(m))
 	}
 	if !s.Bounded || time.Duration(m) < s.Staleness {
-		s.Bounded, s.Staleness = true, time.Duration(m)
+		s.Bounded = true
+		s.Staleness = time.Duration(m)
 	}
 	return nil
 }
@@ -109,7 +110,8 @@ func ParseBookmark(s string) (Bookmark, error) {
 		return b, errs.Invalidf("bookmark is too long: %d bytes (max %d): %q…", len(s), maxBookmark, s[:40])
 	}
 	_, err := fmt.Sscanf(s, "%016x-%d", &b.at.Cluster, &b.at.Index)
-	if _, rest, _ := strings.Cut(s, "-"); err == nil {
+	if err == nil {
+		_, rest, _ := strings.Cut(s, "-")
 		_, parts, _ := strings.Cut(rest, "-")
 		var decoded []byte
 		decoded, err = base64.RawURLEncoding.DecodeString(parts)

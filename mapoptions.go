@@ -53,13 +53,15 @@ type ReadOption interface{ applyRead(*node.Guarantee) error }
 type TTL time.Duration
 
 func (t TTL) applyWrite(s kv.WriteOptions) kv.WriteOptions {
-	s.TTL, s.Err = command.TTL{Nanoseconds: int64(t), Explicit: true}, kv.CheckTTL(time.Duration(t))
+	s.TTL = command.TTL{Nanoseconds: int64(t), Explicit: true}
+	s.Err = kv.CheckTTL(time.Duration(t))
 	return s
 }
 
 func (t TTL) applyMap(s *kv.MapOptions) error {
 	s.Declare = append(s.Declare, command.Option{Field: command.FieldTTL, Value: uint64(t)})
-	s.HasTTL, s.MapTTL = true, time.Duration(t)
+	s.HasTTL = true
+	s.MapTTL = time.Duration(t)
 	return kv.CheckTTL(time.Duration(t))
 }
 
@@ -89,7 +91,8 @@ func TTLFunc[K Key, V any](f func(K, V) time.Duration) MapOption {
 type ttlFunc struct{ f any }
 
 func (o ttlFunc) applyMap(s *kv.MapOptions) error {
-	if s.TTLFunc = o.f; o.f == nil {
+	s.TTLFunc = o.f
+	if o.f == nil {
 		return errs.Invalidf("TTLFunc: function is nil")
 	}
 	return nil
@@ -120,7 +123,8 @@ func TagsFunc[K Key, V any](f func(K, V) []string) MapOption {
 type tagsFunc struct{ f any }
 
 func (o tagsFunc) applyMap(s *kv.MapOptions) error {
-	if s.TagsFunc = o.f; o.f == nil {
+	s.TagsFunc = o.f
+	if o.f == nil {
 		return errs.Invalidf("TagsFunc: function is nil")
 	}
 	return nil
@@ -335,7 +339,8 @@ func (p *EvictionPolicy) UnmarshalText(text []byte) error {
 type MaxIdle time.Duration
 
 func (d MaxIdle) applyMap(s *kv.MapOptions) error {
-	if s.Idle = time.Duration(d); d <= 0 {
+	s.Idle = time.Duration(d)
+	if d <= 0 {
 		return errs.Invalidf("MaxIdle(%v): must be positive", time.Duration(d))
 	}
 	s.Declare = append(s.Declare, command.Option{Field: command.FieldTTL, Value: uint64(kv.IdleTTL(s.Idle))})
@@ -370,7 +375,8 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 type RefreshAfter time.Duration
 
 func (d RefreshAfter) applyMap(s *kv.MapOptions) error {
-	if s.RefreshAfter = time.Duration(d); d <= 0 {
+	s.RefreshAfter = time.Duration(d)
+	if d <= 0 {
 		return errs.Invalidf("RefreshAfter(%v): must be positive", time.Duration(d))
 	}
 	return nil
@@ -382,7 +388,8 @@ func mapOptions(opts []MapOption) (s kv.MapOptions) {
 		if o == nil {
 			return kv.MapOptions{Err: errs.Invalidf("MapOption is nil")}
 		}
-		if s.Err = o.applyMap(&s); s.Err != nil {
+		s.Err = o.applyMap(&s)
+		if s.Err != nil {
 			return s
 		}
 	}

@@ -66,7 +66,8 @@ func (c *Config) apply(s *config.Config) error {
 		}
 	}
 	if c.LogLevel != "" {
-		if s.LogLevel = hclog.LevelFromString(c.LogLevel); s.LogLevel == hclog.NoLevel {
+		s.LogLevel = hclog.LevelFromString(c.LogLevel)
+		if s.LogLevel == hclog.NoLevel {
 			return errs.Invalidf("Config.LogLevel %q: must be one of trace, debug, info, warn, error, off", c.LogLevel)
 		}
 	}

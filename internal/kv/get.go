@@ -66,7 +66,7 @@ func (r *reader) recheckExpiry(found store.Found) store.Found {
 
 // decodesDirectly reports whether a value of format f needs no [SchemaChecker.Adapt].
 func (r *reader) decodesDirectly(f command.Format) bool {
-	return f == r.format || f.Encoding() == r.format.Encoding() && !f.Conflicts(r.format)
+	return f == r.format || (f.Encoding() == r.format.Encoding() && !f.Conflicts(r.format))
 }
 
 // sharedValue returns the *decodedAs in found if this reader may use it, and otherwise nil. The caller checks its

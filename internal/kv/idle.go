@@ -145,7 +145,8 @@ func (b *renewalBatch) add(key string, expiry int64, limit int) bool {
 		} else if bytes > limit {
 			return false
 		}
-		b.keys[strings.Clone(key)], b.bytes = struct{}{}, bytes
+		b.keys[strings.Clone(key)] = struct{}{}
+		b.bytes = bytes
 	}
 	b.expiry = max(b.expiry, expiry)
 	return true
@@ -168,7 +169,8 @@ func (all *renewals) add(r *renewer, s *Shard, key string,
 		e.MarkForRenewal()
 		q.hasMarkedEntries = true
 	default:
-		if timeout = renewalStallTimeout - time.Since(q.lastProgress); timeout <= 0 {
+		timeout = renewalStallTimeout - time.Since(q.lastProgress)
+		if timeout <= 0 {
 			break
 		}
 		return q.drained.Next(), timeout
@@ -212,8 +214,11 @@ func (all *renewals) run(id renewalQueueID, q *renewalQueue) {
 func (all *renewals) take(id renewalQueueID, q *renewalQueue) (batch renewalBatch, marked bool) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	batch, marked = q.pending, q.hasMarkedEntries
-	q.inflight, q.pending, q.hasMarkedEntries = batch, renewalBatch{}, false
+	batch = q.pending
+	marked = q.hasMarkedEntries
+	q.inflight = batch
+	q.pending = renewalBatch{}
+	q.hasMarkedEntries = false
 	q.drained.Broadcast()
 	if batch.keys == nil {
 		delete(all.queues, id)
@@ -243,8 +248,10 @@ func (all *renewals) sendMarked(q *renewalQueue) {
 // send commits a batch, in several operations if one would be too large. It retries until the new
 // expiry has passed.
 func (all *renewals) send(q *renewalQueue, batch renewalBatch) {
-	s, ctx := q.shard, q.shard.Store.closing
-	for keys := slices.Collect(maps.Keys(batch.keys)); len(keys) > 0 && ctx.Err() == nil; {
+	s := q.shard
+	ctx := s.Store.closing
+	keys := slices.Collect(maps.Keys(batch.keys))
+	for len(keys) > 0 && ctx.Err() == nil {
 		n, size := keysThatFit(keys, s.Group.MaxOperation())
 		_, err := s.submit(ctx, size, func(dst []byte, timeout uint64) []byte {
 			return command.AppendRenew(dst, timeout, s.Target, int64(IdleTTL(q.renewer.idle)), batch.expiry, keys[:n])
@@ -277,7 +284,8 @@ func keysThatFit(keys []string, limit int) (n, size int) {
 		if n > 0 && size+keySize(key) > limit {
 			break
 		}
-		n, size = n+1, size+keySize(key)
+		n++
+		size += keySize(key)
 	}
 	return n, size
 }

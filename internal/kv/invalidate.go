@@ -61,15 +61,18 @@ func (r *keyRemover) Remove(ctx context.Context, at invalidation.Position,
 	if err != nil {
 		return nil, err
 	}
-	batches, sizes := make([][]string, len(shards)), make([]int, len(shards))
+	batches := make([][]string, len(shards))
+	sizes := make([]int, len(shards))
 	for _, key := range keys {
-		i, size := shardIndex(key.Route, len(shards)), keySize(key.Encoded)
+		i := shardIndex(key.Route, len(shards))
+		size := keySize(key.Encoded)
 		if sizes[i] == 0 || sizes[i]+size <= shards[i].Group.MaxOperation() { // keys that do not fit stay queued
-			batches[i], sizes[i] = append(batches[i], key.Encoded), sizes[i]+size
+			batches[i] = append(batches[i], key.Encoded)
+			sizes[i] += size
 		}
 	}
 	shards = slices.DeleteFunc(slices.Clone(shards), func(s *Shard) bool {
-		return !at.Overlaps(s.at) || len(keys) > 0 && sizes[s.at.Index] == 0
+		return !at.Overlaps(s.at) || (len(keys) > 0 && sizes[s.at.Index] == 0)
 	})
 	results := panics.ForEach(shards, func(_ int, s *Shard) error {
 		kind := command.Delete

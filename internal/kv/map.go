@@ -126,7 +126,8 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 	}
 	table := s.node.Table(name)
 	known := table.OpenedType()
-	m.Target.Type, m.Counters = known.EntryType(), new(Counters)
+	m.Target.Type = known.EntryType()
+	m.Counters = new(Counters)
 	info, _ := table.Info()
 	m.Target.Format = command.NewFormat(uint8(s.EncodingOf(name, info.Encoding)))
 	if !known.IsPartitioned() {

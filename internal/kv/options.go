@@ -51,7 +51,8 @@ func (o *MapOptions) Check() error {
 	if o.Read.Bounded && o.Read.Staleness < time.Second {
 		return errs.Invalidf("MaxStaleness(%v): must be at least 1s for a map", o.Read.Staleness)
 	}
-	if o.RefreshAfter != 0 && o.MapTTL <= o.RefreshAfter && (o.MapTTL != 0 || o.TTLFunc == nil) {
+	onlyTTLFunc := o.MapTTL == 0 && o.TTLFunc != nil
+	if o.RefreshAfter != 0 && o.MapTTL <= o.RefreshAfter && !onlyTTLFunc {
 		return errs.Invalidf("RefreshAfter(%v) must be less than TTL(%v)", o.RefreshAfter, o.MapTTL)
 	}
 	return nil

@@ -50,7 +50,8 @@ func (m *Partitioned) TTL(ctx context.Context, key Key) (left time.Duration, err
 	left, ok := m.remaining(&h.Entry)
 	if ok && m.Checker.IsForeign(h.Format) {
 		m.Checker.noteForeign(h.Format)
-		left, ok = 0, false
+		left = 0
+		ok = false
 	}
 	if err == nil && !ok {
 		err = errs.ErrNotFound
@@ -81,12 +82,14 @@ func (m *Partitioned) All(ctx context.Context) Walk {
 		for _, s := range shards {
 			seen := make(map[uint64]bool) // hashes of the visited keys, because paging restarts if the replica moves
 			for page := (group.Page{More: true}); page.More; {
-				if page, err = s.Page(ctx, group.PageRequest{From: page.Next, Limit: math.MaxInt32}); err != nil {
+				page, err = s.Page(ctx, group.PageRequest{From: page.Next, Limit: math.MaxInt32})
+				if err != nil {
 					return err
 				}
 				for _, e := range page.Entries {
 					if hash := xxhash.Sum64String(e.Key); !seen[hash] && !s.Store.node.Expired(e.Expiry) {
-						if seen[hash] = true; !visit(e) {
+						seen[hash] = true
+						if !visit(e) {
 							return nil
 						}
 					}

@@ -16,9 +16,11 @@ import (
 // Route returns the map's shards; see [Key.ShardIndex]. If they cannot be opened by the deadline, it returns a
 // single placeholder whose Err is set. Route fails only if the map's options are invalid.
 func (m *Map) Route(ctx context.Context, deadline time.Time) ([]*Shard, error) {
-	shards, err := m.router.current(), m.Store.Err()
+	shards := m.router.current()
+	err := m.Store.Err()
 	if shards == nil && err == nil {
-		if err = errs.ErrNoLeader; m.Store.node.Outage() == 0 {
+		err = errs.ErrNoLeader
+		if m.Store.node.Outage() == 0 {
 			ctx, cancel := context.WithDeadline(ctx, deadline)
 			defer cancel()
 			shards, err = m.Shards(ctx)
@@ -42,7 +44,11 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	var remote []int
 	for i := range hits {
 		h := &hits[i]
-		if h.Shard.Err == nil && !h.Shard.Hides(h.Key) && !m.probeLocally(ctx, h, h.Key) && h.Shard.Outage() == 0 {
+		if h.Shard.Err != nil || h.Shard.Hides(h.Key) {
+			continue
+		}
+		served := m.probeLocally(ctx, h, h.Key)
+		if !served && h.Shard.Outage() == 0 {
 			remote = append(remote, i)
 		}
 	}

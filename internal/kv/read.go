@@ -52,7 +52,8 @@ func (m *Map) read(ctx context.Context, key Key, opts ReadOptions) (h Hit, err e
 	if err := m.Store.CheckUsable(ctx); err != nil {
 		return h, staleIfBounded(g, err)
 	}
-	if h.Shard, err = m.shardOf(ctx, key); err == nil {
+	h.Shard, err = m.shardOf(ctx, key)
+	if err == nil {
 		h.Entry, err = h.Shard.lookup(ctx, key.Encoded, g)
 	}
 	return h, staleIfBounded(g, err)
@@ -76,8 +77,10 @@ func (m *Map) readLocally(key Key) (h Hit) {
 // staleIfBounded wraps a timeout or ErrNoLeader in ErrStale if g specifies bounded staleness. It returns
 // other errors unchanged.
 func staleIfBounded(g node.Guarantee, err error) error {
-	if g.Bounded && !g.Linearizable && !errors.Is(err, errs.ErrStale) &&
-		(errors.Is(err, errs.ErrTimeout) || errors.Is(err, errs.ErrNoLeader)) {
+	if !g.Bounded || g.Linearizable || errors.Is(err, errs.ErrStale) {
+		return err
+	}
+	if errors.Is(err, errs.ErrTimeout) || errors.Is(err, errs.ErrNoLeader) {
 		return fmt.Errorf("%w: %w", errs.ErrStale, err)
 	}
 	return err
@@ -184,7 +187,8 @@ func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit
 		if shards[at].Hides(key.Encoded) {
 			m.Counters.Misses.add()
 		} else {
-			reads, indexes = append(reads, partition.KeyRead{Partition: at, Key: key.Encoded}), append(indexes, i)
+			reads = append(reads, partition.KeyRead{Partition: at, Key: key.Encoded})
+			indexes = append(indexes, i)
 		}
 	}
 	entries, failed := m.readPartitions(ctx, len(shards), reads,

@@ -51,8 +51,10 @@ func (s *RefreshSchedule) mayBeDue(table *fsm.Table, kind command.MapType, key s
 // dueBetween returns the interval of cluster time in which an entry that was written at b becomes due for a
 // refresh. expiry is 0 if the entry does not expire.
 func (s *RefreshSchedule) dueBetween(b store.Birth, expiry int64) (earliest, latest int64) {
-	birth, after := b.Time(s.node.CoarseTime()), min(int64(s.after), command.MaxTime)
-	earliest, latest = birth+after-after/10, birth+after
+	birth := b.Time(s.node.CoarseTime())
+	after := min(int64(s.after), command.MaxTime)
+	earliest = birth + after - after/10
+	latest = birth + after
 	if expiry != 0 {
 		latest = min(latest, expiry-max(expiry-max(birth, 0), 0)/10)
 	}

@@ -21,7 +21,8 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 		return nil, errs.Wrap("opening", name, err)
 	}
 	table := s.node.Table(name)
-	if known, ok := table.Open(m.Target.Type); !ok {
+	known, ok := table.Open(m.Target.Type)
+	if !ok {
 		return nil, m.Wrap("opening", mismatchError(known, m.Target.Type))
 	}
 	m.register(m.Target.Type, opts.Declare)
@@ -70,7 +71,8 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 	if err := m.Store.Err(); err != nil {
 		return err
 	}
-	n, g := m.Store.node, m.guaranteeOf(opts)
+	n := m.Store.node
+	g := m.guaranteeOf(opts)
 	at, err := n.Reads.Await(ctx, g)
 	if err == nil && at != 0 { // the view's expiry checks need a current cluster time
 		err = n.Reads.AwaitTimestamp(ctx)

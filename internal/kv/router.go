@@ -111,7 +111,8 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 
 // newShard returns the map's shard in a partition.
 func (r *partitionRouter) newShard(part *partition.Partition, at invalidation.Position) *Shard {
-	store, name := r.metadata.Store, r.target.Name
+	store := r.metadata.Store
+	name := r.target.Name
 	s := newShard(store, part.Table(name), r.target, r.opened)
 	s.Group = part
 	s.at = at

@@ -47,12 +47,14 @@ func (s Schema) apply(opts MapOptions) (Schema, error) {
 	if t := reflect.TypeOf(opts.TagsFunc); t != nil && t != s.tagsFuncType {
 		return s, errs.Invalidf("TagsFunc has type %s, want %s", t, s.tagsFuncType)
 	}
-	s.ttlFunc, s.tagsFunc = opts.TTLFunc, opts.TagsFunc
+	s.ttlFunc = opts.TTLFunc
+	s.tagsFunc = opts.TagsFunc
 	plan, err := value.NewPlan(s.ValueType, opts.Codecs)
 	if err != nil {
 		return s, errs.Invalidf("%w", err)
 	}
-	s.Plan, s.CopyOnRead = plan, opts.CopyOnRead
+	s.Plan = plan
+	s.CopyOnRead = opts.CopyOnRead
 	s.Versioned = !s.untyped && !plan.IsUntyped()
 	switch {
 	case !s.Versioned:
@@ -182,6 +184,7 @@ func (c *SchemaChecker) isVisible(change *fsm.Change) bool {
 	if change.Displaced == nil || c.IsForeign(change.Displaced.Format()) {
 		return false
 	}
-	change.Kind, change.Value = fsm.Deleted, change.Displaced
+	change.Kind = fsm.Deleted
+	change.Value = change.Displaced
 	return true
 }

@@ -144,7 +144,8 @@ func (s *Shard) prepareAndSubmit(ctx context.Context, size int, encode forward.E
 
 // tooLargeError returns the error for an operation that exceeds the group's maximum size.
 func (s *Shard) tooLargeError(size int) error {
-	limit, reason := s.Group.MaxOperation(), ""
+	limit := s.Group.MaxOperation()
+	reason := ""
 	if limit < command.MaxContent {
 		reason = fmt.Sprintf(", a limit set by the memory budget of member %q",
 			s.Store.node.Monitor.Stats().BudgetMember)

@@ -169,7 +169,8 @@ func (r *tagRemover) send(ctx context.Context, i int, g raftGroup, tags []string
 	r.appendMu.Lock()
 	defer r.appendMu.Unlock()
 	tail := r.tail(i)
-	tail.tags, tail.next = tags, new(appliedTags)
+	tail.tags = tags
+	tail.next = new(appliedTags)
 	r.applied[i].Store(tail.next)
 	return nil
 }

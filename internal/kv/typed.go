@@ -84,7 +84,8 @@ func (t *Typed[K, V]) Value(key K, v V, opts *WriteOptions) (encoded Value) {
 
 // applyFuncs sets the TTL and the tags of a value from the map's TTLFunc and TagsFunc.
 func (t *Typed[K, V]) applyFuncs(encoded *Value, key K, v V, opts *WriteOptions) {
-	if encoded.TTL = t.valueTTL(key, v, opts); t.tagsFunc != nil {
+	encoded.TTL = t.valueTTL(key, v, opts)
+	if t.tagsFunc != nil {
 		encoded.Tags, encoded.TagsErr = encodeTags(t.tagsFunc(key, v), command.MaxTags)
 	}
 }
@@ -210,7 +211,8 @@ func (t *Typed[K, V]) TTL(key K) (time.Duration, bool) {
 // Read returns the value under key, and its entry. If V cannot hold the value, it returns the entry
 // and ErrMapMismatch. The caller wraps the error.
 func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h Hit, err error) {
-	if h, err = t.m.read(ctx, t.Key(key), opts); err != nil {
+	h, err = t.m.read(ctx, t.Key(key), opts)
+	if err != nil {
 		return v, Hit{}, err
 	}
 	v, err = t.DecodeHit(ctx, &h)
@@ -283,7 +285,8 @@ func (t *Typed[K, V]) decode(s *Shard, e *group.Entry) (V, error) {
 // decodeFormat decodes a stored value. The result belongs to the caller.
 func (t *Typed[K, V]) decodeFormat(f command.Format, data []byte) (v V, err error) {
 	if f != t.format {
-		if data, err = t.m.Checker.Adapt(f, data); err != nil {
+		data, err = t.m.Checker.Adapt(f, data)
+		if err != nil {
 			return v, err
 		}
 	}
@@ -309,7 +312,8 @@ func (t *Typed[K, V]) decodeShared(table *fsm.Table, e *store.Entry, v *store.Va
 
 // decodeAndShare decodes found.Value into a zero variable, and offers the entry to the read table.
 func (t *Typed[K, V]) decodeAndShare(table *fsm.Table, found store.Found, v *V) (err error) {
-	f, data := found.Value.Format(), found.Value.Bytes()
+	f := found.Value.Format()
+	data := found.Value.Bytes()
 	if !t.decodesDirectly(f) {
 		*v, err = t.decodeFormat(f, data)
 		return err
@@ -344,10 +348,12 @@ func (t *Typed[K, V]) Range(w Walk, yield func(K, V) bool) error {
 	var v V
 	return t.m.walk(w, func(e group.Entry) bool {
 		var err error
-		if key, err = t.keys.Decode(e.Key); err != nil {
+		key, err = t.keys.Decode(e.Key)
+		if err != nil {
 			return false // for example, K is int32, and the key needs 64 bits
 		}
-		if v, err = t.decode(w.decodeCache, &e); err != nil {
+		v, err = t.decode(w.decodeCache, &e)
+		if err != nil {
 			t.m.Checker.WarnUnreadable(err)
 		}
 		return err == nil
@@ -362,7 +368,8 @@ func (t *Typed[K, V]) Increment(ctx context.Context, key K, delta V, opts WriteO
 		bits = value.Bits(delta)
 		t.applyFuncs(&initial, key, delta, &opts)
 	}
-	if bits, err = t.m.increment(ctx, t.Key(key), bits, initial, opts); err != nil {
+	bits, err = t.m.increment(ctx, t.Key(key), bits, initial, opts)
+	if err != nil {
 		return sum, err
 	}
 	return value.FromBits[V](bits), nil
@@ -391,7 +398,8 @@ func (t *Typed[K, V]) change(s *Shard, key K, old content,
 	change func(V, bool) (V, error), opts WriteOptions) (zero V, next content, err error) {
 	var v V
 	if old.found {
-		if v, err = t.decodeFormat(old.format, old.bytes); err != nil {
+		v, err = t.decodeFormat(old.format, old.bytes)
+		if err != nil {
 			return zero, old, t.m.Wrap(opUpdate, t.m.Checker.unreadableError(err))
 		}
 	}
@@ -405,7 +413,8 @@ func (t *Typed[K, V]) change(s *Shard, key K, old content,
 	if updated.Err == nil && old.mayHaveOtherFields() {
 		updated.Bytes, updated.Err = t.codec.Merge(old.bytes, updated.Bytes)
 	}
-	if next, err = t.m.newContent(s, t.keys.EncodeIn(new(value.KeyBuffer), key), old, updated); err != nil {
+	next, err = t.m.newContent(s, t.keys.EncodeIn(new(value.KeyBuffer), key), old, updated)
+	if err != nil {
 		return zero, old, err
 	}
 	return v, next, nil
@@ -422,7 +431,8 @@ func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 	return func(yield func([]C, error) bool) {
 		var batch []C
 		decode := func(changes []fsm.Change) int {
-			if batch = nil; len(changes) > 0 {
+			batch = nil
+			if len(changes) > 0 {
 				batch = make([]C, 0, len(changes))
 			}
 			for _, c := range changes {
@@ -435,7 +445,8 @@ func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 				}
 				v, err := t.decodeShared(t.table, c.Entry, c.Value)
 				if err != nil {
-					if t.m.Checker.WarnUnreadable(err); c.Kind == fsm.Stored {
+					t.m.Checker.WarnUnreadable(err)
+					if c.Kind == fsm.Stored {
 						c.Kind = fsm.Deleted // Get misses the entry
 					}
 				}

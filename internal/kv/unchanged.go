@@ -60,16 +60,21 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tags
 	ttl command.TTL) (skipped, failed int, err error) {
 	set := func(values []Loaded) {
 		moreSkipped, moreFailed, setErr := s.SetIfUnchanged(ctx, values, since, tagsSince, ttl)
-		skipped, failed, err = skipped+moreSkipped, failed+moreFailed, cmp.Or(err, setErr)
+		skipped += moreSkipped
+		failed += moreFailed
+		err = cmp.Or(err, setErr)
 	}
 	for len(values) > 0 {
 		var pairs []byte
-		n, old := 0, uint64(0)
+		n := 0
+		var old uint64
 		for _, v := range values {
 			if n > 0 && len(pairs)+len(v.Key)+len(v.Bytes)+len(v.Tags)+command.OpOverhead > s.Group.MaxOperation() {
 				break
 			}
-			pairs, n, old = command.AppendPair(pairs, v.Key, v.Bytes, v.TTL, v.Tags), n+1, max(old, v.Old)
+			pairs = command.AppendPair(pairs, v.Key, v.Bytes, v.TTL, v.Tags)
+			n++
+			old = max(old, v.Old)
 		}
 		opCtx := forward.WithOptional(ctx, !slices.ContainsFunc(values[:n], Loaded.isRemoval))
 		r, opErr := s.Do(opCtx, command.SetManyIfUnchanged, "storing a loaded value", len(pairs),
@@ -79,7 +84,8 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tags
 				return append(dst, pairs...)
 			})
 		batch := values[:n]
-		values, skipped = values[n:], skipped+int(r.Version)
+		values = values[n:]
+		skipped += int(r.Version)
 
 		// An operation is atomic, so one value can cause the whole batch to be rejected. Split an oversized
 		// batch in half. If the cache is full, retry only the removals.
@@ -101,7 +107,8 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tags
 				set(removals)
 			}
 		}
-		failed, err = failed+n-len(removals), opErr
+		failed += n - len(removals)
+		err = opErr
 	}
 	return skipped, failed, err
 }

@@ -87,8 +87,10 @@ func (all *updates) do(ctx context.Context, key updateKey, u *update) (err error
 	if !ok { // avoid context.WithTimeout, whose timer would make an uncontended Update slower than a Set
 		deadline = time.Now().Add(key.shard.Store.Config.Timeout)
 	}
-	u.deadline, u.done = deadline, make(chan struct{})
-	if q, first := all.add(key, u); first && q.tryDirectly(ctx, u) {
+	u.deadline = deadline
+	u.done = make(chan struct{})
+	q, first := all.add(key, u)
+	if first && q.tryDirectly(ctx, u) {
 		return u.err
 	}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
@@ -105,11 +107,13 @@ func (all *updates) do(ctx context.Context, key updateKey, u *update) (err error
 func (all *updates) add(key updateKey, u *update) (q *updateQueue, first bool) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if q = all.queues[key]; q == nil {
+	q = all.queues[key]
+	if q == nil {
 		if all.queues == nil {
 			all.queues = make(map[updateKey]*updateQueue)
 		}
-		q, first = &updateQueue{updates: all, updateKey: key}, true
+		q = &updateQueue{updates: all, updateKey: key}
+		first = true
 		all.queues[key] = q
 	}
 	if len(q.waiting) == cap(q.waiting) { // before growing, drop the updates whose callers gave up
@@ -138,7 +142,8 @@ func (all *updates) abandon(ctx context.Context, s *Shard, u *update) {
 // finish wakes the update's caller. The mutex must be held.
 func (u *update) finish(err error) {
 	if u.state != updateFinished {
-		u.state, u.err = updateFinished, err
+		u.state = updateFinished
+		u.err = err
 		close(u.done)
 	}
 }
@@ -191,7 +196,8 @@ func (q *updateQueue) serve() {
 	closing := q.shard.Store.closing
 	lease := q.shard.Leases.Update(q.key)
 	defer lease.Release(closing)
-	for failed := false; ; {
+	failed := false
+	for {
 		// After a failed write, read linearizably: this node and the leader may disagree on whether the
 		// entry has expired.
 		guarantee := node.Guarantee{Linearizable: !lease.Reacquire(closing) || failed}
@@ -209,7 +215,8 @@ func (q *updateQueue) serve() {
 func (q *updateQueue) nextBatch() (batch []*update, deadline time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if batch = q.unfinished(); len(batch) > 0 && batch[0].exclusive {
+	batch = q.unfinished()
+	if len(batch) > 0 && batch[0].exclusive {
 		batch = batch[:1]
 	}
 	for _, u := range batch {
@@ -227,14 +234,16 @@ func (q *updateQueue) attempt(ctx context.Context, batch []*update, guarantee no
 	if err != nil {
 		return q.finishAll(batch, errs.Wrap(opUpdate, q.shard.Target.Name, err))
 	}
-	next, ttl := content{bytes: base.Bytes, found: base.Found(), format: base.Format}, batch[0].ttl
+	next := content{bytes: base.Bytes, found: base.Found(), format: base.Format}
+	ttl := batch[0].ttl
 	var writers []*update
 	for _, u := range batch {
 		existed := next.found
 		if q.run(u, &next) {
 			writers = append(writers, u)
 			if !existed { // the change creates the entry, which an earlier one may have removed
-				ttl, ttl.Keep = u.ttl, false
+				ttl = u.ttl
+				ttl.Keep = false
 			}
 		}
 	}
@@ -275,7 +284,8 @@ func (q *updateQueue) run(u *update, next *content) bool {
 	changed, ok := u.call(q.shard, *next)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if u.state = updateWaiting; u.err != nil {
+	u.state = updateWaiting
+	if u.err != nil {
 		u.finish(u.err)
 		return false
 	}
@@ -339,7 +349,8 @@ func (q *updateQueue) finishAll(batch []*update, err error) bool {
 
 // write replaces the entry if its version is old. It must not be retried after ErrUnknownOutcome.
 func (q *updateQueue) write(ctx context.Context, old uint64, next content, ttl command.TTL) (applied bool, err error) {
-	s, kind := q.shard, command.SetIfVersion
+	s := q.shard
+	kind := command.SetIfVersion
 	if !next.found {
 		kind = command.DeleteIfVersion
 	}

@@ -40,7 +40,8 @@ func (m *Map) put(ctx context.Context, op string, kind command.Kind, key Key, ol
 	switch {
 	case err != nil:
 	case v.TTL != command.Remove:
-		ttl, err = v.TTL.Or(ttl), m.checkEntry(key, v)
+		ttl = v.TTL.Or(ttl)
+		err = m.checkEntry(key, v)
 	case kind == command.Set:
 		return 0, false, m.Delete(ctx, []Key{key})
 	default:
@@ -50,7 +51,9 @@ func (m *Map) put(ctx context.Context, op string, kind command.Kind, key Key, ol
 		m.forget(key)
 		return 0, false, m.Wrap(op, err)
 	}
-	k, data, tags := key.Encoded, v.Bytes, v.Tags
+	k := key.Encoded
+	data := v.Bytes
+	tags := v.Tags
 	r, err := m.do(ctx, op, kind, key, len(data)+len(tags), func(dst []byte, timeout uint64) []byte {
 		target := m.opened.WithOptions(m.Target)
 		if kind == command.SetIfVersion {
@@ -200,7 +203,8 @@ func (m *Map) increment(ctx context.Context, key Key, delta uint64, initial Valu
 		return 0, m.Wrap(opIncrement, errs.Invalidf("%s is not stored as an integer: use Update", m.Schema.ValueType))
 	}
 	ttl, err := m.keptTTL(opts)
-	if ttl = initial.TTL.Or(ttl); initial.TTL == command.Remove {
+	ttl = initial.TTL.Or(ttl)
+	if initial.TTL == command.Remove {
 		err = cmp.Or(err, errUncacheable)
 	}
 	if err := cmp.Or(err, initial.TagsErr); err != nil {
@@ -225,7 +229,8 @@ func (m *Map) increment(ctx context.Context, key Key, delta uint64, initial Valu
 func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 	change func(s *Shard, old content) (content, error)) (changeErr, err error) {
 	u := &update{change: change}
-	if u.ttl, err = m.keptTTL(opts); err != nil {
+	u.ttl, err = m.keptTTL(opts)
+	if err != nil {
 		return nil, m.Wrap(opUpdate, err)
 	}
 	if err := key.Check(); err != nil {

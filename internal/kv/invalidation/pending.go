@@ -120,7 +120,8 @@ func (q *Queue) next(round uint64) (keys []Key, clear bool) {
 		if k.round > round {
 			continue
 		}
-		if keys = append(keys, Key{key, k.route}); len(keys) == maxRemovalKeys {
+		keys = append(keys, Key{key, k.route})
+		if len(keys) == maxRemovalKeys {
 			break
 		}
 	}

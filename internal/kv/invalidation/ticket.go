@@ -54,7 +54,8 @@ func (t Ticket) poll(waiting bool) (progress <-chan struct{}, applied bool, err 
 	q.set.mu.Lock()
 	defer q.set.mu.Unlock()
 	applied = q.appliedRound >= t.round
-	if waiting && !applied && q.err == nil && !q.stopped {
+	hasResult := applied || q.err != nil || q.stopped
+	if waiting && !hasResult {
 		return q.progress.Next(), false, nil
 	}
 	if t.countedAsWaiter {

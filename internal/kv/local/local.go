@@ -173,7 +173,8 @@ func (c *Cache) compact() {
 		return
 	}
 	old := c.entries
-	c.entries, c.peakLen = c.newLRU(), old.Len()
+	c.entries = c.newLRU()
+	c.peakLen = old.Len()
 	for _, k := range old.Keys() {
 		e, _ := old.Peek(k)
 		c.entries.Add(k, e)
@@ -196,11 +197,12 @@ func (c *Cache) sweep() {
 		if _, ok := running[r]; !ok {
 			running[r] = c.store.Err() == nil && e.Map.Schemas.SchemaInUse(e.Schema)
 		}
-		if c.expired(e) || e.Outage == 0 && !running[r] {
+		if c.expired(e) || (e.Outage == 0 && !running[r]) {
 			c.entries.Remove(k)
 		}
 	}
-	if c.compact(); c.entries.Len() > 0 {
+	c.compact()
+	if c.entries.Len() > 0 {
 		c.sweeper.Reset(sweepInterval)
 	}
 }
@@ -223,7 +225,9 @@ func (c *Cache) Get(m *Map, key string, contested, outage uint64) Value {
 	defer c.mu.Unlock()
 	e, ok := c.entries.Get(Key{m.Name, key})
 	switch {
-	case !ok || e.Map.Signature != m.Signature || c.expired(e) || c.isInvalidated(e.Tagged):
+	case !ok || e.Map.Signature != m.Signature:
+		return Value{}
+	case c.expired(e) || c.isInvalidated(e.Tagged):
 		return Value{}
 	case e.Outage != 0:
 		return Value{e.Outage == outage && c.node.Since(e.Start) < m.MaxStaleness, e.Bytes, nil}
@@ -272,7 +276,8 @@ func (c *Cache) Add(k Key, e Entry) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.entries.Remove(k); e.cost(k) > c.store.MaxLocalBytes() {
+	c.entries.Remove(k)
+	if e.cost(k) > c.store.MaxLocalBytes() {
 		return
 	}
 	// During an outage, each Add postpones the sweep, so that a single sweep frees all entries afterwards.

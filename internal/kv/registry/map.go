@@ -142,8 +142,13 @@ func (m *Map) registration() fsm.Registration { return m.metadata.Registration(m
 // without options and schema versions needs to be registered only if the map currently has declared
 // options.
 func (m *Map) needsRegistration(self command.Process) bool {
-	d, r := m.declaration.Load(), m.registration()
-	if d == nil || d.Options.IsEmpty() && len(d.Schemas) == 0 && r.Declared.IsEmpty() {
+	d := m.declaration.Load()
+	if d == nil {
+		return false
+	}
+	r := m.registration()
+	declaresNothing := d.Options.IsEmpty() && len(d.Schemas) == 0
+	if declaresNothing && r.Declared.IsEmpty() {
 		return false
 	}
 	return !slices.ContainsFunc(r.Registrants, func(p fsm.Registrant) bool {
@@ -192,7 +197,8 @@ func (m *Map) settle(ctx context.Context) error {
 // isStale reports whether the map's options may be out of date: they could change if this process were
 // registered, and the processes that have left the cluster were removed.
 func (m *Map) isStale() bool {
-	r, self := m.registration(), m.metadata.Process()
+	r := m.registration()
+	self := m.metadata.Process()
 	if !m.declaration.Load().Options.IsEmpty() && m.needsRegistration(self) {
 		return true
 	}

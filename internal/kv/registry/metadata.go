@@ -31,7 +31,8 @@ func processesOf(all map[fsm.MapID]fsm.Registration) (processes []command.Proces
 	for _, r := range all {
 		for _, p := range r.Registrants {
 			if !seen[p.Process] {
-				seen[p.Process], processes = true, append(processes, p.Process)
+				seen[p.Process] = true
+				processes = append(processes, p.Process)
 			}
 		}
 	}

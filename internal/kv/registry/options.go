@@ -24,7 +24,8 @@ func PolicyName(p command.Policy) string {
 // DescribeOption returns the text for option f. An omitted option has the same text as its default value,
 // so that the two compare as equal.
 func DescribeOption(options command.OptionSet, f command.Field) string {
-	o, name := options[f], "MaxEntries"
+	o := options[f]
+	name := "MaxEntries"
 	switch f {
 	case command.FieldPolicy:
 		return PolicyName(command.Policy(o.Value))

@@ -78,11 +78,17 @@ func (r *reconciler) attempt(ctx context.Context, step func(context.Context) err
 }
 
 func (r *reconciler) reconcile(ctx context.Context) error {
-	if self, cluster := r.metadata.Process(), r.metadata.Cluster(); self != r.self || cluster != r.cluster {
-		r.self, r.cluster, r.joinedAt, r.scanned = self, cluster, time.Now(), false
+	self := r.metadata.Process()
+	cluster := r.metadata.Cluster()
+	if self != r.self || cluster != r.cluster {
+		r.self = self
+		r.cluster = cluster
+		r.joinedAt = time.Now()
+		r.scanned = false
 	}
 	if changes := r.metadata.RegistryChanges(); !r.scanned || changes != r.registryChanges {
-		r.scanned, r.registryChanges = true, changes
+		r.scanned = true
+		r.registryChanges = changes
 		// Register before retiring, so that a restarted process replaces its predecessor's declarations in
 		// one step.
 		if err := r.register(ctx, r.maps.takeAll()); err != nil {
@@ -107,7 +113,8 @@ func (r *reconciler) register(ctx context.Context, open []*Map) error {
 
 func (r *reconciler) scan() {
 	all := r.metadata.Registrations()
-	r.processes, r.partitioned = processesOf(all), nil
+	r.processes = processesOf(all)
+	r.partitioned = nil
 	for id, registration := range all {
 		if id.Type.IsPartitioned() && registration.HadOptions {
 			r.partitioned = append(r.partitioned, id)

@@ -128,7 +128,8 @@ func (r *Registry) start(m watchedMap) *dispatcher {
 	r.dispatchers[m] = d
 	var ctx context.Context
 	ctx, d.stop = context.WithCancel(r.Closing)
-	if d.stopped = make(chan struct{}); !r.Start(func() { d.run(ctx) }) {
+	d.stopped = make(chan struct{})
+	if !r.Start(func() { d.run(ctx) }) {
 		close(d.stopped)
 	}
 	return d
@@ -154,11 +155,13 @@ func (d *dispatcher) remove(w *Watcher) (last bool) {
 	delete(d.wholeMap, w)
 	delete(d.idle, w)
 	for _, key := range w.keys {
-		if delete(d.byKey[key], w); len(d.byKey[key]) == 0 {
+		delete(d.byKey[key], w)
+		if len(d.byKey[key]) == 0 {
 			delete(d.byKey, key)
 		}
 	}
-	if d.numWatchers--; d.numWatchers == 0 {
+	d.numWatchers--
+	if d.numWatchers == 0 {
 		delete(d.dispatchers, d.watchedMap)
 	}
 	return d.numWatchers == 0
@@ -169,7 +172,8 @@ func (w *Watcher) Next() {
 	d := w.dispatcher
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if w.waiting = !w.closed; d.schedule(w) {
+	w.waiting = !w.closed
+	if d.schedule(w) {
 		wait.Notify(d.log.Changed)
 	}
 }
@@ -178,9 +182,12 @@ func (w *Watcher) Next() {
 // caller holds mu.
 func (d *dispatcher) schedule(w *Watcher) (ready bool) {
 	whole := len(w.keys) == 0
-	if ready = w.waiting && (w.missedChanges || len(w.pending) > 0 || whole && w.next < d.routed); ready {
+	hasChanges := len(w.pending) > 0 || (whole && w.next < d.routed)
+	ready = w.waiting && (w.missedChanges || hasChanges)
+	if ready {
 		delete(d.idle, w)
-		w.waiting, d.ready = false, append(d.ready, w)
+		w.waiting = false
+		d.ready = append(d.ready, w)
 	} else if w.waiting && whole {
 		d.idle[w] = struct{}{}
 	}
@@ -191,9 +198,12 @@ func (d *dispatcher) run(ctx context.Context) {
 	defer close(d.stopped)
 	var trim <-chan time.Time // fires when the changes before trimEnd may be dropped
 	var trimEnd uint64
-	for start, retry := time.Now(), false; ctx.Err() == nil; {
+	start := time.Now()
+	retry := false
+	for ctx.Err() == nil {
 		t := d.nextDelivery(retry)
-		if retry = false; t.watcher == nil {
+		retry = false
+		if t.watcher == nil {
 			var later <-chan time.Time
 			if t.awaitingReadable {
 				later = time.After(readablePollInterval)
@@ -248,21 +258,28 @@ func (d *dispatcher) nextDelivery(retry bool) delivery {
 	unreadable := false
 	for len(d.ready) > 0 {
 		w := d.ready[0]
-		d.ready[0], d.ready = nil, d.ready[1:]
+		d.ready[0] = nil
+		d.ready = d.ready[1:]
 		if w.closed {
 			continue
 		}
-		if batch := w.read(latest); !w.missedChanges {
+		batch := w.read(latest)
+		if !w.missedChanges {
 			return delivery{w, batch, len(d.ready), d.awaitingReadable}
 		}
 		// The watcher has missed changes, so resync it with an empty batch once the node is readable.
 		// latest was read before this check, so if the node drops its state afterwards, the watcher is
 		// resynced again.
-		if unreadable = unreadable || d.Readable() != nil; !unreadable {
-			w.missedChanges, w.next, w.pending = false, latest.End(), nil
+		unreadable = unreadable || d.Readable() != nil
+		if !unreadable {
+			w.missedChanges = false
+			w.next = latest.End()
+			w.pending = nil
 			return delivery{w, nil, len(d.ready), d.awaitingReadable}
 		}
-		w.waiting, d.idle[w], d.awaitingReadable = true, struct{}{}, true
+		w.waiting = true
+		d.idle[w] = struct{}{}
+		d.awaitingReadable = true
 	}
 	return delivery{awaitingReadable: d.awaitingReadable}
 }
@@ -272,12 +289,14 @@ func (d *dispatcher) nextDelivery(retry bool) delivery {
 // resynced. The clock is read after the new expiry has become visible, so no such entry is overlooked. The
 // caller holds mu.
 func (d *dispatcher) checkExtensions() {
-	missed, anyKey := false, false
+	missed := false
+	anyKey := false
 	for _, x := range d.log.TakeExtensions() {
 		if !d.IsExpired(x.Previous) {
 			continue
 		}
-		missed, anyKey = true, anyKey || x.Entry == nil
+		missed = true
+		anyKey = anyKey || x.Entry == nil
 		if x.Entry != nil {
 			d.resync(d.byKey[x.Entry.Key()])
 		}
@@ -315,7 +334,8 @@ func (d *dispatcher) route(latest *fsm.Changes) (changed bool) {
 	default:
 		for i, c := range latest.List[from-latest.First:] {
 			for w := range d.byKey[c.Entry.Key()] {
-				if w.missedChanges = w.missedChanges || len(w.pending) == maxPending; !w.missedChanges {
+				w.missedChanges = w.missedChanges || len(w.pending) == maxPending
+				if !w.missedChanges {
 					w.pending = append(w.pending, from+uint64(i))
 				}
 				d.schedule(w)
@@ -331,7 +351,8 @@ func (w *Watcher) read(latest *fsm.Changes) (batch []fsm.Change) {
 	if len(w.keys) > 0 && len(w.pending) > 0 {
 		w.next = w.pending[0]
 	}
-	if w.missedChanges = w.missedChanges || w.next < latest.First; w.missedChanges {
+	w.missedChanges = w.missedChanges || w.next < latest.First
+	if w.missedChanges {
 		return nil
 	}
 	if len(w.keys) == 0 {
