@@ -32,7 +32,7 @@ type installFixture struct {
 
 func newInstallFixture(t *testing.T, budget int64) *installFixture {
 	limits := memory.Budget{Entries: budget, Log: 1 << 30, LogLimit: 1 << 30}
-	r := &stateMachine{fsmConfig: fsmConfig{
+	r := newStateMachine(fsmConfig{
 		recordProtocolVersion: new(Group).recordProtocolVersion,
 		metrics:               new(metrics.Node),
 		state:                 fsm.New(nil),
@@ -46,7 +46,7 @@ func newInstallFixture(t *testing.T, budget int64) *installFixture {
 		budget:                func() memory.Budget { return limits },
 		maxSnapshotSize:       func() int64 { return 1 << 40 },
 		logger:                hclog.NewNullLogger(),
-	}}
+	})
 	r.attach(newMemoryStorage(storageConfigOf(r)))
 	ring := r.log.(retainingLog).Ring
 	b := &installFixture{t, r, raftLogStore{logStore: ring, fsm: r,
@@ -188,7 +188,7 @@ func TestEntryThatDropsTheStateSetsTheClock(t *testing.T) {
 	if _, err := b.startSnapshot(500, 3).Write(snapshotOf(t, 4)); err != nil {
 		t.Fatal(err)
 	}
-	b.caughtUp.Store(true)
+	b.time.caughtUp.Store(true)
 	if b.stateDropped.Load() {
 		t.Fatal("the old state was dropped before the entry")
 	}
@@ -498,8 +498,8 @@ func TestSnapshotAboveBudgetIsRejected(t *testing.T) {
 func TestFollowerWarnsIfLeaderClockIsAhead(t *testing.T) {
 	var log bytes.Buffer
 	b := newInstallFixture(t, 1_000_000)
-	b.logger = hclog.New(&hclog.LoggerOptions{Output: &log})
-	b.caughtUp.Store(true)
+	b.time.logger = hclog.New(&hclog.LoggerOptions{Output: &log})
+	b.time.caughtUp.Store(true)
 	for i, timestamp := range []time.Duration{time.Second, 30 * time.Second, time.Hour} {
 		p := command.Batch{FirstPending: 1, First: 1, Origin: 1}
 		b.Apply(&raft.Log{Index: uint64(11 + i), Term: b.term(), Data: encodeEntry(&p, int64(timestamp))})

@@ -35,7 +35,7 @@ func newFullMachine(t *testing.T) *fullMachine {
 	m := &fullMachine{
 		T:       t,
 		nextSeq: 1,
-		stateMachine: &stateMachine{fsmConfig: fsmConfig{
+		stateMachine: newStateMachine(fsmConfig{
 			recordProtocolVersion: new(Group).recordProtocolVersion,
 			metrics:               new(metrics.Node),
 			state:                 fsm.New(nil),
@@ -47,7 +47,7 @@ func newFullMachine(t *testing.T) *fullMachine {
 			budget:                func() memory.Budget { return memory.Budget{Entries: entries, Log: logShare} },
 			maxSnapshotSize:       func() int64 { return 1 << 40 },
 			logger:                hclog.NewNullLogger(),
-		}},
+		}),
 	}
 	m.attach(&storage{
 		medium: &diskStorage{storageConfig: storageConfigOf(m.stateMachine)},

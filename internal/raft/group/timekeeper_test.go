@@ -17,24 +17,24 @@ func (s *manualSource) Elapsed() time.Duration { return s.elapsed }
 // the leader reported to this node, or if it follows a recent entry.
 func TestIsRecent(t *testing.T) {
 	source := new(manualSource)
-	m := &stateMachine{fsmConfig: fsmConfig{term: func() uint64 { return 5 }, clock: clock.New(source)}}
-	if m.isRecent(100, 5) {
+	k := &timekeeper{term: func() uint64 { return 5 }, clock: clock.New(source)}
+	if k.isRecent(100, 5) {
 		t.Error("isRecent = true before any leader has responded")
 	}
-	m.recordLeaderCommit(4, 10)
-	m.recordLeaderCommit(5, 100)
+	k.recordLeaderCommit(4, 10)
+	k.recordLeaderCommit(5, 100)
 	source.elapsed += time.Minute // this node was partitioned
-	if m.isRecent(101, 5) {
+	if k.isRecent(101, 5) {
 		t.Error("isRecent = true a minute after the leader's response")
 	}
-	m.recordLeaderCommit(5, 200)
-	m.recordLeaderCommit(5, 300) // only the first response of a term counts
+	k.recordLeaderCommit(5, 200)
+	k.recordLeaderCommit(5, 300) // only the first response of a term counts
 	for _, old := range [][2]uint64{{150, 5}, {200, 5}, {250, 4}, {500, 6}} {
-		if m.isRecent(old[0], old[1]) {
+		if k.isRecent(old[0], old[1]) {
 			t.Errorf("isRecent(index %d, term %d) = true, want false", old[0], old[1])
 		}
 	}
-	if m.clockKnown() || !m.isRecent(201, 5) || !m.clockKnown() || !m.isRecent(3, 1) {
+	if k.caughtUp.Load() || !k.isRecent(201, 5) || !k.caughtUp.Load() || !k.isRecent(3, 1) {
 		t.Error("entry 201 of term 5, or an entry after it, is not recent")
 	}
 }

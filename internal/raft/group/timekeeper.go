@@ -1,0 +1,103 @@
+package group
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+)
+
+// A timekeeper sets the cluster clock from the timestamps that a replica of the metadata group applies.
+type timekeeper struct {
+	clock  *clock.Clock
+	state  *fsm.Machine
+	medium medium
+	term   func() uint64 // returns Raft's current term
+	logger hclog.Logger
+
+	leaderCommit atomic.Pointer[commitSample] // nil until a leader has reported its commit index
+	caughtUp     atomic.Bool                  // applied timestamps are current enough to set the clock; see isRecent
+}
+
+// observeSnapshot raises the lower bound of the clock to the timestamp of an installed snapshot.
+func (k *timekeeper) observeSnapshot(timestamp int64) {
+	if k.caughtUp.Load() {
+		k.clock.RaiseFloor(timestamp)
+	} else {
+		k.medium.observeOldTimestamp(timestamp)
+	}
+}
+
+// observe updates the clock from the timestamp of an applied log entry.
+//
+// While this node catches up, it applies log entries that may be arbitrarily old; see isRecent. Treating
+// their timestamps as the current time would make expired cache entries visible.
+func (k *timekeeper) observe(timestamp int64, index, term uint64) {
+	if !k.isRecent(index, term) {
+		k.medium.observeOldTimestamp(timestamp)
+		return
+	}
+	k.state.FinishReplay() // first, because a node that knows the time counts as readable
+	if term == k.term() {
+		k.warnIfAhead(timestamp)
+		k.clock.Observe(timestamp)
+	} else {
+		k.clock.ObservePreviousTerm(timestamp)
+	}
+}
+
+// maxClockSkew is how far the leader's timestamp may be ahead of the local clock before a warning is
+// logged.
+const maxClockSkew = time.Minute
+
+// warnIfAhead logs a warning if the leader's timestamp is far ahead of the local clock. All nodes must
+// follow the leader's timestamps, even if its clock is wrong.
+func (k *timekeeper) warnIfAhead(timestamp int64) {
+	if ahead := time.Duration(timestamp - k.clock.Now()); k.clock.Known() && ahead > maxClockSkew {
+		k.logger.Warn("leader's clock is ahead of the local clock; entries will expire early",
+			"event", "leader_clock_ahead", "offset", ahead)
+	}
+}
+
+// isRecent reports whether a log entry is known to have been committed after this process started. That is
+// the case if the entry is from the current term, and its index is above a commit index that the leader
+// reported to this node. Once one entry is recent, all later ones are.
+func (k *timekeeper) isRecent(index, term uint64) bool {
+	if k.caughtUp.Load() {
+		return true
+	}
+	sample := k.leaderCommit.Load()
+	if sample == nil || k.isStale(sample) || term != sample.Term || term != k.term() || index <= sample.Index {
+		return false
+	}
+	k.caughtUp.Store(true)
+	return true
+}
+
+// commitSample is a term and commit index that a leader sent in response to a request from this node.
+type commitSample struct {
+	protocol.LogPosition
+	receivedAt time.Duration // when it was received, as measured by clock.Source
+}
+
+// maxSampleAge is how long a commitSample stays valid. Without a limit, a node that is cut off from the
+// network right after receiving a sample would later treat all log entries above the sampled index as
+// recent, however old they are by then.
+const maxSampleAge = 10 * time.Second
+
+func (k *timekeeper) isStale(sample *commitSample) bool {
+	return k.clock.Source.Elapsed()-sample.receivedAt > maxSampleAge
+}
+
+// recordLeaderCommit records a leader's commit index. The clock can be set only once this node has applied an
+// entry above the recorded index; see isRecent. A later sample would have a higher index and delay that, so
+// the first sample of a term is kept until it is stale.
+func (k *timekeeper) recordLeaderCommit(term, index uint64) {
+	if sample := k.leaderCommit.Load(); sample == nil || sample.Term != term || k.isStale(sample) {
+		k.leaderCommit.Store(&commitSample{protocol.LogPosition{Term: term, Index: index}, k.clock.Source.Elapsed()})
+	}
+}
