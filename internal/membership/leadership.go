@@ -72,7 +72,7 @@ func (m *Member) PrepareLeadership(ctx context.Context) bool {
 		return false
 	}
 	if m.metadata.State().Index() == 0 {
-		m.metadata.ProposeProtocolVersion(uint8(m.driver.bootstrapProtocol.Load()))
+		m.metadata.Versions.Propose(uint8(m.driver.bootstrapProtocol.Load()))
 	}
 	l.budgets.Reconcile(m.metadata, m.cfg.Log) // proposes the first limit
 	m.cfg.Log.Info("became cluster leader", "event", "leader_elected", "term", l.term)

@@ -226,7 +226,7 @@ func (p *Partition) sealForPeer(ctx context.Context, epoch uint64, followers []p
 // leader.
 func (p *Partition) abandon(ctx context.Context, m *membership.Member, epoch uint64, node processID) error {
 	if r := p.Replica(); r != nil && r.IsLeader() {
-		r.RemoveLearner(node.Node())
+		r.Configuration.RemoveLearner(node.Node())
 		return nil
 	}
 	return p.inEpoch(ctx, epoch, func() error {
@@ -248,7 +248,7 @@ func (p *Partition) addLearner(epoch uint64, node processID) (caughtUp bool, err
 	if !isCurrent || r == nil || !r.IsLeader() {
 		return false, errNotLeader
 	}
-	return r.AddLearner(node.Node()), nil
+	return r.Configuration.AddLearner(node.Node()), nil
 }
 
 // epochDir returns the directory of an epoch, or "" without a data directory.

@@ -73,7 +73,7 @@ func oldestMember(t *health.Table) (oldest health.Row, allReported bool) {
 // the leader's log entries.
 func (u *Upgrader) Reconcile(ctx context.Context, members *health.Table) {
 	member, allReported := oldestMember(members)
-	current, _ := u.metadata.NextProtocolVersion()
+	current, _ := u.metadata.Versions.Next()
 	if member.Protocol < current {
 		u.downgrade(member.ID(), member.Protocol)
 		return
@@ -85,7 +85,7 @@ func (u *Upgrader) Reconcile(ctx context.Context, members *health.Table) {
 	if u.peers.AnnounceUpgrade(ctx, member.Protocol) {
 		u.log.Info("upgrading protocol version",
 			"event", "protocol_upgraded", "from", current, "to", member.Protocol)
-		u.metadata.ProposeProtocolVersion(member.Protocol)
+		u.metadata.Versions.Propose(member.Protocol)
 	}
 }
 
@@ -104,11 +104,11 @@ func Prepare(dir *datadir.Dir, next uint8) error {
 
 // downgrade lowers the cluster's protocol version to that of node, if it is higher.
 func (u *Upgrader) downgrade(node transport.NodeID, to uint8) {
-	if current, _ := u.metadata.NextProtocolVersion(); to < current {
+	if current, _ := u.metadata.Versions.Next(); to < current {
 		u.log.Warn("downgrading protocol version for a node with an older release",
 			"event", "protocol_downgraded", "node", node, "from", current, "to", to)
 		u.lastDowngrade = time.Now()
-		u.metadata.ProposeProtocolVersion(to)
+		u.metadata.Versions.Propose(to)
 	}
 }
 
@@ -119,7 +119,7 @@ func (u *Upgrader) EnsureCompatible(ctx context.Context, node transport.NodeID, 
 	defer cancel()
 	for ctx.Err() == nil && u.metadata.Progress().Term == u.term {
 		u.downgrade(node, protocol.Common(newest))
-		if u.metadata.IsProtocolVersionSettled() {
+		if u.metadata.Versions.IsSettled() {
 			return nil
 		}
 		wait.Sleep(ctx, downgradePollInterval)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -21,8 +22,10 @@ type Configuration struct {
 	life       *lifetime
 	fsm        *stateMachine
 	leadership *Leadership
+	versions   *Versions
 
-	scan changeScan
+	scan       changeScan
+	lastResend atomic.Pointer[time.Time] // when AddLearner last triggered replication
 }
 
 // submit submits a configuration change, and waits until it completes or the replica stops. It cannot
@@ -77,6 +80,45 @@ func (c *Configuration) RemoveServer(id transport.NodeID) error {
 		return fmt.Errorf("removing %s: %w", id, err)
 	}
 	return nil
+}
+
+// resendInterval is the minimum time between attempts to resume replication to a lagging non-voter.
+const resendInterval = 100 * time.Millisecond
+
+// maxLearnerLag is how many log entries a non-voter may lag and still count as ready for the next epoch.
+// When the leader seals the epoch, it waits for the non-voter to receive the remaining entries; see
+// awaitReplication.
+const maxLearnerLag = 8
+
+// AddLearner adds node as a non-voter, so that it receives a snapshot and the log. The caller must repeat
+// the call until it returns true, which means that node has nearly caught up. AddLearner does not wait for
+// the configuration change, which may never commit if another voter is down.
+func (c *Configuration) AddLearner(node transport.NodeID) (ready bool) {
+	c.versions.wakeForChange()
+	if !c.versions.IsSettled() {
+		return false
+	}
+	if !c.node.Servers().Contains(node) {
+		c.life.calls.Go(func() { _ = c.AddNonvoter(node) }) // on failure, the next call retries
+		return false
+	}
+	if c.node.MatchIndex(node)+maxLearnerLag >= c.node.raft.LastIndex() {
+		return true
+	}
+	// After a failed append, Raft does not retry until the next log entry or its one-minute timeout.
+	if last := c.lastResend.Load(); last == nil || time.Since(*last) > resendInterval {
+		now := time.Now()
+		c.lastResend.Store(&now)
+		c.leadership.triggerReplication()
+	}
+	return false
+}
+
+// RemoveLearner removes a non-voter that [Configuration.AddLearner] added.
+func (c *Configuration) RemoveLearner(node transport.NodeID) {
+	if suffrage, ok := c.node.Servers().Suffrage(node); ok && suffrage == raft.Nonvoter {
+		c.life.calls.Go(func() { _ = c.RemoveServer(node) })
+	}
 }
 
 // PendingChange returns the index of the latest configuration entry, or 0 if that is known to be committed.

@@ -52,20 +52,3 @@ func (r *Replica) isMember(node rpc.Sender) bool {
 	}
 	return metadata != nil && metadata.Servers().Contains(node.ID())
 }
-
-// matchIndexes returns the match index of each connected follower for which it is known.
-func (r *Replica) matchIndexes() map[transport.NodeID]uint64 {
-	indexes := make(map[transport.NodeID]uint64)
-	for _, s := range r.Servers() {
-		id := transport.NodeID(s.ID)
-		index := r.MatchIndex(id)
-		addr, incarnation, err := id.Split()
-		if index == 0 || err != nil {
-			continue
-		}
-		if _, connected := r.pool.FramesReceived(addr); connected == incarnation {
-			indexes[id] = index
-		}
-	}
-	return indexes
-}

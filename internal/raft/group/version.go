@@ -6,58 +6,66 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/raft/proposer"
 )
 
-// versionState tracks a replica's protocol version changes; see docs/design/protocol-versions.md.
-type versionState struct {
-	proposed       atomic.Uint32 // version proposed in the metadata group; 0 if there is no proposal
-	since          atomic.Int64  // cluster time of the last version change, or a later time if that is unknown
-	downgradeIndex atomic.Uint64 // index of the last log entry that downgraded the version; 0 if none
+// Versions decides in which protocol version a leader writes its log; see docs/design/protocol-versions.md.
+type Versions struct {
+	node    *raftNode
+	fsm     *stateMachine
+	role    role
+	trigger *proposer.Trigger
+
+	proposed atomic.Uint32 // version proposed in the metadata group; 0 if there is no proposal
 }
 
-// ProposeProtocolVersion makes the metadata leader write its next log entries in the given protocol version.
-func (r *Replica) ProposeProtocolVersion(version uint8) {
-	r.fsm.version.proposed.Store(uint32(version))
-	r.wakeForVersionChange()
+// Propose makes the metadata leader write its next log entries in the given protocol version.
+func (v *Versions) Propose(version uint8) {
+	v.proposed.Store(uint32(version))
+	v.wakeForChange()
 }
 
-// NextProtocolVersion returns the protocol version of the next log entry, and whether it differs from the
-// current version of the state.
-//
-// A partition group adopts the version of the metadata group, with one exception: it does not downgrade if
-// this node's metadata state is older than the partition's last version change. Suppose that a partition
-// leader upgrades the partition and crashes. The next leader may not have applied the upgrade in the
-// metadata group yet, and must not undo it.
-func (r *Replica) NextProtocolVersion() (version uint8, changes bool) {
-	current := r.State().ProtocolVersion()
-	if version = uint8(r.fsm.version.proposed.Load()); !r.IsMetadata() {
-		metadata := r.group.cfg.Metadata.State
-		if version = metadata.ProtocolVersion(); version < current {
-			if latest, metadataTime := metadata.ProtocolVersionAndClock(); latest != version ||
-				metadataTime <= r.fsm.version.since.Load() {
-				version = current
-			}
-		}
-	}
+// Next returns the protocol version of the next log entry, and whether it differs from the current version of the
+// state.
+func (v *Versions) Next() (version uint8, changes bool) {
+	current := v.fsm.state.ProtocolVersion()
+	version = v.role.nextProtocolVersion(current, uint8(v.proposed.Load()), v.fsm.version.since.Load())
 	if version == 0 {
 		return current, false
 	}
 	return version, version != current
 }
 
-// wakeForVersionChange wakes an idle leader if its next entry would change the protocol version.
-func (r *Replica) wakeForVersionChange() {
-	if _, changes := r.NextProtocolVersion(); changes && r.IsLeader() {
-		r.Proposer.RequestTimestamp()
+// wakeForChange wakes an idle leader if its next entry would change the protocol version.
+func (v *Versions) wakeForChange() {
+	if _, changes := v.Next(); changes && v.node.IsLeader() {
+		v.trigger.RequestTimestamp()
 	}
 }
 
-// IsProtocolVersionSettled reports whether no version change is pending, and the newest snapshot does not
-// predate a downgrade. If so, a node that joins now needs to support only [Replica.NextProtocolVersion],
-// because it will receive no data in a higher version.
-func (r *Replica) IsProtocolVersionSettled() bool {
-	_, changes := r.NextProtocolVersion()
-	return !changes && !r.fsm.snapshotPredatesDowngrade()
+// IsSettled reports whether no version change is pending, and the newest snapshot does not predate a downgrade. If so,
+// a node that joins now needs to support only [Versions.Next], because it will receive no data in a higher version.
+func (v *Versions) IsSettled() bool {
+	_, changes := v.Next()
+	return !changes && !v.fsm.snapshotPredatesDowngrade()
+}
+
+// shouldWithholdEntry reports whether this leader must not send entry to followers, because the entry is in
+// a protocol version from which the group has since downgraded. Raft then sends a snapshot instead. Such
+// entries can survive the compaction that follows a downgrade, which keeps entries for slow followers and
+// those after the previous snapshot.
+func (v *Versions) shouldWithholdEntry(entry *raft.Log) bool {
+	isApplied := entry.Type == raft.LogCommand && entry.Index <= v.fsm.lastApplied.Load()
+	if !isApplied || command.ProtocolVersionOf(entry.Data) <= v.fsm.state.ProtocolVersion() {
+		return false
+	}
+	return v.fsm.life.current.Load() && v.node.IsLeader() // Raft also reads the log while it starts
+}
+
+// versionState records the protocol version changes that a state machine has applied.
+type versionState struct {
+	since          atomic.Int64  // cluster time of the last version change, or a later time if that is unknown
+	downgradeIndex atomic.Uint64 // index of the last log entry that downgraded the version; 0 if none
 }
 
 // onProtocolVersionChange is called after the entry at index changed the state's protocol version.
@@ -75,15 +83,6 @@ func (m *stateMachine) onProtocolVersionChange(index uint64, oldVersion uint8) {
 func (m *stateMachine) snapshotPredatesDowngrade() bool {
 	index := m.version.downgradeIndex.Load()
 	return index > 0 && m.storage.snapshots.Newest().Index < index
-}
-
-// shouldWithholdEntry reports whether this leader must not send entry to followers, because the entry is in
-// a protocol version from which the group has since downgraded. Raft then sends a snapshot instead. Such
-// entries can survive the compaction that follows a downgrade, which keeps entries for slow followers and
-// those after the previous snapshot.
-func (r *Replica) shouldWithholdEntry(entry *raft.Log) bool {
-	return entry.Type == raft.LogCommand && entry.Index <= r.fsm.lastApplied.Load() &&
-		command.ProtocolVersionOf(entry.Data) > r.State().ProtocolVersion() && r.group.Replica() == r && r.IsLeader()
 }
 
 // recordProtocolVersion records in the data directory that it contains data in the given protocol version,

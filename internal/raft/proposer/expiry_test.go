@@ -8,11 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
-	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 )
 
 // removalTime is how long a backlog takes to remove one entry.
@@ -35,22 +31,10 @@ func (*backlog) Shrinking() bool          { return false }
 // lead runs a proposer until the test ends. applied is signaled for each batch with operations.
 func (b *backlog) lead(t *testing.T, commitTime time.Duration) (p *Proposer, applied chan struct{}) {
 	applied = make(chan struct{}, 1)
-	p = New(Config{
-		Metrics:           new(metrics.Node),
-		State:             b,
-		CountPartitions:   func() int { return b.partitions },
-		Clock:             clock.New(frozenSource{}),
-		Trigger:           NewTrigger(),
-		Logger:            hclog.NewNullLogger(),
-		OnAccepting:       func() {},
-		CatchUp:           func(context.Context) bool { return true },
-		Prepare:           func(context.Context) bool { return true },
-		MaxEntrySize:      func() int64 { return 1 }, // no submissions are merged
-		MaxVictimListSize: func() int { return 0 },
-		FirstVersion:      func() uint64 { return 0 },
-		AwaitLogSpace:     func(context.Context, int) {},
-		NotifyCommit:      func() {},
-		Apply: func(entry []byte, _ time.Duration) error {
+	n := &fakeNode{
+		expiryGroups: b.partitions,
+		maxEntrySize: 1, // no submissions are merged
+		apply: func(entry []byte) error {
 			e, err := command.ReadLogEntry(entry)
 			removed := min(int64(e.Decisions.Expire), b.expired.Load())
 			time.Sleep(commitTime + time.Duration(removed)*removalTime)
@@ -61,10 +45,11 @@ func (b *backlog) lead(t *testing.T, commitTime time.Duration) (p *Proposer, app
 			}
 			return err
 		},
-	})
+	}
+	p = n.newProposer(b)
 	ctx, cancel := context.WithCancel(t.Context())
 	var leader sync.WaitGroup
-	leader.Go(func() { p.leadOnce(ctx) })
+	leader.Go(func() { p.leadOnce(ctx, n) })
 	t.Cleanup(func() { cancel(); leader.Wait() })
 	synctest.Wait()
 	return p, applied

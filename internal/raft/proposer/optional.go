@@ -185,7 +185,7 @@ func (l *leadership) nextBatch() []submission {
 // yieldsToTransfer reports whether optional submissions must wait, because they would fill the log and so abort a
 // snapshot transfer. No node could join a full cache during a burst of misses otherwise.
 func (l *leadership) yieldsToTransfer() bool {
-	if !l.cfg.IsLogScarce() {
+	if !l.cfg.Space.IsScarce() {
 		l.logScarceSince = time.Time{}
 		return false
 	}

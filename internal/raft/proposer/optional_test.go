@@ -8,14 +8,14 @@ import (
 
 func TestWaitForTransferIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		scarce := false
-		l := leadership{Proposer: New(Config{IsLogScarce: func() bool { return scarce }})}
+		n := new(fakeNode)
+		l := leadership{Proposer: n.newProposer(nil)}
 		for range 2 {
-			scarce = false
+			n.scarce = false
 			if l.yieldsToTransfer() {
 				t.Fatal("optional submissions wait although the log has space")
 			}
-			scarce = true
+			n.scarce = true
 			start := time.Now()
 			for l.yieldsToTransfer() && time.Since(start) < time.Hour {
 				time.Sleep(time.Second)

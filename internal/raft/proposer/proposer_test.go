@@ -6,13 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 )
 
 // dueAt is a state whose next entry expires at the given time, or never if that is 0.
@@ -42,11 +40,12 @@ func TestIdleLeaderSleepsUntilNextExpiryOrTimestamp(t *testing.T) {
 		"an entry expires soon":                     {now + 1e8, now, 100*time.Millisecond + late},
 		"an expired entry is still there":           {now - 1, now, minExpiryInterval},
 		"a timestamp is due before the next expiry": {now + 1e12, now - 6e8, 400*time.Millisecond + late},
-		"a timestamp is due now":                    {now + 1e12, now - timestampInterval, minExpiryInterval},
+		"a timestamp is due now":                    {now + 1e12, now - TimestampInterval, minExpiryInterval},
 		"the last timestamp is ahead of the clock":  {now + 1e12, now + 1e11, time.Second + late},
 		"maximum expiry":                            {1<<63 - 1, now, time.Second + late},
 	} {
-		l := leadership{Proposer: New(Config{State: dueAt{at: c.due}, Clock: clock}), lastTimestamp: c.stamp}
+		p := New(Config{State: dueAt{at: c.due}, Role: new(fakeNode), Clock: clock})
+		l := leadership{Proposer: p, lastTimestamp: c.stamp}
 		if got := l.untilDue(); got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
@@ -59,13 +58,8 @@ func TestLimitFromEarlierTermIsDropped(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var p *Proposer
 	prepared := false
-	p = New(Config{
-		Metrics:     new(metrics.Node),
-		Trigger:     NewTrigger(),
-		Clock:       clock.New(frozenSource{}),
-		OnAccepting: func() {},
-		CatchUp:     func(context.Context) bool { return true },
-		Prepare: func(context.Context) bool {
+	n := &fakeNode{
+		prepare: func() bool {
 			prepared = true
 			if left := p.pendingLimit.Load(); left != nil {
 				t.Errorf("limit %v from a previous term is still pending, want nil", left)
@@ -73,9 +67,10 @@ func TestLimitFromEarlierTermIsDropped(t *testing.T) {
 			cancel()
 			return true
 		},
-	})
+	}
+	p = n.newProposer(nil)
 	p.ProposeLimit(command.Budget{Member: "removed member", Bytes: 1000})
-	p.leadOnce(ctx)
+	p.leadOnce(ctx, n)
 	if !prepared {
 		t.Error("Prepare was not called")
 	}
@@ -85,24 +80,13 @@ func TestLimitFromEarlierTermIsDropped(t *testing.T) {
 // timestamp would set its clock to the time of the last log entry. The next leader would adopt that time,
 // which would extend every TTL by the downtime.
 func TestUnpreparedLeaderAssignsNoTimestamp(t *testing.T) {
-	clock := clock.New(frozenSource{})
-	New(Config{
-		Metrics:           new(metrics.Node),
-		Trigger:           NewTrigger(),
-		State:             expiredState{},
-		Clock:             clock,
-		Logger:            hclog.NewNullLogger(),
-		OnAccepting:       func() {},
-		CatchUp:           func(context.Context) bool { return true },
-		Prepare:           func(context.Context) bool { return false },
-		AwaitLogSpace:     func(context.Context, int) {},
-		FirstVersion:      func() uint64 { return 0 },
-		MaxEntrySize:      func() int64 { return 1 << 20 },
-		MaxVictimListSize: func() int { return 0 },
-		Apply:             func([]byte, time.Duration) error { return raft.ErrNotLeader },
-	}).leadOnce(t.Context())
-	if clock.Known() {
-		t.Errorf("the clock is at %d, want it to be unknown", clock.Now())
+	n := &fakeNode{
+		prepare: func() bool { return false },
+		apply:   func([]byte) error { return raft.ErrNotLeader },
+	}
+	n.newProposer(expiredState{}).leadOnce(t.Context(), n)
+	if n.clock.Known() {
+		t.Errorf("the clock is at %d, want it to be unknown", n.clock.Now())
 	}
 }
 
@@ -120,27 +104,16 @@ func TestLeaderBacksOffAfterRejectedBatch(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		attempts := 0
-		p := New(Config{
-			Metrics:           new(metrics.Node),
-			State:             expiredState{},
-			Clock:             clock.New(frozenSource{}),
-			Trigger:           NewTrigger(),
-			Logger:            hclog.NewNullLogger(),
-			OnAccepting:       func() {},
-			CatchUp:           func(context.Context) bool { return true },
-			Prepare:           func(context.Context) bool { return true },
-			MaxEntrySize:      func() int64 { return 1 << 20 },
-			MaxVictimListSize: func() int { return 0 },
-			FirstVersion:      func() uint64 { return 0 },
-			AwaitLogSpace:     func(context.Context, int) {},
-			Apply: func([]byte, time.Duration) error {
+		n := &fakeNode{
+			apply: func([]byte) error {
 				if attempts++; attempts == 1000 {
 					cancel() // a leader that never sleeps would keep the fake clock from advancing
 				}
 				return raft.ErrLeadershipTransferInProgress
 			},
-		})
-		p.leadOnce(ctx)
+		}
+		p := n.newProposer(expiredState{})
+		p.leadOnce(ctx, n)
 		if attempts > 200 {
 			t.Errorf("got %d attempts within a second, want at most 200", attempts)
 		}
@@ -163,20 +136,10 @@ func TestOperationsQueueWhileNewLeaderCatchesUp(t *testing.T) {
 			t.Errorf("unexpected rejection: %v", reason)
 		})
 	}
-	p = New(Config{
-		Metrics:           new(metrics.Node),
-		State:             idleState{},
-		Clock:             clock.New(frozenSource{}),
-		Trigger:           NewTrigger(),
-		Logger:            hclog.NewNullLogger(),
-		OnAccepting:       submit,
-		CatchUp:           func(context.Context) bool { submit(); return true },
-		Prepare:           func(context.Context) bool { return true },
-		MaxEntrySize:      func() int64 { return 1 << 20 },
-		MaxVictimListSize: func() int { return 0 },
-		FirstVersion:      func() uint64 { return 0 },
-		AwaitLogSpace:     func(context.Context, int) {},
-		Apply: func([]byte, time.Duration) error {
+	n := &fakeNode{
+		accepting: submit,
+		catchUp:   submit,
+		apply: func([]byte) error {
 			if left, _ := p.dequeueBatch(); len(left) > 0 {
 				t.Errorf("%d of two submissions are still queued, want both in the first log entry", len(left))
 			}
@@ -184,8 +147,9 @@ func TestOperationsQueueWhileNewLeaderCatchesUp(t *testing.T) {
 			cancel()
 			return nil
 		},
-	})
-	p.leadOnce(ctx)
+	}
+	p = n.newProposer(idleState{})
+	p.leadOnce(ctx, n)
 	if !logged {
 		t.Error("no entry was logged")
 	}
