@@ -191,7 +191,7 @@ func BenchmarkAdmit(b *testing.B) {
 	b.Run("overwritten", func(b *testing.B) {
 		m := filledMachine(b, keys, 0, 0)
 		table := m.Table(sessions.Name)
-		c := table.state.Load()
+		c := table.current.Load()
 		random := rand.New(rand.NewPCG(1, 0))
 		b.ReportAllocs()
 		for b.Loop() {

@@ -51,7 +51,7 @@ func (m *Machine) hash() uint64 {
 
 func (m *Machine) hashTables() (sum uint64) {
 	for name, table := range m.existingTables {
-		s := table.state.Load()
+		s := table.current.Load()
 		if s == nil {
 			continue
 		}

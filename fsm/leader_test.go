@@ -79,7 +79,7 @@ func (l *leader) canFit(target command.Target, pairs map[string]int) bool {
 	for key, size := range pairs {
 		total += store.Cost(len(key), size)
 	}
-	s := l.Table(target.Name).state.Load()
+	s := l.Table(target.Name).current.Load()
 	if s == nil {
 		return total <= l.limit
 	}

@@ -60,7 +60,7 @@ func (m *Machine) Maps() []MapInfo {
 func (t *Table) Info() (MapInfo, bool) {
 	t.machine.mu.Lock()
 	defer t.machine.mu.Unlock()
-	if t.state.Load() == nil {
+	if t.current.Load() == nil {
 		return MapInfo{}, false
 	}
 	return t.info(), true
@@ -68,7 +68,7 @@ func (t *Table) Info() (MapInfo, bool) {
 
 // info describes the map, which must exist. The caller holds the machine's mutex.
 func (t *Table) info() MapInfo {
-	s := t.state.Load()
+	s := t.current.Load()
 	return MapInfo{
 		Name:       t.name,
 		Type:       s.mapType,
@@ -102,7 +102,7 @@ func (m *Machine) Find(name string) *Table {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	t := m.tables[name]
-	if t == nil || t.state.Load() == nil && !t.opened {
+	if t == nil || t.current.Load() == nil && !t.opened {
 		return nil
 	}
 	return t

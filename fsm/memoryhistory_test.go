@@ -103,7 +103,7 @@ func (m *Machine) proposedVictims(bytes int64) (victims []modelVictim) {
 // order. No result may depend on them.
 func (h *history) perturbPolicies(m *Machine) {
 	for _, name := range shuffledKeys(h.Rand, m.tables) {
-		s := m.tables[name].state.Load()
+		s := m.tables[name].current.Load()
 		if s == nil || s.policy == nil {
 			continue
 		}

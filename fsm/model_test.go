@@ -464,7 +464,7 @@ func (mm *modelMap) check(table *Table) error {
 	if kind, ok := table.Kind(); !ok || kind != mm.kind {
 		return fmt.Errorf("type %v, exists: %v, want type %v", kind, ok, mm.kind)
 	}
-	if s := table.state.Load(); s.declared != mm.hasOptions || s.ttl != (declaredTTL{mm.ttl, mm.declared}) ||
+	if s := table.current.Load(); s.declared != mm.hasOptions || s.ttl != (declaredTTL{mm.ttl, mm.declared}) ||
 		s.limits != mm.limits || (s.policy == nil) != mm.isPinned() {
 		return fmt.Errorf("options %+v, %+v, want %+v", s.ttl, s.limits, mm)
 	}
@@ -477,7 +477,7 @@ func (mm *modelMap) check(table *Table) error {
 	if !maps.Equal(walked, mm.entries) {
 		return fmt.Errorf("entries\n%+v, want\n%+v", walked, mm.entries)
 	}
-	if s := table.state.Load(); table.Len() != len(walked) || s.entries.Bytes() != bytes || s.cost != mm.cost() {
+	if s := table.current.Load(); table.Len() != len(walked) || s.entries.Bytes() != bytes || s.cost != mm.cost() {
 		return fmt.Errorf("the counters say %d entries of %d bytes with cost %d, want %d entries of %d bytes "+
 			"with cost %d",
 			table.Len(), s.entries.Bytes(), s.cost, len(walked), bytes, mm.cost())

@@ -43,7 +43,7 @@ func (m *Machine) applyOp(op *command.Op) command.Result {
 		return m.renew(op)
 	}
 	table := m.table(op.Map)
-	s := table.state.Load()
+	s := table.current.Load()
 	if op.Declared && (s == nil || !s.declared) && !m.registry.byID[idOf(op)].isDeclared() {
 		return command.Result{Code: command.NotDeclared}
 	}
@@ -290,7 +290,7 @@ func (m *Machine) renew(op *command.Op) command.Result {
 	if table == nil {
 		return command.Result{Code: command.Applied}
 	}
-	s := table.state.Load()
+	s := table.current.Load()
 	if s.mapType != op.Type {
 		return mapMismatch
 	}
@@ -325,7 +325,7 @@ func (m *Machine) drop(name []byte) command.Result {
 	if table == nil {
 		return result
 	}
-	if s := table.state.Load(); s != nil {
+	if s := table.current.Load(); s != nil {
 		s.clear()
 		table.setState(nil)
 	}

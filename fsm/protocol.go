@@ -32,7 +32,7 @@ func (m *Machine) setProtocolVersion(to uint8) {
 		return
 	}
 	for _, t := range m.existingTables {
-		if s := t.state.Load(); s != nil {
+		if s := t.current.Load(); s != nil {
 			s.addCost(s.entries.Len() * (surcharge(to) - surcharge(m.protocolVersion)))
 			s.markBusy() // the new cost may put the map over its own limits
 		}

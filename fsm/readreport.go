@@ -24,7 +24,7 @@ func (m *Machine) ReportReads(on bool) {
 	defer m.mu.Unlock()
 	nearLimit := m.used > m.limit/2
 	for _, t := range m.existingTables {
-		s := t.state.Load()
+		s := t.current.Load()
 		wanted := on && s != nil && s.policy != nil && (nearLimit || s.nearLimits())
 		if active := t.readReport.Load() != nil; wanted && !active {
 			t.readReport.Store(new(store.ReadReport))
@@ -80,7 +80,7 @@ func (m *Machine) AddRemoteReads(report []byte) error {
 	defer m.mu.Unlock()
 	return command.DecodeReadReport(report, func(name []byte, hash uint64, count uint8) {
 		if t := m.tables[string(name)]; t != nil {
-			if s := t.state.Load(); s != nil && s.policy != nil {
+			if s := t.current.Load(); s != nil && s.policy != nil {
 				s.remoteReads.Fit(int(s.entries.Len()))
 				s.remoteReads.Add(hash, count)
 			}

@@ -43,7 +43,7 @@ func (r *race) applyOps(now int64, ops ...op) {
 func (r *race) raiseFloors(first, last int) {
 	for i := first; i <= last; i++ {
 		floor := r.version + 1
-		if e := r.table.state.Load().find([]byte(r.keys[i])); e != nil {
+		if e := r.table.current.Load().find([]byte(r.keys[i])); e != nil {
 			floor = e.Value().Version()
 		}
 		r.floors[i].Store(floor)

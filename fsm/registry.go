@@ -121,7 +121,7 @@ func idOf(op *command.Op) MapID { return MapID{string(op.Map), op.Type} }
 // stateOf returns the state of a map, or nil if it does not exist with that type.
 func (m *Machine) stateOf(id MapID) *mapState {
 	if t := m.existingTables[id.Name]; t != nil && t.Is(id.Type) {
-		return t.state.Load()
+		return t.current.Load()
 	}
 	return nil
 }

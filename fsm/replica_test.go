@@ -174,7 +174,7 @@ func (m *Machine) invariants() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, table := range m.tables {
-		if s := table.state.Load(); s != nil {
+		if s := table.current.Load(); s != nil {
 			if err := s.invariants(); err != nil {
 				return fmt.Errorf("map %q: %w", name, err)
 			}
@@ -204,7 +204,7 @@ func (m *Machine) invariants() error {
 func (w *worklist) invariants(tables map[string]*Table) error {
 	expiring, evictable := 0, 0
 	for name, table := range tables {
-		s := table.state.Load()
+		s := table.current.Load()
 		if s == nil {
 			continue
 		}
@@ -227,7 +227,7 @@ func (w *worklist) invariants(tables map[string]*Table) error {
 func (a *memoryAccount) invariants(tables map[string]*Table) error {
 	var used, pinned, entries int64
 	for _, table := range tables {
-		if s := table.state.Load(); s != nil {
+		if s := table.current.Load(); s != nil {
 			used += s.cost
 			entries += s.entries.Len()
 			if s.policy == nil {

@@ -81,7 +81,7 @@ func (m *Machine) FullMaps(since int64) (names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, t := range m.existingTables {
-		s := t.state.Load()
+		s := t.current.Load()
 		if s.rejected.at >= since && m.isFull(s, s.rejected.growth) && !command.IsInternal(t.name) {
 			names = append(names, t.name)
 		}
@@ -122,11 +122,11 @@ func (v *victims) read(m *Machine, encoded *command.Victims) error {
 		if t == nil {
 			return
 		}
-		s := t.state.Load()
+		s := t.current.Load()
 		if s == nil {
 			return
 		}
-		v.runs = append(v.runs, victimRun{state: s, list: list})
+		v.runs = append(v.runs, victimRun{owner: s, list: list})
 		if n := len(v.runs); s.victimRuns.first == 0 {
 			s.victimRuns = runRange{n, n}
 		} else {
@@ -164,9 +164,9 @@ func (r *victimRun) evictNext(m *Machine, overwritten []*store.Entry) bool {
 		if !ok {
 			return false
 		}
-		if r.state.evict(key, version, overwritten) {
+		if r.owner.evict(key, version, overwritten) {
 			m.evictions.Add(1)
-			r.state.table.removalCounts.evicted.Add(1)
+			r.owner.table.removalCounts.evicted.Add(1)
 			return true
 		}
 	}
@@ -204,7 +204,7 @@ func (v *victims) finish(m *Machine) {
 		v.shrink(m, s)
 	}
 	for i := range v.runs {
-		v.runs[i].state.victimRuns = runRange{}
+		v.runs[i].owner.victimRuns = runRange{}
 	}
 	clear(v.runs) // the runs point into the log entry
 	v.runs = v.runs[:0]

@@ -37,7 +37,7 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 			}
 			m.clear(table, s)
 			m.finishMaps() // as after every log entry
-			s = table.state.Load()
+			s = table.current.Load()
 			for i := range n / 2 {
 				s.put(nil, []byte(benchKey(i)), data, nil, store.Header{Version: 1})
 			}

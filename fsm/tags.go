@@ -12,7 +12,7 @@ func (m *Machine) deleteTagged(op *command.Op) command.Result {
 	version := m.nextVersion().Version
 	op.Keys(func(tag []byte) { m.tagHistory.Add(version, binary.BigEndian.Uint64(tag), m.target) })
 	for _, t := range m.existingTables {
-		if s := t.state.Load(); s.entries.FirstTagged() != nil {
+		if s := t.current.Load(); s.entries.FirstTagged() != nil {
 			op.Keys(func(key []byte) {
 				tag := binary.BigEndian.Uint64(key)
 				for e := s.entries.FirstWithTag(tag); e != nil; e = s.entries.FirstWithTag(tag) {
@@ -29,7 +29,7 @@ func (m *Machine) clearTagged() command.Result {
 	version := m.nextVersion().Version
 	m.tagHistory.addAll(version)
 	for _, t := range m.existingTables {
-		for s := t.state.Load(); s.entries.FirstTagged() != nil; {
+		for s := t.current.Load(); s.entries.FirstTagged() != nil; {
 			m.invalidate(s, s.entries.FirstTagged(), version)
 		}
 	}

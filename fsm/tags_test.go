@@ -103,7 +103,7 @@ func (m tagModel) step(r *replica, random *rand.Rand, now int64) (lossy bool) {
 	return false
 }
 
-func (r *replica) stateOf(name string) *mapState { return r.Table(name).state.Load() }
+func (r *replica) stateOf(name string) *mapState { return r.Table(name).current.Load() }
 
 func TestTagsMatchModel(t *testing.T) {
 	t.Parallel()

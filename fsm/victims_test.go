@@ -61,7 +61,7 @@ func TestLargeValueEvictsManySmallOnes(t *testing.T) {
 		l.byteGrowth.ratio = 1.2 // the ratio after some log entries
 		yielded := 0
 		for _, name := range names {
-			s := l.Table(name).state.Load()
+			s := l.Table(name).current.Load()
 			s.policy = countingPolicy{s.policy, &yielded}
 		}
 		before, size := l.Evictions(), 10<<20
@@ -134,7 +134,7 @@ func TestSetManyUsesMemoryThatItFrees(t *testing.T) {
 	for _, pairs := range [][]string{{"a", zeros[:100], "b", zeros[:4000]}, {"b", zeros[:4000], "a", zeros[:100]}} {
 		r := newReplica(t)
 		r.do(1, set("a", zeros[:5000], noTTL))
-		s := r.Table(sessions.Name).state.Load()
+		s := r.Table(sessions.Name).current.Load()
 		r.setBudget(command.Budget{Member: "n1", Bytes: r.used})
 		s.policy = checkedPolicy{s.policy, r.memoryAccount, t}
 		expect(t, "SetMany", r.do(1, setMany(noTTL, pairs...)), command.Applied, 2)

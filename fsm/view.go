@@ -49,7 +49,7 @@ type View struct {
 type mapView struct {
 	mapRetention
 	view   *View
-	state  *mapState
+	source *mapState
 	record []byte
 }
 
@@ -66,14 +66,14 @@ func (m *Machine) newView(maxRetained int64) *View {
 }
 
 // add adds a map to a view.
-func (v *View) add(state *mapState, record []byte) {
+func (v *View) add(s *mapState, record []byte) {
 	mv := &mapView{
 		view:         v,
-		state:        state,
+		source:       s,
 		record:       record,
-		mapRetention: mapRetention{parent: &v.retained, lastNumber: state.entries.LastNumber()},
+		mapRetention: mapRetention{parent: &v.retained, lastNumber: s.entries.LastNumber()},
 	}
-	state.retentions = append(state.retentions, &mv.mapRetention)
+	s.retentions = append(s.retentions, &mv.mapRetention)
 	v.maps = append(v.maps, mv)
 }
 
@@ -83,7 +83,7 @@ func (t *Table) View(maxRetained int64) *View {
 	t.machine.mu.Lock()
 	defer t.machine.mu.Unlock()
 	v := t.machine.newView(maxRetained)
-	if s := t.state.Load(); s != nil && !t.hidden.Load() {
+	if s := t.current.Load(); s != nil && !t.hidden.Load() {
 		v.add(s, nil)
 	}
 	return v
@@ -132,7 +132,7 @@ func (m *Machine) View() (*View, error) {
 		payload += snapshot.RecordSize(len(r))
 	}
 	for name, t := range m.existingTables {
-		state := t.state.Load()
+		state := t.current.Load()
 		if state == nil {
 			continue
 		}
@@ -293,7 +293,7 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 	}
 	if mv.cursor < mv.lastNumber {
 		var reached uint64
-		m.scratch, reached, more = mv.state.entries.After(mv.cursor, m.scratch)
+		m.scratch, reached, more = mv.source.entries.After(mv.cursor, m.scratch)
 		defer func() { clear(m.scratch) }()
 		for _, e := range m.scratch {
 			if e.Number() > mv.lastNumber {
@@ -315,10 +315,10 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 
 // close detaches the view from the map, which then stops retaining old values for it.
 func (mv *mapView) close() {
-	if mv.state != nil {
-		mv.state.retentions = slices.DeleteFunc(mv.state.retentions, func(r *mapRetention) bool {
+	if mv.source != nil {
+		mv.source.retentions = slices.DeleteFunc(mv.source.retentions, func(r *mapRetention) bool {
 			return r == &mv.mapRetention
 		})
 	}
-	mv.state, mv.removed = nil, nil
+	mv.source, mv.removed = nil, nil
 }

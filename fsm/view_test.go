@@ -204,7 +204,7 @@ func TestViewRetainedBytes(t *testing.T) {
 		t.Errorf("the view retains %d more bytes for the cleared map, want %d", got, rest)
 	}
 	view.Close()
-	if len(m.Machine.views) > 0 || len(m.Table(sessions.Name).state.Load().retentions) > 0 {
+	if len(m.Machine.views) > 0 || len(m.Table(sessions.Name).current.Load().retentions) > 0 {
 		t.Error("the machine still refers to a closed view")
 	}
 }
